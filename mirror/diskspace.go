@@ -62,8 +62,8 @@ const (
 	// makeRoomTime is how long the fill of a desired blob waits until other blobs are closed. Their readers stop at
 	// once, but a write to a client that hangs takes longer. The node then asks again.
 	makeRoomTime = 5 * time.Second
-	// makeRoomEvery is the shortest time after which other blobs are closed again for the same blob. That blob may be
-	// too large for the disk.
+	// makeRoomEvery is the shortest time between two attempts to make room for one blob by closing others. That blob may
+	// be too large for the disk.
 	makeRoomEvery = time.Minute
 )
 

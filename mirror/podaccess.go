@@ -127,9 +127,9 @@ func (m *Mirror) checkToken(ctx context.Context, repo Repository, path, authoriz
 // tokenResultOf reads upstream's answer to a request that had a token, or none.
 //
 // The client gets the challenge if it sent no token, or if the challenge says why the token is refused (RFC 6750, 3.1).
-// containerd shows that reason to its user, and then asks the registry. After a 404, it would say that the image does
-// not exist, whatever the registry answers afterwards. A challenge without a reason is still answered with 404, because
-// containerd would try five times otherwise.
+// containerd shows that reason to its user, and then asks the registry. If the mirror answered 404 instead, containerd
+// would say that the image does not exist, whatever the registry answers afterwards. A challenge without a reason is
+// still answered with 404, because containerd would try five times otherwise.
 func tokenResultOf(status int, challenge string, hadToken bool) tokenResult {
 	hasReason := strings.Contains(challenge, `error="`)
 	switch {

@@ -16,8 +16,9 @@ import (
 const (
 	// checkedFor is how long a copy that was found right is not checked again.
 	checkedFor = time.Hour
-	// maxUselessChecks is how many checks without a result a node can cause within checkedFor. An honest node needs
-	// one. Since only one check runs at a time, hostile nodes cannot keep the disk busy.
+	// maxUselessChecks is how many false alarms a node may cause within checkedFor. A false alarm is a check that finds
+	// the copy intact. An honest node needs one. Since only one check runs at a time, hostile nodes cannot keep the disk
+	// busy.
 	maxUselessChecks = 4
 	// checkAnswerTime is how long the mirror holds the request of a node that reports wrong bytes. The node then asks
 	// again.

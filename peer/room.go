@@ -138,8 +138,9 @@ func (p *Peer) makeRoom(ctx context.Context, layers []store.Spec, extra int64, b
 }
 
 // chooseRemovals chooses the images to remove, so that no more bytes are missing. tasks are in the order in which their
-// models may go. lacking returns how many bytes are missing without some images. An image that several tasks have goes
-// with the last of them. An image stays if its removal frees nothing, because all of its layers belong to others, too.
+// models may go. lacking returns how many bytes are missing without some images. If several tasks share an image, it
+// can be removed only together with the last of these tasks. An image stays if its removal frees nothing, because all
+// of its layers belong to others, too.
 //
 // Example: 5 GiB are missing. Image A has 3 GiB, B has 1 GiB, and C has 4 GiB, of which 1 GiB are the layers of B.
 // Removing B would free nothing, so it stays. A and C are removed, which frees 6 GiB.
@@ -182,7 +183,8 @@ func (p *Peer) awaitEnding(ctx context.Context) error {
 }
 
 // preloadedTasks returns the tasks whose models no Pod uses and whose priority is below the given one, the least
-// important first. Models that any program may read are not among them.
+// important first. It returns nil unless Config.UsedOnlyByMounts is set, because other programs might be reading the
+// models.
 func (p *Peer) preloadedTasks(below int) []*task {
 	if !p.cfg.UsedOnlyByMounts {
 		return nil

@@ -28,9 +28,9 @@ const (
 	// already. On slow links that sixty nodes share, more than ten seconds are normal. Near the end of a transfer,
 	// SilentAfter applies, because nothing else arrives.
 	OvertakenAfter = time.Minute
-	// OrphanAfter determines when a piece is stuck that no connected peer has any more: this long after the last peer with
-	// the piece has disconnected. In this time, the library reconnects after a broken connection, and other peers report
-	// that they have the piece.
+	// OrphanAfter is how long a node waits after the last peer with a missing piece has disconnected. Then the piece
+	// counts as stuck. During the wait, the library reconnects after a broken connection, and other peers report that they
+	// have the piece.
 	OrphanAfter = 2 * time.Second
 	// MaxStuck is how many stuck pieces a node reports at the same time.
 	MaxStuck = 64

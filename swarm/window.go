@@ -13,9 +13,9 @@ const (
 // Window limits how many blocks a node requests from one peer at the same time: as many as the peer sends in windowTime.
 // Example: a peer that sends 800 blocks per second gets 200 requests.
 //
-// The limit is low for two reasons. A block that is requested from one peer is not requested from others, even if they have
-// it by then: the first node with a piece would send all copies of it. And each request waits behind all earlier ones: nodes
-// that join late would slow down the others. ADR 8 has measurements.
+// A higher limit would have two bad effects. First, all nodes would queue at the first peer that has a piece, because a
+// request never moves to another peer. Second, nodes that join late would fill the queues and slow down the others. ADR
+// 8 has measurements.
 type Window struct {
 	limit    int // blocks
 	maxLimit int // how many requests the peer accepts

@@ -179,8 +179,8 @@ func (d *desiredSets) visibleTo(who caller, now time.Time) (sets []*desiredSet, 
 	for _, cluster := range slices.Sorted(maps.Keys(d.sets)) {
 		sets = append(sets, d.sets[cluster])
 	}
-	// If a controller is down, it has not written since the tracker started. Without the restart, its set would have been
-	// kept for keepDesired.
+	// A tracker loses all sets when it restarts, and a controller that is down cannot send its set again. So the list
+	// counts as incomplete until keepDesired has passed since the first write.
 	return sets, who.known && now.Before(d.firstWrite.Add(keepDesired)), d.changed
 }
 

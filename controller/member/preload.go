@@ -15,8 +15,8 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// preloadNodes selects the nodes that preload a model. It stores its results by selector: 200 ModelReplicas with the same
-// selector in a cluster of 5,000 nodes would otherwise take a second.
+// preloadNodes finds the nodes that may preload a model. It stores its results by selector: 200 ModelReplicas with the
+// same selector in a cluster of 5,000 nodes would otherwise take a second.
 type preloadNodes struct {
 	nodes      []corev1.Node
 	bySelector map[string][]string

@@ -146,9 +146,9 @@ func (d *Driver) Run(ctx context.Context) error {
 	csi.RegisterIdentityServer(server, d)
 	csi.RegisterNodeServer(server, d)
 	registration.RegisterRegistrationServer(server, d)
-	// Calls that are being answered may end first. When Shoal is uninstalled, the driver ends right after the last
-	// unmount. If the kubelet did not get the answer to that call, it would call again without an answer, and the Pod
-	// would never end.
+	// Running calls get up to stopTime to finish. When Shoal is uninstalled, the driver ends right after the last unmount.
+	// If the kubelet did not get the answer to that call, it would call again without an answer, and the Pod would never
+	// end.
 	stop := context.AfterFunc(ctx, func() {
 		late := time.AfterFunc(stopTime, server.Stop)
 		server.GracefulStop()

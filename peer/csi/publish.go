@@ -129,8 +129,8 @@ func (d *Driver) awaitModel(ctx context.Context, v Volume) (string, error) {
 	return "", status.Error(codes.Unavailable, now.String(v.displayName()))
 }
 
-// refuse releases the volume, and returns an answer that says what a person has to correct. After its code, the kubelet
-// assumes that nothing has to be cleaned up, and does not unpublish the volume.
+// refuse releases the volume, and returns an answer that says what a person has to correct. The volume must be released
+// here, because the kubelet does not call NodeUnpublishVolume after FailedPrecondition.
 func (d *Driver) refuse(ctx context.Context, v Volume, why error) error {
 	if ctx.Err() != nil {
 		return interrupted(ctx)

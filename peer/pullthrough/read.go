@@ -30,8 +30,8 @@ var errChanged = errors.New("the blob was damaged while it was read, and is fetc
 // blob.
 //
 // containerd verifies the digest of a blob that it has received completely, and a wrong blob fails the whole pull. If
-// the connection breaks before the last byte, containerd asks another host. So nobody gets the last byte of a wrong
-// blob.
+// the connection breaks before the last byte, containerd asks another host. So the last byte is held back if the blob
+// is known to be wrong.
 func copyChecked(off, n, size int64, copyRange func(off, n int64) error, check func() error) error {
 	if n == 0 || off+n < size {
 		return copyRange(off, n)

@@ -18,8 +18,8 @@ import (
 
 // AdoptFile uses a file that is already on this disk, so that its bytes need not be fetched. If the
 // file at path has the content of file i of the layer, or of a whole raw blob for i = 0, the store
-// links it into the blob's folder. It copies the file if it is on another file system, or if not
-// everybody may read it, because everybody may read the files of the store.
+// links it into the blob's folder. It copies a file that is on another file system. It also copies a private file,
+// because a hard link would make the original world-readable.
 //
 // It reports whether the file was used. A missing file, a link, and a file with another size or
 // content are not an error. From then on the file belongs to the store: it becomes read-only, and
@@ -35,7 +35,7 @@ func (b *Blob) AdoptFile(ctx context.Context, i int, path string) (bool, error) 
 		}
 		file, want, size = i+1, b.layer.Files[i].SHA256, b.layer.Files[i].Size
 	} else if !b.key.Root.IsZero() {
-		return false, nil // the blob has piece hashes and a single file: MarkAdopted checks its pieces
+		return false, nil // a blob with piece hashes but no file table cannot adopt a file
 	}
 	if b.hasMarkedPiece(file) {
 		return false, nil

@@ -140,8 +140,8 @@ func (c *trackerContact) timedOut() {
 	c.silentSince = time.Now()
 }
 
-// mayWait reports whether an announcer may wait for the tracker's answer. After an announce has timed out, only one
-// announcer in trackerRetry may wait.
+// mayWait reports whether an announcer may wait for the tracker's answer. While the tracker is silent, it returns true
+// only once every 10 s (trackerRetry).
 func (c *trackerContact) mayWait(now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

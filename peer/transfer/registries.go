@@ -153,9 +153,9 @@ func (r *Registries) openUpstream(up Upstream, ref orasregistry.Reference, onBeh
 
 func anonymous(context.Context, string) (auth.Credential, error) { return auth.EmptyCredential, nil }
 
-// AskUntilAnswered calls ask with one repository after another until a call succeeds. If a mirror does not answer, the
-// error does not contain a refusal by the registry itself: the node asks the registry without a login, and the mirror
-// may have one.
+// AskUntilAnswered calls ask with one repository after another until a call succeeds. When a mirror is down, the node
+// asks the registry without a login, and a private registry refuses. That refusal is left out of the error, because the
+// real problem is the mirror.
 func AskUntilAnswered[T any](ctx context.Context, repos Repositories, ask func(*registry.Repository) (T, error)) (T, error) {
 	var errs []error
 	var mirrorDown bool

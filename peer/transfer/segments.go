@@ -48,7 +48,7 @@ func (f *rawFetch) fetchSegments(ctx context.Context) (err error) {
 	var joined []*joinedSwarm
 	defer func() {
 		for _, j := range joined {
-			// fetchMissing has read what the swarm has not fetched. So the swarm's error matters only together with another one.
+			// If a swarm fails, fetchMissing reads the rest. So a swarm's error is reported only if fetchSegments fails too.
 			if left := j.leave(); left != nil && err != nil && ctx.Err() == nil {
 				err = errors.Join(err, left)
 			}

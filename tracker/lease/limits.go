@@ -158,10 +158,12 @@ func (c Config) repeatAge(usual time.Duration, sameZone bool) time.Duration {
 }
 
 // mayRepeat reports whether a piece may be leased to a further node. sinceLast is the time since the last lease of it.
-// repeated means that the piece was repeated before. Up to maxRepeats pieces are repeated early. All others have to hang.
+// repeated means that the piece was repeated before. Up to maxRepeats pieces are repeated early. Any other piece is
+// repeated only when its last lease is older than hangTime.
 func mayRepeat(sinceLast, hangTime time.Duration, repeated bool, repeats, maxRepeats int) bool {
 	return sinceLast > hangTime || !repeated && repeats < maxRepeats
 }
 
-// maxRepeats returns how many pieces of a swarm may be leased to a second node early: 1 % of them, but at least one.
+// maxRepeats returns how many pieces each zone may lease to a second node early: 1 % of the swarm's pieces, but at
+// least one.
 func maxRepeats(pieces int) int { return max(1, pieces/100) }

@@ -38,6 +38,11 @@ type completion struct {
 	imported bool
 }
 
+// replaces reports whether c makes other unnecessary in a frontier.
+func (c completion) replaces(other completion) bool {
+	return c.piece >= other.piece && c.number >= other.number
+}
+
 // frontier shows how far the mirror has got. A lease is overtaken if a lease with a higher piece and a higher number has
 // completed.
 //
@@ -47,16 +52,10 @@ type completion struct {
 type frontier []completion
 
 func (f *frontier) add(c completion) {
-	kept := (*f)[:0]
-	for _, o := range *f {
-		if o.piece >= c.piece && o.number >= c.number {
-			return // o exceeds c, and so exceeds everything that c exceeds: nothing was removed yet
-		}
-		if o.piece > c.piece || o.number > c.number {
-			kept = append(kept, o)
-		}
+	if slices.ContainsFunc(*f, func(old completion) bool { return old.replaces(c) }) {
+		return
 	}
-	*f = append(kept, c)
+	*f = append(slices.DeleteFunc(*f, c.replaces), c)
 	slices.SortFunc(*f, func(a, b completion) int { return a.piece - b.piece })
 }
 

@@ -146,9 +146,9 @@ func (t *Table) findZone(name string) *zone {
 
 func (t *Table) valid(p int) bool { return p >= 0 && p < t.pieces }
 
-// updatePieces replaces the pieces of n. If a report lacks pieces that n had, the Table believes it only if no report has
-// contained all of them for crossingTime. Otherwise, an old report that arrives late would free a piece that n has just
-// fetched.
+// updatePieces replaces the pieces of n. A report can always add pieces. It can remove pieces only when crossingTime
+// has passed since n last reported all of its pieces. Otherwise, an old report that arrives late would free a piece
+// that n has just fetched.
 func (t *Table) updatePieces(n *node, have bitmap.Bitmap, now time.Time) {
 	next := t.scratch
 	next.load(have)
