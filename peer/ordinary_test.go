@@ -68,7 +68,7 @@ func TestWrongOrdinaryLayer(t *testing.T) {
 	r.Desire("raw")
 	n := r.newNode()
 	m := n.reach("raw", StateFailed)
-	if !strings.Contains(m.Error, layer.Digest.String()) || !strings.Contains(m.Error, "fetch it again from another source") {
+	if !strings.Contains(m.Error, layer.Digest.String()) || !strings.Contains(m.Error, "fetch it again from another peer or mirror") {
 		t.Errorf("it fails with %q", m.Error)
 	}
 	r.SetFault(nil)

@@ -70,7 +70,7 @@ func TestSwarmState(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := wire.Swarm{
-		Key: key.String(), Size: testSize, SwarmCounts: wire.SwarmCounts{Pieces: 16, Held: 16, Nodes: 2, Complete: 1, Granted: 3, FetchMS: 100},
+		Key: key.String(), Size: testSize, SwarmCounts: wire.SwarmCounts{Pieces: 16, Held: 16, Nodes: 2, Complete: 1, First: 3, FetchMS: 100},
 	}
 	if len(list) != 1 || list[0] != want {
 		t.Fatalf("swarms %+v, want %+v", list, want)
@@ -217,7 +217,7 @@ func TestImports(t *testing.T) {
 		t.Fatalf("%+v, want leases %+v and no peers", reply, want)
 	}
 	list, err := a.c.Swarms(t.Context())
-	if err != nil || len(list) != 1 || list[0].Imports != 2 || list[0].Granted != 3 {
+	if err != nil || len(list) != 1 || list[0].Imports != 2 || list[0].First != 3 {
 		t.Errorf("%+v, %v", list, err)
 	}
 }

@@ -14,7 +14,7 @@ type metrics struct {
 	ended         *prometheus.CounterVec // by reason
 	lostNodes     prometheus.Counter
 	swarms        prometheus.Gauge
-	members       prometheus.Gauge
+	peers         prometheus.Gauge
 	hashLookups   *prometheus.CounterVec // by result
 	hashBytes     prometheus.Gauge
 	desiredModels prometheus.Gauge
@@ -41,7 +41,7 @@ func newMetrics() *metrics {
 			"Leases that ended before their node had the piece, by reason: lapsed (overtaken by later leases), dropped (by the node), lost (the node left or died).", "reason"),
 		lostNodes:     counter("lost_peers_total", "Peers that stopped announcing themselves in a swarm."),
 		swarms:        gauge("swarms", "Swarms, one for each blob."),
-		members:       gauge("peers", "Live peers, counted once in each of their swarms."),
+		peers:         gauge("peers", "Live peers, counted once in each of their swarms."),
 		hashLookups:   counters("hash_layer_lookups_total", "Requests for hash layers, by result (hit, miss).", "result"),
 		hashBytes:     gauge("hash_layer_bytes", "Size of the cached hash layers."),
 		desiredModels: gauge("desired_models", "Models in the desired set."),
@@ -51,7 +51,7 @@ func newMetrics() *metrics {
 
 func (m *metrics) register(r prometheus.Registerer) error {
 	for _, c := range []prometheus.Collector{
-		m.announces, m.refused, m.leases, m.ended, m.lostNodes, m.swarms, m.members,
+		m.announces, m.refused, m.leases, m.ended, m.lostNodes, m.swarms, m.peers,
 		m.hashLookups, m.hashBytes, m.desiredModels, m.progressNodes,
 	} {
 		if err := r.Register(c); err != nil {
@@ -68,7 +68,7 @@ func (m *metrics) addChange(before, after wire.SwarmCounts) {
 			v.WithLabelValues(label).Add(float64(after - before))
 		}
 	}
-	add(m.leases, "first", before.Granted, after.Granted)
+	add(m.leases, "first", before.First, after.First)
 	add(m.leases, "import", before.Imports, after.Imports)
 	add(m.leases, "second", before.Repeated, after.Repeated)
 	add(m.leases, "rescue", before.Rescues, after.Rescues)
@@ -76,5 +76,5 @@ func (m *metrics) addChange(before, after wire.SwarmCounts) {
 	add(m.ended, "lapsed", before.Lapsed, after.Lapsed)
 	add(m.ended, "dropped", before.Dropped, after.Dropped)
 	add(m.ended, "lost", before.Lost, after.Lost)
-	m.members.Add(float64(after.Nodes - before.Nodes))
+	m.peers.Add(float64(after.Nodes - before.Nodes))
 }

@@ -16,30 +16,30 @@ const (
 	resendPeers = 10 * time.Second
 )
 
-// sentPeers is the list of peers that a member received last.
+// sentPeers is the list of peers that a participant received last.
 type sentPeers struct {
 	at      time.Time
 	version int      // of the swarm at that time
 	hashes  []uint64 // of the names and addresses in the list
 }
 
-// changedPeers returns the peers of m, or nil if m already received this list. isNew means that m has received nothing from
+// changedPeers returns the peers of p, or nil if p already received this list. isNew means that p has received nothing from
 // this tracker.
-func (sw *swarm) changedPeers(m *member, isNew bool, now time.Time) []wire.Peer {
-	due := isNew || m.sent.at.IsZero() || now.Sub(m.sent.at) >= resendPeers
-	if !due && m.sent.version == sw.version {
+func (sw *swarm) changedPeers(p *participant, isNew bool, now time.Time) []wire.Peer {
+	due := isNew || p.sent.at.IsZero() || now.Sub(p.sent.at) >= resendPeers
+	if !due && p.sent.version == sw.version {
 		return nil
 	}
-	near := choosePeers(m, sw.members)
+	near := choosePeers(p, sw.participants)
 	hashes := make([]uint64, len(near))
 	for i, n := range near {
 		hashes[i] = n.hash ^ stringHash(n.peer.Addr)
 	}
-	m.sent.version = sw.version
-	if !due && slices.Equal(hashes, m.sent.hashes) {
+	p.sent.version = sw.version
+	if !due && slices.Equal(hashes, p.sent.hashes) {
 		return nil
 	}
-	m.sent.at, m.sent.hashes = now, hashes
+	p.sent.at, p.sent.hashes = now, hashes
 	peers := make([]wire.Peer, len(near))
 	for i, n := range near {
 		peers[i] = n.peer
@@ -47,42 +47,42 @@ func (sw *swarm) changedPeers(m *member, isNew bool, now time.Time) []wire.Peer 
 	return peers
 }
 
-// choosePeers returns the members to which m should connect: at most wire.MaxPeers nodes of its zone, those in its rack
+// choosePeers returns the participants to which p should connect: at most wire.MaxPeers nodes of its zone, those in its rack
 // first. Example: a node whose rack and zone are large gets 40 peers in its rack and 10 in other racks.
 //
-// Each node has its own order of equally near members, so that not all nodes connect to the same fifty. The order is
-// stable: a new member changes only the lists in which it appears.
-func choosePeers(m *member, all map[string]*member) []*member {
+// Each node has its own order of equally near participants, so that not all nodes connect to the same fifty. The order is
+// stable: a new participant changes only the lists in which it appears.
+func choosePeers(p *participant, all map[string]*participant) []*participant {
 	var rack, zone ranking
 	for _, other := range all {
-		switch rank := mix(m.hash, other.hash); {
-		case other == m || other.peer.Zone != m.peer.Zone:
-		case m.peer.Rack != "" && other.peer.Rack == m.peer.Rack:
+		switch rank := mix(p.hash, other.hash); {
+		case other == p || other.peer.Zone != p.peer.Zone:
+		case p.peer.Rack != "" && other.peer.Rack == p.peer.Rack:
 			rack.add(rank, other)
 		default:
 			zone.add(rank, other)
 		}
 	}
 	fromRack := min(len(rack), wire.MaxPeers-min(len(zone), peersInOtherRacks))
-	chosen := make([]*member, 0, wire.MaxPeers)
+	chosen := make([]*participant, 0, wire.MaxPeers)
 	for _, c := range rack[:fromRack] {
-		chosen = append(chosen, c.member)
+		chosen = append(chosen, c.participant)
 	}
 	for _, c := range zone[:min(len(zone), wire.MaxPeers-fromRack)] {
-		chosen = append(chosen, c.member)
+		chosen = append(chosen, c.participant)
 	}
 	return chosen
 }
 
-// ranking contains the members with the lowest ranks in order, at most wire.MaxPeers.
-type ranking []rankedMember
+// ranking contains the participants with the lowest ranks in order, at most wire.MaxPeers.
+type ranking []rankedParticipant
 
-type rankedMember struct {
-	rank   uint64
-	member *member
+type rankedParticipant struct {
+	rank        uint64
+	participant *participant
 }
 
-func (r *ranking) add(rank uint64, m *member) {
+func (r *ranking) add(rank uint64, p *participant) {
 	full := len(*r) == wire.MaxPeers
 	if full && rank >= (*r)[len(*r)-1].rank {
 		return
@@ -90,13 +90,13 @@ func (r *ranking) add(rank uint64, m *member) {
 	if full {
 		*r = (*r)[:len(*r)-1]
 	}
-	at, _ := slices.BinarySearchFunc(*r, rank, func(c rankedMember, rank uint64) int {
+	at, _ := slices.BinarySearchFunc(*r, rank, func(c rankedParticipant, rank uint64) int {
 		if c.rank < rank {
 			return -1
 		}
 		return 1
 	})
-	*r = slices.Insert(*r, at, rankedMember{rank, m})
+	*r = slices.Insert(*r, at, rankedParticipant{rank, p})
 }
 
 // mix returns the rank of peer for node (the finalizer of splitmix64).

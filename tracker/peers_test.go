@@ -85,12 +85,12 @@ func TestChoosePeers(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			asker := &member{peer: wire.Peer{Node: "asker", Zone: "z", Rack: "r"}}
-			all := map[string]*member{"asker": asker}
+			asker := &participant{peer: wire.Peer{Node: "asker", Zone: "z", Rack: "r"}}
+			all := map[string]*participant{"asker": asker}
 			add := func(n int, zone, rack string) {
 				for range n {
 					p := wire.Peer{Node: fmt.Sprint("node-", len(all)), Zone: zone, Rack: rack}
-					all[p.Node] = &member{peer: p, hash: stringHash(p.Node)}
+					all[p.Node] = &participant{peer: p, hash: stringHash(p.Node)}
 				}
 			}
 			add(tt.rack, "z", "r")
@@ -111,9 +111,9 @@ func TestChoosePeers(t *testing.T) {
 			}
 		})
 	}
-	same := map[string]*member{}
+	same := map[string]*participant{}
 	for i := range 3 {
-		same[fmt.Sprint(i)] = &member{peer: wire.Peer{Node: fmt.Sprint(i)}}
+		same[fmt.Sprint(i)] = &participant{peer: wire.Peer{Node: fmt.Sprint(i)}}
 	}
 	if got := choosePeers(same["0"], same); len(got) != 2 {
 		t.Errorf("nodes without a zone must be in the same zone, got %d peers", len(got))
@@ -134,10 +134,10 @@ func TestPeerGraph(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			all := map[string]*member{}
+			all := map[string]*participant{}
 			for i := range tt.nodes {
 				p := wire.Peer{Node: fmt.Sprint("node-", i), Zone: fmt.Sprint(i % tt.zones), Rack: fmt.Sprint(i / tt.zones % tt.racks)}
-				all[p.Node] = &member{peer: p, hash: stringHash(p.Node)}
+				all[p.Node] = &participant{peer: p, hash: stringHash(p.Node)}
 			}
 			dialled := map[string]int{}
 			neighbours := map[string][]string{}
@@ -184,10 +184,10 @@ func TestPeerGraph(t *testing.T) {
 }
 
 func BenchmarkChoosePeers(b *testing.B) {
-	all := map[string]*member{}
+	all := map[string]*participant{}
 	for i := range 1000 {
 		name := fmt.Sprint("node-", i)
-		all[name] = &member{peer: wire.Peer{Node: name}, hash: stringHash(name)}
+		all[name] = &participant{peer: wire.Peer{Node: name}, hash: stringHash(name)}
 	}
 	for b.Loop() {
 		choosePeers(all["node-7"], all)

@@ -21,15 +21,15 @@ type swarm struct {
 	ended        bool // removed from the Server: callers that waited for the lock have to find another one
 	table        *lease.Table
 	counts       wire.SwarmCounts // that the metrics contain
-	members      map[string]*member
-	version      int                 // changes when a member joins, leaves or moves
-	lastAnnounce time.Time           // when a member last announced itself
-	joinedEarly  map[string]struct{} // members that joined during the grace period; nil after it
-	isOld        bool                // a member joined with pieces or leases of an earlier tracker
+	participants map[string]*participant
+	version      int                 // changes when a participant joins, leaves or moves
+	lastAnnounce time.Time           // when a participant last announced itself
+	joinedEarly  map[string]struct{} // participants that joined during the grace period; nil after it
+	isOld        bool                // a participant joined with pieces or leases of an earlier tracker
 }
 
-// member is a live node in a swarm.
-type member struct {
+// participant is a live node in a swarm.
+type participant struct {
 	peer wire.Peer
 	hash uint64
 	sent sentPeers
@@ -48,13 +48,13 @@ func (sw *swarm) announce(a announcement) (reply wire.AnnounceReply, ok bool, er
 	reply = sw.server.newReply()
 	name := a.peer.Node
 	if a.leaves {
-		if _, joined := sw.members[name]; joined {
-			sw.removeMember(name)
+		if _, joined := sw.participants[name]; joined {
+			sw.removeParticipant(name)
 			sw.table.Remove(name)
 		}
 		return reply, true, nil
 	}
-	m, err := sw.join(a, now)
+	p, err := sw.join(a, now)
 	if err != nil {
 		return reply, true, err
 	}
@@ -65,14 +65,14 @@ func (sw *swarm) announce(a announcement) (reply wire.AnnounceReply, ok bool, er
 	if sw.table.IsComplete(name) {
 		reply.Holders--
 	}
-	if m.peer.Complete {
+	if p.peer.Complete {
 		reply.IntervalMS = sw.server.cfg.Lease.IdleInterval.Milliseconds()
 	}
-	reply.Peers = sw.changedPeers(m, a.isNew, now)
+	reply.Peers = sw.changedPeers(p, a.isNew, now)
 	return reply, true, nil
 }
 
-// leasePieces leases pieces to a member. If it gets fewer than it wants, retryMS says when to ask again.
+// leasePieces leases pieces to a participant. If it gets fewer than it wants, retryMS says when to ask again.
 func (sw *swarm) leasePieces(name string, want lease.Want, now time.Time) (leases []wire.Lease, retryMS int64) {
 	wanted := want.Mirror + want.Imports
 	if wanted == 0 {
@@ -80,7 +80,7 @@ func (sw *swarm) leasePieces(name string, want lease.Want, now time.Time) (lease
 	}
 	leases, retry := sw.table.LeasePieces(name, want, now)
 	for i := range leases {
-		if holder := sw.members[leases[i].From]; holder != nil {
+		if holder := sw.participants[leases[i].From]; holder != nil {
 			leases[i].Addr = holder.peer.Addr
 		}
 	}
@@ -90,26 +90,26 @@ func (sw *swarm) leasePieces(name string, want lease.Want, now time.Time) (lease
 	return leases, retryMS
 }
 
-// join adds the node to the members, or updates what is known about it.
-func (sw *swarm) join(a announcement, now time.Time) (*member, error) {
-	m := sw.members[a.peer.Node]
-	if m == nil {
-		if len(sw.members) >= sw.server.cfg.MaxNodes {
+// join adds the node to the participants, or updates what is known about it.
+func (sw *swarm) join(a announcement, now time.Time) (*participant, error) {
+	p := sw.participants[a.peer.Node]
+	if p == nil {
+		if len(sw.participants) >= sw.server.cfg.MaxNodes {
 			return nil, refuse(http.StatusServiceUnavailable,
-				"swarm has %d nodes, the tracker's limit: raise it, or fetch from the registry", len(sw.members))
+				"swarm has %d nodes, the tracker's limit: raise it, or fetch from the registry", len(sw.participants))
 		}
 		if err := sw.server.budget.reserve(a.peer.Node, nodeCost(sw.pieces)); err != nil {
 			return nil, err
 		}
-		m = &member{hash: stringHash(sw.server.secret + a.peer.Node)}
-		sw.members[a.peer.Node] = m
+		p = &participant{hash: stringHash(sw.server.secret + a.peer.Node)}
+		sw.participants[a.peer.Node] = p
 		sw.version++
-	} else if m.peer.Addr != a.peer.Addr || m.peer.Zone != a.peer.Zone || m.peer.Rack != a.peer.Rack {
+	} else if p.peer.Addr != a.peer.Addr || p.peer.Zone != a.peer.Zone || p.peer.Rack != a.peer.Rack {
 		sw.version++
 	}
-	m.peer = a.peer
+	p.peer = a.peer
 	sw.updateLeaseStart(a, now)
-	return m, nil
+	return p, nil
 }
 
 // updateLeaseStart delays the swarm's first leases if the node joins with pieces or leases: an earlier tracker gave them,
@@ -140,7 +140,7 @@ func (sw *swarm) expire(before time.Time) bool {
 // endIfEmpty ends the swarm if it has been empty since `before`. It reports whether the swarm has ended. The caller holds
 // the lock.
 func (sw *swarm) endIfEmpty(before time.Time) bool {
-	if !sw.ended && len(sw.members) == 0 && !sw.lastAnnounce.After(before) {
+	if !sw.ended && len(sw.participants) == 0 && !sw.lastAnnounce.After(before) {
 		sw.ended = true
 	}
 	return sw.ended
@@ -149,15 +149,15 @@ func (sw *swarm) endIfEmpty(before time.Time) bool {
 // removeLost removes nodes that no longer announce themselves.
 func (sw *swarm) removeLost(now time.Time) {
 	for _, name := range sw.table.Expire(now) {
-		sw.removeMember(name)
+		sw.removeParticipant(name)
 		sw.server.metrics.lostNodes.Inc()
 		sw.server.log.Info("node lost", keyPeer, name, keyDigest, sw.id.key.Digest)
 	}
 }
 
-func (sw *swarm) removeMember(name string) {
-	if _, joined := sw.members[name]; joined {
-		delete(sw.members, name)
+func (sw *swarm) removeParticipant(name string) {
+	if _, joined := sw.participants[name]; joined {
+		delete(sw.participants, name)
 		sw.server.budget.release(name, nodeCost(sw.pieces))
 		sw.version++
 	}

@@ -43,7 +43,7 @@ func (s *Server) findSwarm(id swarmID, node string, leaves bool) (*swarm, error)
 		creator:      node,
 		created:      now,
 		table:        lease.New(pieces, s.cfg.Lease, s.grace.leaseStart(now, false)),
-		members:      map[string]*member{},
+		participants: map[string]*participant{},
 		lastAnnounce: now,
 		joinedEarly:  map[string]struct{}{},
 	}
@@ -61,7 +61,7 @@ func (s *Server) evictEmptySwarm() bool {
 	var oldestSince time.Time
 	for _, sw := range s.swarms {
 		sw.mu.Lock()
-		since, isEmpty := sw.lastAnnounce, len(sw.members) == 0
+		since, isEmpty := sw.lastAnnounce, len(sw.participants) == 0
 		sw.mu.Unlock()
 		if isEmpty && (oldest == nil || since.Before(oldestSince)) {
 			oldest, oldestSince = sw, since

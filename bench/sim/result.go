@@ -57,7 +57,7 @@ type result struct {
 
 // leases contains the counts of all swarms together.
 type leases struct {
-	Granted  int `json:"granted"`
+	First    int `json:"granted"`
 	Imports  int `json:"imports"`
 	Repeated int `json:"seconds"`
 	Rescues  int `json:"rescues"`
@@ -143,7 +143,7 @@ func (sim *simulation) result(wholeLayers int) (result, error) {
 	}
 	swarms, err := sim.tracker.swarms()
 	for _, s := range swarms {
-		r.Leases.Granted += s.Granted
+		r.Leases.First += s.First
 		r.Leases.Imports += s.Imports
 		r.Leases.Repeated += s.Repeated
 		r.Leases.Rescues += s.Rescues

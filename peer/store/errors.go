@@ -35,7 +35,7 @@ type CorruptError struct {
 // Error implements error.
 func (e *CorruptError) Error() string {
 	if e.Key.Root.IsZero() {
-		return fmt.Sprintf("blob %s: what was fetched has the digest %s; fetch it again from another source", e.Key.Digest, e.Actual)
+		return fmt.Sprintf("blob %s: what was fetched has the digest %s; fetch it again from another peer or mirror", e.Key.Digest, e.Actual)
 	}
 	return fmt.Sprintf("blob %s: the pieces root %s that its manifest gives is that of %s: the manifest is wrong; pack the model again",
 		e.Key.Digest, e.Key.Root, e.Actual)

@@ -12,14 +12,14 @@ import (
 	"time"
 )
 
-// Source measures how much the Pods stall. The Governor calls it once in each interval, from one goroutine.
-type Source interface {
+// Meter measures how much the Pods stall. The Governor calls it once in each interval, from one goroutine.
+type Meter interface {
 	// Stalls returns the stalls since the last call, which was elapsed ago. The error is ErrNoPressure if there is
 	// nothing to measure.
 	Stalls(elapsed time.Duration) (Stalls, error)
 }
 
-// ErrNoPressure means that a Source finds nothing to measure.
+// ErrNoPressure means that a Meter finds nothing to measure.
 var ErrNoPressure = errors.New("no pressure to read")
 
 // podCgroups are the possible places of the Pods' cgroup: for the kubelet's systemd driver and its cgroupfs driver, on
@@ -38,7 +38,7 @@ const (
 	maxWalk = 8192
 )
 
-// cgroups is a Source. It reads the pressure files of all cgroups except for those that contain this process.
+// cgroups is a Meter. It reads the pressure files of all cgroups except for those that contain this process.
 type cgroups struct {
 	roots []string
 	pid   int
@@ -55,7 +55,7 @@ type cgroupReader struct {
 	buf    [256]byte // a pressure file has about 130 bytes
 }
 
-// newCgroups returns a Source for the cgroups in pods, which need not exist, and for those in named, which must.
+// newCgroups returns a Meter for the cgroups in pods, which need not exist, and for those in named, which must.
 func newCgroups(pods, named []string) (*cgroups, error) {
 	for _, dir := range named {
 		if _, err := os.Stat(filepath.Join(dir, CPU.String()+".pressure")); err != nil {
@@ -68,7 +68,7 @@ func newCgroups(pods, named []string) (*cgroups, error) {
 	}, nil
 }
 
-// Stalls implements Source. For each resource, it returns the stalls of the cgroup that stalls most.
+// Stalls implements Meter. For each resource, it returns the stalls of the cgroup that stalls most.
 func (c *cgroups) Stalls(elapsed time.Duration) (worst Stalls, err error) {
 	if c.sinceScan += elapsed; c.sinceScan >= scanInterval {
 		c.sinceScan = 0

@@ -55,8 +55,8 @@ type Config struct {
 	// LowerPriority gives the threads of this process a lower priority for CPU and disk while it works. It is for a
 	// process that does nothing but transfers.
 	LowerPriority bool
-	// Source replaces all other sources of stalls. It is for tests.
-	Source Source
+	// Meter replaces the real measurements. It is for tests.
+	Meter Meter
 	// Interval is the time between two samples. 0 means DefaultInterval.
 	Interval time.Duration
 	// Targets are the shares of time that Pods may stall because of transfers. A 0 means the value in DefaultTargets.
@@ -98,7 +98,7 @@ func New(cfg Config) (*Governor, error) {
 		g.limiters[d] = rate.NewLimiter(rate.Limit(g.max[d]), Burst)
 	}
 	g.last = Pressure{Disabled: cfg.Disable, Limits: g.max.limits()}
-	if cfg.Source == nil && !cfg.Disable {
+	if cfg.Meter == nil && !cfg.Disable {
 		if g.cgroups, err = newCgroups(podCgroups, cfg.YieldTo); err != nil {
 			return nil, err
 		}
@@ -240,8 +240,8 @@ func (g *Governor) Hurry() {
 // readStalls returns the stalls of the Pods. If there are none, it returns those of the probe. witness says which of
 // them it is.
 func (g *Governor) readStalls(elapsed time.Duration) (stalls Stalls, witness string, err error) {
-	if g.cfg.Source != nil {
-		stalls, err = g.cfg.Source.Stalls(elapsed)
+	if g.cfg.Meter != nil {
+		stalls, err = g.cfg.Meter.Stalls(elapsed)
 		return stalls, witnessPods, err
 	}
 	stalls, err = g.cgroups.Stalls(elapsed)

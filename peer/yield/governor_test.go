@@ -16,7 +16,7 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// fakePods is a Source with stalls that the test sets.
+// fakePods is a Meter with stalls that the test sets.
 type fakePods struct {
 	mu     sync.Mutex
 	stalls Stalls
@@ -59,7 +59,7 @@ func runGovernor(t *testing.T, cfg Config) (*Governor, context.CancelFunc) {
 func TestGovernor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pods := &fakePods{}
-		g, stop := runGovernor(t, Config{Source: pods, MaxUpload: 10 * mib})
+		g, stop := runGovernor(t, Config{Meter: pods, MaxUpload: 10 * mib})
 		time.Sleep(5*time.Second + DefaultInterval/2) // from now on, the test acts between two samples
 		if p := g.Pressure(); p.Slowed || p.Reason() != "" || p.String() != "not slowed" {
 			t.Errorf("without stalls: %+v", p)
@@ -96,7 +96,7 @@ func TestAwaited(t *testing.T) {
 		pods := &fakePods{}
 		var awaited atomic.Bool
 		awaited.Store(true)
-		g, stop := runGovernor(t, Config{Source: pods, MaxUpload: 10 * mib, Awaited: awaited.Load})
+		g, stop := runGovernor(t, Config{Meter: pods, MaxUpload: 10 * mib, Awaited: awaited.Load})
 		defer stop()
 		time.Sleep(5*time.Second + DefaultInterval/2)
 		pods.set(Stalls{CPU: 0.4}, nil)
@@ -120,10 +120,10 @@ func TestAwaited(t *testing.T) {
 	})
 }
 
-// sourceFunc is a Source that is a function.
-type sourceFunc func() Stalls
+// meterFunc is a Meter that is a function.
+type meterFunc func() Stalls
 
-func (f sourceFunc) Stalls(time.Duration) (Stalls, error) { return f(), nil }
+func (f meterFunc) Stalls(time.Duration) (Stalls, error) { return f(), nil }
 
 // TestReasonIsSteady: the reason does not change with each sample, measurement and pulled image, because each change is
 // written to the cluster's API server.
@@ -139,7 +139,7 @@ func TestReasonIsSteady(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var limit atomic.Pointer[rate.Limiter]
 				var awaited atomic.Bool
-				g, stop := runGovernor(t, Config{Awaited: awaited.Load, Source: sourceFunc(func() (s Stalls) {
+				g, stop := runGovernor(t, Config{Awaited: awaited.Load, Meter: meterFunc(func() (s Stalls) {
 					if l := limit.Load(); l != nil {
 						s[CPU] = c.stalls(l.Limit())
 					}
@@ -168,7 +168,7 @@ func TestDisabled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pods := &fakePods{}
 		pods.set(Stalls{CPU: 1}, nil)
-		g, stop := runGovernor(t, Config{Source: pods, Disable: true, MaxDownload: 3 * mib})
+		g, stop := runGovernor(t, Config{Meter: pods, Disable: true, MaxDownload: 3 * mib})
 		time.Sleep(time.Minute)
 		if l := g.Download().Limit(); l != 3*mib {
 			t.Errorf("limit %v", l)

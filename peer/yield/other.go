@@ -20,7 +20,7 @@ func (*cpuProbe) Run(context.Context) error {
 	return errors.New("CPU probe: only Linux reports how long a thread waited for a CPU")
 }
 
-// Stalls implements Source.
+// Stalls implements Meter.
 func (*cpuProbe) Stalls(time.Duration) (Stalls, error) { return Stalls{}, ErrNoPressure }
 
 func (*cpuProbe) thread() int { return 0 }

@@ -21,7 +21,7 @@ const (
 	probeIdle = time.Second
 )
 
-// cpuProbe is a Source for a node without Pods. It measures how long a thread with normal priority waits for a CPU when
+// cpuProbe is a Meter for a node without Pods. It measures how long a thread with normal priority waits for a CPU when
 // it wakes up. It reads the wait from the kernel (proc_pid_schedstat(5)). It does not measure how much longer than
 // planned a sleep takes. That would include time in the queue of the Go scheduler, which no Pod would wait for.
 type cpuProbe struct {
@@ -91,7 +91,7 @@ func (p *cpuProbe) measure(ctx context.Context) error {
 	return nil
 }
 
-// Stalls implements Source. The first call starts the measurement.
+// Stalls implements Meter. The first call starts the measurement.
 func (p *cpuProbe) Stalls(time.Duration) (s Stalls, err error) {
 	if p.failed.Load() {
 		return s, ErrNoPressure

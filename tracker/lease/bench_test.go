@@ -18,11 +18,11 @@ func BenchmarkAnnounce(b *testing.B) {
 			var have []bitmap.Bitmap
 			var open [][]int
 			var now time.Time
-			granted := 0
+			leased := 0
 			for i := 0; b.Loop(); i++ {
 				if table == nil || table.counts.Held == pieces {
 					table = New(pieces, Config{}, time.Time{})
-					have, open, granted = make([]bitmap.Bitmap, nodes), make([][]int, nodes), 0
+					have, open, leased = make([]bitmap.Bitmap, nodes), make([][]int, nodes), 0
 					for n := range have {
 						have[n] = bitmap.New(pieces)
 					}
@@ -31,7 +31,7 @@ func BenchmarkAnnounce(b *testing.B) {
 				for _, p := range open[n] {
 					have[n].Set(p)
 				}
-				for p := max(0, granted-2*nodes); p < granted-nodes; p += 10 { // pieces from peers
+				for p := max(0, leased-2*nodes); p < leased-nodes; p += 10 { // pieces from peers
 					have[n].Set(p)
 				}
 				now = now.Add(500 * time.Microsecond)
@@ -39,7 +39,7 @@ func BenchmarkAnnounce(b *testing.B) {
 				table.Expire(now)
 				table.Update(name, Report{Have: have[n]}, now)
 				open[n] = piecesOf(table.LeasePieces(name, Want{Mirror: 1}, now))
-				granted += len(open[n])
+				leased += len(open[n])
 			}
 		})
 	}

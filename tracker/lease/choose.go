@@ -188,7 +188,7 @@ func (z *zone) recordLease(n *node, p int, k kind, holder *node, now time.Time) 
 	case holder != nil:
 		counts.Imports++
 	default:
-		counts.Granted++
+		counts.First++
 	}
 	n.aheadSince, n.tooLateSince = time.Time{}, time.Time{}
 	n.share++

@@ -45,7 +45,7 @@ type fetched struct {
 // openLeases returns how many leases the node has open, either from other zones or from the mirror.
 func (n *node) openLeases(imports bool) (count int) {
 	for _, l := range n.open {
-		if (l.source != nil) == imports {
+		if (l.holder != nil) == imports {
 			count++
 		}
 	}
@@ -67,7 +67,7 @@ type lease struct {
 	node     *node
 	piece    int
 	kind     kind
-	source   *node         // sends the piece: a node in another zone; nil means the mirror
+	holder   *node         // sends the piece: a node in another zone; nil means the mirror
 	number   uint64        // counts all leases of the Table
 	given    time.Time     // an adopted lease: when the node first reported it
 	reported time.Time     // when the node last reported the lease as open

@@ -132,5 +132,5 @@ func (z *zone) needs(n *node, l *lease) bool {
 	if z.holders[l.piece] > 0 || n.open[l.piece] != nil {
 		return false
 	}
-	return l.node.zone == z || l.source == nil && z.leases[l.piece] == 0
+	return l.node.zone == z || l.holder == nil && z.leases[l.piece] == 0
 }

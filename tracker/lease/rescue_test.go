@@ -89,7 +89,7 @@ func TestSlowLeasesAreRepeatedAtTheEnd(t *testing.T) {
 	a.wants(1) // the oldest lease is only half a second old
 	s.pass(time.Second, slow, a)
 	a.wants(2, 0) // the oldest lease; of 8 pieces, one may be repeated early
-	if st := s.table.Counts(); st.Repeated != 1 || st.Granted != 8 {
+	if st := s.table.Counts(); st.Repeated != 1 || st.First != 8 {
 		t.Fatalf("stats %+v", st)
 	}
 	s.pass(time.Second, slow, a)
@@ -153,7 +153,7 @@ func TestNodeThatLiesAboutItsPieces(t *testing.T) {
 	b.has(1)
 	a.wants(1) // b has piece 1 now, and sends it to a
 	b.wants(1)
-	if st := s.table.Counts(); st.Rescues != 2 || st.Granted != 0 {
+	if st := s.table.Counts(); st.Rescues != 2 || st.First != 0 {
 		t.Fatalf("stats %+v", st)
 	}
 	// If a does not get the piece from b either, it is leased again.
@@ -188,7 +188,7 @@ func TestDoubtedNodes(t *testing.T) {
 	b.has(1, 3, 4)
 	b.doubts = nil
 	b.wants(1)
-	if st := s.table.Counts(); st.Granted != 1 || st.Rescues != 6 {
+	if st := s.table.Counts(); st.First != 1 || st.Rescues != 6 {
 		t.Fatalf("stats %+v", st)
 	}
 }

@@ -110,10 +110,10 @@ func check(t *testing.T, table *Table) {
 	t.Helper()
 	holders, leases := make([]int32, table.pieces), make([]int32, table.pieces)
 	serves := map[*node]int{}
-	members, complete, held := 0, 0, 0
+	nodes, complete, held := 0, 0, 0
 	for _, z := range table.zones {
 		checkZone(t, z)
-		members += z.nodes
+		nodes += z.nodes
 		complete += z.complete
 		for p := range table.pieces {
 			holders[p] += z.holders[p]
@@ -121,8 +121,8 @@ func check(t *testing.T, table *Table) {
 	}
 	for _, n := range table.nodes {
 		for p, l := range n.open {
-			if l.source != nil {
-				serves[l.source]++
+			if l.holder != nil {
+				serves[l.holder]++
 			} else if !l.lapsed {
 				leases[p]++
 			}
@@ -141,8 +141,8 @@ func check(t *testing.T, table *Table) {
 			held++
 		}
 	}
-	if members != len(table.nodes) || complete != table.complete || held != table.counts.Held {
-		t.Errorf("%d nodes, complete %d, held %d; counted as %d, %d, %d", members, complete, held, len(table.nodes), table.complete, table.counts.Held)
+	if nodes != len(table.nodes) || complete != table.complete || held != table.counts.Held {
+		t.Errorf("%d nodes, complete %d, held %d; counted as %d, %d, %d", nodes, complete, held, len(table.nodes), table.complete, table.counts.Held)
 	}
 }
 
@@ -150,12 +150,12 @@ func checkZone(t *testing.T, z *zone) {
 	t.Helper()
 	pieces := z.table.pieces
 	holders, leases := make([]int32, pieces), make([]int32, pieces)
-	var members, complete, open, active, shares int
+	var nodes, complete, open, active, shares int
 	for _, n := range z.table.nodes {
 		if n.zone != z {
 			continue
 		}
-		members++
+		nodes++
 		count := 0
 		for p := range pieces {
 			if n.have.has(p) {
@@ -193,8 +193,8 @@ func checkZone(t *testing.T, z *zone) {
 			t.Errorf("free piece %d is below the cursor %d", p, z.cursor)
 		}
 	}
-	if members == 0 || members != z.nodes || complete != z.complete || open != z.open.Len() || active != z.competing || shares != z.shares {
-		t.Errorf("nodes %d, complete %d, open %d, competing %d, shares %d; counted as %d, %d, %d, %d, %d", members, complete, open, active, shares,
+	if nodes == 0 || nodes != z.nodes || complete != z.complete || open != z.open.Len() || active != z.competing || shares != z.shares {
+		t.Errorf("nodes %d, complete %d, open %d, competing %d, shares %d; counted as %d, %d, %d, %d, %d", nodes, complete, open, active, shares,
 			z.nodes, z.complete, z.open.Len(), z.competing, z.shares)
 	}
 }

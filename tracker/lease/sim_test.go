@@ -410,7 +410,7 @@ func (w *world) checkLease(n *peer, given wire.Lease) {
 		if o.zone == asker.zone {
 			near++
 		}
-		if other.source == nil {
+		if other.holder == nil {
 			all++
 		}
 	}

@@ -51,16 +51,16 @@ func newZone(t *Table, name string) *zone {
 	return z
 }
 
-// openLease gives n a lease of piece p. source is a node in another zone, or nil for the mirror.
-func (z *zone) openLease(n *node, p int, k kind, source *node, now time.Time) {
+// openLease gives n a lease of piece p. holder is a node in another zone, or nil for the mirror.
+func (z *zone) openLease(n *node, p int, k kind, holder *node, now time.Time) {
 	t := z.table
 	t.leaseCount++
-	l := &lease{node: n, piece: p, kind: k, source: source, number: t.leaseCount, given: now, reported: now}
+	l := &lease{node: n, piece: p, kind: k, holder: holder, number: t.leaseCount, given: now, reported: now}
 	l.elem = z.open.PushBack(l)
 	n.open[p] = l
-	if source != nil {
-		source.exports++
-		source.lastExport = l.number
+	if holder != nil {
+		holder.exports++
+		holder.lastExport = l.number
 	}
 	z.countLease(l, 1)
 }
@@ -69,7 +69,7 @@ func (z *zone) openLease(n *node, p int, k kind, source *node, now time.Time) {
 // lapsed. A lease from the mirror reserves the piece in all zones, an import only in its own zone.
 func (z *zone) countLease(l *lease, by int32) {
 	z.leases[l.piece] += by
-	if l.source == nil {
+	if l.holder == nil {
 		z.mirrorLeases += int(by)
 		z.table.mirrorLeases[l.piece] += by
 	} else {
@@ -92,8 +92,8 @@ func (z *zone) updateFree(p int) {
 func (z *zone) closeLease(l *lease) {
 	z.open.Remove(l.elem)
 	delete(l.node.open, l.piece)
-	if l.source != nil {
-		l.source.exports--
+	if l.holder != nil {
+		l.holder.exports--
 	}
 	if !l.lapsed {
 		z.countLease(l, -1)
@@ -109,7 +109,7 @@ func (z *zone) completeLease(l *lease, now time.Time) {
 	z.closeLease(l)
 	until := now.Add(z.table.cfg.patience(took))
 	n.unspread = append(n.unspread, fetched{l.piece, z.incompleteOthers(n), until})
-	z.completions = append(z.completions, completion{l.piece, l.number, now, l.source != nil})
+	z.completions = append(z.completions, completion{l.piece, l.number, now, l.holder != nil})
 	if l.kind == rescue {
 		z.rescues[l.piece] = until // other nodes that lack the piece can get it from n now
 	}
@@ -118,7 +118,7 @@ func (z *zone) completeLease(l *lease, now time.Time) {
 // measure records how long a fetch took, for the zone and for the node.
 func (z *zone) measure(l *lease, took time.Duration) {
 	z.times.add(took)
-	if l.source == nil {
+	if l.holder == nil {
 		z.table.mirrorTimes.add(took)
 	} else {
 		z.importTimes.add(took)
@@ -179,7 +179,7 @@ func (z *zone) lapseOvertaken(now time.Time) {
 	z.completions = slices.Delete(z.completions, 0, old)
 	for e := z.open.Front(); e != nil; e = e.Next() {
 		l := e.Value.(*lease)
-		if !l.lapsed && l.source == nil && z.frontier.overtakes(l.piece, l.number) {
+		if !l.lapsed && l.holder == nil && z.frontier.overtakes(l.piece, l.number) {
 			l.lapsed = true
 			z.countLease(l, -1)
 			z.table.counts.Lapsed++
@@ -189,7 +189,7 @@ func (z *zone) lapseOvertaken(now time.Time) {
 
 // usualTime returns the median time of leases like l: from the mirror, or from other zones.
 func (z *zone) usualTime(l *lease) time.Duration {
-	if l.source == nil {
+	if l.holder == nil {
 		return z.table.mirrorTimes.get()
 	}
 	return z.importTimes.get()

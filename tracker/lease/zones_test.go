@@ -39,7 +39,7 @@ func TestEachPieceEntersAZoneOnce(t *testing.T) {
 	b2.doubts = []string{"a1", "a2"}
 	b2.open = nil
 	s.pass(1500*time.Millisecond, a1, a2, b1, b2, c)
-	if st := s.table.Counts(); st.Dropped != 1 || st.Imports != 6 || st.Granted != 3 {
+	if st := s.table.Counts(); st.Dropped != 1 || st.Imports != 6 || st.First != 3 {
 		t.Fatalf("%+v", st)
 	}
 	imports(b2, 1, []int{1}, "c")

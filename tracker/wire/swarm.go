@@ -102,7 +102,7 @@ type SwarmCounts struct {
 	Nodes    int `json:"nodes"`    // live nodes
 	Complete int `json:"complete"` // live nodes that have all pieces
 
-	Granted  int `json:"granted"` // leases of pieces that no node had
+	First    int `json:"granted"` // leases of pieces that no node had
 	Imports  int `json:"imports"` // leases of pieces that only other zones had
 	Repeated int `json:"seconds"` // second leases, which other nodes get for the piece of a slow node; not a time
 	Rescues  int `json:"rescues"` // leases of pieces whose holders do not send them
