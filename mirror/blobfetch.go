@@ -214,8 +214,9 @@ func (b *blobFetch) nextLength() int64 {
 // rangeLength returns the planned length of a range in bytes. rate is that of one stream in bytes per second, and
 // longest the length of the longest range so far.
 //
-// At 100 MB/s, a round trip of 10 ms and one stream it is 100 MB, for a second. With several streams it is 10 MB.
-// With a round trip of 50 ms it is 40 MB then, because half of the range is left when the next one is requested.
+// A range lasts one second with one stream, and 100 ms with several. It always lasts at least eight round trips,
+// because the next range is requested four round trips early. Example: several streams of 100 MB/s get ranges of 10 MB
+// if a round trip takes 10 ms, and of 40 MB if it takes 50 ms.
 func rangeLength(rate float64, streams int, roundTrip time.Duration, longest int64) int64 {
 	takes := rangeTime
 	if streams > 1 {

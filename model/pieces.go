@@ -78,8 +78,8 @@ func NumPieces(size int64) int { return countPieces(size, PieceLength(size)) }
 
 func countPieces(size, length int64) int { return int((size + length - 1) / length) }
 
-// zeroTree returns the root of a tree of n absent leaves. n is a power of two. BEP 52 gives an
-// absent leaf the hash of 32 zero bytes, not the hash of a block of zeros.
+// zeroTree returns the root of a tree of n absent leaves. n is a power of two. In BEP 52, an absent leaf is simply 32
+// zero bytes. Nothing is hashed to produce it.
 func zeroTree(n int64) Hash {
 	var h Hash
 	for ; n > 1; n /= 2 {
@@ -96,7 +96,7 @@ func joinHashes(a, b Hash) Hash {
 }
 
 // foldTree returns the root of a tree whose lowest level has `width` hashes, a power of two.
-// `nodes` has the first of them, and all others are `pad`. foldTree overwrites `nodes`.
+// That level starts with the hashes in `nodes`, and the rest is filled with `pad`. foldTree overwrites `nodes`.
 func foldTree(nodes []Hash, width int64, pad Hash) Hash {
 	if len(nodes) == 0 {
 		for ; width > 1; width /= 2 {

@@ -108,7 +108,7 @@ func runController(ctx context.Context, f *controllerFlags) error {
 	case !f.hub && f.tracker == "":
 		return errors.New("there is nothing to run: give --tracker for a member, or remove --hub=false")
 	case f.hub && f.dir == "":
-		return errors.New("--dir is needed: the hub stores there from where an interrupted packing continues")
+		return errors.New("--dir is needed: the hub saves its progress there, so that it can resume packing after an interruption")
 	case f.packer.packer == "job" && f.Listen == "":
 		return errors.New("--packer=job needs --listen, because packing Jobs report there")
 	}

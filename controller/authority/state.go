@@ -14,7 +14,7 @@ import (
 type state struct {
 	signer *certs.Authority // signs every certificate
 	next   *certs.Authority // signs next, when every component trusts it; may be nil
-	old    []byte           // certificate of the previous signer, in PEM, until its last certificate has expired; may be nil
+	old    []byte           // the previous signer's certificate in PEM, kept until all that it signed has expired; may be nil
 	since  time.Time        // when next or old was set
 }
 

@@ -150,8 +150,8 @@ func registriesWithImage(o observed) []int {
 	return indexes
 }
 
-// rotate returns list, beginning with another element after each failed try: the first one may be the cause. For example,
-// rotate({0, 1, 2}, 1) is {1, 2, 0}.
+// rotate rotates list by one place for each failed try, so that a broken registry is not always tried first. For
+// example, rotate({0, 1, 2}, 1) is {1, 2, 0}.
 func rotate(list []int, tries int) []int {
 	if len(list) == 0 {
 		return nil

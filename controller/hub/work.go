@@ -15,9 +15,9 @@ import (
 // Names of operations. The operation that copies the image to a registry has the name of the reference there.
 const packOperation, deleteOperation = "pack", "delete"
 
-// startWork starts the operations in todo, and cancels all others of md. resultUnsaved is the result of recordResults:
-// the packing is kept until the status has its result. Otherwise the model would be packed again if the status could
-// not be written, or if the next reconciliation still sees the old status.
+// startWork starts the operations in todo, and cancels all others of md. resultUnsaved means that packing has finished,
+// but the stored status does not show it yet. The finished operation is then kept. Otherwise the model would be packed
+// again if the status could not be written, or if the next reconciliation still sees the old status.
 func (h *reconciler) startWork(ctx context.Context, md *v1alpha1.ModelDistribution, o observed, todo actions, resultUnsaved bool) error {
 	h.packs.cancelUnwanted(md.UID, func(string) bool { return todo.pack >= 0 || resultUnsaved })
 	h.copies.cancelUnwanted(md.UID, func(name string) bool { return todo.wantsCopyOperation(name, o.locations) })

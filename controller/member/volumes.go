@@ -34,7 +34,7 @@ type volumes struct {
 type volumePlan struct {
 	create []client.Object
 	delete []client.Object
-	// rebind are PVs that name a deleted PVC, with the UID of the new PVC of the same name.
+	// rebind lists the PVs whose PVC was deleted and recreated. The value is the UID of the new PVC.
 	rebind map[*corev1.PersistentVolume]types.UID
 	// problems are messages about what a person has to correct.
 	problems []string

@@ -90,7 +90,7 @@ func canContinue(job *batchv1.Job, reported jobReport) bool {
 var errJobDeleted = errors.New("the Job that packs the model was deleted")
 
 // jobOutcome returns the result of a packing, or the error with which it has failed. ended is false while the Job is
-// packing. What the Pod reported counts before the state of the Job, which changes later.
+// packing. The Pod's report takes precedence, because the Job's status lags behind it.
 func jobOutcome(job *batchv1.Job, reported jobReport) (result Result, ended bool, err error) {
 	switch {
 	case reported.Digest != "":

@@ -284,8 +284,8 @@ func setDigests(layers []SurveyLayer, reusable [][]model.Layer) {
 	}
 }
 
-// layersToLookUp returns the indexes of the layers that the surveyor looks up in a registry by their digest. These are
-// the layers whose digest is known, and of which it is not known yet whether the registry has them.
+// layersToLookUp returns the indexes of the layers that the surveyor looks up in a registry by their digest. These
+// layers have a known digest, but have not been found in this registry yet.
 //
 // If the files are packed into the registry, it returns none. Packing learns the digest of a layer only while it sends
 // the layer, so it sends the layer even if the registry has it.

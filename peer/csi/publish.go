@@ -60,8 +60,8 @@ func (d *Driver) startCall(ctx context.Context, target string) (_ context.Contex
 	}, nil
 }
 
-// interrupted returns the answer to a call that has ended early. With its codes, the kubelet knows that the volume may
-// still be mounted, and unpublishes it when the Pod is deleted.
+// interrupted returns the answer to a call that has ended early. The status code tells the kubelet that the volume may
+// still be mounted. So the kubelet unpublishes it when the Pod is deleted.
 func interrupted(ctx context.Context) error {
 	if errors.Is(context.Cause(ctx), errReplaced) {
 		return status.Error(codes.Aborted, errReplaced.Error())
