@@ -41,6 +41,10 @@ import (
 	"github.com/shoal-project/shoal/tracker/client"
 )
 
+// leaderLease is the name of the Lease that the active controller holds, with or without the hub. Do not rename it: during
+// an upgrade, an old and a new controller could then be active at the same time.
+const leaderLease = "shoal-hub"
+
 type controllerFlags struct {
 	daemon.Daemon
 	hub             bool
@@ -181,7 +185,7 @@ func (f *controllerFlags) newManager(config *rest.Config) (ctrl.Manager, error) 
 	maps.Copy(cached.ByObject, member.CacheObjects(f.namespace))
 	return ctrl.NewManager(config, ctrl.Options{
 		Scheme: scheme, Cache: cached, Metrics: server.Options{BindAddress: "0"}, // ServeAdmin serves its metrics
-		LeaderElection: f.leaderElect, LeaderElectionID: "shoal-controller", LeaderElectionNamespace: f.namespace, LeaderElectionReleaseOnCancel: true,
+		LeaderElection: f.leaderElect, LeaderElectionID: leaderLease, LeaderElectionNamespace: f.namespace, LeaderElectionReleaseOnCancel: true,
 	})
 }
 
