@@ -32,8 +32,8 @@ type Key struct {
 // LayerKey returns the key of a layer of a model image.
 func LayerKey(l model.Layer) Key { return Key{Digest: l.Digest, Root: l.Root, Layout: hashLayout(l)} }
 
-// String returns "<sha256>-<root>", which is also the name of the blob's swarm, or "<sha256>-raw".
-// Both are in hexadecimal.
+// String returns "<sha256>-<root>" or "<sha256>-raw", with the hashes in hexadecimal. The name of the blob's folder
+// begins with it.
 func (k Key) String() string {
 	if k.Root.IsZero() {
 		return k.Digest.Encoded() + "-raw"

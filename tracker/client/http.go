@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/stream"
+	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 // request is one HTTP request to the tracker.
@@ -103,16 +104,14 @@ func (c *Client) send(ctx context.Context, req request) ([]byte, error) {
 	return body, nil
 }
 
-// readError converts the answer {"error": "..."} to an *Error. A proxy between client and tracker can answer with any
-// other text, which becomes the message.
+// readError converts a wire.ErrorReply to an *Error. A proxy between client and tracker can answer with any other text,
+// which becomes the message.
 func readError(resp *http.Response) error {
 	text, err := io.ReadAll(io.LimitReader(resp.Body, 4096))
 	if err != nil {
 		return err
 	}
-	var doc struct {
-		Error string `json:"error"`
-	}
+	var doc wire.ErrorReply
 	if json.Unmarshal(text, &doc) != nil || doc.Error == "" {
 		doc.Error = strings.TrimSpace(string(text))
 	}

@@ -89,3 +89,8 @@ func ParseKey(s string) (Key, error) {
 	}
 	return Key{Digest: d, Root: h}, nil
 }
+
+// ErrorReply is the answer to a request that the tracker refuses.
+type ErrorReply struct {
+	Error string `json:"error"`
+}
