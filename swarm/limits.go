@@ -9,7 +9,8 @@ const (
 	// from other zones. A node that fetches three layers at once has three swarms, so it leases up to three times as many.
 	// With two leases in a swarm, the node still fetches one piece while it asks for the next lease.
 	//
-	// The tracker has higher limits for each swarm: wire.MaxWant for a request, and lease.Config.LeaseCap for a node.
+	// The tracker has higher limits for each swarm: wire.MaxWant for a request, and maxOpenLeases in tracker/lease for a
+	// node.
 	MaxLeases = 2
 	// MinRetry is the shortest time between two announces, even if the tracker asks for a shorter one.
 	MinRetry = 10 * time.Millisecond

@@ -18,8 +18,8 @@ import (
 const (
 	// Unlimited is the limit in bytes per second that means no limit. The package comment says why it is not rate.Inf.
 	Unlimited = 1 << 40
-	// DefaultFloor is 1 MiB/s. A slower transfer takes less than 1 % of a CPU, and is not slowed down.
-	DefaultFloor = 1 << 20
+	// floorRate is the lowest limit: 1 MiB/s. A slower transfer takes less than 1 % of a CPU, and is not slowed down.
+	floorRate = 1 << 20
 	// DefaultInterval is a quarter of a second. A Pod with 200 requests per second has then served 50 until the first
 	// reaction. The counters have microseconds, which is exact enough for this interval.
 	DefaultInterval = 250 * time.Millisecond
@@ -42,9 +42,6 @@ func DefaultTargets() Stalls { return Stalls{CPU: 0.03, IO: 0.05, Memory: 0.02} 
 type Config struct {
 	// MaxDownload and MaxUpload are limits in bytes per second that always hold. 0 means no limit.
 	MaxDownload, MaxUpload int64
-	// Floor is the lowest limit in bytes per second. Fast transfers keep a share of their rate instead. 0 means
-	// DefaultFloor.
-	Floor int64
 	// Disable keeps the limits at MaxDownload and MaxUpload, however much the Pods stall.
 	Disable bool
 	// YieldTo are further cgroup directories (v2) whose stalls count, in addition to those of the Pods.
@@ -114,13 +111,10 @@ func New(cfg Config) (*Governor, error) {
 
 func (c Config) withDefaults() (Config, error) {
 	switch {
-	case c.MaxDownload < 0 || c.MaxUpload < 0 || c.Floor < 0:
+	case c.MaxDownload < 0 || c.MaxUpload < 0:
 		return c, errors.New("yield: a limit is negative; 0 means none")
 	case c.Interval < 0:
 		return c, errors.New("yield: the interval is negative")
-	}
-	if c.Floor == 0 {
-		c.Floor = DefaultFloor
 	}
 	if c.Interval == 0 {
 		c.Interval = DefaultInterval
@@ -175,7 +169,7 @@ func (g *Governor) takeSamples(ctx context.Context, chooser *priorityChooser) {
 	if g.cgroups != nil {
 		defer g.cgroups.Close()
 	}
-	r := newRegulator(g.cfg.Targets, g.max, float64(g.cfg.Floor))
+	r := newRegulator(g.cfg.Targets, g.max, floorRate)
 	defer g.apply(g.max) // otherwise a transfer that continues after Run would keep the last limit
 	ticker := time.NewTicker(g.cfg.Interval)
 	defer ticker.Stop()

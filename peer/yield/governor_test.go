@@ -72,7 +72,7 @@ func TestGovernor(t *testing.T) {
 		if !p.Slowed || p.Cause != CPU || p.Reason() != "Pods wait for the CPU" || !strings.HasPrefix(p.String(), "slowed to ") || !strings.HasSuffix(p.String(), " of the time on cpu") {
 			t.Errorf("%+v: %s", p, p)
 		}
-		if l := g.Download().Limit(); l >= 100*mib || l < DefaultFloor {
+		if l := g.Download().Limit(); l >= 100*mib || l < floorRate {
 			t.Errorf("the download is limited to %.0f bytes/s", l)
 		}
 		if l := g.Upload().Limit(); l > 10*mib {

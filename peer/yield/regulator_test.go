@@ -22,7 +22,7 @@ type machine struct {
 
 func newMachine(limit rates) *machine {
 	return &machine{
-		regulator: newRegulator(DefaultTargets(), limit, DefaultFloor),
+		regulator: newRegulator(DefaultTargets(), limit, floorRate),
 		demand:    500 * mib, free: 100 * mib, full: 500 * mib,
 	}
 }
@@ -162,7 +162,7 @@ func TestNeverBelowTheFloor(t *testing.T) {
 	m := newMachine(rates{Unlimited, 100 << 10, Unlimited})
 	m.free, m.full = 0, mib
 	m.run(time.Minute)
-	want := rates{DefaultFloor, 100 << 10, DefaultFloor}
+	want := rates{floorRate, 100 << 10, floorRate}
 	for d, limit := range m.limits {
 		if limit < want[d] {
 			t.Errorf("direction %d is limited to %.0f bytes/s, its floor is %.0f", d, limit, want[d])
@@ -182,7 +182,7 @@ func TestNeverAboveTheConfiguredLimit(t *testing.T) {
 
 // TestBackgroundIsSlowedMost: background work gets a lower limit than a download.
 func TestBackgroundIsSlowedMost(t *testing.T) {
-	c := newRegulator(DefaultTargets(), unlimited(), DefaultFloor)
+	c := newRegulator(DefaultTargets(), unlimited(), floorRate)
 	moved := rates{100 * mib, 100 * mib, 100 * mib}
 	for range 40 {
 		for d := range moved {

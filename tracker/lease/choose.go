@@ -27,7 +27,7 @@ func (w *Want) count(imports bool) *int {
 // it should ask again. The node gets, in this order:
 //
 //  1. Stuck pieces: peers claim to have them, but do not send them. One node at a time leases such a piece. Of the limits
-//     in Config, only LeaseCap applies, because the node can get the piece in no other way.
+//     in limits.go, only maxOpenLeases applies, because the node can get the piece in no other way.
 //  2. The lowest pieces that no node of its zone has or leases. If another zone is fetching a piece from the mirror, the
 //     node imports it later instead. Config limits how many of these pieces a node gets.
 //  3. Pieces that only doubted nodes have in its zone.
@@ -102,7 +102,7 @@ func isBetterHolder(a, b *node) bool {
 // choosePiece returns the next piece for n and the reason for the lease, or how long n has to wait. LeasePieces explains
 // the order.
 func (z *zone) choosePiece(n *node, want Want, now time.Time) (p int, k kind, wait time.Duration) {
-	if len(n.open) >= z.table.cfg.LeaseCap {
+	if len(n.open) >= maxOpenLeases {
 		return 0, 0, z.retryTime()
 	}
 	if p := z.findStuck(n, now); p >= 0 && *want.count(z.table.canImport(n, p)) > 0 {
@@ -180,7 +180,7 @@ func (z *zone) recordLease(n *node, p int, k kind, holder *node, now time.Time) 
 	switch {
 	case k == rescue:
 		counts.Rescues++
-		z.rescues[p] = now.Add(z.table.cfg.hangTime(z.times.get()))
+		z.rescues[p] = now.Add(hangTime(z.times.get()))
 		return
 	case k == repeat:
 		counts.Repeated++

@@ -4,10 +4,6 @@ import "time"
 
 // Config limits how many pieces a node may lease, and sets how often nodes report. The zero value means DefaultConfig.
 type Config struct {
-	// LeaseCap is how many pieces a node may lease at the same time. Normally, swarm.MaxLeases decides how many pieces a
-	// node leases, because a node asks for no more. wire.MaxWant limits a single request. LeaseCap also limits a node that
-	// has no peers yet, because nodes that join later must still find pieces to lease.
-	LeaseCap int
 	// A piece that a node has fetched is unspread while more than half of the other downloading nodes lack it. A node with
 	// MaxUnspread such pieces gets no further lease while the mirror is busy. With a higher limit, a node fetches more than its uplink can
 	// pass on, and all others wait for it. With a lower limit, the mirror is idle until the nodes have reported that a
@@ -18,44 +14,28 @@ type Config struct {
 	// from the mirror gets no further lease from there. Each additional fetch would delay all others, and nodes can pass a
 	// piece on only when it is complete.
 	BusyLeases int
-	// MaxAhead is how far above the average a node's number of leased pieces may be. The node with the largest share decides
-	// when the last node finishes. With 16 nodes and 128 pieces, 2 to 3 was fastest.
-	MaxAhead int
-	// MaxBehind excludes slow nodes from that average. A node counts only if it has at most this many pieces fewer than
-	// the leader.
-	MaxBehind int
 	// Interval is how often a node reports while it downloads. A node is lost after it missed three reports.
 	Interval time.Duration
 	// IdleInterval is how often a node that has all pieces reports.
 	IdleInterval time.Duration
-	// Patience is the shortest time after which something counts as stuck. See Config.patience.
-	Patience time.Duration
 }
 
 // DefaultConfig returns the limits that the tracker uses.
 func DefaultConfig() Config {
 	return Config{
-		LeaseCap:     16,
 		MaxUnspread:  6,
 		BusyLeases:   8,
-		MaxAhead:     3,
-		MaxBehind:    8,
 		Interval:     500 * time.Millisecond,
 		IdleInterval: 5 * time.Second,
-		Patience:     5 * time.Second,
 	}
 }
 
 func (c Config) withDefaults() Config {
 	d := DefaultConfig()
-	setDefault(&c.LeaseCap, d.LeaseCap)
 	setDefault(&c.MaxUnspread, d.MaxUnspread)
 	setDefault(&c.BusyLeases, d.BusyLeases)
-	setDefault(&c.MaxAhead, d.MaxAhead)
-	setDefault(&c.MaxBehind, d.MaxBehind)
 	setDefault(&c.Interval, d.Interval)
 	setDefault(&c.IdleInterval, d.IdleInterval)
-	setDefault(&c.Patience, d.Patience)
 	return c
 }
 
@@ -66,6 +46,11 @@ func setDefault[T int | time.Duration](v *T, def T) {
 }
 
 const (
+	// maxOpenLeases is how many pieces the tracker leases to one node at the same time. It only protects against nodes that
+	// ask for too much: a peer asks for at most swarm.MaxLeases.
+	maxOpenLeases = 16
+	// minPatience is the shortest time after which something counts as stuck.
+	minPatience = 5 * time.Second
 	// A node counts as slow if its fetches take more than slowFactor times as long as the median fetch.
 	slowFactor = 2
 	// minRepeatAge is the age below which no lease is given to a second node. Shorter delays are normal.
@@ -78,11 +63,11 @@ const (
 
 // patience returns the time after which something counts as stuck. `usual` is how long it usually takes. Example: a fetch
 // that usually takes 2 s is stuck after 5 s + 4*2 s = 13 s.
-func (c Config) patience(usual time.Duration) time.Duration { return c.Patience + 4*usual }
+func patience(usual time.Duration) time.Duration { return minPatience + 4*usual }
 
 // hangTime returns the age at which a lease counts as hanging. Example: if a fetch usually takes 2 s, this is after
 // 6*13 s = 78 s. The time is long because all leases wait when the mirror stalls, and must not all be given again.
-func (c Config) hangTime(usual time.Duration) time.Duration { return 6 * c.patience(usual) }
+func hangTime(usual time.Duration) time.Duration { return 6 * patience(usual) }
 
 // lostAfter returns how long a node may be silent. The node has certainly missed three reports when the fourth is due.
 func (c Config) lostAfter(complete bool) time.Duration {
@@ -106,15 +91,16 @@ func (c Config) maxUnspread(fetchTime time.Duration) int {
 	return max(c.MaxUnspread, int(c.Interval/fetchTime))
 }
 
-// maxAhead returns MaxAhead, or 3 % of an equal share if that is more. With many small pieces, a difference of three
-// means nothing. Example: 10,000 pieces and 10 nodes allow 30 pieces more than the average.
-func (c Config) maxAhead(pieces, nodes int) int {
-	return max(c.MaxAhead, pieces*3/(100*max(nodes, 1)))
+// maxAhead returns how many pieces more than the average a node may lease: 3, or 3 % of an equal share if that is more.
+// The node with the largest share decides when the last node finishes. With 16 nodes and 128 pieces, 2 to 3 was
+// fastest. Example: 10,000 pieces and 10 nodes allow 30 pieces more than the average.
+func maxAhead(pieces, nodes int) int {
+	return max(3, pieces*3/(100*max(nodes, 1)))
 }
 
-// maxBehind returns MaxBehind, or 3 % of all pieces if that is more. With many small pieces, nodes of equal speed differ
-// by dozens of pieces.
-func (c Config) maxBehind(pieces int) int { return max(c.MaxBehind, pieces*3/100) }
+// maxBehind excludes slow nodes from that average. It returns how many pieces a node may be behind the leader: 8, or 3
+// % of all pieces if that is more. With many small pieces, nodes of equal speed differ by dozens of pieces.
+func maxBehind(pieces int) int { return max(8, pieces*3/100) }
 
 // isAhead reports whether a node has leased at least maxAhead pieces more than the average of all competing nodes,
 // including itself. total is the sum of their shares. Example: three nodes have leased 10, 4 and 4 pieces. The average
@@ -150,11 +136,11 @@ func comesTooLate(slowness float64, unleased, fetching int) bool {
 // repeatAge returns the age at which a lease may be given to a second node. If the same zone has the lease, this is after
 // twice the usual time. Other zones wait until the lease hangs, because they can import the piece when it arrives.
 // Example: if a fetch usually takes 2 s, the times are 4 s and 78 s.
-func (c Config) repeatAge(usual time.Duration, sameZone bool) time.Duration {
+func repeatAge(usual time.Duration, sameZone bool) time.Duration {
 	if usual > 0 && sameZone {
 		return max(minRepeatAge, 2*usual)
 	}
-	return c.hangTime(usual)
+	return hangTime(usual)
 }
 
 // mayRepeat reports whether a piece may be leased to a further node. sinceLast is the time since the last lease of it.

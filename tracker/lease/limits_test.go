@@ -12,17 +12,17 @@ func TestLimits(t *testing.T) {
 		name      string
 		got, want any
 	}{
-		{"patience", c.patience(2 * time.Second), 13 * time.Second},
-		{"hang time", c.hangTime(2 * time.Second), 78 * time.Second},
+		{"patience", patience(2 * time.Second), 13 * time.Second},
+		{"hang time", hangTime(2 * time.Second), 78 * time.Second},
 		{"silence of a node that downloads", c.lostAfter(false), 2 * time.Second},
 		{"silence of a complete node", c.lostAfter(true), 20 * time.Second},
 		{"unspread pieces before the first fetch", c.maxUnspread(0), 6},
 		{"unspread pieces on a slow link", c.maxUnspread(time.Second), 6},
 		{"unspread pieces on a fast link", c.maxUnspread(50 * time.Millisecond), 10},
-		{"pieces ahead in a small swarm", c.maxAhead(128, 16), 3},
-		{"pieces ahead in a large swarm", c.maxAhead(10_000, 10), 30},
-		{"pieces behind in a small swarm", c.maxBehind(128), 8},
-		{"pieces behind in a large swarm", c.maxBehind(10_000), 300},
+		{"pieces ahead in a small swarm", maxAhead(128, 16), 3},
+		{"pieces ahead in a large swarm", maxAhead(10_000, 10), 30},
+		{"pieces behind in a small swarm", maxBehind(128), 8},
+		{"pieces behind in a large swarm", maxBehind(10_000), 300},
 		{"repeated pieces in a small swarm", maxRepeats(8), 1},
 		{"repeated pieces in a large swarm", maxRepeats(10_000), 100},
 	} {
@@ -94,7 +94,6 @@ func TestComesTooLate(t *testing.T) {
 }
 
 func TestRepeatAge(t *testing.T) {
-	c := DefaultConfig()
 	for _, tt := range []struct {
 		name     string
 		usual    time.Duration
@@ -106,7 +105,7 @@ func TestRepeatAge(t *testing.T) {
 		{"fast fetches", 100 * time.Millisecond, true, time.Second},
 		{"before the first fetch has ended", 0, true, 30 * time.Second},
 	} {
-		if got := c.repeatAge(tt.usual, tt.sameZone); got != tt.want {
+		if got := repeatAge(tt.usual, tt.sameZone); got != tt.want {
 			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)
 		}
 	}

@@ -18,7 +18,7 @@ func (z *zone) findStuck(n *node, now time.Time) int {
 		case now.Before(until):
 		case z.leases[p] > 0 && !rescued:
 			// A node is still fetching the piece on an earlier lease. Wait for that first.
-			z.rescues[p] = now.Add(z.table.cfg.hangTime(z.times.get()))
+			z.rescues[p] = now.Add(hangTime(z.times.get()))
 		default:
 			return p
 		}
@@ -98,8 +98,7 @@ func (z *zone) findSlow(n *node, fetchedElsewhere bool, now time.Time) (p int, w
 
 // findSlowIn is findSlow for the leases of zone o.
 func (z *zone) findSlowIn(o *zone, n *node, now time.Time) (p int, wait time.Duration) {
-	cfg := z.table.cfg
-	wait = cfg.Interval
+	wait = z.table.cfg.Interval
 	for e := o.open.Front(); e != nil; e = e.Next() { // the oldest lease first
 		l := e.Value.(*lease)
 		age := now.Sub(l.given)
@@ -110,7 +109,7 @@ func (z *zone) findSlowIn(o *zone, n *node, now time.Time) (p int, wait time.Dur
 			continue
 		}
 		usual := o.usualTime(l)
-		if due := cfg.repeatAge(usual, o == z); age <= due {
+		if due := repeatAge(usual, o == z); age <= due {
 			wait = min(wait, due-age+time.Millisecond)
 			continue
 		}
@@ -118,7 +117,7 @@ func (z *zone) findSlowIn(o *zone, n *node, now time.Time) (p int, wait time.Dur
 		if repeated {
 			age = now.Sub(last)
 		}
-		if mayRepeat(age, cfg.hangTime(usual), repeated, len(z.repeats), maxRepeats(z.table.pieces)) {
+		if mayRepeat(age, hangTime(usual), repeated, len(z.repeats), maxRepeats(z.table.pieces)) {
 			return l.piece, 0
 		}
 	}

@@ -9,15 +9,15 @@ func TestOvertakenLeasesLapse(t *testing.T) {
 	s := newScene(t, 200)
 	hung, busy := s.node("hung"), s.node("busy")
 	hung.wants(1, 0)
-	patience := s.table.cfg.patience(100 * time.Millisecond)
+	stuckAfter := patience(100 * time.Millisecond)
 	busy.wants(1, 1)
 	s.pass(100*time.Millisecond, hung, busy)
 	busy.has(1)
 	hung.has(1)
 	busy.wants(1, 2)
-	s.pass(patience, hung, busy)
+	s.pass(stuckAfter, hung, busy)
 	if st := s.table.Counts(); st.Lapsed != 0 {
-		t.Fatal("a lease lapsed before the end of the patience")
+		t.Fatal("a lease lapsed too early")
 	}
 	s.pass(time.Second, hung, busy)
 	if st := s.table.Counts(); st.Lapsed != 1 {

@@ -66,7 +66,7 @@ func (z *zone) maxUnspread(n *node, now time.Time) int {
 // isSlow reports whether n takes much longer for a piece than the others. A node that lacked many pieces when it joined is
 // not slow: its link is busy with what it gets from peers at the same time.
 func (z *zone) isSlow(n *node) bool {
-	return n.slowness > slowFactor && n.missed <= z.table.cfg.maxAhead(z.table.pieces, z.nodes)
+	return n.slowness > slowFactor && n.missed <= maxAhead(z.table.pieces, z.nodes)
 }
 
 // isTooLate reports whether all other nodes would have to wait for a piece that the slow node n leases now. It returns true
@@ -79,13 +79,13 @@ func (z *zone) isTooLate(n *node, now time.Time) bool {
 	if n.tooLateSince.IsZero() {
 		n.tooLateSince = now
 	}
-	return now.Sub(n.tooLateSince) <= z.table.cfg.patience(n.fetchTime)
+	return now.Sub(n.tooLateSince) <= patience(n.fetchTime)
 }
 
 // waitForOthers returns how long n has to wait because it has leased more pieces than the average. It waits at most for
 // the duration of one fetch. The other nodes may stay slow, and the mirror must not be idle.
 func (z *zone) waitForOthers(n *node, now time.Time) time.Duration {
-	if !isAhead(n.share, z.shares, z.competing, z.table.cfg.maxAhead(z.table.pieces, z.competing)) {
+	if !isAhead(n.share, z.shares, z.competing, maxAhead(z.table.pieces, z.competing)) {
 		n.aheadSince = time.Time{}
 		return 0
 	}
@@ -108,14 +108,14 @@ func (z *zone) waitForOthers(n *node, now time.Time) time.Duration {
 // its peers, while the leader can continue only with new pieces from the mirror.
 func (z *zone) compete(n *node, now time.Time) {
 	n.asked = now
-	if n.held+z.table.cfg.maxBehind(z.table.pieces) < z.mostHeld {
+	if n.held+maxBehind(z.table.pieces) < z.mostHeld {
 		z.stopCompeting(n)
 		return
 	}
 	if n.competing {
 		return
 	}
-	n.share = initialShare(n.share, z.shares, z.competing, z.table.cfg.maxAhead(z.table.pieces, z.competing+1))
+	n.share = initialShare(n.share, z.shares, z.competing, maxAhead(z.table.pieces, z.competing+1))
 	n.competing = true
 	z.competing++
 	z.shares += n.share

@@ -74,7 +74,7 @@ func TestSharesAreEqual(t *testing.T) {
 		}
 		other.lease(0)
 	}
-	if ahead := s.table.cfg.maxAhead(300, 2); got == 0 || got > 2*ahead+1 {
+	if ahead := maxAhead(300, 2); got == 0 || got > 2*ahead+1 {
 		t.Fatalf("quick got %d pieces at once, other 1; want about %d more than the average", got, ahead)
 	}
 	// The other node does not ask. quick must not wait for it for long.

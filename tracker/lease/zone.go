@@ -107,7 +107,7 @@ func (z *zone) completeLease(l *lease, now time.Time) {
 		z.measure(l, took)
 	}
 	z.closeLease(l)
-	until := now.Add(z.table.cfg.patience(took))
+	until := now.Add(patience(took))
 	n.unspread = append(n.unspread, fetched{l.piece, z.incompleteOthers(n), until})
 	z.completions = append(z.completions, completion{l.piece, l.number, now, l.holder != nil})
 	if l.kind == rescue {
@@ -148,7 +148,7 @@ func (z *zone) updateLeases(n *node, reported []int, now time.Time) {
 		case !z.table.valid(p) || n.have.has(p):
 		case n.open[p] != nil:
 			n.open[p].reported = now
-		case len(n.open) < z.table.cfg.LeaseCap:
+		case len(n.open) < maxOpenLeases:
 			z.openLease(n, p, adopted, nil, now)
 			z.table.counts.Adopted++
 		}
@@ -169,9 +169,9 @@ func (z *zone) updateLeases(n *node, reported []int, now time.Time) {
 // the mirror stalls, it sends nothing, and no lease lapses. Only leases from the mirror lapse here: imports come from
 // different nodes, so if a later one has arrived, an earlier one may still come.
 func (z *zone) lapseOvertaken(now time.Time) {
-	patience := z.table.cfg.patience(z.table.mirrorTimes.get())
+	stuckAfter := patience(z.table.mirrorTimes.get())
 	old := 0
-	for ; old < len(z.completions) && now.Sub(z.completions[old].at) > patience; old++ {
+	for ; old < len(z.completions) && now.Sub(z.completions[old].at) > stuckAfter; old++ {
 		if !z.completions[old].imported {
 			z.frontier.add(z.completions[old])
 		}
