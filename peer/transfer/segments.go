@@ -66,14 +66,17 @@ func (f *rawFetch) fetchSegments(ctx context.Context) (err error) {
 	complete := make(chan struct{})
 	close(complete)
 	err = f.keepComplete(ctx, complete, nil)
-	if corrupt, ok := errors.AsType[*store.CorruptError](err); ok && f.mayRetry(ctx, corrupt) {
-		return nil
+	if corrupt, ok := errors.AsType[*store.CorruptError](err); ok {
+		f.reportWrongCopy(ctx, corrupt)
+		if f.wrongCopies < maxWrongCopies {
+			return nil
+		}
 	}
 	return err
 }
 
-// mayRetry reports whether the blob is fetched again after a wrong copy. It tells the mirrors to check their copies.
-func (f *rawFetch) mayRetry(ctx context.Context, corrupt *store.CorruptError) bool {
+// reportWrongCopy counts a wrong copy of the blob, and tells the mirrors to check their own copies.
+func (f *rawFetch) reportWrongCopy(ctx context.Context, corrupt *store.CorruptError) {
 	f.wrongCopies++
 	f.damages.Add(1)
 	for _, repo := range f.repositories() {
@@ -84,7 +87,6 @@ func (f *rawFetch) mayRetry(ctx context.Context, corrupt *store.CorruptError) bo
 	f.described = nil // the mirror may have described the wrong bytes
 	f.setObstacle(corrupt)
 	f.manager.log.Error("a blob has the wrong sha256, and is fetched again", "digest", f.key.Digest, "error", corrupt)
-	return f.wrongCopies < maxWrongCopies
 }
 
 // joinInOrder calls join for the segments 0 to n-1, and returns when all of them are complete. At most segmentsAtOnce
