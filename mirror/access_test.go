@@ -252,6 +252,22 @@ func TestPodsReadWithTheirOwn(t *testing.T) {
 	}
 }
 
+// TestRevokedLogin: a Pod's login stops working when the mirror asks the registry again, although the blob is on its disk.
+func TestRevokedLogin(t *testing.T) {
+	r := newRig(t, func(c *Config) { c.Tracker, c.Identify = make(fakeTracker), identify })
+	layer, _ := r.push(5000)
+	pod := []string{asHeader, "node/n1", pullapi.ClientHeader, pullapi.ClientLogin, "Authorization", basic("pod", "old")}
+	r.private(func(_ *http.Request, a string) bool { return a == basic("pod", "old") })
+	if got := r.get(blobPath(layer), pod...); got.status != http.StatusOK {
+		t.Fatalf("a valid login: %d %s", got.status, got.body)
+	}
+	r.private(func(_ *http.Request, a string) bool { return a == basic("pod", "new") })
+	r.forgetAnswers()
+	if got := r.get(blobPath(layer), pod...); got.status != http.StatusForbidden {
+		t.Errorf("a revoked login: %d", got.status)
+	}
+}
+
 // TestNamedRegistriesHaveToSend: a registry that only a replica names has a blob for certain only after it has sent
 // the whole blob.
 func TestNamedRegistriesHaveToSend(t *testing.T) {

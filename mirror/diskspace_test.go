@@ -161,3 +161,11 @@ func TestLimitsHold(t *testing.T) {
 		t.Errorf("%d blobs of 4 MiB are left, with a quota of 10 MiB", len(blobs))
 	}
 }
+
+func TestManifestQuota(t *testing.T) {
+	for quota, want := range map[int64]int64{0: 1 << 30, 100 << 20: 10 << 20, 1 << 40: 1 << 30} {
+		if got := manifestQuota(quota); got != want {
+			t.Errorf("a quota of %d bytes leaves %d for manifests, want %d", quota, got, want)
+		}
+	}
+}

@@ -67,6 +67,19 @@ func TestVolumeWithoutTracker(t *testing.T) {
 	n.checkTree("v1", peertest.ModelFiles(1))
 }
 
+// TestTrackerChoosesTheImage: if the tracker and the PersistentVolume name different images, the Pod gets the tracker's.
+func TestTrackerChoosesTheImage(t *testing.T) {
+	r := newRegion(t)
+	r.Push("v1", peertest.ModelFiles(1))
+	r.Push("v2", peertest.ModelFiles(2))
+	v2 := r.Desired("v2")
+	v2.AllNodes = false // only the volume makes the node fetch it
+	r.DesireModels(v2)
+	n := r.newNode()
+	n.mount(csi.Volume{Target: "/pods/1", Model: "v2", Image: r.Reference("v1")})
+	n.checkTree("v2", peertest.ModelFiles(2))
+}
+
 // TestVolumeRefused: if a user has to correct something before the model can be fetched, the error says what.
 func TestVolumeRefused(t *testing.T) {
 	r := newRegion(t)

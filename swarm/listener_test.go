@@ -1,6 +1,7 @@
 package swarm
 
 import (
+	"errors"
 	"io"
 	"net"
 	"slices"
@@ -83,6 +84,27 @@ func TestSilentConnections(t *testing.T) {
 			t.Errorf("accepted %v instead of the peer, %v", got.RemoteAddr(), err)
 		}
 		_ = got.Close()
+	}
+}
+
+// A connection that sends nothing is closed after a while.
+func TestFirstByteTime(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := newSharedListener(l, time.Millisecond)
+	defer protocolListener{s, s.bitTorrent}.Close()
+	conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	if err := conn.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
+		t.Errorf("the connection was not closed: %v", err)
 	}
 }
 

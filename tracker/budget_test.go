@@ -2,6 +2,7 @@ package tracker
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -63,6 +64,12 @@ func createSwarm(s *Server, node string, i int, size int64) error {
 	return err
 }
 
+// isUnavailable reports whether err makes the tracker answer with status 503.
+func isUnavailable(err error) bool {
+	no, ok := errors.AsType[*refusal](err)
+	return ok && no.status == http.StatusServiceUnavailable
+}
+
 // A node that creates many swarms gets only its share of the memory. Other nodes get theirs.
 func TestOneNodeCannotFillTheTracker(t *testing.T) {
 	clock := newClock()
@@ -75,7 +82,7 @@ func TestOneNodeCannotFillTheTracker(t *testing.T) {
 	runtime.GC()
 	runtime.ReadMemStats(&before)
 	made := 0
-	for ; createSwarm(s, "hostile", made, longest) == nil; made++ {
+	for ; !isUnavailable(createSwarm(s, "hostile", made, longest)); made++ {
 		if made > 100_000 {
 			t.Fatal("one node can create any number of swarms")
 		}
@@ -108,7 +115,7 @@ func TestLimitOfAllSwarms(t *testing.T) {
 	}
 	refused := 0
 	for i := range 1000 {
-		if createSwarm(s, fmt.Sprint("n", i), 0, 1) != nil {
+		if isUnavailable(createSwarm(s, fmt.Sprint("n", i), 0, 1)) {
 			refused++
 		}
 	}

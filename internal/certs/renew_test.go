@@ -115,6 +115,14 @@ func TestRenewer(t *testing.T) {
 		pass(5)
 		trusted = two.CertPEM()
 		pass(5)
+
+		// The authority is replaced without notice, as after a theft.
+		before := issued
+		signer, trusted = one, one.CertPEM()
+		time.Sleep(time.Minute)
+		if err := handshake(server, client); err != nil || issued != before+2 {
+			t.Errorf("a minute after a sudden replacement: %d new certificates, %v", issued-before, err)
+		}
 	})
 }
 

@@ -167,6 +167,7 @@ func TestReadersHaveToMove(t *testing.T) {
 	}{
 		{name: "stops", pause: time.Hour, ends: true},
 		{name: "a byte a second", pause: 1000 * time.Second, ends: true},
+		{name: "half of the lowest rate", pause: time.Second / 8, ends: true},
 		{name: "slow", pause: 50 * time.Millisecond},
 		{name: "after a long poll", pause: time.Millisecond, late: time.Hour},
 	} {
@@ -199,5 +200,38 @@ func TestReadersHaveToMove(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// TestServerLimitsReaders: a server's connections have the limits that TestReadersHaveToMove checks.
+func TestServerLimitsReaders(t *testing.T) {
+	addr := serve(t, Config{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		conn := r.Context().Value(connKey{})
+		if _, limited := conn.(*limitedConn); !limited {
+			t.Errorf("the connection is a %T", conn)
+		}
+	})})
+	get(t, newClient(t, nil), "http://"+addr)
+}
+
+// TestConnectionsOfAnAddress: an address without a certificate may use four times as many connections as a certificate.
+func TestConnectionsOfAnAddress(t *testing.T) {
+	url := "http://" + serve(t, Config{PerCaller: 1, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		http.NewResponseController(w).Flush()
+		<-r.Context().Done()
+	})})
+	for i, want := range []int{200, 200, 200, 200, 503} {
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, http.NoBody)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp, err := newClient(t, nil).Do(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		if resp.StatusCode != want {
+			t.Errorf("connection %d: status %d, want %d", i+1, resp.StatusCode, want)
+		}
 	}
 }

@@ -351,3 +351,38 @@ func TestTimeoutEndsIdleConnections(t *testing.T) {
 		t.Errorf("%d connections were opened, %v; want a third one after the timeout", opened.Load(), err)
 	}
 }
+
+// TestBlobTimeouts: the time for a blob's first byte doubles after each timeout, up to five minutes.
+func TestBlobTimeouts(t *testing.T) {
+	var timeouts blobTimeouts
+	for i, seconds := range []int{15, 30, 60, 120, 240, 300, 300} {
+		wait := timeouts.get("blob")
+		if wait != time.Duration(seconds)*time.Second {
+			t.Errorf("after %d timeouts: %v, want %d s", i, wait, seconds)
+		}
+		timeouts.note("blob", wait, true)
+	}
+}
+
+// TestUnansweredRequestsAreRepeated: an upload succeeds although the registry never answers the first request of each
+// kind.
+func TestUnansweredRequestsAreRepeated(t *testing.T) {
+	app := newApp(t)
+	var methods sync.Map
+	repo := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, seen := methods.LoadOrStore(r.Method, true); seen {
+			app.ServeHTTP(w, r)
+			return
+		}
+		<-r.Context().Done()
+	}), func(c *Config) { c.Retry.Tries = 100 })
+	repo.transport.quick.ResponseHeaderTimeout, repo.transport.slow.ResponseHeaderTimeout = time.Second, time.Second
+	location, err := repo.StartUpload(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, empty := blobOf(0)
+	if err := repo.CommitUpload(t.Context(), location, empty.Digest, 0); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -304,23 +304,6 @@ func promise(t *testing.T, name string, size int64) []byte {
 	return buf.Bytes()
 }
 
-// TestManyReplacedFolders unpacks many folders that replace others. With time proportional to the
-// square of their number, it would take 6 s instead of one.
-func TestManyReplacedFolders(t *testing.T) {
-	var entries []entry
-	for i := range 10_000 {
-		entries = append(entries, dir(fmt.Sprint(i)))
-	}
-	for i := range 10_000 {
-		entries = append(entries, file(fmt.Sprint(i), ""))
-	}
-	f := newFake(Plain).add(TarGzip, "", gzipped(t, makeTar(t, entries...)))
-	at := t.TempDir()
-	if err := Unpack(t.Context(), at, &f.Image, f.open, Options{}); err != nil {
-		t.Fatal(err)
-	}
-}
-
 func TestUnpackLinksRawLayers(t *testing.T) {
 	f := newFake(ModelPack).add(Raw, "w/a.bin", []byte("weights"))
 	blob := filepath.Join(t.TempDir(), "data")

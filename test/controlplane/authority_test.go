@@ -21,6 +21,7 @@ import (
 	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	corev1apply "k8s.io/client-go/applyconfigurations/core/v1"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/shoal-project/shoal/controller/authority"
@@ -52,22 +53,7 @@ func TestAuthority(t *testing.T) {
 			pods[namespace+"/"+account] = pod
 		}
 	}
-	issuer, err := authority.New(authority.Config{Client: client, Namespace: shoalNS, Cluster: "beijing-1", Life: time.Hour, Log: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, stop := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
-	go func() { ended <- issuer.Run(ctx) }()
-	t.Cleanup(func() {
-		stop()
-		if err := <-ended; err != nil {
-			t.Error(err)
-		}
-	})
-	if err := issuer.WaitReady(within(t)); err != nil {
-		t.Fatal(err)
-	}
+	issuer := runAuthority(t, client, "")
 	web := httptest.NewServer(issuer)
 	t.Cleanup(web.Close)
 
@@ -152,6 +138,71 @@ func TestAuthority(t *testing.T) {
 	})
 }
 
+// TestStolenSharedAuthority: after the shared Secret has changed, both authorities are trusted. Deleting shoal-ca ends the
+// trust in the old one.
+func TestStolenSharedAuthority(t *testing.T) {
+	t.Parallel()
+	s := newBareServer(t)
+	client, err := kubernetes.NewForConfig(s.control.Config())
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.kubectl(t, "create", "namespace", shoalNS)
+	share := func() (cert []byte) {
+		ca, err := certs.NewAuthority()
+		if err != nil {
+			t.Fatal(err)
+		}
+		key, err := ca.KeyPEM()
+		if err != nil {
+			t.Fatal(err)
+		}
+		secret := corev1apply.Secret("shared", shoalNS).WithType(corev1.SecretTypeTLS).
+			WithData(map[string][]byte{corev1.TLSCertKey: ca.CertPEM(), corev1.TLSPrivateKeyKey: key})
+		if _, err := client.CoreV1().Secrets(shoalNS).Apply(within(t), secret, metav1.ApplyOptions{FieldManager: "test"}); err != nil {
+			t.Fatal(err)
+		}
+		return ca.CertPEM()
+	}
+	stolen := share()
+	issuer := runAuthority(t, client, "shared")
+	awaitTrusted := func(want ...[]byte) {
+		t.Helper()
+		await(t, func() string {
+			if got, err := issuer.Trusted(); err != nil || !bytes.Equal(got, bytes.Join(want, nil)) {
+				return fmt.Sprintf("trusted: %s (%v), want %s", got, err, want)
+			}
+			return ""
+		})
+	}
+	next := share()
+	awaitTrusted(stolen, next)
+	s.kubectl(t, "-n", shoalNS, "delete", "secret", authority.Name)
+	awaitTrusted(next)
+}
+
+// runAuthority runs the authority of a cluster until the test ends.
+func runAuthority(t *testing.T, client kubernetes.Interface, sharedCA string) *authority.Authority {
+	t.Helper()
+	issuer, err := authority.New(authority.Config{Client: client, Namespace: shoalNS, Cluster: "beijing-1", SharedCA: sharedCA, Log: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	ended := make(chan error, 1)
+	go func() { ended <- issuer.Run(ctx) }()
+	t.Cleanup(func() {
+		stop()
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	})
+	if err := issuer.WaitReady(within(t)); err != nil {
+		t.Fatal(err)
+	}
+	return issuer
+}
+
 // requestCertificate requests a certificate for id. It returns the identity in the certificate, or why there is none.
 func requestCertificate(t *testing.T, issuer, token, id string) (status int, answer string) {
 	t.Helper()
@@ -191,6 +242,9 @@ func requestCertificate(t *testing.T, issuer, token, id string) (status int, ans
 	of, err := certs.Of(cert)
 	if err != nil {
 		t.Fatal(err)
+	}
+	if life := time.Until(cert.NotAfter).Round(time.Hour); life != 24*time.Hour {
+		t.Errorf("the certificate is valid for %v, want a day", life)
 	}
 	if !key.PublicKey.Equal(cert.PublicKey) {
 		t.Error("the certificate is for another key")

@@ -259,6 +259,7 @@ func TestChartPermissions(t *testing.T) {
 		{"create", "batch", "jobs", "", "team", "jobs team"},
 		{"create", "batch", "jobs", "", "other", "jobs"},
 		{"create", "", "pods", "", "team", none},
+		{"list", "", "pods", "", "other", "default member"},
 		{"create", shoal, "modelreplicas", "", "", "default"},
 		{"update", shoal, "modelreplicas/status", "m", "", "default member"},
 		{"list", "", "nodes", "", "", "default member"},
