@@ -9,7 +9,7 @@ import (
 )
 
 var (
-	testName = regexp.MustCompile(`\bTest[A-Z]\w+`)
+	testName = regexp.MustCompile(`\b(?:[a-z0-9]+\.)?Test[A-Z]\w+`)
 	testFunc = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
 	// constantNames are in brackets behind their value: "512, 64 per address (`maxNewConns`)".
 	constantNames = regexp.MustCompile("\\(`\\w+`(?:, `\\w+`)*\\)")
@@ -17,8 +17,9 @@ var (
 )
 
 // TestSecurityPage checks that each row of the tables in docs/security.md names a test, and that all tests and constants on the page exist.
+// If several packages have a test of the same name, the page has to name the package, too: tracker.TestRoles.
 func TestSecurityPage(t *testing.T) {
-	tests, identifiers := map[string]bool{}, map[string]bool{}
+	tests, identifiers := map[string]int{}, map[string]bool{}
 	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, ".go") {
 			return err
@@ -26,7 +27,8 @@ func TestSecurityPage(t *testing.T) {
 		text := readFile(t, path)
 		if strings.HasSuffix(path, "_test.go") {
 			for _, m := range testFunc.FindAllStringSubmatch(text, -1) {
-				tests[m[1]] = true
+				tests[m[1]]++
+				tests[filepath.Base(filepath.Dir(path))+"."+m[1]]++
 			}
 			return nil
 		}
@@ -40,8 +42,8 @@ func TestSecurityPage(t *testing.T) {
 	}
 	page := readFile(t, filepath.Join(root, "docs", "security.md"))
 	for _, name := range testName.FindAllString(page, -1) {
-		if !tests[name] {
-			t.Errorf("docs/security.md names %s, which does not exist", name)
+		if tests[name] != 1 {
+			t.Errorf("docs/security.md names %s, but there are %d tests of that name", name, tests[name])
 		}
 	}
 	for _, names := range constantNames.FindAllString(page, -1) {
