@@ -12,14 +12,14 @@ import (
 	"github.com/shoal-project/shoal/internal/pullapi"
 )
 
-// caller is who sent a request. It is unknown if Config.Identify is nil. Then everyone may read what the mirror can
-// read.
+// caller is the sender of a request. If Config.Identify is nil, callers are unknown, and may read everything that the
+// mirror can read.
 type caller struct {
 	certs.Identity
 	known bool
 }
 
-// decisionKey is the key under which the mirror remembers with which account the nodes of a cluster read something.
+// decisionKey identifies a cached decision: which account the nodes of a cluster use to read a manifest or blob.
 type decisionKey struct {
 	version int // of the desired images
 	cluster string
@@ -101,8 +101,8 @@ func (m *Mirror) authorizeNode(ctx context.Context, who caller, repo Repository,
 	return repo, publicErr
 }
 
-// accountForDesired returns the account with which a node may read target because one of its cluster's models needs
-// it. It is nil if none does. The error says why a desired image in this repository cannot be read.
+// accountForDesired returns the account with which a node may read target, if a model of the node's cluster needs
+// target. Otherwise it returns nil. The error says why a desired image in this repository cannot be read.
 func (m *Mirror) accountForDesired(ctx context.Context, who caller, repo Repository, target pullapi.Target) (*account, error) {
 	desired, version := m.desired.imagesOf(&who.Cluster, repo)
 	if len(desired) == 0 {

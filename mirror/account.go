@@ -25,19 +25,19 @@ const (
 	// anonymous reads without credentials.
 	anonymous account = "everyone"
 
-	// acrPrefix begins accounts with temporary credentials for an instance of Alibaba Cloud Container Registry (ACR).
-	// The instance's ID follows. The mirror gets them by its own role.
+	// acrPrefix is the prefix of accounts with temporary credentials for an instance of Alibaba Cloud Container
+	// Registry (ACR). The instance's ID follows. The mirror obtains the credentials through its own role.
 	acrPrefix = "acr/"
-	// clusterPrefix begins accounts with the login that a ModelReplica names.
+	// clusterPrefix is the prefix of accounts with the login that a ModelReplica names.
 	clusterPrefix = "cluster/"
-	// podPrefix begins accounts with the login that a Pod brings along.
+	// podPrefix is the prefix of accounts with the login that a Pod provides.
 	podPrefix = "pod/"
 )
 
 func (a account) isPod() bool { return strings.HasPrefix(string(a), podPrefix) }
 
-// nameOnDisk returns the account's name for use on disk. It has neither credentials nor a hash of them. ok is false
-// for Pods, about which the mirror writes nothing to disk.
+// nameOnDisk returns the account's name for use on disk. The name contains neither credentials nor a hash of them. ok
+// is false for Pods, about which the mirror writes nothing to disk.
 func (a account) nameOnDisk() (name string, ok bool) {
 	name, _, _ = strings.Cut(string(a), "|")
 	return name, !a.isPod()
@@ -58,11 +58,11 @@ type heldLogin struct {
 }
 
 const (
-	// loginTime is how long a login stays after its last use, if it is of a Pod or was replaced by its cluster. Running
-	// transfers use it again and again.
+	// loginTime is how long a Pod's login, or a login that its cluster has replaced, is kept after its last use.
+	// Running transfers keep using their login.
 	loginTime = 10 * time.Minute
-	// If there are maxLogins, a new login replaces one of a Pod. Nodes can invent as many logins of Pods as they like.
-	// Those of clusters count, too, but are never replaced.
+	// maxLogins limits the number of logins, because nodes can make up any number of Pod logins. At the limit, a new
+	// login evicts a Pod's login. Cluster logins count toward the limit, but are never evicted.
 	maxLogins = 1 << 14
 )
 
@@ -82,7 +82,7 @@ func (l *logins) accountFor(prefix string, login wire.Login, now time.Time) acco
 	defer l.mu.Unlock()
 	if l.byAccount[a] == nil && len(l.byAccount) >= maxLogins {
 		for other := range l.byAccount {
-			if other.isPod() { // a Pod that still needs it brings it along again
+			if other.isPod() { // a Pod that still needs this login sends it again
 				delete(l.byAccount, other)
 				break
 			}
@@ -117,7 +117,7 @@ func (m *Mirror) forgetLoginsLoop(ctx context.Context) {
 	}
 }
 
-// errLoginGone means that an account's login is no longer in memory. The next request brings it along.
+// errLoginGone means that an account's login is no longer in memory. The next request provides the login again.
 var errLoginGone = errors.New("the credentials for it are not here any more; ask again")
 
 func (l *logins) credential(a account) (auth.Credential, error) {
@@ -132,7 +132,7 @@ func (l *logins) credential(a account) (auth.Credential, error) {
 }
 
 // ACR finds temporary credentials of an instance of Alibaba Cloud Container Registry. registry is the host in image
-// references. The error says why there can be none.
+// references. The error says why no credentials are available.
 type ACR func(instance, registry string) (auth.CredentialFunc, error)
 
 // credentials finds the credentials of an account. Only the upstream's own host gets them.

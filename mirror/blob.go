@@ -104,8 +104,8 @@ func (m *Mirror) Stat(ctx context.Context, repo Repository, d digest.Digest) (in
 	return m.statUpstream(ctx, up, repo, d, key)
 }
 
-// wrongSizeError is the error for a blob that has another size at upstream than in the mirror. Some registries answer
-// accounts without permission with a login page and status 200.
+// wrongSizeError is the error for a blob that upstream reports with a size different from that of the mirror's copy.
+// Some registries answer accounts without permission with a login page and status 200.
 func wrongSizeError(repo Repository, d digest.Digest, size int64) error {
 	return &UpstreamError{
 		Upstream: repo.Upstream, Repository: repo.Name, Status: http.StatusNotFound,
@@ -154,7 +154,8 @@ func (b *Blob) Wait(ctx context.Context, off int64) error {
 }
 
 // CopyRange writes the n bytes at off to w as they arrive. If the range is the whole blob, the last byte is written
-// after the digest was verified. Parts of a blob are written before. The error is w's or one of Wait's.
+// after the digest was verified. A partial range is written without waiting for verification. The error is w's or one
+// of Wait's.
 func (b *Blob) CopyRange(ctx context.Context, w io.Writer, off, n int64) error {
 	if off < 0 || n < 0 || off > b.Size()-n {
 		return fmt.Errorf("blob %s: %w", b.fill.key.Digest, pullapi.ErrRange)
@@ -196,10 +197,10 @@ func (b *Blob) readRange(ctx context.Context, off, n int64, use func(chunk []byt
 	}
 }
 
-// Close ends the use of the blob. Its fill continues.
+// Close releases the blob. Its fill continues.
 func (b *Blob) Close() { b.mirror.leaveFill(b.fill) }
 
-// joinFill becomes a user of the blob's fill. It starts one if there is none.
+// joinFill registers the caller as a user of the blob's fill. It starts a fill if there is none.
 func (m *Mirror) joinFill(repo Repository, key store.Key) (f *fill, started bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -220,7 +221,7 @@ func (m *Mirror) joinFill(repo Repository, key store.Key) (f *fill, started bool
 	return f, true, nil
 }
 
-// leaveFill ends a use of a fill. A complete blob stays open for a while.
+// leaveFill releases one reference to a fill. A complete blob stays open for a while.
 func (m *Mirror) leaveFill(f *fill) {
 	m.mu.Lock()
 	f.users--
@@ -253,7 +254,7 @@ func (m *Mirror) closeIdleBlobs(keep int) bool {
 	return n > 0
 }
 
-// closeBlob closes a fill's blob after its last use, and removes it if it is wrong.
+// closeBlob closes a fill's blob after its last use, and removes the blob if it was dropped.
 func (m *Mirror) closeBlob(f *fill) {
 	if f.blob == nil {
 		return

@@ -23,8 +23,8 @@ const (
 	// rangeGrowth limits the length of a range to 4 times the longest range so far. The first ranges say little about
 	// the rate.
 	rangeGrowth = 4
-	// If a range has brought no byte for hangTime, the next one begins in parallel. Only much later does the client give
-	// up the hanging connection (Config.Stall).
+	// If a range has delivered no data for hangTime, the next one begins in parallel. The client abandons the stalled
+	// connection much later (Config.Stall).
 	hangTime = 3 * time.Second
 	// leadRoundTrips and minLead say when the next range is requested: 4 round trips before the current one ends, but
 	// at least 20 ms. A new request needs some round trips to reach the full rate.
@@ -48,7 +48,7 @@ type blobFetch struct {
 	streams   int
 	longest   int64         // the longest complete range so far
 	rate      float64       // of one stream, in bytes per second; 0 if unknown
-	roundTrip time.Duration // the shortest time from a request to its answer: others waited in queues
+	roundTrip time.Duration // the shortest response time so far; longer ones include queueing
 }
 
 // fetchedRange is a running range.
@@ -108,7 +108,8 @@ func (b *blobFetch) countRunning(n int) {
 	}
 }
 
-// fetchRange reads a range from upstream. planned is the length that the range was meant to have. It may be shorter.
+// fetchRange reads a range from upstream. planned is the length that the range was meant to have. The actual range may
+// be shorter.
 func (b *blobFetch) fetchRange(ctx context.Context, r *fetchedRange, planned int64) error {
 	length, asked := r.end-r.start, time.Now()
 	body, err := b.client.OpenRange(ctx, b.desc, r.start, length)
@@ -160,16 +161,16 @@ func (b *blobFetch) copyRange(ctx context.Context, r *fetchedRange, body io.Read
 	return nil
 }
 
-// follow starts, once, what comes after a range that is about to end.
+// follow starts the successors of a range that is about to end. Only the first call for a range has an effect.
 func (b *blobFetch) follow(ctx context.Context, r *fetchedRange) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.followLocked(ctx, r)
 }
 
-// followHanging starts the next range in parallel with one that brings no bytes. It does nothing if the range may be
-// waiting for a limit of the mirror itself. It runs in a timer's goroutine, so it checks that a range still runs:
-// otherwise the errgroup may have ended already.
+// followHanging starts the next range in parallel with a stalled one. It does nothing if the range may be waiting for
+// the mirror's own rate limiter. It runs in a timer's goroutine, so it checks that a range still runs: otherwise the
+// errgroup may have ended already.
 func (b *blobFetch) followHanging(ctx context.Context, r *fetchedRange) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -195,7 +196,8 @@ func (b *blobFetch) followLocked(ctx context.Context, r *fetchedRange) {
 }
 
 // rangesToStart returns how many ranges to start when one ends. streams is the current number of streams of the blob,
-// and wanted the new one. If both are equal, it is 1. From 1 to 4 streams it is 4, and from 4 to 2 streams it is 0.
+// and wanted is the target number. If they are equal, the result is 1. From 1 to 4 streams it is 4, and from 4 to 2
+// streams it is 0.
 func rangesToStart(streams, wanted int) int { return max(0, wanted-(streams-1)) }
 
 // nextLength returns the planned length of the next range in bytes.
@@ -237,7 +239,8 @@ func (b *blobFetch) noteAnswer(took time.Duration) (lead int64) {
 	return int64(b.rate * max(minLead, leadRoundTrips*b.roundTrip).Seconds())
 }
 
-// noteRate records that a range of n bytes took d. The rate is the mean of the range's and the last one.
+// noteRate records that a range of n bytes took d. The new estimate is the mean of this range's rate and the previous
+// estimate.
 func (b *blobFetch) noteRate(n int64, d time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

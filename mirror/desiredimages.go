@@ -16,7 +16,7 @@ import (
 // desiredImages are the images that the models of each cluster need. The cluster's nodes may read them with the
 // mirror's credentials.
 type desiredImages struct {
-	file   string     // has the references without credentials, for a restart while the tracker does not answer
+	file   string     // stores the references, without credentials, for a restart while the tracker is down
 	saving sync.Mutex // held while the file is written
 
 	mu        sync.RWMutex
@@ -35,7 +35,7 @@ type desiredImage struct {
 	account   account
 }
 
-// accountOf returns the account that reads a cluster's model, and keeps its login.
+// accountOf returns the account that reads a cluster's model, and stores the model's login.
 func (m *Mirror) accountOf(model wire.DesiredModel, now time.Time) account {
 	switch l := model.Login; {
 	case l == nil:
@@ -90,7 +90,7 @@ func (d *desiredImages) replace(byCluster map[string]map[Repository][]desiredIma
 	return true
 }
 
-// usesAccount reports whether a desired image is read by an account.
+// usesAccount reports whether any desired image is read with account a.
 func (d *desiredImages) usesAccount(a account) bool {
 	d.mu.RLock()
 	defer d.mu.RUnlock()

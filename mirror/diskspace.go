@@ -60,19 +60,19 @@ func (m *Mirror) enforceLimits(ctx context.Context) error {
 
 const (
 	// makeRoomTime is how long the fill of a desired blob waits until other blobs are closed. Their readers stop at
-	// once, but a write to a client that hangs takes longer. The node then asks again.
+	// once, but a write to a client that hangs takes longer. If the wait times out, the node retries.
 	makeRoomTime = 5 * time.Second
 	// makeRoomEvery is the shortest time between two attempts to make room for one blob by closing others. That blob may
 	// be too large for the disk.
 	makeRoomEvery = time.Minute
 )
 
-// errMadeRoom ends the use of a blob.
+// errMadeRoom is returned to the readers of a blob that is evicted to make room for a desired model.
 var errMadeRoom = errors.New("the mirror's disk is full, and a desired model needs the room; ask again, or ask the registry itself")
 
 // createBlob creates a blob in the store, and makes room for it if necessary. The store removes no blob that is in
-// use, and anybody who may read a blob can keep it in use. So if a desired model needs the room, all other blobs are
-// closed.
+// use, and anybody who may read a blob can keep it in use. So if a desired model needs the room, all blobs that no
+// desired model needs are closed.
 func (m *Mirror) createBlob(ctx context.Context, spec store.Spec) (*store.Blob, error) {
 	blob, err := m.store.CreateBlob(ctx, spec)
 	if errors.Is(err, store.ErrNoSpace) && m.closeIdleBlobs(0) {

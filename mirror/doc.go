@@ -1,5 +1,5 @@
 // Package mirror is the registry mirror of a region. It reads each byte of a blob from the upstream registry once,
-// however many nodes ask for it, and sends the bytes on while they arrive.
+// however many nodes ask for it, and forwards the bytes as they arrive.
 //
 //	node ── GET /v2/... ──> Handler ──> Blob ──> fill ── ranges ──> upstream registry
 //	                                     │        │
@@ -7,21 +7,21 @@
 //
 // A fill is the transfer of one blob from its upstream to the mirror's disk. The first request for a blob starts its
 // fill, and all other requests for the blob share it. If a client asks for a range far ahead, the fill reads that
-// range next. A fill goes on after its clients have hung up. After a restart it continues where the disk was last
-// synced.
+// range next. A fill continues after its clients have disconnected. After a restart, it resumes with the bytes that
+// were synced to disk.
 //
 // A request names its upstream by containerd's query parameter ns. The mirror reads only from configured registries,
 // and from those that the ModelReplicas of its clusters name.
 //
 // The mirror guarantees:
-//   - A blob counts as complete only after its sha256 was found right.
-//   - A whole blob (status 200) looks complete to the client only if it is right. The mirror sends the last byte
+//   - A blob counts as complete only after its sha256 has been verified.
+//   - A whole blob (status 200) looks complete to the client only if it is intact. The mirror sends the last byte
 //     after the check, and breaks the connection if the check fails.
 //   - A part of a blob (status 206) is sent before the check. Nodes compare it with the hashes that the manifest
 //     names. A node that gets wrong bytes says so, and the mirror checks its copy (recheck.go).
 //   - A node can read the images of its cluster's models, public images, and images that a registry gives to one of
 //     the node's Pods (access.go, podaccess.go).
 //
-// Mirror.Blob and Mirror.Manifest do not know HTTP. Mirror.Handler serves them as the read side of the OCI
-// distribution API. The command `shoal mirror` runs New, Run and Handler.
+// Mirror.Blob and Mirror.Manifest are independent of the HTTP server. Mirror.Handler serves them as the read side of
+// the OCI distribution API. The command `shoal mirror` runs New, Run and Handler.
 package mirror

@@ -20,9 +20,9 @@ import (
 var (
 	// ErrUnknownUpstream means that no upstream with this name is configured, and no replica names it.
 	ErrUnknownUpstream = errors.New("this mirror does not serve the registry")
-	// ErrStopped means that the mirror shuts down.
+	// ErrStopped means that the mirror is shutting down.
 	ErrStopped = errors.New("the mirror shuts down; ask again or ask another one")
-	// ErrWrongBytes means that upstream sent content with another digest than the requested one.
+	// ErrWrongBytes means that upstream sent content that does not match the requested digest.
 	ErrWrongBytes = errors.New("upstream sent other bytes than the digest names")
 	// errDamaged means that a blob is wrong, and that part of it was on disk before the fill began. That part may be
 	// the cause, so upstream can be asked again at once.
@@ -114,13 +114,14 @@ func hasStatus(err error, status int) bool {
 	return ok && e.Status == status
 }
 
-// refused reports whether an upstream answered that there is no such image, or not for this account. Asking again
-// soon does not help.
+// refused reports whether an upstream answered that the image does not exist, or that this account may not read it.
+// Asking again soon does not help.
 func refused(err error) bool {
 	return hasStatus(err, http.StatusUnauthorized) || hasStatus(err, http.StatusForbidden) || hasStatus(err, http.StatusNotFound)
 }
 
-// loginError is the error of a source of credentials (acr.Error). The request to upstream does not matter then.
+// loginError is an error from a credential provider (acr.Error). It is reported without the details of the upstream
+// request.
 type loginError interface {
 	error
 	// Refused reports whether somebody has to change keys or rights before another request can succeed.
@@ -138,7 +139,7 @@ func (u *upstream) explain(repo Repository, err error) error {
 	return err
 }
 
-// upstreamError makes an *UpstreamError of an error of the registry client. If the caller's own context ended, it
+// upstreamError wraps an error from the registry client in an *UpstreamError. If the caller's own context ended, it
 // returns err as it is: upstream did nothing wrong.
 func upstreamError(repo Repository, err error) error {
 	if err == nil || retry.Ended(err) {
@@ -166,7 +167,7 @@ func upstreamError(repo Repository, err error) error {
 	return e
 }
 
-// wrongBytesError makes an ErrWrongBytes of the store's error for a blob with another digest.
+// wrongBytesError converts the store's digest mismatch error to ErrWrongBytes.
 func wrongBytesError(repo Repository, err error) error {
 	if corrupt, ok := errors.AsType[*store.CorruptError](err); ok {
 		return &UpstreamError{Upstream: repo.Upstream, Repository: repo.Name, Status: http.StatusBadGateway,

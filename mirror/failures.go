@@ -25,8 +25,8 @@ type failures struct {
 type failure struct {
 	err      error
 	count    int       // failures in a row
-	until    time.Time // err is returned until then
-	forgetAt time.Time // the count starts again then
+	until    time.Time // when err expires
+	forgetAt time.Time // when count is reset
 }
 
 // maxFailures limits the memory: clients choose what they ask for.
@@ -94,11 +94,11 @@ func (f *failures) clear(key objectKey) {
 	delete(f.byKey, key)
 }
 
-// pauseAfter returns how long err is remembered after `count` earlier failures in a row. A random part keeps clients
-// from returning at the same time. ok is false for errors that upstream did not cause.
+// pauseAfter returns how long err is remembered after `count` earlier failures in a row. Jitter keeps clients from
+// retrying at the same time. ok is false for errors that upstream did not cause.
 //
-// If a registry is down, the pauses are 1 s, 2 s, 4 s, ... and at most a minute, each with up to half as much in
-// addition. If the registry asks for a longer pause (Retry-After), that one counts, up to 5 minutes.
+// If a registry is down, the pauses are 1 s, 2 s, 4 s, ... and at most a minute, each plus up to 50% jitter. If the
+// registry asks for a longer pause (Retry-After), that pause is used, up to 5 minutes.
 func pauseAfter(err error, count int) (pause time.Duration, ok bool) {
 	e, upstream := errors.AsType[*UpstreamError](err)
 	switch {

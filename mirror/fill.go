@@ -34,7 +34,7 @@ type fill struct {
 // waiter is a reader that waits for the byte at off.
 type waiter struct {
 	wantedRange
-	wake chan struct{} // has room for one
+	wake chan struct{} // capacity 1
 }
 
 func (w *waiter) notify() {
@@ -124,7 +124,8 @@ func (m *Mirror) fillBlob(ctx context.Context, f *fill) error {
 	if !resumed {
 		return wrongBytesError(f.repo, blob.VerifyDigest(ctx))
 	}
-	// An earlier fill wrote a part of the blob. The file may have changed since then, so the whole blob is read again.
+	// An earlier fill wrote a part of the blob. The file may have changed since then, so the whole blob is read back
+	// from disk and verified.
 	wrong, err := blob.VerifyPieces(ctx)
 	if err == nil && len(wrong) > 0 {
 		err = fmt.Errorf("blob %s: %w", f.key.Digest, errDamaged)
@@ -133,7 +134,7 @@ func (m *Mirror) fillBlob(ctx context.Context, f *fill) error {
 }
 
 // openOrCreateBlob opens the blob in the store. If it is not complete there, it asks upstream for the size, and
-// creates the blob or continues it.
+// creates the blob or resumes it.
 func (m *Mirror) openOrCreateBlob(ctx context.Context, f *fill) (blob *store.Blob, info blobInfo, err error) {
 	sizeOnDisk := int64(-1)
 	blob, err = m.store.OpenBlob(ctx, f.key)
@@ -199,7 +200,7 @@ func (f *fill) end(err error) {
 	}
 }
 
-// endIfComplete ends the use of a complete blob with an error. For an incomplete one, runFill does that.
+// endIfComplete ends the fill with err if the blob is complete. For an incomplete blob, runFill does that.
 func (f *fill) endIfComplete(err error) {
 	f.mu.Lock()
 	complete := f.complete

@@ -64,7 +64,7 @@ func mayConnect(role certs.Role) bool {
 	return false
 }
 
-// upstreamOf returns the name of the upstream that a request means.
+// upstreamOf returns the name of the upstream that a request is for.
 func (m *Mirror) upstreamOf(r *http.Request, who caller) (string, error) {
 	version, _ := m.desired.state()
 	name, err := m.chooseUpstream(pullapi.Namespace(r))
@@ -72,7 +72,7 @@ func (m *Mirror) upstreamOf(r *http.Request, who caller) (string, error) {
 		return name, err
 	}
 	// The node may know a new model, and so its registry, before the mirror does. Requests from containerd do not
-	// wait for this: it asks for images of all registries.
+	// wait for the tracker, because containerd asks for images of all registries.
 	changed, waitErr := m.awaitDesired(r.Context(), version)
 	switch {
 	case changed:
@@ -84,10 +84,11 @@ func (m *Mirror) upstreamOf(r *http.Request, who caller) (string, error) {
 }
 
 // answerTime is how long a request waits for upstream before the first byte. containerd waits too, and asks the
-// registry itself afterwards. The mirror still receives upstream's answer, for the next request.
+// registry itself afterwards. After a timeout, the upstream request continues, so that the next request can use its
+// answer.
 const answerTime = 10 * time.Second
 
-// errSlow ends such a wait.
+// errSlow means that upstream has not answered within answerTime or requestTime.
 var errSlow = errors.New("the registry has not answered yet; ask again")
 
 // serveTarget sends target to a caller that may read it. If it returns an error, nothing was sent yet.
@@ -130,7 +131,8 @@ func (m *Mirror) serveTarget(w http.ResponseWriter, r *http.Request, who caller,
 	return m.serveAs(ctx, w, r, who, may.repo, target)
 }
 
-// serveAs sends what the account of repo reads. ctx limits the wait for upstream, but not the bytes of blobs.
+// serveAs sends target, which it reads with the account of repo. ctx limits the wait for upstream, but not the transfer
+// of a blob.
 func (m *Mirror) serveAs(ctx context.Context, w http.ResponseWriter, r *http.Request, who caller, repo Repository, target pullapi.Target) error {
 	switch target.Kind {
 	case pullapi.Blobs:
@@ -194,12 +196,12 @@ func (m *Mirror) serveBlob(w http.ResponseWriter, r *http.Request, repo Reposito
 		if r.Context().Err() == nil {
 			m.log.DebugContext(r.Context(), "blob was sent in part only", slog.String("digest", d.String()), slog.Any("error", broken.Err))
 		}
-		panic(http.ErrAbortHandler) // breaks the connection, so that the client sees it
+		panic(http.ErrAbortHandler) // breaks the connection, so that the client notices the failure
 	}
 	return err
 }
 
-// writeError answers with an error's status and its code of the distribution-spec.
+// writeError answers with the HTTP status and the distribution-spec error code for err.
 func (m *Mirror) writeError(w http.ResponseWriter, r *http.Request, target pullapi.Target, err error) {
 	if r.Context().Err() != nil {
 		panic(http.ErrAbortHandler) // the client has hung up
@@ -235,7 +237,7 @@ func (m *Mirror) firstInMinute(err error) bool {
 	return !fresh
 }
 
-// statusOf returns the HTTP status and the code of the distribution-spec for an error.
+// statusOf returns the HTTP status and the distribution-spec error code for err.
 func statusOf(kind pullapi.Kind, err error) (status int, code string) {
 	unknown := map[pullapi.Kind]string{pullapi.Blobs: "BLOB_UNKNOWN", pullapi.Manifests: "MANIFEST_UNKNOWN", pullapi.PieceHashes: "BLOB_UNKNOWN", pullapi.Tags: "NAME_UNKNOWN"}[kind]
 	if unknown == "" {

@@ -9,17 +9,17 @@ import (
 )
 
 const (
-	// maxTaggedBefore is how many images of a tag nodes can read after the tag was moved. They may still be reading
-	// an older one.
+	// maxTaggedBefore is how many of a tag's most recent images nodes can read, including the current one. Nodes may
+	// still be reading an older image after the tag has moved.
 	maxTaggedBefore = 3
-	// maxContents is for how many images the list of digests stays in memory. Each takes a few KB.
+	// maxContents is the maximum number of images whose digest lists are cached. Each list takes a few KB.
 	maxContents = 1 << 14
 	// maxDepth is how many manifests can lead to a blob: an index of indexes of images.
 	maxDepth = 3
 )
 
-// imageHas reports whether d belongs to the image to which reference leads, or has led: its index, one of its
-// manifests, or a blob.
+// imageHas reports whether d belongs to an image that reference points to, or recently pointed to: its index, one of
+// its manifests, or a blob.
 func (m *Mirror) imageHas(ctx context.Context, repo Repository, reference string, d digest.Digest) (bool, error) {
 	manifest, err := m.Manifest(ctx, repo, reference)
 	if err != nil {
@@ -37,7 +37,7 @@ func (m *Mirror) imageHas(ctx context.Context, repo Repository, reference string
 	return false, nil
 }
 
-// noteTagged records where a tag leads. It returns the images to which it has led, the current one last.
+// noteTagged records the digest that a tag points to. It returns the tag's most recent digests, the current one last.
 func (d *desiredImages) noteTagged(repo Repository, tag string, now digest.Digest) []digest.Digest {
 	key := Repository{Upstream: repo.Upstream, Name: repo.Name + ":" + tag}
 	d.mu.Lock()
@@ -53,7 +53,7 @@ func (d *desiredImages) noteTagged(repo Repository, tag string, now digest.Diges
 }
 
 // contentOf returns the digests of all manifests and blobs of an image. Manifests that the repository does not have
-// are left out: it may have the image for some platforms only.
+// are left out, because a repository may have the image for some platforms only.
 func (m *Mirror) contentOf(ctx context.Context, repo Repository, root digest.Digest) (map[digest.Digest]bool, error) {
 	key := Repository{Upstream: repo.Upstream, Name: repo.Name + "@" + root.String()}
 	m.desired.mu.RLock()

@@ -12,9 +12,10 @@ import (
 )
 
 const (
-	// minFileSize is the least that a file takes on disk, in bytes.
+	// minFileSize is the minimum disk space that a file occupies, in bytes.
 	minFileSize = 4 << 10
-	// noteUseEvery is the precision of a file's last use. Manifests of desired models are read more often than that.
+	// noteUseEvery is the resolution at which a file's last use is recorded. Manifests of desired models are read more
+	// often than that.
 	noteUseEvery = 2 * time.Minute
 )
 
@@ -46,8 +47,8 @@ type fileUse struct {
 	used time.Time
 }
 
-// removeOldest removes files if they exceed the limit, until a tenth of the limit is free. Otherwise the next file
-// would make it count all files again. It returns the size of the files that are left.
+// removeOldest removes files if they exceed the limit, until a tenth of the limit is free. Without this headroom, the
+// next write would cause another scan of all files. It returns the size of the files that are left.
 func (l *limitedFolders) removeOldest() (sum int64, err error) {
 	files, err := l.list()
 	if err != nil {

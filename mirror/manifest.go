@@ -37,9 +37,9 @@ func acceptManifests() http.Header {
 	}, ", ")}}
 }
 
-// Manifest returns the manifest with this tag or sha256 digest. The mirror asks upstream at most once per
-// Config.TagTTL where a tag leads. While upstream is down or does not answer, the last known manifest is returned.
-// The error may be ErrUnknownUpstream, ErrWrongBytes, ErrStopped or an *UpstreamError.
+// Manifest returns the manifest with this tag or sha256 digest. The mirror resolves a tag upstream at most once per
+// Config.TagTTL. While upstream is down or does not answer, the last known manifest is returned. The error may be
+// ErrUnknownUpstream, ErrWrongBytes, ErrStopped or an *UpstreamError.
 func (m *Mirror) Manifest(ctx context.Context, repo Repository, reference string) (Manifest, error) {
 	if _, err := m.upstreams.find(repo.Upstream); err != nil {
 		return Manifest{}, err
@@ -113,7 +113,7 @@ func (m *Mirror) manifestByDigest(ctx context.Context, repo Repository, d digest
 }
 
 // listedManifest returns a manifest that an index of the same repository lists. Upstream has just given that index to
-// this account. So it is not asked again about a listed manifest that the account has read before.
+// this account. So upstream is not asked again about a listed manifest that the account has read before.
 func (m *Mirror) listedManifest(ctx context.Context, repo Repository, d digest.Digest) (Manifest, error) {
 	if manifest, err := m.manifests.readManifest(d); err == nil && m.manifests.wasReadable(manifestKey(repo, d)) {
 		return manifest, nil
@@ -154,8 +154,8 @@ func (m *Mirror) askManifest(ctx context.Context, repo Repository, reference str
 	return manifest, err
 }
 
-// refreshTag asks upstream where a tag leads now. known is its last known digest, or "". If the tag has not moved, a
-// HEAD request is enough. Registries count only GET requests as pulls.
+// refreshTag asks upstream which manifest a tag points to now. known is its last known digest, or "". If the tag has
+// not moved, a HEAD request is enough. Registries count only GET requests as pulls.
 func (m *Mirror) refreshTag(ctx context.Context, repo Repository, tag string, known digest.Digest) (Manifest, error) {
 	manifest, err := m.unchangedManifest(ctx, repo, tag, known)
 	if err != nil {
@@ -178,7 +178,7 @@ func (m *Mirror) logNotSaved(ctx context.Context, repo Repository, reference str
 		slog.String("repository", repo.Name), slog.String("reference", reference), slog.Any("error", err))
 }
 
-// unchangedManifest returns the known manifest if the tag still leads to it, or else an empty one.
+// unchangedManifest returns the known manifest if the tag still points to it, or else an empty one.
 func (m *Mirror) unchangedManifest(ctx context.Context, repo Repository, tag string, known digest.Digest) (Manifest, error) {
 	if known == "" {
 		return Manifest{}, nil
@@ -238,8 +238,8 @@ func (m *Mirror) fetchManifest(ctx context.Context, repo Repository, reference s
 	return manifest, nil
 }
 
-// mediaType returns the media type in the answer's header. If that is a general one, it returns the type in the
-// manifest.
+// mediaType returns the media type in the answer's header. If that is a generic type, such as application/json, it
+// returns the type in the manifest.
 func mediaType(header string, content []byte) string {
 	if t, _, err := mime.ParseMediaType(header); err == nil && t != "application/json" && t != "text/plain" && t != "application/octet-stream" {
 		return t

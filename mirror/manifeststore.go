@@ -59,7 +59,7 @@ func (s manifestStore) saveManifest(m Manifest) error {
 	return errors.Join(err, s.files.noteWritten(len(m.Content)))
 }
 
-// knownTag says where a tag led when upstream was last asked.
+// knownTag records the digest that a tag pointed to when upstream was last asked.
 type knownTag struct {
 	Repository Repository    `json:"source"`
 	Tag        string        `json:"tag"`
@@ -112,8 +112,8 @@ func (s manifestStore) tagFile(repo Repository, tag string) (name string, ok boo
 	return filepath.Join(s.tagsDir, hashOf(by+" "+repo.Upstream+"/"+repo.Name+":"+tag)), ok
 }
 
-// noteReadable notes that a repository let its account read a blob or a manifest. The note counts while upstream is
-// down.
+// noteReadable notes that a repository let its account read a blob or a manifest. The mirror relies on the note while
+// upstream is down.
 func (s manifestStore) noteReadable(key objectKey) error {
 	name, ok := s.readableFile(key)
 	if !ok {
@@ -136,7 +136,8 @@ func (s manifestStore) forgetReadable(key objectKey) error {
 	return removeFile(name)
 }
 
-// readableFile returns the note for an object. ok is false for Pods, about which nothing is written to disk.
+// readableFile returns the path of the note for an object. ok is false for Pods, about which nothing is written to
+// disk.
 func (s manifestStore) readableFile(key objectKey) (name string, ok bool) {
 	by, ok := key.repo.account.nameOnDisk()
 	return filepath.Join(s.notesDir, hashOf(by+" "+key.repo.Upstream+"/"+key.repo.Name+" "+key.what)), ok

@@ -25,10 +25,11 @@ import (
 type Config struct {
 	// Dir is the folder for blobs, manifests and tags. Only one process can use it at a time.
 	Dir string
-	// Upstreams are the configured registries. The registries that ModelReplicas name come in addition; see Tracker.
+	// Upstreams are the configured registries. The mirror also reads from registries that ModelReplicas name; see
+	// Tracker.
 	Upstreams []Upstream
 	// Quota is how many bytes the mirror may store; 0 means no limit. The least recently used blobs are removed
-	// first, and those of desired models never. A tenth of the quota, but at most 1 GiB, is for manifests.
+	// first. Blobs of desired models are never removed. A tenth of the quota, but at most 1 GiB, is for manifests.
 	Quota int64
 	// KeepFree is how many bytes of the file system have to stay free.
 	KeepFree int64
@@ -40,7 +41,7 @@ type Config struct {
 	RangeSize int64
 	// TagTTL is how long the mirror uses a tag without asking upstream whether it has moved; 0 means 30 s.
 	TagTTL time.Duration
-	// Retry says how requests for blobs are retried. The zero value means registry.DefaultRetry, which bridges the
+	// Retry says how requests for blobs are retried. The zero value means registry.DefaultRetry, which outlasts the
 	// restart of a registry. Requests for manifests are tried at most 3 times, because the last known manifest can be
 	// used instead.
 	Retry registry.Retry
@@ -61,7 +62,8 @@ type Config struct {
 	// Reach gives other addresses for registries that replicas name. Of its values only Registry, PlainHTTP and TLS
 	// are used.
 	Reach map[string]Upstream
-	// Identify returns who sent a request (certs.From). If it is nil, the mirror serves everyone: for trials.
+	// Identify returns who sent a request (certs.From). If it is nil, the mirror serves everyone, which is meant for
+	// trying Shoal out.
 	Identify func(*http.Request) (certs.Identity, bool)
 	// Registerer registers the metrics; it may be nil.
 	Registerer prometheus.Registerer
@@ -88,8 +90,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// syncBytes is how many bytes a fill writes before it syncs them. At most these are read again after a crash. Syncing
-// 64 MiB at a time costs a disk nothing.
+// syncBytes is how many bytes a fill writes before it syncs them. At most this many are fetched again after a crash.
+// Syncing 64 MiB at a time has negligible overhead.
 const syncBytes = 64 << 20
 
 // Mirror is a registry mirror. Its methods may be called by many goroutines while Run runs.
@@ -113,7 +115,7 @@ type Mirror struct {
 	desired        desiredImages
 	logins         *logins
 	readable       *recent.Map[objectKey, int64]        // what upstream let an account read, with a blob's size
-	decisions      *recent.Map[decisionKey, account]    // with which account nodes read desired images
+	decisions      *recent.Map[decisionKey, account]    // the accounts that nodes use for desired images
 	podReads       *recent.Map[podRead, account]        // what nodes read for Pods
 	acceptedTokens *recent.Map[acceptedToken, struct{}] // tokens of Pods that upstream accepted
 	failures       failures                             // what upstream refused, or failed to send
@@ -196,7 +198,7 @@ func (m *Mirror) openFolders() error {
 	return err
 }
 
-// Run runs the fills and follows the tracker until ctx ends. Fills that are running then stop: what they wrote is
+// Run runs the fills and follows the tracker until ctx ends. When ctx ends, running fills stop: what they wrote is
 // kept, and their readers get ErrStopped.
 func (m *Mirror) Run(ctx context.Context) error {
 	var loops sync.WaitGroup
@@ -227,7 +229,7 @@ func (m *Mirror) Close() error {
 	return m.store.Close()
 }
 
-// chooseUpstream returns the name of the upstream that a request means by containerd's parameter ns. The parameter
+// chooseUpstream returns the name of the upstream that a request selects with containerd's parameter ns. The parameter
 // can be missing if exactly one upstream is configured.
 func (m *Mirror) chooseUpstream(ns string) (string, error) {
 	if ns == "" && len(m.cfg.Upstreams) == 1 {

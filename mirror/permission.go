@@ -10,11 +10,11 @@ import (
 )
 
 // recheckTime is how long a request waits while upstream is asked again whether an account may read something. After
-// that, the last answer counts until the new one comes: a registry that hangs must not delay what is on the mirror's
-// disk.
+// that, the previous answer applies until the new one arrives: a registry that hangs must not delay what is on the
+// mirror's disk.
 const recheckTime = 5 * time.Second
 
-// errNoAnswerYet ends such a wait.
+// errNoAnswerYet means that upstream has not answered within recheckTime.
 var errNoAnswerYet = errors.New("upstream has not answered yet")
 
 // noteReadable remembers that upstream lets an account read a manifest, or a blob of size bytes.
@@ -27,7 +27,7 @@ func (m *Mirror) noteReadable(key objectKey, size int64) {
 
 // recheckReadable asks upstream again whether an account may read something that is on the mirror's disk, and that
 // the account has read before. ask sends the request. The error is upstream's refusal. If upstream does not answer,
-// its last answer counts.
+// its previous answer still applies.
 func (m *Mirror) recheckReadable(ctx context.Context, key objectKey, size int64, ask func(context.Context) error) error {
 	wait, cancel := context.WithTimeoutCause(ctx, recheckTime, errNoAnswerYet)
 	defer cancel()
@@ -58,9 +58,9 @@ func (m *Mirror) recheckReadable(ctx context.Context, key objectKey, size int64,
 const confirmTime = 20 * time.Second
 
 // confirmBlob reports whether upstream certainly has a blob. Configured registries are trusted. Anybody can run a
-// registry that only a replica names. It could claim to have a private blob, and nodes would give their copies of the
-// blob to that registry's users. So such a registry must have sent the whole blob once. If fetch is true, the mirror
-// reads the blob now if necessary, and waits for it up to confirmTime.
+// registry that only a replica names. Such a registry could claim to have a private blob, and nodes would give their
+// copies of the blob to that registry's users. So such a registry must have sent the whole blob once. If fetch is true,
+// the mirror reads the blob now if necessary, and waits for it up to confirmTime.
 func (m *Mirror) confirmBlob(ctx context.Context, repo Repository, d digest.Digest, fetch bool) (bool, error) {
 	up, err := m.upstreams.find(repo.Upstream)
 	if err != nil {

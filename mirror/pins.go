@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// readImageTime limits how long the manifests of one model are read. Anybody can run its registry, and other
-	// models wait.
+	// readImageTime is the timeout for reading the manifests of one model. The model's registry may be untrusted, and
+	// other models have to wait for the read.
 	readImageTime = 30 * time.Second
 	// readAtOnce is how many images are read at the same time, so that a registry that does not answer does not delay
 	// the others.

@@ -1,7 +1,7 @@
 package mirror
 
-// plan decides which range of a blob is fetched next, so that no byte is fetched twice. It only calculates; fill.mu
-// guards it. Offsets and lengths are in bytes.
+// plan decides which range of a blob is fetched next, so that no byte is fetched twice. It does no I/O; fill.mu guards
+// it. Offsets and lengths are in bytes.
 type plan struct {
 	size      int64
 	piece     int64 // length of a piece, which the store marks as a whole
@@ -29,8 +29,8 @@ func newPlan(size, piece, rangeSize int64, have func(int) bool) *plan {
 	return p
 }
 
-// writtenUntil returns the end of the bytes on disk that follow off without a gap. It is off itself if there are none.
-// It can be after `end`, because whole pieces count.
+// writtenUntil returns the end of the bytes on disk that follow off without a gap. The result is off if there are none.
+// It can be greater than `end`, because whole pieces count.
 func (p *plan) writtenUntil(off, end int64) int64 {
 	for off < end {
 		i := int(off / p.piece)
@@ -59,14 +59,14 @@ func (p *plan) hasFreePiece() bool {
 }
 
 // soon is a number of pieces. If the bytes that a reader waits for are at most this far after the first free piece,
-// the reader gets no range of its own: they arrive soon in order.
+// the reader gets no range of its own: the sequential ranges will soon reach these bytes.
 const soon = 16
 
 // startRange returns the range to fetch next, or nil if there is none.
 //
 // Usually that is the first free piece and the pieces after it: `length` bytes in total, but at least rangeSize. If a
 // reader waits for bytes that are far ahead, its range comes first, with at most rangeSize bytes. While there are such
-// readers, ranges in order are not longer than rangeSize either, so that the readers do not wait long.
+// readers, sequential ranges are not longer than rangeSize either, so that the readers do not wait long.
 //
 // Example with pieces of 1 MiB, a rangeSize of 4 MiB and a length of 64 MiB: pieces 0 to 9 are on disk, and a reader
 // waits for all bytes from piece 200 on. The next range has the pieces 200 to 203, and the one after it the pieces 10

@@ -22,8 +22,8 @@ type acceptedToken struct {
 }
 
 const (
-	// tokenAcceptedFor is how long the mirror accepts a token without showing it to upstream again. Until then, a token
-	// that was revoked or has expired still works here.
+	// tokenAcceptedFor is how long the mirror accepts a token without showing it to upstream again. During this time, a
+	// token that was revoked or has expired still works here.
 	tokenAcceptedFor = time.Minute
 	// maxAcceptedTokens limits the memory that clients can use.
 	maxAcceptedTokens = 1 << 14
@@ -90,8 +90,8 @@ func (m *Mirror) authorizePod(ctx context.Context, who caller, pod podCredential
 }
 
 // checkToken asks upstream whether a client with this Authorization header may read something that is not public. A
-// bearer token goes to upstream, and of an accepted one the mirror remembers only a hash. Passwords are not accepted.
-// If a registry wants one, the client has to ask that registry directly.
+// bearer token is forwarded to upstream. If upstream accepts the token, the mirror remembers only its hash. Passwords
+// are not accepted. If a registry requires a password, the client has to ask that registry directly.
 func (m *Mirror) checkToken(ctx context.Context, repo Repository, path, authorization string) (tokenResult, error) {
 	if authorization != "" && !strings.HasPrefix(authorization, bearer) {
 		return tokenResult{}, nil
@@ -124,12 +124,12 @@ func (m *Mirror) checkToken(ctx context.Context, repo Repository, path, authoriz
 	return result, nil
 }
 
-// tokenResultOf reads upstream's answer to a request that had a token, or none.
+// tokenResultOf interprets upstream's answer to a request with or without a token.
 //
 // The client gets the challenge if it sent no token, or if the challenge says why the token is refused (RFC 6750, 3.1).
 // containerd shows that reason to its user, and then asks the registry. If the mirror answered 404 instead, containerd
-// would say that the image does not exist, whatever the registry answers afterwards. A challenge without a reason is
-// still answered with 404, because containerd would try five times otherwise.
+// would say that the image does not exist, whatever the registry answers afterwards. If a token is refused without a
+// reason, the mirror does answer 404, because containerd would try five times otherwise.
 func tokenResultOf(status int, challenge string, hadToken bool) tokenResult {
 	hasReason := strings.Contains(challenge, `error="`)
 	switch {

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// checkedFor is how long a copy that was found right is not checked again.
+	// checkedFor is how long a copy that passed a check is exempt from further checks.
 	checkedFor = time.Hour
 	// maxUselessChecks is how many false alarms a node may cause within checkedFor. A false alarm is a check that finds
 	// the copy intact. An honest node needs one. Since only one check runs at a time, hostile nodes cannot keep the disk
@@ -25,15 +25,15 @@ const (
 	checkAnswerTime = 20 * time.Second
 )
 
-// rechecks limits how often the mirror checks its copies because nodes report wrong bytes. A disk can change a byte
-// without an error, and then no node could complete the blob. But a node may lie, or have a manifest that lies. So
-// the mirror compares its copy with the blob's digest.
+// rechecks limits how often the mirror checks its copies because nodes report wrong bytes. A disk can silently corrupt
+// a byte, and then no node could complete the blob. But a node may lie, or have a manifest that lies. So the mirror
+// compares its copy with the blob's digest.
 type rechecks struct {
-	running chan struct{}                    // has room for one check
-	right   *recent.Map[store.Key, struct{}] // copies that were found right
+	running chan struct{}                    // semaphore: one check at a time
+	right   *recent.Map[store.Key, struct{}] // copies that passed a check
 
 	mu     sync.Mutex                       // guards the counts in byNode
-	byNode *recent.Map[certs.Identity, int] // checks that a node caused, without those that found damage
+	byNode *recent.Map[certs.Identity, int] // checks that a node caused, except those that found damage
 }
 
 func newRechecks() *rechecks {
@@ -43,7 +43,7 @@ func newRechecks() *rechecks {
 	}
 }
 
-// count adds n to the checks that a node caused. It returns false if the node has none left.
+// count adds n to the checks that a node caused. It returns false if the node has used up its maxUselessChecks.
 func (r *rechecks) count(node certs.Identity, n int, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -93,7 +93,7 @@ func (m *Mirror) recheckBlob(ctx context.Context, node certs.Identity, repo Repo
 	return err
 }
 
-// checkCopy reads a blob from disk and compares its digest. It reports whether the blob is complete and right, and
+// checkCopy reads a blob from disk and compares its digest. It reports whether the blob is complete and intact, and
 // drops a damaged one.
 func (m *Mirror) checkCopy(ctx context.Context, repo Repository, key store.Key) (right bool, err error) {
 	if _, complete := m.store.VerifiedSize(key); !complete {
@@ -121,7 +121,7 @@ func (m *Mirror) checkCopy(ctx context.Context, repo Repository, key store.Key) 
 	return err == nil && len(wrong) == 0, err
 }
 
-// dropDamaged ends the use of a damaged copy. Its readers get an error, and the next request starts a new fill.
+// dropDamaged discards a damaged copy. Its readers get an error, and the next request starts a new fill.
 func (m *Mirror) dropDamaged(f *fill) {
 	m.segments.forgetBlob(f.key)
 	m.mu.Lock()

@@ -15,7 +15,7 @@ import (
 // reportEvery is how often the mirror reports to the tracker, which forgets reports after two minutes.
 const reportEvery = 30 * time.Second
 
-// The states of a model in a report. Nodes use the same.
+// The states of a model in a report. Nodes report the same states.
 const stateReady, stateFailed = "Ready", "Failed"
 
 // reports has the latest report for the tracker: which desired images the mirror can read.
@@ -23,7 +23,7 @@ type reports struct {
 	mu      sync.Mutex
 	models  []wire.ModelProgress
 	known   bool
-	changed chan struct{} // has room for one; see changes
+	changed chan struct{} // capacity 1; see changes
 }
 
 // changes returns the channel that gets a value when there is a new report.
@@ -74,8 +74,8 @@ func adviceFor(err error) string {
 	return err.Error()
 }
 
-// reportLoop tells the tracker which desired images the mirror can read, until ctx ends. So users see wrong
-// credentials before a Pod needs the image.
+// reportLoop tells the tracker which desired images the mirror can read, until ctx ends. This way, users learn about
+// wrong credentials before a Pod needs the image.
 func (m *Mirror) reportLoop(ctx context.Context) {
 	name := wire.MirrorName
 	if m.cfg.Name != "" {

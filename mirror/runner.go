@@ -8,7 +8,7 @@ import (
 // runner runs functions that outlive the request that started them. They run while Mirror.Run runs. Before that, they
 // are queued.
 type runner struct {
-	queued chan struct{} // has room for one: the queue is not empty
+	queued chan struct{} // capacity 1; signals that the queue is not empty
 
 	mu      sync.Mutex
 	queue   []func(context.Context)

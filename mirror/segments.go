@@ -23,12 +23,12 @@ import (
 // (model.SegmentLength).
 
 const (
-	// segmentWait is how long a request for segments that have not arrived waits.
+	// segmentWait is how long a request waits for a segment that has not arrived yet.
 	segmentWait = 20 * time.Second
 	// maxSegments is the maximum number of segments in an answer.
 	maxSegments = 8
 	// cachedSegments is how many segments' hashes stay in memory. For large blobs, 16 MiB are enough for the hashes
-	// of 256 GiB. Others are computed again from the disk.
+	// of 256 GiB. Evicted hashes are recomputed from disk.
 	cachedSegments = 1024
 )
 
@@ -89,8 +89,8 @@ func (c *segmentCache) forgetBlob(blob store.Key) {
 }
 
 // Segments returns the hashes of a blob's segments, beginning with segment number `from`. It waits for the first one
-// until ctx ends, and adds those after it that have arrived. It starts the blob's fill if necessary. The errors are
-// those of Blob and Blob.Wait.
+// until ctx ends, and adds the following segments that have already arrived. It starts the blob's fill if necessary.
+// The errors are those of Blob and Blob.Wait.
 func (m *Mirror) Segments(ctx context.Context, repo Repository, d digest.Digest, from int) (model.SegmentList, error) {
 	blob, err := m.Blob(ctx, repo, d)
 	if err != nil {

@@ -9,8 +9,8 @@ const (
 	// window is the interval over which the rate is measured. The first window after a change is ignored, because new
 	// connections start slowly.
 	window = 500 * time.Millisecond
-	// gainOfMore is for trials with more streams: they stay only if the rate is at least 1.2 times as high.
-	// keepOfFewer is for trials with fewer streams: they stay if the rate is at least 0.95 times as high.
+	// gainOfMore and keepOfFewer decide a trial. A higher number of streams is kept if it reaches 1.2 times the
+	// previous rate, and a lower number if it reaches 0.95 times that rate.
 	gainOfMore, keepOfFewer = 1.2, 0.95
 	// firstTrial is the time from the first range to the first trial.
 	firstTrial = 2 * time.Second
@@ -18,12 +18,12 @@ const (
 	firstPause, maxPause = 10 * time.Second, 5 * time.Minute
 )
 
-// streamTuner finds out how many streams are read from an upstream for each blob. A stream is a chain of ranges.
+// streamTuner determines how many streams to use for each blob of an upstream. A stream is a chain of ranges.
 //
-// One stream brings the bytes in the order in which nodes need them, and costs the fewest requests. Several streams
-// are faster if one connection cannot use the whole link: many object stores limit the rate of a connection, and so
-// does the TCP window over a long distance. The tuner can find that out only by trying. From time to time it doubles
-// or halves the number of streams, and keeps the new number if that pays.
+// A single stream delivers the bytes in the order in which nodes need them, and costs the fewest requests. Several
+// streams are faster if one connection cannot use the whole link: many object stores limit the rate of a connection,
+// and so does the TCP window over a long distance. The tuner can find that out only by trying. From time to time it
+// doubles or halves the number of streams, and keeps the new number if it is better (see trialPays).
 type streamTuner struct {
 	most int // Config.Parallel
 
@@ -73,7 +73,7 @@ func (t *streamTuner) countRunning(n int, now time.Time) {
 	t.running += n
 }
 
-// restart begins to measure after a time without transfers. A trial that did not end has no result.
+// restart starts measuring again after an idle period. An unfinished trial is abandoned.
 func (t *streamTuner) restart(now time.Time) {
 	if t.before > 0 {
 		t.count, t.before = t.before, 0
@@ -111,8 +111,8 @@ func (t *streamTuner) startTrial(rate float64) {
 	t.count = trialStreams(t.count, t.most, t.tryFewer)
 }
 
-// trialStreams returns how many streams a trial has: half or twice as many as now. With 4 streams of at most 6 it is
-// 2 or 6.
+// trialStreams returns how many streams a trial has: half or twice as many as now. With 4 streams now and a maximum of
+// 6, the result is 2 or 6.
 func trialStreams(now, most int, fewer bool) int {
 	if now == most || fewer && now > 1 {
 		return (now + 1) / 2
@@ -120,7 +120,7 @@ func trialStreams(now, most int, fewer bool) int {
 	return min(2*now, most)
 }
 
-// endTrial decides whether the new number of streams stays. rate is the rate with it.
+// endTrial decides whether the new number of streams is kept. rate is the rate measured during the trial.
 func (t *streamTuner) endTrial(rate float64, now time.Time) {
 	fewer := t.count < t.before
 	if trialPays(t.rateBefore, rate, fewer) {
@@ -138,11 +138,11 @@ func (t *streamTuner) endTrial(rate float64, now time.Time) {
 	t.before = 0
 }
 
-// trialPays reports whether another number of streams is better. More streams have to bring at least a fifth more.
-// Fewer streams are better if they bring nearly as much.
+// trialPays reports whether another number of streams is better. More streams have to be at least 20% faster. Fewer
+// streams are better if they are nearly as fast.
 //
-// If 1 stream brings 100 MB/s, 2 streams have to bring 120 MB/s. If 2 streams bring 100 MB/s, 1 stream has to bring
-// 95 MB/s.
+// If 1 stream reaches 100 MB/s, 2 streams have to reach 120 MB/s. If 2 streams reach 100 MB/s, 1 stream has to reach 95
+// MB/s.
 func trialPays(before, after float64, fewer bool) bool {
 	if fewer {
 		return after >= keepOfFewer*before

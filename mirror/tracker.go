@@ -17,7 +17,7 @@ type Tracker interface {
 	// change, at most for the duration `wait`. If there is none, it returns the same set again. The error is
 	// client.ErrNoDesired if no controller has sent a set yet.
 	Desired(ctx context.Context, node, revision string, wait time.Duration) (wire.DesiredReply, error)
-	// Report tells which desired images the mirror can read.
+	// Report tells the tracker which desired images the mirror can read.
 	Report(ctx context.Context, p wire.Progress) error
 }
 
@@ -29,7 +29,7 @@ const trackerPause = 5 * time.Second
 func (m *Mirror) followTracker(ctx context.Context) {
 	var revision string
 	for ctx.Err() == nil {
-		// The tracker sends the same set again after a while. By then, tags may lead to other images.
+		// The tracker sends the same set again after a while. By then, tags may point to other images.
 		reply, err := m.cfg.Tracker.Desired(ctx, "", revision, wire.MaxWait)
 		switch {
 		case ctx.Err() != nil:
@@ -70,7 +70,7 @@ const (
 var errTrackerSilent = errors.New("the mirror knows no model of this cluster with this image, and the region's tracker does not answer whether there is a new one: wait until it answers")
 
 // awaitDesired asks the tracker for the desired set before a node is refused. The node may know a new model before
-// the mirror does. It reports whether the set has changed since the given version. Concurrent callers share a
+// the mirror does. awaitDesired reports whether the set has changed since the given version. Concurrent callers share a
 // request. The error is errTrackerSilent.
 func (m *Mirror) awaitDesired(ctx context.Context, version int) (changed bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, awaitDesiredTime)
@@ -85,12 +85,12 @@ func (m *Mirror) awaitDesired(ctx context.Context, version int) (changed bool, e
 		case err != nil || asked.After(called):
 			return false, err
 		}
-		// A request that others began before this call does not count. So there may be a second one.
+		// A shared request that began before this call may return a stale set, so a second request may be needed.
 		_, err = m.shareCall(ctx, "desired set", m.askTracker)
 	}
 }
 
-// askTracker serves what the tracker names now.
+// askTracker fetches the current desired set from the tracker, and lets nodes read its images.
 func (m *Mirror) askTracker(ctx context.Context) (any, error) {
 	_, asked := m.desired.state()
 	select {

@@ -26,8 +26,8 @@ import (
 type Upstream struct {
 	// Name is the host[:port] in image references. Clients choose the upstream by it (parameter ns).
 	Name string
-	// Registry is the host[:port] that the mirror connects to. A path may follow, which comes before the
-	// repositories' names. Empty means Name.
+	// Registry is the host[:port] that the mirror connects to. An optional path after it is prepended to repository
+	// names. Empty means Name.
 	Registry string
 	// PlainHTTP uses HTTP without TLS.
 	PlainHTTP bool
@@ -41,13 +41,13 @@ type Upstream struct {
 	onlyFromReplicas bool // the registry is not configured: only ModelReplicas name it
 }
 
-// limiter limits the bytes of blobs; it is nil without a limit.
+// limiter returns the rate limiter for blob downloads, or nil if there is no limit.
 func (u Upstream) limiter() *rate.Limiter {
 	if u.BytesPerSecond <= 0 {
 		return nil
 	}
-	// The burst has at least one buffer, so that reads are not split. At high rates it has 20 ms, because timers are
-	// late.
+	// The burst is at least one buffer, so that reads are not split. At high rates it covers 20 ms, because timers can
+	// fire late.
 	return rate.NewLimiter(rate.Limit(u.BytesPerSecond), int(max(bufferSize, u.BytesPerSecond/50)))
 }
 
@@ -59,7 +59,7 @@ type Repository struct {
 	account account
 }
 
-// String tells apart repositories and accounts that are read at the same time.
+// String returns a key that identifies both the repository and the account.
 func (r Repository) String() string { return r.Upstream + "/" + r.Name + " " + string(r.account) }
 
 // as returns the same repository, read by another account.
@@ -94,7 +94,7 @@ const maxClients = 256
 // client returns a client for a repository.
 func (u *upstream) client(repo Repository) (*registry.Repository, error) {
 	if repo.account.isPod() {
-		return u.newClient(repo) // it is not kept: a client remembers credentials
+		return u.newClient(repo) // not cached, because a client remembers credentials
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -125,7 +125,8 @@ func (u *upstream) newClient(repo Repository) (*registry.Repository, error) {
 
 // blobKey returns the store's key for the copy of a blob that this upstream's clients share. All configured
 // registries share one copy. A registry that only a replica names has copies of its own, with what it sent itself:
-// anybody can run such a registry, claim that it has a blob of another one, and send it as slowly as they like.
+// anybody can run such a registry, claim that it has another registry's blob, and send that blob as slowly as they
+// like.
 func (u *upstream) blobKey(d digest.Digest) store.Key {
 	if u.cfg.onlyFromReplicas {
 		return store.Key{Digest: d, Scope: u.cfg.Name}
@@ -148,8 +149,8 @@ const (
 	// maxRequests is how many requests for manifests, sizes and lists run at the same time for an upstream. They
 	// continue after the client has hung up. Without a limit, a client could start any number of them.
 	maxRequests = 1024
-	// requestTime limits a request with its whole answer, which has at most 4 MiB. Otherwise an upstream could send a
-	// byte now and then, and never end.
+	// requestTime is the timeout for a request, including its response body of at most 4 MiB. Otherwise an upstream
+	// could send a byte now and then, and never end.
 	requestTime = 2 * time.Minute
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registry"
 )
 
-// maxNamed is how many registries the mirror reads from because ModelReplicas name them. Fleets have a few. Without a
+// maxNamed limits the number of registries that only ModelReplicas name. A fleet normally has only a few. Without a
 // limit, everyone who can create a ModelDistribution could make the mirror connect to any number of hosts.
 const maxNamed = 100
 
@@ -23,7 +23,7 @@ const maxNamed = 100
 type upstreams struct {
 	open  func(Upstream) *upstream
 	reach map[string]Upstream // other addresses of registries that replicas name
-	file  string              // has the named registries, for a restart while the tracker does not answer
+	file  string              // stores the named registries, for a restart while the tracker is down
 
 	mu     sync.RWMutex
 	byName map[string]*upstream
@@ -131,10 +131,9 @@ func (u *upstreams) chooseNamed() (names []string, err error) {
 	return names, err
 }
 
-// shareNamed chooses at most `limit` registries out of those that each cluster wants. `left` is the first one for which
-// there was no place. The clusters take turns, so that a cluster with many registries leaves places for the others.
-// Within a cluster, registries that are served already come first, so that a new one does not replace one that is in
-// use.
+// shareNamed chooses at most `limit` registries out of those that each cluster wants. `left` is the first one that did
+// not fit. The clusters take turns, so that a cluster with many registries leaves room for the others. Within a
+// cluster, registries that are served already come first, so that a new one does not replace one that is in use.
 //
 // With a limit of 3, and clusters that want {a: [r1 r2 r3], b: [r4]}, it chooses r1, r4 and r2, and r3 is left.
 func shareNamed(wanted map[string][]string, served func(string) bool, limit int) (chosen []string, left string) {
@@ -189,7 +188,7 @@ func (u *upstreams) close() {
 	}
 }
 
-// openUpstream makes an upstream. Requests for manifests use its quick part, which gives up sooner.
+// openUpstream makes an upstream. Requests for manifests use upstream.quick, which gives up sooner.
 func (m *Mirror) openUpstream(cfg Upstream) *upstream {
 	limit, noRole := cfg.limiter(), new(sync.Map)
 	open := func(retry registry.Retry) *upstream {

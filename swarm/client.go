@@ -16,22 +16,22 @@ import (
 
 // Config configures a Client.
 type Config struct {
-	// Listener accepts connections from peers, and from nodes of other zones. The Client closes it. The Client also connects to
-	// others from its address. The library bans the IP address that wrong bytes came from. So all connections of a node must
-	// come from one address that no other node uses.
+	// Listener accepts connections from peers, and from nodes of other zones. The Client closes it. Outgoing
+	// connections also use the listener's IP address. The torrent library bans the IP address that wrong bytes came
+	// from. So all connections of a node must come from one address that no other node uses.
 	Listener net.Listener
 	// ServerTLS and ClientTLS configure mutual TLS. If both are nil, connections are plain text.
 	ServerTLS, ClientTLS *tls.Config
 	// Download and Upload limit the bytes from and to peers. nil means no limit. Their burst must be at least BlockSize.
 	Download, Upload *rate.Limiter
 	// Wait is called before n bytes are read from a registry, or from a node in another zone. It blocks as long as the node
-	// should wait. nil means that it never waits.
+	// should wait. nil means that the node never waits.
 	Wait func(ctx context.Context, n int) error
 	// Logger receives warnings. nil means slog.Default.
 	Logger *slog.Logger
 }
 
-// Client has the connections of one node for all blobs.
+// Client manages the connections of one node for all blobs.
 type Client struct {
 	log      *slog.Logger
 	listener net.Listener
@@ -90,7 +90,7 @@ func (c *Client) Moved() (received, sent int64) {
 	return stats.BytesReadData.Int64(), stats.BytesWrittenData.Int64() + c.zones.sent.Load()
 }
 
-// Close closes all connections. All Sessions must have ended before.
+// Close closes all connections. All Sessions must have ended first.
 func (c *Client) Close() error {
 	err := c.listener.Close()
 	return errors.Join(append(c.bt.Close(), err, c.zones.close())...)

@@ -11,7 +11,8 @@ import (
 type connections struct {
 	limit     int // for all addresses
 	hostLimit int // for one address
-	// longLived means that an address loses its newest connection. Otherwise it loses its oldest one, which probably hangs.
+	// longLived means that an address loses its newest connection. Otherwise the address loses its oldest connection,
+	// which has probably stalled.
 	longLived bool
 
 	mu     sync.Mutex

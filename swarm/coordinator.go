@@ -18,12 +18,12 @@ import (
 const (
 	// firstInterval is the time between two reports until the tracker has named one.
 	firstInterval = 500 * time.Millisecond
-	// announceTimeout limits a call of Leaser.Announce. It usually takes milliseconds. The coordinator waits for it, and
-	// transfers continue.
+	// announceTimeout limits a call of Leaser.Announce. A call usually takes milliseconds. It blocks the coordinator,
+	// but not the transfers.
 	announceTimeout = 3 * time.Second
 	// If the tracker has not answered for trackerLostAfter, the node fetches its own share of the pieces.
 	trackerLostAfter = 3 * time.Second
-	// If a node without a tracker has got no piece for ignoreSharesAfter, it also fetches the shares of others.
+	// If a node without a tracker has received no piece for ignoreSharesAfter, it also fetches the shares of others.
 	ignoreSharesAfter = 10 * time.Second
 	// maxPause limits the pause after failed reports, and after pieces that no registry sends.
 	maxPause = 5 * time.Second
@@ -49,7 +49,7 @@ type coordinator struct {
 	failures int       // reports in a row without an answer
 
 	registryPause time.Duration
-	pausedUntil   time.Time // no leases from the mirror before, because no registry sends pieces
+	pausedUntil   time.Time // the node asks for no mirror leases until this time, because all registries failed
 
 	repeatPause time.Duration
 	repeatAt    time.Time // when requests for stuck pieces may be repeated again
@@ -221,8 +221,8 @@ func (c *coordinator) beginLease(l wire.Lease) {
 	queue.leases <- l
 }
 
-// connectPeers asks the library to connect to known peers, in random order, until there are MaxDialled. It does so at once if
-// there are new peers, else every ReconnectInterval.
+// connectPeers asks the library to connect to known peers, in random order, up to MaxDialled of them. It does so at
+// once if there are new peers, else every ReconnectInterval.
 //
 // Two nodes that dial each other at the same time get two connections. The library could close one of them by comparing peer
 // IDs. But then a hostile node could copy the ID of another node, and cut that node off.
@@ -271,7 +271,7 @@ func (c *coordinator) continueWithoutTracker(now time.Time, err error) time.Dura
 }
 
 // fetchOwnShare fetches the node's share of the pieces that no peer offers, without a lease. A rendezvous hash assigns each
-// piece to one of the nodes, so nodes that know the same others fetch different pieces.
+// piece to one of the nodes, so nodes that know the same peers fetch different pieces.
 func (c *coordinator) fetchOwnShare(now time.Time, others []wire.Peer) {
 	own := c.s.client.Addr()
 	addrs := []string{own}

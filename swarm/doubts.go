@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// doubtAfter is the shortest time without a block after which a node doubts a peer. A wrong doubt costs little: the
-	// tracker leases only pieces that no other node has, and not those that the peer has just fetched.
+	// doubtAfter is the shortest time without a block after which a node doubts a peer. Doubting a healthy peer costs
+	// little: the tracker leases only pieces that no other node has, and not those that the peer has just fetched.
 	doubtAfter = 2 * time.Second
 	// maxDoubtAfter limits this time for peers that rarely send a block.
 	maxDoubtAfter = 20 * time.Second
@@ -49,8 +49,8 @@ func (a Activity) Latest(other Activity) Activity {
 }
 
 // suppliers records which peers send blocks. A peer can claim pieces that it does not have, or be unreachable. If only that
-// peer has a piece, no other node gets a lease for it, and this node would wait forever. So it reports such peers as
-// doubted.
+// peer has a piece, no other node gets a lease for it, and this node would wait forever. So this node reports such
+// peers as doubted.
 //
 // Peers are identified by IP address: a node also connects to others from the address at which it listens (Config.Listener).
 type suppliers struct {

@@ -18,7 +18,7 @@ import (
 const (
 	// fetchBuffer is how many bytes are read, hashed and written at once.
 	fetchBuffer = 256 << 10
-	// fetchRounds is how often the node tries each registry for a piece before it gives up the lease.
+	// fetchRounds is how many times the node tries each registry for a piece before it gives up the lease.
 	fetchRounds = 3
 	// maxWrongCopies is how many wrong copies of a piece each registry may send on average. After that, the node
 	// gives up with a RootError.
@@ -41,7 +41,7 @@ func (e *RootError) Error() string {
 	return fmt.Sprintf("blob %s: piece %d in every registry contradicts the pieces root in the manifest: the manifest is wrong, or the registries have damaged copies", e.Digest, e.Piece)
 }
 
-// fetchResult is the end of a lease.
+// fetchResult is the outcome of a lease.
 type fetchResult struct {
 	lease wire.Lease
 	err   error // nil means that the node has the piece
@@ -68,8 +68,8 @@ func (s *Session) fetchLeases(ctx context.Context, leases <-chan wire.Lease, res
 	}
 }
 
-// fetchLease fetches a leased piece, and announces it to the peers. If a node in another zone does not send the piece, it
-// comes from a registry.
+// fetchLease fetches a leased piece, and announces it to the peers. If a node in another zone does not send the piece,
+// fetchLease falls back to the registries.
 func (s *Session) fetchLease(ctx context.Context, l wire.Lease, buf []byte) error {
 	if l.IsImport() {
 		err := s.fetchPiece(ctx, zoneNode{s, l.Addr}, l.Piece, buf, &s.imported)
@@ -128,14 +128,15 @@ func (s *Session) fetchFromRegistries(ctx context.Context, i int, buf []byte) er
 	return last
 }
 
-// verifyCopyBriefly is verifyCopy for at most verifyTime. Verifying a large blob takes minutes.
+// verifyCopyBriefly is verifyCopy with a timeout of verifyTime. Verifying a large blob takes minutes.
 func (s *Session) verifyCopyBriefly(ctx context.Context, registry CheckingRegistry) bool {
 	ctx, cancel := context.WithTimeout(ctx, verifyTime)
 	defer cancel()
 	return s.verifyCopy(ctx, registry)
 }
 
-// verifyCopy lets a registry verify its copy of the blob. It returns false if ctx ended before the registry was done.
+// verifyCopy asks a registry to verify its copy of the blob. It returns false if ctx ended before the registry was
+// done.
 func (s *Session) verifyCopy(ctx context.Context, registry CheckingRegistry) bool {
 	err := registry.ReportWrongBytes(ctx)
 	if ctx.Err() != nil {
@@ -181,7 +182,7 @@ type registryChoice struct {
 	wrongCopies map[int]int // by piece
 }
 
-// choose returns the number of the registry to ask.
+// choose returns the index of the registry to ask.
 func (r *registryChoice) choose() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -32,18 +32,18 @@ func (c *Client) libraryConfig(cfg Config) *torrent.ClientConfig {
 	s.Seed = true
 	// Otherwise, the node accepts no connections while no torrent needs any. See also Session.wantLastPiece.
 	s.AlwaysWantConns = true
-	// When both sides have all pieces, the library would close their connection while it completes a piece, and look for new
-	// ones. In that state, its own
-	// consistency check can panic. Session.closeCompletePeers does this instead.
+	// When both sides have all pieces, the library would close their connection while it completes a piece, and look
+	// for new connections. In that state, its own consistency check can panic. Session.closeCompletePeers closes such
+	// connections instead.
 	s.DropMutuallyCompletePeers = false
-	// With a shorter time, slow blocks are requested twice. With 5 s, a fifth of the blocks came twice where sixty nodes share
-	// links of 20 Mbit/s. Pieces that are really stuck are reported to the tracker (offers.stuck).
+	// With a shorter time, slow blocks are requested twice. With 5 s, a fifth of the blocks arrived twice when sixty
+	// nodes shared links of 20 Mbit/s. Pieces that are really stuck are reported to the tracker (offers.stuck).
 	s.StealRequestGrace = 30 * time.Second
 	// With any limit, the link is idle while hashing is behind. With 32 MiB, a transfer took 1.60 times the ideal duration.
 	s.MaxUnverifiedBytes = 0
 	s.MaxAllocPeerRequestDataPerConn = 4 * BlockSize
 	s.DialRateLimiter = rate.NewLimiter(100, 100)
-	// Connections already use TLS, or are configured as plain text. A second encryption only needs CPU.
+	// Connections already use TLS, or are configured as plain text. A second layer of encryption would only waste CPU.
 	s.HeaderObfuscationPolicy = torrent.HeaderObfuscationPolicy{RequirePreferred: true}
 	if cfg.Download != nil {
 		s.DownloadRateLimiter = cfg.Download

@@ -12,7 +12,7 @@ const (
 	// The tracker has higher limits for each swarm: wire.MaxWant for a request, and maxOpenLeases in tracker/lease for a
 	// node.
 	MaxLeases = 2
-	// MinRetry is the shortest time between two announces, even if the tracker asks for a shorter one.
+	// MinRetry is the lower bound for Reply.Retry, the delay before a node asks for leases again.
 	MinRetry = 10 * time.Millisecond
 	// ReconnectInterval is how often the torrent library is told about known peers again. It forgets a peer that it could
 	// not reach.
@@ -22,12 +22,12 @@ const (
 	// the pieces that it leases would never spread.
 	MaxDialled = 24
 
-	// SilentAfter determines when all requested pieces are stuck: the node has received no block for this long. The library
-	// leaves a request at a peer that does not answer, until something else happens.
+	// SilentAfter determines when all requested pieces are stuck: the node has received no block for this long. The
+	// library keeps a request pending with a peer that does not answer, until something else happens.
 	SilentAfter = 2 * time.Second
 	// OvertakenAfter determines when a single piece is stuck: another piece that was requested this much later has arrived
-	// already. On slow links that sixty nodes share, more than ten seconds are normal. Near the end of a transfer,
-	// SilentAfter applies, because nothing else arrives.
+	// already. On slow links that sixty nodes share, a lag of more than ten seconds is normal. Near the end of a
+	// transfer, SilentAfter applies, because nothing else arrives.
 	OvertakenAfter = time.Minute
 	// OrphanAfter is how long a node waits after the last peer with a missing piece has disconnected. Then the piece
 	// counts as stuck. During the wait, the library reconnects after a broken connection, and other peers report that they
@@ -37,7 +37,7 @@ const (
 	MaxStuck = 64
 )
 
-// BlockSize is how many bytes a node requests from a peer at once. A receiver needs a sixth more CPU with 64 KiB, and a
-// sender a third more with 1 MiB (bench/NOTEBOOK.md). A block consists of 16 leaves (model.LeafSize), which are hashed
-// in one call.
+// BlockSize is how many bytes a node requests from a peer at once. Blocks of 64 KiB cost the receiver a sixth more CPU,
+// and blocks of 1 MiB cost the sender a third more (bench/NOTEBOOK.md). A block consists of 16 leaves (model.LeafSize),
+// which are hashed in one call.
 const BlockSize = 256 << 10

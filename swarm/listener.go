@@ -10,8 +10,8 @@ import (
 const (
 	// firstByteTime is how long a new connection may take to send its first byte. This includes the TLS handshake.
 	firstByteTime = 5 * time.Second
-	// maxNewConns is how many connections may be in this state, and maxNewConnsPerHost how many from one address. Each needs
-	// up to 50 KiB.
+	// maxNewConns is how many connections may be waiting for their first byte, and maxNewConnsPerHost how many from one
+	// address. Each needs up to 50 KiB.
 	maxNewConns, maxNewConnsPerHost = 512, 64
 	// maxPeerConns is how many BitTorrent connections a node accepts for all blobs, and maxPeerConnsPerHost how many from one
 	// address. A node fetches a few layers at the same time, each over one connection. A connection needs 0.2 MiB, and 1 MiB
@@ -24,9 +24,9 @@ const (
 	bitTorrentByte = 19
 )
 
-// sharedListener accepts connections for two protocols on one port. The first byte of a connection shows which one it uses:
-// BitTorrent (peers of the zone), else HTTP (nodes of other zones). With a second port, every firewall would need another
-// rule. Closing one of the two protocolListeners closes both.
+// sharedListener accepts connections for two protocols on one port. The first byte of a connection shows which protocol
+// it uses: BitTorrent (peers of the zone) or HTTP (nodes of other zones). With a second port, every firewall would need
+// another rule. Closing one of the two protocolListeners closes both.
 type sharedListener struct {
 	net.Listener
 	bitTorrent, http chan net.Conn

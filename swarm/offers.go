@@ -16,8 +16,8 @@ type offers struct {
 	changed chan struct{} // receives a signal when fresh has grown
 
 	wanted map[int]*wantedPiece // pieces that the library should fetch from peers
-	// orphans are pieces that were wanted when their last holder disconnected. The value is the first such time. A banned
-	// peer that reconnects again and again must not reset it.
+	// orphans are pieces that were wanted when their last holder disconnected. The value is the time when this first
+	// happened. A banned peer that reconnects again and again must not reset it.
 	orphans map[int]time.Time
 	// lastRequested is the latest request time of all pieces that have arrived. If another piece was requested long before
 	// that and is still missing, it is stuck.
@@ -29,7 +29,7 @@ type offers struct {
 // wantedPiece is a piece that should come from peers.
 type wantedPiece struct {
 	since     time.Time
-	requested time.Time // when the last block of it was requested from a peer; zero before that
+	requested time.Time // time of the latest request for one of its blocks; zero if there was none
 }
 
 // offer is what one connected peer has.
@@ -120,7 +120,8 @@ func (o *offers) removePeer(peer any, now time.Time) {
 	delete(o.byPeer, peer)
 }
 
-// renew makes takeFresh return piece i again if some peer has it. The node no longer fetches the piece on a lease.
+// renew makes takeFresh return piece i again if some peer has it. It is called when a lease has ended without the
+// piece.
 func (o *offers) renew(i int) {
 	o.mu.Lock()
 	if o.holders[i] > 0 {
@@ -143,7 +144,7 @@ func (o *offers) completePeers() []any {
 	return peers
 }
 
-// signal sends to a channel with space for one signal, unless there is one already.
+// signal does a non-blocking send on a channel of capacity 1.
 func signal(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:

@@ -117,8 +117,8 @@ func (c *Client) Join(t Torrent, storage Storage, cfg JoinConfig) (*Session, err
 	return s, nil
 }
 
-// Run fetches the missing pieces, sends pieces to others, and reports to the Leaser, until ctx ends. That is not an error. It
-// returns an error only if trying again does not help: an error of the Storage, or a *RootError.
+// Run fetches the missing pieces, sends pieces to others, and reports to the Leaser, until ctx ends. The end of ctx is
+// not an error. Run returns an error only if a retry would not help: an error of the Storage, or a *RootError.
 func (s *Session) Run(ctx context.Context) error {
 	group, work := errgroup.WithContext(ctx)
 	co := newCoordinator(s)

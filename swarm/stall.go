@@ -21,7 +21,7 @@ type stallingBody struct {
 	left      time.Duration // for the rest of the current part
 }
 
-// newStallingBody starts the time for the beginning of the answer.
+// newStallingBody returns a stallingBody that cancels the request unless the answer begins within stallTime.
 func newStallingBody(stallTime time.Duration, cancel context.CancelCauseFunc) *stallingBody {
 	return &stallingBody{
 		cancel: cancel, stallTime: stallTime, left: stallTime,

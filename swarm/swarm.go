@@ -9,7 +9,7 @@
 //
 // The tracker decides which pieces a node leases. The Session asks it through the interface Leaser (coordinator.go). All
 // bytes pass the same verification: each leaf of 16 KiB is hashed when it arrives, and a piece counts only if its leaves
-// result in all 32 bytes of its BEP 52 piece hash (verifier.go).
+// hash to its full 32-byte BEP 52 piece hash (verifier.go).
 //
 // All nodes calculate the same torrent, and so the same info hash, from the hash layer of the blob (torrent.go).
 //
@@ -26,7 +26,7 @@ import (
 
 // Leaser tells a node which pieces it should fetch. Package peer/transfer implements it with calls to the tracker. While the
 // tracker does not answer, the implementation returns the peers that the node knows by gossip, and no leases. If Announce
-// returns an error, the Session continues, and calls it again later.
+// returns an error, the Session continues, and calls Announce again later.
 type Leaser interface {
 	Announce(ctx context.Context, r Report) (Reply, error)
 }

@@ -35,7 +35,7 @@ type verifier struct {
 	onError func(error)   // called for errors of the Storage, which end the session
 
 	// The lock of a piece protects writing and hashing together. If two writers send the same block, the later one determines
-	// both its bytes and its hash. After the piece was marked, blocks of it are ignored.
+	// both its bytes and its hash. Once a piece is marked as complete, further blocks for it are ignored.
 	locks [64]sync.Mutex
 
 	mu      sync.Mutex

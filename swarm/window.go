@@ -20,7 +20,7 @@ type Window struct {
 	limit    int // blocks
 	maxLimit int // how many requests the peer accepts
 	open     int // requests without an answer
-	asked    int // requests since none was open
+	asked    int // requests since open was last 0
 	since    time.Time
 }
 
@@ -58,8 +58,8 @@ func (w *Window) EndRequest(now time.Time) {
 }
 
 // nextLimit returns the new limit after a peer has sent all requested blocks. `asked` is their number, and `took` the time
-// for all of them. The limit at most doubles. Example: 10 blocks in 100 ms are 25 blocks in 250 ms. After a limit of 10, the
-// new limit is 20.
+// for all of them. The limit at most doubles. Example: 10 blocks in 100 ms are 25 blocks in 250 ms. If the old limit
+// was 10, the new limit is 20.
 func nextLimit(limit, maxLimit, asked int, took time.Duration) int {
 	inTime := int(time.Duration(asked) * windowTime / took)
 	return min(max(minWindow, inTime), 2*limit, maxLimit)

@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// avoidSilent is how long a node in another zone is avoided after it sent nothing, and avoidLiar after it sent wrong
-	// bytes.
+	// avoidSilent is how long a node in another zone is avoided after it sent nothing, and avoidLiar is how long after
+	// it sent wrong bytes.
 	avoidSilent = 30 * time.Second
 	avoidLiar   = 10 * time.Minute
 	// maxZoneFailures is how many nodes in a row may send nothing before this node assumes that it cannot reach other zones.
@@ -22,7 +22,7 @@ type zoneFailures struct {
 	mu         sync.Mutex
 	avoidUntil map[string]time.Time // by node
 	inARow     int
-	aloneUntil time.Time // until when this node fetches nothing from other zones
+	aloneUntil time.Time // this node fetches nothing from other zones until this time
 }
 
 // addSuccess records that a node in another zone has sent a piece.

@@ -24,8 +24,8 @@ const (
 	zoneIdleTime = 30 * time.Second
 	// zoneDialTime is how long a node in another zone may take to accept a connection.
 	zoneDialTime = 3 * time.Second
-	// zoneStallTime is how long it may take until its answer begins, and then for each zonePartBytes of the body. The minimum
-	// rate is therefore 6 KiB per second.
+	// zoneStallTime is how long a node in another zone may take to begin its answer, and then to send each
+	// zonePartBytes of the body. The minimum rate is therefore 6 KiB per second.
 	zoneStallTime = 10 * time.Second
 	zonePartBytes = 64 << 10
 )

@@ -27,7 +27,7 @@ type ACR struct {
 
 // Opener opens upstreams, and keeps the logins to ACR until Close.
 type Opener struct {
-	// Reach has other addresses for registries and for ACR's OpenAPI: by HOST[:PORT], http(s)://HOST[:PORT].
+	// Reach overrides the addresses of registries and of ACR's OpenAPI. It maps HOST[:PORT] to http(s)://HOST[:PORT].
 	Reach map[string]string
 	// Registerer receives the metrics of the logins.
 	Registerer prometheus.Registerer
@@ -39,10 +39,10 @@ type Opener struct {
 
 type instance struct{ id, registry string }
 
-// maxReplicaLogins limits for how many instances ModelReplicas can make the mirror log in.
+// maxReplicaLogins limits the number of ACR instances that the mirror logs in to for ModelReplicas.
 const maxReplicaLogins = 100
 
-// Addresses returns the other addresses of registries for mirror.Config.Reach.
+// Addresses returns the address overrides in the format of mirror.Config.Reach.
 func (o *Opener) Addresses() map[string]mirror.Upstream {
 	all := map[string]mirror.Upstream{}
 	for name, address := range o.Reach {
@@ -105,7 +105,7 @@ func (o *Opener) login(a ACR, host, name string) (*acr.Login, error) {
 	return login, nil
 }
 
-// reached returns the other address of a URL's host, or "" if it has none.
+// reached returns the address override for a URL's host, or "" if it has none.
 func (o *Opener) reached(address string) string {
 	u, err := url.Parse(address)
 	if err != nil {

@@ -1,5 +1,6 @@
-// Package upstreams reads how a mirror reaches its registries, and how it logs in to them. The command shoal mirror calls it
-// once at the start, and for each instance of Alibaba Cloud Container Registry that a ModelReplica names.
+// Package upstreams parses the settings with which a mirror connects and logs in to its registries. The command shoal
+// mirror calls it once at the start, and for each instance of Alibaba Cloud Container Registry that a ModelReplica
+// names.
 package upstreams
 
 import (
