@@ -14,8 +14,8 @@ import (
 	"github.com/shoal-project/shoal/peer/transfer"
 )
 
-// confirmAtOnce is the number of layers about which a node asks at the same time. A mirror that has the layer answers
-// in a millisecond. All nodes ask at the same time, so more would only cost the mirror connections.
+// confirmAtOnce is the number of layers that a node confirms concurrently. A mirror that has the layer answers in a
+// millisecond. All nodes ask at the same time, so a higher number would only open more connections to the mirror.
 const confirmAtOnce = 2
 
 // errClaimed means that a registry only claims to have a layer, and has not sent all of it to a mirror.
@@ -46,8 +46,8 @@ func (t *task) confirmLayers(ctx context.Context, repos transfer.Repositories, l
 	return claimed, group.Wait()
 }
 
-// trustedSize is how large an image may claim to be without proof. Its hash layers have 32 MiB then, and are kept in
-// memory.
+// trustedSize is how large an image may claim to be without proof. The hash layers of an image of this size take 32 MiB
+// of memory.
 const trustedSize = 512 << 30
 
 // confirmSizes compares the sizes of the layers in the manifest with those in the registry. It does so only if other
@@ -61,7 +61,8 @@ func (t *task) confirmSizes(ctx context.Context, repos transfer.Repositories, im
 	return err
 }
 
-// confirmLayer asks until a registry answers. Usually the layer is being fetched at the same time.
+// confirmLayer asks whether the repository has a layer, and retries until a registry answers. Usually the layer is
+// being fetched at the same time.
 func (t *task) confirmLayer(ctx context.Context, repos transfer.Repositories, spec store.Spec, read bool) (bool, error) {
 	defer t.setUnconfirmed(nil)
 	repos = t.peer.cfg.Registries.RankFor(repos, spec.Digest)

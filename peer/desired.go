@@ -29,7 +29,7 @@ const (
 type demand struct {
 	wire.DesiredModel
 	// login is set for an image that a Pod names itself (an inline volume). The image is read only if its registry
-	// gives it to this Pod, or to everyone.
+	// allows this Pod's login, or anonymous users, to pull it.
 	login *transfer.Login
 	// volume is set together with login. Each inline volume has its own demand: it resolves its tag when it is created,
 	// and a Pod must not get an image that only an earlier Pod was allowed to read.
@@ -148,7 +148,7 @@ func (p *Peer) updateTasks(ctx context.Context, group *errgroup.Group) {
 	for key, t := range p.tasks {
 		if !wanted[key] {
 			p.log.Info("a model is not desired on this node any more", "model", t.model.Name, "reference", t.model.Reference)
-			t.unwanted.Store(true) // before the task ends, because it unpins its image then
+			t.unwanted.Store(true) // set before cancel: the task checks it on exit, to unpin its image
 			p.ending[t] = true
 			t.cancel()
 			delete(p.tasks, key)
@@ -196,7 +196,7 @@ func (p *Peer) unpinImage(manifest digest.Digest) error {
 	return p.cfg.Store.Unpin(manifest, pinOwner)
 }
 
-// allTasks returns the tasks in no order.
+// allTasks returns the tasks in no particular order.
 func (p *Peer) allTasks() []*task {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -207,7 +207,7 @@ func (p *Peer) allTasks() []*task {
 const priorityInterval = 200 * time.Millisecond
 
 // awaitPriority waits while a model with a higher priority is being fetched. So a model that a Pod waits for comes
-// before one that is preloaded. A model that does not make progress delays nobody.
+// before one that is preloaded. A model that does not make progress does not delay others.
 func (p *Peer) awaitPriority(ctx context.Context, t *task) error {
 	for logged := false; p.hasMoreImportant(t); logged = true {
 		if !logged {

@@ -1,5 +1,5 @@
 // Package peer is the program on each node. It asks the tracker which models the node should have, fetches them, makes
-// their files available, and reports how far they are. cmd/shoal runs it.
+// their files available, and reports their progress. cmd/shoal runs it.
 //
 // Each model has a task, which takes these steps and reports these states:
 //
@@ -12,7 +12,7 @@
 // The package only follows the desired set and the volumes of Pods, and connects the other packages:
 //
 //	peer/transfer     fetches one layer from the mirror and from other peers into the store
-//	peer/store        keeps layers on the disk, and makes files of them
+//	peer/store        keeps layers on the disk, and exposes their files
 //	peer/memory       keeps models in the page cache
 //	peer/pullthrough  serves the ordinary images that containerd pulls
 //	peer/csi          mounts models into Pods; it calls package peer

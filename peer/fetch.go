@@ -54,8 +54,8 @@ func (t *task) fetchImage(ctx context.Context, repos transfer.Repositories, img 
 }
 
 // fetchAndConfirm fetches all layers, and returns when the image's own repository has confirmed that it has them. The
-// confirmation is saved: the node keeps the model over a restart, and while the registry is down. For an inline volume,
-// the registry is asked each time, because its answer concerns only this Pod.
+// confirmation is saved: the node keeps the model across restarts, and while the registry is down. For an inline
+// volume, the registry is asked each time, because its answer concerns only this Pod.
 func (t *task) fetchAndConfirm(ctx context.Context, repos transfer.Repositories, img *image) error {
 	if img.Confirmed && t.model.login == nil {
 		return t.fetchLayers(ctx, img)
@@ -132,7 +132,7 @@ var errDamaged = errors.New("pieces on disk are wrong")
 // with an error that a repair would not solve.
 func (t *task) keepAvailable(ctx context.Context, img *image) error {
 	for {
-		// Both are read before the files are made available, so that damage that is found meanwhile counts.
+		// Both are read before the files are made available, so that damage found in the meantime is not missed.
 		seen, withdrawals := t.countDamages(), t.peer.countWithdrawals(img.manifest())
 		err := t.makeAvailable(ctx, img)
 		if err == nil {
@@ -178,7 +178,7 @@ func (t *task) makeAvailable(ctx context.Context, img *image) error {
 // Several models can have the same image, and each of their tasks notices the damage. Only the first one withdraws the
 // folder, which also removes the names of the other models. `withdrawals` is what countWithdrawals returned before the
 // files were made available. If the count has changed, withdraw does nothing: another task has withdrawn the folder,
-// and it may be repaired already.
+// and may have repaired it already.
 func (t *task) withdraw(img *image, withdrawals int, why error) error {
 	t.mu.Lock()
 	t.tree = ""
@@ -201,14 +201,14 @@ func (t *task) withdraw(img *image, withdrawals int, why error) error {
 	return nil
 }
 
-// countWithdrawals returns how often an image was withdrawn because its files were wrong.
+// countWithdrawals returns how many times an image was withdrawn because its files were wrong.
 func (p *Peer) countWithdrawals(manifest digest.Digest) int {
 	p.pinning.Lock()
 	defer p.pinning.Unlock()
 	return p.withdrawals[manifest]
 }
 
-// countDamages returns how often damage was found in the model's layers.
+// countDamages returns how many times damage was found in the model's layers.
 func (t *task) countDamages() (n int) {
 	for _, layer := range t.openLayers() {
 		n += layer.Damages()

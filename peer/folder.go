@@ -21,8 +21,8 @@ import (
 	"github.com/shoal-project/shoal/peer/store"
 )
 
-// claimFile marks a folder as that of a peer. It contains how many folders were created for it: the folder and its
-// parents. An earlier version could leave an empty file after a power failure, which counts as 0.
+// claimFile marks a folder as that of a peer. It contains the number of folders that ClaimFolder created: the folder
+// and its parents. An earlier version could leave an empty file after a power failure, which counts as 0.
 const (
 	claimFile = ".shoal-peer"
 	claimTemp = claimFile + ".tmp" // of earlier versions
@@ -31,17 +31,17 @@ const (
 // MountedDir is the name of the folder in a peer's folder where package csi mounts its models again, read-only.
 const MountedDir = "mounted"
 
-// certificates are the files that a peer writes below certs. That folder may contain files of others, such as the key
-// of an authority.
+// certificates are the files that a peer writes below certs. That folder may also contain unrelated files, such as the
+// key of a certificate authority.
 var certificates = []string{"certs/ca.crt", "certs/tls.crt", "certs/tls.key", "certs/ca.crt.tmp", "certs/tls.crt.tmp", "certs/tls.key.tmp"}
 
 // contents are the other names in a peer's folder: those of a claim, of savedState, and of the store. The lock is the
 // last one, because it is held until everything else is removed.
 var contents = []string{claimTemp, "node", "pins.json", ".pins.json.tmp", MountedDir, "models", "records", "blobs", "lock"}
 
-// ClaimFolder creates the folder of a peer and marks it, so that RemoveFolder can restore the disk. It is called before
-// anything is written there. It refuses a folder with files of others: the store removes unknown files below models and
-// blobs, and RemoveFolder removes both folders.
+// ClaimFolder creates the folder of a peer and marks it, so that RemoveFolder can remove it later. It is called before
+// anything is written there. It refuses a folder that contains unrelated files: the store removes unknown files below
+// models and blobs, and RemoveFolder removes both folders.
 func ClaimFolder(dir string) error {
 	created, err := disk.MakeTree(dir)
 	if err != nil {
@@ -65,11 +65,12 @@ func ClaimFolder(dir string) error {
 	return disk.WriteFile(name, []byte(strconv.Itoa(created)+"\n"), 0o644)
 }
 
-// fileOfOthers returns the name of a file that others have put into a folder without a claim, or "" if there is none.
+// fileOfOthers returns the name of an unrelated file in an unclaimed folder, or "" if there is none.
 func fileOfOthers(dir string) (string, error) {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
-		// A file system of its own has lost+found. The others are left over from a claim that was interrupted.
+		// The root of a file system has lost+found. The other two names are left over from a claim that was
+		// interrupted.
 		if e.Name() != "lost+found" && e.Name() != claimTemp && !strings.HasPrefix(e.Name(), disk.TempPrefix) {
 			return e.Name(), err
 		}
@@ -77,8 +78,8 @@ func fileOfOthers(dir string) (string, error) {
 	return "", err
 }
 
-// hasStore reports whether dir is the folder of a peer from before there were claims. Only a store creates all of these
-// names.
+// hasStore reports whether dir belongs to an earlier version of the peer, which wrote no claimFile. Only a store
+// creates all of these names.
 func hasStore(dir string) bool {
 	for _, name := range []string{"lock", "blobs", "records", "models/by-name"} {
 		if _, err := os.Lstat(filepath.Join(dir, name)); err != nil {
@@ -91,10 +92,10 @@ func hasStore(dir string) bool {
 // lockRetry is how often RemoveFolder tries to lock a folder that is in use.
 const lockRetry = 200 * time.Millisecond
 
-// RemoveFolder removes what a peer has created in its folder, and the folder if it is empty then. It waits until no
-// peer works there. If `keepModels` is true, or while Pods use models, it removes only certificates and keys. If Pods
-// use models, the error names them. It returns how many bytes of models there were. A folder that does not exist is no
-// error.
+// RemoveFolder removes what a peer has created in its folder, and the folder itself if the peer created it and nothing
+// is left in it. It waits until no peer has the folder locked. If `keepModels` is true, or while Pods use models, it
+// removes only certificates and keys. If Pods use models, the error names them. RemoveFolder returns the disk space
+// that the models took, in bytes. A missing folder is not an error.
 func RemoveFolder(ctx context.Context, dir string, keepModels bool) (bytes int64, err error) {
 	created, claimed, err := readClaim(dir)
 	if err != nil || !claimed {
@@ -175,8 +176,9 @@ func removeContents(dir string, created int) error {
 // unmountTimeout is how long RemoveFolder waits for the kubelet to unmount the models of Pods that are ending.
 const unmountTimeout = 30 * time.Second
 
-// awaitUnmounts waits until no Pod has a model of the folder mounted. The error names the Pods that still have.
-// Meanwhile it serves the kubelet: without a CSI driver, a Pod that has a model mounted could not be deleted.
+// awaitUnmounts waits until no Pod has a model of the folder mounted. On a timeout, the error names the remaining Pods.
+// While it waits, awaitUnmounts serves the kubelet's unmount calls: without a CSI driver, a Pod that has a model
+// mounted could not be deleted.
 func awaitUnmounts(ctx context.Context, dir string) error {
 	models := filepath.Join(dir, "models")
 	mounted, err := csi.Mounted(models)
@@ -213,7 +215,7 @@ func awaitUnmounts(ctx context.Context, dir string) error {
 	return fmt.Errorf("the models in %s stay, because Pods use them: %s; run this command again, and delete these Pods while it runs", dir, strings.Join(pods, ", "))
 }
 
-// bytesOnDisk returns how many bytes the files below dir take on the disk. A file with several names counts once.
+// bytesOnDisk returns how many bytes the files below dir take on the disk. A file with several hard links counts once.
 func bytesOnDisk(dir string) (sum int64, err error) {
 	seen := map[[2]uint64]bool{}
 	err = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {

@@ -56,7 +56,7 @@ func resolveOrdinary(ctx context.Context, r oras.ReadOnlyTarget, tag string, why
 	return img, nil
 }
 
-// note returns what users should know about the image although nothing has failed, or "".
+// note returns a warning for users about the image, or "".
 func (i *image) note() string {
 	if i.Lost == "" {
 		return ""
@@ -90,7 +90,7 @@ func (i *image) size() int64 {
 	return i.Ordinary.Size()
 }
 
-// specs describes the layers to the store, each layer once. The hashes of the pieces are missing.
+// specs describes the layers to the store, each layer once. The specs do not include the piece hashes.
 func (i *image) specs() []store.Spec {
 	var out []store.Spec
 	if i.Model != nil {
@@ -109,7 +109,7 @@ func (i *image) specs() []store.Spec {
 	return out
 }
 
-// maxImage is the maximum size of an image in bytes. Sums of sizes cannot overflow then.
+// maxImage is the maximum size of an image in bytes. It keeps sums of sizes from overflowing.
 const maxImage = 1 << 60
 
 // validate checks an image that was read from a file.
@@ -148,7 +148,7 @@ func (i *image) validate() error {
 }
 
 // makeAvailable makes the image's files visible in the folder of the model called name, and returns their folder. All
-// layers are complete. The layers of an ordinary image are unpacked.
+// layers must be complete. The layers of an ordinary image are unpacked.
 func (i *image) makeAvailable(ctx context.Context, s *store.Store, name string) (string, error) {
 	if i.Model != nil {
 		return s.MakeAvailable(ctx, store.Model{Name: name, Digest: i.manifest(), Layers: i.Model.Layers})

@@ -22,7 +22,7 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// Config says who the node is, and what it works with.
+// Config holds the node's identity, dependencies and settings.
 type Config struct {
 	// Name is the node's name, as in its certificate. Zone and Rack say where the node is.
 	Name, Zone, Rack string
@@ -30,7 +30,7 @@ type Config struct {
 	Swarm            *swarm.Client
 	// Tracker may be nil if there are Models.
 	Tracker *client.Client
-	// Finder finds other peers while no tracker answers. nil means that nobody does.
+	// Finder finds other peers while no tracker answers. nil disables this fallback.
 	Finder transfer.PeerFinder
 	// Models are models that the node should have, in addition to those from the tracker.
 	Models []wire.DesiredModel
@@ -39,18 +39,18 @@ type Config struct {
 	// Adopt are folders with models, or OCI image layouts, that were on the node's disk before Shoal. The node takes
 	// over files that a model has in common with them, instead of fetching them.
 	Adopt []string
-	// Dir is the folder for what the node remembers over a restart: the desired set, the images of tags, and mounted
-	// volumes. "" means that it remembers nothing.
+	// Dir is the folder for the state that survives a restart: the desired set, the images of tags, and mounted
+	// volumes. "" means that nothing is saved.
 	Dir string
-	// Memory says how models are kept in memory. Its Trees are set by New. AllInMemory does it for every model,
-	// whatever its tier.
+	// Memory says how models are kept in memory. Its Trees are set by New. AllInMemory keeps every model in memory,
+	// regardless of its tier.
 	Memory      memory.KeeperConfig
 	AllInMemory bool
 	// Wait is called before n bytes are read from a registry. It may delay the read. nil means no delay. The Swarm has
 	// the same function for its own reads.
 	Wait func(ctx context.Context, n int) error
-	// Hurry is called when a Pod or containerd begins to wait for a transfer. Awaited returns true from then on. nil
-	// does nothing.
+	// Hurry is called when a Pod or containerd begins to wait for a transfer. Awaited returns true during that wait.
+	// Hurry may be nil.
 	Hurry func()
 	// KeepPulled is how long the node keeps a blob that containerd has pulled, and a layer that no model needs any
 	// more. 0 means pullthrough.DefaultKeepFor. If a model needs the space, they are removed earlier.
@@ -64,9 +64,9 @@ type Config struct {
 	ResolveEvery time.Duration
 	// VerifyEvery is how often everything on the disk is hashed again. 0 means never.
 	VerifyEvery time.Duration
-	// UsedOnlyByMounts means that only Pods use the models, and only through the CSI driver of this node. So the node knows
-	// which models are not in use. It removes those that the cluster has deleted, and preloaded ones if the disk is too
-	// full.
+	// UsedOnlyByMounts means that only Pods use the models, and only through the CSI driver of this node. The node
+	// therefore knows which models are unused. It removes unused models that the cluster has deleted, and unused
+	// preloaded models if the disk is too full.
 	UsedOnlyByMounts bool
 	// Throttled returns why transfers are slowed down, in a few words, or "" if they are not. nil means that they never
 	// are.
@@ -113,7 +113,7 @@ type Peer struct {
 	taskChanged    atomic.Pointer[chan struct{}] // closed and replaced when the state of a task changes
 
 	// Locks, in the order in which they are taken.
-	makingRoom *semaphore.Weighted // of one: held while room is made for a model
+	makingRoom *semaphore.Weighted // a mutex: held while room is made for a model
 	pinning    sync.Mutex          // held while pins in the store change, and while a model is withdrawn
 	mu         sync.Mutex
 
@@ -203,7 +203,7 @@ func (p *Peer) Run(ctx context.Context) error {
 	return err
 }
 
-// Images serves the ordinary images that the node's containerd pulls. Package endpoint calls it.
+// Images returns the server for the ordinary images that the node's containerd pulls. Package endpoint calls it.
 func (p *Peer) Images() *pullthrough.Server { return p.images }
 
 // SwarmKeys returns the keys of the swarms in which the node takes part.

@@ -17,7 +17,7 @@ import (
 // changes.
 const reportBusy, reportIdle = 500 * time.Millisecond, 10 * time.Second
 
-// Status returns how far the node's models are. The node reports the same to the tracker.
+// Status returns the progress of the node's models. The node reports the same to the tracker.
 func (p *Peer) Status() wire.Progress {
 	models, _ := p.progress()
 	return p.report(models)
@@ -74,7 +74,7 @@ func (p *Peer) report(models []wire.ModelProgress) wire.Progress {
 	return out
 }
 
-// progress returns how far the models are. busy means that one of them is not ready.
+// progress returns the progress of all named models. busy means that one of them is not ready.
 func (p *Peer) progress() (models []wire.ModelProgress, busy bool) {
 	for _, t := range p.allTasks() {
 		if t.model.Name == "" {
@@ -90,7 +90,7 @@ func (p *Peer) progress() (models []wire.ModelProgress, busy bool) {
 	return models, busy
 }
 
-// progress returns how far the model is. err is the error whose text is in it.
+// progress returns the progress of the model. err is the error whose text is in out.Error.
 func (t *task) progress() (out wire.ModelProgress, err error) {
 	layers := t.openLayers()
 	t.mu.Lock()

@@ -25,9 +25,9 @@ var errTagMoved = errors.New("the tag names another image now")
 
 // resolve returns the image that the model's reference names.
 //
-// While no registry answers, the saved image counts. It also counts if the registry now refuses an image that the node
-// has. A refusal takes no model away from a running node (followTag ignores it), so it must not do that after a
-// restart. For an inline volume, nothing is saved, because the answer concerns only its Pod.
+// While no registry answers, resolve returns the saved image. It does the same if the registry now refuses an image
+// that the node has. A running node keeps its model after a refusal (followTag ignores it), so a restarted node must
+// keep it too. For an inline volume, nothing is saved, because the answer concerns only its Pod.
 func (t *task) resolve(ctx context.Context, repos transfer.Repositories, tag string) (*image, error) {
 	room := tableRoom(t.otherTables())
 	img, err := transfer.AskUntilAnswered(ctx, repos, func(r *registry.Repository) (*image, error) {
@@ -66,14 +66,14 @@ func resolveAsOrdinary(ctx context.Context, repos transfer.Repositories, tag str
 	})
 }
 
-// saveImage saves what the reference means for a restart.
+// saveImage saves which image the reference names, for use after a restart.
 func (t *task) saveImage(img *image) {
 	if err := t.peer.saved.saveImage(t.model.Reference, img); err != nil {
 		t.log.Warn("cannot save for a restart which image the reference names", "error", err)
 	}
 }
 
-// saveConfirmed saves that the image's repository has all of its layers.
+// saveConfirmed records that the image's repository has all of its layers.
 func (t *task) saveConfirmed(img *image) {
 	if t.model.login == nil {
 		img.Confirmed = true
@@ -81,9 +81,9 @@ func (t *task) saveConfirmed(img *image) {
 	}
 }
 
-// followTag calls stop with errTagMoved when the model's tag names another image than the node has. Otherwise nodes
-// that start before and after a tag is moved would have different files under one name. Pods that have the model
-// mounted keep their files.
+// followTag calls stop with errTagMoved when the model's tag names a different image from the one that the node has.
+// Otherwise nodes that start before and after a tag is moved would have different files under one name. Pods that have
+// the model mounted keep their files.
 func (t *task) followTag(ctx context.Context, stop context.CancelCauseFunc) {
 	if t.model.login != nil || strings.Contains(t.model.Reference, "@") {
 		return
@@ -114,8 +114,8 @@ func (t *task) lookUpTag(ctx context.Context) (digest.Digest, error) {
 	})
 }
 
-// Limits of the file tables in memory, in bytes as in the registry. A file takes 150 bytes there, and three times as
-// much in memory.
+// Limits for the file tables that are kept in memory, measured by their size in the registry, in bytes. Each file takes
+// 150 bytes of a table in the registry, and three times as much in memory.
 const (
 	maxTable   = 8 << 20  // of one image
 	maxTables  = 24 << 20 // of all images

@@ -16,10 +16,10 @@ import (
 )
 
 // diskInterval is how often the node checks whether its disk is too full. The kubelet checks every 10 s, and evicts
-// Pods then.
+// Pods if the disk is too full.
 const diskInterval = 5 * time.Second
 
-// watchDisk keeps the limits of the store, even if other programs fill the disk, and removes layers that no model
+// watchDisk enforces the limits of the store, even if other programs fill the disk, and removes layers that no model
 // needs. It returns when ctx ends.
 func (p *Peer) watchDisk(ctx context.Context) error {
 	started, failed := time.Now(), false
@@ -102,7 +102,7 @@ func (t *task) reserve(ctx context.Context, img *image) (release func(), err err
 // are still missing. It removes, in this order:
 //
 //  1. models that the node need not have any more, and blobs that containerd has pulled
-//  2. preloaded models with a priority below the given one
+//  2. preloaded models with a priority lower than `below`
 //
 // If that is not enough for the layers, makeRoom gives up no preloaded model. p.makingRoom is held.
 func (p *Peer) makeRoom(ctx context.Context, layers []store.Spec, extra int64, below int) (missing int64, err error) {
@@ -137,10 +137,10 @@ func (p *Peer) makeRoom(ctx context.Context, layers []store.Spec, extra int64, b
 	return missing, nil
 }
 
-// chooseRemovals chooses the images to remove, so that no more bytes are missing. tasks are in the order in which their
-// models may go. lacking returns how many bytes are missing without some images. If several tasks share an image, it
-// can be removed only together with the last of these tasks. An image stays if its removal frees nothing, because all
-// of its layers belong to others, too.
+// chooseRemovals chooses the images to remove, so that no more bytes are missing. `tasks` are in eviction order.
+// `lacking` returns how many bytes would still be missing if the given images were removed. If several tasks share an
+// image, it can be removed only together with the last of these tasks. An image stays if its removal frees nothing,
+// because all of its layers also belong to other images.
 //
 // Example: 5 GiB are missing. Image A has 3 GiB, B has 1 GiB, and C has 4 GiB, of which 1 GiB are the layers of B.
 // Removing B would free nothing, so it stays. A and C are removed, which frees 6 GiB.
@@ -194,7 +194,7 @@ func (p *Peer) preloadedTasks(below int) []*task {
 	needed := map[digest.Digest]bool{}
 	for _, v := range p.volumes {
 		needed[v.manifest] = true
-		if t := p.taskOf(v); t != nil && t.currentImage() != nil { // it may not have awaitedPriority yet
+		if t := p.taskOf(v); t != nil && t.currentImage() != nil { // the task may not have awaitedPriority yet
 			needed[t.currentImage().manifest()] = true
 		}
 	}

@@ -18,9 +18,9 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// savedState is the folder with what the node needs after a restart if nobody answers: the desired set, the volumes of
-// Pods, and the images of references. What it reads is checked like input from outside. Without a folder it saves
-// nothing.
+// savedState is the folder with the state that the node needs after a restart if the tracker or the registries are
+// unreachable: the desired set, the volumes of Pods, and the images of references. The files are treated as untrusted
+// input. If dir is empty, nothing is saved.
 type savedState struct{ dir string }
 
 // Names in the folder. imageFolder has a file for each reference.
@@ -72,7 +72,7 @@ func (s savedState) volumes() ([]savedVolume, error) {
 // references, and needs the registry for them after a restart.
 const maxImages = 1000
 
-// saveImage saves which image reference names. If there are too many references, it removes the one that was saved
+// saveImage saves the image that `reference` names. If there are too many references, it removes the one that was saved
 // first.
 func (s savedState) saveImage(reference string, img *image) error {
 	if err := s.save(imageFile(reference), img); err != nil || s.dir == "" {
@@ -104,14 +104,14 @@ func (s savedState) image(reference string) (*image, error) {
 	return &img, img.validate()
 }
 
-// namesOther reports whether reference is known to name another image than the one with this manifest.
+// namesOther reports whether reference is known to name an image other than the one with this manifest.
 func (s savedState) namesOther(reference string, manifest digest.Digest) bool {
 	if img, err := s.image(reference); err == nil {
 		return img.manifest() != manifest
 	}
 	_, named, _ := strings.Cut(reference, "@")
 	known, same := false, false
-	_ = s.eachFileOf(manifest, func(_ string, img *image) error { // a file that cannot be read says nothing
+	_ = s.eachFileOf(manifest, func(_ string, img *image) error { // a file that cannot be read is ignored
 		if img.Model != nil {
 			known, same = true, same || img.Model.Digest().String() == named
 		}
@@ -156,8 +156,7 @@ func (s savedState) load(name string, into any) error {
 	return nil
 }
 
-// save replaces the file. It does not wait for the disk: after a power failure, the node asks the tracker and the
-// registries.
+// save replaces the file. It does not call fsync: after a power failure, the node asks the tracker and the registries.
 func (s savedState) save(name string, v any) error {
 	if s.dir == "" {
 		return nil

@@ -50,8 +50,8 @@ type task struct {
 	state        string
 	err          error
 	unconfirmed  error             // why the image's repository has not confirmed its layers yet
-	image        *image            // what the reference means, or meant when it was last resolved; nil if unknown
-	layers       []*transfer.Layer // that are open
+	image        *image            // the image that the reference last resolved to; nil if unknown
+	layers       []*transfer.Layer // the open layers
 	tree         string            // the folder of the model's files; "" if they are not available
 	readyAfter   time.Duration     // from started until the model was ready
 }
@@ -125,7 +125,7 @@ func (t *task) attempt(ctx context.Context) error {
 }
 
 // handleFault adds advice to an error that concerns only this node. If the disk is full, it also unpins the model, so
-// that the store may remove what the node has of it.
+// that the store may remove the model's data.
 func (t *task) handleFault(err error) error {
 	if errors.Is(err, store.ErrNoSpace) {
 		t.unpinForRoom()
@@ -152,7 +152,7 @@ func (t *task) pauseOrRetry(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-// retry makes a failed task try again at once. It removes the old error, because the reason may have been corrected.
+// retry makes a failed task try again at once. It clears the old error, because the cause may have been fixed.
 func (t *task) retry() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -211,14 +211,14 @@ func (t *task) availableAt() string {
 	return t.tree
 }
 
-// currentImage returns what the model's reference means, or nil if that is unknown.
+// currentImage returns the image that the model's reference resolved to, or nil if that is unknown.
 func (t *task) currentImage() *image {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.image
 }
 
-// pin keeps img in the store, and removes the pin of the image that the reference meant before.
+// pin keeps img in the store, and removes the pin of the image that the reference named before.
 func (t *task) pin(img *image) error {
 	t.peer.pinning.Lock()
 	defer t.peer.pinning.Unlock()

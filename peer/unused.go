@@ -34,10 +34,10 @@ type unusedModels struct {
 	next map[digest.Digest]question
 }
 
-// question is the next one about a model.
+// question is the next scheduled request to the tracker about a model.
 type question struct {
 	at      time.Time
-	deleted bool // by the last answer
+	deleted bool // the last answer said that the model is deleted
 }
 
 func (u *unusedModels) run(ctx context.Context) error {
@@ -49,8 +49,8 @@ func (u *unusedModels) run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// removeDeleted asks the questions that are due, and removes the models that the cluster has deleted. It stops at the
-// first question that nobody answers.
+// removeDeleted asks the questions that are due, and removes the models that the cluster has deleted. After the first
+// error, it asks no more questions in this call.
 func (u *unusedModels) removeDeleted(ctx context.Context, now time.Time) error {
 	before := u.next
 	u.next = map[digest.Digest]question{}

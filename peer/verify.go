@@ -45,7 +45,8 @@ func (p *Peer) verifyUnpacked(ctx context.Context) error {
 		if right {
 			continue
 		}
-		// All tasks at once: the first one withdraws the files, and with them the names of all models with this image.
+		// Notify all tasks at once: the first one withdraws the files, and with them the names of all models with this
+		// image.
 		for _, t := range tasks {
 			select {
 			case t.treeDamaged <- struct{}{}:

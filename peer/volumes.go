@@ -30,12 +30,13 @@ const (
 // volume is a model that a Pod has mounted, or waits for.
 type volume struct {
 	csi.Volume
-	// reference is the volume's image. It does not change after the first call.
+	// reference is the volume's image. It does not change after the first call of RequestVolume.
 	reference string
-	// manifest is that of the image whose files the volume shows. It is "" until the files are available.
+	// manifest is the manifest digest of the image whose files the volume shows. It is "" until the files are
+	// available.
 	manifest digest.Digest
-	// restored means that the volume is from an earlier run. The login of an inline volume is gone then: its files
-	// stay, but cannot be fetched again.
+	// restored means that the volume is from an earlier run. The login of an inline volume is not restored: the
+	// volume's files stay, but cannot be fetched again.
 	restored bool
 
 	waiting  int       // calls that wait for the model
@@ -257,14 +258,14 @@ func (p *Peer) RestoreVolumes(mounted map[string]string) error {
 		errs = append(errs, p.unpinUnused(tree))
 	}
 	err := errors.Join(errs...)
-	if isNodeFault(err) { // The pins count until the next restart. A node whose disk is full has to start, to make room there.
+	if isNodeFault(err) { // The pins still apply in memory. A peer must start on a full disk, so that it can free space.
 		p.log.Warn("cannot save for a restart which models Pods have mounted", "error", err)
 		return nil
 	}
 	return err
 }
 
-// saveVolumes saves for a restart what is mounted. It does not save logins.
+// saveVolumes saves the mounted volumes, for use after a restart. It does not save logins.
 func (p *Peer) saveVolumes() error {
 	p.mu.Lock()
 	saved := []savedVolume{}

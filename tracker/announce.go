@@ -67,7 +67,7 @@ func (s *Server) announce(w http.ResponseWriter, r *http.Request, who caller) er
 			s.metrics.announces.Inc()
 			return writeJSON(w, http.StatusOK, reply)
 		}
-		s.removeSwarm(sw) // it ended in between: create a new one
+		s.removeSwarm(sw) // it ended in the meantime: create a new one
 	}
 }
 
@@ -84,7 +84,7 @@ func keyFromPath(r *http.Request) (wire.Key, error) {
 	return key, nil
 }
 
-// validateAnnounce checks all fields of an Announce except for the name of the node.
+// validateAnnounce checks the fields of an Announce. It does not check whether the caller may speak for the node.
 func validateAnnounce(key wire.Key, msg wire.Announce) (announcement, error) {
 	none := announcement{}
 	if err := checkName("node", msg.Node); err != nil {

@@ -13,16 +13,16 @@ const (
 )
 
 const (
-	// unsharedBytes is how much memory all swarms may need before the share of each node is limited. It is enough for some
-	// hundred models.
+	// unsharedBytes is how much memory all swarms together may use before the share of each node is limited. It is
+	// enough for a few hundred models.
 	unsharedBytes = 256 << 20
-	// nodeShareBytes is how much memory one node may need after that, for swarms that it created or joined. A node that
-	// creates the swarms of 1,000 layers of 5 GB needs 50 MiB.
+	// nodeShareBytes is how much memory one node may use for the swarms that it created or joined, once the total
+	// exceeds unsharedBytes. A node that creates the swarms of 1,000 layers of 5 GB needs 50 MiB.
 	nodeShareBytes = 64 << 20
 )
 
-// budget limits the memory for swarms, and the share of each node. Without the share, one hostile node could create swarms
-// until no other node gets one.
+// budget limits the memory for swarms, and the share of each node. Without a per-node limit, one hostile node could
+// create so many swarms that no other node can create one.
 type budget struct {
 	limit int64 // for all nodes
 

@@ -18,7 +18,7 @@ const (
 	maxDesired = 64 << 20
 	// maxModels is the maximum number of models in a desired set. Each node may get all of them.
 	maxModels = 10_000
-	// maxRegistries is the maximum number of registries in a desired set. Clusters use a few.
+	// maxRegistries is the maximum number of registries in a desired set. Clusters typically use only a few.
 	maxRegistries = 1000
 	// maxReference is the maximum length of an image reference. Registries allow much less.
 	maxReference = 1024
@@ -154,7 +154,7 @@ func (d *desiredSets) get(cluster string) *desiredSet {
 	return d.sets[cluster]
 }
 
-// renew is get for a call of the cluster's controller. The set is then kept for another keepDesired.
+// renew is like get, but also keeps the set for another keepDesired. It is for requests from the cluster's controller.
 func (d *desiredSets) renew(cluster string, now time.Time) *desiredSet {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -196,7 +196,7 @@ func (d *desiredSets) withChoices() (sets []*desiredSet) {
 	return sets
 }
 
-// setChosen changes the chosen nodes of a set, unless the set was replaced in between.
+// setChosen changes the chosen nodes of a set, unless the set was replaced in the meantime.
 func (d *desiredSets) setChosen(set *desiredSet, chosen map[int]map[string]bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

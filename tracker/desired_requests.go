@@ -81,14 +81,15 @@ func parseWait(text string) (time.Duration, error) {
 	return min(max(wait, 0), wire.MaxWait), nil
 }
 
-// awaitDesired waits until the desired models of a node have another revision, and returns them. When ctx or the Server
-// ends, it returns the current models. It returns nil if no controller has written yet, or if the tracker has not chosen the
-// nodes yet.
+// awaitDesired waits until the desired models of a node no longer have the given revision, and returns them. When ctx
+// or the Server ends, it returns the current models. It returns nil if no controller has written yet, or if the tracker
+// has not chosen the nodes yet.
 func (s *Server) awaitDesired(ctx context.Context, who caller, node, revision string) (*wire.DesiredReply, error) {
 	for {
 		sets, partial, changed := s.desired.visibleTo(who, s.cfg.Now())
 		var reply *wire.DesiredReply
-		// Before the choice, a node would see that it should not have the model, and would stop fetching it.
+		// If the tracker answered before choosing, a node would conclude that it should not have the model, and would
+		// stop fetching it.
 		undecided := node != "" && slices.ContainsFunc(sets, (*desiredSet).isUndecided)
 		if len(sets) > 0 && !undecided {
 			next, err := newDesiredReply(sets, node, who)
@@ -143,7 +144,8 @@ func (d *desiredSet) nodeView(node string) []wire.DesiredModel {
 	return models
 }
 
-// wholeView returns all models. Only mirrors see logins. They do not see lists of nodes, which can be long and change often.
+// wholeView returns all models. Only mirrors see logins. Mirrors do not see lists of nodes, which can be long and
+// change often.
 func (d *desiredSet) wholeView(who caller) []wire.DesiredModel {
 	models := slices.Clone(d.models)
 	for i := range models {

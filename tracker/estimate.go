@@ -22,7 +22,7 @@ const (
 )
 
 // update returns the rate after a new report about the model. Each measurement counts as much as all earlier ones together.
-// Example: 500 bytes in 5 s, and then 250 bytes in 5 s, are (100 + 50) / 2 = 75 bytes per second.
+// Example: 500 bytes in 5 s followed by 250 bytes in 5 s gives (100 + 50) / 2 = 75 bytes per second.
 func (r rate) update(m *wire.ModelProgress, now time.Time) rate {
 	onDisk := m.State == stateReady
 	done := m.Bytes
@@ -44,7 +44,7 @@ func (r rate) update(m *wire.ModelProgress, now time.Time) rate {
 }
 
 // timeLeft returns how long the node still needs for a model. It returns 0 if that is unknown, or if the node has the model.
-// In the tier Memory, the node has the model only when it is in memory.
+// In the Memory tier, the node is done only when the model is in memory.
 func (r *report) timeLeft(m *wire.ModelProgress, tier string) time.Duration {
 	missing := m.Total - m.Bytes
 	if m.State == stateReady {

@@ -8,8 +8,8 @@ import (
 // grace decides how long the tracker waits after its start before it relies on what nodes have reported. If it leased
 // pieces at once, it would lease what other nodes already have or fetch, but have not announced to it yet.
 //
-// The period starts with the first call, not with the process. Until the address of the service leads to this process, no
-// node can reach it, however long that takes.
+// The grace period starts with the first request, not when the process starts. No node can reach this process until the
+// service routes to it, which can take any amount of time.
 //
 //	a node or lease from before the restart was seen   no leases for idleInterval after the first announce
 //	no such sign                                       no leases for interval after the swarm was created
@@ -44,7 +44,7 @@ func (g *grace) noteContact(now time.Time, isAnnounce, knewEarlierTracker bool) 
 	g.restarted = g.restarted || knewEarlierTracker
 }
 
-// allReported reports whether all nodes had time to report their progress since the start.
+// allReported reports whether all nodes have had time to report their progress since the start.
 func (g *grace) allReported(now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -54,7 +54,7 @@ func (g *grace) allReported(now time.Time) bool {
 	return !g.firstContact.IsZero() && !now.Before(g.firstContact.Add(restartKnownAfter))
 }
 
-// isOver reports whether all nodes had time to announce themselves in their swarms.
+// isOver reports whether all nodes have had time to announce themselves in their swarms.
 func (g *grace) isOver(now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -11,8 +11,8 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// maxHashUploads is how many hash layers are uploaded at the same time. Until a layer is verified, it may need three times
-// wire.MaxHashLayer in memory.
+// maxHashUploads is how many hash layers may be uploaded concurrently. Until a layer is verified, it may need three
+// times wire.MaxHashLayer in memory.
 const maxHashUploads = 2
 
 // hashCache contains the most recently used hash layers, up to a total size. Nodes get them from here faster than from the

@@ -15,7 +15,7 @@ import (
 
 // candidate is what the tracker knows about a node that could preload a model.
 type candidate struct {
-	lost     bool          // the node has not reported for keepProgress, or never
+	lost     bool          // the node has not reported for keepProgress, or has never reported
 	silent   bool          // the node has not reported for silentAfter
 	complete bool          // the node has the model
 	faulty   bool          // the node recently could not store the model, for example because its disk is full
@@ -24,10 +24,12 @@ type candidate struct {
 }
 
 const (
-	// silentAfter is the maximum age of the last report of a newly chosen node. It is three times the interval of an idle node.
-	// A node that was chosen before stays until it is lost, because its peer may just be upgraded.
+	// silentAfter is how recently a node must have reported to be newly chosen. It is three times the reporting
+	// interval of an idle node. A node that was chosen before stays until it is lost, because its peer may only be
+	// restarting for an upgrade.
 	silentAfter = 30 * time.Second
-	// avoidFaulty is how long a node is avoided that could not store a model. After that, it may have space again.
+	// avoidFaulty is how long the tracker avoids a node that could not store a model. After that, the node may have
+	// space again.
 	avoidFaulty = 10 * time.Minute
 )
 

@@ -14,14 +14,15 @@ import (
 )
 
 const (
-	// maxProgress is the maximum size of a node's report in bytes, which is enough for some hundred models. The report of a
-	// mirror contains the models of all clusters: maxMirrorProgress is enough for 100 models in each of 1,000 clusters.
+	// maxProgress is the maximum size of a node's report in bytes, which is enough for a few hundred models. The report
+	// of a mirror contains the models of all clusters: maxMirrorProgress is enough for 100 models in each of 1,000
+	// clusters.
 	maxProgress, maxMirrorProgress = 128 << 10, 64 << 20
 	// maxError is the maximum length of an error text in a report. The rest is cut off.
 	maxError = 1024
 	// maxProblems is the maximum number of problems in a report. The rest is cut off.
 	maxProblems = 8
-	// maxFaults is the maximum number of models that a node could not store and that the tracker remembers.
+	// maxFaults is how many faults the tracker remembers per node. A fault is a model that the node could not store.
 	maxFaults = 256
 )
 
@@ -37,7 +38,7 @@ type progressReports struct {
 // nodeID identifies a node in the region. Node names are unique only in their cluster.
 type nodeID struct{ cluster, name string }
 
-// report is a report with its time and estimates.
+// report is a wire.Progress with its arrival time and the measured rates.
 type report struct {
 	wire.Progress
 	at    time.Time
@@ -217,7 +218,7 @@ func (s *Server) postProgress(w http.ResponseWriter, r *http.Request, who caller
 	return nil
 }
 
-// limitTexts cuts off long texts and lists in a report. Only mirrors may name the cluster of a model.
+// limitTexts truncates long strings and lists in a report. Only mirrors may name the cluster of a model.
 func limitTexts(p *wire.Progress) {
 	for i := range p.Models {
 		m := &p.Models[i]

@@ -28,7 +28,8 @@ func refuse(status int, format string, args ...any) error {
 	return &refusal{status: status, text: fmt.Sprintf(format, args...)}
 }
 
-// caller is the sender of a request. If identities are not checked, it is the zero value, and may do everything.
+// caller is the sender of a request. If identities are not checked, the caller is the zero value, and may do
+// everything.
 type caller struct {
 	id    certs.Identity
 	known bool
@@ -136,7 +137,8 @@ func decode(w http.ResponseWriter, r *http.Request, limit int64, into any) error
 	return nil
 }
 
-// refuseBody returns the refusal for a body that could not be read: a special one if it is too long, else other.
+// refuseBody returns the refusal for a body that could not be read: status 413 if the body is too long, and `other` in
+// all other cases.
 func refuseBody(err, other error) error {
 	if long, ok := errors.AsType[*http.MaxBytesError](err); ok {
 		return refuse(http.StatusRequestEntityTooLarge, "body is longer than %d bytes: send less", long.Limit)

@@ -10,9 +10,9 @@
 //
 // Clusters share the pieces of blobs, and nothing else. All messages are in package tracker/wire.
 //
-// The tracker keeps everything in memory, and limits how much that is. Nodes and controllers repeat what they say, so a
-// restarted tracker soon knows everything again. Until all nodes had time to do that, it leases no pieces. Otherwise each
-// restart would fetch all missing pieces from the mirror again (grace.go).
+// The tracker keeps everything in memory, and limits its memory use. Nodes and controllers resend their state, so a
+// restarted tracker soon knows everything again. The tracker leases no pieces until all nodes have had time to do that.
+// Otherwise each restart would fetch all missing pieces from the mirror again (grace.go).
 //
 // cmd/shoal creates a Server, serves its Handler with mutual TLS, and calls Run.
 package tracker
@@ -54,12 +54,12 @@ type Config struct {
 	HashCacheBytes int64
 	// Registerer receives the metrics. nil means that they are not published.
 	Registerer prometheus.Registerer
-	// Logger receives changes of the state. nil means slog.Default.
+	// Logger logs state changes. nil means slog.Default.
 	Logger *slog.Logger
 	// Now returns the current time. nil means time.Now.
 	Now func() time.Time
-	// Rand determines the epoch and the order of equally near peers. nil means crypto/rand. A simulation sets a reader that
-	// repeats.
+	// Rand determines the epoch and the order of equally near peers. nil means crypto/rand. A simulation sets a
+	// deterministic reader.
 	Rand io.Reader
 }
 
@@ -102,8 +102,8 @@ const (
 	keepEmptySwarm = 10 * time.Minute
 	// keepProgress is how long a progress report is kept.
 	keepProgress = 2 * time.Minute
-	// keepDesired is how long the desired set of a cluster is kept if its controller is silent. The cluster was probably
-	// removed then.
+	// keepDesired is how long the desired set of a cluster is kept if its controller is silent. After that long, the
+	// cluster has probably been removed.
 	keepDesired = 24 * time.Hour
 )
 
@@ -182,8 +182,8 @@ func (s *Server) Handler() http.Handler {
 	mux.Handle("GET "+wire.DesiredPath, s.handle(s.getDesired, everyone...))
 	mux.Handle("GET "+wire.ModelPath, s.handle(s.getModel, everyone...))
 	mux.Handle("PUT "+wire.DesiredPath, s.handle(s.putDesired, certs.Controller))
-	// In a large cluster, all progress together is megabytes long. A node could request it on all of its connections at
-	// the same time.
+	// Nodes may not read the progress. In a large cluster, the reply is megabytes long, and a node could request it on
+	// all of its connections at the same time.
 	mux.Handle("GET "+wire.ProgressPath, s.handle(s.getProgress, certs.Controller, certs.Client))
 	mux.Handle("GET "+wire.StatusPath, s.handle(s.getStatus, certs.Controller))
 	mux.Handle("GET "+wire.HoldersPath, s.handle(s.getHolders, certs.Controller, certs.Client))

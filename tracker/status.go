@@ -15,7 +15,7 @@ import (
 const (
 	// statusInterval is how often the status of a cluster is calculated while its controller waits and nodes report changes.
 	statusInterval = 500 * time.Millisecond
-	// replyOverhead is the size of a reply without its lists in bytes.
+	// replyOverhead is the size in bytes of a reply without its lists.
 	replyOverhead = 512
 )
 
@@ -33,7 +33,7 @@ type clusterStatus struct {
 	models   map[string]*item[wire.ModelStatus]
 	nodes    map[string]*item[wire.NodeProblems]
 
-	// What the status was calculated from. If nothing of it has changed, the status is up to date.
+	// What the status was calculated from. If none of these has changed, the status is up to date.
 	settled bool
 	set     *desiredSet
 	changes int64 // progressReports.changes
@@ -124,8 +124,8 @@ func (s *Server) statusSince(set *desiredSet, after int64) (wire.StatusReply, er
 	begin := time.Now()
 	if (settled != c.settled || set != c.set || changes != c.changes) && !begin.Before(c.notBefore) {
 		c.update(set, s.progress.inCluster(set.cluster), s.cfg.Now())
-		// With 200 models on 5,000 nodes, this takes about 100 ms. A slow calculation is repeated less often, so that it needs a
-		// tenth of a CPU.
+		// With 200 models on 5,000 nodes, this takes about 100 ms. A slow calculation is repeated less often, so that
+		// it uses about a tenth of a CPU.
 		c.notBefore = begin.Add(10*time.Since(begin) - statusInterval)
 		if settled != c.settled {
 			c.revision++ // so that the controller gets an answer, even if no count has changed
@@ -168,8 +168,8 @@ func updateItem[T any](previous *item[T], value T, revision *int64) *item[T] {
 }
 
 // steadyEstimate returns the previous estimate if the new one differs by less than 5 s, or by less than a tenth of the
-// remaining time. Otherwise, each new estimate would count as a change. Example: with 10 minutes left, the estimate changes
-// only if it moves by more than a minute.
+// remaining time. Without this tolerance, each new estimate would count as a change. Example: with 10 minutes left, the
+// estimate changes only if it moves by more than a minute.
 func steadyEstimate(previous, next, now time.Time) time.Time {
 	if previous.IsZero() || next.IsZero() || !previous.After(now) {
 		return next

@@ -11,24 +11,25 @@ import (
 // States in reports: of a model on a node, and of an image in a mirror.
 const stateReady, stateFailed = "Ready", "Failed"
 
-// inMemoryShare is the share of a model's bytes that have to be in the page cache. It is less than 1 because the kernel
-// always evicts and reads some pages.
+// inMemoryShare is the share of a model's bytes that must be in the page cache for the model to count as in memory. It
+// is less than 1 because the kernel always evicts and rereads some pages.
 const inMemoryShare = 0.99
 
 func isInMemory(m *wire.ModelProgress) bool {
 	return m.State == stateReady && m.InMemoryBytes >= 0 && float64(m.InMemoryBytes) >= inMemoryShare*float64(m.Total)
 }
 
-// maxNote is the maximum length of the text in a NodeNote. With wire.MaxNotes of them, a ModelStatus has less than 20 KB.
+// maxNote is the maximum length of the text in a NodeNote. Together with wire.MaxNotes, it keeps a ModelStatus below
+// 20 KB.
 const maxNote = 300
 
-// modelSummary is a ModelStatus while it is calculated.
+// modelSummary is a ModelStatus that is being calculated.
 type modelSummary struct {
 	wire.ModelStatus
 	// Sums of the hashed names of the nodes that have the model. They change whenever the list of these nodes changes.
 	inMemory, onDisk uint64
 	timeLeft         time.Duration // of the slowest node
-	noEstimate       bool          // it is unknown when some node will have the model
+	noEstimate       bool          // at least one node has no estimate
 }
 
 // summarize returns how far the nodes of a cluster are with each model of its desired set.
@@ -63,8 +64,8 @@ func summarize(set *desiredSet, reports []*report, now time.Time) []wire.ModelSt
 	return out
 }
 
-// matchModels sets progress[k] to what r says about model k of the set, or to nil. Both lists are sorted by name, so the next
-// model is usually the one after the last. This matters with 200 models on 5,000 nodes.
+// matchModels sets progress[k] to what r says about model k of the set, or to nil. Both lists are sorted by name, so
+// each match usually follows the previous one, and needs no search. This matters with 200 models on 5,000 nodes.
 func matchModels(set *desiredSet, r *report, progress []*wire.ModelProgress) {
 	clear(progress)
 	next := 0

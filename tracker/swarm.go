@@ -20,7 +20,7 @@ type swarm struct {
 	mu           sync.Mutex
 	ended        bool // removed from the Server: callers that waited for the lock have to find another one
 	table        *lease.Table
-	counts       wire.SwarmCounts // that the metrics contain
+	counts       wire.SwarmCounts // as last added to the metrics
 	participants map[string]*participant
 	version      int                 // changes when a participant joins, leaves or moves
 	lastAnnounce time.Time           // when a participant last announced itself
@@ -72,7 +72,8 @@ func (sw *swarm) announce(a announcement) (reply wire.AnnounceReply, ok bool, er
 	return reply, true, nil
 }
 
-// leasePieces leases pieces to a participant. If it gets fewer than it wants, retryMS says when to ask again.
+// leasePieces leases pieces to a participant. If the participant gets fewer than it wants, retryMS says when to ask
+// again.
 func (sw *swarm) leasePieces(name string, want lease.Want, now time.Time) (leases []wire.Lease, retryMS int64) {
 	wanted := want.Mirror + want.Imports
 	if wanted == 0 {
@@ -113,7 +114,8 @@ func (sw *swarm) join(a announcement, now time.Time) (*participant, error) {
 }
 
 // updateLeaseStart delays the swarm's first leases if the node joins with pieces or leases: an earlier tracker gave them,
-// and other nodes may have some too. If the node has been here before, it got them from this tracker.
+// and other nodes may have some too. This does not apply to a node that rejoins the swarm, because it got them from
+// this tracker.
 func (sw *swarm) updateLeaseStart(a announcement, now time.Time) {
 	if sw.joinedEarly == nil {
 		return
@@ -170,7 +172,7 @@ func (sw *swarm) updateMetrics() {
 	sw.counts = now
 }
 
-// state returns the current state for people.
+// state returns the current state for GET /v1/swarms.
 func (sw *swarm) state() wire.Swarm {
 	sw.mu.Lock()
 	defer sw.mu.Unlock()

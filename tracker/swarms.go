@@ -18,8 +18,8 @@ type swarmID struct {
 	size int64
 }
 
-// findSwarm returns the swarm with this ID. If there is none, it creates the swarm for node. If the node only leaves, it
-// returns nil instead.
+// findSwarm returns the swarm with this ID. If there is none, findSwarm creates it and charges it to the node's budget,
+// or returns nil if the node is leaving.
 func (s *Server) findSwarm(id swarmID, node string, leaves bool) (*swarm, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

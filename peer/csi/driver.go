@@ -45,20 +45,20 @@ type Node interface {
 	// AwaitVolume waits until all files of the model are available, and returns their folder. The folder stays until
 	// ReleaseVolume. The error is that of ctx, or a sentence for the user as in RequestVolume.
 	AwaitVolume(ctx context.Context, target string) (dir string, err error)
-	// VolumeProgress returns how far the volume's model is.
+	// VolumeProgress returns the download progress of the volume's model.
 	VolumeProgress(target string) Progress
 	// ReleaseVolume ends what RequestVolume began. The node may remove the model then.
 	ReleaseVolume(target string) error
-	// RestoreVolumes is called once at the start. mounted has the folder that each mounted volume shows, by the
-	// volume's target. The node releases the volumes of its last run that are not mounted any more.
+	// RestoreVolumes is called once at the start. `mounted` maps the target of each mounted volume to the folder of its
+	// model. The node releases the volumes of its last run that are not mounted any more.
 	RestoreVolumes(mounted map[string]string) error
 }
 
 // Mounts makes folders visible at other places. BindMounts implements it.
 type Mounts interface {
-	// Mount shows dir at target, read-only. It creates target if necessary.
+	// Mount mounts dir at target, read-only. It creates target if necessary.
 	Mount(dir, target string) error
-	// Unmount removes the mount and the target. It is no error if there is no mount.
+	// Unmount removes the mount and the target. It is not an error if there is no mount.
 	Unmount(target string) error
 	// List returns the folders of models that are mounted, by their targets.
 	List() (map[string]string, error)
@@ -117,7 +117,8 @@ func Socket(kubeletDir string) string {
 	return filepath.Join(kubeletDir, "plugins_registry", Name+".sock")
 }
 
-// stopTime is how long calls may continue when the driver ends. They only mount or unmount then.
+// stopTime is how long calls may continue when the driver shuts down. Waits for models are canceled, so only mounts and
+// unmounts remain.
 const stopTime = 5 * time.Second
 
 // Run serves the kubelet until ctx ends. Volumes stay mounted.
@@ -135,7 +136,7 @@ func (d *Driver) Run(ctx context.Context) error {
 		return err
 	}
 	server := grpc.NewServer(
-		grpc.WaitForHandlers(true), // the caller closes what they use when Run returns
+		grpc.WaitForHandlers(true), // when Run returns, the caller closes what the handlers use
 		grpc.UnaryInterceptor(func(call context.Context, req any, _ *grpc.UnaryServerInfo, answer grpc.UnaryHandler) (any, error) {
 			call, cancel := context.WithCancel(call)
 			defer cancel()
@@ -147,8 +148,8 @@ func (d *Driver) Run(ctx context.Context) error {
 	csi.RegisterNodeServer(server, d)
 	registration.RegisterRegistrationServer(server, d)
 	// Running calls get up to stopTime to finish. When Shoal is uninstalled, the driver ends right after the last unmount.
-	// If the kubelet did not get the answer to that call, it would call again without an answer, and the Pod would never
-	// end.
+	// If the kubelet did not get the answer to that call, its retries would go unanswered, and the Pod would never
+	// terminate.
 	stop := context.AfterFunc(ctx, func() {
 		late := time.AfterFunc(stopTime, server.Stop)
 		server.GracefulStop()

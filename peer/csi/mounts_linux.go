@@ -19,7 +19,7 @@ type BindMounts struct {
 	view   string // where that folder is mounted again, read-only
 }
 
-// NewBindMounts mounts the folder models again at view, read-only. It creates view if necessary.
+// NewBindMounts bind-mounts the folder `models` at `view`, read-only. It creates view if necessary.
 //
 // Volumes are mounted from view, because a bind mount inherits the flags of the mount from which it is made. So a
 // volume is never writable, not even for a moment. The alternative is the system call mount_setattr, which Linux 5.10
@@ -51,7 +51,7 @@ func NewBindMounts(models, view string) (*BindMounts, error) {
 // Close unmounts the view. Volumes stay mounted.
 func (m *BindMounts) Close() error { return CloseView(m.view) }
 
-// CloseView unmounts the view of a process that was killed. It is no error if there is none.
+// CloseView unmounts the view of a process that was killed. It is not an error if there is none.
 func CloseView(view string) error {
 	if _, err := os.Lstat(view); errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -7,7 +7,7 @@ import (
 	"github.com/docker/go-units"
 )
 
-// Progress is how far a model is on its way to the node.
+// Progress is the progress of a model's download to the node.
 type Progress struct {
 	// Bytes of Total are on the node. Total is 0 until the node has read the image's manifest.
 	Bytes, Total int64

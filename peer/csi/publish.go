@@ -30,8 +30,8 @@ type call struct {
 	done   chan struct{}
 }
 
-// startCall makes this the only call for the target. It ends an earlier one, because the kubelet does not wait for it
-// any more. The caller calls end.
+// startCall makes this the only call for the target. It cancels any earlier call, because the kubelet is no longer
+// waiting for that call. The caller must call end when it is done.
 func (d *Driver) startCall(ctx context.Context, target string) (_ context.Context, end func(), err error) {
 	for {
 		d.mu.Lock()
@@ -99,8 +99,8 @@ func (d *Driver) NodePublishVolume(ctx context.Context, req *csi.NodePublishVolu
 	return &csi.NodePublishVolumeResponse{}, nil
 }
 
-// awaitModel makes the node fetch the volume's model, and returns its folder. If that takes too long, the error says
-// how far the model is.
+// awaitModel makes the node fetch the volume's model, and returns its folder. If that takes too long, the error reports
+// the progress of the download.
 func (d *Driver) awaitModel(ctx context.Context, v Volume) (string, error) {
 	isNew, err := d.cfg.Node.RequestVolume(ctx, v)
 	if err != nil {

@@ -32,7 +32,7 @@ type Volume struct {
 // Inline reports whether the Pod itself names the image.
 func (v Volume) Inline() bool { return v.Model == "" }
 
-// displayName returns how users call the volume's content.
+// displayName returns the name by which users know the volume's content.
 func (v Volume) displayName() string {
 	if v.Inline() {
 		return v.Image

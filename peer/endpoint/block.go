@@ -45,8 +45,8 @@ func removeBlock(text string) (rest string, alone bool, err error) {
 // firstTable matches the line that begins the first table. A top-level key after a table would belong to that table.
 var firstTable = regexp.MustCompile(`(?m)^[ \t]*\[`)
 
-// addBlock returns text with the block before its first table. It returns an error if the result does not mean the same
-// as text and the additional host.
+// addBlock returns text with the block before its first table. It returns an error if the parsed result differs from
+// `text` in anything but the added host.
 func addBlock(text, content, address string, alone bool) (string, error) {
 	before, err := parseTOML(text)
 	if err != nil {

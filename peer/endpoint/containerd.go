@@ -96,7 +96,8 @@ func table(in map[string]any, path ...string) map[string]any {
 // DefaultSince is the first version of containerd that reads the usual folders if config_path is not set.
 const DefaultSince = "2.2"
 
-// ByDefault reports whether containerd reads the folder certs from version DefaultSince on, and not before.
+// ByDefault reports whether containerd reads the folder `certs` only as its default, which needs version DefaultSince
+// or later.
 func (c Containerd) ByDefault(certs string) bool {
 	return !c.Old && !c.Set && (certs == "/etc/containerd/certs.d" || certs == "/etc/docker/certs.d")
 }

@@ -21,7 +21,7 @@ type Node interface {
 	// closes the blob. The error may be a *registry.ChallengeError: the registry wants a token.
 	OpenBlob(ctx context.Context, upstream, repository string, d digest.Digest, authorization string) (blob pullapi.Blob, from string, err error)
 	// ClientManifest returns a manifest for a client that sent authorization. ok is false if the registry does not give
-	// it to this client, or if nobody can tell. The error may be a *registry.ChallengeError.
+	// it to this client, or if the client's access cannot be determined. The error may be a *registry.ChallengeError.
 	ClientManifest(ctx context.Context, upstream, repository, reference, authorization string) (m pullapi.Manifest, ok bool, err error)
 }
 
@@ -159,8 +159,8 @@ func (e *Endpoint) getManifest(w http.ResponseWriter, r *http.Request, ns string
 }
 
 // relayChallenge adds the registry's challenge to the answer, if err is a *registry.ChallengeError, and returns a
-// refusal. It returns any other error unchanged. containerd then gets a token from the registry, and repeats the
-// request.
+// refusal. containerd then gets a token from the registry, and repeats the request. Any other error is returned
+// unchanged.
 func relayChallenge(w http.ResponseWriter, ns string, t pullapi.Target, err error) error {
 	wanted, is := errors.AsType[*registry.ChallengeError](err)
 	if !is {
@@ -175,8 +175,8 @@ func (e *Endpoint) serveBlob(w http.ResponseWriter, r *http.Request, ns string, 
 	blob, from, err := e.cfg.Node.OpenBlob(r.Context(), ns, t.Repository, d, r.Header.Get("Authorization"))
 	err = relayChallenge(w, ns, t, err)
 	if _, challenged := errors.AsType[*refusal](err); err != nil && !challenged && r.Method == http.MethodHead {
-		// After a refused manifest, containerd looks for it among the blobs. It prefers a 404 to the refusal, and would
-		// report that there is no such image.
+		// If a manifest is refused, containerd looks for it among the blobs. A 404 here would take precedence over the
+		// refusal, and containerd would report that there is no such image.
 		_, _, refused := e.getManifest(w, r, ns, t)
 		if challenge, is := errors.AsType[*refusal](refused); is {
 			return challenge

@@ -18,7 +18,8 @@ import (
 // has a folder in it with a hosts.toml, which containerd reads at each pull.
 //
 // Install adds one block of text to a hosts.toml, before the other hosts. It does not change any other byte, and
-// Uninstall removes the block again. Each file is replaced at once, so that a crash leaves the old file or the new one.
+// Uninstall removes the block again. Each file is replaced atomically, so that a crash leaves the old file or the new
+// one.
 type Hosts struct{ Dir string }
 
 // Default is the name of the folder for all registries that have no folder of their own.
@@ -45,8 +46,8 @@ func (h Hosts) MakeDir() error {
 	return os.WriteFile(filepath.Join(h.IdentityDir(), madeFile), []byte(strconv.Itoa(made)), 0o600)
 }
 
-// Install makes containerd ask address (https://IP:PORT) first for all images of the registry, and show the identity
-// there. It does not change a file that it cannot parse.
+// Install makes containerd ask address (https://IP:PORT) first for all images of the registry, and present the
+// identity's client certificate. It does not change a file that it cannot parse.
 func (h Hosts) Install(registry, address string, id *Identity) error {
 	name, err := h.fileOf(registry)
 	if err != nil {
@@ -103,7 +104,7 @@ func (h Hosts) Uninstall() (changed []string, err error) {
 	return changed, errors.Join(append(errs, err)...)
 }
 
-// uninstallFrom removes the block from the hosts.toml in a folder, and returns the file's name if it has changed it.
+// uninstallFrom removes the block from the hosts.toml in a folder, and returns the file's name if the file was changed.
 func (h Hosts) uninstallFrom(folder string) (changed string, err error) {
 	dir := filepath.Join(h.Dir, folder)
 	name := followLinks(filepath.Join(dir, hostsFile))
@@ -134,7 +135,8 @@ func (h Hosts) uninstallFrom(folder string) (changed string, err error) {
 	return name, nil
 }
 
-// fileOf returns the name of a registry's hosts.toml: of the one that containerd reads, if there is one.
+// fileOf returns the path of a registry's hosts.toml. If the registry already has a folder that containerd reads, the
+// path is in that folder.
 func (h Hosts) fileOf(registry string) (string, error) {
 	if registry == "" || strings.ContainsAny(registry, `/\`) || registry == "." || registry == ".." {
 		return "", fmt.Errorf("registry %q: want HOST[:PORT] as in image references, or %s", registry, Default)
@@ -159,7 +161,7 @@ func followLinks(name string) string {
 	return name // it does not exist, or the caller gets the error when it opens the file
 }
 
-// replaceFile replaces a file at once, and keeps its mode.
+// replaceFile replaces a file atomically, and keeps its mode.
 func replaceFile(name, text string) error {
 	mode := fs.FileMode(0o644)
 	if info, err := os.Stat(name); err == nil {

@@ -23,8 +23,8 @@ import (
 // Identity is how containerd and the endpoint recognize each other by mutual TLS. Each start creates a new one. The key
 // of its authority is never stored, so that nothing else can be signed with it.
 type Identity struct {
-	// CA, Cert and Key are the files for containerd: the authority to trust, and the certificate and key to show. Only
-	// root can read Key.
+	// CA, Cert and Key are the files for containerd: the authority to trust, and the certificate and key to present.
+	// Only root can read Key.
 	CA, Cert, Key string
 
 	server *tls.Config
@@ -52,7 +52,7 @@ func NewIdentity(dir string, ip net.IP) (*Identity, error) {
 	return id, nil
 }
 
-// ServerTLS returns the endpoint's side. It accepts only clients that show Cert.
+// ServerTLS returns the endpoint's TLS configuration. It accepts only clients that present Cert.
 func (id *Identity) ServerTLS() *tls.Config { return id.server.Clone() }
 
 // RemoveOthers removes the identities of earlier starts. It is called when no hosts.toml names them any more.

@@ -11,7 +11,8 @@ import (
 )
 
 // Watch checks from time to time whether containerd's configuration makes it read the folder of registry hosts.
-// Otherwise the hosts.toml files have no effect, and nothing else shows that: containerd pulls from the registries.
+// If containerd does not read it, the hosts.toml files have no effect, and containerd silently pulls from the
+// registries.
 type Watch struct {
 	File string // containerd's configuration
 	Dir  string // the folder of registry hosts

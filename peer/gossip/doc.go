@@ -7,6 +7,6 @@
 //	in which swarms a peer takes part             its inventory: in memberlist's exchange of state, and by mutual TLS from the
 //	                                              peer itself if it has announced a newer one
 //
-// Nothing of this is proof. A wrong inventory costs a connection, but never a wrong byte: package swarm verifies every
-// piece.
+// None of this information is trusted. A wrong inventory costs a connection, but never a wrong byte: package swarm
+// verifies every piece.
 package gossip

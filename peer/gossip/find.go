@@ -20,10 +20,10 @@ const (
 	// inventoryPath is the path at which Handler answers with the node's wireInventory.
 	inventoryPath = "/v1/inventory"
 	// maxStale is how many peers FindPeers asks because they have announced a newer inventory. In a large region,
-	// memberlist's exchange of state brings the others.
+	// memberlist's exchange of state delivers the remaining inventories.
 	maxStale = 16
-	// maxRelayed is how many peers FindPeers asks because their inventory came from another peer. So a false one does
-	// not last.
+	// maxRelayed is how many peers FindPeers asks because their inventory came from another peer. This way, a forged
+	// inventory does not last.
 	maxRelayed = 2
 	// askAtOnce is how many peers are asked at the same time.
 	askAtOnce = 8
@@ -36,7 +36,7 @@ const (
 )
 
 func (g *Gossip) ownInventory() inventory {
-	version := g.version.Load() // before the keys: they may then be newer than the version, but never older
+	version := g.version.Load() // read first, so that the keys are never older than the version
 	return newInventory(version, g.cfg.SwarmKeys())
 }
 
@@ -56,8 +56,8 @@ func (g *Gossip) Handler() http.Handler {
 	return mux
 }
 
-// FindPeers returns the live peers that take part in the swarm with this key, without this node. Those in the same rack
-// come first, and then those in the same zone. It asks some of the peers whose inventory may be out of date, which
+// FindPeers returns the live peers that take part in the swarm with this key, excluding this node. Those in the same
+// rack come first, and then those in the same zone. It asks some of the peers whose inventory may be out of date, which
 // takes at most about two seconds.
 func (g *Gossip) FindPeers(ctx context.Context, key string) []Peer {
 	var others, toAsk []Peer
@@ -97,7 +97,7 @@ func (g *Gossip) distance(p Peer) int {
 	return 0
 }
 
-// mayAsk reports whether the peer may be asked again: the last request to it was at least askInterval ago. It then
+// mayAsk reports whether the peer may be asked again: the last request to it was at least askInterval ago. If so, it
 // records the new request.
 func (g *Gossip) mayAsk(name string, now time.Time) bool {
 	g.mu.Lock()

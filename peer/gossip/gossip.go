@@ -113,7 +113,7 @@ func New(cfg Config) (*Gossip, error) {
 	if g.list, err = memberlist.Create(settings); err != nil {
 		return nil, errors.Join(fmt.Errorf("gossip at %s: %w", cfg.Bind, err), g.transport.Shutdown())
 	}
-	g.addr = g.list.LocalNode().Address() // now, because memberlist changes the node later without a lock for us
+	g.addr = g.list.LocalNode().Address() // read now: memberlist later changes the node under its private lock
 	return g, nil
 }
 
@@ -127,12 +127,12 @@ func (g *Gossip) settings() (*memberlist.Config, error) {
 	if err := g.setAddresses(s); err != nil {
 		return nil, err
 	}
-	// A dead address in Join must not delay the others for long, or the end of the process.
+	// A dead address in Join must not hold up the other addresses, or shutdown, for long.
 	s.TCPTimeout = 2 * time.Second
 	// Other peers take over the share of a dead one when they know that it is dead. That takes at most 2 x 4 s with up to
 	// 10 nodes, and 30 s with 5,000. The default multiplier is 6.
 	s.SuspicionMaxTimeoutMult = 2
-	// A Pod that was moved returns with its name and another address.
+	// A Pod that was moved returns with the same name and a different address.
 	s.DeadNodeReclaimTime = 5 * time.Second
 	s.Delegate = delegate{g}
 	s.Alive = delegate{g}
@@ -180,8 +180,8 @@ const (
 	// leaveTimeout limits the time for telling other peers that the node leaves. Without that, they need some seconds
 	// to notice.
 	leaveTimeout = 2 * time.Second
-	// updateTimeout limits the wait until a new version of the inventory is sent. memberlist goes on to send it after
-	// that.
+	// updateTimeout limits the wait until a new version of the inventory is sent. memberlist keeps sending it after the
+	// timeout.
 	updateTimeout = time.Second
 )
 
@@ -207,7 +207,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	return g.list.Shutdown()
 }
 
-// SwarmsChanged is called when Config.SwarmKeys returns other keys than before.
+// SwarmsChanged is called when Config.SwarmKeys starts to return different keys.
 func (g *Gossip) SwarmsChanged() {
 	g.version.Add(1)
 	select {

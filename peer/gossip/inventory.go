@@ -23,8 +23,9 @@ const (
 	sentState    = 1 << 20 // bytes of a state that is sent; the next one contains other inventories
 )
 
-// prefix is the first 8 bytes of the sha256 of a swarm's key. Two swarms with the same prefix cost a connection in
-// vain. Gossip does not carry the key itself, because it contains the pieces root, which admits a node to the swarm.
+// prefix is the first 8 bytes of the sha256 of a swarm's key. A collision between two swarms only costs a wasted
+// connection. Gossip does not carry the key itself, because it contains the pieces root, which admits a node to the
+// swarm.
 type prefix uint64
 
 func prefixOf(key string) prefix {
@@ -138,8 +139,8 @@ func (s *inventories) contains(name string, p prefix) bool {
 	return ok
 }
 
-// encodeState returns a state that contains own and inventories of other peers. If there are too many, it chooses at
-// random.
+// encodeState returns a state that contains the inventory `own` and those of other peers. If they do not all fit, it
+// chooses a random subset of the others.
 func (s *inventories) encodeState(own wireInventory) []byte {
 	all := []wireInventory{own}
 	size := len(own.Keys)

@@ -16,8 +16,8 @@ import (
 const (
 	// joinRetryMin and joinRetryMax limit the pause between tries while the node knows no other peer.
 	joinRetryMin, joinRetryMax = 500 * time.Millisecond, 30 * time.Second
-	// joinAgain is how often a node that knows other peers contacts the addresses in Config.Join again. Two halves of a
-	// region that have lost each other find each other there.
+	// joinAgain is how often a node that knows other peers contacts the addresses in Config.Join again. This reunites a
+	// region after a network partition.
 	joinAgain = time.Minute
 	// joinAtOnce is how many addresses are contacted in a try. Each may take memberlist's TCPTimeout.
 	joinAtOnce = 3

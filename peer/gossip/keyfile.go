@@ -23,8 +23,8 @@ func ReadKeyFile(path string) ([][]byte, error) {
 	return keys, nil
 }
 
-// FollowKeyFile sets the keys again when their file changes, until ctx ends. If the new file is wrong, the old keys stay in
-// use.
+// FollowKeyFile reloads the keys when their file changes, until ctx ends. If the new file is invalid, the old keys stay
+// in use.
 func (g *Gossip) FollowKeyFile(ctx context.Context, path string) error {
 	tick := time.NewTicker(keyFileEvery)
 	defer tick.Stop()

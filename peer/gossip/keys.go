@@ -14,7 +14,7 @@ import (
 // maxKeys is how many keys a file may have. Two are enough to replace a key.
 const maxKeys = 16
 
-// ParseKeys reads a file of keys: one key in base64 in each line. The first key encrypts. Empty lines and lines that
+// ParseKeys reads a file of keys: one base64-encoded key per line. The first key encrypts. Empty lines and lines that
 // begin with # are ignored. Errors do not contain keys.
 func ParseKeys(text string) ([][]byte, error) {
 	var keys [][]byte
@@ -40,8 +40,8 @@ func ParseKeys(text string) ([][]byte, error) {
 	return keys, nil
 }
 
-// SetKeys replaces the keys while gossip runs. To replace a key on all nodes, take three steps, each on all nodes: add
-// the new key at the end, move it to the front, remove the old key.
+// SetKeys replaces the keys while gossip runs. To rotate a key, complete each of these steps on all nodes before the
+// next one: add the new key at the end, move it to the front, remove the old key.
 func (g *Gossip) SetKeys(keys [][]byte) error {
 	if g.keyring == nil || len(keys) == 0 {
 		return errors.New("gossip: encryption cannot be switched on or off while it runs")

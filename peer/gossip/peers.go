@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// livePeers is a copy of memberlist's list of live nodes. memberlist changes the nodes in its own list without a lock
-// for us, but it reports each change while it holds its lock.
+// livePeers is a copy of memberlist's list of live nodes. memberlist changes the nodes in its own list under a lock
+// that we cannot take, but it reports each change while it holds that lock.
 type livePeers struct {
 	mu     sync.Mutex
 	byName map[string]livePeer
@@ -25,8 +25,8 @@ type livePeer struct {
 	version int64  // of its inventory, as it has announced it
 }
 
-// forgottenAfter is the time after which memberlist has certainly forgotten a peer that has left. It probes one peer
-// each second, and has then probed all of them.
+// forgottenAfter is the time after which memberlist has certainly forgotten a peer that has left. memberlist probes one
+// peer per second, so by then it has probed all of them.
 const forgottenAfter = maxPeers * time.Second
 
 // admit reports whether a peer with this name is accepted. Everyone who has the gossip's key can invent names, and each
@@ -68,8 +68,7 @@ func (l *livePeers) remove(name string, now time.Time) {
 	l.left[name] = now
 }
 
-// announcedVersion returns the version of its inventory that a live peer has announced. ok is false if there is no such
-// peer.
+// announcedVersion returns the inventory version that a live peer has announced. ok is false if there is no such peer.
 func (l *livePeers) announcedVersion(name string) (version int64, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 
 const (
 	// maxIncoming is how many bytes all open TCP connections together may have sent. memberlist keeps up to 20 MiB of
-	// each connection in memory before it checks the key. The state of a region with 5,000 nodes has 4 MiB.
+	// each connection in memory before it checks the key. The state of a region with 5,000 nodes takes 4 MiB.
 	maxIncoming = 16 << 20
 	// connectionBytes is how many bytes an open connection counts for before it has sent anything.
 	connectionBytes = 16 << 10
@@ -55,7 +55,7 @@ func newTransport(addr string, port int, logger *log.Logger) (*transport, error)
 // StreamCh implements memberlist.Transport.
 func (t *transport) StreamCh() <-chan net.Conn { return t.connections }
 
-// Shutdown implements memberlist.Transport. memberlist receives connections until it returns.
+// Shutdown implements memberlist.Transport. memberlist receives connections until Shutdown returns.
 func (t *transport) Shutdown() error {
 	err := t.NetTransport.Shutdown()
 	close(t.ended)
@@ -63,8 +63,8 @@ func (t *transport) Shutdown() error {
 	return err
 }
 
-// incomingBytes counts what the open connections have sent. If it is too much, the connection that has sent most is
-// closed.
+// incomingBytes counts what the open connections have sent. If the total exceeds the limit, the connection that has
+// sent the most is closed.
 type incomingBytes struct {
 	limit int
 

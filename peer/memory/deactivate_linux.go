@@ -51,12 +51,12 @@ func deactivate(f *os.File, off, n int64) (err error) {
 }
 
 // populate adds the pages of m to this process's page table. Linux before 5.14 does not know the advice
-// MADV_POPULATE_READ. There it reads a byte of each page.
+// MADV_POPULATE_READ. On those kernels, populate reads one byte of each page.
 func populate(m []byte, advice int) (err error) {
 	if err := unix.Madvise(m, advice); !errors.Is(err, unix.EINVAL) {
 		return err
 	}
-	// Another process may truncate the file meanwhile. Reading behind its end causes a fault.
+	// Another process may truncate the file meanwhile. Reading past its end causes a fault.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if recover() != nil {

@@ -43,7 +43,7 @@ func Measure(ctx context.Context, dir string) ([]File, error) {
 // mapped. It shows what a cold start costs.
 func Drop(ctx context.Context, dir string) error { return dropExcept(ctx, dir, map[inode]bool{}) }
 
-// dropExcept is Drop without the files in seen.
+// dropExcept is like Drop, but skips the files in seen.
 func dropExcept(ctx context.Context, dir string, seen map[inode]bool) error {
 	return eachFile(ctx, dir, seen, func(f *os.File, _ File) error {
 		if err := f.Sync(); err != nil {
@@ -54,7 +54,7 @@ func dropExcept(ctx context.Context, dir string, seen map[inode]bool) error {
 }
 
 // eachFile opens the regular files below dir, one after another, and calls fn for them. It skips files in seen, and
-// adds the others. It follows no symbolic links except for dir itself.
+// adds the others to seen. It follows no symbolic links except for dir itself.
 func eachFile(ctx context.Context, dir string, seen map[inode]bool, fn func(f *os.File, file File) error) error {
 	top, err := filepath.EvalSymlinks(dir)
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 type Tree struct {
 	Name     string // in metrics
 	Dir      string
-	Keep     bool // keep the model in memory, as far as there is room
+	Keep     bool // keep the model in memory, as much of it as fits
 	InUse    bool // a Pod uses the model, so its pages are never dropped
 	Priority int  // pages of less important models are dropped to make room for more important ones
 }
@@ -42,7 +42,7 @@ type KeeperConfig struct {
 	Logger *slog.Logger
 }
 
-// State is what the Keeper has last measured of a model.
+// State is the Keeper's latest measurement of a model.
 type State struct {
 	InMemory, Total int64  // bytes
 	Read            int64  // bytes that were read for the model since the start
@@ -71,7 +71,7 @@ const (
 	restFactor = 20
 )
 
-// NewKeeper returns a Keeper that works while Run runs.
+// NewKeeper returns a Keeper. Call Run to start it.
 func NewKeeper(cfg KeeperConfig) (*Keeper, error) {
 	if cfg.Trees == nil {
 		cfg.Trees = func() []Tree { return nil }
@@ -94,7 +94,7 @@ func NewKeeper(cfg KeeperConfig) (*Keeper, error) {
 	return k, nil
 }
 
-// State returns what was last measured of the model in dir. ok is false if it was not measured yet.
+// State returns the latest measurement of the model in dir. ok is false if it was not measured yet.
 func (k *Keeper) State(dir string) (s State, ok bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

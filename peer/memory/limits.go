@@ -102,7 +102,7 @@ var (
 	filesV2 = cgroupFiles{"memory.max", "memory.current", "inactive_file"}
 )
 
-// cgroupLimits returns the limits of this process's cgroup and of the cgroups above it. A page counts for the cgroup
+// cgroupLimits returns the limits of this process's cgroup and of the cgroups above it. A page is charged to the cgroup
 // that reads it first. On Kubernetes, one of these cgroups is that of all Pods. own is the content of
 // /proc/self/cgroup.
 func cgroupLimits(root, own string) (all limits) {

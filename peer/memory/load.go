@@ -21,8 +21,8 @@ type Config struct {
 	Reserve int64
 	// Others is how many bytes of other files are in memory and have to stay there.
 	Others int64
-	// Parallel is how many reads run at once. 0 means 4, which a local NVMe disk needs for its full speed. A network
-	// disk does not mind.
+	// Parallel is how many reads run at once. 0 means 4, which a local NVMe disk needs for its full speed. This does no
+	// harm on a network disk.
 	Parallel int
 	// Wait is called before n bytes are read from the disk. It may delay the read. nil means no delay.
 	Wait func(ctx context.Context, n int) error
@@ -33,16 +33,16 @@ type Config struct {
 
 const (
 	// DefaultReserve is ten times the free memory below which the kubelet evicts Pods by default. The kubelet checks
-	// every 10 s, and processes take a few hundred MiB in the second in which the Keeper reacts.
+	// every 10 s, and processes can allocate a few hundred MiB in the second that the Keeper needs to react.
 	DefaultReserve = 1 << 30
-	// spanSize is how many bytes of a file are checked at once. With 16 MiB, the system calls cost almost nothing, and the
-	// disk reads long sequences.
+	// spanSize is how many bytes of a file are checked at once. With 16 MiB, the system calls cost almost nothing, and
+	// disk reads are long and sequential.
 	spanSize = 16 << 20
-	// readSize is the size of one read. All buffers of Load together have Parallel times this size.
+	// readSize is the size of one read. Load's buffers take Parallel times this size in total.
 	readSize = 1 << 20
 )
 
-// Result is what Load has reached.
+// Result is the outcome of Load.
 type Result struct {
 	Files    []File
 	InMemory int64 // bytes, measured at the end
@@ -53,7 +53,7 @@ type Result struct {
 }
 
 // Load reads the missing parts of the files below dir into the page cache, in the order of their paths. It stops early
-// if the budget is used up or if memory has no room for more. That is no error.
+// if the budget is used up or if memory has no room for more. Neither is an error.
 func Load(ctx context.Context, dir string, cfg Config) (Result, error) {
 	before, err := Measure(ctx, dir)
 	if err != nil {

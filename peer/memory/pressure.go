@@ -41,8 +41,8 @@ func (k *Keeper) relievePressure(ctx context.Context) time.Duration {
 	return time.Since(began)
 }
 
-// deactivateFiles deactivates the pages of the files below dir. If the kernel cannot do that, it drops them, if mayDrop
-// is set. It reports whether more memory has to become available.
+// deactivateFiles deactivates the pages of the files below dir. If that fails and mayDrop is set, it drops the pages
+// instead. It reports whether more memory has to become available.
 func (k *Keeper) deactivateFiles(ctx context.Context, dir string, seen map[inode]bool, mayDrop bool) (more bool) {
 	err := eachFile(ctx, dir, seen, func(f *os.File, file File) error {
 		for off := int64(0); off < file.Size; off += deactivateSize {
@@ -66,8 +66,9 @@ func (k *Keeper) deactivateFiles(ctx context.Context, dir string, seen map[inode
 }
 
 // makeRoom drops pages of models that are less important than trees[i], if that model needs their memory. `missing` is
-// how many bytes of it are not in memory, and `cached` how many bytes all models have in memory. Files that belong to a
-// model which stays are not dropped: versions of a model share files. makeRoom returns how many bytes it has dropped.
+// how many bytes of trees[i] are not in memory, and `cached` how many bytes all models have in memory. Files that
+// belong to a model which stays are not dropped: versions of a model share files. makeRoom returns how many bytes it
+// has dropped.
 func (k *Keeper) makeRoom(ctx context.Context, trees []Tree, i int, cached, missing int64) (dropped int64) {
 	staying, mayGo := splitByImportance(trees, i)
 	var seen map[inode]bool

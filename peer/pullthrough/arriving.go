@@ -27,7 +27,7 @@ type pulledBlob struct {
 	timer     *time.Timer // calls release; nil while there are readers
 }
 
-// blobKey is a blob as one registry has it. A registry can say something wrong about a blob, or send it slowly. This
+// blobKey identifies a blob in one registry. A registry can say something wrong about a blob, or send it slowly. This
 // must not harm clients that pull the blob from another registry.
 type blobKey struct {
 	digest   digest.Digest
@@ -35,8 +35,8 @@ type blobKey struct {
 }
 
 // openArriving adds a reader to the blob, and starts its transfer if there is none. While the blob is not
-// confirmed, the reader may get only bytes from its own registry. If the node already has a copy, it may come from another
-// registry, and the error is errUnconfirmed.
+// confirmed, the reader may get only bytes from its own registry. If the node already has a copy of an unconfirmed
+// blob, the error is errUnconfirmed, because the copy may have come from another registry.
 func (s *Server) openArriving(ctx context.Context, reference string, d digest.Digest, state registry.BlobState) (pullapi.Blob, error) {
 	b, err := s.addReader(ctx, reference, d, state)
 	if err != nil {

@@ -21,8 +21,8 @@ const (
 	startTimeout = time.Minute
 )
 
-// errUnconfirmed means that a registry only claims to have a blob, and has not sent all of it yet. Until then, its
-// clients must not get the copy that the node has from another registry.
+// errUnconfirmed means that a registry only claims to have a blob, and has not sent all of it yet. Until the registry
+// has sent the whole blob, its clients must not get the copy that the node has from another registry.
 var errUnconfirmed = errors.New("the registry has not sent all of it yet")
 
 // confirmKey is a blob, as UPSTREAM/REPOSITORY@DIGEST, and a hash of the Authorization header that containerd sent for
@@ -34,7 +34,8 @@ type confirmKey struct {
 
 // confirm asks the blob's registry whether it gives the blob to a client that sent authorization. The node may have the
 // blob from another repository, which this client may not read. If `read` is true, a mirror reads a blob that the
-// registry only claims to have. While nobody answers, the last answer counts.
+// registry only claims to have. If neither a mirror nor the registry is available, confirm returns the last known
+// answer.
 func (s *Server) confirm(ctx context.Context, reference, authorization string, d digest.Digest, read bool) (registry.BlobState, error) {
 	key := confirmKey{reference, sha256.Sum256([]byte(authorization))}
 	last, known, fresh := s.confirmed.Get(key, time.Now())

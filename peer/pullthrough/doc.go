@@ -11,6 +11,6 @@
 // The package guarantees that containerd gets a blob only if the blob's registry gives it to the same client, and never
 // receives all bytes of a wrong blob.
 //
-// containerd keeps every blob in its own content store. So the node's copy becomes a link to containerd's file when
-// nobody has read it for a while, or it is removed.
+// containerd keeps every blob in its own content store. So when nobody has read the node's copy for a while, the copy
+// is either replaced by a link to containerd's file or removed.
 package pullthrough

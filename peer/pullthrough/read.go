@@ -45,7 +45,7 @@ func copyChecked(off, n, size int64, copyRange func(off, n int64) error, check f
 	return copyRange(size-1, 1)
 }
 
-// storedBlob is a blob that the store has completely.
+// storedBlob is a blob that is complete in the store.
 type storedBlob struct {
 	*store.Reader
 	server *Server

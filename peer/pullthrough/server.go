@@ -58,7 +58,7 @@ type Server struct {
 	mu     sync.Mutex
 	blobs  map[blobKey]*pulledBlob
 	closed bool
-	ending sync.WaitGroup // blobs that start or end now
+	ending sync.WaitGroup // goroutines that start or end the transfer of a blob
 
 	// life ends when Close is called. release runs in a timer, which has no context.
 	life      context.Context
@@ -98,7 +98,7 @@ func New(cfg Config) (*Server, error) {
 // Pending returns the number of requests that containerd waits for.
 func (s *Server) Pending() int { return int(s.pending.Load()) }
 
-// Values of from in OpenBlob. They are labels of a metric.
+// Values of OpenBlob's result `from`. They are labels of a metric.
 const (
 	FromDisk    = "disk"    // verified on the node's disk
 	FromNetwork = "network" // as it arrives from peers and the mirror
@@ -156,8 +156,8 @@ func (s *Server) openBlob(ctx context.Context, reference string, d digest.Digest
 }
 
 // ClientManifest returns a manifest of upstream/repository for a client that sent authorization. ok is false if the
-// registry does not give it to this client, or if nobody can tell. The error may be a *registry.ChallengeError: the
-// registry wants a token.
+// registry does not give it to this client, or if the client's access cannot be determined. The error may be a
+// *registry.ChallengeError: the registry wants a token.
 func (s *Server) ClientManifest(ctx context.Context, upstream, repository, reference, authorization string) (m pullapi.Manifest, ok bool, err error) {
 	if len(s.cfg.Registries.Mirrors) == 0 {
 		return m, false, nil

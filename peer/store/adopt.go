@@ -16,14 +16,14 @@ import (
 	"github.com/shoal-project/shoal/internal/stream"
 )
 
-// AdoptFile uses a file that is already on this disk, so that its bytes need not be fetched. If the
-// file at path has the content of file i of the layer, or of a whole raw blob for i = 0, the store
-// links it into the blob's folder. It copies a file that is on another file system. It also copies a private file,
-// because a hard link would make the original world-readable.
+// AdoptFile uses a file that is already on this disk, so that its bytes need not be fetched. If the file at path has
+// the content of file i of the layer, or of a whole raw blob for i = 0, the store links it into the blob's folder. It
+// copies a file that is on another file system. It also copies a file that is not world-readable, because changing the
+// mode of a hard link would also expose the original.
 //
-// It reports whether the file was used. A missing file, a link, and a file with another size or
-// content are not an error. From then on the file belongs to the store: it becomes read-only, and
-// if it is damaged later, it is repaired in place.
+// It reports whether the file was used. A missing file, a symbolic link, or a file with a different size or content is
+// not an error. An adopted file belongs to the store: it becomes read-only when its model is made available. If it is
+// damaged later, it is repaired in place.
 //
 // AdoptFile is called before anything is written to the blob. MarkAdopted must be called after the
 // last file.
@@ -133,8 +133,8 @@ func copyFile(to string, from *os.File) error {
 	return errors.Join(err, f.Close())
 }
 
-// MarkAdopted marks the pieces that AdoptFile has brought. It computes and writes the headers of
-// the layer's tar, and hashes all pieces. Pieces that are wrong stay unmarked, and are fetched.
+// MarkAdopted marks the pieces of the files that AdoptFile has adopted. It computes and writes the headers of the
+// layer's tar, and hashes all pieces. Pieces that are wrong stay unmarked, and are fetched.
 func (b *Blob) MarkAdopted(ctx context.Context) error {
 	if b.hashes == nil {
 		return b.markAdoptedRaw(ctx)

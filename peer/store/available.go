@@ -17,7 +17,7 @@ import (
 	"github.com/shoal-project/shoal/model"
 )
 
-// Model is a model image whose files MakeAvailable shows.
+// Model is a model image whose files MakeAvailable makes visible.
 type Model struct {
 	// Name is the name under which people find the model: models/by-name/<Name, escaped> is a link
 	// to its folder. If Name is empty, there is no link.
@@ -55,8 +55,8 @@ func (s *Store) ModelDir(manifest digest.Digest) string {
 	return filepath.Join(s.modelsDir, manifest.Encoded())
 }
 
-// MakeAvailable makes all files of a model visible at once, by renaming their folder. It syncs them
-// before, and returns the folder. If the model is available already, nothing changes.
+// MakeAvailable makes all files of a model visible at once, by renaming their folder. It syncs the files first, and
+// returns the folder. If the model is available already, only its name and outdated links are updated.
 //
 // All pieces of the layers must be there. Each piece was verified when it arrived. The sha256 of
 // the whole layers may still be unknown. If it turns out to be wrong, the caller makes the model
@@ -128,9 +128,8 @@ func (b *Blob) checkAvailable(ctx context.Context) error {
 	return b.Sync()
 }
 
-// areLinksCurrent reports whether the model's folder exists and has links to the present files of
-// the blobs. A file that somebody has deleted from a blob's folder was created again, but the
-// model's folder still has the old one.
+// areLinksCurrent reports whether the model's folder exists and has links to the current files of the blobs. They can
+// differ: if a file is deleted from a blob's folder and created again, the model's folder still links to the old one.
 func (s *Store) areLinksCurrent(dir string, r *modelRecord, layers []model.Layer) bool {
 	s.mu.Lock()
 	known := s.models[r.Digest]
@@ -165,8 +164,8 @@ func (s *Store) linkModel(ctx context.Context, dir string, r *modelRecord, layer
 	return nil
 }
 
-// replaceModelDir makes the folder tmp the model's folder, by one rename. The record is written
-// before. If the process is killed in between, Open deletes the record. s.modelsLock is held.
+// replaceModelDir makes the folder tmp the model's folder, with an atomic rename. The record is written first. If the
+// process is killed in between, Open deletes the record. s.modelsLock is held.
 func (s *Store) replaceModelDir(tmp, dir string, r *modelRecord) error {
 	if err := s.makeUnavailableLocked(r.Digest); err != nil && !errors.Is(err, ErrNotFound) {
 		return err
@@ -245,8 +244,8 @@ func (s *Store) linkFiles(ctx context.Context, tmp string, layers []model.Layer)
 	return nil
 }
 
-// syncEach is the number of folders up to which each one is synced by itself, which takes
-// milliseconds. A model may have a million folders. Then the whole file system is synced once.
+// syncEach is the maximum number of folders that are synced individually, which takes milliseconds each. A model may
+// have a million folders, so above this limit the whole file system is synced once instead.
 const syncEach = 100
 
 // MakeUnavailable removes the folder of a model and forgets the model. Its blobs stay. If a Pod has
@@ -274,7 +273,7 @@ func (s *Store) makeUnavailableLocked(d digest.Digest) error {
 	return s.dropRecord(d)
 }
 
-// makeModelsUnavailable makes the models unavailable that have this blob as a layer.
+// makeModelsUnavailable calls MakeUnavailable for every model that has this blob as a layer.
 func (s *Store) makeModelsUnavailable(key Key) error {
 	s.mu.Lock()
 	var affected []digest.Digest
@@ -293,7 +292,7 @@ func (s *Store) makeModelsUnavailable(key Key) error {
 	return nil
 }
 
-// removeModelDir removes the names of a model and its folder. The folder disappears by one rename.
+// removeModelDir removes the names of a model and its folder. The folder disappears atomically, through a rename.
 func (s *Store) removeModelDir(d digest.Digest) error {
 	if err := s.removeNames(d); err != nil {
 		return err

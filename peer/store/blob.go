@@ -56,7 +56,7 @@ type Blob struct {
 	digestWrong   bool
 	skeletonRight bool
 	nextChange    chan struct{} // see Changed; nil while nobody waits
-	syncError     error         // after a failed sync, nobody knows what is on the disk
+	syncError     error         // after a failed sync, the content on the disk is unknown
 }
 
 // Key returns the blob's key.
@@ -88,7 +88,7 @@ func (b *Blob) pieceSpan(i int) (off, n int64) {
 
 func (b *Blob) filePath(file int) string { return filepath.Join(b.dir, b.layout.files[file].name) }
 
-// ReadAt implements io.ReaderAt. The bytes of a piece that is not marked may be anything.
+// ReadAt implements io.ReaderAt. The bytes of a piece that is not marked are undefined.
 func (b *Blob) ReadAt(p []byte, off int64) (int, error) {
 	if off < 0 {
 		return 0, fmt.Errorf("blob %s: read at %d", b.key.Digest, off)
@@ -160,8 +160,8 @@ func (b *Blob) writeFiles(p []byte, off int64) error {
 			err = fmt.Errorf("%w: %w", ErrNoSpace, err)
 		}
 		p = p[n:]
-		// The mark is set after the write. If it were set before, a Sync between the two would
-		// clear it, and these bytes would not be synced.
+		// The dirty flag is set after the write. If it were set before, a Sync between the two would clear it, and
+		// these bytes would not be synced.
 		b.dirty[file].Store(true)
 		return true, err
 	})
@@ -174,9 +174,8 @@ func (b *Blob) Have(i int) bool {
 	return i >= 0 && i < b.pieces && b.marked.Has(i)
 }
 
-// MarkPiece records that the bytes of piece i were written and verified. They are synced to the
-// disk within 5 s. If it returns an error, an earlier sync has failed, and the caller
-// must close the blob.
+// MarkPiece records that the bytes of piece i were written and verified. They are synced to the disk within 5 s. If
+// MarkPiece returns an error for a valid i, an earlier sync has failed, and the caller must close the blob.
 func (b *Blob) MarkPiece(i int) error {
 	if i < 0 || i >= b.pieces {
 		return fmt.Errorf("blob %s: piece %d of %d", b.key.Digest, i, b.pieces)
@@ -191,9 +190,8 @@ func (b *Blob) MarkPiece(i int) error {
 	return nil
 }
 
-// Changed returns a channel that is closed when the next piece is marked, or when the blob is
-// verified. To wait for a piece, call Changed first and check the piece afterwards. Otherwise the
-// change may happen in between.
+// Changed returns a channel that is closed when the next piece is marked, or when the blob is verified. To wait for a
+// piece, call Changed first and check the piece afterwards. Otherwise a change between the two calls would be missed.
 func (b *Blob) Changed() <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()

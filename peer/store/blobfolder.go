@@ -22,8 +22,7 @@ const (
 	stateFile  = "state"
 )
 
-// makeBlobFolder creates the folder of a blob, which appears by one rename. loadBlob creates the
-// files for the content.
+// makeBlobFolder creates the folder of a blob atomically, through a rename. loadBlob creates the files for the content.
 func (s *Store) makeBlobFolder(e *blobEntry, spec Spec) error {
 	if !spec.Root.IsZero() && spec.Hashes == nil {
 		return errors.New("the store does not have it; give its hash layer")
@@ -109,8 +108,8 @@ func readHashes(dir string, spec Spec, brought model.HashLayer) ([]model.Hash, e
 	return hashes.Pieces(spec.pieceLength(), spec.Size), nil
 }
 
-// loadBlob opens a blob from its folder. `brought` is the description that the caller has, or nil.
-// It replaces a damaged one.
+// loadBlob opens a blob from its folder. `brought` is the description that the caller has, or nil. If the description
+// on the disk is damaged, `brought` replaces it.
 func (s *Store) loadBlob(ctx context.Context, e *blobEntry, brought *Spec) (*Blob, error) {
 	dir := filepath.Join(s.blobsDir, e.key.dir())
 	spec, err := readSpec(dir)

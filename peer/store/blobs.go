@@ -28,9 +28,9 @@ type blobEntry struct {
 	removeWhenClosed bool      // it is removed when the last user closes it
 }
 
-// CreateBlob returns the blob that spec describes, and creates it if the store does not have it. It
-// may have marked pieces already. All callers get the same Blob, and each of them calls Close.
-// After a crash, pieces whose state is unknown are hashed first (see recoverPieces).
+// CreateBlob returns the blob that spec describes, and creates it if the store does not have it. The blob may have
+// marked pieces already. All callers get the same Blob, and each of them calls Close. After a crash, pieces whose state
+// is unknown are hashed first (see recoverPieces).
 //
 // The error may be ErrNoSpace, ErrClosed, model.ErrRootMismatch or a *model.LayerError.
 func (s *Store) CreateBlob(ctx context.Context, spec Spec) (*Blob, error) {
@@ -78,7 +78,7 @@ func (s *Store) acquireBlob(ctx context.Context, key Key, spec *Spec) (*Blob, er
 	return blob, nil
 }
 
-// loadForUse returns the open blob. It opens or creates it if necessary. e.loadLock is held.
+// loadForUse returns the open blob. It opens or creates the blob if necessary. e.loadLock is held.
 func (s *Store) loadForUse(ctx context.Context, e *blobEntry, spec *Spec) (*Blob, error) {
 	s.mu.Lock()
 	blob, onDisk, closed := e.blob, e.onDisk, s.closed
@@ -113,7 +113,7 @@ func (s *Store) loadForUse(ctx context.Context, e *blobEntry, spec *Spec) (*Blob
 	return blob, nil
 }
 
-// releaseBlob removes a user from a blob, and closes it after the last one.
+// releaseBlob removes a user from a blob, and closes the blob if that was the last user.
 func (s *Store) releaseBlob(e *blobEntry) error {
 	s.mu.Lock()
 	if e.users == 0 {

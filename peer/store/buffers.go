@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// semaphore limits how many goroutines do something at once. Waiting for it ends with a context.
+// semaphore limits how many goroutines do something at once. A context can cancel the wait.
 type semaphore chan struct{}
 
 func newMutex() semaphore { return make(semaphore, 1) }

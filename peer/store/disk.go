@@ -31,7 +31,7 @@ func lockDir(dir string) (*os.File, error) {
 	return f, nil
 }
 
-// Lock prevents other processes from opening the store in dir, until it is closed. The error may be
+// Lock prevents other processes from opening the store in dir, until the returned Closer is closed. The error may be
 // ErrLocked.
 func Lock(dir string) (io.Closer, error) { return lockDir(dir) }
 
@@ -45,8 +45,8 @@ func hasData(f *os.File, off, n int64) bool {
 	return err != nil || at < off+n
 }
 
-// openWritable opens a file for writing. Files of available models have mode 0444, which also
-// applies to their owner, unless that is root. So the mode is changed while the file is opened.
+// openWritable opens a file for writing. Files of available models have mode 0444, which also applies to their owner,
+// unless that is root. So openWritable makes the file writable just long enough to open it.
 func openWritable(path string) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if !errors.Is(err, fs.ErrPermission) {
@@ -59,8 +59,7 @@ func openWritable(path string) (*os.File, error) {
 	return f, errors.Join(err, os.Chmod(path, 0o444))
 }
 
-// allocated returns the disk space of the files below dir, without the file that another program
-// shares.
+// allocated returns the disk space of the files below dir, excluding a file that is shared with another program.
 func allocated(dir string) (int64, error) {
 	var sum int64
 	_, err := os.Lstat(filepath.Join(dir, sharedFile))
@@ -85,9 +84,8 @@ func allocated(dir string) (int64, error) {
 // trashPrefix begins the names of unfinished and removed folders. Open deletes them.
 const trashPrefix = ".tmp-"
 
-// moveToTrash renames the folder dir/name, so that it disappears at once and can be deleted
-// afterwards. It stays in the same parent, because moving a read-only folder to another one is not
-// allowed. It returns the new path.
+// moveToTrash renames the folder dir/name, so that it disappears at once and can be deleted afterwards. It stays in the
+// same parent, because moving a read-only folder to another parent is not allowed. It returns the new path.
 func moveToTrash(dir, name string) (string, error) {
 	gone := filepath.Join(dir, trashPrefix+rand.Text())
 	return gone, os.Rename(filepath.Join(dir, name), gone)

@@ -1,11 +1,10 @@
 // Package store keeps models and their layers on a node's disk. The peer and the mirror call it.
 // Each file exists once, even if several models have it.
 //
-// A blob, usually a layer, has its own folder. While it is fetched, its bytes are written directly
-// into the final files: the content of each file of the layer into a file of its own, and the
-// headers of the tar into the file "skeleton". When a model is complete, a folder with hard links
-// to its files appears by one rename. The model is available then. Blobs of ordinary images, and
-// all blobs of a mirror, are raw: the whole blob is one file.
+// A blob, usually a layer, has its own folder. While it is fetched, its bytes are written directly into the final
+// files: the content of each file of the layer into a file of its own, and the headers of the tar into the file
+// "skeleton". When a model is complete, a folder with hard links to its files is renamed into place atomically, which
+// makes the model available. Blobs of ordinary images, and all blobs of a mirror, are raw: the whole blob is one file.
 //
 //	lock                              held by the process that has the store open
 //	blobs/<sha256>-<root>-<layout>/   a layer (a raw blob: <sha256>-raw; with a scope: ...-for-<hash of the scope>)
@@ -15,11 +14,11 @@
 //	    shared                        exists if data may be a link to another program's file
 //	records/<manifest sha256>.json    the blobs of a model
 //	models/<manifest sha256>/         the files of an available model
-//	models/by-name/<name>             a link to this folder
+//	models/by-name/<name>             a symbolic link to the model's folder
 //	pins.json                         which models and blobs must not be removed
 //
-// The folder's name has the pieces root, because a manifest can name a wrong root for a digest.
-// What such a manifest brings is never used for another image.
+// The name of a blob's folder includes the pieces root, because a manifest can name a wrong root for a digest. Data
+// fetched for such a manifest is never used for another image.
 //
 // After a crash or a power failure, the store trusts only pieces that were synced, in files whose
 // modification times have not changed. It hashes the others, and only those that are wrong are

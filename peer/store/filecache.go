@@ -8,8 +8,8 @@ import (
 	"sync"
 )
 
-// fileCache keeps files open: those in use, and the most recently used others. Without it, a model
-// with many files would need as many file descriptors.
+// fileCache keeps files open: those in use, and the most recently used others. Without it, a model with many files
+// would need a file descriptor for each of them.
 type fileCache struct {
 	limit int
 
@@ -19,8 +19,8 @@ type fileCache struct {
 	closed bool
 }
 
-// openFile is a file of the cache. It is only read and written at given offsets, because several
-// goroutines use it.
+// openFile is a file of the cache. It is only read and written with ReadAt and WriteAt, because several goroutines use
+// it.
 type openFile struct {
 	*os.File
 	path     string

@@ -6,7 +6,7 @@ import (
 	"sort"
 )
 
-// layout says which files have the bytes of a blob.
+// layout maps the bytes of a blob to files.
 type layout struct {
 	files   []blobFile
 	extents []extent // in the order of the blob, without gaps
@@ -56,8 +56,8 @@ func layoutFor(s Spec) *layout {
 
 func contentFile(i int) string { return filepath.Join("files", fmt.Sprint(i)) }
 
-// forEachExtent calls fn for each part of the n bytes at off that is in another file, in order. It
-// stops if fn returns false or an error.
+// forEachExtent splits the n bytes at off into extents, and calls fn for each of them, in order. It stops if fn returns
+// false or an error.
 func (l *layout) forEachExtent(off, n int64, fn func(file int, at, n int64) (bool, error)) error {
 	i := sort.Search(len(l.extents), func(i int) bool { return l.extents[i].off+l.extents[i].size > off })
 	for ; n > 0 && i < len(l.extents); i++ {

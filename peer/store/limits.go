@@ -121,7 +121,7 @@ func (s *Store) isIdle(e *blobEntry) bool {
 	return e.onDisk && e.users == 0 && e.blob == nil && len(s.pins[e.key.Digest]) == 0
 }
 
-// removeItem removes v and adds it to freed. It does nothing if v is in use by now. s.spaceLock is
+// removeItem removes v and adds it to freed. It does nothing if v has come into use since it was chosen. s.spaceLock is
 // held.
 func (s *Store) removeItem(ctx context.Context, v removable, freed *Freed) error {
 	if err := ctx.Err(); err != nil {

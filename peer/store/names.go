@@ -23,8 +23,8 @@ func (s *Store) setName(name string, d digest.Digest) error {
 	return s.linkName(name, d)
 }
 
-// linkName creates or replaces the link models/by-name/<name>, by one rename. If the model has no
-// name in its record, it is added there.
+// linkName creates or replaces the link models/by-name/<name> atomically. If the model's record has no name yet,
+// linkName saves this name in it.
 func (s *Store) linkName(name string, d digest.Digest) error {
 	s.mu.Lock()
 	r := s.models[d]

@@ -125,8 +125,8 @@ func (s *Store) readPins() error {
 	}
 	saved, err := parsePins(raw)
 	if err != nil {
-		// Without this, a model could be removed while a Pod has it mounted. The peer removes the
-		// pins that are not needed.
+		// Pin all models. Otherwise a model could be removed while a Pod has it mounted. The peer removes the pins that
+		// are not needed.
 		s.log.Warn("the list of pins is damaged: all models on the disk count as mounted", slog.String("file", pinsFile), slog.Any("error", err))
 		return s.pinAllModels()
 	}

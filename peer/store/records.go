@@ -24,9 +24,8 @@ type modelRecord struct {
 	Digest  digest.Digest `json:"digest"`
 	Name    string        `json:"name,omitempty"`
 	Layers  []Key         `json:"layers"`
-	// Unpacked says that the files were unpacked by UnpackedModel.Unpack. UnpackedBytes is the disk
-	// space that they take in addition to the layers. Stamp and Sum are those of their
-	// surveyResult.
+	// Unpacked says that the files were unpacked by UnpackedModel.Unpack. UnpackedBytes is the disk space that they
+	// take in addition to the layers. Stamp and Sum come from the surveyResult of the files.
 	Unpacked      bool   `json:"built,omitempty"`
 	UnpackedBytes int64  `json:"extra,omitempty"`
 	Stamp         string `json:"stamp,omitempty"`

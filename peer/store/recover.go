@@ -11,9 +11,9 @@ import (
 	"github.com/shoal-project/shoal/internal/disk"
 )
 
-// This file verifies blobs after a crash or a power failure. Whenever a blob is opened, it decides
-// which of the blob's pieces are right. The state file says which pieces were synced, and the
-// modification times of the files at that moment.
+// This file verifies blobs after a crash or a power failure. Whenever a blob is opened, this code decides which of the
+// blob's pieces are right. The state file says which pieces were synced, and the modification times of the files at
+// that moment.
 //
 //	file has the saved modification time   its marked pieces are trusted
 //	file has another one                   its pieces are hashed from the disk
@@ -31,8 +31,8 @@ const (
 	fileUnchanged                      // it has the same modification time
 )
 
-// prepareFiles makes sure that all files of the blob exist with their final sizes, and returns in
-// which condition they were. Missing bytes are holes, which take no disk space.
+// prepareFiles makes sure that all files of the blob exist with their final sizes, and returns the condition in which
+// it found each file. Missing bytes are holes, which take no disk space.
 func (b *Blob) prepareFiles(saved blobState) ([]fileCondition, error) {
 	files := make([]fileCondition, len(b.layout.files))
 	created := false

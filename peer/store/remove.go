@@ -31,7 +31,7 @@ func (s *Store) RemoveModel(manifest digest.Digest) error {
 	return s.removeUnneeded(r.Layers)
 }
 
-// removeUnneeded removes those of the blobs that no model needs.
+// removeUnneeded removes each of the given blobs that is not pinned and that no model needs.
 func (s *Store) removeUnneeded(keys []Key) error {
 	var errs []error
 	s.mu.Lock()

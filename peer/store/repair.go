@@ -15,8 +15,8 @@ import (
 	"github.com/shoal-project/shoal/model"
 )
 
-// repairLinks replaces the files of a mounted model that are not those of the blobs any more, each
-// by one rename. So the Pod keeps its folder.
+// repairLinks replaces the files of a mounted model that are no longer hard links to the files of the blobs. Each file
+// is replaced atomically, so the Pod keeps its folder.
 func (s *Store) repairLinks(ctx context.Context, dir string, r *modelRecord, layers []model.Layer) error {
 	s.modelsLock.Lock()
 	defer s.modelsLock.Unlock()
@@ -51,9 +51,9 @@ func (s *Store) replaceLink(file, at string) error {
 	return errors.Join(withWritableDir(dir, func() error { return os.Rename(tmp, at) }), disk.SyncDir(dir))
 }
 
-// linkUnchangedFiles replaces files in the folder `tmp` by links to the same files in the folder
-// `at`, which Pods have mounted. So Pods continue with the files that they have open. Links to
-// layers are not replaced. Otherwise, a layer that was fetched again would be on the disk twice.
+// linkUnchangedFiles replaces files in the folder `tmp` by hard links to identical files in the folder `at`, which Pods
+// have mounted. So Pods continue with the files that they have open. Links to layers are not replaced. Otherwise, a
+// layer that was fetched again would be on the disk twice.
 func linkUnchangedFiles(ctx context.Context, tmp, at string, ofLayer map[inode]int) error {
 	return filepath.WalkDir(tmp, func(name string, e fs.DirEntry, err error) error {
 		if err = errors.Join(err, ctx.Err()); err != nil || !e.Type().IsRegular() {
@@ -109,8 +109,8 @@ func sameContent(old, name string) (bool, error) {
 	}
 }
 
-// repairFolder makes the mounted folder `at` equal to `tmp`. It moves each file from tmp by one
-// rename, and removes files that are only in at.
+// repairFolder makes the mounted folder `at` equal to `tmp`. It moves each file from `tmp` with an atomic rename, and
+// removes files that exist only in `at`.
 func repairFolder(tmp, at string) error {
 	err := filepath.WalkDir(at, func(old string, e fs.DirEntry, err error) error {
 		if err != nil {
@@ -154,8 +154,8 @@ func repairFolder(tmp, at string) error {
 	})
 }
 
-// withWritableDir calls change while the folder dir is writable. Folders of models are read-only,
-// which also applies to their owner, unless that is root.
+// withWritableDir makes the folder dir writable, calls change, and makes dir read-only again. Folders of models are
+// read-only, which also applies to their owner, unless that is root.
 func withWritableDir(dir string, change func() error) error {
 	if err := os.Chmod(dir, 0o755); err != nil {
 		return err

@@ -20,12 +20,11 @@ import (
 // not write to such a file. It makes a copy first.
 const sharedFile = "shared"
 
-// ShareFile replaces the file of a verified raw blob by a link to the file at path, so that the
-// disk has the bytes once. The other file belongs to another program, which does not change it.
-// ShareFile does not change it either.
+// ShareFile replaces the file of a verified raw blob by a link to the file at path, so that the bytes are stored only
+// once. The other file belongs to another program, which does not change it. ShareFile does not change it either.
 //
-// It reports whether the file was replaced. It is not if path does not exist, has other content, or
-// is on another file system, or if a model needs the blob's file.
+// It reports whether the file was replaced. The file is not replaced if path does not exist, has other content, or is
+// on another file system, or if a model needs the blob's file.
 func (b *Blob) ShareFile(ctx context.Context, path string) (bool, error) {
 	if b.layer != nil || !b.key.Root.IsZero() || !b.Verified() || countLinks(b.filePath(0)) != 1 {
 		return false, nil
@@ -135,7 +134,7 @@ func (b *Blob) unshareFile() error {
 	return os.Remove(filepath.Join(b.dir, sharedFile))
 }
 
-// countLinks returns the number of names of the file at path, or 0 if it does not exist.
+// countLinks returns the number of hard links to the file at path, or 0 if it does not exist.
 func countLinks(path string) uint64 {
 	var st unix.Stat_t
 	if unix.Lstat(path, &st) != nil {

@@ -67,7 +67,7 @@ func (s *Store) ReserveSpace(ctx context.Context, manifest digest.Digest, layers
 	defer s.spaceLock.release()
 	r := &reservation{manifest, sizesOf(layers)}
 	s.mu.Lock()
-	s.reservations[r] = true // first, because a layer may belong to a model that is removed
+	s.reservations[r] = true // before makeSpace, which may remove a model that shares a layer
 	s.mu.Unlock()
 	release = func() {
 		s.mu.Lock()
@@ -84,10 +84,9 @@ func (s *Store) ReserveSpace(ctx context.Context, manifest digest.Digest, layers
 	return release, nil
 }
 
-// MissingSpace returns how many bytes are missing to store the layers and `extra` more bytes, if
-// everything is removed that nobody needs. It also counts the models in `spare` as removed, even if
-// they are pinned or in use. The result is 0 or negative if there is enough space. It is 0 if the
-// store has all of the layers.
+// MissingSpace returns how many bytes are missing to store the layers and `extra` more bytes, assuming that all
+// unneeded models and blobs are removed. It also counts the models in `spare` as removed, even if they are pinned or in
+// use. The result is 0 or negative if there is enough space. It is 0 if the store has all of the layers.
 func (s *Store) MissingSpace(layers []Spec, extra int64, spare []digest.Digest) (int64, error) {
 	sizes := sizesOf(layers)
 	if len(layers) > 0 && s.hasAllBlobs(sizes) {
@@ -105,7 +104,7 @@ func sizesOf(layers []Spec) map[Key]int64 {
 	return sizes
 }
 
-// hasAllBlobs reports whether the store has all of these blobs completely.
+// hasAllBlobs reports whether all of these blobs are in the store and complete.
 func (s *Store) hasAllBlobs(sizes map[Key]int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -134,9 +133,8 @@ func (s *Store) missingNow(more map[Key]int64) (int64, error) {
 // If `afterRemovals` is true, everything that nobody needs counts as removed, and so do the models
 // in `spare`.
 //
-// Example with a quota of 100 GB: there are a pinned model of 60 GB and a model of 30 GB that
-// nobody needs, and `more` has a blob of 50 GB. Then 40 GB are missing now, and 10 GB after
-// removals.
+// Example with a quota of 100 GB: the store has a pinned model of 60 GB and a model of 30 GB that nobody needs, and
+// `more` has a blob of 50 GB. Then 40 GB are missing now, and 10 GB after removals.
 func (s *Store) countMissingSpace(more map[Key]int64, afterRemovals bool, spare []digest.Digest) (int64, error) {
 	free, err := disk.Free(s.cfg.Dir)
 	if err != nil {

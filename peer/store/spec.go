@@ -23,9 +23,9 @@ type Key struct {
 	// same layer differently, one of them is wrong, and their blobs must not share files. It is
 	// empty for a blob in one file.
 	Layout string `json:"layout,omitempty"`
-	// Scope separates copies of the same blob that must not replace each other. For example, not
-	// everybody may read all of them, or two manifests say different sizes. It can be any text. It is
-	// empty for the layers of model images.
+	// Scope separates copies of the same blob that must not replace each other. For example, not everybody may read all
+	// of them, or two manifests give different sizes. Scope can be any text. It is empty for the layers of model
+	// images.
 	Scope string `json:"scope,omitempty"`
 }
 
@@ -72,7 +72,7 @@ type Spec struct {
 	// Hashes is the hash layer. It may be nil if Root is zero, or if the store has the blob
 	// already.
 	Hashes model.HashLayer
-	// Layer stores the content of each file of the layer in its own file. If it is nil, the blob is
+	// Layer lists the files of the layer, each of which is stored separately. If Layer is nil, the blob is stored as
 	// one file.
 	Layer *model.Layer
 	// Scope is as in Key.
@@ -127,10 +127,9 @@ func checkHashes(hashes model.HashLayer, root model.Hash, size int64) error {
 	return err
 }
 
-// rawPieceLength returns the length of the pieces of a raw blob of size bytes. These pieces have no
-// hashes. They are only marked, so that an interrupted fetch continues where it was. So the length
-// is about a 256th of the blob, between 512 KiB and 4 MiB, and never longer than a segment (see
-// model.SegmentLength).
+// rawPieceLength returns the length of the pieces of a raw blob of size bytes. These pieces have no hashes. They are
+// only marked, so that an interrupted fetch can resume. The length is about a 256th of the blob, between 512 KiB and 4
+// MiB, and never longer than a segment (see model.SegmentLength).
 func rawPieceLength(size int64) int64 {
 	length := int64(model.HashLayerPiece)
 	for length < 4<<20 && size/length > 256 {
@@ -183,7 +182,7 @@ func (s Spec) encode() ([]byte, error) {
 	return json.Marshal(savedSpec{formatVersion, s.Digest, s.Size, s.Root, s.Layer, s.Scope})
 }
 
-// parseSpec reads blob.json. It does not contain the hash layer, which has its own file.
+// parseSpec reads blob.json. The result does not include the hash layer, which has its own file.
 func parseSpec(raw []byte) (Spec, error) {
 	var saved savedSpec
 	if err := json.Unmarshal(raw, &saved); err != nil {

@@ -19,8 +19,8 @@ type blobState struct {
 	Version int `json:"version"`
 	// Pieces are the marked pieces.
 	Pieces bitmap.Bitmap `json:"pieces"`
-	// Stamps are the modification times of the files in nanoseconds, in the order of the layout. If
-	// a file has another one, it may have been changed, and its pieces are hashed again.
+	// Stamps are the modification times of the files in nanoseconds, in the order of the layout. If a file's time
+	// differs, the file may have been changed, and its pieces are hashed again.
 	Stamps []int64 `json:"stamps"`
 	// Frontier is the number of pieces that were hashed for the sha256 of the whole blob. Sum is
 	// the state of this hash.

@@ -18,7 +18,7 @@ import (
 type Config struct {
 	// Dir is the store's folder. It must be on one file system, because the store uses hard links.
 	Dir string
-	// Quota is the highest total size of the blobs in bytes. 0 means no limit.
+	// Quota is the maximum total size of the blobs in bytes. 0 means no limit.
 	Quota int64
 	// KeepFree is how many bytes of the file system stay free. On a node, it must be more than the
 	// kubelet's eviction threshold. Otherwise the kubelet would evict Pods because of Shoal's
@@ -33,7 +33,7 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// syncEvery is how often a blob is synced at least while pieces are marked.
+// syncEvery is the longest interval between two syncs of a blob while its pieces are being marked.
 const syncEvery = 5 * time.Second
 
 func (c Config) withDefaults() Config {
@@ -76,7 +76,7 @@ type Store struct {
 
 	reservations map[*reservation]bool
 	busyModels   map[digest.Digest]chan struct{} // see lockModel
-	// unpackLock is held by UnpackedModel.Unpack, which may take 100 MiB of memory.
+	// unpackLock is held during UnpackedModel.Unpack, which may take 100 MiB of memory.
 	unpackLock semaphore
 }
 
@@ -99,7 +99,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		pins:       map[digest.Digest]map[string]bool{},
 		spaceLock:  newMutex(), reservations: map[*reservation]bool{}, busyModels: map[digest.Digest]chan struct{}{}, unpackLock: newMutex(),
 	}
-	// This folder comes first, because it creates cfg.Dir with a mode that lets everybody reach the
+	// The models folder comes first, because creating it also creates cfg.Dir with a mode that lets everybody reach the
 	// models.
 	for _, dir := range []struct {
 		name string

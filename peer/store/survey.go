@@ -29,7 +29,7 @@ type inode struct{ device, number uint64 }
 
 func inodeOf(st *unix.Stat_t) inode { return inode{uint64(st.Dev), st.Ino} } //nolint:unconvert // the type depends on the architecture
 
-// layerFiles returns the numbers of the layers, beginning with 1, by their files.
+// layerFiles maps the inode of each layer's file to the number of the layer, starting at 1.
 func (s *Store) layerFiles(layers []Key) map[inode]int {
 	files := map[inode]int{}
 	for i, key := range layers {
@@ -45,7 +45,7 @@ func (s *Store) layerFiles(layers []Key) map[inode]int {
 // files that are links to a layer, because layers are verified separately.
 func (s *Store) surveyFiles(ctx context.Context, dir string, layers []Key, read bool) (surveyResult, error) {
 	ofLayer := s.layerFiles(layers)
-	sums := map[inode]uint32{} // checksums of files with several names, so that each file is read once
+	sums := map[inode]uint32{} // checksums of files with several hard links, so that each file is read once
 	stamp, sum := sha256.New(), sha256.New()
 	var found surveyResult
 	err := filepath.WalkDir(dir, func(at string, e fs.DirEntry, err error) error {
@@ -94,8 +94,8 @@ func (s *Store) surveyFiles(ctx context.Context, dir string, layers []Key, read 
 	return found, err
 }
 
-// checksumFile returns the CRC32C of a file. That is enough to notice damage by the disk, and needs
-// less CPU than a sha256.
+// checksumFile returns the CRC32C of a file. That is enough to notice disk corruption, and needs less CPU than a
+// sha256.
 func (s *Store) checksumFile(ctx context.Context, path string) (uint32, error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -72,8 +72,8 @@ func (b *Blob) syncFiles() error {
 				return err
 			}
 			defer b.store.openFiles.release(f)
-			// fdatasync may not write the modification time. After a power failure, the file would
-			// be hashed again.
+			// Use fsync, because fdatasync may not write the modification time. Without it, the file would be hashed
+			// again after a power failure.
 			if err := f.Sync(); err != nil {
 				return err
 			}
@@ -88,8 +88,7 @@ func (b *Blob) syncFiles() error {
 	return group.Wait()
 }
 
-// isModifiedOnDisk reports whether a file has another size or modification time than after the last
-// sync.
+// isModifiedOnDisk reports whether the size or modification time of a file has changed since the last sync.
 func (b *Blob) isModifiedOnDisk() bool {
 	if !b.syncLock.TryLock() {
 		return false // a sync is running
@@ -98,8 +97,8 @@ func (b *Blob) isModifiedOnDisk() bool {
 	return !b.layout.isUnchanged(b.dir, func(i int) (int64, bool) { return b.stamps[i], !b.dirty[i].Load() })
 }
 
-// isUnchanged reports whether the files in dir have their sizes, and the modification times that
-// stamp returns. If ok is false, the file is not checked.
+// isUnchanged reports whether the files in dir have their expected sizes, and the modification times that stamp
+// returns. If stamp returns false, the file is not checked.
 func (l *layout) isUnchanged(dir string, stamp func(file int) (at int64, ok bool)) bool {
 	for i, file := range l.files {
 		info, err := os.Lstat(filepath.Join(dir, file.name))

@@ -21,15 +21,15 @@ type UnpackedModel struct {
 	Digest digest.Digest
 	// Layers are the layers, which are raw blobs.
 	Layers []Key
-	// Unpack writes the files of the model to dir, which is empty. data returns the path of a
-	// layer's file, which may be linked to dir but not changed.
+	// Unpack writes the files of the model to dir, which is empty. data returns the path of a layer's file, which may
+	// be hard-linked into dir but not changed.
 	Unpack func(ctx context.Context, dir string, data func(Key) string) error
 }
 
-// MakeUnpackedAvailable calls m.Unpack and makes its files visible at once, by renaming their
-// folder. It syncs them before, and returns the folder. If the model is available and its files
-// have not changed, it does nothing. If a Pod has the model mounted, only files that have changed
-// are replaced. Files that are not links to layers count for the quota.
+// MakeUnpackedAvailable calls m.Unpack and makes its files visible at once, by renaming their folder. It syncs the
+// files first, and returns the folder. If the model is available and its files have not changed, it does nothing. If a
+// Pod has the model mounted, only files that have changed are replaced. Files that are not links to layers count toward
+// the quota.
 //
 // The error is ErrNotFound or ErrIncomplete if a layer is missing, incomplete or not verified, or
 // the error of m.Unpack.
@@ -73,7 +73,7 @@ func (s *Store) MakeUnpackedAvailable(ctx context.Context, m UnpackedModel) (_ s
 	return s.ModelDir(m.Digest), nil
 }
 
-// lockModel waits until nobody else makes the same model available. The caller must call end.
+// lockModel waits until no other goroutine is making the same model available. The caller must call end.
 func (s *Store) lockModel(ctx context.Context, d digest.Digest) (end func(), err error) {
 	for {
 		s.mu.Lock()
@@ -193,7 +193,7 @@ func (s *Store) VerifyUnpacked(ctx context.Context, manifest digest.Digest) (boo
 	return false, s.saveRecord(&changed)
 }
 
-// syncTree syncs the whole file system, which is faster than to sync thousands of small files.
+// syncTree syncs the whole file system, which is faster than syncing thousands of small files.
 func syncTree(dir string) error {
 	f, err := os.Open(dir)
 	if err != nil {

@@ -10,9 +10,8 @@ import (
 	"github.com/shoal-project/shoal/internal/stream"
 )
 
-// hashNextPiece adds the next piece to the sha256 of the whole blob, if it is marked. This happens
-// soon after the piece was written, while it is still in memory. It reports whether there was such
-// a piece.
+// hashNextPiece adds the next piece to the sha256 of the whole blob, if that piece is marked. This happens soon after
+// the piece was written, while it is still in memory. It reports whether there was such a piece.
 func (b *Blob) hashNextPiece(ctx context.Context) (bool, error) {
 	if err := b.hashLock.acquire(ctx); err != nil {
 		return false, err
@@ -73,8 +72,8 @@ func (b *Blob) restartHash(ctx context.Context) error {
 // The errors are:
 //   - ErrIncomplete if pieces are missing, or were found to be damaged on the disk,
 //   - *CorruptError if all pieces are right and the sha256 is wrong,
-//   - *CorruptError if the sha256 of a raw blob is wrong; all its pieces are unmarked then,
-//   - *model.SkeletonError if the headers are not those that follow from the file table.
+//   - *CorruptError if the sha256 of a raw blob is wrong; this also unmarks all its pieces,
+//   - *model.SkeletonError if the headers do not match the file table.
 func (b *Blob) VerifyDigest(ctx context.Context) error {
 	for more := true; more; {
 		var err error
@@ -142,8 +141,8 @@ func (b *Blob) recheckPieces(ctx context.Context) error {
 	return errors.Join(err, b.restartHash(ctx), b.Sync())
 }
 
-// unmarkAllPieces removes all marks of a raw blob whose sha256 is wrong. Nobody knows which of its
-// pieces are wrong.
+// unmarkAllPieces removes all marks of a raw blob whose sha256 is wrong. There is no way to tell which of its pieces
+// are wrong.
 func (b *Blob) unmarkAllPieces(ctx context.Context) error {
 	b.mu.Lock()
 	for i := range b.pieces {
@@ -153,8 +152,8 @@ func (b *Blob) unmarkAllPieces(ctx context.Context) error {
 	return errors.Join(b.restartHash(ctx), b.Sync())
 }
 
-// checkSkeleton checks once that the headers of the tar follow from the file table. If they do not,
-// it first checks whether the disk is damaged, and returns ErrIncomplete in that case.
+// checkSkeleton checks once that the headers of the tar match the file table. If they do not, it first checks whether
+// the disk is damaged, and returns ErrIncomplete in that case.
 func (b *Blob) checkSkeleton(ctx context.Context) error {
 	b.mu.RLock()
 	done := b.skeletonRight || b.layer == nil

@@ -55,10 +55,9 @@ func (b *Blob) checkPiece(i int) (bool, error) {
 	return right, nil
 }
 
-// VerifyPieces hashes all marked pieces from the disk, removes the marks of those that are wrong,
-// and returns these. It verifies a raw blob as a whole. It writes the state file before it returns.
-// Otherwise, a piece that was damaged without a change of the modification time would be trusted
-// after a restart.
+// VerifyPieces hashes all marked pieces from the disk, removes the marks of those that are wrong, and returns their
+// indexes. It verifies a raw blob as a whole. If it finds wrong pieces, it writes the state file before it returns.
+// Otherwise, a piece that was damaged without a change of the modification time would be trusted after a restart.
 func (b *Blob) VerifyPieces(ctx context.Context) ([]int, error) {
 	if b.hashes == nil {
 		return b.verifyWholeBlob(ctx)

@@ -11,8 +11,8 @@ import (
 	"github.com/shoal-project/shoal/internal/stream"
 )
 
-// adoptFiles takes over what the folders in Config.Adopt have of the layer: files of the model, or the layer's blob in
-// an OCI image layout. The store verifies them. Missing and wrong pieces are fetched.
+// adoptFiles takes over any content of the layer that it finds in the folders of Config.Adopt: files of the model, or
+// the layer's blob in an OCI image layout. The store verifies them. Missing and wrong pieces are fetched.
 func (t *transfer) adoptFiles(ctx context.Context) error {
 	if t.blob.HeldBytes() > 0 || len(t.manager.cfg.Adopt) == 0 {
 		return nil

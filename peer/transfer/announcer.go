@@ -21,12 +21,13 @@ type PeerFinder interface {
 }
 
 const (
-	// If the tracker has not answered for trackerLost, the node continues without it. A restart takes less.
+	// If the tracker has not answered for trackerLost, the node continues without it. A restart of the tracker takes
+	// less time.
 	trackerLost = 3 * time.Second
 	// trackerRetry is how often an announcer tries a lost tracker, unless another call of the node has reached it.
 	trackerRetry = 10 * time.Second
-	// shareDelay is how long a node that never had a tracker waits before it takes its share of a blob. Peers that
-	// start at the same time then know each other. If they did not, their shares would overlap.
+	// shareDelay is how long a node that never had a tracker waits before it takes its share of a blob. The delay lets
+	// peers that start at the same time discover each other. Otherwise their shares would overlap.
 	shareDelay = 2 * time.Second
 	// findPeersBusy and findPeersIdle are the intervals between two calls of PeerFinder, before and after the blob is
 	// complete.
@@ -47,7 +48,7 @@ type announcer struct {
 	size    int64
 
 	created   time.Time
-	lostSince time.Time // the first of the unanswered announces in a row; zero if the last one was answered
+	lostSince time.Time // when announces began to fail; zero if the last one was answered
 	triedAt   time.Time // the last announce
 	lastErr   error     // why the tracker is lost
 }
@@ -89,8 +90,8 @@ func (a *announcer) Announce(ctx context.Context, r swarm.Report) (swarm.Reply, 
 	return reply, ctx.Err()
 }
 
-// shouldTryTracker reports whether the tracker will perhaps answer: it is not lost, another call has reached it, or
-// trackerRetry is over. Otherwise a tracker that is down would delay every step of the session.
+// shouldTryTracker reports whether the tracker is worth trying: it is not lost, another call has reached it, or
+// trackerRetry has elapsed. Without this check, a tracker that is down would delay every step of the session.
 func (a *announcer) shouldTryTracker(now time.Time) bool {
 	lost := !a.lostSince.IsZero() && now.Sub(a.lostSince) > trackerLost
 	return (!lost || a.contact.answeredSince(a.triedAt) || now.Sub(a.triedAt) > trackerRetry) && a.contact.mayWait(now)

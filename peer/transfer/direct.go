@@ -19,8 +19,8 @@ const retryMin, retryMax = time.Second, time.Minute
 // errStore means that the store does not accept bytes. Another registry would not help.
 var errStore = errors.New("the store does not take the blob")
 
-// fetchMissing completes the n bytes at off in the store. It reads the missing pieces from the registries, without a
-// swarm. It tries until it has them, or until the store fails.
+// fetchMissing makes sure that the store has the n bytes at off. It reads the missing pieces from the registries,
+// without a swarm. It tries until it has them, or until the store fails.
 func (t *transfer) fetchMissing(ctx context.Context, off, n int64) error {
 	for pause := retryMin; ; pause = min(2*pause, retryMax) {
 		err := t.tryFetchMissing(ctx, off, n)

@@ -77,7 +77,7 @@ func (j *joinedSwarm) stop() error {
 	return j.err
 }
 
-// leave leaves the swarm. It returns why the session could not go on, or nil if it could.
+// leave leaves the swarm. It returns the error with which the session failed, if any.
 func (j *joinedSwarm) leave() error {
 	err := j.stop()
 	t := j.transfer

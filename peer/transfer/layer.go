@@ -12,7 +12,7 @@ import (
 type Layer struct {
 	transfer *transfer
 	repos    Repositories
-	before   swarm.Stats // of the transfer when this user came
+	before   swarm.Stats // the transfer's stats when this user opened the layer
 }
 
 // addUser adds a user, who reads the layer from repos. Manager.mu is held.
@@ -66,8 +66,8 @@ func (l *Layer) Blob() *store.Blob { return l.transfer.blob }
 // Stats counts the bytes that the transfer has moved since this user opened the layer.
 func (l *Layer) Stats() swarm.Stats { return subtract(l.transfer.stats(), l.before) }
 
-// Wait returns when every piece of the layer is in the store and verified. The sha256 of a raw blob is verified then,
-// too.
+// Wait returns when every piece of the layer is in the store and verified. For a raw blob, it also waits until the
+// sha256 is verified.
 func (l *Layer) Wait(ctx context.Context) error {
 	t := l.transfer
 	select {
@@ -80,8 +80,8 @@ func (l *Layer) Wait(ctx context.Context) error {
 	}
 }
 
-// WaitAt returns when the piece at off is in the store. At the end of the layer, it returns when the sha256 of the
-// whole layer is verified.
+// WaitAt returns when the piece at off is in the store. If off is at or past the end of the layer, it returns when the
+// sha256 of the whole layer is verified.
 func (l *Layer) WaitAt(ctx context.Context, off int64) error {
 	t := l.transfer
 	piece := int(off / t.blob.PieceLength())
@@ -100,7 +100,7 @@ func (l *Layer) WaitAt(ctx context.Context, off int64) error {
 	}
 }
 
-// Damages returns how often wrong bytes were found that a user may have read.
+// Damages returns how many times the layer was found damaged. A user may have read the wrong bytes.
 func (l *Layer) Damages() int { return int(l.transfer.damages.Load()) }
 
 // Err returns why the layer cannot be fetched. nil means that the transfer goes on, or that the layer is complete.
@@ -109,7 +109,7 @@ func (l *Layer) Err() error { return l.transfer.failure() }
 // Trouble returns why no bytes arrive at the moment. The transfer tries again.
 func (l *Layer) Trouble() error { return l.transfer.trouble() }
 
-// WasShared reports whether the layer has had several users. Then its bytes may come from the repositories of any of
+// WasShared reports whether the layer has had several users. If so, its bytes may come from the repositories of any of
 // them.
 func (l *Layer) WasShared() bool {
 	m := l.transfer.manager

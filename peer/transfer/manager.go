@@ -20,7 +20,7 @@ import (
 // ErrClosed means that the node is shutting down, and that the layer is not complete.
 var ErrClosed = errors.New("the node shuts down")
 
-// Config says who the node is, and what its transfers work with.
+// Config holds the node's identity and the dependencies of its transfers.
 type Config struct {
 	// Name is the node's name, as in its certificate. Zone and Rack say where the node is.
 	Name, Zone, Rack string
@@ -29,9 +29,9 @@ type Config struct {
 	Registries       *Registries
 	// Tracker gives leases and knows the other peers. nil means that there is none.
 	Tracker *client.Client
-	// Finder finds other peers while no tracker answers. nil means that nobody does.
+	// Finder finds other peers while no tracker answers. nil disables this fallback.
 	Finder PeerFinder
-	// Adopt are folders with files from before Shoal. See peer.Config.
+	// Adopt are folders with files that were on the node before Shoal was installed. See peer.Config.
 	Adopt []string
 	// Wait is called before n bytes are read from a registry without a swarm. It may delay the read. nil means no
 	// delay. The Swarm has the same function for its own reads.
@@ -49,8 +49,8 @@ type Manager struct {
 
 	mu        sync.Mutex
 	transfers map[store.Key]*transfer     // those that new users can join
-	changing  map[store.Key]chan struct{} // layers whose transfer starts or ends now; closed afterwards
-	open      map[*transfer]bool          // all that have not ended, also those that failed
+	changing  map[store.Key]chan struct{} // layers whose transfer is starting or ending; closed when done
+	open      map[*transfer]bool          // all that have not ended, including failed ones
 	past      swarm.Stats                 // of transfers that have ended
 	changed   chan struct{}               // see Changed
 }
@@ -144,8 +144,8 @@ func (m *Manager) joinAnyRoot(d digest.Digest, size int64, repos Repositories) *
 	return nil
 }
 
-// lockUnchanging locks m.mu at a moment at which the transfer of key neither starts nor ends. A node cannot be in the
-// same swarm twice, so a transfer has to end before the next one starts.
+// lockUnchanging waits until the transfer of key is neither starting nor ending, and locks m.mu. A node cannot be in
+// the same swarm twice, so a transfer has to end before the next one starts.
 func (m *Manager) lockUnchanging(ctx context.Context, key store.Key) error {
 	for {
 		m.mu.Lock()
@@ -162,8 +162,8 @@ func (m *Manager) lockUnchanging(ctx context.Context, key store.Key) error {
 	}
 }
 
-// markChanging makes lockUnchanging wait until the returned function is called. m.mu is held now, and not during that
-// call.
+// markChanging makes lockUnchanging wait until the returned function is called. m.mu must be held when calling
+// markChanging, and must not be held when calling done.
 func (m *Manager) markChanging(key store.Key) (done func()) {
 	changing := make(chan struct{})
 	m.changing[key] = changing
@@ -221,11 +221,11 @@ func (m *Manager) fetchHashLayer(ctx context.Context, layer model.Layer, repos R
 	return hashes, nil
 }
 
-// Wait returns when all transfers have ended. Their users have closed them before.
+// Wait returns when all transfers have ended. A transfer ends when it fails, or when its last user closes it.
 func (m *Manager) Wait() { m.running.Wait() }
 
-// TrackerAnswered notes that the tracker has answered another call of the node. So transfers that go on without the
-// tracker soon return to it.
+// TrackerAnswered notes that the tracker has answered another call of the node. Transfers that are running without the
+// tracker will soon try it again.
 func (m *Manager) TrackerAnswered() { m.contact.answered() }
 
 // Changed returns a channel that is closed when a layer fails or is found damaged.

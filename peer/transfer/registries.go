@@ -28,7 +28,7 @@ type Registries struct {
 	Mirrors []string
 	// MirrorTLS is the client side of mutual TLS with the mirrors. nil means plain HTTP.
 	MirrorTLS *tls.Config
-	// Upstreams are the registries that the node reads itself if no mirror delivers, by their names in image
+	// Upstreams are the registries that the node reads directly if all mirrors fail, keyed by their names in image
 	// references.
 	Upstreams map[string]Upstream
 
@@ -42,7 +42,7 @@ type Upstream struct {
 	PlainHTTP bool
 }
 
-// Login is what a Pod shows to read an image. The zero value is no login.
+// Login holds the credentials with which a Pod reads an image. The zero value means anonymous access.
 type Login struct{ Username, Password string }
 
 // Connect prepares the connections that repositories of the same host share. It is called once, before Open.
@@ -72,8 +72,8 @@ func (r Repositories) Close() {
 }
 
 // Open returns the repositories of an image, and its tag or digest. It sends no request. If login is not nil, the image
-// is read on behalf of a Pod: the registry decides by this login, and what the node or the mirror may read does not
-// count.
+// is read on behalf of a Pod: the registry checks this login, and the permissions of the node and the mirror do not
+// apply.
 func (r *Registries) Open(reference string, login *Login) (repos Repositories, tag string, err error) {
 	return r.open(reference, reference, login)
 }
@@ -97,7 +97,7 @@ func (r *Registries) RankFor(repos Repositories, d digest.Digest) Repositories {
 	return ranked
 }
 
-// open opens the repositories of reference. The mirrors are in the order of their hashes with key.
+// open opens the repositories of reference. The mirrors are ordered by rendezvous hashing of key.
 func (r *Registries) open(reference, key string, login *Login) (repos Repositories, tag string, err error) {
 	ref, err := orasregistry.ParseReference(reference)
 	if err != nil {
@@ -134,8 +134,8 @@ func (r *Registries) openMirror(mirror string, ref orasregistry.Reference, onBeh
 	return registry.Open(mirror+"/"+ref.Repository, registry.Config{
 		PlainHTTP: r.MirrorTLS == nil, TLS: r.MirrorTLS, Namespace: ref.Registry, Credential: anonymous, OnBehalf: onBehalf,
 		Connections: r.connections[mirror], Liveness: r.liveness,
-		// The mirror itself repeats requests that the upstream registry fails. If the mirror is down, the node should
-		// soon try another place.
+		// The mirror itself retries failed requests to the upstream registry. If the mirror is down, the node should
+		// soon try the next mirror or the registry.
 		Retry: registry.Retry{Tries: 2, Base: 200 * time.Millisecond, Max: 5 * time.Second},
 	})
 }

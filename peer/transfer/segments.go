@@ -38,7 +38,7 @@ const (
 // the whole blob is verified.
 type rawFetch struct {
 	*transfer
-	described   map[int]model.Segment // by the mirror's last answer
+	described   map[int]model.Segment // from the mirror's last answer
 	wrongCopies int
 }
 
@@ -135,7 +135,7 @@ func (f *rawFetch) joinSegment(ctx context.Context, i int) (*joinedSwarm, error)
 }
 
 // describeSegment returns the piece hashes of segment i. If the sha256 of the blob is verified, the node computes them
-// itself. Otherwise they are the mirror's.
+// itself. Otherwise it asks the mirror.
 func (f *rawFetch) describeSegment(ctx context.Context, i int) (model.Segment, error) {
 	if f.blob.Verified() {
 		return f.hashSegment(ctx, i)

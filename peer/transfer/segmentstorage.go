@@ -13,10 +13,10 @@ import (
 
 // segmentStorage is one segment of a raw blob, as the segment's swarm sees it.
 //
-// The store can have longer pieces than the swarm. Then it marks a piece of its own when the swarm has all pieces in
-// it. After a restart, the swarm fetches the pieces again that were in an incomplete piece of the store. Example: the
-// store's pieces have 4 MiB and the swarm's 1 MiB. If the swarm has pieces 0 to 4, the store has marked its first
-// piece, and piece 4 is fetched again.
+// The store can have longer pieces than the swarm. In that case, a piece of the store is marked only when all swarm
+// pieces within it have arrived. After a restart, the swarm pieces within an unmarked piece of the store are fetched
+// again. Example: the store's pieces have 4 MiB and the swarm's 1 MiB. If the swarm has pieces 0 to 4, the store has
+// marked its first piece, and piece 4 would be fetched again after a restart.
 type segmentStorage struct {
 	blob   *store.Blob
 	off, n int64 // of the segment in the blob, in bytes
@@ -55,7 +55,7 @@ func (s *segmentStorage) ReadAt(p []byte, off int64) (int, error) {
 	return n, err
 }
 
-// WriteAt implements swarm.Storage. It drops bytes of pieces that the segment has.
+// WriteAt implements swarm.Storage. It drops bytes of pieces that the segment already has.
 func (s *segmentStorage) WriteAt(p []byte, off int64) (int, error) {
 	if off < 0 || off > s.n-int64(len(p)) {
 		return 0, fmt.Errorf("write of %d bytes at %d passes the segment's end at %d", len(p), off, s.n)

@@ -27,7 +27,7 @@ type transfer struct {
 
 	checked  chan struct{}   // closed when the layer is checked
 	damages  atomic.Int32    // see Layer.Damages
-	verifies chan chan []int // requests to run: hash the whole layer again, and answer with the wrong pieces
+	verifies chan chan []int // asks the run method to hash the whole layer again, and answer with the wrong pieces
 
 	users  []*Layer // guarded by Manager.mu, the oldest one first
 	shared bool     // see Layer.WasShared; guarded by Manager.mu
@@ -74,7 +74,7 @@ func (t *transfer) fetchPieces(ctx context.Context) error {
 	return errors.Join(t.keepComplete(ctx, joined.session.Done(), joined.ended), joined.leave())
 }
 
-// keepComplete checks the layer when complete is closed, and verifies it again on request. It returns nil when ctx
+// keepComplete checks the layer when `complete` is closed, and verifies it again on request. It returns nil when ctx
 // ends, when the session has ended, or when pieces have to be fetched again.
 func (t *transfer) keepComplete(ctx context.Context, complete, sessionEnded <-chan struct{}) error {
 	for {
@@ -102,8 +102,9 @@ func (t *transfer) keepComplete(ctx context.Context, complete, sessionEnded <-ch
 	}
 }
 
-// check makes the layer ready, verifies the sha256 of the whole layer, and makes it checked. The sha256 takes a second
-// for each GiB. Models do not wait for it.
+// check verifies the sha256 of the whole layer, and marks the layer as checked. A layer with a pieces root becomes
+// ready before that, a raw blob only afterwards. The sha256 takes a second for each GiB. Model images do not wait for
+// it.
 func (t *transfer) check(ctx context.Context) error {
 	if !t.key.Root.IsZero() {
 		t.markReady()

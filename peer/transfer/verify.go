@@ -72,8 +72,8 @@ func (m *Manager) verifyTransfers(ctx context.Context) error {
 	return nil
 }
 
-// verifyUnused hashes a layer that has no transfer. Otherwise, a byte that changed on the disk would be in the next model
-// that contains this layer.
+// verifyUnused hashes a layer that has no transfer. Without this check, a byte that changed on the disk would end up in
+// the next model that contains this layer.
 func (m *Manager) verifyUnused(ctx context.Context, key store.Key) error {
 	if m.transferOf(key) != nil {
 		return nil
@@ -97,7 +97,7 @@ func (m *Manager) verifyUnused(ctx context.Context, key store.Key) error {
 	return m.verifyFailed(ctx, key, errors.Join(err, blob.Close()))
 }
 
-// verifyFailed logs why a layer could not be verified. It only returns the error if ctx has ended.
+// verifyFailed logs why a layer could not be verified. It returns ctx.Err(), not err.
 func (m *Manager) verifyFailed(ctx context.Context, key store.Key, err error) error {
 	if err != nil && ctx.Err() == nil {
 		m.log.Warn("cannot verify a layer on the disk", "digest", key.Digest, "error", err)

@@ -14,8 +14,8 @@ import (
 
 // Meter measures how much the Pods stall. The Governor calls it once in each interval, from one goroutine.
 type Meter interface {
-	// Stalls returns the stalls since the last call, which was elapsed ago. The error is ErrNoPressure if there is
-	// nothing to measure.
+	// Stalls returns the stalls since the last call. `elapsed` is the time since that call. The error is ErrNoPressure
+	// if there is nothing to measure.
 	Stalls(elapsed time.Duration) (Stalls, error)
 }
 
@@ -178,9 +178,9 @@ func (r *cgroupReader) close() {
 	}
 }
 
-// findOwnCgroup returns the cgroup below root that contains the process, or "". It reads the files cgroup.procs,
-// because /proc/self/cgroup shows only "/" in a container. The kernel translates the process IDs in them for the
-// reader's PID namespace.
+// findOwnCgroup returns the cgroup below root that contains the process, or "". It reads the cgroup.procs files,
+// because /proc/self/cgroup shows only "/" in a container. The kernel translates the process IDs in these files into
+// the reader's PID namespace.
 func findOwnCgroup(root string, pid int) (own string) {
 	want := strconv.Itoa(pid)
 	seen := 0
@@ -202,9 +202,9 @@ func findOwnCgroup(root string, pid int) (own string) {
 	return own
 }
 
-// cgroupsBeside returns the cgroups below root that do not contain own, as few as possible. Example: for the root
-// kubepods and own kubepods/burstable/shoal, it returns kubepods/besteffort and all others in kubepods/burstable. If
-// own is not below root, it returns root.
+// cgroupsBeside returns the smallest set of cgroups that covers everything below root except the cgroup `own`. Example:
+// for the root kubepods and own kubepods/burstable/shoal, it returns kubepods/besteffort and all others in
+// kubepods/burstable. If own is not below root, it returns root.
 func cgroupsBeside(root, own string) []string {
 	rel, err := filepath.Rel(root, own)
 	if own == "" || err != nil || !filepath.IsLocal(rel) {

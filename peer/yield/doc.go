@@ -6,16 +6,16 @@
 //
 // # Priority of the process
 //
-// Limits alone are not enough. If a serving thread wakes up while a thread of ours has the CPU, it waits until our turn
-// ends, even if we take few turns. So while this process works, its threads have the lowest priority (SCHED_IDLE), as
+// Limits alone are not enough. If a serving thread wakes up while a thread of ours has the CPU, it waits until our time
+// slice ends, even if we rarely run. So while this process works, its threads have the lowest priority (SCHED_IDLE), as
 // long as the others leave them some time. On a machine whose CPUs are never idle, the process would hardly run, and
-// other peers would consider it dead. There it gets a small share of the CPU instead (priority.go).
+// other peers would consider it dead. On such a machine, it gets a small share of the CPU instead (priority.go).
 //
 // # Transfers that a Pod waits for
 //
 // Transfers slow down so that Pods need not wait. If a Pod or a person waits for the transfer itself, slowing it down
-// would do the opposite. Then there is no limit, and the process has normal priority. It also has normal priority while
-// it does nothing. Otherwise it would notice a new request too late.
+// would do the opposite. In that case, there is no limit, and the process has normal priority. It also has normal
+// priority while it does nothing. Otherwise it would notice a new request too late.
 //
 // # Which stalls count
 //
@@ -24,29 +24,29 @@
 // waits of our own threads, so that a transfer would slow itself down. The counters of a cgroup cover only the tasks in
 // it. So the Governor reads the cgroups of the Pods (kubepods), and those that the operator names.
 //
-// On Kubernetes, this process is in a Pod, too. Its stalls cannot be subtracted, because they are times that overlap.
-// So the Governor reads only cgroups that do not contain this process. Example: it runs in kubepods/burstable/shoal.
-// Then it reads kubepods/besteffort and all other Pods in kubepods/burstable. This needs the host's cgroup v2
-// hierarchy, which a container has to mount.
+// On Kubernetes, this process is in a Pod, too. Its stalls cannot be subtracted, because they overlap in time with
+// those of other Pods. So the Governor reads only cgroups that do not contain this process. Example: if the process
+// runs in kubepods/burstable/shoal, the Governor reads kubepods/besteffort and all other Pods in kubepods/burstable.
+// This needs the host's cgroup v2 hierarchy, which a container has to mount.
 //
-// A node without such cgroups has no Pods to ask. There a thread with normal priority measures how long it waits for a
-// CPU after it wakes up (probe_linux.go). There is no such probe for disk and memory.
+// A node without such cgroups has no Pods to measure. Instead, a thread with normal priority measures how long it waits
+// for a CPU after it wakes up (probe_linux.go). There is no such probe for disk and memory.
 //
 // # Who causes the stalls
 //
 // Pods also stall without a transfer: they reach their CPU quota, or read from a slow disk. So when the stalls first
-// exceed the target, the Governor reduces the transfer to an eighth for a second, and compares. Stalls that remain are
-// the Pods' own, and do not count later. The other stalls were caused by the transfer, which then continues at a lower
-// rate. The measurement is repeated while the Pods stall much by themselves (measure.go).
+// exceed the target, the Governor reduces the transfer to an eighth for a second, and compares the stalls. Stalls that
+// remain are the Pods' own, and do not count later. The other stalls were caused by the transfer, which then continues
+// at a lower rate. The measurement is repeated while the Pods stall a lot by themselves (measure.go).
 //
 // # Limits
 //
 // The more the Pods stall, the more the limits fall. They rise in steps that become small near the rate that last
-// caused stalls. A limit that jumped between everything and nothing would show in the slowest requests of the Pods. A
+// caused stalls. A limit that jumped between everything and nothing would show in the tail latency of the Pods. A
 // transfer always keeps a quarter of the rate that it has without a limit, so that a large model arrives in reasonable
-// time also on a node that is always busy.
+// time even on a node that is always busy.
 //
-// A limiter never has the limit rate.Inf, but Unlimited. The BitTorrent library does not check the length of a request
-// while the limit is rate.Inf. It panics if that request is served after the limit has become finite, which a peer
-// could provoke.
+// A limiter without a limit is set to Unlimited, never to rate.Inf. The BitTorrent library does not check the length of
+// a request while the limit is rate.Inf. It panics if that request is served after the limit has become finite, which a
+// peer could provoke.
 package yield

@@ -20,8 +20,9 @@ const (
 	Unlimited = 1 << 40
 	// floorRate is the lowest limit: 1 MiB/s. A slower transfer takes less than 1 % of a CPU, and is not slowed down.
 	floorRate = 1 << 20
-	// DefaultInterval is a quarter of a second. A Pod with 200 requests per second has then served 50 until the first
-	// reaction. The counters have microseconds, which is exact enough for this interval.
+	// DefaultInterval is a quarter of a second. A Pod with 200 requests per second serves 50 of them before the
+	// Governor first reacts. The kernel's counters have microsecond resolution, which is precise enough for this
+	// interval.
 	DefaultInterval = 250 * time.Millisecond
 	// Burst is how many bytes a limiter lets through at once. It is the longest BitTorrent request that the library
 	// serves (1 MiB), because the library asks the limiter for a whole request.
@@ -33,9 +34,9 @@ const (
 
 // DefaultTargets returns the shares of time that Pods may stall because of transfers.
 //
-// Waits for the CPU are short and frequent: the slowest hundredth of the requests to a server became five times slower
-// when its Pod stalled 5 % more of the time. A request that waits for the disk is slow in any case. A Pod that stalls
-// on memory reads its own pages back, which slows down all of its requests.
+// Waits for the CPU are short and frequent: the slowest 1 % of the requests to a server became five times slower when
+// its Pod stalled 5 % more of the time. A request that waits for the disk is slow in any case. A Pod that stalls on
+// memory reads its own pages back, which slows down all of its requests.
 func DefaultTargets() Stalls { return Stalls{CPU: 0.03, IO: 0.05, Memory: 0.02} }
 
 // Config says what limits the transfers. The zero value yields to the Pods of this node.
@@ -46,8 +47,8 @@ type Config struct {
 	Disable bool
 	// YieldTo are further cgroup directories (v2) whose stalls count, in addition to those of the Pods.
 	YieldTo []string
-	// Awaited reports whether a Pod or a person waits for a transfer. Then only background work is slowed down. nil
-	// means never.
+	// Awaited reports whether a Pod or a person waits for a transfer. While it returns true, only background work is
+	// slowed down. nil means never.
 	Awaited func() bool
 	// LowerPriority gives the threads of this process a lower priority for CPU and disk while it works. It is for a
 	// process that does nothing but transfers.
@@ -231,8 +232,8 @@ func (g *Governor) Hurry() {
 	}
 }
 
-// readStalls returns the stalls of the Pods. If there are none, it returns those of the probe. witness says which of
-// them it is.
+// readStalls returns the stalls of the Pods. If there are no cgroups to read, it returns the stalls of the probe.
+// witness says which of the two was measured.
 func (g *Governor) readStalls(elapsed time.Duration) (stalls Stalls, witness string, err error) {
 	if g.cfg.Meter != nil {
 		stalls, err = g.cfg.Meter.Stalls(elapsed)
@@ -268,7 +269,7 @@ func (g *Governor) apply(limits rates) {
 	}
 }
 
-// Download returns the limiter for bytes from peers and mirrors. It can be used as long as the Governor.
+// Download returns the limiter for bytes from peers and mirrors. It is valid for the lifetime of the Governor.
 func (g *Governor) Download() *rate.Limiter { return g.limiters[download] }
 
 // Upload returns the limiter for bytes to peers.

@@ -8,16 +8,16 @@ const (
 	// measurement takes.
 	measureShare = 1. / 8
 	// settleSamples are ignored at the start of a measurement, because bytes that were sent before still arrive.
-	// measureSamples count.
+	// The following measureSamples are used.
 	settleSamples, measureSamples = 1, 3
-	// measureAgain is the time between two measurements while the Pods stall much by themselves. A measurement costs
+	// measureAgain is the time between two measurements while the Pods stall a lot by themselves. A measurement costs
 	// most of a second's transfer, which is 3 % of half a minute.
 	measureAgain = 30 * time.Second
 	// measureSoon is the time after which there may be another measurement if the limits have fallen to a quarter since
 	// the last one. The Pods' own stalls have probably grown.
 	measureSoon = 5 * time.Second
 	// maxOwn limits the Pods' own stalls, so that something remains to be measured above them. If Pods stall nearly
-	// always, a transfer cannot be shown to cause it, and continues.
+	// always, the stalls cannot be attributed to a transfer, so the transfer continues.
 	maxOwn = 0.9
 )
 
@@ -43,7 +43,8 @@ func (r *regulator) startMeasurement() {
 	}
 }
 
-// cancelMeasurement ends a measurement because transfers have no limit now. Their stalls would look like the Pods' own.
+// cancelMeasurement ends a measurement because transfers have no limit now. The stalls that they cause would look like
+// the Pods' own.
 func (r *regulator) cancelMeasurement() {
 	r.phase, r.limits = phaseLimited, r.resume
 	if r.wasFree {
@@ -51,7 +52,7 @@ func (r *regulator) cancelMeasurement() {
 	}
 }
 
-// addMeasurement adds a sample, and sets the limits after the last one.
+// addMeasurement adds a sample, and sets the limits if it was the last sample of the measurement.
 func (r *regulator) addMeasurement(s sample) {
 	r.samples++
 	if r.samples <= settleSamples {
@@ -90,8 +91,8 @@ func ownStalls(before, during float64) float64 {
 	return min(max(0, during-caused), maxOwn)
 }
 
-// learnOwnStalls adapts the Pods' own stalls. While almost nothing is transferred, all stalls are their own. Otherwise
-// their own stalls are at most the current ones.
+// learnOwnStalls updates the estimate of the Pods' own stalls. While almost nothing is transferred, all stalls are
+// their own. Otherwise their own stalls are at most the current ones.
 func (r *regulator) learnOwnStalls(stalls Stalls, quiet bool) {
 	for i := range r.own {
 		if quiet || r.smoothed[i] < r.own[i] {

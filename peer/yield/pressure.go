@@ -59,8 +59,8 @@ func (p Pressure) String() string {
 	return s
 }
 
-// Reason returns in a few words why transfers are slowed down, or were a short time ago, or "". It contains no numbers,
-// because each change is written to the cluster's API server.
+// Reason says in a few words why transfers are or recently were throttled. Otherwise it returns "". The text contains
+// no numbers, because each change is written to the cluster's API server.
 func (p Pressure) Reason() string {
 	if !p.SlowedLately {
 		return ""
@@ -82,8 +82,7 @@ func (g *Governor) Pressure() Pressure {
 	return g.last
 }
 
-// savePressure saves the state for Pressure. It logs when transfers begin to be slowed down, and when they no longer
-// are.
+// savePressure saves the state for Pressure. It logs when throttling starts and stops.
 func (g *Governor) savePressure(r *regulator, limits rates, slowed bool, witness string, blind bool) {
 	p := Pressure{
 		Slowed: slowed, Blind: blind, Stalls: r.smoothed, Own: r.own,

@@ -6,12 +6,12 @@ import "time"
 type priority int
 
 const (
-	// priorityNormal is that of other processes, such as containerd. A process that does almost nothing has it, too, so
+	// priorityNormal is that of other processes, such as containerd. This process also has it while nearly idle, so
 	// that it answers a request at once.
 	priorityNormal priority = iota
 	// priorityLow is nice 10. The process gets about a ninth of the time of a serving thread that wants the same CPU. A
-	// serving thread that wakes up waits until our turn ends. That takes about 3 ms (EEVDF's base slice). Many requests
-	// need no more time than that.
+	// serving thread that wakes up waits until our time slice ends. That takes about 3 ms (EEVDF's base slice). Many
+	// requests need no more time than that.
 	priorityLow
 	// priorityIdle is SCHED_IDLE (sched(7)). A serving thread that wakes up gets the CPU at once. This process gets
 	// what is left while all others sleep. If they never sleep, that is a 340th of a CPU.
@@ -28,7 +28,7 @@ const (
 	quietShare, quietSteps = 0.02, 8
 )
 
-// usage is how the CPUs that this process may use were used during a step.
+// usage is the utilization, during one step, of the CPUs that this process may run on.
 type usage struct {
 	elapsed time.Duration
 	cpus    int
@@ -65,7 +65,7 @@ func (c *priorityChooser) step(u usage, awaited bool) priority {
 }
 
 // newPriorityChooser returns nil if the priority does not change while Run runs. That is also the case if the threads
-// could not leave priorityIdle again. They get priorityLow then.
+// could not leave priorityIdle again. In that case, they get priorityLow.
 func (g *Governor) newPriorityChooser() *priorityChooser {
 	if !g.cfg.LowerPriority {
 		return nil

@@ -15,15 +15,15 @@ import (
 
 const (
 	// probeSleep is the time between two wake-ups. 200 wake-ups per second take a thousandth of a CPU. That is
-	// enough to notice stalls of a millisecond, even if only one wake-up in fifty has one.
+	// enough to notice stalls of a millisecond, even if only one wake-up in fifty stalls.
 	probeSleep = 5 * time.Millisecond
 	// probeIdle is how often a paused probe checks whether it is needed.
 	probeIdle = time.Second
 )
 
 // cpuProbe is a Meter for a node without Pods. It measures how long a thread with normal priority waits for a CPU when
-// it wakes up. It reads the wait from the kernel (proc_pid_schedstat(5)). It does not measure how much longer than
-// planned a sleep takes. That would include time in the queue of the Go scheduler, which no Pod would wait for.
+// it wakes up. It reads the wait from the kernel (proc_pid_schedstat(5)). It does not measure by how much a sleep
+// overruns, because that would include time in the queue of the Go scheduler, which no Pod would wait for.
 type cpuProbe struct {
 	tid    atomic.Int64 // of its thread; 0 before it runs
 	wanted atomic.Bool
@@ -73,7 +73,7 @@ func (p *cpuProbe) measure(ctx context.Context) error {
 			}
 			continue
 		}
-		// An interrupted sleep is only shorter.
+		// EINTR is harmless: it only shortens the sleep.
 		if err := syscall.Nanosleep(&sleep, nil); err != nil && !errors.Is(err, syscall.EINTR) {
 			return fmt.Errorf("CPU probe: nanosleep: %w", err)
 		}

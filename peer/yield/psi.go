@@ -32,12 +32,12 @@ func (r Resource) String() string {
 	return "resource " + strconv.Itoa(int(r))
 }
 
-// Stalls are shares of time from 0 to 1, by Resource: in which part of the time at least one task was waiting.
+// Stalls holds, for each Resource, the fraction of time (0 to 1) in which at least one task was waiting.
 type Stalls [resources]float64
 
 // parseTotal returns the total in the line "some" of a pressure file. That is the time since boot in which at least one
 // task was stalled, in microseconds. The averages in the same line are not useful: the shortest one covers ten seconds,
-// and the slowest requests of a Pod occur in the first of them.
+// and the slowest requests of a Pod occur in the first second.
 func parseTotal(b []byte) (time.Duration, error) {
 	for line := range bytes.Lines(b) {
 		fields := bytes.Fields(line)

@@ -24,17 +24,17 @@ func (r rates) sum() (sum float64) {
 
 const (
 	// recentSamples is the number of samples from which the highest rate is taken. Together they last a second, so that a
-	// pause between two pieces does not look like the maximum of a transfer.
+	// pause between two pieces is not mistaken for the transfer's maximum rate.
 	recentSamples = 4
 	// smooth is the weight of a new sample in the smoothed stalls. A single sample of 250 ms contains few waits.
 	smooth = 0.5
-	// spike is the load at which a single sample counts at once. See load.
+	// spike is the load at which a single sample counts at once, without smoothing. See load.
 	spike = 3
 	// raiseBelow is the load below which limits rise. Between raiseBelow and 1, they do not change.
 	raiseBelow = 0.7
-	// leastShare is the share of its free rate that a transfer always keeps. So a model takes at most four times as
-	// long as on a node without Pods. A lower limit would hardly help the Pods, because the process has the lowest
-	// priority anyway.
+	// leastShare is the share of its free (unthrottled) rate that a transfer always keeps. So a model takes at most
+	// four times as long as on a node without Pods. A lower limit would hardly help the Pods, because the process has
+	// the lowest priority anyway.
 	leastShare = 1. / 4
 	// freeTime is how long a transfer runs without a limit at first, so that its free rate is known. The free rate is
 	// measured again after freeAgain, because network or disk may have become faster. That costs the Pods a second every 5
@@ -43,13 +43,13 @@ const (
 	// forget is the share by which the known free rate falls with each sample while the current rate is lower. In 17
 	// seconds, the known rate falls to a half.
 	forget = 0.01
-	// quietFloors times the floor, in all directions together, counts as no transfer.
+	// quietFloors is a multiple of the floor. Up to this rate, summed over all directions, transfers count as idle.
 	quietFloors = 1.2 * float64(directions)
-	// openAfter is the time without stalls after which limits that nothing reaches are removed.
+	// openAfter is the time without stalls after which the limits are removed if no transfer comes close to them.
 	openAfter = 10 * time.Second
 )
 
-// phase is what a regulator does.
+// phase is the state of a regulator.
 type phase int
 
 const (
@@ -63,10 +63,11 @@ type sample struct {
 	elapsed time.Duration
 	stalls  Stalls
 	moved   rates
-	awaited bool // somebody waited for a transfer, so that it had no limit
+	awaited bool // a Pod or a person was waiting for a transfer, so it had no limit
 }
 
-// regulator computes the limits of a Governor from samples. It uses no clock and no files. One goroutine uses it.
+// regulator computes the limits of a Governor from samples. It uses no clock and no files. It is not safe for
+// concurrent use.
 type regulator struct {
 	targets Stalls
 	max     rates // Unlimited if there is no limit
@@ -167,9 +168,9 @@ func (r *regulator) answerStalls(load float64, quiet, mayMeasure bool) {
 
 // load returns how far the stalls exceed the Pods' own ones, in units of the target. A load above 1 is too much.
 //
-// The excess is divided by the time that the Pods' own stalls leave. So a transfer is judged equally whether or not the
-// Pods stall a lot by themselves. Example with a target of 0.03: the Pods stall 0.20 of the time by themselves, and
-// 0.248 now. The load is 0.048 / 0.80 / 0.03 = 2.
+// The excess is divided by the share of time in which the Pods do not stall by themselves. So a transfer is judged
+// equally whether or not the Pods stall a lot by themselves. Example with a target of 0.03: the Pods stall 0.20 of the
+// time by themselves, and 0.248 now. The load is 0.048 / 0.80 / 0.03 = 2.
 func (r *regulator) load(stalls Stalls) (load float64, cause Resource) {
 	for i := range stalls {
 		if excess := (stalls[i] - r.own[i]) / ((1 - r.own[i]) * r.targets[i]); excess > load {
@@ -189,8 +190,8 @@ func (r *regulator) highest() (highest rates) {
 	return highest
 }
 
-// capped returns the limits, but not more than what is transferred. Lowering a limit that is far above the actual rate
-// has no effect.
+// capped returns the limits, capped at the actual rates. Lowering a limit that is far above the actual rate has no
+// effect.
 func (r *regulator) capped() rates {
 	capped := r.highest()
 	for d := range capped {
@@ -204,7 +205,7 @@ func (r *regulator) least(d direction) float64 {
 	return min(max(r.floor, leastShare*r.free[d]), r.max[d])
 }
 
-// lower lowers the limits: a little if the load is little above 1, and to a half if it is 3 or more.
+// lower lowers the limits: slightly if the load is just above 1, and by half if it is 3 or more.
 func (r *regulator) lower(load float64) {
 	factor := max(0.5, 1-(load-1)/4)
 	from := r.capped()

@@ -12,7 +12,7 @@ import (
 
 const (
 	lowNice = 10
-	// Values for ioprio_set(2): the class best effort, and its default and lowest levels.
+	// Values for ioprio_set(2): the best-effort class, and its default and lowest levels.
 	ioprioClassShift = 13
 	ioprioBestEffort = 2
 	ioprioNormal     = 4
@@ -23,13 +23,13 @@ const (
 	maxPasses = 10
 )
 
-// setPriority sets the CPU priority of all threads of this process, except for one. Except with priorityNormal, the
-// threads also get the lowest level of the disk priority best effort. New threads inherit both. On Linux, both are
+// setPriority sets the CPU priority of all threads of this process other than `except`. Unless p is priorityNormal, the
+// threads also get the lowest disk priority of the best-effort class. New threads inherit both. On Linux, both are
 // properties of a thread (setpriority(2), "C library/kernel differences").
 //
 // The CPU priority has an effect only among the threads of a cgroup. On Kubernetes, each Pod has its own cgroup, and
-// between them the weight decides. The disk priority has an effect with the scheduler bfq (mq-deadline considers only
-// the class). It has none on data that the kernel writes back from the page cache.
+// CPU time is divided between cgroups by their weights. The disk priority has an effect with the bfq I/O scheduler
+// (mq-deadline considers only the class). It does not affect data that the kernel writes back from the page cache.
 func setPriority(p priority, except int) error {
 	done := map[int]bool{except: true}
 	for range maxPasses {

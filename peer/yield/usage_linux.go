@@ -9,11 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// usageMeter measures how the CPUs that this process may use are used.
+// usageMeter measures the utilization of the CPUs that this process may run on.
 type usageMeter struct {
 	cpus      unix.CPUSet
 	at        time.Time
-	own, idle time.Duration // until at
+	own, idle time.Duration // cumulative, as of the time above
 }
 
 func newUsageMeter() *usageMeter {
@@ -40,7 +40,7 @@ func (m *usageMeter) read() usage {
 	return u
 }
 
-// parseIdleTime returns how long the CPUs for which include returns true have been idle since boot. stat is /proc/stat
+// parseIdleTime returns the total idle time since boot of the CPUs that `include` selects. stat is /proc/stat
 // (proc_stat(5)).
 func parseIdleTime(stat []byte, include func(cpu int) bool) (sum time.Duration) {
 	const tick = 10 * time.Millisecond // USER_HZ is 100 on all platforms of Go
@@ -52,7 +52,7 @@ func parseIdleTime(stat []byte, include func(cpu int) bool) (sum time.Duration) 
 		if n, err := strconv.Atoi(string(f[0][3:])); err != nil || !include(n) { // the line "cpu" is the sum of all others
 			continue
 		}
-		for _, field := range f[4:6] { // idle, and idle while a disk works
+		for _, field := range f[4:6] { // idle and iowait
 			n, _ := strconv.ParseInt(string(field), 10, 64)
 			sum += time.Duration(n) * tick
 		}

@@ -29,8 +29,8 @@ type Config struct {
 	URL string
 	// TLS is the caller's configuration for mutual TLS (certs.Bundle.Client). nil means plain text.
 	TLS *tls.Config
-	// Timeout limits each call. A long poll may take its wait in addition. The default is 10 s: much longer than a call
-	// needs, but short enough that a node soon continues without a tracker that hangs.
+	// Timeout limits each call. For a long poll, the wait time is added to it. The default is 10 s: much longer than a
+	// call needs, but short enough that a node soon continues on its own if the tracker hangs.
 	Timeout time.Duration
 }
 
@@ -42,8 +42,8 @@ type Client struct {
 	epoch   atomic.Pointer[string]
 }
 
-// ErrNoDesired means that the tracker does not know the desired set: it was started, and the cluster's controller has
-// not written to it yet. This is not an empty set. A node keeps the models of the last set that it got.
+// ErrNoDesired means that the tracker does not know the desired set: the cluster's controller has not written one since
+// the tracker started. This is not an empty set. A node keeps the models of the last set that it got.
 var ErrNoDesired = errors.New("tracker has no desired set yet (it waits for a controller)")
 
 // Error is an answer of the tracker with an HTTP status other than 2xx.
@@ -165,8 +165,8 @@ func (c *Client) SetDesired(ctx context.Context, d wire.Desired) error {
 }
 
 // Desired returns the models that the node should have. If node is "", it returns the whole set. If the set still has
-// the given revision, Desired waits for a change, at most for the duration wait (limited to wire.MaxWait), and then
-// returns the current set. The error is ErrNoDesired if the tracker does not know the set.
+// the given revision, Desired waits up to `wait` (limited to wire.MaxWait) for a change, and then returns the current
+// set. The error is ErrNoDesired if the tracker does not know the set.
 func (c *Client) Desired(ctx context.Context, node, revision string, wait time.Duration) (wire.DesiredReply, error) {
 	wait = min(max(wait, 0), wire.MaxWait)
 	q := url.Values{"node": {node}, "revision": {revision}, "wait": {wait.String()}, "epoch": {c.Epoch()}}
@@ -183,8 +183,8 @@ func (c *Client) Desired(ctx context.Context, node, revision string, wait time.D
 }
 
 // Model returns the desired model with this name in the caller's cluster, even if the calling node should not preload
-// it. The result has no Login. IsNotFound reports that the cluster has no such model. The error is ErrNoDesired if the
-// tracker does not know the desired set.
+// it. The result has no Login. If the cluster has no such model, the error satisfies IsNotFound. The error is
+// ErrNoDesired if the tracker does not know the desired set.
 func (c *Client) Model(ctx context.Context, name string) (wire.DesiredModel, error) {
 	var m wire.DesiredModel
 	err := c.callJSON(ctx, http.MethodGet, wire.ModelPath+"?"+url.Values{"name": {name}}.Encode(), nil, &m, 0)
@@ -198,9 +198,9 @@ func (c *Client) Model(ctx context.Context, name string) (wire.DesiredModel, err
 }
 
 // Status returns what has changed in the caller's cluster since revision `after`. The first call passes 0, and each
-// further call the revision of the last reply. Status waits for a change, at most for the duration wait (limited to
-// wire.MaxWait), and then returns an empty reply. If the reply has another Epoch than the last one, the tracker was
-// restarted, and the reply contains everything. The error is ErrNoDesired if the tracker does not know the desired set.
+// further call the revision of the last reply. If nothing changes within `wait` (limited to wire.MaxWait), Status
+// returns an empty reply. If the Epoch differs from that of the last reply, the tracker was restarted, and the reply
+// contains everything. The error is ErrNoDesired if the tracker does not know the desired set.
 func (c *Client) Status(ctx context.Context, after int64, wait time.Duration) (wire.StatusReply, error) {
 	wait = min(max(wait, 0), wire.MaxWait)
 	q := url.Values{"after": {strconv.FormatInt(after, 10)}, "wait": {wait.String()}, "epoch": {c.Epoch()}}

@@ -30,8 +30,8 @@ const maxAnswer = 64 << 20
 // errNoContent means that the tracker answered with status 204 where the caller expects a value.
 var errNoContent = errors.New("tracker answers without content")
 
-// callJSON sends in as JSON and decodes the answer into out. A nil in or out means that there is no body. The error is
-// errNoContent if out is not nil and the answer is empty.
+// callJSON sends `in` as JSON and decodes the answer into `out`. A nil `in` or `out` means that there is no body. The
+// error is errNoContent if out is not nil and the answer is empty.
 func (c *Client) callJSON(ctx context.Context, method, path string, in, out any, wait time.Duration) error {
 	req := request{method: method, path: path, wait: wait}
 	if in != nil {

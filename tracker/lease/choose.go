@@ -30,7 +30,7 @@ func (w *Want) count(imports bool) *int {
 //     in limits.go, only maxOpenLeases applies, because the node can get the piece in no other way.
 //  2. The lowest pieces that no node of its zone has or leases. If another zone is fetching a piece from the mirror, the
 //     node imports it later instead. Config limits how many of these pieces a node gets.
-//  3. Pieces that only doubted nodes have in its zone.
+//  3. Pieces whose only holders in its zone are nodes that it doubts.
 //  4. At the end, pieces that a slow node has leased. Up to 1 % of the pieces (at least one) are leased a second time
 //     early, all others only after half a minute or more. So a node that hangs does not stop the others forever.
 //
@@ -127,7 +127,7 @@ func (z *zone) choosePiece(n *node, want Want, now time.Time) (p int, k kind, wa
 }
 
 // findFree returns the lowest free piece that n can fetch in one of the ways that it wants, or -1. It skips pieces that
-// another zone is fetching from the mirror. fetchedElsewhere reports whether there was one.
+// another zone is fetching from the mirror. fetchedElsewhere reports whether it skipped such a piece.
 func (z *zone) findFree(n *node, want Want) (p int, fetchedElsewhere bool) {
 	t := z.table
 	p = z.free.next(z.cursor)
@@ -163,7 +163,7 @@ func (z *zone) findFree(n *node, want Want) (p int, fetchedElsewhere bool) {
 }
 
 // chooseFree returns `p`, the lowest free piece, or how long n has to wait for it. If n has to wait for the mirror, it
-// gets a piece that another zone has.
+// gets a piece from another zone instead, if possible.
 func (z *zone) chooseFree(n *node, p int, want Want, now time.Time) (int, time.Duration) {
 	wait := z.waitForTurn(n, p, now)
 	if wait > 0 && !z.table.canImport(n, p) {

@@ -66,7 +66,8 @@ const (
 func patience(usual time.Duration) time.Duration { return minPatience + 4*usual }
 
 // hangTime returns the age at which a lease counts as hanging. Example: if a fetch usually takes 2 s, this is after
-// 6*13 s = 78 s. The time is long because all leases wait when the mirror stalls, and must not all be given again.
+// 6*13 s = 78 s. The time is long because all leases wait when the mirror stalls, and the tracker must not repeat all
+// of them.
 func hangTime(usual time.Duration) time.Duration { return 6 * patience(usual) }
 
 // lostAfter returns how long a node may be silent. The node has certainly missed three reports when the fourth is due.
@@ -92,14 +93,14 @@ func (c Config) maxUnspread(fetchTime time.Duration) int {
 }
 
 // maxAhead returns how many pieces more than the average a node may lease: 3, or 3 % of an equal share if that is more.
-// The node with the largest share decides when the last node finishes. With 16 nodes and 128 pieces, 2 to 3 was
-// fastest. Example: 10,000 pieces and 10 nodes allow 30 pieces more than the average.
+// The node with the largest share decides when the last node finishes. With 16 nodes and 128 pieces, a limit of 2 to 3
+// was fastest. Example: 10,000 pieces and 10 nodes allow 30 pieces more than the average.
 func maxAhead(pieces, nodes int) int {
 	return max(3, pieces*3/(100*max(nodes, 1)))
 }
 
-// maxBehind excludes slow nodes from that average. It returns how many pieces a node may be behind the leader: 8, or 3
-// % of all pieces if that is more. With many small pieces, nodes of equal speed differ by dozens of pieces.
+// maxBehind excludes slow nodes from the average share. It returns how many pieces a node may be behind the leader: 8,
+// or 3 % of all pieces if that is more. With many small pieces, nodes of equal speed differ by dozens of pieces.
 func maxBehind(pieces int) int { return max(8, pieces*3/100) }
 
 // isAhead reports whether a node has leased at least maxAhead pieces more than the average of all competing nodes,
@@ -143,9 +144,9 @@ func repeatAge(usual time.Duration, sameZone bool) time.Duration {
 	return hangTime(usual)
 }
 
-// mayRepeat reports whether a piece may be leased to a further node. sinceLast is the time since the last lease of it.
-// repeated means that the piece was repeated before. Up to maxRepeats pieces are repeated early. Any other piece is
-// repeated only when its last lease is older than hangTime.
+// mayRepeat reports whether a piece may be leased to a further node. sinceLast is the time since the piece was last
+// leased. repeated means that the piece was repeated before. Up to maxRepeats pieces are repeated early. Any other
+// piece is repeated only when its last lease is older than hangTime.
 func mayRepeat(sinceLast, hangTime time.Duration, repeated bool, repeats, maxRepeats int) bool {
 	return sinceLast > hangTime || !repeated && repeats < maxRepeats
 }

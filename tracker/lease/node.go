@@ -28,11 +28,11 @@ type node struct {
 	competing    bool
 	asked        time.Time // when it last asked for leases from the mirror
 	share        int       // number of leased pieces; see initialShare
-	aheadSince   time.Time // since when it waits because it is ahead of the average; zero if it does not wait
-	tooLateSince time.Time // since when it gets no leases because they would come too late; zero if it gets leases
+	aheadSince   time.Time // when it began to wait for being ahead of the average; zero if it is not waiting
+	tooLateSince time.Time // when it was first refused a piece that would come too late; zero if it gets leases
 
 	exports    int    // open leases of other zones for which this node is the holder
-	lastExport uint64 // number of the last of those leases
+	lastExport uint64 // sequence number of the last of those leases
 }
 
 // fetched is a piece that a node fetched on a lease.
@@ -68,8 +68,8 @@ type lease struct {
 	piece    int
 	kind     kind
 	holder   *node         // sends the piece: a node in another zone; nil means the mirror
-	number   uint64        // counts all leases of the Table
-	given    time.Time     // an adopted lease: when the node first reported it
+	number   uint64        // sequence number within the Table
+	given    time.Time     // for an adopted lease, when the node first reported it
 	reported time.Time     // when the node last reported the lease as open
 	lapsed   bool          // other nodes may lease the piece, although this lease is still open
 	elem     *list.Element // in zone.open

@@ -7,7 +7,7 @@ import (
 
 // fetchTimes calculates the median of the last 63 fetch times.
 type fetchTimes struct {
-	last   [63]time.Duration // a ring
+	last   [63]time.Duration // a ring buffer
 	count  int
 	median time.Duration
 	stale  bool // median has to be calculated again

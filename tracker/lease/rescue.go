@@ -75,9 +75,9 @@ func (z *zone) justFetched(p int) bool {
 // findSlow returns a piece that a slow node has leased, and that n may lease too. If there is none, it returns the time
 // after which there may be one.
 //
-// A lease from the mirror keeps the piece from all zones, so n also looks at the leases of other zones. fetchedElsewhere
-// means that another zone is fetching a piece from the mirror that this zone can import later. So this zone will soon have
-// new pieces to lease, and n does not repeat the leases of its own zone yet.
+// A lease from the mirror reserves the piece in all zones, so n also looks at the leases of other zones.
+// fetchedElsewhere means that another zone is fetching a piece from the mirror that this zone can import later. In that
+// case, this zone will soon have new pieces to lease, and n does not repeat the leases of its own zone yet.
 func (z *zone) findSlow(n *node, fetchedElsewhere bool, now time.Time) (p int, wait time.Duration) {
 	wait = z.table.cfg.Interval
 	if fetchedElsewhere {
@@ -124,9 +124,9 @@ func (z *zone) findSlowIn(o *zone, n *node, now time.Time) (p int, wait time.Dur
 	return 0, wait
 }
 
-// needs reports whether it helps n to lease the piece of l as well. It does not if a node of the zone already has the piece.
-// If l belongs to another zone, there are two more conditions: l must be from the mirror, because n could import the piece
-// otherwise, and no node of this zone may be fetching the piece.
+// needs reports whether n would benefit from a second lease of l's piece. It would not if a node of the zone already
+// has the piece. If l belongs to another zone, there are two more conditions: l must be from the mirror, because n
+// could import the piece otherwise, and no node of this zone may be fetching the piece.
 func (z *zone) needs(n *node, l *lease) bool {
 	if z.holders[l.piece] > 0 || n.open[l.piece] != nil {
 		return false

@@ -1,9 +1,9 @@
 // Package lease decides which node of a swarm fetches which piece, and from where.
 //
 // Nodes in the same zone exchange pieces by themselves. Each piece that a zone lacks is fetched by one of its nodes: from
-// the mirror if no zone has it, else from a node in another zone. This right is a lease. The tracker keeps one Table for
-// each swarm. It passes on what nodes report (Update), leases pieces to them (LeasePieces), and removes lost nodes
-// (Expire).
+// the mirror if no zone has it, else from a node in another zone. The right to fetch the piece is a lease. The tracker
+// keeps one Table for each swarm. The tracker passes on what nodes report (Update), leases pieces to them
+// (LeasePieces), and removes lost nodes (Expire).
 //
 // Example: nodes a1 and a2 are in zone a, node b1 is in zone b, and nobody has a piece.
 //
@@ -52,8 +52,8 @@ type Table struct {
 	counts       wire.SwarmCounts
 }
 
-// New returns the Table of a swarm. It leases nothing before pausedUntil. The zero time is right unless an earlier
-// tracker may have given leases that are still open.
+// New returns the Table of a swarm. It leases nothing before pausedUntil. Pass the zero time unless an earlier tracker
+// may have given leases that are still open.
 func New(pieces int, cfg Config, pausedUntil time.Time) *Table {
 	return &Table{
 		cfg:          cfg.withDefaults(),
@@ -186,7 +186,7 @@ func (t *Table) updatePieces(n *node, have bitmap.Bitmap, now time.Time) {
 	}
 }
 
-// addPiece counts that n now has piece p, and ends its lease.
+// addPiece records that n now has piece p, and ends n's lease of p.
 func (t *Table) addPiece(n *node, p int, now time.Time) {
 	z := n.zone
 	n.held++
@@ -205,7 +205,7 @@ func (t *Table) addPiece(n *node, p int, now time.Time) {
 	z.updateFree(p)
 }
 
-// removePiece counts that a node of z no longer has piece p.
+// removePiece records that a node of z no longer has piece p.
 func (t *Table) removePiece(z *zone, p int) {
 	t.holders[p]--
 	z.holders[p]--

@@ -51,7 +51,8 @@ func (z *zone) waitForSpread(n *node, now time.Time) time.Duration {
 }
 
 // maxUnspread returns how many unspread pieces n may have. For a slow node, the limit is divided by its slowness: with a
-// limit of 6, a node that needs three times the usual time may have 2. It is 0 if a further piece would come too late.
+// limit of 6, a node that needs three times the usual time may have 2. The limit is 0 if another piece would come too
+// late.
 func (z *zone) maxUnspread(n *node, now time.Time) int {
 	limit := z.table.cfg.maxUnspread(n.fetchTime)
 	switch {
@@ -82,8 +83,8 @@ func (z *zone) isTooLate(n *node, now time.Time) bool {
 	return now.Sub(n.tooLateSince) <= patience(n.fetchTime)
 }
 
-// waitForOthers returns how long n has to wait because it has leased more pieces than the average. It waits at most for
-// the duration of one fetch. The other nodes may stay slow, and the mirror must not be idle.
+// waitForOthers returns how long n has to wait because it has leased more pieces than the average. The wait lasts at
+// most as long as one fetch, because the other nodes may stay slow, and the mirror must not be idle.
 func (z *zone) waitForOthers(n *node, now time.Time) time.Duration {
 	if !isAhead(n.share, z.shares, z.competing, maxAhead(z.table.pieces, z.competing)) {
 		n.aheadSince = time.Time{}
@@ -104,8 +105,8 @@ func (z *zone) waitForOthers(n *node, now time.Time) time.Duration {
 }
 
 // compete notes that n asks for leases from the mirror. From then on, nodes that have leased more than the average wait
-// for n. A node that is far behind the leader can lease pieces too, but nobody waits for it. It gets enough pieces from
-// its peers, while the leader can continue only with new pieces from the mirror.
+// for n. A node that is far behind the leader can lease pieces too, but nobody waits for it. Such a node gets enough
+// pieces from its peers, while the leader can continue only with new pieces from the mirror.
 func (z *zone) compete(n *node, now time.Time) {
 	n.asked = now
 	if n.held+maxBehind(z.table.pieces) < z.mostHeld {

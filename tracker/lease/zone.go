@@ -26,12 +26,12 @@ type zone struct {
 	importTimes fetchTimes   // of leases from other zones
 	completions []completion // the latest ones, oldest first; older ones are in the frontier
 	frontier    frontier
-	rescues     map[int]time.Time // pieces that were leased as a rescue, and until when no other node may do that
+	rescues     map[int]time.Time // pieces that were leased as a rescue, and when another node may rescue them
 	repeats     map[int]time.Time // pieces that were leased a second time, and when that last happened
 
 	competing int // nodes that compete for leases from the mirror
 	shares    int // the sum of their shares
-	mostHeld  int // the most pieces that one of them had when Expire looked
+	mostHeld  int // the most pieces that one of them had when Expire last ran
 }
 
 func newZone(t *Table, name string) *zone {
@@ -167,7 +167,7 @@ func (z *zone) updateLeases(n *node, reported []int, now time.Time) {
 
 // lapseOvertaken lets other nodes lease a piece if the mirror has sent later pieces for a while, but not this one. While
 // the mirror stalls, it sends nothing, and no lease lapses. Only leases from the mirror lapse here: imports come from
-// different nodes, so if a later one has arrived, an earlier one may still come.
+// different nodes, so they can arrive out of order.
 func (z *zone) lapseOvertaken(now time.Time) {
 	stuckAfter := patience(z.table.mirrorTimes.get())
 	old := 0
@@ -195,7 +195,7 @@ func (z *zone) usualTime(l *lease) time.Duration {
 	return z.importTimes.get()
 }
 
-// incompleteOthers returns how many nodes of the zone lack pieces, without n.
+// incompleteOthers returns how many nodes of the zone, other than n, lack pieces.
 func (z *zone) incompleteOthers(n *node) int {
 	others := z.nodes - z.complete
 	if n.held < z.table.pieces {

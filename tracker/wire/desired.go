@@ -12,7 +12,7 @@ type Desired struct {
 
 // DesiredModel is a model that nodes should have.
 type DesiredModel struct {
-	// Name is the model's name for people and folders. It is unique in a Desired.
+	// Name is the model's display name, which is also used for folders. It is unique in a Desired.
 	Name string `json:"name"`
 	// Cluster is the cluster that wants the model, or "" outside of Kubernetes. The tracker sets it in its answers.
 	Cluster string `json:"cluster,omitempty"`

@@ -28,7 +28,8 @@ type ModelProgress struct {
 	Cluster   string `json:"cluster,omitempty"`
 	Reference string `json:"reference"`
 	// Digest is the digest of the image that the node has or fetches: of its index, or of its manifest if there is no
-	// index. The tag in Reference can point to another image by now. Digest is "" until the node has resolved the tag.
+	// index. The tag in Reference may point to a different image by now. Digest is "" until the node has resolved the
+	// tag.
 	Digest        string  `json:"digest,omitempty"`
 	State         string  `json:"state"`
 	Bytes         int64   `json:"bytes"` // verified bytes, of Total
@@ -40,7 +41,8 @@ type ModelProgress struct {
 	// InMemoryBytes is how many bytes of the model's files are in the node's page cache, or -1 if not measured.
 	InMemoryBytes int64  `json:"inMemoryBytes"`
 	Error         string `json:"error,omitempty"`
-	// NodeFault means that Error concerns only this node, such as a full disk. Another node can have the model.
+	// NodeFault means that Error concerns only this node, such as a full disk. Another node may still be able to store
+	// the model.
 	NodeFault bool `json:"nodeFault,omitempty"`
 	// Note is information for people that is not an error.
 	Note string `json:"note,omitempty"`
@@ -66,10 +68,10 @@ func IsMirror(name string) bool { return name == MirrorName || strings.HasPrefix
 // rest follows in the next reply.
 type StatusReply struct {
 	Epoch string `json:"epoch"`
-	// Revision is the revision to ask for next.
+	// Revision is the value to pass as `after` in the next request.
 	Revision int64 `json:"revision"`
-	// Settled means that all nodes had time to report since the tracker started, and that the tracker has chosen the
-	// nodes to preload. Before that, the counts may be too low.
+	// Settled means that all nodes have had time to report since the tracker started, and that the tracker has chosen
+	// the nodes to preload. Before that, the counts may be too low.
 	Settled bool `json:"settled,omitempty"`
 	// Models are the models whose status has changed. Models that left the desired set are not listed.
 	Models []ModelStatus `json:"models,omitempty"`

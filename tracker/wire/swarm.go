@@ -34,16 +34,16 @@ type Announce struct {
 	WantImports int `json:"wantImports,omitempty"`
 	// Left means that the node leaves the swarm. The tracker ends its leases at once.
 	Left bool `json:"left,omitempty"`
-	// Epoch is the epoch in the last reply from the tracker, or "" before the first reply. From it, a tracker that was
-	// just started learns that another tracker was running before. Package tracker/client sets it.
+	// Epoch is the epoch in the last reply from the tracker, or "" before the first reply. It tells a newly started
+	// tracker that another tracker was running before. Package tracker/client sets it.
 	Epoch string `json:"epoch,omitempty"`
 }
 
 // AnnounceReply is the tracker's answer to an Announce.
 type AnnounceReply struct {
-	// Epoch is a random text that changes each time the tracker starts.
+	// Epoch is a random string that changes each time the tracker starts.
 	Epoch string `json:"epoch"`
-	// IntervalMS is the time until the next Announce in milliseconds. A node that misses three is removed.
+	// IntervalMS is the time until the next Announce in milliseconds. A node that misses three announces is removed.
 	IntervalMS int64 `json:"intervalMS"`
 	// Leases are the pieces that the node should fetch now, in this order.
 	Leases []Lease `json:"leases,omitempty"`
@@ -65,8 +65,9 @@ func (r AnnounceReply) Interval() time.Duration {
 // Retry returns RetryMS as a duration.
 func (r AnnounceReply) Retry() time.Duration { return time.Duration(r.RetryMS) * time.Millisecond }
 
-// Lease is the right to fetch a piece. Usually one node of a zone has it. If that node is slow, a second one can get it. The node fetches the piece from the mirror, or from a
-// node in another zone if From is set. All other nodes of the zone get the piece from their peers.
+// Lease is the right to fetch a piece. Usually one node of a zone has it. If that node is slow, a second one can get
+// it. The node with the lease fetches the piece from the mirror, or from a node in another zone if From is set. All
+// other nodes of the zone get the piece from their peers.
 type Lease struct {
 	Piece int `json:"piece"`
 	// From is the name of the node in another zone that sends the piece, and Addr is its address.
@@ -93,8 +94,8 @@ type Swarm struct {
 	SwarmCounts
 }
 
-// SwarmCounts counts what happens in a swarm. The first group describes the present. The second group counts events
-// since the swarm began.
+// SwarmCounts counts what happens in a swarm. The first group of fields describes the current state. The second group
+// counts events since the swarm began.
 type SwarmCounts struct {
 	Pieces   int `json:"pieces"`
 	Held     int `json:"held"`     // pieces that at least one live node has

@@ -37,8 +37,8 @@ const (
 // Limits of the tracker. It refuses a longer hash layer with status 413. It ignores list entries of an Announce beyond
 // these limits.
 const (
-	// MaxHashLayer is the maximum size of a hash layer in bytes. It is enough for a blob of 512 GiB, which needs
-	// 32 bytes for each 512 KiB. Nodes read a longer hash layer from the registry.
+	// MaxHashLayer is the maximum size of a hash layer in bytes. At 32 bytes per 512 KiB, this is enough for a blob of
+	// 512 GiB. Nodes read a longer hash layer from the registry.
 	MaxHashLayer = 32 << 20
 	// MaxWait is the maximum duration of a long poll.
 	MaxWait = time.Minute
@@ -47,8 +47,8 @@ const (
 	// MaxWant is the maximum number of leases of each kind (mirror, other zones) in an AnnounceReply. Nodes ask for fewer:
 	// see swarm.MaxLeases.
 	MaxWant = 16
-	// MaxDoubts is the maximum number of nodes that an Announce can doubt. One AnnounceReply names as many peers. A node
-	// can know more, from earlier replies.
+	// MaxDoubts is the maximum number of nodes that an Announce can doubt. It covers all peers of one AnnounceReply,
+	// although a node may know more peers from earlier replies.
 	MaxDoubts = MaxPeers
 	// MaxOpen and MaxStuck are the maximum numbers of open and stuck pieces in an Announce.
 	MaxOpen, MaxStuck = 64, 256
@@ -59,8 +59,8 @@ const (
 )
 
 // Key identifies a swarm: the digest of a blob, and the root of the Merkle tree that its pieces are verified against.
-// The same digest with another root is another swarm. A manifest can claim a wrong root, and must not affect the
-// swarm of a correct manifest.
+// The same digest with a different root is a different swarm. A manifest can claim a wrong root, and must not affect
+// the swarm of a correct manifest.
 type Key struct {
 	Digest digest.Digest
 	Root   model.Hash
@@ -68,7 +68,7 @@ type Key struct {
 
 // String returns the text form "<sha256 hex>-<root hex>".
 func (k Key) String() string {
-	// Digest.Encoded panics if the digest is malformed, which a Key from outside can have.
+	// A Key from outside can contain a malformed digest, on which Digest.Encoded would panic.
 	_, blob, _ := strings.Cut(k.Digest.String(), ":")
 	return blob + "-" + k.Root.String()
 }

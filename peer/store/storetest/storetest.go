@@ -1,5 +1,5 @@
-// Package storetest helps to test the storage of pieces. It has the tests that every implementation
-// of [Storage] must pass ([Run]), an implementation in memory, and layers to store.
+// Package storetest helps to test the storage of pieces. It has the tests that every implementation of [Storage] must
+// pass ([Run]), an in-memory implementation, and layers to store.
 package storetest
 
 import (
@@ -126,7 +126,7 @@ func testAnyOrder(t *testing.T, o Opened, content []byte) {
 }
 
 func testBorders(t *testing.T, o Opened, content []byte) {
-	const step = 10_007 // a prime, so that hardly any write ends with a piece
+	const step = 10_007 // a prime, so that hardly any write ends at a piece boundary
 	for off := int64(0); off < o.Size; off += step {
 		write(t, o, content[off:min(off+step, o.Size)], off)
 	}
