@@ -46,16 +46,16 @@ type Config struct {
 	Namespace string
 	// Cluster is the name of this cluster. Each certificate contains it.
 	Cluster string
-	// SharedCA names a Secret of the type kubernetes.io/tls with the authority of several clusters, which share a
+	// SharedCA names a Secret of the type kubernetes.io/tls with a common authority for several clusters that share a
 	// tracker. If it is empty, this cluster has its own authority.
 	SharedCA string
-	// Life is how long certificates are valid. Default: a day. Components renew them early enough that an interruption
-	// of nine hours does no harm.
+	// Life is the lifetime of certificates. Default: a day. Components renew them early enough to survive a nine-hour
+	// outage of the controller.
 	Life time.Duration
 	Log  *slog.Logger
 }
 
-// MinLife is the shortest life of certificates. A change of a mounted ConfigMap may need a minute to reach a Pod.
+// MinLife is the minimum lifetime of certificates. A change to a mounted ConfigMap may take a minute to reach a Pod.
 const MinLife = 2 * time.Minute
 
 // Authority is the certificate authority of a cluster. Run manages its keys.
@@ -237,7 +237,7 @@ func (a *Authority) createSecret(ctx context.Context, signer *certs.Authority) e
 	return err // the event of the new Secret causes the next update
 }
 
-// writeTrusted writes the trusted authorities into the ConfigMap, unless it has them.
+// writeTrusted writes the trusted authorities into the ConfigMap, unless it is already up to date.
 func (a *Authority) writeTrusted(ctx context.Context, config watchedObject, trusted []byte) error {
 	maps := a.cfg.Client.CoreV1().ConfigMaps(a.cfg.Namespace)
 	there, _ := singleObject(config.store).(*corev1.ConfigMap)

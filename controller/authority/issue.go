@@ -17,7 +17,7 @@ var roles = map[string]certs.Role{
 	"shoal-tracker": certs.Tracker,
 }
 
-// maxRequest is the greatest size of a signing request in bytes.
+// maxRequest is the maximum size of a signing request in bytes.
 const maxRequest = 16 << 10
 
 // ServeHTTP answers a signing request (POST certs.CertificatesPath) with a certificate in PEM.

@@ -14,7 +14,7 @@ import (
 type state struct {
 	signer *certs.Authority // signs every certificate
 	next   *certs.Authority // signs next, when every component trusts it; may be nil
-	old    []byte           // the previous signer's certificate in PEM, kept until all that it signed has expired; may be nil
+	old    []byte           // the previous signer's certificate in PEM, kept until the certificates it signed expire; may be nil
 	since  time.Time        // when next or old was set
 }
 
@@ -76,7 +76,7 @@ func (s state) trusted() []byte {
 	return append(all, s.old...)
 }
 
-// step is a step in the replacement of an authority. There are three, so that all connections work at any time:
+// step is a step in the replacement of an authority. There are three, so that connections keep working throughout:
 //
 //	announce   all components learn to trust the next authority   (the old one signs)
 //	promote    the next authority signs                           (both are trusted)
@@ -99,8 +99,8 @@ func stepPause(life time.Duration) time.Duration { return life + life/4 }
 // replaceBefore is how long before its expiry the cluster's own authority is replaced.
 const replaceBefore = 365 * 24 * time.Hour
 
-// dueStep returns the step that is due, and when to call it again. shared is the authority that the user has provided,
-// or nil. replace means that the user has requested a new authority (ReplaceAnnotation).
+// dueStep returns the step that is due, and when to check again. shared is the authority that the user has provided, or
+// nil. replace means that the user has requested a new authority (ReplaceAnnotation).
 func (s state) dueStep(now time.Time, life time.Duration, shared *certs.Authority, replace bool) (step, time.Time) {
 	settled := s.since.Add(stepPause(life))
 	switch {
@@ -117,7 +117,7 @@ func (s state) dueStep(now time.Time, life time.Duration, shared *certs.Authorit
 	case shared == nil:
 		return stay, s.signer.Expiry().Add(-replaceBefore)
 	}
-	return stay, now.Add(24 * time.Hour) // changes of its Secret cause an update earlier
+	return stay, now.Add(24 * time.Hour) // a change to the shared CA's Secret triggers an earlier update
 }
 
 func sameAuthority(a, b *certs.Authority) bool { return bytes.Equal(a.CertPEM(), b.CertPEM()) }

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// HubLabel is the label of objects in clusters with the ID of their hub.
+	// HubLabel marks the objects that a hub owns in clusters. Its value is the ID of the hub.
 	HubLabel = "shoal.dev/hub"
 	// fieldOwner is the field manager of the hub, for server-side apply.
 	fieldOwner = client.FieldOwner("shoal-hub")
@@ -57,9 +57,9 @@ func (i *Inventory) ApplyReplica(ctx context.Context, cluster string, replica *s
 	return nil
 }
 
-// RemoveReplica deletes a ModelReplica of this hub from a cluster. It does nothing if there is none. It returns when the API
-// server has accepted the request. The ModelReplica disappears later: then Replica does not find it. Errors are like
-// those of ApplyReplica.
+// RemoveReplica deletes a ModelReplica of this hub from a cluster. It does nothing if there is none. It returns when
+// the API server has accepted the request. Replica may still return the ModelReplica until the deletion is complete.
+// Errors are like those of ApplyReplica.
 func (i *Inventory) RemoveReplica(ctx context.Context, cluster, replica string) error {
 	w, err := i.usableCluster(cluster)
 	if err != nil {

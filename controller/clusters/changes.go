@@ -19,7 +19,8 @@ type Change struct {
 // the goroutines of the Inventory, and must not block. A queue contains each request only once, so a slow reconciler
 // does not cause memory to grow.
 //
-// The controller starts when the Secrets have been read. Otherwise all clusters would look as if they had been removed.
+// The controller starts only after the Secrets have been read. Otherwise all clusters would look as if they had been
+// removed.
 func (i *Inventory) Source(requests func(context.Context, Change) []reconcile.Request) source.SyncingSource {
 	return changes{inventory: i, requests: requests}
 }
@@ -49,7 +50,7 @@ func (s changes) Start(ctx context.Context, queue workqueue.TypedRateLimitingInt
 		defer i.mu.Unlock()
 		delete(i.listeners, l)
 	})
-	for _, c := range known { // changes before this call
+	for _, c := range known { // cover changes that happened before this call
 		l.notify(Change{Cluster: c.Name})
 	}
 	return nil

@@ -39,7 +39,8 @@ func Secrets(ctx context.Context, namespace interface {
 	return all, nil
 }
 
-// Read returns the clusters that Secrets describe, sorted by name. It sends no requests: Err is only about the Secrets.
+// Read returns the clusters that Secrets describe, sorted by name. It sends no requests: Err only reports problems with
+// the Secrets themselves.
 func Read(secrets []corev1.Secret) []Cluster {
 	var all []Cluster
 	for _, e := range readSecrets(nil, secrets) {
@@ -49,7 +50,7 @@ func Read(secrets []corev1.Secret) []Cluster {
 }
 
 const (
-	// answerTimeout is how long Check waits for a cluster. A person waits for the result.
+	// answerTimeout is how long Check waits for a cluster. It is short because a user is waiting for the result.
 	answerTimeout = 5 * time.Second
 	// maxParallelChecks limits the connections of Check. With a few hundred clusters that are all down, Check needs
 	// half a minute.

@@ -81,7 +81,7 @@ func (w *watchedCluster) connectionError(err error) *Error {
 func (w *watchedCluster) statusError(status int) *Error {
 	switch {
 	case status < http.StatusBadRequest, status == http.StatusGone, status == http.StatusTooManyRequests:
-		return nil // the API server works: the watch has to start again, or to wait
+		return nil // the API server works: at worst, the watch has to restart or back off
 	case status == http.StatusUnauthorized:
 		return newError(w.Name, Denied, "%s does not know the credentials in %s, or they have expired: renew them with shoal cluster add, or put new ones there", w.host, w.source)
 	case status == http.StatusForbidden:
@@ -94,7 +94,7 @@ func (w *watchedCluster) statusError(status int) *Error {
 
 const giveRights = "give them the permissions of the ServiceAccount shoal-hub, which Shoal's chart creates there (docs/clusters.md)"
 
-// requestError returns the error for a failed request. The text in what describes the request.
+// requestError returns the error for a failed request. The parameter what describes the request.
 func (w *watchedCluster) requestError(what string, err error) error {
 	var status apierrors.APIStatus
 	if !errors.As(err, &status) {

@@ -44,7 +44,7 @@ type Cluster struct {
 	Labels map[string]string // labels of the Secret; Config.Hub has those of the hub
 	Hub    bool              // whether it is the hub's own cluster
 	Secret string            // NAMESPACE/NAME of the Secret; "" for the hub
-	// Namespace is the namespace of Shoal in the cluster. The hub writes the Secrets for pulling into it.
+	// Namespace is the namespace of Shoal in the cluster. The hub writes the pull Secrets into it.
 	Namespace string
 	Server    string // URL of the API server; "" for the hub, and if the Secret is invalid
 
@@ -63,11 +63,11 @@ type Config struct {
 	REST *rest.Config
 	// ID identifies the hub in the label shoal.dev/hub of its objects in clusters. Two hubs with the same ID would
 	// overwrite each other's objects. A hub with a new ID does not touch the old objects. Required. A good choice is
-	// the UID of the hub's namespace kube-system, which a new hub can keep after a move.
+	// the UID of the hub's namespace kube-system, and a hub that moves to another cluster can keep its old ID.
 	ID string
 	// Namespace has the Secrets that describe clusters. Required.
 	Namespace string
-	// Hub has the name, region and labels of the hub's own cluster. nil: that cluster gets no models.
+	// Hub has the name, region and labels of the hub's own cluster. If Hub is nil, that cluster gets no models.
 	Hub *Cluster
 	// Log records when clusters are added, removed, or change their state. It may be nil.
 	Log *slog.Logger
@@ -277,7 +277,7 @@ func equalErrors(a, b *Error) bool {
 }
 
 // List returns all clusters, sorted by name, including those that cannot be used. If several Secrets describe clusters
-// of the same name, only one of them is used. The others have an Err that names it.
+// of the same name, only one of them is used. The others have an Err that names the one in use.
 func (i *Inventory) List() []Cluster {
 	i.mu.RLock()
 	defer i.mu.RUnlock()
@@ -304,7 +304,7 @@ func (i *Inventory) stateOf(e entry) Cluster {
 }
 
 // Match returns the clusters that t selects, sorted by name, and none if t is nil. If t names a cluster that does not
-// exist, the result contains it with an Err of reason Unknown. The error is about t.Selector.
+// exist, the result contains it with an Err of reason Unknown. Match returns an error only if t.Selector is invalid.
 func (i *Inventory) Match(t *v1alpha1.ClusterTargets) ([]Cluster, error) {
 	i.mu.RLock()
 	defer i.mu.RUnlock()
@@ -361,8 +361,7 @@ func (i *Inventory) Client(name string) (client.Client, error) {
 	return w.client, nil
 }
 
-// usableCluster returns the cluster with a name. The error is an *Error if the cluster does not exist or cannot be
-// used.
+// usableCluster returns the named cluster. The error is an *Error if the cluster does not exist or cannot be used.
 func (i *Inventory) usableCluster(name string) (*watchedCluster, error) {
 	i.mu.RLock()
 	defer i.mu.RUnlock()

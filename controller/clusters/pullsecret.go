@@ -13,12 +13,13 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 )
 
-// LoginPrefix is the beginning of the names of Secrets for pulling. The hub's account may only write Secrets with such
-// names and of the type kubernetes.io/dockerconfigjson, and cannot read any (policy shoal-secrets in Shoal's chart).
+// LoginPrefix is the name prefix of pull Secrets. The hub's account may only write Secrets with such names and of the
+// type kubernetes.io/dockerconfigjson, and cannot read any (policy shoal-secrets in Shoal's chart).
 const LoginPrefix = "shoal-pull-"
 
-// ApplyLogin writes the Secret that replica.Spec.PullSecret names into a cluster, with a docker configuration. The
-// Secret is deleted together with replica, which must have been read from the cluster. Errors are like those of ApplyReplica.
+// ApplyLogin writes the docker configuration config to a cluster, as the Secret named by replica.Spec.PullSecret. The
+// Secret is deleted together with replica, which must have been read from the cluster. Errors are like those of
+// ApplyReplica.
 func (i *Inventory) ApplyLogin(ctx context.Context, cluster string, replica *shoalv1alpha1.ModelReplica, config []byte) error {
 	w, err := i.usableCluster(cluster)
 	if err != nil {
@@ -42,7 +43,7 @@ func (i *Inventory) ApplyLogin(ctx context.Context, cluster string, replica *sho
 	return nil
 }
 
-// RemoveLogin deletes a Secret of ApplyLogin if it exists. Errors are like those of ApplyReplica.
+// RemoveLogin deletes a Secret that ApplyLogin wrote, if it exists. Errors are like those of ApplyReplica.
 func (i *Inventory) RemoveLogin(ctx context.Context, cluster, name string) error {
 	w, err := i.usableCluster(cluster)
 	if err != nil {

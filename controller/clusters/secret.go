@@ -26,8 +26,8 @@ type convention struct {
 }
 
 // conventions returns the supported conventions: Argo CD's (docs/operator-manual/declarative-setup.md, "Clusters"), and
-// that of the provider kubeconfig of sigs.k8s.io/multicluster-runtime. If a Secret has both labels, the first one
-// counts.
+// that of the kubeconfig provider of sigs.k8s.io/multicluster-runtime. If a Secret has both labels, the first
+// convention takes precedence.
 func conventions() []convention {
 	return []convention{
 		{"argocd.argoproj.io/secret-type", "cluster", readArgo},
@@ -35,11 +35,11 @@ func conventions() []convention {
 	}
 }
 
-// regionKeys are the labels or annotations of a Secret that name the region. The first one that is set counts.
+// regionKeys are the labels or annotations of a Secret that name the region. The first one that is set is used.
 var regionKeys = []string{RegionLabel, corev1.LabelTopologyRegion}
 
 const (
-	// NamespaceAnnotation of a Secret is the namespace of Shoal in the cluster, if it is not defaultNamespace.
+	// NamespaceAnnotation on a Secret names the namespace of Shoal in the cluster, if it is not defaultNamespace.
 	NamespaceAnnotation = "shoal.dev/namespace"
 	defaultNamespace    = "shoal-system"
 )
@@ -47,7 +47,7 @@ const (
 // entry is a cluster and its connection, as described by a Secret.
 type entry struct {
 	Cluster
-	hasName     bool              // whether Name belongs to this cluster
+	hasName     bool              // false if the name is invalid or taken by another cluster
 	fingerprint [sha256.Size]byte // changes with the connection
 	connection  *rest.Config      // nil if Err is set
 }

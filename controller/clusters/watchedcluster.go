@@ -32,8 +32,8 @@ const (
 	// requestTimeout limits each request except watches. An API server normally answers within a second, and gives up
 	// by itself after 60 seconds. A shorter limit frees the workers of the reconciler if a cluster hangs.
 	requestTimeout = 30 * time.Second
-	// qps and burst limit the requests of the hub to a cluster per second. That is enough for a few hundred
-	// ModelReplicas after a restart, and little for an API server, which serves thousands.
+	// qps and burst limit the rate of the hub's requests to a cluster. That is enough for a few hundred ModelReplicas
+	// after a restart, and a light load for an API server, which serves thousands per second.
 	qps, burst = 20, 40
 )
 
@@ -244,7 +244,7 @@ func newKnownKinds() knownKinds {
 	return knownKinds{scheme, mapper}
 }
 
-// newCache returns a cache for the given objects only. It calls failed for errors after which it tries again.
+// newCache returns a cache for the given objects only. It calls failed for each watch error, and then retries.
 func (k knownKinds) newCache(cfg *rest.Config, through http.RoundTripper, objects map[client.Object]cache.ByObject, failed func(error)) (cache.Cache, error) {
 	return cache.New(cfg, cache.Options{
 		HTTPClient: &http.Client{Transport: through}, Scheme: k.scheme, Mapper: k.mapper, ByObject: objects,

@@ -1,5 +1,5 @@
-// Package conditions holds what the statuses of ModelDistributions and ModelReplicas have in common: the reasons of their
-// conditions, the wording of messages, and the Events that tell about changes.
+// Package conditions holds what the statuses of ModelDistributions and ModelReplicas have in common: the reasons of
+// their conditions, the wording of messages, and the Events that report changes.
 //
 // The hub and the members use it, so that a reason means the same in both kinds of object.
 package conditions
@@ -33,7 +33,7 @@ const (
 	ReasonIncomplete = "Incomplete"
 	// ReasonPaused: spec.paused is true.
 	ReasonPaused = "Paused"
-	// ReasonClusterUnreachable: the cluster that would have to answer does not.
+	// ReasonClusterUnreachable: a cluster that the condition depends on does not answer.
 	ReasonClusterUnreachable = "ClusterUnreachable"
 	// ReasonTrackerUnreachable: the region's tracker does not answer.
 	ReasonTrackerUnreachable = "TrackerUnreachable"
@@ -56,7 +56,7 @@ func NeedsAction(reason string) bool {
 	return true
 }
 
-// RecordEvents records an Event of o for each condition that has become true, and for each that newly needs action. It
+// RecordEvents records an Event on o for each condition that has become true, and for each that newly needs action. It
 // leaves out Ready if it only repeats the message of another condition.
 func RecordEvents(to events.EventRecorder, o client.Object, before, now []metav1.Condition) {
 	for _, c := range now {

@@ -8,8 +8,8 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 )
 
-// MaxMessageBytes is the greatest length of a message in a status. The API server rejects conditions with more than 32,768
-// bytes, and long messages would fill etcd.
+// MaxMessageBytes is the maximum length of a message in a status. The API server rejects conditions with more than
+// 32,768 bytes, and long messages would fill etcd.
 const MaxMessageBytes = 1024
 
 // Shorten truncates a message to MaxMessageBytes.

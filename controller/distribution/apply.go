@@ -24,7 +24,7 @@ type ApplyOptions struct {
 	File     string    // with ModelDistributions; "-" is Stdin
 	Stdin    io.Reader // for File "-"
 	Out      io.Writer // for the results
-	Progress io.Writer // for the progress while Wait waits
+	Progress io.Writer // for progress output if Wait is set
 
 	DryRun  bool          // let the API server check the file, but change nothing
 	Force   bool          // overwrite fields that others have set to other values
@@ -41,7 +41,7 @@ type applied struct {
 	Phase     v1alpha1.Phase `json:"phase,omitempty"` // after Wait
 }
 
-// Apply creates or changes the ModelDistributions of a file. An error of one does not stop the others.
+// Apply creates or changes the ModelDistributions of a file. If one of them fails, the others are still applied.
 func (c *Client) Apply(ctx context.Context, opts ApplyOptions) error {
 	objects, err := c.readFile(opts.Stdin, opts.File)
 	if err != nil {
@@ -74,8 +74,8 @@ func (c *Client) Apply(ctx context.Context, opts ApplyOptions) error {
 	return errors.Join(errs...)
 }
 
-// send applies o on the API server. It returns the object before, nil if there was none, and after. Errors are those of the
-// API server.
+// send applies o on the API server. It returns the object as it was before and after the change. If the object is new,
+// before is nil. Errors are those of the API server.
 func (c *Client) send(ctx context.Context, o *unstructured.Unstructured, force, dryRun bool) (before, after *unstructured.Unstructured, err error) {
 	objects := c.distributions.Namespace(o.GetNamespace())
 	before, err = objects.Get(ctx, o.GetName(), metav1.GetOptions{})

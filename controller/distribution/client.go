@@ -1,4 +1,4 @@
-// Package distribution is what people do with ModelDistributions from their own machine: apply, plan, status and explain.
+// Package distribution implements the client-side operations on ModelDistributions: apply, plan, status and explain.
 // The commands of the same names in cmd/shoal call it.
 //
 // It talks only to the API server of the hub, with the kubeconfig of the user. Plan also asks the source and the registries
@@ -103,8 +103,8 @@ func (c *Client) list(ctx context.Context, s selection) (all []*v1alpha1.ModelDi
 	return all, found.GetResourceVersion(), nil
 }
 
-// follow calls show with the selected ModelDistributions, at once and after each change, until show is done or fails. The end
-// of ctx is an error. follow connects again when the connection breaks.
+// follow calls show with the selected ModelDistributions, at once and after each change, until show is done or fails.
+// It returns an error if ctx ends first. It reconnects when the connection breaks.
 func (c *Client) follow(ctx context.Context, s selection, show func([]*v1alpha1.ModelDistribution) (done bool, err error)) error {
 	for {
 		all, version, err := c.list(ctx, s)

@@ -17,7 +17,7 @@ import (
 	"github.com/shoal-project/shoal/internal/table"
 )
 
-// readable rewrites an error of an API server for people: one line per wrong field, and what to do. For example:
+// readable rewrites an API server error in human-readable form: one line per wrong field, and what to do. For example:
 //
 //	refused:
 //	  spec.modelName: "Qwen3-8B": use lower-case letters
@@ -109,7 +109,7 @@ func causeLines(causes []metav1.StatusCause) string {
 	return b.String()
 }
 
-// maxValue is the length of the longest value that an error repeats: a name, but not a description.
+// maxValue is the length of the longest value that an error quotes: enough for a name, but not for a description.
 const maxValue = 64
 
 // splitInvalid splits a message of field.Invalid in k8s.io/apimachinery, "Invalid value: VALUE: MESSAGE". For an object,

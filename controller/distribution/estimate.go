@@ -24,7 +24,7 @@ type estimate struct {
 	Source     sourceEstimate     `json:"source"`
 	Registries []registryEstimate `json:"registries"`
 	Clusters   clusterEstimate    `json:"clusters"`
-	// Problems would keep it from becoming Ready. Notes say what is unknown, and why.
+	// Problems would keep the ModelDistribution from becoming Ready. Notes say what is unknown, and why.
 	Problems []string `json:"problems"`
 	Notes    []string `json:"notes"`
 }
@@ -57,7 +57,7 @@ type registryEstimate struct {
 	// MountBytes are in another repository of the same registry. They are sent only if the registry does not support mounts.
 	MountBytes int64 `json:"mount_bytes"`
 	HasBytes   int64 `json:"has_bytes"`
-	// Error says why the registry's content is unknown. Everything counts as sent then.
+	// Error says why the registry's content is unknown. If it is set, all layers count toward SendBytes.
 	Error string `json:"error,omitempty"`
 }
 
@@ -65,16 +65,16 @@ type registryEstimate struct {
 type clusterEstimate struct {
 	Chosen string        `json:"chosen"`
 	Tier   v1alpha1.Tier `json:"tier,omitempty"`
-	// Preload means that nodes get the model before a Pod asks for it. Match has the labels that these nodes need, and Wanted
-	// their number in the kubeconfig's cluster.
+	// Preload means that nodes get the model before a Pod asks for it. Match has the labels that these nodes need, and
+	// Wanted is how many nodes in the kubeconfig's cluster would preload the model.
 	Preload bool           `json:"preload"`
 	Match   string         `json:"match,omitempty"`
 	Wanted  int            `json:"wanted"`
 	Nodes   []nodeEstimate `json:"nodes"` // of the kubeconfig's cluster
 }
 
-// nodeEstimate says whether the model fits on a node. DiskBytes and MemoryBytes are for all Pods of the node together, and not
-// what is free now. They are 0 if the node does not report them.
+// nodeEstimate says whether the model fits on a node. DiskBytes and MemoryBytes are the node's allocatable resources,
+// not what is free now. They are 0 if the node does not report them.
 type nodeEstimate struct {
 	Name        string `json:"name"`
 	DiskBytes   int64  `json:"disk_bytes"`
@@ -143,7 +143,7 @@ func pushTarget(s *registries.Survey) int {
 	return s.Order[0]
 }
 
-// hasPart reports whether the registry has answered that it has part k.
+// hasPart reports whether the registry has answered that it has layer k.
 func hasPart(r registries.SurveyRegistry, k int) bool {
 	return r.Err == nil && k < len(r.Has) && r.Has[k]
 }

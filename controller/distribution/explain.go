@@ -25,7 +25,7 @@ type state string
 const (
 	stateReady    state = "Ready"    // there is no problem
 	stateWaiting  state = "Waiting"  // there is no problem, but it takes time
-	stateHeld     state = "Held"     // it needs help
+	stateHeld     state = "Held"     // a person has to fix a problem
 	statePaused   state = "Paused"   // spec.paused is true
 	stateDeleting state = "Deleting" // it is being deleted
 )
@@ -57,8 +57,8 @@ func (c *Client) Explain(ctx context.Context, name string, asJSON bool, out io.W
 	}{d.Namespace, d.Name, phaseOf(d), f})
 }
 
-// explain returns the first finding that applies. Problems that need help come before steps that only take time. Within
-// both groups, earlier steps come first, because the later steps wait for them.
+// explain returns the first finding that applies. Problems that a person has to fix come before steps that only take
+// time. Within both groups, earlier steps come first, because the later steps wait for them.
 func explain(d *v1alpha1.ModelDistribution) finding {
 	for _, check := range []func(*v1alpha1.ModelDistribution) *finding{
 		findDeletion, findPause, findStaleStatus, findReady,
@@ -75,7 +75,7 @@ func explain(d *v1alpha1.ModelDistribution) finding {
 	}
 }
 
-// page returns the finding for people.
+// page returns the finding as human-readable text.
 func (f finding) page() string {
 	var text strings.Builder
 	fmt.Fprintln(&text, table.OneLine(f.Summary))

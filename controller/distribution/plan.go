@@ -25,7 +25,7 @@ type PlanOptions struct {
 	Stdin io.Reader // for File "-"
 	Out   io.Writer
 	Force bool              // plan for an apply with ApplyOptions.Force
-	Reach map[string]string // other addresses of registries and sources, by HOST[:PORT]: http(s)://HOST[:PORT]
+	Reach map[string]string // address overrides for registries and sources: HOST[:PORT] to http(s)://HOST[:PORT]
 	JSON  bool
 }
 
@@ -115,8 +115,8 @@ func (p *planner) dryRun(ctx context.Context, o *unstructured.Unstructured) (res
 	return compare(before, after), after, nil, nil
 }
 
-// visible returns the ModelDistributions that the user can see: those of all namespaces, or else of one. Earlier versions of a
-// model are among them.
+// visible returns the ModelDistributions that the user can see: those of all namespaces, or only those of the given
+// namespace if listing all is forbidden. Earlier versions of a model are among them.
 func (p *planner) visible(ctx context.Context, namespace string) (all []v1alpha1.ModelDistribution, notes []string, err error) {
 	for _, ns := range []string{"", namespace} {
 		found, err := p.distributions.Namespace(ns).List(ctx, selection{}.options())

@@ -8,7 +8,7 @@ import (
 	"github.com/shoal-project/shoal/internal/table"
 )
 
-// page returns the estimate for people.
+// page returns the estimate as human-readable text.
 func (e *estimate) page() string {
 	return joinParts(e.head(), e.registryTable(), e.clusterLines(), e.nodeTable(), list("Problems:", e.Problems), list("Unknown:", e.Notes))
 }

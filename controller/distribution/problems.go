@@ -146,8 +146,8 @@ func findFailedRegistry(d *v1alpha1.ModelDistribution) *finding {
 	return &finding{State: stateHeld, Summary: summary, Evidence: append(untrue(d, v1alpha1.ConditionPackaged, v1alpha1.ConditionSynced), failed...)}
 }
 
-// findFailedCluster finds a cluster with a problem that is not the registry's: the cluster has an image, or all registries
-// have it.
+// findFailedCluster finds a cluster with a problem that no registry causes: the cluster already has an image reference,
+// or all registries have the image.
 func findFailedCluster(d *v1alpha1.ModelDistribution) *finding {
 	if clustersNeedTime(d) {
 		return nil
@@ -169,8 +169,8 @@ func findFailedCluster(d *v1alpha1.ModelDistribution) *finding {
 	return f
 }
 
-// clustersNeedTime reports whether the controller says that the clusters have no problem. Their messages do not tell this:
-// each cluster has one until it is ready.
+// clustersNeedTime reports whether the controller says that the clusters have no problem. The clusters' messages cannot
+// show this, because every cluster has a message until it is ready.
 func clustersNeedTime(d *v1alpha1.ModelDistribution) bool {
 	ready := meta.FindStatusCondition(d.Status.Conditions, v1alpha1.ConditionReady)
 	distributed := meta.FindStatusCondition(d.Status.Conditions, v1alpha1.ConditionDistributed)

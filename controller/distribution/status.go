@@ -16,7 +16,7 @@ import (
 type StatusOptions struct {
 	Name  string // of one ModelDistribution; "": all of the namespace
 	All   bool   // of all namespaces
-	Watch bool   // continue until ctx ends, which is not an error then
+	Watch bool   // continue until ctx ends, and then return nil
 	JSON  bool
 	Out   io.Writer
 }
@@ -27,7 +27,7 @@ func (c *Client) Status(ctx context.Context, opts StatusOptions) error {
 	if !opts.All {
 		s.namespace = c.namespace
 	}
-	if s.name != "" { // a list or a watch would not report that there is none
+	if s.name != "" { // a list or a watch would not report that the object does not exist
 		d, err := c.get(ctx, s)
 		if err != nil {
 			return err

@@ -11,7 +11,7 @@ import (
 	"github.com/shoal-project/shoal/internal/table"
 )
 
-// statusTable returns one line per ModelDistribution. With namespaces, the first column is the namespace.
+// statusTable returns one line per ModelDistribution. If namespaces is true, the first column is the namespace.
 func statusTable(all []*v1alpha1.ModelDistribution, namespaces bool, now time.Time) string {
 	rows := [][]string{{"NAMESPACE", "NAME", "MODEL", "VERSION", "PHASE", "PACKED", "REGISTRIES", "CLUSTERS", "PRELOADED", "IN MEMORY", "AGE"}}
 	for _, d := range all {

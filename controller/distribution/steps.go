@@ -24,7 +24,7 @@ func findListing(d *v1alpha1.ModelDistribution) *finding {
 	return f
 }
 
-// If packing takes at least longPacking more, explain suggests a faster endpoint.
+// longPacking is the remaining packing time at or above which explain suggests a faster endpoint.
 const longPacking = time.Hour
 
 func findPacking(d *v1alpha1.ModelDistribution) *finding {

@@ -61,8 +61,8 @@ func (c *Client) waitFor(ctx context.Context, a *applied, timeout time.Duration,
 	return nil
 }
 
-// isSettled reports whether there is nothing to wait for: d is Ready, or it cannot become Ready without help, which is an
-// error.
+// isSettled reports whether there is nothing to wait for: d is Ready, or it cannot become Ready without user action. In
+// the second case, isSettled also returns an error.
 func isSettled(d *v1alpha1.ModelDistribution) (bool, error) {
 	switch f := explain(d); {
 	case f.State == stateReady:

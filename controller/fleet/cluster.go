@@ -29,7 +29,7 @@ const account = "shoal-hub"
 // ErrNotInstalled means that a cluster has no ServiceAccount for a hub.
 var ErrNotInstalled = errors.New("there is no account " + account)
 
-// Cluster is a cluster that is or becomes a part of the fleet, accessed by an administrator.
+// Cluster is a cluster that is in the fleet or is being added to it, as accessed by an administrator.
 type Cluster struct {
 	config    *rest.Config
 	client    kubernetes.Interface
@@ -46,7 +46,7 @@ func NewCluster(ctx context.Context, config *rest.Config, namespace string) (*Cl
 	return &Cluster{config, client, namespace, id}, nil
 }
 
-// Description is what the hub should know about a cluster. Empty fields do not change.
+// Description is what the hub should know about a cluster. Empty fields leave the existing values unchanged.
 type Description struct {
 	Name string
 	// Server is the URL at which the hub reaches the API server of the cluster. Default: the URL in the administrator's
@@ -129,7 +129,7 @@ func (h *Hub) checkAndStore(ctx context.Context, c *Cluster, e Description, old,
 	return h.storeSecret(ctx, old, secret)
 }
 
-// errUncertain means that the hub may have stored the new credentials or not.
+// errUncertain means that the hub may or may not have stored the new credentials.
 var errUncertain = errors.New("the hub may have the new credentials or the former ones, which both stay valid: run this again")
 
 // storeSecret creates the Secret that describes a cluster, or changes old if it is not nil. The error may be
@@ -217,7 +217,7 @@ func (c *Cluster) deleteToken(ctx context.Context, token string) error {
 	return nil
 }
 
-// revokeTokens deletes the tokens of a hub, except one, and returns how many there were.
+// revokeTokens deletes the tokens of a hub, except one, and returns how many it deleted.
 func (c *Cluster) revokeTokens(ctx context.Context, hub, except string) (int, error) {
 	list, err := c.client.CoreV1().Secrets(c.namespace).List(ctx, metav1.ListOptions{
 		LabelSelector: clusters.HubLabel + "=" + hub, FieldSelector: "type=" + string(corev1.SecretTypeServiceAccountToken),

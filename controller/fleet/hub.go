@@ -3,7 +3,7 @@
 // A cluster belongs to the fleet if the hub has a Secret for it (package clusters). The Secret contains a token of the
 // ServiceAccount shoal-hub, which Shoal's chart creates in every cluster. Hub.Add creates a new token each time, and
 // revokes the old ones when the hub has the new one. So running it again renews the credentials without an
-// interruption, and a failure changes nothing.
+// interruption, and a failure never revokes the token that the hub uses.
 //
 // Results and errors contain no tokens, keys or kubeconfigs.
 package fleet
@@ -69,7 +69,7 @@ func (h *Hub) listSecrets(ctx context.Context) ([]corev1.Secret, error) {
 }
 
 // List returns the clusters of the fleet except the hub's own, sorted by name. It connects to each from this machine,
-// with the hub's credentials. Err is the result.
+// with the hub's credentials. Each cluster's Err is the result of that attempt.
 func (h *Hub) List(ctx context.Context) ([]clusters.Cluster, error) {
 	secrets, err := h.listSecrets(ctx)
 	if err != nil {
@@ -78,7 +78,7 @@ func (h *Hub) List(ctx context.Context) ([]clusters.Cluster, error) {
 	return clusters.Check(ctx, secrets), nil
 }
 
-// Find returns the cluster with a name. ok is false if the fleet has none.
+// Find returns the named cluster. ok is false if the fleet has none.
 func (h *Hub) Find(ctx context.Context, name string) (c clusters.Cluster, ok bool, err error) {
 	secrets, err := h.listSecrets(ctx)
 	if err != nil {
@@ -159,8 +159,8 @@ func (h *Hub) deleteSecret(ctx context.Context, s *corev1.Secret, cluster *Clust
 	return nil
 }
 
-// checkName returns the existing Secret of the cluster with this name and identity, nil if there is none. The error
-// says that the name belongs to another cluster, or that the cluster has another name.
+// checkName returns the existing Secret of the cluster with this name and identity, nil if there is none. It returns an
+// error if the name belongs to another cluster, or if the cluster is in the fleet under another name.
 func (h *Hub) checkName(ctx context.Context, name, id string) (*corev1.Secret, error) {
 	if id == h.id {
 		return nil, errors.New("both contexts lead to the same cluster: give the context of the hub with --hub-context. A hub is part of its own fleet without being added")

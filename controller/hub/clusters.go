@@ -25,7 +25,7 @@ import (
 )
 
 // replicaName returns the name of md's ModelReplica, which is the same in all clusters. Namespaces have no dots, so two
-// ModelDistributions never have the same.
+// ModelDistributions never get the same name.
 func replicaName(md *v1alpha1.ModelDistribution) string { return md.Namespace + "." + md.Name }
 
 // pullSecretName returns the name of the Secret with which a cluster pulls md.
@@ -129,7 +129,8 @@ func (h *reconciler) observeChosenCluster(ctx context.Context, md *v1alpha1.Mode
 	return c
 }
 
-// observeReplica looks up md's ModelReplica in a cluster. If the cluster does not answer, it is assumed to be unchanged.
+// observeReplica looks up md's ModelReplica in a cluster. If the cluster does not answer, the ModelReplica is assumed
+// to be unchanged.
 func (h *reconciler) observeReplica(ctx context.Context, md *v1alpha1.ModelDistribution, c *observedCluster) {
 	r, err := h.cfg.Clusters.Replica(ctx, c.name, replicaName(md))
 	switch {
@@ -144,8 +145,8 @@ func (h *reconciler) observeReplica(ctx context.Context, md *v1alpha1.ModelDistr
 	}
 }
 
-// unreadableSince returns since when a cluster has reported that it cannot read the image. It is zero if the cluster
-// can, or if r is nil.
+// unreadableSince returns the time when a cluster began to report that it cannot read the image. It returns the zero
+// time if the cluster does not report that, or if r is nil.
 func unreadableSince(r *shoalv1alpha1.ModelReplica) time.Time {
 	if r != nil {
 		if c := apimeta.FindStatusCondition(r.Status.Conditions, shoalv1alpha1.ConditionImageReadable); c != nil && c.Status == metav1.ConditionFalse {
@@ -164,7 +165,7 @@ func loginError(login pullLogin, write operationState) error {
 	return write.Err
 }
 
-// loginWritten is the result of an operation that wrote the credentials for pulling. After a failure, it tells that an
+// loginWritten is the result of an operation that wrote the credentials for pulling. After a failure, it shows that an
 // earlier run was successful.
 type loginWritten struct{}
 
@@ -196,8 +197,8 @@ func (h *reconciler) startClusterWork(md *v1alpha1.ModelDistribution, o observed
 	}
 }
 
-// startApplyingReplica creates or changes a ModelReplica. If it no longer needs the Secret for pulling, the Secret is
-// deleted.
+// startApplyingReplica creates or changes a ModelReplica. If the ModelReplica no longer needs a pull Secret, the Secret
+// is deleted.
 func (h *reconciler) startApplyingReplica(md *v1alpha1.ModelDistribution, o observed, task clusterTask) {
 	replica := desiredReplica(md, o, o.locations[task.registry])
 	input, err := json.Marshal(replica.Spec)
@@ -216,13 +217,13 @@ func (h *reconciler) startApplyingReplica(md *v1alpha1.ModelDistribution, o obse
 	})
 }
 
-// startWritingLogin writes the Secret for pulling into a cluster: when the credentials or the ModelReplica are new, and
-// when the cluster reports that it cannot read the image.
+// startWritingLogin writes the pull Secret into a cluster. It does so when the credentials or the ModelReplica are new,
+// and when the cluster reports that it cannot read the image.
 func (h *reconciler) startWritingLogin(md *v1alpha1.ModelDistribution, o observed, task clusterTask) {
 	k := slices.IndexFunc(o.clusters, func(c observedCluster) bool { return c.name == task.cluster })
 	replica, login := o.clusters[k].replica, o.pullLogins[task.registry]
 	if replica == nil || login.err != nil {
-		return // the status of the cluster tells about the error
+		return // the status of the cluster reports the error
 	}
 	key := operationKey{md.UID, task.cluster}
 	h.logins.expire(key, unreadableSince(replica))

@@ -188,7 +188,7 @@ func (w conditionWriter) setPreloaded() {
 }
 
 // sumNodes adds up the nodes of all clusters. held is the number of nodes that hold the model. ReadyAt is when the last
-// node is expected to have it, nil if a cluster with missing nodes gives no estimate.
+// node is expected to have it, nil if a cluster that is still preloading gives no estimate.
 //
 // For example, cluster a has 3 of 3 nodes, and cluster b has 1 of 4 and is expected to be ready at 10:30. The sum is 7
 // wanted nodes and 4 that hold the model, ready at 10:30.
@@ -214,8 +214,8 @@ func sumNodes(all []v1alpha1.ClusterStatus, inMemory bool) (sum v1alpha1.NodesSt
 	return sum, held
 }
 
-// setReady sets whether Pods can use the model in every chosen cluster. A cluster that does not answer counts with its last
-// known state.
+// setReady sets whether Pods can use the model in every chosen cluster. If a cluster does not answer, its last known
+// state is used.
 func (w conditionWriter) setReady() {
 	kind := v1alpha1.ConditionReady
 	for _, earlier := range []string{v1alpha1.ConditionSourceResolved, v1alpha1.ConditionPackaged, v1alpha1.ConditionSynced, v1alpha1.ConditionDistributed} {

@@ -37,9 +37,9 @@ type Config struct {
 	Reach map[string]string
 	// Jobs configures the Jobs that pack models. nil: models are packed in this process.
 	Jobs *packing.JobConfig
-	// ParallelPacks limits the packings at one time. Default: 2, or 16 with Jobs, which often wait for a node.
+	// ParallelPacks limits the number of concurrent packings. Default: 2, or 16 with Jobs, which often wait for a node.
 	ParallelPacks int
-	// ParallelCopies limits the copies between registries at one time. Default: 8.
+	// ParallelCopies limits the number of concurrent copies between registries. Default: 8.
 	ParallelCopies int
 	// RecheckInterval is how often a registry is asked whether it still has an image. Default: 10 minutes.
 	RecheckInterval time.Duration
@@ -66,12 +66,12 @@ func (cfg *Config) setDefaults() {
 }
 
 const (
-	// parallelClusters limits the clusters that are written to at one time.
+	// parallelClusters limits the number of concurrent writes to clusters.
 	parallelClusters = 16
 	// replicaRecheckInterval is how soon a ModelReplica may be written again if it still differs from the spec.
 	replicaRecheckInterval = 5 * time.Second
-	// orphanInterval is how often ConfigMaps of deleted ModelDistributions are searched. They exist only if a person or
-	// an uninstallation has removed a finalizer.
+	// orphanInterval is how often the hub looks for ConfigMaps of deleted ModelDistributions. Such ConfigMaps exist
+	// only if a person or an uninstallation has removed a finalizer.
 	orphanInterval = 24 * time.Hour
 	never          = 100 * 365 * 24 * time.Hour
 )
@@ -82,12 +82,12 @@ type reconciler struct {
 	client client.Client
 	events events.EventRecorder
 	packer *packing.Packer
-	jobs   *packing.Jobs // nil: the packer packs
+	jobs   *packing.Jobs // nil if models are packed in this process
 
 	packs    *operations // "pack"
 	copies   *operations // by the reference of the registry that gets the image, and "delete"
 	replicas *operations // "apply CLUSTER" and "remove CLUSTER"
-	logins   *operations // by cluster: writes the Secret for pulling
+	logins   *operations // by cluster: writes the pull Secret
 
 	changes chan event.GenericEvent // objects whose operation has ended
 }
@@ -146,7 +146,7 @@ func (h *reconciler) allOperations() []*operations {
 	return []*operations{h.packs, h.copies, h.replicas, h.logins}
 }
 
-// deleteOrphans deletes what packing Jobs of deleted ModelDistributions have left, once a day until ctx ends.
+// deleteOrphans deletes what packing Jobs of deleted ModelDistributions have left behind, once a day until ctx ends.
 func (h *reconciler) deleteOrphans(ctx context.Context) error {
 	wait.UntilWithContext(ctx, func(ctx context.Context) {
 		if err := h.jobs.DeleteOrphans(ctx); err != nil && ctx.Err() == nil {
@@ -172,8 +172,8 @@ func (h *reconciler) addController(mgr ctrl.Manager) error {
 	return build.Complete(h)
 }
 
-// requeue requests a reconciliation of the object with this UID. If it cannot, the next periodic reconciliation does
-// the same.
+// requeue requests a reconciliation of the object with this UID. If it cannot, the next periodic reconciliation picks
+// up the change.
 func (h *reconciler) requeue(uid types.UID) {
 	var list v1alpha1.ModelDistributionList
 	if err := h.client.List(context.Background(), &list); err != nil {

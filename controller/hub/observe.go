@@ -14,16 +14,16 @@ import (
 	"github.com/shoal-project/shoal/controller/sources"
 )
 
-// observed is everything except the spec that plan and updateStatus know about a ModelDistribution.
+// observed is everything that plan and updateStatus know about a ModelDistribution besides its spec.
 type observed struct {
 	now time.Time
 	// deleting is when the object was deleted, zero if it was not.
 	deleting time.Time
-	// conflictsWith is the other object because of which this one is refused (registries.ConflictingDistribution).
+	// conflictsWith names the conflicting object if this one is refused (registries.ConflictingDistribution).
 	conflictsWith string
 	// packed is status.digest: "" until one registry has the complete image.
 	packed digest.Digest
-	// packing is the operation that packs the model, or copies the image if the source is one.
+	// packing is the operation that packs the model, or copies it if the source is an image.
 	packing operationState
 	// sourceRegion may be "".
 	sourceRegion string
@@ -71,10 +71,10 @@ type observedCluster struct {
 	// replica is the ModelReplica as the cluster last reported it, nil if the hub has not seen it. reference is its image.
 	replica   *shoalv1alpha1.ModelReplica
 	reference string
-	// hasReplica means that the cluster has a ModelReplica, as far as the hub knows. It can be true while replica is
-	// nil: then the cluster does not answer.
+	// hasReplica means that the cluster has a ModelReplica, as far as the hub knows. If the cluster does not answer,
+	// hasReplica can be true while replica is nil.
 	hasReplica bool
-	// upToDate means that the ModelReplica is as the spec wants it.
+	// upToDate means that the ModelReplica matches the spec.
 	upToDate bool
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
-// operations runs long tasks for objects, such as packing a model, beside the reconciler. Each reconciliation calls
+// operations runs long tasks for objects, such as packing a model, in the background. Each reconciliation calls
 // ensureStarted for every operation that it wants, and cancelUnwanted for the rest.
 //
 // At most one run of an operation is active. A failed operation is tried again after a delay, and a successful one after
@@ -40,7 +40,7 @@ type operationFunc func(ctx context.Context, report func(packing.Progress)) (res
 type operationState struct {
 	// Running is true while a run is active or waits for a slot.
 	Running bool
-	// Succeeded means that the last complete run was successful, Result is what it returned.
+	// Succeeded means that the last complete run was successful. Result is what the last successful run returned.
 	Succeeded bool
 	Result    any
 	// Err is the error of the last complete run, Tries the number of failures in a row.
@@ -54,7 +54,7 @@ type operationState struct {
 // operation is the current state of an operation.
 type operation struct {
 	operationState
-	// input identifies the task of the last run. Another input is another task, and starts without a delay.
+	// input identifies the task of the last run. A different input means a new task, which starts without a delay.
 	input   string
 	cancel  context.CancelFunc
 	endedAt time.Time // of the last successful run
@@ -62,8 +62,8 @@ type operation struct {
 
 const (
 	// minRetryDelay is the delay after the first failure. It doubles with each further failure up to maxRetryDelay: 1
-	// s, 2 s, 4 s, ..., 1 min. Each delay is shortened by a random part of up to one half, so that operations do not
-	// stay in step.
+	// s, 2 s, 4 s, ..., 1 min. Each delay is shortened by a random jitter of up to 50 %, so that operations do not
+	// retry in lockstep.
 	minRetryDelay, maxRetryDelay = time.Second, time.Minute
 	// rateInterval is the interval over which Progress.PerSecond is measured.
 	rateInterval = 5 * time.Second
@@ -80,8 +80,8 @@ func newOperations(ctx context.Context, parallel int, recheck time.Duration, cha
 // wait waits for all runs to end, after the context of newOperations has ended.
 func (o *operations) wait() { o.running.Wait() }
 
-// ensureStarted starts an operation, unless it is running, is waiting for its next try, or has succeeded recently. With
-// another input than before, it starts at once. A run with the old input is canceled first; its end causes the
+// ensureStarted starts an operation, unless it is running, is waiting for its next try, or has succeeded recently. If
+// the input has changed, the operation starts at once. A run with the old input is canceled first; its end causes the
 // reconciliation that starts the new one.
 func (o *operations) ensureStarted(key operationKey, input string, work operationFunc) {
 	now := time.Now()
@@ -140,8 +140,8 @@ func retryDelay(tries int) time.Duration {
 	return retry.Policy{Base: minRetryDelay, Max: maxRetryDelay}.Pause(tries)
 }
 
-// progressRecorder returns the function by which a run reports its progress. It adds the rate, and keeps the revision
-// that was reported once.
+// progressRecorder returns the function by which a run reports its progress. That function adds the rate, and keeps the
+// previous revision if a report has none.
 func (o *operations) progressRecorder(op *operation) func(packing.Progress) {
 	var since time.Time
 	var from, rate int64
@@ -200,7 +200,7 @@ func (o *operations) cancelUnwanted(uid types.UID, wanted func(name string) bool
 		}
 		if op.Running {
 			op.cancel()
-			continue // the reconciliation after its end forgets it
+			continue // a later reconciliation removes the entry once the run has ended
 		}
 		delete(o.byKey, key)
 	}

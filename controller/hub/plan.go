@@ -19,7 +19,7 @@ type actions struct {
 	copy []copyTask
 	// applyReplicas are the clusters whose ModelReplica is created or changed.
 	applyReplicas []clusterTask
-	// writeLogins are the clusters that get the Secret for pulling. They have an up-to-date ModelReplica.
+	// writeLogins are the clusters that get the pull Secret. They have an up-to-date ModelReplica.
 	writeLogins []clusterTask
 	// removeReplicas are the clusters whose ModelReplica is deleted.
 	removeReplicas []string
@@ -161,8 +161,8 @@ func rotate(list []int, tries int) []int {
 }
 
 // choosePullRegistry returns the registry that a cluster pulls from, -1 if it has to wait. It is the registry in the
-// region of the cluster, even if only others have the image yet. If the region has none, it is the first registry with
-// the image.
+// region of the cluster, even if only other registries have the image so far. If the region has no registry, the
+// cluster pulls from the first registry with the image.
 func choosePullRegistry(o observed, region string, pullable []int) int {
 	for i, l := range o.locations {
 		if l.InRegion(region) {

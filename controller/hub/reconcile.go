@@ -46,7 +46,7 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 	if err := h.startWork(ctx, &md, o, todo, resultUnsaved); err != nil {
 		return ctrl.Result{}, err
 	}
-	if o, err = h.observe(ctx, &md); err != nil { // again: the status tells about the operations that were just started
+	if o, err = h.observe(ctx, &md); err != nil { // again, so that the status shows newly started operations
 		return ctrl.Result{}, err
 	}
 	updateStatus(&md, o, &md.Status)
@@ -90,7 +90,7 @@ func (h *reconciler) requeueAfter(md *v1alpha1.ModelDistribution, o observed) ti
 		}
 	}
 	if slices.ContainsFunc(o.clusters, func(c observedCluster) bool { return !unreadableSince(c.replica).IsZero() }) {
-		next = min(next, time.Minute) // the user may correct the Secret for pulling, which is not watched
+		next = min(next, time.Minute) // the user may correct the pull Secret, which is not watched
 	}
 	atLatest(o.packing.Next)
 	for _, r := range o.registries {

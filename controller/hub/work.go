@@ -12,7 +12,8 @@ import (
 	"github.com/shoal-project/shoal/controller/registries"
 )
 
-// Names of operations. The operation that copies the image to a registry has the name of the reference there.
+// Names of operations. The operation that copies the image to a registry is named after the image's reference in that
+// registry.
 const packOperation, deleteOperation = "pack", "delete"
 
 // startWork starts the operations in todo, and cancels all others of md. resultUnsaved means that packing has finished,
@@ -53,8 +54,8 @@ func (h *reconciler) startPacking(md *v1alpha1.ModelDistribution, o observed, to
 	}))
 }
 
-// packInput returns the part of the spec that determines the result of a packing. A packing starts again when it
-// changes. The registries are not part of it.
+// packInput returns the part of the spec that determines the result of a packing. A packing restarts when this part
+// changes. The registries are not included.
 func packInput(spec *v1alpha1.ModelDistributionSpec) string {
 	raw, err := json.Marshal(v1alpha1.ModelDistributionSpec{ModelName: spec.ModelName, ModelVersion: spec.ModelVersion, ModelSource: spec.ModelSource})
 	if err != nil { // impossible: a spec consists of strings, numbers and lists
@@ -102,7 +103,7 @@ func unsharedLocations(md *v1alpha1.ModelDistribution, locations []registries.Lo
 	return slices.DeleteFunc(slices.Clone(locations), func(l registries.Location) bool { return used[l.ImageKey()] })
 }
 
-// forgetSecretsOnError returns work, and removes the Secrets of the namespace from the cache if it fails: the user may
+// forgetSecretsOnError wraps work so that a failure removes the namespace's Secrets from the cache: the user may
 // correct them before the next try.
 func (h *reconciler) forgetSecretsOnError(namespace string, work operationFunc) operationFunc {
 	return func(ctx context.Context, report func(packing.Progress)) (any, error) {

@@ -15,8 +15,8 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 )
 
-// applyVolumePlan creates, changes and deletes volumes. What a person has to correct is added to plan.problems. The
-// error means that the API server did not answer as expected.
+// applyVolumePlan creates, changes and deletes volumes. Problems that a person has to correct are added to
+// plan.problems. The error means that the API server did not answer as expected.
 func (m *reconciler) applyVolumePlan(ctx context.Context, r *shoalv1alpha1.ModelReplica, plan *volumePlan) error {
 	var failed error
 	for _, o := range plan.create {

@@ -13,5 +13,5 @@
 // preloadConfig.nodeCount limits them, the tracker chooses among these nodes (tracker/preload.go).
 //
 // All ModelReplicas are reconciled together, because the tracker receives the desired set as a whole. Package
-// scheduling, which tells the Kubernetes scheduler about the models of nodes, runs beside.
+// scheduling, which tells the Kubernetes scheduler which nodes have which models, runs alongside this controller.
 package member

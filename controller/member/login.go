@@ -16,14 +16,14 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// errSecretNotWritten means that the hub has not written the Secret for pulling yet.
+// errSecretNotWritten means that the hub has not written the pull Secret yet.
 var errSecretNotWritten = errors.New("the hub has not written the Secret for pulling the image yet")
 
-// mirrorLogin returns how the region's mirrors log in to the registry of a ModelReplica: with its Secret for pulling,
-// else through its ACR instance, else not at all.
+// mirrorLogin returns how the region's mirrors log in to the registry of a ModelReplica: with the replica's pull Secret
+// if it has one, and otherwise through its ACR instance. If it has neither, login is nil.
 //
-// It returns two errors. secretErr means that the Secret is missing or wrong, and belongs into the status. err means
-// that the Secret could not be read: the caller must not send a desired set, because mirrors would lose their login.
+// It returns two errors. secretErr means that the Secret is missing or wrong, and belongs in the status. err means that
+// the Secret could not be read: the caller must not send a desired set, because mirrors would lose their login.
 func mirrorLogin(ctx context.Context, cache client.Reader, namespace string, r *shoalv1alpha1.ModelReplica) (login *wire.Login, secretErr, err error) {
 	if r.Spec.PullSecret == "" {
 		if r.Spec.ACRInstance == "" {

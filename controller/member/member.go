@@ -27,7 +27,7 @@ import (
 type Config struct {
 	// Tracker is the tracker of the cluster's region. Required.
 	Tracker *tracker.Client
-	// Namespace is the namespace of Shoal in this cluster. Hubs write the Secrets for pulling into it. Required.
+	// Namespace is the namespace of Shoal in this cluster. Hubs write the pull Secrets into it. Required.
 	Namespace string
 	// PreferNodes enables package scheduling. It needs the admission policies of Shoal's chart.
 	PreferNodes bool
@@ -43,7 +43,8 @@ type reconciler struct {
 	region     *regionWatcher
 	nodeEvents nodeEvents
 	scheduling *scheduling.Controller // nil without Config.PreferNodes
-	// driverMissingSince is since when no node has the CSI driver. It is zero if a node has it.
+	// driverMissingSince is when the CSI driver was first found missing from all nodes. It is zero if any node has the
+	// driver.
 	driverMissingSince time.Time
 	// cacheOutdated means that a write of the current reconciliation failed because the cache was outdated.
 	cacheOutdated bool

@@ -19,7 +19,7 @@ type nodeEvents struct {
 	recorded map[string]map[string]string // messages by node and reason
 }
 
-// record records an Event for each problem that is new or has another message than before.
+// record records an Event for each problem that is new or whose message has changed.
 func (e *nodeEvents) record(nodes []corev1.Node, problems map[string][]wire.Problem) {
 	byName := make(map[string]*corev1.Node, len(nodes))
 	for i := range nodes {

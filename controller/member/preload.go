@@ -15,7 +15,7 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// preloadNodes finds the nodes that may preload a model. It stores its results by selector: 200 ModelReplicas with the
+// preloadNodes finds the nodes that may preload a model. It caches its results by selector: 200 ModelReplicas with the
 // same selector in a cluster of 5,000 nodes would otherwise take a second.
 type preloadNodes struct {
 	nodes      []corev1.Node
@@ -52,9 +52,9 @@ func (p *preloadNodes) forReplica(r *shoalv1alpha1.ModelReplica) []string {
 	return names
 }
 
-// desiredSet returns the desired set for the tracker. It contains every ModelReplica, also those that no node preloads:
-// nodes may only read desired images through the region's mirrors, and a Pod on any node can ask for them. A deleted
-// ModelReplica stays in the set while Pods use it.
+// desiredSet returns the desired set for the tracker. It contains every ModelReplica, including those that no node
+// preloads: nodes may only read desired images through the region's mirrors, and a Pod on any node can ask for them. A
+// deleted ModelReplica stays in the set while Pods use it.
 func desiredSet(states []*replicaState) wire.Desired {
 	set := wire.Desired{Models: []wire.DesiredModel{}}
 	for _, s := range states {

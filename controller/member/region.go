@@ -20,8 +20,8 @@ import (
 
 // regionState is what the region's tracker knows about the cluster.
 type regionState struct {
-	// err is why the tracker does not answer or has rejected the desired set. The parts of statuses that come from the
-	// tracker do not change then.
+	// err is why the tracker does not answer or has rejected the desired set. While err is set, the status fields that
+	// come from the tracker keep their values.
 	err error
 	// settled means that the counts are complete. After its start, the tracker waits for the reports of all nodes.
 	settled bool
@@ -31,7 +31,8 @@ type regionState struct {
 	problems map[string][]wire.Problem
 }
 
-// modelStatus returns the state of a ModelReplica's image. ok is false if the tracker has told nothing about this image.
+// modelStatus returns the state of a ModelReplica's image. ok is false if the tracker has reported nothing about this
+// image.
 func (r *regionState) modelStatus(replica *shoalv1alpha1.ModelReplica) (status wire.ModelStatus, ok bool) {
 	if status = r.models[replica.Name]; status.Reference != replica.Spec.Reference {
 		return wire.ModelStatus{}, false
@@ -51,7 +52,8 @@ type regionWatcher struct {
 	sent *wire.Desired
 	// sentDesiredSet ends the pause after an error: a tracker that has just received its desired set can answer.
 	sentDesiredSet chan struct{}
-	// expectedModels and expectedNodes are the names that the cluster has. removed means that one has disappeared.
+	// expectedModels and expectedNodes are the names of the cluster's models and nodes. removed means that one of them
+	// has disappeared.
 	expectedModels, expectedNodes map[string]bool
 	removed                       bool
 }
@@ -115,9 +117,9 @@ func equalModels(a, b wire.DesiredModel) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// pausePerModel is how long the watcher waits for each model that has changed before it asks the tracker again. Each
-// change leads to a write to the API server. While 200 models are being distributed, there would be 400 writes per
-// second without the pause, and 20 with it.
+// pausePerModel is how long the watcher waits, per changed model, before it asks the tracker again. Each change leads
+// to a write to the API server. While 200 models are being distributed, there would be 400 writes per second without
+// the pause, and 20 with it.
 const pausePerModel = 50 * time.Millisecond
 
 // Start implements manager.Runnable.

@@ -20,7 +20,7 @@ type replicaState struct {
 	region  *regionState
 	// candidates are the nodes that may preload the model.
 	candidates []string
-	// login is how mirrors log in to the registry, loginErr why the Secret for it cannot be used.
+	// login is how mirrors log in to the registry. loginErr is why the pull Secret cannot be used.
 	login    *wire.Login
 	loginErr error
 	plan     volumePlan

@@ -18,7 +18,7 @@ import (
 const (
 	// Driver is the name of the CSI driver that Shoal's peers implement.
 	Driver = "csi.shoal.dev"
-	// ReplicaLabel is the label of PVs and PVCs with the name of their ModelReplica.
+	// ReplicaLabel is a label on PVs and PVCs. Its value is the name of their ModelReplica.
 	ReplicaLabel = "shoal.dev/replica"
 	// ModelsLabel is "true" on namespaces that accept PVCs of ModelDistributions in other namespaces.
 	ModelsLabel = "shoal.dev/models"
@@ -47,8 +47,8 @@ type volumePlan struct {
 // planVolumes decides what to do about the volumes of r. It is a pure function. namespaces are all namespaces of the
 // cluster.
 //
-// The PV and the PVC of a namespace name each other from the beginning. A PVC with only a storage class could be bound
-// to an empty volume. A problem with one namespace does not affect the others.
+// The PV and the PVC of a namespace are pre-bound to each other. A PVC with only a storage class could be bound to an
+// empty volume. A problem with one namespace does not affect the others.
 func planVolumes(r *shoalv1alpha1.ModelReplica, existing volumes, namespaces map[string]*metav1.PartialObjectMetadata) volumePlan {
 	plan := volumePlan{rebind: map[*corev1.PersistentVolume]types.UID{}}
 	wanted := map[string]bool{}
@@ -84,8 +84,8 @@ func planVolumes(r *shoalv1alpha1.ModelReplica, existing volumes, namespaces map
 	return plan
 }
 
-// isMountable reports whether the CSI driver can mount a PV. It cannot mount PVs of the first versions of Shoal, and
-// the attributes of a PV cannot be changed.
+// isMountable reports whether the CSI driver can mount a PV. It cannot mount PVs created by early versions of Shoal,
+// and the attributes of a PV cannot be changed.
 func isMountable(r *shoalv1alpha1.ModelReplica, pv *corev1.PersistentVolume) bool {
 	return pv.Spec.CSI != nil && pv.Spec.CSI.VolumeAttributes["model"] == r.Name
 }
@@ -140,7 +140,7 @@ func volumePair(r *shoalv1alpha1.ModelReplica, namespace string) (*corev1.Persis
 	name := volumeName(r, namespace)
 	size := corev1.ResourceList{corev1.ResourceStorage: *resource.NewQuantity(max(r.Spec.Bytes, 1), resource.BinarySI)}
 	access := []corev1.PersistentVolumeAccessMode{corev1.ReadOnlyMany}
-	noClass := "" // prevents that a provisioner creates a volume for the PVC
+	noClass := "" // prevents a provisioner from creating a volume for the PVC
 	label := map[string]string{ReplicaLabel: labelValue(r.Name)}
 	pv := &corev1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: label},

@@ -39,8 +39,8 @@ type CopyResult struct {
 	Digest digest.Digest
 }
 
-// EnsureImage makes sure that a registry has an image under its tag. If not, it copies the image from the first
-// registry that works.
+// EnsureImage makes sure that a registry has an image under its tag. If the image is missing, EnsureImage copies it
+// from the first registry that works.
 func (p *Packer) EnsureImage(ctx context.Context, t CopyTask, report func(Progress)) (CopyResult, error) {
 	target, err := p.Registries.Open(ctx, t.Namespace, t.To)
 	if err != nil {
@@ -77,7 +77,7 @@ func (p *Packer) EnsureImage(ctx context.Context, t CopyTask, report func(Progre
 }
 
 // sameRegistryFirst sorts the locations from which an image can be copied. Those in the target's registry come first,
-// because blobs are mounted and not sent within a registry.
+// because within one registry, blobs are mounted instead of uploaded.
 func sameRegistryFirst(locations []registries.Location, target registries.Location) []registries.Location {
 	var same, other []registries.Location
 	for _, l := range locations {

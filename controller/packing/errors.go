@@ -19,7 +19,7 @@ func RegistryAtFault(err error) bool {
 	return isRegistry || isSecret
 }
 
-// reportedError is an error of a Job on its way to the hub. err restores it.
+// reportedError is the serialized form in which a Job sends an error to the hub. The err method converts it back.
 type reportedError struct {
 	Class   errorClass `json:"class"`
 	Message string     `json:"message"`
@@ -36,7 +36,7 @@ const (
 	classOther          errorClass = "other"
 )
 
-// maxErrorBytes is the greatest length of a reported message.
+// maxErrorBytes is the maximum length of a reported message.
 const maxErrorBytes = 16 << 10
 
 func reportError(err error) *reportedError {
@@ -74,8 +74,8 @@ func (r *reportedError) err() error {
 	return err
 }
 
-// reportedRegistryError is a *registry.Error with the message that the Job reported: Error of a new *registry.Error
-// would add the registry's name a second time.
+// reportedRegistryError is a *registry.Error with the message that the Job reported. The Error method of a new
+// *registry.Error would add the registry's name a second time.
 type reportedRegistryError struct {
 	message string
 	err     *registry.Error

@@ -13,7 +13,7 @@ import (
 )
 
 // checkInputs checks the Secrets and the volume that a Pod will mount. If one is missing, the kubelet would wait for it
-// without an end, and the user would see no error in the ModelDistribution.
+// forever, and the user would see no error in the ModelDistribution.
 func (j *Jobs) checkInputs(ctx context.Context, task jobTask) error {
 	if volume := task.Spec.ModelSource.PVC; volume != nil {
 		var claim corev1.PersistentVolumeClaim

@@ -27,7 +27,7 @@ type Jobs struct {
 	cfg        JobConfig
 	registries *registries.Client
 	client     client.Client
-	apiServer  client.Reader // for reads that must not be outdated, as client's cache may be
+	apiServer  client.Reader // for reads that must be current; client's cache may be stale
 	reach      map[string]string
 }
 
@@ -185,7 +185,7 @@ func (j *Jobs) stateConfigMap(md *v1alpha1.ModelDistribution) *corev1.ConfigMap 
 // DeleteJob deletes the Job of md if there is one. With keepState, a later packing continues from its state. Otherwise
 // everything that belongs to the packing is deleted.
 func (j *Jobs) DeleteJob(ctx context.Context, md *v1alpha1.ModelDistribution, keepState bool) error {
-	// From the cache, because every reconciliation asks.
+	// From the cache, because this runs in almost every reconciliation.
 	err := j.client.Get(ctx, client.ObjectKey{Namespace: md.Namespace, Name: objectName(md)}, &batchv1.Job{})
 	if apierrors.IsNotFound(err) {
 		return nil
@@ -215,8 +215,8 @@ func (j *Jobs) deleteJob(ctx context.Context, md *v1alpha1.ModelDistribution) er
 	return client.IgnoreNotFound(err)
 }
 
-// DeleteOrphans deletes the ConfigMaps of ModelDistributions that no longer exist. DeleteAll normally does that before the
-// finalizer is removed. It does not run if a person or an uninstallation removes the finalizer.
+// DeleteOrphans deletes the ConfigMaps of ModelDistributions that no longer exist. DeleteAll normally does that before
+// the finalizer is removed. But DeleteAll does not run if a person or an uninstallation removes the finalizer.
 func (j *Jobs) DeleteOrphans(ctx context.Context) error {
 	list := metav1.PartialObjectMetadataList{TypeMeta: configMapType}
 	if err := j.apiServer.List(ctx, &list, client.InNamespace(j.cfg.Namespace), client.HasLabels{JobLabel}); err != nil {

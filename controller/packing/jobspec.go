@@ -25,7 +25,8 @@ const (
 	inputAnnotation = "shoal.dev/pack-input"
 	// attemptAnnotation of the Job and the ConfigMap is jobTask.Attempt.
 	attemptAnnotation = "shoal.dev/pack-attempt"
-	// reportAnnotation of the ConfigMap is the last jobReport of the attempt, reportTimeAnnotation when it was received.
+	// reportAnnotation of the ConfigMap is the last jobReport of the attempt. reportTimeAnnotation is when that report
+	// was received.
 	reportAnnotation     = "shoal.dev/pack-report"
 	reportTimeAnnotation = "shoal.dev/pack-reported"
 	// distributionAnnotation of the ConfigMap is the ModelDistribution, as NAMESPACE/NAME.
@@ -47,7 +48,7 @@ const (
 const podUser = 65532
 
 // exitReported is the exit status of `shoal pack-job` if the hub knows about the error, or if the hub did not answer
-// for hubTimeout. The Job does not start another Pod then: the hub decides what to do.
+// for hubTimeout. After this exit status, the Job does not start another Pod: the hub decides what to do.
 const exitReported = 1
 
 // JobConfig configures the Jobs that pack models.
@@ -71,7 +72,8 @@ type JobConfig struct {
 // jobTask tells a Pod what to pack. It contains no secrets: they are mounted.
 type jobTask struct {
 	Namespace string `json:"namespace"`
-	// URL is where the Pod reports to, and Authority the certificates, in PEM, of the authorities that it trusts there.
+	// URL is where the Pod sends its reports. Authority has the PEM certificates of the authorities that the Pod trusts
+	// for that URL.
 	URL       string `json:"url"`
 	Authority string `json:"authority"`
 	// Attempt is different for each Job of the same packing.
@@ -118,7 +120,7 @@ func (t jobTask) secrets() []string {
 	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == "" })
 }
 
-// namePrefix is the beginning of the names of a packing's objects. The UID of the ModelDistribution follows.
+// namePrefix is the name prefix of a packing's objects. The UID of the ModelDistribution follows.
 const namePrefix = "shoal-pack-"
 
 func objectName(md *v1alpha1.ModelDistribution) string { return namePrefix + string(md.UID) }
@@ -154,7 +156,8 @@ func newJob(md *v1alpha1.ModelDistribution, task jobTask, cfg JobConfig) *batchv
 				ContainerName: new(containerName), Operator: batchv1.PodFailurePolicyOnExitCodesOpIn, Values: []int32{exitReported},
 			}},
 		}},
-		// The hub deletes a Job when the status has its result. This is for Jobs whose hub is gone.
+		// The hub deletes a Job once the ModelDistribution's status has the result. The TTL cleans up Jobs whose hub is
+		// gone.
 		TTLSecondsAfterFinished: new(int32(24 * 3600)),
 		Template: corev1.PodTemplateSpec{
 			ObjectMeta: metav1.ObjectMeta{Labels: job.Labels, Annotations: map[string]string{taskAnnotation: string(task.marshal())}},

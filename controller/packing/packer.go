@@ -93,8 +93,8 @@ func (p *Packer) packFiles(ctx context.Context, t Task, source publish.Source, t
 	return Result{Digest: image, Revision: progress.sum.Revision, Bytes: copied.Bytes}, nil
 }
 
-// packImage copies an image from another registry. If Pods cannot mount it, as with the artifacts of some tools, its
-// files are packed.
+// packImage copies an image from another registry. If Pods cannot mount the image, as with the artifacts of some tools,
+// packImage packs its files instead.
 func (p *Packer) packImage(ctx context.Context, t Task, target *registry.Repository, report func(Progress)) (Result, error) {
 	from, tagOrDigest, err := registries.ImageLocation(t.Source.Image)
 	if err != nil {

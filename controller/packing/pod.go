@@ -21,13 +21,13 @@ import (
 type PodConfig struct {
 	// Task is the file with the jobTask.
 	Task string
-	// Secrets is a folder with a folder for each Secret. Its files are the keys of the Secret.
+	// Secrets is a folder with a subfolder for each Secret, which contains one file per key.
 	Secrets string
 	// State is the folder for the state of the packing. It is empty at the start.
 	State string
 	// Token is the file with the Pod's ServiceAccount token, which identifies the Pod to the hub.
 	Token string
-	// Sources returns the function that opens sources. reach is that of the task.
+	// Sources returns the function that opens sources. reach is the task's Reach.
 	Sources func(reach map[string]string) sources.OpenFunc
 	// Log may be nil.
 	Log *slog.Logger
@@ -36,7 +36,7 @@ type PodConfig struct {
 // RunPod packs the model of a Job's task. Meanwhile, it reports its progress and state to the hub. The packing
 // continues while the hub does not answer.
 //
-// The hub knows about the error that is returned, except if the hub did not answer or ctx has ended.
+// A packing error is also reported to the hub, unless the hub did not answer or ctx has ended.
 func RunPod(ctx context.Context, cfg PodConfig) error {
 	task, to, err := readTask(cfg.Task)
 	if err != nil {

@@ -6,11 +6,12 @@ import (
 	"github.com/shoal-project/shoal/model/publish"
 )
 
-// Progress is how far a packing or copy is. Done, Reused and Total are in bytes.
+// Progress is the progress of a packing or copy. Done, Reused and Total are in bytes.
 type Progress struct {
-	// Done was read and sent, Reused is in the registry already. They add up to Total in the end.
+	// Done counts the bytes that were read and sent. Reused counts those that the registry already had. They add up to
+	// Total in the end.
 	Done, Reused, Total int64
-	// PerSecond is the rate of Done in bytes. The hub measures it.
+	// PerSecond is the rate of Done in bytes per second. The hub measures it.
 	PerSecond int64
 	// Revision is the revision of the source, "" until it is known.
 	Revision string

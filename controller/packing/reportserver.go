@@ -25,13 +25,13 @@ const ReportsPath = "/v1/packings/"
 
 // Limits for requests of Pods. Every user who can create Pods can send anything.
 const (
-	// maxReportBytes is the greatest size of a request. A state of 900 KiB has 1,200 KiB in base64.
+	// maxReportBytes is the maximum size of a request. A state of 900 KiB takes 1,200 KiB in base64.
 	maxReportBytes = 2 << 20
 	// maxParallelReports is how many reports are decoded and stored at one time. Others wait. Each needs a few times
 	// maxReportBytes of memory.
 	maxParallelReports = 8
-	// maxNamespaceRequests is how many requests of one namespace are served at one time, and at most one of each
-	// packing. Others are rejected.
+	// maxNamespaceRequests is how many requests of one namespace are served concurrently. Each packing is also limited
+	// to one request at a time. Further requests are rejected.
 	maxNamespaceRequests = 8
 	// requestTimeout limits a whole request, and bodyTimeout the reading of its body.
 	requestTimeout, bodyTimeout = 30 * time.Second, 10 * time.Second
@@ -50,10 +50,10 @@ type reportServer struct {
 }
 
 // NewReportServer returns the handler that the Pods of packing Jobs report to. GET returns the state from which a Pod
-// continues, and PUT stores a reportAndState. The query has the attempt.
+// continues, and PUT stores a reportAndState. The query parameter "attempt" identifies the attempt.
 //
-// Reports are stored in ConfigMaps in the hub's namespace, where the leading hub reads them. So every replica of the
-// hub can serve the handler.
+// Reports are stored in ConfigMaps in the hub's namespace, where the hub's elected leader reads them. So every replica
+// of the hub can serve the handler.
 func NewReportServer(client kubernetes.Interface, namespace string) http.Handler {
 	s := &reportServer{
 		tokens:     podtoken.Reviewer{Tokens: client.AuthenticationV1().TokenReviews()},

@@ -20,9 +20,9 @@ import (
 //	pack/<64 hex digits>/<layer>.hashes  the piece hashes of a layer that is not complete
 //	copy/<64 hex digits>/<blob>.json
 //
-// A Pod has no lasting disk, so its hub stores the files in a ConfigMap. A key is the path with '_' instead of '/'.
+// A Pod has no persistent disk, so its hub stores the files in a ConfigMap. A key is the path with '_' instead of '/'.
 
-// maxStateBytes is the greatest total size of the files. A ConfigMap may have 1 MiB.
+// maxStateBytes is the maximum total size of the files. A ConfigMap is limited to 1 MiB.
 const maxStateBytes = 900 << 10
 
 // stateKeyPattern matches the keys of a state. Paths in a state folder contain no '_', so a key has only one path.

@@ -48,7 +48,7 @@ func (c *Client) Close() {
 }
 
 // Open returns the repository of a location. The Secret that the location names is in namespace. The caller closes the
-// repository. The error is a *SecretError, a *registry.Error, or about the location itself.
+// repository. The error is a *SecretError or a *registry.Error, or says that the location is invalid.
 func (c *Client) Open(ctx context.Context, namespace string, l Location) (*registry.Repository, error) {
 	if l.Host == "" { // an object that was made before the field had this name
 		return nil, errors.New("a registry has no address: give it as spec.targets.registries[].host")
@@ -57,7 +57,7 @@ func (c *Client) Open(ctx context.Context, namespace string, l Location) (*regis
 	if err != nil {
 		return nil, err
 	}
-	// Few retries: the caller tries again as a whole, continues where it was, and may choose another registry.
+	// Few retries: the caller retries the whole operation, resumes where it stopped, and may choose another registry.
 	cfg := registry.Config{UserAgent: "shoal-controller", Liveness: &c.liveness, Retry: registry.Retry{Tries: 5, Base: 500 * time.Millisecond, Max: 5 * time.Second}}
 	host := l.Host
 	switch other := c.reach[l.Host]; {

@@ -7,8 +7,8 @@ import (
 	"github.com/shoal-project/shoal/controller/sources"
 )
 
-// ConflictingDistribution returns the ModelDistribution, as NAMESPACE/NAME, because of which md is refused: it pushes other
-// files to the same image, and came first. It returns "" if there is none. all may contain md.
+// ConflictingDistribution returns the NAMESPACE/NAME of the ModelDistribution that causes md to be refused: one that
+// came first and pushes different files to the same image. It returns "" if there is none. all may contain md.
 //
 // A ModelDistribution that is packed (status.digest) is never refused.
 func ConflictingDistribution(md *v1alpha1.ModelDistribution, all []v1alpha1.ModelDistribution) string {
@@ -24,8 +24,8 @@ func ConflictingDistribution(md *v1alpha1.ModelDistribution, all []v1alpha1.Mode
 	return first.Namespace + "/" + first.Name
 }
 
-// precedes reports whether a has the older right to an image: a packed ModelDistribution precedes one that is not, and
-// otherwise the older one precedes the newer one.
+// precedes reports whether a takes precedence over b for an image: a packed ModelDistribution precedes one that is not,
+// and otherwise the older one precedes the newer one.
 func precedes(a, b *v1alpha1.ModelDistribution) bool {
 	if packedA, packedB := a.Status.Digest != "", b.Status.Digest != ""; packedA != packedB {
 		return packedA
@@ -36,7 +36,8 @@ func precedes(a, b *v1alpha1.ModelDistribution) bool {
 	return a.UID < b.UID
 }
 
-// sameFiles reports whether a and b have the same source. PVCs of one name are different volumes in different namespaces.
+// sameFiles reports whether a and b have the same source. PVCs with the same name in different namespaces are different
+// volumes.
 func sameFiles(a, b *v1alpha1.ModelDistribution) bool {
 	return sources.Identity(&a.Spec.ModelSource) == sources.Identity(&b.Spec.ModelSource) && (a.Spec.ModelSource.PVC == nil || a.Namespace == b.Namespace)
 }

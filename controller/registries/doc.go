@@ -5,6 +5,6 @@
 //	                                                      ▲
 //	                                        credentials from a Secret, or from Alibaba Cloud (ACR)
 //
-// The hub and package packing open registries by a Client. `shoal plan` calls TakeSurvey, which asks the registries what
-// they already have. Errors and results never quote the content of a Secret.
+// The hub and package packing open registries through a Client. `shoal plan` calls TakeSurvey, which asks the
+// registries what they already have. Errors and results never quote the content of a Secret.
 package registries

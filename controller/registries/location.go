@@ -23,7 +23,8 @@ type Location struct {
 	Secret, ACRInstance string
 	// Insecure allows plain HTTP and certificates that cannot be verified.
 	Insecure bool
-	// PullSecret and PullACRInstance are the same for the clusters that pull the image.
+	// PullSecret and PullACRInstance are the equivalents of Secret and ACRInstance for the clusters that pull the
+	// image.
 	PullSecret, PullACRInstance string
 }
 

@@ -53,8 +53,8 @@ type cachedSecret struct {
 	at   time.Time
 }
 
-// secretCacheTime is how long a Secret is cached while it works. Registries are checked every few minutes for as long as a
-// model exists. These checks should not cause requests to the API server.
+// secretCacheTime is how long a Secret is cached unless ForgetSecrets removes it. Registries are checked every few
+// minutes for as long as a model exists. These checks should not cause requests to the API server.
 const secretCacheTime = 12 * time.Hour
 
 // cachedSecretData returns the data of a Secret for a registry, from the cache if possible. Errors are not cached.
@@ -88,12 +88,12 @@ func (c *Client) ForgetSecrets(namespace string) {
 	maps.DeleteFunc(c.secrets, func(key types.NamespacedName, _ cachedSecret) bool { return key.Namespace == namespace })
 }
 
-// secretRefreshTime is the greatest age of the data that a function of RefreshingSecret returns.
+// secretRefreshTime is the maximum age of the data that RefreshingSecret caches.
 const secretRefreshTime = 30 * time.Second
 
-// RefreshingSecret returns a function that returns the data of a Secret and reads it again every 30 seconds at most. A
-// source calls the function whenever it needs credentials: temporary ones expire while a large model is packed. If name
-// is empty, the data is nil.
+// RefreshingSecret returns a function that returns the data of a Secret and caches it for 30 seconds. A source calls
+// the function whenever it needs credentials: temporary ones expire while a large model is packed. If name is empty,
+// the data is nil.
 func (c *Client) RefreshingSecret(namespace, name string) func(context.Context) (map[string][]byte, error) {
 	var mu sync.Mutex
 	var data map[string][]byte

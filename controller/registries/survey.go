@@ -147,7 +147,8 @@ func (s *surveyor) listLayers(ctx context.Context) {
 	}
 }
 
-// listPackedImage lists the image that was packed earlier, from the first registry that has it. It reports whether one has.
+// listPackedImage lists the image that was packed earlier, from the first registry that has it. It reports whether any
+// registry has the image.
 func (s *surveyor) listPackedImage(ctx context.Context, d digest.Digest) bool {
 	for k, i := range s.Order {
 		if s.repositories[i] == nil {

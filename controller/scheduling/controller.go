@@ -35,12 +35,12 @@ const (
 	// minUpdateInterval is the shortest time between two updates. While a model is being distributed, its nodes change
 	// all the time.
 	minUpdateInterval = 3 * time.Second
-	// resourceCheckInterval is how often the free resources of nodes are checked if a model has more nodes than an
-	// annotation lists.
+	// resourceCheckInterval is how often the free resources of nodes are checked if a model is on more nodes than an
+	// annotation can list.
 	resourceCheckInterval = time.Minute
 )
 
-// Controller writes the nodes of all models into PVCs and node labels.
+// Controller records which nodes have each model, in PVC annotations and node labels.
 type Controller struct {
 	client  client.Client
 	pods    client.Reader // the Pods with shoal.dev/schedule=required
@@ -51,7 +51,7 @@ type Controller struct {
 	holders    map[string]modelHolders // by model
 }
 
-// Region is the knowledge of the region's tracker.
+// Region provides what the region's tracker knows.
 type Region interface {
 	// CountedModels returns the states of models by the names of their ModelReplicas. complete is false while the
 	// tracker does not answer, or while reports of nodes are missing.
@@ -66,7 +66,7 @@ type modelHolders struct {
 	wire.Holders
 }
 
-// Add adds a Controller to a manager, whose cache must contain Pods as PodCache says.
+// Add adds a Controller to a manager, whose cache must use the options of PodCache for Pods.
 func Add(mgr ctrl.Manager, region Region) (*Controller, error) {
 	// A separate cache: the manager's cache would contain the Pods of all nodes, which are rarely needed.
 	pods, err := cache.New(mgr.GetConfig(), cache.Options{
@@ -140,7 +140,7 @@ func (c *Controller) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 	return ctrl.Result{RequeueAfter: recheckAfter}, errors.Join(failed, c.labelNodes(ctx, byModel, nodes.Items))
 }
 
-// updateHolders asks the tracker which nodes have a model, if they have changed.
+// updateHolders asks the tracker which nodes have a model, if that set of nodes has changed.
 func (c *Controller) updateHolders(ctx context.Context, m *wire.ModelStatus) error {
 	held, known := c.holders[m.Name]
 	if known && held.version == m.HoldersRevision {
@@ -157,8 +157,8 @@ func (c *Controller) updateHolders(ctx context.Context, m *wire.ModelStatus) err
 	return nil
 }
 
-// nodesByName returns all nodes by name. If a model has more nodes than an annotation lists, they include their free
-// resources, which should be checked again after recheckAfter.
+// nodesByName returns all nodes by name. If a model is on more nodes than an annotation can list, the result includes
+// each node's free resources, which should be checked again after recheckAfter.
 func (c *Controller) nodesByName(ctx context.Context, nodes []corev1.Node) (byName map[string]holder, recheckAfter time.Duration, err error) {
 	for _, held := range c.holders {
 		if max(len(held.InMemory), len(held.OnDisk)) > maxPreferred {
@@ -182,7 +182,7 @@ func (c *Controller) nodesByName(ctx context.Context, nodes []corev1.Node) (byNa
 	return byName, recheckAfter, nil
 }
 
-// annotationChanges returns the changes of a PVC's annotations. nil removes one.
+// annotationChanges returns the changes of a PVC's annotations. A nil value removes the annotation.
 func annotationChanges(claim *corev1.PersistentVolumeClaim, held wire.Holders, byName map[string]holder) map[string]*string {
 	changes := map[string]*string{}
 	for key, names := range map[string][]string{inMemoryAnnotation: held.InMemory, onDiskAnnotation: held.OnDisk} {

@@ -1,7 +1,8 @@
 // Package scheduling lets the Kubernetes scheduler prefer nodes that already have a Pod's model. A member runs it
 // beside its controller of ModelReplicas.
 //
-// The scheduler does not know about models, so their nodes are written into objects that it can use:
+// The scheduler does not know about models, so this package records which nodes have them in objects that the scheduler
+// can use:
 //
 //   - New Pods prefer the nodes with their models (prefer.go). The annotations shoal.dev/in-memory and shoal.dev/on-disk of a PVC list the
 //     nodes. An admission policy of Shoal's chart copies them into the node affinity of each new Pod.

@@ -8,8 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// maxPreferred is how many nodes an annotation lists. More would not help the scheduler, and each new Pod gets a copy
-// of the list.
+// maxPreferred is the maximum number of nodes in an annotation. More would not help the scheduler, and each new Pod
+// gets a copy of the list.
 const maxPreferred = 50
 
 // holder is a node that has a model.
@@ -21,10 +21,10 @@ type holder struct {
 // preferredNodes returns the value of the annotation: the hosts that new Pods should prefer, separated by commas. If
 // there are more than maxPreferred, it lists those with the most free resources.
 //
-// The parameter before is the current value. A full list is kept while its nodes have the model, and at least half of
-// the free resources of the best possible list. Otherwise, each Pod that starts or ends would change it. For example,
-// 100 nodes have the model. The 50 listed nodes have 20 % free on average, and the 50 others 80 %: the others are
-// listed instead. If the listed nodes had 50 % free, they would stay.
+// The parameter before is the current value. A full list is kept as long as all its nodes have the model and together
+// have at least half the free resources of the best possible list. Otherwise, each Pod that starts or ends would change
+// the list. For example, 100 nodes have the model. The 50 listed nodes have 20 % free on average, and the 50 others 80
+// %: the others are listed instead. If the listed nodes had 50 % free, they would stay.
 func preferredNodes(nodes []holder, before string) string {
 	if len(nodes) > maxPreferred {
 		nodes = slices.SortedFunc(slices.Values(nodes), func(a, b holder) int {

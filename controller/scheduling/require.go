@@ -14,12 +14,12 @@ import (
 const (
 	// scheduleLabel is "required" on a Pod that must run on a node with its models.
 	scheduleLabel = "shoal.dev/schedule"
-	// labelSuffix is the end of the node labels that such Pods require. The policy shoal-require-nodes of the chart
+	// labelSuffix is the suffix of the node labels that such Pods require. The policy shoal-require-nodes of the chart
 	// creates their names. For example, a Pod in the namespace default with the PVCs a and b requires
 	// a.b.default.models.shoal.dev/available.
 	labelSuffix = ".models.shoal.dev/available"
-	// maxRequiredLabels is how many of these labels the Pods of one namespace can cause. Otherwise, every user who can
-	// create Pods could add any number of labels to nodes.
+	// maxRequiredLabels limits how many of these labels are created for the Pods of one namespace. Otherwise, every
+	// user who can create Pods could add any number of labels to nodes.
 	maxRequiredLabels = 100
 )
 
@@ -64,7 +64,7 @@ func (c *Controller) labelNodes(ctx context.Context, claims map[string][]*corev1
 }
 
 // requiredLabels returns the labels that Pods require, and for each label the models that a node needs to get it.
-// models are the models of all PVCs. If a namespace requires too many labels, the older Pods get theirs.
+// models maps each PVC to its model. If a namespace requires too many labels, older Pods take precedence.
 func requiredLabels(pods []corev1.Pod, models map[client.ObjectKey]string) map[string][]string {
 	slices.SortFunc(pods, func(a, b corev1.Pod) int {
 		return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), strings.Compare(a.Name, b.Name))
@@ -106,8 +106,8 @@ func requiredLabel(pod *corev1.Pod) string {
 	return ""
 }
 
-// labelChanges returns the changes of a node's labels. nil removes one. required is the result of requiredLabels, inUse
-// are the labels that Pods on the node require, and has reports whether the node has a model.
+// labelChanges returns the changes of a node's labels. A nil value removes the label. required is the result of
+// requiredLabels, inUse are the labels that Pods on the node require, and has reports whether the node has a model.
 //
 // Labels in use are never removed: a kubelet that restarts stops Pods whose required node affinity no longer matches.
 func labelChanges(n *corev1.Node, required map[string][]string, inUse map[string]bool, has func(model string) bool) map[string]*string {

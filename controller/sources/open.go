@@ -27,13 +27,13 @@ type ReadSecret = func(context.Context) (map[string][]byte, error)
 
 // Opener opens sources.
 type Opener struct {
-	// Reach has other addresses for OSS endpoints: by HOST[:PORT], http(s)://HOST[:PORT].
+	// Reach overrides the addresses of OSS endpoints. It maps HOST[:PORT] to http(s)://HOST[:PORT].
 	Reach map[string]string
 	// Volume is the folder where the source's volume is mounted. It is "" outside of a packing Job.
 	Volume string
 }
 
-// Open opens a source. If the result has a method Close, the caller calls it in the end.
+// Open opens a source. If the result has a Close method, the caller must call it when done.
 func (o Opener) Open(ctx context.Context, s *v1alpha1.ModelSource, secret ReadSecret) (publish.Source, error) {
 	switch {
 	case s.OSS != nil:

@@ -26,7 +26,7 @@ func (e *Error) Error() string { return e.Err.Error() }
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Region returns the region of a source, "" if the spec does not tell.
+// Region returns the region of a source, "" if the spec names none.
 func Region(s *v1alpha1.ModelSource) string {
 	switch {
 	case s.OSS != nil:
@@ -54,8 +54,8 @@ func SecretName(s *v1alpha1.ModelSource) string {
 	return ""
 }
 
-// Identity returns a text that is equal for two sources that have the same files. Endpoints and credentials are not part of
-// it, except the endpoint of S3, which tells the store.
+// Identity returns a text that is equal for two sources that have the same files. Endpoints and credentials are not
+// part of it, except the endpoint of S3, which identifies the object store.
 func Identity(s *v1alpha1.ModelSource) string {
 	files := fmt.Sprint(s.Include, s.Exclude)
 	switch {
@@ -77,8 +77,9 @@ func Identity(s *v1alpha1.ModelSource) string {
 
 func trimSlashes(path v1alpha1.Path) string { return strings.Trim(string(path), "/") }
 
-// Revision returns what status.revision shows: the commit of a model on a model hub, and otherwise the digest of a list of
-// the files with their sizes and checksums. A file without a checksum counts with its revision, such as its time of change.
+// Revision returns what status.revision shows: the commit of a model on a model hub, and otherwise the digest of a list
+// of the files with their sizes and checksums. If a file has no checksum, its revision, such as its modification time,
+// is used instead.
 func Revision(source publish.Source, files []model.File) string {
 	if hub, ok := source.(interface{ Revision() string }); ok && hub.Revision() != "" {
 		return hub.Revision()

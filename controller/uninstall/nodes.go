@@ -15,8 +15,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// restoreNodes restores the nodes with their peers. It changes the DaemonSet so that each Pod runs "shoal peer
-// uninstall" with the same mounts, and waits for the result. The Pods stay until Helm deletes the DaemonSet.
+// restoreNodes uses the peers' DaemonSet to undo Shoal's changes to the nodes. It changes the DaemonSet so that each
+// Pod runs "shoal peer uninstall" with the same mounts, and waits for the result. The Pods stay until Helm deletes the
+// DaemonSet.
 func (cfg *Config) restoreNodes(ctx context.Context) error {
 	sets := cfg.Kube.AppsV1().DaemonSets(cfg.Namespace)
 	set, err := sets.Get(ctx, peerName, metav1.GetOptions{})
@@ -37,7 +38,7 @@ func (cfg *Config) restoreNodes(ctx context.Context) error {
 	if set, err = sets.Patch(ctx, peerName, types.StrategicMergePatchType, patch, metav1.PatchOptions{}); err != nil {
 		return err
 	}
-	states := map[string]string{} // why a node is not restored yet, "" if it is. Nodes whose Pod has disappeared stay in it
+	states := map[string]string{} // why a node is not restored yet, or ""; entries outlive the node's Pod
 	left, err := cfg.waitUntilNone(ctx, func() (int, error) {
 		pods, err := cfg.pods(ctx, n.selector)
 		if err != nil {

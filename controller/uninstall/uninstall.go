@@ -35,7 +35,7 @@ type Config struct {
 	Replicas      dynamic.NamespaceableResourceInterface
 	Namespace     string // of Shoal
 	KeepModels    bool   // on the disks of the nodes
-	CRDsStay      bool   // whether Helm will keep them, for the messages
+	CRDsStay      bool   // whether Helm will keep the CRDs; only affects the messages
 	// Timeout is how long Run waits for Pods while nothing changes. Default: 2 minutes, which is longer than a node
 	// needs to pull an image or to delete a few TB of files.
 	Timeout time.Duration
