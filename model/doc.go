@@ -7,16 +7,14 @@
 //	a.safetensors ------>  a layer each    --+-->  manifest, file table, hash layers
 //	b.safetensors ------>                  --+
 //
-// [PlanLayers] divides the files into layers: a file of 16 MiB or more becomes its own layer.
-// [DescribeImage] makes the manifests and the file table. [Resolve] reads and checks them. Package
-// publish packs, copies and pulls images with these functions. The mirror, the swarm and the peers
-// use the layers and their hashes. Nothing that comes from a registry is used before it was
-// checked.
+// [PlanLayers] divides the files into layers: a file of 16 MiB or more becomes its own layer. [DescribeImage] makes the
+// manifests and the file table. [Resolve] reads and checks them. Package publish packs, copies and pulls images with
+// these functions. The mirror, the swarm and the peers use the layers and their hashes. Nothing that comes from a
+// registry is used before it has been checked.
 //
-// Format 1 is permanent. The same files give the same layer digests in every version of Shoal, in
-// every repository and region. A layer is an uncompressed tar in which each file's content begins
-// at a multiple of 4096. The other bytes of the tar, its headers and padding, are called the
-// skeleton. They follow from the files' paths and sizes alone. So a node stores only the files, and
-// computes the skeleton when somebody reads the tar. Each layer also has a BEP 52 pieces root, by
-// which nodes verify it piece by piece.
+// Format 1 is permanent. The same files give the same layer digests in every version of Shoal, in every repository and
+// region. A layer is an uncompressed tar in which each file's content begins at a multiple of 4096. The other bytes of
+// the tar, its headers and padding, are called the skeleton. They follow from the files' paths and sizes alone. So a
+// node stores only the files, and computes the skeleton when the tar is read. Each layer also has a BEP 52 pieces root,
+// by which nodes verify it piece by piece.
 package model

@@ -30,8 +30,8 @@ func tableDescriptor(annotations map[string]string) (ocispec.Descriptor, error) 
 	return desc, nil
 }
 
-// ParseFileTable reads a file table. It checks each layer, and that the files of all layers fit
-// into one folder.
+// ParseFileTable reads a file table. It checks each layer, and that the files of all layers can exist together in one
+// folder.
 func ParseFileTable(raw []byte) ([]Layer, error) {
 	if len(raw) > MaxTable {
 		return nil, fmt.Errorf("has %d bytes, the limit is %d", len(raw), MaxTable)

@@ -22,8 +22,8 @@ const (
 	AnnotationFilePath     = "org.cncf.model.filepath"
 	AnnotationFileMetadata = "org.cncf.model.file.metadata+json"
 
-	// ModelPackSuffix is appended to the tag of an image. The result is the tag of the ModelPack
-	// manifest over the same layers.
+	// ModelPackSuffix is appended to the tag of an image. The result is the tag of the ModelPack manifest that lists
+	// the same layers.
 	ModelPackSuffix = "-modelpack"
 
 	// These annotations, and the platform unknown/unknown, mark the manifest with the metadata as

@@ -116,14 +116,14 @@ type File struct {
 	// "crc64-nvme:DECIMAL", "crc32c:HEX", "crc32:HEX", "md5:HEX", and "git-blob:HEX", which is
 	// git's hash of a file. Any other "KIND:VALUE" only tells versions of the file apart.
 	Checksum string
-	// Revision changes with the content, for example an ETag, or the file's time and inode. An
-	// interrupted upload is resumed only if Revision is the same and not empty. It does not become
-	// part of the image.
+	// Revision changes with the content, for example an ETag, or the file's time and inode. An interrupted upload is
+	// resumed only if Revision is unchanged. If Revision is empty, Checksum is compared instead. If both are empty, the
+	// upload starts over. Revision is not stored in the image.
 	Revision string
 }
 
-// NewLayer sorts files by path and computes their offsets in the tar, and its size. The hashes and
-// digests are left empty, because they depend on the content. The error may be a *PathError.
+// NewLayer sorts files by path and computes their offsets and the size of the tar. The hashes and digests are left
+// empty, because they depend on the content. The error may be a *PathError.
 func NewLayer(files []File) (Layer, error) {
 	var l Layer
 	for _, f := range files {

@@ -44,8 +44,8 @@ func newDocument(mediaType string, v any) (Document, error) {
 	}, nil
 }
 
-// Documents are everything of an image except its layers and hash layers. They are pushed in the
-// order of the fields, so that each one comes after what it refers to.
+// Documents are all parts of an image except its layers and hash layers. They are pushed in the order of the fields, so
+// that each one comes after what it refers to.
 type Documents struct {
 	Table Document
 	// Configs are the configs of all manifests.
@@ -53,8 +53,7 @@ type Documents struct {
 	// Manifests are those for linux/amd64 and linux/arm64, and the one with the metadata.
 	Manifests []Document
 	Index     Document
-	// ModelPack is the manifest of the CNCF ModelPack spec over the same layers. Its config is the
-	// last one of Configs.
+	// ModelPack is a CNCF ModelPack manifest that lists the same layers. Its config is the last element of Configs.
 	ModelPack Document
 }
 
@@ -76,7 +75,7 @@ func DescribeImage(layers []Layer) (*Documents, error) {
 		Annotations: map[string]string{AnnotationFormat: Format},
 	}
 	for _, arch := range []string{"amd64", "arm64"} {
-		// The manifest names the file table, so its digest also fixes the files and the piece hashes.
+		// The manifest names the file table, so its digest also pins the files and the piece hashes.
 		annotations := map[string]string{
 			AnnotationFormat:        Format,
 			AnnotationFileTable:     table.Desc.Digest.String(),
@@ -164,8 +163,8 @@ func layerDescriptors(layers []Layer) ([]ocispec.Descriptor, error) {
 	return descs, nil
 }
 
-// modelPackConfig is the smallest valid config of the CNCF ModelPack spec (v0.0.7, which spells
-// diffIds). It has neither a name nor a date, so that equal layers give equal digests.
+// modelPackConfig is the smallest valid config of the CNCF ModelPack spec (v0.0.7, which uses the spelling "diffIds").
+// It has neither a name nor a date, so that equal layers give equal digests.
 type modelPackConfig struct {
 	Descriptor struct{} `json:"descriptor"`
 	Config     struct {
@@ -203,8 +202,8 @@ func modelPackManifest(layers []Layer, descs []ocispec.Descriptor) (config, mani
 	return config, manifest, err
 }
 
-// modelPackKind returns a layer's kind as in the ModelPack spec, and the format of the weights if
-// the file's name tells it.
+// modelPackKind returns a layer's kind as in the ModelPack spec, and the format of the weights if the file extension
+// identifies it.
 func modelPackKind(l Layer) (kind, format string) {
 	if len(l.Files) > 1 {
 		return "weight.config", ""

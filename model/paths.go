@@ -69,7 +69,7 @@ const maxNames = 1_000_000
 // The error is a *PathError.
 func CheckPaths(paths []string) error {
 	type entry struct {
-		name  string // the path of a file, or its beginning
+		name  string // the path of a file, or of one of its parent folders
 		isDir bool
 	}
 	seen := make(map[uint64]entry, len(paths)) // by the hash of the name after foldCase

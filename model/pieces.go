@@ -127,8 +127,8 @@ func powerOfTwo(n int64) int64 {
 	return p
 }
 
-// AppendLeaves hashes each LeafSize bytes of b, and appends the hashes to leaves. The last bytes of b
-// may be fewer. It is fastest if the length of b is a multiple of 16 leaves.
+// AppendLeaves hashes each LeafSize bytes of b, and appends the hashes to leaves. The last leaf may cover fewer bytes.
+// Hashing is fastest if the length of b is a multiple of 16 leaves.
 func AppendLeaves(leaves []Hash, b []byte) []Hash {
 	whole, from := len(b)/LeafSize, len(leaves)
 	leaves = slices.Grow(leaves, whole+1)[:from+whole]

@@ -14,7 +14,7 @@ import (
 const (
 	// ownLayerSize is the size from which a file becomes its own layer.
 	ownLayerSize = 16 << 20
-	// maxGroupSize is the most content in a layer of several smaller files.
+	// maxGroupSize is the maximum total size of the smaller files that share a layer.
 	maxGroupSize = 256 << 20
 )
 
@@ -62,10 +62,10 @@ func PlanLayers(files []File) ([]Layer, [][]File, error) {
 
 // groupFiles divides files, which are sorted by path, as in the given round of PlanLayers.
 func groupFiles(files []File, round int) [][]File {
-	const maxRound = 24 // 16 MiB << 24 is larger than any file; without this limit the shift would overflow
+	const maxRound = 24 // 16 MiB << 24 is 256 TiB; the limit keeps the shifted sizes from overflowing
 	shift := min(round, maxRound)
 	var groups [][]File
-	open := make(map[string]int)      // the group of a folder that still takes files
+	open := make(map[string]int)      // by folder: the index of the group that is being filled
 	content := make(map[string]int64) // the size of that group
 	for _, f := range files {
 		if f.Size >= ownLayerSize<<shift {

@@ -81,9 +81,8 @@ func (i *Image) CountFiles() (n int, size int64) {
 	return n, size
 }
 
-// Resolve reads and checks the description of an image in target. Afterwards it is certain that the
-// manifest, the config and the file table agree, that sizes are within their limits, and that no
-// path leaves the model's folder.
+// Resolve reads and checks the description of an image in target. If it succeeds, the manifest, the config and the file
+// table agree, sizes are within their limits, and no path leaves the model's folder.
 //
 // If only the metadata is wrong, the error is an *OrdinaryError. It is errdef.ErrNotFound if the
 // image does not exist.
@@ -142,9 +141,9 @@ func (i *Image) readMetadata(ctx context.Context, target content.Fetcher) error 
 	return classifyMetadataError(ctx, "its file table "+i.Table.Digest.String(), err)
 }
 
-// classifyMetadataError returns an *OrdinaryError if err means that a part of the metadata is
-// missing or wrong. It returns other errors if the registry did not answer or refused, because the
-// metadata may be there.
+// classifyMetadataError returns an *OrdinaryError if err means that a part of the metadata is missing or wrong. If the
+// registry did not answer, refused the request or sent damaged bytes, the error is not an *OrdinaryError, because the
+// metadata may still be intact.
 func classifyMetadataError(ctx context.Context, part string, err error) error {
 	if err == nil || ctx.Err() != nil {
 		return err

@@ -15,11 +15,10 @@ const (
 
 // SegmentLength returns the length of the segments of a blob of size bytes.
 //
-// A blob without a pieces root cannot be verified piece by piece before all of it is there. So
-// nodes share it in segments. The mirror computes the hashes of a segment as soon as it has the
-// segment's bytes, and each segment has its own swarm. Nodes are one segment behind the mirror.
-// That is at most a 32nd of a blob from 8 GiB on, and at most a 16th from 64 MiB on. A blob of 100
-// GB has about 400 segments.
+// A blob without a pieces root cannot be verified piece by piece before all of it is there. So nodes share it in
+// segments. The mirror computes the hashes of a segment as soon as it has the segment's bytes, and each segment has its
+// own swarm. Nodes are one segment behind the mirror. A segment is at most 1/16 of a blob of 64 MiB or more, and at
+// most 1/32 of a blob of 8 GiB or more. A blob of 100 GB has about 400 segments.
 func SegmentLength(size int64) int64 {
 	length := int64(minSegment)
 	for length < maxSegment && length*32 < size {
@@ -47,8 +46,8 @@ type Segment struct {
 	Hashes HashLayer
 }
 
-// SegmentList is a mirror's answer to a request for the segments of a blob, beginning with segment
-// number From. It has those that the mirror can describe already.
+// SegmentList is a mirror's answer to a request for the segments of a blob, beginning with segment number From. It
+// contains the segments that the mirror has hashed so far.
 type SegmentList struct {
 	// Size is the blob's length in bytes.
 	Size int64
@@ -69,7 +68,7 @@ type wireSegment struct {
 	Hashes string `json:"hashes"`
 }
 
-// MaxSegmentList is the largest JSON form, in bytes. A segment takes at most 22 KiB.
+// MaxSegmentList is the maximum size of a SegmentList in JSON, in bytes. A segment takes at most 22 KiB.
 const MaxSegmentList = 4 << 20
 
 // MarshalJSON implements json.Marshaler.

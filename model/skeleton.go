@@ -11,8 +11,8 @@ import (
 
 const (
 	tarBlock = 512
-	// fileAlign is the unit at which the content of each file begins. It is the size of a memory
-	// page, so that a file can share its blocks with the tar (reflink) or be mapped from it.
+	// fileAlign is the alignment of each file's content in the tar. It is the size of a memory page, so that a file can
+	// share its blocks with the tar (reflink) or be mapped from it.
 	fileAlign = 4096
 	// trailerSize is the length of the two zero blocks at the end of a tar.
 	trailerSize = 2 * tarBlock

@@ -2,7 +2,7 @@
 // BuildKit, ModelPack images (modctl), KitOps kits, images of Docker Model Runner, and files pushed
 // with oras.
 //
-// A peer uses it for a model that model.Resolve does not accept, publish.Pull for any such image.
+// A peer uses this package for models that model.Resolve does not accept. publish.Pull uses it for all ordinary images.
 // These images have no pieces root, so their bytes are verified by the sha256 of whole layers.
 //
 // Images are not trusted. Nothing is written outside the target folder, and the size, the number of

@@ -7,7 +7,7 @@ import (
 	"path"
 )
 
-// folder has the folders that were created in a folder, by name.
+// folder holds the subfolders that have been created in a folder, by name.
 type folder map[string]folder
 
 // unpackFolder creates a folder. In a plain image it replaces a file of the same name from an
@@ -25,7 +25,7 @@ func (u *unpacker) unpackFolder(name string) error {
 	return err
 }
 
-// makeFolder creates the folder name, whose parent is above.
+// makeFolder creates the folder `name` in the parent folder `above`.
 func (u *unpacker) makeFolder(above folder, name string) (folder, error) {
 	if err := u.countName(path.Base(name)); err != nil {
 		return nil, err
@@ -36,9 +36,9 @@ func (u *unpacker) makeFolder(above folder, name string) (folder, error) {
 	return made, u.root.Mkdir(name, 0o755)
 }
 
-// makeParents creates the missing folders above name, and returns the lowest one. It returns an
-// error if one of them is a link, because a file written through a link could end up anywhere.
-// os.Root would only make sure that it stays in the target folder.
+// makeParents creates the missing parent folders of name, and returns the direct parent. It returns an error if one of
+// them is a link, because a file written through a link could end up anywhere. os.Root would only make sure that the
+// file stays in the target folder.
 func (u *unpacker) makeParents(name string) (folder, error) {
 	at := u.folders
 	for end, c := range name {

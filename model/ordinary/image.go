@@ -214,8 +214,8 @@ func ParseManifest(raw []byte) (*Image, error) {
 	return image, nil
 }
 
-// kindOf recognizes the tool by the media types of the config and of the image. ModelPack was
-// called cnai before. It returns "" for an unknown kind.
+// kindOf recognizes the tool by the media types of the config and of the image. ModelPack was formerly called cnai.
+// kindOf returns "" for an unknown kind.
 func kindOf(m ocispec.Manifest) Kind {
 	for _, t := range []string{m.ArtifactType, m.Config.MediaType} {
 		switch {
@@ -261,7 +261,7 @@ func (i *Image) parseLayer(desc ocispec.Descriptor) (Layer, error) {
 // files, even if their media type is that of a tar.
 const unpackAnnotation = "io.deis.oras.content.unpack"
 
-// encodingOf returns the encoding that the media type of a layer says.
+// encodingOf returns the encoding of a layer, based on its media type and annotations.
 func encodingOf(kind Kind, desc ocispec.Descriptor) (Encoding, error) {
 	if kind == Files && desc.Annotations[ocispec.AnnotationTitle] != "" {
 		if desc.Annotations[unpackAnnotation] == "true" {

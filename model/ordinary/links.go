@@ -99,8 +99,8 @@ func (u *unpacker) makeSymlink(name, to string) error {
 			to = "."
 		}
 	}
-	// After Clean, ".." is only at the beginning of the path, where it leads through folders and
-	// not through links. A ".." behind a link could lead out of the image.
+	// After Clean, ".." is only at the beginning of the path, where it leads through folders and not through links. A
+	// ".." that follows a link could lead out of the image.
 	to = path.Clean(to)
 	if end := path.Join(dir, to); end == ".." || strings.HasPrefix(end, "../") {
 		return fmt.Errorf("is a link to %.200q, out of the image", to)

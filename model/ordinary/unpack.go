@@ -32,7 +32,7 @@ type Options struct {
 	Link func(Layer) string
 }
 
-// More limits of what an image can make this machine do.
+// Further limits on the resources that unpacking an image may use.
 const (
 	// maxDepth is the highest number of folders in a path.
 	maxDepth = 128
@@ -42,8 +42,8 @@ const (
 	// meanNameBytes limits the average length of the names of files and folders, because names are
 	// kept in memory.
 	meanNameBytes = 32
-	// The files may have freeGrowth bytes, plus maxGrowth times the size of the layers. Compression
-	// reduces a model's files only slightly, but it makes zeros a thousand times smaller.
+	// The total size of the files is limited to freeGrowth bytes plus maxGrowth times the size of the layers.
+	// Compression reduces a model's files only slightly, but it makes zeros a thousand times smaller.
 	maxGrowth, freeGrowth = 100, 1 << 30
 	// maxWindow is the most memory that decompressing a zstd layer may take, in bytes. Tools for
 	// images need 8 MiB, and zstd --ultra -21 needs 64 MiB.
@@ -95,12 +95,12 @@ type unpacker struct {
 	count     int
 	nameBytes int    // total length of the names so far
 	folders   folder // the target folder
-	// spareBytes is how many more bytes of tars may be read that are not the content of a file:
-	// headers, padding, and files that are left out.
+	// spareBytes is the remaining budget for tar bytes that are not file content: headers, padding, and files that are
+	// left out.
 	spareBytes int64
 
-	// What this layer has brought, which an opaque whiteout does not delete, and the folders with
-	// an opaque whiteout. Both are hashes of paths.
+	// ofThisLayer holds the paths that the current layer has added, which an opaque whiteout does not delete. cleared
+	// holds the folders to which this layer has applied an opaque whiteout. Both are keyed by hashPath.
 	ofThisLayer map[uint64]bool
 	cleared     map[uint64]bool
 	seed        maphash.Seed
@@ -285,7 +285,7 @@ func (u *unpacker) unpackFile(h *tar.Header, body io.Reader) error {
 	return u.writeFile(name, mode, h.Size, body)
 }
 
-// hashPath returns a short number for a path, so that many long paths take little memory.
+// hashPath returns a 64-bit hash of a path, so that many long paths take little memory.
 func (u *unpacker) hashPath(name string) uint64 { return maphash.String(u.seed, name) }
 
 // writeFile writes a file of exactly size bytes.

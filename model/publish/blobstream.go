@@ -95,7 +95,7 @@ type blobState struct {
 // savedBlob is what blobState saves. A damaged file does no harm: the digest of the whole blob is
 // checked before the upload is committed, and if it is wrong, the blob is sent again.
 type savedBlob struct {
-	// Location is the upload, which continues at byte At.
+	// Location identifies the upload, which continues at byte At.
 	Location string `json:"location"`
 	At       int64  `json:"at"`
 	// Sum is the state of the blob's hash at byte At.
@@ -115,7 +115,7 @@ func openBlobState(folder *stateFolder, d digest.Digest) *blobState {
 	return s
 }
 
-// saveProgress saves that the registry has the blob up to saved.At.
+// saveProgress records that the registry has the blob up to saved.At.
 func (s *blobState) saveProgress(saved savedBlob) error {
 	if s.file == "" {
 		return nil

@@ -16,8 +16,8 @@ import (
 	"github.com/shoal-project/shoal/model"
 )
 
-// ChecksumError means that the content of a file does not have the checksum that its source has for
-// it. The file was damaged on the way, or in the source.
+// ChecksumError means that the content of a file does not match the checksum that the source reported. The file was
+// damaged in transit or in the source.
 type ChecksumError struct {
 	// Source names the source, if it has a name. Path is the file.
 	Source, Path string
@@ -73,8 +73,8 @@ func (c *contentHash) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// verifyChecksum returns the sha256 of the content. If the source's checksum is another one, the
-// error is a *ChecksumError without Source and Path.
+// verifyChecksum returns the sha256 of the content. If the source's checksum does not match, the error is a
+// *ChecksumError without Source and Path.
 func (c *contentHash) verifyChecksum() (digest.Digest, error) {
 	sum := digest.NewDigest(digest.SHA256, c.sha256)
 	got := ""
@@ -95,7 +95,7 @@ func (c *contentHash) verifyChecksum() (digest.Digest, error) {
 	return sum, nil
 }
 
-// sameContent reports whether a file of the source is certainly the same as one of an image.
+// sameContent reports whether a file of the source is certainly the same as a file in an image.
 func sameContent(f model.File, m model.TarFile) bool {
 	if f.Path != m.Path || f.Size != m.Size || f.Checksum == "" {
 		return false

@@ -65,8 +65,8 @@ func (p *puller) compareFolder(ctx context.Context, dir string) (other string, e
 	return other, err
 }
 
-// unknownFile returns a file below dir that is not in known, or "". Such a file matters, because
-// programs that load a model may read all files of its folder.
+// unknownFile returns a message naming a file below dir that is not in known, or "" if there is none. Such a file
+// matters, because programs that load a model may read all files of its folder.
 func unknownFile(dir string, known map[string]bool) (other string, err error) {
 	err = filepath.WalkDir(dir, func(name string, e fs.DirEntry, err error) error {
 		if err != nil {

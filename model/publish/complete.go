@@ -31,8 +31,8 @@ func (e *IncompleteError) Error() string {
 	return text
 }
 
-// checkComplete looks for missing shards, git-lfs pointers and unfinished downloads. It reads only
-// small files. The error is an *IncompleteError or one of the source.
+// checkComplete looks for missing shards, git-lfs pointers and unfinished downloads. It reads only small files. The
+// error is an *IncompleteError or an error from the source.
 func checkComplete(ctx context.Context, source Source, files []model.File) error {
 	there := make(map[string]bool, len(files))
 	for _, f := range files {
@@ -82,8 +82,8 @@ func checkComplete(ctx context.Context, source Source, files []model.File) error
 	return &IncompleteError{problems}
 }
 
-// The size of a git-lfs pointer in bytes (git-lfs, docs/spec.md). It contains a version, a sha256
-// and a size.
+// The prefix of a git-lfs pointer, and the range of its size in bytes (git-lfs, docs/spec.md). A pointer contains a
+// version, a sha256 and a size.
 const (
 	pointerVersion = "version https://git-lfs.github.com/spec/"
 	minPointer     = 120

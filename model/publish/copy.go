@@ -25,8 +25,7 @@ type CopyConfig struct {
 	// Tag is the tag or digest of the image in From. It is resolved once. If the tag is moved
 	// during the copy, this has no effect.
 	Tag string
-	// ToTag is the tag of the copy in To. It is written last. If it is empty, it is Tag, which must
-	// not be a digest then.
+	// ToTag is the tag of the copy in To. It is written last. It defaults to Tag, and is required if Tag is a digest.
 	ToTag string
 	// MountFrom are other repositories in the registry of To. If they have a blob, the registry
 	// mounts it, and it is not sent. If From is in the same registry, it is always among them.
@@ -64,8 +63,8 @@ type CopyResult struct {
 	BytesMounted int64
 	// BytesPresent was in To already, or was sent before Copy was interrupted.
 	BytesPresent int64
-	// Restored says which metadata another tool had lost. Copy has computed it again, so Root has
-	// another digest than the image in From. It is nil if nothing was lost.
+	// Restored says which metadata another tool had lost. Copy has computed it again, so Root has a different digest
+	// from the image in From. It is nil if nothing was lost.
 	Restored error
 }
 
@@ -154,8 +153,8 @@ func (c *copier) copyImage(ctx context.Context, cfg CopyConfig) (*CopyResult, er
 	return result, err
 }
 
-// copyGraph copies the image without changes. image may be nil. Otherwise, the error is a
-// *model.OrdinaryError if the copy would lack a part of the image's metadata.
+// copyGraph copies the image without changes. image may be nil. If it is not nil and the copy would lack part of its
+// metadata, the error is a *model.OrdinaryError.
 func (c *copier) copyGraph(ctx context.Context, cfg CopyConfig, root ocispec.Descriptor, image *model.Image) (*CopyResult, error) {
 	name := cfg.Tag
 	if isDigest(name) {
@@ -262,8 +261,7 @@ func (c *copier) isListed(ctx context.Context, m model.Document, known map[diges
 	return slices.ContainsFunc(list, func(r ocispec.Descriptor) bool { return r.Digest == m.Desc.Digest }), nil
 }
 
-// setTag tags a manifest, unless it has this tag. Some registries do not allow a tag to be written
-// again.
+// setTag tags a manifest, unless the tag already points to it. Some registries do not allow a tag to be written again.
 func (c *copier) setTag(ctx context.Context, manifest model.Document, tag string) error {
 	switch desc, err := c.to.Resolve(ctx, tag); {
 	case err == nil && desc.Digest == manifest.Desc.Digest:

@@ -68,8 +68,8 @@ func (c *copier) copySmallBlob(ctx context.Context, i int) error {
 	return nil
 }
 
-// copyLargeBlob copies a blob in chunks, from the saved position. If the registry loses the upload,
-// it starts again.
+// copyLargeBlob copies a blob in chunks, from the saved position. If the registry loses the upload, the copy starts
+// over.
 func (c *copier) copyLargeBlob(ctx context.Context, i int) error {
 	state := openBlobState(c.state, c.blobs[i].Digest)
 	for try := 1; ; try++ {
@@ -99,8 +99,8 @@ func (c *copier) uploadBlob(ctx context.Context, i int, state *blobState) error 
 	}
 	present := up.has
 	if err := sendWhileReading(ctx, stream.readChunk, up.sendChunk); err != nil {
-		// If the progress of the upload is not saved, nobody can resume it. If the registry is
-		// unavailable, it cannot be cancelled now.
+		// Cancel an upload without saved progress, because it cannot be resumed. Skip this if the registry is
+		// unavailable.
 		if (state.file == "" || up.has == 0) && !registry.Unavailable(err) {
 			up.cancel(ctx)
 		}
@@ -131,8 +131,8 @@ type blobUpload struct {
 	has      int64 // how many bytes of the blob the registry has
 }
 
-// resumeUpload moves stream to the saved position, if the registry still has the upload. If the
-// registry has more bytes than that, they are read and hashed again, but not sent.
+// resumeUpload moves stream to the saved position, if the registry still has the upload. If the registry has more bytes
+// than that, the extra bytes are read and hashed again, but not sent.
 func (u *blobUpload) resumeUpload(ctx context.Context, stream *blobStream) error {
 	saved := u.state.saved
 	if saved.Location == "" {

@@ -20,12 +20,12 @@ import (
 	"github.com/shoal-project/shoal/model"
 )
 
-// Limits of an image. Everybody who may push referrers to From could make it larger.
+// Limits on the graph of an image. Without them, anyone who may push referrers to From could make it arbitrarily large.
 const (
 	// maxGraph is the highest number of manifests, including referrers.
 	maxGraph = 1024
-	// maxGraphDepth is the highest depth of references between manifests. An index of images with a
-	// signed SBOM has 4.
+	// maxGraphDepth is the highest depth of references between manifests. An index of images with a signed SBOM has a
+	// depth of 4.
 	maxGraphDepth = 16
 	// maxGraphBytes is the highest total size of the manifests, which are held in memory.
 	maxGraphBytes = 64 << 20
@@ -72,9 +72,9 @@ type graphReader struct {
 	bytes     int64 // total size of the manifests
 }
 
-// readGraph reads the manifests of the image root, and those that refer to them. It adds the
-// ModelPack manifest modelPackTag only if that has the same layers. It may belong to another
-// version of the image that was pushed between the two requests. reference is used in errors.
+// readGraph reads the manifests of the image root, and those that refer to them. It adds the ModelPack manifest
+// modelPackTag only if that manifest has the same layers, because another version of the image may have been pushed
+// since root was resolved. reference is used in errors.
 func readGraph(ctx context.Context, from *registry.Repository, root ocispec.Descriptor, reference, modelPackTag string, log *slog.Logger) (*imageGraph, error) {
 	g := &graphReader{from: from, log: log, manifests: map[digest.Digest]bool{}, blobs: map[digest.Digest]int64{}}
 	g.graph.signatures = map[string]model.Document{}
@@ -269,7 +269,7 @@ func (g *graphReader) addModelPack(ctx context.Context, tag string) error {
 	return g.addManifest(ctx, modelPack, 1)
 }
 
-// successors returns what a manifest or index consists of, without its subject.
+// successors returns the descriptors that a manifest or index refers to, except its subject.
 func successors(ctx context.Context, m model.Document) ([]ocispec.Descriptor, error) {
 	subject, err := subjectOf(m)
 	if err != nil {

@@ -2,7 +2,7 @@
 // [Copy] copies an image to another registry, and [Pull] restores the files of an image. The commands
 // and the controller call it.
 //
-// This is the way of a layer in Pack. The bytes are read once, hashed and sent in chunks of 8 MiB:
+// A layer takes the following path through Pack. The bytes are read once, hashed and sent in chunks of 8 MiB:
 //
 //	Pack -> packModel -> packLayers -> packLayer -> uploadLayer -> tryUpload
 //	  layerStream.fillBuffer   reads a chunk from the source and hashes it

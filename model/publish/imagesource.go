@@ -51,8 +51,8 @@ const (
 	maxMemory       = 64 << 20
 )
 
-// OpenImageSource returns the files of an image. It returns nil if containerd can mount the image:
-// such an image is copied, not packed. Otherwise the error says why the image has no files.
+// OpenImageSource returns the files of an image. It returns nil, nil if containerd can mount the image: such an image
+// is copied, not packed. It returns an error if the image cannot be read as a set of files.
 func OpenImageSource(ctx context.Context, from ImageReader, reference string) (*ImageSource, error) {
 	root, err := from.Resolve(ctx, reference)
 	if err != nil {

@@ -91,7 +91,7 @@ type packer struct {
 
 	reused      atomic.Int64
 	read, sent  atomic.Int64 // bytes
-	checksumsMu sync.Mutex   // held while the source keeps checksums
+	checksumsMu sync.Mutex   // serializes calls to the source's KeepChecksums
 }
 
 // Pack packs the files of a source into a model image in a repository. It reads each file once, and
@@ -198,7 +198,7 @@ func (p *packer) readRepository(ctx context.Context, tag string) (err error) {
 	return nil
 }
 
-// parallelOr returns the number of layers that are moved at once.
+// parallelOr returns the number of layers that are transferred at once: configured if it is positive, otherwise 4.
 func parallelOr(configured int) int {
 	if configured > 0 {
 		return configured

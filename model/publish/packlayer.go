@@ -54,7 +54,7 @@ func (p *packer) reuseLayer(i int, old model.Layer, err error) (model.Layer, err
 	return old, nil
 }
 
-// uploadLayer uploads layer i. If the registry loses the upload, it starts again.
+// uploadLayer uploads layer i. If the registry loses the upload, the layer is sent again from the beginning.
 func (p *packer) uploadLayer(ctx context.Context, i int, state *layerState) (model.Layer, error) {
 	for try := 1; ; try++ {
 		layer, err := p.tryUpload(ctx, i, state)
@@ -126,8 +126,8 @@ type layerUpload struct {
 	has      int64 // how many bytes of the layer the registry has
 }
 
-// resumeUpload moves stream to the saved position, if the registry still has the upload. If the
-// registry has more bytes than that, they are read and hashed again, but not sent.
+// resumeUpload moves stream to the saved position, if the registry still has the upload. If the registry has more bytes
+// than that, the extra bytes are read and hashed again, but not sent.
 func (u *layerUpload) resumeUpload(ctx context.Context, stream *layerStream) error {
 	saved := u.state.saved
 	if saved.Position == nil {
@@ -156,18 +156,17 @@ func (u *layerUpload) resumeUpload(ctx context.Context, stream *layerStream) err
 type chunk struct {
 	buf   []byte
 	start int64
-	next  *position // nil at the end of the layer
+	next  *position // may be nil at the end of the layer
 }
 
-// sendChunks reads the rest of the layer and sends it. The next chunk is read while the last one is
-// sent.
+// sendChunks reads the rest of the layer and sends it. The next chunk is read while the previous one is being sent.
 func (u *layerUpload) sendChunks(ctx context.Context, stream *layerStream) error {
 	return sendWhileReading(ctx, func(ctx context.Context, buf []byte) (chunk, bool, error) {
 		if stream.at == stream.layer.Size {
 			return chunk{}, false, nil
 		}
-		// A resumed upload may begin in the middle of a chunk. The first chunk is shorter then, so that
-		// the positions after it can be saved.
+		// A resumed upload may begin in the middle of a chunk. In that case the first chunk is shortened, so that the
+		// positions after it can be saved.
 		start := stream.at
 		n, err := stream.fillBuffer(ctx, buf[:uploadChunkSize-start%uploadChunkSize])
 		if err != nil {

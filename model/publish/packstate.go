@@ -16,9 +16,8 @@ import (
 	"github.com/shoal-project/shoal/model"
 )
 
-// packState is the folder with the saved progress of a pack. For each layer it has a JSON file with
-// the position of the upload, and a file with the piece hashes so far, to which hashes are only
-// appended. If one of them is damaged, the layer is sent again.
+// packState is the folder with the saved progress of a pack. For each layer it has a JSON file with the position of the
+// upload, and an append-only file with the piece hashes so far. If either file is damaged, the layer is sent again.
 type packState struct{ *stateFolder }
 
 // layerState is the saved progress of a layer.
@@ -32,9 +31,9 @@ type layerState struct {
 }
 
 type savedLayer struct {
-	// Done is the layer if its upload is complete. The other fields are empty then.
+	// Done is the layer if its upload is complete. In that case the other fields are empty.
 	Done *model.Layer `json:"done,omitempty"`
-	// Location is the upload, which continues at Position.
+	// Location identifies the upload, which continues at Position.
 	Location string    `json:"location,omitempty"`
 	Position *position `json:"position,omitempty"`
 	// HashesSum is the sha256 of the piece hashes up to Position.
@@ -78,7 +77,7 @@ func (p *packState) openLayerState(files []model.File) (*layerState, error) {
 	return s, nil
 }
 
-// readSaved reads the saved progress. It reports whether it can be used.
+// readSaved reads the saved progress and reports whether it is usable.
 func (s *layerState) readSaved() bool {
 	raw, err := os.ReadFile(s.file + ".json")
 	if err != nil || json.Unmarshal(raw, &s.saved) != nil {
@@ -128,7 +127,7 @@ func (s *layerState) clear() {
 	s.hashes = 0
 }
 
-// saveProgress saves that the registry has the layer up to p.
+// saveProgress records that the registry has the layer up to p.
 func (s *layerState) saveProgress(location string, p *position) error {
 	if s.file == "" {
 		return nil
@@ -147,7 +146,7 @@ func (s *layerState) saveProgress(location string, p *position) error {
 	return s.writeSaved(savedLayer{Location: location, Position: p, HashesSum: digest.NewDigest(digest.SHA256, s.sum)})
 }
 
-// saveDone saves that the registry has the layer and its hash layer.
+// saveDone records that the registry has the layer and its hash layer.
 func (s *layerState) saveDone(l model.Layer) error {
 	if s.file == "" {
 		return nil

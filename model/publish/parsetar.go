@@ -65,7 +65,7 @@ func parseLayerTar(r io.Reader) (model.Layer, error) {
 	return layer, nil
 }
 
-// skeletonHash hashes what is read while on is true.
+// skeletonHash hashes what is read while the field `on` is true.
 type skeletonHash struct {
 	r   io.Reader
 	sum hash.Hash

@@ -23,9 +23,9 @@ import (
 // If Pull is interrupted, the folder stays, and the next call continues with it. Only one process
 // can use it at a time.
 //
-// If the target does not exist, the folder is ".NAME.partial" next to it, and is renamed at the
-// end. An existing target may be a volume or the current directory, which cannot be replaced. Then
-// the folder is ".shoal.partial" in the target, and the files are moved at the end.
+// If the target does not exist, the folder is ".NAME.partial" next to it, and is renamed at the end. An existing target
+// may be a volume or the current directory, which cannot be replaced. So if the target exists, the folder is
+// ".shoal.partial" in the target, and the files are moved at the end.
 type partialFolder struct {
 	target string // absolute, without links
 	dir    string
@@ -145,7 +145,7 @@ func (p *partialFolder) imageFolder(image digest.Digest) (dir string, err error)
 	}
 	for _, name := range moved {
 		back := os.Rename(filepath.Join(p.target, name), filepath.Join(dir, "files", name))
-		if !errors.Is(back, fs.ErrNotExist) { // this file was not moved yet
+		if !errors.Is(back, fs.ErrNotExist) { // ErrNotExist means that the file had not been moved yet
 			err = errors.Join(err, back)
 		}
 	}
@@ -172,7 +172,7 @@ func (p *partialFolder) wasInterrupted(image digest.Digest) bool {
 	return p.inside && err == nil
 }
 
-// moveToTarget moves the content of files, a subfolder, to the target.
+// moveToTarget moves the contents of the subfolder `files` to the target.
 func (p *partialFolder) moveToTarget(files string) error {
 	if err := os.Chmod(files, 0o755); err != nil {
 		return err
@@ -217,9 +217,9 @@ func (p *partialFolder) release(keep bool) error {
 			err = errors.Join(err, disk.RemoveTree(filepath.Join(p.dir, e.Name())))
 		}
 	}
-	// The lock file is deleted before it is unlocked, so that a waiting process notices it (see
-	// isCurrentLock). On Windows, open files cannot be deleted, so it is deleted afterwards, unless
-	// another Pull has opened it.
+	// The lock file is deleted before it is unlocked, so that a waiting process notices it (see isCurrentLock). On
+	// Windows, open files cannot be deleted, so the lock file is deleted after unlocking, unless another Pull has
+	// opened it.
 	early := os.Remove(p.lock.Path())
 	err = errors.Join(err, p.lock.Close())
 	if early != nil {

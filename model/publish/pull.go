@@ -61,9 +61,9 @@ type PullResult struct {
 // sha256 of every layer and every file is verified before any file appears there. A new directory
 // appears complete, by one rename. In an existing one, the files appear at the end.
 //
-// If Pull is interrupted, it leaves a folder whose name ends in ".partial", and the next call
-// continues with it. If another Pull writes to dir, it waits. If dir already has the model, its
-// files are verified and nothing is received. If dir has other files, the error is fs.ErrExist.
+// If Pull is interrupted, it leaves a folder whose name ends in ".partial", and the next call continues with it. Pull
+// waits while another Pull is writing to dir. If dir already has the model, its files are verified and nothing is
+// received. If dir has other files, the error is fs.ErrExist.
 func Pull(ctx context.Context, from ImageReader, reference, dir string, cfg PullConfig) (_ *PullResult, err error) {
 	p := &puller{from: from, parallel: parallelOr(cfg.Parallel), onProgress: cfg.Progress, log: cfg.Log}
 	if p.log == nil {
@@ -174,7 +174,7 @@ func (e occupiedError) Error() string { return string(e) }
 // Is makes errors.Is(err, fs.ErrExist) true.
 func (e occupiedError) Is(target error) bool { return target == fs.ErrExist }
 
-// fetchFiles writes the files of the image to a subfolder of p.dir, and returns it.
+// fetchFiles writes the files of the image to a subfolder of p.dir, and returns the subfolder's path.
 func (p *puller) fetchFiles(ctx context.Context, target string) (files string, err error) {
 	if err := p.checkRoom(target); err != nil {
 		return "", err

@@ -28,7 +28,7 @@ type blobReader struct {
 	progress Progress
 }
 
-// openBlob returns a reader for a blob. old returns the first saved bytes.
+// openBlob returns a reader for a blob. The first `saved` bytes are read from old.
 func (p *puller) openBlob(ctx context.Context, desc ocispec.Descriptor, old io.Reader, saved int64, progress Progress) *blobReader {
 	progress.Size = desc.Size
 	return &blobReader{ctx: ctx, pull: p, desc: desc, saved: old, savedBytes: saved, sum: sha256.New(), progress: progress}
@@ -82,7 +82,7 @@ func (r *blobReader) readNext(b []byte) (int, error) {
 	return n, err
 }
 
-// verifyDigest checks that the blob was read to its end, and its digest.
+// verifyDigest checks that the blob was read to its end and has the expected digest.
 func (r *blobReader) verifyDigest() error {
 	if r.at < r.desc.Size {
 		return fmt.Errorf("%w: its files end at %d of %d bytes", errDamaged, r.at, r.desc.Size)

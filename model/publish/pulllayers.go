@@ -77,8 +77,8 @@ func makeDirs(root *os.Root, layers []model.Layer) ([]string, error) {
 	return dirs, nil
 }
 
-// pullLayer reads the tar of a layer and writes its files. The file table says where each file
-// begins. The headers of the tar are only compared with it.
+// pullLayer reads the tar of a layer and writes its files. The file table says where each file begins. The headers of
+// the tar are only checked against the file table.
 func (p *puller) pullLayer(ctx context.Context, root *os.Root, i int) (saved int64, err error) {
 	l := p.result.Image.Layers[i]
 	saved = countSavedBytes(root, l)

@@ -20,10 +20,9 @@ import (
 	"github.com/shoal-project/shoal/model/ordinary"
 )
 
-// restoreImage copies a model image that has lost its metadata, and computes the metadata again from
-// the layers. Another tool may have compressed the layers. They are decompressed, so they get their
-// original digests. The index and the manifests are new, so signatures of the lost ones are not valid
-// for them. lost says what is missing.
+// restoreImage copies a model image that has lost its metadata, and computes the metadata again from the layers.
+// Another tool may have compressed the layers. They are decompressed, so they get their original digests. The index and
+// the manifests are new, so signatures of the old ones are not valid for them. lost says what is missing.
 func (c *copier) restoreImage(ctx context.Context, cfg CopyConfig, root ocispec.Descriptor, lost error) (*CopyResult, error) {
 	c.log.Info("the model's metadata is computed again from its layers", "reason", lost)
 	image, err := ordinary.Resolve(ctx, c.from, root.Digest.String())
@@ -111,8 +110,8 @@ func (c *copier) restoreLayers(ctx context.Context, parallel int, layers []ordin
 	return restored, group.Wait()
 }
 
-// restoreLayer copies layer i and returns its description. original is its digest before compression.
-// If the target has the layer, it is only read.
+// restoreLayer copies layer i and returns its description. original is its digest before compression. If the target
+// already has the layer, the layer is read but not uploaded.
 func (c *copier) restoreLayer(ctx context.Context, i int, l ordinary.Layer, original digest.Digest) (model.Layer, error) {
 	size, err := c.to.BlobSize(ctx, original)
 	if err != nil && !errors.Is(err, errdef.ErrNotFound) {
@@ -156,9 +155,9 @@ func (c *copier) restoreLayer(ctx context.Context, i int, l ordinary.Layer, orig
 	return layer, err
 }
 
-// sendAndParse reads a layer to its end. It uploads the bytes unless the target has them, and parses
-// the tar at the same time. An error of one of the two stops the other. location is the upload, which
-// is not committed yet.
+// sendAndParse reads a layer to its end. It uploads the bytes unless the target has them, and parses the tar at the
+// same time. If either the upload or the parser fails, the other stops. location identifies the upload, which is not
+// committed yet.
 func (c *copier) sendAndParse(ctx context.Context, stream *restoredStream, present bool) (layer model.Layer, location string, err error) {
 	read, write := io.Pipe()
 	parsed := make(chan struct{})
@@ -235,7 +234,8 @@ func (s *restoredStream) readChunk(ctx context.Context, buf []byte) (_ blobChunk
 	return chunk, true, err
 }
 
-// describeLayer checks the digests of both forms, adds them to l, and returns the hash layer.
+// describeLayer checks the digests of the compressed and the decompressed layer, sets Digest, Root and Hashes in l, and
+// returns the hash layer.
 func (s *restoredStream) describeLayer(l *model.Layer, compressed, original digest.Digest) (model.Document, error) {
 	if _, err := io.Copy(io.Discard, s); err != nil { // the digest includes bytes after the end of the compressed data
 		return model.Document{}, err

@@ -34,9 +34,9 @@ type TagLister interface {
 	ListTags(ctx context.Context) ([]string, error)
 }
 
-// readRepositoryLayers reads the layers of the image tag and of the images with the newest other
-// tags. It ignores images that do not exist or that Shoal did not pack. If the registry fails, it
-// returns the error and the layers that it has found so far.
+// readRepositoryLayers reads the layers of the image with the given tag and of the images with the newest other tags.
+// It ignores images that do not exist or that Shoal did not pack. If the registry fails, it returns the error and the
+// layers that it has found so far.
 func readRepositoryLayers(ctx context.Context, target TagLister, tag string) (*repositoryLayers, error) {
 	e := &repositoryLayers{target: target, byFirstPath: map[string][]model.Layer{}}
 	tags, err := target.ListTags(ctx)
@@ -126,7 +126,7 @@ func (e *repositoryLayers) findSimilar(files []model.File) []model.Layer {
 	return found
 }
 
-// maybeSameContent reports whether a file of the source may be the same as one of an image.
+// maybeSameContent reports whether a file of the source may be the same as a file in an image.
 func maybeSameContent(f model.File, m model.TarFile) bool {
 	if f.Path != m.Path || f.Size != m.Size {
 		return false

@@ -9,8 +9,8 @@ import (
 	"github.com/shoal-project/shoal/model"
 )
 
-// Source is where the files of a model are before they are packed. If it is also a fmt.Stringer,
-// errors about the content of files name it.
+// Source is where the files of a model are before they are packed. If it is also a fmt.Stringer, checksum errors
+// include its name.
 type Source interface {
 	// List returns all files. The caller checks their paths.
 	List(ctx context.Context) ([]model.File, error)

@@ -183,8 +183,8 @@ type position struct {
 	hashes model.HashLayer // up to At; in a separate file, because there are many
 }
 
-// savePosition returns the current position. It returns nil at the end of the layer, where nothing
-// is left to resume.
+// savePosition returns the current position. It returns nil if the position is not a multiple of model.HashLayerPiece,
+// which happens only at the end of the layer.
 func (s *layerStream) savePosition() (*position, error) {
 	hashes, at, ok := s.pieces.State()
 	if !ok || at != s.at {

@@ -9,12 +9,12 @@ import (
 	"oras.land/oras-go/v2/errdef"
 )
 
-// uploadChunkSize is how many bytes are sent in one request. The progress is saved after each one.
-// Registries over object stores need at least 5 MiB, and an interruption costs at most one chunk.
-// It is a multiple of model.HashLayerPiece.
+// uploadChunkSize is how many bytes are sent in one request. The progress is saved after each one. Registries backed by
+// object stores need at least 5 MiB, and an interruption costs at most one chunk. The size is a multiple of
+// model.HashLayerPiece.
 const uploadChunkSize = 8 << 20
 
-// uploadTries is how often a blob is sent if the registry loses the upload.
+// uploadTries is the maximum number of attempts to send a blob if the registry keeps losing the upload.
 const uploadTries = 3
 
 // errUploadLost means that the registry does not know the upload any more.
@@ -27,9 +27,8 @@ func uploadError(err error) error {
 	return err
 }
 
-// sendWhileReading calls read to fill one buffer while send sends the other one. So an upload needs
-// memory for two chunks. read returns false at the end. If one of them returns an error, the
-// context of the other one ends.
+// sendWhileReading calls read to fill one buffer while send sends the other one. So an upload needs memory for two
+// chunks. read returns false at the end. If either function returns an error, the other's context is cancelled.
 func sendWhileReading[C any](ctx context.Context, read func(ctx context.Context, buf []byte) (C, bool, error), send func(ctx context.Context, c C) error) error {
 	type filled struct {
 		buf   []byte

@@ -1,7 +1,7 @@
 // Package bucket is the common part of the sources for object stores. The objects below a path of a
 // bucket are the files of a model. Packages oss and s3 add the requests of their stores.
 //
-// It makes sure of this:
+// It guarantees the following:
 //
 //   - A file consists of the version of its object that was listed. Each request carries the ETag of
 //     that version (If-Match). If the object was replaced or deleted, the error is
@@ -41,8 +41,8 @@ type Config struct {
 type Store struct {
 	// Scheme is the scheme of its URLs, for example "oss". Endpoint is its address.
 	Scheme, Endpoint string
-	// ListRight and GetRight are the store's names for the rights to list a bucket and to read an
-	// object. Errors mention them.
+	// ListRight and GetRight are the store's names for the permissions to list a bucket and to read an object. Errors
+	// mention them.
 	ListRight, GetRight string
 	// Anonymous says that requests are not signed.
 	Anonymous bool

@@ -9,8 +9,7 @@ import (
 	"time"
 )
 
-// Credentials are an access key of a user, or a temporary one. All ways to print them show only the
-// ID.
+// Credentials are an access key of a user, or a temporary one. Printing or logging them shows only the ID.
 type Credentials struct {
 	AccessKeyID     string
 	AccessKeySecret string
@@ -20,7 +19,7 @@ type Credentials struct {
 	Expiration time.Time
 }
 
-// CredentialsError says what is wrong with credentials that were not even sent.
+// CredentialsError describes a problem with credentials that was found before they were sent.
 type CredentialsError struct{ Reason string }
 
 // Error implements error.
@@ -46,8 +45,7 @@ func (c Credentials) Check(now time.Time) error {
 	return nil
 }
 
-// Names are the names of the fields in Kubernetes Secrets that have credentials. Upper and lower
-// case are equal.
+// Names are the names of the fields in Kubernetes Secrets that hold credentials. They are case-insensitive.
 type Names struct {
 	// Pairs are the known conventions. The first one that is found is used.
 	Pairs []Pair
@@ -58,8 +56,8 @@ type Names struct {
 // Pair has the names of the fields for an access key's ID and its secret.
 type Pair struct{ ID, Secret string }
 
-// FromSecret reads the credentials in a Kubernetes Secret. If there are none, the *CredentialsError
-// lists the fields that it has looked for.
+// FromSecret reads the credentials in a Kubernetes Secret. If there are none, the *CredentialsError lists the fields
+// that were expected.
 func (n Names) FromSecret(data map[string][]byte) (Credentials, error) {
 	values := make(map[string]string, len(data))
 	for name, value := range data {

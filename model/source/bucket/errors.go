@@ -48,7 +48,7 @@ func (e *Error) Error() string {
 	return text
 }
 
-// Unwrap returns source.ErrChanged or the error of the connection, if it was one of them.
+// Unwrap returns source.ErrChanged or the error of the connection, if one of them caused the failure.
 func (e *Error) Unwrap() error { return e.err }
 
 // storeErrors implements remote.Errors.
@@ -140,7 +140,7 @@ func (s *Source) advice(key string, r *Refusal) string {
 	case r.Status >= 500:
 		return "the store fails or is overloaded: try again later"
 	case r.Status == http.StatusNotFound && !directory, r.Status == http.StatusPreconditionFailed:
-		return "" // the answer to a HEAD request, which has no document
+		return "" // the answer to a HEAD request, which has no error document
 	}
 	return "the store refuses: " + r.Message
 }

@@ -17,10 +17,10 @@ import (
 // parallelHeads is the number of objects whose checksums are requested at once.
 const parallelHeads = 16
 
-// List implements publish.Source. It requests each object's checksum separately, because listings
-// do not contain them. The checksum makes it possible to recognize an unchanged object in the next
-// version without reading it. Objects that only stand for a folder are ignored. It returns an error
-// if a key cannot be the path of a file, and if no object is left.
+// List implements publish.Source. It requests each object's checksum separately, because listings do not contain them.
+// The checksum makes it possible to recognize an unchanged object in the next version without reading it. Objects that
+// only stand for a folder are ignored. List returns an error if a key is not a valid file path, or if no object is left
+// after filtering.
 func (s *Source) List(ctx context.Context) ([]model.File, error) {
 	objects, err := s.listObjects(ctx)
 	if err != nil {

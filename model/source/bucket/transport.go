@@ -50,10 +50,10 @@ func (t Transport) CloseIdleConnections() { (&http.Client{Transport: t.Base}).Cl
 type Refusal struct {
 	Status                   int
 	Code, Message, RequestID string
-	// Endpoint and Region say where the bucket is, if the store tells.
+	// Endpoint and Region say where the bucket is, if the store reports it.
 	Endpoint, Region string
 	RetryAfter       string
-	// Advice tells the user what to do. If it is empty, it follows from Code.
+	// Advice tells the user what to do. If it is empty, the advice is derived from Code and Status.
 	Advice string
 }
 

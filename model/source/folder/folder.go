@@ -109,8 +109,8 @@ type found struct {
 	emptyDir map[string]bool // folders without any file
 }
 
-// List implements publish.Source. It returns an error that names the file for a link out of the
-// folder, a link to a folder, and a special file such as a pipe.
+// List implements publish.Source. If it finds a link that leads out of the folder, a link to a folder, or a special
+// file such as a pipe, it returns an error that names the file.
 func (s *Source) List(ctx context.Context) ([]model.File, error) {
 	f := found{emptyDir: map[string]bool{}}
 	err := filepath.WalkDir(s.root, func(name string, entry fs.DirEntry, err error) error {
@@ -166,7 +166,7 @@ func (s *Source) logLeftOut(f found) {
 	for _, pattern := range s.files.Unused(f.all) {
 		s.log.Warn("a pattern matches no file", "pattern", pattern)
 	}
-	// The cache has the files of all revisions. This revision may be complete.
+	// Only warn: the cache holds the files of all revisions, so this revision may still be complete.
 	if left, err := findUnfinished(s.hubCache.blobs); err == nil && len(left) > 0 {
 		s.log.Warn("the cache holds unfinished downloads: check that the model is complete", "files", len(left), "first", left[0])
 	}

@@ -66,7 +66,7 @@ func newestSnapshot(model string) (string, error) {
 	return filepath.Join(model, "snapshots", name), nil
 }
 
-// blobName returns the name of the blob at the path target, if it is one of this cache.
+// blobName returns the name of the blob at the path target, if the blob belongs to this cache.
 func (h hubCache) blobName(target string) (string, bool) {
 	if h.blobs == "" || filepath.Dir(target) != h.blobs {
 		return "", false

@@ -24,8 +24,7 @@ var huggingFace = hub{
 	authorize: func(header http.Header, token string) { header.Set("Authorization", "Bearer "+token) },
 }
 
-// escape returns text as a part of a path. All characters that could have a meaning for a server
-// are escaped.
+// escape encodes text as a URL path segment. All characters that could have a meaning for a server are escaped.
 func escape(text string) string { return strings.ReplaceAll(url.QueryEscape(text), "+", "%20") }
 
 func listHuggingFace(ctx context.Context, s *Source) (commit string, files []file, err error) {

@@ -1,7 +1,7 @@
 // Package modelhub is the source for models on Hugging Face and ModelScope, and on mirrors of them.
 // The commands and the packing Job call it.
 //
-// It makes sure of this:
+// It guarantees the following:
 //
 //   - All files are of one commit. List finds out to which commit the branch or tag points, and all
 //     later requests name this commit.
@@ -31,10 +31,10 @@ import (
 type Config struct {
 	// Model is OWNER/NAME.
 	Model string
-	// Revision is a branch, a tag or a commit. If it is empty, it is the hub's default branch.
+	// Revision is a branch, a tag or a commit. It defaults to the hub's default branch.
 	Revision string
-	// Endpoint is the address of the hub or of a mirror: a host or a URL. The default scheme is
-	// https. If it is empty, it is the hub's own address.
+	// Endpoint is the address of the hub or of a mirror: a host or a URL. The default scheme is https. If Endpoint is
+	// empty, the hub's own address is used.
 	Endpoint string
 	// Token is an access token. If it is empty, only public models can be read.
 	Token string
@@ -95,7 +95,7 @@ func HuggingFace(cfg Config) (*Source, error) { return newSource(huggingFace, cf
 // ModelScope returns the source for a model on ModelScope. It sends no requests.
 func ModelScope(cfg Config) (*Source, error) { return newSource(modelScope, cfg) }
 
-// IsURL reports whether FromURL accepts name.
+// IsURL reports whether name has a scheme that FromURL accepts.
 func IsURL(name string) bool {
 	_, ok := hubOf(name)
 	return ok
@@ -169,8 +169,8 @@ var commitName = regexp.MustCompile(`^[0-9a-f]{40}([0-9a-f]{24})?$`)
 
 func isCommit(revision string) bool { return commitName.MatchString(revision) }
 
-// List implements publish.Source. It returns an error if a path cannot be in an image, and if no
-// file is left.
+// List implements publish.Source. It returns an error if a path cannot be in an image, or if no file is left after
+// filtering.
 func (s *Source) List(ctx context.Context) ([]model.File, error) {
 	commit, all, err := s.hub.list(ctx, s)
 	if err != nil {

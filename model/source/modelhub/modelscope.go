@@ -25,8 +25,7 @@ var modelScope = hub{
 	},
 }
 
-// maxEntries is the number of files after which ModelScope cuts off a list without saying so
-// (modelscope_hub, constants.py).
+// maxEntries is the number of files after which ModelScope silently truncates a list (modelscope_hub, constants.py).
 const maxEntries = 3000
 
 // tree is a list of files and folders.
@@ -64,8 +63,8 @@ func listModelScope(ctx context.Context, s *Source) (commit string, files []file
 	return commit, files, nil
 }
 
-// commit returns the commit that was listed for revision. ModelScope always tells the beginning of
-// its hash. The whole hash is known if the commit has changed one of the files.
+// commit returns the commit that was listed for revision. ModelScope may report only the abbreviated hash. The full
+// hash can still be found if the commit has changed one of the files.
 func (t tree) commit(revision string) string {
 	latest := t.LatestCommitter
 	switch {
@@ -84,8 +83,8 @@ func (t tree) commit(revision string) string {
 	return latest.ShortID // this commit has only deleted files
 }
 
-// listFolders lists a folder with all its subfolders. If one answer is not enough, it lists each
-// subfolder separately.
+// listFolders lists a folder with all its subfolders. If the recursive listing is truncated, it lists each subfolder
+// separately.
 func (s *Source) listFolders(ctx context.Context, commit, folder string) (tree, error) {
 	all, err := s.listFolder(ctx, commit, folder, true)
 	if err != nil || len(all.Files) < maxEntries {

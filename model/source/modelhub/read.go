@@ -46,9 +46,9 @@ func (s *Source) Open(ctx context.Context, path string, offset int64) (io.ReadCl
 	}, offset), nil
 }
 
-// requestRange requests a range of a file. It asks the storage server to which the hub redirected the
-// last request for this file, and the hub itself if there is none. So a large file takes one request
-// to the hub, which limits the rate of requests.
+// requestRange requests a range of a file. It asks the storage server to which the hub redirected the last request for
+// this file, and the hub itself if there is none. So a large file needs only one request to the hub. This matters
+// because the hub is rate-limited.
 func (s *Source) requestRange(ctx context.Context, f file, at *url.URL, span string) (*http.Response, error) {
 	if storage := f.storage.Load(); storage != nil {
 		answer, _, err := s.sendRequest(ctx, storage, span)

@@ -11,7 +11,7 @@ import (
 	"github.com/shoal-project/shoal/model/source/remote"
 )
 
-// Limits of what is read from a hub, in bytes.
+// Limits on a hub's answers. Sizes are in bytes.
 const (
 	maxRedirects = 5
 	maxList      = 16 << 20 // 3000 files with paths of at most 4 KiB

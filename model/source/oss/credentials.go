@@ -12,7 +12,7 @@ import (
 // Credentials are an access key of a user, or a temporary one of STS.
 type Credentials = bucket.Credentials
 
-// names are the fields that these use: OSS volumes of ACK, answers of STS, Fluid, and the SDK.
+// names are the field names used by ACK's OSS volumes, STS responses, Fluid, and the SDK.
 var names = bucket.Names{
 	Pairs: []bucket.Pair{
 		{ID: "akId", Secret: "akSecret"},
@@ -24,8 +24,8 @@ var names = bucket.Names{
 	Expirations: []string{"Expiration"},
 }
 
-// FromSecret reads the credentials in a Kubernetes Secret. If there are none, the
-// *bucket.CredentialsError lists the fields that it has looked for.
+// FromSecret reads the credentials in a Kubernetes Secret. If there are none, the *bucket.CredentialsError lists the
+// fields that were expected.
 func FromSecret(data map[string][]byte) (Credentials, error) { return names.FromSecret(data) }
 
 // FromEnv reads the credentials from the environment variables OSS_ACCESS_KEY_ID,

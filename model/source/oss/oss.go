@@ -19,11 +19,11 @@ import (
 	"github.com/shoal-project/shoal/model/source/remote"
 )
 
-// Config says which objects are the model. Bucket is required, and Endpoint or Region.
+// Config says which objects are the model. Bucket and at least one of Endpoint and Region are required.
 type Config struct {
 	bucket.Config
-	// Endpoint is a host such as "oss-cn-hangzhou-internal.aliyuncs.com", or a URL. The default
-	// scheme is https. If it is empty, it is the public endpoint of Region.
+	// Endpoint is a host such as "oss-cn-hangzhou-internal.aliyuncs.com", or a URL. The default scheme is https. If
+	// Endpoint is empty, the public endpoint of Region is used.
 	Endpoint string
 	// Region is the region of the bucket, for example "cn-hangzhou". It is part of each signature.
 	// If it is empty, it is taken from Endpoint.
@@ -34,14 +34,14 @@ type Config struct {
 	// Insecure allows an Endpoint with http. The model and STS tokens are then sent without
 	// encryption.
 	Insecure bool
-	// Transport sends the requests. If it is nil, it is remote.Transport, which uses HTTPS_PROXY.
+	// Transport sends the requests. It defaults to remote.Transport, which uses HTTPS_PROXY.
 	Transport http.RoundTripper
 }
 
 // New checks the configuration and the credentials. It sends no requests.
 func New(cfg Config) (*bucket.Source, error) {
 	anonymous := cfg.Credentials == nil
-	if anonymous { // the SDK always signs, and unsigned removes the signature
+	if anonymous { // the SDK always signs, so the `unsigned` transport removes the signature
 		cfg.Credentials = func() (Credentials, error) {
 			return Credentials{AccessKeyID: "nobody", AccessKeySecret: "nothing"}, nil
 		}
@@ -64,7 +64,7 @@ func New(cfg Config) (*bucket.Source, error) {
 		sdk.AuthVersion(sdk.AuthV4), sdk.Region(region),
 		sdk.SetCredentialsProvider(provider{cfg.Credentials}),
 		sdk.HTTPClient(carrier),
-		sdk.EnableCRC(false), // it checks only requests for whole objects
+		sdk.EnableCRC(false), // the SDK checks the CRC only when a whole object is requested
 		sdk.UserAgent("shoal"))
 	if err != nil {
 		return nil, fmt.Errorf("OSS endpoint %s: %w", endpoint, err)

@@ -25,7 +25,7 @@ type Options struct {
 	// RangeBytes is the length of a range. 0 means 4 MiB: long enough that the round trip does not
 	// matter. An open file holds ReadAhead ranges in memory, 16 MiB by default.
 	RangeBytes int
-	// Retry says how often a request is repeated. If Tries is 0, it is retry.Default.
+	// Retry says how often a request is repeated. If Retry.Tries is 0, retry.Default is used.
 	Retry retry.Policy
 	// Stall is how long a server may send nothing before the request is repeated. 0 means 30 s.
 	Stall time.Duration
@@ -55,7 +55,7 @@ func (o *Options) SetDefaults() {
 // ErrStalled means that the server sent no byte for Options.Stall.
 var ErrStalled = errors.New("no byte came for a while")
 
-// Errors is what a source knows about the errors of its server.
+// Errors classifies and explains the errors of a source's server.
 type Errors interface {
 	// IsTemporary reports whether the request may succeed if it is repeated. retryAfter is the
 	// server's Retry-After header.
@@ -65,10 +65,9 @@ type Errors interface {
 	Explain(about string, tries int, err error) error
 }
 
-// Repeat calls f until it succeeds, fails for good, or the tries are used up. f sends requests
-// about a file or folder, and calls alive whenever bytes arrive. If f does not call alive for the
-// time Stall, its context ends, and the try counts as failed with ErrStalled. The error is the one
-// of errs.Explain, or ctx's own.
+// Repeat calls f until it succeeds, fails for good, or the tries are used up. f sends requests about a file or folder,
+// and calls alive whenever bytes arrive. If f does not call alive within o.Stall, its context is cancelled, and the try
+// counts as failed with ErrStalled. The error is the result of errs.Explain, or ctx.Err().
 func (o *Options) Repeat(ctx context.Context, about string, errs Errors, f func(ctx context.Context, alive func()) error) error {
 	for tries := 1; ; tries++ {
 		err := o.try(ctx, f)
@@ -110,7 +109,7 @@ func (o *Options) try(ctx context.Context, f func(ctx context.Context, alive fun
 	return err
 }
 
-// Watch returns body, and calls alive whenever bytes arrive. See Options.Repeat.
+// Watch wraps body in a reader that calls alive whenever bytes arrive. See Options.Repeat.
 func Watch(body io.Reader, alive func()) io.Reader { return &watched{body, alive} }
 
 type watched struct {

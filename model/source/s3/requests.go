@@ -108,8 +108,8 @@ func (r *requests) Get(ctx context.Context, o bucket.Object, offset, length int6
 // checksumOf returns the best checksum of an object. It returns "" if there is none, or only a
 // checksum of the parts' checksums.
 func checksumOf(o bucket.Object, header http.Header) string {
-	// If an object was uploaded in parts, its ETag ends with their number. Some stores do not say
-	// whether the checksum is that of the content or that of the parts' checksums.
+	// If an object was uploaded in parts, its ETag ends with the number of parts. Some stores do not say whether the
+	// checksum is that of the content or that of the parts' checksums.
 	inParts := strings.Contains(o.ETag, "-")
 	if kind := header.Get("X-Amz-Checksum-Type"); kind == "COMPOSITE" || kind == "" && inParts {
 		return ""
@@ -141,8 +141,8 @@ func (r *requests) sendRequest(ctx context.Context, method, key string, query ur
 	}
 }
 
-// correctPlace reads in a refusal where the bucket is. It reports whether the request should be
-// sent again. asked is where it was sent.
+// correctPlace updates the bucket's location from a refusal. It reports whether the request should be sent again. asked
+// is where the refused request was sent.
 func (r *requests) correctPlace(asked place, refused *bucket.Refusal) bool {
 	now := asked
 	switch refused.Code {

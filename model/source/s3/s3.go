@@ -27,13 +27,13 @@ type Config struct {
 	// Endpoint is the address of a store other than Amazon's: a host or a URL. The default scheme
 	// is https.
 	Endpoint string
-	// Region is part of each signature. If it is empty, it is us-east-1. If the store answers that
-	// the bucket is in another region, that one is used.
+	// Region is part of each signature. It defaults to us-east-1. If the store answers that the bucket is in another
+	// region, that one is used.
 	Region string
 	// Credentials is called before each request, so that renewed credentials are used at once. If
 	// it is nil, requests are not signed.
 	Credentials func() (bucket.Credentials, error)
-	// Transport sends the requests. If it is nil, it is remote.Transport, which uses HTTPS_PROXY.
+	// Transport sends the requests. It defaults to remote.Transport, which uses HTTPS_PROXY.
 	Transport http.RoundTripper
 }
 
@@ -86,7 +86,7 @@ func (r *requests) setEndpoint(endpoint string) error {
 	return nil
 }
 
-// isIP reports whether the endpoint is an IP address. A bucket's name cannot be put before it.
+// isIP reports whether the endpoint is an IP address. An IP address cannot be prefixed with a bucket's name.
 func (r *requests) isIP() bool { return r.endpoint != nil && net.ParseIP(r.endpoint.Hostname()) != nil }
 
 // FromURL returns the source for s3://bucket/path. It reads the environment variables of Amazon's
