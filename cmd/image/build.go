@@ -72,8 +72,8 @@ const users = `root:x:0:0:root:/:/sbin/nologin
 shoal:x:65532:65532:shoal:/tmp:/sbin/nologin
 `
 
-// assemble returns the image for programs, which are files by architecture. It writes other files of the image to dir, which must
-// exist until the image is written.
+// assemble returns the image for programs, which maps each architecture to the path of its binary. It writes the other
+// files of the image to dir, which must exist until the image is written.
 func assemble(dir string, programs map[string]string) (containerimage.Index, error) {
 	base := containerimage.Files{"tmp/": ""}
 	for name, content := range map[string]string{"etc/passwd": users, "etc/ssl/certs/ca-certificates.crt": authorities()} {

@@ -138,7 +138,7 @@ func runController(ctx context.Context, f *controllerFlags) error {
 	return daemon.RunWithServer(ctx, issuer.Run, func(ctx context.Context) error { return f.run(ctx, config, issuer) })
 }
 
-// run runs the hub and the member. issuer is nil if a person issues the certificates.
+// run runs the hub and the member. issuer is nil if certificates are issued manually.
 func (f *controllerFlags) run(ctx context.Context, config *rest.Config, issuer *authority.Authority) error {
 	mgr, err := f.newManager(config)
 	if err != nil {
@@ -211,7 +211,7 @@ func (f *controllerFlags) addHub(ctx context.Context, mgr ctrl.Manager, issuer *
 	})
 }
 
-// newInventory returns the clusters of the fleet. It runs with the manager.
+// newInventory returns the inventory of the fleet's clusters, and adds it to the manager, which runs it.
 func (f *controllerFlags) newInventory(ctx context.Context, mgr ctrl.Manager) (*clusters.Inventory, error) {
 	cfg := clusters.Config{REST: mgr.GetConfig(), ID: f.hubID, Namespace: f.namespace, Log: f.Log}
 	if cfg.ID == "" {
@@ -231,7 +231,7 @@ func (f *controllerFlags) newInventory(ctx context.Context, mgr ctrl.Manager) (*
 	return inventory, mgr.Add(manager.RunnableFunc(inventory.Run))
 }
 
-// loadIdentity loads the controller's certificate. If there is an issuer, it issues this one, too.
+// loadIdentity loads the controller's certificate. If issuer is not nil, it issues and renews that certificate.
 func (f *controllerFlags) loadIdentity(ctx context.Context, issuer *authority.Authority) error {
 	self := certs.Identity{Role: certs.Controller, Cluster: f.cluster}
 	if issuer == nil {
@@ -259,5 +259,5 @@ func (f *controllerFlags) servePods(ctx context.Context, config *rest.Config, is
 	mux := http.NewServeMux()
 	mux.Handle("POST "+certs.CertificatesPath, issuer)
 	mux.Handle(packing.ReportsPath, packing.NewReportServer(server, f.namespace))
-	return f.Serve(ctx, l, f.Bundle().OpenServer(), mux) // callers have no certificate yet, and prove by a token who they are
+	return f.Serve(ctx, l, f.Bundle().OpenServer(), mux) // callers have no certificate yet, and authenticate with a token
 }

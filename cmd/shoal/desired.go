@@ -113,7 +113,7 @@ func (f *desiredFlags) show(ctx context.Context, track *client.Client, w io.Writ
 		return err
 	}
 	for i := range set.Models {
-		set.Models[i].Login = nil // a tracker without certificates tells it to everybody
+		set.Models[i].Login = nil // a tracker without certificates sends the credentials to every client
 	}
 	nodes, err := track.Progress(ctx)
 	if err != nil {

@@ -58,7 +58,8 @@ func (f *endpointFlags) problems() []wire.Problem {
 	return []wire.Problem{{Reason: "ContainerdConfig", Message: message, ContainerdBefore: before}}
 }
 
-// ready returns an error until containerd can pull through the peer, if it should.
+// ready returns an error until containerd can pull through the peer. Without --containerd-config, it always returns
+// nil.
 func (f *endpointFlags) ready() error {
 	if f.certsDir != "" && !f.configured.Load() {
 		return fmt.Errorf("containerd is not configured yet: there is no hosts.toml in %s", f.certsDir)

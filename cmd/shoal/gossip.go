@@ -32,7 +32,7 @@ func (f *gossipFlags) register(fl *pflag.FlagSet) {
 	fl.StringArrayVar(&f.join, "join", nil, "IP:PORT or NAME:PORT of a peer to contact first (repeatable)")
 }
 
-// gossipFinder finds peers by gossip. A nil *gossipFinder is gossip that is switched off.
+// gossipFinder finds peers by gossip. A nil *gossipFinder means that gossip is disabled.
 type gossipFinder struct {
 	f      *peerFlags
 	gossip *gossip.Gossip

@@ -34,7 +34,7 @@ import (
 	"github.com/shoal-project/shoal/cmd/shoal/images"
 )
 
-// exitInterrupted is the exit code of shells for a program that ^C has ended.
+// exitInterrupted is the exit code that shells report for a program interrupted by ^C.
 const exitInterrupted = 130
 
 func main() {

@@ -39,8 +39,8 @@ type peerFlags struct {
 	running running
 }
 
-// running has the components that are called by components created before them. For example, the limits are created before the
-// swarm, but ask it how much it transfers. A pointer is nil until its component exists.
+// running has the components that are called by components created before them. For example, the governor is created
+// before the swarm, but asks the swarm how many bytes it has transferred. A pointer is nil until its component exists.
 type running struct {
 	swarm  atomic.Pointer[swarm.Client]
 	peer   atomic.Pointer[peer.Peer]

@@ -25,7 +25,7 @@ import (
 
 // The functions below create the components of runPeer from the flags.
 
-// prepare checks the flags, takes the folder, and loads the certificate.
+// prepare checks the flags, claims the folder of --dir, and loads the certificate.
 func (f *peerFlags) prepare(ctx context.Context) error {
 	if f.dir == "" || (f.tracker == "" && len(f.models) == 0) || (len(f.mirrors) == 0 && len(f.upstreams) == 0) {
 		return errors.New("give --dir, at least one of --tracker and --model, and at least one of --mirror and --upstream")

@@ -74,7 +74,8 @@ node is restored.`,
 	return cmd
 }
 
-// restoreNode removes the folder first. This waits for the end of the peer, which would write the hosts.toml files again.
+// restoreNode removes the peer's folder and restores the hosts.toml files. The folder comes first because removing it
+// waits for the peer to exit, and a running peer would write the hosts.toml files again.
 func (f *peerUninstallFlags) restoreNode(ctx context.Context, out io.Writer) error {
 	var models int64
 	var errs []error

@@ -44,7 +44,7 @@ const keepFreeHelp = "how much of the file system stays free: bytes, such as 50G
 // keepFree is the value of a flag for how much of a file system stays free.
 type keepFree struct {
 	bytes   size
-	percent int64 // of the file system, unless it is 0
+	percent int64 // of the file system's size; 0 means that bytes applies
 }
 
 // Set implements pflag.Value.

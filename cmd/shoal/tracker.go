@@ -45,7 +45,8 @@ func runTracker(ctx context.Context, d *daemon.Daemon) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return d.ServeAdmin(ctx, nil) })
 	group.Go(func() error { return d.RenewIdentity(ctx) })
-	// When ctx ends, Run answers the waiting long polls. Without that, Serve would wait for them until its time is up.
+	// When ctx ends, Run answers the waiting long polls. Without that, Serve would wait for them until the drain
+	// timeout.
 	group.Go(func() error { return server.Run(ctx) })
 	group.Go(func() error {
 		return d.Serve(ctx, l, d.ServerTLS(certs.Node, certs.Mirror, certs.Controller, certs.Client), server.Handler())

@@ -8,7 +8,7 @@ import (
 	"github.com/shoal-project/shoal/peer/yield"
 )
 
-// yieldFlags limit how much of the node transfers can use.
+// yieldFlags limit the node's resources that transfers can use.
 type yieldFlags struct {
 	download, upload size
 	off              bool
@@ -22,7 +22,7 @@ func (f *yieldFlags) register(fl *pflag.FlagSet) {
 	fl.StringArrayVar(&f.to, "yield-to", nil, "folder of a cgroup (v2) whose processes have precedence over transfers, like Pods (repeatable)")
 }
 
-// newGovernor returns the limits of transfers. It also lowers the priority of this process.
+// newGovernor returns the governor, which throttles transfers. It also lowers the priority of this process.
 func (f *peerFlags) newGovernor() (*yield.Governor, error) {
 	return yield.New(yield.Config{
 		MaxDownload: int64(f.yield.download), MaxUpload: int64(f.yield.upload),

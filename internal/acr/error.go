@@ -36,7 +36,7 @@ func (e *Error) Error() string {
 	return text
 }
 
-// Unwrap returns the cause. It is nil if the OpenAPI has answered.
+// Unwrap returns the cause. It is nil if the OpenAPI answered with an error; see Status and Code.
 func (e *Error) Unwrap() error { return e.Err }
 
 // Refused reports whether somebody has to change keys, permissions or configuration before another request can succeed.
@@ -53,8 +53,8 @@ func (e *Error) transient() bool {
 		strings.HasPrefix(e.Code, "ServiceUnavailable") || strings.HasPrefix(e.Code, "InternalError"))
 }
 
-// advice depends on the code, because services use different statuses for the same code. It does not quote the
-// service's message, which may contain the request.
+// advice says what to do about the error. It relies on Code rather than Status, because services use different statuses
+// for the same code. It does not quote the service's message, which may contain the request.
 func (e *Error) advice() string {
 	code := strings.ToLower(e.Code)
 	starts := func(prefix string) bool { return strings.HasPrefix(code, prefix) }

@@ -6,8 +6,8 @@ import "regexp"
 type Host struct {
 	// Instance is the name of an enterprise instance.
 	Instance string
-	// Personal is the ID (crpi-...) of a personal instance. Old personal instances share one host name per region;
-	// then both are empty.
+	// Personal is the ID (crpi-...) of a personal instance. Old personal instances share one host name per region; for
+	// them, Instance and Personal are both empty.
 	Personal string
 	// Region is the region, such as cn-hangzhou.
 	Region string

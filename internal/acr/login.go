@@ -76,7 +76,7 @@ func (c *Config) check() error {
 }
 
 const (
-	// tries is how often a request is sent before callers get an error, if the failure may be temporary.
+	// tries is the maximum number of attempts before callers get an error. Only temporary failures are retried.
 	tries = 3
 	// requestTime limits all these tries together.
 	requestTime = 20 * time.Second
@@ -95,13 +95,13 @@ type Login struct {
 	renewal  *renewal  // nil if none is running
 	lastErr  error     // of the last renewal; nil after a success
 	failures int       // in a row
-	next     time.Time // no renewal starts before
+	next     time.Time // no renewal starts before this time
 	closed   bool
 	running  sync.WaitGroup // the renewal
 }
 
-// token has temporary credentials. When it is needed after the time renew, a renewal starts. It is not used after the
-// time ends.
+// token has temporary credentials. Using the token after token.renew starts a renewal. The token is not used after
+// token.ends.
 type token struct {
 	user, password string
 	renew, ends    time.Time
@@ -204,8 +204,8 @@ func (l *Login) validToken(ctx context.Context) (token, error) {
 	}
 }
 
-// startRenewal starts a renewal. It continues if the caller's context ends, because others may wait for it. l.mu is
-// held.
+// startRenewal starts a renewal. The renewal continues even if the caller's context ends, because other callers may be
+// waiting for it. l.mu is held.
 func (l *Login) startRenewal(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTime)
 	r := &renewal{done: make(chan struct{}), cancel: cancel}
@@ -257,8 +257,8 @@ func (l *Login) requestToken(ctx context.Context) (token, error) {
 	}
 }
 
-// schedule returns when to renew credentials that are valid for the time life, and when to stop using them. spread is
-// a random number from 0 to 1, so that mirrors that started together do not renew together.
+// schedule returns when to renew credentials whose lifetime is life, and when to stop using them. spread is a random
+// number from 0 to 1, so that mirrors that started together do not renew together.
 //
 // At least a fifth of life is left for retries. The credentials are not used in the last 30 seconds of life, or in its
 // last tenth if that is shorter, because a request could take that long.

@@ -69,7 +69,8 @@ func (l *Login) callOpenAPI(ctx context.Context, keys Keys) (token, time.Duratio
 		failed.Err = fmt.Errorf("request %q was answered without a user name and a password", a.RequestID)
 		return token{}, 0, failed
 	}
-	// This machine's clock may be wrong. So the time comes from the answer, if it has one. It is in whole seconds.
+	// This machine's clock may be wrong. So the current time comes from the answer's Date header, if there is one. That
+	// header is truncated to whole seconds, so a second is added.
 	now := begin
 	if at, err := http.ParseTime(resp.Header.Get("Date")); err == nil {
 		now = at.Add(time.Second)

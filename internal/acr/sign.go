@@ -12,9 +12,9 @@ import (
 
 const algorithm = "ACS3-HMAC-SHA256"
 
-// sign signs a request to Alibaba Cloud's OpenAPI ("Request syntax and signature method V3"). The request needs all
-// its X-Acs- headers, also X-Acs-Content-Sha256. The signature is for these headers, the host, the content type and
-// the query, so they must not change afterwards.
+// sign signs a request to Alibaba Cloud's OpenAPI ("Request syntax and signature method V3"). The request must already
+// have all its X-Acs- headers, including X-Acs-Content-Sha256. The signature covers these headers, the host, the
+// content type and the query, so they must not change afterwards.
 func sign(req *http.Request, keys Keys) {
 	names := []string{"host"}
 	for name := range req.Header {

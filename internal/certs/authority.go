@@ -25,8 +25,7 @@ const (
 	caLife = 10 * 365 * 24 * time.Hour
 	// leafLife is for certificates that a person creates with `shoal certs issue`.
 	leafLife = 365 * 24 * time.Hour
-	// skew is how slow the clock of another machine may be. Certificates are valid from this time before their
-	// creation.
+	// skew is how far the clock of another machine may lag. Certificates are backdated by this duration.
 	skew = 2 * time.Hour
 )
 
@@ -80,7 +79,7 @@ func (a *Authority) KeyPEM() ([]byte, error) { return keyPEM(a.key) }
 // Expiry returns when the authority's certificate expires.
 func (a *Authority) Expiry() time.Time { return a.cert.NotAfter }
 
-// Sign returns a certificate in PEM for identity id and a public key. It is valid for the time life.
+// Sign returns a certificate in PEM for identity id and a public key. life is the certificate's lifetime.
 func (a *Authority) Sign(id Identity, key crypto.PublicKey, life time.Duration) ([]byte, error) {
 	template, err := newTemplate(pkix.Name{CommonName: string(id.Role)}, life)
 	if err != nil {

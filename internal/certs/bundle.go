@@ -32,7 +32,7 @@ type Bundle struct {
 	checked  time.Time
 }
 
-// files are the files of a folder at one time.
+// files is a snapshot of the files in a Bundle's folder.
 type files struct {
 	raw  [3][]byte
 	cert tls.Certificate
@@ -81,7 +81,7 @@ func readFiles(dir string, old *files) (*files, error) {
 	return &f, nil
 }
 
-// latest returns the latest valid files. While the files are being replaced, or are not valid, that is the last
+// latest returns the latest valid files. While the files are being replaced, or are not valid, it returns the previous
 // version.
 func (b *Bundle) latest() *files {
 	if b.checking.TryLock() {
@@ -102,8 +102,8 @@ func (b *Bundle) Identity() Identity { return b.latest().self }
 // Expiry returns when the certificate expires.
 func (b *Bundle) Expiry() time.Time { return b.latest().cert.Leaf.NotAfter }
 
-// Server returns a configuration for servers that accept only clients with one of the roles. Without roles, it
-// accepts all.
+// Server returns a configuration for servers that accept only clients with one of the roles. If no roles are given, it
+// accepts a valid certificate of any role.
 func (b *Bundle) Server(allow ...Role) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
@@ -120,8 +120,8 @@ func (b *Bundle) Server(allow ...Role) *tls.Config {
 	}
 }
 
-// OpenServer returns a configuration for servers that accept all clients, also without a certificate. Their handlers
-// have to authenticate clients in another way.
+// OpenServer returns a configuration for servers that accept all clients, even those without a certificate. Their
+// handlers have to authenticate clients in another way.
 func (b *Bundle) OpenServer() *tls.Config {
 	return &tls.Config{
 		MinVersion:     tls.VersionTLS13,

@@ -1,9 +1,9 @@
 // Package certs creates, renews and checks the certificates of Shoal's processes.
 //
 // Each process has one certificate. The certificate authority that signs it belongs to one cluster, or to all clusters
-// that share a region. The certificate has the process's role in a URI, such as spiffe://shoal/mirror or spiffe://shoal/cluster/beijing-1/node/NAME. It has no host names or IP
-// addresses, because nodes change them. Instead, both ends of a connection check the role of the other (mutual TLS
-// 1.3).
+// that share a region. The certificate has the process's role in a URI, such as spiffe://shoal/mirror or
+// spiffe://shoal/cluster/beijing-1/node/NAME. It has no host names or IP addresses, because those of a node can change.
+// Instead, both ends of a connection check the role of the other (mutual TLS 1.3).
 //
 // Bundle creates the tls.Config values of a process. HTTP handlers call From to find out who sent a request.
 package certs
@@ -92,7 +92,7 @@ func (id Identity) String() string {
 	return text
 }
 
-// Qualify makes a name that is unique in id's cluster unique among all clusters: "node-1" becomes
+// Qualify prefixes a name with id's cluster, so that the name is unique among all clusters: "node-1" becomes
 // "cluster/beijing-1/node-1". Outside of a cluster the name stays as it is.
 func (id Identity) Qualify(name string) string {
 	if id.Cluster == "" {

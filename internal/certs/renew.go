@@ -37,8 +37,8 @@ type Renewer struct {
 	Log     *slog.Logger
 }
 
-// renewCheckEvery is how often Run checks whether the authorities have changed. Then a certificate can become invalid
-// before it expires.
+// renewCheckEvery is how often Run checks whether the authorities have changed. Such a change can invalidate a
+// certificate before it expires.
 const renewCheckEvery = 30 * time.Second
 
 // renewRetry has short pauses at first, because the issuer may be starting at the same time.
@@ -87,9 +87,9 @@ func (r *Renewer) Run(ctx context.Context) error {
 	}
 }
 
-// renewAt returns when to renew a certificate: after half of its lifetime, and a little later. spread is a random
-// number from 0 to 1, so that processes that started together do not renew together. A certificate of 24 hours is
-// renewed after 12 to 14.4 hours.
+// renewAt returns when to renew a certificate: after half of its lifetime, plus jitter. spread is a random number from
+// 0 to 1, so that processes that started together do not renew together. A certificate of 24 hours is renewed after 12
+// to 14.4 hours.
 func renewAt(leaf *x509.Certificate, spread float64) time.Time {
 	issued := leaf.NotBefore.Add(skew)
 	return issued.Add(time.Duration(float64(leaf.NotAfter.Sub(issued)) * (0.5 + 0.1*spread)))
@@ -184,7 +184,7 @@ func IssuerClient(address, tokenFile string, authorities func() ([]byte, error))
 }
 
 // ParseRequest parses a signing request in PEM. It returns the identity that the certificate should have. The caller
-// has to check that the sender may have it.
+// has to check that the sender is entitled to that identity.
 func ParseRequest(csr []byte) (Identity, *x509.CertificateRequest, error) {
 	block, _ := pem.Decode(csr)
 	if block == nil {

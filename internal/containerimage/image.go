@@ -26,7 +26,7 @@ type Image struct {
 	User       string            // "UID:GID"; empty means root
 	Labels     map[string]string // such as org.opencontainers.image.version
 	Layers     []Files
-	Gzip       bool   // the layers
+	Gzip       bool   // compress the layers
 	Arch       string // empty means that of this machine
 }
 

@@ -49,10 +49,10 @@ type Daemon struct {
 	Status func() any
 
 	bundle  *certs.Bundle  // nil with Plaintext
-	renewer *certs.Renewer // nil if a person renews the certificate
+	renewer *certs.Renewer // nil if the certificate is renewed manually
 }
 
-// issuerFlags say where a daemon gets its certificate if no person issues it.
+// issuerFlags say where a daemon gets its certificate unless it is issued manually.
 type issuerFlags struct {
 	address, ca, token string
 	cluster            string
@@ -118,7 +118,8 @@ func (d *Daemon) LoadIdentity(ctx context.Context, self certs.Identity) error {
 	return d.LoadRenewed(ctx, self, authorities, certs.IssuerClient(d.issuer.address, d.issuer.token, authorities))
 }
 
-// LoadRenewed loads a certificate that request issues for self, and that RenewIdentity renews the same way.
+// LoadRenewed loads a certificate for the identity self. If there is no valid one yet, it calls request to get one.
+// RenewIdentity later renews the certificate with the same function.
 func (d *Daemon) LoadRenewed(ctx context.Context, self certs.Identity, authorities func() ([]byte, error), request func(ctx context.Context, csr []byte) ([]byte, error)) error {
 	d.renewer = &certs.Renewer{Dir: d.Certs, Identity: self, Authorities: authorities, Request: request, Log: d.Log}
 	if err := d.renewer.First(ctx); err != nil {

@@ -21,7 +21,7 @@ import (
 const drainTime = 10 * time.Second
 
 // Bind listens on addr and logs the address. what is the purpose of the address in errors and in the log, such as
-// "tracker" or "swarm". Tests and the demo find the address in the log by it.
+// "tracker" or "swarm". Tests and the demo use that name to find the address in the log.
 func (d *Daemon) Bind(ctx context.Context, what, addr string) (net.Listener, error) {
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", addr)
 	if err != nil {
@@ -31,7 +31,7 @@ func (d *Daemon) Bind(ctx context.Context, what, addr string) (net.Listener, err
 	return l, nil
 }
 
-// Serve answers requests on l until ctx ends. Then current requests can finish.
+// Serve answers requests on l until ctx ends. In-flight requests then have up to drainTime to finish.
 func (d *Daemon) Serve(ctx context.Context, l net.Listener, tlsConfig *tls.Config, h http.Handler) error {
 	return httpserver.Serve(ctx, l, httpserver.Config{Handler: h, TLS: tlsConfig, Logger: d.Log}, drainTime)
 }

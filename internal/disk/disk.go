@@ -24,8 +24,8 @@ func RemoveTree(dir string) error {
 	return os.RemoveAll(dir)
 }
 
-// MakePrivate creates the folder dir, which only this user can write to. If dir exists, it returns an error unless it
-// belongs to this user alone. In a shared folder such as /tmp, somebody else could have created it.
+// MakePrivate creates the folder dir, which only this user can write to. If dir exists, MakePrivate returns an error
+// unless dir belongs to this user alone. In a shared folder such as /tmp, somebody else could have created it.
 func MakePrivate(dir string) error {
 	err := os.Mkdir(dir, 0o700)
 	if !errors.Is(err, fs.ErrExist) {
@@ -58,7 +58,7 @@ func MakeTree(dir string) (made int, err error) {
 }
 
 // RemoveMade removes dir and its parents that MakeTree has created. made is the number of folders that MakeTree
-// returned. It stops at the first folder that is not empty, or is a mount point.
+// returned. RemoveMade stops at the first folder that is not empty, or is a mount point.
 func RemoveMade(dir string, made int) {
 	for at := filepath.Clean(dir); made > 0 && os.Remove(at) == nil; at = filepath.Dir(at) {
 		made--

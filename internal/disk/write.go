@@ -12,8 +12,8 @@ import (
 // a file behind; see RemoveUnfinished.
 const TempPrefix = ".shoal-tmp-"
 
-// WriteFile replaces the file name by content. Readers see the old content or the new one, never a part. When WriteFile
-// returns, the new content survives a power failure. Several goroutines may write the same file.
+// WriteFile atomically replaces the content of the named file. Readers see the old content or the new one, never a
+// part. When WriteFile returns, the new content survives a power failure. Several goroutines may write the same file.
 func WriteFile(name string, content []byte, mode fs.FileMode) error {
 	if err := replace(name, content, mode, true); err != nil {
 		return err

@@ -10,10 +10,10 @@ import (
 
 // Fault is the failure of one request. The zero value is no failure.
 type Fault struct {
-	// Status, if it is not 0, is the answer instead of the server's own, with Header.
+	// Status, if it is not 0, is sent with Header instead of the server's own answer.
 	Status int
 	Header http.Header
-	// At is the byte of the answer's body at which the failures below happen.
+	// At is the offset in the answer's body at which the failures below happen.
 	At int64
 	// Wait, if it is set, stops the answer until the channel is closed or the client hangs up. If At is 0, the header
 	// waits, too.

@@ -25,7 +25,7 @@ type connections struct {
 	byCaller map[string]*caller
 }
 
-// caller is a certificate, or an address without one.
+// caller is a client, identified by its certificate, or by its address if it has no certificate.
 type caller struct {
 	name  string
 	count int
@@ -78,8 +78,8 @@ func (c *connections) takeFirst(l *list.List) net.Conn {
 	return conn
 }
 
-// noteRequest records a request. Before the first one of a connection, its caller is not known. If the caller has too
-// many connections, it returns an idle one. If none is idle, the new connection is refused.
+// noteRequest records a request. The first request on a connection identifies its caller. If that caller has too many
+// connections, noteRequest returns an idle one to close. If none is idle, the new connection is refused.
 func (c *connections) noteRequest(conn net.Conn) (excess net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -153,7 +153,7 @@ func (c *connections) addToContext(ctx context.Context, conn net.Conn) context.C
 	return context.WithValue(ctx, connKey{}, conn)
 }
 
-// isRefused reports whether a request came on a refused connection. Then name is the caller's.
+// isRefused reports whether a request came on a refused connection. If so, name identifies the caller.
 func (c *connections) isRefused(r *http.Request) (name string, refused bool) {
 	conn, _ := r.Context().Value(connKey{}).(net.Conn)
 	c.mu.Lock()

@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	// headerTime limits the TLS handshake, and the header of a request.
+	// headerTime is the timeout for the TLS handshake, and for reading the header of a request.
 	headerTime = 10 * time.Second
-	// bodyTime limits the body of a request. Handlers can extend it.
+	// bodyTime is the timeout for reading the body of a request. Handlers can extend it.
 	bodyTime = time.Minute
 	// idleTime is how long a connection stays open between two requests.
 	idleTime = 2 * time.Minute
@@ -42,7 +42,7 @@ type Config struct {
 	Logger            *slog.Logger
 }
 
-// Serve answers requests on l until ctx ends. Then running requests have the time drain to finish.
+// Serve answers requests on l until ctx ends. drain is how long in-flight requests may take to finish after that.
 func Serve(ctx context.Context, l net.Listener, cfg Config, drain time.Duration) error {
 	if cfg.PerCaller <= 0 {
 		cfg.PerCaller = 1024

@@ -12,7 +12,7 @@ const (
 	// minRate is how many bytes per second a client has to read on average. A slower client keeps resources in use: a
 	// blob that it reads cannot be removed to make room for others.
 	minRate = 16 << 10
-	// deadlinePrecision is by how much the deadline of a connection may be too early. A new deadline costs a system
+	// deadlinePrecision is how much earlier than intended a write deadline may expire. A new deadline costs a system
 	// timer, so not every write sets one.
 	deadlinePrecision = 5 * time.Second
 )
@@ -30,8 +30,8 @@ func (l limitedListener) Accept() (net.Conn, error) {
 }
 
 // limitedConn is a connection whose writes fail if the client stops reading, or is far too slow. A deadline for the
-// whole answer would also end large answers and long polls. So only the time counts in which a write waits for the
-// client.
+// whole answer would also end large answers and long polls. So only the time that writes spend waiting for the client
+// is counted.
 //
 // Each connection has a credit of 2 minutes. Waiting reduces it. Each 16 KiB that the client reads adds a second, up
 // to 2 minutes.

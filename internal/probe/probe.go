@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// Metric returns the value of a metric on a page in Prometheus' text format. It adds up the values of all labels.
+// Metric returns the value of a metric on a page in Prometheus' text format. It adds up all series of the metric,
+// whatever their labels.
 func Metric(page, name string) (float64, error) {
 	var sum float64
 	var found bool

@@ -36,7 +36,7 @@ type Config struct {
 	Verb string
 	// Total is the size of all parts in bytes. If it is 0, the size of the parts that were reported is used.
 	Total int64
-	// Parts is the number of parts, or 0 as for Total.
+	// Parts is the number of parts. If it is 0, the number of parts that were reported is used.
 	Parts int
 	// What is the plural name of the parts, such as "layers".
 	What string
@@ -202,8 +202,8 @@ type mark struct {
 }
 
 const (
-	// rateTime is the interval over which the rate is measured. If it were shorter, the time left would change too
-	// much.
+	// rateTime is the interval over which the rate is measured. If it were shorter, the estimate of the remaining time
+	// would fluctuate too much.
 	rateTime = 15 * time.Second
 	// markEvery is the shortest time between two marks. It limits their number.
 	markEvery = 500 * time.Millisecond

@@ -172,7 +172,7 @@ func ParseRange(header string, size int64) (off, n int64, partial bool, err erro
 	return off, end - off, true, nil
 }
 
-// ParseOffset parses a number that has only digits. strconv also accepts a sign.
+// ParseOffset parses a number that has only digits. Unlike strconv.ParseInt, it rejects a sign.
 func ParseOffset(s string) (int64, bool) {
 	if s == "" || strings.Trim(s, "0123456789") != "" {
 		return 0, false

@@ -50,7 +50,7 @@ const (
 	ClientLogin = "login"
 	// ConfirmHeader has the value Confirmed in the answer to a HEAD request if upstream certainly has the blob. A
 	// registry that nobody has configured could lie, so it first has to send the whole blob. In a request, the header
-	// makes the mirror read the blob now, and wait for it up to 20 s.
+	// makes the mirror read the blob now, and wait for it for up to 20 s.
 	ConfirmHeader = "Shoal-Confirmed"
 	// Confirmed is the value of ConfirmHeader if upstream has the blob.
 	Confirmed = "1"
@@ -74,7 +74,7 @@ func ServeBlob(w http.ResponseWriter, r *http.Request, d digest.Digest, blob Blo
 		header.Set("Content-Range", fmt.Sprintf("bytes */%d", size))
 		return 0, err
 	}
-	// It waits for the first byte before it sends the header. Until then, an error can have a status of its own.
+	// Wait for the first byte before sending the header. Until the header is sent, an error can still set the status.
 	if err := blob.Wait(r.Context(), off); err != nil {
 		return 0, err
 	}
@@ -91,8 +91,8 @@ func ServeBlob(w http.ResponseWriter, r *http.Request, d digest.Digest, blob Blo
 	return n, nil
 }
 
-// BrokenError means that the client got only a part of the body. The only way to tell it is to break the connection,
-// with panic(http.ErrAbortHandler).
+// BrokenError means that the client got only a part of the body. The only way to signal this to the client is to break
+// the connection, with panic(http.ErrAbortHandler).
 type BrokenError struct{ Err error }
 
 // Error implements error.

@@ -1,5 +1,5 @@
 // Package recent has a map with a limited size whose values get stale after a while. The mirror and nodes use it to
-// remember answers. Clients choose the questions, so without a limit they could fill the memory.
+// remember answers. Clients choose the keys, so without a limit they could fill the memory.
 package recent
 
 import (
@@ -21,13 +21,13 @@ type entry[V any] struct {
 	at    time.Time
 }
 
-// New returns a Map for up to limit values. They are fresh for the time keep.
+// New returns a Map for up to limit values. keep is how long a value stays fresh.
 func New[K comparable, V any](keep time.Duration, limit int) *Map[K, V] {
 	return &Map[K, V]{keep: keep, max: limit, of: map[K]entry[V]{}}
 }
 
-// Put sets the value of key. If the map is full, it removes all stale values, and then others until an eighth of the
-// map is free. So it rarely has to search the map.
+// Put sets the value of key. If the map is full, Put evicts all stale values. In the same pass, it evicts arbitrary
+// fresh values until an eighth of the map is free, so that such scans are rare.
 func (m *Map[K, V]) Put(key K, value V, now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

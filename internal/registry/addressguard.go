@@ -16,7 +16,7 @@ type depth int
 
 const (
 	public depth = iota
-	// private addresses belong to a network. Its services often trust everybody there.
+	// private addresses belong to a private network, whose services often trust every client in it.
 	private
 	// local addresses belong to the machine, or to services that give a machine its credentials.
 	local
@@ -78,7 +78,7 @@ func (e *internalAddressError) Error() string {
 	return fmt.Sprintf("the registry leads to %s, which has the internal address %s", e.host, e.ip)
 }
 
-// proxied is the key in the context of requests that a proxy forwards. Then the connection has the proxy's address,
+// proxied is the context key that marks requests sent through a proxy. Their connections go to the proxy's address,
 // which is not checked.
 type proxied struct{}
 
@@ -97,7 +97,7 @@ func (g *addressGuard) dial(ctx context.Context, network, addr string) (net.Conn
 }
 
 // noteRegistry records an address of the registry. If the registry has several, the most public one counts. Otherwise,
-// the owner of its DNS name could add the internal address of another machine, and the registry could then lead to
+// the owner of its DNS name could add the internal address of another machine, and the registry could then redirect to
 // internal services.
 func (g *addressGuard) noteRegistry(address string) {
 	at, err := netip.ParseAddrPort(address)

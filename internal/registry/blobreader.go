@@ -15,8 +15,8 @@ import (
 )
 
 // OpenRange reads n bytes of a blob, beginning at off. If the connection breaks, ends early or stalls, the reader
-// continues with a new request. It fails after Retry.Tries requests in a row that brought no byte. The caller has to
-// check the digest. Errors are of type *Error.
+// continues with a new request. It fails after Retry.Tries consecutive requests that returned no data. The caller has
+// to check the digest. Errors are of type *Error.
 func (r *Repository) OpenRange(ctx context.Context, desc ocispec.Descriptor, off, n int64) (io.ReadCloser, error) {
 	if off < 0 || n < 0 || off+n > desc.Size {
 		return nil, fmt.Errorf("blob %s: range %d+%d is outside its %d bytes", desc.Digest, off, n, desc.Size)
@@ -37,15 +37,15 @@ func (r *Repository) OpenRange(ctx context.Context, desc ocispec.Descriptor, off
 	return reader, nil
 }
 
-// blobReader reads a blob from the offset at up to the offset end, with as many requests as necessary.
+// blobReader reads the byte range [at, end) of a blob, with as many requests as necessary.
 type blobReader struct {
-	ctx    context.Context // of the whole read: io.Reader has no place for it
+	ctx    context.Context // of the whole read: Read takes no context
 	cancel context.CancelCauseFunc
 	repo   *Repository
 	desc   ocispec.Descriptor
 	at     int64
 	end    int64
-	failed int // requests in a row that brought no byte
+	failed int // consecutive requests that returned no data
 
 	body io.ReadCloser // of the current answer; nil if the next read has to send a request
 }
@@ -94,7 +94,7 @@ func (b *blobReader) skipToStart(resp *http.Response, whole bool) error {
 	return fmt.Errorf("unexpected status %d: %w", resp.StatusCode, errWrongContent)
 }
 
-// limitedBody reads the body not faster than Config.Limiter allows.
+// limitedBody reads the body no faster than Config.Limiter allows.
 type limitedBody struct{ reader *blobReader }
 
 // Read implements io.Reader.
@@ -153,7 +153,7 @@ func (b *blobReader) readOnce(p []byte) (int, error) {
 	return n, err
 }
 
-// pauseAfter waits before the next request. It returns an error if there will be none.
+// pauseAfter waits before the next request. It returns an error if the request should not be retried.
 func (b *blobReader) pauseAfter(err error) error {
 	if err == nil {
 		return nil // a Read may return no bytes and no error

@@ -10,9 +10,9 @@ import (
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
-// blobTimeouts says how long the first byte of a blob may take. Some caches, such as Nexus, read the whole blob
-// before they send its first byte, and some of them start again if the client has hung up. But a connection may also
-// hang. So a blob first has quickHeader, and twice as long after each timeout: 15 s, 30 s, 60 s, ... up to
+// blobTimeouts says how long the first byte of a blob may take. Some caches, such as Nexus, read the whole blob before
+// they send its first byte, and some of them start again if the client has hung up. But a connection may also hang. So
+// the timeout for a blob starts at quickHeader, and doubles each time it expires: 15 s, 30 s, 60 s, ... up to
 // slowHeader.
 type blobTimeouts struct {
 	mu     sync.Mutex

@@ -79,7 +79,7 @@ func (s *secretFile) load() (auth.CredentialFunc, error) {
 	return find, nil
 }
 
-// Secret finds credentials in the content of a file as for SecretFile.
+// Secret finds credentials in raw, which has the format that SecretFile reads.
 func Secret(raw []byte) (auth.CredentialFunc, error) {
 	store, err := credentials.NewMemoryStoreFromDockerConfig(raw)
 	if err != nil {

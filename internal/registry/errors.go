@@ -167,7 +167,7 @@ func quoteHelp(before, help string) string {
 	return before + help
 }
 
-// explain makes an *Error of an error of the registry client. It returns err as it is if the caller's own context has
+// explain wraps an error of the registry client in an *Error. It returns err as it is if the caller's own context has
 // ended.
 func (r *Repository) explain(op string, err error) error {
 	if err == nil || retry.Ended(err) {
@@ -202,9 +202,9 @@ func (r *Repository) wrongContent(op string, err error) error {
 	return withoutQueries{fmt.Errorf("registry %s, repository %s: %s: %w: %w", r.Reference.Registry, r.Reference.Repository, op, errWrongContent, err)}
 }
 
-// Unavailable reports whether err means that a registry does not answer, fails, or limits the rate. Then asking again
-// later may help, and earlier answers may still be right. It is false for answers such as 404, and for a full
-// registry. If err joins several errors, it has to be true for all of them.
+// Unavailable reports whether err means that a registry does not answer, fails, or limits the rate. In these cases,
+// asking again later may help, and earlier answers may still be right. It is false for answers such as 404, and for a
+// full registry. If err joins several errors, Unavailable is true only if it is true for each of them.
 func Unavailable(err error) bool {
 	if many, ok := err.(interface{ Unwrap() []error }); ok {
 		for _, e := range many.Unwrap() {
@@ -223,8 +223,8 @@ func Unavailable(err error) bool {
 	return false
 }
 
-// Refused reports whether err, or one of several joined errors, means that a registry does not have something, or not
-// for these credentials.
+// Refused reports whether err, or one of several joined errors, means that a registry does not have something, or
+// denies access to it with these credentials.
 func Refused(err error) bool {
 	return slices.ContainsFunc(registryErrors(err), func(e *Error) bool {
 		return e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden || e.Status == http.StatusNotFound

@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// Liveness remembers which hosts accept connections but do not answer, as a frozen process does. For a while,
-// requests to such a host fail at once, so that not each of them has to wait. Repositories that share a Liveness
-// share what it knows. The zero value is ready to use.
+// Liveness remembers which hosts accept connections but do not answer, as a frozen process does. For a while, requests
+// to such a host fail at once, instead of each waiting for a timeout. Repositories that share a Liveness share what it
+// knows. The zero value is ready to use.
 type Liveness struct {
 	mu    sync.Mutex
 	hosts map[string]*host // hosts with running requests, and silent hosts
@@ -22,8 +22,8 @@ const (
 	// silentAfter is how long a request has to wait without an answer before its host counts as silent. Requests that
 	// are canceled earlier prove nothing.
 	silentAfter = 8 * time.Second
-	// silentFor is how long requests to a silent host fail. Then one request tries it again, while the others still
-	// fail.
+	// silentFor is how long requests to a silent host fail. After that, one request probes the host, while the others
+	// still fail.
 	silentFor = 10 * time.Second
 	// pingAfter is how long a mirror may send nothing before it gets a ping. A mirror may wait for its upstream for
 	// minutes, so silence alone proves nothing.
@@ -76,7 +76,7 @@ func (e *silentError) Temporary() bool { return true }
 // start records a new request to a host. The error is a *silentError if the host does not answer.
 //
 // slow says that the answer may take long although the host works. ping may be nil. Otherwise it is called while the
-// host sends nothing. If it has no answer either, all requests to the host are canceled with a *silentError.
+// host sends nothing. If the ping times out, too, all requests to the host are canceled with a *silentError.
 func (l *Liveness) start(name string, slow bool, cancel context.CancelCauseFunc, ping func(context.Context) error) (*call, error) {
 	if l == nil {
 		return nil, nil //nolint:nilnil // a nil call does nothing
@@ -208,7 +208,7 @@ func (c *call) end(err error) {
 	c.live.removeUnused(h)
 }
 
-// timedOut reports whether err means that nothing came in time.
+// timedOut reports whether err is a timeout.
 func timedOut(err error) bool {
 	timeout, ok := errors.AsType[net.Error](err)
 	return ok && timeout.Timeout()

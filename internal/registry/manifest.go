@@ -25,7 +25,7 @@ const (
 )
 
 // ReadManifest reads a whole manifest or index, and checks its size and digest. After a broken connection it retries,
-// up to Retry.Tries times. Errors are of type *Error, or say what the registry sent instead.
+// for at most Retry.Tries attempts in total. Errors are of type *Error, or say what the registry sent instead.
 func (r *Repository) ReadManifest(ctx context.Context, desc ocispec.Descriptor) ([]byte, error) {
 	op := "read manifest " + desc.Digest.String()
 	if desc.Size < 0 || desc.Size > maxManifest {

@@ -129,8 +129,8 @@ func confirmHeader(wait bool) http.Header {
 }
 
 // blobState reads the answer to a HEAD request for a blob. If the answer has no ConfirmHeader, the blob counts as
-// confirmed. It is missing in answers of registries that are read without a mirror, which somebody has configured,
-// and of old mirrors.
+// confirmed. Old mirrors do not send the header. Neither do registries that are read without a mirror, and these are
+// trusted because somebody has configured them.
 func (r *Repository) blobState(resp *http.Response) (BlobState, error) {
 	if resp.ContentLength < 0 {
 		return BlobState{}, fmt.Errorf("registry %s, repository %s: it does not tell a blob's size", r.Reference.Registry, r.Reference.Repository)

@@ -8,7 +8,7 @@
 //   - uploads in chunks that continue after the process was killed (distribution-spec, "Pushing a blob in chunks");
 //   - requests to Shoal's own mirrors, which have some extensions (mirrorclient.go).
 //
-// Credentials are sent only to the registry itself. oras-go removes them when another host is asked after a redirect,
+// Credentials are sent only to the registry itself. oras-go removes them when it follows a redirect to another host,
 // and an upload to another host is refused.
 package registry
 
@@ -44,7 +44,7 @@ type Config struct {
 	Credential auth.CredentialFunc
 	// Retry is DefaultRetry if Tries is 0.
 	Retry Retry
-	// Stall is how long the body of an answer may bring no byte before the request fails; 0 means 30 s.
+	// Stall is how long the body of an answer may deliver no data before the request fails; 0 means 30 s.
 	Stall time.Duration
 	// Connections can be shared by several repositories of the registry. If it is nil, the repository has its own.
 	Connections *Connections
@@ -61,15 +61,16 @@ type Config struct {
 	Help Help
 	// UserAgent is "shoal" if it is empty.
 	UserAgent string
-	// OnlyHTTPS is for a registry that nobody has configured, so that anybody may run it. Then all requests by plain
-	// HTTP fail, and so do those to internal addresses, unless the registry itself has one. Such a registry could
-	// otherwise redirect to addresses such as 169.254.169.254, from which machines get their credentials.
+	// OnlyHTTPS is for a registry that nobody has configured, and that is therefore untrusted. If it is set, all plain
+	// HTTP requests fail. So do requests to addresses that are more internal than the registry's own. An untrusted
+	// registry could otherwise redirect to addresses such as 169.254.169.254, from which machines get their
+	// credentials.
 	OnlyHTTPS bool
 	// Namespace is set if the host in the reference is a mirror. It names the registry that is mirrored, and is sent
 	// as the query parameter ns, as containerd does.
 	Namespace string
 	// OnBehalf is for a Shoal mirror. If it is set, every request is for a Pod with this login, which may be
-	// EmptyCredential. Then the mirror sends only what the registry gives to that Pod.
+	// EmptyCredential. The mirror sends only what the registry allows that Pod to read.
 	OnBehalf *auth.Credential
 }
 
@@ -84,8 +85,8 @@ type Repository struct {
 	base      http.RoundTripper // transport, with the namespace for a mirror
 }
 
-// Open prepares the repository that reference names: "host[:port]/name", and perhaps a tag or digest, which is then
-// in the field Reference. It sends no request.
+// Open prepares the repository that reference names: "host[:port]/name", with an optional tag or digest, which is
+// stored in the field Reference. It sends no request.
 func Open(reference string, cfg Config) (*Repository, error) {
 	repo, err := remote.NewRepository(reference)
 	if err != nil {
@@ -132,7 +133,7 @@ func Open(reference string, cfg Config) (*Repository, error) {
 	return &Repository{Repository: repo, retry: cfg.Retry, retrying: retrying, help: cfg.Help, limiter: cfg.Limiter, transport: transport, base: base}, nil
 }
 
-// Transport returns what sends the requests, without credentials and without retries.
+// Transport returns the underlying http.RoundTripper, which neither logs in to the registry nor retries.
 func (r *Repository) Transport() http.RoundTripper { return r.base }
 
 // IsMirror reports whether the host is a mirror of the registry.
@@ -156,7 +157,7 @@ func (r *Repository) URL(path string) string {
 	return fmt.Sprintf("%s://%s/v2/%s/%s", scheme, r.Reference.Host(), r.Reference.Repository, path)
 }
 
-// do sends a request with the repository's credentials. Answers with a status from 400 on are errors.
+// do sends a request with the repository's credentials. Answers with a status of 400 or higher are errors.
 func (r *Repository) do(req *http.Request) (*http.Response, error) {
 	resp, err := r.Client.Do(req)
 	if err != nil {

@@ -40,7 +40,7 @@ func SpeaksPlainHTTP(ctx context.Context, reference string) bool {
 	}
 	host, _, err := net.SplitHostPort(ref.Registry)
 	if err != nil {
-		return false // without a port, localhost/x is a repository of Docker Hub
+		return false // only registries with an explicit port are probed
 	}
 	if ip, err := netip.ParseAddr(host); host != "localhost" && (err != nil || !ip.IsLoopback()) {
 		return false

@@ -16,9 +16,9 @@ const (
 	quickHeader = 15 * time.Second
 	// mirrorHeader is the same for a Shoal mirror, which holds some requests for 20 s.
 	mirrorHeader = 30 * time.Second
-	// slowHeader is the same for writes, and the limit for blobs. Registries over object stores hash or move a blob
-	// before they answer its last PUT. A mirror answers when its upstream has sent the first byte. For blobs of other
-	// registries, see blobTimeouts.
+	// slowHeader is the same for writes, and the longest such timeout for reads of blobs. Registries backed by object
+	// stores hash or move a blob before they answer its last PUT. A mirror answers when its upstream has sent the first
+	// byte. For blobs of other registries, see blobTimeouts.
 	slowHeader = 5 * time.Minute
 )
 
@@ -41,8 +41,7 @@ func newTransport(host string, cfg Config) *transport {
 	return &transport{Connections: c, shared: cfg.Connections != nil, mirror: cfg.Namespace != "", stall: cfg.Stall, live: cfg.Liveness}
 }
 
-// Connections are open connections to one registry. If repositories share them, not every one begins with a TLS
-// handshake.
+// Connections are open connections to one registry. Sharing them saves each repository its own TLS handshake.
 type Connections struct {
 	quick, slow *http.Transport // they differ in how long an answer may take
 	guard       *addressGuard
@@ -164,11 +163,11 @@ func (t *transport) ping(ctx context.Context, at *url.URL) error {
 	return resp.Body.Close()
 }
 
-// watchedBody is the body of an answer. A read fails if it brings nothing for too long. The time between two reads
-// does not count, because the reader may be slow itself.
+// watchedBody is the body of an answer. A read fails if no data arrives for too long. The time between two reads does
+// not count, because the reader may be slow itself.
 type watchedBody struct {
 	io.ReadCloser
-	ctx      context.Context // of the request: io.Reader has no place for it
+	ctx      context.Context // of the request: Read takes no context
 	cancel   context.CancelCauseFunc
 	call     *call
 	stall    time.Duration

@@ -22,8 +22,8 @@ import (
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
-// An upload is known by its location, a URL that changes with every answer of the registry. A caller that saves the
-// location can continue the upload after a restart.
+// An upload is identified by its location, a URL that changes with every answer of the registry. A caller that saves
+// the location can continue the upload after a restart.
 
 // StartUpload begins the upload of a blob. Its digest is not needed yet.
 func (r *Repository) StartUpload(ctx context.Context) (location string, err error) {
@@ -35,8 +35,8 @@ func (r *Repository) StartUpload(ctx context.Context) (location string, err erro
 	return location, r.explain("start an upload", err)
 }
 
-// MountBlob adds a blob to this repository without copying it. The blob is in another repository of the same registry,
-// whose name is from. mounted is false if the registry cannot do that: it may not support mounting, the other
+// MountBlob adds a blob to this repository without copying it. The parameter from names another repository of the same
+// registry that has the blob. mounted is false if the registry cannot do that: it may not support mounting, the other
 // repository may lack the blob, or the credentials may not read it.
 func (r *Repository) MountBlob(ctx context.Context, d digest.Digest, from string) (mounted bool, err error) {
 	op := fmt.Sprintf("mount blob %s from %s", d, from)
@@ -84,8 +84,8 @@ func (r *Repository) UploadStatus(ctx context.Context, location string) (next st
 
 // UploadChunk adds a chunk to an upload. offset is the position of the chunk in the blob. It returns the next location.
 // If the registry or the connection fails, it asks how many bytes have arrived and sends the rest, up to Retry.Tries
-// times. The error wraps errdef.ErrNotFound if the registry no longer knows the upload, or has lost earlier bytes. Then
-// begin again with StartUpload.
+// times. The error wraps errdef.ErrNotFound if the registry no longer knows the upload, or has lost earlier bytes. In
+// that case, the caller has to start over with StartUpload.
 func (r *Repository) UploadChunk(ctx context.Context, location string, offset int64, chunk []byte) (next string, err error) {
 	if err := r.checkLocation(location); err != nil {
 		return "", err
@@ -97,7 +97,7 @@ func (r *Repository) UploadChunk(ctx context.Context, location string, offset in
 		if err == nil {
 			return next, nil
 		}
-		// Status 416 means that the registry has another number of bytes. UploadStatus returns that number.
+		// Status 416 means that the registry expects a different offset. UploadStatus returns that offset.
 		if !isUploadRetryable(err) || try+1 >= r.retry.Tries {
 			return "", r.explain(op, lostUpload(err))
 		}
@@ -226,7 +226,7 @@ func (r *Repository) sendUpload(ctx context.Context, method, location string, he
 	return resp, nil
 }
 
-// nextLocation returns the location in an answer. Some answers have none; then it is the old one.
+// nextLocation returns the location in an answer. If the answer has none, it returns old.
 func (r *Repository) nextLocation(resp *http.Response, old string) (string, error) {
 	if resp.Header.Get("Location") == "" && old != "" {
 		return old, nil
@@ -237,7 +237,7 @@ func (r *Repository) nextLocation(resp *http.Response, old string) (string, erro
 	}
 	base := resp.Request.URL
 	if u.Hostname() == base.Hostname() && u.Scheme == "http" && base.Scheme == "https" {
-		// Behind a proxy that ends TLS, a registry does not know that clients use HTTPS.
+		// Behind a proxy that terminates TLS, a registry does not know that clients use HTTPS.
 		u.Scheme, u.Host = base.Scheme, base.Host
 	}
 	if u.Port() == "" && base.Port() == "443" && u.Hostname() == base.Hostname() {
@@ -283,8 +283,8 @@ func lostUpload(err error) error {
 	return err
 }
 
-// parseRange returns how many bytes an upload has, from a Range header. "0-99" means 100 bytes. "0-0" means none:
-// distribution answers so before the first chunk, and no chunk has a single byte.
+// parseRange returns how many bytes an upload has, from a Range header. "0-99" means 100 bytes. "0-0" means none: the
+// distribution registry sends this value before the first chunk, and no chunk has a single byte.
 func parseRange(value string) (int64, error) {
 	_, last, ok := strings.Cut(strings.TrimPrefix(value, "bytes="), "-")
 	n, err := strconv.ParseInt(last, 10, 64)

@@ -7,12 +7,12 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// burst is how many bytes a connection sends at a time. It is small, so that connections share the uplink like a real
-// one.
+// burst is how many bytes a connection sends at a time. It is small, so that connections share the uplink as they would
+// share a real link.
 const burst = 16 << 10
 
-// newLimiter returns a limiter for perSecond bytes per second. Its burst has at least 10 ms, because timers are late.
-// With only 16 KiB, a fast uplink would lose a fifth of its rate.
+// newLimiter returns a limiter for perSecond bytes per second. Its burst covers at least 10 ms of traffic, because
+// timers fire late. With only 16 KiB, a fast uplink would lose a fifth of its rate.
 func newLimiter(perSecond int64) *rate.Limiter {
 	return rate.NewLimiter(rate.Limit(perSecond), int(max(burst, perSecond/100)))
 }
@@ -20,7 +20,7 @@ func newLimiter(perSecond int64) *rate.Limiter {
 // limitedListener limits what all its connections send together.
 type limitedListener struct {
 	net.Listener
-	ctx     context.Context // ends waiting for the limiter: net.Listener has no place for it
+	ctx     context.Context // ends waiting for the limiter: Write takes no context
 	limiter *rate.Limiter
 }
 

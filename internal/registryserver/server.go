@@ -105,7 +105,7 @@ func appConfig(dir string) (*configuration.Configuration, error) {
 		Version: "0.1",
 		Storage: configuration.Storage{
 			"delete": {"enabled": true},
-			// It runs in a goroutine that never ends.
+			// Upload purging is disabled, because it runs in a goroutine that never ends.
 			"maintenance": {"uploadpurging": map[any]any{"enabled": false}},
 		},
 	}

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// Jitter returns a random duration between d/2 and 3d/2. Processes that failed together then do not return together.
+// Jitter returns a random duration between d/2 and 3d/2. This keeps processes that failed together from retrying
+// together.
 func Jitter(d time.Duration) time.Duration { return d/2 + rand.N(d) }
 
 // SleepAbout waits for Jitter(d), or for the end of ctx. It reports whether ctx is still valid.

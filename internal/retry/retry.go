@@ -20,10 +20,10 @@ import (
 type Policy struct {
 	// Tries is the maximum number of attempts, including the first.
 	Tries int
-	// Base is the pause before the second attempt. The pause doubles each time. A random part of up to a half is
-	// subtracted, so that many clients do not return at the same time.
+	// Base is the pause before the second attempt. The pause doubles each time. Random jitter shortens it by up to
+	// half, so that clients do not all retry at the same time.
 	Base time.Duration
-	// Max is the longest pause, also if the server asks for a longer one with Retry-After.
+	// Max is the longest pause, even if the server asks for a longer one with Retry-After.
 	Max time.Duration
 }
 

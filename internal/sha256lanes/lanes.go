@@ -1,6 +1,6 @@
 // Package sha256lanes computes up to 16 SHA-256 digests at the same time, each in one lane of the AVX-512 registers.
 // This is two to three times as fast as the processor's SHA instructions, where each instruction has to wait for the
-// result of the last one. Without AVX-512 it computes one digest after the other.
+// result of the previous one. Without AVX-512 it computes one digest after the other.
 //
 // Package model uses it for the leaves of BEP 52 hash trees, which are blocks of 16 KiB.
 package sha256lanes

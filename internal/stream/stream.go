@@ -1,5 +1,5 @@
-// Package stream limits how long, and how many bytes, are read from an io.Reader. It is used for registries, peers and
-// large files.
+// Package stream limits reads from an io.Reader, by size or with a context. It is used for registries, peers and large
+// files.
 package stream
 
 import (
@@ -31,7 +31,7 @@ func ReadAll(r io.Reader, limit int64) ([]byte, error) {
 func WithContext(ctx context.Context, r io.Reader) io.Reader { return &reader{ctx, r} }
 
 type reader struct {
-	ctx context.Context // of one copy: io.Reader has no place for it
+	ctx context.Context // of one copy: Read takes no context
 	r   io.Reader
 }
 

@@ -107,7 +107,7 @@ func sha256Of(name string) (sum string, size int64, err error) {
 	return string(h.Sum(nil)), size, err
 }
 
-// diskUsage returns the allocated bytes below dir. A file with several names counts once.
+// diskUsage returns the allocated bytes below dir. A file with several hard links counts once.
 func diskUsage(dir string) (int64, error) {
 	seen := map[uint64]bool{}
 	var sum int64

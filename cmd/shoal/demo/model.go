@@ -96,8 +96,8 @@ func tensorsOf(shard int, size int64) map[string]tensor {
 	}
 }
 
-// writeShard writes the i-th safetensors file: the length of the header (8 bytes, little endian), the header, and the tensors.
-// Another version has other tensors.
+// writeShard writes the i-th safetensors file: the length of the header (8 bytes, little endian), the header, and the
+// tensors. Each value of version gives different tensor data.
 func writeShard(dir string, i int, size int64, version byte) (err error) {
 	header, err := json.Marshal(tensorsOf(i, size))
 	if err != nil {
@@ -122,8 +122,8 @@ func writeShard(dir string, i int, size int64, version byte) (err error) {
 	return w.Flush()
 }
 
-// changeModel changes one file for version 2: all tensors of one file of a generated model, or the last byte of the largest file
-// of another model.
+// changeModel changes one file for version 2: all tensors of one file of a generated model, or the last byte of the
+// largest file of the user's model.
 func changeModel(dir string, generated bool, size int64) error {
 	if generated {
 		return writeShard(dir, shards/2, size/shards, 1)

@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// process is a run of this program as a separate process.
+// process is a child process that runs this program.
 type process struct {
 	name      string
 	cmd       *exec.Cmd
@@ -35,15 +35,17 @@ const (
 	stopTime = 15 * time.Second
 )
 
-// startProcess starts the program with args, and waits until it logs an address on which it listens. It returns the
-// address. A process can have several: this is the one that daemon.Bind logs under the name `what`, such as "tracker".
+// startProcess starts the program with args, and waits until it logs an address on which it listens. A process can
+// listen on several addresses; startProcess returns the one that daemon.Bind logs under the name `what`, such as
+// "tracker".
 func startProcess(ctx context.Context, name, what string, args ...string) (*process, string, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, "", err
 	}
 	cmd := exec.Command(self, args...) //nolint:noctx // stop ends it, with SIGTERM first
-	// The kernel kills the process if the demo is killed. In its own group, it does not receive the ^C of the terminal.
+	// The kernel kills the process if the demo is killed. The process has its own process group, so it does not receive
+	// ^C from the terminal.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	p := &process{name: name, cmd: cmd, listening: make(chan string, 1), gone: make(chan struct{})}
 	logs, err := cmd.StderrPipe()

@@ -64,7 +64,7 @@ func (d *demo) startRegion(ctx context.Context) error {
 		_, err := d.startDaemon(ctx, name, "swarm", "node/"+name, "peer", "--name", name,
 			"--listen", fmt.Sprintf("127.0.0.%d:0", i+2), "--dir", d.nodeDir(name),
 			"--tracker", scheme+trackerAddr, "--mirror", scheme+mirrorAddr, "--upstream", d.host+"=http://"+d.host,
-			"--no-yield") // otherwise the peer would slow down for the mirror and the registry, as for Pods
+			"--no-yield") // otherwise the peer would yield to the mirror and the registry as it does to Pods
 		if err != nil {
 			return err
 		}

@@ -18,8 +18,8 @@ type registryFlags struct {
 	help      registry.Help // the names of these flags, for errors
 }
 
-// register adds the flags. A command with two registries gives each its own prefix. The help texts call the registry by
-// the text in which.
+// register adds the flags. A command with two registries gives each its own prefix. The parameter which names the
+// registry in the help texts, such as "the registry of SRC".
 func (f *registryFlags) register(cmd *cobra.Command, prefix, which string) {
 	f.help = registry.Help{PlainHTTP: "--" + prefix + "plain-http", CA: "--" + prefix + "ca"}
 	cmd.Flags().BoolVar(&f.plainHTTP, prefix+"plain-http", false, "use HTTP instead of HTTPS for "+which+" (a registry on this machine needs no flag)")

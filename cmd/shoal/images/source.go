@@ -35,7 +35,7 @@ func (f *sourceFlags) register(cmd *cobra.Command) {
 	flags.StringSliceVar(&f.files.Exclude, "exclude", nil, "do not pack files and folders that match a glob")
 }
 
-// openSource is an open source. It has either files to pack, or an image to copy.
+// openSource is a source that has been opened. It has either files to pack, or an image to copy.
 type openSource struct {
 	files publish.Source
 	image *registry.Repository // of an image that Pods can mount as it is

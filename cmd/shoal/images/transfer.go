@@ -18,7 +18,7 @@ import (
 	"github.com/shoal-project/shoal/model/publish"
 )
 
-// transferDisplay prints to stderr while push, pull or copy runs: the progress, messages, and why a registry lets it wait.
+// transferDisplay prints to stderr while push, pull or copy runs: the progress, messages, and the reasons for retries.
 type transferDisplay struct {
 	display *progress.Display
 	log     *slog.Logger
@@ -46,7 +46,8 @@ func (t *transferDisplay) progress(p publish.Progress) {
 	t.display.Set(progress.Part{ID: p.Layer, Name: p.Name, Done: p.Done, Size: p.Size, Reused: p.Reused}, p.Total, p.Layers)
 }
 
-// retrying prints why a registry lets the transfer wait. If several layers wait for the same reason, it is printed once.
+// retrying prints why a request to a registry will be retried. If several layers wait for the same reason, it is
+// printed once.
 func (t *transferDisplay) retrying(r registry.Retrying) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
