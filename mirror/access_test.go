@@ -252,6 +252,30 @@ func TestPodsReadWithTheirOwn(t *testing.T) {
 	}
 }
 
+// TestBlobOnDiskProvesNothing: opening a blob that is on disk asks no registry. So it must not count as a permission.
+// Otherwise, anybody could read a private blob through a repository of their own.
+func TestBlobOnDiskProvesNothing(t *testing.T) {
+	r := newRig(t)
+	layer, _ := r.push(5000)
+	if got := r.get(blobPath(layer)); got.status != http.StatusOK {
+		t.Fatalf("%d %s", got.status, got.body)
+	}
+	other := Repository{Upstream: "reg.example.com", Name: "other/model"}
+	up, err := r.mirror.upstreams.find(other.Upstream)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f := newFill(up.blobKey(layer), other) // as for the first request after a restart
+	f.users = 1
+	r.mirror.runFill(t.Context(), f)
+	if f.err != nil {
+		t.Fatal(f.err)
+	}
+	if _, err := r.mirror.Stat(t.Context(), other, layer); !hasStatus(err, http.StatusNotFound) {
+		t.Errorf("a repository that does not have the blob: %v, want status 404", err)
+	}
+}
+
 // TestRevokedLogin: a Pod's login stops working when the mirror asks the registry again, although the blob is on its disk.
 func TestRevokedLogin(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.Tracker, c.Identify = make(fakeTracker), identify })

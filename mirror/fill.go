@@ -83,7 +83,6 @@ func (m *Mirror) noteFillEnd(ctx context.Context, f *fill, err error, took time.
 	log := m.log.With(slog.String("digest", f.key.Digest.String()), slog.Float64("seconds", took.Seconds()))
 	if err == nil {
 		m.failures.clear(key)
-		m.noteReadable(key, f.blob.Size())
 		if up, upErr := m.upstreams.find(f.repo.Upstream); upErr == nil && up.cfg.onlyFromReplicas {
 			err = m.manifests.noteSentBlob(f.repo.Upstream, f.key.Digest)
 		}
