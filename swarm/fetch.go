@@ -196,7 +196,7 @@ func (r *registryChoice) choose() int {
 func (r *registryChoice) addFailure(failed, n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.current == failed {
+	if r.current%n == failed {
 		r.current, r.since = (failed+1)%n, time.Now()
 	}
 }
