@@ -249,7 +249,7 @@ func (s *Store) linkFiles(ctx context.Context, tmp string, layers []model.Layer)
 const syncEach = 100
 
 // MakeUnavailable removes the folder of a model and forgets the model. Its blobs stay. If a Pod has
-// the model mounted, only the names are removed, and Unpin removes the folder later. The error is
+// the model mounted, only its names are removed. Its folder stays, so that it can be repaired in place. The error is
 // ErrNotFound if there is no such model.
 func (s *Store) MakeUnavailable(manifest digest.Digest) error {
 	s.modelsLock.Lock()

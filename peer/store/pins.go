@@ -48,7 +48,7 @@ func (s *Store) Pin(d digest.Digest, owner string) error {
 }
 
 // Unpin removes a pin, and counts as a use of the model. It does nothing if there is no such pin.
-// If the model was made unavailable while it was mounted, its folder is removed now.
+// If the model has lost its record while it was mounted, its folder is removed now.
 func (s *Store) Unpin(d digest.Digest, owner string) error {
 	s.modelsLock.Lock()
 	defer s.modelsLock.Unlock()

@@ -73,6 +73,9 @@ func (s *Store) scanRecords(ctx context.Context) error {
 	for _, found := range entries {
 		at := filepath.Join(s.recordsDir, found.Name())
 		r, err := s.readRecord(ctx, at)
+		if ctx.Err() != nil {
+			return ctx.Err() // the check was interrupted, so err says nothing about the model
+		}
 		if mustKeep(err) {
 			return err
 		}

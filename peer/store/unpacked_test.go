@@ -217,3 +217,40 @@ func TestRepairMountedFolder(t *testing.T) {
 		t.Errorf("in the end: %t, %v", right, err)
 	}
 }
+
+// endsLater is a context that ends after Err was called a number of times.
+type endsLater struct {
+	context.Context
+	calls atomic.Int32
+}
+
+func (c *endsLater) Err() error {
+	if c.calls.Add(-1) < 0 {
+		return context.Canceled
+	}
+	return nil
+}
+
+// TestInterruptedOpen: a peer that is stopped at any point of its start keeps its unpacked models.
+func TestInterruptedOpen(t *testing.T) {
+	cfg := store.Config{Dir: t.TempDir()}
+	s := open(t, cfg)
+	dir, err := s.MakeUnpackedAvailable(t.Context(), built(t, s, func() {}))
+	if err := errors.Join(err, s.Close()); err != nil {
+		t.Fatal(err)
+	}
+	for calls := range int32(20) {
+		ctx := &endsLater{Context: t.Context()}
+		ctx.calls.Store(calls)
+		s, err := store.Open(ctx, cfg)
+		if err == nil {
+			err = s.Close()
+		}
+		if err != nil && !errors.Is(err, context.Canceled) {
+			t.Fatal(err)
+		}
+		if _, err := os.Stat(dir); err != nil {
+			t.Fatalf("stopped after %d steps: %v", calls, err)
+		}
+	}
+}
