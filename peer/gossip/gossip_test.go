@@ -238,6 +238,14 @@ func TestKeys(t *testing.T) {
 	}
 }
 
+// TestRevokeManyKeys: no key stays valid when several are removed at once.
+func TestRevokeManyKeys(t *testing.T) {
+	a := start(t, nil, "a", func(c *Config) { c.Keys = [][]byte{key(1), key(2), key(3), key(4)} })
+	if err := a.SetKeys([][]byte{key(1)}); err != nil || len(a.keyring.GetKeys()) != 1 {
+		t.Errorf("%d keys are valid, %v", len(a.keyring.GetKeys()), err)
+	}
+}
+
 func TestIPv6(t *testing.T) {
 	a := start(t, nil, "a", func(c *Config) { c.Bind, c.Swarm = "[::1]:0", "[::1]:1" })
 	b := start(t, nil, "b", func(c *Config) { c.Bind, c.Swarm, c.Join = "[::1]:0", "[::1]:2", []string{a.Addr()} })

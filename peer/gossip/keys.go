@@ -59,7 +59,7 @@ func (g *Gossip) SetKeys(keys [][]byte) error {
 	if err := g.keyring.UseKey(keys[0]); err != nil {
 		return fmt.Errorf("gossip: %w", err)
 	}
-	for _, old := range g.keyring.GetKeys() {
+	for _, old := range slices.Clone(g.keyring.GetKeys()) { // RemoveKey changes the original slice
 		if slices.ContainsFunc(keys, func(k []byte) bool { return bytes.Equal(k, old) }) {
 			continue
 		}
