@@ -43,7 +43,8 @@ func (t *task) confirmLayers(ctx context.Context, repos transfer.Repositories, l
 			return err
 		})
 	}
-	return claimed, group.Wait()
+	err = group.Wait()
+	return claimed, err
 }
 
 // trustedSize is how large an image may claim to be without proof. The hash layers of an image of this size take 32 MiB
