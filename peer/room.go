@@ -118,7 +118,7 @@ func (p *Peer) makeRoom(ctx context.Context, layers []store.Spec, extra int64, b
 		return missing, err
 	}
 	preloaded := p.preloadedTasks(below)
-	removals, missing, err := chooseRemovals(preloaded, missing, func(manifests []digest.Digest) (int64, error) {
+	removals, missing, err := chooseRemovals(preloaded, func(manifests []digest.Digest) (int64, error) {
 		return p.cfg.Store.MissingSpace(layers, extra, manifests)
 	})
 	if err != nil || missing > 0 && len(layers) > 0 {
@@ -137,30 +137,32 @@ func (p *Peer) makeRoom(ctx context.Context, layers []store.Spec, extra int64, b
 	return missing, nil
 }
 
-// chooseRemovals chooses the images to remove, so that no more bytes are missing. `tasks` are in eviction order.
-// `lacking` returns how many bytes would still be missing if the given images were removed. If several tasks share an
-// image, it can be removed only together with the last of these tasks. An image stays if its removal frees nothing,
-// because all of its layers also belong to other images.
+// chooseRemovals chooses the images to remove, and returns how many bytes are still missing then. `tasks` begins with
+// the least important one. `lacking` returns how many bytes would be missing if the given images were removed.
 //
-// Example: 5 GiB are missing. Image A has 3 GiB, B has 1 GiB, and C has 4 GiB, of which 1 GiB are the layers of B.
-// Removing B would free nothing, so it stays. A and C are removed, which frees 6 GiB.
-func chooseRemovals(tasks []*task, missing int64, lacking func(without []digest.Digest) (int64, error)) ([]digest.Digest, int64, error) {
+// It starts with all images, because a shared layer is freed only with the last image that has it. Then it spares each
+// image that need not be removed, the most important one first.
+//
+// Example: 5 GiB are missing, and the images A, B and C have 3, 4 and 2 GiB. C is spared, because A and B free enough.
+func chooseRemovals(tasks []*task, lacking func(without []digest.Digest) (int64, error)) ([]digest.Digest, int64, error) {
 	var chosen []digest.Digest
-	for i, t := range tasks {
-		manifest := t.currentImage().manifest()
-		if slices.ContainsFunc(tasks[i+1:], func(other *task) bool { return other.currentImage().manifest() == manifest }) {
-			continue
+	for _, t := range slices.Backward(tasks) { // a shared image is as important as its most important task
+		if manifest := t.currentImage().manifest(); !slices.Contains(chosen, manifest) {
+			chosen = slices.Insert(chosen, 0, manifest)
 		}
-		with := append(slices.Clone(chosen), manifest)
-		left, err := lacking(with)
+	}
+	missing, err := lacking(chosen)
+	if err != nil {
+		return nil, 0, err
+	}
+	for i := range slices.Backward(chosen) {
+		fewer := slices.Concat(chosen[:i], chosen[i+1:])
+		left, err := lacking(fewer)
 		if err != nil {
 			return nil, 0, err
 		}
-		if left >= missing {
-			continue
-		}
-		if chosen, missing = with, left; missing <= 0 {
-			break
+		if left <= max(missing, 0) {
+			chosen, missing = fewer, left
 		}
 	}
 	return chosen, missing, nil

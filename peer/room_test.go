@@ -56,6 +56,7 @@ func TestChooseRemovals(t *testing.T) {
 		"both are needed":                   {[]string{"ab", "cd"}, 3, []string{"ab", "cd"}, -1},
 		"they are not enough":               {[]string{"ab", "cd"}, 5, []string{"ab", "cd"}, 1},
 		"the removal of one frees nothing":  {[]string{"a", "ab", "c"}, 1, []string{"ab"}, 0},
+		"two images have the same layers":   {[]string{"ab", "ba"}, 2, []string{"ab", "ba"}, 0},
 		"two tasks have the image":          {[]string{"a", "b", "a"}, 1, []string{"b"}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -82,7 +83,7 @@ func TestChooseRemovals(t *testing.T) {
 				}
 				return c.missing - int64(len(freed)), nil
 			}
-			chosen, left, err := chooseRemovals(tasks, c.missing, missing)
+			chosen, left, err := chooseRemovals(tasks, missing)
 			var got []string
 			for _, manifest := range chosen {
 				got = append(got, images[manifest])
