@@ -16,6 +16,8 @@ const (
 	ownLayerSize = 16 << 20
 	// maxGroupSize is the maximum total size of the smaller files that share a layer.
 	maxGroupSize = 256 << 20
+	// maxRound is the last round of PlanLayers. In that round, a file becomes its own layer from 256 TiB.
+	maxRound = 24
 )
 
 // PlanLayers divides a model's files into layers.
@@ -48,6 +50,9 @@ func PlanLayers(files []File) ([]Layer, [][]File, error) {
 	}
 	groups := groupFiles(files, 0)
 	for round := 1; len(groups) > MaxLayers; round++ {
+		if round > maxRound {
+			return nil, nil, fmt.Errorf("the files are too large for an image of %d layers: check the sizes that the source reports", MaxLayers)
+		}
 		groups = groupFiles(files, round)
 	}
 	layers := make([]Layer, len(groups))
@@ -62,19 +67,17 @@ func PlanLayers(files []File) ([]Layer, [][]File, error) {
 
 // groupFiles divides files, which are sorted by path, as in the given round of PlanLayers.
 func groupFiles(files []File, round int) [][]File {
-	const maxRound = 24 // 16 MiB << 24 is 256 TiB; the limit keeps the shifted sizes from overflowing
-	shift := min(round, maxRound)
 	var groups [][]File
 	open := make(map[string]int)      // by folder: the index of the group that is being filled
 	content := make(map[string]int64) // the size of that group
 	for _, f := range files {
-		if f.Size >= ownLayerSize<<shift {
+		if f.Size >= ownLayerSize<<round {
 			groups = append(groups, []File{f})
 			continue
 		}
 		key := groupDirectory(f.Path, round)
 		i, ok := open[key]
-		if !ok || content[key]+f.Size > maxGroupSize<<shift {
+		if !ok || content[key]+f.Size > maxGroupSize<<round {
 			i = len(groups)
 			groups = append(groups, nil)
 			open[key], content[key] = i, 0

@@ -58,7 +58,7 @@ func matchFile(pattern, file string) bool {
 
 // matchFileOrFolder reports whether pattern matches the file or a folder that contains it.
 func matchFileOrFolder(pattern, file string) bool {
-	for ; file != "."; file = path.Dir(file) {
+	for ; file != "." && file != "/"; file = path.Dir(file) {
 		if matchFile(pattern, file) {
 			return true
 		}

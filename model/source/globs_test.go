@@ -34,3 +34,10 @@ func TestGlobs(t *testing.T) {
 		}
 	}
 }
+
+// A bucket can have a key such as "models//a". Its path in the model then begins with a slash.
+func TestPathWithLeadingSlash(t *testing.T) {
+	if !(Globs{Exclude: []string{"*.md"}}).Match("/a") {
+		t.Error("the file is left out")
+	}
+}
