@@ -32,7 +32,6 @@ func (u *unpacker) makeFolder(above folder, name string) (folder, error) {
 	}
 	made := folder{}
 	above[path.Base(name)] = made
-	u.ofThisLayer[u.hashPath(name)] = true
 	return made, u.root.Mkdir(name, 0o755)
 }
 
@@ -46,6 +45,7 @@ func (u *unpacker) makeParents(name string) (folder, error) {
 			continue
 		}
 		dir := name[:end]
+		u.ofThisLayer[u.hashPath(dir)] = true
 		next := at[path.Base(dir)]
 		if next == nil {
 			_, err := u.root.Lstat(dir)

@@ -26,14 +26,20 @@ func (u *unpacker) applyWhiteout(name string) error {
 		}
 		return u.removeEarlier(victim)
 	}
+	in, err := u.makeParents(name)
+	if err != nil {
+		return err
+	}
+	return u.clearFolder(dir, in)
+}
+
+// clearFolder removes everything below dir that comes from earlier layers. `in` has the subfolders of dir.
+func (u *unpacker) clearFolder(dir string, in folder) error {
 	if u.cleared[u.hashPath(dir)] {
 		return nil // everything that is left in the folder comes from this layer
 	}
 	u.cleared[u.hashPath(dir)] = true
 	d, err := u.root.Open(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
 	if err != nil {
 		return err
 	}
@@ -44,9 +50,12 @@ func (u *unpacker) applyWhiteout(name string) error {
 	}
 	for _, n := range names {
 		if victim := path.Join(dir, n); !u.ofThisLayer[u.hashPath(victim)] {
-			if err := u.removeEarlier(victim); err != nil {
-				return err
-			}
+			err = u.removeEarlier(victim)
+		} else if in[n] != nil {
+			err = u.clearFolder(victim, in[n])
+		}
+		if err != nil {
+			return err
 		}
 	}
 	return nil

@@ -182,6 +182,12 @@ func TestUnpack(t *testing.T) {
 				add(Tar, "", makeTar(t, file("m/s/new", "2"), file("m/.wh..wh..opq", ""), file("m/.wh..wh..opq", ""))),
 			map[string]string{"m": "/", "m/s": "/", "m/s/new": "2"},
 		},
+		"image: opaque folder after a subfolder that both layers have": {
+			newFake(Plain).
+				add(Tar, "", makeTar(t, file("m/s/old", "1"), file("m/t/old", "1"))).
+				add(Tar, "", makeTar(t, dir("m/s"), file("m/s/new", "2"), file("m/t/new", "2"), file("m/.wh..wh..opq", ""))),
+			map[string]string{"m": "/", "m/s": "/", "m/s/new": "2", "m/t": "/", "m/t/new": "2"},
+		},
 		"image: links": {
 			newFake(Plain).add(Tar, "", makeTar(t, file("/data/x", "x"), hard("data/y", "data/x"), sym("data/z", "x"), sym("data/abs", "/data/x"), sym("up", "data/../data"))),
 			map[string]string{"data": "/", "data/x": "x", "data/y": "x", "data/z": "-> x", "data/abs": "-> ../data/x", "up": "-> data"},
