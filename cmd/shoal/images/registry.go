@@ -38,7 +38,7 @@ func (f *registryFlags) open(ctx context.Context, reference string, t *transferD
 	if f.ca != "" {
 		var err error
 		if cfg.TLS, err = registry.TrustFile(f.ca); err != nil {
-			return nil, fmt.Errorf("--ca: %w", err)
+			return nil, fmt.Errorf("%s: %w", f.help.CA, err)
 		}
 	}
 	return registry.Open(reference, cfg)
@@ -56,12 +56,14 @@ func (f *registryFlags) openImage(ctx context.Context, reference string, t *tran
 // checkReference explains the most frequent mistakes in a reference.
 func checkReference(reference string) error {
 	host, name, _ := strings.Cut(reference, "/")
+	repository, _, _ := strings.Cut(name, "@")
+	repository, _, _ = strings.Cut(repository, ":")
 	switch {
 	case strings.Contains(reference, "://"):
 		return fmt.Errorf("%s: write the image without %s", reference, reference[:strings.Index(reference, "://")+3])
 	case name == "" || !strings.ContainsAny(host, ".:") && host != "localhost": // as docker decides, but without its default registry
 		return fmt.Errorf("%s names no registry: write HOST/%s", reference, strings.TrimPrefix(reference, "/"))
-	case strings.ContainsFunc(strings.FieldsFunc(name, func(r rune) bool { return r == ':' || r == '@' })[0], unicode.IsUpper):
+	case strings.ContainsFunc(repository, unicode.IsUpper):
 		return fmt.Errorf("%s: registries accept only names in lower case", reference)
 	}
 	return nil

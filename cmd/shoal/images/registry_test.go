@@ -1,0 +1,12 @@
+package images
+
+import "testing"
+
+func TestWrongReferences(t *testing.T) {
+	flags := registryFlags{plainHTTP: true}
+	for _, reference := range []string{"localhost/:", "a.b/@", "a.b/Upper:v1", "https://a.b/m:v1", "m:v1"} {
+		if _, err := flags.open(t.Context(), reference, nil); err == nil {
+			t.Errorf("%s is accepted", reference)
+		}
+	}
+}
