@@ -46,6 +46,8 @@ func (d *demo) deliver(ctx context.Context, files, tag string) (*version, error)
 	if v.progress, err = d.awaitNodes(ctx, reference); err != nil {
 		return nil, err
 	}
+	// The tracker sorts by name, so node-10 would come before node-2.
+	slices.SortFunc(v.progress, func(a, b wire.Progress) int { return slices.Index(d.names, a.Node) - slices.Index(d.names, b.Node) })
 	for _, p := range v.progress {
 		v.seconds = max(v.seconds, p.Models[0].Seconds)
 	}
