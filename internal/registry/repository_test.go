@@ -192,6 +192,22 @@ func TestUploadErrors(t *testing.T) {
 	}
 }
 
+// TestUploadOneByte: a registry answers "Range: 0-0" both for an empty upload and for one with a single byte.
+func TestUploadOneByte(t *testing.T) {
+	blob, desc := blobOf(1)
+	repo := serve(t, newApp(t))
+	location, err := repo.StartUpload(t.Context())
+	if err == nil {
+		location, err = repo.UploadChunk(t.Context(), location, 0, blob)
+	}
+	if err == nil {
+		err = repo.CommitUpload(t.Context(), location, desc.Digest, desc.Size)
+	}
+	if err != nil {
+		t.Error(err)
+	}
+}
+
 // TestOpenRange: the reader gets the right bytes, whatever the connection does, or a clear error.
 func TestOpenRange(t *testing.T) {
 	blob, desc := blobOf(100_000)

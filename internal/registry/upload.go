@@ -141,7 +141,7 @@ func (r *Repository) patch(ctx context.Context, location string, offset int64, c
 	}
 	// Some registries accept only a part of the chunk. The header Range says how much (distribution-spec).
 	if value := resp.Header.Get("Range"); value != "" {
-		if got, err := parseRange(value); err == nil && got != offset+int64(len(chunk)) {
+		if got, err := parseRange(value); err == nil && max(got, 1) != offset+int64(len(chunk)) { // "0-0" can also mean one byte
 			return "", 0, errPartial
 		}
 	}
@@ -284,7 +284,7 @@ func lostUpload(err error) error {
 }
 
 // parseRange returns how many bytes an upload has, from a Range header. "0-99" means 100 bytes. "0-0" means none: the
-// distribution registry sends this value before the first chunk, and no chunk has a single byte.
+// distribution registry sends this value before the first chunk.
 func parseRange(value string) (int64, error) {
 	_, last, ok := strings.Cut(strings.TrimPrefix(value, "bytes="), "-")
 	n, err := strconv.ParseInt(last, 10, 64)
