@@ -217,3 +217,15 @@ func (o *operations) isRunning(uid types.UID) bool {
 	}
 	return false
 }
+
+// nextRetry returns the first time after t at which a failed operation of the object may run again, or the zero time.
+func (o *operations) nextRetry(uid types.UID, t time.Time) (next time.Time) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for key, op := range o.byKey {
+		if key.uid == uid && op.Err != nil && op.Next.After(t) && (next.IsZero() || op.Next.Before(next)) {
+			next = op.Next
+		}
+	}
+	return next
+}

@@ -10,6 +10,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/packing"
 )
 
@@ -150,6 +151,26 @@ func TestOperationRate(t *testing.T) {
 		synctest.Wait()
 		if p := o.state(key).Progress; p.PerSecond != 0 {
 			t.Errorf("after the end: %+v", p)
+		}
+	})
+}
+
+// A failed write to a cluster is retried after its delay, even if no event causes a reconciliation.
+func TestFailedWriteIsRetried(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		empty := func() *operations { return newOperations(t.Context(), 1, time.Hour, func(types.UID) {}) }
+		h := &reconciler{cfg: Config{RecheckInterval: time.Hour}, packs: empty(), copies: empty(), replicas: empty(), logins: empty()}
+		var md v1alpha1.ModelDistribution
+		h.replicas.ensureStarted(operationKey{md.UID, applyPrefix + "a"}, "", func(context.Context, func(packing.Progress)) (any, error) {
+			return nil, errors.New("no answer")
+		})
+		h.replicas.wait()
+		if got := h.requeueAfter(&md, observed{}, time.Now()); got > minRetryDelay {
+			t.Errorf("the retry is after %v", got)
+		}
+		time.Sleep(minRetryDelay)
+		if got := h.requeueAfter(&md, observed{}, time.Now()); got != time.Hour {
+			t.Errorf("a write that is no longer needed causes a reconciliation after %v", got)
 		}
 	})
 }

@@ -43,6 +43,7 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 	if todo.release {
 		return ctrl.Result{}, h.release(ctx, &md)
 	}
+	started := time.Now()
 	if err := h.startWork(ctx, &md, o, todo, resultUnsaved); err != nil {
 		return ctrl.Result{}, err
 	}
@@ -63,7 +64,7 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 			return ctrl.Result{}, err
 		}
 	}
-	return ctrl.Result{RequeueAfter: h.requeueAfter(&md, o)}, nil
+	return ctrl.Result{RequeueAfter: h.requeueAfter(&md, o, started)}, nil
 }
 
 // ignoreConflict drops the error that means that the cached object was outdated. The newer object causes another
@@ -78,8 +79,8 @@ func ignoreConflict(err error) error {
 // progressInterval is how often the status reports the progress of a running operation.
 const progressInterval = 2 * time.Second
 
-// requeueAfter returns when to reconcile again if no event comes first.
-func (h *reconciler) requeueAfter(md *v1alpha1.ModelDistribution, o observed) time.Duration {
+// requeueAfter returns when to reconcile again if no event comes first. `started` is when startWork was called.
+func (h *reconciler) requeueAfter(md *v1alpha1.ModelDistribution, o observed, started time.Time) time.Duration {
 	if h.packs.isRunning(md.UID) || h.copies.isRunning(md.UID) {
 		return progressInterval
 	}
@@ -95,6 +96,9 @@ func (h *reconciler) requeueAfter(md *v1alpha1.ModelDistribution, o observed) ti
 	atLatest(o.packing.Next)
 	for _, r := range o.registries {
 		atLatest(r.copy.Next)
+	}
+	for _, kind := range h.allOperations() {
+		atLatest(kind.nextRetry(md.UID, started))
 	}
 	return next
 }
