@@ -208,7 +208,9 @@ func (a *Authority) update(ctx context.Context, secret, config watchedObject, sh
 		if kept.Data, err = s.data(); err != nil {
 			return next, err
 		}
-		delete(kept.Annotations, ReplaceAnnotation)
+		if what == announce { // a request during a replacement waits until that one has ended
+			delete(kept.Annotations, ReplaceAnnotation)
+		}
 		if _, err := a.cfg.Client.CoreV1().Secrets(a.cfg.Namespace).Update(ctx, kept, metav1.UpdateOptions{}); err != nil {
 			return next, err
 		}
