@@ -9,9 +9,9 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// recheckTime is how long a request waits while upstream is asked again whether an account may read something. After
-// that, the previous answer applies until the new one arrives: a registry that hangs must not delay what is on the
-// mirror's disk.
+// recheckTime is how long a request waits for upstream to confirm that an account still has read access. After that,
+// the previous answer applies until the new one arrives: a registry that hangs must not delay what is on the mirror's
+// disk.
 const recheckTime = 5 * time.Second
 
 // errNoAnswerYet means that upstream has not answered within recheckTime.
@@ -57,10 +57,10 @@ func (m *Mirror) recheckReadable(ctx context.Context, key objectKey, size int64,
 // confirmTime is how long a request waits until upstream has sent all of a blob.
 const confirmTime = 20 * time.Second
 
-// confirmBlob reports whether upstream certainly has a blob. Configured registries are trusted. Anybody can run a
-// registry that only a replica names. Such a registry could claim to have a private blob, and nodes would give their
-// copies of the blob to that registry's users. So such a registry must have sent the whole blob once. If fetch is true,
-// the mirror reads the blob now if necessary, and waits for it up to confirmTime.
+// confirmBlob reports whether upstream certainly has a blob. Configured registries are trusted. A registry that appears
+// only in a ModelReplica could belong to anybody. Such a registry could claim to have a private blob, and nodes would
+// give their copies of the blob to that registry's users. So such a registry must have sent the whole blob once. If
+// fetch is true, the mirror reads the blob now if necessary, and waits for it up to confirmTime.
 func (m *Mirror) confirmBlob(ctx context.Context, repo Repository, d digest.Digest, fetch bool) (bool, error) {
 	up, err := m.upstreams.find(repo.Upstream)
 	if err != nil {

@@ -104,7 +104,7 @@ func (t *task) reserve(ctx context.Context, img *image) (release func(), err err
 //  1. models that the node need not have any more, and blobs that containerd has pulled
 //  2. preloaded models with a priority lower than `below`
 //
-// If that is not enough for the layers, makeRoom gives up no preloaded model. p.makingRoom is held.
+// makeRoom skips step 2 if the layers would not fit even after that step. p.makingRoom is held.
 func (p *Peer) makeRoom(ctx context.Context, layers []store.Spec, extra int64, below int) (missing int64, err error) {
 	missing, err = p.cfg.Store.MissingSpace(layers, extra, nil)
 	if err == nil && missing > 0 {

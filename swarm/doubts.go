@@ -12,7 +12,7 @@ import (
 
 const (
 	// doubtAfter is the shortest time without a block after which a node doubts a peer. Doubting a healthy peer costs
-	// little: the tracker leases only pieces that no other node has, and not those that the peer has just fetched.
+	// little, because the tracker leases a piece again only if the node doubts all of its holders in the zone.
 	doubtAfter = 2 * time.Second
 	// maxDoubtAfter limits this time for peers that rarely send a block.
 	maxDoubtAfter = 20 * time.Second

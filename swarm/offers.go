@@ -218,7 +218,7 @@ func (o *offers) stuck(lastProgress, now time.Time) []int {
 // isStuck reports whether the piece is stuck, for one of two reasons:
 //
 //   - No block has arrived for SilentAfter, and the piece was wanted for that long.
-//   - Another piece that was requested more than OvertakenAfter later has arrived.
+//   - A later request has been answered, and the two requests were more than OvertakenAfter apart.
 //
 // A piece that was not requested yet, because the peers still have to send others, cannot be overtaken.
 func (w *wantedPiece) isStuck(lastProgress, lastRequested, now time.Time) bool {

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// grace decides how long the tracker waits after its start before it relies on what nodes have reported. If it leased
-// pieces at once, it would lease what other nodes already have or fetch, but have not announced to it yet.
+// grace decides how long the tracker waits after its start before it relies on what nodes have reported. It does not
+// know yet which pieces the nodes have or are fetching. Without the wait, it would lease those pieces again.
 //
 // The grace period starts with the first request, not when the process starts. No node can reach this process until the
 // service routes to it, which can take any amount of time.

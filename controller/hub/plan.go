@@ -99,9 +99,9 @@ func (todo *actions) planClusters(spec *v1alpha1.ModelDistributionSpec, o observ
 	}
 }
 
-// choosePackRegistry returns the registry that the model is packed into, -1 if there is none. It is the first of
-// registries.PackOrder, and after each failure of a registry the next one. Failures of the source do not count: they
-// would be the same with every registry.
+// choosePackRegistry returns the registry that the model is packed into, -1 if there is none. It starts with the first
+// registry of registries.PackOrder, and moves to the next one when a registry fails. Failures of the source do not
+// count: they would be the same with every registry.
 func choosePackRegistry(o observed) int {
 	order := registries.PackOrder(o.locations, o.sourceRegion)
 	if len(order) == 0 {

@@ -96,8 +96,8 @@ type Report struct {
 	Have  bitmap.Bitmap
 	Open  []int
 	Stuck []int
-	// Doubts are nodes that send this node nothing. When this node asks for leases, a piece that only they have counts as
-	// missing, and no lease names them. Other nodes are not affected, so a liar can exclude nobody.
+	// Doubts are nodes that send this node nothing. This node may lease a piece if it doubts all of the piece's holders.
+	// It is never told to fetch from a node that it doubts. Other nodes are not affected, so a liar can exclude nobody.
 	Doubts      []string
 	OnlyOwnZone bool
 }
@@ -146,9 +146,8 @@ func (t *Table) findZone(name string) *zone {
 
 func (t *Table) valid(p int) bool { return p >= 0 && p < t.pieces }
 
-// updatePieces replaces the pieces of n. A report can always add pieces. It can remove pieces only when crossingTime
-// has passed since n last reported all of its pieces. Otherwise, an old report that arrives late would free a piece
-// that n has just fetched.
+// updatePieces replaces the pieces of n. New pieces count at once. Pieces that a report omits are kept for up to
+// crossingTime. Otherwise, an old report that arrives late would free a piece that n has just fetched.
 func (t *Table) updatePieces(n *node, have bitmap.Bitmap, now time.Time) {
 	next := t.scratch
 	next.load(have)
