@@ -161,6 +161,9 @@ func chooseRemovals(tasks []*task, lacking func(without []digest.Digest) (int64,
 		if err != nil {
 			return nil, 0, err
 		}
+		if missing, err = lacking(chosen); err != nil { // again, because other programs may be filling the disk
+			return nil, 0, err
+		}
 		if left <= max(missing, 0) {
 			chosen, missing = fewer, left
 		}
