@@ -276,6 +276,57 @@ func TestBlobOnDiskProvesNothing(t *testing.T) {
 	}
 }
 
+// TestOutageGivesNoAccess: if the registry's last answer was a refusal, an outage does not bring back an older permission.
+func TestOutageGivesNoAccess(t *testing.T) {
+	r := newRig(t)
+	layer, _ := r.push(5000)
+	r.pushImage("v1", layer)
+	m, repo := r.mirror, Repository{Upstream: "reg.example.com", Name: repoName}
+	answerWith := func(status int) {
+		r.setFault(func(*http.Request) registryserver.Fault { return registryserver.Fault{Status: status} })
+		r.forgetAnswers()
+	}
+	expect := func(when string, allowed bool) {
+		t.Helper()
+		if tag, err := m.manifests.readTag(repo, "v1"); err == nil { // make the mirror ask for the tag again
+			if err := m.manifests.saveTag(knownTag{Repository: repo, Tag: "v1", Digest: tag.Digest}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if _, err := m.Manifest(t.Context(), repo, "v1"); (err == nil) != allowed {
+			t.Errorf("the tag %s: %v", when, err)
+		}
+		if _, err := m.Stat(t.Context(), repo, layer); (err == nil) != allowed {
+			t.Errorf("the blob %s: %v", when, err)
+		}
+	}
+	expect("at first", true)
+	answerWith(http.StatusForbidden)
+	expect("after the revocation", false)
+
+	answerWith(0)
+	blob, err := m.Blob(t.Context(), repo.as(anonymous), layer) // another account brings the blob to the disk
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer blob.Close()
+	if err := blob.Wait(t.Context(), blob.Size()); err != nil {
+		t.Fatal(err)
+	}
+	answerWith(http.StatusBadGateway)
+	expect("during an outage", false)
+
+	page := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("please log in")) }))
+	t.Cleanup(page.Close)
+	r.setFault(func(*http.Request) registryserver.Fault {
+		return registryserver.Fault{Status: http.StatusFound, Header: http.Header{"Location": {page.URL}}}
+	})
+	r.forgetAnswers()
+	expect("after a login page", false)
+	answerWith(http.StatusBadGateway)
+	expect("during an outage after a login page", false)
+}
+
 // TestRevokedLogin: a Pod's login stops working when the mirror asks the registry again, although the blob is on its disk.
 func TestRevokedLogin(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.Tracker, c.Identify = make(fakeTracker), identify })

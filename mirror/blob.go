@@ -92,7 +92,7 @@ func (m *Mirror) Stat(ctx context.Context, repo Repository, d digest.Digest) (in
 	if fresh {
 		return size, nil
 	}
-	if local, ok := m.localSize(up.blobKey(d)); ok && (known || m.manifests.wasReadable(key)) {
+	if local, ok := m.localSize(up.blobKey(d)); ok && (known && size == local || !known && m.manifests.wasReadable(key)) {
 		return local, m.recheckReadable(ctx, key, local, func(ctx context.Context) error {
 			info, err := up.quick.statBlob(ctx, repo, d)
 			if err == nil && info.size != local {
@@ -131,10 +131,7 @@ func (m *Mirror) statUpstream(ctx context.Context, up *upstream, repo Repository
 		return 0, err
 	}
 	size, err := m.shareCall(ctx, "blob "+repo.String()+" "+d.String(), func(ctx context.Context) (any, error) {
-		info, err := up.quick.statBlob(ctx, repo, d)
-		if err == nil {
-			m.noteReadable(key, info.size)
-		}
+		info, err := m.askForBlob(ctx, up.quick, repo, up.blobKey(d))
 		return info.size, m.failures.add(key, err, time.Now())
 	})
 	if err != nil {

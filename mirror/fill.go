@@ -153,11 +153,10 @@ func (m *Mirror) openOrCreateBlob(ctx context.Context, f *fill) (blob *store.Blo
 	if err != nil {
 		return nil, info, err
 	}
-	info, err = up.statBlob(ctx, f.repo, f.key.Digest)
+	info, err = m.askForBlob(ctx, up, f.repo, f.key)
 	if err != nil {
 		return nil, info, err
 	}
-	m.noteReadable(objectKey{f.repo, f.key.Digest.String()}, info.size)
 	if sizeOnDisk >= 0 && sizeOnDisk != info.size { // upstream was wrong now or before
 		if err := m.store.RemoveBlob(f.key); err != nil {
 			return nil, info, err

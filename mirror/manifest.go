@@ -64,7 +64,7 @@ func (m *Mirror) Manifest(ctx context.Context, repo Repository, reference string
 	case known.Digest == "", !isUpstream && !errors.Is(err, errSlow):
 		return manifest, err
 	case !isUpstream: // upstream has not answered yet
-	case refusal.Status == http.StatusNotFound:
+	case refused(err):
 		return Manifest{}, errors.Join(err, m.manifests.deleteTag(repo, reference))
 	case !refusal.down() || errors.Is(err, ErrWrongBytes):
 		return Manifest{}, err
@@ -137,6 +137,9 @@ func (m *Mirror) askManifest(ctx context.Context, repo Repository, reference str
 	}
 	value, err := m.shareCall(ctx, "manifest "+repo.String()+" "+reference, func(ctx context.Context) (any, error) {
 		manifest, err := ask(ctx)
+		if refused(err) {
+			m.forgetReadable(key)
+		}
 		result := "ok"
 		if err == nil {
 			m.failures.clear(key)

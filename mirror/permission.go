@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/peer/store"
 )
 
 // recheckTime is how long a request waits for upstream to confirm that an account still has read access. After that,
@@ -25,6 +27,29 @@ func (m *Mirror) noteReadable(key objectKey, size int64) {
 	}
 }
 
+// forgetReadable forgets that an account may read a manifest or a blob.
+func (m *Mirror) forgetReadable(key objectKey) {
+	m.readable.Delete(key)
+	if err := m.manifests.forgetReadable(key); err != nil {
+		m.log.Error("cannot delete a revoked permission; it still applies while the registry is down", slog.String("what", key.what), slog.Any("error", err))
+	}
+}
+
+// askForBlob asks upstream for the size of a blob, and records whether the account may read it.
+func (m *Mirror) askForBlob(ctx context.Context, up *upstream, repo Repository, blob store.Key) (blobInfo, error) {
+	info, err := up.statBlob(ctx, repo, blob.Digest)
+	if size, complete := m.store.VerifiedSize(blob); err == nil && complete && info.size != size {
+		err = wrongSizeError(repo, blob.Digest, info.size)
+	}
+	switch key := (objectKey{repo, blob.Digest.String()}); {
+	case err == nil:
+		m.noteReadable(key, info.size)
+	case refused(err):
+		m.forgetReadable(key)
+	}
+	return info, err
+}
+
 // recheckReadable asks upstream again whether an account may read something that is on the mirror's disk, and that
 // the account has read before. ask sends the request. The error is upstream's refusal. If upstream does not answer,
 // its previous answer still applies.
@@ -38,8 +63,8 @@ func (m *Mirror) recheckReadable(ctx context.Context, key objectKey, size int64,
 		case err == nil:
 			m.noteReadable(key, size)
 		case upstream && !e.down():
-			m.readable.Delete(key)
-			err = errors.Join(m.failures.add(key, err, time.Now()), m.manifests.forgetReadable(key))
+			m.forgetReadable(key)
+			err = m.failures.add(key, err, time.Now())
 		case upstream:
 			m.readable.Put(key, size, time.Now())
 			m.log.WarnContext(ctx, "upstream does not answer: its last answer counts", slog.String("upstream", key.repo.Upstream), slog.Any("error", err))
