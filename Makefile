@@ -1,4 +1,4 @@
-# A fresh machine needs only Go. These targets download and build everything else.
+# A fresh machine needs Go, and for test clusters the Debian packages named at e2e. These targets build everything else.
 export CGO_ENABLED ?= 0
 export GOFLAGS ?= -trimpath
 
