@@ -80,8 +80,8 @@ func (m *Mirror) openBlob(ctx context.Context, repo Repository, d digest.Digest)
 	}
 }
 
-// Stat returns the size of a blob in bytes without starting its fill. The repository has to let its account read the
-// blob, even if the mirror has the blob from another repository. The errors are those of Blob.
+// Stat returns the size of a blob in bytes without starting its fill. The account in repo needs the registry's
+// permission, even if the mirror already has the blob from another repository. The errors are those of Blob.
 func (m *Mirror) Stat(ctx context.Context, repo Repository, d digest.Digest) (int64, error) {
 	up, err := m.upstreams.find(repo.Upstream)
 	if err != nil {

@@ -196,8 +196,8 @@ func (b *blobFetch) followLocked(ctx context.Context, r *fetchedRange) {
 }
 
 // rangesToStart returns how many ranges to start when one ends. streams is the current number of streams of the blob,
-// and wanted is the target number. If they are equal, the result is 1. From 1 to 4 streams it is 4, and from 4 to 2
-// streams it is 0.
+// and wanted is the target number. If they are equal, the result is 1. With streams=1 and wanted=4, it returns 4. With
+// streams=4 and wanted=2, it returns 0.
 func rangesToStart(streams, wanted int) int { return max(0, wanted-(streams-1)) }
 
 // nextLength returns the planned length of the next range in bytes.

@@ -73,7 +73,8 @@ func (t *task) fetchAndConfirm(ctx context.Context, repos transfer.Repositories,
 	if err := both.Wait(); err != nil || len(claimed) == 0 {
 		return err
 	}
-	// The mirror has read most of the claimed layers for the transfer by now.
+	// The registry still has to prove that it has these layers, by sending them to the mirror. The download above has
+	// usually made it send most of them.
 	if _, err := t.confirmLayers(ctx, repos, claimed, true); err != nil {
 		return err
 	}

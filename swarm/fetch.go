@@ -20,8 +20,8 @@ const (
 	fetchBuffer = 256 << 10
 	// fetchRounds is how many times the node tries each registry for a piece before it gives up the lease.
 	fetchRounds = 3
-	// maxWrongCopies is how many wrong copies of a piece each registry may send on average. After that, the node
-	// gives up with a RootError.
+	// maxWrongCopies limits the wrong copies of a piece. With n registries, the node gives up after n*maxWrongCopies.
+	// After that, the node gives up with a RootError.
 	maxWrongCopies = 3
 	// preferFirstAfter is how long the node uses another registry after the first one failed.
 	preferFirstAfter = 15 * time.Second

@@ -50,8 +50,8 @@ type Reply struct {
 	Retry    time.Duration // when to ask again, if the node got fewer leases than it wanted; 0 means after Interval
 	Interval time.Duration // when to report again at the latest
 	Peers    []wire.Peer   // other nodes of the zone; the node keeps the peers of earlier replies
-	// Share means that nobody gives leases. The node then fetches its own share of the pieces. A hash distributes the
-	// pieces over the node and Peers, which have to be all nodes of the swarm.
+	// Share means that nobody gives leases. The node then fetches its own share of the pieces. A hash assigns each piece
+	// to this node or to one of Peers, so Peers must list all other nodes of the swarm.
 	Share bool
 }
 

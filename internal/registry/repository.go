@@ -62,9 +62,8 @@ type Config struct {
 	// UserAgent is "shoal" if it is empty.
 	UserAgent string
 	// OnlyHTTPS is for a registry that nobody has configured, and that is therefore untrusted. If it is set, all plain
-	// HTTP requests fail. So do requests to addresses that are more internal than the registry's own. An untrusted
-	// registry could otherwise redirect to addresses such as 169.254.169.254, from which machines get their
-	// credentials.
+	// HTTP requests fail. A public registry also cannot redirect to a private address. An untrusted registry could
+	// otherwise redirect to addresses such as 169.254.169.254, from which machines get their credentials.
 	OnlyHTTPS bool
 	// Namespace is set if the host in the reference is a mirror. It names the registry that is mirrored, and is sent
 	// as the query parameter ns, as containerd does.

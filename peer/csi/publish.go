@@ -16,8 +16,8 @@ import (
 const (
 	// firstWait is the limit of the first call, so that the Pod's events soon say that the model is on its way.
 	firstWait = 10 * time.Second
-	// maxWait is the limit of later calls. The kubelet's own limit is two minutes; answerTime of that is left for the
-	// answer.
+	// maxWait is the limit of later calls. The kubelet times out after two minutes, so the driver stops waiting a little
+	// earlier (answerTime).
 	maxWait, answerTime = 115 * time.Second, 5 * time.Second
 )
 

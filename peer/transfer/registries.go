@@ -60,8 +60,8 @@ func (r *Registries) Disconnect() {
 	}
 }
 
-// Repositories are one repository in all places where the node can read it: first the mirrors, then the registry
-// itself.
+// Repositories is a list of clients for the same repository: one for each mirror, then one for the registry if it is in
+// Upstreams.
 type Repositories []*registry.Repository
 
 // Close closes idle connections that the repositories do not share.

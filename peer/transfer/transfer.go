@@ -13,7 +13,7 @@ import (
 
 // transfer fetches one layer into the store, and then serves it to other peers until its last user has closed it.
 //
-// A layer is ready when every piece is verified, and checked when the sha256 of the whole layer is verified, too. A
+// A layer is called "ready" once every piece is verified. It is called "checked" once its sha256 is verified, too. A
 // model needs only ready layers, because the pieces root in its manifest guarantees their bytes. containerd asks for a
 // blob by its sha256, so it gets only checked ones.
 type transfer struct {
