@@ -13,6 +13,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// unknownAdvice is an advice that no kernel knows.
+const unknownAdvice = math.MaxInt32
+
 // activeBytes returns how many bytes of the file are on the kernel's list of active pages. The kubelet counts them as
 // used memory.
 func activeBytes(t *testing.T, path string) (n int64) {
@@ -31,8 +34,9 @@ func activeBytes(t *testing.T, path string) (n int64) {
 		t.Fatal(err)
 	}
 	defer func() { _ = unix.Munmap(m) }()
-	// This check must not count as a use of the pages.
-	if err := errors.Join(unix.Madvise(m, unix.MADV_SEQUENTIAL), populate(m, unix.MADV_POPULATE_READ)); err != nil {
+	// This check must not count as a use of the pages. MADV_POPULATE_READ counts as one use for each page, which can make
+	// a large folio active again. So populate has to read the pages instead.
+	if err := errors.Join(unix.Madvise(m, unix.MADV_SEQUENTIAL), populate(m, unknownAdvice)); err != nil {
 		t.Fatal(err)
 	}
 	flags, err := os.Open("/proc/kpageflags") // Documentation/admin-guide/mm/pagemap.rst
@@ -166,7 +170,7 @@ func TestPopulateOldKernel(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = unix.Munmap(m) }()
-	if err := populate(m, math.MaxInt32); err != nil {
+	if err := populate(m, unknownAdvice); err != nil {
 		t.Fatal(err)
 	}
 	for i, e := range pagemap(t, m) {
@@ -177,7 +181,7 @@ func TestPopulateOldKernel(t *testing.T) {
 	if err := errors.Join(os.Chmod(large, 0o600), os.Truncate(large, size/2)); err != nil {
 		t.Fatal(err)
 	}
-	if err := populate(m, math.MaxInt32); !errors.Is(err, unix.EFAULT) {
+	if err := populate(m, unknownAdvice); !errors.Is(err, unix.EFAULT) {
 		t.Errorf("a file that was truncated: %v", err)
 	}
 }
