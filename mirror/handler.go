@@ -71,8 +71,9 @@ func (m *Mirror) upstreamOf(r *http.Request, who caller) (string, error) {
 	if !errors.Is(err, ErrUnknownUpstream) || !who.known || m.cfg.Tracker == nil || r.Header.Get(pullapi.ClientHeader) != "" {
 		return name, err
 	}
-	// The node may know a new model, and so its registry, before the mirror does. Requests from containerd do not
-	// wait for the tracker, because containerd asks for images of all registries.
+	// The node may know a new model, and so its registry, before the mirror does. So the mirror asks the tracker before
+	// it refuses an unknown registry. It skips this for requests made for a Pod, where unknown registries are normal:
+	// containerd tries Shoal first, whichever registry an image is in.
 	changed, waitErr := m.awaitDesired(r.Context(), version)
 	switch {
 	case changed:
@@ -83,9 +84,9 @@ func (m *Mirror) upstreamOf(r *http.Request, who caller) (string, error) {
 	return name, err
 }
 
-// answerTime is how long a request waits for upstream before the first byte. containerd waits too, and asks the
-// registry itself afterwards. After a timeout, the upstream request continues, so that the next request can use its
-// answer.
+// answerTime is how long a request waits for upstream before the first byte. If the request comes from containerd, a
+// timeout makes containerd pull directly from the registry. After a timeout, the upstream request continues, so that
+// the next request can use its answer.
 const answerTime = 10 * time.Second
 
 // errSlow means that upstream has not answered within answerTime or requestTime.

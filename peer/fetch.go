@@ -73,8 +73,8 @@ func (t *task) fetchAndConfirm(ctx context.Context, repos transfer.Repositories,
 	if err := both.Wait(); err != nil || len(claimed) == 0 {
 		return err
 	}
-	// The registry still has to prove that it has these layers, by sending them to the mirror. The download above has
-	// usually made it send most of them.
+	// The registry still has to prove that it has these layers, by sending them to the mirror. Usually the mirror has
+	// already received most of them during the download above.
 	if _, err := t.confirmLayers(ctx, repos, claimed, true); err != nil {
 		return err
 	}
@@ -174,7 +174,8 @@ func (t *task) makeAvailable(ctx context.Context, img *image) error {
 }
 
 // withdraw removes the model's folder. `why` is the reason, for the log and the error. Pods that have the model mounted
-// keep their files. The model may have been made available before the node's last restart.
+// keep their files. Even if this task never made the model available, the folder may exist from before the node's last
+// restart.
 //
 // Several models can have the same image, and each of their tasks notices the damage. Only the first one withdraws the
 // folder, which also removes the names of the other models. `withdrawals` is what countWithdrawals returned before the

@@ -23,7 +23,8 @@ const (
 	// awaitedPriority is the priority of a model that a Pod waits for. Every preloaded model comes after it.
 	awaitedPriority = math.MaxInt
 	// abandonedAfter is how long the node fetches a model after the last call for its volume. The kubelet repeats a
-	// call after at most two minutes. It makes no call if the Pod was deleted before it got its volume.
+	// call after at most two minutes. If a Pod is deleted before it gets its volume, the calls may simply stop, and
+	// nothing tells the node to stop fetching.
 	abandonedAfter = 5 * time.Minute
 )
 

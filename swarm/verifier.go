@@ -103,7 +103,8 @@ func (v *verifier) write(i int, b []byte, off int64) (int, error) {
 	}
 	leaves := v.leavesOf(i)
 	hashed := make(chan struct{})
-	go func() { // concurrently with the write, because a connection delivers one block after the other
+	// Hash and write at the same time, because the connection cannot deliver its next block until both are done.
+	go func() {
 		defer close(hashed)
 		hashLeaves(leaves, b, off, length)
 	}()

@@ -14,8 +14,9 @@
 //	fetchPieces           fetch leased pieces from the mirror, and all others from peers (package swarm)
 //	keepComplete          verify the sha256 of the whole layer, and serve other peers until the last user closes the layer
 //
-// Layers of ordinary images have no piece hashes in their manifest. They are called raw blobs. The mirror describes a
-// raw blob in segments while it reads it, and each segment has a swarm of its own (segments.go).
+// Layers of ordinary images have no piece hashes in their manifest. They are called raw blobs. The mirror splits a raw
+// blob into segments, and computes the piece hashes of each segment as it arrives. Each segment has a swarm of its own
+// (segments.go).
 //
 // The package guarantees that a piece counts only when its hash matches. A damaged piece is fetched again, and the
 // users of the layer learn about it from Layer.Damages.
