@@ -177,6 +177,29 @@ func TestDesiredOutlivesRestart(t *testing.T) {
 	}
 }
 
+// TestDamagedDesiredFiles: a mirror starts although its saved desired set is damaged. The tracker's next answer replaces it.
+func TestDamagedDesiredFiles(t *testing.T) {
+	for _, file := range []struct{ name, content string }{
+		{"desired.json", "{\xdd"},
+		{"registries.json", "{\xdd"},
+		{"registries.json", `{"one": ["not a host"]}`},
+	} {
+		t.Run(file.name, func(t *testing.T) {
+			dir, tracker := t.TempDir(), make(fakeTracker)
+			if err := os.WriteFile(filepath.Join(dir, file.name), []byte(file.content), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			r := newRig(t, func(c *Config) { c.Dir, c.Tracker, c.Identify = dir, tracker, identify })
+			layer, content := r.push(5000)
+			r.pushImage("v1", layer)
+			tracker.say("reg.example.com/" + repoName + ":v1")
+			if got := r.get(blobPath(layer), asHeader, "node/n1"); !bytes.Equal(got.body, content) {
+				t.Errorf("%d %.200s", got.status, got.body)
+			}
+		})
+	}
+}
+
 // TestMadePrivate: an image that was made private is refused after a minute, even if it is on the mirror's disk.
 // While the registry does not answer, its last answer counts.
 func TestMadePrivate(t *testing.T) {

@@ -155,11 +155,11 @@ func (d *desiredImages) save() error {
 // load reads the images that were desired when the mirror last ran. Their credentials come with the tracker's first
 // answer. Until then, the mirror cannot log in to registries that need credentials, and uses their saved answers.
 func (d *desiredImages) load() error {
+	d.byCluster = map[string]map[Repository][]desiredImage{}
 	var saved map[string][]savedImage
 	if err := loadJSON(d.file, &saved); err != nil {
 		return fmt.Errorf("images that were desired: %w", err)
 	}
-	d.byCluster = map[string]map[Repository][]desiredImage{}
 	for cluster, desired := range saved {
 		d.byCluster[cluster] = map[Repository][]desiredImage{}
 		for _, image := range desired {

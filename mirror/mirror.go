@@ -186,7 +186,7 @@ func (m *Mirror) openFolders() error {
 		return err
 	}
 	if err := errors.Join(m.upstreams.load(), m.desired.load()); err != nil {
-		return err
+		m.log.Warn("cannot restore the saved desired set; the tracker will send it again", slog.Any("error", err))
 	}
 	forBlobs := m.cfg.Quota
 	if forBlobs > 0 {
