@@ -157,6 +157,9 @@ func anonymous(context.Context, string) (auth.Credential, error) { return auth.E
 // asks the registry without a login, and a private registry refuses. That refusal is left out of the error, because the
 // real problem is the mirror.
 func AskUntilAnswered[T any](ctx context.Context, repos Repositories, ask func(*registry.Repository) (T, error)) (T, error) {
+	if len(repos) == 0 { // the last user has just closed the layer
+		return *new(T), ErrClosed
+	}
 	var errs []error
 	var mirrorDown bool
 	for _, repo := range repos {

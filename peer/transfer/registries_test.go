@@ -120,3 +120,10 @@ func TestBlobReader(t *testing.T) {
 		t.Errorf("%d bytes, %v", len(got), err)
 	}
 }
+
+// TestNobodyToAsk: an empty list of repositories is an error. Otherwise, pieces that nobody sent would count as fetched.
+func TestNobodyToAsk(t *testing.T) {
+	if _, err := AskUntilAnswered[int](t.Context(), nil, nil); !errors.Is(err, ErrClosed) {
+		t.Errorf("got %v", err)
+	}
+}
