@@ -1,13 +1,15 @@
 package e2e
 
 import (
-	"errors"
+	"context"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"text/tabwriter"
 	"time"
 
+	"golang.org/x/sys/unix"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -39,8 +41,14 @@ func TestScheduling(t *testing.T) {
 	i.run("kubectl", "apply", "--filename", "examples/modeldistribution.yaml")
 	i.run("kubectl", "patch", "mdist", sampleName, "--type=merge", `--patch={"spec":{"targets":{"clusters":{"preloadConfig":{"tier":"Disk"}}}}}`)
 	i.run("kubectl", "wait", "--for=condition=Preloaded", "mdist/"+sampleName, "--timeout=3m")
-	s.reads(t, client, reader("first", memory.Name, claim(sampleName))) // which leaves the model in memory
-	i.dropsCache(disk, memory)
+	// The claim is some seconds behind the nodes, and lists a node as "on disk" until it has measured its page cache. So
+	// first wait until both nodes have measured. Otherwise, a measurement from before uncache could arrive later.
+	defer lockInMemory(t, memory, sampleName)()
+	unlock := lockInMemory(t, disk, sampleName)
+	i.claimLists(memory.Name+","+disk.Name, "")
+	unlock()
+	uncache(t, disk, sampleName)
+	i.claimLists(memory.Name, disk.Name)
 
 	node, err := client.CoreV1().Nodes().Get(within(t), memory.Name, metav1.GetOptions{})
 	if err != nil {
@@ -94,6 +102,9 @@ func TestScheduling(t *testing.T) {
 	}
 	_ = rows.Flush() // a strings.Builder does not fail
 	t.Logf("\n%s", &table)
+	if share := cached(t, disk, sampleName); share > 0.5 {
+		t.Errorf("%s has %.0f %% of the model in memory, although no Pod has read it there", disk.Name, 100*share)
+	}
 
 	i.run("kubectl", "--namespace", shoalNS, "scale", "deployment/shoal-controller", "--replicas=0")
 	i.run("kubectl", "--namespace", shoalNS, "wait", "--for=delete", "pod", "--selector=app.kubernetes.io/component=controller", "--timeout=1m")
@@ -138,18 +149,42 @@ func (i *installation) deploys(pod *corev1.Pod, pods int, look func(on map[strin
 	}
 }
 
-// dropsCache removes a model from the page cache of a node. It waits until the claim lists only the other node as
-// having it in memory.
-func (i *installation) dropsCache(node, other *cluster.Node) {
-	i.t.Helper()
-	out, err := node.Run(within(i.t), "/bin/sh", "-ec", "sync; find -L /var/lib/shoal/models/by-name -type f -exec dd if={} iflag=nocache count=0 ';'")
-	if err != nil {
-		i.t.Fatalf("%v: %s", err, out)
+// lockInMemory keeps a model in the page cache of a node until unlock is called. Some machines evict unused pages
+// within seconds, even if much memory is free.
+func lockInMemory(t *testing.T, n *cluster.Node, model string) (unlock func()) {
+	t.Helper()
+	var mappings [][]byte
+	modelFiles(t, n, model, func(f *os.File) error {
+		info, err := f.Stat()
+		if err != nil || info.Size() == 0 {
+			return err
+		}
+		m, err := unix.Mmap(int(f.Fd()), 0, int(info.Size()), unix.PROT_READ, unix.MAP_SHARED)
+		if err != nil {
+			return err
+		}
+		mappings = append(mappings, m)
+		return unix.Mlock(m)
+	})
+	return func() {
+		for _, m := range mappings {
+			if err := unix.Munmap(m); err != nil {
+				t.Error(err)
+			}
+		}
 	}
-	err = every(within(i.t), time.Second, func() error {
-		said := i.run("kubectl", "get", "pvc", sampleName, `--output=jsonpath={.metadata.annotations.shoal\.dev/in-memory} {.metadata.annotations.shoal\.dev/on-disk}`)
-		if said != other.Name+" "+node.Name {
-			return errors.New("the claim names these nodes: " + said)
+}
+
+// claimLists waits until the annotations of the model's claim list exactly these nodes.
+func (i *installation) claimLists(inMemory, onDisk string) {
+	i.t.Helper()
+	err := until(within(i.t), func(ctx context.Context) error {
+		pvc, err := i.client.CoreV1().PersistentVolumeClaims("default").Get(ctx, sampleName, metav1.GetOptions{})
+		if err != nil {
+			return err
+		}
+		if a := pvc.Annotations; a["shoal.dev/in-memory"] != inMemory || a["shoal.dev/on-disk"] != onDisk {
+			return fmt.Errorf("the claim has the annotations %v, want %q in memory and %q on disk", a, inMemory, onDisk)
 		}
 		return nil
 	})
