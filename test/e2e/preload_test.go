@@ -105,15 +105,20 @@ func readsFast(t *testing.T, client kubernetes.Interface, pod *corev1.Pod) float
 func (s *sample) staysInMemory(t *testing.T, client kubernetes.Interface, preloaded, onDisk *cluster.Node) {
 	t.Helper()
 	getsCached(t, preloaded, sampleName)
-	uncache(t, preloaded, sampleName)
-	if share := cached(t, preloaded, sampleName); share > 0.05 {
-		t.Errorf("%.1f %% are still in memory", 100*share)
-	}
-	dropped := time.Now()
-	getsCached(t, preloaded, sampleName)
-	t.Logf("%s has the model in memory again after %.1f s", preloaded.Name, time.Since(dropped).Seconds())
-	if disk := readsFast(t, client, reader("preloaded-speed", preloaded.Name, claim(sampleName))); disk > 0.01 {
-		t.Errorf("the Pod read %.1f %% of the model from the disk", 100*disk)
+	// A try can fail although Shoal is right: the peer may load pages before the test has seen them dropped, and some
+	// machines evict unused pages while the Pod starts. Each try drops the pages, so it gains nothing from the last one.
+	for try := 1; ; try++ {
+		uncache(t, preloaded, sampleName)
+		left, dropped := cached(t, preloaded, sampleName), time.Now()
+		getsCached(t, preloaded, sampleName)
+		t.Logf("%s has the model in memory again after %.1f s", preloaded.Name, time.Since(dropped).Seconds())
+		disk := readsFast(t, client, reader(fmt.Sprint("preloaded-speed-", try), preloaded.Name, claim(sampleName)))
+		if left < 0.05 && disk <= 0.01 {
+			break
+		}
+		if try == 3 {
+			t.Fatalf("%.1f %% of the model stayed in memory when it was dropped, and the Pod read %.1f %% from the disk", 100*left, 100*disk)
+		}
 	}
 	if onDisk != nil {
 		uncache(t, onDisk, sampleName)
