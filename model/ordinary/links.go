@@ -26,15 +26,14 @@ func (u *unpacker) applyWhiteout(name string) error {
 		}
 		return u.removeEarlier(victim)
 	}
-	in, err := u.makeParents(name)
-	if err != nil {
+	if _, err := u.makeParents(name); err != nil {
 		return err
 	}
-	return u.clearFolder(dir, in)
+	return u.clearFolder(dir)
 }
 
-// clearFolder removes everything below dir that comes from earlier layers. `in` has the subfolders of dir.
-func (u *unpacker) clearFolder(dir string, in folder) error {
+// clearFolder removes everything below dir that comes from earlier layers.
+func (u *unpacker) clearFolder(dir string) error {
 	if u.cleared[u.hashPath(dir)] {
 		return nil // everything that is left in the folder comes from this layer
 	}
@@ -49,23 +48,26 @@ func (u *unpacker) clearFolder(dir string, in folder) error {
 		return err
 	}
 	for _, n := range names {
-		if victim := path.Join(dir, n); !u.ofThisLayer[u.hashPath(victim)] {
-			err = u.removeEarlier(victim)
-		} else if in[n] != nil {
-			err = u.clearFolder(victim, in[n])
-		}
-		if err != nil {
+		if err := u.removeEarlier(path.Join(dir, n)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// removeEarlier removes what earlier layers have at name and below it.
 func (u *unpacker) removeEarlier(name string) error {
 	// If a folder above name is a link, this is an error. Otherwise a file somewhere else would be
 	// removed.
-	if _, err := u.makeParents(name); err != nil {
+	above, err := u.makeParents(name)
+	if err != nil {
 		return err
+	}
+	if u.ofThisLayer[u.hashPath(name)] {
+		if above[path.Base(name)] != nil {
+			return u.clearFolder(name)
+		}
+		return nil
 	}
 	if _, err := u.root.Lstat(name); errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -188,6 +188,12 @@ func TestUnpack(t *testing.T) {
 				add(Tar, "", makeTar(t, dir("m/s"), file("m/s/new", "2"), file("m/t/new", "2"), file("m/.wh..wh..opq", ""))),
 			map[string]string{"m": "/", "m/s": "/", "m/s/new": "2", "m/t": "/", "m/t/new": "2"},
 		},
+		"image: whiteouts spare their own layer": {
+			newFake(Plain).
+				add(Tar, "", makeTar(t, file("a", "1"), file("m/old", "1"))).
+				add(Tar, "", makeTar(t, file("a", "2"), file("m/new", "2"), file(".wh.a", ""), file(".wh.m", ""))),
+			map[string]string{"a": "2", "m": "/", "m/new": "2"},
+		},
 		"image: links": {
 			newFake(Plain).add(Tar, "", makeTar(t, file("/data/x", "x"), hard("data/y", "data/x"), sym("data/z", "x"), sym("data/abs", "/data/x"), sym("up", "data/../data"))),
 			map[string]string{"data": "/", "data/x": "x", "data/y": "x", "data/z": "-> x", "data/abs": "-> ../data/x", "up": "-> data"},

@@ -99,8 +99,8 @@ type unpacker struct {
 	// left out.
 	spareBytes int64
 
-	// ofThisLayer holds the paths that the current layer has added, which an opaque whiteout does not delete. cleared
-	// holds the folders to which this layer has applied an opaque whiteout. Both are keyed by hashPath.
+	// ofThisLayer holds the paths that the current layer has added, which its whiteouts do not delete. cleared
+	// holds the folders that have nothing left from earlier layers. Both are keyed by hashPath.
 	ofThisLayer map[uint64]bool
 	cleared     map[uint64]bool
 	seed        maphash.Seed
