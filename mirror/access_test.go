@@ -350,6 +350,43 @@ func TestOutageGivesNoAccess(t *testing.T) {
 	expect("during an outage after a login page", false)
 }
 
+// TestLoginPageGivesNoAccess: an account gets a login page with status 200 while the mirror does not know the blob's size.
+// That is no permission for the real blob, even after a restart during an outage.
+func TestLoginPageGivesNoAccess(t *testing.T) {
+	r := newRig(t)
+	layer, _ := r.push(5000)
+	m, owner := r.mirror, Repository{Upstream: "reg.example.com", Name: repoName}
+	stranger := owner.as(anonymous)
+	answerWith := func(fault registryserver.Fault) {
+		r.setFault(func(*http.Request) registryserver.Fault { return fault })
+		r.forgetAnswers() // as a restart does
+	}
+	page := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("please log in")) }))
+	t.Cleanup(page.Close)
+	answerWith(registryserver.Fault{Status: http.StatusFound, Header: http.Header{"Location": {page.URL}}})
+	if _, err := m.Stat(t.Context(), stranger, layer); err != nil {
+		t.Fatal(err)
+	}
+
+	answerWith(registryserver.Fault{})
+	blob, err := m.Blob(t.Context(), owner, layer)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer blob.Close()
+	if err := blob.Wait(t.Context(), blob.Size()); err != nil {
+		t.Fatal(err)
+	}
+
+	answerWith(registryserver.Fault{Status: http.StatusBadGateway})
+	if _, err := m.Stat(t.Context(), stranger, layer); err == nil {
+		t.Error("the account that got the login page may read the blob")
+	}
+	if _, err := m.Stat(t.Context(), owner, layer); err != nil {
+		t.Errorf("the account that got the blob: %v", err)
+	}
+}
+
 // TestRevokedLogin: a Pod's login stops working when the mirror asks the registry again, although the blob is on its disk.
 func TestRevokedLogin(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.Tracker, c.Identify = make(fakeTracker), identify })

@@ -92,7 +92,7 @@ func (m *Mirror) Stat(ctx context.Context, repo Repository, d digest.Digest) (in
 	if fresh {
 		return size, nil
 	}
-	if local, ok := m.localSize(up.blobKey(d)); ok && (known && size == local || !known && m.manifests.wasReadable(key)) {
+	if local, ok := m.localSize(up.blobKey(d)); ok && (known && size == local || !known && m.manifests.wasReadable(key, local)) {
 		return local, m.recheckReadable(ctx, key, local, func(ctx context.Context) error {
 			info, err := up.quick.statBlob(ctx, repo, d)
 			if err == nil && info.size != local {

@@ -15,12 +15,10 @@ import (
 const (
 	// limitsEvery is how often the mirror checks Config.Quota and Config.KeepFree.
 	limitsEvery = 5 * time.Second
-	// maxManifests is how many bytes manifests and tags may use: 262,144 small ones. With a small quota it is less.
-	maxManifests = 1 << 30
-	// maxNotes is the maximum number of notes about who may read what: enough for 10 clusters with 100 models of 200
-	// layers. Notes are empty files, but the number of files on a disk is limited. If a note is missing, the registry
-	// is asked again.
-	maxNotes = 1 << 18
+	// maxManifests is how many bytes the manifestStore may use. With a small quota it is less. Half of it is for notes
+	// about who may read what: 262,144 notes, enough for 10 clusters with 100 models of 200 layers. If a note is missing,
+	// the registry is asked again.
+	maxManifests = 2 << 30
 )
 
 // manifestQuota returns how many bytes of the quota are for manifests.

@@ -20,7 +20,7 @@ import (
 // TestManifestsAreBounded: manifests do not fill the disk, and one that is in use stays.
 func TestManifestsAreBounded(t *testing.T) {
 	const limit = 1 * mib
-	s, err := openManifestStore(t.TempDir(), limit)
+	s, err := openManifestStore(t.TempDir(), 2*limit) // half of it is for notes
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,13 +57,12 @@ func TestManifestsAreBounded(t *testing.T) {
 
 // TestNotesAreBounded: a registry can claim to have any number of blobs, but the number of notes about them is limited.
 func TestNotesAreBounded(t *testing.T) {
-	s, err := openManifestStore(t.TempDir(), mib)
+	s, err := openManifestStore(t.TempDir(), 200*minFileSize)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.notes.limit = 100 * minFileSize
 	for i := range 1000 {
-		if err := s.noteReadable(objectKey{Repository{Upstream: "evil.example.com"}, itoa(int64(i))}); err != nil {
+		if err := s.noteReadable(objectKey{Repository{Upstream: "evil.example.com"}, itoa(int64(i))}, mib); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -163,7 +162,7 @@ func TestLimitsHold(t *testing.T) {
 }
 
 func TestManifestQuota(t *testing.T) {
-	for quota, want := range map[int64]int64{0: 1 << 30, 100 << 20: 10 << 20, 1 << 40: 1 << 30} {
+	for quota, want := range map[int64]int64{0: 2 << 30, 100 << 20: 10 << 20, 1 << 40: 2 << 30} {
 		if got := manifestQuota(quota); got != want {
 			t.Errorf("a quota of %d bytes leaves %d for manifests, want %d", quota, got, want)
 		}

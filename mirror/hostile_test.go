@@ -155,11 +155,14 @@ func TestHostileUpstream(t *testing.T) {
 	}
 }
 
-// kept returns the files with content below a mirror's folder.
+// kept returns the files with content below a mirror's folder, except notes (see TestNotesAreBounded).
 func kept(t *testing.T, dir string) []string {
 	t.Helper()
 	var out []string
 	err := filepath.WalkDir(dir, func(name string, entry fs.DirEntry, err error) error {
+		if name == filepath.Join(dir, "manifests", "blobs") {
+			return fs.SkipDir
+		}
 		if err != nil || entry.IsDir() || path.Base(name) == "lock" {
 			return nil //nolint:nilerr // the file was removed in the meantime
 		}

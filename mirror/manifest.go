@@ -85,7 +85,7 @@ func (m *Mirror) manifestByDigest(ctx context.Context, repo Repository, d digest
 	switch {
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return Manifest{}, err
-	case err == nil && m.manifests.wasReadable(key):
+	case err == nil && m.manifests.wasReadable(key, int64(len(manifest.Content))):
 		if _, _, fresh := m.readable.Get(key, time.Now()); fresh {
 			return manifest, nil
 		}
@@ -115,7 +115,7 @@ func (m *Mirror) manifestByDigest(ctx context.Context, repo Repository, d digest
 // listedManifest returns a manifest that an index of the same repository lists. Upstream has just given that index to
 // this account. So upstream is not asked again about a listed manifest that the account has read before.
 func (m *Mirror) listedManifest(ctx context.Context, repo Repository, d digest.Digest) (Manifest, error) {
-	if manifest, err := m.manifests.readManifest(d); err == nil && m.manifests.wasReadable(manifestKey(repo, d)) {
+	if manifest, err := m.manifests.readManifest(d); err == nil && m.manifests.wasReadable(manifestKey(repo, d), int64(len(manifest.Content))) {
 		return manifest, nil
 	}
 	return m.manifestByDigest(ctx, repo, d)

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -22,8 +23,8 @@ import (
 //
 //	manifests/<sha256>       a line with the media type, then the content
 //	tags/<sha256 of name>    where a tag leads, in JSON
-//	blobs/<sha256 of name>   an empty file. It notes that a repository let an account read a blob or a manifest, or that a
-//	                         registry sent a whole blob
+//	blobs/<sha256 of name>   a note. Either a repository let an account read a blob or a manifest, whose size the file
+//	                         contains. Or a registry sent a whole blob, and the file is empty.
 type manifestStore struct {
 	manifestsDir, tagsDir, notesDir string
 
@@ -31,11 +32,11 @@ type manifestStore struct {
 	notes *limitedFolders
 }
 
-// openManifestStore opens the store in dir. Manifests and tags use up to limit bytes.
+// openManifestStore opens the store in dir. It uses up to limit bytes: half for manifests and tags, half for notes.
 func openManifestStore(dir string, limit int64) (manifestStore, error) {
 	s := manifestStore{manifestsDir: filepath.Join(dir, "manifests"), tagsDir: filepath.Join(dir, "tags"), notesDir: filepath.Join(dir, "blobs")}
-	s.files = &limitedFolders{limit: limit, folders: []string{s.manifestsDir, s.tagsDir}}
-	s.notes = &limitedFolders{limit: maxNotes * minFileSize, folders: []string{s.notesDir}}
+	s.files = &limitedFolders{limit: limit / 2, folders: []string{s.manifestsDir, s.tagsDir}}
+	s.notes = &limitedFolders{limit: limit / 2, folders: []string{s.notesDir}}
 	return s, errors.Join(os.MkdirAll(s.manifestsDir, 0o700), os.MkdirAll(s.tagsDir, 0o700), os.MkdirAll(s.notesDir, 0o700))
 }
 
@@ -114,18 +115,19 @@ func (s manifestStore) tagFile(repo Repository, tag string) (name string, ok boo
 
 // noteReadable notes that a repository let its account read a blob or a manifest. The mirror relies on the note while
 // upstream is down.
-func (s manifestStore) noteReadable(key objectKey) error {
+func (s manifestStore) noteReadable(key objectKey, size int64) error {
 	name, ok := s.readableFile(key)
 	if !ok {
 		return nil
 	}
-	return s.addNote(name)
+	return s.addNote(name, strconv.FormatInt(size, 10))
 }
 
-// wasReadable reports whether the account has read the object before, and was not refused since.
-func (s manifestStore) wasReadable(key objectKey) bool {
+// wasReadable reports whether the account has read the object before, and was not refused since. The size must
+// be the same as then: otherwise the account got something else, such as a login page.
+func (s manifestStore) wasReadable(key objectKey, size int64) bool {
 	name, ok := s.readableFile(key)
-	return ok && hasNote(name)
+	return ok && hasNote(name, strconv.FormatInt(size, 10))
 }
 
 func (s manifestStore) forgetReadable(key objectKey) error {
@@ -145,27 +147,27 @@ func (s manifestStore) readableFile(key objectKey) (name string, ok bool) {
 
 // noteSentBlob notes that a registry has sent a whole blob.
 func (s manifestStore) noteSentBlob(upstream string, d digest.Digest) error {
-	return s.addNote(s.sentFile(upstream, d))
+	return s.addNote(s.sentFile(upstream, d), "")
 }
 
 // hasSentBlob reports whether a registry has ever sent a whole blob.
 func (s manifestStore) hasSentBlob(upstream string, d digest.Digest) bool {
-	return hasNote(s.sentFile(upstream, d))
+	return hasNote(s.sentFile(upstream, d), "")
 }
 
 func (s manifestStore) sentFile(upstream string, d digest.Digest) string {
 	return filepath.Join(s.notesDir, hashOf("whole "+upstream+"@"+d.String()))
 }
 
-func (s manifestStore) addNote(name string) error {
-	if hasNote(name) {
+func (s manifestStore) addNote(name, content string) error {
+	if hasNote(name, content) {
 		return nil
 	}
-	return errors.Join(os.WriteFile(name, nil, 0o600), s.notes.noteWritten(0))
+	return errors.Join(os.WriteFile(name, []byte(content), 0o600), s.notes.noteWritten(len(content)))
 }
 
-func hasNote(name string) bool {
-	if _, err := os.Stat(name); err != nil {
+func hasNote(name, content string) bool {
+	if found, err := os.ReadFile(name); err != nil || string(found) != content {
 		return false
 	}
 	noteUse(name)

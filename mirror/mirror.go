@@ -29,7 +29,7 @@ type Config struct {
 	// Tracker.
 	Upstreams []Upstream
 	// Quota is how many bytes the mirror may store; 0 means no limit. The least recently used blobs are removed
-	// first. Blobs of desired models are never removed. A tenth of the quota, but at most 1 GiB, is for manifests.
+	// first. Blobs of desired models are never removed. A tenth of the quota, but at most 2 GiB, is for manifests.
 	Quota int64
 	// KeepFree is how many bytes of the file system have to stay free.
 	KeepFree int64

@@ -22,7 +22,7 @@ var errNoAnswerYet = errors.New("upstream has not answered yet")
 // noteReadable remembers that upstream lets an account read a manifest, or a blob of size bytes.
 func (m *Mirror) noteReadable(key objectKey, size int64) {
 	m.readable.Put(key, size, time.Now())
-	if err := m.manifests.noteReadable(key); err != nil {
+	if err := m.manifests.noteReadable(key, size); err != nil {
 		m.log.Warn("cannot save who may read what; the registry is asked again after a restart", slog.String("what", key.what), slog.Any("error", err))
 	}
 }
