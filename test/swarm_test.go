@@ -2,6 +2,7 @@ package test
 
 import (
 	"bytes"
+	"errors"
 	"maps"
 	"math/rand/v2"
 	"net/http"
@@ -110,7 +111,10 @@ func diskUse(t *testing.T, dir string) int64 {
 	t.Helper()
 	seen := map[uint64]bool{}
 	var sum int64
-	err := filepath.Walk(dir, func(_ string, info os.FileInfo, err error) error {
+	err := filepath.Walk(dir, func(path string, info os.FileInfo, err error) error {
+		if path != dir && errors.Is(err, os.ErrNotExist) { // the node has just renamed a temporary file
+			return nil
+		}
 		if err != nil {
 			return err
 		}

@@ -420,7 +420,7 @@ func oneCopy(t *testing.T, r *region, n *cluster.Node) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	out, err := n.Run(within(t), "find", "/var/lib/shoal", "-path", "*-raw/data", "-size", "+1M", "-links", "1")
+	out, err := n.Run(within(t), "find", "/var/lib/shoal", "-ignore_readdir_race", "-path", "*-raw/data", "-size", "+1M", "-links", "1")
 	if err != nil || len(out) > 0 {
 		t.Errorf("copies of the agent's own: %s, %v", out, err)
 	}

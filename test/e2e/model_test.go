@@ -128,10 +128,13 @@ func never(t *testing.T, client kubernetes.Interface, pod *corev1.Pod, words ...
 // taken returns the disk space of a folder on the node in bytes.
 func taken(t *testing.T, n *cluster.Node, folder string) (bytes int64) {
 	t.Helper()
-	out, err := n.Run(within(t), "du", "--summarize", "--block-size=1", folder)
-	if err == nil {
-		_, err = fmt.Sscan(out, &bytes)
-	}
+	err := until(within(t), func(ctx context.Context) error { // du fails if a file is renamed while it runs
+		out, err := n.Run(ctx, "du", "--summarize", "--block-size=1", folder)
+		if err == nil {
+			_, err = fmt.Sscan(out, &bytes)
+		}
+		return err
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

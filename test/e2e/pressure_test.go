@@ -44,7 +44,7 @@ func TestMemoryPressure(t *testing.T) {
 
 	// Files that were used twice count as used memory.
 	for range 2 {
-		if _, err := n.Run(within(t), "sh", "-c", "find /var/lib/shoal -type f -exec cat {} + >/dev/null"); err != nil {
+		if _, err := n.Run(within(t), "sh", "-c", "find /var/lib/shoal -ignore_readdir_race -type f -size +1M -exec cat {} + >/dev/null"); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -111,7 +111,10 @@ func sha256Of(name string) (sum string, size int64, err error) {
 func diskUsage(dir string) (int64, error) {
 	seen := map[uint64]bool{}
 	var sum int64
-	err := filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
+	err := filepath.Walk(dir, func(path string, info fs.FileInfo, err error) error {
+		if path != dir && errors.Is(err, fs.ErrNotExist) { // the node has just renamed a temporary file
+			return nil
+		}
 		if err != nil {
 			return err
 		}
