@@ -110,23 +110,26 @@ func TestConnectionsOfACertificate(t *testing.T) {
 	})
 	url := "https://" + serve(t, Config{Handler: handler, PerCaller: 2, TLS: load(certs.Identity{Role: certs.Mirror}).Server(certs.Node)})
 	many, other := load(certs.Identity{Role: certs.Node, Name: "n1"}).Client(certs.Mirror), load(certs.Identity{Role: certs.Node, Name: "n2"}).Client(certs.Mirror)
-	for i := range 5 { // idle connections are closed
-		if status, body := get(t, newClient(t, many), url); status != http.StatusOK {
-			t.Fatalf("connection %d: %d %s", i, status, body)
-		}
-	}
-	for range 2 {
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url+"/long", http.NoBody)
+	defer close(gate)
+	ctx, cancel := context.WithTimeout(t.Context(), idleTime/2) // before idle connections end by themselves
+	defer cancel()
+	for i, path := range []string{"/", "/", "/", "/", "/", "/long", "/long"} { // idle connections make room
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+path, http.NoBody)
 		if err != nil {
 			t.Fatal(err)
 		}
-		resp, err := newClient(t, many).Do(req)
+		// A client can have its answer before the server counts the connection as idle. The next client then asks again.
+		client := newClient(t, many)
+		resp, err := client.Do(req)
+		for err == nil && resp.StatusCode == http.StatusServiceUnavailable {
+			resp.Body.Close()
+			resp, err = client.Do(req)
+		}
 		if err != nil || resp.StatusCode != http.StatusOK {
-			t.Fatalf("%v %v", resp, err)
+			t.Fatalf("connection %d: %v %v", i+1, resp, err)
 		}
 		defer resp.Body.Close()
 	}
-	defer close(gate)
 	if status, body := get(t, newClient(t, many), url); status != http.StatusServiceUnavailable || !strings.Contains(body, "node/n1 has too many connections") {
 		t.Errorf("the third connection in use: %d %s", status, body)
 	}
