@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"golang.org/x/sys/unix"
 )
 
 // memoryGroup is a cgroup with a memory limit, like that of all Pods of a node.
@@ -92,5 +94,23 @@ func TestModelsCauseNoMemoryPressure(t *testing.T) {
 	}
 	t.Logf("%d MiB are available", group.available(t)>>20)
 	r.until("the model does not count as used memory", func() bool { return group.available(t) > size })
-	r.until("the model is in memory", func() bool { return r.report(node, "v1").InMemoryBytes > size*9/10 })
+	if dropped := size - cachedOrEvicted(t, filepath.Join(node.tree(image), "model.bin")); dropped > size/10 {
+		t.Errorf("the peer has dropped %d MiB of the model from memory", dropped>>20)
+	}
+}
+
+// cachedOrEvicted returns how many bytes of a file are in the page cache, or were there until the kernel evicted them.
+// Some machines evict unused pages within seconds. Pages that a process has dropped do not count.
+func cachedOrEvicted(t *testing.T, name string) int {
+	t.Helper()
+	f, err := os.Open(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	var stat unix.Cachestat_t
+	if err := unix.Cachestat(uint(f.Fd()), &unix.CachestatRange{}, &stat, 0); err != nil {
+		t.Skipf("needs cachestat of Linux 6.5: %v", err)
+	}
+	return int(stat.Cache+stat.Evicted) * os.Getpagesize() //nolint:gosec // a count of pages
 }
