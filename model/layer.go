@@ -120,6 +120,9 @@ type File struct {
 	// resumed only if Revision is unchanged. If Revision is empty, Checksum is compared instead. If both are empty, the
 	// upload starts over. Revision is not stored in the image.
 	Revision string
+	// Executable says that the file is a program or script that may be executed in the source. Rules1
+	// ignore it.
+	Executable bool
 }
 
 // NewLayer sorts files by path and computes their offsets and the size of the tar. The hashes and digests are left

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/bmatcuk/doublestar/v4"
+
+	"github.com/shoal-project/shoal/model"
 )
 
 // Globs choose files by their paths in the model:
@@ -21,6 +23,8 @@ type Globs struct {
 	// Exclude leaves files out, even if Include chooses them. A folder that matches is left out with
 	// everything in it.
 	Exclude []string
+	// Rules are the packing rules by which the files are chosen.
+	Rules model.Rules
 }
 
 // Check returns an error that names the first invalid pattern.
