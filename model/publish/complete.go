@@ -181,3 +181,9 @@ func missingFromIndex(file, text string, there map[string]bool) []string {
 	}
 	return missing
 }
+
+// Check looks for signs that parts of a model are missing. files are those that source has listed.
+// The error is an *IncompleteError or an error of the source. Warnings are returned in both cases.
+func Check(ctx context.Context, source Source, files []model.File) (warnings []string, err error) {
+	return nil, checkComplete(ctx, source, files)
+}

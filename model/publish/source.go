@@ -26,3 +26,12 @@ type ChecksumKeeper interface {
 	// checksum only costs time.
 	KeepChecksums(sums map[string]digest.Digest)
 }
+
+// SourceWarnings returns what the last List of source has noticed, for example a pattern that
+// matches no file. A source offers them with the optional method Warnings() []string.
+func SourceWarnings(source Source) []string {
+	if s, ok := source.(interface{ Warnings() []string }); ok {
+		return s.Warnings()
+	}
+	return nil
+}
