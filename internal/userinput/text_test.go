@@ -1,0 +1,58 @@
+package userinput
+
+import (
+	"encoding/binary"
+	"errors"
+	"io/fs"
+	"math/rand/v2"
+	"path/filepath"
+	"strings"
+	"testing"
+	"unicode/utf16"
+)
+
+func TestEncodingsGiveTheSameText(t *testing.T) {
+	random, letters := rand.New(rand.NewPCG(1, 2)), []rune("a: \né模🐟")
+	for range 200 {
+		want := "#"
+		for range random.IntN(20) {
+			want += string(letters[random.IntN(len(letters))])
+		}
+		text := strings.ReplaceAll(want, "\n", []string{"\n", "\r\n", "\r", "\n\ufeff"}[random.IntN(4)])
+		text = strings.Repeat("\ufeff", random.IntN(2)) + text
+		little, _ := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune(text)))
+		big, _ := binary.Append(nil, binary.BigEndian, utf16.Encode([]rune(text)))
+		for _, raw := range [][]byte{[]byte(text), little, big} {
+			if got, err := Text(raw); err != nil || string(got) != want {
+				t.Fatalf("%q is read as %q, %v; want %q", raw, got, err, want)
+			}
+		}
+	}
+}
+
+func TestRead(t *testing.T) {
+	for name, tc := range map[string]struct{ raw, want string }{
+		"at the limit":    {"12345678", "12345678"},
+		"above the limit": {"123456789", "f is larger than the limit of 8B"},
+		"cut UTF-16":      {"\xff\xfea", "f: the UTF-16 text ends within a character"},
+		"UTF-32":          {"\xff\xfe\x00\x00a\x00\x00\x00", "f: the content is not text"},
+	} {
+		text, err := read(strings.NewReader(tc.raw), "f", 8)
+		if got := outcome(text, err); !strings.HasPrefix(got, tc.want) {
+			t.Errorf("%s: %s, want %s", name, got, tc.want)
+		}
+	}
+	if _, err := read(rand.NewChaCha8([32]byte{}), "f", MaxSettings); err == nil {
+		t.Error("an endless file is accepted")
+	}
+	if _, err := ReadFile(filepath.Join(t.TempDir(), "none"), 8); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("a missing file: %v", err)
+	}
+}
+
+func outcome(text []byte, err error) string {
+	if err != nil {
+		return err.Error()
+	}
+	return string(text)
+}
