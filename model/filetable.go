@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"strconv"
+	"strings"
 
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -28,6 +29,43 @@ func tableDescriptor(annotations map[string]string) (ocispec.Descriptor, error) 
 	}
 	desc.Size = size
 	return desc, nil
+}
+
+// checkTableSize returns an error if the file table of planned layers will be too large.
+func checkTableSize(layers []Layer, groups [][]File) error {
+	size, err := plannedTableSize(layers, groups)
+	if err == nil && size > MaxTable {
+		err = fmt.Errorf("the model has too many files: its file table would have %d bytes, "+
+			"the limit is %d: exclude files, or put small files into an archive", size, MaxTable)
+	}
+	return err
+}
+
+// plannedTableSize returns the size that the file table will have. It does not depend on the
+// content of the files, because all digests have the same length.
+func plannedTableSize(layers []Layer, groups [][]File) (int, error) {
+	anyDigest := digest.FromString("")
+	size := len("[")
+	for i, l := range layers {
+		for k, m := range l.Files {
+			m.SHA256 = anyDigest
+			if sum := groups[i][k].Checksum; !strings.HasPrefix(sum, "sha256:") {
+				m.SourceChecksum = sum
+			}
+			raw, err := marshalJSON(m)
+			if err != nil {
+				return 0, err
+			}
+			size += len(raw) + len(",") // the last comma stands for the one after the layer
+		}
+		l.Digest, l.Hashes, l.Files = anyDigest, anyDigest, []TarFile{}
+		raw, err := marshalJSON(l)
+		if err != nil {
+			return 0, err
+		}
+		size += len(raw)
+	}
+	return size, nil
 }
 
 // ParseFileTable reads a file table. It checks each layer, and that the files of all layers can exist together in one

@@ -162,7 +162,7 @@ func TestPlanLayers(t *testing.T) {
 		"a thousand files of 1 GB": {many(1, 1000, 1<<30), 32},
 	} {
 		t.Run(name, func(t *testing.T) {
-			layers, groups, err := PlanLayers(tc.files)
+			layers, groups, err := Rules1.PlanLayers(tc.files)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -16,9 +16,14 @@ const (
 	ownLayerSize = 16 << 20
 	// maxGroupSize is the maximum total size of the smaller files that share a layer.
 	maxGroupSize = 256 << 20
+	// lastFolderRound is the round of PlanLayers from which all folders share layers.
+	lastFolderRound = 4
 	// maxRound is the last round of PlanLayers. In that round, a file becomes its own layer from 256 TiB.
 	maxRound = 24
 )
+
+// PlanLayers divides a model's files into layers by the current rules. See [Rules.PlanLayers].
+func PlanLayers(files []File) ([]Layer, [][]File, error) { return CurrentRules.PlanLayers(files) }
 
 // PlanLayers divides a model's files into layers.
 //
@@ -30,9 +35,16 @@ const (
 // folders share a layer if the first 3 components of their paths are equal, in the next round the
 // first 2, then 1, then 0.
 //
+// These rounds turn 282 files of 5.3 GB into layers of 130 GB. So from Rules2 on, if the large files
+// are too many for a layer each, as few of them as possible share one: in this example, two.
+//
 // PlanLayers returns the layers in the order of their first files, and the files of each layer. The
-// result depends only on paths and sizes. The error may be a *PathError.
-func PlanLayers(files []File) ([]Layer, [][]File, error) {
+// division depends only on paths and sizes. With Rules1, none of the returned files is executable.
+// The error may be a *PathError.
+func (r Rules) PlanLayers(files []File) ([]Layer, [][]File, error) {
+	if err := r.Check(); err != nil {
+		return nil, nil, err
+	}
 	if len(files) == 0 {
 		return nil, nil, errors.New("the source has no files")
 	}
@@ -41,6 +53,7 @@ func PlanLayers(files []File) ([]Layer, [][]File, error) {
 	paths := make([]string, len(files))
 	for i, f := range files {
 		paths[i] = f.Path
+		files[i].Executable = f.Executable && r != Rules1
 		if f.Size < 0 || f.Size > maxFileSize {
 			return nil, nil, fmt.Errorf("file %q: size %d is out of range", f.Path, f.Size)
 		}
@@ -48,12 +61,9 @@ func PlanLayers(files []File) ([]Layer, [][]File, error) {
 	if err := CheckPaths(paths); err != nil {
 		return nil, nil, err
 	}
-	groups := groupFiles(files, 0)
-	for round := 1; len(groups) > MaxLayers; round++ {
-		if round > maxRound {
-			return nil, nil, fmt.Errorf("the files are too large for an image of %d layers: check the sizes that the source reports", MaxLayers)
-		}
-		groups = groupFiles(files, round)
+	groups := r.divideFiles(files)
+	if groups == nil {
+		return nil, nil, fmt.Errorf("the files are too large for an image of %d layers: check the sizes that the source reports", MaxLayers)
 	}
 	layers := make([]Layer, len(groups))
 	for i, group := range groups {
@@ -62,7 +72,30 @@ func PlanLayers(files []File) ([]Layer, [][]File, error) {
 			return nil, nil, err
 		}
 	}
+	if err := checkTableSize(layers, groups); err != nil {
+		return nil, nil, err
+	}
 	return layers, groups, nil
+}
+
+// divideFiles returns the files of each layer, or nil if they are too large for MaxLayers layers.
+func (r Rules) divideFiles(files []File) [][]File {
+	shards := 0
+	for _, f := range files {
+		if isShard(f) {
+			shards++
+		}
+	}
+	for round := range maxRound + 1 {
+		if groups := groupFiles(files, round); len(groups) <= MaxLayers {
+			return groups
+		}
+		// A model that only has too many folders gets the same layers by all rules.
+		if r != Rules1 && (shards >= MaxLayers || shards > 0 && round == lastFolderRound) {
+			return groupShards(files)
+		}
+	}
+	return nil
 }
 
 // groupFiles divides files, which are sorted by path, as in the given round of PlanLayers.
@@ -97,5 +130,5 @@ func groupDirectory(p string, round int) string {
 	if dir == "." {
 		components = nil
 	}
-	return strings.Join(components[:min(len(components), max(4-round, 0))], "/")
+	return strings.Join(components[:min(len(components), max(lastFolderRound-round, 0))], "/")
 }
