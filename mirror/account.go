@@ -12,6 +12,7 @@ import (
 
 	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -145,7 +146,7 @@ func (u *upstream) credentials(a account) auth.CredentialFunc {
 	}
 	host, _, _ := strings.Cut(u.cfg.Registry, "/")
 	return func(ctx context.Context, asked string) (auth.Credential, error) {
-		if !strings.EqualFold(asked, host) {
+		if !registry.SameHost(asked, host) {
 			return auth.EmptyCredential, nil
 		}
 		if instance, ok := strings.CutPrefix(string(a), acrPrefix); ok {

@@ -13,6 +13,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -38,8 +39,9 @@ func mirrorLogin(ctx context.Context, cache client.Reader, namespace string, r *
 	case err != nil:
 		return nil, nil, fmt.Errorf("read Secret %s/%s: %w", namespace, r.Spec.PullSecret, err)
 	}
-	host, _, _ := strings.Cut(r.Spec.Reference, "/")
-	found, err := registries.LoginFromSecret(ctx, secret.Data, host)
+	name, _, _ := strings.Cut(r.Spec.Reference, "@")
+	host, repository, _ := strings.Cut(name, "/")
+	found, err := registries.LoginFromSecret(registry.WithRepository(ctx, repository), secret.Data, host)
 	if err != nil {
 		return nil, fmt.Errorf("the Secret %s/%s %w", namespace, r.Spec.PullSecret, err), nil
 	}

@@ -13,7 +13,6 @@ import (
 	"sync"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
@@ -74,7 +73,7 @@ func (c *Client) Open(ctx context.Context, namespace string, l Location) (*regis
 		}
 	}
 	cfg.Credential = func(ctx context.Context, asking string) (auth.Credential, error) {
-		if asking != host { // a redirect to another host must not get the credentials
+		if !registry.SameHost(asking, host) { // a redirect to another host must not get the credentials
 			return auth.EmptyCredential, nil
 		}
 		return find(ctx, asking)
@@ -110,19 +109,7 @@ func speaksHTTP(ctx context.Context, host string) (bool, error) {
 func (c *Client) Credentials(ctx context.Context, namespace string, l Location) (auth.CredentialFunc, error) {
 	switch {
 	case l.Secret != "":
-		raw, err := c.dockerConfig(ctx, namespace, l.Secret)
-		if err != nil {
-			return nil, err
-		}
-		find, err := registry.Secret(raw)
-		if err != nil {
-			return nil, &SecretError{fmt.Errorf("the Secret %s/%s: its %s %w", namespace, l.Secret, corev1.DockerConfigJsonKey, err)}
-		}
-		found, err := find(ctx, l.Host)
-		if err == nil && found == auth.EmptyCredential {
-			return nil, &SecretError{fmt.Errorf("the Secret %s/%s has no credentials for the registry %s: create it with `kubectl create secret docker-registry --docker-server=%s`", namespace, l.Secret, l.Host, l.Host)}
-		}
-		return func(context.Context, string) (auth.Credential, error) { return found, err }, nil
+		return c.secretCredentials(ctx, namespace, l)
 	case l.ACRInstance != "":
 		login, err := c.acrLogin(l)
 		if err != nil {
@@ -164,7 +151,7 @@ func (c *Client) PullConfig(ctx context.Context, namespace string, l Location) (
 	if err != nil {
 		return nil, err
 	}
-	found, err := LoginFromSecret(ctx, data, l.Host)
+	found, err := LoginFromSecret(registry.WithRepository(ctx, l.Repository), data, l.Host)
 	if err != nil {
 		return nil, &SecretError{fmt.Errorf("the Secret %s/%s %w", namespace, l.PullSecret, err)}
 	}

@@ -2,10 +2,10 @@ package registries
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -66,6 +66,12 @@ func (c *Client) cachedSecretData(ctx context.Context, namespace, name string) (
 	if ok && time.Since(s.at) < secretCacheTime {
 		return s.data, nil
 	}
+	return c.freshSecretData(ctx, namespace, name)
+}
+
+// freshSecretData reads a Secret, and caches it.
+func (c *Client) freshSecretData(ctx context.Context, namespace, name string) (map[string][]byte, error) {
+	key := types.NamespacedName{Namespace: namespace, Name: name}
 	data, err := c.ReadSecret(ctx, namespace, name)
 	if err != nil {
 		return nil, err
@@ -112,23 +118,43 @@ func (c *Client) RefreshingSecret(namespace, name string) func(context.Context) 
 	}
 }
 
-// dockerConfig returns the docker configuration in a Secret.
-func (c *Client) dockerConfig(ctx context.Context, namespace, name string) ([]byte, error) {
-	data, err := c.cachedSecretData(ctx, namespace, name)
+// secretCredentials returns a function that returns the login in the Secret of a location. A client
+// asks a second time only if its login is no longer enough, so the Secret is then read again.
+func (c *Client) secretCredentials(ctx context.Context, namespace string, l Location) (auth.CredentialFunc, error) {
+	first, err := secretLogin(ctx, c.cachedSecretData, namespace, l)
 	if err != nil {
 		return nil, err
 	}
-	raw, ok := data[corev1.DockerConfigJsonKey]
-	if !ok {
-		return nil, &SecretError{fmt.Errorf("the Secret %s/%s has no key %s: create it with `kubectl create secret docker-registry`", namespace, name, corev1.DockerConfigJsonKey)}
-	}
-	return raw, nil
+	var asked atomic.Bool
+	return func(ctx context.Context, _ string) (auth.Credential, error) {
+		if asked.Swap(true) {
+			// An API server that is down must not end a push whose login may still be valid.
+			if current, err := secretLogin(ctx, c.freshSecretData, namespace, l); err == nil {
+				return current, nil
+			}
+		}
+		return first, nil
+	}, nil
 }
 
-// LoginFromSecret returns the user and password for a registry from the data of a Secret of the type
-// kubernetes.io/dockerconfigjson. The text of the error continues a sentence that begins with the Secret's name, as in
-// "the Secret default/pull has no key .dockerconfigjson". It quotes nothing of the Secret's content.
-func LoginFromSecret(ctx context.Context, data map[string][]byte, host string) (auth.Credential, error) {
+// secretLogin returns the login for a location from its Secret.
+func secretLogin(ctx context.Context, read SecretReader, namespace string, l Location) (auth.Credential, error) {
+	data, err := read(ctx, namespace, l.Secret)
+	if err != nil {
+		return auth.EmptyCredential, err
+	}
+	found, err := findLogin(registry.WithRepository(ctx, l.Repository), data, l.Host)
+	if err == nil && found == auth.EmptyCredential {
+		err = fmt.Errorf("has no credentials for the registry %s: create it with `kubectl create secret docker-registry --docker-server=%s`", l.Host, l.Host)
+	}
+	if err != nil {
+		return auth.EmptyCredential, &SecretError{fmt.Errorf("the Secret %s/%s %w", namespace, l.Secret, err)}
+	}
+	return found, nil
+}
+
+// findLogin is LoginFromSecret, but the login may be a token, or empty.
+func findLogin(ctx context.Context, data map[string][]byte, host string) (auth.Credential, error) {
 	raw, ok := data[corev1.DockerConfigJsonKey]
 	if !ok {
 		return auth.EmptyCredential, fmt.Errorf("has no key %s: create it with `kubectl create secret docker-registry`", corev1.DockerConfigJsonKey)
@@ -137,10 +163,17 @@ func LoginFromSecret(ctx context.Context, data map[string][]byte, host string) (
 	if err != nil {
 		return auth.EmptyCredential, fmt.Errorf("has a key %s that %w", corev1.DockerConfigJsonKey, err)
 	}
-	found, err := find(ctx, host)
+	return find(ctx, host)
+}
+
+// LoginFromSecret returns the user and password for a registry from the data of a Secret of the type
+// kubernetes.io/dockerconfigjson. The text of the error continues a sentence that begins with the Secret's name, as in
+// "the Secret default/pull has no key .dockerconfigjson". It quotes nothing of the Secret's content.
+func LoginFromSecret(ctx context.Context, data map[string][]byte, host string) (auth.Credential, error) {
+	found, err := findLogin(ctx, data, host)
 	switch {
 	case err != nil:
-		return auth.EmptyCredential, errors.New("cannot be read")
+		return auth.EmptyCredential, err
 	case found.Username == "" || found.Password == "":
 		return auth.EmptyCredential, fmt.Errorf("has no user and password for the registry %s: create it with `kubectl create secret docker-registry --docker-server=%s`", host, host)
 	}

@@ -100,8 +100,11 @@ func (v *Volume) parseInline(ctx context.Context, attributes, secrets map[string
 	if err != nil {
 		return fmt.Errorf("the Secret of nodePublishSecretRef %w", err)
 	}
-	login, err := find(ctx, ref.Registry)
-	if err != nil || login.Username == "" || login.Password == "" {
+	login, err := find(registry.WithRepository(ctx, ref.Repository), ref.Registry)
+	if err != nil {
+		return fmt.Errorf("the Secret of nodePublishSecretRef %w", err)
+	}
+	if login.Username == "" || login.Password == "" {
 		return fmt.Errorf("the Secret of nodePublishSecretRef has no user and password for %s: add them, or use another Secret", ref.Registry)
 	}
 	v.Username, v.Password = login.Username, login.Password
