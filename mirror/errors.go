@@ -7,8 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"oras.land/oras-go/v2/errdef"
-	"oras.land/oras-go/v2/registry/remote/auth"
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
 	"github.com/shoal-project/shoal/internal/registry"
@@ -48,9 +46,9 @@ type UpstreamError struct {
 func (e *UpstreamError) Error() string { return registry.HideQueries(e.text()) }
 
 func (e *UpstreamError) text() string {
-	login, noLogin := errors.AsType[loginError](e.Err)
+	login, loginFailed := errors.AsType[loginError](e.Err)
 	switch {
-	case noLogin:
+	case loginFailed:
 		return fmt.Sprintf("upstream registry %s, repository %s: %v", e.Upstream, e.Repository, login)
 	case e.Status == http.StatusUnauthorized, e.Status == http.StatusForbidden:
 		return fmt.Sprintf("registry %s %s", e.Upstream, e.refusal())
@@ -64,8 +62,8 @@ func (e *UpstreamError) text() string {
 
 // answerText returns a registry's answer without the request, which the message names already.
 func answerText(err error) string {
-	e, ok := err.(*errcode.ErrorResponse) //nolint:errorlint // an error that wraps it says more
-	if !ok {
+	e, ok := errors.AsType[*errcode.ErrorResponse](err)
+	if !ok || e.Error() != err.Error() { // an error that wraps it says more
 		return err.Error()
 	}
 	text := fmt.Sprintf("%d %s", e.StatusCode, http.StatusText(e.StatusCode))
@@ -104,9 +102,7 @@ var upstreamHelp = registry.Help{PlainHTTP: "write http:// before its address in
 func (e *UpstreamError) Unwrap() error { return e.Err }
 
 // down reports whether upstream could not answer. It is false if upstream answered with a refusal.
-func (e *UpstreamError) down() bool {
-	return e.Status == 0 || e.Status >= 500 || e.Status == http.StatusTooManyRequests || e.Status == http.StatusRequestTimeout
-}
+func (e *UpstreamError) down() bool { return registry.IsDown(e.Status) }
 
 // hasStatus reports whether err is an upstream's answer with this status.
 func hasStatus(err error, status int) bool {
@@ -117,7 +113,8 @@ func hasStatus(err error, status int) bool {
 // refused reports whether an upstream answered that the image does not exist, or that this account may not read it.
 // Asking again soon does not help.
 func refused(err error) bool {
-	return hasStatus(err, http.StatusUnauthorized) || hasStatus(err, http.StatusForbidden) || hasStatus(err, http.StatusNotFound)
+	e, ok := errors.AsType[*UpstreamError](err)
+	return ok && registry.IsRefusal(e.Status)
 }
 
 // loginError is an error from a credential provider (acr.Error). It is reported without the details of the upstream
@@ -148,21 +145,10 @@ func upstreamError(repo Repository, err error) error {
 	if _, known := errors.AsType[*UpstreamError](err); known {
 		return err
 	}
-	e := &UpstreamError{Upstream: repo.Upstream, Repository: repo.Name, Err: err}
-	login, noLogin := errors.AsType[loginError](err)
-	explained, isExplained := errors.AsType[*registry.Error](err)
-	answer, isAnswer := errors.AsType[*errcode.ErrorResponse](err)
-	switch {
-	case noLogin && login.Refused():
+	e := &UpstreamError{Upstream: repo.Upstream, Repository: repo.Name, Status: registry.StatusOf(err), Err: err}
+	e.RetryAfter, _ = registry.RetryAfter(err)
+	if login, ok := errors.AsType[loginError](err); ok && login.Refused() {
 		e.Status = http.StatusForbidden
-	case isExplained:
-		e.Status = explained.Status
-	case isAnswer:
-		e.Status = answer.StatusCode
-	case errors.Is(err, auth.ErrBasicCredentialNotFound):
-		e.Status = http.StatusUnauthorized
-	case errors.Is(err, errdef.ErrNotFound):
-		e.Status = http.StatusNotFound
 	}
 	return e
 }

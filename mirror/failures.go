@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/retry"
 )
 
 // objectKey names one thing that an account can read from a repository, such as "manifest v1" or a blob's digest. The
@@ -118,5 +120,5 @@ func pauseAfter(err error, count int) (pause time.Duration, ok bool) {
 
 // doubled returns base times 2^count, but at most a minute.
 func doubled(base time.Duration, count int) time.Duration {
-	return min(base<<min(count, 10), time.Minute)
+	return retry.Policy{Base: base, Max: time.Minute}.Backoff(count)
 }

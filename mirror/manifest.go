@@ -10,7 +10,6 @@ import (
 	"mime"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/digests"
 	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/stream"
 )
 
@@ -27,15 +27,7 @@ type Manifest = pullapi.Manifest
 // maxManifest is the length limit of manifests in bytes. Registries have to accept 4 MiB (distribution-spec).
 const maxManifest = 4 << 20
 
-// acceptManifests returns a header with the media types that upstream may answer with.
-func acceptManifests() http.Header {
-	return http.Header{"Accept": {strings.Join([]string{
-		ocispec.MediaTypeImageIndex, ocispec.MediaTypeImageManifest,
-		"application/vnd.docker.distribution.manifest.list.v2+json",
-		"application/vnd.docker.distribution.manifest.v2+json",
-		"application/vnd.oci.artifact.manifest.v1+json",
-	}, ", ")}}
-}
+func acceptManifests() http.Header { return registry.AcceptManifests() }
 
 // Manifest returns the manifest with this tag or sha256 digest. The mirror resolves a tag upstream at most once per
 // Config.TagTTL. While upstream is down or does not answer, the last known manifest is returned. The error may be
@@ -94,7 +86,7 @@ func (m *Mirror) manifestByDigest(ctx context.Context, repo Repository, d digest
 			if err != nil {
 				return err
 			}
-			resp, err := up.quick.request(ctx, repo, http.MethodHead, "manifests/"+d.String(), acceptManifests())
+			resp, err := up.quick.request(ctx, repo, http.MethodHead, "manifests/"+d.String(), registry.AcceptManifests())
 			if err == nil {
 				resp.Body.Close()
 			}
@@ -194,7 +186,7 @@ func (m *Mirror) unchangedManifest(ctx context.Context, repo Repository, tag str
 	if err != nil {
 		return Manifest{}, err
 	}
-	resp, err := up.quick.request(ctx, repo, http.MethodHead, "manifests/"+tag, acceptManifests())
+	resp, err := up.quick.request(ctx, repo, http.MethodHead, "manifests/"+tag, registry.AcceptManifests())
 	if err != nil {
 		return Manifest{}, err
 	}
@@ -212,7 +204,7 @@ func (m *Mirror) fetchManifest(ctx context.Context, repo Repository, reference s
 	if err != nil {
 		return Manifest{}, err
 	}
-	resp, err := up.quick.request(ctx, repo, http.MethodGet, "manifests/"+reference, acceptManifests())
+	resp, err := up.quick.request(ctx, repo, http.MethodGet, "manifests/"+reference, registry.AcceptManifests())
 	if err != nil {
 		return Manifest{}, err
 	}

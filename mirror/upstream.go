@@ -16,9 +16,7 @@ import (
 	"golang.org/x/time/rate"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
-	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/peer/store"
 )
 
@@ -194,26 +192,8 @@ func (u *upstream) send(ctx context.Context, repo Repository, method, path strin
 	if err != nil {
 		return nil, err
 	}
-	req, err := http.NewRequestWithContext(auth.AppendRepositoryScope(ctx, client.Reference, auth.ActionPull), method, client.URL(path), nil)
-	if err != nil {
-		return nil, err
-	}
-	if header != nil {
-		req.Header = header.Clone()
-	}
-	resp, err := client.Client.Do(req)
-	if err != nil {
-		return nil, u.explain(repo, err)
-	}
-	if resp.StatusCode < 400 {
-		return resp, nil
-	}
-	defer resp.Body.Close()
-	wait, _ := retry.After(resp.Header.Get("Retry-After"), time.Now())
-	return nil, u.explain(repo, &UpstreamError{
-		Upstream: repo.Upstream, Repository: repo.Name, Status: resp.StatusCode,
-		RetryAfter: wait, Err: registry.ReadError(resp),
-	})
+	resp, err := client.Request(ctx, method, path, header)
+	return resp, u.explain(repo, err)
 }
 
 // blobInfo is what upstream says about a blob.
@@ -225,12 +205,12 @@ type blobInfo struct {
 // statBlob asks upstream for the size of a blob.
 func (u *upstream) statBlob(ctx context.Context, repo Repository, d digest.Digest) (blobInfo, error) {
 	resp, err := u.request(ctx, repo, http.MethodHead, "blobs/"+d.String(), nil)
-	if err == nil && resp.ContentLength < 0 || hasStatus(err, http.StatusMethodNotAllowed) {
+	if err == nil && resp.ContentLength < 0 || hasStatus(err, http.StatusMethodNotAllowed) || hasStatus(err, http.StatusNotFound) {
 		// The answer to a request for one byte has the size of the whole blob (Content-Range).
 		if err == nil {
 			resp.Body.Close()
 		}
-		resp, err = u.request(ctx, repo, http.MethodGet, "blobs/"+d.String(), http.Header{"Range": {"bytes=0-0"}})
+		resp, err = u.request(ctx, repo, http.MethodGet, "blobs/"+d.String(), registry.FirstByte())
 	}
 	if err != nil {
 		return blobInfo{}, err
@@ -249,13 +229,6 @@ func (u *upstream) statBlob(ctx context.Context, repo Repository, d digest.Diges
 // blobInfoOf reads the header of an answer for a blob. If the registry does not say that it supports ranges, the blob
 // is read as one stream: a registry that ignores ranges would send the blob from its start for each of them.
 func blobInfoOf(resp *http.Response) blobInfo {
-	if resp.StatusCode != http.StatusPartialContent {
-		return blobInfo{size: resp.ContentLength, ranges: strings.EqualFold(resp.Header.Get("Accept-Ranges"), "bytes")}
-	}
-	_, total, _ := strings.Cut(resp.Header.Get("Content-Range"), "/")
-	size, ok := pullapi.ParseOffset(total)
-	if !ok {
-		size = -1
-	}
-	return blobInfo{size: size, ranges: true}
+	ranges := resp.StatusCode == http.StatusPartialContent || strings.EqualFold(resp.Header.Get("Accept-Ranges"), "bytes")
+	return blobInfo{size: registry.SizeOfBlob(resp), ranges: ranges}
 }

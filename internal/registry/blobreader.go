@@ -2,7 +2,6 @@ package registry
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -11,7 +10,8 @@ import (
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/registry/remote/auth"
-	"oras.land/oras-go/v2/registry/remote/errcode"
+
+	"github.com/shoal-project/shoal/internal/pullapi"
 )
 
 // OpenRange reads n bytes of a blob, beginning at off. If the connection breaks, ends early or stalls, the reader
@@ -45,7 +45,6 @@ type blobReader struct {
 	desc   ocispec.Descriptor
 	at     int64
 	end    int64
-	failed int // consecutive requests that returned no data
 
 	body io.ReadCloser // of the current answer; nil if the next read has to send a request
 }
@@ -117,23 +116,27 @@ func (b *blobReader) Read(p []byte) (int, error) {
 	if b.at == b.end {
 		return 0, io.EOF
 	}
-	if len(p) == 0 {
-		return 0, nil
+	if len(p) == 0 || b.ctx.Err() != nil {
+		return 0, context.Cause(b.ctx)
 	}
-	for {
-		if err := b.ctx.Err(); err != nil {
-			return 0, context.Cause(b.ctx)
-		}
+	for attempt := range b.repo.Attempts(b.ctx) {
 		n, err := b.readOnce(p)
-		if n > 0 {
+		if n > 0 || err == nil {
 			b.at += int64(n)
-			b.failed = 0
 			return n, nil
 		}
-		if err := b.pauseAfter(err); err != nil {
-			return 0, b.repo.explain("read blob "+b.desc.Digest.String(), err)
+		op := "read blob " + b.desc.Digest.String()
+		switch {
+		case b.ctx.Err() != nil:
+		case StatusOf(err) != 0 || errors.Is(err, errWrongContent):
+			return 0, b.repo.explain(op, err) // the transport has retried it, or that does not help
+		case attempt.Last():
+			return 0, b.repo.explain(op, fmt.Errorf("gave up at byte %d after %d tries: %w", b.at, b.repo.retry.Tries, err))
+		default:
+			b.repo.WillRetry(attempt, err)
 		}
 	}
+	return 0, context.Cause(b.ctx)
 }
 
 // readOnce reads from the current answer. It sends a request if there is none.
@@ -153,21 +156,6 @@ func (b *blobReader) readOnce(p []byte) (int, error) {
 	return n, err
 }
 
-// pauseAfter waits before the next request. It returns an error if the request should not be retried.
-func (b *blobReader) pauseAfter(err error) error {
-	if err == nil {
-		return nil // a Read may return no bytes and no error
-	}
-	if _, refused := errors.AsType[*errcode.ErrorResponse](err); refused || errors.Is(err, errWrongContent) || b.ctx.Err() != nil {
-		return err // the transport has retried it already, or retrying does not help
-	}
-	b.failed++
-	if b.failed >= b.repo.retry.Tries {
-		return fmt.Errorf("gave up at byte %d after %d tries: %w", b.at, b.failed, err)
-	}
-	return b.repo.pause(b.ctx, err, b.repo.retry.Pause(b.failed-1))
-}
-
 func (b *blobReader) closeBody() {
 	if b.body == nil {
 		return
@@ -185,18 +173,18 @@ func (b *blobReader) Close() error {
 
 var errShortBody = errors.New("the registry ended the body too early")
 
-// ReadError returns the error that an answer describes (distribution-spec, "Error codes").
-func ReadError(resp *http.Response) error {
-	e := &errcode.ErrorResponse{Method: resp.Request.Method, URL: resp.Request.URL, StatusCode: resp.StatusCode}
-	raw, err := io.ReadAll(io.LimitReader(resp.Body, 8<<10))
-	if err != nil {
-		return e // the status is enough
+// FirstByte returns the header of a GET that stands in for a HEAD of a blob. Harbor's proxy cache
+// answers HEAD with 404 until somebody has read the blob (goharbor/harbor#22609).
+func FirstByte() http.Header { return http.Header{"Range": {"bytes=0-0"}} }
+
+// SizeOfBlob returns the size of the whole blob that an answer is about, or -1 if it does not say.
+func SizeOfBlob(resp *http.Response) int64 {
+	if resp.StatusCode != http.StatusPartialContent {
+		return resp.ContentLength
 	}
-	var document struct {
-		Errors errcode.Errors `json:"errors"`
+	_, total, _ := strings.Cut(resp.Header.Get("Content-Range"), "/")
+	if size, ok := pullapi.ParseOffset(total); ok {
+		return size
 	}
-	if json.Unmarshal(raw, &document) == nil {
-		e.Errors = document.Errors
-	}
-	return e
+	return -1
 }

@@ -2,8 +2,10 @@ package registry
 
 import (
 	"crypto/x509"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"os/exec"
@@ -14,7 +16,6 @@ import (
 	"time"
 
 	"oras.land/oras-go/v2/errdef"
-	"oras.land/oras-go/v2/registry/remote/auth"
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
 	"github.com/shoal-project/shoal/internal/pullapi"
@@ -63,6 +64,9 @@ func (e *Error) text() string {
 	if message := e.mirrorMessage(); message != "" {
 		return e.Op + ": the mirror says: " + message
 	}
+	if login, ok := errors.AsType[*LoginError](e.Err); ok {
+		return fmt.Sprintf("registry %s, repository %s: %s: no login: %v", e.Registry, e.Repository, e.Op, login)
+	}
 	text := fmt.Sprintf("registry %s, repository %s: %s: %s", e.Registry, e.Repository, e.Op, e.advice())
 	if _, isAnswer := errors.AsType[*errcode.ErrorResponse](e.Err); !isAnswer && e.Status == http.StatusNotFound {
 		return text // the cause adds nothing
@@ -93,6 +97,10 @@ func (e *Error) Unserved() bool {
 
 func (e *Error) advice() string {
 	switch {
+	case Classify(e.Err) == BlobTooLarge:
+		return "the registry takes no layer of this size; raise its limit, " + splitAdvice
+	case errors.Is(e.Err, errUnknownUpload):
+		return "the registry lost the upload; some do so after every broken connection, so check the network and the timeouts of proxies"
 	case e.Status == http.StatusUnauthorized:
 		return fmt.Sprintf("the registry needs a login, or refuses the one that was used; run `docker login %s`, or configure a pull secret", e.Registry)
 	case e.Status == http.StatusForbidden:
@@ -136,8 +144,11 @@ func ConnectionAdvice(err error, help Help) string {
 	_, isOtherName := errors.AsType[x509.HostnameError](err)
 	_, isHelper := errors.AsType[*exec.Error](err)
 	_, isInternal := errors.AsType[*internalAddressError](err)
+	_, isLogin := errors.AsType[*LoginError](err)
 	dns, isDNS := errors.AsType[*net.DNSError](err)
 	switch {
+	case errors.Is(err, errdef.ErrInvalidReference):
+		return "a tag has at most 128 letters, digits, '_', '.' and '-'"
 	case errors.Is(err, http.ErrSchemeMismatch):
 		return "it speaks plain HTTP, not HTTPS" + quoteHelp("; where the network can be trusted: ", help.PlainHTTP)
 	case isInvalid && invalid.Reason == x509.Expired:
@@ -148,6 +159,8 @@ func ConnectionAdvice(err error, help Help) string {
 		return "its certificate is for another name; use the name that it has"
 	case isHelper, errors.Is(err, exec.ErrNotFound), strings.Contains(err.Error(), "docker-credential-"):
 		return "docker's configuration (~/.docker/config.json) names a credential helper that does not work; install it, or take it out of credsStore and credHelpers"
+	case isLogin:
+		return "its login cannot be read"
 	case isInternal:
 		return "it leads to an address inside this network; if that is right, configure the registry where it is read (mirror.upstreams)"
 	case isDNS && dns.IsNotFound:
@@ -179,19 +192,14 @@ func (r *Repository) explain(op string, err error) error {
 	if _, challenge := errors.AsType[*ChallengeError](err); challenge {
 		return err
 	}
-	e := &Error{Registry: r.Reference.Registry, Repository: r.Reference.Repository, Op: op, Err: err, help: r.help, mirror: r.IsMirror()}
-	refused, isRefused := errors.AsType[*errcode.ErrorResponse](err)
-	switch {
-	case isRefused:
-		e.Status = refused.StatusCode
-	case errors.Is(err, errdef.ErrNotFound):
-		e.Status = http.StatusNotFound
-	case errors.Is(err, auth.ErrBasicCredentialNotFound):
-		e.Status = http.StatusUnauthorized
-	case errors.Is(err, errWrongContent):
+	status := StatusOf(err)
+	if status == 0 && errors.Is(err, errWrongContent) {
 		return err
 	}
-	return e
+	return &Error{
+		Registry: r.Reference.Registry, Repository: r.Reference.Repository, Op: op,
+		Status: status, Err: err, help: r.help, mirror: r.IsMirror(),
+	}
 }
 
 // errWrongContent marks errors about the content of an answer. Asking again does not help.
@@ -200,35 +208,6 @@ var errWrongContent = errors.New("wrong content")
 // wrongContent returns an error that says what is wrong with the content of an answer.
 func (r *Repository) wrongContent(op string, err error) error {
 	return withoutQueries{fmt.Errorf("registry %s, repository %s: %s: %w: %w", r.Reference.Registry, r.Reference.Repository, op, errWrongContent, err)}
-}
-
-// Unavailable reports whether err means that a registry does not answer, fails, or limits the rate. In these cases,
-// asking again later may help, and earlier answers may still be right. It is false for answers such as 404, and for a
-// full registry. If err joins several errors, Unavailable is true only if it is true for each of them.
-func Unavailable(err error) bool {
-	if many, ok := err.(interface{ Unwrap() []error }); ok {
-		for _, e := range many.Unwrap() {
-			if !Unavailable(e) {
-				return false
-			}
-		}
-		return len(many.Unwrap()) > 0
-	}
-	if e, ok := err.(*Error); ok { //nolint:errorlint // this function unwraps errors itself
-		return e.Status == 0 || e.Status == http.StatusTooManyRequests || e.Status >= 500 && e.Status != http.StatusInsufficientStorage
-	}
-	if next := errors.Unwrap(err); next != nil {
-		return Unavailable(next)
-	}
-	return false
-}
-
-// Refused reports whether err, or one of several joined errors, means that a registry does not have something, or
-// denies access to it with these credentials.
-func Refused(err error) bool {
-	return slices.ContainsFunc(registryErrors(err), func(e *Error) bool {
-		return e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden || e.Status == http.StatusNotFound
-	})
 }
 
 // Reason returns the text of err for users who have no access to the region's mirrors: a mirror's message, without
@@ -262,4 +241,24 @@ func registryErrors(err error) (found []*Error) {
 		return registryErrors(next)
 	}
 	return nil
+}
+
+// maxErrorBody is how many bytes of a refusal are read.
+const maxErrorBody = 8 << 10
+
+// ReadError returns the error that an answer describes (distribution-spec, "Error codes").
+func ReadError(resp *http.Response) error {
+	raw, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody)) // the status is enough
+	return withRetryAfter(parseError(resp, raw), resp.Header)
+}
+
+func parseError(resp *http.Response, body []byte) error {
+	e := &errcode.ErrorResponse{Method: resp.Request.Method, URL: resp.Request.URL, StatusCode: resp.StatusCode}
+	var document struct {
+		Errors errcode.Errors `json:"errors"`
+	}
+	if json.Unmarshal(body, &document) == nil {
+		e.Errors = document.Errors
+	}
+	return e
 }

@@ -4,13 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"mime"
 	"net/http"
 	"net/url"
+	"slices"
+	"strings"
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/content"
 	"oras.land/oras-go/v2/errdef"
-	"oras.land/oras-go/v2/registry/remote/auth"
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
 	"github.com/shoal-project/shoal/internal/retry"
@@ -31,7 +33,7 @@ func (r *Repository) ReadManifest(ctx context.Context, desc ocispec.Descriptor) 
 	if desc.Size < 0 || desc.Size > maxManifest {
 		return nil, r.wrongContent(op, fmt.Errorf("it has %d bytes, the limit is %d", desc.Size, maxManifest))
 	}
-	for try := 0; ; try++ {
+	for attempt := range r.Attempts(ctx) {
 		raw, err := content.FetchAll(ctx, r.Manifests(), desc)
 		switch {
 		case err == nil:
@@ -42,14 +44,65 @@ func (r *Repository) ReadManifest(ctx context.Context, desc ocispec.Descriptor) 
 			return nil, r.explain(op, err)
 		case !retry.Transient(err):
 			return nil, r.wrongContent(op, err)
-		case try+1 >= r.retry.Tries:
+		case attempt.Last():
 			return nil, r.explain(op, err)
 		}
-		if err := r.pause(ctx, err, r.retry.Pause(try)); err != nil {
-			return nil, err
-		}
+		r.WillRetry(attempt, err)
 	}
+	return nil, ctx.Err()
 }
+
+// Resolve implements oras.Target.
+func (r *Repository) Resolve(ctx context.Context, reference string) (ocispec.Descriptor, error) {
+	desc, err := r.Repository.Resolve(ctx, reference)
+	// The answer to HEAD has no body. A GET says why the registry refuses, or that a mirror does not
+	// serve the registry. It also gives digest and size if the header lacks them.
+	_, refused := errors.AsType[*errcode.ErrorResponse](err)
+	if refused || err != nil && !isAnswer(err) || r.IsMirror() && errors.Is(err, errdef.ErrNotFound) {
+		desc, err = r.resolveByContent(ctx, reference)
+	}
+	return desc, r.explain("resolve "+reference, err)
+}
+
+func (r *Repository) resolveByContent(ctx context.Context, reference string) (ocispec.Descriptor, error) {
+	parsed, err := r.ParseReference(reference)
+	if err != nil {
+		return ocispec.Descriptor{}, err
+	}
+	resp, err := r.Request(ctx, http.MethodGet, "manifests/"+parsed.Reference, AcceptManifests())
+	if err != nil {
+		return ocispec.Descriptor{}, err
+	}
+	defer resp.Body.Close()
+	op := "resolve " + reference
+	raw, err := r.readAll(op, resp.Body, maxManifest)
+	if err != nil {
+		return ocispec.Descriptor{}, err
+	}
+	mediaType, _, _ := mime.ParseMediaType(resp.Header.Get("Content-Type"))
+	if !IsManifest(mediaType) {
+		return ocispec.Descriptor{}, r.wrongContent(op, fmt.Errorf("it is a %.100q, and no manifest", mediaType))
+	}
+	desc := content.NewDescriptorFromBytes(mediaType, raw)
+	if want, err := parsed.Digest(); err == nil && want != desc.Digest {
+		return ocispec.Descriptor{}, r.wrongContent(op, fmt.Errorf("it came as %s", desc.Digest))
+	}
+	return desc, nil
+}
+
+var manifestTypes = []string{
+	ocispec.MediaTypeImageIndex, ocispec.MediaTypeImageManifest,
+	"application/vnd.docker.distribution.manifest.list.v2+json",
+	"application/vnd.docker.distribution.manifest.v2+json",
+	"application/vnd.oci.artifact.manifest.v1+json",
+}
+
+// IsManifest reports whether a registry keeps content of mediaType among its manifests, and not among its blobs.
+// oras-go decides in the same way.
+func IsManifest(mediaType string) bool { return slices.Contains(manifestTypes, mediaType) }
+
+// AcceptManifests returns the header of a request for any kind of manifest.
+func AcceptManifests() http.Header { return http.Header{"Accept": {strings.Join(manifestTypes, ", ")}} }
 
 // ListReferrers returns the manifests whose subject is desc. It is an error if there are more than limit. If the
 // registry does not have the referrers API, it reads the fallback tag (distribution-spec, "Referrers Tag Schema"). A
@@ -94,7 +147,7 @@ func meansNoReferrersAPI(status int) bool {
 // isAnswer reports whether err is a registry's refusal, or says that there was no answer. It is false if an answer
 // had wrong content.
 func isAnswer(err error) bool {
-	_, refused := errors.AsType[*errcode.ErrorResponse](err)
 	_, unsent := errors.AsType[*url.Error](err)
-	return refused || unsent || errors.Is(err, errdef.ErrNotFound) || errors.Is(err, auth.ErrBasicCredentialNotFound)
+	_, noLogin := errors.AsType[*LoginError](err)
+	return unsent || noLogin || StatusOf(err) != 0
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
-	"oras.land/oras-go/v2/registry/remote/auth"
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
 	"github.com/shoal-project/shoal/internal/pullapi"
@@ -96,21 +95,14 @@ func (r *Repository) ClientBlob(ctx context.Context, d digest.Digest, authorizat
 
 // ConfirmBlob asks for the state of a blob. wait is the same as for ClientBlob.
 func (r *Repository) ConfirmBlob(ctx context.Context, d digest.Digest, wait bool) (BlobState, error) {
-	ctx = auth.AppendRepositoryScope(ctx, r.Reference, auth.ActionPull)
-	req, err := http.NewRequestWithContext(ctx, http.MethodHead, r.URL("blobs/"+d.String()), http.NoBody)
-	if err != nil {
-		return BlobState{}, err
-	}
-	req.Header = confirmHeader(wait)
-	resp, err := r.do(req)
+	resp, err := r.Request(ctx, http.MethodHead, "blobs/"+d.String(), confirmHeader(wait))
 	if _, refused := errors.AsType[*errcode.ErrorResponse](err); refused {
 		// The answer to a HEAD request has no body. The answer to a GET request says why the registry refuses.
-		if req, err = http.NewRequestWithContext(ctx, http.MethodGet, r.URL("blobs/"+d.String()), http.NoBody); err != nil {
-			return BlobState{}, err
-		}
-		req.Header.Set("Range", "bytes=0-0")
-		if resp, err = r.do(req); err == nil {
+		if resp, err = r.Request(ctx, http.MethodGet, "blobs/"+d.String(), FirstByte()); err == nil {
 			resp.Body.Close()
+			if size := SizeOfBlob(resp); size >= 0 && !r.IsMirror() {
+				return BlobState{Size: size, Confirmed: true}, nil
+			}
 			err = fmt.Errorf("HEAD and GET disagree whether it is there: %w", errShortBody)
 		}
 	}

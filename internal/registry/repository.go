@@ -5,7 +5,8 @@
 //   - a limited number of retries with growing pauses;
 //   - errors that say what to do;
 //   - reads of blobs that continue after a broken connection (OpenRange);
-//   - uploads in chunks that continue after the process was killed (distribution-spec, "Pushing a blob in chunks");
+//   - one classification of errors (Classify), and new logins in place of expired ones;
+//   - the requests of streamed and chunked uploads (distribution-spec, "Pushing blobs");
 //   - requests to Shoal's own mirrors, which have some extensions (mirrorclient.go).
 //
 // Credentials are sent only to the registry itself. oras-go removes them when it follows a redirect to another host,
@@ -18,6 +19,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"sync/atomic"
@@ -26,10 +28,8 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/time/rate"
-	"oras.land/oras-go/v2/errdef"
 	"oras.land/oras-go/v2/registry/remote"
 	"oras.land/oras-go/v2/registry/remote/auth"
-	"oras.land/oras-go/v2/registry/remote/errcode"
 
 	"github.com/shoal-project/shoal/internal/stream"
 )
@@ -77,11 +77,13 @@ type Config struct {
 type Repository struct {
 	*remote.Repository
 	retry     Retry
-	retrying  func(cause string, wait time.Duration)
+	retrying  func(Retrying) // may be nil
 	help      Help
 	limiter   *rate.Limiter // nil means no limit
 	transport *transport
 	base      http.RoundTripper // transport, with the namespace for a mirror
+
+	uploadLogin *atomic.Pointer[string] // the Authorization header that an upload was last accepted with
 }
 
 // Open prepares the repository that reference names: "host[:port]/name", with an optional tag or digest, which is
@@ -105,11 +107,6 @@ func Open(reference string, cfg Config) (*Repository, error) {
 			return nil, err
 		}
 	}
-	retrying := func(cause string, wait time.Duration) {
-		if cfg.Retrying != nil {
-			cfg.Retrying(Retrying{repo.Reference.Registry, cause, wait})
-		}
-	}
 	transport := newTransport(repo.Reference.Host(), cfg)
 	var base http.RoundTripper = transport
 	if cfg.OnlyHTTPS {
@@ -118,18 +115,24 @@ func Open(reference string, cfg Config) (*Repository, error) {
 	if cfg.Namespace != "" {
 		base = &mirrorTransport{base: base, namespace: cfg.Namespace, pod: cfg.OnBehalf}
 	}
+	r := &Repository{
+		Repository: repo, retry: cfg.Retry, retrying: cfg.Retrying, help: cfg.Help,
+		limiter: cfg.Limiter, transport: transport, base: base, uploadLogin: new(atomic.Pointer[string]),
+	}
 	client := &auth.Client{
-		Client:     &http.Client{Transport: &retryTransport{base: base, policy: retryPolicy{cfg.Retry, retrying, new(atomic.Bool)}}, CheckRedirect: checkRedirect},
-		Cache:      auth.NewCache(),
-		Credential: cfg.Credential,
+		Client: &http.Client{Transport: &retryTransport{repo: r}, CheckRedirect: checkRedirect},
+		Cache:  auth.NewCache(),
+		Credential: func(ctx context.Context, host string) (auth.Credential, error) {
+			return cfg.Credential(WithRepository(ctx, repo.Reference.Repository), host)
+		},
 	}
 	client.SetUserAgent(cfg.UserAgent)
-	repo.Client = client
+	repo.Client = newLoginClient(client)
 	repo.PlainHTTP = cfg.PlainHTTP
 	// Old referrers indexes are left to the registry's garbage collector: many registries refuse deletes.
 	repo.SkipReferrersGC = true
 	repo.ReferrerListMaxPages = maxReferrerPages
-	return &Repository{Repository: repo, retry: cfg.Retry, retrying: retrying, help: cfg.Help, limiter: cfg.Limiter, transport: transport, base: base}, nil
+	return r, nil
 }
 
 // Transport returns the underlying http.RoundTripper, which neither logs in to the registry nor retries.
@@ -156,6 +159,18 @@ func (r *Repository) URL(path string) string {
 	return fmt.Sprintf("%s://%s/v2/%s/%s", scheme, r.Reference.Host(), r.Reference.Repository, path)
 }
 
+// Request sends a reading request to a path below the repository. An answer with a status of 400 or
+// higher is an error, which StatusOf and Classify understand, but which gives no advice.
+func (r *Repository) Request(ctx context.Context, method, path string, header http.Header) (*http.Response, error) {
+	ctx = auth.AppendRepositoryScope(ctx, r.Reference, auth.ActionPull)
+	req, err := http.NewRequestWithContext(ctx, method, r.URL(path), http.NoBody)
+	if err != nil {
+		return nil, err
+	}
+	maps.Copy(req.Header, header)
+	return r.do(req)
+}
+
 // do sends a request with the repository's credentials. Answers with a status of 400 or higher are errors.
 func (r *Repository) do(req *http.Request) (*http.Response, error) {
 	resp, err := r.Client.Do(req)
@@ -178,37 +193,6 @@ func (r *Repository) readAll(op string, body io.Reader, limit int64) ([]byte, er
 	return raw, r.explain(op, err)
 }
 
-// Resolve implements oras.Target.
-func (r *Repository) Resolve(ctx context.Context, reference string) (ocispec.Descriptor, error) {
-	desc, err := r.Repository.Resolve(ctx, reference)
-	if _, refused := errors.AsType[*errcode.ErrorResponse](err); refused {
-		// The answer to a HEAD request has no body. The answer to a GET request says why the registry refuses.
-		var body io.ReadCloser
-		if desc, body, err = r.FetchReference(ctx, reference); err == nil {
-			err = body.Close()
-		}
-	}
-	if r.IsMirror() && errors.Is(err, errdef.ErrNotFound) {
-		err = r.whyMissing(ctx, reference, err)
-	}
-	return desc, r.explain("resolve "+reference, err)
-}
-
-// whyMissing asks a mirror again for a manifest that it does not have. The mirror's message may say that it does not
-// serve the registry, but oras-go drops the body of an answer with status 404.
-func (r *Repository) whyMissing(ctx context.Context, reference string, missing error) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, r.URL("manifests/"+reference), http.NoBody)
-	if err != nil {
-		return missing
-	}
-	resp, err := r.do(req)
-	if err == nil {
-		resp.Body.Close()
-		return missing
-	}
-	return err
-}
-
 // Fetch implements content.Fetcher. The reader of a blob continues after a broken connection.
 func (r *Repository) Fetch(ctx context.Context, desc ocispec.Descriptor) (io.ReadCloser, error) {
 	if !IsManifest(desc.MediaType) {
@@ -216,19 +200,6 @@ func (r *Repository) Fetch(ctx context.Context, desc ocispec.Descriptor) (io.Rea
 	}
 	rc, err := r.Repository.Fetch(ctx, desc)
 	return rc, r.explain("read manifest "+desc.Digest.String(), err)
-}
-
-// IsManifest reports whether a registry keeps content of mediaType among its manifests, and not among its blobs.
-// oras-go decides in the same way.
-func IsManifest(mediaType string) bool {
-	switch mediaType {
-	case ocispec.MediaTypeImageManifest, ocispec.MediaTypeImageIndex,
-		"application/vnd.docker.distribution.manifest.v2+json",
-		"application/vnd.docker.distribution.manifest.list.v2+json",
-		"application/vnd.oci.artifact.manifest.v1+json":
-		return true
-	}
-	return false
 }
 
 // Push implements content.Pusher.
@@ -261,11 +232,7 @@ func (r *Repository) BlobSize(ctx context.Context, d digest.Digest) (int64, erro
 // Extension reads up to limit bytes from an extension of the registry. path is _<extension>/..., below the repository
 // (distribution-spec, "Extensions").
 func (r *Repository) Extension(ctx context.Context, path string, query url.Values, limit int64) ([]byte, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, r.URL(path)+"?"+query.Encode(), nil)
-	if err != nil {
-		return nil, err
-	}
-	resp, err := r.do(req)
+	resp, err := r.Request(ctx, http.MethodGet, path+"?"+query.Encode(), nil)
 	if err != nil {
 		return nil, r.explain("read "+path, err)
 	}

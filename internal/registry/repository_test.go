@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/distribution/distribution/v3/configuration"
@@ -80,98 +81,13 @@ func blobOf(n int) ([]byte, ocispec.Descriptor) {
 	return b, ocispec.Descriptor{MediaType: "application/octet-stream", Digest: digest.FromBytes(b), Size: int64(n)}
 }
 
-// TestUploadInChunks: an upload succeeds although chunks or answers get lost.
-func TestUploadInChunks(t *testing.T) {
-	blob, desc := blobOf(10_000)
-	app := newApp(t)
-	for name, tc := range map[string]struct {
-		// spoil gets each PATCH request with its number, beginning with 1. It returns true if it has sent the answer.
-		spoil func(n int64, w http.ResponseWriter, r *http.Request) bool
-	}{
-		"no fault": {func(int64, http.ResponseWriter, *http.Request) bool { return false }},
-		"the answer is lost": {func(n int64, w http.ResponseWriter, r *http.Request) bool {
-			if n != 2 {
-				return false
-			}
-			app.ServeHTTP(httptest.NewRecorder(), r)
-			panic(http.ErrAbortHandler)
-		}},
-		"the chunk is lost": {func(n int64, w http.ResponseWriter, r *http.Request) bool {
-			if n != 2 {
-				return false
-			}
-			panic(http.ErrAbortHandler)
-		}},
-		"half of the chunk arrives": {func(n int64, w http.ResponseWriter, r *http.Request) bool {
-			if n != 2 {
-				return false
-			}
-			half := r.Clone(r.Context())
-			length := r.ContentLength / 2
-			var start, end int64
-			if _, err := fmt.Sscanf(r.Header.Get("Content-Range"), "%d-%d", &start, &end); err != nil {
-				panic(err)
-			}
-			half.Header.Set("Content-Range", fmt.Sprintf("%d-%d", start, start+length-1))
-			half.Header.Set("Content-Length", fmt.Sprint(length))
-			half.ContentLength = length
-			half.Body = io.NopCloser(io.LimitReader(r.Body, length))
-			app.ServeHTTP(httptest.NewRecorder(), half)
-			w.WriteHeader(http.StatusServiceUnavailable)
-			return true
-		}},
-		"429": {func(n int64, w http.ResponseWriter, r *http.Request) bool {
-			if n > 2 {
-				return false
-			}
-			w.Header().Set("Retry-After", "1")
-			w.WriteHeader(http.StatusTooManyRequests)
-			return true
-		}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			var patches atomic.Int64
-			repo := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				if r.Method != http.MethodPatch || !tc.spoil(patches.Add(1), w, r) {
-					app.ServeHTTP(w, r)
-				}
-			}))
-			location, err := repo.StartUpload(t.Context())
-			for off := 0; off < len(blob) && err == nil; off += 3000 {
-				location, err = repo.UploadChunk(t.Context(), location, int64(off), blob[off:min(off+3000, len(blob))])
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
-			next, has, err := repo.UploadStatus(t.Context(), location)
-			if err != nil || has != desc.Size {
-				t.Fatalf("the registry has %d bytes, %v", has, err)
-			}
-			if err := repo.CommitUpload(t.Context(), next, desc.Digest, desc.Size); err != nil {
-				t.Fatal(err)
-			}
-			if err := repo.CommitUpload(t.Context(), next, desc.Digest, desc.Size); err != nil {
-				t.Errorf("a commit whose first answer was lost: %v", err)
-			}
-			rc, err := repo.Fetch(t.Context(), desc)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer rc.Close()
-			if got, err := io.ReadAll(rc); err != nil || !bytes.Equal(got, blob) {
-				t.Errorf("read back: %v", err)
-			}
-		})
-	}
-}
-
 func TestUploadErrors(t *testing.T) {
 	repo := serve(t, newApp(t))
 	location, err := repo.StartUpload(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := repo.UploadChunk(t.Context(), location, 100, []byte("x")); !errors.Is(err, errdef.ErrNotFound) {
+	if _, err := repo.UploadChunk(t.Context(), location, 100, []byte("x")); Classify(err) != Rejected {
 		t.Errorf("a chunk beyond the end: %v", err)
 	}
 	location, _, err = repo.UploadStatus(t.Context(), location)
@@ -377,7 +293,7 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 
 func TestRetryPause(t *testing.T) {
 	r := Retry{Tries: 5, Base: time.Second, Max: 30 * time.Second}
-	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	now := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC) // of synctest
 	for name, tc := range map[string]struct {
 		asked    string
 		min, max time.Duration
@@ -387,10 +303,15 @@ func TestRetryPause(t *testing.T) {
 		"a date":         {now.Add(9 * time.Second).Format(http.TimeFormat), 9 * time.Second, 9 * time.Second},
 		"asked too long": {"3600", 30 * time.Second, 30 * time.Second},
 	} {
-		resp := &http.Response{StatusCode: http.StatusTooManyRequests, Header: http.Header{"Retry-After": {tc.asked}}}
-		if got := pauseAfter(r, 0, resp, now); got < tc.min || got > tc.max {
-			t.Errorf("%s: %v is not in %v to %v", name, got, tc.min, tc.max)
-		}
+		synctest.Test(t, func(t *testing.T) {
+			for attempt := range r.Attempts(t.Context()) {
+				new(Repository).WillRetry(attempt, withRetryAfter(io.EOF, http.Header{"Retry-After": {tc.asked}}))
+				if got := attempt.Pause(); got < tc.min || got > tc.max {
+					t.Errorf("%s: %v is not in %v to %v", name, got, tc.min, tc.max)
+				}
+				break
+			}
+		})
 	}
 }
 

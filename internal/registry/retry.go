@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"net/http"
 	"sync/atomic"
 	"syscall"
@@ -42,6 +43,8 @@ func (r Retrying) String() string {
 func causeOf(err error) string {
 	refused, isRefused := errors.AsType[*errcode.ErrorResponse](err)
 	switch {
+	case errors.Is(err, errUnknownUpload):
+		return "lost an upload"
 	case isRefused:
 		return fmt.Sprintf("returned %d", refused.StatusCode)
 	case errors.Is(err, syscall.ECONNREFUSED):
@@ -54,53 +57,79 @@ func causeOf(err error) string {
 	return "broke the connection"
 }
 
-// pause reports that a request will be retried, and waits.
-func (r *Repository) pause(ctx context.Context, err error, wait time.Duration) error {
-	r.retrying(causeOf(err), wait)
-	return retry.Sleep(ctx, wait)
+// Attempts is the retry loop for requests to this repository.
+func (r *Repository) Attempts(ctx context.Context) iter.Seq[*retry.Attempt] {
+	return r.retry.Attempts(ctx)
 }
 
-// retryPolicy implements oras-go's retry.Policy.
-type retryPolicy struct {
-	limits   Retry
-	retrying func(cause string, wait time.Duration)
-	answered *atomic.Bool // the registry has answered at least once
+// WillRetry reports that an attempt has failed with err, and that another one follows. It sets the
+// pause that the registry has asked for.
+func (r *Repository) WillRetry(attempt *retry.Attempt, err error) {
+	if asked, ok := RetryAfter(err); ok {
+		attempt.SetPause(asked)
+	}
+	if r.retrying != nil {
+		r.retrying(Retrying{r.Reference.Registry, causeOf(err), attempt.Pause()})
+	}
+}
+
+// retryAfterError is a registry's error with its Retry-After header.
+type retryAfterError struct {
+	error
+	after time.Duration
+}
+
+// Unwrap returns the registry's error.
+func (e *retryAfterError) Unwrap() error { return e.error }
+
+func withRetryAfter(err error, header http.Header) error {
+	if after, ok := retry.After(header.Get("Retry-After"), time.Now()); ok {
+		return &retryAfterError{err, after}
+	}
+	return err
+}
+
+// RetryAfter returns the pause that the registry has asked for together with err.
+func RetryAfter(err error) (time.Duration, bool) {
+	if e, ok := errors.AsType[*retryAfterError](err); ok {
+		return e.after, true
+	}
+	return 0, false
+}
+
+// retryTransport repeats requests after temporary failures, unless their body is a stream.
+type retryTransport struct {
+	repo     *Repository
+	answered atomic.Bool // the registry has answered at least once
 }
 
 // firstTries is the maximum number of tries if the registry has never answered. Its address may be wrong.
 const firstTries = 4
 
-// Retry implements oras-go's retry.Policy. A negative duration means that the request is not retried.
-func (p retryPolicy) Retry(attempt int, resp *http.Response, err error) (time.Duration, error) {
-	if err == nil {
-		p.answered.Store(true)
-	}
-	if attempt+1 >= p.limits.Tries || !p.answered.Load() && attempt+1 >= firstTries {
-		return -1, nil
-	}
-	if err != nil {
-		if !retry.Transient(err) {
-			return -1, nil
+// RoundTrip implements http.RoundTripper.
+func (t *retryTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	tries := 0
+	for attempt := range t.repo.Attempts(req.Context()) {
+		tries++
+		resp, err := t.repo.base.RoundTrip(req)
+		temporary := retry.Transient(err) && (t.answered.Load() || tries < firstTries)
+		if err == nil {
+			t.answered.Store(true)
+			temporary = retry.TransientStatus(resp.StatusCode)
 		}
-		wait := p.limits.Pause(attempt)
-		p.retrying(causeOf(err), wait)
-		return wait, nil
-	}
-	if !retry.TransientStatus(resp.StatusCode) {
-		return -1, nil
-	}
-	wait := pauseAfter(p.limits, attempt, resp, time.Now())
-	p.retrying(fmt.Sprintf("returned %d", resp.StatusCode), wait)
-	return wait, nil
-}
-
-// pauseAfter returns the pause after an answer to the given attempt, which is 0 for the first one. It respects
-// Retry-After.
-func pauseAfter(limits Retry, attempt int, resp *http.Response, now time.Time) time.Duration {
-	if resp.StatusCode == http.StatusTooManyRequests || resp.StatusCode == http.StatusServiceUnavailable {
-		if asked, ok := retry.After(resp.Header.Get("Retry-After"), now); ok {
-			return min(asked, limits.Max)
+		if !temporary || attempt.Last() {
+			return resp, err
 		}
+		again, ok := rewind(req)
+		if !ok {
+			return resp, err
+		}
+		if err == nil {
+			err = withRetryAfter(parseError(resp, nil), resp.Header)
+			resp.Body.Close()
+		}
+		t.repo.WillRetry(attempt, err)
+		req = again
 	}
-	return limits.Pause(attempt)
+	return nil, req.Context().Err()
 }

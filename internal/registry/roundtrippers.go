@@ -5,7 +5,6 @@ import (
 	"net/http"
 
 	"oras.land/oras-go/v2/registry/remote/auth"
-	"oras.land/oras-go/v2/registry/remote/retry"
 
 	"github.com/shoal-project/shoal/internal/pullapi"
 )
@@ -53,20 +52,4 @@ func (t *mirrorTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 		}
 	}
 	return t.base.RoundTrip(req)
-}
-
-// retryTransport retries all requests except PATCH, which is not idempotent. After a failed PATCH, UploadChunk asks
-// the registry how many bytes have arrived.
-type retryTransport struct {
-	base   http.RoundTripper
-	policy retryPolicy
-}
-
-// RoundTrip implements http.RoundTripper.
-func (t *retryTransport) RoundTrip(req *http.Request) (*http.Response, error) {
-	if req.Method == http.MethodPatch {
-		return t.base.RoundTrip(req)
-	}
-	again := retry.Transport{Base: t.base, Policy: func() retry.Policy { return t.policy }}
-	return again.RoundTrip(req)
 }

@@ -8,16 +8,17 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"time"
 
 	"oras.land/oras-go/v2/registry"
+
+	"github.com/shoal-project/shoal/internal/userinput"
 )
 
 // TrustFile returns a TLS configuration that trusts the certificate authorities in a PEM file, in addition to those
 // of the system.
 func TrustFile(name string) (*tls.Config, error) {
-	raw, err := os.ReadFile(name)
+	raw, err := userinput.ReadFile(name, userinput.MaxSettings)
 	if err != nil {
 		return nil, err
 	}

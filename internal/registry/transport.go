@@ -66,6 +66,7 @@ func newConnections(host string, cfg Config) *Connections {
 			MaxIdleConnsPerHost:   16,
 			IdleConnTimeout:       60 * time.Second,
 			ResponseHeaderTimeout: header,
+			ExpectContinueTimeout: time.Second,
 			DisableCompression:    true,
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
+	"io"
 	"math"
 	"net/http"
 	"net/url"
@@ -19,20 +19,38 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
+	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
 // An upload is identified by its location, a URL that changes with every answer of the registry. A caller that saves
 // the location can continue the upload after a restart.
 
-// StartUpload begins the upload of a blob. Its digest is not needed yet.
-func (r *Repository) StartUpload(ctx context.Context) (location string, err error) {
-	resp, err := r.sendUpload(ctx, http.MethodPost, r.URL("blobs/uploads/"), nil, nil)
+// Upload is what a registry has said about an upload.
+type Upload struct {
+	Location string
+	// Size is how many bytes the registry has, or -1 if it does not say.
+	Size int64
+	// MinChunk is the length that each chunk but the last must have, or 0.
+	MinChunk int64
+}
+
+// OpenUpload begins the upload of a blob. Its digest is not needed yet.
+func (r *Repository) OpenUpload(ctx context.Context) (Upload, error) {
+	resp, err := r.sendUpload(ctx, http.MethodPost, r.URL("blobs/uploads/"))
 	if err != nil {
-		return "", r.explain("start an upload", err)
+		return Upload{}, r.explain("start an upload", err)
 	}
-	location, err = r.nextLocation(resp, "")
-	return location, r.explain("start an upload", err)
+	var u Upload
+	u.MinChunk, _ = pullapi.ParseOffset(resp.Header.Get("Oci-Chunk-Min-Length"))
+	u.Location, err = r.nextLocation(resp, "")
+	return u, r.explain("start an upload", err)
+}
+
+// StartUpload implements publish.Uploader.
+func (r *Repository) StartUpload(ctx context.Context) (location string, err error) {
+	u, err := r.OpenUpload(ctx)
+	return u.Location, err
 }
 
 // MountBlob adds a blob to this repository without copying it. The parameter from names another repository of the same
@@ -44,7 +62,7 @@ func (r *Repository) MountBlob(ctx context.Context, d digest.Digest, from string
 	source.Repository = from
 	ctx = auth.AppendRepositoryScope(ctx, source, auth.ActionPull)
 	query := url.Values{"mount": {d.String()}, "from": {from}}
-	resp, err := r.sendUpload(ctx, http.MethodPost, r.URL("blobs/uploads/?"+query.Encode()), nil, nil)
+	resp, err := r.sendUpload(ctx, http.MethodPost, r.URL("blobs/uploads/?"+query.Encode()))
 	if refused, ok := errors.AsType[*errcode.ErrorResponse](err); ok && !retry.TransientStatus(refused.StatusCode) {
 		return false, nil
 	}
@@ -70,7 +88,7 @@ func (r *Repository) UploadStatus(ctx context.Context, location string) (next st
 	if err := r.checkLocation(location); err != nil {
 		return "", 0, err
 	}
-	resp, err := r.sendUpload(ctx, http.MethodGet, location, nil, nil)
+	resp, err := r.sendUpload(ctx, http.MethodGet, location)
 	if err != nil {
 		return "", 0, r.explain("ask for an upload's state", lostUpload(err))
 	}
@@ -82,81 +100,109 @@ func (r *Repository) UploadStatus(ctx context.Context, location string) (next st
 	return next, offset, r.explain("ask for an upload's state", err)
 }
 
-// UploadChunk adds a chunk to an upload. offset is the position of the chunk in the blob. It returns the next location.
-// If the registry or the connection fails, it asks how many bytes have arrived and sends the rest, up to Retry.Tries
-// times. The error wraps errdef.ErrNotFound if the registry no longer knows the upload, or has lost earlier bytes. In
-// that case, the caller has to start over with StartUpload.
-func (r *Repository) UploadChunk(ctx context.Context, location string, offset int64, chunk []byte) (next string, err error) {
+// Part is the body of one request of an upload.
+type Part struct {
+	// Body has Length bytes, from Offset in the blob on. Length may be -1 if Whole is set.
+	Body           io.Reader
+	Offset, Length int64
+	// Whole means that the part is the whole blob. It is sent without Content-Range, as docker does.
+	Whole bool
+	// Commit is the digest of the blob if the same request ends the upload.
+	Commit digest.Digest
+	// AskFirst lets the registry refuse the request before its body is sent. That costs a round trip.
+	// Without it, a refusal may look like a broken connection.
+	AskFirst bool
+}
+
+// SendPart streams bytes to an upload. It sends one request, and neither retries it nor logs in again.
+func (r *Repository) SendPart(ctx context.Context, location string, p Part) (Upload, error) {
 	if err := r.checkLocation(location); err != nil {
-		return "", err
+		return Upload{}, err
 	}
-	op := fmt.Sprintf("upload the bytes from %d", offset)
-	end := offset + int64(len(chunk))
-	for try := 0; ; try++ {
-		next, wait, err := r.patch(ctx, location, offset, chunk)
-		if err == nil {
-			return next, nil
-		}
-		// Status 416 means that the registry expects a different offset. UploadStatus returns that offset.
-		if !isUploadRetryable(err) || try+1 >= r.retry.Tries {
-			return "", r.explain(op, lostUpload(err))
-		}
-		if wait < 0 {
-			wait = r.retry.Pause(try)
-		}
-		if err := r.pause(ctx, err, wait); err != nil {
-			return "", err
-		}
-		at := int64(0)
-		location, at, err = r.UploadStatus(ctx, location)
-		switch {
-		case err != nil:
-			return "", err
-		case at == end:
-			return location, nil
-		case at < offset || at > end:
-			return "", r.explain(op, fmt.Errorf("the registry is at byte %d of the upload: %w", at, errdef.ErrNotFound))
-		}
-		chunk = chunk[at-offset:]
-		offset = at
-	}
-}
-
-// patch sends a chunk once. wait is the pause that the registry asks for with Retry-After, or -1.
-func (r *Repository) patch(ctx context.Context, location string, offset int64, chunk []byte) (next string, wait time.Duration, err error) {
-	// 8 MiB in 5 minutes are 28 KB/s. A slower chunk is stuck.
-	ctx, cancel := context.WithTimeoutCause(ctx, 5*time.Minute, errStalled)
-	defer cancel()
-	header := http.Header{"Content-Range": {fmt.Sprintf("%d-%d", offset, offset+int64(len(chunk))-1)}}
-	resp, err := r.sendUpload(ctx, http.MethodPatch, location, header, chunk)
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	// A registry stops reading while it writes to its object store, so it gets more time than for an answer.
+	body := watchStream(p.Body, 4*r.transport.stall, cancel)
+	defer body.watchdog.Stop()
+	req, err := r.partRequest(ctx, location, p, body)
 	if err != nil {
-		wait = -1
-		if throttled, ok := errors.AsType[*retryAfterError](err); ok {
-			wait = min(throttled.after, r.retry.Max)
-		}
-		if errors.Is(context.Cause(ctx), errStalled) {
-			err = errStalled
-		}
-		return "", wait, err
+		return Upload{}, err
 	}
-	// Some registries accept only a part of the chunk. The header Range says how much (distribution-spec).
-	if value := resp.Header.Get("Range"); value != "" {
-		if got, err := parseRange(value); err == nil && max(got, 1) != offset+int64(len(chunk)) { // "0-0" can also mean one byte
-			return "", 0, errPartial
-		}
+	op := fmt.Sprintf("upload the bytes from %d", p.Offset)
+	resp, err := r.doUpload(req)
+	if err != nil || p.Commit != "" {
+		return Upload{}, r.explain(op, lostUpload(err))
 	}
-	next, err = r.nextLocation(resp, location)
-	return next, 0, err
+	var u Upload
+	if u.Size, err = parseRange(resp.Header.Get("Range")); err != nil {
+		u.Size = -1
+	}
+	u.Location, err = r.nextLocation(resp, location)
+	return u, r.explain(op, err)
 }
 
-var errPartial = errors.New("the registry took a part of the chunk")
-
-// isUploadRetryable reports whether the rest of a chunk can be sent after err.
-func isUploadRetryable(err error) bool {
-	if refused, ok := errors.AsType[*errcode.ErrorResponse](err); ok {
-		return retry.TransientStatus(refused.StatusCode) || refused.StatusCode == http.StatusRequestedRangeNotSatisfiable
+func (r *Repository) partRequest(ctx context.Context, location string, p Part, body io.Reader) (*http.Request, error) {
+	method := http.MethodPatch
+	if p.Commit != "" {
+		method, location = http.MethodPut, withDigest(location, p.Commit)
 	}
-	return errors.Is(err, errPartial) || errors.Is(err, errStalled) || retry.Transient(err)
+	if p.Length == 0 {
+		body = http.NoBody
+	}
+	req, err := r.uploadRequest(ctx, method, location, body)
+	if err != nil {
+		return nil, err
+	}
+	req.ContentLength = p.Length
+	if !p.Whole {
+		req.Header.Set("Content-Range", fmt.Sprintf("%d-%d", p.Offset, p.Offset+p.Length-1))
+	}
+	if p.AskFirst {
+		req.Header.Set("Expect", "100-continue")
+	}
+	// oras-go may need a refused request to find its token, but a stream can be sent only once.
+	if login := r.uploadLogin.Load(); login != nil {
+		req.Header.Set("Authorization", *login)
+	}
+	return req, nil
+}
+
+// watchedStream is the body of a request. It cancels the request if the registry takes no data for too
+// long. The time within a read does not count, because the source may be slow itself.
+type watchedStream struct {
+	body     io.Reader
+	stall    time.Duration
+	watchdog *time.Timer
+}
+
+func watchStream(body io.Reader, stall time.Duration, cancel context.CancelCauseFunc) *watchedStream {
+	s := &watchedStream{body, stall, time.AfterFunc(stall, func() { cancel(errStalled) })}
+	s.watchdog.Stop() // until the first read
+	return s
+}
+
+// Read implements io.Reader.
+func (s *watchedStream) Read(p []byte) (int, error) {
+	s.watchdog.Stop()
+	n, err := s.body.Read(p)
+	if err == nil {
+		s.watchdog.Reset(s.stall)
+	}
+	return n, err
+}
+
+// UploadChunk implements publish.Uploader.
+func (r *Repository) UploadChunk(ctx context.Context, location string, offset int64, chunk []byte) (next string, err error) {
+	u, err := r.SendPart(ctx, location, Part{Body: bytes.NewReader(chunk), Offset: offset, Length: int64(len(chunk))})
+	return u.Location, err
+}
+
+func withDigest(location string, d digest.Digest) string {
+	separator := "?"
+	if strings.Contains(location, "?") {
+		separator = "&"
+	}
+	return location + separator + "digest=" + url.QueryEscape(d.String())
 }
 
 // CommitUpload ends an upload of size bytes. The registry checks that its digest is d.
@@ -164,14 +210,7 @@ func (r *Repository) CommitUpload(ctx context.Context, location string, d digest
 	if err := r.checkLocation(location); err != nil {
 		return err
 	}
-	u, err := url.Parse(location)
-	if err != nil {
-		return err
-	}
-	query := u.Query()
-	query.Set("digest", d.String())
-	u.RawQuery = query.Encode()
-	_, err = r.sendUpload(ctx, http.MethodPut, u.String(), nil, nil)
+	_, err := r.sendUpload(ctx, http.MethodPut, withDigest(location, d))
 	if err == nil {
 		return nil
 	}
@@ -187,41 +226,43 @@ func (r *Repository) CancelUpload(ctx context.Context, location string) error {
 	if err := r.checkLocation(location); err != nil {
 		return err
 	}
-	_, err := r.sendUpload(ctx, http.MethodDelete, location, nil, nil)
+	_, err := r.sendUpload(ctx, http.MethodDelete, location)
 	return r.explain("cancel an upload", err)
 }
 
-// retryAfterError is a registry's error with its Retry-After header.
-type retryAfterError struct {
-	error
-	after time.Duration
-}
-
-// Unwrap returns the registry's error.
-func (e *retryAfterError) Unwrap() error { return e.error }
-
-// sendUpload sends a request of an upload. The answer's body is closed already.
-func (r *Repository) sendUpload(ctx context.Context, method, location string, header http.Header, body []byte) (*http.Response, error) {
-	ctx = auth.AppendRepositoryScope(ctx, r.Reference, auth.ActionPull, auth.ActionPush)
-	req, err := http.NewRequestWithContext(ctx, method, location, bytes.NewReader(body))
+// sendUpload sends a request of an upload that has no body. The answer's body is closed already.
+func (r *Repository) sendUpload(ctx context.Context, method, location string) (*http.Response, error) {
+	req, err := r.uploadRequest(ctx, method, location, http.NoBody)
 	if err != nil {
 		return nil, err
 	}
-	maps.Copy(req.Header, header)
-	if method == http.MethodPatch || method == http.MethodPut {
+	resp, err := r.doUpload(req)
+	if err != nil {
+		return nil, err
+	}
+	if login := resp.Request.Header.Get("Authorization"); login != "" {
+		r.uploadLogin.Store(&login)
+	}
+	return resp, nil
+}
+
+func (r *Repository) uploadRequest(ctx context.Context, method, location string, body io.Reader) (*http.Request, error) {
+	ctx = auth.AppendRepositoryScope(ctx, r.Reference, auth.ActionPull, auth.ActionPush)
+	req, err := http.NewRequestWithContext(ctx, method, location, body)
+	if err == nil && (method == http.MethodPatch || method == http.MethodPut) {
 		req.Header.Set("Content-Type", "application/octet-stream")
 	}
+	return req, err
+}
+
+func (r *Repository) doUpload(req *http.Request) (*http.Response, error) {
 	resp, err := r.Client.Do(req)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode >= 300 {
-		err := ReadError(resp)
-		if after, ok := retry.After(resp.Header.Get("Retry-After"), time.Now()); ok {
-			err = &retryAfterError{err, after}
-		}
-		return nil, err
+		return nil, ReadError(resp)
 	}
 	return resp, nil
 }
@@ -263,22 +304,13 @@ func (r *Repository) checkLocation(location string) error {
 	return nil
 }
 
-// lostUpload adds errdef.ErrNotFound to the errors by which registries say that they do not know an upload.
+// errUnknownUpload means that an upload cannot be continued.
+var errUnknownUpload = fmt.Errorf("upload %w", errdef.ErrNotFound)
+
+// lostUpload adds errUnknownUpload to the errors by which registries say so.
 func lostUpload(err error) error {
-	refused, ok := errors.AsType[*errcode.ErrorResponse](err)
-	if !ok {
-		return err
-	}
-	lost := refused.StatusCode == http.StatusNotFound || refused.StatusCode == http.StatusRequestedRangeNotSatisfiable ||
-		refused.StatusCode == http.StatusGone
-	for _, e := range refused.Errors {
-		switch e.Code {
-		case errcode.ErrorCodeBlobUploadUnknown, errcode.ErrorCodeBlobUploadInvalid, errcode.ErrorCodeDigestInvalid:
-			lost = true
-		}
-	}
-	if lost {
-		return fmt.Errorf("%w (%w)", errdef.ErrNotFound, err)
+	if class := Classify(err); class == Missing || class == WrongDigest {
+		return fmt.Errorf("%w (%w)", errUnknownUpload, err)
 	}
 	return err
 }

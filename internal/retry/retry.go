@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 )
@@ -34,11 +35,16 @@ func Default() Policy {
 
 // Pause returns the pause after a failed attempt. The first attempt has number 0.
 func (p Policy) Pause(attempt int) time.Duration {
-	wait := p.Max
-	if shift := min(attempt, 30); p.Base<<shift>>shift == p.Base {
-		wait = min(p.Base<<shift, p.Max)
-	}
+	wait := p.Backoff(attempt)
 	return wait - time.Duration(rand.Int64N(int64(wait/2)+1))
+}
+
+// Backoff is Pause without jitter.
+func (p Policy) Backoff(attempt int) time.Duration {
+	if shift := min(attempt, 30); p.Base<<shift>>shift == p.Base {
+		return min(p.Base<<shift, p.Max)
+	}
+	return p.Max
 }
 
 // After parses a Retry-After header: a number of seconds, or a date (RFC 9110, section 10.2.3).
@@ -59,7 +65,7 @@ func TransientStatus(status int) bool {
 		http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		return true
 	}
-	return false
+	return status >= 520 && status <= 524 // Cloudflare's, for a server behind it that does not answer
 }
 
 // Ended reports whether err means that the caller's own context has ended. It is false for timeouts of connections,
@@ -90,6 +96,13 @@ func Transient(err error) bool {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF),
 		errors.Is(err, net.ErrClosed), // the server closed the connection while the request's body was written
 		errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
+		return true
+	}
+	if op, ok := errors.AsType[*net.OpError](err); ok && (op.Op == "read" || op.Op == "write") {
+		return true // an open connection broke; Windows has other numbers for that
+	}
+	// net/http does not export this error, and cannot repeat a streamed request itself.
+	if err != nil && strings.HasSuffix(err.Error(), "http: server closed idle connection") {
 		return true
 	}
 	return errors.As(err, &timeout) && timeout.Timeout()

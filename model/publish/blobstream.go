@@ -15,76 +15,54 @@ import (
 
 	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/upload"
 )
 
-// blobChunk is a part of a blob, and the state of the blob's hash after it.
-type blobChunk struct {
-	buf   []byte
-	start int64
-	sum   []byte
-}
-
-// blobStream reads a blob from its first to its last byte and hashes it. Only one goroutine may use
-// it.
+// blobStream implements upload.Stream for a blob of another repository.
 type blobStream struct {
-	from *registry.Repository
-	desc ocispec.Descriptor
-	at   int64
-	sum  hash.Hash
-	body io.ReadCloser // nil until the first read
+	from  *registry.Repository
+	desc  ocispec.Descriptor
+	state *blobState
+	at    int64
+	sum   hash.Hash
+	body  io.ReadCloser
 }
 
-// newBlobStream returns a stream that begins at byte 0.
-func newBlobStream(from *registry.Repository, desc ocispec.Descriptor) *blobStream {
-	return &blobStream{from: from, desc: desc, sum: desc.Digest.Algorithm().Hash()}
-}
-
-// readChunk reads the next bytes. It fills buf unless the blob ends. ok is false if nothing was
-// left. The ctx of the first call also applies to the later ones.
-func (s *blobStream) readChunk(ctx context.Context, buf []byte) (blobChunk, bool, error) {
-	if s.at == s.desc.Size {
-		return blobChunk{}, false, nil
-	}
-	if s.body == nil {
-		var err error
-		if s.body, err = s.from.OpenRange(ctx, s.desc, s.at, s.desc.Size-s.at); err != nil {
-			return blobChunk{}, false, err
+// markAt returns the mark for a position of the blob. sum is the state of its hash, nil at byte 0.
+func (s blobStream) markAt(at int64, sum []byte) *upload.Mark {
+	open := func(ctx context.Context) (upload.Stream, error) {
+		next := &blobStream{from: s.from, desc: s.desc, state: s.state, at: at, sum: s.desc.Digest.Algorithm().Hash()}
+		if at < 0 || at > s.desc.Size || at > 0 && unmarshalHash(next.sum, sum) != nil {
+			return nil, &upload.DamagedError{Err: errors.New("the saved position does not fit the blob")}
 		}
+		var err error
+		next.body, err = s.from.OpenRange(ctx, s.desc, at, s.desc.Size-at)
+		return next, err
 	}
-	c := blobChunk{buf: buf[:min(int64(len(buf)), s.desc.Size-s.at)], start: s.at}
-	if _, err := io.ReadFull(s.body, c.buf); err != nil {
-		return c, false, err
-	}
-	s.sum.Write(c.buf)
-	s.at += int64(len(c.buf))
-	var err error
-	c.sum, err = marshalHash(s.sum)
-	return c, true, err
+	return &upload.Mark{At: at, Open: open, Save: s.state.saver(at, sum)}
 }
 
-// resumeAt moves a new stream to a saved position.
-func (s *blobStream) resumeAt(saved savedBlob) error {
-	if saved.At < 0 || saved.At > s.desc.Size {
-		return errors.New("the position does not fit the blob")
-	}
-	s.at = saved.At
-	return unmarshalHash(s.sum, saved.Sum)
+func (s *blobStream) Fill(_ context.Context, buf []byte) (int, error) {
+	n, err := io.ReadFull(s.body, buf[:min(int64(len(buf)), s.desc.Size-s.at)])
+	s.sum.Write(buf[:n])
+	s.at += int64(n)
+	return n, err
 }
 
-// verifyDigest compares the digest, after all bytes were read.
-func (s *blobStream) verifyDigest() error {
-	if got := digest.NewDigest(s.desc.Digest.Algorithm(), s.sum); got != s.desc.Digest {
-		return fmt.Errorf("the %d bytes that %s serves are %s: it is damaged there, push the image again", s.at, s.from.Name(), got)
-	}
-	return nil
+func (s *blobStream) Mark() (*upload.Mark, error) {
+	sum, err := marshalHash(s.sum)
+	return s.markAt(s.at, sum), err
 }
 
-// close ends the request.
-func (s *blobStream) close() {
-	if s.body != nil {
-		s.body.Close()
+func (s *blobStream) Finish() (digest.Digest, error) {
+	got := digest.NewDigest(s.desc.Digest.Algorithm(), s.sum)
+	if got != s.desc.Digest {
+		return "", &upload.DamagedError{Err: fmt.Errorf("the %d bytes that %s serves are %s: it is damaged there, push the image again", s.at, s.from.Name(), got)}
 	}
+	return got, nil
 }
+
+func (s *blobStream) Close() { s.body.Close() }
 
 // blobState is the saved progress of a blob's upload.
 type blobState struct {
@@ -115,16 +93,18 @@ func openBlobState(folder *stateFolder, d digest.Digest) *blobState {
 	return s
 }
 
-// saveProgress records that the registry has the blob up to saved.At.
-func (s *blobState) saveProgress(saved savedBlob) error {
+// saver returns the upload.Mark.Save for a position, or nil if nothing is saved.
+func (s *blobState) saver(at int64, sum []byte) func(location string) error {
 	if s.file == "" {
 		return nil
 	}
-	raw, err := json.Marshal(saved)
-	if err != nil {
-		return err
+	return func(location string) error {
+		raw, err := json.Marshal(savedBlob{Location: location, At: at, Sum: sum})
+		if err != nil {
+			return err
+		}
+		return disk.WriteFileNoSync(s.file, raw, 0o644)
 	}
-	return disk.WriteFileNoSync(s.file, raw, 0o644)
 }
 
 // forgetUpload deletes the saved progress.

@@ -8,11 +8,9 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"sync/atomic"
 
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
-	"golang.org/x/sync/errgroup"
 	"oras.land/oras-go/v2/errdef"
 
 	"github.com/shoal-project/shoal/internal/registry"
@@ -36,11 +34,17 @@ type CopyConfig struct {
 	// Verbatim copies the image exactly as it is. If a part of it is missing, Copy returns an error
 	// instead of restoring it.
 	Verbatim bool
-	// Parallel is the number of blobs that are copied at once. Each one takes 16 MiB of memory. 0
+	// Expect is the digest that the copy must have, or "". Any other one is a *DigestError.
+	Expect digest.Digest
+	// KeepTag returns a *TagError if ToTag names other content than the files of the image.
+	KeepTag bool
+	// Parallel is the number of blobs that are copied at once. Each one takes 8 MiB of memory. 0
 	// means 4.
 	Parallel int
 	// Progress is called for each blob, from several goroutines, and must not block. It may be nil.
 	Progress func(Progress)
+	// Warn gets what the user should know although the work goes on. If it is nil, Log does.
+	Warn func(text string)
 	// Log may be nil.
 	Log *slog.Logger
 }
@@ -50,7 +54,7 @@ type CopyResult struct {
 	// Root is the index or manifest that ToTag names.
 	Root ocispec.Descriptor
 	// ModelPack is the ModelPack manifest, whose tag is ToTag + model.ModelPackSuffix. It is empty
-	// if From has none for this image.
+	// if From has none for this image, or if To refuses it.
 	ModelPack ocispec.Descriptor
 	// Manifests is the number of manifests and indexes, including referrers. Blobs is the number of
 	// all other documents and layers.
@@ -71,14 +75,15 @@ type CopyResult struct {
 // copier is one call of Copy.
 type copier struct {
 	from, to   *registry.Repository
+	dest       *destination // writes to the repository to
 	mountFrom  []string
 	log        *slog.Logger
 	onProgress func(Progress)
 	state      *stateFolder
 
-	blobs                  []ocispec.Descriptor
-	size                   int64 // of all blobs, in bytes
-	sent, mounted, present atomic.Int64
+	blobs   []ocispec.Descriptor
+	size    int64   // of all blobs, in bytes
+	tallies []tally // by blob
 }
 
 // Copy copies an image to another repository: the index or manifest that Tag names, everything it
@@ -104,6 +109,7 @@ func Copy(ctx context.Context, cfg CopyConfig) (*CopyResult, error) {
 	if c.log == nil {
 		c.log = slog.New(slog.DiscardHandler)
 	}
+	c.dest = newDestination(cfg.To, c.log, cfg.Warn)
 	var err error
 	if c.state, err = openStateFolder(cfg.StateDir, "copy", c.to.Name()+":"+cfg.ToTag); err != nil {
 		return nil, err
@@ -146,8 +152,6 @@ func (c *copier) copyImage(ctx context.Context, cfg CopyConfig) (*CopyResult, er
 	result, err := c.restoreImage(ctx, cfg, root, why.Reason)
 	if errors.Is(err, errOtherTar) {
 		c.log.Warn("the model's metadata cannot be restored, and the image is copied as it is", "error", err)
-		c.sent.Store(0) // what was sent for the failed attempt does not count
-		c.present.Store(0)
 		return c.copyGraph(ctx, cfg, root, nil)
 	}
 	return result, err
@@ -173,44 +177,68 @@ func (c *copier) copyGraph(ctx context.Context, cfg CopyConfig, root ocispec.Des
 			return nil, err
 		}
 	}
-	c.blobs, c.size = graph.blobs, 0
-	for _, desc := range c.blobs {
-		c.size += desc.Size
-	}
-	result.Bytes = c.size
-	for _, m := range graph.manifests {
-		result.Bytes += m.Desc.Size
-	}
-	if err := c.copyBlobs(ctx, cfg.Parallel); err != nil {
-		if told, ok := errors.AsType[*registry.Error](err); image != nil && ok && errors.Is(err, errdef.ErrNotFound) && told.IsOf(c.from) {
-			return nil, &model.OrdinaryError{MetadataLost: true, Reason: err}
-		}
+	if err := c.checkTarget(ctx, cfg, graph); err != nil {
 		return nil, err
 	}
-	if err := c.pushManifests(ctx, graph, cfg.ToTag); err != nil {
+	c.planBlobs(graph.blobs)
+	var manifests tally
+	err = c.dest.writeImage(ctx, imageParts{
+		count: len(c.blobs), parallel: parallelOr(cfg.Parallel),
+		send: func(ctx context.Context, i int) ([]ocispec.Descriptor, error) {
+			err := c.copyBlob(ctx, i)
+			if told, ok := errors.AsType[*registry.Error](err); image != nil && ok && errors.Is(err, errdef.ErrNotFound) && told.IsOf(c.from) {
+				err = &model.OrdinaryError{MetadataLost: true, Reason: err}
+			}
+			return c.blobs[i : i+1], err
+		},
+		finish: func(ctx context.Context) (err error) {
+			if err := c.checkTarget(ctx, cfg, graph); err != nil { // the tag may be new
+				return err
+			}
+			if manifests, err = c.pushManifests(ctx, graph, cfg.ToTag); err == nil {
+				result.ModelPack, err = c.dest.writeTags(ctx, graph.root.Desc, graph.modelPack.Desc, cfg.ToTag)
+			}
+			return err
+		},
+	})
+	if err != nil {
 		return nil, err
 	}
-	result.BytesSent, result.BytesMounted, result.BytesPresent = c.sent.Load(), c.mounted.Load(), c.present.Load()
+	c.countBytes(result, manifests)
 	return result, nil
 }
 
-func (c *copier) copyBlobs(ctx context.Context, parallel int) error {
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(parallelOr(parallel))
-	for i := range c.blobs {
-		group.Go(func() error {
-			if err := ctx.Err(); err != nil {
-				return err // another blob failed
-			}
-			return c.copyBlob(ctx, i)
-		})
+// checkTarget returns an error if the image must not get the tag cfg.ToTag.
+func (c *copier) checkTarget(ctx context.Context, cfg CopyConfig, graph *imageGraph) error {
+	if graph.modelPack.Raw != nil {
+		if err := checkModelTag(cfg.ToTag); err != nil {
+			return err
+		}
 	}
-	return group.Wait()
+	root := graph.root.Desc.Digest
+	var layers []model.Layer
+	if cfg.KeepTag {
+		if image, err := model.Resolve(ctx, c.from, root.String()); err == nil { // others are compared by digest
+			layers = image.Layers
+		}
+	}
+	return c.checkContent(ctx, cfg, root, layers)
 }
 
-// pushManifests pushes the manifests and then the tags. Each manifest is pushed after those that it
-// refers to. So an image becomes visible only when it is complete.
-func (c *copier) pushManifests(ctx context.Context, graph *imageGraph, tag string) error {
+// checkContent applies cfg.Expect and cfg.KeepTag to the image d.
+func (c *copier) checkContent(ctx context.Context, cfg CopyConfig, d digest.Digest, layers []model.Layer) (err error) {
+	if cfg.Expect != "" && cfg.Expect != d {
+		return &DigestError{Want: cfg.Expect, Got: d}
+	}
+	if cfg.KeepTag {
+		_, err = CheckTag(ctx, c.to, cfg.ToTag, d, filesOfLayers(layers))
+	}
+	return err
+}
+
+// pushManifests pushes each manifest after those that it refers to, and tags the signatures. If To
+// refuses the ModelPack manifest, it clears graph.modelPack.
+func (c *copier) pushManifests(ctx context.Context, graph *imageGraph, tag string) (t tally, err error) {
 	listed := make(map[digest.Digest][]ocispec.Descriptor) // the referrers that To has, by subject
 	for _, m := range graph.manifests {
 		there, err := c.to.Exists(ctx, m.Desc)
@@ -218,28 +246,27 @@ func (c *copier) pushManifests(ctx context.Context, graph *imageGraph, tag strin
 			there, err = c.isListed(ctx, m, listed)
 		}
 		if err != nil {
-			return err
+			return t, err
 		}
 		if there {
-			c.present.Add(m.Desc.Size)
+			t.present += m.Desc.Size
 			continue
 		}
-		if err := c.to.Push(ctx, m.Desc, bytes.NewReader(m.Raw)); err != nil {
-			return err
-		}
-		c.sent.Add(m.Desc.Size)
-	}
-	if graph.modelPack.Raw != nil {
-		if err := c.setTag(ctx, graph.modelPack, tag+model.ModelPackSuffix); err != nil {
-			return err
+		switch err := c.to.Push(ctx, m.Desc, bytes.NewReader(m.Raw)); {
+		case err == nil:
+			t.sent += m.Desc.Size
+		case m.Desc.Digest == graph.modelPack.Desc.Digest && c.dest.doWithoutModelPack(err, tag):
+			graph.modelPack = model.Document{}
+		default:
+			return t, err
 		}
 	}
 	for name, signature := range graph.signatures {
-		if err := c.setTag(ctx, signature, name); err != nil {
-			return err
+		if _, err := c.dest.setTag(ctx, signature.Desc, name); err != nil {
+			return t, err
 		}
 	}
-	return c.setTag(ctx, graph.root, tag)
+	return t, nil
 }
 
 // isListed reports whether To lists m as a referrer of its subject, or m has no subject. Registries
@@ -259,17 +286,6 @@ func (c *copier) isListed(ctx context.Context, m model.Document, known map[diges
 		known[subject.Digest] = list
 	}
 	return slices.ContainsFunc(list, func(r ocispec.Descriptor) bool { return r.Digest == m.Desc.Digest }), nil
-}
-
-// setTag tags a manifest, unless the tag already points to it. Some registries do not allow a tag to be written again.
-func (c *copier) setTag(ctx context.Context, manifest model.Document, tag string) error {
-	switch desc, err := c.to.Resolve(ctx, tag); {
-	case err == nil && desc.Digest == manifest.Desc.Digest:
-		return nil
-	case err != nil && !errors.Is(err, errdef.ErrNotFound):
-		return err
-	}
-	return c.to.PushReference(ctx, manifest.Desc, bytes.NewReader(manifest.Raw), tag)
 }
 
 func (c *copier) reportProgress(i int, done int64, reused bool) {

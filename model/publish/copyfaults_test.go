@@ -46,6 +46,13 @@ func hangsUp(method, part string, times int64) func(*http.Request) registryserve
 	}
 }
 
+func refusesBodies(r *http.Request) registryserver.Fault {
+	if r.ContentLength > 100_000 {
+		return status(http.StatusRequestEntityTooLarge)
+	}
+	return registryserver.Fault{}
+}
+
 func status(code int) registryserver.Fault {
 	return registryserver.Fault{Status: code, Header: http.Header{"Retry-After": {"1"}}}
 }
@@ -86,7 +93,8 @@ func TestCopyOverFaults(t *testing.T) {
 		"target: 403":                   {nil, fails(post, "", forever, status(403)), "ask for the right", false},
 		"target: no such repository":    {nil, fails(post, "", forever, status(404)), "want the repository to be created", false},
 		"target: full":                  {nil, fails(patch, "", forever, status(507)), "is full", false},
-		"target: too large":             {nil, fails(patch, "", forever, status(413)), "no body of this size", false},
+		"target: too large":             {nil, refusesBodies, "no body of this size", false},
+		"target: takes only PUT":        {nil, fails(patch, "", forever, status(413)), "", false},
 		"target: 429 for a while":       {nil, fails(patch, "", 3, status(429)), "", false},
 		"target: 429 for ever":          {nil, fails(put, "", forever, status(429)), "limits the rate", true},
 		"target: 500 once":              {nil, fails(patch, "", 1, status(500)), "", false},

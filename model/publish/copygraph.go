@@ -180,6 +180,10 @@ func (g *graphReader) addChild(ctx context.Context, desc ocispec.Descriptor, dep
 		return nil
 	}
 	child, err := g.readManifest(ctx, desc)
+	if p := desc.Platform; p != nil && errors.Is(err, errdef.ErrNotFound) {
+		return fmt.Errorf("its index lists the platform %s/%s, whose manifest %s was %w: push all platforms again, or copy one of them by its digest",
+			p.OS, p.Architecture, desc.Digest, errdef.ErrNotFound)
+	}
 	if err != nil {
 		return err
 	}
@@ -243,7 +247,7 @@ func (g *graphReader) addReferrers(ctx context.Context, desc ocispec.Descriptor,
 // addModelPack adds the manifest that tag names, if the image has all of its layers.
 func (g *graphReader) addModelPack(ctx context.Context, tag string) error {
 	desc, err := g.from.Resolve(ctx, tag)
-	if errors.Is(err, errdef.ErrNotFound) {
+	if errors.Is(err, errdef.ErrNotFound) || len(tag) > maxTag {
 		return nil
 	}
 	if err != nil {

@@ -1,7 +1,7 @@
 package publish
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,7 +12,6 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
-	"golang.org/x/sync/errgroup"
 	"oras.land/oras-go/v2"
 
 	"github.com/shoal-project/shoal/internal/registry"
@@ -53,14 +52,26 @@ type PackConfig struct {
 	Tag string
 	// AllowIncomplete packs the model even if parts of it seem to be missing. See IncompleteError.
 	AllowIncomplete bool
+	// Rules are the packing rules. The source has to choose its files by the same ones.
+	Rules model.Rules
+	// Repeatable makes the digest independent of the other images in the repository. Without it, a
+	// reused layer keeps the checksums of the source that it was first packed from.
+	Repeatable bool
+	// Expect is the digest that the image must have, or "". Any other one is a *DigestError.
+	Expect digest.Digest
+	// KeepTag returns a *TagError if Tag names other content. If it names a model with the same
+	// files, that image is the result, unless Expect asks for another one.
+	KeepTag bool
 	// StateDir is where the progress is saved, so that an interrupted Pack can be resumed. If it is
 	// empty, nothing is saved.
 	StateDir string
-	// Parallel is the number of layers that are packed at once. Each one takes 16 MiB of memory. 0
+	// Parallel is the number of layers that are packed at once. Each one takes 8 MiB of memory. 0
 	// means 4.
 	Parallel int
 	// Progress is called from several goroutines and must not block. It may be nil.
 	Progress func(Progress)
+	// Warn gets what the user should know although the work goes on. If it is nil, Log does.
+	Warn func(text string)
 	// Log may be nil.
 	Log *slog.Logger
 }
@@ -68,8 +79,11 @@ type PackConfig struct {
 // PackResult is the result of Pack.
 type PackResult struct {
 	Image *model.Image
-	// ModelPack is the ModelPack manifest. Its tag is Tag + model.ModelPackSuffix.
+	// ModelPack is the ModelPack manifest. Its tag is Tag + model.ModelPackSuffix. It is empty if
+	// the registry refuses it, or if KeepTag has kept another image.
 	ModelPack ocispec.Descriptor
+	// Rules are the packing rules that give the layers of Image.
+	Rules model.Rules
 	// LayersReused is the number of layers that the repository had already.
 	LayersReused int
 	// BytesRead is what was read from the source, BytesSent what was sent to the registry.
@@ -80,16 +94,17 @@ type PackResult struct {
 type packer struct {
 	source     Source
 	target     Registry
+	dest       *destination // writes to target
 	log        *slog.Logger
 	onProgress func(Progress)
 	state      packState
 
-	layers       []model.Layer  // as planned, without digests
+	layers       []model.Layer  // without digests until they are packed
 	groups       [][]model.File // the files of each layer
 	size         int64          // of all layers, in bytes
 	inRepository *repositoryLayers
 
-	reused      atomic.Int64
+	reused      []bool       // by layer
 	read, sent  atomic.Int64 // bytes
 	checksumsMu sync.Mutex   // serializes calls to the source's KeepChecksums
 }
@@ -105,10 +120,14 @@ func Pack(ctx context.Context, cfg PackConfig) (*PackResult, error) {
 	if cfg.Source == nil || cfg.Target == nil || cfg.Tag == "" {
 		return nil, errors.New("pack: source, target and tag are needed")
 	}
+	if err := checkModelTag(cfg.Tag); err != nil {
+		return nil, err
+	}
 	p := &packer{source: cfg.Source, target: cfg.Target, log: cfg.Log, onProgress: cfg.Progress}
 	if p.log == nil {
 		p.log = slog.New(slog.DiscardHandler)
 	}
+	p.dest = newDestination(cfg.Target, p.log, cfg.Warn)
 	folder, err := openStateFolder(cfg.StateDir, "pack", p.target.Name()+":"+cfg.Tag)
 	if err != nil {
 		return nil, err
@@ -128,35 +147,74 @@ func (p *packer) packModel(ctx context.Context, cfg PackConfig) (*PackResult, er
 	if err := p.readRepository(ctx, cfg.Tag); err != nil {
 		return nil, err
 	}
+	if cfg.KeepTag { // most other content shows before anything is sent
+		if _, err := CheckTag(ctx, p.target, cfg.Tag, "", slices.Concat(p.groups...)); err != nil {
+			return nil, err
+		}
+	}
 	parallel := parallelOr(cfg.Parallel)
 	if s, ok := p.source.(interface{ Sequential() bool }); ok && s.Sequential() {
 		parallel = 1
 	}
-	layers, err := p.packLayers(ctx, parallel)
-	if err != nil {
-		return nil, err
-	}
-	docs, err := model.DescribeImage(layers)
-	if err != nil {
-		return nil, err
-	}
-	sent, err := pushDocuments(ctx, p.target, docs, cfg.Tag)
-	if err != nil {
-		return nil, err
-	}
-	return &PackResult{
-		Image: &model.Image{
-			Reference: cfg.Tag,
-			Index:     docs.Index.Desc,
-			Manifest:  docs.Manifests[0].Desc,
-			Table:     docs.Table.Desc,
-			Layers:    layers,
+	var result *PackResult
+	err := p.dest.writeImage(ctx, imageParts{
+		count: len(p.layers), parallel: parallel,
+		send: func(ctx context.Context, i int) ([]ocispec.Descriptor, error) {
+			layer, err := p.packLayer(ctx, i)
+			if err != nil {
+				return nil, err
+			}
+			if p.layers[i] = layer; cfg.Repeatable {
+				p.layers[i].Files = slices.Clone(layer.Files)
+				setSourceChecksums(p.layers[i], p.groups[i])
+			}
+			return blobsOf(layer), nil
 		},
-		ModelPack:    docs.ModelPack.Desc,
-		LayersReused: int(p.reused.Load()),
-		BytesRead:    p.read.Load(),
-		BytesSent:    p.sent.Load() + sent,
-	}, nil
+		finish: func(ctx context.Context) (err error) {
+			result, err = p.finishImage(ctx, cfg)
+			return err
+		},
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, reused := range p.reused {
+		if reused {
+			result.LayersReused++
+		}
+	}
+	result.BytesRead, result.BytesSent = p.read.Load(), p.sent.Load()+p.dest.written.Load()
+	return result, nil
+}
+
+// finishImage makes an image of the layers, which the registry has.
+func (p *packer) finishImage(ctx context.Context, cfg PackConfig) (*PackResult, error) {
+	docs, err := model.DescribeImage(p.layers)
+	if err != nil {
+		return nil, err
+	}
+	index := docs.Index.Desc
+	if cfg.Expect != "" && cfg.Expect != index.Digest {
+		return nil, &DigestError{Want: cfg.Expect, Got: index.Digest}
+	}
+	result := &PackResult{Rules: cmp.Or(cfg.Rules, model.CurrentRules)}
+	if cfg.KeepTag {
+		if result.Image, err = CheckTag(ctx, p.target, cfg.Tag, index.Digest, filesOfLayers(p.layers)); err != nil {
+			return nil, err
+		}
+	}
+	if kept := result.Image; kept != nil && kept.Index.Digest != "" && cfg.Expect == "" {
+		if !slices.EqualFunc(kept.Layers, p.layers, func(a, b model.Layer) bool { return a.Digest == b.Digest }) {
+			result.Rules = model.Rules1
+			p.dest.warn("the tag " + cfg.Tag + " has the same files already, in other layers or with other modes: that image is kept")
+		}
+		return result, nil
+	}
+	result.Image = &model.Image{
+		Reference: cfg.Tag, Index: index, Manifest: docs.Manifests[0].Desc, Table: docs.Table.Desc, Layers: p.layers,
+	}
+	result.ModelPack, err = p.dest.pushDocuments(ctx, docs, cfg.Tag)
+	return result, err
 }
 
 // planLayers lists the files of the source and divides them into layers.
@@ -167,17 +225,25 @@ func (p *packer) planLayers(ctx context.Context, cfg PackConfig) (err error) {
 			return fmt.Errorf("list the source: %w", err)
 		}
 	}
+	var doubts []string
 	if !cfg.AllowIncomplete {
-		if err := checkComplete(ctx, p.source, files); err != nil {
-			return err
-		}
+		doubts, err = Check(ctx, p.source, files)
 	}
-	if p.layers, p.groups, err = model.PlanLayers(files); err != nil {
+	for _, text := range slices.Concat(SourceWarnings(p.source), doubts) {
+		p.dest.warn(text)
+	}
+	if err != nil {
 		return err
 	}
+	if p.layers, p.groups, err = cfg.Rules.PlanLayers(files); err != nil {
+		return err
+	}
+	p.reused = make([]bool, len(p.layers))
 	for _, l := range p.layers {
 		p.size += l.Size
 	}
+	largest := slices.MaxFunc(p.layers, func(a, b model.Layer) int { return cmp.Compare(a.Size, b.Size) })
+	p.dest.warnOfSize(layerName(largest), largest.Size)
 	return nil
 }
 
@@ -204,57 +270,6 @@ func parallelOr(configured int) int {
 		return configured
 	}
 	return 4
-}
-
-func (p *packer) packLayers(ctx context.Context, parallel int) ([]model.Layer, error) {
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(parallel)
-	layers := make([]model.Layer, len(p.layers))
-	for i := range p.layers {
-		group.Go(func() error {
-			if err := ctx.Err(); err != nil {
-				return err // another layer failed
-			}
-			layer, err := p.packLayer(ctx, i)
-			layers[i] = layer
-			return err
-		})
-	}
-	return layers, group.Wait()
-}
-
-// pushDocuments pushes the manifests of an image and everything that they refer to except the layers.
-// Each document is pushed after those that it refers to, and the tag is written last. So the image
-// becomes visible only when it is complete. It returns the number of bytes that it sent.
-func pushDocuments(ctx context.Context, target Registry, docs *model.Documents, tag string) (sent int64, err error) {
-	if n := docs.Table.Desc.Size; n > model.MaxTable {
-		return 0, fmt.Errorf("the model has too many files: its file table would have %d bytes, the limit is %d", n, model.MaxTable)
-	}
-	manifests := append(slices.Clone(docs.Manifests), docs.Index, docs.ModelPack)
-	for _, manifest := range manifests {
-		if n := manifest.Desc.Size; n > model.MaxManifest {
-			return 0, fmt.Errorf("a manifest would have %d bytes, registries take %d", n, model.MaxManifest)
-		}
-	}
-	for _, doc := range slices.Concat([]model.Document{docs.Table}, docs.Configs, manifests) {
-		n, err := pushDocument(ctx, target, doc)
-		if sent += n; err != nil {
-			return sent, err
-		}
-	}
-	if err := target.Tag(ctx, docs.ModelPack.Desc, tag+model.ModelPackSuffix); err != nil {
-		return sent, err
-	}
-	return sent, target.Tag(ctx, docs.Index.Desc, tag)
-}
-
-// pushDocument pushes a document unless the registry has it. It returns the number of bytes that it
-// sent.
-func pushDocument(ctx context.Context, target Registry, d model.Document) (sent int64, err error) {
-	if ok, err := target.Exists(ctx, d.Desc); err != nil || ok {
-		return 0, err
-	}
-	return d.Desc.Size, target.Push(ctx, d.Desc, bytes.NewReader(d.Raw))
 }
 
 // keepChecksums passes the checksums of a layer's files to the source, if it is a ChecksumKeeper.

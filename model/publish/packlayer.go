@@ -6,6 +6,10 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/upload"
 	"github.com/shoal-project/shoal/model"
 )
 
@@ -49,64 +53,35 @@ func (p *packer) reuseLayer(i int, old model.Layer, err error) (model.Layer, err
 	if err != nil {
 		return model.Layer{}, err
 	}
-	p.reused.Add(1)
+	p.reused[i] = true
 	p.reportProgress(i, old.Size, true)
 	return old, nil
 }
 
-// uploadLayer uploads layer i. If the registry loses the upload, the layer is sent again from the beginning.
+// uploadLayer uploads layer i and its hash layer, from the position that is saved in state.
 func (p *packer) uploadLayer(ctx context.Context, i int, state *layerState) (model.Layer, error) {
-	for try := 1; ; try++ {
-		layer, err := p.tryUpload(ctx, i, state)
-		if err == nil {
-			return layer, nil
-		}
-		if _, wrong := errors.AsType[*ChecksumError](err); wrong {
-			// The registry has received wrong bytes. If the next Pack resumed this upload, it would
-			// always fail.
-			return model.Layer{}, errors.Join(err, state.forgetUpload())
-		}
-		if !errors.Is(err, errUploadLost) || try == uploadTries {
-			return model.Layer{}, err
-		}
-		p.log.Info("the registry lost an upload, the layer is sent again", "layer", layerName(p.layers[i]), "error", err)
-		state.clear()
+	u := &layerUpload{packer: p, index: i, state: state}
+	blob := upload.Blob{
+		Size: p.layers[i].Size, Forget: state.forgetUpload,
+		Open:     func(context.Context) (upload.Stream, error) { return u.openStream(), nil },
+		Progress: func(done int64) { p.reportProgress(i, done, false) },
 	}
-}
-
-// tryUpload uploads layer i, from the position that is saved in state.
-func (p *packer) tryUpload(ctx context.Context, i int, state *layerState) (model.Layer, error) {
-	stream := newLayerStream(p.source, p.layers[i], p.groups[i], &p.read)
-	defer stream.close()
-	up := &layerUpload{packer: p, index: i, state: state}
-	if err := up.resumeUpload(ctx, stream); err != nil {
-		return model.Layer{}, err
+	if saved := state.saved; saved.Position != nil {
+		blob.Saved, blob.Location = u.markAt(saved.Position), saved.Location
 	}
-	if up.location == "" {
-		var err error
-		if up.location, err = p.target.StartUpload(ctx); err != nil {
-			return model.Layer{}, err
-		}
-	}
-	if err := up.sendChunks(ctx, stream); err != nil {
-		return model.Layer{}, err
-	}
-	layer, hashes := stream.describeLayer()
-	for k, f := range p.groups[i] {
-		if f.Checksum != "" && !strings.HasPrefix(f.Checksum, "sha256:") {
-			layer.Files[k].SourceChecksum = f.Checksum
-		}
-	}
-	if err := p.target.CommitUpload(ctx, up.location, layer.Digest, layer.Size); err != nil {
-		return model.Layer{}, uploadError(err)
-	}
-	raw, err := hashes.MarshalBinary()
+	resumed, err := p.dest.uploader.Send(ctx, blob)
 	if err != nil {
+		if registry.Classify(err) == registry.BlobTooLarge {
+			err = fmt.Errorf("the layer of %s has %d bytes: %w", layerName(p.layers[i]), blob.Size, err)
+		}
 		return model.Layer{}, err
 	}
-	sent, err := pushDocument(ctx, p.target, model.Document{Desc: layer.HashesDescriptor(), Raw: raw})
-	p.sent.Add(sent)
-	if err != nil {
+	p.sent.Add(blob.Size - resumed)
+	p.reused[i] = false
+	layer := u.finished
+	setSourceChecksums(layer, p.groups[i])
+	raw, _ := u.hashes.MarshalBinary() // never fails
+	if err := p.dest.pushDocument(ctx, model.Document{Desc: layer.HashesDescriptor(), Raw: raw}); err != nil {
 		return model.Layer{}, err
 	}
 	if err := state.saveDone(layer); err != nil {
@@ -117,86 +92,65 @@ func (p *packer) tryUpload(ctx context.Context, i int, state *layerState) (model
 	return layer, nil
 }
 
-// layerUpload is the upload of one layer.
+// setSourceChecksums notes the source's checksums of a layer's files, except those that it has anyway.
+func setSourceChecksums(l model.Layer, files []model.File) {
+	for k, f := range files {
+		if strings.HasPrefix(f.Checksum, "sha256:") {
+			f.Checksum = ""
+		}
+		l.Files[k].SourceChecksum = f.Checksum
+	}
+}
+
+// layerUpload implements upload.Stream for a layer. The uploader has one stream open at a time.
 type layerUpload struct {
 	*packer
-	index    int
-	state    *layerState
-	location string
-	has      int64 // how many bytes of the layer the registry has
+	index  int
+	state  *layerState
+	stream *layerStream
+
+	finished model.Layer // set by Finish, like hashes
+	hashes   model.HashLayer
 }
 
-// resumeUpload moves stream to the saved position, if the registry still has the upload. If the registry has more bytes
-// than that, the extra bytes are read and hashed again, but not sent.
-func (u *layerUpload) resumeUpload(ctx context.Context, stream *layerStream) error {
-	saved := u.state.saved
-	if saved.Position == nil {
-		return nil
-	}
-	location, has, err := u.target.UploadStatus(ctx, saved.Location)
-	if ctx.Err() != nil {
-		return ctx.Err()
-	}
-	if err != nil {
-		// Start again, whatever the error is. If the registry is down, the new upload will say so.
-		return fmt.Errorf("%w: %w", errUploadLost, err)
-	}
-	if has < saved.Position.At || has > stream.layer.Size {
-		return fmt.Errorf("%w: it has %d bytes of %d", errUploadLost, has, saved.Position.At)
-	}
-	if err := stream.resumeAt(saved.Position); err != nil {
-		return fmt.Errorf("%w: saved progress: %w", errUploadLost, err)
-	}
-	u.location, u.has = location, has
-	u.log.Debug("an upload is resumed", "layer", layerName(u.layers[u.index]), "bytes", saved.Position.At)
-	return nil
+func (u *layerUpload) openStream() upload.Stream {
+	u.stream = newLayerStream(u.source, u.layers[u.index], u.groups[u.index], &u.read)
+	return u
 }
 
-// chunk is a part of the layer, and the position of the stream after it.
-type chunk struct {
-	buf   []byte
-	start int64
-	next  *position // may be nil at the end of the layer
+func (u *layerUpload) markAt(p *position) *upload.Mark {
+	return &upload.Mark{
+		At: p.At,
+		Open: func(context.Context) (upload.Stream, error) {
+			stream := u.openStream()
+			if err := u.stream.resumeAt(p); err != nil {
+				return nil, &upload.DamagedError{Err: err}
+			}
+			return stream, nil
+		},
+		Save: func(location string) error { return u.state.saveProgress(location, p) },
+	}
 }
 
-// sendChunks reads the rest of the layer and sends it. The next chunk is read while the previous one is being sent.
-func (u *layerUpload) sendChunks(ctx context.Context, stream *layerStream) error {
-	return sendWhileReading(ctx, func(ctx context.Context, buf []byte) (chunk, bool, error) {
-		if stream.at == stream.layer.Size {
-			return chunk{}, false, nil
-		}
-		// A resumed upload may begin in the middle of a chunk. In that case the first chunk is shortened, so that the
-		// positions after it can be saved.
-		start := stream.at
-		n, err := stream.fillBuffer(ctx, buf[:uploadChunkSize-start%uploadChunkSize])
-		if err != nil {
-			return chunk{}, false, err
-		}
-		c := chunk{buf: buf[:n], start: start}
-		c.next, err = stream.savePosition()
-		return c, true, err
-	}, u.sendChunk)
+func (u *layerUpload) Fill(ctx context.Context, buf []byte) (int, error) {
+	n, err := u.stream.fillBuffer(ctx, buf)
+	if _, wrong := errors.AsType[*ChecksumError](err); wrong {
+		err = &upload.DamagedError{Err: err}
+	}
+	return n, err
 }
 
-// sendChunk sends the bytes of a chunk that the registry lacks, and saves the progress.
-func (u *layerUpload) sendChunk(ctx context.Context, c chunk) error {
-	end := c.start + int64(len(c.buf))
-	if u.has < end {
-		skip := max(u.has-c.start, 0)
-		location, err := u.target.UploadChunk(ctx, u.location, c.start+skip, c.buf[skip:])
-		if err != nil {
-			return uploadError(err)
-		}
-		u.location, u.has = location, end
-		u.sent.Add(int64(len(c.buf)) - skip)
+func (u *layerUpload) Mark() (*upload.Mark, error) {
+	p, err := u.stream.savePosition()
+	if p == nil || err != nil {
+		return nil, err
 	}
-	if c.next != nil && u.has == end {
-		if err := u.state.saveProgress(u.location, c.next); err != nil {
-			return fmt.Errorf("save the progress of the pack: %w", err)
-		}
-	}
-	if end < u.layers[u.index].Size {
-		u.reportProgress(u.index, end, false) // the end is reported after the layer was committed
-	}
-	return nil
+	return u.markAt(p), nil
 }
+
+func (u *layerUpload) Finish() (digest.Digest, error) {
+	u.finished, u.hashes = u.stream.describeLayer()
+	return u.finished.Digest, nil
+}
+
+func (u *layerUpload) Close() { u.stream.close() }

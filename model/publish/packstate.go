@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"hash"
 	"io/fs"
 	"os"
@@ -49,9 +48,10 @@ func (p *packState) openLayerState(files []model.File) (*layerState, error) {
 		return s, nil
 	}
 	type identity struct {
-		Path     string
-		Size     int64
-		Revision string
+		Path       string
+		Size       int64
+		Revision   string
+		Executable bool `json:",omitempty"`
 	}
 	var key []identity
 	for _, f := range files {
@@ -62,7 +62,7 @@ func (p *packState) openLayerState(files []model.File) (*layerState, error) {
 		if revision == "" {
 			return s, nil
 		}
-		key = append(key, identity{f.Path, f.Size, revision})
+		key = append(key, identity{f.Path, f.Size, revision, f.Executable})
 	}
 	raw, err := json.Marshal(key)
 	if err != nil {
@@ -109,15 +109,11 @@ func (s *layerState) readSaved() bool {
 }
 
 // forgetUpload deletes the saved progress, so that later calls of Pack do not resume the upload.
-func (s *layerState) forgetUpload() error {
+func (s *layerState) forgetUpload() {
 	s.clear()
-	if s.file == "" {
-		return nil
+	if s.file != "" {
+		os.Remove(s.file + ".json") // if it stays, the next Pack finds the upload lost or damaged
 	}
-	if err := os.Remove(s.file + ".json"); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("delete the saved progress of the pack: %w", err)
-	}
-	return nil
 }
 
 // clear forgets the progress in memory. The next saveProgress overwrites the files.

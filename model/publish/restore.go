@@ -1,7 +1,6 @@
 package publish
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -16,6 +15,7 @@ import (
 	"oras.land/oras-go/v2/content"
 	"oras.land/oras-go/v2/errdef"
 
+	"github.com/shoal-project/shoal/internal/upload"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/ordinary"
 )
@@ -24,6 +24,9 @@ import (
 // Another tool may have compressed the layers. They are decompressed, so they get their original digests. The index and
 // the manifests are new, so signatures of the old ones are not valid for them. lost says what is missing.
 func (c *copier) restoreImage(ctx context.Context, cfg CopyConfig, root ocispec.Descriptor, lost error) (*CopyResult, error) {
+	if err := checkModelTag(cfg.ToTag); err != nil {
+		return nil, err
+	}
 	c.log.Info("the model's metadata is computed again from its layers", "reason", lost)
 	image, err := ordinary.Resolve(ctx, c.from, root.Digest.String())
 	if err != nil {
@@ -36,25 +39,41 @@ func (c *copier) restoreImage(ctx context.Context, cfg CopyConfig, root ocispec.
 	if len(originals) != len(image.Layers) || len(originals) > model.MaxLayers {
 		return nil, fmt.Errorf("%w: it has %d layers and its config lists %d", errOtherTar, len(image.Layers), len(originals))
 	}
-	layers, err := c.restoreLayers(ctx, cfg.Parallel, image.Layers, originals)
+	blobs := make([]ocispec.Descriptor, len(image.Layers))
+	for i, l := range image.Layers {
+		blobs[i] = ocispec.Descriptor{MediaType: l.MediaType, Digest: l.Digest, Size: l.Size}
+	}
+	c.planBlobs(blobs)
+	layers, result := make([]model.Layer, len(blobs)), &CopyResult{Restored: lost}
+	err = c.dest.writeImage(ctx, imageParts{
+		count: len(blobs), parallel: parallelOr(cfg.Parallel),
+		send: func(ctx context.Context, i int) (_ []ocispec.Descriptor, err error) {
+			if layers[i], err = c.restoreLayer(ctx, i, image.Layers[i].Encoding, originals[i]); err != nil {
+				return nil, fmt.Errorf("restore layer %s of %s: %w", blobs[i].Digest, c.from.Name(), err)
+			}
+			return blobsOf(layers[i]), nil
+		},
+		finish: func(ctx context.Context) error { return c.finishRestored(ctx, cfg, layers, result) },
+	})
 	if err != nil {
 		return nil, err
 	}
+	c.countBytes(result, tally{sent: c.dest.written.Load()})
+	return result, nil
+}
+
+// finishRestored makes an image of the layers, which the target has, and describes it in result.
+func (c *copier) finishRestored(ctx context.Context, cfg CopyConfig, layers []model.Layer, result *CopyResult) error {
 	docs, err := model.DescribeImage(layers)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	sent, err := pushDocuments(ctx, c.to, docs, cfg.ToTag)
-	if err != nil {
-		return nil, err
+	if err := c.checkContent(ctx, cfg, docs.Index.Desc.Digest, layers); err != nil {
+		return err
 	}
-	result := &CopyResult{
-		Root: docs.Index.Desc, ModelPack: docs.ModelPack.Desc, Restored: lost,
-		Manifests: len(docs.Manifests) + 2, Blobs: 2*len(layers) + len(docs.Configs) + 1,
-		BytesSent: c.sent.Load() + sent, BytesPresent: c.present.Load(),
-	}
-	result.Bytes = result.BytesSent + result.BytesPresent
-	return result, nil
+	result.Root, result.Manifests, result.Blobs = docs.Index.Desc, len(docs.Manifests)+2, 2*len(layers)+len(docs.Configs)+1
+	result.ModelPack, err = c.dest.pushDocuments(ctx, docs, cfg.ToTag)
+	return err
 }
 
 // readDiffIDs returns the digests of an image's layers before compression.
@@ -79,127 +98,80 @@ func fetchJSON(ctx context.Context, from ImageReader, desc ocispec.Descriptor, i
 	return json.Unmarshal(raw, into)
 }
 
-// restoreLayers copies layers, several at once. originals are their digests before compression.
-func (c *copier) restoreLayers(ctx context.Context, parallel int, layers []ordinary.Layer, originals []digest.Digest) ([]model.Layer, error) {
-	c.blobs, c.size = nil, 0
-	for _, l := range layers {
-		c.blobs = append(c.blobs, ocispec.Descriptor{MediaType: l.MediaType, Digest: l.Digest, Size: l.Size})
-		c.size += l.Size
-	}
-	restored := make([]model.Layer, len(layers))
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(parallelOr(parallel))
-	for i, l := range layers {
-		group.Go(func() error {
-			if err := ctx.Err(); err != nil {
-				return err // another layer failed
-			}
-			for try := 1; ; try++ {
-				layer, err := c.restoreLayer(ctx, i, l, originals[i])
-				restored[i] = layer
-				switch {
-				case err == nil:
-					return nil
-				case !errors.Is(err, errUploadLost) || try == uploadTries:
-					return fmt.Errorf("restore layer %s of %s: %w", l.Digest, c.from.Name(), err)
-				}
-				c.log.Info("the registry lost an upload, the layer is sent again", "digest", l.Digest, "error", err)
-			}
-		})
-	}
-	return restored, group.Wait()
-}
-
 // restoreLayer copies layer i and returns its description. original is its digest before compression. If the target
 // already has the layer, the layer is read but not uploaded.
-func (c *copier) restoreLayer(ctx context.Context, i int, l ordinary.Layer, original digest.Digest) (model.Layer, error) {
+func (c *copier) restoreLayer(ctx context.Context, i int, encoding ordinary.Encoding, original digest.Digest) (model.Layer, error) {
 	size, err := c.to.BlobSize(ctx, original)
 	if err != nil && !errors.Is(err, errdef.ErrNotFound) {
 		return model.Layer{}, err
 	}
 	present := err == nil
-	body, err := c.from.OpenRange(ctx, c.blobs[i], 0, l.Size)
-	if err != nil {
-		return model.Layer{}, err
-	}
-	defer body.Close()
-	stream := &restoredStream{copier: c, index: i, body: body, compressed: sha256.New(), layer: sha256.New(), pieces: new(model.PieceHasher)}
-	var closePlain func()
-	if stream.plain, closePlain, err = ordinary.Decompress(stream, l.Encoding); err != nil {
-		return model.Layer{}, err
-	}
-	defer closePlain()
-	layer, location, err := c.sendAndParse(ctx, stream, present)
-	var hashes model.Document
-	if err == nil {
-		hashes, err = stream.describeLayer(&layer, l.Digest, original)
-	}
-	if err != nil {
-		c.cancelUpload(ctx, location, original)
-		return model.Layer{}, err
+	var stream *restoredStream
+	blob := upload.Blob{Size: -1, Digest: original, Open: func(ctx context.Context) (upload.Stream, error) {
+		stream = &restoredStream{copier: c, index: i, original: original}
+		return stream, stream.openLayer(ctx, encoding)
+	}}
+	if c.blobs[i].Digest == original {
+		blob.Size = c.blobs[i].Size
 	}
 	if present {
-		if size != layer.Size {
-			return model.Layer{}, fmt.Errorf("%s has %d bytes of it, and it has %d", c.to.Name(), size, layer.Size)
-		}
-		c.present.Add(layer.Size)
+		_, _, err = upload.Measure(ctx, blob)
 	} else {
-		if err := c.to.CommitUpload(ctx, location, layer.Digest, layer.Size); err != nil {
-			return model.Layer{}, uploadError(err)
-		}
-		c.sent.Add(layer.Size)
+		_, err = c.dest.uploader.Send(ctx, blob)
 	}
-	sent, err := pushDocument(ctx, c.to, hashes)
-	c.sent.Add(sent)
-	c.reportProgress(i, l.Size, present)
-	return layer, err
+	switch {
+	case err != nil:
+		return model.Layer{}, err
+	case !present:
+		c.tallies[i] = tally{sent: stream.layer.Size}
+	case size != stream.layer.Size:
+		return model.Layer{}, fmt.Errorf("%s has %d bytes of it, and it has %d", c.to.Name(), size, stream.layer.Size)
+	default:
+		c.tallies[i] = tally{present: size}
+	}
+	c.reportProgress(i, c.blobs[i].Size, present)
+	return stream.layer, c.dest.pushDocument(ctx, stream.hashes)
 }
 
-// sendAndParse reads a layer to its end. It uploads the bytes unless the target has them, and parses the tar at the
-// same time. If either the upload or the parser fails, the other stops. location identifies the upload, which is not
-// committed yet.
-func (c *copier) sendAndParse(ctx context.Context, stream *restoredStream, present bool) (layer model.Layer, location string, err error) {
-	read, write := io.Pipe()
-	parsed := make(chan struct{})
-	var parseErr error
-	go func() {
-		defer close(parsed)
-		layer, parseErr = parseLayerTar(read)
-		read.CloseWithError(parseErr)
-	}()
-	stream.files = write
-	if !present {
-		location, err = c.to.StartUpload(ctx)
-	}
-	if err == nil {
-		err = sendWhileReading(ctx, stream.readChunk, func(ctx context.Context, chunk blobChunk) error {
-			if present {
-				return nil
-			}
-			next, err := c.to.UploadChunk(ctx, location, chunk.start, chunk.buf)
-			if err == nil {
-				location = next
-			}
-			return uploadError(err)
-		})
-	}
-	write.CloseWithError(err)
-	<-parsed
-	return layer, location, cmp.Or(err, parseErr)
-}
-
-// restoredStream reads a layer from the registry, decompresses it, and hashes both forms.
+// restoredStream implements upload.Stream. It reads a layer from the registry, decompresses it, hashes
+// both forms, and parses the tar at the same time.
 type restoredStream struct {
 	*copier
-	index      int
-	body       io.Reader // as it is in the registry
-	plain      io.Reader // decompressed
-	files      io.Writer // receives the decompressed bytes
-	read       int64     // bytes of body
-	at         int64     // bytes of plain
-	compressed hash.Hash // of body
-	layer      hash.Hash // of plain
-	pieces     *model.PieceHasher
+	index    int
+	original digest.Digest
+
+	body       io.ReadCloser // as it is in the registry
+	read       int64         // bytes of body
+	compressed hash.Hash     // of body
+	plain      io.Reader     // decompressed
+	closePlain func()
+	sum        hash.Hash // of plain
+	pieces     model.PieceHasher
+	toParser   *io.PipeWriter
+	parsing    errgroup.Group
+
+	layer  model.Layer // complete after Finish, like hashes
+	hashes model.Document
+}
+
+func (s *restoredStream) openLayer(ctx context.Context, encoding ordinary.Encoding) (err error) {
+	desc := s.blobs[s.index]
+	if s.body, err = s.from.OpenRange(ctx, desc, 0, desc.Size); err != nil {
+		return err
+	}
+	s.compressed, s.sum = sha256.New(), sha256.New()
+	if s.plain, s.closePlain, err = ordinary.Decompress(s, encoding); err != nil {
+		s.body.Close()
+		return err
+	}
+	var tar *io.PipeReader
+	tar, s.toParser = io.Pipe()
+	s.parsing.Go(func() (err error) {
+		s.layer, err = parseLayerTar(tar)
+		tar.CloseWithError(err)
+		return err
+	})
+	return nil
 }
 
 // Read implements io.Reader for the decompressor. It returns the bytes of body.
@@ -210,47 +182,48 @@ func (s *restoredStream) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// readChunk reads the next decompressed bytes. It fills buf unless the layer ends. ok is false if
-// nothing was left.
-func (s *restoredStream) readChunk(ctx context.Context, buf []byte) (_ blobChunk, ok bool, err error) {
-	if err := ctx.Err(); err != nil {
-		return blobChunk{}, false, err
-	}
+func (s *restoredStream) Fill(_ context.Context, buf []byte) (int, error) {
 	n, err := io.ReadFull(s.plain, buf)
-	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
-		return blobChunk{}, false, err
+	if err != nil && err != io.EOF && err != io.ErrUnexpectedEOF { //nolint:errorlint // a registry's error may wrap them
+		return 0, err
 	}
-	if n == 0 {
-		return blobChunk{}, false, nil
-	}
-	chunk := blobChunk{buf: buf[:n], start: s.at}
-	s.at += int64(n)
-	s.layer.Write(chunk.buf)
-	_, _ = s.pieces.Write(chunk.buf)
+	s.sum.Write(buf[:n])
+	_, _ = s.pieces.Write(buf[:n])
 	if s.read < s.blobs[s.index].Size {
 		s.reportProgress(s.index, s.read, false) // the end is reported after the layer was committed
 	}
-	_, err = s.files.Write(chunk.buf)
-	return chunk, true, err
+	return s.toParser.Write(buf[:n])
 }
 
-// describeLayer checks the digests of the compressed and the decompressed layer, sets Digest, Root and Hashes in l, and
-// returns the hash layer.
-func (s *restoredStream) describeLayer(l *model.Layer, compressed, original digest.Digest) (model.Document, error) {
+// Mark returns none, because neither the decompressor nor the parser can begin in the middle.
+func (s *restoredStream) Mark() (*upload.Mark, error) { return nil, nil }
+
+// Finish checks the digests of the compressed and the decompressed layer.
+func (s *restoredStream) Finish() (digest.Digest, error) {
+	s.toParser.CloseWithError(io.EOF)
+	if err := s.parsing.Wait(); err != nil {
+		return "", err
+	}
 	if _, err := io.Copy(io.Discard, s); err != nil { // the digest includes bytes after the end of the compressed data
-		return model.Document{}, err
+		return "", err
 	}
-	if got := digest.NewDigest(digest.SHA256, s.compressed); got != compressed {
-		return model.Document{}, fmt.Errorf("the bytes that arrived are %s", got)
+	if got := digest.NewDigest(digest.SHA256, s.compressed); got != s.blobs[s.index].Digest {
+		return "", fmt.Errorf("the bytes that arrived are %s", got)
 	}
-	if l.Digest = digest.NewDigest(digest.SHA256, s.layer); l.Digest != original {
-		return model.Document{}, fmt.Errorf("it holds %s, and the image's config says %s", l.Digest, original)
+	l := &s.layer
+	if l.Digest = digest.NewDigest(digest.SHA256, s.sum); l.Digest != s.original {
+		return "", fmt.Errorf("it holds %s, and the image's config says %s", l.Digest, s.original)
 	}
 	hashes, root := s.pieces.Sum()
-	raw, err := hashes.MarshalBinary()
-	if err != nil {
-		return model.Document{}, err
-	}
+	raw, _ := hashes.MarshalBinary() // never fails
 	l.Root, l.Hashes = root, digest.FromBytes(raw)
-	return model.Document{Desc: l.HashesDescriptor(), Raw: raw}, l.Validate()
+	s.hashes = model.Document{Desc: l.HashesDescriptor(), Raw: raw}
+	return l.Digest, l.Validate()
+}
+
+func (s *restoredStream) Close() {
+	s.toParser.CloseWithError(io.ErrClosedPipe)
+	_ = s.parsing.Wait() // Fill or Finish has returned the error if it matters
+	s.closePlain()
+	s.body.Close()
 }

@@ -28,6 +28,7 @@ type layerStream struct {
 	file   int   // the file whose headers or content come next
 	sha256 hash.Hash
 	pieces *model.PieceHasher
+	sums   []digest.Digest // of the files before this one; positions share it
 
 	skeleton []byte        // what is left of the headers before this file
 	content  io.ReadCloser // the open file, or nil
@@ -131,7 +132,7 @@ func (s *layerStream) finishFile(ctx context.Context, at int64) error {
 	if m.SHA256, err = s.sum.verifyChecksum(); err != nil {
 		return s.explainChecksum(err, m.Path)
 	}
-	s.sum = nil
+	s.sum, s.sums = nil, append(s.sums, m.SHA256)
 	s.file++
 	_, s.skeleton = s.layer.SkeletonBefore(s.file)
 	return nil
@@ -190,13 +191,10 @@ func (s *layerStream) savePosition() (*position, error) {
 	if !ok || at != s.at {
 		return nil, nil
 	}
-	p := &position{At: at, File: s.file, hashes: slices.Clip(hashes)}
+	p := &position{At: at, File: s.file, Sums: slices.Clip(s.sums), hashes: slices.Clip(hashes)}
 	var err error
 	if p.Layer, err = marshalHash(s.sha256); err != nil {
 		return nil, err
-	}
-	for _, m := range s.layer.Files[:s.file] {
-		p.Sums = append(p.Sums, m.SHA256)
 	}
 	if s.sum == nil {
 		return p, nil
@@ -219,7 +217,7 @@ func (s *layerStream) resumeAt(p *position) error {
 		return err
 	}
 	s.pieces = model.ResumePieceHasher(p.hashes, p.At)
-	s.at, s.file = p.At, p.File
+	s.at, s.file, s.sums = p.At, p.File, slices.Clip(p.Sums)
 	for i, sum := range p.Sums {
 		s.layer.Files[i].SHA256 = sum
 	}

@@ -124,7 +124,7 @@ func (s *surroundings) addRegistry(host string, users map[string]string, gate fu
 				return f
 			}
 		}
-		if gate == nil || req.Header.Get("X-Test") != "" {
+		if gate == nil || req.UserAgent() == "test" {
 			return registryserver.Fault{}
 		}
 		return gate(req)
@@ -389,15 +389,11 @@ func (s *surroundings) open(host, name string) *registry.Repository {
 	if host == hangzhou {
 		find = auth.StaticCredential(s.members[host].Addr().String(), auth.Credential{Username: pushUser, Password: pushPass})
 	}
-	repo, err := registry.Open(s.members[host].Addr().String()+"/"+name, registry.Config{PlainHTTP: true, Credential: find})
+	repo, err := registry.Open(s.members[host].Addr().String()+"/"+name, registry.Config{PlainHTTP: true, Credential: find, UserAgent: "test"})
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	s.t.Cleanup(repo.Close)
-	if host == beijing {
-		client := repo.Client.(*auth.Client)
-		client.Header = http.Header{"X-Test": {"1"}}
-	}
 	return repo
 }
 

@@ -1,0 +1,164 @@
+package upload
+
+import (
+	"context"
+	"io"
+	"sync"
+
+	"github.com/opencontainers/go-digest"
+)
+
+// readAhead is how many blocks a feed holds: 8 MiB.
+const readAhead = 16
+
+// block is a part of a blob.
+type block struct {
+	data   []byte
+	mark   *Mark         // after data; may be nil
+	digest digest.Digest // of the blob; set in the last block
+	err    error
+}
+
+// feed reads a stream in a goroutine of its own, so that reading and hashing overlap with sending.
+type feed struct {
+	full    chan block
+	free    chan []byte
+	stop    context.CancelFunc
+	reading sync.WaitGroup
+
+	current block
+	rest    []byte // of current
+	at      int64  // of the next byte
+}
+
+// streamError is a failure to read a blob or to save its progress. The target is not the cause.
+type streamError struct{ error }
+
+// startFeed begins to read a blob at a mark. size may be -1. The caller closes the feed.
+func startFeed(ctx context.Context, from *Mark, size int64) *feed {
+	f := &feed{full: make(chan block, readAhead+1), free: make(chan []byte, readAhead), at: from.At}
+	for range readAhead {
+		f.free <- nil // allocated when it is needed
+	}
+	ctx, f.stop = context.WithCancel(ctx)
+	f.reading.Go(func() {
+		if err := f.readBlocks(ctx, from, size); err != nil {
+			f.full <- block{err: streamError{err}}
+		}
+	})
+	return f
+}
+
+// readBlocks holds the last block back until the blob is verified. So a registry never gets all
+// bytes of a damaged blob.
+func (f *feed) readBlocks(ctx context.Context, from *Mark, size int64) error {
+	stream, err := from.Open(ctx)
+	if err != nil {
+		return err
+	}
+	defer stream.Close()
+	for at := from.At; ; {
+		var b block
+		select {
+		case b.data = <-f.free:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		if b.data == nil {
+			b.data = make([]byte, Block)
+		}
+		n, err := stream.Fill(ctx, b.data)
+		if err != nil {
+			return err
+		}
+		b.data, at = b.data[:n], at+int64(n)
+		if b.mark, err = stream.Mark(); err != nil {
+			return err
+		}
+		if n < Block || at == size {
+			if b.digest, err = stream.Finish(); err == nil {
+				f.full <- b
+			}
+			return err
+		}
+		f.full <- b
+	}
+}
+
+func (f *feed) close() {
+	f.stop()
+	f.reading.Wait()
+}
+
+// await waits until rest has bytes. It returns io.EOF at the end of the blob, and io.ErrClosedPipe
+// if abort is closed first.
+func (f *feed) await(abort <-chan struct{}) error {
+	for len(f.rest) == 0 {
+		switch {
+		case f.current.err != nil:
+			return f.current.err
+		case f.current.digest != "":
+			return io.EOF
+		}
+		select {
+		case next := <-f.full:
+			if f.current.data != nil {
+				f.free <- f.current.data
+			}
+			f.current, f.rest = next, next.data
+		case <-abort:
+			return io.ErrClosedPipe
+		}
+	}
+	return nil
+}
+
+func (f *feed) take(most int64) []byte {
+	data := f.rest[:min(int64(len(f.rest)), most)]
+	f.rest, f.at = f.rest[len(data):], f.at+int64(len(data))
+	return data
+}
+
+// skipTo drops the bytes before offset, and waits for the next one or the end of the blob.
+func (f *feed) skipTo(offset int64) error {
+	for {
+		if err := f.await(nil); err != nil || f.at >= offset {
+			return f.current.err
+		}
+		f.take(offset - f.at)
+	}
+}
+
+// body gives the bytes of a feed up to end to one request.
+type body struct {
+	feed     *feed
+	end      int64
+	progress func(at int64) // is called after each block
+	detached chan struct{}
+	mu       sync.Mutex // held during a Read
+}
+
+// Read implements io.Reader.
+func (b *body) Read(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.feed == nil || b.feed.at == b.end {
+		return 0, io.EOF
+	}
+	if err := b.feed.await(b.detached); err != nil {
+		return 0, err
+	}
+	n := copy(p, b.feed.take(min(int64(len(p)), b.end-b.feed.at)))
+	if len(b.feed.rest) == 0 && b.feed.at < b.end {
+		b.progress(b.feed.at)
+	}
+	return n, nil
+}
+
+// detach takes the feed back. net/http may still read a body after the answer has arrived.
+func (b *body) detach() {
+	close(b.detached)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.feed = nil
+}

@@ -1,0 +1,87 @@
+package upload
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+	"oras.land/oras-go/v2/registry/remote/auth"
+
+	"github.com/shoal-project/shoal/internal/registry"
+)
+
+// link is a registry in virtual time.
+type link struct {
+	*registry.Repository
+	rate, limit int64 // bytes per second, and per request
+	chunks      []int64
+	has         int64
+}
+
+func (l *link) OpenUpload(context.Context) (registry.Upload, error) {
+	return registry.Upload{Location: "here"}, nil
+}
+
+func (l *link) UploadStatus(context.Context, string) (string, int64, error) {
+	return "here", l.has, nil
+}
+
+func (l *link) CommitUpload(context.Context, string, digest.Digest, int64) error { return nil }
+
+func (l *link) SendPart(_ context.Context, _ string, p registry.Part) (registry.Upload, error) {
+	if l.chunks = append(l.chunks, p.Length/mib); p.Length > l.limit {
+		return registry.Upload{}, &registry.Error{Status: http.StatusRequestEntityTooLarge}
+	}
+	n, err := io.Copy(io.Discard, p.Body)
+	time.Sleep(time.Duration(n * int64(time.Second) / l.rate))
+	l.has += n
+	return registry.Upload{Location: "here", Size: l.has}, err
+}
+
+func TestChunksGrow(t *testing.T) {
+	repo, err := registry.Open("registry.invalid/m", registry.Config{Credential: auth.StaticCredential("", auth.EmptyCredential)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, c := range map[string]struct {
+		size, rate, limit int64 // MiB
+		want              []int64
+	}{
+		"fast":            {256, 100, 1000, []int64{8, 8, 16, 32, 64, 128}},
+		"ten seconds":     {80, 2, 1000, []int64{8, 8, 16, 20, 20, 8}},
+		"a proxy's limit": {80, 100, 20, []int64{8, 8, 16, 32, 8, 8, 16, 16}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			l := &link{Repository: repo, rate: c.rate * mib, limit: c.limit * mib}
+			_, err := New(l, slog.New(slog.DiscardHandler)).Send(t.Context(), Bytes(make([]byte, c.size*mib), "sha256:0"))
+			if err != nil || !slices.Equal(l.chunks, c.want) {
+				t.Errorf("%s: chunks of %v MiB, want %v: %v", name, l.chunks, c.want, err)
+			}
+		})
+	}
+}
+
+// However a registry refuses, the search for a method ends.
+func TestSearchEnds(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	for range 10_000 {
+		blob := Blob{Size: random.Int64N(1<<random.IntN(36)) - 1}
+		seen := evidence{minChunk: random.Int64N(1 << random.IntN(26))}
+		for m, ok, steps := (method{limit: maxChunk}), true, 0; ok; steps++ {
+			r := request{form: m.formFor(blob), length: blob.Size}
+			if r.form == inChunks {
+				r.length = chunkEnd(0, min(firstChunk<<random.IntN(3), m.limit), seen.minChunk, blob.Size)
+			}
+			if m, ok = m.afterRefusal(r, []int{400, 413}[random.IntN(2)], seen); steps > 10 {
+				t.Fatalf("%d bytes, %+v: no end at %+v", blob.Size, seen, m)
+			}
+		}
+	}
+}

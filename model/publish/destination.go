@@ -1,0 +1,175 @@
+package publish
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/upload"
+	"github.com/shoal-project/shoal/model"
+)
+
+// destination is the repository to which a Pack or a Copy writes.
+type destination struct {
+	Registry
+	uploader *upload.Uploader
+	log      *slog.Logger
+	warn     func(string)
+	written  atomic.Int64 // bytes of documents that were sent
+
+	mu   sync.Mutex
+	held map[digest.Digest]bool // blobs of the image that the registry has got
+}
+
+// newDestination returns a destination. If warn is nil, warnings are logged.
+func newDestination(to Registry, log *slog.Logger, warn func(string)) *destination {
+	target, streams := to.(upload.Target)
+	if !streams {
+		target = chunkTarget{to}
+	}
+	if warn == nil {
+		warn = func(text string) { log.Warn(text) }
+	}
+	return &destination{Registry: to, uploader: upload.New(target, log), log: log, warn: warn, held: map[digest.Digest]bool{}}
+}
+
+// warnOfSize warns if the registry is known to refuse the image's largest layer.
+func (d *destination) warnOfSize(layer string, size int64) {
+	host, _, _ := strings.Cut(d.Name(), "/")
+	if text := registry.SizeWarning(host, layer, size); text != "" {
+		d.warn(text)
+	}
+}
+
+// imageParts says how to write an image.
+type imageParts struct {
+	count, parallel int
+	// send makes sure that the registry has part i, and returns its blobs.
+	send func(ctx context.Context, i int) ([]ocispec.Descriptor, error)
+	// finish writes the manifests and the tags.
+	finish func(ctx context.Context) error
+}
+
+const (
+	// renewEvery is how often blobs are renewed during a long transfer. Quay and zot keep a blob for
+	// an hour unless a manifest lists it (Quay's config.py, PUSH_TEMP_TAG_EXPIRATION_SEC).
+	renewEvery = 15 * time.Minute
+	// maxRounds is how often a part is sent to a registry that keeps deleting it.
+	maxRounds = 4
+)
+
+// writeImage sends the parts of an image, and then its manifests. Parts that the registry has deleted
+// in the meantime are sent again.
+func (d *destination) writeImage(ctx context.Context, parts imageParts) error {
+	ctx, stop := context.WithCancel(ctx)
+	var renewing sync.WaitGroup
+	defer renewing.Wait()
+	defer stop()
+	renewing.Go(func() { d.renewBlobs(ctx) })
+
+	blobs := make([][]ocispec.Descriptor, parts.count) // nil for a part that has to be sent
+	for round := 1; ; round++ {
+		err := inParallel(ctx, parts.count, parts.parallel, func(ctx context.Context, i int) (err error) {
+			if blobs[i] == nil {
+				blobs[i], err = parts.send(ctx, i)
+				d.holdBlobs(blobs[i])
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		if err = d.findExpired(ctx, blobs); err == nil {
+			if err = parts.finish(ctx); registry.Classify(err) != registry.Missing {
+				return err
+			}
+			err = cmp.Or(d.findExpired(ctx, blobs), err)
+		}
+		if !errors.Is(err, errExpired) || round == maxRounds {
+			return err
+		}
+		d.log.Info("the registry has deleted layers before the image was complete: they are sent again")
+	}
+}
+
+var errExpired = errors.New("the registry deletes layers before the image is complete: let its garbage collection wait longer")
+
+// findExpired sets the parts to nil of which the registry lacks a blob, and then returns errExpired.
+func (d *destination) findExpired(ctx context.Context, blobs [][]ocispec.Descriptor) error {
+	var expired atomic.Bool
+	err := inParallel(ctx, len(blobs), 8, func(ctx context.Context, i int) error {
+		for _, desc := range blobs[i] {
+			if there, err := d.Exists(ctx, desc); !there {
+				blobs[i] = nil
+				expired.Store(true)
+				return err
+			}
+		}
+		return nil
+	})
+	if err == nil && expired.Load() {
+		return fmt.Errorf("%s: %w", d.Name(), errExpired)
+	}
+	return err
+}
+
+func (d *destination) holdBlobs(blobs []ocispec.Descriptor) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, desc := range blobs {
+		d.held[desc.Digest] = true
+	}
+}
+
+// renewBlobs mounts the finished blobs from their own repository until ctx ends. In Quay, that
+// begins their hour again (endpoints/v2/blob.py, _try_to_mount_blob).
+func (d *destination) renewBlobs(ctx context.Context) {
+	mounter, ok := d.Registry.(interface {
+		MountBlob(ctx context.Context, d digest.Digest, from string) (bool, error)
+	})
+	_, repository, _ := strings.Cut(d.Name(), "/")
+	for ok && retry.Sleep(ctx, renewEvery) == nil {
+		d.mu.Lock()
+		held := maps.Clone(d.held)
+		d.mu.Unlock()
+		for blob := range held {
+			if _, err := mounter.MountBlob(ctx, blob, repository); err != nil {
+				d.log.Debug("a blob cannot be renewed", "digest", blob, "error", err)
+				break
+			}
+		}
+	}
+}
+
+// inParallel calls do for 0 to count-1, with at most limit calls at once. It stops at the first error.
+func inParallel(ctx context.Context, count, limit int, do func(ctx context.Context, i int) error) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(limit)
+	for i := range count {
+		group.Go(func() error {
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+			return do(ctx, i)
+		})
+	}
+	return group.Wait()
+}
+
+// blobsOf returns the descriptors of a layer and of its hash layer.
+func blobsOf(l model.Layer) []ocispec.Descriptor {
+	return []ocispec.Descriptor{{MediaType: ocispec.MediaTypeImageLayer, Digest: l.Digest, Size: l.Size}, l.HashesDescriptor()}
+}

@@ -1,0 +1,121 @@
+package publish
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/upload"
+	"github.com/shoal-project/shoal/model"
+)
+
+// pushDocuments pushes the manifests of an image and everything that they refer to except the layers.
+// Each document is pushed after those that it refers to, and the tag is written last. So the image
+// becomes visible only when it is complete. modelPack is empty if the registry refuses it.
+func (d *destination) pushDocuments(ctx context.Context, docs *model.Documents, tag string) (modelPack ocispec.Descriptor, err error) {
+	if n := docs.Table.Desc.Size; n > model.MaxTable {
+		return modelPack, fmt.Errorf("the model has too many files: its file table would have %d bytes, the limit is %d", n, model.MaxTable)
+	}
+	for _, manifest := range append(slices.Clone(docs.Manifests), docs.Index, docs.ModelPack) {
+		if n := manifest.Desc.Size; n > model.MaxManifest {
+			return modelPack, fmt.Errorf("a manifest would have %d bytes, registries take %d", n, model.MaxManifest)
+		}
+	}
+	for _, doc := range slices.Concat([]model.Document{docs.Table}, docs.Configs, docs.Manifests, []model.Document{docs.Index}) {
+		if err := d.pushDocument(ctx, doc); err != nil {
+			return modelPack, err
+		}
+	}
+	if err = d.pushDocument(ctx, docs.ModelPack); err == nil {
+		modelPack = docs.ModelPack.Desc
+	} else if !d.doWithoutModelPack(err, tag) {
+		return modelPack, err
+	}
+	return d.writeTags(ctx, docs.Index.Desc, modelPack, tag)
+}
+
+// pushDocument pushes a document unless the registry has it.
+func (d *destination) pushDocument(ctx context.Context, doc model.Document) error {
+	there, err := d.Exists(ctx, doc.Desc)
+	switch {
+	case err != nil || there:
+		return err
+	case registry.IsManifest(doc.Desc.MediaType) || doc.Desc.Size <= upload.Block:
+		err = d.Push(ctx, doc.Desc, bytes.NewReader(doc.Raw))
+	default: // a file table can be too large for one request
+		_, err = d.uploader.Send(ctx, upload.Bytes(doc.Raw, doc.Desc.Digest))
+	}
+	if err == nil {
+		d.written.Add(doc.Desc.Size)
+	}
+	return err
+}
+
+// doWithoutModelPack reports whether err is a refusal of the ModelPack manifest, and then warns. Some
+// registries take only the manifests of container images, and nodes need no others.
+func (d *destination) doWithoutModelPack(err error, tag string) bool {
+	if class := registry.Classify(err); class != registry.Rejected && class != registry.Denied {
+		return false
+	}
+	d.warn(fmt.Sprintf("the tag %s is not written; only tools for the ModelPack format need it: %v", tag+model.ModelPackSuffix, err))
+	return true
+}
+
+// writeTags tags the ModelPack manifest, which may be empty, and then the image. It returns the
+// ModelPack manifest if that has got its tag.
+func (d *destination) writeTags(ctx context.Context, image, modelPack ocispec.Descriptor, tag string) (ocispec.Descriptor, error) {
+	var before ocispec.Descriptor
+	if modelPack.Digest != "" {
+		var err error
+		if before, err = d.setTag(ctx, modelPack, tag+model.ModelPackSuffix); d.doWithoutModelPack(err, tag) {
+			modelPack = ocispec.Descriptor{}
+		} else if err != nil {
+			return modelPack, err
+		}
+	}
+	_, err := d.setTag(ctx, image, tag)
+	if err != nil && before.Digest != "" && !registry.Unavailable(err) {
+		// Both tags should name the same files. If this fails, too, the first error says why.
+		_, _ = d.setTag(ctx, before, tag+model.ModelPackSuffix)
+	}
+	return modelPack, err
+}
+
+// setTag tags a manifest, and returns what the tag named before. It does not write a tag that is
+// right already, because registries with immutable tags refuse even that.
+func (d *destination) setTag(ctx context.Context, manifest ocispec.Descriptor, tag string) (before ocispec.Descriptor, err error) {
+	before, err = d.Resolve(ctx, tag)
+	if err != nil && !registry.IsRefusal(registry.StatusOf(err)) || before.Digest == manifest.Digest {
+		return before, err
+	}
+	err = d.Tag(ctx, manifest, tag)
+	if class := registry.Classify(err); class != registry.Rejected && class != registry.Denied {
+		return before, err
+	}
+	switch now, _ := d.Resolve(ctx, tag); now.Digest {
+	case manifest.Digest: // the answer to the first try was lost
+		return before, nil
+	case "":
+		return before, err
+	default:
+		return before, fmt.Errorf("the tag %s names %s, and seems to be immutable; use another tag: %w", tag, now.Digest, err)
+	}
+}
+
+// maxTag is the length limit of tags (distribution-spec, "Pulling manifests").
+const maxTag = 128
+
+// checkModelTag returns an error if a model image cannot have this tag.
+func checkModelTag(tag string) error {
+	if isDigest(tag) {
+		return fmt.Errorf("%s is a digest, which follows from the files: give the image a tag", tag)
+	}
+	if most := maxTag - len(model.ModelPackSuffix); len(tag) > most {
+		return fmt.Errorf("the tag has %d characters: use at most %d, because a second tag adds %q to it", len(tag), most, model.ModelPackSuffix)
+	}
+	return nil
+}

@@ -1,0 +1,77 @@
+package publish
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/opencontainers/go-digest"
+	"oras.land/oras-go/v2/errdef"
+
+	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/model"
+)
+
+// TagError means that a tag names other content, and was not to be moved.
+type TagError struct {
+	// Reference is host/repository:tag, and Digest the image that it names.
+	Reference string
+	Digest    digest.Digest
+}
+
+// Error implements error.
+func (e *TagError) Error() string {
+	return fmt.Sprintf("%s exists already with other content (%s)", e.Reference, e.Digest)
+}
+
+// DigestError means that the files do not give the image that was expected. No tag was written.
+type DigestError struct{ Want, Got digest.Digest }
+
+// Error implements error.
+func (e *DigestError) Error() string {
+	return fmt.Sprintf("the source now gives the image %s instead of %s", e.Got, e.Want)
+}
+
+// CheckTag returns a *TagError if tag names anything but the image d or a model with these files.
+// Either may be missing. Of files without a sha256, it compares only paths and sizes. same is the
+// model that the tag names, if it is another image than d.
+func CheckTag(ctx context.Context, in Registry, tag string, d digest.Digest, files []model.File) (same *model.Image, err error) {
+	desc, err := in.Resolve(ctx, tag)
+	switch {
+	case errors.Is(err, errdef.ErrNotFound), err == nil && desc.Digest == d:
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	image, err := model.Resolve(ctx, in, desc.Digest.String())
+	if ctx.Err() != nil || registry.Unavailable(err) {
+		return nil, cmp.Or(ctx.Err(), err)
+	}
+	if err != nil || !sameFiles(files, filesOfLayers(image.Layers)) {
+		return nil, &TagError{in.Name() + ":" + tag, desc.Digest}
+	}
+	return image, nil
+}
+
+// filesOfLayers returns the files of an image, each with its sha256 as the checksum.
+func filesOfLayers(layers []model.Layer) (files []model.File) {
+	for _, l := range layers {
+		for _, f := range l.Files {
+			files = append(files, model.File{Path: f.Path, Size: f.Size, Checksum: f.SHA256.String()})
+		}
+	}
+	return files
+}
+
+// sameFiles ignores modes and layers, because they depend on the packing rules.
+func sameFiles(files, inImage []model.File) bool {
+	byPath := func(a, b model.File) int { return cmp.Compare(a.Path, b.Path) }
+	slices.SortFunc(inImage, byPath)
+	return len(files) == len(inImage) && !slices.ContainsFunc(files, func(f model.File) bool {
+		i, found := slices.BinarySearchFunc(inImage, f, byPath)
+		return !found || f.Size != inImage[i].Size || strings.HasPrefix(f.Checksum, "sha256:") && f.Checksum != inImage[i].Checksum
+	})
+}
