@@ -18,7 +18,7 @@ func applyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "apply -f FILE",
 		Short: "Create or change ModelDistributions, and wait for them",
-		Long: `Create or change the ModelDistributions in FILE, which can contain several YAML documents.
+		Long: `Create or change the ModelDistributions in FILE, which can contain several YAML documents or a List, in up to 16 MiB.
 
 This is a server-side apply: fields that others have set, and that are not in FILE, stay as they are. If the API server
 refuses one document, the others are applied nevertheless.

@@ -1,61 +1,40 @@
 package distribution
 
 import (
-	"bufio"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"os"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	utilyaml "k8s.io/apimachinery/pkg/util/yaml"
-	"sigs.k8s.io/yaml"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/userinput"
 )
-
-// maxFile limits the size of a file with ModelDistributions. An API server accepts much less for one object.
-const maxFile = 16 << 20
 
 // readFile returns the ModelDistributions of a file, or of stdin if file is "-". It checks all documents before the caller
 // sends the first one, and sets the namespace of those that have none.
 func (c *Client) readFile(stdin io.Reader, file string) ([]*unstructured.Unstructured, error) {
-	in, name := stdin, "stdin"
-	if file != "-" {
-		name = file
-		opened, err := os.Open(file)
-		if err != nil {
-			return nil, err
-		}
-		defer opened.Close()
-		in = opened
+	documents, err := userinput.ReadYAML(file, stdin, userinput.MaxObjects)
+	if err != nil {
+		return nil, err
 	}
+	name := userinput.Name(file)
 	var all []*unstructured.Unstructured
 	seen := map[selection]bool{}
-	documents := utilyaml.NewYAMLReader(bufio.NewReader(io.LimitReader(in, maxFile)))
-	for n := 1; ; n++ {
-		text, err := documents.Read()
-		if errors.Is(err, io.EOF) {
-			break
-		}
+	for _, d := range documents {
+		objects, err := c.parseObjects(d.Value)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", name, err)
+			return nil, fmt.Errorf("%s, document %d: %w", name, d.Number, err)
 		}
-		o, err := c.parse(text)
-		if err != nil {
-			return nil, fmt.Errorf("%s, document %d: %w", name, n, err)
+		for _, o := range objects {
+			key := selection{o.GetNamespace(), o.GetName()}
+			if seen[key] {
+				return nil, fmt.Errorf("%s, document %d: %s/%s is in the file twice",
+					name, d.Number, key.namespace, key.name)
+			}
+			seen[key] = true
 		}
-		if o == nil {
-			continue
-		}
-		key := selection{o.GetNamespace(), o.GetName()}
-		if seen[key] {
-			return nil, fmt.Errorf("%s, document %d: %s/%s is in the file twice", name, n, key.namespace, key.name)
-		}
-		seen[key] = true
-		all = append(all, o)
+		all = append(all, objects...)
 	}
 	if len(all) == 0 {
 		return nil, fmt.Errorf("%s contains no ModelDistribution", name)
@@ -63,30 +42,48 @@ func (c *Client) readFile(stdin io.Reader, file string) ([]*unstructured.Unstruc
 	return all, nil
 }
 
-// parse reads one document. It returns nil for an empty one.
-func (c *Client) parse(text []byte) (*unstructured.Unstructured, error) {
-	raw, err := yaml.YAMLToJSONStrict(text)
+// parseObjects reads one ModelDistribution, or a list of them as kubectl get writes it.
+func (c *Client) parseObjects(v userinput.Value) ([]*unstructured.Unstructured, error) {
+	fields, err := v.Fields()
 	if err != nil {
-		return nil, err
-	}
-	if string(raw) == "null" {
-		return nil, nil
-	}
-	var head metav1.PartialObjectMetadata
-	if err := json.Unmarshal(raw, &head); err != nil {
 		return nil, fmt.Errorf("not a Kubernetes object: %w", err)
 	}
-	want := v1alpha1.GroupVersion().WithKind("ModelDistribution")
-	if got := head.GroupVersionKind(); got != want {
-		return nil, fmt.Errorf("it is apiVersion %q, kind %q: this command takes only %s, kind %s; use kubectl apply for others",
-			head.APIVersion, head.Kind, want.GroupVersion(), want.Kind)
+	version, kind := fields["apiVersion"].String(), fields["kind"].String()
+	if items, ok := fields["items"]; ok && (kind == "List" || kind == "ModelDistributionList") {
+		return c.parseItems(items)
 	}
-	if head.Name == "" {
-		return nil, errors.New("metadata.name is missing")
+	if want := v1alpha1.GroupVersion().String(); version != want || kind != "ModelDistribution" {
+		return nil, fmt.Errorf("it is apiVersion %q, kind %q: this command takes only %s, "+
+			"kind ModelDistribution; use kubectl apply for others", version, kind, want)
+	}
+	o, err := c.parseDistribution(v)
+	return []*unstructured.Unstructured{o}, err
+}
+
+func (c *Client) parseItems(items userinput.Value) ([]*unstructured.Unstructured, error) {
+	var all []*unstructured.Unstructured
+	for i, item := range items.Items() {
+		objects, err := c.parseObjects(item)
+		if err != nil {
+			return nil, fmt.Errorf("item %d: %w", i+1, err)
+		}
+		all = append(all, objects...)
+	}
+	return all, nil
+}
+
+// parseDistribution leaves unknown fields to the API server, whose CRD may be newer.
+func (c *Client) parseDistribution(v userinput.Value) (*unstructured.Unstructured, error) {
+	raw, err := userinput.JSON[v1alpha1.ModelDistribution](v)
+	if err != nil {
+		return nil, err
 	}
 	o := &unstructured.Unstructured{}
 	if err := o.UnmarshalJSON(raw); err != nil {
 		return nil, err
+	}
+	if o.GetName() == "" {
+		return nil, errors.New("metadata.name is missing")
 	}
 	delete(o.Object, "status") // the output of kubectl get has one, but only the controller writes it
 	o.SetManagedFields(nil)

@@ -19,6 +19,15 @@ type Value struct{ node *yaml.Node }
 // Line returns the line of the file on which v begins.
 func (v Value) Line() int { return v.node.Line }
 
+// String returns a single value as it is typed. It is empty for null, lists, objects and the zero
+// Value.
+func (v Value) String() string {
+	if v.node == nil || v.isNull() {
+		return ""
+	}
+	return v.node.Value
+}
+
 // Items returns the items of a list. Any other value is its own only item.
 func (v Value) Items() []Value {
 	if v.node.Kind != yaml.SequenceNode {
@@ -51,21 +60,31 @@ func (v Value) want(what string) error { return fmt.Errorf("line %d: want %s", v
 // Decode returns v as a T, whose fields have JSON tags. It refuses fields that T does not have.
 func Decode[T any](v Value) (T, error) {
 	var result T
-	raw, err := converter{strict: true}.marshal(v, reflect.TypeFor[T]())
+	raw, err := converter{}.marshal(v, reflect.TypeFor[T]())
 	if err == nil {
 		err = json.Unmarshal(raw, &result)
 	}
 	return result, err
 }
 
-// JSON returns v as JSON with the types of T's fields. It keeps fields that T does not have.
+// JSON returns v as JSON with the types of T's fields. It is for a server such as Kubernetes: it
+// keeps fields that T does not have. Like kubectl, it refuses a number or a boolean for a string.
 func JSON[T any](v Value) ([]byte, error) {
-	return converter{}.marshal(v, reflect.TypeFor[T]())
+	return converter{forServer: true}.marshal(v, reflect.TypeFor[T]())
 }
 
 // converter turns YAML into the values of encoding/json.
 type converter struct {
-	strict bool // unknown fields are errors
+	forServer bool   // see JSON
+	path      string // of the value, such as spec.modelName
+}
+
+// errorAt adds the line and the path to a message.
+func (c converter) errorAt(v Value, format string, args ...any) error {
+	if c.path == "" {
+		return fmt.Errorf("line %d: %s", v.Line(), fmt.Sprintf(format, args...))
+	}
+	return fmt.Errorf("line %d: %s: %s", v.Line(), c.path, fmt.Sprintf(format, args...))
 }
 
 var unknownType = reflect.TypeFor[any]()
@@ -93,9 +112,9 @@ func (c converter) convert(v Value, t reflect.Type) (any, error) {
 	case t.Kind() == reflect.Struct, t.Kind() == reflect.Map:
 		return c.object(v, t)
 	case v.node.Kind == yaml.ScalarNode:
-		return scalar(v, t)
+		return c.scalar(v, t)
 	case t != unknownType:
-		return nil, v.want("a single value, not a list or an object")
+		return nil, c.errorAt(v, "want a single value, not a list or an object")
 	case v.node.Kind == yaml.SequenceNode:
 		return c.list(v, t)
 	}
@@ -104,7 +123,7 @@ func (c converter) convert(v Value, t reflect.Type) (any, error) {
 
 func (c converter) list(v Value, item reflect.Type) (items []any, err error) {
 	if v.node.Kind != yaml.SequenceNode {
-		return nil, v.want("a list, such as [a, b]")
+		return nil, c.errorAt(v, "want a list, such as [a, b]")
 	}
 	items = make([]any, len(v.node.Content))
 	for i, n := range v.node.Content {
@@ -117,27 +136,28 @@ func (c converter) list(v Value, item reflect.Type) (items []any, err error) {
 
 func (c converter) object(v Value, t reflect.Type) (fields map[string]any, err error) {
 	if v.node.Kind != yaml.MappingNode {
-		return nil, v.want("an object (key: value)")
+		return nil, c.errorAt(v, "want an object (key: value)")
 	}
 	fields = map[string]any{}
 	for pair := range slices.Chunk(v.node.Content, 2) {
 		key := pair[0]
-		name, typ, known := findField(t, key.Value)
-		if !known && c.strict {
-			return nil, fmt.Errorf("line %d: unknown field %q", key.Line, key.Value)
+		name, typ, known := c.findField(t, key.Value)
+		if !known && !c.forServer {
+			return nil, c.errorAt(Value{key}, "unknown field %q", key.Value)
 		}
 		if _, twice := fields[name]; twice {
-			return nil, fmt.Errorf("line %d: key %q already set", key.Line, name)
+			return nil, c.errorAt(Value{key}, "key %q already set", name)
 		}
-		if fields[name], err = c.convert(Value{pair[1]}, typ); err != nil {
-			return nil, fmt.Errorf("%s: %w", name, err)
+		inner := converter{c.forServer, strings.TrimPrefix(fmt.Sprintf("%s.%.100s", c.path, name), ".")}
+		if fields[name], err = inner.convert(Value{pair[1]}, typ); err != nil {
+			return nil, err
 		}
 	}
 	return fields, nil
 }
 
-// findField returns the field of t for a key. Like encoding/json, it ignores case in a struct.
-func findField(t reflect.Type, key string) (name string, typ reflect.Type, known bool) {
+// findField returns the field of t for a key. Decode ignores case, as encoding/json does.
+func (c converter) findField(t reflect.Type, key string) (name string, typ reflect.Type, known bool) {
 	if t.Kind() == reflect.Map {
 		return key, t.Elem(), true
 	}
@@ -147,19 +167,22 @@ func findField(t reflect.Type, key string) (name string, typ reflect.Type, known
 	for f := range t.Fields() {
 		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 		if name == "" && f.Anonymous {
-			if name, typ, known := findField(f.Type, key); known {
+			if name, typ, known := c.findField(f.Type, key); known {
 				return name, typ, true
 			}
-		} else if strings.EqualFold(name, key) {
+		} else if name == key || !c.forServer && strings.EqualFold(name, key) {
 			return name, f.Type, true
 		}
 	}
 	return key, unknownType, false
 }
 
-func scalar(v Value, t reflect.Type) (any, error) {
+func (c converter) scalar(v Value, t reflect.Type) (any, error) {
 	text := v.node.Value
+	needsQuotes := slices.Contains([]string{"!!int", "!!float", "!!bool"}, v.node.ShortTag())
 	switch {
+	case t.Kind() == reflect.String && c.forServer && needsQuotes:
+		return nil, c.errorAt(v, "expected string, got %s: write %q", text, text)
 	case t.Kind() == reflect.Bool:
 		switch strings.ToLower(text) {
 		case "true", "yes", "y", "on":
@@ -167,14 +190,14 @@ func scalar(v Value, t reflect.Type) (any, error) {
 		case "false", "no", "n", "off":
 			return false, nil
 		}
-		return nil, v.want("true or false")
+		return nil, c.errorAt(v, "want true or false")
 	case reflect.Zero(t).CanInt():
 		if n, err := strconv.ParseInt(text, 10, t.Bits()); err == nil {
 			return n, nil
 		}
 		var n float64 // such as 1e3, 1_000 or 0x10
 		if v.node.Decode(&n) != nil || n != math.Trunc(n) || math.Abs(n) >= math.Ldexp(1, t.Bits()-1) {
-			return nil, v.want(fmt.Sprintf("a whole number of at most %d bits", t.Bits()))
+			return nil, c.errorAt(v, "want a whole number of at most %d bits", t.Bits())
 		}
 		return int64(n), nil
 	case t.Kind() != reflect.String && v.node.Style == 0 && json.Valid([]byte(text)):

@@ -46,11 +46,11 @@ func TestDecode(t *testing.T) {
 		{"an exponent", "Count: 1e3", `{"count":1000}`},
 		{"documents", "---\n---\nname: a\n...\n--- {name: b}\n---\n", `{"name":"a"}{"name":"b"}`},
 		{"merge keys", "parts: [&a {name: a, all: on}, {name: b, <<: *a}]", `{"name":"b","all":true}`},
-		{"a fraction", "\ncount: 1.5", "count: line 2: want a whole number"},
+		{"a fraction", "\ncount: 1.5", "line 2: count: want a whole number"},
 		{"an overflow", "count: 2147483648", "at most 32 bits"},
-		{"no list", "nodes: a, b", "nodes: line 1: want a list"},
+		{"no list", "nodes: a, b", "line 1: nodes: want a list"},
 		{"no boolean", "all: perhaps", "want true or false"},
-		{"an unknown field", "parts:\n- nme: a", `parts: line 2: unknown field "nme"`},
+		{"an unknown field", "parts:\n- nme: a", `line 2: parts: unknown field "nme"`},
 		{"a key twice", "name: a\nname: b", `line 2: key "name" already set`},
 		{"a key in two spellings", "name: a\nName: b", `line 2: key "name" already set`},
 		{"a tag", "name: !secret", "in quotes"},
@@ -92,7 +92,7 @@ func FuzzReadYAML(f *testing.F) {
 		documents, _ := ReadYAML("-", bytes.NewReader(raw), MaxSettings)
 		for _, d := range documents {
 			_, strict := Decode[example](d.Value)
-			if _, err := JSON[example](d.Value); strict == nil && err != nil {
+			if _, err := JSON[json.RawMessage](d.Value); strict == nil && err != nil {
 				t.Errorf("Decode accepts what JSON refuses: %v", err)
 			}
 		}
