@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/internal/userinput"
 )
 
 const (
@@ -120,14 +121,14 @@ func CreateCA(dir string) error {
 // Issue creates a certificate for id with the authority in caDir. It writes ca.crt, tls.crt and tls.key to dir, and
 // replaces existing files.
 func Issue(caDir, dir string, id Identity) error {
-	cert, err := os.ReadFile(filepath.Join(caDir, caCertFile))
+	cert, err := userinput.ReadFile(filepath.Join(caDir, caCertFile), userinput.MaxSettings)
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("no certificate authority in %s: make one with `shoal certs init`", caDir)
 	}
 	if err != nil {
 		return err
 	}
-	key, err := os.ReadFile(filepath.Join(caDir, caKeyFile))
+	key, err := userinput.ReadFile(filepath.Join(caDir, caKeyFile), userinput.MaxSettings)
 	if err != nil {
 		return err
 	}

@@ -6,12 +6,13 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/userinput"
 )
 
 // The files that Issue writes and Load reads.
@@ -58,7 +59,7 @@ func Load(dir string) (*Bundle, error) {
 func readFiles(dir string, old *files) (*files, error) {
 	var f files
 	for i, name := range []string{caCertFile, certFile, keyFile} {
-		raw, err := os.ReadFile(filepath.Join(dir, name))
+		raw, err := userinput.ReadFile(filepath.Join(dir, name), userinput.MaxSettings)
 		if err != nil {
 			return nil, fmt.Errorf("certificate in %s: %w (make one with `shoal certs issue`, or pass --plaintext for a trial)", dir, err)
 		}

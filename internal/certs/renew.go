@@ -15,13 +15,13 @@ import (
 	mathrand "math/rand/v2"
 	"net/http"
 	"net/url"
-	"os"
 	"path/filepath"
 	"strings"
 	"time"
 
 	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/userinput"
 )
 
 // Renewer keeps the certificate in a folder valid. A Bundle reads it from there. If the issuer does not answer when
@@ -158,7 +158,7 @@ func IssuerClient(address, tokenFile string, authorities func() ([]byte, error))
 		Timeout:   30 * time.Second,
 	}
 	return func(ctx context.Context, csr []byte) ([]byte, error) {
-		token, err := os.ReadFile(tokenFile)
+		token, err := userinput.ReadFile(tokenFile, userinput.MaxSettings)
 		if err != nil {
 			return nil, fmt.Errorf("the ServiceAccount token: %w", err)
 		}

@@ -24,6 +24,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/userinput"
 )
 
 // Daemon is the common part of a long-running command.
@@ -114,7 +115,7 @@ func (d *Daemon) LoadIdentity(ctx context.Context, self certs.Identity) error {
 		return d.loadBundle()
 	}
 	self.Cluster = d.issuer.cluster
-	authorities := func() ([]byte, error) { return os.ReadFile(d.issuer.ca) }
+	authorities := func() ([]byte, error) { return userinput.ReadFile(d.issuer.ca, userinput.MaxSettings) }
 	return d.LoadRenewed(ctx, self, authorities, certs.IssuerClient(d.issuer.address, d.issuer.token, authorities))
 }
 

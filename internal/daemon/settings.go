@@ -4,11 +4,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
+	"maps"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/pflag"
-	"sigs.k8s.io/yaml"
+
+	"github.com/shoal-project/shoal/internal/userinput"
 )
 
 // readSettings sets the flags that are not on the command line: from the environment, or else from the file of --config.
@@ -24,7 +27,7 @@ func readSettings(flags *pflag.FlagSet, env func(string) (string, bool)) error {
 		}
 		values, from := file[f.Name], "--config: "+f.Name
 		if v, ok := env(variable(f.Name)); ok {
-			values, from = []string{v}, variable(f.Name)
+			values, from = []string{trimVariable(v)}, variable(f.Name)
 		}
 		for _, v := range values {
 			if err := flags.Set(f.Name, v); err != nil {
@@ -41,6 +44,9 @@ func variable(flag string) string {
 	return "SHOAL_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
+// trimVariable removes what a variable gets from the file or the Secret that it was read from.
+func trimVariable(value string) string { return strings.Trim(value, "\ufeff\r\n") }
+
 // readConfig reads the file of --config. It returns the values of each flag in the file; a list has several.
 func readConfig(flags *pflag.FlagSet, env func(string) (string, bool)) (map[string][]string, error) {
 	f := flags.Lookup("config")
@@ -49,47 +55,70 @@ func readConfig(flags *pflag.FlagSet, env func(string) (string, bool)) (map[stri
 	}
 	path := f.Value.String()
 	if v, ok := env(variable("config")); ok && !f.Changed {
-		path = v
+		path = trimVariable(v)
 	}
 	if path == "" {
 		return nil, nil
 	}
-	text, err := os.ReadFile(path)
+	documents, err := userinput.ReadYAML(path, nil, userinput.MaxSettings)
 	if err != nil {
 		return nil, fmt.Errorf("--config: %w", err)
 	}
-	var content map[string]any
-	if err := yaml.UnmarshalStrict(text, &content); err != nil {
-		return nil, fmt.Errorf("--config %s: %w", path, err)
-	}
 	values := map[string][]string{}
-	for name, v := range content {
-		if flags.Lookup(name) == nil || name == "config" {
-			return nil, fmt.Errorf("--config %s: there is no flag %q", path, name)
-		}
-		items, ok := v.([]any)
-		if !ok {
-			items = []any{v}
-		}
-		for _, item := range items {
-			values[name] = append(values[name], onCommandLine(item))
+	for _, d := range documents {
+		if err := addSettings(values, flags, d.Value); err != nil {
+			return nil, fmt.Errorf("--config %s: %w", path, err)
 		}
 	}
 	return values, nil
 }
 
-// onCommandLine returns a value of the file as the flag takes it on the command line: an object as JSON, and a number
-// without an exponent, because 1e+09 is not a size.
-func onCommandLine(v any) string {
-	switch v := v.(type) {
-	case nil:
-		return ""
-	case string:
-		return v
+// addSettings adds the settings of one document to values.
+func addSettings(values map[string][]string, flags *pflag.FlagSet, document userinput.Value) error {
+	fields, err := document.Fields()
+	if err != nil {
+		return err
 	}
-	raw, err := json.Marshal(v)
-	if err != nil { // v comes from JSON
-		panic(err)
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		f := flags.Lookup(name)
+		if f == nil || name == "config" {
+			return fmt.Errorf("line %d: there is no flag %q", fields[name].Line(), name)
+		}
+		for _, item := range fields[name].Items() {
+			if len(values[name]) > 0 && !isRepeatable(f) {
+				return fmt.Errorf("line %d: %s takes only one value", item.Line(), name)
+			}
+			text, err := onCommandLine(f, item)
+			if err != nil {
+				return fmt.Errorf("%s: %w", name, err)
+			}
+			values[name] = append(values[name], text)
+		}
 	}
-	return string(raw)
+	return nil
+}
+
+func isRepeatable(f *pflag.Flag) bool {
+	_, isList := f.Value.(pflag.SliceValue)
+	return isList || f.Value.Type() == "stringToString"
+}
+
+// onCommandLine returns a value of the file as f takes it on the command line. An object becomes
+// JSON.
+func onCommandLine(f *pflag.Flag, v userinput.Value) (string, error) {
+	if _, err := v.Fields(); err == nil && isRepeatable(f) {
+		raw, err := userinput.JSON[json.RawMessage](v)
+		return string(raw), err
+	}
+	switch f.Value.Type() { // the flag itself judges what is not a boolean or a number of YAML
+	case "bool":
+		if on, err := userinput.Decode[*bool](v); err == nil && on != nil {
+			return strconv.FormatBool(*on), nil
+		}
+	case "int", "bytes":
+		if n, err := userinput.Decode[*int64](v); err == nil && n != nil {
+			return strconv.FormatInt(*n, 10), nil
+		}
+	}
+	return userinput.Decode[string](v)
 }

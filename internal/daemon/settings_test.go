@@ -23,6 +23,7 @@ func newFlags(t *testing.T, text string) *pflag.FlagSet {
 	flags.String("keep-free", "", "")
 	flags.String("quota", "", "")
 	flags.String("zone", "", "")
+	flags.Bool("gossip", false, "")
 	flags.Int("layers", 0, "")
 	flags.StringArray("upstream", nil, "")
 	return flags
@@ -55,6 +56,9 @@ func TestWrongSettings(t *testing.T) {
 	for name, c := range map[string]struct{ text, env, want string }{
 		"unknown flag":     {text: "listn: x", want: `no flag "listn"`},
 		"not YAML":         {text: "{", want: "yaml"},
+		"two values":       {text: "dir: a\n---\ndir: b", want: "line 3: dir takes only one value"},
+		"an object":        {text: "dir: {a: b}", want: "dir: line 1: want a single value"},
+		"too large":        {text: strings.Repeat("#", 1<<20+1), want: "limit of 1MiB"},
 		"wrong type":       {text: "layers: many", want: "layers"},
 		"wrong variable":   {env: "many", want: "SHOAL_LAYERS"},
 		"config in itself": {text: "config: other", want: `no flag "config"`},
@@ -68,5 +72,19 @@ func TestWrongSettings(t *testing.T) {
 				t.Errorf("got %v, want an error with %s", err, c.want)
 			}
 		})
+	}
+}
+
+func TestSettingsStayAsTyped(t *testing.T) {
+	flags := newFlags(t, "zone: no\ndir: 1.10\nupstream: a\n---\nlayers: 010\ngossip: yes\nupstream: b")
+	if err := readSettings(flags, lookup(map[string]string{"SHOAL_LISTEN": ":1\r\n"})); err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]string{
+		"zone": "no", "dir": "1.10", "layers": "10", "gossip": "true", "upstream": "[a,b]", "listen": ":1",
+	} {
+		if got := flags.Lookup(name).Value.String(); got != want {
+			t.Errorf("%s is %q, want %q", name, got, want)
+		}
 	}
 }
