@@ -10,14 +10,12 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"os"
 	"strings"
 
-	"github.com/docker/go-units"
 	"oras.land/oras-go/v2/registry/remote/auth"
-	"sigs.k8s.io/yaml"
 
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/userinput"
 	"github.com/shoal-project/shoal/mirror"
 )
 
@@ -26,7 +24,7 @@ type Entry struct {
 	// Name is the registry's HOST[:PORT] in image references.
 	Name string `json:"name"`
 	// Address is where the registry is reached, as http(s)://HOST[:PORT][/PATH]. The path precedes the names of
-	// repositories. The default is https://NAME.
+	// repositories, without a leading /v2. The default is https://NAME.
 	Address string `json:"address"`
 	// CA is a file of certificate authorities that are trusted in addition to the system's.
 	CA string `json:"ca"`
@@ -48,8 +46,10 @@ type Entry struct {
 //	{name: registry.example.com, credentials: /etc/shoal/pull.json, rate: 200MiB}
 func Parse(value string) (Entry, error) {
 	var e Entry
+	value = strings.TrimSpace(value)
 	if strings.HasPrefix(value, "{") {
-		if err := yaml.UnmarshalStrict([]byte(value), &e); err != nil {
+		var err error
+		if e, err = parseObject(value); err != nil {
 			return Entry{}, fmt.Errorf("--upstream: %w", err)
 		}
 	} else {
@@ -61,10 +61,25 @@ func Parse(value string) (Entry, error) {
 	if e.Name == "" {
 		return Entry{}, errors.New("--upstream: a registry has no name: want NAME or NAME=https://HOST")
 	}
+	if strings.Contains(e.Name, "://") || strings.ContainsAny(e.Name, "@, ") { // it may have a password
+		return Entry{}, errors.New("--upstream: a name is one HOST[:PORT], as in image references: " +
+			"want NAME or NAME=https://HOST")
+	}
 	if _, _, err := e.Location(); err != nil {
 		return Entry{}, fmt.Errorf("--upstream %s: %w", e.Name, err)
 	}
 	return e, nil
+}
+
+func parseObject(value string) (Entry, error) {
+	documents, err := userinput.ParseYAML([]byte(value))
+	if err != nil {
+		return Entry{}, err
+	}
+	if len(documents) != 1 {
+		return Entry{}, errors.New("want one object: repeat the flag for each registry")
+	}
+	return userinput.Decode[Entry](documents[0].Value)
 }
 
 // Location returns where the registry is reached, as HOST[:PORT][/PATH], and whether it speaks HTTP without TLS.
@@ -79,7 +94,23 @@ func (e Entry) Location() (location string, plainHTTP bool, err error) {
 	if (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
 		return "", false, fmt.Errorf("%q is not the address of a registry: want http(s)://HOST[:PORT]", u.Redacted())
 	}
-	return u.Host + strings.TrimRight(u.Path, "/"), u.Scheme == "http", nil
+	prefix, err := repositoryPrefix(u.Path)
+	return u.Host + prefix, u.Scheme == "http", err
+}
+
+// repositoryPrefix returns the part of an address's path that precedes the names of repositories.
+// An address from containerd's hosts.toml can include /v2, the root of the registry's API
+// (https://github.com/spegel-org/spegel/issues/1328).
+func repositoryPrefix(path string) (string, error) {
+	path = strings.TrimRight(path, "/")
+	switch strings.Index(path+"/", "/v2/") {
+	case -1:
+		return path, nil
+	case 0:
+		return strings.TrimPrefix(path, "/v2"), nil
+	}
+	return "", fmt.Errorf("the path %s has /v2 in it, but the registry's API has to be at HOST/v2: "+
+		"write HOST/v2/PREFIX, where PREFIX precedes the names of repositories", path)
 }
 
 // OpenAll returns the upstreams that the values of --upstream describe.
@@ -119,7 +150,7 @@ func (o *Opener) open(e Entry) (up mirror.Upstream, err error) {
 		return up, errors.New("ca and insecure have no effect on an http address: remove them, or use https")
 	}
 	if e.Rate != "" {
-		if up.BytesPerSecond, err = units.RAMInBytes(e.Rate); err != nil || up.BytesPerSecond <= 0 {
+		if up.BytesPerSecond, err = userinput.ParseSize(e.Rate); err != nil || up.BytesPerSecond <= 0 {
 			return up, fmt.Errorf("rate %q: want bytes per second, such as 200MiB", e.Rate)
 		}
 	}
@@ -163,7 +194,7 @@ func clientTLS(ca string, insecure bool) (*tls.Config, error) {
 	if ca == "" {
 		return cfg, nil
 	}
-	pem, err := os.ReadFile(ca)
+	pem, err := userinput.ReadFile(ca, userinput.MaxSettings)
 	if err != nil {
 		return nil, err
 	}

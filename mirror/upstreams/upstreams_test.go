@@ -15,6 +15,11 @@ func TestParse(t *testing.T) {
 		"registry.example.com":                   "registry.example.com registry.example.com false",
 		"docker.io=https://registry-1.docker.io": "docker.io registry-1.docker.io false",
 		"127.0.0.1:5000=http://127.0.0.1:5000/":  "127.0.0.1:5000 127.0.0.1:5000 true",
+		"a=https://b/v2/prefix/":                 "a b/prefix false",
+		"a=https://b/v2":                         "a b false",
+		"a=https://b/v2/v2":                      "a b/v2 false",
+		"a=https://b/v2x":                        "a b/v2x false",
+		" {name: 010}":                           "010 010 false",
 		"a=https://b/prefix":                     "a b/prefix false",
 		"{name: a, address: 'http://b'}":         "a b true",
 	} {
@@ -28,7 +33,10 @@ func TestParse(t *testing.T) {
 			t.Errorf("%s: %s, %v; want %s", in, got, err, want)
 		}
 	}
-	for _, in := range []string{"", "=http://x", "a=", "a=ftp://x", "a=x", "a=http://u:hidden@x", "{name: a, address: 'http://u:hidden@x'}", "{address: 'http://x'}"} {
+	for _, in := range []string{
+		"a=https://b/api/v2", "https://u:hidden@x", "a,b", "{name: a}\n---\n{name: b}",
+		"", "=http://x", "a=", "a=ftp://x", "a=x", "a=http://u:hidden@x", "{name: a, address: 'http://u:hidden@x'}", "{address: 'http://x'}",
+	} {
 		if e, err := Parse(in); err == nil {
 			t.Errorf("%q is accepted as %+v", in, e)
 		} else if strings.Contains(err.Error(), "hidden") {
@@ -49,7 +57,7 @@ func TestOpenAll(t *testing.T) {
 		return strings.Join(text, "\n"), err
 	}
 	got, err := open("reg.test", "far.test",
-		"{name: other.test, address: 'https://reg.internal:5000/prefix/', insecure: true, credentials: /etc/shoal/pull/.dockerconfigjson, rate: 200MiB}",
+		"{name: other.test, address: 'https://reg.internal:5000/prefix/', insecure: true, credentials: /etc/shoal/pull/.dockerconfigjson, rate: 200Mi}",
 		"{name: models-registry-vpc.cn-hangzhou.cr.aliyuncs.com, acr: {instanceId: cri-1}}")
 	want := `reg.test reg.test false 0
 far.test near.test true 0
