@@ -7,14 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 
 	"github.com/spf13/cobra"
-	"sigs.k8s.io/yaml"
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/tracker/client"
-	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 type desiredFlags struct {
@@ -33,7 +30,7 @@ func desiredCommand() *cobra.Command {
 
 With FILE (- reads stdin), first replace the desired set. This needs a certificate of the role controller. The tracker keeps
 the set in memory, so run the command again after a restart of the tracker. Until then, the nodes keep the models that they
-have.
+have. The YAML documents of FILE form one set. FILE can have up to 16 MiB.
 
   models:
   - name: qwen3-8b
@@ -51,7 +48,11 @@ have.
 			}
 			defer track.Close()
 			if len(args) == 1 {
-				if err := setDesired(cmd.Context(), track, cmd.InOrStdin(), args[0]); err != nil {
+				set, err := readDesired(args[0], cmd.InOrStdin())
+				if err != nil {
+					return err
+				}
+				if err := track.SetDesired(cmd.Context(), set); err != nil {
 					return err
 				}
 			}
@@ -78,31 +79,6 @@ func (f *desiredFlags) connect() (*client.Client, error) {
 		config = bundle.Client(certs.Tracker)
 	}
 	return client.New(client.Config{URL: f.tracker, TLS: config})
-}
-
-// setDesired replaces the desired set by the content of a file.
-func setDesired(ctx context.Context, track *client.Client, stdin io.Reader, file string) error {
-	in := stdin
-	if file != "-" {
-		opened, err := os.Open(file)
-		if err != nil {
-			return err
-		}
-		defer opened.Close()
-		in = opened
-	}
-	text, err := io.ReadAll(io.LimitReader(in, 16<<20))
-	if err != nil {
-		return err
-	}
-	var d wire.Desired
-	if err := yaml.UnmarshalStrict(text, &d); err != nil {
-		return fmt.Errorf("%s: %w", file, err)
-	}
-	if d.Models == nil {
-		return fmt.Errorf("%s has no models, and nothing was changed: to remove all models from all nodes, write \"models: []\"", file)
-	}
-	return track.SetDesired(ctx, d)
 }
 
 // show prints the desired set and the reports of the nodes.

@@ -12,6 +12,8 @@ import (
 
 	"github.com/docker/go-units"
 	"golang.org/x/sys/unix"
+
+	"github.com/shoal-project/shoal/internal/userinput"
 )
 
 const gib = 1 << 30
@@ -21,7 +23,7 @@ type size int64
 
 // Set implements pflag.Value.
 func (s *size) Set(text string) error {
-	n, err := units.RAMInBytes(text)
+	n, err := userinput.ParseSize(text)
 	if err == nil {
 		*s = size(n)
 	}
@@ -49,12 +51,12 @@ type keepFree struct {
 
 // Set implements pflag.Value.
 func (k *keepFree) Set(text string) error {
-	share, ok := strings.CutSuffix(text, "%")
+	share, ok := strings.CutSuffix(strings.TrimSpace(text), "%")
 	if !ok {
 		k.percent = 0
 		return k.bytes.Set(text)
 	}
-	percent, err := strconv.ParseUint(share, 10, 7)
+	percent, err := strconv.ParseUint(strings.TrimSpace(share), 10, 7)
 	if err != nil || percent > 99 {
 		return errors.New("want bytes, such as 50GiB, or a share from 0% to 99%")
 	}

@@ -36,3 +36,10 @@ func TestKeepFree(t *testing.T) {
 		}
 	}
 }
+
+func TestSizeOfKubernetes(t *testing.T) {
+	var s size
+	if err := s.Set("10Gi"); err != nil || s != 10*gib {
+		t.Errorf("10Gi is %d bytes, %v", s, err)
+	}
+}

@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"unicode"
 
 	"github.com/spf13/cobra"
 
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/userinput"
 )
 
 // registryFlags say how a registry is reached.
@@ -53,18 +53,11 @@ func (f *registryFlags) openImage(ctx context.Context, reference string, t *tran
 	return repo, err
 }
 
-// checkReference explains the most frequent mistakes in a reference.
+// checkReference also refuses a reference for which docker would use its default registry.
 func checkReference(reference string) error {
-	host, name, _ := strings.Cut(reference, "/")
-	repository, _, _ := strings.Cut(name, "@")
-	repository, _, _ = strings.Cut(repository, ":")
-	switch {
-	case strings.Contains(reference, "://"):
-		return fmt.Errorf("%s: write the image without %s", reference, reference[:strings.Index(reference, "://")+3])
-	case name == "" || !strings.ContainsAny(host, ".:") && host != "localhost": // as docker decides, but without its default registry
-		return fmt.Errorf("%s names no registry: write HOST/%s", reference, strings.TrimPrefix(reference, "/"))
-	case strings.ContainsFunc(repository, unicode.IsUpper):
-		return fmt.Errorf("%s: registries accept only names in lower case", reference)
+	ref, err := userinput.ParseReference(reference)
+	if err == nil && !strings.ContainsAny(ref.Registry, ".:") && ref.Registry != "localhost" {
+		return fmt.Errorf("%s names no registry: write HOST/%s", reference, reference)
 	}
-	return nil
+	return err
 }
