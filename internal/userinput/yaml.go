@@ -2,9 +2,11 @@ package userinput
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -58,23 +60,57 @@ func ParseYAML(text []byte) ([]Document, error) {
 	}
 	var documents []Document
 	var e expansion
-	decoder := yaml.NewDecoder(bytes.NewReader(text))
+	decoder := yaml.NewDecoder(bytes.NewReader(replaceJSONEscapes(text)))
 	for number := 1; ; number++ {
 		var root yaml.Node
 		err := decoder.Decode(&root)
 		if errors.Is(err, io.EOF) {
 			return documents, nil
 		}
-		if err == nil {
-			err = e.expand(&root, 0)
-		}
 		if err != nil {
+			return nil, fmt.Errorf("document %d: %w%s", number, err, pasteHint(text))
+		}
+		if err := e.expand(&root, 0); err != nil {
 			return nil, fmt.Errorf("document %d: %w", number, err)
 		}
 		if v := (Value{root.Content[0]}); !v.isNull() {
 			documents = append(documents, Document{v, number})
 		}
 	}
+}
+
+// jsonEscape also matches an escaped backslash, so that its second half begins no escape.
+var jsonEscape = regexp.MustCompile(`\\[\\/]|\\u[dD][89abAB]..\\u[dD]...`)
+
+// replaceJSONEscapes replaces the escapes of JSON that the parser lacks: \/ and surrogate pairs.
+func replaceJSONEscapes(text []byte) []byte {
+	if !json.Valid(text) {
+		return text
+	}
+	return jsonEscape.ReplaceAllFunc(text, func(escape []byte) []byte {
+		var character string
+		if escape[1] == '\\' || json.Unmarshal(fmt.Appendf(nil, `"%s"`, escape), &character) != nil {
+			return escape
+		}
+		return []byte(character)
+	})
+}
+
+// pasteHint names a likely cause of a syntax error in text that was copied from a web page.
+func pasteHint(text []byte) string {
+	number := 0
+	for line := range bytes.Lines(text) {
+		number++
+		switch line = bytes.TrimLeft(line, " "); {
+		case bytes.HasPrefix(line, []byte("```")):
+			return fmt.Sprintf(" (remove the Markdown fence in line %d)", number)
+		case bytes.HasPrefix(line, []byte("\t")):
+			return fmt.Sprintf(" (line %d is indented with a tab: use spaces)", number)
+		case bytes.ContainsRune(line, '\u00a0'):
+			return fmt.Sprintf(" (line %d has a no-break space: use a normal one)", number)
+		}
+	}
+	return ""
 }
 
 // checkLines refuses text that is not UTF-8, or that has too many values. The parser has no limit,
