@@ -27,21 +27,28 @@ type ModelSource struct {
 	// Shoal: Only files that match one of these patterns belong to the model. Default: all files. A pattern without
 	// '/' is compared with the file's name, in any folder. A pattern with '/' is compared with the path below the
 	// source's folder. '*' matches any characters except '/', '**' matches any characters, and '?' matches one
-	// character except '/'.
+	// character except '/'. A pattern that matches a folder, with or without a trailing '/', stands for all files in it.
 	// +optional
 	// +listType=atomic
 	// +kubebuilder:validation:MinItems=1
 	// +kubebuilder:validation:MaxItems=32
 	Include []Glob `json:"include,omitempty"`
-	// Shoal: Files that match one of these patterns do not belong to the model, even if include matches them.
+	// Shoal: Files that match one of these patterns do not belong to the model, even if include matches them. A
+	// pattern that matches a folder, with or without a trailing '/', stands for all files in it.
 	// +optional
 	// +listType=atomic
 	// +kubebuilder:validation:MinItems=1
 	// +kubebuilder:validation:MaxItems=32
 	Exclude []Glob `json:"exclude,omitempty"`
+	// Shoal: Whether to pack the files even if the model looks incomplete, for example because a shard is missing or cut
+	// off. It is the same as --allow-incomplete of shoal push.
+	// +optional
+	AllowIncomplete bool `json:"allowIncomplete,omitempty"`
 }
 
 // OSSSource is a folder in an OSS bucket.
+//
+// +kubebuilder:validation:XValidation:rule=`!has(self.cname) || !self.cname || has(self.endpoint)`,message="cname says that the endpoint is a custom domain: give that domain as endpoint"
 type OSSSource struct {
 	// The region of the bucket, for example cn-hangzhou. It is part of the signature of requests.
 	Region Region `json:"region"`
@@ -55,9 +62,12 @@ type OSSSource struct {
 	// +optional
 	Path Path `json:"path,omitempty"`
 	// The Secret with the access key, with the keys akId and akSecret or another convention of
-	// docs/modeldistribution.md. Default: anonymous access.
+	// docs/modeldistribution.md. Default: the hub's role if this namespace may use it, else anonymous access.
 	// +optional
 	Secret SecretName `json:"secret,omitempty"`
+	// Shoal: Whether the endpoint is a custom domain of the bucket. The bucket's name is then not added to it.
+	// +optional
+	CNAME bool `json:"cname,omitempty"`
 }
 
 // ModelScopeSource is a model on ModelScope.
@@ -108,9 +118,14 @@ type S3Source struct {
 	// +optional
 	Path Path `json:"path,omitempty"`
 	// The Secret with the access key, with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and
-	// AWS_SESSION_TOKEN for temporary credentials. Default: anonymous access.
+	// AWS_SESSION_TOKEN for temporary credentials. Default: the hub's role if this namespace may use it, else anonymous
+	// access.
 	// +optional
 	Secret SecretName `json:"secret,omitempty"`
+	// Whether the bucket's name is always sent in the path. Default: an endpoint whose host begins with the bucket's
+	// name and a dot is taken for the address of the bucket itself.
+	// +optional
+	PathStyle bool `json:"pathStyle,omitempty"`
 }
 
 // ImageSource is a model that is already in a registry, pushed by Shoal or by another tool. If Pods can mount the
@@ -121,7 +136,8 @@ type ImageSource struct {
 	// +kubebuilder:validation:MaxLength=512
 	// +kubebuilder:validation:XValidation:rule=`self.matches('^([A-Za-z0-9.-]+|[[][0-9A-Fa-f:]+[]])(:[0-9]{1,5})?(/[a-z0-9]+(([.]|_|__|-+)[a-z0-9]+)*)+(:[A-Za-z0-9_][A-Za-z0-9._-]{0,127})?(@sha256:[0-9a-f]{64})?$') && self.matches('(/[^/]*:|@)')`,message="give the image with its registry and a tag or digest, without https://, for example registry.example.com/models/qwen3-8b:v1"
 	Reference string `json:"reference"`
-	// The Secret (kubernetes.io/dockerconfigjson) for pulling the image. Default: anonymous access.
+	// The Secret (kubernetes.io/dockerconfigjson) for pulling the image. Default: for ECR, the hub's role if this
+	// namespace may use it, else anonymous access.
 	// +optional
 	Secret SecretName `json:"secret,omitempty"`
 	// Whether to accept any certificate of the registry, and to use plain HTTP if it has no TLS.

@@ -33,13 +33,13 @@ type RegistryTarget struct {
 	// The namespace (in Harbor: the project) of the repository namespace/modelName.
 	// +optional
 	Namespace RepositoryName `json:"namespace,omitempty"`
-	// The Secret (kubernetes.io/dockerconfigjson) for pushing the image. Default: for ACR, a temporary token for the
-	// identity of the controller, else anonymous access.
+	// The Secret (kubernetes.io/dockerconfigjson) for pushing the image. Default: for ACR and ECR, a temporary token
+	// for the hub's role if this namespace may use it, else anonymous access.
 	// +optional
 	Secret SecretName `json:"secret,omitempty"`
 	// Shoal: The Secret (kubernetes.io/dockerconfigjson) for pulling the image in clusters. Only its entry for this
 	// registry is copied to them. The Secret for pushing is never copied. Default: the region's mirror uses its own
-	// credentials for the registry, or temporary tokens for ACR, or none.
+	// credentials for the registry, or temporary tokens for ACR and ECR, or none.
 	// +optional
 	PullSecret SecretName `json:"pullSecret,omitempty"`
 	// Shoal: The host of a Generic registry, with its port if that is not 443.

@@ -79,6 +79,9 @@ type ModelReplicaSpec struct {
 	// +optional
 	// +kubebuilder:validation:MaxLength=64
 	ACRInstance string `json:"acrInstance,omitempty"`
+	// Whether the mirror may get temporary tokens for Amazon ECR with its own role, if there is no pullSecret.
+	// +optional
+	ECRRole bool `json:"ecrRole,omitempty"`
 	// The size of the image in bytes. It is the capacity of the volumes.
 	// +kubebuilder:validation:Minimum=0
 	Bytes int64 `json:"bytes"`

@@ -97,9 +97,15 @@ spec:
               modelSource:
                 description: Where the model's files come from.
                 properties:
+                  allowIncomplete:
+                    description: |-
+                      Shoal: Whether to pack the files even if the model looks incomplete, for example because a shard is missing or cut
+                      off. It is the same as --allow-incomplete of shoal push.
+                    type: boolean
                   exclude:
-                    description: 'Shoal: Files that match one of these patterns do
-                      not belong to the model, even if include matches them.'
+                    description: |-
+                      Shoal: Files that match one of these patterns do not belong to the model, even if include matches them. A
+                      pattern that matches a folder, with or without a trailing '/', stands for all files in it.
                     items:
                       description: |-
                         Glob is a pattern for file names or, if it contains '/', for paths. Characters with a special meaning in other
@@ -182,8 +188,9 @@ spec:
                           rule: self.matches('^([A-Za-z0-9.-]+|[[][0-9A-Fa-f:]+[]])(:[0-9]{1,5})?(/[a-z0-9]+(([.]|_|__|-+)[a-z0-9]+)*)+(:[A-Za-z0-9_][A-Za-z0-9._-]{0,127})?(@sha256:[0-9a-f]{64})?$')
                             && self.matches('(/[^/]*:|@)')
                       secret:
-                        description: 'The Secret (kubernetes.io/dockerconfigjson)
-                          for pulling the image. Default: anonymous access.'
+                        description: |-
+                          The Secret (kubernetes.io/dockerconfigjson) for pulling the image. Default: for ECR, the hub's role if this
+                          namespace may use it, else anonymous access.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -199,7 +206,7 @@ spec:
                       Shoal: Only files that match one of these patterns belong to the model. Default: all files. A pattern without
                       '/' is compared with the file's name, in any folder. A pattern with '/' is compared with the path below the
                       source's folder. '*' matches any characters except '/', '**' matches any characters, and '?' matches one
-                      character except '/'.
+                      character except '/'. A pattern that matches a folder, with or without a trailing '/', stands for all files in it.
                     items:
                       description: |-
                         Glob is a pattern for file names or, if it contains '/', for paths. Characters with a special meaning in other
@@ -276,6 +283,10 @@ spec:
                             letters, digits, '-' and '.'), without oss:// or s3://,
                             endpoint or folder
                           rule: self.matches('^[a-z0-9][a-z0-9.-]+[a-z0-9]$')
+                      cname:
+                        description: 'Shoal: Whether the endpoint is a custom domain
+                          of the bucket. The bucket''s name is then not added to it.'
+                        type: boolean
                       endpoint:
                         description: |-
                           The endpoint of OSS, for example oss-cn-hangzhou-internal.aliyuncs.com. HTTPS is used unless it begins with
@@ -310,7 +321,7 @@ spec:
                       secret:
                         description: |-
                           The Secret with the access key, with the keys akId and akSecret or another convention of
-                          docs/modeldistribution.md. Default: anonymous access.
+                          docs/modeldistribution.md. Default: the hub's role if this namespace may use it, else anonymous access.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -322,6 +333,10 @@ spec:
                     - bucket
                     - region
                     type: object
+                    x-kubernetes-validations:
+                    - message: 'cname says that the endpoint is a custom domain: give
+                        that domain as endpoint'
+                      rule: '!has(self.cname) || !self.cname || has(self.endpoint)'
                   pvc:
                     description: 'Shoal: A folder in a volume.'
                     properties:
@@ -382,6 +397,11 @@ spec:
                             without scheme, '.' and '..', for example /qwen3-8b/v1
                           rule: '!self.contains(''://'') && !self.matches(''(^|/)[.]{1,2}(/|$)'')
                             && !self.matches(''[[:cntrl:]]'')'
+                      pathStyle:
+                        description: |-
+                          Whether the bucket's name is always sent in the path. Default: an endpoint whose host begins with the bucket's
+                          name and a dot is taken for the address of the bucket itself.
+                        type: boolean
                       region:
                         description: |-
                           The region of the bucket, for example us-east-1. It is part of the signature of requests, unless the store
@@ -396,7 +416,8 @@ spec:
                       secret:
                         description: |-
                           The Secret with the access key, with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and
-                          AWS_SESSION_TOKEN for temporary credentials. Default: anonymous access.
+                          AWS_SESSION_TOKEN for temporary credentials. Default: the hub's role if this namespace may use it, else anonymous
+                          access.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -677,7 +698,7 @@ spec:
                           description: |-
                             Shoal: The Secret (kubernetes.io/dockerconfigjson) for pulling the image in clusters. Only its entry for this
                             registry is copied to them. The Secret for pushing is never copied. Default: the region's mirror uses its own
-                            credentials for the registry, or temporary tokens for ACR, or none.
+                            credentials for the registry, or temporary tokens for ACR and ECR, or none.
                           maxLength: 253
                           minLength: 1
                           type: string
@@ -697,8 +718,8 @@ spec:
                             rule: self.matches('^[a-z0-9]+(([.]|_|__|-+)[a-z0-9]+)*(/[a-z0-9]+(([.]|_|__|-+)[a-z0-9]+)*)*$')
                         secret:
                           description: |-
-                            The Secret (kubernetes.io/dockerconfigjson) for pushing the image. Default: for ACR, a temporary token for the
-                            identity of the controller, else anonymous access.
+                            The Secret (kubernetes.io/dockerconfigjson) for pushing the image. Default: for ACR and ECR, a temporary token
+                            for the hub's role if this namespace may use it, else anonymous access.
                           maxLength: 253
                           minLength: 1
                           type: string

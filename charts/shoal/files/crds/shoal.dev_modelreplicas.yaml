@@ -88,6 +88,10 @@ spec:
                 - message: 'give the name of the PVC: lower-case letters, digits,
                     ''-'' and ''.'''
                   rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+              ecrRole:
+                description: Whether the mirror may get temporary tokens for Amazon
+                  ECR with its own role, if there is no pullSecret.
+                type: boolean
               modelName:
                 description: The name of the model.
                 maxLength: 64
