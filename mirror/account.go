@@ -25,6 +25,8 @@ const (
 	ownAccount account = ""
 	// anonymous reads without credentials.
 	anonymous account = "everyone"
+	// ecrAccount reads with temporary credentials for Amazon ECR, from the mirror's own role.
+	ecrAccount account = "ecr"
 
 	// acrPrefix is the prefix of accounts with temporary credentials for an instance of Alibaba Cloud Container
 	// Registry (ACR). The instance's ID follows. The mirror obtains the credentials through its own role.
@@ -49,6 +51,8 @@ func (a account) nameOnDisk() (name string, ok bool) {
 type logins struct {
 	salt [16]byte // hides the passwords: accounts contain a hash of them
 
+	ecr auth.CredentialFunc // Config.ECR
+
 	mu        sync.Mutex
 	byAccount map[account]*heldLogin
 }
@@ -67,8 +71,8 @@ const (
 	maxLogins = 1 << 14
 )
 
-func newLogins() *logins {
-	l := &logins{byAccount: map[account]*heldLogin{}}
+func newLogins(ecr auth.CredentialFunc) *logins {
+	l := &logins{ecr: ecr, byAccount: map[account]*heldLogin{}}
 	_, _ = rand.Read(l.salt[:]) // never fails (crypto/rand)
 	return l
 }
@@ -152,8 +156,20 @@ func (u *upstream) credentials(a account) auth.CredentialFunc {
 		if instance, ok := strings.CutPrefix(string(a), acrPrefix); ok {
 			return u.acrCredential(ctx, instance, host)
 		}
+		if a == ecrAccount {
+			return u.ecrCredential(ctx, host)
+		}
 		return u.logins.credential(a)
 	}
+}
+
+// ecrCredential returns the mirror's configured credentials for the upstream, or else those of its role.
+func (u *upstream) ecrCredential(ctx context.Context, host string) (auth.Credential, error) {
+	found, err := u.cfg.Credential(ctx, host)
+	if err != nil || found != auth.EmptyCredential || u.logins.ecr == nil {
+		return found, err
+	}
+	return u.logins.ecr(ctx, u.cfg.Name)
 }
 
 // acrCredential returns the mirror's configured credentials for the upstream, or else temporary ones of an ACR

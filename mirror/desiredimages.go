@@ -44,6 +44,8 @@ func (m *Mirror) accountOf(model wire.DesiredModel, now time.Time) account {
 		return m.logins.accountFor(clusterPrefix+model.Cluster, *l, now)
 	case l.ACRInstance != "":
 		return account(acrPrefix + l.ACRInstance)
+	case l.ECRRole:
+		return ecrAccount
 	}
 	return ownAccount
 }

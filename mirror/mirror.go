@@ -12,6 +12,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	"github.com/prometheus/client_golang/prometheus"
+	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/pullapi"
@@ -59,6 +60,9 @@ type Config struct {
 	// ACR finds temporary credentials for replicas that name an instance of Alibaba Cloud Container Registry. It may
 	// be nil.
 	ACR ACR
+	// ECR finds temporary credentials for replicas that may use the mirror's role for Amazon ECR. It gets
+	// the host in image references, and must return none for other registries. It may be nil.
+	ECR auth.CredentialFunc
 	// Reach gives other addresses for registries that replicas name. Of its values only Registry, PlainHTTP and TLS
 	// are used.
 	Reach map[string]Upstream
@@ -148,7 +152,7 @@ func New(cfg Config) (*Mirror, error) {
 		cfg: cfg, log: cfg.Logger, metrics: newMetrics(), paths: pullapi.NewParser(),
 		runner:   runner{queued: make(chan struct{}, 1)},
 		rechecks: newRechecks(),
-		logins:   newLogins(),
+		logins:   newLogins(cfg.ECR),
 		fills:    map[store.Key]*fill{},
 
 		readable:       recent.New[objectKey, int64](readableFor, maxReadable),

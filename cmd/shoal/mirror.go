@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/daemon"
 	"github.com/shoal-project/shoal/mirror"
 	"github.com/shoal-project/shoal/mirror/upstreams"
@@ -123,7 +124,7 @@ func runMirror(ctx context.Context, f *mirrorFlags) (err error) {
 func (f *mirrorFlags) mirrorConfig(registries *upstreams.Opener) (cfg mirror.Config, err error) {
 	cfg = mirror.Config{
 		Dir: f.dir, Quota: int64(f.quota), Parallel: f.parallel,
-		Reach: registries.Addresses(), ACR: registries.ReplicaCredentials,
+		Reach: registries.Addresses(), ACR: registries.ReplicaCredentials, ECR: new(cloud.AWS).ECRLogin,
 		Identify: f.Identify(), Registerer: f.Metrics, Logger: f.Log,
 	}
 	if cfg.Name, err = os.Hostname(); err != nil {

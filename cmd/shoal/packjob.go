@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -28,7 +30,8 @@ type packerFlags struct {
 	packer, image    string
 	hub              string
 	requests, limits map[string]string
-	nodes            map[string]string
+	nodes, labels    map[string]string
+	env              []string
 }
 
 func (f *packerFlags) register(fl *pflag.FlagSet) {
@@ -38,6 +41,8 @@ func (f *packerFlags) register(fl *pflag.FlagSet) {
 	fl.StringToStringVar(&f.requests, "packer-requests", map[string]string{"cpu": "1", "memory": "256Mi"}, "with --packer=job: resource requests of the Pod")
 	fl.StringToStringVar(&f.limits, "packer-limits", map[string]string{"memory": "1Gi"}, "with --packer=job: resource limits of the Pod")
 	fl.StringToStringVar(&f.nodes, "packer-node-selector", nil, "with --packer=job: labels of the nodes that can run the Pod")
+	fl.StringToStringVar(&f.labels, "packer-pod-labels", nil, "with --packer=job: additional labels of the Pod")
+	fl.StringSliceVar(&f.env, "packer-env", nil, "with --packer=job: names of environment variables that the Pod inherits, such as HTTPS_PROXY. Users of its namespace can read them")
 }
 
 // jobs returns the configuration of packing Jobs, without the certificate authority, or nil if the hub packs in its own process.
@@ -58,7 +63,20 @@ func (f *packerFlags) jobs(namespace string) (*packing.JobConfig, error) {
 	if err != nil {
 		return nil, err
 	}
+	if _, err := labels.ValidatedSelectorFromSet(f.labels); err != nil {
+		return nil, fmt.Errorf("--packer-pod-labels: %w", err)
+	}
+	var env []corev1.EnvVar
+	for _, name := range f.env {
+		value, ok := os.LookupEnv(name)
+		if !ok {
+			name, _, _ = strings.Cut(name, "=") // a value may contain a password
+			return nil, fmt.Errorf("--packer-env %s: want only the name of a variable that is set for the controller", name)
+		}
+		env = append(env, corev1.EnvVar{Name: name, Value: value})
+	}
 	return &packing.JobConfig{
+		Env: env, PodLabels: f.labels,
 		Image: f.image, NodeSelector: f.nodes, Resources: corev1.ResourceRequirements{Requests: requests, Limits: limits},
 		Namespace: namespace, URL: cmp.Or(f.hub, "https://shoal-controller."+namespace+".svc:7074"),
 	}, nil

@@ -22,6 +22,7 @@ import (
 	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/cloud"
 )
 
 // replicaName returns the name of md's ModelReplica, which is the same in all clusters. Namespaces have no dots, so two
@@ -34,7 +35,7 @@ func pullSecretName(md *v1alpha1.ModelDistribution) string {
 }
 
 // desiredReplica returns the ModelReplica of a cluster that pulls from l.
-func desiredReplica(md *v1alpha1.ModelDistribution, o observed, l registries.Location) *shoalv1alpha1.ModelReplica {
+func (h *reconciler) desiredReplica(md *v1alpha1.ModelDistribution, o observed, l registries.Location) *shoalv1alpha1.ModelReplica {
 	t := md.Spec.Targets.Clusters
 	r := &shoalv1alpha1.ModelReplica{
 		ObjectMeta: metav1.ObjectMeta{Name: replicaName(md)},
@@ -44,9 +45,13 @@ func desiredReplica(md *v1alpha1.ModelDistribution, o observed, l registries.Loc
 			Namespaces: []v1alpha1.NamespaceName{v1alpha1.NamespaceName(md.Namespace)},
 		},
 	}
-	if l.PullSecret != "" {
+	// Mirrors do not know namespaces, so the hub decides who may use their roles.
+	switch roles := h.packer.Registries.Roles; {
+	case l.PullSecret != "":
 		r.Spec.PullSecret = pullSecretName(md)
-	} else {
+	case cloud.IsECR(l.Host):
+		r.Spec.ECRRole = roles.Permit(md.Namespace) == nil
+	case roles.PermitACR(md.Namespace) == nil:
 		r.Spec.ACRInstance = l.PullACRInstance
 	}
 	for _, n := range t.Namespaces {
@@ -116,7 +121,7 @@ func (h *reconciler) observeChosenCluster(ctx context.Context, md *v1alpha1.Mode
 	h.observeReplica(ctx, md, &c)
 	i := choosePullRegistry(*o, cluster.Region, pullable)
 	if c.replica != nil && o.packed != "" && i >= 0 {
-		c.upToDate = equality.Semantic.DeepEqual(c.replica.Spec, desiredReplica(md, *o, o.locations[i]).Spec)
+		c.upToDate = equality.Semantic.DeepEqual(c.replica.Spec, h.desiredReplica(md, *o, o.locations[i]).Spec)
 	} else {
 		c.upToDate = c.replica != nil && i < 0 // while its registry does not answer, the ModelReplica stays as it is
 	}
@@ -200,7 +205,7 @@ func (h *reconciler) startClusterWork(md *v1alpha1.ModelDistribution, o observed
 // startApplyingReplica creates or changes a ModelReplica. If the ModelReplica no longer needs a pull Secret, the Secret
 // is deleted.
 func (h *reconciler) startApplyingReplica(md *v1alpha1.ModelDistribution, o observed, task clusterTask) {
-	replica := desiredReplica(md, o, o.locations[task.registry])
+	replica := h.desiredReplica(md, o, o.locations[task.registry])
 	input, err := json.Marshal(replica.Spec)
 	if err != nil { // impossible: a spec consists of strings, numbers and lists
 		return

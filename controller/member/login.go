@@ -21,16 +21,16 @@ import (
 var errSecretNotWritten = errors.New("the hub has not written the Secret for pulling the image yet")
 
 // mirrorLogin returns how the region's mirrors log in to the registry of a ModelReplica: with the replica's pull Secret
-// if it has one, and otherwise through its ACR instance. If it has neither, login is nil.
+// if it has one, and otherwise with a role for ACR or ECR. If it has neither, login is nil.
 //
 // It returns two errors. secretErr means that the Secret is missing or wrong, and belongs in the status. err means that
 // the Secret could not be read: the caller must not send a desired set, because mirrors would lose their login.
 func mirrorLogin(ctx context.Context, cache client.Reader, namespace string, r *shoalv1alpha1.ModelReplica) (login *wire.Login, secretErr, err error) {
 	if r.Spec.PullSecret == "" {
-		if r.Spec.ACRInstance == "" {
+		if r.Spec.ACRInstance == "" && !r.Spec.ECRRole {
 			return nil, nil, nil // anonymous, or with the mirror's own configuration
 		}
-		return &wire.Login{ACRInstance: r.Spec.ACRInstance}, nil, nil
+		return &wire.Login{ACRInstance: r.Spec.ACRInstance, ECRRole: r.Spec.ECRRole}, nil, nil
 	}
 	var secret corev1.Secret
 	switch err := cache.Get(ctx, types.NamespacedName{Namespace: namespace, Name: r.Spec.PullSecret}, &secret); {

@@ -33,14 +33,23 @@ func (j *Jobs) checkInputs(ctx context.Context, task jobTask) error {
 		}
 	}
 	for _, l := range registries.Locations(&task.Spec) {
-		if l.Secret == "" {
-			continue
-		}
 		if _, err := j.registries.Credentials(ctx, task.Namespace, l); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// chooseAccount returns roleAccount if a namespace has it and may use roles, and otherwise "".
+func (j *Jobs) chooseAccount(ctx context.Context, namespace string) (string, error) {
+	if permitted := j.registries.Roles.Permit(namespace) == nil; !permitted {
+		return "", nil
+	}
+	err := j.apiServer.Get(ctx, client.ObjectKey{Namespace: namespace, Name: roleAccount}, &corev1.ServiceAccount{})
+	if err != nil {
+		return "", client.IgnoreNotFound(err)
+	}
+	return roleAccount, nil
 }
 
 // checkClaim returns an error if a Pod cannot mount the volume of a claim.

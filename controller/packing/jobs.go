@@ -49,6 +49,11 @@ func (j *Jobs) Pack(ctx context.Context, md *v1alpha1.ModelDistribution, to int,
 	if err := j.checkInputs(ctx, task); err != nil {
 		return Result{}, err
 	}
+	account, err := j.chooseAccount(ctx, md.Namespace)
+	if err != nil {
+		return Result{}, fmt.Errorf("look for the ServiceAccount of the packing: %w", err)
+	}
+	task.Account, task.Roles = account, j.registries.Roles.Only(md.Namespace)
 	task.URL = j.cfg.URL + ReportsPath + string(md.UID)
 	for first := true; ; first = false {
 		authority, err := j.cfg.Authority()
@@ -163,9 +168,11 @@ func (j *Jobs) startJob(ctx context.Context, md *v1alpha1.ModelDistribution, tas
 	// From now on, the report server rejects Pods of earlier attempts.
 	state := j.stateConfigMap(md)
 	state.Annotations = map[string]string{attemptAnnotation: task.Attempt, distributionAnnotation: md.Namespace + "/" + md.Name}
+	state.Annotations[accountAnnotation] = task.Account
 	err := j.client.Create(ctx, state)
 	if apierrors.IsAlreadyExists(err) {
-		patch := client.RawPatch(types.MergePatchType, fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%q,%q:null}}}`, attemptAnnotation, task.Attempt, reportAnnotation))
+		patch := client.RawPatch(types.MergePatchType, fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%q,%q:%q,%q:null}}}`,
+			attemptAnnotation, task.Attempt, accountAnnotation, task.Account, reportAnnotation))
 		err = j.client.Patch(ctx, state, patch)
 	}
 	if err != nil {

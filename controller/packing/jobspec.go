@@ -1,6 +1,7 @@
 package packing
 
 import (
+	"cmp"
 	"encoding/json"
 	"slices"
 
@@ -8,11 +9,13 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/podtoken"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/cloud"
 )
 
 // JobLabel is the label of all objects that are created for a packing in a Job. Its value is the UID of the
@@ -31,6 +34,8 @@ const (
 	reportTimeAnnotation = "shoal.dev/pack-reported"
 	// distributionAnnotation of the ConfigMap is the ModelDistribution, as NAMESPACE/NAME.
 	distributionAnnotation = "shoal.dev/pack-of"
+	// accountAnnotation of the ConfigMap is jobTask.Account.
+	accountAnnotation = "shoal.dev/pack-account"
 	// taskAnnotation of the Pod is its jobTask. The Pod reads it from a file.
 	taskAnnotation = "shoal.dev/pack-task"
 )
@@ -67,6 +72,9 @@ type JobConfig struct {
 	// Authority returns the certificates, in PEM, of all authorities that may have signed the hub's certificate. When they
 	// change, running Jobs are replaced by Jobs that trust the new ones.
 	Authority func() ([]byte, error)
+	// Env and PodLabels are added to the Pods. Users of a Pod's namespace can read them.
+	Env       []corev1.EnvVar
+	PodLabels map[string]string
 }
 
 // jobTask tells a Pod what to pack. It contains no secrets: they are mounted.
@@ -82,6 +90,10 @@ type jobTask struct {
 	Spec v1alpha1.ModelDistributionSpec `json:"spec"`
 	// Reach maps hosts to other addresses, as in registries.NewClient.
 	Reach map[string]string `json:"reach,omitempty"`
+	// Roles says what the Pod may use its own role for. It never gets the hub's credentials.
+	Roles cloud.Policy `json:"roles,omitzero"`
+	// Account is roleAccount, or "" if the Pod runs with the ServiceAccount of its packing.
+	Account string `json:"account,omitempty"`
 }
 
 // newJobTask returns the task of packing md into the registry md.Spec.Targets.Registries[to]. URL, Authority and
@@ -123,6 +135,10 @@ func (t jobTask) secrets() []string {
 // namePrefix is the name prefix of a packing's objects. The UID of the ModelDistribution follows.
 const namePrefix = "shoal-pack-"
 
+// roleAccount is the ServiceAccount through which an operator gives a role to the packings of a
+// namespace. Clouds bind roles to names of ServiceAccounts, so the name must be known in advance.
+const roleAccount = "shoal-pack"
+
 func objectName(md *v1alpha1.ModelDistribution) string { return namePrefix + string(md.UID) }
 
 // objectMeta returns the metadata of the Job and the ServiceAccount. They are in the namespace of md, because a Pod can only
@@ -160,8 +176,8 @@ func newJob(md *v1alpha1.ModelDistribution, task jobTask, cfg JobConfig) *batchv
 		// gone.
 		TTLSecondsAfterFinished: new(int32(24 * 3600)),
 		Template: corev1.PodTemplateSpec{
-			ObjectMeta: metav1.ObjectMeta{Labels: job.Labels, Annotations: map[string]string{taskAnnotation: string(task.marshal())}},
-			Spec:       newPodSpec(job.Name, task, cfg),
+			ObjectMeta: metav1.ObjectMeta{Labels: labels.Merge(cfg.PodLabels, job.Labels), Annotations: map[string]string{taskAnnotation: string(task.marshal())}},
+			Spec:       newPodSpec(cmp.Or(task.Account, job.Name), task, cfg),
 		},
 	}
 	return job
@@ -171,7 +187,7 @@ const containerName = "pack"
 
 func newPodSpec(serviceAccount string, task jobTask, cfg JobConfig) corev1.PodSpec {
 	container := corev1.Container{
-		Name: containerName, Image: cfg.Image, Resources: cfg.Resources,
+		Name: containerName, Image: cfg.Image, Resources: cfg.Resources, Env: cfg.Env,
 		Args: []string{"pack-job", "--task", taskMount + "/task", "--token", tokenMount + "/token", "--secrets", secretsMount, "--state", stateMount},
 		SecurityContext: &corev1.SecurityContext{
 			AllowPrivilegeEscalation: new(false), ReadOnlyRootFilesystem: new(true),

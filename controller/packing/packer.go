@@ -8,9 +8,11 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/sourcescope"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 )
 
@@ -29,6 +31,8 @@ type Task struct {
 	To        registries.Location
 	// StateDir is the folder from which the packing continues if it was interrupted.
 	StateDir string
+	// Rules choose the files of the source.
+	Rules model.Rules
 }
 
 // Result is a packed model.
@@ -51,6 +55,7 @@ func (p *Packer) Pack(ctx context.Context, t Task, report func(Progress)) (Resul
 	if t.Source.Image != nil {
 		return p.packImage(ctx, t, target, report)
 	}
+	ctx = sourcescope.With(ctx, sourcescope.Scope{Namespace: t.Namespace, Roles: p.Registries.Roles, Rules: t.Rules})
 	source, err := p.OpenSource(ctx, t.Source, p.Registries.RefreshingSecret(t.Namespace, sources.SecretName(t.Source)))
 	if err != nil {
 		return Result{}, &sources.Error{Err: err}

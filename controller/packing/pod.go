@@ -52,11 +52,14 @@ func RunPod(ctx context.Context, cfg PodConfig) error {
 	}
 	p := &Packer{registries.NewClient(mountedSecrets(cfg.Secrets), task.Reach), cfg.Sources(task.Reach), cfg.Log}
 	defer p.Registries.Close()
+	p.Registries.Roles = task.Roles
 
 	packCtx, stop := context.WithCancelCause(ctx)
 	var reporting sync.WaitGroup
 	reporting.Go(func() { hub.sendReports(packCtx, stop) })
-	result, err := p.Pack(packCtx, Task{task.Namespace, &task.Spec.ModelSource, to, cfg.State}, hub.setProgress)
+	result, err := p.Pack(packCtx, Task{
+		Namespace: task.Namespace, Source: &task.Spec.ModelSource, To: to, StateDir: cfg.State,
+	}, hub.setProgress)
 	if cause := context.Cause(packCtx); err != nil && cause != nil {
 		err = cause
 	}

@@ -46,7 +46,7 @@ type reportServer struct {
 	slots      chan struct{} // for maxParallelReports
 
 	mu     sync.Mutex
-	active map[string]int // requests that are being served, by NAMESPACE and by NAMESPACE/SERVICEACCOUNT
+	active map[string]int // requests that are being served, by NAMESPACE and by NAMESPACE/UID
 }
 
 // NewReportServer returns the handler that the Pods of packing Jobs report to. GET returns the state from which a Pod
@@ -102,10 +102,10 @@ func (s *reportServer) serve(ctx context.Context, w http.ResponseWriter, r *http
 	if err != nil {
 		return err
 	}
-	if !s.beginRequest(pod) {
+	if !s.beginRequest(pod, r.PathValue("uid")) {
 		return &httpError{http.StatusTooManyRequests, "other requests of this packing or its namespace are being served: try again"}
 	}
-	defer s.endRequest(pod)
+	defer s.endRequest(pod, r.PathValue("uid"))
 	state, err := s.readState(ctx, r, pod)
 	if err != nil {
 		return err
@@ -114,35 +114,36 @@ func (s *reportServer) serve(ctx context.Context, w http.ResponseWriter, r *http
 }
 
 // beginRequest counts a request of a Pod until endRequest. It returns false if there are too many.
-func (s *reportServer) beginRequest(pod podtoken.Pod) bool {
+func (s *reportServer) beginRequest(pod podtoken.Pod, uid string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	account := pod.Namespace + "/" + pod.ServiceAccount
-	if s.active[account] > 0 || s.active[pod.Namespace] >= maxNamespaceRequests {
+	packing := pod.Namespace + "/" + uid
+	if s.active[packing] > 0 || s.active[pod.Namespace] >= maxNamespaceRequests {
 		return false
 	}
-	s.active[account]++
+	s.active[packing]++
 	s.active[pod.Namespace]++
 	return true
 }
 
-func (s *reportServer) endRequest(pod podtoken.Pod) {
+func (s *reportServer) endRequest(pod podtoken.Pod, uid string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, key := range []string{pod.Namespace, pod.Namespace + "/" + pod.ServiceAccount} {
+	for _, key := range []string{pod.Namespace, pod.Namespace + "/" + uid} {
 		if s.active[key]--; s.active[key] == 0 {
 			delete(s.active, key)
 		}
 	}
 }
 
-// identifyPod returns the Pod that has sent r. Its ServiceAccount must have the name of the packing.
+// identifyPod returns the Pod that has sent r. Its ServiceAccount must have the name of the packing, or be
+// roleAccount.
 func (s *reportServer) identifyPod(ctx context.Context, r *http.Request) (podtoken.Pod, error) {
 	pod, err := s.tokens.Review(ctx, r)
 	if errors.Is(err, podtoken.ErrRefused) {
 		return pod, &httpError{http.StatusUnauthorized, err.Error()}
 	}
-	if name := namePrefix + r.PathValue("uid"); err == nil && pod.ServiceAccount != name {
+	if name := namePrefix + r.PathValue("uid"); err == nil && pod.ServiceAccount != name && pod.ServiceAccount != roleAccount {
 		return pod, &httpError{http.StatusForbidden, fmt.Sprintf("the ServiceAccount %s may not report for this packing: it is not %s", pod.ServiceAccount, name)}
 	}
 	return pod, err
@@ -150,7 +151,7 @@ func (s *reportServer) identifyPod(ctx context.Context, r *http.Request) (podtok
 
 // readState returns the ConfigMap of a packing, if pod belongs to the current attempt of the packing.
 func (s *reportServer) readState(ctx context.Context, r *http.Request, pod podtoken.Pod) (*corev1.ConfigMap, error) {
-	name := pod.ServiceAccount
+	name := namePrefix + r.PathValue("uid")
 	state, err := s.configMaps.Get(ctx, name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return nil, &httpError{http.StatusGone, "this packing has ended"}
@@ -164,6 +165,9 @@ func (s *reportServer) readState(ctx context.Context, r *http.Request, pod podto
 	}
 	if r.URL.Query().Get("attempt") != state.Annotations[attemptAnnotation] {
 		return nil, &httpError{http.StatusGone, "another attempt has replaced this one"}
+	}
+	if pod.ServiceAccount != name && pod.ServiceAccount != state.Annotations[accountAnnotation] {
+		return nil, &httpError{http.StatusForbidden, "this packing does not run with the ServiceAccount " + pod.ServiceAccount}
 	}
 	return state, nil
 }

@@ -61,6 +61,8 @@ func TestReportServer(t *testing.T) {
 		"no token":                   {"PUT", "", testUID, "two", good, 401, "ServiceAccount token"},
 		"wrong token":                {"PUT", "guess", testUID, "two", good, 401, "ServiceAccount token"},
 		"another account":            {"PUT", "models:default", testUID, "two", good, 403, "ServiceAccount default may not report"},
+		"unused role account":        {"PUT", "models:" + roleAccount, testUID, "two", good, 403, "does not run with"},
+		"foreign role account":       {"PUT", "evil:" + roleAccount, testUID, "two", good, 403, "namespace evil may not report"},
 		"another packing":            {"PUT", "models:" + namePrefix + "other", testUID, "two", good, 403, "may not report"},
 		"another namespace":          {"PUT", "evil:" + namePrefix + testUID, testUID, "two", good, 403, "namespace evil may not report"},
 		"state of another namespace": {"GET", "evil:" + namePrefix + testUID, testUID, "two", "", 403, "namespace evil may not report"},

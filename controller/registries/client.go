@@ -17,14 +17,19 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/acr"
+	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/registry"
 )
 
 // Client opens registries with the credentials that Secrets hold. Its methods may be called from several goroutines.
 type Client struct {
 	ReadSecret SecretReader
-	reach      map[string]string
-	liveness   registry.Liveness // of all registries
+	// Roles says which namespaces may use the roles of this process. Set it before the first use.
+	Roles cloud.Policy
+
+	aws      cloud.AWS
+	reach    map[string]string
+	liveness registry.Liveness // of all registries
 
 	mu        sync.Mutex
 	acrLogins map[acr.Host]*acr.Login // by instance and region
@@ -105,12 +110,17 @@ func speaksHTTP(ctx context.Context, host string) (bool, error) {
 }
 
 // Credentials returns the function by which requests to a location get their credentials. The error is a *SecretError if the
-// Secret is missing or has no entry for the registry.
+// Secret is missing or has no entry for the registry, or if the namespace may not use the role that it needs.
 func (c *Client) Credentials(ctx context.Context, namespace string, l Location) (auth.CredentialFunc, error) {
 	switch {
 	case l.Secret != "":
 		return c.secretCredentials(ctx, namespace, l)
+	case cloud.IsECR(l.Host):
+		return c.ecrCredentials(namespace, l)
 	case l.ACRInstance != "":
+		if err := c.Roles.PermitACR(namespace); err != nil {
+			return nil, &SecretError{fmt.Errorf("registry %s: %w", l.Host, err)}
+		}
 		login, err := c.acrLogin(l)
 		if err != nil {
 			return nil, err
@@ -119,6 +129,23 @@ func (c *Client) Credentials(ctx context.Context, namespace string, l Location) 
 		return func(ctx context.Context, _ string) (auth.Credential, error) { return find(ctx, l.Host) }, nil
 	}
 	return auth.StaticCredential("", auth.EmptyCredential), nil
+}
+
+// ecrCredentials returns the logins of this process's role for a registry of Amazon ECR.
+func (c *Client) ecrCredentials(namespace string, l Location) (auth.CredentialFunc, error) {
+	err := c.Roles.Permit(namespace)
+	if err == nil && l.Insecure {
+		err = errors.New("the hub's role is used only with verified HTTPS: remove insecure, or name a secret")
+	}
+	switch {
+	case err == nil:
+		return func(ctx context.Context, _ string) (auth.Credential, error) { return c.aws.ECRLogin(ctx, l.Host) }, nil
+	case c.reach[l.Host] != "": // a proxy at that address may need no login
+		return func(context.Context, string) (auth.Credential, error) {
+			return auth.EmptyCredential, &registry.LoginError{Err: err}
+		}, nil
+	}
+	return nil, &SecretError{fmt.Errorf("registry %s: %w", l.Host, err)}
 }
 
 // acrLogin returns the login to the ACR instance of a location. All objects share it.

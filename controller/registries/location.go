@@ -19,7 +19,7 @@ type Location struct {
 	// Region may be empty.
 	Region string
 	// Secret names the Secret with the credentials. If it is empty, the ACR instance ACRInstance issues temporary
-	// credentials. If both are empty, requests are anonymous.
+	// credentials. If both are empty, requests are anonymous, except those to Amazon ECR.
 	Secret, ACRInstance string
 	// Insecure allows plain HTTP and certificates that cannot be verified.
 	Insecure bool

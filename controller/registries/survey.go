@@ -14,7 +14,9 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/sourcescope"
 	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
@@ -81,6 +83,9 @@ func TakeSurvey(ctx context.Context, cfg SurveyConfig, md *v1alpha1.ModelDistrib
 	}
 	s := &surveyor{cfg: cfg, md: md, client: NewClient(SecretsOf(cfg.Secrets), cfg.Reach), locations: Locations(&md.Spec)}
 	defer s.client.Close()
+	// The roles are those of the caller, not the hub's. They go only to the cloud's own endpoints.
+	s.client.Roles = cloud.Policy{Namespaces: []string{md.Namespace}}
+	ctx = sourcescope.With(ctx, sourcescope.Scope{Namespace: md.Namespace, Roles: s.client.Roles})
 	s.ConflictsWith = ConflictingDistribution(md, all)
 	s.Order = PackOrder(s.locations, sources.Region(&md.Spec.ModelSource))
 	s.openRegistries(ctx)

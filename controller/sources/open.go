@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/sourcescope"
+	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source"
@@ -41,9 +43,9 @@ func (o Opener) Open(ctx context.Context, s *v1alpha1.ModelSource, secret ReadSe
 	case s.S3 != nil:
 		return openS3(ctx, s, secret)
 	case s.HuggingFace != nil:
-		return openModelHub(ctx, modelhub.HuggingFace, *s.HuggingFace, globsOf(s), secret)
+		return openModelHub(ctx, modelhub.HuggingFace, *s.HuggingFace, chosenFiles(ctx, s), secret)
 	case s.ModelScope != nil:
-		return openModelHub(ctx, modelhub.ModelScope, v1alpha1.HuggingFaceSource(*s.ModelScope), globsOf(s), secret)
+		return openModelHub(ctx, modelhub.ModelScope, v1alpha1.HuggingFaceSource(*s.ModelScope), chosenFiles(ctx, s), secret)
 	case s.PVC != nil:
 		return openVolume(s, o.Volume)
 	}
@@ -83,25 +85,40 @@ func (o Opener) openOSS(ctx context.Context, s *v1alpha1.ModelSource, secret Rea
 		endpoint, insecure = address, true
 	}
 	return oss.New(oss.Config{
-		Endpoint: endpoint, Region: string(s.OSS.Region), Insecure: insecure,
+		Endpoint: endpoint, Region: string(s.OSS.Region), Insecure: insecure, CNAME: s.OSS.CNAME,
+		Role:        roleOf(ctx, cloud.NewAlibaba()),
 		Credentials: credentialsFrom(ctx, s.OSS.Secret, secret, oss.FromSecret),
-		Config:      bucketConfig(s, s.OSS.Bucket, s.OSS.Path),
+		Config:      bucketConfig(ctx, s, s.OSS.Bucket, s.OSS.Path),
 	})
 }
 
 func openS3(ctx context.Context, s *v1alpha1.ModelSource, secret ReadSecret) (publish.Source, error) {
 	return s3.New(s3.Config{
-		Endpoint: string(s.S3.Endpoint), Region: string(s.S3.Region),
+		Endpoint: string(s.S3.Endpoint), Region: string(s.S3.Region), PathStyle: s.S3.PathStyle,
+		Role:        roleOf(ctx, new(cloud.AWS)),
 		Credentials: credentialsFrom(ctx, s.S3.Secret, secret, s3.FromSecret),
-		Config:      bucketConfig(s, s.S3.Bucket, s.S3.Path),
+		Config:      bucketConfig(ctx, s, s.S3.Bucket, s.S3.Path),
 	})
 }
 
-func bucketConfig(s *v1alpha1.ModelSource, name v1alpha1.Bucket, path v1alpha1.Path) bucket.Config {
+func bucketConfig(ctx context.Context, s *v1alpha1.ModelSource, name v1alpha1.Bucket, path v1alpha1.Path) bucket.Config {
 	return bucket.Config{
-		Bucket: string(name), Path: string(path), Files: globsOf(s),
+		Bucket: string(name), Path: string(path), Files: chosenFiles(ctx, s),
 		Options: remote.Options{Retry: retry.Policy{Tries: 5, Base: 500 * time.Millisecond, Max: 5 * time.Second}},
 	}
+}
+
+// chosenFiles returns the patterns of a source, with the rules of its packing.
+func chosenFiles(ctx context.Context, s *v1alpha1.ModelSource) source.Globs {
+	files := globsOf(s)
+	files.Rules = sourcescope.From(ctx).Rules
+	return files
+}
+
+// roleOf returns the role for a bucket without a Secret.
+func roleOf(ctx context.Context, chain cloud.Chain) *cloud.Role {
+	scope := sourcescope.From(ctx)
+	return scope.Roles.Role(chain, scope.Namespace)
 }
 
 func globsOf(s *v1alpha1.ModelSource) (files source.Globs) {
@@ -115,7 +132,7 @@ func globsOf(s *v1alpha1.ModelSource) (files source.Globs) {
 }
 
 // credentialsFrom returns a function that reads the credentials of a bucket from a Secret. It returns nil if the source
-// names no Secret; the bucket is read anonymously then.
+// names no Secret.
 func credentialsFrom(ctx context.Context, name v1alpha1.SecretName, secret ReadSecret, parse func(map[string][]byte) (bucket.Credentials, error)) func() (bucket.Credentials, error) {
 	if name == "" {
 		return nil

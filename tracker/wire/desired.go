@@ -49,10 +49,12 @@ type Login struct {
 	// ACRInstance is the ID of an instance of Alibaba Cloud Container Registry. If Username is empty, the mirror uses
 	// its own role to get a temporary token for this instance.
 	ACRInstance string `json:"acrInstance,omitempty"`
+	// ECRRole lets the mirror use its own role for a registry of Amazon ECR, if Username is empty.
+	ECRRole bool `json:"ecrRole,omitempty"`
 }
 
 // String hides the password.
-func (l Login) String() string { return "login of " + cmp.Or(l.Username, l.ACRInstance) }
+func (l Login) String() string { return "login of " + cmp.Or(l.Username, l.ACRInstance, "the mirror") }
 
 // DesiredReply is the part of the desired sets that the caller may see. A node gets the models that it should have,
 // without their lists of nodes. A controller gets the set of its own cluster. Mirrors, and people whose certificate

@@ -6,16 +6,21 @@
 package oss
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"net/url"
+	"os"
 	"regexp"
 	"strings"
 
 	sdk "github.com/aliyun/aliyun-oss-go-sdk/oss"
 
+	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/model/source/bucket"
+	"github.com/shoal-project/shoal/model/source/internal/optionalrole"
 	"github.com/shoal-project/shoal/model/source/remote"
 )
 
@@ -29,58 +34,105 @@ type Config struct {
 	// If it is empty, it is taken from Endpoint.
 	Region string
 	// Credentials is called before each request, so that renewed credentials are used at once. If
-	// it is nil, requests are not signed.
+	// it and Role are nil, requests are not signed.
 	Credentials func() (Credentials, error)
 	// Insecure allows an Endpoint with http. The model and STS tokens are then sent without
 	// encryption.
 	Insecure bool
 	// Transport sends the requests. It defaults to remote.Transport, which uses HTTPS_PROXY.
 	Transport http.RoundTripper
+	// CNAME says that Endpoint is a custom domain of the bucket. The bucket's name is not added to it.
+	CNAME bool
+	// Role signs requests if Credentials is nil and the bucket accepts or needs it. It may be nil.
+	Role *cloud.Role
 }
 
 // New checks the configuration and the credentials. It sends no requests.
 func New(cfg Config) (*bucket.Source, error) {
-	anonymous := cfg.Credentials == nil
-	if anonymous { // the SDK always signs, so the `unsigned` transport removes the signature
-		cfg.Credentials = func() (Credentials, error) {
-			return Credentials{AccessKeyID: "nobody", AccessKeySecret: "nothing"}, nil
+	if cfg.CNAME && cfg.Endpoint == "" {
+		return nil, errors.New("OSS: give the bucket's custom domain as the endpoint, or remove cname")
+	}
+	var err error
+	if cfg.Endpoint, cfg.Region, err = resolveEndpoint(cfg.Endpoint, cfg.Region, cfg.Insecure); err != nil {
+		return nil, err
+	}
+	if cfg.Credentials != nil {
+		if _, err := (provider{cfg.Credentials}).GetCredentialsE(); err != nil {
+			return nil, err
 		}
-	}
-	endpoint, region, err := resolveEndpoint(cfg.Endpoint, cfg.Region, cfg.Insecure)
-	if err != nil {
-		return nil, err
-	}
-	if _, err := (provider{cfg.Credentials}).GetCredentialsE(); err != nil {
-		return nil, err
 	}
 	if cfg.Transport == nil {
 		cfg.Transport = remote.Transport()
 	}
-	if anonymous {
+	store := bucket.Store{
+		Scheme: "oss", Endpoint: cfg.Endpoint, ListRight: "oss:ListObjects", GetRight: "oss:GetObject",
+		Anonymous: cfg.Credentials == nil && cfg.Role == nil,
+	}
+	if store.Requests, err = newRequests(cfg); err != nil {
+		return nil, err
+	}
+	if cfg.Credentials == nil && cfg.Role != nil {
+		if store.Requests, err = withRole(cfg, store.Requests); err != nil {
+			return nil, err
+		}
+	}
+	s, err := bucket.New(cfg.Config, store)
+	if err != nil {
+		return nil, fmt.Errorf("OSS: %w", err)
+	}
+	return s, nil
+}
+
+// NewFromEnv is New with the credentials of FromEnv. Without those, it uses the profiles and roles
+// of Alibaba Cloud's SDK. A public bucket needs none of them.
+func NewFromEnv(cfg Config) (*bucket.Source, error) {
+	if os.Getenv("OSS_ACCESS_KEY_ID") != "" || os.Getenv("OSS_ACCESS_KEY_SECRET") != "" {
+		cfg.Credentials = FromEnv
+	} else {
+		cfg.Role = cloud.UserRole(cloud.NewAlibaba())
+	}
+	return New(cfg)
+}
+
+// withRole returns requests that can also be signed by cfg.Role.
+func withRole(cfg Config, anonymous bucket.Requests) (bucket.Requests, error) {
+	u, err := url.Parse(cfg.Endpoint)
+	if err != nil {
+		return nil, err
+	}
+	if !cfg.CNAME && net.ParseIP(u.Hostname()) == nil { // as the SDK addresses a bucket
+		u.Host = cfg.Bucket + "." + u.Host
+	}
+	cfg.Credentials = func() (Credentials, error) {
+		return optionalrole.Credentials(context.Background(), cfg.Role, u) // the SDK passes no context
+	}
+	signed, err := newRequests(cfg)
+	return &optionalrole.Requests{Role: cfg.Role, Signed: signed, Unsigned: anonymous}, err
+}
+
+// newRequests returns the requests for a configuration whose endpoint and region are resolved.
+func newRequests(cfg Config) (*requests, error) {
+	if cfg.Credentials == nil { // the SDK always signs, so the transport removes the signature
 		cfg.Transport = unsigned{cfg.Transport}
+		cfg.Credentials = func() (Credentials, error) {
+			return Credentials{AccessKeyID: "nobody", AccessKeySecret: "nothing"}, nil
+		}
 	}
 	carrier := &http.Client{Transport: bucket.Transport{Base: cfg.Transport}}
-	client, err := sdk.New(endpoint, "", "",
-		sdk.AuthVersion(sdk.AuthV4), sdk.Region(region),
+	client, err := sdk.New(cfg.Endpoint, "", "",
+		sdk.AuthVersion(sdk.AuthV4), sdk.Region(cfg.Region), sdk.UseCname(cfg.CNAME),
 		sdk.SetCredentialsProvider(provider{cfg.Credentials}),
 		sdk.HTTPClient(carrier),
 		sdk.EnableCRC(false), // the SDK checks the CRC only when a whole object is requested
 		sdk.UserAgent("shoal"))
 	if err != nil {
-		return nil, fmt.Errorf("OSS endpoint %s: %w", endpoint, err)
+		return nil, fmt.Errorf("OSS endpoint %s: %w", cfg.Endpoint, err)
 	}
 	objects, err := client.Bucket(cfg.Bucket)
 	if err != nil {
 		return nil, fmt.Errorf("OSS: %w", err)
 	}
-	s, err := bucket.New(cfg.Config, bucket.Store{
-		Scheme: "oss", Endpoint: endpoint, ListRight: "oss:ListObjects", GetRight: "oss:GetObject", Anonymous: anonymous,
-		Requests: &requests{objects, carrier},
-	})
-	if err != nil {
-		return nil, fmt.Errorf("OSS: %w", err)
-	}
-	return s, nil
+	return &requests{objects, carrier}, nil
 }
 
 // unsigned removes the signatures from requests.

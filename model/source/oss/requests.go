@@ -97,6 +97,9 @@ func addAdvice(err error) error {
 	case !ok:
 	case r.Code == "SecondLevelDomainForbidden":
 		r.Advice = "this endpoint wants the bucket in the host's name: check that the endpoint is one of OSS's"
+	case r.Code == "PublicEndpointForbidden": // help.aliyun.com/zh/oss/publicendpointforbidden-error-when-upload-object
+		r.Advice = "this account may not use the public endpoint: use the internal one from the region's VPC, " +
+			"or give a custom domain of the bucket as the endpoint and set cname (--oss-cname)"
 	case r.Code == "AccessDenied" && r.Endpoint != "":
 		r.Advice = fmt.Sprintf("the bucket is of another region: use the endpoint %s", r.Endpoint)
 	case r.Code == "InvalidArgument" && strings.Contains(r.Message, "signing region"):

@@ -26,10 +26,15 @@ import (
 type requests struct {
 	client      *http.Client
 	signer      *v4.Signer
-	credentials func() (bucket.Credentials, error) // nil: requests are not signed
+	credentials func(context.Context, *url.URL) (bucket.Credentials, error) // nil: requests are not signed
 	bucket      string
 	endpoint    *url.URL // nil: Amazon's endpoint for the region
+	pathStyle   bool
+	*location
+}
 
+// location is shared by the signed and the unsigned requests to a bucket.
+type location struct {
 	mu    sync.Mutex
 	at    place
 	moved int // how often `at` was corrected
@@ -71,6 +76,9 @@ func (r *requests) List(ctx context.Context, prefix, token string) ([]bucket.Obj
 		}
 	}
 	if err := xml.NewDecoder(answer.Body).Decode(&page); err != nil {
+		if _, other := errors.AsType[xml.UnmarshalError](err); other && r.endpoint != nil && !r.pathStyle {
+			err = fmt.Errorf("%w: if the store's host only happens to begin with the bucket's name, set pathStyle (--s3-path-style)", err)
+		}
 		return nil, "", err
 	}
 	if page.IsTruncated && page.NextContinuationToken == "" {
@@ -152,8 +160,8 @@ func (r *requests) correctPlace(asked place, refused *bucket.Refusal) bool {
 		}
 		refused.Advice = "the bucket is not in the region " + asked.region + ": name its region"
 	case "SecondLevelDomainForbidden", "PathStyleDomainForbidden": // the codes of OSS and of Tencent's COS
-		now.hosted = !r.isIP()
-		refused.Advice = "the store wants the bucket in the host's name: give the endpoint by its name, not by its IP address"
+		now.hosted = !r.isIP() && !r.pathStyle
+		refused.Advice = "the store wants the bucket in the host's name: give the endpoint by its name, not by its IP address, and without path style"
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -203,7 +211,7 @@ func (r *requests) sendTo(ctx context.Context, at place, method, key string, que
 		req.Header.Set(name, value)
 	}
 	if r.credentials != nil {
-		c, err := r.credentials()
+		c, err := r.credentials(ctx, u)
 		if err == nil {
 			err = c.Check(time.Now())
 		}

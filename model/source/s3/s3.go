@@ -8,6 +8,7 @@ package s3
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net"
 	"net/http"
@@ -17,7 +18,9 @@ import (
 
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 
+	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/model/source/bucket"
+	"github.com/shoal-project/shoal/model/source/internal/optionalrole"
 	"github.com/shoal-project/shoal/model/source/remote"
 )
 
@@ -31,18 +34,25 @@ type Config struct {
 	// region, that one is used.
 	Region string
 	// Credentials is called before each request, so that renewed credentials are used at once. If
-	// it is nil, requests are not signed.
+	// it and Role are nil, requests are not signed.
 	Credentials func() (bucket.Credentials, error)
 	// Transport sends the requests. It defaults to remote.Transport, which uses HTTPS_PROXY.
 	Transport http.RoundTripper
+	// PathStyle always puts the bucket's name into the path. Without it, an Endpoint whose host begins
+	// with the bucket's name and a dot is the address of the bucket itself.
+	PathStyle bool
+	// Role signs requests if Credentials is nil and the bucket accepts or needs it. It may be nil.
+	Role *cloud.Role
 }
 
 // New checks the configuration and the credentials. It sends no requests.
 func New(cfg Config) (*bucket.Source, error) {
 	r := &requests{
-		bucket: cfg.Bucket, credentials: cfg.Credentials,
+		bucket: cfg.Bucket, pathStyle: cfg.PathStyle,
 		signer: v4.NewSigner(func(o *v4.SignerOptions) { o.DisableURIPathEscaping = true }), // other services of Amazon want paths to be escaped twice
-		at:     place{region: cmp.Or(cfg.Region, "us-east-1"), hosted: !strings.Contains(cfg.Bucket, ".")},
+		location: &location{at: place{
+			region: cmp.Or(cfg.Region, "us-east-1"), hosted: !cfg.PathStyle && !strings.Contains(cfg.Bucket, "."),
+		}},
 	}
 	if !isRegion.MatchString(r.at.region) {
 		return nil, fmt.Errorf("S3: %q is no region: give one such as us-east-1", cfg.Region)
@@ -56,6 +66,7 @@ func New(cfg Config) (*bucket.Source, error) {
 		if _, err := cfg.Credentials(); err != nil {
 			return nil, err
 		}
+		r.credentials = func(context.Context, *url.URL) (bucket.Credentials, error) { return cfg.Credentials() }
 	}
 	if cfg.Transport == nil {
 		cfg.Transport = remote.Transport()
@@ -64,12 +75,24 @@ func New(cfg Config) (*bucket.Source, error) {
 	at := r.url(r.at, "")
 	s, err := bucket.New(cfg.Config, bucket.Store{
 		Scheme: "s3", Endpoint: at.Scheme + "://" + at.Host, ListRight: "s3:ListBucket", GetRight: "s3:GetObject",
-		Anonymous: cfg.Credentials == nil, Requests: r,
+		Anonymous: cfg.Credentials == nil && cfg.Role == nil, Requests: r.withRole(cfg.Role),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("S3: %w", err)
 	}
 	return s, nil
+}
+
+// withRole returns requests that can use a role if they have no credentials. role may be nil.
+func (r *requests) withRole(role *cloud.Role) bucket.Requests {
+	if r.credentials != nil || role == nil {
+		return r
+	}
+	signed := *r
+	signed.credentials = func(ctx context.Context, u *url.URL) (bucket.Credentials, error) {
+		return optionalrole.Credentials(ctx, role, u)
+	}
+	return &optionalrole.Requests{Role: role, Signed: &signed, Unsigned: r}
 }
 
 // setEndpoint parses the address of a store. The host may begin with the bucket's name.
@@ -82,6 +105,9 @@ func (r *requests) setEndpoint(endpoint string) error {
 		return fmt.Errorf("S3: the endpoint is no address: give a host, or a URL such as http://minio.storage.svc:9000")
 	}
 	host, hosted := strings.CutPrefix(u.Host, r.bucket+".")
+	if r.pathStyle || net.ParseIP(u.Hostname()) != nil {
+		host, hosted = u.Host, false
+	}
 	r.endpoint, r.at.hosted = &url.URL{Scheme: u.Scheme, Host: host, Path: strings.TrimRight(u.Path, "/")}, hosted
 	return nil
 }
@@ -89,20 +115,21 @@ func (r *requests) setEndpoint(endpoint string) error {
 // isIP reports whether the endpoint is an IP address. An IP address cannot be prefixed with a bucket's name.
 func (r *requests) isIP() bool { return r.endpoint != nil && net.ParseIP(r.endpoint.Hostname()) != nil }
 
-// FromURL returns the source for s3://bucket/path. It reads the environment variables of Amazon's
-// tools: AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL, AWS_REGION or AWS_DEFAULT_REGION,
-// AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN. Without an access key, requests
-// are not signed.
+// FromURL returns the source for s3://bucket/path, as NewFromEnv does.
 func FromURL(name string, objects bucket.Config) (*bucket.Source, error) {
 	var err error
 	if objects.Bucket, objects.Path, err = bucket.ParseURL("s3", name); err != nil {
 		return nil, err
 	}
-	cfg := Config{
-		Config:   objects,
-		Endpoint: cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL")),
-		Region:   cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
-	}
+	return NewFromEnv(context.Background(), Config{Config: objects})
+}
+
+// NewFromEnv is New with the settings of Amazon's tools: AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL,
+// AWS_REGION or AWS_DEFAULT_REGION, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN.
+// Without an access key, it uses the SDK's profiles and roles. A public bucket needs none of them.
+func NewFromEnv(ctx context.Context, cfg Config) (*bucket.Source, error) {
+	cfg.Endpoint = cmp.Or(cfg.Endpoint, os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"))
+	cfg.Region = cmp.Or(cfg.Region, os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION"))
 	key := map[string][]byte{}
 	for _, name := range []string{keyID, keySecret, keyToken} {
 		if value := os.Getenv(name); value != "" {
@@ -111,7 +138,12 @@ func FromURL(name string, objects bucket.Config) (*bucket.Source, error) {
 	}
 	if len(key) > 0 {
 		cfg.Credentials = func() (bucket.Credentials, error) { return FromSecret(key) }
+		return New(cfg)
 	}
+	chain := new(cloud.AWS)
+	region, endpoint := chain.Profile(ctx)
+	cfg.Region, cfg.Endpoint = cmp.Or(cfg.Region, region), cmp.Or(cfg.Endpoint, endpoint)
+	cfg.Role = cloud.UserRole(chain)
 	return New(cfg)
 }
 

@@ -1,0 +1,73 @@
+package cloud
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/ecr"
+	"oras.land/oras-go/v2/registry/remote/auth"
+
+	"github.com/shoal-project/shoal/internal/registry"
+)
+
+// ECRLogin returns a new temporary login for a registry of Amazon ECR, and none for other hosts. It
+// is an auth.CredentialFunc. A client keeps its login until the registry refuses it, so there is no
+// cache here. The error is a *registry.LoginError.
+//
+// The login is valid for all registries that the role can use: send it only by verified HTTPS.
+func (a *AWS) ECRLogin(ctx context.Context, host string) (auth.Credential, error) {
+	parts := ecrHost.FindStringSubmatch(strings.ToLower(host))
+	if parts == nil {
+		return auth.EmptyCredential, nil
+	}
+	login, err := a.requestECRLogin(ctx, func(o *ecr.Options) {
+		o.Region = parts[2]
+		if parts[1] != "" && o.BaseEndpoint == nil {
+			o.EndpointOptions.UseFIPSEndpoint = aws.FIPSEndpointStateEnabled
+		}
+	})
+	if err != nil {
+		return auth.EmptyCredential, &registry.LoginError{Where: "Amazon ECR", Err: fmt.Errorf(
+			"gives no login; use a profile or role of AWS that may call ecr:GetAuthorizationToken "+
+				"(for Shoal's Pods: the Helm value cloudIdentity), or give a login for the registry: %w", err)}
+	}
+	return login, nil
+}
+
+func (a *AWS) requestECRLogin(ctx context.Context, options func(*ecr.Options)) (auth.Credential, error) {
+	cfg, err := a.load(ctx)
+	if err != nil {
+		return auth.EmptyCredential, err
+	}
+	answer, err := ecr.NewFromConfig(cfg, options).GetAuthorizationToken(ctx, nil)
+	if err != nil {
+		return auth.EmptyCredential, err
+	}
+	for _, data := range answer.AuthorizationData {
+		pair, err := base64.StdEncoding.DecodeString(aws.ToString(data.AuthorizationToken))
+		if user, password, ok := strings.Cut(string(pair), ":"); err == nil && ok {
+			return auth.Credential{Username: user, Password: password}, nil
+		}
+	}
+	return auth.EmptyCredential, errors.New("its answer has no token")
+}
+
+// UserLogins finds the logins of a command's user: those of docker's configuration, and otherwise
+// temporary ones for ECR. They are for registries that are reached by verified HTTPS.
+func UserLogins() (auth.CredentialFunc, error) {
+	docker, err := registry.DockerLogins()
+	if err != nil {
+		return nil, err
+	}
+	var chain AWS
+	return func(ctx context.Context, host string) (auth.Credential, error) {
+		if found, err := docker(ctx, host); err != nil || found != auth.EmptyCredential {
+			return found, err
+		}
+		return chain.ECRLogin(ctx, host)
+	}, nil
+}

@@ -1,0 +1,103 @@
+// Package optionalrole reads a bucket for which no access key was named. Packages s3 and oss call it.
+//
+// Such a bucket is public, or a role may read it. Neither way covers the other: a store can refuse a
+// role what it gives to everybody. So a refused request is sent once more in the other way.
+package optionalrole
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"sync"
+	"sync/atomic"
+
+	"github.com/shoal-project/shoal/internal/cloud"
+	"github.com/shoal-project/shoal/model/source/bucket"
+)
+
+// Credentials returns the role's credentials for a request to u, or a *bucket.CredentialsError.
+func Credentials(ctx context.Context, role *cloud.Role, u *url.URL) (bucket.Credentials, error) {
+	keys, err := role.Keys(ctx, u)
+	if err != nil {
+		return bucket.Credentials{}, &bucket.CredentialsError{Reason: err.Error()}
+	}
+	return bucket.Credentials{AccessKeyID: keys.ID, AccessKeySecret: keys.Secret, SecurityToken: keys.Token}, nil
+}
+
+// Requests implements bucket.Requests. Signed must get its keys from Credentials.
+type Requests struct {
+	Role             *cloud.Role
+	Signed, Unsigned bucket.Requests
+
+	once      sync.Once
+	signFirst atomic.Bool // the way that worked last
+}
+
+// send calls request in one way, and after a refusal in the other.
+func (r *Requests) send(ctx context.Context, request func(bucket.Requests) error) error {
+	r.once.Do(func() { r.signFirst.Store(r.Role.Configured(ctx)) })
+	var signedErr, unsignedErr error
+	first := r.signFirst.Load()
+	for _, sign := range []bool{first, !first} {
+		way, err := r.Unsigned, &unsignedErr
+		if sign {
+			way, err = r.Signed, &signedErr
+		}
+		if *err = request(way); !denied(*err) {
+			r.signFirst.Store(sign)
+			return *err
+		}
+	}
+	noKeys, ok := errors.AsType[*bucket.CredentialsError](signedErr)
+	if !ok {
+		return signedErr
+	}
+	if refusal, ok := errors.AsType[*bucket.Refusal](unsignedErr); ok && refusal.Advice == "" {
+		refusal.Advice = "not everybody may read it, and no credentials were given: " + noKeys.Reason
+	}
+	return unsignedErr
+}
+
+// denied reports whether other credentials, or none, may get another answer.
+func denied(err error) bool {
+	if r, ok := errors.AsType[*bucket.Refusal](err); ok {
+		return r.Code != "InvalidObjectState" && // an archived object
+			(r.Status == http.StatusBadRequest || r.Status == http.StatusUnauthorized || r.Status == http.StatusForbidden)
+	}
+	_, noKeys := errors.AsType[*bucket.CredentialsError](err)
+	return noKeys
+}
+
+// List implements bucket.Requests.
+func (r *Requests) List(ctx context.Context, prefix, token string) (page []bucket.Object, next string, err error) {
+	err = r.send(ctx, func(way bucket.Requests) error {
+		page, next, err = way.List(ctx, prefix, token)
+		return err
+	})
+	return page, next, err
+}
+
+// Head implements bucket.Requests.
+func (r *Requests) Head(ctx context.Context, o bucket.Object) (size int64, checksum string, err error) {
+	err = r.send(ctx, func(way bucket.Requests) error {
+		size, checksum, err = way.Head(ctx, o)
+		return err
+	})
+	return size, checksum, err
+}
+
+// Get implements bucket.Requests.
+func (r *Requests) Get(ctx context.Context, o bucket.Object, offset, length int64) (answer *http.Response, err error) {
+	err = r.send(ctx, func(way bucket.Requests) error {
+		answer, err = way.Get(ctx, o, offset, length) //nolint:bodyclose // the caller closes it
+		return err
+	})
+	return answer, err
+}
+
+// Close implements bucket.Requests.
+func (r *Requests) Close() {
+	r.Signed.Close()
+	r.Unsigned.Close()
+}
