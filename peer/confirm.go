@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
 )
@@ -67,7 +66,7 @@ func (t *task) confirmSizes(ctx context.Context, repos transfer.Repositories, im
 func (t *task) confirmLayer(ctx context.Context, repos transfer.Repositories, spec store.Spec, read bool) (bool, error) {
 	defer t.setUnconfirmed(nil)
 	repos = t.peer.cfg.Registries.RankFor(repos, spec.Digest)
-	for pause := retryMin; ; pause = min(2*pause, retryMax) {
+	for attempt := range retryPolicy.Attempts(ctx) {
 		state, err := transfer.AskUntilAnswered(ctx, repos, func(r *registry.Repository) (registry.BlobState, error) {
 			return r.ConfirmBlob(ctx, spec.Digest, read)
 		})
@@ -77,17 +76,16 @@ func (t *task) confirmLayer(ctx context.Context, repos transfer.Repositories, sp
 		case err == nil && (state.Confirmed || !read):
 			return state.Confirmed, nil
 		case err == nil: // the mirror is reading the layer, and has held the request for a while
-			pause, err = retryMin, errClaimed
+			attempt.Progressed()
+			err = errClaimed
 		case ctx.Err() != nil:
 			return false, ctx.Err()
 		case !registry.Unavailable(err):
 			return false, fmt.Errorf("layer %s: the image's registry does not give it: %w", spec.Digest, err)
 		}
 		t.setUnconfirmed(fmt.Errorf("it is not known yet whether the image's registry has layer %s: %w", spec.Digest, err))
-		if !retry.SleepAbout(ctx, pause) {
-			return false, ctx.Err()
-		}
 	}
+	return false, ctx.Err()
 }
 
 func (t *task) setUnconfirmed(err error) {

@@ -22,12 +22,11 @@ const (
 	StateFailed    = "Failed"    // the model cannot be fetched; the node tries again
 )
 
-const (
-	// retryMin and retryMax limit the pause after a failed attempt.
-	retryMin, retryMax = time.Second, time.Minute
-	// pinOwner is the owner of pins in the store for models that the node should have.
-	pinOwner = "desired"
-)
+// retryPolicy pauses for about a second after the first failure, and for about a minute after many.
+var retryPolicy = retry.Policy{Tries: retry.Forever, Base: 4 * time.Second / 3, Max: 80 * time.Second}
+
+// pinOwner is the owner of pins in the store for models that the node should have.
+const pinOwner = "desired"
 
 // task fetches one model and keeps it available.
 type task struct {
@@ -73,19 +72,19 @@ func newTask(p *Peer, d demand) *task {
 
 // run tries to fetch the model until ctx ends.
 func (t *task) run(ctx context.Context) {
-	for pause := retryMin; ; pause = min(2*pause, retryMax) {
+	for failures := 0; ; failures++ {
 		err := t.attempt(ctx)
 		if ctx.Err() != nil {
 			break
 		}
 		if errors.Is(err, errTagMoved) {
 			t.setState(StateResolving, nil)
-			pause = retryMin
+			failures = 0
 			continue
 		}
 		t.setState(StateFailed, err)
 		t.log.Error("cannot fetch the model", "error", err)
-		if !t.pauseOrRetry(ctx, pause) {
+		if !t.pauseOrRetry(ctx, retryPolicy.Pause(failures)) {
 			break
 		}
 		t.setState(StateResolving, err)
@@ -140,9 +139,9 @@ func (t *task) handleFault(err error) error {
 	return err
 }
 
-// pauseOrRetry waits for about d, or until retry is called. It reports whether ctx is still valid.
+// pauseOrRetry waits for d, or until retry is called. It reports whether ctx is still valid.
 func (t *task) pauseOrRetry(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(retry.Jitter(d))
+	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
 	case <-timer.C:

@@ -29,6 +29,9 @@ const (
 	verifyTime = time.Second
 )
 
+// roundPauses are about 0.4 s before the second round of fetchRounds, and 0.8 s before the third.
+var roundPauses = retry.Policy{Base: 533 * time.Millisecond, Max: time.Minute}
+
 // RootError means that no registry has the bytes that the manifest's pieces root describes. Either the manifest is wrong, or
 // all registries are. Fetching the blob again does not help.
 type RootError struct {
@@ -102,7 +105,7 @@ func (s *Session) fetchFromRegistries(ctx context.Context, i int, buf []byte) er
 				s.verifyCopy(ctx, registry)
 			}
 			verifying = nil
-			if !retry.SleepAbout(ctx, 200*time.Millisecond<<(try/n)) {
+			if retry.Sleep(ctx, roundPauses.Pause(try/n-1)) != nil {
 				return ctx.Err()
 			}
 		}

@@ -13,8 +13,8 @@ import (
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
-// retryMin and retryMax limit the pause after a failed read.
-const retryMin, retryMax = time.Second, time.Minute
+// readRetry pauses for about a second after the first failed read, and for about a minute after many.
+var readRetry = retry.Policy{Tries: retry.Forever, Base: 4 * time.Second / 3, Max: 80 * time.Second}
 
 // errStore means that the store does not accept bytes. Another registry would not help.
 var errStore = errors.New("the store does not take the blob")
@@ -22,7 +22,7 @@ var errStore = errors.New("the store does not take the blob")
 // fetchMissing makes sure that the store has the n bytes at off. It reads the missing pieces from the registries,
 // without a swarm. It tries until it has them, or until the store fails.
 func (t *transfer) fetchMissing(ctx context.Context, off, n int64) error {
-	for pause := retryMin; ; pause = min(2*pause, retryMax) {
+	for range readRetry.Attempts(ctx) {
 		err := t.tryFetchMissing(ctx, off, n)
 		if err == nil {
 			t.setObstacle(nil)
@@ -35,10 +35,8 @@ func (t *transfer) fetchMissing(ctx context.Context, off, n int64) error {
 			return err
 		}
 		t.setObstacle(err)
-		if !retry.SleepAbout(ctx, pause) {
-			return ctx.Err()
-		}
 	}
+	return ctx.Err()
 }
 
 func (t *transfer) tryFetchMissing(ctx context.Context, off, n int64) error {
