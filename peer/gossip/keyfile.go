@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"os"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/userinput"
 )
 
 // keyFileEvery is how often FollowKeyFile checks whether the file has changed.
@@ -12,7 +14,7 @@ const keyFileEvery = 5 * time.Second
 
 // ReadKeyFile returns the keys of a file that ParseKeys can read.
 func ReadKeyFile(path string) ([][]byte, error) {
-	text, err := os.ReadFile(path)
+	text, err := userinput.ReadFile(path, userinput.MaxSettings)
 	if err != nil {
 		return nil, err
 	}
