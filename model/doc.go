@@ -12,9 +12,12 @@
 // these functions. The mirror, the swarm and the peers use the layers and their hashes. Nothing that comes from a
 // registry is used before it has been checked.
 //
-// Format 1 is permanent. The same files give the same layer digests in every version of Shoal, in every repository and
+// Format 1 is permanent. The same files and rules give the same layer digests in every version of Shoal, repository and
 // region. A layer is an uncompressed tar in which each file's content begins at a multiple of 4096. The other bytes of
 // the tar, its headers and padding, are called the skeleton. They follow from the files' paths and sizes alone. So a
 // node stores only the files, and computes the skeleton when the tar is read. Each layer also has a BEP 52 pieces root,
 // by which nodes verify it piece by piece.
+//
+// Format 1.1 adds executable files, whose mode is part of the skeleton. Only images with such files have it. [Rules] say
+// which files are executable, and which share a layer.
 package model

@@ -6,11 +6,14 @@ const (
 	MediaTypeFileTable = "application/vnd.shoal.members.v1+json"
 	// MediaTypeHashLayer is the media type of a HashLayer in its binary form.
 	MediaTypeHashLayer = "application/vnd.shoal.hashlayer.v1"
-	// AnnotationFormat has the value Format. It is an annotation of the index and the manifests,
-	// and a label in the config. Tools that convert images keep the label.
+	// AnnotationFormat is the format of the image. It is an annotation of the index and the
+	// manifests, and a label in the config. Tools that convert images keep the label.
 	AnnotationFormat = "dev.shoal.format"
-	// Format is the format of all images so far.
+	// Format is the format of images without executable files.
 	Format = "1"
+	// formatExecutable is the format of images with executable files. A Shoal that knows only format 1
+	// would compute wrong tar headers for them. This number makes it read them as ordinary images.
+	formatExecutable = "1.1"
 	// AnnotationFileTable is an annotation of the manifests: the digest of the file table.
 	AnnotationFileTable = "dev.shoal.members"
 	// AnnotationFileTableSize is the size of the file table in bytes, in decimal.
@@ -47,3 +50,15 @@ const (
 	// MaxTable is the largest file table, in bytes.
 	MaxTable = 64 << 20
 )
+
+// formatOf returns the lowest format that can describe the layers.
+func formatOf(layers []Layer) string {
+	for _, l := range layers {
+		for _, f := range l.Files {
+			if f.Executable {
+				return formatExecutable
+			}
+		}
+	}
+	return Format
+}

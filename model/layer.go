@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 
 	"github.com/opencontainers/go-digest"
@@ -28,6 +29,16 @@ type TarFile struct {
 	// that is a sha256. With it, the next version of the model recognizes an unchanged file without
 	// reading it.
 	SourceChecksum string `json:"source,omitempty"`
+	// Executable says that the file is a program. Only images of format 1.1 have such files.
+	Executable bool `json:"executable,omitempty"`
+}
+
+// Mode returns the permissions of the file, in the tar and on disks: 0555 or 0444.
+func (f TarFile) Mode() fs.FileMode {
+	if f.Executable {
+		return 0o555
+	}
+	return 0o444
 }
 
 // Layer describes a layer of a model image: a tar.
@@ -128,9 +139,9 @@ type File struct {
 // NewLayer sorts files by path and computes their offsets and the size of the tar. The hashes and digests are left
 // empty, because they depend on the content. The error may be a *PathError.
 func NewLayer(files []File) (Layer, error) {
-	var l Layer
+	l := Layer{Files: make([]TarFile, 0, len(files))}
 	for _, f := range files {
-		l.Files = append(l.Files, TarFile{Path: f.Path, Size: f.Size})
+		l.Files = append(l.Files, TarFile{Path: f.Path, Size: f.Size, Executable: f.Executable})
 	}
 	slices.SortFunc(l.Files, func(a, b TarFile) int { return cmp.Compare(a.Path, b.Path) })
 	paths := make([]string, len(l.Files))

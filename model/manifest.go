@@ -24,7 +24,7 @@ type fileMetadata struct {
 }
 
 func metadataOf(m TarFile) fileMetadata {
-	return fileMetadata{Name: path.Base(m.Path), Mode: 0o444, Size: m.Size, ModTime: "1970-01-01T00:00:00Z", Typeflag: '0'}
+	return fileMetadata{Name: path.Base(m.Path), Mode: uint32(m.Mode()), Size: m.Size, ModTime: "1970-01-01T00:00:00Z", Typeflag: '0'}
 }
 
 // Document is a manifest, a config or a file table, with its descriptor.
@@ -69,21 +69,22 @@ func DescribeImage(layers []Layer) (*Documents, error) {
 		return nil, err
 	}
 	d := &Documents{Table: table}
+	format := formatOf(layers)
 	index := ocispec.Index{
 		Versioned:   specs.Versioned{SchemaVersion: 2},
 		MediaType:   ocispec.MediaTypeImageIndex,
-		Annotations: map[string]string{AnnotationFormat: Format},
+		Annotations: map[string]string{AnnotationFormat: format},
 	}
 	for _, arch := range []string{"amd64", "arm64"} {
 		// The manifest names the file table, so its digest also pins the files and the piece hashes.
 		annotations := map[string]string{
-			AnnotationFormat:        Format,
+			AnnotationFormat:        format,
 			AnnotationFileTable:     table.Desc.Digest.String(),
 			AnnotationFileTableSize: strconv.FormatInt(table.Desc.Size, 10),
 		}
 		config := ocispec.Image{
 			Platform: ocispec.Platform{OS: "linux", Architecture: arch},
-			Config:   ocispec.ImageConfig{Labels: map[string]string{AnnotationFormat: Format}},
+			Config:   ocispec.ImageConfig{Labels: map[string]string{AnnotationFormat: format}},
 			RootFS:   ocispec.RootFS{Type: "layers"},
 		}
 		for _, l := range layers {

@@ -116,11 +116,11 @@ func (i *Image) readMetadata(ctx context.Context, target content.Fetcher) error 
 	}
 	format := cmp.Or(manifest.Annotations[AnnotationFormat], config.Config.Labels[AnnotationFormat])
 	switch format {
-	case Format:
+	case Format, formatExecutable:
 	case "":
 		return &OrdinaryError{Reason: errors.New("Shoal did not pack it")} //nolint:staticcheck // a name
 	default:
-		return &OrdinaryError{Reason: fmt.Errorf("its format is %.20q and this Shoal reads %q: use a newer Shoal", format, Format)}
+		return &OrdinaryError{Reason: fmt.Errorf("its format is %.20q and this Shoal reads up to %q: use a newer Shoal", format, formatExecutable)}
 	}
 	if len(config.History) > 0 { // Shoal writes no history, but tools that add a layer do
 		return &OrdinaryError{Reason: errors.New("it was built on top of a model image")}
@@ -137,6 +137,9 @@ func (i *Image) readMetadata(ctx context.Context, target content.Fetcher) error 
 	}
 	if err == nil {
 		err = checkLayers(manifest.Layers, i.Layers)
+	}
+	if err == nil && format == Format && formatOf(i.Layers) != Format {
+		err = errors.New("it has executable files, which format 1 does not allow")
 	}
 	return classifyMetadataError(ctx, "its file table "+i.Table.Digest.String(), err)
 }

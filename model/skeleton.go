@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"io/fs"
 	"strings"
 
 	"github.com/opencontainers/go-digest"
@@ -77,7 +78,7 @@ func commentRecord(n int64) string {
 func appendHeader(b []byte, at int64, m TarFile) []byte {
 	size := m.Offset - at - 2*tarBlock
 	records := paxRecords(m.Path, m.Size)
-	b = appendUstar(b, "././@PaxHeader", size, 'x')
+	b = appendUstar(b, "././@PaxHeader", size, 0o444, 'x')
 	b = append(b, records...)
 	b = append(b, commentRecord(size-int64(len(records)))...)
 
@@ -93,15 +94,14 @@ func appendHeader(b []byte, at int64, m TarFile) []byte {
 	if length > maxOctal {
 		length = 0
 	}
-	return appendUstar(b, string(name[:min(len(name), 100)]), length, '0')
+	return appendUstar(b, string(name[:min(len(name), 100)]), length, m.Mode(), '0')
 }
 
-// appendUstar appends a header block (POSIX.1-1988 ustar) with mode 0444, user root, and the time
-// 1970-01-01.
-func appendUstar(b []byte, name string, size int64, typeflag byte) []byte {
+// appendUstar appends a header block (POSIX.1-1988 ustar) with user root and the time 1970-01-01.
+func appendUstar(b []byte, name string, size int64, mode fs.FileMode, typeflag byte) []byte {
 	var h [tarBlock]byte
 	copy(h[0:], name)
-	copy(h[100:], "0000444\x00")
+	copy(h[100:], fmt.Sprintf("%07o\x00", uint32(mode)))
 	copy(h[108:], "0000000\x00")
 	copy(h[116:], "0000000\x00")
 	copy(h[124:], fmt.Sprintf("%011o\x00", size))

@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"sync/atomic"
 
 	"github.com/opencontainers/go-digest"
@@ -25,8 +26,12 @@ func (p *puller) compareFolder(ctx context.Context, dir string) (other string, e
 	for _, l := range layers {
 		for _, m := range l.Files {
 			known[m.Path] = true
-			if info, err := root.Stat(filepath.FromSlash(m.Path)); err != nil || info.Size() != m.Size {
+			info, err := root.Stat(filepath.FromSlash(m.Path))
+			if err != nil || info.Size() != m.Size {
 				return m.Path + " is missing or has another size", nil
+			}
+			if m.Executable && info.Mode()&0o111 == 0 && runtime.GOOS != "windows" {
+				return m.Path + " is not executable", nil
 			}
 		}
 	}

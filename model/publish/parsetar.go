@@ -20,7 +20,7 @@ var errOtherTar = errors.New("it is not a tar as Shoal packs it")
 const maxFiles = model.MaxTable / 128
 
 // parseLayerTar reads the tar of a layer and returns its files with their digests. The error is
-// errOtherTar if a header or the padding differs from format 1.
+// errOtherTar if a header or the padding differs from what Shoal writes.
 func parseLayerTar(r io.Reader) (model.Layer, error) {
 	skeleton := &skeletonHash{r: r, sum: sha256.New()}
 	archive := tar.NewReader(skeleton)
@@ -44,7 +44,7 @@ func parseLayerTar(r io.Reader) (model.Layer, error) {
 		if err := copyExactly(sum.Hash(), archive, h.Size, buf); err != nil {
 			return model.Layer{}, err
 		}
-		files = append(files, model.File{Path: h.Name, Size: h.Size})
+		files = append(files, model.File{Path: h.Name, Size: h.Size, Executable: h.Mode&0o111 != 0})
 		sums = append(sums, sum.Digest())
 	}
 	if _, err := io.CopyBuffer(io.Discard, struct{ io.Reader }{skeleton}, buf); err != nil {

@@ -8,9 +8,12 @@ import (
 	"hash"
 	"io"
 	"os"
+	"path/filepath"
 
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/shoal-project/shoal/model"
 )
 
 // blobReader reads a whole blob and hashes it. The first bytes come from the disk, where an earlier
@@ -100,22 +103,24 @@ func (r *blobReader) close() {
 	}
 }
 
-// fileMode is the mode of a complete file, unfinishedMode that of a file that is being written.
-const (
-	fileMode       = 0o444
-	unfinishedMode = 0o600
-)
+// unfinishedMode is the mode of a file that is being written.
+const unfinishedMode = 0o600
 
-// writeFile reads size bytes from r, writes them to a file, and returns their sha256. The first
+// writeFile reads the content of a file from r, writes it, and returns its sha256. The first
 // `saved` bytes are in the file already and are not written again. The file is synced before it
-// gets fileMode.
-func writeFile(root *os.Root, name string, size, saved int64, r io.Reader, buf []byte) (digest.Digest, error) {
+// gets its mode.
+func writeFile(root *os.Root, file model.TarFile, saved int64, r io.Reader, buf []byte) (digest.Digest, error) {
+	name := filepath.FromSlash(file.Path)
 	sum := sha256.New()
 	if err := copyExactly(sum, r, saved, buf); err != nil {
 		return "", err
 	}
-	if info, err := root.Lstat(name); err != nil || saved < size || info.Mode().Perm() != fileMode {
-		if err := appendToFile(root, name, size, saved, io.TeeReader(r, sum), buf); err != nil {
+	// A read-only file is complete. Windows does not keep the rest of the mode.
+	if info, err := root.Lstat(name); err != nil || saved < file.Size || info.Mode()&0o222 != 0 {
+		if err := appendToFile(root, name, file.Size, saved, io.TeeReader(r, sum), buf); err != nil {
+			return "", err
+		}
+		if err := root.Chmod(name, file.Mode()); err != nil {
 			return "", err
 		}
 	}
@@ -139,9 +144,6 @@ func appendToFile(root *os.Root, name string, size, saved int64, r io.Reader, bu
 	}
 	if closeErr := f.Close(); err == nil {
 		err = closeErr
-	}
-	if err == nil {
-		err = root.Chmod(name, fileMode)
 	}
 	return err
 }

@@ -13,6 +13,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/ordinary"
 )
 
@@ -101,7 +102,7 @@ func (p *puller) pullBlob(ctx context.Context, root *os.Root, desc ocispec.Descr
 	}
 	r := p.openBlob(ctx, desc, old, saved, progress)
 	defer r.close()
-	if _, err := writeFile(root, name, desc.Size, saved, r, make([]byte, copyBuffer)); err != nil {
+	if _, err := writeFile(root, model.TarFile{Path: name, Size: desc.Size}, saved, r, make([]byte, copyBuffer)); err != nil {
 		return saved, err
 	}
 	return saved, r.verifyDigest()

@@ -36,9 +36,14 @@ type TagLister interface {
 
 // readRepositoryLayers reads the layers of the image with the given tag and of the images with the newest other tags.
 // It ignores images that do not exist or that Shoal did not pack. If the registry fails, it returns the error and the
-// layers that it has found so far.
-func readRepositoryLayers(ctx context.Context, target TagLister, tag string) (*repositoryLayers, error) {
+// layers that it has found so far. groups are the files of the planned layers: only layers that may be one of them are
+// kept, because 16 file tables of 100,000 files would take 300 MiB.
+func readRepositoryLayers(ctx context.Context, target TagLister, tag string, groups ...[]model.File) (*repositoryLayers, error) {
 	e := &repositoryLayers{target: target, byFirstPath: map[string][]model.Layer{}}
+	planned := make(map[string][]model.File, len(groups))
+	for _, files := range groups {
+		planned[files[0].Path] = files
+	}
 	tags, err := target.ListTags(ctx)
 	seen := map[digest.Digest]bool{}
 	for _, name := range newestTags(tags, tag) {
@@ -55,7 +60,13 @@ func readRepositoryLayers(ctx context.Context, target TagLister, tag string) (*r
 		seen[image.Manifest.Digest] = true
 		for _, l := range image.Layers {
 			first := l.Files[0].Path
-			e.byFirstPath[first] = append(e.byFirstPath[first], l)
+			isCopy := func(old model.Layer) bool {
+				return old.Digest == l.Digest && old.Hashes == l.Hashes && slices.Equal(old.Files, l.Files)
+			}
+			useful := groups == nil || slices.EqualFunc(planned[first], l.Files, maybeSameContent)
+			if useful && !slices.ContainsFunc(e.byFirstPath[first], isCopy) {
+				e.byFirstPath[first] = append(e.byFirstPath[first], l)
+			}
 		}
 	}
 	return e, err
@@ -128,7 +139,7 @@ func (e *repositoryLayers) findSimilar(files []model.File) []model.Layer {
 
 // maybeSameContent reports whether a file of the source may be the same as a file in an image.
 func maybeSameContent(f model.File, m model.TarFile) bool {
-	if f.Path != m.Path || f.Size != m.Size {
+	if f.Path != m.Path || f.Size != m.Size || f.Executable != m.Executable {
 		return false
 	}
 	scheme, _, _ := strings.Cut(f.Checksum, ":")

@@ -19,7 +19,7 @@ import (
 // AdoptFile uses a file that is already on this disk, so that its bytes need not be fetched. If the file at path has
 // the content of file i of the layer, or of a whole raw blob for i = 0, the store links it into the blob's folder. It
 // copies a file that is on another file system. It also copies a file that is not world-readable, because changing the
-// mode of a hard link would also expose the original.
+// mode of a hard link would also expose the original. Executable files are copied too.
 //
 // It reports whether the file was used. A missing file, a symbolic link, or a file with a different size or content is
 // not an error. An adopted file belongs to the store: it becomes read-only when its model is made available. If it is
@@ -93,7 +93,9 @@ func (b *Blob) takeFile(from *os.File, info os.FileInfo, path string, file int) 
 		return err
 	}
 	err := error(unix.EPERM)
-	if info.Mode()&0o004 != 0 {
+	// Hard links have one mode, and the same content may be executable in one model and not in another.
+	mayBeProgram := b.isProgram(file) || info.Mode().Perm() == 0o555 && countLinks(path) > 1
+	if info.Mode()&0o004 != 0 && !mayBeProgram {
 		err = os.Link(path, tmp)
 	}
 	if err == nil {

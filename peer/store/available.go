@@ -191,8 +191,8 @@ func sameFile(one, other string) bool {
 	return errA == nil && errB == nil && os.SameFile(a, b)
 }
 
-// linkFiles creates the links to all files of the model below tmp. Files get mode 0444, folders
-// 0555. os.Root makes sure that no path leads out of the store.
+// linkFiles creates the links to all files of the model below tmp. Files get mode 0444 or 0555,
+// folders 0555. os.Root makes sure that no path leads out of the store.
 func (s *Store) linkFiles(ctx context.Context, tmp string, layers []model.Layer) error {
 	root, err := os.OpenRoot(s.cfg.Dir)
 	if err != nil {
@@ -220,7 +220,7 @@ func (s *Store) linkFiles(ctx context.Context, tmp string, layers []model.Layer)
 				dirs = append(dirs, dir)
 			}
 			file := filepath.Join(from, contentFile(i))
-			if err := root.Chmod(file, 0o444); err != nil {
+			if err := root.Chmod(file, m.Mode()); err != nil {
 				return err
 			}
 			if err := root.Link(file, at); err != nil {

@@ -37,7 +37,7 @@ type Blob struct {
 	stop        func()        // ends the worker and waits for it
 	hashLock    semaphore     // guards hash
 	shared      atomic.Bool   // the file may also belong to another program; see ShareFile
-	shareLock   sync.Mutex    // held while shared changes
+	shareLock   sync.Mutex    // held while shared changes, or a program is opened for writing
 
 	hash hash.Hash // sha256 of the first `hashed` pieces
 
@@ -109,7 +109,7 @@ func (b *Blob) ReadAt(p []byte, off int64) (int, error) {
 }
 
 func (b *Blob) readFileAt(file int, p []byte, at int64) (int, error) {
-	f, err := b.store.openFiles.open(b.filePath(file), false)
+	f, err := b.openFile(file, false)
 	if err != nil {
 		return 0, err
 	}
@@ -150,7 +150,7 @@ func (b *Blob) writeFiles(p []byte, off int64) error {
 		return err
 	}
 	return b.layout.forEachExtent(off, int64(len(p)), func(file int, at, n int64) (bool, error) {
-		f, err := b.store.openFiles.open(b.filePath(file), true)
+		f, err := b.openFile(file, true)
 		if err != nil {
 			return false, err
 		}

@@ -45,18 +45,23 @@ func hasData(f *os.File, off, n int64) bool {
 	return err != nil || at < off+n
 }
 
-// openWritable opens a file for writing. Files of available models have mode 0444, which also applies to their owner,
+// openWritable opens a file for writing. Files of available models are read-only, which also applies to their owner,
 // unless that is root. So openWritable makes the file writable just long enough to open it.
 func openWritable(path string) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if !errors.Is(err, fs.ErrPermission) {
 		return f, err
 	}
-	if err := os.Chmod(path, 0o644); err != nil {
+	info, err := os.Stat(path)
+	if err != nil {
+		return nil, err
+	}
+	execute := info.Mode() & 0o111
+	if err := os.Chmod(path, 0o644|execute); err != nil {
 		return nil, err
 	}
 	f, err = os.OpenFile(path, os.O_RDWR, 0)
-	return f, errors.Join(err, os.Chmod(path, 0o444))
+	return f, errors.Join(err, os.Chmod(path, 0o444|execute))
 }
 
 // allocated returns the disk space of the files below dir, excluding a file that is shared with another program.

@@ -194,7 +194,7 @@ func (b *Blob) mayHavePiece(i int) bool {
 	off, n := b.pieceSpan(i)
 	data := false
 	err := b.layout.forEachExtent(off, n, func(file int, at, n int64) (bool, error) {
-		f, err := b.store.openFiles.open(b.filePath(file), false)
+		f, err := b.openFile(file, false)
 		if err != nil {
 			return false, err
 		}

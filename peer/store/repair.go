@@ -29,7 +29,7 @@ func (s *Store) repairLinks(ctx context.Context, dir string, r *modelRecord, lay
 			if sameFile(at, file) {
 				continue
 			}
-			if err := s.replaceLink(file, at); err != nil {
+			if err := s.replaceLink(file, at, m.Mode()); err != nil {
 				return err
 			}
 		}
@@ -38,8 +38,8 @@ func (s *Store) repairLinks(ctx context.Context, dir string, r *modelRecord, lay
 }
 
 // replaceLink replaces the file `at` by a link to `file`.
-func (s *Store) replaceLink(file, at string) error {
-	if err := os.Chmod(file, 0o444); err != nil {
+func (s *Store) replaceLink(file, at string, mode fs.FileMode) error {
+	if err := os.Chmod(file, mode); err != nil {
 		return err
 	}
 	tmp := filepath.Join(s.modelsDir, trashPrefix+"link") // only one exists at a time, because s.modelsLock is held

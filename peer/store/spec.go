@@ -19,7 +19,7 @@ type Key struct {
 	Digest digest.Digest `json:"digest"`
 	// Root is the pieces root by which the pieces are verified. It is zero for a raw blob.
 	Root model.Hash `json:"root,omitzero"`
-	// Layout is a hash of the paths and sizes of the layer's files. If two file tables describe the
+	// Layout is a hash of the paths, sizes and modes of the layer's files. If two file tables describe the
 	// same layer differently, one of them is wrong, and their blobs must not share files. It is
 	// empty for a blob in one file.
 	Layout string `json:"layout,omitempty"`
@@ -57,6 +57,9 @@ func (k Key) dir() string {
 func hashLayout(l model.Layer) string {
 	sum := sha256.New()
 	for _, m := range l.Files {
+		if m.Executable {
+			fmt.Fprint(sum, "x")
+		}
 		fmt.Fprintf(sum, "%d %s\x00", m.Size, m.Path)
 	}
 	return hex.EncodeToString(sum.Sum(nil)[:16])

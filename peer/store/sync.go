@@ -67,7 +67,7 @@ func (b *Blob) syncFiles() error {
 			continue
 		}
 		group.Go(func() error {
-			f, err := b.store.openFiles.open(b.filePath(i), false)
+			f, err := b.openFile(i, false)
 			if err != nil {
 				return err
 			}

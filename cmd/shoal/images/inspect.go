@@ -55,6 +55,9 @@ func printImage(w io.Writer, asJSON bool, reference string, image *model.Image) 
 	rows := [][]string{{"LAYER", "SIZE", "FILE", "SHA256"}}
 	for _, l := range image.Layers {
 		for _, f := range l.Files {
+			if f.Executable {
+				f.Path += " (executable)"
+			}
 			rows = append(rows, []string{table.Digest(l.Digest.String()), table.Bytes(f.Size), f.Path, table.Digest(f.SHA256.String())})
 		}
 	}
