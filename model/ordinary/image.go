@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"mime"
 	"runtime"
 	"slices"
@@ -40,6 +41,7 @@ const (
 	ModelPack   Kind = "modelpack"    // github.com/modelpack/model-spec
 	KitOps      Kind = "kitops"       // github.com/kitops-ml/kitops
 	ModelRunner Kind = "model-runner" // github.com/docker/model-runner
+	Ollama      Kind = "ollama"       // github.com/ollama/ollama
 	Files       Kind = "files"        // github.com/oras-project/oras: layers that are named files or folders, or only tars
 )
 
@@ -51,6 +53,25 @@ type Layer struct {
 	Encoding  Encoding      `json:"encoding"`
 	// Path is the path of the file if Encoding is Raw.
 	Path string `json:"path,omitempty"`
+	// ExecuteBit says that the annotations give that file an executable mode. See IsProgram.
+	ExecuteBit bool `json:"executeBit,omitempty"`
+	// KitPath is the path of the file or folder in a tar that has only its name. See PathInImage.
+	KitPath string `json:"kitPath,omitempty"`
+}
+
+// IsProgram reports whether a raw layer is an executable file: it has such a mode, and is a program
+// as in model.IsProgram. open returns at least the first model.ProgramHead bytes of the layer.
+func (l Layer) IsProgram(open func(Layer) (io.ReadCloser, error)) (bool, error) {
+	if !l.ExecuteBit || l.Size == 0 {
+		return false, nil
+	}
+	body, err := open(l)
+	if err != nil {
+		return false, err
+	}
+	defer body.Close()
+	head, err := io.ReadAll(io.LimitReader(body, model.ProgramHead))
+	return model.IsProgram(head), err
 }
 
 // Image describes an image.
@@ -60,6 +81,8 @@ type Image struct {
 	Index    digest.Digest      `json:"index,omitempty"`
 	Manifest ocispec.Descriptor `json:"manifest"`
 	Layers   []Layer            `json:"layers"`
+	// BaseKit is the reference of another kit, if this kit names it in place of a model.
+	BaseKit string `json:"baseKit,omitempty"`
 }
 
 // Size returns the size of all layers in bytes.
@@ -98,10 +121,20 @@ func (e *LayerError) Unwrap() error { return e.Reason }
 // ErrUnsupported means that an image cannot be unpacked into a folder.
 var ErrUnsupported = errors.New("Shoal cannot unpack this kind of image") //nolint:staticcheck // a name
 
+// ErrRuntimeLayer is an ErrUnsupported for a layer that container runtimes may still mount, such as
+// an encrypted one or one in the format EROFS.
+var ErrRuntimeLayer = fmt.Errorf("%w", ErrUnsupported)
+
 // Resolve reads the description of an image in target. From an index it chooses the manifest for
 // linux and this machine's architecture, or else the one for amd64, or else the first. The error
 // may be ErrUnsupported, a *LayerError, a *model.PathError, or an error of target.
 func Resolve(ctx context.Context, target oras.ReadOnlyTarget, reference string) (*Image, error) {
+	return ResolveByRules(ctx, target, reference, model.CurrentRules)
+}
+
+// ResolveByRules is Resolve for an image that is packed by the given rules. model.Rules1 do not read
+// the config of a kit.
+func ResolveByRules(ctx context.Context, target oras.ReadOnlyTarget, reference string, rules model.Rules) (*Image, error) {
 	desc, err := target.Resolve(ctx, reference)
 	if err != nil {
 		return nil, err
@@ -125,6 +158,9 @@ func Resolve(ctx context.Context, target oras.ReadOnlyTarget, reference string) 
 		return nil, fmt.Errorf("image %s: %w", reference, err)
 	}
 	image, err := ParseManifest(raw)
+	if err == nil && image.Kind == KitOps && rules != model.Rules1 {
+		err = image.readKitfile(ctx, target, raw)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("image %s: %w", reference, err)
 	}
@@ -191,7 +227,6 @@ func ParseManifest(raw []byte) (*Image, error) {
 	if image.Kind == "" {
 		return nil, fmt.Errorf("its config is a %.100q: %w", m.Config.MediaType, ErrUnsupported)
 	}
-	var paths []string
 	var sum int64
 	for _, desc := range m.Layers {
 		l, err := image.parseLayer(desc)
@@ -201,10 +236,14 @@ func ParseManifest(raw []byte) (*Image, error) {
 		if sum += l.Size; sum > maxTotalSize {
 			return nil, fmt.Errorf("its layers have more than %d bytes together", int64(maxTotalSize))
 		}
+		image.Layers = append(image.Layers, l)
+	}
+	nameFiles(image.Layers)
+	var paths []string
+	for _, l := range image.Layers {
 		if l.Encoding == Raw {
 			paths = append(paths, l.Path)
 		}
-		image.Layers = append(image.Layers, l)
 	}
 	if len(paths) > 0 {
 		if err := model.CheckPaths(paths); err != nil {
@@ -217,14 +256,17 @@ func ParseManifest(raw []byte) (*Image, error) {
 // kindOf recognizes the tool by the media types of the config and of the image. ModelPack was formerly called cnai.
 // kindOf returns "" for an unknown kind.
 func kindOf(m ocispec.Manifest) Kind {
+	isOllama := func(l ocispec.Descriptor) bool { return strings.HasPrefix(l.MediaType, ollamaType) }
 	for _, t := range []string{m.ArtifactType, m.Config.MediaType} {
 		switch {
 		case strings.HasPrefix(t, "application/vnd.cncf.model."), strings.HasPrefix(t, "application/vnd.cnai.model."):
 			return ModelPack
 		case strings.HasPrefix(t, "application/vnd.kitops."):
 			return KitOps
-		case strings.HasPrefix(t, "application/vnd.docker.ai."):
+		case strings.HasPrefix(t, runnerType):
 			return ModelRunner
+		case model.IsImageConfig(t) && slices.ContainsFunc(m.Layers, isOllama):
+			return Ollama
 		case model.IsImageConfig(t):
 			return Plain
 		}
@@ -250,9 +292,10 @@ func (i *Image) parseLayer(desc ocispec.Descriptor) (Layer, error) {
 		return l, err
 	}
 	if l.Encoding == Raw {
-		if l.Path = pathOf(desc); l.Path == "" {
+		if l.Path = pathOf(desc); l.Path == "" && defaultName(l.MediaType) == "" {
 			return l, errors.New("is a file without a name: it has no annotation org.cncf.model.filepath or org.opencontainers.image.title")
 		}
+		l.ExecuteBit = hasExecuteBit(desc)
 	}
 	return l, nil
 }
@@ -275,15 +318,21 @@ func encodingOf(kind Kind, desc ocispec.Descriptor) (Encoding, error) {
 	}
 	switch {
 	case model.IsForeignLayer(base):
-		return "", fmt.Errorf("is a %q, which registries do not hold: %w", base, ErrUnsupported)
+		return "", fmt.Errorf("is a %q, which registries do not hold: %w", base, ErrRuntimeLayer)
 	case strings.HasSuffix(base, ".tar+gzip"), strings.HasSuffix(base, ".tar.gzip"), strings.HasSuffix(base, ".tar.gz"):
 		return TarGzip, nil
 	case strings.HasSuffix(base, ".tar+zstd"), strings.HasSuffix(base, ".tar.zstd"):
 		return TarZstd, nil
 	case strings.HasSuffix(base, ".tar"):
 		return Tar, nil
+	case kind == Ollama && defaultName(base) == "":
+		return "", fmt.Errorf("is a %.100q, which only Ollama can load; choose a tag in the GGUF format: %w", base, ErrUnsupported)
+	case kind == Ollama, kind == KitOps && strings.HasSuffix(base, ".raw"):
+		return Raw, nil
 	case kind == ModelRunner, kind == ModelPack && (strings.HasSuffix(base, ".raw") || strings.Contains(base, ".weight.v1.")):
 		return Raw, nil
+	case strings.Contains(base, ".image.layer."), strings.Contains(base, ".rootfs."), strings.Contains(base, "erofs"):
+		return "", fmt.Errorf("is a %.100q: %w", base, ErrRuntimeLayer)
 	}
 	return "", fmt.Errorf("is a %.100q: %w", base, ErrUnsupported)
 }
@@ -296,8 +345,18 @@ func pathOf(desc ocispec.Descriptor) string {
 			return p
 		}
 	}
-	if slices.Contains([]string{"application/vnd.docker.ai.gguf.v3", "application/vnd.docker.ai.gguf.v3+lora"}, desc.MediaType) {
-		return "model.gguf" // the name that Docker Model Runner gives it
-	}
 	return ""
+}
+
+// hasExecuteBit reports whether the annotations of a raw layer give its file an executable mode.
+func hasExecuteBit(desc ocispec.Descriptor) bool {
+	for _, key := range []string{model.AnnotationFileMetadata, "org.cnai.model.file.metadata+json"} {
+		var metadata struct {
+			Mode uint32 `json:"mode"`
+		}
+		if json.Unmarshal([]byte(desc.Annotations[key]), &metadata) == nil {
+			return metadata.Mode&0o111 != 0
+		}
+	}
+	return false
 }

@@ -258,7 +258,7 @@ func TestHostile(t *testing.T) {
 		"a longer name than any":      {image: newFake(Plain).add(Tar, "", makeTar(t, file(strings.Repeat("n", 256), ""))), want: "more than 255 bytes"},
 		"a longer path than any":      {image: newFake(Plain).add(Tar, "", makeTar(t, file(strings.Repeat(strings.Repeat("d", 200)+"/", 15)+"f", ""))), want: "more than 3000 bytes"},
 		"contents of a whiteout":      {image: newFake(Plain).add(TarZstd, "", zstded(t, makeTar(t, file(".wh.a", strings.Repeat("0", 1<<20)), file("b", "")))), opts: Options{MaxFiles: 10}, want: "belong to no file"},
-		"a large window":              {image: newFake(Plain).add(TarZstd, "", windowed(t, makeTar(t, file("a", "")), 2*maxWindow)), want: "window size exceeded"},
+		"a large window":              {image: newFake(Plain).add(TarZstd, "", []byte(windowOf256MiB)), want: "window size exceeded"},
 		"a bomb with much room":       {image: newFake(Plain).add(Tar, "", promise(t, "zeros", 2<<30)), want: "has 2147483648 bytes"},
 		"gzip cut off":                {image: newFake(Plain).add(TarGzip, "", gzipped(t, makeTar(t, file("a", strings.Repeat("a", 4096))))[:40]), want: "unexpected EOF"},
 		"gzip that is none":           {image: newFake(Plain).add(TarGzip, "", []byte("hello")), want: "gzip"},
@@ -289,22 +289,8 @@ func TestHostile(t *testing.T) {
 	}
 }
 
-// windowed compresses b in such a way that decompressing it takes window bytes of memory.
-func windowed(t *testing.T, b []byte, window int) []byte {
-	t.Helper()
-	var buf bytes.Buffer
-	w, err := zstd.NewWriter(&buf, zstd.WithWindowSize(window), zstd.WithEncoderConcurrency(1))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := w.Write(b); err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(w.Flush(), w.Close()); err != nil {
-		t.Fatal(err)
-	}
-	return buf.Bytes()
-}
+// windowOf256MiB is an empty zstd frame that asks for this much memory.
+const windowOf256MiB = "\x28\xb5\x2f\xfd\x00\x90\x01\x00\x00"
 
 // promise returns a tar that ends after the header of a file of size bytes.
 func promise(t *testing.T, name string, size int64) []byte {

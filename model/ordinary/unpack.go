@@ -2,7 +2,6 @@ package ordinary
 
 import (
 	"archive/tar"
-	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
@@ -12,8 +11,6 @@ import (
 	"os"
 	"path"
 	"strings"
-
-	"github.com/klauspost/compress/zstd"
 
 	"github.com/shoal-project/shoal/internal/stream"
 	"github.com/shoal-project/shoal/model"
@@ -45,9 +42,6 @@ const (
 	// The total size of the files is limited to freeGrowth bytes plus maxGrowth times the size of the layers.
 	// Compression reduces a model's files only slightly, but it makes zeros a thousand times smaller.
 	maxGrowth, freeGrowth = 100, 1 << 30
-	// maxWindow is the most memory that decompressing a zstd layer may take, in bytes. Tools for
-	// images need 8 MiB, and zstd --ultra -21 needs 64 MiB.
-	maxWindow = 64 << 20
 	// meanHeaderBytes limits the average length of a file's tar headers.
 	meanHeaderBytes = 4096
 )
@@ -146,6 +140,10 @@ func (u *unpacker) unpackLayer(ctx context.Context, l Layer, open func(Layer) (i
 		if err != nil {
 			return fmt.Errorf("tar: %w", err)
 		}
+		h.Name = l.PathInImage(h.Name)
+		if h.Typeflag == tar.TypeLink {
+			h.Linkname = l.PathInImage(h.Linkname)
+		}
 		err = u.countName(path.Base(h.Name))
 		if err == nil {
 			err = u.unpackFile(h, archive)
@@ -167,26 +165,6 @@ func (u *unpacker) countName(name string) error {
 	return nil
 }
 
-// Decompress returns the tar of a layer, and a function that releases the memory of the
-// decompressor.
-func Decompress(r io.Reader, e Encoding) (io.Reader, func(), error) {
-	switch e {
-	case TarGzip:
-		z, err := gzip.NewReader(r)
-		if err != nil {
-			return nil, nil, fmt.Errorf("gzip: %w", err)
-		}
-		return z, func() {}, nil
-	case TarZstd:
-		z, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxWindow))
-		if err != nil {
-			return nil, nil, fmt.Errorf("zstd: %w", err)
-		}
-		return z, z.Close, nil
-	}
-	return r, func() {}, nil
-}
-
 // placeRawLayer writes or links a layer that is a file.
 func (u *unpacker) placeRawLayer(ctx context.Context, l Layer, open func(Layer) (io.ReadCloser, error)) error {
 	name, err := u.cleanPath(l.Path)
@@ -196,7 +174,14 @@ func (u *unpacker) placeRawLayer(ctx context.Context, l Layer, open func(Layer) 
 	if _, err := u.makeParents(name); err != nil {
 		return err
 	}
-	if u.opts.Link != nil {
+	program, err := l.IsProgram(open)
+	if err != nil {
+		return err
+	}
+	mode := fs.FileMode(0o444)
+	if program {
+		mode = 0o555 // it is copied, because a link would share this mode with other models
+	} else if u.opts.Link != nil {
 		if from := u.opts.Link(l); from != "" {
 			// makeParents has created the folders above name, so no link among them leads out of
 			// dir.
@@ -208,7 +193,7 @@ func (u *unpacker) placeRawLayer(ctx context.Context, l Layer, open func(Layer) 
 		return err
 	}
 	defer body.Close()
-	return u.writeFile(name, 0o444, l.Size, stream.WithContext(ctx, body))
+	return u.writeFile(name, mode, l.Size, stream.WithContext(ctx, body))
 }
 
 // cleanPath checks the path of a file in a tar and returns it in its shortest form. The root is

@@ -253,7 +253,7 @@ func TestHostileImages(t *testing.T) {
 		}, model.AnnotationRoot, ""},
 		"compressed layer": {func(f *forgery) {
 			f.manifest = func(m *ocispec.Manifest) { m.Layers[0].MediaType = ocispec.MediaTypeImageLayerGzip }
-		}, "were compressed", "gzip"},
+		}, "were compressed", ""},
 		"manifest has another size": {func(f *forgery) {
 			f.manifest = func(m *ocispec.Manifest) { m.Layers[0].Size++ }
 		}, "manifest says", "EOF"},

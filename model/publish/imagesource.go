@@ -1,21 +1,22 @@
 package publish
 
 import (
-	"archive/tar"
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
+	"iter"
+	"maps"
 	"path"
 	"slices"
 	"sync"
 
 	"github.com/opencontainers/go-digest"
-	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
+	"github.com/shoal-project/shoal/internal/weights"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/ordinary"
 )
@@ -27,19 +28,31 @@ type ImageSource struct {
 	from     ImageReader
 	revision digest.Digest
 	image    *ordinary.Image
+	rules    model.Rules
+	windows  *semaphore.Weighted // memory of the decompressors of List
 
 	mu          sync.Mutex
 	files       map[string]imageFile
 	memoryUsed  int64                     // bytes of the files that are kept in memory
 	idleCursors map[digest.Digest]*cursor // by compressed layer
+	folders     map[string]bool           // those that the tars list
+	compressed  bool                      // List has found a compressed layer
+}
+
+// imageLayer is a layer with the encoding that it really has.
+type imageLayer struct {
+	ordinary.Layer
+	window int64 // the memory that reading it takes, in bytes
 }
 
 // imageFile says where a file is in the image.
 type imageFile struct {
-	layer  ordinary.Layer
-	offset int64 // in the decompressed layer
-	size   int64
-	sum    digest.Digest
+	layer      *imageLayer
+	offset     int64 // in the decompressed layer
+	size       int64
+	sum        digest.Digest
+	executable bool
+	header     weights.Header // of a file in a tar
 	// content is the content of a small file that is kept in memory, or nil.
 	content []byte
 }
@@ -51,24 +64,72 @@ const (
 	maxMemory       = 64 << 20
 )
 
+// maxWindows is the memory for all layers that are being decompressed: enough for one layer of
+// zstd --long. Each open layer counts as at least minWindow.
+const maxWindows, minWindow = 128 << 20, 1 << 20
+
 // OpenImageSource returns the files of an image. It returns nil, nil if containerd can mount the image: such an image
 // is copied, not packed. It returns an error if the image cannot be read as a set of files.
 func OpenImageSource(ctx context.Context, from ImageReader, reference string) (*ImageSource, error) {
+	return OpenImageSourceByRules(ctx, from, reference, model.CurrentRules)
+}
+
+// OpenImageSourceByRules is OpenImageSource by the given packing rules.
+func OpenImageSourceByRules(ctx context.Context, from ImageReader, reference string, rules model.Rules) (*ImageSource, error) {
+	if err := rules.Check(); err != nil {
+		return nil, err
+	}
 	root, err := from.Resolve(ctx, reference)
 	if err != nil {
 		return nil, err
 	}
-	image, err := ordinary.Resolve(ctx, from, root.Digest.String())
-	if wrong, ok := errors.AsType[*ordinary.LayerError](err); ok && wrong.Kind == ordinary.Plain {
-		return nil, nil // containerd may support layers that Unpack does not
+	image, err := ordinary.ResolveByRules(ctx, from, root.Digest.String(), rules)
+	isCopied := func(kind ordinary.Kind) bool {
+		return kind == ordinary.Plain || kind == ordinary.Ollama && rules == model.Rules1
 	}
-	if errors.Is(err, ordinary.ErrUnsupported) {
+	wrong, ofLayer := errors.AsType[*ordinary.LayerError](err)
+	switch {
+	case ofLayer && isCopied(wrong.Kind) && (rules == model.Rules1 || errors.Is(err, ordinary.ErrRuntimeLayer)):
+		return nil, nil
+	case errors.Is(err, ordinary.ErrUnsupported):
 		return nil, fmt.Errorf("%w: it is neither an image that Kubernetes can mount, nor one that consists of named files", err)
-	}
-	if err != nil || image.Kind == ordinary.Plain {
+	case err != nil:
 		return nil, err
+	case isCopied(image.Kind) && rules == model.Rules1:
+		return nil, nil
+	case isCopied(image.Kind):
+		return nil, checkWindows(ctx, from, image)
 	}
-	return &ImageSource{from: from, revision: root.Digest, image: image, idleCursors: map[digest.Digest]*cursor{}}, nil
+	return &ImageSource{
+		from: from, revision: root.Digest, image: image, rules: rules,
+		windows: semaphore.NewWeighted(maxWindows), idleCursors: map[digest.Digest]*cursor{},
+	}, nil
+}
+
+// checkWindows returns an error if nodes have too little memory for a zstd layer of the image.
+func checkWindows(ctx context.Context, from ImageReader, image *ordinary.Image) error {
+	for _, l := range image.Layers {
+		if l.Encoding != ordinary.TarZstd || l.Size == 0 {
+			continue
+		}
+		body, err := openHead(ctx, from, l)
+		if err != nil {
+			return fmt.Errorf("layer %s: %w", l.Digest, err)
+		}
+		head, err := io.ReadAll(body)
+		body.Close()
+		if err == nil {
+			_, _, err = ordinary.DetectEncoding(head, l.Encoding)
+		}
+		if err != nil {
+			return fmt.Errorf("layer %s: %w", l.Digest, err)
+		}
+	}
+	return nil
+}
+
+func openHead(ctx context.Context, from ImageReader, l ordinary.Layer) (io.ReadCloser, error) {
+	return from.OpenRange(ctx, descriptorOf(l), 0, min(l.Size, ordinary.LayerHead))
 }
 
 // String names the image.
@@ -80,7 +141,7 @@ func (a *ImageSource) Revision() string { return a.revision.String() }
 // Sequential reports whether the files should be read one after another, in the order of their
 // paths.
 func (a *ImageSource) Sequential() bool {
-	return slices.ContainsFunc(a.image.Layers, func(l ordinary.Layer) bool { return isCompressed(l) })
+	return a.compressed || slices.ContainsFunc(a.image.Layers, isCompressed)
 }
 
 func isCompressed(l ordinary.Layer) bool {
@@ -88,29 +149,20 @@ func isCompressed(l ordinary.Layer) bool {
 }
 
 // Close closes the layers that are still open.
-func (a *ImageSource) Close() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for _, c := range a.idleCursors {
-		c.close()
-	}
-	clear(a.idleCursors)
-}
+func (a *ImageSource) Close() { a.closeIdleCursors(0) }
 
 // List implements Source.
 func (a *ImageSource) List(ctx context.Context) ([]model.File, error) {
-	a.files, a.memoryUsed = map[string]imageFile{}, 0
+	a.files, a.folders, a.memoryUsed = map[string]imageFile{}, map[string]bool{}, 0
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(parallelOr(0))
 	for _, l := range a.image.Layers {
+		add := a.scanLayer
 		if l.Encoding == ordinary.Raw {
-			if err := a.addFile(l.Path, imageFile{layer: l, size: l.Size, sum: l.Digest}); err != nil {
-				return nil, errors.Join(err, group.Wait())
-			}
-			continue
+			add = a.addRawLayer
 		}
 		group.Go(func() error {
-			if err := a.scanLayer(groupCtx, l); err != nil {
+			if err := add(groupCtx, &imageLayer{Layer: l}); err != nil {
 				return fmt.Errorf("layer %s: %w", l.Digest, err)
 			}
 			return nil
@@ -121,117 +173,44 @@ func (a *ImageSource) List(ctx context.Context) ([]model.File, error) {
 	}
 	files := make([]model.File, 0, len(a.files))
 	for name, f := range a.files {
-		files = append(files, model.File{Path: name, Size: f.size, Checksum: f.sum.String(), Revision: f.layer.Digest.String()})
+		a.compressed = a.compressed || isCompressed(f.layer.Layer)
+		files = append(files, model.File{
+			Path: name, Size: f.size, Checksum: f.sum.String(), Revision: f.layer.Digest.String(),
+			Executable: f.executable && a.rules != model.Rules1,
+		})
 	}
 	return files, nil
 }
 
-func (a *ImageSource) addFile(name string, f imageFile) error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if _, there := a.files[name]; there {
-		return fmt.Errorf("file %q comes twice", name)
+// Warnings says what the files of the last List lack, compared with the image.
+func (a *ImageSource) Warnings() (warnings []string) {
+	if base := a.image.BaseKit; base != "" {
+		warnings = append(warnings, fmt.Sprintf("the model of this kit is in the kit %.200q, which is "+
+			"not packed: to get both, run `kit unpack` and push the folder", base))
 	}
-	if len(a.files) == maxFiles {
-		return fmt.Errorf("it has more than %d files", maxFiles)
+	if empty := a.emptyFolders(); len(empty) > 0 {
+		warnings = append(warnings, fmt.Sprintf("empty folders are left out (%d), such as %q: "+
+			"put a file into those that the model needs", len(empty), empty[:min(len(empty), 5)]))
 	}
-	a.files[name] = f
-	return nil
+	return warnings
 }
 
-// keepInMemory reports whether there is room to keep a file in memory, and reserves it.
-func (a *ImageSource) keepInMemory(size int64) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if size > maxFileInMemory || a.memoryUsed+size > maxMemory {
-		return false
+func (a *ImageSource) emptyFolders() []string {
+	empty := maps.Clone(a.folders)
+	for _, names := range []iter.Seq[string]{maps.Keys(a.files), maps.Keys(a.folders)} {
+		for name := range names {
+			for dir := path.Dir(name); dir != "." && dir != "/"; dir = path.Dir(dir) {
+				delete(empty, dir)
+			}
+		}
 	}
-	a.memoryUsed += size
-	return true
+	return slices.Sorted(maps.Keys(empty))
 }
 
-// scanLayer reads the tar of a layer, adds its files, and verifies the digest of the layer.
-func (a *ImageSource) scanLayer(ctx context.Context, l ordinary.Layer) error {
-	blob, err := a.from.OpenRange(ctx, descriptorOf(l), 0, l.Size)
-	if err != nil {
-		return err
-	}
-	defer blob.Close()
-	whole := sha256.New()
-	body := io.TeeReader(blob, whole)
-	plain, closePlain, err := ordinary.Decompress(body, l.Encoding)
-	if err != nil {
-		return err
-	}
-	defer closePlain()
-	counted := &countingReader{r: plain}
-	buf := make([]byte, copyBuffer)
-	if err := a.scanTar(l, counted, buf); err != nil {
-		return err
-	}
-	for _, rest := range []io.Reader{plain, body} { // the digest includes what follows the tar
-		if _, err := io.CopyBuffer(struct{ io.Writer }{io.Discard}, struct{ io.Reader }{rest}, buf); err != nil {
-			return err
-		}
-	}
-	if got := digest.NewDigest(digest.SHA256, whole); got != l.Digest {
-		return fmt.Errorf("the bytes that arrived are %s", got)
-	}
-	return nil
-}
-
-func (a *ImageSource) scanTar(l ordinary.Layer, r *countingReader, buf []byte) error {
-	archive := tar.NewReader(r)
-	for {
-		h, err := archive.Next()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return fmt.Errorf("tar: %w", err)
-		}
-		switch h.Typeflag {
-		case tar.TypeReg:
-		case tar.TypeDir, tar.TypeXGlobalHeader:
-			continue
-		default:
-			return fmt.Errorf("%q is a link or a special file: replace it by a copy of the file, and push the image again", h.Name)
-		}
-		f := imageFile{layer: l, offset: r.n, size: h.Size}
-		sum := digest.SHA256.Digester()
-		into := io.Writer(sum.Hash())
-		var content *bytes.Buffer
-		if a.keepInMemory(h.Size) {
-			content = bytes.NewBuffer(make([]byte, 0, h.Size))
-			into = io.MultiWriter(into, content)
-		}
-		if err := copyExactly(into, archive, h.Size, buf); err != nil {
-			return fmt.Errorf("%q: %w", h.Name, err)
-		}
-		if f.sum = sum.Digest(); content != nil {
-			f.content = content.Bytes()
-		}
-		if err := a.addFile(path.Clean(h.Name), f); err != nil {
-			return err
-		}
-	}
-}
-
-func descriptorOf(l ordinary.Layer) ocispec.Descriptor {
-	return ocispec.Descriptor{MediaType: l.MediaType, Digest: l.Digest, Size: l.Size}
-}
-
-// countingReader counts the bytes that were read.
-type countingReader struct {
-	r io.Reader
-	n int64
-}
-
-// Read implements io.Reader.
-func (c *countingReader) Read(b []byte) (int, error) {
-	n, err := c.r.Read(b)
-	c.n += int64(n)
-	return n, err
+// scannedHeader returns the header of a file of weights, if List has read it.
+func (a *ImageSource) scannedHeader(name string) (weights.Header, bool) {
+	f, ok := a.files[name]
+	return f.header, ok && f.layer.Encoding != ordinary.Raw
 }
 
 // Open implements Source.
@@ -244,93 +223,8 @@ func (a *ImageSource) Open(ctx context.Context, name string, offset int64) (io.R
 		return nil, fmt.Errorf("file %q was not listed with %d bytes", name, offset)
 	case f.content != nil:
 		return io.NopCloser(bytes.NewReader(f.content[offset:])), nil
-	case isCompressed(f.layer):
+	case isCompressed(f.layer.Layer):
 		return a.openCompressed(ctx, f.layer, f.offset+offset, f.size-offset)
 	}
-	return a.from.OpenRange(ctx, descriptorOf(f.layer), f.offset+offset, f.size-offset)
-}
-
-// cursor is a position in the tar of a compressed layer. Such a layer can only be read forwards.
-type cursor struct {
-	countingReader
-	end   context.CancelFunc
-	close func()
-}
-
-// openCompressed returns size bytes of a layer's tar from offset on. It continues from the position
-// where the last reader of the layer ended, if that is before offset.
-func (a *ImageSource) openCompressed(ctx context.Context, l ordinary.Layer, offset, size int64) (io.ReadCloser, error) {
-	a.mu.Lock()
-	c := a.idleCursors[l.Digest]
-	delete(a.idleCursors, l.Digest)
-	a.mu.Unlock()
-	if c != nil && c.n > offset {
-		c.close()
-		c = nil
-	}
-	if c == nil {
-		var err error
-		if c, err = a.newCursor(ctx, l); err != nil {
-			return nil, err
-		}
-	}
-	r := &cursorReader{Reader: io.LimitReader(c, size), cursor: c, artifact: a, layer: l.Digest, stop: context.AfterFunc(ctx, c.end)}
-	if _, err := io.CopyN(io.Discard, c, offset-c.n); err != nil {
-		r.broken = true
-		return nil, errors.Join(err, r.Close())
-	}
-	return r, nil
-}
-
-// newCursor opens a layer. The layer stays open when ctx ends, because other readers may continue
-// from there.
-func (a *ImageSource) newCursor(ctx context.Context, l ordinary.Layer) (*cursor, error) {
-	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	blob, err := a.from.OpenRange(ctx, descriptorOf(l), 0, l.Size)
-	if err != nil {
-		cancel()
-		return nil, err
-	}
-	plain, closePlain, err := ordinary.Decompress(blob, l.Encoding)
-	if err != nil {
-		cancel()
-		return nil, errors.Join(err, blob.Close())
-	}
-	return &cursor{countingReader: countingReader{r: plain}, end: cancel, close: func() {
-		cancel()
-		closePlain()
-		blob.Close()
-	}}, nil
-}
-
-// cursorReader reads one file of a compressed layer.
-type cursorReader struct {
-	io.Reader
-	cursor   *cursor
-	artifact *ImageSource
-	layer    digest.Digest
-	stop     func() bool
-	broken   bool
-}
-
-// Read implements io.Reader.
-func (r *cursorReader) Read(b []byte) (int, error) {
-	n, err := r.Reader.Read(b)
-	r.broken = r.broken || err != nil && !errors.Is(err, io.EOF)
-	return n, err
-}
-
-// Close leaves the cursor for the next reader of the layer.
-func (r *cursorReader) Close() error {
-	if !r.stop() || r.broken {
-		r.cursor.close()
-		return nil
-	}
-	r.artifact.mu.Lock()
-	defer r.artifact.mu.Unlock()
-	if old := r.artifact.idleCursors[r.layer]; old != nil {
-		old.close()
-	}
-	r.artifact.idleCursors[r.layer] = r.cursor
-	return nil
+	return a.from.OpenRange(ctx, descriptorOf(f.layer.Layer), f.offset+offset, f.size-offset)
 }
