@@ -73,6 +73,10 @@ type ModelDistributionSpec struct {
 	// Shoal: If true, Shoal starts nothing new for this model. What exists stays, and Pods can use it.
 	// +optional
 	Paused bool `json:"paused,omitempty"`
+	// Shoal: If true, the tag modelVersion is moved to this model even if a registry has other content under it.
+	// Default: such a tag stays, and the status names it.
+	// +optional
+	ReplaceTag bool `json:"replaceTag,omitempty"`
 	// Shoal: Whether the images are deleted together with this object. Volumes and the copies on nodes are always
 	// deleted.
 	// +optional

@@ -38,6 +38,14 @@ type ModelDistributionStatus struct {
 	// +optional
 	// +kubebuilder:validation:Pattern=`^sha256:[0-9a-f]{64}$`
 	Digest string `json:"digest,omitempty"`
+	// The version of the rules by which the image was packed. If all registries lose the image, it is packed again
+	// by the same rules. An image without this field was packed by version 1.
+	// +optional
+	PackingRules int32 `json:"packingRules,omitempty"`
+	// What the packing has noticed without failing, for example a pattern that matches no file.
+	// +optional
+	// +listType=atomic
+	Warnings []string `json:"warnings,omitempty"`
 	// The size of the image in bytes: all blobs that a registry stores for it.
 	// +optional
 	Bytes int64 `json:"bytes,omitempty"`

@@ -27,6 +27,8 @@ type estimate struct {
 	// Problems would keep the ModelDistribution from becoming Ready. Notes say what is unknown, and why.
 	Problems []string `json:"problems"`
 	Notes    []string `json:"notes"`
+	// Warnings are what status.warnings would say.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // sourceEstimate says how much of the source would be read. Without an earlier version, ReusedBytes is 0.
@@ -108,6 +110,10 @@ func newEstimate(md *v1alpha1.ModelDistribution, s *registries.Survey, found mat
 	default:
 		e.problem("the source cannot be listed: %v", s.SourceErr)
 	}
+	for _, err := range s.Refusals {
+		e.problem("%v", err)
+	}
+	e.Warnings = s.Warnings
 	push := pushTarget(s)
 	e.Source = estimateSource(md, s, push)
 	for i := range s.Registries {

@@ -10,7 +10,8 @@ import (
 
 // page returns the estimate as human-readable text.
 func (e *estimate) page() string {
-	return joinParts(e.head(), e.registryTable(), e.clusterLines(), e.nodeTable(), list("Problems:", e.Problems), list("Unknown:", e.Notes))
+	return joinParts(e.head(), e.registryTable(), e.clusterLines(), e.nodeTable(),
+		list("Problems:", e.Problems), list("Warnings:", e.Warnings), list("Unknown:", e.Notes))
 }
 
 func (e *estimate) head() string {
@@ -103,5 +104,9 @@ func list(title string, lines []string) string {
 	if len(lines) == 0 {
 		return ""
 	}
-	return title + "\n  " + strings.Join(lines, "\n  ") + "\n"
+	var text strings.Builder
+	for _, line := range lines {
+		text.WriteString("  " + table.OneLine(line) + "\n")
+	}
+	return title + "\n" + text.String()
 }

@@ -31,7 +31,8 @@ func statusTable(all []*v1alpha1.ModelDistribution, namespaces bool, now time.Ti
 
 // statusPage returns everything that the status of d says.
 func statusPage(d *v1alpha1.ModelDistribution, now time.Time) string {
-	return joinParts(statusHead(d, now), packingLine(d), registryTable(d), clusterTable(d), failureTable(d), conditionTable(d))
+	return joinParts(statusHead(d, now), packingLine(d), registryTable(d), clusterTable(d), failureTable(d), conditionTable(d),
+		list("Warnings:", d.Status.Warnings))
 }
 
 func statusHead(d *v1alpha1.ModelDistribution, now time.Time) string {

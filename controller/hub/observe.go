@@ -116,6 +116,7 @@ func (h *reconciler) recordResults(md *v1alpha1.ModelDistribution) (resultUnsave
 	if result, ok := pack.Result.(packing.Result); ok && md.Status.Digest == "" {
 		describePacking(observed{packing: pack}, &md.Status)
 		md.Status.Digest, md.Status.Revision, md.Status.Bytes = result.Digest.String(), result.Revision, result.Bytes
+		md.Status.PackingRules = int32(result.Rules)
 		resultUnsaved = true
 	}
 	for _, l := range registries.Locations(&md.Spec) {

@@ -56,6 +56,11 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 			return ctrl.Result{}, ignoreConflict(err)
 		}
 		conditions.RecordEvents(h.events, &md, before.Conditions, md.Status.Conditions)
+		for _, text := range md.Status.Warnings {
+			if !slices.Contains(before.Warnings, text) {
+				h.events.Eventf(&md, nil, corev1.EventTypeWarning, "PackingWarning", "Reconcile", "%s", text)
+			}
+		}
 	}
 	if h.jobs != nil && todo.pack < 0 {
 		// The Job must not be deleted before the status was written: until then, only the Job has the result. A model

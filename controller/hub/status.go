@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -34,9 +35,13 @@ func updateStatus(md *v1alpha1.ModelDistribution, o observed, status *v1alpha1.M
 
 func describePacking(o observed, status *v1alpha1.ModelDistributionStatus) {
 	p := o.packing.Progress
-	if p.Revision != "" {
+	if p.Revision != "" && (o.packed == "" || status.Revision == "") { // a lost image is packed from the same revision
 		status.Revision = p.Revision
 	}
+	if o.packed == "" && p.Total > 0 {
+		status.Warnings = nil // of an earlier attempt, perhaps with other patterns
+	}
+	addWarnings(status, p)
 	if p.Total == 0 {
 		if status.Packing != nil {
 			status.Packing.BytesPerSecond = 0
@@ -44,6 +49,18 @@ func describePacking(o observed, status *v1alpha1.ModelDistributionStatus) {
 		return
 	}
 	status.Packing = &v1alpha1.PackingStatus{TotalBytes: p.Total, DoneBytes: p.Done, ReusedBytes: p.Reused, BytesPerSecond: p.PerSecond}
+}
+
+// maxWarnings limits status.warnings.
+const maxWarnings = 16
+
+func addWarnings(status *v1alpha1.ModelDistributionStatus, p packing.Progress) {
+	for line := range strings.Lines(p.Warnings) {
+		text := conditions.Shorten(strings.TrimSpace(line))
+		if len(status.Warnings) < maxWarnings && !slices.Contains(status.Warnings, text) {
+			status.Warnings = append(status.Warnings, text)
+		}
+	}
 }
 
 func describeRegistries(o observed, status *v1alpha1.ModelDistributionStatus) {
@@ -55,6 +72,7 @@ func describeRegistries(o observed, status *v1alpha1.ModelDistributionStatus) {
 			r = before[k]
 		}
 		c := o.registries[i].copy
+		addWarnings(status, c.Progress)
 		switch {
 		case o.conflictsWith != "" || o.packed == "":
 			r.Digest, r.Bytes, r.Message, r.State = "", 0, "", v1alpha1.RegistryPending
@@ -68,6 +86,9 @@ func describeRegistries(o observed, status *v1alpha1.ModelDistributionStatus) {
 			r.State, r.Message, r.Digest, r.Bytes = v1alpha1.RegistrySynced, "", o.packed.String(), status.Bytes
 		case c.Err != nil && r.State == v1alpha1.RegistrySynced && !errors.Is(c.Err, packing.ErrImageLost):
 			r.Message = conditions.Shorten("the registry had the image, and cannot be checked now: " + conditions.OneLine(c.Err))
+		case errors.Is(c.Err, packing.ErrImageLost) && o.packing.Err != nil:
+			r.State = v1alpha1.RegistryFailed
+			r.Message = conditions.Shorten("all registries have lost the image, and packing it again fails: " + conditions.OneLine(o.packing.Err))
 		case c.Err != nil:
 			r.State, r.Message = v1alpha1.RegistryFailed, conditions.Shorten(conditions.OneLine(c.Err))
 		}

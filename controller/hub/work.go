@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/opencontainers/go-digest"
+
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
@@ -50,14 +52,18 @@ func (h *reconciler) startPacking(md *v1alpha1.ModelDistribution, o observed, to
 		if h.jobs != nil {
 			return h.jobs.Pack(ctx, md, to, report)
 		}
-		return h.packer.Pack(ctx, packing.Task{Namespace: md.Namespace, Source: &md.Spec.ModelSource, To: o.locations[to], StateDir: h.stateDir(md)}, report)
+		task := packing.NewTask(md, o.locations[to])
+		task.StateDir = h.stateDir(md)
+		return h.packer.Pack(ctx, task, report)
 	}))
 }
 
 // packInput returns the part of the spec that determines the result of a packing. A packing restarts when this part
 // changes. The registries are not included.
 func packInput(spec *v1alpha1.ModelDistributionSpec) string {
-	raw, err := json.Marshal(v1alpha1.ModelDistributionSpec{ModelName: spec.ModelName, ModelVersion: spec.ModelVersion, ModelSource: spec.ModelSource})
+	raw, err := json.Marshal(v1alpha1.ModelDistributionSpec{
+		ModelName: spec.ModelName, ModelVersion: spec.ModelVersion, ModelSource: spec.ModelSource, ReplaceTag: spec.ReplaceTag,
+	})
 	if err != nil { // impossible: a spec consists of strings, numbers and lists
 		panic(err)
 	}
@@ -71,8 +77,11 @@ func (h *reconciler) startCopy(md *v1alpha1.ModelDistribution, o observed, task 
 	for _, k := range task.from {
 		from = append(from, o.locations[k])
 	}
-	h.copies.ensureStarted(operationKey{md.UID, to.Reference()}, fmt.Sprint(to, o.packed), h.forgetSecretsOnError(md.Namespace, func(ctx context.Context, report func(packing.Progress)) (any, error) {
-		return h.packer.EnsureImage(ctx, packing.CopyTask{Namespace: md.Namespace, Digest: o.packed, To: to, From: from, StateDir: h.stateDir(md)}, report)
+	h.copies.ensureStarted(operationKey{md.UID, to.Reference()}, fmt.Sprint(to, o.packed, md.Spec.ReplaceTag), h.forgetSecretsOnError(md.Namespace, func(ctx context.Context, report func(packing.Progress)) (any, error) {
+		return h.packer.EnsureImage(ctx, packing.CopyTask{
+			Namespace: md.Namespace, Digest: o.packed, To: to, From: from,
+			StateDir: h.stateDir(md), KeepTag: !registries.MayMoveTag(md, to),
+		}, report)
 	}))
 }
 
@@ -84,7 +93,7 @@ func (h *reconciler) startDeletingImages(ctx context.Context, md *v1alpha1.Model
 	}
 	unshared := unsharedLocations(md, locations, list.Items)
 	h.copies.ensureStarted(operationKey{md.UID, deleteOperation}, "", h.forgetSecretsOnError(md.Namespace, func(ctx context.Context, _ func(packing.Progress)) (any, error) { //nolint:contextcheck // as above
-		return nil, h.packer.DeleteTags(ctx, md.Namespace, unshared)
+		return nil, h.packer.DeleteTagsOf(ctx, md.Namespace, digest.Digest(md.Status.Digest), unshared)
 	}))
 	return nil
 }

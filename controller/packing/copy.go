@@ -28,6 +28,8 @@ type CopyTask struct {
 	From []registries.Location
 	// StateDir is the folder from which the copy continues if it was interrupted.
 	StateDir string
+	// KeepTag is that of publish.CopyConfig.
+	KeepTag bool
 }
 
 // CopyResult is a copied image.
@@ -54,18 +56,23 @@ func (p *Packer) EnsureImage(ctx context.Context, t CopyTask, report func(Progre
 	case err != nil && !errors.Is(err, errdef.ErrNotFound):
 		return CopyResult{}, err
 	}
+	cfg := publish.CopyConfig{
+		From: target, To: target, Tag: t.Digest.String(), ToTag: t.To.Tag,
+		StateDir: t.StateDir, Verbatim: true, KeepTag: t.KeepTag,
+	}
 	if _, err := target.Resolve(ctx, t.Digest.String()); err == nil { // only the tag is missing, or names another image
-		return p.copyImage(ctx, t.StateDir, target, target, t.Digest, t.To.Tag, true, report)
+		return p.copyImage(ctx, cfg, report)
 	}
 	var failed []error
 	for _, from := range sameRegistryFirst(t.From, t.To) {
 		source, err := p.Registries.Open(ctx, t.Namespace, from)
 		var result CopyResult
 		if err == nil {
-			result, err = p.copyImage(ctx, t.StateDir, source, target, t.Digest, t.To.Tag, true, report)
+			cfg.From = source
+			result, err = p.copyImage(ctx, cfg, report)
 			source.Close()
 		}
-		if err == nil || ctx.Err() != nil {
+		if _, tagTaken := errors.AsType[*publish.TagError](err); err == nil || tagTaken || ctx.Err() != nil {
 			return result, err
 		}
 		failed = append(failed, err)
@@ -90,32 +97,44 @@ func sameRegistryFirst(locations []registries.Location, target registries.Locati
 	return slices.Concat(same, other)
 }
 
-// copyImage copies an image with everything that refers to it, such as signatures. Unless verbatim is set, it restores the
-// model's metadata if another tool has removed it.
-func (p *Packer) copyImage(ctx context.Context, stateDir string, from, to *registry.Repository, d digest.Digest, tag string, verbatim bool, report func(Progress)) (CopyResult, error) {
-	result, err := publish.Copy(ctx, publish.CopyConfig{
-		From: from, To: to, Tag: d.String(), ToTag: tag, StateDir: stateDir, Verbatim: verbatim, Progress: newLayerProgress(report).update, Log: p.Log,
-	})
+// copyImage copies an image with everything that refers to it, such as signatures.
+func (p *Packer) copyImage(ctx context.Context, cfg publish.CopyConfig, report func(Progress)) (CopyResult, error) {
+	progress := newLayerProgress(report, p.Log)
+	cfg.Progress, cfg.Warn, cfg.Log = progress.update, progress.warn, p.Log
+	result, err := publish.Copy(ctx, cfg)
 	if err != nil {
-		return CopyResult{}, err
+		return CopyResult{}, registries.WithAdvice(err)
 	}
 	return CopyResult{Bytes: result.Bytes, Digest: result.Root.Digest}, nil
 }
 
 // DeleteTags deletes the tags of an image from registries. A tag that does not exist is not an error.
 func (p *Packer) DeleteTags(ctx context.Context, namespace string, locations []registries.Location) error {
+	return p.DeleteTagsOf(ctx, namespace, "", locations)
+}
+
+// DeleteTagsOf is DeleteTags, but spares tags that name another image than d, unless d is "".
+func (p *Packer) DeleteTagsOf(ctx context.Context, namespace string, d digest.Digest, locations []registries.Location) error {
 	var failed []error
 	for _, l := range locations {
 		repo, err := p.Registries.Open(ctx, namespace, l)
 		if err == nil {
-			for _, tag := range []string{l.Tag, l.Tag + model.ModelPackSuffix} {
-				if untagErr := repo.Untag(ctx, tag); !errors.Is(untagErr, errdef.ErrNotFound) {
-					err = errors.Join(err, untagErr)
-				}
-			}
+			err = untagImage(ctx, repo, l.Tag, d)
 			repo.Close()
 		}
 		failed = append(failed, err)
 	}
 	return errors.Join(failed...)
+}
+
+func untagImage(ctx context.Context, repo *registry.Repository, tag string, d digest.Digest) (err error) {
+	if desc, err := repo.Resolve(ctx, tag); d != "" && desc.Digest != d && !errors.Is(err, errdef.ErrNotFound) {
+		return err
+	}
+	for _, name := range []string{tag, tag + model.ModelPackSuffix} {
+		if untagErr := repo.Untag(ctx, name); !errors.Is(untagErr, errdef.ErrNotFound) {
+			err = errors.Join(err, untagErr)
+		}
+	}
+	return err
 }

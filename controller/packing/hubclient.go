@@ -76,6 +76,7 @@ func (c *hubClient) setProgress(p Progress) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.report.DoneBytes, c.report.ReusedBytes, c.report.TotalBytes = p.Done, p.Reused, p.Total
+	c.report.Warnings = p.Warnings
 	if p.Revision != "" {
 		c.report.Revision = p.Revision
 	}
@@ -89,6 +90,7 @@ func (c *hubClient) setResult(result Result, err error, terminated bool) {
 	switch {
 	case err == nil:
 		c.report.Digest, c.report.Revision, c.report.ImageBytes = result.Digest.String(), result.Revision, result.Bytes
+		c.report.Rules = result.Rules
 	case !terminated:
 		c.report.Error = reportError(err)
 	}
@@ -162,15 +164,12 @@ func (c *hubClient) request(ctx context.Context, method string, body []byte) ([]
 func (c *hubClient) retryUntilAnswered(ctx context.Context, call func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
-	pauses := retry.Policy{Base: time.Second, Max: 15 * time.Second}
-	for try := 0; ; try++ {
-		err := call(ctx)
-		if err == nil || errors.Is(err, errSuperseded) || ctx.Err() != nil {
-			return err
+	var err error
+	for range (retry.Policy{Tries: retry.Forever, Base: time.Second, Max: 15 * time.Second}).Attempts(ctx) {
+		if err = call(ctx); err == nil || errors.Is(err, errSuperseded) || ctx.Err() != nil {
+			break
 		}
 		c.log.Warn("waiting for the hub", "error", err)
-		if retry.Sleep(ctx, pauses.Pause(try)) != nil {
-			return err
-		}
 	}
+	return err
 }

@@ -99,7 +99,7 @@ var errJobDeleted = errors.New("the Job that packs the model was deleted")
 func jobOutcome(job *batchv1.Job, reported jobReport) (result Result, ended bool, err error) {
 	switch {
 	case reported.Digest != "":
-		return Result{digest.Digest(reported.Digest), reported.Revision, reported.ImageBytes}, true, nil
+		return Result{digest.Digest(reported.Digest), reported.Revision, reported.ImageBytes, reported.Rules}, true, nil
 	case reported.Error != nil:
 		return Result{}, true, reported.Error.err()
 	case job == nil:

@@ -16,6 +16,7 @@ import (
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/cloud"
+	"github.com/shoal-project/shoal/model"
 )
 
 // JobLabel is the label of all objects that are created for a packing in a Job. Its value is the UID of the
@@ -60,7 +61,7 @@ const exitReported = 1
 type JobConfig struct {
 	// Image is a container image whose entrypoint is shoal.
 	Image string
-	// Resources of the container. Packing needs 16 MiB for each of the four layers that are sent in parallel, and about
+	// Resources of the container. Packing needs 8 MiB for each of the four layers that are sent in parallel, and about
 	// one CPU for each GB/s that is hashed.
 	Resources corev1.ResourceRequirements
 	// NodeSelector of the Pods. nil: any node.
@@ -88,6 +89,10 @@ type jobTask struct {
 	Attempt string `json:"attempt,omitempty"`
 	// Spec has the model, its source, and the registry that it is packed into.
 	Spec v1alpha1.ModelDistributionSpec `json:"spec"`
+	// Rules, Expect and KeepTag are those of Task. A hub that names no rules expects model.Rules1.
+	Rules   model.Rules   `json:"rules,omitempty"`
+	Expect  digest.Digest `json:"expect,omitempty"`
+	KeepTag bool          `json:"keepTag,omitempty"`
 	// Reach maps hosts to other addresses, as in registries.NewClient.
 	Reach map[string]string `json:"reach,omitempty"`
 	// Roles says what the Pod may use its own role for. It never gets the hub's credentials.
@@ -99,10 +104,11 @@ type jobTask struct {
 // newJobTask returns the task of packing md into the registry md.Spec.Targets.Registries[to]. URL, Authority and
 // Attempt are not set.
 func newJobTask(md *v1alpha1.ModelDistribution, to int, reach map[string]string) jobTask {
+	t := NewTask(md, registries.Locations(&md.Spec)[to])
 	return jobTask{
-		Namespace: md.Namespace, Reach: reach,
+		Namespace: md.Namespace, Reach: reach, Rules: t.Rules, Expect: t.Expect, KeepTag: t.KeepTag,
 		Spec: v1alpha1.ModelDistributionSpec{
-			ModelName: md.Spec.ModelName, ModelVersion: md.Spec.ModelVersion, ModelSource: md.Spec.ModelSource,
+			ModelName: md.Spec.ModelName, ModelVersion: md.Spec.ModelVersion, ModelSource: *t.Source,
 			Targets: v1alpha1.Targets{Registries: []v1alpha1.RegistryTarget{md.Spec.Targets.Registries[to]}},
 		},
 	}

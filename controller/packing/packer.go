@@ -1,6 +1,7 @@
 package packing
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -31,8 +32,10 @@ type Task struct {
 	To        registries.Location
 	// StateDir is the folder from which the packing continues if it was interrupted.
 	StateDir string
-	// Rules choose the files of the source.
-	Rules model.Rules
+	// Rules, Expect and KeepTag are those of publish.PackConfig.
+	Rules   model.Rules
+	Expect  digest.Digest
+	KeepTag bool
 }
 
 // Result is a packed model.
@@ -40,6 +43,7 @@ type Result struct {
 	Digest   digest.Digest // of the image
 	Revision string        // of the source
 	Bytes    int64         // size of the image: all blobs that a registry stores for it
+	Rules    model.Rules   // 0 from a Job that does not know them
 }
 
 // Pack packs a model into a registry. If the source is an image that Pods can mount, it is copied instead.
@@ -47,6 +51,9 @@ type Result struct {
 // The error wraps a *sources.Error if the source is the cause, and a *registry.Error or *registries.SecretError if the
 // registry is (RegistryAtFault).
 func (p *Packer) Pack(ctx context.Context, t Task, report func(Progress)) (Result, error) {
+	if err := t.Rules.Check(); err != nil {
+		return Result{}, err
+	}
 	target, err := p.Registries.Open(ctx, t.Namespace, t.To)
 	if err != nil {
 		return Result{}, err
@@ -72,7 +79,7 @@ func (p *Packer) packFiles(ctx context.Context, t Task, source publish.Source, t
 	if err != nil {
 		return Result{}, &sources.Error{Err: err}
 	}
-	progress := newLayerProgress(report)
+	progress := newLayerProgress(report, p.Log)
 	for _, f := range files {
 		progress.sum.Total += f.Size
 	}
@@ -80,22 +87,27 @@ func (p *Packer) packFiles(ctx context.Context, t Task, source publish.Source, t
 	report(progress.sum)
 	packed, err := publish.Pack(ctx, publish.PackConfig{
 		Source: source, Files: files, Target: target, Tag: t.To.Tag,
-		StateDir: t.StateDir, Progress: progress.update, Log: p.Log,
+		StateDir: t.StateDir, Progress: progress.update, Warn: progress.warn, Log: p.Log,
+		Rules: t.Rules, Repeatable: t.Rules != model.Rules1, Expect: t.Expect, KeepTag: t.KeepTag,
+		AllowIncomplete: t.Source.AllowIncomplete || t.Expect != "", // newer checks must not refuse an older image
 	})
-	if err != nil {
+	if err = registries.WithAdvice(err); err != nil {
+		_, tagTaken := errors.AsType[*publish.TagError](err)
 		registryErr, ok := errors.AsType[*registry.Error](err)
-		if (!ok || !registryErr.IsOf(target)) && ctx.Err() == nil {
+		if (!ok || !registryErr.IsOf(target)) && !tagTaken && ctx.Err() == nil {
 			err = &sources.Error{Err: err}
 		}
 		return Result{}, err
 	}
 	// Copying the image onto itself sends nothing. It returns the size of the whole image.
 	image := packed.Image.Index.Digest
-	copied, err := p.copyImage(ctx, t.StateDir, target, target, image, t.To.Tag, true, func(Progress) {})
+	copied, err := p.copyImage(ctx, publish.CopyConfig{
+		From: target, To: target, Tag: image.String(), ToTag: t.To.Tag, StateDir: t.StateDir, Verbatim: true,
+	}, func(Progress) {})
 	if err != nil {
 		return Result{}, err
 	}
-	return Result{Digest: image, Revision: progress.sum.Revision, Bytes: copied.Bytes}, nil
+	return Result{Digest: image, Revision: progress.sum.Revision, Bytes: copied.Bytes, Rules: packed.Rules}, nil
 }
 
 // packImage copies an image from another registry. If Pods cannot mount the image, as with the artifacts of some tools,
@@ -115,16 +127,19 @@ func (p *Packer) packImage(ctx context.Context, t Task, target *registry.Reposit
 		return Result{}, &sources.Error{Err: err}
 	}
 	report(Progress{Revision: desc.Digest.String()})
-	files, err := publish.OpenImageSource(ctx, repo, desc.Digest.String())
+	files, err := publish.OpenImageSourceByRules(ctx, repo, desc.Digest.String(), t.Rules)
 	if err != nil {
 		return Result{}, &sources.Error{Err: err}
 	}
 	if files != nil {
 		return p.packFiles(ctx, t, files, target, report)
 	}
-	copied, err := p.copyImage(ctx, t.StateDir, repo, target, desc.Digest, t.To.Tag, false, report)
+	copied, err := p.copyImage(ctx, publish.CopyConfig{
+		From: repo, To: target, Tag: desc.Digest.String(), ToTag: t.To.Tag, StateDir: t.StateDir,
+		Expect: t.Expect, KeepTag: t.KeepTag,
+	}, report)
 	if err != nil {
 		return Result{}, err
 	}
-	return Result{Digest: copied.Digest, Revision: desc.Digest.String(), Bytes: copied.Bytes}, nil
+	return Result{Digest: copied.Digest, Revision: desc.Digest.String(), Bytes: copied.Bytes, Rules: cmp.Or(t.Rules, model.CurrentRules)}, nil
 }

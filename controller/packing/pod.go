@@ -1,6 +1,7 @@
 package packing
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/model"
 )
 
 // PodConfig configures the Pod of a packing Job.
@@ -59,6 +61,7 @@ func RunPod(ctx context.Context, cfg PodConfig) error {
 	reporting.Go(func() { hub.sendReports(packCtx, stop) })
 	result, err := p.Pack(packCtx, Task{
 		Namespace: task.Namespace, Source: &task.Spec.ModelSource, To: to, StateDir: cfg.State,
+		Rules: cmp.Or(task.Rules, model.Rules1), Expect: task.Expect, KeepTag: task.KeepTag,
 	}, hub.setProgress)
 	if cause := context.Cause(packCtx); err != nil && cause != nil {
 		err = cause

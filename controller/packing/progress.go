@@ -1,8 +1,11 @@
 package packing
 
 import (
+	"log/slog"
+	"strings"
 	"sync"
 
+	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/model/publish"
 )
 
@@ -17,11 +20,17 @@ type Progress struct {
 	Revision string
 	// WaitsFor is what a packing waits for, "" while it works.
 	WaitsFor string
+	// Warnings has a line for each of the first warnings. The log has all of them.
+	Warnings string
 }
+
+// maxWarningBytes limits Progress.Warnings.
+const maxWarningBytes = 8 << 10
 
 // layerProgress adds up the progress of the layers that package publish reports.
 type layerProgress struct {
 	report func(Progress)
+	log    *slog.Logger // may be nil
 
 	mu     sync.Mutex
 	layers map[int]publish.Progress
@@ -29,8 +38,8 @@ type layerProgress struct {
 	sum    Progress
 }
 
-func newLayerProgress(report func(Progress)) *layerProgress {
-	return &layerProgress{report: report, layers: map[int]publish.Progress{}}
+func newLayerProgress(report func(Progress), log *slog.Logger) *layerProgress {
+	return &layerProgress{report: report, log: log, layers: map[int]publish.Progress{}}
 }
 
 // update takes the progress of one layer, and reports the sum.
@@ -55,4 +64,20 @@ func (l *layerProgress) add(p publish.Progress, sign int64) {
 	} else {
 		l.sum.Done += sign * p.Done
 	}
+}
+
+// warn logs a warning, and reports it.
+func (l *layerProgress) warn(text string) {
+	if l.log != nil {
+		l.log.Warn(text)
+	}
+	line := conditions.Shorten(strings.ToValidUTF8(strings.ReplaceAll(text, "\n", " "), "")) + "\n"
+	l.mu.Lock()
+	if len(l.sum.Warnings)+len(line) <= maxWarningBytes {
+		l.sum.Warnings += line
+	}
+	sum := l.sum
+	sum.Total = max(sum.Total, l.size)
+	l.mu.Unlock()
+	l.report(sum)
 }

@@ -7,6 +7,8 @@ import (
 	"regexp"
 
 	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/model"
 )
 
 // jobReport is what a packing Job reports to the hub.
@@ -16,9 +18,11 @@ type jobReport struct {
 	DoneBytes   int64  `json:"doneBytes"`
 	ReusedBytes int64  `json:"reusedBytes"`
 	TotalBytes  int64  `json:"totalBytes"`
-	// Digest and ImageBytes describe the image. They are set when the packing has succeeded.
-	Digest     string `json:"digest,omitempty"`
-	ImageBytes int64  `json:"imageBytes,omitempty"`
+	Warnings    string `json:"warnings,omitempty"`
+	// Digest, ImageBytes and Rules describe the image. They are set when the packing has succeeded.
+	Digest     string      `json:"digest,omitempty"`
+	ImageBytes int64       `json:"imageBytes,omitempty"`
+	Rules      model.Rules `json:"rules,omitempty"`
 	// Error is set when the packing has failed.
 	Error *reportedError `json:"fault,omitempty"`
 }
@@ -49,6 +53,12 @@ func (r jobReport) validate() error {
 	if r.DoneBytes < 0 || r.ReusedBytes < 0 || r.TotalBytes < 0 || r.ImageBytes < 0 {
 		return errors.New("the report of the packing has a negative number of bytes")
 	}
+	if len(r.Warnings) > maxWarningBytes {
+		return fmt.Errorf("the report of the packing has warnings of more than %d bytes", maxWarningBytes)
+	}
+	if err := r.Rules.Check(); err != nil {
+		return err
+	}
 	digests := []string{r.Digest}
 	if !commitPattern.MatchString(r.Revision) {
 		digests = append(digests, r.Revision)
@@ -68,5 +78,5 @@ func (r jobReport) validate() error {
 }
 
 func (r jobReport) progress() Progress {
-	return Progress{Done: r.DoneBytes, Reused: r.ReusedBytes, Total: r.TotalBytes, Revision: r.Revision}
+	return Progress{Done: r.DoneBytes, Reused: r.ReusedBytes, Total: r.TotalBytes, Revision: r.Revision, Warnings: r.Warnings}
 }

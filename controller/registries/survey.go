@@ -41,6 +41,9 @@ type Survey struct {
 	Revision string
 	// SourceErr is why the source could not be listed. Layers is empty then.
 	SourceErr error
+	// Refusals say why the hub would not pack the source, or not write a tag. Warnings would not stop it.
+	Refusals []error
+	Warnings []string
 	// SourceHost is the host of the registry if the source is an image, "" for other sources.
 	SourceHost string
 	// Layers are the layers that would be packed. If the source is an image, they are its blobs.
@@ -72,8 +75,8 @@ type SurveyRegistry struct {
 	Has []bool
 }
 
-// TakeSurvey asks the source and the registries of md what a packing would read and send. It reads file lists and manifests,
-// but no content of the model, and changes nothing. all are the existing ModelDistributions.
+// TakeSurvey asks the source and the registries of md what a packing would read and send. It reads file lists, manifests,
+// and the headers and indexes of weights. It changes nothing. all are the existing ModelDistributions.
 //
 // Errors are part of the result: a registry that does not answer does not hide what the others say.
 func TakeSurvey(ctx context.Context, cfg SurveyConfig, md *v1alpha1.ModelDistribution, all []v1alpha1.ModelDistribution) *Survey {
@@ -92,6 +95,7 @@ func TakeSurvey(ctx context.Context, cfg SurveyConfig, md *v1alpha1.ModelDistrib
 	defer s.closeRegistries()
 	s.listLayers(ctx)
 	s.askRegistries(ctx)
+	s.checkTargets(ctx)
 	return &s.Survey
 }
 
@@ -104,6 +108,8 @@ type surveyor struct {
 	locations    []Location
 	repositories []*registry.Repository // by location; nil if it could not be opened
 	plan         *publish.LayerPlan     // nil if the source is an image, or a registry has the packed image
+	files        []model.File           // of the model, if they are known
+	image        digest.Digest          // that is copied, or ""
 }
 
 func (s *surveyor) openRegistries(ctx context.Context) {
@@ -163,7 +169,8 @@ func (s *surveyor) listPackedImage(ctx context.Context, d digest.Digest) bool {
 		if err != nil {
 			continue // askRegistries finds the error if the registry does not answer
 		}
-		s.Packed, s.Revision = true, s.md.Status.Revision
+		s.Packed, s.Revision, s.image = true, s.md.Status.Revision, d
+		s.files = modelFiles(ctx, s.repositories[i], d)
 		s.addBlobs(blobs)
 		s.Order = append([]int{i}, slices.Delete(s.Order, k, k+1)...)
 		return true
@@ -184,6 +191,15 @@ func (s *surveyor) listSourceImage(ctx context.Context) error {
 	root, blobs, err := publish.ListImage(ctx, repo, tagOrDigest, string(s.md.Spec.ModelVersion))
 	if err != nil {
 		return err
+	}
+	artifact, err := publish.OpenImageSource(ctx, repo, root.String())
+	if err != nil {
+		return err
+	}
+	if artifact != nil {
+		artifact.Close() // listing its files would download it
+	} else {
+		s.image, s.files = root, modelFiles(ctx, repo, root)
 	}
 	s.Revision, s.SourceHost = root.String(), from.Host
 	s.addBlobs(blobs)
@@ -207,6 +223,9 @@ func (s *surveyor) listSourceFiles(ctx context.Context) error {
 	}
 	files, err := source.List(ctx)
 	if err != nil {
+		return err
+	}
+	if err := s.checkFiles(ctx, source, files); err != nil {
 		return err
 	}
 	if s.plan, err = publish.PlanLayers(files); err != nil {

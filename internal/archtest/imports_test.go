@@ -32,9 +32,10 @@ var rules = []rule{
 	{"charts", nil, "the chart is data"},
 	{"model", []string{"internal/..."}, "api, model and internal import nothing of the components"},
 	{"model/ordinary", []string{"model", "internal/..."}, "ordinary images are described with the checks of model"},
-	{"model/publish", []string{"model", "model/ordinary", "internal/..."}, "what moves images knows their format and calls sources by its own interface"},
+	{"model/publish", []string{"model", "model/ordinary", "model/internal/...", "internal/..."}, "what moves images knows their format and calls sources by its own interface"},
+	{"model/internal/...", []string{"model", "model/source", "internal/..."}, "all sources choose their files in the same way"},
 	{"model/source", []string{"model", "internal/..."}, "sources know the model and nothing else"},
-	{"model/source/...", []string{"model", "model/source", "model/source/bucket", "model/source/remote", "internal/..."}, "sources know the model and nothing else"},
+	{"model/source/...", []string{"model", "model/source", "model/source/bucket", "model/source/remote", "model/source/internal/...", "model/internal/...", "internal/..."}, "sources know the model and nothing else"},
 
 	{"mirror", []string{"model", "swarm", "tracker/client", "tracker/wire", "peer/store", "internal/..."}, "the mirror sees model, swarm, the tracker's client and the store in which it keeps blobs"},
 	{"mirror/...", []string{"mirror", "mirror/...", "model", "swarm", "tracker/client", "tracker/wire", "peer/store", "internal/..."}, "the mirror sees model, swarm, the tracker's client and the store in which it keeps blobs"},
@@ -59,12 +60,12 @@ var rules = []rule{
 
 	{"controller/finalizer", nil, "finalizers are written the same way for every kind of object"},
 	{"controller/conditions", []string{"api", "api/..."}, "the hub and the members describe their objects in the same words"},
-	{"controller/registries", []string{"controller/sources", "api", "api/...", "model", "model/publish", "internal/..."}, "registries are used by packings and by the hub, and know neither"},
-	{"controller/packing", []string{"controller/podtoken", "controller/registries", "controller/sources", "api", "api/...", "model", "model/publish", "internal/..."}, "a packing Job runs this without the hub"},
+	{"controller/registries", []string{"controller/conditions", "controller/internal/...", "controller/sources", "api", "api/...", "model", "model/publish", "internal/..."}, "registries are used by packings and by the hub, and know neither"},
+	{"controller/packing", []string{"controller/conditions", "controller/internal/...", "controller/podtoken", "controller/registries", "controller/sources", "api", "api/...", "model", "model/publish", "internal/..."}, "a packing Job runs this without the hub"},
 	{"controller/scheduling", []string{"api", "api/...", "tracker/client", "tracker/wire", "internal/..."}, "it learns from the member which nodes have a model"},
 	{"controller/hub", []string{"controller/clusters", "controller/conditions", "controller/finalizer", "controller/packing", "controller/registries", "controller/sources", "api", "api/...", "internal/..."}, "the hub and the members meet in the API server only"},
 	{"controller/member", []string{"controller/clusters", "controller/conditions", "controller/finalizer", "controller/registries", "controller/scheduling", "api", "api/...", "tracker/client", "tracker/wire", "internal/..."}, "the hub and the members meet in the API server only"},
-	{"controller/sources", []string{"api", "api/...", "model", "model/publish", "model/source", "model/source/...", "internal/..."}, "it opens every kind of source that a ModelDistribution can name"},
+	{"controller/sources", []string{"controller/internal/...", "api", "api/...", "model", "model/publish", "model/source", "model/source/...", "internal/..."}, "it opens every kind of source that a ModelDistribution can name"},
 	{"controller/...", []string{"controller/...", "api", "api/...", "model", "model/publish", "tracker/client", "tracker/wire", "internal/..."}, "the controller writes intent: it sees api, model and the tracker's client"},
 
 	{"charts/readme", nil, "it reads values.yaml and nothing else"},

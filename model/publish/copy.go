@@ -231,7 +231,7 @@ func (c *copier) checkContent(ctx context.Context, cfg CopyConfig, d digest.Dige
 		return &DigestError{Want: cfg.Expect, Got: d}
 	}
 	if cfg.KeepTag {
-		_, err = CheckTag(ctx, c.to, cfg.ToTag, d, filesOfLayers(layers))
+		_, err = CheckTag(ctx, c.to, cfg.ToTag, d, FilesOf(layers))
 	}
 	return err
 }

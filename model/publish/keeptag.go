@@ -50,14 +50,14 @@ func CheckTag(ctx context.Context, in Registry, tag string, d digest.Digest, fil
 	if ctx.Err() != nil || registry.Unavailable(err) {
 		return nil, cmp.Or(ctx.Err(), err)
 	}
-	if err != nil || !sameFiles(files, filesOfLayers(image.Layers)) {
+	if err != nil || !sameFiles(files, FilesOf(image.Layers)) {
 		return nil, &TagError{in.Name() + ":" + tag, desc.Digest}
 	}
 	return image, nil
 }
 
-// filesOfLayers returns the files of an image, each with its sha256 as the checksum.
-func filesOfLayers(layers []model.Layer) (files []model.File) {
+// FilesOf returns the files of an image, each with its sha256 as the checksum.
+func FilesOf(layers []model.Layer) (files []model.File) {
 	for _, l := range layers {
 		for _, f := range l.Files {
 			files = append(files, model.File{Path: f.Path, Size: f.Size, Checksum: f.SHA256.String()})

@@ -199,7 +199,7 @@ func (p *packer) finishImage(ctx context.Context, cfg PackConfig) (*PackResult, 
 	}
 	result := &PackResult{Rules: cmp.Or(cfg.Rules, model.CurrentRules)}
 	if cfg.KeepTag {
-		if result.Image, err = CheckTag(ctx, p.target, cfg.Tag, index.Digest, filesOfLayers(p.layers)); err != nil {
+		if result.Image, err = CheckTag(ctx, p.target, cfg.Tag, index.Digest, FilesOf(p.layers)); err != nil {
 			return nil, err
 		}
 	}
@@ -251,7 +251,7 @@ func (p *packer) planLayers(ctx context.Context, cfg PackConfig) (err error) {
 // ignored: some layers may then be sent again. It returns an error only if the registry cannot be
 // reached.
 func (p *packer) readRepository(ctx context.Context, tag string) (err error) {
-	if p.inRepository, err = readRepositoryLayers(ctx, p.target, tag); err == nil {
+	if p.inRepository, err = readRepositoryLayers(ctx, p.target, tag, p.groups...); err == nil {
 		return nil
 	}
 	if ctx.Err() != nil {

@@ -42,6 +42,9 @@ func (c *copier) restoreImage(ctx context.Context, cfg CopyConfig, root ocispec.
 	blobs := make([]ocispec.Descriptor, len(image.Layers))
 	for i, l := range image.Layers {
 		blobs[i] = ocispec.Descriptor{MediaType: l.MediaType, Digest: l.Digest, Size: l.Size}
+		if l.Encoding == ordinary.TarZstd {
+			cfg.Parallel = 1 // its window may take 128 MiB
+		}
 	}
 	c.planBlobs(blobs)
 	layers, result := make([]model.Layer, len(blobs)), &CopyResult{Restored: lost}

@@ -457,6 +457,11 @@ spec:
                 description: 'Shoal: If true, Shoal starts nothing new for this model.
                   What exists stays, and Pods can use it.'
                 type: boolean
+              replaceTag:
+                description: |-
+                  Shoal: If true, the tag modelVersion is moved to this model even if a registry has other content under it.
+                  Default: such a tag stays, and the status names it.
+                type: boolean
               targets:
                 description: The registries and clusters that get the model.
                 properties:
@@ -979,6 +984,12 @@ spec:
                     format: int64
                     type: integer
                 type: object
+              packingRules:
+                description: |-
+                  The version of the rules by which the image was packed. If all registries lose the image, it is packed again
+                  by the same rules. An image without this field was packed by version 1.
+                format: int32
+                type: integer
               phase:
                 description: A summary of the conditions in one word.
                 enum:
@@ -1056,6 +1067,13 @@ spec:
                       for example 2/2.
                     type: string
                 type: object
+              warnings:
+                description: What the packing has noticed without failing, for example
+                  a pattern that matches no file.
+                items:
+                  type: string
+                type: array
+                x-kubernetes-list-type: atomic
             type: object
         required:
         - spec

@@ -1,0 +1,57 @@
+package registries
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/publish"
+)
+
+// checkFiles checks the files of the source as a packing does. The error is one of the source.
+func (s *surveyor) checkFiles(ctx context.Context, source publish.Source, files []model.File) error {
+	s.files, s.Warnings = files, publish.SourceWarnings(source)
+	if s.md.Spec.ModelSource.AllowIncomplete || s.md.Status.Digest != "" {
+		return nil
+	}
+	warnings, err := publish.Check(ctx, source, files)
+	s.Warnings = slices.Concat(s.Warnings, warnings)
+	if _, incomplete := errors.AsType[*publish.IncompleteError](err); incomplete {
+		s.Refusals = append(s.Refusals, WithAdvice(err))
+		return nil
+	}
+	return err
+}
+
+// checkTargets looks for layers that are too large for a registry, and for tags with other content.
+func (s *surveyor) checkTargets(ctx context.Context) {
+	var largest int64
+	for _, l := range s.Layers {
+		largest = max(largest, l.Size)
+	}
+	known := s.ConflictsWith == "" && (s.image != "" || s.files != nil)
+	for i, l := range s.locations {
+		if text := registry.SizeWarning(l.Host, "the largest file", largest); text != "" {
+			s.Warnings = append(s.Warnings, text)
+		}
+		if !known || s.Registries[i].Err != nil || MayMoveTag(s.md, l) {
+			continue
+		}
+		if _, err := publish.CheckTag(ctx, s.repositories[i], l.Tag, s.image, s.files); err != nil {
+			s.Refusals = append(s.Refusals, WithAdvice(err))
+		}
+	}
+}
+
+// modelFiles returns the files of a model image, and none for other images.
+func modelFiles(ctx context.Context, repo *registry.Repository, d digest.Digest) []model.File {
+	image, err := model.Resolve(ctx, repo, d.String())
+	if err != nil {
+		return nil
+	}
+	return publish.FilesOf(image.Layers)
+}

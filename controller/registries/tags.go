@@ -1,0 +1,44 @@
+package registries
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/model/publish"
+)
+
+// MayMoveTag reports whether md may take the tag at a location from other content: if its spec says so,
+// or if the tag has named its image before.
+func MayMoveTag(md *v1alpha1.ModelDistribution, l Location) bool {
+	return md.Spec.ReplaceTag || slices.ContainsFunc(md.Status.Registries, func(r v1alpha1.RegistryStatus) bool {
+		return r.Reference == l.Reference() && r.Digest != "" && r.Digest == md.Status.Digest
+	})
+}
+
+// WithAdvice adds to an error of package publish what the author of a ModelDistribution can do.
+func WithAdvice(err error) error {
+	if _, ok := errors.AsType[*publish.TagError](err); ok {
+		return fmt.Errorf("%w: use another modelVersion, or set spec.replaceTag to true", err)
+	}
+	if _, ok := errors.AsType[*publish.DigestError](err); ok {
+		return fmt.Errorf("%w: restore its files, or create another ModelDistribution with another modelVersion", err)
+	}
+	if incomplete, ok := errors.AsType[*publish.IncompleteError](err); ok {
+		return incompleteError{incomplete}
+	}
+	return err
+}
+
+// incompleteError puts the advice first, because a status cuts a long list of problems off.
+type incompleteError struct{ err *publish.IncompleteError }
+
+// Error implements error.
+func (e incompleteError) Error() string {
+	return "the model is incomplete (spec.modelSource.allowIncomplete packs it nevertheless): " + conditions.FirstOf(e.err.Problems, "; ")
+}
+
+// Unwrap returns the cause.
+func (e incompleteError) Unwrap() error { return e.err }
