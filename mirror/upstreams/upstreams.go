@@ -6,7 +6,6 @@ package upstreams
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net/url"
@@ -14,6 +13,7 @@ import (
 
 	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/userinput"
 	"github.com/shoal-project/shoal/mirror"
@@ -31,10 +31,12 @@ type Entry struct {
 	// Insecure accepts any certificate.
 	Insecure bool `json:"insecure"`
 	// Credentials is a file in the format of docker's configuration, such as a mounted pull Secret. It is read again when it
-	// changes. Without Credentials and ACR, the docker configuration of the mirror's user is read.
+	// changes. Without Credentials, ACR and ECR, the docker configuration of the mirror's user is read.
 	Credentials string `json:"credentials"`
 	// ACR gets temporary credentials for an instance of Alibaba Cloud Container Registry.
 	ACR *ACR `json:"acr"`
+	// ECR gets temporary credentials for a registry of Amazon ECR, with the role of the mirror.
+	ECR bool `json:"ecr"`
 	// Rate limits how many bytes of blobs are read per second, such as 200MiB. The default is no limit.
 	Rate string `json:"rate"`
 }
@@ -159,7 +161,7 @@ func (o *Opener) open(e Entry) (up mirror.Upstream, err error) {
 	case e.Credentials != "" && e.ACR != nil:
 		return up, errors.New("credentials and acr exclude each other: give one")
 	case e.Credentials != "":
-		up.Credential = orByName(registry.SecretFile(e.Credentials), host, e.Name)
+		up.Credential = orByName(registry.SecretFile(e.Credentials), up.Registry, e.Name)
 	case e.ACR != nil:
 		login, err := o.login(*e.ACR, host, e.Name)
 		if err != nil {
@@ -170,16 +172,41 @@ func (o *Opener) open(e Entry) (up mirror.Upstream, err error) {
 	if at, ok := o.Addresses()[e.Name]; ok && up.Registry == e.Name {
 		up.Registry, up.PlainHTTP = at.Registry, at.PlainHTTP
 	}
-	return up, nil
+	if e.ECR {
+		up.Credential, err = ecrLogin(e, up.Registry)
+	}
+	return up, err
+}
+
+// ecrLogin returns the logins of the mirror's role for an entry that is reached at location.
+func ecrLogin(e Entry, location string) (auth.CredentialFunc, error) {
+	switch {
+	case e.Credentials != "" || e.ACR != nil:
+		return nil, errors.New("credentials, acr and ecr exclude each other: give one")
+	case !cloud.IsECR(e.Name):
+		return nil, errors.New("ecr needs a name such as 123456789012.dkr.ecr.us-east-1.amazonaws.com")
+	case e.Insecure || strings.HasPrefix(strings.ToLower(e.Address), "http:"):
+		return nil, errors.New("ecr needs verified HTTPS: use an https address, and remove insecure")
+	}
+	host, _, _ := strings.Cut(location, "/")
+	var chain cloud.AWS
+	return func(ctx context.Context, asked string) (auth.Credential, error) {
+		if !registry.SameHost(asked, host) {
+			return auth.EmptyCredential, nil
+		}
+		return chain.ECRLogin(ctx, e.Name)
+	}, nil
 }
 
 // orByName returns the credentials for a registry's address, or else those for its name: a pull Secret is usually made for
 // the name in image references.
-func orByName(find auth.CredentialFunc, host, name string) auth.CredentialFunc {
+func orByName(find auth.CredentialFunc, location, name string) auth.CredentialFunc {
+	host, prefix, _ := strings.Cut(location, "/")
 	return func(ctx context.Context, asked string) (auth.Credential, error) {
 		found, err := find(ctx, asked)
-		if err == nil && found == auth.EmptyCredential && asked == host {
-			return find(ctx, name)
+		if err == nil && found == auth.EmptyCredential && registry.SameHost(asked, host) {
+			repository := strings.TrimPrefix(registry.RepositoryFrom(ctx), prefix+"/")
+			return find(registry.WithRepository(ctx, repository), name)
 		}
 		return found, err
 	}
@@ -194,15 +221,10 @@ func clientTLS(ca string, insecure bool) (*tls.Config, error) {
 	if ca == "" {
 		return cfg, nil
 	}
-	pem, err := userinput.ReadFile(ca, userinput.MaxSettings)
+	trusting, err := registry.TrustFile(ca)
 	if err != nil {
 		return nil, err
 	}
-	if cfg.RootCAs, err = x509.SystemCertPool(); err != nil {
-		cfg.RootCAs = x509.NewCertPool()
-	}
-	if !cfg.RootCAs.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("%s has no certificate", ca)
-	}
+	cfg.RootCAs = trusting.RootCAs
 	return cfg, nil
 }

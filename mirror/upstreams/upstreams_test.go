@@ -79,7 +79,7 @@ models-registry-vpc.cn-hangzhou.cr.aliyuncs.com models-registry-vpc.cn-hangzhou.
 		"{name: a, insecure: perhaps}":                                                                 "insecure",
 		"{name: a, address: 'http://a', insecure: true}":                                               "have no effect",
 		"{name: a, ca: '" + filepath.Join(dir, "none.crt") + "'}":                                      "no such file",
-		"{name: a, ca: '" + filepath.Join(dir, "empty.crt") + "'}":                                     "has no certificate",
+		"{name: a, ca: '" + filepath.Join(dir, "empty.crt") + "'}":                                     "no certificate",
 		"{name: a, rate: fast}":                                                                        `rate "fast": want bytes per second`,
 		"{name: a, rate: '0'}":                                                                         "want bytes per second",
 		"{name: a, credentials: x, acr: {instanceId: cri-1}}":                                          "exclude each other",

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/userinput"
 )
@@ -35,8 +36,13 @@ func (f *registryFlags) open(ctx context.Context, reference string, t *transferD
 	if t != nil {
 		cfg.Retrying = t.retrying
 	}
+	var err error
+	if !cfg.PlainHTTP { // the login of a cloud role is sent only by HTTPS
+		if cfg.Credential, err = cloud.UserLogins(); err != nil {
+			return nil, err
+		}
+	}
 	if f.ca != "" {
-		var err error
 		if cfg.TLS, err = registry.TrustFile(f.ca); err != nil {
 			return nil, fmt.Errorf("%s: %w", f.help.CA, err)
 		}
