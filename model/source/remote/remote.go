@@ -10,6 +10,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"math"
 	"net/http"
 	"strings"
 	"time"
@@ -69,23 +70,49 @@ type Errors interface {
 // and calls alive whenever bytes arrive. If f does not call alive within o.Stall, its context is cancelled, and the try
 // counts as failed with ErrStalled. The error is the result of errs.Explain, or ctx.Err().
 func (o *Options) Repeat(ctx context.Context, about string, errs Errors, f func(ctx context.Context, alive func()) error) error {
-	for tries := 1; ; tries++ {
+	policy := o.Retry
+	policy.Max = math.MaxInt64 // the pauses are limited below
+	tries, start := 0, time.Now()
+	for attempt := range policy.Attempts(ctx) {
+		tries++
 		err := o.try(ctx, f)
 		if err == nil {
 			return nil
 		}
 		if ctx.Err() != nil {
-			return ctx.Err()
+			break
 		}
 		after, ok := errs.IsTemporary(err)
-		if !ok || tries >= o.Retry.Tries {
+		if !ok || attempt.Last() {
 			return errs.Explain(about, tries, err)
 		}
-		o.Log.Debug("a request to the source is repeated", "about", about, "try", tries, "error", errs.Explain(about, tries, err))
-		if err := retry.Sleep(ctx, o.pause(tries-1, after)); err != nil {
-			return err
+		attempt.SetPause(o.pause(tries-1, after))
+		if limit, ok := errors.AsType[rateLimit](err); ok && limit.Window() > 0 {
+			attempt.SetPause(o.pauseInWindow(tries-1, after, limit.Window(), time.Since(start)))
+			if attempt.Pause() >= 10*time.Second {
+				o.Log.Warn("the source limits the rate of requests: waiting", "seconds", int(attempt.Pause().Seconds()))
+			}
 		}
+		o.Log.Debug("a request to the source is repeated", "about", about, "try", tries, "error", errs.Explain(about, tries, err))
 	}
+	return ctx.Err()
+}
+
+// rateLimit is the error of a server that counts requests in fixed windows of time.
+type rateLimit interface {
+	error
+	// Window returns the length of a window, or 0 if the error has another cause.
+	Window() time.Duration
+}
+
+// pauseInWindow is like pause, but waits for the next window whatever Retry.Max says. If the server
+// does not say when that begins, the last try comes a whole window after the first.
+func (o *Options) pauseInWindow(try int, retryAfter string, window, waited time.Duration) time.Duration {
+	asked, ok := retry.After(retryAfter, time.Now())
+	if !ok && try+2 == o.Retry.Tries {
+		asked = max(window-waited, 0)
+	}
+	return min(asked, max(window, o.Retry.Max)) + o.Retry.Pause(try) // servers round their seconds
 }
 
 // pause returns how long to wait after a failed try. The first try has the number 0.
