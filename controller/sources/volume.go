@@ -31,7 +31,8 @@ func openVolume(s *v1alpha1.ModelSource, mount string) (publish.Source, error) {
 	if err != nil {
 		return nil, err
 	}
-	root, err := filepath.EvalSymlinks(filepath.Join(mount, filepath.FromSlash(string(s.PVC.Path))))
+	named := filepath.Join(mount, filepath.FromSlash(string(s.PVC.Path)))
+	root, err := filepath.EvalSymlinks(named)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("%s has no folder %q: check path", v, s.PVC.Path)
@@ -40,7 +41,7 @@ func openVolume(s *v1alpha1.ModelSource, mount string) (publish.Source, error) {
 	case root != mount && !strings.HasPrefix(root, mount+string(filepath.Separator)):
 		return nil, fmt.Errorf("%s: %q is a link out of the volume: use a folder in the volume", v, s.PVC.Path)
 	}
-	if v.Source, err = folder.Open(root, folder.Config{Files: globsOf(s)}); err != nil {
+	if v.Source, err = folder.Open(named, folder.Config{Within: mount, Files: globsOf(s)}); err != nil {
 		return nil, v.explain(err)
 	}
 	return v, nil
@@ -71,5 +72,11 @@ func (v *volume) List(ctx context.Context) ([]model.File, error) {
 // Open implements publish.Source.
 func (v *volume) Open(ctx context.Context, name string, offset int64) (io.ReadCloser, error) {
 	r, err := v.Source.Open(ctx, name, offset)
+	return r, v.explain(err)
+}
+
+// OpenHead opens a file for publish.Check.
+func (v *volume) OpenHead(ctx context.Context, name string) (io.ReadCloser, error) {
+	r, err := v.Source.OpenHead(ctx, name)
 	return r, v.explain(err)
 }

@@ -15,6 +15,11 @@ import (
 //
 //	*.safetensors    without a slash: the file's name, in any folder
 //	original/**      with a slash: the whole path; ** stands for any number of folders
+//	Q4_K_M           a folder that matches stands for everything in it
+//	original/        with a slash at the end: only folders
+//
+// In Include, patterns that end with the name "*" or "*.EXTENSION" match only files. By model.Rules1,
+// all of Include matches only files, and a pattern such as "a/" or "./a" matches nothing.
 //
 // Names that begin with a dot are treated like all others.
 type Globs struct {
@@ -36,24 +41,44 @@ func (g Globs) Check() error {
 			}
 		}
 	}
-	return nil
+	return g.Rules.Check()
 }
 
 // Match reports whether the file is chosen. Check must have accepted the patterns.
 func (g Globs) Match(file string) bool {
-	included := func(pattern string) bool { return matchFile(pattern, file) }
-	excluded := func(pattern string) bool { return matchFileOrFolder(pattern, file) }
+	included := func(pattern string) bool { return g.includes(pattern, file) }
+	excluded := func(pattern string) bool { return g.matchFileOrFolder(pattern, file) }
 	return (len(g.Include) == 0 || slices.ContainsFunc(g.Include, included)) && !slices.ContainsFunc(g.Exclude, excluded)
+}
+
+// ExcludesFolder reports whether Exclude leaves out a folder with everything in it.
+func (g Globs) ExcludesFolder(dir string) bool {
+	return slices.ContainsFunc(g.Exclude, func(pattern string) bool { return g.matchFolder(pattern, dir) })
 }
 
 // Unused returns the patterns that match none of the files.
 func (g Globs) Unused(files []string) []string {
-	return slices.DeleteFunc(slices.Concat(g.Include, g.Exclude), func(pattern string) bool {
-		return slices.ContainsFunc(files, func(file string) bool { return matchFileOrFolder(pattern, file) })
-	})
+	unused := func(patterns []string, match func(pattern, file string) bool) []string {
+		return slices.DeleteFunc(slices.Clone(patterns), func(pattern string) bool {
+			return slices.ContainsFunc(files, func(file string) bool { return match(pattern, file) })
+		})
+	}
+	return append(unused(g.Include, g.includes), unused(g.Exclude, g.matchFileOrFolder)...)
 }
 
-func matchFile(pattern, file string) bool {
+func (g Globs) includes(pattern, file string) bool {
+	// "/*" has to keep meaning the files at the top, without the folders.
+	_, last := path.Split(pattern)
+	if g.Rules == model.Rules1 || last == "*" || strings.HasPrefix(last, "*.") {
+		return g.matchPath(pattern, file)
+	}
+	return g.matchFileOrFolder(pattern, file)
+}
+
+func (g Globs) matchPath(pattern, file string) bool {
+	if g.Rules != model.Rules1 && strings.HasPrefix(pattern, "./") {
+		pattern = pattern[1:]
+	}
 	if strings.Contains(pattern, "/") {
 		return doublestar.MatchUnvalidated(strings.TrimPrefix(pattern, "/"), file)
 	}
@@ -61,9 +86,17 @@ func matchFile(pattern, file string) bool {
 }
 
 // matchFileOrFolder reports whether pattern matches the file or a folder that contains it.
-func matchFileOrFolder(pattern, file string) bool {
-	for ; file != "." && file != "/"; file = path.Dir(file) {
-		if matchFile(pattern, file) {
+func (g Globs) matchFileOrFolder(pattern, file string) bool {
+	return g.matchPath(pattern, file) || g.matchFolder(pattern, path.Dir(file))
+}
+
+// matchFolder reports whether pattern matches dir or a folder that contains it.
+func (g Globs) matchFolder(pattern, dir string) bool {
+	if g.Rules != model.Rules1 {
+		pattern = strings.TrimSuffix(pattern, "/")
+	}
+	for ; dir != "." && dir != "/"; dir = path.Dir(dir) {
+		if g.matchPath(pattern, dir) {
 			return true
 		}
 	}

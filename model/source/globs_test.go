@@ -17,7 +17,7 @@ func TestGlobs(t *testing.T) {
 		"of any depth":             {Globs{Include: []string{"**/x/*"}}, "a/b/x/y", true},
 		"excluded though included": {Globs{Include: []string{"*"}, Exclude: []string{".*"}}, ".gitattributes", false},
 		"a directory's name":       {Globs{Exclude: []string{"original"}}, "a/original/x/y", false},
-		"an included directory":    {Globs{Include: []string{"original"}}, "original/x", false},
+		"an included directory":    {Globs{Include: []string{"original"}}, "original/x", true},
 		"hidden":                   {Globs{Include: []string{"*"}}, ".gitattributes", true},
 		"alternatives":             {Globs{Include: []string{"*.{json,txt}"}}, "a.txt", true},
 	} {

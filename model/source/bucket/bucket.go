@@ -30,7 +30,8 @@ type Config struct {
 	Bucket string
 	// Path is the folder of the model in the bucket. For example, "qwen3-8b/v1" stands for all
 	// objects whose keys begin with "qwen3-8b/v1/". Slashes at the beginning and the end are
-	// ignored. If it is empty, the whole bucket is the model.
+	// ignored. If it is empty, the whole bucket is the model. If no object is below Path, it can
+	// be the key of a single file.
 	Path string
 	// Files chooses among the objects below Path.
 	Files source.Globs
@@ -84,6 +85,8 @@ type Source struct {
 
 	mu     sync.Mutex
 	listed map[string]Object // by path
+	// warnings and unfinished are further results of List.
+	warnings, unfinished []string
 }
 
 // bucketName matches names that are safe in a host name and in a path. Stores have more rules.

@@ -5,12 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/choice"
 	"github.com/shoal-project/shoal/model/source"
 )
 
@@ -22,7 +25,8 @@ const parallelHeads = 16
 // only stand for a folder are ignored. List returns an error if a key is not a valid file path, or if no object is left
 // after filtering.
 func (s *Source) List(ctx context.Context) ([]model.File, error) {
-	objects, err := s.listObjects(ctx)
+	chosen := choice.ForRemote(s.cfg.Files)
+	objects, err := s.listObjects(ctx, chosen)
 	if err != nil {
 		return nil, err
 	}
@@ -44,18 +48,57 @@ func (s *Source) List(ctx context.Context) ([]model.File, error) {
 	defer s.mu.Unlock()
 	clear(s.listed)
 	for i, o := range objects {
+		path, _ := s.pathOf(o)
 		f := model.File{
-			Path: strings.TrimPrefix(o.Key, s.prefix), Size: o.Size,
+			Path: path, Size: o.Size,
 			Checksum: cmp.Or(o.Checksum, "etag:"+o.ETag), Revision: o.ETag + "/" + o.Checksum,
 		}
 		files[i] = f
 		s.listed[f.Path] = o
 	}
+	chosen.LogTools(s.cfg.Log)
+	s.warnings, s.unfinished = chosen.Warnings(), choice.Unfinished(chosen, s.listed)
 	return files, nil
 }
 
+// Warnings returns what List has left out although the user may expect it.
+func (s *Source) Warnings() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.warnings
+}
+
+// Unfinished returns the objects that List has left out, but that show an unfinished download.
+func (s *Source) Unfinished() ([]string, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.unfinished), nil
+}
+
+// pathOf returns the path of an object in the model.
+func (s *Source) pathOf(o Object) (path string, ok bool) {
+	if o.Key+"/" == s.prefix {
+		return o.Key[strings.LastIndex(o.Key, "/")+1:], true
+	}
+	return strings.CutPrefix(o.Key, s.prefix)
+}
+
+// listSingle returns the object whose key is the configured path, if there is one. It sorts before
+// all other keys that begin so.
+func (s *Source) listSingle(ctx context.Context) (page []Object, err error) {
+	key := strings.TrimSuffix(s.prefix, "/")
+	err = s.repeat(ctx, s.prefix, func(ctx context.Context, _ func()) (err error) {
+		page, _, err = s.store.List(ctx, key, "")
+		return err
+	})
+	if failed, ok := errors.AsType[*Error](err); ok && failed.Status == http.StatusForbidden {
+		return nil, nil // a policy allows only the folder, which is empty
+	}
+	return slices.DeleteFunc(page, func(o Object) bool { return o.Key != key || o.Size == 0 }), err
+}
+
 // listObjects returns the objects below the prefix that the model consists of.
-func (s *Source) listObjects(ctx context.Context) ([]Object, error) {
+func (s *Source) listObjects(ctx context.Context, chosen *choice.Choice) ([]Object, error) {
 	var objects []Object
 	passed := 0
 	for token := ""; ; {
@@ -65,11 +108,14 @@ func (s *Source) listObjects(ctx context.Context) ([]Object, error) {
 			page, next, err = s.store.List(ctx, s.prefix, token)
 			return err
 		})
+		if err == nil && len(page)+len(objects)+passed == 0 && next == "" && s.prefix != "" {
+			page, err = s.listSingle(ctx)
+		}
 		if err != nil {
 			return nil, err
 		}
 		for _, o := range page {
-			take, err := s.isModelFile(o)
+			take, err := s.isModelFile(o, chosen)
 			if err != nil {
 				return nil, err
 			}
@@ -91,27 +137,28 @@ func (s *Source) listObjects(ctx context.Context) ([]Object, error) {
 	case len(objects) > 0:
 		return objects, nil
 	case passed > 0:
-		return nil, fmt.Errorf("%s: none of its %d objects is a file that the patterns choose: check include and exclude", s, passed)
+		return nil, fmt.Errorf("%s: none of its %d objects is a file that the patterns choose: check include and exclude%s", s, passed, chosen.Hint())
 	}
-	return nil, fmt.Errorf("%s: there is no object: check the path, which is a directory, and that the upload is complete", s)
+	return nil, fmt.Errorf("%s: there is no object: check the path, which is a directory or one file, and that the upload is complete", s)
 }
 
 // ErrNoEnd means that a listing is incomplete, and that the store does not say how to get the rest.
 var ErrNoEnd = errors.New("the listing does not go on: is this endpoint an object store?")
 
 // isModelFile reports whether an object is a file of the model.
-func (s *Source) isModelFile(o Object) (take bool, err error) {
+func (s *Source) isModelFile(o Object, chosen *choice.Choice) (take bool, err error) {
 	wrong := func(reason string) error {
 		return fmt.Errorf("%s: %s: rename or remove the object, or exclude it", s.objectName(strconv.Quote(o.Key)), reason)
 	}
-	path, below := strings.CutPrefix(o.Key, s.prefix)
+	path, below := s.pathOf(o)
 	if !below {
 		return false, wrong("the listing is of another prefix")
 	}
 	if o.Size == 0 && (path == "" || strings.HasSuffix(path, "/")) {
+		chosen.AddFolder(cmp.Or(strings.TrimRight(path, "/"), "."))
 		return false, nil // a web console has created this object to show a folder
 	}
-	if !s.cfg.Files.Match(path) {
+	if !chosen.AddFile(path) {
 		return false, nil
 	}
 	if bad, ok := errors.AsType[*model.PathError](model.CheckPath(path)); ok {

@@ -16,6 +16,17 @@ import (
 // file is closed. Read returns an *Error or ctx's error. The *Error wraps source.ErrChanged if the
 // object is no longer the one that was listed.
 func (s *Source) Open(ctx context.Context, path string, offset int64) (io.ReadCloser, error) {
+	return s.openWith(ctx, path, offset, s.cfg.Open)
+}
+
+// OpenHead opens a file for publish.Check. It does not read ahead.
+func (s *Source) OpenHead(ctx context.Context, path string) (io.ReadCloser, error) {
+	return s.openWith(ctx, path, 0, s.cfg.OpenHead)
+}
+
+type openFunc = func(context.Context, remote.File, int64) io.ReadCloser
+
+func (s *Source) openWith(ctx context.Context, path string, offset int64, open openFunc) (io.ReadCloser, error) {
 	s.mu.Lock()
 	o, ok := s.listed[path]
 	s.mu.Unlock()
@@ -30,7 +41,7 @@ func (s *Source) Open(ctx context.Context, path string, offset int64) (io.ReadCl
 		}
 		return io.NopCloser(strings.NewReader("")), nil
 	}
-	return s.cfg.Options.Open(ctx, remote.File{
+	return open(ctx, remote.File{
 		Name: o.Key, Size: o.Size, Errors: storeErrors{s},
 		Request: func(ctx context.Context, offset int64, n int) (io.ReadCloser, error) {
 			answer, err := s.store.Get(ctx, o, offset, int64(n))
@@ -51,7 +62,11 @@ func (o Object) checkRange(answer *http.Response, offset int64, length int) erro
 	want := fmt.Sprintf("bytes %d-%d/%d", offset, offset+int64(length)-1, o.Size)
 	got := answer.Header.Get("Content-Range")
 	span, total, _ := strings.Cut(got, "/")
-	if answer.StatusCode != http.StatusPartialContent || !strings.HasPrefix(want, span+"/") {
+	if got == "" && answer.StatusCode == http.StatusOK && offset == 0 && answer.ContentLength == o.Size {
+		return nil // the whole object, which begins with the range
+	}
+	// The status does not matter: "rclone serve s3" answers ranges with 200.
+	if !strings.HasPrefix(want, span+"/") {
 		return fmt.Errorf("asked for %s, it answered with status %d and %.60q: check that this endpoint is an object store, and any proxy on the way", want, answer.StatusCode, got)
 	}
 	if total != strconv.FormatInt(o.Size, 10) {

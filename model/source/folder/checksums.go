@@ -1,18 +1,19 @@
 package folder
 
 import (
+	"bufio"
 	"encoding/json"
 	"errors"
+	"io"
 	"io/fs"
+	"iter"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
-	"sync"
 	"time"
 
 	"github.com/opencontainers/go-digest"
-
-	"github.com/shoal-project/shoal/internal/disk"
 )
 
 // identity tells two versions of a file apart without reading it.
@@ -23,13 +24,12 @@ type identity struct {
 	CTime int64  `json:"ctime"` // nanoseconds since 1970; it also changes when a program sets MTime back
 }
 
-// checksumCache keeps the sha256 of files between runs, in a JSON file per folder.
+// checksumCache keeps the sha256 of files between runs, in a file per folder. The file is a sequence
+// of JSON objects that map paths to checksums, and later entries replace earlier ones. So a finished
+// layer costs only the entries of its own files.
 type checksumCache struct {
 	file string // "" if nothing is kept
 	log  *slog.Logger
-
-	mu     sync.Mutex
-	byPath map[string]cachedChecksum
 }
 
 type cachedChecksum struct {
@@ -37,50 +37,44 @@ type cachedChecksum struct {
 	SHA256 digest.Digest `json:"sha256"`
 }
 
-// openChecksumCache reads the checksums of the files in root. If they cannot be read, the cache is
-// empty, and the files are read again.
-func openChecksumCache(stateDir, root string, log *slog.Logger) *checksumCache {
-	c := &checksumCache{log: log, byPath: make(map[string]cachedChecksum)}
-	if stateDir == "" {
-		return c
-	}
-	c.file = filepath.Join(stateDir, "checksums", digest.FromString(root).Encoded()+".json")
-	raw, err := os.ReadFile(c.file)
-	if err == nil {
-		err = json.Unmarshal(raw, &c.byPath)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		log.Warn("the checksums of files cannot be read: all files will be read again", "error", err)
-		c.byPath = make(map[string]cachedChecksum)
+func newChecksumCache(stateDir, root string, log *slog.Logger) *checksumCache {
+	c := &checksumCache{log: log}
+	if stateDir != "" {
+		c.file = filepath.Join(stateDir, "checksums", digest.FromString(root).Encoded()+".json")
 	}
 	return c
 }
 
-// get returns the checksum of a file as in model.File, or "" if it is not known.
-func (c *checksumCache) get(name string, id identity) string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	cached, ok := c.byPath[name]
-	if !ok || cached.identity != id || cached.SHA256.Validate() != nil {
-		return ""
+// load returns the checksums that can be read, by path. It writes the file anew if it is damaged, or
+// if most entries were replaced.
+func (c *checksumCache) load() map[string]cachedChecksum {
+	f, err := os.Open(c.file)
+	if c.file == "" || errors.Is(err, fs.ErrNotExist) {
+		return nil
 	}
-	return cached.SHA256.String()
+	sums, objects := map[string]cachedChecksum{}, 0
+	if err == nil {
+		for d := json.NewDecoder(bufio.NewReader(f)); err == nil; objects++ {
+			err = d.Decode(&sums)
+		}
+		f.Close()
+	}
+	maps.DeleteFunc(sums, func(_ string, e cachedChecksum) bool { return e.SHA256.Validate() != nil })
+	damaged := !errors.Is(err, io.EOF)
+	if damaged {
+		c.log.Warn("some checksums of files cannot be read: these files will be read again", "error", err)
+	}
+	if (damaged || objects > 2*len(sums)+1) && os.Remove(c.file) == nil {
+		_ = c.add(maps.All(sums)) // a lost checksum only costs time
+	}
+	return sums
 }
 
-// put remembers the checksum of a file. It reports whether save has something new to write.
-func (c *checksumCache) put(name string, id identity, sum digest.Digest) (changed bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+// isReliable reports whether every later change of the file will change its identity.
+func (id identity) isReliable() bool {
 	modified := time.Unix(0, max(id.MTime, id.CTime))
-	cached := cachedChecksum{id, sum}
-	if id.Inode == 0 { // on Windows, which gives no inode, size and time do not identify a version
-		return false
-	}
-	if time.Since(modified) < minAge(modified) || c.byPath[name] == cached {
-		return false
-	}
-	c.byPath[name] = cached
-	return true
+	// On Windows, which gives no inode, size and time do not identify a version.
+	return id.Inode != 0 && time.Since(modified) >= minAge(modified)
 }
 
 // minAge returns how long ago a file must have been modified for its checksum to be kept. Two writes
@@ -94,18 +88,23 @@ func minAge(modified time.Time) time.Duration {
 	return 20 * time.Millisecond
 }
 
-func (c *checksumCache) save() error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+// add appends entries to the file. Each is one write, so that two pushes do not mix their lines.
+func (c *checksumCache) add(entries iter.Seq2[string, cachedChecksum]) error {
 	if c.file == "" {
 		return nil
-	}
-	raw, err := json.Marshal(c.byPath)
-	if err != nil {
-		return err
 	}
 	if err := os.MkdirAll(filepath.Dir(c.file), 0o755); err != nil {
 		return err
 	}
-	return disk.WriteFileNoSync(c.file, raw, 0o644)
+	f, err := os.OpenFile(c.file, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+	if err != nil {
+		return err
+	}
+	lines := json.NewEncoder(f)
+	for name, entry := range entries {
+		if err = lines.Encode(map[string]cachedChecksum{name: entry}); err != nil {
+			break
+		}
+	}
+	return errors.Join(err, f.Close())
 }

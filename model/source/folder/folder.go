@@ -8,22 +8,18 @@ package folder
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
 	"os"
-	"path"
 	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/choice"
 	"github.com/shoal-project/shoal/model/source"
 )
 
@@ -34,210 +30,123 @@ type Config struct {
 	// StateDir is where the checksums of files are kept between runs. If it is empty, they are not
 	// kept, and the next run reads all files again.
 	StateDir string
+	// Within is a folder out of which no link may lead, not even to Hugging Face's cache: the mount
+	// point of a volume. It is absolute and contains no links. "" sets no such limit.
+	Within string
 	// Log may be nil.
 	Log *slog.Logger
 }
 
-// Source is a folder. Files that tools keep there for themselves are left out. Symbolic links are
-// followed if they lead to a file in the folder, or from a snapshot in Hugging Face's cache to that
-// cache.
+// Source is a folder, or one file. Files that tools keep there for themselves are left out. Symbolic
+// links are followed if they stay in the folder, or lead from a snapshot in Hugging Face's cache to
+// a file of that cache.
 type Source struct {
-	root      string // absolute, without links
+	root string // absolute, without links
+	// single is set if the model is one file: its name in the model, and its absolute path in root.
+	single    struct{ name, abs string }
+	within    string
 	hubCache  hubCache
-	files     source.Globs
+	globs     source.Globs
 	checksums *checksumCache
 	log       *slog.Logger
 	bytesRead atomic.Int64
 
-	mu     sync.Mutex
-	listed map[string]listedFile // by path
+	mu            sync.Mutex            // guards the results of List
+	listed        map[string]listedFile // by path
+	lastChoice    *choice.Choice
+	downloadRoots []string // folders of the model into which a client may have downloaded
+	warnings      []string
 }
 
 // listedFile is a file as List found it.
 type listedFile struct {
 	identity
 	// base is the folder in which the file is opened, name its path there.
-	base, name string
+	base, name  string
+	hasChecksum bool
 }
 
-// Open opens the folder root. It reads no files.
+// Open opens root, which is a folder or a single file. It reads no files.
 func Open(root string, cfg Config) (*Source, error) {
-	abs, err := filepath.Abs(root)
-	if err == nil {
-		abs, err = filepath.EvalSymlinks(abs)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("model directory: %w", err)
-	}
-	if info, err := os.Stat(abs); err != nil || !info.IsDir() {
-		return nil, fmt.Errorf("model directory %s is not a directory", root)
-	}
 	if err := cfg.Files.Check(); err != nil {
 		return nil, err
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	abs, hub, err := openHubCache(abs)
-	if err != nil {
-		return nil, err
+	s := &Source{within: cfg.Within, globs: cfg.Files, log: cfg.Log, lastChoice: choice.ForFolder(cfg.Files)}
+	if err := s.findRoot(root); err != nil {
+		return nil, fmt.Errorf("model directory: %w", err)
 	}
-	return &Source{
-		root: abs, hubCache: hub, files: cfg.Files, log: cfg.Log,
-		checksums: openChecksumCache(cfg.StateDir, abs, cfg.Log), listed: make(map[string]listedFile),
-	}, nil
+	if !s.allows(s.root) {
+		return nil, fmt.Errorf("%s leads through a link out of %s: name a folder in it", root, s.within)
+	}
+	s.hubCache = findHubCache(s.root, s.allows)
+	s.checksums = newChecksumCache(cfg.StateDir, s.root, cfg.Log)
+	return s, nil
+}
+
+// findRoot sets root and single for the path that the user has named.
+func (s *Source) findRoot(name string) error {
+	abs, err := filepath.Abs(name)
+	if err != nil {
+		return err
+	}
+	target, err := filepath.EvalSymlinks(abs)
+	if err != nil {
+		return err
+	}
+	if isDir(target) {
+		s.root, err = snapshotOf(target)
+		return err
+	}
+	dir, err := filepath.EvalSymlinks(filepath.Dir(abs))
+	if err != nil {
+		return err
+	}
+	s.single.name, s.single.abs = filepath.Base(abs), target
+	if findHubCache(dir, s.allows) != (hubCache{}) { // the link tells the checksum
+		s.single.abs = filepath.Join(dir, s.single.name)
+	}
+	s.root = filepath.Dir(s.single.abs)
+	return nil
+}
+
+// allows reports whether an absolute path without links lies in Config.Within.
+func (s *Source) allows(abs string) bool {
+	_, inside := below(s.within, abs)
+	return inside || s.within == ""
 }
 
 // String names the folder.
 func (s *Source) String() string { return "directory " + s.root }
 
-// BytesRead returns how many bytes of the files were read so far.
+// BytesRead returns how many bytes were read so far from the results of Open.
 func (s *Source) BytesRead() int64 { return s.bytesRead.Load() }
-
-// toolFiles are files and folders that tools keep next to a model's files: git (with the passwords
-// of its remotes), environment files (with other secrets), the clients of Hugging Face and
-// ModelScope, and macOS.
-var toolFiles = map[string]bool{
-	".git": true, ".cache": true, ".env": true, ".mdl": true, ".msc": true, ".mv": true, "._____temp": true, ".DS_Store": true,
-}
-
-// found is what a walk through the folder finds.
-type found struct {
-	files    []model.File    // those that the patterns choose
-	all      []string        // the paths of all files
-	skipped  []string        // the paths of toolFiles
-	emptyDir map[string]bool // folders without any file
-}
-
-// List implements publish.Source. If it finds a link that leads out of the folder, a link to a folder, or a special
-// file such as a pipe, it returns an error that names the file.
-func (s *Source) List(ctx context.Context) ([]model.File, error) {
-	f := found{emptyDir: map[string]bool{}}
-	err := filepath.WalkDir(s.root, func(name string, entry fs.DirEntry, err error) error {
-		if err = errors.Join(err, ctx.Err()); err != nil {
-			return err
-		}
-		rel, err := filepath.Rel(s.root, name)
-		if err != nil || rel == "." {
-			return err
-		}
-		return s.addToList(&f, rel, entry)
-	})
-	if err != nil {
-		return nil, err
-	}
-	s.logLeftOut(f)
-	return f.files, nil
-}
-
-// addToList adds the file or folder rel, a path below the root, to f.
-func (s *Source) addToList(f *found, rel string, entry fs.DirEntry) error {
-	slashed := filepath.ToSlash(rel)
-	switch {
-	case toolFiles[entry.Name()]:
-		f.skipped = append(f.skipped, slashed)
-		if entry.IsDir() {
-			return filepath.SkipDir
-		}
-		return nil
-	case entry.IsDir():
-		f.emptyDir[slashed] = true // until a file is found in it
-		return nil
-	}
-	for dir := path.Dir(slashed); f.emptyDir[dir]; dir = path.Dir(dir) {
-		delete(f.emptyDir, dir)
-	}
-	if f.all = append(f.all, slashed); !s.files.Match(slashed) {
-		return nil
-	}
-	file, err := s.describeFile(rel, entry)
-	if err != nil {
-		return fmt.Errorf("model file %q: %w", rel, err)
-	}
-	f.files = append(f.files, file)
-	return nil
-}
-
-// logLeftOut logs what will not be in the image although the user may expect it.
-func (s *Source) logLeftOut(f found) {
-	if len(f.skipped) > 0 {
-		s.log.Info("files that tools keep for themselves are left out", "names", strings.Join(f.skipped, ", "))
-	}
-	for _, pattern := range s.files.Unused(f.all) {
-		s.log.Warn("a pattern matches no file", "pattern", pattern)
-	}
-	// Only warn: the cache holds the files of all revisions, so this revision may still be complete.
-	if left, err := findUnfinished(s.hubCache.blobs); err == nil && len(left) > 0 {
-		s.log.Warn("the cache holds unfinished downloads: check that the model is complete", "files", len(left), "first", left[0])
-	}
-	for dir := range f.emptyDir {
-		s.log.Warn("an empty directory is left out, because an image holds only files", "dir", dir)
-	}
-}
-
-// describeFile describes the file rel, and remembers it for Open.
-func (s *Source) describeFile(rel string, entry fs.DirEntry) (model.File, error) {
-	at := listedFile{base: s.root, name: rel}
-	blob := ""
-	if entry.Type()&fs.ModeSymlink != 0 {
-		target, err := filepath.EvalSymlinks(filepath.Join(s.root, rel))
-		if err != nil {
-			return model.File{}, err
-		}
-		if name, ok := s.hubCache.blobName(target); ok {
-			at, blob = listedFile{base: s.hubCache.blobs, name: name}, name
-		} else if !strings.HasPrefix(target, s.root+string(filepath.Separator)) {
-			return model.File{}, fmt.Errorf("is a link out of the model's directory, to %s: replace it by a copy of the file, or exclude it", target)
-		}
-	}
-	info, err := os.Stat(filepath.Join(at.base, at.name))
-	if err != nil {
-		return model.File{}, err
-	}
-	if !info.Mode().IsRegular() {
-		return model.File{}, fmt.Errorf("is not a regular file (%s)", info.Mode().Type())
-	}
-	slashed := filepath.ToSlash(rel)
-	at.identity = identityOf(info)
-	s.mu.Lock()
-	s.listed[slashed] = at
-	s.mu.Unlock()
-	checksum := blobChecksum(blob)
-	if checksum == "" {
-		checksum = s.checksums.get(slashed, at.identity)
-	}
-	return model.File{
-		Path: slashed, Size: at.Size, Checksum: checksum,
-		Revision: fmt.Sprintf("%d-%d-%d-%d", at.Inode, at.Size, at.MTime, at.CTime),
-	}, nil
-}
-
-// Unfinished returns the downloads into this folder that Hugging Face's client has not completed.
-// The model lacks these files.
-func (s *Source) Unfinished() ([]string, error) {
-	return findUnfinished(filepath.Join(s.root, ".cache", "huggingface", "download"))
-}
 
 // Open implements publish.Source. Its errors wrap source.ErrChanged if the file is not the one that
 // was listed.
 func (s *Source) Open(_ context.Context, name string, offset int64) (io.ReadCloser, error) {
+	return s.openFile(name, offset, &s.bytesRead)
+}
+
+// OpenHead opens a file for publish.Check. BytesRead does not count its bytes.
+func (s *Source) OpenHead(_ context.Context, name string) (io.ReadCloser, error) {
+	return s.openFile(name, 0, new(atomic.Int64))
+}
+
+func (s *Source) openFile(name string, offset int64, counter *atomic.Int64) (io.ReadCloser, error) {
 	s.mu.Lock()
 	at, ok := s.listed[name]
 	s.mu.Unlock()
 	if !ok {
 		return nil, fmt.Errorf("model file %q was not listed", name)
 	}
-	// os.Root refuses a link out of the folder that was created after List.
-	root, err := os.OpenRoot(at.base)
-	if err != nil {
-		return nil, err
-	}
-	defer root.Close()
-	f, err := root.OpenFile(at.name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	f, err := at.open()
 	if err != nil {
 		return nil, fmt.Errorf("model file %q: %w", name, err)
 	}
-	r := &fileReader{File: f, source: s, name: name, id: at.identity}
+	r := &fileReader{File: f, counter: counter, name: name, id: at.identity}
 	if err := r.checkUnchanged(); err != nil {
 		f.Close()
 		return nil, err
@@ -249,21 +158,29 @@ func (s *Source) Open(_ context.Context, name string, offset int64) (io.ReadClos
 	return r, nil
 }
 
+func (at listedFile) open() (*os.File, error) {
+	// os.Root refuses a link out of the folder that was created after List.
+	root, err := os.OpenRoot(at.base)
+	if err != nil {
+		return nil, err
+	}
+	defer root.Close()
+	return root.OpenFile(at.name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+}
+
 // KeepChecksums implements publish.ChecksumKeeper.
 func (s *Source) KeepChecksums(sums map[string]digest.Digest) {
-	changed := false
-	for name, sum := range sums {
-		s.mu.Lock()
-		at, ok := s.listed[name]
-		s.mu.Unlock()
-		if ok && s.checksums.put(name, at.identity, sum) {
-			changed = true
+	err := s.checksums.add(func(yield func(string, cachedChecksum) bool) {
+		for name, sum := range sums {
+			s.mu.Lock()
+			at, ok := s.listed[name]
+			s.mu.Unlock()
+			if ok && !at.hasChecksum && at.isReliable() && !yield(name, cachedChecksum{at.identity, sum}) {
+				return
+			}
 		}
-	}
-	if !changed {
-		return
-	}
-	if err := s.checksums.save(); err != nil {
+	})
+	if err != nil {
 		s.log.Warn("the checksums of files cannot be kept: the next version will read all files again", "error", err)
 	}
 }
@@ -272,15 +189,15 @@ func (s *Source) KeepChecksums(sums map[string]digest.Digest) {
 // to io.EOF are of one version, and a change is noticed when it happens.
 type fileReader struct {
 	*os.File
-	source *Source
-	name   string
-	id     identity
+	counter *atomic.Int64
+	name    string
+	id      identity
 }
 
 // Read implements io.Reader.
 func (r *fileReader) Read(p []byte) (int, error) {
 	n, err := r.File.Read(p)
-	r.source.bytesRead.Add(int64(n))
+	r.counter.Add(int64(n))
 	if err == nil || err == io.EOF {
 		if changed := r.checkUnchanged(); changed != nil {
 			return n, changed

@@ -82,7 +82,7 @@ func TestListRefuses(t *testing.T) {
 		"link to a file outside": {func(n string) error { return os.Symlink(filepath.Join(outside, "secret"), n) }, "link out of"},
 		"relative link outside":  {func(n string) error { return os.Symlink("../"+filepath.Base(outside), n) }, ""},
 		"broken link":            {func(n string) error { return os.Symlink("nowhere", n) }, "no such file"},
-		"link to a directory":    {func(n string) error { return os.Symlink("d", n) }, "not a regular file"},
+		"circle":                 {func(n string) error { return os.Symlink(".", n) }, "inside another such link"},
 		"pipe":                   {mkfifo, "not a regular file"},
 	} {
 		root := t.TempDir()

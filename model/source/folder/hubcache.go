@@ -1,14 +1,14 @@
 package folder
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/shoal-project/shoal/internal/userinput"
 )
 
 // hubCache is the cache of Hugging Face's client, of which the folder is a snapshot (huggingface_hub,
@@ -16,32 +16,50 @@ import (
 //
 //	models--ORG--NAME/refs/main              the newest revision
 //	models--ORG--NAME/snapshots/REV/config.json -> ../../blobs/HASH
+//	models--ORG--NAME/blobs/HASH             a file, or a link to ../../blobs/XX/XETHASH
 //
-// The zero value means that the folder is not a snapshot.
+// The last form is the store that all models share (huggingface_hub, utils/_shared_blobs.py). The
+// zero value means that the folder is not in a snapshot.
 type hubCache struct {
-	blobs string // the folder with the files' contents; absolute, without links
+	blobs, shared string // absolute, without links; "" if there is no such folder
+	// moved says that the model's blobs folder is a link, for example to a larger disk.
+	moved bool
 }
 
-// openHubCache returns the folder with the model's files. That is dir itself, or its newest snapshot
+// snapshotOf returns the folder with the model's files. That is dir itself, or its newest snapshot
 // if dir is the whole cache of a model.
-func openHubCache(dir string) (string, hubCache, error) {
-	isDir := func(parts ...string) bool {
-		info, err := os.Stat(filepath.Join(parts...))
-		return err == nil && info.IsDir()
+func snapshotOf(dir string) (string, error) {
+	if !strings.HasPrefix(filepath.Base(dir), "models--") || !isDir(dir, "snapshots") || !isDir(dir, "blobs") {
+		return dir, nil
 	}
-	if strings.HasPrefix(filepath.Base(dir), "models--") && isDir(dir, "snapshots") && isDir(dir, "blobs") {
-		snapshot, err := newestSnapshot(dir)
-		if err != nil {
-			return "", hubCache{}, err
+	snapshot, err := newestSnapshot(dir)
+	if err != nil {
+		return "", err
+	}
+	target, err := filepath.EvalSymlinks(snapshot)
+	if _, inside := below(dir, target); err == nil && !inside {
+		err = fmt.Errorf("%s is a link out of the cache, to %s: name that folder instead", snapshot, target)
+	}
+	return target, err
+}
+
+// findHubCache returns the cache in one of whose snapshots dir lies, without folders that are not
+// allowed.
+func findHubCache(dir string, allowed func(abs string) bool) hubCache {
+	blobsOf := func(parent string) string {
+		if abs, err := filepath.EvalSymlinks(filepath.Join(parent, "blobs")); err == nil && allowed(abs) {
+			return abs
 		}
-		dir = snapshot
+		return ""
 	}
-	model := filepath.Dir(filepath.Dir(dir))
-	if filepath.Base(filepath.Dir(dir)) != "snapshots" || !isDir(model, "blobs") {
-		return dir, hubCache{}, nil
+	for dir = filepath.Dir(dir); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if model := filepath.Dir(dir); filepath.Base(dir) == "snapshots" && isDir(model, "blobs") {
+			h := hubCache{blobs: blobsOf(model), shared: blobsOf(filepath.Dir(model))}
+			h.moved = h.blobs != filepath.Join(model, "blobs")
+			return h
+		}
 	}
-	blobs, err := filepath.EvalSymlinks(filepath.Join(model, "blobs"))
-	return dir, hubCache{blobs}, err
+	return hubCache{}
 }
 
 // newestSnapshot returns the snapshot that refs/main names, or the only one.
@@ -54,7 +72,7 @@ func newestSnapshot(model string) (string, error) {
 	for _, e := range all {
 		names = append(names, e.Name())
 	}
-	main, err := os.ReadFile(filepath.Join(model, "refs", "main"))
+	main, err := userinput.ReadFile(filepath.Join(model, "refs", "main"), userinput.MaxSettings)
 	name := strings.TrimSpace(string(main))
 	switch {
 	case err == nil && slices.Contains(names, name):
@@ -66,13 +84,25 @@ func newestSnapshot(model string) (string, error) {
 	return filepath.Join(model, "snapshots", name), nil
 }
 
-// blobName returns the name of the blob at the path target, if the blob belongs to this cache.
-func (h hubCache) blobName(target string) (string, bool) {
-	if h.blobs == "" || filepath.Dir(target) != h.blobs {
+// findBlob reports whether target, where link ends, is a blob of this cache. checksum may be "".
+func (h hubCache) findBlob(link, target string) (checksum string, ok bool) {
+	dir, name := filepath.Dir(target), filepath.Base(target)
+	if dir == h.blobs {
+		return blobChecksum(name), !h.moved || hashName.MatchString(name)
+	}
+	if !sha256Name.MatchString(name) || dir != filepath.Join(h.shared, name[:2]) {
 		return "", false
 	}
-	return filepath.Base(target), true
+	// The shared name is no sha256, although it looks like one. The model's own blob has the sha256.
+	first, _ := os.Readlink(link)
+	own := filepath.Base(first)
+	if end, err := filepath.EvalSymlinks(filepath.Join(h.blobs, own)); err != nil || end != target {
+		return "", true
+	}
+	return blobChecksum(own), true
 }
+
+var hashName = regexp.MustCompile(`^[0-9a-f]{32,64}$`)
 
 var sha256Name = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
@@ -85,20 +115,14 @@ func blobChecksum(blob string) string {
 	return "sha256:" + blob
 }
 
-// findUnfinished returns the files below dir that Hugging Face's client has not completed.
-func findUnfinished(dir string) ([]string, error) {
-	if dir == "" {
-		return nil, nil
-	}
-	var found []string
-	err := filepath.WalkDir(dir, func(name string, entry fs.DirEntry, err error) error {
-		if err == nil && !entry.IsDir() && filepath.Ext(name) == ".incomplete" {
-			found = append(found, name)
+// unfinished returns the blobs that Hugging Face's client has not completed.
+func (h hubCache) unfinished() []string {
+	var names []string
+	entries, _ := os.ReadDir(h.blobs) // they only serve a warning
+	for _, e := range entries {
+		if filepath.Ext(e.Name()) == ".incomplete" {
+			names = append(names, e.Name())
 		}
-		return err
-	})
-	if errors.Is(err, fs.ErrNotExist) {
-		err = nil
 	}
-	return found, err
+	return names
 }

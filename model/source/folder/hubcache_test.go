@@ -1,9 +1,7 @@
 package folder
 
 import (
-	"bytes"
 	"io"
-	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
@@ -102,8 +100,7 @@ func TestToolFiles(t *testing.T) {
 	} {
 		write(t, filepath.Join(root, name), "x")
 	}
-	var log bytes.Buffer
-	d, err := Open(root, Config{Files: source.Globs{Exclude: []string{"original/**"}}, Log: slog.New(slog.NewTextHandler(&log, nil))})
+	d, err := Open(root, Config{Files: source.Globs{Exclude: []string{"original/**"}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -118,8 +115,8 @@ func TestToolFiles(t *testing.T) {
 	if diff := cmp.Diff([]string{".gitattributes", "config.json", "sub/model.bin"}, slices.Sorted(maps.Keys(names))); diff != "" {
 		t.Error(diff)
 	}
-	if !strings.Contains(log.String(), "dir=logs/empty") || strings.Contains(log.String(), "dir=sub") {
-		t.Errorf("empty directories are told as %s", &log)
+	if w := d.Warnings(); len(w) != 1 || !strings.Contains(w[0], `: "logs", "logs/empty" (`) {
+		t.Errorf("empty directories are told as %s", w)
 	}
 }
 
@@ -138,13 +135,12 @@ func TestUnfinishedDownloads(t *testing.T) {
 	// An unfinished download in the cache may belong to another revision.
 	snapshot := hub(t, map[string]map[string]string{"abc": {"config.json": "{}"}})
 	write(t, filepath.Join(snapshot, "blobs", "abc.incomplete"), "")
-	var log bytes.Buffer
-	d, err := Open(snapshot, Config{Log: slog.New(slog.NewTextHandler(&log, nil))})
+	d, err := Open(snapshot, Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if files, err := d.List(t.Context()); err != nil || len(files) != 1 || !strings.Contains(log.String(), "abc.incomplete") {
-		t.Errorf("%v, %v, and the log says %s", files, err, &log)
+	if files, err := d.List(t.Context()); err != nil || len(files) != 1 || !strings.Contains(strings.Join(d.Warnings(), ""), "abc.incomplete") {
+		t.Errorf("%v, %v, and the warnings %s", files, err, d.Warnings())
 	}
 	if left, err := d.Unfinished(); err != nil || len(left) > 0 {
 		t.Errorf("a snapshot is refused because of %v, %v", left, err)

@@ -1,0 +1,219 @@
+// Package choice decides which files of a source belong to the model. Folders, buckets and model
+// hubs all ask it, so the same files and patterns give the same model from each of them.
+package choice
+
+import (
+	"fmt"
+	"log/slog"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/shoal-project/shoal/internal/weights"
+	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/source"
+)
+
+// Folders in which the clients of model hubs keep running downloads (huggingface_hub,
+// _local_folder.py; modelscope, TEMPORARY_FOLDER_NAME).
+const (
+	HuggingFaceTemp = ".cache/huggingface/download"
+	ModelScopeTemp  = "._____temp"
+)
+
+// maxNamed is the most files or folders that one message names.
+const maxNamed = 10
+
+// Choice is one listing of a source. All paths are relative to the model, with slashes.
+type Choice struct {
+	globs     source.Globs
+	keepTools bool
+	unused    source.Globs      // the patterns that have not matched yet
+	hasFiles  map[string]bool   // by folder
+	downloads map[string]string // the final path of each unfinished file, or "" if it proves nothing
+	tools     []string
+}
+
+// ForFolder begins the listing of a folder.
+func ForFolder(globs source.Globs) *Choice {
+	return &Choice{
+		globs: globs, hasFiles: map[string]bool{}, downloads: map[string]string{},
+		unused: source.Globs{Include: slices.Clone(globs.Include), Exclude: slices.Clone(globs.Exclude)},
+	}
+}
+
+// ForRemote begins the listing of a bucket or a model hub. By Rules1, these keep the files of tools.
+func ForRemote(globs source.Globs) *Choice {
+	c := ForFolder(globs)
+	c.keepTools = globs.Rules == model.Rules1
+	return c
+}
+
+// ForImage begins the listing of another tool's image, for which there are no patterns.
+func ForImage(rules model.Rules) *Choice { return ForRemote(source.Globs{Rules: rules}) }
+
+// OfTool reports whether a tool keeps the file or folder for itself.
+func (c *Choice) OfTool(name string) bool { return c.toolPrefix(name) != "" }
+
+// toolPrefix returns the path up to the first name that belongs to a tool, or "". The tools are git
+// (with the passwords of its remotes), dotenv (with other secrets), the clients of Hugging Face and
+// ModelScope, macOS and fsck. Another name would change digests, and needs new packing rules.
+func (c *Choice) toolPrefix(name string) string {
+	if c.keepTools {
+		return ""
+	}
+	end := -1
+	for part := range strings.SplitSeq(name, "/") {
+		end += 1 + len(part)
+		switch part {
+		case ".git", ".env", ".cache", ".mdl", ".msc", ".mv", ModelScopeTemp, ".DS_Store":
+			return name[:end]
+		case "lost+found":
+			if c.globs.Rules != model.Rules1 {
+				return name[:end]
+			}
+		}
+	}
+	return ""
+}
+
+// AddFile records a file of the source, and reports whether it belongs to the model.
+func (c *Choice) AddFile(file string) bool {
+	c.unused.Exclude = withoutMatches(c.unused.Exclude, func(one []string) bool {
+		return !source.Globs{Exclude: one, Rules: c.globs.Rules}.Match(file)
+	})
+	if c.addTool(file) {
+		c.addDownload(file)
+		return false
+	}
+	c.unused.Include = withoutMatches(c.unused.Include, func(one []string) bool {
+		return source.Globs{Include: one, Rules: c.globs.Rules}.Match(file)
+	})
+	for dir := path.Dir(file); !c.hasFiles[dir]; dir = path.Dir(dir) {
+		c.hasFiles[dir] = true
+	}
+	if c.globs.Match(file) {
+		return true
+	}
+	// "*.gguf" does not choose a.gguf.part, but the user expects a.gguf.
+	if final, ok := weights.Unfinished(file); ok && c.globs.Match(final) && !c.excludes(file) {
+		if path.Ext(file) == ".aria2" {
+			final = "" // aria2 writes to the final name from the start
+		}
+		c.downloads[file] = final
+	}
+	return false
+}
+
+// AddFolder records a folder of the source, and reports whether files in it can belong to the model.
+func (c *Choice) AddFolder(dir string) bool {
+	tool := c.addTool(dir)
+	c.unused.Exclude = withoutMatches(c.unused.Exclude, func(one []string) bool {
+		g := source.Globs{Exclude: one, Rules: c.globs.Rules}
+		return g.ExcludesFolder(dir) || tool && strings.Contains(one[0], path.Base(dir)+"/")
+	})
+	if tool || c.globs.ExcludesFolder(dir) {
+		return false
+	}
+	c.expectFiles(dir)
+	return true
+}
+
+func (c *Choice) expectFiles(dir string) {
+	if _, known := c.hasFiles[dir]; !known && dir != "." && !c.globs.ExcludesFolder(dir) {
+		c.hasFiles[dir] = false
+	}
+}
+
+func withoutMatches(patterns []string, matches func(one []string) bool) []string {
+	return slices.DeleteFunc(patterns, func(pattern string) bool { return matches([]string{pattern}) })
+}
+
+func (c *Choice) excludes(file string) bool {
+	return !source.Globs{Exclude: c.globs.Exclude, Rules: c.globs.Rules}.Match(file)
+}
+
+// addTool records name if it belongs to a tool, and reports whether it does.
+func (c *Choice) addTool(name string) bool {
+	prefix := c.toolPrefix(name)
+	if prefix == "" {
+		return false
+	}
+	c.expectFiles(path.Dir(prefix))
+	if len(c.tools) < maxNamed && !slices.Contains(c.tools, prefix) {
+		c.tools = append(c.tools, prefix)
+	}
+	return true
+}
+
+// addDownload records a file of a tool if it is the running download of a file of the model.
+func (c *Choice) addDownload(file string) {
+	if dir, name, ok := strings.Cut(file, ModelScopeTemp+"/"); ok {
+		if final := dir + name; !c.OfTool(final) && c.globs.Match(final) {
+			c.downloads[file] = final
+		}
+	}
+	// Of Hugging Face's downloads only the folder is known, because their names are hashes.
+	dir, name, ok := strings.Cut(file, HuggingFaceTemp+"/")
+	if ok && path.Ext(name) == ".incomplete" && !c.globs.ExcludesFolder(path.Dir(dir+name)) {
+		c.downloads[file] = ""
+	}
+}
+
+// Unfinished returns the files that were left out, but show that a download has not ended. It
+// ignores the remains of a download whose result is a file of the model.
+func Unfinished[File any](c *Choice, chosen map[string]File) []string {
+	var files []string
+	for file, final := range c.downloads {
+		if _, done := chosen[final]; !done {
+			files = append(files, file)
+		}
+	}
+	slices.Sort(files)
+	return files
+}
+
+// LogTools logs the first files and folders of tools that were left out.
+func (c *Choice) LogTools(log *slog.Logger) {
+	if len(c.tools) > 0 {
+		log.Info("files that tools keep for themselves are left out", "names", strings.Join(c.tools, ", "))
+	}
+}
+
+// Warnings names what will not be in the image although the user may expect it.
+func (c *Choice) Warnings() []string {
+	var empty []string
+	for dir, hasFiles := range c.hasFiles {
+		if !hasFiles {
+			empty = append(empty, dir)
+		}
+	}
+	slices.Sort(empty)
+	const hint = " (check the spelling, and upper and lower case)"
+	return slices.Concat(
+		Warning("no file matches the include pattern %s"+hint, c.unused.Include),
+		Warning("no file matches the exclude pattern %s"+hint, c.unused.Exclude),
+		Warning("empty folders are left out: %s (to keep one, put a file such as .keep into it)", empty),
+	)
+}
+
+// Hint returns the end of an error that no file was chosen. It names the patterns without a match.
+func (c *Choice) Hint() string {
+	return strings.Join(Warning(" (no file matches %s)", c.unused.Include), "")
+}
+
+// Warning returns one warning with the first names in place of %s, or none if there are no names.
+func Warning(format string, names []string) []string {
+	if len(names) == 0 {
+		return nil
+	}
+	var quoted []string
+	for _, name := range names[:min(len(names), maxNamed)] {
+		quoted = append(quoted, fmt.Sprintf("%.200q", name))
+	}
+	list := strings.Join(quoted, ", ")
+	if more := len(names) - maxNamed; more > 0 {
+		list += fmt.Sprintf(" and %d more", more)
+	}
+	return []string{fmt.Sprintf(format, list)}
+}

@@ -1,0 +1,70 @@
+package choice
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/source"
+)
+
+func TestPatternsByRules(t *testing.T) {
+	const all = "c.json Q4/w.gguf a/Q4 a/b/d.json"
+	for _, tc := range []struct{ include, exclude, rules1, rules2 string }{
+		{"Q4", "", "a/Q4", "Q4/w.gguf a/Q4"},
+		{"Q*/", "", "", "Q4/w.gguf"},
+		{"a/b", "", "", "a/b/d.json"},
+		{"./a/b/ ./c.json", "", "", "c.json a/b/d.json"},
+		{"/* a/*", "", "c.json a/Q4", "c.json a/Q4"},
+		{"", "Q4/ b/", all, "c.json a/Q4"},
+		{"", "./a", all, "c.json Q4/w.gguf"},
+		{"*.json", "b", "c.json", "c.json"},
+	} {
+		for rules, want := range map[model.Rules]string{model.Rules1: tc.rules1, model.Rules2: tc.rules2} {
+			c := ForFolder(source.Globs{Include: strings.Fields(tc.include), Exclude: strings.Fields(tc.exclude), Rules: rules})
+			var got []string
+			for file := range strings.FieldsSeq(all) {
+				if c.AddFile(file) {
+					got = append(got, file)
+				}
+			}
+			if strings.Join(got, " ") != want || rules == model.Rules2 && c.Warnings() != nil {
+				t.Errorf("%+v by rules %d: %q with %q", tc, rules, got, c.Warnings())
+			}
+		}
+	}
+}
+
+func TestUnfinished(t *testing.T) {
+	for file, want := range map[string]bool{
+		"._____temp/b.gguf":                            true,
+		"sub/._____temp/a.gguf":                        true,
+		"._____temp/a.gguf":                            false,
+		"._____temp/b.onnx":                            false,
+		".cache/huggingface/download/x.incomplete":     true,
+		".cache/huggingface/download/x.metadata":       false,
+		".cache/huggingface/download/old/x.incomplete": false,
+		"b.gguf.part":                                  true,
+		"a.gguf.part":                                  false,
+		"a.gguf.aria2":                                 true,
+	} {
+		c := ForRemote(source.Globs{Include: []string{"*.gguf"}, Exclude: []string{"old"}})
+		c.AddFile(file)
+		if got := Unfinished(c, map[string]bool{"a.gguf": true}); (got != nil) != want {
+			t.Errorf("%s: %q", file, got)
+		}
+	}
+}
+
+func TestWarningsAreBounded(t *testing.T) {
+	c := ForFolder(source.Globs{Exclude: []string{".git/**", "logs"}})
+	c.AddFolder(".git")
+	c.AddFolder("logs")
+	for i := range 1000 {
+		c.AddFolder(fmt.Sprint(i))
+	}
+	if got := c.Warnings(); len(got) != 1 || !strings.Contains(got[0], "and 990 more") {
+		t.Errorf("%q", got)
+	}
+}
