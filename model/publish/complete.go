@@ -1,16 +1,18 @@
 package publish
 
 import (
+	"bytes"
+	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
-	"path"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
+	"sync"
 
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shoal-project/shoal/internal/weights"
 	"github.com/shoal-project/shoal/model"
 )
 
@@ -31,159 +33,211 @@ func (e *IncompleteError) Error() string {
 	return text
 }
 
-// checkComplete looks for missing shards, git-lfs pointers and unfinished downloads. It reads only small files. The
-// error is an *IncompleteError or an error from the source.
-func checkComplete(ctx context.Context, source Source, files []model.File) error {
-	there := make(map[string]bool, len(files))
-	for _, f := range files {
-		there[f.Path] = true
-	}
-	var problems []string
-	missing := missingShards(there) // the missing file -> a file that shows that it should exist
-	for _, f := range files {
-		if unfinished(f.Path) {
-			problems = append(problems, fmt.Sprintf("%s is an unfinished download: finish it, or delete the file", f.Path))
-		}
-		if f.Size >= minPointer && f.Size <= maxPointer {
-			text, err := readSmall(ctx, source, f)
-			if err != nil {
-				return err
-			}
-			if strings.HasPrefix(text, pointerVersion) {
-				problems = append(problems, fmt.Sprintf("%s is a git-lfs pointer, not the file: run `git lfs pull`", f.Path))
-			}
-		}
-		if strings.HasSuffix(f.Path, ".index.json") && f.Size <= maxIndex {
-			text, err := readSmall(ctx, source, f)
-			if err != nil {
-				return err
-			}
-			for _, other := range missingFromIndex(f.Path, text, there) {
-				missing[other] = f.Path
-			}
-		}
-	}
-	for file, by := range missing {
-		problems = append(problems, fmt.Sprintf("%s is missing: %s belongs to it", file, by))
-	}
-	if downloads, ok := source.(interface{ Unfinished() ([]string, error) }); ok {
-		left, err := downloads.Unfinished()
-		if err != nil {
-			return err
-		}
-		for _, file := range left {
-			problems = append(problems, fmt.Sprintf("%s is an unfinished download: finish it, or delete the file", file))
-		}
-	}
-	if len(problems) == 0 {
-		return nil
-	}
-	slices.Sort(problems)
-	return &IncompleteError{problems}
-}
-
-// The prefix of a git-lfs pointer, and the range of its size in bytes (git-lfs, docs/spec.md). A pointer contains a
-// version, a sha256 and a size.
 const (
+	// The prefix of a git-lfs pointer, and the range of its size in bytes (git-lfs, docs/spec.md). A
+	// pointer contains a version, a sha256 and a size.
 	pointerVersion = "version https://git-lfs.github.com/spec/"
 	minPointer     = 120
 	maxPointer     = 200
 	// maxIndex is the largest index of shards that is read, in bytes. The index of a model with a
 	// trillion parameters has 10 MB.
 	maxIndex = 64 << 20
+	// parallelChecks hides the round trips to a remote source. Each needs at most 1 MiB.
+	parallelChecks = 8
+	// maxProblems bounds memory, and maxCheckWarnings what the user has to read.
+	maxProblems      = 10_000
+	maxCheckWarnings = 5
 )
 
-func readSmall(ctx context.Context, source Source, f model.File) (string, error) {
-	r, err := source.Open(ctx, f.Path, 0)
-	if err != nil {
-		return "", err
+// Check looks for signs that parts of a model are missing: gaps in shards, git-lfs pointers,
+// unfinished downloads, and weights that are shorter than their header says. It reads only small
+// files and headers. files are those that source has listed.
+//
+// The error is an *IncompleteError or an error of the source. Warnings are returned in both cases.
+func Check(ctx context.Context, source Source, files []model.File) (warnings []string, err error) {
+	c := &checker{source: source, splits: map[int][]string{}}
+	if err = c.checkNames(files); err == nil {
+		err = c.checkShards(ctx, files)
 	}
-	defer r.Close()
-	text, err := io.ReadAll(io.LimitReader(r, f.Size))
-	if err != nil {
-		return "", fmt.Errorf("read %q: %w", f.Path, err)
+	if err == nil {
+		err = c.checkContents(ctx, files)
 	}
-	return string(text), nil
+	if err == nil && len(c.problems) > 0 {
+		slices.Sort(c.problems)
+		err = &IncompleteError{c.problems}
+	}
+	if c.moreWarnings > 0 {
+		c.warnings = append(c.warnings, fmt.Sprintf("there are warnings about %d more files", c.moreWarnings))
+	}
+	return c.warnings, err
 }
 
-// unfinished reports whether a file has a name that browsers, curl, aria2 or the clients of model
-// hubs give to unfinished downloads.
-func unfinished(file string) bool {
-	switch path.Ext(file) {
-	case ".incomplete", ".part", ".partial", ".crdownload", ".aria2":
-		return true
-	}
-	return false
+func checkComplete(ctx context.Context, source Source, files []model.File) error {
+	_, err := Check(ctx, source, files)
+	return err
 }
 
-// shardName matches the numbered files of a set of weights, for example
-// model-00001-of-00004.safetensors.
-var shardName = regexp.MustCompile(`^(.*-)(\d{5})(-of-\d{5}\.[^/]*)$`)
+// findings collects the results of Check from several goroutines.
+type findings struct {
+	mu                 sync.Mutex
+	problems, warnings []string
+	moreWarnings       int
+}
 
-// maxShards is the highest number of files in a set. Names that claim more do not count as shards.
-const maxShards = 10_000
+func (f *findings) refuse(format string, args ...any) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if len(f.problems) < maxProblems {
+		f.problems = append(f.problems, fmt.Sprintf(format, args...))
+	}
+}
 
-// missingShards returns the files that are missing in numbered sets. For each one it returns an
-// existing file of the same set.
-func missingShards(there map[string]bool) map[string]string {
-	missing := map[string]string{}
-	seen := map[string]bool{} // sets that were checked
-	for file := range there {
-		m := shardName.FindStringSubmatch(file)
-		if m == nil || seen[m[1]+m[3]] {
-			continue
+// warn keeps the warnings that sort first, so that the same files always give the same status.
+func (f *findings) warn(format string, args ...any) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.warnings = append(f.warnings, fmt.Sprintf(format, args...))
+	slices.Sort(f.warnings)
+	if len(f.warnings) > maxCheckWarnings {
+		f.warnings = f.warnings[:maxCheckWarnings]
+		f.moreWarnings++
+	}
+}
+
+// checker is one call of Check.
+type checker struct {
+	findings
+	source Source
+	splits map[int][]string // GGUF files, by the number of parts in their header
+}
+
+func (c *checker) checkNames(files []model.File) (err error) {
+	var unfinished []string
+	if s, ok := c.source.(interface{ Unfinished() ([]string, error) }); ok {
+		unfinished, err = s.Unfinished()
+	}
+	for _, f := range files {
+		if _, ok := weights.Unfinished(f.Path); ok {
+			unfinished = append(unfinished, f.Path)
 		}
-		seen[m[1]+m[3]] = true
-		n, err := strconv.Atoi(m[3][len("-of-"):][:5])
-		if err != nil || n > maxShards {
-			continue
-		}
-		name := func(i int) string { return fmt.Sprintf("%s%05d%s", m[1], i, m[3]) }
-		first := 1
-		if there[name(0)] { // some sets count from 0
-			first = 0
-		}
-		for i := first; i < first+n; i++ {
-			if !there[name(i)] {
-				missing[name(i)] = file
+	}
+	for _, file := range unfinished {
+		c.refuse("%s is an unfinished download: finish it, or delete the file", file)
+	}
+	return err
+}
+
+// checkShards reads the indexes one after another, because they can be large.
+func (c *checker) checkShards(ctx context.Context, files []model.File) error {
+	shards := newShardCheck(&c.findings, files)
+	for _, f := range files {
+		switch {
+		case !isIndex(f.Path):
+		case f.Size > maxIndex:
+			c.warn("%s is not checked, because it has more than %d MiB", f.Path, maxIndex>>20)
+		default:
+			text, isPointer, err := c.readSmall(ctx, f)
+			if err != nil {
+				return err
+			}
+			if !isPointer {
+				shards.checkIndex(f.Path, text)
 			}
 		}
 	}
-	return missing
+	shards.checkSeries(files)
+	return nil
 }
 
-// missingFromIndex returns the missing files that are named in the weight_map of an index, as
-// Hugging Face's libraries write it. If all of them are missing, it returns none: many models have
-// two sets of weights, and the user has left one out.
-func missingFromIndex(file, text string, there map[string]bool) []string {
-	var index struct {
-		WeightMap map[string]string `json:"weight_map"`
-	}
-	if err := json.Unmarshal([]byte(text), &index); err != nil {
-		return nil // not such an index
-	}
-	var missing []string
-	found := false
-	seen := map[string]bool{}
-	for _, name := range index.WeightMap {
-		if seen[name] {
-			continue
-		}
-		seen[name] = true
-		if at := path.Join(path.Dir(file), name); there[at] {
-			found = true
-		} else {
-			missing = append(missing, at)
-		}
-	}
-	if !found {
-		return nil
-	}
-	return missing
+func isIndex(file string) bool {
+	return strings.Contains(file, ".index.") && indexName.MatchString(file)
 }
 
-// Check looks for signs that parts of a model are missing. files are those that source has listed.
-// The error is an *IncompleteError or an error of the source. Warnings are returned in both cases.
-func Check(ctx context.Context, source Source, files []model.File) (warnings []string, err error) {
-	return nil, checkComplete(ctx, source, files)
+func mayBePointer(f model.File) bool { return f.Size >= minPointer && f.Size <= maxPointer }
+
+// checkContents opens each file at most once, because model hubs limit the rate of requests.
+func (c *checker) checkContents(ctx context.Context, files []model.File) error {
+	group, groupCtx := errgroup.WithContext(ctx)
+	group.SetLimit(parallelChecks)
+	if s, ok := c.source.(interface{ Sequential() bool }); ok && s.Sequential() {
+		group.SetLimit(1)
+		files = slices.Clone(files)
+		slices.SortFunc(files, func(a, b model.File) int { return cmp.Compare(a.Path, b.Path) })
+	}
+	for _, f := range files {
+		if groupCtx.Err() == nil && (weights.HasHeader(f.Path) || mayBePointer(f) && !isIndex(f.Path)) {
+			group.Go(func() error { return c.checkContent(groupCtx, f) })
+		}
+	}
+	if err := cmp.Or(group.Wait(), ctx.Err()); err != nil {
+		return err
+	}
+	for parts, found := range c.splits {
+		file := slices.Min(found)
+		if _, _, numbered := parseShard(file); len(found) < parts && !numbered {
+			c.refuse("%s is one of %d parts, as its header says: add the other parts", file, parts)
+		}
+	}
+	return nil
+}
+
+func (c *checker) checkContent(ctx context.Context, f model.File) error {
+	h, err := c.readHeader(ctx, f)
+	switch {
+	case err != nil:
+		return err
+	case f.Size < h.MinSize:
+		c.refuse("%s is cut off: it has %d bytes, but its header says at least %d; download it again",
+			f.Path, f.Size, h.MinSize)
+	case h.Unclear != "":
+		c.warn("the size of %s (%d bytes) is not checked, because %s", f.Path, f.Size, h.Unclear)
+	}
+	if h.Parts > 1 {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.splits[h.Parts] = append(c.splits[h.Parts], f.Path)
+	}
+	return nil
+}
+
+func (c *checker) readHeader(ctx context.Context, f model.File) (weights.Header, error) {
+	if mayBePointer(f) {
+		text, isPointer, err := c.readSmall(ctx, f)
+		if err != nil || isPointer {
+			return weights.Header{}, err
+		}
+		return weights.ReadHeader(f.Path, bytes.NewReader(text), f.Size)
+	}
+	if s, ok := c.source.(headerScanner); ok {
+		if h, ok := s.scannedHeader(f.Path); ok {
+			return h, nil
+		}
+	}
+	r, err := openForCheck(ctx, c.source, f.Path)
+	if err != nil {
+		return weights.Header{}, err
+	}
+	defer r.Close()
+	h, err := weights.ReadHeader(f.Path, r, f.Size)
+	if err != nil {
+		err = fmt.Errorf("read %q: %w", f.Path, err)
+	}
+	return h, err
+}
+
+// readSmall reads a whole file, and refuses it if it is a git-lfs pointer.
+func (c *checker) readSmall(ctx context.Context, f model.File) (text []byte, isPointer bool, err error) {
+	r, err := openForCheck(ctx, c.source, f.Path)
+	if err != nil {
+		return nil, false, err
+	}
+	defer r.Close()
+	text = make([]byte, max(f.Size, 0))
+	if _, err := io.ReadFull(r, text); err != nil {
+		return nil, false, fmt.Errorf("read %q: %w", f.Path, err)
+	}
+	if isPointer = bytes.HasPrefix(text, []byte(pointerVersion)); isPointer {
+		c.refuse("%s is a git-lfs pointer, not the file: run `git lfs pull`", f.Path)
+	}
+	return text, isPointer, nil
 }

@@ -12,6 +12,63 @@ import (
 const pointer = "version https://git-lfs.github.com/spec/v1\n" +
 	"oid sha256:4d7a214614ab2935c943f9e0ff69d22eadbb8f32b1258daaa5e2ca24d17e2393\nsize 12345\n"
 
+const (
+	zeros      = "\x00\x00\x00\x00\x00\x00\x00"
+	tensor     = "\x1e" + zeros + `{"t":{"data_offsets":[0,4]}}  data`
+	firstOfTwo = "GGUF\x03\x00\x00\x00\x00" + zeros + "\x01" + zeros + "\x0b" + zeros + "split.count\x02\x00\x00\x00\x02\x00"
+	indexOfA   = `{"metadata": {"size": 1.5e3, "ok": true}, "weight_map": {"t": "a.safetensors"}}`
+)
+
+func checkSource(t *testing.T, source bytesSource) ([]string, error) {
+	t.Helper()
+	files, err := source.List(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return Check(t.Context(), source, files)
+}
+
+func TestCheckWarns(t *testing.T) {
+	const index = "model.safetensors.index.json"
+	for want, files := range map[string]bytesSource{
+		"b-00001-of-00003.safetensors is part of": {index: indexOfA, "a.safetensors": tensor, "b-00001-of-00003.safetensors": tensor},
+		"names only missing files":                {index: indexOfA, "b.safetensors": tensor},
+		"no valid index":                          {index: "<html>"},
+		"a.gguf (5 bytes) is not checked":         {"a.gguf": "noise"},
+	} {
+		if got, err := checkSource(t, files); err != nil || len(got) != 1 || !strings.Contains(got[0], want) {
+			t.Errorf("%q, %v, want %q", got, err, want)
+		}
+	}
+	many := bytesSource{"x.part": ""}
+	for i := range 100 {
+		many[fmt.Sprint(i, ".gguf")] = "noise"
+	}
+	if got, err := checkSource(t, many); err == nil || len(got) != 6 || !strings.Contains(got[5], "95 more") {
+		t.Errorf("%q, %v", got, err)
+	}
+}
+
+func TestEveryCutOfAnIndexIsRefused(t *testing.T) {
+	for n := range len(indexOfA) + 1 {
+		_, err := checkSource(t, bytesSource{"m.safetensors.index.json": indexOfA[:n], "a.safetensors": tensor})
+		if (err == nil) != (n == len(indexOfA)) {
+			t.Errorf("%q: %v", indexOfA[:n], err)
+		}
+	}
+}
+
+func FuzzCheck(f *testing.F) {
+	f.Add("m.safetensors.index.json", indexOfA)
+	f.Add("m-00001-of-00002.gguf", firstOfTwo)
+	f.Fuzz(func(t *testing.T, name, content string) {
+		_, err := checkSource(t, bytesSource{name: content})
+		if _, ok := errors.AsType[*IncompleteError](err); err != nil && !ok {
+			t.Error(err)
+		}
+	})
+}
+
 // TestIncompleteModels checks that Pack reports missing files before it sends anything.
 func TestIncompleteModels(t *testing.T) {
 	index := `{"weight_map": {"a.weight": "model-1.safetensors", "b.weight": "model-2.safetensors"}}`
@@ -28,15 +85,29 @@ func TestIncompleteModels(t *testing.T) {
 		// Many models have two sets of weights, and users download one of them.
 		"an index without its shards": {bytesSource{"pytorch_model.bin.index.json": index, "model.safetensors": "a"}, nil},
 		"an index of something else":  {bytesSource{"x.index.json": "[1]"}, nil},
-		"a git-lfs pointer":           {bytesSource{"model.safetensors": pointer, "readme.md": strings.Repeat("x", len(pointer))}, []string{"model.safetensors is a git-lfs pointer"}},
-		"an unfinished download":      {bytesSource{"model.gguf.part": "a", "x.incomplete": ""}, []string{"model.gguf.part is an unfinished", "x.incomplete is an unfinished"}},
+
+		"six digits": {bytesSource{"model-00001-of-000002.safetensors": "a"}, []string{"model-00002-of-000002.safetensors is missing"}},
+		"no padding": {bytesSource{"model-2-of-2.safetensors": "a"}, []string{"model-1-of-2.safetensors is missing"}},
+		"parts":      {bytesSource{"a.gguf.part1of2": "a"}, []string{"a.gguf.part2of2 is missing"}},
+		"no shards":  {bytesSource{"epoch-3-of-10.pt": "a", "part-1-of-2.png": "a"}, nil},
+		"no weights": {bytesSource{"model.safetensors.index.json": index, "training_args.bin": "a"},
+			[]string{"model-1.safetensors is missing", "model-2.safetensors is missing"}},
+		"a component without weights": {bytesSource{"unet/m.safetensors.index.fp16.json": index, "vae/m.safetensors": "a"},
+			[]string{"unet/model-1.safetensors is missing", "unet/model-2.safetensors is missing"}},
+		"cut weights": {bytesSource{"a.safetensors": tensor[:len(tensor)-1], "b.gguf": firstOfTwo[:30], "c.safetensors": tensor},
+			[]string{"a.safetensors is cut off: it has 41 bytes, but its header says at least 42", "b.gguf is cut off"}},
+		"a renamed part": {bytesSource{"a.gguf": firstOfTwo}, []string{"a.gguf is one of 2 parts"}},
+		"all parts":      {bytesSource{"a-00001-of-00002.gguf": firstOfTwo, "a-00002-of-00002.gguf": firstOfTwo}, nil},
+
+		"a git-lfs pointer":      {bytesSource{"model.safetensors": pointer, "readme.md": strings.Repeat("x", len(pointer))}, []string{"model.safetensors is a git-lfs pointer"}},
+		"an unfinished download": {bytesSource{"model.gguf.part": "a", "x.incomplete": ""}, []string{"model.gguf.part is an unfinished", "x.incomplete is an unfinished"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			files, err := tc.files.List(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
-			err = checkComplete(t.Context(), tc.files, files)
+			_, err = Check(t.Context(), tc.files, files)
 			wrong, ok := errors.AsType[*IncompleteError](err)
 			if ok != (tc.want != nil) || !ok && err != nil {
 				t.Fatalf("%v, want %q", err, tc.want)
@@ -53,7 +124,7 @@ func TestIncompleteModels(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := checkComplete(t.Context(), many, files); err == nil || strings.Count(err.Error(), "\n") > 12 {
+	if _, err := Check(t.Context(), many, files); err == nil || strings.Count(err.Error(), "\n") > 12 {
 		t.Errorf("an endless error: %v", err)
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/weights"
 	"github.com/shoal-project/shoal/model"
 )
 
@@ -25,6 +26,24 @@ type ChecksumKeeper interface {
 	// KeepChecksums receives the sha256 of files by path. It returns no error, because a lost
 	// checksum only costs time.
 	KeepChecksums(sums map[string]digest.Digest)
+}
+
+// headOpener is a Source that can open a file without reading ahead.
+type headOpener interface {
+	OpenHead(ctx context.Context, path string) (io.ReadCloser, error)
+}
+
+// headerScanner is a Source whose List has read the headers of some files already.
+type headerScanner interface {
+	scannedHeader(path string) (weights.Header, bool)
+}
+
+// openForCheck opens a file of which perhaps only the beginning will be read.
+func openForCheck(ctx context.Context, source Source, path string) (io.ReadCloser, error) {
+	if s, ok := source.(headOpener); ok {
+		return s.OpenHead(ctx, path)
+	}
+	return source.Open(ctx, path, 0)
 }
 
 // SourceWarnings returns what the last List of source has noticed, for example a pattern that
