@@ -153,7 +153,9 @@ func (s *Server) resolve(w *faults.Writer, r *http.Request, req request) {
 	case isLarge(req.file):
 		w.Header().Set("X-Linked-Size", strconv.Itoa(len(e.content)))
 		w.Header().Set("X-Linked-Etag", `"`+hexSHA256(e.content)+`"`)
-		http.Redirect(w, r, s.storageURL(req.model, req.commit, req.file), http.StatusFound)
+		// As for Xet files, a URL that was requested with a range is signed for that range.
+		only := "&range=" + url.QueryEscape(r.Header.Get("Range"))
+		http.Redirect(w, r, s.storageURL(req.model, req.commit, req.file)+only, http.StatusFound)
 	default:
 		parts := strings.Split(req.file, "/")
 		for i := range parts {
@@ -178,5 +180,9 @@ func (s *Server) resolveCache(w *faults.Writer, r *http.Request, at string) {
 		}
 	}
 	s.mu.Unlock()
+	if name == "" {
+		refuseHF(w, http.StatusNotFound, "RevisionNotFound", "Invalid rev id")
+		return
+	}
 	s.sendFile(w, r, name, e.content, `"`+gitHash("blob", e.content)+`"`)
 }

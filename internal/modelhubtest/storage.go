@@ -37,7 +37,7 @@ func (s *Server) serveStorage(w *faults.Writer, r *http.Request) {
 	switch {
 	case r.Header.Get("Authorization") != "" || r.Header.Get("Cookie") != "":
 		refuse(http.StatusBadRequest, "InvalidArgument") // as S3: only one authentication mechanism is allowed
-	case q.Get("Signature") != signature:
+	case q.Get("Signature") != signature, q.Get("range") != "" && q.Get("range") != r.Header.Get("Range"):
 		refuse(http.StatusForbidden, "AccessDenied")
 	default:
 		s.sendFile(w, r, q.Get("filename"), e.content, `"`+hexSHA256(e.content)+`"`)

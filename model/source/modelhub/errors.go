@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
+	"time"
 
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/model/source"
@@ -23,7 +24,11 @@ type refusal struct {
 	message    string
 	requestID  string
 	retryAfter string
+	window     time.Duration
 }
+
+// Window tells package remote for how long a rate limit can last.
+func (r *refusal) Window() time.Duration { return r.window }
 
 // Error implements error.
 func (r *refusal) Error() string { return fmt.Sprintf("status %d: %s", r.status, r.message) }
@@ -149,6 +154,9 @@ func (s *Source) advice(path string, r *refusal) (text string, cause error) {
 	case r.code == "RevisionNotFound":
 		return fmt.Sprintf("the model has no branch, tag or commit %q: choose another revision", s.cfg.Revision), nil
 	case missing:
+		if s.cfg.Endpoint == modelScope.endpoint { // not tried unasked: the token is for this site
+			token += "; for a model of the international site, use the endpoint https://modelscope.ai"
+		}
 		return fmt.Sprintf("there is no such model or revision, or it is private: check both names, and %s", token), nil
 	case r.status == http.StatusUnauthorized, r.status == http.StatusForbidden:
 		return fmt.Sprintf("access is refused (%s): %s", r.message, token), nil

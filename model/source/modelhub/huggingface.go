@@ -8,12 +8,16 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
+	"time"
 )
 
 var huggingFace = hub{
 	name: "Hugging Face", scheme: "hf://", endpoint: "https://huggingface.co", branch: "main",
 	tokenEnv: "HF_TOKEN", endpointEnv: "HF_ENDPOINT",
-	list: listHuggingFace,
+	sites:       map[string]string{"huggingface.co": "https://huggingface.co", "hf.co": "https://huggingface.co"},
+	window:      5 * time.Minute, // huggingface/hub-docs, docs/hub/rate-limits.md
+	storedToken: huggingFaceLogin,
+	list:        listHuggingFace,
 	fileURL: func(model, commit, path string) string {
 		parts := strings.Split(path, "/")
 		for i := range parts {
@@ -30,11 +34,18 @@ func escape(text string) string { return strings.ReplaceAll(url.QueryEscape(text
 func listHuggingFace(ctx context.Context, s *Source) (commit string, files []file, err error) {
 	api := "/api/models/" + s.cfg.Model
 	var info struct {
+		ID  string `json:"id"`
 		SHA string `json:"sha"`
 	}
 	decode := func(raw []byte) error { return json.Unmarshal(raw, &info) }
-	if _, err := s.getJSON(ctx, api+"/revision/"+escape(s.cfg.Revision)+"?expand=sha", decode); err != nil {
+	answer, err := s.getJSON(ctx, api+"/revision/"+escape(s.cfg.Revision)+"?expand=sha", decode)
+	if err != nil {
 		return "", nil, err
+	}
+	if modelName.MatchString(info.ID) && strings.Contains(answer.from.Path, "/api/models/"+info.ID+"/revision/") {
+		s.mu.Lock()
+		s.renamed = info.ID // an old name would cost a redirect for each file
+		s.mu.Unlock()
 	}
 	if !isCommit(info.SHA) {
 		return "", nil, fmt.Errorf("%s: the answer names no commit: is this endpoint a Hugging Face hub?", s)
@@ -49,7 +60,7 @@ func listHuggingFace(ctx context.Context, s *Source) (commit string, files []fil
 			}
 		}
 		decode := func(raw []byte) error { return json.Unmarshal(raw, &page) }
-		header, err := s.getJSON(ctx, api+"/tree/"+info.SHA+"?"+query, decode)
+		answer, err := s.getJSON(ctx, api+"/tree/"+info.SHA+"?"+query, decode)
 		if err != nil {
 			return "", nil, err
 		}
@@ -57,13 +68,13 @@ func listHuggingFace(ctx context.Context, s *Source) (commit string, files []fil
 			if e.Type != "file" {
 				continue
 			}
-			f := file{path: e.Path, size: e.Size, checksum: "git-blob:" + e.OID}
+			f := file{path: e.Path, size: e.Size, checksum: "git-blob:" + e.OID, inGit: e.LFS == nil}
 			if e.LFS != nil {
 				f.size, f.checksum = e.LFS.Size, "sha256:"+strings.ToLower(e.LFS.OID)
 			}
 			files = append(files, f)
 		}
-		next := nextPage(header)
+		next := nextPage(answer.header)
 		if next == query {
 			return "", nil, fmt.Errorf("%s: the list of files does not go on: is this endpoint a Hugging Face hub?", s)
 		}

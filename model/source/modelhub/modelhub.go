@@ -8,6 +8,7 @@
 //   - Each file has the listed length. publish.Pack compares its checksum: a sha256, or git's hash
 //     for small files of Hugging Face.
 //   - The token is sent only to the hub, not to storage servers to which it redirects.
+//   - A file costs at most two rate-limited requests, unless one fails or a signed URL expires.
 package modelhub
 
 import (
@@ -16,13 +17,16 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"os"
+	"path"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/choice"
 	"github.com/shoal-project/shoal/model/source"
 	"github.com/shoal-project/shoal/model/source/remote"
 )
@@ -59,6 +63,14 @@ type hub struct {
 	endpoint, branch string // the defaults of Config
 	// tokenEnv and endpointEnv are environment variables that the hub's own tools use.
 	tokenEnv, endpointEnv string
+	// sites maps the hosts of the hub's web pages to their endpoints.
+	sites map[string]string
+	// window is the time after which the hub resets its rate limits, or 0 if it is not known.
+	window time.Duration
+	// storedToken returns the token that the hub's own tool has stored. It may be nil.
+	storedToken func() (string, error)
+	// prepare adds further headers to a request to the hub. It may be nil.
+	prepare func(http.Header)
 	// list returns the commit of the revision and all its files.
 	list func(ctx context.Context, s *Source) (commit string, files []file, err error)
 	// fileURL returns the path and query of a file.
@@ -72,21 +84,25 @@ type file struct {
 	path     string
 	size     int64  // bytes
 	checksum string // as in model.File
-	// storage is the URL to which the hub redirected the last request. Such URLs are signed and
-	// valid for some time.
-	storage *atomic.Pointer[url.URL]
+	inGit    bool   // whether Hugging Face has the file outside its storage
+	*location
 }
 
 // Source is a revision of a model. It implements publish.Source.
 type Source struct {
-	hub    hub
-	cfg    Config
-	root   *url.URL // of Endpoint
-	client *http.Client
+	hub       hub
+	cfg       Config
+	root      *url.URL // of Endpoint
+	client    *http.Client
+	part      string       // the folder or file of the repository that is the model; "" for all of it
+	keptBytes atomic.Int64 // of all location.content
 
-	mu     sync.Mutex
-	commit string
-	listed map[string]file // by path
+	mu      sync.Mutex
+	commit  string
+	listed  map[string]file // by path in the model
+	renamed string          // the model's name of today, if the hub redirects to it
+	// warnings and unfinished are further results of List.
+	warnings, unfinished []string
 }
 
 // HuggingFace returns the source for a model on Hugging Face. It sends no requests.
@@ -94,35 +110,6 @@ func HuggingFace(cfg Config) (*Source, error) { return newSource(huggingFace, cf
 
 // ModelScope returns the source for a model on ModelScope. It sends no requests.
 func ModelScope(cfg Config) (*Source, error) { return newSource(modelScope, cfg) }
-
-// IsURL reports whether name has a scheme that FromURL accepts.
-func IsURL(name string) bool {
-	_, ok := hubOf(name)
-	return ok
-}
-
-// FromURL returns the source for hf://OWNER/NAME or modelscope://OWNER/NAME. "@REVISION" may
-// follow. If cfg has no token or endpoint, they come from the environment variables of the hub's
-// own tools: HF_TOKEN and HF_ENDPOINT, or MODELSCOPE_API_TOKEN and MODELSCOPE_ENDPOINT.
-func FromURL(name string, cfg Config) (*Source, error) {
-	h, ok := hubOf(name)
-	if !ok {
-		return nil, fmt.Errorf("%q is not of the form hf://owner/name or modelscope://owner/name", name)
-	}
-	cfg.Model, cfg.Revision, _ = strings.Cut(strings.TrimPrefix(name, h.scheme), "@")
-	cfg.Token = cmp.Or(cfg.Token, strings.TrimSpace(os.Getenv(h.tokenEnv)))
-	cfg.Endpoint = cmp.Or(cfg.Endpoint, os.Getenv(h.endpointEnv))
-	return newSource(h, cfg)
-}
-
-func hubOf(name string) (hub, bool) {
-	for _, h := range []hub{huggingFace, modelScope} {
-		if strings.HasPrefix(name, h.scheme) {
-			return h, true
-		}
-	}
-	return hub{}, false
-}
 
 // modelName is the same pattern as in the ModelDistribution API.
 var modelName = regexp.MustCompile(`^([A-Za-z0-9_][A-Za-z0-9._-]*/)?[A-Za-z0-9_][A-Za-z0-9._-]*$`)
@@ -138,6 +125,9 @@ func newSource(h hub, cfg Config) (*Source, error) {
 	root, err := url.Parse(cfg.Endpoint)
 	if err != nil || root.Host == "" || root.Scheme != "https" && root.Scheme != "http" || root.User != nil || root.RawQuery != "" {
 		return nil, fmt.Errorf("%s: the endpoint is no address: give one such as %s", h.name, h.endpoint)
+	}
+	if cfg.Token, err = cleanToken(cfg.Token); err != nil {
+		return nil, fmt.Errorf("%s: %w", h.name, err)
 	}
 	return &Source{
 		hub: h, cfg: cfg, root: root, listed: map[string]file{},
@@ -178,26 +168,62 @@ func (s *Source) List(ctx context.Context) ([]model.File, error) {
 	}
 	var files []model.File
 	listed := map[string]file{}
+	chosen, inPart := choice.ForRemote(s.cfg.Files), 0
 	for _, f := range all {
-		if !s.cfg.Files.Match(f.path) {
+		name, ok := s.pathOf(f)
+		if !ok {
 			continue
 		}
-		if err := model.CheckPath(f.path); err != nil {
+		inPart++
+		if !chosen.AddFile(name) {
+			continue
+		}
+		if err := model.CheckPath(name); err != nil {
 			return nil, fmt.Errorf("%s: %w: leave the file out by exclude", s, err)
 		}
-		f.storage = new(atomic.Pointer[url.URL])
-		listed[f.path] = f
-		files = append(files, model.File{Path: f.path, Size: f.size, Checksum: f.checksum, Revision: cmp.Or(f.checksum, commit)})
+		f.location = new(location)
+		listed[name] = f
+		files = append(files, model.File{Path: name, Size: f.size, Checksum: f.checksum, Revision: cmp.Or(f.checksum, commit)})
 	}
 	switch {
 	case len(all) == 0:
 		return nil, fmt.Errorf("%s: the model has no files: check that its upload is complete", s)
+	case inPart == 0:
+		return nil, fmt.Errorf("%s: the model has no folder or file %q: check the address", s, s.part)
 	case len(files) == 0:
-		return nil, fmt.Errorf("%s: none of its %d files is one that the patterns choose: check include and exclude", s, len(all))
+		return nil, fmt.Errorf("%s: none of its %d files is one that the patterns choose: check include and exclude%s", s, inPart, chosen.Hint())
 	}
 	s.cfg.Log.Info("the model is read from one commit", "model", s.cfg.Model, "commit", commit)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.commit, s.listed = commit, listed
+	s.keptBytes.Store(0)
+	chosen.LogTools(s.cfg.Log)
+	s.warnings, s.unfinished = chosen.Warnings(), choice.Unfinished(chosen, listed)
 	return files, nil
+}
+
+// pathOf returns the path of a file in the model, if it lies in s.part.
+func (s *Source) pathOf(f file) (string, bool) {
+	switch s.part {
+	case "":
+		return f.path, true
+	case f.path:
+		return path.Base(f.path), true
+	}
+	return strings.CutPrefix(f.path, s.part+"/")
+}
+
+// Warnings returns what List has left out although the user may expect it.
+func (s *Source) Warnings() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.warnings
+}
+
+// Unfinished returns the files that List has left out, but that show an unfinished download.
+func (s *Source) Unfinished() ([]string, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.unfinished), nil
 }

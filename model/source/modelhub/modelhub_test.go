@@ -340,7 +340,7 @@ func TestReadOverFaults(t *testing.T) {
 	}{
 		"503 for a while":            {"/lfs?", 3, status(503)},
 		"429 for a while":            {"safetensors", 3, status(429)},
-		"429 with RateLimit":         {"safetensors", 3, status(429, `"resolvers";r=0;t=1`)},
+		"429 with RateLimit":         {"safetensors", 3, status(429, `"resolvers";r=0;t=0`)},
 		"429 of the list":            {"/api/", 3, status(429)},
 		"500 of the list":            {"/api/", 3, status(500)},
 		"bodies break off":           {"/lfs?", 6, faults.Fault{At: 400, Cut: true}},

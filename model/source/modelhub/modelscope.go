@@ -1,12 +1,14 @@
 package modelhub
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
+	"os"
 	"strings"
 
 	"github.com/shoal-project/shoal/model/source/remote"
@@ -15,7 +17,9 @@ import (
 var modelScope = hub{
 	name: "ModelScope", scheme: "modelscope://", endpoint: "https://modelscope.cn", branch: "master",
 	tokenEnv: "MODELSCOPE_API_TOKEN", endpointEnv: "MODELSCOPE_ENDPOINT",
-	list: listModelScope,
+	sites:   map[string]string{"modelscope.cn": "https://modelscope.cn", "modelscope.ai": "https://modelscope.ai"},
+	prepare: addRegion,
+	list:    listModelScope,
 	fileURL: func(model, commit, path string) string {
 		return "/api/v1/models/" + model + "/repo?" + url.Values{"Revision": {commit}, "FilePath": {path}}.Encode()
 	},
@@ -23,6 +27,16 @@ var modelScope = hub{
 		header.Set("Authorization", "Bearer "+token)
 		header.Set("Cookie", "m_session_id="+token)
 	},
+}
+
+// addRegion asks for storage inside the Alibaba Cloud region that the variables of ModelScope's
+// client name (modelscope_hub, _download.py). The region is not guessed, because such storage cannot
+// be reached from elsewhere.
+func addRegion(header http.Header) {
+	region := cmp.Or(os.Getenv("MODELSCOPE_DOWNLOAD_INTRA_CLOUD_REGION"), os.Getenv("INTRA_CLOUD_ACCELERATION_REGION"))
+	if region = strings.TrimSpace(region); region != "" {
+		header.Set("X-Aliyun-Region-Id", region)
+	}
 }
 
 // maxEntries is the number of files after which ModelScope silently truncates a list (modelscope_hub, constants.py).

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/opencontainers/go-digest"
@@ -118,7 +119,7 @@ func TestWrongBytes(t *testing.T) {
 		for path, scheme := range map[string]string{"w.safetensors": "sha256", "config.json": map[string]string{"Hugging Face": "git-blob", "ModelScope": "sha256"}[kind]} {
 			b.Commit(name, map[string][]byte{path: noise(1, 5000)})
 			find := func(r *http.Request) faults.Fault {
-				if r.Header.Get("Range") == "" {
+				if !strings.Contains(r.RequestURI, path) {
 					return faults.Fault{}
 				}
 				return faults.Fault{At: 1000, Flip: true}

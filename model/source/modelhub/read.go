@@ -1,24 +1,100 @@
 package modelhub
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strings"
+	"sync"
+	"sync/atomic"
 
 	"github.com/shoal-project/shoal/model/source/remote"
 )
 
-// Open implements publish.Source. Package remote reads several ranges ahead, until ctx ends or the
-// file is closed. An error wraps source.ErrChanged if the hub no longer has the commit that was
-// listed.
+const (
+	// maxKept is the most bytes of small files that stay in memory between check and packing.
+	maxKept = 32 << 20
+	// maxLocations is the most files whose URLs, of about 1 KiB each, are kept after they were read.
+	maxLocations = 10_000
+)
+
+// location says where the bytes of a file are, so that the rate-limited hub is asked only once.
+type location struct {
+	resolving sync.Mutex
+	// url is where the hub's redirects have ended: a signed URL of its storage, or a URL of the hub.
+	url     atomic.Pointer[url.URL]
+	content atomic.Pointer[[]byte]
+}
+
+// hubPath matches the paths at which the hubs serve files, and count requests (huggingface/hub-docs,
+// docs/hub/rate-limits.md). The host does not tell, because mirrors redirect to the original hub.
+var hubPath = regexp.MustCompile(`/resolve(-cache)?/|/repo$`)
+
+func isStorage(at *url.URL) bool { return !hubPath.MatchString(at.Path) }
+
+// errInStorage tells download.Read to go on with ranges.
+var errInStorage = errors.New("the file is in the hub's storage")
+
+// Open implements publish.Source. It reads a file in the hub's storage with several ranges ahead,
+// and any other with one request. An error wraps source.ErrChanged if the hub no longer has the
+// commit that was listed.
 func (s *Source) Open(ctx context.Context, path string, offset int64) (io.ReadCloser, error) {
+	d, err := s.newDownload(ctx, path, offset, s.cfg.Open)
+	if err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	d.forget = len(s.listed) > maxLocations
+	return d, nil
+}
+
+// OpenHead opens a file for publish.Check. It does not read ahead in the hub's storage.
+func (s *Source) OpenHead(ctx context.Context, path string) (io.ReadCloser, error) {
+	d, err := s.newDownload(ctx, path, 0, s.cfg.OpenHead)
+	if err != nil {
+		return nil, err
+	}
+	if !d.inGit || d.content.Load() != nil || d.size > maxKept {
+		return d, nil
+	}
+	if s.keptBytes.Add(d.size) > maxKept {
+		s.keptBytes.Add(-d.size)
+		return d, nil
+	}
+	// Such a file costs two requests, because Hugging Face redirects to itself. So it is read once.
+	defer d.Close()
+	content := make([]byte, d.size)
+	if _, err := io.ReadFull(d, content); err != nil {
+		return nil, err
+	}
+	d.content.Store(&content)
+	return io.NopCloser(bytes.NewReader(content)), nil
+}
+
+// download is an open file.
+type download struct {
+	file
+	source      *Source
+	atHub       *url.URL
+	offset      int64
+	reader      io.ReadCloser
+	openStorage func() io.ReadCloser // from offset on
+	forget      bool                 // whether Close drops the URL
+}
+
+type openFunc = func(context.Context, remote.File, int64) io.ReadCloser
+
+func (s *Source) newDownload(ctx context.Context, path string, offset int64, ranges openFunc) (*download, error) {
 	s.mu.Lock()
 	f, ok := s.listed[path]
-	commit := s.commit
+	name, commit := cmp.Or(s.renamed, s.cfg.Model), s.commit
 	s.mu.Unlock()
 	switch {
 	case !ok:
@@ -26,46 +102,101 @@ func (s *Source) Open(ctx context.Context, path string, offset int64) (io.ReadCl
 	case offset < 0 || offset > f.size:
 		return nil, fmt.Errorf("%s has %d bytes, none at %d", s.fileName(path), f.size, offset)
 	}
-	at, err := url.Parse(s.cfg.Endpoint + s.hub.fileURL(s.cfg.Model, commit, path))
+	at, err := url.Parse(s.cfg.Endpoint + s.hub.fileURL(name, commit, f.path))
 	if err != nil {
 		return nil, err
 	}
-	return s.cfg.Options.Open(ctx, remote.File{
-		Name: path, Size: f.size, Errors: hubErrors{s},
-		Request: func(ctx context.Context, offset int64, n int) (io.ReadCloser, error) {
-			answer, err := s.requestRange(ctx, f, at, fmt.Sprintf("bytes=%d-%d", offset, offset+int64(n)-1))
-			if err != nil {
-				return nil, err
-			}
-			if err := checkRange(answer, offset, f.size); err != nil {
-				answer.Body.Close()
-				return nil, err
-			}
-			return answer.Body, nil
-		},
-	}, offset), nil
+	d := &download{file: f, source: s, atHub: at, offset: offset}
+	if content := f.content.Load(); content != nil {
+		d.reader = io.NopCloser(bytes.NewReader((*content)[offset:]))
+		return d, nil
+	}
+	from := remote.File{Name: f.path, Size: f.size, Errors: hubErrors{s}, Request: d.requestFromHub}
+	d.reader = s.cfg.OpenStream(ctx, from, offset)
+	from.Request = d.requestRange
+	d.openStorage = func() io.ReadCloser { return ranges(ctx, from, d.offset) }
+	return d, nil
 }
 
-// requestRange requests a range of a file. It asks the storage server to which the hub redirected the last request for
-// this file, and the hub itself if there is none. So a large file needs only one request to the hub. This matters
-// because the hub is rate-limited.
-func (s *Source) requestRange(ctx context.Context, f file, at *url.URL, span string) (*http.Response, error) {
-	if storage := f.storage.Load(); storage != nil {
-		answer, _, err := s.sendRequest(ctx, storage, span)
-		if err == nil {
-			return answer, nil
-		}
-		f.storage.CompareAndSwap(storage, nil) // the hub may redirect to another one next time
-		_, refused := errors.AsType[*refusal](err)
-		if _, temporary := (hubErrors{s}).IsTemporary(err); !refused || temporary {
+// Read implements io.Reader.
+func (d *download) Read(p []byte) (int, error) {
+	n, err := d.reader.Read(p)
+	if errors.Is(err, errInStorage) {
+		d.reader = d.openStorage()
+		n, err = d.reader.Read(p)
+	}
+	d.offset += int64(n)
+	return n, err
+}
+
+// Close implements io.Closer.
+func (d *download) Close() error {
+	err := d.reader.Close()
+	if d.forget {
+		d.url.Store(nil)
+	}
+	return err
+}
+
+// locate returns the URL of the file. It asks the hub only if it knows none, or only the expired
+// one. If the hub then sends the whole file itself, the caller must close that answer.
+func (d *download) locate(ctx context.Context, expired *url.URL) (*http.Response, *url.URL, error) {
+	d.resolving.Lock()
+	defer d.resolving.Unlock()
+	if at := d.url.Load(); at != nil && at != expired {
+		return nil, at, nil
+	}
+	// With a Range header, Hugging Face would sign a URL that is valid only for that range.
+	answer, at, err := d.source.sendRequest(ctx, d.atHub, "", isStorage)
+	d.url.Store(at)
+	return answer, at, err
+}
+
+// requestFromHub requests the rest of the file, or returns errInStorage.
+func (d *download) requestFromHub(ctx context.Context, offset int64, n int) (io.ReadCloser, error) {
+	whole, at, err := d.locate(ctx, nil)
+	switch {
+	case err != nil:
+		return nil, err
+	case whole != nil && offset == 0:
+		return d.bodyOf(whole, 0)
+	case whole != nil:
+		whole.Body.Close()
+	case isStorage(at):
+		return nil, errInStorage
+	}
+	return d.requestRange(ctx, offset, n)
+}
+
+// requestRange requests a range. If the file's URL has expired, it gets a new one.
+func (d *download) requestRange(ctx context.Context, offset int64, n int) (io.ReadCloser, error) {
+	span := fmt.Sprintf("bytes=%d-%d", offset, offset+int64(n)-1)
+	for expired := (*url.URL)(nil); ; {
+		whole, at, err := d.locate(ctx, expired)
+		if err != nil {
 			return nil, err
-		} // else the signed URL has expired
+		}
+		if whole != nil {
+			whole.Body.Close()
+		}
+		answer, _, err := d.source.sendRequest(ctx, at, span, nil)
+		if err == nil {
+			return d.bodyOf(answer, offset)
+		}
+		_, refused := errors.AsType[*refusal](err)
+		if _, temporary := (hubErrors{}).IsTemporary(err); !refused || temporary || expired != nil {
+			return nil, err
+		}
+		expired = at
 	}
-	answer, end, err := s.sendRequest(ctx, at, span)
-	if err == nil && !s.isHub(end) {
-		f.storage.Store(end)
+}
+
+func (d *download) bodyOf(answer *http.Response, offset int64) (io.ReadCloser, error) {
+	if err := checkRange(answer, offset, d.size); err != nil {
+		answer.Body.Close()
+		return nil, err
 	}
-	return answer, err
+	return answer.Body, nil
 }
 
 // checkRange compares the header of an answer with the requested range. ModelScope answers some

@@ -18,22 +18,28 @@ const (
 	maxRefusal   = 64 << 10
 )
 
-// getJSON requests path and passes the body of the answer to decode. It returns the header of the
-// answer. path is relative to the hub's endpoint and may contain a query. A *refusal that decode
+// reply describes an answer whose body was read.
+type reply struct {
+	header http.Header
+	from   *url.URL // after redirects
+}
+
+// getJSON requests path and passes the body of the answer to decode.
+// path is relative to the hub's endpoint and may contain a query. A *refusal that decode
 // returns is treated like one that the hub sent as an HTTP status.
-func (s *Source) getJSON(ctx context.Context, path string, decode func([]byte) error) (http.Header, error) {
+func (s *Source) getJSON(ctx context.Context, path string, decode func([]byte) error) (reply, error) {
 	at, err := url.Parse(s.cfg.Endpoint + path)
 	if err != nil {
-		return nil, err
+		return reply{}, err
 	}
-	var header http.Header
+	var got reply
 	err = s.cfg.Repeat(ctx, "", hubErrors{s}, func(ctx context.Context, alive func()) error {
-		answer, _, err := s.sendRequest(ctx, at, "")
+		answer, from, err := s.sendRequest(ctx, at, "", nil)
 		if err != nil {
 			return err
 		}
 		defer answer.Body.Close()
-		header = answer.Header
+		got = reply{answer.Header, from}
 		raw, err := io.ReadAll(remote.Watch(http.MaxBytesReader(nil, answer.Body, maxList), alive))
 		switch {
 		case err != nil:
@@ -47,7 +53,7 @@ func (s *Source) getJSON(ctx context.Context, path string, decode func([]byte) e
 		}
 		return err
 	})
-	return header, err
+	return got, err
 }
 
 // isHub reports whether `at` is an address of the hub itself. No other server may see the token.
@@ -55,8 +61,8 @@ func (s *Source) isHub(at *url.URL) bool { return at.Scheme == s.root.Scheme && 
 
 // sendRequest requests a URL and follows redirects. It returns the answer and the URL that it came
 // from. span is the value of the Range header, or "". If the status is not a success, the error is a
-// *refusal.
-func (s *Source) sendRequest(ctx context.Context, at *url.URL, span string) (*http.Response, *url.URL, error) {
+// *refusal. If stop is not nil and accepts the target of a redirect, only that URL is returned.
+func (s *Source) sendRequest(ctx context.Context, at *url.URL, span string, stop func(*url.URL) bool) (*http.Response, *url.URL, error) {
 	for range maxRedirects {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, at.String(), nil)
 		if err != nil {
@@ -69,6 +75,9 @@ func (s *Source) sendRequest(ctx context.Context, at *url.URL, span string) (*ht
 		}
 		if s.cfg.Token != "" && s.isHub(at) {
 			s.hub.authorize(req.Header, s.cfg.Token)
+		}
+		if s.hub.prepare != nil && s.isHub(at) {
+			s.hub.prepare(req.Header)
 		}
 		answer, err := s.client.Do(req)
 		if err != nil {
@@ -84,10 +93,17 @@ func (s *Source) sendRequest(ctx context.Context, at *url.URL, span string) (*ht
 			if err != nil && ctx.Err() != nil {
 				return nil, nil, err
 			}
-			return nil, nil, newRefusal(answer, at.Host, raw)
+			refused := newRefusal(answer, at.Host, raw)
+			if refused.status == http.StatusTooManyRequests {
+				refused.window = s.hub.window
+			}
+			return nil, nil, refused
 		}
 		if at, err = at.Parse(to); err != nil {
 			return nil, nil, errors.New("the hub redirects to an invalid address: choose another endpoint")
+		}
+		if stop != nil && stop(at) {
+			return nil, at, nil
 		}
 	}
 	return nil, nil, errors.New("the hub redirects more than 5 times: choose another endpoint")

@@ -1,0 +1,102 @@
+package modelhub
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"regexp"
+	"strings"
+)
+
+// IsURL reports whether name is for FromURL: it has the scheme or the web address of a model hub.
+func IsURL(name string) bool {
+	_, _, ok := hubOf(name)
+	return ok
+}
+
+// FromURL returns the source for hf://OWNER/NAME or modelscope://OWNER/NAME. "@REVISION" may
+// follow. It also accepts the web address of a model, or of a folder or file in it.
+//
+// If cfg has no token or endpoint, they come from the environment variables of the hub's own tools:
+// HF_TOKEN and HF_ENDPOINT, or MODELSCOPE_API_TOKEN and MODELSCOPE_ENDPOINT. The last choice is the
+// token of "hf auth login". So a server must not call FromURL for its users.
+func FromURL(name string, cfg Config) (*Source, error) {
+	h, rest, ok := hubOf(name)
+	if !ok {
+		return nil, fmt.Errorf("%q is not of the form hf://owner/name or modelscope://owner/name", name)
+	}
+	var part string
+	var err error
+	if strings.HasPrefix(name, h.scheme) {
+		cfg.Model, cfg.Revision, _ = strings.Cut(rest, "@")
+		cfg.Model = strings.TrimSuffix(cfg.Model, "/")
+	} else if cfg.Model, cfg.Revision, part, err = parsePage(rest); err != nil {
+		return nil, fmt.Errorf("%s: %w: name the model as %sowner/name", h.name, err, h.scheme)
+	}
+	cfg.Endpoint = cmp.Or(cfg.Endpoint, os.Getenv(h.endpointEnv))
+	cfg.Token = cmp.Or(cfg.Token, strings.TrimSpace(os.Getenv(h.tokenEnv)))
+	if cfg.Token == "" && h.storedToken != nil {
+		cfg.SetDefaults()
+		if cfg.Token, err = h.storedToken(); err != nil { // in a shared cache, it is another user's
+			cfg.Log.Warn("the stored token cannot be read: only public models are available", "error", err)
+		}
+	}
+	s, err := newSource(h, cfg)
+	if err != nil {
+		return nil, err
+	}
+	s.part = part
+	return s, nil
+}
+
+// hubOf returns the hub that a URL names, and what follows the hub's scheme or address.
+func hubOf(name string) (h hub, rest string, ok bool) {
+	page := withoutWebScheme(name)
+	for _, h := range []hub{huggingFace, modelScope} {
+		if rest, ok := strings.CutPrefix(name, h.scheme); ok {
+			return h, rest, true
+		}
+		host, rest, _ := strings.Cut(page, "/")
+		if endpoint, ok := h.sites[strings.TrimPrefix(strings.ToLower(host), "www.")]; ok {
+			h.endpoint = endpoint
+			return h, rest, true
+		}
+		mirror := strings.TrimRight(withoutWebScheme(os.Getenv(h.endpointEnv)), "/")
+		if rest, ok := strings.CutPrefix(page, mirror+"/"); ok && mirror != "" {
+			return h, rest, true
+		}
+	}
+	return hub{}, "", false
+}
+
+func withoutWebScheme(address string) string {
+	return strings.TrimPrefix(strings.TrimPrefix(address, "https://"), "http://")
+}
+
+var (
+	// modelPage matches the paths of both hubs' pages. Its groups are model, revision and path.
+	modelPage = regexp.MustCompile(`^/(?:models/)?([^/]+(?:/[^/]+)?)` +
+		`(?:/(?:tree|blob|resolve|raw|commit|file/view)/((?:refs/[^/]+/)?[^/]+)(?:/(.*))?|/files|/summary)?$`)
+	otherPage = regexp.MustCompile(`^/((datasets|spaces|studios|collections|papers|docs|blog|api)/|models$)`)
+)
+
+// parsePage splits what follows the host in a web address: "Qwen/Qwen3-8B/tree/main/folder".
+func parsePage(page string) (name, revision, part string, err error) {
+	errNoModel := errors.New("the address is not that of a model, or of a folder or file in one")
+	page, _, _ = strings.Cut(page, "#")
+	page, rawQuery, _ := strings.Cut(page, "?")
+	page = "/" + strings.Trim(page, "/")
+	m := modelPage.FindStringSubmatch(page)
+	if m == nil || otherPage.MatchString(page) {
+		return "", "", "", errNoModel
+	}
+	for i := range m {
+		if m[i], err = url.PathUnescape(m[i]); err != nil {
+			return "", "", "", errNoModel
+		}
+	}
+	query, _ := url.ParseQuery(rawQuery) // only ModelScope's fileName matters
+	return m[1], m[2], cmp.Or(m[3], query.Get("fileName")), nil
+}
