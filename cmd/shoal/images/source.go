@@ -2,7 +2,11 @@ package images
 
 import (
 	"context"
+	"encoding/csv"
 	"errors"
+	"fmt"
+	"io/fs"
+	"os"
 	"path/filepath"
 	"strings"
 
@@ -19,6 +23,26 @@ import (
 	"github.com/shoal-project/shoal/model/source/s3"
 )
 
+// sourceHelp is the part of the help of shoal push that describes SOURCE.
+const sourceHelp = `SOURCE is a folder, a single file, or one of:
+
+  hf://owner/name           a model on Hugging Face; HF_TOKEN or "hf auth login", HF_ENDPOINT
+  modelscope://owner/name   a model on ModelScope; MODELSCOPE_API_TOKEN, MODELSCOPE_ENDPOINT
+  https://...               the web address of a model, folder or file on one of these hubs
+  oss://bucket/path         a folder or an object in an Alibaba Cloud OSS bucket; OSS_ACCESS_KEY_ID,
+                            OSS_ACCESS_KEY_SECRET and, for STS, OSS_SESSION_TOKEN
+  s3://bucket/path          the same for Amazon S3 and compatible stores; AWS_ACCESS_KEY_ID,
+                            AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_REGION, AWS_ENDPOINT_URL
+  oci://registry/name:tag   an image or artifact of another tool, such as modctl, KitOps or oras. An image that
+                            Kubernetes can mount is copied unchanged
+
+The environment variables have the same names as in the official tools. To read another revision than the default branch of
+a model, append @REVISION: a branch, a tag or a commit.
+
+A folder can be a download, a git clone, or a model in the cache of Hugging Face's client. Files that tools need only for
+themselves, such as .git and .cache, are left out. The command refuses incomplete models: with missing or cut-off weights,
+with git-lfs pointers instead of files, or with a download that is still running.`
+
 // sourceFlags say how a source is read, and which of its files are packed.
 type sourceFlags struct {
 	endpoint, region string
@@ -31,8 +55,39 @@ func (f *sourceFlags) register(cmd *cobra.Command) {
 	flags.StringVar(&f.endpoint, "oss-endpoint", "", "OSS endpoint, with HTTPS unless it begins with http:// (default: the public endpoint of the region)")
 	flags.StringVar(&f.region, "oss-region", "", "region of the OSS bucket, such as cn-hangzhou (default: that of the endpoint)")
 	flags.BoolVar(&f.insecure, "oss-insecure", false, "allow an OSS endpoint with http://")
-	flags.StringSliceVar(&f.files.Include, "include", nil, "pack only files that match a glob: by name in any folder (\"*.safetensors\"), or by path (\"original/**\")")
-	flags.StringSliceVar(&f.files.Exclude, "exclude", nil, "do not pack files and folders that match a glob")
+	flags.Var((*patternsFlag)(&f.files.Include), "include", `pack only files and folders that match a glob: by name ("*.{json,gguf}", "Q4_K_M"), or by path ("onnx/*.onnx")`)
+	flags.Var((*patternsFlag)(&f.files.Exclude), "exclude", "do not pack files and folders that match a glob")
+}
+
+// patternsFlag is a flag with patterns. Commas separate them, except in {a,b}, in [a,b], in double
+// quotes, and after a backslash.
+type patternsFlag []string
+
+// Type implements pflag.Value.
+func (*patternsFlag) Type() string { return "strings" }
+
+// String implements pflag.Value.
+func (p *patternsFlag) String() string { return strings.Join(*p, ",") }
+
+// Set implements pflag.Value.
+func (p *patternsFlag) Set(value string) error {
+	if value == "" {
+		return nil
+	}
+	fields, err := csv.NewReader(strings.NewReader(value)).Read()
+	if err != nil {
+		return err
+	}
+	start := 0
+	for i := range fields {
+		// A pattern that was cut at one of its own commas is not valid.
+		pattern := strings.Join(fields[start:i+1], ",")
+		valid := source.Globs{Include: []string{pattern}}.Check() == nil
+		if valid || pattern == "" || i == len(fields)-1 {
+			*p, start = append(*p, pattern), i+1
+		}
+	}
+	return nil
 }
 
 // openSource is a source that has been opened. It has either files to pack, or an image to copy.
@@ -46,7 +101,12 @@ type openSource struct {
 // files below state.
 func (f *sourceFlags) open(ctx context.Context, name, state string, t *transferDisplay) (openSource, error) {
 	objects := bucket.Config{Files: f.files, Options: remote.Options{Log: t.log}}
-	scheme, rest, _ := strings.Cut(name, "://")
+	scheme, rest, isURL := strings.Cut(name, "://")
+	_, err := os.Lstat(name)
+	missing := errors.Is(err, fs.ErrNotExist)
+	if !isURL && (!missing || !modelhub.IsURL(name)) { // a folder can be called oss or hf.co
+		return f.openFolder(name, state, t)
+	}
 	switch scheme {
 	case "s3":
 		return withClose(s3.FromURL(name, objects))
@@ -62,7 +122,17 @@ func (f *sourceFlags) open(ctx context.Context, name, state string, t *transferD
 	if modelhub.IsURL(name) {
 		return withClose(modelhub.FromURL(name, modelhub.Config{Files: f.files, Options: remote.Options{Log: t.log}}))
 	}
+	// The rest of the URL is not shown, because it can contain a password or a signature.
+	return openSource{}, fmt.Errorf("this %s:// address is no source: use hf://owner/name, modelscope://owner/name, "+
+		"s3://bucket/path, oss://bucket/path or oci://registry/name:tag, or download the model and push its folder; "+
+		"for a mirror of a hub, set HF_ENDPOINT or MODELSCOPE_ENDPOINT", scheme)
+}
+
+func (f *sourceFlags) openFolder(name, state string, t *transferDisplay) (openSource, error) {
 	dir, err := folder.Open(name, folder.Config{Files: f.files, StateDir: filepath.Join(state, "checksums"), Log: t.log})
+	if errors.Is(err, fs.ErrNotExist) && strings.Count(name, "/") == 1 && !strings.ContainsAny(name[:1], "./~") {
+		err = fmt.Errorf("%w: for a model on a hub, write hf://%s or modelscope://%[2]s", err, name)
+	}
 	return openSource{files: dir, close: func() {}}, err
 }
 
