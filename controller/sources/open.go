@@ -47,7 +47,7 @@ func (o Opener) Open(ctx context.Context, s *v1alpha1.ModelSource, secret ReadSe
 	case s.ModelScope != nil:
 		return openModelHub(ctx, modelhub.ModelScope, v1alpha1.HuggingFaceSource(*s.ModelScope), chosenFiles(ctx, s), secret)
 	case s.PVC != nil:
-		return openVolume(s, o.Volume)
+		return openVolume(s, chosenFiles(ctx, s), o.Volume)
 	}
 	return nil, errors.New("spec.modelSource names a source that this version of Shoal does not support: use another one")
 }
@@ -60,14 +60,14 @@ func openModelHub(ctx context.Context, open func(modelhub.Config) (*modelhub.Sou
 		if err != nil {
 			return nil, err
 		}
-		if token = strings.TrimSpace(string(data["token"])); token == "" {
+		if token = string(data["token"]); strings.TrimSpace(token) == "" {
 			return nil, fmt.Errorf("the Secret %s has no access token: add one with the key token", s.Secret)
 		}
 	}
 	hub, err := open(modelhub.Config{
 		Model: string(s.Model), Revision: string(s.Revision), Endpoint: string(s.Endpoint), Token: token, Files: files,
 		// Few tries are enough, because the hub repeats the whole packing later. A model hub that limits the rate of
-		// requests can ask for a pause of up to Max.
+		// requests can ask for a pause of up to Max, or until its window ends.
 		Options: remote.Options{Retry: retry.Policy{Tries: 5, Base: 500 * time.Millisecond, Max: time.Minute}},
 	})
 	if err != nil {
@@ -110,18 +110,7 @@ func bucketConfig(ctx context.Context, s *v1alpha1.ModelSource, name v1alpha1.Bu
 
 // chosenFiles returns the patterns of a source, with the rules of its packing.
 func chosenFiles(ctx context.Context, s *v1alpha1.ModelSource) source.Globs {
-	files := globsOf(s)
-	files.Rules = sourcescope.From(ctx).Rules
-	return files
-}
-
-// roleOf returns the role for a bucket without a Secret.
-func roleOf(ctx context.Context, chain cloud.Chain) *cloud.Role {
-	scope := sourcescope.From(ctx)
-	return scope.Roles.Role(chain, scope.Namespace)
-}
-
-func globsOf(s *v1alpha1.ModelSource) (files source.Globs) {
+	files := source.Globs{Rules: sourcescope.From(ctx).Rules}
 	for _, g := range s.Include {
 		files.Include = append(files.Include, string(g))
 	}
@@ -129,6 +118,12 @@ func globsOf(s *v1alpha1.ModelSource) (files source.Globs) {
 		files.Exclude = append(files.Exclude, string(g))
 	}
 	return files
+}
+
+// roleOf returns the role for a bucket without a Secret.
+func roleOf(ctx context.Context, chain cloud.Chain) *cloud.Role {
+	scope := sourcescope.From(ctx)
+	return scope.Roles.Role(chain, scope.Namespace)
 }
 
 // credentialsFrom returns a function that reads the credentials of a bucket from a Secret. It returns nil if the source

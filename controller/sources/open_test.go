@@ -95,7 +95,7 @@ func TestVolume(t *testing.T) {
 		"a folder":              {"/model/", mount, ""},
 		"a link to it":          {"current", mount, ""},
 		"no folder":             {"/models", mount, `has no folder "/models": check path`},
-		"a file":                {"model/config.json", mount, "is not a directory"},
+		"a file":                {"model/config.json", mount, ""},
 		"a link out of it":      {"out", mount, "link out of the volume"},
 		"a file that is a link": {"links", mount, "replace it by a copy of the file, or exclude it"},
 		"no files":              {"only", mount, "there is no file"},

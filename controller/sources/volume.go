@@ -12,6 +12,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
+	"github.com/shoal-project/shoal/model/source"
 	"github.com/shoal-project/shoal/model/source/folder"
 )
 
@@ -22,7 +23,7 @@ type volume struct {
 }
 
 // openVolume opens the source's folder in its volume, which is mounted at mount.
-func openVolume(s *v1alpha1.ModelSource, mount string) (publish.Source, error) {
+func openVolume(s *v1alpha1.ModelSource, files source.Globs, mount string) (publish.Source, error) {
 	if mount == "" {
 		return nil, errors.New("only a packing Job can read a volume: set hub.packer=job in the values of Shoal's chart (--packer=job of the controller)")
 	}
@@ -41,7 +42,7 @@ func openVolume(s *v1alpha1.ModelSource, mount string) (publish.Source, error) {
 	case root != mount && !strings.HasPrefix(root, mount+string(filepath.Separator)):
 		return nil, fmt.Errorf("%s: %q is a link out of the volume: use a folder in the volume", v, s.PVC.Path)
 	}
-	if v.Source, err = folder.Open(named, folder.Config{Within: mount, Files: globsOf(s)}); err != nil {
+	if v.Source, err = folder.Open(named, folder.Config{Within: mount, Files: files}); err != nil {
 		return nil, v.explain(err)
 	}
 	return v, nil

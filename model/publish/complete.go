@@ -72,11 +72,6 @@ func Check(ctx context.Context, source Source, files []model.File) (warnings []s
 	return c.warnings, err
 }
 
-func checkComplete(ctx context.Context, source Source, files []model.File) error {
-	_, err := Check(ctx, source, files)
-	return err
-}
-
 // findings collects the results of Check from several goroutines.
 type findings struct {
 	mu                 sync.Mutex

@@ -13,24 +13,9 @@ import (
 	"github.com/shoal-project/shoal/model/publish"
 )
 
-const pushHelp = `Pack the files of SOURCE as an OCI image, and push it to REF (registry/repository:tag). SOURCE is a folder or one of:
+const pushHelp = `Pack the files of SOURCE as an OCI image, and push it to REF (registry/repository:tag).
 
-  hf://owner/name           a model on Hugging Face; HF_TOKEN, HF_ENDPOINT
-  modelscope://owner/name   a model on ModelScope; MODELSCOPE_API_TOKEN, MODELSCOPE_ENDPOINT
-  oss://bucket/path         the objects below a path of an Alibaba Cloud OSS bucket; OSS_ACCESS_KEY_ID,
-                            OSS_ACCESS_KEY_SECRET and, for STS, OSS_SESSION_TOKEN
-  s3://bucket/path          the same for Amazon S3 and compatible stores; AWS_ACCESS_KEY_ID,
-                            AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_REGION, AWS_ENDPOINT_URL
-  oci://registry/name:tag   an image or artifact of another tool, such as modctl, KitOps or oras. An image that
-                            Kubernetes can mount is copied unchanged
-
-The environment variables have the same names as in the official tools. To read another revision than the default branch of
-a model, append @REVISION: a branch, a tag or a commit. To use a profile of the AWS command, run
-eval "$(aws configure export-credentials --format env)" first. Without a key, a bucket of S3 is read anonymously.
-
-A folder can be a download, a git clone, or a model in the cache of Hugging Face's client. Files that these tools need only
-for themselves, such as .git and .cache, are left out. The command refuses incomplete models: with missing files, with
-git-lfs pointers instead of files, or with a download that is still running.
+` + sourceHelp + `
 
 The command streams the files, and stores only a small state. It does not send layers that the repository already has, for
 example from an earlier version. If it was stopped, run the same command again to continue. It also writes a second tag,

@@ -37,7 +37,8 @@ const sourceHelp = `SOURCE is a folder, a single file, or one of:
                             Kubernetes can mount is copied unchanged
 
 The environment variables have the same names as in the official tools. To read another revision than the default branch of
-a model, append @REVISION: a branch, a tag or a commit.
+a model, append @REVISION: a branch, a tag or a commit. Without a key, a bucket is read with the profile or role that the
+cloud's SDK finds, or anonymously.
 
 A folder can be a download, a git clone, or a model in the cache of Hugging Face's client. Files that tools need only for
 themselves, such as .git and .cache, are left out. The command refuses incomplete models: with missing or cut-off weights,
@@ -45,9 +46,9 @@ with git-lfs pointers instead of files, or with a download that is still running
 
 // sourceFlags say how a source is read, and which of its files are packed.
 type sourceFlags struct {
-	endpoint, region string
-	insecure         bool
-	files            source.Globs
+	endpoint, region           string
+	insecure, cname, pathStyle bool
+	files                      source.Globs
 }
 
 func (f *sourceFlags) register(cmd *cobra.Command) {
@@ -55,6 +56,8 @@ func (f *sourceFlags) register(cmd *cobra.Command) {
 	flags.StringVar(&f.endpoint, "oss-endpoint", "", "OSS endpoint, with HTTPS unless it begins with http:// (default: the public endpoint of the region)")
 	flags.StringVar(&f.region, "oss-region", "", "region of the OSS bucket, such as cn-hangzhou (default: that of the endpoint)")
 	flags.BoolVar(&f.insecure, "oss-insecure", false, "allow an OSS endpoint with http://")
+	flags.BoolVar(&f.cname, "oss-cname", false, "--oss-endpoint is a custom domain of the bucket")
+	flags.BoolVar(&f.pathStyle, "s3-path-style", false, "always put the bucket's name into the path, also if the endpoint's host begins with it")
 	flags.Var((*patternsFlag)(&f.files.Include), "include", `pack only files and folders that match a glob: by name ("*.{json,gguf}", "Q4_K_M"), or by path ("onnx/*.onnx")`)
 	flags.Var((*patternsFlag)(&f.files.Exclude), "exclude", "do not pack files and folders that match a glob")
 }
@@ -100,7 +103,6 @@ type openSource struct {
 // open opens a folder, or the URL of a bucket, of a model on a model hub, or of an image. It stores checksums of a folder's
 // files below state.
 func (f *sourceFlags) open(ctx context.Context, name, state string, t *transferDisplay) (openSource, error) {
-	objects := bucket.Config{Files: f.files, Options: remote.Options{Log: t.log}}
 	scheme, rest, isURL := strings.Cut(name, "://")
 	_, err := os.Lstat(name)
 	missing := errors.Is(err, fs.ErrNotExist)
@@ -108,14 +110,8 @@ func (f *sourceFlags) open(ctx context.Context, name, state string, t *transferD
 		return f.openFolder(name, state, t)
 	}
 	switch scheme {
-	case "s3":
-		return withClose(s3.FromURL(name, objects))
-	case "oss":
-		var err error
-		if objects.Bucket, objects.Path, err = bucket.ParseURL(scheme, name); err != nil {
-			return openSource{}, err
-		}
-		return withClose(oss.New(oss.Config{Config: objects, Endpoint: f.endpoint, Region: f.region, Insecure: f.insecure, Credentials: oss.FromEnv}))
+	case "s3", "oss":
+		return withClose(f.openBucket(ctx, scheme, name, t))
 	case "oci":
 		return f.openImage(ctx, rest, t)
 	}
@@ -126,6 +122,20 @@ func (f *sourceFlags) open(ctx context.Context, name, state string, t *transferD
 	return openSource{}, fmt.Errorf("this %s:// address is no source: use hf://owner/name, modelscope://owner/name, "+
 		"s3://bucket/path, oss://bucket/path or oci://registry/name:tag, or download the model and push its folder; "+
 		"for a mirror of a hub, set HF_ENDPOINT or MODELSCOPE_ENDPOINT", scheme)
+}
+
+func (f *sourceFlags) openBucket(ctx context.Context, scheme, url string, t *transferDisplay) (*bucket.Source, error) {
+	name, path, err := bucket.ParseURL(scheme, url)
+	if err != nil {
+		return nil, err
+	}
+	objects := bucket.Config{Bucket: name, Path: path, Files: f.files, Options: remote.Options{Log: t.log}}
+	if scheme == "s3" {
+		return s3.NewFromEnv(ctx, s3.Config{Config: objects, PathStyle: f.pathStyle})
+	}
+	return oss.NewFromEnv(oss.Config{
+		Config: objects, Endpoint: f.endpoint, Region: f.region, Insecure: f.insecure, CNAME: f.cname,
+	})
 }
 
 func (f *sourceFlags) openFolder(name, state string, t *transferDisplay) (openSource, error) {
