@@ -21,7 +21,12 @@ import (
 type repositoryLayers struct {
 	target      oras.ReadOnlyTarget
 	byFirstPath map[string][]model.Layer // by the path of the first file
+	spareFiles  int                      // see maxSpareFiles
 }
+
+// maxSpareFiles limits the files of the second and later candidates for layers of several files. They
+// take 200 bytes of memory each. Beyond the limit, such a layer may be sent again.
+const maxSpareFiles = 100_000
 
 // maxImages is the number of images whose layers are compared.
 const maxImages = 16
@@ -59,17 +64,28 @@ func readRepositoryLayers(ctx context.Context, target TagLister, tag string, gro
 		}
 		seen[image.Manifest.Digest] = true
 		for _, l := range image.Layers {
-			first := l.Files[0].Path
-			isCopy := func(old model.Layer) bool {
-				return old.Digest == l.Digest && old.Hashes == l.Hashes && slices.Equal(old.Files, l.Files)
-			}
-			useful := groups == nil || slices.EqualFunc(planned[first], l.Files, maybeSameContent)
-			if useful && !slices.ContainsFunc(e.byFirstPath[first], isCopy) {
-				e.byFirstPath[first] = append(e.byFirstPath[first], l)
-			}
+			e.addLayer(l, planned[l.Files[0].Path])
 		}
 	}
 	return e, err
+}
+
+// addLayer keeps l if it may have these files.
+func (e *repositoryLayers) addLayer(l model.Layer, files []model.File) {
+	first := l.Files[0].Path
+	known := e.byFirstPath[first]
+	isCopy := func(old model.Layer) bool {
+		return old.Digest == l.Digest && old.Hashes == l.Hashes && slices.Equal(old.Files, l.Files)
+	}
+	if !slices.EqualFunc(files, l.Files, maybeSameContent) || slices.ContainsFunc(known, isCopy) {
+		return
+	}
+	if len(known) > 0 && len(files) > 1 {
+		if e.spareFiles += len(files); e.spareFiles > maxSpareFiles {
+			return
+		}
+	}
+	e.byFirstPath[first] = append(known, l)
 }
 
 // newestTags returns tag, and the other tags in the order of their versions, the newest first.
