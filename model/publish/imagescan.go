@@ -34,8 +34,8 @@ func (a *ImageSource) addRawLayer(ctx context.Context, l *imageLayer) error {
 func (a *ImageSource) addFolder(name string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if len(a.folders) < maxFiles && model.CheckPath(name) == nil {
-		a.folders[name] = true
+	if a.folders++; a.folders < maxFiles && model.CheckPath(name) == nil {
+		a.choice.AddFolder(name)
 	}
 }
 
@@ -45,10 +45,17 @@ func (a *ImageSource) addFile(name string, f imageFile) error {
 	if _, there := a.files[name]; there {
 		return fmt.Errorf("file %q comes twice", name)
 	}
-	if len(a.files) == maxFiles {
+	if len(a.files)+len(a.toolFiles) == maxFiles {
 		return fmt.Errorf("it has more than %d files", maxFiles)
 	}
-	a.files[name] = f
+	if err := model.CheckPath(name); err != nil {
+		return err
+	}
+	if a.choice.AddFile(name) {
+		a.files[name] = f
+	} else {
+		a.toolFiles = append(a.toolFiles, name)
+	}
 	return nil
 }
 
@@ -133,6 +140,9 @@ func (a *ImageSource) scanTar(l *imageLayer, r *countingReader, buf []byte) erro
 				return err
 			}
 		default:
+			if a.choice.OfTool(name) {
+				continue
+			}
 			return fmt.Errorf("%q is a link or a special file: replace it by a copy of the file, and push the image again", h.Name)
 		}
 	}

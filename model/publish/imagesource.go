@@ -6,9 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"iter"
-	"maps"
-	"path"
 	"slices"
 	"sync"
 
@@ -18,6 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/weights"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/choice"
 	"github.com/shoal-project/shoal/model/ordinary"
 )
 
@@ -35,8 +33,10 @@ type ImageSource struct {
 	files       map[string]imageFile
 	memoryUsed  int64                     // bytes of the files that are kept in memory
 	idleCursors map[digest.Digest]*cursor // by compressed layer
-	folders     map[string]bool           // those that the tars list
-	compressed  bool                      // List has found a compressed layer
+	choice      *choice.Choice
+	toolFiles   []string // left out
+	folders     int      // how many List has seen
+	compressed  bool     // List has found a compressed layer
 }
 
 // imageLayer is a layer with the encoding that it really has.
@@ -101,7 +101,7 @@ func OpenImageSourceByRules(ctx context.Context, from ImageReader, reference str
 		return nil, checkWindows(ctx, from, image)
 	}
 	return &ImageSource{
-		from: from, revision: root.Digest, image: image, rules: rules,
+		from: from, revision: root.Digest, image: image, rules: rules, choice: choice.ForImage(rules),
 		windows: semaphore.NewWeighted(maxWindows), idleCursors: map[digest.Digest]*cursor{},
 	}, nil
 }
@@ -153,7 +153,8 @@ func (a *ImageSource) Close() { a.closeIdleCursors(0) }
 
 // List implements Source.
 func (a *ImageSource) List(ctx context.Context) ([]model.File, error) {
-	a.files, a.folders, a.memoryUsed = map[string]imageFile{}, map[string]bool{}, 0
+	a.files, a.memoryUsed = map[string]imageFile{}, 0
+	a.choice, a.toolFiles, a.folders = choice.ForImage(a.rules), nil, 0
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(parallelOr(0))
 	for _, l := range a.image.Layers {
@@ -188,23 +189,13 @@ func (a *ImageSource) Warnings() (warnings []string) {
 		warnings = append(warnings, fmt.Sprintf("the model of this kit is in the kit %.200q, which is "+
 			"not packed: to get both, run `kit unpack` and push the folder", base))
 	}
-	if empty := a.emptyFolders(); len(empty) > 0 {
-		warnings = append(warnings, fmt.Sprintf("empty folders are left out (%d), such as %q: "+
-			"put a file into those that the model needs", len(empty), empty[:min(len(empty), 5)]))
-	}
-	return warnings
+	tools := choice.Warning("files that tools keep for themselves are left out: %s", slices.Sorted(slices.Values(a.toolFiles)))
+	return slices.Concat(warnings, tools, a.choice.Warnings())
 }
 
-func (a *ImageSource) emptyFolders() []string {
-	empty := maps.Clone(a.folders)
-	for _, names := range []iter.Seq[string]{maps.Keys(a.files), maps.Keys(a.folders)} {
-		for name := range names {
-			for dir := path.Dir(name); dir != "." && dir != "/"; dir = path.Dir(dir) {
-				delete(empty, dir)
-			}
-		}
-	}
-	return slices.Sorted(maps.Keys(empty))
+// Unfinished returns the files that the last List has left out, and that belong to running downloads.
+func (a *ImageSource) Unfinished() ([]string, error) {
+	return choice.Unfinished(a.choice, a.files), nil
 }
 
 // scannedHeader returns the header of a file of weights, if List has read it.

@@ -226,10 +226,10 @@ func TestImageSourceRefused(t *testing.T) {
 // and the second time.
 func TestImageSourceDamaged(t *testing.T) {
 	t.Parallel()
-	tree := map[string][]byte{"model.safetensors": bytesOf(1, 17<<20)}
+	tree := map[string][]byte{"model.bin": bytesOf(1, 17<<20)}
 	for name, layer := range map[string]func(repo *registry.Repository) ocispec.Descriptor{
 		"raw": func(repo *registry.Repository) ocispec.Descriptor {
-			return named(pushBlob(t, repo, "application/vnd.cncf.model.weight.v1.raw", tree["model.safetensors"]), "org.cncf.model.filepath", "model.safetensors")
+			return named(pushBlob(t, repo, "application/vnd.cncf.model.weight.v1.raw", tree["model.bin"]), "org.cncf.model.filepath", "model.bin")
 		},
 		"tar": func(repo *registry.Repository) ocispec.Descriptor {
 			return pushBlob(t, repo, "application/vnd.cncf.model.weight.v1.tar", tarOf(t, tree))

@@ -105,6 +105,11 @@ func TestOtherTools(t *testing.T) {
 			repacked: tree{"a*": script, "b": script, "c": "w", "d*": script, "e": "w"},
 			byRules1: "a b c d e",
 		},
+		"a clone": {
+			blobs: blobs{text(pack, "{}"), blob(weight+"tar", one("a")), blob(weight+"tar", one(".git/config"))},
+			want:  tree{"a": "x", ".git/config": "x"}, repacked: tree{"a": "x"},
+			byRules1: ".git/config a", warning: ".git/config",
+		},
 		"empty folder": {
 			blobs: blobs{text(pack, "{}"), blob(weight+"tar", one("e/a")),
 				blob(weight+"tar", tarOf(t, nil, tar.Header{Typeflag: tar.TypeDir, Name: "e/"}, tar.Header{Typeflag: tar.TypeDir, Name: "e/1/"}))},
@@ -170,4 +175,20 @@ func listByRules1(t *testing.T, repo publish.ImageReader, image string) string {
 	}
 	slices.Sort(names)
 	return strings.Join(names, " ")
+}
+
+func TestImageWithUnfinishedDownload(t *testing.T) {
+	t.Parallel()
+	repo := newServer(t, nil).open("unfinished")
+	layer := tarOf(t, map[string][]byte{"a": nil, "._____temp/w.bin": nil})
+	pushArtifact(t, repo, "v1", noConfig, pushBlob(t, repo, ocispec.MediaTypeImageLayer, layer))
+	source, err := publish.OpenImageSource(t.Context(), repo, "v1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer source.Close()
+	_, err = publish.Pack(t.Context(), publish.PackConfig{Source: source, Target: repo, Tag: "packed"})
+	if _, ok := errors.AsType[*publish.IncompleteError](err); !ok {
+		t.Errorf("packed with %v", err)
+	}
 }
