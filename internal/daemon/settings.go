@@ -29,6 +29,9 @@ func readSettings(flags *pflag.FlagSet, env func(string) (string, bool)) error {
 		if v, ok := env(variable(f.Name)); ok {
 			values, from = []string{trimVariable(v)}, variable(f.Name)
 		}
+		if list, ok := f.Value.(pflag.SliceValue); ok && values != nil && len(values) == 0 {
+			errs = append(errs, list.Replace(values)) // [] also replaces the default
+		}
 		for _, v := range values {
 			if err := flags.Set(f.Name, v); err != nil {
 				errs = append(errs, fmt.Errorf("%s: %w", from, err))
@@ -83,6 +86,9 @@ func addSettings(values map[string][]string, flags *pflag.FlagSet, document user
 		f := flags.Lookup(name)
 		if f == nil || name == "config" {
 			return fmt.Errorf("line %d: there is no flag %q", fields[name].Line(), name)
+		}
+		if values[name] == nil {
+			values[name] = []string{}
 		}
 		for _, item := range fields[name].Items() {
 			if len(values[name]) > 0 && !isRepeatable(f) {

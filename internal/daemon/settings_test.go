@@ -88,3 +88,14 @@ func TestSettingsStayAsTyped(t *testing.T) {
 		}
 	}
 }
+
+func TestEmptyListReplacesTheDefault(t *testing.T) {
+	for text, want := range map[string]string{"allow: []": "", "allow:": "", "allow: [a]": "a", "": "*"} {
+		flags := newFlags(t, text)
+		got := flags.StringSlice("allow", []string{"*"}, "")
+		err := readSettings(flags, lookup(nil))
+		if err != nil || *got == nil || strings.Join(*got, ",") != want {
+			t.Errorf("%q: %#v, %v; want %q", text, *got, err, want)
+		}
+	}
+}
