@@ -23,6 +23,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/weights"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source"
 	"github.com/shoal-project/shoal/model/source/bucket"
@@ -72,11 +73,15 @@ func (b *bed) upload(dir string, files map[string][]byte) {
 	}
 }
 
-// sentOf returns how many bytes of each object in dir were sent.
+// sentOf returns how many bytes of each object in dir were sent, besides those for one check.
 func (b *bed) sentOf(dir string, files map[string][]byte) map[string]int64 {
 	sent := map[string]int64{}
 	for name := range files {
-		if n := b.Sent(mybucket, dir+"/"+name); n > 0 {
+		n := b.Sent(mybucket, dir+"/"+name)
+		if weights.HasHeader(name) {
+			n -= weights.ProbeBytes
+		}
+		if n > 0 {
 			sent[name] = n
 		}
 	}
@@ -206,7 +211,8 @@ func TestPackOverFaults(t *testing.T) {
 		},
 		"a wrong byte": {
 			func(*bed) func(*http.Request) osstest.Fault {
-				return buckettest.Only("GET", shard, 1, osstest.Fault{Fault: faults.Fault{At: 1000, Flip: true}})
+				// The first request is for the header.
+				return buckettest.Only("GET", shard, 2, osstest.Fault{Fault: faults.Fault{At: 1000, Flip: true}})
 			},
 			func(err error) bool {
 				wrong, ok := errors.AsType[*publish.ChecksumError](err)
