@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"sync"
+	"sync/atomic"
 
 	"github.com/opencontainers/go-digest"
 )
@@ -133,7 +134,7 @@ func (f *feed) skipTo(offset int64) error {
 type body struct {
 	feed     *feed
 	end      int64
-	progress func(at int64) // is called after each block
+	taken    atomic.Int64 // feed.at after the last Read
 	detached chan struct{}
 	mu       sync.Mutex // held during a Read
 }
@@ -149,9 +150,7 @@ func (b *body) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	n := copy(p, b.feed.take(min(int64(len(p)), b.end-b.feed.at)))
-	if len(b.feed.rest) == 0 && b.feed.at < b.end {
-		b.progress(b.feed.at)
-	}
+	b.taken.Store(b.feed.at)
 	return n, nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"sync"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -176,18 +177,9 @@ func (t *transfer) saveMark(m *Mark) error {
 	return m.Save(t.location)
 }
 
-// quietTime is how long the progress waits for the answer to a chunk. After that it also counts bytes
-// that are on their way, so that it does not stand still.
-const quietTime = 2 * time.Second
-
 // sendPart sends one request with the next bytes of the feed.
 func (t *transfer) sendPart(ctx context.Context, feed *feed, r request) (registry.Upload, error) {
-	began := time.Now()
-	b := &body{feed: feed, end: r.offset + r.length, detached: make(chan struct{}), progress: func(at int64) {
-		if r.form != inChunks || time.Since(began) > quietTime {
-			t.reportProgress(at)
-		}
-	}}
+	b := &body{feed: feed, end: r.offset + r.length, detached: make(chan struct{})}
 	if r.length < 0 {
 		b.end = math.MaxInt64
 	}
@@ -196,8 +188,11 @@ func (t *transfer) sendPart(ctx context.Context, feed *feed, r request) (registr
 		part.Commit = t.blob.Digest
 	}
 	t.last, t.streaming = r, true
+	var watching sync.WaitGroup
+	watching.Go(func() { t.watchProgress(b) })
 	answer, err := t.target.SendPart(ctx, t.location, part)
 	b.detach()
+	watching.Wait()
 	if err = cmp.Or(feed.current.err, err); err != nil {
 		return answer, err
 	}
@@ -206,6 +201,19 @@ func (t *transfer) sendPart(ctx context.Context, feed *feed, r request) (registr
 		return answer, errPartial
 	}
 	return answer, nil
+}
+
+// watchProgress reports the bytes of a long request while they are on their way, so that the progress
+// does not stand still. Short requests count only when the registry has confirmed them.
+func (t *transfer) watchProgress(b *body) {
+	for wait := 2 * time.Second; ; wait = time.Second / 10 {
+		select {
+		case <-b.detached:
+			return
+		case <-time.After(wait):
+			t.reportProgress(max(b.taken.Load(), t.has))
+		}
+	}
 }
 
 func (t *transfer) reportProgress(done int64) {

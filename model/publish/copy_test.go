@@ -367,7 +367,7 @@ func TestCopyResumes(t *testing.T) {
 			defer cancel()
 			stopped := cfg
 			stopped.Progress = func(p publish.Progress) {
-				if p.Name == "big.safetensors" && p.Done >= size/2 {
+				if p.Name == "big.safetensors" && p.Done >= size/2 && (!tc.keep || savedBeyond(state, size/2)) {
 					cancel()
 				}
 			}

@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -14,6 +15,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -294,7 +296,7 @@ func TestPackResumes(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			_, err := publish.Pack(ctx, publish.PackConfig{Source: newDir(t, root, ""), Target: repo, Tag: "v1", StateDir: state, Parallel: 2,
 				Progress: func(p publish.Progress) {
-					if p.Name == "big.safetensors" && p.Done > size/2 {
+					if p.Name == "big.safetensors" && p.Done > size/2 && savedBeyond(state, size/2) {
 						cancel()
 					}
 				}})
@@ -332,6 +334,20 @@ func TestPackResumes(t *testing.T) {
 			}
 		})
 	}
+}
+
+// savedBeyond reports whether a pack or copy has saved a position of at least n. On a slow machine, the
+// progress also counts bytes that are still on their way.
+func savedBeyond(state string, n int64) bool {
+	files, _ := filepath.Glob(filepath.Join(state, "*", "*", "*.json"))
+	return slices.ContainsFunc(files, func(file string) bool {
+		var saved struct {
+			At       int64
+			Position struct{ At int64 }
+		}
+		raw, _ := os.ReadFile(file)
+		return json.Unmarshal(raw, &saved) == nil && max(saved.At, saved.Position.At) >= n
+	})
 }
 
 // zeroSource is a model with one file of zeros. It counts how many bytes are read.

@@ -72,7 +72,7 @@ func TestSample(t *testing.T) {
 	for _, content := range files {
 		size += int64(len(content))
 	}
-	if read := s.read(folder, files); read != size {
+	if read := s.read(folder, files); read != size+headerBytes {
 		t.Errorf("%d bytes were read from the bucket, of %d", read, size)
 	}
 	if md.Status.Bytes < size || md.Status.Digest == "" || md.Status.Revision == "" || md.Status.ObservedGeneration != md.Generation {
@@ -160,7 +160,7 @@ func TestSecondVersion(t *testing.T) {
 	s.holds(hangzhou, "qwen/qwen3-8b", "v2", second)
 	s.holds(beijing, "test/qwen3-8b", "v2", second)
 	const shard = 20 << 20
-	if read := s.read(folder2, second); read != shard {
+	if read := s.read(folder2, second); read != shard+headerBytes {
 		t.Errorf("%d bytes were read of version two, of which %d are new", read, shard)
 	}
 	for host, before := range received {

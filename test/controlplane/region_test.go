@@ -31,6 +31,7 @@ import (
 	"github.com/shoal-project/shoal/internal/osstest"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/weights"
 	"github.com/shoal-project/shoal/model/publish"
 )
 
@@ -162,6 +163,9 @@ func (s *surroundings) failOSS(fault func(*http.Request) osstest.Fault) {
 func down(*http.Request) registryserver.Fault {
 	return registryserver.Fault{Status: http.StatusServiceUnavailable}
 }
+
+// headerBytes is what a check of modelFiles reads to find that the shards have no headers.
+const headerBytes = 4 * weights.ProbeBytes
 
 // modelFiles are four shards and two small files.
 func modelFiles(seed byte, shard int) map[string][]byte {

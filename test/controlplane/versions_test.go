@@ -70,6 +70,12 @@ func TestLostImageOfOldRules(t *testing.T) {
 	s.server.until(t, "old", "Synced", isTrue(v1alpha1.ConditionSynced))
 	s.holds(beijing, "test/qwen3-8b", "v1", files)
 
+	got := newPlanner(s).plan(t, 1, theSample(t, "planned"))
+	for _, want := range []string{"model-00002-of-000002.bin", "spec.replaceTag"} {
+		if !strings.Contains(strings.Join(got.Problems, "\n"), want) {
+			t.Errorf("the plan's problems lack %q: %q", want, got.Problems)
+		}
+	}
 	s.server.create(t, theSample(t, "new", func(md *v1alpha1.ModelDistribution) {
 		md.Spec.ModelVersion, md.Spec.ModelSource.Exclude = "v2", []v1alpha1.Glob{"*.typo"}
 	}))
