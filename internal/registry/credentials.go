@@ -19,7 +19,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 	"oras.land/oras-go/v2/registry/remote/credentials"
 
-	"github.com/shoal-project/shoal/internal/stream"
+	"github.com/shoal-project/shoal/internal/userinput"
 )
 
 // LoginError means that a login could not be read or obtained. Its text says what to do, and
@@ -121,16 +121,8 @@ type dockerConfig struct {
 
 type dockerLogin struct{ Auth, Username, Password, IdentityToken, RegistryToken string }
 
-// maxSecret is the length limit of files with logins in bytes. Kubernetes allows 1 MiB.
-const maxSecret = 1 << 20
-
 func readLogins(file string) (dockerConfig, error) {
-	f, err := os.Open(file)
-	if err != nil {
-		return dockerConfig{}, fmt.Errorf("cannot be read: %w", err)
-	}
-	defer f.Close()
-	raw, err := stream.ReadAll(f, maxSecret)
+	raw, err := userinput.ReadFile(file, userinput.MaxSettings)
 	if err != nil {
 		return dockerConfig{}, fmt.Errorf("cannot be read: %w", err)
 	}
@@ -139,10 +131,12 @@ func readLogins(file string) (dockerConfig, error) {
 
 func parseLogins(raw []byte) (dockerConfig, error) {
 	var config dockerConfig
-	raw = bytes.TrimPrefix(raw, []byte("\ufeff")) // editors on Windows write a byte order mark
-	err := json.NewDecoder(bytes.NewReader(raw)).Decode(&config)
+	text, err := userinput.Text(raw)
+	if err == nil {
+		err = json.NewDecoder(bytes.NewReader(text)).Decode(&config)
+	}
 	if err != nil && !errors.Is(err, io.EOF) { // err may quote a password
-		return dockerConfig{}, errors.New(`is not of docker's configuration format, {"auths": {"HOST": {"auth": ...}}} in UTF-8`)
+		return dockerConfig{}, errors.New(`is not of docker's configuration format, {"auths": {"HOST": {"auth": ...}}}`)
 	}
 	// Docker leaves an empty entry for each login that a helper keeps.
 	maps.DeleteFunc(config.Auths, func(_ string, l dockerLogin) bool { return l == dockerLogin{} })

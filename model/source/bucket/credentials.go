@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/userinput"
 )
 
 // Credentials are an access key of a user, or a temporary one. Printing or logging them shows only the ID.
@@ -61,6 +63,9 @@ type Pair struct{ ID, Secret string }
 func (n Names) FromSecret(data map[string][]byte) (Credentials, error) {
 	values := make(map[string]string, len(data))
 	for name, value := range data {
+		if text, err := userinput.Text(value); err == nil { // other keys may hold binary data
+			value = text
+		}
 		values[strings.ToLower(name)] = strings.TrimSpace(string(value)) // the output of `echo` ends with a newline
 	}
 	first := func(names []string) string {

@@ -21,6 +21,7 @@ func TestFromSecret(t *testing.T) {
 		"STS, small":      {map[string]string{"accesskeyid": "i", "accesskeysecret": "s", "securitytoken": "t"}, "i s t", nil},
 		"Fluid":           {map[string]string{"fs.oss.accessKeyId": "i", "fs.oss.accessKeySecret": "s", "fs.oss.securityToken": "t"}, "i s t", nil},
 		"environment":     {map[string]string{"OSS_ACCESS_KEY_ID": "i", "OSS_ACCESS_KEY_SECRET": "s", "OSS_SESSION_TOKEN": "t"}, "i s t", nil},
+		"byte order mark": {map[string]string{"akId": "\ufeffi\r\n", "akSecret": "\xff\xfes\x00"}, "i s ", nil},
 		"two":             {map[string]string{"OSS_ACCESS_KEY_ID": "x", "OSS_ACCESS_KEY_SECRET": "x", "akId": "i", "akSecret": "s"}, "i s ", nil},
 		"none":            {map[string]string{"user": "i", "password": "THE-SECRET"}, "", []string{"akId and akSecret", "AccessKeyId and AccessKeySecret", "fs.oss.accessKeyId", "OSS_ACCESS_KEY_ID", "there is password, user"}},
 		"nothing":         {nil, "", []string{"there is nothing"}},
