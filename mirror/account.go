@@ -188,7 +188,7 @@ func (u *upstream) acrCredential(ctx context.Context, instance, host string) (au
 		return auth.EmptyCredential, nil //nolint:nilerr // it is reported if the registry wants credentials
 	}
 	found, err := find(ctx, u.cfg.Name)
-	if e, ok := errors.AsType[loginError](err); ok && (e.Refused() || e.NoKeys()) {
+	if e, ok := errors.AsType[acrError](err); ok && (e.Refused() || e.NoKeys()) {
 		u.noRole.Store(acrPrefix+instance, err)
 		return auth.EmptyCredential, nil
 	}

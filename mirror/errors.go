@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net/http"
@@ -9,6 +10,8 @@ import (
 
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
+	"github.com/shoal-project/shoal/internal/acr"
+	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/peer/store"
@@ -47,14 +50,21 @@ func (e *UpstreamError) Error() string { return registry.HideQueries(e.text()) }
 
 func (e *UpstreamError) text() string {
 	login, loginFailed := errors.AsType[loginError](e.Err)
+	certificate, untrusted := errors.AsType[*tls.CertificateVerificationError](e.Err)
 	switch {
+	case errors.Is(e.Err, http.ErrSchemeMismatch):
+		return fmt.Sprintf("upstream registry %s speaks plain HTTP, not HTTPS; if the network can be trusted, %s",
+			e.Upstream, e.operatorAdvice(`address: "http://`+e.Upstream+`"`))
+	case untrusted && !loginFailed:
+		return fmt.Sprintf("upstream registry %s has a certificate that the mirror does not trust; give its authority as ca in mirror.upstreams, or %s: %v",
+			e.Upstream, e.operatorAdvice("insecure: true"), certificate.Err)
 	case loginFailed:
 		return fmt.Sprintf("upstream registry %s, repository %s: %v", e.Upstream, e.Repository, login)
 	case e.Status == http.StatusUnauthorized, e.Status == http.StatusForbidden:
 		return fmt.Sprintf("registry %s %s", e.Upstream, e.refusal())
 	case e.Status == 0:
 		if _, explained := errors.AsType[*registry.Error](e.Err); !explained {
-			return fmt.Sprintf("upstream registry %s, repository %s: %s: %v", e.Upstream, e.Repository, registry.ConnectionAdvice(e.Err, upstreamHelp), e.Err)
+			return fmt.Sprintf("upstream registry %s, repository %s: %s: %v", e.Upstream, e.Repository, registry.ConnectionAdvice(e.Err, registry.Help{}), e.Err)
 		}
 	}
 	return fmt.Sprintf("upstream registry %s, repository %s: %s", e.Upstream, e.Repository, answerText(e.Err))
@@ -84,7 +94,9 @@ func (e *UpstreamError) refusal() string {
 	case e.noRole != nil:
 		return fmt.Sprintf("wants a login for %s, and the mirror has none: %v; or set pullSecret for this registry", answer, e.noRole)
 	case e.account == anonymous, e.account == ownAccount && e.onlyFromReplicas:
-		return fmt.Sprintf("wants a login for %s; set pullSecret for this registry", answer)
+		return fmt.Sprintf("wants a login for %s; set pullSecret for this registry%s", answer, e.roleAdvice())
+	case e.account == ecrAccount:
+		return fmt.Sprintf("refuses the mirror's role for %s; allow that role to pull from this repository, or set pullSecret for this registry", answer)
 	case strings.HasPrefix(a, acrPrefix):
 		return fmt.Sprintf("refuses the temporary credentials of the mirror's role for %s; allow that role the action cr:PullRepository on this repository, or set pullSecret for this registry", answer)
 	case strings.HasPrefix(a, clusterPrefix):
@@ -92,11 +104,28 @@ func (e *UpstreamError) refusal() string {
 	case strings.HasPrefix(a, podPrefix):
 		return fmt.Sprintf("refuses the login of the Pod's Secret for %s; correct user and password in that Secret, or the rights of this user", answer)
 	}
-	return fmt.Sprintf("refuses the mirror's credentials for %s; correct them in mirror.upstreams, or set pullSecret for this registry", answer)
+	return fmt.Sprintf("refuses the mirror's credentials for %s; correct them in mirror.upstreams, or set pullSecret for this registry%s", answer, e.roleAdvice())
 }
 
-// upstreamHelp is for people who configure the mirror.
-var upstreamHelp = registry.Help{PlainHTTP: "write http:// before its address in --upstream", CA: "`ca` in --upstream"}
+// roleAdvice names the value that lets a ModelDistribution use the mirror's role for the registry.
+func (e *UpstreamError) roleAdvice() string {
+	const advice = ", or have the namespace added to the hub's Helm value hub.roles."
+	switch host, _ := acr.ParseHost(e.Upstream); {
+	case e.account != ownAccount:
+	case cloud.IsECR(e.Upstream):
+		return advice + "namespaces"
+	case host.Instance != "":
+		return advice + "acrNamespaces and set options.instanceId"
+	}
+	return ""
+}
+
+// operatorAdvice says how to give the upstream a setting. All namespaces share the mirror's
+// connections to a host, so only the operator can weaken them.
+func (e *UpstreamError) operatorAdvice(setting string) string {
+	return fmt.Sprintf("set the Helm value mirror.upstreams: [{name: %q, %s}] "+
+		"(without Helm: --upstream; insecure in a ModelDistribution applies only to the hub)", e.Upstream, setting)
+}
 
 // Unwrap returns the cause.
 func (e *UpstreamError) Unwrap() error { return e.Err }
@@ -117,12 +146,17 @@ func refused(err error) bool {
 	return ok && registry.IsRefusal(e.Status)
 }
 
-// loginError is an error from a credential provider (acr.Error). It is reported without the details of the upstream
+// loginError is an error from a credential provider (ACR, ECR). It is reported without the details of the upstream
 // request.
 type loginError interface {
 	error
 	// Refused reports whether somebody has to change keys or rights before another request can succeed.
 	Refused() bool
+}
+
+// acrError is a loginError of ACR (acr.Error).
+type acrError interface {
+	loginError
 	// NoKeys reports whether there is neither a role nor a key with which credentials could be requested.
 	NoKeys() bool
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/ecr"
+	"github.com/aws/smithy-go"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/registry"
@@ -31,11 +32,26 @@ func (a *AWS) ECRLogin(ctx context.Context, host string) (auth.Credential, error
 		}
 	})
 	if err != nil {
-		return auth.EmptyCredential, &registry.LoginError{Where: "Amazon ECR", Err: fmt.Errorf(
-			"gives no login; use a profile or role of AWS that may call ecr:GetAuthorizationToken "+
-				"(for Shoal's Pods: the Helm value cloudIdentity), or give a login for the registry: %w", err)}
+		return auth.EmptyCredential, &registry.LoginError{Err: ecrError{err}}
 	}
 	return login, nil
+}
+
+// ecrError says why ECR gave no login. It does not unwrap: a timeout of the SDK must not look like the
+// end of the caller's context.
+type ecrError struct{ cause error }
+
+// Error implements error.
+func (e ecrError) Error() string {
+	return fmt.Sprintf("ECR gives no login; use a profile or role that may call ecr:GetAuthorizationToken "+
+		"(for Shoal's Pods: the Helm value cloudIdentity), or give a login for the registry: %v", e.cause)
+}
+
+// Refused reports whether the role lacks rights. The mirror does not treat that as an outage, during
+// which it would keep serving the role's images.
+func (e ecrError) Refused() bool {
+	answer, ok := errors.AsType[smithy.APIError](e.cause)
+	return ok && strings.HasPrefix(answer.ErrorCode(), "AccessDenied")
 }
 
 func (a *AWS) requestECRLogin(ctx context.Context, options func(*ecr.Options)) (auth.Credential, error) {

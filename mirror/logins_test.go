@@ -1,0 +1,66 @@
+package mirror
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"oras.land/oras-go/v2/registry/remote/auth"
+
+	"github.com/shoal-project/shoal/tracker/wire"
+)
+
+// TestRoleForECR: only a replica that the hub has allowed to is read with the mirror's role.
+func TestRoleForECR(t *testing.T) {
+	tracker := &reporter{fakeTracker: make(fakeTracker), got: make(chan wire.Progress, 10)}
+	r := newRig(t, func(c *Config) {
+		c.Tracker = tracker
+		c.ECR = auth.StaticCredential("reg.example.com", auth.Credential{Username: "AWS", Password: "temporary"})
+	})
+	layer, _ := r.push(10)
+	r.pushImage("v1", layer)
+	r.private(func(_ *http.Request, a string) bool { return a == basic("AWS", "temporary") })
+	reference := "reg.example.com/" + repoName + ":v1"
+	tracker.reply(wire.DesiredReply{Models: []wire.DesiredModel{
+		{Name: "allowed", Reference: reference, Login: &wire.Login{ECRRole: true}},
+		{Name: "other", Reference: reference},
+	}})
+	if got := (<-tracker.got).Models; got[0].State != stateReady || got[1].State != stateFailed {
+		t.Errorf("%+v", got)
+	}
+}
+
+func TestLoginForDockerHub(t *testing.T) {
+	u := &upstream{cfg: Upstream{Registry: "docker.io"}, logins: newLogins(nil)}
+	find := u.credentials(u.logins.accountFor(clusterPrefix, wire.Login{Username: "u"}, time.Now()))
+	for host, want := range map[string]string{"registry-1.docker.io": "u", "other.test": ""} {
+		if got, err := find(t.Context(), host); err != nil || got.Username != want {
+			t.Errorf("%s: %q, %v", host, got.Username, err)
+		}
+	}
+}
+
+// TestInsecureRegistryAdvice: the report names the Helm value with which the registry can be read.
+func TestInsecureRegistryAdvice(t *testing.T) {
+	plain, secure := httptest.NewServer(http.NotFoundHandler()), httptest.NewTLSServer(http.NotFoundHandler())
+	defer plain.Close()
+	defer secure.Close()
+	for host, setting := range map[string]string{
+		plain.Listener.Addr().String(): `address: "` + plain.URL + `"`,
+		// The certificate is not valid for this name.
+		strings.Replace(secure.Listener.Addr().String(), "127.0.0.1", "localhost", 1): "insecure: true",
+	} {
+		tracker := &reporter{fakeTracker: make(fakeTracker), got: make(chan wire.Progress, 10)}
+		newRig(t, func(c *Config) { c.Tracker = tracker })
+		tracker.reply(wire.DesiredReply{
+			Registries: map[string][]string{"": {host}},
+			Models:     []wire.DesiredModel{{Name: "m", Reference: host + "/m:v1"}},
+		})
+		want := `mirror.upstreams: [{name: "` + host + `", ` + setting + `}]`
+		if got := (<-tracker.got).Models[0].Error; !strings.Contains(got, want) {
+			t.Errorf("%s\nwant %s", got, want)
+		}
+	}
+}
