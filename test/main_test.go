@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/cloud/cloudtest"
 )
 
 // binary is the path of the program, which TestMain builds.
@@ -27,6 +29,7 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
+	cloudtest.Isolate(func(name, value string) { _ = os.Setenv(name, value) }) // the names are valid
 	code, err := run(m)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -28,6 +28,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/acr/acrtest"
+	"github.com/shoal-project/shoal/internal/cloud/cloudtest"
 	"github.com/shoal-project/shoal/internal/osstest"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
@@ -271,6 +272,7 @@ func program(t *testing.T) string {
 
 // TestMain deletes what the tests share.
 func TestMain(m *testing.M) {
+	cloudtest.Isolate(func(name, value string) { _ = os.Setenv(name, value) }) // the names are valid
 	code := m.Run()
 	if built.path != "" {
 		os.RemoveAll(filepath.Dir(built.path))

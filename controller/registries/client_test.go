@@ -1,0 +1,83 @@
+package registries
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/shoal-project/shoal/internal/cloud"
+	"github.com/shoal-project/shoal/internal/cloud/cloudtest"
+	"github.com/shoal-project/shoal/internal/registry"
+)
+
+// TestSecretLogins: the login of the project is used, and the Secret is read again for a second call.
+func TestSecretLogins(t *testing.T) {
+	reads := 0
+	c := NewClient(func(context.Context, string, string) (map[string][]byte, error) {
+		reads++
+		return map[string][]byte{".dockerconfigjson": fmt.Appendf(nil, `{"auths": {
+			"docker.io": {"username": "all", "password": "p"},
+			"https://index.docker.io/v1/red": {"username": "red", "password": "%d"}}}`, reads)}, nil
+	}, nil)
+	l := Location{Host: "docker.io", Repository: "red/m", Secret: "s", PullSecret: "s"}
+	find, err := c.Credentials(t.Context(), "a", l)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{"1", "2"} {
+		if got, err := find(t.Context(), "registry-1.docker.io"); err != nil || got.Password != want {
+			t.Errorf("password %q, want %q: %v", got.Password, want, err)
+		}
+	}
+	const want = `{"auths":{"docker.io":{"auth":"cmVkOjI="}}}` // red:2
+	if got, err := c.PullConfig(t.Context(), "a", l); err != nil || string(got) != want {
+		t.Errorf("clusters get %s, %v", got, err)
+	}
+}
+
+func TestRolesOfRegistries(t *testing.T) {
+	const ecr = "123456789012.dkr.ecr.eu-west-1.amazonaws.com"
+	cloudtest.Start(t, "IRSA")
+	c := NewClient(nil, nil)
+	c.Roles = cloud.Policy{Namespaces: []string{"allowed"}, ACRNamespaces: []string{"allowed"}}
+	for name, tc := range map[string]struct {
+		namespace string
+		location  Location
+		want      string // in the password or the error
+	}{
+		"ECR":                  {"allowed", Location{Host: ecr}, "ecr-1"},
+		"ECR, insecure":        {"allowed", Location{Host: ecr, Insecure: true}, "remove insecure"},
+		"ECR, other namespace": {"other", Location{Host: ecr}, "hub.roles.namespaces"},
+		"ACR, other namespace": {"other", Location{Host: "acr.test", ACRInstance: "cri-1"}, "hub.roles.acrNamespaces"},
+	} {
+		find, err := c.Credentials(t.Context(), tc.namespace, tc.location)
+		got := fmt.Sprint(err)
+		if err == nil {
+			got = fmt.Sprint(find(t.Context(), tc.location.Host))
+		}
+		if !strings.Contains(got, tc.want) {
+			t.Errorf("%s: %s, want %s", name, got, tc.want)
+		}
+	}
+}
+
+func TestInsecureIsForOneObject(t *testing.T) {
+	c := NewClient(nil, nil)
+	for _, start := range []func(http.Handler) *httptest.Server{httptest.NewServer, httptest.NewTLSServer} {
+		web := start(http.NotFoundHandler())
+		defer web.Close()
+		for _, insecure := range []bool{true, false, true} {
+			repo, err := c.Open(t.Context(), "a", Location{Host: web.Listener.Addr().String(), Repository: "m", Insecure: insecure})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer repo.Close()
+			if _, err := repo.Resolve(t.Context(), "v1"); (registry.StatusOf(err) == http.StatusNotFound) != insecure {
+				t.Errorf("%s, insecure %t: %v", web.URL, insecure, err)
+			}
+		}
+	}
+}
