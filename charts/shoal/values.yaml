@@ -27,6 +27,13 @@ hub:
   secretNamespaces: []
   # Other addresses for registries and OSS endpoints, such as `{oss-cn-hangzhou.aliyuncs.com: "https://proxy.example.com"}`
   reach: {}
+  roles:
+    # Namespaces whose ModelDistributions may use the roles of hub, packing Jobs and mirrors for OSS, S3 and ECR. `["*"]`: all. With `hub.packer=job`, the namespaces must exist
+    namespaces: []
+    # The same for ACR. `[]`: none
+    acrNamespaces: ["*"]
+    # Endpoints of buckets that get a role's credentials besides the cloud's own, such as `https://files.example.com` or `https://*.s3.example.com`
+    endpoints: []
 
 member:
   # Whether models are delivered to this cluster. `false` installs only the hub. If peers ran here before, the nodes keep their files unless you uninstall Shoal first
@@ -51,7 +58,7 @@ mirror:
     size: ""
     # StorageClass of these volumes. Empty: the default class of the cluster
     className: ""
-  # Registries that need a login, another address or a limit, such as `{name: registry.example.com, secret: NAME}` with a pull Secret of this namespace. Also possible are `address`, `ca` (a certificate authority in PEM), `insecure`, `rate` and `acr`, see docs/mirror.md. Other registries need no entry
+  # Registries that need a login, another address or a limit, such as `{name: registry.example.com, secret: NAME}` with a pull Secret of this namespace. Also possible are `address`, `ca` (a certificate authority in PEM), `insecure`, `rate`, `acr` and `ecr`, see docs/mirror.md. Other registries need no entry
   upstreams: []
   # Other addresses for registries and for the OpenAPI of ACR, as in `hub.reach`
   reach: {}
@@ -75,6 +82,27 @@ peer:
     configure: true
   # Whether `helm uninstall` leaves the models on the nodes' disks
   keepModels: false
+
+cloudIdentity:
+  controller:
+    # Annotations of the ServiceAccount `shoal-controller`, such as `eks.amazonaws.com/role-arn` or `pod-identity.alibabacloud.com/role-name`. See docs/logins.md
+    serviceAccountAnnotations: {}
+  jobs:
+    # The same for `shoal-pack`, the ServiceAccount of packing Jobs in each namespace that `hub.roles.namespaces` names
+    serviceAccountAnnotations: {}
+  mirror:
+    # The same for `shoal-mirror`
+    serviceAccountAnnotations: {}
+  # Additional labels of the Pods of controller, packing Jobs and mirrors, such as `{pod-identity.alibabacloud.com/injection: "on"}`
+  podLabels: {}
+
+proxy:
+  # Proxy for the HTTPS requests of controller, packing Jobs and mirrors, such as `http://proxy.example.com:3128`. Users of a namespace with a packing Job can read it
+  https: ""
+  # The same for plain HTTP requests
+  http: ""
+  # Hosts, domains and address ranges that are reached directly. The API server, names that end in `.svc` or `.cluster.local`, and the clouds' metadata services always are
+  noProxy: []
 
 certificates:
   # Secret (type `kubernetes.io/tls`) in this namespace with the certificate authority that all clusters of a region share. Empty: Shoal creates its own authority

@@ -37,6 +37,7 @@ import (
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/daemon"
 	"github.com/shoal-project/shoal/tracker/client"
 )
@@ -58,6 +59,7 @@ type controllerFlags struct {
 	packs, copies   int
 	recheck         time.Duration
 	packer          packerFlags
+	roles           cloud.Policy
 	steerPods       bool
 	sharedCA        string
 	certificateLife time.Duration
@@ -102,6 +104,9 @@ The controller uses the API server of --kubeconfig, or that of the cluster in wh
 	fl.IntVar(&f.packs, "packs", 0, "number of models that are packed in parallel (0: 2, or 16 with --packer=job)")
 	fl.IntVar(&f.copies, "copies", 8, "number of copies between registries that run in parallel")
 	fl.DurationVar(&f.recheck, "recheck", 10*time.Minute, "how often the controller checks that registries still have their images")
+	fl.StringSliceVar(&f.roles.Namespaces, "role-namespaces", nil, "namespaces that may use the roles of hub, packing Jobs and mirrors for OSS, S3 and ECR; *: all (default: none)")
+	fl.StringSliceVar(&f.roles.ACRNamespaces, "acr-role-namespaces", []string{"*"}, "namespaces that may use these roles for ACR; *: all, empty: none")
+	fl.StringSliceVar(&f.roles.Endpoints, "role-endpoints", nil, "endpoints of buckets that get a role's credentials besides the cloud's own, as http(s)://HOST[:PORT] or https://*.DOMAIN")
 	f.packer.register(fl)
 	f.RegisterBasics(cmd)
 	return cmd
@@ -115,6 +120,9 @@ func runController(ctx context.Context, f *controllerFlags) error {
 		return errors.New("--dir is needed: the hub saves its progress there, so that it can resume packing after an interruption")
 	case f.packer.packer == "job" && f.Listen == "":
 		return errors.New("--packer=job needs --listen, because packing Jobs report there")
+	}
+	if err := f.roles.Check(); err != nil {
+		return err
 	}
 	config, err := clientcmd.BuildConfigFromFlags("", f.kubeconfig)
 	if err != nil {
@@ -207,7 +215,7 @@ func (f *controllerFlags) addHub(ctx context.Context, mgr ctrl.Manager, issuer *
 	}
 	return hub.Add(mgr, hub.Config{ //nolint:contextcheck // it runs as long as the manager
 		Clusters: inventory, OpenSource: sources.Opener{Reach: reach}.Open, Reach: reach, Jobs: jobs, StateDir: filepath.Join(f.dir, "packs"),
-		ParallelPacks: f.packs, ParallelCopies: f.copies, RecheckInterval: f.recheck, Log: f.Log,
+		ParallelPacks: f.packs, ParallelCopies: f.copies, RecheckInterval: f.recheck, Roles: f.roles, Log: f.Log,
 	})
 }
 

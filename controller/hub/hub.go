@@ -23,6 +23,7 @@ import (
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/cloud"
 )
 
 // Config configures the hub.
@@ -35,6 +36,8 @@ type Config struct {
 	Clusters *clusters.Inventory
 	// Reach maps hosts of registries and of ACR's API to other addresses, as http(s)://HOST[:PORT].
 	Reach map[string]string
+	// Roles says which namespaces may use the cloud roles of the hub, its Jobs and the mirrors.
+	Roles cloud.Policy
 	// Jobs configures the Jobs that pack models. nil: models are packed in this process.
 	Jobs *packing.JobConfig
 	// ParallelPacks limits the number of concurrent packings. Default: 2, or 16 with Jobs, which often wait for a node.
@@ -103,6 +106,7 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 		packer:  &packing.Packer{Registries: registries.NewClient(registries.SecretsOf(mgr.GetAPIReader()), cfg.Reach), OpenSource: cfg.OpenSource, Log: cfg.Log},
 		changes: make(chan event.GenericEvent, 64),
 	}
+	h.packer.Registries.Roles = cfg.Roles
 	if cfg.Jobs != nil {
 		var err error
 		if h.jobs, err = packing.NewJobs(*cfg.Jobs, h.packer.Registries, h.client, mgr.GetAPIReader(), cfg.Reach); err != nil {

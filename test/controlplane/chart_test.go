@@ -46,6 +46,7 @@ func (s *server) chart(t *testing.T, values ...string) {
 var kinds = []struct{ name, values string }{
 	{"default", ""},
 	{"hub only", "member.enabled=false,hub.id=old-hub,hub.packer=job,hub.secretNamespaces={default},hub.reach.oss=http://10.0.0.1:80"},
+	{"roles and a proxy", rolesAndProxy},
 	{"member only", "hub.enabled=false,cluster.name=beijing-1,cluster.region=cn-beijing,mirror.replicas=3,mirror.storage.size=500Gi," +
 		"peer.containerd.configure=false"},
 	{"member of another cluster's region", "hub.enabled=false,cluster.name=beijing-2,certificates.existingCA=region-ca," +

@@ -26,7 +26,11 @@ spec:
     matchLabels: {{- include "shoal.selector" (list . "controller") | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "shoal.selector" (list . "controller") | nindent 8 }}
+      labels: {{- include "shoal.podLabels" (list . "controller") | nindent 8 }}
+      {{- with include "shoal.accountAnnotations" (list . "controller") }}
+      annotations:
+        shoal.dev/identity: {{ sha256sum . }} # a Pod gets its role only when it is created
+      {{- end }}
     spec:
       serviceAccountName: shoal-controller
       priorityClassName: system-cluster-critical
@@ -67,11 +71,25 @@ spec:
         - --packer={{ .Values.hub.packer }}
         {{- if eq .Values.hub.packer "job" }}
         - --packer-image={{ include "shoal.image" . }}
+        {{- if include "shoal.proxyEnv" . }}
+        - --packer-env=HTTPS_PROXY,HTTP_PROXY,NO_PROXY
+        {{- end }}
+        {{- range $name, $value := (.Values.cloudIdentity).podLabels }}
+        - {{ printf "--packer-pod-labels=%s=%s" $name $value | quote }}
+        {{- end }}
+        {{- end }}
+        {{- with .Values.hub.roles }}
+        - {{ printf "--role-namespaces=%s" (join "," .namespaces) | quote }}
+        - {{ printf "--role-endpoints=%s" (join "," .endpoints) | quote }}
+        {{- if hasKey . "acrNamespaces" }}
+        - {{ printf "--acr-role-namespaces=%s" (join "," .acrNamespaces) | quote }}
+        {{- end }}
         {{- end }}
         {{- range $host, $url := .Values.hub.reach }}
         - {{ printf "--reach=%s=%s" $host $url | quote }}
         {{- end }}
         {{- end }}
+        {{- include "shoal.proxyEnv" . | nindent 8 }}
         {{- include "shoal.cloudKeys" . | nindent 8 }}
         ports:
         - name: https

@@ -5,6 +5,7 @@ metadata:
   name: shoal-mirror
   namespace: {{ .Release.Namespace }}
   labels: {{- include "shoal.labels" (list . "mirror") | nindent 4 }}
+  {{- include "shoal.accountAnnotations" (list . "mirror") | nindent 2 }}
 automountServiceAccountToken: false
 ---
 # Gives every mirror a name of its own: shoal-mirror-0.shoal-mirror, and so on.
@@ -80,9 +81,13 @@ spec:
     matchLabels: {{- include "shoal.selector" (list . "mirror") | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "shoal.selector" (list . "mirror") | nindent 8 }}
-      {{- if .Values.mirror.upstreams }}
+      labels: {{- include "shoal.podLabels" (list . "mirror") | nindent 8 }}
+      {{- $identity := include "shoal.accountAnnotations" (list . "mirror") }}
+      {{- if or .Values.mirror.upstreams $identity }}
       annotations:
+        {{- with $identity }}
+        shoal.dev/identity: {{ sha256sum . }} # a Pod gets its role only when it is created
+        {{- end }}
         shoal.dev/upstreams: {{ include "shoal.upstreams" . | sha256sum }} # a mirror reads the file only when it starts
       {{- end }}
     spec:
@@ -119,6 +124,7 @@ spec:
         {{- range $host, $url := .Values.mirror.reach }}
         - {{ printf "--reach=%s=%s" $host $url | quote }}
         {{- end }}
+        {{- include "shoal.proxyEnv" . | nindent 8 }}
         {{- include "shoal.cloudKeys" . | nindent 8 }}
         ports:
         - name: https

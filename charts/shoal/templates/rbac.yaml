@@ -8,6 +8,7 @@ metadata:
   name: shoal-controller
   namespace: {{ .Release.Namespace }}
   labels: {{- $labels | nindent 4 }}
+  {{- include "shoal.accountAnnotations" (list . "controller") | nindent 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -165,6 +166,11 @@ rules:
 - apiGroups: [""]
   resources: [serviceaccounts]
   verbs: [create, delete]
+# Check whether the Jobs of a namespace can have a role.
+- apiGroups: [""]
+  resources: [serviceaccounts]
+  resourceNames: [shoal-pack]
+  verbs: [get]
 # Check whether the volume of a source exists.
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
