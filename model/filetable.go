@@ -1,8 +1,10 @@
 package model
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -45,27 +47,62 @@ func checkTableSize(layers []Layer, groups [][]File) error {
 // content of the files, because all digests have the same length.
 func plannedTableSize(layers []Layer, groups [][]File) (int, error) {
 	anyDigest := digest.FromString("")
-	size := len("[")
-	for i, l := range layers {
-		for k, m := range l.Files {
-			m.SHA256 = anyDigest
-			if sum := groups[i][k].Checksum; !strings.HasPrefix(sum, "sha256:") {
-				m.SourceChecksum = sum
-			}
-			raw, err := marshalJSON(m)
-			if err != nil {
-				return 0, err
-			}
-			size += len(raw) + len(",") // the last comma stands for the one after the layer
+	layers = slices.Clone(layers)
+	for i := range layers {
+		layers[i].Digest, layers[i].Hashes = anyDigest, anyDigest
+	}
+	size := 0
+	err := encodeTable(layers, func(i, k int) TarFile {
+		m := layers[i].Files[k]
+		m.SHA256 = anyDigest
+		if sum := groups[i][k].Checksum; !strings.HasPrefix(sum, "sha256:") {
+			m.SourceChecksum = sum
 		}
-		l.Digest, l.Hashes, l.Files = anyDigest, anyDigest, []TarFile{}
+		return m
+	}, func(part []byte) { size += len(part) })
+	return size, err
+}
+
+// marshalTable returns the bytes of marshalJSON(layers), without buffers that grow to several times
+// their size.
+func marshalTable(layers []Layer) ([]byte, error) {
+	file := func(i, k int) TarFile { return layers[i].Files[k] }
+	size := 0
+	if err := encodeTable(layers, file, func(part []byte) { size += len(part) }); err != nil {
+		return nil, err
+	}
+	raw := make([]byte, 0, size)
+	err := encodeTable(layers, file, func(part []byte) { raw = append(raw, part...) })
+	return raw, err
+}
+
+// encodeTable passes the file table to write, file by file. file returns file k of layer i.
+func encodeTable(layers []Layer, file func(i, k int) TarFile, write func([]byte)) error {
+	comma, endOfLayer := []byte(","), []byte("]}")
+	write([]byte("["))
+	for i, l := range layers {
+		l.Files = []TarFile{} // the last field
 		raw, err := marshalJSON(l)
 		if err != nil {
-			return 0, err
+			return err
 		}
-		size += len(raw)
+		if i > 0 {
+			write(comma)
+		}
+		write(bytes.TrimSuffix(raw, endOfLayer))
+		for k := range layers[i].Files {
+			if raw, err = marshalJSON(file(i, k)); err != nil {
+				return err
+			}
+			if k > 0 {
+				write(comma)
+			}
+			write(raw)
+		}
+		write(endOfLayer)
 	}
-	return size, nil
+	write([]byte("]"))
+	return nil
 }
 
 // ParseFileTable reads a file table. It checks each layer, and that the files of all layers can exist together in one

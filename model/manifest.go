@@ -38,10 +38,14 @@ func newDocument(mediaType string, v any) (Document, error) {
 	if err != nil {
 		return Document{}, err
 	}
+	return documentOf(mediaType, raw), nil
+}
+
+func documentOf(mediaType string, raw []byte) Document {
 	return Document{
 		Desc: ocispec.Descriptor{MediaType: mediaType, Digest: digest.FromBytes(raw), Size: int64(len(raw))},
 		Raw:  raw,
-	}, nil
+	}
 }
 
 // Documents are all parts of an image except its layers and hash layers. They are pushed in the order of the fields, so
@@ -60,10 +64,11 @@ type Documents struct {
 // DescribeImage makes the documents of an image. They depend only on the layers, so an image that
 // is packed again somewhere else has the same digests.
 func DescribeImage(layers []Layer) (*Documents, error) {
-	table, err := newDocument(MediaTypeFileTable, layers)
+	raw, err := marshalTable(layers)
 	if err != nil {
 		return nil, err
 	}
+	table := documentOf(MediaTypeFileTable, raw)
 	descs, err := layerDescriptors(layers)
 	if err != nil {
 		return nil, err

@@ -122,7 +122,11 @@ func TestTableSizeIsPlanned(t *testing.T) {
 			l.Files[k].SHA256 = digest.FromString("c")
 		}
 	}
-	if raw, _ := marshalJSON(layers); len(raw) != size {
+	raw, _ := marshalJSON(layers)
+	if got, _ := marshalTable(layers); string(got) != string(raw) {
+		t.Errorf("the table is %s, want %s", got, raw)
+	}
+	if len(raw) != size {
 		t.Errorf("planned %d bytes for a table of %d", size, len(raw))
 	}
 	files, long := series("%d", 65, 1), strings.Repeat("x", 1<<20)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"unicode"
@@ -27,6 +28,9 @@ type repositoryLayers struct {
 // maxSpareFiles limits the files of the second and later candidates for layers of several files. They
 // take 200 bytes of memory each. Beyond the limit, such a layer may be sent again.
 const maxSpareFiles = 100_000
+
+// largeTable is the size of a file table of about 25,000 files, in bytes.
+const largeTable = 4 << 20
 
 // maxImages is the number of images whose layers are compared.
 const maxImages = 16
@@ -66,6 +70,9 @@ func readRepositoryLayers(ctx context.Context, target TagLister, tag string, gro
 		for _, l := range image.Layers {
 			e.addLayer(l, planned[l.Files[0].Path])
 		}
+		if image.Table.Size > largeTable {
+			debug.FreeOSMemory() // otherwise the heap grows to twice what parsing has needed
+		}
 	}
 	return e, err
 }
@@ -83,6 +90,12 @@ func (e *repositoryLayers) addLayer(l model.Layer, files []model.File) {
 	if len(known) > 0 && len(files) > 1 {
 		if e.spareFiles += len(files); e.spareFiles > maxSpareFiles {
 			return
+		}
+	}
+	for k, f := range files { // equal strings share their memory
+		l.Files[k].Path = f.Path
+		if sum := digest.Digest(f.Checksum); l.Files[k].SHA256 == sum {
+			l.Files[k].SHA256 = sum
 		}
 	}
 	e.byFirstPath[first] = append(known, l)
