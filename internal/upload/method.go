@@ -91,11 +91,12 @@ func (m method) afterRefusal(r request, status int, seen evidence) (next method,
 	return m, canHalve
 }
 
-// nextChunk returns the length for the chunk after one that took some time. sent is what the
-// attempt has sent so far. On a fast link the lengths are 8, 8, 16, 32, ... MiB.
+// nextChunk returns the length for the chunk after one that took some time. sent is what the attempt
+// has sent so far. A chunk grows only to less than that, so an interruption costs less than half of
+// the work. On a fast link the lengths are 8, 8, 8, 16, 32, ... MiB.
 func nextChunk(length int64, took time.Duration, sent int64) int64 {
 	inTime := float64(length) * chunkTime.Seconds() / max(took, time.Millisecond).Seconds()
-	return max(firstChunk, min(int64(inTime), sent))
+	return max(firstChunk, min(int64(inTime), sent-firstChunk))
 }
 
 // chunkEnd returns where a chunk from offset ends: at the end of a block, so that there is a mark.

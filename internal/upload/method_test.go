@@ -54,9 +54,9 @@ func TestChunksGrow(t *testing.T) {
 		size, rate, limit int64 // MiB
 		want              []int64
 	}{
-		"fast":            {256, 100, 1000, []int64{8, 8, 16, 32, 64, 128}},
-		"ten seconds":     {80, 2, 1000, []int64{8, 8, 16, 20, 20, 8}},
-		"a proxy's limit": {80, 100, 20, []int64{8, 8, 16, 32, 8, 8, 16, 16}},
+		"fast":            {264, 100, 1000, []int64{8, 8, 8, 16, 32, 64, 128}},
+		"ten seconds":     {80, 2, 1000, []int64{8, 8, 8, 16, 20, 20}},
+		"a proxy's limit": {96, 100, 20, []int64{8, 8, 8, 16, 32, 8, 8, 8, 16, 16}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := &link{Repository: repo, rate: c.rate * mib, limit: c.limit * mib}
