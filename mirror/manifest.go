@@ -27,8 +27,6 @@ type Manifest = pullapi.Manifest
 // maxManifest is the length limit of manifests in bytes. Registries have to accept 4 MiB (distribution-spec).
 const maxManifest = 4 << 20
 
-func acceptManifests() http.Header { return registry.AcceptManifests() }
-
 // Manifest returns the manifest with this tag or sha256 digest. The mirror resolves a tag upstream at most once per
 // Config.TagTTL. While upstream is down or does not answer, the last known manifest is returned. The error may be
 // ErrUnknownUpstream, ErrWrongBytes, ErrStopped or an *UpstreamError.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -154,7 +155,7 @@ func (u *upstream) tryToken(ctx context.Context, repo Repository, path, authoriz
 	if err != nil {
 		return 0, "", err
 	}
-	req.Header = acceptManifests()
+	req.Header = registry.AcceptManifests()
 	if authorization != "" {
 		req.Header.Set("Authorization", authorization)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
 )
 
@@ -59,7 +60,7 @@ func TestQuestionsAreBounded(t *testing.T) {
 	up.quick.asked.Store(0)
 	for _, tag := range []string{"missing", "v1"} {
 		repo := Repository{Upstream: "reg.example.com", Name: repoName}
-		if resp, err := up.quick.request(t.Context(), repo, http.MethodGet, "manifests/"+tag, acceptManifests()); err == nil {
+		if resp, err := up.quick.request(t.Context(), repo, http.MethodGet, "manifests/"+tag, registry.AcceptManifests()); err == nil {
 			resp.Body.Close()
 		}
 	}
