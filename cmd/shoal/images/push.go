@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 
 	"github.com/spf13/cobra"
 
@@ -21,7 +22,7 @@ The command streams the files, and stores only a small state. It does not send l
 example from an earlier version. If it was stopped, run the same command again to continue. It also writes a second tag,
 REF-modelpack, for tools that read the CNCF ModelPack format.
 
-Credentials are those of "docker login".`
+Credentials are those of "docker login". Without one for Amazon ECR, the profiles and roles of AWS are used.`
 
 // Commands returns the commands.
 func Commands() []*cobra.Command {
@@ -52,6 +53,7 @@ func pushCommand() *cobra.Command {
 			if info, err := os.Stat(args[1]); err == nil && info.IsDir() {
 				return fmt.Errorf("%s is a folder, but the second argument is the image: %s", args[1], cmd.UseLine())
 			}
+			limitGarbage(parallel)
 			t, end := startDisplay(cmd, "pushing")
 			defer end()
 			repo, err := to.openImage(cmd.Context(), args[1], t)
@@ -103,6 +105,15 @@ func printPushed(cmd *cobra.Command, reference string, res *publish.PackResult, 
 		"layers_reused": res.LayersReused, "bytes_read": res.BytesRead, "bytes_sent": res.BytesSent,
 	}, fmt.Sprintf("%s: %d layers%s, %s read, %s sent\n%s", reference, len(res.Image.Layers), reused,
 		table.Bytes(res.BytesRead), table.Bytes(res.BytesSent), res.Image.Index.Digest))
+}
+
+// limitGarbage keeps a push of four layers at a time below 250 MiB. Go's collector would otherwise let
+// the heap grow to twice its content.
+func limitGarbage(parallel int) {
+	const perLayer = 44 << 20
+	if os.Getenv("GOMEMLIMIT") == "" {
+		debug.SetMemoryLimit(int64(max(parallel, 4)) * perLayer)
+	}
 }
 
 // defaultState returns Shoal's folder in the cache directory of the user.
