@@ -64,7 +64,7 @@ func planCommand() *cobra.Command {
 registry, how much earlier versions save, which clusters and nodes get the model, and whether it fits on these nodes.
 
 The command asks the source and the registries, as the controller would, but from this machine. It needs permission to
-read the Secrets that FILE names. It reads no model data and changes nothing.
+read the Secrets that FILE names. It reads only headers and indexes, and changes nothing.
 
 The exit code is 1 if something prevents the distribution.`,
 		Example: "  shoal plan -f examples/modeldistribution.yaml",

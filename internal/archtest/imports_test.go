@@ -93,7 +93,7 @@ var libraries = []struct {
 	{"github.com/distribution/distribution/", []string{"mirror", "mirror/...", "internal/registryserver"}, "only the mirror and the embedded registry run a registry"},
 	{"github.com/aliyun/credentials-go/", []string{"internal/acr"}, "its chain of credentials has problems that internal/acr works around"},
 	{"github.com/aliyun/aliyun-oss-go-sdk", []string{"model/source/oss"}, "only the source of OSS knows its SDK"},
-	{"github.com/aws/", []string{"model/source/s3"}, "only the source of S3 signs as Amazon wants it"},
+	{"github.com/aws/", []string{"model/source/s3", "internal/cloud"}, "only the source of S3 signs as Amazon wants it, with the credentials of package cloud"},
 	{"github.com/hashicorp/memberlist", []string{"peer/gossip"}, "only gossip knows memberlist"},
 	{"k8s.io/kubelet/pkg/apis/pluginregistration/", []string{"peer/csi"}, "only the CSI driver registers itself with the kubelet"},
 	{"github.com/container-storage-interface/", []string{"peer/csi"}, "only peer/csi speaks CSI"},
