@@ -154,10 +154,38 @@ tools:
 e2e: tools
 	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) go test -timeout 20m -count 1 ./test/e2e $(ARGS)
 
-# The same, with tests that take too long for CI.
+# The same, with tests that take too long for CI. Also needs micromamba, which installs llama.cpp.
+LLAMA := bin/llama
 .PHONY: e2e-full
-e2e-full: tools
-	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_E2E=full go test -timeout 100m -count 1 ./test/e2e $(ARGS)
+e2e-full: tools $(LLAMA)/installed
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_LLAMA=$(CURDIR)/$(LLAMA) SHOAL_E2E=full \
+	  go test -timeout 100m -count 1 ./test/e2e $(ARGS)
+
+CONDA_CREATE := micromamba create --quiet --yes --override-channels --channel conda-forge --prefix
+$(LLAMA)/installed:
+	rm -rf $(@D)
+	$(CONDA_CREATE) $(CURDIR)/$(@D) 'llama.cpp=9222=cpu*'
+	touch $@
+
+# Tests push, copy and pull with real servers of other projects. Needs Debian and micromamba. It needs root
+# only if skopeo or the package lists are missing.
+# make test-thirdparty ARGS="-run TestProxy -v"
+THIRDPARTY := bin/thirdparty
+.PHONY: test-thirdparty
+test-thirdparty: bin/shoal $(THIRDPARTY)/installed
+	@command -v skopeo >/dev/null || { apt-get update -qq && apt-get install -qq -y --no-install-recommends skopeo; }
+	SHOAL=$(CURDIR)/bin/shoal SHOAL_THIRDPARTY=$(CURDIR)/$(THIRDPARTY) \
+	  go test -timeout 20m -count 1 ./test/thirdparty $(ARGS)
+
+# Debian's packages are only unpacked, because installing them would start system services.
+$(THIRDPARTY)/installed:
+	rm -rf $(@D)
+	$(CONDA_CREATE) $(CURDIR)/$(@D) seaweedfs=4.18 rclone=1.73
+	apt-cache show tinyproxy-bin >/dev/null 2>&1 || apt-get update -qq
+	cd $(@D) && apt-get download -qq docker-registry tinyproxy-bin libnss-wrapper nginx || \
+	  { echo "run: apt-get update"; exit 1; }
+	set -e; for package in $(@D)/*.deb; do dpkg-deb --extract $$package $(@D); rm $$package; done
+	touch $@
 
 # Tests Shoal's API and controller on real API servers, without nodes. Needs no root.
 # make test-controlplane ARGS="-run TestAPI/Specs -v"
