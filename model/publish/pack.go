@@ -251,7 +251,7 @@ func (p *packer) planLayers(ctx context.Context, cfg PackConfig) (err error) {
 // ignored: some layers may then be sent again. It returns an error only if the registry cannot be
 // reached.
 func (p *packer) readRepository(ctx context.Context, tag string) (err error) {
-	if p.inRepository, err = readRepositoryLayers(ctx, p.target, tag, p.groups...); err == nil {
+	if p.inRepository, err = readRepositoryLayers(ctx, p.target, tag, p.groups); err == nil {
 		return nil
 	}
 	if ctx.Err() != nil {

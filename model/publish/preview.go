@@ -32,7 +32,7 @@ func PlanLayers(files []model.File) (*LayerPlan, error) {
 // send. The result has an element for each of p.Layers, which is empty if target lacks the layer.
 // It reads only manifests and file tables. Unlike Pack, it returns all errors of the registry.
 func (p *LayerPlan) FindReusable(ctx context.Context, target TagLister, tag string) ([]model.Layer, error) {
-	images, err := readRepositoryLayers(ctx, target, tag, p.groups...)
+	images, err := readRepositoryLayers(ctx, target, tag, p.groups)
 	if err != nil {
 		return nil, err
 	}

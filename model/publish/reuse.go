@@ -47,7 +47,7 @@ type TagLister interface {
 // It ignores images that do not exist or that Shoal did not pack. If the registry fails, it returns the error and the
 // layers that it has found so far. groups are the files of the planned layers: only layers that may be one of them are
 // kept, because 16 file tables of 100,000 files would take 300 MiB.
-func readRepositoryLayers(ctx context.Context, target TagLister, tag string, groups ...[]model.File) (*repositoryLayers, error) {
+func readRepositoryLayers(ctx context.Context, target TagLister, tag string, groups [][]model.File) (*repositoryLayers, error) {
 	e := &repositoryLayers{target: target, byFirstPath: map[string][]model.Layer{}}
 	planned := make(map[string][]model.File, len(groups))
 	for _, files := range groups {
