@@ -10,6 +10,7 @@ import (
 
 	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/internal/mirrorclient"
 	"github.com/shoal-project/shoal/internal/registryserver"
 )
 
@@ -27,7 +28,7 @@ func TestUpstreamThatFetchesOnGet(t *testing.T) {
 	if got := r.get(blobPath(d)); !bytes.Equal(got.body, content) {
 		t.Errorf("%d %.200s %v", got.status, got.body, got.err)
 	}
-	if state, err := r.open(repoName).ConfirmBlob(t.Context(), d, false); err != nil || state.Size != 1000 {
+	if state, err := mirrorclient.ConfirmBlob(t.Context(), r.open(repoName), d, false); err != nil || state.Size != 1000 {
 		t.Errorf("without a mirror: %+v, %v", state, err)
 	}
 }

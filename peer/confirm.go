@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shoal-project/shoal/internal/mirrorclient"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
@@ -67,8 +68,8 @@ func (t *task) confirmLayer(ctx context.Context, repos transfer.Repositories, sp
 	defer t.setUnconfirmed(nil)
 	repos = t.peer.cfg.Registries.RankFor(repos, spec.Digest)
 	for attempt := range retryPolicy.Attempts(ctx) {
-		state, err := transfer.AskUntilAnswered(ctx, repos, func(r *registry.Repository) (registry.BlobState, error) {
-			return r.ConfirmBlob(ctx, spec.Digest, read)
+		state, err := transfer.AskUntilAnswered(ctx, repos, func(r *registry.Repository) (mirrorclient.BlobState, error) {
+			return mirrorclient.ConfirmBlob(ctx, r, spec.Digest, read)
 		})
 		switch {
 		case err == nil && state.Size != spec.Size:

@@ -31,7 +31,7 @@ func (r *Repository) OpenRange(ctx context.Context, desc ocispec.Descriptor, off
 		// The first request is sent here, so that OpenRange returns the error if the blob is missing.
 		if err := reader.open(); err != nil {
 			_ = reader.Close()
-			return nil, r.explain("read blob "+desc.Digest.String(), err)
+			return nil, r.Explain("read blob "+desc.Digest.String(), err)
 		}
 	}
 	return reader, nil
@@ -129,9 +129,9 @@ func (b *blobReader) Read(p []byte) (int, error) {
 		switch {
 		case b.ctx.Err() != nil:
 		case StatusOf(err) != 0 || errors.Is(err, errWrongContent):
-			return 0, b.repo.explain(op, err) // the transport has retried it, or that does not help
+			return 0, b.repo.Explain(op, err) // the transport has retried it, or that does not help
 		case attempt.Last():
-			return 0, b.repo.explain(op, fmt.Errorf("gave up at byte %d after %d tries: %w", b.at, b.repo.retry.Tries, err))
+			return 0, b.repo.Explain(op, fmt.Errorf("gave up at byte %d after %d tries: %w", b.at, b.repo.retry.Tries, err))
 		default:
 			b.repo.WillRetry(attempt, err)
 		}

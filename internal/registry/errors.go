@@ -180,16 +180,13 @@ func quoteHelp(before, help string) string {
 	return before + help
 }
 
-// explain wraps an error of the registry client in an *Error. It returns err as it is if the caller's own context has
+// Explain wraps an error of the registry client in an *Error. It returns err as it is if the caller's own context has
 // ended.
-func (r *Repository) explain(op string, err error) error {
+func (r *Repository) Explain(op string, err error) error {
 	if err == nil || retry.Ended(err) {
 		return err
 	}
 	if _, known := errors.AsType[*Error](err); known {
-		return err
-	}
-	if _, challenge := errors.AsType[*ChallengeError](err); challenge {
 		return err
 	}
 	status := StatusOf(err)

@@ -41,11 +41,11 @@ func (r *Repository) ReadManifest(ctx context.Context, desc ocispec.Descriptor) 
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
 		case isAnswer(err):
-			return nil, r.explain(op, err)
+			return nil, r.Explain(op, err)
 		case !retry.Transient(err):
 			return nil, r.wrongContent(op, err)
 		case attempt.Last():
-			return nil, r.explain(op, err)
+			return nil, r.Explain(op, err)
 		}
 		r.WillRetry(attempt, err)
 	}
@@ -61,7 +61,7 @@ func (r *Repository) Resolve(ctx context.Context, reference string) (ocispec.Des
 	if refused || err != nil && !isAnswer(err) || r.IsMirror() && errors.Is(err, errdef.ErrNotFound) {
 		desc, err = r.resolveByContent(ctx, reference)
 	}
-	return desc, r.explain("resolve "+reference, err)
+	return desc, r.Explain("resolve "+reference, err)
 }
 
 func (r *Repository) resolveByContent(ctx context.Context, reference string) (ocispec.Descriptor, error) {
@@ -75,7 +75,7 @@ func (r *Repository) resolveByContent(ctx context.Context, reference string) (oc
 	}
 	defer resp.Body.Close()
 	op := "resolve " + reference
-	raw, err := r.readAll(op, resp.Body, maxManifest)
+	raw, err := r.ReadManifestBody(op, resp)
 	if err != nil {
 		return ocispec.Descriptor{}, err
 	}
@@ -88,6 +88,11 @@ func (r *Repository) resolveByContent(ctx context.Context, reference string) (oc
 		return ocispec.Descriptor{}, r.wrongContent(op, fmt.Errorf("it came as %s", desc.Digest))
 	}
 	return desc, nil
+}
+
+// ReadManifestBody reads an answer that should be a manifest. op names the request for errors.
+func (r *Repository) ReadManifestBody(op string, resp *http.Response) ([]byte, error) {
+	return r.readAll(op, resp.Body, maxManifest)
 }
 
 var manifestTypes = []string{
@@ -122,7 +127,7 @@ func (r *Repository) ListReferrers(ctx context.Context, desc ocispec.Descriptor,
 	case ok && refused.StatusCode == http.StatusNotFound:
 		return nil, nil
 	case isAnswer(err) || retry.Transient(err):
-		return nil, r.explain(op, err)
+		return nil, r.Explain(op, err)
 	}
 	return nil, r.wrongContent(op, err)
 }

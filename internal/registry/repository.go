@@ -7,7 +7,7 @@
 //   - reads of blobs that continue after a broken connection (OpenRange);
 //   - one classification of errors (Classify), and new logins in place of expired ones;
 //   - the requests of streamed and chunked uploads (distribution-spec, "Pushing blobs");
-//   - requests to Shoal's own mirrors, which have some extensions (mirrorclient.go).
+//   - the same reads through a Shoal mirror. Package mirrorclient has the mirror's other requests.
 //
 // Credentials are sent only to the registry itself. oras-go removes them when it follows a redirect to another host,
 // and an upload to another host is refused.
@@ -190,7 +190,7 @@ func (r *Repository) readAll(op string, body io.Reader, limit int64) ([]byte, er
 	if _, tooLong := errors.AsType[*stream.TooLongError](err); tooLong {
 		return nil, r.wrongContent(op, err)
 	}
-	return raw, r.explain(op, err)
+	return raw, r.Explain(op, err)
 }
 
 // Fetch implements content.Fetcher. The reader of a blob continues after a broken connection.
@@ -199,34 +199,34 @@ func (r *Repository) Fetch(ctx context.Context, desc ocispec.Descriptor) (io.Rea
 		return r.OpenRange(ctx, desc, 0, desc.Size)
 	}
 	rc, err := r.Repository.Fetch(ctx, desc)
-	return rc, r.explain("read manifest "+desc.Digest.String(), err)
+	return rc, r.Explain("read manifest "+desc.Digest.String(), err)
 }
 
 // Push implements content.Pusher.
 func (r *Repository) Push(ctx context.Context, desc ocispec.Descriptor, content io.Reader) error {
-	return r.explain("write "+desc.Digest.String(), r.Repository.Push(ctx, desc, content))
+	return r.Explain("write "+desc.Digest.String(), r.Repository.Push(ctx, desc, content))
 }
 
 // PushReference pushes a manifest with a tag.
 func (r *Repository) PushReference(ctx context.Context, desc ocispec.Descriptor, content io.Reader, reference string) error {
-	return r.explain("write "+reference, r.Repository.PushReference(ctx, desc, content, reference))
+	return r.Explain("write "+reference, r.Repository.PushReference(ctx, desc, content, reference))
 }
 
 // Tag implements content.Tagger.
 func (r *Repository) Tag(ctx context.Context, desc ocispec.Descriptor, reference string) error {
-	return r.explain("tag "+reference, r.Repository.Tag(ctx, desc, reference))
+	return r.Explain("tag "+reference, r.Repository.Tag(ctx, desc, reference))
 }
 
 // Exists implements content.ReadOnlyStorage.
 func (r *Repository) Exists(ctx context.Context, desc ocispec.Descriptor) (bool, error) {
 	ok, err := r.Repository.Exists(ctx, desc)
-	return ok, r.explain("look up "+desc.Digest.String(), err)
+	return ok, r.Explain("look up "+desc.Digest.String(), err)
 }
 
 // BlobSize returns the size in bytes of a blob that the repository has.
 func (r *Repository) BlobSize(ctx context.Context, d digest.Digest) (int64, error) {
 	desc, err := r.Blobs().Resolve(ctx, d.String())
-	return desc.Size, r.explain("look up "+d.String(), err)
+	return desc.Size, r.Explain("look up "+d.String(), err)
 }
 
 // Extension reads up to limit bytes from an extension of the registry. path is _<extension>/..., below the repository
@@ -234,7 +234,7 @@ func (r *Repository) BlobSize(ctx context.Context, d digest.Digest) (int64, erro
 func (r *Repository) Extension(ctx context.Context, path string, query url.Values, limit int64) ([]byte, error) {
 	resp, err := r.Request(ctx, http.MethodGet, path+"?"+query.Encode(), nil)
 	if err != nil {
-		return nil, r.explain("read "+path, err)
+		return nil, r.Explain("read "+path, err)
 	}
 	defer resp.Body.Close()
 	return r.readAll("read "+path, resp.Body, limit)

@@ -26,7 +26,7 @@ func (r *Repository) ListTags(ctx context.Context) ([]string, error) {
 	if errors.Is(err, errEnough) || ok && refused.StatusCode == http.StatusNotFound {
 		err = nil
 	}
-	return all[:min(len(all), maxTags)], r.explain("list tags", err)
+	return all[:min(len(all), maxTags)], r.Explain("list tags", err)
 }
 
 // Untag deletes a tag, but not its manifest (distribution-spec, "Deleting tags"). The error wraps errdef.ErrNotFound
@@ -39,7 +39,7 @@ func (r *Repository) Untag(ctx context.Context, tag string) error {
 	}
 	resp, err := r.do(req)
 	if err != nil {
-		return r.explain("delete the tag "+tag, err)
+		return r.Explain("delete the tag "+tag, err)
 	}
 	return resp.Body.Close()
 }

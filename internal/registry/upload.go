@@ -39,12 +39,12 @@ type Upload struct {
 func (r *Repository) OpenUpload(ctx context.Context) (Upload, error) {
 	resp, err := r.sendUpload(ctx, http.MethodPost, r.URL("blobs/uploads/"))
 	if err != nil {
-		return Upload{}, r.explain("start an upload", err)
+		return Upload{}, r.Explain("start an upload", err)
 	}
 	var u Upload
 	u.MinChunk, _ = pullapi.ParseOffset(resp.Header.Get("Oci-Chunk-Min-Length"))
 	u.Location, err = r.nextLocation(resp, "")
-	return u, r.explain("start an upload", err)
+	return u, r.Explain("start an upload", err)
 }
 
 // StartUpload implements publish.Uploader.
@@ -67,7 +67,7 @@ func (r *Repository) MountBlob(ctx context.Context, d digest.Digest, from string
 		return false, nil
 	}
 	if err != nil {
-		return false, r.explain(op, err)
+		return false, r.Explain(op, err)
 	}
 	if resp.StatusCode == http.StatusCreated {
 		return true, nil
@@ -76,7 +76,7 @@ func (r *Repository) MountBlob(ctx context.Context, d digest.Digest, from string
 	// Without a cancel, the upload would use space until the registry cleans up.
 	location, err := r.nextLocation(resp, "")
 	if err != nil {
-		return false, r.explain(op, err)
+		return false, r.Explain(op, err)
 	}
 	_ = r.CancelUpload(ctx, location) // not every registry lets uploads be cancelled
 	return false, ctx.Err()
@@ -90,14 +90,14 @@ func (r *Repository) UploadStatus(ctx context.Context, location string) (next st
 	}
 	resp, err := r.sendUpload(ctx, http.MethodGet, location)
 	if err != nil {
-		return "", 0, r.explain("ask for an upload's state", lostUpload(err))
+		return "", 0, r.Explain("ask for an upload's state", lostUpload(err))
 	}
 	offset, err = parseRange(resp.Header.Get("Range"))
 	if err != nil {
-		return "", 0, r.explain("ask for an upload's state", err)
+		return "", 0, r.Explain("ask for an upload's state", err)
 	}
 	next, err = r.nextLocation(resp, location)
-	return next, offset, r.explain("ask for an upload's state", err)
+	return next, offset, r.Explain("ask for an upload's state", err)
 }
 
 // Part is the body of one request of an upload.
@@ -131,14 +131,14 @@ func (r *Repository) SendPart(ctx context.Context, location string, p Part) (Upl
 	op := fmt.Sprintf("upload the bytes from %d", p.Offset)
 	resp, err := r.doUpload(req)
 	if err != nil || p.Commit != "" {
-		return Upload{}, r.explain(op, lostUpload(err))
+		return Upload{}, r.Explain(op, lostUpload(err))
 	}
 	var u Upload
 	if u.Size, err = parseRange(resp.Header.Get("Range")); err != nil {
 		u.Size = -1
 	}
 	u.Location, err = r.nextLocation(resp, location)
-	return u, r.explain(op, err)
+	return u, r.Explain(op, err)
 }
 
 func (r *Repository) partRequest(ctx context.Context, location string, p Part, body io.Reader) (*http.Request, error) {
@@ -218,7 +218,7 @@ func (r *Repository) CommitUpload(ctx context.Context, location string, d digest
 	if ok, existsErr := r.Repository.Blobs().Exists(ctx, ocispec.Descriptor{Digest: d, Size: size}); existsErr == nil && ok {
 		return nil
 	}
-	return r.explain("commit blob "+d.String(), lostUpload(err))
+	return r.Explain("commit blob "+d.String(), lostUpload(err))
 }
 
 // CancelUpload removes an upload from the registry.
@@ -227,7 +227,7 @@ func (r *Repository) CancelUpload(ctx context.Context, location string) error {
 		return err
 	}
 	_, err := r.sendUpload(ctx, http.MethodDelete, location)
-	return r.explain("cancel an upload", err)
+	return r.Explain("cancel an upload", err)
 }
 
 // sendUpload sends a request of an upload that has no body. The answer's body is closed already.

@@ -11,6 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/shoal-project/shoal/internal/mirrorclient"
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/registry"
 )
@@ -18,10 +19,10 @@ import (
 // Node has the images. Package pullthrough implements it.
 type Node interface {
 	// OpenBlob opens a blob for a client that sent authorization. from says where its bytes come from. The caller
-	// closes the blob. The error may be a *registry.ChallengeError: the registry wants a token.
+	// closes the blob. The error may be a *mirrorclient.ChallengeError: the registry wants a token.
 	OpenBlob(ctx context.Context, upstream, repository string, d digest.Digest, authorization string) (blob pullapi.Blob, from string, err error)
 	// ClientManifest returns a manifest for a client that sent authorization. ok is false if the registry does not give
-	// it to this client, or if the client's access cannot be determined. The error may be a *registry.ChallengeError.
+	// it to this client, or if the client's access cannot be determined. The error may be a *mirrorclient.ChallengeError.
 	ClientManifest(ctx context.Context, upstream, repository, reference, authorization string) (m pullapi.Manifest, ok bool, err error)
 }
 
@@ -158,11 +159,11 @@ func (e *Endpoint) getManifest(w http.ResponseWriter, r *http.Request, ns string
 	return m, ok, relayChallenge(w, ns, t, err)
 }
 
-// relayChallenge adds the registry's challenge to the answer, if err is a *registry.ChallengeError, and returns a
+// relayChallenge adds the registry's challenge to the answer, if err is a *mirrorclient.ChallengeError, and returns a
 // refusal. containerd then gets a token from the registry, and repeats the request. Any other error is returned
 // unchanged.
 func relayChallenge(w http.ResponseWriter, ns string, t pullapi.Target, err error) error {
-	wanted, is := errors.AsType[*registry.ChallengeError](err)
+	wanted, is := errors.AsType[*mirrorclient.ChallengeError](err)
 	if !is {
 		return err
 	}

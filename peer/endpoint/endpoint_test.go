@@ -18,6 +18,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/mirrorclient"
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/peer/endpoint"
@@ -61,9 +62,9 @@ func (n *node) ClientManifest(_ context.Context, _, repository, _, authorization
 	case "token/app":
 		switch authorization {
 		case "":
-			return n.manifest, false, &registry.ChallengeError{Challenge: challenge}
+			return n.manifest, false, &mirrorclient.ChallengeError{Challenge: challenge}
 		case "Bearer other":
-			return n.manifest, false, &registry.ChallengeError{Challenge: challenge + reason}
+			return n.manifest, false, &mirrorclient.ChallengeError{Challenge: challenge + reason}
 		}
 		return n.manifest, authorization == "Bearer good", nil
 	}

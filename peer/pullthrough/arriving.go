@@ -8,8 +8,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/mirrorclient"
 	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
 )
@@ -37,7 +37,7 @@ type blobKey struct {
 // openArriving adds a reader to the blob, and starts its transfer if there is none. While the blob is not
 // confirmed, the reader may get only bytes from its own registry. If the node already has a copy of an unconfirmed
 // blob, the error is errUnconfirmed, because the copy may have come from another registry.
-func (s *Server) openArriving(ctx context.Context, reference string, d digest.Digest, state registry.BlobState) (pullapi.Blob, error) {
+func (s *Server) openArriving(ctx context.Context, reference string, d digest.Digest, state mirrorclient.BlobState) (pullapi.Blob, error) {
 	b, err := s.addReader(ctx, reference, d, state)
 	if err != nil {
 		return nil, err
@@ -55,7 +55,7 @@ func (s *Server) openArriving(ctx context.Context, reference string, d digest.Di
 	return &arrivingBlob{server: s, blob: b, unconfirmed: !state.Confirmed}, nil
 }
 
-func (s *Server) addReader(ctx context.Context, reference string, d digest.Digest, state registry.BlobState) (*pulledBlob, error) {
+func (s *Server) addReader(ctx context.Context, reference string, d digest.Digest, state mirrorclient.BlobState) (*pulledBlob, error) {
 	upstream, _, _ := strings.Cut(reference, "/")
 	key := blobKey{d, upstream}
 	s.mu.Lock()
@@ -77,7 +77,7 @@ func (s *Server) addReader(ctx context.Context, reference string, d digest.Diges
 	return b, nil
 }
 
-func (s *Server) startTransfer(ctx context.Context, reference string, d digest.Digest, state registry.BlobState) (*transfer.Layer, error) {
+func (s *Server) startTransfer(ctx context.Context, reference string, d digest.Digest, state mirrorclient.BlobState) (*transfer.Layer, error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	spec := transfer.RawBlob(d, state.Size)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/mirrorclient"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/retry"
 )
@@ -36,7 +37,7 @@ type confirmKey struct {
 // blob from another repository, which this client may not read. If `read` is true, a mirror reads a blob that the
 // registry only claims to have. If neither a mirror nor the registry is available, confirm returns the last known
 // answer.
-func (s *Server) confirm(ctx context.Context, reference, authorization string, d digest.Digest, read bool) (registry.BlobState, error) {
+func (s *Server) confirm(ctx context.Context, reference, authorization string, d digest.Digest, read bool) (mirrorclient.BlobState, error) {
 	key := confirmKey{reference, sha256.Sum256([]byte(authorization))}
 	last, known, fresh := s.confirmed.Get(key, time.Now())
 	if fresh && (last.Confirmed || !read) {
@@ -49,12 +50,12 @@ func (s *Server) confirm(ctx context.Context, reference, authorization string, d
 		return last, err
 	}
 	defer repos.Close()
-	var state registry.BlobState
+	var state mirrorclient.BlobState
 	for i, repo := range repos {
 		if i < len(s.cfg.Registries.Mirrors) {
-			state, err = repo.ClientBlob(ctx, d, authorization, read)
+			state, err = mirrorclient.ClientBlob(ctx, repo, d, authorization, read)
 		} else { // the registry itself, without the client's credentials
-			state, err = repo.ConfirmBlob(ctx, d, read)
+			state, err = mirrorclient.ConfirmBlob(ctx, repo, d, read)
 		}
 		if err == nil || !registry.Unavailable(err) {
 			break
@@ -68,11 +69,11 @@ func (s *Server) confirm(ctx context.Context, reference, authorization string, d
 		return last, nil
 	}
 	s.confirmed.Delete(key)
-	return registry.BlobState{}, err
+	return mirrorclient.BlobState{}, err
 }
 
 // awaitConfirmation returns when the blob's registry has sent the whole blob to a mirror.
-func (s *Server) awaitConfirmation(ctx context.Context, reference, authorization string, d digest.Digest) (registry.BlobState, error) {
+func (s *Server) awaitConfirmation(ctx context.Context, reference, authorization string, d digest.Digest) (mirrorclient.BlobState, error) {
 	for {
 		state, err := s.confirm(ctx, reference, authorization, d, true)
 		if err != nil || state.Confirmed {

@@ -12,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/shoal-project/shoal/internal/mirrorclient"
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/recent"
 	"github.com/shoal-project/shoal/internal/registry"
@@ -52,7 +53,7 @@ type Server struct {
 	released *prometheus.CounterVec // blobs, by what became of the node's copy
 	pending  atomic.Int64           // requests that are being answered
 
-	confirmed *recent.Map[confirmKey, registry.BlobState]
+	confirmed *recent.Map[confirmKey, mirrorclient.BlobState]
 	received  *recent.Map[digest.Digest, struct{}] // blobs that a client has received recently. See receivedFor
 
 	mu     sync.Mutex
@@ -79,7 +80,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	s := &Server{
 		cfg: cfg, log: cfg.Logger, blobs: map[blobKey]*pulledBlob{},
-		confirmed: recent.New[confirmKey, registry.BlobState](confirmedFor, maxConfirmed),
+		confirmed: recent.New[confirmKey, mirrorclient.BlobState](confirmedFor, maxConfirmed),
 		received:  recent.New[digest.Digest, struct{}](receivedFor, maxReceived),
 		released: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "shoal_endpoint_released_blobs_total",
@@ -106,7 +107,7 @@ const (
 
 // OpenBlob opens a blob of upstream/repository for a client that sent authorization. from is FromDisk or FromNetwork.
 // The caller closes the blob. The error says why neither the mirror nor the registry gives the blob to this client. It
-// may be a *registry.ChallengeError: the registry wants a token.
+// may be a *mirrorclient.ChallengeError: the registry wants a token.
 func (s *Server) OpenBlob(ctx context.Context, upstream, repository string, d digest.Digest, authorization string) (blob pullapi.Blob, from string, err error) {
 	s.pending.Add(1)
 	s.cfg.Hurry()
@@ -157,7 +158,7 @@ func (s *Server) openBlob(ctx context.Context, reference string, d digest.Digest
 
 // ClientManifest returns a manifest of upstream/repository for a client that sent authorization. ok is false if the
 // registry does not give it to this client, or if the client's access cannot be determined. The error may be a
-// *registry.ChallengeError: the registry wants a token.
+// *mirrorclient.ChallengeError: the registry wants a token.
 func (s *Server) ClientManifest(ctx context.Context, upstream, repository, reference, authorization string) (m pullapi.Manifest, ok bool, err error) {
 	if len(s.cfg.Registries.Mirrors) == 0 {
 		return m, false, nil
@@ -178,7 +179,7 @@ func (s *Server) ClientManifest(ctx context.Context, upstream, repository, refer
 	defer repos.Close()
 	for _, mirror := range repos[:len(s.cfg.Registries.Mirrors)] {
 		var header http.Header
-		if m, header, err = mirror.ClientManifest(ctx, reference, authorization); err == nil {
+		if m, header, err = mirrorclient.ClientManifest(ctx, mirror, reference, authorization); err == nil {
 			access := header.Get(pullapi.AccessHeader)
 			return m, access == pullapi.Public || access == pullapi.Granted, nil
 		}

@@ -1,20 +1,19 @@
-package registry
+// Package mirrorclient has the requests by which a node asks Shoal's own mirror what a client may read.
+// Package pullapi describes their headers. A request for containerd never has the node's credentials.
+package mirrorclient
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
-	"time"
 
 	"github.com/opencontainers/go-digest"
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
 	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/registry"
 )
-
-// This file has the requests of nodes to Shoal's own mirrors. Package pullapi describes their headers.
 
 // ChallengeError means that a registry wants a token. Challenge is its WWW-Authenticate header, which says where to
 // get one.
@@ -26,14 +25,14 @@ func (e *ChallengeError) Error() string { return "a token is wanted" }
 // ClientManifest asks a mirror for a manifest or an index on behalf of containerd. The request has containerd's
 // authorization, and none of this process's credentials. If reference is a digest, the content is checked. It also
 // returns the answer's header. The error may be a *ChallengeError.
-func (r *Repository) ClientManifest(ctx context.Context, reference, authorization string) (pullapi.Manifest, http.Header, error) {
+func ClientManifest(ctx context.Context, r *registry.Repository, reference, authorization string) (pullapi.Manifest, http.Header, error) {
 	op := "read manifest " + reference
-	resp, err := r.requestForClient(ctx, http.MethodGet, "manifests/"+reference, authorization, nil)
+	resp, err := requestForClient(ctx, r, http.MethodGet, "manifests/"+reference, authorization, nil)
 	if err != nil {
-		return pullapi.Manifest{}, nil, r.explain(op, err)
+		return pullapi.Manifest{}, nil, explain(r, op, err)
 	}
 	defer resp.Body.Close()
-	content, err := r.readAll(op, resp.Body, maxManifest)
+	content, err := r.ReadManifestBody(op, resp)
 	if err != nil {
 		return pullapi.Manifest{}, nil, err
 	}
@@ -45,7 +44,7 @@ func (r *Repository) ClientManifest(ctx context.Context, reference, authorizatio
 }
 
 // requestForClient sends a request on behalf of containerd. The error may be a *ChallengeError.
-func (r *Repository) requestForClient(ctx context.Context, method, path, authorization string, header http.Header) (*http.Response, error) {
+func requestForClient(ctx context.Context, r *registry.Repository, method, path, authorization string, header http.Header) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, r.URL(path), http.NoBody)
 	if err != nil {
 		return nil, err
@@ -59,7 +58,7 @@ func (r *Repository) requestForClient(ctx context.Context, method, path, authori
 		req.Header.Set("Authorization", authorization)
 	}
 	client := http.Client{
-		Transport:     r.base,
+		Transport:     r.Transport(),
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	resp, err := client.Do(req)
@@ -70,7 +69,7 @@ func (r *Repository) requestForClient(ctx context.Context, method, path, authori
 	if challenge := resp.Header.Get("Www-Authenticate"); resp.StatusCode == http.StatusUnauthorized && challenge != "" {
 		return nil, &ChallengeError{challenge}
 	}
-	return nil, ReadError(resp)
+	return nil, registry.ReadError(resp)
 }
 
 // BlobState is what a registry, or its mirror, says about a blob.
@@ -84,33 +83,33 @@ type BlobState struct {
 
 // ClientBlob asks a mirror for the state of a blob on behalf of containerd, as ClientManifest does for a manifest. If
 // wait is true, the mirror first makes the registry confirm the blob, which may take up to 20 s.
-func (r *Repository) ClientBlob(ctx context.Context, d digest.Digest, authorization string, wait bool) (BlobState, error) {
-	resp, err := r.requestForClient(ctx, http.MethodHead, "blobs/"+d.String(), authorization, confirmHeader(wait))
+func ClientBlob(ctx context.Context, r *registry.Repository, d digest.Digest, authorization string, wait bool) (BlobState, error) {
+	resp, err := requestForClient(ctx, r, http.MethodHead, "blobs/"+d.String(), authorization, confirmHeader(wait))
 	if err != nil {
-		return BlobState{}, r.explain("look up "+d.String(), err)
+		return BlobState{}, explain(r, "look up "+d.String(), err)
 	}
 	defer resp.Body.Close()
-	return r.blobState(resp)
+	return blobState(r, resp)
 }
 
 // ConfirmBlob asks for the state of a blob. wait is the same as for ClientBlob.
-func (r *Repository) ConfirmBlob(ctx context.Context, d digest.Digest, wait bool) (BlobState, error) {
+func ConfirmBlob(ctx context.Context, r *registry.Repository, d digest.Digest, wait bool) (BlobState, error) {
 	resp, err := r.Request(ctx, http.MethodHead, "blobs/"+d.String(), confirmHeader(wait))
 	if _, refused := errors.AsType[*errcode.ErrorResponse](err); refused {
 		// The answer to a HEAD request has no body. The answer to a GET request says why the registry refuses.
-		if resp, err = r.Request(ctx, http.MethodGet, "blobs/"+d.String(), FirstByte()); err == nil {
+		if resp, err = r.Request(ctx, http.MethodGet, "blobs/"+d.String(), registry.FirstByte()); err == nil {
 			resp.Body.Close()
-			if size := SizeOfBlob(resp); size >= 0 && !r.IsMirror() {
+			if size := registry.SizeOfBlob(resp); size >= 0 && !r.IsMirror() {
 				return BlobState{Size: size, Confirmed: true}, nil
 			}
-			err = fmt.Errorf("HEAD and GET disagree whether it is there: %w", errShortBody)
+			err = errors.New("HEAD and GET disagree whether it is there")
 		}
 	}
 	if err != nil {
-		return BlobState{}, r.explain("look up "+d.String(), err)
+		return BlobState{}, explain(r, "look up "+d.String(), err)
 	}
 	defer resp.Body.Close()
-	return r.blobState(resp)
+	return blobState(r, resp)
 }
 
 func confirmHeader(wait bool) http.Header {
@@ -123,7 +122,7 @@ func confirmHeader(wait bool) http.Header {
 // blobState reads the answer to a HEAD request for a blob. If the answer has no ConfirmHeader, the blob counts as
 // confirmed. Old mirrors do not send the header. Neither do registries that are read without a mirror, and these are
 // trusted because somebody has configured them.
-func (r *Repository) blobState(resp *http.Response) (BlobState, error) {
+func blobState(r *registry.Repository, resp *http.Response) (BlobState, error) {
 	if resp.ContentLength < 0 {
 		return BlobState{}, fmt.Errorf("registry %s, repository %s: it does not tell a blob's size", r.Reference.Registry, r.Reference.Repository)
 	}
@@ -131,33 +130,10 @@ func (r *Repository) blobState(resp *http.Response) (BlobState, error) {
 	return BlobState{Size: resp.ContentLength, Confirmed: value == "" || value == pullapi.Confirmed}, nil
 }
 
-// recheckTime is how long a mirror may take to check a blob: enough for 100 GB on a slow disk.
-const recheckTime = 10 * time.Minute
-
-// ReportWrongBytes tells a mirror that it sent wrong bytes of a blob. It returns when the mirror has checked its
-// copy. It does nothing if the registry is not a mirror.
-func (r *Repository) ReportWrongBytes(ctx context.Context, d digest.Digest) error {
-	if !r.IsMirror() {
-		return nil
+// explain adds advice to an error. A challenge is no failure, and stays as it is.
+func explain(r *registry.Repository, op string, err error) error {
+	if _, challenge := errors.AsType[*ChallengeError](err); challenge {
+		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, recheckTime)
-	defer cancel()
-	for {
-		req, err := http.NewRequestWithContext(ctx, http.MethodHead, r.URL("blobs/"+d.String()), http.NoBody)
-		if err != nil {
-			return err
-		}
-		req.Header.Set(pullapi.WrongBytesHeader, "1")
-		resp, err := r.do(req)
-		if err != nil {
-			return r.explain("have "+d.String()+" checked", err)
-		}
-		resp.Body.Close()
-		if resp.Header.Get(pullapi.WrongBytesHeader) != pullapi.Checking {
-			return nil
-		}
-		if err := retry.Sleep(ctx, time.Second); err != nil {
-			return err
-		}
-	}
+	return r.Explain(op, err)
 }
