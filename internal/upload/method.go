@@ -10,7 +10,7 @@ const (
 	// firstChunk is the length of the first chunks. Registries on S3 need at least 5 MiB.
 	firstChunk = 8 << 20
 	// maxChunk is long enough that the wait for an answer costs little at a gigabyte per second.
-	maxChunk = 1 << 30
+	maxChunk = 1000 << 20
 	// chunkTime is how long a chunk should take, and so what an interruption costs. Proxies often end
 	// requests after a minute.
 	chunkTime = 10 * time.Second
@@ -73,13 +73,16 @@ func (m method) afterRefusal(r request, status int, seen evidence) (next method,
 		half = min(half, r.length)
 	}
 	half = half / 2 / Block * Block
+	tooLong := status == http.StatusRequestEntityTooLarge
 	canHalve := half >= max(Block, seen.minChunk)
 	switch {
 	case r.form == inChunks && r.length > usual && m.limit > usual:
 		m.limit = usual
 	case r.form == inChunks && seen.appends:
 		return m, false // it has taken such chunks, so the cause is something else
-	case status == http.StatusRequestEntityTooLarge && canHalve && !m.refused[inChunks]:
+	case tooLong && r.form != inChunks && (r.length < 0 || r.length > usual) && !m.refused[inChunks]:
+		m.refused[r.form] = true // which says nothing against chunks
+	case tooLong && canHalve && !m.refused[inChunks]:
 		m.limit = half // probably a proxy, which would refuse the whole blob, too
 	default:
 		m.refused[r.form] = true
@@ -93,10 +96,21 @@ func (m method) afterRefusal(r request, status int, seen evidence) (next method,
 
 // nextChunk returns the length for the chunk after one that took some time. sent is what the attempt
 // has sent so far. A chunk grows only to less than that, so an interruption costs less than half of
-// the work. On a fast link the lengths are 8, 8, 8, 16, 32, ... MiB.
+// the work. On a fast link the lengths are 8, 8, 8, 16, 30, 60, ... MiB.
 func nextChunk(length int64, took time.Duration, sent int64) int64 {
 	inTime := float64(length) * chunkTime.Seconds() / max(took, time.Millisecond).Seconds()
-	return max(firstChunk, min(int64(inTime), sent-firstChunk))
+	return fitParts(min(int64(inTime), sent-firstChunk))
+}
+
+// fitParts returns a length of at least firstChunk that suits distribution on S3. It cuts a chunk into
+// parts of 10 MiB. After a last part of under 5 MiB it copies the whole upload, which S3 refuses beyond
+// 5 GiB (registry/storage/driver/s3-aws/s3.go, writer.Write).
+func fitParts(length int64) int64 {
+	const part = 10 << 20
+	if rest := length % part; rest < part/2 {
+		length -= rest
+	}
+	return max(firstChunk, length/Block*Block)
 }
 
 // chunkEnd returns where a chunk from offset ends: at the end of a block, so that there is a mark.

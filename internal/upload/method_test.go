@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"log/slog"
+	"math"
 	"math/rand/v2"
 	"net/http"
 	"slices"
@@ -21,6 +22,7 @@ import (
 type link struct {
 	*registry.Repository
 	rate, limit int64 // bytes per second, and per request
+	status      int   // for longer requests; 502 also loses what was sent
 	chunks      []int64
 	has         int64
 }
@@ -37,7 +39,10 @@ func (l *link) CommitUpload(context.Context, string, digest.Digest, int64) error
 
 func (l *link) SendPart(_ context.Context, _ string, p registry.Part) (registry.Upload, error) {
 	if l.chunks = append(l.chunks, p.Length/mib); p.Length > l.limit {
-		return registry.Upload{}, &registry.Error{Status: http.StatusRequestEntityTooLarge}
+		if l.status == http.StatusBadGateway {
+			l.has = 0
+		}
+		return registry.Upload{}, &registry.Error{Status: l.status}
 	}
 	n, err := io.Copy(io.Discard, p.Body)
 	time.Sleep(time.Duration(n * int64(time.Second) / l.rate))
@@ -52,14 +57,16 @@ func TestChunksGrow(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		size, rate, limit int64 // MiB
+		status            int
 		want              []int64
 	}{
-		"fast":            {264, 100, 1000, []int64{8, 8, 8, 16, 32, 64, 128}},
-		"ten seconds":     {80, 2, 1000, []int64{8, 8, 8, 16, 20, 20}},
-		"a proxy's limit": {96, 100, 20, []int64{8, 8, 8, 16, 32, 8, 8, 8, 16, 16}},
+		"fast":              {250, 100, 1000, 0, []int64{8, 8, 8, 16, 30, 60, 120}},
+		"ten seconds":       {80, 2, 1000, 0, []int64{8, 8, 8, 16, 20, 20}},
+		"a proxy's limit":   {96, 100, 20, 413, []int64{8, 8, 8, 16, 30, 8, 8, 8, 16, 16}},
+		"a proxy that cuts": {40, 100, 10, 502, []int64{8, 8, 8, 16, 8, 8, 8, 16, 8, 8, 8, 8, 8}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			l := &link{Repository: repo, rate: c.rate * mib, limit: c.limit * mib}
+			l := &link{Repository: repo, rate: c.rate * mib, limit: c.limit * mib, status: c.status}
 			_, err := New(l, slog.New(slog.DiscardHandler)).Send(t.Context(), Bytes(make([]byte, c.size*mib), "sha256:0"))
 			if err != nil || !slices.Equal(l.chunks, c.want) {
 				t.Errorf("%s: chunks of %v MiB, want %v: %v", name, l.chunks, c.want, err)
@@ -83,5 +90,18 @@ func TestSearchEnds(t *testing.T) {
 				t.Fatalf("%d bytes, %+v: no end at %+v", blob.Size, seen, m)
 			}
 		}
+	}
+}
+
+func TestChunksFitPartsOfS3(t *testing.T) {
+	for sent := int64(0); sent < 2*maxChunk; sent += 77_777 {
+		length := chunkEnd(0, min(nextChunk(firstChunk, 0, sent), maxChunk), 0, math.MaxInt64)
+		if last := length % (10 * mib); last > 0 && last < 5*mib {
+			t.Fatalf("a chunk of %d bytes ends with a part of %d", length, last)
+		}
+	}
+	m, _ := method{limit: maxChunk}.afterRefusal(request{form: onePatch, length: -1}, 413, evidence{})
+	if m.limit < firstChunk || m.formFor(Blob{Size: -1}) != inChunks {
+		t.Errorf("after a whole blob was too long: %+v", m)
 	}
 }

@@ -24,14 +24,18 @@ const (
 // against the limit of tries.
 func (t *transfer) sendWithRetries(ctx context.Context) (err error) {
 	for attempt := range t.target.Attempts(ctx) {
-		if err = t.sendRest(ctx); err == nil {
+		err = t.sendRest(ctx)
+		for t.streaming && registry.Classify(err) == registry.Denied && t.renewLogin(ctx) {
+			err = t.sendRest(ctx) // logins expire every few minutes, so this is no failed attempt
+		}
+		if err == nil {
 			return nil
 		}
 		if ctx.Err() != nil {
 			break
 		}
 		if t.has > t.furthest {
-			t.furthest, t.setbacks, t.denials = t.has, 0, 0
+			t.furthest, t.setbacks = t.has, 0
 			attempt.Progressed()
 		}
 		next := t.judgeFailure(ctx, err)
@@ -84,12 +88,13 @@ func (t *transfer) judgeFailure(ctx context.Context, err error) verdict {
 	case class == registry.Temporary:
 		t.setbacks++
 		t.doubt, t.askFirst = unknown, t.askFirst || registry.StatusOf(err) == 0
+		if t.setbacks > 1 && t.last.form == inChunks && t.last.length > firstChunk {
+			t.method.limit = min(t.method.limit, fitParts(t.last.length/2)) // a proxy may cut long requests
+		}
 		if t.suspectsChunks() || t.last.form == onePut || t.method.refused[inChunks] {
 			t.dropSession(ctx)
 		}
 		return afterPause
-	case class == registry.Denied:
-		return t.renewLogin(ctx)
 	case class == registry.Rejected:
 		return t.judgeRefusal(ctx, registry.StatusOf(err))
 	}
@@ -133,16 +138,16 @@ func (t *transfer) judgeCommit(ctx context.Context) verdict {
 
 // renewLogin gets a new login after a streamed request was denied. Only a request without a body can
 // do that, and opening an upload is the one that needs the same rights in every registry.
-func (t *transfer) renewLogin(ctx context.Context) verdict {
+func (t *transfer) renewLogin(ctx context.Context) bool {
 	if t.denials++; t.denials > 2 {
-		return giveUp
+		return false
 	}
 	spare, err := t.target.OpenUpload(ctx)
 	if err != nil {
-		return giveUp
+		return false
 	}
 	t.cancelUpload(ctx, spare.Location)
-	return atOnce
+	return true
 }
 
 // judgeRefusal handles a registry that has rejected the last request.

@@ -27,7 +27,7 @@ type transfer struct {
 	badCommit bool    // a commit of one request has failed
 	furthest  int64   // the most bytes that the registry has had
 	setbacks  int     // broken and lost requests since furthest has grown
-	denials   int     // the same for refused logins
+	denials   int     // refused logins since the last accepted request
 	askFirst  bool    // see registry.Part
 }
 
@@ -196,7 +196,7 @@ func (t *transfer) sendPart(ctx context.Context, feed *feed, r request) (registr
 	if err = cmp.Or(feed.current.err, err); err != nil {
 		return answer, err
 	}
-	t.location, t.streaming = answer.Location, false
+	t.location, t.streaming, t.denials = answer.Location, false, 0
 	if feed.at < r.offset+r.length {
 		return answer, errPartial
 	}

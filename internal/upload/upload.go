@@ -117,6 +117,9 @@ func (u *Uploader) learn(m method) {
 	if m.refused[inChunks] && !u.learned.refused[inChunks] {
 		u.log.Info("the registry refuses large chunks: each layer is sent in one request, and starts again if it is interrupted")
 	}
+	if m.limit < u.learned.limit {
+		u.log.Info("the registry or a proxy takes no long requests: chunks stay short", "bytes", m.limit)
+	}
 	u.learned = m
 }
 
