@@ -94,7 +94,7 @@ type copier struct {
 // The digest of each blob is checked before the blob exists in To. If Copy is interrupted, the next
 // call resumes it. The error is a *registry.Error, which names the registry that failed, or says
 // what is wrong with the image. registry.Unavailable tells whether it makes sense to try again.
-// After an error, ToTag is unchanged.
+// After an error, ToTag is unchanged, or names the complete copy.
 func Copy(ctx context.Context, cfg CopyConfig) (*CopyResult, error) {
 	if cfg.From == nil || cfg.To == nil || cfg.Tag == "" {
 		return nil, errors.New("copy: from, to and tag are needed")
@@ -262,7 +262,7 @@ func (c *copier) pushManifests(ctx context.Context, graph *imageGraph, tag strin
 		}
 	}
 	for name, signature := range graph.signatures {
-		if _, err := c.dest.setTag(ctx, signature.Desc, name); err != nil {
+		if err := c.dest.setTag(ctx, signature.Desc, name); err != nil {
 			return t, err
 		}
 	}

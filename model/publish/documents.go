@@ -65,44 +65,45 @@ func (d *destination) doWithoutModelPack(err error, tag string) bool {
 	return true
 }
 
-// writeTags tags the ModelPack manifest, which may be empty, and then the image. It returns the
-// ModelPack manifest if that has got its tag.
+// writeTags tags the image and its ModelPack manifest, which may be empty. It returns the ModelPack
+// manifest if that has got its tag.
+//
+// A new tag of the image is written last. One that exists is moved first: if it is immutable, the other
+// tag must not name other files.
 func (d *destination) writeTags(ctx context.Context, image, modelPack ocispec.Descriptor, tag string) (ocispec.Descriptor, error) {
-	var before ocispec.Descriptor
+	if _, err := d.Resolve(ctx, tag); err == nil {
+		if err := d.setTag(ctx, image, tag); err != nil {
+			return modelPack, err
+		}
+	}
 	if modelPack.Digest != "" {
-		var err error
-		if before, err = d.setTag(ctx, modelPack, tag+model.ModelPackSuffix); d.doWithoutModelPack(err, tag) {
+		if err := d.setTag(ctx, modelPack, tag+model.ModelPackSuffix); d.doWithoutModelPack(err, tag) {
 			modelPack = ocispec.Descriptor{}
 		} else if err != nil {
 			return modelPack, err
 		}
 	}
-	_, err := d.setTag(ctx, image, tag)
-	if err != nil && before.Digest != "" && !registry.Unavailable(err) {
-		// Both tags should name the same files. If this fails, too, the first error says why.
-		_, _ = d.setTag(ctx, before, tag+model.ModelPackSuffix)
-	}
-	return modelPack, err
+	return modelPack, d.setTag(ctx, image, tag)
 }
 
-// setTag tags a manifest, and returns what the tag named before. It does not write a tag that is
-// right already, because registries with immutable tags refuse even that.
-func (d *destination) setTag(ctx context.Context, manifest ocispec.Descriptor, tag string) (before ocispec.Descriptor, err error) {
-	before, err = d.Resolve(ctx, tag)
+// setTag tags a manifest. It does not write a tag that is right already, because registries with
+// immutable tags refuse even that.
+func (d *destination) setTag(ctx context.Context, manifest ocispec.Descriptor, tag string) error {
+	before, err := d.Resolve(ctx, tag)
 	if err != nil && !registry.IsRefusal(registry.StatusOf(err)) || before.Digest == manifest.Digest {
-		return before, err
+		return err
 	}
 	err = d.Tag(ctx, manifest, tag)
 	if class := registry.Classify(err); class != registry.Rejected && class != registry.Denied {
-		return before, err
+		return err
 	}
 	switch now, _ := d.Resolve(ctx, tag); now.Digest {
 	case manifest.Digest: // the answer to the first try was lost
-		return before, nil
+		return nil
 	case "":
-		return before, err
+		return err
 	default:
-		return before, fmt.Errorf("the tag %s names %s, and seems to be immutable; use another tag: %w", tag, now.Digest, err)
+		return fmt.Errorf("the tag %s names %s, and seems to be immutable; use another tag: %w", tag, now.Digest, err)
 	}
 }
 

@@ -8,7 +8,10 @@ import (
 	"net/http/httptest"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+
+	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registrytest"
@@ -123,6 +126,12 @@ func TestRefusalsNameTheirCause(t *testing.T) {
 			t.Errorf("error %v, want %q", err, want)
 		}
 	}
+	if err := immutable.Tag(t.Context(), image.Index, "alone"); err != nil {
+		t.Fatal(err)
+	}
+	packText(t, publish.PackConfig{Target: immutable, Tag: "alone"}, "new", "")
+	checkNoTag(t, immutable, "alone"+model.ModelPackSuffix)
+
 	docs, _ := model.DescribeImage(image.Layers)
 	if err := immutable.Delete(t.Context(), docs.Manifests[1].Desc); err != nil {
 		t.Fatal(err)
@@ -169,7 +178,11 @@ func TestSizeWarningComesFirst(t *testing.T) {
 
 func TestKeepTag(t *testing.T) {
 	t.Parallel()
-	repo := newRegistry(t).open("models/m")
+	var created atomic.Bool // by the first upload
+	repo := withRule(t, registrytest.RefuseIf(http.StatusUnauthorized, "UNAUTHORIZED", "", func(r *http.Request) bool {
+		created.CompareAndSwap(false, r.Method == http.MethodPost)
+		return !created.Load()
+	}))
 	keep := publish.PackConfig{Target: repo, KeepTag: true, Repeatable: true}
 	first, err := packText(t, keep, "one", "etag:1")
 	if err != nil {
@@ -202,5 +215,12 @@ func TestKeepTag(t *testing.T) {
 	again := publish.PackConfig{Target: newRegistry(t).open("models/m"), Expect: reused.Image.Index.Digest}
 	if _, err := packText(t, again, "one", "other:3"); err != nil {
 		t.Error(err)
+	}
+	// Neither a layer from another source nor the checksums of this one hide the expected image.
+	fromFolder, _ := packText(t, publish.PackConfig{Target: newRegistry(t).open("m")}, "one", "")
+	for _, again.Expect = range []digest.Digest{v1, fromFolder.Image.Index.Digest} {
+		if _, err := packText(t, again, "one", "etag:1"); err != nil {
+			t.Error(err)
+		}
 	}
 }

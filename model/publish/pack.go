@@ -148,7 +148,8 @@ func (p *packer) packModel(ctx context.Context, cfg PackConfig) (*PackResult, er
 		return nil, err
 	}
 	if cfg.KeepTag { // most other content shows before anything is sent
-		if _, err := CheckTag(ctx, p.target, cfg.Tag, "", slices.Concat(p.groups...)); err != nil {
+		// Some registries deny reading a repository until the first upload has created it.
+		if _, err := CheckTag(ctx, p.target, cfg.Tag, "", slices.Concat(p.groups...)); err != nil && !registry.Refused(err) {
 			return nil, err
 		}
 	}
@@ -164,10 +165,7 @@ func (p *packer) packModel(ctx context.Context, cfg PackConfig) (*PackResult, er
 			if err != nil {
 				return nil, err
 			}
-			if p.layers[i] = layer; cfg.Repeatable {
-				p.layers[i].Files = slices.Clone(layer.Files)
-				setSourceChecksums(p.layers[i], p.groups[i])
-			}
+			p.layers[i] = layer
 			return blobsOf(layer), nil
 		},
 		finish: func(ctx context.Context) (err error) {
@@ -189,14 +187,11 @@ func (p *packer) packModel(ctx context.Context, cfg PackConfig) (*PackResult, er
 
 // finishImage makes an image of the layers, which the registry has.
 func (p *packer) finishImage(ctx context.Context, cfg PackConfig) (*PackResult, error) {
-	docs, err := model.DescribeImage(p.layers)
+	docs, err := p.describeImage(cfg)
 	if err != nil {
 		return nil, err
 	}
 	index := docs.Index.Desc
-	if cfg.Expect != "" && cfg.Expect != index.Digest {
-		return nil, &DigestError{Want: cfg.Expect, Got: index.Digest}
-	}
 	result := &PackResult{Rules: cmp.Or(cfg.Rules, model.CurrentRules)}
 	if cfg.KeepTag {
 		if result.Image, err = CheckTag(ctx, p.target, cfg.Tag, index.Digest, FilesOf(p.layers)); err != nil {
@@ -204,10 +199,9 @@ func (p *packer) finishImage(ctx context.Context, cfg PackConfig) (*PackResult, 
 		}
 	}
 	if kept := result.Image; kept != nil && kept.Index.Digest != "" && cfg.Expect == "" {
-		if !slices.EqualFunc(kept.Layers, p.layers, func(a, b model.Layer) bool { return a.Digest == b.Digest }) {
-			result.Rules = model.Rules1
-			p.dest.warn("the tag " + cfg.Tag + " has the same files already, in other layers or with other modes: that image is kept")
-		}
+		result.Rules = rulesOfKept(kept.Layers, p.layers, result.Rules)
+		p.dest.warn("the tag " + cfg.Tag + " has the same files already, and its image is kept; it was packed " +
+			"from another source or by other rules, so this source may not give it again if it is lost")
 		return result, nil
 	}
 	result.Image = &model.Image{

@@ -93,12 +93,13 @@ func (p *packer) uploadLayer(ctx context.Context, i int, state *layerState) (mod
 }
 
 // setSourceChecksums notes the source's checksums of a layer's files, except those that it has anyway.
+// If files is nil, it removes them.
 func setSourceChecksums(l model.Layer, files []model.File) {
-	for k, f := range files {
-		if strings.HasPrefix(f.Checksum, "sha256:") {
-			f.Checksum = ""
+	for k := range l.Files {
+		l.Files[k].SourceChecksum = ""
+		if files != nil && !strings.HasPrefix(files[k].Checksum, "sha256:") {
+			l.Files[k].SourceChecksum = files[k].Checksum
 		}
-		l.Files[k].SourceChecksum = f.Checksum
 	}
 }
 

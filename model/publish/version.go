@@ -75,3 +75,49 @@ func sameFiles(files, inImage []model.File) bool {
 		return !found || f.Size != inImage[i].Size || strings.HasPrefix(f.Checksum, "sha256:") && f.Checksum != inImage[i].Checksum
 	})
 }
+
+// rulesOfKept returns the rules of an image that has the same files as the layers packed by rules.
+func rulesOfKept(kept, packed []model.Layer, rules model.Rules) model.Rules {
+	hasProgram := func(l model.Layer) bool {
+		return slices.ContainsFunc(l.Files, func(f model.TarFile) bool { return f.Executable })
+	}
+	if slices.ContainsFunc(kept, hasProgram) || slices.EqualFunc(kept, packed, func(a, b model.Layer) bool { return a.Digest == b.Digest }) {
+		return rules
+	}
+	return model.Rules1
+}
+
+// describeImage makes the documents of the packed layers. The file table notes the checksums of the
+// source that each layer was first packed from. To find the expected digest, it also tries those of
+// this source, and none, as from a folder.
+func (p *packer) describeImage(cfg PackConfig) (*model.Documents, error) {
+	asFound := p.layers
+	tries := []func() []model.Layer{
+		func() []model.Layer { return asFound },
+		func() []model.Layer { return withChecksums(asFound, p.groups) },
+		func() []model.Layer { return withChecksums(asFound, make([][]model.File, len(asFound))) },
+	}
+	if cfg.Repeatable && cfg.Expect == "" {
+		tries = tries[1:]
+	}
+	wrong := &DigestError{Want: cfg.Expect}
+	for _, try := range tries {
+		p.layers = try()
+		docs, err := model.DescribeImage(p.layers)
+		if err != nil || cfg.Expect == "" || cfg.Expect == docs.Index.Desc.Digest {
+			return docs, err
+		}
+		wrong.Got = cmp.Or(wrong.Got, docs.Index.Desc.Digest)
+	}
+	return nil, wrong
+}
+
+// withChecksums returns a copy of layers with the source's checksums in groups.
+func withChecksums(layers []model.Layer, groups [][]model.File) []model.Layer {
+	layers = slices.Clone(layers)
+	for i := range layers {
+		layers[i].Files = slices.Clone(layers[i].Files)
+		setSourceChecksums(layers[i], groups[i])
+	}
+	return layers
+}
