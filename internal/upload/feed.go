@@ -50,8 +50,7 @@ func startFeed(ctx context.Context, from *Mark, size int64) *feed {
 	return f
 }
 
-// readBlocks holds the last block back until the blob is verified. So a registry never gets all
-// bytes of a damaged blob.
+// readBlocks passes the last block on together with the result of the verification.
 func (f *feed) readBlocks(ctx context.Context, from *Mark, size int64) error {
 	stream, err := from.Open(ctx)
 	if err != nil {
@@ -77,10 +76,11 @@ func (f *feed) readBlocks(ctx context.Context, from *Mark, size int64) error {
 			return err
 		}
 		if n < Block || at == size {
-			if b.digest, err = stream.Finish(); err == nil {
-				f.full <- b
+			if b.digest, err = stream.Finish(); err != nil {
+				b.err = streamError{err}
 			}
-			return err
+			f.full <- b
+			return nil
 		}
 		f.full <- b
 	}
@@ -134,6 +134,7 @@ func (f *feed) skipTo(offset int64) error {
 type body struct {
 	feed     *feed
 	end      int64
+	commits  bool         // the request also commits the blob
 	taken    atomic.Int64 // feed.at after the last Read
 	detached chan struct{}
 	mu       sync.Mutex // held during a Read
@@ -147,6 +148,10 @@ func (b *body) Read(p []byte) (int, error) {
 		return 0, io.EOF
 	}
 	if err := b.feed.await(b.detached); err != nil {
+		return 0, err
+	}
+	// Other requests may end with a damaged block: distribution cannot cancel an upload after a broken one.
+	if err := b.feed.current.err; err != nil && b.commits {
 		return 0, err
 	}
 	n := copy(p, b.feed.take(min(int64(len(p)), b.end-b.feed.at)))

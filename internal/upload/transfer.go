@@ -185,7 +185,7 @@ func (t *transfer) sendPart(ctx context.Context, feed *feed, r request) (registr
 	}
 	part := registry.Part{Body: b, Offset: r.offset, Length: r.length, Whole: r.form != inChunks, AskFirst: t.askFirst}
 	if r.form == onePut {
-		part.Commit = t.blob.Digest
+		part.Commit, b.commits = t.blob.Digest, true
 	}
 	t.last, t.streaming = r, true
 	var watching sync.WaitGroup
@@ -193,10 +193,13 @@ func (t *transfer) sendPart(ctx context.Context, feed *feed, r request) (registr
 	answer, err := t.target.SendPart(ctx, t.location, part)
 	b.detach()
 	watching.Wait()
+	if err == nil {
+		t.location = answer.Location
+	}
 	if err = cmp.Or(feed.current.err, err); err != nil {
 		return answer, err
 	}
-	t.location, t.streaming, t.denials = answer.Location, false, 0
+	t.streaming, t.denials = false, 0
 	if feed.at < r.offset+r.length {
 		return answer, errPartial
 	}
