@@ -53,7 +53,7 @@ func (e *UpstreamError) text() string {
 	certificate, untrusted := errors.AsType[*tls.CertificateVerificationError](e.Err)
 	switch {
 	case errors.Is(e.Err, http.ErrSchemeMismatch):
-		return fmt.Sprintf("upstream registry %s speaks plain HTTP, not HTTPS; if the network can be trusted, %s",
+		return fmt.Sprintf("upstream registry %s speaks plain HTTP, not HTTPS; if the network can be trusted, write http:// before its address: %s",
 			e.Upstream, e.operatorAdvice(`address: "http://`+e.Upstream+`"`))
 	case untrusted && !loginFailed:
 		return fmt.Sprintf("upstream registry %s has a certificate that the mirror does not trust; give its authority as ca in mirror.upstreams, or %s: %v",

@@ -157,7 +157,7 @@ func (c dockerConfig) askHelper(ctx context.Context, host string) (auth.Credenti
 	}
 	found, err := credentials.NewNativeStore(helper).Get(ctx, host)
 	if err != nil {
-		err = fmt.Errorf("names the helper docker-credential-%s, which fails; repair it, or remove it from the file: %w", helper, err)
+		err = fmt.Errorf("names a credential helper that does not work, docker-credential-%s; repair or remove it: %w", helper, err)
 	}
 	return found, err
 }

@@ -8,10 +8,8 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os/exec"
 	"regexp"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
@@ -142,7 +140,6 @@ func ConnectionAdvice(err error, help Help) string {
 	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](err)
 	_, isUnknown := errors.AsType[x509.UnknownAuthorityError](err)
 	_, isOtherName := errors.AsType[x509.HostnameError](err)
-	_, isHelper := errors.AsType[*exec.Error](err)
 	_, isInternal := errors.AsType[*internalAddressError](err)
 	_, isLogin := errors.AsType[*LoginError](err)
 	dns, isDNS := errors.AsType[*net.DNSError](err)
@@ -157,8 +154,6 @@ func ConnectionAdvice(err error, help Help) string {
 		return "this machine does not know who signed its certificate; name that authority's certificate in SSL_CERT_FILE" + quoteHelp(", or with ", help.CA)
 	case isOtherName:
 		return "its certificate is for another name; use the name that it has"
-	case isHelper, errors.Is(err, exec.ErrNotFound), strings.Contains(err.Error(), "docker-credential-"):
-		return "docker's configuration (~/.docker/config.json) names a credential helper that does not work; install it, or take it out of credsStore and credHelpers"
 	case isLogin:
 		return "its login cannot be read"
 	case isInternal:
