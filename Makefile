@@ -79,7 +79,7 @@ platforms:
 	done
 
 # The race detector needs cgo and much time, so it checks only the packages with the most concurrency.
-RACE := ./internal/progress/... ./tracker/... ./peer/... ./mirror/... ./swarm/... ./internal/registry/... ./internal/acr/...
+RACE := ./internal/progress/... ./tracker/... ./peer/... ./mirror/... ./swarm/... ./internal/registry/... ./internal/upload/... ./internal/acr/...
 race:
 	@if command -v $${CC:-cc} >/dev/null; then CGO_ENABLED=1 go test -race -short $(RACE); \
 	else echo "no C compiler: the race detector is skipped (apt-get install gcc)"; fi
@@ -120,6 +120,12 @@ bin/node:
 bench-node: SIZE = 2GiB
 bench-node: bin/shoal bin/node
 	@bin/node --size $(SIZE) $(ARGS)
+
+# Measures the CPU time and the memory of shoal push for 10,000 and 100,000 small files, and for large ones. The last line of the
+# output is a JSON object.
+.PHONY: bench-push
+bench-push: bin/shoal
+	@go run ./bench/push $(ARGS)
 
 # Simulates a thousand nodes and a model of 1 TB in virtual time. The tracker's code is real; links and the torrent library are simulated.
 # First, it repeats some measurements of bench-fanout for comparison. The last line of the output is a JSON object.

@@ -3,7 +3,6 @@ package test
 import (
 	"encoding/json"
 	"fmt"
-	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -107,9 +106,7 @@ func planServers(t *testing.T) (push func(), reach string) {
 	server := httptest.NewServer(oss)
 	t.Cleanup(server.Close)
 	for i, name := range []string{"v1/model-00001-of-00002.safetensors", "v1/model-00002-of-00002.safetensors", "v2/model-00002-of-00002.safetensors"} {
-		content := make([]byte, shard)
-		_, _ = rand.NewChaCha8([32]byte{byte(i)}).Read(content) // it never fails
-		object := osstest.Bytes(content)
+		object := osstest.Bytes(safetensors(byte(i), shard))
 		oss.Put("models-poc", "qwen3-8b/"+name, object)
 		if i == 0 {
 			oss.Put("models-poc", "qwen3-8b/v2/model-00001-of-00002.safetensors", object)

@@ -1,6 +1,7 @@
 package test
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"net/http/httptest"
 	"os"
@@ -19,9 +20,7 @@ func layerStage(t *testing.T) *stage {
 	oss := osstest.New(osstest.Config{Keys: map[string]osstest.Key{"id": {Secret: "secret"}}})
 	bucket := httptest.NewServer(oss)
 	t.Cleanup(bucket.Close)
-	weights := make([]byte, 20<<20)
-	_, _ = rand.NewChaCha8([32]byte{}).Read(weights) // it never fails
-	oss.Put("models-poc", "qwen3-8b/v1/model.safetensors", osstest.Bytes(weights))
+	oss.Put("models-poc", "qwen3-8b/v1/model.safetensors", osstest.Bytes(safetensors(0, 20<<20)))
 	oss.Put("models-poc", "qwen3-8b/v1/config.json", osstest.Bytes([]byte(`{"model_type": "qwen3"}`)))
 
 	r := &region{t: t, dir: t.TempDir(), upstream: newUpstream(t, nil)}
@@ -57,4 +56,15 @@ func layerStage(t *testing.T) *stage {
 			}
 		},
 	}
+}
+
+// safetensors returns a valid file of size bytes with one random tensor.
+func safetensors(seed byte, size int) []byte {
+	const header = 120
+	file := make([]byte, size)
+	_, _ = rand.NewChaCha8([32]byte{seed}).Read(file) // it never fails
+	copy(file, []byte{header, 0, 0, 0, 0, 0, 0, 0})
+	tensor := fmt.Sprintf(`{"t":{"dtype":"U8","shape":[%d],"data_offsets":[0,%[1]d]}}`, size-8-header)
+	copy(file[8:], fmt.Sprintf("%-*s", header, tensor))
+	return file
 }
