@@ -84,7 +84,7 @@ func (o Opener) openOSS(ctx context.Context, s *v1alpha1.ModelSource, secret Rea
 	if address := o.Reach[endpoint]; address != "" {
 		endpoint, insecure = address, true
 	}
-	return oss.New(oss.Config{
+	return oss.New(oss.Config{ //nolint:contextcheck // the SDK asks for credentials without one
 		Endpoint: endpoint, Region: string(s.OSS.Region), Insecure: insecure, CNAME: s.OSS.CNAME,
 		Role:        roleOf(ctx, cloud.NewAlibaba()),
 		Credentials: credentialsFrom(ctx, s.OSS.Secret, secret, oss.FromSecret),

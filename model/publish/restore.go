@@ -187,7 +187,7 @@ func (s *restoredStream) Read(b []byte) (int, error) {
 
 func (s *restoredStream) Fill(_ context.Context, buf []byte) (int, error) {
 	n, err := io.ReadFull(s.plain, buf)
-	if err != nil && err != io.EOF && err != io.ErrUnexpectedEOF { //nolint:errorlint // a registry's error may wrap them
+	if err != nil && err != io.EOF && err != io.ErrUnexpectedEOF { // not errors.Is: a registry's error may wrap them
 		return 0, err
 	}
 	s.sum.Write(buf[:n])

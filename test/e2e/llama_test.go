@@ -77,7 +77,7 @@ func TestLlamaFiles(t *testing.T) {
 	must(t, os.WriteFile(original, tinyLlama(), 0o600))
 	image := runRegistry(t, registryserver.Config{Dir: t.TempDir()}).Addr().String() + "/tiny:v1"
 
-	for _, kind := range strings.Fields(
+	for kind := range strings.FieldsSeq(
 		"F16 BF16 Q4_0 Q4_1 Q5_0 Q5_1 Q8_0 Q2_K Q3_K Q4_K Q5_K Q6_K IQ3_S IQ4_NL IQ4_XS TQ1_0 TQ2_0") {
 		t.Run(kind, func(t *testing.T) {
 			dir := t.TempDir()

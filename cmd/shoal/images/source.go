@@ -133,7 +133,7 @@ func (f *sourceFlags) openBucket(ctx context.Context, scheme, url string, t *tra
 	if scheme == "s3" {
 		return s3.NewFromEnv(ctx, s3.Config{Config: objects, PathStyle: f.pathStyle})
 	}
-	return oss.NewFromEnv(oss.Config{
+	return oss.NewFromEnv(oss.Config{ //nolint:contextcheck // the SDK asks for credentials without one
 		Config: objects, Endpoint: f.endpoint, Region: f.region, Insecure: f.insecure, CNAME: f.cname,
 	})
 }

@@ -69,7 +69,7 @@ func (s *Source) OpenHead(ctx context.Context, path string) (io.ReadCloser, erro
 		return d, nil
 	}
 	// Such a file costs two requests, because Hugging Face redirects to itself. So it is read once.
-	defer d.Close()
+	defer func() { _ = d.Close() }()
 	content := make([]byte, d.size)
 	if _, err := io.ReadFull(d, content); err != nil {
 		return nil, err

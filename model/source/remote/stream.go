@@ -54,7 +54,7 @@ func (s *stream) Read(p []byte) (n int, err error) {
 		n, err = io.ReadAtLeast(s.body, p[:min(int64(len(p)), s.end-s.offset)], 1)
 		s.offset += int64(n)
 		if !stop() || err != nil || s.offset == s.end {
-			s.Close()
+			_ = s.Close()
 		}
 		if errors.Is(err, io.EOF) {
 			return io.ErrUnexpectedEOF
@@ -69,7 +69,7 @@ func (s *stream) request(try context.Context, wanted int) error {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer context.AfterFunc(try, cancel)()
 	n := min(s.length(s.offset, wanted), s.file.Size-s.offset)
-	body, err := s.file.Request(ctx, s.offset, int(n))
+	body, err := s.file.Request(ctx, s.offset, int(n)) //nolint:contextcheck // the answer outlives this attempt
 	if err != nil {
 		cancel()
 		return err
