@@ -42,11 +42,12 @@ func (s *server) chart(t *testing.T, values ...string) {
 	}
 }
 
-// kinds are the values for each kind of installation.
+// kinds are the values for each kind of installation. TestChartInstalls upgrades from each to the next.
+// Mirrors cannot gain or lose volumes, so the neighbours of a kind with volumes have no mirrors.
 var kinds = []struct{ name, values string }{
 	{"default", ""},
-	{"hub only", "member.enabled=false,hub.id=old-hub,hub.packer=job,hub.secretNamespaces={default},hub.reach.oss=http://10.0.0.1:80"},
 	{"roles and a proxy", rolesAndProxy},
+	{"hub only", "member.enabled=false,hub.id=old-hub,hub.packer=job,hub.secretNamespaces={default},hub.reach.oss=http://10.0.0.1:80"},
 	{"member only", "hub.enabled=false,cluster.name=beijing-1,cluster.region=cn-beijing,mirror.replicas=3,mirror.storage.size=500Gi," +
 		"peer.containerd.configure=false"},
 	{"member of another cluster's region", "hub.enabled=false,cluster.name=beijing-2,certificates.existingCA=region-ca," +
@@ -171,8 +172,8 @@ func TestChartContainerd(t *testing.T) {
 	}
 }
 
-// TestChartInstalls: an API server accepts every kind of installation and every upgrade between them. Only the peer
-// needs privileges.
+// TestChartInstalls: an API server accepts every kind of installation, and upgrades between them. Only the peer
+// needs privileges. An upgrade that would add volumes to the mirrors is refused with the command that helps.
 func TestChartInstalls(t *testing.T) {
 	t.Parallel()
 	s := newBareServer(t)
@@ -196,6 +197,10 @@ func TestChartInstalls(t *testing.T) {
 				t.Errorf("%s: %s", k.name, line)
 			}
 		}
+	}
+	out, err := helm(t, s.kubeconfig, "upgrade", "shoal", chart, "--namespace", shoalNS, "--set", "mirror.storage.size=500Gi")
+	if err == nil || !strings.Contains(out, "delete statefulset shoal-mirror") {
+		t.Errorf("volumes for existing mirrors: %v\n%s", err, out)
 	}
 }
 
