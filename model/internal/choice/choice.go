@@ -55,9 +55,7 @@ func ForImage(rules model.Rules) *Choice { return ForRemote(source.Globs{Rules: 
 // OfTool reports whether a tool keeps the file or folder for itself.
 func (c *Choice) OfTool(name string) bool { return c.toolPrefix(name) != "" }
 
-// toolPrefix returns the path up to the first name that belongs to a tool, or "". The tools are git
-// (with the passwords of its remotes), dotenv (with other secrets), the clients of Hugging Face and
-// ModelScope, macOS and fsck. Another name would change digests, and needs new packing rules.
+// toolPrefix returns the path up to the first name that belongs to a tool, or "".
 func (c *Choice) toolPrefix(name string) string {
 	if c.keepTools {
 		return ""
@@ -65,16 +63,29 @@ func (c *Choice) toolPrefix(name string) string {
 	end := -1
 	for part := range strings.SplitSeq(name, "/") {
 		end += 1 + len(part)
-		switch part {
-		case ".git", ".env", ".cache", ".mdl", ".msc", ".mv", ModelScopeTemp, ".DS_Store":
+		if isTool(part, c.globs.Rules) {
 			return name[:end]
-		case "lost+found":
-			if c.globs.Rules != model.Rules1 {
-				return name[:end]
-			}
 		}
 	}
 	return ""
+}
+
+// isTool reports whether a tool keeps files or folders of this name for itself. Another name would
+// change digests, and needs new packing rules.
+func isTool(name string, rules model.Rules) bool {
+	switch name {
+	case ".git", ".env", ".DS_Store",
+		".cache",                              // Hugging Face's client
+		".mdl", ".msc", ".mv", ModelScopeTemp: // ModelScope's client
+		return true
+	case ".hg", ".svn", ".dvc", // like .git, they hold passwords and a second copy of the weights
+		".git-credentials", ".netrc", ".env.local",
+		".hfd", // the download script of Hugging Face's mirrors writes the user's token there
+		"__MACOSX", "lost+found":
+		return rules != model.Rules1
+	}
+	// On other systems' disks, macOS keeps the attributes of a.gguf in ._a.gguf.
+	return rules != model.Rules1 && strings.HasPrefix(name, "._")
 }
 
 // AddFile records a file of the source, and reports whether it belongs to the model.

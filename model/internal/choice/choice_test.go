@@ -2,6 +2,7 @@ package choice
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -32,6 +33,30 @@ func TestPatternsByRules(t *testing.T) {
 			if strings.Join(got, " ") != want || rules == model.Rules2 && c.Warnings() != nil {
 				t.Errorf("%+v by rules %d: %q with %q", tc, rules, got, c.Warnings())
 			}
+		}
+	}
+}
+
+func TestFilesOfTools(t *testing.T) {
+	const (
+		always = ".git/config sub/.git .env .cache/x .mdl .msc .mv ._____temp/x .DS_Store"
+		second = ".hg/hgrc .svn/x .dvc/config.local .git-credentials .netrc .env.local .hfd/aria2c_urls.txt " +
+			"__MACOSX/x lost+found/x ._a.gguf sub/._a.gguf"
+		never = ".gitattributes .github/x .env.example .keep a.git/x _a a._b"
+	)
+	for name, tc := range map[string]struct {
+		choice *Choice
+		want   string
+	}{
+		"folder, rules 1": {ForFolder(source.Globs{Rules: model.Rules1}), second + " " + never},
+		"bucket, rules 1": {ForRemote(source.Globs{Rules: model.Rules1}), always + " " + second + " " + never},
+		"folder, rules 2": {ForFolder(source.Globs{Rules: model.Rules2}), never},
+		"bucket, rules 2": {ForRemote(source.Globs{Rules: model.Rules2}), never},
+	} {
+		files := strings.Fields(always + " " + second + " " + never)
+		files = slices.DeleteFunc(files, func(file string) bool { return !tc.choice.AddFile(file) })
+		if got := strings.Join(files, " "); got != tc.want {
+			t.Errorf("%s: %s, want %s", name, got, tc.want)
 		}
 	}
 }
