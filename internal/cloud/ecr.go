@@ -25,10 +25,14 @@ func (a *AWS) ECRLogin(ctx context.Context, host string) (auth.Credential, error
 	if parts == nil {
 		return auth.EmptyCredential, nil
 	}
+	dualStack, fips, region := parts[1] == "-", parts[2] != "", parts[3]
 	login, err := a.requestECRLogin(ctx, func(o *ecr.Options) {
-		o.Region = parts[2]
-		if parts[1] != "" && o.BaseEndpoint == nil {
+		o.Region = region
+		if fips && o.BaseEndpoint == nil {
 			o.EndpointOptions.UseFIPSEndpoint = aws.FIPSEndpointStateEnabled
+		}
+		if dualStack && o.BaseEndpoint == nil {
+			o.EndpointOptions.UseDualStackEndpoint = aws.DualStackEndpointStateEnabled
 		}
 	})
 	if err != nil {

@@ -20,8 +20,10 @@ var (
 	ossHost = regexp.MustCompile(`^[a-z0-9-]+\.` +
 		`(?:oss-` + ossRegion + `|oss-accelerate(?:-overseas)?|` + ossRegion + `\.oss)` +
 		`\.aliyuncs\.com` + httpsPort)
-	// ecrHost has the form of awslabs/amazon-ecr-credential-helper, ecr-login/api/client.go.
-	ecrHost = regexp.MustCompile(`^\d{12}\.dkr\.ecr(-fips)?\.(` + awsRegion + `)` + awsDomain + httpsPort)
+	// ecrHost has the form of awslabs/amazon-ecr-credential-helper, ecr-login/api/client.go. The names
+	// with dkr-ecr also have IPv6 addresses.
+	ecrHost = regexp.MustCompile(`^\d{12}\.dkr([.-])ecr(-fips)?\.(` + awsRegion + `)` +
+		`(?:` + awsDomain + `|\.on\.aws|\.on\.amazonwebservices\.com\.cn)` + httpsPort)
 )
 
 // IsECR reports whether HOST[:PORT] is a private registry of Amazon ECR.
