@@ -67,12 +67,8 @@ func Named(name string) bool {
 	return false
 }
 
-// Unfinished reports whether browsers, aria2 or the clients of model hubs give such a name to an
-// unfinished download. final is the name without the suffix that shows this.
-func Unfinished(name string) (final string, ok bool) {
-	switch suffix := path.Ext(name); suffix {
-	case ".incomplete", ".part", ".partial", ".crdownload", ".aria2", ".parallel_tmp":
-		return strings.TrimSuffix(name, suffix), true
-	}
-	return "", false
+// Likely reports whether a file with this name and size holds weights.
+func Likely(name string, size int64) bool {
+	const surely = 256 << 20 // bytes; tokenizers and pictures have far fewer
+	return Named(name) || size >= surely
 }

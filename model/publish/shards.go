@@ -70,10 +70,9 @@ func newShardCheck(found *findings, files []model.File) *shardCheck {
 		needed: map[string]bool{}, indexed: map[string]bool{},
 		weightsIn: map[string]bool{}, weightsBelow: map[string]bool{},
 	}
-	const surelyWeights = 256 << 20 // bytes; tokenizers and pictures have far fewer
 	for _, f := range files {
 		c.there[f.Path] = true
-		if weights.Named(f.Path) || f.Size >= surelyWeights {
+		if weights.Likely(f.Path, f.Size) {
 			c.weightsIn[path.Dir(f.Path)] = true
 			for dir := path.Dir(f.Path); !c.weightsBelow[dir]; dir = path.Dir(dir) {
 				c.weightsBelow[dir] = true
