@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -24,6 +25,9 @@ const (
 // maxNamed is the most files or folders that one message names.
 const maxNamed = 10
 
+// inSnapshot matches a path up to the end of a snapshot's folder, whose name is a commit.
+var inSnapshot = regexp.MustCompile(`^(.*/)?snapshots/[0-9a-f]{40}/`)
+
 // Choice is one listing of a source. All paths are relative to the model, with slashes.
 type Choice struct {
 	globs     source.Globs
@@ -32,6 +36,7 @@ type Choice struct {
 	hasFiles  map[string]bool   // by folder
 	downloads map[string]string // the final path of each unfinished file, or "" if it proves nothing
 	tools     []string
+	snapshot  string // the first snapshot of Hugging Face's cache that lies inside the model
 }
 
 // ForFolder begins the listing of a folder.
@@ -104,6 +109,9 @@ func (c *Choice) AddFile(file string) bool {
 		c.hasFiles[dir] = true
 	}
 	if c.globs.Match(file) {
+		if c.snapshot == "" && strings.Contains(file, "snapshots/") {
+			c.snapshot = inSnapshot.FindString(file)
+		}
 		return true
 	}
 	// "*.gguf" does not choose a.gguf.part, but the user expects a.gguf.
@@ -191,7 +199,7 @@ func (c *Choice) LogTools(log *slog.Logger) {
 	}
 }
 
-// Warnings names what will not be in the image although the user may expect it.
+// Warnings says where the image will differ from what the user may expect.
 func (c *Choice) Warnings() []string {
 	var empty []string
 	for dir, hasFiles := range c.hasFiles {
@@ -201,11 +209,16 @@ func (c *Choice) Warnings() []string {
 	}
 	slices.Sort(empty)
 	const hint = " (check the spelling, and upper and lower case)"
-	return slices.Concat(
+	warnings := slices.Concat(
 		Warning("no file matches the include pattern %s"+hint, c.unused.Include),
 		Warning("no file matches the exclude pattern %s"+hint, c.unused.Exclude),
 		Warning("empty folders are left out: %s (to keep one, put a file such as .keep into it)", empty),
 	)
+	if c.snapshot != "" {
+		warnings = append(warnings, fmt.Sprintf("the source contains a cache of Hugging Face's client, "+
+			"which is packed as it is: for only the model, name its folder %.200q", c.snapshot))
+	}
+	return warnings
 }
 
 // Hint returns the end of an error that no file was chosen. It names the patterns without a match.

@@ -82,6 +82,25 @@ func TestUnfinished(t *testing.T) {
 	}
 }
 
+func TestCacheInsideTheModel(t *testing.T) {
+	snapshot := "snapshots/" + strings.Repeat("a", 40) + "/"
+	for file, want := range map[string]string{
+		snapshot + "sub/w":                snapshot,
+		"models--a--b/" + snapshot + "w":  "models--a--b/" + snapshot,
+		"snapshots/epoch-3/w":             "",
+		"excluded/" + snapshot + "w":      "",
+		".cache/models--a--b/" + snapshot: "",
+	} {
+		c := ForRemote(source.Globs{Exclude: []string{"excluded"}})
+		c.AddFile("excluded/x")
+		c.AddFile(file)
+		got := strings.Join(c.Warnings(), "")
+		if (got == "") != (want == "") || want != "" && !strings.HasSuffix(got, fmt.Sprintf("%q", want)) {
+			t.Errorf("%s: %q", file, got)
+		}
+	}
+}
+
 func TestWarningsAreBounded(t *testing.T) {
 	c := ForFolder(source.Globs{Exclude: []string{".git/**", "logs"}})
 	c.AddFolder(".git")

@@ -97,7 +97,7 @@ func (s *Source) findRoot(name string) error {
 		return err
 	}
 	if isDir(target) {
-		s.root, err = snapshotOf(target)
+		s.root, err = snapshotOf(target, s.globs.Rules)
 		return err
 	}
 	dir, err := filepath.EvalSymlinks(filepath.Dir(abs))

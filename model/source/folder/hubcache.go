@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/shoal-project/shoal/internal/userinput"
+	"github.com/shoal-project/shoal/model"
 )
 
 // hubCache is the cache of Hugging Face's client, of which the folder is a snapshot (huggingface_hub,
@@ -28,19 +29,30 @@ type hubCache struct {
 
 // snapshotOf returns the folder with the model's files. That is dir itself, or its newest snapshot
 // if dir is the whole cache of a model.
-func snapshotOf(dir string) (string, error) {
-	if !strings.HasPrefix(filepath.Base(dir), "models--") || !isDir(dir, "snapshots") || !isDir(dir, "blobs") {
+func snapshotOf(dir string, rules model.Rules) (string, error) {
+	cache := dir
+	if rules != model.Rules1 && filepath.Base(dir) == "snapshots" {
+		cache = filepath.Dir(dir)
+	}
+	if !isModelCache(cache, rules) {
 		return dir, nil
 	}
-	snapshot, err := newestSnapshot(dir)
+	snapshot, err := newestSnapshot(cache)
 	if err != nil {
 		return "", err
 	}
 	target, err := filepath.EvalSymlinks(snapshot)
-	if _, inside := below(dir, target); err == nil && !inside {
+	if _, inside := below(cache, target); err == nil && !inside {
 		err = fmt.Errorf("%s is a link out of the cache, to %s: name that folder instead", snapshot, target)
 	}
 	return target, err
+}
+
+// isModelCache reports whether dir is the cache of one model. Where links are not possible, the client
+// leaves the folder blobs empty, and a copy of the cache may lack it.
+func isModelCache(dir string, rules model.Rules) bool {
+	return strings.HasPrefix(filepath.Base(dir), "models--") && isDir(dir, "snapshots") &&
+		(rules != model.Rules1 || isDir(dir, "blobs"))
 }
 
 // findHubCache returns the cache in one of whose snapshots dir lies, without folders that are not
@@ -53,9 +65,9 @@ func findHubCache(dir string, allowed func(abs string) bool) hubCache {
 		return ""
 	}
 	for dir = filepath.Dir(dir); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		if model := filepath.Dir(dir); filepath.Base(dir) == "snapshots" && isDir(model, "blobs") {
-			h := hubCache{blobs: blobsOf(model), shared: blobsOf(filepath.Dir(model))}
-			h.moved = h.blobs != filepath.Join(model, "blobs")
+		if cache := filepath.Dir(dir); filepath.Base(dir) == "snapshots" && isDir(cache, "blobs") {
+			h := hubCache{blobs: blobsOf(cache), shared: blobsOf(filepath.Dir(cache))}
+			h.moved = h.blobs != filepath.Join(cache, "blobs")
 			return h
 		}
 	}
@@ -63,8 +75,8 @@ func findHubCache(dir string, allowed func(abs string) bool) hubCache {
 }
 
 // newestSnapshot returns the snapshot that refs/main names, or the only one.
-func newestSnapshot(model string) (string, error) {
-	all, err := os.ReadDir(filepath.Join(model, "snapshots"))
+func newestSnapshot(cache string) (string, error) {
+	all, err := os.ReadDir(filepath.Join(cache, "snapshots"))
 	if err != nil {
 		return "", err
 	}
@@ -72,16 +84,16 @@ func newestSnapshot(model string) (string, error) {
 	for _, e := range all {
 		names = append(names, e.Name())
 	}
-	main, err := userinput.ReadFile(filepath.Join(model, "refs", "main"), userinput.MaxSettings)
+	main, err := userinput.ReadFile(filepath.Join(cache, "refs", "main"), userinput.MaxSettings)
 	name := strings.TrimSpace(string(main))
 	switch {
 	case err == nil && slices.Contains(names, name):
 	case len(names) == 1:
 		name = names[0]
 	default:
-		return "", fmt.Errorf("%s holds %d snapshots: name one of them, %s", model, len(names), filepath.Join(model, "snapshots", "REVISION"))
+		return "", fmt.Errorf("%s holds %d snapshots: name one of them, %s", cache, len(names), filepath.Join(cache, "snapshots", "REVISION"))
 	}
-	return filepath.Join(model, "snapshots", name), nil
+	return filepath.Join(cache, "snapshots", name), nil
 }
 
 // findBlob reports whether target, where link ends, is a blob of this cache. checksum may be "".
@@ -118,11 +130,23 @@ func blobChecksum(blob string) string {
 // unfinished returns the blobs that Hugging Face's client has not completed.
 func (h hubCache) unfinished() []string {
 	var names []string
-	entries, _ := os.ReadDir(h.blobs) // they only serve a warning
+	entries, _ := os.ReadDir(h.blobs) // the model itself may still be readable
 	for _, e := range entries {
 		if filepath.Ext(e.Name()) == ".incomplete" {
 			names = append(names, e.Name())
 		}
 	}
 	return names
+}
+
+// unfinishedLarge returns the paths of the unfinished blobs of large files, unless a later download
+// has completed them.
+func (h hubCache) unfinishedLarge() (paths []string) {
+	for _, name := range h.unfinished() {
+		blob, _, _ := strings.Cut(name, ".")
+		if _, err := os.Stat(filepath.Join(h.blobs, blob)); err != nil && sha256Name.MatchString(blob) {
+			paths = append(paths, filepath.Join(h.blobs, name))
+		}
+	}
+	return paths
 }

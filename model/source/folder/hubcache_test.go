@@ -146,3 +146,43 @@ func TestUnfinishedDownloads(t *testing.T) {
 		t.Errorf("a snapshot is refused because of %v, %v", left, err)
 	}
 }
+
+// TestWeightsStillDownloading: a model with one file of weights has no index that would miss it.
+func TestWeightsStillDownloading(t *testing.T) {
+	long := strings.NewReplacer("SUM", strings.Repeat("a", 64), "REV", "models--m/snapshots/r", "BLOBS", "models--m/blobs")
+	for name, tc := range map[string]struct {
+		entries, open string
+		include       []string
+		refused       bool
+	}{
+		"no weights yet":             {"BLOBS/SUM.incomplete", "models--m", nil, true},
+		"a name for each process":    {"BLOBS/SUM.1a2b3c4d.incomplete", "REV", nil, true},
+		"a later download has ended": {"BLOBS/SUM.1a2b3c4d.incomplete BLOBS/SUM", "REV", nil, false},
+		"other weights":              {"BLOBS/SUM.incomplete REV/w.gguf", "REV", nil, false},
+		"only some files":            {"BLOBS/SUM.incomplete", "REV", []string{"*.json"}, false},
+		"only a folder":              {"BLOBS/SUM.incomplete", "REV/tokenizer", nil, false},
+	} {
+		root := tree(t, long.Replace("REV/tokenizer/t.json "+tc.entries))
+		s, err := Open(filepath.Join(root, long.Replace(tc.open)), Config{Files: source.Globs{Include: tc.include}})
+		if err == nil {
+			_, err = s.List(t.Context())
+		}
+		if err != nil {
+			t.Fatal(name, err)
+		}
+		if left, err := s.Unfinished(); err != nil || (len(left) == 1) != tc.refused {
+			t.Errorf("%s: %q, %v", name, left, err)
+		}
+	}
+}
+
+func TestCacheWithoutLinks(t *testing.T) {
+	root := tree(t, "models--m/snapshots/r/w")
+	for _, tc := range []struct{ open, rules1 string }{{"models--m", "snapshots/r/w"}, {"models--m/snapshots", "r/w"}} {
+		for rules, want := range map[model.Rules]string{model.Rules1: tc.rules1, model.Rules2: "w"} {
+			if got, err := describe(t, filepath.Join(root, tc.open), Config{Files: source.Globs{Rules: rules}}); got != want {
+				t.Errorf("%s by rules %d: %q, %v", tc.open, rules, got, err)
+			}
+		}
+	}
+}

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shoal-project/shoal/internal/weights"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/internal/choice"
 )
@@ -221,6 +222,9 @@ func (s *Source) Unfinished() ([]string, error) {
 		}
 	}
 	files := choice.Unfinished(c, s.listed)
+	if s.isSnapshotWithoutWeights() {
+		files = append(files, s.hubCache.unfinishedLarge()...)
+	}
 
 	// ModelScope's client fills CACHE/OWNER/NAME from CACHE/._____temp/OWNER/NAME, and writes "___"
 	// for dots only in the first (modelscope, hub/file_download.py).
@@ -232,6 +236,20 @@ func (s *Source) Unfinished() ([]string, error) {
 		files = append(files, filepath.Join(temp, strings.TrimPrefix(file, choice.ModelScopeTemp)))
 	}
 	return files, err
+}
+
+// isSnapshotWithoutWeights reports whether the model is a whole snapshot of Hugging Face's cache, and
+// has no weights. A large download in that cache is then no remnant of another revision.
+func (s *Source) isSnapshotWithoutWeights() bool {
+	if filepath.Base(filepath.Dir(s.root)) != "snapshots" || len(s.globs.Include)+len(s.globs.Exclude) > 0 {
+		return false
+	}
+	for name, file := range s.listed {
+		if weights.Likely(name, file.Size) {
+			return false
+		}
+	}
+	return true
 }
 
 // addDownloads adds the files below dir, if it exists, to c as those of the model's folder name.
