@@ -138,6 +138,12 @@ func (c *Choice) AddFolder(dir string) bool {
 	return true
 }
 
+// IsFolder reports whether a file in name was recorded, or name itself as a folder.
+func (c *Choice) IsFolder(name string) bool {
+	_, known := c.hasFiles[name]
+	return known
+}
+
 func (c *Choice) expectFiles(dir string) {
 	if _, known := c.hasFiles[dir]; !known && dir != "." && !c.globs.ExcludesFolder(dir) {
 		c.hasFiles[dir] = false

@@ -133,6 +133,11 @@ func (s *Source) listObjects(ctx context.Context, chosen *choice.Choice) ([]Obje
 		}
 		token = next
 	}
+	// Some gateways mark the folder a/ with an empty object a. Only the files in it show that.
+	objects = slices.DeleteFunc(objects, func(o Object) bool {
+		path, _ := s.pathOf(o)
+		return o.Size == 0 && s.cfg.Files.Rules != model.Rules1 && chosen.IsFolder(path)
+	})
 	switch {
 	case len(objects) > 0:
 		return objects, nil
@@ -154,9 +159,9 @@ func (s *Source) isModelFile(o Object, chosen *choice.Choice) (take bool, err er
 	if !below {
 		return false, wrong("the listing is of another prefix")
 	}
-	if o.Size == 0 && (path == "" || strings.HasSuffix(path, "/")) {
-		chosen.AddFolder(cmp.Or(strings.TrimRight(path, "/"), "."))
-		return false, nil // a web console has created this object to show a folder
+	if dir, ok := markedFolder(path, s.cfg.Files.Rules); ok && o.Size == 0 {
+		chosen.AddFolder(cmp.Or(dir, "."))
+		return false, nil
 	}
 	if !chosen.AddFile(path) {
 		return false, nil
@@ -168,6 +173,15 @@ func (s *Source) isModelFile(o Object, chosen *choice.Choice) (take bool, err er
 		return false, wrong(o.Unfit)
 	}
 	return true, nil
+}
+
+// markedFolder returns the folder for which an empty object with this path stands. Web consoles write
+// "a/", and Hadoop writes "a_$folder$".
+func markedFolder(path string, rules model.Rules) (dir string, ok bool) {
+	if dir, ok := strings.CutSuffix(path, "_$folder$"); ok && rules != model.Rules1 {
+		return strings.TrimRight(dir, "/"), true
+	}
+	return strings.TrimRight(path, "/"), path == "" || strings.HasSuffix(path, "/")
 }
 
 // checkObject checks that the object has not changed since it was listed, and sets its checksum.

@@ -12,13 +12,14 @@ import (
 	"github.com/shoal-project/shoal/model/source"
 )
 
-// keyStore has objects whose content is their key. Like "rclone serve s3", it answers ranges with 200.
+// keyStore has objects whose content is their key, except that keys which end with "/", "$" or
+// "empty" have none. Like "rclone serve s3", it answers ranges with 200.
 type keyStore []string
 
 func (k keyStore) List(_ context.Context, prefix, _ string) (page []Object, _ string, _ error) {
 	for _, key := range k {
 		o := Object{Key: key, Size: int64(len(key))}
-		if strings.HasSuffix(key, "/") {
+		if strings.HasSuffix(key, "/") || strings.HasSuffix(key, "$") || strings.HasSuffix(key, "empty") {
 			o.Size = 0
 		}
 		if strings.HasPrefix(key, prefix) {
@@ -71,6 +72,27 @@ func TestChoiceOfObjects(t *testing.T) {
 		}
 		if got, err := io.ReadAll(r); string(got) != "/w" || r.Close() != nil {
 			t.Errorf("%s: read %q, %v", name, got, err)
+		}
+	}
+}
+
+func TestMarkersOfFolders(t *testing.T) {
+	keys := keyStore{"m/1_$folder$", "m/a/w", "m/a_$folder$", "m/empty", "m/nonempty", "m/nonempty/w"}
+	for rules, want := range map[model.Rules]string{
+		model.Rules1: "1_$folder$ a/w a_$folder$ empty nonempty nonempty/w []",
+		model.Rules2: `a/w empty nonempty/w [empty folders are left out: "1" (`,
+	} {
+		s, err := New(Config{Bucket: "b", Path: "m", Files: source.Globs{Rules: rules}}, Store{Requests: keys})
+		if err != nil {
+			t.Fatal(err)
+		}
+		files, err := s.List(t.Context())
+		var got strings.Builder
+		for _, f := range files {
+			got.WriteString(f.Path + " ")
+		}
+		if fmt.Fprint(&got, s.Warnings()); err != nil || !strings.HasPrefix(got.String(), want) {
+			t.Errorf("rules %d: %s, %v", rules, &got, err)
 		}
 	}
 }
