@@ -46,7 +46,7 @@ func (r Rules) PlanLayers(files []File) ([]Layer, [][]File, error) {
 		return nil, nil, err
 	}
 	if len(files) == 0 {
-		return nil, nil, errors.New("the source has no files")
+		return nil, nil, errors.New("the source has no files: check its path, and the patterns of include and exclude")
 	}
 	files = slices.Clone(files)
 	slices.SortFunc(files, func(a, b File) int { return cmp.Compare(a.Path, b.Path) })

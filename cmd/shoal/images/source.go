@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -138,9 +139,12 @@ func (f *sourceFlags) openBucket(ctx context.Context, scheme, url string, t *tra
 	})
 }
 
+// likeHubModel matches a path that may be meant as OWNER/NAME.
+var likeHubModel = regexp.MustCompile(`^\w[\w.-]*/\w[\w.-]*$`)
+
 func (f *sourceFlags) openFolder(name, state string, t *transferDisplay) (openSource, error) {
 	dir, err := folder.Open(name, folder.Config{Files: f.files, StateDir: filepath.Join(state, "checksums"), Log: t.log})
-	if errors.Is(err, fs.ErrNotExist) && strings.Count(name, "/") == 1 && !strings.ContainsAny(name[:1], "./~") {
+	if errors.Is(err, fs.ErrNotExist) && likeHubModel.MatchString(name) {
 		err = fmt.Errorf("%w: for a model on a hub, write hf://%s or modelscope://%[2]s", err, name)
 	}
 	return openSource{files: dir, close: func() {}}, err
