@@ -40,10 +40,9 @@ func withoutRandomSuffix(name string) string {
 	if m == nil {
 		return ""
 	}
+	// Both programs mix the cases in most names. Dates, hashes and words such as sha256 do not.
 	final, suffix := m[1]+m[3], m[2]+m[4]
-	isDate := strings.Trim(suffix, "0123456789") == ""
-	isWord := strings.Trim(suffix, "abcdefghijklmnopqrstuvwxyz") == ""
-	if isDate || isWord {
+	if suffix == strings.ToLower(suffix) || suffix == strings.ToUpper(suffix) {
 		return ""
 	}
 	return dir + final

@@ -15,7 +15,9 @@ func TestUnfinished(t *testing.T) {
 		"events.out.1a2B3c4D":       "",
 		"a.safetensors.20260101":    "",
 		".a.safetensors.backup":     "",
-		"a.safetensors.sha256":      "",
+		".a.safetensors.sha256":     "",
+		".a.safetensors.SHA256":     "",
+		"a.safetensors.1a2b3c4d":    "",
 		"a.safetensors.temp/a.json": "",
 	} {
 		if got, ok := Unfinished(name); got != want || ok != (want != "") {
