@@ -73,6 +73,7 @@ type blobState struct {
 // savedBlob is what blobState saves. A damaged file does no harm: the digest of the whole blob is
 // checked before the upload is committed, and if it is wrong, the blob is sent again.
 type savedBlob struct {
+	Version int `json:"version"`
 	// Location identifies the upload, which continues at byte At.
 	Location string `json:"location"`
 	At       int64  `json:"at"`
@@ -99,7 +100,7 @@ func (s *blobState) saver(at int64, sum []byte) func(location string) error {
 		return nil
 	}
 	return func(location string) error {
-		raw, err := json.Marshal(savedBlob{Location: location, At: at, Sum: sum})
+		raw, err := json.Marshal(savedBlob{Version: stateVersion, Location: location, At: at, Sum: sum})
 		if err != nil {
 			return err
 		}

@@ -50,6 +50,8 @@ type PackConfig struct {
 	Target Registry
 	// Tag is the tag of the image. It is written last.
 	Tag string
+	// Previous are tags whose layers are reused even if they are not among the newest of the repository.
+	Previous []string
 	// AllowIncomplete packs the model even if parts of it seem to be missing. See IncompleteError.
 	AllowIncomplete bool
 	// Rules are the packing rules. The source has to choose its files by the same ones.
@@ -102,6 +104,7 @@ type packer struct {
 	layers       []model.Layer  // without digests until they are packed
 	groups       [][]model.File // the files of each layer
 	size         int64          // of all layers, in bytes
+	previous     []string       // see PackConfig
 	inRepository *repositoryLayers
 
 	reused      []bool       // by layer
@@ -123,7 +126,7 @@ func Pack(ctx context.Context, cfg PackConfig) (*PackResult, error) {
 	if err := checkModelTag(cfg.Tag); err != nil {
 		return nil, err
 	}
-	p := &packer{source: cfg.Source, target: cfg.Target, log: cfg.Log, onProgress: cfg.Progress}
+	p := &packer{source: cfg.Source, target: cfg.Target, log: cfg.Log, onProgress: cfg.Progress, previous: cfg.Previous}
 	if p.log == nil {
 		p.log = slog.New(slog.DiscardHandler)
 	}
@@ -245,7 +248,7 @@ func (p *packer) planLayers(ctx context.Context, cfg PackConfig) (err error) {
 // ignored: some layers may then be sent again. It returns an error only if the registry cannot be
 // reached.
 func (p *packer) readRepository(ctx context.Context, tag string) (err error) {
-	if p.inRepository, err = readRepositoryLayers(ctx, p.target, tag, p.groups); err == nil {
+	if p.inRepository, err = readRepositoryLayers(ctx, p.target, tag, p.groups, p.previous...); err == nil {
 		return nil
 	}
 	if ctx.Err() != nil {

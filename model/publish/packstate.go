@@ -1,6 +1,7 @@
 package publish
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -30,6 +31,7 @@ type layerState struct {
 }
 
 type savedLayer struct {
+	Version int `json:"version"`
 	// Done is the layer if its upload is complete. In that case the other fields are empty.
 	Done *model.Layer `json:"done,omitempty"`
 	// Location identifies the upload, which continues at Position.
@@ -47,13 +49,7 @@ func (p *packState) openLayerState(files []model.File) (*layerState, error) {
 	if p.dir == "" {
 		return s, nil
 	}
-	type identity struct {
-		Path       string
-		Size       int64
-		Revision   string
-		Executable bool `json:",omitempty"`
-	}
-	var key []identity
+	var key []fileIdentity
 	for _, f := range files {
 		revision := f.Revision
 		if revision == "" {
@@ -62,19 +58,40 @@ func (p *packState) openLayerState(files []model.File) (*layerState, error) {
 		if revision == "" {
 			return s, nil
 		}
-		key = append(key, identity{f.Path, f.Size, revision, f.Executable})
+		key = append(key, fileIdentity{f.Path, f.Size, revision, f.Executable})
 	}
-	raw, err := json.Marshal(key)
-	if err != nil {
+	var err error
+	if s.file, err = p.findFile(key); err != nil {
 		return nil, err
 	}
-	s.file = filepath.Join(p.dir, digest.FromBytes(raw).Encoded())
 	if !s.readSaved() {
 		s.saved = savedLayer{}
 		s.sum.Reset()
 		s.hashes = 0
 	}
 	return s, nil
+}
+
+// fileIdentity changes when the content of a file changes.
+type fileIdentity struct {
+	Path       string
+	Size       int64
+	Revision   string
+	Executable bool `json:",omitempty"`
+}
+
+// findFile returns the path for the progress of a layer with these files, without its extension.
+func (p *packState) findFile(key []fileIdentity) (string, error) {
+	raw, err := json.Marshal(key)
+	if err != nil {
+		return "", err
+	}
+	// In release 4ace467, the revision of an object in OSS did not name the kind of its checksum.
+	first := filepath.Join(p.dir, digest.FromBytes(bytes.ReplaceAll(raw, []byte("/crc64-ecma:"), []byte("/"))).Encoded())
+	if _, err := os.Stat(first + ".json"); err == nil {
+		return first, nil
+	}
+	return filepath.Join(p.dir, digest.FromBytes(raw).Encoded()), nil
 }
 
 // readSaved reads the saved progress and reports whether it is usable.
@@ -154,6 +171,7 @@ func (s *layerState) saveDone(l model.Layer) error {
 }
 
 func (s *layerState) writeSaved(saved savedLayer) error {
+	saved.Version = stateVersion
 	raw, err := json.Marshal(saved)
 	if err != nil {
 		return err

@@ -16,6 +16,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/internal/format"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
@@ -88,9 +89,9 @@ func openPartialFolder(ctx context.Context, target string, log *slog.Logger) (*p
 		switch {
 		case errors.Is(err, errors.ErrUnsupported), errors.Is(err, syscall.ENOLCK):
 			log.Warn("this file system does not support locks: make sure that no other pull writes to this directory", "dir", at)
-			return p, nil
+			return p.claim()
 		case locked && p.isCurrentLock():
-			return p, nil
+			return p.claim()
 		case locked:
 			// The last Pull has deleted the folder together with the lock file. Nobody else would
 			// see this lock.
@@ -113,6 +114,17 @@ func openPartialFolder(ctx context.Context, target string, log *slog.Logger) (*p
 	}
 }
 
+// partialFormat is the version of the files in a partialFolder.
+var partialFormat = format.Marker{Name: format.File, Version: 1}
+
+// claim returns p, unless a newer release has left the folder. Then it unlocks it.
+func (p *partialFolder) claim() (*partialFolder, error) {
+	if err := partialFormat.Claim(p.dir); err != nil {
+		return nil, errors.Join(fmt.Errorf("continue the pull: %w", err), p.lock.Close())
+	}
+	return p, nil
+}
+
 // isCurrentLock reports whether the locked file still exists under its name.
 func (p *partialFolder) isCurrentLock() bool {
 	mine, err := p.lock.Stat()
@@ -132,7 +144,7 @@ func (p *partialFolder) imageFolder(image digest.Digest) (dir string, err error)
 		return "", err
 	}
 	for _, e := range entries {
-		if e.Name() != name && e.Name() != filepath.Base(p.lock.Path()) {
+		if e.Name() != name && e.Name() != partialFormat.Name && e.Name() != filepath.Base(p.lock.Path()) {
 			if err := disk.RemoveTree(filepath.Join(p.dir, e.Name())); err != nil {
 				return "", err
 			}

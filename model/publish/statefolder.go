@@ -8,6 +8,8 @@ import (
 
 	"github.com/gofrs/flock"
 	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/internal/format"
 )
 
 // stateFolder is the folder with the saved progress of a Pack or Copy. It is deleted when the work
@@ -16,6 +18,10 @@ type stateFolder struct {
 	dir  string // "" if nothing is saved
 	lock *flock.Flock
 }
+
+// stateVersion is the version of the JSON files in a stateFolder. Those of 4ace467 and c1191a0 have
+// none, and are otherwise the same.
+const stateVersion = 1
 
 // openStateFolder creates and locks the folder for the work on name, which is a repository with a
 // tag. kind is "pack" or "copy". If another process works on the same name, it returns an error.
@@ -34,7 +40,28 @@ func openStateFolder(stateDir, kind, name string) (*stateFolder, error) {
 	case !locked:
 		return nil, fmt.Errorf("another %s writes %s: wait for it or stop it", kind, name)
 	}
+	if err := checkStateVersions(dir); err != nil {
+		return nil, errors.Join(fmt.Errorf("continue the %s: %w", kind, err), lock.Close())
+	}
 	return &stateFolder{dir: dir, lock: lock}, nil
+}
+
+// checkStateVersions refuses a folder with the progress of a newer release.
+func checkStateVersions(dir string) error {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		if filepath.Ext(e.Name()) != ".json" {
+			continue
+		}
+		raw, _ := os.ReadFile(filepath.Join(dir, e.Name())) // the blob of an unreadable file is sent again
+		if err := format.Check(raw, stateVersion); err != nil {
+			return fmt.Errorf("%s: %w", dir, err)
+		}
+	}
+	return nil
 }
 
 // release unlocks the folder. It deletes the folder if the work is done.

@@ -13,10 +13,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// lockFile is locked by the process that has the store open. It contains folderFormat.
+const lockFile = "lock"
+
 // lockDir locks the store's folder, so that only one process uses it. The kernel releases the lock
-// when the process ends.
+// when the process ends. It refuses the folder of a newer release.
 func lockDir(dir string) (*os.File, error) {
-	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
+	f, err := os.OpenFile(filepath.Join(dir, lockFile), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, err
 	}
@@ -27,6 +30,10 @@ func lockDir(dir string) (*os.File, error) {
 	if err != nil {
 		f.Close()
 		return nil, fmt.Errorf("store %s: %w", dir, err)
+	}
+	if err := folderFormat.Claim(dir); err != nil {
+		f.Close()
+		return nil, fmt.Errorf("store %w", err)
 	}
 	return f, nil
 }

@@ -6,7 +6,7 @@
 // "skeleton". When a model is complete, a folder with hard links to its files is renamed into place atomically, which
 // makes the model available. Blobs of ordinary images, and all blobs of a mirror, are raw: the whole blob is one file.
 //
-//	lock                              held by the process that has the store open
+//	lock                              held by the process that has the store open; has the folder's version
 //	blobs/<sha256>-<root>-<layout>/   a layer (a raw blob: <sha256>-raw; with a scope: ...-for-<hash of the scope>)
 //	    blob.json  hashes             describe the blob
 //	    state                         which pieces were synced

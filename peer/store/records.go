@@ -101,10 +101,7 @@ func (s *Store) readRecord(ctx context.Context, at string) (*modelRecord, error)
 		return nil, err
 	}
 	r := modelRecord{lastUsed: info.ModTime()}
-	if err := json.Unmarshal(raw, &r); err != nil {
-		return nil, err
-	}
-	if err := checkVersion(r.Version); err != nil {
+	if err := parseVersioned(raw, &r, &r.Version); err != nil {
 		return nil, fmt.Errorf("%s: %w", at, err)
 	}
 	if err := digests.Check(r.Digest); err != nil {

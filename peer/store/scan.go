@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/internal/format"
 )
 
 // scanAll reads the descriptions of all blobs and models in the store's folder. It does not open
@@ -86,7 +88,7 @@ func (s *Store) scanBlobs(ctx context.Context) error {
 // them, or they belong to a newer version of Shoal. It returns false for damaged files.
 func mustKeep(err error) bool {
 	_, failed := errors.AsType[*fs.PathError](err)
-	return failed && !errors.Is(err, fs.ErrNotExist) || errors.Is(err, errVersion)
+	return failed && !errors.Is(err, fs.ErrNotExist) || errors.Is(err, format.ErrNewer)
 }
 
 func (s *Store) scanBlob(dir string) (*blobEntry, error) {
@@ -101,7 +103,11 @@ func (s *Store) scanBlob(dir string) (*blobEntry, error) {
 	e := &blobEntry{key: spec.Key(), size: spec.Size, loadLock: newMutex(), onDisk: true, lastUsed: info.ModTime()}
 	layout := layoutFor(spec)
 	if raw, err := os.ReadFile(filepath.Join(dir, stateFile)); err == nil {
-		if st, err := parseState(raw, spec.countPieces(), len(layout.files)); err == nil {
+		st, err := parseState(raw, spec.countPieces(), len(layout.files))
+		if mustKeep(err) {
+			return nil, fmt.Errorf("%s: %w", dir, err)
+		}
+		if err == nil {
 			e.complete = layout.isUnchanged(dir, func(i int) (int64, bool) { return st.Stamps[i], true })
 			for i := range spec.countPieces() {
 				e.complete = e.complete && st.Pieces.Has(i)

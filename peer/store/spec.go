@@ -1,15 +1,16 @@
 package store
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"fmt"
 
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/digests"
+	"github.com/shoal-project/shoal/internal/format"
 	"github.com/shoal-project/shoal/model"
 )
 
@@ -167,18 +168,18 @@ type savedSpec struct {
 // formatVersion is the version of blob.json, of the state files and of the records.
 const formatVersion = 1
 
-var errVersion = errors.New("has a format that this version of Shoal does not read; use the version that wrote it, or another folder")
+// folderFormat is the version of the whole folder. In version 1, raw blobs had no scope (see Rescope). The lock file has
+// it, because earlier releases keep that file, and remove it when they are uninstalled.
+var folderFormat = format.Marker{Name: lockFile, Version: 2}
 
-// checkVersion returns errVersion for a file of a newer version of Shoal. Any other error means that the file is damaged:
-// a version below formatVersion was never written.
-func checkVersion(version int) error {
-	switch {
-	case version > formatVersion:
-		return fmt.Errorf("version %d: %w", version, errVersion)
-	case version < formatVersion:
-		return fmt.Errorf("has the impossible version %d", version)
+// parseVersioned reads blob.json, a state or a record into v. The error is format.ErrNewer for a file of a newer
+// release. Any other error means that the file is damaged: a version below formatVersion was never written.
+func parseVersioned[T any](raw []byte, v *T, version *int) error {
+	err := json.Unmarshal(raw, v)
+	if err == nil && *version == formatVersion {
+		return nil
 	}
-	return nil
+	return cmp.Or(format.Check(raw, formatVersion), err, fmt.Errorf("has the impossible version %d", *version))
 }
 
 func (s Spec) encode() ([]byte, error) {
@@ -188,10 +189,7 @@ func (s Spec) encode() ([]byte, error) {
 // parseSpec reads blob.json. The result does not include the hash layer, which has its own file.
 func parseSpec(raw []byte) (Spec, error) {
 	var saved savedSpec
-	if err := json.Unmarshal(raw, &saved); err != nil {
-		return Spec{}, err
-	}
-	if err := checkVersion(saved.Version); err != nil {
+	if err := parseVersioned(raw, &saved, &saved.Version); err != nil {
 		return Spec{}, err
 	}
 	s := Spec{Digest: saved.Digest, Size: saved.Size, Root: saved.Root, Layer: saved.Layer, Scope: saved.Scope}

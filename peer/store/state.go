@@ -54,12 +54,10 @@ func parseState(raw []byte, pieces, files int) (blobState, error) {
 		return blobState{}, errors.New("state: checksum does not match")
 	}
 	var s blobState
-	if err := json.Unmarshal(body, &s); err != nil {
+	if err := parseVersioned(body, &s, &s.Version); err != nil {
 		return blobState{}, fmt.Errorf("state: %w", err)
 	}
 	switch {
-	case s.Version != formatVersion:
-		return blobState{}, fmt.Errorf("state: format version %d, this program reads %d", s.Version, formatVersion)
 	case s.Pieces.Check(pieces) != nil:
 		return blobState{}, fmt.Errorf("state: %w", s.Pieces.Check(pieces))
 	case len(s.Stamps) != files:

@@ -81,10 +81,13 @@ type Store struct {
 }
 
 // Open opens the store in cfg.Dir and creates it if necessary. It removes what a killed process has
-// left unfinished. The error may be ErrLocked.
+// left unfinished. It refuses the store of a newer release. The error may be ErrLocked.
 func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if cfg.Dir == "" {
 		return nil, errors.New("store: no folder given")
+	}
+	if err := folderFormat.Check(cfg.Dir); err != nil { // before any folder is created in it
+		return nil, fmt.Errorf("store %w", err)
 	}
 	cfg = cfg.withDefaults()
 	s := &Store{

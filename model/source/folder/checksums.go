@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/internal/format"
 )
 
 // identity tells two versions of a file apart without reading it.
@@ -37,11 +39,20 @@ type cachedChecksum struct {
 	SHA256 digest.Digest `json:"sha256"`
 }
 
+// checksumFormat is the version of the folder with these files.
+var checksumFormat = format.Marker{Name: format.File, Version: 1}
+
 func newChecksumCache(stateDir, root string, log *slog.Logger) *checksumCache {
 	c := &checksumCache{log: log}
-	if stateDir != "" {
-		c.file = filepath.Join(stateDir, "checksums", digest.FromString(root).Encoded()+".json")
+	if stateDir == "" {
+		return c
 	}
+	dir := filepath.Join(stateDir, "checksums")
+	if err := checksumFormat.Check(dir); err != nil {
+		log.Warn("the saved checksums of files are not used: all files will be read", "error", err)
+		return c
+	}
+	c.file = filepath.Join(dir, digest.FromString(root).Encoded()+".json")
 	return c
 }
 
@@ -94,6 +105,9 @@ func (c *checksumCache) add(entries iter.Seq2[string, cachedChecksum]) error {
 		return nil
 	}
 	if err := os.MkdirAll(filepath.Dir(c.file), 0o755); err != nil {
+		return err
+	}
+	if err := checksumFormat.Claim(filepath.Dir(c.file)); err != nil {
 		return err
 	}
 	f, err := os.OpenFile(c.file, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)

@@ -278,7 +278,7 @@ func (zeros) ReadAt(p []byte, _ int64) (int, error) {
 // TestPackMemory checks that the memory does not grow with the size of the object.
 func TestPackMemory(t *testing.T) {
 	if testing.Short() {
-		t.Skip("the race detector has a heap of its own")
+		t.Skip("the race detector has a heap of its own: run make test")
 	}
 	const size = 192 << 20
 	b := newBed(t)
