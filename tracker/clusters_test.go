@@ -278,7 +278,7 @@ func TestMirrorReportIsSplitByCluster(t *testing.T) {
 // A mirror can report all models of a region with many clusters.
 func TestLongMirrorReport(t *testing.T) {
 	if testing.Short() {
-		t.Skip("the race detector takes a minute for so much JSON; make test runs it")
+		t.Skip("the race detector takes a minute for so much JSON: run make test")
 	}
 	s := newShared(t)
 	report := wire.Progress{Node: "mirror"}

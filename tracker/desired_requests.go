@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"slices"
 	"time"
@@ -169,11 +170,12 @@ func (s *Server) getModel(w http.ResponseWriter, r *http.Request, who caller) er
 	if err := checkName("a model's name", name); err != nil {
 		return err
 	}
-	if s.desired.get(who.id.Cluster) == nil {
+	set := s.desired.get(who.id.Cluster)
+	if set == nil {
 		w.WriteHeader(http.StatusNoContent)
 		return nil
 	}
-	m, err := s.findModel(who, name)
+	m, err := set.modelNamed(name)
 	if err != nil {
 		return err
 	}
@@ -181,12 +183,14 @@ func (s *Server) getModel(w http.ResponseWriter, r *http.Request, who caller) er
 	return writeJSON(w, http.StatusOK, m)
 }
 
-// findModel returns the model with this name in the caller's cluster.
-func (s *Server) findModel(who caller, name string) (wire.DesiredModel, error) {
-	if set := s.desired.get(who.id.Cluster); set != nil {
-		if i, ok := set.find(name); ok {
-			return set.models[i], nil
-		}
+// modelNamed returns the model with this name. d may be nil.
+func (d *desiredSet) modelNamed(name string) (wire.DesiredModel, error) {
+	if d == nil {
+		return wire.DesiredModel{}, refuse(http.StatusNotFound, "this cluster has no desired set")
 	}
-	return wire.DesiredModel{}, refuse(http.StatusNotFound, "this cluster has no model %q", name)
+	if i, ok := d.find(name); ok {
+		return d.models[i], nil
+	}
+	text := fmt.Sprintf("this cluster has no model %q", name)
+	return wire.DesiredModel{}, &refusal{status: http.StatusNotFound, text: text, reason: wire.ReasonNoModel}
 }

@@ -20,6 +20,7 @@ import (
 type refusal struct {
 	status int
 	text   string
+	reason string // see wire.ErrorReply
 }
 
 func (r *refusal) Error() string { return r.text }
@@ -91,7 +92,7 @@ func (s *Server) handle(fn func(http.ResponseWriter, *http.Request, caller) erro
 		}
 		s.metrics.refused.WithLabelValues(strconv.Itoa(no.status)).Inc()
 		s.log.DebugContext(r.Context(), "request refused", "path", r.URL.Path, keyPeer, r.RemoteAddr, "status", no.status, "error", no)
-		if err := writeJSON(w, no.status, wire.ErrorReply{Error: no.text}); err != nil {
+		if err := writeJSON(w, no.status, wire.ErrorReply{Error: no.text, Reason: no.reason}); err != nil {
 			s.log.DebugContext(r.Context(), "answer not sent", "path", r.URL.Path, "error", err)
 		}
 	})

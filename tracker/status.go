@@ -221,7 +221,7 @@ func (s *Server) getHolders(w http.ResponseWriter, r *http.Request, who caller) 
 	if !s.grace.allReported(s.cfg.Now()) {
 		return refuse(http.StatusServiceUnavailable, "the tracker was just started, and waits for the reports of the nodes: ask again in %s", allReportedAfter)
 	}
-	m, err := s.findModel(who, name)
+	m, err := s.desired.get(who.id.Cluster).modelNamed(name)
 	if err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -50,6 +51,7 @@ var ErrNoDesired = errors.New("tracker has no desired set yet (it waits for a co
 type Error struct {
 	Status  int    // HTTP status code
 	Message string // the tracker's explanation
+	Reason  string // see wire.ErrorReply
 }
 
 // Error implements error.
@@ -62,6 +64,20 @@ func IsNotFound(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && e.Status == http.StatusNotFound
 }
+
+// IsNoModel reports whether the tracker has answered explicitly that the cluster has no such model. Unlike IsNotFound,
+// it is false for the 404 of a proxy, or of a tracker that lacks the route.
+func IsNoModel(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	if !ok || e.Status != http.StatusNotFound {
+		return false
+	}
+	// The tracker of release c1191a0 gives no reason, and always this sentence.
+	return e.Reason == wire.ReasonNoModel || e.Reason == "" && strings.HasPrefix(e.Message, `this cluster has no model "`)
+}
+
+// errOtherAnswer means that an answer is JSON, but lacks what every tracker sends. It must not count as an empty one.
+var errOtherAnswer = errors.New("the answer is not that of a tracker: check the address, and any proxy in between")
 
 // New returns a Client. It does not connect yet.
 func New(cfg Config) (*Client, error) {
@@ -177,13 +193,15 @@ func (c *Client) Desired(ctx context.Context, node, revision string, wait time.D
 		return wire.DesiredReply{}, ErrNoDesired
 	case err != nil:
 		return wire.DesiredReply{}, fmt.Errorf("read the desired set: %w", err)
+	case reply.Revision == "" || reply.Models == nil:
+		return wire.DesiredReply{}, fmt.Errorf("read the desired set: %w", errOtherAnswer)
 	}
 	c.setEpoch(reply.Epoch)
 	return reply, nil
 }
 
 // Model returns the desired model with this name in the caller's cluster, even if the calling node should not preload
-// it. The result has no Login. If the cluster has no such model, the error satisfies IsNotFound. The error is
+// it. The result has no Login. If the cluster has no such model, the error satisfies IsNoModel. The error is
 // ErrNoDesired if the tracker does not know the desired set.
 func (c *Client) Model(ctx context.Context, name string) (wire.DesiredModel, error) {
 	var m wire.DesiredModel
@@ -193,6 +211,8 @@ func (c *Client) Model(ctx context.Context, name string) (wire.DesiredModel, err
 		return wire.DesiredModel{}, ErrNoDesired
 	case err != nil:
 		return wire.DesiredModel{}, fmt.Errorf("look up model %s: %w", name, err)
+	case m.Name != name:
+		return wire.DesiredModel{}, fmt.Errorf("look up model %s: %w", name, errOtherAnswer)
 	}
 	return m, nil
 }

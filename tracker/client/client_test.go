@@ -171,3 +171,16 @@ func TestEpoch(t *testing.T) {
 		t.Fatalf("sent %q, then %q", got, c.Epoch())
 	}
 }
+
+// TestEmptyAnswerIsNoEmptySet: a node that took these for its desired set would give up all its models.
+func TestEmptyAnswerIsNoEmptySet(t *testing.T) {
+	for body, valid := range map[string]bool{
+		`{}`: false, `null`: false, `{"revision":"1"}`: false, `{"models":[]}`: false,
+		`{"revision":"1","models":[]}`: true,
+	} {
+		c := dial(t, func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, body) }, 0)
+		if _, err := c.Desired(t.Context(), "n1", "", 0); (err == nil) != valid {
+			t.Errorf("%s: %v", body, err)
+		}
+	}
+}

@@ -115,5 +115,5 @@ func readError(resp *http.Response) error {
 	if json.Unmarshal(text, &doc) != nil || doc.Error == "" {
 		doc.Error = strings.TrimSpace(string(text))
 	}
-	return &Error{Status: resp.StatusCode, Message: doc.Error}
+	return &Error{Status: resp.StatusCode, Message: doc.Error, Reason: doc.Reason}
 }

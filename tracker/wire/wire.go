@@ -93,4 +93,10 @@ func ParseKey(s string) (Key, error) {
 // ErrorReply is the answer to a request that the tracker refuses.
 type ErrorReply struct {
 	Error string `json:"error"`
+	// Reason is set for the refusals on which a caller acts. The status alone proves nothing: a proxy, or a tracker
+	// that lacks the route, also answers 404.
+	Reason string `json:"reason,omitempty"`
 }
+
+// ReasonNoModel means that the tracker has the desired set of the caller's cluster, and that the model is not in it.
+const ReasonNoModel = "NoModel"
