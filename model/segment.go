@@ -58,7 +58,9 @@ type SegmentList struct {
 
 // wireSegments is the JSON form of SegmentList. Hash layers are in base64.
 type wireSegments struct {
-	Size     int64         `json:"size"`
+	Size int64 `json:"size"`
+	// Length is the sender's SegmentLength. Releases 4ace467 and c1191a0 do not send it.
+	Length   int64         `json:"length,omitempty"`
 	From     int           `json:"from"`
 	Segments []wireSegment `json:"segments"`
 }
@@ -73,7 +75,7 @@ const MaxSegmentList = 4 << 20
 
 // MarshalJSON implements json.Marshaler.
 func (l SegmentList) MarshalJSON() ([]byte, error) {
-	out := wireSegments{Size: l.Size, From: l.From, Segments: []wireSegment{}}
+	out := wireSegments{Size: l.Size, Length: SegmentLength(l.Size), From: l.From, Segments: []wireSegment{}}
 	for _, s := range l.Segments {
 		raw, err := s.Hashes.MarshalBinary()
 		if err != nil {
@@ -93,6 +95,9 @@ func ParseSegmentList(raw []byte, size int64) (SegmentList, error) {
 	}
 	if in.Size != size {
 		return SegmentList{}, fmt.Errorf("segments: they are of a blob of %d bytes, this one has %d", in.Size, size)
+	}
+	if in.Length != 0 && in.Length != SegmentLength(size) {
+		return SegmentList{}, fmt.Errorf("segments: they have %d bytes, and this release expects %d", in.Length, SegmentLength(size))
 	}
 	if in.From < 0 || in.From > NumSegments(size) || len(in.Segments) > NumSegments(size)-in.From {
 		return SegmentList{}, fmt.Errorf("segments: %d from number %d on, the blob has %d", len(in.Segments), in.From, NumSegments(size))

@@ -52,6 +52,7 @@ func TestSegmentList(t *testing.T) {
 		"another blob":       strings.Replace(string(raw), `"size":4194307`, `"size":7`, 1),
 		"another first one":  strings.Replace(string(raw), `"from":0`, `"from":1`, 1),
 		"a negative one":     strings.Replace(string(raw), `"from":0`, `"from":-1`, 1),
+		"another length":     strings.Replace(string(raw), `"length":`, `"length":1`, 1),
 		"another root":       strings.Replace(string(raw), want.Segments[1].Root.String(), want.Segments[0].Root.String(), 1),
 		"hashes cut off":     string(raw[:len(raw)/2]),
 		"base64 that is not": strings.Replace(string(raw), `"hashes":"`, `"hashes":"*`, 1),

@@ -41,8 +41,11 @@ var contents = []string{claimTemp, "node", "pins.json", ".pins.json.tmp", Mounte
 
 // ClaimFolder creates the folder of a peer and marks it, so that RemoveFolder can remove it later. It is called before
 // anything is written there. It refuses a folder that contains unrelated files: the store removes unknown files below
-// models and blobs, and RemoveFolder removes both folders.
+// models and blobs, and RemoveFolder removes both folders. It also refuses the folder of a newer release.
 func ClaimFolder(dir string) error {
+	if err := savedFormat.Check(filepath.Join(dir, "node")); err != nil {
+		return err
+	}
 	created, err := disk.MakeTree(dir)
 	if err != nil {
 		return err
@@ -52,7 +55,7 @@ func ClaimFolder(dir string) error {
 	case len(claim) > 0:
 		return nil
 	case errors.Is(err, fs.ErrNotExist):
-		other, err := fileOfOthers(dir)
+		other, err := fileOfOthers(dir, "certs") // a person may have issued the node's certificate into it
 		if err != nil {
 			return err
 		}
@@ -65,13 +68,14 @@ func ClaimFolder(dir string) error {
 	return disk.WriteFile(name, []byte(strconv.Itoa(created)+"\n"), 0o644)
 }
 
-// fileOfOthers returns the name of an unrelated file in an unclaimed folder, or "" if there is none.
-func fileOfOthers(dir string) (string, error) {
+// fileOfOthers returns the name of an unrelated file in an unclaimed folder, or "" if there is none. It ignores the
+// names in allowed.
+func fileOfOthers(dir string, allowed ...string) (string, error) {
 	entries, err := os.ReadDir(dir)
+	// The root of a file system has lost+found. Temporary files are left over from a claim that was interrupted.
+	allowed = append(allowed, "lost+found", claimTemp)
 	for _, e := range entries {
-		// The root of a file system has lost+found. The other two names are left over from a claim that was
-		// interrupted.
-		if e.Name() != "lost+found" && e.Name() != claimTemp && !strings.HasPrefix(e.Name(), disk.TempPrefix) {
+		if !slices.Contains(allowed, e.Name()) && !strings.HasPrefix(e.Name(), disk.TempPrefix) {
 			return e.Name(), err
 		}
 	}
@@ -95,10 +99,13 @@ const lockRetry = 200 * time.Millisecond
 // RemoveFolder removes what a peer has created in its folder, and the folder itself if the peer created it and nothing
 // is left in it. It waits until no peer has the folder locked. If `keepModels` is true, or while Pods use models, it
 // removes only certificates and keys. If Pods use models, the error names them. RemoveFolder returns the disk space
-// that the models took, in bytes. A missing folder is not an error.
+// that the models took, in bytes. A missing folder is not an error. The folder of a newer release is refused.
 func RemoveFolder(ctx context.Context, dir string, keepModels bool) (bytes int64, err error) {
 	created, claimed, err := readClaim(dir)
 	if err != nil || !claimed {
+		return 0, err
+	}
+	if err := savedFormat.Check(filepath.Join(dir, "node")); err != nil {
 		return 0, err
 	}
 	lock, err := store.Lock(dir)

@@ -112,6 +112,7 @@ func TestClaimFolder(t *testing.T) {
 	}{
 		"empty":                        {},
 		"a disk of its own":            {before: "lost+found/"},
+		"the node's certificate":       {before: "certs/ certs/tls.crt"},
 		"an interrupted claim":         {before: ".shoal-tmp-1"},
 		"the same, of an old version":  {before: ".shoal-peer.tmp"},
 		"an empty claim":               {before: ".shoal-peer blobs/"},

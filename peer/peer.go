@@ -3,6 +3,7 @@ package peer
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -138,11 +139,15 @@ func New(cfg Config) (*Peer, error) {
 		return nil, errors.New("peer: without a tracker, the node does not know which models it should have: give it models")
 	}
 	cfg = cfg.withDefaults()
+	saved := savedState{cfg.Dir}
+	if err := saved.claim(); err != nil && !isNodeFault(err) { // a peer must start on a full disk
+		return nil, fmt.Errorf("peer: %w", err)
+	}
 	if err := cfg.Store.Rescope(transfer.RawScope); err != nil {
 		cfg.Logger.Warn("images that an earlier version has fetched are fetched again", "error", err)
 	}
 	p := &Peer{
-		cfg: cfg, log: cfg.Logger, saved: savedState{cfg.Dir},
+		cfg: cfg, log: cfg.Logger, saved: saved,
 		reportNow: make(chan struct{}, 1), volumesChanged: make(chan struct{}, 1), makingRoom: semaphore.NewWeighted(1),
 		volumes: map[string]*volume{}, tasks: map[string]*task{}, ending: map[*task]bool{}, withdrawals: map[digest.Digest]int{},
 	}
@@ -167,7 +172,7 @@ func New(cfg Config) (*Peer, error) {
 		return nil, err
 	}
 	if cfg.Registerer != nil {
-		if err := cfg.Registerer.Register(newCollector(p)); err != nil {
+		if err := errors.Join(cfg.Registerer.Register(newCollector(p)), cfg.Registerer.Register(p.originAlias())); err != nil {
 			return nil, err
 		}
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/digests"
 	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/internal/format"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -29,6 +30,20 @@ const (
 	volumesFile = "volumes.json"
 	imageFolder = "images"
 )
+
+// savedFormat is the version of the folder.
+var savedFormat = format.Marker{Name: format.File, Version: 2}
+
+// claim creates the folder. It refuses the folder of a newer release.
+func (s savedState) claim() error {
+	if s.dir == "" {
+		return nil
+	}
+	if err := os.MkdirAll(s.dir, 0o700); err != nil {
+		return err
+	}
+	return savedFormat.Claim(s.dir)
+}
 
 func (s savedState) saveDesired(models []wire.DesiredModel) error { return s.save(desiredFile, models) }
 

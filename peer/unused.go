@@ -79,7 +79,8 @@ func (u *unusedModels) removeDeleted(ctx context.Context, now time.Time) error {
 }
 
 // clusterHas reports whether the cluster has a model with this image. It returns true for an image that only Pods have
-// named: like the images of containers, it stays until its space is needed.
+// named: like the images of containers, it stays until its space is needed. Without an explicit answer about each name,
+// it returns an error.
 func (p *Peer) clusterHas(ctx context.Context, manifest digest.Digest) (bool, error) {
 	names, err := p.cfg.Store.ModelNames(manifest)
 	if err != nil || len(names) == 0 {
@@ -88,7 +89,7 @@ func (p *Peer) clusterHas(ctx context.Context, manifest digest.Digest) (bool, er
 	for _, name := range names {
 		m, err := p.cfg.Tracker.Model(ctx, name)
 		switch {
-		case client.IsNotFound(err):
+		case client.IsNoModel(err):
 		case err != nil:
 			return false, err
 		case !p.saved.namesOther(m.Reference, manifest):

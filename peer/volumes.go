@@ -90,7 +90,7 @@ func (p *Peer) lookUpImage(ctx context.Context, v csi.Volume) (string, error) {
 		switch {
 		case err == nil:
 			return m.Reference, nil
-		case client.IsNotFound(err):
+		case client.IsNoModel(err):
 			return "", fmt.Errorf("this cluster has no model %s: see which there are with kubectl get modelreplicas, or apply a ModelDistribution for it", v.Model)
 		}
 		p.log.Warn("cannot ask the tracker for the image of a model", "model", v.Model, "error", err)

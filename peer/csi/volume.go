@@ -1,6 +1,7 @@
 package csi
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,6 +44,7 @@ func (v Volume) displayName() string {
 // Attributes of volumes. The kubelet sets those that begin with csi.storage.k8s.io, whatever a user writes there.
 const (
 	attributeModel     = "model"
+	attributeReplica   = "replica" // the model, in the volumes of release 4ace467
 	attributeImage     = "image"
 	attributeEphemeral = "csi.storage.k8s.io/ephemeral"
 	attributePod       = "csi.storage.k8s.io/pod.name"
@@ -70,7 +72,7 @@ func (d *Driver) parseVolume(ctx context.Context, req *csi.NodePublishVolumeRequ
 	if attributes[attributeEphemeral] == "true" {
 		return v, v.parseInline(ctx, attributes, req.GetSecrets())
 	}
-	v.Model = attributes[attributeModel]
+	v.Model = cmp.Or(attributes[attributeModel], attributes[attributeReplica])
 	if v.Model == "" {
 		return v, errors.New("the PersistentVolume has no volumeAttributes.model: use the PersistentVolumeClaim that Shoal made for the model")
 	}

@@ -98,7 +98,7 @@ func New(cfg Config) (*Gossip, error) {
 		peers := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "shoal_gossip_peers", Help: "Live peers that gossip knows, this one included.",
 		}, func() float64 { return float64(len(g.Peers())) })
-		if err := cfg.Registerer.Register(peers); err != nil {
+		if err := errors.Join(cfg.Registerer.Register(peers), cfg.Registerer.Register(membersAlias(peers))); err != nil {
 			return nil, fmt.Errorf("gossip: %w", err)
 		}
 	}

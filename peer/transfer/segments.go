@@ -40,6 +40,9 @@ type rawFetch struct {
 	*transfer
 	described   map[int]model.Segment // from the mirror's last answer
 	wrongCopies int
+	// unusable is why an answer of the mirror did not fit the blob. The mirror of another release may cut it into other
+	// segments. One of them could have the expected length by chance, and its hashes would never match.
+	unusable error
 }
 
 // fetchSegments fetches the blob and serves it until ctx ends. It returns nil earlier if the blob has to be fetched
@@ -143,16 +146,20 @@ func (f *rawFetch) describeSegment(ctx context.Context, i int) (model.Segment, e
 	if segment, ok := f.described[i]; ok {
 		return segment, nil
 	}
-	for {
+	for f.unusable == nil {
 		mirrors := slices.DeleteFunc(f.repositories(), func(r *registry.Repository) bool { return !r.IsMirror() })
 		if len(mirrors) == 0 {
 			return model.Segment{}, errors.New("there is no mirror")
 		}
-		list, err := AskUntilAnswered(ctx, mirrors, func(mirror *registry.Repository) (model.SegmentList, error) {
-			return requestSegments(ctx, mirror, f.key.Digest, f.size, i)
+		answer, err := AskUntilAnswered(ctx, mirrors, func(mirror *registry.Repository) ([]byte, error) {
+			return requestSegments(ctx, mirror, f.key.Digest, i)
 		})
 		if err != nil {
 			return model.Segment{}, err
+		}
+		var list model.SegmentList
+		if list, f.unusable = model.ParseSegmentList(answer, f.size); f.unusable != nil {
+			break
 		}
 		if len(list.Segments) == 0 {
 			continue // the mirror waits for the upstream registry, and has held the request for a while
@@ -166,6 +173,7 @@ func (f *rawFetch) describeSegment(ctx context.Context, i int) (model.Segment, e
 		}
 		return model.Segment{}, fmt.Errorf("the mirror was asked for segment %d, and has described segment %d", i, list.From)
 	}
+	return model.Segment{}, fmt.Errorf("the mirror may be of another release: %w", f.unusable)
 }
 
 func (f *rawFetch) hashSegment(ctx context.Context, i int) (model.Segment, error) {
@@ -179,12 +187,8 @@ func (f *rawFetch) hashSegment(ctx context.Context, i int) (model.Segment, error
 }
 
 // requestSegments asks a mirror for the segments of a blob, beginning with segment number `from`.
-func requestSegments(ctx context.Context, mirror *registry.Repository, d digest.Digest, size int64, from int) (model.SegmentList, error) {
+func requestSegments(ctx context.Context, mirror *registry.Repository, d digest.Digest, from int) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, segmentsTimeout)
 	defer cancel()
-	raw, err := mirror.Extension(ctx, "_shoal/segments/"+d.String(), url.Values{"from": {strconv.Itoa(from)}}, model.MaxSegmentList)
-	if err != nil {
-		return model.SegmentList{}, err
-	}
-	return model.ParseSegmentList(raw, size)
+	return mirror.Extension(ctx, "_shoal/segments/"+d.String(), url.Values{"from": {strconv.Itoa(from)}}, model.MaxSegmentList)
 }
