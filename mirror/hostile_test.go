@@ -163,7 +163,7 @@ func kept(t *testing.T, dir string) []string {
 		if name == filepath.Join(dir, "manifests", "blobs") {
 			return fs.SkipDir
 		}
-		if err != nil || entry.IsDir() || path.Base(name) == "lock" {
+		if err != nil || entry.IsDir() || path.Base(name) == "lock" || path.Base(name) == folderFormat.Name {
 			return nil //nolint:nilerr // the file was removed in the meantime
 		}
 		if info, err := entry.Info(); err == nil && info.Size() > 0 {

@@ -1,11 +1,15 @@
 package mirror
 
 import (
+	"bytes"
 	"context"
+	"maps"
 	"net/http"
 	"slices"
 
 	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/model"
 )
 
 const (
@@ -16,6 +20,8 @@ const (
 	maxContents = 1 << 14
 	// maxDepth is how many manifests can lead to a blob: an index of indexes of images.
 	maxDepth = 3
+	// maxFirstTable is the largest file table that the mirror reads, in bytes. Nodes do not use larger ones.
+	maxFirstTable = 8 << 20
 )
 
 // imageHas reports whether d belongs to an image that reference points to, or recently pointed to: its index, one of
@@ -70,6 +76,13 @@ func (m *Mirror) contentOf(ctx context.Context, repo Repository, root digest.Dig
 	if err := m.addContent(ctx, repo, manifest, content, maxDepth); err != nil {
 		return nil, err
 	}
+	for _, table := range slices.Collect(maps.Keys(content)) {
+		if !content[table] {
+			if err := m.addMetadata(ctx, repo, table, content); err != nil {
+				return nil, err
+			}
+		}
+	}
 	m.desired.mu.Lock()
 	defer m.desired.mu.Unlock()
 	if len(m.desired.contents) >= maxContents {
@@ -79,6 +92,7 @@ func (m *Mirror) contentOf(ctx context.Context, repo Repository, root digest.Dig
 	return content, nil
 }
 
+// addContent adds what a manifest lists. A file table that no manifest lists as a blob is added as false.
 func (m *Mirror) addContent(ctx context.Context, repo Repository, manifest Manifest, content map[digest.Digest]bool, depth int) error {
 	content[manifest.Digest] = true
 	listed, err := parseManifest(manifest)
@@ -87,6 +101,9 @@ func (m *Mirror) addContent(ctx context.Context, repo Repository, manifest Manif
 	}
 	for _, blob := range listed.blobs() {
 		content[blob.Digest] = true
+	}
+	if table := listed.fileTable(); table != "" && !content[table] {
+		content[table] = false
 	}
 	for _, desc := range listed.Manifests {
 		child, err := m.listedManifest(ctx, repo, desc.Digest)
@@ -99,6 +116,33 @@ func (m *Mirror) addContent(ctx context.Context, repo Repository, manifest Manif
 		if err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// addMetadata adds a file table and the hash layers that it names. Images of release 4ace467 list
+// neither in a manifest. If the table is lost or wrong, nodes read the image as an ordinary one.
+func (m *Mirror) addMetadata(ctx context.Context, repo Repository, table digest.Digest, content map[digest.Digest]bool) error {
+	content[table] = true
+	size, err := m.Stat(ctx, repo, table)
+	if refused(err) || err == nil && size > maxFirstTable {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	blob, err := m.Blob(ctx, repo, table)
+	if err != nil {
+		return err
+	}
+	defer blob.Close()
+	var raw bytes.Buffer
+	if err := blob.CopyRange(ctx, &raw, 0, size); err != nil {
+		return err
+	}
+	layers, _ := model.ParseFileTable(raw.Bytes()) // a wrong table names nothing
+	for _, l := range layers {
+		content[l.Hashes] = true
 	}
 	return nil
 }

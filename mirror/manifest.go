@@ -19,6 +19,7 @@ import (
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/stream"
+	"github.com/shoal-project/shoal/model"
 )
 
 // Manifest is a manifest or an index whose digest was checked.
@@ -253,6 +254,16 @@ type manifestContent struct {
 	Manifests []ocispec.Descriptor `json:"manifests"` // of an index
 	Config    ocispec.Descriptor   `json:"config"`
 	Layers    []ocispec.Descriptor `json:"layers"`
+	// Annotations name the file table of a model image.
+	Annotations map[string]string `json:"annotations"`
+}
+
+// fileTable returns the digest of the file table, or "" if the manifest names none.
+func (c manifestContent) fileTable() digest.Digest {
+	if d := digest.Digest(c.Annotations[model.AnnotationFileTable]); digests.Check(d) == nil {
+		return d
+	}
+	return ""
 }
 
 func parseManifest(m Manifest) (c manifestContent, err error) {

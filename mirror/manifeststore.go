@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -30,6 +31,8 @@ type manifestStore struct {
 
 	files *limitedFolders // manifests and tags
 	notes *limitedFolders
+
+	converting *sync.Mutex // see firstlayout.go
 }
 
 // openManifestStore opens the store in dir. It uses up to limit bytes: half for manifests and tags, half for notes.
@@ -37,6 +40,7 @@ func openManifestStore(dir string, limit int64) (manifestStore, error) {
 	s := manifestStore{manifestsDir: filepath.Join(dir, "manifests"), tagsDir: filepath.Join(dir, "tags"), notesDir: filepath.Join(dir, "blobs")}
 	s.files = &limitedFolders{limit: limit / 2, folders: []string{s.manifestsDir, s.tagsDir}}
 	s.notes = &limitedFolders{limit: limit / 2, folders: []string{s.notesDir}}
+	s.converting = new(sync.Mutex)
 	return s, errors.Join(os.MkdirAll(s.manifestsDir, 0o700), os.MkdirAll(s.tagsDir, 0o700), os.MkdirAll(s.notesDir, 0o700))
 }
 
@@ -75,6 +79,10 @@ func (s manifestStore) readTag(repo Repository, tag string) (knownTag, error) {
 		return knownTag{}, fs.ErrNotExist
 	}
 	raw, err := os.ReadFile(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		s.convertTag(repo, tag, name)
+		raw, err = os.ReadFile(name)
+	}
 	if err != nil {
 		return knownTag{}, err
 	}
@@ -127,7 +135,11 @@ func (s manifestStore) noteReadable(key objectKey, size int64) error {
 // be the same as then: otherwise the account got something else, such as a login page.
 func (s manifestStore) wasReadable(key objectKey, size int64) bool {
 	name, ok := s.readableFile(key)
-	return ok && hasNote(name, strconv.FormatInt(size, 10))
+	if !ok || hasNote(name, strconv.FormatInt(size, 10)) {
+		return ok
+	}
+	s.convertNotes(key, size)
+	return hasNote(name, strconv.FormatInt(size, 10))
 }
 
 func (s manifestStore) forgetReadable(key objectKey) error {
@@ -135,6 +147,7 @@ func (s manifestStore) forgetReadable(key objectKey) error {
 	if !ok {
 		return nil
 	}
+	s.convertNotes(key, 0) // otherwise a note of the first layout would bring the permission back
 	return removeFile(name)
 }
 

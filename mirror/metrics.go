@@ -37,9 +37,9 @@ func newMetrics() *metrics {
 }
 
 func (m *metrics) register(r prometheus.Registerer) error {
-	for _, c := range []prometheus.Collector{
+	for _, c := range append(m.aliases(),
 		m.upstreamBytes, m.manifestRequests, m.sentBytes, m.requests, m.fills, m.fillsEnded, m.filling, m.staleTags, m.pinned,
-	} {
+	) {
 		if err := r.Register(c); err != nil {
 			return err
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"os"
 	"path/filepath"
 	"sync"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/format"
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/recent"
 	"github.com/shoal-project/shoal/internal/registry"
@@ -182,8 +184,17 @@ func New(cfg Config) (*Mirror, error) {
 	return m, nil
 }
 
+// folderFormat is the version of the mirror's folder. firstlayout.go reads version 1.
+var folderFormat = format.Marker{Name: format.File, Version: 2}
+
 // openFolders opens everything that the mirror has on disk.
 func (m *Mirror) openFolders() error {
+	if err := os.MkdirAll(m.cfg.Dir, 0o700); err != nil {
+		return err
+	}
+	if err := folderFormat.Claim(m.cfg.Dir); err != nil {
+		return err
+	}
 	forManifests := manifestQuota(m.cfg.Quota)
 	var err error
 	if m.manifests, err = openManifestStore(filepath.Join(m.cfg.Dir, "manifests"), forManifests); err != nil {

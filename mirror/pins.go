@@ -135,5 +135,8 @@ func (m *Mirror) addBlobs(ctx context.Context, repo Repository, manifest Manifes
 	for _, blob := range listed.blobs() {
 		blobs[blob.Digest] = true
 	}
+	if table := listed.fileTable(); table != "" {
+		blobs[table] = true
+	}
 	return nil
 }
