@@ -2,8 +2,9 @@ package v1alpha1
 
 // ModelSource is where a model's files come from, and which of the files belong to the model.
 //
-// +kubebuilder:validation:XValidation:rule=`[has(self.oss), has(self.modelScope), has(self.huggingFace), has(self.s3), has(self.image), has(self.pvc)].filter(given, given).size() == 1`,message="give exactly one source: oss, modelScope, huggingFace, s3, image or pvc"
-// +kubebuilder:validation:XValidation:rule=`!has(self.image) || !has(self.include) && !has(self.exclude)`,message="an image is copied as it is: remove include and exclude, or take the files from another source"
+// +kubebuilder:validation:XValidation:rule=`[has(self.oss), has(self.modelScope), has(self.huggingFace), has(self.s3), has(self.image) || has(self.registry), has(self.pvc)].filter(given, given).size() == 1`,message="give exactly one source: oss, modelScope, huggingFace, s3, image or pvc"
+// +kubebuilder:validation:XValidation:rule=`!has(self.image) && !has(self.registry) || !has(self.include) && !has(self.exclude)`,message="an image is copied as it is: remove include and exclude, or take the files from another source"
+// +kubebuilder:validation:XValidation:rule=`!has(self.image) || !has(self.registry) || self.image.reference == self.registry.reference`,message="registry is an earlier name of image: remove it"
 type ModelSource struct {
 	// A folder in a bucket of Alibaba Cloud OSS.
 	// +optional
@@ -20,6 +21,11 @@ type ModelSource struct {
 	// Shoal: An image or artifact in a registry.
 	// +optional
 	Image *ImageSource `json:"image,omitempty"`
+	// Shoal: An earlier name of image.
+	//
+	// Deprecated: use image.
+	// +optional
+	Registry *ImageSource `json:"registry,omitempty"`
 	// Shoal: A folder in a volume.
 	// +optional
 	PVC *PVCSource `json:"pvc,omitempty"`
@@ -104,6 +110,8 @@ type HuggingFaceSource struct {
 }
 
 // S3Source is a folder in a bucket of Amazon S3 or of a compatible store.
+//
+// +kubebuilder:validation:XValidation:rule=`!has(self.path) || !has(self.prefix) || self.path == self.prefix`,message="prefix is an earlier name of path: remove it"
 type S3Source struct {
 	// The region of the bucket, for example us-east-1. It is part of the signature of requests, unless the store
 	// names another region.
@@ -117,6 +125,11 @@ type S3Source struct {
 	// The folder in the bucket. A '/' at the beginning or end has no meaning. Default: the whole bucket.
 	// +optional
 	Path Path `json:"path,omitempty"`
+	// An earlier name of path.
+	//
+	// Deprecated: use path.
+	// +optional
+	Prefix Path `json:"prefix,omitempty"`
 	// The Secret with the access key, with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and
 	// AWS_SESSION_TOKEN for temporary credentials. Default: the hub's role if this namespace may use it, else anonymous
 	// access.

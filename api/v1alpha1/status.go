@@ -74,7 +74,7 @@ type ModelDistributionStatus struct {
 
 // Phase summarizes the conditions. It contains no additional information.
 //
-// +kubebuilder:validation:Enum=Pending;Packing;Syncing;Distributing;Ready;Failed;Paused;Deleting
+// +kubebuilder:validation:Enum=Pending;Packing;Syncing;Distributing;Preloading;Ready;Failed;Paused;Deleting
 type Phase string
 
 const (
@@ -233,4 +233,9 @@ type Summary struct {
 	// Nodes that have the complete model in memory, of the same nodes, for example 11/12.
 	// +optional
 	InMemory string `json:"inMemory,omitempty"`
+	// An earlier name of preloaded.
+	//
+	// Deprecated: use preloaded.
+	// +optional
+	Warm string `json:"warm,omitempty"`
 }

@@ -25,10 +25,11 @@ type Targets struct {
 // +kubebuilder:validation:XValidation:rule=`self.options.type != 'ACR' || has(self.options.instanceName) && has(self.options.region)`,message="an ACR registry is found by its instance: give options.instanceName and options.region"
 // +kubebuilder:validation:XValidation:rule=`self.options.type != 'ACR' || has(self.secret) || has(self.options.instanceId)`,message="without a secret, ACR is asked for a temporary token of the instance: give options.instanceId or secret"
 // +kubebuilder:validation:XValidation:rule=`self.options.type != 'ACR' || has(self.__namespace__) || has(self.repository)`,message="ACR keeps repositories in namespaces: give namespace"
-// +kubebuilder:validation:XValidation:rule=`self.options.type != 'ACR' || !has(self.host) && !(has(self.insecure) && self.insecure)`,message="an ACR registry's address follows from options.instanceName and options.region: remove host and insecure, or set options.type to Generic"
-// +kubebuilder:validation:XValidation:rule=`self.options.type != 'Generic' || has(self.host)`,message="a Generic registry is found by its host: give host, for example registry.example.com:5000"
+// +kubebuilder:validation:XValidation:rule=`self.options.type != 'ACR' || !has(self.host) && !has(self.registry) && !(has(self.insecure) && self.insecure)`,message="an ACR registry's address follows from options.instanceName and options.region: remove host and insecure, or set options.type to Generic"
+// +kubebuilder:validation:XValidation:rule=`self.options.type != 'Generic' || has(self.host) || has(self.registry)`,message="a Generic registry is found by its host: give host, for example registry.example.com:5000"
 // +kubebuilder:validation:XValidation:rule=`self.options.type != 'Generic' || !has(self.options.instanceId) && !has(self.options.instanceName) && !(has(self.options.vpc) && self.options.vpc)`,message="options.instanceId, options.instanceName and options.vpc are for ACR: remove them, or set options.type to ACR"
 // +kubebuilder:validation:XValidation:rule=`!has(self.__namespace__) || !has(self.repository)`,message="repository is the whole name, with its namespace: give namespace or repository"
+// +kubebuilder:validation:XValidation:rule=`!has(self.host) || !has(self.registry) || self.host == self.registry`,message="registry is an earlier name of host: remove it"
 type RegistryTarget struct {
 	// The namespace (in Harbor: the project) of the repository namespace/modelName.
 	// +optional
@@ -47,6 +48,13 @@ type RegistryTarget struct {
 	// +kubebuilder:validation:MaxLength=255
 	// +kubebuilder:validation:XValidation:rule=`self.matches('^([A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?|[[][0-9A-Fa-f:]+[]])(:[0-9]{1,5})?$')`,message="give the registry's host and, if it is not 443, port, without https:// and namespace, for example registry.example.com:5000"
 	Host string `json:"host,omitempty"`
+	// Shoal: An earlier name of host.
+	//
+	// Deprecated: use host.
+	// +optional
+	// +kubebuilder:validation:MaxLength=255
+	// +kubebuilder:validation:XValidation:rule=`self.matches('^([A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?|[[][0-9A-Fa-f:]+[]])(:[0-9]{1,5})?$')`,message="give the registry's host and, if it is not 443, port, without https:// and namespace, for example registry.example.com:5000"
+	Registry string `json:"registry,omitempty"`
 	// Shoal: The whole name of the repository, instead of namespace/modelName.
 	// +optional
 	Repository RepositoryName `json:"repository,omitempty"`
@@ -161,6 +169,8 @@ const (
 
 // PreloadConfig selects the nodes of a cluster that preload the model: they fetch it before a Pod asks for it.
 // If it is empty, all nodes that run Shoal do.
+//
+// +kubebuilder:validation:XValidation:rule=`!has(self.nodeCount) || !has(self.nodes) || self.nodeCount == self.nodes`,message="nodes is an earlier name of nodeCount: remove it"
 type PreloadConfig struct {
 	// The labels of the nodes. Default: all nodes that run Shoal.
 	// +optional
@@ -176,6 +186,13 @@ type PreloadConfig struct {
 	// +kubebuilder:validation:Minimum=1
 	// +kubebuilder:validation:Maximum=100000
 	NodeCount *int32 `json:"nodeCount,omitempty"`
+	// Shoal: An earlier name of nodeCount.
+	//
+	// Deprecated: use nodeCount.
+	// +optional
+	// +kubebuilder:validation:Minimum=1
+	// +kubebuilder:validation:Maximum=100000
+	Nodes *int32 `json:"nodes,omitempty"`
 	// Shoal: Models with a higher priority are fetched first, and are the last to be evicted.
 	// +optional
 	// +kubebuilder:validation:Minimum=-1000

@@ -254,6 +254,11 @@ func (in *ModelSource) DeepCopyInto(out *ModelSource) {
 		*out = new(ImageSource)
 		**out = **in
 	}
+	if in.Registry != nil {
+		in, out := &in.Registry, &out.Registry
+		*out = new(ImageSource)
+		**out = **in
+	}
 	if in.PVC != nil {
 		in, out := &in.PVC, &out.PVC
 		*out = new(PVCSource)
@@ -377,6 +382,11 @@ func (in *PreloadConfig) DeepCopyInto(out *PreloadConfig) {
 	}
 	if in.NodeCount != nil {
 		in, out := &in.NodeCount, &out.NodeCount
+		*out = new(int32)
+		**out = **in
+	}
+	if in.Nodes != nil {
+		in, out := &in.Nodes, &out.Nodes
 		*out = new(int32)
 		**out = **in
 	}

@@ -37,6 +37,9 @@ func (i *Inventory) ApplyReplica(ctx context.Context, cluster string, replica *s
 	if err != nil {
 		return err
 	}
+	if err := w.removeFirstLogin(ctx, existing); err != nil {
+		return err
+	}
 	content, err := runtime.DefaultUnstructuredConverter.ToUnstructured(replica)
 	if err != nil {
 		return fmt.Errorf("ModelReplica %s: %w", replica.Name, err)
@@ -70,6 +73,9 @@ func (i *Inventory) RemoveReplica(ctx context.Context, cluster, replica string) 
 	existing, err := w.readOwnReplica(ctx, replica)
 	if ReasonOf(err) == Foreign || err == nil && existing.UID == "" {
 		return nil
+	}
+	if err == nil {
+		err = w.removeFirstLogin(ctx, existing)
 	}
 	if err != nil {
 		return err

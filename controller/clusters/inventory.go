@@ -304,7 +304,8 @@ func (i *Inventory) stateOf(e entry) Cluster {
 }
 
 // Match returns the clusters that t selects, sorted by name, and none if t is nil. If t names a cluster that does not
-// exist, the result contains it with an Err of reason Unknown. Match returns an error only if t.Selector is invalid.
+// exist, the result contains it with an Err of reason Unknown. Match returns an error if t.Selector is invalid, or if
+// t selects clusters in a way that this release does not know.
 func (i *Inventory) Match(t *v1alpha1.ClusterTargets) ([]Cluster, error) {
 	i.mu.RLock()
 	defer i.mu.RUnlock()
@@ -330,6 +331,8 @@ func Match(all []Cluster, t *v1alpha1.ClusterTargets) ([]Cluster, error) {
 			return nil, fmt.Errorf("targets.clusters.selector: %w", err)
 		}
 		return slices.DeleteFunc(all, func(c Cluster) bool { return !selector.Matches(labels.Set(c.Labels)) }), nil
+	case len(t.Names) == 0: // only a newer CRD allows that. With an empty result, the hub would delete all replicas
+		return nil, errors.New("targets.clusters has none of allClusters, names and selector: upgrade the controller to the release of the CRD")
 	}
 	var chosen []Cluster
 	for _, name := range t.Names {

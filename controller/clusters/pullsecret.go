@@ -51,7 +51,11 @@ func (i *Inventory) RemoveLogin(ctx context.Context, cluster, name string) error
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	err = w.client.Delete(ctx, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: w.Namespace, Name: name}})
+	return w.deleteSecret(ctx, name)
+}
+
+func (w *watchedCluster) deleteSecret(ctx context.Context, name string) error {
+	err := w.client.Delete(ctx, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: w.Namespace, Name: name}})
 	if err != nil && !apierrors.IsNotFound(err) {
 		return w.requestError("delete Secret "+w.Namespace+"/"+name, err)
 	}

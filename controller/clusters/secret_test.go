@@ -259,3 +259,10 @@ func FuzzReadSecret(f *testing.F) {
 		}
 	})
 }
+
+// TestMatchOfNewerCRD: targets that this release cannot read do not mean "no cluster".
+func TestMatchOfNewerCRD(t *testing.T) {
+	if chosen, err := Match([]Cluster{{Name: "a"}}, &v1alpha1.ClusterTargets{}); err == nil {
+		t.Errorf("%v are chosen", chosen)
+	}
+}

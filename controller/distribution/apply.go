@@ -1,6 +1,7 @@
 package distribution
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -24,7 +25,7 @@ type ApplyOptions struct {
 	File     string    // with ModelDistributions; "-" is Stdin
 	Stdin    io.Reader // for File "-"
 	Out      io.Writer // for the results
-	Progress io.Writer // for progress output if Wait is set
+	Progress io.Writer // for warnings, and for progress output if Wait is set
 
 	DryRun  bool          // let the API server check the file, but change nothing
 	Force   bool          // overwrite fields that others have set to other values
@@ -54,6 +55,9 @@ func (c *Client) Apply(ctx context.Context, opts ApplyOptions) error {
 		if err != nil {
 			errs = append(errs, fmt.Errorf("modeldistribution %s/%s: %w", o.GetNamespace(), o.GetName(), readable(err)))
 			continue
+		}
+		for _, advice := range deprecatedFields(o) {
+			fmt.Fprintf(cmp.Or(opts.Progress, io.Discard), "warning: modeldistribution %s/%s: %s\n", o.GetNamespace(), o.GetName(), advice)
 		}
 		a := &applied{Namespace: o.GetNamespace(), Name: o.GetName(), Result: compare(before, after)}
 		done = append(done, a)

@@ -172,12 +172,13 @@ func byName(a, b *v1alpha1.ModelDistribution) int {
 	return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 }
 
-// decode converts o, and drops the managed fields, which nobody wants to see.
+// decode converts o, resolves earlier names of fields, and drops the managed fields, which nobody wants to see.
 func decode(o *unstructured.Unstructured) (*v1alpha1.ModelDistribution, error) {
 	var d v1alpha1.ModelDistribution
 	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &d); err != nil {
 		return nil, fmt.Errorf("modeldistribution %s/%s: %w", o.GetNamespace(), o.GetName(), err)
 	}
 	d.ManagedFields = nil
+	d.Spec.ResolveAliases()
 	return &d, nil
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -96,7 +97,7 @@ func (p *planner) plan(ctx context.Context, o *unstructured.Unstructured) (*esti
 	survey := registries.TakeSurvey(ctx, registries.SurveyConfig{OpenSource: sources.Opener{Reach: p.reach}.Open, Secrets: p.reader, Reach: p.reach}, md, all)
 	e := newEstimate(md, survey, p.nodes(ctx, md.Spec.Targets.Clusters))
 	e.Result = result
-	for _, n := range append(notes, more...) {
+	for _, n := range slices.Concat(deprecatedFields(o), notes, more) {
 		e.note("%s", n)
 	}
 	return e, nil

@@ -199,6 +199,8 @@ func (h *reconciler) distributionsOfSameImage(ctx context.Context, o client.Obje
 	if !ok {
 		return nil
 	}
+	md = md.DeepCopy() // o belongs to the cache
+	md.Spec.ResolveAliases()
 	return h.requestsFor(ctx, func(other *v1alpha1.ModelDistribution) bool {
 		return other.UID != md.UID && registries.SameImage(other, md)
 	})
@@ -210,13 +212,13 @@ func (h *reconciler) distributionsInCluster(ctx context.Context, c clusters.Chan
 }
 
 func (h *reconciler) requestsFor(ctx context.Context, matches func(*v1alpha1.ModelDistribution) bool) []ctrl.Request {
-	var list v1alpha1.ModelDistributionList
-	if err := h.client.List(ctx, &list); err != nil {
+	all, err := h.listDistributions(ctx)
+	if err != nil {
 		return nil // the next periodic reconciliation finds the change
 	}
 	var out []ctrl.Request
-	for i := range list.Items {
-		if md := &list.Items[i]; matches(md) {
+	for i := range all {
+		if md := &all[i]; matches(md) {
 			out = append(out, ctrl.Request{NamespacedName: client.ObjectKeyFromObject(md)})
 		}
 	}

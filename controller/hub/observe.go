@@ -101,11 +101,11 @@ func (h *reconciler) observe(ctx context.Context, md *v1alpha1.ModelDistribution
 		}
 		o.registries = append(o.registries, r)
 	}
-	var list v1alpha1.ModelDistributionList
-	if err := h.client.List(ctx, &list); err != nil {
+	all, err := h.listDistributions(ctx)
+	if err != nil {
 		return o, err
 	}
-	o.conflictsWith = registries.ConflictingDistribution(md, list.Items)
+	o.conflictsWith = registries.ConflictingDistribution(md, all)
 	return o, h.observeClusters(ctx, md, &o)
 }
 

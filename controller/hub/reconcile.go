@@ -26,8 +26,12 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 	if err := finalizer.Add(ctx, h.client, &md, finalizer.Hub); err != nil {
 		return ctrl.Result{}, ignoreConflict(err)
 	}
+	deprecated := md.Spec.ResolveAliases()
 	before := md.Status.DeepCopy()
 	if md.Generation != before.ObservedGeneration {
+		for _, advice := range deprecated {
+			h.events.Eventf(&md, nil, corev1.EventTypeWarning, "DeprecatedField", "Reconcile", "%s", advice)
+		}
 		h.packer.Registries.ForgetSecrets(md.Namespace)
 	}
 	resultUnsaved := h.recordResults(&md)
@@ -51,6 +55,7 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 		return ctrl.Result{}, err
 	}
 	updateStatus(&md, o, &md.Status)
+	setWarm(&md.Status.Summary)
 	if !equality.Semantic.DeepEqual(before, &md.Status) {
 		if err := h.client.Status().Update(ctx, &md); err != nil {
 			return ctrl.Result{}, ignoreConflict(err)

@@ -87,11 +87,11 @@ func (h *reconciler) startCopy(md *v1alpha1.ModelDistribution, o observed, task 
 
 // startDeletingImages deletes the tags of a ModelDistribution from its registries.
 func (h *reconciler) startDeletingImages(ctx context.Context, md *v1alpha1.ModelDistribution, locations []registries.Location) error {
-	var list v1alpha1.ModelDistributionList
-	if err := h.client.List(ctx, &list); err != nil {
+	all, err := h.listDistributions(ctx)
+	if err != nil {
 		return err
 	}
-	unshared := unsharedLocations(md, locations, list.Items)
+	unshared := unsharedLocations(md, locations, all)
 	h.copies.ensureStarted(operationKey{md.UID, deleteOperation}, "", h.forgetSecretsOnError(md.Namespace, func(ctx context.Context, _ func(packing.Progress)) (any, error) { //nolint:contextcheck // as above
 		return nil, h.packer.DeleteTagsOf(ctx, md.Namespace, digest.Digest(md.Status.Digest), unshared)
 	}))

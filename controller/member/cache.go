@@ -93,6 +93,7 @@ func (m *reconciler) listObjects(ctx context.Context) (*clusterObjects, error) {
 		o.namespaces[namespaces.Items[i].Name] = &namespaces.Items[i]
 	}
 	for _, r := range o.replicas {
+		r.Spec.PreloadConfig.ResolveAliases()
 		o.volumes[r.UID] = volumes{map[string]*corev1.PersistentVolume{}, map[string]*corev1.PersistentVolumeClaim{}}
 	}
 	for i := range pvs.Items {

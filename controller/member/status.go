@@ -41,6 +41,7 @@ func (s *replicaState) updateStatus() {
 	if m, complete := s.countedNodes(); complete {
 		r.Status.Nodes = nodesStatus(&m)
 		r.Status.InMemory = ""
+		setWarm(r)
 		if m.Wanted > 0 {
 			r.Status.InMemory = fmt.Sprintf("%d/%d", m.InMemory, m.Wanted)
 		}

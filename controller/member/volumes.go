@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -51,6 +52,11 @@ type volumePlan struct {
 // empty volume. A problem with one namespace does not affect the others.
 func planVolumes(r *shoalv1alpha1.ModelReplica, existing volumes, namespaces map[string]*metav1.PartialObjectMetadata) volumePlan {
 	plan := volumePlan{rebind: map[*corev1.PersistentVolume]types.UID{}}
+	if r.DeletionTimestamp.IsZero() && !isKnownKind(r.Spec.Volume) {
+		problem := fmt.Sprintf("this release of Shoal does not know the volume %q, and leaves the volumes as they are: upgrade it", r.Spec.Volume)
+		plan.problems = []string{problem}
+		return plan
+	}
 	wanted := map[string]bool{}
 	if r.DeletionTimestamp.IsZero() && r.Spec.Volume == v1alpha1.VolumeCSI {
 		for _, n := range r.Spec.Namespaces {
@@ -59,11 +65,12 @@ func planVolumes(r *shoalv1alpha1.ModelReplica, existing volumes, namespaces map
 				plan.problems = append(plan.problems, problem)
 				continue
 			}
+			wanted[namespace] = true
 			if pv := existing.pvs[volumeName(r, namespace)]; pv != nil && !isMountable(r, pv) {
-				plan.pending = append(plan.pending, namespace) // both are deleted below, and created again later
+				problem := fmt.Sprintf("this release of Shoal cannot mount the PersistentVolume %s: upgrade it, or delete the volume and its claim", pv.Name)
+				plan.problems = append(plan.problems, problem)
 				continue
 			}
-			wanted[namespace] = true
 			plan.planPair(r, namespace, existing)
 		}
 	}
@@ -84,10 +91,13 @@ func planVolumes(r *shoalv1alpha1.ModelReplica, existing volumes, namespaces map
 	return plan
 }
 
-// isMountable reports whether the CSI driver can mount a PV. It cannot mount PVs created by early versions of Shoal,
-// and the attributes of a PV cannot be changed.
+func isKnownKind(kind v1alpha1.VolumeKind) bool {
+	return kind == v1alpha1.VolumeCSI || kind == v1alpha1.VolumeImage || kind == v1alpha1.VolumeFluid
+}
+
+// isMountable reports whether the CSI driver can mount a PV. Release 4ace467 called the attribute "replica".
 func isMountable(r *shoalv1alpha1.ModelReplica, pv *corev1.PersistentVolume) bool {
-	return pv.Spec.CSI != nil && pv.Spec.CSI.VolumeAttributes["model"] == r.Name
+	return pv.Spec.CSI != nil && cmp.Or(pv.Spec.CSI.VolumeAttributes["model"], pv.Spec.CSI.VolumeAttributes["replica"]) == r.Name
 }
 
 // namespaceProblem returns why a namespace cannot have a PVC, "" if it can. namespace is nil if it does not exist.

@@ -1,7 +1,6 @@
 package member
 
 import (
-	"slices"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -9,7 +8,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
-// TestPlanVolumes: a PV and a PVC of an earlier version, or of another size.
+// TestPlanVolumes: a PV and a PVC of another release, or of another size.
 func TestPlanVolumes(t *testing.T) {
 	r := replicaOf(nil)
 	namespaces := map[string]*metav1.PartialObjectMetadata{"default": {}}
@@ -29,14 +28,21 @@ func TestPlanVolumes(t *testing.T) {
 		t.Errorf("a complete pair: %+v", p)
 	}
 
-	first := pv.DeepCopy() // with the attributes of the first versions, which had no driver
-	first.Spec.CSI.VolumeAttributes = map[string]string{"replica": r.Name, "digest": replicaImage}
-	if p := plan(first, pvc); len(p.create) > 0 || !slices.Equal(p.delete, []client.Object{pvc}) || !slices.Equal(p.pending, []string{"default"}) {
-		t.Errorf("a volume that the driver cannot mount, with its claim: %+v", p)
+	other := pv.DeepCopy()
+	other.Spec.CSI.VolumeAttributes = map[string]string{"replica": r.Name, "digest": replicaImage}
+	if p := plan(other, pvc); len(p.create)+len(p.delete)+len(p.pending)+len(p.problems) > 0 {
+		t.Errorf("a pair of release 4ace467: %+v", p)
 	}
-	if p := plan(first, nil); len(p.create) > 0 || !slices.Equal(p.delete, []client.Object{first}) {
-		t.Errorf("without its claim: %+v", p)
+	other.Spec.CSI.VolumeAttributes = map[string]string{"later": r.Name}
+	if p := plan(other, pvc); len(p.create)+len(p.delete) > 0 || len(p.problems) != 1 {
+		t.Errorf("a volume of a newer release: %+v", p)
 	}
+	known := r.Spec.Volume
+	r.Spec.Volume = "Later"
+	if p := plan(pv, pvc); len(p.create)+len(p.delete) > 0 || len(p.problems) != 1 {
+		t.Errorf("a kind of volume of a newer release: %+v", p)
+	}
+	r.Spec.Volume = known
 
 	r.Spec.Bytes *= 2
 	size := func(o client.Object) int64 {

@@ -88,6 +88,9 @@ func readTask(file string) (task jobTask, to registries.Location, err error) {
 	if err := json.Unmarshal(raw, &task); err != nil {
 		return task, to, fmt.Errorf("parse the task: %w", err)
 	}
+	if task.URL == "" { // release 4ace467 let the Pod write to the API server instead
+		return task, to, errors.New("the task does not say where the hub is: run the same release in the controller and in its Jobs")
+	}
 	locations := registries.Locations(&task.Spec)
 	if len(locations) != 1 {
 		return task, to, fmt.Errorf("the task names %d registries, want one", len(locations))

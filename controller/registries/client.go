@@ -54,7 +54,7 @@ func (c *Client) Close() {
 // Open returns the repository of a location. The Secret that the location names is in namespace. The caller closes the
 // repository. The error is a *SecretError or a *registry.Error, or says that the location is invalid.
 func (c *Client) Open(ctx context.Context, namespace string, l Location) (*registry.Repository, error) {
-	if l.Host == "" { // an object that was made before the field had this name
+	if l.Host == "" { // the CRD of release c1191a0 has dropped the earlier name of the field
 		return nil, errors.New("a registry has no address: give it as spec.targets.registries[].host")
 	}
 	find, err := c.Credentials(ctx, namespace, l)

@@ -26,13 +26,14 @@ const (
 //
 // +kubebuilder:object:root=true
 // +kubebuilder:subresource:status
-// +kubebuilder:resource:scope=Cluster,shortName=mrep
+// +kubebuilder:resource:scope=Cluster,shortName=mrep;mr
 // +kubebuilder:metadata:labels="app.kubernetes.io/part-of=shoal"
 // +kubebuilder:printcolumn:name="Model",type=string,JSONPath=`.spec.modelName`
 // +kubebuilder:printcolumn:name="Version",type=string,JSONPath=`.spec.modelVersion`
 // +kubebuilder:printcolumn:name="Volume",type=string,JSONPath=`.spec.volume`
 // +kubebuilder:printcolumn:name="Ready",type=string,JSONPath=`.status.conditions[?(@.type=="Ready")].status`
 // +kubebuilder:printcolumn:name="In Memory",type=string,JSONPath=`.status.inMemory`
+// +kubebuilder:printcolumn:name="Warm",type=string,JSONPath=`.status.warm`,priority=1
 // +kubebuilder:printcolumn:name="Age",type=date,JSONPath=`.metadata.creationTimestamp`
 type ModelReplica struct {
 	metav1.TypeMeta   `json:",inline"`
@@ -69,10 +70,10 @@ type ModelReplicaSpec struct {
 	// +kubebuilder:validation:XValidation:rule=`self.matches('^([A-Za-z0-9.-]+|[[][0-9A-Fa-f:]+[]])(:[0-9]{1,5})?(/[a-z0-9]+(([.]|_|__|-+)[a-z0-9]+)*)+@sha256:[0-9a-f]{64}$')`,message="give the image by its digest, and without a tag: host/repository@sha256:digest"
 	Reference string `json:"reference"`
 	// The Secret (kubernetes.io/dockerconfigjson) with which the region's mirror pulls the image. The hub writes it
-	// into the namespace of Shoal in this cluster.
+	// into the namespace of Shoal in this cluster. The names of release 4ace467, NAMESPACE.NAME.pull, are accepted too.
 	// +optional
-	// +kubebuilder:validation:MaxLength=63
-	// +kubebuilder:validation:XValidation:rule=`self.matches('^shoal-pull-[a-z0-9]([-a-z0-9]*[a-z0-9])?$')`,message="give the name of a Secret that begins with shoal-pull-"
+	// +kubebuilder:validation:MaxLength=253
+	// +kubebuilder:validation:XValidation:rule=`self.matches('^shoal-pull-[a-z0-9]([-a-z0-9]*[a-z0-9])?$') || self.matches('^[-a-z0-9]+[.][-a-z0-9.]+[.]pull$')`,message="give the name of a Secret that begins with shoal-pull-"
 	PullSecret string `json:"pullSecret,omitempty"`
 	// The ID of the ACR instance that has the image. If there is no pullSecret, the mirror gets temporary tokens for
 	// this instance.
@@ -117,6 +118,11 @@ type ModelReplicaStatus struct {
 	// Nodes that have the complete model in memory, of all nodes that should preload it, for example 11/12.
 	// +optional
 	InMemory string `json:"inMemory,omitempty"`
+	// Nodes that have the model at the wanted tier, of all nodes that should preload it, for example 12/12.
+	//
+	// Deprecated: use nodes or inMemory.
+	// +optional
+	Warm string `json:"warm,omitempty"`
 	// VolumesReady, ImageReadable, Preloaded and Ready.
 	// +optional
 	// +listType=map

@@ -7,11 +7,14 @@ ModelDistribution, a member ModelReplica.
 {{- $crd := fromYaml (toString $text) }}
 {{- if or (and $.Values.hub.enabled (eq $crd.spec.names.kind "ModelDistribution")) (and $.Values.member.enabled (eq $crd.spec.names.kind "ModelReplica")) }}
 {{- with lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" $crd.metadata.name }}
-{{- if ne (dig "labels" "app.kubernetes.io/part-of" "" .metadata) "shoal" }}
+{{- if not (or (eq (dig "labels" "app.kubernetes.io/part-of" "" .metadata) "shoal") (include "shoal.isFirstCRD" .)) }}
 {{- fail (printf "\n\nThe cluster already has a CustomResourceDefinition %s, which belongs to another product. Shoal does not replace it. Install the hub in another cluster, and make this one a member with --set hub.enabled=false." .metadata.name) }}
 {{- end }}
 {{- end }}
 {{- $_ := set $crd.metadata "labels" (merge (fromYaml (include "shoal.labels" (list $ "api"))) ($crd.metadata.labels | default dict)) }}
+{{- if include "shoal.hasClusterAPI" $ }}
+{{- $_ := set $crd.spec.names "shortNames" (without $crd.spec.names.shortNames "md") }}
+{{- end }}
 {{- if $.Values.crds.keep }}
 {{- $_ := set $crd.metadata.annotations "helm.sh/resource-policy" "keep" }}
 {{- end }}

@@ -5,7 +5,8 @@ Restrictions that RBAC cannot express.
 */ -}}
 # Shoal's accounts write Secrets for pulling images, and the controller also its certificate authority. Other Secrets of this
 # namespace have credentials of other clusters. Whoever can patch a Secret can also read it, because the answer to a patch is
-# the whole object; whoever can create any Secret can have a token of every account here.
+# the whole object; whoever can create any Secret can have a token of every account here. They may also delete
+# the Secrets NAMESPACE.NAME.pull, which the hub of release 4ace467 has written.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -26,6 +27,7 @@ spec:
   validations:
   - expression: >-
       request.name.startsWith("shoal-pull-") && (object == null ? oldObject : object).type == "kubernetes.io/dockerconfigjson" ||
+      object == null && request.name.endsWith(".pull") && has(oldObject.metadata.labels) && "shoal.dev/hub" in oldObject.metadata.labels ||
       request.name == "shoal-ca" && request.userInfo.username == "{{ $account }}controller"
     message: Shoal writes only Secrets of the type kubernetes.io/dockerconfigjson whose names begin with shoal-pull-
 ---

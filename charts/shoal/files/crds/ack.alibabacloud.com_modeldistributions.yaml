@@ -15,6 +15,7 @@ spec:
     plural: modeldistributions
     shortNames:
     - mdist
+    - md
     singular: modeldistribution
   scope: Namespaced
   versions:
@@ -42,6 +43,10 @@ spec:
       type: string
     - jsonPath: .status.summary.inMemory
       name: In Memory
+      type: string
+    - jsonPath: .status.summary.warm
+      name: Warm
+      priority: 1
       type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
@@ -363,6 +368,41 @@ spec:
                     required:
                     - claimName
                     type: object
+                  registry:
+                    description: |-
+                      Shoal: An earlier name of image.
+
+                      Deprecated: use image.
+                    properties:
+                      insecure:
+                        description: Whether to accept any certificate of the registry,
+                          and to use plain HTTP if it has no TLS.
+                        type: boolean
+                      reference:
+                        description: |-
+                          The image, as host/repository:tag or host/repository@digest. Shoal resolves a tag to a digest once, and shows the
+                          digest in status.revision.
+                        maxLength: 512
+                        type: string
+                        x-kubernetes-validations:
+                        - message: give the image with its registry and a tag or digest,
+                            without https://, for example registry.example.com/models/qwen3-8b:v1
+                          rule: self.matches('^([A-Za-z0-9.-]+|[[][0-9A-Fa-f:]+[]])(:[0-9]{1,5})?(/[a-z0-9]+(([.]|_|__|-+)[a-z0-9]+)*)+(:[A-Za-z0-9_][A-Za-z0-9._-]{0,127})?(@sha256:[0-9a-f]{64})?$')
+                            && self.matches('(/[^/]*:|@)')
+                      secret:
+                        description: |-
+                          The Secret (kubernetes.io/dockerconfigjson) for pulling the image. Default: for ECR, the hub's role if this
+                          namespace may use it, else anonymous access.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                        x-kubernetes-validations:
+                        - message: 'give the name of a Secret in this object''s namespace:
+                            lower-case letters, digits, ''-'' and ''.'''
+                          rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                    required:
+                    - reference
+                    type: object
                   s3:
                     description: 'Shoal: A folder in a bucket of Amazon S3 or of a
                       compatible store.'
@@ -402,6 +442,18 @@ spec:
                           Whether the bucket's name is always sent in the path. Default: an endpoint whose host begins with the bucket's
                           name and a dot is taken for the address of the bucket itself.
                         type: boolean
+                      prefix:
+                        description: |-
+                          An earlier name of path.
+
+                          Deprecated: use path.
+                        maxLength: 512
+                        type: string
+                        x-kubernetes-validations:
+                        - message: give the folder's path inside the bucket or volume,
+                            without scheme, '.' and '..', for example /qwen3-8b/v1
+                          rule: '!self.contains(''://'') && !self.matches(''(^|/)[.]{1,2}(/|$)'')
+                            && !self.matches(''[[:cntrl:]]'')'
                       region:
                         description: |-
                           The region of the bucket, for example us-east-1. It is part of the signature of requests, unless the store
@@ -429,16 +481,24 @@ spec:
                     - bucket
                     - region
                     type: object
+                    x-kubernetes-validations:
+                    - message: 'prefix is an earlier name of path: remove it'
+                      rule: '!has(self.path) || !has(self.prefix) || self.path ==
+                        self.prefix'
                 type: object
                 x-kubernetes-validations:
                 - message: 'give exactly one source: oss, modelScope, huggingFace,
                     s3, image or pvc'
                   rule: '[has(self.oss), has(self.modelScope), has(self.huggingFace),
-                    has(self.s3), has(self.image), has(self.pvc)].filter(given, given).size()
-                    == 1'
+                    has(self.s3), has(self.image) || has(self.registry), has(self.pvc)].filter(given,
+                    given).size() == 1'
                 - message: 'an image is copied as it is: remove include and exclude,
                     or take the files from another source'
-                  rule: '!has(self.image) || !has(self.include) && !has(self.exclude)'
+                  rule: '!has(self.image) && !has(self.registry) || !has(self.include)
+                    && !has(self.exclude)'
+                - message: 'registry is an earlier name of image: remove it'
+                  rule: '!has(self.image) || !has(self.registry) || self.image.reference
+                    == self.registry.reference'
               modelVersion:
                 description: 'The version of the model. It is the tag of the image.
                   Quote it in YAML: "1.0" is a text, 1.0 is a number.'
@@ -531,6 +591,15 @@ spec:
                               that run Shoal.'
                             maxProperties: 16
                             type: object
+                          nodes:
+                            description: |-
+                              Shoal: An earlier name of nodeCount.
+
+                              Deprecated: use nodeCount.
+                            format: int32
+                            maximum: 100000
+                            minimum: 1
+                            type: integer
                           priority:
                             description: 'Shoal: Models with a higher priority are
                               fetched first, and are the last to be evicted.'
@@ -548,6 +617,11 @@ spec:
                             - Memory
                             type: string
                         type: object
+                        x-kubernetes-validations:
+                        - message: 'nodes is an earlier name of nodeCount: remove
+                            it'
+                          rule: '!has(self.nodeCount) || !has(self.nodes) || self.nodeCount
+                            == self.nodes'
                       selector:
                         description: 'Shoal: All clusters with matching labels, including
                           clusters that are added or labeled later.'
@@ -711,6 +785,17 @@ spec:
                           - message: 'give the name of a Secret in this object''s
                               namespace: lower-case letters, digits, ''-'' and ''.'''
                             rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                        registry:
+                          description: |-
+                            Shoal: An earlier name of host.
+
+                            Deprecated: use host.
+                          maxLength: 255
+                          type: string
+                          x-kubernetes-validations:
+                          - message: give the registry's host and, if it is not 443,
+                              port, without https:// and namespace, for example registry.example.com:5000
+                            rule: self.matches('^([A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?|[[][0-9A-Fa-f:]+[]])(:[0-9]{1,5})?$')
                         repository:
                           description: 'Shoal: The whole name of the repository, instead
                             of namespace/modelName.'
@@ -749,11 +834,12 @@ spec:
                       - message: 'an ACR registry''s address follows from options.instanceName
                           and options.region: remove host and insecure, or set options.type
                           to Generic'
-                        rule: self.options.type != 'ACR' || !has(self.host) && !(has(self.insecure)
-                          && self.insecure)
+                        rule: self.options.type != 'ACR' || !has(self.host) && !has(self.registry)
+                          && !(has(self.insecure) && self.insecure)
                       - message: 'a Generic registry is found by its host: give host,
                           for example registry.example.com:5000'
-                        rule: self.options.type != 'Generic' || has(self.host)
+                        rule: self.options.type != 'Generic' || has(self.host) ||
+                          has(self.registry)
                       - message: 'options.instanceId, options.instanceName and options.vpc
                           are for ACR: remove them, or set options.type to ACR'
                         rule: self.options.type != 'Generic' || !has(self.options.instanceId)
@@ -762,6 +848,9 @@ spec:
                       - message: 'repository is the whole name, with its namespace:
                           give namespace or repository'
                         rule: '!has(self.__namespace__) || !has(self.repository)'
+                      - message: 'registry is an earlier name of host: remove it'
+                        rule: '!has(self.host) || !has(self.registry) || self.host
+                          == self.registry'
                     maxItems: 16
                     minItems: 1
                     type: array
@@ -778,7 +867,8 @@ spec:
             x-kubernetes-validations:
             - message: 'two registries are the same place: remove one of them'
               rule: 'self.targets.registries.all(r, self.targets.registries.exists_one(o,
-                (has(o.host) ? o.host : "") == (has(r.host) ? r.host : "") && (has(o.options.instanceName)
+                (has(o.host) ? o.host : has(o.registry) ? o.registry : "") == (has(r.host)
+                ? r.host : has(r.registry) ? r.registry : "") && (has(o.options.instanceName)
                 ? o.options.instanceName : "") == (has(r.options.instanceName) ? r.options.instanceName
                 : "") && (o.options.type == ''Generic'' || (has(o.options.region)
                 ? o.options.region : "") == (has(r.options.region) ? r.options.region
@@ -997,6 +1087,7 @@ spec:
                 - Packing
                 - Syncing
                 - Distributing
+                - Preloading
                 - Ready
                 - Failed
                 - Paused
@@ -1066,6 +1157,12 @@ spec:
                     description: Registries that have the image, of all registries,
                       for example 2/2.
                     type: string
+                  warm:
+                    description: |-
+                      An earlier name of preloaded.
+
+                      Deprecated: use preloaded.
+                    type: string
                 type: object
               warnings:
                 description: What the packing has noticed without failing, for example
@@ -1123,16 +1220,20 @@ spec:
           rule: '!has(oldSelf.status) || !has(oldSelf.status.digest) || has(self.spec.modelSource.s3)
             == has(oldSelf.spec.modelSource.s3) && (!has(self.spec.modelSource.s3)
             || self.spec.modelSource.s3.bucket == oldSelf.spec.modelSource.s3.bucket
-            && has(self.spec.modelSource.s3.path) == has(oldSelf.spec.modelSource.s3.path)
-            && (!has(self.spec.modelSource.s3.path) || self.spec.modelSource.s3.path
-            == oldSelf.spec.modelSource.s3.path) && has(self.spec.modelSource.s3.endpoint)
-            == has(oldSelf.spec.modelSource.s3.endpoint) && (!has(self.spec.modelSource.s3.endpoint)
-            || self.spec.modelSource.s3.endpoint == oldSelf.spec.modelSource.s3.endpoint))'
+            && (has(self.spec.modelSource.s3.path) ? self.spec.modelSource.s3.path
+            : has(self.spec.modelSource.s3.prefix) ? self.spec.modelSource.s3.prefix
+            : '''') == (has(oldSelf.spec.modelSource.s3.path) ? oldSelf.spec.modelSource.s3.path
+            : has(oldSelf.spec.modelSource.s3.prefix) ? oldSelf.spec.modelSource.s3.prefix
+            : '''') && has(self.spec.modelSource.s3.endpoint) == has(oldSelf.spec.modelSource.s3.endpoint)
+            && (!has(self.spec.modelSource.s3.endpoint) || self.spec.modelSource.s3.endpoint
+            == oldSelf.spec.modelSource.s3.endpoint))'
         - message: 'the model is packaged, and what it was read from cannot change
             (secret may): create another ModelDistribution with another modelVersion'
-          rule: '!has(oldSelf.status) || !has(oldSelf.status.digest) || has(self.spec.modelSource.image)
-            == has(oldSelf.spec.modelSource.image) && (!has(self.spec.modelSource.image)
-            || self.spec.modelSource.image.reference == oldSelf.spec.modelSource.image.reference)'
+          rule: '!has(oldSelf.status) || !has(oldSelf.status.digest) || (has(self.spec.modelSource.image)
+            ? self.spec.modelSource.image.reference : has(self.spec.modelSource.registry)
+            ? self.spec.modelSource.registry.reference : '''') == (has(oldSelf.spec.modelSource.image)
+            ? oldSelf.spec.modelSource.image.reference : has(oldSelf.spec.modelSource.registry)
+            ? oldSelf.spec.modelSource.registry.reference : '''')'
         - message: 'the model is packaged, and what it was read from cannot change:
             create another ModelDistribution with another modelVersion'
           rule: '!has(oldSelf.status) || !has(oldSelf.status.digest) || has(self.spec.modelSource.pvc)

@@ -15,6 +15,7 @@ spec:
     plural: modelreplicas
     shortNames:
     - mrep
+    - mr
     singular: modelreplica
   scope: Cluster
   versions:
@@ -33,6 +34,10 @@ spec:
       type: string
     - jsonPath: .status.inMemory
       name: In Memory
+      type: string
+    - jsonPath: .status.warm
+      name: Warm
+      priority: 1
       type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
@@ -158,6 +163,15 @@ spec:
                       run Shoal.'
                     maxProperties: 16
                     type: object
+                  nodes:
+                    description: |-
+                      Shoal: An earlier name of nodeCount.
+
+                      Deprecated: use nodeCount.
+                    format: int32
+                    maximum: 100000
+                    minimum: 1
+                    type: integer
                   priority:
                     description: 'Shoal: Models with a higher priority are fetched
                       first, and are the last to be evicted.'
@@ -175,15 +189,20 @@ spec:
                     - Memory
                     type: string
                 type: object
+                x-kubernetes-validations:
+                - message: 'nodes is an earlier name of nodeCount: remove it'
+                  rule: '!has(self.nodeCount) || !has(self.nodes) || self.nodeCount
+                    == self.nodes'
               pullSecret:
                 description: |-
                   The Secret (kubernetes.io/dockerconfigjson) with which the region's mirror pulls the image. The hub writes it
-                  into the namespace of Shoal in this cluster.
-                maxLength: 63
+                  into the namespace of Shoal in this cluster. The names of release 4ace467, NAMESPACE.NAME.pull, are accepted too.
+                maxLength: 253
                 type: string
                 x-kubernetes-validations:
                 - message: give the name of a Secret that begins with shoal-pull-
                   rule: self.matches('^shoal-pull-[a-z0-9]([-a-z0-9]*[a-z0-9])?$')
+                    || self.matches('^[-a-z0-9]+[.][-a-z0-9.]+[.]pull$')
               reference:
                 description: |-
                   The image that this cluster pulls, as host/repository@sha256:digest. The registry may change, the digest must
@@ -346,6 +365,12 @@ spec:
                 description: The generation of the spec that this status describes.
                 format: int64
                 type: integer
+              warm:
+                description: |-
+                  Nodes that have the model at the wanted tier, of all nodes that should preload it, for example 12/12.
+
+                  Deprecated: use nodes or inMemory.
+                type: string
             type: object
         required:
         - spec

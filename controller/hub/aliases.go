@@ -1,0 +1,33 @@
+package hub
+
+import (
+	"context"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+)
+
+// listDistributions returns all ModelDistributions, with the earlier names of their fields resolved.
+func (h *reconciler) listDistributions(ctx context.Context) ([]v1alpha1.ModelDistribution, error) {
+	var list v1alpha1.ModelDistributionList
+	if err := h.client.List(ctx, &list); err != nil {
+		return nil, err
+	}
+	for i := range list.Items {
+		list.Items[i].Spec.ResolveAliases()
+	}
+	return list.Items, nil
+}
+
+// withoutAliases returns a copy of p for a ModelReplica. A member of release c1191a0 refuses the
+// earlier name of nodeCount. p may be nil.
+func withoutAliases(p *v1alpha1.PreloadConfig) *v1alpha1.PreloadConfig {
+	if p = p.DeepCopy(); p.ResolveAliases() {
+		p.Nodes = nil //nolint:staticcheck // it is removed
+	}
+	return p
+}
+
+// setWarm repeats the preloaded nodes under their name in release 4ace467.
+func setWarm(s *v1alpha1.Summary) {
+	s.Warm = s.Preloaded //nolint:staticcheck // for programs that read the earlier name
+}
