@@ -22,13 +22,6 @@ import (
 var binary string
 
 func TestMain(m *testing.M) {
-	if name := os.Getenv(helperEnv); name != "" {
-		if err := runHelper(name, os.Args[1:]); err != nil {
-			fmt.Fprintln(os.Stderr, name+":", err)
-			os.Exit(1)
-		}
-		return
-	}
 	cloudtest.Isolate(func(name, value string) { _ = os.Setenv(name, value) }) // the names are valid
 	code, err := run(m)
 	if err != nil {

@@ -55,6 +55,7 @@ have. The YAML documents of FILE form one set. FILE can have up to 16 MiB.
 				if err := track.SetDesired(cmd.Context(), set); err != nil {
 					return err
 				}
+				warnWithoutNodes(cmd.ErrOrStderr(), set)
 			}
 			return f.show(cmd.Context(), track, cmd.OutOrStdout())
 		},

@@ -37,6 +37,15 @@ func readDesired(file string, stdin io.Reader) (wire.Desired, error) {
 	return set, nil
 }
 
+// warnWithoutNodes names the models that say nothing about nodes. For release 4ace467, that meant all nodes.
+func warnWithoutNodes(w io.Writer, set wire.Desired) {
+	for _, m := range set.Models {
+		if m.Nodes == nil && !m.AllNodes {
+			fmt.Fprintf(w, "warning: no node gets the model %q: add \"allNodes: true\", or \"nodes: []\" if you mean none\n", m.Name)
+		}
+	}
+}
+
 // checkDesired refuses values that the tracker would accept, but that no node or mirror can use.
 func checkDesired(set wire.Desired) error {
 	for _, m := range set.Models {

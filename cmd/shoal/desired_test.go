@@ -45,7 +45,7 @@ func TestDesiredNeedsModels(t *testing.T) {
 			case r.URL.Path == wire.ProgressPath:
 				_, _ = w.Write([]byte("[]"))
 			default:
-				_, _ = w.Write([]byte("{}"))
+				_, _ = w.Write([]byte(`{"revision":"1","models":[]}`))
 			}
 		}, tc.input, "-")
 		if written != tc.accepted || (err == nil) != tc.accepted {

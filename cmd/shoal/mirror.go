@@ -28,6 +28,7 @@ type mirrorFlags struct {
 	keepFree  keepFree
 	parallel  int
 	reach     []string
+	old       mirrorAliases
 }
 
 func mirrorCommand() *cobra.Command {
@@ -68,10 +69,16 @@ Objects are easier to write in the file of --config:
 	fl.IntVar(&f.parallel, "parallel", 0, "limit of parallel requests for one blob; the mirror uses several only if that is faster (0: a good default)")
 	fl.StringArrayVar(&f.reach, "reach", nil, reachHelp)
 	f.Register(cmd, "127.0.0.1:7071")
+	f.old.register(fl)
 	return cmd
 }
 
 func runMirror(ctx context.Context, f *mirrorFlags) (err error) {
+	inFiles, err := f.old.upstreams()
+	if err != nil {
+		return err
+	}
+	f.upstreams = append(f.upstreams, inFiles...)
 	if f.dir == "" || len(f.upstreams) == 0 && f.tracker == "" {
 		return errors.New("--dir is needed, and --tracker or --upstream: they say which registries the mirror can read")
 	}
@@ -123,7 +130,7 @@ func runMirror(ctx context.Context, f *mirrorFlags) (err error) {
 
 func (f *mirrorFlags) mirrorConfig(registries *upstreams.Opener) (cfg mirror.Config, err error) {
 	cfg = mirror.Config{
-		Dir: f.dir, Quota: int64(f.quota), Parallel: f.parallel,
+		Dir: f.dir, Quota: int64(f.quota), Parallel: f.parallel, TagTTL: f.old.tagTTL,
 		Reach: registries.Addresses(), ACR: registries.ReplicaCredentials, ECR: new(cloud.AWS).ECRLogin,
 		Identify: f.Identify(), Registerer: f.Metrics, Logger: f.Log,
 	}

@@ -35,6 +35,7 @@ type peerFlags struct {
 	gossip           gossipFlags
 	yield            yieldFlags
 	endpoint         endpointFlags
+	warm             bool // see aliases.go
 
 	running running
 }
@@ -67,7 +68,10 @@ With --kubelet-dir, Pods can mount models: the peer is the CSI driver csi.shoal.
 This needs root and CAP_SYS_ADMIN.`,
 		Example: "  shoal peer --dir /var/lib/shoal --listen 10.0.0.7:7072 --tracker https://tracker:7070 --mirror https://mirror:7071 --certs /etc/shoal/certs",
 		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return runPeer(cmd.Context(), &f) },
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			f.applyAliases(cmd.Flags())
+			return runPeer(cmd.Context(), &f)
+		},
 	}
 	fl := cmd.Flags()
 	fl.StringVar(&f.name, "name", host, "name of the node, as in its certificate")
@@ -91,6 +95,7 @@ This needs root and CAP_SYS_ADMIN.`,
 	f.endpoint.register(fl)
 	fl.DurationVar(&f.scrub, "scrub", 7*24*time.Hour, "how often all files on disk are verified again (0: never)")
 	f.Register(cmd, "127.0.0.1:7072")
+	f.registerAliases(fl)
 	cmd.AddCommand(checkCommand(), peerUninstallCommand())
 	return cmd
 }

@@ -98,6 +98,7 @@ func (d *Daemon) Prepare(cmd *cobra.Command) error {
 		level = slog.LevelDebug
 	}
 	d.Log = slog.New(slog.NewJSONHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level})).With("component", d.Name)
+	logAliases(d.Log, cmd.Flags())
 	d.Metrics = prometheus.NewRegistry()
 	d.Metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return nil

@@ -13,19 +13,22 @@ import (
 
 // result is the object that --json prints.
 type result struct {
-	Nodes          int     `json:"nodes"`
-	Bytes          int64   `json:"bytes"`           // of the model's layers
-	Seconds        float64 `json:"seconds"`         // until the last node had the model
-	RegistryCopies float64 `json:"registry_copies"` // bytes of layers that left the registry / Bytes
-	DuplicateRatio float64 `json:"duplicate_ratio"` // bytes that nodes received twice, or that were wrong / bytes received
-	DiskCopies     float64 `json:"disk_copies"`     // largest disk usage of a node / size of the model's files
-	Verified       bool    `json:"verified"`        // every file on every node has the right SHA-256
-	InMemoryMin    float64 `json:"in_memory_min"`   // smallest share of the model in the page cache of a node
-	V2             struct {
-		Bytes          int64   `json:"bytes"` // of layers that left the registry
-		RegistryCopies float64 `json:"registry_copies"`
-		LayersReused   int     `json:"layers_reused"`
-	} `json:"v2"`
+	Nodes          int           `json:"nodes"`
+	Bytes          int64         `json:"bytes"`           // of the model's layers
+	Seconds        float64       `json:"seconds"`         // until the last node had the model
+	RegistryCopies float64       `json:"registry_copies"` // bytes of layers that left the registry / Bytes
+	DuplicateRatio float64       `json:"duplicate_ratio"` // bytes that nodes received twice, or that were wrong / bytes received
+	DiskCopies     float64       `json:"disk_copies"`     // largest disk usage of a node / size of the model's files
+	Verified       bool          `json:"verified"`        // every file on every node has the right SHA-256
+	InMemoryMin    float64       `json:"in_memory_min"`   // smallest share of the model in the page cache of a node
+	V2             secondVersion `json:"v2"`
+}
+
+// secondVersion is the result for the version in which one file has changed.
+type secondVersion struct {
+	Bytes          int64   `json:"bytes"` // of layers that left the registry
+	RegistryCopies float64 `json:"registry_copies"`
+	LayersReused   int     `json:"layers_reused"`
 }
 
 // report prints the measurements.
@@ -35,7 +38,7 @@ func (d *demo) report(v1, v2 *version) error {
 		return err
 	}
 	if d.cfg.JSON {
-		if err := json.NewEncoder(d.cfg.Out).Encode(r); err != nil {
+		if err := json.NewEncoder(d.cfg.Out).Encode(withAliases(r)); err != nil {
 			return err
 		}
 	}

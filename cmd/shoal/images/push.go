@@ -34,6 +34,7 @@ func pushCommand() *cobra.Command {
 		to         registryFlags
 		from       sourceFlags
 		state      string
+		previous   []string
 		parallel   int
 		incomplete bool
 		asJSON     bool
@@ -73,7 +74,7 @@ func pushCommand() *cobra.Command {
 				}, end, asJSON)
 			}
 			res, err := publish.Pack(cmd.Context(), publish.PackConfig{
-				Source: src.files, Target: repo, Tag: repo.Reference.Reference, AllowIncomplete: incomplete,
+				Source: src.files, Target: repo, Tag: repo.Reference.Reference, AllowIncomplete: incomplete, Previous: previous,
 				StateDir: filepath.Join(state, "pack"), Parallel: parallel, Progress: t.progress, Log: t.log,
 			})
 			end()
@@ -92,6 +93,7 @@ func pushCommand() *cobra.Command {
 	cmd.Flags().StringVar(&state, "state", defaultState(), "folder for the state of unfinished pushes, and for checksums")
 	cmd.Flags().BoolVar(&incomplete, "allow-incomplete", false, "push a model even if parts of it seem to be missing")
 	cmd.Flags().IntVar(&parallel, "parallel", 0, "number of layers that are packed in parallel (0: a good default)")
+	registerPrevious(cmd, &previous)
 	return cmd
 }
 
