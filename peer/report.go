@@ -99,7 +99,7 @@ func (t *task) progress() (out wire.ModelProgress, err error) {
 		Seconds: time.Since(t.started).Seconds(), InMemoryBytes: -1,
 	}
 	if s, ok := t.peer.keeper.State(t.tree); ok && t.tree != "" {
-		out.InMemoryBytes = s.InMemory
+		out.InMemoryBytes, out.FileBytes = s.InMemory, s.Total
 	}
 	if t.state == StateReady {
 		out.Seconds = t.readyAfter.Seconds()

@@ -50,7 +50,7 @@ func (r *report) timeLeft(m *wire.ModelProgress, tier string) time.Duration {
 	if m.State == stateReady {
 		missing = 0
 		if tier == wire.TierMemory && !isInMemory(m) {
-			missing = m.Total - max(0, m.InMemoryBytes)
+			missing = fileBytes(m) - max(0, m.InMemoryBytes)
 		}
 	}
 	perSecond := r.rates[m.Name].perSecond

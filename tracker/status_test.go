@@ -199,3 +199,12 @@ func TestLargeCluster(t *testing.T) {
 }
 
 func nodeName(i int) string { return fmt.Sprintf("cn-hangzhou.10.%d.%d.%d", i/65536, i/256%256, i%256) }
+
+// The layers of a model with small files are much larger than the files.
+func TestSmallFilesCountAsInMemory(t *testing.T) {
+	for inMemory, want := range map[int64]bool{-1: false, 50: false, 60: true} {
+		if got := isInMemory(&wire.ModelProgress{State: stateReady, Total: 100, FileBytes: 60, InMemoryBytes: inMemory}); got != want {
+			t.Errorf("with %d of 60 bytes: %t", inMemory, got)
+		}
+	}
+}

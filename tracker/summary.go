@@ -1,6 +1,7 @@
 package tracker
 
 import (
+	"cmp"
 	"hash/fnv"
 	"strconv"
 	"time"
@@ -16,8 +17,11 @@ const stateReady, stateFailed = "Ready", "Failed"
 const inMemoryShare = 0.99
 
 func isInMemory(m *wire.ModelProgress) bool {
-	return m.State == stateReady && m.InMemoryBytes >= 0 && float64(m.InMemoryBytes) >= inMemoryShare*float64(m.Total)
+	return m.State == stateReady && m.InMemoryBytes >= 0 && float64(m.InMemoryBytes) >= inMemoryShare*float64(fileBytes(m))
 }
+
+// fileBytes returns how much memory all of a model takes. Peers of release c1191a0 report only the size of the layers.
+func fileBytes(m *wire.ModelProgress) int64 { return cmp.Or(m.FileBytes, m.Total) }
 
 // maxNote is the maximum length of the text in a NodeNote. Together with wire.MaxNotes, it keeps a ModelStatus below
 // 20 KB.

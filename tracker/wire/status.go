@@ -39,8 +39,11 @@ type ModelProgress struct {
 	WastedBytes   int64   `json:"wastedBytes"`   // received twice, or wrong
 	Seconds       float64 `json:"seconds"`
 	// InMemoryBytes is how many bytes of the model's files are in the node's page cache, or -1 if not measured.
-	InMemoryBytes int64  `json:"inMemoryBytes"`
-	Error         string `json:"error,omitempty"`
+	InMemoryBytes int64 `json:"inMemoryBytes"`
+	// FileBytes is InMemoryBytes when all of the model is in the page cache, or 0 if not measured. It is less than Total,
+	// because layers have headers and padding.
+	FileBytes int64  `json:"fileBytes,omitempty"`
+	Error     string `json:"error,omitempty"`
 	// NodeFault means that Error concerns only this node, such as a full disk. Another node may still be able to store
 	// the model.
 	NodeFault bool `json:"nodeFault,omitempty"`
