@@ -18,11 +18,11 @@ import (
 )
 
 // pinned restricts all processes whose command line contains the words to the first CPU. It returns their number.
-func pinned(t *testing.T, words ...string) (n int) {
-	t.Helper()
+func pinned(b *testing.B, words ...string) (n int) {
+	b.Helper()
 	all, err := filepath.Glob("/proc/[0-9]*/cmdline")
 	if err != nil {
-		t.Fatal(err)
+		b.Fatal(err)
 	}
 	for _, name := range all {
 		line, err := os.ReadFile(name)
@@ -30,75 +30,72 @@ func pinned(t *testing.T, words ...string) (n int) {
 			continue // it has ended, or is another
 		}
 		pid := filepath.Base(filepath.Dir(name))
-		if out, err := exec.CommandContext(t.Context(), "taskset", "--all-tasks", "--cpu-list", "--pid", "0", pid).CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
+		if out, err := exec.CommandContext(b.Context(), "taskset", "--all-tasks", "--cpu-list", "--pid", "0", pid).CombinedOutput(); err != nil {
+			b.Fatalf("%v: %s", err, out)
 		}
 		n++
 	}
 	return n
 }
 
-// TestBusyNode prints how long containerd needs to pull an image, from its registry and through Shoal, and how long a
+// BenchmarkBusyNode prints how long containerd needs to pull an image, from its registry and through Shoal, and how long a
 // Pod waits for a model. Meanwhile, other Pods use all CPU time of the node. The node is the first CPU. Everything that
 // would run on other machines uses the other CPUs.
-func TestBusyNode(t *testing.T) {
-	if !full {
-		t.Skip("run make e2e-full")
-	}
+func BenchmarkBusyNode(b *testing.B) {
 	const rounds = 3
 	request := corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("250m")} // a Pod without it gets no CPU beside others
-	w := newWorld(t)
-	registry, err := w.AddRegistry(t.Context(), "registry", cluster.RegistryOptions{})
+	w := newWorld(b)
+	registry, err := w.AddRegistry(b.Context(), "registry", cluster.RegistryOptions{})
 	if err != nil {
-		t.Fatal(err)
+		b.Fatal(err)
 	}
-	c, client := addCluster(t, w, "one", 1)
+	c, client := addCluster(b, w, "one", 1)
 	n := c.Nodes[0]
-	i := newInstallation(t, c, client)
+	i := newInstallation(b, c, client)
 	i.prepare()
-	importReader(t, n)
+	importReader(b, n)
 	i.install(map[string]any{
 		"hub":    map[string]any{"enabled": false},
 		"mirror": map[string]any{"upstreams": []any{map[string]any{"name": registry.Host, "address": "http://" + registry.Host}}},
 	})
 
-	if err := registry.Shape(within(t), "500mbit"); err != nil { // otherwise a pull from the registry would not be limited by the network
-		t.Fatal(err)
+	if err := registry.Shape(within(b), "500mbit"); err != nil { // otherwise a pull from the registry would not be limited by the network
+		b.Fatal(err)
 	}
 	seed := byte(0)
 	pull := func(flags ...string) time.Duration {
 		seed += 2
-		repo := repository(t, registry, fmt.Sprintf("team/app%d:v1", seed), "", "")
-		im := cluster.Image{Entrypoint: []string{"/one"}, Layers: []cluster.Files{{"one": randomFile(t, seed, 45<<20)}, {"two": randomFile(t, seed+1, 12<<20)}}}
-		if _, _, err := im.Push(within(t), repo); err != nil {
-			t.Fatal(err)
+		repo := repository(b, registry, fmt.Sprintf("team/app%d:v1", seed), "", "")
+		im := cluster.Image{Entrypoint: []string{"/one"}, Layers: []cluster.Files{{"one": randomFile(b, seed, 45<<20)}, {"two": randomFile(b, seed+1, 12<<20)}}}
+		if _, _, err := im.Push(within(b), repo); err != nil {
+			b.Fatal(err)
 		}
 		argv := append([]string{"taskset", "--cpu-list", "0", filepath.Join(tools, "ctr"), "--namespace=k8s.io", "images", "pull"}, flags...)
 		began := time.Now()
-		if out, err := n.Run(within(t), append(argv, repo.Reference.String())...); err != nil {
-			t.Fatalf("%v: %s", err, out)
+		if out, err := n.Run(within(b), append(argv, repo.Reference.String())...); err != nil {
+			b.Fatalf("%v: %s", err, out)
 		}
 		return time.Since(began)
 	}
-	shoal := program(t, "../../cmd/shoal")
+	shoal := program(b, "../../cmd/shoal")
 	// mount returns how long a Pod waits for a model that its node does not have.
 	mount := func() time.Duration {
 		seed += 2
-		dir := t.TempDir()
+		dir := b.TempDir()
 		for k, size := range []int{45 << 20, 12 << 20} {
-			if err := os.Rename(randomFile(t, seed+byte(k), size), filepath.Join(dir, fmt.Sprintf("%d.safetensors", k))); err != nil {
-				t.Fatal(err)
+			if err := os.Rename(randomFile(b, seed+byte(k), size), filepath.Join(dir, fmt.Sprintf("%d.safetensors", k))); err != nil {
+				b.Fatal(err)
 			}
 		}
 		image := fmt.Sprintf("%s/models/m%d:v1", registry.Host, seed)
-		if out, err := exec.CommandContext(within(t), shoal, "push", dir, image, "--plain-http", "--allow-incomplete", "--state", t.TempDir()).CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
+		if out, err := exec.CommandContext(within(b), shoal, "push", dir, image, "--plain-http", "--allow-incomplete", "--state", b.TempDir()).CombinedOutput(); err != nil {
+			b.Fatalf("%v: %s", err, out)
 		}
 		start := func(name string, volume corev1.VolumeSource) time.Duration {
 			pod := timer(fmt.Sprintf("%s%d", name, seed), n.Name, volume)
 			pod.Spec.Containers[0].Resources.Requests = request
 			began := time.Now()
-			return timesOf(t, client, pod)["began"].Sub(began)
+			return timesOf(b, client, pod)["began"].Sub(began)
 		}
 		return start("with", inline(image, "")) - start("without", corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}})
 	}
@@ -116,20 +113,20 @@ func TestBusyNode(t *testing.T) {
 		}
 		direct := median(all["from the registry"])
 		for way, times := range all {
-			t.Logf("%s, 57 MiB %s: %.2f s (%.2f x); all %v", what, way, median(times).Seconds(), median(times).Seconds()/direct.Seconds(), times)
+			b.Logf("%s, 57 MiB %s: %.2f s (%.2f x); all %v", what, way, median(times).Seconds(), median(times).Seconds()/direct.Seconds(), times)
 		}
 	}
-	if pinned(t, "shoal", "peer") == 0 || pinned(t, "containerd", "--config") == 0 {
-		t.Fatal("the node has no peer or no containerd")
+	if pinned(b, "shoal", "peer") == 0 || pinned(b, "containerd", "--config") == 0 {
+		b.Fatal("the node has no peer or no containerd")
 	}
 	measure("idle node")
 	for k := range 2 {
 		pod := appPod("spin"+strconv.Itoa(k), readerImage, n.Name, "spin")
 		pod.Spec.Containers[0].Resources.Requests = request
-		run(t, client, pod, false)
+		run(b, client, pod, false)
 	}
-	if pinned(t, "testapp", "spin") != 2 {
-		t.Fatal("nothing keeps the node busy")
+	if pinned(b, "testapp", "spin") != 2 {
+		b.Fatal("nothing keeps the node busy")
 	}
 	measure("busy node")
 }

@@ -21,7 +21,7 @@ import (
 const readerImage = "shoal.test/testapp:1"
 
 // importReader imports readerImage on nodes.
-func importReader(t *testing.T, nodes ...*cluster.Node) {
+func importReader(t testing.TB, nodes ...*cluster.Node) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "testapp.tar")
 	f, err := os.Create(file)

@@ -24,16 +24,16 @@ func timer(name, node string, volume corev1.VolumeSource) *corev1.Pod {
 }
 
 // timesOf runs a timer. It returns when the Pod began, had the first byte, and had read everything.
-func timesOf(t *testing.T, client kubernetes.Interface, pod *corev1.Pod) (at map[string]time.Time) {
-	t.Helper()
+func timesOf(b *testing.B, client kubernetes.Interface, pod *corev1.Pod) (at map[string]time.Time) {
+	b.Helper()
 	pods := client.CoreV1().Pods(pod.Namespace)
-	if _, err := pods.Create(within(t), pod, metav1.CreateOptions{}); err != nil {
-		t.Error(err)
+	if _, err := pods.Create(within(b), pod, metav1.CreateOptions{}); err != nil {
+		b.Error(err)
 		return nil
 	}
 	at = map[string]time.Time{}
-	err := every(t.Context(), time.Second/10, func() error {
-		now, err := pods.Get(t.Context(), pod.Name, metav1.GetOptions{})
+	err := every(b.Context(), time.Second/10, func() error {
+		now, err := pods.Get(b.Context(), pod.Name, metav1.GetOptions{})
 		if err != nil {
 			return err
 		}
@@ -43,13 +43,13 @@ func timesOf(t *testing.T, client kubernetes.Interface, pod *corev1.Pod) (at map
 		return nil
 	})
 	if err != nil {
-		t.Errorf("%v\n%s", err, describe(client, pod))
+		b.Errorf("%v\n%s", err, describe(client, pod))
 		return nil
 	}
-	for line := range strings.Lines(logs(t, client, pod)) {
+	for line := range strings.Lines(logs(b, client, pod)) {
 		what, stamp, _ := strings.Cut(strings.TrimSpace(line), " ")
 		if at[what], err = time.Parse(time.RFC3339Nano, stamp); err != nil {
-			t.Error(err)
+			b.Error(err)
 		}
 	}
 	return at
@@ -83,19 +83,16 @@ func (i *installation) complete(node, model string) time.Time {
 	return time.Time{}
 }
 
-// TestStartTimes measures the time from kubectl apply to the first byte that a Pod reads. For comparison, it measures
+// BenchmarkStartTimes measures the time from kubectl apply to the first byte that a Pod reads. For comparison, it measures
 // Pods that download the same files from the bucket themselves. It prints the table in bench/NOTEBOOK.md.
-func TestStartTimes(t *testing.T) {
-	if !full {
-		t.Skip("run make e2e-full")
-	}
+func BenchmarkStartTimes(b *testing.B) {
 	const uplink = 25 << 20 // bytes per second of the bucket and of each registry
-	w := newWorld(t)
-	s := newSlowSample(t, 64<<20, uplink, nil)
-	c, client := addCluster(t, w, "one", 3)
-	i := newInstallation(t, c, client)
+	w := newWorld(b)
+	s := newSlowSample(b, 64<<20, uplink, nil)
+	c, client := addCluster(b, w, "one", 3)
+	i := newInstallation(b, c, client)
 	i.prepare()
-	importReader(t, c.Nodes...)
+	importReader(b, c.Nodes...)
 	s.secrets(i)
 	i.install(map[string]any{"cluster": map[string]any{"region": "cn-hangzhou"}, "hub": map[string]any{"reach": s.reach}, "mirror": map[string]any{"reach": s.reach}})
 
@@ -104,11 +101,11 @@ func TestStartTimes(t *testing.T) {
 		all := make([]map[string]time.Time, len(c.Nodes))
 		var running sync.WaitGroup
 		for k, n := range c.Nodes {
-			running.Go(func() { all[k] = timesOf(t, client, pod(n.Name)) })
+			running.Go(func() { all[k] = timesOf(b, client, pod(n.Name)) })
 		}
 		running.Wait()
-		if t.Failed() {
-			t.Fatal(i.state())
+		if b.Failed() {
+			b.Fatal(i.state())
 		}
 		return all
 	}
@@ -149,9 +146,9 @@ func TestStartTimes(t *testing.T) {
 	// An init container of each Pod downloads the same files through the bucket's link.
 	files := http.NewServeMux()
 	var urls []string
-	bucket := &httptest.Server{Listener: s.listen(t), Config: &http.Server{Handler: files}}
+	bucket := &httptest.Server{Listener: s.listen(b), Config: &http.Server{Handler: files}}
 	bucket.Start()
-	t.Cleanup(bucket.Close)
+	b.Cleanup(bucket.Close)
 	for name, content := range s.files {
 		files.HandleFunc("GET /"+name, func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(content) })
 		urls = append(urls, bucket.URL+"/"+name)
@@ -167,24 +164,21 @@ func TestStartTimes(t *testing.T) {
 	})
 	row("without Shoal: init containers download it", alone, last(downloads, "first"), last(downloads, "all"))
 	if err := table.Flush(); err != nil {
-		t.Fatal(err)
+		b.Fatal(err)
 	}
-	t.Logf("%d MiB, %d MiB/s from the bucket and from each registry:\n%s", s.size()>>20, uplink>>20, text.String())
+	b.Logf("%d MiB, %d MiB/s from the bucket and from each registry:\n%s", s.size()>>20, uplink>>20, text.String())
 }
 
-// TestLateModel measures how long a Pod waits after its node has the model, for downloads of 10 seconds, 3 and 10
+// BenchmarkLateModel measures how long a Pod waits after its node has the model, for downloads of 10 seconds, 3 and 10
 // minutes. The kubelet pauses before it asks for a volume again, and each pause is longer than the one before.
-func TestLateModel(t *testing.T) {
-	if !full {
-		t.Skip("run make e2e-full")
-	}
+func BenchmarkLateModel(b *testing.B) {
 	const shard = 16 << 20
-	w := newWorld(t)
-	s := newSample(t, shard, nil)
-	c, client := addCluster(t, w, "one", 1)
-	i := newInstallation(t, c, client)
+	w := newWorld(b)
+	s := newSample(b, shard, nil)
+	c, client := addCluster(b, w, "one", 1)
+	i := newInstallation(b, c, client)
 	i.prepare()
-	importReader(t, c.Nodes...)
+	importReader(b, c.Nodes...)
 	s.secrets(i)
 	// Each model has its own name for the registry, and the mirror reads each name at another rate.
 	downloads := map[string]time.Duration{"short": 10 * time.Second, "medium": 3 * time.Minute, "long": 10 * time.Minute}
@@ -206,16 +200,16 @@ targets: {registries: [{host: %[1]s.test, namespace: late, secret: %[1]s, pullSe
 		running.Go(func() {
 			pod := timer(name, c.Nodes[0].Name, claim(name))
 			began := time.Now()
-			at := timesOf(t, client, pod)
-			if t.Failed() {
+			at := timesOf(b, client, pod)
+			if b.Failed() {
 				return
 			}
 			ready := i.complete(c.Nodes[0].Name, name)
-			t.Logf("%s: the node had the model after %.1f s, and the Pod ran %.1f s later\n%s", takes, ready.Sub(began).Seconds(), at["began"].Sub(ready).Seconds(), describe(client, pod))
+			b.Logf("%s: the node had the model after %.1f s, and the Pod ran %.1f s later\n%s", takes, ready.Sub(began).Seconds(), at["began"].Sub(ready).Seconds(), describe(client, pod))
 		})
 	}
 	running.Wait()
-	if t.Failed() {
-		t.Log(i.state())
+	if b.Failed() {
+		b.Log(i.state())
 	}
 }

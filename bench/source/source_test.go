@@ -1,4 +1,5 @@
-package test
+// Package source measures a push from a bucket. Run it with make bench-source.
+package source
 
 import (
 	"context"
@@ -9,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"os/exec"
 	"strconv"
 	"strings"
 	"sync"
@@ -18,15 +20,16 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/shoal-project/shoal/internal/buckettest"
+	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/s3test"
 )
 
 // link starts a proxy for a server that limits the bytes per second in each direction, and returns its address.
-func link(t *testing.T, server string, perSecond int) string {
-	t.Helper()
-	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
+func link(b *testing.B, server string, perSecond int) string {
+	b.Helper()
+	l, err := (&net.ListenConfig{}).Listen(b.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
-		t.Fatal(err)
+		b.Fatal(err)
 	}
 	const part = 64 << 10
 	up, down := rate.NewLimiter(rate.Limit(perSecond), part), rate.NewLimiter(rate.Limit(perSecond), part)
@@ -55,7 +58,7 @@ func link(t *testing.T, server string, perSecond int) string {
 			running.Go(func() { carry(near, far, down) })
 		}
 	})
-	t.Cleanup(func() {
+	b.Cleanup(func() {
 		l.Close()
 		running.Wait()
 	})
@@ -67,14 +70,14 @@ func write(to io.Writer, p []byte) error {
 	return err
 }
 
-// TestSourceSpeed logs how long shoal push takes from a bucket to a registry, each behind a link of 1 Gbit/s, and how long a plain
-// download over such a link takes. For numbers to publish, set the size of the model with SHOAL_TEST_SOURCE_MIB.
-func TestSourceSpeed(t *testing.T) {
+// BenchmarkSource logs how long shoal push takes from a bucket to a registry, each behind a link of 1 Gbit/s, and how long a plain
+// download over such a link takes. For numbers to publish, set the size of the model with SHOAL_BENCH_SOURCE_MIB.
+func BenchmarkSource(b *testing.B) {
 	mib, gigabit := 32, 125_000_000
-	if s := os.Getenv("SHOAL_TEST_SOURCE_MIB"); s != "" {
+	if s := os.Getenv("SHOAL_BENCH_SOURCE_MIB"); s != "" {
 		var err error
 		if mib, err = strconv.Atoi(s); err != nil {
-			t.Fatal(err)
+			b.Fatal(err)
 		}
 	}
 	store := s3test.New(s3test.Config{Keys: map[string]buckettest.Key{"ak": {Secret: "sk"}}})
@@ -92,32 +95,38 @@ func TestSourceSpeed(t *testing.T) {
 		}
 	}))
 	defer files.Close()
-	reg := newUpstream(t, nil)
+	reg, err := registryserver.New(registryserver.Config{Dir: b.TempDir()})
+	if err != nil {
+		b.Fatal(err)
+	}
+	stopped := make(chan error, 1)
+	go func() { stopped <- reg.Run(b.Context()) }()
+	b.Cleanup(func() { <-stopped })
 
 	began := time.Now()
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+link(t, files.Listener.Addr().String(), gigabit), http.NoBody)
+	req, err := http.NewRequestWithContext(b.Context(), http.MethodGet, "http://"+link(b, files.Listener.Addr().String(), gigabit), http.NoBody)
 	if err != nil {
-		t.Fatal(err)
+		b.Fatal(err)
 	}
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
-		t.Fatal(err)
+		b.Fatal(err)
 	}
 	_, err = io.Copy(io.Discard, resp.Body)
 	resp.Body.Close()
 	http.DefaultClient.CloseIdleConnections()
 	if err != nil {
-		t.Fatal(err)
+		b.Fatal(err)
 	}
 	plain := time.Since(began)
 
-	cmd := shoal(t, "push", "s3://models/m", link(t, reg.host, gigabit)+"/models/m:v1", "--plain-http", "--state", t.TempDir())
-	cmd.Env = append(cmd.Env, "AWS_ACCESS_KEY_ID=ak", "AWS_SECRET_ACCESS_KEY=sk", "AWS_SESSION_TOKEN=", "AWS_ENDPOINT_URL=http://"+link(t, bucket.Listener.Addr().String(), gigabit))
+	cmd := exec.CommandContext(b.Context(), "../../bin/shoal", "push", "s3://models/m", link(b, reg.Addr().String(), gigabit)+"/models/m:v1", "--plain-http", "--state", b.TempDir())
+	cmd.Env = append(cmd.Env, "HOME="+b.TempDir(), "AWS_ACCESS_KEY_ID=ak", "AWS_SECRET_ACCESS_KEY=sk", "AWS_SESSION_TOKEN=", "AWS_ENDPOINT_URL=http://"+link(b, bucket.Listener.Addr().String(), gigabit))
 	var says strings.Builder
 	cmd.Stdout, cmd.Stderr = &says, &says
 	began = time.Now()
 	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
+		b.Fatal(err)
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
@@ -135,9 +144,10 @@ func TestSourceSpeed(t *testing.T) {
 		break
 	}
 	if err != nil {
-		t.Fatalf("%v: %s", err, says.String())
+		b.Fatalf("%v: %s", err, says.String())
 	}
 	pushed := time.Since(began)
-	t.Logf("%d MiB: a plain download takes %.2f s, shoal push %.2f s (%.2f times the rate) with %d MiB of memory",
+	b.ReportMetric(pushed.Seconds()/plain.Seconds(), "push/download")
+	b.Logf("%d MiB: a plain download takes %.2f s, shoal push %.2f s (%.2f times the rate) with %d MiB of memory",
 		mib, plain.Seconds(), pushed.Seconds(), plain.Seconds()/pushed.Seconds(), most>>10)
 }

@@ -1,9 +1,11 @@
-package test
+package busy
 
 import (
 	"bufio"
 	"context"
 	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -18,6 +20,7 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+	"github.com/pelletier/go-toml/v2"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -34,11 +37,10 @@ func runPull(ctx context.Context, args []string) error {
 	dir, hosts, urls := args[0], args[1], args[2:]
 	client := http.DefaultClient
 	if hosts != "" {
-		path, err := parseHosts(hosts)
-		if err != nil {
+		var err error
+		if client, _, err = readHosts(hosts); err != nil {
 			return err
 		}
-		client = path.client
 	}
 	began := time.Now()
 	group, ctx := errgroup.WithContext(ctx)
@@ -72,54 +74,56 @@ func runPull(ctx context.Context, args []string) error {
 	return nil
 }
 
-// TestPullOnABusyNode logs how long a pull takes from the registry itself and through the peer, on a node with an idle and with a busy
-// CPU. For numbers to publish, set the size of an image with SHOAL_TEST_PULL_MIB; the result is then the median of five pulls.
-func TestPullOnABusyNode(t *testing.T) {
+// BenchmarkPull logs how long a pull takes from the registry itself and through the peer, on a node with an idle and with a busy
+// CPU. For numbers to publish, set the size of an image with SHOAL_BENCH_PULL_MIB; the result is then the median of five pulls.
+func BenchmarkPull(b *testing.B) {
 	mib, rounds, warmUp := int64(8), 1, time.Duration(0)
-	if s := os.Getenv("SHOAL_TEST_PULL_MIB"); s != "" {
+	if s := os.Getenv("SHOAL_BENCH_PULL_MIB"); s != "" {
 		if _, err := fmt.Sscan(s, &mib); err != nil {
-			t.Fatal(err)
+			b.Fatal(err)
 		}
 		rounds, warmUp = 5, 7*time.Second // a tracker grants no leases in the first seconds
 	}
 	if os.Getuid() != 0 || runtime.NumCPU() < 2 {
-		t.Skip("needs root, for priorities, and two CPUs")
+		b.Fatal("needs root, for priorities, and two CPUs")
 	}
-	onOtherCPUs(t) // the registry and everything else that would run on other machines
-	r := newRegion(t, 0)
-	r.yield = true
-	config := filepath.Join(r.dir, "certs.d")
-	onNodeCPU(t, func() { r.addNode(r.containerdFlags(config)...) })
-	r.containerdPath(config)
-	hosts := filepath.Join(config, r.upstream.host, "hosts.toml")
-	endpoint := r.containerdPath(config).url
+	onOtherCPUs(b) // the registry and everything else that would run on other machines
+	r := newRegion(b)
+	config := b.TempDir()
+	onNodeCPU(b, func() {
+		r.addNode("measured", "--containerd-config", config, "--containerd-registry", r.registry, "--containerd-listen", "127.0.0.1:0")
+	})
+	hosts := filepath.Join(config, r.registry, "hosts.toml")
+	r.until(func() bool { _, err := os.Stat(hosts); return err == nil })
+	_, endpoint, err := readHosts(hosts)
+	check(b, err)
 
 	pull := func(through bool, layers []digest.Digest) time.Duration {
-		args := []string{t.TempDir(), ""}
-		base := "http://" + r.upstream.host
+		args := []string{b.TempDir(), ""}
+		base := "http://" + r.registry
 		if through {
 			args[1], base = hosts, endpoint
 		}
 		for _, d := range layers {
-			args = append(args, fmt.Sprintf("%s/v2/models/m/blobs/%s?ns=%s", base, d, r.upstream.host))
+			args = append(args, fmt.Sprintf("%s/v2/models/m/blobs/%s?ns=%s", base, d, r.registry))
 		}
 		var took time.Duration
-		onNodeCPU(t, func() {
-			cmd, end := helper(t, "pull", args...)
+		onNodeCPU(b, func() {
+			cmd, end := helper(b, "pull", args...)
 			defer end.Close()
 			out, err := cmd.StdoutPipe()
 			if err != nil {
-				t.Fatal(err)
+				b.Fatal(err)
 			}
 			if err := cmd.Start(); err != nil {
-				t.Fatal(err)
+				b.Fatal(err)
 			}
 			line, _ := bufio.NewReader(out).ReadString('\n')
 			if err := cmd.Wait(); err != nil {
-				t.Fatal(err)
+				b.Fatal(err)
 			}
 			if took, err = time.ParseDuration(strings.TrimSpace(line)); err != nil {
-				t.Fatal(err)
+				b.Fatal(err)
 			}
 		})
 		return took
@@ -132,7 +136,7 @@ func TestPullOnABusyNode(t *testing.T) {
 				images++
 				var layers []digest.Digest
 				for k, size := range []int64{mib << 20, mib << 18, 100 << 10} {
-					layers = append(layers, r.pushBlob(fmt.Sprintf("v%d-%d", images, k), size, byte(images), byte(k)))
+					layers = append(layers, r.pushBlob(size, byte(images), byte(k)))
 				}
 				times[i] = append(times[i], pull(through, layers))
 			}
@@ -141,25 +145,47 @@ func TestPullOnABusyNode(t *testing.T) {
 			slices.Sort(times[i])
 		}
 		direct, through := times[0][len(times[0])/2], times[1][len(times[1])/2]
-		t.Logf("%s: %d MiB take %v from the registry, %v through the peer (%.2f x); all %v", what, mib*5/4,
+		b.Logf("%s: %d MiB take %v from the registry, %v through the peer (%.2f x); all %v", what, mib*5/4,
 			direct.Round(time.Millisecond), through.Round(time.Millisecond), through.Seconds()/direct.Seconds(), times)
 	}
 	for began := time.Now(); time.Since(began) < warmUp; {
 		images++
-		pull(true, []digest.Digest{r.pushBlob(fmt.Sprintf("first%d", images), mib<<20, byte(images))})
+		pull(true, []digest.Digest{r.pushBlob(mib<<20, byte(images), 255)})
 	}
 	measure("idle CPU")
 	for range 2 {
-		onNodeCPU(t, func() {
-			cmd, end := helper(t, "hog")
+		onNodeCPU(b, func() {
+			cmd, end := helper(b, "hog")
 			if err := cmd.Start(); err != nil {
-				t.Fatal(err)
+				b.Fatal(err)
 			}
-			t.Cleanup(func() {
+			b.Cleanup(func() {
 				end.Close()
 				_ = cmd.Wait()
 			})
 		})
 	}
 	measure("twice as many busy loops as CPUs")
+}
+
+// readHosts returns a client for the endpoint in a hosts.toml, and its address.
+func readHosts(file string) (*http.Client, string, error) {
+	var hosts struct {
+		Host map[string]struct {
+			CA     string
+			Client [][]string
+		}
+	}
+	raw, err := os.ReadFile(file)
+	if err == nil {
+		err = toml.Unmarshal(raw, &hosts)
+	}
+	for url, host := range hosts.Host {
+		authority, readErr := os.ReadFile(host.CA)
+		cert, err := tls.LoadX509KeyPair(host.Client[0][0], host.Client[0][1])
+		config := &tls.Config{RootCAs: x509.NewCertPool(), Certificates: []tls.Certificate{cert}}
+		config.RootCAs.AppendCertsFromPEM(authority)
+		return &http.Client{Transport: &http.Transport{TLSClientConfig: config}}, url, errors.Join(readErr, err)
+	}
+	return nil, "", errors.Join(err, fmt.Errorf("%s names no host", file))
 }

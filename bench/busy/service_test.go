@@ -1,4 +1,4 @@
-package test
+package busy
 
 import (
 	"bufio"
@@ -25,7 +25,7 @@ import (
 )
 
 // helperEnv is the environment variable with which the test binary runs a helper instead of the tests.
-const helperEnv = "SHOAL_TEST_HELPER"
+const helperEnv = "SHOAL_BENCH_HELPER"
 
 // helpers are programs that must be separate processes. They end when their stdin is closed.
 var helpers = map[string]func(ctx context.Context, args []string) error{
@@ -52,19 +52,19 @@ func runHelper(name string, args []string) error {
 }
 
 // helper returns a command that runs a helper. It ends when the returned Closer is closed.
-func helper(t *testing.T, name string, args ...string) (*exec.Cmd, io.Closer) {
-	t.Helper()
+func helper(b *testing.B, name string, args ...string) (*exec.Cmd, io.Closer) {
+	b.Helper()
 	self, err := os.Executable()
 	if err != nil {
-		t.Fatal(err)
+		b.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), self, args...)
+	cmd := exec.CommandContext(b.Context(), self, args...)
 	cmd.Env = append(os.Environ(), helperEnv+"="+name)
 	cmd.Stderr = os.Stderr
 	cmd.WaitDelay = 10 * time.Second
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
-		t.Fatal(err)
+		b.Fatal(err)
 	}
 	return cmd, stdin
 }
@@ -93,8 +93,8 @@ func runService(ctx context.Context, args []string) error {
 				http.Error(w, err.Error(), http.StatusInternalServerError)
 				return
 			}
-			for _, b := range buf {
-				sum = sum*31 + int(b) + 1
+			for _, c := range buf {
+				sum = sum*31 + int(c) + 1
 			}
 		}
 		fmt.Fprintln(w, sum)
@@ -207,26 +207,26 @@ func ownThreads() (tids []int, err error) {
 type service struct{ url string }
 
 // startService starts a service. change can change its command.
-func startService(t *testing.T, change func(*exec.Cmd)) *service {
-	t.Helper()
-	at := filepath.Join(t.TempDir(), "data")
-	writeFile(t, at, make([]byte, 64<<20))
-	cmd, end := helper(t, "service", at)
+func startService(b *testing.B, change func(*exec.Cmd)) *service {
+	b.Helper()
+	at := filepath.Join(b.TempDir(), "data")
+	check(b, os.WriteFile(at, make([]byte, 64<<20), 0o644))
+	cmd, end := helper(b, "service", at)
 	stdout, err := cmd.StdoutPipe()
 	if err != nil {
-		t.Fatal(err)
+		b.Fatal(err)
 	}
 	change(cmd)
 	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
+		b.Fatal(err)
 	}
-	t.Cleanup(func() {
+	b.Cleanup(func() {
 		end.Close()
 		_ = cmd.Wait()
 	})
 	addr, err := bufio.NewReader(stdout).ReadString('\n')
 	if err != nil {
-		t.Fatalf("the service prints no address: %v", err)
+		b.Fatalf("the service prints no address: %v", err)
 	}
 	return &service{"http://" + strings.TrimSpace(addr)}
 }
@@ -237,27 +237,27 @@ type latencies []time.Duration
 func (l latencies) quantile(q float64) time.Duration { return l[int(float64(len(l))*q)] }
 
 // load sends requests to the service until finish is called, which returns the response times.
-func (s *service) load(t *testing.T) (finish func() latencies) {
-	t.Helper()
-	cmd, end := helper(t, "load", s.url)
+func (s *service) load(b *testing.B) (finish func() latencies) {
+	b.Helper()
+	cmd, end := helper(b, "load", s.url)
 	var stdout bytes.Buffer
 	cmd.Stdout = &stdout
 	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
+		b.Fatal(err)
 	}
 	wait := sync.OnceValue(func() error {
 		end.Close()
 		return cmd.Wait()
 	})
-	t.Cleanup(func() { _ = wait() })
+	b.Cleanup(func() { _ = wait() })
 	return func() latencies {
-		t.Helper()
+		b.Helper()
 		if err := wait(); err != nil {
-			t.Fatalf("the load: %v", err)
+			b.Fatalf("the load: %v", err)
 		}
 		var l latencies
 		if err := json.Unmarshal(stdout.Bytes(), &l); err != nil {
-			t.Fatal(err)
+			b.Fatal(err)
 		}
 		slices.Sort(l)
 		return l

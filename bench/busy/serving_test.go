@@ -1,0 +1,178 @@
+package busy
+
+import (
+	"cmp"
+	"errors"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/shoal-project/shoal/internal/testbed/sample"
+)
+
+// BenchmarkServing measures how much a transfer slows down a server on the same node. It logs the 99th percentile of the response
+// time while the node is idle, and while it receives a model: with --yield-to for the cgroup of the server ("pods"), without it
+// ("canary"), and with --no-yield ("off"). For numbers to publish, set the size of the model with SHOAL_BENCH_YIELD_MIB, and how much
+// each of the two other nodes sends per second with SHOAL_BENCH_YIELD_RATE.
+//
+// The node is one CPU with only its peer and the server. Everything that would run on other machines uses the other CPUs: the registry,
+// the mirror, the other nodes, and the clients of the server. In a virtual machine, the hypervisor can take away a busy CPU for longer
+// than a request takes. The control run shows this effect: instead of a transfer, a loop with the lowest priority keeps the CPU busy.
+func BenchmarkServing(b *testing.B) {
+	mib := int64(48)
+	if s := os.Getenv("SHOAL_BENCH_YIELD_MIB"); s != "" {
+		var err error
+		if mib, err = strconv.ParseInt(s, 10, 64); err != nil {
+			b.Fatal(err)
+		}
+	}
+	if os.Getuid() != 0 || runtime.NumCPU() < 2 {
+		b.Fatal("needs root, for a cgroup and priorities, and two CPUs")
+	}
+	for _, mode := range []string{"pods", "canary", "off"} {
+		b.Run(mode, func(b *testing.B) { servingComesFirst(b, mode, mib) })
+	}
+}
+
+func servingComesFirst(b *testing.B, mode string, mib int64) {
+	onOtherCPUs(b)
+	group := newCgroup(b)
+	var serving *service
+	onNodeCPU(b, func() {
+		serving = startService(b, func(cmd *exec.Cmd) {
+			cmd.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: int(group.Fd())}
+		})
+	})
+
+	r := newRegion(b)
+	dir := b.TempDir()
+	_, err := sample.Make(b.Context(), dir, mib<<20, 1, 3)
+	check(b, err)
+	r.run("push", dir, r.reference("v1"), "--allow-incomplete", "--state", b.TempDir())
+	limit := cmp.Or(os.Getenv("SHOAL_BENCH_YIELD_RATE"), "50MiB")
+	r.addNode("sender", "--no-yield", "--max-upload", limit)
+	r.addNode("second", "--no-yield", "--max-upload", limit)
+	r.addNode("third", "--no-yield", "--max-upload", "1KiB")
+	flags := map[string][]string{"pods": {"--yield-to", group.Name()}, "off": {"--no-yield"}}[mode]
+	onNodeCPU(b, func() { r.addNode("measured", flags...) })
+	r.deliver("v1", "sender")
+
+	during := func(nodes ...string) latencies {
+		finish := serving.load(b)
+		r.deliver("v1", nodes...)
+		return finish()
+	}
+	idle := during("sender", "second")
+	stop := keepBusy(b)
+	control := during("sender", "second", "third")
+	stop()
+	began := time.Now()
+	busy := during("sender", "second", "third", "measured")
+	took := time.Since(began)
+	b.ReportMetric(float64(busy.quantile(.99))/float64(idle.quantile(.99)), "p99/idle")
+	b.Logf("%s: p99 %s idle, %s (%.2f x) while %d MiB came at %.0f MiB/s, %s control; p50 %s, %s, %s",
+		mode, idle.quantile(.99), busy.quantile(.99), float64(busy.quantile(.99))/float64(idle.quantile(.99)),
+		mib, float64(mib)/took.Seconds(), control.quantile(.99), idle.quantile(.5), busy.quantile(.5), control.quantile(.5))
+}
+
+// newCgroup creates a cgroup of version 2. On a machine with both versions, these are in their own mount.
+func newCgroup(b *testing.B) *os.File {
+	b.Helper()
+	root := "/sys/fs/cgroup"
+	if _, err := os.Stat(filepath.Join(root, "unified")); err == nil {
+		root = filepath.Join(root, "unified")
+	}
+	at, err := os.MkdirTemp(root, "shoal-test-*") //nolint:usetesting // in another file system
+	if err != nil {
+		b.Fatalf("needs the permission to create cgroups: %v", err)
+	}
+	b.Cleanup(func() {
+		if err := os.Remove(at); err != nil { // its processes have ended, because cleanups run in reverse order
+			b.Error(err)
+		}
+	})
+	if _, err := os.Stat(filepath.Join(at, "cpu.pressure")); err != nil {
+		b.Fatalf("needs cgroups with pressure accounting: %v", err)
+	}
+	f, err := os.Open(at)
+	if err != nil {
+		b.Fatal(err)
+	}
+	b.Cleanup(func() { f.Close() })
+	return f
+}
+
+// onNodeCPU runs f. Processes that f starts use only the first CPU.
+func onNodeCPU(b *testing.B, f func()) {
+	b.Helper()
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	var before, node unix.CPUSet
+	node.Set(0)
+	if err := unix.SchedGetaffinity(0, &before); err != nil {
+		b.Fatal(err)
+	}
+	if err := unix.SchedSetaffinity(0, &node); err != nil {
+		b.Fatal(err)
+	}
+	defer func() {
+		if err := unix.SchedSetaffinity(0, &before); err != nil {
+			b.Error(err)
+		}
+	}()
+	f()
+}
+
+// keepBusy runs a loop with the lowest priority on the CPU of the node until stop.
+func keepBusy(b *testing.B) (stop func()) {
+	b.Helper()
+	var end io.Closer
+	var cmd *exec.Cmd
+	onNodeCPU(b, func() {
+		cmd, end = helper(b, "busy")
+		if err := cmd.Start(); err != nil {
+			b.Fatal(err)
+		}
+	})
+	stop = sync.OnceFunc(func() {
+		end.Close()
+		if err := cmd.Wait(); err != nil {
+			b.Errorf("the loop: %v", err)
+		}
+	})
+	b.Cleanup(stop)
+	return stop
+}
+
+// onOtherCPUs limits this process to the other CPUs until the benchmark ends.
+func onOtherCPUs(b *testing.B) {
+	b.Helper()
+	var before, others unix.CPUSet
+	if err := unix.SchedGetaffinity(0, &before); err != nil {
+		b.Fatal(err)
+	}
+	others = before
+	others.Clear(0)
+	confine := func(set *unix.CPUSet) {
+		tids, err := ownThreads()
+		if err != nil {
+			b.Fatal(err)
+		}
+		for _, tid := range tids {
+			if err := unix.SchedSetaffinity(tid, set); err != nil && !errors.Is(err, unix.ESRCH) {
+				b.Fatal(err)
+			}
+		}
+	}
+	confine(&others)
+	b.Cleanup(func() { confine(&before) })
+}
