@@ -8,6 +8,10 @@ LINT := bin/golangci-lint
 export GOLANGCI_LINT_CACHE := $(CURDIR)/bin/golangci-lint-cache
 FUZZTIME ?= 1m
 
+# With STRICT=1, a test that skips itself fails its target, unless it names another target that runs it. See test/noskip.
+GOTEST = $(if $(STRICT),go run ./test/noskip $@,go test)
+CONDA_CREATE := micromamba create --quiet --yes --override-channels --channel conda-forge --prefix
+
 .PHONY: all build demo test check lint generated generate race platforms fuzz fmt clean
 
 all: build
@@ -18,8 +22,37 @@ build: bin/shoal
 bin/shoal:
 	go build -o $@ ./cmd/shoal
 
+# Installs shoal where go install puts programs, or with GOBIN in another folder.
+# make install GOBIN=$HOME/.local/bin
+.PHONY: install
+install:
+	go install ./cmd/shoal
+	@echo "installed $$(go list -f '{{.Target}}' ./cmd/shoal)"
+
+# Writes the files of a release to bin/release: archives of the program, the image, the chart, SBOMs and checksums. It publishes
+# nothing. Needs micromamba, which installs GoReleaser, Syft and Helm.
+VERSION = $(shell sed -n 's/^version: //p' charts/shoal/Chart.yaml)
+RELEASE_TOOLS := bin/release-tools
+.PHONY: release test-release lint-workflows
+release: $(RELEASE_TOOLS)/installed
+	PATH=$(CURDIR)/$(RELEASE_TOOLS)/bin:$$PATH VERSION=$(VERSION) goreleaser release --snapshot --clean --timeout 90m
+	mv bin/release-work/extra/* bin/release
+	cd bin/release && rm -r shoal_*_*_*/ artifacts.json config.yaml metadata.json && ls
+
+$(RELEASE_TOOLS)/installed:
+	rm -rf $(@D)
+	$(CONDA_CREATE) $(CURDIR)/$(@D) goreleaser=2.11 syft=1.44 kubernetes-helm=4.2 actionlint=1.7
+	touch $@
+
+# Uses the files of a release, and make install, as users do. Needs what make e2e needs.
+test-release: release tools
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_RELEASE=$(CURDIR)/bin/release $(GOTEST) -timeout 30m -count 1 -run TestRelease ./test/e2e $(ARGS)
+
+lint-workflows: $(RELEASE_TOOLS)/installed
+	$(RELEASE_TOOLS)/bin/actionlint
+
 # The container image, as a tar archive of an OCI layout. No container engine is needed. The first build takes minutes for each
-# platform. The same source and the same version of Go give the same digest.
+# platform. The same commit and the same version of Go give the same digest.
 # make image IMAGE_PLATFORMS=linux/amd64
 IMAGE := bin/shoal-image.tar
 IMAGE_PLATFORMS ?= linux/amd64,linux/arm64
@@ -27,7 +60,7 @@ IMAGE_PLATFORMS ?= linux/amd64,linux/arm64
 image:
 	@go run ./cmd/image build --platforms $(IMAGE_PLATFORMS) $(IMAGE)
 
-# make image-push REF=registry.example.com/shoal:v0.1.0, after docker login. For a registry without TLS, add ARGS=--plain-http.
+# make image-push REF=registry.example.com/shoal:v0.2.0, after docker login. For a registry without TLS, add ARGS=--plain-http.
 image-push:
 	@go run ./cmd/image push $(ARGS) $(IMAGE) $(REF)
 
@@ -38,7 +71,24 @@ demo: bin/shoal
 
 # All tests that need neither root nor the programs of make tools. They wait more than they compute, so several run at the same time.
 test:
-	go test -timeout 15m -parallel 6 ./...
+	$(GOTEST) -timeout 15m -parallel 6 ./...
+
+# The name of make test in release 4ace467.
+.PHONY: unit
+unit:
+	@echo "make unit is now make test" >&2
+	@$(MAKE) --no-print-directory test
+
+# Fails if a command, flag, chart value, CRD field, route, JSON key, metric or Go name of a release is gone, or if data that a
+# release wrote does not open.
+.PHONY: compat record-release
+compat:
+	go run ./test/compat
+
+# Adds a release to those that make compat knows. RELEASE is its tag or commit.
+# make record-release RELEASE=v0.2.0
+record-release:
+	go run ./test/compat $(ARGS) record $(RELEASE)
 
 # Linters and the race detector.
 check: lint platforms race
@@ -51,8 +101,8 @@ lint: $(LINT) generated
 $(LINT): tools/go.mod
 	cd tools && CGO_ENABLED=0 go build -o ../$@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-# Generates deep copies and CRDs from the Go types of the API, and the chart's README from the comments of its values. Each API group is a
-# package. OUT is the folder for the results.
+# Generates deep copies and CRDs from the Go types of the API, the chart's README from the comments of its values, and the command
+# reference, which make test checks. Each API group is a package. OUT is the folder for the results.
 APIS := api/v1alpha1 api/shoal/v1alpha1
 CRDS := charts/shoal/files/crds
 OUT ?= .
@@ -62,6 +112,7 @@ generate:
 	    output:object:dir=$(OUT)/$$api output:crd:dir=$(OUT)/$(CRDS); \
 	done; \
 	go run ./charts/readme <charts/shoal/values.yaml >$(OUT)/charts/shoal/README.md
+	@test "$(OUT)" != . || go test ./cmd/shoal -run TestCommandReference -update
 
 # Fails if make generate would change a file.
 generated:
@@ -81,8 +132,19 @@ platforms:
 # The race detector needs cgo and much time, so it checks only the packages with the most concurrency.
 RACE := ./internal/progress/... ./tracker/... ./peer/... ./mirror/... ./swarm/... ./internal/registry/... ./internal/upload/... ./internal/acr/...
 race:
-	@if command -v $${CC:-cc} >/dev/null; then CGO_ENABLED=1 go test -race -short $(RACE); \
-	else echo "no C compiler: the race detector is skipped (apt-get install gcc)"; fi
+	@if command -v $${CC:-cc} >/dev/null; then CGO_ENABLED=1 $(GOTEST) -race -short -timeout 30m $(RACE); \
+	else echo "no C compiler: the race detector is skipped (apt-get install gcc)"; test -z "$(STRICT)"; fi
+
+# The same for the other packages of the product.
+.PHONY: race-rest
+race-rest:
+	CGO_ENABLED=1 $(GOTEST) -race -short -timeout 30m ./controller/... ./model/...
+
+# All checks that take too long for .ci/run, one after the other. Needs root, micromamba, npm and about three hours.
+.PHONY: check-long
+check-long:
+	@set -e; for target in lint-workflows race-rest test-thirdparty e2e-full test-release fuzz soak; do \
+	  $(MAKE) --no-print-directory $$target STRICT=1 FUZZTIME=20s; done
 
 # Measures how fast many nodes get a model over links with a limited rate: real processes in network namespaces. Needs root and
 # iproute2. The last line of the output is a JSON object.
@@ -127,6 +189,16 @@ bench-node: bin/shoal bin/node
 bench-push: bin/shoal
 	@go run ./bench/push $(ARGS)
 
+# Measure a push from a bucket; a server and a pull on a busy node (as root); and Pods on a test cluster (as make e2e).
+# make bench-cluster BENCH=StartTimes
+BENCH ?= .
+GOBENCH = go test -run '^$$' -bench '$(BENCH)' -benchtime 1x -timeout 60m -v
+.PHONY: bench-source bench-busy bench-cluster
+bench-source bench-busy: bench-%: bin/shoal
+	@$(GOBENCH) ./bench/$*
+bench-cluster: tools
+	@SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOBENCH) ./test/e2e
+
 # Simulates a thousand nodes and a model of 1 TB in virtual time. The tracker's code is real; links and the torrent library are simulated.
 # First, it repeats some measurements of bench-fanout for comparison. The last line of the output is a JSON object.
 # make bench-sim ARGS="--nodes 100 --rate 25gbit", or ARGS=--help
@@ -158,30 +230,34 @@ tools:
 # make e2e ARGS="-run TestCluster -v -keep"
 .PHONY: e2e
 e2e: tools
-	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) go test -timeout 20m -count 1 ./test/e2e $(ARGS)
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOTEST) -timeout 20m -count 1 ./test/e2e $(ARGS)
 
 # The same, with tests that take too long for CI. Also needs micromamba, which installs llama.cpp.
 LLAMA := bin/llama
 .PHONY: e2e-full
 e2e-full: tools $(LLAMA)/installed
 	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_LLAMA=$(CURDIR)/$(LLAMA) SHOAL_E2E=full \
-	  go test -timeout 100m -count 1 ./test/e2e $(ARGS)
+	  $(GOTEST) -timeout 100m -count 1 ./test/e2e $(ARGS)
 
-CONDA_CREATE := micromamba create --quiet --yes --override-channels --channel conda-forge --prefix
 $(LLAMA)/installed:
 	rm -rf $(@D)
 	$(CONDA_CREATE) $(CURDIR)/$(@D) 'llama.cpp=9222=cpu*'
 	touch $@
 
-# Tests push, copy and pull with real servers of other projects. Needs Debian and micromamba. It needs root
-# only if skopeo or the package lists are missing.
+# Tests push, copy and pull with real servers of other projects, and our imitation of Hugging Face with its own client.
+# Needs Debian, micromamba and npm. It needs root only if skopeo or the package lists are missing.
 # make test-thirdparty ARGS="-run TestProxy -v"
 THIRDPARTY := bin/thirdparty
+HUB_CLIENT := bin/hub-client
 .PHONY: test-thirdparty
-test-thirdparty: bin/shoal $(THIRDPARTY)/installed
+test-thirdparty: bin/shoal $(THIRDPARTY)/installed $(HUB_CLIENT)/installed
 	@command -v skopeo >/dev/null || { apt-get update -qq && apt-get install -qq -y --no-install-recommends skopeo; }
-	SHOAL=$(CURDIR)/bin/shoal SHOAL_THIRDPARTY=$(CURDIR)/$(THIRDPARTY) \
-	  go test -timeout 20m -count 1 ./test/thirdparty $(ARGS)
+	SHOAL=$(CURDIR)/bin/shoal SHOAL_THIRDPARTY=$(CURDIR)/$(THIRDPARTY) SHOAL_HUB_CLIENT=$(CURDIR)/$(HUB_CLIENT) \
+	  $(GOTEST) -timeout 20m -count 1 ./test/thirdparty ./internal/modelhubtest $(ARGS)
+
+$(HUB_CLIENT)/installed:
+	npm install --prefix $(@D) --ignore-scripts --no-audit --no-fund @huggingface/hub@2.17.11
+	touch $@
 
 # Debian's packages are only unpacked, because installing them would start system services.
 $(THIRDPARTY)/installed:
@@ -197,7 +273,7 @@ $(THIRDPARTY)/installed:
 # make test-controlplane ARGS="-run TestAPI/Specs -v"
 .PHONY: test-controlplane
 test-controlplane: tools
-	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) go test -timeout 20m -parallel 4 -count 1 ./test/controlplane $(ARGS)
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOTEST) -timeout 20m -parallel 4 -count 1 ./test/controlplane $(ARGS)
 
 # Runs the read tests of the OCI distribution conformance suite against a mirror and the endpoint of a node. Needs no root.
 .PHONY: conformance

@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"runtime"
+	"runtime/debug"
 	"strings"
 	"testing"
 
@@ -21,7 +22,7 @@ func TestVersion(t *testing.T) {
 		}
 		return out.String()
 	}
-	want := "shoal " + charts.Version() + " (" + runtime.Version() + ", " + runtime.GOOS + "/" + runtime.GOARCH + ")\n"
+	want := "shoal " + charts.Version() + " (" + runtime.Version() + ", " + runtime.GOOS + "/" + runtime.GOARCH + "), revision " + thisRelease().Revision + "\n"
 	for _, arg := range []string{"version", "--version"} {
 		if got := said(arg); got != want {
 			t.Errorf("shoal %s prints %q, want %q", arg, got, want)
@@ -30,5 +31,18 @@ func TestVersion(t *testing.T) {
 	var v release
 	if err := json.Unmarshal([]byte(said("version", "--json")), &v); err != nil || v != thisRelease() {
 		t.Errorf("shoal version --json prints %+v, %v", v, err)
+	}
+}
+
+func TestRevision(t *testing.T) {
+	commit := debug.BuildSetting{Key: "vcs.revision", Value: "c1191a0"}
+	for want, settings := range map[string][]debug.BuildSetting{
+		"unknown":       nil,
+		"c1191a0":       {commit, {Key: "vcs.modified", Value: "false"}},
+		"c1191a0-dirty": {commit, {Key: "vcs.modified", Value: "true"}},
+	} {
+		if got := revision(settings); got != want {
+			t.Errorf("%v: %q, want %q", settings, got, want)
+		}
 	}
 }

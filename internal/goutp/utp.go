@@ -1,6 +1,7 @@
 // Package utp replaces github.com/anacrolix/go-utp, which anacrolix/torrent imports for the uTP transport (BEP 29).
-// The real module needs cgo and a C++ compiler. Shoal does not need uTP: it is slower than TCP next to other traffic,
-// and does not support TLS.
+// The version that anacrolix/torrent 1.62 pins is not available from every module proxy, and earlier versions of the
+// library lack fixes for remote crashes. Shoal does not need uTP: it is slower than TCP next to other traffic, and does
+// not support TLS. The price is that "go install ...@version" refuses Shoal, like any module with a replace directive.
 //
 // Every constructor returns ErrDisabled. Package swarm also sets DisableUTP. go.mod has the replace directive.
 package utp

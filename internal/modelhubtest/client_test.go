@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -18,13 +17,10 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// client is Hugging Face's JavaScript library.
-const client = "@huggingface/hub@2.17.11"
-
-// script downloads a model with the library, and prints the commit and the files.
+// script downloads a model with Hugging Face's JavaScript library, and prints the commit and the files.
 const script = `
 import { downloadFile, listFiles, modelInfo } from "@huggingface/hub";
-const [hubUrl, token, name] = process.argv.slice(2);
+const [hubUrl, token, name] = process.argv.slice(1);
 const to = { hubUrl, accessToken: token || undefined };
 const { sha } = await modelInfo({ ...to, name, additionalFields: ["sha"] });
 const files = {};
@@ -38,7 +34,10 @@ console.log(JSON.stringify({ sha, files }));
 
 // TestOfficialClient: Hugging Face's own client can download a model from this server.
 func TestOfficialClient(t *testing.T) {
-	dir := installClient(t)
+	dir := os.Getenv("SHOAL_HUB_CLIENT") // has the library in node_modules
+	if dir == "" {
+		t.Skip("run make test-thirdparty")
+	}
 	s := Start(Config{Page: 2})
 	defer s.Close()
 	const model = "Qwen/Qwen3-8B"
@@ -58,7 +57,7 @@ func TestOfficialClient(t *testing.T) {
 	download := func(token string) (got snapshot, err error) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		cmd := exec.CommandContext(ctx, "node", "download.mjs", s.HuggingFace, token, model)
+		cmd := exec.CommandContext(ctx, "node", "--input-type=module", "--eval", script, s.HuggingFace, token, model)
 		cmd.Dir = dir
 		out, err := cmd.Output()
 		if failed, ok := errors.AsType[*exec.ExitError](err); ok {
@@ -76,30 +75,4 @@ func TestOfficialClient(t *testing.T) {
 	if _, err := download(""); err == nil || !strings.Contains(err.Error(), "is restricted") {
 		t.Errorf("a gated model without a token: %v", err)
 	}
-}
-
-// installClient returns a folder with the client and the script. The next run uses the same folder.
-func installClient(t *testing.T) string {
-	t.Helper()
-	for _, program := range []string{"node", "npm"} {
-		if _, err := exec.LookPath(program); err != nil {
-			t.Skipf("no %s to run Hugging Face's client with", program)
-		}
-	}
-	cache, err := os.UserCacheDir()
-	if err != nil {
-		t.Skip(err)
-	}
-	dir := filepath.Join(cache, "shoal-test", client)
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	install := exec.CommandContext(t.Context(), "npm", "install", "--prefix", dir, "--prefer-offline", "--ignore-scripts", "--no-audit", "--no-fund", "--fetch-retries=0", client)
-	if out, err := install.CombinedOutput(); err != nil {
-		t.Skipf("npm cannot install %s: %s", client, out)
-	}
-	if err := os.WriteFile(filepath.Join(dir, "download.mjs"), []byte(script), 0o644); err != nil {
-		t.Fatal(err)
-	}
-	return dir
 }

@@ -32,7 +32,7 @@ import (
 // endpoint, on loopback and without root. Pushes and deletes are switched off, as both are read-only.
 func TestConformance(t *testing.T) {
 	if tools == "" {
-		t.Skip("SHOAL_TOOLS is not set: run make conformance")
+		t.Skip("SHOAL_TOOLS is not set: run make e2e or make conformance")
 	}
 	upstream := runRegistry(t, registryserver.Config{Dir: t.TempDir()})
 	content := pushConformance(t, upstream.Addr().String())

@@ -138,7 +138,7 @@ func (r *region) blobRequests(n *cluster.Node) int {
 }
 
 // randomFile writes size random bytes, which cannot be compressed.
-func randomFile(t *testing.T, seed byte, size int) string {
+func randomFile(t testing.TB, seed byte, size int) string {
 	t.Helper()
 	content := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{seed}).Read(content) // never fails

@@ -28,13 +28,13 @@ const root = "../.."
 
 // installation is a cluster with Shoal, installed with the chart as users do it.
 type installation struct {
-	t       *testing.T
+	t       testing.TB
 	cluster *cluster.Cluster
 	client  kubernetes.Interface
 	home    string // of helm and kubectl
 }
 
-func newInstallation(t *testing.T, c *cluster.Cluster, client kubernetes.Interface) *installation {
+func newInstallation(t testing.TB, c *cluster.Cluster, client kubernetes.Interface) *installation {
 	return &installation{t: t, cluster: c, client: client, home: t.TempDir()}
 }
 

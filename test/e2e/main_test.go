@@ -35,7 +35,7 @@ var (
 const patience = 3 * time.Minute
 
 // newWorld starts an empty world. It is closed when the test ends.
-func newWorld(t *testing.T) *cluster.World {
+func newWorld(t testing.TB) *cluster.World {
 	t.Helper()
 	if tools == "" {
 		t.Skip("SHOAL_TOOLS is not set: run make e2e")
@@ -65,14 +65,14 @@ func newWorld(t *testing.T) *cluster.World {
 }
 
 // within bounds what a test waits for.
-func within(t *testing.T) context.Context {
+func within(t testing.TB) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-func addCluster(t *testing.T, w *cluster.World, name string, nodes int) (*cluster.Cluster, kubernetes.Interface) {
+func addCluster(t testing.TB, w *cluster.World, name string, nodes int) (*cluster.Cluster, kubernetes.Interface) {
 	t.Helper()
 	c, err := w.AddCluster(t.Context(), name, nodes)
 	if err != nil {
@@ -86,7 +86,7 @@ func addCluster(t *testing.T, w *cluster.World, name string, nodes int) (*cluste
 }
 
 // program builds a program of this module, and returns its path.
-func program(t *testing.T, pkg string) string {
+func program(t testing.TB, pkg string) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), filepath.Base(pkg))
 	build := exec.CommandContext(t.Context(), "go", "build", "-o", file, pkg)
@@ -98,7 +98,7 @@ func program(t *testing.T, pkg string) string {
 }
 
 // repository returns a client for a repository of the registry. name may end with a tag.
-func repository(t *testing.T, r *cluster.Registry, name, user, password string) *remote.Repository {
+func repository(t testing.TB, r *cluster.Registry, name, user, password string) *remote.Repository {
 	t.Helper()
 	repo, err := remote.NewRepository(r.Host + "/" + name)
 	if err != nil {
@@ -138,7 +138,7 @@ func pushApp(t *testing.T, r *cluster.Registry, name, file string) string {
 }
 
 // run creates a Pod. It waits until the first container is ready or, with toEnd, has ended.
-func run(t *testing.T, client kubernetes.Interface, pod *corev1.Pod, toEnd bool) *corev1.Pod {
+func run(t testing.TB, client kubernetes.Interface, pod *corev1.Pod, toEnd bool) *corev1.Pod {
 	t.Helper()
 	ctx := within(t)
 	pods := client.CoreV1().Pods(pod.Namespace)
@@ -201,7 +201,7 @@ func describe(client kubernetes.Interface, pod *corev1.Pod) string {
 }
 
 // logs returns what the Pod's container wrote.
-func logs(t *testing.T, client kubernetes.Interface, pod *corev1.Pod) string {
+func logs(t testing.TB, client kubernetes.Interface, pod *corev1.Pod) string {
 	t.Helper()
 	raw, err := client.CoreV1().Pods(pod.Namespace).GetLogs(pod.Name, &corev1.PodLogOptions{}).DoRaw(within(t))
 	if err != nil {
