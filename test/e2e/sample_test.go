@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"sync/atomic"
 	"testing"
 
 	"golang.org/x/time/rate"
@@ -41,19 +42,22 @@ type sample struct {
 	reach             map[string]string // the address of each host, for the chart's value hub.reach
 	rate              int               // bytes per second that each of them sends; 0 means no limit
 	files             map[string][]byte
+	// fault, if it is set, decides about the requests that the registries admit.
+	fault       atomic.Pointer[func(*http.Request) registryserver.Fault]
+	registryDir map[string]string // by host
 }
 
 // newSample starts the services, with a model of four shards. ossFaults returns the faults of the bucket; it may be
 // nil.
-func newSample(t *testing.T, shard int, ossFaults func(*http.Request) osstest.Fault) *sample {
+func newSample(t testing.TB, shard int, ossFaults func(*http.Request) osstest.Fault) *sample {
 	t.Helper()
 	return newSlowSample(t, shard, 0, ossFaults)
 }
 
 // newSlowSample is like newSample, with a limit for the bytes per second of each service.
-func newSlowSample(t *testing.T, shard, perSecond int, ossFaults func(*http.Request) osstest.Fault) *sample {
+func newSlowSample(t testing.TB, shard, perSecond int, ossFaults func(*http.Request) osstest.Fault) *sample {
 	t.Helper()
-	s := &sample{reach: map[string]string{}, rate: perSecond, files: map[string][]byte{"config.json": []byte(`{"model_type":"qwen3"}`)}}
+	s := &sample{reach: map[string]string{}, registryDir: map[string]string{}, rate: perSecond, files: map[string][]byte{"config.json": []byte(`{"model_type":"qwen3"}`)}}
 	for i := range byte(4) {
 		content := make([]byte, shard)
 		_, _ = rand.NewChaCha8([32]byte{i}).Read(content) // never fails
@@ -71,6 +75,9 @@ func newSlowSample(t *testing.T, shard, perSecond int, ossFaults func(*http.Requ
 	s.reach["cr.cn-beijing.aliyuncs.com"] = alibaba
 	private := registryserver.Config{Faults: func(r *http.Request) registryserver.Fault {
 		challenge, ok := acr.Admits(r, alibaba+"/auth")
+		if fault := s.fault.Load(); ok && fault != nil {
+			return (*fault)(r)
+		}
 		if ok {
 			return registryserver.Fault{}
 		}
@@ -80,7 +87,7 @@ func newSlowSample(t *testing.T, shard, perSecond int, ossFaults func(*http.Requ
 	return s
 }
 
-func (s *sample) listen(t *testing.T) net.Listener {
+func (s *sample) listen(t testing.TB) net.Listener {
 	t.Helper()
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", cluster.MachineIP+":0")
 	if err != nil {
@@ -123,7 +130,7 @@ func (c *slowConn) Write(p []byte) (done int, err error) {
 	return done, err
 }
 
-func (s *sample) serve(t *testing.T, host string, handler http.Handler) (url string) {
+func (s *sample) serve(t testing.TB, host string, handler http.Handler) (url string) {
 	t.Helper()
 	web := &httptest.Server{Listener: s.listen(t), Config: &http.Server{Handler: handler}}
 	web.Start()
@@ -132,9 +139,10 @@ func (s *sample) serve(t *testing.T, host string, handler http.Handler) (url str
 	return web.URL
 }
 
-func (s *sample) registry(t *testing.T, host string, cfg registryserver.Config) *registryserver.Server {
+func (s *sample) registry(t testing.TB, host string, cfg registryserver.Config) *registryserver.Server {
 	t.Helper()
 	cfg.Dir, cfg.Listener = t.TempDir(), s.listen(t)
+	s.registryDir[host] = cfg.Dir
 	r := runRegistry(t, cfg)
 	s.reach[host] = "http://" + r.Addr().String()
 	return r
@@ -178,7 +186,7 @@ func cloudKeys(i *installation) {
 }
 
 // runRegistry runs a registry in this process until the test ends.
-func runRegistry(t *testing.T, cfg registryserver.Config) *registryserver.Server {
+func runRegistry(t testing.TB, cfg registryserver.Config) *registryserver.Server {
 	t.Helper()
 	r, err := registryserver.New(cfg)
 	if err != nil {

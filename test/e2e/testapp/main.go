@@ -2,6 +2,7 @@
 //
 //	testapp serve            answers HTTP at :8080 until it is told to end
 //	testapp digests DIR      prints the digest and the path of every file in DIR
+//	testapp reread DIR       the same, and then reads them again and again; it fails if a file changes or cannot be read
 //	testapp get URL...       prints the status and the body of each answer
 //	testapp fetch DIR URL... downloads files into DIR
 //	testapp times DIR        prints when it began, had the first byte of a file in DIR, and had read all of them
@@ -42,7 +43,9 @@ func run(args []string) error {
 	case len(args) == 1 && args[0] == "serve":
 		return serve()
 	case len(args) == 2 && args[0] == "digests":
-		return digests(args[1])
+		return digests(os.Stdout, args[1])
+	case len(args) == 2 && args[0] == "reread":
+		return reread(args[1])
 	case len(args) > 1 && args[0] == "get":
 		return get(args[1:])
 	case len(args) > 2 && args[0] == "fetch":
@@ -56,7 +59,7 @@ func run(args []string) error {
 	case len(args) == 2 && args[0] == "take":
 		return take(args[1])
 	}
-	return errors.New("usage: testapp serve | digests DIR | get URL... | fetch DIR URL... | times DIR | speed DIR | spin | take BYTES")
+	return errors.New("usage: testapp serve | digests DIR | reread DIR | get URL... | fetch DIR URL... | times DIR | speed DIR | spin | take BYTES")
 }
 
 func spin() error {
@@ -146,7 +149,27 @@ func get(urls []string) error {
 	return nil
 }
 
-func digests(dir string) error {
+func reread(dir string) error {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer stop()
+	var first strings.Builder
+	if err := digests(io.MultiWriter(os.Stdout, &first), dir); err != nil {
+		return err
+	}
+	for tick := time.Tick(time.Second); ctx.Err() == nil; <-tick {
+		var again strings.Builder
+		if err := digests(&again, dir); err != nil {
+			return err
+		}
+		if again.String() != first.String() {
+			return fmt.Errorf("the files have changed:\n%s", &again)
+		}
+		fmt.Println("the same")
+	}
+	return nil
+}
+
+func digests(w io.Writer, dir string) error {
 	return filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {
 			return err
@@ -164,7 +187,7 @@ func digests(dir string) error {
 		if err != nil {
 			return err
 		}
-		fmt.Printf("%x %s\n", h.Sum(nil), name)
+		fmt.Fprintf(w, "%x %s\n", h.Sum(nil), name)
 		return nil
 	})
 }
