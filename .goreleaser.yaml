@@ -22,7 +22,7 @@ builds:
   env: [CGO_ENABLED=0]
   targets: [linux_amd64, linux_arm64, darwin_amd64, darwin_arm64, windows_amd64]
   # The flags of cmd/image: the image has the same program as the archives for Linux.
-  flags: [-trimpath]
+  flags: [-trimpath, -buildvcs=auto]
   ldflags: [-s -w -buildid=]
   mod_timestamp: "{{ .CommitTimestamp }}"
 

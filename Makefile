@@ -26,7 +26,7 @@ bin/shoal:
 # make install GOBIN=$HOME/.local/bin
 .PHONY: install
 install:
-	go install ./cmd/shoal
+	go install -buildvcs=auto ./cmd/shoal
 	@echo "installed $$(go list -f '{{.Target}}' ./cmd/shoal)"
 
 # Writes the files of a release to bin/release: archives of the program, the image, the chart, SBOMs and checksums. It publishes
