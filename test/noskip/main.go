@@ -17,6 +17,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -40,7 +41,7 @@ func run(args []string) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	err = report(os.Stdout, events, args[0])
+	err = report(os.Stdout, events, args[0], slices.Contains(args, "-v"))
 	return errors.Join(cmd.Wait(), err)
 }
 
@@ -48,7 +49,7 @@ func run(args []string) error {
 type event struct{ Action, Package, Test, Output string }
 
 // report prints what go test prints without -json. The error names the unexpected skips.
-func report(w io.Writer, events io.Reader, target string) error {
+func report(w io.Writer, events io.Reader, target string, verbose bool) error {
 	var skips []error
 	running := map[string]map[string][]string{} // the output of tests, by package and name
 	for lines := bufio.NewReader(events); ; {
@@ -75,7 +76,7 @@ func report(w io.Writer, events io.Reader, target string) error {
 			delete(running, e.Package)
 		default:
 			text := strings.Join(output, "")
-			if e.Action == "fail" {
+			if e.Action == "fail" || verbose {
 				fmt.Fprint(w, text)
 			}
 			if e.Action == "skip" && !isExpected(text, target) {

@@ -36,7 +36,7 @@ func TestReport(t *testing.T) {
 		cmd.Dir = dir
 		events, _ := cmd.Output() // some of the tests fail
 		var out strings.Builder
-		err := report(&out, strings.NewReader(string(events)), "e2e")
+		err := report(&out, strings.NewReader(string(events)), "e2e", false)
 		if (err == nil) != (tc.skip == "") || err != nil && !strings.Contains(err.Error(), tc.skip) {
 			t.Errorf("%s: %v, want the skip %q", tc.tests, err, tc.skip)
 		}
