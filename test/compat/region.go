@@ -44,7 +44,7 @@ func withRegion(ctx context.Context, shoal, dir string, use func(context.Context
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute) // ends a wait for something that never comes
 	defer cancel()
 	r := &region{program: shoal, dir: dir}
-	r.registry, err = registryserver.New(registryserver.Config{Dir: r.path("registry"), Faults: r.faultOf}) //nolint:contextcheck // it lives until Close
+	r.registry, err = registryserver.New(registryserver.Config{Dir: r.path("registry"), Faults: r.faultOf}) //nolint:contextcheck // Run gets the context
 	if err != nil {
 		return err
 	}
