@@ -37,7 +37,7 @@ func Example() {
 
 // startExampleRegistry runs a registry in memory until ctx ends, and returns its address.
 func startExampleRegistry(ctx context.Context) string {
-	server := orPanic(registryserver.New(registryserver.Config{})) //nolint:contextcheck // Run gets the context
+	server := orPanic(registryserver.New(registryserver.Config{}))
 	go func() { _ = server.Run(ctx) }()
 	return server.Addr().String()
 }
