@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -29,7 +30,8 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 	deprecated := md.Spec.ResolveAliases()
 	before := md.Status.DeepCopy()
 	if md.Generation != before.ObservedGeneration {
-		for _, advice := range deprecated {
+		if len(deprecated) > 0 { // one event, because the recorder merges those with the same reason
+			advice := conditions.Shorten(strings.Join(deprecated, "; "))
 			h.events.Eventf(&md, nil, corev1.EventTypeWarning, "DeprecatedField", "Reconcile", "%s", advice)
 		}
 		h.packer.Registries.ForgetSecrets(md.Namespace)

@@ -70,9 +70,18 @@ type surroundings struct {
 
 func newSurroundings(t *testing.T) *surroundings {
 	t.Helper()
+	s := newBareSurroundings(t)
+	s.server.install(t)
+	s.install()
+	return s
+}
+
+// newBareSurroundings is like newSurroundings, but the API server has nothing of Shoal.
+func newBareSurroundings(t *testing.T) *surroundings {
+	t.Helper()
 	t.Parallel() // most of the time they wait
 	s := &surroundings{
-		t: t, server: newServer(t), binary: program(t), dir: t.TempDir(),
+		t: t, server: newBareServer(t), binary: program(t), dir: t.TempDir(),
 		members: map[string]*registryserver.Server{}, faults: map[string]func(*http.Request) registryserver.Fault{},
 	}
 	s.oss = osstest.New(osstest.Config{Keys: map[string]osstest.Key{accessKey: {Secret: accessPass}}, Faults: func(r *http.Request) osstest.Fault {
@@ -94,7 +103,6 @@ func newSurroundings(t *testing.T) *surroundings {
 		}
 		return registryserver.Fault{Status: http.StatusUnauthorized, Header: http.Header{"Www-Authenticate": {challenge}}}
 	})
-	s.install()
 	return s
 }
 

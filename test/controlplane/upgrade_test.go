@@ -53,11 +53,7 @@ func (s *server) applyText(t *testing.T, objects string) {
 // TestObjectsOfFirstRelease: objects that were stored under the CRDs of release 4ace467 mean the same
 // after Helm has adopted and upgraded these CRDs.
 func TestObjectsOfFirstRelease(t *testing.T) {
-	s := newSurroundings(t)
-	if out, err := helm(t, s.server.kubeconfig, "uninstall", "shoal", "--namespace", shoalNS, "--no-hooks"); err != nil {
-		t.Fatal(out, err)
-	}
-	s.server.kubectl(t, "delete", "-f", crds)
+	s := newBareSurroundings(t)
 	s.server.kubectl(t, "apply", "--server-side", "-f", firstRelease+"/crds", "-f", firstRelease+"/hub.yaml")
 	s.server.kubectl(t, "wait", "--for=condition=Established", "crd", "--all")
 
@@ -70,6 +66,7 @@ func TestObjectsOfFirstRelease(t *testing.T) {
 	web := httptest.NewServer(store)
 	defer web.Close()
 	s.server.secret(t, "minio", "Opaque", map[string]string{"AWS_ACCESS_KEY_ID": "minio", "AWS_SECRET_ACCESS_KEY": "minio123"})
+	s.server.pushSecret(t, "push-secret", pushUser, pushPass)
 	objects := fmt.Sprintf(firstObjects, web.URL, hangzhou, digest)
 	s.server.applyText(t, objects)
 	s.server.kubectl(t, "patch", "md", "gone", "--subresource=status", "--type=merge", "-p", fmt.Sprintf(`{"status": {
@@ -103,9 +100,13 @@ func TestObjectsOfFirstRelease(t *testing.T) {
 	if copied := s.server.until(t, "copied", "Synced", isTrue(v1alpha1.ConditionSynced)); copied.Status.Digest != md.Status.Digest {
 		t.Errorf("the copy is %s, and its source %s", copied.Status.Digest, md.Status.Digest)
 	}
-	if events := s.server.kubectl(t, "get", "events"); !strings.Contains(events, "s3.prefix is deprecated: rename it to path") {
-		t.Errorf("no event names the new field:\n%s", events)
-	}
+	await(t, func() string {
+		events := s.server.kubectl(t, "get", "events")
+		if !strings.Contains(events, "s3.prefix is deprecated: rename it to path; spec.targets.registries[0].registry is deprecated") {
+			return "no event names the new fields:\n" + events
+		}
+		return ""
+	})
 
 	const immutable = "what it was read from cannot change"
 	judge(t, s.server.distributions(), "stored", []change{
