@@ -28,8 +28,8 @@ func (s manifestStore) convertTag(repo Repository, tag, name string) {
 	}
 }
 
-// convertNotes writes today's notes for a blob of size bytes, or for a manifest and all that it
-// lists, where the first layout shows that the repository has them.
+// convertNotes replaces notes of the first layout with today's. If key is a blob, size is its size.
+// If key is a manifest, the notes of everything that it lists are converted too.
 func (s manifestStore) convertNotes(key objectKey, size int64) {
 	if key.repo.account != ownAccount {
 		return
@@ -62,8 +62,8 @@ func (s manifestStore) findFirstNote(blob objectKey, size int64, sizes map[objec
 	return true
 }
 
-// findFirstManifest adds a manifest to sizes if the first layout has a note for one of its blobs in
-// the repository, and an index if that holds for one of its manifests.
+// findFirstManifest adds a manifest to sizes if the repository has it. The first layout has no notes for
+// manifests, so a note for one of its blobs is the proof. For an index, one of its manifests is the proof.
 func (s manifestStore) findFirstManifest(repo Repository, d digest.Digest, sizes map[objectKey]int64, depth int) bool {
 	if depth == 0 || d.Validate() != nil {
 		return false

@@ -20,9 +20,14 @@ import (
 )
 
 // BenchmarkServing measures how much a transfer slows down a server on the same node. It logs the 99th percentile of the response
-// time while the node is idle, and while it receives a model: with --yield-to for the cgroup of the server ("pods"), without it
-// ("canary"), and with --no-yield ("off"). For numbers to publish, set the size of the model with SHOAL_BENCH_YIELD_MIB, and how much
-// each of the two other nodes sends per second with SHOAL_BENCH_YIELD_RATE.
+// time, first on an idle node, and then while the node receives a model. There are three cases:
+//
+//   - pods: --yield-to names the cgroup of the server
+//   - canary: without --yield-to
+//   - off: with --no-yield
+//
+// For numbers to publish, set the size of the model with SHOAL_BENCH_YIELD_MIB. SHOAL_BENCH_YIELD_RATE sets how much each of the
+// two other nodes sends per second.
 //
 // The node is one CPU with only its peer and the server. Everything that would run on other machines uses the other CPUs: the registry,
 // the mirror, the other nodes, and the clients of the server. In a virtual machine, the hypervisor can take away a busy CPU for longer

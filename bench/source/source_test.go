@@ -70,8 +70,8 @@ func write(to io.Writer, p []byte) error {
 	return err
 }
 
-// BenchmarkSource logs how long shoal push takes from a bucket to a registry, each behind a link of 1 Gbit/s, and how long a plain
-// download over such a link takes. For numbers to publish, set the size of the model with SHOAL_BENCH_SOURCE_MIB.
+// BenchmarkSource compares shoal push from a bucket to a registry with a plain download. Each link has 1 Gbit/s.
+// For numbers to publish, set the size of the model with SHOAL_BENCH_SOURCE_MIB.
 func BenchmarkSource(b *testing.B) {
 	mib, gigabit := 32, 125_000_000
 	if s := os.Getenv("SHOAL_BENCH_SOURCE_MIB"); s != "" {

@@ -1,3 +1,5 @@
+// test/compat adds this file to cmd/shoal of a revision. Then "shoal compat-commands" lists all
+// commands and flags, including the hidden ones.
 package main
 
 import (
@@ -8,8 +10,6 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// test/compat adds this file to cmd/shoal of a revision. Then "shoal compat-commands" lists all
-// commands and flags, including the hidden ones.
 func init() {
 	if len(os.Args) == 2 && os.Args[1] == "compat-commands" {
 		printCommand(root())
