@@ -158,21 +158,11 @@ func (s *sample) startTransfer(i *installation, tag string) heldTransfer {
 	release := s.holdBlobs(held)
 	t.Cleanup(release)
 	i.apply(preloaded(tag))
-	err := until(within(t), func(context.Context) error {
-		got, err := i.tryReceived(name)
-		for _, n := range i.cluster.Nodes {
-			if got[n.Name] < 3*shard {
-				return fmt.Errorf("the nodes have %v of %s (%w)", got, name, err)
-			}
-		}
-		return nil
-	})
-	if err != nil {
-		t.Fatalf("%v\n%s", err, i.state())
-	}
+	i.awaitReceived(name, 3*shard)
 	return heldTransfer{model, func() {
 		t.Helper()
 		release()
+		i.awaitReceived(name, held) // Preloaded does not wait for a peer that has not reported since its restart
 		i.awaitPreloaded(name)
 		got := i.received(name)
 		for _, n := range i.cluster.Nodes {
@@ -182,6 +172,23 @@ func (s *sample) startTransfer(i *installation, tag string) heldTransfer {
 			}
 		}
 	}}
+}
+
+// awaitReceived waits until each peer has received at least size bytes of a model since its start.
+func (i *installation) awaitReceived(model string, size int64) {
+	i.t.Helper()
+	err := until(within(i.t), func(context.Context) error {
+		got, err := i.tryReceived(model)
+		for _, n := range i.cluster.Nodes {
+			if got[n.Name] < size {
+				return fmt.Errorf("the nodes have %v of %s (%w)", got, model, err)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		i.t.Fatalf("%v\n%s", err, i.state())
+	}
 }
 
 // holdBlobs lets the first registry hold back blobs of at least size bytes, until release is called.
