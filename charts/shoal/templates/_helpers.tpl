@@ -166,18 +166,14 @@ becomes a hard link to containerd's file, and a hard link needs both folders in 
   mountPath: {{ include "shoal.nodeDir" . }}
   # Without this, volumes of other Pods below /var/lib would stay mounted in the peer, and could not be detached.
   mountPropagation: HostToContainer
-- name: containerd
-  mountPath: /etc/containerd
+{{ include "shoal.containerdMounts" . }}
 {{- end }}
 {{- define "shoal.nodeVolumes" -}}
 - name: models
   hostPath:
     path: {{ include "shoal.nodeDir" . }}
     type: DirectoryOrCreate
-- name: containerd
-  hostPath:
-    path: /etc/containerd
-    type: DirectoryOrCreate
+{{ include "shoal.containerdVolumes" . }}
 {{- end }}
 
 {{/* Keys for Alibaba Cloud, for clusters whose Pods have no role there. See docs/mirror.md. */}}

@@ -71,7 +71,7 @@ spec:
         - peer
         - --name=$(NODE_NAME)
         - --zone=$(ZONE)
-        - --listen=$(HOST_IP):7072
+        - --listen=[$(HOST_IP)]:7072 # the brackets are for IPv6, and do no harm with IPv4
         - --admin=127.0.0.1:7079
         - --dir={{ $dir }}
         - --kubelet-dir={{ .Values.peer.kubeletDir }}
@@ -82,9 +82,7 @@ spec:
         {{- end }}
         - --certs={{ $dir }}/certs
         {{- include "shoal.issuerArgs" . | nindent 8 }}
-        {{- if .Values.peer.containerd.configure }}
-        - --containerd-config=/etc/containerd/certs.d
-        {{- end }}
+        {{- include "shoal.containerdArgs" . | nindent 8 }}
         env:
         - name: NODE_NAME
           valueFrom:
@@ -138,27 +136,7 @@ spec:
         - name: cgroup
           mountPath: /sys/fs/cgroup
           readOnly: true
-      {{- if not .Values.peer.containerd.configure }}
-      initContainers:
-      - name: restore-containerd # until the last upgrade, peers may have configured it
-        {{- include "shoal.container" . | nindent 8 }}
-        securityContext:
-          runAsUser: 0
-          runAsGroup: 0
-          allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
-          capabilities:
-            drop: [ALL]
-          seccompProfile:
-            type: RuntimeDefault
-          # Privilege: on nodes with SELinux, other types cannot write to folders of the node.
-          seLinuxOptions:
-            type: spc_t
-        args: [peer, uninstall, --containerd-config=/etc/containerd/certs.d]
-        volumeMounts:
-        - name: containerd
-          mountPath: /etc/containerd
-      {{- end }}
+      {{- include "shoal.containerdInit" . | nindent 6 }}
       volumes:
       {{- include "shoal.issuerVolume" . | nindent 6 }}
       {{- include "shoal.nodeVolumes" . | nindent 6 }}
