@@ -28,7 +28,7 @@ import (
 // packerFlags say where the hub packs models.
 type packerFlags struct {
 	packer, image    string
-	hub              string
+	hub, pod         string
 	requests, limits map[string]string
 	nodes, labels    map[string]string
 	env              []string
@@ -42,6 +42,7 @@ func (f *packerFlags) register(fl *pflag.FlagSet) {
 	fl.StringToStringVar(&f.limits, "packer-limits", map[string]string{"memory": "1Gi"}, "with --packer=job: resource limits of the Pod")
 	fl.StringToStringVar(&f.nodes, "packer-node-selector", nil, "with --packer=job: labels of the nodes that can run the Pod")
 	fl.StringToStringVar(&f.labels, "packer-pod-labels", nil, "with --packer=job: additional labels of the Pod")
+	fl.StringVar(&f.pod, "packer-pod", "", "with --packer=job: YAML file with metadata and spec that are merged into the Pod, as by kubectl patch. Its container is called pack")
 	fl.StringSliceVar(&f.env, "packer-env", nil, "with --packer=job: names of environment variables that the Pod inherits, such as HTTPS_PROXY. Users of its namespace can read them")
 }
 
@@ -75,8 +76,14 @@ func (f *packerFlags) jobs(namespace string) (*packing.JobConfig, error) {
 		}
 		env = append(env, corev1.EnvVar{Name: name, Value: value})
 	}
+	var pod packing.PodPatch
+	if f.pod != "" {
+		if pod, err = packing.ReadPodPatch(f.pod); err != nil {
+			return nil, fmt.Errorf("--packer-pod: %w", err)
+		}
+	}
 	return &packing.JobConfig{
-		Env: env, PodLabels: f.labels,
+		Env: env, PodLabels: f.labels, Pod: pod,
 		Image: f.image, NodeSelector: f.nodes, Resources: corev1.ResourceRequirements{Requests: requests, Limits: limits},
 		Namespace: namespace, URL: cmp.Or(f.hub, "https://shoal-controller."+namespace+".svc:7074"),
 	}, nil

@@ -54,7 +54,7 @@ func (j *Jobs) Pack(ctx context.Context, md *v1alpha1.ModelDistribution, to int,
 		return Result{}, fmt.Errorf("look for the ServiceAccount of the packing: %w", err)
 	}
 	task.Account, task.Roles = account, j.registries.Roles.Only(md.Namespace)
-	task.URL = j.cfg.URL + ReportsPath + string(md.UID)
+	task.URL, task.Pod = j.cfg.URL+ReportsPath+string(md.UID), j.cfg.Pod.digest()
 	for first := true; ; first = false {
 		authority, err := j.cfg.Authority()
 		if err != nil {
@@ -178,7 +178,11 @@ func (j *Jobs) startJob(ctx context.Context, md *v1alpha1.ModelDistribution, tas
 	if err != nil {
 		return fmt.Errorf("prepare the ConfigMap %s/%s for the packing: %w", state.Namespace, state.Name, err)
 	}
-	if err := j.client.Create(ctx, newJob(md, task, j.cfg)); err != nil {
+	job := newJob(md, task, j.cfg)
+	if err := j.cfg.Pod.apply(&job.Spec.Template); err != nil {
+		return err
+	}
+	if err := j.client.Create(ctx, job); err != nil {
 		return fmt.Errorf("create the Job of the packing: %w", err)
 	}
 	return nil

@@ -76,6 +76,8 @@ type JobConfig struct {
 	// Env and PodLabels are added to the Pods. Users of a Pod's namespace can read them.
 	Env       []corev1.EnvVar
 	PodLabels map[string]string
+	// Pod changes the Pods further. When it changes, running Jobs are replaced.
+	Pod PodPatch
 }
 
 // jobTask tells a Pod what to pack. It contains no secrets: they are mounted.
@@ -99,6 +101,8 @@ type jobTask struct {
 	Roles cloud.Policy `json:"roles,omitzero"`
 	// Account is roleAccount, or "" if the Pod runs with the ServiceAccount of its packing.
 	Account string `json:"account,omitempty"`
+	// Pod is the digest of JobConfig.Pod. It replaces a Job that could not be scheduled with an earlier patch.
+	Pod digest.Digest `json:"pod,omitempty"`
 }
 
 // newJobTask returns the task of packing md into the registry md.Spec.Targets.Registries[to]. URL, Authority and
