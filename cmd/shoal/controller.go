@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,6 +53,7 @@ type controllerFlags struct {
 	tracker         string
 	dir, kubeconfig string
 	namespace       string
+	pullNamespace   string
 	cluster, region string
 	hubID           string
 	leaderElect     bool
@@ -96,6 +98,7 @@ The controller uses the API server of --kubeconfig, or that of the cluster in wh
 	fl.StringVar(&f.dir, "dir", "", "folder for the state from which an interrupted packing continues (required for the hub)")
 	fl.StringVar(&f.kubeconfig, "kubeconfig", "", "kubeconfig of the API server (default: the cluster in which the controller runs)")
 	fl.StringVar(&f.namespace, "namespace", "shoal-system", "namespace of the controller, with its lease and the Secrets that describe clusters")
+	fl.StringVar(&f.pullNamespace, "pull-secret-namespace", "", "with --tracker: namespace into which hubs write pull Secrets. They use NAMESPACE-pull if they may not write to --namespace (default: --namespace)")
 	fl.StringVar(&f.cluster, "cluster-name", "hub", "name of this cluster in the fleet, if it gets models (--tracker); empty: it gets none")
 	fl.StringVar(&f.hubID, "hub-id", "", "identity of this hub in its clusters. A new hub with the identity of an old one takes over its models (default: the UID of the namespace kube-system)")
 	fl.StringVar(&f.region, "region", "", "region of this cluster, which pulls models from the registry of its region")
@@ -124,6 +127,7 @@ func runController(ctx context.Context, f *controllerFlags) error {
 	if err := f.roles.Check(); err != nil {
 		return err
 	}
+	f.pullNamespace = cmp.Or(f.pullNamespace, f.namespace)
 	config, err := clientcmd.BuildConfigFromFlags("", f.kubeconfig)
 	if err != nil {
 		return err
@@ -170,7 +174,7 @@ func (f *controllerFlags) run(ctx context.Context, config *rest.Config, issuer *
 			return err
 		}
 		defer track.Close()
-		if err := member.Add(mgr, member.Config{Tracker: track, Namespace: f.namespace, PreferNodes: f.steerPods, Log: f.Log}); err != nil {
+		if err := member.Add(mgr, member.Config{Tracker: track, Namespace: f.pullNamespace, PreferNodes: f.steerPods, Log: f.Log}); err != nil {
 			return err
 		}
 	}
@@ -190,7 +194,7 @@ func (f *controllerFlags) newManager(config *rest.Config) (ctrl.Manager, error) 
 		return nil, err
 	}
 	cached := packCache()
-	maps.Copy(cached.ByObject, member.CacheObjects(f.namespace))
+	maps.Copy(cached.ByObject, member.CacheObjects(f.pullNamespace))
 	return ctrl.NewManager(config, ctrl.Options{
 		Scheme: scheme, Cache: cached, Metrics: server.Options{BindAddress: "0"}, // ServeAdmin serves its metrics
 		LeaderElection: f.leaderElect, LeaderElectionID: leaderLease, LeaderElectionNamespace: f.namespace, LeaderElectionReleaseOnCancel: true,

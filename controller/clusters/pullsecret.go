@@ -31,16 +31,15 @@ func (i *Inventory) ApplyLogin(ctx context.Context, cluster string, replica *sho
 		"apiVersion": "v1", "kind": "Secret", "type": string(corev1.SecretTypeDockerConfigJson),
 		"data": map[string]any{corev1.DockerConfigJsonKey: base64.StdEncoding.EncodeToString(config)},
 	}}
-	o.SetNamespace(w.Namespace)
 	o.SetName(replica.Spec.PullSecret)
 	o.SetLabels(map[string]string{HubLabel: w.id})
 	o.SetOwnerReferences([]metav1.OwnerReference{{
 		APIVersion: shoalv1alpha1.GroupVersion().String(), Kind: "ModelReplica", Name: replica.Name, UID: replica.UID,
 	}})
-	if err := w.client.Apply(ctx, client.ApplyConfigurationFromUnstructured(o), fieldOwner, client.ForceOwnership); err != nil {
-		return w.requestError("write Secret "+w.Namespace+"/"+o.GetName(), err)
-	}
-	return nil
+	return w.inPullNamespace("write", o.GetName(), func(namespace string) error {
+		o.SetNamespace(namespace)
+		return w.client.Apply(ctx, client.ApplyConfigurationFromUnstructured(o), fieldOwner, client.ForceOwnership)
+	})
 }
 
 // RemoveLogin deletes a Secret that ApplyLogin wrote, if it exists. Errors are like those of ApplyReplica.
@@ -55,9 +54,28 @@ func (i *Inventory) RemoveLogin(ctx context.Context, cluster, name string) error
 }
 
 func (w *watchedCluster) deleteSecret(ctx context.Context, name string) error {
-	err := w.client.Delete(ctx, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: w.Namespace, Name: name}})
-	if err != nil && !apierrors.IsNotFound(err) {
-		return w.requestError("delete Secret "+w.Namespace+"/"+name, err)
+	return w.inPullNamespace("delete", name, func(namespace string) error {
+		return client.IgnoreNotFound(w.client.Delete(ctx, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}}))
+	})
+}
+
+// pullNamespaceSuffix makes the name of the namespace for pull Secrets before Kubernetes 1.30. No admission policy can
+// keep the hub from the other Secrets of Shoal's namespace there, so the chart gives it no rights in that namespace.
+const pullNamespaceSuffix = "-pull"
+
+// inPullNamespace sends a request about a pull Secret to the namespace in which the hub may write. It remembers nothing,
+// because that namespace changes when the cluster is upgraded.
+func (w *watchedCluster) inPullNamespace(verb, name string, request func(namespace string) error) error {
+	namespace := w.Namespace
+	err := request(namespace)
+	if apierrors.IsForbidden(err) {
+		other := namespace + pullNamespaceSuffix
+		if otherErr := request(other); !apierrors.IsForbidden(otherErr) {
+			namespace, err = other, otherErr
+		}
+	}
+	if err != nil {
+		return w.requestError(verb+" Secret "+namespace+"/"+name, err)
 	}
 	return nil
 }

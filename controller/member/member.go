@@ -27,7 +27,7 @@ import (
 type Config struct {
 	// Tracker is the tracker of the cluster's region. Required.
 	Tracker *tracker.Client
-	// Namespace is the namespace of Shoal in this cluster. Hubs write the pull Secrets into it. Required.
+	// Namespace is the namespace of this cluster into which hubs write the pull Secrets. Required.
 	Namespace string
 	// PreferNodes enables package scheduling. It needs the admission policies of Shoal's chart.
 	PreferNodes bool
