@@ -5,5 +5,5 @@ type: application
 # Both are the version of Shoal. They are stated only here: the program and its container image read this file.
 version: 0.2.0
 appVersion: "0.2.0"
-# A token names the node of its Pod since then.
-kubeVersion: ">=1.30.0-0"
+# The validation rules of the CustomResourceDefinitions work since then.
+kubeVersion: ">=1.25.0-0"

@@ -1,5 +1,14 @@
 # Every value has a default that works. README.md has the same comments as a table; make generate writes it.
 
+# Not used by this chart. A parent chart can name it as the `condition` of its dependency
+enabled: true
+# Namespace of Shoal, which has to exist. Empty: that of the release. Shoal needs a namespace for itself, so set this in a subchart
+namespaceOverride: ""
+# Additional labels of all objects and Pods
+commonLabels: {}
+# Whether the cluster is OpenShift: Pods get no fixed user, and peers may use the `privileged` constraint. Only needed with `helm template`, because Helm otherwise notices OpenShift
+openShift: false
+
 image:
   # Repository of Shoal's container image
   repository: ghcr.io/shoal-project/shoal
@@ -50,6 +59,43 @@ region:
     # Annotations of these Services, such as those that ask the cloud for an internal load balancer
     annotations: {}
 
+controller:
+  # Labels of the nodes that can run it. This and the following values of `controller` also exist for `tracker`, `mirror`, `peer`, `jobs` and `uninstall`
+  nodeSelector: {}
+  # Taints that it tolerates. Controller, tracker and mirrors always leave a lost node after 10 seconds
+  tolerations: []
+  # Affinity of its Pod
+  affinity: {}
+  # How its Pods are spread. Empty: mirrors spread over nodes and zones. Not for `peer`
+  topologySpreadConstraints: []
+  # Priority class of its Pod, or `""` for none. The default for `peer` is `system-node-critical`; `jobs` and `uninstall` have none
+  priorityClassName: system-cluster-critical
+  # Requests and limits, on top of the [default requests](../../docs/operations.md#cpu-and-memory)
+  resources: {}
+  # Additional environment variables, as in a container
+  env: []
+  # Additional arguments of its [command](../../docs/commands.md), such as `[--verbose]`
+  extraArgs: []
+  # Annotations of the Deployment, StatefulSet, DaemonSet or Job. Not for `jobs`
+  annotations: {}
+  # Additional labels of its Pod
+  podLabels: {}
+  # Additional annotations of its Pod
+  podAnnotations: {}
+  # Annotations of its ServiceAccount. For `jobs`, that is `shoal-pack` in the namespaces of `hub.roles.namespaces`
+  serviceAccountAnnotations: {}
+
+# The values of `controller`, for the tracker
+tracker: {}
+
+jobs:
+  # Names of Secrets with which the nodes pull Shoal's image for packing Jobs (`hub.packer=job`). They have to be in the namespace of each ModelDistribution
+  pullSecrets: []
+
+uninstall:
+  # Whether the chart has the hook that restores the nodes before `helm uninstall`. Turn it off if your tool applies hooks like other objects, as `helm template \| kubectl apply` does
+  enabled: true
+
 mirror:
   # Number of mirrors. Each stores a part of the models
   replicas: 1
@@ -78,8 +124,19 @@ peer:
   tolerations:
   - operator: Exists
   containerd:
-    # Whether containerd pulls images through Shoal. Before containerd 2.2, `config_path` must be set to `/etc/containerd/certs.d`. `false` and `helm uninstall` restore the files there
+    # Whether containerd pulls images through Shoal. `false` and `helm uninstall` restore its files. See [containerd](../../docs/containerd.md)
     configure: true
+    # Configuration file of containerd on each node. Empty: `/etc/containerd/config.toml`
+    configFile: ""
+    # Folder with containerd's settings for registries. Empty: the `config_path` of its configuration
+    configPath: ""
+    # Data folder of containerd. Empty: `/var/lib/containerd`
+    root: ""
+    # Registries that containerd pulls through Shoal, such as `[docker.io]`. Empty: all
+    registries: []
+  gossip:
+    # Whether peers find each other without the tracker. See [ports](../../docs/operations.md#ports)
+    enabled: true
   # Whether `helm uninstall` leaves the models on the nodes' disks
   keepModels: false
 
@@ -107,8 +164,22 @@ proxy:
 certificates:
   # Secret (type `kubernetes.io/tls`) in this namespace with the certificate authority that all clusters of a region share. Empty: Shoal creates its own authority
   existingCA: ""
-  # How long a certificate is valid. Shoal renews certificates in time
+  # How long a certificate is valid, at least `2m`. Shoal renews certificates in time
   life: 24h
+  # Further certificate authorities in PEM, for registries, buckets and proxies. Set it with `--set-file certificates.extraCAs=ca.crt`
+  extraCAs: ""
+
+networkPolicy:
+  # Whether NetworkPolicies admit only Shoal's own traffic to controller, tracker and mirrors. They also make Shoal work in a namespace that denies all traffic
+  enabled: false
+  # Address ranges from which the nodes of the region connect. Empty: all addresses; callers still need a certificate. Leave it empty with Cilium, whose ranges do not match nodes by default
+  nodeCIDRs: []
+  # Who may read metrics on port 7079, as in the `from` of a NetworkPolicy. Empty: nobody
+  metricsFrom: []
+
+resourceQuota:
+  # Whether the namespace gets a quota without limits for the system's priority classes. GKE creates no Pod of these classes without it
+  enabled: true
 
 crds:
   # Whether Helm installs and upgrades the CustomResourceDefinitions

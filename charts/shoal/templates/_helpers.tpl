@@ -1,11 +1,16 @@
+{{- define "shoal.namespace" -}}
+{{ .Values.namespaceOverride | default .Release.Namespace }}
+{{- end }}
+
 {{/* Labels of every object. Call it with (list $ "component"). */}}
 {{- define "shoal.labels" -}}
-{{ include "shoal.selector" . }}
+{{- $labels := include "shoal.selector" . | fromYaml }}
 {{- with first . }}
-app.kubernetes.io/instance: {{ .Release.Name }}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
-app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version | replace "+" "_" }}
+{{- $_ := set $labels "app.kubernetes.io/instance" .Release.Name }}
+{{- $_ := set $labels "app.kubernetes.io/version" .Chart.AppVersion }}
+{{- $_ := set $labels "app.kubernetes.io/managed-by" .Release.Service }}
+{{- $_ := set $labels "helm.sh/chart" (printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_") }}
+{{- merge $labels (.Values.commonLabels | default dict) | toYaml }}
 {{- end }}
 {{- end }}
 
@@ -36,20 +41,20 @@ imagePullSecrets:
 {{- end }}
 {{- end }}
 
-{{/* Pods without a state of their own leave a lost node at once, and not after five minutes. */}}
-{{- define "shoal.leavesLostNodes" -}}
-tolerations:
-- {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 10}
-- {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 10}
+{{/* Whether the cluster is OpenShift, which chooses the user and group of a Pod itself: "true" or "". */}}
+{{- define "shoal.onOpenShift" -}}
+{{- if or .Values.openShift (.Capabilities.APIVersions.Has "security.openshift.io/v1") }}true{{ end }}
 {{- end }}
 
 {{/* Pods other than the peers meet the restricted Pod Security Standard. The group can write to the volumes. */}}
 {{- define "shoal.restrictedPod" -}}
 securityContext:
   runAsNonRoot: true
+  {{- if not (include "shoal.onOpenShift" .) }}
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
+  {{- end }}
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile:
     type: RuntimeDefault
@@ -75,8 +80,23 @@ of an older cluster takes effect with the next "helm upgrade".
 {{- if and .Values.member.enabled (.Capabilities.APIVersions.Has "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy") }}true{{ end }}
 {{- end }}
 
+{{/* Whether the cluster has ValidatingAdmissionPolicies: "true" or "". */}}
+{{- define "shoal.hasPolicies" -}}
+{{- if semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version }}true{{ end }}
+{{- end }}
+
+{{/* The namespace into which hubs write pull Secrets. They know both names. See pull-secrets.yaml. */}}
+{{- define "shoal.pullSecretNamespace" -}}
+{{ include "shoal.namespace" . }}{{ if not (include "shoal.hasPolicies" .) }}-pull{{ end }}
+{{- end }}
+
+{{/* Whether this cluster's hub packs models in Jobs: "true" or "". */}}
+{{- define "shoal.packsInJobs" -}}
+{{- if and .Values.hub.enabled (eq .Values.hub.packer "job") }}true{{ end }}
+{{- end }}
+
 {{- define "shoal.tracker" -}}
-{{ .Values.region.tracker | default (printf "https://shoal-tracker.%s.svc:7070" .Release.Namespace) }}
+{{ .Values.region.tracker | default (printf "https://shoal-tracker.%s.svc:7070" (include "shoal.namespace" .)) }}
 {{- end }}
 
 {{/* The addresses of the region's mirrors, as a JSON list. Peers name every mirror, because each stores a part of the models. */}}
@@ -84,7 +104,7 @@ of an older cluster takes effect with the next "helm upgrade".
 {{- $mirrors := list }}
 {{- if not .Values.region.tracker }}
 {{- range until (int .Values.mirror.replicas) }}
-{{- $mirrors = append $mirrors (printf "https://shoal-mirror-%d.shoal-mirror.%s.svc:7071" . $.Release.Namespace) }}
+{{- $mirrors = append $mirrors (printf "https://shoal-mirror-%d.shoal-mirror.%s.svc:7071" . (include "shoal.namespace" $)) }}
 {{- end }}
 {{- else if kindIs "string" .Values.region.mirror }}
 {{- $mirrors = list .Values.region.mirror }}
@@ -99,7 +119,7 @@ of an older cluster takes effect with the next "helm upgrade".
 {{- with include "shoal.clusterName" . }}
 - --cluster-name={{ . }}
 {{- end }}
-- --issuer=https://shoal-controller.{{ .Release.Namespace }}.svc:7074
+- --issuer=https://shoal-controller.{{ include "shoal.namespace" . }}.svc:7074
 - --issuer-ca=/var/run/shoal/ca/ca.crt
 - --issuer-token=/var/run/shoal/token/token
 {{- end }}

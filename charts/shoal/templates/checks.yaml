@@ -13,6 +13,16 @@
 {{- if not (regexMatch "^([0-9]+[KMGTP]i?)?$" .mirror.storage.size) }}
 {{- fail (printf "\n\nmirror.storage.size=%s is not a size: use a number with a unit, such as 500Gi." .mirror.storage.size) }}
 {{- end }}
+{{- $start := toDate "2006" "2000" }}
+{{- if lt (sub (mustDateModify .certificates.life $start | unixEpoch) (unixEpoch $start)) 120 }}
+{{- fail (printf "\n\ncertificates.life=%s is too short: use at least 2m." .certificates.life) }}
+{{- end }}
+{{- if gt (len (.certificates.extraCAs | default "")) 131072 }}
+{{- fail "\n\ncertificates.extraCAs is longer than 128 KiB. Give only your own authorities: Shoal knows the public ones." }}
+{{- end }}
+{{- if contains "PRIVATE KEY" (.certificates.extraCAs | default "") }}
+{{- fail "\n\ncertificates.extraCAs contains a private key, which everybody in the cluster could read. Give only certificates." }}
+{{- end }}
 {{- if not (or .hub.enabled .member.enabled) }}
 {{- fail "\n\nhub.enabled and member.enabled are both false, so there is nothing to install. Enable at least one." }}
 {{- end }}
@@ -33,7 +43,7 @@
 {{- end }}
 {{- end }}
 {{- if include "shoal.ownRegion" . }}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace "shoal-mirror" }}
+{{- with lookup "apps/v1" "StatefulSet" (include "shoal.namespace" .) "shoal-mirror" }}
 {{- if ne (empty $.Values.mirror.storage.size) (empty .spec.volumeClaimTemplates) }}
 {{- fail (printf "\n\nKubernetes does not add volumes to existing mirrors, or remove them. Delete the mirrors first, and upgrade again: kubectl --namespace %s delete statefulset shoal-mirror" .metadata.namespace) }}
 {{- end }}

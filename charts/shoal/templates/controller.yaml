@@ -2,7 +2,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: shoal-controller
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
   labels: {{- include "shoal.labels" (list . "controller") | nindent 4 }}
 spec:
   selector: {{- include "shoal.selector" (list . "controller") | nindent 4 }}
@@ -15,8 +15,9 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: shoal-controller
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
   labels: {{- include "shoal.labels" (list . "controller") | nindent 4 }}
+  {{- include "shoal.workloadAnnotations" (list . "controller") | nindent 2 }}
 spec:
   replicas: 1
   # The old controller ends before the new one starts, so that two controllers never pack the same model.
@@ -26,24 +27,23 @@ spec:
     matchLabels: {{- include "shoal.selector" (list . "controller") | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "shoal.podLabels" (list . "controller") | nindent 8 }}
-      {{- with include "shoal.accountAnnotations" (list . "controller") }}
-      annotations:
-        shoal.dev/identity: {{ sha256sum . }} # a Pod gets its role only when it is created
+      {{- $annotations := dict "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" "certs,state" }}
+      {{- if include "shoal.packsInJobs" . }}
+      {{- $_ := set $annotations "shoal.dev/job-pod" (include "shoal.jobPod" . | sha256sum) }}{{/* it reads the file only when it starts */}}
       {{- end }}
+      {{- include "shoal.podMetadata" (list . $annotations "controller") | nindent 6 }}
     spec:
       serviceAccountName: shoal-controller
-      priorityClassName: system-cluster-critical
+      {{- include "shoal.placement" (list . "controller") | nindent 6 }}
       {{- include "shoal.pullSecrets" . | nindent 6 }}
       {{- include "shoal.restrictedPod" . | nindent 6 }}
-      {{- include "shoal.leavesLostNodes" . | nindent 6 }}
       containers:
       - name: controller
         {{- include "shoal.container" . | nindent 8 }}
         {{- include "shoal.restrictedContainer" . | nindent 8 }}
         args:
         - controller
-        - --namespace={{ .Release.Namespace }}
+        - --namespace={{ include "shoal.namespace" . }}
         - --listen=:7074
         - --certs=/var/run/shoal/certs
         - --admin=:7079
@@ -58,6 +58,9 @@ spec:
         {{- end }}
         {{- if .Values.member.enabled }}
         - --tracker={{ include "shoal.tracker" . }}
+        {{- if not (include "shoal.hasPolicies" .) }}
+        - --pull-secret-namespace={{ include "shoal.pullSecretNamespace" . }}
+        {{- end }}
         {{- if include "shoal.steers" . }}
         - --steer-pods
         {{- end }}
@@ -74,9 +77,7 @@ spec:
         {{- if include "shoal.proxyEnv" . }}
         - --packer-env=HTTPS_PROXY,HTTP_PROXY,NO_PROXY
         {{- end }}
-        {{- range $name, $value := (.Values.cloudIdentity).podLabels }}
-        - {{ printf "--packer-pod-labels=%s=%s" $name $value | quote }}
-        {{- end }}
+        - --packer-pod=/etc/shoal/job-pod/pod.yaml
         {{- end }}
         {{- with .Values.hub.roles }}
         - {{ printf "--role-namespaces=%s" (join "," .namespaces) | quote }}
@@ -89,7 +90,8 @@ spec:
         - {{ printf "--reach=%s=%s" $host $url | quote }}
         {{- end }}
         {{- end }}
-        {{- include "shoal.proxyEnv" . | nindent 8 }}
+        {{- include "shoal.extraArgs" (list . "controller") | nindent 8 }}
+        {{- include "shoal.env" (list . list "controller") | nindent 8 }}
         {{- include "shoal.cloudKeys" . | nindent 8 }}
         ports:
         - name: https
@@ -97,10 +99,8 @@ spec:
         - name: admin
           containerPort: 7079
         {{- include "shoal.probes" . | nindent 8 }}
-        resources:
-          requests:
-            cpu: 100m # it waits most of the time; while it packs a model it takes what the node has left
-            memory: 256Mi # two models that are packed at once, and the objects of a fleet
+        {{- /* It waits most of the time, and packs with the CPU that the node has left. The memory is for two packings and a fleet. */}}
+        {{- include "shoal.resources" (list . "100m" "256Mi" "controller") | nindent 8 }}
         volumeMounts:
         - name: certs
           mountPath: /var/run/shoal
@@ -108,7 +108,19 @@ spec:
         - name: state
           mountPath: /var/lib/shoal
         {{- end }}
+        {{- if include "shoal.packsInJobs" . }}
+        - name: job-pod
+          mountPath: /etc/shoal/job-pod
+          readOnly: true
+        {{- end }}
+        {{- include "shoal.extraCAsMount" . | nindent 8 }}
       volumes:
+      {{- include "shoal.extraCAsVolume" . | nindent 6 }}
+      {{- if include "shoal.packsInJobs" . }}
+      - name: job-pod
+        configMap:
+          name: shoal-job-pod
+      {{- end }}
       - name: certs # its own certificate
         emptyDir:
           medium: Memory

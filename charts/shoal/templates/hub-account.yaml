@@ -6,7 +6,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: shoal-hub
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
   labels: {{- $labels | nindent 4 }}
 automountServiceAccountToken: false
 ---
@@ -32,15 +32,14 @@ roleRef:
 subjects:
 - kind: ServiceAccount
   name: shoal-hub
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
 ---
-# The policy shoal-secrets allows it only the Secrets for pulling. Without this policy it could read others, because the answer to
-# a patch is the whole object.
+# It can write only Secrets for pulling: see pull-secrets.yaml.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: shoal-hub
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.pullSecretNamespace" . }}
   labels: {{- $labels | nindent 4 }}
 rules:
 - apiGroups: [""]
@@ -51,7 +50,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: shoal-hub
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.pullSecretNamespace" . }}
   labels: {{- $labels | nindent 4 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -60,5 +59,5 @@ roleRef:
 subjects:
 - kind: ServiceAccount
   name: shoal-hub
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
 {{- end }}

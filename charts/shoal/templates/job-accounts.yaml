@@ -1,5 +1,5 @@
 {{- /* The ServiceAccounts through which packing Jobs get a role. See docs/logins.md. */ -}}
-{{- if and .Values.hub.enabled (eq .Values.hub.packer "job") }}
+{{- if include "shoal.packsInJobs" . }}
 {{- range without ((.Values.hub.roles).namespaces | default list) "*" }}
 ---
 apiVersion: v1

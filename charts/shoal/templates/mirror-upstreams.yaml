@@ -20,7 +20,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: shoal-mirror
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
   labels: {{- include "shoal.labels" (list . "mirror") | nindent 4 }}
 data: {{- include "shoal.upstreams" . | nindent 2 }}
 {{- end }}

@@ -3,7 +3,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: shoal-mirror
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
   labels: {{- include "shoal.labels" (list . "mirror") | nindent 4 }}
   {{- include "shoal.accountAnnotations" (list . "mirror") | nindent 2 }}
 automountServiceAccountToken: false
@@ -13,7 +13,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: shoal-mirror
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
   labels: {{- include "shoal.labels" (list . "mirror") | nindent 4 }}
 spec:
   clusterIP: None
@@ -32,7 +32,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: shoal-mirror-{{ . }}
-  namespace: {{ $.Release.Namespace }}
+  namespace: {{ include "shoal.namespace" $ }}
   labels: {{- include "shoal.labels" (list $ "mirror") | nindent 4 }}
   {{- with $.Values.region.service.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
@@ -55,11 +55,13 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: shoal-mirror
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
   labels: {{- include "shoal.labels" (list . "mirror") | nindent 4 }}
 spec:
   maxUnavailable: 1
+  {{- if semverCompare ">=1.27.0-0" .Capabilities.KubeVersion.Version }}
   unhealthyPodEvictionPolicy: AlwaysAllow # a mirror that never gets ready must not block a drain
+  {{- end }}
   selector:
     matchLabels: {{- include "shoal.selector" (list . "mirror") | nindent 6 }}
 {{- end }}
@@ -68,33 +70,33 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: shoal-mirror
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
   labels: {{- include "shoal.labels" (list . "mirror") | nindent 4 }}
+  {{- include "shoal.workloadAnnotations" (list . "mirror") | nindent 2 }}
 spec:
   replicas: {{ .Values.mirror.replicas }}
   serviceName: shoal-mirror
   podManagementPolicy: Parallel # mirrors do not need each other
+  {{- if semverCompare ">=1.27.0-0" .Capabilities.KubeVersion.Version }}
   persistentVolumeClaimRetentionPolicy: # the volumes hold copies only
     whenDeleted: Delete
     whenScaled: Delete
+  {{- end }}
   selector:
     matchLabels: {{- include "shoal.selector" (list . "mirror") | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "shoal.podLabels" (list . "mirror") | nindent 8 }}
-      {{- $identity := include "shoal.accountAnnotations" (list . "mirror") }}
-      {{- if or .Values.mirror.upstreams $identity }}
-      annotations:
-        {{- with $identity }}
-        shoal.dev/identity: {{ sha256sum . }} # a Pod gets its role only when it is created
-        {{- end }}
-        shoal.dev/upstreams: {{ include "shoal.upstreams" . | sha256sum }} # a mirror reads the file only when it starts
+      {{- $annotations := dict "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" "models" }}
+      {{- if .Values.mirror.upstreams }}
+      {{- $_ := set $annotations "shoal.dev/upstreams" (include "shoal.upstreams" . | sha256sum) }}{{/* it reads the file only when it starts */}}
       {{- end }}
+      {{- include "shoal.podMetadata" (list . $annotations "mirror") | nindent 6 }}
     spec:
       serviceAccountName: shoal-mirror
-      priorityClassName: system-cluster-critical
+      {{- include "shoal.placement" (list . "mirror") | nindent 6 }}
       {{- include "shoal.pullSecrets" . | nindent 6 }}
       {{- include "shoal.restrictedPod" . | nindent 6 }}
+      {{- if not .Values.mirror.topologySpreadConstraints }}
       topologySpreadConstraints:
       {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
       - topologyKey: {{ . }}
@@ -102,6 +104,7 @@ spec:
         whenUnsatisfiable: ScheduleAnyway
         labelSelector:
           matchLabels: {{- include "shoal.selector" (list $ "mirror") | nindent 12 }}
+      {{- end }}
       {{- end }}
       containers:
       - name: mirror
@@ -124,7 +127,8 @@ spec:
         {{- range $host, $url := .Values.mirror.reach }}
         - {{ printf "--reach=%s=%s" $host $url | quote }}
         {{- end }}
-        {{- include "shoal.proxyEnv" . | nindent 8 }}
+        {{- include "shoal.extraArgs" (list . "mirror") | nindent 8 }}
+        {{- include "shoal.env" (list . list "mirror") | nindent 8 }}
         {{- include "shoal.cloudKeys" . | nindent 8 }}
         ports:
         - name: https
@@ -132,14 +136,13 @@ spec:
         - name: admin
           containerPort: 7079
         {{- include "shoal.probes" . | nindent 8 }}
-        resources:
-          requests:
-            cpu: 200m # TLS and hashes of a model that arrives; it takes more if the node has it
-            memory: 256Mi # without the page cache, which the kernel takes back when others need memory
+        {{- /* TLS and hashes take more CPU if the node has it. The memory is without the page cache, which the kernel takes back. */}}
+        {{- include "shoal.resources" (list . "200m" "256Mi" "mirror") | nindent 8 }}
         volumeMounts:
         - name: models
           mountPath: /var/lib/shoal
         {{- include "shoal.issuerMount" . | nindent 8 }}
+        {{- include "shoal.extraCAsMount" . | nindent 8 }}
         {{- if .Values.mirror.upstreams }}
         - name: upstreams
           mountPath: /etc/shoal/upstreams
@@ -150,6 +153,7 @@ spec:
         {{- end }}
       volumes:
       {{- include "shoal.issuerVolume" . | nindent 6 }}
+      {{- include "shoal.extraCAsVolume" . | nindent 6 }}
       {{- if .Values.mirror.upstreams }}
       - name: upstreams
         configMap:
@@ -171,7 +175,9 @@ spec:
       {{- end }}
       {{- if .Values.mirror.storage.size }}
   volumeClaimTemplates:
-  - metadata:
+  - apiVersion: v1 # Kubernetes adds these two fields, and Argo CD would show a difference
+    kind: PersistentVolumeClaim
+    metadata:
       name: models
     spec:
       accessModes: [ReadWriteOnce]

@@ -4,8 +4,9 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: shoal-peer
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
   labels: {{- include "shoal.labels" (list . "peer") | nindent 4 }}
+  {{- include "shoal.accountAnnotations" (list . "peer") | nindent 2 }}
 automountServiceAccountToken: false
 ---
 # Pods mount models through the peer of their node, which is the driver.
@@ -18,15 +19,15 @@ spec:
   attachRequired: false
   podInfoOnMount: true # tells the driver whether a volume is inline: these are read with the Pod's credentials only
   fsGroupPolicy: None # models are read-only, and belong to root
-  seLinuxMount: false
   volumeLifecycleModes: [Persistent, Ephemeral]
 ---
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: shoal-peer
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
   labels: {{- include "shoal.labels" (list . "peer") | nindent 4 }}
+  {{- include "shoal.workloadAnnotations" (list . "peer") | nindent 2 }}
 spec:
   updateStrategy:
     rollingUpdate:
@@ -35,10 +36,12 @@ spec:
     matchLabels: {{- include "shoal.selector" (list . "peer") | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "shoal.selector" (list . "peer") | nindent 8 }}
+      {{- include "shoal.podMetadata" (list . dict "peer") | nindent 6 }}
     spec:
       serviceAccountName: shoal-peer
-      priorityClassName: system-node-critical # Pods that use models need the peer of their node
+      {{- with (include "shoal.workload" (list . "peer") | fromJson).priorityClassName }}
+      priorityClassName: {{ . }}
+      {{- end }}
       # Privilege: the network of the node. containerd reaches the peer on 127.0.0.1, and transfers skip the Pod network.
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet # so that it finds the Services nevertheless
@@ -49,13 +52,7 @@ spec:
       {{- with .Values.peer.tolerations }}
       tolerations: {{- toYaml . | nindent 6 }}
       {{- end }}
-      affinity:
-        nodeAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            nodeSelectorTerms:
-            - matchExpressions:
-              - {key: kubernetes.io/os, operator: In, values: [linux]}
-              - {key: type, operator: NotIn, values: [virtual-kubelet]} # virtual nodes have neither disk nor containerd
+      affinity: {{- include "shoal.peerAffinity" . | nindent 8 }}
       containers:
       - name: peer
         {{- include "shoal.container" . | nindent 8 }}
@@ -83,19 +80,8 @@ spec:
         - --certs={{ $dir }}/certs
         {{- include "shoal.issuerArgs" . | nindent 8 }}
         {{- include "shoal.containerdArgs" . | nindent 8 }}
-        env:
-        - name: NODE_NAME
-          valueFrom:
-            fieldRef:
-              fieldPath: spec.nodeName
-        - name: HOST_IP
-          valueFrom:
-            fieldRef:
-              fieldPath: status.hostIP
-        - name: ZONE # Kubernetes copies this label from the node since 1.35; before that, all nodes count as one zone
-          valueFrom:
-            fieldRef:
-              fieldPath: metadata.labels['topology.kubernetes.io/zone']
+        {{- include "shoal.extraArgs" (list . "peer") | nindent 8 }}
+        {{- include "shoal.env" (list . (include "shoal.peerEnv" . | fromYamlArray) "peer") | nindent 8 }}
         startupProbe: # it answers once it has a certificate
           httpGet:
             host: 127.0.0.1
@@ -116,13 +102,11 @@ spec:
             port: 7079
           periodSeconds: 10
           failureThreshold: 6
-        resources:
-          requests:
-            cpu: {{ .Values.peer.cpu }}
-            # Its own data. There is no limit, because pages of models that it reads would count towards it.
-            memory: 128Mi
+        {{- /* The memory is for its own data. There is no limit, because pages of models that it reads would count towards it. */}}
+        {{- include "shoal.resources" (list . .Values.peer.cpu "128Mi" "peer") | nindent 8 }}
         volumeMounts:
         {{- include "shoal.issuerMount" . | nindent 8 }}
+        {{- include "shoal.extraCAsMount" . | nindent 8 }}
         # Privilege: the folders of the node that it writes to.
         {{- include "shoal.nodeMounts" . | nindent 8 }}
         # Privilege: mounts models where the kubelet wants them for a Pod. The kubelet and the Pod's containers see these mounts,
@@ -139,6 +123,7 @@ spec:
       {{- include "shoal.containerdInit" . | nindent 6 }}
       volumes:
       {{- include "shoal.issuerVolume" . | nindent 6 }}
+      {{- include "shoal.extraCAsVolume" . | nindent 6 }}
       {{- include "shoal.nodeVolumes" . | nindent 6 }}
       - name: pods
         hostPath:
@@ -151,4 +136,18 @@ spec:
       - name: cgroup
         hostPath:
           path: /sys/fs/cgroup
+{{- end }}
+{{- define "shoal.peerEnv" -}}
+- name: NODE_NAME
+  valueFrom:
+    fieldRef:
+      fieldPath: spec.nodeName
+- name: HOST_IP
+  valueFrom:
+    fieldRef:
+      fieldPath: status.hostIP
+- name: ZONE # Kubernetes copies this label from the node since 1.35; before that, the controller names the zone
+  valueFrom:
+    fieldRef:
+      fieldPath: metadata.labels['topology.kubernetes.io/zone']
 {{- end }}

@@ -1,8 +1,9 @@
+{{- if include "shoal.hasPolicies" . }}
 {{- $labels := include "shoal.labels" (list . "policy") }}
-{{- $account := printf "system:serviceaccount:%s:shoal-" .Release.Namespace }}
+{{- $account := printf "system:serviceaccount:%s:shoal-" (include "shoal.namespace" .) }}
 {{- /*
-Restrictions that RBAC cannot express.
-*/ -}}
+Restrictions that RBAC cannot express. docs/security.md says what takes their place before Kubernetes 1.30.
+*/}}
 # Shoal's accounts write Secrets for pulling images, and the controller also its certificate authority. Other Secrets of this
 # namespace have credentials of other clusters. Whoever can patch a Secret can also read it, because the answer to a patch is
 # the whole object; whoever can create any Secret can have a token of every account here. They may also delete
@@ -42,7 +43,7 @@ spec:
 {{- if .Values.member.enabled }}
 ---
 # The controller can create only volumes of models, which the driver mounts read-only. With another kind of volume, Pods could get
-# any folder of a node. It can change and delete only volumes that Shoal has created.
+# any folder of a node. It can change and delete only volumes that Shoal has created, and delete the claim of a lost mirror.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -62,7 +63,9 @@ spec:
       request.userInfo.username == "{{ $account }}controller"
   validations:
   - expression: >-
-      oldObject == null || has(oldObject.metadata.labels) && "shoal.dev/replica" in oldObject.metadata.labels
+      oldObject == null || has(oldObject.metadata.labels) && "shoal.dev/replica" in oldObject.metadata.labels ||
+      object == null && request.resource.resource == "persistentvolumeclaims" &&
+      request.namespace == "{{ include "shoal.namespace" . }}" && request.name.matches("^models-shoal-mirror-[0-9]+$")
     message: the controller changes only volumes with the label shoal.dev/replica
   - expression: >-
       request.resource.resource != "persistentvolumes" || object == null || has(object.spec.csi) && object.spec.csi.driver == "csi.shoal.dev"
@@ -76,4 +79,5 @@ metadata:
 spec:
   policyName: shoal-volumes
   validationActions: [Deny]
+{{- end }}
 {{- end }}

@@ -6,7 +6,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: shoal-controller
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
   labels: {{- $labels | nindent 4 }}
   {{- include "shoal.accountAnnotations" (list . "controller") | nindent 2 }}
 ---
@@ -96,7 +96,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: shoal-controller
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
   labels: {{- $labels | nindent 4 }}
 rules:
 # The keys of the certificate authority, and the authorities that Pods trust.
@@ -107,8 +107,31 @@ rules:
   resources: [secrets, configmaps]
   resourceNames: [shoal-ca]
   verbs: [get, list, watch, update, patch]
-{{- if .Values.member.enabled }}
-# The Secrets shoal-pull-*, with which mirrors log in to registries. RBAC cannot express the prefix.
+# Before Kubernetes 1.30, a token does not name the node of its Pod.
+- apiGroups: [""]
+  resources: [pods]
+  verbs: [get]
+{{- if include "shoal.ownRegion" . }}
+# Replace a mirror whose node is lost. Kubernetes would wait for that node for ever.
+- apiGroups: [""]
+  resources: [pods]
+  resourceNames:
+  {{- range until (int .Values.mirror.replicas) }}
+  - shoal-mirror-{{ . }}
+  {{- end }}
+  verbs: [delete]
+{{- if .Values.mirror.storage.size }}
+- apiGroups: [""]
+  resources: [persistentvolumeclaims]
+  resourceNames:
+  {{- range until (int .Values.mirror.replicas) }}
+  - models-shoal-mirror-{{ . }}
+  {{- end }}
+  verbs: [get, delete]
+{{- end }}
+{{- end }}
+{{- if and .Values.member.enabled (include "shoal.hasPolicies" .) }}
+# The Secrets shoal-pull-*, see pull-secrets.yaml.
 - apiGroups: [""]
   resources: [secrets]
   verbs: [get, list, watch{{ if .Values.hub.enabled }}, patch, delete{{ end }}]
@@ -140,7 +163,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: shoal-controller
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
   labels: {{- $labels | nindent 4 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -206,5 +229,5 @@ subjects: {{- include "shoal.controllerSubject" . | nindent 0 }}
 {{- define "shoal.controllerSubject" -}}
 - kind: ServiceAccount
   name: shoal-controller
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
 {{- end }}

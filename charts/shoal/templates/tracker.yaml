@@ -3,15 +3,16 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: shoal-tracker
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
   labels: {{- include "shoal.labels" (list . "tracker") | nindent 4 }}
+  {{- include "shoal.accountAnnotations" (list . "tracker") | nindent 2 }}
 automountServiceAccountToken: false
 ---
 apiVersion: v1
 kind: Service
 metadata:
   name: shoal-tracker
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
   labels: {{- include "shoal.labels" (list . "tracker") | nindent 4 }}
   {{- with .Values.region.service.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
@@ -28,8 +29,9 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: shoal-tracker
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
   labels: {{- include "shoal.labels" (list . "tracker") | nindent 4 }}
+  {{- include "shoal.workloadAnnotations" (list . "tracker") | nindent 2 }}
 spec:
   replicas: 1
   # Two trackers at a time would each know only some of the peers. Peers continue without a tracker for a while.
@@ -39,13 +41,12 @@ spec:
     matchLabels: {{- include "shoal.selector" (list . "tracker") | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "shoal.selector" (list . "tracker") | nindent 8 }}
+      {{- include "shoal.podMetadata" (list . (dict "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" "state") "tracker") | nindent 6 }}
     spec:
       serviceAccountName: shoal-tracker
-      priorityClassName: system-cluster-critical
+      {{- include "shoal.placement" (list . "tracker") | nindent 6 }}
       {{- include "shoal.pullSecrets" . | nindent 6 }}
       {{- include "shoal.restrictedPod" . | nindent 6 }}
-      {{- include "shoal.leavesLostNodes" . | nindent 6 }}
       containers:
       - name: tracker
         {{- include "shoal.container" . | nindent 8 }}
@@ -56,16 +57,16 @@ spec:
         - --admin=:7079
         - --certs=/var/lib/shoal/certs
         {{- include "shoal.issuerArgs" . | nindent 8 }}
+        {{- include "shoal.extraArgs" (list . "tracker") | nindent 8 }}
+        {{- include "shoal.env" (list . list "tracker") | nindent 8 }}
         ports:
         - name: https
           containerPort: 7070
         - name: admin
           containerPort: 7079
         {{- include "shoal.probes" . | nindent 8 }}
-        resources:
-          requests:
-            cpu: 100m # a few requests per second from each peer that is receiving a model
-            memory: 128Mi # it keeps in memory which peer has which pieces
+        {{- /* Each peer that receives a model sends a few requests per second. The memory records which peer has which pieces. */}}
+        {{- include "shoal.resources" (list . "100m" "128Mi" "tracker") | nindent 8 }}
         volumeMounts:
         - name: state
           mountPath: /var/lib/shoal

@@ -1,28 +1,33 @@
+{{- if dig "enabled" true (.Values.uninstall | default dict) }}
 {{- $labels := include "shoal.labels" (list . "uninstall") }}
 {{- /*
 With the permission to change the DaemonSet of the peers, an account could get root access to all nodes. So this account and its
 roles are hooks, too: Helm creates them before the Job, and deletes them after it.
-*/ -}}
+*/}}
 {{- $hook := "helm.sh/hook: pre-delete\nhelm.sh/hook-weight: \"-1\"\nhelm.sh/hook-delete-policy: before-hook-creation,hook-succeeded" }}
 # "helm uninstall" first runs this Job, which restores the nodes and prints what it did.
 apiVersion: batch/v1
 kind: Job
 metadata:
   name: shoal-uninstall
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
   labels: {{- $labels | nindent 4 }}
   annotations:
     helm.sh/hook: pre-delete
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-succeeded,hook-failed # Helm 3.18 and later print the log
+    {{- with (.Values.uninstall).annotations }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
 spec:
   backoffLimit: 2
   template:
     metadata:
-      labels: {{- include "shoal.selector" (list . "uninstall") | nindent 8 }}
+      {{- include "shoal.podMetadata" (list . dict "uninstall") | nindent 6 }}
     spec:
       serviceAccountName: shoal-uninstall
       restartPolicy: Never
+      {{- include "shoal.placement" (list . "uninstall") | nindent 6 }}
       {{- include "shoal.pullSecrets" . | nindent 6 }}
       {{- include "shoal.restrictedPod" . | nindent 6 }}
       containers:
@@ -31,26 +36,32 @@ spec:
         {{- include "shoal.restrictedContainer" . | nindent 8 }}
         args:
         - uninstall
-        - --namespace={{ .Release.Namespace }}
+        - --namespace={{ include "shoal.namespace" . }}
         - --keep-crds={{ .Values.crds.keep }}
         {{- if .Values.peer.keepModels }}
         - --keep-models
         {{- end }}
+        {{- include "shoal.extraArgs" (list . "uninstall") | nindent 8 }}
+        {{- include "shoal.env" (list . list "uninstall") | nindent 8 }}
+        {{- include "shoal.resources" (list . "50m" "64Mi" "uninstall") | nindent 8 }}
 ---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: shoal-uninstall
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
   labels: {{- $labels | nindent 4 }}
   annotations: {{- $hook | nindent 4 }}
+    {{- with (.Values.uninstall).serviceAccountAnnotations }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
 ---
 # The Job stops the controller, and lets the peers restore their nodes.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: shoal-uninstall
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
   labels: {{- $labels | nindent 4 }}
   annotations: {{- $hook | nindent 4 }}
 rules:
@@ -70,7 +81,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: shoal-uninstall
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
   labels: {{- $labels | nindent 4 }}
   annotations: {{- $hook | nindent 4 }}
 roleRef:
@@ -109,8 +120,9 @@ roleRef:
   kind: ClusterRole
   name: shoal-uninstall
 subjects: {{- include "shoal.uninstallSubject" . | nindent 0 }}
+{{- end }}
 {{- define "shoal.uninstallSubject" -}}
 - kind: ServiceAccount
   name: shoal-uninstall
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "shoal.namespace" . }}
 {{- end }}

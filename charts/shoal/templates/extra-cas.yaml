@@ -1,0 +1,10 @@
+{{- with .Values.certificates.extraCAs }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: shoal-extra-cas
+  namespace: {{ include "shoal.namespace" $ }}
+  labels: {{- include "shoal.labels" (list $ "certificates") | nindent 4 }}
+data:
+  ca.crt: {{ . | quote }}
+{{- end }}

@@ -1,0 +1,61 @@
+{{- /*
+NetworkPolicies do not apply to peers, which use the network of their nodes. For the same reason, only an address range
+can admit them.
+*/ -}}
+{{- $policy := .Values.networkPolicy | default dict }}
+{{- if $policy.enabled }}
+{{- $ports := dict "controller" 7074 "uninstall" 0 }}
+{{- if include "shoal.ownRegion" . }}
+{{- $ports = merge $ports (dict "tracker" 7070 "mirror" 7071) }}
+{{- end }}
+{{- range $component, $port := $ports }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: shoal-{{ $component }}
+  namespace: {{ include "shoal.namespace" $ }}
+  labels: {{- include "shoal.labels" (list $ $component) | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "shoal.selector" (list $ $component) | nindent 6 }}
+  policyTypes: [Ingress, Egress]
+  {{- if $port }}
+  ingress:
+  - ports:
+    - {protocol: TCP, port: {{ $port }}}
+    {{- with $policy.nodeCIDRs }}
+    from:
+    - podSelector:
+        matchLabels:
+          app.kubernetes.io/part-of: shoal
+    {{- if eq $component "controller" }}
+    - namespaceSelector: {} # packing Jobs
+      podSelector:
+        matchExpressions:
+        - {key: shoal.dev/pack, operator: Exists}
+    {{- end }}
+    {{- range . }}
+    - ipBlock:
+        cidr: {{ . | quote }}
+    {{- end }}
+    {{- end }}
+  {{- with $policy.metricsFrom }}
+  - ports:
+    - {protocol: TCP, port: 7079}
+    from: {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- end }}
+  egress:
+  {{- if eq $component "tracker" }}
+  - ports: # DNS, which listens on 5353 in OpenShift, and the controller
+    - {protocol: UDP, port: 53}
+    - {protocol: TCP, port: 53}
+    - {protocol: UDP, port: 5353}
+    - {protocol: TCP, port: 5353}
+    - {protocol: TCP, port: 7074}
+  {{- else }}
+  - {} # the addresses of API servers, registries and buckets are not known here
+  {{- end }}
+{{- end }}
+{{- end }}
