@@ -153,7 +153,7 @@ spec:
   matchConditions:
   - name: controller
     expression: >-
-      request.userInfo.username == "system:serviceaccount:{{ .Release.Namespace }}:shoal-controller"
+      request.userInfo.username == "system:serviceaccount:{{ include "shoal.namespace" . }}:shoal-controller"
   validations:
   - expression: >-
       object.spec == oldObject.spec &&
