@@ -1,6 +1,7 @@
 package uninstall
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -30,7 +31,11 @@ func (cfg *Config) restoreNodes(ctx context.Context) error {
 	if peer == nil {
 		return fmt.Errorf("DaemonSet %s has no container %s", peerName, peerContainer)
 	}
-	n := &nodes{selector: set.Spec.Selector, image: peer.Image, dir: flagValue(peer.Args, "dir"), hosts: flagValue(peer.Args, "containerd-config"), keepModels: cfg.KeepModels}
+	n := &nodes{
+		selector: set.Spec.Selector, image: peer.Image, keepModels: cfg.KeepModels,
+		dir: flagValue(peer.Args, "dir"), hosts: flagValue(peer.Args, "containerd-config"),
+		hostRoot: flagValue(peer.Args, "host-root"), toml: flagValue(peer.Args, "containerd-toml"),
+	}
 	patch, err := json.Marshal(n.patch())
 	if err != nil {
 		return err
@@ -63,14 +68,23 @@ type nodes struct {
 	selector   *metav1.LabelSelector
 	image      string
 	dir, hosts string // folders on each node; hosts is "" if Shoal has not configured containerd
-	keepModels bool
+	// hostRoot and toml are --host-root and --containerd-toml of the peers, or "".
+	hostRoot, toml string
+	keepModels     bool
 }
 
 // args returns the arguments of the command that restores a node. root is where the file system of the node is mounted.
 func (n *nodes) args(root string) []string {
 	args := []string{"peer", "uninstall", "--dir=" + root + n.dir}
-	if n.hosts != "" {
+	switch {
+	case n.hosts == "":
+	case n.hostRoot == "": // peers of earlier releases
 		args = append(args, "--containerd-config="+root+n.hosts)
+	default:
+		args = append(args, "--containerd-config="+n.hosts, "--host-root="+cmp.Or(root, n.hostRoot))
+		if n.toml != "" {
+			args = append(args, "--containerd-toml="+n.toml)
+		}
 	}
 	if n.keepModels {
 		args = append(args, "--keep-models")

@@ -57,6 +57,8 @@ type Problem struct {
 	Message string `json:"message"` // says what to do
 	// ContainerdBefore is set if only versions of containerd before this one have the problem, such as "2.2".
 	ContainerdBefore string `json:"containerdBefore,omitempty"`
+	// ContainerdSince is set if only this version of containerd and later ones have the problem, such as "2.1".
+	ContainerdSince string `json:"containerdSince,omitempty"`
 }
 
 // MirrorName is the name of a mirror in Progress. If a region has several mirrors, a slash and the
