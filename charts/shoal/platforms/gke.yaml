@@ -1,0 +1,6 @@
+# Google Kubernetes Engine, Standard mode. Autopilot refuses the privileged peers. See docs/platforms.md.
+peer:
+  # Local SSDs, with --ephemeral-storage-local-ssd. Without them, this folder is on the boot disk.
+  dir: /mnt/stateful_partition/kube-ephemeral-ssd/shoal
+resourceQuota:
+  enabled: true

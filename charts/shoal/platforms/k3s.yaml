@@ -1,0 +1,5 @@
+# k3s. See docs/platforms.md.
+peer:
+  containerd:
+    configFile: /var/lib/rancher/k3s/agent/etc/containerd/config.toml
+    root: /var/lib/rancher/k3s/agent/containerd
