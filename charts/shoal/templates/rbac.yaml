@@ -64,7 +64,7 @@ rules:
   verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
-  verbs: [get, list, watch, create, delete]
+  verbs: [get, list, watch, create, patch, delete]
 # The status of a model that is being removed names the Pods that still use it.
 - apiGroups: [""]
   resources: [pods]
@@ -73,7 +73,7 @@ rules:
 # New Pods prefer nodes that have their model. The controller writes the names of these nodes on the claim. If
 # there are more than 50, it writes those with the most free resources. It labels nodes for Pods that must run on such a node; see the policy shoal-nodes.
 - apiGroups: [""]
-  resources: [persistentvolumeclaims, nodes]
+  resources: [nodes]
   verbs: [patch]
 - apiGroups: [""]
   resources: [pods]
@@ -107,10 +107,10 @@ rules:
   resources: [secrets, configmaps]
   resourceNames: [shoal-ca]
   verbs: [get, list, watch, update, patch]
-# Before Kubernetes 1.30, a token does not name the node of its Pod.
+# Before Kubernetes 1.30, a token does not name the node of its Pod. A member also needs the nodes that should run a peer.
 - apiGroups: [""]
   resources: [pods]
-  verbs: [get]
+  verbs: [get{{ if .Values.member.enabled }}, list, watch{{ end }}]
 {{- if include "shoal.ownRegion" . }}
 # Replace a mirror whose node is lost. Kubernetes would wait for that node for ever.
 - apiGroups: [""]

@@ -42,7 +42,7 @@ spec:
         - --keep-models
         {{- end }}
         {{- include "shoal.extraArgs" (list . "uninstall") | nindent 8 }}
-        {{- include "shoal.env" (list . list "uninstall") | nindent 8 }}
+        {{- include "shoal.env" (list . (include "shoal.releaseEnv" . | fromYamlArray) "uninstall") | nindent 8 }}
         {{- include "shoal.resources" (list . "50m" "64Mi" "uninstall") | nindent 8 }}
 ---
 apiVersion: v1
@@ -104,6 +104,10 @@ rules:
 - apiGroups: [shoal.dev]
   resources: [modelreplicas]
   verbs: [get, list, patch]
+# Writes into their status that Shoal is gone.
+- apiGroups: [ack.alibabacloud.com, shoal.dev]
+  resources: [modeldistributions/status, modelreplicas/status]
+  verbs: [patch]
 # Finds Pods that have models mounted. They could not be deleted without the driver.
 - apiGroups: [""]
   resources: [persistentvolumes, pods]
@@ -120,6 +124,12 @@ roleRef:
   kind: ClusterRole
   name: shoal-uninstall
 subjects: {{- include "shoal.uninstallSubject" . | nindent 0 }}
+{{- end }}
+{{- /* A refusal prints the command that makes the release usable again. */}}
+{{- define "shoal.releaseEnv" -}}
+- {name: SHOAL_HELM_RELEASE, value: {{ .Release.Name | quote }}}
+- {name: SHOAL_HELM_NAMESPACE, value: {{ .Release.Namespace | quote }}}
+- {name: SHOAL_HELM_REVISION, value: {{ .Release.Revision | quote }}}
 {{- end }}
 {{- define "shoal.uninstallSubject" -}}
 - kind: ServiceAccount
