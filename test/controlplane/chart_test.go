@@ -78,6 +78,10 @@ func TestChartRefuses(t *testing.T) {
 		{"relative folder", "peer.dir=models", "peer.dir=models is not a folder for models: use an absolute path such as /var/lib/shoal"},
 		{"folder of the system", "peer.dir=/var/lib", "peer.dir=/var/lib is not a folder for models"},
 		{"size without a unit", "mirror.storage.size=500GB", "mirror.storage.size=500GB is not a size: use a number with a unit, such as 500Gi"},
+		{"short certificates", "certificates.life=1m59s", "certificates.life=1m59s is too short: use at least 2m"},
+		{"a file name for authorities", "certificates.extraCAs=ca.crt", "at '/certificates/extraCAs'"},
+		{"a key among the authorities", "certificates.extraCAs=BEGIN CERTIFICATE BEGIN PRIVATE KEY", "contains a private key"},
+		{"a number in the environment", "mirror.env[0].name=A,mirror.env[0].value=1", "got number, want string"},
 		{"nothing to install", "hub.enabled=false,member.enabled=false", "hub.enabled and member.enabled are both false"},
 		{"half a region", "region.tracker=https://10.0.0.1:7070", "region.tracker is set, but region.mirror is not"},
 		{"region of a hub", "member.enabled=false,region.tracker=https://a:1,region.mirror=https://a:2", "Only a member joins a region"},
@@ -132,7 +136,7 @@ func TestChartSteers(t *testing.T) {
 		if err != nil {
 			t.Fatal(out, err)
 		}
-		for _, part := range []string{"kind: MutatingAdmissionPolicy\n", "- --steer-pods\n", "resources: [persistentvolumeclaims, nodes]\n"} {
+		for _, part := range []string{"kind: MutatingAdmissionPolicy\n", "- --steer-pods\n", "resources: [nodes]\n"} {
 			if strings.Contains(out, part) != known {
 				t.Errorf("the cluster knows the policies: %t, but the chart has %q: %t", known, part, !known)
 			}
@@ -275,6 +279,8 @@ func TestChartPermissions(t *testing.T) {
 		{"delete", "", "persistentvolumeclaims", "m", "team", "default member"},
 		{"get", "", "secrets", "shoal-pull-1", shoalNS, all},
 		{"patch", "", "secrets", "shoal-pull-1", shoalNS, "default"},
+		{"delete", "", "pods", "shoal-mirror-0", shoalNS, "default member"},
+		{"delete", "", "pods", "shoal-peer-abcde", shoalNS, none},
 		{"patch", "apps", "daemonsets", "shoal-peer", shoalNS, none},
 	}
 	wrong := func(install string) (wrong []string) {

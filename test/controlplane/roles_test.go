@@ -1,14 +1,10 @@
 package controlplane
 
 import (
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
-
-	"sigs.k8s.io/yaml"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 )
@@ -71,33 +67,6 @@ const rolesAndProxy = "hub.packer=job,hub.roles.namespaces={default},proxy.https
 	"cloudIdentity.podLabels.injection=on,cloudIdentity.controller.serviceAccountAnnotations.role=push," +
 	"cloudIdentity.jobs.serviceAccountAnnotations.role=pack,cloudIdentity.mirror.serviceAccountAnnotations.role=pull,peer.keepFree=10Gi"
 
-// chartWithOldValues returns the chart as helm upgrade --reuse-values renders it: without the defaults
-// that the installed release did not have.
-func chartWithOldValues(t *testing.T) string {
-	t.Helper()
-	dir := t.TempDir()
-	if err := os.CopyFS(dir, os.DirFS(chart)); err != nil {
-		t.Fatal(err)
-	}
-	file := filepath.Join(dir, "values.yaml")
-	raw, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var values map[string]map[string]any
-	if err := yaml.Unmarshal(raw, &values); err != nil {
-		t.Fatal(err)
-	}
-	delete(values, "proxy")
-	delete(values, "cloudIdentity")
-	delete(values["hub"], "roles")
-	if raw, err = yaml.Marshal(values); err != nil {
-		t.Fatal(err)
-	}
-	writeFile(t, file, string(raw))
-	return dir
-}
-
 func TestChartRolesAndProxy(t *testing.T) {
 	t.Parallel()
 	const noACR = `"--acr-role-namespaces="`
@@ -106,8 +75,8 @@ func TestChartRolesAndProxy(t *testing.T) {
 			"--set=hub.packer=job":                  {"_PROXY": 0, "name: shoal-pack\n": 0, noACR: 0},
 			"--set-json=hub.roles.acrNamespaces=[]": {noACR: 1},
 			"--set=" + rolesAndProxy: {
-				`"http://proxy.test:3128"`: 2, ".svc,.cluster.local,$(KUBERNETES_SERVICE_HOST),": 2, `,corp.test"`: 2,
-				"--packer-env=HTTPS_PROXY": 1, `injection: "on"`: 2, "--packer-pod-labels=injection=on": 1,
+				"http://proxy.test:3128": 2, ".svc,.cluster.local,$(KUBERNETES_SERVICE_HOST),": 2, ",corp.test\n": 2,
+				"--packer-env=HTTPS_PROXY": 1, `injection: "on"`: 2, `injection: \"on\"`: 1,
 				"role: push": 1, "role: pack": 1, "role: pull": 1, "shoal.dev/identity": 2,
 				"--role-namespaces=default": 1, noACR: 0,
 			},
