@@ -1,10 +1,14 @@
 package authority
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shoal-project/shoal/controller/podtoken"
 	"github.com/shoal-project/shoal/internal/certs"
@@ -22,7 +26,7 @@ const maxRequest = 16 << 10
 
 // ServeHTTP answers a signing request (POST certs.CertificatesPath) with a certificate in PEM.
 func (a *Authority) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	pod, err := a.tokens.Review(r.Context(), r)
+	pod, err := a.identifyPod(r)
 	if errors.Is(err, podtoken.ErrRefused) {
 		http.Error(w, err.Error(), http.StatusUnauthorized)
 		return
@@ -66,6 +70,29 @@ func (a *Authority) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(cert) // an error means that the Pod is gone
 }
 
+// identifyPod returns the Pod that has sent r. The error is podtoken.ErrRefused, or an error of the API server.
+func (a *Authority) identifyPod(r *http.Request) (podtoken.Pod, error) {
+	pod, err := a.tokens.Review(r.Context(), r)
+	if err == nil && pod.Node == "" && pod.Namespace == a.cfg.Namespace && roles[pod.ServiceAccount] == certs.Node {
+		pod.Node, err = a.nodeOf(r.Context(), pod)
+	}
+	return pod, err
+}
+
+// nodeOf reads the node of a Pod from the API server, for tokens that do not name it. The node of a Pod never changes.
+func (a *Authority) nodeOf(ctx context.Context, pod podtoken.Pod) (string, error) {
+	found, err := a.cfg.Client.CoreV1().Pods(pod.Namespace).Get(ctx, pod.Name, metav1.GetOptions{})
+	switch {
+	case apierrors.IsNotFound(err):
+		return "", podtoken.ErrRefused
+	case err != nil:
+		return "", fmt.Errorf("read the Pod %s/%s: %w", pod.Namespace, pod.Name, err)
+	case string(found.UID) != pod.UID: // the API server remembers valid tokens for ten seconds, and the name may be reused
+		return "", podtoken.ErrRefused
+	}
+	return found.Spec.NodeName, nil
+}
+
 // identityOf returns the identity for the certificate of a Pod.
 func (a *Authority) identityOf(pod podtoken.Pod) (certs.Identity, error) {
 	role, ok := roles[pod.ServiceAccount]
@@ -75,7 +102,7 @@ func (a *Authority) identityOf(pod podtoken.Pod) (certs.Identity, error) {
 	id := certs.Identity{Role: role, Cluster: a.cfg.Cluster}
 	if role == certs.Node {
 		if id.Name = pod.Node; id.Name == "" {
-			return certs.Identity{}, errors.New("the API server does not say on which node the Pod runs: Shoal needs Kubernetes 1.30 or newer")
+			return certs.Identity{}, fmt.Errorf("the Pod %s is not on a node", pod.Name)
 		}
 	}
 	return id, nil

@@ -23,8 +23,10 @@ const Audience = "shoal.dev"
 // Pod is the owner of a token.
 type Pod struct {
 	Namespace, ServiceAccount string
-	// Name and Node are the names of the Pod and its node. The API server guarantees the node since Kubernetes 1.30.
+	// Name and Node are the names of the Pod and its node. Before Kubernetes 1.30, tokens do not name the node.
 	Name, Node string
+	// UID tells the Pod from others that had the same name.
+	UID string
 }
 
 // ErrRefused means that a token is missing, expired, revoked, or for another audience.
@@ -65,7 +67,7 @@ func podOf(user authenticationv1.UserInfo) (Pod, error) {
 		}
 		return ""
 	}
-	pod := Pod{Namespace: namespace, ServiceAccount: name, Name: extra("pod-name"), Node: extra("node-name")}
+	pod := Pod{Namespace: namespace, ServiceAccount: name, Name: extra("pod-name"), Node: extra("node-name"), UID: extra("pod-uid")}
 	if !ok || !split || pod.Name == "" {
 		return Pod{}, ErrRefused
 	}

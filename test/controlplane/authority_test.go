@@ -69,7 +69,7 @@ func TestAuthority(t *testing.T) {
 		}
 		return got.Status.Token
 	}
-	// signed returns a token with the key of the API server and any expiry.
+	// signed returns a token with the key of the API server and any expiry. As before Kubernetes 1.30, it names no node.
 	signed := func(until time.Time) string {
 		pod := pods[shoalNS+"/shoal-peer"]
 		account, err := client.CoreV1().ServiceAccounts(shoalNS).Get(within(t), "shoal-peer", metav1.GetOptions{})
@@ -81,7 +81,7 @@ func TestAuthority(t *testing.T) {
 			"iat": until.Add(-time.Hour).Unix(), "nbf": until.Add(-time.Hour).Unix(), "exp": until.Unix(),
 			"kubernetes.io": map[string]any{
 				"namespace": shoalNS, "serviceaccount": map[string]any{"name": "shoal-peer", "uid": account.UID},
-				"pod": map[string]any{"name": pod.Name, "uid": pod.UID}, "node": map[string]any{"name": "n1"},
+				"pod": map[string]any{"name": pod.Name, "uid": pod.UID},
 			},
 		})
 		if err != nil {
@@ -104,6 +104,7 @@ func TestAuthority(t *testing.T) {
 		{"for another audience", token(shoalNS+"/shoal-peer", "https://kubernetes.default.svc"), "node/n1", http.StatusUnauthorized, "audience shoal.dev"},
 		{"no token", "", "node/n1", http.StatusUnauthorized, "audience shoal.dev"},
 		{"signed and valid", signed(time.Now().Add(time.Minute)), "node/n1", http.StatusOK, "cluster/beijing-1/node/n1"},
+		{"signed, for another node", signed(time.Now().Add(time.Minute)), "node/n2", http.StatusForbidden, "node/n1, and cannot"},
 		{"signed and expired", signed(time.Now().Add(-time.Minute)), "node/n1", http.StatusUnauthorized, "no valid"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -115,7 +116,19 @@ func TestAuthority(t *testing.T) {
 	}
 	t.Run("a Pod that is gone", func(t *testing.T) {
 		stolen := token(shoalNS+"/shoal-peer", "shoal.dev")
+		withoutNode := signed(time.Now().Add(time.Hour))
+		if status, answer := requestCertificate(t, web.URL, withoutNode, "node/n1"); status != http.StatusOK {
+			t.Fatalf("%d: %s", status, answer)
+		}
 		s.kubectl(t, "-n", shoalNS, "delete", "pod", "shoal-peer", "--force", "--grace-period=0")
+		successor := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "shoal-peer"}, Spec: pods[shoalNS+"/shoal-peer"].Spec}
+		successor.Spec.NodeName = "n2"
+		if _, err := client.CoreV1().Pods(shoalNS).Create(within(t), successor, metav1.CreateOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		if status, answer := requestCertificate(t, web.URL, withoutNode, "node/n2"); status != http.StatusUnauthorized {
+			t.Errorf("for the node of a later Pod with the same name: %d: %s", status, answer)
+		}
 		await(t, func() string { // the API server caches valid tokens for ten seconds
 			if status, answer := requestCertificate(t, web.URL, stolen, "node/n1"); status != http.StatusUnauthorized {
 				return fmt.Sprintf("%d: %s", status, answer)
