@@ -119,7 +119,7 @@ jobs: &usual
   resources: {limits: {cpu: 10m}, requests: {memory: 2Gi}}
   env: [{name: HTTPS_PROXY, value: "http://own.test"}]
   extraArgs: [--verbose]
-  podLabels: {label: "a: b"}
+  podLabels: {label: "true"}
   podAnnotations: {note: "{{ text }}"}
   serviceAccountAnnotations: {role: one}
 controller: &all {<<: *usual, annotations: {wave: "1"}}
@@ -162,7 +162,7 @@ func TestChartWorkloads(t *testing.T) {
 				c.Resources.Requests.Memory().String() == "2Gi",
 			"env":                       len(proxies) == 1 && proxies[0].Value == "http://own.test",
 			"extraArgs":                 c.Args[len(c.Args)-1] == "--verbose",
-			"podLabels":                 pod.Labels["label"] == "a: b" && pod.Labels["team"] == "ml",
+			"podLabels":                 pod.Labels["label"] == "true" && pod.Labels["team"] == "ml",
 			"podAnnotations":            pod.Annotations["note"] == "{{ text }}",
 			"serviceAccountAnnotations": objects["ServiceAccount/"+name].Metadata.Annotations["role"] == "one",
 			"extraCAs":                  trusts == (name != "shoal-tracker" && name != "shoal-uninstall"),

@@ -79,13 +79,10 @@ spec:
         {{- end }}
         - --packer-pod=/etc/shoal/job-pod/pod.yaml
         {{- end }}
-        {{- with .Values.hub.roles }}
-        - {{ printf "--role-namespaces=%s" (join "," .namespaces) | quote }}
-        - {{ printf "--role-endpoints=%s" (join "," .endpoints) | quote }}
-        {{- if hasKey . "acrNamespaces" }}
-        - {{ printf "--acr-role-namespaces=%s" (join "," .acrNamespaces) | quote }}
-        {{- end }}
-        {{- end }}
+        {{- $roles := .Values.hub.roles | default dict }}
+        - {{ printf "--role-namespaces=%s" (join "," $roles.namespaces) | quote }}
+        - {{ printf "--role-endpoints=%s" (join "," $roles.endpoints) | quote }}
+        - {{ printf "--acr-role-namespaces=%s" (dig "acrNamespaces" (list "*") $roles | join ",") | quote }}
         {{- range $host, $url := .Values.hub.reach }}
         - {{ printf "--reach=%s=%s" $host $url | quote }}
         {{- end }}
