@@ -4,7 +4,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -12,7 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"golang.org/x/sync/errgroup"
 
@@ -21,48 +19,58 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
+// containerdFiles say where containerd's configuration is. The peer, its check and its uninstall share them.
+type containerdFiles struct {
+	certsDir, toml, hostRoot string
+}
+
+const containerdTOML = "/etc/containerd/config.toml"
+
+func (f *containerdFiles) register(fl *pflag.FlagSet, certsDir, purpose string) {
+	fl.StringVar(&f.certsDir, "containerd-config", certsDir, "folder with containerd's configuration of registries, or "+endpoint.Auto+" for the folders of its config_path"+purpose)
+	fl.StringVar(&f.toml, "containerd-toml", containerdTOML, "configuration of containerd, which says what folders it reads")
+	fl.StringVar(&f.hostRoot, "host-root", "", "in a container: folder below which the paths of --containerd-config and --containerd-toml are mounted, such as /host")
+}
+
 // endpointFlags let the containerd of the node pull images through the peer.
 type endpointFlags struct {
+	containerdFiles
 	listen     string
-	certsDir   string
 	registries []string
 	root       string
 	stay       time.Duration
-	toml       string
 
-	configured atomic.Bool // the hosts.toml files are written
-	watch      endpoint.Watch
+	watch     endpoint.Watch
+	listenErr atomic.Pointer[error] // why the endpoint does not listen
 }
 
-const (
-	containerdCerts    = "/etc/containerd/certs.d"
-	containerdTOML     = "/etc/containerd/config.toml"
-	containerdTOMLHelp = "configuration of containerd, to check whether containerd reads the folder of --containerd-config"
-)
-
 func (f *endpointFlags) register(fl *pflag.FlagSet) {
-	fl.StringVar(&f.certsDir, "containerd-config", "", "folder with containerd's configuration of registries, usually "+containerdCerts+": write hosts.toml files there, so that containerd pulls images through the peer")
-	fl.StringArrayVar(&f.registries, "containerd-registry", nil, "registry, as in image references, whose images containerd pulls through the peer (repeatable; default: "+endpoint.Default+", all registries without a folder of their own)")
+	f.containerdFiles.register(fl, "", ": write hosts.toml files there, so that containerd pulls images through the peer")
+	fl.StringArrayVar(&f.registries, "containerd-registry", nil, "registry, as in image references, whose images containerd pulls through the peer, or "+endpoint.Default+" for those without a folder of their own (repeatable; default: all)")
 	fl.StringVar(&f.root, "containerd-root", "/var/lib/containerd", "root folder of containerd. When containerd has stored a layer, the peer replaces its own copy by a hard link to containerd's file, or deletes its own copy if the two folders are in different mounts")
 	fl.DurationVar(&f.stay, "containerd-stay", 10*time.Minute, "how long the peer keeps its copy of a layer after the last use, for other nodes that pull the same image")
-	fl.StringVar(&f.toml, "containerd-toml", containerdTOML, containerdTOMLHelp)
 	fl.StringVar(&f.listen, "containerd-listen", "127.0.0.1:7073", "loopback IP:PORT for containerd")
 }
 
 // problems returns why containerd does not pull through the peer.
 func (f *endpointFlags) problems() []wire.Problem {
-	message, before := f.watch.Problem()
-	if message == "" {
-		return nil
+	if err := f.listenErr.Load(); err != nil {
+		return []wire.Problem{{Reason: endpoint.ReasonHosts, Message: fmt.Sprintf("the peer cannot listen for containerd (%v): "+
+			"free the port, give the peer another --containerd-listen, or set peer.containerd.configure=false. "+
+			"Volumes with models work in any case", *err)}}
 	}
-	return []wire.Problem{{Reason: "ContainerdConfig", Message: message, ContainerdBefore: before}}
+	var all []wire.Problem
+	for _, p := range f.watch.Problems() {
+		all = append(all, wire.Problem{Reason: p.Reason, Message: p.Message, ContainerdSince: p.Since, ContainerdBefore: p.Before})
+	}
+	return all
 }
 
-// ready returns an error until containerd can pull through the peer. Without --containerd-config, it always returns
-// nil.
+// ready returns an error until the peer has configured containerd, or knows why it cannot. Without --containerd-config,
+// it always returns nil.
 func (f *endpointFlags) ready() error {
-	if f.certsDir != "" && !f.configured.Load() {
-		return fmt.Errorf("containerd is not configured yet: there is no hosts.toml in %s", f.certsDir)
+	if f.certsDir != "" && !f.watch.Checked() && f.listenErr.Load() == nil {
+		return errors.New("containerd is not configured yet")
 	}
 	return nil
 }
@@ -77,6 +85,11 @@ func (f *endpointFlags) run(ctx context.Context, d *daemon.Daemon, node endpoint
 	if err != nil || ip == nil || !ip.IsLoopback() {
 		return fmt.Errorf("--containerd-listen %q: want a loopback IP:PORT, such as 127.0.0.1:7073", f.listen)
 	}
+	for _, r := range f.registries {
+		if err := endpoint.CheckRegistry(r); err != nil {
+			return fmt.Errorf("--containerd-registry: %w", err)
+		}
+	}
 	cfg := endpoint.Config{Node: node, Registries: f.registries, Registerer: d.Metrics, Logger: d.Log}
 	if slices.Contains(f.registries, endpoint.Default) {
 		cfg.Registries = nil // all
@@ -85,77 +98,41 @@ func (f *endpointFlags) run(ctx context.Context, d *daemon.Daemon, node endpoint
 	if err != nil {
 		return err
 	}
-	hosts := endpoint.Hosts{Dir: f.certsDir}
-	if err := hosts.MakeDir(); err != nil {
-		return err
-	}
-	id, err := endpoint.NewIdentity(hosts.IdentityDir(), ip)
+	id, err := endpoint.CreateIdentity(ip)
 	if err != nil {
 		return err
 	}
-	l, err := d.Bind(ctx, "containerd", f.listen)
-	if err != nil {
-		return err
+	l := f.bind(ctx, d)
+	if l == nil {
+		return nil
 	}
-	if err := f.configure(d, hosts, l.Addr().String(), id); err != nil {
-		return errors.Join(err, l.Close())
-	}
-	f.watch.File, f.watch.Dir, f.watch.Registerer, f.watch.Logger = f.toml, f.certsDir, d.Metrics, d.Log
+	w := &f.watch
+	w.File, w.Dir, w.Root, w.Registries = f.toml, f.certsDir, f.hostRoot, f.registries
+	w.Address, w.Identity, w.Registerer, w.Logger = "https://"+l.Addr().String(), id, d.Metrics, d.Log
 	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return f.watch.Run(ctx) })
+	group.Go(func() error { return w.Run(ctx) })
 	group.Go(func() error { return d.Serve(ctx, l, id.ServerTLS(), handler) })
 	return group.Wait()
 }
 
-// configure writes the hosts.toml files, so that containerd asks the endpoint at address first.
-func (f *endpointFlags) configure(d *daemon.Daemon, hosts endpoint.Hosts, address string, id *endpoint.Identity) error {
-	registries := f.registries
-	if len(registries) == 0 {
-		registries = []string{endpoint.Default}
-	}
-	for _, r := range registries {
-		if err := hosts.Install(r, "https://"+address, id); err != nil {
-			return err
-		}
-		d.Log.Info("containerd pulls through this peer", "registry", r, "folder", f.certsDir)
-	}
-	f.configured.Store(true)
-	if err := id.RemoveOthers(); err != nil {
-		d.Log.Warn("identities of earlier runs could not be removed", "error", err)
-	}
-	return nil
-}
+// bindInterval is how often the peer tries a port that another program uses.
+const bindInterval = 5 * time.Second
 
-func checkCommand() *cobra.Command {
-	var certsDir, file string
-	var asJSON bool
-	cmd := &cobra.Command{
-		Use:   "check",
-		Short: "Check whether containerd reads the folder in which shoal peer writes",
-		Long: `Check whether containerd reads the folder in which shoal peer writes hosts.toml files, and say what to do if it does not. The
-exit code is 0 if it does.`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := endpoint.ReadContainerd(file)
-			if err != nil {
-				return err
-			}
-			ok, message := c.Reads(certsDir)
-			if asJSON {
-				if err := json.NewEncoder(cmd.OutOrStdout()).Encode(map[string]any{"reads": ok, "message": message}); err != nil {
-					return err
-				}
-			} else if ok {
-				fmt.Fprintln(cmd.OutOrStdout(), message)
-			}
-			if !ok {
-				return errors.New(message)
-			}
+// bind waits until it can listen for containerd. It returns nil if ctx ends first.
+func (f *endpointFlags) bind(ctx context.Context, d *daemon.Daemon) net.Listener {
+	for {
+		l, err := d.Bind(ctx, "containerd", f.listen)
+		if err == nil {
+			f.listenErr.Store(nil)
+			return l
+		}
+		if f.listenErr.Swap(&err) == nil {
+			d.Log.Warn("containerd does not pull through Shoal", "error", err)
+		}
+		select {
+		case <-ctx.Done():
 			return nil
-		},
+		case <-time.After(bindInterval):
+		}
 	}
-	cmd.Flags().StringVar(&certsDir, "containerd-config", containerdCerts, "folder with containerd's configuration of registries")
-	cmd.Flags().StringVar(&file, "containerd-toml", containerdTOML, containerdTOMLHelp)
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object")
-	return cmd
 }

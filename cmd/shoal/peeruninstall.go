@@ -8,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"strings"
 	"sync/atomic"
 
 	"github.com/spf13/cobra"
@@ -21,10 +23,11 @@ import (
 
 type peerUninstallFlags struct {
 	daemon.Daemon
-	hosts      endpoint.Hosts
+	containerd containerdFiles
 	dir        string
 	keepModels bool
 	wait, json bool
+	bestEffort bool
 }
 
 func peerUninstallCommand() *cobra.Command {
@@ -65,7 +68,8 @@ node is restored.`,
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringVar(&f.hosts.Dir, "containerd-config", containerdCerts, "folder with containerd's configuration of registries")
+	f.containerd.register(fl, endpoint.Auto, "")
+	fl.BoolVar(&f.bestEffort, "best-effort", false, "print why a hosts.toml cannot be restored, and succeed all the same")
 	fl.StringVar(&f.dir, "dir", "", "folder of shoal peer to remove")
 	fl.BoolVar(&f.keepModels, "keep-models", false, "keep the models in --dir")
 	fl.BoolVar(&f.wait, "wait", false, "continue to run until SIGTERM when the node is restored")
@@ -84,16 +88,24 @@ func (f *peerUninstallFlags) restoreNode(ctx context.Context, out io.Writer) err
 		models, err = peer.RemoveFolder(ctx, f.dir, f.keepModels)
 		errs = append(errs, err)
 	}
-	changed, err := f.hosts.Uninstall()
-	err = errors.Join(append(errs, err)...)
+	var changed, folders []string
+	for _, hosts := range endpoint.KnownHosts(f.containerd.hostRoot, f.containerd.toml, f.containerd.certsDir) {
+		files, err := hosts.Uninstall()
+		if err != nil && f.bestEffort {
+			fmt.Fprintf(os.Stderr, "%s is not restored: %v\n", hosts.Dir, err)
+			continue
+		}
+		changed, folders, errs = append(changed, files...), append(folders, hosts.Dir), append(errs, err)
+	}
+	err := errors.Join(errs...)
 	if f.json {
 		return errors.Join(err, json.NewEncoder(out).Encode(map[string]any{"restored": append([]string{}, changed...), "modelBytes": models}))
 	}
 	for _, name := range changed {
 		fmt.Fprintln(out, "restored", name)
 	}
-	if len(changed) == 0 && err == nil {
-		fmt.Fprintf(out, "Shoal has changed no hosts.toml below %s\n", f.hosts.Dir)
+	if len(changed) == 0 && len(folders) > 0 && err == nil {
+		fmt.Fprintf(out, "Shoal has changed no hosts.toml below %s\n", strings.Join(folders, " and "))
 	}
 	switch size := table.Bytes(models); {
 	case f.dir == "" || err != nil:

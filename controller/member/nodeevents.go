@@ -3,6 +3,8 @@ package member
 import (
 	"fmt"
 	"maps"
+	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/tools/events"
@@ -33,8 +35,8 @@ func (e *nodeEvents) record(nodes []corev1.Node, problems map[string][]wire.Prob
 		}
 		messages := map[string]string{}
 		for _, problem := range all {
-			if affects(problem, node.Status.NodeInfo.ContainerRuntimeVersion) {
-				messages[problem.Reason] = problem.Message
+			if runtime := node.Status.NodeInfo.ContainerRuntimeVersion; affects(problem, runtime) {
+				messages[problem.Reason] = messageFor(problem, runtime)
 			}
 		}
 		for reason, message := range messages {
@@ -49,12 +51,30 @@ func (e *nodeEvents) record(nodes []corev1.Node, problems map[string][]wire.Prob
 // affects reports whether a node with this container runtime has the problem. For example, a problem with
 // ContainerdBefore "2.2" affects containerd://2.1.4, but not containerd://2.2.0.
 func affects(p wire.Problem, runtime string) bool {
-	var major, minor, fixedMajor, fixedMinor int
-	if _, err := fmt.Sscanf(p.ContainerdBefore, "%d.%d", &fixedMajor, &fixedMinor); err != nil {
+	version, ok := majorMinor(strings.TrimPrefix(runtime, "containerd://"))
+	if !ok {
 		return true
 	}
-	if _, err := fmt.Sscanf(runtime, "containerd://%d.%d", &major, &minor); err != nil {
-		return true
+	if since, ok := majorMinor(p.ContainerdSince); ok && slices.Compare(version, since) < 0 {
+		return false
 	}
-	return major < fixedMajor || major == fixedMajor && minor < fixedMinor
+	before, ok := majorMinor(p.ContainerdBefore)
+	return !ok || slices.Compare(version, before) < 0
+}
+
+// majorMinor returns the first two numbers of a version.
+func majorMinor(version string) (numbers []int, ok bool) {
+	var major, minor int
+	_, err := fmt.Sscanf(strings.TrimPrefix(version, "v"), "%d.%d", &major, &minor)
+	return []int{major, minor}, err == nil
+}
+
+// messageFor returns the message of a problem on a node with this container runtime. A peer does not know the runtime,
+// and its advice about containerd does not help on a node with another one.
+func messageFor(p wire.Problem, runtime string) string {
+	if !strings.HasPrefix(p.Reason, "Containerd") || runtime == "" || strings.HasPrefix(runtime, "containerd:") {
+		return p.Message
+	}
+	return fmt.Sprintf("the container runtime is %s, and only containerd can pull images through Shoal. "+
+		"Volumes with models work all the same. If no node has containerd, set peer.containerd.configure=false", runtime)
 }

@@ -21,7 +21,10 @@ const (
 	blockAlone  = "# shoal: this file was not there before; shoal peer uninstall removes it\n"
 )
 
-// hostTable returns the content of the block: the table for one host.
+// folderExisted is a line in a block with blockAlone. It means that only the file was created, and not its folder.
+const folderExisted = "# shoal: the folder was there before\n"
+
+// hostTable returns the table for the endpoint, which ends the block.
 func hostTable(address string, id *Identity) string {
 	return fmt.Sprintf("[host.%q]\n  capabilities = [\"pull\", \"resolve\"]\n  ca = %q\n  client = [[%q, %q]]\n", address, id.CA, id.Cert, id.Key)
 }
@@ -35,7 +38,7 @@ func removeBlock(text string) (rest string, alone bool, err error) {
 		}
 		_, behind, ok := strings.Cut(after, blockEnd)
 		if !ok {
-			return "", false, fmt.Errorf("the block of Shoal has lost its last line (%s): take it out by hand", strings.TrimSpace(blockEnd))
+			return "", false, fmt.Errorf("the block of Shoal has lost its last line (%s): remove the block with an editor", strings.TrimSpace(blockEnd))
 		}
 		return before + behind, begin == blockAlone, nil
 	}
@@ -45,10 +48,10 @@ func removeBlock(text string) (rest string, alone bool, err error) {
 // firstTable matches the line that begins the first table. A top-level key after a table would belong to that table.
 var firstTable = regexp.MustCompile(`(?m)^[ \t]*\[`)
 
-// addBlock returns text with the block before its first table. It returns an error if the parsed result differs from
-// `text` in anything but the added host.
-func addBlock(text, content, address string, alone bool) (string, error) {
-	before, err := parseTOML(text)
+// addBlock returns text with the block before its first table. The block has the top-level lines in `carried`, and then
+// the table `host`. It returns an error if the parsed result has any other difference to `text`.
+func addBlock(text, carried, host, address string, alone bool) (string, error) {
+	before, err := parseTOML(carried + text)
 	if err != nil {
 		return "", err
 	}
@@ -64,7 +67,7 @@ func addBlock(text, content, address string, alone bool) (string, error) {
 	if alone && text == "" {
 		begin = blockAlone
 	}
-	now := text[:at] + begin + content + blockEnd + text[at:]
+	now := text[:at] + begin + carried + host + blockEnd + text[at:]
 	after, err := parseTOML(now)
 	if err != nil {
 		return "", fmt.Errorf("the block of Shoal does not fit in: %w", err)

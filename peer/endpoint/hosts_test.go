@@ -160,7 +160,7 @@ func TestInstallRefuses(t *testing.T) {
 		"the host of somebody else": {"r.test", "[host.\"" + address + "\"]\n", "Shoal did not write"},
 		"array that looks like a table": {"r.test", "x = [\n[1],\n[2],\n]\n[host.\"https://a.test\"]\n",
 			"does not fit in"},
-		"block without an end": {"r.test", "# shoal: this file was not there before; shoal peer uninstall removes it\n[host.\"x\"]\n", "take it out by hand"},
+		"block without an end": {"r.test", "# shoal: this file was not there before; shoal peer uninstall removes it\n[host.\"x\"]\n", "remove the block"},
 		"path as a name":       {"../etc", "", "HOST[:PORT]"},
 		"no name":              {"", "", "HOST[:PORT]"},
 	} {
@@ -212,39 +212,5 @@ func TestUninstallRestoresFolder(t *testing.T) {
 				t.Error("a folder that existed before was removed")
 			}
 		})
-	}
-}
-
-func TestReadContainerd(t *testing.T) {
-	for name, c := range map[string]struct {
-		text  string
-		reads bool
-		say   string
-	}{
-		"1.7":                        {"version = 2\n[plugins.\"io.containerd.grpc.v1.cri\".registry]\nconfig_path = \"/etc/containerd/certs.d\"\n", true, "containerd reads /etc/containerd/certs.d"},
-		"2.x":                        {"version = 3\n[plugins.'io.containerd.cri.v1.images'.registry]\nconfig_path = '/x:/etc/containerd/certs.d'\n", true, "containerd reads"},
-		"2.x, with the table of 1.x": {"version = 3\n[plugins.\"io.containerd.grpc.v1.cri\".registry]\nconfig_path = \"/etc/containerd/certs.d\"\n", false, "does not set config_path"},
-		"another folder":             {"version = 2\n[plugins.\"io.containerd.grpc.v1.cri\".registry]\nconfig_path = \"/etc/certs.d\"\n", false, "reads /etc/certs.d, not"},
-		"not set":                    {"version = 2\n", false, "earlier ones do not"},
-		"set to nothing":             {"version = 2\n[plugins.\"io.containerd.grpc.v1.cri\".registry]\nconfig_path = \"\"\n", false, "does not set config_path: set"},
-		"set in an import":           {"version = 2\nimports = [\"conf.d/*.toml\"]\n", true, "containerd reads"},
-		"old mirrors":                {"version = 2\n[plugins.\"io.containerd.grpc.v1.cri\".registry]\nconfig_path = \"/etc/containerd/certs.d\"\n[plugins.\"io.containerd.grpc.v1.cri\".registry.mirrors.\"docker.io\"]\nendpoint = [\"https://m\"]\n", false, "ignores"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			file := filepath.Join(t.TempDir(), "config.toml")
-			write(t, file, c.text)
-			write(t, filepath.Join(filepath.Dir(file), "conf.d", "shoal.toml"), "[plugins.\"io.containerd.grpc.v1.cri\".registry]\nconfig_path = \"/etc/containerd/certs.d\"\n")
-			got, err := endpoint.ReadContainerd(file)
-			if err != nil {
-				t.Fatal(err)
-			}
-			reads, say := got.Reads("/etc/containerd/certs.d")
-			if reads != c.reads || !strings.Contains(say, c.say) {
-				t.Errorf("%t, %s", reads, say)
-			}
-		})
-	}
-	if _, err := endpoint.ReadContainerd(filepath.Join(t.TempDir(), "none")); err != nil {
-		t.Errorf("without a configuration: %v", err)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math/big"
 	"net"
 	"os"
@@ -27,27 +28,26 @@ type Identity struct {
 	// Only root can read Key.
 	CA, Cert, Key string
 
-	server *tls.Config
-	dir    string
+	server        *tls.Config
+	name          string // of the folder with the files
+	ca, cert, key string // their contents
 }
 
 const (
-	identityPrefix = "tls-" // of the folders of identities
-	identityYears  = 10     // longer than a process lives
+	// identityPrefix begins the names of the folders of identities. It differs from that of releases 4ace467 and
+	// c1191a0: after a rollback, they would delete files that blocks of other registries name, and so stop their pulls.
+	identityPrefix    = "keys-"
+	oldIdentityPrefix = "tls-"
+	identityYears     = 10 // longer than a process lives
 )
 
-// NewIdentity creates an identity for an endpoint at ip. Its files are in a new folder below dir.
-func NewIdentity(dir string, ip net.IP) (*Identity, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, err
-	}
-	at, err := os.MkdirTemp(dir, identityPrefix)
-	if err != nil {
-		return nil, err
-	}
-	id := &Identity{dir: at, CA: filepath.Join(at, "ca.crt"), Cert: filepath.Join(at, "client.crt"), Key: filepath.Join(at, "client.key")}
+// CreateIdentity creates an identity for an endpoint at ip. It has no files: Watch writes them where they are needed.
+func CreateIdentity(ip net.IP) (*Identity, error) { return newIdentity(ip, identityPrefix) }
+
+func newIdentity(ip net.IP, prefix string) (*Identity, error) {
+	id := &Identity{name: prefix + strings.ToLower(rand.Text()[:12])}
 	if err := id.create(ip); err != nil {
-		return nil, errors.Join(fmt.Errorf("identity of the endpoint: %w", err), os.RemoveAll(at))
+		return nil, fmt.Errorf("identity of the endpoint: %w", err)
 	}
 	return id, nil
 }
@@ -55,23 +55,48 @@ func NewIdentity(dir string, ip net.IP) (*Identity, error) {
 // ServerTLS returns the endpoint's TLS configuration. It accepts only clients that present Cert.
 func (id *Identity) ServerTLS() *tls.Config { return id.server.Clone() }
 
-// RemoveOthers removes the identities of earlier starts. It is called when no hosts.toml names them any more.
-func (id *Identity) RemoveOthers() error {
-	dir := filepath.Dir(id.dir)
-	entries, err := os.ReadDir(dir)
+// store writes the files that are missing to a folder below dir. It returns the identity with their paths.
+func (id *Identity) store(root nodeRoot, dir string) (*Identity, error) {
+	dir = filepath.Join(dir, id.name)
+	at, err := root.resolve(dir)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	var errs []error
-	for _, e := range entries {
-		if at := filepath.Join(dir, e.Name()); strings.HasPrefix(e.Name(), identityPrefix) && at != id.dir {
-			errs = append(errs, os.RemoveAll(at))
+	if err := os.MkdirAll(at, 0o700); err != nil {
+		return nil, err
+	}
+	stored := *id
+	for _, f := range []struct {
+		path          *string
+		name, content string
+	}{{&stored.CA, "ca.crt", id.ca}, {&stored.Cert, "client.crt", id.cert}, {&stored.Key, "client.key", id.key}} {
+		*f.path = filepath.Join(dir, f.name)
+		if old, err := os.ReadFile(filepath.Join(at, f.name)); err == nil && string(old) == f.content {
+			continue
+		}
+		if err := disk.WriteFile(filepath.Join(at, f.name), []byte(f.content), 0o600); err != nil {
+			return nil, err
 		}
 	}
-	return errors.Join(errs...)
+	return &stored, nil
 }
 
-// create creates an authority and the certificates of both sides, and writes the files for containerd.
+// removeIdentities removes the identities in dir that are not needed.
+func removeIdentities(dir string, needed func(name string) bool) error {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	for _, e := range entries {
+		name := e.Name()
+		if (strings.HasPrefix(name, identityPrefix) || strings.HasPrefix(name, oldIdentityPrefix)) && !needed(name) {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, name)))
+		}
+	}
+	return err
+}
+
+// create creates an authority and the certificates of both sides.
 func (id *Identity) create(ip net.IP) error {
 	ca, err := newAuthority()
 	if err != nil {
@@ -93,14 +118,11 @@ func (id *Identity) create(ip net.IP) error {
 	if err != nil {
 		return err
 	}
-	for _, f := range []struct {
-		name, kind string
-		der        []byte
-	}{{id.CA, "CERTIFICATE", ca.cert.Raw}, {id.Cert, "CERTIFICATE", clientCert}, {id.Key, "EC PRIVATE KEY", clientKeyDER}} {
-		if err := disk.WriteFile(f.name, pem.EncodeToMemory(&pem.Block{Type: f.kind, Bytes: f.der}), 0o600); err != nil {
-			return err
-		}
+	encode := func(kind string, der []byte) string {
+		return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 	}
+	id.ca, id.cert = encode("CERTIFICATE", ca.cert.Raw), encode("CERTIFICATE", clientCert)
+	id.key = encode("EC PRIVATE KEY", clientKeyDER)
 	roots := x509.NewCertPool()
 	roots.AddCert(ca.cert)
 	id.server = &tls.Config{

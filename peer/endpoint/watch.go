@@ -2,20 +2,30 @@ package endpoint
 
 import (
 	"context"
-	"errors"
+	"fmt"
 	"log/slog"
+	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Watch checks from time to time whether containerd's configuration makes it read the folder of registry hosts.
-// If containerd does not read it, the hosts.toml files have no effect, and containerd silently pulls from the
-// registries.
+// Watch keeps containerd pulling through the endpoint. It follows containerd's configuration and the folders of
+// registries as they change, and writes blocks only where they change nothing else. Whatever it cannot do is a Problem
+// and not an error, because the peer's other work does not depend on containerd.
 type Watch struct {
 	File string // containerd's configuration
-	Dir  string // the folder of registry hosts
+	// Dir is the folder of registry hosts, or Auto. If config_path names it together with others, all of them are used.
+	Dir string
+	// Root is where this process sees the node's file system, such as /host. It is "" on the node itself.
+	Root string
+	// Address (https://IP:PORT) and Identity are those of the endpoint. Without Identity, Watch only reads.
+	Address  string
+	Identity *Identity
+	// Registries are the registries that containerd pulls through the endpoint. An empty list means all.
+	Registries []string
 	// Registerer and Logger may be nil.
 	Registerer prometheus.Registerer
 	Logger     *slog.Logger
@@ -25,15 +35,17 @@ type Watch struct {
 
 // checkResult is the result of one check.
 type checkResult struct {
-	reads    bool
-	sentence string // what containerd does, or what has to be changed
-	before   string // only versions of containerd before this one need the change; "" means all versions
+	configured bool
+	problems   []Problem
+	known      []Hosts           // the folders that may have blocks
+	texts      map[string]string // see update.texts
 }
 
-// watchInterval is how often the configuration is read. It changes only when a person changes it.
-const watchInterval = 30 * time.Second
+// watchInterval is how often the files are read. A certificate that somebody adds next to Shoal's hosts.toml has no
+// effect for that long. The kubelet repeats a failed pull after ten seconds.
+const watchInterval = 2 * time.Second
 
-// Run checks the configuration until ctx ends.
+// Run configures containerd until ctx ends. The blocks stay: without an answer, containerd asks the registry.
 func (w *Watch) Run(ctx context.Context) error {
 	if w.Logger == nil {
 		w.Logger = slog.New(slog.DiscardHandler)
@@ -42,9 +54,9 @@ func (w *Watch) Run(ctx context.Context) error {
 	if w.Registerer != nil {
 		reads := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "shoal_endpoint_containerd_configured",
-			Help: "1 if containerd's configuration makes it read the hosts.toml files of the endpoint, else 0.",
+			Help: "1 if the hosts.toml files of the endpoint are written and containerd's configuration makes it read them, else 0.",
 		}, func() float64 {
-			if w.last.Load().reads {
+			if w.last.Load().configured {
 				return 1
 			}
 			return 0
@@ -65,33 +77,90 @@ func (w *Watch) Run(ctx context.Context) error {
 	}
 }
 
-// Problem returns what has to be changed so that containerd reads the folder, or "". If before is not "", only versions
-// of containerd before that one need the change.
-func (w *Watch) Problem() (sentence, before string) {
-	if last := w.last.Load(); last != nil && !last.reads {
-		return last.sentence, last.before
+// Checked reports whether Run has configured containerd once, or has found out why it cannot.
+func (w *Watch) Checked() bool { return w.last.Load() != nil }
+
+// Problems returns why containerd does not pull through the endpoint.
+func (w *Watch) Problems() []Problem {
+	if last := w.last.Load(); last != nil {
+		return slices.Clone(last.problems)
 	}
-	return "", ""
+	return nil
 }
 
-// check reads the configuration, and logs the result if it has changed.
+// check reads the configuration, updates the blocks, and logs the problems if they have changed.
 func (w *Watch) check() {
-	var now checkResult
-	c, err := ReadContainerd(w.File)
+	var before, now checkResult
+	if last := w.last.Load(); last != nil {
+		before = *last
+	}
+	c, err := ReadContainerdAt(w.Root, w.File)
 	if err != nil {
-		now.sentence = "containerd's configuration cannot be read, so it is not known whether it pulls through Shoal: " + err.Error()
+		now.problems = []Problem{{Reason: ReasonConfig, Message: fmt.Sprintf("containerd's configuration cannot be read (%v): "+
+			"correct it, or name the right file in peer.containerd.configFile (--containerd-toml). %s", err, otherRuntime)}}
+		c = Containerd{File: w.File}
 	} else {
-		now.reads, now.sentence = c.Reads(w.Dir)
-		if c.ByDefault(w.Dir) {
-			now.before = DefaultSince
+		dir := w.Dir
+		if dir == Auto {
+			dir = ""
+		}
+		now.problems = c.Problems(dir)
+		now.configured, _ = c.check(dir, c.likelyRelease())
+	}
+	if w.Identity != nil {
+		u := update{watch: w, previous: before.texts}
+		now.known = w.updateFolders(&u, c, before.known)
+		now.texts, now.problems = u.texts, append(now.problems, u.problems()...)
+		now.configured = now.configured && len(u.failed) == 0
+	}
+	if w.last.Swap(&now) == nil || !slices.Equal(before.problems, now.problems) {
+		w.log(&now)
+	}
+}
+
+// updateFolders updates the folders that containerd reads, and restores those of `known` that it does not read. It
+// returns the folders that may have blocks afterwards.
+func (w *Watch) updateFolders(u *update, c Containerd, known []Hosts) []Hosts {
+	used := hostsAt(w.Root, w.dirs(c))
+	u.run(used)
+	var dirs []string
+	for _, h := range slices.Concat(used, known) {
+		dirs = append(dirs, h.Dir)
+	}
+	for _, h := range hostsAt(w.Root, append(dirs, c.knownDirs(w.Dir)...))[len(used):] {
+		if _, err := h.Uninstall(); err != nil {
+			u.failed = append(u.failed, fmt.Errorf("%s: %w", h.Dir, withoutPath(err)))
+			used = append(used, h)
 		}
 	}
-	if before := w.last.Swap(&now); before != nil && *before == now {
-		return
+	return used
+}
+
+// dirs returns the folders that get blocks, in containerd's order.
+func (w *Watch) dirs(c Containerd) []string {
+	dirs, dir := c.Dirs(), filepath.Clean(w.Dir)
+	if w.Dir == Auto || slices.Contains(dirs, dir) {
+		return dirs
 	}
-	if now.reads {
-		w.Logger.Info(now.sentence)
-		return
+	// The user may know better. But a configuration that is not known may name both usual folders, as on EKS.
+	if others, _ := nodeRoot(w.Root).readDir(dockerDir); dir == UsualDir && len(others) > 0 {
+		return nil
 	}
-	w.Logger.Warn("containerd may not pull through Shoal", "error", errors.New(now.sentence))
+	if abs, err := filepath.Abs(dir); err == nil { // blocks name files in the folder
+		dir = abs
+	}
+	return []string{dir}
+}
+
+func (w *Watch) log(result *checkResult) {
+	if len(result.problems) == 0 {
+		w.Logger.Info("containerd pulls through this peer", "file", w.File)
+	}
+	for _, p := range result.problems {
+		if result.configured && p.Reason == ReasonConfig {
+			w.Logger.Info("other versions of containerd would not pull through Shoal", "since", p.Since, "before", p.Before, "error", p.Message)
+			continue
+		}
+		w.Logger.Warn("containerd may not pull through Shoal", "error", p.Message)
+	}
 }

@@ -1,20 +1,69 @@
-{{/* The parts of the peer's Pod with which it configures containerd. */}}
-{{- define "shoal.containerdArgs" -}}
-{{- if .Values.peer.containerd.configure -}}
-- --containerd-config=/etc/containerd/certs.d
+{{/*
+The parts of the peer's Pod with which it configures containerd.
+
+The peer sees the node's files below /host. It gets all of /etc, because that is the only folder that exists on every
+node: a mount of a missing /etc/containerd would keep the Pod from starting where /etc is read-only.
+*/}}
+{{- define "shoal.containerdFiles" -}}
+{{- $c := .Values.peer.containerd -}}
+- --containerd-config={{ $c.configPath | default "auto" }}
+- --host-root=/host
+{{- with $c.configFile }}
+- --containerd-toml={{ . }}
 {{- end }}
+{{- end }}
+
+{{- define "shoal.containerdArgs" -}}
+{{- $c := .Values.peer.containerd }}
+{{- if $c.configure -}}
+{{ include "shoal.containerdFiles" . }}
+{{- with $c.root }}
+- --containerd-root={{ . }}
+{{- end }}
+{{- range $c.registries }}
+- {{ print "--containerd-registry=" . | quote }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The folders outside /etc that the values name, as a JSON array. None of them is below another one. */}}
+{{- define "shoal.containerdFolders" -}}
+{{- $c := .Values.peer.containerd }}
+{{- $named := list }}
+{{- with $c.configFile }}{{ $named = append $named (dir .) }}{{ end }}
+{{- with $c.configPath }}{{ $named = append $named (clean .) }}{{ end }}
+{{- $folders := list "/etc" }}
+{{- range $folder := sortAlpha $named }}
+{{- if or (not (isAbs $folder)) (eq $folder "/") (contains ":" $folder) }}
+{{- fail "peer.containerd.configFile and configPath must each be one absolute path, such as /etc/containerd/config.toml and /etc/containerd/certs.d" }}
+{{- end }}
+{{- $mounted := false }}
+{{- range $folders }}{{ $mounted = or $mounted (hasPrefix (print . "/") (print $folder "/")) }}{{ end }}
+{{- if not $mounted }}{{ $folders = append $folders $folder }}{{ end }}
+{{- end }}
+{{- rest $folders | toJson }}
 {{- end }}
 
 {{- define "shoal.containerdMounts" -}}
 - name: containerd
-  mountPath: /etc/containerd
+  mountPath: /host/etc
+{{- range $i, $folder := include "shoal.containerdFolders" . | fromJsonArray }}
+- name: containerd-{{ $i }}
+  mountPath: /host{{ $folder }}
+{{- end }}
 {{- end }}
 
 {{- define "shoal.containerdVolumes" -}}
 - name: containerd
   hostPath:
-    path: /etc/containerd
+    path: /etc
+    type: Directory
+{{- range $i, $folder := include "shoal.containerdFolders" . | fromJsonArray }}
+- name: containerd-{{ $i }}
+  hostPath:
+    path: {{ $folder }}
     type: DirectoryOrCreate
+{{- end }}
 {{- end }}
 
 {{- define "shoal.containerdInit" -}}
@@ -34,9 +83,12 @@ initContainers:
     # Privilege: on nodes with SELinux, other types cannot write to folders of the node.
     seLinuxOptions:
       type: spc_t
-  args: [peer, uninstall, --containerd-config=/etc/containerd/certs.d]
+  args:
+  - peer
+  - uninstall
+  - --best-effort # a folder that has become read-only must not keep the peer from starting
+  {{- include "shoal.containerdFiles" . | nindent 2 }}
   volumeMounts:
-  - name: containerd
-    mountPath: /etc/containerd
+  {{- include "shoal.containerdMounts" . | nindent 2 }}
 {{- end }}
 {{- end }}

@@ -1,0 +1,131 @@
+package endpoint
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"syscall"
+)
+
+// update is one pass over containerd's folders. It writes the blocks that belong there, and removes all others.
+type update struct {
+	watch *Watch
+	// previous has the text without the block of each hosts.toml of others in the previous pass, by path. It is nil in
+	// the first pass.
+	previous map[string]string
+
+	texts     map[string]string // the same for this pass
+	wanted    map[string]bool   // the files that should have a block
+	failed    []error           // what could not be read or written
+	leftAlone []string          // why registries have no block
+}
+
+// run brings the blocks in the folders of config_path up to date, in containerd's order.
+func (u *update) run(all []Hosts) {
+	u.texts, u.wanted = map[string]string{}, map[string]bool{}
+	lists := make([][]folder, len(all))
+	for i, h := range all {
+		var err error
+		if lists[i], err = h.folders(); err != nil {
+			u.failed = append(u.failed, err)
+		}
+	}
+	if len(u.failed) == 0 && len(all) > 0 { // a folder that cannot be read might have settings that a block would hide
+		u.addBlocks(all[len(all)-1], place(lists, u.watch.Registries))
+	}
+	folders := slices.Concat(lists...)
+	for _, f := range folders {
+		if f.hasBlock() && !u.wanted[f.file] {
+			u.wanted[f.file] = true // two folders can share a file
+			u.note(f, "removed", f.uninstall())
+		}
+	}
+	// `folders` is from before the changes. So the files of a replaced block stay for one more pass, for pulls that have
+	// just read it.
+	for _, h := range all {
+		if err := h.removeUnusedIdentities(folders, u.watch.Identity.name); err != nil {
+			u.failed = append(u.failed, err)
+		}
+	}
+}
+
+func (u *update) addBlocks(last Hosts, p placement) {
+	for _, f := range p.redirected {
+		u.leftAlone = append(u.leftAlone, fmt.Sprintf("%s sends pulls to %s", f.path(), f.redirect()))
+	}
+	folders := p.existing
+	for _, name := range p.created {
+		folders = append(folders, last.folder(name))
+	}
+	for _, f := range folders {
+		if u.wanted[f.file] || !u.settled(f) {
+			continue
+		}
+		if _, err := f.withBlock(u.watch.Address, u.watch.Identity); err != nil {
+			u.leftAlone = append(u.leftAlone, err.Error())
+			continue
+		}
+		u.wanted[f.file] = true
+		err := f.hosts.MakeDir()
+		var id *Identity
+		if err == nil {
+			id, err = u.watch.Identity.store(nodeRoot(f.hosts.Root), f.hosts.IdentityDir())
+		}
+		if err != nil {
+			delete(u.wanted, f.file) // a block without its files would stop all pulls
+			u.failed = append(u.failed, fmt.Errorf("%s: %w", f.hosts.Dir, withoutPath(err)))
+			continue
+		}
+		if text, _ := f.withBlock(u.watch.Address, id); text != f.text {
+			u.note(f, "written", f.install(u.watch.Address, id))
+		}
+	}
+}
+
+// settled reports whether a folder of somebody else was the same in the previous pass. If Shoal replaced a file that a
+// program has only begun to write, the program would write the rest to a deleted file.
+func (u *update) settled(f folder) bool {
+	u.texts[f.path()] = f.rest
+	before, seen := u.previous[f.path()]
+	return u.previous == nil || !f.foreign || f.hasBlock() || seen && before == f.rest
+}
+
+// note records the result of a change.
+func (u *update) note(f folder, what string, err error) {
+	switch {
+	case err == nil:
+		u.watch.Logger.Info("containerd's hosts.toml is changed", "file", f.path(), "block", what)
+	case !errors.Is(err, errChanged): // the next pass reads the file again
+		u.failed = append(u.failed, fmt.Errorf("%s: %w", f.path(), withoutPath(err)))
+	}
+}
+
+// problems returns what a person has to know about the pass.
+func (u *update) problems() []Problem {
+	var problems []Problem
+	if len(u.failed) > 0 {
+		problems = append(problems, Problem{Reason: ReasonHosts, Message: fmt.Sprintf("containerd cannot be configured (%v): "+
+			"name a writable folder that containerd reads in peer.containerd.configPath, or set peer.containerd.configure=false. "+
+			"Volumes with models work in any case", u.failed[0])})
+	}
+	if len(u.leftAlone) > 0 {
+		const shown = 3 // an Event has at most 1024 bytes
+		list := strings.Join(u.leftAlone[:min(shown, len(u.leftAlone))], "; ")
+		if more := len(u.leftAlone) - shown; more > 0 {
+			list += fmt.Sprintf("; and %d more", more)
+		}
+		problems = append(problems, Problem{Reason: ReasonRegistry, Message: "containerd pulls from some registries without Shoal: " +
+			list + ". To choose the registries that use Shoal, list them in peer.containerd.registries (--containerd-registry)"})
+	}
+	return problems
+}
+
+// withoutPath returns the cause of an error. The path in it is often that of a temporary file, and would make each
+// pass report a new problem.
+func withoutPath(err error) error {
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
+		return errno
+	}
+	return err
+}
