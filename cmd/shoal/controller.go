@@ -31,6 +31,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/lostmirror"
 	"github.com/shoal-project/shoal/controller/authority"
 	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/controller/hub"
@@ -63,6 +64,7 @@ type controllerFlags struct {
 	packer          packerFlags
 	roles           cloud.Policy
 	steerPods       bool
+	mirrorPods      []string
 	sharedCA        string
 	certificateLife time.Duration
 }
@@ -89,6 +91,7 @@ The controller uses the API server of --kubeconfig, or that of the cluster in wh
 	fl.BoolVar(&f.hub, "hub", true, "run the hub, which manages ModelDistributions")
 	fl.StringVar(&f.tracker, "tracker", "", "address of the region's tracker, https://HOST:PORT: run the member, which manages ModelReplicas")
 	fl.BoolVar(&f.steerPods, "steer-pods", false, "with --tracker: write on the claims of a model which nodes have it. With the chart's policies, new Pods prefer these nodes")
+	fl.StringArrayVar(&f.mirrorPods, "mirror-pod", nil, "name of a mirror's Pod in --namespace, which the controller replaces if its node is lost (repeatable)")
 	fl.StringVar(&f.Listen, "listen", "", "IP:PORT at which the Pods of this cluster get their certificates over HTTPS (default: off; a person issues them with shoal certs issue)")
 	fl.StringVar(&f.sharedCA, "ca-secret", "", "with --listen: Secret of the type kubernetes.io/tls with a certificate authority that several clusters share (default: an authority for this cluster)")
 	fl.DurationVar(&f.certificateLife, "certificate-life", 24*time.Hour, "with --listen: how long certificates are valid; they are renewed after half of this time")
@@ -154,6 +157,9 @@ func runController(ctx context.Context, f *controllerFlags) error {
 func (f *controllerFlags) run(ctx context.Context, config *rest.Config, issuer *authority.Authority) error {
 	mgr, err := f.newManager(config)
 	if err != nil {
+		return err
+	}
+	if err := lostmirror.Add(mgr, lostmirror.Config{Namespace: f.namespace, Pods: f.mirrorPods, Log: f.Log}); err != nil {
 		return err
 	}
 	if f.hub {

@@ -65,6 +65,11 @@ spec:
         - --steer-pods
         {{- end }}
         {{- end }}
+        {{- if include "shoal.ownRegion" . }}
+        {{- range until (int .Values.mirror.replicas) }}
+        - --mirror-pod=shoal-mirror-{{ . }}
+        {{- end }}
+        {{- end }}
         - --hub={{ .Values.hub.enabled }}
         {{- if .Values.hub.enabled }}
         - --dir=/var/lib/shoal
