@@ -76,3 +76,10 @@ func (g *grace) leaseStart(created time.Time, isOld bool) time.Time {
 	}
 	return start
 }
+
+// mirrorsDue returns the time by which every running mirror has reported to this tracker.
+func (g *grace) mirrorsDue() time.Time {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.firstContact.Add(mirrorSilentAfter)
+}

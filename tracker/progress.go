@@ -24,6 +24,8 @@ const (
 	maxProblems = 8
 	// maxFaults is how many faults the tracker remembers per node. A fault is a model that the node could not store.
 	maxFaults = 256
+	// mirrorSilentAfter is when a mirror counts as missing. Mirrors report every 30 s, so a restart may take 45 s.
+	mirrorSilentAfter = 75 * time.Second
 )
 
 // progressReports contains the last report of each node.
@@ -45,6 +47,16 @@ type report struct {
 	rates map[string]rate // by model
 }
 
+// validUntil returns the time after which the report's sender counts as silent, unless it reports again.
+func (r *report) validUntil() time.Time {
+	if wire.IsMirror(r.Node) {
+		return r.at.Add(mirrorSilentAfter)
+	}
+	return r.at.Add(silentAfter)
+}
+
+func (r *report) isSilent(now time.Time) bool { return now.After(r.validUntil()) }
+
 // find returns the progress of a model, or nil if the report does not contain it.
 func (r *report) find(m *wire.DesiredModel) *wire.ModelProgress {
 	if r == nil {
@@ -63,7 +75,7 @@ func compareModels(a, b wire.ModelProgress) int {
 }
 
 // follow completes a report with what is known from the previous one, which can be nil. It returns false if the two reports
-// are equal.
+// are equal, and the sender was not silent in between.
 func (r *report) follow(previous *report) (changed bool) {
 	slices.SortFunc(r.Models, compareModels) // peers send them in this order already
 	r.rates = make(map[string]rate, len(r.Models))
@@ -75,7 +87,8 @@ func (r *report) follow(previous *report) (changed bool) {
 		}
 		r.rates[m.Name] = known.update(m, r.at)
 	}
-	return previous == nil || r.Throttled != previous.Throttled || !slices.Equal(r.Models, previous.Models) || !slices.Equal(r.Problems, previous.Problems)
+	return previous == nil || previous.isSilent(r.at) || r.Throttled != previous.Throttled ||
+		!slices.Equal(r.Models, previous.Models) || !slices.Equal(r.Problems, previous.Problems)
 }
 
 // add stores a report. It returns the number of nodes, and false if a new node would exceed the limit.

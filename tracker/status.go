@@ -32,11 +32,14 @@ type clusterStatus struct {
 	revision int64
 	models   map[string]*item[wire.ModelStatus]
 	nodes    map[string]*item[wire.NodeProblems]
+	region   wire.RegionStatus
 
 	// What the status was calculated from. If none of these has changed, the status is up to date.
 	settled bool
 	set     *desiredSet
 	changes int64 // progressReports.changes
+	// validUntil is when the next node or mirror becomes silent. The zero time means never.
+	validUntil time.Time
 
 	notBefore time.Time // when the status may be calculated again
 }
@@ -120,10 +123,12 @@ func (s *Server) statusSince(set *desiredSet, after int64) (wire.StatusReply, er
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// Until the nodes to preload are chosen, no node counts as wanted.
-	settled, changes := s.grace.allReported(s.cfg.Now()) && !set.isUndecided(), s.progress.changes.Load()
+	now := s.cfg.Now()
+	settled, changes := s.grace.allReported(now) && !set.isUndecided(), s.progress.changes.Load()
+	expired := !c.validUntil.IsZero() && now.After(c.validUntil)
 	begin := time.Now()
-	if (settled != c.settled || set != c.set || changes != c.changes) && !begin.Before(c.notBefore) {
-		c.update(set, s.progress.inCluster(set.cluster), s.cfg.Now())
+	if (settled != c.settled || set != c.set || changes != c.changes || expired) && !begin.Before(c.notBefore) {
+		c.update(set, s.progress.inCluster(set.cluster), s.grace.mirrorsDue(), now)
 		// With 200 models on 5,000 nodes, this takes about 100 ms. A slow calculation is repeated less often, so that
 		// it uses about a tenth of a CPU.
 		c.notBefore = begin.Add(10*time.Since(begin) - statusInterval)
@@ -132,15 +137,22 @@ func (s *Server) statusSince(set *desiredSet, after int64) (wire.StatusReply, er
 		}
 		c.settled, c.set, c.changes = settled, set, changes
 	}
-	reply := wire.StatusReply{Epoch: s.epoch, Revision: c.revision, Settled: c.settled}
+	reply := wire.StatusReply{Epoch: s.epoch, Revision: c.revision, Settled: c.settled, Region: new(c.region)}
 	return reply, c.addChanges(&reply, after)
 }
 
 // update calculates the status from the reports, and gives a new revision to each item that has changed. The caller holds
 // c.mu.
-func (c *clusterStatus) update(set *desiredSet, reports []*report, now time.Time) {
+func (c *clusterStatus) update(set *desiredSet, reports []*report, mirrorsDue, now time.Time) {
+	before := c.region
+	if c.region, c.validUntil = summarizeRegion(reports, mirrorsDue, now); c.region != before {
+		c.revision++
+	}
 	models := map[string]*item[wire.ModelStatus]{}
 	for _, m := range summarize(set, reports, now) {
+		if c.region.NoMirror { // for controllers of earlier releases, which do not read the RegionStatus
+			m.MirrorState, m.MirrorError = stateFailed, noMirrorError
+		}
 		previous := c.models[m.Name]
 		if previous != nil {
 			m.ReadyAt = steadyEstimate(previous.value.ReadyAt, m.ReadyAt, now)
@@ -197,7 +209,11 @@ func (c *clusterStatus) addChanges(reply *wire.StatusReply, after int64) error {
 	}
 	changes = slices.DeleteFunc(changes, func(n change) bool { return n.revision <= after })
 	slices.SortFunc(changes, func(a, b change) int { return int(a.revision - b.revision) })
-	left := wire.MaxAnswer - replyOverhead
+	region, err := json.Marshal(reply.Region)
+	if err != nil {
+		return err
+	}
+	left := wire.MaxAnswer - replyOverhead - len(region)
 	for i, n := range changes {
 		raw, err := json.Marshal(n.value)
 		if err != nil {

@@ -208,3 +208,84 @@ func TestSmallFilesCountAsInMemory(t *testing.T) {
 		}
 	}
 }
+
+// A mirror that has never reported, or does not report any more, cannot read an image. Time alone changes the status.
+func TestMissingMirror(t *testing.T) {
+	r := newRegion(t, Config{})
+	c := r.client()
+	r.desire(wire.DesiredModel{Name: "m", Reference: "r.example/m:1"})
+	check := func(when string, want wire.RegionStatus, state string) {
+		t.Helper()
+		got := status(t, c, 0, 0)
+		if *got.Region != want || got.Models[0].MirrorState != state {
+			t.Errorf("%s: %+v, %+v", when, *got.Region, got.Models[0])
+		}
+	}
+	check("at the start", wire.RegionStatus{}, "")
+	r.clock.advance(mirrorSilentAfter + time.Second)
+	check("none has ever reported", wire.RegionStatus{NoMirror: true}, stateFailed)
+	for range 2 { // the second report is equal to the first
+		r.report("mirror", wire.ModelProgress{State: stateReady})
+		check("it reports", wire.RegionStatus{Mirrors: 1}, stateReady)
+		r.clock.advance(mirrorSilentAfter)
+		check("it restarts", wire.RegionStatus{Mirrors: 1}, stateReady)
+		r.clock.advance(time.Second)
+		check("it is lost", wire.RegionStatus{NoMirror: true}, stateFailed)
+	}
+	r.report("mirror/other", wire.ModelProgress{State: stateFailed})
+	check("only the lost mirror could read the image", wire.RegionStatus{Mirrors: 1}, stateFailed)
+}
+
+// Full mirrors and isolated nodes wake the controller, and count only while they report the problem.
+func TestProblemsOfTheRegion(t *testing.T) {
+	r := newRegion(t, Config{})
+	c := r.client()
+	r.desire()
+	report := func(node, reason string) {
+		t.Helper()
+		if err := c.Report(t.Context(), wire.Progress{Node: node, Problems: []wire.Problem{{Reason: reason, Message: "of " + node}}}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	report("mirror/a", "")
+	report("c", wire.ProblemPeersUnreachable)
+	report("b", wire.ProblemPeersUnreachable)
+	report("a", wire.ProblemMirrorFull) // a node cannot speak for a mirror
+	before := status(t, c, 0, 0)
+	report("mirror/b", wire.ProblemMirrorFull)
+	got := status(t, c, before.Revision, 0)
+	want := wire.RegionStatus{
+		Mirrors:       2,
+		FullMirrors:   wire.Reporters{Count: 1, First: wire.NodeNote{Node: "mirror/b", Message: "of mirror/b"}},
+		IsolatedNodes: wire.Reporters{Count: 2, First: wire.NodeNote{Node: "b", Message: "of b"}},
+	}
+	if *got.Region != want || got.Revision == before.Revision {
+		t.Errorf("revision %d after %d: %+v", got.Revision, before.Revision, *got.Region)
+	}
+	r.clock.advance(silentAfter + time.Second)
+	report("mirror/b", "")
+	if got := status(t, c, got.Revision, 0); *got.Region != (wire.RegionStatus{Mirrors: 2}) {
+		t.Errorf("when it is over: %+v", *got.Region)
+	}
+}
+
+// A node whose peer is down does not count as having the model, except during a short restart.
+func TestSilentNode(t *testing.T) {
+	r := newRegion(t, Config{})
+	c := r.client()
+	r.desire(wire.DesiredModel{Name: "m", Reference: "r.example/m:1", Nodes: []string{"a"}})
+	check := func(when string, onDisk, silent, fetching int32) {
+		t.Helper()
+		if m := status(t, c, 0, 0).Models[0]; m.Wanted != 1 || m.OnDisk != onDisk || m.Silent != silent || m.Fetching != fetching {
+			t.Errorf("%s: %+v", when, m)
+		}
+	}
+	r.report("a", wire.ModelProgress{State: stateReady})
+	r.report("pod", wire.ModelProgress{State: "Fetching"})
+	r.clock.advance(silentAfter)
+	check("it restarts", 1, 0, 1)
+	r.clock.advance(time.Second)
+	check("it is down", 0, 1, 0)
+	r.report("a", wire.ModelProgress{State: stateReady})
+	check("it is back", 1, 0, 0)
+}

@@ -3,6 +3,7 @@ package tracker
 import (
 	"cmp"
 	"hash/fnv"
+	"slices"
 	"strconv"
 	"time"
 
@@ -45,9 +46,10 @@ func summarize(set *desiredSet, reports []*report, now time.Time) []wire.ModelSt
 	progress := make([]*wire.ModelProgress, len(set.models)) // of one node, by model
 	for _, r := range reports {
 		matchModels(set, r, progress)
+		silent := r.isSilent(now)
 		if wire.IsMirror(r.Node) {
-			for k, m := range progress {
-				all[k].addMirror(m)
+			for k := 0; k < len(all) && !silent; k++ {
+				all[k].addMirror(progress[k])
 			}
 			continue
 		}
@@ -56,8 +58,15 @@ func summarize(set *desiredSet, reports []*report, now time.Time) []wire.ModelSt
 		node := hash.Sum64()
 		for k, m := range progress {
 			all[k].addHolder(node, m)
+			if !silent && m != nil && m.State != stateReady && m.State != stateFailed {
+				all[k].Fetching++
+			}
 		}
 		for _, k := range set.modelsFor(r.Node) {
+			if silent {
+				all[k].Silent++
+				progress[k] = nil
+			}
 			all[k].addWanted(r, progress[k], set.models[k].Tier)
 		}
 	}
@@ -66,6 +75,46 @@ func summarize(set *desiredSet, reports []*report, now time.Time) []wire.ModelSt
 		out[i] = all[i].status(now)
 	}
 	return out
+}
+
+// noMirrorError is the MirrorError of all models while the region has no mirror.
+const noMirrorError = "no mirror reports to the region's tracker: check that the region's mirror runs"
+
+// summarizeRegion sums up the reports of mirrors, and the problems that concern all models. mirrorsDue is when every
+// running mirror has reported to this tracker. The result may change after validUntil without any new report; the zero
+// time means never.
+func summarizeRegion(reports []*report, mirrorsDue, now time.Time) (region wire.RegionStatus, validUntil time.Time) {
+	expiresAt := func(t time.Time) {
+		if !now.After(t) && (validUntil.IsZero() || t.Before(validUntil)) {
+			validUntil = t
+		}
+	}
+	expiresAt(mirrorsDue)
+	for _, r := range reports {
+		if r.isSilent(now) {
+			continue
+		}
+		expiresAt(r.validUntil())
+		if wire.IsMirror(r.Node) {
+			region.Mirrors++
+			addReporter(&region.FullMirrors, r, wire.ProblemMirrorFull)
+		} else {
+			addReporter(&region.IsolatedNodes, r, wire.ProblemPeersUnreachable)
+		}
+	}
+	region.NoMirror = region.Mirrors == 0 && now.After(mirrorsDue)
+	return region, validUntil
+}
+
+// addReporter counts the sender of r if it reports a problem with this reason.
+func addReporter(all *wire.Reporters, r *report, reason string) {
+	i := slices.IndexFunc(r.Problems, func(p wire.Problem) bool { return p.Reason == reason })
+	if i < 0 {
+		return
+	}
+	if all.Count++; all.Count == 1 {
+		all.First = wire.NodeNote{Node: r.Node, Message: r.Problems[i].Message}
+	}
 }
 
 // matchModels sets progress[k] to what r says about model k of the set, or to nil. Both lists are sorted by name, so
@@ -117,7 +166,7 @@ func (s *modelSummary) addHolder(node uint64, m *wire.ModelProgress) {
 	}
 }
 
-// addWanted adds a node that should preload the model. m is nil if the node has not begun.
+// addWanted adds a node that should preload the model. m is nil if the node has not begun, or is silent.
 func (s *modelSummary) addWanted(r *report, m *wire.ModelProgress, tier string) {
 	s.Wanted++
 	if m == nil {

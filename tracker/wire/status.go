@@ -61,6 +61,12 @@ type Problem struct {
 	ContainerdSince string `json:"containerdSince,omitempty"`
 }
 
+// Reasons of problems that concern the delivery of all models. The tracker sums them up in RegionStatus.
+const (
+	ProblemMirrorFull       = "MirrorFull"       // a mirror has no space for what nodes ask for
+	ProblemPeersUnreachable = "PeersUnreachable" // a node cannot connect to other nodes
+)
+
 // MirrorName is the name of a mirror in Progress. If a region has several mirrors, a slash and the
 // mirror's own name follow, as in "mirror/east". Node names contain no slash (certs.ParseIdentity), and the tracker
 // refuses a node that is called "mirror".
@@ -82,6 +88,25 @@ type StatusReply struct {
 	Models []ModelStatus `json:"models,omitempty"`
 	// Nodes are the nodes whose problems have changed.
 	Nodes []NodeProblems `json:"nodes,omitempty"`
+	// Region is in every reply, whether or not it has changed. Trackers of earlier releases send none.
+	Region *RegionStatus `json:"region,omitempty"`
+}
+
+// RegionStatus is the state of what all models of a cluster depend on.
+type RegionStatus struct {
+	// Mirrors is how many mirrors report.
+	Mirrors int32 `json:"mirrors,omitempty"`
+	// NoMirror means that none does, although the tracker has run long enough to hear from each.
+	NoMirror bool `json:"noMirror,omitempty"`
+	// FullMirrors report ProblemMirrorFull. IsolatedNodes are the cluster's nodes that report ProblemPeersUnreachable.
+	FullMirrors   Reporters `json:"fullMirrors,omitzero"`
+	IsolatedNodes Reporters `json:"isolatedNodes,omitzero"`
+}
+
+// Reporters are the nodes or mirrors that report a problem: how many, and the first one by name.
+type Reporters struct {
+	Count int32    `json:"count"`
+	First NodeNote `json:"first"`
 }
 
 // ModelStatus is how far a cluster is with a desired model. Only nodes that report to the tracker count.
@@ -93,6 +118,11 @@ type ModelStatus struct {
 	Wanted   int32 `json:"wanted,omitempty"`
 	OnDisk   int32 `json:"onDisk,omitempty"`
 	InMemory int32 `json:"inMemory,omitempty"`
+	// Silent is how many of the wanted nodes have stopped reporting. They do not count as having the model. After two
+	// minutes, they do not count as wanted either.
+	Silent int32 `json:"silent,omitempty"`
+	// Fetching is how many nodes are fetching the model, whether or not they should preload it.
+	Fetching int32 `json:"fetching,omitempty"`
 	// Failed is how many nodes cannot get the model now. Throttled is how many fetch it slowly because their Pods need
 	// the machine. Failures and ThrottledNodes name at most MaxNotes of them.
 	Failed         int32      `json:"failed,omitempty"`
@@ -106,7 +136,7 @@ type ModelStatus struct {
 	// The value has no other meaning.
 	HoldersRevision string `json:"holders,omitempty"`
 	// MirrorState is Ready if the region's mirror can read the image, Failed if it cannot (MirrorError says why), and ""
-	// until a mirror has reported it.
+	// until a mirror has reported it. It is also Failed if the region has no mirror.
 	MirrorState string `json:"mirrorState,omitempty"`
 	MirrorError string `json:"mirrorError,omitempty"`
 }
