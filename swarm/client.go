@@ -37,6 +37,7 @@ type Client struct {
 	listener net.Listener
 	bt       *torrent.Client
 	zones    *zoneTransfer
+	reached  reachedNodes
 	wait     func(ctx context.Context, n int) error
 
 	mu       sync.Mutex
@@ -75,7 +76,7 @@ func New(cfg Config) (*Client, error) {
 	}
 	shared := newSharedListener(listener, firstByteTime)
 	bt.AddListener(protocolListener{shared, shared.bitTorrent})
-	bt.AddDialer(newDialer(cfg))
+	bt.AddDialer(c.newDialer(cfg))
 	c.zones = newZoneTransfer(c, protocolListener{shared, shared.http}, cfg)
 	return c, nil
 }
@@ -109,12 +110,13 @@ func (c *Client) sessionOf(t *torrent.Torrent) *Session {
 
 // dialer connects to other nodes, by TLS if configured, from the node's own address.
 type dialer struct {
-	net net.Dialer
-	tls *tls.Config
+	net     net.Dialer
+	tls     *tls.Config
+	reached *reachedNodes
 }
 
-func newDialer(cfg Config) *dialer {
-	d := &dialer{tls: cfg.ClientTLS}
+func (c *Client) newDialer(cfg Config) *dialer {
+	d := &dialer{tls: cfg.ClientTLS, reached: &c.reached}
 	if a, ok := cfg.Listener.Addr().(*net.TCPAddr); ok && !a.IP.IsUnspecified() {
 		d.net.LocalAddr = &net.TCPAddr{IP: a.IP, Zone: a.Zone}
 	}
@@ -135,5 +137,6 @@ func (d *dialer) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		_ = conn.Close()
 		return nil, fmt.Errorf("TLS with peer %s: %w", addr, err)
 	}
+	d.reached.add(hostOf(addr))
 	return secure, nil
 }

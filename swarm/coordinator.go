@@ -5,12 +5,10 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/anacrolix/torrent"
 
-	"github.com/shoal-project/shoal/internal/rendezvous"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -18,14 +16,7 @@ import (
 const (
 	// firstInterval is the time between two reports until the tracker has named one.
 	firstInterval = 500 * time.Millisecond
-	// announceTimeout limits a call of Leaser.Announce. A call usually takes milliseconds. It blocks the coordinator,
-	// but not the transfers.
-	announceTimeout = 3 * time.Second
-	// If the tracker has not answered for trackerLostAfter, the node fetches its own share of the pieces.
-	trackerLostAfter = 3 * time.Second
-	// If a node without a tracker has received no piece for ignoreSharesAfter, it also fetches the shares of others.
-	ignoreSharesAfter = 10 * time.Second
-	// maxPause limits the pause after failed reports, and after pieces that no registry sends.
+	// maxPause limits the pause after pieces that no registry sends.
 	maxPause = 5 * time.Second
 	// minRegistryPause is the first pause after a piece that no registry sends. It doubles each time, up to maxPause.
 	minRegistryPause = 500 * time.Millisecond
@@ -45,8 +36,7 @@ type coordinator struct {
 	dialled     []string // peers that the library was asked to connect to since the last reconnect, and those that are connected
 
 	interval time.Duration
-	answered time.Time // when the Leaser last answered, or the Session began
-	failures int       // reports in a row without an answer
+	shares   *shares // nil while the Leaser gives leases
 
 	registryPause time.Duration
 	pausedUntil   time.Time // the node asks for no mirror leases until this time, because all registries failed
@@ -70,7 +60,7 @@ func (q *leaseQueue) free() int { return MaxLeases - len(q.open) }
 func newCoordinator(s *Session) *coordinator {
 	return &coordinator{
 		s: s, mirror: newLeaseQueue(), imports: newLeaseQueue(), results: make(chan fetchResult, 2*MaxLeases),
-		known: map[string]string{}, interval: firstInterval, answered: time.Now(),
+		known: map[string]string{}, interval: firstInterval,
 	}
 }
 
@@ -121,21 +111,12 @@ func (c *coordinator) endLease(r fetchResult) {
 
 // report reports to the Leaser once, and handles the reply. It returns the time until the next report.
 func (c *coordinator) report(ctx context.Context) time.Duration {
-	report := c.newReport(time.Now())
-	call, cancel := context.WithTimeout(ctx, announceTimeout)
-	reply, err := c.s.cfg.Leaser.Announce(call, report)
-	cancel()
-	if ctx.Err() != nil {
-		return c.interval
-	}
+	reply, err := c.s.cfg.Leaser.Announce(ctx, c.newReport(time.Now()))
 	now := time.Now()
 	if err != nil {
-		return c.continueWithoutTracker(now, err)
+		c.connectPeers(now, false)
+		return retry.Jitter(2 * firstInterval)
 	}
-	if c.failures > 0 {
-		c.s.log.Info("tracker answers again", "seconds", now.Sub(c.answered).Seconds())
-	}
-	c.answered, c.failures = now, 0
 	if reply.Interval > 0 {
 		c.interval = reply.Interval
 	}
@@ -150,6 +131,7 @@ func (c *coordinator) report(ctx context.Context) time.Duration {
 		c.fetchOwnShare(now, reply.Peers)
 		return c.interval
 	}
+	c.shares = nil
 	for _, l := range reply.Leases {
 		c.beginLease(l)
 	}
@@ -247,49 +229,6 @@ func (c *coordinator) connectPeers(now time.Time, hasNew bool) {
 	}
 	if len(infos) > 0 {
 		c.s.bt.AddPeers(infos)
-	}
-}
-
-// continueWithoutTracker handles a report without an answer. It returns the time until the next one.
-func (c *coordinator) continueWithoutTracker(now time.Time, err error) time.Duration {
-	if c.failures == 0 {
-		c.s.log.Warn("tracker does not answer", "error", err)
-	}
-	c.failures++
-	c.connectPeers(now, false)
-	if now.Sub(c.answered) > trackerLostAfter {
-		known := make([]wire.Peer, 0, len(c.known))
-		for name, addr := range c.known {
-			known = append(known, wire.Peer{Node: name, Addr: addr})
-		}
-		c.fetchOwnShare(now, known)
-	}
-	if len(c.mirror.open) > 0 && c.mirror.free() > 0 {
-		return firstInterval
-	}
-	return retry.Jitter(min(firstInterval<<min(c.failures, 10), maxPause))
-}
-
-// fetchOwnShare fetches the node's share of the pieces that no peer offers, without a lease. A rendezvous hash assigns each
-// piece to one of the nodes, so nodes that know the same peers fetch different pieces.
-func (c *coordinator) fetchOwnShare(now time.Time, others []wire.Peer) {
-	own := c.s.client.Addr()
-	addrs := []string{own}
-	for _, p := range others {
-		addrs = append(addrs, p.Addr)
-	}
-	slices.Sort(addrs)
-	ignoreShares := now.Sub(time.Unix(0, c.s.lastPiece.Load())) > ignoreSharesAfter
-	for i := range c.s.torrent.Pieces {
-		if mirror, _ := c.wantedLeases(now); mirror == 0 {
-			return
-		}
-		if c.s.verifier.store.Have(i) || c.s.offers.isOffered(i) && !ignoreShares {
-			continue
-		}
-		if ignoreShares || rendezvous.Owner(strconv.Itoa(i)+"/"+c.s.torrent.Digest.Encoded(), addrs) == own {
-			c.beginLease(wire.Lease{Piece: i})
-		}
 	}
 }
 

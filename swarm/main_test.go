@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -145,7 +144,7 @@ type leaser struct {
 
 func (l *leaser) Announce(_ context.Context, r Report) (Reply, error) {
 	if l.down.Load() {
-		return Reply{}, errors.New("the tracker is down")
+		return Reply{Share: true}, nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

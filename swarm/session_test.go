@@ -2,6 +2,7 @@ package swarm
 
 import (
 	"errors"
+	"net"
 	"testing"
 	"time"
 )
@@ -72,32 +73,58 @@ func TestTrackerLost(t *testing.T) {
 	for range 3 {
 		s.start(none)
 	}
-	// Connections are not enough: a node does not know the name of a peer that connected to it, and the shares depend on the names.
-	met := func() bool {
-		s.board.mu.Lock()
-		defer s.board.mu.Unlock()
-		for _, others := range s.board.told {
-			if others < 2 {
-				return false
-			}
-		}
-		return len(s.board.told) == 3
-	}
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for !met() {
-		select {
-		case <-tick.C:
-		case <-t.Context().Done():
-			t.Fatal("the nodes did not learn about each other")
-		}
-	}
+	s.awaitMeeting(3)
 	s.board.down.Store(true)
 	s.wait(s.nodes...)
 	if sent := s.registry.sent.Load(); sent > testSize*11/10 {
 		t.Errorf("the registry sent %d bytes of %d", sent, testSize)
 	}
 	s.close()
+}
+
+// A peer that cannot be reached owns a part of the pieces. The other nodes divide that part among themselves.
+func TestSilentOwner(t *testing.T) {
+	s := newSwarm(t, testSize)
+	s.board.noLeases = true
+	gone, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.250:0") // nobody answers
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer gone.Close()
+	s.board.addrs["gone"] = gone.Addr().String()
+	s.start(none)
+	s.start(none)
+	s.awaitMeeting(3)
+	s.board.down.Store(true)
+	s.wait(s.nodes...)
+	if sent := s.registry.sent.Load(); sent > testSize*13/10 {
+		t.Errorf("the registry sent %d bytes of %d", sent, testSize)
+	}
+	s.close()
+}
+
+// awaitMeeting waits until the board has told each running node about all other nodes. There are n in total.
+// Connections are not enough: the shares depend on the peers that a Leaser has named.
+func (s *swarmUnderTest) awaitMeeting(n int) {
+	met := func() bool {
+		s.board.mu.Lock()
+		defer s.board.mu.Unlock()
+		for _, others := range s.board.told {
+			if others < n-1 {
+				return false
+			}
+		}
+		return len(s.board.told) == len(s.nodes)
+	}
+	tick := time.NewTicker(10 * time.Millisecond)
+	defer tick.Stop()
+	for !met() {
+		select {
+		case <-tick.C:
+		case <-s.t.Context().Done():
+			s.t.Fatal("the nodes did not learn about each other")
+		}
+	}
 }
 
 func TestPeerSendsWrongBytes(t *testing.T) {

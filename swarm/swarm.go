@@ -7,9 +7,11 @@
 //	on a lease, from a node in another zone      HTTP, piece by piece   zones.go
 //	all other pieces, from peers in the zone     BitTorrent             offers.go
 //
-// The tracker decides which pieces a node leases. The Session asks it through the interface Leaser (coordinator.go). All
-// bytes pass the same verification: each leaf of 16 KiB is hashed when it arrives, and a piece counts only if its leaves
-// hash to its full 32-byte BEP 52 piece hash (verifier.go).
+// The tracker decides which pieces a node leases. The Session asks it through the interface Leaser (coordinator.go).
+// Without a tracker, the nodes divide the pieces by a hash (shares.go).
+//
+// All bytes pass the same verification: each leaf of 16 KiB is hashed when it arrives, and a piece counts only if its
+// leaves hash to its full 32-byte BEP 52 piece hash (verifier.go).
 //
 // All nodes calculate the same torrent, and so the same info hash, from the hash layer of the blob (torrent.go).
 //
@@ -24,9 +26,9 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// Leaser tells a node which pieces it should fetch. Package peer/transfer implements it with calls to the tracker. While the
-// tracker does not answer, the implementation returns the peers that the node knows by gossip, and no leases. If Announce
-// returns an error, the Session continues, and calls Announce again later.
+// Leaser tells a node which pieces it should fetch. Package peer/transfer implements it with calls to the tracker. The
+// Leaser also decides that the tracker is lost, and then answers with Reply.Share. Announce returns within seconds. After
+// an error, the Session only exchanges pieces with the peers that it knows, and calls Announce again.
 type Leaser interface {
 	Announce(ctx context.Context, r Report) (Reply, error)
 }
@@ -51,7 +53,8 @@ type Reply struct {
 	Interval time.Duration // when to report again at the latest
 	Peers    []wire.Peer   // other nodes of the zone; the node keeps the peers of earlier replies
 	// Share means that nobody gives leases. The node then fetches its own share of the pieces. A hash assigns each piece
-	// to this node or to one of Peers, so Peers must list all other nodes of the swarm.
+	// to this node or to one of Peers, so Peers must list all other nodes of the swarm. If Peers is empty, the peers of
+	// earlier replies count.
 	Share bool
 }
 

@@ -49,7 +49,7 @@ type zoneTransfer struct {
 }
 
 func newZoneTransfer(c *Client, l net.Listener, cfg Config) *zoneTransfer {
-	dialer := newDialer(cfg)
+	dialer := c.newDialer(cfg)
 	z := &zoneTransfer{client: c, upload: cfg.Upload, slots: make(chan struct{}, maxExports), ended: make(chan struct{}), stallTime: zoneStallTime}
 	z.http = &http.Client{
 		Transport: &http.Transport{

@@ -3,9 +3,11 @@ package transfer
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -38,7 +40,7 @@ func newAnnouncing(t *testing.T, change ...func(*Config)) *announcing {
 		c(&cfg)
 	}
 	key := wire.Key{Digest: digest.FromString("blob"), Root: model.Hash{1}}
-	return &announcing{newAnnouncer(cfg, &trackerContact{}, key, 3*model.HashLayerPiece), t, r}
+	return &announcing{newAnnouncer(cfg, &trackerContact{log: slog.New(slog.DiscardHandler)}, key, 3*model.HashLayerPiece), t, r}
 }
 
 func (a *announcing) ask(want int) swarm.Reply {
@@ -62,7 +64,7 @@ func (a *announcing) refused() error {
 
 // age moves all times of the announcer into the past by d.
 func (a *announcing) age(d time.Duration) {
-	for _, at := range []*time.Time{&a.created, &a.lostSince, &a.triedAt, &a.contact.answeredAt} {
+	for _, at := range []*time.Time{&a.created, &a.foundAt, &a.contact.failingSince, &a.contact.triedAt} {
 		if !at.IsZero() {
 			*at = at.Add(-d)
 		}
@@ -85,18 +87,31 @@ func TestTrackerFirst(t *testing.T) {
 	}
 }
 
+// frozenTracker returns a client whose tracker accepts connections, and never answers.
+func frozenTracker(t *testing.T) *client.Client {
+	t.Helper()
+	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = l.Close() })
+	frozen, err := client.New(client.Config{URL: "http://" + l.Addr().String(), Timeout: 50 * time.Millisecond})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(frozen.Close)
+	return frozen
+}
+
 func TestTrackerLost(t *testing.T) {
 	near := &finder{peers: []wire.Peer{{Node: "n7", Addr: "127.0.0.7:7"}}}
 	a := newAnnouncing(t, func(c *Config) { c.Finder = near })
-	a.ask(0)
-	a.region.SetTrackerDown(true)
-	first := a.refused()
-	if e, ok := errors.AsType[*client.Error](first); !ok || e.Status != 503 {
-		t.Errorf("at first: %v", first)
+	working := a.cfg.Tracker
+	a.cfg.Tracker = frozenTracker(t)
+	if err := a.refused(); !errors.Is(err, context.DeadlineExceeded) { // the node waits for a restart of the tracker
+		t.Errorf("at first: %v", err)
 	}
-	a.age(trackerLost - time.Second)
-	a.refused() // the node waits for a restart of the tracker
-	a.age(2 * time.Second)
+	a.age(trackerLost)
 	reply := a.ask(1)
 	if !slices.Equal(reply.Peers, near.peers) || !reply.Share || reply.Interval != findPeersBusy || len(reply.Leases) != 0 {
 		t.Errorf("without the tracker: %+v", reply)
@@ -108,81 +123,76 @@ func TestTrackerLost(t *testing.T) {
 	if err != nil || done.Interval != findPeersIdle {
 		t.Errorf("with a complete blob: %+v, %v", done, err)
 	}
-	gone, cancel := context.WithCancel(t.Context())
-	cancel()
-	if _, err := a.Announce(gone, swarm.Report{}); !errors.Is(err, context.Canceled) {
-		t.Errorf("after the end: %v", err)
+	later, err := newAnnouncer(a.cfg, a.contact, a.key, a.size).Announce(t.Context(), swarm.Report{Have: []byte{0}})
+	if err != nil || !slices.Equal(later.Peers, near.peers) || later.Share {
+		t.Errorf("a later session must know its peers at once, and wait with its share: %+v, %v", later, err)
 	}
-
-	// The tracker answers again, and the node has not noticed it yet.
-	a.region.SetTrackerDown(false)
-	if reply := a.ask(0); !reply.Share {
-		t.Errorf("a lost tracker delays every step: %+v", reply)
-	}
-	for name, notice := range map[string]func(){
-		"another call has reached it": func() { a.contact.answered() },
-		"trackerRetry is over":        func() { a.age(trackerRetry + time.Second) },
-	} {
-		a.lostSince, a.triedAt = time.Now().Add(-time.Minute), time.Now().Add(-time.Second)
-		notice()
-		if reply := a.ask(0); reply.Share || !a.lostSince.IsZero() {
-			t.Errorf("%s, and the tracker is not used: %+v", name, reply)
-		}
-	}
-}
-
-// TestFrozenTracker: when the tracker has not answered one session, only one session at a time waits for it again.
-func TestFrozenTracker(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0") // the kernel accepts, and nobody answers
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	frozen, err := client.New(client.Config{URL: "http://" + l.Addr().String(), Timeout: 50 * time.Millisecond})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer frozen.Close()
-	near := &finder{peers: []wire.Peer{{Node: "n7", Addr: "127.0.0.7:7"}}}
-	a := newAnnouncing(t, func(c *Config) { c.Tracker, c.Finder = frozen, near })
-	a.refused()
-	other := newAnnouncer(a.cfg, a.contact, a.key, a.size)
-	reply, err := other.Announce(t.Context(), swarm.Report{Have: []byte{0}})
-	if err != nil || !slices.Equal(reply.Peers, near.peers) || !other.triedAt.IsZero() {
-		t.Errorf("another session: %+v, %v; it tried the tracker at %v", reply, err, other.triedAt)
-	}
-	a.contact.silentSince = time.Now().Add(-trackerRetry - time.Second)
-	if now := time.Now(); !a.contact.mayWait(now) || a.contact.mayWait(now) {
-		t.Error("not exactly one session tries the tracker again")
-	}
+	a.cfg.Tracker = working
 	a.contact.answered()
-	if !a.contact.mayWait(time.Now()) {
-		t.Error("the tracker answers again, and no session tries it")
+	if reply := a.ask(1); reply.Share {
+		t.Errorf("another call has reached the tracker, and it is not used: %+v", reply)
 	}
 }
 
-func TestNeitherTrackerNorFinder(t *testing.T) {
-	t.Run("no tracker", func(t *testing.T) {
-		a := newAnnouncing(t, func(c *Config) { c.Tracker = nil })
-		if err := a.refused(); !errors.Is(err, errNoTracker) {
-			t.Errorf("got %v", err)
+// TestContact: a tracker on a dead node delays one call, and then one more in each trackerRetry.
+func TestContact(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := trackerContact{log: slog.New(slog.DiscardHandler)}
+		hang := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
+		answer := func(context.Context) error { return nil }
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		_ = c.call(ended, hang)
+		time.Sleep(time.Minute)
+		if c.isLost() {
+			t.Error("a call that its caller has ended counts against the tracker")
 		}
-	})
-	t.Run("a lost tracker", func(t *testing.T) {
-		a := newAnnouncing(t)
-		a.region.SetTrackerDown(true)
-		a.refused()
-		a.age(trackerLost + time.Second)
-		for _, when := range []string{"when it was tried", "when it was not"} {
-			if err := a.refused(); errors.Is(err, errNoTracker) {
-				t.Errorf("%s: there is one, and the error says %v", when, err)
+		for range 2 {
+			if err := c.call(t.Context(), hang); !errors.Is(err, context.DeadlineExceeded) || !c.isLost() {
+				t.Errorf("%v; lost: %t", err, c.isLost())
 			}
+			if err := c.call(t.Context(), answer); !errors.Is(err, errTrackerLost) {
+				t.Errorf("the next call: %v", err)
+			}
+			time.Sleep(trackerRetry)
+		}
+		if err := c.call(t.Context(), answer); err != nil || c.isLost() {
+			t.Errorf("after the tracker is back: %v; lost: %t", err, c.isLost())
 		}
 	})
 }
 
-// TestShareDelay: a node that never had a tracker waits before its first share, because other nodes start at the same
-// time.
+// A tracker that refuses one swarm still serves the others.
+func TestTrackerRefuses(t *testing.T) {
+	a := newAnnouncing(t)
+	a.region.SetTrackerDown(true) // it answers 503
+	a.ask(1)
+	a.age(time.Minute)
+	if reply := a.ask(1); !reply.Share || a.contact.isLost() {
+		t.Errorf("%+v; lost: %t", reply, a.contact.isLost())
+	}
+}
+
+// Without a PeerFinder there is nobody to wait for.
+func TestNeitherTrackerNorFinder(t *testing.T) {
+	a := newAnnouncing(t, func(c *Config) { c.Tracker = nil })
+	if reply := a.ask(1); !reply.Share {
+		t.Errorf("got %+v", reply)
+	}
+}
+
+func TestZone(t *testing.T) {
+	for given, want := range map[string]string{"": "from-controller", "z": "z"} {
+		a := newAnnouncing(t, func(c *Config) { c.Zone, c.DefaultZone = given, func() string { return "from-controller" } })
+		a.ask(0)
+		other, err := a.region.Control.Announce(t.Context(), a.key, wire.Announce{Node: "n2", Addr: "127.0.0.2:2", Zone: want, Size: a.size, Have: []byte{0}})
+		if err != nil || len(other.Peers) != 1 {
+			t.Errorf("with the zone %q, a node in the zone %q gets %+v, %v", given, want, other, err)
+		}
+	}
+}
+
+// TestShareDelay: a node waits before its first share, because other nodes start at the same time.
 func TestShareDelay(t *testing.T) {
 	a := newAnnouncing(t, func(c *Config) { c.Tracker, c.Finder = nil, &finder{} })
 	if reply := a.ask(1); reply.Share {

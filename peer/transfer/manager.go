@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,9 +25,11 @@ var ErrClosed = errors.New("the node shuts down")
 type Config struct {
 	// Name is the node's name, as in its certificate. Zone and Rack say where the node is.
 	Name, Zone, Rack string
-	Store            *store.Store
-	Swarm            *swarm.Client
-	Registries       *Registries
+	// DefaultZone returns the zone if Zone is "". Its answer may change. It may be nil.
+	DefaultZone func() string
+	Store       *store.Store
+	Swarm       *swarm.Client
+	Registries  *Registries
 	// Tracker gives leases and knows the other peers. nil means that there is none.
 	Tracker *client.Client
 	// Finder finds other peers while no tracker answers. nil disables this fallback.
@@ -38,6 +41,13 @@ type Config struct {
 	Wait func(ctx context.Context, n int) error
 	// Logger may be nil.
 	Logger *slog.Logger
+}
+
+func (c Config) zone() string {
+	if c.DefaultZone == nil {
+		return c.Zone
+	}
+	return cmp.Or(c.Zone, c.DefaultZone())
 }
 
 // Manager runs the node's transfers, one for each layer.
@@ -65,7 +75,7 @@ func New(cfg Config) *Manager {
 	}
 	return &Manager{
 		cfg: cfg, log: cfg.Logger, transfers: map[store.Key]*transfer{}, changing: map[store.Key]chan struct{}{},
-		open: map[*transfer]bool{}, changed: make(chan struct{}),
+		open: map[*transfer]bool{}, changed: make(chan struct{}), contact: trackerContact{log: cfg.Logger},
 	}
 }
 
@@ -202,30 +212,41 @@ func (m *Manager) fetchHashLayer(ctx context.Context, layer model.Layer, repos R
 		return nil, blob.Close()
 	}
 	key := wire.Key{Digest: layer.Digest, Root: layer.Root}
-	if m.cfg.Tracker != nil {
-		if hashes, err := m.cfg.Tracker.Hashes(ctx, key, layer.Size); err == nil {
-			return hashes, nil
-		}
+	var hashes model.HashLayer
+	err := m.CallTracker(ctx, func(ctx context.Context) (err error) {
+		hashes, err = m.cfg.Tracker.Hashes(ctx, key, layer.Size)
+		return err
+	})
+	if err == nil {
+		return hashes, nil
 	}
-	hashes, err := AskUntilAnswered(ctx, repos, func(r *registry.Repository) (model.HashLayer, error) {
+	hashes, err = AskUntilAnswered(ctx, repos, func(r *registry.Repository) (model.HashLayer, error) {
 		return model.FetchHashLayer(ctx, r, layer)
 	})
 	if err != nil {
 		return nil, err
 	}
-	if m.cfg.Tracker != nil {
-		if err := m.cfg.Tracker.PutHashes(ctx, key, layer.Size, hashes); err != nil {
-			m.log.Debug("the tracker does not store the piece hashes of a layer", "digest", layer.Digest, "error", err)
-		}
+	err = m.CallTracker(ctx, func(ctx context.Context) error { return m.cfg.Tracker.PutHashes(ctx, key, layer.Size, hashes) })
+	if err != nil {
+		m.log.Debug("the tracker does not store the piece hashes of a layer", "digest", layer.Digest, "error", err)
 	}
 	return hashes, nil
+}
+
+// CallTracker makes a short request to the tracker, which may take three seconds. It returns an error without calling
+// request if the node has no tracker, or if the tracker is lost.
+func (m *Manager) CallTracker(ctx context.Context, request func(context.Context) error) error {
+	if m.cfg.Tracker == nil {
+		return errors.New("the node has no tracker")
+	}
+	return m.contact.call(ctx, request)
 }
 
 // Wait returns when all transfers have ended. A transfer ends when it fails, or when its last user closes it.
 func (m *Manager) Wait() { m.running.Wait() }
 
 // TrackerAnswered notes that the tracker has answered another call of the node. Transfers that are running without the
-// tracker will soon try it again.
+// tracker use it again.
 func (m *Manager) TrackerAnswered() { m.contact.answered() }
 
 // Changed returns a channel that is closed when a layer fails or is found damaged.
