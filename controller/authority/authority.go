@@ -3,6 +3,8 @@
 //	Pod ──signing request and ServiceAccount token──▶ Authority.ServeHTTP ──▶ certificate for the role of the ServiceAccount,
 //	                                                                          the node of the Pod, and this cluster
 //
+// Peers also get the zone of their node and the keys of the gossip here (ServeSettings).
+//
 // The Secret shoal-ca has the keys. The ConfigMap shoal-ca has the certificates of the trusted authorities, and is
 // mounted by the Pods. The authority can be replaced without an interruption (see step).
 package authority

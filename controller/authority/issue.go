@@ -26,14 +26,8 @@ const maxRequest = 16 << 10
 
 // ServeHTTP answers a signing request (POST certs.CertificatesPath) with a certificate in PEM.
 func (a *Authority) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	pod, err := a.identifyPod(r)
-	if errors.Is(err, podtoken.ErrRefused) {
-		http.Error(w, err.Error(), http.StatusUnauthorized)
-		return
-	}
-	if err != nil {
-		a.cfg.Log.Warn("cannot issue a certificate", "error", err)
-		http.Error(w, "the API server cannot review the token: try again", http.StatusServiceUnavailable)
+	pod, ok := a.admitPod(w, r)
+	if !ok {
 		return
 	}
 	csr, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequest))
@@ -70,13 +64,20 @@ func (a *Authority) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(cert) // an error means that the Pod is gone
 }
 
-// identifyPod returns the Pod that has sent r. The error is podtoken.ErrRefused, or an error of the API server.
-func (a *Authority) identifyPod(r *http.Request) (podtoken.Pod, error) {
+// admitPod returns the Pod that has sent r. If that is not known, it answers the request, and ok is false.
+func (a *Authority) admitPod(w http.ResponseWriter, r *http.Request) (pod podtoken.Pod, ok bool) {
 	pod, err := a.tokens.Review(r.Context(), r)
 	if err == nil && pod.Node == "" && pod.Namespace == a.cfg.Namespace && roles[pod.ServiceAccount] == certs.Node {
 		pod.Node, err = a.nodeOf(r.Context(), pod)
 	}
-	return pod, err
+	switch {
+	case errors.Is(err, podtoken.ErrRefused):
+		http.Error(w, err.Error(), http.StatusUnauthorized)
+	case err != nil:
+		a.cfg.Log.Warn("cannot identify a Pod", "error", err)
+		http.Error(w, "the API server cannot review the token: try again", http.StatusServiceUnavailable)
+	}
+	return pod, err == nil
 }
 
 // nodeOf reads the node of a Pod from the API server, for tokens that do not name it. The node of a Pod never changes.

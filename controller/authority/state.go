@@ -15,6 +15,7 @@ type state struct {
 	signer *certs.Authority // signs every certificate
 	next   *certs.Authority // signs next, when every component trusts it; may be nil
 	old    []byte           // the previous signer's certificate in PEM, kept until the certificates it signed expire; may be nil
+	oldKey []byte           // the previous signer's gossip key; may be nil
 	since  time.Time        // when next or old was set
 }
 
@@ -23,6 +24,7 @@ const (
 	signerCert, signerKey = corev1.TLSCertKey, corev1.TLSPrivateKeyKey
 	nextCert, nextKey     = "next.crt", "next.key"
 	oldCert               = "old.crt"
+	oldGossipKey          = "old.gossip"
 	sinceKey              = "since"
 )
 
@@ -36,7 +38,7 @@ func parseState(data map[string][]byte) (s state, err error) {
 		}
 	}
 	if len(data[oldCert]) > 0 {
-		s.old = data[oldCert]
+		s.old, s.oldKey = data[oldCert], data[oldGossipKey]
 	}
 	if s.next != nil || s.old != nil {
 		if s.since, err = time.Parse(time.RFC3339, string(data[sinceKey])); err != nil {
@@ -61,6 +63,9 @@ func (s state) data() (map[string][]byte, error) {
 	if s.old != nil {
 		data[oldCert] = s.old
 	}
+	if s.oldKey != nil {
+		data[oldGossipKey] = s.oldKey
+	}
 	if s.next != nil || s.old != nil {
 		data[sinceKey] = []byte(s.since.UTC().Format(time.RFC3339))
 	}
@@ -74,6 +79,19 @@ func (s state) trusted() []byte {
 		all = append(all, s.next.CertPEM()...)
 	}
 	return append(all, s.old...)
+}
+
+// gossipKeys returns a key for each trusted authority. The signer's comes first, and encrypts. So nodes that are one
+// step of a replacement apart can read each other's messages.
+func (s state) gossipKeys() [][]byte {
+	keys := [][]byte{s.signer.GossipKey()}
+	if s.next != nil {
+		keys = append(keys, s.next.GossipKey())
+	}
+	if len(s.oldKey) > 0 {
+		keys = append(keys, s.oldKey)
+	}
+	return keys
 }
 
 // step is a step in the replacement of an authority. There are three, so that connections keep working throughout:
@@ -128,9 +146,10 @@ func (s state) afterStep(what step, now time.Time, next *certs.Authority) state 
 	case announce:
 		s.next, s.since = next, now
 	case promote:
-		s.old, s.signer, s.next, s.since = s.signer.CertPEM(), s.next, nil, now
+		s.old, s.oldKey = s.signer.CertPEM(), s.signer.GossipKey()
+		s.signer, s.next, s.since = s.next, nil, now
 	case retire:
-		s.old, s.since = nil, time.Time{}
+		s.old, s.oldKey, s.since = nil, nil, time.Time{}
 	}
 	return s
 }

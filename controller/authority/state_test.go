@@ -1,11 +1,13 @@
 package authority
 
 import (
+	"bytes"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/pem"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -37,6 +39,7 @@ func TestReplacement(t *testing.T) {
 				trusted []*x509.CertPool // by round
 				signed  []*x509.Certificate
 				steps   []step
+				keys    [][][]byte // of the gossip, by round
 			)
 			const rounds = 6 // per hour
 			for now := range 8 * rounds {
@@ -71,8 +74,11 @@ func TestReplacement(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				signed = append(signed, cert)
+				signed, keys = append(signed, cert), append(keys, s.gossipKeys())
 				for before := max(0, now-rounds+1); before <= now; before++ {
+					if !canRead(keys[now], keys[before]) || !canRead(keys[before], keys[now]) {
+						t.Fatalf("round %d: the gossip is split from nodes with the keys of round %d", now, before)
+					}
 					if _, err := signed[before].Verify(x509.VerifyOptions{Roots: pool}); err != nil {
 						t.Fatalf("round %d: a certificate of round %d: %v", now, before, err)
 					}
@@ -82,9 +88,17 @@ func TestReplacement(t *testing.T) {
 				}
 				time.Sleep(time.Hour / rounds)
 			}
+			if last := s.gossipKeys(); len(last) != 1 || canRead(last, keys[0]) || !bytes.Equal(last[0], second.GossipKey()) {
+				t.Error("the gossip does not use only the key of the second authority")
+			}
 			if len(steps) != 3 || !sameAuthority(s.signer, second) || s.old != nil {
 				t.Errorf("steps %v; the second one signs: %t; the first one is trusted: %t", steps, sameAuthority(s.signer, second), s.old != nil)
 			}
 		})
 	}
+}
+
+// canRead reports whether a node with the keys of reader can read the gossip of a node with the keys of writer.
+func canRead(reader, writer [][]byte) bool {
+	return slices.ContainsFunc(reader, func(key []byte) bool { return bytes.Equal(key, writer[0]) })
 }

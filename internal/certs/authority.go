@@ -4,7 +4,9 @@ import (
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
+	"crypto/hkdf"
 	"crypto/rand"
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -32,8 +34,9 @@ const (
 
 // Authority is a certificate authority.
 type Authority struct {
-	cert *x509.Certificate
-	key  crypto.Signer
+	cert      *x509.Certificate
+	key       crypto.Signer
+	gossipKey []byte
 }
 
 // NewAuthority creates an authority.
@@ -55,7 +58,10 @@ func NewAuthority() (*Authority, error) {
 		return nil, err
 	}
 	cert, err := x509.ParseCertificate(der)
-	return &Authority{cert, key}, err
+	if err != nil {
+		return nil, err
+	}
+	return withKey(cert, key)
 }
 
 // ParseAuthority parses an authority in PEM, as in a Secret of type kubernetes.io/tls.
@@ -68,7 +74,7 @@ func ParseAuthority(cert, key []byte) (*Authority, error) {
 	if !ok || !pair.Leaf.IsCA {
 		return nil, fmt.Errorf("the certificate of %q is no certificate authority's: it cannot sign others", pair.Leaf.Subject)
 	}
-	return &Authority{pair.Leaf, signer}, nil
+	return withKey(pair.Leaf, signer)
 }
 
 // CertPEM returns the authority's certificate.
@@ -76,6 +82,20 @@ func (a *Authority) CertPEM() []byte { return pemBlock("CERTIFICATE", a.cert.Raw
 
 // KeyPEM returns the authority's private key.
 func (a *Authority) KeyPEM() ([]byte, error) { return keyPEM(a.key) }
+
+// GossipKey returns the key that encrypts the gossip of the nodes while this authority signs. It is derived from the
+// private key (RFC 5869), so clusters that share an authority get the same key without talking to each other.
+func (a *Authority) GossipKey() []byte { return a.gossipKey }
+
+// withKey returns the authority that has this certificate and key.
+func withKey(cert *x509.Certificate, key crypto.Signer) (*Authority, error) {
+	secret, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		return nil, err
+	}
+	gossipKey, err := hkdf.Key(sha256.New, secret, nil, "shoal gossip key 1", 32)
+	return &Authority{cert, key, gossipKey}, err
+}
 
 // Expiry returns when the authority's certificate expires.
 func (a *Authority) Expiry() time.Time { return a.cert.NotAfter }

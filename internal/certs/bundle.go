@@ -27,6 +27,7 @@ const (
 // new connections use the new files.
 type Bundle struct {
 	dir     string
+	want    *Identity // certificates for others are ignored; nil admits all
 	current atomic.Pointer[files]
 
 	checking sync.Mutex // held while somebody checks whether the files have changed
@@ -36,7 +37,7 @@ type Bundle struct {
 // files is a snapshot of the files in a Bundle's folder.
 type files struct {
 	raw  [3][]byte
-	cert tls.Certificate
+	cert tls.Certificate // without a Leaf while there is no certificate
 	pool *x509.CertPool
 	self Identity
 }
@@ -53,6 +54,29 @@ func Load(dir string) (*Bundle, error) {
 	}
 	b.current.Store(f)
 	return b, nil
+}
+
+// Expect returns a Bundle for a folder in which a Renewer keeps a certificate for self. The certificate may be missing
+// or expired. Connections fail until there is a valid one.
+func Expect(dir string, self Identity) *Bundle {
+	b := &Bundle{dir: dir, want: &self}
+	b.current.Store(&files{pool: x509.NewCertPool(), self: self})
+	return b
+}
+
+// ErrNoCertificate means that a process is still waiting for its first certificate.
+var ErrNoCertificate = errors.New("this process has no certificate yet: check that Shoal's controller runs")
+
+// check returns why the certificate cannot be used, or nil.
+func (f *files) check() error {
+	switch leaf := f.cert.Leaf; {
+	case leaf == nil:
+		return ErrNoCertificate
+	case time.Now().After(leaf.NotAfter):
+		return fmt.Errorf("the certificate of %s expired at %s: check that Shoal's controller runs, or issue a new one",
+			f.self, leaf.NotAfter.UTC().Format(time.RFC3339))
+	}
+	return nil
 }
 
 // readFiles reads the files in dir. It returns old if they have not changed.
@@ -85,23 +109,34 @@ func readFiles(dir string, old *files) (*files, error) {
 // latest returns the latest valid files. While the files are being replaced, or are not valid, it returns the previous
 // version.
 func (b *Bundle) latest() *files {
-	if b.checking.TryLock() {
-		defer b.checking.Unlock()
-		if time.Since(b.checked) >= checkEvery {
-			b.checked = time.Now()
-			if f, err := readFiles(b.dir, b.current.Load()); err == nil {
-				b.current.Store(f)
-			}
+	if b.current.Load().check() != nil {
+		b.checking.Lock() // the new certificate is used as soon as it is there
+	} else if !b.checking.TryLock() {
+		return b.current.Load()
+	}
+	defer b.checking.Unlock()
+	if old := b.current.Load(); time.Since(b.checked) >= checkEvery || old.check() != nil {
+		b.checked = time.Now()
+		if f, err := readFiles(b.dir, old); err == nil && (b.want == nil || b.want.admits(f.self)) {
+			b.current.Store(f)
 		}
 	}
 	return b.current.Load()
 }
 
+// Check returns why the certificate cannot be used: ErrNoCertificate, or that it has expired.
+func (b *Bundle) Check() error { return b.latest().check() }
+
 // Identity returns the identity of this process.
 func (b *Bundle) Identity() Identity { return b.latest().self }
 
-// Expiry returns when the certificate expires.
-func (b *Bundle) Expiry() time.Time { return b.latest().cert.Leaf.NotAfter }
+// Expiry returns when the certificate expires. Without a certificate, that is the beginning of 1970.
+func (b *Bundle) Expiry() time.Time {
+	if leaf := b.latest().cert.Leaf; leaf != nil {
+		return leaf.NotAfter
+	}
+	return time.Unix(0, 0)
+}
 
 // Server returns a configuration for servers that accept only clients with one of the roles. If no roles are given, it
 // accepts a valid certificate of any role.
@@ -110,6 +145,9 @@ func (b *Bundle) Server(allow ...Role) *tls.Config {
 		MinVersion: tls.VersionTLS13,
 		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
 			f := b.latest()
+			if f.cert.Leaf == nil {
+				return nil, ErrNoCertificate
+			}
 			return &tls.Config{
 				MinVersion:       tls.VersionTLS13,
 				Certificates:     []tls.Certificate{f.cert},
@@ -132,7 +170,10 @@ func (b *Bundle) OpenServer() *tls.Config {
 
 // Client returns a configuration for clients that connect only to servers with one of the roles.
 func (b *Bundle) Client(allow ...Role) *tls.Config {
-	config := clientConfig(func() (*x509.CertPool, error) { return b.latest().pool, nil }, allow)
+	config := clientConfig(func() (*x509.CertPool, error) {
+		f := b.latest()
+		return f.pool, f.check() // clearer than the alert with which the server would refuse
+	}, allow)
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &b.latest().cert, nil }
 	config.ClientSessionCache = tls.NewLRUClientSessionCache(0)
 	return config

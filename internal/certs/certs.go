@@ -101,6 +101,11 @@ func (id Identity) Qualify(name string) string {
 	return clusterPrefix + id.Cluster + "/" + name
 }
 
+// admits reports whether a certificate for other is one for id. If id names no cluster, every cluster is right.
+func (id Identity) admits(other Identity) bool {
+	return other.Role == id.Role && other.Name == id.Name && (id.Cluster == "" || other.Cluster == id.Cluster)
+}
+
 func (id Identity) uri() *url.URL {
 	return &url.URL{Scheme: "spiffe", Host: trustDomain, Path: "/" + id.String()}
 }

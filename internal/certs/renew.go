@@ -10,18 +10,14 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	mathrand "math/rand/v2"
-	"net/http"
 	"net/url"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/internal/userinput"
 )
 
 // Renewer keeps the certificate in a folder valid. A Bundle reads it from there. If the issuer does not answer when
@@ -105,14 +101,14 @@ func (r *Renewer) check() (authorities []byte, leaf *x509.Certificate, err error
 		return nil, nil, errors.New("no PEM certificate among the trusted certificate authorities")
 	}
 	f, err := readFiles(r.Dir, nil)
-	if err != nil || f.self.Role != r.Identity.Role || f.self.Name != r.Identity.Name || r.Identity.Cluster != "" && f.self.Cluster != r.Identity.Cluster {
+	if err != nil || !r.Identity.admits(f.self) {
 		return authorities, nil, nil // there is no certificate yet, or it is for another identity
 	}
-	if _, err := f.cert.Leaf.Verify(x509.VerifyOptions{Roots: pool}); err != nil {
-		return authorities, nil, nil // it has expired, or its authority was replaced
-	}
-	if !bytes.Equal(f.raw[0], authorities) {
+	if !bytes.Equal(f.raw[0], authorities) { // also with an invalid certificate: a peer runs with one
 		err = disk.WriteFileNoSync(filepath.Join(r.Dir, caCertFile), authorities, 0o644)
+	}
+	if _, invalid := f.cert.Leaf.Verify(x509.VerifyOptions{Roots: pool}); invalid != nil {
+		return authorities, nil, nil // it has expired, or its authority was replaced
 	}
 	return authorities, f.cert.Leaf, err
 }
@@ -140,47 +136,6 @@ func (r *Renewer) renew(ctx context.Context, authorities []byte) error {
 	}
 	r.Log.Info("got a certificate", "identity", f.self.String(), "expires", f.cert.Leaf.NotAfter)
 	return nil
-}
-
-// CertificatesPath is the path to which signing requests are sent by POST.
-const CertificatesPath = "/v1/certificates"
-
-// maxReply is the length limit of an issuer's answer in bytes.
-const maxReply = 64 << 10
-
-// IssuerClient returns a function for Renewer.Request. It sends requests to the controller at address
-// (https://HOST:PORT), with the ServiceAccount token in tokenFile. It reads the file each time, because the kubelet
-// replaces the token.
-func IssuerClient(address, tokenFile string, authorities func() ([]byte, error)) func(context.Context, []byte) ([]byte, error) {
-	client := &http.Client{
-		// There are hours between two requests, so connections are not kept open.
-		Transport: &http.Transport{TLSClientConfig: AnonymousClient(authorities, Controller), DisableKeepAlives: true},
-		Timeout:   30 * time.Second,
-	}
-	return func(ctx context.Context, csr []byte) ([]byte, error) {
-		token, err := userinput.ReadFile(tokenFile, userinput.MaxSettings)
-		if err != nil {
-			return nil, fmt.Errorf("the ServiceAccount token: %w", err)
-		}
-		req, err := http.NewRequestWithContext(ctx, http.MethodPost, address+CertificatesPath, bytes.NewReader(csr))
-		if err != nil {
-			return nil, err
-		}
-		req.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
-		resp, err := client.Do(req)
-		if err != nil {
-			return nil, err
-		}
-		defer resp.Body.Close()
-		body, err := io.ReadAll(io.LimitReader(resp.Body, maxReply))
-		if err != nil {
-			return nil, err
-		}
-		if resp.StatusCode != http.StatusOK {
-			return nil, fmt.Errorf("%s: %s: %s", address, resp.Status, strings.TrimSpace(string(body)))
-		}
-		return body, nil
-	}
 }
 
 // ParseRequest parses a signing request in PEM. It returns the identity that the certificate should have. The caller

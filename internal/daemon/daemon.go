@@ -24,6 +24,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/nodesettings"
 	"github.com/shoal-project/shoal/internal/userinput"
 )
 
@@ -57,6 +58,14 @@ type Daemon struct {
 type issuerFlags struct {
 	address, ca, token string
 	cluster            string
+}
+
+func (f issuerFlags) authorities() ([]byte, error) {
+	return userinput.ReadFile(f.ca, userinput.MaxSettings)
+}
+
+func (f issuerFlags) client() *certs.Issuer {
+	return certs.NewIssuer(f.address, f.token, f.authorities)
 }
 
 // Register adds the flags of a daemon that serves other components of the region, and has a certificate for that.
@@ -116,8 +125,25 @@ func (d *Daemon) LoadIdentity(ctx context.Context, self certs.Identity) error {
 		return d.loadBundle()
 	}
 	self.Cluster = d.issuer.cluster
-	authorities := func() ([]byte, error) { return userinput.ReadFile(d.issuer.ca, userinput.MaxSettings) }
-	return d.LoadRenewed(ctx, self, authorities, certs.IssuerClient(d.issuer.address, d.issuer.token, authorities))
+	return d.LoadRenewed(ctx, self, d.issuer.authorities, d.issuer.client().Sign)
+}
+
+// LoadNodeIdentity is LoadIdentity for a peer, which has work to do without a certificate. With --issuer, it does not
+// wait: connections fail until RenewIdentity has got a valid certificate. The caller runs the Follower. It is nil
+// without --issuer.
+func (d *Daemon) LoadNodeIdentity(ctx context.Context, name string) (*nodesettings.Follower, error) {
+	self := certs.Identity{Role: certs.Node, Name: name, Cluster: d.issuer.cluster}
+	if d.issuer.address == "" || d.Certs == "" {
+		return nil, d.LoadIdentity(ctx, self)
+	}
+	issuer := d.issuer.client()
+	d.renewer = &certs.Renewer{Dir: d.Certs, Identity: self, Authorities: d.issuer.authorities, Request: issuer.Sign, Log: d.Log}
+	settings := &nodesettings.Follower{
+		Dir: d.Certs, Authorities: d.issuer.authorities, Log: d.Log,
+		Request: func(ctx context.Context) ([]byte, error) { return issuer.Get(ctx, nodesettings.Path) },
+	}
+	settings.Load()
+	return settings, d.useBundle(certs.Expect(d.Certs, self))
 }
 
 // LoadRenewed loads a certificate for the identity self. If there is no valid one yet, it calls request to get one.
@@ -131,10 +157,15 @@ func (d *Daemon) LoadRenewed(ctx context.Context, self certs.Identity, authoriti
 }
 
 func (d *Daemon) loadBundle() error {
-	var err error
-	if d.bundle, err = certs.Load(d.Certs); err != nil {
+	bundle, err := certs.Load(d.Certs)
+	if err != nil {
 		return err
 	}
+	return d.useBundle(bundle)
+}
+
+func (d *Daemon) useBundle(bundle *certs.Bundle) error {
+	d.bundle = bundle
 	return d.Metrics.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "shoal_certificate_expiry_timestamp_seconds", Help: "When the certificate of this process expires, in seconds since 1970.",
 	}, func() float64 { return float64(d.bundle.Expiry().Unix()) }))

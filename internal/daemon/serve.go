@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/httpserver"
 )
 
@@ -33,7 +34,7 @@ func (d *Daemon) Bind(ctx context.Context, what, addr string) (net.Listener, err
 
 // Serve answers requests on l until ctx ends. In-flight requests then have up to drainTime to finish.
 func (d *Daemon) Serve(ctx context.Context, l net.Listener, tlsConfig *tls.Config, h http.Handler) error {
-	return httpserver.Serve(ctx, l, httpserver.Config{Handler: h, TLS: tlsConfig, Logger: d.Log}, drainTime)
+	return httpserver.Serve(ctx, l, httpserver.Config{Handler: certs.RefuseExpired(h), TLS: tlsConfig, Logger: d.Log}, drainTime)
 }
 
 // ServeAdmin serves metrics, status and health on --admin until ctx ends. ready returns why the daemon is not ready; it may

@@ -1,0 +1,48 @@
+package authority
+
+import (
+	"encoding/json"
+	"net/http"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/nodesettings"
+)
+
+// maxRefresh is how often a peer asks for its settings. With 5,000 nodes, that makes three requests a second.
+const maxRefresh = 30 * time.Minute
+
+// ServeSettings answers a peer (GET nodesettings.Path) with the zone of its node, and the keys of the gossip. It admits
+// the Pods that can get the certificate of a node.
+func (a *Authority) ServeSettings(w http.ResponseWriter, r *http.Request) {
+	pod, ok := a.admitPod(w, r)
+	if !ok {
+		return
+	}
+	id, err := a.identityOf(pod)
+	if err != nil || id.Role != certs.Node {
+		http.Error(w, "only peers get the settings of a node", http.StatusForbidden)
+		return
+	}
+	s := a.current.Load()
+	if s == nil {
+		http.Error(w, "the certificate authority is not ready yet: try again", http.StatusServiceUnavailable)
+		return
+	}
+	node, err := a.cfg.Client.CoreV1().Nodes().Get(r.Context(), id.Name, metav1.GetOptions{})
+	if err != nil {
+		a.cfg.Log.Warn("cannot read the zone of a node", "node", id.Name, "error", err)
+		http.Error(w, "cannot read the zone of the node: "+err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(nodesettings.Settings{ // an error means that the Pod is gone
+		Zone:       node.Labels[corev1.LabelTopologyZone],
+		GossipKeys: s.gossipKeys(),
+		// Each peer asks several times between two steps of a replacement.
+		RefreshSeconds: int(min(a.cfg.Life/4, maxRefresh).Seconds()),
+	})
+}

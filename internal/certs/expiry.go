@@ -1,0 +1,28 @@
+package certs
+
+import (
+	"net/http"
+	"time"
+)
+
+// RefuseExpired keeps a client from using a connection after its certificate has expired. TLS checks a certificate only
+// when the connection begins, and a busy connection can stay open for days.
+//
+// In the last fifth of its life, but at most for an hour, each answer closes the connection. A client that has renewed its
+// certificate shows the new one on its next connection, and notices nothing.
+func RefuseExpired(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {
+			leaf := r.TLS.PeerCertificates[0]
+			left := time.Until(leaf.NotAfter)
+			if left < 0 {
+				// A status such as 403 would tell a peer that it may not have an image.
+				panic(http.ErrAbortHandler)
+			}
+			if left < min(leaf.NotAfter.Sub(leaf.NotBefore.Add(skew))/5, time.Hour) {
+				w.Header().Set("Connection", "close")
+			}
+		}
+		next.ServeHTTP(w, r)
+	})
+}

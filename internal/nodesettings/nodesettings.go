@@ -1,0 +1,187 @@
+// Package nodesettings carries what the controller tells the peer of a node besides its certificate: the node's zone,
+// and the keys of the gossip.
+//
+// Package controller/authority answers GET Path. The peer runs a Follower, which keeps the last answer on the node's
+// disk. So a peer that restarts while the controller is down has the same settings as before.
+package nodesettings
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/userinput"
+)
+
+const (
+	// Path is where the controller answers with Settings, to a Pod that shows its ServiceAccount token.
+	Path = "/v1/node-settings"
+	// File is the name of the saved Settings in the folder of the certificate.
+	File = "settings.json"
+)
+
+// Settings are the settings of one node.
+type Settings struct {
+	// Zone is the node's label topology.kubernetes.io/zone.
+	Zone string `json:"zone,omitempty"`
+	// GossipKeys have 32 bytes each. The first one encrypts, and all of them decrypt.
+	GossipKeys [][]byte `json:"gossipKeys"`
+	// RefreshSeconds is when to ask again at the latest.
+	RefreshSeconds int `json:"refreshSeconds"`
+}
+
+const (
+	keyLength = 32
+	maxKeys   = 16
+	maxZone   = 63 // as for all values of labels
+)
+
+// Parse reads Settings in JSON. Its errors contain no keys.
+func Parse(raw []byte) (Settings, error) {
+	var s Settings
+	if err := json.Unmarshal(raw, &s); err != nil {
+		return Settings{}, fmt.Errorf("settings of the node: %w", err)
+	}
+	wrongLength := func(key []byte) bool { return len(key) != keyLength }
+	if n := len(s.GossipKeys); n == 0 || n > maxKeys || slices.ContainsFunc(s.GossipKeys, wrongLength) {
+		return Settings{}, fmt.Errorf("settings of the node: want 1 to %d gossip keys of %d bytes", maxKeys, keyLength)
+	}
+	if len(s.Zone) > maxZone {
+		return Settings{}, fmt.Errorf("settings of the node: a zone of %d bytes, the limit is %d", len(s.Zone), maxZone)
+	}
+	return s, nil
+}
+
+// Follower keeps the Settings of a node up to date. Call Load, and then Run.
+type Follower struct {
+	// Dir is the folder of File.
+	Dir string
+	// Request returns the controller's answer to GET Path.
+	Request func(ctx context.Context) ([]byte, error)
+	// Authorities returns the trusted certificate authorities. The keys change when they do.
+	Authorities func() ([]byte, error)
+	Log         *slog.Logger
+
+	current atomic.Pointer[Settings]
+	saved   []byte // the content of File
+}
+
+// Load reads the Settings of the last run, if there are any.
+func (f *Follower) Load() {
+	raw, err := userinput.ReadFile(filepath.Join(f.Dir, File), userinput.MaxSettings)
+	var s Settings
+	if err == nil {
+		s, err = Parse(raw)
+	}
+	if err == nil {
+		f.current.Store(&s)
+		f.saved = raw
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		f.Log.Warn("cannot read the saved zone and gossip keys: the controller is asked for them", "error", err)
+	}
+}
+
+// Current returns the latest Settings. They are empty until the controller has answered once. f may be nil.
+func (f *Follower) Current() Settings {
+	if f != nil {
+		if s := f.current.Load(); s != nil {
+			return *s
+		}
+	}
+	return Settings{}
+}
+
+const (
+	// firstRefresh is the pause after the first answer. It doubles up to Settings.RefreshSeconds, because a cloud may
+	// label a new node only after its peer has started.
+	firstRefresh = 5 * time.Second
+	// maxRefresh limits Settings.RefreshSeconds.
+	maxRefresh = time.Hour
+	// checkEvery is how often Run checks whether the authorities have changed.
+	checkEvery = 15 * time.Second
+)
+
+// failureRetry has short pauses at first, because the controller may be starting at the same time.
+var failureRetry = retry.Policy{Base: 200 * time.Millisecond, Max: 30 * time.Second}
+
+// Run asks the controller from time to time, until ctx ends. It calls changed after the Settings have changed. While
+// the controller is down, or is of a release that has no Settings, the last ones stay.
+func (f *Follower) Run(ctx context.Context, changed func()) {
+	refresh := firstRefresh
+	for failures := 0; ctx.Err() == nil; {
+		authorities, _ := f.Authorities() // an error also fails the request
+		err := f.update(ctx, changed)
+		var pause time.Duration
+		if err == nil {
+			limit := time.Duration(min(f.Current().RefreshSeconds, int(maxRefresh.Seconds()))) * time.Second
+			refresh = min(refresh, max(limit, firstRefresh))
+			pause, failures = retry.Jitter(refresh), 0
+			refresh *= 2
+		} else {
+			if failures == 0 && ctx.Err() == nil {
+				f.Log.Warn("the controller does not send the node's zone and gossip keys", "saved", f.current.Load() != nil, "error", err)
+			}
+			pause = failureRetry.Pause(failures)
+			failures++
+		}
+		if f.awaitChange(ctx, pause, authorities) {
+			refresh = firstRefresh // another controller may still answer with the earlier keys
+		}
+	}
+}
+
+// awaitChange waits for at most pause, and reports whether the authorities have changed meanwhile.
+func (f *Follower) awaitChange(ctx context.Context, pause time.Duration, before []byte) bool {
+	for ; pause > 0 && retry.Sleep(ctx, min(pause, checkEvery)) == nil; pause -= checkEvery {
+		if now, err := f.Authorities(); err == nil && !bytes.Equal(now, before) {
+			return true
+		}
+	}
+	return false
+}
+
+func (f *Follower) update(ctx context.Context, changed func()) error {
+	raw, err := f.Request(ctx)
+	if err != nil {
+		return err
+	}
+	s, err := Parse(raw)
+	if err != nil {
+		return err
+	}
+	before := f.Current()
+	f.current.Store(&s)
+	if s.Zone != before.Zone || !slices.EqualFunc(s.GossipKeys, before.GossipKeys, bytes.Equal) {
+		f.Log.Info("got the node's settings", "zone", s.Zone, "keys", len(s.GossipKeys))
+		changed()
+	}
+	if err := f.save(raw); err != nil { // a peer must work on a full disk
+		f.Log.Warn("cannot save the zone and the gossip keys for a restart", "error", err)
+	}
+	return nil
+}
+
+func (f *Follower) save(raw []byte) error {
+	if bytes.Equal(raw, f.saved) {
+		return nil
+	}
+	if err := os.MkdirAll(f.Dir, 0o700); err != nil {
+		return err
+	}
+	if err := disk.WriteFile(filepath.Join(f.Dir, File), raw, 0o600); err != nil {
+		return err
+	}
+	f.saved = raw
+	return nil
+}
