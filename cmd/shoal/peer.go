@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/internal/daemon"
+	"github.com/shoal-project/shoal/internal/nodesettings"
 	"github.com/shoal-project/shoal/peer"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/swarm"
@@ -37,7 +38,8 @@ type peerFlags struct {
 	endpoint         endpointFlags
 	warm             bool // see aliases.go
 
-	running running
+	settings *nodesettings.Follower // nil without --issuer
+	running  running
 }
 
 // running has the components that are called by components created before them. For example, the governor is created
@@ -46,6 +48,7 @@ type running struct {
 	swarm  atomic.Pointer[swarm.Client]
 	peer   atomic.Pointer[peer.Peer]
 	driver atomic.Pointer[csi.Driver]
+	finder atomic.Pointer[gossipFinder]
 }
 
 func peerCommand() *cobra.Command {
@@ -75,7 +78,7 @@ This needs root and CAP_SYS_ADMIN.`,
 	}
 	fl := cmd.Flags()
 	fl.StringVar(&f.name, "name", host, "name of the node, as in its certificate")
-	fl.StringVar(&f.zone, "zone", "", "zone of the node: each piece enters a zone once, and the nodes of the zone share it")
+	fl.StringVar(&f.zone, "zone", "", "zone of the node: each piece enters a zone once, and the nodes of the zone share it (default: with --issuer, the node's label topology.kubernetes.io/zone)")
 	fl.StringVar(&f.rack, "rack", "", "rack of the node: peers of the same rack are preferred")
 	fl.StringVar(&f.dir, "dir", "", "folder for the peer's data and models (required)")
 	fl.StringVar(&f.kubeletDir, "kubelet-dir", "", "folder of the kubelet (its flag --root-dir), such as /var/lib/kubelet: let Pods mount models")
@@ -128,7 +131,7 @@ func runPeer(ctx context.Context, f *peerFlags) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, bt.Close()) }()
-	finder, err := f.startGossip(ctx, bt.Addr())
+	finder, err := f.newGossip(ctx, bt)
 	if err != nil {
 		return err
 	}
@@ -142,7 +145,8 @@ func runPeer(ctx context.Context, f *peerFlags) (err error) {
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return f.RenewIdentity(ctx) })
-	group.Go(func() error { return f.ServeAdmin(ctx, f.endpoint.ready) })
+	group.Go(func() error { return f.followSettings(ctx, finder) })
+	group.Go(func() error { return f.ServeAdmin(ctx, f.ready) })
 	group.Go(func() error { return governor.Run(ctx) })
 	group.Go(func() error { return finder.run(ctx) })
 	group.Go(func() error { return node.Run(ctx) })

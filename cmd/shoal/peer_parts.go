@@ -25,15 +25,16 @@ import (
 
 // The functions below create the components of runPeer from the flags.
 
-// prepare checks the flags, claims the folder of --dir, and loads the certificate.
-func (f *peerFlags) prepare(ctx context.Context) error {
+// prepare checks the flags, claims the folder of --dir, and loads the certificate. It does not wait for one from
+// --issuer: the node mounts the models that it has without a certificate.
+func (f *peerFlags) prepare(ctx context.Context) (err error) {
 	if f.dir == "" || (f.tracker == "" && len(f.models) == 0) || (len(f.mirrors) == 0 && len(f.upstreams) == 0) {
 		return errors.New("give --dir, at least one of --tracker and --model, and at least one of --mirror and --upstream")
 	}
 	if err := peer.ClaimFolder(f.dir); err != nil { // before the certificate, which may be stored there
 		return err
 	}
-	if err := f.LoadIdentity(ctx, certs.Identity{Role: certs.Node, Name: f.name}); err != nil {
+	if f.settings, err = f.LoadNodeIdentity(ctx, f.name); err != nil {
 		return err
 	}
 	if f.Bundle() == nil {
@@ -43,6 +44,26 @@ func (f *peerFlags) prepare(ctx context.Context) error {
 		return fmt.Errorf("the certificate in %s is for %s, but the name of the node is %s: issue one for node/%s, or give --name", f.Certs, id, f.name, f.name)
 	}
 	return nil
+}
+
+// followSettings gets the node's zone and the keys of the gossip from the controller, until ctx ends.
+func (f *peerFlags) followSettings(ctx context.Context, finder *gossipFinder) error {
+	if f.settings != nil {
+		f.settings.Run(ctx, finder.applySettings)
+	}
+	return nil
+}
+
+// defaultZone returns the zone that the controller has named, or "".
+func (f *peerFlags) defaultZone() string { return f.settings.Current().Zone }
+
+// ready returns why the peer is not ready. A peer with an expired certificate is ready, because it mounts the models
+// that it has. A new peer is not ready until it has its first certificate, because it can do nothing before.
+func (f *peerFlags) ready() error {
+	if b := f.Bundle(); b != nil && errors.Is(b.Check(), certs.ErrNoCertificate) {
+		return certs.ErrNoCertificate
+	}
+	return f.endpoint.ready()
 }
 
 func (f *peerFlags) openStore(ctx context.Context) (*store.Store, error) {
@@ -112,7 +133,7 @@ func (f *peerFlags) newPeer(disk *store.Store, track *client.Client, bt *swarm.C
 
 // problems returns the problems of the node that the peer reports to the tracker.
 func (f *peerFlags) problems() []wire.Problem {
-	all := f.endpoint.problems()
+	all := append(f.endpoint.problems(), f.running.finder.Load().problems()...)
 	if d := f.running.driver.Load(); d != nil && d.Problem() != "" {
 		all = append(all, wire.Problem{Reason: "DriverMissing", Message: d.Problem()})
 	}

@@ -89,7 +89,7 @@ func (g *Gossip) FindPeers(ctx context.Context, key string) []Peer {
 // distance returns 0 for a peer in the same rack, 1 for one in the same zone, and 2 for any other.
 func (g *Gossip) distance(p Peer) int {
 	switch {
-	case p.Zone != g.cfg.Zone:
+	case p.Zone != g.zone():
 		return 2
 	case p.Rack != g.cfg.Rack:
 		return 1

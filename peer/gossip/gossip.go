@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,6 +26,8 @@ type Config struct {
 	// Name is unique in the region. It is the name in the node's certificate, with the cluster's name
 	// (certs.Identity.Qualify).
 	Name, Zone, Rack string
+	// DefaultZone returns the zone if Zone is "". Call SwarmsChanged when its answer changes. It may be nil.
+	DefaultZone func() string
 	// Bind is the IP:port for gossip, UDP and TCP. Port 0 takes a free one.
 	Bind string
 	// Advertise is the IP:port by which other peers reach Bind. "" means Bind.
@@ -31,8 +35,12 @@ type Config struct {
 	// Swarm is the IP:port at which the node accepts BitTorrent peers. API is the IP:port of Handler.
 	Swarm, API string
 	// Join are the first peers to contact: IP:port, or HOST:port for all addresses of a host. Names are looked up again
-	// at each try. Without Join, the node waits until other peers contact it.
+	// at each try. Without any contact, the node waits until other peers contact it.
 	Join []string
+	// Contacts returns further addresses (IP:port) at which peers may gossip. It may be nil.
+	Contacts func() []string
+	// ContactsFile is where the node remembers some peers for its next start. "" means nowhere.
+	ContactsFile string
 	// Keys encrypt the gossip. The node encrypts with the first key, and reads messages with all of them. A key has 16,
 	// 24 or 32 bytes. Without keys, gossip is plain text, which is for tests.
 	Keys [][]byte
@@ -69,18 +77,27 @@ type Gossip struct {
 	others    inventories
 	peers     livePeers
 
+	closedPeers    suspects // live peers with a closed port, by name
+	silentContacts suspects // addresses of the names in Config.Join that do not answer
+
 	mu    sync.Mutex
 	asked map[string]time.Time // when a peer was last asked for its inventory
 }
 
 // New starts to listen and to answer other peers. Run contacts them. The error says what is wrong with the
-// configuration.
+// configuration. It is syscall.EADDRINUSE if another program has the port, and then New may be called again.
 func New(cfg Config) (*Gossip, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	if cfg.SwarmKeys == nil {
 		cfg.SwarmKeys = func() []string { return nil }
+	}
+	if cfg.Contacts == nil {
+		cfg.Contacts = func() []string { return nil }
+	}
+	if cfg.DefaultZone == nil {
+		cfg.DefaultZone = func() string { return "" }
 	}
 	g := &Gossip{
 		cfg: cfg, log: cfg.Logger, changed: make(chan struct{}, 1), asked: map[string]time.Time{},
@@ -94,14 +111,6 @@ func New(cfg Config) (*Gossip, error) {
 	if err != nil {
 		return nil, fmt.Errorf("gossip: %w", err)
 	}
-	if cfg.Registerer != nil {
-		peers := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "shoal_gossip_peers", Help: "Live peers that gossip knows, this one included.",
-		}, func() float64 { return float64(len(g.Peers())) })
-		if err := errors.Join(cfg.Registerer.Register(peers), cfg.Registerer.Register(membersAlias(peers))); err != nil {
-			return nil, fmt.Errorf("gossip: %w", err)
-		}
-	}
 	if g.transport, err = newTransport(settings.BindAddr, settings.BindPort, settings.Logger); err != nil {
 		return nil, fmt.Errorf("gossip at %s: %w", cfg.Bind, err)
 	}
@@ -110,12 +119,27 @@ func New(cfg Config) (*Gossip, error) {
 		settings.AdvertisePort = settings.BindPort
 	}
 	settings.Transport = g.transport
+	if err := g.registerMetrics(); err != nil {
+		return nil, errors.Join(fmt.Errorf("gossip: %w", err), g.transport.Shutdown())
+	}
 	if g.list, err = memberlist.Create(settings); err != nil {
 		return nil, errors.Join(fmt.Errorf("gossip at %s: %w", cfg.Bind, err), g.transport.Shutdown())
 	}
 	g.addr = g.list.LocalNode().Address() // read now: memberlist later changes the node under its private lock
 	return g, nil
 }
+
+func (g *Gossip) registerMetrics() error {
+	if g.cfg.Registerer == nil {
+		return nil
+	}
+	peers := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "shoal_gossip_peers", Help: "Live peers that gossip knows, this one included.",
+	}, func() float64 { return float64(len(g.Peers())) })
+	return errors.Join(g.cfg.Registerer.Register(peers), g.cfg.Registerer.Register(membersAlias(peers)))
+}
+
+func (g *Gossip) zone() string { return cmp.Or(g.cfg.Zone, g.cfg.DefaultZone()) }
 
 // settings returns memberlist's configuration: the defaults for a LAN, with some changes.
 func (g *Gossip) settings() (*memberlist.Config, error) {
@@ -189,6 +213,7 @@ const (
 func (g *Gossip) Run(ctx context.Context) error {
 	var joining sync.WaitGroup
 	joining.Go(func() { g.keepJoined(ctx) })
+	joining.Go(func() { g.keepProbing(ctx) })
 	for running := true; running; {
 		select {
 		case <-ctx.Done():
@@ -224,6 +249,11 @@ func (g *Gossip) Peers() []Peer {
 		out[i] = p.Peer
 	}
 	return out
+}
+
+// otherPeers returns the live peers without this node.
+func (g *Gossip) otherPeers() []livePeer {
+	return slices.DeleteFunc(g.peers.all(), func(p livePeer) bool { return p.Name == g.cfg.Name })
 }
 
 // hostPort joins an address and a port.

@@ -80,7 +80,7 @@ func start(t *testing.T, bundle *certs.Bundle, name string, change func(*Config)
 	}
 	n := &node{}
 	cfg := Config{
-		Name: name, Bind: "127.0.0.1:0", Swarm: "127.0.0.1:1", API: l.Addr().String(), Keys: [][]byte{key(1)},
+		Name: name, Bind: "127.0.0.1:0", Swarm: l.Addr().String(), API: l.Addr().String(), Keys: [][]byte{key(1)},
 		Logger: slog.New(slog.DiscardHandler),
 		SwarmKeys: func() []string {
 			n.mu.Lock()
@@ -177,7 +177,7 @@ func TestFindPeers(t *testing.T) {
 // TestDeadPeer: a peer that dies without leaving is removed.
 func TestDeadPeer(t *testing.T) {
 	a := start(t, nil, "a", nil)
-	dead, err := New(Config{Name: "dead", Bind: "127.0.0.1:0", Swarm: "127.0.0.1:1", API: "127.0.0.1:2", Keys: [][]byte{key(1)}})
+	dead, err := New(Config{Name: "dead", Bind: "127.0.0.1:0", Swarm: closedAddr(t), API: closedAddr(t), Keys: [][]byte{key(1)}})
 	if err != nil {
 		t.Fatal(err)
 	}

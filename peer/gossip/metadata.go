@@ -22,13 +22,13 @@ const metadataFormat = 1
 
 // metadata returns this node's metadata in at most limit bytes.
 func (g *Gossip) metadata(limit int) ([]byte, error) {
-	raw, err := json.Marshal(metadata{metadataFormat, g.cfg.Swarm, g.cfg.API, g.cfg.Zone, g.cfg.Rack, g.version.Load()})
+	raw, err := json.Marshal(metadata{metadataFormat, g.cfg.Swarm, g.cfg.API, g.zone(), g.cfg.Rack, g.version.Load()})
 	if err != nil {
 		return nil, err
 	}
 	if len(raw) > limit {
 		return nil, fmt.Errorf("zone (%d bytes) and rack (%d bytes) are too long: with the addresses they make %d bytes, the limit is %d",
-			len(g.cfg.Zone), len(g.cfg.Rack), len(raw), limit)
+			len(g.zone()), len(g.cfg.Rack), len(raw), limit)
 	}
 	return raw, nil
 }

@@ -3,7 +3,9 @@ package gossip
 import (
 	"log"
 	"net"
+	"strings"
 	"sync"
+	"syscall"
 
 	"github.com/hashicorp/memberlist"
 )
@@ -32,6 +34,9 @@ func newTransport(addr string, port int, logger *log.Logger) (*transport, error)
 	under, err := memberlist.NewNetTransport(cfg)
 	for i := 1; err != nil && port == 0 && i < bindTries; i++ {
 		under, err = memberlist.NewNetTransport(cfg)
+	}
+	if err != nil && strings.HasSuffix(err.Error(), syscall.EADDRINUSE.Error()) { // memberlist keeps only the text
+		return nil, syscall.EADDRINUSE
 	}
 	if err != nil {
 		return nil, err

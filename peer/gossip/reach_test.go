@@ -1,0 +1,202 @@
+package gossip
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+)
+
+func listen(t *testing.T, addr string) (l net.Listener, port string) {
+	t.Helper()
+	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = l.Close() })
+	return l, fmt.Sprint(l.Addr().(*net.TCPAddr).Port)
+}
+
+// closedAddr returns an address at which nobody listens.
+func closedAddr(t *testing.T) string {
+	t.Helper()
+	l, _ := listen(t, "127.0.0.79:0")
+	_ = l.Close()
+	return l.Addr().String()
+}
+
+func TestClosedPort(t *testing.T) {
+	swarm, port := listen(t, "127.0.0.77:0")
+	a := start(t, nil, "a", nil)
+	start(t, nil, "cluster/one/b", func(c *Config) { c.Join, c.Swarm = []string{a.Addr()}, swarm.Addr().String() })
+	until(t, "a knows b", func() bool { return len(a.Peers()) == 2 })
+	awaitReport := func(want string) {
+		t.Helper()
+		until(t, "a reports: "+want, func() bool {
+			a.probePeers(t.Context())
+			return a.Unreachable() == want
+		})
+	}
+	_ = swarm.Close()
+	if a.probePeers(t.Context()); a.Unreachable() != "" {
+		t.Errorf("after one failure: %s", a.Unreachable())
+	}
+	awaitReport("port " + port + "/TCP of b")
+	listen(t, swarm.Addr().String())
+	awaitReport("")
+}
+
+func TestDeadPeerIsNotReported(t *testing.T) {
+	a := start(t, nil, "a", nil)
+	closed := closedAddr(t)
+	dead, err := New(Config{Name: "dead", Bind: "127.0.0.1:0", Swarm: closed, API: closed, Keys: [][]byte{key(1)}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = dead.list.Join([]string{a.Addr()})
+	until(t, "a knows the node", func() bool { return err != nil || len(a.Peers()) == 2 })
+	if err := errors.Join(err, dead.list.Shutdown()); err != nil { // without telling the others
+		t.Fatal(err)
+	}
+	for range sureAfter {
+		if a.probePeers(t.Context()); a.Unreachable() != "" {
+			t.Errorf("a dead node is reported: %s", a.Unreachable())
+		}
+	}
+}
+
+func TestSilentContact(t *testing.T) {
+	l, port := listen(t, "127.0.0.1:0")
+	_ = l.Close()
+	a := start(t, nil, "a", func(c *Config) { c.Bind, c.Join = "127.0.0.2:0", []string{"localhost:" + port} })
+	until(t, "a has tried its contact", func() bool { return len(a.silentContacts.keepOnly(func(string) bool { return true })) == 1 })
+	if got := a.Unreachable(); got != "" {
+		t.Errorf("at first: %s", got)
+	}
+	a.silentContacts.mu.Lock()
+	for key, s := range a.silentContacts.byKey {
+		s.first = s.first.Add(-silentAfter)
+		a.silentContacts.byKey[key] = s
+	}
+	a.silentContacts.mu.Unlock()
+	if got, want := a.Unreachable(), "port "+port+"/TCP of 127.0.0.1"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	start(t, nil, "b", func(c *Config) { c.Bind = "127.0.0.1:" + port })
+	until(t, "a reaches b", func() bool { return len(a.Peers()) == 2 && a.Unreachable() == "" })
+}
+
+func TestSuspects(t *testing.T) {
+	for _, tt := range []struct {
+		name     string
+		attempts string // every ten seconds: a = fails while alive, d = no sign of life, . = succeeds
+		sure     bool
+	}{
+		{"a firewall", "aaa", true},
+		{"a restart", "adda.", false},
+		{"restarts in a row", "adadadad", false},
+		{"a dead node that is still listed", "ddddddddd", false},
+		{"all ports are closed", "ddddddddddddd", true},
+		{"the firewall was opened", "aaaa.", false},
+	} {
+		var s suspects
+		now := time.Now()
+		for _, attempt := range tt.attempts {
+			now = now.Add(10 * time.Second)
+			if attempt == '.' {
+				s.forget("n")
+			} else {
+				s.note("n", failure{alive: attempt == 'a'}, now)
+			}
+		}
+		if sure := len(s.sure()) > 0; sure != tt.sure {
+			t.Errorf("%s: reported: %t", tt.name, sure)
+		}
+	}
+}
+
+// A node that restarts finds its peers again without any name or address to join.
+func TestRememberedContacts(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "contacts")
+	a := start(t, nil, "a", nil)
+	b := start(t, nil, "b", func(c *Config) { c.ContactsFile, c.Contacts = file, func() []string { return []string{a.Addr()} } })
+	until(t, "b remembers a", func() bool {
+		text, _ := os.ReadFile(file)
+		return string(text) == a.Addr()+"\n"
+	})
+	b.stop()
+	again := start(t, nil, "b2", func(c *Config) { c.ContactsFile = file })
+	until(t, "b knows a again", func() bool { return slices.Contains(names(again.Peers()), "a") })
+}
+
+func TestContactsStayBounded(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	f := contactsFile{log: slog.New(slog.DiscardHandler)}
+	for range 200 {
+		var live []livePeer
+		for _, i := range random.Perm(60)[:random.IntN(30)] {
+			live = append(live, livePeer{addr: fmt.Sprintf("[fd00::%d]:7076", i+1)})
+		}
+		before := len(f.addrs)
+		f.update(live)
+		alive := 0
+		for _, p := range live {
+			if slices.Contains(f.addrs, p.addr) {
+				alive++
+			}
+		}
+		read := parseContacts(strings.Join(f.addrs, "\n") + "\n\x00\x00")
+		if alive != min(len(live), maxContacts) || len(f.addrs) < before || !slices.Equal(read, f.addrs) {
+			t.Fatalf("%d of %d live peers are in %v, which is read as %v", alive, len(live), f.addrs, read)
+		}
+	}
+}
+
+func FuzzContacts(f *testing.F) {
+	f.Add("10.0.0.1:7076\n[fd00::1]:7076\n")
+	f.Fuzz(func(t *testing.T, text string) {
+		for i, addr := range parseContacts(text) {
+			if _, err := netip.ParseAddrPort(addr); err != nil || i >= maxContacts {
+				t.Errorf("contact %d is %q: %v", i, addr, err)
+			}
+		}
+	})
+}
+
+func TestPortTaken(t *testing.T) {
+	other, err := (&net.ListenConfig{}).ListenPacket(t.Context(), "udp", "127.0.0.78:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	metrics := prometheus.NewRegistry()
+	addr := other.LocalAddr().String()
+	if _, err := New(Config{Name: "a", Bind: addr, Registerer: metrics}); !errors.Is(err, syscall.EADDRINUSE) {
+		t.Errorf("got %v", err)
+	}
+	_ = other.Close()
+	start(t, nil, "a", func(c *Config) { c.Bind, c.Registerer = addr, metrics })
+}
+
+func TestZoneArrivesLater(t *testing.T) {
+	var zone atomic.Pointer[string]
+	zone.Store(new(""))
+	a := start(t, nil, "a", func(c *Config) { c.DefaultZone = func() string { return *zone.Load() } })
+	b := start(t, nil, "b", func(c *Config) { c.Join = []string{a.Addr()} })
+	zone.Store(new("east"))
+	a.SwarmsChanged()
+	until(t, "b knows the zone of a", func() bool {
+		return slices.ContainsFunc(b.Peers(), func(p Peer) bool { return p.Zone == "east" })
+	})
+}
