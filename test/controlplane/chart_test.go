@@ -168,11 +168,11 @@ func TestChartContainerd(t *testing.T) {
 		t.Fatalf("%d init containers, want the one that restores containerd", len(pod.InitContainers))
 	}
 	c := pod.InitContainers[0]
-	if want := []string{"peer", "uninstall", "--containerd-config=/etc/containerd/certs.d"}; !slices.Equal(c.Args, want) {
+	if want := []string{"peer", "uninstall", "--best-effort", "--containerd-config=auto", "--host-root=/host"}; !slices.Equal(c.Args, want) {
 		t.Errorf("it runs %v, want %v", c.Args, want)
 	}
-	if !slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.MountPath == "/etc/containerd" && !m.ReadOnly }) {
-		t.Errorf("it cannot write to /etc/containerd: %v", c.VolumeMounts)
+	if !slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.MountPath == "/host/etc" && !m.ReadOnly }) {
+		t.Errorf("it cannot write to the /etc of the node: %v", c.VolumeMounts)
 	}
 }
 
