@@ -2,4 +2,3 @@
 peer:
   containerd:
     configFile: /etc/cri/containerd.toml
-    configPath: /etc/cri/conf.d/hosts
