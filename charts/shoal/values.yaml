@@ -137,6 +137,10 @@ peer:
   gossip:
     # Whether peers find each other without the tracker. See [ports](../../docs/operations.md#ports)
     enabled: true
+    # Port of the gossip on each node, TCP and UDP
+    port: 7076
+    # Port on each node at which peers ask each other about their models
+    apiPort: 7075
   # Whether `helm uninstall` leaves the models on the nodes' disks
   keepModels: false
 

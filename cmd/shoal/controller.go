@@ -41,6 +41,7 @@ import (
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/daemon"
+	"github.com/shoal-project/shoal/internal/nodesettings"
 	"github.com/shoal-project/shoal/tracker/client"
 )
 
@@ -276,6 +277,7 @@ func (f *controllerFlags) servePods(ctx context.Context, config *rest.Config, is
 	}
 	mux := http.NewServeMux()
 	mux.Handle("POST "+certs.CertificatesPath, issuer)
+	mux.HandleFunc("GET "+nodesettings.Path, issuer.ServeSettings)
 	mux.Handle(packing.ReportsPath, packing.NewReportServer(server, f.namespace))
 	return f.Serve(ctx, l, f.Bundle().OpenServer(), mux) // callers have no certificate yet, and authenticate with a token
 }

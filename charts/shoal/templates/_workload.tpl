@@ -59,8 +59,12 @@ Cluster Autoscaler removes no node with an emptyDir that is not named in the ann
 {{- with include "shoal.extraCAs" $workload }}
 {{- $_ := set $annotations "shoal.dev/extra-cas" (sha256sum .) }}{{/* a program reads them only when it starts */}}
 {{- end }}
+{{- $labels := include "shoal.selector" $workload | fromYaml }}
+{{- if eq (last .) "peer" }}
+{{- $labels = merge $labels (include "shoal.gossipLabels" (first .) | fromYaml) }}
+{{- end }}
 {{- $given := (include "shoal.workload" $workload | fromJson).podAnnotations | default dict -}}
-labels: {{- merge (include "shoal.selector" $workload | fromYaml) (include "shoal.extraPodLabels" $workload | fromJson) | toYaml | nindent 2 }}
+labels: {{- merge $labels (include "shoal.extraPodLabels" $workload | fromJson) | toYaml | nindent 2 }}
 {{ include "shoal.annotations" (merge $annotations $given) }}
 {{- end }}
 

@@ -79,10 +79,11 @@ spec:
         {{- end }}
         - --certs={{ $dir }}/certs
         {{- include "shoal.issuerArgs" . | nindent 8 }}
+        {{- include "shoal.gossipArgs" . | nindent 8 }}
         {{- include "shoal.containerdArgs" . | nindent 8 }}
         {{- include "shoal.extraArgs" (list . "peer") | nindent 8 }}
         {{- include "shoal.env" (list . (include "shoal.peerEnv" . | fromYamlArray) "peer") | nindent 8 }}
-        startupProbe: # it answers once it has a certificate
+        startupProbe:
           httpGet:
             host: 127.0.0.1
             path: /healthz
