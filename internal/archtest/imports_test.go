@@ -37,7 +37,7 @@ var rules = []rule{
 	{"model/source", []string{"model", "internal/..."}, "sources know the model and nothing else"},
 	{"model/source/...", []string{"model", "model/source", "model/source/bucket", "model/source/remote", "model/source/internal/...", "model/internal/...", "internal/..."}, "sources know the model and nothing else"},
 
-	{"mirror", []string{"model", "swarm", "tracker/client", "tracker/wire", "peer/store", "internal/..."}, "the mirror sees model, swarm, the tracker's client and the store in which it keeps blobs"},
+	{"mirror", []string{"mirror/internal/...", "model", "swarm", "tracker/client", "tracker/wire", "peer/store", "internal/..."}, "the mirror sees model, swarm, the tracker's client and the store in which it keeps blobs"},
 	{"mirror/...", []string{"mirror", "mirror/...", "model", "swarm", "tracker/client", "tracker/wire", "peer/store", "internal/..."}, "the mirror sees model, swarm, the tracker's client and the store in which it keeps blobs"},
 
 	{"tracker/wire", []string{"model", "internal/..."}, "messages are data that every component imports"},
