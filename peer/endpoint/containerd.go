@@ -30,6 +30,8 @@ type configFile struct {
 	name   string
 	format int64
 	toml   map[string]any
+	// byRelativePattern means that a pattern such as conf.d/*.toml has led to the file.
+	byRelativePattern bool
 }
 
 // The names of the plugin that pulls images for Kubernetes, in the formats 1, 2, and from 3.
@@ -68,8 +70,8 @@ func ReadContainerdAt(root, file string) (Containerd, error) {
 // the files before the error.
 func readConfigFiles(root nodeRoot, file string) ([]configFile, error) {
 	var files []configFile
-	for pending := []string{file}; len(pending) > 0; pending = pending[1:] {
-		name := pending[0]
+	for pending := []configFile{{name: file}}; len(pending) > 0; pending = pending[1:] {
+		name, relative := pending[0].name, pending[0].byRelativePattern
 		if slices.ContainsFunc(files, func(f configFile) bool { return f.name == name }) {
 			continue
 		}
@@ -82,8 +84,9 @@ func readConfigFiles(root nodeRoot, file string) ([]configFile, error) {
 			return files, fmt.Errorf("%s: %w", name, err)
 		}
 		format, _ := parsed["version"].(int64)
-		files = append(files, configFile{name: name, format: max(format, 1), toml: parsed})
+		files = append(files, configFile{name: name, format: max(format, 1), toml: parsed, byRelativePattern: relative})
 		for _, pattern := range stringList(parsed["imports"]) {
+			byPattern := relative || !filepath.IsAbs(pattern) && strings.Contains(pattern, "*")
 			if !filepath.IsAbs(pattern) {
 				pattern = filepath.Join(filepath.Dir(name), pattern)
 			}
@@ -93,7 +96,9 @@ func readConfigFiles(root nodeRoot, file string) ([]configFile, error) {
 					return files, fmt.Errorf("%s: imports %q: %w", name, pattern, err)
 				}
 			}
-			pending = append(pending, imported...)
+			for _, name := range imported {
+				pending = append(pending, configFile{name: name, byRelativePattern: byPattern})
+			}
 		}
 	}
 	return files, nil
@@ -115,10 +120,9 @@ func (c Containerd) settings(r release) pullSettings {
 	if c.files == nil {
 		return s
 	}
+	s.disabled = slices.ContainsFunc(*c.files, configFile.disablesCRI)
 	merged := map[string]any{}
-	for _, f := range *c.files {
-		disabled := stringList(f.toml["disabled_plugins"])
-		s.disabled = s.disabled || slices.Contains(disabled, criShort) || slices.Contains(disabled, criPlugin)
+	for _, f := range c.filesFor(r) {
 		if r >= containerd20 {
 			mergeTables(merged, f.imagesTable(r))
 			continue
@@ -141,6 +145,30 @@ func (c Containerd) settings(r release) pullSettings {
 	return s
 }
 
+// filesFor returns the files in the form in which a release migrates them. containerd 2.0 to 2.2 merge them first, and
+// take the last format above 1 for the whole.
+func (c Containerd) filesFor(r release) []configFile {
+	if r == containerd16 {
+		return slices.DeleteFunc(slices.Clone(*c.files), func(f configFile) bool { return f.byRelativePattern })
+	}
+	if r < containerd20 || r > containerd22 {
+		return *c.files
+	}
+	whole := configFile{name: c.File, format: r.format(), toml: map[string]any{}}
+	for _, f := range *c.files {
+		mergeTables(whole.toml, f.toml)
+		if f.format > 1 {
+			whole.format = f.format
+		}
+	}
+	return []configFile{whole}
+}
+
+func (f configFile) disablesCRI() bool {
+	disabled := stringList(f.toml["disabled_plugins"])
+	return slices.Contains(disabled, criShort) || slices.Contains(disabled, criPlugin)
+}
+
 // imagesTable returns the file's settings for pulls, after containerd 2 has migrated them from earlier formats.
 func (f configFile) imagesTable(r release) map[string]any {
 	images := map[string]any{}
@@ -160,7 +188,9 @@ func (f configFile) imagesTable(r release) map[string]any {
 		}
 	}
 	migrate(old, "registry", "max_concurrent_downloads", "image_pull_with_sync_fs")
-	migrate(table(old, "containerd"), "disable_snapshot_annotations", "discard_unpacked_layers")
+	if table(old, "containerd", "runtimes") != nil { // without it, containerd's migrateConfig returns early
+		migrate(table(old, "containerd"), "disable_snapshot_annotations", "discard_unpacked_layers")
+	}
 	return images
 }
 

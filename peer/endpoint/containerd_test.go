@@ -18,7 +18,8 @@ const (
 	newTable = "[plugins.'io.containerd.cri.v1.images'.registry]\n"
 	oneDir   = "config_path = \"" + certsDir + "\"\n"
 	twoDirs  = "config_path = \"" + certsDir + ":" + dockerDir + "\"\n"
-	discard  = "[plugins.\"io.containerd.grpc.v1.cri\".containerd]\ndiscard_unpacked_layers = true\n"
+	discard  = "[plugins.\"io.containerd.grpc.v1.cri\".containerd]\ndiscard_unpacked_layers = true\n" +
+		"runtimes.runc.runtime_type = 'io.containerd.runc.v2'\n"
 
 	plainConfig = "version = 2\n" + oldTable + oneDir
 	eksConfig   = "version = 2\n" + discard + oldTable + twoDirs
@@ -31,17 +32,17 @@ var configurations = map[string]struct {
 	reads          string // the versions that read the last of dirs
 	say            string // to the others
 }{
-	"format 1": {text: "[plugins.cri.registry]\n" + oneDir, dirs: []string{certsDir}, reads: "1.6 2.0 2.1 2.2 2.4"},
-	"format 2": {text: plainConfig, dirs: []string{certsDir}, reads: "1.6 2.0 2.1 2.2 2.4"},
+	"format 1": {text: "[plugins.cri.registry]\n" + oneDir, dirs: []string{certsDir}, reads: "1.6 1.7 2.4", say: "no version"},
+	"format 2": {text: plainConfig, dirs: []string{certsDir}, reads: "1.6 1.7 2.0 2.1 2.2 2.4"},
 	"format 3": {text: "version = 3\n" + newTable + oneDir, dirs: []string{certsDir}, reads: "2.0 2.1 2.2 2.4"},
 	"format 4": {text: "version = 4\n" + newTable + oneDir, dirs: []string{certsDir}, reads: "2.4"},
-	"EKS":      {text: eksConfig, dirs: []string{certsDir, dockerDir}, reads: "1.6 2.0 2.1 2.2 2.4"},
+	"EKS":      {text: eksConfig, dirs: []string{certsDir, dockerDir}, reads: "1.6 1.7 2.0 2.1 2.2 2.4"},
 	"ACK": {
 		text: "version = 2\n" + oldTable + "config_path = '/etc/containerd/cert.d/'\n",
-		dirs: []string{"/etc/containerd/cert.d"}, reads: "1.6 2.0 2.1 2.2 2.4",
+		dirs: []string{"/etc/containerd/cert.d"}, reads: "1.6 1.7 2.0 2.1 2.2 2.4",
 	},
 	"two folders and the transfer service": {
-		text: "version = 2\n" + oldTable + twoDirs, dirs: []string{certsDir, dockerDir}, reads: "1.6 2.0", say: "use_local_image_pull",
+		text: "version = 2\n" + oldTable + twoDirs, dirs: []string{certsDir, dockerDir}, reads: "1.6 1.7 2.0", say: "use_local_image_pull",
 	},
 	"the default of 2.3": {text: "version = 4\n" + newTable + twoDirs, say: "use_local_image_pull"},
 	"not set":            {text: "version = 2\n", say: `does not set config_path: set config_path = "` + certsDir},
@@ -53,7 +54,7 @@ var configurations = map[string]struct {
 	},
 	"set in an import": {
 		text: "version = 2\nimports = ['conf.d/*.toml', 'config.toml']\n", imported: plainConfig,
-		dirs: []string{certsDir}, reads: "1.6 2.0 2.1 2.2 2.4",
+		dirs: []string{certsDir}, reads: "1.7 2.0 2.1 2.2 2.4", say: "relative patterns",
 	},
 	"an import with other settings": {
 		text: "version = 2\nimports = ['conf.d/more.toml']\n" + oldTable + oneDir, imported: "version = 2\n" + discard,
@@ -61,7 +62,7 @@ var configurations = map[string]struct {
 	},
 	"passwords": {
 		text: plainConfig + "[plugins.\"io.containerd.grpc.v1.cri\".registry.configs.\"r.test\".auth]\nusername = 'u'\n",
-		dirs: []string{certsDir}, reads: "1.6 2.0 2.1 2.2 2.4",
+		dirs: []string{certsDir}, reads: "1.6 1.7 2.0 2.1 2.2 2.4",
 	},
 	"mirrors": {
 		text: "version = 2\n[plugins.\"io.containerd.grpc.v1.cri\".registry.mirrors.\"docker.io\"]\nendpoint = ['https://m.test']\n",
@@ -80,7 +81,7 @@ func TestReadContainerd(t *testing.T) {
 			if err != nil || !slices.Equal(got.Dirs(), c.dirs) {
 				t.Fatalf("folders %q (%v), want %q", got.Dirs(), err, c.dirs)
 			}
-			for version, format := range map[string]int64{"1.6": 2, "2.0": 3, "2.1": 3, "2.2": 3, "2.4": 4} {
+			for version, format := range map[string]int64{"1.6": 2, "1.7": 2, "2.0": 3, "2.1": 3, "2.2": 3, "2.4": 4} {
 				if format < got.Version {
 					continue
 				}

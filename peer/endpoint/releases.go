@@ -12,16 +12,19 @@ import (
 type release int
 
 const (
-	containerd1  release = iota
+	containerd16 release = iota
+	containerd17         // finds imports with a relative pattern (1.7.28)
 	containerd20         // merges imports key by key
 	containerd21         // pulls through the transfer service, which takes a list of folders for one name
 	containerd22         // has a default for config_path
-	containerd23         // also applies the default to "", and has format 4; the same in 2.4
+	containerd23         // migrates each file by itself, to format 4; the same in 2.4
 )
 
 // since returns the first version of the release. It is "" for the oldest release, and after the newest.
 func (r release) since() string {
-	return map[release]string{containerd20: "2.0", containerd21: "2.1", containerd22: DefaultSince, containerd23: "2.3"}[r]
+	return map[release]string{
+		containerd17: "1.7", containerd20: "2.0", containerd21: "2.1", containerd22: DefaultSince, containerd23: "2.3",
+	}[r]
 }
 
 // format returns the newest format of the configuration that the release reads.
@@ -42,8 +45,10 @@ func releaseOf(version string) (release, error) {
 		return 0, fmt.Errorf("version %q of containerd: want MAJOR.MINOR, such as 2.1", version)
 	}
 	switch {
+	case major < 2 && minor < 7:
+		return containerd16, nil
 	case major < 2:
-		return containerd1, nil
+		return containerd17, nil
 	case major > 2 || minor >= 3:
 		return containerd23, nil
 	}
@@ -52,8 +57,8 @@ func releaseOf(version string) (release, error) {
 
 // likelyRelease returns the release to assume if the version of containerd is not known.
 func (c Containerd) likelyRelease() release {
-	if c.Found && c.Version <= containerd1.format() {
-		return containerd1
+	if c.Found && c.Version <= containerd17.format() {
+		return containerd17
 	}
 	if c.Version == containerd22.format() {
 		return containerd22
@@ -64,7 +69,7 @@ func (c Containerd) likelyRelease() release {
 // releases returns the releases that can read the configuration, oldest first.
 func (c Containerd) releases() []release {
 	var all []release
-	for r := containerd1; r <= containerd23; r++ {
+	for r := containerd16; r <= containerd23; r++ {
 		if r.format() >= c.Version {
 			all = append(all, r)
 		}
@@ -84,7 +89,7 @@ const (
 // dirs returns the folders of registry hosts that a release reads, in order.
 func (s pullSettings) dirs(r release) []string {
 	path := s.path
-	if path == "" && (r >= containerd23 || r == containerd22 && !s.set) {
+	if path == "" && r >= containerd22 {
 		path = UsualDir + ":" + dockerDir
 	}
 	if s.disabled || s.old || !s.local && strings.Contains(path, ":") {
@@ -149,6 +154,12 @@ func (c Containerd) check(dir string, r release) (reads bool, sentence string) {
 	case s.old:
 		return false, fmt.Sprintf("%s sets registry.mirrors or TLS settings in registry.configs, with which containerd "+
 			"ignores hosts.toml files: move them to such files, %s", c.File, set)
+	case c.Version == 1 && r >= containerd20 && s.path == "":
+		return false, fmt.Sprintf("%s has no version, so containerd 2 may ignore its settings for registries: "+
+			"convert it to version = 3, set config_path = %q in [plugins.%q.registry] and restart containerd", c.File, cmp.Or(dir, first), criImages)
+	case s.path == "" && r == containerd16 && c.settings(containerd17).path != "":
+		return false, fmt.Sprintf("containerd 1.6 ignores relative patterns in the imports of %s: make them absolute, "+
+			"and restart containerd", c.File)
 	case s.path == "" && s.droppedBy != "":
 		return false, fmt.Sprintf("%s imports %s, which replaces the table with config_path before containerd 2.0: in that file, %s",
 			c.File, s.droppedBy, set)
