@@ -3,11 +3,9 @@ package yield
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 )
@@ -22,26 +20,19 @@ type Meter interface {
 // ErrNoPressure means that a Meter finds nothing to measure.
 var ErrNoPressure = errors.New("no pressure to read")
 
-// podCgroups are the possible places of the Pods' cgroup: for the kubelet's systemd driver and its cgroupfs driver, on
-// a machine with cgroup v2 only and on one with both versions.
-var podCgroups = []string{
-	"/sys/fs/cgroup/kubepods.slice", "/sys/fs/cgroup/kubepods",
-	"/sys/fs/cgroup/unified/kubepods.slice", "/sys/fs/cgroup/unified/kubepods",
-}
-
 const (
 	// scanInterval is how often the Governor looks for Pods that were created or deleted.
 	scanInterval = 5 * time.Second
 	// maxCgroups limits the files that are read in an interval. The kubelet itself allows 110 Pods.
 	maxCgroups = 512
-	// maxWalk limits the search for this process's own cgroup.
-	maxWalk = 8192
 )
 
 // cgroups is a Meter. It reads the pressure files of all cgroups except for those that contain this process.
 type cgroups struct {
 	roots []string
-	pid   int
+	self  process
+
+	includesSelf bool // the search for this process's cgroup has given up, so its own stalls may count
 
 	own       map[string]string // this process's cgroup, by root; "" if it is not below that root
 	readers   map[string]*cgroupReader
@@ -63,7 +54,7 @@ func newCgroups(pods, named []string) (*cgroups, error) {
 		}
 	}
 	return &cgroups{
-		roots: slices.Concat(pods, named), pid: os.Getpid(),
+		roots: slices.Concat(pods, named), self: thisProcess(),
 		own: map[string]string{}, readers: map[string]*cgroupReader{}, sinceScan: scanInterval,
 	}, nil
 }
@@ -100,8 +91,8 @@ func (c *cgroups) scan() {
 		}
 		own, ok := c.own[root]
 		if !ok {
-			own = findOwnCgroup(root, c.pid)
-			c.own[root] = own
+			own, ok = c.self.findCgroup(root, maxWalk)
+			c.own[root], c.includesSelf = own, c.includesSelf || !ok
 		}
 		for _, dir := range cgroupsBeside(root, own) {
 			if len(found) < maxCgroups {
@@ -176,30 +167,6 @@ func (r *cgroupReader) close() {
 			f.Close()
 		}
 	}
-}
-
-// findOwnCgroup returns the cgroup below root that contains the process, or "". It reads the cgroup.procs files,
-// because /proc/self/cgroup shows only "/" in a container. The kernel translates the process IDs in these files into
-// the reader's PID namespace.
-func findOwnCgroup(root string, pid int) (own string) {
-	want := strconv.Itoa(pid)
-	seen := 0
-	// A folder that cannot be read does not contain this process.
-	_ = filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
-		if seen++; seen > maxWalk {
-			return filepath.SkipAll
-		}
-		if err != nil || d.Name() != "cgroup.procs" {
-			return nil
-		}
-		b, err := os.ReadFile(path)
-		if err == nil && slices.Contains(strings.Fields(string(b)), want) {
-			own = filepath.Dir(path)
-			return filepath.SkipAll
-		}
-		return nil
-	})
-	return own
 }
 
 // cgroupsBeside returns the smallest set of cgroups that covers everything below root except the cgroup `own`. Example:

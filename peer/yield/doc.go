@@ -30,7 +30,8 @@
 // This needs the host's cgroup v2 hierarchy, which a container has to mount.
 //
 // A node without such cgroups has no Pods to measure. Instead, a thread with normal priority measures how long it waits
-// for a CPU after it wakes up (probe_linux.go). There is no such probe for disk and memory.
+// for a CPU after it wakes up (probe_linux.go). There is no such probe for disk and memory. The same
+// applies to a node with cgroup v1 only. The log and a metric say what is measured (mode.go).
 //
 // # Who causes the stalls
 //

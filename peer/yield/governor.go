@@ -47,6 +47,8 @@ type Config struct {
 	Disable bool
 	// YieldTo are further cgroup directories (v2) whose stalls count, in addition to those of the Pods.
 	YieldTo []string
+	// HasPods means that Pods run on this machine. It is worth a warning if their stalls cannot be measured.
+	HasPods bool
 	// Awaited reports whether a Pod or a person waits for a transfer. While it returns true, only background work is
 	// slowed down. nil means never.
 	Awaited func() bool
@@ -78,6 +80,7 @@ type Governor struct {
 	cgroups  *cgroups
 	probe    *cpuProbe
 	hurry    chan struct{}
+	mode     atomic.Pointer[string] // nil before the first sample
 
 	mu       sync.Mutex
 	last     Pressure
@@ -97,7 +100,7 @@ func New(cfg Config) (*Governor, error) {
 	}
 	g.last = Pressure{Disabled: cfg.Disable, Limits: g.max.limits()}
 	if cfg.Meter == nil && !cfg.Disable {
-		if g.cgroups, err = newCgroups(podCgroups, cfg.YieldTo); err != nil {
+		if g.cgroups, err = newCgroups(thisProcess().podCgroups(cgroupMount), cfg.YieldTo); err != nil {
 			return nil, err
 		}
 		g.probe = newCPUProbe()
@@ -176,7 +179,7 @@ func (g *Governor) takeSamples(ctx context.Context, chooser *priorityChooser) {
 	defer ticker.Stop()
 	before, last := g.moved(), time.Now()
 	cpu := newUsageMeter()
-	blind, limits := false, g.max
+	announced, limits := "", g.max
 	for {
 		select {
 		case <-ctx.Done():
@@ -203,10 +206,9 @@ func (g *Governor) takeSamples(ctx context.Context, chooser *priorityChooser) {
 		}
 		last, before = now, total
 		stalls, witness, err := g.readStalls(elapsed)
-		if (err != nil) != blind {
-			if blind = err != nil; blind {
-				g.log.Info("cannot measure how much the Pods stall: transfers are not slowed down", "error", err)
-			}
+		if mode := g.modeOf(witness, err); mode != announced {
+			announced = mode
+			g.announce(ctx, mode, err)
 		}
 		s.stalls = stalls // zero after an error, so that the limits rise
 		limits = r.step(s)
@@ -214,7 +216,7 @@ func (g *Governor) takeSamples(ctx context.Context, chooser *priorityChooser) {
 			limits = g.withoutWait(limits)
 		}
 		g.apply(limits)
-		g.savePressure(r, limits, r.isSlowing() && !s.awaited, witness, blind)
+		g.savePressure(r, limits, r.isSlowing() && !s.awaited, witness, err != nil)
 	}
 }
 

@@ -8,8 +8,8 @@ import (
 
 // collector reads the Governor's state when Prometheus asks for it.
 type collector struct {
-	governor         *Governor
-	limit, pressures *prometheus.Desc
+	governor               *Governor
+	limit, pressures, mode *prometheus.Desc
 }
 
 func newCollector(g *Governor) *collector {
@@ -19,6 +19,8 @@ func newCollector(g *Governor) *collector {
 			"What transfers are limited to, +Inf where there is no limit.", []string{"direction"}, nil),
 		pressures: prometheus.NewDesc("shoal_yield_pressure_ratio",
 			"Share of the time in which the serving pods stalled, as last measured.", []string{"resource"}, nil),
+		mode: prometheus.NewDesc("shoal_yield_mode",
+			"1 for what transfers yield to: pods, pods_and_peer, cpu_probe or nothing. Absent with --no-yield.", []string{"mode"}, nil),
 	}
 }
 
@@ -26,6 +28,7 @@ func newCollector(g *Governor) *collector {
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- c.limit
 	ch <- c.pressures
+	ch <- c.mode
 }
 
 // Collect implements prometheus.Collector.
@@ -39,6 +42,9 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 			v = math.Inf(1)
 		}
 		ch <- prometheus.MustNewConstMetric(c.limit, prometheus.GaugeValue, v, name)
+	}
+	if mode := c.governor.mode.Load(); mode != nil {
+		ch <- prometheus.MustNewConstMetric(c.mode, prometheus.GaugeValue, 1, *mode)
 	}
 	for i, share := range p.Stalls {
 		ch <- prometheus.MustNewConstMetric(c.pressures, prometheus.GaugeValue, share, Resource(i).String())
