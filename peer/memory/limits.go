@@ -117,9 +117,12 @@ func cgroupLimits(root, own string) (all limits) {
 		default:
 			continue
 		}
-		for group := filepath.Clean("/" + path); group != "/"; group = filepath.Dir(group) {
+		for group := filepath.Clean("/" + path); ; group = filepath.Dir(group) {
 			if l, ok := files.readLimit(filepath.Join(top, group)); ok {
 				all = append(all, l)
+			}
+			if group == "/" { // in a container, this is the container's cgroup, and may have a limit
+				break
 			}
 		}
 	}

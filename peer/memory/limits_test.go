@@ -77,6 +77,21 @@ func TestCcgroupLimits(t *testing.T) {
 	}
 }
 
+// TestLimitOfCgroupNamespace: in a container, the root of the mount is the container's own cgroup.
+func TestLimitOfCgroupNamespace(t *testing.T) {
+	root := t.TempDir()
+	for name, text := range map[string]string{"memory.max": "1000\n", "memory.current": "900\n", "memory.stat": "inactive_file 300\n"} {
+		if err := os.WriteFile(filepath.Join(root, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, own := range []string{"0::/\n", "0::/init.scope\n"} {
+		if got := cgroupLimits(root, own); !slices.Equal(got, limits{{100, 300}}) {
+			t.Errorf("%q: %v", own, got)
+		}
+	}
+}
+
 func FuzzMeminfo(f *testing.F) {
 	f.Add("MemTotal: 1 kB\nMemFree: 1 kB\nInactive(file): 1 kB\n")
 	f.Fuzz(func(t *testing.T, text string) {

@@ -19,10 +19,16 @@ func bytesInMemory(f *os.File, off, n int64) (int64, error) {
 	}
 	var stat unix.Cachestat_t
 	err := unix.Cachestat(uint(f.Fd()), &unix.CachestatRange{Off: uint64(off), Len: uint64(n)}, &stat, 0)
-	if err == nil {
+	switch {
+	case err == nil && (stat.Cache > 0 || !isOverlay(f)):
 		return min(int64(stat.Cache)*pageSize(), n), nil
-	}
-	if !errors.Is(err, unix.ENOSYS) && !errors.Is(err, unix.EOPNOTSUPP) { // Linux before 6.5, and hugetlbfs
+	case err == nil: // cachestat counts the pages of the overlay's own inode, which has none
+	case errors.Is(err, unix.ENOSYS), errors.Is(err, unix.EOPNOTSUPP): // Linux before 6.5, and hugetlbfs
+	case errors.Is(err, unix.EPERM): // a seccomp filter that does not know the call, or a file of another user
+		if mincoreLies(f) {
+			return 0, fmt.Errorf("%s: only its owner, and users who may write it, can see what is in memory: %w", f.Name(), err)
+		}
+	default:
 		return 0, fmt.Errorf("cachestat %s: %w", f.Name(), err)
 	}
 	missing, err := missingSpans(f, off, n)
@@ -30,6 +36,18 @@ func bytesInMemory(f *os.File, off, n int64) (int64, error) {
 		n -= s.n
 	}
 	return n, err
+}
+
+func isOverlay(f *os.File) bool {
+	var fs unix.Statfs_t
+	return unix.Fstatfs(int(f.Fd()), &fs) == nil && fs.Type == unix.OVERLAYFS_SUPER_MAGIC
+}
+
+// mincoreLies reports whether mincore claims that all pages of the file are in memory, as it does for users who may not
+// write the file. It asks for a page that no file has.
+func mincoreLies(f *os.File) bool {
+	pages, err := mapAndMincore(f, 1<<50, pageSize())
+	return err == nil && pages[0]&1 != 0
 }
 
 // missingSpans returns the parts of the n bytes at off that are not in the page cache. off is a multiple of the page

@@ -20,6 +20,9 @@ const unknownAdvice = math.MaxInt32
 // used memory.
 func activeBytes(t *testing.T, path string) (n int64) {
 	t.Helper()
+	if hasGenerations() {
+		return activeInCgroup(t, path)
+	}
 	f, err := os.Open(path)
 	if err != nil {
 		t.Fatal(err)
@@ -90,6 +93,9 @@ func usedTwice(t *testing.T) (dir, large string, size int64) {
 	t.Helper()
 	dir, _ = makeTree(t)
 	large, size = filepath.Join(dir, "a.bin"), 48*mib
+	if hasGenerations() {
+		mapInCgroup(t, large)
+	}
 	readAll(t, large)
 	readAll(t, large)
 	if n := activeBytes(t, large); n < size*9/10 {
@@ -159,7 +165,8 @@ func TestRelievePressure(t *testing.T) {
 
 // TestPopulateOldKernel uses an advice that no kernel knows.
 func TestPopulateOldKernel(t *testing.T) {
-	_, large, size := usedTwice(t)
+	dir, _ := makeTree(t)
+	large, size := filepath.Join(dir, "a.bin"), int64(48*mib)
 	f, err := os.Open(large)
 	if err != nil {
 		t.Fatal(err)
