@@ -11,7 +11,7 @@ import (
 type Progress struct {
 	// Bytes of Total are on the node. Total is 0 until the node has read the image's manifest.
 	Bytes, Total int64
-	// Trouble is why nothing arrives at the moment. nil means that there is no trouble.
+	// Trouble is why the model, or a part of it, does not arrive at the moment. nil means that there is no trouble.
 	Trouble error
 
 	rate float64 // bytes per second
@@ -34,12 +34,14 @@ func (p Progress) String(model string) string {
 	case p.Total > 0:
 		text += fmt.Sprintf(": %d %%", 100*p.Bytes/p.Total)
 	}
-	if p.rate > 0 {
+	switch {
+	case p.Trouble != nil && p.rate > 0: // the rate is of the past two minutes, and predicts nothing
+		return text + fmt.Sprintf(", %s/s, but not everything arrives. Shoal tries again. The reason: %v", formatSize(p.rate), p.Trouble)
+	case p.Trouble != nil:
+		return text + fmt.Sprintf(", but nothing arrives at the moment. Shoal tries again. The reason: %v", p.Trouble)
+	case p.rate > 0:
 		left := time.Duration(float64(p.Total-p.Bytes) / p.rate * float64(time.Second))
 		return text + fmt.Sprintf(", %s/s, %s left", formatSize(p.rate), formatDuration(left))
-	}
-	if p.Trouble != nil {
-		return text + fmt.Sprintf(", but nothing arrives at the moment. Shoal tries again. The reason: %v", p.Trouble)
 	}
 	return text
 }
