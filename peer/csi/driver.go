@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -31,6 +32,8 @@ type Config struct {
 	NodeName, Version string
 	Node              Node
 	Mounts            Mounts
+	// Labels make models readable for containers on nodes with SELinux. nil means that nothing is labeled.
+	Labels *Labels
 	// Logger may be nil.
 	Logger *slog.Logger
 }
@@ -71,7 +74,8 @@ type Driver struct {
 	root string // Config.KubeletDir without symbolic links
 
 	started    time.Time
-	registered atomic.Bool // the kubelet has accepted the driver
+	registered atomic.Bool            // the kubelet has accepted the driver
+	unlabeled  atomic.Pointer[string] // see LabelProblem
 
 	mu    sync.Mutex
 	calls map[string]*call // that are being answered, by target
@@ -131,6 +135,7 @@ func (d *Driver) Run(ctx context.Context) error {
 	if err := d.cfg.Node.RestoreVolumes(mounted); err != nil {
 		return err
 	}
+	d.labelStore(slices.Collect(maps.Values(mounted)))
 	listener, err := d.listen(ctx)
 	if err != nil {
 		return err

@@ -91,6 +91,7 @@ func (d *Driver) NodePublishVolume(ctx context.Context, req *csi.NodePublishVolu
 	if err != nil {
 		return nil, err
 	}
+	d.labelModel(dir)
 	if err := d.cfg.Mounts.Mount(dir, v.Target); err != nil {
 		d.log.Error("cannot mount a model", "model", v.displayName(), "pod", v.Pod, "error", err)
 		return nil, status.Errorf(codes.Unavailable, "%s is on this node but cannot be mounted: %v", v.displayName(), err)
