@@ -175,7 +175,7 @@ func (b *Bundle) Client(allow ...Role) *tls.Config {
 		return f.pool, f.check() // clearer than the alert with which the server would refuse
 	}, allow)
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &b.latest().cert, nil }
-	config.ClientSessionCache = tls.NewLRUClientSessionCache(0)
+	config.ClientSessionCache = sessionsByCertificate{b, tls.NewLRUClientSessionCache(0)}
 	return config
 }
 

@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"crypto/tls"
 	"net/http"
 	"time"
 )
@@ -25,4 +26,28 @@ func RefuseExpired(next http.Handler) http.Handler {
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// sessionsByCertificate resumes only TLS sessions that began with the current certificate. In a resumed session, the
+// server sees the certificate of the first connection, so it would never see a renewed one.
+type sessionsByCertificate struct {
+	bundle *Bundle
+	cache  tls.ClientSessionCache
+}
+
+func (s sessionsByCertificate) key(server string) string {
+	if leaf := s.bundle.latest().cert.Leaf; leaf != nil {
+		return server + " " + leaf.SerialNumber.String()
+	}
+	return server
+}
+
+// Get implements tls.ClientSessionCache.
+func (s sessionsByCertificate) Get(server string) (*tls.ClientSessionState, bool) {
+	return s.cache.Get(s.key(server))
+}
+
+// Put implements tls.ClientSessionCache.
+func (s sessionsByCertificate) Put(server string, session *tls.ClientSessionState) {
+	s.cache.Put(s.key(server), session)
 }
