@@ -26,6 +26,7 @@ import (
 
 	"github.com/shoal-project/shoal/controller/authority"
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/nodesettings"
 )
 
 // TestAuthority: which Pod gets which certificate, with tokens of a real API server.
@@ -114,6 +115,26 @@ func TestAuthority(t *testing.T) {
 			}
 		})
 	}
+	t.Run("the settings of a node", func(t *testing.T) {
+		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", Labels: map[string]string{corev1.LabelTopologyZone: "east"}}}
+		if _, err := client.CoreV1().Nodes().Create(within(t), node, metav1.CreateOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		for bearer, want := range map[string]int{
+			signed(time.Now().Add(time.Minute)):          http.StatusOK,
+			token(shoalNS+"/shoal-tracker", "shoal.dev"): http.StatusForbidden,
+			token("other/shoal-peer", "shoal.dev"):       http.StatusForbidden,
+			"":                                           http.StatusUnauthorized,
+		} {
+			req, answer := httptest.NewRequestWithContext(within(t), http.MethodGet, nodesettings.Path, nil), httptest.NewRecorder()
+			req.Header.Set("Authorization", "Bearer "+bearer)
+			issuer.ServeSettings(answer, req)
+			got, err := nodesettings.Parse(answer.Body.Bytes())
+			if answer.Code != want || (err == nil && got.Zone == "east") != (want == http.StatusOK) {
+				t.Errorf("status %d, want %d; zone %q, %v", answer.Code, want, got.Zone, err)
+			}
+		}
+	})
 	t.Run("a Pod that is gone", func(t *testing.T) {
 		stolen := token(shoalNS+"/shoal-peer", "shoal.dev")
 		withoutNode := signed(time.Now().Add(time.Hour))

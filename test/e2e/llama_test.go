@@ -115,7 +115,7 @@ func pushesOnlyWhole(t *testing.T, shoal, file, image string) {
 	}
 }
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

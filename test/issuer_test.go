@@ -1,0 +1,178 @@
+package test
+
+import (
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/nodesettings"
+	"github.com/shoal-project/shoal/tracker/wire"
+)
+
+// issuer does for a region what the controller does for a cluster, without an API server. It believes every request.
+type issuer struct {
+	flags    []string // for a peer
+	ca       *certs.Authority
+	down     atomic.Bool
+	expired  atomic.Bool // it issues one more certificate, which has expired, and is down afterwards
+	settings atomic.Pointer[nodesettings.Settings]
+}
+
+// newIssuer starts an issuer. Like the controller of an earlier release, it has no settings at first.
+func (r *region) newIssuer() *issuer {
+	t := r.t
+	t.Helper()
+	caFile, token := filepath.Join(r.dir, "ca", "ca.crt"), filepath.Join(r.dir, "token")
+	writeFile(t, token, []byte("token"))
+	cert, certErr := os.ReadFile(caFile)
+	key, keyErr := os.ReadFile(filepath.Join(r.dir, "ca", "ca.key"))
+	ca, caErr := certs.ParseAuthority(cert, key)
+	own, err := certs.Load(r.issue("controller"))
+	if err := errors.Join(certErr, keyErr, caErr, err); err != nil {
+		t.Fatal(err)
+	}
+	i := &issuer{ca: ca}
+	server := httptest.NewUnstartedServer(i)
+	server.Listener = tls.NewListener(server.Listener, own.OpenServer())
+	server.Start()
+	t.Cleanup(server.Close)
+	i.flags = []string{"--issuer", "https://" + server.Listener.Addr().String(), "--issuer-ca", caFile, "--issuer-token", token}
+	return i
+}
+
+// ServeHTTP implements http.Handler.
+func (i *issuer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	switch settings := i.settings.Load(); {
+	case i.down.Load():
+		panic(http.ErrAbortHandler)
+	case r.URL.Path == nodesettings.Path && settings != nil:
+		_ = json.NewEncoder(w).Encode(settings)
+	case r.URL.Path == certs.CertificatesPath:
+		csr, _ := io.ReadAll(r.Body)
+		id, request, err := certs.ParseRequest(csr)
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+		life := time.Hour
+		if i.expired.Swap(false) {
+			life = -time.Minute
+			i.down.Store(true)
+		}
+		cert, _ := i.ca.Sign(id, request.PublicKey, life) // the peer refuses an empty answer
+		_, _ = w.Write(cert)
+	default:
+		http.NotFound(w, r)
+	}
+}
+
+func (i *issuer) sendKeys() {
+	i.settings.Store(&nodesettings.Settings{Zone: "east", GossipKeys: [][]byte{i.ca.GossipKey()}})
+}
+
+func (d *daemon) hasReady(model string) bool {
+	return slices.ContainsFunc(d.status().Models, func(m wire.ModelProgress) bool { return m.Name == model && m.State == "Ready" })
+}
+
+// A peer restarts with an expired certificate while everything else is down. It has its model, and gets no other one
+// until the issuer is back.
+func TestExpiredCertificate(t *testing.T) {
+	t.Parallel()
+	r := newRegion(t, 0)
+	i := r.newIssuer()
+	for _, tag := range []string{"v1", "v2"} {
+		dir := t.TempDir()
+		writeFile(t, filepath.Join(dir, "weights"), []byte(tag))
+		r.push(dir, tag)
+	}
+	n := r.addNode(i.flags...)
+	r.setDesired("v1")
+	r.awaitReady(n, "v1")
+	for _, d := range []*daemon{n, r.tracker, r.mirror} {
+		d.end(syscall.SIGKILL)
+	}
+
+	if err := os.RemoveAll(filepath.Join(r.dir, "certs", "node")); err != nil {
+		t.Fatal(err)
+	}
+	i.down.Store(true)
+	n.start()
+	r.until("the model is ready without any certificate", func() bool { return n.hasReady("v1") })
+	i.expired.Store(true)
+	i.down.Store(false)
+	r.until("the node has an expired certificate", func() bool { return n.metric("shoal_certificate_expiry_timestamp_seconds") > 0 })
+	n.end(syscall.SIGKILL)
+	n.start("--model", "v2="+r.reference("v2"))
+	r.until("the model is ready with an expired certificate", func() bool { return n.hasReady("v1") })
+	n.get("/readyz")
+
+	r.tracker.start()
+	r.mirror.start()
+	r.until("the node says why it gets no other model", func() bool {
+		return slices.ContainsFunc(n.status().Models, func(m wire.ModelProgress) bool { return strings.Contains(m.Error, "expired at") })
+	})
+	i.down.Store(false)
+	r.until("the node has recovered", func() bool { return n.hasReady("v2") })
+}
+
+// Peers work with a controller that sends no keys, and gossip when it does. After a restart with everything down, they
+// find each other again.
+func TestKeysFromIssuer(t *testing.T) {
+	t.Parallel()
+	r := newRegion(t, 0)
+	i := r.newIssuer()
+	dir := t.TempDir()
+	writeFile(t, filepath.Join(dir, "weights"), []byte("v1"))
+	r.push(dir, "v1")
+	r.setDesired("v1")
+	// Another program has the port of the first node. Its address has brackets, as in the chart.
+	taken, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.2:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer taken.Close()
+	_, port, _ := net.SplitHostPort(taken.Addr().String())
+	first := r.addNode(append([]string{"--gossip", "[127.0.0.2]:" + port}, i.flags...)...)
+	second := r.addNode(append([]string{"--gossip", "127.0.0.3:0", "--join", taken.Addr().String()}, i.flags...)...)
+	for _, n := range r.nodes {
+		r.awaitReady(n, "v1")
+	}
+
+	i.sendKeys()
+	r.until("the first node reports its port", func() bool {
+		problems := first.status().Problems
+		return len(problems) == 1 && problems[0].Reason == "PeersUnreachable" && strings.Contains(problems[0].Message, ":"+port)
+	})
+	_ = taken.Close()
+	met := func() bool {
+		return strings.Contains(second.get("/metrics"), "\nshoal_gossip_peers 2\n") && len(first.status().Problems) == 0
+	}
+	r.until("the nodes gossip", met)
+	r.until("the second node remembers the first", func() bool {
+		_, err := os.Stat(filepath.Join(second.dir, "node", "contacts"))
+		return err == nil
+	})
+
+	i.down.Store(true)
+	for _, d := range []*daemon{first, second, r.tracker, r.mirror} {
+		d.end(syscall.SIGKILL)
+	}
+	at := slices.Index(second.args, "--join")
+	second.args = slices.Delete(second.args, at, at+2)
+	first.start()
+	second.start()
+	r.until("the nodes gossip again", met)
+}
