@@ -137,6 +137,9 @@ func (f *peerFlags) problems() []wire.Problem {
 	if d := f.running.driver.Load(); d != nil && d.Problem() != "" {
 		all = append(all, wire.Problem{Reason: "DriverMissing", Message: d.Problem()})
 	}
+	if d := f.running.driver.Load(); d != nil && d.LabelProblem() != "" {
+		all = append(all, wire.Problem{Reason: "ModelLabels", Message: d.LabelProblem()})
+	}
 	return all
 }
 
@@ -159,6 +162,7 @@ func (f *peerFlags) newDriver(node *peer.Peer) (run func(context.Context) error,
 	}
 	driver, err := csi.New(csi.Config{
 		KubeletDir: f.kubeletDir, NodeName: f.name, Version: thisRelease().Version, Node: node, Mounts: mounts, Logger: f.Log,
+		Labels: &csi.Labels{Folders: []string{filepath.Join(f.dir, "blobs"), filepath.Join(f.dir, "models")}, Foreign: f.adopt},
 	})
 	if err != nil {
 		return nil, errors.Join(err, mounts.Close())
