@@ -5,6 +5,8 @@
 // spiffe://shoal/cluster/beijing-1/node/NAME. It has no host names or IP addresses, because those of a node can change.
 // Instead, both ends of a connection check the role of the other (mutual TLS 1.3).
 //
+// A Renewer gets certificates from the controller (Issuer).
+//
 // Bundle creates the tls.Config values of a process. HTTP handlers call From to find out who sent a request.
 package certs
 

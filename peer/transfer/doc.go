@@ -18,6 +18,9 @@
 // blob into segments, and computes the piece hashes of each segment as it arrives. Each segment has a swarm of its own
 // (segments.go).
 //
+// The node decides in one place that the tracker is lost (contact.go). Until it answers again, transfers get their peers
+// from the PeerFinder, and divide the pieces among them.
+//
 // The package guarantees that a piece counts only when its hash matches. A damaged piece is fetched again, and the
 // users of the layer learn about it from Layer.Damages.
 package transfer
