@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"time"
@@ -21,6 +22,9 @@ type Cluster struct {
 	world  *World
 	host   *host // of the control plane
 	number int
+
+	options                Options
+	kubernetes, containerd suite
 }
 
 // startPatience limits the time in which a cluster must become ready.
@@ -34,12 +38,24 @@ const (
 
 // AddCluster starts a cluster. It returns when the nodes are ready, and Pods can be created in the namespace default.
 func (w *World) AddCluster(ctx context.Context, name string, nodes int) (*Cluster, error) {
+	return w.AddClusterWith(ctx, name, nodes, Options{})
+}
+
+// AddClusterWith is like AddCluster, with options.
+func (w *World) AddClusterWith(ctx context.Context, name string, nodes int, o Options) (*Cluster, error) {
 	if len(w.Clusters) >= maxClusters || nodes > maxNodes {
 		return nil, fmt.Errorf("cluster %s: a world has at most %d clusters of %d nodes", name, maxClusters, maxNodes)
 	}
 	ctx, cancel := context.WithTimeout(ctx, startPatience)
 	defer cancel()
-	c := &Cluster{Name: name, world: w, number: len(w.Clusters) + 1}
+	c := &Cluster{Name: name, world: w, number: len(w.Clusters) + 1, options: o}
+	var err error
+	if c.kubernetes, err = w.findSuite(ctx, o.Kubernetes, "kubelet"); err != nil {
+		return nil, fmt.Errorf("cluster %s: %w", name, err)
+	}
+	if c.containerd, err = w.findSuite(ctx, o.Containerd, "containerd"); err != nil {
+		return nil, fmt.Errorf("cluster %s: %w", name, err)
+	}
 	w.Clusters = append(w.Clusters, c)
 	if err := c.startControlPlane(ctx, nodes); err != nil {
 		return nil, fmt.Errorf("cluster %s: %w", name, err)
@@ -59,8 +75,14 @@ func (c *Cluster) startControlPlane(ctx context.Context, nodes int) error {
 	if err := c.host.cable(ctx, fmt.Sprintf("10.99.%d.1", c.number)); err != nil {
 		return err
 	}
+	if c.options.IPv6 {
+		if err := errors.Join(c.world.connectIPv6(ctx), c.host.cableIPv6(ctx)); err != nil {
+			return err
+		}
+	}
 	p := plan{
-		tools: c.world.cfg.Tools, dir: filepath.Join(c.world.cfg.Dir, c.Name), ip: c.host.ip, bind: "0.0.0.0",
+		tools: c.world.cfg.Tools, kubernetes: c.kubernetes, options: c.options,
+		dir: filepath.Join(c.world.cfg.Dir, c.Name), ip: c.options.address(c.host.ip), bind: "0.0.0.0",
 		etcd: 2379, etcdPeer: 2380, port: 443, controllers: 10257, sched: 10259,
 		group: c.host.group(), inside: c.host.inside,
 	}

@@ -58,6 +58,8 @@ const Admin = "admin"
 // plan says where a control plane runs.
 type plan struct {
 	tools, dir         string
+	kubernetes         suite
+	options            Options
 	ip, bind           string // the API server's address for clients, and the address on which it listens
 	etcd, etcdPeer     int    // ports on loopback
 	port               int    // the API server's
@@ -73,15 +75,15 @@ func newControlPlane(p plan) (*ControlPlane, error) {
 	if err := c.identities(p); err != nil {
 		return nil, err
 	}
-	part := func(name string, ready func(context.Context) error, args ...string) *Process {
-		argv := append([]string{filepath.Join(p.tools, name)}, args...)
+	part := func(program string, ready func(context.Context) error, args ...string) *Process {
+		name, argv := filepath.Base(program), append([]string{program}, args...)
 		return &Process{
 			Name: name, Log: filepath.Join(p.dir, name+".log"), group: p.group, ready: ready,
 			command: func() []string { return p.inside(argv...) },
 		}
 	}
 	etcd, peer := fmt.Sprintf("http://127.0.0.1:%d", p.etcd), fmt.Sprintf("http://127.0.0.1:%d", p.etcdPeer)
-	c.Etcd = part("etcd", nil,
+	c.Etcd = part(filepath.Join(p.tools, "etcd"), nil,
 		"--name=etcd", "--data-dir="+filepath.Join(p.dir, "etcd"), "--log-level=warn",
 		"--listen-client-urls="+etcd, "--advertise-client-urls="+etcd,
 		"--listen-peer-urls="+peer, "--initial-advertise-peer-urls="+peer, "--initial-cluster=etcd="+peer,
@@ -95,18 +97,26 @@ func newControlPlane(p plan) (*ControlPlane, error) {
 	if len(p.nodes) > 0 {
 		reconciler = "lease"
 	}
-	c.APIServer = part("kube-apiserver", c.answers,
-		"--etcd-servers="+etcd, "--bind-address="+p.bind, "--advertise-address="+p.ip, fmt.Sprintf("--secure-port=%d", p.port),
-		"--tls-cert-file="+c.ca.path("apiserver.crt"), "--tls-private-key-file="+c.ca.path("apiserver.key"),
-		"--client-ca-file="+c.ca.path("ca.crt"), "--token-auth-file="+filepath.Join(p.dir, "tokens.csv"), "--authorization-mode=Node,RBAC",
+	flags := []string{
+		"--etcd-servers=" + etcd, "--bind-address=" + p.bind, "--advertise-address=" + p.ip, fmt.Sprintf("--secure-port=%d", p.port),
+		"--tls-cert-file=" + c.ca.path("apiserver.crt"), "--tls-private-key-file=" + c.ca.path("apiserver.key"),
+		"--client-ca-file=" + c.ca.path("ca.crt"), "--token-auth-file=" + filepath.Join(p.dir, "tokens.csv"), "--authorization-mode=Node,RBAC",
 		"--service-account-issuer=https://kubernetes.default.svc",
-		"--service-account-key-file="+c.ca.path("accounts.pub"), "--service-account-signing-key-file="+c.ca.path("accounts.key"),
-		"--service-cluster-ip-range="+services, "--allow-privileged=true", "--endpoint-reconciler-type="+reconciler,
+		"--service-account-key-file=" + c.ca.path("accounts.pub"), "--service-account-signing-key-file=" + c.ca.path("accounts.key"),
+		"--service-cluster-ip-range=" + p.options.address(services), "--allow-privileged=true", "--endpoint-reconciler-type=" + reconciler,
 		"--kubelet-preferred-address-types=InternalIP", // nodes have no names in any DNS
-		"--audit-policy-file="+filepath.Join(p.dir, "audit.yaml"), "--audit-log-path="+c.auditLog(),
-	)
+		"--audit-policy-file=" + filepath.Join(p.dir, "audit.yaml"), "--audit-log-path=" + c.auditLog(),
+	}
+	if p.options.Admission != "" {
+		file := filepath.Join(p.dir, "admission.yaml")
+		if err := os.WriteFile(file, []byte(p.options.Admission), 0o600); err != nil {
+			return nil, err
+		}
+		flags = append(flags, "--admission-control-config-file="+file)
+	}
+	c.APIServer = part(p.kubernetes.path("kube-apiserver"), c.answers, flags...)
 	if p.controllers > 0 {
-		c.Controllers = part("kube-controller-manager", nil,
+		c.Controllers = part(p.kubernetes.path("kube-controller-manager"), nil,
 			"--kubeconfig="+c.Kubeconfig("system:kube-controller-manager"), "--bind-address=127.0.0.1", fmt.Sprintf("--secure-port=%d", p.controllers),
 			"--service-account-private-key-file="+c.ca.path("accounts.key"), "--root-ca-file="+c.ca.path("ca.crt"),
 			"--use-service-account-credentials=true", "--leader-elect=false",
@@ -116,7 +126,7 @@ func newControlPlane(p plan) (*ControlPlane, error) {
 		)
 	}
 	if p.sched > 0 {
-		c.Scheduler = part("kube-scheduler", nil,
+		c.Scheduler = part(p.kubernetes.path("kube-scheduler"), nil,
 			"--kubeconfig="+c.Kubeconfig("system:kube-scheduler"), "--bind-address=127.0.0.1", fmt.Sprintf("--secure-port=%d", p.sched),
 			"--leader-elect=false",
 		)
@@ -126,7 +136,7 @@ func newControlPlane(p plan) (*ControlPlane, error) {
 		if err != nil {
 			return nil, err
 		}
-		c.DNS = part("coredns", nil, "-conf", corefile)
+		c.DNS = part(filepath.Join(p.tools, "coredns"), nil, "-conf", corefile)
 	}
 	return c, nil
 }
@@ -137,7 +147,7 @@ func (c *ControlPlane) identities(p plan) error {
 	if c.ca, err = newAuthority(p.dir, "cluster"); err != nil {
 		return err
 	}
-	ips := []string{p.ip, "127.0.0.1", serviceIP}
+	ips := []string{p.ip, "127.0.0.1", p.options.address(serviceIP)}
 	names := []string{"localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc"}
 	if err := c.ca.serve("apiserver", ips, names...); err != nil {
 		return err
@@ -330,7 +340,7 @@ func startOnLoopback(ctx context.Context, tools, dir string) (*ControlPlane, err
 		return nil, err
 	}
 	c, err := newControlPlane(plan{
-		tools: tools, dir: dir, ip: "127.0.0.1", bind: "127.0.0.1", etcd: ports[0], etcdPeer: ports[1], port: ports[2],
+		tools: tools, kubernetes: suite{dir: tools}, dir: dir, ip: "127.0.0.1", bind: "127.0.0.1", etcd: ports[0], etcdPeer: ports[1], port: ports[2],
 		controllers: ports[3], only: "persistentvolume-binder-controller,persistentvolume-protection-controller,persistentvolumeclaim-protection-controller,garbage-collector-controller,namespace-controller,serviceaccount-controller",
 		inside: func(argv ...string) []string { return argv },
 	})

@@ -4,13 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -27,7 +30,8 @@ type Node struct {
 
 	host    *host
 	cluster *Cluster
-	podCIDR string
+	ipv4    string // the same as IP, unless the cluster has IPv6
+	podCIDR string // IPv4
 }
 
 // podsGroup is the cgroup of the node's pods.
@@ -66,9 +70,10 @@ func (c *Cluster) newNode(ctx context.Context, number int) (*Node, error) {
 	w := c.world
 	n := &Node{
 		Name: fmt.Sprintf("%s-n%d", c.Name, number), cluster: c,
-		IP:      fmt.Sprintf("10.99.%d.%d", c.number, 10+number),
+		ipv4:    fmt.Sprintf("10.99.%d.%d", c.number, 10+number),
 		podCIDR: fmt.Sprintf("10.%d.%d.0/24", 100+c.number, number),
 	}
+	n.IP = c.options.address(n.ipv4)
 	dir := filepath.Join(w.cfg.Dir, n.Name)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
@@ -85,33 +90,50 @@ func (c *Cluster) newNode(ctx context.Context, number int) (*Node, error) {
 		return nil, err
 	}
 	// Pods are reached from everywhere.
-	if err := w.net.run(ctx, "ip route replace "+n.podCIDR+" via "+n.IP); err != nil {
+	if err := w.net.run(ctx, "ip route replace "+n.podCIDR+" via "+n.ipv4); err != nil {
 		return nil, err
 	}
 	if err := n.configure(ctx); err != nil {
 		return nil, err
 	}
-	n.Containerd = n.process("containerd", n.containerdAnswers, "--config", containerdFile)
-	n.Kubelet = n.process("kubelet", nil,
-		"--config="+kubeletFile, "--kubeconfig="+c.Kubeconfig("system:node:"+n.Name),
-		"--hostname-override="+n.Name, "--node-ip="+n.IP, "--v=2",
-	)
+	n.Containerd = n.process(c.containerd, "containerd", n.containerdAnswers, "--config", containerdFile)
+	n.Kubelet = n.newKubelet()
 	n.Proxy = n.newProxy()
 	return n, n.start(ctx)
 }
 
+func (n *Node) newKubelet() *Process {
+	c := n.cluster
+	flags := []string{
+		"--config=" + kubeletFile, "--kubeconfig=" + c.Kubeconfig("system:node:"+n.Name),
+		"--hostname-override=" + n.Name, "--node-ip=" + n.IP, "--v=2",
+	}
+	if c.kubernetes.before(1, 27) { // it ignores this setting in its file
+		flags = append(flags, "--container-runtime-endpoint=unix:///run/containerd/containerd.sock")
+	}
+	if c.options.Taint != "" {
+		flags = append(flags, "--register-with-taints="+c.options.Taint)
+	}
+	return n.process(c.kubernetes, "kubelet", nil, flags...)
+}
+
 func (n *Node) connect(ctx context.Context) error {
-	if err := n.host.cable(ctx, n.IP); err != nil {
+	if err := n.host.cable(ctx, n.ipv4); err != nil {
 		return err
+	}
+	if n.cluster.options.IPv6 {
+		route := "ip route replace " + ipv6(n.podCIDR) + " via " + n.IP
+		if err := errors.Join(n.host.cableIPv6(ctx), n.host.forwardIPv6(ctx), n.cluster.world.net.run(ctx, route)); err != nil {
+			return err
+		}
 	}
 	return n.host.forward(ctx)
 }
 
-func (n *Node) process(name string, ready func(context.Context) error, args ...string) *Process {
-	w := n.cluster.world
+func (n *Node) process(of suite, name string, ready func(context.Context) error, args ...string) *Process {
 	p := &Process{Name: name + " of " + n.Name, Log: n.host.path(name + ".log"), group: n.host.group(), ready: ready}
-	p.env = []string{"PATH=" + w.cfg.Tools + ":" + os.Getenv("PATH")}
-	p.command = func() []string { return n.Inside(append([]string{w.tool(name)}, args...)...) }
+	p.env = []string{"PATH=" + of.dir + ":" + os.Getenv("PATH")}
+	p.command = func() []string { return n.Inside(append([]string{of.path(name)}, args...)...) }
 	return p
 }
 
@@ -135,13 +157,34 @@ func (n *Node) Start(ctx context.Context, name string, ready func(context.Contex
 	return p, p.Start(ctx)
 }
 
+// Dial connects to an IP address and port from the node's network, in which 127.0.0.1 is the node.
+func (n *Node) Dial(ctx context.Context, network, address string) (net.Conn, error) {
+	ns, err := os.Open(n.Proc("ns/net"))
+	if err != nil {
+		return nil, err
+	}
+	defer ns.Close()
+	var conn net.Conn
+	var dial errgroup.Group
+	dial.Go(func() (err error) {
+		runtime.LockOSThread() // never unlocked, so that the thread ends with the goroutine
+		if err := unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err != nil {
+			return err
+		}
+		conn, err = (&net.Dialer{}).DialContext(ctx, network, address)
+		return err
+	})
+	err = dial.Wait()
+	return conn, err
+}
+
 // Run runs a command on the node and returns its output.
 func (n *Node) Run(ctx context.Context, argv ...string) (string, error) {
 	return output(ctx, n.Inside(argv...)...)
 }
 
 func (n *Node) containerdAnswers(ctx context.Context) error {
-	_, err := n.Run(ctx, n.cluster.world.tool("ctr"), "version")
+	_, err := n.Run(ctx, n.cluster.containerd.path("ctr"), "version")
 	return err
 }
 
@@ -161,7 +204,7 @@ func (n *Node) start(ctx context.Context) error {
 
 // Import loads an image from a tar of an OCI layout.
 func (n *Node) Import(ctx context.Context, tar string) error {
-	_, err := n.Run(ctx, n.cluster.world.tool("ctr"), "--namespace=k8s.io", "images", "import", tar)
+	_, err := n.Run(ctx, n.cluster.containerd.path("ctr"), "--namespace=k8s.io", "images", "import", tar)
 	return err
 }
 
@@ -241,25 +284,6 @@ func (n *Node) WriteFile(ctx context.Context, name, content string) error {
 	return nil
 }
 
-// configure writes the configuration of containerd, CNI and the kubelet.
-func (n *Node) configure(ctx context.Context) error {
-	w := n.cluster.world
-	values := strings.NewReplacer(
-		"{runc}", w.runc, "{cni}", w.tool("cni"), "{pause}", pauseReference, "{pods}", n.podCIDR,
-		"{ip}", n.IP, "{dns}", dnsIP, "{domain}", domain, "{group}", "/"+n.podsGroup(),
-	)
-	for name, text := range map[string]string{
-		containerdFile:                    containerdConfig,
-		"/etc/cni/net.d/10-pods.conflist": cniConfig,
-		kubeletFile:                       kubeletConfig,
-	} {
-		if err := n.WriteFile(ctx, name, values.Replace(text)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // LimitPods limits the memory of all Pods on the node together, in bytes. It also sets the kubelet's default threshold
 // for evictions.
 func (n *Node) LimitPods(ctx context.Context, memory int64) error {
@@ -306,59 +330,3 @@ func (n *Node) Trust(ctx context.Context, r *Registry) error {
 	}
 	return n.WriteFile(ctx, path.Join("/etc/containerd/certs.d", r.Host, "hosts.toml"), text)
 }
-
-// Configuration files on the node.
-const (
-	containerdFile = "/etc/containerd/config.toml"
-	kubeletFile    = "/etc/kubernetes/kubelet.yaml"
-)
-
-const containerdConfig = `version = 3
-[plugins.'io.containerd.cri.v1.images']
-  snapshotter = 'overlayfs'
-  [plugins.'io.containerd.cri.v1.images'.pinned_images]
-    sandbox = '{pause}'
-  [plugins.'io.containerd.cri.v1.images'.registry]
-    config_path = '/etc/containerd/certs.d'
-[plugins.'io.containerd.cri.v1.runtime']
-  restrict_oom_score_adj = true # root here may not have CAP_SYS_RESOURCE
-  netns_mounts_under_state_dir = true # so that they end with the node
-  [plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.runc]
-    runtime_type = 'io.containerd.runc.v2'
-    [plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.runc.options]
-      BinaryName = '{runc}'
-      SystemdCgroup = false
-  [plugins.'io.containerd.cri.v1.runtime'.cni]
-    bin_dirs = ['{cni}']
-    conf_dir = '/etc/cni/net.d'
-`
-
-const cniConfig = `{"cniVersion": "1.0.0", "name": "pods", "plugins": [{
-  "type": "bridge", "bridge": "cni0", "isGateway": true, "ipMasq": false, "hairpinMode": true,
-  "ipam": {"type": "host-local", "ranges": [[{"subnet": "{pods}"}]], "routes": [{"dst": "0.0.0.0/0"}]}
-}]}
-`
-
-// kubeletConfig makes the kubelet ignore how full the disk is, because the disk belongs to this machine.
-const kubeletConfig = `apiVersion: kubelet.config.k8s.io/v1beta1
-kind: KubeletConfiguration
-address: {ip}
-authentication: {anonymous: {enabled: true}, webhook: {enabled: false}}
-authorization: {mode: AlwaysAllow}
-containerRuntimeEndpoint: unix:///run/containerd/containerd.sock
-cgroupDriver: cgroupfs
-cgroupRoot: {group}
-failCgroupV1: false
-failSwapOn: false
-enforceNodeAllocatable: []
-localStorageCapacityIsolation: false
-imageGCHighThresholdPercent: 100
-evictionHard: {memory.available: "1Mi", nodefs.available: "0%", imagefs.available: "0%", nodefs.inodesFree: "0%", imagefs.inodesFree: "0%"}
-resolvConf: ""
-clusterDNS: [{dns}]
-clusterDomain: {domain}
-syncFrequency: 5s
-nodeStatusUpdateFrequency: 2s
-shutdownGracePeriod: 0s
-imagePullCredentialsVerificationPolicy: NeverVerify
-`

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -21,6 +22,8 @@ const (
 	serviceIP = "10.96.0.1"    // of each cluster's API server
 	dnsIP     = "10.96.0.10"   // of each cluster's DNS
 	domain    = "cluster.local"
+
+	dnsReadyPort = "8181"
 )
 
 // writeCorefile writes the configuration of CoreDNS, and returns its path. CoreDNS refuses names outside of the
@@ -30,12 +33,12 @@ func (c *ControlPlane) writeCorefile(ip string) (string, error) {
 	text := fmt.Sprintf(`. {
   bind %s
   errors
-  ready %s:8181
+  ready %s
   kubernetes %s in-addr.arpa {
     kubeconfig %s
   }
 }
-`, ip, ip, domain, c.Kubeconfig(Admin))
+`, ip, net.JoinHostPort(ip, dnsReadyPort), domain, c.Kubeconfig(Admin))
 	return name, os.WriteFile(name, []byte(text), 0o644)
 }
 
@@ -48,14 +51,18 @@ func (c *Cluster) startDNS(ctx context.Context) error {
 	const name, space = "kube-dns", metav1.NamespaceSystem
 	service := &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Name: name},
-		Spec: corev1.ServiceSpec{ClusterIP: dnsIP, Ports: []corev1.ServicePort{
+		Spec: corev1.ServiceSpec{ClusterIP: c.options.address(dnsIP), Ports: []corev1.ServicePort{
 			{Name: "dns", Protocol: corev1.ProtocolUDP, Port: 53}, {Name: "dns-tcp", Protocol: corev1.ProtocolTCP, Port: 53},
 		}},
 	}
+	ip := c.options.address(c.host.ip)
 	slice := &discoveryv1.EndpointSlice{
 		ObjectMeta:  metav1.ObjectMeta{Name: name, Labels: map[string]string{discoveryv1.LabelServiceName: name}},
 		AddressType: discoveryv1.AddressTypeIPv4,
-		Endpoints:   []discoveryv1.Endpoint{{Addresses: []string{c.host.ip}}},
+		Endpoints:   []discoveryv1.Endpoint{{Addresses: []string{ip}}},
+	}
+	if c.options.IPv6 {
+		slice.AddressType = discoveryv1.AddressTypeIPv6
 	}
 	for _, p := range service.Spec.Ports {
 		slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{Name: &p.Name, Protocol: &p.Protocol, Port: &p.Port})
@@ -74,21 +81,26 @@ func (c *Cluster) startDNS(ctx context.Context) error {
 	if _, err := client.DiscoveryV1().EndpointSlices(space).Create(ctx, slice, metav1.CreateOptions{}); err != nil {
 		return err
 	}
-	return awaitHealth(ctx, c.DNS, "http://"+c.host.ip+":8181/ready")
+	return awaitHealth(ctx, c.DNS, "http://"+net.JoinHostPort(ip, dnsReadyPort)+"/ready")
 }
 
 // newProxy returns the node's kube-proxy. It does not change the kernel's limits, which belong to the whole machine.
 func (n *Node) newProxy() *Process {
-	return n.process("kube-proxy", nil,
-		"--kubeconfig="+n.cluster.Kubeconfig(proxyUser), "--hostname-override="+n.Name, "--proxy-mode=nftables",
-		fmt.Sprintf("--cluster-cidr=10.%d.0.0/16", 100+n.cluster.number),
+	c := n.cluster
+	mode := "nftables"
+	if c.kubernetes.before(1, 31) {
+		mode = "iptables"
+	}
+	return n.process(c.kubernetes, "kube-proxy", nil,
+		"--kubeconfig="+c.Kubeconfig(proxyUser), "--hostname-override="+n.Name, "--proxy-mode="+mode,
+		"--cluster-cidr="+c.options.address(fmt.Sprintf("10.%d.0.0/16", 100+c.number)),
 		"--conntrack-max-per-core=0", "--conntrack-tcp-timeout-established=0", "--conntrack-tcp-timeout-close-wait=0",
 	)
 }
 
 // awaitServices waits until the node can reach Services.
 func (n *Node) awaitServices(ctx context.Context) error {
-	return awaitHealth(ctx, n.Proxy, "http://"+n.IP+":10256/healthz")
+	return awaitHealth(ctx, n.Proxy, "http://"+n.ipv4+":10256/healthz")
 }
 
 // awaitHealth waits until a program answers at url with status 200.
