@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -32,6 +33,8 @@ type installation struct {
 	cluster *cluster.Cluster
 	client  kubernetes.Interface
 	home    string // of helm and kubectl
+	// programs are folders whose helm and kubectl replace those of make tools.
+	programs []string
 }
 
 func newInstallation(t testing.TB, c *cluster.Cluster, client kubernetes.Interface) *installation {
@@ -44,12 +47,16 @@ func (i *installation) command(ctx context.Context, argv ...string) *exec.Cmd {
 	if err != nil {
 		i.t.Fatal(err)
 	}
-	if name := filepath.Join(abs, argv[0]); exists(name) { // PATH below is for what it runs
-		argv[0] = name
+	folders := append(slices.Clone(i.programs), abs)
+	for _, folder := range folders {
+		if name := filepath.Join(folder, argv[0]); exists(name) { // PATH below is for what it runs
+			argv[0] = name
+			break
+		}
 	}
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Dir = root
-	cmd.Env = append(os.Environ(), "PATH="+abs+":"+os.Getenv("PATH"), "KUBECONFIG="+i.cluster.Kubeconfig(cluster.Admin),
+	cmd.Env = append(os.Environ(), "PATH="+strings.Join(folders, ":")+":"+os.Getenv("PATH"), "KUBECONFIG="+i.cluster.Kubeconfig(cluster.Admin),
 		"HELM_CACHE_HOME="+i.home, "HELM_CONFIG_HOME="+i.home, "HELM_DATA_HOME="+i.home, "KUBECACHEDIR="+i.home, "IMAGE_PLATFORMS=linux/amd64")
 	return cmd
 }
