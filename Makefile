@@ -140,10 +140,10 @@ race:
 race-rest:
 	CGO_ENABLED=1 $(GOTEST) -race -short -timeout 30m ./controller/... ./model/...
 
-# All checks that take too long for .ci/run, one after the other. Needs root, micromamba, npm and about three hours.
+# All checks that take too long for .ci/run, one after the other. Needs root, micromamba, npm and about four hours.
 .PHONY: check-long
 check-long:
-	@set -e; for target in lint-workflows race-rest test-thirdparty e2e-full test-release fuzz soak; do \
+	@set -e; for target in lint-workflows race-rest test-thirdparty e2e-full e2e-platforms test-release fuzz soak; do \
 	  $(MAKE) --no-print-directory $$target STRICT=1 FUZZTIME=20s; done
 
 # Measures how fast many nodes get a model over links with a limited rate: real processes in network namespaces. Needs root and
@@ -242,6 +242,61 @@ e2e-full: tools $(LLAMA)/installed
 $(LLAMA)/installed:
 	rm -rf $(@D)
 	$(CONDA_CREATE) $(CURDIR)/$(@D) 'llama.cpp=9222=cpu*'
+	touch $@
+
+# Installs the chart on other versions of Kubernetes, containerd and Helm, and under the rules of managed clusters. Needs what make e2e
+# needs, Debian 12 and micromamba. Without ARGS, it also runs test-pulls and test-kernel.
+# make e2e-platforms ARGS="-run TestPlatforms/Old -v"
+PLATFORM_TEST = $(if $(STRICT),go run ./test/noskip e2e-platforms,go test)
+PLATFORM_TOOLS := bin/platforms
+PLATFORM_PROGRAMS := kubernetes-1.25 kubernetes-1.30 kubernetes-1.34 helm-3.14 helm-3.19 containerd-1.6
+.PHONY: e2e-platforms test-platforms test-pulls test-kernel
+e2e-platforms:
+	@set -e; for target in test-platforms $(if $(ARGS),,test-pulls test-kernel); do $(MAKE) --no-print-directory $$target; done
+
+test-platforms: tools $(PLATFORM_PROGRAMS:%=$(PLATFORM_TOOLS)/%/installed)
+	@command -v iptables >/dev/null || { apt-get update -qq && apt-get install -qq -y --no-install-recommends iptables; }
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_PLATFORMS=$(CURDIR)/$(PLATFORM_TOOLS) \
+	  $(PLATFORM_TEST) -timeout 45m -count 1 ./test/e2e -run TestPlatforms $(ARGS)
+
+$(PLATFORM_TOOLS)/kubernetes-%/installed:
+	rm -rf $(@D)
+	$(CONDA_CREATE) $(CURDIR)/$(@D) kubernetes-server=$* kubernetes-node=$* kubernetes-client=$*
+	touch $@
+
+$(PLATFORM_TOOLS)/helm-%/installed:
+	rm -rf $(@D)
+	$(CONDA_CREATE) $(CURDIR)/$(@D) kubernetes-helm=$*
+	touch $@
+
+# The package is only unpacked, because installing it would start a system service.
+$(PLATFORM_TOOLS)/containerd-%/installed:
+	rm -rf $(@D) && mkdir -p $(@D)
+	apt-cache show containerd >/dev/null 2>&1 || apt-get update -qq
+	cd $(@D) && apt-get download -qq 'containerd=$*.*' || { echo "containerd $* is in Debian 12; run: apt-get update"; exit 1; }
+	cd $(@D) && dpkg-deb --extract containerd_*.deb . && rm containerd_*.deb && ln -s usr/bin bin
+	touch $@
+
+# Compares the peer's rules for containerd's configuration with real containerd programs.
+test-pulls: tools $(PLATFORM_TOOLS)/containerd-1.6/installed
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_CONTAINERDS=$(CURDIR)/$(PLATFORM_TOOLS)/containerd-1.6/bin/containerd \
+	  $(PLATFORM_TEST) -count 1 ./test/pulls $(ARGS)
+
+# Runs the tests that depend on the kernel in a virtual machine: Debian's Linux with only cgroup v2, and with SELinux.
+KERNEL := bin/kernel
+test-kernel: $(KERNEL)/installed
+	@command -v qemu-system-x86_64 >/dev/null && command -v secilc >/dev/null || \
+	  { apt-get update -qq && apt-get install -qq -y --no-install-recommends qemu-system-x86 secilc e2fsprogs; }
+	SHOAL_KERNEL=$(CURDIR)/$(KERNEL) $(PLATFORM_TEST) -timeout 30m -count 1 -v ./test/kernel $(ARGS)
+
+# Debian's kernel is only unpacked: it runs in a virtual machine.
+$(KERNEL)/installed:
+	rm -rf $(@D) && mkdir -p $(@D)/debs
+	apt-get update -qq
+	cd $(@D)/debs && apt-get download -qq busybox-static \
+	  $$(apt-cache depends linux-image-cloud-amd64 | awk '/Depends: linux-image/ { print $$2 }')
+	cd $(@D)/debs && for deb in *.deb; do dpkg -x $$deb . || exit 1; done
+	cd $(@D) && cp debs/boot/vmlinuz-* vmlinuz && cp debs/bin/busybox debs/lib/modules/*/kernel/fs/overlayfs/overlay.ko . && rm -r debs
 	touch $@
 
 # Tests push, copy and pull with real servers of other projects, and our imitation of Hugging Face with its own client.
