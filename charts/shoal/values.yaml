@@ -104,7 +104,7 @@ mirror:
     size: ""
     # StorageClass of these volumes. Empty: the default class of the cluster
     className: ""
-  # Registries that need a login, another address or a limit, such as `{name: registry.example.com, secret: NAME}` with a pull Secret of this namespace. Also possible are `address`, `ca` (a certificate authority in PEM), `insecure`, `rate`, `acr` and `ecr`, see docs/mirror.md. Other registries need no entry
+  # Registries that need a login, another address or a limit, such as `{name: registry.example.com, secret: NAME}` with a pull Secret of this namespace. Also possible are `address`, `ca` (a certificate authority in PEM), `insecure`, `rate`, `acr` and `ecr`, see docs/mirror.md. Other registries of models need no entry. Ordinary images come through Shoal only from these registries and from those of models
   upstreams: []
   # Other addresses for registries and for the OpenAPI of ACR, as in `hub.reach`
   reach: {}
