@@ -103,7 +103,7 @@ func TestLabelsWithOtherPolicy(t *testing.T) {
 
 func TestLabelsWithoutSELinux(t *testing.T) {
 	if hasSELinux() {
-		t.Skip("this machine has SELinux")
+		t.Skip("this machine has SELinux: run make e2e-platforms")
 	}
 	dir := t.TempDir()
 	_, d := newFake(t)
