@@ -194,6 +194,8 @@ type BlobInfo struct {
 	HeldBytes          int64
 	Complete, Verified bool
 	InUse              bool
+	// LastUsed is when the blob was last closed.
+	LastUsed time.Time
 }
 
 // Blobs returns all blobs, in any order.
@@ -206,6 +208,7 @@ func (s *Store) Blobs() []BlobInfo {
 			continue
 		}
 		info := BlobInfo{Key: e.key, Size: e.size, HeldBytes: e.allocatedBytes, Complete: e.complete, Verified: e.verified, InUse: e.users > 0}
+		info.LastUsed = e.lastUsed
 		if e.blob != nil {
 			info.HeldBytes, info.Complete, info.Verified = e.blob.HeldBytes(), e.blob.Complete(), e.blob.Verified()
 		} else if e.complete {

@@ -31,5 +31,6 @@
 //	verifypieces.go, verifydigest.go  verify pieces and whole blobs
 //	available.go, unpacked.go         make models available
 //	limits.go, space.go, remove.go    disk space
+//	scratch.go                        temporary files within the limits
 //	pins.go                           what must not be removed
 package store

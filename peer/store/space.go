@@ -171,6 +171,10 @@ func (s *Store) countMissingSpace(more map[Key]int64, afterRemovals bool, spare 
 		charged += size
 		coming += size
 	}
+	for scratch := range s.scratches {
+		charged += scratch.size
+		coming += max(0, scratch.size-scratch.written.Load())
+	}
 	for d, r := range s.models {
 		if stays(d) {
 			charged += r.UnpackedBytes
@@ -197,6 +201,12 @@ func (c Config) missingBytes(free, coming, charged int64) int64 {
 
 // FreeSpace returns how many bytes can be written to the store's file system within the limits.
 func (s *Store) FreeSpace() (int64, error) {
+	room, err := s.Headroom()
+	return max(0, room), err
+}
+
+// Headroom is FreeSpace, but negative if the store is over its limits by so many bytes.
+func (s *Store) Headroom() (int64, error) {
 	missing, err := s.missingNow(nil)
-	return max(0, -missing), err
+	return -missing, err
 }

@@ -75,6 +75,7 @@ type Store struct {
 	pins   map[digest.Digest]map[string]bool
 
 	reservations map[*reservation]bool
+	scratches    map[*Scratch]bool
 	busyModels   map[digest.Digest]chan struct{} // see lockModel
 	// unpackLock is held during UnpackedModel.Unpack, which may take 100 MiB of memory.
 	unpackLock semaphore
@@ -100,6 +101,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		blobs:      map[Key]*blobEntry{},
 		models:     map[digest.Digest]*modelRecord{},
 		pins:       map[digest.Digest]map[string]bool{},
+		scratches:  map[*Scratch]bool{},
 		spaceLock:  newMutex(), reservations: map[*reservation]bool{}, busyModels: map[digest.Digest]chan struct{}{}, unpackLock: newMutex(),
 	}
 	// The models folder comes first, because creating it also creates cfg.Dir with a mode that lets everybody reach the
