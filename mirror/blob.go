@@ -20,6 +20,7 @@ import (
 type Blob struct {
 	mirror *Mirror
 	fill   *fill
+	repo   Repository // with the account of this reader
 }
 
 // Blob opens a blob, and starts its fill if necessary. It returns when the size is known. The caller closes the blob.
@@ -54,28 +55,27 @@ func (m *Mirror) openBlob(ctx context.Context, repo Repository, d digest.Digest)
 			m.leaveFill(f)
 			return nil, result, context.Cause(ctx)
 		}
-		blob, err := f.openedBlob()
 		switch {
-		case blob != nil:
-			if blob.Verified() {
+		case f.isOpen():
+			if f.blob != nil && f.blob.Verified() {
 				result = "hit"
 			}
 			// The blob may have been on disk, or another account may have started the fill. So this account needs a
 			// check.
 			size, err := m.Stat(ctx, repo, d)
-			if err == nil && size != blob.Size() {
+			if err == nil && size != f.size {
 				err = wrongSizeError(repo, d, size)
 			}
 			if err != nil {
 				m.leaveFill(f)
 				return nil, "error", err
 			}
-			return &Blob{m, f}, result, nil
-		case !started && f.repo != repo && !errors.Is(err, ErrStopped):
+			return &Blob{m, f, repo}, result, nil
+		case !started && f.repo != repo && !errors.Is(f.err, ErrStopped):
 			m.leaveFill(f) // another repository failed: try this one
 		default:
 			m.leaveFill(f)
-			return nil, result, err
+			return nil, result, f.err
 		}
 	}
 }
@@ -118,10 +118,8 @@ func (m *Mirror) localSize(key store.Key) (size int64, ok bool) {
 	m.mu.Lock()
 	f := m.fills[key]
 	m.mu.Unlock()
-	if f != nil {
-		if blob, _ := f.openedBlob(); blob != nil {
-			return blob.Size(), true
-		}
+	if f != nil && f.isOpen() {
+		return f.size, true
 	}
 	return m.store.VerifiedSize(key)
 }
@@ -141,11 +139,15 @@ func (m *Mirror) statUpstream(ctx context.Context, up *upstream, repo Repository
 }
 
 // Size returns the blob's length in bytes.
-func (b *Blob) Size() int64 { return b.fill.blob.Size() }
+func (b *Blob) Size() int64 { return b.fill.size }
 
 // Wait returns when the byte at off has arrived. If off is the blob's size, it returns when the whole blob was
 // verified. The error says why the byte will not arrive: an *UpstreamError, ErrWrongBytes, ErrStopped or ctx's error.
+// If the blob is not stored and the byte has to be read for this caller alone, Wait leaves that to CopyRange.
 func (b *Blob) Wait(ctx context.Context, off int64) error {
+	if b.fill.window != nil {
+		return b.waitPassing(ctx, off)
+	}
 	_, err := b.fill.wait(ctx, off, min(off+1, b.Size()), off == b.Size())
 	return err
 }
@@ -160,6 +162,11 @@ func (b *Blob) CopyRange(ctx context.Context, w io.Writer, off, n int64) error {
 	return b.readRange(ctx, off, n, func(chunk []byte) error {
 		n, err := w.Write(chunk)
 		b.mirror.metrics.sentBytes.Add(float64(n))
+		if b.fill.window != nil {
+			b.mirror.metrics.passedBytes.Add(float64(n))
+		}
+		b.fill.noteDelivered(off, off+int64(n))
+		off += int64(n)
 		return err
 	})
 }
@@ -167,6 +174,9 @@ func (b *Blob) CopyRange(ctx context.Context, w io.Writer, off, n int64) error {
 // readRange calls use with the n bytes at off, in order, as they arrive.
 func (b *Blob) readRange(ctx context.Context, off, n int64, use func(chunk []byte) error) error {
 	f, end := b.fill, off+n
+	if f.window != nil {
+		return b.readPassing(ctx, off, n, use)
+	}
 	whole := off == 0 && end == f.blob.Size()
 	buf := b.mirror.buffers.get()
 	defer b.mirror.buffers.put(buf)
@@ -203,6 +213,9 @@ func (m *Mirror) joinFill(repo Repository, key store.Key) (f *fill, started bool
 	defer m.mu.Unlock()
 	if f := m.fills[key]; f != nil {
 		m.idle = slices.DeleteFunc(m.idle, func(other *fill) bool { return other == f })
+		if f.users == 0 && time.Since(f.lastUsed) > deliveryPause {
+			f.forgetDelivered()
+		}
 		f.users++
 		return f, false, nil
 	}
@@ -222,6 +235,7 @@ func (m *Mirror) joinFill(repo Repository, key store.Key) (f *fill, started bool
 func (m *Mirror) leaveFill(f *fill) {
 	m.mu.Lock()
 	f.users--
+	f.lastUsed = time.Now()
 	last := f.users == 0
 	if last && m.fills[f.key] == f {
 		m.idle = append(m.idle, f)
@@ -235,8 +249,8 @@ func (m *Mirror) leaveFill(f *fill) {
 }
 
 // closeIdleBlobs closes unused blobs, so that the store can remove them. It starts with the one that has been idle for
-// the longest time, and stops when `keep` of them are left. It reports whether it closed any.
-func (m *Mirror) closeIdleBlobs(keep int) bool {
+// the longest time, and stops when `keep` of them are left.
+func (m *Mirror) closeIdleBlobs(keep int) {
 	m.mu.Lock()
 	n := max(0, len(m.idle)-keep)
 	closing := slices.Clone(m.idle[:n])
@@ -248,7 +262,21 @@ func (m *Mirror) closeIdleBlobs(keep int) bool {
 	for _, f := range closing {
 		m.closeBlob(f)
 	}
-	return n > 0
+}
+
+// closeIfIdle closes a blob unless it has a user, and reports whether it did.
+func (m *Mirror) closeIfIdle(f *fill) bool {
+	m.mu.Lock()
+	i := slices.Index(m.idle, f)
+	if i >= 0 {
+		m.idle = slices.Delete(m.idle, i, i+1)
+		delete(m.fills, f.key)
+	}
+	m.mu.Unlock()
+	if i >= 0 {
+		m.closeBlob(f)
+	}
+	return i >= 0
 }
 
 // closeBlob closes a fill's blob after its last use, and removes the blob if it was dropped.

@@ -32,11 +32,24 @@ const (
 	minLead        = 20 * time.Millisecond
 )
 
+// destination takes the bytes of a blobFetch: a fill that stores them, or a window.
+type destination interface {
+	// awaitRange returns when there is a range to fetch, or false if there will be none.
+	awaitRange(ctx context.Context) (more bool, err error)
+	// startRange returns the next range, of about length bytes, or nil if another stream has taken it. inOrder is true if
+	// upstream cannot send ranges.
+	startRange(inOrder bool, length int64) *span
+	// write takes the next bytes of a range.
+	write(ctx context.Context, s *span, data []byte) error
+	endRange(s *span)
+}
+
 // blobFetch reads one blob from upstream, in one or more streams. A stream is a chain of ranges: shortly before a
 // range ends, the next one is requested. streamTuner decides how many streams a blob has.
 type blobFetch struct {
 	mirror    *Mirror
-	fill      *fill
+	repo      Repository
+	to        destination
 	up        *upstream
 	client    *registry.Repository
 	desc      ocispec.Descriptor
@@ -58,7 +71,7 @@ type fetchedRange struct {
 }
 
 // fetchBlob reads the missing bytes of a blob from upstream.
-func (m *Mirror) fetchBlob(ctx context.Context, f *fill, info blobInfo) error {
+func (m *Mirror) fetchBlob(ctx context.Context, f *fill, to destination, info blobInfo) error {
 	up, err := m.upstreams.find(f.repo.Upstream)
 	if err != nil {
 		return err
@@ -68,7 +81,7 @@ func (m *Mirror) fetchBlob(ctx context.Context, f *fill, info blobInfo) error {
 		return err
 	}
 	b := &blobFetch{
-		mirror: m, fill: f, up: up, client: client, hasRanges: info.ranges, streams: 1,
+		mirror: m, repo: f.repo, to: to, up: up, client: client, hasRanges: info.ranges, streams: 1,
 		desc: ocispec.Descriptor{MediaType: "application/octet-stream", Digest: f.key.Digest, Size: info.size},
 	}
 	b.group, ctx = errgroup.WithContext(ctx)
@@ -76,27 +89,37 @@ func (m *Mirror) fetchBlob(ctx context.Context, f *fill, info blobInfo) error {
 	return b.group.Wait()
 }
 
-// fetchNextRange waits for a slot of the upstream, and fetches the next range if there is one.
+// fetchNextRange fetches the next range if there is one.
 func (b *blobFetch) fetchNextRange(ctx context.Context) error {
-	if !b.fill.hasFreePiece() { // this needs no slot
-		return nil
-	}
-	select {
-	case b.up.slots <- struct{}{}:
-		defer func() { <-b.up.slots }()
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-	// The range is chosen only now, because readers may have asked for other bytes in the meantime.
-	length := b.nextLength()
-	s := b.fill.startRange(!b.hasRanges, length)
+	s, length, err := b.claimRange(ctx)
 	if s == nil {
-		return nil
+		return err
 	}
-	defer b.fill.endRange(s)
+	defer func() { <-b.up.slots }()
+	defer b.to.endRange(s)
 	b.countRunning(1)
 	defer b.countRunning(-1)
 	return b.fetchRange(ctx, &fetchedRange{span: s}, length)
+}
+
+// claimRange waits for a range and a slot of the upstream. It returns the range and its planned length, or nil.
+func (b *blobFetch) claimRange(ctx context.Context) (*span, int64, error) {
+	for {
+		if more, err := b.to.awaitRange(ctx); err != nil || !more { // this needs no slot
+			return nil, 0, err
+		}
+		select {
+		case b.up.slots <- struct{}{}:
+		case <-ctx.Done():
+			return nil, 0, context.Cause(ctx)
+		}
+		// The range is chosen only now, because readers may have asked for other bytes in the meantime.
+		length := b.nextLength()
+		if s := b.to.startRange(!b.hasRanges, length); s != nil {
+			return s, length, nil
+		}
+		<-b.up.slots
+	}
 }
 
 func (b *blobFetch) countRunning(n int) {
@@ -114,7 +137,7 @@ func (b *blobFetch) fetchRange(ctx context.Context, r *fetchedRange, planned int
 	length, asked := r.end-r.start, time.Now()
 	body, err := b.client.OpenRange(ctx, b.desc, r.start, length)
 	if err != nil {
-		return b.up.explain(b.fill.repo, err)
+		return b.up.explain(b.repo, err)
 	}
 	defer body.Close()
 	lead := min(b.noteAnswer(time.Since(asked)), length/2)
@@ -130,7 +153,7 @@ func (b *blobFetch) fetchRange(ctx context.Context, r *fetchedRange, planned int
 	return nil
 }
 
-// copyRange writes a range to disk. It starts the next range when `lead` bytes are left. Each read restarts the timer
+// copyRange writes a range to its destination. It starts the next range when `lead` bytes are left. Each read restarts the timer
 // `hangs`.
 func (b *blobFetch) copyRange(ctx context.Context, r *fetchedRange, body io.Reader, lead int64, hangs *time.Timer) error {
 	buf := b.mirror.buffers.get()
@@ -143,16 +166,13 @@ func (b *blobFetch) copyRange(ctx context.Context, r *fetchedRange, body io.Read
 			b.up.streams.countBytes(int64(n), time.Now())
 		}
 		if n > 0 {
-			if _, err := b.fill.blob.WriteAt(buf[:n], at); err != nil {
+			if err := b.to.write(ctx, r.span, buf[:n]); err != nil {
 				return err
 			}
 			at += int64(n)
-			if err := b.fill.noteWritten(r.span, int64(n)); err != nil {
-				return err
-			}
 		}
 		if err != nil && at < r.end {
-			return upstreamError(b.fill.repo, err)
+			return upstreamError(b.repo, err)
 		}
 		if at < r.end && r.end-at <= lead {
 			b.follow(ctx, r)

@@ -104,8 +104,8 @@ func (r *rig) kept(d digest.Digest) bool {
 	return false
 }
 
-// TestDesiredStays: blobs of desired models are not removed, even if nobody has read them for a long time. If nothing
-// else can be removed, a new blob is refused with advice.
+// TestDesiredStays: blobs of desired models are not removed for other blobs, even if nobody has read them for a long
+// time. If nothing else can be removed, the other blob passes through.
 func TestDesiredStays(t *testing.T) {
 	tracker := make(fakeTracker)
 	r := newRig(t, func(c *Config) { c.Quota, c.Tracker = 10*mib, tracker })
@@ -133,10 +133,7 @@ func TestDesiredStays(t *testing.T) {
 	tracker.say(name + ":v2")
 	must(second)
 	other, _ := r.push(4 * mib)
-	got := r.get(blobPath(other))
-	if got.status != http.StatusServiceUnavailable || !strings.Contains(string(got.body), "quota") {
-		t.Errorf("when only desired blobs are left: %d %s", got.status, got.body)
-	}
+	must(other)
 	if !r.kept(first) || !r.kept(second) {
 		t.Error("a desired blob was removed")
 	}
@@ -175,6 +172,7 @@ func TestDesiredStays(t *testing.T) {
 	}
 
 	tracker.say() // nothing
+	until(t, "the windows are closed", func() bool { return r.fill(other) == nil })
 	other, _ = r.push(4 * mib)
 	must(other)
 	if len(r.mirror.store.Pins()) > 0 || r.kept(first) && r.kept(second) {

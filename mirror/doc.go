@@ -1,5 +1,5 @@
 // Package mirror is the registry mirror of a region. It reads each byte of a blob from the upstream registry once,
-// however many nodes ask for it, and forwards the bytes as they arrive.
+// however many nodes ask for it together, and forwards the bytes as they arrive.
 //
 //	node ── GET /v2/... ──> Handler ──> Blob ──> fill ── ranges ──> upstream registry
 //	                                     │        │
@@ -10,13 +10,17 @@
 // range next. A fill continues after its clients have disconnected. After a restart, it resumes with the bytes that
 // were synced to disk.
 //
+// The disk is a cache. A blob for which it has no room passes through a window, which holds only the part that nodes
+// are reading. Requests outside the window are forwarded to upstream.
+//
 // A request names its upstream by containerd's query parameter ns. The mirror reads only from configured registries,
 // and from those that the ModelReplicas of its clusters name.
 //
 // The mirror guarantees:
 //   - A blob counts as complete only after its sha256 has been verified.
 //   - A whole blob (status 200) looks complete to the client only if it is intact. The mirror sends the last byte
-//     after the check, and breaks the connection if the check fails.
+//     after the check, and breaks the connection if the check fails. If the blob passes through, the check is made for
+//     each client, on the bytes that it got.
 //   - A part of a blob (status 206) is sent before the check. Nodes compare it with the hashes that the manifest
 //     names. A node that gets wrong bytes says so, and the mirror checks its copy (recheck.go).
 //   - A node can read the images of its cluster's models, public images, and images that a registry gives to one of

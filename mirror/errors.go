@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/opencontainers/go-digest"
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
 	"github.com/shoal-project/shoal/internal/acr"
@@ -190,8 +191,13 @@ func upstreamError(repo Repository, err error) error {
 // wrongBytesError converts the store's digest mismatch error to ErrWrongBytes.
 func wrongBytesError(repo Repository, err error) error {
 	if corrupt, ok := errors.AsType[*store.CorruptError](err); ok {
-		return &UpstreamError{Upstream: repo.Upstream, Repository: repo.Name, Status: http.StatusBadGateway,
-			Err: fmt.Errorf("%w: %s came as %s", ErrWrongBytes, corrupt.Key.Digest, corrupt.Actual)}
+		return wrongDigestError(repo, corrupt.Key.Digest, corrupt.Actual)
 	}
 	return err
+}
+
+// wrongDigestError returns the ErrWrongBytes for a blob.
+func wrongDigestError(repo Repository, want, got digest.Digest) error {
+	return &UpstreamError{Upstream: repo.Upstream, Repository: repo.Name, Status: http.StatusBadGateway,
+		Err: fmt.Errorf("%w: %s came as %s", ErrWrongBytes, want, got)}
 }

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,23 +13,28 @@ import (
 	"github.com/shoal-project/shoal/peer/store"
 )
 
-// fill is an open blob with its transfer from upstream. If the blob was complete on disk, there is no transfer. All
-// requests for the blob share the fill.
+// fill is an open blob with its transfer from upstream. If the blob was complete on disk, there is no transfer. If
+// the disk has no room for the blob, the fill has a window instead. All requests for the blob share the fill.
 type fill struct {
-	key    store.Key
-	repo   Repository    // of the request that started the fill
-	opened chan struct{} // closed when the blob is open, or cannot be opened
-	users  int           // guarded by Mirror.mu; runFill is one of them
+	key      store.Key
+	repo     Repository    // of the request that started the fill
+	opened   chan struct{} // closed when the blob is open, or cannot be opened
+	users    int           // guarded by Mirror.mu; runFill is one of them
+	lastUsed time.Time     // when the last user left; guarded by Mirror.mu
 	// stop ends runFill. It is guarded by Mirror.mu, and nil before runFill begins.
 	stop context.CancelCauseFunc
 
-	mu       sync.Mutex
-	blob     *store.Blob // set before opened is closed; nil if the blob cannot be opened
-	plan     *plan       // nil if the blob was complete on disk
-	complete bool        // all bytes are on disk and verified
-	dropped  bool        // the blob will be removed
-	err      error
-	waiters  []*waiter // the longest waiting comes first
+	mu sync.Mutex
+	// size and one of blob and window are set before opened is closed, unless the blob cannot be opened.
+	size      int64
+	blob      *store.Blob
+	window    *window
+	plan      *plan   // of blob; nil if it was complete on disk
+	delivered extents // of blob, since the last pause of deliveryPause
+	complete  bool    // all bytes are on disk and verified
+	dropped   bool    // the blob will be removed
+	err       error
+	waiters   []*waiter // the longest waiting comes first
 }
 
 // waiter is a reader that waits for the byte at off.
@@ -45,7 +51,7 @@ func (w *waiter) notify() {
 }
 
 func newFill(key store.Key, repo Repository) *fill {
-	return &fill{key: key, repo: repo, opened: make(chan struct{})}
+	return &fill{key: key, repo: repo, opened: make(chan struct{}), lastUsed: time.Now()}
 }
 
 // runFill runs a fill to its end, and tells its readers about the result.
@@ -59,22 +65,49 @@ func (m *Mirror) runFill(ctx context.Context, f *fill) {
 	m.mu.Unlock()
 	start := time.Now()
 	err := m.fillBlob(ctx, f)
-	if ctx.Err() != nil && err != nil {
+	switch cause := context.Cause(ctx); {
+	case err == nil:
+	case errors.Is(cause, errMadeRoom), errors.Is(cause, ErrWrongBytes): // see cancelFill
+		err = cause
+	case cause != nil:
 		err = ErrStopped
-		if errors.Is(context.Cause(ctx), errMadeRoom) {
-			err = errMadeRoom
+	case isDiskFull(err):
+		if f.isOpen() {
+			m.fullness.noteFailedWrite(time.Now())
 		}
+		err = m.fullError()
 	}
 	err = m.noteFillEnd(ctx, f, err, time.Since(start))
 	if err != nil {
 		m.mu.Lock()
-		if m.fills[f.key] == f {
-			delete(m.fills, f.key)
-		}
+		m.forgetFillLocked(f)
 		m.mu.Unlock()
 	}
-	f.end(err)
+	if f.window == nil {
+		f.end(err)
+	} else if err := f.window.end(cmp.Or(err, errWindowUnused)); err != nil {
+		m.log.WarnContext(ctx, "cannot close a window", slog.String("digest", f.key.Digest.String()), slog.Any("error", err))
+	}
 	m.leaveFill(f)
+}
+
+// forgetFillLocked makes the next request for the blob start a new fill.
+func (m *Mirror) forgetFillLocked(f *fill) {
+	if m.fills[f.key] == f {
+		delete(m.fills, f.key)
+	}
+}
+
+// cancelFill ends a fill that has users, and drops its bytes. cause is errMadeRoom or ErrWrongBytes.
+func (m *Mirror) cancelFill(f *fill, cause error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if f.users == 0 || f.stop == nil {
+		return
+	}
+	m.forgetFillLocked(f)
+	f.stop(cause)
+	f.endIfComplete(cause)
 }
 
 // noteFillEnd records the result of a fill in notes, metrics and the log. It returns the error for the readers.
@@ -83,12 +116,12 @@ func (m *Mirror) noteFillEnd(ctx context.Context, f *fill, err error, took time.
 	log := m.log.With(slog.String("digest", f.key.Digest.String()), slog.Float64("seconds", took.Seconds()))
 	if err == nil {
 		m.failures.clear(key)
-		if up, upErr := m.upstreams.find(f.repo.Upstream); upErr == nil && up.cfg.onlyFromReplicas {
-			err = m.manifests.noteSentBlob(f.repo.Upstream, f.key.Digest)
-		}
 		m.metrics.fillsEnded.WithLabelValues("ok").Inc()
-		log.InfoContext(ctx, "blob is complete", slog.Int64("bytes", f.blob.Size()))
-		return err
+		if f.window == nil {
+			m.noteSent(ctx, f.repo.Upstream, f.key.Digest)
+			log.InfoContext(ctx, "blob is complete", slog.Int64("bytes", f.size))
+		}
+		return nil
 	}
 	err = m.failures.add(key, err, time.Now())
 	if errors.Is(err, ErrWrongBytes) {
@@ -104,6 +137,9 @@ func (m *Mirror) noteFillEnd(ctx context.Context, f *fill, err error, took time.
 // fillBlob opens the blob, reads what is missing from upstream, and verifies it.
 func (m *Mirror) fillBlob(ctx context.Context, f *fill) error {
 	blob, info, err := m.openOrCreateBlob(ctx, f)
+	if isDiskFull(err) {
+		return m.passBlob(ctx, f, info)
+	}
 	if err != nil {
 		return err
 	}
@@ -116,7 +152,7 @@ func (m *Mirror) fillBlob(ctx context.Context, f *fill) error {
 	resumed := p.missing < len(p.have)
 	f.setBlob(blob, p)
 	if !blob.Complete() {
-		if err := m.fetchBlob(ctx, f, info); err != nil {
+		if err := m.fetchBlob(ctx, f, f, info); err != nil {
 			return err
 		}
 	}
@@ -133,19 +169,25 @@ func (m *Mirror) fillBlob(ctx context.Context, f *fill) error {
 }
 
 // openOrCreateBlob opens the blob in the store. If it is not complete there, it asks upstream for the size, and
-// creates the blob or resumes it.
+// creates the blob or resumes it. If the disk has no room, it returns info with the error.
 func (m *Mirror) openOrCreateBlob(ctx context.Context, f *fill) (blob *store.Blob, info blobInfo, err error) {
 	sizeOnDisk := int64(-1)
 	blob, err = m.store.OpenBlob(ctx, f.key)
 	switch {
 	case errors.Is(err, store.ErrNotFound):
+	case isDiskFull(err): // a part is on disk, and the rest needs room
+		for _, part := range m.store.Blobs() {
+			if part.Key == f.key {
+				sizeOnDisk = part.Size
+			}
+		}
 	case err != nil:
 		return nil, info, err
 	case blob.Complete():
 		return blob, blobInfo{size: blob.Size()}, nil // it may not be verified yet
 	default:
 		sizeOnDisk = blob.Size()
-		if err := blob.Close(); err != nil {
+		if err := blob.Close(); err != nil && !isDiskFull(err) {
 			return nil, info, err
 		}
 	}
@@ -158,7 +200,7 @@ func (m *Mirror) openOrCreateBlob(ctx context.Context, f *fill) (blob *store.Blo
 		return nil, info, err
 	}
 	if sizeOnDisk >= 0 && sizeOnDisk != info.size { // upstream was wrong now or before
-		if err := m.store.RemoveBlob(f.key); err != nil {
+		if err := m.store.RemoveBlob(f.key); err != nil && !errors.Is(err, store.ErrNotFound) {
 			return nil, info, err
 		}
 	}
@@ -169,19 +211,56 @@ func (m *Mirror) openOrCreateBlob(ctx context.Context, f *fill) (blob *store.Blo
 // setBlob gives the open blob to the readers. p is nil if the blob is complete.
 func (f *fill) setBlob(blob *store.Blob, p *plan) {
 	f.mu.Lock()
-	f.blob, f.plan, f.complete = blob, p, p == nil
+	f.size, f.blob, f.plan, f.complete = blob.Size(), blob, p, p == nil
 	f.mu.Unlock()
 	close(f.opened)
 }
 
-// openedBlob returns the blob, or why it cannot be opened. Call it after f.opened is closed.
-func (f *fill) openedBlob() (*store.Blob, error) {
+// setWindow gives the window of a blob of size bytes to the readers.
+func (f *fill) setWindow(w *window, size int64) {
+	f.mu.Lock()
+	f.size, f.window = size, w
+	f.mu.Unlock()
+	close(f.opened)
+}
+
+// isOpen reports whether the fill has a blob or a window.
+func (f *fill) isOpen() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.blob == nil {
-		return nil, f.err
+	return f.blob != nil || f.window != nil
+}
+
+// openedWindow returns the window, or nil if the fill has none yet.
+func (f *fill) openedWindow() *window {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.window
+}
+
+// noteDelivered records that a client has got the bytes from off to end.
+func (f *fill) noteDelivered(off, end int64) {
+	if f.window != nil {
+		f.window.noteDelivered(off, end)
+		return
 	}
-	return f.blob, nil
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.delivered.add(off, end)
+}
+
+// forgetDelivered is called when a new transfer of a stored blob begins.
+func (f *fill) forgetDelivered() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.delivered = nil
+}
+
+// isDelivered reports whether each byte of a stored blob was sent to a client.
+func (f *fill) isDelivered() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.delivered.firstMissing(0) == f.size
 }
 
 // end tells all readers that the fill has ended, with or without an error.
@@ -189,7 +268,7 @@ func (f *fill) end(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.err, f.complete = err, err == nil
-	f.dropped = errors.Is(err, ErrWrongBytes) || errors.Is(err, errDamaged) || errors.Is(err, errMadeRoom)
+	f.dropped = errors.Is(err, ErrWrongBytes) || errors.Is(err, errDamaged) || errors.Is(err, errMadeRoom) || isDiskFull(err)
 	if f.blob == nil {
 		close(f.opened)
 	}
@@ -220,6 +299,9 @@ func (f *fill) damage() error {
 
 // has reports whether all bytes from off to end are on disk.
 func (f *fill) has(off, end int64) bool {
+	if f.window != nil {
+		return f.window.has(off, end)
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for off < end {
@@ -283,8 +365,8 @@ func (f *fill) writtenUntil(off, end int64, whole bool) (int64, error) {
 	return to, nil
 }
 
-// startRange returns the next range to fetch, or nil. See plan.startRange for length. If upstream cannot send ranges,
-// inOrder is true, and the range is always the first missing one.
+// startRange implements destination. See plan.startRange for length. If inOrder is true, the range is always the first
+// missing one.
 func (f *fill) startRange(inOrder bool, length int64) *span {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -294,12 +376,14 @@ func (f *fill) startRange(inOrder bool, length int64) *span {
 	return f.plan.startRange(f.waiters, length)
 }
 
-// noteWritten records that n more bytes of a range are on disk. It wakes their readers, and marks complete pieces in
-// the store.
-func (f *fill) noteWritten(s *span, n int64) error {
+// write implements destination. It wakes the readers of the bytes, and marks complete pieces in the store.
+func (f *fill) write(_ context.Context, s *span, data []byte) error {
+	if _, err := f.blob.WriteAt(data, s.at); err != nil {
+		return err
+	}
 	f.mu.Lock()
 	from := s.at
-	first, last := f.plan.advance(s, n)
+	first, last := f.plan.advance(s, int64(len(data)))
 	for _, w := range f.waiters {
 		if w.off >= from && w.off < s.at {
 			w.notify()
@@ -317,13 +401,14 @@ func (f *fill) noteWritten(s *span, n int64) error {
 	return nil
 }
 
-// hasFreePiece reports whether there is a range left to fetch.
-func (f *fill) hasFreePiece() bool {
+// awaitRange implements destination. It never waits, because the whole blob has room.
+func (f *fill) awaitRange(context.Context) (more bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.plan.hasFreePiece()
+	return f.plan.hasFreePiece(), nil
 }
 
+// endRange implements destination.
 func (f *fill) endRange(s *span) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -261,6 +261,7 @@ func statusOf(kind pullapi.Kind, err error) (status int, code string) {
 		{ErrWrongBytes, http.StatusBadGateway, "DIGEST_INVALID"},
 		{ErrStopped, http.StatusServiceUnavailable, pullapi.CodeUpstream},
 		{errSlow, http.StatusServiceUnavailable, pullapi.CodeUpstream},
+		{errWindowUnused, http.StatusServiceUnavailable, pullapi.CodeUpstream},
 		{errMadeRoom, http.StatusServiceUnavailable, pullapi.CodeUpstream},
 		{errTrackerSilent, http.StatusServiceUnavailable, pullapi.CodeUpstream},
 		{errDamaged, http.StatusServiceUnavailable, pullapi.CodeUpstream},

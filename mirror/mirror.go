@@ -13,6 +13,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/semaphore"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/certs"
@@ -31,8 +32,8 @@ type Config struct {
 	// Upstreams are the configured registries. The mirror also reads from registries that ModelReplicas name; see
 	// Tracker.
 	Upstreams []Upstream
-	// Quota is how many bytes the mirror may store; 0 means no limit. The least recently used blobs are removed
-	// first. Blobs of desired models are never removed. A tenth of the quota, but at most 2 GiB, is for manifests.
+	// Quota is how many bytes the mirror may store; 0 means no limit. The least recently used blobs are evicted
+	// first, and those of desired models last. Blobs that do not fit pass through. A tenth of the quota, but at most 2 GiB, is for manifests.
 	Quota int64
 	// KeepFree is how many bytes of the file system have to stay free.
 	KeepFree int64
@@ -50,8 +51,8 @@ type Config struct {
 	Retry registry.Retry
 	// Stall is how long upstream may send no byte of a blob before the request is retried; 0 means 30 s.
 	Stall time.Duration
-	// Tracker names the models that the clusters' nodes need, and the registries that have them. The mirror keeps the
-	// blobs of these models. It reads from these registries by HTTPS, unless Upstreams or Reach says otherwise. Nodes
+	// Tracker names the models that the clusters' nodes need, and the registries that have them. The mirror prefers to keep
+	// the blobs of these models. It reads from these registries by HTTPS, unless Upstreams or Reach says otherwise. Nodes
 	// may use the mirror's credentials only for these models.
 	//
 	// Without a Tracker, no blob is kept for a model: if space is needed, the least recently used ones are removed. Nodes
@@ -126,7 +127,14 @@ type Mirror struct {
 	acceptedTokens *recent.Map[acceptedToken, struct{}] // tokens of Pods that upstream accepted
 	failures       failures                             // what upstream refused, or failed to send
 	loggedFailures *recent.Map[string, struct{}]        // causes of failures that were logged
-	madeRoom       *recent.Map[store.Key, struct{}]     // blobs for which others were closed
+
+	// Room on the disk.
+	makingRoom    sync.Mutex                       // held from the choice of victims until their room is reserved
+	unstored      *recent.Map[store.Key, struct{}] // see unstoredFor
+	partialHashes *recent.Map[store.Key, *partialHash]
+	sentBlobs     *recent.Map[store.Key, struct{}] // see noteSent
+	windowMemory  *semaphore.Weighted
+	fullness      fullness
 
 	mu    sync.Mutex
 	fills map[store.Key]*fill
@@ -162,7 +170,10 @@ func New(cfg Config) (*Mirror, error) {
 		podReads:       recent.New[podRead, account](podReadFor, maxPodReads),
 		acceptedTokens: recent.New[acceptedToken, struct{}](tokenAcceptedFor, maxAcceptedTokens),
 		loggedFailures: recent.New[string, struct{}](time.Minute, 64),
-		madeRoom:       recent.New[store.Key, struct{}](makeRoomEvery, 1024),
+		unstored:       recent.New[store.Key, struct{}](unstoredFor, 1<<14),
+		partialHashes:  recent.New[store.Key, *partialHash](partialHashFor, maxPartialHashes),
+		sentBlobs:      recent.New[store.Key, struct{}](24*time.Hour, 1<<14),
+		windowMemory:   semaphore.NewWeighted(windowMemory),
 		desired: desiredImages{
 			file: filepath.Join(cfg.Dir, "desired.json"), taggedBefore: map[Repository][]digest.Digest{}, contents: map[Repository]map[digest.Digest]bool{},
 		},

@@ -54,6 +54,7 @@ type rig struct {
 	upstream *registryserver.Server
 	mirror   *Mirror
 	url      string
+	query    string // of all requests
 	client   *http.Client
 
 	mu    sync.Mutex
@@ -195,7 +196,7 @@ type answer struct {
 }
 
 func (r *rig) do(ctx context.Context, method, path string, header ...string) answer {
-	req, err := http.NewRequestWithContext(ctx, method, r.url+path, nil)
+	req, err := http.NewRequestWithContext(ctx, method, r.url+path+r.query, nil)
 	if err != nil {
 		return answer{err: err}
 	}
@@ -535,7 +536,7 @@ func TestNoRanges(t *testing.T) {
 	}
 }
 
-// TestQuota: older blobs make room for new ones, and a blob larger than the quota is refused.
+// TestQuota: older blobs make room for new ones, and a blob larger than the quota passes through.
 func TestQuota(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.Quota = 10 * mib })
 	for range 5 {
@@ -551,9 +552,9 @@ func TestQuota(t *testing.T) {
 	if sum > 10*mib {
 		t.Errorf("%d bytes on the disk", sum)
 	}
-	d, _ := r.push(11 * mib)
-	if got := r.get(blobPath(d)); got.status != http.StatusServiceUnavailable || !strings.Contains(string(got.body), "quota") {
-		t.Errorf("too large: %d %s", got.status, got.body)
+	d, blob := r.push(11 * mib)
+	if got := r.get(blobPath(d)); !bytes.Equal(got.body, blob) || r.kept(d) {
+		t.Errorf("too large: %d %.200s %v", got.status, got.body, got.err)
 	}
 }
 

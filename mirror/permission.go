@@ -91,7 +91,7 @@ func (m *Mirror) confirmBlob(ctx context.Context, repo Repository, d digest.Dige
 	if err != nil {
 		return false, err
 	}
-	if !up.cfg.onlyFromReplicas || m.manifests.hasSentBlob(repo.Upstream, d) {
+	if m.isConfirmed(up, d) {
 		return true, nil
 	}
 	if !fetch {
@@ -110,5 +110,29 @@ func (m *Mirror) confirmBlob(ctx context.Context, repo Repository, d digest.Dige
 		}
 		return false, err
 	}
-	return true, m.manifests.noteSentBlob(repo.Upstream, d)
+	m.noteSent(ctx, repo.Upstream, d)
+	return true, nil
+}
+
+// isConfirmed reports whether an upstream is trusted, or has sent the whole blob.
+func (m *Mirror) isConfirmed(up *upstream, d digest.Digest) bool {
+	if !up.cfg.onlyFromReplicas || m.manifests.hasSentBlob(up.cfg.Name, d) {
+		return true
+	}
+	_, known, _ := m.sentBlobs.Get(up.blobKey(d), time.Now())
+	return known
+}
+
+// noteSent records that an upstream has sent a whole blob. If the disk is full, the note stays in memory: without it, no
+// node would make the model available.
+func (m *Mirror) noteSent(ctx context.Context, name string, d digest.Digest) {
+	up, err := m.upstreams.find(name)
+	if err != nil || !up.cfg.onlyFromReplicas {
+		return
+	}
+	if err := m.manifests.noteSentBlob(name, d); err != nil {
+		m.sentBlobs.Put(up.blobKey(d), struct{}{}, time.Now())
+		m.log.WarnContext(ctx, "cannot save that a registry has sent a blob; it has to send it again after a restart",
+			slog.String("digest", d.String()), slog.Any("error", err))
+	}
 }

@@ -23,8 +23,8 @@ const (
 	readAtOnce = 16
 )
 
-// pinDesired pins the blobs of the desired models in the store, and unpins all others. The store does not remove
-// pinned blobs. A model that cannot be read keeps its pins. So do the models of clusters that are missing from a
+// pinDesired pins the blobs of the desired models in the store, and unpins all others. Pinned blobs are evicted
+// last. A model that cannot be read keeps its pins. So do the models of clusters that are missing from a
 // partial set.
 func (m *Mirror) pinDesired(ctx context.Context, set wire.DesiredReply) error {
 	pinned := m.store.Pins() // by owner
@@ -58,22 +58,12 @@ func (m *Mirror) pinDesired(ctx context.Context, set wire.DesiredReply) error {
 			}
 		}
 	}
-	m.countPins()
+	m.metrics.pinned.Set(float64(len(m.desiredBlobs())))
 	return errors.Join(errs...)
 }
 
 // pinOwner returns the owner of a model's pins. Names of clusters have no slash.
 func pinOwner(m wire.DesiredModel) string { return m.Cluster + "/" + m.Name }
-
-func (m *Mirror) countPins() {
-	pinned := map[digest.Digest]bool{}
-	for _, blobs := range m.store.Pins() {
-		for _, d := range blobs {
-			pinned[d] = true
-		}
-	}
-	m.metrics.pinned.Set(float64(len(pinned)))
-}
 
 // imageBlobs is the result of reading a desired image's manifests.
 type imageBlobs struct {

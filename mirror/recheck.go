@@ -66,6 +66,7 @@ func (m *Mirror) recheckBlob(ctx context.Context, node certs.Identity, repo Repo
 		return err
 	}
 	key := up.blobKey(d)
+	m.distrustPassing(key)
 	if _, _, fresh := m.rechecks.right.Get(key, time.Now()); fresh {
 		return nil
 	}
@@ -93,6 +94,19 @@ func (m *Mirror) recheckBlob(ctx context.Context, node certs.Identity, repo Repo
 	return err
 }
 
+// distrustPassing forgets what the mirror has of a blob that passes through. There is no whole copy to check.
+func (m *Mirror) distrustPassing(key store.Key) {
+	m.mu.Lock()
+	f := m.fills[key]
+	m.mu.Unlock()
+	if f != nil && f.openedWindow() != nil {
+		f.window.distrust()
+		m.segments.forgetBlob(key)
+	} else if m.isUnstored(key) {
+		m.segments.forgetBlob(key)
+	}
+}
+
 // checkCopy reads a blob from disk and compares its digest. It reports whether the blob is complete and intact, and
 // drops a damaged one.
 func (m *Mirror) checkCopy(ctx context.Context, repo Repository, key store.Key) (right bool, err error) {
@@ -109,11 +123,13 @@ func (m *Mirror) checkCopy(ctx context.Context, repo Repository, key store.Key) 
 	case <-ctx.Done():
 		return false, ctx.Err()
 	}
-	blob, err := f.openedBlob()
-	if err != nil || !blob.Verified() {
-		return false, err
+	if !f.isOpen() {
+		return false, f.err
 	}
-	wrong, err := blob.VerifyPieces(ctx)
+	if f.blob == nil || !f.blob.Verified() {
+		return false, nil
+	}
+	wrong, err := f.blob.VerifyPieces(ctx)
 	if len(wrong) > 0 {
 		m.log.ErrorContext(ctx, "blob was damaged on the disk, and is read from upstream again", slog.String("digest", key.Digest.String()))
 		m.dropDamaged(f)
@@ -125,9 +141,7 @@ func (m *Mirror) checkCopy(ctx context.Context, repo Repository, key store.Key) 
 func (m *Mirror) dropDamaged(f *fill) {
 	m.segments.forgetBlob(f.key)
 	m.mu.Lock()
-	if m.fills[f.key] == f {
-		delete(m.fills, f.key)
-	}
+	m.forgetFillLocked(f)
 	m.mu.Unlock()
 	f.end(errDamaged)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -18,12 +19,16 @@ const reportEvery = 30 * time.Second
 // The states of a model in a report. Nodes report the same states.
 const stateReady, stateFailed = "Ready", "Failed"
 
-// reports has the latest report for the tracker: which desired images the mirror can read.
+// problemRefuses is reported with wire.ProblemMirrorFull if blobs cannot even pass through memory.
+const problemRefuses = "MirrorRefuses"
+
+// reports has the latest report for the tracker: which desired images the mirror can read, and its own problems.
 type reports struct {
-	mu      sync.Mutex
-	models  []wire.ModelProgress
-	known   bool
-	changed chan struct{} // capacity 1; see changes
+	mu       sync.Mutex
+	models   []wire.ModelProgress
+	problems []wire.Problem
+	known    bool
+	changed  chan struct{} // capacity 1; see changes
 }
 
 // changes returns the channel that gets a value when there is a new report.
@@ -50,12 +55,27 @@ func (r *reports) replace(set wire.DesiredReply, images []imageBlobs) {
 		}
 		models = append(models, p)
 	}
-	changed := r.changes()
 	r.mu.Lock()
 	r.models, r.known = models, true
 	r.mu.Unlock()
+	r.notify()
+}
+
+// setProblems replaces the mirror's problems, and reports whether they have changed.
+func (r *reports) setProblems(problems []wire.Problem) (changed bool) {
+	r.mu.Lock()
+	changed = !slices.Equal(r.problems, problems)
+	r.problems = problems
+	r.mu.Unlock()
+	if changed {
+		r.notify()
+	}
+	return changed
+}
+
+func (r *reports) notify() {
 	select {
-	case changed <- struct{}{}:
+	case r.changes() <- struct{}{}:
 	default:
 	}
 }
@@ -92,12 +112,12 @@ func (m *Mirror) reportLoop(ctx context.Context) {
 		case <-tick.C:
 		}
 		m.reports.mu.Lock()
-		models, known := m.reports.models, m.reports.known
+		report, known := wire.Progress{Node: name, Models: m.reports.models, Problems: m.reports.problems}, m.reports.known
 		m.reports.mu.Unlock()
 		if !known {
 			continue
 		}
-		if err := m.cfg.Tracker.Report(ctx, wire.Progress{Node: name, Models: models}); err != nil && ctx.Err() == nil {
+		if err := m.cfg.Tracker.Report(ctx, report); err != nil && ctx.Err() == nil {
 			m.log.WarnContext(ctx, "cannot send a report to the tracker", slog.Any("error", err))
 		}
 	}

@@ -129,6 +129,10 @@ func (m *Mirror) segment(ctx context.Context, blob *Blob, i int) (model.Segment,
 		return model.Segment{}, err
 	}
 	v, err := m.shareCall(ctx, fmt.Sprintf("segment %d of %s %s", i, key.blob, key.blob.Scope), func(ctx context.Context) (any, error) {
+		if w := blob.fill.window; w != nil && w.capacity < blob.Size() && n > w.capacity/8*7 {
+			// The window cannot keep the segment until nodes have its hashes, so it must not wait for them.
+			w.noteDelivered(off, off+n)
+		}
 		var hasher model.PieceHasher
 		if err := blob.readRange(ctx, off, n, func(chunk []byte) error {
 			_, err := hasher.Write(chunk)

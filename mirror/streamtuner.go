@@ -6,9 +6,9 @@ import (
 )
 
 const (
-	// window is the interval over which the rate is measured. The first window after a change is ignored, because new
+	// rateWindow is the interval over which the rate is measured. The first window after a change is ignored, because new
 	// connections start slowly.
-	window = 500 * time.Millisecond
+	rateWindow = 500 * time.Millisecond
 	// gainOfMore and keepOfFewer decide a trial. A higher number of streams is kept if it reaches 1.2 times the
 	// previous rate, and a lower number if it reaches 0.95 times that rate.
 	gainOfMore, keepOfFewer = 1.2, 0.95
@@ -67,7 +67,7 @@ func (t *streamTuner) countRunning(n int, now time.Time) {
 		}
 		return
 	}
-	if t.running == 0 && now.Sub(t.idle) >= window {
+	if t.running == 0 && now.Sub(t.idle) >= rateWindow {
 		t.restart(now)
 	}
 	t.running += n
@@ -90,7 +90,7 @@ func (t *streamTuner) countBytes(n int64, now time.Time) {
 	defer t.mu.Unlock()
 	t.bytes += n
 	took := now.Sub(t.start)
-	if took < window {
+	if took < rateWindow {
 		return
 	}
 	rate := float64(t.bytes) / took.Seconds()

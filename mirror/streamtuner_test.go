@@ -127,7 +127,7 @@ func TestStreamTuner(t *testing.T) {
 	})
 	t.Run("a trial that did not end", func(t *testing.T) {
 		p := simulateUpstream(4)
-		p.run(firstTrial+window, 100*mb, 1000*mb)
+		p.run(firstTrial+rateWindow, 100*mb, 1000*mb)
 		if p.perBlob() != 2 {
 			t.Fatalf("no trial: %d streams", p.perBlob())
 		}

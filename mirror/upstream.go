@@ -68,14 +68,15 @@ func (r Repository) as(a account) Repository {
 
 // upstream sends requests to one registry.
 type upstream struct {
-	quick *upstream // the same registry for manifests: with fewer retries
-	cfg   Upstream
-	retry registry.Retry
-	stall time.Duration
-	limit *rate.Limiter // of blobs; nil means no limit
-	slots chan struct{} // each running range holds one
-	asked atomic.Int64  // running requests, without ranges
-	live  *registry.Liveness
+	quick       *upstream // the same registry for manifests: with fewer retries
+	cfg         Upstream
+	retry       registry.Retry
+	stall       time.Duration
+	limit       *rate.Limiter // of blobs; nil means no limit
+	slots       chan struct{} // each running range holds one
+	directSlots chan struct{} // each reader outside a window holds one; slow clients must not take those of the ranges
+	asked       atomic.Int64  // running requests, without ranges
+	live        *registry.Liveness
 
 	streams *streamTuner
 	logins  *logins
@@ -85,6 +86,9 @@ type upstream struct {
 	mu      sync.Mutex
 	clients map[Repository]*registry.Repository
 }
+
+// maxDirectReads is how many readers outside windows get bytes from an upstream at once. Others wait.
+const maxDirectReads = 256
 
 // maxClients is how many repositories stay open. Clients choose the repositories, so their number needs a limit.
 const maxClients = 256

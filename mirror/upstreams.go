@@ -195,7 +195,7 @@ func (m *Mirror) openUpstream(cfg Upstream) *upstream {
 		return &upstream{
 			cfg: cfg, retry: retry, stall: m.cfg.Stall, limit: limit, slots: make(chan struct{}, 4*m.cfg.Parallel),
 			streams: newStreamTuner(m.cfg.Parallel), clients: map[Repository]*registry.Repository{},
-			logins: m.logins, acr: m.cfg.ACR, noRole: noRole, live: &m.live,
+			logins: m.logins, acr: m.cfg.ACR, noRole: noRole, live: &m.live, directSlots: make(chan struct{}, maxDirectReads),
 		}
 	}
 	retry := m.cfg.Retry
