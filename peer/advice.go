@@ -15,6 +15,9 @@ import (
 	"github.com/shoal-project/shoal/peer/store"
 )
 
+// otherDisk is advice for nodes whose large disk is not the one that the peer uses, as in many clouds.
+const otherDisk = "if the node has a larger disk, set the Helm value peer.dir to a folder on it"
+
 // noRoomError is a store.ErrNoSpace with advice for users. Its value is how many bytes are missing.
 type noRoomError int64
 
@@ -26,7 +29,8 @@ func (e noRoomError) Error() string {
 	if e == errGivenUp {
 		return "the disk of this node became too full, and the model was removed: it comes back when there is room for all of it"
 	}
-	return fmt.Sprintf("the disk of this node has no room for the model: free %s more, or choose other nodes", units.BytesSize(float64(e)))
+	return fmt.Sprintf("the disk of this node has no room for the model: free %s more, or choose other nodes; %s",
+		units.BytesSize(float64(e)), otherDisk)
 }
 
 // Is makes errors.Is report that this is a store.ErrNoSpace.
@@ -38,6 +42,16 @@ func isNodeFault(err error) bool {
 	_, link := errors.AsType[*os.LinkError](err)
 	return file || link || slices.ContainsFunc([]error{store.ErrNoSpace, unix.ENOSPC, unix.EDQUOT, unix.EROFS, unix.EIO},
 		func(fault error) bool { return errors.Is(err, fault) })
+}
+
+// reasonForUser returns the text of err for the events of a Pod. If a mirror fails, the text says so. Otherwise its full
+// disk would read like that of the node.
+func reasonForUser(err error) string {
+	why := registry.Reason(err)
+	if fromMirror := why != err.Error(); fromMirror && registry.StatusOf(err) >= http.StatusInternalServerError {
+		return "the region's mirror cannot send it (this node is not the cause): " + why
+	}
+	return why
 }
 
 // explainToUser returns an error for the events of a Pod whose model cannot be fetched. It says what the user has to
@@ -52,13 +66,13 @@ func explainToUser(v *volume, err error) error {
 		if missing, ok := errors.AsType[noRoomError](err); ok && missing > 0 {
 			free = units.BytesSize(float64(missing)) + " more"
 		}
-		return fmt.Errorf("the disk of this node has no room for %s, even without the models that no Pod uses: free %s on it, or run the Pod on another node", name, free)
+		return fmt.Errorf("the disk of this node has no room for %s, even without the models that no Pod uses: free %s on it, or run the Pod on another node; %s", name, free, otherDisk)
 	}
 	refused, ok := errors.AsType[*registry.Error](err)
 	if !ok {
 		return fmt.Errorf("%s cannot be fetched to this node: %w", name, err)
 	}
-	why := registry.Reason(err)
+	why := reasonForUser(err)
 	switch denied := refused.Status == http.StatusUnauthorized || refused.Status == http.StatusForbidden; {
 	case denied && v.Inline() && v.Username == "":
 		return fmt.Errorf("the registry does not give %s to everyone: name a Secret with a login for it in the volume's nodePublishSecretRef", name)

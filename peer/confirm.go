@@ -55,7 +55,7 @@ const trustedSize = 512 << 30
 // models would have to make room for the image, or if the image is larger than trustedSize.
 func (t *task) confirmSizes(ctx context.Context, repos transfer.Repositories, img *image) error {
 	room, err := t.peer.cfg.Store.FreeSpace()
-	if err != nil || img.Confirmed || img.size() <= min(room, trustedSize) {
+	if err != nil || img.Confirmed || t.vouched.Load() || img.size() <= min(room, trustedSize) {
 		return err
 	}
 	_, err = t.confirmLayers(ctx, repos, img.specs(), false)
@@ -63,7 +63,7 @@ func (t *task) confirmSizes(ctx context.Context, repos transfer.Repositories, im
 }
 
 // confirmLayer asks whether the repository has a layer, and retries until a registry answers. Usually the layer is
-// being fetched at the same time.
+// being fetched at the same time. The error is errVouched if a neighbour vouches for the image meanwhile.
 func (t *task) confirmLayer(ctx context.Context, repos transfer.Repositories, spec store.Spec, read bool) (bool, error) {
 	defer t.setUnconfirmed(nil)
 	repos = t.peer.cfg.Registries.RankFor(repos, spec.Digest)
@@ -83,7 +83,10 @@ func (t *task) confirmLayer(ctx context.Context, repos transfer.Repositories, sp
 			return false, ctx.Err()
 		case !registry.Unavailable(err):
 			return false, fmt.Errorf("layer %s: the image's registry does not give it: %w", spec.Digest, err)
+		case !t.vouched.Load() && t.mayBeVouched() && t.askForVoucher(ctx) != nil:
+			return false, errVouched
 		}
+		mirrorclient.RetrySoonIfAway(attempt, err)
 		t.setUnconfirmed(fmt.Errorf("it is not known yet whether the image's registry has layer %s: %w", spec.Digest, err))
 	}
 	return false, ctx.Err()
@@ -92,5 +95,7 @@ func (t *task) confirmLayer(ctx context.Context, repos transfer.Repositories, sp
 func (t *task) setUnconfirmed(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.unconfirmed = err
+	if !t.vouched.Load() { // otherwise the model does not wait for the confirmation
+		t.unconfirmed = err
+	}
 }

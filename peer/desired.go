@@ -46,7 +46,7 @@ func (d demand) key() string {
 }
 
 // demands returns the models that the node should have, those with the highest priority first: the desired set,
-// Config.Models, and the models of volumes. p.mu is held.
+// Config.Models, and the models of volumes and loans. p.mu is held.
 func (p *Peer) demands() []demand {
 	var all []demand
 	for _, m := range slices.Concat(p.cfg.Models, p.desired) {
@@ -65,6 +65,11 @@ func (p *Peer) demands() []demand {
 			d.Name = "" // the name belongs to another image now
 		}
 		all = append(all, d)
+	}
+	for reference := range p.loans {
+		if !slices.ContainsFunc(all, func(d demand) bool { return d.login == nil && d.Reference == reference }) {
+			all = append(all, loanDemand(reference))
+		}
 	}
 	slices.SortStableFunc(all, func(a, b demand) int { return cmp.Compare(b.Priority, a.Priority) })
 	return all
@@ -94,6 +99,7 @@ func (p *Peer) followDesired(ctx context.Context, group *errgroup.Group) error {
 		}
 		pause = trackerRetryMin
 		p.transfers.TrackerAnswered()
+		p.noteDesiredImages(p.verdicts.setDesired(reply.Images))
 		if reply.Revision != revision {
 			revision = reply.Revision
 			if err := p.saved.saveDesired(reply.Models); err != nil {

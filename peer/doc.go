@@ -9,6 +9,9 @@
 //	confirmLayers   meanwhile, ask the image's own repository whether it has them
 //	keepAvailable   make the files visible, and repair them if they change       Ready
 //
+// While no mirror answers, a neighbour that has the model vouches for it, and takes the place of the repository
+// (vouched.go, offers.go).
+//
 // The package only follows the desired set and the volumes of Pods, and connects the other packages:
 //
 //	peer/transfer     fetches one layer from the mirror and from other peers into the store

@@ -32,11 +32,13 @@ func (t *task) fetchModel(ctx context.Context) error {
 			err = t.fetchImage(ctx, repos, img)
 		}
 	}
+	t.noteRefusal(err)
 	return err
 }
 
 // fetchImage fetches the image, and keeps it available until ctx ends. It returns earlier only with an error.
 func (t *task) fetchImage(ctx context.Context, repos transfer.Repositories, img *image) error {
+	t.vouched.Store(t.hasVoucher(img))
 	if err := t.confirmSizes(ctx, repos, img); err != nil {
 		return err
 	}
@@ -47,6 +49,9 @@ func (t *task) fetchImage(ctx context.Context, repos transfer.Repositories, img 
 	defer release()
 	t.setState(StateFetching, nil)
 	defer t.closeLayers()
+	if t.vouched.Load() {
+		return t.keepVouched(ctx, repos, img)
+	}
 	if err := t.fetchAndConfirm(ctx, repos, img); err != nil {
 		return err
 	}
@@ -94,6 +99,7 @@ func (t *task) fetchLayers(ctx context.Context, img *image) error {
 			if err := t.peer.awaitPriority(ctx, t); err != nil {
 				return err
 			}
+			spec.Hashes = t.hashesWithoutMirror(ctx, spec)
 			layer, err := t.peer.transfers.Open(ctx, transfer.Request{Spec: spec, Reference: t.model.Reference, Login: t.model.login})
 			if err != nil {
 				return err
@@ -169,6 +175,7 @@ func (t *task) makeAvailable(ctx context.Context, img *image) error {
 	t.mu.Unlock()
 	t.hadModel.Store(t.model.login == nil)
 	t.setState(StateReady, nil)
+	t.peer.offersChanged()
 	t.log.Info("the model is ready", "path", tree, "bytes", img.size(), "seconds", t.readyAfter.Seconds())
 	return nil
 }

@@ -33,6 +33,8 @@ type Config struct {
 	Tracker *client.Client
 	// Finder finds other peers while no tracker answers. nil disables this fallback.
 	Finder transfer.PeerFinder
+	// Neighbours hand on the models of the cluster while no mirror answers.
+	Neighbours Neighbours
 	// Models are models that the node should have, in addition to those from the tracker.
 	Models []wire.DesiredModel
 	// Registries are the mirrors and registries from which the node reads images.
@@ -104,6 +106,7 @@ type Peer struct {
 	cfg       Config
 	log       *slog.Logger
 	saved     savedState
+	verdicts  *verdicts
 	transfers *transfer.Manager
 	images    *pullthrough.Server
 	keeper    *memory.Keeper
@@ -123,6 +126,7 @@ type Peer struct {
 	// mu guards these.
 	desired  []wire.DesiredModel // the tracker's last answer
 	volumes  map[string]*volume  // by csi.Volume.Target
+	loans    map[string]loan     // by reference
 	tasks    map[string]*task    // by demand.key
 	ending   map[*task]bool      // tasks that are not wanted any more, and still run
 	resuming bool                // the tasks of the last run are being started
@@ -150,9 +154,11 @@ func New(cfg Config) (*Peer, error) {
 		cfg: cfg, log: cfg.Logger, saved: saved,
 		reportNow: make(chan struct{}, 1), volumesChanged: make(chan struct{}, 1), makingRoom: semaphore.NewWeighted(1),
 		volumes: map[string]*volume{}, tasks: map[string]*task{}, ending: map[*task]bool{}, withdrawals: map[digest.Digest]int{},
+		loans: map[string]loan{},
 	}
 	p.taskChanged.Store(new(make(chan struct{})))
 	p.loadVolumes()
+	p.loadVerdicts()
 	registries := &p.cfg.Registries
 	registries.Connect()
 	p.transfers = transfer.New(transfer.Config{
@@ -211,8 +217,15 @@ func (p *Peer) Run(ctx context.Context) error {
 // Images returns the server for the ordinary images that the node's containerd pulls. Package endpoint calls it.
 func (p *Peer) Images() *pullthrough.Server { return p.images }
 
-// SwarmKeys returns the keys of the swarms in which the node takes part.
-func (p *Peer) SwarmKeys() []string { return p.transfers.SwarmKeys() }
+// SwarmKeys returns the keys by which other peers find this node: those of the swarms in which it takes part, and one
+// for each model that it hands on to its neighbours.
+func (p *Peer) SwarmKeys() []string {
+	keys := p.transfers.SwarmKeys()
+	for id := range p.offers() {
+		keys = append(keys, p.cfg.Neighbours.key(id))
+	}
+	return keys
+}
 
 // Awaited reports whether a Pod waits for a model, or containerd for an image. A Pod whose model cannot be fetched now
 // does not count. Otherwise transfers would not yield to other Pods while the registry of that model is down.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -25,25 +24,35 @@ var errTagMoved = errors.New("the tag names another image now")
 
 // resolve returns the image that the model's reference names.
 //
-// While no registry answers, resolve returns the saved image. It does the same if the registry now refuses an image
-// that the node has. A running node keeps its model after a refusal (followTag ignores it), so a restarted node must
-// keep it too. For an inline volume, nothing is saved, because the answer concerns only its Pod.
+// While no registry answers, resolve returns the saved image, or one for which a neighbour vouches. It also returns the
+// saved image if the registry now refuses an image that the node has. A running node keeps its model after a refusal
+// (see followTag), so a restarted node must keep it too. For an inline volume, nothing is saved, because the answer
+// concerns only its Pod.
 func (t *task) resolve(ctx context.Context, repos transfer.Repositories, tag string) (*image, error) {
-	room := tableRoom(t.otherTables())
-	img, err := transfer.AskUntilAnswered(ctx, repos, func(r *registry.Repository) (*image, error) {
-		return resolveImage(ctx, limitedTables{r, room}, tag)
-	})
+	img, err := t.readImage(ctx, repos, tag)
 	if t.model.login != nil || ctx.Err() != nil {
 		return img, err
 	}
+	t.noteRefusal(err)
+	t.unanswered.Store(registry.Unavailable(err))
 	saved, notSaved := t.peer.saved.image(t.model.Reference)
+	if registry.Unavailable(err) && (notSaved != nil || !saved.Confirmed && !t.hasVoucher(saved)) {
+		if img := t.askForVoucher(ctx); img != nil {
+			return img, nil
+		}
+	}
 	switch {
 	case err == nil:
 		img.Confirmed = notSaved == nil && saved.Confirmed && saved.manifest() == img.manifest()
 		t.saveImage(img)
+		if img.Confirmed {
+			t.recordVerdict(verdictConfirmed, img)
+		}
 		return img, nil
 	case notSaved != nil:
 		return nil, err
+	case registry.Unavailable(err) && t.wasRefused() && !t.hadModel.Load():
+		return nil, err // the last answer counts
 	case registry.Unavailable(err):
 		t.log.Warn("no registry answers: the node uses the image that the reference named before", "digest", saved.manifest(), "error", err)
 		return saved, nil
@@ -56,6 +65,19 @@ func (t *task) resolve(ctx context.Context, repos transfer.Repositories, tag str
 	saved.Confirmed = false // otherwise the next restart would keep the image
 	t.saveImage(saved)
 	return nil, err
+}
+
+// readImage reads an image from the first repository that answers. A model image keeps its metadata.
+func (t *task) readImage(ctx context.Context, repos transfer.Repositories, tag string) (*image, error) {
+	room := tableRoom(t.otherTables())
+	return transfer.AskUntilAnswered(ctx, repos, func(r *registry.Repository) (*image, error) {
+		documents := &metadata{}
+		img, err := resolveImage(ctx, recorder{limitedTables{r, room}, documents}, tag)
+		if err == nil && img.Model != nil && t.pinnedDigest() != "" {
+			img.metadata = documents
+		}
+		return img, err
+	})
 }
 
 // resolveAsOrdinary resolves an image as an ordinary one, although Shoal has packed it as a model image. `why` is the
@@ -78,23 +100,28 @@ func (t *task) saveConfirmed(img *image) {
 	if t.model.login == nil {
 		img.Confirmed = true
 		t.saveImage(img)
+		t.recordVerdict(verdictConfirmed, img)
 	}
 }
 
 // followTag calls stop with errTagMoved when the model's tag names a different image from the one that the node has.
 // Otherwise nodes that start before and after a tag is moved would have different files under one name. Pods that have
 // the model mounted keep their files.
+//
+// A digest cannot move. It is looked up only if neighbours may ask for the model, so that they get a recent verdict.
 func (t *task) followTag(ctx context.Context, stop context.CancelCauseFunc) {
-	if t.model.login != nil || strings.Contains(t.model.Reference, "@") {
+	if t.model.login != nil || t.pinnedDigest() != "" && t.peer.cfg.Neighbours.Find == nil {
 		return
 	}
 	for retry.SleepAbout(ctx, t.peer.cfg.ResolveEvery) {
-		if t.availableAt() == "" {
+		if t.availableAt() == "" || t.vouched.Load() {
 			continue
 		}
 		before := t.currentImage().digest()
 		now, err := t.lookUpTag(ctx)
-		if err == nil && now != before {
+		if t.pinnedDigest() != "" {
+			t.followVerdict(ctx, err)
+		} else if err == nil && now != before {
 			t.log.Info("the tag names another image now, which is fetched", "digest", now, "before", before)
 			stop(errTagMoved)
 			return

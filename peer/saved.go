@@ -1,8 +1,6 @@
 package peer
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -24,11 +22,13 @@ import (
 // input. If dir is empty, nothing is saved.
 type savedState struct{ dir string }
 
-// Names in the folder. imageFolder has a file for each reference.
+// Names in the folder. imageFolder and verdictFolder have a file for each reference.
 const (
-	desiredFile = "desired.json"
-	volumesFile = "volumes.json"
-	imageFolder = "images"
+	desiredFile   = "desired.json"
+	volumesFile   = "volumes.json"
+	imageFolder   = "images"
+	clusterFile   = "cluster.json" // the images of the cluster's whole desired set
+	verdictFolder = "verdicts"
 )
 
 // savedFormat is the version of the folder.
@@ -153,8 +153,18 @@ func (s savedState) eachFileOf(manifest digest.Digest, fn func(file string, img 
 }
 
 func imageFile(reference string) string {
-	sum := sha256.Sum256([]byte(reference))
-	return filepath.Join(imageFolder, hex.EncodeToString(sum[:16])+".json")
+	return filepath.Join(imageFolder, wire.ImageID(reference)+".json")
+}
+
+// remove removes a file if it exists.
+func (s savedState) remove(name string) error {
+	if s.dir == "" {
+		return nil
+	}
+	if err := os.Remove(filepath.Join(s.dir, name)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 func (s savedState) load(name string, into any) error {

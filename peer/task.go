@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/mirrorclient"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
@@ -37,11 +38,14 @@ type task struct {
 	cancel  context.CancelFunc // ends run
 	ended   chan struct{}      // closed after run
 
-	unwanted    atomic.Bool   // the node should not have the model any more
-	hadModel    atomic.Bool   // the node has the model of this reference, or had it in its last run; see resolve
-	noRoom      atomic.Bool   // the disk has no room for the model, so nothing of it is pinned
-	retryNow    chan struct{} // ends the pause after a failed attempt
-	treeDamaged chan struct{} // a file of the model was found damaged
+	unwanted    atomic.Bool            // the node should not have the model any more
+	hadModel    atomic.Bool            // the node has the model of this reference, or had it in its last run; see resolve
+	noRoom      atomic.Bool            // the disk has no room for the model, so nothing of it is pinned
+	unanswered  atomic.Bool            // no registry answered when this attempt began
+	vouched     atomic.Bool            // the attempt relies on the word of a neighbour; see vouched.go
+	neighbour   atomic.Pointer[string] // the address of the neighbour that answered last
+	retryNow    chan struct{}          // ends the pause after a failed attempt
+	treeDamaged chan struct{}          // a file of the model was found damaged
 
 	mu           sync.Mutex
 	stopAttempt  context.CancelCauseFunc
@@ -77,14 +81,18 @@ func (t *task) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			break
 		}
-		if errors.Is(err, errTagMoved) {
+		if errors.Is(err, errTagMoved) || errors.Is(err, errVouched) {
 			t.setState(StateResolving, nil)
 			failures = 0
 			continue
 		}
 		t.setState(StateFailed, err)
 		t.log.Error("cannot fetch the model", "error", err)
-		if !t.pauseOrRetry(ctx, retryPolicy.Pause(failures)) {
+		pause := retryPolicy.Pause(failures)
+		if mirrorclient.IsAway(err) {
+			pause, failures = min(pause, mirrorclient.AwayPause()), min(failures, 1)
+		}
+		if !t.pauseOrRetry(ctx, pause) {
 			break
 		}
 		t.setState(StateResolving, err)
@@ -131,7 +139,7 @@ func (t *task) handleFault(err error) error {
 		if _, hasAdvice := errors.AsType[noRoomError](err); hasAdvice {
 			return err
 		}
-		return fmt.Errorf("the disk of this node is full: %w", err)
+		return fmt.Errorf("the disk of this node is full (%s): %w", otherDisk, err)
 	}
 	if isNodeFault(err) {
 		return fmt.Errorf("the disk of this node fails: repair it, or choose other nodes: %w", err)

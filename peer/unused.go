@@ -109,5 +109,5 @@ func (p *Peer) removeModel(manifest digest.Digest) error {
 		return err
 	}
 	p.log.Info("a model is removed, because the cluster does not have it any more", "digest", manifest)
-	return p.saved.removeImage(manifest)
+	return errors.Join(p.saved.removeImage(manifest), p.verdicts.forgetManifest(manifest))
 }

@@ -26,6 +26,9 @@ const (
 	// call after at most two minutes. If a Pod is deleted before it gets its volume, the calls may simply stop, and
 	// nothing tells the node to stop fetching.
 	abandonedAfter = 5 * time.Minute
+	// lookUpTimeout is how long a volume that names its image waits for the tracker. On a lost node, the tracker does not
+	// even refuse connections.
+	lookUpTimeout = 3 * time.Second
 )
 
 // volume is a model that a Pod has mounted, or waits for.
@@ -86,9 +89,15 @@ func (p *Peer) RequestVolume(ctx context.Context, v csi.Volume) (isNew bool, err
 // lookUpImage returns the image of a model of the cluster.
 func (p *Peer) lookUpImage(ctx context.Context, v csi.Volume) (string, error) {
 	if p.cfg.Tracker != nil {
+		if v.Image != "" {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, lookUpTimeout)
+			defer cancel()
+		}
 		m, err := p.cfg.Tracker.Model(ctx, v.Model)
 		switch {
 		case err == nil:
+			p.noteDesiredImages(p.verdicts.addDesired(wire.ImageID(m.Reference))) // the next long poll may end in 30 s
 			return m.Reference, nil
 		case client.IsNoModel(err):
 			return "", fmt.Errorf("this cluster has no model %s: see which there are with kubectl get modelreplicas, or apply a ModelDistribution for it", v.Model)
@@ -210,7 +219,7 @@ func (p *Peer) VolumeProgress(target string) csi.Progress {
 	now, trouble := t.progress()
 	out := csi.Progress{Bytes: now.Bytes, Total: now.Total}
 	if trouble != nil {
-		out.Trouble = errors.New(registry.Reason(trouble))
+		out.Trouble = errors.New(reasonForUser(trouble))
 	}
 	return out
 }
@@ -300,8 +309,8 @@ func (p *Peer) notifyVolumesChanged() {
 	}
 }
 
-// followVolumes updates the tasks when volumes change, until ctx ends. It removes volumes that were requested and never
-// mounted.
+// followVolumes updates the tasks when volumes or loans change, until ctx ends. It removes volumes that were requested
+// and never mounted.
 func (p *Peer) followVolumes(ctx context.Context, group *errgroup.Group) error {
 	tick := time.NewTicker(time.Minute)
 	defer tick.Stop()
@@ -318,6 +327,7 @@ func (p *Peer) followVolumes(ctx context.Context, group *errgroup.Group) error {
 				delete(p.volumes, target)
 			}
 		}
+		p.endLoans(time.Now())
 		p.updateTasks(ctx, group)
 		p.mu.Unlock()
 	}

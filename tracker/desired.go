@@ -38,6 +38,7 @@ type desiredSets struct {
 type desiredSet struct {
 	cluster    string
 	registries []string                // sorted
+	images     []string                // the wire.ImageID of each model
 	models     []wire.DesiredModel     // sorted by name; the maps and lists below contain indexes into it
 	forAll     []int                   // models that all nodes preload
 	byNode     map[string][]int        // models that list the node
@@ -72,6 +73,7 @@ func newDesiredSet(cluster string, msg wire.Desired) (*desiredSet, error) {
 			return nil, refuse(http.StatusBadRequest, "model %q is twice in the desired set: name the nodes of both in one", m.Name)
 		}
 		m.Cluster = cluster
+		d.images = append(d.images, wire.ImageID(m.Reference))
 		if m.AllNodes {
 			m.Nodes = nil
 			d.forAll = append(d.forAll, i)

@@ -130,6 +130,9 @@ func newDesiredReply(sets []*desiredSet, node string, who caller) (wire.DesiredR
 	}
 	sum := sha256.Sum256(raw)
 	reply.Revision = hex.EncodeToString(sum[:16])
+	if node != "" && len(sets) == 1 { // a node sees only its own cluster
+		reply.Images = sets[0].images
+	}
 	return reply, nil
 }
 

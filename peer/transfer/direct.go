@@ -9,6 +9,7 @@ import (
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/shoal-project/shoal/internal/mirrorclient"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/retry"
 )
@@ -22,7 +23,7 @@ var errStore = errors.New("the store does not take the blob")
 // fetchMissing makes sure that the store has the n bytes at off. It reads the missing pieces from the registries,
 // without a swarm. It tries until it has them, or until the store fails.
 func (t *transfer) fetchMissing(ctx context.Context, off, n int64) error {
-	for range readRetry.Attempts(ctx) {
+	for attempt := range readRetry.Attempts(ctx) {
 		err := t.tryFetchMissing(ctx, off, n)
 		if err == nil {
 			t.setObstacle(nil)
@@ -35,6 +36,7 @@ func (t *transfer) fetchMissing(ctx context.Context, off, n int64) error {
 			return err
 		}
 		t.setObstacle(err)
+		mirrorclient.RetrySoonIfAway(attempt, err)
 	}
 	return ctx.Err()
 }

@@ -13,6 +13,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -100,6 +101,9 @@ func New(cfg Config) (*Client, error) {
 		timeout: cfg.Timeout,
 		http: &http.Client{Transport: &http.Transport{
 			TLSClientConfig: cfg.TLS,
+			// A dial outlives its request. Without a timeout, dials to a lost node would use up MaxConnsPerHost for minutes.
+			DialContext:         (&net.Dialer{Timeout: cfg.Timeout}).DialContext,
+			TLSHandshakeTimeout: cfg.Timeout,
 			// A node announces all of its layers at the same time. With the default of 2, most of these connections
 			// would be closed after each call.
 			MaxIdleConnsPerHost: 32,

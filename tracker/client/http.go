@@ -83,6 +83,9 @@ func (c *Client) send(ctx context.Context, req request) ([]byte, error) {
 		r.Header.Set("Content-Type", req.contentType)
 	}
 	resp, err := c.http.Do(r)
+	if errors.Is(err, context.DeadlineExceeded) {
+		c.Close() // if the tracker's node is lost, each of the other connections would cost one more timeout
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,10 @@
 package wire
 
-import "cmp"
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+)
 
 // Desired is the desired set of one cluster. The cluster's controller always writes the whole set.
 type Desired struct {
@@ -66,6 +70,17 @@ type DesiredReply struct {
 	// Registries are those of Desired, by cluster. There is an entry for each cluster in the reply. Nodes get none.
 	Registries map[string][]string `json:"registries,omitempty"`
 	Epoch      string              `json:"epoch"`
+	// Images has the ImageID of every model of a node's cluster, including those that the node does not preload. Only
+	// nodes get it. It is not part of Revision, so that a new model does not wake all nodes: they learn of a change when
+	// their long poll ends.
+	Images []string `json:"images,omitempty"`
 	// Partial means that clusters may be missing, because their controllers have not written since the tracker started.
 	Partial bool `json:"partial,omitempty"`
+}
+
+// ImageID returns the name by which nodes ask each other for the image of a DesiredModel.Reference: the first 16 bytes of
+// its sha256, in hexadecimal.
+func ImageID(reference string) string {
+	sum := sha256.Sum256([]byte(reference))
+	return hex.EncodeToString(sum[:16])
 }

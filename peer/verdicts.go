@@ -1,0 +1,180 @@
+package peer
+
+import (
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/tracker/wire"
+)
+
+// verdict is the last word on whether this cluster may have an image. The zero value means that there is none.
+type verdict string
+
+const (
+	verdictConfirmed verdict = "confirmed" // a registry gave the manifest, and has all layers
+	verdictVouched   verdict = "vouched"   // no registry answered, and a neighbour gave the metadata
+	verdictRefused   verdict = "refused"   // a registry refused the image or one of its layers
+)
+
+// imageVerdict is the verdict on one image. A refusal has no Manifest.
+type imageVerdict struct {
+	Reference string        `json:"reference"`
+	Verdict   verdict       `json:"verdict"`
+	Manifest  digest.Digest `json:"manifest,omitempty"`
+}
+
+// voucher is the file of a verdict, and what a node sends to its neighbours. A refusal has no Metadata.
+type voucher struct {
+	imageVerdict
+	Metadata *metadata `json:"metadata,omitempty"`
+}
+
+// verdicts is what the node knows about who may have an image while no mirror answers: which images are in its cluster's
+// desired set, and the verdict on those that it has asked for. Images are named by wire.ImageID.
+type verdicts struct {
+	saved savedState
+
+	mu      sync.Mutex // also held while files are written, so that they agree with the maps
+	desired map[string]bool
+	byImage map[string]imageVerdict
+}
+
+// loadVerdicts reads the verdicts of the last run. If a file cannot be read, the node does not vouch for its image until
+// a registry has answered again.
+func loadVerdicts(saved savedState) (*verdicts, error) {
+	v := &verdicts{saved: saved, desired: map[string]bool{}, byImage: map[string]imageVerdict{}}
+	if saved.dir == "" {
+		return v, nil
+	}
+	var errs []error
+	if err := saved.load(clusterFile, &v.desired); !errors.Is(err, fs.ErrNotExist) {
+		errs = append(errs, err)
+	}
+	files, err := os.ReadDir(filepath.Join(saved.dir, verdictFolder))
+	if !errors.Is(err, fs.ErrNotExist) {
+		errs = append(errs, err)
+	}
+	for _, file := range files {
+		var one imageVerdict
+		name := filepath.Join(verdictFolder, file.Name())
+		if err := saved.load(name, &one); err != nil || name != verdictFile(wire.ImageID(one.Reference)) {
+			errs = append(errs, err, saved.remove(name))
+			continue
+		}
+		v.byImage[wire.ImageID(one.Reference)] = one
+	}
+	return v, errors.Join(errs...)
+}
+
+func verdictFile(id string) string { return filepath.Join(verdictFolder, id+".json") }
+
+// setDesired replaces the images of the desired set, and reports whether they have changed. They apply even if they
+// cannot be saved.
+func (v *verdicts) setDesired(ids []string) (changed bool, err error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.replaceDesired(ids)
+}
+
+// addDesired is like setDesired, but adds one image.
+func (v *verdicts) addDesired(id string) (changed bool, err error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.replaceDesired(append(slices.Collect(maps.Keys(v.desired)), id))
+}
+
+// replaceDesired implements setDesired. v.mu is held.
+func (v *verdicts) replaceDesired(ids []string) (changed bool, err error) {
+	desired := map[string]bool{}
+	for _, id := range ids {
+		desired[id] = true
+	}
+	if maps.Equal(desired, v.desired) {
+		return false, nil
+	}
+	v.desired = desired
+	return true, v.saveOrRemove(clusterFile, v.saved.save(clusterFile, desired))
+}
+
+// saveOrRemove removes a file that could not be replaced, as on a full disk. Otherwise its outdated content would count
+// after a restart. saveErr is the error of the attempt.
+func (v *verdicts) saveOrRemove(name string, saveErr error) error {
+	if saveErr == nil {
+		return nil
+	}
+	return errors.Join(saveErr, v.saved.remove(name))
+}
+
+// on returns the verdict on a reference.
+func (v *verdicts) on(reference string) imageVerdict {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.byImage[wire.ImageID(reference)]
+}
+
+// record replaces the verdict on an image. It applies even if it cannot be saved.
+func (v *verdicts) record(next voucher) error {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	id := wire.ImageID(next.Reference)
+	if v.byImage[id] == next.imageVerdict {
+		return nil
+	}
+	var errs []error
+	for other := range v.byImage {
+		if len(v.byImage) >= maxImages && !v.desired[other] {
+			errs = append(errs, v.forget(other))
+		}
+	}
+	v.byImage[id] = next.imageVerdict
+	return errors.Join(append(errs, v.saveOrRemove(verdictFile(id), v.saved.save(verdictFile(id), next)))...)
+}
+
+// forgetManifest forgets the verdicts on an image that the node has removed.
+func (v *verdicts) forgetManifest(manifest digest.Digest) (err error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for id, one := range v.byImage {
+		if one.Manifest == manifest {
+			err = errors.Join(err, v.forget(id))
+		}
+	}
+	return err
+}
+
+// forgetRefusal forgets the verdict on a reference if it is a refusal.
+func (v *verdicts) forgetRefusal(reference string) error {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if id := wire.ImageID(reference); v.byImage[id].Verdict == verdictRefused {
+		return v.forget(id)
+	}
+	return nil
+}
+
+// forget removes a verdict. v.mu is held.
+func (v *verdicts) forget(id string) error {
+	delete(v.byImage, id)
+	return v.saved.remove(verdictFile(id))
+}
+
+// allowed returns the images that every node of the cluster may have: they are in the desired set, and the last word on
+// them is no refusal.
+func (v *verdicts) allowed() map[string]imageVerdict {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	all := map[string]imageVerdict{}
+	for id, one := range v.byImage {
+		if v.desired[id] && (one.Verdict == verdictConfirmed || one.Verdict == verdictVouched) {
+			all[id] = one
+		}
+	}
+	return all
+}

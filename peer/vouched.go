@@ -1,0 +1,167 @@
+package peer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/opencontainers/go-digest"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shoal-project/shoal/internal/mirrorclient"
+	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/peer/transfer"
+)
+
+// This file is the side of a node that needs a model while no mirror answers. It takes the word of a neighbour, and asks
+// the mirror as soon as there is one. offers.go is the side of the neighbour.
+
+// errVouched ends an attempt that waits for a registry's confirmation. The next attempt does not need it.
+var errVouched = errors.New("a neighbour vouches for the image")
+
+// pinnedDigest returns the digest in the reference of a model of the cluster. It returns "" if neighbours cannot vouch
+// for the image: only a registry knows what a tag names, and what a Pod's own login may read.
+func (t *task) pinnedDigest() digest.Digest {
+	if t.model.login != nil {
+		return ""
+	}
+	_, d, _ := strings.Cut(t.model.Reference, "@")
+	return digest.Digest(d)
+}
+
+// recordVerdict records the last word on the task's image. img is nil for a refusal. Its metadata moves to the disk.
+func (t *task) recordVerdict(word verdict, img *image) {
+	next := voucher{imageVerdict: imageVerdict{Reference: t.model.Reference, Verdict: word}}
+	if img != nil {
+		next.Manifest, next.Metadata, img.metadata = img.manifest(), img.metadata, nil
+	}
+	if t.pinnedDigest() == "" {
+		return
+	}
+	var err error
+	if img != nil && next.Metadata == nil { // there is nothing to hand on, but an earlier refusal has ended
+		err = t.peer.verdicts.forgetRefusal(t.model.Reference)
+	} else {
+		err = t.peer.verdicts.record(next)
+	}
+	if err != nil {
+		t.log.Warn("cannot save the registry's answer: neighbours cannot get the model while no mirror answers", "error", err)
+	}
+	t.peer.offersChanged()
+}
+
+// noteRefusal records a refusal if err is one. It counts until a registry has confirmed the image again.
+func (t *task) noteRefusal(err error) {
+	if registry.Refused(err) {
+		t.recordVerdict(verdictRefused, nil)
+	}
+}
+
+func (t *task) wasRefused() bool {
+	return t.peer.verdicts.on(t.model.Reference).Verdict == verdictRefused
+}
+
+// hasVoucher reports whether a neighbour has vouched for img, and no registry has answered since.
+func (t *task) hasVoucher(img *image) bool {
+	last := t.peer.verdicts.on(t.model.Reference)
+	return t.model.login == nil && img.Model != nil && !img.Confirmed &&
+		last.Verdict == verdictVouched && last.Manifest == img.manifest()
+}
+
+// mayBeVouched reports whether a voucher would help an attempt that waits for a confirmation. It would not if the node
+// fetches the image as an ordinary one: the next attempt would wait again.
+func (t *task) mayBeVouched() bool {
+	saved, err := t.peer.saved.image(t.model.Reference)
+	return err == nil && saved.Model != nil && t.peer.verdicts.on(t.model.Reference).Verdict != verdictVouched
+}
+
+// askForVoucher returns the image if a neighbour vouches for it, and nil otherwise. It is called while no registry
+// answers.
+func (t *task) askForVoucher(ctx context.Context) *image {
+	if t.wasRefused() {
+		return nil
+	}
+	img, err := t.imageFromNeighbours(ctx)
+	if err != nil {
+		if !errors.Is(err, errNoNeighbour) && ctx.Err() == nil {
+			t.log.Warn("neither a registry nor a neighbour gives the image", "error", err)
+		}
+		return nil
+	}
+	t.log.Warn("no registry answers: a neighbour vouches for the image", "digest", img.manifest())
+	t.saveImage(img)
+	t.recordVerdict(verdictVouched, img)
+	return img
+}
+
+// keepVouched fetches an image for which a neighbour has vouched, and keeps it available until ctx ends or a registry
+// refuses it. Pods that have it mounted by then keep their files.
+func (t *task) keepVouched(ctx context.Context, repos transfer.Repositories, img *image) error {
+	both, ctx := errgroup.WithContext(ctx)
+	both.Go(func() error { return t.awaitConfirmation(ctx, repos) })
+	both.Go(func() error {
+		if err := t.fetchLayers(ctx, img); err != nil {
+			return err
+		}
+		return t.keepAvailable(ctx, img)
+	})
+	return both.Wait()
+}
+
+// awaitConfirmation asks for the image and its layers until a registry confirms or refuses them.
+func (t *task) awaitConfirmation(ctx context.Context, repos transfer.Repositories) error {
+	for attempt := range retryPolicy.Attempts(ctx) {
+		img, err := t.readImage(ctx, repos, t.pinnedDigest().String())
+		if err == nil {
+			_, err = t.confirmLayers(ctx, repos, img.specs(), true)
+		}
+		switch {
+		case err == nil:
+			t.log.Info("the registry confirms the image for which a neighbour has vouched")
+			t.saveConfirmed(img)
+			t.vouched.Store(false)
+			return nil
+		case registry.Refused(err):
+			return fmt.Errorf("image %s: %w", t.model.Reference, err)
+		}
+		mirrorclient.RetrySoonIfAway(attempt, err)
+	}
+	return ctx.Err()
+}
+
+// hashesWithoutMirror returns the hash layer of a layer from a neighbour. It returns nil if the usual sources should be
+// asked: a registry has answered, the store has the layer, or no neighbour sends it.
+func (t *task) hashesWithoutMirror(ctx context.Context, spec store.Spec) model.HashLayer {
+	if spec.Layer == nil || !t.unanswered.Load() && !t.vouched.Load() {
+		return nil
+	}
+	if blob, err := t.peer.cfg.Store.OpenBlob(ctx, spec.Key()); err == nil {
+		defer blob.Close()
+		return nil
+	}
+	hashes, err := t.hashesFromNeighbours(ctx, *spec.Layer)
+	if err != nil {
+		t.log.Debug("no neighbour sends the piece hashes of a layer", "digest", spec.Digest, "error", err)
+	}
+	return hashes
+}
+
+// followVerdict updates the verdict on an available image after the registries were asked for its digest. err is their
+// answer. The node keeps the model after a refusal, but stops vouching for it.
+func (t *task) followVerdict(ctx context.Context, err error) {
+	t.noteRefusal(err)
+	if err != nil || t.currentImage().Model == nil || t.peer.verdicts.on(t.model.Reference).Verdict == verdictConfirmed {
+		return
+	}
+	repos, tag, err := t.peer.cfg.Registries.Open(t.model.Reference, nil)
+	if err != nil {
+		return
+	}
+	defer repos.Close()
+	if img, err := t.readImage(ctx, repos, tag); err == nil { // otherwise the next round tries again
+		t.recordVerdict(verdictConfirmed, img)
+	}
+}
