@@ -49,6 +49,9 @@ func TestDesired(t *testing.T) {
 	if len(viewC.Models) != 1 || viewC.Models[0].Name != "llm" || viewC.Models[0].Priority != 5 {
 		t.Fatalf("c sees %+v, want the model for all", viewC.Models)
 	}
+	if all := []string{wire.ImageID(onA.Reference), wire.ImageID(everywhere.Reference), wire.ImageID(nowhere.Reference)}; !slices.Equal(viewC.Images, all) {
+		t.Fatalf("c sees the images %v, want those of the whole set: %v", viewC.Images, all)
+	}
 	whole := r.desired("", "", 0)
 	if len(whole.Models) != 3 || !slices.Equal(whole.Models[0].Nodes, []string{"a", "b"}) {
 		t.Fatalf("the whole set is %+v", whole.Models)

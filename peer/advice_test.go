@@ -1,0 +1,52 @@
+package peer
+
+import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/shoal-project/shoal/peer/csi"
+	"github.com/shoal-project/shoal/peer/peertest"
+	"github.com/shoal-project/shoal/peer/transfer"
+)
+
+// TestFullMirrorIsNotTheNode: the Pod's event names the mirror, and the tracker does not avoid the node.
+func TestFullMirrorIsNotTheNode(t *testing.T) {
+	mirror := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusServiceUnavailable)
+		_, _ = io.WriteString(w, `{"errors":[{"code":"UNKNOWN","message":"no room in the store"}]}`)
+	}))
+	t.Cleanup(mirror.Close)
+	r := newRegion(t)
+	r.Desire("v1")
+	n := r.newNode(func(c *Config) {
+		c.Registries = transfer.Registries{Mirrors: []string{mirror.Listener.Addr().String()}}
+	})
+	if _, err := n.RequestVolume(t.Context(), csi.Volume{Target: "/pods/1", Model: "v1"}); err != nil {
+		t.Fatal(err)
+	}
+	var trouble error
+	peertest.Until(t, func() string {
+		if trouble = n.VolumeProgress("/pods/1").Trouble; trouble == nil {
+			return "the volume has no trouble"
+		}
+		return ""
+	})
+	if text := trouble.Error(); !strings.HasPrefix(text, "the region's mirror") || !strings.HasSuffix(text, "no room in the store") {
+		t.Errorf("the Pod hears %q", text)
+	}
+	if m := n.reach("v1", StateFailed); m.NodeFault || !strings.Contains(m.Error, "the mirror says") {
+		t.Errorf("the node reports %+v", m)
+	}
+}
+
+func TestNoRoomNamesPeerDir(t *testing.T) {
+	missing := noRoomError(1 << 30)
+	for _, err := range []error{missing, explainToUser(&volume{Volume: csi.Volume{Model: "v1"}}, missing)} {
+		if !strings.Contains(err.Error(), "Helm value peer.dir") {
+			t.Errorf("the advice is %q", err)
+		}
+	}
+}
