@@ -70,7 +70,7 @@ func (t *task) fetchAndConfirm(ctx context.Context, repos transfer.Repositories,
 	both.Go(func() (err error) {
 		claimed, err = t.confirmLayers(bothCtx, repos, img.specs(), false)
 		if err == nil && len(claimed) == 0 {
-			t.saveConfirmed(img)
+			t.saveConfirmed(bothCtx, img)
 		}
 		return err
 	})
@@ -83,7 +83,7 @@ func (t *task) fetchAndConfirm(ctx context.Context, repos transfer.Repositories,
 	if _, err := t.confirmLayers(ctx, repos, claimed, true); err != nil {
 		return err
 	}
-	t.saveConfirmed(img)
+	t.saveConfirmed(ctx, img)
 	return nil
 }
 

@@ -33,7 +33,10 @@ const MountedDir = "mounted"
 
 // certificates are the files that a peer writes below certs. That folder may also contain unrelated files, such as the
 // key of a certificate authority.
-var certificates = []string{"certs/ca.crt", "certs/tls.crt", "certs/tls.key", "certs/ca.crt.tmp", "certs/tls.crt.tmp", "certs/tls.key.tmp"}
+var certificates = []string{
+	"certs/ca.crt", "certs/tls.crt", "certs/tls.key", "certs/ca.crt.tmp", "certs/tls.crt.tmp", "certs/tls.key.tmp",
+	"certs/settings.json", // has the keys of the gossip
+}
 
 // contents are the other names in a peer's folder: those of a claim, of savedState, and of the store. The lock is the
 // last one, because it is held until everything else is removed.

@@ -139,6 +139,11 @@ func (r *region) pushModel(name string, seed uint64) wire.DesiredModel {
 	return wire.DesiredModel{Name: name, Reference: r.Host() + "/" + peertest.Repository + "@" + image.Digest().String()}
 }
 
+// mirrorAway is peertest.RegistryDown without pauses between the tries of a request.
+func mirrorAway(*http.Request) registryserver.Fault {
+	return registryserver.Fault{Status: http.StatusServiceUnavailable, Header: http.Header{"Retry-After": {"0"}}}
+}
+
 func claimOf(m wire.DesiredModel) csi.Volume {
 	return csi.Volume{Target: "/pods/" + m.Name, Model: m.Name, Image: m.Reference}
 }
@@ -204,7 +209,7 @@ func TestNeighbourVouches(t *testing.T) {
 			h.DesireModels(m)
 			holder := h.join()
 			holder.mount(claimOf(m))
-			h.SetFault(peertest.RegistryDown)
+			h.SetFault(mirrorAway)
 			prepare(h, holder, claimOf(m))
 			cold := h.join()
 			cold.mount(claimOf(m))
@@ -228,7 +233,7 @@ func TestMirrorIsLostBeforeItConfirms(t *testing.T) {
 	h.SetFault(func(req *http.Request) registryserver.Fault {
 		for _, l := range layers {
 			if d := peertest.BlobOf(req); d == l.Digest.String() || d == l.Layer.Hashes.String() {
-				return peertest.RegistryDown(req)
+				return mirrorAway(req)
 			}
 		}
 		return registryserver.Fault{}
@@ -246,7 +251,7 @@ func TestMirrorHasTheLastWord(t *testing.T) {
 	m := h.pushModel("m", 1)
 	h.DesireModels(m)
 	h.join().mount(claimOf(m))
-	h.SetFault(peertest.RegistryDown)
+	h.SetFault(mirrorAway)
 	cold := h.join()
 	dir := cold.mount(claimOf(m))
 
@@ -264,7 +269,7 @@ func TestMirrorHasTheLastWord(t *testing.T) {
 		t.Errorf("the first Pod has lost its files: %v", err)
 	}
 
-	h.SetFault(peertest.RegistryDown)
+	h.SetFault(mirrorAway)
 	cold.reboot()
 	cold.waitsFor(second)
 
@@ -282,7 +287,7 @@ func TestClaimNeedsNoNetwork(t *testing.T) {
 	h.DesireModels(m)
 	confirmed, vouched := h.join(), h.join()
 	confirmed.mount(claimOf(m))
-	h.SetFault(peertest.RegistryDown)
+	h.SetFault(mirrorAway)
 	vouched.mount(claimOf(m))
 	h.SetTrackerDown(true)
 	for _, n := range []*neighbour{confirmed, vouched} {
@@ -349,7 +354,7 @@ func TestNeighbourDoesNotVouch(t *testing.T) {
 			h.DesireModels(m)
 			holder := h.join(func(c *Config) { c.ResolveEvery = 50 * time.Millisecond })
 			v := prepare(h, holder, m)
-			h.SetFault(peertest.RegistryDown)
+			h.SetFault(mirrorAway)
 			h.join(func(c *Config) { // it asks the holder, whatever that offers
 				c.Neighbours.Find = func(context.Context, string) []string { return []string{holder.api} }
 			}).waitsFor(v)
@@ -387,7 +392,7 @@ func TestOnlyNodesOfTheCluster(t *testing.T) {
 		}
 	}
 
-	h.SetFault(peertest.RegistryDown)
+	h.SetFault(mirrorAway)
 	stranger := h.serve("two", holder.NeighboursHandler())
 	h.join(func(c *Config) {
 		c.Neighbours.Find = func(context.Context, string) []string { return []string{stranger} }
@@ -412,7 +417,7 @@ func TestFailingNeighboursAreSkipped(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	h.SetFault(peertest.RegistryDown)
+	h.SetFault(mirrorAway)
 	var rounds atomic.Int32
 	cold := h.join(func(c *Config) {
 		c.Neighbours.Find = func(context.Context, string) []string {
@@ -435,7 +440,7 @@ func TestLoanEnds(t *testing.T) {
 	holder := h.join()
 	holder.mount(claimOf(m))
 	holder.release(claimOf(m))
-	h.SetFault(peertest.RegistryDown)
+	h.SetFault(mirrorAway)
 	h.join().mount(claimOf(m))
 	for round, want := range []int{1, 0} { // in the first round, the node has sent pieces
 		holder.mu.Lock()

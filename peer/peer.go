@@ -27,8 +27,10 @@ import (
 type Config struct {
 	// Name is the node's name, as in its certificate. Zone and Rack say where the node is.
 	Name, Zone, Rack string
-	Store            *store.Store
-	Swarm            *swarm.Client
+	// DefaultZone returns the zone if Zone is "". Its answer may change. It may be nil.
+	DefaultZone func() string
+	Store       *store.Store
+	Swarm       *swarm.Client
 	// Tracker may be nil if there are Models.
 	Tracker *client.Client
 	// Finder finds other peers while no tracker answers. nil disables this fallback.

@@ -96,11 +96,12 @@ func (t *task) saveImage(img *image) {
 }
 
 // saveConfirmed records that the image's repository has all of its layers.
-func (t *task) saveConfirmed(img *image) {
+func (t *task) saveConfirmed(ctx context.Context, img *image) {
 	if t.model.login == nil {
 		img.Confirmed = true
 		t.saveImage(img)
 		t.recordVerdict(verdictConfirmed, img)
+		t.completeVerdict(ctx, img)
 	}
 }
 

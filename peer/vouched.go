@@ -121,7 +121,7 @@ func (t *task) awaitConfirmation(ctx context.Context, repos transfer.Repositorie
 		switch {
 		case err == nil:
 			t.log.Info("the registry confirms the image for which a neighbour has vouched")
-			t.saveConfirmed(img)
+			t.saveConfirmed(ctx, img)
 			t.vouched.Store(false)
 			return nil
 		case registry.Refused(err):
@@ -153,7 +153,15 @@ func (t *task) hashesWithoutMirror(ctx context.Context, spec store.Spec) model.H
 // answer. The node keeps the model after a refusal, but stops vouching for it.
 func (t *task) followVerdict(ctx context.Context, err error) {
 	t.noteRefusal(err)
-	if err != nil || t.currentImage().Model == nil || t.peer.verdicts.on(t.model.Reference).Verdict == verdictConfirmed {
+	if err == nil {
+		t.completeVerdict(ctx, t.currentImage())
+	}
+}
+
+// completeVerdict makes sure that a confirmed model image has its verdict. It reads the metadata again, which an image
+// from the disk does not have.
+func (t *task) completeVerdict(ctx context.Context, img *image) {
+	if t.pinnedDigest() == "" || img.Model == nil || t.peer.verdicts.on(t.model.Reference).Verdict == verdictConfirmed {
 		return
 	}
 	repos, tag, err := t.peer.cfg.Registries.Open(t.model.Reference, nil)
@@ -161,7 +169,7 @@ func (t *task) followVerdict(ctx context.Context, err error) {
 		return
 	}
 	defer repos.Close()
-	if img, err := t.readImage(ctx, repos, tag); err == nil { // otherwise the next round tries again
+	if img, err := t.readImage(ctx, repos, tag); err == nil { // otherwise followTag tries again
 		t.recordVerdict(verdictConfirmed, img)
 	}
 }
