@@ -44,7 +44,7 @@ func (p *Peer) offers() map[string]offer {
 
 // offersChanged tells other peers that SwarmKeys returns other keys.
 func (p *Peer) offersChanged() {
-	if p.cfg.Finder != nil {
+	if p.cfg.Finder != nil && p.cfg.Neighbours.Find != nil {
 		p.cfg.Finder.SwarmsChanged()
 	}
 }

@@ -166,6 +166,7 @@ func New(cfg Config) (*Peer, error) {
 	p.transfers = transfer.New(transfer.Config{
 		Name: cfg.Name, Zone: cfg.Zone, Rack: cfg.Rack, Store: cfg.Store, Swarm: cfg.Swarm, Registries: registries,
 		Tracker: cfg.Tracker, Finder: cfg.Finder, Adopt: cfg.Adopt, Wait: cfg.Wait, Logger: cfg.Logger,
+		DefaultZone: cfg.DefaultZone,
 	})
 	var err error
 	if p.images, err = pullthrough.New(pullthrough.Config{

@@ -26,9 +26,6 @@ const (
 	// call after at most two minutes. If a Pod is deleted before it gets its volume, the calls may simply stop, and
 	// nothing tells the node to stop fetching.
 	abandonedAfter = 5 * time.Minute
-	// lookUpTimeout is how long a volume that names its image waits for the tracker. On a lost node, the tracker does not
-	// even refuse connections.
-	lookUpTimeout = 3 * time.Second
 )
 
 // volume is a model that a Pod has mounted, or waits for.
@@ -89,12 +86,15 @@ func (p *Peer) RequestVolume(ctx context.Context, v csi.Volume) (isNew bool, err
 // lookUpImage returns the image of a model of the cluster.
 func (p *Peer) lookUpImage(ctx context.Context, v csi.Volume) (string, error) {
 	if p.cfg.Tracker != nil {
-		if v.Image != "" {
-			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeout(ctx, lookUpTimeout)
-			defer cancel()
-		}
-		m, err := p.cfg.Tracker.Model(ctx, v.Model)
+		var m wire.DesiredModel
+		var noSet error
+		err := p.transfers.CallTracker(ctx, func(ctx context.Context) (err error) {
+			if m, err = p.cfg.Tracker.Model(ctx, v.Model); errors.Is(err, client.ErrNoDesired) {
+				noSet, err = err, nil // the tracker has answered, so it is not lost
+			}
+			return err
+		})
+		err = errors.Join(err, noSet)
 		switch {
 		case err == nil:
 			p.noteDesiredImages(p.verdicts.addDesired(wire.ImageID(m.Reference))) // the next long poll may end in 30 s
