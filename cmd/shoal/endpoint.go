@@ -107,8 +107,8 @@ func (f *endpointFlags) run(ctx context.Context, d *daemon.Daemon, node endpoint
 		return nil
 	}
 	w := &f.watch
-	w.File, w.Dir, w.Root, w.Registries = f.toml, f.certsDir, f.hostRoot, f.registries
-	w.Address, w.Identity, w.Registerer, w.Logger = "https://"+l.Addr().String(), id, d.Metrics, d.Log
+	w.File, w.Dir, w.Root, w.Registerer, w.Logger = f.toml, f.certsDir, f.hostRoot, d.Metrics, d.Log
+	w.Target = &endpoint.Target{Address: "https://" + l.Addr().String(), Identity: id, Registries: f.registries}
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return w.Run(ctx) })
 	group.Go(func() error { return d.Serve(ctx, l, id.ServerTLS(), handler) })

@@ -3,6 +3,7 @@ package endpoint
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"syscall"
@@ -10,7 +11,8 @@ import (
 
 // update is one pass over containerd's folders. It writes the blocks that belong there, and removes all others.
 type update struct {
-	watch *Watch
+	*Target
+	log *slog.Logger
 	// previous has the text without the block of each hosts.toml of others in the previous pass, by path. It is nil in
 	// the first pass.
 	previous map[string]string
@@ -32,7 +34,7 @@ func (u *update) run(all []Hosts) {
 		}
 	}
 	if len(u.failed) == 0 && len(all) > 0 { // a folder that cannot be read might have settings that a block would hide
-		u.addBlocks(all[len(all)-1], place(lists, u.watch.Registries))
+		u.addBlocks(all[len(all)-1], place(lists, u.Registries))
 	}
 	folders := slices.Concat(lists...)
 	for _, f := range folders {
@@ -44,7 +46,7 @@ func (u *update) run(all []Hosts) {
 	// `folders` is from before the changes. So the files of a replaced block stay for one more pass, for pulls that have
 	// just read it.
 	for _, h := range all {
-		if err := h.removeUnusedIdentities(folders, u.watch.Identity.name); err != nil {
+		if err := h.removeUnusedIdentities(folders, u.Identity.name); err != nil {
 			u.failed = append(u.failed, err)
 		}
 	}
@@ -62,7 +64,7 @@ func (u *update) addBlocks(last Hosts, p placement) {
 		if u.wanted[f.file] || !u.settled(f) {
 			continue
 		}
-		if _, err := f.withBlock(u.watch.Address, u.watch.Identity); err != nil {
+		if _, err := f.withBlock(u.Address, u.Identity); err != nil {
 			u.leftAlone = append(u.leftAlone, err.Error())
 			continue
 		}
@@ -70,15 +72,15 @@ func (u *update) addBlocks(last Hosts, p placement) {
 		err := f.hosts.MakeDir()
 		var id *Identity
 		if err == nil {
-			id, err = u.watch.Identity.store(nodeRoot(f.hosts.Root), f.hosts.IdentityDir())
+			id, err = u.Identity.store(nodeRoot(f.hosts.Root), f.hosts.IdentityDir())
 		}
 		if err != nil {
 			delete(u.wanted, f.file) // a block without its files would stop all pulls
 			u.failed = append(u.failed, fmt.Errorf("%s: %w", f.hosts.Dir, withoutPath(err)))
 			continue
 		}
-		if text, _ := f.withBlock(u.watch.Address, id); text != f.text {
-			u.note(f, "written", f.install(u.watch.Address, id))
+		if text, _ := f.withBlock(u.Address, id); text != f.text {
+			u.note(f, "written", f.install(u.Address, id))
 		}
 	}
 }
@@ -95,7 +97,7 @@ func (u *update) settled(f folder) bool {
 func (u *update) note(f folder, what string, err error) {
 	switch {
 	case err == nil:
-		u.watch.Logger.Info("containerd's hosts.toml is changed", "file", f.path(), "block", what)
+		u.log.Info("containerd's hosts.toml is changed", "file", f.path(), "block", what)
 	case !errors.Is(err, errChanged): // the next pass reads the file again
 		u.failed = append(u.failed, fmt.Errorf("%s: %w", f.path(), withoutPath(err)))
 	}

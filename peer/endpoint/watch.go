@@ -21,16 +21,21 @@ type Watch struct {
 	Dir string
 	// Root is where this process sees the node's file system, such as /host. It is "" on the node itself.
 	Root string
-	// Address (https://IP:PORT) and Identity are those of the endpoint. Without Identity, Watch only reads.
-	Address  string
-	Identity *Identity
-	// Registries are the registries that containerd pulls through the endpoint. An empty list means all.
-	Registries []string
+	// Target is what the blocks say. Without it, Watch only reads.
+	Target *Target
 	// Registerer and Logger may be nil.
 	Registerer prometheus.Registerer
 	Logger     *slog.Logger
 
 	last atomic.Pointer[checkResult]
+}
+
+// Target is the endpoint that containerd should ask first.
+type Target struct {
+	Address  string // https://IP:PORT
+	Identity *Identity
+	// Registries are the registries that containerd pulls through the endpoint. An empty list means all.
+	Registries []string
 }
 
 // checkResult is the result of one check.
@@ -107,8 +112,8 @@ func (w *Watch) check() {
 		now.problems = c.Problems(dir)
 		now.configured, _ = c.check(dir, c.likelyRelease())
 	}
-	if w.Identity != nil {
-		u := update{watch: w, previous: before.texts}
+	if w.Target != nil {
+		u := update{Target: w.Target, log: w.Logger, previous: before.texts}
 		now.known = w.updateFolders(&u, c, before.known)
 		now.texts, now.problems = u.texts, append(now.problems, u.problems()...)
 		now.configured = now.configured && len(u.failed) == 0

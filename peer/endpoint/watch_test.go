@@ -75,13 +75,13 @@ func (all files) blocks() []string {
 }
 
 // watch runs w until the returned function is called, and waits for its first pass. It needs synctest.
-func watch(t *testing.T, w *endpoint.Watch) (stop func()) {
+func watch(t *testing.T, w *endpoint.Watch, registries ...string) (stop func()) {
 	t.Helper()
 	id, err := endpoint.CreateIdentity(net.IPv4(127, 0, 0, 1))
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.File, w.Address, w.Identity = configFile, address, id
+	w.File, w.Target = configFile, &endpoint.Target{Address: address, Identity: id, Registries: registries}
 	if w.Dir == "" {
 		w.Dir = endpoint.Auto
 	}
@@ -190,8 +190,8 @@ func TestWatchPlacesBlocks(t *testing.T) {
 				root := t.TempDir()
 				c.node.create(t, root)
 				before := filesIn(t, root)
-				w := &endpoint.Watch{Root: root, Dir: c.dir, Registries: c.registries}
-				stop := watch(t, w)
+				w := &endpoint.Watch{Root: root, Dir: c.dir}
+				stop := watch(t, w, c.registries...)
 				first := filesIn(t, root)
 				passes()
 				stop()
@@ -330,7 +330,7 @@ func TestWatchHidesNothing(t *testing.T) {
 				node.create(t, root)
 				before := filesIn(t, root)
 				named := registries[:random.IntN(len(registries)+1)]
-				watch(t, &endpoint.Watch{Root: root, Registries: named})()
+				watch(t, &endpoint.Watch{Root: root}, named...)()
 				after := filesIn(t, root)
 				for _, r := range registries {
 					was, is := lookup(before, r), lookup(after, r)

@@ -129,7 +129,7 @@ func (n *node) startShoal(dir string) (stop func()) {
 	server := httptest.NewUnstartedServer(handler)
 	server.TLS = id.ServerTLS()
 	server.StartTLS()
-	w := &endpoint.Watch{File: configFile, Dir: dir, Root: n.root, Address: server.URL, Identity: id}
+	w := &endpoint.Watch{File: configFile, Dir: dir, Root: n.root, Target: &endpoint.Target{Address: server.URL, Identity: id}}
 	ctx, cancel := context.WithCancel(n.t.Context())
 	done := make(chan struct{})
 	go func() {
