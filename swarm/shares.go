@@ -89,7 +89,9 @@ func (c *coordinator) dropSilentOwners(now time.Time, own string, others []strin
 	}
 	delete(c.shares.silent, own)
 	c.shares.stalledAt, c.shares.busyAt = now, now
-	c.s.log.Warn("peers do not deliver their shares: the node takes them over", "peers", len(c.shares.silent))
+	if len(others) > 0 {
+		c.s.log.Warn("peers do not deliver their shares: the node takes them over", "peers", len(c.shares.silent))
+	}
 }
 
 func (c *coordinator) ownerOf(piece int, addrs []string) string {
