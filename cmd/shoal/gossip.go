@@ -19,6 +19,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/peer"
 	"github.com/shoal-project/shoal/peer/gossip"
 	"github.com/shoal-project/shoal/swarm"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -153,7 +154,7 @@ func (n *gossipFinder) listen(ctx context.Context, cfg gossip.Config) (err error
 const startRetry = 500 * time.Millisecond
 
 // run gossips, and answers other peers, until ctx ends.
-func (n *gossipFinder) run(ctx context.Context) error {
+func (n *gossipFinder) run(ctx context.Context, node *peer.Peer) error {
 	if n == nil {
 		return nil
 	}
@@ -168,6 +169,7 @@ func (n *gossipFinder) run(ctx context.Context) error {
 	g := n.gossip.Load()
 	mux := http.NewServeMux()
 	mux.Handle("/", g.Handler())
+	mux.Handle(peer.NeighboursPath, node.NeighboursHandler())
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return g.Run(ctx) })
 	group.Go(func() error {
@@ -230,6 +232,14 @@ func (n *gossipFinder) find(ctx context.Context, key string) []gossip.Peer {
 		return g.FindPeers(ctx, key)
 	}
 	return nil
+}
+
+// findAPIs is peer.Neighbours.Find.
+func (n *gossipFinder) findAPIs(ctx context.Context, key string) (addrs []string) {
+	for _, p := range n.find(ctx, key) {
+		addrs = append(addrs, p.API)
+	}
+	return addrs
 }
 
 // FindPeers implements transfer.PeerFinder.

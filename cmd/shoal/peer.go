@@ -148,7 +148,7 @@ func runPeer(ctx context.Context, f *peerFlags) (err error) {
 	group.Go(func() error { return f.followSettings(ctx, finder) })
 	group.Go(func() error { return f.ServeAdmin(ctx, f.ready) })
 	group.Go(func() error { return governor.Run(ctx) })
-	group.Go(func() error { return finder.run(ctx) })
+	group.Go(func() error { return finder.run(ctx, node) })
 	group.Go(func() error { return node.Run(ctx) })
 	group.Go(func() error { return runDriver(ctx) })
 	group.Go(func() error { return f.endpoint.run(ctx, &f.Daemon, node.Images()) })

@@ -57,6 +57,14 @@ func (f *peerFlags) followSettings(ctx context.Context, finder *gossipFinder) er
 // defaultZone returns the zone that the controller has named, or "".
 func (f *peerFlags) defaultZone() string { return f.settings.Current().Zone }
 
+// cluster returns the name of the node's cluster, or "" outside of Kubernetes.
+func (f *peerFlags) cluster() string {
+	if f.Bundle() == nil {
+		return ""
+	}
+	return f.Bundle().Identity().Cluster
+}
+
 // ready returns why the peer is not ready. A peer with an expired certificate is ready, because it mounts the models
 // that it has. A new peer is not ready until it has its first certificate, because it can do nothing before.
 func (f *peerFlags) ready() error {
@@ -108,7 +116,7 @@ func (f *peerFlags) newPeer(disk *store.Store, track *client.Client, bt *swarm.C
 		return nil, err
 	}
 	cfg := peer.Config{
-		Name: f.name, Zone: f.zone, Rack: f.rack, Dir: filepath.Join(f.dir, "node"),
+		Name: f.name, Zone: f.zone, DefaultZone: f.defaultZone, Rack: f.rack, Dir: filepath.Join(f.dir, "node"),
 		Store: disk, Swarm: bt, Tracker: track, Registries: registries, Models: models, Adopt: f.adopt,
 		Memory: memory.KeeperConfig{
 			Budget: int64(f.memory), Reserve: int64(f.reserve), Wait: governor.WaitBackground,
@@ -121,6 +129,7 @@ func (f *peerFlags) newPeer(disk *store.Store, track *client.Client, bt *swarm.C
 	}
 	if finder != nil { // a nil *gossipFinder in the interface would not be nil
 		cfg.Finder = finder
+		cfg.Neighbours = peer.Neighbours{Find: finder.findAPIs, TLS: f.ClientTLS(certs.Node), Identify: f.Identify(), Cluster: f.cluster}
 	}
 	node, err := peer.New(cfg)
 	if err != nil {
