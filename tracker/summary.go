@@ -98,6 +98,7 @@ func summarizeRegion(reports []*report, mirrorsDue, now time.Time) (region wire.
 		if wire.IsMirror(r.Node) {
 			region.Mirrors++
 			addReporter(&region.FullMirrors, r, wire.ProblemMirrorFull)
+			addReporter(&region.RefusingMirrors, r, wire.ProblemMirrorRefuses)
 		} else {
 			addReporter(&region.IsolatedNodes, r, wire.ProblemPeersUnreachable)
 		}

@@ -63,7 +63,8 @@ type Problem struct {
 
 // Reasons of problems that concern the delivery of all models. The tracker sums them up in RegionStatus.
 const (
-	ProblemMirrorFull       = "MirrorFull"       // a mirror has no space for what nodes ask for
+	ProblemMirrorFull       = "MirrorFull"       // a mirror can store nothing, and only passes blobs on
+	ProblemMirrorRefuses    = "MirrorRefuses"    // a full mirror has also refused a blob
 	ProblemPeersUnreachable = "PeersUnreachable" // a node cannot connect to other nodes
 )
 
@@ -101,6 +102,8 @@ type RegionStatus struct {
 	// FullMirrors report ProblemMirrorFull. IsolatedNodes are the cluster's nodes that report ProblemPeersUnreachable.
 	FullMirrors   Reporters `json:"fullMirrors,omitzero"`
 	IsolatedNodes Reporters `json:"isolatedNodes,omitzero"`
+	// RefusingMirrors report ProblemMirrorRefuses.
+	RefusingMirrors Reporters `json:"refusingMirrors,omitzero"`
 }
 
 // Reporters are the nodes or mirrors that report a problem: how many, and the first one by name.
