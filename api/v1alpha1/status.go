@@ -17,6 +17,9 @@ const (
 	ConditionPreloaded = "Preloaded"
 	// ConditionReady: all registries have the image, and Pods can use the model in all clusters. It does not depend on ConditionPreloaded.
 	ConditionReady = "Ready"
+	// ConditionHealthy: no cluster has a problem that a person should correct, such as peers that cannot reach each
+	// other. It is not a step: it can be false while ConditionReady is true.
+	ConditionHealthy = "Healthy"
 )
 
 // ModelDistributionStatus is the state of a ModelDistribution. It is empty until the controller has seen the
@@ -65,7 +68,7 @@ type ModelDistributionStatus struct {
 	// The columns of kubectl get.
 	// +optional
 	Summary Summary `json:"summary,omitzero"`
-	// SourceResolved, Packaged, Synced, Distributed, Preloaded and Ready.
+	// SourceResolved, Packaged, Synced, Distributed, Preloaded, Ready and Healthy.
 	// +optional
 	// +listType=map
 	// +listMapKey=type

@@ -39,9 +39,17 @@ const (
 	ReasonTrackerUnreachable = "TrackerUnreachable"
 	// ReasonDeleting: the object is being deleted.
 	ReasonDeleting = "Deleting"
+	// ReasonInUse: the ModelReplica is deleted, and stays only because Pods use its volumes.
+	ReasonInUse = "InUse"
 
 	// ReasonRefused: another ModelDistribution pushes other files to the same image.
 	ReasonRefused = "Refused"
+	// ReasonNoMirror: no mirror reports to the region's tracker.
+	ReasonNoMirror = "NoMirror"
+	// ReasonMirrorFull: a mirror has no space on its disk.
+	ReasonMirrorFull = "MirrorFull"
+	// ReasonUninstalled: Shoal was uninstalled, so no controller writes the status.
+	ReasonUninstalled = "Uninstalled"
 	// ReasonFailed: the message says what failed.
 	ReasonFailed = "Failed"
 )
@@ -50,7 +58,8 @@ const (
 // false for states that end by themselves, such as ReasonWaiting.
 func NeedsAction(reason string) bool {
 	switch reason {
-	case ReasonTrackerUnreachable, ReasonWaiting, ReasonInProgress, ReasonPaused, ReasonIncomplete, ReasonNoClusters, ReasonClusterUnreachable, ReasonDeleting:
+	case ReasonTrackerUnreachable, ReasonWaiting, ReasonInProgress, ReasonPaused, ReasonIncomplete, ReasonNoClusters, ReasonClusterUnreachable,
+		ReasonDeleting, ReasonInUse:
 		return false
 	}
 	return true
@@ -65,9 +74,9 @@ func RecordEvents(to events.EventRecorder, o client.Object, before, now []metav1
 		switch {
 		case c.Type == v1alpha1.ConditionReady && slices.ContainsFunc(now, repeats):
 		case c.Status == metav1.ConditionTrue && (old == nil || old.Status != c.Status):
-			to.Eventf(o, nil, corev1.EventTypeNormal, c.Type, "Reconcile", "%s", c.Message)
+			to.Eventf(o, nil, corev1.EventTypeNormal, c.Type, "Reconcile", "%s", Shorten(c.Message))
 		case c.Status != metav1.ConditionTrue && NeedsAction(c.Reason) && (old == nil || old.Reason != c.Reason):
-			to.Eventf(o, nil, corev1.EventTypeWarning, c.Type+c.Reason, "Reconcile", "%s", c.Message)
+			to.Eventf(o, nil, corev1.EventTypeWarning, c.Type+c.Reason, "Reconcile", "%s", Shorten(c.Message))
 		}
 	}
 }

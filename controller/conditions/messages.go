@@ -12,6 +12,14 @@ import (
 // 32,768 bytes, and long messages would fill etcd.
 const MaxMessageBytes = 1024
 
+// Fit shortens the message of a condition. That of Healthy may be four times as long, because it lists several problems.
+func Fit(condition, message string) string {
+	if condition == v1alpha1.ConditionHealthy {
+		return Truncate(message, 4*MaxMessageBytes)
+	}
+	return Shorten(message)
+}
+
 // Shorten truncates a message to MaxMessageBytes.
 func Shorten(message string) string { return Truncate(message, MaxMessageBytes) }
 

@@ -33,7 +33,11 @@ func (m *reconciler) applyVolumePlan(ctx context.Context, r *shoalv1alpha1.Model
 		patch := fmt.Sprintf(`{"metadata":{"resourceVersion":%q},"spec":{"claimRef":{"uid":%q,"resourceVersion":null}}}`, pv.ResourceVersion, uid)
 		failed = errors.Join(failed, m.retryConflict(client.IgnoreNotFound(m.client.Patch(ctx, pv.DeepCopy(), client.RawPatch(types.MergePatchType, []byte(patch))))))
 	}
-	for _, o := range plan.delete {
+	return errors.Join(failed, m.applyHandover(ctx, r, plan), m.deleteVolumes(ctx, plan.delete))
+}
+
+func (m *reconciler) deleteVolumes(ctx context.Context, all []client.Object) (failed error) {
+	for _, o := range all {
 		uid := o.GetUID()
 		failed = errors.Join(failed, m.retryConflict(client.IgnoreNotFound(m.client.Delete(ctx, o, client.Preconditions{UID: &uid}))))
 	}
@@ -74,26 +78,53 @@ func (m *reconciler) checkOwner(ctx context.Context, r *shoalv1alpha1.ModelRepli
 	if err := m.apiServer.Get(ctx, client.ObjectKeyFromObject(o), existing); err != nil {
 		return "", client.IgnoreNotFound(err)
 	}
-	if !metav1.IsControlledBy(existing, r) {
+	if !metav1.IsControlledBy(existing, r) && existing.Annotations[handedOverAnnotation] != r.Name {
 		return fmt.Sprintf("there is already a %s that does not belong to this model: delete it, or give the ModelDistribution another name", kindAndName(o)), nil
 	}
 	return "", nil
 }
 
-// podsUsing returns the Pods that use a PVC, as NAMESPACE/NAME.
-func (m *reconciler) podsUsing(ctx context.Context, claim *corev1.PersistentVolumeClaim) ([]string, error) {
-	var pods corev1.PodList
-	if err := m.apiServer.List(ctx, &pods, client.InNamespace(claim.Namespace), client.Limit(500)); err != nil {
-		return nil, err
+// claimUsers finds the Pods that use PVCs. It lists the Pods of each namespace at most once.
+type claimUsers struct {
+	apiServer client.Reader
+	found     map[string]map[string][]string // Pods as NAMESPACE/NAME, by namespace and PVC
+}
+
+// fill sets v.users for the deleted PVCs, or for all PVCs.
+func (u claimUsers) fill(ctx context.Context, v volumes, all bool) error {
+	for namespace, pvc := range v.pvcs {
+		if !all && pvc.DeletionTimestamp.IsZero() {
+			continue
+		}
+		if u.found[namespace] == nil {
+			byClaim, err := u.list(ctx, namespace)
+			if err != nil {
+				return fmt.Errorf("find the Pods that use the PVC %s/%s: %w", namespace, pvc.Name, err)
+			}
+			u.found[namespace] = byClaim
+		}
+		v.users[namespace] = u.found[namespace][pvc.Name]
 	}
-	var names []string
-	for i := range pods.Items {
-		p := &pods.Items[i]
-		for _, v := range p.Spec.Volumes {
-			if v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim.Name && p.Status.Phase != corev1.PodSucceeded && p.Status.Phase != corev1.PodFailed {
-				names = append(names, p.Namespace+"/"+p.Name)
+	return nil
+}
+
+func (u claimUsers) list(ctx context.Context, namespace string) (map[string][]string, error) {
+	byClaim := map[string][]string{}
+	for page := ""; ; {
+		var pods corev1.PodList
+		if err := u.apiServer.List(ctx, &pods, client.InNamespace(namespace), client.Limit(500), client.Continue(page)); err != nil {
+			return nil, err
+		}
+		for i := range pods.Items {
+			p := &pods.Items[i]
+			for _, v := range p.Spec.Volumes {
+				if c := v.PersistentVolumeClaim; c != nil && p.Status.Phase != corev1.PodSucceeded && p.Status.Phase != corev1.PodFailed {
+					byClaim[c.ClaimName] = append(byClaim[c.ClaimName], namespace+"/"+p.Name)
+				}
 			}
 		}
+		if page = pods.Continue; page == "" {
+			return byClaim, nil
+		}
 	}
-	return names, nil
 }

@@ -66,7 +66,10 @@ type clusterObjects struct {
 	nodes      []corev1.Node
 	drivers    []storagev1.CSINode // which CSI drivers each node has
 	namespaces map[string]*metav1.PartialObjectMetadata
+	peers      map[string]bool       // the nodes that have a peer's Pod, and whether it is ready
 	volumes    map[types.UID]volumes // by ModelReplica
+	// leftovers are volumes that were handed over to a ModelReplica that does not exist, by its name.
+	leftovers map[string]volumes
 }
 
 // listObjects reads the objects from the cache.
@@ -88,27 +91,50 @@ func (m *reconciler) listObjects(ctx context.Context) (*clusterObjects, error) {
 	o := &clusterObjects{
 		replicas: replicas.Items, nodes: nodes.Items, drivers: drivers.Items,
 		namespaces: map[string]*metav1.PartialObjectMetadata{}, volumes: map[types.UID]volumes{},
+		leftovers: map[string]volumes{},
+	}
+	var err error
+	if o.peers, err = m.listPeers(ctx); err != nil {
+		return nil, err
 	}
 	for i := range namespaces.Items {
 		o.namespaces[namespaces.Items[i].Name] = &namespaces.Items[i]
 	}
+	byName := map[string]volumes{}
 	for _, r := range o.replicas {
 		r.Spec.PreloadConfig.ResolveAliases()
-		o.volumes[r.UID] = volumes{map[string]*corev1.PersistentVolume{}, map[string]*corev1.PersistentVolumeClaim{}}
+		o.volumes[r.UID] = newVolumes()
+		byName[r.Name] = o.volumes[r.UID]
 	}
 	for i := range pvs.Items {
 		pv := &pvs.Items[i]
-		if owner := metav1.GetControllerOf(pv); owner != nil && o.volumes[owner.UID].pvs != nil && pv.Spec.ClaimRef != nil {
-			o.volumes[owner.UID].pvs[pv.Name] = pv
+		if group, ok := o.groupOf(pv, byName); ok && pv.Spec.ClaimRef != nil {
+			group.pvs[pv.Name] = pv
 		}
 	}
 	for i := range pvcs.Items {
 		pvc := &pvcs.Items[i]
-		if owner := metav1.GetControllerOf(pvc); owner != nil && o.volumes[owner.UID].pvcs != nil {
-			o.volumes[owner.UID].pvcs[pvc.Namespace] = pvc
+		if group, ok := o.groupOf(pvc, byName); ok {
+			group.pvcs[pvc.Namespace] = pvc
 		}
 	}
 	return o, nil
+}
+
+// groupOf returns the volumes to which a PV or a PVC belongs. byName are the volumes of the existing ModelReplicas.
+func (o *clusterObjects) groupOf(volume client.Object, byName map[string]volumes) (group volumes, ok bool) {
+	if owner := metav1.GetControllerOf(volume); owner != nil {
+		group, ok = o.volumes[owner.UID]
+		return group, ok
+	}
+	name := volume.GetAnnotations()[handedOverAnnotation]
+	if group, ok = byName[name]; ok || name == "" {
+		return group, ok
+	}
+	if _, ok := o.leftovers[name]; !ok {
+		o.leftovers[name] = newVolumes()
+	}
+	return o.leftovers[name], true
 }
 
 func (o *clusterObjects) replicaNames() map[string]bool {

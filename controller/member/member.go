@@ -29,6 +29,9 @@ type Config struct {
 	Tracker *tracker.Client
 	// Namespace is the namespace of this cluster into which hubs write the pull Secrets. Required.
 	Namespace string
+	// PeerNamespace is the namespace of the peers' Pods, from which the member learns which nodes should run a peer.
+	// If it is "", the member knows only the nodes that report to the tracker.
+	PeerNamespace string
 	// PreferNodes enables package scheduling. It needs the admission policies of Shoal's chart.
 	PreferNodes bool
 	// Log may be nil.
@@ -40,12 +43,15 @@ type reconciler struct {
 	cfg        Config
 	client     client.Client // reads from the cache of CacheObjects
 	apiServer  client.Reader
+	peerPods   client.Reader // nil without Config.PeerNamespace
 	region     *regionWatcher
 	nodeEvents nodeEvents
 	scheduling *scheduling.Controller // nil without Config.PreferNodes
 	// driverMissingSince is when the CSI driver was first found missing from all nodes. It is zero if any node has the
 	// driver.
 	driverMissingSince time.Time
+	// outages are the current outages of the tracker and of peers.
+	outages outages
 	// cacheOutdated means that a write of the current reconciliation failed because the cache was outdated.
 	cacheOutdated bool
 }
@@ -74,9 +80,19 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 	}
 	// Every event leads to the same empty request: reconcile all ModelReplicas.
 	all := handler.EnqueueRequestsFromMapFunc(func(context.Context, client.Object) []reconcile.Request { return []reconcile.Request{{}} })
-	return ctrl.NewControllerManagedBy(mgr).Named("modelreplica").
+	build := ctrl.NewControllerManagedBy(mgr).Named("modelreplica")
+	if cfg.PeerNamespace != "" {
+		pods, err := addPeerCache(mgr, cfg.PeerNamespace)
+		if err != nil {
+			return err
+		}
+		m.peerPods = pods
+		build = build.WatchesRawSource(source.Kind(pods, client.Object(&corev1.Pod{}), all))
+	}
+	changed := predicate.Or[client.Object](predicate.GenerationChangedPredicate{}, predicate.AnnotationChangedPredicate{})
+	return build.
 		// Changes of the status are ignored: the member itself makes them.
-		Watches(&shoalv1alpha1.ModelReplica{}, all, builder.WithPredicates(predicate.GenerationChangedPredicate{})).
+		Watches(&shoalv1alpha1.ModelReplica{}, all, builder.WithPredicates(changed)).
 		Watches(&corev1.PersistentVolume{}, all).
 		Watches(&corev1.PersistentVolumeClaim{}, all).
 		Watches(&corev1.Secret{}, all).

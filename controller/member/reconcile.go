@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/equality"
@@ -45,13 +47,17 @@ func (m *reconciler) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 			requeueAfter = cmp.Or(requeueAfter, left)
 		}
 	}
-	var failed error
 	m.cacheOutdated = false
+	users := claimUsers{m.apiServer, map[string]map[string][]string{}}
+	failed := m.deleteLeftovers(ctx, objects.leftovers, users)
+	// Pods, quotas, policies and volumes of others are not watched, and an outage gets older without any event.
+	poll := m.outages.update(states, region.err != nil, time.Now()) || len(objects.leftovers) > 0
 	for _, s := range states {
-		failed = errors.Join(failed, m.reconcileReplica(ctx, s, objects))
-		if len(s.users)+len(s.plan.problems) > 0 {
-			requeueAfter = maxRetryDelay // Pods, quotas, policies and volumes of others are not watched
-		}
+		failed = errors.Join(failed, m.reconcileReplica(ctx, s, objects, users))
+		poll = poll || len(s.users)+len(s.plan.problems) > 0
+	}
+	if poll {
+		requeueAfter = min(cmp.Or(requeueAfter, maxRetryDelay), maxRetryDelay)
 	}
 	if m.cacheOutdated {
 		requeueAfter = time.Second
@@ -70,6 +76,7 @@ func (m *reconciler) replicaStates(ctx context.Context, objects *clusterObjects,
 	}
 	driverRestarts := !hasDriver && time.Since(m.driverMissingSince) < driverRestartTime
 	nodes := preloadNodes{objects.nodes, map[string][]string{}}
+	peers := selectedPeers{objects.peers, map[string]peerCount{}}
 	states := make([]*replicaState, len(objects.replicas))
 	for i := range objects.replicas {
 		r := &objects.replicas[i]
@@ -77,6 +84,7 @@ func (m *reconciler) replicaStates(ctx context.Context, objects *clusterObjects,
 			replica: r, region: region, candidates: nodes.forReplica(r),
 			preferred: m.scheduling != nil, hasDriver: hasDriver, driverRestarts: driverRestarts,
 		}
+		s.peers = peers.among(r, s.candidates)
 		var err error
 		if s.login, s.loginErr, err = mirrorLogin(ctx, m.client, m.cfg.Namespace, r); err != nil {
 			return nil, err
@@ -87,24 +95,22 @@ func (m *reconciler) replicaStates(ctx context.Context, objects *clusterObjects,
 }
 
 // reconcileReplica creates and deletes the volumes of a ModelReplica, and writes its status.
-func (m *reconciler) reconcileReplica(ctx context.Context, s *replicaState, objects *clusterObjects) error {
+func (m *reconciler) reconcileReplica(ctx context.Context, s *replicaState, objects *clusterObjects, users claimUsers) error {
 	r := s.replica
 	if err := finalizer.Add(ctx, m.client, r, finalizer.Member); err != nil {
 		return m.retryConflict(client.IgnoreNotFound(err))
 	}
 	existing := objects.volumes[r.UID]
+	deleted := !r.DeletionTimestamp.IsZero()
+	if err := users.fill(ctx, existing, deleted); err != nil {
+		return err
+	}
+	s.users = slices.Concat(slices.Collect(maps.Values(existing.users))...)
 	s.plan = planVolumes(r, existing, objects.namespaces)
 	if err := m.applyVolumePlan(ctx, r, &s.plan); err != nil {
 		return err
 	}
-	for _, claim := range s.plan.terminating {
-		users, err := m.podsUsing(ctx, claim)
-		if err != nil {
-			return err
-		}
-		s.users = append(s.users, users...)
-	}
-	if !r.DeletionTimestamp.IsZero() && len(existing.pvs)+len(existing.pvcs) == 0 {
+	if deleted && len(existing.pvs)+len(existing.pvcs) == 0 || hasSuccessor(r) && len(s.plan.handOver) == 0 {
 		return m.retryConflict(client.IgnoreNotFound(finalizer.Remove(ctx, m.client, r, finalizer.Member)))
 	}
 	before := r.Status.DeepCopy()

@@ -29,6 +29,10 @@ type regionState struct {
 	models map[string]wire.ModelStatus
 	// problems are the problems of nodes.
 	problems map[string][]wire.Problem
+	// delivery is the state of mirrors and peers. It is nil if the tracker is of an earlier release.
+	delivery *wire.RegionStatus
+	// waitingPods require a node with their model, and have none. It is nil until package scheduling has looked.
+	waitingPods map[string][]string
 }
 
 // modelStatus returns the state of a ModelReplica's image. ok is false if the tracker has reported nothing about this
@@ -82,6 +86,16 @@ func (w *regionWatcher) CountedModels() (models map[string]wire.ModelStatus, com
 // Holders implements scheduling.Region.
 func (w *regionWatcher) Holders(ctx context.Context, model string) (wire.Holders, error) {
 	return w.tracker.Holders(ctx, model)
+}
+
+// SetWaitingPods implements scheduling.WaitingPodsRecorder.
+func (w *regionWatcher) SetWaitingPods(byModel map[string][]string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.current.waitingPods == nil || !maps.EqualFunc(w.current.waitingPods, byModel, slices.Equal) {
+		w.current.waitingPods = byModel
+		w.notify()
+	}
 }
 
 // sendDesiredSet sends the desired set to the tracker, unless the tracker has the same one.
@@ -190,8 +204,9 @@ func (w *regionWatcher) recordError(err error) {
 func (w *regionWatcher) recordReply(reply wire.StatusReply) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	changed := w.current.err != nil || w.current.settled != reply.Settled || len(reply.Models)+len(reply.Nodes) > 0
-	w.current.err, w.current.settled = nil, reply.Settled
+	changed := w.current.err != nil || w.current.settled != reply.Settled || len(reply.Models)+len(reply.Nodes) > 0 ||
+		!reflect.DeepEqual(w.current.delivery, reply.Region)
+	w.current.err, w.current.settled, w.current.delivery = nil, reply.Settled, reply.Region
 	for _, m := range reply.Models {
 		w.current.models[m.Name] = m
 	}

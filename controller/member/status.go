@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -20,11 +21,16 @@ type replicaState struct {
 	region  *regionState
 	// candidates are the nodes that may preload the model.
 	candidates []string
+	// peers are the candidates that should run a peer.
+	peers peerCount
+	// trackerLost and peersLost mean that an outage of the tracker, or of peers that preload the model, has lasted
+	// longer than a restart.
+	trackerLost, peersLost bool
 	// login is how mirrors log in to the registry. loginErr is why the pull Secret cannot be used.
 	login    *wire.Login
 	loginErr error
 	plan     volumePlan
-	// users are the Pods that use deleted PVCs.
+	// users are the Pods that use deleted PVCs, or the PVCs of a deleted ModelReplica.
 	users []string
 	// hasDriver means that at least one node has the CSI driver. driverRestarts means that none has it, but one had it
 	// less than driverRestartTime ago.
@@ -51,11 +57,16 @@ func (s *replicaState) updateStatus() {
 	s.setImageReadable()
 	s.setPreloaded()
 	s.setReady()
+	s.setHealthy()
 }
 
-// countedNodes returns the counts of the tracker. complete is false while they must not be used.
+// countedNodes returns the counts of the tracker. complete is false while they must not be used. Nodes whose peer the
+// tracker does not know are added as wanted and silent.
 func (s *replicaState) countedNodes() (m wire.ModelStatus, complete bool) {
 	m, ok := s.region.modelStatus(s.replica)
+	if unknown := s.peers.expected - m.Wanted; unknown > 0 {
+		m.Wanted, m.Silent, m.ReadyAt = m.Wanted+unknown, m.Silent+unknown, time.Time{}
+	}
 	return m, ok && s.region.err == nil && s.region.settled
 }
 
@@ -72,15 +83,23 @@ func nodesStatus(m *wire.ModelStatus) v1alpha1.NodesStatus {
 
 func (s *replicaState) setCondition(kind string, state metav1.ConditionStatus, reason, message string) {
 	apimeta.SetStatusCondition(&s.replica.Status.Conditions, metav1.Condition{
-		Type: kind, Status: state, Reason: reason, Message: conditions.Shorten(message), ObservedGeneration: s.replica.Generation,
+		Type: kind, Status: state, Reason: reason, Message: conditions.Fit(kind, message), ObservedGeneration: s.replica.Generation,
 	})
 }
 
 // keepCondition leaves a condition as it is if it belongs to the current generation. Otherwise it becomes Unknown.
 func (s *replicaState) keepCondition(kind, reason, message string) {
-	if c := apimeta.FindStatusCondition(s.replica.Status.Conditions, kind); c == nil || c.ObservedGeneration != s.replica.Generation {
+	c := apimeta.FindStatusCondition(s.replica.Status.Conditions, kind)
+	if c == nil || c.ObservedGeneration != s.replica.Generation || c.Reason == conditions.ReasonUninstalled {
 		s.setCondition(kind, metav1.ConditionUnknown, reason, message)
 	}
+}
+
+// hasReason reports whether a condition has a reason. With it, a problem stays in the status when the controller
+// restarts, and does not know any more how long the problem has lasted.
+func (s *replicaState) hasReason(kind, reason string) bool {
+	c := apimeta.FindStatusCondition(s.replica.Status.Conditions, kind)
+	return c != nil && c.Reason == reason
 }
 
 // setVolumesReady sets whether Pods can mount the model.
@@ -89,12 +108,11 @@ func (s *replicaState) setVolumesReady() {
 	wasReady := apimeta.IsStatusConditionTrue(r.Status.Conditions, kind)
 	slices.Sort(s.users)
 	switch {
+	case !r.DeletionTimestamp.IsZero() && len(s.users) > 0:
+		message := "the model is deleted, and stays until the end of these Pods, which use it: " + conditions.FirstOf(s.users, ", ")
+		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonInUse, message)
 	case !r.DeletionTimestamp.IsZero():
-		message := "the model is being deleted"
-		if len(s.users) > 0 {
-			message += ", and waits for the end of these Pods, which use it: " + conditions.FirstOf(s.users, ", ")
-		}
-		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonDeleting, message)
+		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonDeleting, "the model is being deleted")
 	case r.Spec.Volume == v1alpha1.VolumeFluid:
 		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonFailed, fmt.Sprintf("this version of Shoal does not support Fluid Datasets: set spec.targets.clusters.volume to %s or %s", v1alpha1.VolumeCSI, v1alpha1.VolumeImage))
 	case r.Spec.Volume == v1alpha1.VolumeImage:
@@ -125,9 +143,12 @@ func (s *replicaState) setImageReadable() {
 		s.setCondition(kind, metav1.ConditionFalse, reason, conditions.OneLine(s.loginErr))
 		return
 	}
-	switch m, _ := s.region.modelStatus(r); {
+	m, _ := s.region.modelStatus(r)
+	switch p, blocks := mirrorProblem(s.region.delivery); {
 	case s.region.err != nil:
 		s.keepCondition(kind, conditions.ReasonTrackerUnreachable, trackerMessage(s.region.err))
+	case blocks:
+		s.setCondition(kind, metav1.ConditionFalse, p.reason, p.message)
 	case m.MirrorState == "Ready":
 		s.setCondition(kind, metav1.ConditionTrue, conditions.ReasonDone, "the region's mirror can read the image")
 	case m.MirrorState == "Failed":
@@ -146,6 +167,10 @@ func (s *replicaState) setPreloaded() {
 		s.setCondition(kind, metav1.ConditionTrue, conditions.ReasonNoneWanted, "preloadConfig is not set, so no node has to preload the model")
 		return
 	}
+	if !s.replica.DeletionTimestamp.IsZero() {
+		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonDeleting, "no node preloads a deleted model")
+		return
+	}
 	if s.region.err != nil {
 		s.keepCondition(kind, conditions.ReasonTrackerUnreachable, trackerMessage(s.region.err))
 		return
@@ -159,9 +184,11 @@ func (s *replicaState) setPreloaded() {
 	case n.Wanted == 0 && s.replica.Spec.Paused:
 		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonPaused, "spec.paused is true, and no node has the model yet")
 	case n.Wanted == 0:
-		s.setCondition(kind, metav1.ConditionFalse, "NoNodes", "there is no node that is ready, has the labels of preloadConfig.nodeSelector, and runs Shoal: check the labels of the nodes, and the Pods of the DaemonSet shoal-peer")
+		s.setCondition(kind, metav1.ConditionFalse, "NoNodes", s.noNodesMessage())
 	case n.Failed > 0:
 		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonFailed, fmt.Sprintf("%d of %d nodes cannot get the model: %s: %s", n.Failed, n.Wanted, n.Failures[0].Node, n.Failures[0].Message))
+	case m.Silent > 0 && (s.peersLost || s.hasReason(kind, reasonPeersDown)):
+		s.setCondition(kind, metav1.ConditionFalse, reasonPeersDown, s.peersDownMessage(&m))
 	case held < n.Wanted:
 		var throttled []string
 		for _, n := range m.ThrottledNodes {

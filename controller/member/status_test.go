@@ -116,7 +116,7 @@ func TestUpdateStatus(t *testing.T) {
 			},
 		},
 		"deleted, and in use": {
-			ready: "False Deleting", message: "default/a, default/b, default/c, and 1 more",
+			ready: "False InUse", message: "default/a, default/b, default/c, and 1 more",
 			change: func(s *replicaState) {
 				s.replica.DeletionTimestamp = new(metav1.Now())
 				s.users = []string{"default/d", "default/a", "default/b", "default/c"}

@@ -29,6 +29,12 @@ const (
 type volumes struct {
 	pvs  map[string]*corev1.PersistentVolume      // by name
 	pvcs map[string]*corev1.PersistentVolumeClaim // by namespace
+	// users are the Pods that use the PVCs, by namespace. They are only looked up for PVCs that have to go.
+	users map[string][]string
+}
+
+func newVolumes() volumes {
+	return volumes{map[string]*corev1.PersistentVolume{}, map[string]*corev1.PersistentVolumeClaim{}, map[string][]string{}}
 }
 
 // volumePlan is what to change about the volumes of a ModelReplica, and what is not ready yet.
@@ -37,12 +43,13 @@ type volumePlan struct {
 	delete []client.Object
 	// rebind lists the PVs whose PVC was deleted and recreated. The value is the UID of the new PVC.
 	rebind map[*corev1.PersistentVolume]types.UID
+	// handOver, adopt and unprotect are the steps of handover.go.
+	handOver, adopt []client.Object
+	unprotect       []*corev1.PersistentVolume
 	// problems are messages about what a person has to correct.
 	problems []string
 	// pending are the namespaces whose PVC is not bound yet.
 	pending []string
-	// terminating are deleted PVCs. They stay until no Pod uses them.
-	terminating []*corev1.PersistentVolumeClaim
 }
 
 // planVolumes decides what to do about the volumes of r. It is a pure function. namespaces are all namespaces of the
@@ -50,6 +57,9 @@ type volumePlan struct {
 //
 // The PV and the PVC of a namespace are pre-bound to each other. A PVC with only a storage class could be bound to an
 // empty volume. A problem with one namespace does not affect the others.
+//
+// A deleted ModelReplica keeps each PVC for as long as Pods use it. Kubernetes schedules no Pod with a deleted PVC, and
+// a Deployment ends its old Pods only when the new ones run: each would wait for the other.
 func planVolumes(r *shoalv1alpha1.ModelReplica, existing volumes, namespaces map[string]*metav1.PartialObjectMetadata) volumePlan {
 	plan := volumePlan{rebind: map[*corev1.PersistentVolume]types.UID{}}
 	if r.DeletionTimestamp.IsZero() && !isKnownKind(r.Spec.Volume) {
@@ -57,10 +67,17 @@ func planVolumes(r *shoalv1alpha1.ModelReplica, existing volumes, namespaces map
 		plan.problems = []string{problem}
 		return plan
 	}
+	if hasSuccessor(r) {
+		plan.handOver = existing.filter(isOwned)
+		return plan
+	}
 	wanted := map[string]bool{}
-	if r.DeletionTimestamp.IsZero() && r.Spec.Volume == v1alpha1.VolumeCSI {
+	if r.Spec.Volume == v1alpha1.VolumeCSI {
 		for _, n := range r.Spec.Namespaces {
 			namespace := string(n)
+			if !r.DeletionTimestamp.IsZero() && !existing.inUse(namespace) {
+				continue
+			}
 			if problem := namespaceProblem(r, namespace, namespaces[namespace]); problem != "" {
 				plan.problems = append(plan.problems, problem)
 				continue
@@ -74,21 +91,28 @@ func planVolumes(r *shoalv1alpha1.ModelReplica, existing volumes, namespaces map
 			plan.planPair(r, namespace, existing)
 		}
 	}
+	plan.deleteUnwanted(existing, func(namespace string) bool { return wanted[namespace] })
+	return plan
+}
+
+// inUse reports whether Pods use the PVC of a namespace, and nobody has deleted it.
+func (v volumes) inUse(namespace string) bool {
+	return len(v.users[namespace]) > 0 && v.pvcs[namespace].DeletionTimestamp.IsZero()
+}
+
+// deleteUnwanted plans to delete the volumes of all namespaces that are not wanted.
+func (p *volumePlan) deleteUnwanted(existing volumes, wanted func(namespace string) bool) {
 	for namespace, pvc := range existing.pvcs {
-		switch {
-		case !pvc.DeletionTimestamp.IsZero():
-			plan.terminating = append(plan.terminating, pvc)
-		case !wanted[namespace]:
-			plan.delete = append(plan.delete, pvc)
+		if !wanted(namespace) && pvc.DeletionTimestamp.IsZero() {
+			p.delete = append(p.delete, pvc)
 		}
 	}
 	for _, pv := range existing.pvs {
 		// A PV is deleted after its PVC, because a Pod may still use both.
-		if namespace := pv.Spec.ClaimRef.Namespace; !wanted[namespace] && existing.pvcs[namespace] == nil && pv.DeletionTimestamp.IsZero() {
-			plan.delete = append(plan.delete, pv)
+		if namespace := pv.Spec.ClaimRef.Namespace; !wanted(namespace) && existing.pvcs[namespace] == nil && pv.DeletionTimestamp.IsZero() {
+			p.delete = append(p.delete, pv)
 		}
 	}
-	return plan
 }
 
 func isKnownKind(kind v1alpha1.VolumeKind) bool {
@@ -120,16 +144,24 @@ func namespaceProblem(r *shoalv1alpha1.ModelReplica, name string, namespace *met
 func (p *volumePlan) planPair(r *shoalv1alpha1.ModelReplica, namespace string, existing volumes) {
 	newPV, newPVC := volumePair(r, namespace)
 	pv, pvc := existing.pvs[newPV.Name], existing.pvcs[namespace]
-	if pvc == nil || pvc.Status.Phase != corev1.ClaimBound || !pvc.DeletionTimestamp.IsZero() {
+	outdated := pv != nil && namesOtherImage(pv, r)
+	if pvc == nil || pvc.Status.Phase != corev1.ClaimBound || !pvc.DeletionTimestamp.IsZero() || pv == nil || outdated {
 		p.pending = append(p.pending, namespace)
 	}
+	if pvc != nil && !isOwned(pvc) {
+		p.adopt = append(p.adopt, pvc)
+	}
 	switch {
+	case outdated:
+		p.replace(pv)
 	case pv == nil:
 		if pvc != nil { // somebody has deleted the PV. The PVC is Lost until a new PV names its UID
 			newPV.Spec.ClaimRef.UID = pvc.UID
 			newPV.Spec.Capacity = pvc.Spec.Resources.Requests
 		}
 		p.create = append(p.create, newPV)
+	case !isOwned(pv):
+		p.adopt = append(p.adopt, pv)
 	case pvc != nil && pv.Spec.ClaimRef.UID != pvc.UID && (pv.Spec.ClaimRef.UID != "" || pvc.Status.Phase == corev1.ClaimLost):
 		p.rebind[pv] = pvc.UID
 	}

@@ -13,7 +13,7 @@ func TestPlanVolumes(t *testing.T) {
 	r := replicaOf(nil)
 	namespaces := map[string]*metav1.PartialObjectMetadata{"default": {}}
 	plan := func(pv *corev1.PersistentVolume, pvc *corev1.PersistentVolumeClaim) volumePlan {
-		have := volumes{map[string]*corev1.PersistentVolume{}, map[string]*corev1.PersistentVolumeClaim{}}
+		have := newVolumes()
 		if pv != nil {
 			have.pvs[pv.Name] = pv
 		}
@@ -24,6 +24,8 @@ func TestPlanVolumes(t *testing.T) {
 	}
 	pv, pvc := volumePair(r, "default")
 	pvc.Status.Phase = corev1.ClaimBound
+	pv.OwnerReferences = []metav1.OwnerReference{{Name: r.Name, Controller: new(true)}}
+	pvc.OwnerReferences = pv.OwnerReferences
 	if p := plan(pv, pvc); len(p.create)+len(p.delete)+len(p.pending) > 0 {
 		t.Errorf("a complete pair: %+v", p)
 	}

@@ -60,6 +60,12 @@ type Region interface {
 	Holders(ctx context.Context, model string) (wire.Holders, error)
 }
 
+// WaitingPodsRecorder is a Region that wants to know which Pods wait for a node with their model.
+type WaitingPodsRecorder interface {
+	// SetWaitingPods gets all of these Pods as sorted NAMESPACE/NAME, by the name of the ModelReplica.
+	SetWaitingPods(byModel map[string][]string)
+}
+
 // modelHolders are the nodes that have a model.
 type modelHolders struct {
 	version string // wire.ModelStatus.HoldersRevision, which changes with the nodes

@@ -36,6 +36,9 @@ func (c *Controller) labelNodes(ctx context.Context, claims map[string][]*corev1
 			models[client.ObjectKeyFromObject(claim)] = model
 		}
 	}
+	if r, ok := c.region.(WaitingPodsRecorder); ok {
+		r.SetWaitingPods(waitingPods(pods.Items, models))
+	}
 	required := requiredLabels(pods.Items, models)
 	inUse := map[string]map[string]bool{} // the labels that the Pods on each node require
 	for i := range pods.Items {
@@ -71,15 +74,7 @@ func requiredLabels(pods []corev1.Pod, models map[client.ObjectKey]string) map[s
 	})
 	required, count := map[string][]string{}, map[string]int{}
 	for i := range pods {
-		var needs []string
-		for _, v := range pods[i].Spec.Volumes {
-			if c := v.PersistentVolumeClaim; c != nil {
-				if model, ok := models[client.ObjectKey{Namespace: pods[i].Namespace, Name: c.ClaimName}]; ok {
-					needs = append(needs, model)
-				}
-			}
-		}
-		label := requiredLabel(&pods[i])
+		label, needs := requiredLabel(&pods[i]), modelsOf(&pods[i], models)
 		if label == "" || len(needs) == 0 || required[label] != nil || count[pods[i].Namespace] == maxRequiredLabels {
 			continue
 		}
@@ -87,6 +82,35 @@ func requiredLabels(pods []corev1.Pod, models map[client.ObjectKey]string) map[s
 		count[pods[i].Namespace]++
 	}
 	return required
+}
+
+// modelsOf returns the models that a Pod mounts. models maps each PVC to its model.
+func modelsOf(pod *corev1.Pod, models map[client.ObjectKey]string) (mounted []string) {
+	for _, v := range pod.Spec.Volumes {
+		if c := v.PersistentVolumeClaim; c != nil {
+			if model, ok := models[client.ObjectKey{Namespace: pod.Namespace, Name: c.ClaimName}]; ok {
+				mounted = append(mounted, model)
+			}
+		}
+	}
+	return mounted
+}
+
+// waitingPods returns the Pods that require a node with their models and have none yet, by model.
+func waitingPods(pods []corev1.Pod, models map[client.ObjectKey]string) map[string][]string {
+	waiting := map[string][]string{}
+	for i := range pods {
+		if p := &pods[i]; p.Spec.NodeName == "" && p.DeletionTimestamp.IsZero() && requiredLabel(p) != "" {
+			for _, model := range modelsOf(p, models) {
+				waiting[model] = append(waiting[model], p.Namespace+"/"+p.Name)
+			}
+		}
+	}
+	for model, names := range waiting {
+		slices.Sort(names)
+		waiting[model] = slices.Compact(names)
+	}
+	return waiting
 }
 
 // requiredLabel returns the label that a Pod requires, "" if it requires none. The label contains the Pod's namespace,

@@ -17,7 +17,14 @@ const (
 	// ConditionReady: Pods can use the model. It requires VolumesReady and ImageReadable. Preloading only makes Pods
 	// start faster.
 	ConditionReady = "Ready"
+	// ConditionHealthy: mirrors, tracker and peers work, and no Pod waits for the model in vain. It can be false while
+	// ConditionReady is true. Its message lists all problems.
+	ConditionHealthy = "Healthy"
 )
+
+// SuccessorAnnotation is "true" on a deleted ModelReplica if the hub wants to create another one with its name. The
+// cluster then does not wait for the Pods that use the volumes, and keeps the volumes for the new ModelReplica.
+const SuccessorAnnotation = "shoal.dev/successor"
 
 // ModelReplica is one version of a model in one cluster.
 //
@@ -123,7 +130,7 @@ type ModelReplicaStatus struct {
 	// Deprecated: use nodes or inMemory.
 	// +optional
 	Warm string `json:"warm,omitempty"`
-	// VolumesReady, ImageReadable, Preloaded and Ready.
+	// VolumesReady, ImageReadable, Preloaded, Ready and Healthy.
 	// +optional
 	// +listType=map
 	// +listMapKey=type

@@ -981,8 +981,8 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               conditions:
-                description: SourceResolved, Packaged, Synced, Distributed, Preloaded
-                  and Ready.
+                description: SourceResolved, Packaged, Synced, Distributed, Preloaded,
+                  Ready and Healthy.
                 items:
                   description: Condition contains details for one aspect of the current
                     state of this API Resource.

@@ -238,7 +238,7 @@ spec:
             description: The current state. The cluster writes it.
             properties:
               conditions:
-                description: VolumesReady, ImageReadable, Preloaded and Ready.
+                description: VolumesReady, ImageReadable, Preloaded, Ready and Healthy.
                 items:
                   description: Condition contains details for one aspect of the current
                     state of this API Resource.

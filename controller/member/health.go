@@ -1,0 +1,163 @@
+package member
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
+
+	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/tracker/wire"
+)
+
+// Reasons that only a member finds.
+const (
+	reasonNoTracker   = "NoTracker"
+	reasonPeersDown   = "PeersDown"
+	reasonPodUnserved = "PodUnserved"
+)
+
+// outageGrace is how long an outage of the tracker or of a peer counts as a restart. It includes the time to pull
+// Shoal's image.
+const outageGrace = time.Minute
+
+// outages remembers when the current outages began.
+type outages struct {
+	tracker time.Time               // zero while it answers
+	peers   map[types.UID]time.Time // by ModelReplica: since when wanted nodes are silent
+}
+
+// update sets trackerLost and peersLost of all states. It reports whether an outage is still within outageGrace.
+func (o *outages) update(states []*replicaState, trackerDown bool, now time.Time) (recent bool) {
+	lasts := func(since time.Time) bool {
+		recent = recent || now.Sub(since) < outageGrace
+		return now.Sub(since) >= outageGrace
+	}
+	before := *o
+	*o = outages{peers: map[types.UID]time.Time{}}
+	if trackerDown {
+		o.tracker = cmp.Or(before.tracker, now)
+	}
+	for _, s := range states {
+		s.trackerLost = trackerDown && lasts(o.tracker)
+		if m, complete := s.countedNodes(); complete && m.Silent > 0 {
+			since := cmp.Or(before.peers[s.replica.UID], now)
+			o.peers[s.replica.UID], s.peersLost = since, lasts(since)
+		}
+	}
+	return recent
+}
+
+// problem is something that a person has to correct. The zero value means none.
+type problem struct{ reason, message string }
+
+// describeCommand returns the command that shows why the Pods of a component do not run.
+func describeCommand(component string) string {
+	return "kubectl describe pods -A -l " + podLabels(component).String()
+}
+
+// setHealthy sets whether the cluster has a problem with the delivery of the model. While something is not known, for
+// example after a restart of the tracker, the condition stays as it is.
+func (s *replicaState) setHealthy() {
+	kind, region := shoalv1alpha1.ConditionHealthy, s.region.delivery
+	m, complete := s.countedNodes()
+	switch {
+	case s.trackerLost && !s.hasReason(kind, reasonNoTracker): // once, because the error differs with each try
+		s.setCondition(kind, metav1.ConditionFalse, reasonNoTracker, fmt.Sprintf(
+			"the region's tracker does not answer, so the other conditions may be outdated: run %s in the cluster of the region, "+
+				"or correct the Helm value region.tracker (%s)", describeCommand("tracker"), conditions.OneLine(s.region.err)))
+		return
+	case !complete || region != nil && region.Mirrors == 0 && !region.NoMirror || s.preferred && s.region.waitingPods == nil:
+		s.keepCondition(kind, conditions.ReasonWaiting, "the region's tracker has not reported the state of mirrors and nodes yet")
+		return
+	}
+	mirror, _ := mirrorProblem(region)
+	var reason string
+	var messages []string
+	for _, p := range []problem{mirror, s.unservedPods(&m), isolatedPeers(region)} {
+		if p.reason != "" {
+			reason, messages = cmp.Or(reason, p.reason), append(messages, conditions.Shorten(p.message))
+		}
+	}
+	if reason == "" {
+		s.setCondition(kind, metav1.ConditionTrue, conditions.ReasonDone, "mirrors and peers report no problem")
+		return
+	}
+	s.setCondition(kind, metav1.ConditionFalse, reason, strings.Join(messages, ". Also, "))
+}
+
+// mirrorProblem returns the problem of the region's mirrors. blocks means that no mirror can deliver a model. region
+// may be nil.
+func mirrorProblem(region *wire.RegionStatus) (p problem, blocks bool) {
+	switch {
+	case region == nil:
+	case region.NoMirror:
+		return problem{conditions.ReasonNoMirror, fmt.Sprintf(
+			"no mirror reports to the region's tracker, so a node can get the model only from another node: run %s in the cluster of the region. "+
+				"If the Pod is Pending, correct the Helm values mirror.nodeSelector, mirror.tolerations, mirror.resources or mirror.storage. "+
+				"With mirror.replicas=2, one mirror may fail", describeCommand("mirror"))}, true
+	case region.FullMirrors.Count > 0:
+		full := region.FullMirrors
+		return problem{conditions.ReasonMirrorFull, fmt.Sprintf("%d of %s full: %s: %s",
+			full.Count, conditions.Count(int(region.Mirrors), "mirror is", "mirrors are"), full.First.Node, full.First.Message,
+		)}, region.RefusingMirrors.Count == region.Mirrors
+	}
+	return problem{}, false
+}
+
+// isolatedPeers returns the problem of nodes that cannot reach other nodes. They still get models, from the mirror.
+func isolatedPeers(region *wire.RegionStatus) problem {
+	if region == nil || region.IsolatedNodes.Count == 0 {
+		return problem{}
+	}
+	nodes := region.IsolatedNodes
+	return problem{wire.ProblemPeersUnreachable, fmt.Sprintf("%s cannot reach other peers: %s: %s",
+		conditions.Count(int(nodes.Count), "node", "nodes"), nodes.First.Node, nodes.First.Message)}
+}
+
+// unservedPods returns the problem of Pods that wait for a node with the model, while no node has it or will get it.
+func (s *replicaState) unservedPods(m *wire.ModelStatus) problem {
+	pods := s.region.waitingPods[s.replica.Name]
+	if len(pods) == 0 || m.HoldersRevision != "" || m.Wanted > 0 || m.Fetching > 0 {
+		return problem{}
+	}
+	namespace, name, _ := strings.Cut(s.replica.Name, ".")
+	fix := fmt.Sprintf(`run kubectl patch mdist %s -n %s --type merge -p '{"spec":{"targets":{"clusters":{"preloadConfig":{"nodeCount":1}}}}}'`, name, namespace)
+	switch {
+	case s.replica.Spec.Paused:
+		fix = "set spec.paused to false"
+	case s.replica.Spec.PreloadConfig != nil:
+		fix = "correct preloadConfig.nodeSelector"
+	}
+	return problem{reasonPodUnserved, fmt.Sprintf(
+		"Pods with shoal.dev/schedule: required stay Pending (%s), because no node has the model or preloads it: %s, or create the Pods without that label",
+		conditions.FirstOf(pods, ", "), fix)}
+}
+
+// noNodesMessage says why no node preloads the model.
+func (s *replicaState) noNodesMessage() string {
+	selector := labels.Set{}
+	for name, value := range s.replica.Spec.PreloadConfig.NodeSelector {
+		selector[name] = string(value)
+	}
+	if len(s.candidates) == 0 && len(selector) > 0 {
+		return fmt.Sprintf("preloadConfig.nodeSelector (%s) matches no node that is ready: correct it, or run kubectl label node NODE %s",
+			selector, strings.ReplaceAll(selector.String(), ",", " "))
+	}
+	return "no node that preloadConfig selects runs Shoal's peer: correct the Helm values peer.nodeSelector and peer.tolerations, " +
+		"or run " + describeCommand("peer")
+}
+
+// peersDownMessage describes the wanted nodes that do not report.
+func (s *replicaState) peersDownMessage(m *wire.ModelStatus) string {
+	message := fmt.Sprintf("the peer does not report on %d of %s", m.Silent, conditions.Count(int(m.Wanted), "node", "nodes"))
+	if len(s.peers.notReady) > 0 {
+		message += ", and its Pod is not ready on " + conditions.FirstOf(s.peers.notReady, ", ")
+	}
+	return message + ": run " + describeCommand("peer")
+}
