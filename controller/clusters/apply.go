@@ -2,6 +2,7 @@ package clusters
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"maps"
 
@@ -9,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
@@ -22,7 +24,7 @@ const (
 )
 
 // ApplyReplica creates or changes a ModelReplica in a cluster, so that it has the spec, labels and annotations of replica. If
-// it has them already, nothing changes.
+// it has them already, nothing changes. A pull Secret that it stops using is noted for RemoveObsoleteSecrets.
 //
 // The error is an *Error if the cluster cannot be used, rejects the change, or lacks Shoal, or if the ModelReplica
 // belongs to another hub (Foreign).
@@ -37,9 +39,6 @@ func (i *Inventory) ApplyReplica(ctx context.Context, cluster string, replica *s
 	if err != nil {
 		return err
 	}
-	if err := w.removeFirstLogin(ctx, existing); err != nil {
-		return err
-	}
 	content, err := runtime.DefaultUnstructuredConverter.ToUnstructured(replica)
 	if err != nil {
 		return fmt.Errorf("ModelReplica %s: %w", replica.Name, err)
@@ -48,7 +47,7 @@ func (i *Inventory) ApplyReplica(ctx context.Context, cluster string, replica *s
 		"apiVersion": shoalv1alpha1.GroupVersion().String(), "kind": "ModelReplica", "spec": content["spec"],
 	}}
 	o.SetName(replica.Name)
-	o.SetAnnotations(replica.Annotations)
+	o.SetAnnotations(withObsoleteSecrets(replica, existing))
 	o.SetUID(existing.UID) // so that the API server rejects the change if the object was replaced since it was read
 	labels := map[string]string{}
 	maps.Copy(labels, replica.Labels)
@@ -74,17 +73,64 @@ func (i *Inventory) RemoveReplica(ctx context.Context, cluster, replica string) 
 	if ReasonOf(err) == Foreign || err == nil && existing.UID == "" {
 		return nil
 	}
-	if err == nil {
-		err = w.removeFirstLogin(ctx, existing)
-	}
 	if err != nil {
 		return err
+	}
+	for _, name := range append(ObsoleteSecrets(existing), existing.Spec.PullSecret) {
+		named := existing.DeepCopy()
+		named.Spec.PullSecret = name
+		if err := w.removeFirstLogin(ctx, named); err != nil { // all other Secrets go with their owner
+			return err
+		}
 	}
 	err = w.client.Delete(ctx, existing, client.Preconditions{UID: &existing.UID}, client.PropagationPolicy(metav1.DeletePropagationBackground))
 	if err != nil && !apierrors.IsNotFound(err) {
 		return w.requestError("delete ModelReplica "+replica, err)
 	}
 	return nil
+}
+
+// AnnounceSuccessor tells a cluster that the hub waits to create a ModelReplica with the name of a deleted one, which
+// must have been read from the cluster. Errors are like those of ApplyReplica.
+func (i *Inventory) AnnounceSuccessor(ctx context.Context, cluster string, deleted *shoalv1alpha1.ModelReplica) error {
+	return i.annotate(ctx, cluster, deleted, shoalv1alpha1.SuccessorAnnotation, new("true"))
+}
+
+// annotate sets an annotation of a ModelReplica, or removes it if value is nil. The UID in the patch keeps it from
+// changing a later ModelReplica with the same name.
+func (i *Inventory) annotate(ctx context.Context, cluster string, r *shoalv1alpha1.ModelReplica, key string, value *string) error {
+	w, err := i.usableCluster(cluster)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"uid": r.UID, "annotations": map[string]*string{key: value}}})
+	if err != nil {
+		return err
+	}
+	if err := w.client.Patch(ctx, r.DeepCopy(), client.RawPatch(types.MergePatchType, patch)); client.IgnoreNotFound(err) != nil {
+		return w.requestError("annotate ModelReplica "+r.Name, err)
+	}
+	return nil
+}
+
+// ReplicaNames returns the names of this hub's ModelReplicas in a cluster. It sends no request. The error is an *Error
+// if the cluster cannot be used.
+func (i *Inventory) ReplicaNames(ctx context.Context, cluster string) ([]string, error) {
+	w, err := i.usableCluster(cluster)
+	if err != nil {
+		return nil, err
+	}
+	var list shoalv1alpha1.ModelReplicaList
+	if err := w.cache.List(ctx, &list, client.UnsafeDisableDeepCopy); err != nil {
+		return nil, err
+	}
+	names := make([]string, len(list.Items))
+	for k := range list.Items {
+		names[k] = list.Items[k].Name
+	}
+	return names, nil
 }
 
 // Replica returns a ModelReplica of this hub as the cluster last reported it. The caller may modify it. The error

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -20,6 +21,7 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
+	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/cloud"
@@ -44,6 +46,9 @@ func (h *reconciler) desiredReplica(md *v1alpha1.ModelDistribution, o observed, 
 			Volume: cmp.Or(t.Volume, v1alpha1.VolumeCSI), ClaimName: md.Name, PreloadConfig: withoutAliases(t.PreloadConfig), Paused: md.Spec.Paused,
 			Namespaces: []v1alpha1.NamespaceName{v1alpha1.NamespaceName(md.Namespace)},
 		},
+	}
+	if o.home != "" {
+		r.Annotations = map[string]string{homeAnnotation: o.home}
 	}
 	// Mirrors do not know namespaces, so the hub decides who may use their roles.
 	switch roles := h.packer.Registries.Roles; {
@@ -71,24 +76,47 @@ func (h *reconciler) observeClusters(ctx context.Context, md *v1alpha1.ModelDist
 	if err != nil {
 		return err
 	}
-	if err := h.readPullLogins(ctx, md, o, chosen); err != nil {
+	if o.home, err = h.homeCluster(ctx); err != nil {
 		return err
 	}
-	pullable := registriesToPullFrom(*o)
-	for _, c := range chosen {
-		o.clusters = append(o.clusters, h.observeChosenCluster(ctx, md, o, c, pullable))
+	if o.deleting.IsZero() {
+		if err := h.readPullLogins(ctx, md, o, chosen); err != nil {
+			return err
+		}
+		pullable := registriesToPullFrom(*o)
+		for _, c := range chosen {
+			o.clusters = append(o.clusters, h.observeChosenCluster(ctx, md, o, c, pullable))
+		}
 	}
-	for _, before := range md.Status.Clusters {
-		if slices.ContainsFunc(o.clusters, func(c observedCluster) bool { return c.name == before.Name }) {
+	h.observeOtherClusters(ctx, md, o, chosen)
+	return nil
+}
+
+// observeOtherClusters adds the clusters that have a ModelReplica of md, and should have none. If md is deleted, they
+// include the chosen ones.
+func (h *reconciler) observeOtherClusters(ctx context.Context, md *v1alpha1.ModelDistribution, o *observed, chosen []clusters.Cluster) {
+	others := map[string]bool{}
+	for _, c := range md.Status.Clusters {
+		others[c.Name] = true
+	}
+	for _, c := range h.cfg.Clusters.List() { // an earlier object with the same name may have chosen them
+		r, err := h.cfg.Clusters.Replica(ctx, c.Name, replicaName(md))
+		if err == nil && r.DeletionTimestamp.IsZero() && homeOf(r) == o.home {
+			others[c.Name] = true
+		}
+	}
+	for _, c := range chosen {
+		others[c.Name] = !o.deleting.IsZero()
+	}
+	for _, name := range slices.Sorted(maps.Keys(others)) {
+		if !others[name] {
 			continue
 		}
-		c := observedCluster{name: before.Name, err: h.replicas.state(operationKey{md.UID, removePrefix + before.Name}).Err}
-		h.observeReplica(ctx, md, &c)
-		if c.hasReplica {
+		c := observedCluster{name: name, err: h.replicas.state(operationKey{md.UID, removePrefix + name}).Err}
+		if h.observeReplica(ctx, md, &c); c.hasReplica {
 			o.clusters = append(o.clusters, c)
 		}
 	}
-	return nil
 }
 
 // readPullLogins reads the credentials with which the chosen clusters pull. If a cluster reports that it cannot read
@@ -119,6 +147,16 @@ func (h *reconciler) observeChosenCluster(ctx context.Context, md *v1alpha1.Mode
 		c.unreachable = cluster.Err
 	}
 	h.observeReplica(ctx, md, &c)
+	if r := c.replica; r != nil {
+		c.otherImage = r.Spec.ModelName != md.Spec.ModelName || r.Spec.ModelVersion != md.Spec.ModelVersion ||
+			o.packed != "" && !strings.HasSuffix(r.Spec.Reference, "@"+o.packed.String())
+		c.moved = o.home != "" && homeOf(r) != o.home
+		c.secretErr = h.replicas.state(operationKey{md.UID, cleanPrefix + c.name}).Err
+	}
+	if c.hasPredecessor() {
+		c.err = cmp.Or(h.replicas.state(operationKey{md.UID, removePrefix + c.name}).Err, h.replicas.state(operationKey{md.UID, succeedPrefix + c.name}).Err)
+		return c
+	}
 	i := choosePullRegistry(*o, cluster.Region, pullable)
 	if c.replica != nil && o.packed != "" && i >= 0 {
 		c.upToDate = equality.Semantic.DeepEqual(c.replica.Spec, h.desiredReplica(md, *o, o.locations[i]).Spec)
@@ -151,10 +189,11 @@ func (h *reconciler) observeReplica(ctx context.Context, md *v1alpha1.ModelDistr
 }
 
 // unreadableSince returns the time when a cluster began to report that it cannot read the image. It returns the zero
-// time if the cluster does not report that, or if r is nil.
+// time if the cluster does not report that, if a login cannot be the cause, or if r is nil.
 func unreadableSince(r *shoalv1alpha1.ModelReplica) time.Time {
 	if r != nil {
-		if c := apimeta.FindStatusCondition(r.Status.Conditions, shoalv1alpha1.ConditionImageReadable); c != nil && c.Status == metav1.ConditionFalse {
+		c := apimeta.FindStatusCondition(r.Status.Conditions, shoalv1alpha1.ConditionImageReadable)
+		if c != nil && c.Status == metav1.ConditionFalse && c.Reason != conditions.ReasonNoMirror && c.Reason != conditions.ReasonMirrorFull {
 			return c.LastTransitionTime.Time
 		}
 	}
@@ -175,15 +214,23 @@ func loginError(login pullLogin, write operationState) error {
 type loginWritten struct{}
 
 // Names of operations in clusters begin with these prefixes, followed by the name of the cluster.
-const applyPrefix, removePrefix = "apply ", "remove "
+const applyPrefix, removePrefix, succeedPrefix, cleanPrefix = "apply ", "remove ", "succeed ", "clean "
 
 // startClusterWork starts and cancels the operations that write to clusters.
 func (h *reconciler) startClusterWork(md *v1alpha1.ModelDistribution, o observed, todo actions) {
 	h.replicas.cancelUnwanted(md.UID, func(name string) bool {
-		if cluster, isApply := strings.CutPrefix(name, applyPrefix); isApply {
-			return slices.ContainsFunc(o.clusters, func(c observedCluster) bool { return c.chosen && c.name == cluster })
+		kind, cluster, _ := strings.Cut(name, " ")
+		switch kind + " " {
+		case applyPrefix:
+			return slices.ContainsFunc(o.clusters, func(c observedCluster) bool {
+				return c.chosen && c.name == cluster && !c.hasPredecessor()
+			})
+		case succeedPrefix:
+			return slices.Contains(todo.announceSuccessor, cluster)
+		case cleanPrefix:
+			return slices.Contains(todo.removeSecrets, cluster)
 		}
-		return slices.Contains(todo.removeReplicas, strings.TrimPrefix(name, removePrefix))
+		return slices.Contains(todo.removeReplicas, cluster)
 	})
 	h.logins.cancelUnwanted(md.UID, func(cluster string) bool {
 		return slices.ContainsFunc(todo.writeLogins, func(t clusterTask) bool { return t.cluster == cluster })
@@ -194,31 +241,35 @@ func (h *reconciler) startClusterWork(md *v1alpha1.ModelDistribution, o observed
 	for _, task := range todo.writeLogins {
 		h.startWritingLogin(md, o, task)
 	}
-	name := replicaName(md)
-	for _, cluster := range todo.removeReplicas {
-		h.replicas.ensureStarted(operationKey{md.UID, removePrefix + cluster}, "", func(ctx context.Context, _ func(packing.Progress)) (any, error) {
-			return nil, h.cfg.Clusters.RemoveReplica(ctx, cluster, name)
-		})
+	for _, c := range o.clusters {
+		start := func(prefix string, wanted []string, work func(context.Context) error) {
+			if !slices.Contains(wanted, c.name) {
+				return
+			}
+			input := ""
+			if c.replica != nil {
+				input = string(c.replica.UID)
+			}
+			h.replicas.ensureStarted(operationKey{md.UID, prefix + c.name}, input, func(ctx context.Context, _ func(packing.Progress)) (any, error) {
+				return nil, work(ctx)
+			})
+		}
+		all := h.cfg.Clusters
+		start(removePrefix, todo.removeReplicas, func(ctx context.Context) error { return all.RemoveReplica(ctx, c.name, replicaName(md)) })
+		start(succeedPrefix, todo.announceSuccessor, func(ctx context.Context) error { return all.AnnounceSuccessor(ctx, c.name, c.replica) })
+		start(cleanPrefix, todo.removeSecrets, func(ctx context.Context) error { return all.RemoveObsoleteSecrets(ctx, c.name, c.replica) })
 	}
 }
 
-// startApplyingReplica creates or changes a ModelReplica. If the ModelReplica no longer needs a pull Secret, the Secret
-// is deleted.
+// startApplyingReplica creates or changes a ModelReplica.
 func (h *reconciler) startApplyingReplica(md *v1alpha1.ModelDistribution, o observed, task clusterTask) {
 	replica := h.desiredReplica(md, o, o.locations[task.registry])
 	input, err := json.Marshal(replica.Spec)
 	if err != nil { // impossible: a spec consists of strings, numbers and lists
 		return
 	}
-	hadLogin := slices.ContainsFunc(o.clusters, func(c observedCluster) bool {
-		return c.name == task.cluster && c.replica != nil && c.replica.Spec.PullSecret != ""
-	})
 	h.replicas.ensureStarted(operationKey{md.UID, applyPrefix + task.cluster}, string(input), func(ctx context.Context, _ func(packing.Progress)) (any, error) {
-		err := h.cfg.Clusters.ApplyReplica(ctx, task.cluster, replica)
-		if err == nil && hadLogin && replica.Spec.PullSecret == "" {
-			err = h.cfg.Clusters.RemoveLogin(ctx, task.cluster, pullSecretName(md))
-		}
-		return nil, err
+		return nil, h.cfg.Clusters.ApplyReplica(ctx, task.cluster, replica)
 	})
 }
 

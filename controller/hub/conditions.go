@@ -35,7 +35,7 @@ func (w conditionWriter) set(kind string, isTrue bool, reason, message string) {
 
 func (w conditionWriter) setState(kind string, state metav1.ConditionStatus, reason, message string) {
 	apimeta.SetStatusCondition(&w.status.Conditions, metav1.Condition{
-		Type: kind, Status: state, Reason: reason, Message: conditions.Shorten(message), ObservedGeneration: w.md.Generation,
+		Type: kind, Status: state, Reason: reason, Message: conditions.Fit(kind, message), ObservedGeneration: w.md.Generation,
 	})
 }
 
@@ -122,7 +122,7 @@ func (w conditionWriter) setSynced() {
 
 func (w conditionWriter) setDistributed() {
 	kind := v1alpha1.ConditionDistributed
-	var unreachable, failed, pending []string
+	var unreachable, failed, pending, taken []string
 	chosen := 0
 	for _, c := range w.o.clusters {
 		if !c.chosen {
@@ -137,6 +137,8 @@ func (w conditionWriter) setDistributed() {
 		case c.unreachable != nil: // it keeps the ModelReplica that it has
 		case c.err != nil:
 			failed = append(failed, conditions.OneLine(c.err))
+		case c.hasPredecessor() && !w.md.Spec.Paused:
+			taken = append(taken, "cluster "+c.name+": "+predecessorMessage(c))
 		case !c.upToDate:
 			pending = append(pending, c.name)
 		}
@@ -148,6 +150,8 @@ func (w conditionWriter) setDistributed() {
 		w.set(kind, true, conditions.ReasonNoClusters, "the spec names no clusters: the model is kept in the registries only")
 	case len(failed) > 0:
 		w.set(kind, false, conditions.ReasonFailed, conditions.FirstOf(failed, "; "))
+	case len(taken) > 0:
+		w.set(kind, false, conditions.ReasonWaiting, conditions.FirstOf(taken, "; "))
 	case len(pending) > 0 && w.md.Spec.Paused:
 		w.set(kind, false, conditions.ReasonPaused, "spec.paused is true, and these clusters have no ModelReplica: "+conditions.FirstOf(pending, ", "))
 	case len(pending) > 0:
@@ -170,6 +174,7 @@ func (w conditionWriter) setPreloaded() {
 			pending = append(pending, c.name)
 		}
 	}
+	reason, problems := w.problemsOfClusters(shoalv1alpha1.ConditionPreloaded)
 	targets := w.md.Spec.Targets.Clusters
 	switch {
 	case targets == nil || targets.PreloadConfig == nil:
@@ -178,6 +183,8 @@ func (w conditionWriter) setPreloaded() {
 		w.set(kind, false, conditions.ReasonWaiting, "not every cluster has its ModelReplica yet")
 	case all.Failed > 0:
 		w.set(kind, false, conditions.ReasonFailed, fmt.Sprintf("%d of %d nodes cannot get the model: see status.clusters", all.Failed, all.Wanted))
+	case len(problems) > 0:
+		w.set(kind, false, reason, conditions.FirstOf(problems, "; "))
 	case held < all.Wanted:
 		w.set(kind, false, conditions.ReasonInProgress, fmt.Sprintf("%d of %d nodes hold the model", held, all.Wanted)+conditions.PreloadOutlook(all))
 	case len(pending) > 0:

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
+	"sync/atomic"
 	"time"
 
 	batchv1 "k8s.io/api/batch/v1"
@@ -84,12 +86,16 @@ type reconciler struct {
 	cfg    Config
 	client client.Client
 	events events.EventRecorder
+	// apiServer reads without the cache.
+	apiServer client.Reader
+	// home is the identity of the hub's own cluster, once it is known (orphans.go).
+	home   atomic.Pointer[string]
 	packer *packing.Packer
 	jobs   *packing.Jobs // nil if models are packed in this process
 
 	packs    *operations // "pack"
 	copies   *operations // by the reference of the registry that gets the image, and "delete"
-	replicas *operations // "apply CLUSTER" and "remove CLUSTER"
+	replicas *operations // a prefix such as applyPrefix, and the cluster
 	logins   *operations // by cluster: writes the pull Secret
 
 	changes chan event.GenericEvent // objects whose operation has ended
@@ -102,7 +108,7 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 	}
 	cfg.setDefaults()
 	h := &reconciler{
-		cfg: cfg, client: mgr.GetClient(), events: mgr.GetEventRecorder("shoal-hub"),
+		cfg: cfg, client: mgr.GetClient(), apiServer: mgr.GetAPIReader(), events: mgr.GetEventRecorder("shoal-hub"),
 		packer:  &packing.Packer{Registries: registries.NewClient(registries.SecretsOf(mgr.GetAPIReader()), cfg.Reach), OpenSource: cfg.OpenSource, Log: cfg.Log},
 		changes: make(chan event.GenericEvent, 64),
 	}
@@ -206,9 +212,20 @@ func (h *reconciler) distributionsOfSameImage(ctx context.Context, o client.Obje
 	})
 }
 
-// distributionsInCluster returns the ModelDistributions that a change in a cluster may concern.
-func (h *reconciler) distributionsInCluster(ctx context.Context, c clusters.Change) []ctrl.Request {
-	return h.requestsFor(ctx, func(md *v1alpha1.ModelDistribution) bool { return c.Replica == "" || replicaName(md) == c.Replica })
+// distributionsInCluster returns the ModelDistributions that a change in a cluster may concern. They include those
+// that only a ModelReplica still names.
+func (h *reconciler) distributionsInCluster(ctx context.Context, c clusters.Change) (out []ctrl.Request) {
+	replicas := []string{c.Replica}
+	if c.Replica == "" {
+		out = h.requestsFor(ctx, func(*v1alpha1.ModelDistribution) bool { return true })
+		replicas, _ = h.cfg.Clusters.ReplicaNames(ctx, c.Cluster) // there is another change when the cluster can be used
+	}
+	for _, replica := range replicas {
+		if namespace, name, ok := strings.Cut(replica, "."); ok {
+			out = append(out, ctrl.Request{NamespacedName: types.NamespacedName{Namespace: namespace, Name: name}})
+		}
+	}
+	return out
 }
 
 func (h *reconciler) requestsFor(ctx context.Context, matches func(*v1alpha1.ModelDistribution) bool) []ctrl.Request {

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+	apimeta "k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
@@ -38,6 +40,10 @@ type observed struct {
 	wantsMemory bool
 	// imagesDeleted means that the tags were deleted from all registries.
 	imagesDeleted bool
+	// imageDeletion is the operation that deletes them.
+	imageDeletion operationState
+	// home is the result of homeCluster.
+	home string
 }
 
 // observedRegistry is the state of one registry.
@@ -76,6 +82,30 @@ type observedCluster struct {
 	hasReplica bool
 	// upToDate means that the ModelReplica matches the spec.
 	upToDate bool
+	// otherImage means that the ModelReplica is of an earlier object with the same name, and cannot be changed to fit.
+	otherImage bool
+	// moved means that the ModelReplica names another cluster as the home of its ModelDistribution.
+	moved bool
+	// secretErr is why a pull Secret that the ModelReplica has used could not be deleted.
+	secretErr error
+}
+
+// replicaEnds reports whether the cluster's ModelReplica is deleted, and has not gone yet.
+func (c observedCluster) replicaEnds() bool {
+	return c.replica != nil && !c.replica.DeletionTimestamp.IsZero()
+}
+
+// hasPredecessor reports whether a ModelReplica has to go before the cluster can get the one that the spec wants.
+func (c observedCluster) hasPredecessor() bool { return c.chosen && (c.replicaEnds() || c.otherImage) }
+
+// condition returns a condition of the cluster's ModelReplica. It is empty if there is none.
+func (c observedCluster) condition(kind string) metav1.Condition {
+	if c.replica != nil {
+		if found := apimeta.FindStatusCondition(c.replica.Status.Conditions, kind); found != nil {
+			return *found
+		}
+	}
+	return metav1.Condition{}
 }
 
 // pullLogin is a docker configuration with the entry of one registry, or the reason why there is none.
@@ -89,8 +119,9 @@ func (h *reconciler) observe(ctx context.Context, md *v1alpha1.ModelDistribution
 	o := observed{
 		now: time.Now(), packed: digest.Digest(md.Status.Digest), locations: registries.Locations(&md.Spec), sourceRegion: sources.Region(&md.Spec.ModelSource),
 		packing: h.packs.state(operationKey{md.UID, packOperation}), wantsMemory: wantsMemory(&md.Spec),
-		imagesDeleted: h.copies.state(operationKey{md.UID, deleteOperation}).Succeeded,
+		imageDeletion: h.copies.state(operationKey{md.UID, deleteOperation}),
 	}
+	o.imagesDeleted = o.imageDeletion.Succeeded
 	if !md.DeletionTimestamp.IsZero() {
 		o.deleting = md.DeletionTimestamp.Time
 	}

@@ -5,7 +5,10 @@ import (
 	"slices"
 	"time"
 
+	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/clusters"
+	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 )
@@ -23,8 +26,16 @@ type actions struct {
 	writeLogins []clusterTask
 	// removeReplicas are the clusters whose ModelReplica is deleted.
 	removeReplicas []string
-	// giveUp are clusters that do not answer, and for which a deleted object no longer waits.
+	// announceSuccessor are the clusters whose deleted ModelReplica has to make way for a new one.
+	announceSuccessor []string
+	// removeSecrets are the clusters with pull Secrets that their ModelReplica does not use any more.
+	removeSecrets []string
+	// giveUp are clusters that still have the ModelReplica, and for which a deleted object does not wait any longer.
 	giveUp []string
+	// inUse are clusters in which Pods use the deleted ModelReplica. It goes by itself when they have ended.
+	inUse []string
+	// keepImages means that a deleted object gives up deleting its tags.
+	keepImages bool
 	// deleteImages means that the tags in the registries are deleted.
 	deleteImages bool
 	// release means that the object is deleted and nothing is left to do for it.
@@ -54,9 +65,7 @@ func plan(spec *v1alpha1.ModelDistributionSpec, o observed) actions {
 		return todo
 	}
 	for _, c := range o.clusters {
-		if !c.chosen && c.hasReplica && c.unreachable == nil {
-			todo.removeReplicas = append(todo.removeReplicas, c.name)
-		}
+		todo.planRemovals(spec, c)
 	}
 	if o.packed == "" {
 		if !spec.Paused {
@@ -79,19 +88,38 @@ func plan(spec *v1alpha1.ModelDistributionSpec, o observed) actions {
 	return todo
 }
 
+// planRemovals plans what has to go from a cluster. This does not wait for the packing: from the moment at which a user
+// applies a deleted object again, no new Pod should get the files of the earlier one.
+func (todo *actions) planRemovals(spec *v1alpha1.ModelDistributionSpec, c observedCluster) {
+	switch {
+	case !c.hasReplica || c.unreachable != nil:
+	case !c.chosen:
+		todo.removeReplicas = append(todo.removeReplicas, c.name)
+	case c.hasPredecessor() && spec.Paused:
+	case c.replicaEnds():
+		if c.replica.Annotations[shoalv1alpha1.SuccessorAnnotation] == "" {
+			todo.announceSuccessor = append(todo.announceSuccessor, c.name)
+		}
+	case c.otherImage:
+		todo.removeReplicas = append(todo.removeReplicas, c.name)
+	case c.replica != nil && len(clusters.ObsoleteSecrets(c.replica)) > 0:
+		todo.removeSecrets = append(todo.removeSecrets, c.name)
+	}
+}
+
 // planClusters plans the ModelReplicas and Secrets of the chosen clusters. A cluster starts as soon as its own registry
 // has the image. If the object is paused, clusters with a ModelReplica are updated, so that they pause too, and no
 // other cluster gets one.
 func (todo *actions) planClusters(spec *v1alpha1.ModelDistributionSpec, o observed) {
 	pullable := registriesToPullFrom(o)
 	for _, c := range o.clusters {
-		if !c.chosen || c.unreachable != nil {
+		if !c.chosen || c.unreachable != nil || c.hasPredecessor() {
 			continue
 		}
 		i := choosePullRegistry(o, c.region, pullable)
 		switch {
 		case i < 0 || spec.Paused && !c.hasReplica:
-		case !c.upToDate || c.reference != o.locations[i].PinnedReference(o.packed):
+		case !c.upToDate || c.moved || c.reference != o.locations[i].PinnedReference(o.packed):
 			todo.applyReplicas = append(todo.applyReplicas, clusterTask{c.name, i})
 		case o.locations[i].PullSecret != "":
 			todo.writeLogins = append(todo.writeLogins, clusterTask{c.name, i})
@@ -178,31 +206,41 @@ func choosePullRegistry(o observed, region string, pullable []int) int {
 	return pullable[0]
 }
 
-// giveUpAfter is how long a deleted object waits for a cluster that does not answer.
-const giveUpAfter = 10 * time.Minute
+const (
+	// giveUpAfter is how long a deleted object waits for clusters and registries. Its namespace cannot go before it.
+	giveUpAfter = 10 * time.Minute
+	// minDeleteTries is how often the deletion of the tags is tried even after giveUpAfter: the hub may have been down,
+	// or have waited for a cluster.
+	minDeleteTries = 5
+)
 
 // planDeletion first deletes the ModelReplicas, then the images if the spec wants that, and then releases the object.
+//
+// It does not wait for Pods. While the object exists, applying it again changes only the deleted object, and is lost.
 func planDeletion(spec *v1alpha1.ModelDistributionSpec, o observed) actions {
 	todo := actions{pack: -1}
-	waits := false
+	waits, overdue := false, o.now.Sub(o.deleting) > giveUpAfter
 	for _, c := range o.clusters {
+		if c.hasReplica && c.unreachable == nil {
+			todo.removeReplicas = append(todo.removeReplicas, c.name)
+		}
 		switch {
 		case !c.hasReplica:
-		case c.unreachable == nil:
-			todo.removeReplicas = append(todo.removeReplicas, c.name)
-		case o.now.Sub(o.deleting) > giveUpAfter:
+		case c.replicaEnds() && c.condition(shoalv1alpha1.ConditionVolumesReady).Reason == conditions.ReasonInUse:
+			todo.inUse = append(todo.inUse, c.name)
+		case overdue && (c.unreachable != nil || c.err != nil || c.replicaEnds()):
 			todo.giveUp = append(todo.giveUp, c.name)
 		default:
 			waits = true
 		}
 	}
-	if len(todo.removeReplicas) > 0 || waits {
+	if waits {
 		return todo
 	}
 	if spec.DeletionPolicy == v1alpha1.DeletionDelete && o.packed != "" && !o.imagesDeleted {
-		todo.deleteImages = true
-		return todo
+		todo.keepImages = overdue && o.imageDeletion.Tries >= minDeleteTries
+		todo.deleteImages = !todo.keepImages
 	}
-	todo.release = true
+	todo.release = !todo.deleteImages
 	return todo
 }

@@ -11,7 +11,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
@@ -63,6 +65,15 @@ func TestPlan(t *testing.T) {
 	gone := func(ago time.Duration) func(*observed) {
 		return func(o *observed) { o.deleting = now.Add(-ago) }
 	}
+	tried := func(times int) func(*observed) {
+		return func(o *observed) { o.imageDeletion.Tries = times }
+	}
+	ending := func(reason string) observedCluster {
+		r := &shoalv1alpha1.ModelReplica{ObjectMeta: metav1.ObjectMeta{DeletionTimestamp: new(metav1.Now())}}
+		r.Status.Conditions = []metav1.Condition{{Type: shoalv1alpha1.ConditionVolumesReady, Reason: reason}}
+		return observedCluster{name: "c", chosen: true, hasReplica: true, replica: r}
+	}
+	deleteImages := v1alpha1.ModelDistributionSpec{DeletionPolicy: v1alpha1.DeletionDelete}
 	for name, tc := range map[string]struct {
 		spec v1alpha1.ModelDistributionSpec
 		o    observed
@@ -158,6 +169,37 @@ func TestPlan(t *testing.T) {
 			o:    observe("yes", succeeded).with(gone(time.Hour)).with(in(observedCluster{name: "c", hasReplica: true, unreachable: errUnreachable})),
 			want: actions{pack: -1, giveUp: []string{"c"}, release: true},
 		},
+		"deleted: Pods use it, which does not hold the object": {
+			o:    observe("yes", succeeded).with(gone(0)).with(in(ending(conditions.ReasonInUse))),
+			want: actions{pack: -1, removeReplicas: []string{"c"}, inUse: []string{"c"}, release: true},
+		},
+		"deleted: the member does not finish": {
+			o:    observe("yes", succeeded).with(gone(time.Hour)).with(in(ending(conditions.ReasonDeleting))),
+			want: actions{pack: -1, removeReplicas: []string{"c"}, giveUp: []string{"c"}, release: true},
+		},
+		"deleted: a cluster refuses for too long": {
+			o:    observe("yes", succeeded).with(gone(time.Hour)).with(in(observedCluster{name: "c", hasReplica: true, err: errUnreachable})),
+			want: actions{pack: -1, removeReplicas: []string{"c"}, giveUp: []string{"c"}, release: true},
+		},
+		"deleted long ago, while the hub was down": {
+			o:    observe("yes", succeeded).with(gone(time.Hour)).with(in(observedCluster{name: "c", hasReplica: true})),
+			want: actions{pack: -1, removeReplicas: []string{"c"}},
+		},
+		"applied again: the deleted replica makes way before the packing ends": {
+			o: observe("").with(in(ending(conditions.ReasonInUse))), want: actions{pack: 0, announceSuccessor: []string{"c"}},
+		},
+		"applied again, but paused": {
+			spec: v1alpha1.ModelDistributionSpec{Paused: true}, o: observe("").with(in(ending(conditions.ReasonInUse))), want: actions{pack: -1},
+		},
+		"deleted: the registry refuses": {
+			spec: deleteImages, o: observe("yes", succeeded).with(gone(time.Minute)).with(tried(20)), want: actions{pack: -1, deleteImages: true},
+		},
+		"deleted long ago, and the registry has refused once": {
+			spec: deleteImages, o: observe("yes", succeeded).with(gone(time.Hour)).with(tried(1)), want: actions{pack: -1, deleteImages: true},
+		},
+		"deleted: the registry refuses for too long": {
+			spec: deleteImages, o: observe("yes", succeeded).with(gone(time.Hour)).with(tried(20)), want: actions{pack: -1, keepImages: true, release: true},
+		},
 		"deleted with the images": {
 			spec: v1alpha1.ModelDistributionSpec{DeletionPolicy: v1alpha1.DeletionDelete},
 			o:    observe("yes", succeeded).with(gone(0)), want: actions{pack: -1, deleteImages: true},
@@ -183,12 +225,18 @@ func TestUnsharedLocations(t *testing.T) {
 		return md
 	}
 	md := distribution("1", "a", "b")
+	md.Status.Digest, md.DeletionTimestamp = image, new(metav1.Now())
+	deleted, refused := distribution("2", "a"), distribution("2", "a")
+	deleted.DeletionTimestamp = md.DeletionTimestamp
+	refused.Spec.ModelSource.OSS = &v1alpha1.OSSSource{Bucket: "other"}
 	for name, c := range map[string]struct {
 		other v1alpha1.ModelDistribution
 		want  string
 	}{
 		"another object uses the image in a": {distribution("2", "a", "c"), "b/m:v1"},
 		"another object uses both images":    {distribution("2", "a", "b"), ""},
+		"the other object is deleted, too":   {deleted, "a/m:v1 b/m:v1"},
+		"the other object has other files":   {refused, "a/m:v1 b/m:v1"},
 		"no other object uses them":          {distribution("2", "c"), "a/m:v1 b/m:v1"},
 	} {
 		var got []string

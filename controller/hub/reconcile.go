@@ -2,6 +2,7 @@ package hub
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -21,18 +22,20 @@ import (
 // Reconcile implements reconcile.Reconciler.
 func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Result, error) {
 	var md v1alpha1.ModelDistribution
-	if err := h.client.Get(ctx, req.NamespacedName, &md); err != nil {
-		return ctrl.Result{}, client.IgnoreNotFound(err)
+	if err := h.client.Get(ctx, req.NamespacedName, &md); apierrors.IsNotFound(err) {
+		return ctrl.Result{}, h.removeOrphans(ctx, req.NamespacedName)
+	} else if err != nil {
+		return ctrl.Result{}, err
 	}
 	if err := finalizer.Add(ctx, h.client, &md, finalizer.Hub); err != nil {
 		return ctrl.Result{}, ignoreConflict(err)
 	}
 	deprecated := md.Spec.ResolveAliases()
 	before := md.Status.DeepCopy()
-	if md.Generation != before.ObservedGeneration {
-		if len(deprecated) > 0 { // one event, because the recorder merges those with the same reason
-			advice := conditions.Shorten(strings.Join(deprecated, "; "))
-			h.events.Eventf(&md, nil, corev1.EventTypeWarning, "DeprecatedField", "Reconcile", "%s", advice)
+	// A deleted object keeps the cached Secrets. If its namespace is deleted, they are all that is left to delete its tags.
+	if md.Generation != before.ObservedGeneration && md.DeletionTimestamp.IsZero() {
+		if len(deprecated) > 0 {
+			h.warn(&md, "DeprecatedField", "Reconcile", strings.Join(deprecated, "; "))
 		}
 		h.packer.Registries.ForgetSecrets(md.Namespace)
 	}
@@ -42,11 +45,8 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 		return ctrl.Result{}, err
 	}
 	todo := plan(&md.Spec, o)
-	for _, cluster := range todo.giveUp {
-		h.events.Eventf(&md, nil, corev1.EventTypeWarning, "ClusterGivenUp", "Delete",
-			"the cluster %s did not answer for %s, and its ModelReplica %s stays there: delete it by hand", cluster, giveUpAfter, replicaName(&md))
-	}
 	if todo.release {
+		h.reportLeftovers(ctx, &md, o, todo)
 		return ctrl.Result{}, h.release(ctx, &md)
 	}
 	started := time.Now()
@@ -63,10 +63,9 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 			return ctrl.Result{}, ignoreConflict(err)
 		}
 		conditions.RecordEvents(h.events, &md, before.Conditions, md.Status.Conditions)
-		for _, text := range md.Status.Warnings {
-			if !slices.Contains(before.Warnings, text) {
-				h.events.Eventf(&md, nil, corev1.EventTypeWarning, "PackingWarning", "Reconcile", "%s", text)
-			}
+		added := slices.DeleteFunc(slices.Clone(md.Status.Warnings), func(text string) bool { return slices.Contains(before.Warnings, text) })
+		if len(added) > 0 {
+			h.warn(&md, "PackingWarning", "Reconcile", strings.Join(added, "; "))
 		}
 	}
 	if h.jobs != nil && todo.pack < 0 {
@@ -77,6 +76,32 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 		}
 	}
 	return ctrl.Result{RequeueAfter: h.requeueAfter(&md, o, started)}, nil
+}
+
+// warn records a warning. Pass all messages with one reason at once: the recorder merges events about the same version
+// of an object that have the same reason, and keeps only the first message.
+func (h *reconciler) warn(md *v1alpha1.ModelDistribution, reason, action, message string) {
+	h.events.Eventf(md, nil, corev1.EventTypeWarning, reason, action, "%s", conditions.Shorten(message))
+}
+
+// reportLeftovers says what stays when md is released. It also logs this, because a namespace that is being deleted
+// accepts no events.
+func (h *reconciler) reportLeftovers(ctx context.Context, md *v1alpha1.ModelDistribution, o observed, todo actions) {
+	report := func(reason, message string) {
+		h.warn(md, reason, "Delete", message)
+		h.cfg.Log.WarnContext(ctx, "a deleted ModelDistribution leaves something behind", "model", replicaName(md), "what", message)
+	}
+	if len(todo.inUse) > 0 {
+		report("StillInUse", fmt.Sprintf("Pods still use the model in %s. The ModelReplica %s names them, and stays with its claims until they have ended",
+			conditions.FirstOf(todo.inUse, ", "), replicaName(md)))
+	}
+	if len(todo.giveUp) > 0 {
+		report("ClusterGivenUp", fmt.Sprintf("the ModelReplica %s could not be deleted within %s. The hub keeps trying, in: %s",
+			replicaName(md), giveUpAfter, strings.Join(todo.giveUp, ", ")))
+	}
+	if todo.keepImages {
+		report("ImagesGivenUp", fmt.Sprintf("these tags could not be deleted within %s, so delete them in the registry: %v", giveUpAfter, o.imageDeletion.Err))
+	}
 }
 
 // ignoreConflict drops the error that means that the cached object was outdated. The newer object causes another
@@ -105,6 +130,9 @@ func (h *reconciler) requeueAfter(md *v1alpha1.ModelDistribution, o observed, st
 	if slices.ContainsFunc(o.clusters, func(c observedCluster) bool { return !unreadableSince(c.replica).IsZero() }) {
 		next = min(next, time.Minute) // the user may correct the pull Secret, which is not watched
 	}
+	if end := o.deleting.Add(giveUpAfter); !o.deleting.IsZero() && end.After(o.now) {
+		atLatest(end.Add(time.Second))
+	}
 	atLatest(o.packing.Next)
 	for _, r := range o.registries {
 		atLatest(r.copy.Next)
@@ -120,7 +148,13 @@ func (h *reconciler) release(ctx context.Context, md *v1alpha1.ModelDistribution
 	for _, o := range h.allOperations() {
 		o.cancelUnwanted(md.UID, func(string) bool { return false })
 	}
-	h.packer.Registries.ForgetSecrets(md.Namespace)
+	var neighbours v1alpha1.ModelDistributionList
+	if err := h.client.List(ctx, &neighbours, client.InNamespace(md.Namespace)); err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(neighbours.Items, func(other v1alpha1.ModelDistribution) bool { return other.UID != md.UID }) {
+		h.packer.Registries.ForgetSecrets(md.Namespace)
+	}
 	if h.jobs != nil {
 		if err := h.jobs.DeleteAll(ctx, md); err != nil {
 			return err

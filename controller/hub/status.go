@@ -23,12 +23,17 @@ func updateStatus(md *v1alpha1.ModelDistribution, o observed, status *v1alpha1.M
 	describeRegistries(o, status)
 	describeClusters(o, status)
 	w := conditionWriter{md: md, o: o, status: status}
-	w.setSourceResolved()
-	w.setPackaged()
-	w.setSynced()
-	w.setDistributed()
-	w.setPreloaded()
-	w.setReady()
+	if o.deleting.IsZero() {
+		w.setSourceResolved()
+		w.setPackaged()
+		w.setSynced()
+		w.setDistributed()
+		w.setPreloaded()
+		w.setReady()
+		w.setHealthy()
+	} else {
+		w.setDeleting()
+	}
 	status.Phase = phase(md, o, status)
 	status.Summary = summarize(o, status)
 }
@@ -73,7 +78,12 @@ func describeRegistries(o observed, status *v1alpha1.ModelDistributionStatus) {
 		}
 		c := o.registries[i].copy
 		addWarnings(status, c.Progress)
+		notDeleted, _ := errors.AsType[tagErrors](o.imageDeletion.Err)
 		switch {
+		case notDeleted[r.Reference] != nil:
+			r.State, r.Message = v1alpha1.RegistryFailed, conditions.Shorten(conditions.OneLine(notDeleted[r.Reference]))
+		case !o.deleting.IsZero() && r.State == v1alpha1.RegistryFailed: // Failed is only about the deletion
+			r.State, r.Message = v1alpha1.RegistryPending, ""
 		case o.conflictsWith != "" || o.packed == "":
 			r.Digest, r.Bytes, r.Message, r.State = "", 0, "", v1alpha1.RegistryPending
 			if o.packing.Running && o.packing.Progress.Total > 0 && choosePackRegistry(o) == i {
@@ -132,6 +142,9 @@ func describeCluster(c observedCluster, s *v1alpha1.ClusterStatus) {
 	case c.unreachable != nil: // the other fields keep their last values
 		s.Message = conditions.OneLine(c.unreachable)
 		return
+	case c.hasPredecessor():
+		s.Replica, s.Reference, s.Ready, s.Nodes = c.replica.Name, "", false, v1alpha1.NodesStatus{}
+		s.Message = predecessorMessage(c)
 	case c.replica != nil:
 		s.Replica, s.Reference, s.Nodes = c.replica.Name, c.replica.Spec.Reference, *c.replica.Status.Nodes.DeepCopy()
 		s.Ready, s.Message = isReplicaReady(c.replica)
@@ -145,6 +158,16 @@ func describeCluster(c observedCluster, s *v1alpha1.ClusterStatus) {
 	if c.err != nil {
 		s.Message = conditions.OneLine(c.err)
 	}
+}
+
+// predecessorMessage says why a cluster cannot get its ModelReplica yet. Members of earlier releases keep the deleted one
+// for as long as Pods use it, and name these Pods.
+func predecessorMessage(c observedCluster) string {
+	message := "an earlier ModelReplica with this name has to go first"
+	if ready := c.condition(shoalv1alpha1.ConditionReady); c.replicaEnds() && ready.Status == metav1.ConditionFalse {
+		message += ": " + ready.Message
+	}
+	return message
 }
 
 // isReplicaReady reports whether Pods of a cluster can use the model, and if not, why.

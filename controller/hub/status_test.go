@@ -139,7 +139,7 @@ func TestUpdateStatus(t *testing.T) {
 		},
 		"being deleted": {
 			o: observe("yes", succeeded, succeeded).with(func(o *observed) { o.deleting = now.Add(-time.Minute) }), phase: v1alpha1.PhaseDeleting,
-			condition: "Synced=True Done", summary: v1alpha1.Summary{Packed: "100%", Registries: "2/2"},
+			condition: "Ready=False Deleting", summary: v1alpha1.Summary{Packed: "100%", Registries: "2/2"},
 		},
 	} {
 		md := &v1alpha1.ModelDistribution{ObjectMeta: metav1.ObjectMeta{Name: "m", Namespace: "ns", Generation: 7}, Spec: tc.spec}
@@ -155,7 +155,7 @@ func TestUpdateStatus(t *testing.T) {
 		if md.Status.Phase != tc.phase || md.Status.Summary != tc.summary || md.Status.ObservedGeneration != 7 {
 			t.Errorf("%s: phase %s, summary %+v", name, md.Status.Phase, md.Status.Summary)
 		}
-		if len(md.Status.Conditions) != 6 {
+		if len(md.Status.Conditions) != 7 && tc.o.deleting.IsZero() {
 			t.Errorf("%s: %d conditions", name, len(md.Status.Conditions))
 		}
 	}
@@ -184,7 +184,11 @@ func TestStatusIsStable(t *testing.T) {
 			t.Errorf("%s: %+v", name, after.Status)
 		}
 		for _, c := range after.Status.Conditions {
-			if c.Status != metav1.ConditionTrue {
+			want := metav1.ConditionTrue
+			if c.Type == v1alpha1.ConditionHealthy && o.clusters[0].unreachable != nil {
+				want = metav1.ConditionUnknown
+			}
+			if c.Status != want {
 				t.Errorf("%s: %s is %s: %s", name, c.Type, c.Status, c.Message)
 			}
 		}

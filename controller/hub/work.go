@@ -4,12 +4,14 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 )
@@ -93,17 +95,43 @@ func (h *reconciler) startDeletingImages(ctx context.Context, md *v1alpha1.Model
 	}
 	unshared := unsharedLocations(md, locations, all)
 	h.copies.ensureStarted(operationKey{md.UID, deleteOperation}, "", h.forgetSecretsOnError(md.Namespace, func(ctx context.Context, _ func(packing.Progress)) (any, error) { //nolint:contextcheck // as above
-		return nil, h.packer.DeleteTagsOf(ctx, md.Namespace, digest.Digest(md.Status.Digest), unshared)
+		failed := tagErrors{}
+		for _, l := range unshared {
+			if err := h.packer.DeleteTagsOf(ctx, md.Namespace, digest.Digest(md.Status.Digest), []registries.Location{l}); err != nil {
+				failed[l.Reference()] = err
+			}
+		}
+		if len(failed) > 0 {
+			return nil, failed
+		}
+		return nil, nil
 	}))
 	return nil
 }
 
+// tagErrors are the reasons why tags could not be deleted, by their references.
+type tagErrors map[string]error
+
+// Error implements error.
+func (e tagErrors) Error() string {
+	var parts []string
+	for _, reference := range slices.Sorted(maps.Keys(e)) {
+		parts = append(parts, reference+": "+conditions.OneLine(e[reference]))
+	}
+	return conditions.FirstOf(parts, "; ")
+}
+
 // unsharedLocations returns the locations of md whose image no other ModelDistribution names. For example, md pushes m:v1 to
 // the registries A and B, and another object pushes m:v1 to A: when md is deleted, only the tag in B is deleted.
+//
+// Objects that are deleted, too, do not count: each would leave the tag to the other one. Nor do objects that are refused
+// because they have other files.
 func unsharedLocations(md *v1alpha1.ModelDistribution, locations []registries.Location, all []v1alpha1.ModelDistribution) []registries.Location {
 	used := map[string]bool{}
+	alive := []v1alpha1.ModelDistribution{*md}
+	alive[0].DeletionTimestamp = nil
 	for i := range all {
-		if all[i].UID != md.UID {
+		if all[i].UID != md.UID && all[i].DeletionTimestamp.IsZero() && registries.ConflictingDistribution(&all[i], alive) == "" {
 			for _, l := range registries.Locations(&all[i].Spec) {
 				used[l.ImageKey()] = true
 			}

@@ -23,7 +23,9 @@ import (
 // region is a cluster with a running member and a tracker. The test reports to the tracker like a mirror.
 type region struct {
 	*surroundings
-	tracker *client.Client
+	tracker    *client.Client
+	trackerURL string
+	controller *hub
 }
 
 func newRegion(t *testing.T) *region {
@@ -36,8 +38,14 @@ func newRegion(t *testing.T) *region {
 	}
 	t.Cleanup(track.Close)
 	s.server.driver(t, "n1")
-	s.start("--tracker", url, "--plaintext", "--steer-pods", "--region", "cn-hangzhou")
-	return &region{s, track}
+	r := &region{surroundings: s, tracker: track, trackerURL: url}
+	r.startController()
+	return r
+}
+
+func (r *region) startController() {
+	r.t.Helper()
+	r.controller = r.start("--tracker", r.trackerURL, "--plaintext", "--steer-pods", "--region", "cn-hangzhou")
 }
 
 // driver creates a node on which the kubelet knows the CSI driver of Shoal.
@@ -81,7 +89,8 @@ func (r *region) create(t *testing.T, name string, namespaces ...string) {
 	})
 }
 
-// until waits until a condition of a ModelReplica has the given status, and a text in its message.
+// until waits until a condition of a ModelReplica has the given status, and a text in its message. The status
+// "" is any.
 func (r *region) until(t *testing.T, name, kind string, status metav1.ConditionStatus, text string) {
 	t.Helper()
 	var last shoalv1alpha1.ModelReplica
@@ -92,7 +101,7 @@ func (r *region) until(t *testing.T, name, kind string, status metav1.ConditionS
 		}
 		last = shoalv1alpha1.ModelReplica{}
 		decode(t, o, &last)
-		if c := apimeta.FindStatusCondition(last.Status.Conditions, kind); c != nil && c.Status == status && strings.Contains(c.Message, text) {
+		if c := apimeta.FindStatusCondition(last.Status.Conditions, kind); c != nil && (c.Status == status || status == "") && strings.Contains(c.Message, text) {
 			return ""
 		}
 		raw, _ := json.MarshalIndent(last.Status.Conditions, "", "  ") // as much as there is
@@ -167,7 +176,7 @@ func TestVolumes(t *testing.T) {
 	r.until(t, "one", shoalv1alpha1.ConditionVolumesReady, metav1.ConditionTrue, "4 namespaces")
 
 	t.Run("Ready", func(t *testing.T) { // only when the mirror can read the image
-		r.until(t, "one", shoalv1alpha1.ConditionReady, metav1.ConditionUnknown, "no mirror has said yet")
+		r.until(t, "one", shoalv1alpha1.ConditionReady, "", "no mirror ") // Unknown at first, then False
 		r.mirrorReads(t, "registry.example.com refuses the login: correct the pullSecret")
 		r.until(t, "one", shoalv1alpha1.ConditionReady, metav1.ConditionFalse, "correct the pullSecret")
 		await(t, func() string {
@@ -217,14 +226,7 @@ func TestVolumes(t *testing.T) {
 		r.bound(t, "default", "one")
 	})
 	t.Run("InUse", func(t *testing.T) {
-		r.server.apply(t, map[string]any{
-			"apiVersion": "v1", "kind": "Pod", "metadata": map[string]any{"name": "vllm", "namespace": "default"},
-			"spec": map[string]any{
-				"nodeName": "n1", "terminationGracePeriodSeconds": 0, "automountServiceAccountToken": false,
-				"containers": []any{map[string]any{"name": "c", "image": "vllm"}},
-				"volumes":    []any{map[string]any{"name": "model", "persistentVolumeClaim": map[string]any{"claimName": "one", "readOnly": true}}},
-			},
-		})
+		r.server.runPod(t, "vllm", "one")
 		r.server.kubectl(t, "delete", "modelreplica", "default.one", "--wait=false")
 		r.until(t, "one", shoalv1alpha1.ConditionReady, metav1.ConditionFalse, "these Pods, which use it: default/vllm")
 		r.gone(t, "pvc", "one", "-n", "accepts")
