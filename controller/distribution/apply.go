@@ -56,6 +56,11 @@ func (c *Client) Apply(ctx context.Context, opts ApplyOptions) error {
 			errs = append(errs, fmt.Errorf("modeldistribution %s/%s: %w", o.GetNamespace(), o.GetName(), readable(err)))
 			continue
 		}
+		if after.GetDeletionTimestamp() != nil {
+			errs = append(errs, fmt.Errorf("modeldistribution %[1]s/%[2]s is being deleted, and the change goes with it: "+
+				"run kubectl wait --for=delete mdist/%[2]s -n %[1]s, and apply it again", o.GetNamespace(), o.GetName()))
+			continue
+		}
 		for _, advice := range deprecatedFields(o) {
 			fmt.Fprintf(cmp.Or(opts.Progress, io.Discard), "warning: modeldistribution %s/%s: %s\n", o.GetNamespace(), o.GetName(), advice)
 		}

@@ -61,7 +61,7 @@ func (c *Client) Explain(ctx context.Context, name string, asJSON bool, out io.W
 // time. Within both groups, earlier steps come first, because the later steps wait for them.
 func explain(d *v1alpha1.ModelDistribution) finding {
 	for _, check := range []func(*v1alpha1.ModelDistribution) *finding{
-		findDeletion, findPause, findStaleStatus, findReady,
+		findDeletion, findUninstalled, findPause, findStaleStatus, findReady,
 		findFailedSource, findFailedRegistry, findFailedCluster, findFailedNodes, findOtherFailure,
 		findListing, findPacking, findSyncing, findDistributing, findPreloading,
 	} {

@@ -134,6 +134,13 @@ func TestExplain(t *testing.T) {
 			"It is Ready: 2 registries and 2 clusters have it, and 6 of 6 nodes have it in memory.", "", nil,
 		},
 		{
+			"ready, with two problems", example(6, func(d *v1alpha1.ModelDistribution) {
+				d.Status.Conditions[4] = metav1.Condition{Type: "Preloaded", Status: "False", Reason: "NoNodes", Message: "correct the selector"}
+				d.Status.Conditions = append(d.Status.Conditions, metav1.Condition{Type: "Healthy", Status: "False", Reason: "PodUnserved", Message: "a Pod waits"})
+			}), stateHeld,
+			"Pods can use it, but it needs your help. PodUnserved: a Pod waits. NoNodes: correct the selector.", "", []string{"condition Healthy", "condition Preloaded"},
+		},
+		{
 			"ready without clusters", example(6, func(d *v1alpha1.ModelDistribution) {
 				d.Spec.Targets.Clusters, d.Status.Clusters = nil, nil
 			}), stateReady, "It is Ready: 2 registries have it.", "", nil,

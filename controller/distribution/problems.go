@@ -18,6 +18,14 @@ func findDeletion(d *v1alpha1.ModelDistribution) *finding {
 		return nil
 	}
 	f := &finding{State: stateDeleting}
+	for _, r := range d.Status.Registries {
+		if d.Spec.DeletionPolicy == v1alpha1.DeletionDelete && r.State == v1alpha1.RegistryFailed {
+			f.Summary = "It is being deleted, but the image " + r.Reference + " could not be deleted: " + sentence(r.Message)
+			f.Advice = "Correct the cause, or set spec.deletionPolicy to Retain to keep the images. Shoal gives up after ten minutes."
+			f.Evidence = append(f.Evidence, registryEvidence(r))
+			return f
+		}
+	}
 	var names []string
 	for _, c := range d.Status.Clusters {
 		names = append(names, c.Name)
@@ -31,14 +39,6 @@ func findDeletion(d *v1alpha1.ModelDistribution) *finding {
 	if len(names) > 0 {
 		f.Summary = "It is being deleted, but is still in " + strings.Join(names, ", ") + "."
 		return f
-	}
-	for _, r := range d.Status.Registries {
-		if d.Spec.DeletionPolicy == v1alpha1.DeletionDelete && r.State == v1alpha1.RegistryFailed {
-			f.Summary = "It is being deleted, but the image " + r.Reference + " could not be deleted: " + sentence(r.Message)
-			f.Advice = "Correct the cause, or set spec.deletionPolicy to Retain to keep the images."
-			f.Evidence = append(f.Evidence, registryEvidence(r))
-			return f
-		}
 	}
 	f.Summary = "It is being deleted."
 	if len(d.Finalizers) > 0 {
@@ -74,6 +74,16 @@ func findStaleStatus(d *v1alpha1.ModelDistribution) *finding {
 	return nil
 }
 
+// findUninstalled finds a status that `shoal uninstall` has written.
+func findUninstalled(d *v1alpha1.ModelDistribution) *finding {
+	c := meta.FindStatusCondition(d.Status.Conditions, v1alpha1.ConditionReady)
+	if c == nil || c.Reason != "Uninstalled" {
+		return nil
+	}
+	return &finding{State: stateHeld, Summary: sentence(c.Message), Evidence: []evidence{conditionEvidence(*c)}}
+}
+
+// findReady finds that Pods can use the model. Its state is stateHeld if a person has to correct something all the same.
 func findReady(d *v1alpha1.ModelDistribution) *finding {
 	c := meta.FindStatusCondition(d.Status.Conditions, v1alpha1.ConditionReady)
 	if c == nil || c.Status != metav1.ConditionTrue || d.Status.ObservedGeneration < d.Generation {
@@ -88,10 +98,29 @@ func findReady(d *v1alpha1.ModelDistribution) *finding {
 		summary += fmt.Sprintf(", and %d of %s have it %s", have, countText(wanted, "node", "nodes"), tierText(d))
 	}
 	f := &finding{State: stateReady, Summary: summary + "." + noPreference(d)}
+	if problems := problemsWhileReady(d); len(problems) > 0 {
+		f.State, f.Summary = stateHeld, "Pods can use it, but it needs your help."
+		for _, c := range problems {
+			f.Summary += " " + c.Reason + ": " + sentence(c.Message)
+			f.Evidence = append(f.Evidence, evidence{Kind: "condition", Name: c.Type, State: string(c.Status) + " " + c.Reason})
+		}
+	}
 	if failed := findFailedNodes(d); failed != nil { // Pods on other nodes can use the model
-		f.Summary, f.Advice, f.Evidence = f.Summary+" "+failed.Summary, failed.Advice, failed.Evidence
+		f.Summary, f.Advice, f.Evidence = f.Summary+" "+failed.Summary, failed.Advice, append(f.Evidence, failed.Evidence...)
 	}
 	return f
+}
+
+// problemsWhileReady returns the conditions on which Ready does not depend, and that do not just take time. It leaves
+// failed nodes to findFailedNodes.
+func problemsWhileReady(d *v1alpha1.ModelDistribution) (found []metav1.Condition) {
+	for _, kind := range []string{v1alpha1.ConditionHealthy, v1alpha1.ConditionPreloaded} {
+		c := meta.FindStatusCondition(d.Status.Conditions, kind)
+		if c != nil && c.Status != metav1.ConditionTrue && !slices.Contains([]string{"Waiting", "InProgress", "Paused", "Failed"}, c.Reason) {
+			found = append(found, *c)
+		}
+	}
+	return found
 }
 
 // noPreference returns why new Pods do not prefer the nodes that have the model, or "" if they do.

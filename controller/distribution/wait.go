@@ -58,6 +58,9 @@ func (c *Client) waitFor(ctx context.Context, a *applied, timeout time.Duration,
 	if err != nil {
 		return fmt.Errorf("modeldistribution %s/%s: %w", a.Namespace, a.Name, err)
 	}
+	if f := explain(last); f.State == stateHeld {
+		lines.warn(last, f)
+	}
 	return nil
 }
 
@@ -65,7 +68,7 @@ func (c *Client) waitFor(ctx context.Context, a *applied, timeout time.Duration,
 // the second case, isSettled also returns an error.
 func isSettled(d *v1alpha1.ModelDistribution) (bool, error) {
 	switch f := explain(d); {
-	case f.State == stateReady:
+	case f.State == stateReady, f.State == stateHeld && findReady(d) != nil:
 		return true, nil
 	case f.State == statePaused, f.State == stateDeleting, f.State == stateHeld && d.Status.Phase == v1alpha1.PhaseFailed:
 		return true, errors.New(f.String())
@@ -101,6 +104,15 @@ func (l *waitLines) print(d *v1alpha1.ModelDistribution) {
 		return
 	}
 	fmt.Fprintln(l.out, line)
+}
+
+// warn prints a problem of a ModelDistribution that is Ready.
+func (l *waitLines) warn(d *v1alpha1.ModelDistribution, f finding) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.end()
+	l.rewrite = false
+	fmt.Fprintf(l.out, "warning: modeldistribution %s/%s: %s\n", d.Namespace, d.Name, f)
 }
 
 // end ends a line that was rewritten.
