@@ -1,6 +1,7 @@
 package main
 
 import (
+	"os"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -42,6 +43,9 @@ did not answer, and a command that restores them later.`,
 			cfg.Replicas = objects.Resource(shoalv1alpha1.GroupVersion().WithResource("modelreplicas"))
 			cfg.Distributions = objects.Resource(v1alpha1.GroupVersion().WithResource("modeldistributions"))
 			cfg.Namespace, cfg.Out = namespace, cmd.OutOrStdout()
+			cfg.Release = uninstall.Release{ // the chart's hook sets them
+				Name: os.Getenv("SHOAL_HELM_RELEASE"), Namespace: os.Getenv("SHOAL_HELM_NAMESPACE"), Revision: os.Getenv("SHOAL_HELM_REVISION"),
+			}
 			return uninstall.Run(cmd.Context(), cfg)
 		},
 	}

@@ -14,6 +14,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shoal-project/shoal/controller/member"
 )
 
 // restoreNodes uses the peers' DaemonSet to undo Shoal's changes to the nodes. It changes the DaemonSet so that each
@@ -112,7 +114,7 @@ func (n *nodes) patch() map[string]any {
 func (n *nodes) updateStates(states map[string]string, pods []corev1.Pod) {
 	for i := range pods {
 		p := &pods[i]
-		node := nodeOf(p)
+		node := member.NodeOfPeer(p)
 		c := findContainer(p.Spec.Containers, peerContainer)
 		if node == "" || c == nil {
 			continue
@@ -179,21 +181,6 @@ func flagValue(args []string, name string) string {
 	for _, a := range args {
 		if value, ok := strings.CutPrefix(a, "--"+name+"="); ok {
 			return value
-		}
-	}
-	return ""
-}
-
-// nodeOf returns the node of a Pod of a DaemonSet. If the Pod is not scheduled yet, its node affinity has the name.
-func nodeOf(p *corev1.Pod) string {
-	if p.Spec.NodeName != "" || p.Spec.Affinity == nil || p.Spec.Affinity.NodeAffinity == nil || p.Spec.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution == nil {
-		return p.Spec.NodeName
-	}
-	for _, term := range p.Spec.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms {
-		for _, f := range term.MatchFields {
-			if f.Key == metav1.ObjectNameField && len(f.Values) == 1 {
-				return f.Values[0]
-			}
 		}
 	}
 	return ""

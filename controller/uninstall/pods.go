@@ -41,7 +41,18 @@ func (cfg *Config) checkNoPodUsesModels(ctx context.Context) error {
 	if len(users) > most {
 		named += fmt.Sprintf(", and %d more", len(users)-most)
 	}
-	return fmt.Errorf("nothing was changed, because Pods that mount models could not be deleted without Shoal: %s. Delete them, with the Deployments that make them, and uninstall again", named)
+	return fmt.Errorf("nothing was removed, because Pods that mount models could not be deleted without Shoal: %s. "+
+		"Delete them, with the Deployments that make them, and uninstall again%s", named, cfg.Release.rollbackAdvice())
+}
+
+// rollbackAdvice says how to go on with Shoal. Helm stores the state "uninstalling" before it runs a hook, keeps it if
+// the hook fails, and then refuses upgrades.
+func (r Release) rollbackAdvice() string {
+	if r.Name == "" {
+		return ""
+	}
+	return fmt.Sprintf(`. Helm keeps the release in the state "uninstalling". To keep Shoal, end that state with: helm rollback %s %s --namespace %s`,
+		r.Name, r.Revision, r.Namespace)
 }
 
 // podsWithModels returns the Pods that have mounted models, as NAMESPACE/NAME. ending is true if all of them are

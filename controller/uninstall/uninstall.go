@@ -2,7 +2,8 @@
 // `shoal uninstall`. It does these steps:
 //
 //  1. Check that no Pod uses a model.
-//  2. Stop the controller, and remove its finalizers, so that its objects can be deleted without it.
+//  2. Stop the controller, and remove its finalizers, so that its objects can be deleted without it. Their statuses
+//     say that Shoal is gone.
 //  3. Let the peers restore their nodes.
 //
 // Each step can be repeated, so a second run continues after a failure.
@@ -24,11 +25,9 @@ import (
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/util/retry"
-
-	"github.com/shoal-project/shoal/controller/finalizer"
 )
 
-// Config configures Run. Only Timeout is optional.
+// Config configures Run. Timeout and Release are optional.
 type Config struct {
 	Kube          kubernetes.Interface
 	Distributions dynamic.NamespaceableResourceInterface
@@ -40,6 +39,13 @@ type Config struct {
 	// needs to pull an image or to delete a few TB of files.
 	Timeout time.Duration
 	Out     io.Writer // for messages to the user
+	// Release is the Helm release whose hook runs this. The zero value means that Helm does not run it.
+	Release Release
+}
+
+// Release is a revision of a Helm release.
+type Release struct {
+	Name, Namespace, Revision string
 }
 
 // Names of the chart's objects.
@@ -67,12 +73,12 @@ func Run(ctx context.Context, cfg Config) error {
 		return fmt.Errorf("stop the controller: %w", err)
 	}
 	if stopped == nil || !slices.Contains(stopped.Args, "--hub=false") {
-		if err := cfg.removeFinalizers(ctx, cfg.Distributions, finalizer.Hub, "ModelDistributions"); err != nil {
+		if err := cfg.release(ctx, cfg.Distributions, distributions()); err != nil {
 			return err
 		}
 	}
 	if stopped == nil || slices.ContainsFunc(stopped.Args, func(a string) bool { return strings.HasPrefix(a, "--tracker=") }) {
-		if err := cfg.removeFinalizers(ctx, cfg.Replicas, finalizer.Member, "ModelReplicas"); err != nil {
+		if err := cfg.release(ctx, cfg.Replicas, replicas()); err != nil {
 			return err
 		}
 	}
@@ -115,9 +121,10 @@ func (cfg *Config) stopController(ctx context.Context) (*corev1.Container, error
 	return findContainer(d.Spec.Template.Spec.Containers, "controller"), nil
 }
 
-// removeFinalizers removes the controller's finalizer from all objects of a kind. Otherwise they could never be
-// deleted, because the controller is gone. The finalizers of Kubernetes still protect volumes that Pods use.
-func (cfg *Config) removeFinalizers(ctx context.Context, objects dynamic.NamespaceableResourceInterface, finalizer, kind string) error {
+// release marks the status of all objects of a kind, and removes the controller's finalizer. Otherwise they could never
+// be deleted, because the controller is gone. The finalizers of Kubernetes still protect volumes that Pods use.
+func (cfg *Config) release(ctx context.Context, objects dynamic.NamespaceableResourceInterface, k objectKind) error {
+	kind, finalizer := k.plural, k.finalizer
 	var page string
 	var released int
 	for {
@@ -129,12 +136,15 @@ func (cfg *Config) removeFinalizers(ctx context.Context, objects dynamic.Namespa
 		}
 		for i := range list.Items {
 			o := &list.Items[i]
-			if !slices.Contains(o.GetFinalizers(), finalizer) {
-				continue
-			}
 			of := dynamic.ResourceInterface(objects)
 			if o.GetNamespace() != "" {
 				of = objects.Namespace(o.GetNamespace())
+			}
+			if err := markUninstalled(ctx, of, o, k); err != nil { // not a reason to keep Shoal
+				cfg.printf("The status of %s %s is outdated: %v", o.GetKind(), o.GetName(), err)
+			}
+			if !slices.Contains(o.GetFinalizers(), finalizer) {
+				continue
 			}
 			if err := removeFinalizer(ctx, of, o.GetName(), finalizer); err != nil {
 				return fmt.Errorf("remove the finalizer of %s: %w", kind, err)

@@ -54,6 +54,10 @@ func TestUninstall(t *testing.T) {
 	replica := fleetReplica()
 	replica.APIVersion, replica.Kind, replica.Finalizers = "shoal.dev/v1alpha1", "ModelReplica", []string{finalizer.Member}
 	must(s.replicas().Create(t.Context(), encode(t, replica), metav1.CreateOptions{}))(t)
+	const ready = `"conditions":[{"type":"Ready","status":"True","reason":"Done","message":"","lastTransitionTime":"2026-11-26T12:00:00Z"}]`
+	s.says(t, `{"status":{"inMemory":"2/2","nodes":{"wanted":2,"onDisk":2},`+ready+`}}`)
+	s.kubectl(t, "patch", "mdist", "one", "--subresource=status", "--type=merge", "-p", `{"status":{"phase":"Ready","observedGeneration":1,
+"summary":{"clusters":"2/2","preloaded":"2/2"},"clusters":[{"name":"hub","replica":"default.one","ready":true,"nodes":{"wanted":2}}],`+ready+`}}`)
 	d, err := kube.AppsV1().Deployments(shoalNS).Get(t.Context(), "shoal-controller", metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
@@ -72,7 +76,7 @@ func TestUninstall(t *testing.T) {
 		"ModelReplicas can be deleted without the controller now (1 had its finalizer).\n",
 		"Nodes that were restored: 2. On them, containerd's configuration is as it was before Shoal, the models stay in /var/lib/shoal.\n",
 		"Nodes that were not restored: 1.\n  n3: its old Pod has not ended\nRun this as root",
-		"/shoal peer uninstall --dir=/host/var/lib/shoal --containerd-config=/host/etc/containerd/certs.d --keep-models\n",
+		"/shoal peer uninstall --dir=/host/var/lib/shoal --containerd-config=auto --host-root=/host --keep-models\n",
 		"What the controller wrote into the namespace shoal-system stays",
 		"Shoal's CustomResourceDefinitions stay",
 	} {
@@ -84,6 +88,10 @@ func TestUninstall(t *testing.T) {
 	if err != nil || !slices.Equal(md.GetFinalizers(), []string{"other.dev/keeps"}) {
 		t.Errorf("finalizers %v, %v", md.GetFinalizers(), err)
 	}
+	if table := s.kubectl(t, "get", "mdist,mrep", "--no-headers"); strings.Contains(table, "Ready") || strings.Contains(table, "True") || strings.Contains(table, "2/2") {
+		t.Errorf("after the uninstallation:\n%s", table)
+	}
+	(&surroundings{server: s, binary: i.binary}).explains(t, "one", "Shoal is uninstalled: install it again")
 	s.kubectl(t, "delete", "modelreplica", replica.Name) // waits until it is deleted
 	pod := i.peers(t).Spec.Template.Spec
 	if c, old := pod.Containers[0], before.Containers[0]; len(c.VolumeMounts) != len(old.VolumeMounts) || len(c.Env) != len(old.Env) ||
@@ -101,6 +109,34 @@ func TestUninstall(t *testing.T) {
 	if nothing := i.uninstall(t, "--keep-crds=false"); nothing != "" {
 		t.Errorf("where nothing is, it says:\n%s", nothing)
 	}
+}
+
+// TestRefusedUninstall: after a refusal, Helm upgrades the release again only if it is rolled back. The command that the
+// refusal prints does that, even with the first revision.
+func TestRefusedUninstall(t *testing.T) {
+	t.Parallel()
+	s := newBareServer(t)
+	s.chart(t, "")
+	s.apply(t, map[string]any{"apiVersion": "v1", "kind": "ServiceAccount", "metadata": map[string]any{"name": "default", "namespace": "default"}})
+	s.applyText(t, `{apiVersion: v1, kind: Pod, metadata: {name: vllm, namespace: default},
+spec: {nodeName: n1, containers: [{name: c, image: vllm}], volumes: [{name: v, csi: {driver: csi.shoal.dev}}]}}`)
+	if out, err := helm(t, s.kubeconfig, "uninstall", "shoal", "--namespace", shoalNS, "--timeout", "1s"); err == nil { // no Job runs here
+		t.Fatalf("the hook has not failed: %s", out)
+	}
+	env := s.kubectl(t, "get", "job", "shoal-uninstall", "-n", shoalNS, "-o", "jsonpath={range .spec.template.spec.containers[0].env[*]}{.name}={.value} {end}")
+	hook := exec.CommandContext(within(t), program(t), "uninstall", "--kubeconfig", s.kubeconfig, "--namespace", shoalNS)
+	hook.Env = append(os.Environ(), strings.Fields(env)...)
+	refusal, err := hook.CombinedOutput()
+	_, advice, found := strings.Cut(string(refusal), "end that state with: helm ")
+	if err == nil || !found {
+		t.Fatalf("%v: %s", err, refusal)
+	}
+	out, err := helm(t, s.kubeconfig, "upgrade", "--install", "shoal", chart, "--namespace", shoalNS, "--dry-run=server")
+	t.Logf("an upgrade before the rollback: %v, %.200s", err, out)
+	if out, err := helm(t, s.kubeconfig, strings.Fields(advice)...); err != nil {
+		t.Fatalf("helm %s: %v, %s", advice, err, out)
+	}
+	s.chart(t, "")
 }
 
 // refuses checks that nothing is changed while Pods have mounted models.
