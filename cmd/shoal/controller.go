@@ -181,7 +181,8 @@ func (f *controllerFlags) run(ctx context.Context, config *rest.Config, issuer *
 			return err
 		}
 		defer track.Close()
-		if err := member.Add(mgr, member.Config{Tracker: track, Namespace: f.pullNamespace, PreferNodes: f.steerPods, Log: f.Log}); err != nil {
+		cfg := member.Config{Tracker: track, Namespace: f.pullNamespace, PeerNamespace: f.namespace, PreferNodes: f.steerPods, Log: f.Log}
+		if err := member.Add(mgr, cfg); err != nil {
 			return err
 		}
 	}
