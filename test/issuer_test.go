@@ -1,6 +1,7 @@
 package test
 
 import (
+	"bytes"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
@@ -19,6 +20,8 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/nodesettings"
+	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -87,6 +90,32 @@ func (d *daemon) hasReady(model string) bool {
 	return slices.ContainsFunc(d.status().Models, func(m wire.ModelProgress) bool { return m.Name == model && m.State == "Ready" })
 }
 
+// nodesInZone returns the nodes that the tracker names to a new node of a zone.
+func (r *region) nodesInZone(layer model.Layer, zone string) (names []string) {
+	t := r.t
+	t.Helper()
+	bundle, err := certs.Load(r.issue("node/new"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	tracker, err := client.New(client.Config{URL: "https://" + r.tracker.addr, TLS: bundle.Client(certs.Tracker)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer tracker.Close()
+	key := wire.Key{Digest: layer.Digest, Root: layer.Root}
+	announce := wire.Announce{Node: "new", Addr: r.tracker.addr, Zone: zone, Size: layer.Size, Have: []byte{0}}
+	reply, err := tracker.Announce(t.Context(), key, announce)
+	announce.Left = true
+	if _, leaveErr := tracker.Announce(t.Context(), key, announce); err != nil || leaveErr != nil {
+		t.Fatal(err, leaveErr)
+	}
+	for _, p := range reply.Peers {
+		names = append(names, p.Node)
+	}
+	return names
+}
+
 // A peer restarts with an expired certificate while everything else is down. It has its model, and gets no other one
 // until the issuer is back.
 func TestExpiredCertificate(t *testing.T) {
@@ -128,15 +157,15 @@ func TestExpiredCertificate(t *testing.T) {
 	r.until("the node has recovered", func() bool { return n.hasReady("v2") })
 }
 
-// Peers work with a controller that sends no keys, and gossip when it does. After a restart with everything down, they
-// find each other again.
+// Peers work with a controller that sends no keys, and gossip when it does. They follow a change of the keys. After a
+// restart with everything down, they find each other again.
 func TestKeysFromIssuer(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 0)
 	i := r.newIssuer()
 	dir := t.TempDir()
 	writeFile(t, filepath.Join(dir, "weights"), []byte("v1"))
-	r.push(dir, "v1")
+	layer := r.push(dir, "v1").Layers[0]
 	r.setDesired("v1")
 	// Another program has the port of the first node. Its address has brackets, as in the chart.
 	taken, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.2:0")
@@ -146,7 +175,7 @@ func TestKeysFromIssuer(t *testing.T) {
 	defer taken.Close()
 	_, port, _ := net.SplitHostPort(taken.Addr().String())
 	first := r.addNode(append([]string{"--gossip", "[127.0.0.2]:" + port}, i.flags...)...)
-	second := r.addNode(append([]string{"--gossip", "127.0.0.3:0", "--join", taken.Addr().String()}, i.flags...)...)
+	second := r.addNode(append([]string{"--gossip", "127.0.0.3:0", "--zone", "west", "--join", taken.Addr().String()}, i.flags...)...)
 	for _, n := range r.nodes {
 		r.awaitReady(n, "v1")
 	}
@@ -161,13 +190,22 @@ func TestKeysFromIssuer(t *testing.T) {
 		return strings.Contains(second.get("/metrics"), "\nshoal_gossip_peers 2\n") && len(first.status().Problems) == 0
 	}
 	r.until("the nodes gossip", met)
+	for zone, want := range map[string]string{"east": first.name, "west": second.name} { // --zone wins
+		r.until(want+" is in the zone "+zone, func() bool { return slices.Equal(r.nodesInZone(layer, zone), []string{want}) })
+	}
 	r.until("the second node remembers the first", func() bool {
 		_, err := os.Stat(filepath.Join(second.dir, "node", "contacts"))
 		return err == nil
 	})
 
+	i.settings.Store(&nodesettings.Settings{GossipKeys: [][]byte{bytes.Repeat([]byte{1}, 32)}})
+	third := r.addNode(append([]string{"--gossip", "127.0.0.4:0", "--join", taken.Addr().String()}, i.flags...)...)
+	r.until("the running nodes use the key that a new node gets", func() bool {
+		return strings.Contains(third.get("/metrics"), "\nshoal_gossip_peers 3\n") && second.metric("shoal_gossip_peers") == 3
+	})
+
 	i.down.Store(true)
-	for _, d := range []*daemon{first, second, r.tracker, r.mirror} {
+	for _, d := range []*daemon{first, second, third, r.tracker, r.mirror} {
 		d.end(syscall.SIGKILL)
 	}
 	at := slices.Index(second.args, "--join")

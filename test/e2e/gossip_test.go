@@ -22,6 +22,9 @@ import (
 
 // TestGossip: with default values and without a tracker, three idle nodes divide a model among themselves.
 func TestGossip(t *testing.T) {
+	if !full {
+		t.Skip("run make e2e-full")
+	}
 	w := newWorld(t)
 	s := newSample(t, 16<<20, nil)
 	second := s.otherVersion("v2")
@@ -64,9 +67,6 @@ func TestGossip(t *testing.T) {
 		}
 	})
 	t.Run("ClosedPort", func(t *testing.T) {
-		if !full {
-			t.Skip("run make e2e-full")
-		}
 		closed, other := c.Nodes[0], c.Nodes[1]
 		i.scale(1, "deployment/shoal-tracker")
 		for _, rule := range []struct{ match, report string }{{"tcp dport 7072", "7072/TCP"}, {"udp dport 7076", "7076/UDP"}} {
