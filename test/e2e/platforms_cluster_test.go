@@ -206,9 +206,10 @@ func (p *platform) rememberNodes() (restored func()) {
 	return func() {
 		p.t.Helper()
 		for _, n := range p.cluster.Nodes {
-			p.eventually(func(context.Context) error {
+			p.eventually(func(ctx context.Context) error {
 				if after := look(n); after != before[n] {
-					return fmt.Errorf("%s is not what it was:\n%s", n.Name, difference(before[n], after))
+					left, _ := n.Run(ctx, "find", "/var/lib/shoal") // whatever there is
+					return fmt.Errorf("%s is not what it was:\n%s%s", n.Name, difference(before[n], after), left)
 				}
 				return nil
 			})
