@@ -174,6 +174,11 @@ func (n *neighbour) waitsFor(v csi.Volume) {
 		}
 		return ""
 	})
+	for _, t := range n.allTasks() { // a task that fetches from a neighbour can have trouble, too
+		if t.model.Reference == v.Image && (t.vouched.Load() || v.Inline() && t.currentImage() != nil) {
+			n.t.Fatal("the node has taken the word of a neighbour")
+		}
+	}
 	ended, cancel := context.WithCancel(n.t.Context())
 	cancel()
 	if dir, err := n.AwaitVolume(ended, v.Target); dir != "" || !errors.Is(err, context.Canceled) {

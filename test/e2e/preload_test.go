@@ -239,7 +239,7 @@ func TestKills(t *testing.T) {
 		t.Errorf("complete data was fetched again")
 	}
 	nodes := has()
-	// Kubernetes does not replace the mirror of a lost node, and the fourth node needs the mirror.
+	// The node of the mirror stays. TestLostMirror loses it.
 	mirrorNode := i.run("kubectl", "--namespace", shoalNS, "get", "pod", "shoal-mirror-0", "--output=jsonpath={.spec.nodeName}")
 	lost := c.Nodes[slices.IndexFunc(c.Nodes, func(n *cluster.Node) bool {
 		return slices.Contains(nodes, n.Name) && n.Name != mirrorNode
