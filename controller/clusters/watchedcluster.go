@@ -135,6 +135,9 @@ func (w *watchedCluster) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, errors.New("these credentials are no longer used")
 	}
 	answer, err := w.transport.roundTripper.RoundTrip(r)
+	if err == nil && answer.StatusCode == http.StatusUnprocessableEntity && r.URL.Query().Has("sendInitialEvents") {
+		return answer, nil // an older API server cannot stream a list, and client-go asks for a plain one next
+	}
 	if r.Method == http.MethodGet && strings.HasSuffix(r.URL.Path, "/modelreplicas") && r.Context().Err() == nil {
 		heard := (*Error)(nil)
 		if err != nil {
