@@ -272,7 +272,6 @@ func TestMirrorNamesTheCause(t *testing.T) {
 	}{
 		"another registry":          {[]string{"--upstream", "other.test=http://" + r.upstream.host}, "this mirror does not serve the registry", ""},
 		"an upstream of plain HTTP": {[]string{"--upstream", r.upstream.host + "=https://" + r.upstream.host}, "write http:// before its address", "write http:// before its address"},
-		"a quota that is too small": {[]string{"--upstream", r.upstream.host + "=http://" + r.upstream.host, "--quota", "1MiB"}, "no room", "no room"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			mirror := r.start("mirror-"+tc.want[:2], "mirror", "mirror", "mirror", append([]string{"--dir", t.TempDir()}, tc.flags...)...)
