@@ -23,6 +23,8 @@ import (
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/mirror/internal/manifests"
+	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -52,10 +54,8 @@ func (r *rig) private(may func(req *http.Request, authorization string) bool) {
 // forgetAnswers makes the mirror ask upstream again, as it does after a minute.
 func (r *rig) forgetAnswers() {
 	m := r.mirror
-	m.readable.Clear()
-	m.failures.mu.Lock()
-	defer m.failures.mu.Unlock()
-	clear(m.failures.byKey)
+	m.manifests.ExpireAnswers()
+	m.failures.ClearAll()
 }
 
 // TestNodesReadWhatIsDesired: a node reads the images that its cluster's models need, with that cluster's login. It
@@ -83,7 +83,7 @@ func TestNodesReadWhatIsDesired(t *testing.T) {
 		Registries: map[string][]string{"one": nil, "wrong": nil, "own": nil, "none": nil},
 	})
 	index := r.get(manifestPath("v1"), asHeader, "cluster/one/node/n1")
-	var listed manifestContent
+	var listed manifests.Content
 	if err := json.Unmarshal(index.body, &listed); err != nil || len(listed.Manifests) != 1 {
 		t.Fatalf("the index: %d %s", index.status, index.body)
 	}
@@ -284,17 +284,11 @@ func TestBlobOnDiskProvesNothing(t *testing.T) {
 		t.Fatalf("%d %s", got.status, got.body)
 	}
 	other := Repository{Upstream: "reg.example.com", Name: "other/model"}
-	up, err := r.mirror.upstreams.find(other.Upstream)
-	if err != nil {
-		t.Fatal(err)
+	until(t, "the blob is closed, as after a restart", func() bool { r.mirror.blobs.CloseIdle(); return r.fill(layer) == nil })
+	if _, err := r.mirror.Blob(t.Context(), other, layer); !registries.HasStatus(err, http.StatusNotFound) {
+		t.Errorf("opening it through a repository that does not have it: %v, want status 404", err)
 	}
-	f := newFill(up.blobKey(layer), other) // as for the first request after a restart
-	f.users = 1
-	r.mirror.runFill(t.Context(), f)
-	if f.err != nil {
-		t.Fatal(f.err)
-	}
-	if _, err := r.mirror.Stat(t.Context(), other, layer); !hasStatus(err, http.StatusNotFound) {
+	if _, err := r.mirror.Stat(t.Context(), other, layer); !registries.HasStatus(err, http.StatusNotFound) {
 		t.Errorf("a repository that does not have the blob: %v, want status 404", err)
 	}
 }
@@ -311,8 +305,8 @@ func TestOutageGivesNoAccess(t *testing.T) {
 	}
 	expect := func(when string, allowed bool) {
 		t.Helper()
-		if tag, err := m.manifests.readTag(repo, "v1"); err == nil { // make the mirror ask for the tag again
-			if err := m.manifests.saveTag(knownTag{Repository: repo, Tag: "v1", Digest: tag.Digest}); err != nil {
+		if tag, err := m.manifestStore.ReadTag(repo, "v1"); err == nil { // make the mirror ask for the tag again
+			if err := m.manifestStore.SaveTag(manifests.KnownTag{Repository: repo, Tag: "v1", Digest: tag.Digest}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -328,7 +322,7 @@ func TestOutageGivesNoAccess(t *testing.T) {
 	expect("after the revocation", false)
 
 	answerWith(0)
-	blob, err := m.Blob(t.Context(), repo.as(anonymous), layer) // another account brings the blob to the disk
+	blob, err := m.Blob(t.Context(), repo.As(registries.Anonymous), layer) // another account brings the blob to the disk
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -356,7 +350,7 @@ func TestLoginPageGivesNoAccess(t *testing.T) {
 	r := newRig(t)
 	layer, _ := r.push(5000)
 	m, owner := r.mirror, Repository{Upstream: "reg.example.com", Name: repoName}
-	stranger := owner.as(anonymous)
+	stranger := owner.As(registries.Anonymous)
 	answerWith := func(fault registryserver.Fault) {
 		r.setFault(func(*http.Request) registryserver.Fault { return fault })
 		r.forgetAnswers() // as a restart does
@@ -410,7 +404,7 @@ func TestNamedRegistriesHaveToSend(t *testing.T) {
 	layer, content := r.push(5000)
 	var sends atomic.Bool
 	name := liar(t, &sends, content)
-	if err := r.mirror.upstreams.setNamed(map[string][]string{"": {name}}, false); err != nil {
+	if err := r.mirror.upstreams.SetNamed(map[string][]string{"": {name}}, false); err != nil {
 		t.Fatal(err)
 	}
 	confirmed := func(ns string, read bool) (int, bool) {
@@ -431,7 +425,7 @@ func TestNamedRegistriesHaveToSend(t *testing.T) {
 		t.Errorf("a registry that sends something else: %d, confirmed %t", status, ok)
 	}
 	sends.Store(true)
-	r.mirror.failures.clear(objectKey{Repository{Upstream: name, Name: repoName}, layer.String()})
+	r.mirror.failures.Clear(registries.ObjectKey{Repo: Repository{Upstream: name, Name: repoName}, What: layer.String()})
 	if status, ok := confirmed(name, true); status != 200 || !ok {
 		t.Errorf("a registry that sends the blob: %d, confirmed %t", status, ok)
 	}
@@ -487,10 +481,11 @@ func TestCredentialsOfACR(t *testing.T) {
 	var role atomic.Bool
 	r := newRig(t, func(c *Config) {
 		c.Tracker = tracker
+		c.TagTTL = 1
 		c.ACR = func(instance, host string) (auth.CredentialFunc, error) {
 			return func(context.Context, string) (auth.Credential, error) {
 				if !role.Load() {
-					return auth.EmptyCredential, noLogin{refused: true}
+					return auth.EmptyCredential, refusedRole{}
 				}
 				return auth.Credential{Username: "temporary", Password: instance}, nil
 			}, nil
@@ -505,7 +500,6 @@ func TestCredentialsOfACR(t *testing.T) {
 	}
 	r.private(func(_ *http.Request, a string) bool { return a == basic("temporary", "cri-1") })
 	r.forgetAnswers()
-	r.mirror.cfg.TagTTL = 1
 	tracker.reply(set)
 	if e := (<-tracker.got).Models[0].Error; !strings.Contains(e, "no credentials: do this") || !strings.Contains(e, "pullSecret") {
 		t.Errorf("a private image without a role: %q", e)
@@ -645,3 +639,10 @@ func TestLoginPage(t *testing.T) {
 		}
 	}
 }
+
+// refusedRole is the error of a source of credentials whose role has too few rights.
+type refusedRole struct{}
+
+func (refusedRole) Error() string { return "no credentials: do this" }
+func (refusedRole) Refused() bool { return true }
+func (refusedRole) NoKeys() bool  { return false }

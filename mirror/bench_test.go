@@ -49,7 +49,7 @@ func benchmark(b *testing.B, cold bool) {
 
 func drop(b *testing.B, m *Mirror, d digest.Digest) {
 	b.Helper()
-	until(b, "the blob is idle", func() bool { m.closeIdleBlobs(0); return m.fillOf(d) == nil })
+	until(b, "the blob is idle", func() bool { m.blobs.CloseIdle(); return m.fillOf(d) == nil })
 	for _, info := range m.store.Blobs() {
 		if err := m.store.RemoveBlob(info.Key); err != nil {
 			b.Fatal(err)

@@ -13,7 +13,7 @@ import (
 const (
 	// limitsEvery is how often the mirror checks Config.Quota and Config.KeepFree.
 	limitsEvery = 5 * time.Second
-	// maxManifests is how many bytes the manifestStore may use. With a small quota it is less. Half of it is for notes
+	// maxManifests is how many bytes the Store may use. With a small quota it is less. Half of it is for notes
 	// about who may read what: 262,144 notes, enough for 10 clusters with 100 models of 200 layers. If a note is missing,
 	// the registry is asked again.
 	maxManifests = 2 << 30
@@ -44,14 +44,14 @@ func (m *Mirror) enforceLimitsLoop(ctx context.Context) {
 
 // watchDisk enforces the limits, and updates the problem in the report to the tracker.
 func (m *Mirror) watchDisk(ctx context.Context, now time.Time) {
-	if err := m.enforceLimits(ctx); err != nil && ctx.Err() == nil && m.firstInMinute(err) {
+	if err := m.blobs.EnforceLimits(ctx); err != nil && ctx.Err() == nil && m.firstInMinute(err) {
 		m.log.WarnContext(ctx, "cannot evict blobs", slog.Any("error", err))
 	}
 	var problems []wire.Problem
-	err := m.checkRoom(now)
+	err := m.blobs.CheckRoom(now)
 	if errors.Is(err, store.ErrNoSpace) {
 		problems = []wire.Problem{{Reason: wire.ProblemMirrorFull, Message: err.Error()}}
-		if m.fullness.refused(now) {
+		if m.blobs.RefusesBlobs(now) {
 			problems = append(problems, wire.Problem{Reason: problemRefuses, Message: err.Error()})
 		}
 	}

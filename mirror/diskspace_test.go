@@ -6,71 +6,12 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
-	"time"
-
-	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/mirror/internal/fill"
 )
-
-// TestManifestsAreBounded: manifests do not fill the disk, and one that is in use stays.
-func TestManifestsAreBounded(t *testing.T) {
-	const limit = 1 * mib
-	s, err := openManifestStore(t.TempDir(), 2*limit) // half of it is for notes
-	if err != nil {
-		t.Fatal(err)
-	}
-	save := func(content []byte) digest.Digest {
-		t.Helper()
-		d := digest.FromBytes(content)
-		if err := s.saveManifest(Manifest{Digest: d, Content: content}); err != nil {
-			t.Fatal(err)
-		}
-		return d
-	}
-	used := save([]byte("{}"))
-	for i := range byte(100) {
-		past := time.Now().Add(-time.Hour)
-		if err := os.Chtimes(filepath.Join(s.manifestsDir, used.Encoded()), past, past); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := s.readManifest(used); err != nil {
-			t.Fatalf("after %d others, a manifest that is in use is gone: %v", i, err)
-		}
-		save(append(make([]byte, limit/10), i))
-	}
-	var sum int64
-	files, err := os.ReadDir(s.manifestsDir)
-	for _, f := range files {
-		info, infoErr := f.Info()
-		err = errors.Join(err, infoErr)
-		sum += info.Size()
-	}
-	if err != nil || sum > limit || sum < limit/2 {
-		t.Errorf("%d files take %d bytes of %d, %v", len(files), sum, limit, err)
-	}
-}
-
-// TestNotesAreBounded: a registry can claim to have any number of blobs, but the number of notes about them is limited.
-func TestNotesAreBounded(t *testing.T) {
-	s, err := openManifestStore(t.TempDir(), 200*minFileSize)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i := range 1000 {
-		if err := s.noteReadable(objectKey{Repository{Upstream: "evil.example.com"}, itoa(int64(i))}, mib); err != nil {
-			t.Fatal(err)
-		}
-	}
-	files, err := os.ReadDir(s.notesDir)
-	if err != nil || len(files) > 100 || len(files) < 50 {
-		t.Errorf("%d notes, %v", len(files), err)
-	}
-}
 
 // TestDesiredModelsComeFirst: a desired model gets room even if clients keep other blobs in use, or other blobs
 // arrive slowly.
@@ -112,14 +53,14 @@ func TestDesiredModelsComeFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	go func() {
-		_ = arriving.Wait(t.Context(), 0) // the error is errMadeRoom
+		_ = arriving.Wait(t.Context(), 0) // the error says that it was evicted
 		arriving.Close()
 	}()
 	go io.Copy(io.Discard, blocked)
 	if got := r.get(blobPath(wanted)); !bytes.Equal(got.body, blob) {
 		t.Errorf("the desired model: %d %.200s %v", got.status, got.body, got.err)
 	}
-	if err := <-cut; err != nil && !errors.Is(err, errMadeRoom) {
+	if err := <-cut; err != nil && !errors.Is(err, fill.ErrMadeRoom) {
 		t.Errorf("the reader's end: %v", err)
 	}
 	unblock.Close()
@@ -153,7 +94,7 @@ func TestLimitsHold(t *testing.T) {
 	}
 	cfg.Quota = 10 * mib
 	r.start(cfg)
-	if err := r.mirror.enforceLimits(t.Context()); err != nil {
+	if err := r.mirror.blobs.EnforceLimits(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if blobs := r.mirror.store.Blobs(); len(blobs) != 2 {

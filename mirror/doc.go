@@ -22,9 +22,16 @@
 //     after the check, and breaks the connection if the check fails. If the blob passes through, the check is made for
 //     each client, on the bytes that it got.
 //   - A part of a blob (status 206) is sent before the check. Nodes compare it with the hashes that the manifest
-//     names. A node that gets wrong bytes says so, and the mirror checks its copy (recheck.go).
+//     names. A node that gets wrong bytes says so, and the mirror checks its copy.
 //   - A node can read the images of its cluster's models, public images, and images that a registry gives to one of
-//     the node's Pods (access.go, podaccess.go).
+//     the node's Pods.
+//
+// This package connects the parts, answers HTTP requests, and follows the tracker. The parts are below internal:
+//
+//	access        who may read what
+//	fill          blobs: their transfer, their eviction, and windows
+//	manifests     manifests, tags, and what upstream has let an account read
+//	registries    clients for upstreams, accounts, and errors
 //
 // Mirror.Blob and Mirror.Manifest are independent of the HTTP server. Mirror.Handler serves them as the read side of
 // the OCI distribution API. The command `shoal mirror` runs New, Run and Handler.

@@ -2,7 +2,9 @@ package mirror
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
 	"math"
 	"net/http"
@@ -11,18 +13,21 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/mirror/internal/access"
+	"github.com/shoal-project/shoal/mirror/internal/fill"
+	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/peer/store"
 )
 
 // Handler serves the read side of the OCI distribution API: /v2/, blobs, manifests, tags and referrers. For nodes it
-// also serves the piece hashes of blobs whose manifest has none (segments.go).
+// also serves the piece hashes of blobs whose manifest has none.
 func (m *Mirror) Handler() http.Handler { return http.HandlerFunc(m.serve) }
 
 func (m *Mirror) serve(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Docker-Distribution-Api-Version", "registry/2.0")
-	var who caller
+	var who access.Caller
 	if m.cfg.Identify != nil {
-		if who.Identity, who.known = m.cfg.Identify(r); !who.known || !mayConnect(who.Role) {
+		if who.Identity, who.Known = m.cfg.Identify(r); !who.Known || !mayConnect(who.Role) {
 			pullapi.WriteError(w, http.StatusForbidden, "DENIED", "this mirror serves the nodes of its fleet: show a node's certificate")
 			return
 		}
@@ -42,7 +47,7 @@ func (m *Mirror) serve(w http.ResponseWriter, r *http.Request) {
 		_, _ = w.Write([]byte("{}"))
 		return
 	}
-	if who.known && who.Role != certs.Node {
+	if who.Known && who.Role != certs.Node {
 		pullapi.WriteError(w, http.StatusForbidden, "DENIED", "only nodes read images here, and this is the certificate of "+who.String()+": read the image from its registry")
 		return
 	}
@@ -65,10 +70,10 @@ func mayConnect(role certs.Role) bool {
 }
 
 // upstreamOf returns the name of the upstream that a request is for.
-func (m *Mirror) upstreamOf(r *http.Request, who caller) (string, error) {
-	version, _ := m.desired.state()
+func (m *Mirror) upstreamOf(r *http.Request, who access.Caller) (string, error) {
+	version := m.access.Version()
 	name, err := m.chooseUpstream(pullapi.Namespace(r))
-	if !errors.Is(err, ErrUnknownUpstream) || !who.known || m.cfg.Tracker == nil || r.Header.Get(pullapi.ClientHeader) != "" {
+	if !errors.Is(err, ErrUnknownUpstream) || !who.Known || m.cfg.Tracker == nil || r.Header.Get(pullapi.ClientHeader) != "" {
 		return name, err
 	}
 	// The node may know a new model, and so its registry, before the mirror does. So the mirror asks the tracker before
@@ -89,39 +94,36 @@ func (m *Mirror) upstreamOf(r *http.Request, who caller) (string, error) {
 // the next request can use its answer.
 const answerTime = 10 * time.Second
 
-// errSlow means that upstream has not answered within answerTime or requestTime.
-var errSlow = errors.New("the registry has not answered yet; ask again")
-
 // serveTarget sends target to a caller that may read it. If it returns an error, nothing was sent yet.
-func (m *Mirror) serveTarget(w http.ResponseWriter, r *http.Request, who caller, repo Repository, target pullapi.Target) error {
-	if _, err := m.upstreams.find(repo.Upstream); err != nil {
+func (m *Mirror) serveTarget(w http.ResponseWriter, r *http.Request, who access.Caller, repo Repository, target pullapi.Target) error {
+	if _, err := m.upstreams.Find(repo.Upstream); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeoutCause(r.Context(), answerTime, errSlow)
+	ctx, cancel := context.WithTimeoutCause(r.Context(), answerTime, registries.ErrSlow)
 	defer cancel()
-	pod := podCredentials{r.Header.Get(pullapi.ClientHeader), r.Header.Get("Authorization")}
-	if pod.client == "" {
-		as, err := m.authorizeNode(ctx, who, repo, target)
+	pod := access.PodCredentials{Client: r.Header.Get(pullapi.ClientHeader), Authorization: r.Header.Get("Authorization")}
+	if pod.Client == "" {
+		as, err := m.access.AuthorizeNode(ctx, who, repo, target)
 		if err != nil {
 			return err
 		}
 		return m.serveAs(ctx, w, r, who, as, target)
 	}
-	may, err := m.authorizePod(ctx, who, pod, repo, target)
+	may, err := m.access.AuthorizePod(ctx, who, pod, repo, target)
 	switch {
-	case err == nil && may.challenge != "":
-		writeChallenge(w, repo, may.challenge)
+	case err == nil && may.Challenge != "":
+		writeChallenge(w, repo, may.Challenge)
 		return nil
-	case err == nil && may.access == "", pod.client == pullapi.ClientToken && refused(err):
+	case err == nil && may.Access == "", pod.Client == pullapi.ClientToken && registries.Refused(err):
 		return errAskRegistry
 	case err != nil:
 		return err
 	}
-	w.Header().Set(pullapi.AccessHeader, may.access)
-	if target.Kind == pullapi.Manifests && pod.client == pullapi.ClientToken && may.access == pullapi.Granted {
-		manifest, err := m.Manifest(ctx, may.repo, target.Reference)
+	w.Header().Set(pullapi.AccessHeader, may.Access)
+	if target.Kind == pullapi.Manifests && pod.Client == pullapi.ClientToken && may.Access == pullapi.Granted {
+		manifest, err := m.Manifest(ctx, may.Repo, target.Reference)
 		if err == nil {
-			err = m.acceptTokenForListed(who, repo, may.repo, pod.authorization, manifest)
+			err = m.access.AcceptTokenForListed(who, repo, may.Repo, pod.Authorization, manifest)
 		}
 		if err != nil {
 			return err
@@ -129,12 +131,12 @@ func (m *Mirror) serveTarget(w http.ResponseWriter, r *http.Request, who caller,
 		pullapi.ServeManifest(w, r, manifest)
 		return nil
 	}
-	return m.serveAs(ctx, w, r, who, may.repo, target)
+	return m.serveAs(ctx, w, r, who, may.Repo, target)
 }
 
 // serveAs sends target, which it reads with the account of repo. ctx limits the wait for upstream, but not the transfer
 // of a blob.
-func (m *Mirror) serveAs(ctx context.Context, w http.ResponseWriter, r *http.Request, who caller, repo Repository, target pullapi.Target) error {
+func (m *Mirror) serveAs(ctx context.Context, w http.ResponseWriter, r *http.Request, who access.Caller, repo Repository, target pullapi.Target) error {
 	switch target.Kind {
 	case pullapi.Blobs:
 		if r.Method == http.MethodHead {
@@ -158,13 +160,17 @@ func (m *Mirror) serveAs(ctx context.Context, w http.ResponseWriter, r *http.Req
 	return pullapi.ErrNoRoute
 }
 
+// checkAnswerTime is how long the mirror holds the request of a node that reports wrong bytes. The node then asks
+// again.
+const checkAnswerTime = 20 * time.Second
+
 // serveBlobHeader answers a HEAD request for a blob. With pullapi.WrongBytesHeader, the mirror first checks its copy.
-func (m *Mirror) serveBlobHeader(w http.ResponseWriter, r *http.Request, who caller, repo Repository, target pullapi.Target) error {
+func (m *Mirror) serveBlobHeader(w http.ResponseWriter, r *http.Request, who access.Caller, repo Repository, target pullapi.Target) error {
 	d, _ := target.Digest()
 	if r.Header.Get(pullapi.WrongBytesHeader) != "" {
 		wait, cancel := context.WithTimeout(r.Context(), checkAnswerTime)
 		defer cancel()
-		err := m.recheckBlob(wait, who.Identity, repo, d)
+		err := m.blobs.RecheckBlob(wait, who.Identity, repo, d)
 		if wait.Err() != nil {
 			w.Header().Set(pullapi.WrongBytesHeader, pullapi.Checking)
 		} else if err != nil {
@@ -175,7 +181,7 @@ func (m *Mirror) serveBlobHeader(w http.ResponseWriter, r *http.Request, who cal
 	if err != nil {
 		return err
 	}
-	confirmed, err := m.confirmBlob(r.Context(), repo, d, r.Header.Get(pullapi.ConfirmHeader) != "")
+	confirmed, err := m.blobs.ConfirmBlob(r.Context(), repo, d, r.Header.Get(pullapi.ConfirmHeader) != "")
 	if err != nil {
 		return err
 	}
@@ -244,7 +250,7 @@ func statusOf(kind pullapi.Kind, err error) (status int, code string) {
 	if unknown == "" {
 		unknown = "UNSUPPORTED" // for referrers: oras-go then reads the fallback tag, but not after NAME_UNKNOWN
 	}
-	if _, denied := errors.AsType[*deniedError](err); denied {
+	if _, denied := errors.AsType[*access.DeniedError](err); denied {
 		return http.StatusForbidden, "DENIED"
 	}
 	for _, known := range []struct {
@@ -260,11 +266,11 @@ func statusOf(kind pullapi.Kind, err error) (status int, code string) {
 		{pullapi.ErrRange, http.StatusRequestedRangeNotSatisfiable, "SIZE_INVALID"},
 		{ErrWrongBytes, http.StatusBadGateway, "DIGEST_INVALID"},
 		{ErrStopped, http.StatusServiceUnavailable, pullapi.CodeUpstream},
-		{errSlow, http.StatusServiceUnavailable, pullapi.CodeUpstream},
-		{errWindowUnused, http.StatusServiceUnavailable, pullapi.CodeUpstream},
-		{errMadeRoom, http.StatusServiceUnavailable, pullapi.CodeUpstream},
+		{registries.ErrSlow, http.StatusServiceUnavailable, pullapi.CodeUpstream},
+		{fill.ErrWindowUnused, http.StatusServiceUnavailable, pullapi.CodeUpstream},
+		{fill.ErrMadeRoom, http.StatusServiceUnavailable, pullapi.CodeUpstream},
 		{errTrackerSilent, http.StatusServiceUnavailable, pullapi.CodeUpstream},
-		{errDamaged, http.StatusServiceUnavailable, pullapi.CodeUpstream},
+		{fill.ErrDamaged, http.StatusServiceUnavailable, pullapi.CodeUpstream},
 		{store.ErrNoSpace, http.StatusServiceUnavailable, pullapi.CodeUpstream},
 	} {
 		if errors.Is(err, known.err) {
@@ -283,8 +289,44 @@ func statusOf(kind pullapi.Kind, err error) (status int, code string) {
 		return http.StatusForbidden, "DENIED"
 	case e.Status == http.StatusTooManyRequests:
 		return http.StatusServiceUnavailable, "TOOMANYREQUESTS"
-	case e.down():
+	case e.Down():
 		return http.StatusServiceUnavailable, pullapi.CodeUpstream
 	}
 	return http.StatusBadGateway, pullapi.CodeUpstream
 }
+
+// segmentWait is how long a request waits for a segment that has not arrived yet.
+const segmentWait = 20 * time.Second
+
+// serveSegments answers GET /v2/<name>/_shoal/segments/<digest>?from=N with a model.SegmentList. The list is empty if
+// the segment does not arrive within segmentWait.
+func (m *Mirror) serveSegments(w http.ResponseWriter, r *http.Request, repo Repository, target pullapi.Target) error {
+	d, _ := target.Digest()
+	from, err := strconv.Atoi(r.URL.Query().Get("from"))
+	if err != nil {
+		return fmt.Errorf("from=%q is not a number: %w", r.URL.Query().Get("from"), pullapi.ErrRange)
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), segmentWait)
+	defer cancel()
+	found, err := m.Segments(ctx, repo, d, from)
+	if err != nil && (!errors.Is(err, context.DeadlineExceeded) || found.Size == 0) {
+		return err
+	}
+	raw, err := json.Marshal(found)
+	if err != nil {
+		return err
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Content-Length", strconv.Itoa(len(raw)))
+	_, _ = w.Write(raw) // it fails only if the client has hung up
+	return nil
+}
+
+// writeChallenge answers that upstream wants a token, with upstream's own challenge.
+func writeChallenge(w http.ResponseWriter, repo Repository, challenge string) {
+	w.Header().Set("Www-Authenticate", challenge)
+	pullapi.WriteError(w, http.StatusUnauthorized, "UNAUTHORIZED", "the registry "+repo.Upstream+" wants a token for "+repo.Name)
+}
+
+// errAskRegistry sends containerd to the registry itself.
+var errAskRegistry = errors.New("only the registry itself can say whether you may have this: ask it")

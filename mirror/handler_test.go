@@ -13,12 +13,12 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
-
-	"oras.land/oras-go/v2/registry/remote/auth"
+	"github.com/shoal-project/shoal/mirror/internal/registries"
 )
 
 func itoa(n int64) string { return strconv.FormatInt(n, 10) }
@@ -150,7 +150,7 @@ func TestManifestByDigest(t *testing.T) {
 	}
 	// A damaged copy is not sent.
 	r.setFault(nil)
-	name := filepath.Join(r.mirror.manifests.manifestsDir, desc.Digest.Encoded())
+	name := filepath.Join(filepath.Join(r.mirror.cfg.Dir, "manifests", "manifests"), desc.Digest.Encoded())
 	if err := os.WriteFile(name, []byte("application/x\n{}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -163,7 +163,7 @@ func TestManifestByDigest(t *testing.T) {
 func TestManifestWithFullDisk(t *testing.T) {
 	r := newRig(t)
 	desc := r.pushTag("v1", "one")
-	for _, dir := range []string{r.mirror.manifests.manifestsDir, r.mirror.manifests.tagsDir} {
+	for _, dir := range []string{filepath.Join(r.mirror.cfg.Dir, "manifests", "manifests"), filepath.Join(r.mirror.cfg.Dir, "manifests", "tags")} {
 		if err := os.RemoveAll(dir); err != nil {
 			t.Fatal(err)
 		}
@@ -222,18 +222,18 @@ func TestTagMoves(t *testing.T) {
 			t.Errorf("upstream is down: %d %s", got.status, got.body)
 		}
 	}
-	key := objectKey{Repository{Upstream: "reg.example.com", Name: repoName}, "manifest v1"}
-	r.mirror.failures.clear(key)
+	key := registries.ObjectKey{Repo: Repository{Upstream: "reg.example.com", Name: repoName}, What: "manifest v1"}
+	r.mirror.failures.Clear(key)
 	r.setFault(func(*http.Request) registryserver.Fault { return registryserver.Fault{Status: 403} })
 	if got := r.get(manifestPath("v1")); got.status != 403 {
 		t.Errorf("after the permission was withdrawn: %d", got.status)
 	}
-	r.mirror.failures.clear(key)
+	r.mirror.failures.Clear(key)
 	r.setFault(func(*http.Request) registryserver.Fault { return registryserver.Fault{Status: 404} })
 	if got := r.get(manifestPath("v1")); got.status != 404 {
 		t.Errorf("gone: %d", got.status)
 	}
-	r.mirror.failures.clear(key)
+	r.mirror.failures.Clear(key)
 	r.setFault(func(*http.Request) registryserver.Fault { return registryserver.Fault{Status: 503} })
 	if got := r.get(manifestPath("v1")); got.status != 503 {
 		t.Errorf("gone, then down: %d", got.status)
@@ -305,7 +305,7 @@ func TestHeadAsksForTheRepository(t *testing.T) {
 		t.Errorf("a repository that was never asked, with upstream down: %d", got)
 	}
 	// The last answer also counts after a restart.
-	r.mirror.readable.Delete(objectKey{Repository{Upstream: "reg.example.com", Name: repoName}, d.String()})
+	r.mirror.manifests.ExpireAnswers()
 	if got := head(repoName); got != http.StatusOK {
 		t.Errorf("after a restart, with upstream down: %d", got)
 	}

@@ -103,7 +103,7 @@ func TestHostileUpstream(t *testing.T) {
 			http.Redirect(w, req, req.URL.String(), http.StatusTemporaryRedirect)
 		}, "redirects"},
 		"a manifest of more than 4 MiB": {manifestPath("v1"), func(w http.ResponseWriter, _ *http.Request) {
-			w.Write(bytes.Repeat([]byte(" "), maxManifest+1))
+			w.Write(bytes.Repeat([]byte(" "), 4*mib+1))
 		}, "more than 4194304 bytes"},
 		"a manifest without an end":          {manifestPath("v1"), func(w http.ResponseWriter, _ *http.Request) { sendForever(w) }, "more than 4194304 bytes"},
 		"a manifest that unpacks to 256 MiB": {manifestPath("v1"), func(w http.ResponseWriter, _ *http.Request) { bomb(w) }, "no JSON"},

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -41,8 +42,12 @@ func runAsMirror() bool {
 	go http.Serve(listener, m.Handler())
 	fmt.Println(listener.Addr())
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
-		for _, f := range m.fills {
-			if err := f.blob.Sync(); err != nil {
+		for _, info := range m.store.Blobs() {
+			blob, err := m.store.OpenBlob(context.Background(), info.Key)
+			if err == nil {
+				err = errors.Join(blob.Sync(), blob.Close())
+			}
+			if err != nil {
 				fmt.Println(err)
 			}
 		}

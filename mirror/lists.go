@@ -16,6 +16,8 @@ import (
 
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/stream"
+	"github.com/shoal-project/shoal/mirror/internal/manifests"
+	"github.com/shoal-project/shoal/mirror/internal/registries"
 )
 
 // Tags asks upstream for the tags of a repository. query is sent along (n, last). It returns the answer's body and
@@ -29,7 +31,7 @@ func (m *Mirror) Tags(ctx context.Context, repo Repository, query string) ([]byt
 // Tag Schema"). It returns the answer's body and header.
 func (m *Mirror) Referrers(ctx context.Context, repo Repository, d digest.Digest, query string) ([]byte, http.Header, error) {
 	content, header, err := m.list(ctx, repo, "referrers/"+d.String(), query, ocispec.MediaTypeImageIndex)
-	if !hasStatus(err, http.StatusNotFound) {
+	if !registries.HasStatus(err, http.StatusNotFound) {
 		return content, header, err
 	}
 	header = http.Header{"Content-Type": {ocispec.MediaTypeImageIndex}}
@@ -37,7 +39,7 @@ func (m *Mirror) Referrers(ctx context.Context, repo Repository, d digest.Digest
 	switch {
 	case err == nil && fallback.MediaType == ocispec.MediaTypeImageIndex:
 		return fallback.Content, header, nil
-	case err != nil && !hasStatus(err, http.StatusNotFound):
+	case err != nil && !registries.HasStatus(err, http.StatusNotFound):
 		return nil, nil, err
 	}
 	none, err := json.Marshal(ocispec.Index{
@@ -48,25 +50,25 @@ func (m *Mirror) Referrers(ctx context.Context, repo Repository, d digest.Digest
 
 // list asks upstream for a list. Lists change, so they are not stored.
 func (m *Mirror) list(ctx context.Context, repo Repository, path, query, accept string) ([]byte, http.Header, error) {
-	up, err := m.upstreams.find(repo.Upstream)
+	up, err := m.upstreams.Find(repo.Upstream)
 	if err != nil {
 		return nil, nil, err
 	}
-	key := objectKey{repo, path}
-	if err := m.failures.recent(key, time.Now()); err != nil {
+	key := registries.ObjectKey{Repo: repo, What: path}
+	if err := m.failures.Recent(key, time.Now()); err != nil {
 		return nil, nil, err
 	}
 	if query != "" {
 		path += "?" + query
 	}
-	resp, err := up.quick.request(ctx, repo, http.MethodGet, path, http.Header{"Accept": {accept}})
+	resp, err := up.Quick.Request(ctx, repo, http.MethodGet, path, http.Header{"Accept": {accept}})
 	if err != nil {
-		return nil, nil, m.failures.add(key, err, time.Now())
+		return nil, nil, m.failures.Add(key, err, time.Now())
 	}
 	defer resp.Body.Close()
-	content, err := stream.ReadAll(resp.Body, maxManifest)
+	content, err := stream.ReadAll(resp.Body, manifests.MaxManifest)
 	if err != nil {
-		return nil, nil, upstreamError(repo, fmt.Errorf("%s: %w", path, err))
+		return nil, nil, registries.WrapError(repo, fmt.Errorf("%s: %w", path, err))
 	}
 	return content, resp.Header, nil
 }

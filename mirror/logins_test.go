@@ -5,7 +5,6 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"time"
 
 	"oras.land/oras-go/v2/registry/remote/auth"
 
@@ -29,16 +28,6 @@ func TestRoleForECR(t *testing.T) {
 	}})
 	if got := (<-tracker.got).Models; got[0].State != stateReady || got[1].State != stateFailed {
 		t.Errorf("%+v", got)
-	}
-}
-
-func TestLoginForDockerHub(t *testing.T) {
-	u := &upstream{cfg: Upstream{Registry: "docker.io"}, logins: newLogins(nil)}
-	find := u.credentials(u.logins.accountFor(clusterPrefix, wire.Login{Username: "u"}, time.Now()))
-	for host, want := range map[string]string{"registry-1.docker.io": "u", "other.test": ""} {
-		if got, err := find(t.Context(), host); err != nil || got.Username != want {
-			t.Errorf("%s: %q, %v", host, got.Username, err)
-		}
 	}
 }
 

@@ -9,11 +9,10 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
-	"github.com/opencontainers/go-digest"
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/sync/semaphore"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/certs"
@@ -21,6 +20,11 @@ import (
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/recent"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/mirror/internal/access"
+	"github.com/shoal-project/shoal/mirror/internal/fill"
+	"github.com/shoal-project/shoal/mirror/internal/manifests"
+	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/internal/runner"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -103,53 +107,25 @@ const syncBytes = 64 << 20
 
 // Mirror is a registry mirror. Its methods may be called by many goroutines while Run runs.
 type Mirror struct {
-	cfg       Config
-	log       *slog.Logger
-	metrics   *metrics
-	paths     pullapi.Parser
-	store     *store.Store
-	manifests manifestStore
-	upstreams *upstreams
-	live      registry.Liveness // of all upstreams
-	buffers   buffers
-	runner    runner
-	calls     sharedCalls
-	segments  segmentCache
-	rechecks  *rechecks
-	reports   reports
+	cfg     Config
+	log     *slog.Logger
+	metrics *metrics
+	paths   pullapi.Parser
+	runner  *runner.Runner
+	reports reports
 
-	// Who may read what.
-	desired        desiredImages
-	logins         *logins
-	readable       *recent.Map[objectKey, int64]        // what upstream let an account read, with a blob's size
-	decisions      *recent.Map[decisionKey, account]    // the accounts that nodes use for desired images
-	podReads       *recent.Map[podRead, account]        // what nodes read for Pods
-	acceptedTokens *recent.Map[acceptedToken, struct{}] // tokens of Pods that upstream accepted
-	failures       failures                             // what upstream refused, or failed to send
-	loggedFailures *recent.Map[string, struct{}]        // causes of failures that were logged
+	logins        *registries.Logins
+	upstreams     *registries.Set
+	failures      registries.Failures // what upstream refused, or failed to send
+	store         *store.Store
+	manifestStore manifests.Store
+	manifests     *manifests.Cache
+	blobs         *fill.Cache
+	access        *access.Checker
 
-	// Room on the disk.
-	makingRoom    sync.Mutex                       // held from the choice of victims until their room is reserved
-	unstored      *recent.Map[store.Key, struct{}] // see unstoredFor
-	partialHashes *recent.Map[store.Key, *partialHash]
-	sentBlobs     *recent.Map[store.Key, struct{}] // see noteSent
-	windowMemory  *semaphore.Weighted
-	fullness      fullness
-
-	mu    sync.Mutex
-	fills map[store.Key]*fill
-	idle  []*fill // complete and without users; the longest idle comes first
+	trackerAsked   atomic.Pointer[time.Time]     // when awaitDesired last asked the tracker and got an answer
+	loggedFailures *recent.Map[string, struct{}] // causes of failures that were logged
 }
-
-const (
-	// readableFor is how long the mirror remembers that upstream let an account read a blob or a manifest. Then it
-	// asks again. The mirror has one copy for all repositories. Without asking, a client could read a blob through a
-	// repository that does not have it, or an image that was made private.
-	readableFor = time.Minute
-	maxReadable = 1 << 16
-	// maxIdle is how many blobs stay open after their last use. Opening a blob reads its records from disk.
-	maxIdle = 64
-)
 
 // New opens the mirror in cfg.Dir. Requests are answered once Run runs. Call Close after Run has returned. The error
 // may be store.ErrLocked.
@@ -160,29 +136,16 @@ func New(cfg Config) (*Mirror, error) {
 	}
 	m := &Mirror{
 		cfg: cfg, log: cfg.Logger, metrics: newMetrics(), paths: pullapi.NewParser(),
-		runner:   runner{queued: make(chan struct{}, 1)},
-		rechecks: newRechecks(),
-		logins:   newLogins(cfg.ECR),
-		fills:    map[store.Key]*fill{},
-
-		readable:       recent.New[objectKey, int64](readableFor, maxReadable),
-		decisions:      recent.New[decisionKey, account](decisionFor, maxDecisions),
-		podReads:       recent.New[podRead, account](podReadFor, maxPodReads),
-		acceptedTokens: recent.New[acceptedToken, struct{}](tokenAcceptedFor, maxAcceptedTokens),
-		loggedFailures: recent.New[string, struct{}](time.Minute, 64),
-		unstored:       recent.New[store.Key, struct{}](unstoredFor, 1<<14),
-		partialHashes:  recent.New[store.Key, *partialHash](partialHashFor, maxPartialHashes),
-		sentBlobs:      recent.New[store.Key, struct{}](24*time.Hour, 1<<14),
-		windowMemory:   semaphore.NewWeighted(windowMemory),
-		desired: desiredImages{
-			file: filepath.Join(cfg.Dir, "desired.json"), taggedBefore: map[Repository][]digest.Digest{}, contents: map[Repository]map[digest.Digest]bool{},
-		},
+		runner: runner.New(), logins: registries.NewLogins(cfg.ECR), loggedFailures: recent.New[string, struct{}](time.Minute, 64),
 	}
-	m.upstreams = &upstreams{open: m.openUpstream, reach: cfg.Reach, file: filepath.Join(cfg.Dir, "registries.json"), byName: map[string]*upstream{}}
-	for _, u := range cfg.Upstreams {
-		if err := m.upstreams.addConfigured(u); err != nil {
-			return nil, fmt.Errorf("mirror: %w", err)
-		}
+	m.trackerAsked.Store(new(time.Time))
+	var err error
+	m.upstreams, err = registries.NewSet(registries.SetConfig{
+		Upstreams: cfg.Upstreams, Reach: cfg.Reach, Parallel: cfg.Parallel, Retry: cfg.Retry, Stall: cfg.Stall, ACR: cfg.ACR,
+		Logins: m.logins, File: filepath.Join(cfg.Dir, "registries.json"),
+	})
+	if err != nil {
+		return nil, fmt.Errorf("mirror: %w", err)
 	}
 	if cfg.Registerer != nil {
 		if err := m.metrics.register(cfg.Registerer); err != nil {
@@ -192,10 +155,35 @@ func New(cfg Config) (*Mirror, error) {
 	if err := m.openFolders(); err != nil {
 		return nil, fmt.Errorf("mirror: %w", err)
 	}
+	m.connectParts()
+	if err := errors.Join(m.upstreams.Load(), m.access.Load()); err != nil {
+		m.log.Warn("cannot restore the saved desired set; the tracker will send it again", slog.Any("error", err))
+	}
 	return m, nil
 }
 
-// folderFormat is the version of the mirror's folder. firstlayout.go reads version 1.
+// connectParts makes the parts that work on the open folders.
+func (m *Mirror) connectParts() {
+	cfg := m.cfg
+	m.manifests = manifests.New(manifests.Config{
+		Store: m.manifestStore, Upstreams: m.upstreams, Failures: &m.failures, Runner: m.runner, TagTTL: cfg.TagTTL,
+		Requests: m.metrics.manifestRequests, StaleTags: m.metrics.staleTags, Logger: m.log,
+	})
+	m.blobs = fill.New(fill.Config{
+		Dir: cfg.Dir, Name: cfg.Name, Quota: cfg.Quota, KeepFree: cfg.KeepFree, Parallel: cfg.Parallel, RangeSize: cfg.RangeSize,
+		Store: m.store, Manifests: m.manifests, Notes: m.manifestStore,
+		Upstreams: m.upstreams, Failures: &m.failures, Runner: m.runner, Metrics: m.metrics.Metrics, Logger: m.log,
+	})
+	rules := access.Config{
+		File: filepath.Join(cfg.Dir, "desired.json"), Upstreams: m.upstreams, Logins: m.logins, Manifests: m.manifests, Blobs: m.blobs,
+	}
+	if cfg.Tracker != nil {
+		rules.AwaitDesired = m.awaitDesired
+	}
+	m.access = access.New(rules)
+}
+
+// folderFormat is the version of the mirror's folder. internal/manifests/firstlayout.go reads version 1.
 var folderFormat = format.Marker{Name: format.File, Version: 2}
 
 // openFolders opens everything that the mirror has on disk.
@@ -208,11 +196,8 @@ func (m *Mirror) openFolders() error {
 	}
 	forManifests := manifestQuota(m.cfg.Quota)
 	var err error
-	if m.manifests, err = openManifestStore(filepath.Join(m.cfg.Dir, "manifests"), forManifests); err != nil {
+	if m.manifestStore, err = manifests.OpenStore(filepath.Join(m.cfg.Dir, "manifests"), forManifests); err != nil {
 		return err
-	}
-	if err := errors.Join(m.upstreams.load(), m.desired.load()); err != nil {
-		m.log.Warn("cannot restore the saved desired set; the tracker will send it again", slog.Any("error", err))
 	}
 	forBlobs := m.cfg.Quota
 	if forBlobs > 0 {
@@ -231,7 +216,7 @@ func (m *Mirror) Run(ctx context.Context) error {
 	defer loops.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	loops.Go(func() { m.forgetLoginsLoop(ctx) })
+	loops.Go(func() { m.logins.Run(ctx, m.access.UsesAccount) })
 	loops.Go(func() { m.enforceLimitsLoop(ctx) })
 	if m.cfg.Tracker == nil {
 		// The mirror may have had a tracker when it last ran.
@@ -239,19 +224,19 @@ func (m *Mirror) Run(ctx context.Context) error {
 		if err := errors.Join(m.serveDesired(nothing), m.pinDesired(ctx, nothing)); err != nil {
 			return err
 		}
-		m.runner.run(ctx)
+		m.runner.Run(ctx)
 		return nil
 	}
 	loops.Go(func() { m.followTracker(ctx) })
 	loops.Go(func() { m.reportLoop(ctx) })
-	m.runner.run(ctx)
+	m.runner.Run(ctx)
 	return nil
 }
 
 // Close closes the store. Call it after Run has returned and the last request was answered.
 func (m *Mirror) Close() error {
-	m.closeIdleBlobs(0)
-	m.upstreams.close()
+	m.blobs.CloseIdle()
+	m.upstreams.Close()
 	return m.store.Close()
 }
 
@@ -261,6 +246,6 @@ func (m *Mirror) chooseUpstream(ns string) (string, error) {
 	if ns == "" && len(m.cfg.Upstreams) == 1 {
 		return m.cfg.Upstreams[0].Name, nil
 	}
-	_, err := m.upstreams.find(ns)
+	_, err := m.upstreams.Find(ns)
 	return ns, err
 }

@@ -25,6 +25,8 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/mirror/internal/fill"
+	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/peer/store"
 )
 
@@ -218,19 +220,14 @@ func (r *rig) get(path string, header ...string) answer {
 
 func blobPath(d digest.Digest) string { return "/v2/" + repoName + "/blobs/" + d.String() }
 
-// fill returns the running fill of d.
-func (r *rig) fill(d digest.Digest) *fill { return r.mirror.fillOf(d) }
+// fill returns the state of the fill of d, or nil if there is none.
+func (r *rig) fill(d digest.Digest) *fill.State { return r.mirror.fillOf(d) }
 
-func (m *Mirror) fillOf(d digest.Digest) *fill {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.fills[store.Key{Digest: d}]
-}
-
-func (f *fill) waiting() int {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return len(f.waiters)
+func (m *Mirror) fillOf(d digest.Digest) *fill.State {
+	if state, ok := m.blobs.State(store.Key{Digest: d}); ok {
+		return &state
+	}
+	return nil
 }
 
 // until waits for the result of another goroutine.
@@ -318,7 +315,7 @@ func TestRangeFarAhead(t *testing.T) {
 			t.Errorf("far range: %d, %d bytes, %v", got.status, len(got.body), got.err)
 		}
 	})
-	until(t, "two readers wait", func() bool { return r.fill(d).waiting() == 2 })
+	until(t, "two readers wait", func() bool { return r.fill(d).Waiting == 2 })
 	close(gate)
 	group.Wait()
 	asked := r.asked()
@@ -339,32 +336,21 @@ func TestFillWithoutReaders(t *testing.T) {
 	ctx, hangUp := context.WithCancel(t.Context())
 	gone := make(chan answer, 1)
 	go func() { gone <- r.do(ctx, http.MethodGet, blobPath(d)) }()
-	until(t, "the reader waits in the middle", func() bool { f := r.fill(d); return f != nil && f.waiting() == 1 && f.written() == mib/4 })
-	f := r.fill(d)
+	until(t, "the reader waits in the middle", func() bool { f := r.fill(d); return f != nil && f.Waiting == 1 && f.Stored == mib/4 })
 	hangUp()
 	if got := <-gone; !errors.Is(got.err, context.Canceled) {
 		t.Errorf("%d %v", got.status, got.err)
 	}
-	until(t, "the reader is gone", func() bool { return f.waiting() == 0 })
+	until(t, "the reader is gone", func() bool { return r.fill(d).Waiting == 0 })
 	r.setFault(nil)
 	close(gate)
-	until(t, "the fill is over", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return f.complete })
+	until(t, "the fill is over", func() bool { return r.fill(d).Complete })
 	if got := r.get(blobPath(d)); !bytes.Equal(got.body, blob) {
 		t.Errorf("%d, %d bytes, %v", got.status, len(got.body), got.err)
 	}
 	if sent := r.upstream.Sent(d); sent != int64(len(blob)) {
 		t.Errorf("upstream sent %d of %d bytes", sent, len(blob))
 	}
-}
-
-// written returns how many bytes from the start of the blob are on disk.
-func (f *fill) written() int64 {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.plan == nil {
-		return -1
-	}
-	return f.plan.writtenUntil(0, f.plan.size)
 }
 
 // TestWrongBytes: a blob with a wrong digest never looks complete to clients, and is removed.
@@ -392,7 +378,7 @@ func TestWrongBytes(t *testing.T) {
 			until(t, "the blob is removed", func() bool { return len(r.mirror.store.Blobs()) == 0 })
 
 			r.setFault(nil)
-			r.mirror.failures.clear(objectKey{Repository{Upstream: "reg.example.com", Name: repoName}, d.String()})
+			r.mirror.failures.Clear(registries.ObjectKey{Repo: Repository{Upstream: "reg.example.com", Name: repoName}, What: d.String()})
 			if got := r.get(blobPath(d)); !bytes.Equal(got.body, blob) {
 				t.Errorf("later: %d, %d bytes, %v", got.status, len(got.body), got.err)
 			}
@@ -504,7 +490,7 @@ func TestRetryLater(t *testing.T) {
 	}
 	until(t, "the fill is over", func() bool { return r.fill(d) == nil })
 	r.setFault(nil)
-	r.mirror.failures.clear(objectKey{Repository{Upstream: "reg.example.com", Name: repoName}, d.String()})
+	r.mirror.failures.Clear(registries.ObjectKey{Repo: Repository{Upstream: "reg.example.com", Name: repoName}, What: d.String()})
 	if got := r.get(blobPath(d)); !bytes.Equal(got.body, blob) {
 		t.Errorf("%d, %d bytes, %v", got.status, len(got.body), got.err)
 	}

@@ -107,7 +107,7 @@ func TestLargeBlobsPass(t *testing.T) {
 				})
 			}
 			group.Wait()
-			until(t, "the metric has all bytes", func() bool { return counted(t, r.mirror.metrics.passedBytes) == 3*(17*mib+123) })
+			until(t, "the metric has all bytes", func() bool { return counted(t, r.mirror.metrics.PassedBytes) == 3*(17*mib+123) })
 		})
 	}
 }
@@ -136,22 +136,15 @@ func TestShardsEvictEachOther(t *testing.T) {
 		if i == 0 {
 			first, firstBlob = d, blob
 		}
-		until(t, "the shard is idle", func() bool { return r.users(d) == 0 })
+		until(t, "the shard is idle", func() bool { return r.fill(d).Users == 0 })
 	}
 	r.readAsNodes(paused, pausedBlob, testPiece, len(pausedBlob))
 	r.sentAtMost(paused, len(pausedBlob))
-	if got := counted(t, r.mirror.metrics.evictedBytes); got != 3*4*mib {
+	if got := counted(t, r.mirror.metrics.EvictedBytes); got != 3*4*mib {
 		t.Errorf("%.0f bytes were evicted", got)
 	}
 	r.readPiece(first, firstBlob, 0) // a node that is finishing asks again
 	r.sentAtMost(first, len(firstBlob)+2*testPiece)
-}
-
-func (r *rig) users(d digest.Digest) int {
-	f := r.fill(d)
-	r.mirror.mu.Lock()
-	defer r.mirror.mu.Unlock()
-	return f.users
 }
 
 // TestLaterNode: a node gets a blob that has passed in part or in full, from any offset.
@@ -212,12 +205,7 @@ func TestWholePassingBlob(t *testing.T) {
 			}
 		})
 	}
-	w := r.fill(d).window
-	until(t, "three readers wait", func() bool {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		return len(w.plan.readers) == 3
-	})
+	until(t, "three readers wait", func() bool { return r.fill(d).Waiting == 3 })
 	close(gate)
 	group.Wait()
 	r.sentAtMost(d, len(blob))
@@ -305,32 +293,43 @@ func TestFullMirror(t *testing.T) {
 	advice := []string{"mirror east", "mirror.storage.size", "peer.keepFree"}
 	tracker.await(t, advice, wire.ProblemMirrorFull)
 
-	d, blob := r.push(mib)
-	if !r.mirror.windowMemory.TryAcquire(windowMemory) {
-		t.Fatal("windows use memory already")
+	// The windows of eight blobs take all memory.
+	r.setFault(func(req *http.Request) registryserver.Fault {
+		if req.Method == http.MethodHead {
+			return registryserver.Fault{Status: http.StatusOK, Header: http.Header{"Content-Length": {itoa(16 * mib)}}}
+		}
+		return registryserver.Fault{}
+	})
+	for i := range int64(8) {
+		b, err := r.mirror.Blob(t.Context(), Repository{Upstream: "reg.example.com", Name: repoName}, digest.FromString(itoa(i)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer b.Close()
 	}
+	d := digest.FromString("one too many")
 	if got := r.get(blobPath(d)); got.status != http.StatusServiceUnavailable || !containsAll(string(got.body), advice) {
 		t.Errorf("without disk and memory: %d %s", got.status, got.body)
 	}
 	r.mirror.watchDisk(t.Context(), time.Now())
 	tracker.await(t, advice, wire.ProblemMirrorFull, problemRefuses)
-	r.mirror.windowMemory.Release(windowMemory)
-	r.readPiece(d, blob, 0)
 }
 
-// TestFailedWrite: after a write has failed for lack of room, blobs pass through memory. Then the problem is over.
-func TestFailedWrite(t *testing.T) {
+// TestRoomReturns: the problem of a full mirror ends when its disk has room again.
+func TestRoomReturns(t *testing.T) {
 	tracker := reportedProblems{make(fakeTracker), make(chan []wire.Problem, 16)}
-	r := newRig(t, func(c *Config) { c.Tracker = tracker })
+	r := newRig(t, func(c *Config) { c.Quota, c.Tracker = smallQuota, tracker })
 	tracker.say()
-	r.mirror.fullness.noteFailedWrite(time.Now())
-	d, blob := r.push(mib)
-	if r.readPiece(d, blob, 0); r.kept(d) {
-		t.Error("the blob was written to the disk")
+	filler, err := r.mirror.store.CreateScratch(t.Context(), 8*mib)
+	if err != nil {
+		t.Fatal(err)
 	}
 	r.mirror.watchDisk(t.Context(), time.Now())
-	tracker.await(t, []string{"mirror.storage.size"}, wire.ProblemMirrorFull)
-	r.mirror.watchDisk(t.Context(), time.Now().Add(fullFor))
+	tracker.await(t, []string{"--quota", "mirror.storage.size"}, wire.ProblemMirrorFull)
+	if err := filler.Close(); err != nil {
+		t.Fatal(err)
+	}
+	r.mirror.watchDisk(t.Context(), time.Now())
 	tracker.await(t, nil)
 }
 

@@ -11,6 +11,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	"oras.land/oras-go/v2/registry"
 
+	"github.com/shoal-project/shoal/mirror/internal/manifests"
+	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -34,7 +36,7 @@ func (m *Mirror) pinDesired(ctx context.Context, set wire.DesiredReply) error {
 	for i, model := range set.Models {
 		owner := pinOwner(model)
 		if err := images[i].err; err != nil {
-			if !refused(err) { // otherwise nodes read it from elsewhere, with other credentials
+			if !registries.Refused(err) { // otherwise nodes read it from elsewhere, with other credentials
 				errs = append(errs, fmt.Errorf("model %s: %w", model.Name, err))
 			}
 			delete(pinned, owner)
@@ -58,7 +60,7 @@ func (m *Mirror) pinDesired(ctx context.Context, set wire.DesiredReply) error {
 			}
 		}
 	}
-	m.metrics.pinned.Set(float64(len(m.desiredBlobs())))
+	m.metrics.pinned.Set(float64(len(m.blobs.DesiredBlobs())))
 	return errors.Join(errs...)
 }
 
@@ -91,8 +93,8 @@ func (m *Mirror) blobsOf(ctx context.Context, model wire.DesiredModel) (map[dige
 	if err != nil {
 		return nil, err
 	}
-	repo := Repository{Upstream: ref.Registry, Name: ref.Repository, account: m.accountOf(model, time.Now())}
-	if _, err := m.upstreams.find(repo.Upstream); err != nil {
+	repo := Repository{Upstream: ref.Registry, Name: ref.Repository}.As(m.access.AccountOf(model, time.Now()))
+	if _, err := m.upstreams.Find(repo.Upstream); err != nil {
 		return nil, nil //nolint:nilerr // there is nothing to pin, and the report says so
 	}
 	ctx, cancel := context.WithTimeout(ctx, readImageTime)
@@ -102,11 +104,11 @@ func (m *Mirror) blobsOf(ctx context.Context, model wire.DesiredModel) (map[dige
 		return nil, err
 	}
 	blobs := map[digest.Digest]bool{}
-	return blobs, m.addBlobs(ctx, repo, manifest, blobs, maxDepth)
+	return blobs, m.addBlobs(ctx, repo, manifest, blobs, manifests.MaxDepth)
 }
 
 func (m *Mirror) addBlobs(ctx context.Context, repo Repository, manifest Manifest, blobs map[digest.Digest]bool, depth int) error {
-	listed, err := parseManifest(manifest)
+	listed, err := manifests.Parse(manifest)
 	if err != nil {
 		return err
 	}
@@ -114,7 +116,7 @@ func (m *Mirror) addBlobs(ctx context.Context, repo Repository, manifest Manifes
 		return fmt.Errorf("manifest %s: it lies below too many indexes", manifest.Digest)
 	}
 	for _, desc := range listed.Manifests {
-		child, err := m.listedManifest(ctx, repo, desc.Digest)
+		child, err := m.manifests.ListedManifest(ctx, repo, desc.Digest)
 		if err == nil {
 			err = m.addBlobs(ctx, repo, child, blobs, depth-1)
 		}
@@ -122,10 +124,10 @@ func (m *Mirror) addBlobs(ctx context.Context, repo Repository, manifest Manifes
 			return err
 		}
 	}
-	for _, blob := range listed.blobs() {
+	for _, blob := range listed.Blobs() {
 		blobs[blob.Digest] = true
 	}
-	if table := listed.fileTable(); table != "" {
+	if table := listed.FileTable(); table != "" {
 		blobs[table] = true
 	}
 	return nil

@@ -203,7 +203,7 @@ func TestRevokedToken(t *testing.T) {
 			t.Errorf("before it is revoked: %d", status)
 		}
 		up.revoke("alice")
-		time.Sleep(tokenAcceptedFor - time.Second)
+		time.Sleep(time.Minute - time.Second)
 		if status := ask(); status != http.StatusOK {
 			t.Errorf("while it is remembered: %d", status)
 		}
@@ -216,26 +216,4 @@ func TestRevokedToken(t *testing.T) {
 			t.Error(err)
 		}
 	})
-}
-
-func TestTokenResultOf(t *testing.T) {
-	const wanted, refused = `Bearer realm="r"`, `Bearer realm="r",error="insufficient_scope"`
-	for name, tt := range map[string]struct {
-		status    int
-		challenge string
-		hadToken  bool
-		want      tokenResult
-	}{
-		"accepted":                   {200, "", true, tokenResult{accepted: true}},
-		"no token":                   {401, wanted, false, tokenResult{challenge: wanted}},
-		"refused with a reason":      {401, refused, true, tokenResult{challenge: refused}},
-		"refused without a reason":   {401, wanted, true, tokenResult{}},
-		"a registry with passwords":  {401, `Basic realm="r"`, false, tokenResult{}},
-		"the image does not exist":   {404, "", true, tokenResult{}},
-		"a redirect to another host": {307, "", true, tokenResult{}},
-	} {
-		if got := tokenResultOf(tt.status, tt.challenge, tt.hadToken); got != tt.want {
-			t.Errorf("%s: %+v, want %+v", name, got, tt.want)
-		}
-	}
 }

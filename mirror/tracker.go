@@ -54,8 +54,8 @@ func (m *Mirror) followTracker(ctx context.Context) {
 // serveDesired lets nodes read the images in set. The registries come first, because nodes may read as soon as the
 // images are set.
 func (m *Mirror) serveDesired(set wire.DesiredReply) error {
-	err := m.upstreams.setNamed(set.Registries, set.Partial)
-	return errors.Join(err, m.setDesiredImages(set, time.Now()))
+	err := m.upstreams.SetNamed(set.Registries, set.Partial)
+	return errors.Join(err, m.access.SetDesiredImages(set, time.Now()))
 }
 
 const (
@@ -76,7 +76,7 @@ func (m *Mirror) awaitDesired(ctx context.Context, version int) (changed bool, e
 	ctx, cancel := context.WithTimeout(ctx, awaitDesiredTime)
 	defer cancel()
 	for called := time.Now(); ; {
-		now, asked := m.desired.state()
+		now, asked := m.access.Version(), m.trackerAsked.Load()
 		switch {
 		case now != version:
 			return true, nil
@@ -86,13 +86,13 @@ func (m *Mirror) awaitDesired(ctx context.Context, version int) (changed bool, e
 			return false, err
 		}
 		// A shared request that began before this call may return a stale set, so a second request may be needed.
-		_, err = m.shareCall(ctx, "desired set", m.askTracker)
+		_, err = m.runner.Share(ctx, "desired set", m.askTracker)
 	}
 }
 
 // askTracker fetches the current desired set from the tracker, and lets nodes read its images.
 func (m *Mirror) askTracker(ctx context.Context) (any, error) {
-	_, asked := m.desired.state()
+	asked := *m.trackerAsked.Load()
 	select {
 	case <-time.After(time.Until(asked.Add(askTrackerEvery))):
 	case <-ctx.Done():
@@ -106,8 +106,6 @@ func (m *Mirror) askTracker(ctx context.Context) (any, error) {
 	if err := m.serveDesired(set); err != nil {
 		m.log.WarnContext(ctx, "not all desired models can be read", slog.Any("error", err))
 	}
-	m.desired.mu.Lock()
-	defer m.desired.mu.Unlock()
-	m.desired.asked = asked
+	m.trackerAsked.Store(&asked)
 	return nil, nil //nolint:nilnil // there is only an error to return
 }

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -66,14 +68,18 @@ func TestRegistriesThatReplicasName(t *testing.T) {
 	expect("named", named, http.StatusNotFound, "MANIFEST_UNKNOWN") // the registry's own answer
 	expect("named and configured", "reg.example.com", http.StatusNotFound, "MANIFEST_UNKNOWN")
 	expect("another", "other.example.com", http.StatusNotFound, unserved)
-	if up, err := r.mirror.upstreams.find("reg.example.com"); err != nil || !up.cfg.PlainHTTP {
+	if up, err := r.mirror.upstreams.Find("reg.example.com"); err != nil || !up.Trusted() {
 		t.Error("a replica's name overrides how a registry is configured")
 	}
 
 	// A mirror that starts while the tracker does not answer serves the same registries.
-	again := &upstreams{open: r.mirror.openUpstream, file: r.mirror.upstreams.file, byName: map[string]*upstream{}}
-	if err := again.load(); err != nil || len(again.byName) != 2 || again.byName[named] == nil {
-		t.Errorf("after a restart: %v, %v", again.byName, err)
+	again, err := registries.NewSet(registries.SetConfig{Parallel: 1, File: filepath.Join(r.mirror.cfg.Dir, "registries.json")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	loadErr := again.Load()
+	if _, err := again.Find(named); err != nil || loadErr != nil {
+		t.Errorf("after a restart: %v, %v", loadErr, err)
 	}
 
 	tracker.reply(wire.DesiredReply{Partial: true, Registries: map[string][]string{"two": nil}})
@@ -81,37 +87,6 @@ func TestRegistriesThatReplicasName(t *testing.T) {
 	tracker.reply(wire.DesiredReply{Partial: true, Registries: map[string][]string{"one": nil}})
 	expect("when no replica names it", named, http.StatusNotFound, unserved)
 	expect("still configured", "reg.example.com", http.StatusNotFound, "MANIFEST_UNKNOWN")
-}
-
-// TestNamedRegistriesAreBounded: one cluster cannot use up the places for registries, nor replace registries in use.
-func TestNamedRegistriesAreBounded(t *testing.T) {
-	r := newRig(t, func(c *Config) { c.Tracker = make(fakeTracker) })
-	var names []string
-	for i := range maxNamed + 1 {
-		names = append(names, fmt.Sprintf("r%03d.example.com", i))
-	}
-	ups := r.mirror.upstreams
-	if err := ups.setNamed(map[string][]string{"greedy": append(names[2:], "no host")}, false); err == nil || !strings.Contains(err.Error(), "no host") {
-		t.Errorf("a name that is not a host: %v", err)
-	}
-	if err := ups.setNamed(map[string][]string{"greedy": names}, false); err == nil || !strings.Contains(err.Error(), names[1]) {
-		t.Errorf("one too many: %v", err)
-	}
-	if _, err := ups.find(names[maxNamed]); err != nil {
-		t.Errorf("a new registry takes the place of one that is served: %v", err)
-	}
-	few := []string{"x.example.com", "y.example.com"}
-	if err := ups.setNamed(map[string][]string{"greedy": names, "modest": few}, false); err == nil {
-		t.Error("three registries too many, and no error")
-	}
-	for _, name := range few {
-		if _, err := ups.find(name); err != nil {
-			t.Errorf("one cluster uses all places: %v", err)
-		}
-	}
-	if len(ups.byName) != maxNamed+1 {
-		t.Errorf("%d registries are served, want %d and the configured one", len(ups.byName), maxNamed)
-	}
 }
 
 // TestNamedRegistriesLeadNowhereElse: anybody can run a registry that a replica names. It must not redirect the
@@ -134,7 +109,7 @@ func TestNamedRegistriesLeadNowhereElse(t *testing.T) {
 	t.Cleanup(evil.Close)
 	r := newRig(t, func(c *Config) { c.Tracker = make(fakeTracker) })
 	name := strings.TrimPrefix(evil.URL, "https://")
-	if err := r.mirror.upstreams.setNamed(map[string][]string{"": {name}}, false); err != nil {
+	if err := r.mirror.upstreams.SetNamed(map[string][]string{"": {name}}, false); err != nil {
 		t.Fatal(err)
 	}
 	for _, repository := range []string{"redirect", "token"} {
@@ -187,7 +162,7 @@ func TestNamedRegistriesShareNothing(t *testing.T) {
 	t.Cleanup(evil.Close)
 	t.Cleanup(func() { close(hang) })
 	name := strings.TrimPrefix(evil.URL, "https://")
-	if err := r.mirror.upstreams.setNamed(map[string][]string{"": {name}}, false); err != nil {
+	if err := r.mirror.upstreams.SetNamed(map[string][]string{"": {name}}, false); err != nil {
 		t.Fatal(err)
 	}
 
@@ -217,24 +192,5 @@ func TestNamedRegistriesShareNothing(t *testing.T) {
 	defer cancel()
 	if got := r.do(ctx, http.MethodGet, blobPath(slow)); !bytes.Equal(got.body, slowContent) {
 		t.Errorf("a named registry that sends a blob slowly delays the configured one: %d %v", got.status, got.err)
-	}
-}
-
-func TestShareNamed(t *testing.T) {
-	none := func(string) bool { return false }
-	for name, tt := range map[string]struct {
-		wanted map[string][]string
-		served func(string) bool
-		chosen string
-		left   string
-	}{
-		"the clusters take turns": {map[string][]string{"a": {"r1", "r2", "r3"}, "b": {"r4"}}, none, "r1 r4 r2", "r3"},
-		"enough places":           {map[string][]string{"a": {"r1"}, "b": {"r1", "r2"}}, none, "r1 r2", ""},
-		"one that is in use":      {map[string][]string{"a": {"r1", "r2", "r3", "r4"}}, func(r string) bool { return r == "r4" }, "r4 r1 r2", "r3"},
-	} {
-		chosen, left := shareNamed(tt.wanted, tt.served, 3)
-		if got := strings.Join(chosen, " "); got != tt.chosen || left != tt.left {
-			t.Errorf("%s: %s, %q is left; want %s and %q", name, got, left, tt.chosen, tt.left)
-		}
 	}
 }

@@ -1,0 +1,47 @@
+package access
+
+import (
+	"context"
+
+	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/internal/recent"
+	"github.com/shoal-project/shoal/mirror/internal/fill"
+	"github.com/shoal-project/shoal/mirror/internal/manifests"
+	"github.com/shoal-project/shoal/mirror/internal/registries"
+)
+
+// Config configures a Checker.
+type Config struct {
+	// File stores the desired images, without credentials, for a restart while the tracker is down.
+	File      string
+	Upstreams *registries.Set
+	Logins    *registries.Logins
+	Manifests *manifests.Cache
+	Blobs     *fill.Cache
+	// AwaitDesired asks the tracker before a node is refused, and reports whether the desired images differ from the given
+	// Version now. It is nil if the mirror has no tracker.
+	AwaitDesired func(ctx context.Context, version int) (changed bool, err error)
+}
+
+// Checker decides who may read what, and with which account. It is safe for concurrent use.
+type Checker struct {
+	cfg            Config
+	desired        desiredImages
+	decisions      *recent.Map[decisionKey, registries.Account] // the accounts that nodes use for desired images
+	podReads       *recent.Map[podRead, registries.Account]     // what nodes read for Pods
+	acceptedTokens *recent.Map[acceptedToken, struct{}]         // tokens of Pods that upstream accepted
+}
+
+// New returns a Checker without desired images.
+func New(cfg Config) *Checker {
+	return &Checker{
+		cfg: cfg,
+		desired: desiredImages{
+			file: cfg.File, taggedBefore: map[registries.Repository][]digest.Digest{}, contents: map[registries.Repository]map[digest.Digest]bool{},
+		},
+		decisions:      recent.New[decisionKey, registries.Account](decisionFor, maxDecisions),
+		podReads:       recent.New[podRead, registries.Account](podReadFor, maxPodReads),
+		acceptedTokens: recent.New[acceptedToken, struct{}](tokenAcceptedFor, maxAcceptedTokens),
+	}
+}

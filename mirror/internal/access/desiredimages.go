@@ -1,0 +1,175 @@
+package access
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+	"oras.land/oras-go/v2/registry"
+
+	"github.com/shoal-project/shoal/mirror/internal/jsonfile"
+	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/tracker/wire"
+)
+
+// desiredImages are the images that the models of each cluster need. The cluster's nodes may read them with the
+// mirror's credentials.
+type desiredImages struct {
+	file   string     // stores the references, without credentials, for a restart while the tracker is down
+	saving sync.Mutex // held while the file is written
+
+	mu        sync.RWMutex
+	version   int                                                 // changes when the images change
+	byCluster map[string]map[registries.Repository][]desiredImage // the repositories have no account
+
+	// See imagecontent.go.
+	taggedBefore map[registries.Repository][]digest.Digest
+	contents     map[registries.Repository]map[digest.Digest]bool
+}
+
+// desiredImage is one desired image of a repository.
+type desiredImage struct {
+	reference string // a tag or a digest
+	account   registries.Account
+}
+
+// AccountOf returns the account that reads a cluster's model, and stores the model's login.
+func (c *Checker) AccountOf(model wire.DesiredModel, now time.Time) registries.Account {
+	switch l := model.Login; {
+	case l == nil:
+		return registries.OwnAccount
+	case l.Username != "":
+		return c.cfg.Logins.AccountFor(registries.ClusterPrefix+model.Cluster, *l, now)
+	case l.ACRInstance != "":
+		return registries.Account(registries.ACRPrefix + l.ACRInstance)
+	case l.ECRRole:
+		return registries.ECRAccount
+	}
+	return registries.OwnAccount
+}
+
+// SetDesiredImages replaces the desired images. If the set is partial, clusters that are missing from it keep theirs.
+func (c *Checker) SetDesiredImages(set wire.DesiredReply, now time.Time) error {
+	byCluster := map[string]map[registries.Repository][]desiredImage{}
+	for cluster := range set.Registries {
+		byCluster[cluster] = map[registries.Repository][]desiredImage{}
+	}
+	for _, model := range set.Models {
+		ref, err := registry.ParseReference(model.Reference)
+		if err != nil {
+			continue // the report to the tracker names it
+		}
+		if byCluster[model.Cluster] == nil {
+			byCluster[model.Cluster] = map[registries.Repository][]desiredImage{}
+		}
+		repo := registries.Repository{Upstream: ref.Registry, Name: ref.Repository}
+		byCluster[model.Cluster][repo] = append(byCluster[model.Cluster][repo], desiredImage{ref.ReferenceOrDefault(), c.AccountOf(model, now)})
+	}
+	if c.desired.replace(byCluster, set.Partial) {
+		return c.desired.save()
+	}
+	return nil
+}
+
+// replace replaces the images, and reports whether they have changed. The caller must not change byCluster afterwards.
+func (d *desiredImages) replace(byCluster map[string]map[registries.Repository][]desiredImage, partial bool) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if partial {
+		for cluster, before := range d.byCluster {
+			if byCluster[cluster] == nil {
+				byCluster[cluster] = before
+			}
+		}
+	}
+	if maps.EqualFunc(d.byCluster, byCluster, func(a, b map[registries.Repository][]desiredImage) bool { return maps.EqualFunc(a, b, slices.Equal) }) {
+		return false
+	}
+	d.byCluster = byCluster
+	d.version++
+	return true
+}
+
+// UsesAccount reports whether any desired image is read with account a.
+func (c *Checker) UsesAccount(a registries.Account) bool {
+	d := &c.desired
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	for _, images := range d.byCluster {
+		for _, desired := range images {
+			if slices.ContainsFunc(desired, func(image desiredImage) bool { return image.account == a }) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// imagesOf returns the desired images in a repository: those of a cluster, or of all clusters if cluster is nil.
+func (d *desiredImages) imagesOf(cluster *string, repo registries.Repository) (desired []desiredImage, version int) {
+	repo = repo.As("")
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	if cluster != nil {
+		return d.byCluster[*cluster][repo], d.version
+	}
+	for _, name := range slices.Sorted(maps.Keys(d.byCluster)) {
+		desired = append(desired, d.byCluster[name][repo]...)
+	}
+	return desired, d.version
+}
+
+// Version returns a number that changes when the desired images change.
+func (c *Checker) Version() int {
+	c.desired.mu.RLock()
+	defer c.desired.mu.RUnlock()
+	return c.desired.version
+}
+
+// savedImage is a desired image on disk. Account is its NameOnDisk.
+type savedImage struct {
+	registries.Repository
+	Reference string             `json:"reference"`
+	Account   registries.Account `json:"as,omitempty"`
+}
+
+// save writes the images to disk, without credentials. Requests do not wait for the disk.
+func (d *desiredImages) save() error {
+	d.saving.Lock()
+	defer d.saving.Unlock()
+	d.mu.RLock()
+	byCluster := d.byCluster
+	d.mu.RUnlock()
+	out := map[string][]savedImage{}
+	for cluster, images := range byCluster {
+		out[cluster] = []savedImage{}
+		for repo, desired := range images {
+			for _, image := range desired {
+				name, _ := image.account.NameOnDisk()
+				out[cluster] = append(out[cluster], savedImage{repo, image.reference, registries.Account(name)})
+			}
+		}
+	}
+	return jsonfile.Save(d.file, out)
+}
+
+// Load reads the images that were desired when the mirror last ran. Their credentials come with the tracker's first
+// answer. Until then, the mirror cannot log in to registries that need credentials, and uses their saved answers.
+func (c *Checker) Load() error {
+	d := &c.desired
+	d.byCluster = map[string]map[registries.Repository][]desiredImage{}
+	var saved map[string][]savedImage
+	if err := jsonfile.Load(d.file, &saved); err != nil {
+		return fmt.Errorf("images that were desired: %w", err)
+	}
+	for cluster, desired := range saved {
+		d.byCluster[cluster] = map[registries.Repository][]desiredImage{}
+		for _, image := range desired {
+			d.byCluster[cluster][image.Repository] = append(d.byCluster[cluster][image.Repository], desiredImage{image.Reference, image.Account})
+		}
+	}
+	return nil
+}

@@ -1,0 +1,116 @@
+package fill
+
+import (
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/semaphore"
+
+	"github.com/shoal-project/shoal/internal/recent"
+	"github.com/shoal-project/shoal/mirror/internal/manifests"
+	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/internal/runner"
+	"github.com/shoal-project/shoal/peer/store"
+)
+
+// Config configures a Cache. All pointers are required. Fields without a comment are those of mirror.Config, with
+// their defaults applied.
+type Config struct {
+	Dir, Name       string
+	Quota, KeepFree int64
+	Parallel        int
+	RangeSize       int64
+	Logger          *slog.Logger
+
+	// Store holds the blobs. Its pins say which blobs desired models need.
+	Store *store.Store
+	// Manifests and Notes remember who may read which blob.
+	Manifests *manifests.Cache
+	Notes     manifests.Store
+	// Upstreams, Failures and Runner are shared with the rest of the mirror.
+	Upstreams *registries.Set
+	Failures  *registries.Failures
+	Runner    *runner.Runner
+	Metrics   Metrics
+}
+
+// Metrics are described in docs/metrics.md.
+type Metrics struct {
+	UpstreamBytes, SentBytes, PassedBytes, EvictedBytes prometheus.Counter
+	Requests                                            *prometheus.CounterVec // by result
+	Fills                                               prometheus.Counter
+	FillsEnded                                          *prometheus.CounterVec // by result
+	Filling                                             prometheus.Gauge
+}
+
+// Cache has the blobs of a mirror. It is safe for concurrent use.
+type Cache struct {
+	cfg      Config
+	log      *slog.Logger
+	metrics  Metrics
+	store    *store.Store
+	buffers  buffers
+	segments segmentCache
+	rechecks *rechecks
+
+	// Room on the disk.
+	makingRoom    sync.Mutex                       // held from the choice of victims until their room is reserved
+	unstored      *recent.Map[store.Key, struct{}] // see unstoredFor
+	partialHashes *recent.Map[store.Key, *partialHash]
+	sentBlobs     *recent.Map[store.Key, struct{}] // see noteSent
+	windowMemory  *semaphore.Weighted
+	fullness      fullness
+
+	mu    sync.Mutex
+	fills map[store.Key]*fill
+	idle  []*fill // complete and without users; the longest idle comes first
+}
+
+// New returns a Cache.
+func New(cfg Config) *Cache {
+	return &Cache{
+		cfg: cfg, log: cfg.Logger, metrics: cfg.Metrics, store: cfg.Store, rechecks: newRechecks(), fills: map[store.Key]*fill{},
+		unstored:      recent.New[store.Key, struct{}](unstoredFor, 1<<14),
+		partialHashes: recent.New[store.Key, *partialHash](partialHashFor, maxPartialHashes),
+		sentBlobs:     recent.New[store.Key, struct{}](24*time.Hour, 1<<14),
+		windowMemory:  semaphore.NewWeighted(windowMemory),
+	}
+}
+
+// CloseIdle closes all blobs without users.
+func (c *Cache) CloseIdle() { c.closeIdleBlobs(0) }
+
+// State describes an open blob.
+type State struct {
+	// Users counts its readers and its transfer. Waiting is how many readers wait for bytes, or use its window.
+	Users, Waiting int
+	// Stored is how many bytes from its start on are on disk. Complete means that all are, and were verified.
+	Stored   int64
+	Complete bool
+}
+
+// State describes a blob. ok is false unless the blob is open or being opened.
+func (c *Cache) State(key store.Key) (s State, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f := c.fills[key]
+	if f == nil {
+		return s, false
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	s = State{Users: f.users, Waiting: len(f.waiters), Complete: f.complete}
+	switch {
+	case f.complete:
+		s.Stored = f.size
+	case f.plan != nil:
+		s.Stored = f.plan.writtenUntil(0, f.size)
+	case f.window != nil:
+		f.window.mu.Lock()
+		defer f.window.mu.Unlock()
+		s.Waiting = len(f.window.plan.readers)
+	}
+	return s, true
+}

@@ -1,0 +1,18 @@
+// Package fill brings blobs from upstreams to the mirror's readers. Package mirror calls it for each request for a blob,
+// and lists its guarantees.
+//
+// All readers of a blob share one fill, which is of one of two kinds:
+//
+//	stored    the whole blob is written to the store, and stays until it is evicted
+//	passing   the disk has no room, and the blob moves through a window (ADR 18)
+//
+// Where to find what:
+//
+//	blob.go, fill.go              open and read a blob; the life of a fill
+//	fetch.go                      read ranges from upstream, for both kinds
+//	plan.go                       which range of a stored blob comes next
+//	eviction.go, fullness.go      make room on the disk, or say that there is none
+//	passing.go, window*.go        passing blobs; windowplan.go has the rules
+//	confirm.go, recheck.go        whether upstream has a blob, and whether the copy is intact
+//	segments.go                   piece hashes for blobs of ordinary images
+package fill

@@ -1,0 +1,146 @@
+package fill
+
+import (
+	"container/list"
+	"context"
+	"fmt"
+	"sync"
+
+	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/peer/store"
+)
+
+// The manifest of an ordinary image names no hashes of pieces, which nodes need to share its blobs by BitTorrent. So
+// the mirror computes the hashes, one segment of the blob at a time, as the bytes arrive. A segment has 4 to 256 MiB
+// (model.SegmentLength).
+
+const (
+	// maxSegments is the maximum number of segments in an answer.
+	maxSegments = 8
+	// cachedSegments is how many segments' hashes stay in memory. For large blobs, 16 MiB are enough for the hashes
+	// of 256 GiB. Evicted hashes are recomputed from disk.
+	cachedSegments = 1024
+)
+
+// segmentCache keeps the hashes of the most recently used segments.
+type segmentCache struct {
+	mu     sync.Mutex
+	byKey  map[segmentKey]*list.Element
+	recent list.List // of cachedSegment, the most recently used first
+}
+
+type segmentKey struct {
+	blob store.Key
+	i    int
+}
+
+type cachedSegment struct {
+	key segmentKey
+	model.Segment
+}
+
+func (c *segmentCache) get(key segmentKey) (model.Segment, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e := c.byKey[key]
+	if e == nil {
+		return model.Segment{}, false
+	}
+	c.recent.MoveToFront(e)
+	return e.Value.(cachedSegment).Segment, true
+}
+
+func (c *segmentCache) put(key segmentKey, segment model.Segment) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.byKey == nil {
+		c.byKey = map[segmentKey]*list.Element{}
+	}
+	if c.byKey[key] != nil {
+		return
+	}
+	c.byKey[key] = c.recent.PushFront(cachedSegment{key, segment})
+	for c.recent.Len() > cachedSegments {
+		last := c.recent.Back()
+		delete(c.byKey, c.recent.Remove(last).(cachedSegment).key)
+	}
+}
+
+// forgetBlob removes hashes that were computed from a damaged copy.
+func (c *segmentCache) forgetBlob(blob store.Key) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for key, e := range c.byKey {
+		if key.blob == blob {
+			c.recent.Remove(e)
+			delete(c.byKey, key)
+		}
+	}
+}
+
+// Segments returns the hashes of a blob's segments, beginning with segment number `from`. It waits for the first one
+// until ctx ends, and adds the following segments that have already arrived. It starts the blob's fill if necessary.
+// The errors are those of Blob and Blob.Wait.
+func (c *Cache) Segments(ctx context.Context, repo registries.Repository, d digest.Digest, from int) (model.SegmentList, error) {
+	blob, err := c.Blob(ctx, repo, d)
+	if err != nil {
+		return model.SegmentList{}, err
+	}
+	defer blob.Close()
+	out := model.SegmentList{Size: blob.Size(), From: from}
+	if from < 0 || from >= model.NumSegments(out.Size) {
+		return out, fmt.Errorf("blob %s has %d segments, there is no number %d: %w", d, model.NumSegments(out.Size), from, pullapi.ErrRange)
+	}
+	for i := from; i < min(from+maxSegments, model.NumSegments(out.Size)); i++ {
+		off, n := model.SegmentSpan(i, out.Size)
+		if i > from && !blob.fill.has(off, off+n) {
+			break
+		}
+		segment, err := c.segment(ctx, blob, i)
+		if err != nil {
+			if i > from {
+				break
+			}
+			return out, err
+		}
+		out.Segments = append(out.Segments, segment)
+	}
+	return out, nil
+}
+
+// segment returns the hashes of a segment. It computes them as the bytes arrive. Concurrent callers share the work.
+func (c *Cache) segment(ctx context.Context, blob *Blob, i int) (model.Segment, error) {
+	key := segmentKey{blob.fill.key, i}
+	if s, ok := c.segments.get(key); ok {
+		return s, nil
+	}
+	off, n := model.SegmentSpan(i, blob.Size())
+	if err := blob.Wait(ctx, off); err != nil { // without this, an early request would keep a goroutine for a long time
+		return model.Segment{}, err
+	}
+	v, err := c.cfg.Runner.Share(ctx, fmt.Sprintf("segment %d of %s %s", i, key.blob, key.blob.Scope), func(ctx context.Context) (any, error) {
+		if w := blob.fill.window; w != nil && w.capacity < blob.Size() && n > w.capacity/8*7 {
+			// The window cannot keep the segment until nodes have its hashes, so it must not wait for them.
+			w.noteDelivered(off, off+n)
+		}
+		var hasher model.PieceHasher
+		if err := blob.readRange(ctx, off, n, func(chunk []byte) error {
+			_, err := hasher.Write(chunk)
+			return err
+		}); err != nil {
+			return nil, err
+		}
+		hashes, root := hasher.Sum()
+		s := model.Segment{Root: root, Hashes: hashes}
+		c.segments.put(key, s)
+		return s, nil
+	})
+	if err != nil {
+		return model.Segment{}, err
+	}
+	return v.(model.Segment), nil
+}

@@ -1,0 +1,202 @@
+package manifests
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/mirror/internal/registries"
+)
+
+// Store keeps manifests, the last known digests of tags, and notes about who may read what. Its size is
+// limited. The least recently used files are removed first.
+//
+//	manifests/<sha256>       a line with the media type, then the content
+//	tags/<sha256 of name>    where a tag leads, in JSON
+//	blobs/<sha256 of name>   a note. Either a repository let an account read a blob or a manifest, whose size the file
+//	                         contains. Or a registry sent a whole blob, and the file is empty.
+type Store struct {
+	manifestsDir, tagsDir, notesDir string
+
+	files *limitedFolders // manifests and tags
+	notes *limitedFolders
+
+	converting *sync.Mutex // see firstlayout.go
+}
+
+// OpenStore opens the store in dir. It uses up to limit bytes: half for manifests and tags, half for notes.
+func OpenStore(dir string, limit int64) (Store, error) {
+	s := Store{manifestsDir: filepath.Join(dir, "manifests"), tagsDir: filepath.Join(dir, "tags"), notesDir: filepath.Join(dir, "blobs")}
+	s.files = &limitedFolders{limit: limit / 2, folders: []string{s.manifestsDir, s.tagsDir}}
+	s.notes = &limitedFolders{limit: limit / 2, folders: []string{s.notesDir}}
+	s.converting = new(sync.Mutex)
+	return s, errors.Join(os.MkdirAll(s.manifestsDir, 0o700), os.MkdirAll(s.tagsDir, 0o700), os.MkdirAll(s.notesDir, 0o700))
+}
+
+// readManifest returns a stored manifest. The error is fs.ErrNotExist if there is none, or if it is damaged.
+func (s Store) readManifest(d digest.Digest) (Manifest, error) {
+	name := filepath.Join(s.manifestsDir, d.Encoded())
+	raw, err := os.ReadFile(name)
+	if err != nil {
+		return Manifest{}, err
+	}
+	noteUse(name)
+	mediaType, content, ok := bytes.Cut(raw, []byte("\n"))
+	if !ok || digest.FromBytes(content) != d {
+		return Manifest{}, fmt.Errorf("manifest %s is damaged: %w", d, fs.ErrNotExist)
+	}
+	return Manifest{MediaType: string(mediaType), Digest: d, Content: content}, nil
+}
+
+func (s Store) saveManifest(m Manifest) error {
+	err := disk.WriteFile(filepath.Join(s.manifestsDir, m.Digest.Encoded()), append([]byte(m.MediaType+"\n"), m.Content...), 0o600)
+	return errors.Join(err, s.files.noteWritten(len(m.Content)))
+}
+
+// KnownTag records the digest that a tag pointed to when upstream was last asked.
+type KnownTag struct {
+	Repository registries.Repository `json:"source"`
+	Tag        string                `json:"tag"`
+	Digest     digest.Digest         `json:"digest"`
+	Checked    time.Time             `json:"checked"`
+}
+
+// ReadTag returns what is known about a tag. The error is fs.ErrNotExist if nothing is known.
+func (s Store) ReadTag(repo registries.Repository, tag string) (KnownTag, error) {
+	name, ok := s.tagFile(repo, tag)
+	if !ok {
+		return KnownTag{}, fs.ErrNotExist
+	}
+	raw, err := os.ReadFile(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		s.convertTag(repo, tag, name)
+		raw, err = os.ReadFile(name)
+	}
+	if err != nil {
+		return KnownTag{}, err
+	}
+	noteUse(name)
+	var known KnownTag
+	if err := json.Unmarshal(raw, &known); err != nil || known.Digest.Validate() != nil {
+		return KnownTag{}, fmt.Errorf("tag %s is damaged: %w", tag, fs.ErrNotExist)
+	}
+	return known, nil
+}
+
+// SaveTag records where a tag leads.
+func (s Store) SaveTag(known KnownTag) error {
+	name, ok := s.tagFile(known.Repository, known.Tag)
+	if !ok {
+		return nil
+	}
+	raw, err := json.Marshal(known)
+	if err != nil {
+		return err
+	}
+	return errors.Join(disk.WriteFile(name, raw, 0o600), s.files.noteWritten(len(raw)))
+}
+
+func (s Store) deleteTag(repo registries.Repository, tag string) error {
+	name, ok := s.tagFile(repo, tag)
+	if !ok {
+		return nil
+	}
+	return removeFile(name)
+}
+
+// tagFile returns the file for what an account knows about a tag. ok is false for Pods, about which nothing is
+// written to disk.
+func (s Store) tagFile(repo registries.Repository, tag string) (name string, ok bool) {
+	by, ok := repo.Account().NameOnDisk()
+	return filepath.Join(s.tagsDir, hashOf(by+" "+repo.Upstream+"/"+repo.Name+":"+tag)), ok
+}
+
+// NoteReadable notes that a repository let its account read a blob or a manifest. The mirror relies on the note while
+// upstream is down.
+func (s Store) noteReadable(key registries.ObjectKey, size int64) error {
+	name, ok := s.readableFile(key)
+	if !ok {
+		return nil
+	}
+	return s.addNote(name, strconv.FormatInt(size, 10))
+}
+
+// WasReadable reports whether the account has read the object before, and was not refused since. The size must
+// be the same as then: otherwise the account got something else, such as a login page.
+func (s Store) WasReadable(key registries.ObjectKey, size int64) bool {
+	name, ok := s.readableFile(key)
+	if !ok || hasNote(name, strconv.FormatInt(size, 10)) {
+		return ok
+	}
+	s.convertNotes(key, size)
+	return hasNote(name, strconv.FormatInt(size, 10))
+}
+
+func (s Store) forgetReadable(key registries.ObjectKey) error {
+	name, ok := s.readableFile(key)
+	if !ok {
+		return nil
+	}
+	s.convertNotes(key, 0) // otherwise a note of the first layout would bring the permission back
+	return removeFile(name)
+}
+
+// readableFile returns the path of the note for an object. ok is false for Pods, about which nothing is written to
+// disk.
+func (s Store) readableFile(key registries.ObjectKey) (name string, ok bool) {
+	by, ok := key.Repo.Account().NameOnDisk()
+	return filepath.Join(s.notesDir, hashOf(by+" "+key.Repo.Upstream+"/"+key.Repo.Name+" "+key.What)), ok
+}
+
+// NoteSentBlob notes that a registry has sent a whole blob.
+func (s Store) NoteSentBlob(upstream string, d digest.Digest) error {
+	return s.addNote(s.sentFile(upstream, d), "")
+}
+
+// HasSentBlob reports whether a registry has ever sent a whole blob.
+func (s Store) HasSentBlob(upstream string, d digest.Digest) bool {
+	return hasNote(s.sentFile(upstream, d), "")
+}
+
+func (s Store) sentFile(upstream string, d digest.Digest) string {
+	return filepath.Join(s.notesDir, hashOf("whole "+upstream+"@"+d.String()))
+}
+
+func (s Store) addNote(name, content string) error {
+	if hasNote(name, content) {
+		return nil
+	}
+	return errors.Join(os.WriteFile(name, []byte(content), 0o600), s.notes.noteWritten(len(content)))
+}
+
+func hasNote(name, content string) bool {
+	if found, err := os.ReadFile(name); err != nil || string(found) != content {
+		return false
+	}
+	noteUse(name)
+	return true
+}
+
+func hashOf(name string) string {
+	sum := sha256.Sum256([]byte(name))
+	return hex.EncodeToString(sum[:])
+}
+
+func removeFile(name string) error {
+	if err := os.Remove(name); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}

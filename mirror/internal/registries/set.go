@@ -1,0 +1,231 @@
+package registries
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"oras.land/oras-go/v2/registry/remote/auth"
+
+	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/mirror/internal/jsonfile"
+)
+
+// maxNamed limits the number of registries that only ModelReplicas name. A fleet normally has only a few. Without a
+// limit, everyone who can create a ModelDistribution could make the mirror connect to any number of hosts.
+const maxNamed = 100
+
+// Set are the registries that the mirror reads from: the configured ones, and those that the clusters'
+// ModelReplicas name. A replica gives only the name of a registry, so the mirror connects to that name by HTTPS.
+// Credentials come from the replicas, too (see account).
+type Set struct {
+	cfg  SetConfig
+	live registry.Liveness
+
+	mu     sync.RWMutex
+	byName map[string]*Client
+	named  map[string][]string // the registries that replicas name, by cluster
+}
+
+// SetConfig configures a Set. Fields without a comment are those of mirror.Config, with their defaults applied.
+type SetConfig struct {
+	Upstreams []Upstream
+	Reach     map[string]Upstream
+	Parallel  int
+	Retry     registry.Retry
+	Stall     time.Duration
+	ACR       ACR
+	// Logins has the credentials of accounts.
+	Logins *Logins
+	// File stores the named registries, for a restart while the tracker is down.
+	File string
+}
+
+// NewSet returns a Set with the configured registries.
+func NewSet(cfg SetConfig) (*Set, error) {
+	u := &Set{cfg: cfg, byName: map[string]*Client{}}
+	for _, up := range cfg.Upstreams {
+		if err := u.addConfigured(up); err != nil {
+			return nil, err
+		}
+	}
+	return u, nil
+}
+
+// Find returns the upstream with this name. The error is ErrUnknownUpstream.
+func (u *Set) Find(name string) (*Client, error) {
+	u.mu.RLock()
+	defer u.mu.RUnlock()
+	if up := u.byName[name]; up != nil {
+		return up, nil
+	}
+	return nil, fmt.Errorf("%w %q: no ModelReplica of its clusters names it, and neither does --upstream", ErrUnknownUpstream, name)
+}
+
+// addConfigured adds an upstream of Config.Upstreams.
+func (u *Set) addConfigured(cfg Upstream) error {
+	if cfg.Registry == "" {
+		cfg.Registry = cfg.Name
+	}
+	if cfg.Name == "" || u.byName[cfg.Name] != nil {
+		return fmt.Errorf("upstream %q: each upstream needs a name of its own", cfg.Name)
+	}
+	return u.add(cfg)
+}
+
+func (u *Set) add(cfg Upstream) error {
+	if cfg.Credential == nil {
+		var err error
+		if cfg.Credential, err = registry.DockerLogins(); err != nil {
+			return fmt.Errorf("upstream %s: %w", cfg.Name, err)
+		}
+	}
+	up := u.open(cfg)
+	if _, err := up.Client(Repository{Upstream: cfg.Name, Name: "check"}); err != nil {
+		return fmt.Errorf("upstream %s: %w", cfg.Name, err)
+	}
+	u.byName[cfg.Name] = up
+	return nil
+}
+
+// Load opens the registries that replicas named when the mirror last ran.
+func (u *Set) Load() error {
+	var named map[string][]string
+	if err := jsonfile.Load(u.cfg.File, &named); err != nil {
+		return fmt.Errorf("registries that replicas name: %w", err)
+	}
+	_, err := u.update(named, false)
+	return err
+}
+
+// SetNamed replaces the registries that replicas name, by cluster. If the set is partial, clusters that are missing
+// from it keep their registries. The error names registries that cannot be served. All others are served.
+func (u *Set) SetNamed(named map[string][]string, partial bool) error {
+	changed, err := u.update(named, partial)
+	if !changed {
+		return err
+	}
+	u.mu.RLock()
+	now := u.named // update replaces the map, and does not change it
+	u.mu.RUnlock()
+	return errors.Join(err, jsonfile.Save(u.cfg.File, now))
+}
+
+func (u *Set) update(named map[string][]string, partial bool) (changed bool, err error) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	now := map[string][]string{}
+	if partial {
+		maps.Copy(now, u.named)
+	}
+	maps.Copy(now, named)
+	changed = !maps.EqualFunc(now, u.named, slices.Equal)
+	u.named = now
+	names, err := u.chooseNamed()
+	for name, up := range u.byName {
+		if up.cfg.onlyFromReplicas && !slices.Contains(names, name) {
+			up.close() // closes idle connections only: running transfers continue
+			delete(u.byName, name)
+		}
+	}
+	errs := []error{err}
+	for _, name := range names {
+		if u.byName[name] == nil {
+			errs = append(errs, u.add(u.configOfNamed(name)))
+		}
+	}
+	return changed, errors.Join(errs...)
+}
+
+// chooseNamed returns the registries to serve because replicas name them; u.mu is held.
+func (u *Set) chooseNamed() (names []string, err error) {
+	wanted := map[string][]string{}
+	for cluster, all := range u.named {
+		wanted[cluster] = slices.DeleteFunc(slices.Clone(all), func(name string) bool {
+			up := u.byName[name]
+			return up != nil && !up.cfg.onlyFromReplicas
+		})
+	}
+	names, left := shareNamed(wanted, func(name string) bool { return u.byName[name] != nil }, maxNamed)
+	if left != "" {
+		err = fmt.Errorf("registry %s is not served: replicas name more than %d registries; configure some with --upstream", left, maxNamed)
+	}
+	return names, err
+}
+
+// shareNamed chooses at most `limit` registries out of those that each cluster wants. `left` is the first one that did
+// not fit. The clusters take turns, so that a cluster with many registries leaves room for the others. Within a
+// cluster, registries that are served already come first, so that a new one does not replace one that is in use.
+//
+// With a limit of 3, and clusters that want {a: [r1 r2 r3], b: [r4]}, it chooses r1, r4 and r2, and r3 is left.
+func shareNamed(wanted map[string][]string, served func(string) bool, limit int) (chosen []string, left string) {
+	queues := make([][]string, 0, len(wanted))
+	for _, cluster := range slices.Sorted(maps.Keys(wanted)) {
+		queue := slices.Clone(wanted[cluster])
+		slices.SortStableFunc(queue, func(a, b string) int {
+			switch {
+			case served(a) == served(b):
+				return 0
+			case served(a):
+				return -1
+			}
+			return 1
+		})
+		queues = append(queues, queue)
+	}
+	for turn, more := 0, true; more; turn++ {
+		more = false
+		for _, queue := range queues {
+			if turn >= len(queue) {
+				continue
+			}
+			more = true
+			name := queue[turn]
+			if slices.Contains(chosen, name) {
+				continue
+			}
+			if len(chosen) == limit {
+				return chosen, name
+			}
+			chosen = append(chosen, name)
+		}
+	}
+	return chosen, ""
+}
+
+// configOfNamed says how the mirror reaches a registry that only replicas name.
+func (u *Set) configOfNamed(name string) Upstream {
+	cfg := Upstream{Name: name, Registry: name, Credential: auth.StaticCredential("", auth.EmptyCredential), onlyFromReplicas: true}
+	if at, ok := u.cfg.Reach[name]; ok {
+		cfg.Registry, cfg.PlainHTTP, cfg.TLS = at.Registry, at.PlainHTTP, at.TLS
+	}
+	return cfg
+}
+
+// Close closes idle connections.
+func (u *Set) Close() {
+	u.mu.RLock()
+	defer u.mu.RUnlock()
+	for _, up := range u.byName {
+		up.close()
+	}
+}
+
+// open makes a client. Requests for manifests use Client.Quick, which gives up sooner.
+func (u *Set) open(cfg Upstream) *Client {
+	limit, noRole := cfg.limiter(), new(sync.Map)
+	open := func(retry registry.Retry) *Client {
+		return &Client{
+			cfg: cfg, retry: retry, stall: u.cfg.Stall, Limit: limit, Slots: make(chan struct{}, 4*u.cfg.Parallel),
+			Streams: newStreamTuner(u.cfg.Parallel), clients: map[Repository]*registry.Repository{},
+			logins: u.cfg.Logins, acr: u.cfg.ACR, noRole: noRole, live: &u.live, DirectSlots: make(chan struct{}, maxDirectReads),
+		}
+	}
+	retry := u.cfg.Retry
+	up := open(retry)
+	up.Quick = open(registry.Retry{Tries: min(3, retry.Tries), Base: min(retry.Base, 200*time.Millisecond), Max: min(retry.Max, 2*time.Second)})
+	return up
+}

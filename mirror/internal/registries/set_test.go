@@ -1,0 +1,75 @@
+package registries
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"oras.land/oras-go/v2/registry/remote/auth"
+
+	"github.com/shoal-project/shoal/internal/registry"
+)
+
+// newTestSet returns a Set with the registry reg.example.com at an address.
+func newTestSet(t *testing.T, address string) *Set {
+	t.Helper()
+	set, err := NewSet(SetConfig{
+		Upstreams: []Upstream{{Name: "reg.example.com", Registry: address, PlainHTTP: true, Credential: auth.StaticCredential("", auth.EmptyCredential)}},
+		Parallel:  1, Retry: registry.Retry{Tries: 1}, File: filepath.Join(t.TempDir(), "registries.json"),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(set.Close)
+	return set
+}
+
+// TestNamedRegistriesAreBounded: one cluster cannot use up the places for registries, nor replace registries in use.
+func TestNamedRegistriesAreBounded(t *testing.T) {
+	var names []string
+	for i := range maxNamed + 1 {
+		names = append(names, fmt.Sprintf("r%03d.example.com", i))
+	}
+	ups := newTestSet(t, "reg.example.com")
+	if err := ups.SetNamed(map[string][]string{"greedy": append(names[2:], "no host")}, false); err == nil || !strings.Contains(err.Error(), "no host") {
+		t.Errorf("a name that is not a host: %v", err)
+	}
+	if err := ups.SetNamed(map[string][]string{"greedy": names}, false); err == nil || !strings.Contains(err.Error(), names[1]) {
+		t.Errorf("one too many: %v", err)
+	}
+	if _, err := ups.Find(names[maxNamed]); err != nil {
+		t.Errorf("a new registry takes the place of one that is served: %v", err)
+	}
+	few := []string{"x.example.com", "y.example.com"}
+	if err := ups.SetNamed(map[string][]string{"greedy": names, "modest": few}, false); err == nil {
+		t.Error("three registries too many, and no error")
+	}
+	for _, name := range few {
+		if _, err := ups.Find(name); err != nil {
+			t.Errorf("one cluster uses all places: %v", err)
+		}
+	}
+	if len(ups.byName) != maxNamed+1 {
+		t.Errorf("%d registries are served, want %d and the configured one", len(ups.byName), maxNamed)
+	}
+}
+
+func TestShareNamed(t *testing.T) {
+	none := func(string) bool { return false }
+	for name, tt := range map[string]struct {
+		wanted map[string][]string
+		served func(string) bool
+		chosen string
+		left   string
+	}{
+		"the clusters take turns": {map[string][]string{"a": {"r1", "r2", "r3"}, "b": {"r4"}}, none, "r1 r4 r2", "r3"},
+		"enough places":           {map[string][]string{"a": {"r1"}, "b": {"r1", "r2"}}, none, "r1 r2", ""},
+		"one that is in use":      {map[string][]string{"a": {"r1", "r2", "r3", "r4"}}, func(r string) bool { return r == "r4" }, "r4 r1 r2", "r3"},
+	} {
+		chosen, left := shareNamed(tt.wanted, tt.served, 3)
+		if got := strings.Join(chosen, " "); got != tt.chosen || left != tt.left {
+			t.Errorf("%s: %s, %q is left; want %s and %q", name, got, left, tt.chosen, tt.left)
+		}
+	}
+}
