@@ -43,6 +43,12 @@ func TestWithoutPolicies(t *testing.T) {
 		}
 	}
 
+	for _, weaker := range [][]string{ // docs/security.md lists these
+		{"shoal-controller", "persistentvolumes", "default"}, {"shoal-controller", "secrets", shoalNS}, {"shoal-hub", "secrets", pullNS},
+	} {
+		old.kubectl(t, "auth", "can-i", "create", weaker[1], "-n", weaker[2], "--as=system:serviceaccount:"+shoalNS+":"+weaker[0])
+	}
+
 	url := "http://" + s.daemon("tracker", "tracker", "--listen", "127.0.0.1:0", "--plaintext")
 	track, err := client.New(client.Config{URL: url})
 	if err != nil {
