@@ -26,8 +26,8 @@ type image struct {
 	Lost string `json:"lost,omitempty"`
 	// Confirmed means that the image's own repository has every layer. See task.confirmLayers.
 	Confirmed bool `json:"confirmed,omitempty"`
-
-	metadata *metadata // of a model image that was just read, until task.recordVerdict saves it
+	// Metadata is set for a model image that was just read, until task.recordVerdict saves it in a file of its own.
+	Metadata *metadata `json:"-"`
 }
 
 func resolveImage(ctx context.Context, r oras.ReadOnlyTarget, tag string) (*image, error) {

@@ -46,7 +46,7 @@ func (m *metadata) image(ctx context.Context, d digest.Digest, room int64) (*ima
 	if err != nil {
 		return nil, errors.New(err.Error()) // not an OrdinaryError: that would be a statement about the image
 	}
-	return &image{Model: resolved, metadata: m}, nil
+	return &image{Model: resolved, Metadata: m}, nil
 }
 
 // Resolve implements content.Resolver for a digest. Whoever fetches the document verifies it against that digest.

@@ -74,7 +74,7 @@ func (t *task) readImage(ctx context.Context, repos transfer.Repositories, tag s
 		documents := &metadata{}
 		img, err := resolveImage(ctx, recorder{limitedTables{r, room}, documents}, tag)
 		if err == nil && img.Model != nil && t.pinnedDigest() != "" {
-			img.metadata = documents
+			img.Metadata = documents
 		}
 		return img, err
 	})

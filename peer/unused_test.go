@@ -53,7 +53,7 @@ func TestOnlyExplicitAnswersDelete(t *testing.T) {
 				return ""
 			})
 
-			asking := &Peer{cfg: Config{Store: n.store, Tracker: other}, saved: n.saved, log: discard()}
+			asking := &Peer{verdicts: &verdicts{}, cfg: Config{Store: n.store, Tracker: other}, saved: n.saved, log: discard()}
 			now, unused := time.Now(), &unusedModels{peer: asking}
 			for range 5 {
 				now = now.Add(2 * nextQuestion)

@@ -36,7 +36,7 @@ func (t *task) pinnedDigest() digest.Digest {
 func (t *task) recordVerdict(word verdict, img *image) {
 	next := voucher{imageVerdict: imageVerdict{Reference: t.model.Reference, Verdict: word}}
 	if img != nil {
-		next.Manifest, next.Metadata, img.metadata = img.manifest(), img.metadata, nil
+		next.Manifest, next.Metadata, img.Metadata = img.manifest(), img.Metadata, nil
 	}
 	if t.pinnedDigest() == "" {
 		return
