@@ -144,7 +144,7 @@ func TestShardsEvictEachOther(t *testing.T) {
 		t.Errorf("%.0f bytes were evicted", got)
 	}
 	r.readPiece(first, firstBlob, 0) // a node that is finishing asks again
-	r.sentAtMost(first, len(firstBlob)+2*testPiece)
+	r.sentAtMost(first, len(firstBlob)+testPiece)
 }
 
 // TestLaterNode: a node gets a blob that has passed in part or in full, from any offset.

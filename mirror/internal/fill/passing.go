@@ -44,7 +44,7 @@ func (c *Cache) passBlob(ctx context.Context, f *fill, info registries.BlobInfo)
 	if !fresh || h.n > info.Size {
 		h = newPartialHash()
 	}
-	w.plan.hashed = h.n
+	w.plan.hashed, w.plan.repeated = h.n, c.isUnstored(f.key)
 	if !c.isConfirmed(up, f.repo.Upstream, f.key.Digest) { // hashing it now saves ConfirmBlob a second copy
 		w.plan.moveTo(h.n)
 		w.plan.hashing = true

@@ -18,6 +18,10 @@ const (
 	gatherTime = 2 * time.Second
 	// gapPieces is how many pieces that nobody has asked for the window reads to reach a reader.
 	gapPieces = 8
+	// repeatPieces is how many single pieces are forwarded before the window is used for a blob that nodes have just
+	// read. Nodes that are finishing ask for scattered pieces again, and the window would also read the bytes between
+	// and after them.
+	repeatPieces = 64
 )
 
 // windowPlan decides which bytes of a blob a window holds. It does no I/O and has no clock; window.mu guards it.
@@ -34,7 +38,8 @@ type windowPlan struct {
 	size     int64
 	capacity int64
 	step     int64 // ranges end at its multiples, so that they do not get short
-	gap      int64 // see gapPieces
+	piece    int64 // length of the pieces that nodes ask for
+	repeated bool  // see repeatPieces
 
 	base, head, next int64
 	running          []*span
@@ -78,7 +83,7 @@ const (
 
 func newWindowPlan(size, capacity, rangeSize int64) *windowPlan {
 	return &windowPlan{
-		size: size, capacity: capacity, step: max(1, min(rangeSize, capacity/8)), gap: gapPieces * model.PieceLength(size),
+		size: size, capacity: capacity, step: max(1, min(rangeSize, capacity/8)), piece: model.PieceLength(size),
 		patience: patience,
 	}
 }
@@ -97,6 +102,8 @@ func (p *windowPlan) place(r *windowReader) placement {
 	switch {
 	case p.moving:
 		return undecided
+	case p.repeated && p.demand == 0 && !p.hashing && r.end-r.off <= p.piece && p.sent < repeatPieces*p.piece:
+		return outside
 	case r.at < p.base:
 		if p.hashing || p.unused < patience {
 			return outside
@@ -119,7 +126,7 @@ func (p *windowPlan) place(r *windowReader) placement {
 	case p.unused >= gatherTime, p.demand == 0 && !p.hashing:
 		p.advanceTo(p.firstReaderFrom(p.next))
 		return undecided
-	case r.waited >= gatherTime, p.strayed > 0 && max(r.at-p.strayed, p.strayed-r.at) <= p.gap:
+	case r.waited >= gatherTime, p.strayed > 0 && max(r.at-p.strayed, p.strayed-r.at) <= gapPieces*p.piece:
 		p.strayed = r.at
 		return outside
 	}
@@ -129,7 +136,7 @@ func (p *windowPlan) place(r *windowReader) placement {
 // admit makes the window fetch the bytes of r if they are near, and reports whether they are. A reader asks for at
 // most half a window at a time, so that the other half keeps bytes for readers that come a moment later.
 func (p *windowPlan) admit(r *windowReader) bool {
-	r.inside = r.at >= p.base && r.at <= max(p.demand, p.next)+p.gap
+	r.inside = r.at >= p.base && r.at <= max(p.demand, p.next)+gapPieces*p.piece
 	if r.inside {
 		p.demand = max(p.demand, min(r.end, r.at+(p.capacity+1)/2))
 		p.unused = 0
@@ -272,7 +279,10 @@ func (p *windowPlan) tick(d time.Duration) {
 	}
 }
 
-// finished reports whether the window has reached the blob's end, and nobody needs its bytes.
+// finished reports whether nobody needs the window: it has delivered the blob's end, or no reader has used it.
 func (p *windowPlan) finished() bool {
-	return p.head == p.size && !p.hashing && p.neededFrom() == p.size
+	if p.hashing {
+		return false
+	}
+	return p.head == p.size && p.neededFrom() == p.size || p.demand == 0 && p.unused >= gatherTime
 }

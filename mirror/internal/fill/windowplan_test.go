@@ -120,6 +120,16 @@ func TestWindowPlan(t *testing.T) {
 			t.Errorf("%d bytes after %v", s.fetched, took)
 		}
 	})
+	t.Run("repeated pieces are forwarded until they look like a new transfer", func(t *testing.T) {
+		s := newScene(false)
+		s.repeated = true
+		for piece := range int64(repeatPieces) {
+			if from, took := s.read(piece); from != outside || took > 0 || s.fetched > 0 {
+				t.Fatalf("piece %d: placement %d after %v; the window has read %d bytes", piece, from, took, s.fetched)
+			}
+		}
+		s.readAll(t, repeatPieces, 1000, 0)
+	})
 	t.Run("the sha256 skips nothing", func(t *testing.T) {
 		s := newScene(true)
 		if s.readAll(t, 500, 1000, 0); s.fetched != s.size {
