@@ -52,7 +52,7 @@ func (m *Mirror) watchDisk(ctx context.Context, now time.Time) {
 	if errors.Is(err, store.ErrNoSpace) {
 		problems = []wire.Problem{{Reason: wire.ProblemMirrorFull, Message: err.Error()}}
 		if m.blobs.RefusesBlobs(now) {
-			problems = append(problems, wire.Problem{Reason: problemRefuses, Message: err.Error()})
+			problems = append(problems, wire.Problem{Reason: wire.ProblemMirrorRefuses, Message: err.Error()})
 		}
 	}
 	switch changed := m.reports.setProblems(problems); {

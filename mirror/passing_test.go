@@ -219,6 +219,18 @@ func TestWholePassingBlob(t *testing.T) {
 	}
 }
 
+// TestSmallPassingBlobs: blobs that are smaller than a window pass through a full disk, also an empty one.
+func TestSmallPassingBlobs(t *testing.T) {
+	r := newNamedRig(t, func(c *Config) { c.KeepFree = noRoom })
+	for _, size := range []int{0, 1, 7, mib + 1} {
+		d, blob := r.push(size)
+		if got := r.get(blobPath(d)); got.status != http.StatusOK || got.err != nil || !bytes.Equal(got.body, blob) || !r.confirmed(d) {
+			t.Errorf("%d bytes: status %d, %d bytes, %v", size, got.status, len(got.body), got.err)
+		}
+		r.sentAtMost(d, size)
+	}
+}
+
 // TestWrongPassingBlob: wrong bytes confirm nothing, and a node that reports them gets other ones.
 func TestWrongPassingBlob(t *testing.T) {
 	r := newNamedRig(t, func(c *Config) { c.Quota = smallQuota })
@@ -231,13 +243,13 @@ func TestWrongPassingBlob(t *testing.T) {
 	}
 	r.setFault(nil)
 	r.do(t.Context(), http.MethodHead, blobPath(d), pullapi.WrongBytesHeader, "1")
-	r.readPiece(d, blob, 0)
+	r.readAsNodes(d, blob, 0, 8*mib)
 	b, err := r.mirror.Blob(t.Context(), Repository{Upstream: "reg.example.com", Name: repoName}, d)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer b.Close()
-	_ = b.CopyRange(t.Context(), io.Discard, testPiece, b.Size()-testPiece) // the fill may fail before the last bytes are sent
+	_ = b.CopyRange(t.Context(), io.Discard, 8*mib, 4*mib) // the fill may fail before the last bytes are sent
 	if err := b.Wait(t.Context(), b.Size()); !errors.Is(err, ErrWrongBytes) || r.confirmed(d) {
 		t.Errorf("the end of a wrong blob: %v", err)
 	}
@@ -312,7 +324,7 @@ func TestFullMirror(t *testing.T) {
 		t.Errorf("without disk and memory: %d %s", got.status, got.body)
 	}
 	r.mirror.watchDisk(t.Context(), time.Now())
-	tracker.await(t, advice, wire.ProblemMirrorFull, problemRefuses)
+	tracker.await(t, advice, wire.ProblemMirrorFull, wire.ProblemMirrorRefuses)
 }
 
 // TestRoomReturns: the problem of a full mirror ends when its disk has room again.

@@ -19,9 +19,6 @@ const reportEvery = 30 * time.Second
 // The states of a model in a report. Nodes report the same states.
 const stateReady, stateFailed = "Ready", "Failed"
 
-// problemRefuses is reported with wire.ProblemMirrorFull if blobs cannot even pass through memory.
-const problemRefuses = "MirrorRefuses"
-
 // reports has the latest report for the tracker: which desired images the mirror can read, and its own problems.
 type reports struct {
 	mu       sync.Mutex
