@@ -102,3 +102,32 @@ func TestFlippedByteOnMirror(t *testing.T) {
 		})
 	}
 }
+
+// Each layer is larger than the mirror's quota. The model arrives although the mirror is killed in the middle of a layer,
+// and a later node gets it when the first ones are gone.
+func TestMirrorSmallerThanALayer(t *testing.T) {
+	t.Parallel()
+	r := newRegion(t, 0)
+	r.mirror.end(syscall.SIGKILL)
+	r.mirror.args = append(r.mirror.args, "--quota", "12MiB")
+	r.mirror.start()
+	first := []*daemon{r.addNode(), r.addNode()}
+	dir, files := makeModel(t)
+	image := r.push(dir, "v1")
+	h := r.holdLargestLayer(image)
+	r.setDesired("v1")
+	r.awaitHeldPart(image, h, "v1", first...)
+	r.mirror.end(syscall.SIGKILL)
+	h.release()
+	r.mirror.start()
+	r.awaitFiles(image, files, first...)
+	t.Logf("the registry sent %.2f copies", float64(r.upstream.SentTotal())/float64(imageSize(image)))
+
+	for _, node := range first {
+		node.end(syscall.SIGTERM)
+	}
+	r.awaitFiles(image, files, r.addNode())
+	if passed := r.mirror.metric("shoal_mirror_passed_bytes_total"); passed < h.layer.Size {
+		t.Errorf("%d bytes have passed through", passed)
+	}
+}
