@@ -54,10 +54,13 @@ func (p *preloadNodes) forReplica(r *shoalv1alpha1.ModelReplica) []string {
 
 // desiredSet returns the desired set for the tracker. It contains every ModelReplica, including those that no node
 // preloads: nodes may only read desired images through the region's mirrors, and a Pod on any node can ask for them. A
-// deleted ModelReplica stays in the set while Pods use it.
+// deleted ModelReplica stays in the set while Pods use it. A new one joins the set with its pull Secret.
 func desiredSet(states []*replicaState) wire.Desired {
 	set := wire.Desired{Models: []wire.DesiredModel{}}
 	for _, s := range states {
+		if s.awaitsSecret {
+			continue
+		}
 		r := s.replica
 		host, _, _ := strings.Cut(r.Spec.Reference, "/")
 		set.Registries = append(set.Registries, host)

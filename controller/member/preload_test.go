@@ -87,3 +87,9 @@ func BenchmarkDesiredSet(b *testing.B) {
 		}
 	}
 }
+
+func TestNewReplicaAwaitsItsSecret(t *testing.T) {
+	if set := desiredSet([]*replicaState{{replica: replicaOf(nil), awaitsSecret: true}}); len(set.Models) > 0 {
+		t.Errorf("mirrors get %+v without a login", set.Models)
+	}
+}

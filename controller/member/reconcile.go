@@ -20,6 +20,10 @@ import (
 // driverRestartTime is how long the peers may need to restart. The kubelet does not know their CSI driver during that time.
 const driverRestartTime = 2 * time.Minute
 
+// secretDelay is how long after a ModelReplica its pull Secret may arrive. The hub writes them in this order, because the
+// ModelReplica owns the Secret.
+const secretDelay = 30 * time.Second
+
 // Reconcile implements reconcile.Reconciler. It reconciles all ModelReplicas, whatever the request is.
 func (m *reconciler) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result, error) {
 	objects, err := m.listObjects(ctx)
@@ -54,7 +58,7 @@ func (m *reconciler) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 	poll := m.outages.update(states, region.err != nil, time.Now()) || len(objects.leftovers) > 0
 	for _, s := range states {
 		failed = errors.Join(failed, m.reconcileReplica(ctx, s, objects, users))
-		poll = poll || len(s.users)+len(s.plan.problems) > 0
+		poll = poll || s.awaitsSecret || len(s.users)+len(s.plan.problems) > 0
 	}
 	if poll {
 		requeueAfter = min(cmp.Or(requeueAfter, maxRetryDelay), maxRetryDelay)
@@ -89,6 +93,7 @@ func (m *reconciler) replicaStates(ctx context.Context, objects *clusterObjects,
 		if s.login, s.loginErr, err = mirrorLogin(ctx, m.client, m.cfg.Namespace, r); err != nil {
 			return nil, err
 		}
+		s.awaitsSecret = errors.Is(s.loginErr, errSecretNotWritten) && time.Since(r.CreationTimestamp.Time) < secretDelay
 		states[i] = s
 	}
 	return states, nil

@@ -29,7 +29,10 @@ type replicaState struct {
 	// login is how mirrors log in to the registry. loginErr is why the pull Secret cannot be used.
 	login    *wire.Login
 	loginErr error
-	plan     volumePlan
+	// awaitsSecret means that the ModelReplica is new, and that the hub is about to write its pull Secret. A mirror
+	// would try the image without a login, and the status would ask for the Secret that the user has given.
+	awaitsSecret bool
+	plan         volumePlan
 	// users are the Pods that use deleted PVCs, or the PVCs of a deleted ModelReplica.
 	users []string
 	// hasDriver means that at least one node has the CSI driver. driverRestarts means that none has it, but one had it
