@@ -99,6 +99,9 @@ targets: {clusters: {allClusters: true}, registries: [
 	began = losePower(t, second)
 	s.reads(t, client, reader("from-neighbour", cold.Name, claim(sampleName)))
 	t.Logf("a neighbour had the model: a Pod has read it %.0f s after the power failure (target: 30 s)", time.Since(began).Seconds())
+	server := reader("server", cold.Name, claim(sampleName)) // a node asks the new mirror about the models in use
+	server.Spec.Containers[0].Args = []string{"serve"}
+	run(t, client, server, false)
 
 	// The image is private, and both nodes have all of it.
 	stranger := reader("stranger", cold.Name, inline(private, ""))
