@@ -313,6 +313,14 @@ func (c *commands) wait(t *testing.T) {
 	}
 
 	c.says(t, sample(t, "good"), "default/good unchanged", "apply", "-f", "-", "--wait")
+	c.report(t, "good", all(v1alpha1.PhaseReady, ready.Conditions[0], condition("Healthy", metav1.ConditionFalse, "MirrorFull", "give it more space")))
+	if _, stderr, code := c.run(t, sample(t, "good"), "apply", "-f", "-", "--wait"); code != 0 || !strings.Contains(stderr, "MirrorFull: give it more space") {
+		t.Errorf("Ready with a problem: exit code %d, %s", code, stderr)
+	}
+	c.says(t, sample(t, "ending"), "created", "apply", "-f", "-")
+	c.kubectl(t, "patch", "mdist", "ending", "--type=merge", "-p", `{"metadata":{"finalizers":["example.com/keeps"]}}`)
+	c.kubectl(t, "delete", "mdist", "ending", "--wait=false")
+	c.fails(t, sample(t, "ending"), []string{"default/ending is being deleted, and the change goes with it"}, "apply", "-f", "-")
 	c.fails(t, sample(t, "good")+"  paused: true\n", []string{"default/good: spec.paused is true"}, "apply", "-f", "-", "--wait")
 	// A phase Failed from before the change does not count.
 	c.fails(t, sample(t, "poor")+"  deletionPolicy: Delete\n", []string{"default/poor: not Ready after 100ms", "The controller has not processed the last change yet"},
