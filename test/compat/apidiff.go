@@ -15,25 +15,38 @@ import (
 
 // incompatibleChanges compares recorded declarations with the public packages of a tree.
 func incompatibleChanges(recorded []byte, current []*types.Package) (changes []string, err error) {
-	archive := txtar.Parse(recorded)
-	importer := &releaseImporter{files: archive.Files, checked: map[string]*types.Package{}, others: map[string]*types.Package{}}
-	importer.addOthers(current)
-	release := &apidiff.Module{Path: module}
-	for _, f := range archive.Files {
-		p, err := importer.Import(f.Name)
-		if err != nil {
-			return nil, fmt.Errorf("the recorded Go API needs something that the tree has lost: %w", err)
-		}
-		release.Packages = append(release.Packages, p)
+	release, err := importDeclarations(recorded, current)
+	if err != nil {
+		return nil, fmt.Errorf("the recorded Go API needs something that the tree has lost: %w", err)
+	}
+	tree, err := importDeclarations(declarations(current), current)
+	if err != nil {
+		return nil, fmt.Errorf("the Go API of the tree cannot be recorded: %w", err)
 	}
 	tuning := tuningConstants(current)
-	for _, c := range apidiff.ModuleChanges(release, &apidiff.Module{Path: module, Packages: current}).Changes {
+	for _, c := range apidiff.ModuleChanges(release, tree).Changes {
 		name, what, _ := strings.Cut(c.Message, ": ")
 		if !c.Compatible && (!strings.HasPrefix(what, "value changed") || !slices.Contains(tuning, name)) {
 			changes = append(changes, "go "+c.Message)
 		}
 	}
 	return changes, nil
+}
+
+// importDeclarations reads the result of declarations. Packages that are not in it are those of the tree.
+func importDeclarations(declared []byte, current []*types.Package) (*apidiff.Module, error) {
+	archive := txtar.Parse(declared)
+	importer := &releaseImporter{files: archive.Files, checked: map[string]*types.Package{}, others: map[string]*types.Package{}}
+	importer.addOthers(current)
+	api := &apidiff.Module{Path: module}
+	for _, f := range archive.Files {
+		p, err := importer.Import(f.Name)
+		if err != nil {
+			return nil, err
+		}
+		api.Packages = append(api.Packages, p)
+	}
+	return api, nil
 }
 
 // tuningConstants returns the numbers whose values may change, as apidiff names them. Texts and the

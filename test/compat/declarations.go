@@ -28,6 +28,7 @@ type declarationWriter struct {
 	pkg     *types.Package
 	imports map[string]string // paths by local name
 	body    strings.Builder
+	moved   []*types.TypeName // aliases that are declared as the types themselves; see isMoved
 }
 
 func (w *declarationWriter) source() string {
@@ -52,7 +53,19 @@ func (w *declarationWriter) source() string {
 	for _, name := range slices.Sorted(maps.Keys(w.imports)) {
 		fmt.Fprintf(&head, "import %s %q\n", name, w.imports[name])
 	}
-	return head.String() + w.body.String()
+	body := w.body.String()
+	for _, alias := range w.moved {
+		target := regexp.QuoteMeta(w.typeText(types.Unalias(alias.Type())))
+		body = regexp.MustCompile(`\b`+target+`\b`).ReplaceAllString(body, alias.Name())
+	}
+	return head.String() + body
+}
+
+// isMoved reports whether t is in an internal package below the one that is written. Users know such a type only by its
+// alias, so it counts as declared there. apidiff would take its move for a change.
+func (w *declarationWriter) isMoved(t *types.Named) bool {
+	p := t.Obj().Pkg()
+	return p != nil && strings.HasPrefix(p.Path(), w.pkg.Path()+"/internal/")
 }
 
 // localName is a types.Qualifier.
@@ -84,9 +97,13 @@ func (w *declarationWriter) declare(o types.Object) {
 	case *types.Func:
 		fmt.Fprintf(&w.body, "func %s%s\n", o.Name(), w.signature(o))
 	case *types.TypeName:
-		if named, ok := o.Type().(*types.Named); ok && !o.IsAlias() {
+		switch named, ok := types.Unalias(o.Type()).(*types.Named); {
+		case ok && !o.IsAlias():
 			w.declareType(named)
-		} else {
+		case ok && w.isMoved(named):
+			w.declareType(named)
+			w.moved = append(w.moved, o)
+		default:
 			fmt.Fprintf(&w.body, "type %s = %s\n", o.Name(), w.typeText(types.Unalias(o.Type())))
 		}
 	}
