@@ -5,8 +5,6 @@ import (
 	"testing"
 )
 
-const mib = 1 << 20
-
 // TestPlan starts, continues and ends ranges at random. No byte is fetched twice, and none is left out.
 func TestPlan(t *testing.T) {
 	for seed := range uint64(200) {
