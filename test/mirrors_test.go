@@ -2,10 +2,14 @@ package test
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 // startMirror starts another mirror in the region. name is also that of its folder.
@@ -130,4 +134,42 @@ func TestMirrorSmallerThanALayer(t *testing.T) {
 	if passed := r.mirror.metric("shoal_mirror_passed_bytes_total"); passed < h.layer.Size {
 		t.Errorf("%d bytes have passed through", passed)
 	}
+}
+
+// Another program fills the mirror's disk during a download. The model still arrives, although the mirror cannot even
+// note that the registry has sent its layers. The mirror says what to do.
+func TestMirrorDiskFills(t *testing.T) {
+	t.Parallel()
+	r := newRegion(t, 0)
+	dir := filepath.Join(r.dir, "mirror-2")
+	r.mirror = r.prepare("mirror-2", "mirror", "mirror", "mirror", "--dir", dir, "--keep-free", "1MiB",
+		"--tracker", "https://"+r.tracker.addr, "--reach", r.upstream.host+"=http://"+r.upstream.host)
+	r.mirror.dir, r.mirror.disk = dir, smallDisk
+	r.mirror.start()
+	node := r.addNode()
+	folder, files := makeModel(t)
+	image := r.push(folder, "v1")
+	h := r.holdLargestLayer(image)
+	err := r.control.SetDesired(t.Context(), wire.Desired{
+		Models: []wire.DesiredModel{{Name: "v1", Reference: r.reference("v1"), AllNodes: true}}, Registries: []string{r.upstream.host},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.awaitHeldPart(image, h, "v1", node)
+	fillMore := func() {
+		other, err := os.MkdirTemp(r.mirror.data(), "other")
+		if err != nil {
+			t.Fatal(err)
+		}
+		fill(t, other)
+	}
+	r.until("the mirror says that its disk is full", func() bool {
+		fillMore() // again and again, because the mirror gives way
+		return strings.Contains(r.mirror.logs.String(), "has no room on its disk")
+	})
+	fillMore()
+	h.release()
+	r.awaitFiles(image, files, node)
+	t.Logf("the registry sent %.2f copies", float64(r.upstream.SentTotal())/float64(imageSize(image)))
 }
