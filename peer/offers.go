@@ -122,8 +122,11 @@ func (p *Peer) openHashLayer(r *http.Request, offered offer) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer blob.Close()
-	return blob.OpenHashLayer()
+	file, err := blob.OpenHashLayer()
+	if closeErr := blob.Close(); closeErr != nil { // the hash layer is right nevertheless
+		p.log.Error("cannot close a blob", "digest", offered.layers[i].Digest, "error", closeErr)
+	}
+	return file, err
 }
 
 // loan keeps a task running for a model that a neighbour needs. Without a task, the node is in no swarm: for example

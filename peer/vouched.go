@@ -138,8 +138,7 @@ func (t *task) hashesWithoutMirror(ctx context.Context, spec store.Spec) model.H
 	if spec.Layer == nil || !t.unanswered.Load() && !t.vouched.Load() {
 		return nil
 	}
-	if blob, err := t.peer.cfg.Store.OpenBlob(ctx, spec.Key()); err == nil {
-		defer blob.Close()
+	if blob, err := t.peer.cfg.Store.OpenBlob(ctx, spec.Key()); err == nil && blob.Close() == nil {
 		return nil
 	}
 	hashes, err := t.hashesFromNeighbours(ctx, *spec.Layer)

@@ -180,7 +180,7 @@ func (i *installation) provisionOn(n *cluster.Node) {
 			return fmt.Errorf("the claim is for the node %q", node)
 		}
 		if pvc.Annotations["volume.kubernetes.io/storage-provisioner"] == "" {
-			return errors.New("Kubernetes has not asked for a volume") //nolint:staticcheck // a name
+			return errors.New("no provisioner was asked for a volume")
 		}
 		uid = string(pvc.UID)
 		return nil
