@@ -64,7 +64,7 @@ func (p *Peer) loadVerdicts() {
 	}
 }
 
-// noteDesiredImages takes the results of verdicts.setDesired or addDesired.
+// noteDesiredImages takes the results of verdicts.setDesired.
 func (p *Peer) noteDesiredImages(changed bool, err error) {
 	if err != nil {
 		p.log.Warn("cannot save for a restart which images the cluster has", "error", err)

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 
 	"github.com/opencontainers/go-digest"
@@ -80,18 +79,6 @@ func verdictFile(id string) string { return filepath.Join(verdictFolder, id+".js
 func (v *verdicts) setDesired(ids []string) (changed bool, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.replaceDesired(ids)
-}
-
-// addDesired is like setDesired, but adds one image.
-func (v *verdicts) addDesired(id string) (changed bool, err error) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return v.replaceDesired(append(slices.Collect(maps.Keys(v.desired)), id))
-}
-
-// replaceDesired implements setDesired. v.mu is held.
-func (v *verdicts) replaceDesired(ids []string) (changed bool, err error) {
 	desired := map[string]bool{}
 	for _, id := range ids {
 		desired[id] = true

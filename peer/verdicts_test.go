@@ -55,7 +55,7 @@ func FuzzVerdicts(f *testing.F) {
 				t.Errorf("%+v is allowed", allowed)
 			}
 		}
-		if _, err := v.addDesired(id); err != nil {
+		if _, err := v.setDesired([]string{id}); err != nil {
 			t.Fatal(err)
 		}
 		err := v.record(voucher{imageVerdict: imageVerdict{Reference: "r", Verdict: verdictRefused}})

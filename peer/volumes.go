@@ -97,7 +97,6 @@ func (p *Peer) lookUpImage(ctx context.Context, v csi.Volume) (string, error) {
 		err = errors.Join(err, noSet)
 		switch {
 		case err == nil:
-			p.noteDesiredImages(p.verdicts.addDesired(wire.ImageID(m.Reference))) // the next long poll may end in 30 s
 			return m.Reference, nil
 		case client.IsNoModel(err):
 			return "", fmt.Errorf("this cluster has no model %s: see which there are with kubectl get modelreplicas, or apply a ModelDistribution for it", v.Model)

@@ -124,15 +124,15 @@ func newDesiredReply(sets []*desiredSet, node string, who caller) (wire.DesiredR
 		reply.Models = append(reply.Models, set.wholeView(who)...)
 		reply.Registries[set.cluster] = set.registries
 	}
+	if node != "" && len(sets) == 1 { // a node sees only its own cluster
+		reply.Images = sets[0].images
+	}
 	raw, err := json.Marshal(reply)
 	if err != nil {
 		return wire.DesiredReply{}, err
 	}
 	sum := sha256.Sum256(raw)
 	reply.Revision = hex.EncodeToString(sum[:16])
-	if node != "" && len(sets) == 1 { // a node sees only its own cluster
-		reply.Images = sets[0].images
-	}
 	return reply, nil
 }
 

@@ -82,7 +82,8 @@ func TestLongPollEndsAtAChange(t *testing.T) {
 		}
 		first <- reply
 	}()
-	r.desire(llm)
+	other := wire.DesiredModel{Name: "other", Reference: "r.example/other:1"}
+	r.desire(llm, other)
 	had := <-first
 	if len(had.Models) != 1 {
 		t.Fatalf("woken with %+v", had)
@@ -96,11 +97,19 @@ func TestLongPollEndsAtAChange(t *testing.T) {
 		next <- reply
 	}()
 	// A change for other nodes does not end the long poll of a. A change for a does.
-	r.desire(llm, wire.DesiredModel{Name: "other", Reference: "r.example/other:1", Nodes: []string{"b"}})
+	other.Nodes = []string{"b"}
+	r.desire(llm, other)
 	llm.Reference = "r.example/llm:2"
-	r.desire(llm)
-	if reply := <-next; len(reply.Models) != 1 || reply.Models[0].Reference != llm.Reference {
+	r.desire(llm, other)
+	reply := <-next
+	if len(reply.Models) != 1 || reply.Models[0].Reference != llm.Reference {
 		t.Fatalf("woken with %+v, want the new reference", reply)
+	}
+	// So does an image that enters or leaves the cluster, because a may have to vouch for it.
+	r.desire(llm)
+	now, err := r.client().Desired(t.Context(), "a", reply.Revision, 0)
+	if err != nil || now.Revision == reply.Revision || len(now.Images) != 1 {
+		t.Fatalf("after an image has left: %+v, %v", now, err)
 	}
 }
 

@@ -86,7 +86,7 @@ func (i *installation) state() string {
 	for _, args := range [][]string{
 		{"get", "pods,nodes", "--all-namespaces", "--output=wide"},
 		{"--namespace", shoalNS, "get", "events", "--sort-by=.lastTimestamp"},
-		{"--namespace", shoalNS, "logs", "--selector=app.kubernetes.io/part-of=shoal", "--prefix", "--tail=15"},
+		{"--namespace", shoalNS, "logs", "--selector=app.kubernetes.io/part-of=shoal", "--prefix", "--tail=15", "--ignore-errors"},
 		{"get", "modeldistributions,modelreplicas", "--all-namespaces", "--output=yaml"},
 	} {
 		out, _ := i.command(ctx, append([]string{"kubectl"}, args...)...).CombinedOutput() // whatever there is

@@ -64,15 +64,15 @@ func (l Login) String() string { return "login of " + cmp.Or(l.Username, l.ACRIn
 // without their lists of nodes. A controller gets the set of its own cluster. Mirrors, and people whose certificate
 // names no cluster, get the sets of all clusters.
 type DesiredReply struct {
-	// Revision is a hash of Models and Registries. It does not change when the tracker restarts.
+	// Revision is a hash of Models, Registries and Images. It does not change when the tracker restarts.
 	Revision string         `json:"revision"`
 	Models   []DesiredModel `json:"models"`
 	// Registries are those of Desired, by cluster. There is an entry for each cluster in the reply. Nodes get none.
 	Registries map[string][]string `json:"registries,omitempty"`
 	Epoch      string              `json:"epoch"`
 	// Images has the ImageID of every model of a node's cluster, including those that the node does not preload. Only
-	// nodes get it. It is not part of Revision, so that a new model does not wake all nodes: they learn of a change when
-	// their long poll ends.
+	// nodes get it. A change ends their long polls: a node that learns of a model only later cannot vouch for it if the
+	// tracker is lost meanwhile.
 	Images []string `json:"images,omitempty"`
 	// Partial means that clusters may be missing, because their controllers have not written since the tracker started.
 	Partial bool `json:"partial,omitempty"`
