@@ -30,18 +30,16 @@ func sendForever(w http.ResponseWriter) {
 	}
 }
 
-// bomb sends a few KiB of gzip that unpack to 256 MiB.
+// bomb sends 256 KiB of gzip that unpack to 256 MiB. It repeats one member, because compressing all of it can take
+// longer than the mirror waits.
 func bomb(w http.ResponseWriter) {
 	w.Header().Set("Content-Type", ocispec.MediaTypeImageManifest)
 	w.Header().Set("Content-Encoding", "gzip")
-	packed, _ := gzip.NewWriterLevel(w, gzip.BestSpeed) // the level is right
-	chunk := make([]byte, 1<<20)
-	for range 256 {
-		if _, err := packed.Write(chunk); err != nil {
-			return
-		}
-	}
-	_ = packed.Close() // the client has hung up
+	var member bytes.Buffer
+	packed := gzip.NewWriter(&member)
+	packed.Write(make([]byte, 1<<20))
+	packed.Close()
+	w.Write(bytes.Repeat(member.Bytes(), 256))
 }
 
 // TestHostileUpstream: whatever a registry answers, the client gets an error that explains it, and nothing stays on
