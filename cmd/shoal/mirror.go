@@ -63,7 +63,7 @@ Objects are easier to write in the file of --config:
 	fl := cmd.Flags()
 	fl.StringVar(&f.dir, "dir", "", "folder for blobs and manifests (required)")
 	fl.StringArrayVar(&f.upstreams, "upstream", nil, "registry that the mirror can read (repeatable; see above)")
-	fl.StringVar(&f.tracker, "tracker", "", "address of the region's tracker, https://HOST:PORT: also read the registries of ModelReplicas, and keep desired models when space is needed")
+	fl.StringVar(&f.tracker, "tracker", "", "address of the region's tracker, https://HOST:PORT: also read the registries of ModelReplicas, and evict desired models last")
 	fl.Var(&f.quota, "quota", "limit of the mirror's disk usage, such as 500GiB (default: no limit but --keep-free)")
 	fl.Var(&f.keepFree, "keep-free", keepFreeHelp)
 	fl.IntVar(&f.parallel, "parallel", 0, "limit of parallel requests for one blob; the mirror uses several only if that is faster (0: a good default)")
