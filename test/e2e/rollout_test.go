@@ -50,7 +50,9 @@ func TestRollout(t *testing.T) {
 		}
 		t.Logf("%s: a Pod reads %s after %.1f s", step, version, time.Since(began).Seconds())
 	}
-	sync := func(version string) { i.apply(fmt.Sprintf(versioned, version) + "---\n" + fmt.Sprintf(server, version)) }
+	sync := func(version string) {
+		i.apply(fmt.Sprintf(versioned, version) + "---\n" + fmt.Sprintf(server, version))
+	}
 	sync("v1")
 	reads("first", "v1")
 
