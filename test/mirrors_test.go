@@ -158,7 +158,7 @@ func TestMirrorDiskFills(t *testing.T) {
 	}
 	r.awaitHeldPart(image, h, "v1", node)
 	fillMore := func() {
-		other, err := os.MkdirTemp(r.mirror.data(), "other")
+		other, err := os.MkdirTemp(r.mirror.data(), "other") //nolint:usetesting // it has to be on the mirror's small disk
 		if err != nil {
 			t.Fatal(err)
 		}
