@@ -126,7 +126,7 @@ func (s *sample) staysInMemory(t *testing.T, client kubernetes.Interface, preloa
 	}
 }
 
-// kill kills all processes of one of Shoal's components at the same time.
+// kill kills all processes of one of Shoal's components in the test clusters at the same time.
 func kill(t *testing.T, component string) {
 	t.Helper()
 	all, err := filepath.Glob("/proc/[0-9]*/cmdline")
@@ -142,6 +142,10 @@ func kill(t *testing.T, component string) {
 		argv := bytes.Split(line, []byte{0})
 		if len(argv) < 2 || filepath.Base(string(argv[0])) != "shoal" || string(argv[1]) != component {
 			continue
+		}
+		groups, err := os.ReadFile(filepath.Join(filepath.Dir(name), "cgroup"))
+		if err != nil || !bytes.Contains(groups, []byte("/shoal-cluster/")) {
+			continue // it belongs to another test, or to the developer
 		}
 		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(name)))
 		if err == nil {
