@@ -201,7 +201,7 @@ func (p *Program) Get(ctx context.Context, path string) ([]byte, error) {
 	}
 	resp, err := p.http.Do(req)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w; the program's log ends with:\n%s", err, p.LastLines())
 	}
 	defer resp.Body.Close()
 	return io.ReadAll(resp.Body)
