@@ -183,6 +183,25 @@ func TestChartWorkloads(t *testing.T) {
 	}
 }
 
+// TestChartLetsNodesGo: Cluster Autoscaler keeps a node for each emptyDir that a Pod does not give up.
+func TestChartLetsNodesGo(t *testing.T) {
+	t.Parallel()
+	_, objects := render(t, chart)
+	for _, name := range []string{"Deployment/shoal-controller", "Deployment/shoal-tracker", "StatefulSet/shoal-mirror"} {
+		pod := objects[name].Spec.Template
+		var local []string
+		for _, v := range pod.Spec.Volumes {
+			if v.EmptyDir != nil {
+				local = append(local, v.Name)
+			}
+		}
+		given := pod.Annotations["cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes"]
+		if want := strings.Join(local, ","); given != want || want == "" {
+			t.Errorf("%s gives up the volumes %q, want %q", name, given, want)
+		}
+	}
+}
+
 // jobPod returns what the chart adds to the Pods of packing Jobs, and checks that the controller can read it.
 func jobPod(t *testing.T, objects map[string]chartObject) (pod corev1.PodTemplateSpec) {
 	t.Helper()
