@@ -189,6 +189,8 @@ func TestVolumes(t *testing.T) {
 		r.until(t, "one", shoalv1alpha1.ConditionReady, metav1.ConditionTrue, "")
 	})
 	t.Run("Idle", func(t *testing.T) { // nothing is written while nothing changes
+		// The last change of the status comes when the tracker has waited for the reports of all nodes.
+		r.until(t, "one", shoalv1alpha1.ConditionHealthy, metav1.ConditionTrue, "")
 		versions := func() string {
 			return r.server.kubectl(t, "get", "pv,pvc,modelreplica", "-A", "-o", "jsonpath={range .items[*]}{.metadata.name} {.metadata.resourceVersion}\n{end}")
 		}
