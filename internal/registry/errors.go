@@ -37,6 +37,9 @@ type Error struct {
 type Help struct {
 	// PlainHTTP says how to allow plain HTTP, and CA how to trust another certificate authority.
 	PlainHTTP, CA string
+	// Name and NoAnswer are set for a registry of Shoal, whose refusals say what to do. Name begins its errors, and
+	// NoAnswer is the advice if it cannot be reached.
+	Name, NoAnswer string
 }
 
 // urlWithQuery matches URLs that have a query.
@@ -58,9 +61,20 @@ func (e withoutQueries) Unwrap() error { return e.error }
 // Error implements error.
 func (e *Error) Error() string { return HideQueries(e.text()) }
 
+// explained are the statuses with which a registry of Shoal sends its own messages.
+var explained = []int{
+	http.StatusUnauthorized, http.StatusForbidden, http.StatusServiceUnavailable, http.StatusInsufficientStorage,
+}
+
 func (e *Error) text() string {
 	if message := e.mirrorMessage(); message != "" {
 		return e.Op + ": the mirror says: " + message
+	}
+	switch message := e.message(); {
+	case e.help.Name != "" && e.Status == 0:
+		return fmt.Sprintf("%s does not answer: %s: %v", e.help.Name, e.help.NoAnswer, e.Err)
+	case e.help.Name != "" && message != "" && slices.Contains(explained, e.Status):
+		return e.help.Name + ": " + message
 	}
 	if login, ok := errors.AsType[*LoginError](e.Err); ok {
 		return fmt.Sprintf("registry %s, repository %s: %s: no login: %v", e.Registry, e.Repository, e.Op, login)
@@ -123,8 +137,16 @@ func (e *Error) advice() string {
 // mirrorMessage returns the message in a mirror's answer. It says what is wrong, with which registry, and what to do.
 // It is "" if the request did not go to a mirror.
 func (e *Error) mirrorMessage() string {
+	if !e.mirror {
+		return ""
+	}
+	return e.message()
+}
+
+// message returns the first message in the answer, or "".
+func (e *Error) message() string {
 	refused, ok := errors.AsType[*errcode.ErrorResponse](e.Err)
-	if !ok || !e.mirror {
+	if !ok {
 		return ""
 	}
 	for _, one := range refused.Errors {

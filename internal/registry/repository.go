@@ -20,6 +20,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"net/http"
 	"net/url"
 	"sync/atomic"
@@ -40,6 +41,10 @@ type Config struct {
 	PlainHTTP bool
 	// TLS is used for HTTPS; nil means the system's certificate authorities.
 	TLS *tls.Config
+	// Dial opens all connections, without a proxy, for a registry whose name is no address. It may be nil.
+	Dial func(context.Context) (net.Conn, error)
+	// Reserves means that the registry takes the requests of Reserve.
+	Reserves bool
 	// Credential finds the credentials for a registry's host; nil means DockerLogins.
 	Credential auth.CredentialFunc
 	// Retry is DefaultRetry if Tries is 0.
@@ -79,6 +84,7 @@ type Repository struct {
 	retry     Retry
 	retrying  func(Retrying) // may be nil
 	help      Help
+	reserves  bool
 	limiter   *rate.Limiter // nil means no limit
 	transport *transport
 	base      http.RoundTripper // transport, with the namespace for a mirror
@@ -116,7 +122,7 @@ func Open(reference string, cfg Config) (*Repository, error) {
 		base = &mirrorTransport{base: base, namespace: cfg.Namespace, pod: cfg.OnBehalf}
 	}
 	r := &Repository{
-		Repository: repo, retry: cfg.Retry, retrying: cfg.Retrying, help: cfg.Help,
+		Repository: repo, retry: cfg.Retry, retrying: cfg.Retrying, help: cfg.Help, reserves: cfg.Reserves,
 		limiter: cfg.Limiter, transport: transport, base: base, uploadLogin: new(atomic.Pointer[string]),
 	}
 	client := &auth.Client{

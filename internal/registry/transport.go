@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"strings"
@@ -54,12 +55,17 @@ func MirrorConnections(host string, config *tls.Config) *Connections {
 
 func newConnections(host string, cfg Config) *Connections {
 	guard := newAddressGuard(host, cfg.PlainHTTP, !cfg.OnlyHTTPS)
+	proxy, dial := http.ProxyFromEnvironment, guard.dial
+	if cfg.Dial != nil {
+		proxy = http.ProxyURL(nil)
+		dial = func(ctx context.Context, _, _ string) (net.Conn, error) { return cfg.Dial(ctx) }
+	}
 	// An empty TLSNextProto turns HTTP/2 off. Several connections of HTTP/1.1 are faster than one of HTTP/2, where
 	// all streams share the flow control.
 	with := func(header time.Duration) *http.Transport {
 		return &http.Transport{
-			Proxy:                 http.ProxyFromEnvironment,
-			DialContext:           guard.dial,
+			Proxy:                 proxy,
+			DialContext:           dial,
 			TLSClientConfig:       cfg.TLS,
 			TLSHandshakeTimeout:   10 * time.Second,
 			TLSNextProto:          map[string]func(string, *tls.Conn) http.RoundTripper{},

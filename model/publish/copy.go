@@ -183,7 +183,7 @@ func (c *copier) copyGraph(ctx context.Context, cfg CopyConfig, root ocispec.Des
 	c.planBlobs(graph.blobs)
 	var manifests tally
 	err = c.dest.writeImage(ctx, imageParts{
-		count: len(c.blobs), parallel: parallelOr(cfg.Parallel),
+		tag: cfg.ToTag, count: len(c.blobs), parallel: parallelOr(cfg.Parallel), missingBytes: c.missingBytes,
 		send: func(ctx context.Context, i int) ([]ocispec.Descriptor, error) {
 			err := c.copyBlob(ctx, i)
 			if told, ok := errors.AsType[*registry.Error](err); image != nil && ok && errors.Is(err, errdef.ErrNotFound) && told.IsOf(c.from) {

@@ -45,6 +45,23 @@ func (c *copier) copyBlob(ctx context.Context, i int) error {
 	return nil
 }
 
+// missingBytes returns the size of the blobs that the target's registry lacks.
+func (c *copier) missingBytes(ctx context.Context) (size int64, err error) {
+	if c.from.Reference.Host() == c.to.Reference.Host() {
+		return 0, nil // they are mounted
+	}
+	for _, desc := range c.blobs {
+		there, err := c.to.Exists(ctx, desc)
+		if err != nil {
+			return 0, err
+		}
+		if !there {
+			size += desc.Size
+		}
+	}
+	return size, nil
+}
+
 // uploadBlob sends blob i, from the saved position if there is one.
 func (c *copier) uploadBlob(ctx context.Context, i int) error {
 	desc := c.blobs[i]

@@ -56,7 +56,10 @@ func (d *destination) warnOfSize(layer string, size int64) {
 
 // imageParts says how to write an image.
 type imageParts struct {
+	tag             string
 	count, parallel int
+	// missingBytes returns how much will be sent at most. Only a registry that reserves space needs it.
+	missingBytes func(ctx context.Context) (int64, error)
 	// send makes sure that the registry has part i, and returns its blobs.
 	send func(ctx context.Context, i int) ([]ocispec.Descriptor, error)
 	// finish writes the manifests and the tags.
@@ -71,9 +74,29 @@ const (
 	maxRounds = 4
 )
 
-// writeImage sends the parts of an image, and then its manifests. Parts that the registry has deleted
-// in the meantime are sent again.
+// writeImage writes an image. If the registry reserves space, an image that does not fit is refused first. After
+// a failure, the reservation keeps what was sent for the next attempt.
 func (d *destination) writeImage(ctx context.Context, parts imageParts) error {
+	repo, ok := d.Registry.(*registry.Repository)
+	if !ok || !repo.Reserves() {
+		return d.sendParts(ctx, parts)
+	}
+	size, err := parts.missingBytes(ctx)
+	if err != nil {
+		return err
+	}
+	if err := repo.Reserve(ctx, parts.tag, size); err != nil {
+		return err
+	}
+	if err := d.sendParts(ctx, parts); err != nil {
+		return err
+	}
+	return repo.EndReservation(ctx, parts.tag)
+}
+
+// sendParts sends the parts of an image, and then its manifests. Parts that the registry has deleted
+// in the meantime are sent again.
+func (d *destination) sendParts(ctx context.Context, parts imageParts) error {
 	ctx, stop := context.WithCancel(ctx)
 	var renewing sync.WaitGroup
 	defer renewing.Wait()

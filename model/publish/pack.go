@@ -106,6 +106,7 @@ type packer struct {
 	size         int64          // of all layers, in bytes
 	previous     []string       // see PackConfig
 	inRepository *repositoryLayers
+	tagLooksSame bool // the tag is kept, and its files have the same paths and sizes
 
 	reused      []bool       // by layer
 	read, sent  atomic.Int64 // bytes
@@ -152,9 +153,11 @@ func (p *packer) packModel(ctx context.Context, cfg PackConfig) (*PackResult, er
 	}
 	if cfg.KeepTag { // most other content shows before anything is sent
 		// Some registries deny reading a repository until the first upload has created it.
-		if _, err := CheckTag(ctx, p.target, cfg.Tag, "", slices.Concat(p.groups...)); err != nil && !registry.Refused(err) {
+		same, err := CheckTag(ctx, p.target, cfg.Tag, "", slices.Concat(p.groups...))
+		if err != nil && !registry.Refused(err) {
 			return nil, err
 		}
+		p.tagLooksSame = same != nil
 	}
 	parallel := parallelOr(cfg.Parallel)
 	if s, ok := p.source.(interface{ Sequential() bool }); ok && s.Sequential() {
@@ -162,7 +165,7 @@ func (p *packer) packModel(ctx context.Context, cfg PackConfig) (*PackResult, er
 	}
 	var result *PackResult
 	err := p.dest.writeImage(ctx, imageParts{
-		count: len(p.layers), parallel: parallel,
+		tag: cfg.Tag, count: len(p.layers), parallel: parallel, missingBytes: p.missingBytes,
 		send: func(ctx context.Context, i int) ([]ocispec.Descriptor, error) {
 			layer, err := p.packLayer(ctx, i)
 			if err != nil {

@@ -48,6 +48,23 @@ func (p *packer) packLayer(ctx context.Context, i int) (model.Layer, error) {
 	return p.uploadLayer(ctx, i, state)
 }
 
+// missingBytes returns the size of the layers that the repository is not known to have.
+func (p *packer) missingBytes(ctx context.Context) (size int64, err error) {
+	if p.tagLooksSame {
+		return 0, nil // either it has all of them, or the result is a *TagError
+	}
+	for i, files := range p.groups {
+		_, there, err := p.inRepository.findSame(ctx, files)
+		if err != nil {
+			return 0, err
+		}
+		if !there {
+			size += p.layers[i].Size
+		}
+	}
+	return size, nil
+}
+
 // reuseLayer counts layer i as reused, unless err is set. old is the layer in the repository.
 func (p *packer) reuseLayer(i int, old model.Layer, err error) (model.Layer, error) {
 	if err != nil {

@@ -49,7 +49,7 @@ func (c *copier) restoreImage(ctx context.Context, cfg CopyConfig, root ocispec.
 	c.planBlobs(blobs)
 	layers, result := make([]model.Layer, len(blobs)), &CopyResult{Restored: lost}
 	err = c.dest.writeImage(ctx, imageParts{
-		count: len(blobs), parallel: parallelOr(cfg.Parallel),
+		tag: cfg.ToTag, count: len(blobs), parallel: parallelOr(cfg.Parallel), missingBytes: c.missingBytes,
 		send: func(ctx context.Context, i int) (_ []ocispec.Descriptor, err error) {
 			if layers[i], err = c.restoreLayer(ctx, i, image.Layers[i].Encoding, originals[i]); err != nil {
 				return nil, fmt.Errorf("restore layer %s of %s: %w", blobs[i].Digest, c.from.Name(), err)
