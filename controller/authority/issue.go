@@ -16,9 +16,10 @@ import (
 
 // roles are the roles of the ServiceAccounts in Shoal's namespace.
 var roles = map[string]certs.Role{
-	"shoal-peer":    certs.Node,
-	"shoal-mirror":  certs.Mirror,
-	"shoal-tracker": certs.Tracker,
+	"shoal-peer":     certs.Node,
+	"shoal-mirror":   certs.Mirror,
+	"shoal-tracker":  certs.Tracker,
+	"shoal-registry": certs.Registry,
 }
 
 // maxRequest is the maximum size of a signing request in bytes.

@@ -90,7 +90,7 @@ var libraries = []struct {
 	why       string
 }{
 	{"github.com/anacrolix/", []string{"swarm"}, "only swarm speaks BitTorrent"},
-	{"github.com/distribution/distribution/", []string{"mirror", "mirror/...", "internal/registryserver"}, "only the mirror and the embedded registry run a registry"},
+	{"github.com/distribution/distribution/", []string{"internal/distributionapp", "internal/builtin/server", "internal/registryserver"}, "only the built-in registry, and that of demo and tests, run distribution"},
 	{"github.com/aliyun/credentials-go/", []string{"internal/acr"}, "its chain of credentials has problems that internal/acr works around"},
 	{"github.com/aliyun/aliyun-oss-go-sdk", []string{"model/source/oss"}, "only the source of OSS knows its SDK"},
 	{"github.com/aws/", []string{"model/source/s3", "internal/cloud"}, "only the source of S3 signs as Amazon wants it, with the credentials of package cloud"},
@@ -251,9 +251,9 @@ func TestJudge(t *testing.T) {
 
 		{"swarm", torrent, ""},
 		{"peer", torrent, "only swarm"},
-		{"mirror", registry, ""},
+		{"internal/builtin/server", registry, ""},
 		{"internal/registryserver", registry, ""},
-		{"peer/endpoint", registry, "run a registry"},
+		{"peer/endpoint", registry, "run distribution"},
 		{"model/source/oss", "github.com/aliyun/aliyun-oss-go-sdk/oss", ""},
 		{"cmd/shoal", "github.com/aliyun/aliyun-oss-go-sdk/oss", "knows its SDK"},
 		{"peer/gossip", members, ""},

@@ -127,6 +127,12 @@ func (b *Bundle) latest() *files {
 // Check returns why the certificate cannot be used: ErrNoCertificate, or that it has expired.
 func (b *Bundle) Check() error { return b.latest().check() }
 
+// Trusted returns the certificates of the trusted authorities in PEM. It has the type that AnonymousClient takes.
+func (b *Bundle) Trusted() ([]byte, error) {
+	f := b.latest()
+	return f.raw[0], f.check()
+}
+
 // Identity returns the identity of this process.
 func (b *Bundle) Identity() Identity { return b.latest().self }
 
@@ -165,6 +171,22 @@ func (b *Bundle) OpenServer() *tls.Config {
 	return &tls.Config{
 		MinVersion:     tls.VersionTLS13,
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &b.latest().cert, nil },
+	}
+}
+
+// MixedServer returns a configuration for servers that accept clients without a certificate, and those with a valid one.
+// Their handlers tell them apart with From.
+func (b *Bundle) MixedServer() *tls.Config {
+	strict := b.Server()
+	return &tls.Config{
+		MinVersion: tls.VersionTLS13,
+		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+			config, err := strict.GetConfigForClient(hello)
+			if err == nil {
+				config.ClientAuth, config.VerifyConnection = tls.VerifyClientCertIfGiven, nil
+			}
+			return config, err
+		},
 	}
 }
 

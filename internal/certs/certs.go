@@ -28,6 +28,7 @@ const (
 	Mirror     Role = "mirror"     // a regional registry mirror
 	Tracker    Role = "tracker"    // a regional tracker
 	Controller Role = "controller" // writes desired sets
+	Registry   Role = "registry"   // the built-in registry
 	Client     Role = "client"     // a command that a person runs; it only reads status
 )
 
@@ -73,13 +74,13 @@ func parseRole(s string) (Identity, error) {
 			return Identity{}, fmt.Errorf("identity %q: a node's is node/NAME, where NAME has no slash, space or ?#%%", s)
 		}
 		return id, nil
-	case Mirror, Tracker, Controller, Client:
+	case Mirror, Tracker, Controller, Registry, Client:
 		if named {
 			return Identity{}, fmt.Errorf("identity %q: only nodes carry a name", s)
 		}
 		return id, nil
 	}
-	return Identity{}, fmt.Errorf("identity %q: want node/NAME, mirror, tracker, controller or client", s)
+	return Identity{}, fmt.Errorf("identity %q: want node/NAME, mirror, tracker, controller, registry or client", s)
 }
 
 // String returns the text that ParseIdentity parses.

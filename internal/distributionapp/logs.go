@@ -1,4 +1,4 @@
-package registryserver
+package distributionapp
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 
 // distribution logs to stderr, unless the context has another logger. The type of the context's key is in an internal
 // package of distribution. So logContext recognizes the key by the name of its type. If a new version changes that
-// name, the log goes to stderr again, and TestLogger fails.
+// name, the log goes to stderr again, and registryserver.TestLogger fails.
 
 const loggerKey = "dcontext.loggerKey"
 
@@ -20,7 +20,8 @@ type logContext struct {
 	entry *logrus.Entry
 }
 
-func withLogger(ctx context.Context, log *slog.Logger) context.Context {
+// WithLogger returns a context with which distribution writes to log. Its requests need such a context, too.
+func WithLogger(ctx context.Context, log *slog.Logger) context.Context {
 	logger := &logrus.Logger{
 		Out: io.Discard, Formatter: &logrus.JSONFormatter{}, Hooks: logrus.LevelHooks{},
 		Level: logrus.WarnLevel, ExitFunc: func(int) {},

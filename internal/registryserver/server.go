@@ -3,33 +3,24 @@
 //
 // Its uplink can be limited, to simulate a registry in another region. It counts the bytes that it sends, to show
 // that each byte is read only once. Tests can inject faults.
-//
-// Deletes are enabled. distribution has no referrers API, so clients use fallback tags.
 package registryserver
 
 import (
 	"context"
-	"crypto/rand"
 	"crypto/subtle"
 	"crypto/tls"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"maps"
 	"net"
 	"net/http"
-	"os"
-	"path/filepath"
 	"sync/atomic"
 	"time"
 
-	"github.com/distribution/distribution/v3/configuration"
 	"github.com/distribution/distribution/v3/registry/handlers"
-	_ "github.com/distribution/distribution/v3/registry/storage/driver/filesystem" // by name below
-	_ "github.com/distribution/distribution/v3/registry/storage/driver/inmemory"   // by name below
 
+	"github.com/shoal-project/shoal/internal/distributionapp"
 	"github.com/shoal-project/shoal/internal/faults"
 )
 
@@ -73,14 +64,11 @@ func New(cfg Config) (*Server, error) {
 	if cfg.UplinkBytesPerSecond < 0 {
 		return nil, fmt.Errorf("registry: an uplink of %d bytes a second; use 0 for no limit", cfg.UplinkBytesPerSecond)
 	}
-	appConfig, err := appConfig(cfg.Dir)
-	if err != nil {
-		return nil, err
-	}
 	ctx, stop := context.WithCancel(context.Background())
-	ctx = withLogger(ctx, s.log)
+	ctx = distributionapp.WithLogger(ctx, s.log)
 	s.stop = stop
-	if s.app, err = newApp(ctx, appConfig); err != nil {
+	var err error
+	if s.app, err = distributionapp.New(ctx, cfg.Dir); err != nil {
 		stop()
 		return nil, err
 	}
@@ -97,65 +85,6 @@ func New(cfg Config) (*Server, error) {
 		BaseContext:       func(net.Listener) context.Context { return ctx },
 	}
 	return s, nil
-}
-
-// appConfig returns the configuration of distribution.
-func appConfig(dir string) (*configuration.Configuration, error) {
-	config := &configuration.Configuration{
-		Version: "0.1",
-		Storage: configuration.Storage{
-			"delete": {"enabled": true},
-			// Upload purging is disabled, because it runs in a goroutine that never ends.
-			"maintenance": {"uploadpurging": map[any]any{"enabled": false}},
-		},
-	}
-	config.Log.AccessLog.Disabled = true
-	if dir == "" {
-		config.Storage["inmemory"] = configuration.Parameters{}
-		config.HTTP.Secret = newSecret()
-		return config, nil
-	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return nil, fmt.Errorf("registry: %w", err)
-	}
-	secret, err := loadSecret(dir)
-	if err != nil {
-		return nil, fmt.Errorf("registry: %w", err)
-	}
-	config.Storage["filesystem"] = configuration.Parameters{"rootdirectory": dir}
-	config.HTTP.Secret = secret
-	return config, nil
-}
-
-// loadSecret returns the key that signs upload locations. It is stored in dir, because uploads could not continue
-// after a restart with another key.
-func loadSecret(dir string) (string, error) {
-	name := filepath.Join(dir, "upload-secret")
-	raw, err := os.ReadFile(name)
-	if err == nil && len(raw) > 0 {
-		return string(raw), nil
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return "", err
-	}
-	secret := newSecret()
-	return secret, os.WriteFile(name, []byte(secret), 0o600)
-}
-
-func newSecret() string {
-	var raw [32]byte
-	_, _ = rand.Read(raw[:]) // it never fails (crypto/rand)
-	return hex.EncodeToString(raw[:])
-}
-
-// newApp starts distribution, which panics if its configuration is wrong.
-func newApp(ctx context.Context, config *configuration.Configuration) (app *handlers.App, err error) {
-	defer func() {
-		if cause := recover(); cause != nil {
-			err = fmt.Errorf("registry: distribution refuses its configuration: %v", cause)
-		}
-	}()
-	return handlers.NewApp(ctx, config), nil
 }
 
 // Addr returns the address of the listener.

@@ -1,0 +1,96 @@
+// Package builtin has what the users of the built-in registry agree on: its names, its logins, and how to reach it.
+// The hub, packing Jobs, mirrors and `shoal distribute` import it. The registry itself is package server.
+//
+// The image of a model is Host/NAMESPACE/modelName:modelVersion. ADR 19 says who may read and write it.
+package builtin
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"net/url"
+	"regexp"
+	"strings"
+)
+
+// Host is the registry's name in image references. It is no address: ICANN has reserved .internal, and each client is
+// told where the registry runs.
+const Host = "registry.shoal.internal"
+
+// Names of the chart's objects.
+const (
+	// Name is the name of the StatefulSet, its claim, and the volume on a node's disk.
+	Name = "shoal-registry"
+	// Pod is the registry's only Pod, and Port its port.
+	Pod  = Name + "-0"
+	Port = 7077
+)
+
+// StatusPath is where the registry sends its Status to the hub.
+const StatusPath = "/shoal/v1/status"
+
+// Status is the state of the registry.
+type Status struct {
+	// Run is different after each start. The registry may have lost its disk in between.
+	Run string `json:"run"`
+}
+
+// Storage describes the volume of the registry.
+type Storage struct {
+	// Bound means that the registry has a volume.
+	Bound bool
+	// NotDurable says why the volume can be lost with a node, and how to change that. It is "" if it cannot.
+	NotDurable string
+	// Problem says what a person has to correct, or is "".
+	Problem string
+}
+
+// UploadAnnotation is on a ModelDistribution while a person uploads its files. The value is the KeyOf a password,
+// which may then write to the model's repository.
+const UploadAnnotation = "shoal.dev/upload"
+
+// KeyOf returns the value of UploadAnnotation for a password. Passwords are random, so it does not reveal them.
+func KeyOf(password string) string { return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(password))) }
+
+// Grant is the hub's answer about a valid login.
+type Grant struct {
+	// Repository is the only one that the login may read and write.
+	Repository string `json:"repository"`
+}
+
+// UploadsPath is where the hub checks the password of an upload. NAMESPACE/NAME of the ModelDistribution follows.
+const UploadsPath = "/v1/uploads/"
+
+// UploadUser returns the user name for uploading the files of a ModelDistribution.
+func UploadUser(namespace, name string) string { return "upload/" + namespace + "/" + name }
+
+// JobUser returns the user name of a packing Job. Its password is the token of its ServiceAccount.
+func JobUser(uid, attempt string) string { return "job/" + uid + "/" + attempt }
+
+var userName = regexp.MustCompile(`^(upload|job)/([a-z0-9][a-z0-9-]{0,62})/([a-z0-9][a-z0-9.-]{0,62})$`)
+
+// LoginPath returns the path at which the hub answers with the Grant of a user, if the bearer token is the user's
+// password. ok is false if there is no such user.
+func LoginPath(user string) (path string, ok bool) {
+	switch parts := userName.FindStringSubmatch(user); {
+	case parts == nil:
+		return "", false
+	case parts[1] == "upload":
+		return UploadsPath + parts[2] + "/" + parts[3], true
+	default:
+		return "/v1/packings/" + parts[2] + "/registry?attempt=" + parts[3], true
+	}
+}
+
+// InNamespace reports whether a repository belongs to a namespace.
+func InNamespace(repository, namespace string) bool {
+	return strings.HasPrefix(repository, namespace+"/")
+}
+
+// ParseAddress returns HOST:PORT of https://HOST:PORT.
+func ParseAddress(address string) (string, error) {
+	u, err := url.Parse(strings.TrimSuffix(address, "/"))
+	if err != nil || u.Port() == "" || u.Hostname() == "" || u.String() != "https://"+u.Host {
+		return "", fmt.Errorf("want an address of the form https://HOST:PORT, such as https://%s:%d", Name, Port)
+	}
+	return u.Host, nil
+}

@@ -1,0 +1,68 @@
+package builtin
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"time"
+
+	"oras.land/oras-go/v2/registry/remote/auth"
+
+	"github.com/shoal-project/shoal/internal/registry"
+)
+
+// Describe is the command that shows why the registry does not run.
+const Describe = "kubectl describe pods -A -l app.kubernetes.io/part-of=shoal,app.kubernetes.io/component=registry"
+
+// Client says how a process reaches the registry, and who it is there.
+type Client struct {
+	Dial func(context.Context) (net.Conn, error)
+	// TLS accepts only the role certs.Registry. The hub logs in with the certificate in it.
+	TLS *tls.Config
+	// Login is nil for the hub.
+	Login auth.CredentialFunc
+}
+
+// DialTo returns a Client.Dial for HOST:PORT.
+func DialTo(address string) func(context.Context) (net.Conn, error) {
+	dialer := net.Dialer{Timeout: 10 * time.Second, KeepAlive: 15 * time.Second}
+	return func(ctx context.Context) (net.Conn, error) { return dialer.DialContext(ctx, "tcp", address) }
+}
+
+// Open returns a repository. It sets the fields of cfg that say how to connect and log in.
+func (c *Client) Open(repository string, cfg registry.Config) (*registry.Repository, error) {
+	cfg.Dial, cfg.TLS, cfg.Credential, cfg.Reserves = c.Dial, c.TLS, c.Login, true
+	if c.Login == nil {
+		cfg.Credential = auth.StaticCredential("", auth.EmptyCredential)
+	}
+	cfg.Help = registry.Help{Name: "the built-in registry", NoAnswer: "run " + Describe}
+	return registry.Open(Host+"/"+repository, cfg)
+}
+
+// statusTimeout is short, because the registry answers from its memory.
+const statusTimeout = 5 * time.Second
+
+// Status asks the registry for its state.
+func (c *Client) Status(ctx context.Context) (status Status, err error) {
+	client := http.Client{Timeout: statusTimeout, Transport: &http.Transport{
+		DialContext:     func(ctx context.Context, _, _ string) (net.Conn, error) { return c.Dial(ctx) },
+		TLSClientConfig: c.TLS, DisableKeepAlives: true,
+	}}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+Host+StatusPath, http.NoBody)
+	if err != nil {
+		return status, err
+	}
+	resp, err := client.Do(req)
+	if err != nil {
+		return status, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return status, fmt.Errorf("status of the built-in registry: %w", registry.ReadError(resp))
+	}
+	return status, json.NewDecoder(io.LimitReader(resp.Body, 4<<10)).Decode(&status)
+}

@@ -1,0 +1,237 @@
+package server
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/internal/table"
+)
+
+const (
+	// reservationTime is how long an interrupted upload keeps its space and its progress.
+	reservationTime = 24 * time.Hour
+	// maxReservations limits the unfinished uploads of one namespace.
+	maxReservations = 64
+	// maxReservedBytes keeps sums from overflowing.
+	maxReservedBytes = 1 << 50
+	// metadataShare is the part of an image's size that is added for its hashes, file table and manifests.
+	metadataShare = 1000
+)
+
+// reservation is an upload that was announced and has not ended. It is stored as JSON.
+type reservation struct {
+	Repository string `json:"repository"`
+	Tag        string `json:"tag"`
+	// Until is the size that the repository will have in the end, in bytes. Start is its size at the beginning.
+	Start int64 `json:"start"`
+	Until int64 `json:"until"`
+
+	used time.Time
+}
+
+type reservationKey struct{ repository, tag string }
+
+// reservations decides which uploads fit. Each reservation is a file, so that it outlasts a restart.
+type reservations struct {
+	layout layout
+	room   func() (int64, error)
+
+	mu  sync.Mutex
+	all map[reservationKey]*reservation
+}
+
+func loadReservations(l layout, room func() (int64, error), now time.Time) (*reservations, error) {
+	r := &reservations{layout: l, room: room, all: map[reservationKey]*reservation{}}
+	if err := os.MkdirAll(l.reservations(), 0o755); err != nil {
+		return nil, err
+	}
+	if err := disk.RemoveUnfinished(l.reservations()); err != nil {
+		return nil, err
+	}
+	entries, err := os.ReadDir(l.reservations())
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range entries {
+		name := filepath.Join(l.reservations(), e.Name())
+		raw, err := os.ReadFile(name)
+		if err != nil {
+			return nil, err
+		}
+		found := &reservation{used: now}
+		if json.Unmarshal(raw, found) == nil && name == r.fileOf(found.key()) {
+			r.all[found.key()] = found
+		} else if err := os.Remove(name); err != nil { // its upload starts again
+			return nil, err
+		}
+	}
+	return r, nil
+}
+
+func (r *reservation) key() reservationKey { return reservationKey{r.Repository, r.Tag} }
+
+func (r *reservations) fileOf(key reservationKey) string {
+	return filepath.Join(r.layout.reservations(), fmt.Sprintf("%x.json", sha256.Sum256([]byte(key.repository+":"+key.tag))))
+}
+
+// noRoom returns the refusal for something that does not fit.
+func noRoom(what string) error {
+	return &refusal{http.StatusInsufficientStorage, "DENIED", what + ": delete models, raise the Helm value registry.storage.size " +
+		"(on the disk of a node, set registry.storage.className), lower registry.keepFree, or name a registry in spec.targets.registries"}
+}
+
+// checkRoom returns a refusal if size more bytes may not be stored.
+func (r *reservations) checkRoom(size int64) error {
+	room, err := r.room()
+	if err == nil && size > room {
+		return noRoom("its disk is full")
+	}
+	return err
+}
+
+// reserve adds or renews a reservation for size bytes, including those that it has received already.
+func (r *reservations) reserve(key reservationKey, size int64, now time.Time) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	stored, err := r.layout.bytesOf(key.repository)
+	if err != nil {
+		return err
+	}
+	next := &reservation{Repository: key.repository, Tag: key.tag, Start: stored, used: now}
+	if old := r.all[key]; old != nil {
+		next.Start = min(old.Start, stored)
+	} else if r.countNeighbours(key.repository) >= maxReservations {
+		return &refusal{http.StatusForbidden, "DENIED", fmt.Sprintf(
+			"the namespace has %d unfinished uploads: finish them, or delete their ModelDistributions", maxReservations)}
+	}
+	next.Until = next.Start + size + size/metadataShare
+	room, err := r.roomBesides(key)
+	if err != nil {
+		return err
+	}
+	if missing := next.Until - stored; missing > max(room, 0) {
+		return noRoom(fmt.Sprintf("the model needs %s, and there is room for %s", table.Bytes(missing), table.Bytes(max(room, 0))))
+	}
+	raw, err := json.Marshal(next)
+	if err != nil {
+		return err
+	}
+	if err := disk.WriteFile(r.fileOf(key), raw, 0o644); err != nil {
+		return err
+	}
+	r.all[key] = next
+	return nil
+}
+
+// countNeighbours counts the reservations in the namespace of a repository; r.mu is held.
+func (r *reservations) countNeighbours(repository string) (n int) {
+	namespace, _, _ := strings.Cut(repository, "/")
+	for key := range r.all {
+		if strings.HasPrefix(key.repository, namespace+"/") {
+			n++
+		}
+	}
+	return n
+}
+
+// roomBesides returns the room that the other reservations leave; r.mu is held.
+func (r *reservations) roomBesides(key reservationKey) (int64, error) {
+	var awaited int64
+	for other, reserved := range r.all {
+		if other == key {
+			continue
+		}
+		stored, err := r.layout.bytesOf(other.repository)
+		if err != nil {
+			return 0, err
+		}
+		awaited += max(reserved.Until-stored, 0)
+	}
+	room, err := r.room()
+	return room - awaited, err
+}
+
+// end removes a reservation, if it exists.
+func (r *reservations) end(key reservationKey) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.remove(key)
+}
+
+func (r *reservations) remove(key reservationKey) error {
+	if err := os.Remove(r.fileOf(key)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	delete(r.all, key)
+	return nil
+}
+
+// noteUse renews the reservations of a repository.
+func (r *reservations) noteUse(repository string, now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for key, reserved := range r.all {
+		if key.repository == repository {
+			reserved.used = now
+		}
+	}
+}
+
+// expire removes the reservations that were not used for reservationTime, and reports whether there were any.
+func (r *reservations) expire(now time.Time) (removed bool, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for key, reserved := range r.all {
+		if now.Sub(reserved.used) > reservationTime {
+			removed, err = true, errors.Join(err, r.remove(key))
+		}
+	}
+	return removed, err
+}
+
+// repositories returns the repositories that have a reservation.
+func (r *reservations) repositories() map[string]bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	names := map[string]bool{}
+	for key := range r.all {
+		names[key.repository] = true
+	}
+	return names
+}
+
+// serveReservation answers registry.Repository.Reserve and EndReservation.
+func (s *Server) serveReservation(w http.ResponseWriter, r *http.Request, to target) (err error) {
+	key := reservationKey{to.repository, to.tag}
+	switch r.Method {
+	case http.MethodDelete:
+		err = s.reservations.end(key)
+		s.noteGarbage()
+	case http.MethodPut:
+		size, parseErr := strconv.ParseInt(r.URL.Query().Get("bytes"), 10, 64)
+		if parseErr != nil || size < 0 || size > maxReservedBytes {
+			return &refusal{http.StatusBadRequest, "SIZE_INVALID", "give the size of the image as ?bytes=NUMBER, up to 1 PiB"}
+		}
+		s.collectIfDue() // a model that was just deleted must not count
+		s.links.RLock()
+		err = s.reservations.reserve(key, size, time.Now())
+		s.links.RUnlock()
+	default:
+		return &refusal{http.StatusMethodNotAllowed, "UNSUPPORTED", "a reservation takes PUT and DELETE"}
+	}
+	if err == nil {
+		w.WriteHeader(http.StatusNoContent)
+	}
+	return err
+}

@@ -1,0 +1,226 @@
+// Package server is the built-in registry. `shoal registry` runs it.
+//
+// distribution v3 stores the images and speaks the protocol. This package stands before it, and adds what a registry
+// inside a cluster needs:
+//
+//	access.go        who may read and write which repository
+//	reservations.go  an image that does not fit is refused before its upload
+//	collect.go       what no tag leads to is deleted while the registry runs
+//
+// It has no credentials for Kubernetes: it asks the hub about each login.
+package server
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/distribution/distribution/v3/registry/handlers"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/distributionapp"
+	"github.com/shoal-project/shoal/internal/format"
+	"github.com/shoal-project/shoal/internal/pullapi"
+)
+
+// Config configures a Server.
+type Config struct {
+	// Dir has the images. It is created if necessary.
+	Dir string
+	// Room returns how many more bytes may be stored in Dir. It is called often.
+	Room func() (int64, error)
+	// Logins checks user names and passwords.
+	Logins Logins
+	// Registerer and Log may be nil.
+	Registerer prometheus.Registerer
+	Log        *slog.Logger
+}
+
+// Server is the registry. Run has to run while it serves requests.
+type Server struct {
+	cfg          Config
+	run          string // see builtin.Status
+	app          *handlers.App
+	layout       layout
+	logins       *loginCache
+	reservations *reservations
+	// links is read-locked by requests that link blobs or manifests, and locked while garbage is collected. Otherwise a
+	// request could link a blob of another repository that is being deleted.
+	links sync.RWMutex
+	// hasGarbage means that a collection is due, and collectFailed that the last one has failed.
+	hasGarbage, collectFailed atomic.Bool
+	manifests                 chan struct{} // each manifest that is being written holds an element
+}
+
+var marker = format.Marker{Name: format.File, Version: 1}
+
+// maxManifestWrites bounds the memory for manifests, which distribution holds whole. Each has up to 4 MiB.
+const maxManifestWrites = 4
+
+// New opens the registry's folder. The error wraps format.ErrNewer if a newer release has written it.
+func New(ctx context.Context, cfg Config) (*Server, error) {
+	if cfg.Dir == "" || cfg.Room == nil || cfg.Logins == nil {
+		return nil, errors.New("registry: Config needs Dir, Room and Logins")
+	}
+	if cfg.Log == nil {
+		cfg.Log = slog.New(slog.DiscardHandler)
+	}
+	s := &Server{
+		cfg: cfg, run: rand.Text(), layout: layout(cfg.Dir), logins: newLoginCache(cfg.Logins),
+		manifests: make(chan struct{}, maxManifestWrites),
+	}
+	err := marker.Check(cfg.Dir)
+	if err != nil {
+		return nil, err
+	}
+	if s.reservations, err = loadReservations(s.layout, cfg.Room, time.Now()); err != nil {
+		return nil, err
+	}
+	if err := errors.Join(marker.Claim(cfg.Dir), s.registerMetrics()); err != nil {
+		return nil, err
+	}
+	s.noteGarbage() // a collection may have been interrupted
+	s.app, err = distributionapp.New(distributionapp.WithLogger(ctx, cfg.Log), cfg.Dir)
+	return s, err
+}
+
+func (s *Server) registerMetrics() error {
+	if s.cfg.Registerer == nil {
+		return nil
+	}
+	return s.cfg.Registerer.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "shoal_registry_room_bytes", Help: "How much more the built-in registry may store.",
+	}, func() float64 {
+		room, _ := s.cfg.Room() // 0 if the disk fails
+		return float64(max(room, 0))
+	}))
+}
+
+// Close releases what New has started.
+func (s *Server) Close() error { return s.app.Shutdown() }
+
+// refusal is an error with its answer (distribution-spec, "Error codes").
+type refusal struct {
+	status        int
+	code, message string
+}
+
+// Error implements error.
+func (r *refusal) Error() string { return r.message }
+
+// ServeHTTP implements http.Handler.
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	err := s.serve(w, r)
+	if err == nil {
+		return
+	}
+	refused, ok := errors.AsType[*refusal](err)
+	if !ok {
+		s.cfg.Log.WarnContext(r.Context(), "a request has failed", "path", r.URL.Path, "error", err)
+		refused = &refusal{http.StatusServiceUnavailable, "UNAVAILABLE", err.Error()}
+	}
+	if refused.status == http.StatusUnauthorized {
+		w.Header().Set("WWW-Authenticate", `Basic realm="shoal"`)
+	}
+	pullapi.WriteError(w, refused.status, refused.code, refused.message)
+}
+
+// serve answers a request. If it returns an error, nothing was sent yet.
+func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
+	who, err := s.identify(r)
+	if err != nil {
+		return err
+	}
+	to := parseTarget(r)
+	if err := who.check(r.Method, to); err != nil {
+		return err
+	}
+	switch {
+	case to.kind == kindStatus:
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(builtin.Status{Run: s.run}) // an error means that the client is gone
+		return nil
+	case to.kind == kindReservation:
+		return s.serveReservation(w, r, to)
+	}
+	r = r.Clone(distributionapp.WithLogger(r.Context(), s.cfg.Log))
+	if isRead(r.Method) {
+		s.app.ServeHTTP(w, r)
+		return nil
+	}
+	limitMount(r, who)
+	return s.serveWrite(w, r, to)
+}
+
+func isRead(method string) bool { return method == http.MethodGet || method == http.MethodHead }
+
+// serveWrite passes a request that changes a repository to distribution.
+func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, to target) error {
+	if r.Method != http.MethodDelete {
+		if err := s.reservations.checkRoom(max(r.ContentLength, 0)); err != nil {
+			return err
+		}
+		r.Body = &guardedBody{ReadCloser: r.Body, connection: http.NewResponseController(w), checkRoom: s.reservations.checkRoom}
+		s.reservations.noteUse(to.repository, time.Now())
+	}
+	if to.kind == kindManifest {
+		select {
+		case s.manifests <- struct{}{}:
+		case <-r.Context().Done():
+			return &refusal{http.StatusServiceUnavailable, "UNAVAILABLE", "too many manifests are being written: try again"}
+		}
+		defer func() { <-s.manifests }()
+	}
+	if r.Method != http.MethodPatch { // it only appends to its own upload, and may take hours
+		s.links.RLock()
+		defer s.links.RUnlock()
+	}
+	s.app.ServeHTTP(w, r)
+	if r.Method == http.MethodDelete {
+		s.noteGarbage()
+	}
+	return nil
+}
+
+const (
+	// guardStep is how many bytes of a body are stored between two checks. It has to arrive within guardTime.
+	guardStep = 1 << 20
+	guardTime = 2 * time.Minute
+)
+
+// guardedBody ends an upload that stalls, or that would fill the disk. A reservation cannot prevent that: a node's disk
+// has other users, and a client can send more than it has announced.
+type guardedBody struct {
+	io.ReadCloser
+	connection *http.ResponseController
+	checkRoom  func(size int64) error
+	left       int // until the next check
+}
+
+// Read implements io.Reader.
+func (b *guardedBody) Read(p []byte) (int, error) {
+	if b.left <= 0 {
+		if err := b.checkRoom(0); err != nil {
+			return 0, err
+		}
+		if err := b.connection.SetReadDeadline(time.Now().Add(guardTime)); err != nil {
+			return 0, fmt.Errorf("limit the time of an upload: %w", err)
+		}
+		b.left = guardStep
+	}
+	n, err := b.ReadCloser.Read(p)
+	b.left -= n
+	if errors.Is(err, io.EOF) { // after a restart, distribution hashes the whole upload before it answers
+		_ = b.connection.SetReadDeadline(time.Time{}) // it has worked above
+	}
+	return n, err
+}
