@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -87,8 +88,12 @@ func (m *reconciler) checkOwner(ctx context.Context, r *shoalv1alpha1.ModelRepli
 // claimUsers finds the Pods that use PVCs. It lists the Pods of each namespace at most once.
 type claimUsers struct {
 	apiServer client.Reader
-	found     map[string]map[string][]string // Pods as NAMESPACE/NAME, by namespace and PVC
+	found     map[string]map[string]claimPods // by namespace and PVC
 }
+
+// claimPods are the Pods that name a PVC, as NAMESPACE/NAME. Those that have finished do not need it, but Kubernetes keeps
+// a deleted PVC until they are deleted, too.
+type claimPods struct{ active, finished []string }
 
 // fill sets v.users for the deleted PVCs, or for all PVCs.
 func (u claimUsers) fill(ctx context.Context, v volumes, all bool) error {
@@ -103,13 +108,16 @@ func (u claimUsers) fill(ctx context.Context, v volumes, all bool) error {
 			}
 			u.found[namespace] = byClaim
 		}
-		v.users[namespace] = u.found[namespace][pvc.Name]
+		pods := u.found[namespace][pvc.Name]
+		if v.users[namespace] = pods.active; !pvc.DeletionTimestamp.IsZero() {
+			v.users[namespace] = slices.Concat(pods.active, pods.finished)
+		}
 	}
 	return nil
 }
 
-func (u claimUsers) list(ctx context.Context, namespace string) (map[string][]string, error) {
-	byClaim := map[string][]string{}
+func (u claimUsers) list(ctx context.Context, namespace string) (map[string]claimPods, error) {
+	byClaim := map[string]claimPods{}
 	for page := ""; ; {
 		var pods corev1.PodList
 		if err := u.apiServer.List(ctx, &pods, client.InNamespace(namespace), client.Limit(500), client.Continue(page)); err != nil {
@@ -118,9 +126,16 @@ func (u claimUsers) list(ctx context.Context, namespace string) (map[string][]st
 		for i := range pods.Items {
 			p := &pods.Items[i]
 			for _, v := range p.Spec.Volumes {
-				if c := v.PersistentVolumeClaim; c != nil && p.Status.Phase != corev1.PodSucceeded && p.Status.Phase != corev1.PodFailed {
-					byClaim[c.ClaimName] = append(byClaim[c.ClaimName], namespace+"/"+p.Name)
+				if v.PersistentVolumeClaim == nil {
+					continue
 				}
+				name, of := namespace+"/"+p.Name, byClaim[v.PersistentVolumeClaim.ClaimName]
+				if p.Status.Phase != corev1.PodSucceeded && p.Status.Phase != corev1.PodFailed {
+					of.active = append(of.active, name)
+				} else if p.Spec.NodeName != "" {
+					of.finished = append(of.finished, name+" (it has finished: delete it)")
+				}
+				byClaim[v.PersistentVolumeClaim.ClaimName] = of
 			}
 		}
 		if page = pods.Continue; page == "" {

@@ -52,7 +52,7 @@ func (m *reconciler) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 		}
 	}
 	m.cacheOutdated = false
-	users := claimUsers{m.apiServer, map[string]map[string][]string{}}
+	users := claimUsers{m.apiServer, map[string]map[string]claimPods{}}
 	failed := m.deleteLeftovers(ctx, objects.leftovers, users)
 	// Pods, quotas, policies and volumes of others are not watched, and an outage gets older without any event.
 	poll := m.outages.update(states, region.err != nil, time.Now()) || len(objects.leftovers) > 0
