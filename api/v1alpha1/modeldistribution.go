@@ -61,7 +61,7 @@ type ModelDistributionList struct {
 //
 // Two registries count as the same if their hosts and whole repository names are equal.
 //
-// +kubebuilder:validation:XValidation:rule=`self.targets.registries.all(r, self.targets.registries.exists_one(o, (has(o.host) ? o.host : has(o.registry) ? o.registry : "") == (has(r.host) ? r.host : has(r.registry) ? r.registry : "") && (has(o.options.instanceName) ? o.options.instanceName : "") == (has(r.options.instanceName) ? r.options.instanceName : "") && (o.options.type == 'Generic' || (has(o.options.region) ? o.options.region : "") == (has(r.options.region) ? r.options.region : "")) && (has(o.repository) ? o.repository : has(o.__namespace__) ? o.__namespace__ + '/' + self.modelName : self.modelName) == (has(r.repository) ? r.repository : has(r.__namespace__) ? r.__namespace__ + '/' + self.modelName : self.modelName)))`,message="two registries are the same place: remove one of them"
+// +kubebuilder:validation:XValidation:rule=`!has(self.targets.registries) || self.targets.registries.all(r, self.targets.registries.exists_one(o, (has(o.host) ? o.host : has(o.registry) ? o.registry : "") == (has(r.host) ? r.host : has(r.registry) ? r.registry : "") && (has(o.options.instanceName) ? o.options.instanceName : "") == (has(r.options.instanceName) ? r.options.instanceName : "") && (o.options.type == 'Generic' || (has(o.options.region) ? o.options.region : "") == (has(r.options.region) ? r.options.region : "")) && (has(o.repository) ? o.repository : has(o.__namespace__) ? o.__namespace__ + '/' + self.modelName : self.modelName) == (has(r.repository) ? r.repository : has(r.__namespace__) ? r.__namespace__ + '/' + self.modelName : self.modelName)))`,message="two registries are the same place: remove one of them"
 type ModelDistributionSpec struct {
 	// The name of the model. It is the last part of the repository in every registry.
 	ModelName ModelName `json:"modelName"`
@@ -79,7 +79,7 @@ type ModelDistributionSpec struct {
 	// +optional
 	ReplaceTag bool `json:"replaceTag,omitempty"`
 	// Shoal: Whether the images are deleted together with this object. Volumes and the copies on nodes are always
-	// deleted.
+	// deleted. So is an image in the built-in registry that can be packed again from its source.
 	// +optional
 	// +kubebuilder:default=Retain
 	DeletionPolicy DeletionPolicy `json:"deletionPolicy,omitempty"`

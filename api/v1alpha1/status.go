@@ -20,6 +20,9 @@ const (
 	// ConditionHealthy: no cluster has a problem that a person should correct, such as peers that cannot reach each
 	// other. It is not a step: it can be false while ConditionReady is true.
 	ConditionHealthy = "Healthy"
+	// ConditionDurable: the image outlasts the loss of a node. It exists only while the built-in registry is the only
+	// one of the object. It is not a step either.
+	ConditionDurable = "Durable"
 )
 
 // ModelDistributionStatus is the state of a ModelDistribution. It is empty until the controller has seen the
@@ -60,6 +63,12 @@ type ModelDistributionStatus struct {
 	// +listType=map
 	// +listMapKey=reference
 	Registries []RegistryStatus `json:"registries,omitempty"`
+	// The image in the built-in registry, as host/repository:tag, for as long as this object keeps one there.
+	// +optional
+	BuiltInImage string `json:"builtInImage,omitempty"`
+	// Where shoal distribute sends the model's files. It is set only during an upload.
+	// +optional
+	Upload *UploadStatus `json:"upload,omitempty"`
 	// The clusters, by name. They include clusters that are no longer chosen but still have the model.
 	// +optional
 	// +listType=map
@@ -68,7 +77,7 @@ type ModelDistributionStatus struct {
 	// The columns of kubectl get.
 	// +optional
 	Summary Summary `json:"summary,omitzero"`
-	// SourceResolved, Packaged, Synced, Distributed, Preloaded, Ready and Healthy.
+	// SourceResolved, Packaged, Synced, Distributed, Preloaded, Ready, Healthy and Durable.
 	// +optional
 	// +listType=map
 	// +listMapKey=type
@@ -115,6 +124,24 @@ type PackingStatus struct {
 	// The current rate in bytes per second, 0 if nothing is being packed.
 	// +optional
 	BytesPerSecond int64 `json:"bytesPerSecond,omitempty"`
+}
+
+// UploadStatus is the hub's answer to the annotation shoal.dev/upload. It contains no secret.
+type UploadStatus struct {
+	// The value of the annotation.
+	Key string `json:"key"`
+	// The namespace of the built-in registry. It is empty while the upload cannot begin.
+	// +optional
+	Namespace string `json:"namespace,omitempty"`
+	// The certificate authorities that may have signed the registry's certificate, in PEM.
+	// +optional
+	Authorities string `json:"authorities,omitempty"`
+	// Whether the upload cannot begin until a person has corrected something.
+	// +optional
+	Refused bool `json:"refused,omitempty"`
+	// Why the upload cannot begin.
+	// +optional
+	Message string `json:"message,omitempty"`
 }
 
 // RegistryStatus is the state of one registry.

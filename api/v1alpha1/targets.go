@@ -5,11 +5,12 @@ import metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 // Targets are the registries and clusters that get the model.
 type Targets struct {
 	// The registries. The model is packed into one of them, if possible one in the region of the source, and copied to
-	// the others.
+	// the others. Default (Shoal): the built-in registry of the hub. If you name registries later, they get the same
+	// image.
+	// +optional
 	// +listType=atomic
-	// +kubebuilder:validation:MinItems=1
 	// +kubebuilder:validation:MaxItems=16
-	Registries []RegistryTarget `json:"registries"`
+	Registries []RegistryTarget `json:"registries,omitempty"`
 	// The clusters. Default: none, the model is kept in the registries only.
 	// +optional
 	Clusters *ClusterTargets `json:"clusters,omitempty"`

@@ -83,7 +83,7 @@ spec:
                 default: Retain
                 description: |-
                   Shoal: Whether the images are deleted together with this object. Volumes and the copies on nodes are always
-                  deleted.
+                  deleted. So is an image in the built-in registry that can be packed again from its source.
                 enum:
                 - Retain
                 - Delete
@@ -696,7 +696,8 @@ spec:
                   registries:
                     description: |-
                       The registries. The model is packed into one of them, if possible one in the region of the source, and copied to
-                      the others.
+                      the others. Default (Shoal): the built-in registry of the hub. If you name registries later, they get the same
+                      image.
                     items:
                       description: "RegistryTarget is a repository in a registry.
                         The reference of the image is\n\n\tACR:     instanceName-registry[-vpc].region.cr.aliyuncs.com/namespace/modelName:modelVersion\n\tGeneric:
@@ -852,11 +853,8 @@ spec:
                         rule: '!has(self.host) || !has(self.registry) || self.host
                           == self.registry'
                     maxItems: 16
-                    minItems: 1
                     type: array
                     x-kubernetes-list-type: atomic
-                required:
-                - registries
                 type: object
             required:
             - modelName
@@ -866,19 +864,24 @@ spec:
             type: object
             x-kubernetes-validations:
             - message: 'two registries are the same place: remove one of them'
-              rule: 'self.targets.registries.all(r, self.targets.registries.exists_one(o,
-                (has(o.host) ? o.host : has(o.registry) ? o.registry : "") == (has(r.host)
-                ? r.host : has(r.registry) ? r.registry : "") && (has(o.options.instanceName)
-                ? o.options.instanceName : "") == (has(r.options.instanceName) ? r.options.instanceName
-                : "") && (o.options.type == ''Generic'' || (has(o.options.region)
-                ? o.options.region : "") == (has(r.options.region) ? r.options.region
-                : "")) && (has(o.repository) ? o.repository : has(o.__namespace__)
-                ? o.__namespace__ + ''/'' + self.modelName : self.modelName) == (has(r.repository)
-                ? r.repository : has(r.__namespace__) ? r.__namespace__ + ''/'' +
-                self.modelName : self.modelName)))'
+              rule: '!has(self.targets.registries) || self.targets.registries.all(r,
+                self.targets.registries.exists_one(o, (has(o.host) ? o.host : has(o.registry)
+                ? o.registry : "") == (has(r.host) ? r.host : has(r.registry) ? r.registry
+                : "") && (has(o.options.instanceName) ? o.options.instanceName : "")
+                == (has(r.options.instanceName) ? r.options.instanceName : "") &&
+                (o.options.type == ''Generic'' || (has(o.options.region) ? o.options.region
+                : "") == (has(r.options.region) ? r.options.region : "")) && (has(o.repository)
+                ? o.repository : has(o.__namespace__) ? o.__namespace__ + ''/'' +
+                self.modelName : self.modelName) == (has(r.repository) ? r.repository
+                : has(r.__namespace__) ? r.__namespace__ + ''/'' + self.modelName
+                : self.modelName)))'
           status:
             description: The current state. The controller writes it.
             properties:
+              builtInImage:
+                description: The image in the built-in registry, as host/repository:tag,
+                  for as long as this object keeps one there.
+                type: string
               bytes:
                 description: 'The size of the image in bytes: all blobs that a registry
                   stores for it.'
@@ -982,7 +985,7 @@ spec:
                 x-kubernetes-list-type: map
               conditions:
                 description: SourceResolved, Packaged, Synced, Distributed, Preloaded,
-                  Ready and Healthy.
+                  Ready, Healthy and Durable.
                 items:
                   description: Condition contains details for one aspect of the current
                     state of this API Resource.
@@ -1163,6 +1166,31 @@ spec:
 
                       Deprecated: use preloaded.
                     type: string
+                type: object
+              upload:
+                description: Where shoal distribute sends the model's files. It is
+                  set only during an upload.
+                properties:
+                  authorities:
+                    description: The certificate authorities that may have signed
+                      the registry's certificate, in PEM.
+                    type: string
+                  key:
+                    description: The value of the annotation.
+                    type: string
+                  message:
+                    description: Why the upload cannot begin.
+                    type: string
+                  namespace:
+                    description: The namespace of the built-in registry. It is empty
+                      while the upload cannot begin.
+                    type: string
+                  refused:
+                    description: Whether the upload cannot begin until a person has
+                      corrected something.
+                    type: boolean
+                required:
+                - key
                 type: object
               warnings:
                 description: What the packing has noticed without failing, for example
