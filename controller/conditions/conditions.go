@@ -48,6 +48,8 @@ const (
 	ReasonNoMirror = "NoMirror"
 	// ReasonMirrorFull: a mirror has no space on its disk.
 	ReasonMirrorFull = "MirrorFull"
+	// ReasonBuiltInRegistry: the built-in registry is turned off, does not answer, or has a problem with its volume.
+	ReasonBuiltInRegistry = "BuiltInRegistry"
 	// ReasonUninstalled: Shoal was uninstalled, so no controller writes the status.
 	ReasonUninstalled = "Uninstalled"
 	// ReasonFailed: the message says what failed.

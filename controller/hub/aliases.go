@@ -4,9 +4,11 @@ import (
 	"context"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/registries"
 )
 
-// listDistributions returns all ModelDistributions, with the earlier names of their fields resolved.
+// listDistributions returns all ModelDistributions, with the earlier names of their fields resolved, and with the
+// default registry.
 func (h *reconciler) listDistributions(ctx context.Context) ([]v1alpha1.ModelDistribution, error) {
 	var list v1alpha1.ModelDistributionList
 	if err := h.client.List(ctx, &list); err != nil {
@@ -14,6 +16,7 @@ func (h *reconciler) listDistributions(ctx context.Context) ([]v1alpha1.ModelDis
 	}
 	for i := range list.Items {
 		list.Items[i].Spec.ResolveAliases()
+		registries.SetDefaultRegistry(&list.Items[i])
 	}
 	return list.Items, nil
 }

@@ -169,6 +169,9 @@ func (h *reconciler) observeChosenCluster(ctx context.Context, md *v1alpha1.Mode
 	if i >= 0 && c.err == nil {
 		c.err = loginError(o.pullLogins[i], h.logins.state(operationKey{md.UID, cluster.Name}))
 	}
+	if o.wantsImageVolume && !slices.ContainsFunc(o.locations, o.canPullFrom) {
+		c.err = errNoImageVolume
+	}
 	return c
 }
 

@@ -48,6 +48,8 @@ func (w conditionWriter) setHealthy() {
 	}
 	before := apimeta.FindStatusCondition(w.status.Conditions, kind)
 	switch {
+	case w.o.builtIn.problem() != "":
+		w.set(kind, false, conditions.ReasonBuiltInRegistry, conditions.FirstOf(append([]string{w.o.builtIn.problem()}, problems...), "; "))
 	case connecting && before != nil && before.Reason != conditions.ReasonUninstalled: // the hub has just started
 	case len(problems) > 0:
 		w.set(kind, false, reason, conditions.FirstOf(problems, "; "))

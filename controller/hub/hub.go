@@ -42,6 +42,8 @@ type Config struct {
 	Roles cloud.Policy
 	// Jobs configures the Jobs that pack models. nil: models are packed in this process.
 	Jobs *packing.JobConfig
+	// BuiltIn is nil if there is no built-in registry.
+	BuiltIn *BuiltInRegistry
 	// ParallelPacks limits the number of concurrent packings. Default: 2, or 16 with Jobs, which often wait for a node.
 	ParallelPacks int
 	// ParallelCopies limits the number of concurrent copies between registries. Default: 8.
@@ -93,8 +95,12 @@ type reconciler struct {
 	packer *packing.Packer
 	jobs   *packing.Jobs // nil if models are packed in this process
 
+	builtIn builtInWatch
+	// hasImagesInUse means that there may be a ConfigMap of freeLater.
+	hasImagesInUse atomic.Bool
+
 	packs    *operations // "pack"
-	copies   *operations // by the reference of the registry that gets the image, and "delete"
+	copies   *operations // by the reference of the registry that gets the image, "delete" and "retire"
 	replicas *operations // a prefix such as applyPrefix, and the cluster
 	logins   *operations // by cluster: writes the pull Secret
 
@@ -113,6 +119,12 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 		changes: make(chan event.GenericEvent, 64),
 	}
 	h.packer.Registries.Roles = cfg.Roles
+	if cfg.BuiltIn != nil {
+		h.packer.Registries.BuiltIn, h.builtIn.cfg, h.builtIn.changed = cfg.BuiltIn.Client, cfg.BuiltIn, h.requeueBuiltInUsers
+		if err := errors.Join(mgr.Add(&h.builtIn), mgr.Add(manager.RunnableFunc(h.freeUnusedImages))); err != nil {
+			return err
+		}
+	}
 	if cfg.Jobs != nil {
 		var err error
 		if h.jobs, err = packing.NewJobs(*cfg.Jobs, h.packer.Registries, h.client, mgr.GetAPIReader(), cfg.Reach); err != nil {
@@ -207,6 +219,7 @@ func (h *reconciler) distributionsOfSameImage(ctx context.Context, o client.Obje
 	}
 	md = md.DeepCopy() // o belongs to the cache
 	md.Spec.ResolveAliases()
+	registries.SetDefaultRegistry(md)
 	return h.requestsFor(ctx, func(other *v1alpha1.ModelDistribution) bool {
 		return other.UID != md.UID && registries.SameImage(other, md)
 	})

@@ -38,6 +38,11 @@ type observed struct {
 	pullLogins map[int]pullLogin
 	// wantsMemory means that a node counts as preloaded only if it has the model in memory.
 	wantsMemory bool
+	// wantsImageVolume means that containerd pulls the image.
+	wantsImageVolume bool
+	// builtIn is the object's use of the built-in registry. packingWaitsFor is why that delays the packing, or "".
+	builtIn         observedBuiltIn
+	packingWaitsFor string
 	// imagesDeleted means that the tags were deleted from all registries.
 	imagesDeleted bool
 	// imageDeletion is the operation that deletes them.
@@ -122,6 +127,11 @@ func (h *reconciler) observe(ctx context.Context, md *v1alpha1.ModelDistribution
 		imageDeletion: h.copies.state(operationKey{md.UID, deleteOperation}),
 	}
 	o.imagesDeleted = o.imageDeletion.Succeeded
+	o.wantsImageVolume = md.Spec.Targets.Clusters != nil && md.Spec.Targets.Clusters.Volume == v1alpha1.VolumeImage
+	o.builtIn = h.observeBuiltIn(md)
+	if o.packingWaitsFor = o.builtIn.packingWaitsFor(md); o.packingWaitsFor != "" && !o.packing.Succeeded {
+		o.packing = operationState{Progress: packing.Progress{WaitsFor: o.packingWaitsFor}} // an earlier error is outdated
+	}
 	if !md.DeletionTimestamp.IsZero() {
 		o.deleting = md.DeletionTimestamp.Time
 	}

@@ -145,6 +145,7 @@ func retryDelay(tries int) time.Duration {
 func (o *operations) progressRecorder(op *operation) func(packing.Progress) {
 	var since time.Time
 	var from, rate int64
+	var measured bool // over a whole rateInterval
 	return func(p packing.Progress) {
 		now := time.Now()
 		o.mu.Lock()
@@ -154,8 +155,8 @@ func (o *operations) progressRecorder(op *operation) func(packing.Progress) {
 			since, from = now, p.Done
 		case now.Sub(since) >= rateInterval:
 			rate = int64(float64(p.Done-from) / now.Sub(since).Seconds())
-			since, from = now, p.Done
-		case rate == 0 && now.After(since):
+			since, from, measured = now, p.Done, true
+		case (!measured || rate == 0) && now.After(since):
 			rate = int64(float64(p.Done-from) / now.Sub(since).Seconds())
 		}
 		if p.Revision == "" {

@@ -38,6 +38,8 @@ type actions struct {
 	keepImages bool
 	// deleteImages means that the tags in the registries are deleted.
 	deleteImages bool
+	// retire means that the image in the built-in registry is deleted, because other registries have replaced it.
+	retire bool
 	// release means that the object is deleted and nothing is left to do for it.
 	release bool
 }
@@ -67,6 +69,7 @@ func plan(spec *v1alpha1.ModelDistributionSpec, o observed) actions {
 	for _, c := range o.clusters {
 		todo.planRemovals(spec, c)
 	}
+	todo.retire = !spec.Paused && canRetire(o)
 	if o.packed == "" {
 		if !spec.Paused {
 			todo.pack = choosePackRegistry(o)
@@ -132,7 +135,7 @@ func (todo *actions) planClusters(spec *v1alpha1.ModelDistributionSpec, o observ
 // count: they would be the same with every registry.
 func choosePackRegistry(o observed) int {
 	order := registries.PackOrder(o.locations, o.sourceRegion)
-	if len(order) == 0 {
+	if len(order) == 0 || o.packingWaitsFor != "" {
 		return -1
 	}
 	tries := 0
@@ -160,6 +163,9 @@ const maxPullFailures = 5
 func registriesToPullFrom(o observed) []int {
 	var indexes []int
 	for i, r := range o.registries {
+		if !o.canPullFrom(o.locations[i]) {
+			continue
+		}
 		if r.hasImage() || r.before == v1alpha1.RegistrySynced && r.copy.Tries < maxPullFailures && !errors.Is(r.copy.Err, packing.ErrImageLost) {
 			indexes = append(indexes, i)
 		}
@@ -237,10 +243,15 @@ func planDeletion(spec *v1alpha1.ModelDistributionSpec, o observed) actions {
 	if waits {
 		return todo
 	}
-	if spec.DeletionPolicy == v1alpha1.DeletionDelete && o.packed != "" && !o.imagesDeleted {
+	if (deletesTags(spec, o) || o.builtIn.keepsImage()) && !o.imagesDeleted {
 		todo.keepImages = overdue && o.imageDeletion.Tries >= minDeleteTries
 		todo.deleteImages = !todo.keepImages
 	}
 	todo.release = !todo.deleteImages
 	return todo
+}
+
+// deletesTags reports whether the tags in all registries are deleted with the object.
+func deletesTags(spec *v1alpha1.ModelDistributionSpec, o observed) bool {
+	return spec.DeletionPolicy == v1alpha1.DeletionDelete && o.packed != ""
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/finalizer"
+	"github.com/shoal-project/shoal/controller/registries"
 )
 
 // Reconcile implements reconcile.Reconciler.
@@ -31,6 +32,7 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 		return ctrl.Result{}, ignoreConflict(err)
 	}
 	deprecated := md.Spec.ResolveAliases()
+	registries.SetDefaultRegistry(&md)
 	before := md.Status.DeepCopy()
 	// A deleted object keeps the cached Secrets. If its namespace is deleted, they are all that is left to delete its tags.
 	if md.Generation != before.ObservedGeneration && md.DeletionTimestamp.IsZero() {
@@ -98,6 +100,10 @@ func (h *reconciler) reportLeftovers(ctx context.Context, md *v1alpha1.ModelDist
 	if len(todo.giveUp) > 0 {
 		report("ClusterGivenUp", fmt.Sprintf("the ModelReplica %s could not be deleted within %s. The hub keeps trying, in: %s",
 			replicaName(md), giveUpAfter, strings.Join(todo.giveUp, ", ")))
+	}
+	if retainsUpload(&md.Spec, o) {
+		report("ImageRetained", fmt.Sprintf("%s stays in the built-in registry. To free its space, apply this object again with "+
+			"deletionPolicy: Delete, and delete it", o.builtIn.location.Reference()))
 	}
 	if todo.keepImages {
 		report("ImagesGivenUp", fmt.Sprintf("these tags could not be deleted within %s, so delete them in the registry: %v", giveUpAfter, o.imageDeletion.Err))

@@ -13,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/packing"
+	"github.com/shoal-project/shoal/controller/registries"
 )
 
 // updateStatus writes what was observed into the status of md. It is a pure function. What is not known at the moment, for
@@ -21,6 +22,7 @@ func updateStatus(md *v1alpha1.ModelDistribution, o observed, status *v1alpha1.M
 	status.ObservedGeneration = md.Generation
 	describePacking(o, status)
 	describeRegistries(o, status)
+	describeBuiltIn(o, status)
 	describeClusters(o, status)
 	w := conditionWriter{md: md, o: o, status: status}
 	if o.deleting.IsZero() {
@@ -31,6 +33,7 @@ func updateStatus(md *v1alpha1.ModelDistribution, o observed, status *v1alpha1.M
 		w.setPreloaded()
 		w.setReady()
 		w.setHealthy()
+		w.setDurable()
 	} else {
 		w.setDeleting()
 	}
@@ -94,8 +97,10 @@ func describeRegistries(o observed, status *v1alpha1.ModelDistributionStatus) {
 			r.State, r.Message, r.Bytes = v1alpha1.RegistryCopying, "", c.Progress.Done+c.Progress.Reused
 		case c.Succeeded:
 			r.State, r.Message, r.Digest, r.Bytes = v1alpha1.RegistrySynced, "", o.packed.String(), status.Bytes
-		case c.Err != nil && r.State == v1alpha1.RegistrySynced && !errors.Is(c.Err, packing.ErrImageLost):
+		case c.Err != nil && r.State == v1alpha1.RegistrySynced && !errors.Is(c.Err, packing.ErrImageLost) && !errors.Is(c.Err, registries.ErrBuiltInOff):
 			r.Message = conditions.Shorten("the registry had the image, and cannot be checked now: " + conditions.OneLine(c.Err))
+		case errors.Is(c.Err, packing.ErrImageLost) && o.packingWaitsFor != "":
+			r.State, r.Message = v1alpha1.RegistryFailed, conditions.Shorten("the image is lost, and "+o.packingWaitsFor)
 		case errors.Is(c.Err, packing.ErrImageLost) && o.packing.Err != nil:
 			r.State = v1alpha1.RegistryFailed
 			r.Message = conditions.Shorten("all registries have lost the image, and packing it again fails: " + conditions.OneLine(o.packing.Err))
@@ -126,6 +131,9 @@ func describeClusters(o observed, status *v1alpha1.ModelDistributionStatus) {
 			s = before[k]
 		}
 		describeCluster(c, &s)
+		if c.unreachable == nil && c.cannotReachBuiltIn(o.builtIn) {
+			s.Message = unreachableAdvice + s.Message
+		}
 		s.Message = conditions.Truncate(s.Message, maxMessage)
 		s.Nodes.Failures = s.Nodes.Failures[:min(len(s.Nodes.Failures), failures)]
 		for i := range s.Nodes.Failures {

@@ -14,11 +14,12 @@ import (
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/builtin"
 )
 
 // Names of operations. The operation that copies the image to a registry is named after the image's reference in that
 // registry.
-const packOperation, deleteOperation = "pack", "delete"
+const packOperation, deleteOperation, retireOperation = "pack", "delete", "retire"
 
 // startWork starts the operations in todo, and cancels all others of md. resultUnsaved means that packing has finished,
 // but the stored status does not show it yet. The finished operation is then kept. Otherwise the model would be packed
@@ -35,15 +36,21 @@ func (h *reconciler) startWork(ctx context.Context, md *v1alpha1.ModelDistributi
 		h.startCopy(md, o, task) //nolint:contextcheck // as above
 	}
 	if todo.deleteImages {
-		return h.startDeletingImages(ctx, md, o.locations)
+		return h.startDeletingImages(ctx, md, o, todo.inUse)
+	}
+	if todo.retire {
+		return h.startRetiring(ctx, md)
 	}
 	return nil
 }
 
 // wantsCopyOperation reports whether an operation of reconciler.copies is still wanted.
 func (todo actions) wantsCopyOperation(name string, locations []registries.Location) bool {
-	if name == deleteOperation {
+	switch name {
+	case deleteOperation:
 		return todo.deleteImages
+	case retireOperation:
+		return todo.retire
 	}
 	return slices.ContainsFunc(todo.copy, func(c copyTask) bool { return locations[c.to].Reference() == name })
 }
@@ -51,12 +58,13 @@ func (todo actions) wantsCopyOperation(name string, locations []registries.Locat
 // startPacking packs the model into the registry o.locations[to].
 func (h *reconciler) startPacking(md *v1alpha1.ModelDistribution, o observed, to int) {
 	h.packs.ensureStarted(operationKey{md.UID, packOperation}, packInput(&md.Spec)+string(o.packed), h.forgetSecretsOnError(md.Namespace, func(ctx context.Context, report func(packing.Progress)) (any, error) {
-		if h.jobs != nil {
+		if h.jobs != nil && !o.builtIn.isSource { // a Job may read only the repository that it writes
 			return h.jobs.Pack(ctx, md, to, report)
 		}
 		task := packing.NewTask(md, o.locations[to])
 		task.StateDir = h.stateDir(md)
-		return h.packer.Pack(ctx, task, report)
+		result, err := h.packer.Pack(ctx, task, report)
+		return result, withUploadAdvice(md, err)
 	}))
 }
 
@@ -79,7 +87,14 @@ func (h *reconciler) startCopy(md *v1alpha1.ModelDistribution, o observed, task 
 	for _, k := range task.from {
 		from = append(from, o.locations[k])
 	}
-	h.copies.ensureStarted(operationKey{md.UID, to.Reference()}, fmt.Sprint(to, o.packed, md.Spec.ReplaceTag), h.forgetSecretsOnError(md.Namespace, func(ctx context.Context, report func(packing.Progress)) (any, error) {
+	if o.builtIn.keepsImage() && !o.builtIn.isTarget {
+		from = append(from, o.builtIn.location)
+	}
+	input := fmt.Sprint(to, o.packed, md.Spec.ReplaceTag)
+	if to.Host == builtin.Host { // it may have lost the image when it restarted, and has it again after an upload
+		input += fmt.Sprint(o.builtIn.run, o.builtIn.answers, o.builtIn.uploadKey == "")
+	}
+	h.copies.ensureStarted(operationKey{md.UID, to.Reference()}, input, h.forgetSecretsOnError(md.Namespace, func(ctx context.Context, report func(packing.Progress)) (any, error) {
 		return h.packer.EnsureImage(ctx, packing.CopyTask{
 			Namespace: md.Namespace, Digest: o.packed, To: to, From: from,
 			StateDir: h.stateDir(md), KeepTag: !registries.MayMoveTag(md, to),
@@ -87,18 +102,31 @@ func (h *reconciler) startCopy(md *v1alpha1.ModelDistribution, o observed, task 
 	}))
 }
 
-// startDeletingImages deletes the tags of a ModelDistribution from its registries.
-func (h *reconciler) startDeletingImages(ctx context.Context, md *v1alpha1.ModelDistribution, locations []registries.Location) error {
+// startDeletingImages deletes the tags of a ModelDistribution from its registries. inUse are the clusters in which Pods
+// still use it.
+func (h *reconciler) startDeletingImages(ctx context.Context, md *v1alpha1.ModelDistribution, o observed, inUse []string) error {
 	all, err := h.listDistributions(ctx)
 	if err != nil {
 		return err
 	}
-	unshared := unsharedLocations(md, locations, all)
-	h.copies.ensureStarted(operationKey{md.UID, deleteOperation}, "", h.forgetSecretsOnError(md.Namespace, func(ctx context.Context, _ func(packing.Progress)) (any, error) { //nolint:contextcheck // as above
+	var unshared []registries.Location
+	if deletesTags(&md.Spec, o) {
+		unshared = slices.DeleteFunc(unsharedLocations(md, o.locations, all), o.builtIn.isOwn)
+	}
+	freeBuiltIn := h.freeBuiltIn(md, all, !retainsUpload(&md.Spec, o))
+	if len(inUse) > 0 && !retainsUpload(&md.Spec, o) {
+		freeBuiltIn = func(ctx context.Context) error { return h.freeLater(ctx, md, inUse) }
+	}
+	h.copies.ensureStarted(operationKey{md.UID, deleteOperation}, string(md.Spec.DeletionPolicy), h.forgetSecretsOnError(md.Namespace, func(ctx context.Context, _ func(packing.Progress)) (any, error) { //nolint:contextcheck // as above
 		failed := tagErrors{}
 		for _, l := range unshared {
 			if err := h.packer.DeleteTagsOf(ctx, md.Namespace, digest.Digest(md.Status.Digest), []registries.Location{l}); err != nil {
 				failed[l.Reference()] = err
+			}
+		}
+		if o.builtIn.keepsImage() {
+			if err := freeBuiltIn(ctx); err != nil {
+				failed[o.builtIn.location.Reference()] = err
 			}
 		}
 		if len(failed) > 0 {
@@ -106,6 +134,19 @@ func (h *reconciler) startDeletingImages(ctx context.Context, md *v1alpha1.Model
 		}
 		return nil, nil
 	}))
+	return nil
+}
+
+// startRetiring deletes the image in the built-in registry, which other registries have replaced.
+func (h *reconciler) startRetiring(ctx context.Context, md *v1alpha1.ModelDistribution) error {
+	all, err := h.listDistributions(ctx)
+	if err != nil {
+		return err
+	}
+	free := h.freeBuiltIn(md, all, true)
+	h.copies.ensureStarted(operationKey{md.UID, retireOperation}, "", func(ctx context.Context, _ func(packing.Progress)) (any, error) { //nolint:contextcheck // as above
+		return nil, free(ctx)
+	})
 	return nil
 }
 
@@ -123,21 +164,29 @@ func (e tagErrors) Error() string {
 
 // unsharedLocations returns the locations of md whose image no other ModelDistribution names. For example, md pushes m:v1 to
 // the registries A and B, and another object pushes m:v1 to A: when md is deleted, only the tag in B is deleted.
+func unsharedLocations(md *v1alpha1.ModelDistribution, locations []registries.Location, all []v1alpha1.ModelDistribution) []registries.Location {
+	used := map[string]bool{}
+	for _, other := range otherUsers(md, all) {
+		for _, l := range registries.Locations(&other.Spec) {
+			used[l.ImageKey()] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(locations), func(l registries.Location) bool { return used[l.ImageKey()] })
+}
+
+// otherUsers returns the ModelDistributions for which an image of md may have to stay.
 //
 // Objects that are deleted, too, do not count: each would leave the tag to the other one. Nor do objects that are refused
 // because they have other files.
-func unsharedLocations(md *v1alpha1.ModelDistribution, locations []registries.Location, all []v1alpha1.ModelDistribution) []registries.Location {
-	used := map[string]bool{}
+func otherUsers(md *v1alpha1.ModelDistribution, all []v1alpha1.ModelDistribution) (others []*v1alpha1.ModelDistribution) {
 	alive := []v1alpha1.ModelDistribution{*md}
 	alive[0].DeletionTimestamp = nil
 	for i := range all {
 		if all[i].UID != md.UID && all[i].DeletionTimestamp.IsZero() && registries.ConflictingDistribution(&all[i], alive) == "" {
-			for _, l := range registries.Locations(&all[i].Spec) {
-				used[l.ImageKey()] = true
-			}
+			others = append(others, &all[i])
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(locations), func(l registries.Location) bool { return used[l.ImageKey()] })
+	return others
 }
 
 // forgetSecretsOnError wraps work so that a failure removes the namespace's Secrets from the cache: the user may

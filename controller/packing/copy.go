@@ -69,8 +69,11 @@ func (p *Packer) EnsureImage(ctx context.Context, t CopyTask, report func(Progre
 		var result CopyResult
 		if err == nil {
 			cfg.From = source
-			result, err = p.copyImage(ctx, cfg, report)
+			result, err = p.copyFromRegistry(ctx, cfg, report)
 			source.Close()
+		}
+		if errors.Is(err, ErrImageLost) {
+			continue
 		}
 		if _, tagTaken := errors.AsType[*publish.TagError](err); err == nil || tagTaken || ctx.Err() != nil {
 			return result, err
@@ -81,6 +84,16 @@ func (p *Packer) EnsureImage(ctx context.Context, t CopyTask, report func(Progre
 		return CopyResult{}, errors.Join(failed...)
 	}
 	return CopyResult{}, fmt.Errorf("%s: %w", t.To.Reference(), ErrImageLost)
+}
+
+// copyFromRegistry is copyImage, but returns ErrImageLost if cfg.From lacks the image.
+func (p *Packer) copyFromRegistry(ctx context.Context, cfg publish.CopyConfig, report func(Progress)) (CopyResult, error) {
+	if _, err := cfg.From.Resolve(ctx, cfg.Tag); errors.Is(err, errdef.ErrNotFound) {
+		return CopyResult{}, ErrImageLost
+	} else if err != nil {
+		return CopyResult{}, err
+	}
+	return p.copyImage(ctx, cfg, report)
 }
 
 // sameRegistryFirst sorts the locations from which an image can be copied. Those in the target's registry come first,

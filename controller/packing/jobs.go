@@ -55,6 +55,9 @@ func (j *Jobs) Pack(ctx context.Context, md *v1alpha1.ModelDistribution, to int,
 	}
 	task.Account, task.Roles = account, j.registries.Roles.Only(md.Namespace)
 	task.URL, task.Pod = j.cfg.URL+ReportsPath+string(md.UID), j.cfg.Pod.digest()
+	if task.builtInRepository() != "" {
+		task.BuiltIn = j.cfg.BuiltIn
+	}
 	for first := true; ; first = false {
 		authority, err := j.cfg.Authority()
 		if err != nil {
@@ -168,11 +171,11 @@ func (j *Jobs) startJob(ctx context.Context, md *v1alpha1.ModelDistribution, tas
 	// From now on, the report server rejects Pods of earlier attempts.
 	state := j.stateConfigMap(md)
 	state.Annotations = map[string]string{attemptAnnotation: task.Attempt, distributionAnnotation: md.Namespace + "/" + md.Name}
-	state.Annotations[accountAnnotation] = task.Account
+	state.Annotations[accountAnnotation], state.Annotations[repositoryAnnotation] = task.Account, task.builtInRepository()
 	err := j.client.Create(ctx, state)
 	if apierrors.IsAlreadyExists(err) {
-		patch := client.RawPatch(types.MergePatchType, fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%q,%q:%q,%q:null}}}`,
-			attemptAnnotation, task.Attempt, accountAnnotation, task.Account, reportAnnotation))
+		patch := client.RawPatch(types.MergePatchType, fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%q,%q:%q,%q:%q,%q:null}}}`,
+			attemptAnnotation, task.Attempt, accountAnnotation, task.Account, repositoryAnnotation, task.builtInRepository(), reportAnnotation))
 		err = j.client.Patch(ctx, state, patch)
 	}
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/shoal-project/shoal/controller/podtoken"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/model"
 )
@@ -37,6 +38,8 @@ const (
 	distributionAnnotation = "shoal.dev/pack-of"
 	// accountAnnotation of the ConfigMap is jobTask.Account.
 	accountAnnotation = "shoal.dev/pack-account"
+	// repositoryAnnotation of the ConfigMap is the repository of the built-in registry into which the Pod packs, or "".
+	repositoryAnnotation = "shoal.dev/pack-repository"
 	// taskAnnotation of the Pod is its jobTask. The Pod reads it from a file.
 	taskAnnotation = "shoal.dev/pack-task"
 )
@@ -78,6 +81,8 @@ type JobConfig struct {
 	PodLabels map[string]string
 	// Pod changes the Pods further. When it changes, running Jobs are replaced.
 	Pod PodPatch
+	// BuiltIn is the address of the built-in registry as HOST:PORT, or "" if there is none.
+	BuiltIn string
 }
 
 // jobTask tells a Pod what to pack. It contains no secrets: they are mounted.
@@ -101,6 +106,8 @@ type jobTask struct {
 	Roles cloud.Policy `json:"roles,omitzero"`
 	// Account is roleAccount, or "" if the Pod runs with the ServiceAccount of its packing.
 	Account string `json:"account,omitempty"`
+	// BuiltIn is JobConfig.BuiltIn if the model is packed into that registry.
+	BuiltIn string `json:"builtIn,omitempty"`
 	// Pod is the digest of JobConfig.Pod. It replaces a Job that could not be scheduled with an earlier patch.
 	Pod digest.Digest `json:"pod,omitempty"`
 }
@@ -130,6 +137,14 @@ func (t jobTask) marshal() []byte {
 		panic(err)
 	}
 	return raw
+}
+
+// builtInRepository returns the repository into which the model is packed, "" if it is not in the built-in registry.
+func (t jobTask) builtInRepository() string {
+	if l := registries.Locations(&t.Spec)[0]; l.Host == builtin.Host && builtin.InNamespace(l.Repository, t.Namespace) {
+		return l.Repository
+	}
+	return ""
 }
 
 // secrets returns the names of the Secrets that the task needs, without duplicates.

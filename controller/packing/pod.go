@@ -9,13 +9,18 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"path"
 	"path/filepath"
 	"strings"
 	"sync"
 	"time"
 
+	"oras.land/oras-go/v2/registry/remote/auth"
+
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/model"
 )
 
@@ -54,7 +59,7 @@ func RunPod(ctx context.Context, cfg PodConfig) error {
 	}
 	p := &Packer{registries.NewClient(mountedSecrets(cfg.Secrets), task.Reach), cfg.Sources(task.Reach), cfg.Log}
 	defer p.Registries.Close()
-	p.Registries.Roles = task.Roles
+	p.Registries.Roles, p.Registries.BuiltIn = task.Roles, builtInClient(task, cfg.Token)
 
 	packCtx, stop := context.WithCancelCause(ctx)
 	var reporting sync.WaitGroup
@@ -77,6 +82,21 @@ func RunPod(ctx context.Context, cfg PodConfig) error {
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(finalReportTime, cancel) })()
 	return errors.Join(err, hub.retryUntilAnswered(lastCtx, hub.sendReport))
+}
+
+// builtInClient returns how the Pod reaches the built-in registry, nil if it packs into another one.
+func builtInClient(task jobTask, tokenFile string) *builtin.Client {
+	if task.BuiltIn == "" {
+		return nil
+	}
+	return &builtin.Client{
+		Dial: builtin.DialTo(task.BuiltIn),
+		TLS:  certs.AnonymousClient(func() ([]byte, error) { return []byte(task.Authority), nil }, certs.Registry),
+		Login: func(context.Context, string) (auth.Credential, error) {
+			token, err := os.ReadFile(tokenFile) // each time, because the kubelet renews it
+			return auth.Credential{Username: builtin.JobUser(path.Base(task.URL), task.Attempt), Password: strings.TrimSpace(string(token))}, err
+		},
+	}
 }
 
 // readTask returns the task in a file, and the registry that it names.

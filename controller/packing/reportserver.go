@@ -18,6 +18,7 @@ import (
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/shoal-project/shoal/controller/podtoken"
+	"github.com/shoal-project/shoal/internal/builtin"
 )
 
 // ReportsPath is the path at which the handler of NewReportServer must be served. The UID of a ModelDistribution follows it.
@@ -50,7 +51,8 @@ type reportServer struct {
 }
 
 // NewReportServer returns the handler that the Pods of packing Jobs report to. GET returns the state from which a Pod
-// continues, and PUT stores a reportAndState. The query parameter "attempt" identifies the attempt.
+// continues, and PUT stores a reportAndState. The query parameter "attempt" identifies the attempt. The built-in
+// registry checks the login of a Pod here (builtin.LoginPath).
 //
 // Reports are stored in ConfigMaps in the hub's namespace, where the hub's elected leader reads them. So every replica
 // of the hub can serve the handler.
@@ -62,6 +64,7 @@ func NewReportServer(client kubernetes.Interface, namespace string) http.Handler
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+ReportsPath+"{uid}", s.handle(sendState))
 	mux.HandleFunc("PUT "+ReportsPath+"{uid}", s.handle(s.saveReport))
+	mux.HandleFunc("GET "+ReportsPath+"{uid}/registry", s.handle(sendGrant))
 	return mux
 }
 
@@ -176,6 +179,17 @@ func (s *reportServer) readState(ctx context.Context, r *http.Request, pod podto
 func sendState(_ context.Context, w http.ResponseWriter, _ *http.Request, state *corev1.ConfigMap) error {
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(reportAndState{State: state.BinaryData}) // an error means that the Pod is gone
+	return nil
+}
+
+// sendGrant implements podHandler for the built-in registry, which passes on the token of a Pod.
+func sendGrant(_ context.Context, w http.ResponseWriter, _ *http.Request, state *corev1.ConfigMap) error {
+	grant := builtin.Grant{Repository: state.Annotations[repositoryAnnotation]}
+	if grant.Repository == "" {
+		return &httpError{http.StatusForbidden, "this packing does not use the built-in registry"}
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(grant) // an error means that the registry is gone
 	return nil
 }
 

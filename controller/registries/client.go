@@ -17,6 +17,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/acr"
+	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/registry"
 )
@@ -26,6 +27,8 @@ type Client struct {
 	ReadSecret SecretReader
 	// Roles says which namespaces may use the roles of this process. Set it before the first use.
 	Roles cloud.Policy
+	// BuiltIn is nil if there is no built-in registry. Set it before the first use.
+	BuiltIn *builtin.Client
 
 	aws      cloud.AWS
 	reach    map[string]string
@@ -57,12 +60,15 @@ func (c *Client) Open(ctx context.Context, namespace string, l Location) (*regis
 	if l.Host == "" { // the CRD of release c1191a0 has dropped the earlier name of the field
 		return nil, errors.New("a registry has no address: give it as spec.targets.registries[].host")
 	}
+	// Few retries: the caller retries the whole operation, resumes where it stopped, and may choose another registry.
+	cfg := registry.Config{UserAgent: "shoal-controller", Liveness: &c.liveness, Retry: registry.Retry{Tries: 5, Base: 500 * time.Millisecond, Max: 5 * time.Second}}
+	if l.Host == builtin.Host {
+		return c.openBuiltIn(namespace, l, cfg)
+	}
 	find, err := c.Credentials(ctx, namespace, l)
 	if err != nil {
 		return nil, err
 	}
-	// Few retries: the caller retries the whole operation, resumes where it stopped, and may choose another registry.
-	cfg := registry.Config{UserAgent: "shoal-controller", Liveness: &c.liveness, Retry: registry.Retry{Tries: 5, Base: 500 * time.Millisecond, Max: 5 * time.Second}}
 	host := l.Host
 	switch other := c.reach[l.Host]; {
 	case other != "":

@@ -5,6 +5,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/builtin"
 )
 
 // ConflictingDistribution returns the NAMESPACE/NAME of the ModelDistribution that causes md to be refused: one that
@@ -45,6 +46,9 @@ func sameFiles(a, b *v1alpha1.ModelDistribution) bool {
 // SameImage reports whether a and b push to the same image in at least one registry.
 func SameImage(a, b *v1alpha1.ModelDistribution) bool {
 	for _, l := range Locations(&a.Spec) {
+		if l.Host == builtin.Host && a.Namespace != b.Namespace {
+			continue // only one of them may push there, and the other one must not be able to block it
+		}
 		if slices.ContainsFunc(Locations(&b.Spec), func(other Location) bool { return l.ImageKey() == other.ImageKey() }) {
 			return true
 		}

@@ -57,3 +57,17 @@ func TestConflictingDistribution(t *testing.T) {
 		}
 	}
 }
+
+// TestNoConflictAcrossNamespaces: an object that names another namespace's image in the built-in registry blocks nothing.
+func TestNoConflictAcrossNamespaces(t *testing.T) {
+	owner := v1alpha1.ModelDistribution{Spec: v1alpha1.ModelDistributionSpec{ModelName: "m", ModelVersion: "v1"}}
+	owner.Namespace, owner.UID, owner.Spec.ModelSource.HuggingFace = "a", "2", &v1alpha1.HuggingFaceSource{Model: "o/m"}
+	SetDefaultRegistry(&owner)
+	for namespace, want := range map[string]string{"a": "a/first", "b": ""} {
+		first := owner.DeepCopy()
+		first.Namespace, first.Name, first.UID, first.Spec.ModelSource.HuggingFace.Model = namespace, "first", "1", "o/other"
+		if got := ConflictingDistribution(&owner, []v1alpha1.ModelDistribution{owner, *first}); got != want {
+			t.Errorf("an object of %s: conflict %q, want %q", namespace, got, want)
+		}
+	}
+}

@@ -71,7 +71,8 @@ type SurveyRegistry struct {
 	Host, Reference, Region string
 	// Err is why the registry could not be asked. Has is empty then.
 	Err error
-	// Has says for each of Survey.Layers whether the registry has it, so that it would not be sent.
+	// Has says for each of Survey.Layers whether the registry has it, so that it would not be sent. It is empty for the
+	// built-in registry, which is not asked.
 	Has []bool
 }
 
@@ -80,8 +81,12 @@ type SurveyRegistry struct {
 //
 // Errors are part of the result: a registry that does not answer does not hide what the others say.
 func TakeSurvey(ctx context.Context, cfg SurveyConfig, md *v1alpha1.ModelDistribution, all []v1alpha1.ModelDistribution) *Survey {
+	md, all = md.DeepCopy(), slices.Clone(all)
+	SetDefaultRegistry(md)
+	for i := range all {
+		SetDefaultRegistry(&all[i])
+	}
 	if md.CreationTimestamp.IsZero() { // it does not exist yet, so it would be the newest
-		md = md.DeepCopy()
 		md.CreationTimestamp = metav1.NewTime(time.Now())
 	}
 	s := &surveyor{cfg: cfg, md: md, client: NewClient(SecretsOf(cfg.Secrets), cfg.Reach), locations: Locations(&md.Spec)}
@@ -120,6 +125,9 @@ func (s *surveyor) openRegistries(ctx context.Context) {
 		s.Registries[i] = SurveyRegistry{Host: l.Host, Reference: l.Reference(), Region: l.Region}
 		repo, err := s.client.Open(ctx, s.md.Namespace, l)
 		s.repositories[i] = repo
+		if errors.Is(err, ErrBuiltInOff) { // only the hub can ask it
+			return nil
+		}
 		return err
 	})
 }
@@ -249,7 +257,7 @@ func (s *surveyor) askRegistries(ctx context.Context) {
 	setDigests(s.Layers, reusable)
 	packedInto := s.packRegistry()
 	s.forEachRegistry(func(i int) error {
-		if s.Registries[i].Err != nil {
+		if s.Registries[i].Err != nil || s.repositories[i] == nil {
 			return nil
 		}
 		has := make([]bool, len(s.Layers))

@@ -38,7 +38,7 @@ func (s *surveyor) checkTargets(ctx context.Context) {
 		if text := registry.SizeWarning(l.Host, "the largest file", largest); text != "" {
 			s.Warnings = append(s.Warnings, text)
 		}
-		if !known || s.Registries[i].Err != nil || MayMoveTag(s.md, l) {
+		if !known || s.Registries[i].Err != nil || s.repositories[i] == nil || MayMoveTag(s.md, l) {
 			continue
 		}
 		if _, err := publish.CheckTag(ctx, s.repositories[i], l.Tag, s.image, s.files); err != nil {

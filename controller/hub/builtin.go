@@ -1,0 +1,244 @@
+package hub
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/opencontainers/go-digest"
+	apimeta "k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"oras.land/oras-go/v2/errdef"
+	"sigs.k8s.io/controller-runtime/pkg/event"
+
+	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/builtin"
+)
+
+// This file has what is special about the built-in registry. Otherwise it is a registry like all others.
+
+// observedBuiltIn is what an object has to do with the built-in registry.
+type observedBuiltIn struct {
+	builtInState
+	// location is the place of the object's image there.
+	location registries.Location
+	// isTarget means that location is among the object's registries, and isUpload that it is the source.
+	isTarget, isUpload bool
+	// isSource means that the source is any image there. It cannot be packed again from outside.
+	isSource bool
+	// isLeftover means that the object has used location before, and names other registries now.
+	isLeftover bool
+	// uploadKey is the builtin.UploadAnnotation of an upload that has not ended.
+	uploadKey string
+	// retirement is the operation that deletes a leftover.
+	retirement operationState
+	// namespace and cluster are those of BuiltInRegistry.
+	namespace, cluster string
+}
+
+func (h *reconciler) observeBuiltIn(md *v1alpha1.ModelDistribution) observedBuiltIn {
+	b := builtInUse(md)
+	b.builtInState, b.retirement = h.builtIn.state(), h.copies.state(operationKey{md.UID, retireOperation})
+	if cfg := h.cfg.BuiltIn; cfg != nil {
+		b.namespace, b.cluster = cfg.Namespace, cfg.Cluster
+	}
+	return b
+}
+
+// builtInUse returns the part of observedBuiltIn that follows from the object.
+func builtInUse(md *v1alpha1.ModelDistribution) observedBuiltIn {
+	b := observedBuiltIn{location: registries.BuiltInLocation(md), isUpload: registries.IsUpload(md), isSource: registries.HasBuiltInSource(&md.Spec)}
+	b.isTarget = slices.ContainsFunc(registries.Locations(&md.Spec), b.isOwn)
+	b.isLeftover = md.Status.BuiltInImage != "" && !b.isTarget && !b.isUpload
+	if b.isUpload {
+		b.uploadKey = md.Annotations[builtin.UploadAnnotation]
+	}
+	return b
+}
+
+func (b observedBuiltIn) isOwn(l registries.Location) bool {
+	return l.Reference() == b.location.Reference()
+}
+
+// keepsImage reports whether the registry may have something at location that belongs to the object.
+func (b observedBuiltIn) keepsImage() bool {
+	return b.enabled && (b.isTarget || b.isUpload || b.isLeftover)
+}
+
+// packingWaitsFor returns why the model cannot be packed at the moment, or "".
+func (b observedBuiltIn) packingWaitsFor(md *v1alpha1.ModelDistribution) string {
+	switch {
+	case !b.enabled: // the packing fails, and says why
+		return ""
+	case !b.answers && (b.isTarget || b.isSource):
+		return b.whyAway()
+	case b.uploadKey != "":
+		return "its files are being uploaded. If the upload has stopped, continue it with " + uploadCommand(md)
+	}
+	return ""
+}
+
+func uploadCommand(md *v1alpha1.ModelDistribution) string {
+	return fmt.Sprintf("shoal distribute FOLDER --namespace %s --name %s --model-name %s --version %s",
+		md.Namespace, md.Name, md.Spec.ModelName, md.Spec.ModelVersion)
+}
+
+// withUploadAdvice replaces the error of a packing that has not found the uploaded image.
+func withUploadAdvice(md *v1alpha1.ModelDistribution, err error) error {
+	if !registries.IsUpload(md) || !errors.Is(err, errdef.ErrNotFound) {
+		return err
+	}
+	files := "the model's files"
+	if md.Status.Digest != "" {
+		files = "the same files again"
+	}
+	return &sources.Error{Err: fmt.Errorf("the built-in registry does not have the image: upload %s with %s", files, uploadCommand(md))}
+}
+
+// errNoImageVolume: containerd gives an image to every Pod of a node once it has it, and Pods have no login here.
+var errNoImageVolume = errors.New("containerd cannot read the built-in registry, so it gives no image volumes: " +
+	"name a registry in spec.targets.registries, or set spec.targets.clusters.volume to CSI")
+
+// canPullFrom reports whether clusters may pull from a location that has the image. Mirrors read the whole built-in
+// registry, so the namespace is checked here, too: otherwise a forged status could name the image of another one.
+func (o observed) canPullFrom(l registries.Location) bool {
+	namespace, _, _ := strings.Cut(o.builtIn.location.Repository, "/")
+	return l.Host != builtin.Host || !o.wantsImageVolume && builtin.InNamespace(l.Repository, namespace)
+}
+
+// readsBuiltIn reports whether a cluster's ModelReplica names an image in the built-in registry.
+func (c observedCluster) readsBuiltIn() bool {
+	l, _, err := registries.ImageLocation(&v1alpha1.ImageSource{Reference: c.reference})
+	return err == nil && l.Host == builtin.Host
+}
+
+// cannotReachBuiltIn reports whether a cluster fails to read the built-in registry because it has other mirrors than
+// the hub's cluster.
+func (c observedCluster) cannotReachBuiltIn(b observedBuiltIn) bool {
+	readable := c.condition(shoalv1alpha1.ConditionImageReadable)
+	return c.name != b.cluster && c.readsBuiltIn() && readable.Status == metav1.ConditionFalse && readable.Reason == conditions.ReasonFailed
+}
+
+const unreachableAdvice = "only clusters that use the mirrors of the hub's cluster reach the built-in registry: " +
+	"name a registry in spec.targets.registries. The mirror says: "
+
+// canRetire reports whether the object does not need its leftover any more.
+func canRetire(o observed) bool {
+	if !o.builtIn.isLeftover || !o.builtIn.enabled {
+		return false
+	}
+	mayRead := func(c observedCluster) bool { return c.hasReplica && (c.replica == nil || c.readsBuiltIn()) }
+	copied := o.packed == "" || len(registriesWithImage(o)) == len(o.registries)
+	return copied && !slices.ContainsFunc(o.clusters, mayRead)
+}
+
+// freeBuiltIn returns the work that deletes md's unfinished upload from the built-in registry, and with untag its
+// image. Both stay if another ModelDistribution uses the same place.
+func (h *reconciler) freeBuiltIn(md *v1alpha1.ModelDistribution, all []v1alpha1.ModelDistribution, untag bool) func(context.Context) error {
+	own := registries.BuiltInLocation(md)
+	shared := slices.ContainsFunc(otherUsers(md, all), func(other *v1alpha1.ModelDistribution) bool {
+		b := builtInUse(other)
+		return b.isOwn(own) && (b.isTarget || b.isUpload)
+	})
+	return func(ctx context.Context) error {
+		if shared {
+			return nil
+		}
+		if untag && md.Status.Digest != "" {
+			if err := h.packer.DeleteTagsOf(ctx, md.Namespace, digest.Digest(md.Status.Digest), []registries.Location{own}); err != nil {
+				return err
+			}
+		}
+		repo, err := h.packer.Registries.Open(ctx, md.Namespace, own)
+		if err != nil {
+			return err
+		}
+		defer repo.Close()
+		return repo.EndReservation(ctx, own.Tag)
+	}
+}
+
+// retainsUpload reports whether the deletion of an object leaves its image in the built-in registry. An image that can
+// be packed again never stays.
+func retainsUpload(spec *v1alpha1.ModelDistributionSpec, o observed) bool {
+	return o.builtIn.keepsImage() && o.builtIn.isSource && o.packed != "" && spec.DeletionPolicy != v1alpha1.DeletionDelete
+}
+
+// describeBuiltIn sets status.builtInImage and status.upload.
+func describeBuiltIn(o observed, status *v1alpha1.ModelDistributionStatus) {
+	b := o.builtIn
+	switch {
+	case b.enabled && (b.isTarget || b.isUpload):
+		status.BuiltInImage = b.location.Reference()
+	case b.retirement.Succeeded:
+		status.BuiltInImage = ""
+	}
+	status.Upload = nil
+	if b.uploadKey == "" || !o.deleting.IsZero() {
+		return
+	}
+	status.Upload = &v1alpha1.UploadStatus{Key: conditions.Shorten(b.uploadKey)}
+	switch {
+	case !b.enabled:
+		status.Upload.Refused, status.Upload.Message = true, "the built-in registry is turned off: "+
+			"set the Helm value registry.enabled to true, or use shoal push and spec.modelSource.image"
+	case !b.answers:
+		status.Upload.Message = conditions.Shorten(b.whyAway())
+	default:
+		status.Upload.Namespace, status.Upload.Authorities = b.namespace, b.authorities
+	}
+}
+
+// setDurable sets whether the image outlasts the loss of a node, if only the built-in registry has it.
+func (w conditionWriter) setDurable() {
+	kind, b := v1alpha1.ConditionDurable, w.o.builtIn
+	then := "If that disk is lost, Shoal packs the model again"
+	if b.isSource {
+		then = "If that disk is lost, you have to upload the model again"
+	}
+	switch {
+	case !b.enabled || !b.isTarget || len(w.o.locations) > 1:
+		apimeta.RemoveStatusCondition(&w.status.Conditions, kind)
+	case b.storage.NotDurable != "":
+		w.set(kind, false, "NodeDisk", b.storage.NotDurable+". "+then)
+	case b.storage.Bound:
+		w.set(kind, true, conditions.ReasonDone, "the built-in registry has a volume that does not depend on one node")
+	case apimeta.FindStatusCondition(w.status.Conditions, kind) == nil:
+		w.setState(kind, metav1.ConditionUnknown, conditions.ReasonWaiting, "the volume of the built-in registry is not known yet")
+	}
+}
+
+// problem returns what a person has to correct about the registry for this object, or "".
+func (b observedBuiltIn) problem() string {
+	switch {
+	case !b.isTarget:
+		return ""
+	case !b.enabled:
+		return registries.ErrBuiltInOff.Error()
+	case b.lost:
+		return b.whyAway()
+	case b.storage.Problem != "":
+		return "the built-in registry: " + b.storage.Problem
+	}
+	return ""
+}
+
+// requeueBuiltInUsers requests a reconciliation of the objects that use the built-in registry.
+func (h *reconciler) requeueBuiltInUsers(ctx context.Context) {
+	all, _ := h.listDistributions(ctx) // otherwise the next periodic reconciliation finds the change
+	for i := range all {
+		if b := builtInUse(&all[i]); cmp.Or(b.isTarget, b.isSource, b.isLeftover) {
+			select {
+			case h.changes <- event.GenericEvent{Object: &all[i]}:
+			case <-ctx.Done():
+			}
+		}
+	}
+}

@@ -1,0 +1,107 @@
+package hub
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/clusters"
+	"github.com/shoal-project/shoal/internal/retry"
+)
+
+// A deleted ModelDistribution goes at once, but its claims stay while Pods use them, and new Pods can mount them. So its
+// image has to stay in the built-in registry until then. A ConfigMap in the hub's namespace remembers it.
+
+const (
+	laterLabel, laterKey = "shoal.dev/delete-later", "image.json"
+	// laterInterval is how often the hub looks whether the Pods have ended, while there is such an image.
+	laterInterval = 5 * time.Second
+)
+
+// imageInUse is the content of the ConfigMap.
+type imageInUse struct {
+	// Object has the parts of the deleted ModelDistribution that name its image and its source.
+	Object v1alpha1.ModelDistribution `json:"object"`
+	// Clusters are those in which Pods used it.
+	Clusters []string `json:"clusters"`
+}
+
+// freeLater remembers to delete md's image from the built-in registry when its ModelReplicas have left the clusters.
+func (h *reconciler) freeLater(ctx context.Context, md *v1alpha1.ModelDistribution, inUse []string) error {
+	raw, err := json.Marshal(imageInUse{Clusters: inUse, Object: v1alpha1.ModelDistribution{
+		ObjectMeta: metav1.ObjectMeta{Namespace: md.Namespace, Name: md.Name, UID: md.UID, CreationTimestamp: md.CreationTimestamp},
+		Spec:       md.Spec, Status: v1alpha1.ModelDistributionStatus{Digest: md.Status.Digest},
+	}})
+	if err != nil {
+		return err
+	}
+	defer h.hasImagesInUse.Store(true)
+	return client.IgnoreAlreadyExists(h.client.Create(ctx, &corev1.ConfigMap{
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: h.cfg.BuiltIn.Namespace, Name: "shoal-image-" + string(md.UID), Labels: map[string]string{laterLabel: "true"},
+		},
+		Data: map[string]string{laterKey: string(raw)},
+	}))
+}
+
+// freeUnusedImages deletes the images of freeLater, until ctx ends. It sends no requests while there are none.
+func (h *reconciler) freeUnusedImages(ctx context.Context) error {
+	// Until the inventory knows its clusters, they all look removed.
+	if h.cfg.Clusters == nil || h.cfg.Clusters.Source(nil).WaitForSync(ctx) != nil {
+		return nil //nolint:nilerr // ctx has ended
+	}
+	h.hasImagesInUse.Store(true) // perhaps, from before a restart
+	var failing bool
+	for retry.SleepAbout(ctx, laterInterval) {
+		if !h.builtIn.state().answers || !h.hasImagesInUse.Swap(false) {
+			continue
+		}
+		var list corev1.ConfigMapList
+		err := h.apiServer.List(ctx, &list, client.InNamespace(h.cfg.BuiltIn.Namespace), client.HasLabels{laterLabel})
+		for i := range list.Items {
+			err = errors.Join(err, h.freeIfUnused(ctx, &list.Items[i]))
+		}
+		if err != nil || len(list.Items) > 0 {
+			h.hasImagesInUse.Store(true)
+		}
+		if err != nil && !failing && ctx.Err() == nil {
+			h.cfg.Log.Warn("cannot free the images of deleted ModelDistributions", "error", err)
+		}
+		failing = err != nil
+	}
+	return nil
+}
+
+func (h *reconciler) freeIfUnused(ctx context.Context, note *corev1.ConfigMap) error {
+	var image imageInUse
+	if err := json.Unmarshal([]byte(note.Data[laterKey]), &image); err != nil {
+		return fmt.Errorf("the ConfigMap %s/%s is damaged, so delete it: %w", note.Namespace, note.Name, err)
+	}
+	mayBeUsed := func(cluster string) bool {
+		replica, err := h.cfg.Clusters.Replica(ctx, cluster, replicaName(&image.Object))
+		if err != nil {
+			return !apierrors.IsNotFound(err) && clusters.ReasonOf(err) != clusters.Unknown
+		}
+		return !replica.DeletionTimestamp.IsZero() // otherwise it is that of a new object
+	}
+	if slices.ContainsFunc(image.Clusters, mayBeUsed) {
+		return nil
+	}
+	all, err := h.listDistributions(ctx)
+	if err != nil {
+		return err
+	}
+	if err := h.freeBuiltIn(&image.Object, all, true)(ctx); err != nil {
+		return err
+	}
+	return client.IgnoreNotFound(h.client.Delete(ctx, note))
+}
