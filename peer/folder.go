@@ -31,6 +31,10 @@ const (
 // MountedDir is the name of the folder in a peer's folder where package csi mounts its models again, read-only.
 const MountedDir = "mounted"
 
+// RegistryDir is the name of the folder in a peer's folder where the built-in registry stores its images, if it uses the
+// disk of this node.
+const RegistryDir = "built-in-registry"
+
 // certificates are the files that a peer writes below certs. That folder may also contain unrelated files, such as the
 // key of a certificate authority.
 var certificates = []string{
@@ -40,7 +44,7 @@ var certificates = []string{
 
 // contents are the other names in a peer's folder: those of a claim, of savedState, and of the store. The lock is the
 // last one, because it is held until everything else is removed.
-var contents = []string{claimTemp, "node", "pins.json", ".pins.json.tmp", MountedDir, "models", "records", "blobs", "lock"}
+var contents = []string{claimTemp, "node", "pins.json", ".pins.json.tmp", MountedDir, RegistryDir, "models", "records", "blobs", "lock"}
 
 // ClaimFolder creates the folder of a peer and marks it, so that RemoveFolder can remove it later. It is called before
 // anything is written there. It refuses a folder that contains unrelated files: the store removes unknown files below

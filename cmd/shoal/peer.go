@@ -23,6 +23,7 @@ type peerFlags struct {
 	daemon.Daemon
 	name, zone, rack string
 	dir, kubeletDir  string
+	registryPod      string
 	tracker          string
 	mirrors          []string
 	upstreams        []string
@@ -81,6 +82,7 @@ This needs root and CAP_SYS_ADMIN.`,
 	fl.StringVar(&f.zone, "zone", "", "zone of the node: each piece enters a zone once, and the nodes of the zone share it (default: with --issuer, the node's label topology.kubernetes.io/zone)")
 	fl.StringVar(&f.rack, "rack", "", "rack of the node: peers of the same rack are preferred")
 	fl.StringVar(&f.dir, "dir", "", "folder for the peer's data and models (required)")
+	fl.StringVar(&f.registryPod, "registry-pod", "", "with --kubelet-dir: the Pod of the built-in registry as NAMESPACE/NAME, which may mount a writable folder below --dir")
 	fl.StringVar(&f.kubeletDir, "kubelet-dir", "", "folder of the kubelet (its flag --root-dir), such as /var/lib/kubelet: let Pods mount models")
 	fl.StringVar(&f.tracker, "tracker", "", "address of the tracker, https://HOST:PORT; not needed with --model")
 	fl.StringArrayVar(&f.mirrors, "mirror", nil, "address of a mirror, https://HOST:PORT (repeatable: mirrors share the work, and replace each other)")

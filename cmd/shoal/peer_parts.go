@@ -171,7 +171,8 @@ func (f *peerFlags) newDriver(node *peer.Peer) (run func(context.Context) error,
 	}
 	driver, err := csi.New(csi.Config{
 		KubeletDir: f.kubeletDir, NodeName: f.name, Version: thisRelease().Version, Node: node, Mounts: mounts, Logger: f.Log,
-		Labels: &csi.Labels{Folders: []string{filepath.Join(f.dir, "blobs"), filepath.Join(f.dir, "models")}, Foreign: f.adopt},
+		Registry: &csi.RegistryFolder{Dir: filepath.Join(f.dir, peer.RegistryDir), Pod: f.registryPod},
+		Labels:   &csi.Labels{Folders: []string{filepath.Join(f.dir, "blobs"), filepath.Join(f.dir, "models")}, Foreign: f.adopt},
 	})
 	if err != nil {
 		return nil, errors.Join(err, mounts.Close())

@@ -34,6 +34,8 @@ type Config struct {
 	Mounts            Mounts
 	// Labels make models readable for containers on nodes with SELinux. nil means that nothing is labeled.
 	Labels *Labels
+	// Registry is the storage that the built-in registry can get on this node. nil means none.
+	Registry *RegistryFolder
 	// Logger may be nil.
 	Logger *slog.Logger
 }

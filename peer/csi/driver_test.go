@@ -336,3 +336,26 @@ func TestLastCallIsAnswered(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// TestRegistryFolderIsRefused: only the registry's own Pod gets the writable volume.
+func TestRegistryFolderIsRefused(t *testing.T) {
+	for name, c := range map[string]struct {
+		attributes map[string]string
+		want       codes.Code
+	}{
+		"another namespace": {map[string]string{attributeNamespace: "b", attributePod: "shoal-registry-0"}, codes.PermissionDenied},
+		"no Pod":            {nil, codes.PermissionDenied},
+		"an inline volume": {
+			map[string]string{attributeNamespace: "shoal-system", attributePod: "shoal-registry-0", attributeEphemeral: "true"}, codes.InvalidArgument,
+		},
+	} {
+		_, d := newFake(t)
+		d.cfg.Registry = &RegistryFolder{Dir: filepath.Join(t.TempDir(), "registry"), Pod: "shoal-system/shoal-registry-0"}
+		request := requestFor(d)
+		request.VolumeId, request.VolumeContext = "shoal-registry", c.attributes
+		_, err := d.NodePublishVolume(t.Context(), request)
+		if _, statErr := os.Stat(d.cfg.Registry.Dir); status.Code(err) != c.want || statErr == nil {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

@@ -80,6 +80,9 @@ func (d *Driver) NodePublishVolume(ctx context.Context, req *csi.NodePublishVolu
 		return nil, err
 	}
 	defer end()
+	if v.isRegistry {
+		return d.publishRegistry(v)
+	}
 	mounted, err := d.cfg.Mounts.List()
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())

@@ -12,6 +12,7 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	orasregistry "oras.land/oras-go/v2/registry"
 
+	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/registry"
 )
 
@@ -28,6 +29,8 @@ type Volume struct {
 	Username, Password string
 	// Pod is the Pod's namespace/name.
 	Pod string
+
+	isRegistry bool // it is no model, but the storage of the built-in registry
 }
 
 // Inline reports whether the Pod itself names the image.
@@ -71,6 +74,9 @@ func (d *Driver) parseVolume(ctx context.Context, req *csi.NodePublishVolumeRequ
 	}
 	if attributes[attributeEphemeral] == "true" {
 		return v, v.parseInline(ctx, attributes, req.GetSecrets())
+	}
+	if v.isRegistry = req.GetVolumeId() == builtin.Name && attributes[attributeModel] == ""; v.isRegistry {
+		return v, nil
 	}
 	v.Model = cmp.Or(attributes[attributeModel], attributes[attributeReplica])
 	if v.Model == "" {
