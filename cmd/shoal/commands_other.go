@@ -14,7 +14,7 @@ func linuxCommands() []*cobra.Command {
 	var all []*cobra.Command
 	for _, c := range [][2]string{
 		{"mirror", "Run a registry mirror for the nodes of a region"}, {"tracker", "Run the tracker of a region"},
-		{"peer", "Run the peer of a node"}, {"controller", "Run the controller"},
+		{"peer", "Run the peer of a node"}, {"controller", "Run the controller"}, {"registry", "Run the built-in registry of a hub"},
 		{"memory", "Show how much of a model is in memory, or load it"}, {"demo", "Deliver a model to nodes on this machine"},
 	} {
 		all = append(all, &cobra.Command{

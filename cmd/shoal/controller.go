@@ -38,6 +38,7 @@ import (
 	"github.com/shoal-project/shoal/controller/member"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/daemon"
@@ -63,6 +64,7 @@ type controllerFlags struct {
 	packs, copies   int
 	recheck         time.Duration
 	packer          packerFlags
+	builtIn         builtInFlags
 	roles           cloud.Policy
 	steerPods       bool
 	mirrorPods      []string
@@ -115,6 +117,7 @@ The controller uses the API server of --kubeconfig, or that of the cluster in wh
 	fl.StringSliceVar(&f.roles.ACRNamespaces, "acr-role-namespaces", []string{"*"}, "namespaces that may use these roles for ACR; *: all, empty: none")
 	fl.StringSliceVar(&f.roles.Endpoints, "role-endpoints", nil, "endpoints of buckets that get a role's credentials besides the cloud's own, as http(s)://HOST[:PORT] or https://*.DOMAIN")
 	f.packer.register(fl)
+	f.builtIn.register(fl)
 	f.RegisterBasics(cmd)
 	return cmd
 }
@@ -163,15 +166,15 @@ func (f *controllerFlags) run(ctx context.Context, config *rest.Config, issuer *
 	if err := lostmirror.Add(mgr, lostmirror.Config{Namespace: f.namespace, Pods: f.mirrorPods, Log: f.Log}); err != nil {
 		return err
 	}
-	if f.hub {
-		if err := f.addHub(ctx, mgr, issuer); err != nil {
-			return err
-		}
-	}
 	f.Metrics = prometheus.NewRegistry() // without the metrics of the process, which the manager's registry has, too
 	f.Gatherer = prometheus.Gatherers{metrics.Registry, f.Metrics}
 	if f.tracker != "" || issuer != nil {
 		if err := f.loadIdentity(ctx, issuer); err != nil {
+			return err
+		}
+	}
+	if f.hub {
+		if err := f.addHub(ctx, mgr, issuer); err != nil {
 			return err
 		}
 	}
@@ -191,7 +194,7 @@ func (f *controllerFlags) run(ctx context.Context, config *rest.Config, issuer *
 	group.Go(func() error { return f.RenewIdentity(ctx) })
 	group.Go(func() error { return mgr.Start(ctx) })
 	if issuer != nil {
-		group.Go(func() error { return f.servePods(ctx, config, issuer) })
+		group.Go(func() error { return f.servePods(ctx, mgr, issuer) })
 	}
 	return group.Wait()
 }
@@ -218,8 +221,15 @@ func (f *controllerFlags) addHub(ctx context.Context, mgr ctrl.Manager, issuer *
 	if err != nil {
 		return err
 	}
+	builtIn, err := f.addBuiltIn(mgr, issuer)
+	if err != nil {
+		return err
+	}
 	if jobs != nil {
 		jobs.Authority = issuer.Trusted
+		if builtIn != nil {
+			jobs.BuiltIn = builtIn.Address
+		}
 	}
 	inventory, err := f.newInventory(ctx, mgr)
 	if err != nil {
@@ -227,7 +237,7 @@ func (f *controllerFlags) addHub(ctx context.Context, mgr ctrl.Manager, issuer *
 	}
 	return hub.Add(mgr, hub.Config{ //nolint:contextcheck // it runs as long as the manager
 		Clusters: inventory, OpenSource: sources.Opener{Reach: reach}.Open, Reach: reach, Jobs: jobs, StateDir: filepath.Join(f.dir, "packs"),
-		ParallelPacks: f.packs, ParallelCopies: f.copies, RecheckInterval: f.recheck, Roles: f.roles, Log: f.Log,
+		ParallelPacks: f.packs, ParallelCopies: f.copies, RecheckInterval: f.recheck, Roles: f.roles, BuiltIn: builtIn, Log: f.Log,
 	})
 }
 
@@ -266,9 +276,10 @@ func (f *controllerFlags) loadIdentity(ctx context.Context, issuer *authority.Au
 	return f.LoadRenewed(ctx, self, issuer.Trusted, issuer.SignOwn)
 }
 
-// servePods issues certificates to the Pods of this cluster, and receives the reports of packing Jobs.
-func (f *controllerFlags) servePods(ctx context.Context, config *rest.Config, issuer *authority.Authority) error {
-	server, err := kubernetes.NewForConfig(config)
+// servePods issues certificates to the Pods of this cluster, receives the reports of packing Jobs, and checks the logins
+// of the built-in registry.
+func (f *controllerFlags) servePods(ctx context.Context, mgr ctrl.Manager, issuer *authority.Authority) error {
+	server, err := kubernetes.NewForConfig(mgr.GetConfig())
 	if err != nil {
 		return err
 	}
@@ -280,5 +291,8 @@ func (f *controllerFlags) servePods(ctx context.Context, config *rest.Config, is
 	mux.Handle("POST "+certs.CertificatesPath, issuer)
 	mux.HandleFunc("GET "+nodesettings.Path, issuer.ServeSettings)
 	mux.Handle(packing.ReportsPath, packing.NewReportServer(server, f.namespace))
+	if f.hub {
+		mux.Handle(builtin.UploadsPath, hub.NewUploadServer(mgr.GetClient()))
+	}
 	return f.Serve(ctx, l, f.Bundle().OpenServer(), mux) // callers have no certificate yet, and authenticate with a token
 }

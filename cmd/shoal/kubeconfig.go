@@ -23,6 +23,8 @@ func (f *kubeFlags) register(cmd *cobra.Command) {
 	fl.StringVarP(&f.namespace, "namespace", "n", "", "namespace (default: that of the context, or default)")
 }
 
+var errNoCluster = errors.New("no cluster is configured: give --kubeconfig FILE, or set KUBECONFIG")
+
 // load reads the kubeconfig. It does not connect to the cluster. The API server's warnings go to warnings.
 func (f *kubeFlags) load(warnings io.Writer) (config *rest.Config, namespace string, err error) {
 	rules := clientcmd.NewDefaultClientConfigLoadingRules()
@@ -32,7 +34,7 @@ func (f *kubeFlags) load(warnings io.Writer) (config *rest.Config, namespace str
 	loader := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, overrides)
 	config, err = loader.ClientConfig()
 	if clientcmd.IsEmptyConfig(err) {
-		return nil, "", errors.New("no cluster is configured: give --kubeconfig FILE, or set KUBECONFIG")
+		return nil, "", errNoCluster
 	} else if err != nil {
 		return nil, "", err
 	}

@@ -3,6 +3,7 @@
 // This package parses flags and connects components. These files run the long-running components:
 //
 //	controller.go    the controller; packjob.go runs its packing Jobs
+//	registry.go      the built-in registry of a hub
 //	tracker.go       the tracker of a region
 //	mirror.go        the mirror of a region
 //	peer.go          the peer of a node; its parts are in peer_parts.go, endpoint.go, gossip.go and yield.go
@@ -10,6 +11,7 @@
 // These files have the commands for people:
 //
 //	images/          push, pull, copy and inspect: images in registries
+//	distribute.go    from a model hub or a folder to a claim
 //	distribution.go  apply, plan, status and explain: ModelDistributions
 //	cluster.go       the clusters of a hub
 //	desired.go       what the nodes of a region should have, and their progress
@@ -65,6 +67,7 @@ func root() *cobra.Command {
 	}
 	cmd.SetVersionTemplate(thisRelease().String() + "\n")
 	cmd.AddCommand(images.Commands()...)
+	cmd.AddCommand(distributeCommand())
 	cmd.AddCommand(certsCommand(), desiredCommand(), planCommand(), applyCommand(), statusCommand(), explainCommand(), clusterCommand(), uninstallCommand(), versionCommand())
 	cmd.AddCommand(linuxCommands()...)
 	return cmd

@@ -5,11 +5,14 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
+	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/daemon"
@@ -24,6 +27,7 @@ type mirrorFlags struct {
 	dir       string
 	upstreams []string
 	tracker   string
+	builtIn   string
 	quota     size
 	keepFree  keepFree
 	parallel  int
@@ -64,6 +68,7 @@ Objects are easier to write in the file of --config:
 	fl.StringVar(&f.dir, "dir", "", "folder for blobs and manifests (required)")
 	fl.StringArrayVar(&f.upstreams, "upstream", nil, "registry that the mirror can read (repeatable; see above)")
 	fl.StringVar(&f.tracker, "tracker", "", "address of the region's tracker, https://HOST:PORT: also read the registries of ModelReplicas, and evict desired models last")
+	fl.StringVar(&f.builtIn, "built-in-registry", "", "address of shoal registry, https://HOST:PORT: read the images of "+builtin.Host+" there")
 	fl.Var(&f.quota, "quota", "limit of the mirror's disk usage, such as 500GiB (default: no limit but --keep-free)")
 	fl.Var(&f.keepFree, "keep-free", keepFreeHelp)
 	fl.IntVar(&f.parallel, "parallel", 0, "limit of parallel requests for one blob; the mirror uses several only if that is faster (0: a good default)")
@@ -140,6 +145,19 @@ func (f *mirrorFlags) mirrorConfig(registries *upstreams.Opener) (cfg mirror.Con
 	if cfg.KeepFree, err = f.keepFree.bytesIn(f.dir); err != nil {
 		return cfg, err
 	}
-	cfg.Upstreams, err = registries.OpenAll(f.upstreams)
-	return cfg, err
+	if cfg.Upstreams, err = registries.OpenAll(f.upstreams); err != nil || f.builtIn == "" {
+		return cfg, err
+	}
+	address, err := builtin.ParseAddress(f.builtIn)
+	if err != nil {
+		return cfg, fmt.Errorf("--built-in-registry: %w", err)
+	}
+	if f.Bundle() == nil || f.tracker == "" {
+		return cfg, errors.New("--built-in-registry needs --certs and --tracker: without them, everybody could read its images")
+	}
+	cfg.Upstreams = append(cfg.Upstreams, mirror.Upstream{
+		Name: builtin.Host, Registry: address, Credential: auth.StaticCredential("", auth.EmptyCredential),
+		TLS: certs.AnonymousClient(f.Bundle().Trusted, certs.Registry), OwnTLS: f.ClientTLS(certs.Registry),
+	})
+	return cfg, nil
 }

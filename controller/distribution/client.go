@@ -1,4 +1,5 @@
-// Package distribution implements the client-side operations on ModelDistributions: apply, plan, status and explain.
+// Package distribution implements the client-side operations on ModelDistributions: apply, plan, status, explain and
+// distribute.
 // The commands of the same names in cmd/shoal call it.
 //
 // It talks only to the API server of the hub, with the kubeconfig of the user. Plan also asks the source and the registries
@@ -8,6 +9,8 @@
 //	Status   prints them as tables
 //	Explain  finds the one reason why the ModelDistribution is not Ready
 //	Apply    writes the spec; with Wait, it follows the status until Explain finds no reason to wait any longer
+//
+// Distribute also uploads files to the built-in registry, through a tunnel of the API server.
 package distribution
 
 import (

@@ -1,6 +1,7 @@
 package distribution
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/table"
 )
 
@@ -107,6 +109,8 @@ func newEstimate(md *v1alpha1.ModelDistribution, s *registries.Survey, found mat
 	case s.SourceErr == nil:
 	case md.Spec.ModelSource.PVC != nil:
 		e.note("the size of the model is unknown, because only the hub's packing Job can read the volume")
+	case errors.Is(s.SourceErr, registries.ErrBuiltInOff):
+		e.note("the size of the model is unknown, because only the hub can read the built-in registry")
 	default:
 		e.problem("the source cannot be listed: %v", s.SourceErr)
 	}
@@ -120,6 +124,9 @@ func newEstimate(md *v1alpha1.ModelDistribution, s *registries.Survey, found mat
 		r := estimateRegistry(s, i, push)
 		if r.Error != "" {
 			e.problem("registry %s cannot be read: %s", r.Reference, r.Error)
+		}
+		if s.Registries[i].Host == builtin.Host {
+			e.note("the built-in registry was not asked: it may have layers of the model already, or too little room")
 		}
 		e.Registries = append(e.Registries, r)
 	}

@@ -62,7 +62,7 @@ func (c *Client) Explain(ctx context.Context, name string, asJSON bool, out io.W
 func explain(d *v1alpha1.ModelDistribution) finding {
 	for _, check := range []func(*v1alpha1.ModelDistribution) *finding{
 		findDeletion, findUninstalled, findPause, findStaleStatus, findReady,
-		findFailedSource, findFailedRegistry, findFailedCluster, findFailedNodes, findOtherFailure,
+		findBuiltInWait, findFailedSource, findFailedRegistry, findFailedCluster, findFailedNodes, findOtherFailure,
 		findListing, findPacking, findSyncing, findDistributing, findPreloading,
 	} {
 		if f := check(d); f != nil {

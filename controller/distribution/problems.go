@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/conditions"
 )
 
 // The functions below return a finding if it applies to d, and nil otherwise.
@@ -97,7 +98,7 @@ func findReady(d *v1alpha1.ModelDistribution) *finding {
 	if have, wanted := countPreloaded(d); wanted > 0 {
 		summary += fmt.Sprintf(", and %d of %s have it %s", have, countText(wanted, "node", "nodes"), tierText(d))
 	}
-	f := &finding{State: stateReady, Summary: summary + "." + noPreference(d)}
+	f := &finding{State: stateReady, Summary: summary + "." + noPreference(d) + notDurable(d)}
 	if problems := problemsWhileReady(d); len(problems) > 0 {
 		f.State, f.Summary = stateHeld, "Pods can use it, but it needs your help."
 		for _, c := range problems {
@@ -109,6 +110,27 @@ func findReady(d *v1alpha1.ModelDistribution) *finding {
 		f.Summary, f.Advice, f.Evidence = f.Summary+" "+failed.Summary, failed.Advice, append(f.Evidence, failed.Evidence...)
 	}
 	return f
+}
+
+// notDurable returns a sentence if the image can be lost with a node, or "".
+func notDurable(d *v1alpha1.ModelDistribution) string {
+	if c := meta.FindStatusCondition(d.Status.Conditions, v1alpha1.ConditionDurable); c != nil && c.Status == metav1.ConditionFalse {
+		return " It is not durable: " + sentence(c.Message)
+	}
+	return ""
+}
+
+// findBuiltInWait finds a model that waits for the built-in registry, or for its upload.
+func findBuiltInWait(d *v1alpha1.ModelDistribution) *finding {
+	healthy := meta.FindStatusCondition(d.Status.Conditions, v1alpha1.ConditionHealthy)
+	if healthy != nil && healthy.Reason == conditions.ReasonBuiltInRegistry {
+		return &finding{State: stateHeld, Summary: "It cannot continue: " + sentence(healthy.Message), Evidence: []evidence{conditionEvidence(*healthy)}}
+	}
+	packaged := meta.FindStatusCondition(d.Status.Conditions, v1alpha1.ConditionPackaged)
+	if d.Status.BuiltInImage != "" && d.Status.Phase == v1alpha1.PhasePending && packaged != nil && packaged.Reason == conditions.ReasonWaiting {
+		return &finding{State: stateWaiting, Summary: "It waits: " + sentence(packaged.Message), Evidence: []evidence{conditionEvidence(*packaged)}}
+	}
+	return nil
 }
 
 // problemsWhileReady returns the conditions on which Ready does not depend, and that do not just take time. It leaves

@@ -108,11 +108,16 @@ func (l *waitLines) print(d *v1alpha1.ModelDistribution) {
 
 // warn prints a problem of a ModelDistribution that is Ready.
 func (l *waitLines) warn(d *v1alpha1.ModelDistribution, f finding) {
+	l.note(fmt.Sprintf("warning: modeldistribution %s/%s: %s", d.Namespace, d.Name, f))
+}
+
+// note prints a line that stays.
+func (l *waitLines) note(text string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.end()
-	l.rewrite = false
-	fmt.Fprintf(l.out, "warning: modeldistribution %s/%s: %s\n", d.Namespace, d.Name, f)
+	l.last = nil
+	fmt.Fprintln(l.out, text)
 }
 
 // end ends a line that was rewritten.

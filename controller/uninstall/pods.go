@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shoal-project/shoal/controller/member"
+	"github.com/shoal-project/shoal/internal/builtin"
 )
 
 // checkNoPodUsesModels returns an error if Pods have mounted models, and waits for Pods that are terminating. The
@@ -65,7 +66,7 @@ func (cfg *Config) podsWithModels(ctx context.Context) (users []string, ending b
 			return nil, false, fmt.Errorf("find the volumes of models: %w", err)
 		}
 		for i := range list.Items {
-			if pv := &list.Items[i].Spec; pv.CSI != nil && pv.CSI.Driver == member.Driver && pv.ClaimRef != nil {
+			if pv := &list.Items[i].Spec; pv.CSI != nil && pv.CSI.Driver == member.Driver && pv.ClaimRef != nil && pv.CSI.VolumeHandle != builtin.Name {
 				claims[types.NamespacedName{Namespace: pv.ClaimRef.Namespace, Name: pv.ClaimRef.Name}] = true
 			}
 		}

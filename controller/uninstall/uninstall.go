@@ -4,7 +4,7 @@
 //  1. Check that no Pod uses a model.
 //  2. Stop the controller, and remove its finalizers, so that its objects can be deleted without it. Their statuses
 //     say that Shoal is gone.
-//  3. Let the peers restore their nodes.
+//  3. Stop the built-in registry, and let the peers restore their nodes.
 //
 // Each step can be repeated, so a second run continues after a failure.
 package uninstall
@@ -81,6 +81,9 @@ func Run(ctx context.Context, cfg Config) error {
 		if err := cfg.release(ctx, cfg.Replicas, replicas()); err != nil {
 			return err
 		}
+	}
+	if err := cfg.stopRegistry(ctx); err != nil {
+		return fmt.Errorf("stop the built-in registry: %w", err)
 	}
 	if err := cfg.restoreNodes(ctx); err != nil {
 		return fmt.Errorf("restore the nodes: %w", err)

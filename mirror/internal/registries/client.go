@@ -31,6 +31,9 @@ type Upstream struct {
 	PlainHTTP bool
 	// TLS is used for HTTPS; nil means the system's certificate authorities.
 	TLS *tls.Config
+	// OwnTLS replaces TLS for requests with the mirror's own credentials, unless it is nil. It is for a registry that knows
+	// the mirror by its certificate, which must not be shown in requests for Pods.
+	OwnTLS *tls.Config
 	// Credential finds the mirror's own credentials; nil means docker's configuration.
 	Credential auth.CredentialFunc
 	// BytesPerSecond limits how fast blobs are read from this upstream, all fills together; 0 means no limit.
@@ -128,8 +131,12 @@ func (u *Client) Client(repo Repository) (*registry.Repository, error) {
 }
 
 func (u *Client) newClient(repo Repository) (*registry.Repository, error) {
+	config := u.cfg.TLS
+	if repo.account == OwnAccount && u.cfg.OwnTLS != nil {
+		config = u.cfg.OwnTLS
+	}
 	return registry.Open(u.cfg.Registry+"/"+repo.Name, registry.Config{
-		PlainHTTP: u.cfg.PlainHTTP, TLS: u.cfg.TLS, Credential: u.credentials(repo.account), OnlyHTTPS: u.cfg.onlyFromReplicas && !u.cfg.PlainHTTP,
+		PlainHTTP: u.cfg.PlainHTTP, TLS: config, Credential: u.credentials(repo.account), OnlyHTTPS: u.cfg.onlyFromReplicas && !u.cfg.PlainHTTP,
 		Retry: u.retry, Stall: u.stall, Liveness: u.live, Limiter: u.Limit, UserAgent: "shoal-mirror",
 	})
 }

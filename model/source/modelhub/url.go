@@ -100,3 +100,23 @@ func parsePage(page string) (name, revision, part string, err error) {
 	query, _ := url.ParseQuery(rawQuery) // only ModelScope's fileName matters
 	return m[1], m[2], cmp.Or(m[3], query.Get("fileName")), nil
 }
+
+// Location says which model a Source reads.
+type Location struct {
+	// OnModelScope is false for Hugging Face.
+	OnModelScope    bool
+	Model, Revision string
+	// Endpoint is "" for the hub's own address.
+	Endpoint string
+	// Part is the folder or file that a web address has named, "" for the whole model.
+	Part string
+}
+
+// Location returns which model s reads, without its token.
+func (s *Source) Location() Location {
+	l := Location{OnModelScope: s.hub.scheme == modelScope.scheme, Model: s.cfg.Model, Revision: s.cfg.Revision, Part: s.part}
+	if s.cfg.Endpoint != s.hub.endpoint {
+		l.Endpoint = s.cfg.Endpoint
+	}
+	return l
+}

@@ -14,11 +14,11 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/client-go/tools/events"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/manager"
 
+	"github.com/shoal-project/shoal/cmd/shoal/internal/kubeobjects"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
@@ -92,11 +92,11 @@ func (r *replacer) checkMirror(ctx context.Context, name string) error {
 	}
 	// The claim goes first. Otherwise the next Pod would use it, and wait for a volume that the lost node has.
 	if todo.deleteClaim {
-		if err := r.deleteObject(ctx, m.claim); err != nil {
+		if err := kubeobjects.Delete(ctx, r.writer, m.claim); err != nil {
 			return fmt.Errorf("delete the claim %s: %w", m.claim.Name, err)
 		}
 	}
-	if err := r.deleteObject(ctx, m.pod, client.GracePeriodSeconds(0)); err != nil {
+	if err := kubeobjects.Delete(ctx, r.writer, m.pod, client.GracePeriodSeconds(0)); err != nil {
 		return fmt.Errorf("delete the Pod: %w", err)
 	}
 	r.cfg.Log.Warn("a mirror is replaced", "pod", name, "reason", todo.why)
@@ -106,37 +106,16 @@ func (r *replacer) checkMirror(ctx context.Context, name string) error {
 
 // observe reads the objects of a mirror. It reads the claim only if the mirror does not run on a ready node.
 func (r *replacer) observe(ctx context.Context, name string) (m mirror, err error) {
-	if m.pod, err = get[corev1.Pod](ctx, r.reader, r.cfg.Namespace, name); err != nil || m.pod == nil {
+	if m.pod, err = kubeobjects.Get[corev1.Pod](ctx, r.reader, r.cfg.Namespace, name); err != nil || m.pod == nil {
 		return m, err
 	}
 	if node := m.pod.Spec.NodeName; node != "" {
-		if m.node, err = get[corev1.Node](ctx, r.reader, "", node); err != nil || isReady(m.node) {
+		if m.node, err = kubeobjects.Get[corev1.Node](ctx, r.reader, "", node); err != nil || kubeobjects.NodeIsReady(m.node) {
 			return m, err
 		}
 	}
 	if claim := claimName(m.pod); claim != "" {
-		m.claim, err = get[corev1.PersistentVolumeClaim](ctx, r.reader, r.cfg.Namespace, claim)
+		m.claim, err = kubeobjects.Get[corev1.PersistentVolumeClaim](ctx, r.reader, r.cfg.Namespace, claim)
 	}
 	return m, err
-}
-
-// get returns an object, or nil if it does not exist.
-func get[T any, P interface {
-	*T
-	client.Object
-}](ctx context.Context, from client.Reader, namespace, name string) (P, error) {
-	object := P(new(T))
-	if err := from.Get(ctx, client.ObjectKey{Namespace: namespace, Name: name}, object); err != nil {
-		return nil, client.IgnoreNotFound(err)
-	}
-	return object, nil
-}
-
-// deleteObject deletes an object, but not a successor with the same name.
-func (r *replacer) deleteObject(ctx context.Context, o client.Object, options ...client.DeleteOption) error {
-	err := r.writer.Delete(ctx, o, append(options, client.Preconditions{UID: new(o.GetUID())})...)
-	if apierrors.IsConflict(err) {
-		return nil
-	}
-	return client.IgnoreNotFound(err)
 }

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shoal-project/shoal/cmd/shoal/internal/kubeobjects"
 )
 
 const (
@@ -38,7 +40,7 @@ func plan(m mirror, now time.Time) replacement {
 	}
 	// Kubernetes decides when a node is lost: it follows the Pod's tolerations, and evicts nothing if all nodes seem lost.
 	evicted := m.pod.DeletionTimestamp != nil
-	if m.node != nil && (isReady(m.node) || !evicted) {
+	if m.node != nil && (kubeobjects.NodeIsReady(m.node) || !evicted) {
 		return replacement{}
 	}
 	todo := replacement{why: "its node " + m.pod.Spec.NodeName + " is lost", deleteClaim: isReplaceable(m.claim)}
@@ -79,12 +81,6 @@ func claimName(pod *corev1.Pod) string {
 // after its claim was deleted, so the mirror would stay away even if its node came back.
 func isReplaceable(claim *corev1.PersistentVolumeClaim) bool {
 	return claim != nil && claim.Annotations[provisionerAnnotation] != ""
-}
-
-func isReady(node *corev1.Node) bool {
-	return node != nil && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-	})
 }
 
 func isUnschedulable(pod *corev1.Pod) bool {

@@ -1,0 +1,107 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/shoal-project/shoal/cmd/shoal/images"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/firstobject"
+	"github.com/shoal-project/shoal/controller/distribution"
+	"github.com/shoal-project/shoal/controller/registries"
+)
+
+const distributeHelp = `Make a model available to Pods. The command creates a ModelDistribution, waits until it is Ready, and prints the volume for
+a Pod. The image is kept in Shoal's built-in registry, so you need only a kubeconfig.
+
+SOURCE is anything that shoal push reads. The cluster itself reads a model on Hugging Face (hf://owner/name) or ModelScope
+(modelscope://owner/name). Everything else, such as a folder, is read on this machine and uploaded.
+
+If the command was stopped, run it again to continue. A version never changes: for other files, give another --version.
+
+With --print, the command prints the ModelDistribution, and does nothing else. If its files are on this machine, apply it
+in your own way, and then run the command without --print.`
+
+type distributeFlags struct {
+	kube     kubeFlags
+	uploader images.Uploader
+	object   firstobject.Options
+	print    bool
+	timeout  time.Duration
+}
+
+func distributeCommand() *cobra.Command {
+	var f distributeFlags
+	cmd := &cobra.Command{
+		Use:   "distribute SOURCE",
+		Short: "Bring a model from a model hub or a folder to a claim that Pods can mount",
+		Long:  distributeHelp,
+		Example: `  shoal distribute hf://Qwen/Qwen3-0.6B
+  shoal distribute ./my-model --version v2 --preload
+  shoal distribute modelscope://Qwen/Qwen3-8B --print > qwen3-8b.yaml`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd, args[0]) },
+	}
+	f.kube.register(cmd)
+	f.uploader.Register(cmd)
+	fl := cmd.Flags()
+	fl.StringVar(&f.object.ModelName, "model-name", "", "name of the model (default: the last part of SOURCE)")
+	fl.StringVar(&f.object.Version, "version", "v1", "version of the model")
+	fl.StringVar(&f.object.Name, "name", "", "name of the ModelDistribution and its claim (default: MODELNAME-VERSION)")
+	fl.StringSliceVar(&f.object.Clusters, "clusters", nil, "clusters that get the model (default: all of the hub)")
+	fl.BoolVar(&f.object.Preload, "preload", false, "bring the model to all nodes, before a Pod asks for it")
+	fl.StringVar(&f.object.Secret, "secret", "", "Secret in the namespace whose key token lets the cluster read the model hub")
+	fl.BoolVar(&f.object.Upload, "upload", false, "read a model hub on this machine, with its token, and upload the files")
+	fl.StringVar(&f.object.DeletionPolicy, "deletion-policy", "", "whether uploaded files are deleted with the ModelDistribution: Delete, or Retain (the default)")
+	fl.BoolVar(&f.object.Replace, "replace", false, "overwrite other files that a deleted ModelDistribution has left under this version")
+	fl.BoolVar(&f.print, "print", false, "print the ModelDistribution instead of creating it")
+	fl.DurationVar(&f.timeout, "timeout", 0, "how long the command may take (0: no limit)")
+	cmd.MarkFlagsMutuallyExclusive("secret", "upload")
+	return cmd
+}
+
+func (f *distributeFlags) run(cmd *cobra.Command, source string) error {
+	config, namespace, err := f.kube.load(cmd.ErrOrStderr())
+	if f.print && errors.Is(err, errNoCluster) {
+		namespace, err = cmp.Or(f.kube.namespace, "default"), nil
+	}
+	if err != nil {
+		return err
+	}
+	f.object.Namespace = namespace
+	f.object.Files, f.object.AllowIncomplete = f.uploader.Choice()
+	md, err := firstobject.New(source, f.object)
+	if err != nil {
+		return err
+	}
+	opts := distribution.DistributeOptions{Object: md, Timeout: f.timeout, Out: cmd.OutOrStdout(), Progress: cmd.ErrOrStderr()}
+	if registries.IsUpload(md) {
+		if err := f.uploader.Check(cmd, source); err != nil {
+			return err
+		}
+		opts.Upload = f.uploader.Upload(cmd, source)
+	}
+	if f.print {
+		return printObject(opts)
+	}
+	client, err := distribution.NewClient(config, namespace, true)
+	if err != nil {
+		return err
+	}
+	return client.Distribute(cmd.Context(), opts)
+}
+
+func printObject(opts distribution.DistributeOptions) error {
+	text, err := distribution.Manifest(opts.Object)
+	if err != nil {
+		return err
+	}
+	if opts.Upload != nil {
+		fmt.Fprintln(opts.Progress, "note: nothing was uploaded. After you have applied this object, run the same command without --print")
+	}
+	_, err = opts.Out.Write(text)
+	return err
+}

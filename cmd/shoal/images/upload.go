@@ -1,0 +1,91 @@
+package images
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"github.com/shoal-project/shoal/controller/distribution"
+	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/model/publish"
+	"github.com/shoal-project/shoal/model/source"
+)
+
+// Uploader is the part of shoal distribute that reads a source on this machine, as shoal push does.
+type Uploader struct {
+	from       sourceFlags
+	state      string
+	incomplete bool
+}
+
+// Register adds the flags that say how a source is read.
+func (u *Uploader) Register(cmd *cobra.Command) {
+	u.from.register(cmd)
+	cmd.Flags().StringVar(&u.state, "state", defaultState(), "folder for the state of unfinished uploads, and for checksums")
+	cmd.Flags().BoolVar(&u.incomplete, "allow-incomplete", false, "take a model even if parts of it seem to be missing")
+}
+
+// Choice returns the flags that also apply to a source that the cluster reads.
+func (u *Uploader) Choice() (files source.Globs, allowIncomplete bool) {
+	return u.from.files, u.incomplete
+}
+
+// Check returns an error if a source cannot be read, or is incomplete.
+func (u *Uploader) Check(cmd *cobra.Command, name string) error {
+	t, end := startDisplay(cmd, "uploading")
+	defer end()
+	src, err := u.from.open(cmd.Context(), name, u.state, t)
+	if err != nil {
+		return err
+	}
+	defer src.close()
+	if src.files == nil || u.incomplete {
+		return nil
+	}
+	files, err := src.files.List(cmd.Context())
+	if err == nil {
+		_, err = publish.Check(cmd.Context(), src.files, files)
+	}
+	if _, ok := errors.AsType[*publish.IncompleteError](err); ok {
+		return fmt.Errorf("%w\nto upload it nevertheless, add --allow-incomplete", err)
+	}
+	return err
+}
+
+// Upload returns the function that sends a source, and shows the progress.
+func (u *Uploader) Upload(cmd *cobra.Command, name string) distribution.UploadFunc {
+	return func(ctx context.Context, task distribution.UploadTask) error {
+		limitGarbage(0)
+		t, end := startDisplay(cmd, "uploading")
+		defer end()
+		repo, err := task.Open(registry.Config{Retrying: t.retrying})
+		if err != nil {
+			return err
+		}
+		defer repo.Close()
+		from := u.from
+		from.files.Rules = cmp.Or(task.Rules, from.files.Rules)
+		src, err := from.open(ctx, name, u.state, t)
+		if err != nil {
+			return err
+		}
+		defer src.close()
+		if src.image != nil {
+			_, err = publish.Copy(ctx, publish.CopyConfig{
+				From: src.image, To: repo, Tag: src.image.Reference.Reference, ToTag: task.Tag, Expect: task.Expect, KeepTag: task.KeepTag,
+				StateDir: u.state, Progress: t.progress, Log: t.log,
+			})
+			return err
+		}
+		_, err = publish.Pack(ctx, publish.PackConfig{
+			Source: src.files, Target: repo, Tag: task.Tag, AllowIncomplete: u.incomplete,
+			Rules: task.Rules, Repeatable: true, Expect: task.Expect, KeepTag: task.KeepTag,
+			StateDir: filepath.Join(u.state, "pack"), Progress: t.progress, Log: t.log,
+		})
+		return err
+	}
+}

@@ -1,0 +1,118 @@
+package registrypod
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// onNode returns a registry that has just been started on the disk of the node n1.
+func onNode(cfg Config) objects {
+	began := metav1.NewTime(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))
+	o := objects{
+		now: began.Time, claim: newClaim(cfg), set: &appsv1.StatefulSet{Status: appsv1.StatefulSetStatus{UpdateRevision: "1"}},
+		pod: &corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{CreationTimestamp: began, Labels: map[string]string{appsv1.StatefulSetRevisionLabel: "1"}},
+			Spec:       corev1.PodSpec{NodeName: "n1"}, Status: corev1.PodStatus{Phase: corev1.PodRunning},
+		},
+		node: &corev1.Node{
+			ObjectMeta: metav1.ObjectMeta{Name: "n1"},
+			Status:     corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}},
+		},
+	}
+	o.claim.UID, o.claim.CreationTimestamp = "claim", began
+	o.volume = tiedTo(newNodeVolume(o.claim), o.node)
+	o.claim.Spec.VolumeName, o.claim.Status.Phase = o.volume.Name, corev1.ClaimBound
+	return o
+}
+
+func TestPlan(t *testing.T) {
+	type change func(*Config, *objects)
+	var (
+		unscheduled change = func(_ *Config, o *objects) { o.pod.Spec.NodeName, o.pod.Status.Phase = "", corev1.PodPending }
+		unbound     change = func(_ *Config, o *objects) {
+			o.claim.Spec.VolumeName, o.claim.Status.Phase, o.volume = "", corev1.ClaimPending, nil
+		}
+		ofClass change = func(_ *Config, o *objects) { o.claim.Spec.StorageClassName = new("standard") }
+		inCloud change = func(_ *Config, o *objects) {
+			o.claim.Spec.VolumeName, o.volume = "pvc-1", &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "pvc-1"}}
+		}
+		local       change = func(_ *Config, o *objects) { o.volume.Spec.HostPath = &corev1.HostPathVolumeSource{} }
+		untied      change = func(_ *Config, o *objects) { o.volume = newNodeVolume(o.claim) }
+		nodeDown    change = func(_ *Config, o *objects) { o.node.Status.Conditions = nil }
+		nodeGone    change = func(_ *Config, o *objects) { o.node = nil }
+		podEnds     change = func(_ *Config, o *objects) { o.pod.DeletionTimestamp = new(metav1.Now()) }
+		anHourLater change = func(_ *Config, o *objects) { o.now = o.now.Add(time.Hour) }
+		noPeers     change = func(c *Config, _ *objects) { c.HasPeers = false }
+		wantsFast   change = func(c *Config, _ *objects) { c.Class = "fast" }
+		larger      change = func(c *Config, _ *objects) { c.Size = resource.MustParse("1Ti") }
+	)
+	for name, c := range map[string]struct {
+		changes                   []change
+		step, notDurable, problem string
+	}{
+		"on a node":          {notDurable: "no default StorageClass"},
+		"in a cloud":         {changes: []change{ofClass, inCloud}},
+		"a local class":      {changes: []change{ofClass, inCloud, local}, notDurable: "makes such volumes"},
+		"no claim":           {changes: []change{unbound, unscheduled, func(_ *Config, o *objects) { o.claim = nil }}, step: "create the claim"},
+		"no class":           {changes: []change{unbound, unscheduled}, step: "disk of a node"},
+		"no class, no peers": {changes: []change{unbound, unscheduled, noPeers}, problem: "set the Helm value registry.storage.className"},
+		"a default class":    {changes: []change{unbound, unscheduled, ofClass}},
+		"a broken class":     {changes: []change{unbound, unscheduled, ofClass, anHourLater}, step: "disk of a node"},
+		"a broken class that was named": {
+			changes: []change{unbound, unscheduled, ofClass, anHourLater, func(c *Config, _ *objects) { c.Class = "standard" }},
+			problem: "standard makes no volume",
+		},
+		"another class in time": {changes: []change{unbound, unscheduled, ofClass, wantsFast}, step: "replace the empty claim"},
+		"another class later":   {changes: []change{ofClass, inCloud, wantsFast}, problem: "kubectl delete pvc"},
+		"an earlier volume": {
+			changes: []change{unbound, unscheduled, untied, func(_ *Config, o *objects) { o.claim.UID = "new" }}, step: "delete the volume",
+		},
+		"the first start": {changes: []change{untied}, step: "keep the registry on the node n1", notDurable: "one node"},
+		"a node without a peer": {
+			changes: []change{untied, anHourLater, func(_ *Config, o *objects) { o.pod.Status.Phase = corev1.PodPending }},
+			problem: "n1 runs no peer", notDurable: "one node",
+		},
+		"an upgrade": {
+			changes: []change{ofClass, inCloud, func(_ *Config, o *objects) { o.set.Status.UpdateRevision = "2" }}, step: "after an upgrade",
+		},
+		"a deleted claim": {
+			changes: []change{ofClass, inCloud, func(_ *Config, o *objects) { o.claim.DeletionTimestamp = new(metav1.Now()) }}, step: "deleted claim",
+		},
+		"a Pod that ends":         {changes: []change{ofClass, inCloud, podEnds}},
+		"a Pod on a lost node":    {changes: []change{ofClass, inCloud, podEnds, nodeDown}, step: "from its lost node"},
+		"a Pod on a deleted node": {changes: []change{ofClass, inCloud, nodeGone}, step: "from its lost node"},
+		"a node that restarts":    {changes: []change{unscheduled, nodeDown}, notDurable: "one node"},
+		"a node that stays off":   {changes: []change{unscheduled, nodeDown, anHourLater}, step: "give up", notDurable: "one node", problem: "no node"},
+		"a deleted node":          {changes: []change{unscheduled, nodeGone}, step: "give up", notDurable: "one node"},
+		"a full node":             {changes: []change{unscheduled, anHourLater}, notDurable: "one node", problem: "no node can run it"},
+		"a volume of a class is never given up": {
+			changes: []change{ofClass, inCloud, unscheduled, nodeGone, anHourLater}, problem: "If that volume is lost",
+		},
+		"a larger size":           {changes: []change{ofClass, inCloud, larger}, step: "raise the size"},
+		"a larger size on a node": {changes: []change{larger}, notDurable: "one node"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg := Config{Namespace: "shoal-system", Size: resource.MustParse("100Gi"), HasPeers: true}
+			o := onNode(cfg)
+			for _, change := range c.changes {
+				change(&cfg, &o)
+			}
+			var what string
+			if todo := plan(cfg, o); todo != nil {
+				what = todo.what
+			}
+			storage := describe(cfg, o)
+			for _, pair := range [][2]string{{what, c.step}, {storage.NotDurable, c.notDurable}, {storage.Problem, c.problem}} {
+				if got, want := pair[0], pair[1]; !strings.Contains(got, want) || (got == "") != (want == "") {
+					t.Errorf("got %q, want %q", got, want)
+				}
+			}
+		})
+	}
+}

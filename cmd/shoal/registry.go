@@ -1,0 +1,92 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/builtin/server"
+	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/daemon"
+	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/peer/memory"
+)
+
+type registryFlags struct {
+	daemon.Daemon
+	dir, hub string
+	keepFree keepFree
+}
+
+func registryCommand() *cobra.Command {
+	f := registryFlags{Daemon: daemon.Daemon{Name: "registry"}, keepFree: keepFree{bytes: gib}}
+	cmd := &cobra.Command{
+		Use:   "registry",
+		Short: "Run the built-in registry of a hub",
+		Long: `Run the built-in registry of a hub. It stores the models whose ModelDistributions name no other registry, and those
+that shoal distribute uploads. Image references call it ` + builtin.Host + `.
+
+The hub reads and writes with its certificate, and mirrors read with theirs. All others need a login, which the hub checks.`,
+		Example: "  shoal registry --dir /var/lib/shoal --hub https://controller:7074 --certs /etc/shoal/certs",
+		Args:    cobra.NoArgs,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return runRegistry(cmd.Context(), &f) },
+	}
+	fl := cmd.Flags()
+	fl.StringVar(&f.dir, "dir", "", "folder for the images (required)")
+	fl.StringVar(&f.hub, "hub", "", "address of the controller's --listen, https://HOST:PORT (required)")
+	fl.Var(&f.keepFree, "keep-free", keepFreeHelp)
+	f.Register(cmd, fmt.Sprintf("127.0.0.1:%d", builtin.Port))
+	return cmd
+}
+
+func runRegistry(ctx context.Context, f *registryFlags) (err error) {
+	hub, hubErr := builtin.ParseAddress(f.hub)
+	switch {
+	case f.dir == "" || hubErr != nil:
+		return errors.New("--dir is needed, and --hub as https://HOST:PORT")
+	case f.Plaintext:
+		return errors.New("the registry knows the hub and the mirrors by their certificates: replace --plaintext by --certs")
+	}
+	if err := f.LoadIdentity(ctx, certs.Identity{Role: certs.Registry}); err != nil {
+		return err
+	}
+	registry, err := server.New(ctx, server.Config{
+		Dir: f.dir, Room: f.room, Logins: server.AskHub("https://"+hub, f.ClientTLS(certs.Controller)),
+		Registerer: f.Metrics, Log: f.Log,
+	})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, registry.Close()) }()
+	cache, err := memory.NewKeeper(memory.KeeperConfig{OtherFiles: f.dir, Logger: f.Log})
+	if err != nil {
+		return err
+	}
+	l, err := f.Bind(ctx, "registry", f.Listen)
+	if err != nil {
+		return err
+	}
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return f.ServeAdmin(ctx, nil) })
+	group.Go(func() error { return f.RenewIdentity(ctx) })
+	group.Go(func() error { return cache.Run(ctx) })
+	group.Go(func() error { return registry.Run(ctx) })
+	group.Go(func() error { return f.Serve(ctx, l, f.Bundle().MixedServer(), registry) })
+	return group.Wait()
+}
+
+// room returns how much more the registry may store. A volume can grow while it runs.
+func (f *registryFlags) room() (int64, error) {
+	keep, err := f.keepFree.bytesIn(f.dir)
+	if err != nil {
+		return 0, err
+	}
+	free, err := disk.Free(f.dir)
+	return free - keep, err
+}

@@ -1,0 +1,219 @@
+package distribution
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+	authorizationv1 "k8s.io/api/authorization/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	typedauthorizationv1 "k8s.io/client-go/kubernetes/typed/authorization/v1"
+	"oras.land/oras-go/v2/registry/remote/auth"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/portforward"
+	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/publish"
+)
+
+// UploadFunc writes a model to the built-in registry. After an error, it may be called again to continue.
+type UploadFunc func(ctx context.Context, task UploadTask) error
+
+// UploadTask says where an UploadFunc writes, and what the image has to be.
+type UploadTask struct {
+	// Open opens the repository. The caller closes it.
+	Open func(registry.Config) (*registry.Repository, error)
+	// Tag, Rules, Expect and KeepTag are those of publish.PackConfig.
+	Tag     string
+	Rules   model.Rules
+	Expect  digest.Digest
+	KeepTag bool
+}
+
+// uploadAttempts is how often an upload continues after the registry was away. Each attempt also repeats its requests.
+var uploadAttempts = retry.Policy{Tries: 10, Base: time.Second, Max: 15 * time.Second}
+
+// upload sends the files, and then lets the hub continue. It returns the key of the upload.
+func (r *distribution) upload(ctx context.Context) (key string, err error) {
+	key = builtin.KeyOf(r.password)
+	var d *v1alpha1.ModelDistribution
+	for attempt := range uploadAttempts.Attempts(ctx) {
+		if d, err = r.awaitRegistry(ctx, key); err != nil {
+			break
+		}
+		if err = r.sendFiles(ctx, d); !registry.Unavailable(err) || attempt.Last() || ctx.Err() != nil {
+			break
+		}
+		fmt.Fprintf(r.Progress, "the upload continues soon: %v\n", err)
+	}
+	switch {
+	case ctx.Err() != nil:
+		return key, ctx.Err()
+	case err == nil:
+		return key, r.endUpload(ctx, key)
+	case d != nil && d.Status.Digest != "":
+		_ = r.endUpload(ctx, key) // err says more, and the password is lost with this process
+	case r.created != "" && isRefusal(err):
+		options := metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(r.created))}
+		if r.distributions.Namespace(r.is.namespace).Delete(ctx, r.is.name, options) == nil {
+			fmt.Fprintf(r.Progress, "modeldistribution %s/%s deleted\n", r.is.namespace, r.is.name)
+		}
+	}
+	return key, adviseOnContent(d, err)
+}
+
+// errUploadRefused marks the errors after which nothing of the upload is worth keeping.
+var errUploadRefused = errors.New("the files cannot be uploaded")
+
+func isRefusal(err error) bool {
+	_, incomplete := errors.AsType[*publish.IncompleteError](err)
+	refused, _ := errors.AsType[*registry.Error](err)
+	noRoom := refused != nil && refused.Status == http.StatusInsufficientStorage && strings.HasPrefix(refused.Op, registry.OpReserve)
+	return incomplete || noRoom || hasOtherContent(err) || errors.Is(err, errUploadRefused)
+}
+
+func hasOtherContent(err error) bool {
+	_, tagTaken := errors.AsType[*publish.TagError](err)
+	_, otherImage := errors.AsType[*publish.DigestError](err)
+	return tagTaken || otherImage
+}
+
+// adviseOnContent says what to do if the version has other files.
+func adviseOnContent(d *v1alpha1.ModelDistribution, err error) error {
+	switch {
+	case !hasOtherContent(err):
+		return err
+	case d.Status.Digest != "":
+		return fmt.Errorf("version %s has other files, and a version never changes: give another --version (%w)", d.Spec.ModelVersion, err)
+	}
+	return fmt.Errorf("%w: give another --version. If a deleted ModelDistribution has left that image, --replace overwrites it", err)
+}
+
+// awaitRegistry returns the object as soon as the hub says where the files go.
+func (r *distribution) awaitRegistry(ctx context.Context, key string) (d *v1alpha1.ModelDistribution, err error) {
+	waiting := &reminder{say: func(text string) { fmt.Fprintln(r.Progress, "waiting:", text) }}
+	defer waiting.set("")
+	err = r.follow(ctx, r.is, func(all []*v1alpha1.ModelDistribution) (bool, error) {
+		if len(all) == 0 || all[0].DeletionTimestamp != nil {
+			return false, errors.New("it was deleted")
+		}
+		d = all[0]
+		waitsFor := "the hub has not answered yet: if this does not change, check that Shoal's controller runs"
+		switch upload := d.Status.Upload; {
+		case d.Annotations[builtin.UploadAnnotation] != key:
+			return false, errors.New("another upload has replaced this one, or the annotation " + builtin.UploadAnnotation + " was removed")
+		case upload == nil || upload.Key != key:
+		case upload.Refused:
+			return false, fmt.Errorf("%w: %s", errUploadRefused, upload.Message)
+		case upload.Namespace != "":
+			return true, nil
+		default:
+			waitsFor = upload.Message
+		}
+		waiting.set(waitsFor)
+		return false, nil
+	})
+	return d, err
+}
+
+// sendFiles is one attempt of the upload.
+func (r *distribution) sendFiles(ctx context.Context, d *v1alpha1.ModelDistribution) error {
+	client, err := r.connect(ctx, d.Status.Upload)
+	if err != nil {
+		return err
+	}
+	at := registries.BuiltInLocation(d)
+	task := UploadTask{
+		Open: func(cfg registry.Config) (*registry.Repository, error) { return client.Open(at.Repository, cfg) },
+		Tag:  at.Tag, Rules: model.Rules(d.Status.PackingRules), Expect: digest.Digest(d.Status.Digest), KeepTag: true,
+	}
+	if d.Spec.ReplaceTag && d.Status.Digest == "" {
+		if err := r.checkUnused(ctx, at); err != nil {
+			return err
+		}
+		task.KeepTag = false
+	}
+	if err = r.Upload(ctx, task); hasOtherContent(err) { // what was sent must not wait for another attempt
+		if repo, openErr := task.Open(registry.Config{}); openErr == nil {
+			_ = repo.EndReservation(ctx, at.Tag) // otherwise it expires
+			repo.Close()
+		}
+	}
+	return err
+}
+
+// checkUnused returns an error if another ModelDistribution has its image at a location.
+func (r *distribution) checkUnused(ctx context.Context, at registries.Location) error {
+	all, _, err := r.list(ctx, selection{namespace: r.is.namespace})
+	for _, other := range all {
+		if other.Name != r.is.name && other.Status.Digest != "" && other.Status.BuiltInImage == at.Reference() {
+			return fmt.Errorf("%w: the ModelDistribution %s uses %s: give another --version", errUploadRefused, other.Name, at.Reference())
+		}
+	}
+	return err
+}
+
+// connect returns the way to the registry. TLS runs inside the tunnel, so the API server does not see the password.
+func (r *distribution) connect(ctx context.Context, to *v1alpha1.UploadStatus) (*builtin.Client, error) {
+	if err := r.checkMayConnect(ctx, to.Namespace); err != nil {
+		return nil, err
+	}
+	tunnel, err := portforward.New(r.config, to.Namespace, builtin.Pod, builtin.Port)
+	if err != nil {
+		return nil, err
+	}
+	return &builtin.Client{
+		Dial: func(ctx context.Context) (net.Conn, error) {
+			conn, err := tunnel.Dial(ctx)
+			if err != nil && ctx.Err() == nil { // usually the Pod restarts
+				err = fmt.Errorf("%w: %s", syscall.ECONNREFUSED, err.Error())
+			}
+			return conn, err
+		},
+		TLS: certs.AnonymousClient(func() ([]byte, error) { return []byte(to.Authorities), nil }, certs.Registry),
+		Login: func(context.Context, string) (auth.Credential, error) {
+			return auth.Credential{Username: builtin.UploadUser(r.is.namespace, r.is.name), Password: r.password}, nil
+		},
+	}, nil
+}
+
+// checkMayConnect returns an error if Kubernetes says that the user may not reach the registry's Pod.
+func (r *distribution) checkMayConnect(ctx context.Context, namespace string) error {
+	client, err := typedauthorizationv1.NewForConfig(r.config)
+	if err != nil {
+		return err
+	}
+	review, err := client.SelfSubjectAccessReviews().Create(ctx, &authorizationv1.SelfSubjectAccessReview{
+		Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &authorizationv1.ResourceAttributes{
+			Verb: "create", Namespace: namespace, Resource: "pods", Subresource: "portforward", Name: builtin.Pod,
+		}},
+	}, metav1.CreateOptions{})
+	if err == nil && !review.Status.Allowed {
+		return fmt.Errorf("%w: you may not forward a port to the Pod %s/%s: ask for one of your groups in the Helm value registry.uploadGroups",
+			errUploadRefused, namespace, builtin.Pod)
+	}
+	return nil // if the review has failed, the connection shows the answer
+}
+
+// endUpload removes the annotation, unless another upload has replaced it.
+func (r *distribution) endUpload(ctx context.Context, key string) error {
+	path := "/metadata/annotations/" + strings.ReplaceAll(builtin.UploadAnnotation, "/", "~1")
+	patch := fmt.Appendf(nil, `[{"op":"test","path":%[1]q,"value":%[2]q},{"op":"remove","path":%[1]q}]`, path, key)
+	_, err := r.distributions.Namespace(r.is.namespace).Patch(ctx, r.is.name, types.JSONPatchType, patch, metav1.PatchOptions{FieldManager: distributeManager})
+	if err != nil {
+		return fmt.Errorf("the files are uploaded, but the hub cannot be told: run the command again: %w", readable(err))
+	}
+	return nil
+}
