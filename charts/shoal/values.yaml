@@ -60,9 +60,9 @@ region:
     annotations: {}
 
 controller:
-  # Labels of the nodes that can run it. This and the following values of `controller` also exist for `tracker`, `mirror`, `peer`, `jobs` and `uninstall`
+  # Labels of the nodes that can run it. This and the following values of `controller` also exist for `registry`, `tracker`, `mirror`, `peer`, `jobs` and `uninstall`
   nodeSelector: {}
-  # Taints that it tolerates. Controller, tracker and mirrors always leave a lost node after 10 seconds
+  # Taints that it tolerates. Controller, registry, tracker and mirrors always leave a lost node after 10 seconds
   tolerations: []
   # Affinity of its Pod
   affinity: {}
@@ -84,6 +84,19 @@ controller:
   podAnnotations: {}
   # Annotations of its ServiceAccount. For `jobs`, that is `shoal-pack` in the namespaces of `hub.roles.namespaces`
   serviceAccountAnnotations: {}
+
+registry:
+  # Whether the hub runs the [built-in registry](../../docs/built-in-registry.md), for models that name no other one. It runs on the nodes of `controller.nodeSelector` and `controller.tolerations`, unless it has its own
+  enabled: true
+  storage:
+    # Size of its volume. You can raise it later if the StorageClass allows that. It does not limit the disk of a node
+    size: 100Gi
+    # StorageClass of its volume. Empty: the default class of the cluster, else the disk of a node
+    className: ""
+  # How much of its volume it leaves free, as a share or in bytes. Empty: `peer.keepFree`. Use `1GiB` for a volume that nothing else uses
+  keepFree: ""
+  # Groups that may connect to it through the API server, to upload a folder. An upload also needs the right to create ModelDistributions
+  uploadGroups: ["system:authenticated"]
 
 # The values of `controller`, for the tracker
 tracker: {}
@@ -174,7 +187,7 @@ certificates:
   extraCAs: ""
 
 networkPolicy:
-  # Whether NetworkPolicies admit only Shoal's own traffic to controller, tracker and mirrors. They also make Shoal work in a namespace that denies all traffic
+  # Whether NetworkPolicies admit only Shoal's own traffic to controller, registry, tracker and mirrors. They also make Shoal work in a namespace that denies all traffic
   enabled: false
   # Address ranges from which the nodes of the region connect. Empty: all addresses; callers still need a certificate. Leave it empty with Cilium, whose ranges do not match nodes by default
   nodeCIDRs: []

@@ -124,6 +124,7 @@ jobs: &usual
   serviceAccountAnnotations: {role: one}
 controller: &all {<<: *usual, annotations: {wave: "1"}}
 tracker: *all
+registry: *all
 mirror: *all
 peer: *all
 uninstall: *all
@@ -141,6 +142,7 @@ func TestChartWorkloads(t *testing.T) {
 	pods := map[string]corev1.PodTemplateSpec{"shoal-pack": jobPod(t, objects)}
 	for _, name := range []string{
 		"Deployment/shoal-controller", "Deployment/shoal-tracker", "StatefulSet/shoal-mirror", "DaemonSet/shoal-peer", "Job/shoal-uninstall",
+		"StatefulSet/shoal-registry",
 	} {
 		pods[objects[name].Metadata.Name] = objects[name].Spec.Template
 		if objects[name].Metadata.Annotations["wave"] != "1" {
@@ -165,7 +167,7 @@ func TestChartWorkloads(t *testing.T) {
 			"podLabels":                 pod.Labels["label"] == "true" && pod.Labels["team"] == "ml",
 			"podAnnotations":            pod.Annotations["note"] == "{{ text }}",
 			"serviceAccountAnnotations": objects["ServiceAccount/"+name].Metadata.Annotations["role"] == "one",
-			"extraCAs":                  trusts == (name != "shoal-tracker" && name != "shoal-uninstall"),
+			"extraCAs":                  trusts == (name != "shoal-tracker" && name != "shoal-uninstall" && name != "shoal-registry"),
 		} {
 			if !has {
 				t.Errorf("%s does not follow the value %s", name, value)
@@ -187,7 +189,7 @@ func TestChartWorkloads(t *testing.T) {
 func TestChartLetsNodesGo(t *testing.T) {
 	t.Parallel()
 	_, objects := render(t, chart)
-	for _, name := range []string{"Deployment/shoal-controller", "Deployment/shoal-tracker", "StatefulSet/shoal-mirror"} {
+	for _, name := range []string{"Deployment/shoal-controller", "Deployment/shoal-tracker", "StatefulSet/shoal-mirror", "StatefulSet/shoal-registry"} {
 		pod := objects[name].Spec.Template
 		var local []string
 		for _, v := range pod.Spec.Volumes {
@@ -198,6 +200,28 @@ func TestChartLetsNodesGo(t *testing.T) {
 		given := pod.Annotations["cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes"]
 		if want := strings.Join(local, ","); given != want || want == "" {
 			t.Errorf("%s gives up the volumes %q, want %q", name, given, want)
+		}
+	}
+}
+
+// TestChartRegistry: one value removes all of the built-in registry. It follows the controller to its nodes.
+func TestChartRegistry(t *testing.T) {
+	t.Parallel()
+	for _, value := range []string{"registry.enabled=false", "hub.enabled=false"} {
+		out, objects := render(t, chart, "--set=networkPolicy.enabled=true,"+value)
+		for name := range objects {
+			if strings.Contains(name, "shoal-registry") || strings.Contains(name, "shoal-upload") {
+				t.Errorf("with %s, there is %s", value, name)
+			}
+		}
+		if strings.Contains(out, "--built-in-registry") {
+			t.Errorf("with %s, a component looks for the registry", value)
+		}
+	}
+	for values, want := range map[string]string{"": "system", ",registry.nodeSelector.pool=disks": "disks"} {
+		_, objects := render(t, chart, "--set=controller.nodeSelector.pool=system"+values)
+		if got := objects["StatefulSet/shoal-registry"].Spec.Template.Spec.NodeSelector["pool"]; got != want {
+			t.Errorf("the registry runs in the pool %q, want %q", got, want)
 		}
 	}
 }

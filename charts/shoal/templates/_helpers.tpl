@@ -95,6 +95,15 @@ of an older cluster takes effect with the next "helm upgrade".
 {{- if and .Values.hub.enabled (eq .Values.hub.packer "job") }}true{{ end }}
 {{- end }}
 
+{{/* Whether this cluster runs the built-in registry: "true" or "". */}}
+{{- define "shoal.hasRegistry" -}}
+{{- if and .Values.hub.enabled (dig "enabled" true (.Values.registry | default dict)) }}true{{ end }}
+{{- end }}
+
+{{- define "shoal.registry" -}}
+https://shoal-registry.{{ include "shoal.namespace" . }}.svc:7077
+{{- end }}
+
 {{- define "shoal.tracker" -}}
 {{ .Values.region.tracker | default (printf "https://shoal-tracker.%s.svc:7070" (include "shoal.namespace" .)) }}
 {{- end }}

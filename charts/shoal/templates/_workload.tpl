@@ -6,8 +6,11 @@ The values that every workload has: placement, resources, environment, labels an
 {{/* The values of a workload, as JSON. */}}
 {{- define "shoal.workload" -}}
 {{- $given := get (first .).Values (last .) | default dict }}
-{{- $classes := dict "peer" "system-node-critical" "controller" "system-cluster-critical" "tracker" "system-cluster-critical" "mirror" "system-cluster-critical" }}
+{{- $classes := dict "peer" "system-node-critical" "controller" "system-cluster-critical" "tracker" "system-cluster-critical" "mirror" "system-cluster-critical" "registry" "system-cluster-critical" }}
 {{- $values := dict "priorityClassName" (get $classes (last .)) }}
+{{- if eq (last .) "registry" }}{{/* it belongs to the hub, so it runs on the controller's nodes unless it has its own */}}
+{{- $values = merge $values (pick ((first .).Values.controller | default dict) "nodeSelector" "tolerations") }}
+{{- end }}
 {{- range $name, $value := $given }}
 {{- $_ := set $values $name $value }}
 {{- end }}
@@ -74,7 +77,7 @@ labels: {{- merge $labels (include "shoal.extraPodLabels" $workload | fromJson) 
 {{- $spec := pick $w "affinity" "topologySpreadConstraints" "priorityClassName" }}
 {{- $_ := set $spec "nodeSelector" (merge ($w.nodeSelector | default dict) (dict "kubernetes.io/os" "linux")) }}
 {{- $_ := set $spec "tolerations" ($w.tolerations | default list) }}
-{{- if has (last .) (list "controller" "tracker" "mirror") }}
+{{- if has (last .) (list "controller" "tracker" "mirror" "registry") }}
 {{- $_ := set $spec "tolerations" (concat (include "shoal.leavesLostNodes" . | fromYamlArray) $spec.tolerations) }}
 {{- end }}
 {{- range $name, $value := $spec }}

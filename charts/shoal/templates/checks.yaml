@@ -13,6 +13,9 @@
 {{- if not (regexMatch "^([0-9]+[KMGTP]i?)?$" .mirror.storage.size) }}
 {{- fail (printf "\n\nmirror.storage.size=%s is not a size: use a number with a unit, such as 500Gi." .mirror.storage.size) }}
 {{- end }}
+{{- if not (regexMatch "^([1-9][0-9]*[KMGTP]i?)?$" (((.registry).storage).size | default "")) }}
+{{- fail (printf "\n\nregistry.storage.size=%s is not a size: use a number with a unit, such as 500Gi." .registry.storage.size) }}
+{{- end }}
 {{- $start := toDate "2006" "2000" }}
 {{- if lt (sub (mustDateModify .certificates.life $start | unixEpoch) (unixEpoch $start)) 120 }}
 {{- fail (printf "\n\ncertificates.life=%s is too short: use at least 2m." .certificates.life) }}

@@ -7,7 +7,7 @@ metadata:
 spec:
   selector: {{- include "shoal.selector" (list . "controller") | nindent 4 }}
   ports:
-  - name: https # certificates, and reports of packing Jobs
+  - name: https # certificates, reports of packing Jobs, and logins of the built-in registry
     port: 7074
     targetPort: https
 ---
@@ -83,6 +83,13 @@ spec:
         - --packer-env=HTTPS_PROXY,HTTP_PROXY,NO_PROXY
         {{- end }}
         - --packer-pod=/etc/shoal/job-pod/pod.yaml
+        {{- end }}
+        {{- if include "shoal.hasRegistry" . }}
+        - --built-in-registry={{ include "shoal.registry" . }}
+        - --built-in-registry-size={{ ((.Values.registry).storage).size | default "100Gi" }}
+        {{- with ((.Values.registry).storage).className }}
+        - --built-in-registry-class={{ . }}
+        {{- end }}
         {{- end }}
         {{- $roles := .Values.hub.roles | default dict }}
         - {{ printf "--role-namespaces=%s" (join "," $roles.namespaces) | quote }}

@@ -119,6 +119,9 @@ spec:
         - --listen=:7071
         - --admin=:7079
         - --tracker={{ include "shoal.tracker" . }}
+        {{- if include "shoal.hasRegistry" . }}
+        - --built-in-registry={{ include "shoal.registry" . }}
+        {{- end }}
         - --certs=/var/lib/shoal/certs
         {{- include "shoal.issuerArgs" . | nindent 8 }}
         {{- if .Values.mirror.upstreams }}

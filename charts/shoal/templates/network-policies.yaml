@@ -8,6 +8,9 @@ can admit them.
 {{- if include "shoal.ownRegion" . }}
 {{- $ports = merge $ports (dict "tracker" 7070 "mirror" 7071) }}
 {{- end }}
+{{- if include "shoal.hasRegistry" . }}
+{{- $_ := set $ports "registry" 7077 }}
+{{- end }}
 {{- range $component, $port := $ports }}
 ---
 apiVersion: networking.k8s.io/v1
@@ -24,20 +27,22 @@ spec:
   ingress:
   - ports:
     - {protocol: TCP, port: {{ $port }}}
-    {{- with $policy.nodeCIDRs }}
+    {{- if or $policy.nodeCIDRs (eq $component "registry") }}
     from:
     - podSelector:
         matchLabels:
           app.kubernetes.io/part-of: shoal
-    {{- if eq $component "controller" }}
+    {{- if has $component (list "controller" "registry") }}
     - namespaceSelector: {} # packing Jobs
       podSelector:
         matchExpressions:
         - {key: shoal.dev/pack, operator: Exists}
     {{- end }}
-    {{- range . }}
+    {{- if ne $component "registry" }}{{/* no node connects to it */}}
+    {{- range $policy.nodeCIDRs }}
     - ipBlock:
         cidr: {{ . | quote }}
+    {{- end }}
     {{- end }}
     {{- end }}
   {{- with $policy.metricsFrom }}
@@ -47,7 +52,7 @@ spec:
   {{- end }}
   {{- end }}
   egress:
-  {{- if eq $component "tracker" }}
+  {{- if has $component (list "tracker" "registry") }}
   - ports: # DNS, which listens on 5353 in OpenShift, and the controller
     - {protocol: UDP, port: 53}
     - {protocol: TCP, port: 53}

@@ -72,6 +72,9 @@ spec:
         - --admin=127.0.0.1:7079
         - --dir={{ $dir }}
         - --kubelet-dir={{ .Values.peer.kubeletDir }}
+        {{- if include "shoal.hasRegistry" . }}
+        - --registry-pod={{ include "shoal.namespace" . }}/shoal-registry-0
+        {{- end }}
         - --keep-free={{ .Values.peer.keepFree }}
         - --tracker={{ include "shoal.tracker" . }}
         {{- range include "shoal.mirrors" . | fromJsonArray }}

@@ -40,10 +40,48 @@ metadata:
 spec:
   policyName: shoal-secrets
   validationActions: [Deny]
+{{- if include "shoal.hasRegistry" . }}
+---
+# The annotation shoal.dev/upload is a login for the built-in registry. The right to change a ModelDistribution is not enough
+# to get one.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: shoal-uploads
+  labels: {{- $labels | nindent 4 }}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+    - apiGroups: [ack.alibabacloud.com]
+      apiVersions: ["*"]
+      resources: [modeldistributions]
+      operations: [UPDATE]
+  matchConditions:
+  - name: new-login
+    expression: >-
+      has(object.metadata.annotations) && "shoal.dev/upload" in object.metadata.annotations &&
+      !(has(oldObject.metadata.annotations) && "shoal.dev/upload" in oldObject.metadata.annotations &&
+      oldObject.metadata.annotations["shoal.dev/upload"] == object.metadata.annotations["shoal.dev/upload"])
+  validations:
+  - expression: >-
+      authorizer.group("ack.alibabacloud.com").resource("modeldistributions").namespace(request.namespace).check("create").allowed()
+    message: uploading a model needs the right to create ModelDistributions in its namespace
+    reason: Forbidden
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: shoal-uploads
+  labels: {{- $labels | nindent 4 }}
+spec:
+  policyName: shoal-uploads
+  validationActions: [Deny]
+{{- end }}
 {{- if .Values.member.enabled }}
 ---
-# The controller can create only volumes of models, which the driver mounts read-only. With another kind of volume, Pods could get
-# any folder of a node. It can change and delete only volumes that Shoal has created, and delete the claim of a lost mirror.
+# The controller can create only volumes of Shoal's driver. With another kind of volume, Pods could get any folder of a
+# node. It can change and delete only volumes that Shoal has created, and delete the claim of a lost mirror.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -64,6 +102,8 @@ spec:
   validations:
   - expression: >-
       oldObject == null || has(oldObject.metadata.labels) && "shoal.dev/replica" in oldObject.metadata.labels ||
+      request.name == "shoal-registry" &&
+      (request.resource.resource == "persistentvolumes" || request.namespace == "{{ include "shoal.namespace" . }}") ||
       object == null && request.resource.resource == "persistentvolumeclaims" &&
       request.namespace == "{{ include "shoal.namespace" . }}" && request.name.matches("^models-shoal-mirror-[0-9]+$")
     message: the controller changes only volumes with the label shoal.dev/replica

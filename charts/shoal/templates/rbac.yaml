@@ -36,6 +36,12 @@ rules:
   resources: [namespaces]
   resourceNames: [kube-system]
   verbs: [get]
+{{- if and (include "shoal.hasRegistry" .) (not .Values.member.enabled) }}
+# The volume and the node of the built-in registry.
+- apiGroups: [""]
+  resources: [persistentvolumes, nodes]
+  verbs: [get]
+{{- end }}
 {{- if eq .Values.hub.packer "job" }}
 # Packing Jobs. The permission to create them is per namespace, see below.
 - apiGroups: [batch]
@@ -129,6 +135,24 @@ rules:
   {{- end }}
   verbs: [get, delete]
 {{- end }}
+{{- end }}
+{{- if include "shoal.hasRegistry" . }}
+# Give the built-in registry a volume, and replace its Pod.
+- apiGroups: [apps]
+  resources: [statefulsets]
+  resourceNames: [shoal-registry]
+  verbs: [get]
+- apiGroups: [""]
+  resources: [pods]
+  resourceNames: [shoal-registry-0]
+  verbs: [delete]
+- apiGroups: [""]
+  resources: [persistentvolumeclaims]
+  verbs: [create]
+- apiGroups: [""]
+  resources: [persistentvolumeclaims]
+  resourceNames: [shoal-registry]
+  verbs: [get, patch, delete]
 {{- end }}
 {{- if and .Values.member.enabled (include "shoal.hasPolicies" .) }}
 # The Secrets shoal-pull-*, see pull-secrets.yaml.

@@ -56,7 +56,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 ---
-# The Job stops the controller, and lets the peers restore their nodes.
+# The Job stops the controller and the built-in registry, and lets the peers restore their nodes.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -68,6 +68,10 @@ rules:
 - apiGroups: [apps]
   resources: [deployments]
   resourceNames: [shoal-controller]
+  verbs: [patch]
+- apiGroups: [apps]
+  resources: [statefulsets]
+  resourceNames: [shoal-registry]
   verbs: [patch]
 - apiGroups: [apps]
   resources: [daemonsets]
