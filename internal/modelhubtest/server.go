@@ -12,6 +12,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"maps"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -28,6 +29,8 @@ const Token = "hf_THE-TOKEN"
 type Config struct {
 	// Page is the maximum number of entries on a page of a list of Hugging Face. 0 means 1000, as on the real hub.
 	Page int
+	// Listen returns the listener of each server. nil means a free port of 127.0.0.1.
+	Listen func() net.Listener
 	// Faults returns the fault of a request. It is called by many goroutines. nil means no faults.
 	Faults func(*http.Request) faults.Fault
 }
@@ -90,7 +93,12 @@ func Start(cfg Config) *Server {
 		name    string
 		handler func(*faults.Writer, *http.Request)
 	}{{&s.HuggingFace, "Hugging Face", s.serveHuggingFace}, {&s.ModelScope, "ModelScope", s.serveModelScope}, {&s.Storage, "storage", s.serveStorage}} {
-		server := httptest.NewServer(s.withFaults(h.name, h.handler))
+		server := httptest.NewUnstartedServer(s.withFaults(h.name, h.handler))
+		if cfg.Listen != nil {
+			server.Listener.Close()
+			server.Listener = cfg.Listen()
+		}
+		server.Start()
 		*h.url = server.URL
 		s.servers = append(s.servers, server)
 	}

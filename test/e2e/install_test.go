@@ -35,6 +35,8 @@ type installation struct {
 	home    string // of helm and kubectl
 	// programs are folders whose helm and kubectl replace those of make tools.
 	programs []string
+	// env has further variables for commands.
+	env []string
 }
 
 func newInstallation(t testing.TB, c *cluster.Cluster, client kubernetes.Interface) *installation {
@@ -58,6 +60,7 @@ func (i *installation) command(ctx context.Context, argv ...string) *exec.Cmd {
 	cmd.Dir = root
 	cmd.Env = append(os.Environ(), "PATH="+strings.Join(folders, ":")+":"+os.Getenv("PATH"), "KUBECONFIG="+i.cluster.Kubeconfig(cluster.Admin),
 		"HELM_CACHE_HOME="+i.home, "HELM_CONFIG_HOME="+i.home, "HELM_DATA_HOME="+i.home, "KUBECACHEDIR="+i.home, "IMAGE_PLATFORMS=linux/amd64")
+	cmd.Env = append(cmd.Env, i.env...)
 	return cmd
 }
 
@@ -95,22 +98,19 @@ func (i *installation) state() string {
 	return text.String()
 }
 
-// readmeLines returns the commands in the README's section about Kubernetes.
-func readmeLines(t *testing.T) []string {
+// readmeLines returns the commands in the README's section about Kubernetes: those that build Shoal, and the three that
+// bring a model into a Pod.
+func readmeLines(t *testing.T) (build []string, install, distribute, pod string) {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(root, "README.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	found := regexp.MustCompile("(?s)\n## On Kubernetes\n.*?```sh\n(.*?)```").FindSubmatch(text)
+	found := regexp.MustCompile("(?s)\n## On Kubernetes\n.*?```sh\n(.*?)\n```.*?```sh\n([^\n]+)\n([^\n]+)\n([^\n]+)\n```").FindStringSubmatch(string(text))
 	if found == nil {
-		t.Fatal("the README has no commands in its section On Kubernetes")
+		t.Fatal("the README's section On Kubernetes lacks the commands that build Shoal, or the three others")
 	}
-	lines := strings.Split(strings.TrimSpace(string(found[1])), "\n")
-	if len(lines) > 10 {
-		t.Errorf("%d lines are more than ten", len(lines))
-	}
-	return lines
+	return strings.Split(found[1], "\n"), found[2], found[3], found[4]
 }
 
 // follow runs the commands of the README, each on the machine that the README says.
@@ -159,7 +159,8 @@ func TestInstall(t *testing.T) {
 		before[n.Name] = snapshot(t, n)
 	}
 
-	i.follow(readmeLines(t))
+	build, install, _, _ := readmeLines(t)
+	i.follow(append(build, install, "kubectl apply --filename examples/modeldistribution.yaml"))
 
 	// The services of the example are simulated, because this machine is not in Alibaba Cloud. The mirror reads slowly,
 	// so that there is time for an upgrade.

@@ -206,20 +206,7 @@ func registryWithoutChunks(t *testing.T, services *sample) (host string) {
 func importLibC(t *testing.T, llama string, n *cluster.Node) (reference string) {
 	t.Helper()
 	reference = "shoal.test/libc:1"
-	libraries, err := exec.CommandContext(within(t), "ldd", "/bin/sh", llama+"/bin/llama-completion").Output()
-	must(t, err)
-	files := cluster.Files{"/bin/sh": "/bin/sh"}
-	for word := range strings.FieldsSeq(string(libraries)) {
-		if strings.HasPrefix(word, "/lib") || strings.HasPrefix(word, "/usr/lib") {
-			files[word] = word
-		}
-	}
-	archive, err := os.Create(filepath.Join(t.TempDir(), "libc.tar"))
-	must(t, err)
-	defer archive.Close()
-	image := cluster.Image{Entrypoint: []string{"/bin/sh"}, Layers: []cluster.Files{files}}
-	must(t, image.WriteTar(archive, reference))
-	must(t, n.Import(within(t), archive.Name()))
+	importPrograms(t, reference, cluster.Files{"/bin/sh": "/bin/sh"}, []string{llama + "/bin/llama-completion"}, n)
 	return reference
 }
 

@@ -5,8 +5,11 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -36,6 +39,26 @@ func importReader(t testing.TB, nodes ...*cluster.Node) {
 		if err := n.Import(within(t), file); err != nil {
 			t.Fatal(err)
 		}
+	}
+}
+
+// importPrograms imports an image with programs of this machine, and with the libraries that they and others need.
+func importPrograms(t *testing.T, reference string, programs cluster.Files, others []string, nodes ...*cluster.Node) {
+	t.Helper()
+	libraries, err := exec.CommandContext(within(t), "ldd", slices.AppendSeq(slices.Clone(others), maps.Values(programs))...).Output()
+	must(t, err)
+	files := maps.Clone(programs)
+	for word := range strings.FieldsSeq(string(libraries)) {
+		if strings.HasPrefix(word, "/lib") || strings.HasPrefix(word, "/usr/lib") {
+			files[word] = word
+		}
+	}
+	archive, err := os.Create(filepath.Join(t.TempDir(), "programs.tar"))
+	must(t, err)
+	defer archive.Close()
+	must(t, cluster.Image{Entrypoint: []string{"/bin/sh"}, Layers: []cluster.Files{files}}.WriteTar(archive, reference))
+	for _, n := range nodes {
+		must(t, n.Import(within(t), archive.Name()))
 	}
 }
 

@@ -129,11 +129,20 @@ func (s *sample) staysInMemory(t *testing.T, client kubernetes.Interface, preloa
 // kill kills all processes of one of Shoal's components in the test clusters at the same time.
 func kill(t *testing.T, component string) {
 	t.Helper()
+	for _, pid := range processesOf(t, component) {
+		if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// processesOf returns the processes of one of Shoal's components in the test clusters. There is at least one.
+func processesOf(t *testing.T, component string) (pids []int) {
+	t.Helper()
 	all, err := filepath.Glob("/proc/[0-9]*/cmdline")
 	if err != nil {
 		t.Fatal(err)
 	}
-	killed := 0
 	for _, name := range all {
 		line, err := os.ReadFile(name)
 		if err != nil {
@@ -148,17 +157,13 @@ func kill(t *testing.T, component string) {
 			continue // it belongs to another test, or to the developer
 		}
 		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(name)))
-		if err == nil {
-			err = syscall.Kill(pid, syscall.SIGKILL)
-		}
-		if err != nil {
-			t.Error(err)
-		}
-		killed++
+		must(t, err)
+		pids = append(pids, pid)
 	}
-	if killed == 0 {
+	if len(pids) == 0 {
 		t.Fatalf("no %s runs", component)
 	}
+	return pids
 }
 
 // TestKills: while three of four nodes are preloaded, each component is killed. Then one of the three nodes is lost.

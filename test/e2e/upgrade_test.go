@@ -46,6 +46,7 @@ func TestUpgrade(t *testing.T) {
 		must(t, n.Import(within(t), filepath.Join(old, "bin/shoal-image.tar")))
 	}
 	s.secrets(i)
+	i.apply(brokenClass) // the built-in registry gets no volume from it
 	values := i.file(map[string]any{
 		"cluster": map[string]any{"region": "cn-hangzhou"}, "hub": map[string]any{"reach": s.reach},
 		"mirror": map[string]any{"upstreams": []any{map[string]any{"name": hangzhouHost, "address": s.reach[hangzhouHost], "secret": "pull"}}},
