@@ -46,10 +46,10 @@ linters:
             - pkg: github.com/hashicorp/memberlist
               desc: only package gossip
         registry:
-          files: ["!**/mirror/*.go", "!**/internal/registryserver/*.go", "!**/*_test.go"]
+          files: ["!**/internal/builtin/server/*.go", "!**/internal/distributionapp/*.go", "!**/internal/registryserver/*.go", "!**/*_test.go"]
           deny:
             - pkg: github.com/distribution/distribution
-              desc: only mirror, the embedded registry and tests
+              desc: only the built-in registry, that of the demo, and tests
     sloglint:
       attr-only: false
       no-mixed-args: true

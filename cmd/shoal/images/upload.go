@@ -60,7 +60,7 @@ func (u *Uploader) Check(cmd *cobra.Command, name string) error {
 func (u *Uploader) Upload(cmd *cobra.Command, name string) distribution.UploadFunc {
 	return func(ctx context.Context, task distribution.UploadTask) error {
 		limitGarbage(0)
-		t, end := startDisplay(cmd, "uploading")
+		t, end := startDisplay(cmd, "uploading") //nolint:contextcheck // only ^C, and not a timeout, says how to continue
 		defer end()
 		repo, err := task.Open(registry.Config{Retrying: t.retrying})
 		if err != nil {

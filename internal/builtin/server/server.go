@@ -144,12 +144,12 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 	if err := who.check(r.Method, to); err != nil {
 		return err
 	}
-	switch {
-	case to.kind == kindStatus:
+	switch to.kind {
+	case kindStatus:
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(builtin.Status{Run: s.run}) // an error means that the client is gone
 		return nil
-	case to.kind == kindReservation:
+	case kindReservation:
 		return s.serveReservation(w, r, to)
 	}
 	r = r.Clone(distributionapp.WithLogger(r.Context(), s.cfg.Log))
