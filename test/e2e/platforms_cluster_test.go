@@ -79,6 +79,7 @@ func newPlatform(t *testing.T, cfg platformConfig) *platform {
 	p.models = p.addRegistry("models", cluster.RegistryOptions{TLS: true, User: pushUser, Password: pushPassword})
 	p.cas = p.authorityOf(p.models)
 	p.prepare()
+	p.run("make", "build")
 	importReader(t, c.Nodes...)
 	return p
 }
@@ -129,7 +130,7 @@ func (p *platform) values(more map[string]any) map[string]any {
 	return values
 }
 
-// distribute creates a ModelDistribution that preloads no node, and waits until it is Ready.
+// distribute creates a ModelDistribution that preloads no node, and waits until it is Ready. It also uploads a folder.
 func (p *platform) distribute() {
 	p.t.Helper()
 	p.run("kubectl", "create", "secret", "generic", "access", "--from-literal=akId="+accessKey, "--from-literal=akSecret="+accessSecret)
@@ -149,6 +150,7 @@ spec:
     clusters: {allClusters: true}
 `, sampleName, sampleBucket, ossHost, sampleFolder, p.models.Host))
 	p.run("kubectl", "wait", "--for=condition=Ready", "modeldistribution/"+sampleName, "--timeout=3m")
+	p.run("bin/shoal", "distribute", newModel("uploaded", 1<<20).folder(p.t, "uploaded"), "--timeout=3m") // to the built-in registry
 }
 
 // restrictedReader returns a reader of the model's claim that meets the restricted Pod Security Standard.
