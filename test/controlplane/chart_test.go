@@ -280,6 +280,8 @@ func TestChartPermissions(t *testing.T) {
 		{"get", "", "secrets", "shoal-pull-1", shoalNS, all},
 		{"patch", "", "secrets", "shoal-pull-1", shoalNS, "default"},
 		{"delete", "", "pods", "shoal-mirror-0", shoalNS, "default member"},
+		{"delete", "", "pods", "shoal-registry-0", shoalNS, hubs},
+		{"patch", "apps", "statefulsets", "shoal-registry", shoalNS, none},
 		{"delete", "", "pods", "shoal-peer-abcde", shoalNS, none},
 		{"patch", "apps", "daemonsets", "shoal-peer", shoalNS, none},
 	}

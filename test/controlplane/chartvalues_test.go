@@ -219,7 +219,10 @@ func TestChartRegistry(t *testing.T) {
 		}
 	}
 	for values, want := range map[string]string{"": "system", ",registry.nodeSelector.pool=disks": "disks"} {
-		_, objects := render(t, chart, "--set=controller.nodeSelector.pool=system"+values)
+		out, objects := render(t, chart, "--set=controller.nodeSelector.pool=system"+values)
+		if strings.Contains(out, "- kind: ServiceAccount\n  name: shoal-registry") {
+			t.Error("a role is bound to the registry, which needs no rights in the API server")
+		}
 		if got := objects["StatefulSet/shoal-registry"].Spec.Template.Spec.NodeSelector["pool"]; got != want {
 			t.Errorf("the registry runs in the pool %q, want %q", got, want)
 		}

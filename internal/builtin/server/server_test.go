@@ -15,6 +15,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 	"oras.land/oras-go/v2/registry/remote/auth"
@@ -287,6 +289,20 @@ func TestAskHub(t *testing.T) {
 			t.Errorf("%q: %v", password, err)
 		}
 	}
+}
+
+func TestLoginEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var answer error
+		logins := newLoginCache(func(context.Context, string, string) (builtin.Grant, error) { return builtin.Grant{}, answer })
+		for _, want := range []error{nil, nil, ErrRefused} {
+			if _, err := logins.check(t.Context(), "user", "password"); !errors.Is(err, want) {
+				t.Errorf("got %v, want %v", err, want)
+			}
+			answer = ErrRefused
+			time.Sleep(loginTime * 3 / 4)
+		}
+	})
 }
 
 func TestNewerFolder(t *testing.T) {
