@@ -220,7 +220,15 @@ func TestSourceFaults(t *testing.T) {
 		"empty": {
 			change: func(md *v1alpha1.ModelDistribution) { md.Spec.ModelSource.OSS.Path = "/nothing" },
 			want:   []string{"nothing/", "there is no object"},
-			mend:   func(string, *v1alpha1.ModelDistribution) { s.put("nothing", files) },
+			mend: func(name string, _ *v1alpha1.ModelDistribution) {
+				pause := func(paused string) {
+					s.server.kubectl(t, "patch", "mdist", name, "--type=merge", "-p", `{"spec":{"paused":`+paused+`}}`)
+				}
+				pause("true") // or the hub could pack the first of the files alone
+				s.server.until(t, name, "paused", func(md *v1alpha1.ModelDistribution) bool { return md.Status.Phase == v1alpha1.PhasePaused })
+				s.put("nothing", files)
+				pause("false")
+			},
 		},
 		"truncated": {
 			fault: func(r *http.Request) osstest.Fault {

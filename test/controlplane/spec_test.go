@@ -80,7 +80,8 @@ func specsAreJudged(t *testing.T, s *server) {
 		{"too many patterns", `spec: {modelSource: {include: [` + strings.Repeat("a,", 33) + `]}}`, "must have at most 32 items"},
 
 		// Registries.
-		{"no registry", registry(``), "should have at least 1 items"},
+		{"an empty list of registries", registry(``), ""},
+		{"no registry", `spec: {targets: {registries: null}}`, ""},
 		{"no targets", `spec: {targets: null}`, "spec.targets: Required value"},
 		{"too many registries", registry(strings.Repeat(`{host: a, options: {type: Generic}},`, 17)), "must have at most 16 items"},
 		{"the same registry twice", registry(strings.Repeat(`{host: a, options: {type: Generic}},`, 2)), "two registries are the same place"},

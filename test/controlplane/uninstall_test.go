@@ -77,6 +77,7 @@ func TestUninstall(t *testing.T) {
 		"Nodes that were restored: 2. On them, containerd's configuration is as it was before Shoal, the models stay in /var/lib/shoal.\n",
 		"Nodes that were not restored: 1.\n  n3: its old Pod has not ended\nRun this as root",
 		"/shoal peer uninstall --dir=/host/var/lib/shoal --containerd-config=auto --host-root=/host --keep-models\n",
+		"The claim shoal-system/shoal-registry of the built-in registry stays",
 		"What the controller wrote into the namespace shoal-system stays",
 		"Shoal's CustomResourceDefinitions stay",
 	} {
@@ -103,7 +104,7 @@ func TestUninstall(t *testing.T) {
 	if again := i.uninstall(t, "--keep-models"); !strings.Contains(again, "Nodes that were restored: 3.") || strings.Contains(again, "not restored") {
 		t.Errorf("the second time:\n%s", again)
 	}
-	s.kubectl(t, "delete", "-n", shoalNS, "daemonset/shoal-peer", "deployment/shoal-controller")
+	s.kubectl(t, "delete", "-n", shoalNS, "daemonset/shoal-peer", "deployment/shoal-controller", "statefulset/shoal-registry")
 	s.kubectl(t, "patch", "modeldistribution", "one", "--type=merge", "-p", `{"metadata":{"finalizers":null}}`)
 	s.kubectl(t, "delete", "crd", "--all")
 	if nothing := i.uninstall(t, "--keep-crds=false"); nothing != "" {
