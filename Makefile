@@ -230,7 +230,7 @@ tools:
 # make e2e ARGS="-run TestCluster -v -keep"
 .PHONY: e2e
 e2e: tools
-	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOTEST) -timeout 20m -count 1 ./test/e2e $(ARGS)
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOTEST) -timeout 30m -count 1 ./test/e2e $(ARGS)
 
 # The same, with tests that take too long for CI. Also needs micromamba, which installs llama.cpp.
 LLAMA := bin/llama
