@@ -20,7 +20,15 @@ import (
 	"github.com/shoal-project/shoal/internal/certs"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	// memberlist's Shutdown does not wait for exchanges that have begun. They end with their timeouts, after seconds.
+	const list = "github.com/hashicorp/memberlist.(*Memberlist)."
+	var unfinished []goleak.Option
+	for _, exchange := range []string{"probeNode", "sendPingAndWaitForAck", "pushPull", "handleConn", "handleIndirectPing.func2"} {
+		unfinished = append(unfinished, goleak.IgnoreAnyFunction(list+exchange))
+	}
+	goleak.VerifyTestMain(m, unfinished...)
+}
 
 // node is a running Gossip.
 type node struct {
