@@ -173,15 +173,28 @@ bench: bin/shoal bin/fanout
 	$(FANOUT) --nodes 8 --rate 100mbit --scenario cold,staggered
 	go run ./bench/plot <$(RESULTS) >docs/fanout.svg
 
-# Measures how fast one node sends a model to another one on loopback, and the CPU time of both, compared with net/http and curl. The last
-# line of the output is a JSON object.
-# make bench-node SIZE=2GiB ARGS="--runs 5 --cpus 1"
-.PHONY: bench-node bin/node
-bin/node:
-	go build -o $@ ./bench/node
-bench-node: SIZE = 2GiB
-bench-node: bin/shoal bin/node
-	@bin/node --size $(SIZE) $(ARGS)
+# Measures Shoal on links without a limit, beside aria2, libtorrent, crane and the least work that a node can do. Needs
+# root, Debian and 10 GiB of memory. BEFORE names a release that is measured in turns. The last line of the output is a
+# JSON object.
+# make bench-fast BEFORE=c1191a0 ARGS="--only cold,floor --runs 5"
+.PHONY: bench-fast bench-node bin/fast
+bin/fast:
+	go build -ldflags "-X main.revision=$$(git describe --always --dirty --abbrev=12)" -o $@ ./bench/fast
+bench-fast: SIZE = 1GiB
+bench-fast: bin/shoal bin/fast bin/crane $(BEFORE:%=bin/releases/%)
+	@command -v aria2c >/dev/null && /usr/bin/python3 -c 'import libtorrent' 2>/dev/null || \
+	  { apt-get update -qq && apt-get install -qq -y --no-install-recommends aria2 python3-libtorrent; }
+	@bin/fast --size $(SIZE) $(BEFORE:%=--before bin/releases/%) $(ARGS)
+
+bench-node:
+	@$(MAKE) --no-print-directory bench-fast ARGS="--only floor,libtorrent $(ARGS)"
+
+bin/crane: test/tools/go.mod
+	cd test/tools && go build -o ../../$@ github.com/google/go-containerregistry/cmd/crane
+
+# The source of a release.
+bin/releases/%:
+	rm -rf $@.new && mkdir -p $@.new && git archive $* | tar -x -C $@.new && mv $@.new $@
 
 # Measures the CPU time and the memory of shoal push for 10,000 and 100,000 small files, and for large ones. The last line of the
 # output is a JSON object.

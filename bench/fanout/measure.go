@@ -19,6 +19,7 @@ type counters struct {
 	registry  int64 // bytes that the registry sent
 	mirror    int64 // bytes of blobs that the mirror sent
 	mirrorCPU float64
+	rescues   int64 // leases of pieces that the zone already had
 	thinLink  int64 // bytes from the first zone to the second one
 	nodes     map[string]nodeCounters
 }
@@ -92,6 +93,9 @@ func (r *region) readCounters(ctx context.Context) (c counters, err error) {
 		return c, err
 	}
 	if c.mirrorCPU, err = r.mirror.CPU(); err != nil {
+		return c, err
+	}
+	if c.rescues, err = r.tracker.Metric(ctx, `shoal_tracker_leases_total{kind="rescue"}`); err != nil {
 		return c, err
 	}
 	if r.bed.ZoneLink != "" {
@@ -180,6 +184,7 @@ func (r *region) measure(ctx context.Context, res *result, nodes []*node) error 
 	res.LinkOverhead = float64(links)/float64(max(received, 1)) - 1
 	res.RegistryCopies = float64(now.registry-r.before.registry) / total
 	res.MirrorCopies = float64(now.mirror-r.before.mirror) / total
+	res.Rescues = now.rescues - r.before.rescues
 	res.CPUMirror = (now.mirrorCPU - r.before.mirrorCPU) / gib
 	res.ThinCopies = float64(now.thinLink-r.before.thinLink) / total
 	mirrorMemory, err := probe.AnonymousMemory(r.mirror.Pid())

@@ -1,14 +1,10 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"io"
-	"os"
-	"runtime"
 	"slices"
-	"strings"
 	"text/tabwriter"
 )
 
@@ -27,6 +23,7 @@ type result struct {
 	Ratio          float64 `json:"ratio"` // LastS / BoundS
 	RegistryCopies float64 `json:"origin_copies"`
 	MirrorCopies   float64 `json:"mirror_copies"`
+	Rescues        int64   `json:"rescues"` // pieces that were leased again, because their holders seemed not to send them
 	DuplicateRatio float64 `json:"duplicate_ratio"`
 	CPUNode        float64 `json:"cpu_s_per_gib_node"`
 	CPUMirror      float64 `json:"cpu_s_per_gib_mirror"`
@@ -47,25 +44,6 @@ type result struct {
 
 // revision is the commit from which this program was built. The Makefile sets it.
 var revision string
-
-// describeMachine names the CPUs, and the algorithm by which TCP reacts to a full link. The network namespaces inherit the algorithm from the
-// machine.
-func describeMachine() string {
-	model := runtime.GOARCH
-	if raw, err := os.ReadFile("/proc/cpuinfo"); err == nil {
-		for text := range strings.Lines(string(raw)) {
-			if key, value, ok := strings.Cut(text, ":"); ok && strings.TrimSpace(key) == "model name" {
-				model = strings.TrimSpace(value)
-				break
-			}
-		}
-	}
-	control, err := os.ReadFile("/proc/sys/net/ipv4/tcp_congestion_control")
-	if err != nil {
-		control = []byte("TCP unknown")
-	}
-	return fmt.Sprintf("%d CPUs, %s, %s", runtime.NumCPU(), model, bytes.TrimSpace(control))
-}
 
 // baseline is what the same links do without Shoal.
 type baseline struct {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/docker/go-units"
 
+	"github.com/shoal-project/shoal/bench/internal/results"
 	"github.com/shoal-project/shoal/internal/testbed"
 	"github.com/shoal-project/shoal/internal/testbed/sample"
 )
@@ -47,13 +48,13 @@ func measureAll(ctx context.Context, f flags, dir string) error {
 	if err := s.makeModels(ctx, chosen); err != nil {
 		return err
 	}
-	var results []result
+	var all []result
 	for _, scenario := range chosen {
 		r, err := s.medianOfRuns(ctx, scenario)
 		if err != nil {
 			return fmt.Errorf("%s: %w", scenario.name, err)
 		}
-		results = append(results, r)
+		all = append(all, r)
 	}
 	var baselines []baseline
 	if f.baselines {
@@ -64,13 +65,13 @@ func measureAll(ctx context.Context, f flags, dir string) error {
 			fmt.Printf("%s, %d nodes: %.2f s, %.2f times the bound\n", b.Name, b.Nodes, b.LastS, b.Ratio)
 		}
 	}
-	if err := writeTable(os.Stdout, results); err != nil {
+	if err := writeTable(os.Stdout, all); err != nil {
 		return err
 	}
-	if err := s.appendResults(results, baselines); err != nil {
+	if err := s.appendResults(all, baselines); err != nil {
 		return err
 	}
-	return json.NewEncoder(os.Stdout).Encode(results[len(results)-1])
+	return json.NewEncoder(os.Stdout).Encode(all[len(all)-1])
 }
 
 func newSuite(f flags, dir string) (s *suite, err error) {
@@ -89,7 +90,7 @@ func newSuite(f flags, dir string) (s *suite, err error) {
 }
 
 // appendResults writes a line of JSON for each result to the file of --out.
-func (s *suite) appendResults(results []result, baselines []baseline) (err error) {
+func (s *suite) appendResults(all []result, baselines []baseline) (err error) {
 	if s.flags.out == "" {
 		return nil
 	}
@@ -99,7 +100,7 @@ func (s *suite) appendResults(results []result, baselines []baseline) (err error
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	lines := json.NewEncoder(f)
-	for _, r := range results {
+	for _, r := range all {
 		if err := lines.Encode(r); err != nil {
 			return err
 		}
@@ -214,7 +215,7 @@ func (s *suite) runOnce(ctx context.Context, c scenario) (res result, err error)
 		return res, err
 	}
 	res.Scenario, res.Rate, res.Nodes, res.Transport = c.name, s.flags.rate, s.flags.nodes, "mTLS"
-	res.Commit, res.Machine = revision, describeMachine()
+	res.Commit, res.Machine = revision, results.Machine()
 	if s.flags.plaintext {
 		res.Transport = "none"
 	}

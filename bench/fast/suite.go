@@ -1,0 +1,265 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"text/tabwriter"
+
+	"github.com/docker/go-units"
+
+	"github.com/shoal-project/shoal/bench/internal/results"
+	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testbed/program"
+	"github.com/shoal-project/shoal/internal/testbed/sample"
+)
+
+// dirPrefix begins the names of the folders that killed runs leave. The next run removes them.
+const dirPrefix = "shoal-bench-fast-"
+
+// suite is what all comparisons share.
+type suite struct {
+	flags    flags
+	dir      string // for all data
+	self     string // this program
+	size     int64  // of a model, in bytes
+	place    program.Place
+	subjects []*subject
+	registry string                // address
+	model    map[shape]*modelImage // the models that the registry has
+}
+
+// subject is a version of Shoal.
+type subject struct {
+	name, commit string // as in results.Line
+	shoal        string // the program
+	source       string // its folder
+}
+
+// figures are the results of one run, by name.
+type figures map[string]float64
+
+func measureAll(ctx context.Context, f flags) (err error) {
+	chosen, err := chooseComparisons(f.only)
+	if err != nil {
+		return err
+	}
+	// This name in the abstract namespace (unix(7)) allows one benchmark at a time, and disappears with this process.
+	lock, err := (&net.ListenConfig{}).Listen(ctx, "unix", "@shoal-bench")
+	if err != nil {
+		return fmt.Errorf("another benchmark is running, and both would be slower: %w", err)
+	}
+	defer lock.Close()
+	s, err := newSuite(f)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, sample.Remove(s.dir)) }()
+	if err := s.addSubjects(ctx); err != nil {
+		return err
+	}
+	var all []results.Line
+	for _, c := range chosen {
+		lines, err := s.compare(ctx, c)
+		if err == nil && f.out != "" {
+			err = results.Save(f.out, lines)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", c.name, err)
+		}
+		all = append(all, lines...)
+	}
+	return printLines(all)
+}
+
+func chooseComparisons(only string) (chosen []comparison, err error) {
+	if only == "" {
+		return comparisons, nil
+	}
+	for name := range strings.SplitSeq(only, ",") {
+		i := slices.IndexFunc(comparisons, func(c comparison) bool { return c.name == name })
+		if i < 0 {
+			return nil, fmt.Errorf("--only %q: there is no such comparison; --help lists them", name)
+		}
+		chosen = append(chosen, comparisons[i])
+	}
+	return chosen, nil
+}
+
+func newSuite(f flags) (s *suite, err error) {
+	if f.runs < 1 {
+		return nil, fmt.Errorf("--runs %d: use at least 1", f.runs)
+	}
+	s = &suite{flags: f}
+	if s.size, err = units.RAMInBytes(f.size); err != nil || s.size < 64<<20 {
+		return nil, fmt.Errorf("--size %q: use at least 64MiB", f.size)
+	}
+	if s.self, err = os.Executable(); err != nil {
+		return nil, err
+	}
+	left, err := filepath.Glob(filepath.Join(f.dir, dirPrefix+"*"))
+	for _, dir := range left {
+		err = errors.Join(err, sample.Remove(dir))
+	}
+	if err != nil {
+		return nil, err
+	}
+	if s.dir, err = os.MkdirTemp(f.dir, dirPrefix); err != nil {
+		return nil, err
+	}
+	s.place = program.Place{Name: "loopback", Logs: f.logs, Command: s.command}
+	return s, certs.CreateCA(s.path("ca"))
+}
+
+// command returns a command that ends with this process, and that knows neither the user's logins nor a cache.
+func (s *suite) command(args ...string) *exec.Cmd {
+	cmd := exec.Command(args[0], args[1:]...) //nolint:noctx // ended by its owner
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
+	cmd.Env = append(os.Environ(), "XDG_CACHE_HOME="+s.path("cache"), "DOCKER_CONFIG="+s.path("docker"))
+	return cmd
+}
+
+// touchMemory fills as much memory as the next step will write, and frees it. A virtual machine can take twice as long for
+// memory that it has not used in the last seconds. That would decide each ratio by the order of its two sides.
+func (s *suite) touchMemory(bytes int64) error {
+	f, err := os.Create(s.path("touched"))
+	if err != nil {
+		return err
+	}
+	zeros := make([]byte, 1<<20)
+	for left := bytes + bytes/4; left > 0 && err == nil; left -= int64(len(zeros)) {
+		_, err = f.Write(zeros)
+	}
+	return errors.Join(err, f.Close(), os.Remove(f.Name()))
+}
+
+func (s *suite) path(names ...string) string { return filepath.Join(s.dir, filepath.Join(names...)) }
+
+func (s *suite) addSubjects(ctx context.Context) error {
+	shoal, err := filepath.Abs(s.flags.shoal)
+	if err != nil {
+		return err
+	}
+	if _, err := os.Stat(shoal); err != nil {
+		return fmt.Errorf("%w: run make build", err)
+	}
+	s.subjects = []*subject{{results.Now, revision, shoal, "."}}
+	if s.flags.before == "" {
+		return nil
+	}
+	before := &subject{results.Before, filepath.Base(s.flags.before), s.path("shoal-before"), s.flags.before}
+	s.subjects = append(s.subjects, before)
+	_, err = runGo(ctx, before.source, "build", "-o", before.shoal, "./cmd/shoal")
+	return err
+}
+
+func runGo(ctx context.Context, dir string, args ...string) (string, error) {
+	var stderr strings.Builder
+	cmd := exec.CommandContext(ctx, "go", args...)
+	cmd.Dir, cmd.Stderr = dir, &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, &stderr)
+	}
+	return strings.TrimSpace(string(out)), nil
+}
+
+// compare runs a comparison with an empty registry. The subjects take turns, so that a slow minute of the machine
+// affects all of them. Run 0 creates the models, and does not count.
+func (s *suite) compare(ctx context.Context, c comparison) (lines []results.Line, err error) {
+	var stopRegistry func() error
+	if s.registry, stopRegistry, err = startRegistry(ctx, s.path("registry")); err != nil {
+		return nil, err
+	}
+	s.model = map[shape]*modelImage{}
+	defer func() { err = errors.Join(err, stopRegistry(), sample.Remove(s.path("models"))) }()
+	var regions []*region
+	for _, of := range s.subjects {
+		r, err := s.newRegion(ctx, of, c.plaintext)
+		if err != nil {
+			return nil, err
+		}
+		defer r.tracker.Kill()
+		regions = append(regions, r)
+	}
+	runs := make([]map[string][]float64, len(regions))
+	for run := range s.flags.runs + 1 {
+		for i, r := range regions {
+			got, err := c.measure(r, ctx)
+			if err = errors.Join(err, r.reset(ctx)); err != nil {
+				return nil, err
+			}
+			fmt.Fprintf(os.Stderr, "%s, run %d, %s: %v\n", c.name, run, r.name, got)
+			if run == 0 {
+				runs[i] = map[string][]float64{}
+				continue
+			}
+			for name, value := range got {
+				runs[i][name] = append(runs[i][name], value)
+			}
+		}
+	}
+	for i, r := range regions {
+		for _, name := range slices.Sorted(maps.Keys(runs[i])) {
+			lines = append(lines, results.Line{
+				Figure: c.name + "." + name, Program: r.name, Runs: runs[i][name],
+				Size: s.size, Commit: r.commit, Machine: results.Machine(),
+			})
+		}
+	}
+	return lines, nil
+}
+
+// startRegistry runs a registry inside this process. stop also removes its folder.
+func startRegistry(ctx context.Context, dir string) (addr string, stop func() error, err error) {
+	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
+	if err != nil {
+		return "", nil, err
+	}
+	server, err := registryserver.New(registryserver.Config{Dir: dir, Listener: l}) //nolint:contextcheck // Run gets it
+	if err != nil {
+		return "", nil, errors.Join(err, l.Close())
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	var failure error
+	running.Go(func() { failure = server.Run(ctx) })
+	return l.Addr().String(), func() error {
+		cancel()
+		running.Wait()
+		return errors.Join(failure, sample.Remove(dir))
+	}, nil
+}
+
+func printLines(lines []results.Line) error {
+	medians := map[string]float64{}
+	t := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(t, "FIGURE\tPROGRAM\tMEDIAN\tLOWEST\tHIGHEST")
+	for _, l := range lines {
+		fmt.Fprintf(t, "%s\t%s\t%.2f\t%.2f\t%.2f\n", l.Figure, l.Program, l.Median(), slices.Min(l.Runs), slices.Max(l.Runs))
+		if l.Program == results.Now {
+			medians[l.Figure] = l.Median()
+		}
+	}
+	return errors.Join(t.Flush(), json.NewEncoder(os.Stdout).Encode(medians))
+}
+
+// String implements fmt.Stringer.
+func (f figures) String() string {
+	var words []string
+	for _, name := range slices.Sorted(maps.Keys(f)) {
+		words = append(words, fmt.Sprintf("%s %.2f", name, f[name]))
+	}
+	return strings.Join(words, ", ")
+}
