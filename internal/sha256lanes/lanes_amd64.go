@@ -1,3 +1,5 @@
+//go:build !purego
+
 package sha256lanes
 
 import "github.com/klauspost/cpuid/v2"
@@ -9,3 +11,11 @@ var wide = cpuid.CPU.Supports(cpuid.AVX512F, cpuid.AVX512BW)
 //
 //go:noescape
 func compress(s *state, at *[lanes]*byte, blocks int)
+
+// paired is true if the processor supports the instructions of compressPair.
+var paired = cpuid.CPU.Supports(cpuid.SHA, cpuid.SSSE3)
+
+// compressPair adds the next blocks of two messages to their states. The number of blocks must not be 0.
+//
+//go:noescape
+func compressPair(s *pairState, a, b *byte, blocks int)

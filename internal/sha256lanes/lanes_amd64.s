@@ -1,3 +1,5 @@
+//go:build !purego
+
 #include "textflag.h"
 
 // A to H are the eight words a to h of the hash. Each register has the word of all sixteen lanes.
@@ -362,3 +364,109 @@ DATA k<>+0x0f4(SB)/4, $0xa4506ceb
 DATA k<>+0x0f8(SB)/4, $0xbef9a3f7
 DATA k<>+0x0fc(SB)/4, $0xc67178f2
 GLOBL k<>(SB), RODATA|NOPTR, $256
+
+// The rest of this file uses the SHA extensions (Intel SDM, volume 2, SHA256RNDS2, SHA256MSG1 and SHA256MSG2). The first
+// message has its state in X1 and X2, and 16 words of its schedule in X3 to X6. The second has X7 and X8, and X9 to X12.
+
+// PAIRLOAD reads the words 4*i to 4*i+3 of both blocks.
+#define PAIRLOAD(i, first, second) \
+	MOVOU  (16*i)(SI), first  \
+	MOVOU  (16*i)(DI), second \
+	PSHUFB X15, first         \
+	PSHUFB X15, second
+
+// EXTEND replaces the four words in w0 by those 16 places later. w4, w8 and w12 have the words in between.
+#define EXTEND(w0, w4, w8, w12, t) \
+	SHA256MSG1 w4, w0    \
+	MOVO       w12, t    \
+	PALIGNR    $4, w8, t \
+	PADDD      t, w0     \
+	SHA256MSG2 w12, w0
+
+// PAIRROUNDS does the rounds 4*i to 4*i+3 of both messages. They take turns, so that one runs while the other waits.
+#define PAIRROUNDS(i, first, second) \
+	MOVOU       k<>+(16*i)(SB), X13 \
+	MOVO        X13, X14            \
+	PADDD       first, X13          \
+	PADDD       second, X14         \
+	MOVO        X13, X0             \
+	SHA256RNDS2 X0, X1, X2          \
+	MOVO        X14, X0             \
+	SHA256RNDS2 X0, X7, X8          \
+	PSHUFD      $0x0e, X13, X0      \
+	SHA256RNDS2 X0, X2, X1          \
+	PSHUFD      $0x0e, X14, X0      \
+	SHA256RNDS2 X0, X8, X7
+
+// ADDSTATE adds the state before the block, which is at offset o, and stores the sum there.
+#define ADDSTATE(o, x) \
+	MOVOU o(AX), X0 \
+	PADDD X0, x     \
+	MOVOU x, o(AX)
+
+// func compressPair(s *pairState, a, b *byte, blocks int)
+TEXT ·compressPair(SB), NOSPLIT, $0-32
+	MOVQ  s+0(FP), AX
+	MOVQ  a+8(FP), SI
+	MOVQ  b+16(FP), DI
+	MOVQ  blocks+24(FP), CX
+	MOVOU flip<>(SB), X15
+	MOVOU 0(AX), X1
+	MOVOU 16(AX), X2
+	MOVOU 32(AX), X7
+	MOVOU 48(AX), X8
+
+next:
+	PAIRLOAD(0, X3, X9)
+	PAIRLOAD(1, X4, X10)
+	PAIRLOAD(2, X5, X11)
+	PAIRLOAD(3, X6, X12)
+	PAIRROUNDS(0, X3, X9)
+	PAIRROUNDS(1, X4, X10)
+	PAIRROUNDS(2, X5, X11)
+	PAIRROUNDS(3, X6, X12)
+	EXTEND(X3, X4, X5, X6, X13)
+	EXTEND(X9, X10, X11, X12, X14)
+	PAIRROUNDS(4, X3, X9)
+	EXTEND(X4, X5, X6, X3, X13)
+	EXTEND(X10, X11, X12, X9, X14)
+	PAIRROUNDS(5, X4, X10)
+	EXTEND(X5, X6, X3, X4, X13)
+	EXTEND(X11, X12, X9, X10, X14)
+	PAIRROUNDS(6, X5, X11)
+	EXTEND(X6, X3, X4, X5, X13)
+	EXTEND(X12, X9, X10, X11, X14)
+	PAIRROUNDS(7, X6, X12)
+	EXTEND(X3, X4, X5, X6, X13)
+	EXTEND(X9, X10, X11, X12, X14)
+	PAIRROUNDS(8, X3, X9)
+	EXTEND(X4, X5, X6, X3, X13)
+	EXTEND(X10, X11, X12, X9, X14)
+	PAIRROUNDS(9, X4, X10)
+	EXTEND(X5, X6, X3, X4, X13)
+	EXTEND(X11, X12, X9, X10, X14)
+	PAIRROUNDS(10, X5, X11)
+	EXTEND(X6, X3, X4, X5, X13)
+	EXTEND(X12, X9, X10, X11, X14)
+	PAIRROUNDS(11, X6, X12)
+	EXTEND(X3, X4, X5, X6, X13)
+	EXTEND(X9, X10, X11, X12, X14)
+	PAIRROUNDS(12, X3, X9)
+	EXTEND(X4, X5, X6, X3, X13)
+	EXTEND(X10, X11, X12, X9, X14)
+	PAIRROUNDS(13, X4, X10)
+	EXTEND(X5, X6, X3, X4, X13)
+	EXTEND(X11, X12, X9, X10, X14)
+	PAIRROUNDS(14, X5, X11)
+	EXTEND(X6, X3, X4, X5, X13)
+	EXTEND(X12, X9, X10, X11, X14)
+	PAIRROUNDS(15, X6, X12)
+	ADDSTATE(0, X1)
+	ADDSTATE(16, X2)
+	ADDSTATE(32, X7)
+	ADDSTATE(48, X8)
+	ADDQ $64, SI
+	ADDQ $64, DI
+	DECQ CX
+	JNZ  next
+	RET

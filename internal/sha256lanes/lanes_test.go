@@ -1,16 +1,16 @@
-package sha256lanes_test
+package sha256lanes
 
 import (
 	"crypto/sha256"
-	"fmt"
+	"maps"
 	"math/rand/v2"
+	"slices"
 	"testing"
-
-	"github.com/shoal-project/shoal/internal/sha256lanes"
 )
 
 // TestSums compares the digests with those of crypto/sha256, for different numbers of messages, lengths and alignments.
 func TestSums(t *testing.T) {
+	t.Logf("this processor tests %v", slices.Sorted(maps.Keys(instructions())))
 	random := rand.NewChaCha8([32]byte{1})
 	buf := make([]byte, 40*1024+64)
 	_, _ = random.Read(buf)
@@ -24,13 +24,27 @@ func TestSums(t *testing.T) {
 	}
 }
 
+// instructions returns the arguments of sumsWith that this processor supports, by name.
+func instructions() map[string][2]bool {
+	all := map[string][2]bool{"standard": {}}
+	if wide {
+		all["AVX-512"] = [2]bool{true, paired}
+	}
+	if paired {
+		all["two SHA-NI"] = [2]bool{false, true}
+	}
+	return all
+}
+
 func check(t *testing.T, messages []byte, size int) {
 	t.Helper()
-	got := make([][sha256.Size]byte, len(messages)/size)
-	sha256lanes.Sums(got, messages, size)
-	for i := range got {
-		if want := sha256.Sum256(messages[i*size : (i+1)*size]); got[i] != want {
-			t.Fatalf("message %d of %d, %d bytes each, has the digest %x, not %x", i, len(got), size, got[i], want)
+	for name, use := range instructions() {
+		got := make([][sha256.Size]byte, len(messages)/size)
+		sumsWith(got, messages, size, use[0], use[1])
+		for i := range got {
+			if want := sha256.Sum256(messages[i*size : (i+1)*size]); got[i] != want {
+				t.Fatalf("%s: message %d of %d, %d bytes each, has the digest %x, not %x", name, i, len(got), size, got[i], want)
+			}
 		}
 	}
 }
@@ -54,20 +68,20 @@ func TestSumsRefuses(t *testing.T) {
 					t.Errorf("%+v is accepted", c)
 				}
 			}()
-			sha256lanes.Sums(make([][sha256.Size]byte, c.sums), make([]byte, c.bytes), c.size)
+			Sums(make([][sha256.Size]byte, c.sums), make([]byte, c.bytes), c.size)
 		}()
 	}
 }
 
-// BenchmarkSums computes digests of 16 KiB. The name says how many at the same time.
+// BenchmarkSums computes the 16 leaves of a block.
 func BenchmarkSums(b *testing.B) {
 	const size = 16 << 10
-	for _, n := range []int{1, 8, 16} {
-		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			messages, got := make([]byte, n*size), make([][sha256.Size]byte, n)
+	for name, use := range instructions() {
+		b.Run(name, func(b *testing.B) {
+			messages, got := make([]byte, lanes*size), make([][sha256.Size]byte, lanes)
 			b.SetBytes(int64(len(messages)))
 			for b.Loop() {
-				sha256lanes.Sums(got, messages, size)
+				sumsWith(got, messages, size, use[0], use[1])
 			}
 		})
 	}
