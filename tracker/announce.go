@@ -12,8 +12,11 @@ import (
 )
 
 const (
-	// maxAnnounce is the maximum size of an Announce in bytes: a bitmap in base64, and 32 KiB for all other fields.
-	maxAnnounce = model.MaxPieces/8*4/3 + 32<<10
+	// maxAnnounce is the maximum size of an Announce in bytes: a bitmap in base64, the open pieces, and 32 KiB for all
+	// other fields.
+	maxAnnounce = model.MaxPieces/8*4/3 + maxOpenPieces*8 + 32<<10
+	// maxOpenPieces is enough for two runs of each kind.
+	maxOpenPieces = 4 * wire.MaxRun
 	// maxBlob is the maximum size of a blob. Larger numbers could overflow in calculations. Registries have no blobs near
 	// 1 PiB.
 	maxBlob = 1 << 50
@@ -124,7 +127,8 @@ func validateAnnounce(key wire.Key, msg wire.Announce) (announcement, error) {
 	doubts := msg.Doubts[:min(len(msg.Doubts), wire.MaxDoubts)]
 	a.report = lease.Report{
 		Zone: msg.Zone, Have: have, OnlyOwnZone: msg.OnlyOwnZone,
-		Open:   msg.Open[:min(len(msg.Open), wire.MaxOpen)],
+		Run: min(max(msg.Run, 0), wire.MaxRun, pieces), ImportRun: min(max(msg.ImportRun, 0), wire.MaxRun, pieces),
+		Open:   msg.Open[:min(len(msg.Open), maxOpenPieces)],
 		Stuck:  msg.Stuck[:min(len(msg.Stuck), wire.MaxStuck)],
 		Doubts: slices.DeleteFunc(doubts, func(name string) bool { return len(name) > maxQualified }),
 	}

@@ -10,7 +10,13 @@ import (
 const (
 	swarmBytes, swarmPieceBytes = 6 << 10, 20
 	nodeBytes, nodePieceBytes   = 3 << 10, 0.25
+	leasedPieceBytes            = 200
 )
+
+// runCost returns the memory for two runs of each kind, beyond that for single pieces.
+func runCost(run, importRun int) int64 {
+	return 2 * leasedPieceBytes * int64(max(run-1, 0)+max(importRun-1, 0))
+}
 
 const (
 	// unsharedBytes is how much memory all swarms together may use before the share of each node is limited. It is

@@ -33,6 +33,8 @@ type participant struct {
 	peer wire.Peer
 	hash uint64
 	sent sentPeers
+	// runBytes is what the budget has reserved for the longest runs that the node has asked for.
+	runBytes int64
 }
 
 // announce handles an announcement. ok is false if the swarm has ended.
@@ -59,6 +61,7 @@ func (sw *swarm) announce(a announcement) (reply wire.AnnounceReply, ok bool, er
 		return reply, true, err
 	}
 	sw.lastAnnounce = now
+	sw.reserveRuns(p, &a.report)
 	sw.table.Update(name, a.report, now)
 	reply.Leases, reply.RetryMS = sw.leasePieces(name, a.want, now)
 	reply.Holders = sw.table.Counts().Complete
@@ -70,6 +73,24 @@ func (sw *swarm) announce(a announcement) (reply wire.AnnounceReply, ok bool, er
 	}
 	reply.Peers = sw.changedPeers(p, a.isNew, now)
 	return reply, true, nil
+}
+
+// reserveRuns pays for the memory of the leases that a report allows. Without room, the node gets single pieces.
+func (sw *swarm) reserveRuns(p *participant, r *lease.Report) {
+	budget, name := &sw.server.budget, p.peer.Node
+	if p.peer.Complete && p.runBytes > 0 {
+		budget.release(name, p.runBytes)
+		p.runBytes = 0
+	}
+	more := runCost(r.Run, r.ImportRun) - p.runBytes
+	if more <= 0 {
+		return
+	}
+	if p.peer.Complete || budget.reserve(name, more) != nil {
+		r.Run, r.ImportRun = min(r.Run, 1), min(r.ImportRun, 1)
+		return
+	}
+	p.runBytes += more
 }
 
 // leasePieces leases pieces to a participant. If the participant gets fewer than it wants, retryMS says when to ask
@@ -158,9 +179,9 @@ func (sw *swarm) removeLost(now time.Time) {
 }
 
 func (sw *swarm) removeParticipant(name string) {
-	if _, joined := sw.participants[name]; joined {
+	if p := sw.participants[name]; p != nil {
 		delete(sw.participants, name)
-		sw.server.budget.release(name, nodeCost(sw.pieces))
+		sw.server.budget.release(name, nodeCost(sw.pieces)+p.runBytes)
 		sw.version++
 	}
 }

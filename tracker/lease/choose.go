@@ -27,7 +27,7 @@ func (w *Want) count(imports bool) *int {
 // it should ask again. The node gets, in this order:
 //
 //  1. Stuck pieces: peers claim to have them, but do not send them. One node at a time leases such a piece. Of the limits
-//     in limits.go, only maxOpenLeases applies, because the node can get the piece in no other way.
+//     in limits.go, only node.maxOpen applies, because the node can get the piece in no other way.
 //  2. The lowest pieces that no node of its zone has or leases. If another zone is fetching a piece from the mirror, the
 //     node imports it later instead. Config limits how many of these pieces a node gets.
 //  3. Pieces whose only holders in its zone are nodes that it doubts.
@@ -62,9 +62,16 @@ func (t *Table) LeasePieces(name string, want Want, now time.Time) (leases []wir
 			return leases, t.cfg.Interval
 		}
 		*left--
-		z.openLease(n, p, k, holder, now)
-		z.recordLease(n, p, k, holder, now)
 		l := wire.Lease{Piece: p}
+		if k == first {
+			l.More = z.extendRun(n, p, holder)
+		} else if k == rescue && holder == nil {
+			l.More = z.extendRescue(n, p)
+		}
+		z.openLease(n, p, l.More, k, holder, now)
+		for i := range l.More + 1 {
+			z.recordLease(n, p+i, k, holder, now)
+		}
 		if holder != nil {
 			l.From = holder.name
 		}
@@ -102,7 +109,7 @@ func isBetterHolder(a, b *node) bool {
 // choosePiece returns the next piece for n and the reason for the lease, or how long n has to wait. LeasePieces explains
 // the order.
 func (z *zone) choosePiece(n *node, want Want, now time.Time) (p int, k kind, wait time.Duration) {
-	if len(n.open) >= maxOpenLeases {
+	if len(n.open) >= n.maxOpen() {
 		return 0, 0, z.retryTime()
 	}
 	if p := z.findStuck(n, now); p >= 0 && *want.count(z.table.canImport(n, p)) > 0 {

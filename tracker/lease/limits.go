@@ -46,15 +46,17 @@ func setDefault[T int | time.Duration](v *T, def T) {
 }
 
 const (
-	// maxOpenLeases is how many pieces the tracker leases to one node at the same time. It only protects against nodes that
-	// ask for too much: a peer asks for at most swarm.MaxLeases.
+	// maxOpenLeases is how many single pieces the tracker leases to one node at the same time. It only protects against nodes
+	// that ask for too much: a peer asks for at most swarm.MaxLeases.
 	maxOpenLeases = 16
 	// minPatience is the shortest time after which something counts as stuck.
 	minPatience = 5 * time.Second
 	// A node counts as slow if its fetches take more than slowFactor times as long as the median fetch.
 	slowFactor = 2
-	// minRepeatAge is the age below which no lease is given to a second node. Shorter delays are normal.
+	// minRepeatAge is the age below which no lease is given to a second node. Shorter delays are normal. A swarm
+	// of largeSwarm nodes waits only a quarter of it: some node is likely to be lost, and all others would wait for it.
 	minRepeatAge = time.Second
+	largeSwarm   = 32
 	// minRetry is the shortest time after which a node is told to ask again. perNode is added for each live node, so that
 	// 1,000 waiting nodes send 4,000 requests a second and not 50,000.
 	minRetry = 20 * time.Millisecond
@@ -137,9 +139,9 @@ func comesTooLate(slowness float64, unleased, fetching int) bool {
 // repeatAge returns the age at which a lease may be given to a second node. If the same zone has the lease, this is after
 // twice the usual time. Other zones wait until the lease hangs, because they can import the piece when it arrives.
 // Example: if a fetch usually takes 2 s, the times are 4 s and 78 s.
-func repeatAge(usual time.Duration, sameZone bool) time.Duration {
+func repeatAge(usual, least time.Duration, sameZone bool) time.Duration {
 	if usual > 0 && sameZone {
-		return max(minRepeatAge, 2*usual)
+		return max(least, 2*usual)
 	}
 	return hangTime(usual)
 }

@@ -105,7 +105,7 @@ func TestRepeatAge(t *testing.T) {
 		{"fast fetches", 100 * time.Millisecond, true, time.Second},
 		{"before the first fetch has ended", 0, true, 30 * time.Second},
 	} {
-		if got := repeatAge(tt.usual, tt.sameZone); got != tt.want {
+		if got := repeatAge(tt.usual, minRepeatAge, tt.sameZone); got != tt.want {
 			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)
 		}
 	}

@@ -16,6 +16,8 @@ type node struct {
 	doubts      []string // nodes that send this node nothing, whatever they claim to have
 	onlyOwnZone bool     // the node cannot reach other zones
 
+	run, importRun int // see wire.Announce
+
 	reported    time.Time // the last report
 	reportedAll time.Time // the last report that contained all pieces of have
 
@@ -45,7 +47,7 @@ type fetched struct {
 // openLeases returns how many leases the node has open, either from other zones or from the mirror.
 func (n *node) openLeases(imports bool) (count int) {
 	for _, l := range n.open {
-		if (l.holder != nil) == imports {
+		if (l.holder != nil) == imports && !l.leads {
 			count++
 		}
 	}
@@ -71,6 +73,7 @@ type lease struct {
 	number   uint64        // sequence number within the Table
 	given    time.Time     // for an adopted lease, when the node first reported it
 	reported time.Time     // when the node last reported the lease as open
+	leads    bool          // the next piece belongs to the same run, whose last piece stands for all of it
 	lapsed   bool          // other nodes may lease the piece, although this lease is still open
 	elem     *list.Element // in zone.open
 }

@@ -29,12 +29,7 @@ func (z *zone) findStuck(n *node, now time.Time) int {
 // findDoubted returns the lowest piece that n lacks and that only doubted nodes have, or -1. It skips pieces that a node is
 // fetching or has just fetched: n may not be connected to that node yet.
 func (z *zone) findDoubted(n *node) int {
-	var doubted []*node
-	for _, name := range n.doubts {
-		if d := z.table.nodes[name]; d != nil && d != n && d.zone == z {
-			doubted = append(doubted, d)
-		}
-	}
+	doubted := z.doubtedBy(n)
 	if len(doubted) == 0 {
 		return -1
 	}
@@ -51,6 +46,16 @@ func (z *zone) findDoubted(n *node) int {
 		}
 	}
 	return -1
+}
+
+// doubtedBy returns the other nodes of the zone that n doubts.
+func (z *zone) doubtedBy(n *node) (doubted []*node) {
+	for _, name := range n.doubts {
+		if d := z.table.nodes[name]; d != nil && d != n && d.zone == z {
+			doubted = append(doubted, d)
+		}
+	}
+	return doubted
 }
 
 // onlyAmong reports whether all nodes of the zone that have piece p are among nodes.
@@ -77,14 +82,15 @@ func (z *zone) justFetched(p int) bool {
 //
 // A lease from the mirror reserves the piece in all zones, so n also looks at the leases of other zones.
 // fetchedElsewhere means that another zone is fetching a piece from the mirror that this zone can import later. In that
-// case, this zone will soon have new pieces to lease, and n does not repeat the leases of its own zone yet.
+// case, this zone will soon have new pieces to lease, and n does not repeat the leases of its own zone yet. A large
+// swarm does not wait for that: two zones that have each lost a node would wait for each other.
 func (z *zone) findSlow(n *node, fetchedElsewhere bool, now time.Time) (p int, wait time.Duration) {
 	wait = z.table.cfg.Interval
 	if fetchedElsewhere {
 		wait = z.retryTime()
 	}
 	for _, o := range z.table.zones {
-		if fetchedElsewhere && o == z {
+		if fetchedElsewhere && o == z && len(z.table.nodes) < largeSwarm {
 			continue
 		}
 		p, w := z.findSlowIn(o, n, now)
@@ -99,17 +105,21 @@ func (z *zone) findSlow(n *node, fetchedElsewhere bool, now time.Time) (p int, w
 // findSlowIn is findSlow for the leases of zone o.
 func (z *zone) findSlowIn(o *zone, n *node, now time.Time) (p int, wait time.Duration) {
 	wait = z.table.cfg.Interval
+	least := minRepeatAge
+	if len(z.table.nodes) >= largeSwarm {
+		least /= 4
+	}
 	for e := o.open.Front(); e != nil; e = e.Next() { // the oldest lease first
 		l := e.Value.(*lease)
 		age := now.Sub(l.given)
-		if age <= minRepeatAge {
-			return 0, min(wait, minRepeatAge-age+time.Millisecond) // all others are younger
+		if age <= least {
+			return 0, min(wait, least-age+time.Millisecond) // all others are younger
 		}
 		if !z.needs(n, l) {
 			continue
 		}
 		usual := o.usualTime(l)
-		if due := repeatAge(usual, o == z); age <= due {
+		if due := repeatAge(usual, least, o == z); age <= due {
 			wait = min(wait, due-age+time.Millisecond)
 			continue
 		}

@@ -22,7 +22,10 @@
 //
 // A Table has no goroutines, locks or clock. The caller serializes the calls, and passes times that never decrease.
 //
-// How many pieces a node leases is normally decided by swarm.MaxLeases. Config has the tracker's limits.
+// A fast node leases runs of consecutive pieces (run.go). Each of their pieces is reserved, repeated and ended on its own,
+// but a run counts as one lease in all limits.
+//
+// How much a node leases is normally decided by the node: see swarm.MaxLeases. Config has the tracker's limits.
 package lease
 
 import (
@@ -100,6 +103,8 @@ type Report struct {
 	// It is never told to fetch from a node that it doubts. Other nodes are not affected, so a liar can exclude nobody.
 	Doubts      []string
 	OnlyOwnZone bool
+
+	Run, ImportRun int
 }
 
 // Update replaces what the Table knows about a node. A lease ends when its piece is in r.Have. A node that appears in
@@ -116,7 +121,7 @@ func (t *Table) Update(name string, r Report, now time.Time) {
 		n.zone.nodes++
 		t.nodes[name] = n
 	}
-	n.reported = now
+	n.reported, n.run, n.importRun = now, r.Run, r.ImportRun
 	t.updatePieces(n, r.Have, now)
 	if joins {
 		n.missed = n.zone.held - n.held

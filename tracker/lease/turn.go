@@ -73,7 +73,7 @@ func (z *zone) isSlow(n *node) bool {
 // isTooLate reports whether all other nodes would have to wait for a piece that the slow node n leases now. It returns true
 // only for a limited time, because the nodes that are fetching the rest may hang.
 func (z *zone) isTooLate(n *node, now time.Time) bool {
-	fetching := z.mirrorLeases + z.importLeases - len(n.open)
+	fetching := z.fetching - len(n.open)
 	if !comesTooLate(n.slowness, z.table.pieces-z.held-fetching, fetching) {
 		return false
 	}
@@ -86,7 +86,7 @@ func (z *zone) isTooLate(n *node, now time.Time) bool {
 // waitForOthers returns how long n has to wait because it has leased more pieces than the average. The wait lasts at
 // most as long as one fetch, because the other nodes may stay slow, and the mirror must not be idle.
 func (z *zone) waitForOthers(n *node, now time.Time) time.Duration {
-	if !isAhead(n.share, z.shares, z.competing, maxAhead(z.table.pieces, z.competing)) {
+	if !isAhead(n.share, z.shares, z.competing, max(maxAhead(z.table.pieces, z.competing), n.run/2)) {
 		n.aheadSince = time.Time{}
 		return 0
 	}

@@ -19,8 +19,8 @@ type zone struct {
 	cursor   int     // no piece below it is free
 	open     *list.List
 
-	// Open leases that have not lapsed, from the mirror and from other zones.
-	mirrorLeases, importLeases int
+	// Open leases that have not lapsed, from the mirror and from other zones. fetching counts the pieces of both.
+	mirrorLeases, importLeases, fetching int
 
 	times       fetchTimes   // of all leases
 	importTimes fetchTimes   // of leases from other zones
@@ -51,28 +51,36 @@ func newZone(t *Table, name string) *zone {
 	return z
 }
 
-// openLease gives n a lease of piece p. holder is a node in another zone, or nil for the mirror.
-func (z *zone) openLease(n *node, p int, k kind, holder *node, now time.Time) {
+// openLease gives n a lease of piece p. holder is a node in another zone, or nil for the mirror. The lease also has
+// the `more` pieces after p.
+func (z *zone) openLease(n *node, p, more int, k kind, holder *node, now time.Time) {
 	t := z.table
-	t.leaseCount++
-	l := &lease{node: n, piece: p, kind: k, holder: holder, number: t.leaseCount, given: now, reported: now}
-	l.elem = z.open.PushBack(l)
-	n.open[p] = l
-	if holder != nil {
-		holder.exports++
-		holder.lastExport = l.number
+	for i := range more + 1 {
+		t.leaseCount++
+		l := &lease{node: n, piece: p + i, leads: i < more, kind: k, holder: holder, number: t.leaseCount, given: now, reported: now}
+		l.elem = z.open.PushBack(l)
+		n.open[l.piece] = l
+		if holder != nil {
+			holder.exports++
+			holder.lastExport = l.number
+		}
+		z.countLease(l, 1)
 	}
-	z.countLease(l, 1)
 }
 
 // countLease updates how many leases reserve the piece of l. `by` is 1 for a new lease, and -1 for one that has ended or
 // lapsed. A lease from the mirror reserves the piece in all zones, an import only in its own zone.
 func (z *zone) countLease(l *lease, by int32) {
 	z.leases[l.piece] += by
+	z.fetching += int(by)
 	if l.holder == nil {
-		z.mirrorLeases += int(by)
 		z.table.mirrorLeases[l.piece] += by
-	} else {
+	}
+	switch {
+	case l.leads:
+	case l.holder == nil:
+		z.mirrorLeases += int(by)
+	default:
 		z.importLeases += int(by)
 	}
 	z.updateFree(l.piece)
@@ -103,12 +111,14 @@ func (z *zone) closeLease(l *lease) {
 // completeLease ends a lease whose piece the node now has.
 func (z *zone) completeLease(l *lease, now time.Time) {
 	n, took := l.node, now.Sub(l.given)
-	if l.kind != adopted { // an adopted lease began at an unknown time
+	if l.kind != adopted && !l.leads { // an adopted lease began at an unknown time
 		z.measure(l, took)
 	}
 	z.closeLease(l)
 	until := now.Add(patience(took))
-	n.unspread = append(n.unspread, fetched{l.piece, z.incompleteOthers(n), until})
+	if !l.leads {
+		n.unspread = append(n.unspread, fetched{l.piece, z.incompleteOthers(n), until})
+	}
 	z.completions = append(z.completions, completion{l.piece, l.number, now, l.holder != nil})
 	if l.kind == rescue {
 		z.rescues[l.piece] = until // other nodes that lack the piece can get it from n now
@@ -148,8 +158,8 @@ func (z *zone) updateLeases(n *node, reported []int, now time.Time) {
 		case !z.table.valid(p) || n.have.has(p):
 		case n.open[p] != nil:
 			n.open[p].reported = now
-		case len(n.open) < maxOpenLeases:
-			z.openLease(n, p, adopted, nil, now)
+		case len(n.open) < n.maxOpen():
+			z.openLease(n, p, 0, adopted, nil, now)
 			z.table.counts.Adopted++
 		}
 	}

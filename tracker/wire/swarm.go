@@ -28,10 +28,14 @@ type Announce struct {
 	Doubts []string `json:"doubts,omitempty"`
 	// OnlyOwnZone means that the node cannot reach other zones. The tracker leases it no pieces from other zones.
 	OnlyOwnZone bool `json:"alone,omitempty"`
-	// Want is how many more pieces the node can fetch from the mirror now. WantImports is how many more it can fetch
+	// Want is how many more leases the node can fetch from the mirror now. WantImports is how many more it can fetch
 	// from other zones. If both are 0, the Announce is only a heartbeat.
 	Want        int `json:"want,omitempty"`
 	WantImports int `json:"wantImports,omitempty"`
+	// Run and ImportRun are how many consecutive pieces a lease of each kind may have, at most MaxRun. A node that sets
+	// Run also sends runs to other zones. Nodes of release c1191a0 set neither, and get single pieces.
+	Run       int `json:"run,omitempty"`
+	ImportRun int `json:"importRun,omitempty"`
 	// Left means that the node leaves the swarm. The tracker ends its leases at once.
 	Left bool `json:"left,omitempty"`
 	// Epoch is the epoch in the last reply from the tracker, or "" before the first reply. It tells a newly started
@@ -65,11 +69,13 @@ func (r AnnounceReply) Interval() time.Duration {
 // Retry returns RetryMS as a duration.
 func (r AnnounceReply) Retry() time.Duration { return time.Duration(r.RetryMS) * time.Millisecond }
 
-// Lease is the right to fetch a piece. Usually one node of a zone has it. If that node is slow, a second one can get
+// Lease is the right to fetch a piece, or a run of them. Usually one node of a zone has it. If that node is slow, a second one can get
 // it. The node with the lease fetches the piece from the mirror, or from a node in another zone if From is set. All
 // other nodes of the zone get the piece from their peers.
 type Lease struct {
 	Piece int `json:"piece"`
+	// More is how many of the following pieces belong to the lease, too.
+	More int `json:"more,omitempty"`
 	// From is the name of the node in another zone that sends the piece, and Addr is its address.
 	From string `json:"node,omitempty"`
 	Addr string `json:"addr,omitempty"`

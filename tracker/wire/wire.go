@@ -50,7 +50,10 @@ const (
 	// MaxDoubts is the maximum number of nodes that an Announce can doubt. It covers all peers of one AnnounceReply,
 	// although a node may know more peers from earlier replies.
 	MaxDoubts = MaxPeers
-	// MaxOpen and MaxStuck are the maximum numbers of open and stuck pieces in an Announce.
+	// MaxRun is the maximum number of pieces in a lease.
+	MaxRun = 512
+	// MaxOpen and MaxStuck are the maximum numbers of open and stuck pieces in an Announce. A node that leases runs may
+	// have four times MaxRun open pieces.
 	MaxOpen, MaxStuck = 64, 256
 	// MaxNotes is the maximum number of nodes that a ModelStatus names for each reason.
 	MaxNotes = 16
