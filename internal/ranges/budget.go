@@ -1,0 +1,185 @@
+package ranges
+
+import (
+	"sync"
+	"time"
+)
+
+// Way is a way by which bytes reach a node.
+type Way int
+
+// The ways.
+const (
+	Mirror     Way = iota // from a mirror or registry
+	Zones                 // on leases, from nodes of other zones
+	Neighbours            // from nodes of the same zone
+	ways
+)
+
+const (
+	// A node is fast from fastRate on, in bytes per second, until its rate falls below slowRate. Below that, single pieces
+	// and BitTorrent spread a model best. Above it, the calls to the tracker and the torrent library cost more than that
+	// gains (ADR 20).
+	fastRate, slowRate = 40 << 20, 16 << 20
+	// leaseTime is how long the leases of a fast node last. The tracker gives a quarter of that if other nodes are
+	// downloading, too. requestTime is how long the part of them lasts that is requested.
+	leaseTime, requestTime = time.Second, 125 * time.Millisecond
+	// leaseRoundTrips is how many round trips to the tracker the leases of any node last at least.
+	leaseRoundTrips = 4
+	// neighbourTime is how long neighbours need for what is requested from them. With a longer time, nodes would queue
+	// at the first holder of a piece (ADR 8).
+	neighbourTime = 100 * time.Millisecond
+	// requestBytes is the usual length of a request. It is long enough that the request itself costs nothing, and gives
+	// a further connection for each 64 MiB/s.
+	requestBytes = 8 << 20
+	// leaseStreams and neighbourStreams limit the requests of a node in one way. Each needs 0.3 MiB of memory.
+	leaseStreams, neighbourStreams = 64, 96
+	// holderStreams limits the requests for one layer to one neighbour.
+	holderStreams = 16
+	// A node fetches minLayers layers at once: while one is ending and one is starting, the third is at full speed. It
+	// adds one for each layerRate, because Linux serialises the writes to a file, and each layer has only one mirror.
+	minLayers, maxLayers = 3, 16
+	layerRate            = 256 << 20
+)
+
+// Budget decides how many bytes a node has in flight: as many as arrive in a fixed time. The layers that the node is
+// fetching get equal parts. The zero value is usable, also by several goroutines.
+type Budget struct {
+	mu        sync.Mutex
+	all       Meter
+	byWay     [ways]Meter
+	total     [ways]int64
+	fast      bool
+	roundTrip time.Duration
+	layers    int
+}
+
+// Received records that n bytes have arrived.
+func (b *Budget) Received(way Way, n int64, now time.Time) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.updateFast(now) // the rate may have fallen since the last call
+	b.all.Add(n, now)
+	b.byWay[way].Add(n, now)
+	b.total[way] += n
+}
+
+// Totals returns how many bytes have ever arrived from mirrors, and from other nodes.
+func (b *Budget) Totals() (mirror, nodes int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.total[Mirror], b.total[Zones] + b.total[Neighbours]
+}
+
+// Rate returns the bytes per second that arrive.
+func (b *Budget) Rate(now time.Time) int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.all.Within(time.Second, now)
+}
+
+// NoteRoundTrip records how long a call to the tracker took. Longer times include queues, which more bytes in flight
+// would only lengthen. So the shortest time counts, and rises slowly if the tracker moves away.
+func (b *Budget) NoteRoundTrip(took time.Duration) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.roundTrip == 0 {
+		b.roundTrip = took
+	}
+	b.roundTrip = min(took, b.roundTrip+b.roundTrip/256)
+}
+
+// CountLayers records that the node fetches n more layers, or fewer if n is negative.
+func (b *Budget) CountLayers(n int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.layers += n
+}
+
+// IsFast reports whether the node fetches from neighbours by ranges, and leases long runs.
+func (b *Budget) IsFast(now time.Time) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.updateFast(now)
+}
+
+func (b *Budget) updateFast(now time.Time) bool {
+	rate := b.all.Within(time.Second, now)
+	b.fast = rate >= fastRate || b.fast && rate >= slowRate
+	return b.fast
+}
+
+// Patience returns how long the node waits for something for which a slow node waits d. A fast node would miss gigabytes
+// in that time.
+func (b *Budget) Patience(d time.Duration, now time.Time) time.Duration {
+	if b.IsFast(now) {
+		return d / 10
+	}
+	return d
+}
+
+// Layers returns how many layers the node should fetch at once.
+func (b *Budget) Layers(now time.Time) int {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	layers := minLayers + b.all.Within(time.Second, now)/layerRate
+	// Each layer holds at least one lease. In a large swarm, the node's part of the mirror is too small for more of them.
+	if leased := b.byWay[Mirror].Within(2*requestTime, now); leased >= BufferSize {
+		layers = min(layers, leased/requestBytes)
+	}
+	return int(min(max(layers, minLayers), maxLayers))
+}
+
+// Window says how a node fetches the leases of one layer in one way. It holds two of them at a time.
+type Window struct {
+	Run     int // pieces in a lease
+	Request int // pieces in a request
+	Streams int // requests at the same time
+}
+
+// Leases returns the Window of a layer. Example: a node gets 1 GiB/s from the mirror for four layers. A layer then has
+// two leases of 128 MiB, and fetches 8 MiB at a time on each of four connections.
+func (b *Budget) Leases(way Way, pieceLength int64, now time.Time) Window {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	leased := leaseRoundTrips * b.roundTrip
+	requested := leased / 2
+	if b.updateFast(now) {
+		leased, requested = max(leased, leaseTime), max(requested, requestTime)
+	}
+	layers := int64(max(b.layers, 1))
+	bytes := b.byWay[way].Within(requested, now) / layers
+	streams := max(min(bytes/requestBytes, leaseStreams/layers), 2)
+	return Window{
+		Run:     int(max(b.byWay[way].Within(leased, now)/layers/2/pieceLength, 1)),
+		Request: int(max(bytes/streams/pieceLength, 1)),
+		Streams: int(streams),
+	}
+}
+
+// Flight is an amount of open requests, or a limit for it.
+type Flight struct{ Pieces, Requests int }
+
+// Neighbours returns how much of a layer the node may request from all neighbours together.
+func (b *Budget) Neighbours(pieceLength int64, now time.Time) Flight {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	layers := max(b.layers, 1)
+	pieces := int(b.all.Within(neighbourTime, now)/pieceLength) / layers
+	return Flight{Pieces: max(pieces, 4), Requests: max(neighbourStreams/layers, 4)}
+}
+
+// NextRequest returns how many pieces the next request to a neighbour may have, or 0. rate measures what the neighbour
+// sends of the layer. own is what is requested from it, all what is requested from all, and limit the limit for all.
+func NextRequest(rate Meter, own, all, limit Flight, pieceLength int64, now time.Time) int {
+	if own.Requests >= holderStreams || all.Requests >= limit.Requests {
+		return 0
+	}
+	window := max(int(rate.Within(neighbourTime, now)/pieceLength), 2)
+	// With two requests, the connection is busy while the next one is on its way.
+	length := max(min(window/2, int(requestBytes/pieceLength)), window/min(holderStreams, limit.Requests), 1)
+	if own.Pieces+length > window || all.Pieces >= limit.Pieces {
+		return 0
+	}
+	return length
+}
