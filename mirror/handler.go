@@ -142,6 +142,9 @@ func (m *Mirror) serveAs(ctx context.Context, w http.ResponseWriter, r *http.Req
 		if r.Method == http.MethodHead {
 			return m.serveBlobHeader(w, r, who, repo, target)
 		}
+		node := readerName(r, who)
+		m.readers.count(node, 1, time.Now())
+		defer func() { m.readers.count(node, -1, time.Now()) }()
 		return m.serveBlob(w, r, repo, target)
 	case pullapi.Manifests:
 		manifest, err := m.Manifest(ctx, repo, target.Reference)
@@ -186,6 +189,12 @@ func (m *Mirror) serveBlobHeader(w http.ResponseWriter, r *http.Request, who acc
 		return err
 	}
 	w.Header().Set(pullapi.ConfirmHeader, map[bool]string{true: pullapi.Confirmed, false: "0"}[confirmed])
+	if r.Header.Get(pullapi.SpareHeader) != "" && m.blobs.Stores(repo, d) {
+		w.Header().Set(pullapi.SpareHeader, pullapi.Busy)
+		if m.readers.admit(readerName(r, who), time.Now()) {
+			w.Header().Set(pullapi.SpareHeader, pullapi.Idle)
+		}
+	}
 	pullapi.HeadBlob(w, d, size)
 	return nil
 }

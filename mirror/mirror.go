@@ -113,6 +113,7 @@ type Mirror struct {
 	paths   pullapi.Parser
 	runner  *runner.Runner
 	reports reports
+	readers readers
 
 	logins        *registries.Logins
 	upstreams     *registries.Set

@@ -59,6 +59,13 @@ const (
 	WrongBytesHeader = "Shoal-Doubt"
 	// Checking is the value of WrongBytesHeader while the check runs.
 	Checking = "checking"
+	// SpareHeader in a HEAD request asks whether the mirror sends a blob that the node's neighbours also have. The
+	// answer has the value Idle or Busy if the mirror has the blob.
+	SpareHeader = "Shoal-Spare"
+	// Idle means that the node may read the blob for the next second.
+	Idle = "idle"
+	// Busy means that other nodes need the mirror.
+	Busy = "busy"
 )
 
 // ServeBlob answers a GET request with a blob or a part of it. It returns the number of bytes. If the error is a

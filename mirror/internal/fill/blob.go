@@ -115,6 +115,23 @@ func wrongSizeError(repo registries.Repository, d digest.Digest, size int64) err
 	}
 }
 
+// Stores reports whether a blob is on the disk, or is being written there.
+func (c *Cache) Stores(repo registries.Repository, d digest.Digest) bool {
+	up, err := c.cfg.Upstreams.Find(repo.Upstream)
+	if err != nil {
+		return false
+	}
+	key := up.BlobKey(d)
+	c.mu.Lock()
+	f := c.fills[key]
+	c.mu.Unlock()
+	if f != nil && f.isOpen() {
+		return f.openedWindow() == nil
+	}
+	_, ok := c.store.VerifiedSize(key)
+	return ok
+}
+
 // localSize returns the size of a blob that is on disk or arriving.
 func (c *Cache) localSize(key store.Key) (size int64, ok bool) {
 	c.mu.Lock()

@@ -1,0 +1,25 @@
+package registry
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/internal/pullapi"
+)
+
+// Spare reports whether a mirror has a blob on its disk, and whether it has little else to send. Both are false for
+// other registries, for mirrors of release c1191a0, and after an error.
+func (r *Repository) Spare(ctx context.Context, d digest.Digest) (has, idle bool) {
+	if !r.IsMirror() {
+		return false, false
+	}
+	resp, err := r.Request(ctx, http.MethodHead, "blobs/"+d.String(), http.Header{pullapi.SpareHeader: {"1"}})
+	if err != nil {
+		return false, false
+	}
+	resp.Body.Close()
+	answer := resp.Header.Get(pullapi.SpareHeader)
+	return answer != "", answer == pullapi.Idle
+}
