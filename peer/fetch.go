@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -87,20 +88,35 @@ func (t *task) fetchAndConfirm(ctx context.Context, repos transfer.Repositories,
 	return nil
 }
 
-// fetchLayers fetches the layers into the store, Config.Layers at once.
+// layersInterval is how often fetchLayers checks whether the rate allows another layer.
+const layersInterval = 50 * time.Millisecond
+
+// fetchLayers fetches the layers into the store, several at once.
 func (t *task) fetchLayers(ctx context.Context, img *image) error {
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(t.peer.cfg.Layers)
-	for _, spec := range img.specs() {
-		if ctx.Err() != nil {
-			break
+	specs := img.specs()
+	ended, running := make(chan struct{}, len(specs)), 0
+	for _, spec := range specs {
+		for ctx.Err() == nil && running >= cmp.Or(t.peer.cfg.Layers, t.peer.cfg.Swarm.LayersAtOnce()) {
+			select {
+			case <-ended:
+				running--
+			case <-time.After(layersInterval):
+			}
 		}
+		if ctx.Err() != nil {
+			return cmp.Or(group.Wait(), ctx.Err())
+		}
+		running++
 		group.Go(func() error {
+			defer func() { ended <- struct{}{} }()
 			if err := t.peer.awaitPriority(ctx, t); err != nil {
 				return err
 			}
 			spec.Hashes = t.hashesWithoutMirror(ctx, spec)
-			layer, err := t.peer.transfers.Open(ctx, transfer.Request{Spec: spec, Reference: t.model.Reference, Login: t.model.login})
+			layer, err := t.peer.transfers.Open(ctx, transfer.Request{
+				Spec: spec, Reference: t.model.Reference, Login: t.model.login, Awaited: t.isAwaited,
+			})
 			if err != nil {
 				return err
 			}
@@ -111,6 +127,19 @@ func (t *task) fetchLayers(ctx context.Context, img *image) error {
 		})
 	}
 	return group.Wait()
+}
+
+// isAwaited reports whether a Pod waits for the model.
+func (t *task) isAwaited() bool {
+	p := t.peer
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, v := range p.volumes {
+		if v.manifest == "" && p.taskOf(v) == t {
+			return true
+		}
+	}
+	return false
 }
 
 func (t *task) openLayers() []*transfer.Layer {

@@ -62,8 +62,7 @@ type Config struct {
 	KeepPulled time.Duration
 	// ContentStore is the folder of containerd's content store. See pullthrough.Config.
 	ContentStore string
-	// Layers is how many layers of a model are fetched at once. 0 means 3: while one is ending and one is starting, the
-	// third is at full speed.
+	// Layers is how many layers of a model are fetched at once. 0 means 3 to 16, depending on the rate.
 	Layers int
 	// ResolveEvery is how often the node looks up the tags of its models again. 0 means every 10 minutes.
 	ResolveEvery time.Duration
@@ -85,9 +84,7 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	if c.Layers <= 0 {
-		c.Layers = 3
-	}
+	c.Layers = max(c.Layers, 0)
 	if c.ResolveEvery <= 0 {
 		c.ResolveEvery = resolveEvery
 	}

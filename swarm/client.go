@@ -8,15 +8,19 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/anacrolix/torrent"
 	"github.com/anacrolix/torrent/metainfo"
 	"golang.org/x/time/rate"
+
+	"github.com/shoal-project/shoal/internal/ranges"
 )
 
 // Config configures a Client.
 type Config struct {
-	// Listener accepts connections from peers, and from nodes of other zones. The Client closes it. Outgoing
+	// Listener accepts connections from other nodes. The Client closes it. Outgoing
 	// connections also use the listener's IP address. The torrent library bans the IP address that wrong bytes came
 	// from. So all connections of a node must come from one address that no other node uses.
 	Listener net.Listener
@@ -27,6 +31,8 @@ type Config struct {
 	// Wait is called before n bytes are read from a registry, or from a node in another zone. It blocks as long as the node
 	// should wait. nil means that the node never waits.
 	Wait func(ctx context.Context, n int) error
+	// Hurry is called when Client.IsAwaited begins to return true. It may be nil.
+	Hurry func()
 	// Logger receives warnings. nil means slog.Default.
 	Logger *slog.Logger
 }
@@ -36,11 +42,17 @@ type Client struct {
 	log      *slog.Logger
 	listener net.Listener
 	bt       *torrent.Client
-	zones    *zoneTransfer
+	ranges   *rangeTransfer
 	reached  reachedNodes
 	wait     func(ctx context.Context, n int) error
+	download *rate.Limiter // can be nil
+
+	budget         ranges.Budget
+	fromNeighbours atomic.Int64   // bytes of ranges
+	neighbours     holderFailures // by address; only BitTorrent is used with those that are avoided
 
 	mu       sync.Mutex
+	trial    ranges.Trial
 	sessions map[metainfo.Hash]*Session
 }
 
@@ -63,7 +75,13 @@ func New(cfg Config) (*Client, error) {
 	if cfg.Wait == nil {
 		cfg.Wait = func(context.Context, int) error { return nil }
 	}
-	c := &Client{log: cfg.Logger, listener: cfg.Listener, wait: cfg.Wait, sessions: map[metainfo.Hash]*Session{}}
+	if cfg.Hurry == nil {
+		cfg.Hurry = func() {}
+	}
+	c := &Client{
+		log: cfg.Logger, listener: cfg.Listener, wait: cfg.Wait, download: cfg.Download,
+		sessions: map[metainfo.Hash]*Session{},
+	}
 	bt, err := torrent.NewClient(c.libraryConfig(cfg))
 	if err != nil {
 		return nil, fmt.Errorf("swarm: %w", err)
@@ -77,7 +95,7 @@ func New(cfg Config) (*Client, error) {
 	shared := newSharedListener(listener, firstByteTime)
 	bt.AddListener(protocolListener{shared, shared.bitTorrent})
 	bt.AddDialer(c.newDialer(cfg))
-	c.zones = newZoneTransfer(c, protocolListener{shared, shared.http}, cfg)
+	c.ranges = newRangeTransfer(c, protocolListener{shared, shared.http}, cfg)
 	return c, nil
 }
 
@@ -88,13 +106,24 @@ func (c *Client) Addr() string { return c.listener.Addr().String() }
 // which Config.Wait was called.
 func (c *Client) Moved() (received, sent int64) {
 	stats := c.bt.ConnStats()
-	return stats.BytesReadData.Int64(), stats.BytesWrittenData.Int64() + c.zones.sent.Load()
+	return stats.BytesReadData.Int64() + c.fromNeighbours.Load(), stats.BytesWrittenData.Int64() + c.ranges.sent.Load()
+}
+
+// Rate returns how many bytes per second the node receives for all blobs.
+func (c *Client) Rate() int64 { return c.budget.Rate(time.Now()) }
+
+// LayersAtOnce returns how many blobs the node should fetch at the same time. It follows the rate.
+func (c *Client) LayersAtOnce() int { return c.budget.Layers(time.Now()) }
+
+// IsAwaited reports whether a Pod on another node waits for pieces of this node, which no mirror has.
+func (c *Client) IsAwaited() bool {
+	return time.Since(time.Unix(0, c.ranges.awaitedAt.Load())) < 3*askInterval
 }
 
 // Close closes all connections. All Sessions must have ended first.
 func (c *Client) Close() error {
 	err := c.listener.Close()
-	return errors.Join(append(c.bt.Close(), err, c.zones.close())...)
+	return errors.Join(append(c.bt.Close(), err, c.ranges.close())...)
 }
 
 // sessionOf returns the Session of a torrent. It returns nil if a connection ended before it was clear which blob it is for.

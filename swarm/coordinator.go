@@ -9,6 +9,7 @@ import (
 
 	"github.com/anacrolix/torrent"
 
+	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -28,13 +29,14 @@ type coordinator struct {
 	s       *Session
 	mirror  leaseQueue
 	imports leaseQueue
-	results chan fetchResult
+	ended   chan *openLease
 
 	known       map[string]string // addresses of all known peers, by name
 	near        []wire.Peer       // the last non-empty list from the Leaser
 	reconnectAt time.Time
 	dialled     []string // peers that the library was asked to connect to since the last reconnect, and those that are connected
 
+	link     sharedLink
 	interval time.Duration
 	shares   *shares // nil while the Leaser gives leases
 
@@ -45,23 +47,20 @@ type coordinator struct {
 	repeatAt    time.Time // when requests for stuck pieces may be repeated again
 }
 
-// leaseQueue contains the leases of one kind. The two kinds are separate, because a mirror that stalls must not keep the node
-// from fetching what other zones have.
-type leaseQueue struct {
-	leases chan wire.Lease // never full, because at most MaxLeases are open
-	open   []int           // pieces
+func newCoordinator(s *Session) *coordinator {
+	ended := make(chan *openLease, 2*MaxLeases)
+	return &coordinator{
+		s: s, ended: ended, known: map[string]string{}, interval: firstInterval,
+		mirror:  leaseQueue{s: s, way: ranges.Mirror, ended: ended},
+		imports: leaseQueue{s: s, way: ranges.Zones, ended: ended},
+	}
 }
 
-func newLeaseQueue() leaseQueue { return leaseQueue{leases: make(chan wire.Lease, MaxLeases)} }
-
-// free returns how many more leases the node can begin.
-func (q *leaseQueue) free() int { return MaxLeases - len(q.open) }
-
-func newCoordinator(s *Session) *coordinator {
-	return &coordinator{
-		s: s, mirror: newLeaseQueue(), imports: newLeaseQueue(), results: make(chan fetchResult, 2*MaxLeases),
-		known: map[string]string{}, interval: firstInterval,
-	}
+// windowOf returns how the node fetches leases of one kind at its current rate.
+func (c *coordinator) windowOf(q *leaseQueue, now time.Time) ranges.Window {
+	w := c.s.client.budget.Leases(q.way, c.s.verifier.length, now)
+	w.Run = min(w.Run, wire.MaxRun)
+	return w
 }
 
 func (c *coordinator) queueOf(l wire.Lease) *leaseQueue {
@@ -73,6 +72,8 @@ func (c *coordinator) queueOf(l wire.Lease) *leaseQueue {
 
 // run reports at once, at each interval, after each lease, and when the node has all pieces.
 func (c *coordinator) run(ctx context.Context) error {
+	defer c.imports.fetching.Wait()
+	defer c.mirror.fetching.Wait()
 	done := c.s.Done()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -80,10 +81,13 @@ func (c *coordinator) run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case r := <-c.results:
-			c.endLease(r)
-			for len(c.results) > 0 { // one report for all leases that have ended
-				c.endLease(<-c.results)
+		case l := <-c.ended:
+			if ctx.Err() != nil {
+				return ctx.Err()
+			}
+			c.endLease(l)
+			for len(c.ended) > 0 { // one report for all leases that have ended
+				c.endLease(<-c.ended)
 			}
 		case <-done:
 			done = nil
@@ -95,23 +99,23 @@ func (c *coordinator) run(ctx context.Context) error {
 }
 
 // endLease handles the end of a lease. If no registry sent the piece, the node pauses before it asks for further leases.
-func (c *coordinator) endLease(r fetchResult) {
-	queue := c.queueOf(r.lease)
-	queue.open = slices.DeleteFunc(queue.open, func(i int) bool { return i == r.lease.Piece })
-	c.s.endLease(r.lease.Piece)
-	if r.err == nil {
+func (c *coordinator) endLease(l *openLease) {
+	c.queueOf(l.Lease).remove(l)
+	c.s.offers.setLeased(l.pieces, false)
+	if l.err == nil {
 		c.registryPause = 0
 		return
 	}
 	c.registryPause = min(max(minRegistryPause, 2*c.registryPause), maxPause)
 	c.pausedUntil = time.Now().Add(retry.Jitter(c.registryPause))
-	c.s.setTrouble(r.err)
-	c.s.log.Warn("no registry sends a leased piece", "piece", r.lease.Piece, "error", r.err)
+	c.s.setTrouble(l.err)
+	c.s.log.Warn("no registry sends a leased piece", "piece", l.pieces[0], "error", l.err)
 }
 
 // report reports to the Leaser once, and handles the reply. It returns the time until the next report.
 func (c *coordinator) report(ctx context.Context) time.Duration {
-	reply, err := c.s.cfg.Leaser.Announce(ctx, c.newReport(time.Now()))
+	asked := time.Now()
+	reply, err := c.s.cfg.Leaser.Announce(ctx, c.newReport(asked))
 	now := time.Now()
 	if err != nil {
 		c.connectPeers(now, false)
@@ -125,15 +129,21 @@ func (c *coordinator) report(ctx context.Context) time.Duration {
 	}
 	if len(reply.Peers) > 0 {
 		c.near = reply.Peers
+		c.s.offers.setZoneComplete(slices.ContainsFunc(reply.Peers, func(p wire.Peer) bool { return p.Complete }))
 	}
 	c.connectPeers(now, len(reply.Peers) > 0)
 	if reply.Share {
-		c.fetchOwnShare(now, reply.Peers)
+		c.fetchOwnShare(ctx, now, reply.Peers)
 		return c.interval
 	}
 	c.shares = nil
+	c.s.client.budget.NoteRoundTrip(now.Sub(asked))
 	for _, l := range reply.Leases {
-		c.beginLease(l)
+		var pieces []int
+		for i := range min(max(l.More, 0), wire.MaxRun-1) + 1 {
+			pieces = append(pieces, l.Piece+i)
+		}
+		c.beginLease(ctx, &openLease{Lease: l, pieces: pieces}, now)
 	}
 	return c.nextReport(reply, now)
 }
@@ -163,15 +173,21 @@ func (c *coordinator) wantedLeases(now time.Time) (mirror, imports int) {
 }
 
 func (c *coordinator) newReport(now time.Time) Report {
-	r := Report{Open: slices.Concat(c.mirror.open, c.imports.open)}
+	r := Report{Open: append(c.mirror.pieces(), c.imports.pieces()...), Run: 1, ImportRun: 1}
 	r.Want, r.WantImports = c.wantedLeases(now)
 	if r.Complete = c.s.verifier.isComplete(); r.Complete {
 		return r
 	}
+	r.Run, r.ImportRun = c.windowOf(&c.mirror, now).Run, c.windowOf(&c.imports, now).Run
 	r.Have = c.s.verifier.store.Bitmap()
-	r.Stuck = c.s.offers.stuck(time.Unix(0, max(c.s.lastPiece.Load(), c.s.lastBlock.Load())), now)
+	if c.link.isDue(now) {
+		stats := c.s.bt.Stats()
+		c.link.update(stats.BytesRead.Int64(), stats.ActivePeers, now)
+	}
+	lastProgress := time.Unix(0, max(c.s.lastPiece.Load(), c.s.lastBlock.Load())).Add(c.link.delay)
+	r.Stuck = c.s.offers.stuck(lastProgress, c.s.client.budget.Patience(OrphanAfter, now), now)
 	c.repeatRequests(r.Stuck, now)
-	r.Doubts = append(c.s.zoneFailures.avoided(now), c.s.suppliers.doubted(c.near, c.s.client.bt.BadPeerIPs(), now)...)
+	r.Doubts = append(c.s.zoneFailures.avoided(now), c.s.suppliers.doubted(c.near, c.s.client.bt.BadPeerIPs(), c.link.delay, now)...)
 	r.OnlyOwnZone = c.s.zoneFailures.reachesOnlyOwnZone(now)
 	return r
 }
@@ -191,16 +207,14 @@ func (c *coordinator) repeatRequests(stuck []int, now time.Time) {
 	c.s.repeatRequests(stuck)
 }
 
-// beginLease passes a lease on to be fetched. It ignores leases that are invalid or no longer needed.
-func (c *coordinator) beginLease(l wire.Lease) {
-	i, queue := l.Piece, c.queueOf(l)
-	if i < 0 || i >= len(c.s.torrent.Pieces) || c.s.verifier.store.Have(i) ||
-		slices.Contains(c.mirror.open, i) || slices.Contains(c.imports.open, i) || queue.free() == 0 {
-		return
+// beginLease passes a lease on to be fetched. It ignores pieces that are invalid or no longer needed.
+func (c *coordinator) beginLease(ctx context.Context, l *openLease, now time.Time) {
+	queue := c.queueOf(l.Lease)
+	l.pieces = slices.DeleteFunc(l.pieces, func(i int) bool { return !c.s.offers.mayLease(i) })
+	if len(l.pieces) > 0 && queue.free() > 0 {
+		c.s.offers.setLeased(l.pieces, true)
+		queue.add(ctx, l, c.windowOf(queue, now))
 	}
-	queue.open = append(queue.open, i)
-	c.s.beginLease(i)
-	queue.leases <- l
 }
 
 // connectPeers asks the library to connect to known peers, in random order, up to MaxDialled of them. It does so at

@@ -48,6 +48,27 @@ func (a Activity) Latest(other Activity) Activity {
 	return a
 }
 
+// sharedLink measures how long a block takes if many peers send at once. Their blocks share the node's link, so none is
+// complete for seconds although the link is full: 48 blocks need 5 s at 20 Mbit/s. That is not silence.
+type sharedLink struct {
+	at    time.Time
+	bytes int64 // that had arrived on all connections at that time, also of incomplete blocks
+	delay time.Duration
+}
+
+// isDue reports whether it is time for the next call of update.
+func (l *sharedLink) isDue(now time.Time) bool { return now.Sub(l.at) >= firstInterval/2 }
+
+// update sets delay to twice the time in which each connection gets a block. It is 0 if almost nothing arrives. A peer that
+// sends useless bytes can therefore delay doubts, but only by maxDoubtAfter.
+func (l *sharedLink) update(bytes int64, connections int, now time.Time) {
+	rate := float64(bytes-l.bytes) / now.Sub(l.at).Seconds()
+	l.at, l.bytes, l.delay = now, bytes, 0
+	if rate >= BlockSize {
+		l.delay = min(time.Duration(float64(2*connections*BlockSize)/rate*float64(time.Second)), maxDoubtAfter)
+	}
+}
+
 // suppliers records which peers send blocks. A peer can claim pieces that it does not have, or be unreachable. If only that
 // peer has a piece, no other node gets a lease for it, and this node would wait forever. So this node reports such
 // peers as doubted.
@@ -82,6 +103,16 @@ func (s *suppliers) addBlock(conn any, addr fmt.Stringer, now time.Time) {
 	from.AddBlock(now)
 }
 
+// addRangeBlock records a block of a range from a host.
+func (s *suppliers) addRangeBlock(host string, now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if a, known := s.byHost[host]; known {
+		a.AddBlock(now)
+		s.byHost[host] = a
+	}
+}
+
 // removeConn records that a connection was closed.
 func (s *suppliers) removeConn(conn any) {
 	s.mu.Lock()
@@ -106,8 +137,9 @@ func (s *suppliers) updateHost(from *supplier) {
 	}
 }
 
-// doubted returns the names of the peers that are banned or doubtful. It forgets all hosts that are not in peers.
-func (s *suppliers) doubted(peers []wire.Peer, banned []string, now time.Time) []string {
+// doubted returns the names of the peers that are banned or doubtful. Each peer gets `delay` more time. It
+// forgets all hosts that are not in peers.
+func (s *suppliers) doubted(peers []wire.Peer, banned []string, delay time.Duration, now time.Time) []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	hosts := make(map[string]Activity, len(peers))
@@ -122,7 +154,7 @@ func (s *suppliers) doubted(peers []wire.Peer, banned []string, now time.Time) [
 	var names []string
 	for _, p := range peers {
 		host := hostOf(p.Addr)
-		if hosts[host].IsDoubtful(now) || slices.Contains(banned, host) {
+		if hosts[host].IsDoubtful(now.Add(-delay)) || slices.Contains(banned, host) {
 			names = append(names, p.Node)
 		}
 	}

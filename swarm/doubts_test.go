@@ -17,7 +17,7 @@ func TestDoubts(t *testing.T) {
 	from := func(ip string) *net.TCPAddr { return &net.TCPAddr{IP: net.ParseIP(ip), Port: 9} }
 	check := func(at time.Time, banned []string, want ...string) {
 		t.Helper()
-		if got := tr.doubted(peers, banned, at); !slices.Equal(got, want) {
+		if got := tr.doubted(peers, banned, 0, at); !slices.Equal(got, want) {
 			t.Errorf("at %v: doubts %v, want %v", at.Sub(now), got, want)
 		}
 	}
@@ -64,5 +64,27 @@ func TestActivity(t *testing.T) {
 	}
 	if p.IsDoubtful(now.Add(doubtAfter)) || !p.IsDoubtful(now.Add(doubtAfter+100*time.Millisecond)) {
 		t.Errorf("after many fast blocks: %+v", p)
+	}
+}
+
+// A full link that many peers share is not silence.
+func TestSharedLink(t *testing.T) {
+	for name, tt := range map[string]struct {
+		perSecond   int64
+		connections int
+		want        time.Duration
+	}{
+		"48 peers on a slow link": {10 * BlockSize, 48, 9600 * time.Millisecond},
+		"a fast link":             {10_000 * BlockSize, 5, time.Millisecond},
+		"peers that only chatter": {BlockSize / 2, 48, 0},
+		"a peer that trickles":    {BlockSize, 48, maxDoubtAfter},
+	} {
+		now := time.Unix(1_700_000_000, 0)
+		var l sharedLink
+		l.update(1<<30, tt.connections, now)
+		l.update(1<<30+tt.perSecond, tt.connections, now.Add(time.Second))
+		if l.delay != tt.want {
+			t.Errorf("%s: a delay of %v, want %v", name, l.delay, tt.want)
+		}
 	}
 }

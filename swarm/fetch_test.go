@@ -54,12 +54,3 @@ func TestRegistryVerifiesItsCopy(t *testing.T) {
 	}
 	s.close()
 }
-
-// The next registry is tried after a failure, even if the list of registries has become shorter.
-func TestFewerRegistries(t *testing.T) {
-	r := registryChoice{current: 2, since: time.Now()}
-	r.addFailure(0, 2) // of two registries, index 2 means the first
-	if r.current != 1 {
-		t.Errorf("registry %d is next, want 1", r.current)
-	}
-}

@@ -14,6 +14,8 @@ import (
 	pp "github.com/anacrolix/torrent/peer_protocol"
 	"github.com/anacrolix/torrent/storage"
 	"golang.org/x/time/rate"
+
+	"github.com/shoal-project/shoal/internal/ranges"
 )
 
 // This file configures the torrent library, and receives its callbacks. The library calls them with its lock held, so they
@@ -51,6 +53,7 @@ func (c *Client) libraryConfig(cfg Config) *torrent.ClientConfig {
 	if cfg.Upload != nil {
 		s.UploadRateLimiter = cfg.Upload
 	}
+	s.ExtendedHandshakeClientVersion = rangesVersion
 	s.Slogger = slog.New(warnOnly{cfg.Logger.Handler()})
 	s.Callbacks.ReadMessage = c.onMessage
 	s.Callbacks.ReadExtendedHandshake = c.onHandshake
@@ -82,6 +85,9 @@ func (c *Client) onMessage(from *torrent.PeerConn, m *pp.Message) {
 	}
 }
 
+// rangesVersion is the client version (BEP 10, v) of peers that send runs of pieces by HTTP.
+const rangesVersion = "shoal/ranges"
+
 // defaultMaxRequests is how many requests a peer accepts at the same time if it does not say (BEP 10, reqq).
 const defaultMaxRequests = 250
 
@@ -95,6 +101,9 @@ func (c *Client) onHandshake(conn *torrent.PeerConn, m *pp.ExtendedHandshakeMess
 	p := &connectedPeer{window: NewWindow(cmp.Or(m.Reqq, defaultMaxRequests))}
 	if m.Port > 0 {
 		p.addr = net.JoinHostPort(hostOf(conn.RemoteAddr.String()), strconv.Itoa(m.Port))
+	}
+	if m.V == rangesVersion && p.addr != "" {
+		s.offers.setAddr(conn, p.addr)
 	}
 	m.Reqq = p.window.Limit()
 	s.addPeer(&conn.Peer, p)
@@ -116,6 +125,7 @@ func (c *Client) onBlock(e torrent.ReceivedUsefulDataEvent) {
 		now := time.Now()
 		s.lastBlock.Store(now.UnixNano())
 		s.suppliers.addBlock(e.Peer, e.Peer.RemoteAddr, now)
+		c.budget.Received(ranges.Neighbours, int64(len(e.Message.Piece)), now)
 	}
 }
 

@@ -5,9 +5,9 @@ import "time"
 // These constants determine how a Session treats the tracker, registries and peers. bench/sim simulates a Session with
 // them.
 const (
-	// MaxLeases is how many pieces of one swarm a node leases from the mirror at the same time. It can lease as many again
-	// from other zones. A node that fetches three layers at once has three swarms, so it leases up to three times as many.
-	// With two leases in a swarm, the node still fetches one piece while it asks for the next lease.
+	// MaxLeases is how many leases from the mirror a node has in one swarm at the same time. It can have as many again from
+	// other zones. With two, the node still fetches one while it asks for the next. A lease has one piece on a slow link, and
+	// a run of pieces on a fast one (ranges.Budget).
 	//
 	// The tracker has higher limits for each swarm: wire.MaxWant for a request, and maxOpenLeases in tracker/lease for a
 	// node.
@@ -31,13 +31,13 @@ const (
 	OvertakenAfter = time.Minute
 	// OrphanAfter is how long a node waits after the last peer with a missing piece has disconnected. Then the piece
 	// counts as stuck. During the wait, the library reconnects after a broken connection, and other peers report that they
-	// have the piece.
+	// have the piece. A fast node waits a tenth of it.
 	OrphanAfter = 2 * time.Second
 	// MaxStuck is how many stuck pieces a node reports at the same time.
 	MaxStuck = 64
 )
 
 // BlockSize is how many bytes a node requests from a peer at once. Blocks of 64 KiB cost the receiver a sixth more CPU,
-// and blocks of 1 MiB cost the sender a third more (bench/NOTEBOOK.md). A block consists of 16 leaves (model.LeafSize),
+// and blocks of 1 MiB cost the sender a third more. A block consists of 16 leaves (model.LeafSize),
 // which are hashed in one call.
 const BlockSize = 256 << 10

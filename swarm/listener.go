@@ -17,22 +17,22 @@ const (
 	// address. A node fetches a few layers at the same time, each over one connection. A connection needs 0.2 MiB, and 1 MiB
 	// more while it sends blocks to a slow reader.
 	maxPeerConns, maxPeerConnsPerHost = 384, 64
-	// maxZoneConns is how many connections nodes of other zones may open, and maxZoneConnsPerHost how many from one address,
+	// maxRangeConns is how many connections other nodes may open for ranges, and maxRangeConnsPerHost how many from one address,
 	// which can be a gateway. Each needs 50 KiB, and is closed after a minute without a request.
-	maxZoneConns, maxZoneConnsPerHost = 512, 256
+	maxRangeConns, maxRangeConnsPerHost = 512, 256
 	// bitTorrentByte is the first byte of the BitTorrent handshake: the length of the protocol's name (BEP 3).
 	bitTorrentByte = 19
 )
 
 // sharedListener accepts connections for two protocols on one port. The first byte of a connection shows which protocol
-// it uses: BitTorrent (peers of the zone) or HTTP (nodes of other zones). With a second port, every firewall would need
+// it uses: BitTorrent or HTTP. With a second port, every firewall would need
 // another rule. Closing one of the two protocolListeners closes both.
 type sharedListener struct {
 	net.Listener
 	bitTorrent, http chan net.Conn
 	newConns         connections // connections that have not sent their first byte
 	peerConns        connections
-	zoneConns        connections
+	rangeConns       connections
 	firstByteTime    time.Duration
 	ended            chan struct{}
 	err              error // of Accept; valid after ended is closed
@@ -41,9 +41,9 @@ type sharedListener struct {
 func newSharedListener(l net.Listener, firstByteTime time.Duration) *sharedListener {
 	s := &sharedListener{
 		Listener: l, bitTorrent: make(chan net.Conn), http: make(chan net.Conn), ended: make(chan struct{}), firstByteTime: firstByteTime,
-		newConns:  connections{limit: maxNewConns, hostLimit: maxNewConnsPerHost},
-		peerConns: connections{limit: maxPeerConns, hostLimit: maxPeerConnsPerHost, longLived: true},
-		zoneConns: connections{limit: maxZoneConns, hostLimit: maxZoneConnsPerHost, longLived: true},
+		newConns:   connections{limit: maxNewConns, hostLimit: maxNewConnsPerHost},
+		peerConns:  connections{limit: maxPeerConns, hostLimit: maxPeerConnsPerHost, longLived: true},
+		rangeConns: connections{limit: maxRangeConns, hostLimit: maxRangeConnsPerHost, longLived: true},
 	}
 	go s.acceptAll()
 	return s
@@ -82,7 +82,7 @@ func (s *sharedListener) dispatch(conn net.Conn) {
 		return
 	}
 	_ = conn.SetReadDeadline(time.Time{})
-	accepted, counted := s.http, &s.zoneConns
+	accepted, counted := s.http, &s.rangeConns
 	if first[0] == bitTorrentByte {
 		accepted, counted = s.bitTorrent, &s.peerConns
 	}

@@ -163,7 +163,7 @@ func (l *leaser) Announce(_ context.Context, r Report) (Reply, error) {
 			return Reply{}, err
 		}
 	}
-	l.table.Update(l.name, lease.Report{Zone: l.zone, Have: have, Open: r.Open, Stuck: r.Stuck, Doubts: r.Doubts, OnlyOwnZone: r.OnlyOwnZone}, now)
+	l.table.Update(l.name, lease.Report{Zone: l.zone, Have: have, Open: r.Open, Stuck: r.Stuck, Doubts: r.Doubts, OnlyOwnZone: r.OnlyOwnZone, Run: r.Run, ImportRun: r.ImportRun}, now)
 	reply := Reply{Interval: 100 * time.Millisecond}
 	if r.Want+r.WantImports > 0 && !l.noLeases {
 		reply.Leases, reply.Retry = l.table.LeasePieces(l.name, lease.Want{Mirror: r.Want, Imports: r.WantImports}, now)
@@ -173,7 +173,7 @@ func (l *leaser) Announce(_ context.Context, r Report) (Reply, error) {
 	}
 	for name, addr := range l.addrs {
 		if name != l.name && l.zones[name] == l.zone {
-			reply.Peers = append(reply.Peers, wire.Peer{Node: name, Addr: addr})
+			reply.Peers = append(reply.Peers, wire.Peer{Node: name, Addr: addr, Complete: l.table.IsComplete(name)})
 		}
 	}
 	l.told[l.name] = len(reply.Peers)
@@ -182,10 +182,11 @@ func (l *leaser) Announce(_ context.Context, r Report) (Reply, error) {
 
 // registry has a blob, and counts what it sends.
 type registry struct {
-	bytes []byte
-	sent  atomic.Int64
-	err   atomic.Pointer[error]
-	spoil atomic.Int64 // how many of the next ranges have a wrong byte
+	bytes    []byte
+	sent     atomic.Int64
+	requests atomic.Int64
+	err      atomic.Pointer[error]
+	spoil    atomic.Int64 // how many of the next ranges have a wrong byte
 }
 
 func (o *registry) Range(_ context.Context, off, n int64) (io.ReadCloser, error) {
@@ -193,6 +194,7 @@ func (o *registry) Range(_ context.Context, off, n int64) (io.ReadCloser, error)
 		return nil, *err
 	}
 	o.sent.Add(n)
+	o.requests.Add(1)
 	part := o.bytes[off : off+n]
 	if o.spoil.Add(-1) >= 0 {
 		part = slices.Clone(part)
@@ -219,9 +221,14 @@ type swarmUnderTest struct {
 	registry *registry
 	first    []Registry    // tried before registry
 	zone     string        // of the next nodes
-	stall    time.Duration // zoneTransfer.stallTime; 0 means the default
+	stall    time.Duration // rangeTransfer.stallTime; 0 means the default
 	ca       string        // folder of a CA; "" means plain text
 	nodes    []*node
+
+	// These are for the next nodes, and may be nil.
+	configure func(*Config)
+	prepare   func(*Client)
+	awaited   func() bool
 }
 
 func newSwarm(t *testing.T, size int) *swarmUnderTest {
@@ -239,12 +246,18 @@ func (s *swarmUnderTest) client(name string) *Client {
 	if s.ca != "" {
 		cfg.ServerTLS, cfg.ClientTLS = s.certificates(name)
 	}
+	if s.configure != nil {
+		s.configure(&cfg)
+	}
 	c, err := New(cfg)
 	if err != nil {
 		s.t.Fatal(err)
 	}
+	if s.prepare != nil {
+		s.prepare(c)
+	}
 	if s.stall > 0 {
-		c.zones.stallTime = s.stall
+		c.ranges.stallTime = s.stall
 	}
 	return c
 }
@@ -283,6 +296,7 @@ func (s *swarmUnderTest) startWith(m *memory) *node {
 	session, err := n.client.Join(s.blob.torrent, m, JoinConfig{
 		Leaser:     &leaser{board: s.board, name: name, zone: s.zone, addr: n.client.Addr(), pieces: len(s.blob.torrent.Pieces)},
 		Registries: func() []Registry { return append(slices.Clone(s.first), s.registry) },
+		Awaited:    s.awaited,
 	})
 	if err != nil {
 		s.t.Fatal(err)

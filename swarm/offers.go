@@ -1,22 +1,36 @@
 package swarm
 
 import (
+	"iter"
 	"sync"
 	"time"
+
+	"github.com/bits-and-blooms/bitset"
+
+	"github.com/shoal-project/shoal/internal/ranges"
 )
 
-// offers records which pieces the connected peers have, and which of them the node has requested. The node asks the torrent
-// library only for pieces that some peer has. The library checks all wanted pieces with its lock held, so there must not be
-// thousands that no peer can send.
+// offers records which pieces the connected peers have, and which of them the node has requested in which way. The node
+// asks the torrent library only for pieces that some peer has. The library checks all wanted pieces with its lock held, so
+// there must not be thousands that no peer can send.
 type offers struct {
 	mu      sync.Mutex
 	holders []int // for each piece, how many connected peers have it
 	byPeer  map[any]*offer
-	fresh   []int         // pieces that got their first holder since the last call of takeFresh
-	changed chan struct{} // receives a signal when fresh has grown
+	changed chan struct{} // receives a signal when the node may have something new to request
 
-	wanted map[int]*wantedPiece // pieces that the library should fetch from peers
-	// orphans are pieces that were wanted when their last holder disconnected. The value is the time when this first
+	missing, offered, leased *bitset.BitSet
+	zoneComplete             bool // the tracker has named a peer that has all pieces
+
+	wanted    map[int]*wantedPiece // pieces that the library should fetch from peers
+	inLibrary *bitset.BitSet       // the same
+	requested *bitset.BitSet       // those of them that the library has begun
+	kept      int                  // the library always wants this piece (Session.wantLastPiece); -1 if there is none
+
+	claims []*claim // open ranges without a lease
+	mirror offer    // the mirror, as far as it sends such ranges
+
+	// orphans are missing pieces whose last holder has disconnected. The value is the time when this first
 	// happened. A banned peer that reconnects again and again must not reset it.
 	orphans map[int]time.Time
 	// lastRequested is the latest request time of all pieces that have arrived. If another piece was requested long before
@@ -34,15 +48,49 @@ type wantedPiece struct {
 
 // offer is what one connected peer has.
 type offer struct {
-	has   []bool
+	has   *bitset.BitSet
 	count int
+
+	addr string        // at which the peer sends ranges; "" if it sends none
+	rate ranges.Meter  // of its ranges
+	open ranges.Flight // its claims
 }
 
 func newOffers(pieces int) *offers {
+	none := func() *bitset.BitSet { return bitset.New(uint(pieces)) }
 	return &offers{
 		holders: make([]int, pieces), byPeer: map[any]*offer{}, changed: make(chan struct{}, 1),
+		missing: none().SetAll(), offered: none(), leased: none(), inLibrary: none(), requested: none(), kept: -1,
 		wanted: map[int]*wantedPiece{}, orphans: map[int]time.Time{}, completed: make(chan struct{}, 1),
 	}
+}
+
+func (o *offers) offerOf(peer any) *offer {
+	if o.byPeer[peer] == nil {
+		o.byPeer[peer] = &offer{has: bitset.New(uint(len(o.holders)))}
+	}
+	return o.byPeer[peer]
+}
+
+// setAddr records that a peer sends ranges.
+func (o *offers) setAddr(peer any, addr string) {
+	o.mu.Lock()
+	o.offerOf(peer).addr = addr
+	o.mu.Unlock()
+	signal(o.changed)
+}
+
+func (o *offers) setZoneComplete(complete bool) {
+	o.mu.Lock()
+	o.zoneComplete = complete
+	o.mu.Unlock()
+	signal(o.changed)
+}
+
+func (o *offers) keepWanted(i int) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.kept = i
 }
 
 // add records that a peer has piece i.
@@ -79,22 +127,16 @@ func (o *offers) addLocked(peer any, i int) {
 	if i < 0 || i >= len(o.holders) {
 		return
 	}
-	p := o.byPeer[peer]
-	if p == nil {
-		p = &offer{has: make([]bool, len(o.holders))}
-		o.byPeer[peer] = p
-	}
-	if p.has[i] {
+	p := o.offerOf(peer)
+	if p.has.Test(uint(i)) {
 		return
 	}
-	p.has[i] = true
-	if p.count++; p.count == len(p.has) {
+	p.has.Set(uint(i))
+	if p.count++; p.count == len(o.holders) {
 		signal(o.completed)
 	}
 	o.holders[i]++
-	if o.holders[i] == 1 {
-		o.fresh = append(o.fresh, i)
-	}
+	o.offered.Set(uint(i))
 }
 
 // removePeer removes a peer that has disconnected.
@@ -105,27 +147,40 @@ func (o *offers) removePeer(peer any, now time.Time) {
 	if p == nil {
 		return
 	}
-	for i, has := range p.has {
-		if !has {
+	for i := range each(p.has) {
+		if o.holders[i]--; o.holders[i] > 0 {
 			continue
 		}
-		o.holders[i]--
-		if _, wanted := o.wanted[i]; wanted && o.holders[i] == 0 {
-			delete(o.wanted, i)
-			if _, known := o.orphans[i]; !known {
-				o.orphans[i] = now
-			}
+		o.offered.Clear(uint(i))
+		o.forgetWanted(i)
+		if _, known := o.orphans[i]; !known && o.missing.Test(uint(i)) {
+			o.orphans[i] = now
 		}
 	}
 	delete(o.byPeer, peer)
+	signal(o.changed)
 }
 
-// renew makes takeFresh return piece i again if some peer has it. It is called when a lease has ended without the
-// piece.
-func (o *offers) renew(i int) {
+// each yields the pieces of a set.
+func each(set *bitset.BitSet) iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for i, ok := set.NextSet(0); ok && yield(int(i)); i, ok = set.NextSet(i + 1) {
+		}
+	}
+}
+
+// mayLease reports whether i is a missing piece that the node has not leased.
+func (o *offers) mayLease(i int) bool {
 	o.mu.Lock()
-	if o.holders[i] > 0 {
-		o.fresh = append(o.fresh, i)
+	defer o.mu.Unlock()
+	return i >= 0 && o.missing.Test(uint(i)) && !o.leased.Test(uint(i))
+}
+
+// setLeased records that a lease begins or ends. The node does not request leased pieces from its peers.
+func (o *offers) setLeased(pieces []int, leased bool) {
+	o.mu.Lock()
+	for _, i := range pieces {
+		o.leased.SetTo(uint(i), leased)
 	}
 	o.mu.Unlock()
 	signal(o.changed)
@@ -137,7 +192,7 @@ func (o *offers) completePeers() []any {
 	defer o.mu.Unlock()
 	var peers []any
 	for peer, p := range o.byPeer {
-		if p.count == len(p.has) {
+		if p.count == len(o.holders) {
 			peers = append(peers, peer)
 		}
 	}
@@ -152,15 +207,6 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// takeFresh returns the pieces that peers have offered since the last call.
-func (o *offers) takeFresh() []int {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	fresh := o.fresh
-	o.fresh = nil
-	return fresh
-}
-
 // isOffered reports whether a connected peer has piece i.
 func (o *offers) isOffered(i int) bool {
 	o.mu.Lock()
@@ -168,11 +214,17 @@ func (o *offers) isOffered(i int) bool {
 	return o.holders[i] > 0
 }
 
-// want records that the library should fetch piece i from peers.
+// want records that the library should fetch piece i from peers. The caller holds o.mu.
 func (o *offers) want(i int, now time.Time) {
-	o.mu.Lock()
 	o.wanted[i] = &wantedPiece{since: now}
-	o.mu.Unlock()
+	o.inLibrary.Set(uint(i))
+}
+
+// forgetWanted undoes want.
+func (o *offers) forgetWanted(i int) {
+	delete(o.wanted, i)
+	o.inLibrary.Clear(uint(i))
+	o.requested.Clear(uint(i))
 }
 
 // addRequest records that a block of piece i was requested from a peer.
@@ -180,6 +232,7 @@ func (o *offers) addRequest(i int, now time.Time) {
 	o.mu.Lock()
 	if w := o.wanted[i]; w != nil {
 		w.requested = now
+		o.requested.Set(uint(i))
 	}
 	o.mu.Unlock()
 }
@@ -188,22 +241,23 @@ func (o *offers) addRequest(i int, now time.Time) {
 func (o *offers) received(i int) {
 	o.mu.Lock()
 	if w := o.wanted[i]; w != nil {
-		delete(o.wanted, i)
+		o.forgetWanted(i)
 		if w.requested.After(o.lastRequested) {
 			o.lastRequested = w.requested
 		}
 	}
 	delete(o.orphans, i)
+	o.missing.Clear(uint(i))
 	o.mu.Unlock()
 }
 
 // stuck returns the pieces that peers have offered, but do not send. lastProgress is when the last block or piece arrived.
-func (o *offers) stuck(lastProgress, now time.Time) []int {
+func (o *offers) stuck(lastProgress time.Time, orphanAfter time.Duration, now time.Time) []int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	var pieces []int
 	for i, since := range o.orphans {
-		if o.holders[i] == 0 && now.Sub(since) > OrphanAfter && len(pieces) < MaxStuck {
+		if o.holders[i] == 0 && now.Sub(since) > orphanAfter && len(pieces) < MaxStuck {
 			pieces = append(pieces, i)
 		}
 	}

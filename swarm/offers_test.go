@@ -20,7 +20,7 @@ func TestOvertakenPieceIsStuck(t *testing.T) {
 	}
 	o.received(1)
 	o.addRequest(2, now)
-	if got := o.stuck(now, now); len(got) != 1 || got[0] != 0 {
+	if got := o.stuck(now, OrphanAfter, now); len(got) != 1 || got[0] != 0 {
 		t.Errorf("stuck pieces: %v, want piece 0", got)
 	}
 }

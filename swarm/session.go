@@ -14,6 +14,9 @@ import (
 	"github.com/anacrolix/torrent"
 	"github.com/anacrolix/torrent/metainfo"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/shoal-project/shoal/internal/ranges"
+	"github.com/shoal-project/shoal/internal/retry"
 )
 
 // JoinConfig configures a Session.
@@ -22,6 +25,8 @@ type JoinConfig struct {
 	// Registries returns the registries that have the blob, in the order of preference. The list can change. nil means that
 	// there are none.
 	Registries func() []Registry
+	// Awaited reports whether a Pod waits for the blob. nil means never.
+	Awaited func() bool
 }
 
 // Stats counts the bytes that a Session has transferred, without protocol headers.
@@ -44,22 +49,25 @@ type Session struct {
 	verifier     *verifier
 	offers       *offers
 	suppliers    *suppliers
-	registries   registryChoice
-	zoneFailures zoneFailures
-	failed       chan error // the first fatal error
+	failover     ranges.Failover // among the registries
+	zoneFailures holderFailures
+	unannounced  pieceList
+	spare        atomic.Pointer[spareMirror] // nil while the node fetches from the mirror only on leases
+	failed       chan error                  // the first fatal error
 
 	heldAtStart  int64        // bytes
 	fromRegistry atomic.Int64 // bytes
 	imported     atomic.Int64 // bytes from other zones
-	exported     atomic.Int64 // bytes to other zones
+	byRanges     atomic.Int64 // bytes of ranges from neighbours
+	exported     atomic.Int64 // bytes of ranges to other nodes
 	lastPiece    atomic.Int64 // when the last piece was completed, or the Session began (UnixNano)
 	lastBlock    atomic.Int64 // when the last block from a peer arrived (UnixNano)
 	final        atomic.Pointer[Stats]
 
-	mu      sync.Mutex
-	leased  map[int]bool // pieces that are being fetched on a lease
-	peers   map[*torrent.Peer]*connectedPeer
-	problem error // see Trouble
+	mu          sync.Mutex
+	wrongCopies map[int]int // from registries, by piece
+	peers       map[*torrent.Peer]*connectedPeer
+	problem     error // see Trouble
 }
 
 // connectedPeer is what a Session knows about a connected peer.
@@ -84,7 +92,8 @@ func (c *Client) Join(t Torrent, storage Storage, cfg JoinConfig) (*Session, err
 	s := &Session{
 		client: c, log: c.log.With("digest", t.Digest), torrent: t, cfg: cfg,
 		hash: metainfo.HashBytes(info), offers: newOffers(len(t.Pieces)), suppliers: newSuppliers(),
-		failed: make(chan error, 1), leased: map[int]bool{}, peers: map[*torrent.Peer]*connectedPeer{},
+		failed: make(chan error, 1), wrongCopies: map[int]int{}, peers: map[*torrent.Peer]*connectedPeer{},
+		unannounced: pieceList{added: make(chan struct{}, 1)},
 	}
 	s.verifier = newVerifier(t, storage, s.onPiece, s.fail)
 	s.lastPiece.Store(time.Now().UnixNano())
@@ -92,6 +101,7 @@ func (c *Client) Join(t Torrent, storage Storage, cfg JoinConfig) (*Session, err
 		if storage.Have(i) {
 			_, n := t.span(i)
 			s.heldAtStart += n
+			s.offers.received(i)
 		}
 	}
 	// The Session is registered first, because peers can connect before AddTorrentOpt returns.
@@ -122,11 +132,9 @@ func (c *Client) Join(t Torrent, storage Storage, cfg JoinConfig) (*Session, err
 func (s *Session) Run(ctx context.Context) error {
 	group, work := errgroup.WithContext(ctx)
 	co := newCoordinator(s)
-	for range MaxLeases {
-		group.Go(func() error { return s.fetchLeases(work, co.mirror.leases, co.results) })
-		group.Go(func() error { return s.fetchLeases(work, co.imports.leases, co.results) })
-	}
-	group.Go(func() error { return s.requestOffered(work) })
+	group.Go(func() error { return s.fetchOffered(work) })
+	group.Go(func() error { return s.announcePieces(work) })
+	group.Go(func() error { return s.followAwaited(work) })
 	group.Go(func() error { return s.closeCompletePeers(work) })
 	group.Go(func() error { return co.run(work) })
 	group.Go(func() error {
@@ -183,7 +191,7 @@ func (s *Session) Stats() Stats {
 	counts := s.bt.Stats()
 	out := Stats{
 		FromRegistry: s.fromRegistry.Load(),
-		FromPeers:    counts.BytesReadData.Int64() + s.imported.Load(),
+		FromPeers:    counts.BytesReadData.Int64() + s.imported.Load() + s.byRanges.Load(),
 		Imported:     s.imported.Load(),
 		Sent:         counts.BytesWrittenData.Int64() + s.exported.Load(),
 	}
@@ -213,6 +221,7 @@ func (s *Session) fail(err error) {
 func (s *Session) wantLastPiece() {
 	for i := range slices.Backward(s.torrent.Pieces) {
 		if !s.verifier.store.Have(i) {
+			s.offers.keepWanted(i)
 			s.bt.DownloadPieces(i, i+1)
 			return
 		}
@@ -228,33 +237,46 @@ func (s *Session) repeatRequests(pieces []int) {
 	}
 }
 
-// requestOffered requests pieces from peers as soon as they offer them, except for leased ones.
-func (s *Session) requestOffered(ctx context.Context) error {
+// pieceList collects pieces for another goroutine.
+type pieceList struct {
+	added  chan struct{}
+	mu     sync.Mutex
+	pieces []int
+}
+
+func (l *pieceList) add(i int) {
+	l.mu.Lock()
+	l.pieces = append(l.pieces, i)
+	l.mu.Unlock()
+	signal(l.added)
+}
+
+func (l *pieceList) take() (pieces []int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	pieces, l.pieces = l.pieces, nil
+	return pieces
+}
+
+// announceInterval is how long a fast node collects pieces before it announces them. Its peers then get many in one
+// write, and request longer runs.
+const announceInterval = 10 * time.Millisecond
+
+// announcePieces tells the library, and so the peers, about the pieces that ranges have brought. No range waits for the
+// library's lock.
+func (s *Session) announcePieces(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-s.offers.changed:
+		case <-s.unannounced.added:
 		}
-		now := time.Now()
-		begin, end := -1, -1 // consecutive pieces, which are requested in one call
-		request := func() {
-			if begin >= 0 {
-				s.bt.DownloadPieces(begin, end)
-			}
+		if s.client.budget.IsFast(time.Now()) && retry.Sleep(ctx, announceInterval) != nil {
+			return ctx.Err()
 		}
-		for _, i := range s.offers.takeFresh() {
-			if s.verifier.store.Have(i) || s.isLeased(i) {
-				continue
-			}
-			s.offers.want(i, now)
-			if i != end {
-				request()
-				begin = i
-			}
-			end = i + 1
+		for _, i := range s.unannounced.take() {
+			s.bt.Piece(i).UpdateCompletion()
 		}
-		request()
 	}
 }
 
@@ -313,26 +335,4 @@ func (s *Session) connectedAddrs() []string {
 		}
 	}
 	return addrs
-}
-
-func (s *Session) isLeased(i int) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.leased[i]
-}
-
-func (s *Session) beginLease(i int) {
-	s.mu.Lock()
-	s.leased[i] = true
-	s.mu.Unlock()
-}
-
-// endLease lets the node request piece i from peers again, if it did not get the piece on the lease.
-func (s *Session) endLease(i int) {
-	s.mu.Lock()
-	delete(s.leased, i)
-	s.mu.Unlock()
-	if !s.verifier.store.Have(i) {
-		s.offers.renew(i)
-	}
 }

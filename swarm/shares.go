@@ -1,6 +1,7 @@
 package swarm
 
 import (
+	"context"
 	"slices"
 	"strconv"
 	"time"
@@ -29,7 +30,7 @@ type shares struct {
 }
 
 // fetchOwnShare fetches the node's share of the pieces that no peer offers.
-func (c *coordinator) fetchOwnShare(now time.Time, peers []wire.Peer) {
+func (c *coordinator) fetchOwnShare(ctx context.Context, now time.Time, peers []wire.Peer) {
 	if c.s.verifier.isComplete() {
 		return
 	}
@@ -50,17 +51,17 @@ func (c *coordinator) fetchOwnShare(now time.Time, peers []wire.Peer) {
 	}
 	trustOffers := !c.shares.stalledAt.After(lastBlock)
 	all := append(others, own)
-	for i := range c.s.torrent.Pieces {
-		if c.s.verifier.store.Have(i) || trustOffers && c.s.offers.isOffered(i) {
-			continue
+	free, _ := c.wantedLeases(now)
+	run := c.windowOf(&c.mirror, now).Run
+	var pieces []int
+	for i := 0; i < len(c.s.torrent.Pieces) && len(pieces) < free*run; i++ {
+		if c.s.offers.mayLease(i) && !(trustOffers && c.s.offers.isOffered(i)) && c.ownerOf(i, all) == own {
+			pieces = append(pieces, i)
 		}
-		if mirror, _ := c.wantedLeases(now); mirror == 0 {
-			return
-		}
-		if c.ownerOf(i, all) == own {
-			c.beginLease(wire.Lease{Piece: i})
-			c.shares.busyAt = now
-		}
+	}
+	for some := range slices.Chunk(pieces, run) {
+		c.beginLease(ctx, &openLease{pieces: some}, now)
+		c.shares.busyAt = now
 	}
 }
 

@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// errStalled is the reason why a request to another zone was cancelled.
-var errStalled = errors.New("the node in the other zone sends almost nothing")
+// errStalled is the reason why a request to another node was cancelled.
+var errStalled = errors.New("the other node sends almost nothing")
 
-// stallingBody is the body of an answer. It cancels the request if the next zonePartBytes do not arrive within the stall
+// stallingBody is the body of an answer. It cancels the request if the next stallBytes do not arrive within the stall
 // time. Only the time in Read counts, not the time in which the reader is busy, for example with its own rate limit.
 type stallingBody struct {
 	body      io.ReadCloser // nil until the answer begins
@@ -42,7 +42,7 @@ func (s *stallingBody) Read(b []byte) (int, error) {
 	n, err := s.body.Read(b)
 	s.timer.Stop()
 	s.left = max(0, s.left-time.Since(begin))
-	if s.received += n; s.received >= zonePartBytes {
+	if s.received += n; s.received >= stallBytes {
 		s.received, s.left = 0, s.stallTime
 	}
 	return n, err

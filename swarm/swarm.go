@@ -1,11 +1,15 @@
 // Package swarm transfers the pieces of a blob between the nodes that need it.
 //
 // A node joins the swarm of a blob with Client.Join, and calls Run on the Session that it gets. The Session fetches each
-// missing piece in one of three ways:
+// missing piece in one of these ways:
 //
-//	on a lease, from a registry or its mirror    HTTP range requests    fetch.go
-//	on a lease, from a node in another zone      HTTP, piece by piece   zones.go
-//	all other pieces, from peers in the zone     BitTorrent             offers.go
+//	on a lease, from a registry or its mirror    HTTP ranges    fetch.go
+//	on a lease, from a node in another zone      HTTP ranges    fetch.go
+//	from peers in the zone                       BitTorrent     neighbours.go
+//	the same, if the node is fast                HTTP ranges    neighbours.go
+//	from an idle mirror, if a Pod waits          HTTP ranges    awaited.go
+//
+// Package internal/ranges reads the ranges, and derives their number and length from the measured rate.
 //
 // The tracker decides which pieces a node leases. The Session asks it through the interface Leaser (coordinator.go).
 // Without a tracker, the nodes divide the pieces by a hash (shares.go).
@@ -44,6 +48,7 @@ type Report struct {
 	Left        bool
 
 	Want, WantImports int
+	Run, ImportRun    int
 }
 
 // Reply is the answer to a Report.
@@ -70,6 +75,14 @@ type CheckingRegistry interface {
 	// ReportWrongBytes tells the registry that a range contained wrong bytes. It returns when the registry has verified its
 	// copy. If ctx ends before that, the registry continues.
 	ReportWrongBytes(ctx context.Context) error
+}
+
+// SpareRegistry is a Registry that may send pieces without a lease.
+type SpareRegistry interface {
+	Registry
+	// Spare reports whether the registry has the blob without reading it again from elsewhere, and whether it has little
+	// else to send.
+	Spare(ctx context.Context) (has, idle bool)
 }
 
 // Storage stores the bytes of a blob on a node. It is safe for concurrent use.

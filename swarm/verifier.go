@@ -17,6 +17,8 @@ import (
 var (
 	// errWrongPiece means that the bytes of a piece do not match its hash.
 	errWrongPiece = errors.New("bytes do not match the piece hash")
+	// errOverwritten means that a range had the right bytes, but another holder has written wrong ones over them.
+	errOverwritten = errors.New("another holder has sent wrong bytes of the piece")
 	// errStopped is the error for blocks that arrive after the end of the session.
 	errStopped = errors.New("the session is over")
 )
@@ -36,11 +38,22 @@ type verifier struct {
 
 	// The lock of a piece protects writing and hashing together. If two writers send the same block, the later one determines
 	// both its bytes and its hash. Once a piece is marked as complete, further blocks for it are ignored.
-	locks [64]sync.Mutex
+	locks   [61]pieceLock // a prime, so that ranges whose length is a power of two do not meet
+	stopped atomic.Bool   // nothing is written to the Storage any more
+}
 
-	mu      sync.Mutex
-	leaves  map[int][]leaf // of incomplete pieces
-	stopped bool           // nothing is written to the Storage any more
+// pieceLock is the lock of some pieces, with what it guards.
+type pieceLock struct {
+	sync.Mutex
+	leaves map[int][]leaf // of incomplete pieces
+	// mixed are incomplete pieces to which a range has written. If one is wrong, the library must not ban its peer.
+	mixed map[int]bool
+}
+
+func (v *verifier) lockPiece(i int) *pieceLock {
+	lock := &v.locks[i%len(v.locks)]
+	lock.Lock()
+	return lock
 }
 
 // leaf is the hash of 16 KiB of a piece.
@@ -52,7 +65,7 @@ type leaf struct {
 func newVerifier(t Torrent, s Storage, onPiece func(int), onError func(error)) *verifier {
 	v := &verifier{
 		torrent: t, length: model.PieceLength(t.Size), store: s,
-		done: make(chan struct{}), onPiece: onPiece, onError: onError, leaves: map[int][]leaf{},
+		done: make(chan struct{}), onPiece: onPiece, onError: onError,
 	}
 	for i := range t.Pieces {
 		if !s.Have(i) {
@@ -67,51 +80,48 @@ func newVerifier(t Torrent, s Storage, onPiece func(int), onError func(error)) *
 
 func (v *verifier) isComplete() bool { return v.missing.Load() == 0 }
 
-// leavesOf returns the leaves of piece i. The caller holds the lock of the piece.
-func (v *verifier) leavesOf(i int) []leaf {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	l := v.leaves[i]
-	if l == nil {
-		_, length := v.torrent.span(i)
-		l = make([]leaf, (length+model.LeafSize-1)/model.LeafSize)
-		v.leaves[i] = l
+// leavesOf returns the leaves of piece i. The caller holds its lock.
+func (v *verifier) leavesOf(lock *pieceLock, i int) []leaf {
+	if lock.leaves == nil {
+		lock.leaves, lock.mixed = map[int][]leaf{}, map[int]bool{}
 	}
-	return l
+	if lock.leaves[i] == nil {
+		_, length := v.torrent.span(i)
+		lock.leaves[i] = make([]leaf, (length+model.LeafSize-1)/model.LeafSize)
+	}
+	return lock.leaves[i]
 }
 
-func (v *verifier) forgetLeaves(i int) {
-	v.mu.Lock()
-	delete(v.leaves, i)
-	v.mu.Unlock()
-}
-
-// write writes b at offset off of piece i.
+// write writes a block of the library at offset off of piece i.
 func (v *verifier) write(i int, b []byte, off int64) (int, error) {
+	return v.writeLocked(i, b, off, func(_ *pieceLock, leaves []leaf) (wait func()) {
+		// Hash and write at the same time, because the connection cannot deliver its next block until both are done.
+		var hashing sync.WaitGroup
+		_, length := v.torrent.span(i)
+		hashing.Go(func() { hashLeaves(leaves, b, off, length) })
+		return hashing.Wait
+	})
+}
+
+// writeLocked writes b at offset off of piece i, unless the piece is complete. setLeaves begins to update its leaves.
+func (v *verifier) writeLocked(i int, b []byte, off int64, setLeaves func(*pieceLock, []leaf) (wait func())) (int, error) {
 	start, length := v.torrent.span(i)
 	if off < 0 || off+int64(len(b)) > length {
 		return 0, fmt.Errorf("write of %d bytes at %d exceeds piece %d", len(b), off, i)
 	}
-	lock := &v.locks[i%len(v.locks)]
-	lock.Lock()
+	lock := v.lockPiece(i)
 	defer lock.Unlock()
-	if v.isStopped() {
+	if v.stopped.Load() {
 		return 0, errStopped
 	}
 	if v.store.Have(i) {
 		return len(b), nil
 	}
-	leaves := v.leavesOf(i)
-	hashed := make(chan struct{})
-	// Hash and write at the same time, because the connection cannot deliver its next block until both are done.
-	go func() {
-		defer close(hashed)
-		hashLeaves(leaves, b, off, length)
-	}()
+	wait := setLeaves(lock, v.leavesOf(lock, i))
 	n, err := v.store.WriteAt(b, start+off)
-	<-hashed
+	wait()
 	if err != nil {
-		v.forgetLeaves(i) // the hashed bytes are not in the Storage
+		delete(lock.leaves, i) // the hashed bytes are not in the Storage
 		v.onError(err)
 	}
 	return n, err
@@ -140,20 +150,19 @@ func hashLeaves(leaves []leaf, b []byte, off, length int64) {
 // finishPiece verifies piece i after all its bytes were written, and marks it in the Storage. If the error is errWrongPiece,
 // the whole piece has to be written again.
 func (v *verifier) finishPiece(i int) error {
-	lock := &v.locks[i%len(v.locks)]
-	lock.Lock()
+	lock := v.lockPiece(i)
 	if v.store.Have(i) {
 		lock.Unlock()
-		v.forgetLeaves(i)
 		return nil
 	}
 	err := errStopped
-	if !v.isStopped() {
-		if err = v.verify(i); err == nil {
+	if !v.stopped.Load() {
+		if err = v.verify(i, v.leavesOf(lock, i)); err == nil {
 			err = v.store.MarkPiece(i)
+			delete(lock.mixed, i)
 		}
 	}
-	v.forgetLeaves(i)
+	delete(lock.leaves, i)
 	lock.Unlock()
 	if err != nil {
 		if !errors.Is(err, errWrongPiece) && !errors.Is(err, errStopped) {
@@ -169,9 +178,8 @@ func (v *verifier) finishPiece(i int) error {
 }
 
 // verify compares the leaves of piece i with its hash. It reads unknown leaves from the Storage.
-func (v *verifier) verify(i int) error {
+func (v *verifier) verify(i int, leaves []leaf) error {
 	start, length := v.torrent.span(i)
-	leaves := v.leavesOf(i)
 	hashes := make([]model.Hash, len(leaves))
 	var buf []byte
 	for k, l := range leaves {
@@ -189,27 +197,58 @@ func (v *verifier) verify(i int) error {
 		}
 		hashes[k] = model.AppendLeaves(nil, b)[0]
 	}
-	if model.FoldPiece(hashes, v.length, v.torrent.Size) != v.torrent.Pieces[i] {
+	if !v.matches(i, hashes) {
 		return errWrongPiece
 	}
 	return nil
 }
 
-func (v *verifier) isStopped() bool {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return v.stopped
+// matches reports whether these are the leaves of piece i.
+func (v *verifier) matches(i int, leaves []model.Hash) bool {
+	return model.FoldPiece(leaves, v.length, v.torrent.Size) == v.torrent.Pieces[i]
 }
 
 // stop refuses all further writes, and waits for the current ones.
 func (v *verifier) stop() {
-	v.mu.Lock()
-	v.stopped = true
-	v.mu.Unlock()
+	v.stopped.Store(true)
 	for i := range v.locks {
 		v.locks[i].Lock()
 		v.locks[i].Unlock() //nolint:staticcheck // taken only to wait for its holder
 	}
+}
+
+// rangePieces implements ranges.Pieces for one request. It keeps the leaves that this request has brought, so that only
+// a holder whose own bytes are wrong gets the blame.
+type rangePieces struct {
+	verifier *verifier
+	leaves   []model.Hash // of the current piece
+	finished func(i int)
+}
+
+func (r *rangePieces) Have(i int) bool { return r.verifier.store.Have(i) }
+
+func (r *rangePieces) Write(i int, b []byte, off int64) error {
+	first := int(off / model.LeafSize)
+	r.leaves = model.AppendLeaves(r.leaves[:first], b)
+	_, err := r.verifier.writeLocked(i, b, off, func(lock *pieceLock, leaves []leaf) (wait func()) {
+		lock.mixed[i] = true
+		for k := first; k < len(r.leaves); k++ {
+			leaves[k] = leaf{r.leaves[k], true}
+		}
+		return func() {}
+	})
+	return err
+}
+
+func (r *rangePieces) Finish(i int) error {
+	err := r.verifier.finishPiece(i)
+	if errors.Is(err, errWrongPiece) && r.verifier.matches(i, r.leaves) {
+		return errOverwritten
+	}
+	if err == nil {
+		r.finished(i)
+	}
+	return err
 }
 
 // OpenTorrent implements the library's storage.ClientImpl.
@@ -239,6 +278,12 @@ func (p libraryPiece) WriteAt(b []byte, off int64) (int, error) { return p.verif
 func (p libraryPiece) SelfHash() (sum metainfo.Hash, err error) {
 	switch err := p.verifier.finishPiece(p.i); {
 	case errors.Is(err, errWrongPiece):
+		lock := p.verifier.lockPiece(p.i)
+		defer lock.Unlock()
+		if lock.mixed[p.i] {
+			delete(lock.mixed, p.i)
+			return sum, io.EOF // the library requests the piece again, without a ban and without a warning
+		}
 		return sum, nil
 	case err != nil:
 		return sum, err

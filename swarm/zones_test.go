@@ -26,7 +26,7 @@ func TestEachPieceEntersAZoneOnce(t *testing.T) {
 		s.wait(s.nodes...)
 		defer s.close()
 		total := int64(len(s.blob.bytes))
-		var registry, imported, exported int64
+		var registry, imported, exported, near int64
 		into := map[string]int64{}
 		for i, n := range s.nodes {
 			st := n.session.Stats()
@@ -37,12 +37,13 @@ func TestEachPieceEntersAZoneOnce(t *testing.T) {
 			into[zone] += st.FromRegistry + st.Imported
 			registry += st.FromRegistry
 			imported += st.Imported
-			exported += n.client.zones.sent.Load()
+			near += st.FromPeers - st.Imported // some of it by ranges
+			exported += n.client.ranges.sent.Load()
 			if st.Wasted > total/20 {
 				t.Errorf("%s: %+v", n.name, st)
 			}
 		}
-		if registry > total+total/50 || imported == 0 || imported != exported {
+		if registry > total+total/50 || imported == 0 || exported < imported || exported > imported+near {
 			t.Errorf("%d bytes from the registry and %d imported, %d exported, of %d", registry, imported, exported, total)
 		}
 		for zone, n := range into {
@@ -82,7 +83,7 @@ func TestZoneNodeFails(t *testing.T) {
 		"never answers": hang,
 		"stops": func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Content-Length", fmt.Sprint(len(piece)))
-			_, _ = w.Write(piece[:zonePartBytes+1000])
+			_, _ = w.Write(piece[:stallBytes+1000])
 			w.(http.Flusher).Flush()
 			hang(w, r)
 		},
@@ -122,7 +123,7 @@ func TestZoneNodeFails(t *testing.T) {
 // not count, because it was reachable.
 func TestZoneFailures(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
-	var s zoneFailures
+	var s holderFailures
 	for i := range maxZoneFailures {
 		if s.reachesOnlyOwnZone(now) {
 			t.Fatalf("other zones count as unreachable after %d failures", i)
@@ -159,17 +160,22 @@ func TestInvalidZoneRequests(t *testing.T) {
 	base := "http://" + n.client.Addr() + "/v1/swarms/"
 	length := len(s.blob.bytes) / len(s.blob.torrent.Pieces)
 	for path, want := range map[string]int{
-		hash + "/pieces/2":                        http.StatusOK,
-		hash + "/pieces/1":                        http.StatusNotFound,
-		hash + "/pieces/-1":                       http.StatusNotFound,
-		hash + "/pieces/99999999999999999999":     http.StatusNotFound,
-		hash + "/pieces/x":                        http.StatusNotFound,
-		strings.Repeat("00", 20) + "/pieces/2":    http.StatusNotFound,
-		hash[:38] + "/pieces/2":                   http.StatusBadRequest,
-		hash + "00/pieces/2":                      http.StatusBadRequest,
-		strings.Repeat("zz", 20) + "/pieces/2":    http.StatusBadRequest,
-		hash + "/pieces/2/more":                   http.StatusNotFound,
-		strings.Repeat("a", 20<<10) + "/pieces/2": http.StatusRequestHeaderFieldsTooLarge,
+		hash + "/pieces/2":                           http.StatusOK,
+		hash + "/pieces/2?count=1":                   http.StatusOK,
+		hash + "/pieces/2?count=2":                   http.StatusNotFound,
+		hash + "/pieces/2?count=9223372036854775807": http.StatusNotFound,
+		hash + "/pieces/2?count=0":                   http.StatusBadRequest,
+		hash + "/pieces/2?count=x":                   http.StatusBadRequest,
+		hash + "/pieces/1":                           http.StatusNotFound,
+		hash + "/pieces/-1":                          http.StatusNotFound,
+		hash + "/pieces/99999999999999999999":        http.StatusNotFound,
+		hash + "/pieces/x":                           http.StatusNotFound,
+		strings.Repeat("00", 20) + "/pieces/2":       http.StatusNotFound,
+		hash[:38] + "/pieces/2":                      http.StatusBadRequest,
+		hash + "00/pieces/2":                         http.StatusBadRequest,
+		strings.Repeat("zz", 20) + "/pieces/2":       http.StatusBadRequest,
+		hash + "/pieces/2/more":                      http.StatusNotFound,
+		strings.Repeat("a", 20<<10) + "/pieces/2":    http.StatusRequestHeaderFieldsTooLarge,
 	} {
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, base+path, http.NoBody)
 		if err != nil {

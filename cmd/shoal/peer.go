@@ -92,7 +92,7 @@ This needs root and CAP_SYS_ADMIN.`,
 	fl.BoolVar(&f.allInMemory, "all-in-memory", false, "keep all models in memory (the page cache), and not only those of the tier Memory")
 	fl.Var(&f.memory, "memory", "limit of the models in memory together, such as 200GiB (default: as much as fits)")
 	fl.Var(&f.reserve, "memory-reserve", "memory that stays available to other processes")
-	fl.IntVar(&f.layers, "layers", 0, "number of layers of a model that are downloaded in parallel (0: a good default)")
+	fl.IntVar(&f.layers, "layers", 0, "number of layers of a model that are downloaded in parallel (0: 3 to 16, depending on the rate)")
 	fl.StringArrayVar(&f.models, "model", nil, "NAME=REFERENCE of a model that the node should have, whatever the tracker says (repeatable)")
 	fl.StringArrayVar(&f.adopt, "adopt", nil, "folder on this node that already has models, or an OCI image layout: the peer makes hard links to its files instead of downloading them, and copies files that only some users can read (repeatable)")
 	f.gossip.register(fl)

@@ -36,7 +36,7 @@ func (f *peerFlags) newGovernor() (*yield.Governor, error) {
 		},
 		Awaited: func() bool {
 			node := f.running.peer.Load()
-			return node != nil && node.Awaited()
+			return node != nil && (node.Awaited() || f.running.swarm.Load().IsAwaited())
 		},
 	})
 }

@@ -90,7 +90,12 @@ func (s *Server) startTransfer(ctx context.Context, reference string, d digest.D
 			return nil, err
 		}
 	}
-	return s.cfg.Transfers.Open(ctx, transfer.Request{Spec: spec, Reference: reference, AnyRoot: state.Confirmed})
+	// Most blobs of images are small. If each counted as awaited at once, the mirror would send them instead of the peers.
+	lateAt := time.Now().Add(2 * time.Second)
+	return s.cfg.Transfers.Open(ctx, transfer.Request{
+		Spec: spec, Reference: reference, AnyRoot: state.Confirmed,
+		Awaited: func() bool { return time.Now().After(lateAt) && s.Pending() > 0 },
+	})
 }
 
 // removeReader removes a reader. After the last one, the blob is kept for Config.KeepFor, unless it could not be

@@ -80,7 +80,7 @@ func (a *announcer) announceToTracker(ctx context.Context, r swarm.Report) (swar
 		reply, err = a.cfg.Tracker.Announce(ctx, a.key, wire.Announce{
 			Node: a.cfg.Name, Addr: a.cfg.Swarm.Addr(), Zone: a.cfg.zone(), Rack: a.cfg.Rack, Size: a.size,
 			Have: r.Have, Complete: r.Complete, Open: r.Open, Stuck: r.Stuck, Doubts: r.Doubts, OnlyOwnZone: r.OnlyOwnZone,
-			Want: r.Want, WantImports: r.WantImports, Left: r.Left,
+			Want: r.Want, WantImports: r.WantImports, Run: r.Run, ImportRun: r.ImportRun, Left: r.Left,
 		})
 		return err
 	})

@@ -3,15 +3,15 @@ package transfer
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"time"
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/mirrorclient"
+	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/peer/store"
 )
 
 // readRetry pauses for about a second after the first failed read, and for about a minute after many.
@@ -43,48 +43,45 @@ func (t *transfer) fetchMissing(ctx context.Context, off, n int64) error {
 
 func (t *transfer) tryFetchMissing(ctx context.Context, off, n int64) error {
 	length := t.blob.PieceLength()
-	buf := make([]byte, 256<<10)
+	var missing []ranges.Run
 	for i := int(off / length); i < int((off+n+length-1)/length); i++ {
-		if t.blob.Have(i) {
-			continue
+		if !t.blob.Have(i) {
+			missing = ranges.Append(missing, i, t.blob.NumPieces())
 		}
-		at := int64(i) * length
-		if _, err := AskUntilAnswered(ctx, t.repositories(), func(repo *registry.Repository) (struct{}, error) {
-			return struct{}{}, t.readRange(ctx, repo, at, min(length, t.size-at), buf)
+	}
+	reader := ranges.Reader{
+		Size: t.size, PieceLength: length, To: uncheckedPieces{t.blob}, Wait: t.manager.cfg.Wait,
+		Received: func(n int) {
+			t.mu.Lock()
+			t.past.FromRegistry += int64(n)
+			t.mu.Unlock()
+		},
+	}
+	desc := ocispec.Descriptor{MediaType: ocispec.MediaTypeImageLayer, Digest: t.key.Digest, Size: t.size}
+	for _, run := range missing {
+		if err := askInOrder(ctx, t.repositories(), &t.failover, func(repo *registry.Repository) (err error) {
+			run, err = reader.Read(ctx, blobReader{repo: repo, desc: desc}, run)
+			return err
 		}); err != nil {
 			return err
-		}
-		if err := t.blob.MarkPiece(i); err != nil {
-			return errors.Join(errStore, err)
 		}
 	}
 	return nil
 }
 
-// readRange copies the n bytes at off from a repository into the store.
-func (t *transfer) readRange(ctx context.Context, repo *registry.Repository, off, n int64, buf []byte) error {
-	desc := ocispec.Descriptor{MediaType: ocispec.MediaTypeImageLayer, Digest: t.key.Digest, Size: t.size}
-	body, err := repo.OpenRange(ctx, desc, off, n)
-	if err != nil {
-		return err
+// uncheckedPieces implements ranges.Pieces for a raw blob. Only the sha256 of the whole blob verifies them.
+type uncheckedPieces struct{ *store.Blob }
+
+func (p uncheckedPieces) Write(i int, b []byte, off int64) error {
+	if _, err := p.WriteAt(b, int64(i)*p.PieceLength()+off); err != nil {
+		return errors.Join(errStore, err)
 	}
-	defer body.Close()
-	for done := int64(0); done < n; {
-		next := buf[:min(int64(len(buf)), n-done)]
-		if err := t.manager.cfg.Wait(ctx, len(next)); err != nil {
-			return err
-		}
-		k, err := io.ReadFull(body, next)
-		if err != nil {
-			return fmt.Errorf("after %d of %d bytes: %w", done+int64(k), n, err)
-		}
-		t.mu.Lock()
-		t.past.FromRegistry += int64(k)
-		t.mu.Unlock()
-		if _, err := t.blob.WriteAt(next, off+done); err != nil {
-			return errors.Join(errStore, err)
-		}
-		done += int64(k)
+	return nil
+}
+
+func (p uncheckedPieces) Finish(i int) error {
+	if err := p.MarkPiece(i); err != nil {
+		return errors.Join(errStore, err)
 	}
 	return nil
 }

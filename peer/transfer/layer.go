@@ -12,6 +12,7 @@ import (
 type Layer struct {
 	transfer *transfer
 	repos    Repositories
+	awaited  func() bool // see Request; guarded by Manager.mu
 	before   swarm.Stats // the transfer's stats when this user opened the layer
 }
 
@@ -58,6 +59,17 @@ func (t *transfer) repositories() (all Repositories) {
 		all = append(all, layer.repos...)
 	}
 	return all
+}
+
+// isAwaited reports whether a Pod waits for the layer.
+func (t *transfer) isAwaited() bool {
+	var checks []func() bool
+	t.manager.mu.Lock()
+	for _, layer := range t.users {
+		checks = append(checks, layer.awaited)
+	}
+	t.manager.mu.Unlock()
+	return slices.ContainsFunc(checks, func(awaited func() bool) bool { return awaited != nil && awaited() })
 }
 
 // Blob is the layer in the store. The user does not close it.

@@ -98,6 +98,8 @@ type Request struct {
 	Login *Login
 	// AnyRoot accepts a layer with the same digest and size that the node is already fetching with another pieces root.
 	AnyRoot bool
+	// Awaited reports whether a Pod waits for the layer. It is called without locks. nil means never.
+	Awaited func() bool
 }
 
 // Open starts the transfer of a layer, or joins it if the layer has other users. The caller closes the Layer. Open
@@ -113,6 +115,9 @@ func (m *Manager) Open(ctx context.Context, r Request) (*Layer, error) {
 		repos.Close()
 		return nil, err
 	}
+	m.mu.Lock()
+	layer.awaited = r.Awaited
+	m.mu.Unlock()
 	return layer, nil
 }
 

@@ -13,6 +13,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/rendezvous"
 	"github.com/shoal-project/shoal/swarm"
@@ -157,28 +158,40 @@ func anonymous(context.Context, string) (auth.Credential, error) { return auth.E
 // asks the registry without a login, and a private registry refuses. That refusal is left out of the error, because the
 // real problem is the mirror.
 func AskUntilAnswered[T any](ctx context.Context, repos Repositories, ask func(*registry.Repository) (T, error)) (T, error) {
+	var answer T
+	err := askInOrder(ctx, repos, new(ranges.Failover), func(repo *registry.Repository) (err error) {
+		answer, err = ask(repo)
+		return err
+	})
+	if err != nil {
+		return *new(T), err
+	}
+	return answer, nil
+}
+
+// askInOrder is AskUntilAnswered, but begins with the repository that has worked last.
+func askInOrder(ctx context.Context, repos Repositories, order *ranges.Failover, ask func(*registry.Repository) error) error {
 	if len(repos) == 0 { // the last user has just closed the layer
-		return *new(T), ErrClosed
+		return ErrClosed
 	}
-	var errs []error
-	var mirrorDown bool
-	for _, repo := range repos {
-		answer, err := ask(repo)
-		if err == nil {
-			return answer, nil
+	errs := make([]error, len(repos))
+	for k := range order.Order(len(repos)) {
+		if errs[k] = ask(repos[k]); errs[k] == nil {
+			return nil
 		}
-		if repo.IsMirror() {
-			mirrorDown = mirrorDown || registry.Unavailable(err)
-		} else if mirrorDown && registry.Refused(err) {
-			continue
-		}
-		errs = append(errs, err)
 		if ctx.Err() != nil {
-			break
+			return errors.Join(errs...)
 		}
 	}
-	var none T
-	return none, errors.Join(errs...)
+	var mirrorDown bool
+	for k, repo := range repos {
+		if repo.IsMirror() {
+			mirrorDown = mirrorDown || registry.Unavailable(errs[k])
+		} else if mirrorDown && registry.Refused(errs[k]) {
+			errs[k] = nil
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // blobReader reads a blob from one repository for the swarm.
@@ -198,4 +211,12 @@ func (b blobReader) ReportWrongBytes(ctx context.Context) error {
 	return b.repo.ReportWrongBytes(ctx, b.desc.Digest)
 }
 
-var _ swarm.CheckingRegistry = blobReader{}
+// Spare implements swarm.SpareRegistry.
+func (b blobReader) Spare(ctx context.Context) (has, idle bool) {
+	return b.repo.Spare(ctx, b.desc.Digest)
+}
+
+var (
+	_ swarm.CheckingRegistry = blobReader{}
+	_ swarm.SpareRegistry    = blobReader{}
+)

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/swarm"
@@ -25,6 +26,7 @@ type transfer struct {
 	cancel  context.CancelFunc // ends run
 	ended   chan struct{}      // closed when run has returned
 
+	failover ranges.Failover // for reads without a swarm
 	checked  chan struct{}   // closed when the layer is checked
 	damages  atomic.Int32    // see Layer.Damages
 	verifies chan chan []int // asks the run method to hash the whole layer again, and answer with the wrong pieces

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// avoidSilent is how long a node in another zone is avoided after it sent nothing, and avoidLiar is how long after
+	// avoidSilent is how long a node is avoided after it sent nothing, and avoidLiar is how long after
 	// it sent wrong bytes.
 	avoidSilent = 30 * time.Second
 	avoidLiar   = 10 * time.Minute
@@ -17,23 +17,23 @@ const (
 	maxZoneFailures = 3
 )
 
-// zoneFailures records which nodes in other zones did not send their pieces.
-type zoneFailures struct {
+// holderFailures records which nodes did not send the ranges that were requested from them.
+type holderFailures struct {
 	mu         sync.Mutex
 	avoidUntil map[string]time.Time // by node
 	inARow     int
 	aloneUntil time.Time // this node fetches nothing from other zones until this time
 }
 
-// addSuccess records that a node in another zone has sent a piece.
-func (f *zoneFailures) addSuccess() {
+// addSuccess records that a node has sent a range.
+func (f *holderFailures) addSuccess() {
 	f.mu.Lock()
 	f.inARow = 0
 	f.mu.Unlock()
 }
 
 // add records that a node has sent nothing, or wrong bytes.
-func (f *zoneFailures) add(node string, wrongBytes bool, now time.Time) {
+func (f *holderFailures) add(node string, wrongBytes bool, now time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.avoidUntil == nil {
@@ -51,15 +51,26 @@ func (f *zoneFailures) add(node string, wrongBytes bool, now time.Time) {
 }
 
 // avoided returns the names of the nodes that are avoided.
-func (f *zoneFailures) avoided(now time.Time) []string {
+func (f *holderFailures) avoided(now time.Time) []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	maps.DeleteFunc(f.avoidUntil, func(_ string, until time.Time) bool { return now.After(until) })
 	return slices.Sorted(maps.Keys(f.avoidUntil))
 }
 
+// isAvoided reports whether a node is avoided.
+func (f *holderFailures) isAvoided(node string, now time.Time) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if now.Before(f.avoidUntil[node]) {
+		return true
+	}
+	delete(f.avoidUntil, node)
+	return false
+}
+
 // reachesOnlyOwnZone reports whether this node probably cannot reach other zones.
-func (f *zoneFailures) reachesOnlyOwnZone(now time.Time) bool {
+func (f *holderFailures) reachesOnlyOwnZone(now time.Time) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return now.Before(f.aloneUntil)

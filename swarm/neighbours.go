@@ -1,0 +1,99 @@
+package swarm
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/shoal-project/shoal/internal/ranges"
+)
+
+// planInterval is how often the plan is made without an event, because rates change and requests get overdue.
+const planInterval = 50 * time.Millisecond
+
+// fetchOffered requests pieces as soon as peers offer them, until the node has all pieces.
+//
+// The library finds the peers, and says who has which piece. It also carries the pieces while the node is slow, and
+// always from peers of earlier releases. A fast node requests ranges instead, because all bytes of the library pass one
+// lock and one goroutine for each peer. A neighbour whose range fails is left to the library, which bans liars and
+// reports stuck pieces.
+func (s *Session) fetchOffered(ctx context.Context) error {
+	if s.verifier.isComplete() {
+		return nil
+	}
+	s.client.budget.CountLayers(1)
+	defer s.client.budget.CountLayers(-1)
+	var fetching sync.WaitGroup
+	defer fetching.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	tick := time.NewTicker(planInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-s.Done():
+			// Ranges that have just brought the last pieces end by themselves, and keep their connections.
+			defer time.AfterFunc(planInterval, cancel).Stop()
+			fetching.Wait()
+			return nil
+		case <-s.offers.changed:
+		case <-tick.C:
+		}
+		now, spare := time.Now(), s.spare.Load()
+		p := s.offers.nextPlan(s.currentWays(spare != nil, now), now)
+		for _, c := range p.claims {
+			fetching.Go(func() { s.fetchClaim(ctx, c, spare) })
+		}
+		for _, run := range p.cancel {
+			s.bt.CancelPieces(run.First, run.End())
+		}
+		for _, run := range p.want {
+			s.bt.DownloadPieces(run.First, run.End())
+		}
+	}
+}
+
+func (s *Session) currentWays(hasSpare bool, now time.Time) ways {
+	c, length := s.client, s.verifier.length
+	w := ways{
+		pieceLength: length, fast: c.budget.IsFast(now), neighbours: c.budget.Neighbours(length, now),
+		sendsRanges: func(addr string) bool { return !c.neighbours.isAvoided(addr, now) },
+	}
+	if hasSpare && c.prefersMirror(now) {
+		w.mirror = c.budget.Leases(ranges.Mirror, length, now)
+	}
+	return w
+}
+
+func (s *Session) fetchClaim(ctx context.Context, c *claim, spare *spareMirror) {
+	defer s.offers.endClaim(c)
+	if c.addr == "" {
+		s.fetchSpare(ctx, spare, c.run)
+		return
+	}
+	host := hostOf(c.addr)
+	_, err := s.readRun(ctx, otherNode{s, c.addr, SilentAfter}, c.run, ranges.Neighbours, func(n int64, now time.Time) {
+		s.byRanges.Add(n)
+		s.client.fromNeighbours.Add(n)
+		s.offers.countClaimed(c, n, now)
+		if n > 0 {
+			s.lastBlock.Store(now.UnixNano())
+			s.suppliers.addRangeBlock(host, now)
+		}
+	})
+	if err != nil && ctx.Err() == nil && !errors.Is(err, errOverwritten) {
+		s.client.neighbours.add(c.addr, errors.Is(err, errWrongPiece), time.Now())
+		s.log.Info("a neighbour does not send a range: only BitTorrent is used with it", "peer", c.addr, "error", err)
+	}
+}
+
+// waitForPeers applies Config.Download.
+func (c *Client) waitForPeers(ctx context.Context, n int) error {
+	if c.download == nil {
+		return nil
+	}
+	return c.download.WaitN(ctx, n)
+}

@@ -1,0 +1,283 @@
+package swarm
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/shoal-project/shoal/internal/ranges"
+)
+
+func all(int) bool { return true }
+
+// makeFast lets a node believe that it has received terabytes just now. It stays fast.
+func makeFast(c *Client) { c.budget.Received(ranges.Zones, 1<<40, time.Now().Add(time.Hour)) }
+
+func TestFastNodeFetchesRanges(t *testing.T) {
+	withAndWithoutTLS(t, func(t *testing.T, s *swarmUnderTest) {
+		s.registry.err.Store(new(errors.New("connection refused")))
+		s.prepare = makeFast
+		s.start(all)
+		n := s.start(none)
+		s.wait(n)
+		defer s.close()
+		// The library keeps the last piece, so that it connects to peers.
+		if got := n.session.byRanges.Load(); got < testSize-n.session.verifier.length {
+			t.Errorf("%d of %d bytes came as ranges", got, testSize)
+		}
+	})
+}
+
+func TestFastSwarmReadsEachPieceOnce(t *testing.T) {
+	s := newSwarm(t, 4*testSize)
+	s.prepare = func(c *Client) { c.budget.Received(ranges.Mirror, 1<<30, time.Now().Add(time.Hour)) }
+	for _, s.zone = range []string{"a", "a", "a", "b", "b"} {
+		s.start(none)
+	}
+	s.wait(s.nodes...)
+	s.close()
+	if sent, size := s.registry.sent.Load(), int64(len(s.blob.bytes)); sent > size+size/50 {
+		t.Errorf("the registry sent %d bytes of %d", sent, size)
+	}
+	if c := s.board.table.Counts(); int64(c.First) <= s.registry.requests.Load() {
+		t.Errorf("%d pieces were leased, and took %d requests", c.First, s.registry.requests.Load())
+	}
+}
+
+// Whatever a neighbour answers to a range, BitTorrent brings the pieces, and the neighbour gets no further range.
+func TestNeighbourFailsOnTheFastPath(t *testing.T) {
+	length := func(r *http.Request) int {
+		count, _ := strconv.Atoi(r.URL.Query().Get("count"))
+		return count << 19
+	}
+	for name, answer := range map[string]http.HandlerFunc{
+		"sends wrong bytes": func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Content-Length", fmt.Sprint(length(r)))
+			_, _ = w.Write(make([]byte, length(r)))
+		},
+		"sends one piece for a run": func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 1000)) },
+		"does not have the pieces":  http.NotFound,
+		"never answers":             func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },
+		"sends wrong bytes, and stops": func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Content-Length", fmt.Sprint(length(r)))
+			_, _ = w.Write(make([]byte, ranges.BufferSize+1000))
+			w.(http.Flusher).Flush()
+			<-r.Context().Done()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSwarm(t, testSize)
+			s.registry.err.Store(new(errors.New("connection refused")))
+			server := httptest.NewServer(answer)
+			defer server.Close()
+			holder := s.start(all)
+			s.prepare = func(c *Client) {
+				makeFast(c)
+				sendRangesTo(c, strings.TrimPrefix(server.URL, "http://"))
+			}
+			n := s.start(none)
+			s.wait(n)
+			defer s.close()
+			if !n.client.neighbours.isAvoided(holder.client.Addr(), time.Now()) {
+				t.Error("the neighbour still gets ranges")
+			}
+			if banned := n.client.bt.BadPeerIPs(); len(banned) > 0 {
+				t.Errorf("%v are banned, although their blocks were right", banned)
+			}
+		})
+	}
+}
+
+// sendRangesTo sends all requests of a node for ranges to one address.
+func sendRangesTo(c *Client, addr string) {
+	transport := c.ranges.http.Transport.(*http.Transport)
+	dial := transport.DialContext
+	transport.DialContext = func(ctx context.Context, network, _ string) (net.Conn, error) { return dial(ctx, network, addr) }
+}
+
+func TestLiarOnTheFastPath(t *testing.T) {
+	s := newSwarm(t, testSize)
+	s.prepare = makeFast
+	liar := newMemory(s.blob.torrent)
+	for i := range liar.have {
+		liar.have[i] = true
+	}
+	s.startWith(liar)
+	s.wait(s.start(none), s.start(none))
+	s.close()
+}
+
+// Only the holder whose own bytes are wrong gets the blame for a piece that two holders have written.
+func TestBlameForMixedPieces(t *testing.T) {
+	b := newBlob(t, 3<<20, 1)
+	v := newVerifier(b.torrent, newMemory(b.torrent), func(int) {}, func(err error) { t.Error(err) })
+	right, wrong := b.bytes[:2*BlockSize], make([]byte, BlockSize)
+	write := func(r *rangePieces, b []byte, off int64) {
+		t.Helper()
+		if err := r.Write(0, b, off); err != nil {
+			t.Fatal(err)
+		}
+	}
+	honest, liar := &rangePieces{verifier: v}, &rangePieces{verifier: v}
+	write(honest, right[:BlockSize], 0)
+	write(liar, wrong, 0)
+	write(liar, wrong, BlockSize)
+	write(honest, right[BlockSize:], BlockSize)
+	if err := honest.Finish(0); !errors.Is(err, errOverwritten) {
+		t.Errorf("the honest holder: %v", err)
+	}
+	if err := liar.Finish(0); !errors.Is(err, errWrongPiece) {
+		t.Errorf("the liar: %v", err)
+	}
+	if _, err := (libraryPiece{v, 0}).SelfHash(); !errors.Is(err, io.EOF) {
+		t.Errorf("the library would ban its peer: %v", err)
+	}
+	if _, err := (libraryPiece{v, 0}).SelfHash(); err != nil {
+		t.Errorf("the library would never ban a liar: %v", err)
+	}
+}
+
+// Whatever peers come, go and offer, each missing piece that one of them has is requested in exactly one way.
+func TestPlanRequestsEachPieceOnce(t *testing.T) {
+	const pieces = 200
+	for seed := range uint64(50) {
+		random, now := rand.New(rand.NewPCG(seed, 1)), time.Unix(1_700_000_000, 0)
+		o := newOffers(pieces)
+		w := ways{pieceLength: 1 << 19, neighbours: ranges.Flight{Pieces: 30, Requests: 6}, sendsRanges: func(string) bool { return true }}
+		for range 300 {
+			peer, piece := random.IntN(5), random.IntN(pieces)
+			switch random.IntN(12) {
+			case 0:
+				w.fast = !w.fast
+			case 1:
+				o.removePeer(peer, now)
+			case 2:
+				o.setAddr(peer, fmt.Sprint("peer", peer))
+			case 3:
+				o.addAll(peer)
+			case 4:
+				o.addRequest(piece, now)
+			case 5, 6:
+				if len(o.claims) > 0 {
+					o.countClaimed(o.claims[0], 8<<20, now)
+					o.received(o.claims[0].run.First)
+					o.endClaim(o.claims[0])
+				}
+			default:
+				o.add(peer, piece)
+			}
+			o.nextPlan(w, now)
+			claims := make([]int, pieces)
+			for _, c := range o.claims {
+				for i := c.run.First; i < c.run.End(); i++ {
+					claims[i]++
+				}
+			}
+			_, byRanges := o.rangeHolders(w)
+			for i := range each(o.missing.Intersection(o.offered)) {
+				requests := claims[i]
+				if o.inLibrary.Test(uint(i)) {
+					requests++
+				}
+				waits := w.fast && byRanges.Test(uint(i)) && len(o.claims) > 0
+				if requests > 1 || requests == 0 && !waits {
+					t.Fatalf("seed %d: piece %d is requested %d times", seed, i, requests)
+				}
+			}
+		}
+	}
+}
+
+func TestOverdueRangeIsRepeatedOnce(t *testing.T) {
+	now := time.Unix(1_700_000_000, 0)
+	o := newOffers(1)
+	w := ways{pieceLength: 1 << 19, fast: true, neighbours: ranges.Flight{Pieces: 9, Requests: 9}, sendsRanges: func(string) bool { return true }}
+	for _, peer := range []string{"a", "b", "c"} {
+		o.addAll(peer)
+		o.setAddr(peer, peer)
+	}
+	var claims []int
+	for _, after := range []time.Duration{0, overdueAfter / 2, overdueAfter, 3 * overdueAfter} {
+		claims = append(claims, len(o.nextPlan(w, now.Add(after)).claims))
+	}
+	if want := []int{1, 0, 1, 0}; !slices.Equal(claims, want) {
+		t.Errorf("new requests: %v, want %v", claims, want)
+	}
+}
+
+// spareRegistry is a mirror that answers whether it is idle.
+type spareRegistry struct {
+	*registry
+	has, idle bool
+}
+
+func (r spareRegistry) Spare(context.Context) (has, idle bool) { return r.has, r.idle }
+
+// A Pod waits beside a neighbour that sends one block in a second.
+func TestWaitingPodGetsTheFastestHolder(t *testing.T) {
+	setUp := func(t *testing.T, has, idle bool) (s *swarmUnderTest, holder *node, upload *rate.Limiter) {
+		s, upload = newSwarm(t, testSize), rate.NewLimiter(BlockSize, BlockSize)
+		s.board.noLeases = true
+		s.configure = func(cfg *Config) {
+			cfg.Upload, cfg.Hurry = upload, func() { upload.SetLimit(1 << 40) }
+		}
+		holder = s.start(all)
+		s.configure, s.awaited, s.first = nil, func() bool { return true }, []Registry{spareRegistry{s.registry, has, idle}}
+		return s, holder, upload
+	}
+	t.Run("an idle mirror sends the model", func(t *testing.T) {
+		s, holder, _ := setUp(t, true, true)
+		s.wait(s.start(none))
+		defer s.close()
+		if sent := s.registry.sent.Load(); sent < testSize/2 || holder.client.IsAwaited() {
+			t.Errorf("the mirror sent %d of %d bytes; the neighbour hurries: %t", sent, testSize, holder.client.IsAwaited())
+		}
+	})
+	t.Run("the neighbour hurries if the mirror lacks it", func(t *testing.T) {
+		s, _, upload := setUp(t, false, false)
+		n := s.start(none)
+		s.wait(n)
+		defer s.close()
+		if sent := s.registry.sent.Load(); sent > 0 || upload.Limit() == BlockSize {
+			t.Errorf("the registry sent %d bytes; the neighbour's limit is %v", sent, upload.Limit())
+		}
+	})
+	t.Run("a busy mirror is left alone", func(t *testing.T) {
+		s, _, upload := setUp(t, true, false)
+		upload.SetLimit(4 * testSize)
+		s.wait(s.start(none))
+		defer s.close()
+		if sent := s.registry.sent.Load(); sent > 0 || upload.Limit() != 4*testSize {
+			t.Errorf("the registry sent %d bytes; the neighbour's limit is %v", sent, upload.Limit())
+		}
+	})
+}
+
+func TestRunIsSentWhole(t *testing.T) {
+	s := newSwarm(t, testSize)
+	n := s.start(all)
+	defer s.close()
+	off := int64(len(s.blob.torrent.Pieces)-3) * n.session.verifier.length
+	body, err := otherNode{n.session, n.client.Addr(), time.Minute}.Range(t.Context(), off, testSize-off)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer body.Close()
+	if got, err := io.ReadAll(body); err != nil || !bytes.Equal(got, s.blob.bytes[off:]) {
+		t.Errorf("%d of %d bytes, or wrong ones: %v", len(got), testSize-off, err)
+	}
+}

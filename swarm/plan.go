@@ -1,0 +1,277 @@
+package swarm
+
+import (
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/bits-and-blooms/bitset"
+
+	"github.com/shoal-project/shoal/internal/ranges"
+)
+
+// This file decides in which way the node requests the pieces that it has not leased. It does no I/O.
+
+const (
+	// overdueAfter is the age at which a request may be repeated with a neighbour that is idle. A request should take a
+	// tenth of a second.
+	overdueAfter = time.Second
+	// rareChoices is among how many pieces the rarest one is chosen.
+	rareChoices = 32
+)
+
+// claim is a range that the node fetches without a lease.
+type claim struct {
+	from  *offer
+	addr  string // "" for the mirror
+	run   ranges.Run
+	began time.Time
+}
+
+// ways says what the node may use besides BitTorrent.
+type ways struct {
+	pieceLength int64
+	// sendsRanges reports whether ranges are requested from the neighbour at an address, within the limit neighbours.
+	// fast means that the node prefers them to BitTorrent.
+	sendsRanges func(addr string) bool
+	neighbours  ranges.Flight
+	fast        bool
+	// mirror is the zero Window unless the node fetches from the mirror without a lease.
+	mirror ranges.Window
+}
+
+// plan is what the node has to do now. The library is told about cancel before want.
+type plan struct {
+	cancel, want []ranges.Run
+	claims       []*claim
+}
+
+// nextPlan assigns pieces to the library and to holders, and records that. The library gets each offered piece that
+// no range will bring.
+func (o *offers) nextPlan(w ways, now time.Time) (p plan) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	holders, byRanges := o.rangeHolders(w)
+	if !w.fast {
+		byRanges.ClearAll()
+	}
+	for i := range each(byRanges.Intersection(o.inLibrary).Difference(o.requested)) {
+		o.takeFromLibrary(&p, i)
+	}
+	open := o.missing.Difference(o.leased)
+	for _, c := range o.claims {
+		clearRun(open, c.run)
+	}
+	o.claimFromMirror(&p, open, w.mirror, now)
+	o.claimFromNeighbours(&p, open, holders, w, now)
+	open.InPlaceIntersection(o.offered)
+	for i := range each(open.Difference(byRanges).Difference(o.inLibrary)) {
+		o.want(i, now)
+		p.want = ranges.Append(p.want, i, len(o.holders))
+	}
+	return p
+}
+
+// rangeHolders returns the neighbours that send ranges, in random order, and the pieces that they can bring.
+func (o *offers) rangeHolders(w ways) (holders []*offer, pieces *bitset.BitSet) {
+	pieces = bitset.New(uint(len(o.holders)))
+	if !w.fast && len(o.claims) == 0 {
+		return nil, pieces
+	}
+	for _, h := range o.byPeer {
+		if h.addr != "" && w.sendsRanges(h.addr) {
+			holders = append(holders, h)
+			pieces.InPlaceUnion(h.has)
+		}
+	}
+	rand.Shuffle(len(holders), func(i, j int) { holders[i], holders[j] = holders[j], holders[i] })
+	return holders, o.withoutKept(pieces)
+}
+
+func (o *offers) withoutKept(set *bitset.BitSet) *bitset.BitSet {
+	if o.kept >= 0 {
+		set.Clear(uint(o.kept))
+	}
+	return set
+}
+
+func (o *offers) takeFromLibrary(p *plan, i int) {
+	if o.inLibrary.Test(uint(i)) && i != o.kept {
+		o.forgetWanted(i)
+		p.cancel = ranges.Append(p.cancel, i, len(o.holders))
+	}
+}
+
+// claimFromNeighbours gives each neighbour one request in turn, until the limits are reached.
+func (o *offers) claimFromNeighbours(p *plan, open *bitset.BitSet, holders []*offer, w ways, now time.Time) {
+	var all ranges.Flight
+	for _, c := range o.claims {
+		if c.from != &o.mirror {
+			all.Pieces, all.Requests = all.Pieces+c.run.Count, all.Requests+1
+		}
+	}
+	var overdue *bitset.BitSet
+	for len(holders) > 0 {
+		holders = slices.DeleteFunc(holders, func(h *offer) bool {
+			length := ranges.NextRequest(h.rate, h.open, all, w.neighbours, w.pieceLength, now)
+			if length == 0 {
+				return true
+			}
+			from := o.withoutKept(open.Intersection(h.has))
+			from.InPlaceDifference(o.requested)
+			if !w.fast {
+				from.ClearAll()
+			}
+			if from.None() && h.open.Requests == 0 {
+				if overdue == nil {
+					overdue = o.overdue(now.Add(-overdueAfter), w.fast)
+				}
+				from = overdue.Intersection(h.has)
+			}
+			if from.None() {
+				return true
+			}
+			run := runAround(from, o.chooseRare(from), length)
+			o.addClaim(p, open, h, run, now)
+			if overdue != nil {
+				clearRun(overdue, run)
+			}
+			all.Pieces, all.Requests = all.Pieces+run.Count, all.Requests+1
+			return false
+		})
+	}
+}
+
+// claimFromMirror requests pieces that the zone has already. When no others are left, it repeats what neighbours have not
+// sent yet.
+func (o *offers) claimFromMirror(p *plan, open *bitset.BitSet, w ranges.Window, now time.Time) {
+	for o.mirror.open.Requests < w.Streams {
+		from := open.Difference(o.requested)
+		if from.None() {
+			from = o.overdue(now, true)
+		}
+		first, ok := from.NextSet(0)
+		if !ok {
+			return
+		}
+		o.addClaim(p, open, &o.mirror, runAround(from, int(first), w.Request), now)
+	}
+}
+
+// overdue returns the missing pieces that were requested from one neighbour until `before`: by a range, or also by the
+// library.
+func (o *offers) overdue(before time.Time, library bool) *bitset.BitSet {
+	late := bitset.New(uint(len(o.holders)))
+	if library {
+		for i := range each(o.requested) {
+			late.SetTo(uint(i), !o.wanted[i].requested.After(before))
+		}
+		if w := o.wanted[o.kept]; w != nil && !w.since.After(before) && w.requested.IsZero() {
+			late.Set(uint(o.kept))
+		}
+	}
+	once, twice := bitset.New(late.Len()), bitset.New(late.Len())
+	for _, c := range o.claims {
+		for i := uint(c.run.First); i < uint(c.run.End()); i++ {
+			late.SetTo(i, c.from != &o.mirror && !c.began.After(before))
+			if once.Test(i) {
+				twice.Set(i)
+			}
+			once.Set(i)
+		}
+	}
+	return late.Intersection(o.missing).Difference(twice).Difference(o.leased)
+}
+
+// chooseRare returns a piece of a non-empty set that few peers have. If no peer is downloading, it returns the first one:
+// bytes in order are cheaper to write and to hash.
+func (o *offers) chooseRare(from *bitset.BitSet) int {
+	first, _ := from.NextSet(0)
+	downloading := false
+	for _, peer := range o.byPeer {
+		downloading = downloading || peer.count < len(o.holders)
+	}
+	if !downloading {
+		return int(first)
+	}
+	count := int(from.Count())
+	at := from.Select(uint(rand.IntN(count)))
+	best := at
+	for range min(rareChoices, count) - 1 {
+		var ok bool
+		if at, ok = from.NextSet(at + 1); !ok {
+			at = first
+		}
+		if o.holders[at] < o.holders[best] {
+			best = at
+		}
+	}
+	return int(best)
+}
+
+// runAround returns at most length consecutive pieces of a set, among them i.
+func runAround(set *bitset.BitSet, i, length int) ranges.Run {
+	run := ranges.Run{First: i, Count: 1}
+	for run.Count < length && set.Test(uint(run.End())) {
+		run.Count++
+	}
+	for run.Count < length && run.First > 0 && set.Test(uint(run.First-1)) {
+		run.First, run.Count = run.First-1, run.Count+1
+	}
+	return run
+}
+
+func clearRun(set *bitset.BitSet, run ranges.Run) {
+	for i := run.First; i < run.End(); i++ {
+		set.Clear(uint(i))
+	}
+}
+
+func (o *offers) addClaim(p *plan, open *bitset.BitSet, from *offer, run ranges.Run, now time.Time) {
+	c := &claim{from: from, addr: from.addr, run: run, began: now}
+	o.claims, p.claims = append(o.claims, c), append(p.claims, c)
+	from.open.Pieces, from.open.Requests = from.open.Pieces+run.Count, from.open.Requests+1
+	clearRun(open, run)
+	for i := run.First; i < run.End(); i++ {
+		o.takeFromLibrary(p, i)
+	}
+}
+
+// countClaimed records that bytes of a claim have arrived.
+func (o *offers) countClaimed(c *claim, n int64, now time.Time) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	c.from.rate.Add(n, now)
+}
+
+// endClaim removes a claim. Pieces that it has not brought are requested again.
+func (o *offers) endClaim(c *claim) {
+	o.mu.Lock()
+	o.claims = slices.DeleteFunc(o.claims, func(other *claim) bool { return other == c })
+	c.from.open.Pieces, c.from.open.Requests = c.from.open.Pieces-c.run.Count, c.from.open.Requests-1
+	o.mu.Unlock()
+	signal(o.changed)
+}
+
+// neededFrom returns up to n neighbours that send ranges, each with a missing piece that it has. Those with the most
+// pieces come first.
+func (o *offers) neededFrom(n int) map[string]int {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	needed := map[string]int{}
+	for _, h := range slices.SortedFunc(maps.Values(o.byPeer), func(a, b *offer) int { return b.count - a.count }) {
+		if i, ok := o.missing.Intersection(h.has).NextSet(0); ok && h.addr != "" && len(needed) < n {
+			needed[h.addr] = int(i)
+		}
+	}
+	return needed
+}
+
+// zoneHasRest reports whether peers of the zone have all pieces that the node lacks. Until then, the mirror is needed
+// for leases.
+func (o *offers) zoneHasRest() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.zoneComplete || o.offered.IsSuperSet(o.missing)
+}

@@ -1,0 +1,229 @@
+package swarm
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/anacrolix/torrent/metainfo"
+	"golang.org/x/time/rate"
+
+	"github.com/shoal-project/shoal/internal/ranges"
+)
+
+const (
+	// maxExports is how many ranges a node sends at the same time.
+	maxExports = 96
+	// idleTime is how long a connection for ranges stays open without a request.
+	idleTime = 30 * time.Second
+	// dialTime is how long another node may take to accept a connection.
+	dialTime = 3 * time.Second
+	// zoneStallTime is how long a node in another zone may take to begin its answer, and then to send each
+	// stallBytes of the body. The minimum rate is therefore 6 KiB per second.
+	zoneStallTime = 10 * time.Second
+	stallBytes    = 64 << 10
+	// waitingHeader has the value waitingValue if a Pod waits for the pieces, and no mirror has them (RFC 9218).
+	waitingHeader, waitingValue = "Priority", "u=0"
+)
+
+// rangeTransfer exchanges runs of pieces with other nodes, by HTTP on their BitTorrent port:
+//
+//	GET /v1/swarms/{info hash}/pieces/{number}?count={pieces}
+//
+// The answer has the pieces, or is 404 if the node lacks one of them. count defaults to 1, and release c1191a0 ignores it.
+//
+// Nodes of different zones use it for leased pieces, because BitTorrent would send each piece many times over a link that
+// can be slow. Neighbours use it if their link is fast (neighbours.go).
+type rangeTransfer struct {
+	client    *Client
+	server    *http.Server
+	http      *http.Client
+	upload    *rate.Limiter // can be nil
+	hurry     func()
+	slots     chan struct{}
+	ended     chan struct{}
+	sent      atomic.Int64  // bytes
+	awaitedAt atomic.Int64  // when the last request with waitingHeader arrived (UnixNano)
+	stallTime time.Duration // zoneStallTime, except in tests
+}
+
+func newRangeTransfer(c *Client, l net.Listener, cfg Config) *rangeTransfer {
+	dialer := c.newDialer(cfg)
+	z := &rangeTransfer{
+		client: c, upload: cfg.Upload, hurry: cfg.Hurry, stallTime: zoneStallTime,
+		slots: make(chan struct{}, maxExports), ended: make(chan struct{}),
+	}
+	z.http = &http.Client{
+		Transport: &http.Transport{
+			DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
+				ctx, cancel := context.WithTimeout(ctx, dialTime)
+				defer cancel()
+				return dialer.Dial(ctx, addr)
+			},
+			MaxIdleConns: 2 * maxExports, MaxIdleConnsPerHost: maxExports, IdleConnTimeout: idleTime,
+			DisableCompression: true,
+		},
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /v1/swarms/{hash}/pieces/{piece}", z.sendRun)
+	z.server = &http.Server{
+		Handler: mux, ReadHeaderTimeout: firstByteTime, IdleTimeout: 2 * idleTime, MaxHeaderBytes: 8 << 10,
+		ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelDebug),
+	}
+	go func() {
+		defer close(z.ended)
+		_ = z.server.Serve(l) // ends when the listener is closed
+	}()
+	return z
+}
+
+// close ends all transfers.
+func (z *rangeTransfer) close() error {
+	err := z.server.Close()
+	<-z.ended
+	z.http.CloseIdleConnections()
+	if errors.Is(err, net.ErrClosed) {
+		return nil // the listener was closed before
+	}
+	return err
+}
+
+// findRun returns the Session and the pieces that a request names. If the node lacks them, it answers the request, and
+// returns nil.
+func (z *rangeTransfer) findRun(w http.ResponseWriter, r *http.Request) (*Session, ranges.Run) {
+	var hash metainfo.Hash
+	if raw, err := hex.DecodeString(r.PathValue("hash")); err != nil || copy(hash[:], raw) != len(hash) || len(raw) != len(hash) {
+		http.Error(w, "the path must contain the info hash of the swarm: 40 hex digits", http.StatusBadRequest)
+		return nil, ranges.Run{}
+	}
+	count, err := strconv.Atoi(cmp.Or(r.URL.Query().Get("count"), "1"))
+	if err != nil || count < 1 {
+		http.Error(w, "count must be a number of pieces, at least 1", http.StatusBadRequest)
+		return nil, ranges.Run{}
+	}
+	z.client.mu.Lock()
+	s := z.client.sessions[hash]
+	z.client.mu.Unlock()
+	first, err := strconv.Atoi(r.PathValue("piece"))
+	held := s != nil && err == nil && first >= 0 && count <= len(s.torrent.Pieces)-first
+	for i := 0; held && i < count; i++ {
+		held = s.verifier.store.Have(first + i)
+	}
+	if !held {
+		http.Error(w, "the node does not hold these pieces", http.StatusNotFound)
+		return nil, ranges.Run{}
+	}
+	return s, ranges.Run{First: first, Count: count}
+}
+
+// sendRun handles the request of another node.
+func (z *rangeTransfer) sendRun(w http.ResponseWriter, r *http.Request) {
+	s, run := z.findRun(w, r)
+	if s == nil {
+		return
+	}
+	if r.Header.Get(waitingHeader) == waitingValue {
+		z.awaitedAt.Store(time.Now().UnixNano())
+		z.hurry()
+	}
+	off, _ := s.torrent.span(run.First)
+	last, n := s.torrent.span(run.End() - 1)
+	end := last + n
+	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set("Content-Length", strconv.FormatInt(end-off, 10))
+	if r.Method == http.MethodHead {
+		return
+	}
+	select {
+	case z.slots <- struct{}{}:
+		defer func() { <-z.slots }()
+	case <-r.Context().Done():
+		return
+	}
+	buf := ranges.GetBuffer()
+	defer ranges.PutBuffer(buf)
+	for ; off < end; off += ranges.BufferSize {
+		if err := z.sendPart(w, r, s, buf[:min(ranges.BufferSize, end-off)], off); err != nil {
+			z.client.log.Debug("pieces not sent to another node", "digest", s.torrent.Digest, "piece", run.First, "error", err)
+			panic(http.ErrAbortHandler) // so that the receiver does not take this for the end of the body
+		}
+	}
+}
+
+// sendPart reads len(part) bytes of the blob at off, and sends them.
+func (z *rangeTransfer) sendPart(w http.ResponseWriter, r *http.Request, s *Session, part []byte, off int64) error {
+	if z.upload != nil {
+		if err := z.upload.WaitN(r.Context(), len(part)); err != nil {
+			return err
+		}
+	}
+	if _, err := s.verifier.store.ReadAt(part, off); err != nil && !errors.Is(err, io.EOF) {
+		return err
+	}
+	// Without a deadline, a client that reads nothing would occupy its slot forever.
+	if err := http.NewResponseController(w).SetWriteDeadline(time.Now().Add(3 * zoneStallTime)); err != nil {
+		return err
+	}
+	// The bytes count before the write, so that no receiver has more than its sender has counted.
+	s.exported.Add(int64(len(part)))
+	z.sent.Add(int64(len(part)))
+	_, err := w.Write(part)
+	return err
+}
+
+// otherNode is a node that sends ranges of whole pieces. It implements ranges.Holder.
+type otherNode struct {
+	session   *Session
+	addr      string
+	stallTime time.Duration
+}
+
+func (n otherNode) newRequest(ctx context.Context, method string, run ranges.Run) (*http.Request, error) {
+	url := fmt.Sprintf("http://%s/v1/swarms/%s/pieces/%d?count=%d", n.addr, n.session.hash.HexString(), run.First, run.Count)
+	return http.NewRequestWithContext(ctx, method, url, http.NoBody)
+}
+
+// Range implements ranges.Holder.
+func (n otherNode) Range(ctx context.Context, off, length int64) (io.ReadCloser, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	body := newStallingBody(n.stallTime, cancel)
+	piece := n.session.verifier.length
+	req, err := n.newRequest(ctx, http.MethodGet, ranges.Run{First: int(off / piece), Count: int((length + piece - 1) / piece)})
+	if err != nil {
+		return nil, errors.Join(err, body.Close())
+	}
+	resp, err := n.session.client.ranges.http.Do(req) //nolint:bodyclose // stallingBody closes it
+	if err != nil {
+		return nil, errors.Join(err, body.Close())
+	}
+	body.begin(resp.Body)
+	if resp.StatusCode != http.StatusOK || resp.ContentLength != length {
+		err := fmt.Errorf("%s answers %s with %d bytes, want %d", req.URL, resp.Status, resp.ContentLength, length)
+		return nil, errors.Join(err, body.Close())
+	}
+	return body, nil
+}
+
+// tellWaiting tells the node that a Pod waits for piece i.
+func (n otherNode) tellWaiting(ctx context.Context, i int) error {
+	req, err := n.newRequest(ctx, http.MethodHead, ranges.Run{First: i, Count: 1})
+	if err != nil {
+		return err
+	}
+	req.Header.Set(waitingHeader, waitingValue)
+	resp, err := n.session.client.ranges.http.Do(req)
+	if err != nil {
+		return err
+	}
+	return resp.Body.Close()
+}
