@@ -79,7 +79,16 @@ func (f *peerFlags) openStore(ctx context.Context) (*store.Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return store.Open(ctx, store.Config{Dir: f.dir, Quota: int64(f.quota), KeepFree: free, Logger: f.Log})
+	return store.Open(ctx, store.Config{
+		Dir: f.dir, Quota: int64(f.quota), KeepFree: free, PostponeDigests: f.isDownloadUrgent, Logger: f.Log,
+	})
+}
+
+// isDownloadUrgent reports whether bytes arrive for a Pod that waits. With --no-yield, every download is treated so.
+func (f *peerFlags) isDownloadUrgent() bool {
+	const arriving = 4 << 20 // bytes per second; at a lower rate, hashing takes under 1 % of a CPU
+	bt, node := f.running.swarm.Load(), f.running.peer.Load()
+	return node != nil && bt.Rate() > arriving && (f.yield.off || node.Awaited())
 }
 
 // connectTracker returns nil without --tracker.
@@ -97,7 +106,7 @@ func (f *peerFlags) startSwarm(ctx context.Context, governor *yield.Governor) (*
 	}
 	bt, err := swarm.New(swarm.Config{
 		Listener: l, ServerTLS: f.ServerTLS(certs.Node, certs.Mirror), ClientTLS: f.ClientTLS(certs.Node, certs.Mirror), Logger: f.Log,
-		Download: governor.Download(), Upload: governor.Upload(), Wait: governor.WaitDownload,
+		Download: governor.Download(), Upload: governor.Upload(), Wait: governor.WaitDownload, Hurry: governor.Hurry,
 	})
 	if err != nil {
 		return nil, err

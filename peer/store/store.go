@@ -29,6 +29,9 @@ type Config struct {
 	SyncBytes int64
 	// OpenFiles is the number of files that are kept open. 0 means 256.
 	OpenFiles int
+	// PostponeDigests reports whether the CPUs are needed for something else than the sha256 of whole layers. Raw blobs
+	// are hashed all the same, because nothing else verifies them. It is called without locks. nil means never.
+	PostponeDigests func() bool
 	// Logger may be nil.
 	Logger *slog.Logger
 }

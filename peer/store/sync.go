@@ -159,6 +159,9 @@ func (b *Blob) hashAndSync(ctx context.Context, due bool, tick <-chan time.Time)
 		default:
 			due = false
 		}
+		if b.isDigestPostponed() {
+			return nil
+		}
 		if more, err := b.hashNextPiece(ctx); err != nil || !more {
 			return err
 		}

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 
+	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/stream"
 )
 
@@ -46,6 +48,21 @@ func (b *Blob) hashNextPiece(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
+func (b *Blob) isDigestPostponed() bool {
+	postpone := b.store.cfg.PostponeDigests
+	return b.hashes != nil && postpone != nil && postpone()
+}
+
+// awaitHashing waits while the rest of the sha256 is postponed. The time is used to sync the blob.
+func (b *Blob) awaitHashing(ctx context.Context) error {
+	for !b.Verified() && b.isDigestPostponed() {
+		if err := cmp.Or(b.Sync(), retry.Sleep(ctx, 100*time.Millisecond)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // onlyWriter hides ReadFrom, so that io.CopyBuffer uses its buffer.
 type onlyWriter struct{ io.Writer }
 
@@ -76,7 +93,10 @@ func (b *Blob) restartHash(ctx context.Context) error {
 //   - *model.SkeletonError if the headers do not match the file table.
 func (b *Blob) VerifyDigest(ctx context.Context) error {
 	for more := true; more; {
-		var err error
+		err := b.awaitHashing(ctx)
+		if err != nil {
+			return err
+		}
 		if more, err = b.hashNextPiece(ctx); err == nil {
 			continue
 		}
