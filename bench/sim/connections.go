@@ -3,6 +3,7 @@ package main
 import (
 	"slices"
 
+	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/swarm"
 )
 
@@ -22,8 +23,7 @@ type conn struct {
 	inFlight             int           // blocks that were sent and have not arrived
 	added                int           // requests that the last update added: peakRequests in the library
 	window               *swarm.Window // nil for HTTP
-	arrived              int           // parts of the current HTTP answer
-	piece                int32         // in the current HTTP answer
+	rate                 ranges.Meter
 	activity             swarm.Activity
 }
 
@@ -119,7 +119,7 @@ func (sim *simulation) receiveBlock(c *conn, r request) {
 		c.window.EndRequest(sim.clock())
 	}
 	if c.isHTTP {
-		sim.receiveRange(c, s, p, n)
+		sim.receiveRange(c, s, r, n)
 		return
 	}
 	if !c.open {
@@ -134,6 +134,8 @@ func (sim *simulation) receiveBlock(c *conn, r request) {
 	sim.received += n
 	s.lastProgress = sim.now
 	c.activity.AddBlock(sim.clock())
+	c.rate.Add(n, sim.clock())
+	s.node.budget.Received(ranges.Neighbours, n, sim.clock())
 	whole := true
 	if s.blocks != nil {
 		s.blocks[p].got |= 1 << r.block
@@ -142,7 +144,9 @@ func (sim *simulation) receiveBlock(c *conn, r request) {
 	if whole {
 		sim.completePiece(s, p)
 	}
-	if c.pending() == 0 {
+	if whole && s.node.budget.IsFast(sim.clock()) {
+		sim.continueRanges(s, c)
+	} else if c.pending() == 0 {
 		sim.requestBlocks(c)
 	}
 }
@@ -158,7 +162,11 @@ func (sim *simulation) completePiece(s *session, p int) {
 		s.lastRequested = max(s.lastRequested, s.requestedAt[p])
 	}
 	delete(s.orphans, p)
-	sim.schedule(sim.now+sim.cfg.Latency+sim.cpuDelay(s.node.host), event{kind: pieceAnnounced, a: s.id, b: int32(p)})
+	at := sim.now + sim.cfg.Latency + sim.cpuDelay(s.node.host)
+	if s.node.budget.IsFast(sim.clock()) {
+		at += announceDelay
+	}
+	sim.schedule(at, event{kind: pieceAnnounced, a: s.id, b: int32(p)})
 	if s.complete() {
 		sim.finishLayer(s)
 	}
@@ -199,8 +207,8 @@ func (sim *simulation) closeAll(dead *session) {
 		l.in.queue = nil
 		sim.requestOnIdleConns(o)
 	}
-	for _, id := range slices.Concat(dead.mirrorConns[:], dead.importConns) {
-		sim.conns[id].open = false
+	for _, c := range dead.httpConns {
+		c.open = false
 	}
 	for _, id := range dead.layer.sessions {
 		if s := sim.sessions[id]; !s.left && !s.complete() && s.node.zone != dead.node.zone {

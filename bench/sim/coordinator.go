@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/swarm"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -13,8 +14,9 @@ type coordinator struct {
 	timer       int32 // number of the current timer; events of earlier ones are ignored
 	waiting     bool  // a report has no reply yet
 	ended       bool  // a lease or the layer ended in between
-	mirror      []int // pieces that are being fetched on leases
-	imports     []int
+	mirror      []*openLease
+	imports     []*openLease
+	askedAt     moment
 	body        wire.Announce
 	reply       wire.AnnounceReply
 	interval    time.Duration
@@ -26,7 +28,7 @@ type coordinator struct {
 }
 
 // leasesLike returns the list of open leases of the same kind as l.
-func (co *coordinator) leasesLike(l wire.Lease) *[]int {
+func (co *coordinator) leasesLike(l wire.Lease) *[]*openLease {
 	if l.From != "" {
 		return &co.imports
 	}
@@ -39,12 +41,16 @@ func (sim *simulation) announce(s *session) {
 	if s.left || co.waiting {
 		return
 	}
-	co.waiting, co.ended = true, false
+	co.waiting, co.ended, co.askedAt = true, false, sim.now
 	co.timer++
-	a := wire.Announce{Node: s.node.name, Addr: s.node.addr, Zone: s.node.zone, Rack: s.node.rack, Size: s.layer.size, Epoch: s.node.epoch}
+	a := wire.Announce{Node: s.node.name, Addr: s.node.addr, Zone: s.node.zone, Rack: s.node.rack, Size: s.layer.size, Epoch: s.node.epoch, Run: 1}
 	if a.Complete = s.complete(); !a.Complete {
 		a.Want, a.WantImports = swarm.MaxLeases-len(co.mirror), swarm.MaxLeases-len(co.imports)
-		a.Open = slices.Concat(co.mirror, co.imports)
+		for _, l := range slices.Concat(co.mirror, co.imports) {
+			a.Open = append(a.Open, l.pieces...)
+		}
+		a.Run = s.node.budget.Leases(ranges.Mirror, s.layer.length, sim.clock()).Run
+		a.ImportRun = s.node.budget.Leases(ranges.Zones, s.layer.length, sim.clock()).Run
 		a.Have = s.have.bitfield(s.layer.pieces)
 		a.Stuck = sim.stuck(s)
 		a.Doubts = sim.doubts(s)
@@ -78,11 +84,18 @@ func (sim *simulation) receiveReply(s *session) {
 	s.node.epoch = reply.Epoch
 	co.interval = reply.Interval()
 	sim.connectPeers(s, reply.Peers)
+	s.node.budget.NoteRoundTrip(sim.now - co.askedAt)
+	sim.scheduleLayers(s.node)
 	for _, l := range reply.Leases {
-		if open := co.leasesLike(l); !s.complete() && !s.have.has(l.Piece) && len(*open) < swarm.MaxLeases &&
-			!slices.Contains(co.mirror, l.Piece) && !slices.Contains(co.imports, l.Piece) {
-			*open = append(*open, l.Piece)
-			sim.beginLease(s, l)
+		open := &openLease{isRun: l.More > 0}
+		for p := l.Piece; p <= l.Piece+l.More && !s.complete(); p++ {
+			if s.states[p].flags&(isHeld|isLeased) == 0 {
+				open.pieces = append(open.pieces, p)
+			}
+		}
+		if like := co.leasesLike(l); len(open.pieces) > 0 && len(*like) < swarm.MaxLeases {
+			*like = append(*like, open)
+			sim.beginLease(s, l, open)
 		}
 	}
 	if co.ended {
@@ -153,7 +166,7 @@ const dialTime = 20 * time.Millisecond
 func (sim *simulation) stuck(s *session) []int {
 	var out []int
 	for p, since := range s.orphans {
-		if s.states[p].avail == 0 && sim.now-since > swarm.OrphanAfter {
+		if s.states[p].avail == 0 && sim.now-since > s.node.budget.Patience(swarm.OrphanAfter, sim.clock()) {
 			out = append(out, p)
 		}
 	}

@@ -3,97 +3,95 @@ package main
 import (
 	"slices"
 
+	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// beginLease fetches a leased piece from another zone or from the mirror.
-func (sim *simulation) beginLease(s *session, l wire.Lease) {
-	s.setLeased(l.Piece, true)
+// openLease is a lease that a session is fetching.
+type openLease struct {
+	pieces []int // that have not arrived
+	conn   *conn
+	isRun  bool
+}
+
+// beginLease fetches leased pieces from another zone or from the mirror.
+func (sim *simulation) beginLease(s *session, l wire.Lease, open *openLease) {
+	from := sim.sessions[s.layer.mirror]
 	if l.From != "" {
-		from := s.layer.sessionOf(sim, sim.byName[l.From])
-		if from != nil && from.has(l.Piece) {
-			sim.requestPiece(s, sim.importConn(s, from), l.Piece)
-			return
+		if holder := s.layer.sessionOf(sim, sim.byName[l.From]); holder != nil && holder.has(l.Piece) {
+			from = holder
 		}
 	}
-	sim.fetchFromMirror(s, l.Piece)
+	for _, p := range open.pieces {
+		s.setLeased(p, true)
+	}
+	sim.requestLease(s, from, open)
 }
 
-func (sim *simulation) fetchFromMirror(s *session, p int) {
-	for _, id := range s.mirrorConns {
-		if c := sim.conns[id]; c.pending() == 0 {
-			sim.fillMirror(s.layer)
-			sim.requestPiece(s, c, p)
-			return
+// requestLease requests the pieces of a lease by HTTP. Two single pieces arrive side by side. A run waits for the one before
+// it. Its connections are simulated as one, because no rate of a single connection is simulated.
+func (sim *simulation) requestLease(s, from *session, open *openLease) {
+	if from.id == s.layer.mirror {
+		sim.fillMirror(s.layer)
+	}
+	i := slices.IndexFunc(s.httpConns, func(c *conn) bool {
+		return c.sender == from.id && c.open && (open.isRun || c.pending() == 0)
+	})
+	if i < 0 {
+		i, s.httpConns = len(s.httpConns), append(s.httpConns, sim.newConn(s.id, from.id))
+		s.httpConns[i].isHTTP = true
+	}
+	open.conn = s.httpConns[i]
+	for _, p := range open.pieces {
+		for b := range s.layer.parts(open.conn) {
+			open.conn.queue = append(open.conn.queue, request{piece: int32(p), block: uint8(b)})
 		}
 	}
-}
-
-// importConn returns an idle connection to a session in another zone.
-func (sim *simulation) importConn(s, from *session) *conn {
-	for _, id := range s.importConns {
-		if c := sim.conns[id]; c.sender == from.id && c.open && c.pending() == 0 {
-			return c
-		}
-	}
-	c := sim.newConn(s.id, from.id)
-	c.isHTTP = true
-	s.importConns = append(s.importConns, c.id)
-	return c
-}
-
-// requestPiece requests a whole piece by HTTP.
-func (sim *simulation) requestPiece(s *session, c *conn, p int) {
-	c.arrived, c.piece = 0, int32(p)
-	for b := range s.layer.parts(c) {
-		c.queue = append(c.queue, request{piece: int32(p), block: uint8(b)})
-	}
-	sim.addToRing(c)
+	sim.addToRing(open.conn)
 }
 
 // receiveRange is called when a part of a piece has arrived from the mirror, or from another zone.
-func (sim *simulation) receiveRange(c *conn, s *session, p int, n int64) {
+func (sim *simulation) receiveRange(c *conn, s *session, r request, n int64) {
 	if s.left || !c.open {
 		return
 	}
+	way := ranges.Mirror
 	if c.sender != s.layer.mirror {
+		way = ranges.Zones
 		sim.received += n
 		sim.imported += n
 	}
-	c.arrived++
+	s.node.budget.Received(way, n, sim.clock())
 	s.lastProgress = sim.now
-	if c.arrived < s.layer.parts(c) {
+	if int(r.block) < s.layer.parts(c)-1 {
 		return
 	}
+	p := int(r.piece)
 	if s.complete() || s.have.has(p) {
 		sim.wasted += s.layer.length
 	} else {
 		sim.completePiece(s, p)
 	}
-	sim.endLease(s, p)
-}
-
-func (sim *simulation) endLease(s *session, p int) {
-	co := &s.coordinator
-	ended := func(i int) bool { return i == p }
-	co.mirror, co.imports = slices.DeleteFunc(co.mirror, ended), slices.DeleteFunc(co.imports, ended)
 	s.setLeased(p, false)
-	co.ended = true
-	sim.announce(s)
+	co := &s.coordinator
+	before := len(co.mirror) + len(co.imports)
+	ends := func(l *openLease) bool {
+		l.pieces = slices.DeleteFunc(l.pieces, func(i int) bool { return i == p })
+		return len(l.pieces) == 0
+	}
+	co.mirror, co.imports = slices.DeleteFunc(co.mirror, ends), slices.DeleteFunc(co.imports, ends)
+	if len(co.mirror)+len(co.imports) < before {
+		co.ended = true
+		sim.announce(s)
+	}
 }
 
 // replaceImports lets s fetch from the mirror what a dead session was sending to it.
 func (sim *simulation) replaceImports(s, dead *session) {
-	for _, id := range s.importConns {
-		c := sim.conns[id]
-		if c.sender != dead.id || !c.open {
-			continue
-		}
-		c.open = false
-		for _, p := range s.coordinator.imports {
-			if c.piece == int32(p) && c.arrived < s.layer.parts(c) {
-				sim.fetchFromMirror(s, p)
-			}
+	for _, l := range s.coordinator.imports {
+		if l.conn.sender == dead.id {
+			l.conn.open = false
+			sim.requestLease(s, sim.sessions[s.layer.mirror], l)
 		}
 	}
 }

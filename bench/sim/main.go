@@ -46,18 +46,20 @@ func main() {
 
 const long = `Simulate the distribution of a model in virtual time. The last line of stdout is a JSON object.
 
-The tracker is the real one. Nodes, links and the torrent library are simulated. Each link divides its
+The tracker is the real one. So is the arithmetic of leases and ranges. Nodes, links and the torrent
+library are simulated. Each link divides its
 rate evenly among the connections that have something to send. A connection whose receiver is busy
 misses its turn.
 
-Only the first layers of a large model are simulated (--played), on all nodes. A node fetches three
+Only the first layers of a large model are simulated (--played), on all nodes. A node fetches a few
 layers at the same time, and each layer has its own swarm, so the other layers would show the same.
 "ratio" and "origin_copies" describe the simulated layers. The start and the end matter less in the
 whole model, for which "whole_ratio" is an estimate. Lost nodes die while the simulated layers are
 distributed. A new node without any layer replaces every second one. "replacement_ratio" is the ratio of
 the slowest of these nodes, from when it started.
 
-Not simulated: the time in which the library holds its lock, slow start and packet loss of TCP, disks,
+Not simulated: the time in which the library holds its lock, the limits of one connection and of one file,
+Pods that wait, slow start and packet loss of TCP, disks,
 machines that disappear without closing their connections, requests that the library moves to another
 peer, connections between complete nodes, and a tracker that is too busy to answer at once.`
 
@@ -84,7 +86,7 @@ func command(out, progress io.Writer) *cobra.Command {
 	fl.IntVar(&f.racks, "racks", 50, "number of racks in all zones; the tracker prefers peers in the same rack")
 	fl.DurationVar(&f.latency, "latency", 200*time.Microsecond, "time that a message needs between two hosts in one direction")
 	fl.Float64Var(&f.cores, "cores", 16, "CPUs of a node that Shoal may use")
-	fl.Float64Var(&f.cpu, "cpu", 5, "CPU seconds to receive, verify and pass on a GiB; measured are 2.6 and 0.9 without TLS, and the default assumes half as much again for TLS")
+	fl.Float64Var(&f.cpu, "cpu", 4, "CPU seconds to receive, verify and pass on a GiB, as make bench-fast measures them")
 	fl.Float64Var(&f.lost, "lost", 0.05, "share of the nodes that die during the simulation")
 	fl.DurationVar(&f.every, "every", 0, "time between the starts of two nodes (default: all start together)")
 	fl.IntVar(&f.slow, "slow", 0, "number of additional nodes with a quarter of the rate, which do not count in the result")
@@ -118,7 +120,7 @@ func (f flags) config() (cfg config, err error) {
 	}
 	cfg = config{
 		Nodes: f.nodes, Zones: f.zones, Racks: f.racks,
-		Layers: max(1, min(f.played, f.layers)), LayerBytes: size / int64(f.layers), Parallel: 3, Coarse: !f.blocks,
+		Layers: max(1, min(f.played, f.layers)), LayerBytes: size / int64(f.layers), Coarse: !f.blocks,
 		Latency: f.latency, Window: switchQueue, Start: startTime,
 		CPURate: f.cores * units.GiB / f.cpu, MirrorCost: 1, Every: f.every, Slow: f.slow, Lost: f.lost, Seed: f.seed,
 	}

@@ -1,8 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/ranges"
 )
 
 // node is a machine that wants the model.
@@ -19,6 +22,7 @@ type node struct {
 	finished      moment // 0 until then
 	isReplacement bool   // it replaces a lost node
 	slow          bool
+	budget        ranges.Budget
 }
 
 // firstNode is the number of the first node that wants the model. The registry and the mirror have the numbers before it.
@@ -63,11 +67,12 @@ func (sim *simulation) scheduleLosses() {
 	}
 }
 
-// scheduleNextLayer lets n begin its next layer, if there is one.
-func (sim *simulation) scheduleNextLayer(n *node) {
-	if n.next < len(sim.layers) && n.host.alive {
+// scheduleLayers lets n begin as many layers as it may fetch at once.
+func (sim *simulation) scheduleLayers(n *node) {
+	limit := cmp.Or(sim.cfg.Parallel, n.budget.Layers(sim.clock()))
+	sim.mostLayers = max(sim.mostLayers, limit)
+	for done := sim.cfg.Layers - n.left; n.next < len(sim.layers) && n.next-done < limit && n.host.alive; n.next++ {
 		sim.schedule(sim.now+sim.cfg.Start, event{kind: layerBegins, a: n.id, b: int32(n.next)})
-		n.next++
 	}
 }
 
@@ -75,13 +80,8 @@ func (sim *simulation) beginLayer(n *node, l *layer) {
 	if !n.host.alive {
 		return
 	}
-	s := sim.join(n, l)
-	for i := range s.mirrorConns {
-		c := sim.newConn(s.id, l.mirror)
-		c.isHTTP = true
-		s.mirrorConns[i] = c.id
-	}
-	sim.announce(s)
+	n.budget.CountLayers(1)
+	sim.announce(sim.join(n, l))
 }
 
 // finishLayer is called when a node has all pieces of a layer.
@@ -94,7 +94,8 @@ func (sim *simulation) finishLayer(s *session) {
 		n.finished = sim.now
 		sim.waiting--
 	}
-	sim.scheduleNextLayer(n)
+	n.budget.CountLayers(-1)
+	sim.scheduleLayers(n)
 	s.coordinator.ended = true
 	sim.announce(s)
 }

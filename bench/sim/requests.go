@@ -36,6 +36,10 @@ func (sim *simulation) requestBlocks(c *conn) {
 	if !c.open || s.complete() || s.left {
 		return
 	}
+	if s.node.budget.IsFast(sim.clock()) {
+		sim.requestRanges(c)
+		return
+	}
 	room := max(1, min(c.window.Limit(), 2*c.added)) - c.pending()
 	c.added = 0
 	if room <= 0 {

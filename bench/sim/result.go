@@ -100,7 +100,7 @@ func (sim *simulation) wholeRatio(layers int) float64 {
 	switch {
 	case layers <= played:
 		return last / sim.bound().Seconds()
-	case played < 2*sim.cfg.Parallel: // all simulated layers end at the same time
+	case played < 2*sim.mostLayers: // all simulated layers end at the same time
 		return 0
 	}
 	// The time at which the median node had a layer. The last node may have replaced a lost one.

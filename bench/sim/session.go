@@ -1,8 +1,6 @@
 package main
 
-import (
-	"github.com/shoal-project/shoal/swarm"
-)
+import ()
 
 // session is the participation of a node in the swarm of a layer. It simulates swarm.Session, and the torrent in the library.
 type session struct {
@@ -23,9 +21,9 @@ type session struct {
 	lastProgress  moment // when the last block or piece arrived
 	seed          uint64 // for the random order of pieces
 	links         []peerLink
-	mirrorConns   [2 * swarm.MaxLeases]int32 // to the mirror; a failed import needs one, too
-	importConns   []int32                    // to sessions in other zones
-	left          bool                       // the node is dead
+	httpConns     []*conn // to the mirror, and to sessions in other zones
+	atLimit       bool    // it has requested as many ranges from its neighbours as it may
+	left          bool    // the node is dead
 	coordinator   coordinator
 }
 
@@ -52,7 +50,7 @@ func (s *session) complete() bool { return s.missing == 0 }
 
 // forget frees what only an incomplete session needs.
 func (s *session) forget() {
-	s.have, s.requested, s.wanted, s.states, s.blocks, s.orphans, s.importConns = nil, nil, nil, nil, nil, nil, nil
+	s.have, s.requested, s.wanted, s.states, s.blocks, s.orphans = nil, nil, nil, nil, nil, nil
 	s.wantedAt, s.requestedAt = nil, nil
 }
 

@@ -13,7 +13,7 @@ type config struct {
 	Nodes, Zones, Racks int
 	Layers              int
 	LayerBytes          int64
-	Parallel            int     // layers that a node fetches at the same time (peer.Config.Layers)
+	Parallel            int     // layers that a node fetches at the same time (peer.Config.Layers); 0 follows the rate
 	Coarse              bool    // peers send whole pieces instead of blocks
 	Rate                float64 // of the link of a node
 	MirrorRate          float64 // of the link of the mirror
@@ -43,29 +43,30 @@ type zoneLink struct{ in, out stage }
 
 // simulation is one simulated distribution.
 type simulation struct {
-	cfg      config
-	now      moment
-	random   *rand.Rand
-	queue    queue
-	tracker  *trackerHost
-	nodes    []*node
-	byName   map[string]int32
-	hosts    []*host
-	zones    []zoneLink
-	layers   []*layer
-	sessions []*session
-	conns    []*conn
-	cpu      *stage // the shared CPU, or nil
-	registry *node
-	mirror   *node
-	chooser  chooser
-	waiting  int // live nodes that lack pieces
-	lost     int
-	received int64 // bytes from peers
-	imported int64 // part of received: on leases from other zones
-	wasted   int64
-	load     load
-	report   func(now moment, done float64)
+	cfg        config
+	now        moment
+	random     *rand.Rand
+	queue      queue
+	tracker    *trackerHost
+	nodes      []*node
+	byName     map[string]int32
+	hosts      []*host
+	zones      []zoneLink
+	layers     []*layer
+	sessions   []*session
+	conns      []*conn
+	cpu        *stage // the shared CPU, or nil
+	registry   *node
+	mirror     *node
+	chooser    chooser
+	mostLayers int // that a node could fetch at once
+	waiting    int // live nodes that lack pieces
+	lost       int
+	received   int64 // bytes from peers
+	imported   int64 // part of received: on leases from other zones
+	wasted     int64
+	load       load
+	report     func(now moment, done float64)
 }
 
 // load counts the announces in each second of virtual time.
@@ -175,9 +176,7 @@ func (sim *simulation) handle(e event) error {
 	case nodeJoins:
 		n := sim.nodes[e.a]
 		n.joined = sim.now
-		for range sim.cfg.Parallel {
-			sim.scheduleNextLayer(n)
-		}
+		sim.scheduleLayers(n)
 	case nodeDies:
 		sim.killNode(sim.nodes[e.a])
 	}

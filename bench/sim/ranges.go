@@ -1,0 +1,78 @@
+package main
+
+import (
+	"math/bits"
+	"time"
+
+	"github.com/shoal-project/shoal/internal/ranges"
+)
+
+// This file simulates how a fast node requests ranges from its neighbours, like offers.nextPlan in package swarm.
+
+const (
+	// rareChoices is among how many pieces the rarest one is chosen.
+	rareChoices = 32
+	// announceDelay is how long a piece of a fast node waits for its announcement, on average.
+	announceDelay = 5 * time.Millisecond
+)
+
+// requestRanges requests runs of pieces from the sender of c, as long as the limits allow that.
+func (sim *simulation) requestRanges(c *conn) {
+	for sim.requestRange(c) {
+	}
+}
+
+// requestRange requests one run, and reports whether it did. The number of requests is not limited.
+func (sim *simulation) requestRange(c *conn) bool {
+	s, peer := sim.sessions[c.receiver], sim.sessions[c.sender]
+	if !c.open || s.complete() || s.left {
+		return false
+	}
+	open := sim.chooser.open[:0]
+	for i, word := range peer.announced {
+		for word = word & s.wanted[i] &^ s.requested[i]; word != 0; word &^= 1 << (63 - bits.LeadingZeros64(word)) {
+			open = append(open, int32(64*i+bits.LeadingZeros64(word)))
+		}
+	}
+	if sim.chooser.open = open; len(open) == 0 {
+		return false
+	}
+	var all int
+	for _, l := range s.links {
+		all += l.out.pending()
+	}
+	now, l := sim.clock(), s.layer
+	limit := s.node.budget.Neighbours(l.length, now)
+	s.atLimit = s.atLimit || all/l.blocks >= limit.Pieces
+	length := ranges.NextRequest(c.rate, ranges.Flight{Pieces: c.pending() / l.blocks}, ranges.Flight{Pieces: all / l.blocks}, limit, l.length, now)
+	if length == 0 {
+		return false
+	}
+	first := sim.random.IntN(len(open))
+	for k, start := 1, first; k < min(rareChoices, len(open)); k++ {
+		if next := (start + k) % len(open); s.states[open[next]].avail < s.states[open[first]].avail {
+			first = next
+		}
+	}
+	for k := first; k < min(first+length, len(open)) && open[k]-open[first] == int32(k-first); k++ {
+		requestFrom(s, c, int(open[k]), l.blocks)
+		s.requestedAt[open[k]] = sim.now
+	}
+	sim.addToRing(c)
+	return true
+}
+
+// continueRanges is called when a piece has arrived on c. If the session was at its limit, its neighbours take turns.
+func (sim *simulation) continueRanges(s *session, c *conn) {
+	if !s.atLimit {
+		sim.requestRanges(c)
+		return
+	}
+	s.atLimit = false
+	for more := len(s.links) > 0; more && !s.atLimit; {
+		more = false
+		for k, start := 0, sim.random.IntN(len(s.links)); k < len(s.links) && !s.atLimit; k++ {
+			more = sim.requestRange(s.links[(start+k)%len(s.links)].out) || more
+		}
+	}
+}
