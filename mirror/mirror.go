@@ -42,7 +42,8 @@ type Config struct {
 	// KeepFree is how many bytes of the file system have to stay free.
 	KeepFree int64
 	// Parallel is the maximum number of ranges of one blob that are read from upstream at once. The mirror uses
-	// several only if that is faster. 0 means 4. All blobs of an upstream together have at most 4 times as many.
+	// several only if that is faster. 0 means 64, which is also the limit for all blobs of an upstream
+	// together, unless Parallel is higher.
 	Parallel int
 	// RangeSize is the length in bytes of a blob's first range. It also limits ranges that are read out of order. 0
 	// means 8 MiB.
@@ -84,7 +85,7 @@ type Config struct {
 
 func (c Config) withDefaults() Config {
 	if c.Parallel <= 0 {
-		c.Parallel = 4
+		c.Parallel = 64
 	}
 	if c.RangeSize <= 0 {
 		c.RangeSize = 8 << 20

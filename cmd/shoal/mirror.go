@@ -71,7 +71,7 @@ Objects are easier to write in the file of --config:
 	fl.StringVar(&f.builtIn, "built-in-registry", "", "address of shoal registry, https://HOST:PORT: read the images of "+builtin.Host+" there")
 	fl.Var(&f.quota, "quota", "limit of the mirror's disk usage, such as 500GiB (default: no limit but --keep-free)")
 	fl.Var(&f.keepFree, "keep-free", keepFreeHelp)
-	fl.IntVar(&f.parallel, "parallel", 0, "limit of parallel requests for one blob; the mirror uses several only if that is faster (0: a good default)")
+	fl.IntVar(&f.parallel, "parallel", 0, "limit of parallel requests for one blob; the mirror uses several only if that is faster (0: 64)")
 	fl.StringArrayVar(&f.reach, "reach", nil, reachHelp)
 	f.Register(cmd, "127.0.0.1:7071")
 	f.old.register(fl)

@@ -173,6 +173,19 @@ func (b *blobReader) Close() error {
 
 var errShortBody = errors.New("the registry ended the body too early")
 
+// SendsRanges reports whether the registry sends parts of a blob. It returns false after an error.
+func (r *Repository) SendsRanges(ctx context.Context, desc ocispec.Descriptor) bool {
+	if desc.Digest.Validate() != nil {
+		return false
+	}
+	resp, err := r.Request(ctx, http.MethodGet, "blobs/"+desc.Digest.String(), FirstByte())
+	if err != nil {
+		return false
+	}
+	defer resp.Body.Close()
+	return resp.StatusCode == http.StatusPartialContent && SizeOfBlob(resp) == desc.Size
+}
+
 // FirstByte returns the header of a GET that stands in for a HEAD of a blob. Harbor's proxy cache
 // answers HEAD with 404 until somebody has read the blob (goharbor/harbor#22609).
 func FirstByte() http.Header { return http.Header{"Range": {"bytes=0-0"}} }

@@ -69,7 +69,7 @@ func newConnections(host string, cfg Config) *Connections {
 			TLSClientConfig:       cfg.TLS,
 			TLSHandshakeTimeout:   10 * time.Second,
 			TLSNextProto:          map[string]func(string, *tls.Conn) http.RoundTripper{},
-			MaxIdleConnsPerHost:   16,
+			MaxIdleConnsPerHost:   64,
 			IdleConnTimeout:       60 * time.Second,
 			ResponseHeaderTimeout: header,
 			ExpectContinueTimeout: time.Second,

@@ -78,6 +78,9 @@ func (t *transfer) sendRest(ctx context.Context) error {
 		t.blob.Size, t.blob.Digest = size, d
 		form = t.chooseForm()
 	}
+	if err := t.wait(ctx); err != nil {
+		return err
+	}
 	feed := startFeed(ctx, cmp.Or(t.mark, &Mark{Open: t.blob.Open}), t.blob.Size)
 	defer feed.close()
 	// Bytes that the registry has beyond the mark are hashed, but not sent.
@@ -104,6 +107,16 @@ func (t *transfer) sendRest(ctx context.Context) error {
 		return err
 	}
 	return t.target.CommitUpload(ctx, t.location, feed.current.digest, feed.at)
+}
+
+func (t *transfer) wait(ctx context.Context) error {
+	if t.blob.Wait == nil {
+		return nil
+	}
+	if err := t.blob.Wait(ctx); err != nil {
+		return streamError{err}
+	}
+	return nil
 }
 
 func (t *transfer) chooseForm() form {
@@ -151,6 +164,11 @@ func (t *transfer) sendChunks(ctx context.Context, feed *feed) error {
 		}
 		t.reportProgress(end)
 		length = nextChunk(r.length, time.Since(began), end-first)
+		if end < t.blob.Size {
+			if err := t.wait(ctx); err != nil {
+				return err
+			}
+		}
 	}
 	return nil
 }

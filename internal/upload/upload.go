@@ -66,6 +66,8 @@ type Blob struct {
 	Location string
 	// Forget deletes the saved mark. It may be nil.
 	Forget func()
+	// Wait is called before each request with bytes, and may delay it. It may be nil.
+	Wait func(ctx context.Context) error
 	// Progress gets the number of bytes that were sent, except for the last ones. It may be nil.
 	Progress func(done int64)
 }

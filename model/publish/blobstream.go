@@ -21,6 +21,7 @@ import (
 // blobStream implements upload.Stream for a blob of another repository.
 type blobStream struct {
 	from  *registry.Repository
+	blobs blobOpener // reads from
 	desc  ocispec.Descriptor
 	state *blobState
 	at    int64
@@ -31,12 +32,12 @@ type blobStream struct {
 // markAt returns the mark for a position of the blob. sum is the state of its hash, nil at byte 0.
 func (s blobStream) markAt(at int64, sum []byte) *upload.Mark {
 	open := func(ctx context.Context) (upload.Stream, error) {
-		next := &blobStream{from: s.from, desc: s.desc, state: s.state, at: at, sum: s.desc.Digest.Algorithm().Hash()}
+		next := &blobStream{from: s.from, blobs: s.blobs, desc: s.desc, state: s.state, at: at, sum: s.desc.Digest.Algorithm().Hash()}
 		if at < 0 || at > s.desc.Size || at > 0 && unmarshalHash(next.sum, sum) != nil {
 			return nil, &upload.DamagedError{Err: errors.New("the saved position does not fit the blob")}
 		}
 		var err error
-		next.body, err = s.from.OpenRange(ctx, s.desc, at, s.desc.Size-at)
+		next.body, err = s.blobs.openFrom(ctx, s.desc, at)
 		return next, err
 	}
 	return &upload.Mark{At: at, Open: open, Save: s.state.saver(at, sum)}

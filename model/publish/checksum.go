@@ -66,11 +66,10 @@ func newContentHash(checksum string, size int64) *contentHash {
 }
 
 func (c *contentHash) Write(p []byte) (int, error) {
-	c.sha256.Write(p)
-	if c.other != nil {
-		c.other.Write(p)
+	if c.other == nil {
+		return c.sha256.Write(p)
 	}
-	return len(p), nil
+	return len(p), writeSideBySide(p, c.sha256, c.other)
 }
 
 // verifyChecksum returns the sha256 of the content. If the source's checksum does not match, the error is a

@@ -38,9 +38,11 @@ type CopyConfig struct {
 	Expect digest.Digest
 	// KeepTag returns a *TagError if ToTag names other content than the files of the image.
 	KeepTag bool
-	// Parallel is the number of blobs that are copied at once. Each one takes 8 MiB of memory. 0
-	// means 4.
+	// Parallel is the number of blobs that are copied at once. Each one takes 16 MiB of memory, and all of them
+	// together up to 56 MiB more if further connections to From are faster. 0 means 4.
 	Parallel int
+	// Wait is called before each chunk of a blob, and may delay it. It may be nil.
+	Wait func(ctx context.Context) error
 	// Progress is called for each blob, from several goroutines, and must not block. It may be nil.
 	Progress func(Progress)
 	// Warn gets what the user should know although the work goes on. If it is nil, Log does.
@@ -76,6 +78,8 @@ type CopyResult struct {
 type copier struct {
 	from, to   *registry.Repository
 	dest       *destination // writes to the repository to
+	opener     blobOpener   // reads the repository from
+	wait       func(ctx context.Context) error
 	mountFrom  []string
 	log        *slog.Logger
 	onProgress func(Progress)
@@ -105,13 +109,8 @@ func Copy(ctx context.Context, cfg CopyConfig) (*CopyResult, error) {
 	if isDigest(cfg.ToTag) {
 		return nil, fmt.Errorf("copy %s: give the copy a tag in %s", cfg.Tag, cfg.To.Name())
 	}
-	c := &copier{from: cfg.From, to: cfg.To, mountFrom: mountCandidates(cfg), log: cfg.Log, onProgress: cfg.Progress}
-	if c.log == nil {
-		c.log = slog.New(slog.DiscardHandler)
-	}
-	c.dest = newDestination(cfg.To, c.log, cfg.Warn)
-	var err error
-	if c.state, err = openStateFolder(cfg.StateDir, "copy", c.to.Name()+":"+cfg.ToTag); err != nil {
+	c, err := newCopier(cfg)
+	if err != nil {
 		return nil, err
 	}
 	result, err := c.copyImage(ctx, cfg)
@@ -119,6 +118,20 @@ func Copy(ctx context.Context, cfg CopyConfig) (*CopyResult, error) {
 		c.log.Warn("the saved progress of the copy cannot be removed", "error", closeErr)
 	}
 	return result, err
+}
+
+// newCopier returns a copier. The caller releases its state.
+func newCopier(cfg CopyConfig) (c *copier, err error) {
+	c = &copier{
+		from: cfg.From, to: cfg.To, opener: newBlobOpener(cfg.From, copyRanges), wait: cfg.Wait,
+		mountFrom: mountCandidates(cfg), log: cfg.Log, onProgress: cfg.Progress,
+	}
+	if c.log == nil {
+		c.log = slog.New(slog.DiscardHandler)
+	}
+	c.dest = newDestination(cfg.To, c.log, cfg.Warn)
+	c.state, err = openStateFolder(cfg.StateDir, "copy", c.to.Name()+":"+cfg.ToTag)
+	return c, err
 }
 
 func isDigest(reference string) bool { return strings.Contains(reference, ":") }

@@ -70,6 +70,8 @@ type PackConfig struct {
 	// Parallel is the number of layers that are packed at once. Each one takes 8 MiB of memory. 0
 	// means 4.
 	Parallel int
+	// Finished is called with each layer as soon as the registry has it, from several goroutines. It may be nil.
+	Finished func(ocispec.Descriptor)
 	// Progress is called from several goroutines and must not block. It may be nil.
 	Progress func(Progress)
 	// Warn gets what the user should know although the work goes on. If it is nil, Log does.
@@ -172,6 +174,9 @@ func (p *packer) packModel(ctx context.Context, cfg PackConfig) (*PackResult, er
 				return nil, err
 			}
 			p.layers[i] = layer
+			if cfg.Finished != nil {
+				cfg.Finished(blobsOf(layer)[0])
+			}
 			return blobsOf(layer), nil
 		},
 		finish: func(ctx context.Context) (err error) {

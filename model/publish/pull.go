@@ -65,7 +65,7 @@ type PullResult struct {
 // waits while another Pull is writing to dir. If dir already has the model, its files are verified and nothing is
 // received. If dir has other files, the error is fs.ErrExist.
 func Pull(ctx context.Context, from ImageReader, reference, dir string, cfg PullConfig) (_ *PullResult, err error) {
-	p := &puller{from: from, parallel: parallelOr(cfg.Parallel), onProgress: cfg.Progress, log: cfg.Log}
+	p := &puller{from: from, blobs: newBlobOpener(from, pullRanges), parallel: parallelOr(cfg.Parallel), onProgress: cfg.Progress, log: cfg.Log}
 	if p.log == nil {
 		p.log = slog.New(slog.DiscardHandler)
 	}
@@ -113,6 +113,7 @@ func Pull(ctx context.Context, from ImageReader, reference, dir string, cfg Pull
 // puller is one call of Pull.
 type puller struct {
 	from       ImageReader
+	blobs      blobOpener
 	parallel   int
 	onProgress func(Progress)
 	log        *slog.Logger

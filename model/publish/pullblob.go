@@ -76,7 +76,7 @@ func (r *blobReader) readNext(b []byte) (int, error) {
 	}
 	if r.rest == nil {
 		var err error
-		if r.rest, err = r.pull.from.OpenRange(r.ctx, r.desc, r.at, r.desc.Size-r.at); err != nil {
+		if r.rest, err = r.pull.blobs.openFrom(r.ctx, r.desc, r.at); err != nil {
 			return 0, err
 		}
 	}
@@ -117,7 +117,7 @@ func writeFile(root *os.Root, file model.TarFile, saved int64, r io.Reader, buf 
 	}
 	// A read-only file is complete. Windows does not keep the rest of the mode.
 	if info, err := root.Lstat(name); err != nil || saved < file.Size || info.Mode()&0o222 != 0 {
-		if err := appendToFile(root, name, file.Size, saved, io.TeeReader(r, sum), buf); err != nil {
+		if err := appendToFile(root, name, file.Size, saved, r, sum, buf); err != nil {
 			return "", err
 		}
 		if err := root.Chmod(name, file.Mode()); err != nil {
@@ -127,8 +127,8 @@ func writeFile(root *os.Root, file model.TarFile, saved int64, r io.Reader, buf 
 	return digest.NewDigest(digest.SHA256, sum), nil
 }
 
-// appendToFile writes the bytes that follow the first `saved` ones.
-func appendToFile(root *os.Root, name string, size, saved int64, r io.Reader, buf []byte) error {
+// appendToFile writes the bytes that follow the first `saved` ones, and adds them to sum.
+func appendToFile(root *os.Root, name string, size, saved int64, r io.Reader, sum io.Writer, buf []byte) error {
 	f, err := root.OpenFile(name, os.O_CREATE|os.O_WRONLY, unfinishedMode)
 	if err != nil {
 		return err
@@ -137,7 +137,7 @@ func appendToFile(root *os.Root, name string, size, saved int64, r io.Reader, bu
 		_, err = f.Seek(saved, io.SeekStart)
 	}
 	if err == nil {
-		err = copyExactly(f, r, size-saved, buf)
+		err = copySideBySide(r, size-saved, buf, f, sum)
 	}
 	if err == nil {
 		err = f.Sync()

@@ -51,8 +51,6 @@ func (s *layerStream) fillBuffer(ctx context.Context, buf []byte) (int, error) {
 			return n, err
 		}
 		got, err := s.readNext(ctx, buf[n:])
-		s.sha256.Write(buf[n : n+got])
-		_, _ = s.pieces.Write(buf[n : n+got])
 		n += got
 		s.at += int64(got)
 		if err != nil {
@@ -62,12 +60,13 @@ func (s *layerStream) fillBuffer(ctx context.Context, buf []byte) (int, error) {
 	return n, nil
 }
 
-// readNext reads from the headers or from the content of the current file. It may return 0 bytes
+// readNext reads and hashes headers or content of the current file. It may return 0 bytes
 // without an error.
 func (s *layerStream) readNext(ctx context.Context, buf []byte) (int, error) {
 	if len(s.skeleton) > 0 {
 		n := copy(buf, s.skeleton)
 		s.skeleton = s.skeleton[n:]
+		_ = writeSideBySide(buf[:n], s.sha256, s.pieces) // hashes never fail
 		return n, s.finishFile(ctx, s.at+int64(n))
 	}
 	m := s.layer.Files[s.file]
@@ -76,7 +75,7 @@ func (s *layerStream) readNext(ctx context.Context, buf []byte) (int, error) {
 	}
 	n, err := s.content.Read(buf[:min(int64(len(buf)), m.Offset+m.Size-s.at)])
 	s.read.Add(int64(n))
-	_, _ = s.sum.Write(buf[:n])
+	_ = writeSideBySide(buf[:n], s.sha256, s.pieces, s.sum) // as above
 	switch {
 	case err == io.EOF && s.at+int64(n) < m.Offset+m.Size:
 		return n, fmt.Errorf("file %q ended after %d of %d bytes: it changed while it was packed", m.Path, s.at+int64(n)-m.Offset, m.Size)

@@ -19,6 +19,8 @@ const (
 	// parallelRangeTime is the same with several streams. With 4 streams, the bytes on disk can have a gap of 3
 	// ranges. Nodes read in order, so they wait until the gap is filled.
 	parallelRangeTime = 100 * time.Millisecond
+	// probeRange is the length in bytes of the ranges of further streams, while the rate is unknown.
+	probeRange = 1 << 20
 	// maxRange limits the length of a range in bytes, because other blobs wait for its slot.
 	maxRange = 256 << 20
 	// rangeGrowth limits the length of a range to 4 times the longest range so far. The first ranges say little about
@@ -46,7 +48,7 @@ type destination interface {
 }
 
 // blobFetch reads one blob from upstream, in one or more streams. A stream is a chain of ranges: shortly before a
-// range ends, the next one is requested. StreamTuner decides how many streams a blob has.
+// range ends, the next one is requested. streams.Tuner decides how many streams a blob has.
 type blobFetch struct {
 	cache     *Cache
 	repo      registries.Repository
@@ -126,8 +128,10 @@ func (b *blobFetch) claimRange(ctx context.Context) (*span, int64, error) {
 func (b *blobFetch) countRunning(n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	before := b.running
 	b.running += n
 	if b.hasRanges {
+		b.up.Streams.CountBlobs(min(b.running, 1) - min(before, 1))
 		b.up.Streams.CountRunning(n, time.Now())
 	}
 }
@@ -141,6 +145,7 @@ func (b *blobFetch) fetchRange(ctx context.Context, r *fetchedRange, planned int
 		return b.up.Explain(b.repo, err)
 	}
 	defer body.Close()
+	b.up.Streams.NoteAnswer(time.Since(asked))
 	lead := min(b.noteAnswer(time.Since(asked)), length/2)
 	hangs := time.AfterFunc(hangTime, func() { b.followHanging(ctx, r) })
 	defer hangs.Stop()
@@ -165,6 +170,7 @@ func (b *blobFetch) copyRange(ctx context.Context, r *fetchedRange, body io.Read
 		b.cache.metrics.UpstreamBytes.Add(float64(n))
 		if b.hasRanges {
 			b.up.Streams.CountBytes(int64(n), time.Now())
+			b.addStreams(ctx)
 		}
 		if n > 0 {
 			if err := b.to.write(ctx, r.span, buf[:n]); err != nil {
@@ -180,6 +186,16 @@ func (b *blobFetch) copyRange(ctx context.Context, r *fetchedRange, body io.Read
 		}
 	}
 	return nil
+}
+
+// addStreams starts further streams as soon as the tuner wants them.
+func (b *blobFetch) addStreams(ctx context.Context) {
+	wanted := b.up.Streams.PerBlob()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for ; b.streams < wanted; b.streams++ {
+		b.group.Go(func() error { return b.fetchNextRange(ctx) })
+	}
 }
 
 // follow starts the successors of a range that is about to end. Only the first call for a range has an effect.
@@ -228,10 +244,16 @@ func (b *blobFetch) nextLength() int64 {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.rate == 0 {
+	streams := b.streams
+	switch {
+	case b.rate == 0 && streams > 1:
+		return min(probeRange, b.cache.cfg.RangeSize)
+	case b.rate == 0:
 		return b.cache.cfg.RangeSize
+	case b.up.Streams.TriesWithin(rangeTime, time.Now()):
+		streams++ // after a long range, the next stream would begin far ahead of the readers
 	}
-	return rangeLength(b.rate, b.streams, b.roundTrip, b.longest)
+	return rangeLength(b.rate, streams, b.roundTrip, b.longest)
 }
 
 // rangeLength returns the planned length of a range in bytes. rate is that of one stream in bytes per second, and

@@ -17,6 +17,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/streams"
 	"github.com/shoal-project/shoal/peer/store"
 )
 
@@ -87,7 +88,7 @@ type Client struct {
 	asked       atomic.Int64  // running requests, without ranges
 	live        *registry.Liveness
 
-	Streams *StreamTuner
+	Streams *streams.Tuner
 	logins  *Logins
 	acr     ACR
 	noRole  *sync.Map // by account: why there are no temporary credentials

@@ -2,7 +2,7 @@
 // reads several ranges of a file ahead, so that one file gets more than the bandwidth of one
 // connection, and it repeats requests that failed.
 //
-//	Options.Open -> readAhead: fetchRange -> readRange -> File.Request, one HTTP request
+//	Options.Open -> streams.Open -> Options.Repeat -> File.Request, one HTTP request
 package remote
 
 import (
@@ -17,14 +17,16 @@ import (
 	"unicode"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/streams"
 )
 
 // Options say how a source reads over a network. The zero value is usable.
 type Options struct {
-	// ReadAhead is the number of ranges of an open file that are requested at once. 0 means 4.
+	// ReadAhead is the number of ranges of an open file that are requested at once. 0 means 4, and
+	// more while that is faster, up to 32 for all open files.
 	ReadAhead int
 	// RangeBytes is the length of a range. 0 means 4 MiB: long enough that the round trip does not
-	// matter. An open file holds ReadAhead ranges in memory, 16 MiB by default.
+	// matter. The requested ranges are held in memory.
 	RangeBytes int
 	// Retry says how often a request is repeated. If Retry.Tries is 0, retry.Default is used.
 	Retry retry.Policy
@@ -32,12 +34,15 @@ type Options struct {
 	Stall time.Duration
 	// Log may be nil.
 	Log *slog.Logger
+
+	tuner *streams.Tuner // nil if ReadAhead is fixed
 }
 
 // SetDefaults replaces zero values by the defaults.
 func (o *Options) SetDefaults() {
 	if o.ReadAhead <= 0 {
 		o.ReadAhead = 4
+		o.tuner = streams.NewTuner(streams.Limits{Least: o.ReadAhead, Most: 32, Total: 32})
 	}
 	if o.RangeBytes <= 0 {
 		o.RangeBytes = 4 << 20

@@ -1,4 +1,4 @@
-package registries
+package streams
 
 import (
 	"math/rand/v2"
@@ -9,7 +9,7 @@ import (
 
 // simulatedUpstream reads from an upstream in virtual time.
 type simulatedUpstream struct {
-	*StreamTuner
+	*Tuner
 	now       time.Time
 	noise     *rand.Rand
 	parallel  time.Duration // how long there was more than one stream
@@ -18,11 +18,11 @@ type simulatedUpstream struct {
 }
 
 func simulateUpstream(most int) *simulatedUpstream {
-	return &simulatedUpstream{StreamTuner: newStreamTuner(most), now: time.Unix(0, 0), noise: rand.New(rand.NewPCG(1, 2)), rangeTime: 300 * time.Millisecond}
+	return &simulatedUpstream{Tuner: NewTuner(Limits{Least: 1, Most: most, Total: most}), now: time.Unix(0, 0), noise: rand.New(rand.NewPCG(1, 2)), rangeTime: 300 * time.Millisecond}
 }
 
-// run reads for d. A connection carries each bytes per second, and the link all. Streams begin and end with a range,
-// as in a fill.
+// run reads for d. A connection carries each bytes per second, and the link all. Streams begin at once, and end with
+// a range, as in the mirror.
 func (p *simulatedUpstream) run(d time.Duration, each, all float64) {
 	const step = 20 * time.Millisecond
 	if len(p.open) == 0 {
@@ -43,10 +43,10 @@ func (p *simulatedUpstream) run(d time.Duration, each, all float64) {
 			}
 			p.CountRunning(1, p.now)
 			p.open[i] = p.now.Add(p.rangeTime)
-			for len(p.open) < p.PerBlob() {
-				p.CountRunning(1, p.now)
-				p.open = append(p.open, p.now.Add(p.rangeTime))
-			}
+		}
+		for len(p.open) < p.PerBlob() {
+			p.CountRunning(1, p.now)
+			p.open = append(p.open, p.now.Add(p.rangeTime))
 		}
 		if len(p.open) > 1 {
 			p.parallel += step
@@ -64,7 +64,7 @@ func (p *simulatedUpstream) stop() {
 	p.open = nil
 }
 
-func TestStreamTuner(t *testing.T) {
+func TestTuner(t *testing.T) {
 	const mb = 1e6
 	t.Run("the link is the limit", func(t *testing.T) {
 		p := simulateUpstream(4)
@@ -85,6 +85,17 @@ func TestStreamTuner(t *testing.T) {
 			t.Errorf("%d streams after an hour, %v with more than one", p.PerBlob(), p.parallel)
 		}
 	})
+	t.Run("64 streams within seconds", func(t *testing.T) {
+		p := simulateUpstream(64)
+		p.run(2500*time.Millisecond, 80*mb, 10_000*mb)
+		if p.PerBlob() != 64 {
+			t.Errorf("%d streams", p.PerBlob())
+		}
+		p.CountBlobs(4)
+		if p.PerBlob() != 16 {
+			t.Errorf("each of four blobs has %d streams", p.PerBlob())
+		}
+	})
 	t.Run("the limit changes", func(t *testing.T) {
 		p := simulateUpstream(8)
 		p.run(time.Minute, 100*mb, 1000*mb)
@@ -100,7 +111,7 @@ func TestStreamTuner(t *testing.T) {
 	t.Run("ranges that take long", func(t *testing.T) {
 		p := simulateUpstream(4)
 		p.rangeTime = 8 * time.Second
-		p.run(25*time.Second, mb/2, 1000*mb)
+		p.run(time.Second+3*minWindow, mb/2, 1000*mb)
 		if p.PerBlob() != 4 {
 			t.Errorf("%d streams", p.PerBlob())
 		}
@@ -121,7 +132,7 @@ func TestStreamTuner(t *testing.T) {
 	})
 	t.Run("a trial that did not end", func(t *testing.T) {
 		p := simulateUpstream(4)
-		p.run(firstTrial+rateWindow, 100*mb, 1000*mb)
+		p.run(3*minWindow, 100*mb, 1000*mb)
 		if p.PerBlob() != 2 {
 			t.Fatalf("no trial: %d streams", p.PerBlob())
 		}
@@ -132,18 +143,6 @@ func TestStreamTuner(t *testing.T) {
 			t.Errorf("%d streams", p.PerBlob())
 		}
 	})
-}
-
-func TestTrialStreams(t *testing.T) {
-	for _, tt := range []struct {
-		now, most int
-		fewer     bool
-		want      int
-	}{{1, 4, false, 2}, {1, 4, true, 2}, {2, 4, false, 4}, {2, 4, true, 1}, {4, 6, false, 6}, {4, 6, true, 2}, {6, 6, false, 3}, {3, 8, true, 2}} {
-		if got := trialStreams(tt.now, tt.most, tt.fewer); got != tt.want {
-			t.Errorf("%+v: %d", tt, got)
-		}
-	}
 }
 
 func TestTrialPays(t *testing.T) {

@@ -1,0 +1,52 @@
+package publish
+
+import (
+	"context"
+	"io"
+
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/shoal-project/shoal/internal/streams"
+)
+
+const (
+	// aheadBytes is the length of the ranges in which a large blob is read.
+	aheadBytes = 4 << 20
+	// oneRequestBytes is the most that is read with one request. It takes about a second on a limited connection.
+	oneRequestBytes = 64 << 20
+	// pullRanges and copyRanges limit the ranges that a Pull and a Copy hold in memory. A Copy needs fewer, because a
+	// registry takes a blob over one connection.
+	pullRanges, copyRanges = 32, 16
+)
+
+// blobOpener reads large blobs of one repository over several connections, if that is faster.
+type blobOpener struct {
+	from  ImageReader
+	tuner *streams.Tuner
+}
+
+func newBlobOpener(from ImageReader, ranges int) blobOpener {
+	// With two ranges, the next one is on its way while the first is being used.
+	return blobOpener{from, streams.NewTuner(streams.Limits{Least: 2, Most: ranges, Total: ranges})}
+}
+
+// openFrom returns the bytes of a blob from off to its end.
+func (o blobOpener) openFrom(ctx context.Context, desc ocispec.Descriptor, off int64) (io.ReadCloser, error) {
+	// A registry that ignores ranges would send the blob from its start for each of them.
+	ranged, ok := o.from.(interface {
+		SendsRanges(context.Context, ocispec.Descriptor) bool
+	})
+	if desc.Size-off <= oneRequestBytes || !ok || !ranged.SendsRanges(ctx, desc) {
+		return o.from.OpenRange(ctx, desc, off, desc.Size-off)
+	}
+	fetch := func(ctx context.Context, offset int64, buf []byte, arrived func(n int)) error {
+		body, err := o.from.OpenRange(ctx, desc, offset, int64(len(buf)))
+		if err != nil {
+			return err
+		}
+		defer body.Close()
+		_, err = streams.ReadFull(body, buf, arrived)
+		return err
+	}
+	return streams.Open(ctx, o.tuner, streams.File{Size: desc.Size, RangeBytes: aheadBytes, Fetch: fetch}, off), nil
+}
