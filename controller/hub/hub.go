@@ -101,6 +101,7 @@ type reconciler struct {
 
 	packs    *operations // "pack"
 	copies   *operations // by the reference of the registry that gets the image, "delete" and "retire"
+	aheads   *operations // by the reference of a registry that gets layers while the model is packed
 	replicas *operations // a prefix such as applyPrefix, and the cluster
 	logins   *operations // by cluster: writes the pull Secret
 
@@ -147,6 +148,7 @@ func (h *reconciler) addOperations(mgr ctrl.Manager) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	h.packs = newOperations(ctx, h.cfg.ParallelPacks, h.cfg.RecheckInterval, h.requeue)
 	h.copies = newOperations(ctx, h.cfg.ParallelCopies, h.cfg.RecheckInterval, h.requeue)
+	h.aheads = newOperations(ctx, h.cfg.ParallelCopies, never, h.requeue)
 	h.replicas = newOperations(ctx, parallelClusters, replicaRecheckInterval, h.requeue)
 	h.logins = newOperations(ctx, parallelClusters, never, h.requeue) // a cluster reports if it cannot read the image
 	err := mgr.Add(manager.RunnableFunc(func(ctx context.Context) error {
@@ -165,7 +167,7 @@ func (h *reconciler) addOperations(mgr ctrl.Manager) error {
 }
 
 func (h *reconciler) allOperations() []*operations {
-	return []*operations{h.packs, h.copies, h.replicas, h.logins}
+	return []*operations{h.packs, h.copies, h.aheads, h.replicas, h.logins}
 }
 
 // deleteOrphans deletes what packing Jobs of deleted ModelDistributions have left behind, once a day until ctx ends.

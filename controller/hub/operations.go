@@ -49,6 +49,8 @@ type operationState struct {
 	// Next is when the operation may run again.
 	Next     time.Time
 	Progress packing.Progress
+	// Yielding means that the run pauses for more urgent work (overlap.go).
+	Yielding bool
 }
 
 // operation is the current state of an operation.
@@ -58,6 +60,7 @@ type operation struct {
 	input   string
 	cancel  context.CancelFunc
 	endedAt time.Time // of the last successful run
+	yields  bool      // see setYields
 }
 
 const (
@@ -118,7 +121,7 @@ func (o *operations) run(ctx context.Context, key operationKey, op *operation, w
 		err = ctx.Err()
 	}
 	o.mu.Lock()
-	op.Running = false
+	op.Running, op.Yielding = false, false
 	switch {
 	case ctx.Err() != nil: // canceled: the result does not count
 		op.Next = time.Time{}

@@ -159,7 +159,7 @@ func TestOperationRate(t *testing.T) {
 func TestFailedWriteIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		empty := func() *operations { return newOperations(t.Context(), 1, time.Hour, func(types.UID) {}) }
-		h := &reconciler{cfg: Config{RecheckInterval: time.Hour}, packs: empty(), copies: empty(), replicas: empty(), logins: empty()}
+		h := &reconciler{cfg: Config{RecheckInterval: time.Hour}, packs: empty(), copies: empty(), aheads: empty(), replicas: empty(), logins: empty()}
 		var md v1alpha1.ModelDistribution
 		h.replicas.ensureStarted(operationKey{md.UID, applyPrefix + "a"}, "", func(context.Context, func(packing.Progress)) (any, error) {
 			return nil, errors.New("no answer")

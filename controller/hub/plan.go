@@ -11,6 +11,7 @@ import (
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/builtin"
 )
 
 // actions is the result of plan: everything that should run now for one object. Running operations that it does not contain
@@ -20,6 +21,8 @@ type actions struct {
 	pack int
 	// copy has a task for each registry that should have the image.
 	copy []copyTask
+	// copyAhead are the registries that get the finished layers while the model is packed.
+	copyAhead []int
 	// applyReplicas are the clusters whose ModelReplica is created or changed.
 	applyReplicas []clusterTask
 	// writeLogins are the clusters that get the pull Secret. They have an up-to-date ModelReplica.
@@ -49,6 +52,8 @@ type actions struct {
 type copyTask struct {
 	to   int
 	from []int
+	// yields means that the copy leaves the link of its source to nodes that are downloading the model.
+	yields bool
 }
 
 // clusterTask is a cluster and the registry that it pulls from.
@@ -73,6 +78,7 @@ func plan(spec *v1alpha1.ModelDistributionSpec, o observed) actions {
 	if o.packed == "" {
 		if !spec.Paused {
 			todo.pack = choosePackRegistry(o)
+			todo.copyAhead = registriesToCopyAhead(o, todo.pack)
 		}
 		return todo
 	}
@@ -86,9 +92,31 @@ func plan(spec *v1alpha1.ModelDistributionSpec, o observed) actions {
 	with := registriesWithImage(o)
 	for i := range o.registries {
 		from := slices.DeleteFunc(slices.Clone(with), func(k int) bool { return k == i })
-		todo.copy = append(todo.copy, copyTask{to: i, from: rotate(from, o.registries[i].copy.Tries)})
+		todo.copy = append(todo.copy, copyTask{to: i, from: rotate(from, o.registries[i].copy.Tries), yields: copyYields(o, i)})
 	}
 	return todo
+}
+
+// registriesToCopyAhead returns the registries that get layers while the model is packed into another one. The built-in
+// registry does not: it takes an image only after it has reserved the space for all of it.
+func registriesToCopyAhead(o observed, pack int) (indexes []int) {
+	for i, l := range o.locations {
+		if pack >= 0 && i != pack && l.Host != builtin.Host {
+			indexes = append(indexes, i)
+		}
+	}
+	return indexes
+}
+
+// copyYields reports whether nodes are downloading the model, while no cluster waits for registry i.
+func copyYields(o observed, i int) (yields bool) {
+	for _, c := range o.clusters {
+		if c.chosen && o.locations[i].InRegion(c.region) {
+			return false
+		}
+		yields = yields || c.chosen && c.unreachable == nil && c.replica != nil && c.replica.Status.Downloading
+	}
+	return yields
 }
 
 // planRemovals plans what has to go from a cluster. This does not wait for the packing: from the moment at which a user

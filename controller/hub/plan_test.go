@@ -79,15 +79,15 @@ func TestPlan(t *testing.T) {
 		o    observed
 		want actions
 	}{
-		"new: packed into the first registry": {o: observe(""), want: actions{pack: 0}},
+		"new: packed into the first registry": {o: observe(""), want: actions{pack: 0, copyAhead: []int{1}}},
 		"new: packed into the registry near the source": {
-			o: observe("").with(func(o *observed) { o.sourceRegion = "south" }), want: actions{pack: 1},
+			o: observe("").with(func(o *observed) { o.sourceRegion = "south" }), want: actions{pack: 1, copyAhead: []int{0}},
 		},
 		"the registry fails: the next one is tried": {
-			o: observe("").with(func(o *observed) { o.packing = registryFails }), want: actions{pack: 1},
+			o: observe("").with(func(o *observed) { o.packing = registryFails }), want: actions{pack: 1, copyAhead: []int{0}},
 		},
 		"the source fails: the registry stays the same": {
-			o: observe("").with(func(o *observed) { o.packing = sourceFails }), want: actions{pack: 0},
+			o: observe("").with(func(o *observed) { o.packing = sourceFails }), want: actions{pack: 0, copyAhead: []int{1}},
 		},
 		"paused before it was packed":         {spec: v1alpha1.ModelDistributionSpec{Paused: true}, o: observe(""), want: actions{pack: -1}},
 		"paused after it was packed":          {spec: v1alpha1.ModelDistributionSpec{Paused: true}, o: observe("yes", succeeded), want: actions{pack: -1}},
@@ -186,7 +186,7 @@ func TestPlan(t *testing.T) {
 			want: actions{pack: -1, removeReplicas: []string{"c"}},
 		},
 		"applied again: the deleted replica makes way before the packing ends": {
-			o: observe("").with(in(ending(conditions.ReasonInUse))), want: actions{pack: 0, announceSuccessor: []string{"c"}},
+			o: observe("").with(in(ending(conditions.ReasonInUse))), want: actions{pack: 0, copyAhead: []int{1}, announceSuccessor: []string{"c"}},
 		},
 		"applied again, but paused": {
 			spec: v1alpha1.ModelDistributionSpec{Paused: true}, o: observe("").with(in(ending(conditions.ReasonInUse))), want: actions{pack: -1},

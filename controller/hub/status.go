@@ -93,6 +93,9 @@ func describeRegistries(o observed, status *v1alpha1.ModelDistributionStatus) {
 				r.State = v1alpha1.RegistryPushing
 				r.Bytes = o.packing.Progress.Done + o.packing.Progress.Reused
 			}
+		case c.Yielding:
+			r.State, r.Bytes = v1alpha1.RegistryCopying, c.Progress.Done+c.Progress.Reused
+			r.Message = "the copy pauses for up to " + maxYield.String() + " while nodes download the model"
 		case c.Running && c.Progress.Total > 0:
 			r.State, r.Message, r.Bytes = v1alpha1.RegistryCopying, "", c.Progress.Done+c.Progress.Reused
 		case c.Succeeded:

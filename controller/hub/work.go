@@ -32,6 +32,7 @@ func (h *reconciler) startWork(ctx context.Context, md *v1alpha1.ModelDistributi
 	if todo.pack >= 0 {
 		h.startPacking(md, o, todo.pack) //nolint:contextcheck // as above
 	}
+	h.startCopyingAhead(md, o, todo) //nolint:contextcheck // as above
 	for _, task := range todo.copy {
 		h.startCopy(md, o, task) //nolint:contextcheck // as above
 	}
@@ -94,10 +95,15 @@ func (h *reconciler) startCopy(md *v1alpha1.ModelDistribution, o observed, task 
 	if to.Host == builtin.Host { // it may have lost the image when it restarted, and has it again after an upload
 		input += fmt.Sprint(o.builtIn.run, o.builtIn.answers, o.builtIn.uploadKey == "")
 	}
-	h.copies.ensureStarted(operationKey{md.UID, to.Reference()}, input, h.forgetSecretsOnError(md.Namespace, func(ctx context.Context, report func(packing.Progress)) (any, error) {
+	key := operationKey{md.UID, to.Reference()}
+	if h.aheads.state(key).Running {
+		return // it holds the saved progress, and its end causes another reconciliation
+	}
+	h.copies.setYields(key, task.yields)
+	h.copies.ensureStarted(key, input, h.forgetSecretsOnError(md.Namespace, func(ctx context.Context, report func(packing.Progress)) (any, error) {
 		return h.packer.EnsureImage(ctx, packing.CopyTask{
 			Namespace: md.Namespace, Digest: o.packed, To: to, From: from,
-			StateDir: h.stateDir(md), KeepTag: !registries.MayMoveTag(md, to),
+			StateDir: h.stateDir(md), KeepTag: !registries.MayMoveTag(md, to), Wait: h.copies.newYielder(key),
 		}, report)
 	}))
 }

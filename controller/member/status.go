@@ -49,7 +49,7 @@ func (s *replicaState) updateStatus() {
 	r.Status.ObservedGeneration = r.Generation
 	if m, complete := s.countedNodes(); complete {
 		r.Status.Nodes = nodesStatus(&m)
-		r.Status.InMemory = ""
+		r.Status.InMemory, r.Status.Downloading = "", m.Fetching > 0
 		setWarm(r)
 		if m.Wanted > 0 {
 			r.Status.InMemory = fmt.Sprintf("%d/%d", m.InMemory, m.Wanted)

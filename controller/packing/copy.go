@@ -5,12 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/errdef"
 
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -28,8 +31,9 @@ type CopyTask struct {
 	From []registries.Location
 	// StateDir is the folder from which the copy continues if it was interrupted.
 	StateDir string
-	// KeepTag is that of publish.CopyConfig.
+	// KeepTag and Wait are those of publish.CopyConfig.
 	KeepTag bool
+	Wait    func(ctx context.Context) error
 }
 
 // CopyResult is a copied image.
@@ -58,7 +62,7 @@ func (p *Packer) EnsureImage(ctx context.Context, t CopyTask, report func(Progre
 	}
 	cfg := publish.CopyConfig{
 		From: target, To: target, Tag: t.Digest.String(), ToTag: t.To.Tag,
-		StateDir: t.StateDir, Verbatim: true, KeepTag: t.KeepTag,
+		StateDir: t.StateDir, Verbatim: true, KeepTag: t.KeepTag, Wait: t.Wait,
 	}
 	if _, err := target.Resolve(ctx, t.Digest.String()); err == nil { // only the tag is missing, or names another image
 		return p.copyImage(ctx, cfg, report)
@@ -84,6 +88,41 @@ func (p *Packer) EnsureImage(ctx context.Context, t CopyTask, report func(Progre
 		return CopyResult{}, errors.Join(failed...)
 	}
 	return CopyResult{}, fmt.Errorf("%s: %w", t.To.Reference(), ErrImageLost)
+}
+
+// aheadInterval is how often CopyAhead looks for finished layers.
+const aheadInterval = 100 * time.Millisecond
+
+// CopyAhead copies the finished layers of a packing from t.From[0] to t.To. packing returns its progress, and whether it
+// still runs. CopyAhead returns when the packing has ended, and all layers that it has listed are copied.
+func (p *Packer) CopyAhead(ctx context.Context, t CopyTask, packing func() (Progress, bool)) error {
+	target, err := p.Registries.Open(ctx, t.Namespace, t.To)
+	if err != nil {
+		return err
+	}
+	defer target.Close()
+	source, err := p.Registries.Open(ctx, t.Namespace, t.From[0])
+	if err != nil {
+		return err
+	}
+	defer source.Close()
+	finished := func(yield func(ocispec.Descriptor) bool) {
+		for seen := map[digest.Digest]bool{}; ; {
+			progress, running := packing()
+			layers, _ := parseLayers(progress.Layers) // reports were validated
+			for _, l := range layers {
+				if !seen[l.Digest] && !yield(l) {
+					return
+				}
+				seen[l.Digest] = true
+			}
+			if !running || retry.Sleep(ctx, aheadInterval) != nil {
+				return
+			}
+		}
+	}
+	cfg := publish.CopyConfig{From: source, To: target, ToTag: t.To.Tag, StateDir: t.StateDir, Wait: t.Wait, Log: p.Log}
+	return publish.CopyAhead(ctx, cfg, finished)
 }
 
 // copyFromRegistry is copyImage, but returns ErrImageLost if cfg.From lacks the image.

@@ -76,7 +76,7 @@ func (c *hubClient) setProgress(p Progress) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.report.DoneBytes, c.report.ReusedBytes, c.report.TotalBytes = p.Done, p.Reused, p.Total
-	c.report.Warnings = p.Warnings
+	c.report.Warnings, c.report.Layers = p.Warnings, p.Layers
 	if p.Revision != "" {
 		c.report.Revision = p.Revision
 	}

@@ -87,7 +87,7 @@ func (p *Packer) packFiles(ctx context.Context, t Task, source publish.Source, t
 	report(progress.sum)
 	packed, err := publish.Pack(ctx, publish.PackConfig{
 		Source: source, Files: files, Target: target, Tag: t.To.Tag,
-		StateDir: t.StateDir, Progress: progress.update, Warn: progress.warn, Log: p.Log,
+		StateDir: t.StateDir, Progress: progress.update, Finished: progress.finish, Warn: progress.warn, Log: p.Log,
 		Rules: t.Rules, Repeatable: t.Rules != model.Rules1, Expect: t.Expect, KeepTag: t.KeepTag,
 		AllowIncomplete: t.Source.AllowIncomplete || t.Expect != "", // newer checks must not refuse an older image
 	})

@@ -1,9 +1,14 @@
 package packing
 
 import (
+	"fmt"
 	"log/slog"
+	"strconv"
 	"strings"
 	"sync"
+
+	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/model/publish"
@@ -22,6 +27,31 @@ type Progress struct {
 	WaitsFor string
 	// Warnings has a line for each of the first warnings. The log has all of them.
 	Warnings string
+	// Layers has a line for each of the first large layers that the registry has: its digest and its size.
+	Layers string
+}
+
+const (
+	// maxLayersBytes limits Progress.Layers to about 400 layers. The others are copied with the image.
+	maxLayersBytes = 32 << 10
+	// minListedLayer is the size from which Progress.Layers lists a layer.
+	minListedLayer = 1 << 20
+)
+
+// parseLayers returns the layers of Progress.Layers.
+func parseLayers(lines string) (layers []ocispec.Descriptor, err error) {
+	if len(lines) > maxLayersBytes {
+		return nil, fmt.Errorf("a list of layers has more than %d bytes", maxLayersBytes)
+	}
+	for line := range strings.Lines(lines) {
+		name, size, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
+		desc := ocispec.Descriptor{MediaType: ocispec.MediaTypeImageLayer, Digest: digest.Digest(name)}
+		if desc.Size, err = strconv.ParseInt(size, 10, 64); err != nil || desc.Size < 0 || desc.Digest.Validate() != nil {
+			return nil, fmt.Errorf("%.100q is not the digest and the size of a layer", line)
+		}
+		layers = append(layers, desc)
+	}
+	return layers, nil
 }
 
 // maxWarningBytes limits Progress.Warnings.
@@ -63,6 +93,19 @@ func (l *layerProgress) add(p publish.Progress, sign int64) {
 		l.sum.Reused += sign * p.Done
 	} else {
 		l.sum.Done += sign * p.Done
+	}
+}
+
+// finish reports a layer that the registry has.
+func (l *layerProgress) finish(layer ocispec.Descriptor) {
+	line := fmt.Sprintf("%s %d\n", layer.Digest, layer.Size)
+	l.mu.Lock()
+	defer l.mu.Unlock() // a report of an earlier list must not overtake this one
+	if layer.Size >= minListedLayer && len(l.sum.Layers)+len(line) <= maxLayersBytes {
+		l.sum.Layers += line
+		sum := l.sum
+		sum.Total = max(sum.Total, l.size)
+		l.report(sum)
 	}
 }
 

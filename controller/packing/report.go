@@ -19,6 +19,7 @@ type jobReport struct {
 	ReusedBytes int64  `json:"reusedBytes"`
 	TotalBytes  int64  `json:"totalBytes"`
 	Warnings    string `json:"warnings,omitempty"`
+	Layers      string `json:"layers,omitempty"` // see Progress
 	// Digest, ImageBytes and Rules describe the image. They are set when the packing has succeeded.
 	Digest     string      `json:"digest,omitempty"`
 	ImageBytes int64       `json:"imageBytes,omitempty"`
@@ -56,6 +57,9 @@ func (r jobReport) validate() error {
 	if len(r.Warnings) > maxWarningBytes {
 		return fmt.Errorf("the report of the packing has warnings of more than %d bytes", maxWarningBytes)
 	}
+	if _, err := parseLayers(r.Layers); err != nil {
+		return fmt.Errorf("the report of the packing: %w", err)
+	}
 	if err := r.Rules.Check(); err != nil {
 		return err
 	}
@@ -78,5 +82,7 @@ func (r jobReport) validate() error {
 }
 
 func (r jobReport) progress() Progress {
-	return Progress{Done: r.DoneBytes, Reused: r.ReusedBytes, Total: r.TotalBytes, Revision: r.Revision, Warnings: r.Warnings}
+	return Progress{
+		Done: r.DoneBytes, Reused: r.ReusedBytes, Total: r.TotalBytes, Revision: r.Revision, Warnings: r.Warnings, Layers: r.Layers,
+	}
 }

@@ -130,6 +130,9 @@ type ModelReplicaStatus struct {
 	// Deprecated: use nodes or inMemory.
 	// +optional
 	Warm string `json:"warm,omitempty"`
+	// Whether a node is downloading the model. Meanwhile, copies to registries that no cluster needs have to wait.
+	// +optional
+	Downloading bool `json:"downloading,omitempty"`
 	// VolumesReady, ImageReadable, Preloaded, Ready and Healthy.
 	// +optional
 	// +listType=map

@@ -297,6 +297,10 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              downloading:
+                description: Whether a node is downloading the model. Meanwhile, copies
+                  to registries that no cluster needs have to wait.
+                type: boolean
               inMemory:
                 description: Nodes that have the complete model in memory, of all
                   nodes that should preload it, for example 11/12.
