@@ -4,9 +4,9 @@ import "github.com/prometheus/client_golang/prometheus"
 
 // collector reads the node's counts when Prometheus asks for them.
 type collector struct {
-	peer                             *Peer
-	received, imported, sent, wasted *prometheus.Desc
-	models, unchecked                *prometheus.Desc
+	peer                                       *Peer
+	received, imported, byRanges, sent, wasted *prometheus.Desc
+	models, unchecked                          *prometheus.Desc
 }
 
 func newCollector(p *Peer) *collector {
@@ -18,6 +18,7 @@ func newCollector(p *Peer) *collector {
 		received: desc("shoal_peer_received_bytes_total",
 			"Bytes of layers that were received, from: registry (the mirror, or an upstream registry itself) or peers.", "from"),
 		imported:  desc("shoal_peer_imported_bytes_total", "Bytes of layers that were received from peers in other zones; shoal_peer_received_bytes_total has them too."),
+		byRanges:  desc("shoal_peer_range_bytes_total", "Bytes of layers that peers in the same zone sent by HTTP ranges, because the node was fast; shoal_peer_received_bytes_total has them too."),
 		sent:      desc("shoal_peer_sent_bytes_total", "Bytes of layers that were sent to peers."),
 		wasted:    desc("shoal_peer_wasted_bytes_total", "Bytes of layers that were received twice or with wrong content."),
 		models:    desc("shoal_peer_models", "Desired models by state.", "state"),
@@ -27,7 +28,7 @@ func newCollector(p *Peer) *collector {
 
 // Describe implements prometheus.Collector.
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{c.received, c.imported, c.sent, c.wasted, c.models, c.unchecked} {
+	for _, d := range []*prometheus.Desc{c.received, c.imported, c.byRanges, c.sent, c.wasted, c.models, c.unchecked} {
 		ch <- d
 	}
 }
@@ -41,6 +42,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	count(c.received, sum.FromRegistry, "registry")
 	count(c.received, sum.FromPeers, "peers")
 	count(c.imported, sum.Imported)
+	count(c.byRanges, sum.ByRanges)
 	count(c.sent, sum.Sent)
 	count(c.wasted, sum.Wasted)
 	ch <- prometheus.MustNewConstMetric(c.unchecked, prometheus.GaugeValue, float64(c.peer.transfers.Unchecked()))

@@ -3,6 +3,7 @@ package swarm
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -47,10 +48,10 @@ func (s *Session) fetchOffered(ctx context.Context) error {
 		for _, c := range p.claims {
 			fetching.Go(func() { s.fetchClaim(ctx, c, spare) })
 		}
-		for _, run := range p.cancel {
+		for _, run := range slices.Concat(p.cancel, p.withdraw) {
 			s.bt.CancelPieces(run.First, run.End())
 		}
-		for _, run := range p.want {
+		for _, run := range append(p.want, s.offers.confirmWithdrawn(p.withdraw)...) {
 			s.bt.DownloadPieces(run.First, run.End())
 		}
 	}

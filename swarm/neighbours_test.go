@@ -180,6 +180,7 @@ func TestPlanRequestsEachPieceOnce(t *testing.T) {
 			default:
 				o.add(peer, piece)
 			}
+			o.confirmWithdrawn(o.nextPlan(w, now).withdraw)
 			o.nextPlan(w, now)
 			claims := make([]int, pieces)
 			for _, c := range o.claims {

@@ -16,7 +16,7 @@ import (
 const (
 	// overdueAfter is the age at which a request may be repeated with a neighbour that is idle. A request should take a
 	// tenth of a second.
-	overdueAfter = time.Second
+	overdueAfter = SilentAfter
 	// rareChoices is among how many pieces the rarest one is chosen.
 	rareChoices = 32
 )
@@ -41,10 +41,12 @@ type ways struct {
 	mirror ranges.Window
 }
 
-// plan is what the node has to do now. The library is told about cancel before want.
+// plan is what the node has to do now.
 type plan struct {
-	cancel, want []ranges.Run
-	claims       []*claim
+	// The library should cancel the pieces of cancel and withdraw, and then fetch those of want. The pieces of withdraw
+	// stay its own until confirmWithdrawn is called.
+	cancel, withdraw, want []ranges.Run
+	claims                 []*claim
 }
 
 // nextPlan assigns pieces to the library and to holders, and records that. The library gets each offered piece that
@@ -57,7 +59,7 @@ func (o *offers) nextPlan(w ways, now time.Time) (p plan) {
 		byRanges.ClearAll()
 	}
 	for i := range each(byRanges.Intersection(o.inLibrary).Difference(o.requested)) {
-		o.takeFromLibrary(&p, i)
+		p.withdraw = ranges.Append(p.withdraw, i, len(o.holders))
 	}
 	open := o.missing.Difference(o.leased)
 	for _, c := range o.claims {
@@ -71,6 +73,24 @@ func (o *offers) nextPlan(w ways, now time.Time) (p plan) {
 		p.want = ranges.Append(p.want, i, len(o.holders))
 	}
 	return p
+}
+
+// confirmWithdrawn frees pieces for ranges after the library has cancelled them. It returns those that the library had
+// requested just before. Their blocks are on the way, so the library has to finish them.
+func (o *offers) confirmWithdrawn(runs []ranges.Run) (begun []ranges.Run) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, run := range runs {
+		for i := run.First; i < run.End(); i++ {
+			if o.requested.Test(uint(i)) {
+				begun = ranges.Append(begun, i, len(o.holders))
+			} else {
+				o.forgetWanted(i)
+			}
+		}
+		signal(o.changed)
+	}
+	return begun
 }
 
 // rangeHolders returns the neighbours that send ranges, in random order, and the pieces that they can bring.
@@ -119,7 +139,7 @@ func (o *offers) claimFromNeighbours(p *plan, open *bitset.BitSet, holders []*of
 				return true
 			}
 			from := o.withoutKept(open.Intersection(h.has))
-			from.InPlaceDifference(o.requested)
+			from.InPlaceDifference(o.inLibrary)
 			if !w.fast {
 				from.ClearAll()
 			}

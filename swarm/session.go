@@ -34,6 +34,7 @@ type Stats struct {
 	FromRegistry int64 // received from registries and mirrors
 	FromPeers    int64 // received from other nodes
 	Imported     int64 // part of FromPeers: received on leases from other zones
+	ByRanges     int64 // part of FromPeers: received from the same zone by HTTP instead of BitTorrent
 	Sent         int64 // sent to other nodes
 	Wasted       int64 // part of FromRegistry and FromPeers: received twice, or wrong; 0 until the node has all pieces
 }
@@ -193,6 +194,7 @@ func (s *Session) Stats() Stats {
 		FromRegistry: s.fromRegistry.Load(),
 		FromPeers:    counts.BytesReadData.Int64() + s.imported.Load() + s.byRanges.Load(),
 		Imported:     s.imported.Load(),
+		ByRanges:     s.byRanges.Load(),
 		Sent:         counts.BytesWrittenData.Int64() + s.exported.Load(),
 	}
 	if s.verifier.isComplete() {

@@ -313,7 +313,7 @@ func (m *Manager) Stats() swarm.Stats {
 func add(a, b swarm.Stats) swarm.Stats {
 	return swarm.Stats{
 		FromRegistry: a.FromRegistry + b.FromRegistry, FromPeers: a.FromPeers + b.FromPeers, Imported: a.Imported + b.Imported,
-		Sent: a.Sent + b.Sent, Wasted: a.Wasted + b.Wasted,
+		ByRanges: a.ByRanges + b.ByRanges, Sent: a.Sent + b.Sent, Wasted: a.Wasted + b.Wasted,
 	}
 }
 
@@ -321,6 +321,6 @@ func add(a, b swarm.Stats) swarm.Stats {
 func subtract(a, b swarm.Stats) swarm.Stats {
 	return swarm.Stats{
 		FromRegistry: a.FromRegistry - b.FromRegistry, FromPeers: a.FromPeers - b.FromPeers, Imported: a.Imported - b.Imported,
-		Sent: a.Sent - b.Sent, Wasted: a.Wasted - b.Wasted,
+		ByRanges: a.ByRanges - b.ByRanges, Sent: a.Sent - b.Sent, Wasted: a.Wasted - b.Wasted,
 	}
 }
