@@ -31,6 +31,7 @@ type flags struct {
 	baselines bool
 	dir       string
 	shoal     string
+	before    string
 	out       string
 	logs      string
 	trace     string
@@ -89,6 +90,7 @@ func (f *flags) register(cmd *cobra.Command) {
 	fl.BoolVar(&f.baselines, "baselines", false, "also measure without Shoal: every node pulls from the registry, and a ring of nodes")
 	fl.StringVar(&f.dir, "dir", "", "folder on a disk for the data of the nodes, removed at the end (default: in memory, because one disk is too slow for many nodes)")
 	fl.StringVar(&f.shoal, "shoal", "bin/shoal", "the shoal program to measure")
+	fl.StringVar(&f.before, "before", "", "the shoal program of an earlier release, which is measured in turns")
 	fl.StringVar(&f.out, "out", "", "file to which each result is appended as a line of JSON")
 	fl.StringVar(&f.logs, "logs", "", "folder for the logs of all programs, one file for each host")
 	fl.StringVar(&f.trace, "trace", "", "file for the bytes that each link has carried, a line of CSV every 100 ms")

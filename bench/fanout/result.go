@@ -37,9 +37,13 @@ type result struct {
 	// ThinCopies is what the link between the zones carried to the second zone, with all headers.
 	ThinCopies        float64 `json:"thin_link_copies,omitempty"`
 	MirrorBytesByNode []int64 `json:"origin_bytes_by_node"`
-	Verified          bool    `json:"verified"`
-	Commit            string  `json:"commit"`
-	Machine           string  `json:"machine"`
+	// Runs is of how many runs this is the median. The other two are Ratio and MirrorCopies of the program of --before.
+	Runs         int     `json:"runs"`
+	BeforeRatio  float64 `json:"before_ratio,omitempty"`
+	BeforeCopies float64 `json:"before_mirror_copies,omitempty"`
+	Verified     bool    `json:"verified"`
+	Commit       string  `json:"commit"`
+	Machine      string  `json:"machine"`
 }
 
 // revision is the commit from which this program was built. The Makefile sets it.

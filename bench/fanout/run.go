@@ -166,16 +166,31 @@ func (s *suite) modelBytes() int64 { return s.size * int64(len(s.modelNames())) 
 
 // medianOfRuns runs a scenario --runs times, and returns the run with the median ratio.
 func (s *suite) medianOfRuns(ctx context.Context, c scenario) (result, error) {
-	var runs []result
-	for range s.flags.runs {
-		r, err := s.runOnce(ctx, c)
-		if err != nil {
-			return r, err
+	suites := []*suite{s}
+	if s.flags.before != "" {
+		earlier := *s
+		var err error
+		if earlier.shoal, err = filepath.Abs(s.flags.before); err != nil {
+			return result{}, err
 		}
-		runs = append(runs, r)
-		fmt.Fprintf(os.Stderr, "%-14s ratio %.3f, mirror %.3f, last %.2f s\n", c.name, r.Ratio, r.MirrorCopies, r.LastS)
+		suites = append(suites, &earlier)
 	}
-	return median(runs), nil
+	runs := make([][]result, len(suites))
+	for range s.flags.runs {
+		for i, of := range suites {
+			r, err := of.runOnce(ctx, c)
+			if err != nil {
+				return r, err
+			}
+			runs[i] = append(runs[i], r)
+			fmt.Fprintf(os.Stderr, "%-14s ratio %.3f, mirror %.3f, last %.2f s, %s\n", c.name, r.Ratio, r.MirrorCopies, r.LastS, of.shoal)
+		}
+	}
+	r := median(runs[0])
+	if r.Runs = s.flags.runs; len(runs) > 1 {
+		r.BeforeRatio, r.BeforeCopies = median(runs[1]).Ratio, median(runs[1]).MirrorCopies
+	}
+	return r, nil
 }
 
 // runTimeout limits one run.

@@ -23,6 +23,7 @@ var comparisons = []comparison{
 	{name: "floor", what: "CPU time of a node, from a mirror and from a neighbour", measure: (*region).compareFloor},
 	{name: "libtorrent", what: "from one node to another without TLS", measure: (*region).compareLibtorrent, plaintext: true},
 	{name: "swarm", what: "eight nodes: time in the lock of the torrent library", measure: (*region).measureSwarm},
+	{name: "mixed", what: "six nodes in two zones, half of them of the other release (needs --before)", measure: (*region).measureMixed},
 	{name: "copy", what: "shoal copy of one file to a registry that is 100 ms away", measure: (*region).compareCopy},
 	{name: "pull", what: "shoal pull of one file and of 16, also with limited connections", measure: (*region).comparePull},
 	{name: "push", what: "shoal push of one file and of 16", measure: (*region).comparePush},

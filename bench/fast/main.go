@@ -63,7 +63,7 @@ Comparisons:
 	fl.IntVar(&f.runs, "runs", 3, "number of runs that count")
 	fl.StringVar(&f.dir, "dir", "/dev/shm", "folder for all data, which is removed at the end")
 	fl.StringVar(&f.shoal, "shoal", "bin/shoal", "the shoal program to measure")
-	fl.StringVar(&f.before, "before", "", "folder with the source of an earlier release, named after it, which is measured in turns")
+	fl.StringVar(&f.before, "before", "", "folder with the source and the program shoal of an earlier release, named after it, which is measured in turns")
 	fl.StringVar(&f.crane, "crane", "bin/crane", "the program crane")
 	fl.StringVar(&f.python, "python", "/usr/bin/python3", "a Python that has the module libtorrent")
 	fl.StringVar(&f.out, "out", "", "file for the figures of all runs")

@@ -66,7 +66,7 @@ func measureAll(ctx context.Context, f flags) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, sample.Remove(s.dir)) }()
-	if err := s.addSubjects(ctx); err != nil {
+	if err := s.addSubjects(); err != nil {
 		return err
 	}
 	var all []results.Line
@@ -146,7 +146,7 @@ func (s *suite) touchMemory(bytes int64) error {
 
 func (s *suite) path(names ...string) string { return filepath.Join(s.dir, filepath.Join(names...)) }
 
-func (s *suite) addSubjects(ctx context.Context) error {
+func (s *suite) addSubjects() error {
 	shoal, err := filepath.Abs(s.flags.shoal)
 	if err != nil {
 		return err
@@ -158,21 +158,9 @@ func (s *suite) addSubjects(ctx context.Context) error {
 	if s.flags.before == "" {
 		return nil
 	}
-	before := &subject{results.Before, filepath.Base(s.flags.before), s.path("shoal-before"), s.flags.before}
-	s.subjects = append(s.subjects, before)
-	_, err = runGo(ctx, before.source, "build", "-o", before.shoal, "./cmd/shoal")
+	before, err := filepath.Abs(s.flags.before)
+	s.subjects = append(s.subjects, &subject{results.Before, filepath.Base(before), filepath.Join(before, "shoal"), before})
 	return err
-}
-
-func runGo(ctx context.Context, dir string, args ...string) (string, error) {
-	var stderr strings.Builder
-	cmd := exec.CommandContext(ctx, "go", args...)
-	cmd.Dir, cmd.Stderr = dir, &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, &stderr)
-	}
-	return strings.TrimSpace(string(out)), nil
 }
 
 // compare runs a comparison with an empty registry. The subjects take turns, so that a slow minute of the machine
@@ -196,13 +184,17 @@ func (s *suite) compare(ctx context.Context, c comparison) (lines []results.Line
 	runs := make([]map[string][]float64, len(regions))
 	for run := range s.flags.runs + 1 {
 		for i, r := range regions {
+			if run == 0 {
+				if runs[i] = map[string][]float64{}; i > 0 {
+					continue
+				}
+			}
 			got, err := c.measure(r, ctx)
 			if err = errors.Join(err, r.reset(ctx)); err != nil {
 				return nil, err
 			}
 			fmt.Fprintf(os.Stderr, "%s, run %d, %s: %v\n", c.name, run, r.name, got)
 			if run == 0 {
-				runs[i] = map[string][]float64{}
 				continue
 			}
 			for name, value := range got {

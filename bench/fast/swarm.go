@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -115,4 +116,35 @@ func (r *region) measureSwarm(ctx context.Context) (figures, error) {
 		"lock": longest.Seconds() / m.gib(), "node_cpu": d.nodeCPU, "mb_s": nodes * float64(m.size) / 1e6 / d.seconds,
 		"memory": d.memory, "mirror_copies": d.mirrorCopies, "tracker_calls": d.trackerCalls,
 	}, nil
+}
+
+// measureMixed lets nodes of both subjects get a model together, from the tracker and the mirror of one of them. Each
+// zone has nodes of both.
+func (r *region) measureMixed(ctx context.Context) (figures, error) {
+	if len(r.subjects) < 2 {
+		return figures{}, nil
+	}
+	m, err := r.pushed(ctx, shape{r.size / 4, 2})
+	if err := errors.Join(err, r.startMirror(ctx, r.registry)); err != nil {
+		return nil, err
+	}
+	for i := range 6 {
+		o := nodeOptions{command: []string{r.subjects[i%2].shoal}, flags: []string{"--no-yield", "--zone", fmt.Sprint("zone-", i/3)}}
+		if _, err := r.startNode(ctx, o); err != nil {
+			return nil, err
+		}
+	}
+	d, err := r.deliver(ctx, m, r.nodes...)
+	return figures{"mirror_copies": d.mirrorCopies, "registry_copies": d.registryCopies}, err
+}
+
+func runGo(ctx context.Context, dir string, args ...string) (string, error) {
+	var stderr strings.Builder
+	cmd := exec.CommandContext(ctx, "go", args...)
+	cmd.Dir, cmd.Stderr = dir, &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, &stderr)
+	}
+	return strings.TrimSpace(string(out)), nil
 }

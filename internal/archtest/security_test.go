@@ -21,6 +21,9 @@ var (
 func TestSecurityPage(t *testing.T) {
 	tests, identifiers := map[string]int{}, map[string]bool{}
 	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
+		if err == nil && d.IsDir() && d.Name() == "bin" { // benchmarks keep the source of releases there
+			return filepath.SkipDir
+		}
 		if err != nil || !strings.HasSuffix(path, ".go") {
 			return err
 		}

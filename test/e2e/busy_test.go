@@ -59,9 +59,6 @@ func BenchmarkBusyNode(b *testing.B) {
 		"mirror": map[string]any{"upstreams": []any{map[string]any{"name": registry.Host, "address": "http://" + registry.Host}}},
 	})
 
-	if err := registry.Shape(within(b), "500mbit"); err != nil { // otherwise a pull from the registry would not be limited by the network
-		b.Fatal(err)
-	}
 	seed := byte(0)
 	pull := func(flags ...string) time.Duration {
 		seed += 2
@@ -99,7 +96,7 @@ func BenchmarkBusyNode(b *testing.B) {
 		}
 		return start("with", inline(image, "")) - start("without", corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}})
 	}
-	measure := func(what string) {
+	measure := func(what, metric string) {
 		ways := map[string]func() time.Duration{
 			"from the registry": func() time.Duration { return pull("--plain-http") },
 			"through Shoal":     func() time.Duration { return pull("--hosts-dir=/etc/containerd/certs.d") },
@@ -112,6 +109,7 @@ func BenchmarkBusyNode(b *testing.B) {
 			}
 		}
 		direct := median(all["from the registry"])
+		b.ReportMetric(median(all["through Shoal"]).Seconds()/direct.Seconds(), metric)
 		for way, times := range all {
 			b.Logf("%s, 57 MiB %s: %.2f s (%.2f x); all %v", what, way, median(times).Seconds(), median(times).Seconds()/direct.Seconds(), times)
 		}
@@ -119,7 +117,11 @@ func BenchmarkBusyNode(b *testing.B) {
 	if pinned(b, "shoal", "peer") == 0 || pinned(b, "containerd", "--config") == 0 {
 		b.Fatal("the node has no peer or no containerd")
 	}
-	measure("idle node")
+	measure("idle node, link without a limit", "pull_unlimited")
+	if err := registry.Shape(within(b), "500mbit"); err != nil {
+		b.Fatal(err)
+	}
+	measure("idle node", "pull_idle")
 	for k := range 2 {
 		pod := appPod("spin"+strconv.Itoa(k), readerImage, n.Name, "spin")
 		pod.Spec.Containers[0].Resources.Requests = request
@@ -128,7 +130,7 @@ func BenchmarkBusyNode(b *testing.B) {
 	if pinned(b, "testapp", "spin") != 2 {
 		b.Fatal("nothing keeps the node busy")
 	}
-	measure("busy node")
+	measure("busy node", "pull_busy")
 }
 
 func median(times []time.Duration) time.Duration {

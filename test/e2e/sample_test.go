@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -58,15 +59,8 @@ func newSample(t testing.TB, shard int, ossFaults func(*http.Request) osstest.Fa
 func newSlowSample(t testing.TB, shard, perSecond int, ossFaults func(*http.Request) osstest.Fault) *sample {
 	t.Helper()
 	s := &sample{reach: map[string]string{}, registryDir: map[string]string{}, rate: perSecond, files: map[string][]byte{"config.json": []byte(`{"model_type":"qwen3"}`)}}
-	for i := range byte(4) {
-		content := make([]byte, shard)
-		_, _ = rand.NewChaCha8([32]byte{i}).Read(content) // never fails
-		s.files["model-"+string('0'+i)+".safetensors"] = content
-	}
 	s.oss = osstest.New(osstest.Config{Keys: map[string]osstest.Key{accessKey: {Secret: accessSecret}}, Faults: ossFaults})
-	for name, content := range s.files {
-		s.oss.Put(sampleBucket, sampleFolder+name, osstest.Bytes(content))
-	}
+	s.setShards(4, shard)
 	acr := acrtest.New(acrtest.Config{
 		InstanceID: "cri-xxxxx", Keys: map[string]string{accessKey: accessSecret}, Users: map[string]string{pushUser: pushPassword},
 	})
@@ -85,6 +79,18 @@ func newSlowSample(t testing.TB, shard, perSecond int, ossFaults func(*http.Requ
 	}}
 	s.hangzhou, s.beijing = s.registry(t, hangzhouHost, private), s.registry(t, beijingHost, private)
 	return s
+}
+
+// setShards gives the model at least count files of random bytes, and writes all files to the bucket.
+func (s *sample) setShards(count byte, size int) {
+	for i := range count {
+		content := make([]byte, size)
+		_, _ = rand.NewChaCha8([32]byte{i}).Read(content) // never fails
+		s.files[fmt.Sprintf("model-%d.safetensors", i)] = content
+	}
+	for name, content := range s.files {
+		s.oss.Put(sampleBucket, sampleFolder+name, osstest.Bytes(content))
+	}
 }
 
 func (s *sample) listen(t testing.TB) net.Listener {

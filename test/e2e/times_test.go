@@ -84,11 +84,12 @@ func (i *installation) complete(node, model string) time.Time {
 }
 
 // BenchmarkStartTimes measures the time from kubectl apply to the first byte that a Pod reads. For comparison, it measures
-// Pods that download the same files from the bucket themselves. It prints the table in bench/NOTEBOOK.md.
+// Pods that download the same files from the bucket themselves.
 func BenchmarkStartTimes(b *testing.B) {
 	const uplink = 25 << 20 // bytes per second of the bucket and of each registry
 	w := newWorld(b)
-	s := newSlowSample(b, 64<<20, uplink, nil)
+	s := newSlowSample(b, 16<<20, uplink, nil)
+	s.setShards(16, 16<<20)
 	c, client := addCluster(b, w, "one", 3)
 	i := newInstallation(b, c, client)
 	i.prepare()
@@ -139,9 +140,16 @@ func BenchmarkStartTimes(b *testing.B) {
 	}
 	row("the last of 3 Pods has the first byte, and all", applied, last(first, "first"), last(first, "all"))
 
+	firstByte := last(first, "first").Sub(applied).Seconds()
+	b.ReportMetric(firstByte, "first_byte_s")
+	// The link of the first registry is the busiest: it carries the model to the mirror and to the second registry.
+	b.ReportMetric(firstByte/(2*float64(s.size())/uplink), "busiest_link")
+
 	again := time.Now()
 	second := on(func(node string) *corev1.Pod { return timer("second-"+node, node, claim(sampleName)) })
 	row("the next Pod on each of these nodes", again, last(second, "first"), last(second, "all"))
+
+	b.ReportMetric(last(second, "first").Sub(again).Seconds(), "next_pod_s")
 
 	// An init container of each Pod downloads the same files through the bucket's link.
 	files := http.NewServeMux()
@@ -163,6 +171,7 @@ func BenchmarkStartTimes(b *testing.B) {
 		return pod
 	})
 	row("without Shoal: init containers download it", alone, last(downloads, "first"), last(downloads, "all"))
+	b.ReportMetric(last(downloads, "first").Sub(alone).Seconds(), "init_containers_s")
 	if err := table.Flush(); err != nil {
 		b.Fatal(err)
 	}

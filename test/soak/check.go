@@ -18,7 +18,7 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// limits are the limits of the processes' anonymous memory in bytes. bench/NOTEBOOK.md documents that of a node. Soaks
+// limits are the limits of the processes' anonymous memory in bytes. docs/performance.md documents that of a node. Soaks
 // measured 20 MiB for a mirror and 13 MiB for a tracker. The rest is for more readers and nodes than a soak has.
 var limits = map[string]int64{node: 150 << 20, mirror: 150 << 20, tracker: 100 << 20}
 

@@ -39,6 +39,7 @@ import (
 
 type flags struct {
 	time    time.Duration
+	fast    bool
 	seed    uint64
 	nodes   int
 	recover time.Duration
@@ -75,6 +76,7 @@ func execute(ctx context.Context) (code int, err error) {
 	fl := root.Flags()
 	fl.DurationVar(&f.time, "time", 20*time.Minute, "for how long faults happen, about")
 	fl.Uint64Var(&f.seed, "seed", 0, "chooses the faults and their order; 0 is a random one, which is printed")
+	fl.BoolVar(&f.fast, "fast", false, "use links that are ten times as fast, and larger models, so that nodes lease runs and exchange ranges")
 	fl.IntVar(&f.nodes, "nodes", 4, "number of nodes")
 	fl.DurationVar(&f.recover, "recover", 4*time.Minute, "for how long recovering from a round may take")
 	fl.StringVar(&f.shoal, "shoal", "bin/shoal", "the program that is tested")
@@ -93,4 +95,11 @@ func (f *flags) choose() {
 	for f.seed == 0 {
 		f.seed = uint64(rand.Uint32())
 	}
+}
+
+func (f flags) scale() scale {
+	if f.fast {
+		return fastLinks
+	}
+	return slowLinks
 }

@@ -17,7 +17,6 @@ import (
 // Contents of models. Three versions are a family with the same first weights. All models have the same vocabulary.
 const (
 	versions, perFamily = 12, 3
-	weights             = 17 << 20 // more than 16 MiB: a layer of its own
 	vocabulary          = 2 << 20
 )
 
@@ -29,9 +28,10 @@ type content struct {
 
 // library creates the contents of models when they are needed.
 type library struct {
-	dir string
-	mu  sync.Mutex
-	of  map[int]content
+	dir     string
+	weights int64 // see scale
+	mu      sync.Mutex
+	of      map[int]content
 }
 
 // write creates the folder of a version. The caller removes it.
@@ -45,8 +45,8 @@ func (l *library) write(ctx context.Context, version int) (dir string, err error
 		size int64
 		seed byte
 	}{
-		"weights-1.safetensors":     {weights, byte(100 + family)},
-		"weights-2.safetensors":     {weights, byte(version)},
+		"weights-1.safetensors":     {l.weights, byte(100 + family)},
+		"weights-2.safetensors":     {l.weights, byte(version)},
 		"tokenizer/vocabulary.json": {vocabulary, 200},
 		"config.json":               {900, byte(50 + version)},
 	} {

@@ -27,21 +27,31 @@ type region struct {
 const (
 	// address is the address of this process in the network of the hosts. It acts as the controller.
 	address = "10.77.0.1"
-	// Rates of links, in the format of tc(8). They are low, so that a transfer takes seconds and faults happen during
-	// transfers.
-	registryRate, nodeRate = "60mbit", "120mbit"
-	// Sizes of disks. A node has space for all desired models, and for some that nobody uses any more. A mirror has
-	// less space, and has to remove blobs that were not read for long.
-	nodeDisk, mirrorDisk = "320m", "256m"
-	mirrors              = 2
+	mirrors = 2
 	// scrub is the interval at which nodes hash their whole disk. It limits how long a flipped byte can stay.
 	scrub = "20s"
 	// stay is how long a node keeps the blobs that containerd has pulled.
 	stay = "15s"
 )
 
+// scale is how fast and how large things are.
+type scale struct {
+	registryRate, nodeRate string // of links, in the format of tc(8)
+	// A node's disk has space for all desired models, and for some that nobody uses any more. A mirror has less space, and
+	// has to remove blobs that were not read for long.
+	nodeDisk, mirrorDisk string
+	weights              int64 // bytes of a file; more than 16 MiB, so that it is a layer of its own
+}
+
+var (
+	// slowLinks make a transfer take seconds, so that faults happen during transfers.
+	slowLinks = scale{"60mbit", "120mbit", "320m", "256m", 17 << 20}
+	// fastLinks make nodes lease runs, and fetch ranges from their neighbours.
+	fastLinks = scale{"600mbit", "1200mbit", "1280m", "1024m", 68 << 20}
+)
+
 // newRegion makes the hosts, their disks and certificates.
-func newRegion(ctx context.Context, dir, logs, shoal string, nodes int) (*region, error) {
+func newRegion(ctx context.Context, dir, logs, shoal string, nodes int, size scale) (*region, error) {
 	bed, err := testbed.New(ctx, logs)
 	if err != nil {
 		return nil, err
@@ -54,7 +64,7 @@ func newRegion(ctx context.Context, dir, logs, shoal string, nodes int) (*region
 	if err != nil {
 		return nil, err
 	}
-	reg, err := r.host(ctx, registry, "registry", registryRate, "")
+	reg, err := r.host(ctx, registry, "registry", size.registryRate, "")
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +84,7 @@ func newRegion(ctx context.Context, dir, logs, shoal string, nodes int) (*region
 	}
 	var flags []string
 	for i := range mirrors {
-		m, err := r.host(ctx, mirror, fmt.Sprintf("mirror-%d", i+1), nodeRate, mirrorDisk)
+		m, err := r.host(ctx, mirror, fmt.Sprintf("mirror-%d", i+1), size.nodeRate, size.mirrorDisk)
 		if err != nil {
 			return nil, err
 		}
@@ -87,7 +97,7 @@ func newRegion(ctx context.Context, dir, logs, shoal string, nodes int) (*region
 	}
 	for i := range nodes {
 		name := fmt.Sprintf("node-%d", i+1)
-		n, err := r.host(ctx, node, name, nodeRate, nodeDisk)
+		n, err := r.host(ctx, node, name, size.nodeRate, size.nodeDisk)
 		if err != nil {
 			return nil, err
 		}

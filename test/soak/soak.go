@@ -18,6 +18,8 @@ import (
 
 // soak is one run.
 type soak struct {
+	sawRanges bool // see countRanges
+
 	flags
 	dir     string
 	journal *os.File
@@ -68,10 +70,10 @@ func run(ctx context.Context, f flags, dir string) (code int, err error) {
 		return 1, fmt.Errorf("%w: make build", err)
 	}
 	s := &soak{
-		flags: f, dir: dir, journal: journal, library: &library{dir: dir, of: map[int]content{}}, random: rand.New(rand.NewPCG(f.seed, 1<<32)),
+		flags: f, dir: dir, journal: journal, library: &library{dir: dir, weights: f.scale().weights, of: map[int]content{}}, random: rand.New(rand.NewPCG(f.seed, 1<<32)),
 		models: map[string]*desired{}, flipped: map[uint64]string{}, faults: map[kind]int{}, counts: map[string]int{}, began: time.Now(),
 	}
-	if s.region, err = newRegion(ctx, dir, f.logs, f.shoal, f.nodes); err != nil {
+	if s.region, err = newRegion(ctx, dir, f.logs, f.shoal, f.nodes, f.scale()); err != nil {
 		return 1, err
 	}
 	if s.track, err = s.region.controller(); err != nil {
@@ -144,6 +146,9 @@ func (s *soak) rounds(ctx context.Context) error {
 		took = time.Since(began)
 	}
 	used()
+	if s.fast && !s.sawRanges {
+		return errors.New("no node has fetched a range from a neighbour: this machine is too slow for --fast")
+	}
 	return s.empty(ctx)
 }
 
@@ -188,6 +193,7 @@ func (s *soak) round(ctx context.Context, round int) error {
 	if err := s.recovered(ctx); err != nil {
 		return fmt.Errorf("after round %d: %w", round+1, err)
 	}
+	s.countRanges(ctx)
 	s.say("round %d: %d faults in %.0f s, all was well %.0f s later", round+1, len(all), broken.Seconds(), (time.Since(began) - broken).Seconds())
 	return nil
 }
@@ -216,4 +222,20 @@ func (s *soak) count(what string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.counts[what]++
+}
+
+// countRanges counts the nodes that have taken the fast path since their last start.
+func (s *soak) countRanges(ctx context.Context) {
+	for _, n := range s.region.nodes {
+		n.mu.Lock()
+		p := n.running
+		n.mu.Unlock()
+		if p == nil {
+			continue
+		}
+		if bytes, err := p.Metric(ctx, "shoal_peer_range_bytes_total"); err == nil && bytes > 0 {
+			s.sawRanges = true
+			s.count("nodes that had fetched ranges from neighbours at the end of a round")
+		}
+	}
 }
