@@ -186,7 +186,7 @@ func (r *region) pull(ctx context.Context, of shape, registry string) (usage, er
 	if err != nil {
 		return usage{}, err
 	}
-	dir := r.runPath("pulled")
+	dir := r.path("pulled")
 	u, err := r.timed(ctx, r.shoal, "pull", m.reference(registry), dir)
 	if err != nil {
 		return u, err

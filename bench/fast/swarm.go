@@ -104,6 +104,7 @@ func (r *region) measureSwarm(ctx context.Context) (figures, error) {
 		return nil, err
 	}
 	var longest time.Duration
+	var byRanges int64
 	for i := range nodes {
 		raw, readErr := os.ReadFile(file(i))
 		held, err := strconv.ParseInt(string(raw), 10, 64)
@@ -111,10 +112,13 @@ func (r *region) measureSwarm(ctx context.Context) (figures, error) {
 			return nil, err
 		}
 		longest = max(longest, time.Duration(held))
+		n, _ := r.nodes[i].Metric(ctx, "shoal_peer_range_bytes_total") // earlier releases lack it
+		byRanges += n
 	}
 	return figures{
 		"lock": longest.Seconds() / m.gib(), "node_cpu": d.nodeCPU, "mb_s": nodes * float64(m.size) / 1e6 / d.seconds,
 		"memory": d.memory, "mirror_copies": d.mirrorCopies, "tracker_calls": d.trackerCalls,
+		"by_ranges": float64(byRanges) / float64(nodes*m.size),
 	}, nil
 }
 

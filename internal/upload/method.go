@@ -11,6 +11,8 @@ const (
 	firstChunk = 8 << 20
 	// maxChunk is long enough that the wait for an answer costs little at a gigabyte per second.
 	maxChunk = 1000 << 20
+	// largeBlob is the size from which chunks grow at once.
+	largeBlob = 512 << 20
 	// chunkTime is how long a chunk should take, and so what an interruption costs. Proxies often end
 	// requests after a minute.
 	chunkTime = 10 * time.Second
@@ -96,10 +98,15 @@ func (m method) afterRefusal(r request, status int, seen evidence) (next method,
 
 // nextChunk returns the length for the chunk after one that took some time. sent is what the attempt
 // has sent so far. A chunk grows only to less than that, so an interruption costs less than half of
-// the work. On a fast link the lengths are 8, 8, 8, 16, 30, 60, ... MiB.
-func nextChunk(length int64, took time.Duration, sent int64) int64 {
+// the work. On a fast link the lengths are 8, 8, 8, 16, 30, 60, ... MiB. After two chunks of a large
+// blob, a chunk may have half of the blob: each one ends with an idle round trip.
+func nextChunk(length int64, took time.Duration, sent, size int64) int64 {
 	inTime := float64(length) * chunkTime.Seconds() / max(took, time.Millisecond).Seconds()
-	return fitParts(min(int64(inTime), sent-firstChunk))
+	most := sent - firstChunk
+	if size >= largeBlob && sent >= 2*firstChunk {
+		most = max(most, size/2)
+	}
+	return fitParts(min(int64(inTime), most))
 }
 
 // fitParts returns a length of at least firstChunk that suits distribution on S3. It cuts a chunk into

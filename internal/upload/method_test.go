@@ -95,7 +95,7 @@ func TestSearchEnds(t *testing.T) {
 
 func TestChunksFitPartsOfS3(t *testing.T) {
 	for sent := int64(0); sent < 2*maxChunk; sent += 77_777 {
-		length := chunkEnd(0, min(nextChunk(firstChunk, 0, sent), maxChunk), 0, math.MaxInt64)
+		length := chunkEnd(0, min(nextChunk(firstChunk, 0, sent, 2*sent), maxChunk), 0, math.MaxInt64)
 		if last := length % (10 * mib); last > 0 && last < 5*mib {
 			t.Fatalf("a chunk of %d bytes ends with a part of %d", length, last)
 		}
@@ -103,5 +103,21 @@ func TestChunksFitPartsOfS3(t *testing.T) {
 	m, _ := method{limit: maxChunk}.afterRefusal(request{form: onePatch, length: -1}, 413, evidence{})
 	if m.limit < firstChunk || m.formFor(Blob{Size: -1}) != inChunks {
 		t.Errorf("after a whole blob was too long: %+v", m)
+	}
+}
+
+// Each chunk of a large blob costs a round trip, so there are few of them on a fast link. On a slow one, they take 10 s.
+func TestChunksOfALargeBlob(t *testing.T) {
+	for perSecond, want := range map[int64][]int64{100 * mib: {8, 8, 510, 498}, 2 * mib: {8, 8, 20, 20}} {
+		const size = 1 << 30
+		var got []int64
+		for sent, length := int64(0), int64(firstChunk); sent < size && len(got) < len(want); {
+			length = min(length, size-sent)
+			got, sent = append(got, length/mib), sent+length
+			length = nextChunk(length, time.Duration(length)*time.Second/time.Duration(perSecond), sent, size)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("at %d MiB/s: chunks of %v MiB, want %v", perSecond/mib, got, want)
+		}
 	}
 }

@@ -163,7 +163,7 @@ func (t *transfer) sendChunks(ctx context.Context, feed *feed) error {
 			return streamError{fmt.Errorf("save the progress of an upload: %w", err)}
 		}
 		t.reportProgress(end)
-		length = nextChunk(r.length, time.Since(began), end-first)
+		length = nextChunk(r.length, time.Since(began), end-first, t.blob.Size)
 		if end < t.blob.Size {
 			if err := t.wait(ctx); err != nil {
 				return err

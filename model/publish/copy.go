@@ -1,7 +1,6 @@
 package publish
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -209,7 +208,7 @@ func (c *copier) copyGraph(ctx context.Context, cfg CopyConfig, root ocispec.Des
 				return err
 			}
 			if manifests, err = c.pushManifests(ctx, graph, cfg.ToTag); err == nil {
-				result.ModelPack, err = c.dest.writeTags(ctx, graph.root.Desc, graph.modelPack.Desc, cfg.ToTag)
+				result.ModelPack, err = c.dest.writeTags(ctx, graph.root, graph.modelPack, cfg.ToTag)
 			}
 			return err
 		},
@@ -247,58 +246,6 @@ func (c *copier) checkContent(ctx context.Context, cfg CopyConfig, d digest.Dige
 		_, err = CheckTag(ctx, c.to, cfg.ToTag, d, FilesOf(layers))
 	}
 	return err
-}
-
-// pushManifests pushes each manifest after those that it refers to, and tags the signatures. If To
-// refuses the ModelPack manifest, it clears graph.modelPack.
-func (c *copier) pushManifests(ctx context.Context, graph *imageGraph, tag string) (t tally, err error) {
-	listed := make(map[digest.Digest][]ocispec.Descriptor) // the referrers that To has, by subject
-	for _, m := range graph.manifests {
-		there, err := c.to.Exists(ctx, m.Desc)
-		if err == nil && there {
-			there, err = c.isListed(ctx, m, listed)
-		}
-		if err != nil {
-			return t, err
-		}
-		if there {
-			t.present += m.Desc.Size
-			continue
-		}
-		switch err := c.to.Push(ctx, m.Desc, bytes.NewReader(m.Raw)); {
-		case err == nil:
-			t.sent += m.Desc.Size
-		case m.Desc.Digest == graph.modelPack.Desc.Digest && c.dest.doWithoutModelPack(err, tag):
-			graph.modelPack = model.Document{}
-		default:
-			return t, err
-		}
-	}
-	for name, signature := range graph.signatures {
-		if err := c.dest.setTag(ctx, signature.Desc, name); err != nil {
-			return t, err
-		}
-	}
-	return t, nil
-}
-
-// isListed reports whether To lists m as a referrer of its subject, or m has no subject. Registries
-// without the referrers API list referrers under a special tag. oras-go writes this tag after the
-// manifest, so an interrupted Copy may have left it out. known has the lists that were read
-// already.
-func (c *copier) isListed(ctx context.Context, m model.Document, known map[digest.Digest][]ocispec.Descriptor) (bool, error) {
-	subject, err := subjectOf(m)
-	if err != nil || subject.Digest == "" {
-		return true, err
-	}
-	list, asked := known[subject.Digest]
-	if !asked {
-		if list, err = c.to.ListReferrers(ctx, subject, maxGraph); err != nil {
-			return false, err
-		}
-		known[subject.Digest] = list
-	}
-	return slices.ContainsFunc(list, func(r ocispec.Descriptor) bool { return r.Digest == m.Desc.Digest }), nil
 }
 
 func (c *copier) reportProgress(i int, done int64, reused bool) {

@@ -5,7 +5,9 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 
+	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/registry"
@@ -30,12 +32,13 @@ func (d *destination) pushDocuments(ctx context.Context, docs *model.Documents, 
 			return modelPack, err
 		}
 	}
+	var accepted model.Document
 	if err = d.pushDocument(ctx, docs.ModelPack); err == nil {
-		modelPack = docs.ModelPack.Desc
+		accepted = docs.ModelPack
 	} else if !d.doWithoutModelPack(err, tag) {
 		return modelPack, err
 	}
-	return d.writeTags(ctx, docs.Index.Desc, modelPack, tag)
+	return d.writeTags(ctx, docs.Index, accepted, tag)
 }
 
 // pushDocument pushes a document unless the registry has it.
@@ -70,30 +73,54 @@ func (d *destination) doWithoutModelPack(err error, tag string) bool {
 //
 // A new tag of the image is written last. One that exists is moved first: if it is immutable, the other
 // tag must not name other files.
-func (d *destination) writeTags(ctx context.Context, image, modelPack ocispec.Descriptor, tag string) (ocispec.Descriptor, error) {
-	if _, err := d.Resolve(ctx, tag); err == nil {
-		if err := d.setTag(ctx, image, tag); err != nil {
-			return modelPack, err
-		}
+func (d *destination) writeTags(ctx context.Context, image, modelPack model.Document, tag string) (ocispec.Descriptor, error) {
+	var second tagState
+	var asking sync.WaitGroup
+	if modelPack.Raw != nil {
+		asking.Go(func() { second = d.lookUpTag(ctx, tag+model.ModelPackSuffix) })
 	}
-	if modelPack.Digest != "" {
-		if err := d.setTag(ctx, modelPack, tag+model.ModelPackSuffix); d.doWithoutModelPack(err, tag) {
-			modelPack = ocispec.Descriptor{}
+	first := d.lookUpTag(ctx, tag)
+	asking.Wait()
+	if first.err == nil {
+		if err := d.setTag(ctx, image, first); err != nil {
+			return modelPack.Desc, err
+		}
+		first.names = image.Desc.Digest
+	}
+	if modelPack.Raw != nil {
+		if err := d.setTag(ctx, modelPack, second); d.doWithoutModelPack(err, tag) {
+			modelPack = model.Document{}
 		} else if err != nil {
-			return modelPack, err
+			return modelPack.Desc, err
 		}
 	}
-	return modelPack, d.setTag(ctx, image, tag)
+	return modelPack.Desc, d.setTag(ctx, image, first)
+}
+
+// tagState is what the registry has said about a tag.
+type tagState struct {
+	tag   string
+	names digest.Digest
+	err   error
+}
+
+func (d *destination) lookUpTag(ctx context.Context, tag string) tagState {
+	desc, err := d.Resolve(ctx, tag)
+	return tagState{tag, desc.Digest, err}
 }
 
 // setTag tags a manifest. It does not write a tag that is right already, because registries with
 // immutable tags refuse even that.
-func (d *destination) setTag(ctx context.Context, manifest ocispec.Descriptor, tag string) error {
-	before, err := d.Resolve(ctx, tag)
-	if err != nil && !registry.IsRefusal(registry.StatusOf(err)) || before.Digest == manifest.Digest {
+func (d *destination) setTag(ctx context.Context, doc model.Document, before tagState) error {
+	tag, manifest, err := before.tag, doc.Desc, before.err
+	if err != nil && !registry.IsRefusal(registry.StatusOf(err)) || before.names == manifest.Digest {
 		return err
 	}
-	err = d.Tag(ctx, manifest, tag)
+	if repo, ok := d.Registry.(*registry.Repository); ok { // Tag would first read the manifest back
+		err = repo.PushReference(ctx, manifest, bytes.NewReader(doc.Raw), tag)
+	} else {
+		err = d.Tag(ctx, manifest, tag)
+	}
 	if class := registry.Classify(err); class != registry.Rejected && class != registry.Denied {
 		return err
 	}

@@ -1,0 +1,103 @@
+package publish
+
+import (
+	"bytes"
+	"context"
+	"slices"
+
+	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/shoal-project/shoal/model"
+)
+
+// parallelManifests is how many requests for manifests run at once. With a distant registry, they would otherwise take
+// longer than a gigabyte of layers.
+const parallelManifests = 8
+
+// pushManifests pushes each manifest after those that it refers to, and tags the signatures. If To
+// refuses the ModelPack manifest, it clears graph.modelPack.
+func (c *copier) pushManifests(ctx context.Context, graph *imageGraph, tag string) (t tally, err error) {
+	all, modelPack := graph.manifests, graph.modelPack.Desc.Digest
+	there, tallies := make([]bool, len(all)), make([]tally, len(all))
+	if err := inParallel(ctx, len(all), parallelManifests, func(ctx context.Context, i int) (err error) {
+		there[i], err = c.to.Exists(ctx, all[i].Desc)
+		return err
+	}); err != nil {
+		return t, err
+	}
+	listed := make(map[digest.Digest][]ocispec.Descriptor) // the referrers that To has, by subject
+	push := func(ctx context.Context, i int) (err error) {
+		m := all[i]
+		if there[i] {
+			if there[i], err = c.isListed(ctx, m, listed); err != nil || there[i] {
+				tallies[i].present = m.Desc.Size
+				return err
+			}
+		}
+		err = c.to.Push(ctx, m.Desc, bytes.NewReader(m.Raw))
+		if err == nil {
+			tallies[i].sent = m.Desc.Size
+		} else if m.Desc.Digest == modelPack && c.dest.doWithoutModelPack(err, tag) {
+			graph.modelPack, err = model.Document{}, nil
+		}
+		return err
+	}
+	for _, wave := range inWaves(ctx, all) {
+		if err := inParallel(ctx, len(wave), parallelManifests, func(ctx context.Context, k int) error { return push(ctx, wave[k]) }); err != nil {
+			return t, err
+		}
+	}
+	for _, one := range tallies {
+		t.sent, t.present = t.sent+one.sent, t.present+one.present
+	}
+	for name, signature := range graph.signatures {
+		if err := c.dest.setTag(ctx, signature, c.dest.lookUpTag(ctx, name)); err != nil {
+			return t, err
+		}
+	}
+	return t, nil
+}
+
+// inWaves groups the indexes of the manifests of an imageGraph. Those of a wave refer only to earlier waves. A wave has
+// at most one referrer, because referrers may have to update the same list.
+func inWaves(ctx context.Context, manifests []model.Document) (waves [][]int) {
+	after := map[digest.Digest]int{} // the first wave that can refer to a manifest
+	var afterReferrer int
+	for i, m := range manifests {
+		children, _ := successors(ctx, m) // readGraph has parsed it
+		subject, _ := subjectOf(m)
+		var wave int
+		for _, child := range append(children, subject) {
+			wave = max(wave, after[child.Digest])
+		}
+		if subject.Digest != "" {
+			wave = max(wave, afterReferrer)
+			afterReferrer = wave + 1
+		}
+		if after[m.Desc.Digest] = wave + 1; wave == len(waves) {
+			waves = append(waves, nil)
+		}
+		waves[wave] = append(waves[wave], i)
+	}
+	return waves
+}
+
+// isListed reports whether To lists m as a referrer of its subject, or m has no subject. Registries
+// without the referrers API list referrers under a special tag. oras-go writes this tag after the
+// manifest, so an interrupted Copy may have left it out. known has the lists that were read
+// already.
+func (c *copier) isListed(ctx context.Context, m model.Document, known map[digest.Digest][]ocispec.Descriptor) (bool, error) {
+	subject, err := subjectOf(m)
+	if err != nil || subject.Digest == "" {
+		return true, err
+	}
+	list, asked := known[subject.Digest]
+	if !asked {
+		if list, err = c.to.ListReferrers(ctx, subject, maxGraph); err != nil {
+			return false, err
+		}
+		known[subject.Digest] = list
+	}
+	return slices.ContainsFunc(list, func(r ocispec.Descriptor) bool { return r.Digest == m.Desc.Digest }), nil
+}
