@@ -102,6 +102,8 @@ func (c *coordinator) run(ctx context.Context) error {
 func (c *coordinator) endLease(l *openLease) {
 	c.queueOf(l.Lease).remove(l)
 	c.s.offers.setLeased(l.pieces, false)
+	// Peers must know the pieces before the tracker does. If the node is lost in between, nobody would report them as stuck.
+	c.s.announceNow()
 	if l.err == nil {
 		c.registryPause = 0
 		return

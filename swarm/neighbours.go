@@ -10,8 +10,9 @@ import (
 	"github.com/shoal-project/shoal/internal/ranges"
 )
 
-// planInterval is how often the plan is made without an event, because rates change and requests get overdue.
-const planInterval = 50 * time.Millisecond
+// planInterval is how often the plan is made without an event, because rates change and requests get overdue. A fast
+// node makes it every fastPlanInterval.
+const planInterval, fastPlanInterval = 50 * time.Millisecond, 10 * time.Millisecond
 
 // fetchOffered requests pieces as soon as peers offer them, until the node has all pieces.
 //
@@ -29,7 +30,7 @@ func (s *Session) fetchOffered(ctx context.Context) error {
 	defer fetching.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	tick := time.NewTicker(planInterval)
+	tick := time.NewTimer(planInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -44,7 +45,11 @@ func (s *Session) fetchOffered(ctx context.Context) error {
 		case <-tick.C:
 		}
 		now, spare := time.Now(), s.spare.Load()
-		p := s.offers.nextPlan(s.currentWays(spare != nil, now), now)
+		w := s.currentWays(spare != nil, now)
+		if tick.Reset(planInterval); w.fast {
+			tick.Reset(fastPlanInterval)
+		}
+		p := s.offers.nextPlan(w, now)
 		for _, c := range p.claims {
 			fetching.Go(func() { s.fetchClaim(ctx, c, spare) })
 		}

@@ -18,6 +18,9 @@ type offers struct {
 	holders []int // for each piece, how many connected peers have it
 	byPeer  map[any]*offer
 	changed chan struct{} // receives a signal when the node may have something new to request
+	// polled means that a single piece causes no signal, because the next plan is only milliseconds away. Waking a
+	// thread is the most expensive thing that happens under the library's lock.
+	polled bool
 
 	missing, offered, leased *bitset.BitSet
 	zoneComplete             bool // the tracker has named a peer that has all pieces
@@ -97,8 +100,11 @@ func (o *offers) keepWanted(i int) {
 func (o *offers) add(peer any, i int) {
 	o.mu.Lock()
 	o.addLocked(peer, i)
+	polled := o.polled
 	o.mu.Unlock()
-	signal(o.changed)
+	if !polled {
+		signal(o.changed)
+	}
 }
 
 // addBitfield records that a peer has the pieces that are set in bits.

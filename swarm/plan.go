@@ -54,6 +54,7 @@ type plan struct {
 func (o *offers) nextPlan(w ways, now time.Time) (p plan) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	o.polled = w.fast
 	holders, byRanges := o.rangeHolders(w)
 	if !w.fast {
 		byRanges.ClearAll()

@@ -262,7 +262,7 @@ func (l *pieceList) take() (pieces []int) {
 
 // announceInterval is how long a fast node collects pieces before it announces them. Its peers then get many in one
 // write, and request longer runs.
-const announceInterval = 10 * time.Millisecond
+const announceInterval = 25 * time.Millisecond
 
 // announcePieces tells the library, and so the peers, about the pieces that ranges have brought. No range waits for the
 // library's lock.
@@ -276,9 +276,13 @@ func (s *Session) announcePieces(ctx context.Context) error {
 		if s.client.budget.IsFast(time.Now()) && retry.Sleep(ctx, announceInterval) != nil {
 			return ctx.Err()
 		}
-		for _, i := range s.unannounced.take() {
-			s.bt.Piece(i).UpdateCompletion()
-		}
+		s.announceNow()
+	}
+}
+
+func (s *Session) announceNow() {
+	for _, i := range s.unannounced.take() {
+		s.bt.Piece(i).UpdateCompletion()
 	}
 }
 

@@ -86,6 +86,22 @@ func copyEdited(from, to, after, text string) error {
 	return os.WriteFile(to, []byte(head+after+text+rest), 0o644)
 }
 
+// readLockTimes returns the sums of lockTimer, after they were written again.
+func readLockTimes(ctx context.Context, nodes int, file func(node int) string) (held []time.Duration, err error) {
+	if err := retry.Sleep(ctx, 200*time.Millisecond); err != nil {
+		return nil, err
+	}
+	for i := range nodes {
+		raw, readErr := os.ReadFile(file(i))
+		n, err := strconv.ParseInt(string(raw), 10, 64)
+		if err := errors.Join(readErr, err); err != nil {
+			return nil, err
+		}
+		held = append(held, time.Duration(n))
+	}
+	return held, nil
+}
+
 func (r *region) measureSwarm(ctx context.Context) (figures, error) {
 	const nodes = 8
 	shoal, buildErr := r.buildWithLockTimer(ctx)
@@ -99,19 +115,16 @@ func (r *region) measureSwarm(ctx context.Context) (figures, error) {
 			return nil, err
 		}
 	}
-	d, err := r.deliver(ctx, m, r.nodes...)
-	if err := errors.Join(err, retry.Sleep(ctx, 200*time.Millisecond)); err != nil {
+	before, beforeErr := readLockTimes(ctx, nodes, file)
+	d, deliverErr := r.deliver(ctx, m, r.nodes...)
+	after, err := readLockTimes(ctx, nodes, file)
+	if err := errors.Join(beforeErr, deliverErr, err); err != nil {
 		return nil, err
 	}
 	var longest time.Duration
 	var byRanges int64
 	for i := range nodes {
-		raw, readErr := os.ReadFile(file(i))
-		held, err := strconv.ParseInt(string(raw), 10, 64)
-		if err := errors.Join(readErr, err); err != nil {
-			return nil, err
-		}
-		longest = max(longest, time.Duration(held))
+		longest = max(longest, after[i]-before[i])
 		n, _ := r.nodes[i].Metric(ctx, "shoal_peer_range_bytes_total") // earlier releases lack it
 		byRanges += n
 	}

@@ -12,8 +12,8 @@ import (
 const (
 	// rareChoices is among how many pieces the rarest one is chosen.
 	rareChoices = 32
-	// announceDelay is how long a piece of a fast node waits for its announcement, on average.
-	announceDelay = 5 * time.Millisecond
+	// announceDelay is how long a piece of a fast node waits for its announcement and the next plan, on average.
+	announceDelay = 18 * time.Millisecond
 )
 
 // requestRanges requests runs of pieces from the sender of c, as long as the limits allow that.

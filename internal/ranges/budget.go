@@ -20,7 +20,7 @@ const (
 	// A node is fast from fastRate on, in bytes per second, until its rate falls below slowRate. Below that, single pieces
 	// and BitTorrent spread a model best. Above it, the calls to the tracker and the torrent library cost more than that
 	// gains (ADR 20).
-	fastRate, slowRate = 40 << 20, 16 << 20
+	fastRate, slowRate = 28 << 20, 14 << 20
 	// leaseTime is how long the leases of a fast node last. The tracker gives a quarter of that if other nodes are
 	// downloading, too. requestTime is how long the part of them lasts that is requested.
 	leaseTime, requestTime = time.Second, 125 * time.Millisecond

@@ -67,7 +67,7 @@ func TestFastDoesNotFlap(t *testing.T) {
 	var b Budget
 	var got []bool
 	now := start
-	for _, rate := range []int64{30 * mib, 50 * mib, 30 * mib, 10 * mib, 30 * mib} {
+	for _, rate := range []int64{24 * mib, 50 * mib, 24 * mib, 10 * mib, 24 * mib} {
 		now = receive(&b, Neighbours, rate, now)
 		got = append(got, b.IsFast(now))
 	}
