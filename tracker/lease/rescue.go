@@ -7,6 +7,9 @@ import (
 
 // This file finds pieces that have to be leased again, although a node already has or leases them.
 
+// behindRuns is how many runs of pieces a node has to lack to be behind its zone.
+const behindRuns = 4
+
 // findStuck returns a stuck piece of n that no other node is fetching again, or -1.
 func (z *zone) findStuck(n *node, now time.Time) int {
 	for _, p := range n.stuck {
@@ -30,7 +33,7 @@ func (z *zone) findStuck(n *node, now time.Time) int {
 // fetching or has just fetched: n may not be connected to that node yet.
 func (z *zone) findDoubted(n *node) int {
 	doubted := z.doubtedBy(n)
-	if len(doubted) == 0 {
+	if len(doubted) == 0 || z.isBehind(n, doubted) {
 		return -1
 	}
 	for w := range n.have {
@@ -46,6 +49,20 @@ func (z *zone) findDoubted(n *node) int {
 		}
 	}
 	return -1
+}
+
+// isBehind reports whether n still lacks many pieces that it can get from nodes that it does not doubt. Such a node has
+// joined late or has a full link. It doubts healthy nodes only because it has not asked them for anything yet.
+func (z *zone) isBehind(n *node, doubted []*node) bool {
+	left := behindRuns * max(n.run, 1)
+	for w := range n.have {
+		for lacks := ^n.have[w]; lacks != 0 && left > 0; {
+			if p := w*64 + takeFirst(&lacks); p < z.table.pieces && !z.onlyAmong(p, doubted) {
+				left--
+			}
+		}
+	}
+	return left == 0
 }
 
 // doubtedBy returns the other nodes of the zone that n doubts.

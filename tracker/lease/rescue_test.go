@@ -192,3 +192,14 @@ func TestDoubtedNodes(t *testing.T) {
 		t.Fatalf("stats %+v", st)
 	}
 }
+
+func TestNodeThatIsBehindGetsNoDoubtedPieces(t *testing.T) {
+	s := newScene(t, 6)
+	s.node("unasked", 0)
+	s.node("a", 1, 2, 3, 4, 5)
+	late := s.node("late")
+	late.doubts = []string{"unasked"}
+	late.wants(1)
+	late.has(1, 2)
+	late.wants(1, 0)
+}
