@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -95,12 +96,15 @@ func (r *region) readCounters(ctx context.Context) (c counters, err error) {
 	if c.mirrorCPU, err = r.mirror.CPU(); err != nil {
 		return c, err
 	}
-	if c.rescues, err = r.tracker.Metric(ctx, `shoal_tracker_leases_total{kind="rescue"}`); err != nil {
+	// The series appears with the first rescue.
+	c.rescues, err = r.tracker.Metric(ctx, `shoal_tracker_leases_total{kind="rescue"}`)
+	if err != nil && !errors.Is(err, probe.ErrNoMetric) {
 		return c, err
 	}
-	if r.bed.ZoneLink != "" {
-		c.thinLink, err = testbed.Counter(r.bed.ZoneLink, "tx_bytes")
+	if r.bed.ZoneLink == "" {
+		return c, nil
 	}
+	c.thinLink, err = testbed.Counter(r.bed.ZoneLink, "tx_bytes")
 	return c, err
 }
 

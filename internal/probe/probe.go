@@ -3,11 +3,15 @@
 package probe
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"strconv"
 	"strings"
 )
+
+// ErrNoMetric means that a page has no series of a metric.
+var ErrNoMetric = errors.New("there is no metric")
 
 // Metric returns the value of a metric on a page in Prometheus' text format. It adds up all series of the metric,
 // whatever their labels.
@@ -27,7 +31,7 @@ func Metric(page, name string) (float64, error) {
 		sum, found = sum+v, true
 	}
 	if !found {
-		return 0, fmt.Errorf("there is no metric %s", name)
+		return 0, fmt.Errorf("%w %s", ErrNoMetric, name)
 	}
 	return sum, nil
 }
