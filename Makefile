@@ -130,7 +130,7 @@ platforms:
 	done
 
 # The race detector needs cgo and much time, so it checks only the packages with the most concurrency.
-RACE := ./internal/progress/... ./tracker/... ./peer/... ./mirror/... ./swarm/... ./internal/registry/... ./internal/upload/... ./internal/acr/...
+RACE := ./internal/progress/... ./tracker/... ./peer/... ./mirror/... ./swarm/... ./internal/ranges/... ./internal/streams/... ./internal/registry/... ./internal/upload/... ./internal/acr/...
 race:
 	@if command -v $${CC:-cc} >/dev/null; then CGO_ENABLED=1 $(GOTEST) -race -short -timeout 30m $(RACE); \
 	else echo "no C compiler: the race detector is skipped (apt-get install gcc)"; test -z "$(STRICT)"; fi
@@ -158,20 +158,39 @@ bin/fanout:
 bench-fanout: bin/shoal bin/fanout
 	@bin/fanout --nodes $(NODES) --size $(SIZE) --rate $(RATE) $(ARGS)
 
-# Measures the first table of bench/NOTEBOOK.md, in about half an hour. The raw results go to bench/results, the plot
-# to docs.
+# Measures many nodes on links with a limited rate for docs/performance.md, in about 40 minutes. BEFORE names a release that is
+# measured in turns.
+# make bench BEFORE=c1191a0
 RUNS ?= 3
-RESULTS := bench/results/fanout.jsonl
-FANOUT = bin/fanout --size $(SIZE) --runs $(RUNS) --out $(RESULTS)
-.PHONY: bench
-bench: bin/shoal bin/fanout
-	mkdir -p $(dir $(RESULTS)) && rm -f $(RESULTS)
+RESULTS := bench/results
+FANOUT = bin/fanout --size $(SIZE) --runs $(RUNS) --out $(RESULTS)/fanout.jsonl $(BEFORE:%=--before bin/releases/%/shoal)
+.PHONY: bench bench-all bench-page
+bench: bin/shoal bin/fanout $(BEFORE:%=bin/releases/%/shoal)
+	mkdir -p $(RESULTS) && rm -f $(RESULTS)/fanout.jsonl
+	$(FANOUT) --nodes 1
 	$(FANOUT) --nodes 4
 	$(FANOUT) --nodes 8 --scenario all --baselines
 	$(FANOUT) --nodes 16 --rate 100mbit
 	$(FANOUT) --nodes 8 --plaintext
 	$(FANOUT) --nodes 8 --rate 100mbit --scenario cold,staggered
-	go run ./bench/plot <$(RESULTS) >docs/fanout.svg
+	$(FANOUT) --nodes 60 --rate 20mbit --size 64MiB --runs 1 --scenario staggered
+	$(MAKE) --no-print-directory bench-page
+
+# Renews all raw results of docs/performance.md, in about three hours. Give BEFORE. Needs what make bench-fast and make e2e need.
+bench-all: bench bin/sim
+	$(MAKE) --no-print-directory bench-fast ARGS="--out $(RESULTS)/fast.jsonl"
+	$(MAKE) --no-print-directory bench-cluster BENCH='StartTimes|BusyNode' | grep '^Benchmark.*ns/op' >$(RESULTS)/cluster.txt
+	$(MAKE) --no-print-directory bench-sim-page bench-page
+
+.PHONY: bench-sim-page
+SIM = bin/sim --measured $(RESULTS)/fanout.jsonl
+bench-sim-page: bin/sim
+	$(SIM) --nodes 1 --rate 100gbit --latency 1ms --cores 128 --zones 1 --lost 0 | tail -n 1 >$(RESULTS)/sim.jsonl
+	for seed in 1 2 3 4 5; do $(SIM) --nodes 200 --rate 25gbit --played 3 --seed $$seed | tail -n 1; done >>$(RESULTS)/sim.jsonl
+
+# Writes docs/performance.md and its plot from bench/page/performance.md.tmpl and the raw results.
+bench-page:
+	go run ./bench/page
 
 # Measures Shoal on links without a limit, beside aria2, libtorrent, crane and the least work that a node can do. Needs
 # root, Debian and 10 GiB of memory. BEFORE names a release that is measured in turns. The last line of the output is a
@@ -181,7 +200,7 @@ bench: bin/shoal bin/fanout
 bin/fast:
 	go build -ldflags "-X main.revision=$$(git describe --always --dirty --abbrev=12)" -o $@ ./bench/fast
 bench-fast: SIZE = 1GiB
-bench-fast: bin/shoal bin/fast bin/crane $(BEFORE:%=bin/releases/%)
+bench-fast: bin/shoal bin/fast bin/crane $(BEFORE:%=bin/releases/%/shoal)
 	@command -v aria2c >/dev/null && /usr/bin/python3 -c 'import libtorrent' 2>/dev/null || \
 	  { apt-get update -qq && apt-get install -qq -y --no-install-recommends aria2 python3-libtorrent; }
 	@bin/fast --size $(SIZE) $(BEFORE:%=--before bin/releases/%) $(ARGS)
@@ -192,9 +211,10 @@ bench-node:
 bin/crane: test/tools/go.mod
 	cd test/tools && go build -o ../../$@ github.com/google/go-containerregistry/cmd/crane
 
-# The source of a release.
-bin/releases/%:
-	rm -rf $@.new && mkdir -p $@.new && git archive $* | tar -x -C $@.new && mv $@.new $@
+# The source and the program of a release.
+bin/releases/%/shoal:
+	rm -rf $(@D) && mkdir -p $(@D) && git archive $* | tar -x -C $(@D)
+	cd $(@D) && go build -o shoal ./cmd/shoal
 
 # Measures the CPU time and the memory of shoal push for 10,000 and 100,000 small files, and for large ones. The last line of the
 # output is a JSON object.

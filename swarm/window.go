@@ -14,8 +14,8 @@ const (
 // Example: a peer that sends 800 blocks per second gets 200 requests.
 //
 // A higher limit would have two bad effects. First, all nodes would queue at the first peer that has a piece, because a
-// request never moves to another peer. Second, nodes that join late would fill the queues and slow down the others. ADR
-// 8 has measurements.
+// request never moves to another peer. Second, nodes that join late would fill the queues and slow down the others. See
+// ADR 8.
 type Window struct {
 	limit    int // blocks
 	maxLimit int // how many requests the peer accepts

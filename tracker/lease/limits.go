@@ -7,7 +7,7 @@ type Config struct {
 	// A piece that a node has fetched is unspread while more than half of the other downloading nodes lack it. A node with
 	// MaxUnspread such pieces gets no further lease while the mirror is busy. With a higher limit, a node fetches more than its uplink can
 	// pass on, and all others wait for it. With a lower limit, the mirror is idle until the nodes have reported that a
-	// piece has spread, which takes up to half a second. ADR 2 contains measurements.
+	// piece has spread, which takes up to half a second.
 	MaxUnspread int
 	// BusyLeases is how many open leases a zone needs to keep the mirror busy. While the zone has fewer, only slow nodes
 	// have to wait for their pieces to spread: an idle mirror costs more time. Once the zone has this many, a node that is fetching

@@ -1,0 +1,94 @@
+package main
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"html"
+	"math"
+
+	"github.com/shoal-project/shoal/bench/internal/results"
+)
+
+// plotted are the ratios of bench/fast in the plot.
+var plotted = []struct{ figure, label string }{
+	{"cold.plain", "through an empty mirror / plain download"},
+	{"cold.far_tracker", "20 ms to the tracker / none"},
+	{"capped.plain_1", "limited connections, one file / 16 connections"},
+	{"busy.time", "beside a busy holder / from the mirror"},
+	{"floor.from_peer", "CPU of a node / the floor"},
+	{"libtorrent.time", "node to node / libtorrent"},
+	{"copy.crane", "copy at 100 ms / crane"},
+	{"pull.capped_aria2", "pull, limited connections / aria2"},
+}
+
+// row is a ratio, and the same for the earlier release or 0. A row without a ratio is a heading.
+type row struct {
+	label       string
+	now, before float64
+}
+
+// Sizes in pixels, and the ends of the logarithmic axis.
+const (
+	left, width, top, rowHeight = 330, 450, 60, 22
+	lowest, highest             = 0.125, 64
+)
+
+func plotRows(m measured) ([]row, error) {
+	rows := []row{{label: "Links without a limit"}}
+	for _, p := range plotted {
+		now, nowErr := m.line(p.figure, results.Now)
+		before, err := m.line(p.figure, results.Before)
+		if err := errors.Join(nowErr, err); err != nil {
+			return nil, err
+		}
+		rows = append(rows, row{p.label, now.Median(), before.Median()})
+	}
+	rows = append(rows, row{label: "Many nodes / one node alone"})
+	for _, r := range m.Fanout {
+		rows = append(rows, row{r.Label(), r.Ratio, r.BeforeRatio})
+	}
+	return rows, nil
+}
+
+// drawPlot returns an SVG with a dot for each ratio, and a ring for that of the earlier release.
+func drawPlot(m measured) ([]byte, error) {
+	release, releaseErr := m.Release()
+	rows, err := plotRows(m)
+	if err := errors.Join(releaseErr, err); err != nil {
+		return nil, err
+	}
+	x := func(ratio float64) float64 {
+		return left + width*math.Log2(min(max(ratio, lowest), highest)/lowest)/math.Log2(highest/lowest)
+	}
+	var out bytes.Buffer
+	draw := func(format string, args ...any) { fmt.Fprintf(&out, format+"\n", args...) }
+	bottom := top + rowHeight*len(rows)
+	draw(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12">`, left+width+70, bottom+10)
+	draw(`<rect width="100%%" height="100%%" fill="#fff"/>`)
+	draw(`<text x="10" y="22" font-size="15">Lower is better. A dot is this version, a ring is release %s.</text>`, html.EscapeString(release))
+	for tick := 2 * lowest; tick < highest; tick *= 2 {
+		colour := "#ddd"
+		if tick == 1 {
+			colour = "#c0392b"
+		}
+		draw(`<line x1="%.1f" y1="%d" x2="%.1[1]f" y2="%[3]d" stroke="%s"/>`, x(tick), top-8, bottom, colour)
+		draw(`<text x="%.1f" y="%d" text-anchor="middle" fill="#666">%g</text>`, x(tick), top-14, tick)
+	}
+	for i, r := range rows {
+		y := top + i*rowHeight + rowHeight/2
+		if r.now == 0 {
+			draw(`<text x="10" y="%d" font-weight="bold">%s</text>`, y+4, r.label)
+			continue
+		}
+		draw(`<text x="%d" y="%d" text-anchor="end">%s</text>`, left-8, y+4, html.EscapeString(r.label))
+		if r.before > 0 {
+			draw(`<line x1="%.1f" y1="%d" x2="%.1f" y2="%[2]d" stroke="#999"/>`, x(r.before), y, x(r.now))
+			draw(`<circle cx="%.1f" cy="%d" r="5" fill="#fff" stroke="#666"/>`, x(r.before), y)
+		}
+		draw(`<circle cx="%.1f" cy="%d" r="4" fill="#1f6f8b"/>`, x(r.now), y)
+		draw(`<text x="%d" y="%d">%s</text>`, left+width+15, y+4, number(r.now))
+	}
+	draw(`</svg>`)
+	return out.Bytes(), nil
+}

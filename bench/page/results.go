@@ -1,0 +1,180 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/shoal-project/shoal/bench/internal/results"
+)
+
+// measured are all raw results. The template calls its methods.
+type measured struct {
+	fast    []results.Line
+	Fanout  []fanoutRun
+	sims    []simulation
+	Cluster map[string]float64 // metrics of make bench-cluster, by unit
+}
+
+// fanoutRun is a line of bench/fanout. It is a baseline, measured without Shoal, if it has a Name.
+type fanoutRun struct {
+	Name, Scenario, Transport, Rate, Commit string
+	Nodes, Runs                             int
+	Size                                    int64
+	Ratio                                   float64
+	BeforeRatio                             float64 `json:"before_ratio"`
+	RegistryCopies                          float64 `json:"origin_copies"`
+	MirrorCopies                            float64 `json:"mirror_copies"`
+	BeforeCopies                            float64 `json:"before_mirror_copies"`
+	Busy                                    float64 `json:"cpu_busy"`
+	Memory                                  float64 `json:"rss_anon_mib_max"`
+}
+
+// simulation is the last line of bench/sim.
+type simulation struct {
+	Nodes       int
+	Ratio       float64
+	Copies      float64 `json:"origin_copies"`
+	Calibration []struct {
+		Nodes int
+		Rate  string
+		Error float64 `json:"ratio_error"`
+	}
+}
+
+func readResults(dir string) (m measured, err error) {
+	var errs [4]error
+	m.fast, errs[0] = results.Read[results.Line](filepath.Join(dir, "fast.jsonl"))
+	m.Fanout, errs[1] = results.Read[fanoutRun](filepath.Join(dir, "fanout.jsonl"))
+	m.sims, errs[2] = results.Read[simulation](filepath.Join(dir, "sim.jsonl"))
+	m.Cluster, errs[3] = readMetrics(filepath.Join(dir, "cluster.txt"))
+	return m, errors.Join(errs[:]...)
+}
+
+// readMetrics reads the output of Go benchmarks: a name and a count, and then pairs of a value and its unit.
+func readMetrics(file string) (map[string]float64, error) {
+	raw, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	metrics := map[string]float64{}
+	for line := range strings.Lines(string(raw)) {
+		for words := strings.Fields(line); len(words) >= 4; words = words[2:] {
+			if metrics[words[3]], err = strconv.ParseFloat(words[2], 64); err != nil {
+				return nil, fmt.Errorf("%s: %w", file, err)
+			}
+		}
+	}
+	return metrics, nil
+}
+
+func (m measured) line(figure, program string) (results.Line, error) {
+	i := slices.IndexFunc(m.fast, func(l results.Line) bool { return l.Figure == figure && l.Program == program })
+	if i < 0 {
+		return results.Line{}, fmt.Errorf("fast.jsonl has no figure %s for the program %q: run make bench-all with BEFORE", figure, program)
+	}
+	return m.fast[i], nil
+}
+
+// number shows two decimals of a small number, and none of a large one.
+func number(v float64) string {
+	if math.Abs(v) >= 20 {
+		return strconv.FormatFloat(v, 'f', 0, 64)
+	}
+	return strconv.FormatFloat(v, 'f', 2, 64)
+}
+
+func withRange(runs []float64) string {
+	median, least, most := number(results.Line{Runs: runs}.Median()), number(slices.Min(runs)), number(slices.Max(runs))
+	if least == most {
+		return median
+	}
+	return fmt.Sprintf("%s (%s to %s)", median, least, most)
+}
+
+// Now returns the median of a figure of bench/fast.
+func (m measured) Now(figure string) (string, error) {
+	l, err := m.line(figure, results.Now)
+	if err != nil {
+		return "", err
+	}
+	return number(l.Median()), nil
+}
+
+// Cells returns two cells of a table: a figure of bench/fast with its range, and the median of the earlier release.
+func (m measured) Cells(figure string) (string, error) {
+	now, nowErr := m.line(figure, results.Now)
+	before, err := m.line(figure, results.Before)
+	if err := errors.Join(nowErr, err); err != nil {
+		return "", err
+	}
+	return withRange(now.Runs) + " | " + number(before.Median()), nil
+}
+
+// Conditions returns a line of bench/fast that stands for the conditions of all.
+func (m measured) Conditions() (results.Line, error) { return m.line("cold.plain", results.Now) }
+
+// Release returns the name of the earlier release.
+func (m measured) Release() (string, error) {
+	l, err := m.line("cold.plain", results.Before)
+	return l.Commit, err
+}
+
+// Simulated returns two cells of a table for all simulations with this many nodes: the ratio, and the mirror's copies.
+func (m measured) Simulated(nodes int) (string, error) {
+	var ratios, copies []float64
+	for _, s := range m.sims {
+		if s.Nodes == nodes {
+			ratios, copies = append(ratios, s.Ratio), append(copies, s.Copies)
+		}
+	}
+	if len(ratios) == 0 {
+		return "", fmt.Errorf("sim.jsonl has no simulation of %d nodes: run make bench-sim-page", nodes)
+	}
+	return withRange(ratios) + " | " + withRange(copies), nil
+}
+
+// SimulationErrors lists how much the simulation differs from the real runs.
+func (m measured) SimulationErrors() (string, error) {
+	if len(m.sims) == 0 {
+		return "", errors.New("sim.jsonl is empty: run make bench-sim-page")
+	}
+	var rows []string
+	for _, c := range m.sims[0].Calibration {
+		rows = append(rows, fmt.Sprintf("| %d at %s | %+.0f %% |", c.Nodes, rateText(c.Rate), 100*c.Error))
+	}
+	return strings.Join(rows, "\n"), nil
+}
+
+func rateText(rate string) string {
+	return strings.NewReplacer("mbit", " Mbit/s", "gbit", " Gbit/s").Replace(rate)
+}
+
+// Label says what was measured.
+func (r fanoutRun) Label() string {
+	if r.Name != "" {
+		return fmt.Sprintf("without Shoal: %s, %d nodes", r.Name, r.Nodes)
+	}
+	label := fmt.Sprintf("%s, %d nodes at %s", r.Scenario, r.Nodes, rateText(r.Rate))
+	if r.Nodes == 1 {
+		label = strings.Replace(label, "nodes", "node", 1)
+	}
+	if r.Transport == "none" {
+		label += ", no TLS"
+	}
+	return label
+}
+
+// Cells returns the run as cells of a table.
+func (r fanoutRun) Cells() string {
+	if r.Name != "" {
+		return number(r.Ratio) + " | | | | | |"
+	}
+	return fmt.Sprintf("%.2f | %.2f | %.2f | %.2f | %.2f | %.0f %% | %.0f MiB",
+		r.Ratio, r.BeforeRatio, r.MirrorCopies, r.BeforeCopies, r.RegistryCopies, 100*r.Busy, r.Memory)
+}
