@@ -55,7 +55,7 @@ func (c *coordinator) fetchOwnShare(ctx context.Context, now time.Time, peers []
 	run := c.windowOf(&c.mirror, now).Run
 	var pieces []int
 	for i := 0; i < len(c.s.torrent.Pieces) && len(pieces) < free*run; i++ {
-		if c.s.offers.mayLease(i) && !(trustOffers && c.s.offers.isOffered(i)) && c.ownerOf(i, all) == own {
+		if c.s.offers.mayLease(i) && (!trustOffers || !c.s.offers.isOffered(i)) && c.ownerOf(i, all) == own {
 			pieces = append(pieces, i)
 		}
 	}

@@ -69,7 +69,7 @@ func (r *region) mountAsPod(ctx context.Context, kubelet string, m *modelImage) 
 	if err != nil {
 		return 0, err
 	}
-	defer conn.Close()
+	defer func() { _ = conn.Close() }()
 	driver, target := spec.NewNodeClient(conn), filepath.Join(kubelet, "pods", m.name)
 	request := &spec.NodePublishVolumeRequest{
 		VolumeId: m.name, TargetPath: target, Readonly: true,

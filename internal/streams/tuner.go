@@ -151,7 +151,7 @@ func (t *Tuner) startTrial(rate float64) {
 	more, fewer := min(2*now, t.limits.Total), now/2
 	canGrow, canShrink := t.perBlob(more) > each, t.perBlob(fewer) < each
 	switch {
-	case canGrow && !(t.tryFewer && canShrink):
+	case canGrow && (!t.tryFewer || !canShrink):
 		t.setCount(more)
 	case canShrink:
 		t.setCount(fewer)
