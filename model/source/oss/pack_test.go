@@ -275,7 +275,8 @@ func (zeros) ReadAt(p []byte, _ int64) (int, error) {
 	return len(p), nil
 }
 
-// TestPackMemory checks that the memory does not grow with the size of the object.
+// TestPackMemory checks that the memory does not grow with the size of the object. It fixes the number of ranges, which
+// otherwise follows the speed of the machine.
 func TestPackMemory(t *testing.T) {
 	if testing.Short() {
 		t.Skip("the race detector has a heap of its own: run make test")
@@ -293,7 +294,8 @@ func TestPackMemory(t *testing.T) {
 	runtime.ReadMemStats(&before)
 	var peak atomic.Uint64
 	_, err = publish.Pack(t.Context(), publish.PackConfig{
-		Source: b.open(t, large, func(c *Config) { c.Retry = retry.Default(); c.Stall = time.Minute }), Target: repo, Tag: "v1",
+		Source: b.open(t, large, func(c *Config) { c.Retry, c.Stall, c.ReadAhead = retry.Default(), time.Minute, 4 }),
+		Target: repo, Tag: "v1",
 		Progress: func(publish.Progress) {
 			var now runtime.MemStats
 			runtime.ReadMemStats(&now)
