@@ -79,8 +79,9 @@ func (f *peerFlags) openStore(ctx context.Context) (*store.Store, error) {
 	if err != nil {
 		return nil, err
 	}
+	isUrgent := f.isDownloadUrgent
 	return store.Open(ctx, store.Config{
-		Dir: f.dir, Quota: int64(f.quota), KeepFree: free, PostponeDigests: f.isDownloadUrgent, Logger: f.Log,
+		Dir: f.dir, Quota: int64(f.quota), KeepFree: free, PostponeDigests: &isUrgent, Logger: f.Log,
 	})
 }
 

@@ -31,7 +31,8 @@ type Config struct {
 	OpenFiles int
 	// PostponeDigests reports whether the CPUs are needed for something else than the sha256 of whole layers. Raw blobs
 	// are hashed all the same, because nothing else verifies them. It is called without locks. nil means never.
-	PostponeDigests func() bool
+	// It is a pointer, so that a Config can be compared.
+	PostponeDigests *func() bool
 	// Logger may be nil.
 	Logger *slog.Logger
 }

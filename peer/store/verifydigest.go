@@ -50,7 +50,7 @@ func (b *Blob) hashNextPiece(ctx context.Context) (bool, error) {
 
 func (b *Blob) isDigestPostponed() bool {
 	postpone := b.store.cfg.PostponeDigests
-	return b.hashes != nil && postpone != nil && postpone()
+	return b.hashes != nil && postpone != nil && (*postpone)()
 }
 
 // awaitHashing waits while the rest of the sha256 is postponed. The time is used to sync the blob.

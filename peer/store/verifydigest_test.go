@@ -14,10 +14,11 @@ func TestPostponedDigest(t *testing.T) {
 	var postponed atomic.Bool
 	postponed.Store(true)
 	asked := make(chan struct{}, 1000)
-	s, l := open(t, store.Config{PostponeDigests: func() bool {
+	postpone := func() bool {
 		asked <- struct{}{}
 		return postponed.Load()
-	}}), small(t, 1)
+	}
+	s, l := open(t, store.Config{PostponeDigests: &postpone}), small(t, 1)
 	b := create(t, s, spec(l))
 	defer closeBlob(t, b)
 	for i := range b.NumPieces() {
