@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/prefetch"
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/mirror/internal/access"
 	"github.com/shoal-project/shoal/mirror/internal/fill"
@@ -20,7 +21,7 @@ import (
 )
 
 // Handler serves the read side of the OCI distribution API: /v2/, blobs, manifests, tags and referrers. For nodes it
-// also serves the piece hashes of blobs whose manifest has none.
+// also serves the piece hashes of blobs whose manifest has none, and for controllers the route of package prefetch.
 func (m *Mirror) Handler() http.Handler { return http.HandlerFunc(m.serve) }
 
 func (m *Mirror) serve(w http.ResponseWriter, r *http.Request) {
@@ -31,6 +32,10 @@ func (m *Mirror) serve(w http.ResponseWriter, r *http.Request) {
 			pullapi.WriteError(w, http.StatusForbidden, "DENIED", "this mirror serves the nodes of its fleet: show a node's certificate")
 			return
 		}
+	}
+	if r.Method == http.MethodPost && r.URL.Path == prefetch.Path {
+		m.servePrefetch(w, r, who)
+		return
 	}
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		w.Header().Set("Allow", "GET, HEAD")
@@ -277,6 +282,7 @@ func statusOf(kind pullapi.Kind, err error) (status int, code string) {
 		{ErrStopped, http.StatusServiceUnavailable, pullapi.CodeUpstream},
 		{registries.ErrSlow, http.StatusServiceUnavailable, pullapi.CodeUpstream},
 		{fill.ErrWindowUnused, http.StatusServiceUnavailable, pullapi.CodeUpstream},
+		{fill.ErrNoSpareRoom, http.StatusConflict, pullapi.CodeUpstream},
 		{fill.ErrMadeRoom, http.StatusServiceUnavailable, pullapi.CodeUpstream},
 		{errTrackerSilent, http.StatusServiceUnavailable, pullapi.CodeUpstream},
 		{fill.ErrDamaged, http.StatusServiceUnavailable, pullapi.CodeUpstream},

@@ -43,6 +43,7 @@ import (
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/daemon"
 	"github.com/shoal-project/shoal/internal/nodesettings"
+	"github.com/shoal-project/shoal/internal/prefetch"
 	"github.com/shoal-project/shoal/tracker/client"
 )
 
@@ -67,6 +68,7 @@ type controllerFlags struct {
 	builtIn         builtInFlags
 	roles           cloud.Policy
 	steerPods       bool
+	mirrors         []string
 	mirrorPods      []string
 	sharedCA        string
 	certificateLife time.Duration
@@ -94,6 +96,7 @@ The controller uses the API server of --kubeconfig, or that of the cluster in wh
 	fl.BoolVar(&f.hub, "hub", true, "run the hub, which manages ModelDistributions")
 	fl.StringVar(&f.tracker, "tracker", "", "address of the region's tracker, https://HOST:PORT: run the member, which manages ModelReplicas")
 	fl.BoolVar(&f.steerPods, "steer-pods", false, "with --tracker: write on the claims of a model which nodes have it. With the chart's policies, new Pods prefer these nodes")
+	fl.StringArrayVar(&f.mirrors, "mirror", nil, "with --tracker: address of a mirror as the peers have it, https://HOST:PORT. Mirrors then read finished layers while a model is packed (repeatable)")
 	fl.StringArrayVar(&f.mirrorPods, "mirror-pod", nil, "name of a mirror's Pod in --namespace, which the controller replaces if its node is lost (repeatable)")
 	fl.StringVar(&f.Listen, "listen", "", "IP:PORT at which the Pods of this cluster get their certificates over HTTPS (default: off; a person issues them with shoal certs issue)")
 	fl.StringVar(&f.sharedCA, "ca-secret", "", "with --listen: Secret of the type kubernetes.io/tls with a certificate authority that several clusters share (default: an authority for this cluster)")
@@ -184,8 +187,7 @@ func (f *controllerFlags) run(ctx context.Context, config *rest.Config, issuer *
 			return err
 		}
 		defer track.Close()
-		cfg := member.Config{Tracker: track, Namespace: f.pullNamespace, PeerNamespace: f.namespace, PreferNodes: f.steerPods, Log: f.Log}
-		if err := member.Add(mgr, cfg); err != nil {
+		if err := f.addMember(mgr, track); err != nil {
 			return err
 		}
 	}
@@ -210,6 +212,18 @@ func (f *controllerFlags) newManager(config *rest.Config) (ctrl.Manager, error) 
 		Scheme: scheme, Cache: cached, Metrics: server.Options{BindAddress: "0"}, // ServeAdmin serves its metrics
 		LeaderElection: f.leaderElect, LeaderElectionID: leaderLease, LeaderElectionNamespace: f.namespace, LeaderElectionReleaseOnCancel: true,
 	})
+}
+
+func (f *controllerFlags) addMember(mgr ctrl.Manager, track *client.Client) error {
+	mirrors, err := parseMirrors(f.mirrors, f.Plaintext)
+	if err != nil {
+		return err
+	}
+	cfg := member.Config{Tracker: track, Namespace: f.pullNamespace, PeerNamespace: f.namespace, PreferNodes: f.steerPods, Log: f.Log}
+	if len(mirrors) > 0 {
+		cfg.Mirrors = prefetch.NewClient(mirrors, f.ClientTLS(certs.Mirror))
+	}
+	return member.Add(mgr, cfg)
 }
 
 func (f *controllerFlags) addHub(ctx context.Context, mgr ctrl.Manager, issuer *authority.Authority) error {

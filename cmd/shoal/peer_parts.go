@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"path/filepath"
 	"strings"
 
@@ -207,16 +206,9 @@ func parseModels(values []string) ([]wire.DesiredModel, error) {
 // registries returns the mirrors and registries that the peer can read from.
 func (f *peerFlags) registries() (transfer.Registries, error) {
 	all := transfer.Registries{MirrorTLS: f.ClientTLS(certs.Mirror), Upstreams: map[string]transfer.Upstream{}}
-	scheme := "https"
-	if f.Plaintext {
-		scheme = "http"
-	}
-	for _, address := range f.mirrors {
-		u, err := url.Parse(address)
-		if err != nil || u.Scheme != scheme || u.Host == "" {
-			return all, fmt.Errorf("--mirror %q: want %s://HOST:PORT", address, scheme)
-		}
-		all.Mirrors = append(all.Mirrors, u.Host)
+	var err error
+	if all.Mirrors, err = parseMirrors(f.mirrors, f.Plaintext); err != nil {
+		return all, err
 	}
 	for _, value := range f.upstreams {
 		entry, err := upstreams.Parse(value)

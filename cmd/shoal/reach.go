@@ -21,3 +21,19 @@ func parseReach(values []string) (map[string]string, error) {
 	}
 	return all, nil
 }
+
+// parseMirrors returns HOST:PORT for each value of --mirror.
+func parseMirrors(addresses []string, plaintext bool) (hosts []string, err error) {
+	scheme := "https"
+	if plaintext {
+		scheme = "http"
+	}
+	for _, address := range addresses {
+		u, err := url.Parse(address)
+		if err != nil || u.Scheme != scheme || u.Host == "" {
+			return nil, fmt.Errorf("--mirror %q: want %s://HOST:PORT", address, scheme)
+		}
+		hosts = append(hosts, u.Host)
+	}
+	return hosts, nil
+}

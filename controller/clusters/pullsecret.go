@@ -27,15 +27,22 @@ func (i *Inventory) ApplyLogin(ctx context.Context, cluster string, replica *sho
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+	owner := metav1.OwnerReference{APIVersion: shoalv1alpha1.GroupVersion().String(), Kind: "ModelReplica", Name: replica.Name, UID: replica.UID}
+	return w.applySecret(ctx, replica.Spec.PullSecret, map[string][]byte{corev1.DockerConfigJsonKey: config}, owner)
+}
+
+// applySecret writes a pull Secret. Keys and owners that the hub has written earlier are removed.
+func (w *watchedCluster) applySecret(ctx context.Context, name string, data map[string][]byte, owners ...metav1.OwnerReference) error {
+	encoded := map[string]any{}
+	for key, value := range data {
+		encoded[key] = base64.StdEncoding.EncodeToString(value)
+	}
 	o := &unstructured.Unstructured{Object: map[string]any{
-		"apiVersion": "v1", "kind": "Secret", "type": string(corev1.SecretTypeDockerConfigJson),
-		"data": map[string]any{corev1.DockerConfigJsonKey: base64.StdEncoding.EncodeToString(config)},
+		"apiVersion": "v1", "kind": "Secret", "type": string(corev1.SecretTypeDockerConfigJson), "data": encoded,
 	}}
-	o.SetName(replica.Spec.PullSecret)
+	o.SetName(name)
 	o.SetLabels(map[string]string{HubLabel: w.id})
-	o.SetOwnerReferences([]metav1.OwnerReference{{
-		APIVersion: shoalv1alpha1.GroupVersion().String(), Kind: "ModelReplica", Name: replica.Name, UID: replica.UID,
-	}})
+	o.SetOwnerReferences(owners)
 	return w.inPullNamespace("write", o.GetName(), func(namespace string) error {
 		o.SetNamespace(namespace)
 		return w.client.Apply(ctx, client.ApplyConfigurationFromUnstructured(o), fieldOwner, client.ForceOwnership)

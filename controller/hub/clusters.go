@@ -236,8 +236,11 @@ func (h *reconciler) startClusterWork(md *v1alpha1.ModelDistribution, o observed
 		return slices.Contains(todo.removeReplicas, cluster)
 	})
 	h.logins.cancelUnwanted(md.UID, func(cluster string) bool {
-		return slices.ContainsFunc(todo.writeLogins, func(t clusterTask) bool { return t.cluster == cluster })
+		return slices.ContainsFunc(todo.writeLogins, isFor(cluster)) || slices.ContainsFunc(todo.announce, isFor(cluster))
 	})
+	for _, task := range todo.announce {
+		h.startAnnouncing(md, o, task, todo.pack)
+	}
 	for _, task := range todo.applyReplicas {
 		h.startApplyingReplica(md, o, task)
 	}

@@ -103,7 +103,7 @@ type reconciler struct {
 	copies   *operations // by the reference of the registry that gets the image, "delete" and "retire"
 	aheads   *operations // by the reference of a registry that gets layers while the model is packed
 	replicas *operations // a prefix such as applyPrefix, and the cluster
-	logins   *operations // by cluster: writes the pull Secret
+	logins   *operations // by cluster: writes the pull Secret, at first with an announcement
 
 	changes chan event.GenericEvent // objects whose operation has ended
 }

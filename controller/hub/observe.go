@@ -57,6 +57,8 @@ type observedRegistry struct {
 	before v1alpha1.RegistryState
 	// copy is the operation that copies the image to the registry, or finds that the registry has it.
 	copy operationState
+	// ahead is the operation that copies finished layers to it during the packing.
+	ahead operationState
 }
 
 // hasImage reports whether the registry had the image when it was last checked.
@@ -136,7 +138,8 @@ func (h *reconciler) observe(ctx context.Context, md *v1alpha1.ModelDistribution
 		o.deleting = md.DeletionTimestamp.Time
 	}
 	for _, l := range o.locations {
-		r := observedRegistry{copy: h.copies.state(operationKey{md.UID, l.Reference()})}
+		key := operationKey{md.UID, l.Reference()}
+		r := observedRegistry{copy: h.copies.state(key), ahead: h.aheads.state(key)}
 		if k := slices.IndexFunc(md.Status.Registries, func(s v1alpha1.RegistryStatus) bool { return s.Reference == l.Reference() }); k >= 0 {
 			r.before = md.Status.Registries[k].State
 		}

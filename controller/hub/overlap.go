@@ -34,8 +34,8 @@ func (h *reconciler) startCopyingAhead(md *v1alpha1.ModelDistribution, o observe
 			Namespace: md.Namespace, To: o.locations[i], From: []registries.Location{o.locations[todo.pack]}, StateDir: h.stateDir(md),
 		}
 		input := fmt.Sprint(task, packInput(&md.Spec), o.packing.Tries)
-		h.aheads.ensureStarted(operationKey{md.UID, task.To.Reference()}, input, func(ctx context.Context, _ func(packing.Progress)) (any, error) {
-			err := h.packer.CopyAhead(ctx, task, packingNow)
+		h.aheads.ensureStarted(operationKey{md.UID, task.To.Reference()}, input, func(ctx context.Context, report func(packing.Progress)) (any, error) {
+			err := h.packer.CopyAhead(ctx, task, packingNow, report)
 			if err != nil && ctx.Err() == nil {
 				h.cfg.Log.Info("layers are copied only after the packing", "model", replicaName(md), "registry", task.To.Host, "error", err)
 			}

@@ -27,6 +27,8 @@ type actions struct {
 	applyReplicas []clusterTask
 	// writeLogins are the clusters that get the pull Secret. They have an up-to-date ModelReplica.
 	writeLogins []clusterTask
+	// announce are the clusters that hear which layers their registry has, before they get a ModelReplica.
+	announce []clusterTask
 	// removeReplicas are the clusters whose ModelReplica is deleted.
 	removeReplicas []string
 	// announceSuccessor are the clusters whose deleted ModelReplica has to make way for a new one.
@@ -79,6 +81,7 @@ func plan(spec *v1alpha1.ModelDistributionSpec, o observed) actions {
 		if !spec.Paused {
 			todo.pack = choosePackRegistry(o)
 			todo.copyAhead = registriesToCopyAhead(o, todo.pack)
+			todo.announce = planAnnouncements(spec, o, todo)
 		}
 		return todo
 	}
@@ -94,6 +97,7 @@ func plan(spec *v1alpha1.ModelDistributionSpec, o observed) actions {
 		from := slices.DeleteFunc(slices.Clone(with), func(k int) bool { return k == i })
 		todo.copy = append(todo.copy, copyTask{to: i, from: rotate(from, o.registries[i].copy.Tries), yields: copyYields(o, i)})
 	}
+	todo.announce = planAnnouncements(spec, o, todo)
 	return todo
 }
 

@@ -12,6 +12,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -42,6 +43,9 @@ func mirrorLogin(ctx context.Context, cache client.Reader, namespace string, r *
 	name, _, _ := strings.Cut(r.Spec.Reference, "@")
 	host, repository, _ := strings.Cut(name, "/")
 	found, err := registries.LoginFromSecret(registry.WithRepository(ctx, repository), secret.Data, host)
+	if _, announces := secret.Data[clusters.AnnouncementKey]; err != nil && announces { // it was written for another registry
+		return nil, fmt.Errorf("%w: %s/%s", errSecretNotWritten, namespace, r.Spec.PullSecret), nil
+	}
 	if err != nil {
 		return nil, fmt.Errorf("the Secret %s/%s %w", namespace, r.Spec.PullSecret, err), nil
 	}

@@ -20,6 +20,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/controller/scheduling"
+	"github.com/shoal-project/shoal/internal/prefetch"
 	tracker "github.com/shoal-project/shoal/tracker/client"
 )
 
@@ -27,6 +28,8 @@ import (
 type Config struct {
 	// Tracker is the tracker of the cluster's region. Required.
 	Tracker *tracker.Client
+	// Mirrors get the layers that hubs announce before an image is complete. It may be nil.
+	Mirrors *prefetch.Client
 	// Namespace is the namespace of this cluster into which hubs write the pull Secrets. Required.
 	Namespace string
 	// PeerNamespace is the namespace of the peers' Pods, from which the member learns which nodes should run a peer.
@@ -45,6 +48,7 @@ type reconciler struct {
 	apiServer  client.Reader
 	peerPods   client.Reader // nil without Config.PeerNamespace
 	region     *regionWatcher
+	prefetcher *prefetcher // nil without Config.Mirrors
 	nodeEvents nodeEvents
 	scheduling *scheduling.Controller // nil without Config.PreferNodes
 	// driverMissingSince is when the CSI driver was first found missing from all nodes. It is zero if any node has the
@@ -71,6 +75,12 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 	m.nodeEvents = nodeEvents{events: mgr.GetEventRecorder("shoal-member"), recorded: map[string]map[string]string{}}
 	if err := mgr.Add(m.region); err != nil {
 		return err
+	}
+	if cfg.Mirrors != nil {
+		m.prefetcher = newPrefetcher(cfg.Mirrors, cfg.Log)
+		if err := mgr.Add(m.prefetcher); err != nil {
+			return err
+		}
 	}
 	if cfg.PreferNodes {
 		var err error

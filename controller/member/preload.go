@@ -12,6 +12,7 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/scheduling"
+	"github.com/shoal-project/shoal/internal/prefetch"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -54,9 +55,13 @@ func (p *preloadNodes) forReplica(r *shoalv1alpha1.ModelReplica) []string {
 
 // desiredSet returns the desired set for the tracker. It contains every ModelReplica, including those that no node
 // preloads: nodes may only read desired images through the region's mirrors, and a Pod on any node can ask for them. A
-// deleted ModelReplica stays in the set while Pods use it. A new one joins the set with its pull Secret.
-func desiredSet(states []*replicaState) wire.Desired {
+// deleted ModelReplica stays in the set while Pods use it. A new one joins the set with its pull Secret. Of
+// announced layers, it has only the registries.
+func desiredSet(states []*replicaState, announced ...prefetch.Request) wire.Desired {
 	set := wire.Desired{Models: []wire.DesiredModel{}}
+	for _, layer := range announced {
+		set.Registries = append(set.Registries, layer.Registry)
+	}
 	for _, s := range states {
 		if s.awaitsSecret {
 			continue

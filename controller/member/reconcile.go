@@ -36,14 +36,20 @@ func (m *reconciler) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 	if err != nil {
 		return ctrl.Result{}, err
 	}
+	announced, err := m.readAnnouncements(ctx, objects.replicas, time.Now())
+	if err != nil {
+		return ctrl.Result{}, err
+	}
 	m.region.setExpected(objects.replicaNames(), objects.nodeNames())
 	if m.scheduling != nil {
 		m.scheduling.RegionChanged()
 	}
 	var requeueAfter time.Duration // 0: until the next event
 	if region.err == nil {
-		if region.err = m.region.sendDesiredSet(ctx, desiredSet(states)); region.err != nil {
+		if region.err = m.region.sendDesiredSet(ctx, desiredSet(states, announced.layers...)); region.err != nil {
 			requeueAfter = minRetryDelay
+		} else if m.prefetcher != nil { // now the mirrors may read the registries
+			m.prefetcher.setWanted(announced.layers)
 		}
 	}
 	if !m.driverMissingSince.IsZero() {
@@ -53,9 +59,9 @@ func (m *reconciler) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 	}
 	m.cacheOutdated = false
 	users := claimUsers{m.apiServer, map[string]map[string]claimPods{}}
-	failed := m.deleteLeftovers(ctx, objects.leftovers, users)
+	failed := errors.Join(m.deleteLeftovers(ctx, objects.leftovers, users), m.deleteEnded(ctx, announced.ended))
 	// Pods, quotas, policies and volumes of others are not watched, and an outage gets older without any event.
-	poll := m.outages.update(states, region.err != nil, time.Now()) || len(objects.leftovers) > 0
+	poll := m.outages.update(states, region.err != nil, time.Now()) || len(objects.leftovers) > 0 || announced.pending
 	for _, s := range states {
 		failed = errors.Join(failed, m.reconcileReplica(ctx, s, objects, users))
 		poll = poll || s.awaitsSecret || len(s.users)+len(s.plan.problems) > 0

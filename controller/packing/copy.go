@@ -94,8 +94,9 @@ func (p *Packer) EnsureImage(ctx context.Context, t CopyTask, report func(Progre
 const aheadInterval = 100 * time.Millisecond
 
 // CopyAhead copies the finished layers of a packing from t.From[0] to t.To. packing returns its progress, and whether it
-// still runs. CopyAhead returns when the packing has ended, and all layers that it has listed are copied.
-func (p *Packer) CopyAhead(ctx context.Context, t CopyTask, packing func() (Progress, bool)) error {
+// still runs. CopyAhead returns when the packing has ended, and all layers that it has listed are copied. It reports
+// only Progress.Layers.
+func (p *Packer) CopyAhead(ctx context.Context, t CopyTask, packing func() (Progress, bool), report func(Progress)) error {
 	target, err := p.Registries.Open(ctx, t.Namespace, t.To)
 	if err != nil {
 		return err
@@ -109,8 +110,7 @@ func (p *Packer) CopyAhead(ctx context.Context, t CopyTask, packing func() (Prog
 	finished := func(yield func(ocispec.Descriptor) bool) {
 		for seen := map[digest.Digest]bool{}; ; {
 			progress, running := packing()
-			layers, _ := parseLayers(progress.Layers) // reports were validated
-			for _, l := range layers {
+			for _, l := range progress.FinishedLayers() {
 				if !seen[l.Digest] && !yield(l) {
 					return
 				}
@@ -122,6 +122,7 @@ func (p *Packer) CopyAhead(ctx context.Context, t CopyTask, packing func() (Prog
 		}
 	}
 	cfg := publish.CopyConfig{From: source, To: target, ToTag: t.To.Tag, StateDir: t.StateDir, Wait: t.Wait, Log: p.Log}
+	cfg.Finished = newLayerProgress(report, p.Log).finish
 	return publish.CopyAhead(ctx, cfg, finished)
 }
 
@@ -152,7 +153,7 @@ func sameRegistryFirst(locations []registries.Location, target registries.Locati
 // copyImage copies an image with everything that refers to it, such as signatures.
 func (p *Packer) copyImage(ctx context.Context, cfg publish.CopyConfig, report func(Progress)) (CopyResult, error) {
 	progress := newLayerProgress(report, p.Log)
-	cfg.Progress, cfg.Warn, cfg.Log = progress.update, progress.warn, p.Log
+	cfg.Progress, cfg.Finished, cfg.Warn, cfg.Log = progress.update, progress.finish, progress.warn, p.Log
 	result, err := publish.Copy(ctx, cfg)
 	if err != nil {
 		return CopyResult{}, registries.WithAdvice(err)

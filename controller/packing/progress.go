@@ -38,6 +38,12 @@ const (
 	minListedLayer = 1 << 20
 )
 
+// FinishedLayers returns the layers of p.Layers.
+func (p Progress) FinishedLayers() []ocispec.Descriptor {
+	layers, _ := parseLayers(p.Layers) // reports were validated
+	return layers
+}
+
 // parseLayers returns the layers of Progress.Layers.
 func parseLayers(lines string) (layers []ocispec.Descriptor, err error) {
 	if len(lines) > maxLayersBytes {

@@ -42,6 +42,8 @@ type CopyConfig struct {
 	Parallel int
 	// Wait is called before each chunk of a blob, and may delay it. It may be nil.
 	Wait func(ctx context.Context) error
+	// Finished is called with each blob as soon as To has it, from several goroutines. It may be nil.
+	Finished func(ocispec.Descriptor)
 	// Progress is called for each blob, from several goroutines, and must not block. It may be nil.
 	Progress func(Progress)
 	// Warn gets what the user should know although the work goes on. If it is nil, Log does.
@@ -82,6 +84,7 @@ type copier struct {
 	mountFrom  []string
 	log        *slog.Logger
 	onProgress func(Progress)
+	onFinished func(ocispec.Descriptor)
 	state      *stateFolder
 
 	blobs   []ocispec.Descriptor
@@ -123,7 +126,7 @@ func Copy(ctx context.Context, cfg CopyConfig) (*CopyResult, error) {
 func newCopier(cfg CopyConfig) (c *copier, err error) {
 	c = &copier{
 		from: cfg.From, to: cfg.To, opener: newBlobOpener(cfg.From, copyRanges), wait: cfg.Wait,
-		mountFrom: mountCandidates(cfg), log: cfg.Log, onProgress: cfg.Progress,
+		mountFrom: mountCandidates(cfg), log: cfg.Log, onProgress: cfg.Progress, onFinished: cfg.Finished,
 	}
 	if c.log == nil {
 		c.log = slog.New(slog.DiscardHandler)

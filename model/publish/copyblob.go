@@ -13,9 +13,18 @@ import (
 	"github.com/shoal-project/shoal/internal/upload"
 )
 
-// copyBlob makes sure that the target has blob i. It tries the cheapest way first: the target has
-// it, another repository of the same registry has it, or it is sent.
+// copyBlob makes sure that the target has blob i, and reports that.
 func (c *copier) copyBlob(ctx context.Context, i int) error {
+	err := c.placeBlob(ctx, i)
+	if err == nil && c.onFinished != nil {
+		c.onFinished(c.blobs[i])
+	}
+	return err
+}
+
+// placeBlob tries the cheapest way first: the target has the blob, another repository of the same
+// registry has it, or it is sent.
+func (c *copier) placeBlob(ctx context.Context, i int) error {
 	desc := c.blobs[i]
 	switch size, err := c.to.BlobSize(ctx, desc.Digest); {
 	case err == nil && size != desc.Size:

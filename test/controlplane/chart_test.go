@@ -279,6 +279,7 @@ func TestChartPermissions(t *testing.T) {
 		{"delete", "", "persistentvolumeclaims", "m", "team", "default member"},
 		{"get", "", "secrets", "shoal-pull-1", shoalNS, all},
 		{"patch", "", "secrets", "shoal-pull-1", shoalNS, "default"},
+		{"delete", "", "secrets", "shoal-pull-1", shoalNS, "default member"},
 		{"delete", "", "pods", "shoal-mirror-0", shoalNS, "default member"},
 		{"delete", "", "pods", "shoal-registry-0", shoalNS, hubs},
 		{"patch", "apps", "statefulsets", "shoal-registry", shoalNS, none},

@@ -58,6 +58,9 @@ spec:
         {{- end }}
         {{- if .Values.member.enabled }}
         - --tracker={{ include "shoal.tracker" . }}
+        {{- range include "shoal.mirrors" . | fromJsonArray }}
+        - --mirror={{ . }}
+        {{- end }}
         {{- if not (include "shoal.hasPolicies" .) }}
         - --pull-secret-namespace={{ include "shoal.pullSecretNamespace" . }}
         {{- end }}

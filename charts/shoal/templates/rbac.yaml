@@ -158,7 +158,7 @@ rules:
 # The Secrets shoal-pull-*, see pull-secrets.yaml.
 - apiGroups: [""]
   resources: [secrets]
-  verbs: [get, list, watch{{ if .Values.hub.enabled }}, patch, delete{{ end }}]
+  verbs: [get, list, watch, delete{{ if .Values.hub.enabled }}, patch{{ end }}]
 {{- end }}
 {{- with .Values.certificates.existingCA }}
 - apiGroups: [""]

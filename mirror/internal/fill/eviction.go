@@ -114,6 +114,24 @@ func bytesOf(all []occupant, limit rank) (sum int64) {
 	return sum
 }
 
+// ErrNoSpareRoom means that a blob that no node needs yet should not be stored.
+var ErrNoSpareRoom = errors.New("the mirror has no room for this model beside those that are desired or in use; it reads the model when nodes ask")
+
+// CheckSpareRoom returns ErrNoSpareRoom unless a blob of `now` bytes fits at once, and `later` bytes fit when the current
+// readers are done. Desired blobs stay in both cases.
+func (c *Cache) CheckSpareRoom(now, later int64) error {
+	room, err := c.store.Headroom()
+	if err != nil || room >= max(now, later) {
+		return err
+	}
+	all := c.occupants()
+	idle := room + bytesOf(all, idleOther)
+	if busy := bytesOf(all, busyOther) - bytesOf(all, idleDesired); idle < now || idle+busy < later {
+		return ErrNoSpareRoom
+	}
+	return nil
+}
+
 // chooseVictims returns the occupants up to a rank whose eviction frees `missing` bytes, or all of them if that is not
 // enough. Within a rank, the least recently used one comes first.
 func chooseVictims(all []occupant, missing int64, limit rank) (victims []occupant) {

@@ -1,0 +1,87 @@
+package hub
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/clusters"
+	"github.com/shoal-project/shoal/controller/packing"
+	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/prefetch"
+)
+
+// This file tells clusters about finished layers, so that their mirrors read these while the rest of the image is on its way.
+
+// An announcement is renewed after announcementRenewal while layers arrive, and ends after announcementLife.
+const announcementRenewal, announcementLife = time.Minute, 5 * time.Minute
+
+// planAnnouncements returns the clusters that wait for the image, each with the registry from which it will pull. Without
+// preloading, no node may ever ask for the model, so the mirror does not read it either.
+func planAnnouncements(spec *v1alpha1.ModelDistributionSpec, o observed, todo actions) (tasks []clusterTask) {
+	if spec.Paused || spec.Targets.Clusters == nil || spec.Targets.Clusters.PreloadConfig == nil {
+		return nil
+	}
+	for _, c := range o.clusters {
+		if !c.chosen || c.unreachable != nil || c.hasReplica || slices.ContainsFunc(todo.applyReplicas, isFor(c.name)) {
+			continue
+		}
+		i := slices.IndexFunc(o.locations, func(l registries.Location) bool { return l.InRegion(c.region) })
+		if i < 0 {
+			i = todo.pack
+		}
+		if i >= 0 && o.canPullFrom(o.locations[i]) && o.arrivingIn(i, todo.pack).Layers != "" {
+			tasks = append(tasks, clusterTask{c.name, i})
+		}
+	}
+	return tasks
+}
+
+// isFor returns a function that reports whether a task is for a cluster.
+func isFor(cluster string) func(clusterTask) bool {
+	return func(t clusterTask) bool { return t.cluster == cluster }
+}
+
+// arrivingIn returns the progress of the operation that sends layers to registry i. It is empty if none runs.
+func (o observed) arrivingIn(i, pack int) packing.Progress {
+	switch r := o.registries[i]; {
+	case i == pack && o.packing.Running:
+		return o.packing.Progress
+	case r.copy.Running:
+		return r.copy.Progress
+	case r.ahead.Running:
+		return packing.Progress{Layers: r.ahead.Progress.Layers, Total: o.packing.Progress.Total}
+	}
+	return packing.Progress{}
+}
+
+// startAnnouncing uses the operation that later writes the pull Secret, so that the two never run together. An error
+// appears in no status, because the mirror reads the layers later.
+func (h *reconciler) startAnnouncing(md *v1alpha1.ModelDistribution, o observed, task clusterTask, pack int) {
+	l, progress := o.locations[task.registry], o.arrivingIn(task.registry, pack)
+	spec := h.desiredReplica(md, o, l).Spec
+	a := clusters.Announcement{
+		Replica: replicaName(md), Repository: l.Host + "/" + l.Repository, Bytes: progress.Total,
+		PullSecret: spec.PullSecret, ACRInstance: spec.ACRInstance, ECRRole: spec.ECRRole,
+		Expires: o.now.Truncate(announcementRenewal).Add(announcementLife),
+	}
+	for _, layer := range progress.FinishedLayers() {
+		a.Layers = append(a.Layers, prefetch.Layer{Digest: layer.Digest, Size: layer.Size})
+	}
+	h.logins.ensureStarted(operationKey{md.UID, task.cluster}, fmt.Sprint(a), func(ctx context.Context, _ func(packing.Progress)) (any, error) {
+		var config []byte
+		var err error
+		if l.PullSecret != "" {
+			config, err = h.packer.Registries.PullConfig(ctx, md.Namespace, l)
+		}
+		if err == nil {
+			err = h.cfg.Clusters.Announce(ctx, task.cluster, pullSecretName(md), a, config)
+		}
+		if err != nil && ctx.Err() == nil {
+			h.cfg.Log.Info("a cluster does not hear of finished layers", "model", a.Replica, "cluster", task.cluster, "error", err)
+		}
+		return nil, nil //nolint:nilnil // see above
+	})
+}
