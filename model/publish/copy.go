@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -197,6 +198,12 @@ func (c *copier) copyGraph(ctx context.Context, cfg CopyConfig, root ocispec.Des
 	}
 	c.planBlobs(graph.blobs)
 	var manifests tally
+	var absent []bool
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	asking.Go(func() { absent = c.findAbsent(ctx, graph.manifests) })
 	err = c.dest.writeImage(ctx, imageParts{
 		tag: cfg.ToTag, count: len(c.blobs), parallel: parallelOr(cfg.Parallel), missingBytes: c.missingBytes,
 		send: func(ctx context.Context, i int) ([]ocispec.Descriptor, error) {
@@ -210,8 +217,14 @@ func (c *copier) copyGraph(ctx context.Context, cfg CopyConfig, root ocispec.Des
 			if err := c.checkTarget(ctx, cfg, graph); err != nil { // the tag may be new
 				return err
 			}
-			if manifests, err = c.pushManifests(ctx, graph, cfg.ToTag); err == nil {
-				result.ModelPack, err = c.dest.writeTags(ctx, graph.root, graph.modelPack, cfg.ToTag)
+			var tags imageTags
+			asking.Wait()
+			hasModelPack := graph.modelPack.Raw != nil
+			asking.Go(func() { tags = c.dest.lookUpTags(ctx, cfg.ToTag, hasModelPack) })
+			manifests, err = c.pushManifests(ctx, graph, absent, cfg.ToTag)
+			clear(absent) // for another round
+			if asking.Wait(); err == nil {
+				result.ModelPack, err = c.dest.writeTags(ctx, graph.root, graph.modelPack, tags)
 			}
 			return err
 		},

@@ -15,13 +15,27 @@ import (
 // longer than a gigabyte of layers.
 const parallelManifests = 8
 
+// findAbsent returns for each manifest whether To has said that it lacks it.
+func (c *copier) findAbsent(ctx context.Context, manifests []model.Document) []bool {
+	absent := make([]bool, len(manifests))
+	_ = inParallel(ctx, len(manifests), parallelManifests, func(ctx context.Context, i int) error { // pushManifests asks again
+		there, err := c.to.Exists(ctx, manifests[i].Desc)
+		absent[i] = !there && err == nil
+		return err
+	})
+	return absent
+}
+
 // pushManifests pushes each manifest after those that it refers to, and tags the signatures. If To
-// refuses the ModelPack manifest, it clears graph.modelPack.
-func (c *copier) pushManifests(ctx context.Context, graph *imageGraph, tag string) (t tally, err error) {
+// refuses the ModelPack manifest, it clears graph.modelPack. absent is an earlier result of findAbsent:
+// a needless push does no harm, but a manifest that To had may have expired since.
+func (c *copier) pushManifests(ctx context.Context, graph *imageGraph, absent []bool, tag string) (t tally, err error) {
 	all, modelPack := graph.manifests, graph.modelPack.Desc.Digest
 	there, tallies := make([]bool, len(all)), make([]tally, len(all))
 	if err := inParallel(ctx, len(all), parallelManifests, func(ctx context.Context, i int) (err error) {
-		there[i], err = c.to.Exists(ctx, all[i].Desc)
+		if !absent[i] {
+			there[i], err = c.to.Exists(ctx, all[i].Desc)
+		}
 		return err
 	}); err != nil {
 		return t, err

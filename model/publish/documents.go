@@ -38,7 +38,7 @@ func (d *destination) pushDocuments(ctx context.Context, docs *model.Documents, 
 	} else if !d.doWithoutModelPack(err, tag) {
 		return modelPack, err
 	}
-	return d.writeTags(ctx, docs.Index, accepted, tag)
+	return d.writeTags(ctx, docs.Index, accepted, d.lookUpTags(ctx, tag, accepted.Raw != nil))
 }
 
 // pushDocument pushes a document unless the registry has it.
@@ -73,14 +73,8 @@ func (d *destination) doWithoutModelPack(err error, tag string) bool {
 //
 // A new tag of the image is written last. One that exists is moved first: if it is immutable, the other
 // tag must not name other files.
-func (d *destination) writeTags(ctx context.Context, image, modelPack model.Document, tag string) (ocispec.Descriptor, error) {
-	var second tagState
-	var asking sync.WaitGroup
-	if modelPack.Raw != nil {
-		asking.Go(func() { second = d.lookUpTag(ctx, tag+model.ModelPackSuffix) })
-	}
-	first := d.lookUpTag(ctx, tag)
-	asking.Wait()
+func (d *destination) writeTags(ctx context.Context, image, modelPack model.Document, before imageTags) (ocispec.Descriptor, error) {
+	first, second := before.image, before.modelPack
 	if first.err == nil {
 		if err := d.setTag(ctx, image, first); err != nil {
 			return modelPack.Desc, err
@@ -88,7 +82,7 @@ func (d *destination) writeTags(ctx context.Context, image, modelPack model.Docu
 		first.names = image.Desc.Digest
 	}
 	if modelPack.Raw != nil {
-		if err := d.setTag(ctx, modelPack, second); d.doWithoutModelPack(err, tag) {
+		if err := d.setTag(ctx, modelPack, second); d.doWithoutModelPack(err, first.tag) {
 			modelPack = model.Document{}
 		} else if err != nil {
 			return modelPack.Desc, err
@@ -102,6 +96,19 @@ type tagState struct {
 	tag   string
 	names digest.Digest
 	err   error
+}
+
+// imageTags are the two tags of a model image.
+type imageTags struct{ image, modelPack tagState }
+
+func (d *destination) lookUpTags(ctx context.Context, tag string, hasModelPack bool) (tags imageTags) {
+	var asking sync.WaitGroup
+	if hasModelPack {
+		asking.Go(func() { tags.modelPack = d.lookUpTag(ctx, tag+model.ModelPackSuffix) })
+	}
+	tags.image = d.lookUpTag(ctx, tag)
+	asking.Wait()
+	return tags
 }
 
 func (d *destination) lookUpTag(ctx context.Context, tag string) tagState {
