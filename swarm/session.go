@@ -16,7 +16,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/internal/ranges"
-	"github.com/shoal-project/shoal/internal/retry"
 )
 
 // JoinConfig configures a Session.
@@ -236,53 +235,6 @@ func (s *Session) repeatRequests(pieces []int) {
 	for _, i := range pieces {
 		s.bt.CancelPieces(i, i+1)
 		s.bt.DownloadPieces(i, i+1)
-	}
-}
-
-// pieceList collects pieces for another goroutine.
-type pieceList struct {
-	added  chan struct{}
-	mu     sync.Mutex
-	pieces []int
-}
-
-func (l *pieceList) add(i int) {
-	l.mu.Lock()
-	l.pieces = append(l.pieces, i)
-	l.mu.Unlock()
-	signal(l.added)
-}
-
-func (l *pieceList) take() (pieces []int) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	pieces, l.pieces = l.pieces, nil
-	return pieces
-}
-
-// announceInterval is how long a fast node collects pieces before it announces them. Its peers then get many in one
-// write, and request longer runs.
-const announceInterval = 25 * time.Millisecond
-
-// announcePieces tells the library, and so the peers, about the pieces that ranges have brought. No range waits for the
-// library's lock.
-func (s *Session) announcePieces(ctx context.Context) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-s.unannounced.added:
-		}
-		if s.client.budget.IsFast(time.Now()) && retry.Sleep(ctx, announceInterval) != nil {
-			return ctx.Err()
-		}
-		s.announceNow()
-	}
-}
-
-func (s *Session) announceNow() {
-	for _, i := range s.unannounced.take() {
-		s.bt.Piece(i).UpdateCompletion()
 	}
 }
 
