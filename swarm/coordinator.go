@@ -187,15 +187,15 @@ func (c *coordinator) newReport(now time.Time) Report {
 		c.link.update(stats.BytesRead.Int64(), stats.ActivePeers, now)
 	}
 	lastProgress := time.Unix(0, max(c.s.lastPiece.Load(), c.s.lastBlock.Load())).Add(c.link.delay)
-	r.Stuck = c.s.offers.stuck(lastProgress, c.s.client.budget.Patience(OrphanAfter, now), now)
-	c.repeatRequests(r.Stuck, now)
+	stuck := c.s.offers.stuck(lastProgress, c.s.client.budget.Patience(OrphanAfter, now), now)
+	c.repeatRequests(stuck, now)
+	r.Stuck = c.s.offers.askOtherPeers(stuck, now)
 	r.Doubts = append(c.s.zoneFailures.avoided(now), c.s.suppliers.doubted(c.near, c.s.client.bt.BadPeerIPs(), c.link.delay, now)...)
 	r.OnlyOwnZone = c.s.zoneFailures.reachesOnlyOwnZone(now)
 	return r
 }
 
-// repeatRequests repeats the requests for stuck pieces. The pause doubles each time. On a slow link, a block may need longer
-// than the first pause, and must not be cancelled again and again.
+// repeatRequests lets the library request stuck pieces again. The pause doubles each time.
 func (c *coordinator) repeatRequests(stuck []int, now time.Time) {
 	if len(stuck) == 0 {
 		c.repeatPause = 0

@@ -282,3 +282,28 @@ func TestRunIsSentWhole(t *testing.T) {
 		t.Errorf("%d of %d bytes, or wrong ones: %v", len(got), testSize-off, err)
 	}
 }
+
+// Piece 0 has one holder, and piece 1 has two. A slow node has requested both by BitTorrent, and nothing arrives.
+func TestStuckPieceFirstComesFromAnotherNeighbour(t *testing.T) {
+	now := time.Unix(1_700_000_000, 0)
+	o := newOffers(2)
+	w := ways{pieceLength: 1 << 19, neighbours: ranges.Flight{Pieces: 9, Requests: 9}, sendsRanges: func(string) bool { return true }}
+	o.addAll("full")
+	o.add("idle", 1)
+	o.setAddr("idle", "idle")
+	if p := o.nextPlan(w, now); len(p.claims) > 0 || !slices.Equal(p.want, []ranges.Run{{First: 0, Count: 2}}) {
+		t.Fatalf("at first: %+v", p)
+	}
+	if got := o.askOtherPeers([]int{0, 1}, now); !slices.Equal(got, []int{0}) {
+		t.Errorf("the tracker hears of %v, want only the piece with one holder", got)
+	}
+	p := o.nextPlan(w, now)
+	if len(p.claims) != 1 || p.claims[0].addr != "idle" || p.claims[0].run != (ranges.Run{First: 1, Count: 1}) {
+		t.Fatalf("the stuck piece is not requested from the other neighbour: %+v", p)
+	}
+	o.endClaim(p.claims[0]) // it has failed
+	o.askOtherPeers(nil, now.Add(SilentAfter/2))
+	if got := o.askOtherPeers([]int{1}, now.Add(SilentAfter)); !slices.Equal(got, []int{1}) {
+		t.Errorf("the second time, the tracker hears of %v", got)
+	}
+}

@@ -36,6 +36,10 @@ type offers struct {
 	// orphans are missing pieces whose last holder has disconnected. The value is the time when this first
 	// happened. A banned peer that reconnects again and again must not reset it.
 	orphans map[int]time.Time
+	// elsewhere are stuck pieces that a range should bring from another peer. firstStuck is when each missing piece first was
+	// among them.
+	elsewhere  *bitset.BitSet
+	firstStuck map[int]time.Time
 	// lastRequested is the latest request time of all pieces that have arrived. If another piece was requested long before
 	// that and is still missing, it is stuck.
 	lastRequested time.Time
@@ -65,6 +69,7 @@ func newOffers(pieces int) *offers {
 		holders: make([]int, pieces), byPeer: map[any]*offer{}, changed: make(chan struct{}, 1),
 		missing: none().SetAll(), offered: none(), leased: none(), inLibrary: none(), requested: none(), kept: -1,
 		wanted: map[int]*wantedPiece{}, orphans: map[int]time.Time{}, completed: make(chan struct{}, 1),
+		elsewhere: none(), firstStuck: map[int]time.Time{},
 	}
 }
 
@@ -253,6 +258,7 @@ func (o *offers) received(i int) {
 		}
 	}
 	delete(o.orphans, i)
+	delete(o.firstStuck, i)
 	o.missing.Clear(uint(i))
 	o.mu.Unlock()
 }
@@ -273,6 +279,27 @@ func (o *offers) stuck(lastProgress time.Time, orphanAfter time.Duration, now ti
 		}
 	}
 	return pieces
+}
+
+// askOtherPeers lets ranges repeat the stuck pieces that several peers have, and returns those that the tracker should hear
+// of. The others get SilentAfter, once. Without that, each node of a large swarm would fetch its last pieces from the
+// mirror: they are those that wait at a neighbour whose link is full.
+func (o *offers) askOtherPeers(stuck []int, now time.Time) (report []int) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.elsewhere.ClearAll()
+	for _, i := range stuck {
+		if o.holders[i] > 1 && o.missing.Test(uint(i)) {
+			o.elsewhere.Set(uint(i))
+			if o.firstStuck[i].IsZero() {
+				o.firstStuck[i] = now
+			}
+		}
+		if o.holders[i] <= 1 || now.Sub(o.firstStuck[i]) >= SilentAfter {
+			report = append(report, i)
+		}
+	}
+	return report
 }
 
 // isStuck reports whether the piece is stuck, for one of two reasons:

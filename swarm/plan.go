@@ -97,7 +97,7 @@ func (o *offers) confirmWithdrawn(runs []ranges.Run) (begun []ranges.Run) {
 // rangeHolders returns the neighbours that send ranges, in random order, and the pieces that they can bring.
 func (o *offers) rangeHolders(w ways) (holders []*offer, pieces *bitset.BitSet) {
 	pieces = bitset.New(uint(len(o.holders)))
-	if !w.fast && len(o.claims) == 0 {
+	if !w.fast && len(o.claims) == 0 && o.elsewhere.None() {
 		return nil, pieces
 	}
 	for _, h := range o.byPeer {
@@ -181,12 +181,12 @@ func (o *offers) claimFromMirror(p *plan, open *bitset.BitSet, w ranges.Window, 
 }
 
 // overdue returns the missing pieces that were requested from one neighbour until `before`: by a range, or also by the
-// library.
+// library. Stuck pieces always count.
 func (o *offers) overdue(before time.Time, library bool) *bitset.BitSet {
-	late := bitset.New(uint(len(o.holders)))
+	late := o.elsewhere.Clone()
 	if library {
 		for i := range each(o.requested) {
-			late.SetTo(uint(i), !o.wanted[i].requested.After(before))
+			late.SetTo(uint(i), late.Test(uint(i)) || !o.wanted[i].requested.After(before))
 		}
 		if w := o.wanted[o.kept]; w != nil && !w.since.After(before) && w.requested.IsZero() {
 			late.Set(uint(o.kept))

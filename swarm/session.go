@@ -229,8 +229,8 @@ func (s *Session) wantLastPiece() {
 	}
 }
 
-// repeatRequests cancels the requests for pieces, and requests them again. Otherwise, the library would wait for a peer that
-// does not answer, even if other peers have the piece.
+// repeatRequests makes the library offer pieces to all idle peers again. They take blocks that were rejected, or that were
+// requested more than StealRequestGrace ago. Younger requests stay where they are: CancelPieces does not withdraw them.
 func (s *Session) repeatRequests(pieces []int) {
 	for _, i := range pieces {
 		s.bt.CancelPieces(i, i+1)
