@@ -89,7 +89,7 @@ func (t *task) fetchAndConfirm(ctx context.Context, repos transfer.Repositories,
 }
 
 // layersInterval is how often fetchLayers checks whether the rate allows another layer.
-const layersInterval = 50 * time.Millisecond
+const layersInterval = 250 * time.Millisecond
 
 // fetchLayers fetches the layers into the store, several at once.
 func (t *task) fetchLayers(ctx context.Context, img *image) error {

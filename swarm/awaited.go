@@ -31,7 +31,7 @@ func (s *Session) followAwaited(ctx context.Context) error {
 	}
 	for began := time.Now(); !s.verifier.isComplete(); {
 		// At first, the answer of the tracker is only milliseconds away.
-		pause := min(max(time.Since(began)/4, time.Millisecond), 4*planInterval)
+		pause := min(max(time.Since(began)/4, time.Millisecond), askInterval/2)
 		if s.cfg.Awaited() && s.offers.zoneHasRest() {
 			s.findFasterHolders(ctx)
 			pause = askInterval

@@ -126,6 +126,9 @@ func (c *Client) onBlock(e torrent.ReceivedUsefulDataEvent) {
 		s.lastBlock.Store(now.UnixNano())
 		s.suppliers.addBlock(e.Peer, e.Peer.RemoteAddr, now)
 		c.budget.Received(ranges.Neighbours, int64(len(e.Message.Piece)), now)
+		if c.budget.IsFast(now) {
+			s.offers.planSoon()
+		}
 	}
 }
 

@@ -11,8 +11,13 @@ import (
 )
 
 // planInterval is how often the plan is made without an event, because rates change and requests get overdue. A fast
-// node makes it every fastPlanInterval.
-const planInterval, fastPlanInterval = 50 * time.Millisecond, 10 * time.Millisecond
+// node makes it every fastPlanInterval. While only the library fetches, idlePlanInterval is enough: each timer wakes a
+// thread, and on a slow link that is a noticeable part of the node's work.
+const (
+	planInterval     = 50 * time.Millisecond
+	fastPlanInterval = 10 * time.Millisecond
+	idlePlanInterval = time.Second
+)
 
 // fetchOffered requests pieces as soon as peers offer them, until the node has all pieces.
 //
@@ -46,10 +51,15 @@ func (s *Session) fetchOffered(ctx context.Context) error {
 		}
 		now, spare := time.Now(), s.spare.Load()
 		w := s.currentWays(spare != nil, now)
-		if tick.Reset(planInterval); w.fast {
-			tick.Reset(fastPlanInterval)
-		}
 		p := s.offers.nextPlan(w, now)
+		switch {
+		case w.fast:
+			tick.Reset(fastPlanInterval)
+		case p.hasRanges || spare != nil:
+			tick.Reset(planInterval)
+		default:
+			tick.Reset(idlePlanInterval)
+		}
 		for _, c := range p.claims {
 			fetching.Go(func() { s.fetchClaim(ctx, c, spare) })
 		}

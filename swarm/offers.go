@@ -3,6 +3,7 @@ package swarm
 import (
 	"iter"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/bits-and-blooms/bitset"
@@ -20,7 +21,7 @@ type offers struct {
 	changed chan struct{} // receives a signal when the node may have something new to request
 	// polled means that a single piece causes no signal, because the next plan is only milliseconds away. Waking a
 	// thread is the most expensive thing that happens under the library's lock.
-	polled bool
+	polled atomic.Bool
 
 	missing, offered, leased *bitset.BitSet
 	zoneComplete             bool // the tracker has named a peer that has all pieces
@@ -105,9 +106,13 @@ func (o *offers) keepWanted(i int) {
 func (o *offers) add(peer any, i int) {
 	o.mu.Lock()
 	o.addLocked(peer, i)
-	polled := o.polled
 	o.mu.Unlock()
-	if !polled {
+	o.planSoon()
+}
+
+// planSoon causes a plan, unless the next one is only milliseconds away.
+func (o *offers) planSoon() {
+	if !o.polled.Load() {
 		signal(o.changed)
 	}
 }
@@ -291,6 +296,7 @@ func (o *offers) askOtherPeers(stuck []int, now time.Time) (report []int) {
 	for _, i := range stuck {
 		if o.holders[i] > 1 && o.missing.Test(uint(i)) {
 			o.elsewhere.Set(uint(i))
+			signal(o.changed)
 			if o.firstStuck[i].IsZero() {
 				o.firstStuck[i] = now
 			}

@@ -47,6 +47,8 @@ type plan struct {
 	// stay its own until confirmWithdrawn is called.
 	cancel, withdraw, want []ranges.Run
 	claims                 []*claim
+	// hasRanges means that claims are open, also of earlier plans.
+	hasRanges bool
 }
 
 // nextPlan assigns pieces to the library and to holders, and records that. The library gets each offered piece that
@@ -54,7 +56,7 @@ type plan struct {
 func (o *offers) nextPlan(w ways, now time.Time) (p plan) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.polled = w.fast
+	o.polled.Store(w.fast)
 	holders, byRanges := o.rangeHolders(w)
 	if !w.fast {
 		byRanges.ClearAll()
@@ -68,6 +70,7 @@ func (o *offers) nextPlan(w ways, now time.Time) (p plan) {
 	}
 	o.claimFromMirror(&p, open, w.mirror, now)
 	o.claimFromNeighbours(&p, open, holders, w, now)
+	p.hasRanges = len(o.claims) > 0
 	open.InPlaceIntersection(o.offered)
 	for i := range each(open.Difference(byRanges).Difference(o.inLibrary)) {
 		o.want(i, now)

@@ -56,7 +56,7 @@ func (b *Blob) isDigestPostponed() bool {
 // awaitHashing waits while the rest of the sha256 is postponed. The time is used to sync the blob.
 func (b *Blob) awaitHashing(ctx context.Context) error {
 	for !b.Verified() && b.isDigestPostponed() {
-		if err := cmp.Or(b.Sync(), retry.Sleep(ctx, 100*time.Millisecond)); err != nil {
+		if err := cmp.Or(b.Sync(), retry.Sleep(ctx, 250*time.Millisecond)); err != nil {
 			return err
 		}
 	}
