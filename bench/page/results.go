@@ -146,7 +146,7 @@ func (m measured) SimulationErrors() (string, error) {
 	}
 	var rows []string
 	for _, c := range m.sims[0].Calibration {
-		rows = append(rows, fmt.Sprintf("| %d at %s | %+.0f %% |", c.Nodes, rateText(c.Rate), 100*c.Error))
+		rows = append(rows, fmt.Sprintf("| %d at %s | %+d %% |", c.Nodes, rateText(c.Rate), int(math.Round(100*c.Error))))
 	}
 	return strings.Join(rows, "\n"), nil
 }
@@ -173,8 +173,8 @@ func (r fanoutRun) Label() string {
 // Cells returns the run as cells of a table.
 func (r fanoutRun) Cells() string {
 	if r.Name != "" {
-		return number(r.Ratio) + " | | | | | |"
+		return number(r.Ratio) + " | | | | | | |"
 	}
-	return fmt.Sprintf("%.2f | %.2f | %.2f | %.2f | %.2f | %.0f %% | %.0f MiB",
-		r.Ratio, r.BeforeRatio, r.MirrorCopies, r.BeforeCopies, r.RegistryCopies, 100*r.Busy, r.Memory)
+	return fmt.Sprintf("%.2f | %.2f | %.2f | %.2f | %.2f | %.0f %% | %.0f MiB | %d",
+		r.Ratio, r.BeforeRatio, r.MirrorCopies, r.BeforeCopies, r.RegistryCopies, 100*r.Busy, r.Memory, r.Runs)
 }
