@@ -30,7 +30,7 @@ type row struct {
 
 // Sizes in pixels, and the ends of the logarithmic axis.
 const (
-	left, width, top, rowHeight = 330, 450, 60, 22
+	left, width, top, rowHeight = 350, 450, 60, 22
 	lowest, highest             = 0.125, 64
 )
 
