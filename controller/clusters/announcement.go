@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"oras.land/oras-go/v2/registry"
 
@@ -72,5 +71,5 @@ func (i *Inventory) Announce(ctx context.Context, cluster, secret string, a Anno
 	if config == nil {
 		config = []byte(`{"auths":{}}`)
 	}
-	return w.applySecret(ctx, secret, map[string][]byte{corev1.DockerConfigJsonKey: config, AnnouncementKey: raw})
+	return w.applySecret(ctx, secret, config, raw)
 }

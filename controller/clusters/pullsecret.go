@@ -28,17 +28,17 @@ func (i *Inventory) ApplyLogin(ctx context.Context, cluster string, replica *sho
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	owner := metav1.OwnerReference{APIVersion: shoalv1alpha1.GroupVersion().String(), Kind: "ModelReplica", Name: replica.Name, UID: replica.UID}
-	return w.applySecret(ctx, replica.Spec.PullSecret, map[string][]byte{corev1.DockerConfigJsonKey: config}, owner)
+	return w.applySecret(ctx, replica.Spec.PullSecret, config, nil, owner)
 }
 
-// applySecret writes a pull Secret. Keys and owners that the hub has written earlier are removed.
-func (w *watchedCluster) applySecret(ctx context.Context, name string, data map[string][]byte, owners ...metav1.OwnerReference) error {
-	encoded := map[string]any{}
-	for key, value := range data {
-		encoded[key] = base64.StdEncoding.EncodeToString(value)
+// applySecret writes a pull Secret. announcement may be nil. What the hub has written earlier is replaced.
+func (w *watchedCluster) applySecret(ctx context.Context, name string, config, announcement []byte, owners ...metav1.OwnerReference) error {
+	data := map[string]any{corev1.DockerConfigJsonKey: base64.StdEncoding.EncodeToString(config)}
+	if announcement != nil {
+		data[AnnouncementKey] = base64.StdEncoding.EncodeToString(announcement)
 	}
 	o := &unstructured.Unstructured{Object: map[string]any{
-		"apiVersion": "v1", "kind": "Secret", "type": string(corev1.SecretTypeDockerConfigJson), "data": encoded,
+		"apiVersion": "v1", "kind": "Secret", "type": string(corev1.SecretTypeDockerConfigJson), "data": data,
 	}}
 	o.SetName(name)
 	o.SetLabels(map[string]string{HubLabel: w.id})
