@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"testing"
 
@@ -89,8 +88,10 @@ func TestMembers(t *testing.T) {
 				t.Errorf("replica %s: %+v", r.Name, r.Spec)
 			}
 		}
-		if secrets := a.kubectl(t, "get", "secret", "-A", "--field-selector=type!=helm.sh/release.v1", "-o", "name"); strings.Contains(secrets, "secret/") { // such as a registry's password
-			t.Errorf("beijing-1 got Secrets:\n%s", secrets)
+		// No controller runs there that would delete an announcement of layers.
+		const contents = `go-template={{range .items}}{{range $key, $value := .data}}{{if ne $key "announcement.json"}}{{base64decode $value}}{{end}}{{end}}{{end}}`
+		if got := a.kubectl(t, "get", "secret", "-A", "--field-selector=type!=helm.sh/release.v1", "-o", contents); got != "" && got != `{"auths":{}}` {
+			t.Errorf("beijing-1 got a login: %s", got)
 		}
 		if md.Status.Summary.Clusters != "0/2" || md.Status.Phase != v1alpha1.PhaseDistributing {
 			t.Errorf("%s clusters, phase %s", md.Status.Summary.Clusters, md.Status.Phase)

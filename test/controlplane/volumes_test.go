@@ -320,7 +320,7 @@ func TestPullSecret(t *testing.T) {
 		var text string
 		await(t, func() string {
 			text = cluster.kubectl(t, "get", "secret", "-n", shoalNS, "-l", "shoal.dev/hub", "-o", "jsonpath={range .items[*]}{.type} {.metadata.ownerReferences[0].name} {.data.\\.dockerconfigjson}{end}")
-			if text == "" {
+			if len(strings.Fields(text)) != 3 { // an announcement has no owner
 				return "no Secret for pulling"
 			}
 			return ""
