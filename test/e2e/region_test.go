@@ -77,7 +77,8 @@ modelName: only-two, modelVersion: v1,
 modelSource: {oss: {region: cn-hangzhou, bucket: %s, endpoint: %s, path: /%s, secret: access}, include: [config.json]},
 targets: {registries: [{namespace: qwen, secret: push-secret, options: {type: ACR, instanceId: cri-xxxxx, instanceName: model-distribution, region: cn-hangzhou}}],
 clusters: {names: [two], preloadConfig: {nodeSelector: {nodegroup: dev}, tier: Disk}}}}}`, sampleBucket, ossHost, sampleFolder))
-	one.run("kubectl", "wait", "--for=condition=Synced", "modeldistribution/"+sampleName, "--timeout=3m")
+	// Not Synced: the copy to the second registry waits for the download.
+	one.run("kubectl", "wait", "--for=condition=Packaged", "modeldistribution/"+sampleName, "--timeout=3m")
 	started := time.Now()
 
 	renewals := func(i *installation, component string) int {
