@@ -170,7 +170,7 @@ func TestInstall(t *testing.T) {
 		"hub":     map[string]any{"reach": s.reach, "packer": "job"},
 		"mirror":  map[string]any{"upstreams": []any{map[string]any{"name": hangzhouHost, "address": s.reach[hangzhouHost], "secret": "pull", "rate": "4MiB"}}},
 	})
-	i.run("kubectl", "wait", "--for=condition=Synced", "modeldistribution/"+sampleName, "--timeout=3m")
+	i.run("kubectl", "wait", "--for=condition=Packaged", "modeldistribution/"+sampleName, "--timeout=3m") // Synced may wait for the download
 	var first map[string]int64
 	err := until(within(t), func(context.Context) error {
 		if first = i.received(sampleName); len(first) < 2 || first[c.Nodes[0].Name] < s.size()/3 || first[c.Nodes[1].Name] < s.size()/3 {

@@ -183,8 +183,10 @@ func TestKills(t *testing.T) {
 	})
 	i.run("kubectl", "apply", "--filename", "examples/modeldistribution.yaml")
 	i.run("kubectl", "patch", "mdist", sampleName, "--type=merge", `--patch={"spec":{"targets":{"clusters":{"preloadConfig":{"nodeCount":3}}}}}`)
+	// A copy to the second registry would wait for the download, and count as sent.
+	i.run("kubectl", "patch", "mdist", sampleName, "--type=json", `--patch=[{"op":"remove","path":"/spec/targets/registries/1"}]`)
 	i.run("kubectl", "wait", "--for=condition=Synced", "mdist/"+sampleName, "--timeout=3m")
-	sent := s.hangzhou.SentTotal() // to the other registry, and a little to the nodes
+	sent := s.hangzhou.SentTotal() // a little to the mirror
 
 	// getOn reports whether three nodes have received a part of the model since their peers were started.
 	getOn := func() bool {
