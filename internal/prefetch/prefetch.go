@@ -1,11 +1,12 @@
-// Package prefetch lets a cluster's controller ask the region's mirrors for layers of a model that has no image yet,
-// because its other layers are still being packed or copied. The mirror then has them when the nodes ask.
+// Package prefetch brings finished layers to the mirrors while the rest of a model is being packed or copied. A cluster's
+// controller asks for them. The mirrors then have them when the nodes ask.
 //
 // A prefetch only saves time. It grants nothing: nodes read a layer only after an image of their cluster names it.
 package prefetch
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -42,13 +43,17 @@ type Request struct {
 	Login Login `json:"login,omitzero"`
 }
 
-// Login is wire.Login. The zero value means the mirror's own configuration.
+// Login has the fields of wire.Login, which packages in internal may not import. The zero value means the mirror's own
+// configuration.
 type Login struct {
 	Username    string `json:"username,omitempty"`
 	Password    string `json:"password,omitempty"`
 	ACRInstance string `json:"acrInstance,omitempty"`
 	ECRRole     bool   `json:"ecrRole,omitempty"`
 }
+
+// String hides the password.
+func (l Login) String() string { return "login of " + cmp.Or(l.Username, l.ACRInstance, "the mirror") }
 
 // Client sends requests to the mirrors of a region.
 type Client struct {

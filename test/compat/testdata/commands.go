@@ -1,5 +1,5 @@
-// test/compat adds this file to cmd/shoal of a revision. Then "shoal compat-commands" lists all
-// commands and flags, including the hidden ones.
+// Package main is cmd/shoal of a revision, to which test/compat adds this file. Then
+// "shoal compat-commands" lists all commands and flags, including the hidden ones.
 package main
 
 import (
