@@ -4,12 +4,16 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/shoal-project/shoal/internal/prefetch"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/peer/peertest"
 )
@@ -125,5 +129,37 @@ func TestBlobReader(t *testing.T) {
 func TestNobodyToAsk(t *testing.T) {
 	if _, err := AskUntilAnswered[int](t.Context(), nil, nil); !errors.Is(err, ErrClosed) {
 		t.Errorf("got %v", err)
+	}
+}
+
+// TestPrefetchChoosesTheSameMirror: if a controller chose another mirror for a layer than the nodes do, the registry would send
+// the layer twice.
+func TestPrefetchChoosesTheSameMirror(t *testing.T) {
+	asked := make(chan string, 1)
+	var nodes Registries
+	for range 3 {
+		mirror := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			asked <- r.Host
+			w.WriteHeader(http.StatusNoContent)
+		}))
+		t.Cleanup(mirror.Close)
+		nodes.Mirrors = append(nodes.Mirrors, mirror.Listener.Addr().String())
+	}
+	reversed := slices.Clone(nodes.Mirrors)
+	slices.Reverse(reversed)
+	controller := prefetch.NewClient(reversed, nil)
+	for i := range 30 {
+		layer := prefetch.Layer{Digest: digest.FromBytes([]byte{byte(i)}), Size: 1}
+		if err := controller.Fetch(t.Context(), prefetch.Request{Registry: "reg.example.com", Repository: "a/b", Layer: layer}); err != nil {
+			t.Fatal(err)
+		}
+		repos, err := nodes.OpenBlob("reg.example.com/a/b:v1", layer.Digest, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, want := <-asked, repos[0].Reference.Registry; got != want {
+			t.Errorf("layer %d went to %s, and nodes ask %s", i, got, want)
+		}
+		repos.Close()
 	}
 }
