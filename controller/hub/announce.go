@@ -1,6 +1,7 @@
 package hub
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -63,7 +64,7 @@ func (h *reconciler) startAnnouncing(md *v1alpha1.ModelDistribution, o observed,
 	l, progress := o.locations[task.registry], o.arrivingIn(task.registry, pack)
 	spec := h.desiredReplica(md, o, l).Spec
 	a := clusters.Announcement{
-		Replica: replicaName(md), Repository: l.Host + "/" + l.Repository, Bytes: progress.Total,
+		Replica: replicaName(md), Repository: l.Host + "/" + l.Repository, Bytes: cmp.Or(progress.Total, md.Status.Bytes),
 		PullSecret: spec.PullSecret, ACRInstance: spec.ACRInstance, ECRRole: spec.ECRRole,
 		Expires: o.now.Truncate(announcementRenewal).Add(announcementLife),
 	}

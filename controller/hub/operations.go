@@ -38,8 +38,8 @@ type operationFunc func(ctx context.Context, report func(packing.Progress)) (res
 
 // operationState is a snapshot of an operation. The zero value means that it never ran.
 type operationState struct {
-	// Running is true while a run is active or waits for a slot.
-	Running bool
+	// Running is true while a run is active or waits for a slot. Active is true once it has the slot.
+	Running, Active bool
 	// Succeeded means that the last complete run was successful. Result is what the last successful run returned.
 	Succeeded bool
 	Result    any
@@ -60,7 +60,9 @@ type operation struct {
 	input   string
 	cancel  context.CancelFunc
 	endedAt time.Time // of the last successful run
-	yields  bool      // see setYields
+	// yields is set by setYields. yieldsUntil is zero until the operation first has to wait.
+	yields      bool
+	yieldsUntil time.Time
 }
 
 const (
@@ -115,13 +117,16 @@ func (o *operations) run(ctx context.Context, key operationKey, op *operation, w
 	var err error
 	select {
 	case o.slots <- struct{}{}:
+		o.mu.Lock()
+		op.Active = true
+		o.mu.Unlock()
 		result, err = work(ctx, o.progressRecorder(op))
 		<-o.slots
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
 	o.mu.Lock()
-	op.Running, op.Yielding = false, false
+	op.Running, op.Active, op.Yielding, op.yieldsUntil = false, false, false, time.Time{}
 	switch {
 	case ctx.Err() != nil: // canceled: the result does not count
 		op.Next = time.Time{}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
@@ -16,12 +15,10 @@ import (
 // This file keeps copies off the way of a model to its nodes. They use the link of the first registry while the model is
 // still being packed, and leave it to the nodes afterwards.
 
-// startCopyingAhead starts the operations of todo.copyAhead, and cancels all others. Their errors appear in no status:
-// the copy of the image sends whatever is missing, and reports its own.
+// startCopyingAhead starts the operations of todo.copyAhead. Their errors appear in no status: the copy of the image sends
+// whatever is missing, and reports its own.
 func (h *reconciler) startCopyingAhead(md *v1alpha1.ModelDistribution, o observed, todo actions) {
-	h.aheads.cancelUnwanted(md.UID, func(name string) bool {
-		return slices.ContainsFunc(todo.copyAhead, func(i int) bool { return o.locations[i].Reference() == name })
-	})
+	h.aheads.cancelUnwanted(md.UID, func(name string) bool { return todo.wantsAheadOperation(name, o) })
 	packingNow := func() (packing.Progress, bool) {
 		s := h.packs.state(operationKey{md.UID, packOperation})
 		return s.Progress, s.Running
@@ -34,7 +31,9 @@ func (h *reconciler) startCopyingAhead(md *v1alpha1.ModelDistribution, o observe
 			Namespace: md.Namespace, To: o.locations[i], From: []registries.Location{o.locations[todo.pack]}, StateDir: h.stateDir(md),
 		}
 		input := fmt.Sprint(task, packInput(&md.Spec), o.packing.Tries)
-		h.aheads.ensureStarted(operationKey{md.UID, task.To.Reference()}, input, func(ctx context.Context, report func(packing.Progress)) (any, error) {
+		key := operationKey{md.UID, task.To.Reference()}
+		task.Wait = h.copies.newYielder(key)
+		h.aheads.ensureStarted(key, input, func(ctx context.Context, report func(packing.Progress)) (any, error) {
 			err := h.packer.CopyAhead(ctx, task, packingNow, report)
 			if err != nil && ctx.Err() == nil {
 				h.cfg.Log.Info("layers are copied only after the packing", "model", replicaName(md), "registry", task.To.Host, "error", err)
@@ -42,6 +41,16 @@ func (h *reconciler) startCopyingAhead(md *v1alpha1.ModelDistribution, o observe
 			return nil, err
 		})
 	}
+}
+
+// wantsAheadOperation reports whether an operation of reconciler.aheads is still wanted. After the packing, an active one
+// finishes the layers that it has begun: what is on its way would be read and sent again. One that waits for a slot would
+// only delay the copy.
+func (todo actions) wantsAheadOperation(name string, o observed) bool {
+	return slices.ContainsFunc(todo.copyAhead, func(i int) bool { return o.locations[i].Reference() == name }) ||
+		slices.ContainsFunc(todo.copy, func(c copyTask) bool {
+			return o.locations[c.to].Reference() == name && o.registries[c.to].ahead.Active
+		})
 }
 
 const (
@@ -62,14 +71,20 @@ func (o *operations) setYields(key operationKey, yields bool) {
 	o.byKey[key].yields = yields
 }
 
-// newYielder returns a function for one run of an operation. It returns when the run may go on.
+// newYielder returns a function that returns when the work for an operation may go on. Work that comes before a run uses
+// up the same maxYield.
 func (o *operations) newYielder(key operationKey) func(ctx context.Context) error {
-	end := sync.OnceValue(func() time.Time { return time.Now().Add(maxYield) })
 	mustWait := func() bool {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		op := o.byKey[key]
-		op.Yielding = op.yields && time.Now().Before(end())
+		if op == nil {
+			return false
+		}
+		if op.yields && op.yieldsUntil.IsZero() {
+			op.yieldsUntil = time.Now().Add(maxYield)
+		}
+		op.Yielding = op.yields && time.Now().Before(op.yieldsUntil)
 		return op.Yielding
 	}
 	return func(ctx context.Context) error {

@@ -37,6 +37,25 @@ func TestWhichCopiesYield(t *testing.T) {
 	}
 }
 
+func TestWhichCopiesAheadOutliveThePacking(t *testing.T) {
+	copying := actions{copy: []copyTask{{to: 0}, {to: 1}}}
+	for name, tc := range map[string]struct {
+		ahead operationState
+		todo  actions
+		want  bool
+	}{
+		"it sends":                     {operationState{Running: true, Active: true}, copying, true},
+		"other models have the slots":  {operationState{Running: true}, copying, false},
+		"the object is paused or gone": {operationState{Running: true, Active: true}, actions{}, false},
+	} {
+		o := observe("yes", succeeded)
+		o.registries[1].ahead = tc.ahead
+		if got := tc.todo.wantsAheadOperation(o.locations[1].Reference(), o); got != tc.want {
+			t.Errorf("%s: it is kept: %t", name, got)
+		}
+	}
+}
+
 func TestCopyYieldsForALimitedTime(t *testing.T) {
 	for name, tc := range map[string]struct{ downloads, want time.Duration }{
 		"the download ends":   {time.Minute, time.Minute},

@@ -98,6 +98,8 @@ func describeRegistries(o observed, status *v1alpha1.ModelDistributionStatus) {
 			r.Message = "the copy pauses for up to " + maxYield.String() + " while nodes download the model"
 		case c.Running && c.Progress.Total > 0:
 			r.State, r.Message, r.Bytes = v1alpha1.RegistryCopying, "", c.Progress.Done+c.Progress.Reused
+		case o.registries[i].ahead.Running:
+			r.State, r.Message = v1alpha1.RegistryCopying, ""
 		case c.Succeeded:
 			r.State, r.Message, r.Digest, r.Bytes = v1alpha1.RegistrySynced, "", o.packed.String(), status.Bytes
 		case c.Err != nil && r.State == v1alpha1.RegistrySynced && !errors.Is(c.Err, packing.ErrImageLost) && !errors.Is(c.Err, registries.ErrBuiltInOff):

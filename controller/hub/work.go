@@ -96,10 +96,10 @@ func (h *reconciler) startCopy(md *v1alpha1.ModelDistribution, o observed, task 
 		input += fmt.Sprint(o.builtIn.run, o.builtIn.answers, o.builtIn.uploadKey == "")
 	}
 	key := operationKey{md.UID, to.Reference()}
+	h.copies.setYields(key, task.yields)
 	if h.aheads.state(key).Running {
 		return // it holds the saved progress, and its end causes another reconciliation
 	}
-	h.copies.setYields(key, task.yields)
 	h.copies.ensureStarted(key, input, h.forgetSecretsOnError(md.Namespace, func(ctx context.Context, report func(packing.Progress)) (any, error) {
 		return h.packer.EnsureImage(ctx, packing.CopyTask{
 			Namespace: md.Namespace, Digest: o.packed, To: to, From: from,

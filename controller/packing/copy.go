@@ -94,8 +94,8 @@ func (p *Packer) EnsureImage(ctx context.Context, t CopyTask, report func(Progre
 const aheadInterval = 100 * time.Millisecond
 
 // CopyAhead copies the finished layers of a packing from t.From[0] to t.To. packing returns its progress, and whether it
-// still runs. CopyAhead returns when the packing has ended, and all layers that it has listed are copied. It reports
-// only Progress.Layers.
+// still runs. When the packing has ended, CopyAhead finishes the layers that it has begun, and leaves the rest to
+// EnsureImage. It reports only Progress.Layers.
 func (p *Packer) CopyAhead(ctx context.Context, t CopyTask, packing func() (Progress, bool), report func(Progress)) error {
 	target, err := p.Registries.Open(ctx, t.Namespace, t.To)
 	if err != nil {
@@ -110,13 +110,15 @@ func (p *Packer) CopyAhead(ctx context.Context, t CopyTask, packing func() (Prog
 	finished := func(yield func(ocispec.Descriptor) bool) {
 		for seen := map[digest.Digest]bool{}; ; {
 			progress, running := packing()
-			for _, l := range progress.FinishedLayers() {
-				if !seen[l.Digest] && !yield(l) {
+			if !running {
+				return
+			}
+			layers := progress.FinishedLayers()
+			if i := slices.IndexFunc(layers, func(l ocispec.Descriptor) bool { return !seen[l.Digest] }); i >= 0 {
+				if seen[layers[i].Digest] = true; !yield(layers[i]) {
 					return
 				}
-				seen[l.Digest] = true
-			}
-			if !running || retry.Sleep(ctx, aheadInterval) != nil {
+			} else if retry.Sleep(ctx, aheadInterval) != nil {
 				return
 			}
 		}

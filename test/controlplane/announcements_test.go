@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
@@ -81,4 +82,40 @@ func TestMirrorReadsWhileModelIsPacked(t *testing.T) {
 		}
 		return ""
 	})
+}
+
+// TestEndOfPackingCutsNoRequest: the packing ends while layers are on their way to the second registry. None of them is
+// read or begun twice.
+func TestEndOfPackingCutsNoRequest(t *testing.T) {
+	const shard = 17 << 20
+	s := newSurroundings(t)
+	files := modelFiles(1, shard)
+	s.put(folder, files)
+	copying, packaged := make(chan struct{}), make(chan struct{})
+	s.failOSS(func(r *http.Request) osstest.Fault {
+		var off, end int64
+		if r.Method == http.MethodGet && strings.Contains(r.URL.Path, "model-3") && rangeOf(r, &off, &end) && end > shard*3/4 {
+			return osstest.Fault{Fault: faults.Fault{Wait: copying}}
+		}
+		return osstest.Fault{}
+	})
+	var begun atomic.Int64
+	s.fail(beijing, func(r *http.Request) faults.Fault {
+		if r.Method != http.MethodPatch || r.ContentLength < 1<<20 || !strings.HasPrefix(r.Header.Get("Content-Range"), "0-") {
+			return faults.Fault{}
+		}
+		if begun.Add(1) == 1 {
+			close(copying)
+		}
+		return faults.Fault{Wait: packaged}
+	})
+	s.start()
+	s.server.create(t, theSample(t, "one"))
+	s.server.until(t, "one", "Packaged", isTrue(v1alpha1.ConditionPackaged))
+	close(packaged)
+	s.server.until(t, "one", "Synced", isTrue(v1alpha1.ConditionSynced))
+	s.holds(beijing, "test/qwen3-8b", "v1", files)
+	if read := s.members[hangzhou].SentTotal(); begun.Load() != 4 || read > 4*shard+1<<20 {
+		t.Errorf("%d uploads of four shards have begun, and have read %d bytes of %d", begun.Load(), read, 4*shard)
+	}
 }
