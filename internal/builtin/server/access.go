@@ -15,6 +15,7 @@ import (
 
 	v2 "github.com/distribution/distribution/v3/registry/api/v2"
 	"github.com/gorilla/mux"
+	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/singleflight"
 	orasregistry "oras.land/oras-go/v2/registry"
 
@@ -28,7 +29,8 @@ import (
 type target struct {
 	kind       kind
 	repository string
-	tag        string // of a reservation
+	tag        string        // of a reservation
+	blob       digest.Digest // "" unless it is about a blob with a valid digest
 }
 
 type kind int
@@ -55,7 +57,7 @@ func parseTarget(r *http.Request) target {
 		if ref.ValidateRepository() != nil || ref.ValidateReferenceAsTag() != nil {
 			return target{}
 		}
-		return target{kindReservation, ref.Repository, ref.Reference}
+		return target{kind: kindReservation, repository: ref.Repository, tag: ref.Reference}
 	}
 	var match mux.RouteMatch
 	if !v2.Router().Match(r, &match) {
@@ -71,6 +73,9 @@ func parseTarget(r *http.Request) target {
 		to.kind = kindUpload
 	case v2.RouteNameBlob, v2.RouteNameTags:
 		to.kind = kindContent
+		if d := digest.Digest(match.Vars["digest"]); d.Validate() == nil {
+			to.blob = d
+		}
 	}
 	return to
 }

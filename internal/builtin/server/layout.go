@@ -44,6 +44,12 @@ func (l layout) in(repository, dir string) string {
 	return filepath.Join(string(l), "docker/registry/v2/repositories", repository, dir)
 }
 
+// hasLayer reports whether a repository may send a blob.
+func (l layout) hasLayer(repository string, d digest.Digest) bool {
+	link, err := os.ReadFile(filepath.Join(l.in(repository, layersDir), string(d.Algorithm()), d.Encoded(), "link"))
+	return err == nil && string(link) == d.String()
+}
+
 // repositories returns the names of all repositories. Names may be nested, such as a/b and a/b/c.
 func (l layout) repositories() (names []string, err error) {
 	root := l.in("", "")

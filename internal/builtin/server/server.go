@@ -19,6 +19,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -152,6 +153,9 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 	case kindReservation:
 		return s.serveReservation(w, r, to)
 	}
+	if r.Method == http.MethodGet && to.blob != "" && s.sendBlob(w, r, to) {
+		return nil
+	}
 	r = r.Clone(distributionapp.WithLogger(r.Context(), s.cfg.Log))
 	if isRead(r.Method) {
 		s.app.ServeHTTP(w, r)
@@ -159,6 +163,24 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 	}
 	limitMount(r, who)
 	return s.serveWrite(w, r, to)
+}
+
+// sendBlob sends a blob from its file. If it cannot, it writes nothing, and distribution says why. distribution itself
+// takes 4 MiB of memory for each request, and mirrors and copies read many ranges at once.
+func (s *Server) sendBlob(w http.ResponseWriter, r *http.Request, to target) (sent bool) {
+	if !s.layout.hasLayer(to.repository, to.blob) {
+		return false
+	}
+	file, err := os.Open(s.layout.blob(to.blob))
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set("Docker-Content-Digest", to.blob.String())
+	w.Header().Set("ETag", `"`+to.blob.String()+`"`)
+	http.ServeContent(w, r, "", time.Time{}, file)
+	return true
 }
 
 func isRead(method string) bool { return method == http.MethodGet || method == http.MethodHead }

@@ -12,6 +12,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -252,6 +253,35 @@ func TestWhoUsesTheRegistry(t *testing.T) {
 	must(t, err)
 	if f.open("b", "b/model").PushReference(t.Context(), image.Manifest, bytes.NewReader(raw), "stolen") == nil {
 		t.Error("a manifest may list the layers of another repository")
+	}
+}
+
+// It is not parallel, because it counts the allocations of the process.
+func TestRangesNeedLittleMemory(t *testing.T) {
+	f := newFixture(t)
+	layer := f.push("a", "v1", 1).Image.Layers[0].Digest
+	content, err := os.ReadFile(f.server.Load().layout.blob(layer))
+	must(t, err)
+	const requests, length = 50, 1000
+	var before, after runtime.MemStats
+	client := &http.Transport{TLSClientConfig: f.as("mirror").TLS}
+	defer client.CloseIdleConnections()
+	runtime.ReadMemStats(&before)
+	for i := range requests {
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://"+f.addr+"/v2/a/model/blobs/"+layer.String(), http.NoBody)
+		must(t, err)
+		req.Header.Set("Range", fmt.Sprintf("bytes=%d-%d", i*length, (i+1)*length-1))
+		resp, err := client.RoundTrip(req)
+		must(t, err)
+		got, err := io.ReadAll(resp.Body)
+		must(t, errors.Join(err, resp.Body.Close()))
+		if !bytes.Equal(got, content[i*length:][:length]) || resp.Header.Get("Docker-Content-Digest") != layer.String() {
+			t.Fatalf("range %d: %s with %d bytes, %v", i, resp.Status, len(got), resp.Header)
+		}
+	}
+	runtime.ReadMemStats(&after)
+	if each := (after.TotalAlloc - before.TotalAlloc) / requests; each > 1<<20 {
+		t.Errorf("a request allocates %d bytes", each)
 	}
 }
 
