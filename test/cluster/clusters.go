@@ -83,7 +83,7 @@ func (c *Cluster) startControlPlane(ctx context.Context, nodes int) error {
 	p := plan{
 		tools: c.world.cfg.Tools, kubernetes: c.kubernetes, options: c.options,
 		dir: filepath.Join(c.world.cfg.Dir, c.Name), ip: c.options.address(c.host.ip), bind: "0.0.0.0",
-		etcd: 2379, etcdPeer: 2380, port: 443, controllers: 10257, sched: 10259,
+		etcd: 2379, etcdPeer: 2380, port: 443, scheduler: true,
 		group: c.host.group(), inside: c.host.inside,
 	}
 	for i := range nodes {

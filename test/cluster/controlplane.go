@@ -57,17 +57,17 @@ const Admin = "admin"
 
 // plan says where a control plane runs.
 type plan struct {
-	tools, dir         string
-	kubernetes         suite
-	options            Options
-	ip, bind           string // the API server's address for clients, and the address on which it listens
-	etcd, etcdPeer     int    // ports on loopback
-	port               int    // the API server's
-	controllers, sched int    // health ports on loopback; 0: no such part
-	only               string // of the controllers, "" for all
-	nodes              []string
-	group              string
-	inside             func(argv ...string) []string
+	tools, dir     string
+	kubernetes     suite
+	options        Options
+	ip, bind       string // the API server's address for clients, and the address on which it listens
+	etcd, etcdPeer int    // ports on loopback
+	port           int    // the API server's
+	scheduler      bool
+	only           string // of the controllers, "" for all
+	nodes          []string
+	group          string
+	inside         func(argv ...string) []string
 }
 
 func newControlPlane(p plan) (*ControlPlane, error) {
@@ -115,19 +115,18 @@ func newControlPlane(p plan) (*ControlPlane, error) {
 		flags = append(flags, "--admission-control-config-file="+file)
 	}
 	c.APIServer = part(p.kubernetes.path("kube-apiserver"), c.answers, flags...)
-	if p.controllers > 0 {
-		c.Controllers = part(p.kubernetes.path("kube-controller-manager"), nil,
-			"--kubeconfig="+c.Kubeconfig("system:kube-controller-manager"), "--bind-address=127.0.0.1", fmt.Sprintf("--secure-port=%d", p.controllers),
-			"--service-account-private-key-file="+c.ca.path("accounts.key"), "--root-ca-file="+c.ca.path("ca.crt"),
-			"--use-service-account-credentials=true", "--leader-elect=false",
-			"--controllers="+cmp.Or(p.only, "*"),
-			// For tests that kill a node: the controller notices it within seconds.
-			"--node-monitor-grace-period=8s", "--node-monitor-period=1s",
-		)
-	}
-	if p.sched > 0 {
+	// Controllers and scheduler open no port: nobody asks them, and a port can be taken before they start.
+	c.Controllers = part(p.kubernetes.path("kube-controller-manager"), nil,
+		"--kubeconfig="+c.Kubeconfig("system:kube-controller-manager"), "--secure-port=0",
+		"--service-account-private-key-file="+c.ca.path("accounts.key"), "--root-ca-file="+c.ca.path("ca.crt"),
+		"--use-service-account-credentials=true", "--leader-elect=false",
+		"--controllers="+cmp.Or(p.only, "*"),
+		// For tests that kill a node: the controller notices it within seconds.
+		"--node-monitor-grace-period=8s", "--node-monitor-period=1s",
+	)
+	if p.scheduler {
 		c.Scheduler = part(p.kubernetes.path("kube-scheduler"), nil,
-			"--kubeconfig="+c.Kubeconfig("system:kube-scheduler"), "--bind-address=127.0.0.1", fmt.Sprintf("--secure-port=%d", p.sched),
+			"--kubeconfig="+c.Kubeconfig("system:kube-scheduler"), "--secure-port=0",
 			"--leader-elect=false",
 		)
 	}
@@ -332,7 +331,7 @@ func StartControlPlane(ctx context.Context, tools, dir string) (*ControlPlane, e
 }
 
 func startOnLoopback(ctx context.Context, tools, dir string) (*ControlPlane, error) {
-	ports, err := freePorts(ctx, 4)
+	ports, err := freePorts(ctx, 3)
 	if err != nil {
 		return nil, err
 	}
@@ -341,7 +340,7 @@ func startOnLoopback(ctx context.Context, tools, dir string) (*ControlPlane, err
 	}
 	c, err := newControlPlane(plan{
 		tools: tools, kubernetes: suite{dir: tools}, dir: dir, ip: "127.0.0.1", bind: "127.0.0.1", etcd: ports[0], etcdPeer: ports[1], port: ports[2],
-		controllers: ports[3], only: "persistentvolume-binder-controller,persistentvolume-protection-controller,persistentvolumeclaim-protection-controller,garbage-collector-controller,namespace-controller,serviceaccount-controller",
+		only:   "persistentvolume-binder-controller,persistentvolume-protection-controller,persistentvolumeclaim-protection-controller,garbage-collector-controller,namespace-controller,serviceaccount-controller",
 		inside: func(argv ...string) []string { return argv },
 	})
 	if err != nil {
