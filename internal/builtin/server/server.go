@@ -176,9 +176,11 @@ func (s *Server) sendBlob(w http.ResponseWriter, r *http.Request, to target) (se
 		return false
 	}
 	defer file.Close()
-	w.Header().Set("Content-Type", "application/octet-stream")
-	w.Header().Set("Docker-Content-Digest", to.blob.String())
-	w.Header().Set("ETag", `"`+to.blob.String()+`"`)
+	info, err := file.Stat()
+	if err != nil {
+		return false
+	}
+	pullapi.HeadBlob(w, to.blob, info.Size()) // only sets headers; ServeContent corrects the length of a range
 	http.ServeContent(w, r, "", time.Time{}, file)
 	return true
 }
