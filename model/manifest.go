@@ -110,9 +110,19 @@ func DescribeImage(layers []Layer) (*Documents, error) {
 	if d.Index, err = newDocument(ocispec.MediaTypeImageIndex, index); err != nil {
 		return nil, err
 	}
-	modelPackConfig, modelPack, err := modelPackManifest(layers, descs)
+	modelPackConfig, modelPack, err := modelPackManifest(layers, descs, Metadata{})
 	d.Configs, d.ModelPack = append(d.Configs, modelPackConfig), modelPack
 	return d, err
+}
+
+// SetMetadata writes the metadata into the ModelPack config. The other documents stay as they are. layers are those of
+// DescribeImage.
+func (d *Documents) SetMetadata(layers []Layer, metadata Metadata) error {
+	descs, err := layerDescriptors(layers)
+	if err == nil {
+		d.Configs[len(d.Configs)-1], d.ModelPack, err = modelPackManifest(layers, descs, metadata)
+	}
+	return err
 }
 
 // addManifest adds a manifest and its config to d and to index. annotations are those of the
@@ -169,12 +179,19 @@ func layerDescriptors(layers []Layer) ([]ocispec.Descriptor, error) {
 	return descs, nil
 }
 
-// modelPackConfig is the smallest valid config of the CNCF ModelPack spec (v0.0.7, which uses the spelling "diffIds").
-// It has neither a name nor a date, so that equal layers give equal digests.
+// modelPackConfig is a config of the CNCF ModelPack spec (v0.0.7, which uses the spelling "diffIds"). It has neither a
+// name nor a date, so that equal layers give equal digests.
 type modelPackConfig struct {
-	Descriptor struct{} `json:"descriptor"`
-	Config     struct {
-		Format string `json:"format,omitempty"`
+	Descriptor struct {
+		Family   string   `json:"family,omitempty"`
+		Licenses []string `json:"licenses,omitempty"`
+	} `json:"descriptor"`
+	Config struct {
+		Architecture string `json:"architecture,omitempty"`
+		Format       string `json:"format,omitempty"`
+		ParamSize    string `json:"paramSize,omitempty"`
+		Precision    string `json:"precision,omitempty"`
+		Quantization string `json:"quantization,omitempty"`
 	} `json:"config"`
 	ModelFS struct {
 		Type    string          `json:"type"`
@@ -182,8 +199,11 @@ type modelPackConfig struct {
 	} `json:"modelfs"`
 }
 
-func modelPackManifest(layers []Layer, descs []ocispec.Descriptor) (config, manifest Document, err error) {
+func modelPackManifest(layers []Layer, descs []ocispec.Descriptor, m Metadata) (config, manifest Document, err error) {
 	var c modelPackConfig
+	c.Descriptor.Family, c.Descriptor.Licenses = m.Family, m.Licenses
+	c.Config.Architecture, c.Config.ParamSize = m.Architecture, m.ParamSize()
+	c.Config.Precision, c.Config.Quantization = m.Precision, m.Quantization
 	c.ModelFS.Type = "layers"
 	blobs := make([]ocispec.Descriptor, len(descs))
 	for i, desc := range descs {

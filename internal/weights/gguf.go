@@ -25,18 +25,21 @@ const (
 // valueBytes are the sizes of the types of metadata that have a fixed size.
 var valueBytes = map[int64]int64{0: 1, 1: 1, 2: 2, 3: 2, 4: 4, 5: 4, 6: 4, 7: 1, 10: 8, 11: 8, 12: 8}
 
-// blocks has ggml_blck_size and ggml_type_size for each ggml_type (llama.cpp, ggml.h).
-var blocks = map[int64]struct{ elements, bytes int64 }{
-	0: {1, 4}, 1: {1, 2}, 28: {1, 8}, 30: {1, 2}, // F32, F16, F64, BF16
-	24: {1, 1}, 25: {1, 2}, 26: {1, 4}, 27: {1, 8}, // I8, I16, I32, I64
-	41: {128, 18}, 42: {64, 18}, 2: {32, 18}, 3: {32, 20}, // Q1_0, Q2_0, Q4_0, Q4_1
-	6: {32, 22}, 7: {32, 24}, 8: {32, 34}, 9: {32, 36}, // Q5_0, Q5_1, Q8_0, Q8_1
-	10: {256, 84}, 11: {256, 110}, 12: {256, 144}, // Q2_K, Q3_K, Q4_K
-	13: {256, 176}, 14: {256, 210}, 15: {256, 292}, // Q5_K, Q6_K, Q8_K
-	19: {256, 50}, 29: {256, 56}, // IQ1_S, IQ1_M
-	16: {256, 66}, 17: {256, 74}, 22: {256, 82}, // IQ2_XXS, IQ2_XS, IQ2_S
-	18: {256, 98}, 21: {256, 110}, 20: {32, 18}, 23: {256, 136}, // IQ3_XXS, IQ3_S, IQ4_NL, IQ4_XS
-	34: {256, 54}, 35: {256, 66}, 39: {32, 17}, 40: {64, 36}, // TQ1_0, TQ2_0, MXFP4, NVFP4
+// blocks has the name, ggml_blck_size and ggml_type_size of each ggml_type (llama.cpp, ggml.h).
+var blocks = map[int64]struct {
+	name            string
+	elements, bytes int64
+}{
+	0: {"F32", 1, 4}, 1: {"F16", 1, 2}, 28: {"F64", 1, 8}, 30: {"BF16", 1, 2},
+	24: {"I8", 1, 1}, 25: {"I16", 1, 2}, 26: {"I32", 1, 4}, 27: {"I64", 1, 8},
+	41: {"Q1_0", 128, 18}, 42: {"Q2_0", 64, 18}, 2: {"Q4_0", 32, 18}, 3: {"Q4_1", 32, 20},
+	6: {"Q5_0", 32, 22}, 7: {"Q5_1", 32, 24}, 8: {"Q8_0", 32, 34}, 9: {"Q8_1", 32, 36},
+	10: {"Q2_K", 256, 84}, 11: {"Q3_K", 256, 110}, 12: {"Q4_K", 256, 144},
+	13: {"Q5_K", 256, 176}, 14: {"Q6_K", 256, 210}, 15: {"Q8_K", 256, 292},
+	19: {"IQ1_S", 256, 50}, 29: {"IQ1_M", 256, 56},
+	16: {"IQ2_XXS", 256, 66}, 17: {"IQ2_XS", 256, 74}, 22: {"IQ2_S", 256, 82},
+	18: {"IQ3_XXS", 256, 98}, 21: {"IQ3_S", 256, 110}, 20: {"IQ4_NL", 32, 18}, 23: {"IQ4_XS", 256, 136},
+	34: {"TQ1_0", 256, 54}, 35: {"TQ2_0", 256, 66}, 39: {"MXFP4", 32, 17}, 40: {"NVFP4", 64, 36},
 }
 
 var errCut = errors.New("the file ends in its header")
@@ -47,16 +50,17 @@ type ggufReader struct {
 	bigEndian bool
 	at, size  int64
 	err       error
+	contents  *Contents
 }
 
 // readGGUF reads the layout that llama.cpp reads in ggml/src/gguf.cpp: counts, metadata, a
-// description of each tensor, and padding up to the tensors' data.
-func readGGUF(r io.Reader, size int64) (Header, error) {
+// description of each tensor, and padding up to the tensors' data. It adds what it finds to contents.
+func readGGUF(r io.Reader, size int64, contents *Contents) (Header, error) {
 	start := make([]byte, min(size, 8))
 	if _, err := io.ReadFull(r, start); err != nil {
 		return Header{}, err
 	}
-	g := ggufReader{at: 8, size: size}
+	g := ggufReader{at: 8, size: size, contents: contents}
 	switch string(start) {
 	case "GGUF\x02\x00\x00\x00", "GGUF\x03\x00\x00\x00":
 	case "GGUF\x00\x00\x00\x03":
@@ -84,6 +88,11 @@ func readGGUF(r io.Reader, size int64) (Header, error) {
 
 func (g *ggufReader) readMetadata() (alignment, parts int64) {
 	alignment = 32
+	texts := map[string]*string{
+		"general.architecture": &g.contents.Architecture,
+		"general.license":      &g.contents.License,
+		"general.license.name": &g.contents.LicenseName,
+	}
 	for n := g.number(8, maxGGUFHeader); n > 0 && g.err == nil; n-- {
 		key := string(g.bytes(g.number(8, maxName)))
 		switch kind := g.number(4, maxSize); {
@@ -93,6 +102,8 @@ func (g *ggufReader) readMetadata() (alignment, parts int64) {
 			alignment = g.number(4, maxSize)
 		case key == "split.count" && kind == typeUint16:
 			parts = g.number(2, maxSize)
+		case texts[key] != nil && kind == typeString:
+			*texts[key] = g.shortText()
 		case kind == typeArray:
 			kind = g.number(4, maxSize)
 			g.skipValues(kind, g.number(8, maxGGUFHeader))
@@ -101,6 +112,16 @@ func (g *ggufReader) readMetadata() (alignment, parts int64) {
 		}
 	}
 	return alignment, parts
+}
+
+// shortText reads a string. It skips one of more than maxName bytes, such as the whole text of a licence.
+func (g *ggufReader) shortText() string {
+	n := g.number(8, maxGGUFHeader)
+	if n > maxName {
+		g.skip(n)
+		return ""
+	}
+	return string(g.bytes(n))
 }
 
 func (g *ggufReader) skipValues(kind, n int64) {
@@ -130,6 +151,7 @@ func (g *ggufReader) readTensors(n int64) (end int64, doubt string) {
 		}
 		kind := g.number(4, maxSize)
 		offset := g.number(8, maxSize)
+		g.contents.add(blocks[kind].name, elements)
 		if offset < lastOffset {
 			continue
 		}

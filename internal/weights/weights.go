@@ -1,5 +1,6 @@
 // Package weights knows the names and headers of files with a model's weights. Sources and package
-// publish use it to find interrupted downloads. It needs at most 1 MiB of memory for any header.
+// publish use it to find interrupted downloads, and package modelfacts to describe a model. ReadHeader needs at most
+// 1 MiB of memory for any header.
 package weights
 
 import (
@@ -41,7 +42,7 @@ const ProbeBytes = 9
 func ReadHeader(name string, r io.Reader, size int64) (h Header, err error) {
 	switch {
 	case IsGGUF(name):
-		h, err = readGGUF(r, size)
+		h, err = readGGUF(r, size, &Contents{Elements: map[string]int64{}})
 	case HasHeader(name):
 		h.MinSize, err = readSafetensors(r, size)
 	}

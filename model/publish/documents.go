@@ -18,7 +18,7 @@ import (
 // pushDocuments pushes the manifests of an image and everything that they refer to except the layers.
 // Each document is pushed after those that it refers to, and the tag is written last. So the image
 // becomes visible only when it is complete. modelPack is empty if the registry refuses it.
-func (d *destination) pushDocuments(ctx context.Context, docs *model.Documents, tag string) (modelPack ocispec.Descriptor, err error) {
+func (d *destination) pushDocuments(ctx context.Context, docs *model.Documents, layers []model.Layer, tag string) (modelPack ocispec.Descriptor, err error) {
 	if n := docs.Table.Desc.Size; n > model.MaxTable {
 		return modelPack, fmt.Errorf("the model has too many files: its file table would have %d bytes, the limit is %d", n, model.MaxTable)
 	}
@@ -26,6 +26,15 @@ func (d *destination) pushDocuments(ctx context.Context, docs *model.Documents, 
 		if n := manifest.Desc.Size; n > model.MaxManifest {
 			return modelPack, fmt.Errorf("a manifest would have %d bytes, registries take %d", n, model.MaxManifest)
 		}
+	}
+	tagged, isKept, err := d.keptModelPack(ctx, docs.ModelPack, d.lookUpTag(ctx, tag+model.ModelPackSuffix))
+	if isKept {
+		docs.ModelPack, docs.Configs = tagged, docs.Configs[:len(docs.Configs)-1]
+	} else if err == nil {
+		err = d.addMetadata(ctx, docs, layers)
+	}
+	if err != nil {
+		return modelPack, err
 	}
 	for _, doc := range slices.Concat([]model.Document{docs.Table}, docs.Configs, docs.Manifests, []model.Document{docs.Index}) {
 		if err := d.pushDocument(ctx, doc); err != nil {
@@ -82,6 +91,11 @@ func (d *destination) writeTags(ctx context.Context, image, modelPack model.Docu
 		first.names = image.Desc.Digest
 	}
 	if modelPack.Raw != nil {
+		if tagged, isKept, err := d.keptModelPack(ctx, modelPack, second); err != nil {
+			return modelPack.Desc, err
+		} else if isKept {
+			modelPack = tagged
+		}
 		if err := d.setTag(ctx, modelPack, second); d.doWithoutModelPack(err, first.tag) {
 			modelPack = model.Document{}
 		} else if err != nil {
@@ -93,9 +107,11 @@ func (d *destination) writeTags(ctx context.Context, image, modelPack model.Docu
 
 // tagState is what the registry has said about a tag.
 type tagState struct {
-	tag   string
-	names digest.Digest
-	err   error
+	tag       string
+	names     digest.Digest
+	mediaType string
+	size      int64
+	err       error
 }
 
 // imageTags are the two tags of a model image.
@@ -113,7 +129,7 @@ func (d *destination) lookUpTags(ctx context.Context, tag string, hasModelPack b
 
 func (d *destination) lookUpTag(ctx context.Context, tag string) tagState {
 	desc, err := d.Resolve(ctx, tag)
-	return tagState{tag, desc.Digest, err}
+	return tagState{tag, desc.Digest, desc.MediaType, desc.Size, err}
 }
 
 // setTag tags a manifest. It does not write a tag that is right already, because registries with

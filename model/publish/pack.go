@@ -218,7 +218,7 @@ func (p *packer) finishImage(ctx context.Context, cfg PackConfig) (*PackResult, 
 	result.Image = &model.Image{
 		Reference: cfg.Tag, Index: index, Manifest: docs.Manifests[0].Desc, Table: docs.Table.Desc, Layers: p.layers,
 	}
-	result.ModelPack, err = p.dest.pushDocuments(ctx, docs, cfg.Tag)
+	result.ModelPack, err = p.dest.pushDocuments(ctx, docs, p.layers, cfg.Tag)
 	return result, err
 }
 

@@ -75,7 +75,7 @@ func (c *copier) finishRestored(ctx context.Context, cfg CopyConfig, layers []mo
 		return err
 	}
 	result.Root, result.Manifests, result.Blobs = docs.Index.Desc, len(docs.Manifests)+2, 2*len(layers)+len(docs.Configs)+1
-	result.ModelPack, err = c.dest.pushDocuments(ctx, docs, cfg.ToTag)
+	result.ModelPack, err = c.dest.pushDocuments(ctx, docs, layers, cfg.ToTag)
 	return err
 }
 

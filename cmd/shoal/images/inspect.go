@@ -14,6 +14,7 @@ import (
 	"github.com/shoal-project/shoal/internal/table"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/ordinary"
+	"github.com/shoal-project/shoal/model/publish"
 )
 
 func inspectCommand() *cobra.Command {
@@ -23,7 +24,7 @@ func inspectCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:     "inspect REF",
-		Short:   "Show the layers and files of a model image",
+		Short:   "Show the metadata, layers and files of a model image",
 		Example: "  shoal inspect registry.example.com/models/qwen3-8b:v2",
 		Args:    wantArgs("REF"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -39,7 +40,11 @@ func inspectCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return printImage(cmd.OutOrStdout(), asJSON, args[0], image)
+			metadata, err := publish.ReadMetadata(cmd.Context(), repo, image.Layers)
+			if err != nil {
+				fmt.Fprintf(cmd.ErrOrStderr(), "warning: the metadata of the model is not shown: %v\n", err)
+			}
+			return printImage(cmd.OutOrStdout(), asJSON, args[0], image, metadata)
 		},
 	}
 	from.register(cmd, "", "the registry")
@@ -47,9 +52,9 @@ func inspectCommand() *cobra.Command {
 	return cmd
 }
 
-func printImage(w io.Writer, asJSON bool, reference string, image *model.Image) error {
+func printImage(w io.Writer, asJSON bool, reference string, image *model.Image, metadata model.Metadata) error {
 	if asJSON {
-		return json.NewEncoder(w).Encode(map[string]any{"digest": image.Digest(), "layers": image.Layers})
+		return json.NewEncoder(w).Encode(map[string]any{"digest": image.Digest(), "layers": image.Layers, "metadata": metadata})
 	}
 	files, size := image.CountFiles()
 	rows := [][]string{{"LAYER", "SIZE", "FILE", "SHA256"}}
@@ -61,8 +66,23 @@ func printImage(w io.Writer, asJSON bool, reference string, image *model.Image) 
 			rows = append(rows, []string{table.Digest(l.Digest.String()), table.Bytes(f.Size), f.Path, table.Digest(f.SHA256.String())})
 		}
 	}
-	_, err := fmt.Fprintf(w, "%s@%s\n%d layers, %d files, %s\n\n%s", reference, image.Digest(), len(image.Layers), files, table.Bytes(size), table.Text(rows))
+	_, err := fmt.Fprintf(w, "%s@%s\n%d layers, %d files, %s\n%s\n%s",
+		reference, image.Digest(), len(image.Layers), files, table.Bytes(size), metadataLines(metadata), table.Text(rows))
 	return err
+}
+
+// metadataLines returns a line for each thing that is known about the model.
+func metadataLines(m model.Metadata) string {
+	var text strings.Builder
+	for _, row := range [][2]string{
+		{"architecture", m.Architecture}, {"parameters", m.ParamSize()}, {"precision", m.Precision},
+		{"quantization", m.Quantization}, {"licence", strings.Join(m.Licenses, ", ")},
+	} {
+		if row[1] != "" {
+			fmt.Fprintf(&text, "%-13s %s\n", row[0]+":", row[1])
+		}
+	}
+	return text.String()
 }
 
 // printOrdinaryImage prints the layers of an image without Shoal's metadata. Its files are only known after a download.

@@ -1,0 +1,88 @@
+package weights
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"io"
+)
+
+// Contents is what the header of a file says about the model.
+type Contents struct {
+	// Elements is the number of elements in all tensors, by the name that the format has for their type, such as BF16
+	// or Q4_K. The name of an unknown type of GGUF is "".
+	Elements map[string]int64
+	// Architecture, License and LicenseName are the keys general.architecture, general.license and
+	// general.license.name of a GGUF file.
+	Architecture, License, LicenseName string
+}
+
+// maxDescribed is the longest safetensors header that ReadContents reads. Headers of real shards have below 1 MB.
+const maxDescribed = 16 << 20
+
+// ReadContents reads the header of a file of size bytes from r. ok is false if the header is not understood. The error
+// is always that of r.
+func ReadContents(name string, r io.Reader, size int64) (c Contents, ok bool, err error) {
+	c.Elements = map[string]int64{}
+	switch {
+	case IsGGUF(name):
+		var h Header
+		if h, err = readGGUF(r, size, &c); h.MinSize > size {
+			return Contents{}, false, nil
+		}
+	case HasHeader(name):
+		err = readTensorTypes(r, size, &c)
+	default:
+		err = errNoSafetensors
+	}
+	if _, isUnclear := errors.AsType[unclear](err); isUnclear {
+		return Contents{}, false, nil
+	}
+	return c, err == nil, err
+}
+
+// add counts the elements of a tensor. The sum stops at maxSize, so that it cannot overflow.
+func (c *Contents) add(kind string, elements int64) {
+	c.Elements[kind] = min(c.Elements[kind]+elements, maxSize)
+}
+
+// readTensorTypes counts the elements of a safetensors file.
+func readTensorTypes(r io.Reader, size int64, c *Contents) error {
+	if size < 8 {
+		return errNoSafetensors
+	}
+	var length uint64
+	if err := binary.Read(r, binary.LittleEndian, &length); err != nil {
+		return err
+	}
+	if length > uint64(min(size-8, maxDescribed)) {
+		return errNoSafetensors
+	}
+	text := make([]byte, length)
+	if _, err := io.ReadFull(r, text); err != nil {
+		return err
+	}
+	var entries map[string]json.RawMessage
+	if json.Unmarshal(text, &entries) != nil {
+		return errBadJSON
+	}
+	delete(entries, "__metadata__")
+	for _, raw := range entries {
+		var tensor struct {
+			Type  string  `json:"dtype"`
+			Shape []int64 `json:"shape"`
+		}
+		if json.Unmarshal(raw, &tensor) != nil {
+			return errBadJSON
+		}
+		elements := int64(1)
+		for _, n := range tensor.Shape {
+			if n < 0 || n > maxSize/max(elements, 1) {
+				return errBadJSON
+			}
+			elements *= n
+		}
+		c.add(tensor.Type, elements)
+	}
+	return nil
+}
