@@ -36,6 +36,8 @@ type Files struct {
 const (
 	// maxText is how much of a configuration, model card or licence is read, in bytes.
 	maxText = 1 << 20
+	// maxShards is the most headers that are read. Models with a trillion parameters have about 300 shards.
+	maxShards = 2000
 	// parallelReads hides the round trips to a registry.
 	parallelReads = 8
 )
@@ -69,7 +71,11 @@ func Read(ctx context.Context, files Files) (Facts, error) {
 	readFirst(&card, "README.md", "readme.md")
 	readFirst(&license, "LICENSE", "LICENSE.txt", "LICENSE.md")
 	var mu sync.Mutex
-	for i, name := range mainWeights(files.Sizes) {
+	shards := mainWeights(files.Sizes)
+	if len(shards) > maxShards {
+		shards = nil
+	}
+	for i, name := range shards {
 		group.Go(func() error {
 			contents, ok, err := files.readContents(ctx, name)
 			mu.Lock()

@@ -18,7 +18,10 @@ type Contents struct {
 }
 
 // maxDescribed is the longest safetensors header that ReadContents reads. Headers of real shards have below 1 MB.
-const maxDescribed = 16 << 20
+const maxDescribed = 4 << 20
+
+// maxTypes and maxTypeName limit what a header can make the caller keep. safetensors has about 20 types.
+const maxTypes, maxTypeName = 32, 16
 
 // ReadContents reads the header of a file of size bytes from r. ok is false if the header is not understood. The error
 // is always that of r.
@@ -72,7 +75,7 @@ func readTensorTypes(r io.Reader, size int64, c *Contents) error {
 			Type  string  `json:"dtype"`
 			Shape []int64 `json:"shape"`
 		}
-		if json.Unmarshal(raw, &tensor) != nil {
+		if json.Unmarshal(raw, &tensor) != nil || len(tensor.Type) > maxTypeName || len(c.Elements) > maxTypes {
 			return errBadJSON
 		}
 		elements := int64(1)
