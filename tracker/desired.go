@@ -42,6 +42,8 @@ type desiredSet struct {
 	models     []wire.DesiredModel     // sorted by name; the maps and lists below contain indexes into it
 	forAll     []int                   // models that all nodes preload
 	byNode     map[string][]int        // models that list the node
+	requested  map[string][]int        // models that list the node as requested
+	byImage    map[string][]int        // models by their wire.ImageID
 	chosen     map[int]map[string]bool // for models that need a choice: the nodes that preload them (preload.go)
 	renewed    time.Time               // when the controller last called
 }
@@ -64,6 +66,7 @@ func newDesiredSet(cluster string, msg wire.Desired) (*desiredSet, error) {
 	slices.Sort(msg.Registries)
 	slices.SortFunc(models, func(a, b wire.DesiredModel) int { return cmp.Compare(a.Name, b.Name) })
 	d := &desiredSet{cluster: cluster, registries: slices.Compact(msg.Registries), models: models, byNode: map[string][]int{}}
+	d.requested, d.byImage = map[string][]int{}, map[string][]int{}
 	for i := range models {
 		m := &models[i]
 		if err := checkModel(m); err != nil {
@@ -73,7 +76,12 @@ func newDesiredSet(cluster string, msg wire.Desired) (*desiredSet, error) {
 			return nil, refuse(http.StatusBadRequest, "model %q is twice in the desired set: name the nodes of both in one", m.Name)
 		}
 		m.Cluster = cluster
-		d.images = append(d.images, wire.ImageID(m.Reference))
+		id := wire.ImageID(m.Reference)
+		d.images, d.byImage[id] = append(d.images, id), append(d.byImage[id], i)
+		m.Requested = slices.Compact(slices.Sorted(slices.Values(m.Requested)))
+		for _, n := range m.Requested {
+			d.requested[n] = append(d.requested[n], i)
+		}
 		if m.AllNodes {
 			m.Nodes = nil
 			d.forAll = append(d.forAll, i)
@@ -109,7 +117,7 @@ func checkModel(m *wire.DesiredModel) error {
 	if needsChoice(*m) && m.AllNodes {
 		return refuse(http.StatusBadRequest, "model %q has allNodes together with nodeCount or paused: list the nodes instead of allNodes", m.Name)
 	}
-	for _, n := range m.Nodes {
+	for _, n := range slices.Concat(m.Nodes, m.Requested) {
 		if err := checkName("a node's name", n); err != nil {
 			return err
 		}

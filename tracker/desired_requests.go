@@ -136,9 +136,11 @@ func newDesiredReply(sets []*desiredSet, node string, who caller) (wire.DesiredR
 	return reply, nil
 }
 
-// nodeView returns the models that a node preloads, without logins and lists of nodes.
+// nodeView returns the models that a node should have, without logins and lists of nodes.
 func (d *desiredSet) nodeView(node string) []wire.DesiredModel {
-	indexes := d.modelsFor(node)
+	indexes := append(d.modelsFor(node), d.requested[node]...)
+	slices.Sort(indexes)
+	indexes = slices.Compact(indexes)
 	models := make([]wire.DesiredModel, len(indexes))
 	for i, m := range indexes {
 		models[i] = d.models[m]
@@ -164,7 +166,7 @@ func (d *desiredSet) wholeView(who caller) []wire.DesiredModel {
 }
 
 func removeNodes(m *wire.DesiredModel) {
-	m.Nodes, m.AllNodes, m.NodeCount, m.Paused = nil, false, 0, false
+	m.Nodes, m.Requested, m.AllNodes, m.NodeCount, m.Paused = nil, nil, false, 0, false
 }
 
 // getModel handles GET /v1/model?name=.
@@ -182,7 +184,7 @@ func (s *Server) getModel(w http.ResponseWriter, r *http.Request, who caller) er
 	if err != nil {
 		return err
 	}
-	m.Login, m.Nodes = nil, nil
+	m.Login, m.Nodes, m.Requested = nil, nil, nil
 	return writeJSON(w, http.StatusOK, m)
 }
 

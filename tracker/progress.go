@@ -78,6 +78,8 @@ func compareModels(a, b wire.ModelProgress) int {
 // are equal, and the sender was not silent in between.
 func (r *report) follow(previous *report) (changed bool) {
 	slices.SortFunc(r.Models, compareModels) // peers send them in this order already
+	slices.Sort(r.Unused)
+	r.Unused = slices.Compact(r.Unused)
 	r.rates = make(map[string]rate, len(r.Models))
 	for i := range r.Models {
 		m := &r.Models[i]
@@ -88,7 +90,7 @@ func (r *report) follow(previous *report) (changed bool) {
 		r.rates[m.Name] = known.update(m, r.at)
 	}
 	return previous == nil || previous.isSilent(r.at) || r.Throttled != previous.Throttled ||
-		!slices.Equal(r.Models, previous.Models) || !slices.Equal(r.Problems, previous.Problems)
+		!slices.Equal(r.Models, previous.Models) || !slices.Equal(r.Unused, previous.Unused) || !slices.Equal(r.Problems, previous.Problems)
 }
 
 // add stores a report. It returns the number of nodes, and false if a new node would exceed the limit.
@@ -240,6 +242,7 @@ func limitTexts(p *wire.Progress) {
 		}
 		m.Error = m.Error[:min(len(m.Error), maxError)]
 		m.Note = m.Note[:min(len(m.Note), maxError)]
+		m.SecondCopy = m.SecondCopy[:min(len(m.SecondCopy), maxNote)]
 	}
 	p.Throttled = p.Throttled[:min(len(p.Throttled), maxNote)]
 	p.Problems = p.Problems[:min(len(p.Problems), maxProblems)]

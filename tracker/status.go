@@ -243,15 +243,17 @@ func (s *Server) getHolders(w http.ResponseWriter, r *http.Request, who caller) 
 	}
 	var found wire.Holders
 	left := wire.MaxAnswer - replyOverhead
+	image := wire.ImageID(m.Reference)
 	for _, node := range s.progress.inCluster(who.id.Cluster) {
 		has := node.find(&m)
-		if wire.IsMirror(node.Node) || has == nil || has.State != stateReady {
+		isUnused := has == nil && slices.Contains(node.Unused, image)
+		if wire.IsMirror(node.Node) || !isUnused && (has == nil || has.State != stateReady) {
 			continue
 		}
 		if left -= len(node.Node) + len(`"",`); left < 0 { // the list already has thousands of nodes, which is enough
 			break
 		}
-		if isInMemory(has) {
+		if !isUnused && isInMemory(has) {
 			found.InMemory = append(found.InMemory, node.Node)
 		} else {
 			found.OnDisk = append(found.OnDisk, node.Node)

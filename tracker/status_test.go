@@ -289,3 +289,34 @@ func TestSilentNode(t *testing.T) {
 	r.report("a", wire.ModelProgress{State: stateReady})
 	check("it is back", 1, 0, 0)
 }
+
+// TestNodesBesideThePreload: a requested node is told to fetch a model, and a node with an unused copy holds it. Neither
+// counts as preloading it.
+func TestNodesBesideThePreload(t *testing.T) {
+	r := newRegion(t, Config{})
+	c := r.client()
+	m := wire.DesiredModel{Name: "m", Reference: "r.example/m:1", Nodes: []string{"a"}, Requested: []string{"b", "a"}}
+	r.desire(m)
+	r.clock.advance(allReportedAfter)
+	for _, node := range []string{"a", "b"} {
+		if models := r.desired(node, "", 0).Models; len(models) != 1 || models[0].Requested != nil {
+			t.Errorf("%s should have %+v", node, models)
+		}
+	}
+	r.report("a", wire.ModelProgress{State: stateReady, Bytes: 100, SecondCopy: "other mounts"})
+	r.report("b", wire.ModelProgress{State: stateFailed, Error: "disk full"})
+	before := status(t, c, 0, 0).Models[0]
+	if got := fmt.Sprint(before.Wanted, before.Failed, before.FailedRequests, before.SecondCopies); got != "1 0 [{b disk full}] {1 {a other mounts}}" {
+		t.Errorf("the status is %s", got)
+	}
+	if err := c.Report(t.Context(), wire.Progress{Node: "c", Unused: []string{wire.ImageID(m.Reference), "another"}}); err != nil {
+		t.Fatal(err)
+	}
+	r.clock.advance(time.Second)
+	if after := status(t, c, 0, 0).Models[0]; after.HoldersRevision == before.HoldersRevision || after.OnDisk != 1 {
+		t.Errorf("with an unused copy: %+v", after)
+	}
+	if holders, err := c.Holders(t.Context(), "m"); err != nil || fmt.Sprint(holders) != "{[] [a c]}" {
+		t.Errorf("holders are %v, %v", holders, err)
+	}
+}

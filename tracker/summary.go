@@ -62,6 +62,18 @@ func summarize(set *desiredSet, reports []*report, now time.Time) []wire.ModelSt
 				all[k].Fetching++
 			}
 		}
+		for _, id := range r.Unused {
+			for _, k := range set.byImage[id] {
+				if progress[k] == nil {
+					all[k].onDisk += node
+				}
+			}
+		}
+		for _, k := range set.requested[r.Node] {
+			if m := progress[k]; m != nil && m.State == stateFailed {
+				all[k].FailedRequests = appendNote(all[k].FailedRequests, r.Node, m.Error)
+			}
+		}
 		for _, k := range set.modelsFor(r.Node) {
 			if silent {
 				all[k].Silent++
@@ -113,8 +125,12 @@ func addReporter(all *wire.Reporters, r *report, reason string) {
 	if i < 0 {
 		return
 	}
+	countReporter(all, r.Node, r.Problems[i].Message)
+}
+
+func countReporter(all *wire.Reporters, node, message string) {
 	if all.Count++; all.Count == 1 {
-		all.First = wire.NodeNote{Node: r.Node, Message: r.Problems[i].Message}
+		all.First = wire.NodeNote{Node: node, Message: message}
 	}
 }
 
@@ -179,6 +195,9 @@ func (s *modelSummary) addWanted(r *report, m *wire.ModelProgress, tier string) 
 		s.OnDisk++
 		if isInMemory(m) {
 			s.InMemory++
+		}
+		if m.SecondCopy != "" {
+			countReporter(&s.SecondCopies, r.Node, m.SecondCopy)
 		}
 	case stateFailed:
 		s.Failed++

@@ -29,6 +29,10 @@ type DesiredModel struct {
 	// NodeCount is how many of Nodes preload the model. The tracker chooses them, and replaces a node that is lost or
 	// cannot store the model. 0 means all of them.
 	NodeCount int `json:"nodeCount,omitempty"`
+	// Requested lists further nodes that fetch the model, because Pods wait for it. They do not count as preloading it.
+	Requested []string `json:"requested,omitempty"`
+	// ImageVolume means that Pods mount the model as an image volume. Nodes give its layers to their containerd.
+	ImageVolume bool `json:"imageVolume,omitempty"`
 	// Paused means that no further node fetches the model. Nodes that have it keep it.
 	Paused bool `json:"paused,omitempty"`
 	// Priority orders the models of a node. Models with a higher priority come first.

@@ -13,6 +13,9 @@ type Progress struct {
 	// Models are the models on the node. A mirror reports the desired models of all clusters, and each cluster sees
 	// only its own.
 	Models []ModelProgress `json:"models"`
+	// Unused has the ImageID of each model of the cluster that the node has completely, but not among Models: no Pod uses
+	// it, and the node does not preload it.
+	Unused []string `json:"unused,omitempty"`
 	// Problems concern the node itself, not one of its models.
 	Problems []Problem `json:"problems,omitempty"`
 	// Throttled is why the node slows down its transfers, such as "Pods wait for the CPU". "" means that it does not.
@@ -49,6 +52,8 @@ type ModelProgress struct {
 	NodeFault bool `json:"nodeFault,omitempty"`
 	// Note is information for people that is not an error.
 	Note string `json:"note,omitempty"`
+	// SecondCopy is why containerd has a copy of its own of an image volume, instead of links to the node's files.
+	SecondCopy string `json:"secondCopy,omitempty"`
 }
 
 // Problem is something on a node that a person has to correct.
@@ -132,6 +137,10 @@ type ModelStatus struct {
 	Throttled      int32      `json:"throttled,omitempty"`
 	Failures       []NodeNote `json:"failures,omitempty"`
 	ThrottledNodes []NodeNote `json:"throttledNodes,omitempty"`
+	// SecondCopies are the wanted nodes that report ModelProgress.SecondCopy.
+	SecondCopies Reporters `json:"secondCopies,omitzero"`
+	// FailedRequests names at most MaxNotes nodes of DesiredModel.Requested that cannot get the model now.
+	FailedRequests []NodeNote `json:"failedRequests,omitempty"`
 	// ReadyAt is when the last of the wanted nodes will probably have the model. It is zero if all nodes have it, or if
 	// there is no estimate.
 	ReadyAt time.Time `json:"readyAt,omitzero"`
