@@ -62,6 +62,9 @@ type Config struct {
 	KeepPulled time.Duration
 	// ContentStore is the folder of containerd's content store. See pullthrough.Config.
 	ContentStore string
+	// ContainerdSocket is the socket of the node's containerd, which gets the models that Pods mount as image volumes. ""
+	// means none.
+	ContainerdSocket string
 	// Layers is how many layers of a model are fetched at once. 0 means 3 to 16, depending on the rate.
 	Layers int
 	// ResolveEvery is how often the node looks up the tags of its models again. 0 means every 10 minutes.
@@ -194,6 +197,7 @@ func (p *Peer) Run(ctx context.Context) error {
 	}
 	group.Go(func() error { return p.followVolumes(ctx, group) })
 	group.Go(func() error { return p.watchDisk(ctx) })
+	group.Go(func() error { return p.followImageVolumes(ctx) })
 	if p.cfg.Tracker != nil {
 		group.Go(func() error { return p.followDesired(ctx, group) })
 		group.Go(func() error { return p.sendReports(ctx) })

@@ -3,6 +3,7 @@ package peer
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -64,7 +65,7 @@ func (p *Peer) sendReports(ctx context.Context) error {
 }
 
 func (p *Peer) report(models []wire.ModelProgress) wire.Progress {
-	out := wire.Progress{Node: p.cfg.Name, Models: models}
+	out := wire.Progress{Node: p.cfg.Name, Models: models, Unused: p.unusedImages(models)}
 	if p.cfg.Problems != nil {
 		out.Problems = p.cfg.Problems()
 	}
@@ -72,6 +73,16 @@ func (p *Peer) report(models []wire.ModelProgress) wire.Progress {
 		out.Throttled = p.cfg.Throttled()
 	}
 	return out
+}
+
+// unusedImages returns the wire.ImageID of the cluster's models that are on the disk, and not among those reported. A Pod
+// starts at once with such a model.
+func (p *Peer) unusedImages(reported []wire.ModelProgress) []string {
+	available := p.offers()
+	for _, m := range reported {
+		delete(available, wire.ImageID(m.Reference))
+	}
+	return slices.Sorted(maps.Keys(available))
 }
 
 // progress returns the progress of all named models. busy means that one of them is not ready.
@@ -108,6 +119,7 @@ func (t *task) progress() (out wire.ModelProgress, err error) {
 	if t.image != nil {
 		out.Total, out.Note, out.Digest = t.image.size(), t.image.note(), t.image.digest().String()
 	}
+	imageVolume, tree := t.imageVolume, t.tree
 	t.mu.Unlock()
 	for _, layer := range layers {
 		moved := layer.Stats()
@@ -122,6 +134,7 @@ func (t *task) progress() (out wire.ModelProgress, err error) {
 	if err != nil {
 		out.Error, out.NodeFault = err.Error(), isNodeFault(err)
 	}
+	imageVolume.report(&out, tree)
 	return out, err
 }
 
@@ -135,9 +148,9 @@ func (p *Peer) availableTrees() []memory.Tree {
 	}
 	var out []memory.Tree
 	for _, t := range p.tasks {
-		if dir := t.availableAt(); dir != "" {
+		if dir, v := t.availableAt(), t.imageVolumeState(); dir != "" && !v.isUnreadable(dir) {
 			out = append(out, memory.Tree{
-				Name: t.model.Name, Dir: dir, Priority: t.model.Priority, InUse: mounted[manifestOf(dir)],
+				Name: t.model.Name, Dir: dir, Copy: v.Folders, Priority: t.model.Priority, InUse: mounted[manifestOf(dir)],
 				Keep: p.cfg.AllInMemory || t.model.Tier == wire.TierMemory,
 			})
 		}

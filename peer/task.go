@@ -57,13 +57,14 @@ type task struct {
 	layers       []*transfer.Layer // the open layers
 	tree         string            // the folder of the model's files; "" if they are not available
 	readyAfter   time.Duration     // from started until the model was ready
+	imageVolume  imageVolume
 }
 
 func newTask(p *Peer, d demand) *task {
 	t := &task{
 		peer: p, model: d, started: time.Now(), state: StateResolving, ended: make(chan struct{}),
 		retryNow: make(chan struct{}, 1), treeDamaged: make(chan struct{}, 1),
-		log: p.log.With("model", d.Name, "reference", d.Reference),
+		log: p.log.With("model", d.Name, "reference", d.Reference), imageVolume: imageVolume{wanted: d.ImageVolume},
 	}
 	if d.login != nil {
 		return t // the registry is asked each time whether the Pod may read the image

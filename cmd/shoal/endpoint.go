@@ -38,6 +38,7 @@ type endpointFlags struct {
 	listen     string
 	registries []string
 	root       string
+	socket     string
 	stay       time.Duration
 
 	watch     endpoint.Watch
@@ -48,6 +49,7 @@ func (f *endpointFlags) register(fl *pflag.FlagSet) {
 	f.containerdFiles.register(fl, "", ": write hosts.toml files there, so that containerd pulls images through the peer")
 	fl.StringArrayVar(&f.registries, "containerd-registry", nil, "registry, as in image references, whose images containerd pulls through the peer, or "+endpoint.Default+" for those without a folder of their own (repeatable; default: all)")
 	fl.StringVar(&f.root, "containerd-root", "/var/lib/containerd", "root folder of containerd. When containerd has stored a layer, the peer replaces its own copy by a hard link to containerd's file, or deletes its own copy if the two folders are in different mounts")
+	fl.StringVar(&f.socket, "containerd-socket", "", "socket of containerd, such as /run/containerd/containerd.sock: link the files of image volumes into its snapshots")
 	fl.DurationVar(&f.stay, "containerd-stay", 10*time.Minute, "how long the peer keeps its copy of a layer after the last use, for other nodes that pull the same image")
 	fl.StringVar(&f.listen, "containerd-listen", "127.0.0.1:7073", "loopback IP:PORT for containerd")
 }

@@ -25,6 +25,7 @@ type peerUninstallFlags struct {
 	daemon.Daemon
 	containerd containerdFiles
 	dir        string
+	socket     string
 	keepModels bool
 	wait, json bool
 	bestEffort bool
@@ -71,6 +72,7 @@ node is restored.`,
 	f.containerd.register(fl, endpoint.Auto, "")
 	fl.BoolVar(&f.bestEffort, "best-effort", false, "print why a hosts.toml cannot be restored, and succeed all the same")
 	fl.StringVar(&f.dir, "dir", "", "folder of shoal peer to remove")
+	fl.StringVar(&f.socket, "containerd-socket", "", "socket of containerd: let it remove the snapshots of image volumes")
 	fl.BoolVar(&f.keepModels, "keep-models", false, "keep the models in --dir")
 	fl.BoolVar(&f.wait, "wait", false, "continue to run until SIGTERM when the node is restored")
 	fl.BoolVar(&f.json, "json", false, "print one JSON object")
@@ -87,6 +89,9 @@ func (f *peerUninstallFlags) restoreNode(ctx context.Context, out io.Writer) err
 		var err error
 		models, err = peer.RemoveFolder(ctx, f.dir, f.keepModels)
 		errs = append(errs, err)
+	}
+	if f.socket != "" {
+		errs = append(errs, peer.ReleaseSnapshots(ctx, f.socket))
 	}
 	var changed, folders []string
 	for _, hosts := range endpoint.KnownHosts(f.containerd.hostRoot, f.containerd.toml, f.containerd.certsDir) {

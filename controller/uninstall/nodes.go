@@ -37,6 +37,7 @@ func (cfg *Config) restoreNodes(ctx context.Context) error {
 		selector: set.Spec.Selector, image: peer.Image, keepModels: cfg.KeepModels,
 		dir: flagValue(peer.Args, "dir"), hosts: flagValue(peer.Args, "containerd-config"),
 		hostRoot: flagValue(peer.Args, "host-root"), toml: flagValue(peer.Args, "containerd-toml"),
+		socket: flagValue(peer.Args, "containerd-socket"),
 	}
 	patch, err := json.Marshal(n.patch())
 	if err != nil {
@@ -72,6 +73,7 @@ type nodes struct {
 	dir, hosts string // folders on each node; hosts is "" if Shoal has not configured containerd
 	// hostRoot and toml are --host-root and --containerd-toml of the peers, or "".
 	hostRoot, toml string
+	socket         string // of containerd, or ""
 	keepModels     bool
 }
 
@@ -87,6 +89,9 @@ func (n *nodes) args(root string) []string {
 		if n.toml != "" {
 			args = append(args, "--containerd-toml="+n.toml)
 		}
+	}
+	if n.socket != "" {
+		args = append(args, "--containerd-socket="+root+n.socket)
 	}
 	if n.keepModels {
 		args = append(args, "--keep-models")

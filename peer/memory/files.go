@@ -29,8 +29,12 @@ func Sum(files []File) (inMemory, size int64) {
 // Measure returns how much of the regular files below dir is in memory, in the order of their paths. dir may be a file.
 // If a file has several links, only the first one is in the result.
 func Measure(ctx context.Context, dir string) ([]File, error) {
+	return measureFolders(ctx, []string{dir})
+}
+
+func measureFolders(ctx context.Context, dirs []string) ([]File, error) {
 	var out []File
-	err := eachFile(ctx, dir, map[inode]bool{}, func(f *os.File, file File) error {
+	err := eachFile(ctx, dirs, map[inode]bool{}, func(f *os.File, file File) error {
 		var err error
 		file.InMemory, err = bytesInMemory(f, 0, file.Size)
 		out = append(out, file)
@@ -41,11 +45,13 @@ func Measure(ctx context.Context, dir string) ([]File, error) {
 
 // Drop writes the files below dir to the disk, and drops them from the page cache, except for parts that a process has
 // mapped. It shows what a cold start costs.
-func Drop(ctx context.Context, dir string) error { return dropExcept(ctx, dir, map[inode]bool{}) }
+func Drop(ctx context.Context, dir string) error {
+	return dropExcept(ctx, []string{dir}, map[inode]bool{})
+}
 
 // dropExcept is like Drop, but skips the files in seen.
-func dropExcept(ctx context.Context, dir string, seen map[inode]bool) error {
-	return eachFile(ctx, dir, seen, func(f *os.File, _ File) error {
+func dropExcept(ctx context.Context, dirs []string, seen map[inode]bool) error {
+	return eachFile(ctx, dirs, seen, func(f *os.File, _ File) error {
 		if err := f.Sync(); err != nil {
 			return err
 		}
@@ -53,9 +59,18 @@ func dropExcept(ctx context.Context, dir string, seen map[inode]bool) error {
 	})
 }
 
-// eachFile opens the regular files below dir, one after another, and calls fn for them. It skips files in seen, and
-// adds the others to seen. It follows no symbolic links except for dir itself.
-func eachFile(ctx context.Context, dir string, seen map[inode]bool, fn func(f *os.File, file File) error) error {
+// eachFile opens the regular files below dirs, one after another, and calls fn for them. It skips files in seen, and
+// adds the others to seen. It follows no symbolic links except for dirs themselves.
+func eachFile(ctx context.Context, dirs []string, seen map[inode]bool, fn func(f *os.File, file File) error) error {
+	for _, dir := range dirs {
+		if err := eachFileBelow(ctx, dir, seen, fn); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func eachFileBelow(ctx context.Context, dir string, seen map[inode]bool, fn func(f *os.File, file File) error) error {
 	top, err := filepath.EvalSymlinks(dir)
 	if err != nil {
 		return err

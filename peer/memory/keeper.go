@@ -18,6 +18,17 @@ type Tree struct {
 	Keep     bool // keep the model in memory, as much of it as fits
 	InUse    bool // a Pod uses the model, so its pages are never dropped
 	Priority int  // pages of less important models are dropped to make room for more important ones
+	// Copy are the folders of another program's copy of the model. If there are any, Pods read these, and Dir only
+	// identifies the model.
+	Copy []string
+}
+
+// folders returns the folders whose files Pods read.
+func (t Tree) folders() []string {
+	if len(t.Copy) > 0 {
+		return t.Copy
+	}
+	return []string{t.Dir}
 }
 
 // KeeperConfig says which models a Keeper looks after.
@@ -178,7 +189,7 @@ func (k *Keeper) measureAll(ctx context.Context, trees []Tree) (cached int64) {
 
 // measureModel saves how much of a model is in memory, and returns its files.
 func (k *Keeper) measureModel(ctx context.Context, t Tree) []File {
-	files, err := Measure(ctx, t.Dir)
+	files, err := measureFolders(ctx, t.folders())
 	if err != nil {
 		if ctx.Err() == nil {
 			k.log.Warn("cannot measure how much of a model is in memory", "model", t.Name, "error", err)
@@ -194,7 +205,7 @@ func (k *Keeper) measureModel(ctx context.Context, t Tree) []File {
 // loadModel loads what is missing of a model. If the kernel drops the pages at once, the pause before the next try
 // grows each time.
 func (k *Keeper) loadModel(ctx context.Context, t Tree, s State, cfg Config) State {
-	result, err := Load(ctx, t.Dir, cfg)
+	result, err := loadFolders(ctx, t.folders(), cfg)
 	if err != nil {
 		if ctx.Err() == nil {
 			k.log.Warn("cannot load a model into memory", "model", t.Name, "error", err)

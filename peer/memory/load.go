@@ -55,7 +55,11 @@ type Result struct {
 // Load reads the missing parts of the files below dir into the page cache, in the order of their paths. It stops early
 // if the budget is used up or if memory has no room for more. Neither is an error.
 func Load(ctx context.Context, dir string, cfg Config) (Result, error) {
-	before, err := Measure(ctx, dir)
+	return loadFolders(ctx, []string{dir}, cfg)
+}
+
+func loadFolders(ctx context.Context, dirs []string, cfg Config) (Result, error) {
+	before, err := measureFolders(ctx, dirs)
 	if err != nil {
 		return Result{}, err
 	}
@@ -71,12 +75,12 @@ func Load(ctx context.Context, dir string, cfg Config) (Result, error) {
 	if cfg.Progress != nil {
 		cfg.Progress(min(had, total))
 	}
-	stopped := eachFile(ctx, dir, map[inode]bool{}, func(f *os.File, file File) error { return l.loadFile(ctx, f, file.Size) })
+	stopped := eachFile(ctx, dirs, map[inode]bool{}, func(f *os.File, file File) error { return l.loadFile(ctx, f, file.Size) })
 	if stopped != nil && !errors.Is(stopped, errBudget) && !errors.Is(stopped, errNoRoom) {
 		return Result{}, stopped
 	}
 	out := Result{Read: l.read.Load()}
-	if out.Files, err = Measure(ctx, dir); err != nil {
+	if out.Files, err = measureFolders(ctx, dirs); err != nil {
 		return out, err
 	}
 	out.InMemory, out.Total = Sum(out.Files)

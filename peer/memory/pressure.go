@@ -31,20 +31,20 @@ func (k *Keeper) relievePressure(ctx context.Context) time.Duration {
 	}
 	seen := map[inode]bool{}
 	for _, t := range slices.Backward(k.cfg.Trees()) { // pages that are deactivated first are also dropped first
-		if !k.deactivateFiles(ctx, t.Dir, seen, !t.InUse) {
+		if !k.deactivateFiles(ctx, t.folders(), seen, !t.InUse) {
 			return time.Since(began)
 		}
 	}
 	if k.cfg.OtherFiles != "" {
-		k.deactivateFiles(ctx, k.cfg.OtherFiles, seen, false)
+		k.deactivateFiles(ctx, []string{k.cfg.OtherFiles}, seen, false)
 	}
 	return time.Since(began)
 }
 
-// deactivateFiles deactivates the pages of the files below dir. If that fails and mayDrop is set, it drops the pages
+// deactivateFiles deactivates the pages of the files below dirs. If that fails and mayDrop is set, it drops the pages
 // instead. It reports whether more memory has to become available.
-func (k *Keeper) deactivateFiles(ctx context.Context, dir string, seen map[inode]bool, mayDrop bool) (more bool) {
-	err := eachFile(ctx, dir, seen, func(f *os.File, file File) error {
+func (k *Keeper) deactivateFiles(ctx context.Context, dirs []string, seen map[inode]bool, mayDrop bool) (more bool) {
+	err := eachFile(ctx, dirs, seen, func(f *os.File, file File) error {
 		for off := int64(0); off < file.Size; off += deactivateSize {
 			if now, err := k.limits(); err != nil || now.available() >= 2*k.cfg.Reserve {
 				return cmp.Or(err, errEnough)
@@ -60,7 +60,7 @@ func (k *Keeper) deactivateFiles(ctx context.Context, dir string, seen map[inode
 		return nil
 	})
 	if err != nil && !errors.Is(err, errEnough) && ctx.Err() == nil {
-		k.log.Warn("cannot deactivate pages of models, which count as used memory", "folder", dir, "error", err)
+		k.log.Warn("cannot deactivate pages of models, which count as used memory", "folder", dirs[0], "error", err)
 	}
 	return !errors.Is(err, errEnough) && ctx.Err() == nil
 }
@@ -84,12 +84,12 @@ func (k *Keeper) makeRoom(ctx context.Context, trees []Tree, i int, cached, miss
 		if seen == nil {
 			seen = map[inode]bool{}
 			for _, t := range staying {
-				if err := eachFile(ctx, t.Dir, seen, func(*os.File, File) error { return nil }); err != nil {
+				if err := eachFile(ctx, t.folders(), seen, func(*os.File, File) error { return nil }); err != nil {
 					return dropped // the model was just removed, and the next round has a new list
 				}
 			}
 		}
-		if err := dropExcept(ctx, other.Dir, seen); err != nil {
+		if err := dropExcept(ctx, other.folders(), seen); err != nil {
 			k.log.Warn("cannot drop a model from memory for a more important one", "model", other.Name, "error", err)
 			continue
 		}
