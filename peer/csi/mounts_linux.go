@@ -2,6 +2,7 @@ package csi
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -59,6 +60,29 @@ func CloseView(view string) error {
 	return unmount(view)
 }
 
+// BindUntil bind-mounts dir at target until ctx ends. It replaces the mount of a process that was killed.
+func BindUntil(ctx context.Context, dir, target string) error {
+	if err := errors.Join(os.MkdirAll(target, 0o755), unmount(target)); err != nil {
+		return err
+	}
+	if err := unix.Mount(dir, target, "", unix.MS_BIND, ""); err != nil {
+		return fmt.Errorf("mount %s at %s, which needs root and CAP_SYS_ADMIN: %w", dir, target, err)
+	}
+	<-ctx.Done()
+	return Unbind(target)
+}
+
+// Unbind removes the mounts at target, and the folder. A Pod that starts now fails, instead of seeing no files.
+func Unbind(target string) error {
+	if err := unmount(target); err != nil {
+		return err
+	}
+	if err := os.Remove(target); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
 // Mount implements Mounts.
 func (m *BindMounts) Mount(dir, target string) error {
 	name, err := filepath.Rel(m.models, dir)
@@ -75,15 +99,7 @@ func (m *BindMounts) Mount(dir, target string) error {
 }
 
 // Unmount implements Mounts.
-func (m *BindMounts) Unmount(target string) error {
-	if err := unmount(target); err != nil {
-		return err
-	}
-	if err := os.Remove(target); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
-}
+func (m *BindMounts) Unmount(target string) error { return Unbind(target) }
 
 // unmount removes all mounts at path. It does not wait until files are closed: the kubelet unpublishes a volume when
 // the Pod's containers have ended, and no other process may delay that.
@@ -122,7 +138,7 @@ func Mounted(models string) (map[string]string, error) {
 		shown, errShown := os.Stat(target)
 		tree, errTree := os.Stat(dir)
 		if errShown == nil && errTree == nil && os.SameFile(shown, tree) { // otherwise the mount belongs to another peer
-			mounted[target] = dir
+			mounted[snapshotFolder.ReplaceAllString(target, "")] = dir
 		}
 	}
 }

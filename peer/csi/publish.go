@@ -95,12 +95,26 @@ func (d *Driver) NodePublishVolume(ctx context.Context, req *csi.NodePublishVolu
 		return nil, err
 	}
 	d.labelModel(dir)
-	if err := d.cfg.Mounts.Mount(dir, v.Target); err != nil {
+	if err := d.mount(dir, v); err != nil {
 		d.log.Error("cannot mount a model", "model", v.displayName(), "pod", v.Pod, "error", err)
 		return nil, status.Errorf(codes.Unavailable, "%s is on this node but cannot be mounted: %v", v.displayName(), err)
 	}
 	d.log.Info("a model is mounted", "model", v.displayName(), "pod", v.Pod, "path", v.Target)
 	return &csi.NodePublishVolumeResponse{}, nil
+}
+
+// mount shows the model's folder in the layout that the volume asks for.
+func (d *Driver) mount(dir string, v Volume) error {
+	if v.HuggingFaceName == "" {
+		return d.cfg.Mounts.Mount(dir, v.Target)
+	}
+	mounts, ok := d.cfg.Mounts.(interface {
+		MountAsHubCache(dir, target, name string) error
+	})
+	if !ok {
+		return errors.New("this driver cannot show the layout of Hugging Face's cache")
+	}
+	return mounts.MountAsHubCache(dir, v.Target, v.HuggingFaceName)
 }
 
 // awaitModel makes the node fetch the volume's model, and returns its folder. If that takes too long, the error reports

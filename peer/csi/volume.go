@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -29,6 +30,8 @@ type Volume struct {
 	Username, Password string
 	// Pod is the Pod's namespace/name.
 	Pod string
+	// HuggingFaceName, such as Qwen/Qwen3-8B, asks for the layout of Hugging Face's cache. "" means plain files.
+	HuggingFaceName string
 
 	isRegistry bool // it is no model, but the storage of the built-in registry
 }
@@ -49,6 +52,7 @@ const (
 	attributeModel     = "model"
 	attributeReplica   = "replica" // the model, in the volumes of release 4ace467
 	attributeImage     = "image"
+	attributeHubName   = "huggingFaceName"
 	attributeEphemeral = "csi.storage.k8s.io/ephemeral"
 	attributePod       = "csi.storage.k8s.io/pod.name"
 	attributeNamespace = "csi.storage.k8s.io/pod.namespace"
@@ -72,6 +76,9 @@ func (d *Driver) parseVolume(ctx context.Context, req *csi.NodePublishVolumeRequ
 	if v.Target, err = d.resolveTarget(req.GetTargetPath()); err != nil {
 		return v, err
 	}
+	if v.HuggingFaceName = attributes[attributeHubName]; v.HuggingFaceName != "" && !isHubName(v.HuggingFaceName) {
+		return v, fmt.Errorf("volumeAttributes.%s %.200q is no name of a model: write OWNER/NAME, such as Qwen/Qwen3-8B", attributeHubName, v.HuggingFaceName)
+	}
 	if attributes[attributeEphemeral] == "true" {
 		return v, v.parseInline(ctx, attributes, req.GetSecrets())
 	}
@@ -83,6 +90,13 @@ func (d *Driver) parseVolume(ctx context.Context, req *csi.NodePublishVolumeRequ
 		return v, errors.New("the PersistentVolume has no volumeAttributes.model: use the PersistentVolumeClaim that Shoal made for the model")
 	}
 	return v, nil
+}
+
+var hubName = regexp.MustCompile(`^(\w([\w.-]{0,94}\w)?/)?\w([\w.-]{0,94}\w)?$`)
+
+// isHubName reports whether huggingface_hub accepts the name of a model (validate_repo_id).
+func isHubName(name string) bool {
+	return hubName.MatchString(name) && !strings.Contains(name, "--") && !strings.Contains(name, "..")
 }
 
 // parseInline checks the image of an inline volume, and reads the Pod's login for it.
