@@ -230,7 +230,11 @@ type NodesStatus struct {
 	// +listMapKey=node
 	// +kubebuilder:validation:MaxItems=16
 	Failures []NodeFailure `json:"failures,omitempty"`
-	// Whether new Pods prefer the nodes that have the model. This requires Kubernetes 1.36 and a volume with a PVC.
+	// Nodes on which containerd has a second copy of an image volume, instead of links to Shoal's files. The condition
+	// Preloaded of the cluster's ModelReplica says why.
+	// +optional
+	SecondCopies int32 `json:"secondCopies,omitempty"`
+	// Whether new Pods prefer the nodes that have the model.
 	// +optional
 	Preferred bool `json:"preferred,omitempty"`
 }

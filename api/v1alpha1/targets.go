@@ -109,6 +109,7 @@ const (
 // ClusterTargets are the clusters that get the model, and how Pods use it there.
 //
 // +kubebuilder:validation:XValidation:rule=`[has(self.allClusters) && self.allClusters, has(self.names), has(self.selector)].filter(given, given).size() == 1`,message="say which clusters, in one way: allClusters: true, names, or selector"
+// +kubebuilder:validation:XValidation:rule=`!has(self.huggingFaceName) || !has(self.volume) || self.volume == 'CSI'`,message="huggingFaceName needs the volume CSI: for other volumes, see docs/volumes.md"
 type ClusterTargets struct {
 	// All clusters that the hub knows, including clusters that are added later.
 	// +optional
@@ -130,9 +131,13 @@ type ClusterTargets struct {
 	// +kubebuilder:validation:MinItems=1
 	// +kubebuilder:validation:MaxItems=64
 	Namespaces []NamespaceName `json:"namespaces,omitempty"`
-	// Shoal: How Pods mount the model. Default: CSI. Fluid is not supported yet.
+	// Shoal: How Pods mount the model. Default: CSI.
 	// +optional
 	Volume VolumeKind `json:"volume,omitempty"`
+	// Shoal: Lets the PVC show the model as a cache of Hugging Face, under a name such as Qwen/Qwen3-8B. Default: the
+	// PVC shows the files themselves.
+	// +optional
+	HuggingFaceName HuggingFaceName `json:"huggingFaceName,omitempty"`
 	// The nodes that preload the model. Default: none. The first Pod on a node then waits until the node has fetched
 	// the model.
 	// +optional
@@ -153,6 +158,12 @@ type ClusterName string
 // +kubebuilder:validation:XValidation:rule=`self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')`,message="give a namespace's name: lower-case letters, digits and '-'"
 type NamespaceName string
 
+// HuggingFaceName is the name of a model, as huggingface_hub accepts it.
+//
+// +kubebuilder:validation:MaxLength=193
+// +kubebuilder:validation:XValidation:rule=`self.matches('^([A-Za-z0-9_]([-A-Za-z0-9_.]{0,94}[A-Za-z0-9_])?(/|$)){1,2}$') && !self.endsWith('/') && !self.contains('--') && !self.contains('..')`,message="give the name of a model as OWNER/NAME, such as Qwen/Qwen3-8B"
+type HuggingFaceName string
+
 // VolumeKind is how Pods mount a model.
 //
 // +kubebuilder:validation:Enum=CSI;ImageVolume;Fluid
@@ -164,7 +175,7 @@ const (
 	// VolumeImage creates no PVC. Pods mount the image as an image volume, which requires Kubernetes 1.35 or the
 	// feature gate ImageVolume.
 	VolumeImage VolumeKind = "ImageVolume"
-	// VolumeFluid is a PVC of a Fluid Dataset.
+	// VolumeFluid is a PVC of a Fluid Dataset, which shows the same copy as VolumeCSI.
 	VolumeFluid VolumeKind = "Fluid"
 )
 

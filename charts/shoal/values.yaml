@@ -48,6 +48,20 @@ member:
   # Whether models are delivered to this cluster. `false` installs only the hub. If peers ran here before, the nodes keep their files unless you uninstall Shoal first
   enabled: true
 
+steering:
+  # Whether new Pods [prefer the nodes that have their model](../../docs/scheduling.md)
+  enabled: true
+  # Whether the controller also nominates a node for each such Pod. Use it if more than 100 nodes fit your Pods. Needs Kubernetes 1.27
+  strong: false
+  # Whether the scheduler still spreads such Pods over nodes and zones by default. Fewer of them then start where the model is
+  keepSpreading: false
+  # Whether a webhook changes the Pods even on Kubernetes 1.36 or later, where admission policies can. Use it if other webhooks add the volumes
+  webhook: false
+
+fluid:
+  # Whether models can have `volume: Fluid`. This has an effect only if the cluster has Fluid when Helm runs
+  enabled: true
+
 region:
   # Address of the tracker of an existing region, `https://HOST:PORT`. Empty: this cluster runs its own tracker and mirror
   tracker: ""
@@ -123,7 +137,7 @@ mirror:
   reach: {}
 
 peer:
-  # Folder for models on each node. Below `/var/lib`, images that containerd has pulled take no additional space. If you change it later, the nodes keep the old folder unless you uninstall Shoal first
+  # Folder for models on each node. Below `/var/lib`, or next to `peer.containerd.root`, image volumes and images that containerd has pulled take no additional space. If you change it later, the nodes keep the old folder unless you uninstall Shoal first
   dir: /var/lib/shoal
   # Folder of the kubelet on each node, its flag `--root-dir`. Shoal mounts models into Pods below it
   kubeletDir: /var/lib/kubelet
@@ -145,6 +159,8 @@ peer:
     configPath: ""
     # Data folder of containerd. Empty: `/var/lib/containerd`
     root: ""
+    # Socket of containerd, for image volumes. Empty: `/run/containerd/containerd.sock`
+    socket: ""
     # Registries that containerd pulls through Shoal, such as `[docker.io]`. Empty: all
     registries: []
   gossip:

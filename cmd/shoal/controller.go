@@ -67,7 +67,8 @@ type controllerFlags struct {
 	packer          packerFlags
 	builtIn         builtInFlags
 	roles           cloud.Policy
-	steerPods       bool
+	steering        steeringFlags
+	fluidProfile    string
 	mirrors         []string
 	mirrorPods      []string
 	sharedCA        string
@@ -95,7 +96,8 @@ The controller uses the API server of --kubeconfig, or that of the cluster in wh
 	fl := cmd.Flags()
 	fl.BoolVar(&f.hub, "hub", true, "run the hub, which manages ModelDistributions")
 	fl.StringVar(&f.tracker, "tracker", "", "address of the region's tracker, https://HOST:PORT: run the member, which manages ModelReplicas")
-	fl.BoolVar(&f.steerPods, "steer-pods", false, "with --tracker: write on the claims of a model which nodes have it. With the chart's policies, new Pods prefer these nodes")
+	f.steering.register(fl)
+	fl.StringVar(&f.fluidProfile, "fluid-profile", "", "with --tracker: the ThinRuntimeProfile for models with volume: Fluid (default: the cluster has no Fluid)")
 	fl.StringArrayVar(&f.mirrors, "mirror", nil, "with --tracker: address of a mirror as the peers have it, https://HOST:PORT. Mirrors then read finished layers while a model is packed (repeatable)")
 	fl.StringArrayVar(&f.mirrorPods, "mirror-pod", nil, "name of a mirror's Pod in --namespace, which the controller replaces if its node is lost (repeatable)")
 	fl.StringVar(&f.Listen, "listen", "", "IP:PORT at which the Pods of this cluster get their certificates over HTTPS (default: off; a person issues them with shoal certs issue)")
@@ -187,7 +189,7 @@ func (f *controllerFlags) run(ctx context.Context, config *rest.Config, issuer *
 			return err
 		}
 		defer track.Close()
-		if err := f.addMember(mgr, track); err != nil {
+		if err := f.addMember(ctx, mgr, track); err != nil {
 			return err
 		}
 	}
@@ -214,12 +216,15 @@ func (f *controllerFlags) newManager(config *rest.Config) (ctrl.Manager, error) 
 	})
 }
 
-func (f *controllerFlags) addMember(mgr ctrl.Manager, track *client.Client) error {
+func (f *controllerFlags) addMember(ctx context.Context, mgr ctrl.Manager, track *client.Client) error {
 	mirrors, err := parseMirrors(f.mirrors, f.Plaintext)
 	if err != nil {
 		return err
 	}
-	cfg := member.Config{Tracker: track, Namespace: f.pullNamespace, PeerNamespace: f.namespace, PreferNodes: f.steerPods, Log: f.Log}
+	cfg := member.Config{Tracker: track, Namespace: f.pullNamespace, PeerNamespace: f.namespace, FluidProfile: f.fluidProfile, Log: f.Log}
+	if err := f.steering.apply(ctx, &f.Daemon, &cfg); err != nil {
+		return err
+	}
 	if len(mirrors) > 0 {
 		cfg.Mirrors = prefetch.NewClient(mirrors, f.ClientTLS(certs.Mirror))
 	}

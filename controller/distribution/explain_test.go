@@ -146,13 +146,14 @@ func TestExplain(t *testing.T) {
 			}), stateReady, "It is Ready: 2 registries have it.", "", nil,
 		},
 		{
-			"ready, and one cluster is too old for the policies", example(6, withCluster(1, true, "", full)), stateReady,
+			"ready, and one cluster does not steer Pods", example(6, withCluster(1, true, "", full)), stateReady,
 			"It is Ready: 2 registries and 2 clusters have it, and 6 of 6 nodes have it in memory. In hangzhou, new Pods do not prefer the nodes that have it: " +
-				"this needs Kubernetes 1.36 or later, and a helm upgrade of Shoal after the upgrade of Kubernetes.", "", nil,
+				"upgrade Shoal there, and check the Helm value steering.enabled.", "", nil,
 		},
 		{
 			"ready, as an image volume", example(6, withCluster(1, true, "", full), func(d *v1alpha1.ModelDistribution) { d.Spec.Targets.Clusters.Volume = v1alpha1.VolumeImage }), stateReady,
-			"It is Ready: 2 registries and 2 clusters have it, and 6 of 6 nodes have it in memory. New Pods do not prefer the nodes that have it: this needs targets.clusters.volume CSI.", "", nil,
+			"It is Ready: 2 registries and 2 clusters have it, and 6 of 6 nodes have it in memory. In hangzhou, new Pods do not prefer the nodes that have it: " +
+				"upgrade Shoal there, and check the Helm value steering.enabled.", "", nil,
 		},
 		{
 			"paused", example(1, withPacking(v1alpha1.PackingStatus{TotalBytes: 16 << 30}), func(d *v1alpha1.ModelDistribution) { d.Spec.Paused = true }), statePaused,

@@ -156,12 +156,10 @@ func noPreference(d *v1alpha1.ModelDistribution) string {
 	switch {
 	case len(names) == 0 || d.Spec.Targets.Clusters == nil:
 		return ""
-	case d.Spec.Targets.Clusters.Volume == v1alpha1.VolumeImage:
-		return " New Pods do not prefer the nodes that have it: this needs targets.clusters.volume " + string(v1alpha1.VolumeCSI) + "."
 	case len(names) > 3:
 		names = append(names[:3], fmt.Sprint(len(names)-3, " more"))
 	}
-	return " In " + strings.Join(names, ", ") + ", new Pods do not prefer the nodes that have it: this needs Kubernetes 1.36 or later, and a helm upgrade of Shoal after the upgrade of Kubernetes."
+	return " In " + strings.Join(names, ", ") + ", new Pods do not prefer the nodes that have it: upgrade Shoal there, and check the Helm value steering.enabled."
 }
 
 // findFailedSource finds a source that cannot be used or packed.

@@ -44,7 +44,7 @@ func (h *reconciler) desiredReplica(md *v1alpha1.ModelDistribution, o observed, 
 		Spec: shoalv1alpha1.ModelReplicaSpec{
 			ModelName: md.Spec.ModelName, ModelVersion: md.Spec.ModelVersion, Reference: l.PinnedReference(o.packed), Bytes: md.Status.Bytes,
 			Volume: cmp.Or(t.Volume, v1alpha1.VolumeCSI), ClaimName: md.Name, PreloadConfig: withoutAliases(t.PreloadConfig), Paused: md.Spec.Paused,
-			Namespaces: []v1alpha1.NamespaceName{v1alpha1.NamespaceName(md.Namespace)},
+			Namespaces: []v1alpha1.NamespaceName{v1alpha1.NamespaceName(md.Namespace)}, HuggingFaceName: t.HuggingFaceName,
 		},
 	}
 	if o.home != "" {

@@ -186,12 +186,20 @@ func (w conditionWriter) setPreloaded() {
 	case len(problems) > 0:
 		w.set(kind, false, reason, conditions.FirstOf(problems, "; "))
 	case held < all.Wanted:
-		w.set(kind, false, conditions.ReasonInProgress, fmt.Sprintf("%d of %d nodes hold the model", held, all.Wanted)+conditions.PreloadOutlook(all))
+		w.set(kind, false, conditions.ReasonInProgress, fmt.Sprintf("%d of %d nodes hold the model", held, all.Wanted)+conditions.PreloadOutlook(all)+secondCopies(all))
 	case len(pending) > 0:
 		w.set(kind, false, conditions.ReasonWaiting, "not complete yet: see the condition Preloaded of the ModelReplica in "+conditions.FirstOf(pending, ", "))
 	default:
-		w.set(kind, true, conditions.ReasonDone, fmt.Sprintf("%d of %d nodes hold the model", held, all.Wanted))
+		w.set(kind, true, conditions.ReasonDone, fmt.Sprintf("%d of %d nodes hold the model", held, all.Wanted)+secondCopies(all))
 	}
+}
+
+// secondCopies returns a sentence about nodes that cannot link an image volume, or "".
+func secondCopies(n v1alpha1.NodesStatus) string {
+	if n.SecondCopies == 0 {
+		return ""
+	}
+	return fmt.Sprintf(". On %d of them, containerd has a second copy: see the condition Preloaded of the ModelReplicas", n.SecondCopies)
 }
 
 // sumNodes adds up the nodes of all clusters. held is the number of nodes that hold the model. ReadyAt is when the last
@@ -207,6 +215,7 @@ func sumNodes(all []v1alpha1.ClusterStatus, inMemory bool) (sum v1alpha1.NodesSt
 		sum.Wanted += c.Nodes.Wanted
 		sum.Failed += c.Nodes.Failed
 		sum.Throttled += c.Nodes.Throttled
+		sum.SecondCopies += c.Nodes.SecondCopies
 		if has < c.Nodes.Wanted {
 			readyAt := c.Nodes.ReadyAt
 			estimated = estimated && readyAt != nil

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/controller/controllerutil"
@@ -45,7 +47,7 @@ func (m *reconciler) deleteVolumes(ctx context.Context, all []client.Object) (fa
 	return failed
 }
 
-// createVolume creates a PV or a PVC. problem is a message about what a person has to correct.
+// createVolume creates a PV, a PVC or an object of Fluid. problem is a message about what a person has to correct.
 func (m *reconciler) createVolume(ctx context.Context, r *shoalv1alpha1.ModelReplica, o client.Object) (problem string, err error) {
 	err = m.client.Create(ctx, o)
 	switch {
@@ -61,20 +63,24 @@ func (m *reconciler) createVolume(ctx context.Context, r *shoalv1alpha1.ModelRep
 	return "", err
 }
 
-func kindAndName(o client.Object) string {
-	if _, isPV := o.(*corev1.PersistentVolume); isPV {
-		return "PersistentVolume " + o.GetName()
+func kindOf(o client.Object) schema.GroupVersionKind {
+	switch o.(type) {
+	case *corev1.PersistentVolume:
+		return corev1.SchemeGroupVersion.WithKind("PersistentVolume")
+	case *corev1.PersistentVolumeClaim:
+		return corev1.SchemeGroupVersion.WithKind("PersistentVolumeClaim")
 	}
-	return "PersistentVolumeClaim " + o.GetNamespace() + "/" + o.GetName()
+	return o.GetObjectKind().GroupVersionKind()
+}
+
+func kindAndName(o client.Object) string {
+	return kindOf(o).Kind + " " + path.Join(o.GetNamespace(), o.GetName())
 }
 
 // checkOwner returns a problem if the existing object with the name of o does not belong to r.
 func (m *reconciler) checkOwner(ctx context.Context, r *shoalv1alpha1.ModelReplica, o client.Object) (problem string, err error) {
 	existing := &metav1.PartialObjectMetadata{}
-	existing.SetGroupVersionKind(corev1.SchemeGroupVersion.WithKind("PersistentVolumeClaim"))
-	if _, isPV := o.(*corev1.PersistentVolume); isPV {
-		existing.SetGroupVersionKind(corev1.SchemeGroupVersion.WithKind("PersistentVolume"))
-	}
+	existing.SetGroupVersionKind(kindOf(o))
 	// Not from the cache, which contains only objects with Shoal's label.
 	if err := m.apiServer.Get(ctx, client.ObjectKeyFromObject(o), existing); err != nil {
 		return "", client.IgnoreNotFound(err)

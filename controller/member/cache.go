@@ -43,10 +43,10 @@ func withLabel(name string) labels.Selector {
 // keepNodeFields removes the fields of a node that a member does not need. The status alone lists up to 50 images.
 func keepNodeFields(o any) (any, error) {
 	if n, ok := o.(*corev1.Node); ok {
-		n.ManagedFields, n.Annotations, n.Spec = nil, nil, corev1.NodeSpec{Unschedulable: n.Spec.Unschedulable}
+		n.ManagedFields, n.Annotations, n.Spec = nil, nil, corev1.NodeSpec{Unschedulable: n.Spec.Unschedulable, Taints: n.Spec.Taints}
 		n.Status = corev1.NodeStatus{
 			Allocatable: n.Status.Allocatable,
-			NodeInfo:    corev1.NodeSystemInfo{ContainerRuntimeVersion: n.Status.NodeInfo.ContainerRuntimeVersion},
+			NodeInfo:    corev1.NodeSystemInfo{ContainerRuntimeVersion: n.Status.NodeInfo.ContainerRuntimeVersion, KubeletVersion: n.Status.NodeInfo.KubeletVersion},
 			Conditions:  slices.DeleteFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool { return c.Type != corev1.NodeReady }),
 		}
 	}
@@ -57,7 +57,8 @@ func keepNodeFields(o any) (any, error) {
 func nodeChanged(e event.UpdateEvent) bool {
 	before, isNode := e.ObjectOld.(*corev1.Node)
 	now, isNodeToo := e.ObjectNew.(*corev1.Node)
-	return !isNode || !isNodeToo || scheduling.NodeIsUp(before) != scheduling.NodeIsUp(now) || !maps.Equal(before.Labels, now.Labels)
+	return !isNode || !isNodeToo || scheduling.NodeIsUp(before) != scheduling.NodeIsUp(now) ||
+		!maps.Equal(before.Labels, now.Labels) || hasImageVolumes(before) != hasImageVolumes(now)
 }
 
 // clusterObjects are the objects of the cluster that a reconciliation uses.
@@ -66,8 +67,11 @@ type clusterObjects struct {
 	nodes      []corev1.Node
 	drivers    []storagev1.CSINode // which CSI drivers each node has
 	namespaces map[string]*metav1.PartialObjectMetadata
-	peers      map[string]bool       // the nodes that have a peer's Pod, and whether it is ready
-	volumes    map[types.UID]volumes // by ModelReplica
+	peers      map[string]bool             // the nodes that have a peer's Pod, and whether it is ready
+	volumes    map[types.UID]volumes       // by ModelReplica
+	fluid      map[types.UID]*fluidObjects // by ModelReplica
+	// noFluid is why no Fluid volumes can be made, or "".
+	noFluid string
 	// leftovers are volumes that were handed over to a ModelReplica that does not exist, by its name.
 	leftovers map[string]volumes
 }
@@ -91,7 +95,7 @@ func (m *reconciler) listObjects(ctx context.Context) (*clusterObjects, error) {
 	o := &clusterObjects{
 		replicas: replicas.Items, nodes: nodes.Items, drivers: drivers.Items,
 		namespaces: map[string]*metav1.PartialObjectMetadata{}, volumes: map[types.UID]volumes{},
-		leftovers: map[string]volumes{},
+		leftovers: map[string]volumes{}, fluid: map[types.UID]*fluidObjects{},
 	}
 	var err error
 	if o.peers, err = m.listPeers(ctx); err != nil {
@@ -103,7 +107,7 @@ func (m *reconciler) listObjects(ctx context.Context) (*clusterObjects, error) {
 	byName := map[string]volumes{}
 	for _, r := range o.replicas {
 		r.Spec.PreloadConfig.ResolveAliases()
-		o.volumes[r.UID] = newVolumes()
+		o.volumes[r.UID], o.fluid[r.UID] = newVolumes(), newFluidObjects()
 		byName[r.Name] = o.volumes[r.UID]
 	}
 	for i := range pvs.Items {
@@ -118,13 +122,15 @@ func (m *reconciler) listObjects(ctx context.Context) (*clusterObjects, error) {
 			group.pvcs[pvc.Namespace] = pvc
 		}
 	}
-	return o, nil
+	return o, m.listFluid(ctx, o)
 }
 
 // groupOf returns the volumes to which a PV or a PVC belongs. byName are the volumes of the existing ModelReplicas.
 func (o *clusterObjects) groupOf(volume client.Object, byName map[string]volumes) (group volumes, ok bool) {
 	if owner := metav1.GetControllerOf(volume); owner != nil {
-		group, ok = o.volumes[owner.UID]
+		if group, ok = o.volumes[owner.UID]; ok && volume.GetLabels()[storeLabel] != "" {
+			group = o.fluid[owner.UID].stores
+		}
 		return group, ok
 	}
 	name := volume.GetAnnotations()[handedOverAnnotation]

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -35,6 +37,12 @@ const (
 
 func hasSuccessor(r *shoalv1alpha1.ModelReplica) bool {
 	return !r.DeletionTimestamp.IsZero() && r.Annotations[shoalv1alpha1.SuccessorAnnotation] == "true"
+}
+
+// handsOver reports whether r leaves its volumes to a successor. It cannot leave a volume of Fluid: a node shows the same
+// files to all Pods of such a volume, so new Pods would get the old ones.
+func handsOver(r *shoalv1alpha1.ModelReplica, existing volumes) bool {
+	return hasSuccessor(r) && !slices.ContainsFunc(slices.Collect(maps.Values(existing.pvs)), isOfFluid)
 }
 
 func isOwned(volume client.Object) bool { return metav1.GetControllerOf(volume) != nil }

@@ -20,6 +20,7 @@ const (
 	reasonNoTracker   = "NoTracker"
 	reasonPeersDown   = "PeersDown"
 	reasonPodUnserved = "PodUnserved"
+	reasonNoSteering  = "NoSteering"
 )
 
 // outageGrace is how long an outage of the tracker or of a peer counts as a restart. It includes the time to pull
@@ -79,7 +80,7 @@ func (s *replicaState) setHealthy() {
 	mirror, _ := mirrorProblem(region)
 	var reason string
 	var messages []string
-	for _, p := range []problem{mirror, s.unservedPods(&m), isolatedPeers(region)} {
+	for _, p := range []problem{mirror, s.unservedPods(&m), isolatedPeers(region), s.brokenWebhook()} {
 		if p.reason != "" {
 			reason, messages = cmp.Or(reason, p.reason), append(messages, conditions.Shorten(p.message))
 		}
@@ -123,20 +124,24 @@ func isolatedPeers(region *wire.RegionStatus) problem {
 // unservedPods returns the problem of Pods that wait for a node with the model, while no node has it or will get it.
 func (s *replicaState) unservedPods(m *wire.ModelStatus) problem {
 	pods := s.region.waitingPods[s.replica.Name]
-	if len(pods) == 0 || m.HoldersRevision != "" || m.Wanted > 0 || m.Fetching > 0 {
+	if len(pods) == 0 || m.HoldersRevision != "" || m.Wanted > 0 || m.Fetching > 0 || len(s.region.requested[s.replica.Name]) > 0 {
 		return problem{}
 	}
-	namespace, name, _ := strings.Cut(s.replica.Name, ".")
-	fix := fmt.Sprintf(`run kubectl patch mdist %s -n %s --type merge -p '{"spec":{"targets":{"clusters":{"preloadConfig":{"nodeCount":1}}}}}'`, name, namespace)
-	switch {
-	case s.replica.Spec.Paused:
-		fix = "set spec.paused to false"
-	case s.replica.Spec.PreloadConfig != nil:
-		fix = "correct preloadConfig.nodeSelector"
+	fix := "no node that could fetch it has room for them: add a node, which autoscalers do not do for such Pods"
+	if s.replica.Spec.Paused {
+		fix = "it is paused: set spec.paused to false"
 	}
 	return problem{reasonPodUnserved, fmt.Sprintf(
-		"Pods with shoal.dev/schedule: required stay Pending (%s), because no node has the model or preloads it: %s, or create the Pods without that label",
+		"Pods with shoal.dev/schedule: required stay Pending (%s), because no node has the model, and %s, or create the Pods without that label",
 		conditions.FirstOf(pods, ", "), fix)}
+}
+
+// brokenWebhook returns the problem that new Pods are not steered.
+func (s *replicaState) brokenWebhook() problem {
+	if s.webhookProblem == "" {
+		return problem{}
+	}
+	return problem{reasonNoSteering, "new Pods do not prefer the nodes with the model, because Shoal's webhook does not work: " + s.webhookProblem}
 }
 
 // noNodesMessage says why no node preloads the model.

@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -35,11 +36,18 @@ type Config struct {
 	// PeerNamespace is the namespace of the peers' Pods, from which the member learns which nodes should run a peer.
 	// If it is "", the member knows only the nodes that report to the tracker.
 	PeerNamespace string
-	// PreferNodes enables package scheduling. It needs the admission policies of Shoal's chart.
+	// PreferNodes enables package scheduling. It needs the admission policies of Shoal's chart, or Webhook.
 	PreferNodes bool
+	// Webhook steers Pods in place of these policies. It may be nil. Its Namespace and Log are set by Add.
+	Webhook *scheduling.WebhookConfig
+	// FluidProfile is the ThinRuntimeProfile that mounts models for Fluid. "" means that the cluster has no Fluid.
+	FluidProfile string
 	// Log may be nil.
 	Log *slog.Logger
 }
+
+// ownNamespace returns the namespace in which Shoal runs.
+func (c *Config) ownNamespace() string { return cmp.Or(c.PeerNamespace, c.Namespace) }
 
 // reconciler reconciles all ModelReplicas of a cluster.
 type reconciler struct {
@@ -51,6 +59,8 @@ type reconciler struct {
 	prefetcher *prefetcher // nil without Config.Mirrors
 	nodeEvents nodeEvents
 	scheduling *scheduling.Controller // nil without Config.PreferNodes
+	webhook    *scheduling.Webhook    // nil without Config.Webhook
+	imageAPI   imageVolumeAPI
 	// driverMissingSince is when the CSI driver was first found missing from all nodes. It is zero if any node has the
 	// driver.
 	driverMissingSince time.Time
@@ -85,6 +95,14 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 	if cfg.PreferNodes {
 		var err error
 		if m.scheduling, err = scheduling.Add(mgr, m.region); err != nil {
+			return err
+		}
+	}
+	if cfg.PreferNodes && cfg.Webhook != nil {
+		webhook := *cfg.Webhook
+		webhook.Namespace, webhook.Log = cfg.ownNamespace(), cfg.Log
+		var err error
+		if m.webhook, err = scheduling.AddWebhook(mgr, webhook, m.region.notify); err != nil {
 			return err
 		}
 	}

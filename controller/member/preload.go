@@ -70,6 +70,10 @@ func desiredSet(states []*replicaState, announced ...prefetch.Request) wire.Desi
 		host, _, _ := strings.Cut(r.Spec.Reference, "/")
 		set.Registries = append(set.Registries, host)
 		model := wire.DesiredModel{Name: r.Name, Reference: r.Spec.Reference, Nodes: s.candidates, Paused: r.Spec.Paused, Login: s.login}
+		model.ImageVolume = r.Spec.Volume == v1alpha1.VolumeImage
+		if s.region != nil {
+			model.Requested = s.region.requested[r.Name]
+		}
 		if p := r.Spec.PreloadConfig; p != nil {
 			model.Priority, model.Tier = int(p.Priority), string(cmp.Or(p.Tier, v1alpha1.TierMemory))
 			if p.NodeCount != nil {

@@ -13,6 +13,8 @@ import (
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/finalizer"
 )
@@ -64,7 +66,10 @@ func (m *reconciler) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 	poll := m.outages.update(states, region.err != nil, time.Now()) || len(objects.leftovers) > 0 || announced.pending
 	for _, s := range states {
 		failed = errors.Join(failed, m.reconcileReplica(ctx, s, objects, users))
-		poll = poll || s.awaitsSecret || len(s.users)+len(s.plan.problems) > 0
+		poll = poll || s.awaitsSecret || len(s.users)+len(s.plan.problems) > 0 || s.noImageVolumes != "" || s.replica.Spec.Volume == v1alpha1.VolumeFluid
+		if len(s.plan.fluidWaits) > 0 { // Fluid's objects are not watched either
+			requeueAfter = minRetryDelay
+		}
 	}
 	if poll {
 		requeueAfter = min(cmp.Or(requeueAfter, maxRetryDelay), maxRetryDelay)
@@ -87,12 +92,20 @@ func (m *reconciler) replicaStates(ctx context.Context, objects *clusterObjects,
 	driverRestarts := !hasDriver && time.Since(m.driverMissingSince) < driverRestartTime
 	nodes := preloadNodes{objects.nodes, map[string][]string{}}
 	peers := selectedPeers{objects.peers, map[string]peerCount{}}
+	var webhookProblem, noImageVolumes string
+	if m.webhook != nil {
+		webhookProblem = m.webhook.Problem()
+	}
+	if slices.ContainsFunc(objects.replicas, func(r shoalv1alpha1.ModelReplica) bool { return r.Spec.Volume == v1alpha1.VolumeImage }) {
+		noImageVolumes = m.noImageVolumes(ctx, objects.nodes)
+	}
 	states := make([]*replicaState, len(objects.replicas))
 	for i := range objects.replicas {
 		r := &objects.replicas[i]
 		s := &replicaState{
 			replica: r, region: region, candidates: nodes.forReplica(r),
 			preferred: m.scheduling != nil, hasDriver: hasDriver, driverRestarts: driverRestarts,
+			webhookProblem: webhookProblem, noImageVolumes: noImageVolumes,
 		}
 		s.peers = peers.among(r, s.candidates)
 		var err error
@@ -113,15 +126,21 @@ func (m *reconciler) reconcileReplica(ctx context.Context, s *replicaState, obje
 	}
 	existing := objects.volumes[r.UID]
 	deleted := !r.DeletionTimestamp.IsZero()
-	if err := users.fill(ctx, existing, deleted); err != nil {
+	if err := users.fill(ctx, existing, deleted || existing.hasOtherKind(r)); err != nil {
 		return err
 	}
 	s.users = slices.Concat(slices.Collect(maps.Values(existing.users))...)
+	fluid := objects.fluid[r.UID]
+	if err := m.findFluidVolumes(ctx, r, existing, fluid); err != nil {
+		return err
+	}
 	s.plan = planVolumes(r, existing, objects.namespaces)
+	s.plan.planFluid(r, existing, objects, m.cfg.FluidProfile)
 	if err := m.applyVolumePlan(ctx, r, &s.plan); err != nil {
 		return err
 	}
-	if deleted && len(existing.pvs)+len(existing.pvcs) == 0 || hasSuccessor(r) && len(s.plan.handOver) == 0 {
+	isGone := deleted && len(existing.pvs)+len(existing.pvcs) == 0 || handsOver(r, existing) && len(s.plan.handOver) == 0
+	if isGone && fluid.isEmpty() {
 		return m.retryConflict(client.IgnoreNotFound(finalizer.Remove(ctx, m.client, r, finalizer.Member)))
 	}
 	before := r.Status.DeepCopy()

@@ -33,6 +33,8 @@ type regionState struct {
 	delivery *wire.RegionStatus
 	// waitingPods require a node with their model, and have none. It is nil until package scheduling has looked.
 	waitingPods map[string][]string
+	// requested are the nodes that should fetch a model for these Pods.
+	requested map[string][]string
 }
 
 // modelStatus returns the state of a ModelReplica's image. ok is false if the tracker has reported nothing about this
@@ -94,6 +96,16 @@ func (w *regionWatcher) SetWaitingPods(byModel map[string][]string) {
 	defer w.mu.Unlock()
 	if w.current.waitingPods == nil || !maps.EqualFunc(w.current.waitingPods, byModel, slices.Equal) {
 		w.current.waitingPods = byModel
+		w.notify()
+	}
+}
+
+// RequestDownloads implements scheduling.DownloadRequester.
+func (w *regionWatcher) RequestDownloads(byModel map[string][]string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !maps.EqualFunc(w.current.requested, byModel, slices.Equal) {
+		w.current.requested = byModel
 		w.notify()
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
@@ -38,8 +39,11 @@ type replicaState struct {
 	// hasDriver means that at least one node has the CSI driver. driverRestarts means that none has it, but one had it
 	// less than driverRestartTime ago.
 	hasDriver, driverRestarts bool
-	// preferred means that new Pods prefer the nodes that have the model.
-	preferred bool
+	// preferred means that new Pods prefer the nodes that have the model, unless there is a webhookProblem.
+	preferred      bool
+	webhookProblem string
+	// noImageVolumes is why Pods of this cluster cannot mount image volumes, or "".
+	noImageVolumes string
 }
 
 // updateStatus writes what is known into the status of the ModelReplica. It is a pure function. What is not known at
@@ -55,7 +59,7 @@ func (s *replicaState) updateStatus() {
 			r.Status.InMemory = fmt.Sprintf("%d/%d", m.InMemory, m.Wanted)
 		}
 	}
-	r.Status.Nodes.Preferred = s.preferred && r.Spec.Volume == v1alpha1.VolumeCSI
+	r.Status.Nodes.Preferred = s.preferred && s.webhookProblem == ""
 	s.setVolumesReady()
 	s.setImageReadable()
 	s.setPreloaded()
@@ -75,6 +79,7 @@ func (s *replicaState) countedNodes() (m wire.ModelStatus, complete bool) {
 
 func nodesStatus(m *wire.ModelStatus) v1alpha1.NodesStatus {
 	n := v1alpha1.NodesStatus{Wanted: m.Wanted, OnDisk: m.OnDisk, InMemory: m.InMemory, Failed: m.Failed, Throttled: m.Throttled}
+	n.SecondCopies = m.SecondCopies.Count
 	if !m.ReadyAt.IsZero() {
 		n.ReadyAt = new(metav1.NewTime(m.ReadyAt))
 	}
@@ -115,15 +120,19 @@ func (s *replicaState) setVolumesReady() {
 		message := "the model is deleted, and stays until the end of these Pods, which use it: " + conditions.FirstOf(s.users, ", ")
 		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonInUse, message)
 	case !r.DeletionTimestamp.IsZero():
-		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonDeleting, "the model is being deleted")
-	case r.Spec.Volume == v1alpha1.VolumeFluid:
-		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonFailed, fmt.Sprintf("this version of Shoal does not support Fluid Datasets: set spec.targets.clusters.volume to %s or %s", v1alpha1.VolumeCSI, v1alpha1.VolumeImage))
+		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonDeleting, strings.Join(append([]string{"the model is being deleted"}, s.plan.fluidWaits...), ". "))
+	case r.Spec.Volume == v1alpha1.VolumeImage && s.noImageVolumes != "":
+		s.setCondition(kind, metav1.ConditionFalse, "NoImageVolumes", s.noImageVolumes)
+	case s.plan.noFluid != "":
+		s.setCondition(kind, metav1.ConditionFalse, "NoFluid", s.plan.noFluid)
 	case r.Spec.Volume == v1alpha1.VolumeImage:
 		s.setCondition(kind, metav1.ConditionTrue, conditions.ReasonDone, "Pods mount it as an image volume with the image "+r.Spec.Reference)
 	case len(s.plan.problems) > 0:
 		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonFailed, conditions.FirstOf(s.plan.problems, "; "))
 	case !s.hasDriver && (!wasReady || !s.driverRestarts):
 		s.setCondition(kind, metav1.ConditionFalse, "DriverMissing", "no node has the CSI driver "+Driver+", which mounts models: check that the Pods of the DaemonSet shoal-peer run")
+	case len(s.plan.fluidWaits) > 0 && r.Spec.Volume == v1alpha1.VolumeFluid:
+		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonWaiting, conditions.FirstOf(s.plan.fluidWaits, "; "))
 	case len(s.plan.pending) > 0:
 		message := fmt.Sprintf("the PVC %s is not bound yet in %s", r.Spec.ClaimName, conditions.FirstOf(s.plan.pending, ", "))
 		if len(s.users) > 0 {
@@ -197,11 +206,11 @@ func (s *replicaState) setPreloaded() {
 		for _, n := range m.ThrottledNodes {
 			throttled = append(throttled, ". "+n.Node+": "+n.Message)
 		}
-		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonInProgress, fmt.Sprintf("%d of %d nodes hold it", held, n.Wanted)+conditions.PreloadOutlook(n)+conditions.FirstOf(throttled, ""))
+		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonInProgress, fmt.Sprintf("%d of %d nodes hold it", held, n.Wanted)+conditions.PreloadOutlook(n)+conditions.FirstOf(throttled, "")+secondCopies(&m))
 	case p.NodeCount != nil && n.Wanted < *p.NodeCount && !s.replica.Spec.Paused:
 		s.setCondition(kind, metav1.ConditionFalse, "TooFewNodes", fmt.Sprintf("%s it, and preloadConfig.nodeCount is %d: no other ready node has the labels of preloadConfig.nodeSelector and runs Shoal", conditions.Count(int(n.Wanted), "node holds", "nodes hold"), *p.NodeCount))
 	default:
-		s.setCondition(kind, metav1.ConditionTrue, conditions.ReasonDone, conditions.Count(int(n.Wanted), "node holds", "nodes hold")+" it")
+		s.setCondition(kind, metav1.ConditionTrue, conditions.ReasonDone, conditions.Count(int(n.Wanted), "node holds", "nodes hold")+" it"+secondCopies(&m))
 	}
 }
 

@@ -3,6 +3,8 @@ package member
 import (
 	"cmp"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/opencontainers/go-digest"
@@ -14,6 +16,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/conditions"
 )
 
 const (
@@ -23,6 +26,8 @@ const (
 	ReplicaLabel = "shoal.dev/replica"
 	// ModelsLabel is "true" on namespaces that accept PVCs of ModelDistributions in other namespaces.
 	ModelsLabel = "shoal.dev/models"
+	// hubNameAttribute makes the driver show the model as a cache of Hugging Face.
+	hubNameAttribute = "huggingFaceName"
 )
 
 // volumes are the existing PVs and PVCs of a ModelReplica. There is one of each for every namespace.
@@ -31,10 +36,15 @@ type volumes struct {
 	pvcs map[string]*corev1.PersistentVolumeClaim // by namespace
 	// users are the Pods that use the PVCs, by namespace. They are only looked up for PVCs that have to go.
 	users map[string][]string
+	// ofFluid are the volumes that Fluid has made, by namespace. They are only looked up for PVs that have to be created.
+	ofFluid map[string]*corev1.CSIPersistentVolumeSource
 }
 
 func newVolumes() volumes {
-	return volumes{map[string]*corev1.PersistentVolume{}, map[string]*corev1.PersistentVolumeClaim{}, map[string][]string{}}
+	return volumes{
+		pvs: map[string]*corev1.PersistentVolume{}, pvcs: map[string]*corev1.PersistentVolumeClaim{},
+		users: map[string][]string{}, ofFluid: map[string]*corev1.CSIPersistentVolumeSource{},
+	}
 }
 
 // volumePlan is what to change about the volumes of a ModelReplica, and what is not ready yet.
@@ -50,6 +60,11 @@ type volumePlan struct {
 	problems []string
 	// pending are the namespaces whose PVC is not bound yet.
 	pending []string
+	// served are the namespaces that get a PVC of the ModelReplica's kind.
+	served []string
+	// noFluid is why Fluid's objects cannot be created. fluidWaits say what Fluid has not done yet.
+	noFluid    string
+	fluidWaits []string
 }
 
 // planVolumes decides what to do about the volumes of r. It is a pure function. namespaces are all namespaces of the
@@ -67,12 +82,12 @@ func planVolumes(r *shoalv1alpha1.ModelReplica, existing volumes, namespaces map
 		plan.problems = []string{problem}
 		return plan
 	}
-	if hasSuccessor(r) {
+	if handsOver(r, existing) {
 		plan.handOver = existing.filter(isOwned)
 		return plan
 	}
 	wanted := map[string]bool{}
-	if r.Spec.Volume == v1alpha1.VolumeCSI {
+	if r.Spec.Volume == v1alpha1.VolumeCSI || r.Spec.Volume == v1alpha1.VolumeFluid {
 		for _, n := range r.Spec.Namespaces {
 			namespace := string(n)
 			if !r.DeletionTimestamp.IsZero() && !existing.inUse(namespace) {
@@ -82,17 +97,50 @@ func planVolumes(r *shoalv1alpha1.ModelReplica, existing volumes, namespaces map
 				plan.problems = append(plan.problems, problem)
 				continue
 			}
-			wanted[namespace] = true
-			if pv := existing.pvs[volumeName(r, namespace)]; pv != nil && !isMountable(r, pv) {
-				problem := fmt.Sprintf("this release of Shoal cannot mount the PersistentVolume %s: upgrade it, or delete the volume and its claim", pv.Name)
-				plan.problems = append(plan.problems, problem)
-				continue
-			}
-			plan.planPair(r, namespace, existing)
+			wanted[namespace] = plan.planNamespace(r, namespace, existing)
 		}
 	}
 	plan.deleteUnwanted(existing, func(namespace string) bool { return wanted[namespace] })
 	return plan
+}
+
+// planNamespace plans the PV and the PVC of a namespace that should have them. It reports whether those that exist stay.
+func (p *volumePlan) planNamespace(r *shoalv1alpha1.ModelReplica, namespace string, existing volumes) (stay bool) {
+	newPV, newPVC := volumePair(r, namespace)
+	pv := existing.pvs[newPV.Name]
+	switch {
+	case pv != nil && isOtherKind(r, pv): // the kubelet could not unmount a volume whose driver has changed
+		if stay = existing.inUse(namespace); stay {
+			p.problems = append(p.problems, fmt.Sprintf("the PVC %s/%s has an earlier kind of volume, which is replaced after the end of these Pods: %s",
+				namespace, newPVC.Name, conditions.FirstOf(existing.users[namespace], ", ")))
+		}
+		p.pending = append(p.pending, namespace)
+		return stay
+	case r.Spec.Volume == v1alpha1.VolumeFluid:
+		p.served = append(p.served, namespace)
+		if newPV.Spec.CSI = existing.ofFluid[namespace]; pv == nil && newPV.Spec.CSI == nil {
+			p.pending = append(p.pending, namespace)
+			return true
+		}
+	case pv != nil && !isMountable(r, pv):
+		problem := fmt.Sprintf("this release of Shoal cannot mount the PersistentVolume %s: upgrade it, or delete the volume and its claim", pv.Name)
+		p.problems = append(p.problems, problem)
+		return true
+	}
+	p.planPair(r, newPV, newPVC, existing)
+	return true
+}
+
+// isOtherKind reports whether a PV is of Fluid and should not be, or the reverse, or has another Dataset than r.
+func isOtherKind(r *shoalv1alpha1.ModelReplica, pv *corev1.PersistentVolume) bool {
+	if r.Spec.Volume != v1alpha1.VolumeFluid {
+		return isOfFluid(pv)
+	}
+	return !isOfFluid(pv) || pv.Spec.CSI.VolumeAttributes[fluidNameAttribute] != datasetName(r)
+}
+
+func (v volumes) hasOtherKind(r *shoalv1alpha1.ModelReplica) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(v.pvs)), func(pv *corev1.PersistentVolume) bool { return isOtherKind(r, pv) })
 }
 
 // inUse reports whether Pods use the PVC of a namespace, and nobody has deleted it.
@@ -141,10 +189,10 @@ func namespaceProblem(r *shoalv1alpha1.ModelReplica, name string, namespace *met
 // planPair plans the PV and the PVC of one namespace, so that they become bound to each other. If one of them exists,
 // the other one gets the same size: the hub may have corrected the size since, and a PVC is never bound to a smaller
 // PV.
-func (p *volumePlan) planPair(r *shoalv1alpha1.ModelReplica, namespace string, existing volumes) {
-	newPV, newPVC := volumePair(r, namespace)
+func (p *volumePlan) planPair(r *shoalv1alpha1.ModelReplica, newPV *corev1.PersistentVolume, newPVC *corev1.PersistentVolumeClaim, existing volumes) {
+	namespace := newPVC.Namespace
 	pv, pvc := existing.pvs[newPV.Name], existing.pvcs[namespace]
-	outdated := pv != nil && namesOtherImage(pv, r)
+	outdated := pv != nil && (namesOtherImage(pv, r) || pv.Spec.CSI.VolumeAttributes[hubNameAttribute] != string(r.Spec.HuggingFaceName))
 	if pvc == nil || pvc.Status.Phase != corev1.ClaimBound || !pvc.DeletionTimestamp.IsZero() || pv == nil || outdated {
 		p.pending = append(p.pending, namespace)
 	}
@@ -179,7 +227,11 @@ func volumeName(r *shoalv1alpha1.ModelReplica, namespace string) string {
 
 // volumePair returns the PV and the PVC of r in a namespace.
 func volumePair(r *shoalv1alpha1.ModelReplica, namespace string) (*corev1.PersistentVolume, *corev1.PersistentVolumeClaim) {
-	name := volumeName(r, namespace)
+	return namedPair(r, volumeName(r, namespace), namespace, r.Spec.ClaimName)
+}
+
+// namedPair returns a PV of Shoal's driver with this name, and its PVC.
+func namedPair(r *shoalv1alpha1.ModelReplica, name, namespace, claim string) (*corev1.PersistentVolume, *corev1.PersistentVolumeClaim) {
 	size := corev1.ResourceList{corev1.ResourceStorage: *resource.NewQuantity(max(r.Spec.Bytes, 1), resource.BinarySI)}
 	access := []corev1.PersistentVolumeAccessMode{corev1.ReadOnlyMany}
 	noClass := "" // prevents a provisioner from creating a volume for the PVC
@@ -188,7 +240,7 @@ func volumePair(r *shoalv1alpha1.ModelReplica, namespace string) (*corev1.Persis
 		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: label},
 		Spec: corev1.PersistentVolumeSpec{
 			Capacity: size, AccessModes: access, PersistentVolumeReclaimPolicy: corev1.PersistentVolumeReclaimRetain, StorageClassName: noClass,
-			ClaimRef: &corev1.ObjectReference{Kind: "PersistentVolumeClaim", APIVersion: "v1", Namespace: namespace, Name: r.Spec.ClaimName},
+			ClaimRef: &corev1.ObjectReference{Kind: "PersistentVolumeClaim", APIVersion: "v1", Namespace: namespace, Name: claim},
 			PersistentVolumeSource: corev1.PersistentVolumeSource{CSI: &corev1.CSIPersistentVolumeSource{
 				Driver: Driver, ReadOnly: true,
 				VolumeHandle: digest.FromString(name).Encoded(), // the name may be longer than the 128 bytes that CSI allows
@@ -197,8 +249,11 @@ func volumePair(r *shoalv1alpha1.ModelReplica, namespace string) (*corev1.Persis
 			}},
 		},
 	}
+	if r.Spec.HuggingFaceName != "" {
+		pv.Spec.CSI.VolumeAttributes[hubNameAttribute] = string(r.Spec.HuggingFaceName)
+	}
 	pvc := &corev1.PersistentVolumeClaim{
-		ObjectMeta: metav1.ObjectMeta{Name: r.Spec.ClaimName, Namespace: namespace, Labels: label},
+		ObjectMeta: metav1.ObjectMeta{Name: claim, Namespace: namespace, Labels: label},
 		Spec: corev1.PersistentVolumeClaimSpec{
 			AccessModes: access, StorageClassName: &noClass, VolumeName: name, Resources: corev1.VolumeResourceRequirements{Requests: size},
 		},

@@ -5,10 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"maps"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	ctrl "sigs.k8s.io/controller-runtime"
@@ -21,14 +21,24 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 	"sigs.k8s.io/controller-runtime/pkg/source"
 
+	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	tracker "github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// Annotations of the PVCs of a model. They list the nodes that have the model, separated by commas.
+// Annotations of the PVCs of a model, or of the ModelReplica of an image volume. They list the nodes that have the model,
+// separated by commas.
 const (
 	inMemoryAnnotation = "shoal.dev/in-memory"
 	onDiskAnnotation   = "shoal.dev/on-disk"
+)
+
+const (
+	// nodeLabel has the same value as kubernetes.io/hostname. Karpenter before 1.5 adds no node for a Pod that mentions
+	// that label, even as a preference. A node gets this one when it is first listed, and keeps it.
+	nodeLabel = "shoal.dev/node"
+	// replicaLabel is on the objects with the annotations. The admission policies look only at these.
+	replicaLabel = "shoal.dev/replica"
 )
 
 const (
@@ -38,6 +48,8 @@ const (
 	// resourceCheckInterval is how often the free resources of nodes are checked if a model is on more nodes than an
 	// annotation can list.
 	resourceCheckInterval = time.Minute
+	// waitingCheckInterval is the same while Pods wait for a node with their models.
+	waitingCheckInterval = 10 * time.Second
 )
 
 // Controller records which nodes have each model, in PVC annotations and node labels.
@@ -49,6 +61,7 @@ type Controller struct {
 
 	nextUpdate time.Time
 	holders    map[string]modelHolders // by model
+	requests   requests
 }
 
 // Region provides what the region's tracker knows.
@@ -64,6 +77,12 @@ type Region interface {
 type WaitingPodsRecorder interface {
 	// SetWaitingPods gets all of these Pods as sorted NAMESPACE/NAME, by the name of the ModelReplica.
 	SetWaitingPods(byModel map[string][]string)
+}
+
+// DownloadRequester is a Region that can make nodes fetch models.
+type DownloadRequester interface {
+	// RequestDownloads gets all nodes that should fetch a model for a waiting Pod, sorted, by the name of the ModelReplica.
+	RequestDownloads(byModel map[string][]string)
 }
 
 // modelHolders are the nodes that have a model.
@@ -93,6 +112,7 @@ func Add(mgr ctrl.Manager, region Region) (*Controller, error) {
 	return c, ctrl.NewControllerManagedBy(mgr).Named("steering").
 		WatchesRawSource(source.Channel(c.changes, all)).
 		Watches(&corev1.PersistentVolumeClaim{}, all).
+		Watches(&shoalv1alpha1.ModelReplica{}, all, builder.WithPredicates(predicate.GenerationChangedPredicate{})).
 		Watches(&corev1.Node{}, all, builder.WithPredicates(predicate.LabelChangedPredicate{})).
 		WatchesRawSource(source.Kind(pods, client.Object(&corev1.Pod{}), all)).
 		Complete(c)
@@ -116,20 +136,14 @@ func (c *Controller) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 		return ctrl.Result{}, nil
 	}
 	c.nextUpdate = time.Now().Add(minUpdateInterval)
-	var claims corev1.PersistentVolumeClaimList
 	var nodes corev1.NodeList
-	if err := errors.Join(c.client.List(ctx, &claims), c.client.List(ctx, &nodes)); err != nil {
+	volumes, err := listVolumes(ctx, c.client)
+	if err := errors.Join(err, c.client.List(ctx, &nodes)); err != nil {
 		return ctrl.Result{}, err
 	}
-	byModel := map[string][]*corev1.PersistentVolumeClaim{}
-	for i := range claims.Items {
-		if owner := metav1.GetControllerOf(&claims.Items[i]); owner != nil {
-			byModel[owner.Name] = append(byModel[owner.Name], &claims.Items[i])
-		}
-	}
-	maps.DeleteFunc(c.holders, func(model string, _ modelHolders) bool { return byModel[model] == nil })
+	maps.DeleteFunc(c.holders, func(model string, _ modelHolders) bool { return volumes.byModel[model] == nil })
 	var failed error
-	for model := range byModel {
+	for model := range volumes.byModel {
 		if status, ok := models[model]; ok {
 			failed = errors.Join(failed, c.updateHolders(ctx, &status))
 		}
@@ -138,12 +152,43 @@ func (c *Controller) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 	if err != nil {
 		return ctrl.Result{}, err
 	}
+	failed = errors.Join(failed, c.listHolders(ctx, volumes, nodes.Items, byName))
+	waiting, err := c.serveRequiringPods(ctx, volumes, nodes.Items, models)
+	if waiting {
+		recheckAfter = waitingCheckInterval
+	}
+	return ctrl.Result{RequeueAfter: recheckAfter}, errors.Join(failed, err)
+}
+
+// listHolders writes the annotations, and gives the listed nodes their label.
+func (c *Controller) listHolders(ctx context.Context, volumes *modelVolumes, nodes []corev1.Node, byName map[string]holder) (failed error) {
+	listed, changes := map[string]bool{}, map[client.Object]map[string]*string{}
 	for model, held := range c.holders {
-		for _, claim := range byModel[model] {
-			failed = errors.Join(failed, c.patchMetadata(ctx, claim, "annotations", annotationChanges(claim, held.Holders, byName)))
+		for _, o := range volumes.byModel[model] {
+			changes[o] = annotationChanges(o, held.Holders, byName)
+			for _, key := range []string{inMemoryAnnotation, onDiskAnnotation} {
+				list := o.GetAnnotations()[key]
+				if changed := changes[o][key]; changed != nil {
+					list = *changed
+				}
+				for host := range strings.SplitSeq(list, ",") {
+					listed[host] = true
+				}
+			}
 		}
 	}
-	return ctrl.Result{RequeueAfter: recheckAfter}, errors.Join(failed, c.labelNodes(ctx, byModel, nodes.Items))
+	for i := range nodes { // first, so that a Pod finds all nodes of a list
+		if host := nodes[i].Labels[corev1.LabelHostname]; listed[host] && nodes[i].Labels[nodeLabel] != host {
+			failed = errors.Join(failed, c.patchMetadata(ctx, &nodes[i], "labels", map[string]*string{nodeLabel: &host}))
+		}
+	}
+	for o, annotations := range changes {
+		if _, labelled := o.GetLabels()[replicaLabel]; !labelled { // a ModelReplica
+			failed = errors.Join(failed, c.patchMetadata(ctx, o, "labels", map[string]*string{replicaLabel: new("")}))
+		}
+		failed = errors.Join(failed, c.patchMetadata(ctx, o, "annotations", annotations))
+	}
+	return failed
 }
 
 // updateHolders asks the tracker which nodes have a model, if that set of nodes has changed.
@@ -188,8 +233,8 @@ func (c *Controller) nodesByName(ctx context.Context, nodes []corev1.Node) (byNa
 	return byName, recheckAfter, nil
 }
 
-// annotationChanges returns the changes of a PVC's annotations. A nil value removes the annotation.
-func annotationChanges(claim *corev1.PersistentVolumeClaim, held wire.Holders, byName map[string]holder) map[string]*string {
+// annotationChanges returns the changes of an object's annotations. A nil value removes the annotation.
+func annotationChanges(o client.Object, held wire.Holders, byName map[string]holder) map[string]*string {
 	changes := map[string]*string{}
 	for key, names := range map[string][]string{inMemoryAnnotation: held.InMemory, onDiskAnnotation: held.OnDisk} {
 		var nodes []holder
@@ -198,7 +243,7 @@ func annotationChanges(claim *corev1.PersistentVolumeClaim, held wire.Holders, b
 				nodes = append(nodes, n)
 			}
 		}
-		before := claim.Annotations[key]
+		before := o.GetAnnotations()[key]
 		switch now := preferredNodes(nodes, before); now {
 		case before:
 		case "":

@@ -4,10 +4,14 @@
 // The scheduler does not know about models, so this package records which nodes have them in objects that the scheduler
 // can use:
 //
-//   - New Pods prefer the nodes with their models (prefer.go). The annotations shoal.dev/in-memory and shoal.dev/on-disk of a PVC list the
-//     nodes. An admission policy of Shoal's chart copies them into the node affinity of each new Pod.
-//   - A Pod with the label shoal.dev/schedule=required runs only on nodes with its models (require.go). The policy gives it a node affinity
-//     to a label such as a.default.models.shoal.dev/available, and this package gives the label to the nodes.
+//   - New Pods prefer the nodes with their models (prefer.go). The annotations shoal.dev/in-memory and shoal.dev/on-disk
+//     list the nodes: those of a PVC, or of the ModelReplica of an image volume. They are copied into the node affinity
+//     of each new Pod.
+//   - A Pod with the label shoal.dev/schedule=required runs only on nodes with its models (require.go). It gets a node
+//     affinity to a label such as a.default.models.shoal.dev/available, and this package gives the label to the nodes.
+//     If the Pod fits on none of them, another node is asked to fetch the models (request.go).
+//   - In the strong mode, each new Pod is also nominated for one of its preferred nodes (nominate.go).
 //
-// The policies are in charts/shoal/templates/scheduling.yaml.
+// The admission policies in charts/shoal/templates/scheduling.yaml change new Pods. Where they are missing, a webhook
+// does the same (admit.go, webhook.go).
 package scheduling

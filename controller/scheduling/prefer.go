@@ -60,36 +60,11 @@ func sumFree(nodes []holder) (sum float64) {
 	return sum
 }
 
-// freeResources returns, for each node, the free share of the resource that is most in use, which is often the GPU. For
-// example, a node with 60 % of its CPUs and 6 of 8 GPUs in use has 0.25. A node that accepts no Pods has 0.
+// freeResources returns the freeShare of each node.
 func freeResources(nodes []corev1.Node, pods []corev1.Pod) map[string]float64 {
-	used := map[string]map[corev1.ResourceName]float64{}
-	for i := range pods {
-		on := used[pods[i].Spec.NodeName]
-		if on == nil {
-			on = map[corev1.ResourceName]float64{}
-			used[pods[i].Spec.NodeName] = on
-		}
-		on[corev1.ResourcePods]++
-		for _, c := range pods[i].Spec.Containers {
-			for name, quantity := range c.Resources.Requests {
-				on[name] += quantity.AsApproximateFloat64()
-			}
-		}
-	}
-	free := map[string]float64{}
+	used, free := usageOf(pods), map[string]float64{}
 	for i := range nodes {
-		n := &nodes[i]
-		if n.Spec.Unschedulable || !NodeIsUp(n) {
-			continue
-		}
-		least := 1.0
-		for name, quantity := range n.Status.Allocatable {
-			if all := quantity.AsApproximateFloat64(); all > 0 {
-				least = min(least, 1-used[n.Name][name]/all)
-			}
-		}
-		free[n.Name] = max(least, 0)
+		free[nodes[i].Name] = used.freeShare(&nodes[i])
 	}
 	return free
 }

@@ -8,14 +8,15 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 const (
 	// scheduleLabel is "required" on a Pod that must run on a node with its models.
 	scheduleLabel = "shoal.dev/schedule"
-	// labelSuffix is the suffix of the node labels that such Pods require. The policy shoal-require-nodes of the chart
-	// creates their names. For example, a Pod in the namespace default with the PVCs a and b requires
+	// labelSuffix is the suffix of the node labels that such Pods require. requiredLabelFor and the policy
+	// shoal-require-nodes create their names. For example, a Pod in the namespace default with the PVCs a and b requires
 	// a.b.default.models.shoal.dev/available.
 	labelSuffix = ".models.shoal.dev/available"
 	// maxRequiredLabels limits how many of these labels are created for the Pods of one namespace. Otherwise, every
@@ -23,32 +24,14 @@ const (
 	maxRequiredLabels = 100
 )
 
-// labelNodes adds the labels that Pods require to nodes with the models, and removes labels that are no longer right or
-// required. claims are the PVCs by model.
-func (c *Controller) labelNodes(ctx context.Context, claims map[string][]*corev1.PersistentVolumeClaim, nodes []corev1.Node) error {
+// serveRequiringPods labels nodes, and requests downloads, for the Pods that require their models. It reports whether
+// any of these Pods has no node.
+func (c *Controller) serveRequiringPods(ctx context.Context, volumes *modelVolumes, nodes []corev1.Node, models map[string]wire.ModelStatus) (waiting bool, err error) {
 	var pods corev1.PodList
 	if err := c.pods.List(ctx, &pods); err != nil {
-		return err
+		return false, err
 	}
-	models := map[client.ObjectKey]string{}
-	for model, all := range claims {
-		for _, claim := range all {
-			models[client.ObjectKeyFromObject(claim)] = model
-		}
-	}
-	if r, ok := c.region.(WaitingPodsRecorder); ok {
-		r.SetWaitingPods(waitingPods(pods.Items, models))
-	}
-	required := requiredLabels(pods.Items, models)
-	inUse := map[string]map[string]bool{} // the labels that the Pods on each node require
-	for i := range pods.Items {
-		if node := pods.Items[i].Spec.NodeName; node != "" {
-			if inUse[node] == nil {
-				inUse[node] = map[string]bool{}
-			}
-			inUse[node][requiredLabel(&pods.Items[i])] = true
-		}
-	}
+	required := requiredLabels(pods.Items, volumes)
 	has := map[string]map[string]bool{} // by model and node
 	for _, needs := range required {
 		for _, model := range needs {
@@ -56,6 +39,33 @@ func (c *Controller) labelNodes(ctx context.Context, claims map[string][]*corev1
 			for _, node := range slices.Concat(c.holders[model].InMemory, c.holders[model].OnDisk) {
 				has[model][node] = true
 			}
+		}
+	}
+	failed := c.labelNodes(ctx, pods.Items, nodes, required, has)
+	if r, ok := c.region.(DownloadRequester); ok {
+		need := downloadNeed{required: required, has: has, models: models, fetchable: volumes.fetchable}
+		if err := c.updateRequests(ctx, need, pods.Items, nodes); err != nil {
+			return true, errors.Join(failed, err)
+		}
+		r.RequestDownloads(c.requests.byModel())
+	}
+	byModel := waitingPods(pods.Items, volumes)
+	if r, ok := c.region.(WaitingPodsRecorder); ok {
+		r.SetWaitingPods(byModel)
+	}
+	return len(byModel) > 0, failed
+}
+
+// labelNodes adds the labels that Pods require to nodes with the models, and removes labels that are no longer right or
+// required.
+func (c *Controller) labelNodes(ctx context.Context, pods []corev1.Pod, nodes []corev1.Node, required map[string][]string, has map[string]map[string]bool) error {
+	inUse := map[string]map[string]bool{} // the labels that the Pods on each node require
+	for i := range pods {
+		if node := pods[i].Spec.NodeName; node != "" {
+			if inUse[node] == nil {
+				inUse[node] = map[string]bool{}
+			}
+			inUse[node][requiredLabel(&pods[i])] = true
 		}
 	}
 	var failed error
@@ -67,14 +77,14 @@ func (c *Controller) labelNodes(ctx context.Context, claims map[string][]*corev1
 }
 
 // requiredLabels returns the labels that Pods require, and for each label the models that a node needs to get it.
-// models maps each PVC to its model. If a namespace requires too many labels, older Pods take precedence.
-func requiredLabels(pods []corev1.Pod, models map[client.ObjectKey]string) map[string][]string {
+// It sorts the Pods, the oldest first. If a namespace requires too many labels, older Pods take precedence.
+func requiredLabels(pods []corev1.Pod, volumes *modelVolumes) map[string][]string {
 	slices.SortFunc(pods, func(a, b corev1.Pod) int {
 		return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), strings.Compare(a.Name, b.Name))
 	})
 	required, count := map[string][]string{}, map[string]int{}
 	for i := range pods {
-		label, needs := requiredLabel(&pods[i]), modelsOf(&pods[i], models)
+		label, needs := requiredLabel(&pods[i]), volumes.modelsOf(&pods[i])
 		if label == "" || len(needs) == 0 || required[label] != nil || count[pods[i].Namespace] == maxRequiredLabels {
 			continue
 		}
@@ -84,24 +94,12 @@ func requiredLabels(pods []corev1.Pod, models map[client.ObjectKey]string) map[s
 	return required
 }
 
-// modelsOf returns the models that a Pod mounts. models maps each PVC to its model.
-func modelsOf(pod *corev1.Pod, models map[client.ObjectKey]string) (mounted []string) {
-	for _, v := range pod.Spec.Volumes {
-		if c := v.PersistentVolumeClaim; c != nil {
-			if model, ok := models[client.ObjectKey{Namespace: pod.Namespace, Name: c.ClaimName}]; ok {
-				mounted = append(mounted, model)
-			}
-		}
-	}
-	return mounted
-}
-
 // waitingPods returns the Pods that require a node with their models and have none yet, by model.
-func waitingPods(pods []corev1.Pod, models map[client.ObjectKey]string) map[string][]string {
+func waitingPods(pods []corev1.Pod, volumes *modelVolumes) map[string][]string {
 	waiting := map[string][]string{}
 	for i := range pods {
-		if p := &pods[i]; p.Spec.NodeName == "" && p.DeletionTimestamp.IsZero() && requiredLabel(p) != "" {
-			for _, model := range modelsOf(p, models) {
+		if p := &pods[i]; isUnscheduled(p) && requiredLabel(p) != "" {
+			for _, model := range volumes.modelsOf(p) {
 				waiting[model] = append(waiting[model], p.Namespace+"/"+p.Name)
 			}
 		}
@@ -112,6 +110,8 @@ func waitingPods(pods []corev1.Pod, models map[client.ObjectKey]string) map[stri
 	}
 	return waiting
 }
+
+func isUnscheduled(p *corev1.Pod) bool { return p.Spec.NodeName == "" && p.DeletionTimestamp.IsZero() }
 
 // requiredLabel returns the label that a Pod requires, "" if it requires none. The label contains the Pod's namespace,
 // so that Pods cannot affect other namespaces.

@@ -29,9 +29,9 @@ func TestRequiredLabels(t *testing.T) {
 		}
 		return p
 	}
-	models := map[client.ObjectKey]string{
+	models := &modelVolumes{claims: map[client.ObjectKey]string{
 		{Namespace: "default", Name: "a"}: "default.a", {Namespace: "default", Name: "b"}: "default.b", {Namespace: "other", Name: "c"}: "other.c",
-	}
+	}}
 	got := requiredLabels([]corev1.Pod{
 		pod("a.default.models.shoal.dev/available", "a", "cache"),
 		pod("a.b.default.models.shoal.dev/available", "a", "b"),

@@ -66,7 +66,8 @@ func (cfg *Config) podsWithModels(ctx context.Context) (users []string, ending b
 			return nil, false, fmt.Errorf("find the volumes of models: %w", err)
 		}
 		for i := range list.Items {
-			if pv := &list.Items[i].Spec; pv.CSI != nil && pv.CSI.Driver == member.Driver && pv.ClaimRef != nil && pv.CSI.VolumeHandle != builtin.Name {
+			_, isModel := list.Items[i].Labels[member.ReplicaLabel] // also those of Fluid's driver
+			if pv := &list.Items[i].Spec; pv.CSI != nil && (pv.CSI.Driver == member.Driver || isModel) && pv.ClaimRef != nil && pv.CSI.VolumeHandle != builtin.Name {
 				claims[types.NamespacedName{Namespace: pv.ClaimRef.Namespace, Name: pv.ClaimRef.Name}] = true
 			}
 		}

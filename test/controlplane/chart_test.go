@@ -124,23 +124,37 @@ func TestChartFlags(t *testing.T) {
 	}
 }
 
-// TestChartSteers: new Pods prefer nodes with their model only in clusters that support the policies for it.
+// TestChartSteers: policies steer Pods where the cluster knows them, and the webhook elsewhere. Without steering, the
+// controller has none of the rights for it.
 func TestChartSteers(t *testing.T) {
 	t.Parallel()
-	for _, known := range []bool{true, false} {
-		args := []string{"template", "shoal", chart}
-		if known {
-			args = append(args, "--api-versions", "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy")
-		}
-		out, err := helm(t, "", args...)
-		if err != nil {
-			t.Fatal(out, err)
-		}
-		for _, part := range []string{"kind: MutatingAdmissionPolicy\n", "- --steer-pods\n", "resources: [nodes]\n"} {
-			if strings.Contains(out, part) != known {
-				t.Errorf("the cluster knows the policies: %t, but the chart has %q: %t", known, part, !known)
+	const knows = "--api-versions=admissionregistration.k8s.io/v1/MutatingAdmissionPolicy"
+	parts := map[string]string{
+		"policies": "kind: MutatingAdmissionPolicy\n", "webhook": "kind: MutatingWebhookConfiguration\n", "listens": "- --webhook=",
+		"lists": "- --steer-pods\n", "nodes": "resources: [nodes]\n  verbs: [patch]", "pods": "resources: [pods, pods/status]\n  verbs: [patch]",
+	}
+	for flags, want := range map[string]string{
+		knows:                                               "lists nodes policies",
+		"--kube-version=1.25.0":                             "listens lists nodes webhook",
+		knows + " --set=steering.webhook=true":              "listens lists nodes webhook",
+		knows + " --set=steering.strong=true":               "listens lists nodes pods webhook",
+		knows + " --set=steering.enabled=false":             "",
+		"--set=steering.enabled=false,steering.strong=true": "",
+		"--set=member.enabled=false":                        "",
+	} {
+		out, _ := render(t, chart, strings.Fields(flags)...)
+		var has []string
+		for name, text := range parts {
+			if strings.Contains(out, text) {
+				has = append(has, name)
 			}
 		}
+		if slices.Sort(has); strings.Join(has, " ") != want {
+			t.Errorf("%s: the chart has %q, want %q", flags, has, want)
+		}
+	}
+	if out, err := helm(t, "", "template", chart, "--kube-version=1.26.0", "--set=steering.strong=true"); err == nil || !strings.Contains(out, "Kubernetes 1.27") {
+		t.Errorf("the strong mode without scheduling gates: %v", err)
 	}
 }
 

@@ -103,7 +103,7 @@ func TestReadyNeverLies(t *testing.T) {
 	isOver("")
 
 	r.server.admitted(t, vllm("labels: {shoal.dev/schedule: required}", "", "one"))
-	shows(v1alpha1.ConditionHealthy, "PodUnserved", "(default/vllm), because no node has the model or preloads it: run kubectl patch mdist one -n default", true)
+	shows(v1alpha1.ConditionHealthy, "PodUnserved", "(default/vllm), because no node has the model, and no node that could fetch it has room for them", true)
 	preload(`{"nodeSelector":{"pool":"gup"}}`)
 	shows(v1alpha1.ConditionPreloaded, "NoNodes", "kubectl label node NODE pool=gup", true)
 	preload(`{"nodeSelector":{"pool":"gpu"}}`)

@@ -29,19 +29,23 @@ func (r *region) has(t *testing.T, node string, inMemory bool, models ...string)
 	}
 }
 
-// vllm returns a Pod that mounts PVCs. They are read-only unless their name begins with data. metadata and spec are
-// additional fields in YAML.
+// vllm returns a Pod that mounts PVCs. They are read-only unless their name begins with data. A name with a slash is an
+// image volume. metadata and spec are additional fields in YAML.
 func vllm(metadata, spec string, claims ...string) string {
 	var volumes []string
 	for i, c := range claims {
+		if strings.Contains(c, "/") {
+			volumes = append(volumes, fmt.Sprintf("{name: v%d, image: {reference: %q}}", i, c))
+			continue
+		}
 		volumes = append(volumes, fmt.Sprintf("{name: v%d, persistentVolumeClaim: {claimName: %s, readOnly: %t}}", i, c, !strings.HasPrefix(c, "data")))
 	}
 	return fmt.Sprintf(`{apiVersion: v1, kind: Pod, metadata: {name: vllm, %s},
 spec: {automountServiceAccountToken: false, containers: [{name: c, image: vllm}], volumes: [%s], %s}}`, metadata, strings.Join(volumes, ", "), spec)
 }
 
-// admitted returns the node affinity of a Pod after the admission policies, with one sorted line for each term: the
-// weight of a preference, and the expressions.
+// admitted returns the node affinity of a Pod after its admission, with one sorted line for each term: the weight of a
+// preference, and the expressions. Spread constraints and scheduling gates have a line each.
 func (s *server) admitted(t *testing.T, pod string, flags ...string) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "pod.yaml")
@@ -60,9 +64,7 @@ func (s *server) admitted(t *testing.T, pod string, flags ...string) string {
 	var lines []string
 	add := func(weight string, term corev1.NodeSelectorTerm) {
 		for _, e := range append(term.MatchFields, term.MatchExpressions...) {
-			if e.Key != "kubernetes.io/hostname" || e.Operator != corev1.NodeSelectorOpExists { // which marks a term of the policy
-				weight += strings.TrimRight(fmt.Sprintf(" %s=%s", strings.TrimPrefix(e.Key, "kubernetes.io/"), strings.Join(e.Values, ",")), "=")
-			}
+			weight += strings.TrimRight(fmt.Sprintf(" %s=%s", strings.TrimPrefix(e.Key, "kubernetes.io/"), strings.Join(e.Values, ",")), "=")
 		}
 		lines = append(lines, weight)
 	}
@@ -74,6 +76,12 @@ func (s *server) admitted(t *testing.T, pod string, flags ...string) string {
 	for _, term := range p.Spec.Affinity.NodeAffinity.PreferredDuringSchedulingIgnoredDuringExecution {
 		add(fmt.Sprint(term.Weight), term.Preference)
 	}
+	for _, c := range p.Spec.TopologySpreadConstraints {
+		lines = append(lines, "spread "+strings.TrimPrefix(c.TopologyKey, "kubernetes.io/"))
+	}
+	for _, g := range p.Spec.SchedulingGates {
+		lines = append(lines, "gate "+g.Name)
+	}
 	return inOrder(strings.Join(lines, "\n"))
 }
 
@@ -81,9 +89,9 @@ func inOrder(lines string) string {
 	return strings.Join(slices.Sorted(strings.SplitSeq(lines, "\n")), "\n")
 }
 
-// TestScheduling: new Pods prefer or require the nodes with their model, in addition to their own node affinity.
-func TestScheduling(t *testing.T) {
-	r := newRegion(t)
+// checkAdmission is the table of cases for the policies and for the webhook.
+func (r *region) checkAdmission(t *testing.T) {
+	t.Helper()
 	s := r.server
 	for i := range 4 {
 		s.apply(t, map[string]any{"apiVersion": "v1", "kind": "Node", "metadata": map[string]any{
@@ -98,18 +106,31 @@ func TestScheduling(t *testing.T) {
 	})
 	r.create(t, "one", "default", "accepts")
 	r.create(t, "two", "default")
+	r.createAs(t, "ImageVolume", "image", "default")
 	r.bound(t, "default", "one")
 	r.bound(t, "default", "two")
 	r.has(t, "n0", true, "one", "two")
 	r.has(t, "n1", true, "one")
 	r.has(t, "n2", false, "one")
-	const preferred = "100 hostname=host0,host1\n50 hostname=host2"
+	r.has(t, "n3", false, "image")
+	const (
+		in, neutral = "shoal.dev/node=", "\nspread os"
+		one         = "100 " + in + "host0,host1\n50 " + in + "host2"
+		preferred   = one + neutral
+		two, image  = "\n100 " + in + "host0", "50 " + in + "host3"
+		repository  = "registry.example.com/qwen/qwen3-8b"
+	)
 	await(t, func() string {
-		if got := s.admitted(t, vllm("namespace: accepts", "", "one"), "--dry-run=server"); got != inOrder(preferred) {
-			return "a Pod does not prefer the nodes that have its model: " + got
+		got := s.admitted(t, vllm("namespace: accepts", "", "one"), "--dry-run=server") + "\n" +
+			s.admitted(t, vllm("", "", "one", "two", repository+":image"), "--dry-run=server")
+		if inOrder(got) != inOrder(preferred+"\n"+preferred+two+"\n"+image) {
+			return "Pods do not prefer the nodes that have their models: " + got
 		}
 		return ""
 	})
+	if got := s.kubectl(t, "get", "nodes", `--output=jsonpath={..labels.shoal\.dev/node}`); got != "host0 host1 host2 host3" {
+		t.Errorf("the nodes have the labels %q", got)
+	}
 	if got := s.kubectl(t, "get", "modelreplica", "default.one", "--output=jsonpath={.status.nodes.preferred}"); got != "true" {
 		t.Errorf("the status says that Pods prefer the nodes: %q", got)
 	}
@@ -117,31 +138,55 @@ func TestScheduling(t *testing.T) {
 	const weighs = "preferredDuringSchedulingIgnoredDuringExecution: [{weight: %d, preference: {matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [host3]}]}}]"
 	const terms = `requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{matchExpressions: [{key: zone, operator: In, values: [a]}]},
 {matchFields: [{key: metadata.name, operator: In, values: [n3]}]}, {}]}`
-	const required, available = "labels: {shoal.dev/schedule: required}", ".default.models.shoal.dev/available"
+	const spreads = "topologySpreadConstraints: [{maxSkew: 1, topologyKey: zone, whenUnsatisfiable: DoNotSchedule, labelSelector: {}}]"
+	const ownTerms = "required zone=a one" + available + "\nrequired metadata.name=n3 one" + available + "\nrequired\n"
 	long := strings.Repeat("a", 120)
 	for _, c := range []struct{ name, pod, want string }{
 		{"a model", vllm("", "", "one"), preferred},
 		{"no model", vllm("", ""), ""},
 		{"another claim", vllm("namespace: other", "", "one"), ""},
-		{"two models", vllm("", "", "one", "two"), preferred + "\n100 hostname=host0"},
+		{"two models", vllm("", "", "one", "two"), preferred + two},
+		{"a model twice", vllm("", "", "one", "one"), preferred},
 		{"switched off", vllm("labels: {shoal.dev/schedule: any}", "", "one"), ""},
+		{"switched off by an annotation", vllm("annotations: {shoal.dev/schedule: any}", "", "one"), ""},
 		{"with a Pod affinity", vllm("", "affinity: {podAntiAffinity: {}}", "one"), preferred},
-		{"own preference", vllm("", affinity(fmt.Sprintf(weighs, 80)), "one"), "80 hostname=host3\n40 hostname=host0,host1\n20 hostname=host2"},
-		{"own preference and two models", vllm("", affinity(fmt.Sprintf(weighs, 80)), "one", "two"), "80 hostname=host3\n20 hostname=host0,host1\n10 hostname=host2\n20 hostname=host0"},
+		{"own spreading", vllm("", spreads, "one"), one + "\nspread zone"},
+		{"own preference", vllm("", affinity(fmt.Sprintf(weighs, 80)), "one"), "80 hostname=host3\n40 " + in + "host0,host1\n20 " + in + "host2" + neutral},
+		{
+			"own preference and two models", vllm("", affinity(fmt.Sprintf(weighs, 80)), "one", "two"),
+			"80 hostname=host3\n20 " + in + "host0,host1\n10 " + in + "host2\n20 " + in + "host0" + neutral,
+		},
 		{"own preference of the least weight", vllm("", affinity(fmt.Sprintf(weighs, 1)), "one"), "1 hostname=host3"},
 		{"own terms", vllm("", affinity(terms), "one"), "required zone=a\nrequired metadata.name=n3\nrequired\n" + preferred},
+		{"an image by its digest", vllm("", "", repository+"@"+digest), image + neutral},
+		{"an image in another registry", vllm("", "", "other.example.com/qwen:8b@"+digest), image + neutral},
+		{"an image by its tag", vllm("namespace: other", "", repository+":image"), image + neutral},
+		{"the image of a model with claims", vllm("", "", repository+":one"), ""},
+		{"own preference, an image and a claim", vllm("", affinity(fmt.Sprintf(weighs, 80)), "two", repository+":image"), "80 hostname=host3\n20 " + in + "host0\n10 " + in + "host3" + neutral},
 		{"required", vllm(required, "", "one"), "required one" + available + "\n" + preferred},
 		{"required by an annotation", vllm("annotations: {shoal.dev/schedule: required}", "", "one"), "required one" + available + "\n" + preferred},
-		{"required, two models", vllm(required, "", "one", "two"), "required one.two" + available + "\n" + preferred + "\n100 hostname=host0"},
+		{"required, two models", vllm(required, "", "one", "two"), "required one.two" + available + "\n" + preferred + two},
 		{"required, and a claim that is no model", vllm(required, "", "one", "data-0"), "required one" + available + "\n" + preferred},
-		{"required, own terms", vllm(required, affinity(terms), "one"), "required zone=a one" + available + "\nrequired metadata.name=n3 one" + available + "\nrequired\n" + preferred},
+		{"required, only writable claims", vllm(required, "", "data-0", "data-1"), "required data-0.data-1" + available},
+		{"required, no volumes", vllm(required, ""), ""},
+		{"required, own terms", vllm(required, affinity(terms), "one"), ownTerms + preferred},
 		{"required, long names", vllm(required, "", long+"-a", long+"-b"), "required x" + (long + "-a." + long + "-b")[18:] + available},
 		{"required, before the model", vllm(required, "", "late"), "required late" + available},
+		{"required, an image", vllm(required, "", "data-0", "[::1]:5000/Qwen_3:V1."), "required image-1-5000-qwen-3-v1" + available},
 	} {
 		if got, want := s.admitted(t, c.pod, "--dry-run=server"), inOrder(c.want); got != want {
 			t.Errorf("%s:\n%s\nwant\n%s", c.name, got, want)
 		}
 	}
+}
+
+const required, available = "labels: {shoal.dev/schedule: required}", ".default.models.shoal.dev/available"
+
+// TestScheduling: new Pods prefer or require the nodes with their model, in addition to their own node affinity.
+func TestScheduling(t *testing.T) {
+	r := newRegion(t)
+	s := r.server
+	r.checkAdmission(t)
 
 	t.Run("Many", func(t *testing.T) { // an annotation lists 50 nodes, first those with free resources
 		var objects []any
@@ -204,10 +249,51 @@ func TestScheduling(t *testing.T) {
 		s.kubectl(t, "patch", "pod", "vllm", "--subresource=status", "--patch", `{"status":{"phase":"Failed"}}`)
 		labelled("")
 	})
+	t.Run("Download", func(t *testing.T) { // on a node where a Pod that requires its model fits
+		for name, taints := range map[string]string{"gpu-a": "[{key: reserved, effect: NoSchedule}]", "gpu-b": "[]", "gpu-c": "[]"} {
+			s.applyText(t, fmt.Sprintf("{apiVersion: v1, kind: Node, metadata: {name: %[1]s, labels: {kubernetes.io/hostname: %[1]s}}}", name))
+			s.kubectl(t, "patch", "node", name, "--patch", "spec: {taints: "+taints+"}")
+			s.kubectl(t, "patch", "node", name, "--subresource=status", "--patch", "status: {allocatable: {pods: '9'}}")
+			s.driver(t, name)
+		}
+		fetching := func(want string) {
+			t.Helper()
+			await(t, func() string {
+				var got []string
+				for _, node := range []string{"gpu-a", "gpu-b", "gpu-c"} {
+					if set, err := r.tracker.Desired(within(t), node, "", 0); err != nil || len(set.Models) > 0 {
+						got = append(got, node)
+					}
+				}
+				if strings.Join(got, " ") != want {
+					return fmt.Sprintf("%q should fetch the model, want %q", got, want)
+				}
+				return ""
+			})
+		}
+		r.createAs(t, "ImageVolume", "nowhere", "default")
+		r.mirrorReads(t, "")
+		s.kubectl(t, "delete", "pod", "vllm")
+		const reference = "registry.example.com/qwen/qwen3-8b"
+		s.admitted(t, vllm(required, "", reference+":nowhere"))
+		fetching("gpu-b")
+		failed := wire.ModelProgress{Name: "default.nowhere", Reference: reference + "@" + digest, State: "Failed", Error: "the disk is full"}
+		if err := r.tracker.Report(within(t), wire.Progress{Node: "gpu-b", Models: []wire.ModelProgress{failed}}); err != nil {
+			t.Fatal(err)
+		}
+		fetching("gpu-c")
+		r.has(t, "gpu-c", false, "nowhere")
+		fetching("")
+		await(t, func() string {
+			if got := s.kubectl(t, "get", "node", "gpu-c", "--output=jsonpath={.metadata.labels}"); !strings.Contains(got, "nowhere"+available) {
+				return "the node has the labels " + got
+			}
+			return ""
+		})
+	})
 }
 
-// TestNodeLabels: the controller's account can change no labels of nodes except those for Pods that require their
-// model.
+// TestNodeLabels: the controller's account can change no labels of nodes except those that steer Pods.
 func TestNodeLabels(t *testing.T) {
 	t.Parallel()
 	s := newBareServer(t)
@@ -242,7 +328,7 @@ func TestNodeLabels(t *testing.T) {
 			t.Errorf("%s: %s", change, out)
 		}
 	}
-	if out, err := patch(`{"metadata":{"labels":{"old.default.models.shoal.dev/available":null,"one.default.models.shoal.dev/available":"true"}}}`); err != nil {
+	if out, err := patch(`{"metadata":{"labels":{"old.default.models.shoal.dev/available":null,"one.default.models.shoal.dev/available":"true","shoal.dev/node":"n0"}}}`); err != nil {
 		t.Error(out)
 	}
 }

@@ -30,6 +30,14 @@ type region struct {
 
 func newRegion(t *testing.T) *region {
 	t.Helper()
+	r := newIdleRegion(t)
+	r.startController()
+	return r
+}
+
+// newIdleRegion returns a region whose controller does not run yet.
+func newIdleRegion(t *testing.T) *region {
+	t.Helper()
 	s := newSurroundings(t)
 	url := "http://" + s.daemon("tracker", "tracker", "--listen", "127.0.0.1:0", "--plaintext")
 	track, err := client.New(client.Config{URL: url})
@@ -38,9 +46,7 @@ func newRegion(t *testing.T) *region {
 	}
 	t.Cleanup(track.Close)
 	s.server.driver(t, "n1")
-	r := &region{surroundings: s, tracker: track, trackerURL: url}
-	r.startController()
-	return r
+	return &region{surroundings: s, tracker: track, trackerURL: url}
 }
 
 func (r *region) startController() {
@@ -80,11 +86,17 @@ func (r *region) mirrorReads(t *testing.T, why string) {
 // create creates a ModelReplica, as a hub would.
 func (r *region) create(t *testing.T, name string, namespaces ...string) {
 	t.Helper()
+	r.createAs(t, "CSI", name, namespaces...)
+}
+
+// createAs is like create, for any kind of volume.
+func (r *region) createAs(t *testing.T, volume, name string, namespaces ...string) {
+	t.Helper()
 	r.server.apply(t, map[string]any{
 		"apiVersion": "shoal.dev/v1alpha1", "kind": "ModelReplica", "metadata": map[string]any{"name": "default." + name},
 		"spec": map[string]any{
 			"modelName": "qwen3-8b", "modelVersion": name, "reference": "registry.example.com/qwen/qwen3-8b@" + digest, "bytes": 1 << 30,
-			"volume": "CSI", "claimName": name, "namespaces": namespaces,
+			"volume": volume, "claimName": name, "namespaces": namespaces,
 		},
 	})
 }

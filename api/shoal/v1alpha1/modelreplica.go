@@ -8,7 +8,8 @@ import (
 
 // Conditions of a ModelReplica. If a condition is not true, its message says what to do.
 const (
-	// ConditionVolumesReady: all PVCs are bound, and nodes have the CSI driver that mounts them.
+	// ConditionVolumesReady: all PVCs are bound, and nodes have the CSI driver that mounts them. For image volumes, the
+	// cluster supports them.
 	ConditionVolumesReady = "VolumesReady"
 	// ConditionImageReadable: the region's mirror can read the image.
 	ConditionImageReadable = "ImageReadable"
@@ -95,6 +96,9 @@ type ModelReplicaSpec struct {
 	Bytes int64 `json:"bytes"`
 	// How Pods mount the model.
 	Volume v1alpha1.VolumeKind `json:"volume"`
+	// The name under which the PVCs show the model as a cache of Hugging Face. Default: they show the files themselves.
+	// +optional
+	HuggingFaceName v1alpha1.HuggingFaceName `json:"huggingFaceName,omitempty"`
 	// The name of the PVC in each namespace. It is the name of the ModelDistribution.
 	// +kubebuilder:validation:MinLength=1
 	// +kubebuilder:validation:MaxLength=63

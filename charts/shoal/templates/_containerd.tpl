@@ -13,9 +13,31 @@ node: a mount of a missing /etc/containerd would keep the Pod from starting wher
 {{- end }}
 {{- end }}
 
+{{- define "shoal.containerdRoot" -}}
+{{ .Values.peer.containerd.root | default "/var/lib/containerd" | clean }}
+{{- end }}
+
+{{- define "shoal.containerdSocket" -}}
+{{ .Values.peer.containerd.socket | default "/run/containerd/containerd.sock" | clean }}
+{{- end }}
+
+{{/*
+The folders that image volumes need, by the names of their volumes, as a JSON object. The peer sees them at the paths of the node,
+because containerd names its snapshots so. The socket itself cannot be mounted: containerd replaces it when it restarts.
+*/}}
+{{- define "shoal.snapshotFolders" -}}
+{{- $folders := dict "containerd-socket" (dir (include "shoal.containerdSocket" .)) }}
+{{- $root := include "shoal.containerdRoot" . }}
+{{- if not (or (hasPrefix (print (include "shoal.nodeDir" .) "/") (print $root "/")) (has $root (values $folders))) }}
+{{- $_ := set $folders "containerd-root" $root }}
+{{- end }}
+{{- toJson $folders }}
+{{- end }}
+
 {{- define "shoal.containerdArgs" -}}
-{{- $c := .Values.peer.containerd }}
-{{- if $c.configure -}}
+{{- $c := .Values.peer.containerd -}}
+- --containerd-socket={{ include "shoal.containerdSocket" . }}
+{{- if $c.configure }}
 {{ include "shoal.containerdFiles" . }}
 {{- with $c.root }}
 - --containerd-root={{ . }}

@@ -73,11 +73,25 @@ securityContext:
 {{- end }}
 
 {{/*
-Whether new Pods are steered to nodes that have their model: "true" or "". The policies for that need Kubernetes 1.36. An upgrade
-of an older cluster takes effect with the next "helm upgrade".
+How new Pods are steered to nodes that have their model: "policies", "webhook" or "". The policies need Kubernetes 1.36. An
+upgrade of an older cluster takes effect with the next "helm upgrade".
 */}}
 {{- define "shoal.steers" -}}
-{{- if and .Values.member.enabled (.Capabilities.APIVersions.Has "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy") }}true{{ end }}
+{{- $steering := .Values.steering | default dict }}
+{{- if and .Values.member.enabled (dig "enabled" true $steering) }}
+{{- $hasPolicies := .Capabilities.APIVersions.Has "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy" }}
+{{- if or $steering.webhook $steering.strong (not $hasPolicies) }}webhook{{ else }}policies{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* Whether the controller nominates nodes for Pods: "true" or "". */}}
+{{- define "shoal.nominates" -}}
+{{- if and (include "shoal.steers" .) (.Values.steering).strong }}true{{ end }}
+{{- end }}
+
+{{/* Whether models can have volumes of Fluid: "true" or "". */}}
+{{- define "shoal.hasFluid" -}}
+{{- if and .Values.member.enabled (dig "enabled" true (.Values.fluid | default dict)) (.Capabilities.APIVersions.Has "data.fluid.io/v1alpha1/ThinRuntimeProfile") }}true{{ end }}
 {{- end }}
 
 {{/* Whether the cluster has ValidatingAdmissionPolicies: "true" or "". */}}
@@ -184,11 +198,15 @@ livenessProbe:
 {{- end }}
 
 {{/*
-The folder of the node that the peer sees: its own, or /var/lib where that contains it. A layer that containerd pulled
-becomes a hard link to containerd's file, and a hard link needs both folders in one mount.
+The folder of the node that the peer sees: its own, or /var/lib where that contains it, or the folder that has both its own and
+containerd's. Shoal and containerd share files by hard links, and a hard link needs both folders in one mount.
 */}}
 {{- define "shoal.nodeDir" -}}
-{{ hasPrefix "/var/lib/" .Values.peer.dir | ternary "/var/lib" .Values.peer.dir }}
+{{- $dir := .Values.peer.dir }}
+{{- if hasPrefix "/var/lib/" $dir }}/var/lib
+{{- else if eq (dir $dir) (dir (include "shoal.containerdRoot" .)) }}{{ dir $dir }}
+{{- else }}{{ $dir }}
+{{- end }}
 {{- end }}
 {{- define "shoal.nodeMounts" -}}
 - name: models

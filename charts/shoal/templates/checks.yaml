@@ -45,6 +45,9 @@
 {{- fail "\n\nregion.tracker is set, but cluster.name is not. Clusters that share a region need different names: set cluster.name." }}
 {{- end }}
 {{- end }}
+{{- if and (include "shoal.nominates" .) (semverCompare "<1.27.0-0" .Capabilities.KubeVersion.Version) }}
+{{- fail "\n\nsteering.strong needs the scheduling gates of Kubernetes 1.27. Upgrade the cluster, or remove the value." }}
+{{- end }}
 {{- if include "shoal.ownRegion" . }}
 {{- with lookup "apps/v1" "StatefulSet" (include "shoal.namespace" .) "shoal-mirror" }}
 {{- if ne (empty $.Values.mirror.storage.size) (empty .spec.volumeClaimTemplates) }}

@@ -67,6 +67,18 @@ spec:
         {{- if include "shoal.steers" . }}
         - --steer-pods
         {{- end }}
+        {{- if eq (include "shoal.steers" .) "webhook" }}
+        - --webhook=:10250
+        {{- if (.Values.steering).keepSpreading }}
+        - --keep-spreading
+        {{- end }}
+        {{- end }}
+        {{- if include "shoal.nominates" . }}
+        - --nominate
+        {{- end }}
+        {{- if include "shoal.hasFluid" . }}
+        - --fluid-profile=shoal
+        {{- end }}
         {{- end }}
         {{- if include "shoal.ownRegion" . }}
         {{- range until (int .Values.mirror.replicas) }}
@@ -110,6 +122,10 @@ spec:
           containerPort: 7074
         - name: admin
           containerPort: 7079
+        {{- if eq (include "shoal.steers" .) "webhook" }}
+        - name: webhook # the firewalls of managed clusters let the control plane reach this port, because kubelets use it
+          containerPort: 10250
+        {{- end }}
         {{- include "shoal.probes" . | nindent 8 }}
         {{- /* It waits most of the time, and packs with the CPU that the node has left. The memory is for two packings and a fleet. */}}
         {{- include "shoal.resources" (list . "100m" "256Mi" "controller") | nindent 8 }}

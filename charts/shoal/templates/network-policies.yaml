@@ -45,6 +45,10 @@ spec:
     {{- end }}
     {{- end }}
     {{- end }}
+  {{- if and (eq $component "controller") (eq (include "shoal.steers" $) "webhook") }}
+  - ports: # the addresses of the API server are not known here
+    - {protocol: TCP, port: 10250}
+  {{- end }}
   {{- with $policy.metricsFrom }}
   - ports:
     - {protocol: TCP, port: 7079}

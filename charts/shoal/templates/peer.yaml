@@ -113,6 +113,12 @@ spec:
         {{- include "shoal.extraCAsMount" . | nindent 8 }}
         # Privilege: the folders of the node that it writes to.
         {{- include "shoal.nodeMounts" . | nindent 8 }}
+        # Privilege: lets containerd make snapshots for image volumes, and reads them.
+        {{- range $name, $folder := include "shoal.snapshotFolders" . | fromJson }}
+        - name: {{ $name }}
+          mountPath: {{ $folder }}
+          mountPropagation: HostToContainer # so that the peer holds no mounts of other containers
+        {{- end }}
         # Privilege: mounts models where the kubelet wants them for a Pod. The kubelet and the Pod's containers see these mounts,
         # and they stay when the peer is restarted.
         - name: pods
@@ -129,6 +135,12 @@ spec:
       {{- include "shoal.issuerVolume" . | nindent 6 }}
       {{- include "shoal.extraCAsVolume" . | nindent 6 }}
       {{- include "shoal.nodeVolumes" . | nindent 6 }}
+      {{- range $name, $folder := include "shoal.snapshotFolders" . | fromJson }}
+      - name: {{ $name }}
+        hostPath:
+          path: {{ $folder }}
+          type: DirectoryOrCreate
+      {{- end }}
       - name: pods
         hostPath:
           path: {{ .Values.peer.kubeletDir }}/pods

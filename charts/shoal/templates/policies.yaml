@@ -80,7 +80,7 @@ spec:
 {{- end }}
 {{- if .Values.member.enabled }}
 ---
-# The controller can create only volumes of Shoal's driver. With another kind of volume, Pods could get any folder of a
+# The controller can create only volumes of Shoal's driver, and of its own Datasets. With others, Pods could get any folder of a
 # node. It can change and delete only volumes that Shoal has created, and delete the claim of a lost mirror.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -109,6 +109,12 @@ spec:
     message: the controller changes only volumes with the label shoal.dev/replica
   - expression: >-
       request.resource.resource != "persistentvolumes" || object == null || has(object.spec.csi) && object.spec.csi.driver == "csi.shoal.dev"
+      {{- if include "shoal.hasFluid" . }} ||
+      has(object.spec.csi) && object.spec.csi.driver == "fuse.csi.fluid.io" &&
+      object.spec.csi.volumeAttributes.all(k, k in ["fluid_path", "mount_type", "runtime_name", "runtime_namespace", "node_publish_method"]) &&
+      object.spec.csi.volumeAttributes.fluid_path.matches(
+      "^(/[A-Za-z0-9_][A-Za-z0-9._-]*)*/thin/[a-z0-9-]+/[a-z0-9-]+-[0-9a-f]{8}/thin-fuse$")
+      {{- end }}
     message: the controller makes only volumes of the CSI driver csi.shoal.dev
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -118,6 +124,85 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 spec:
   policyName: shoal-volumes
+  validationActions: [Deny]
+{{- end }}
+{{- if include "shoal.steers" . }}
+---
+# The controller can change nothing of a node except the labels that steer Pods.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: shoal-nodes
+  labels: {{- $labels | nindent 4 }}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+    - apiGroups: [""]
+      apiVersions: ["*"]
+      resources: [nodes]
+      operations: [UPDATE]
+  matchConditions:
+  - name: controller
+    expression: >-
+      request.userInfo.username == "{{ $account }}controller"
+  variables:
+  - name: now
+    expression: object.metadata.?labels.orValue({})
+  - name: before
+    expression: oldObject.metadata.?labels.orValue({})
+  validations:
+  - expression: >-
+      object.spec == oldObject.spec &&
+      object.metadata.?annotations == oldObject.metadata.?annotations &&
+      object.metadata.?finalizers == oldObject.metadata.?finalizers &&
+      object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences &&
+      [variables.now, variables.before].all(labels, labels.all(k,
+      k == "shoal.dev/node" || k.endsWith(".models.shoal.dev/available") ||
+      k in variables.now && k in variables.before && variables.now[k] == variables.before[k]))
+    message: the controller changes only labels of nodes that end with .models.shoal.dev/available, and shoal.dev/node
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: shoal-nodes
+  labels: {{- $labels | nindent 4 }}
+spec:
+  policyName: shoal-nodes
+  validationActions: [Deny]
+{{- end }}
+{{- if include "shoal.nominates" . }}
+---
+# The controller can change only Pods that have got its scheduling gate, and only until they have a node.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: shoal-pods
+  labels: {{- $labels | nindent 4 }}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+    - apiGroups: [""]
+      apiVersions: ["*"]
+      resources: [pods, pods/status]
+      operations: [UPDATE]
+  matchConditions:
+  - name: controller
+    expression: >-
+      request.userInfo.username == "{{ $account }}controller"
+  validations:
+  - expression: >-
+      !has(oldObject.spec.nodeName) && has(oldObject.metadata.labels) && "shoal.dev/nominate" in oldObject.metadata.labels
+    message: the controller changes only Pods with the label shoal.dev/nominate that have no node
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: shoal-pods
+  labels: {{- $labels | nindent 4 }}
+spec:
+  policyName: shoal-pods
   validationActions: [Deny]
 {{- end }}
 {{- end }}

@@ -77,13 +77,32 @@ rules:
   verbs: [list]
 {{- if include "shoal.steers" . }}
 # New Pods prefer nodes that have their model. The controller writes the names of these nodes on the claim. If
-# there are more than 50, it writes those with the most free resources. It labels nodes for Pods that must run on such a node; see the policy shoal-nodes.
+# there are more than 50, it writes those with the most free resources. It labels these nodes; see the policy shoal-nodes.
 - apiGroups: [""]
   resources: [nodes]
   verbs: [patch]
 - apiGroups: [""]
   resources: [pods]
   verbs: [watch]
+{{- end }}
+{{- if eq (include "shoal.steers" .) "webhook" }}
+# Tell the API server the certificate of the webhook.
+- apiGroups: [admissionregistration.k8s.io]
+  resources: [mutatingwebhookconfigurations]
+  resourceNames: [shoal-steering]
+  verbs: [get, patch]
+{{- end }}
+{{- if include "shoal.nominates" . }}
+# Nominate a node, and remove the scheduling gate; see the policy shoal-pods.
+- apiGroups: [""]
+  resources: [pods, pods/status]
+  verbs: [patch]
+{{- end }}
+{{- if include "shoal.hasFluid" . }}
+# Volumes of Fluid; see the policy shoal-fluid.
+- apiGroups: [data.fluid.io]
+  resources: [datasets, thinruntimes]
+  verbs: [get, list, create, delete]
 {{- end }}
 {{- end }}
 ---
@@ -117,6 +136,12 @@ rules:
 - apiGroups: [""]
   resources: [pods]
   verbs: [get{{ if .Values.member.enabled }}, list, watch{{ end }}]
+{{- if .Values.member.enabled }}
+# Find out with a dry run whether the cluster has image volumes. A PodTemplate starts nothing.
+- apiGroups: [""]
+  resources: [podtemplates]
+  verbs: [create]
+{{- end }}
 {{- if include "shoal.ownRegion" . }}
 # Replace a mirror whose node is lost. Kubernetes would wait for that node for ever.
 - apiGroups: [""]

@@ -1,67 +1,82 @@
-{{- if include "shoal.steers" . }}
+{{- if eq (include "shoal.steers" .) "policies" }}
 {{- $labels := include "shoal.labels" (list . "policy") }}
 {{- $schedule := `object.metadata.?labels[?"shoal.dev/schedule"].or(object.metadata.?annotations[?"shoal.dev/schedule"]).orValue("")` }}
 {{- /*
 How new Pods get to the nodes that have their model. The API server evaluates these policies itself, so there is nothing that
-could be down. An error in them leaves the Pod as it is.
-*/ -}}
+could be down. An error in them leaves the Pod as it is. The webhook does the same: change controller/scheduling/admit.go, too.
+*/}}
+{{- $claim := `v.?persistentVolumeClaim.?claimName.orValue("") == params.metadata.name` }}
+{{- $image := `params.spec.volume == "ImageVolume" && has(v.image) && (
+        v.image.reference.endsWith("@" + params.spec.reference.split("@")[1]) ||
+        v.image.reference == params.spec.reference.split("@")[0] + ":" + params.spec.modelVersion)` }}
+{{- range list (list "shoal-prefer-nodes" "v1" "PersistentVolumeClaim" $claim) (list "shoal-prefer-image-nodes" "shoal.dev/v1alpha1" "ModelReplica" $image) }}
 # A new Pod that mounts a model prefers the nodes that have the model in memory, and then those that have it on disk. The
-# controller writes the names of these nodes on the model's claims. This is evaluated for each of them.
+# controller writes the names of these nodes on each {{ index . 2 }}. This is evaluated for each of them.
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingAdmissionPolicy
 metadata:
-  name: shoal-prefer-nodes
+  name: {{ index . 0 }}
   labels: {{- $labels | nindent 4 }}
 spec:
   failurePolicy: Ignore
   reinvocationPolicy: Never
   paramKind:
-    apiVersion: v1
-    kind: PersistentVolumeClaim
-  matchConstraints: {{- include "shoal.newPods" . | nindent 4 }}
+    apiVersion: {{ index . 1 }}
+    kind: {{ index . 2 }}
+  matchConstraints: {{- include "shoal.newPods" $ | nindent 4 }}
   matchConditions:
-  - name: mounts-this-claim
-    expression: object.spec.?volumes.orValue([]).exists(v, v.?persistentVolumeClaim.?claimName.orValue("") == params.metadata.name)
+  - name: mounts-this-model
+    expression: >-
+      object.spec.?volumes.orValue([]).exists(v, {{ index . 3 }})
   - name: nodes-are-known
     expression: params.metadata.?annotations.orValue({}).exists(a, a in ["shoal.dev/in-memory", "shoal.dev/on-disk"])
   - name: not-switched-off
     expression: {{ $schedule }} != "any"
   variables:
-  # The weights of the Pod's own preferences. If the Pod has several claims, this policy may have added preferences for another
-  # one already. They are left out here: only they have the expression `kubernetes.io/hostname Exists`, which is true for every
-  # node.
+  # The weights of the Pod's own preferences. If the Pod has several models, it may have Shoal's preferences for another one already.
   - name: own
     expression: >-
       object.spec.?affinity.?nodeAffinity.?preferredDuringSchedulingIgnoredDuringExecution.orValue([])
-      .filter(t, !t.preference.?matchExpressions.orValue([]).exists(e, e.key == "kubernetes.io/hostname" && e.operator == "Exists"))
+      .filter(t, !t.preference.?matchExpressions.orValue([]).exists(e, e.key == "shoal.dev/node"))
       .map(t, int(t.weight))
-  # The preferences for all claims together have at most half the weight of the Pod's weakest own preference.
+  # The preferences for all models together have at most half the weight of the Pod's weakest own preference.
   - name: weight
     expression: >-
-      variables.own.size() == 0 ? 100 : variables.own.min() / 2 / object.spec.volumes.filter(v, has(v.persistentVolumeClaim)).size()
+      variables.own.size() == 0 ? 100 :
+      variables.own.min() / 2 / object.spec.volumes.filter(v, has(v.persistentVolumeClaim) || has(v.image)).size()
+  - name: preferences
+    expression: >-
+      ["shoal.dev/in-memory", "shoal.dev/on-disk"].transformList(i, a, a in params.metadata.annotations && variables.weight / (i + 1) > 0, {
+        "weight": dyn(variables.weight / (i + 1)),
+        "preference": dyn({"matchExpressions": [
+          {"key": dyn("shoal.dev/node"), "operator": dyn("In"), "values": dyn(params.metadata.annotations[a].split(","))}
+        ]})
+      })
   mutations:
   - patchType: JSONPatch
     jsonPatch:
       expression: >-
-        {{- include "shoal.nodeAffinity" . | nindent 8 }} +
+        variables.preferences.size() == 0 ? [] :
+        {{- include "shoal.nodeAffinity" $ | nindent 8 }} +
         (object.spec.?affinity.?nodeAffinity.?preferredDuringSchedulingIgnoredDuringExecution.hasValue() ? [] :
           [JSONPatch{op: "add", path: "/spec/affinity/nodeAffinity/preferredDuringSchedulingIgnoredDuringExecution", value: []}]) +
-        ["shoal.dev/in-memory", "shoal.dev/on-disk"].transformList(i, a, a in params.metadata.annotations && variables.weight / (i + 1) > 0,
-          JSONPatch{op: "add", path: "/spec/affinity/nodeAffinity/preferredDuringSchedulingIgnoredDuringExecution/-", value: {
-            "weight": dyn(variables.weight / (i + 1)),
-            "preference": dyn({"matchExpressions": [
-              {"key": dyn("kubernetes.io/hostname"), "operator": dyn("In"), "values": dyn(params.metadata.annotations[a].split(","))},
-              {"key": dyn("kubernetes.io/hostname"), "operator": dyn("Exists")}
-            ]})
-          }})
+        {{- if not ($.Values.steering).keepSpreading }}{{/* a constraint without any effect switches the scheduler's default ones off */}}
+        (object.spec.?topologySpreadConstraints.orValue([]).size() > 0 ? [] :
+          [JSONPatch{op: "add", path: "/spec/topologySpreadConstraints", value: [{
+            "maxSkew": dyn(1), "topologyKey": dyn("kubernetes.io/os"), "whenUnsatisfiable": dyn("ScheduleAnyway"),
+            "labelSelector": dyn({"matchLabels": {"shoal.dev/spread": "none"}})
+          }]}]) +
+        {{- end }}
+        variables.preferences.map(p,
+          JSONPatch{op: "add", path: "/spec/affinity/nodeAffinity/preferredDuringSchedulingIgnoredDuringExecution/-", value: p})
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingAdmissionPolicyBinding
 metadata:
-  name: shoal-prefer-nodes
+  name: {{ index . 0 }}
   labels: {{- $labels | nindent 4 }}
 spec:
-  policyName: shoal-prefer-nodes
+  policyName: {{ index . 0 }}
   paramRef:
     parameterNotFoundAction: Allow
     selector:
@@ -69,6 +84,7 @@ spec:
       - key: shoal.dev/replica
         operator: Exists
 ---
+{{- end }}
 # A Pod with shoal.dev/schedule: required runs only on nodes that have its models. The names of these nodes would not work: a node may be full or
 # lost when the Pod is scheduled, and a Pod may be created before its model. So the Pod asks for a label, which the controller
 # gives to the nodes that have all models of the Pod. The controller finds the Pod by its label.
@@ -84,18 +100,19 @@ spec:
   matchConditions:
   - name: required
     expression: {{ $schedule }} == "required"
-  - name: mounts-claims
-    expression: object.spec.?volumes.orValue([]).exists(v, has(v.persistentVolumeClaim))
+  - name: may-mount-a-model
+    expression: object.spec.?volumes.orValue([]).exists(v, has(v.persistentVolumeClaim) || has(v.image))
   variables:
-  - name: claims
-    expression: object.spec.volumes.filter(v, has(v.persistentVolumeClaim)).map(v, v.persistentVolumeClaim)
   - name: readOnly
-    expression: variables.claims.filter(c, c.?readOnly.orValue(false))
+    expression: >-
+      object.spec.volumes.filter(v, has(v.image) || v.?persistentVolumeClaim.?readOnly.orValue(false)).map(v, has(v.image) ?
+        (["image"] + v.image.reference.lowerAscii().findAll("[a-z0-9]+")).join("-") : v.persistentVolumeClaim.claimName)
   # Models are read-only. Other claims are left out because each Pod of a StatefulSet has claims of its own, and would need a label of
   # its own.
   - name: names
     expression: >-
-      (variables.readOnly.size() > 0 ? variables.readOnly : variables.claims).map(c, c.claimName).join(".")
+      (variables.readOnly.size() > 0 ? variables.readOnly :
+      object.spec.volumes.filter(v, has(v.persistentVolumeClaim)).map(v, v.persistentVolumeClaim.claimName)).join(".")
   - name: domain
     expression: >-
       "." + request.namespace + ".models.shoal.dev"
@@ -135,43 +152,6 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 spec:
   policyName: shoal-require-nodes
----
-# The controller can change nothing of a node except these labels.
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicy
-metadata:
-  name: shoal-nodes
-  labels: {{- $labels | nindent 4 }}
-spec:
-  failurePolicy: Fail
-  matchConstraints:
-    resourceRules:
-    - apiGroups: [""]
-      apiVersions: ["*"]
-      resources: [nodes]
-      operations: [UPDATE]
-  matchConditions:
-  - name: controller
-    expression: >-
-      request.userInfo.username == "system:serviceaccount:{{ include "shoal.namespace" . }}:shoal-controller"
-  validations:
-  - expression: >-
-      object.spec == oldObject.spec &&
-      object.metadata.?annotations == oldObject.metadata.?annotations &&
-      object.metadata.?finalizers == oldObject.metadata.?finalizers &&
-      object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences &&
-      object.metadata.?labels.orValue({}).transformMap(k, v, !k.endsWith(".models.shoal.dev/available"), v) ==
-      oldObject.metadata.?labels.orValue({}).transformMap(k, v, !k.endsWith(".models.shoal.dev/available"), v)
-    message: the controller changes only labels of nodes that end with .models.shoal.dev/available
----
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicyBinding
-metadata:
-  name: shoal-nodes
-  labels: {{- $labels | nindent 4 }}
-spec:
-  policyName: shoal-nodes
-  validationActions: [Deny]
 {{- end }}
 {{- define "shoal.newPods" -}}
 resourceRules:

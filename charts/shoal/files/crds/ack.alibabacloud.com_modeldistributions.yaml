@@ -533,6 +533,17 @@ spec:
                         description: All clusters that the hub knows, including clusters
                           that are added later.
                         type: boolean
+                      huggingFaceName:
+                        description: |-
+                          Shoal: Lets the PVC show the model as a cache of Hugging Face, under a name such as Qwen/Qwen3-8B. Default: the
+                          PVC shows the files themselves.
+                        maxLength: 193
+                        type: string
+                        x-kubernetes-validations:
+                        - message: give the name of a model as OWNER/NAME, such as
+                            Qwen/Qwen3-8B
+                          rule: self.matches('^([A-Za-z0-9_]([-A-Za-z0-9_.]{0,94}[A-Za-z0-9_])?(/|$)){1,2}$')
+                            && !self.endsWith('/') && !self.contains('--') && !self.contains('..')
                       names:
                         description: 'Shoal: The names of the clusters.'
                         items:
@@ -680,8 +691,7 @@ spec:
                             > 0 : e.operator in [''Exists'', ''DoesNotExist''] &&
                             !has(e.values))'
                       volume:
-                        description: 'Shoal: How Pods mount the model. Default: CSI.
-                          Fluid is not supported yet.'
+                        description: 'Shoal: How Pods mount the model. Default: CSI.'
                         enum:
                         - CSI
                         - ImageVolume
@@ -693,6 +703,10 @@ spec:
                         names, or selector'
                       rule: '[has(self.allClusters) && self.allClusters, has(self.names),
                         has(self.selector)].filter(given, given).size() == 1'
+                    - message: 'huggingFaceName needs the volume CSI: for other volumes,
+                        see docs/volumes.md'
+                      rule: '!has(self.huggingFaceName) || !has(self.volume) || self.volume
+                        == ''CSI'''
                   registries:
                     description: |-
                       The registries. The model is packed into one of them, if possible one in the region of the source, and copied to
@@ -944,14 +958,19 @@ spec:
                           type: integer
                         preferred:
                           description: Whether new Pods prefer the nodes that have
-                            the model. This requires Kubernetes 1.36 and a volume
-                            with a PVC.
+                            the model.
                           type: boolean
                         readyAt:
                           description: When the last node is expected to have the
                             model. Empty if all nodes have it, or if there is no estimate.
                           format: date-time
                           type: string
+                        secondCopies:
+                          description: |-
+                            Nodes on which containerd has a second copy of an image volume, instead of links to Shoal's files. The condition
+                            Preloaded of the cluster's ModelReplica says why.
+                          format: int32
+                          type: integer
                         throttled:
                           description: Nodes that throttle the transfer, because Pods
                             there wait for CPU, disk or memory.

@@ -97,6 +97,15 @@ spec:
                 description: Whether the mirror may get temporary tokens for Amazon
                   ECR with its own role, if there is no pullSecret.
                 type: boolean
+              huggingFaceName:
+                description: 'The name under which the PVCs show the model as a cache
+                  of Hugging Face. Default: they show the files themselves.'
+                maxLength: 193
+                type: string
+                x-kubernetes-validations:
+                - message: give the name of a model as OWNER/NAME, such as Qwen/Qwen3-8B
+                  rule: self.matches('^([A-Za-z0-9_]([-A-Za-z0-9_.]{0,94}[A-Za-z0-9_])?(/|$)){1,2}$')
+                    && !self.endsWith('/') && !self.contains('--') && !self.contains('..')
               modelName:
                 description: The name of the model.
                 maxLength: 64
@@ -348,13 +357,18 @@ spec:
                     type: integer
                   preferred:
                     description: Whether new Pods prefer the nodes that have the model.
-                      This requires Kubernetes 1.36 and a volume with a PVC.
                     type: boolean
                   readyAt:
                     description: When the last node is expected to have the model.
                       Empty if all nodes have it, or if there is no estimate.
                     format: date-time
                     type: string
+                  secondCopies:
+                    description: |-
+                      Nodes on which containerd has a second copy of an image volume, instead of links to Shoal's files. The condition
+                      Preloaded of the cluster's ModelReplica says why.
+                    format: int32
+                    type: integer
                   throttled:
                     description: Nodes that throttle the transfer, because Pods there
                       wait for CPU, disk or memory.

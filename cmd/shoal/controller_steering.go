@@ -1,0 +1,44 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+
+	"github.com/spf13/pflag"
+
+	"github.com/shoal-project/shoal/controller/member"
+	"github.com/shoal-project/shoal/controller/scheduling"
+	"github.com/shoal-project/shoal/internal/daemon"
+)
+
+// steeringFlags say how a member steers Pods to the nodes that have their models.
+type steeringFlags struct {
+	enabled               bool
+	listen                string
+	strong, keepSpreading bool
+}
+
+func (f *steeringFlags) register(fl *pflag.FlagSet) {
+	fl.BoolVar(&f.enabled, "steer-pods", false, "with --tracker: write on the claims of a model which nodes have it. With the chart's policies or --webhook, new Pods prefer these nodes")
+	fl.StringVar(&f.listen, "webhook", "", "with --steer-pods: IP:PORT of the webhook that takes the place of the chart's policies")
+	fl.BoolVar(&f.strong, "nominate", false, "with --webhook: also nominate a node for each new Pod, for clusters in which the scheduler scores only a sample")
+	fl.BoolVar(&f.keepSpreading, "keep-spreading", false, "with --webhook: leave the scheduler's default spreading on for Pods that prefer nodes")
+}
+
+// apply checks the flags, opens the port of the webhook, and completes cfg.
+func (f *steeringFlags) apply(ctx context.Context, d *daemon.Daemon, cfg *member.Config) error {
+	cfg.PreferNodes = f.enabled
+	switch {
+	case f.listen == "" && (f.strong || f.keepSpreading):
+		return errors.New("--nominate and --keep-spreading need --webhook")
+	case f.listen == "":
+		return nil
+	case !f.enabled:
+		return errors.New("--webhook needs --steer-pods")
+	}
+	l, err := d.Bind(ctx, "webhook", f.listen)
+	cfg.Webhook = &scheduling.WebhookConfig{Listener: l, Strong: f.strong, KeepSpreading: f.keepSpreading}
+	return err
+}

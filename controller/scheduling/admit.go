@@ -1,0 +1,147 @@
+package scheduling
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// This file changes a new Pod as the policies in charts/shoal/templates/scheduling.yaml do. Change both together:
+// TestScheduling in test/controlplane has one table of cases for both.
+
+// scheduleOf returns the value of the Pod's label shoal.dev/schedule, or else of its annotation with that name.
+func scheduleOf(pod *corev1.Pod) string {
+	if value, ok := pod.Labels[scheduleLabel]; ok {
+		return value
+	}
+	return pod.Annotations[scheduleLabel]
+}
+
+func nodeAffinityOf(pod *corev1.Pod) *corev1.NodeAffinity {
+	if pod.Spec.Affinity == nil {
+		pod.Spec.Affinity = &corev1.Affinity{}
+	}
+	if pod.Spec.Affinity.NodeAffinity == nil {
+		pod.Spec.Affinity.NodeAffinity = &corev1.NodeAffinity{}
+	}
+	return pod.Spec.Affinity.NodeAffinity
+}
+
+// preferences returns the terms of the Pod's preferred node affinity.
+func preferences(pod *corev1.Pod) []corev1.PreferredSchedulingTerm {
+	if a := pod.Spec.Affinity; a != nil && a.NodeAffinity != nil {
+		return a.NodeAffinity.PreferredDuringSchedulingIgnoredDuringExecution
+	}
+	return nil
+}
+
+// isOwn reports whether a preference is the Pod's own, and not one of Shoal.
+func isOwn(term corev1.PreferredSchedulingTerm) bool {
+	return !slices.ContainsFunc(term.Preference.MatchExpressions, func(e corev1.NodeSelectorRequirement) bool { return e.Key == nodeLabel })
+}
+
+// weightFor returns the weight for nodes that have one of the Pod's models in memory. The preferences for all models
+// together have at most half the weight of the Pod's weakest own preference.
+func weightFor(pod *corev1.Pod) int32 {
+	var own []int32
+	for _, term := range preferences(pod) {
+		if isOwn(term) {
+			own = append(own, term.Weight)
+		}
+	}
+	if len(own) == 0 {
+		return 100
+	}
+	var volumes int32
+	for _, v := range pod.Spec.Volumes {
+		if v.PersistentVolumeClaim != nil || v.Image != nil {
+			volumes++
+		}
+	}
+	return slices.Min(own) / 2 / volumes
+}
+
+// prefer lets a Pod prefer the nodes that the annotations of one of its models list. It reports whether there are any.
+func prefer(pod *corev1.Pod, annotations map[string]string) (added bool) {
+	weight := weightFor(pod)
+	for _, key := range []string{inMemoryAnnotation, onDiskAnnotation} {
+		if list, ok := annotations[key]; ok && weight > 0 {
+			hosts := corev1.NodeSelectorRequirement{Key: nodeLabel, Operator: corev1.NodeSelectorOpIn, Values: strings.Split(list, ",")}
+			term := corev1.PreferredSchedulingTerm{Weight: weight, Preference: corev1.NodeSelectorTerm{MatchExpressions: []corev1.NodeSelectorRequirement{hosts}}}
+			nodeAffinityOf(pod).PreferredDuringSchedulingIgnoredDuringExecution = append(preferences(pod), term)
+			added = true
+		}
+		weight /= 2
+	}
+	return added
+}
+
+// stopDefaultSpreading gives a Pod without spread constraints one that has no effect. The scheduler then leaves out its
+// default constraints, which outweigh the preference as soon as a node has a few Pods of the same Deployment.
+func stopDefaultSpreading(pod *corev1.Pod) {
+	if len(pod.Spec.TopologySpreadConstraints) == 0 {
+		pod.Spec.TopologySpreadConstraints = []corev1.TopologySpreadConstraint{{
+			MaxSkew: 1, TopologyKey: corev1.LabelOSStable, WhenUnsatisfiable: corev1.ScheduleAnyway,
+			LabelSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"shoal.dev/spread": "none"}},
+		}}
+	}
+}
+
+var nameParts = regexp.MustCompile(`[a-z0-9]+`)
+
+// requiredLabelFor returns the label of the nodes that have all models of a Pod, or "" if it can have none.
+//
+// Models are read-only. If the Pod has such volumes, other claims are left out: each Pod of a StatefulSet has claims of
+// its own, and would need a label of its own.
+func requiredLabelFor(pod *corev1.Pod, namespace string) string {
+	var readOnly, writable []string
+	for _, v := range pod.Spec.Volumes {
+		switch c := v.PersistentVolumeClaim; {
+		case v.Image != nil:
+			readOnly = append(readOnly, strings.Join(append([]string{"image"}, nameParts.FindAllString(strings.ToLower(v.Image.Reference), -1)...), "-"))
+		case c != nil && c.ReadOnly:
+			readOnly = append(readOnly, c.ClaimName)
+		case c != nil:
+			writable = append(writable, c.ClaimName)
+		}
+	}
+	if len(readOnly) == 0 {
+		readOnly = writable
+	}
+	if len(readOnly) == 0 {
+		return ""
+	}
+	const longest = 253 // before the slash
+	domain, name, _ := strings.Cut(strings.Join(readOnly, ".")+"."+namespace+labelSuffix, "/")
+	if len(domain) > longest {
+		domain = "x" + domain[len(domain)-longest+1:]
+	}
+	return domain + "/" + name
+}
+
+// require lets a Pod run only on nodes with its models.
+func require(pod *corev1.Pod, namespace string) {
+	label := requiredLabelFor(pod, namespace)
+	if label == "" {
+		return
+	}
+	metav1.SetMetaDataLabel(&pod.ObjectMeta, scheduleLabel, "required")
+	hasModels := corev1.NodeSelectorRequirement{Key: label, Operator: corev1.NodeSelectorOpExists}
+	affinity := nodeAffinityOf(pod)
+	required := affinity.RequiredDuringSchedulingIgnoredDuringExecution
+	if required == nil || len(required.NodeSelectorTerms) == 0 {
+		affinity.RequiredDuringSchedulingIgnoredDuringExecution = &corev1.NodeSelector{
+			NodeSelectorTerms: []corev1.NodeSelectorTerm{{MatchExpressions: []corev1.NodeSelectorRequirement{hasModels}}},
+		}
+		return
+	}
+	// A node has to match one of the Pod's own terms, so each of them gets the expression. An empty term matches no node.
+	for i := range required.NodeSelectorTerms {
+		if term := &required.NodeSelectorTerms[i]; len(term.MatchExpressions)+len(term.MatchFields) > 0 {
+			term.MatchExpressions = append(term.MatchExpressions, hasModels)
+		}
+	}
+}

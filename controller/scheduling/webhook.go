@@ -1,0 +1,163 @@
+package scheduling
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/manager"
+	"sigs.k8s.io/controller-runtime/pkg/webhook/admission"
+
+	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+)
+
+// WebhookConfig configures a Webhook.
+type WebhookConfig struct {
+	// Listener accepts the connections of the API server. Required.
+	Listener net.Listener
+	// Namespace is the namespace of Shoal. Required.
+	Namespace string
+	// KeepSpreading leaves the scheduler's default spreading on for Pods that prefer nodes.
+	KeepSpreading bool
+	// Strong nominates a node for each new Pod. It needs Kubernetes 1.27.
+	Strong bool
+	// Log is required.
+	Log *slog.Logger
+}
+
+// Webhook changes new Pods in place of the chart's admission policies. It answers from the manager's cache, and never
+// refuses a Pod.
+type Webhook struct {
+	cfg      WebhookConfig
+	client   client.Client
+	identity identity
+	probes   atomic.Int64           // how often the API server has sent the probe
+	problem  atomic.Pointer[string] // see Problem
+}
+
+// AddWebhook adds a Webhook to a manager that also has a Controller. changed is called when Problem returns something else.
+func AddWebhook(mgr ctrl.Manager, cfg WebhookConfig, changed func()) (*Webhook, error) {
+	w := &Webhook{cfg: cfg, client: mgr.GetClient()}
+	w.problem.Store(new(""))
+	handler, err := admission.StandaloneWebhook(&admission.Webhook{Handler: admission.HandlerFunc(w.handle)}, admission.StandaloneOptions{})
+	if err != nil {
+		return nil, err
+	}
+	// The server runs at once, so that the API server never waits for it. It has no certificate until this controller is
+	// the active one, which then also removes the scheduling gates.
+	err = errors.Join(
+		mgr.Add(&manager.Server{
+			Name: "webhook", Listener: w.identity.listen(cfg.Listener), ShutdownTimeout: new(time.Second),
+			Server: &http.Server{Handler: handler, ReadTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, ErrorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug)},
+		}),
+		mgr.Add(manager.RunnableFunc(func(ctx context.Context) error {
+			w.stayRegistered(ctx, mgr.GetAPIReader(), changed)
+			return nil
+		})),
+	)
+	if err == nil && cfg.Strong {
+		err = addNominator(mgr)
+	}
+	return w, err
+}
+
+// Problem returns why the API server does not call the webhook, or "".
+func (w *Webhook) Problem() string { return *w.problem.Load() }
+
+func (w *Webhook) handle(ctx context.Context, request admission.Request) admission.Response {
+	if request.Kind.Kind != "Pod" {
+		w.probes.Add(1)
+		return admission.Allowed("")
+	}
+	response, err := w.patchPod(ctx, request)
+	if err != nil {
+		w.cfg.Log.Warn("a Pod is not steered to the nodes with its models", "namespace", request.Namespace, "error", err)
+		return admission.Allowed("")
+	}
+	return response
+}
+
+// patchPod returns the changes of a new Pod. They are the difference of two encodings by this program, so fields that it
+// does not know stay.
+func (w *Webhook) patchPod(ctx context.Context, request admission.Request) (admission.Response, error) {
+	var pod corev1.Pod
+	if err := json.Unmarshal(request.Object.Raw, &pod); err != nil {
+		return admission.Response{}, err
+	}
+	before, err := json.Marshal(&pod)
+	if err != nil {
+		return admission.Response{}, err
+	}
+	if err := w.steer(ctx, &pod, request.Namespace); err != nil {
+		return admission.Response{}, err
+	}
+	after, err := json.Marshal(&pod)
+	if err != nil {
+		return admission.Response{}, err
+	}
+	response := admission.PatchResponseFromRaw(before, after)
+	if !response.Allowed {
+		return response, errors.New(response.Result.Message)
+	}
+	return response, nil
+}
+
+func (w *Webhook) steer(ctx context.Context, pod *corev1.Pod, namespace string) error {
+	switch scheduleOf(pod) {
+	case "any":
+		return nil
+	case "required":
+		require(pod, namespace)
+	}
+	models, err := w.annotationsFor(ctx, pod, namespace)
+	if err != nil {
+		return err
+	}
+	nominate, prefers := w.cfg.Strong && canBeNominated(pod), false
+	for _, annotations := range models {
+		prefers = prefer(pod, annotations) || prefers
+	}
+	if prefers && !w.cfg.KeepSpreading {
+		stopDefaultSpreading(pod)
+	}
+	if prefers && nominate {
+		addGate(pod)
+	}
+	return nil
+}
+
+// annotationsFor returns the annotations of the PVCs and ModelReplicas that a Pod mounts.
+func (w *Webhook) annotationsFor(ctx context.Context, pod *corev1.Pod, namespace string) (all []map[string]string, err error) {
+	seen := map[string]bool{}
+	for _, v := range pod.Spec.Volumes {
+		if c := v.PersistentVolumeClaim; c != nil && !seen[c.ClaimName] {
+			var claim corev1.PersistentVolumeClaim // the cache has only those of models
+			if err := w.client.Get(ctx, client.ObjectKey{Namespace: namespace, Name: c.ClaimName}, &claim); client.IgnoreNotFound(err) != nil {
+				return nil, err
+			}
+			all, seen[c.ClaimName] = append(all, claim.Annotations), true
+		}
+	}
+	if !slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Image != nil }) {
+		return all, nil
+	}
+	var replicas shoalv1alpha1.ModelReplicaList
+	if err := w.client.List(ctx, &replicas, client.HasLabels{replicaLabel}); err != nil {
+		return nil, err
+	}
+	for i := range replicas.Items {
+		if r := &replicas.Items[i]; slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return namesImage(v, r) }) {
+			all = append(all, r.Annotations)
+		}
+	}
+	return all, nil
+}
