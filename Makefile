@@ -265,12 +265,33 @@ tools:
 e2e: tools
 	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOTEST) -timeout 30m -count 1 ./test/e2e $(ARGS)
 
-# The same, with tests that take too long for CI. Also needs micromamba, which installs llama.cpp.
+# The same, with tests that take too long for CI. Also needs micromamba, which installs llama.cpp, huggingface_hub and Helm 3.
 LLAMA := bin/llama
+HUB_LIBRARY := bin/hub-library
+FLUID := bin/fluid
 .PHONY: e2e-full
-e2e-full: tools $(LLAMA)/installed
+e2e-full: tools $(LLAMA)/installed $(HUB_LIBRARY)/installed $(FLUID)/installed
 	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_LLAMA=$(CURDIR)/$(LLAMA) SHOAL_E2E=full \
-	  $(GOTEST) -timeout 100m -count 1 ./test/e2e $(ARGS)
+	  SHOAL_HUB_LIBRARY=$(CURDIR)/$(HUB_LIBRARY) SHOAL_FLUID=$(CURDIR)/$(FLUID) \
+	  $(GOTEST) -timeout 120m -count 1 ./test/e2e $(ARGS)
+
+$(HUB_LIBRARY)/installed:
+	rm -rf $(@D)
+	$(CONDA_CREATE) $(CURDIR)/$(@D) huggingface_hub=1
+	touch $@
+
+# Fluid's controllers and CSI plugin, with the charts and scripts of its images. Its Go module lacks the symbolic link to
+# the chart "library".
+$(FLUID)/installed: test/tools/fluid/go.mod
+	rm -rf $(@D)
+	$(CONDA_CREATE) $(CURDIR)/$(@D) kubernetes-helm=3.19
+	ln -s helm $(@D)/bin/ddc-helm
+	cd test/tools/fluid && go build -o $(CURDIR)/$(@D)/bin/ tool
+	from=$$(cd test/tools/fluid && go list -m -f '{{.Dir}}' github.com/fluid-cloudnative/fluid) && \
+	  cp -r --no-preserve=mode $$from/charts $$from/csi/shell $(@D)
+	mkdir -p $(@D)/charts/thin/charts && cp -r $(@D)/charts/library $(@D)/charts/thin/charts
+	chmod +x $(@D)/shell/*
+	touch $@
 
 $(LLAMA)/installed:
 	rm -rf $(@D)
@@ -287,10 +308,10 @@ PLATFORM_PROGRAMS := kubernetes-1.25 kubernetes-1.30 kubernetes-1.34 helm-3.14 h
 e2e-platforms:
 	@set -e; for target in test-platforms $(if $(ARGS),,test-pulls test-kernel); do $(MAKE) --no-print-directory $$target; done
 
-test-platforms: tools $(PLATFORM_PROGRAMS:%=$(PLATFORM_TOOLS)/%/installed)
+test-platforms: tools $(PLATFORM_PROGRAMS:%=$(PLATFORM_TOOLS)/%/installed) $(FLUID)/installed
 	@command -v iptables >/dev/null || { apt-get update -qq && apt-get install -qq -y --no-install-recommends iptables; }
-	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_PLATFORMS=$(CURDIR)/$(PLATFORM_TOOLS) \
-	  $(PLATFORM_TEST) -timeout 45m -count 1 ./test/e2e -run TestPlatforms $(ARGS)
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_PLATFORMS=$(CURDIR)/$(PLATFORM_TOOLS) SHOAL_FLUID=$(CURDIR)/$(FLUID) \
+	  $(PLATFORM_TEST) -timeout 60m -count 1 ./test/e2e -run TestPlatforms $(ARGS)
 
 $(PLATFORM_TOOLS)/kubernetes-%/installed:
 	rm -rf $(@D)

@@ -104,6 +104,7 @@ func newControlPlane(p plan) (*ControlPlane, error) {
 		"--service-account-issuer=https://kubernetes.default.svc",
 		"--service-account-key-file=" + c.ca.path("accounts.pub"), "--service-account-signing-key-file=" + c.ca.path("accounts.key"),
 		"--service-cluster-ip-range=" + p.options.address(services), "--allow-privileged=true", "--endpoint-reconciler-type=" + reconciler,
+		"--enable-aggregator-routing=true",             // no kube-proxy runs beside it, so it reaches webhooks by their Pods' addresses
 		"--kubelet-preferred-address-types=InternalIP", // nodes have no names in any DNS
 		"--audit-policy-file=" + filepath.Join(p.dir, "audit.yaml"), "--audit-log-path=" + c.auditLog(),
 	}
@@ -121,8 +122,7 @@ func newControlPlane(p plan) (*ControlPlane, error) {
 		"--service-account-private-key-file="+c.ca.path("accounts.key"), "--root-ca-file="+c.ca.path("ca.crt"),
 		"--use-service-account-credentials=true", "--leader-elect=false",
 		"--controllers="+cmp.Or(p.only, "*"),
-		// For tests that kill a node: the controller notices it within seconds.
-		"--node-monitor-grace-period=8s", "--node-monitor-period=1s",
+		"--node-monitor-grace-period="+p.options.nodeGrace(), "--node-monitor-period=1s",
 	)
 	if p.scheduler {
 		c.Scheduler = part(p.kubernetes.path("kube-scheduler"), nil,

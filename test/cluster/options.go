@@ -23,6 +23,8 @@ type Options struct {
 	Admission string
 	// Taint is a taint of all nodes, such as dedicated=gpu:NoSchedule.
 	Taint string
+	// KeepSilentNodes lets nodes stay ready without a kubelet, for tests that create Node objects.
+	KeepSilentNodes bool
 	// IPv6 gives nodes, Pods and Services IPv6 addresses. Pods can still connect to IPv4 addresses, such as those of
 	// registries.
 	IPv6 bool
@@ -60,6 +62,14 @@ func (s suite) path(program string) string { return filepath.Join(s.dir, program
 // before reports whether the programs are older than a release.
 func (s suite) before(major, minor uint) bool {
 	return s.version != nil && s.version.LessThan(version.MajorMinor(major, minor))
+}
+
+// nodeGrace returns how long a node may be silent. By default, tests that kill a node see the result within seconds.
+func (o Options) nodeGrace() string {
+	if o.KeepSilentNodes {
+		return "1h"
+	}
+	return "8s"
 }
 
 func (o Options) configPath() string { return cmp.Or(o.ConfigPath, "/etc/containerd/certs.d") }

@@ -23,7 +23,7 @@ import (
 type platformConfig struct {
 	cluster.Options
 
-	// Versions that make e2e-platforms installs. Without one, containerd is that of make tools.
+	// Versions that make e2e-platforms installs. Without one, a program is that of make tools.
 	kubernetes, containerd, helm string
 	nodes                        int
 }
@@ -45,7 +45,7 @@ type platform struct {
 func newPlatform(t *testing.T, cfg platformConfig) *platform {
 	t.Helper()
 	folder := os.Getenv("SHOAL_PLATFORMS")
-	if folder == "" {
+	if folder == "" && cfg.kubernetes != "" {
 		t.Skip("SHOAL_PLATFORMS is not set: run make e2e-platforms")
 	}
 	bin := func(name, version string) string {
@@ -55,7 +55,11 @@ func newPlatform(t *testing.T, cfg platformConfig) *platform {
 		}
 		return dir
 	}
-	cfg.Kubernetes = bin("kubernetes", cfg.kubernetes)
+	var programs []string
+	if cfg.kubernetes != "" {
+		cfg.Kubernetes = bin("kubernetes", cfg.kubernetes)
+		programs = []string{bin("helm", cfg.helm), cfg.Kubernetes}
+	}
 	if cfg.containerd != "" {
 		cfg.Containerd = bin("containerd", cfg.containerd)
 	}
@@ -65,7 +69,7 @@ func newPlatform(t *testing.T, cfg platformConfig) *platform {
 	client, err := c.Client()
 	must(t, err)
 	p.installation = newInstallation(t, c, client)
-	p.programs = []string{bin("helm", cfg.helm), cfg.Kubernetes}
+	p.programs = programs
 	t.Cleanup(p.explainFailure)
 
 	versions := p.run("helm", "version", "--short") + p.run("kubectl", "get", "nodes",
@@ -133,24 +137,59 @@ func (p *platform) values(more map[string]any) map[string]any {
 // distribute creates a ModelDistribution that preloads no node, and waits until it is Ready. It also uploads a folder.
 func (p *platform) distribute() {
 	p.t.Helper()
+	p.createSecrets()
+	p.applyModel(sampleName, "v1", "")
+	p.await("Ready", sampleName)
+	p.run("bin/shoal", "distribute", newModel("uploaded", 1<<20).folder(p.t, "uploaded"), "--timeout=3m") // to the built-in registry
+}
+
+// createSecrets creates the Secrets of applyModel. That of the registry is called login.
+func (p *platform) createSecrets() {
+	p.t.Helper()
 	p.run("kubectl", "create", "secret", "generic", "access", "--from-literal=akId="+accessKey, "--from-literal=akSecret="+accessSecret)
 	p.run("kubectl", "create", "secret", "docker-registry", "login",
 		"--docker-server="+p.models.Host, "--docker-username="+pushUser, "--docker-password="+pushPassword)
+}
+
+// applyModel applies a ModelDistribution for the files of the sample. clusters has further fields of targets.clusters.
+func (p *platform) applyModel(name, version, clusters string) {
+	p.t.Helper()
 	p.apply(fmt.Sprintf(`apiVersion: ack.alibabacloud.com/v1alpha1
 kind: ModelDistribution
 metadata: {name: %s}
 spec:
   modelName: qwen3-8b
-  modelVersion: v1
+  modelVersion: %s
   modelSource:
     oss: {region: cn-hangzhou, bucket: %s, endpoint: %s, path: /%s, secret: access}
   targets:
     registries:
     - {host: %q, namespace: qwen, secret: login, pullSecret: login, options: {type: Generic}}
-    clusters: {allClusters: true}
-`, sampleName, sampleBucket, ossHost, sampleFolder, p.models.Host))
-	p.run("kubectl", "wait", "--for=condition=Ready", "modeldistribution/"+sampleName, "--timeout=3m")
-	p.run("bin/shoal", "distribute", newModel("uploaded", 1<<20).folder(p.t, "uploaded"), "--timeout=3m") // to the built-in registry
+    clusters: {allClusters: true, %s}
+`, name, version, sampleBucket, ossHost, sampleFolder, p.models.Host, clusters))
+}
+
+// await waits until a condition of a ModelDistribution is true.
+func (p *platform) await(condition, name string) {
+	p.t.Helper()
+	p.run("kubectl", "wait", "--for=condition="+condition, "modeldistribution/"+name, "--timeout=3m")
+}
+
+// replica returns a field of a ModelReplica in the namespace default.
+func (p *platform) replica(name, jsonPath string) string {
+	p.t.Helper()
+	return p.run("kubectl", "get", "modelreplica", "default."+name, "--ignore-not-found", "--output=jsonpath={"+jsonPath+"}")
+}
+
+// says waits until a condition of a ModelReplica contains all of the words.
+func (p *platform) says(name, condition string, words ...string) {
+	p.t.Helper()
+	p.eventually(func(context.Context) error {
+		if got := p.replica(name, `.status.conditions[?(@.type=="`+condition+`")]`); !containsAll(got, words) {
+			return fmt.Errorf("%s: want %q in %s", name, words, got)
+		}
+		return nil
+	})
 }
 
 // restrictedReader returns a reader of the model's claim that meets the restricted Pod Security Standard.

@@ -20,6 +20,8 @@ func TestPlatforms(t *testing.T) {
 	t.Run("Strict", testStrictPlatform)
 	t.Run("IPv6", testIPv6Platform)
 	t.Run("GitOps", testGitOpsPlatform)
+	t.Run("Steering", func(t *testing.T) { testSteering(t, platformConfig{kubernetes: "1.30", helm: "3.14"}) })
+	t.Run("Fluid", func(t *testing.T) { testFluid(t, platformConfig{kubernetes: "1.25", containerd: "1.6", helm: "3.14"}) })
 }
 
 // eksConfigPath is containerd's config_path on the nodes of EKS.
@@ -46,6 +48,8 @@ func testOldPlatform(t *testing.T) {
 	p.awaitMetric(second, "shoal_peer_imported_bytes_total", 1)
 	images.pullWithShoal()
 	p.hubWritesOnlyPullSecrets()
+	p.hasNoImageVolumes()
+	p.steersTo(first, second)
 
 	p.helmUninstall()
 	restored()
@@ -129,6 +133,8 @@ func testIPv6Platform(t *testing.T) {
 		p.readOn(n)
 		p.awaitMetric(n, "shoal_gossip_peers", 2)
 	}
+	p.hasNoImageVolumes() // its feature gate is off
+	p.steersTo(p.cluster.Nodes...)
 	// Peers listen only on the address of their node.
 	p.awaitMetric(p.cluster.Nodes[1], `shoal_peer_received_bytes_total{from="peers"}`, 1)
 
@@ -169,6 +175,14 @@ func testGitOpsPlatform(t *testing.T) {
 	pipe("", "delete --timeout=3m")
 	restored()
 	images.pullDirectly("after")
+}
+
+// hasNoImageVolumes checks that a model for image volumes is not Ready.
+func (p *platform) hasNoImageVolumes() {
+	p.t.Helper()
+	p.applyModel("as-image", "v1", "volume: ImageVolume")
+	p.says("as-image", "Ready", `"status":"False"`, "this cluster has no image volumes")
+	p.run("kubectl", "delete", "modeldistribution", "as-image", "--timeout=1m")
 }
 
 // hubWritesOnlyPullSecrets checks the rights of another cluster's hub where no admission policy limits them.

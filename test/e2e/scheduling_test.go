@@ -22,7 +22,7 @@ import (
 // not have it. Pending Pods have no node.
 type landing struct{ memory, disk, without, pending int }
 
-// TestScheduling prints where the Pods of Deployments start.
+// TestScheduling prints where the Pods of Deployments start while the scheduler also spreads them.
 func TestScheduling(t *testing.T) {
 	const pods = 20
 	w := newWorld(t)
@@ -36,7 +36,8 @@ func TestScheduling(t *testing.T) {
 	s.secrets(i)
 	i.install(map[string]any{
 		"cluster": map[string]any{"region": "cn-hangzhou"}, "hub": map[string]any{"reach": s.reach}, "mirror": map[string]any{"reach": s.reach},
-		"peer": map[string]any{"nodeSelector": map[string]any{"nodegroup": "dev"}}, // otherwise the third node would download the model for its first Pod
+		"steering": map[string]any{"keepSpreading": true},                              // TestSteering has the default
+		"peer":     map[string]any{"nodeSelector": map[string]any{"nodegroup": "dev"}}, // otherwise the third node would download the model for its first Pod
 	})
 	i.run("kubectl", "apply", "--filename", "examples/modeldistribution.yaml")
 	i.run("kubectl", "patch", "mdist", sampleName, "--type=merge", `--patch={"spec":{"targets":{"clusters":{"preloadConfig":{"tier":"Disk"}}}}}`)

@@ -1,0 +1,142 @@
+package e2e
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc"
+	corev1 "k8s.io/api/core/v1"
+	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
+
+	"github.com/shoal-project/shoal/test/cluster"
+)
+
+// fluidModel is no name that Fluid accepts.
+const fluidModel = "qwen2.5-7b"
+
+// TestFluid mounts a model through the real controllers and the real CSI plugin of Fluid.
+func TestFluid(t *testing.T) {
+	if !full {
+		t.Skip("run make e2e-full")
+	}
+	testFluid(t, platformConfig{})
+}
+
+func testFluid(t *testing.T, cfg platformConfig) {
+	cfg.nodes = 1
+	p := newPlatform(t, cfg)
+	n := p.cluster.Nodes[0]
+	p.install(p.values(nil))
+	p.createSecrets()
+	p.applyModel(fluidModel, "v1", "volume: Fluid, preloadConfig: {}")
+	p.says(fluidModel, "Ready", "NoFluid", "this cluster has no Fluid")
+
+	p.startFluid(n)
+	p.upgrade(nil)
+	p.await("Ready", fluidModel)
+	p.prefers(claim(fluidModel), n.Name)
+	if driver := p.run("kubectl", "get", "pv", "default."+fluidModel+".default", "--output=jsonpath={.spec.csi.driver}"); driver != "fuse.csi.fluid.io" {
+		t.Fatalf("the claim has a volume of %s", driver)
+	}
+	server := reader("server", "", claim(fluidModel))
+	server.Spec.Containers[0].Args = []string{"serve"}
+	server = run(t, p.client, server, false)
+	p.sample.reads(t, p.client, reader("reader", "", claim(fluidModel)))
+	p.run("kubectl", "delete", "pod", "reader")
+	p.isSameFile(n, server, fluidModel)
+
+	// A deleted model stays while a Pod uses it. Then nothing is left, not even Fluid's Pod.
+	p.run("kubectl", "delete", "modeldistribution", fluidModel, "--wait=false")
+	p.says(fluidModel, "VolumesReady", "InUse", "default/server")
+	p.run("kubectl", "exec", server.Name, "--", "/testapp", "digests", "/model")
+	p.run("kubectl", "delete", "pod", server.Name)
+	p.eventually(func(ctx context.Context) error {
+		left := p.run("kubectl", "get", "modeldistributions,modelreplicas,datasets,thinruntimes,pv,pvc,pods,daemonsets", "--ignore-not-found", "--output=name")
+		if left = strings.TrimSpace(strings.Replace(left, "persistentvolume/shoal-registry", "", 1)); left != "" {
+			return errors.New("these are left: " + left)
+		}
+		mounts, err := n.Run(ctx, "cat", "/proc/self/mountinfo")
+		if strings.Contains(mounts, "thin-fuse") {
+			return errors.New("Fluid's mount is left")
+		}
+		return err
+	})
+	p.helmUninstall()
+}
+
+// isSameFile checks that a running Pod has the node's own copy of a model.
+func (p *platform) isSameFile(n *cluster.Node, pod *corev1.Pod, model string) {
+	p.t.Helper()
+	script := fmt.Sprintf("stat --format=%%d:%%i /var/lib/kubelet/pods/%s/volumes/kubernetes.io~csi/*/mount/%[2]s /var/lib/shoal/models/by-name/default.%[3]s/%[2]s",
+		pod.UID, "model-0.safetensors", model)
+	if inodes := strings.Fields(p.run(n.Inside("/bin/sh", "-ec", script)...)); len(inodes) != 2 || inodes[0] != inodes[1] {
+		p.t.Errorf("the Pod and the node have the inodes %q", inodes)
+	}
+}
+
+// startFluid installs Fluid's API, and runs its programs on a node, as its chart would in Pods.
+func (p *platform) startFluid(n *cluster.Node) {
+	t := p.t
+	t.Helper()
+	fluid := os.Getenv("SHOAL_FLUID")
+	if fluid == "" {
+		t.Fatal("SHOAL_FLUID is not set: run make e2e-full")
+	}
+	p.run("kubectl", "apply", "--server-side", "--filename", filepath.Join(fluid, "charts/fluid/fluid/crds"))
+	p.run("kubectl", "wait", "--for=condition=Established", "crd", "--all")
+	p.run("kubectl", "create", "namespace", "fluid-system")
+	p.apply("{apiVersion: storage.k8s.io/v1, kind: CSIDriver, metadata: {name: fuse.csi.fluid.io}, spec: {attachRequired: false, podInfoOnMount: true}}")
+	const socket = "/var/lib/kubelet/csi-plugins/fuse.csi.fluid.io/csi.sock"
+	p.run(n.Inside("mkdir", "-p", filepath.Dir(socket))...)
+	p.run(n.Inside("mount", "--bind", filepath.Join(fluid, "shell"), "/usr/local/bin")...)
+	env := []string{
+		"env", "HOME=" + fluid, "PATH=" + filepath.Join(fluid, "bin") + ":" + os.Getenv("PATH"), "KUBECONFIG=" + p.cluster.Kubeconfig(cluster.Admin),
+		"MOUNT_ROOT=/var/lib/runtime-mnt", "KUBELET_ROOTDIR=/var/lib/kubelet", "HELM_DRIVER=configmap", "CRITICAL_FUSE_POD=true",
+		"HELM_CACHE_HOME=" + p.home, "HELM_CONFIG_HOME=" + p.home, "HELM_DATA_HOME=" + p.home, "KUBECACHEDIR=" + p.home,
+	}
+	listens := func(context.Context) error {
+		_, err := os.Stat(n.Proc("root" + socket))
+		return err
+	}
+	for _, program := range []struct {
+		ready func(context.Context) error
+		argv  []string
+	}{
+		{nil, []string{"dataset", "start"}}, {nil, []string{"thin", "start"}},
+		{listens, []string{"csi", "start", "--nodeid=" + n.Name, "--endpoint=unix://" + socket}},
+	} {
+		process, err := n.Start(within(t), "fluid-"+program.argv[0], program.ready, append(append(env, program.argv...), "--metrics-addr=0")...)
+		must(t, err)
+		t.Cleanup(func() {
+			if log, _ := os.ReadFile(process.Log); t.Failed() {
+				t.Logf("%s:\n%s", process.Name, log[max(0, len(log)-4000):])
+			}
+		})
+	}
+	l, err := new(net.ListenConfig).Listen(t.Context(), "unix", n.Proc("root/var/lib/kubelet/plugins_registry/fluid.sock"))
+	must(t, err)
+	server := grpc.NewServer()
+	registration.RegisterRegistrationServer(server, &registrar{driver: "fuse.csi.fluid.io", socket: socket})
+	go server.Serve(l) //nolint:errcheck // it ends with Stop
+	t.Cleanup(server.Stop)
+}
+
+// registrar tells the kubelet where a CSI driver listens, like the sidecar node-driver-registrar.
+type registrar struct {
+	registration.UnimplementedRegistrationServer
+	driver, socket string
+}
+
+func (r *registrar) GetInfo(context.Context, *registration.InfoRequest) (*registration.PluginInfo, error) {
+	return &registration.PluginInfo{Type: registration.CSIPlugin, Name: r.driver, Endpoint: r.socket, SupportedVersions: []string{"1.0.0"}}, nil
+}
+
+func (r *registrar) NotifyRegistrationStatus(context.Context, *registration.RegistrationStatus) (*registration.RegistrationStatusResponse, error) {
+	return &registration.RegistrationStatusResponse{}, nil
+}
