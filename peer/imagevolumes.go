@@ -87,7 +87,7 @@ func (p *Peer) followImageVolumes(ctx context.Context) (err error) {
 		if v.client, err = snapshots.New(p.cfg.ContainerdSocket); err != nil {
 			return err
 		}
-		defer v.client.Close()
+		defer func() { err = errors.Join(err, v.client.Close()) }()
 	}
 	for {
 		if v.client != nil && !time.Now().Before(v.next) {
@@ -258,10 +258,9 @@ func ReleaseSnapshots(ctx context.Context, socket string) error {
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	held, err := client.Held(ctx)
 	for _, manifest := range held {
 		err = errors.Join(err, client.Release(ctx, manifest))
 	}
-	return err
+	return errors.Join(err, client.Close())
 }

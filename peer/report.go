@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -150,7 +152,8 @@ func (p *Peer) availableTrees() []memory.Tree {
 	for _, t := range p.tasks {
 		if dir, v := t.availableAt(), t.imageVolumeState(); dir != "" && !v.isUnreadable(dir) {
 			out = append(out, memory.Tree{
-				Name: t.model.Name, Dir: dir, Copy: v.Folders, Priority: t.model.Priority, InUse: mounted[manifestOf(dir)],
+				Name: t.model.Name, Dir: dir, Priority: t.model.Priority, InUse: mounted[manifestOf(dir)],
+				Copy: strings.Join(v.Folders, string(filepath.ListSeparator)),
 				Keep: p.cfg.AllInMemory || t.model.Tier == wire.TierMemory,
 			})
 		}

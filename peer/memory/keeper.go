@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"path/filepath"
 	"sync"
 	"time"
 
@@ -18,15 +19,15 @@ type Tree struct {
 	Keep     bool // keep the model in memory, as much of it as fits
 	InUse    bool // a Pod uses the model, so its pages are never dropped
 	Priority int  // pages of less important models are dropped to make room for more important ones
-	// Copy are the folders of another program's copy of the model. If there are any, Pods read these, and Dir only
-	// identifies the model.
-	Copy []string
+	// Copy lists the folders of another program's copy of the model, separated as in PATH. If there are any, Pods read
+	// these, and Dir only identifies the model.
+	Copy string
 }
 
 // folders returns the folders whose files Pods read.
 func (t Tree) folders() []string {
-	if len(t.Copy) > 0 {
-		return t.Copy
+	if t.Copy != "" {
+		return filepath.SplitList(t.Copy)
 	}
 	return []string{t.Dir}
 }
