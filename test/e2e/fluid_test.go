@@ -123,7 +123,7 @@ func (p *platform) startFluid(n *cluster.Node) {
 	must(t, err)
 	server := grpc.NewServer()
 	registration.RegisterRegistrationServer(server, &registrar{driver: "fuse.csi.fluid.io", socket: socket})
-	go server.Serve(l) //nolint:errcheck // it ends with Stop
+	go server.Serve(l)
 	t.Cleanup(server.Stop)
 }
 

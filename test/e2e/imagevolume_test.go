@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -59,9 +61,7 @@ func TestImageVolume(t *testing.T) {
 	p.says("v1", "Preloaded", "On 1 node, containerd has a second copy", p.copied.Name, "different mounts")
 	p.prefers(imageOf(first, ""), p.linked.Name, p.copied.Name)
 	for _, n := range p.cluster.Nodes {
-		if share := readsFast(t, p.client, p.reader("first", n, first)); share > 0.01 {
-			t.Errorf("%s: the first read takes %.1f %% from the disk", n.Name, 100*share)
-		}
+		p.readsFromMemory(n, first)
 		p.readsWithoutLayers("right", n, first)
 	}
 	copies(p.linked, "after the first Pods", 1.02)
@@ -133,6 +133,43 @@ func (p *imageVolumes) reader(name string, n *cluster.Node, image string) *corev
 	pod.Spec.ImagePullSecrets = []corev1.LocalObjectReference{{Name: "login"}}
 	pod.Spec.SecurityContext = &corev1.PodSecurityContext{RunAsUser: new(int64(1000))}
 	return pod
+}
+
+// readsFromMemory checks that the first Pod of a node reads pages that Shoal has loaded. Some machines evict unused pages
+// while the Pod starts, so there are three tries. Each removes the image and drops the pages, and gains nothing from the last.
+func (p *imageVolumes) readsFromMemory(n *cluster.Node, image string) {
+	t := p.t
+	t.Helper()
+	weights, err := filepath.Glob(n.Proc("root/var/lib/containerd/io.containerd.snapshotter.v1.overlayfs/snapshots/*/fs/*.safetensors"))
+	if err != nil || len(weights) != 4 {
+		t.Fatalf("%s has the weights %q: %v", n.Name, weights, err)
+	}
+	eachFile := func(fn func(*os.File) error) {
+		for _, name := range weights {
+			f, err := os.Open(name)
+			must(t, err)
+			must(t, errors.Join(fn(f), f.Close()))
+		}
+	}
+	for try := 1; ; try++ {
+		p.removeImages(n)
+		eachFile(dropPages)
+		p.eventually(func(context.Context) error {
+			if share := cachedShare(eachFile); share < 0.999 {
+				return fmt.Errorf("%s has %.1f %% of the model in memory", n.Name, 100*share)
+			}
+			return nil
+		})
+		pod := p.reader(fmt.Sprint("first-", try), n, image)
+		share := readsFast(t, p.client, pod)
+		p.run("kubectl", "delete", "pod", pod.Name)
+		if share <= 0.01 {
+			return
+		}
+		if try == 3 {
+			t.Fatalf("%s: the first read takes %.1f %% from the disk", n.Name, 100*share)
+		}
+	}
 }
 
 // readsWithoutLayers checks that a Pod reads the right files, and that containerd has pulled none of the layers. It would

@@ -47,8 +47,13 @@ func modelFiles(t *testing.T, n *cluster.Node, model string, fn func(f *os.File)
 // cached returns the share of a model that is in the page cache. It asks the kernel, and not the peer.
 func cached(t *testing.T, n *cluster.Node, model string) float64 {
 	t.Helper()
+	return cachedShare(func(fn func(*os.File) error) { modelFiles(t, n, model, fn) })
+}
+
+// cachedShare is like cached, for the files that eachFile opens.
+func cachedShare(eachFile func(fn func(*os.File) error)) float64 {
 	var pages, all int64
-	modelFiles(t, n, model, func(f *os.File) error {
+	eachFile(func(f *os.File) error {
 		info, err := f.Stat()
 		if err != nil {
 			return err
@@ -67,9 +72,11 @@ func cached(t *testing.T, n *cluster.Node, model string) float64 {
 // uncache drops the pages of a model.
 func uncache(t *testing.T, n *cluster.Node, model string) {
 	t.Helper()
-	modelFiles(t, n, model, func(f *os.File) error {
-		return errors.Join(f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
-	})
+	modelFiles(t, n, model, dropPages)
+}
+
+func dropPages(f *os.File) error {
+	return errors.Join(f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
 }
 
 // getsCached waits until the node has the model in memory.
