@@ -56,11 +56,11 @@ func (m *reconciler) tryImageVolume(ctx context.Context) (accepted bool, err err
 		Volumes:    []corev1.Volume{{Name: "model", VolumeSource: corev1.VolumeSource{Image: &corev1.ImageVolumeSource{Reference: image}}}},
 	}
 	// An API server that does not know the field makes the volume an emptyDir. One without the feature gate drops the
-	// field later, and then misses a type.
+	// whole volume, or only the field, and then misses a type.
 	if err = m.client.Create(ctx, template, client.DryRunAll); apierrors.IsInvalid(err) {
 		return false, nil
 	}
-	return err == nil && template.Template.Spec.Volumes[0].EmptyDir == nil, err
+	return err == nil && slices.ContainsFunc(template.Template.Spec.Volumes, func(v corev1.Volume) bool { return v.EmptyDir == nil }), err
 }
 
 // hasImageVolumes reports whether a node may be able to mount image volumes. What is not known counts as yes.
