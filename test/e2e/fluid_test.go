@@ -91,7 +91,10 @@ func (p *platform) startFluid(n *cluster.Node) {
 	p.run("kubectl", "apply", "--server-side", "--filename", filepath.Join(fluid, "charts/fluid/fluid/crds"))
 	p.run("kubectl", "wait", "--for=condition=Established", "crd", "--all")
 	p.run("kubectl", "create", "namespace", "fluid-system")
-	p.apply("{apiVersion: storage.k8s.io/v1, kind: CSIDriver, metadata: {name: fuse.csi.fluid.io}, spec: {attachRequired: false, podInfoOnMount: true}}")
+	p.apply(`apiVersion: storage.k8s.io/v1
+kind: CSIDriver
+metadata: {name: fuse.csi.fluid.io}
+spec: {attachRequired: false, podInfoOnMount: true}`)
 	const socket = "/var/lib/kubelet/csi-plugins/fuse.csi.fluid.io/csi.sock"
 	p.run(n.Inside("mkdir", "-p", filepath.Dir(socket))...)
 	p.run(n.Inside("mount", "--bind", filepath.Join(fluid, "shell"), "/usr/local/bin")...)

@@ -242,11 +242,15 @@ func (p *imageVolumes) removeImages(n *cluster.Node) {
 func (p *imageVolumes) awaitLeases(want int) {
 	p.t.Helper()
 	for _, n := range p.cluster.Nodes {
-		p.eventually(func(context.Context) error {
+		// A peer keeps a model that is no longer desired for about a minute.
+		err := until(within(p.t), func(context.Context) error {
 			if leases := p.ctr(n, "leases", "list", "--quiet"); strings.Count(leases, "shoal-") != want {
 				return fmt.Errorf("%s: want %d leases of Shoal: %s", n.Name, want, leases)
 			}
 			return nil
 		})
+		if err != nil {
+			p.t.Fatalf("%v\n%s", err, p.state())
+		}
 	}
 }
