@@ -78,9 +78,7 @@ func TestUnverifiedLayerIsNotLinked(t *testing.T) {
 // TestUnusedModelCounts: a node that has a model is one of its holders, also after its last Pod.
 func TestUnusedModelCounts(t *testing.T) {
 	r := newRegion(t)
-	r.Push("v1", peertest.ModelFiles(1))
-	v1 := r.Desired("v1")
-	v1.AllNodes = false
+	v1 := r.pushModel("v1", 1)
 	r.DesireModels(v1)
 	n := r.newNode()
 	n.mount(csi.Volume{Target: "/pods/1", Model: "v1"})

@@ -21,7 +21,6 @@ func TestOneTransferPerLayer(t *testing.T) {
 	image := r.Push("v1", peertest.ModelFiles(1))
 	n := newNode(r)
 	request := requestFor(r, "v1", image)
-	byPacker := r.Registry.Sent(request.Digest) // it has read the model's metadata
 	var opening sync.WaitGroup
 	layers := make([]*Layer, 8)
 	for i := range layers {
@@ -48,7 +47,7 @@ func TestOneTransferPerLayer(t *testing.T) {
 	if got := n.SwarmKeys(); len(got) != 0 {
 		t.Errorf("after the last Close, the node is in the swarms %v", got)
 	}
-	if sent := r.Registry.Sent(request.Digest) - byPacker; sent != request.Size || n.Stats().FromRegistry != sent {
+	if sent := r.Registry.Sent(request.Digest); sent != request.Size || n.Stats().FromRegistry != sent {
 		t.Errorf("the registry has sent %d bytes of %d, and %d were counted", sent, request.Size, n.Stats().FromRegistry)
 	}
 }
