@@ -279,7 +279,9 @@ func (d *daemon) metric(name string) int64 {
 func (r *region) push(dir, tag string, flags ...string) *model.Image {
 	r.t.Helper()
 	ref := r.upstream.host + "/models/m:" + tag
-	succeed(r.t, append([]string{"push", dir, ref, "--plain-http", "--state", filepath.Join(r.dir, "state")}, flags...)...)
+	r.upstream.Uncounted(func() {
+		succeed(r.t, append([]string{"push", dir, ref, "--plain-http", "--state", filepath.Join(r.dir, "state")}, flags...)...)
+	})
 	image, err := model.Resolve(r.t.Context(), openRepository(r.t, ref), tag)
 	if err != nil {
 		r.t.Fatal(err)

@@ -56,6 +56,22 @@ func (s *Server) SentBlobs() map[digest.Digest]int64 {
 	return sent
 }
 
+// Uncounted runs push, and takes back what was counted for blobs meanwhile. A packer reads the metadata of a model from
+// the registry, and tests of downloads should not count that.
+func (s *Server) Uncounted(push func()) {
+	before := s.SentBlobs()
+	push()
+	s.counters.mu.Lock()
+	defer s.counters.mu.Unlock()
+	for d, n := range s.counters.blobs {
+		if sent, ok := before[d]; ok {
+			n.Store(sent)
+		} else {
+			delete(s.counters.blobs, d)
+		}
+	}
+}
+
 // SentTotal returns the bytes of the bodies of all answers: blobs, manifests and errors.
 func (s *Server) SentTotal() int64 {
 	sum := s.counters.other.Load()

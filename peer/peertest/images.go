@@ -73,7 +73,10 @@ func (r *Region) PushTo(repo *registry.Repository, tag string, files map[string]
 	if err != nil {
 		r.T.Fatal(err)
 	}
-	result, err := publish.Pack(r.T.Context(), publish.PackConfig{Source: from, Target: repo, Tag: tag})
+	var result *publish.PackResult
+	r.Registry.Uncounted(func() {
+		result, err = publish.Pack(r.T.Context(), publish.PackConfig{Source: from, Target: repo, Tag: tag})
+	})
 	if err != nil {
 		r.T.Fatal(err)
 	}
