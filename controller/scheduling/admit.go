@@ -94,8 +94,8 @@ var nameParts = regexp.MustCompile(`[a-z0-9]+`)
 
 // requiredLabelFor returns the label of the nodes that have all models of a Pod, or "" if it can have none.
 //
-// Models are read-only. If the Pod has such volumes, other claims are left out: each Pod of a StatefulSet has claims of
-// its own, and would need a label of its own.
+// Models are read-only. If the Pod has read-only volumes, its other claims do not count. Otherwise, each Pod of a
+// StatefulSet would need its own label, because it has its own claims.
 func requiredLabelFor(pod *corev1.Pod, namespace string) string {
 	var readOnly, writable []string
 	for _, v := range pod.Spec.Volumes {

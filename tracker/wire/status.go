@@ -13,8 +13,8 @@ type Progress struct {
 	// Models are the models on the node. A mirror reports the desired models of all clusters, and each cluster sees
 	// only its own.
 	Models []ModelProgress `json:"models"`
-	// Unused has the ImageID of each model of the cluster that the node has completely, but not among Models: no Pod uses
-	// it, and the node does not preload it.
+	// Unused has the ImageIDs of the cluster's models that are complete on the node, but not in Models.
+	// No Pod uses them, and the node does not preload them.
 	Unused []string `json:"unused,omitempty"`
 	// Problems concern the node itself, not one of its models.
 	Problems []Problem `json:"problems,omitempty"`
