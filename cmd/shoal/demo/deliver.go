@@ -28,8 +28,9 @@ type version struct {
 	nodes    []nodeCheck
 }
 
-// deliver pushes the files as a version of the model, waits until all nodes have it, and checks every file.
-func (d *demo) deliver(ctx context.Context, files, tag string) (*version, error) {
+// deliver pushes the files as a version of the model, waits until all nodes have it, and checks every file. The
+// nodes already have the layers in held.
+func (d *demo) deliver(ctx context.Context, files, tag string, held []model.Layer) (*version, error) {
 	pushed, err := d.push(ctx, files, tag)
 	if err != nil {
 		return nil, err
@@ -55,7 +56,7 @@ func (d *demo) deliver(ctx context.Context, files, tag string) (*version, error)
 	after := d.registry.SentBlobs()
 	for _, l := range v.image.Layers {
 		v.moved += after[l.Digest] - before[l.Digest]
-		if before[l.Digest] == 0 {
+		if !slices.ContainsFunc(held, func(h model.Layer) bool { return h.Digest == l.Digest }) {
 			v.changed += l.Size
 		}
 	}

@@ -83,14 +83,14 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	if err := d.startRegion(ctx); err != nil {
 		return err
 	}
-	v1, err := d.deliver(ctx, files, "v1")
+	v1, err := d.deliver(ctx, files, "v1", nil)
 	if err != nil {
 		return err
 	}
 	if err := changeModel(files, cfg.Model == "", cfg.Size); err != nil {
 		return err
 	}
-	v2, err := d.deliver(ctx, files, "v2")
+	v2, err := d.deliver(ctx, files, "v2", v1.image.Layers)
 	if err != nil {
 		return err
 	}
