@@ -76,7 +76,7 @@ func TestUninstall(t *testing.T) {
 		"ModelReplicas can be deleted without the controller now (1 had its finalizer).\n",
 		"Nodes that were restored: 2. On them, containerd's configuration is as it was before Shoal, the models stay in /var/lib/shoal.\n",
 		"Nodes that were not restored: 1.\n  n3: its old Pod has not ended\nRun this as root",
-		"/shoal peer uninstall --dir=/host/var/lib/shoal --containerd-config=auto --host-root=/host --keep-models\n",
+		"/shoal peer uninstall --dir=/host/var/lib/shoal --containerd-config=auto --host-root=/host --containerd-socket=/host/run/containerd/containerd.sock --keep-models\n",
 		"The claim shoal-system/shoal-registry of the built-in registry stays",
 		"What the controller wrote into the namespace shoal-system stays",
 		"Shoal's CustomResourceDefinitions stay",
