@@ -192,12 +192,15 @@ func (i *installation) awaitReceived(model string, size int64) {
 	}
 }
 
-// holdBlobs lets the first registry hold back blobs of at least size bytes, until release is called.
+// holdBlobs lets the first registry hold back blobs of at least size bytes, until release is called. The packer
+// still gets the header of a shard, which is shorter than a piece.
 func (s *sample) holdBlobs(size int64) (release func()) {
 	gate := make(chan struct{})
 	s.fault.Store(new(func(r *http.Request) registryserver.Fault {
 		_, hex, isBlob := strings.Cut(r.URL.Path, "/blobs/sha256:")
-		if !isBlob || r.Method != http.MethodGet {
+		var first, last int64
+		_, err := fmt.Sscanf(r.Header.Get("Range"), "bytes=%d-%d", &first, &last)
+		if isHeader := err == nil && last-first < 64<<10; !isBlob || r.Method != http.MethodGet || isHeader {
 			return registryserver.Fault{}
 		}
 		info, err := os.Stat(filepath.Join(s.registryDir[hangzhouHost], "docker/registry/v2/blobs/sha256", hex[:2], hex, "data"))
