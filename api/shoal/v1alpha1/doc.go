@@ -22,7 +22,7 @@ func GroupVersion() schema.GroupVersion {
 // AddToScheme makes the types of this package known to s. It never fails: the error is for
 // runtime.NewSchemeBuilder.
 func AddToScheme(s *runtime.Scheme) error {
-	s.AddKnownTypes(GroupVersion(), &ModelReplica{}, &ModelReplicaList{})
+	s.AddKnownTypes(GroupVersion(), &ModelReplica{}, &ModelReplicaList{}, &ModelDelivery{}, &ModelDeliveryList{})
 	metav1.AddToGroupVersion(s, GroupVersion())
 	return nil
 }
