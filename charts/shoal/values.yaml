@@ -36,6 +36,13 @@ hub:
   secretNamespaces: []
   # Other addresses for registries and OSS endpoints, such as `{oss-cn-hangzhou.aliyuncs.com: "https://proxy.example.com"}`
   reach: {}
+  engine:
+    # How the hub reaches its clusters: `direct`, with the credentials of `shoal cluster add`, or through [`karmada`](../../docs/karmada.md)
+    name: direct
+    # Name of a Secret in this namespace with the engine's kubeconfig, under the key `kubeconfig`
+    secret: ""
+    # API group of the engine's policies. Empty: `policy.karmada.io`. ACK One documents `policy.one.alibabacloud.com`
+    policyGroup: ""
   roles:
     # Namespaces whose ModelDistributions may use the roles of hub, packing Jobs and mirrors for OSS, S3 and ECR. `["*"]`: all. With `hub.packer=job`, the namespaces must exist
     namespaces: []
@@ -47,6 +54,8 @@ hub:
 member:
   # Whether models are delivered to this cluster. `false` installs only the hub. If peers ran here before, the nodes keep their files unless you uninstall Shoal first
   enabled: true
+  # Whether Shoal [creates the namespaces](../../docs/clusters.md#namespaces) that models name and this cluster lacks. It never deletes one
+  createNamespaces: false
 
 steering:
   # Whether new Pods [prefer the nodes that have their model](../../docs/scheduling.md)

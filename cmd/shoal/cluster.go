@@ -77,8 +77,9 @@ The command creates a token for the account shoal-hub in the cluster, checks it,
 write only ModelReplicas and the Secrets with which their images are pulled. The hub then delivers the models of all
 ModelDistributions that choose the cluster.
 
-Run the command again to renew the token, or to change the address, region or labels. What you do not give stays unchanged.
-The old token is revoked after the hub has the new one.`,
+The hub renews the token after a quarter of its life. If hub and cluster are apart until it expires, run the command again.
+That also changes the address, region or labels. What you do not give stays unchanged. The old token is revoked after the hub
+has the new one.`,
 		Example: `  shoal cluster add beijing-1 --context beijing-1 --hub-context hub --region cn-beijing
   shoal cluster add beijing-1 --context beijing-1 --hub-context hub --server https://10.0.0.5:6443 --labels env=production`,
 		Args: cobra.ExactArgs(1),
@@ -110,6 +111,7 @@ The old token is revoked after the hub has the new one.`,
 	fl.StringVar(&e.Server, "server", "", "URL at which the hub reaches the cluster's API server (default: the one that the hub has, or that of the context)")
 	fl.StringVar(&e.Region, "region", "", "region of the cluster, which pulls models from the registry of its region")
 	fl.StringToStringVar(&e.Labels, "labels", nil, "labels with which ModelDistributions can choose the cluster, KEY=VALUE,...")
+	fl.DurationVar(&e.TokenLife, "token-life", 0, "how long each token of the hub is valid, from 10m to 720h (default: as before, or 24h)")
 	return cmd
 }
 
@@ -150,7 +152,9 @@ func clusterRemoveCommand() *cobra.Command {
 		Long: `Remove a cluster from a hub. With --context, the hub's token in the cluster is revoked, too.
 
 First remove the cluster from the targets of all ModelDistributions, so that the hub deletes its models there. The command
-refuses to continue while there are any. With --force it continues, and the models stay in the cluster.`,
+refuses to continue while there are any. With --force it continues, and the models stay in the cluster.
+
+After a hub has moved to a fleet engine, the command deletes only the credentials that the hub no longer uses.`,
 		Example: "  shoal cluster remove beijing-1 --context beijing-1 --hub-context hub",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -167,7 +171,7 @@ refuses to continue while there are any. With --force it continues, and the mode
 				return fmt.Errorf("the hub has no cluster %s: see shoal cluster list", name)
 			}
 			var deliveries []fleet.Delivery
-			if known {
+			if known && !hub.UsesEngine() {
 				if deliveries, err = f.deliveries(ctx, c, stderr); err != nil {
 					return err
 				}
@@ -184,6 +188,10 @@ refuses to continue while there are any. With --force it continues, and the mode
 			revoked, err := hub.Remove(ctx, name, member)
 			if err != nil {
 				return err
+			}
+			if hub.UsesEngine() {
+				m.PrintRevoked(cmd.OutOrStdout(), name, revoked)
+				return nil
 			}
 			m.PrintRemoved(cmd.OutOrStdout(), name, known, revoked, deliveries)
 			return nil

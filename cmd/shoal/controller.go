@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"net/http"
 	"path/filepath"
@@ -16,16 +15,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	clientgoscheme "k8s.io/client-go/kubernetes/scheme"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 	ctrl "sigs.k8s.io/controller-runtime"
-	"sigs.k8s.io/controller-runtime/pkg/manager"
 	"sigs.k8s.io/controller-runtime/pkg/metrics"
 	"sigs.k8s.io/controller-runtime/pkg/metrics/server"
 
@@ -69,6 +64,8 @@ type controllerFlags struct {
 	roles           cloud.Policy
 	steering        steeringFlags
 	fluidProfile    string
+	engine          engineFlags
+	makeNamespaces  bool
 	mirrors         []string
 	mirrorPods      []string
 	sharedCA        string
@@ -121,6 +118,8 @@ The controller uses the API server of --kubeconfig, or that of the cluster in wh
 	fl.StringSliceVar(&f.roles.Namespaces, "role-namespaces", nil, "namespaces that may use the roles of hub, packing Jobs and mirrors for OSS, S3 and ECR; *: all (default: none)")
 	fl.StringSliceVar(&f.roles.ACRNamespaces, "acr-role-namespaces", []string{"*"}, "namespaces that may use these roles for ACR; *: all, empty: none")
 	fl.StringSliceVar(&f.roles.Endpoints, "role-endpoints", nil, "endpoints of buckets that get a role's credentials besides the cloud's own, as http(s)://HOST[:PORT] or https://*.DOMAIN")
+	fl.BoolVar(&f.makeNamespaces, "create-namespaces", false, "with --tracker: create the namespaces that models name and this cluster lacks")
+	f.engine.register(fl)
 	f.packer.register(fl)
 	f.builtIn.register(fl)
 	f.RegisterBasics(cmd)
@@ -136,7 +135,7 @@ func runController(ctx context.Context, f *controllerFlags) error {
 	case f.packer.packer == "job" && f.Listen == "":
 		return errors.New("--packer=job needs --listen, because packing Jobs report there")
 	}
-	if err := f.roles.Check(); err != nil {
+	if err := errors.Join(f.roles.Check(), f.engine.check()); err != nil {
 		return err
 	}
 	f.pullNamespace = cmp.Or(f.pullNamespace, f.namespace)
@@ -222,11 +221,17 @@ func (f *controllerFlags) addMember(ctx context.Context, mgr ctrl.Manager, track
 		return err
 	}
 	cfg := member.Config{Tracker: track, Namespace: f.pullNamespace, PeerNamespace: f.namespace, FluidProfile: f.fluidProfile, Log: f.Log}
+	cfg.CreateNamespaces = f.makeNamespaces
 	if err := f.steering.apply(ctx, &f.Daemon, &cfg); err != nil {
 		return err
 	}
 	if len(mirrors) > 0 {
 		cfg.Mirrors = prefetch.NewClient(mirrors, f.ClientTLS(certs.Mirror))
+	}
+	if f.engine.deliveries {
+		if err := clusters.AddRelay(ctx, mgr, f.pullNamespace); err != nil {
+			return err
+		}
 	}
 	return member.Add(mgr, cfg)
 }
@@ -258,26 +263,6 @@ func (f *controllerFlags) addHub(ctx context.Context, mgr ctrl.Manager, issuer *
 		Clusters: inventory, OpenSource: sources.Opener{Reach: reach}.Open, Reach: reach, Jobs: jobs, StateDir: filepath.Join(f.dir, "packs"),
 		ParallelPacks: f.packs, ParallelCopies: f.copies, RecheckInterval: f.recheck, Roles: f.roles, BuiltIn: builtIn, Log: f.Log,
 	})
-}
-
-// newInventory returns the inventory of the fleet's clusters, and adds it to the manager, which runs it.
-func (f *controllerFlags) newInventory(ctx context.Context, mgr ctrl.Manager) (*clusters.Inventory, error) {
-	cfg := clusters.Config{REST: mgr.GetConfig(), ID: f.hubID, Namespace: f.namespace, Log: f.Log}
-	if cfg.ID == "" {
-		var system corev1.Namespace // its UID identifies the cluster
-		if err := mgr.GetAPIReader().Get(ctx, types.NamespacedName{Name: metav1.NamespaceSystem}, &system); err != nil {
-			return nil, fmt.Errorf("read the identity of the hub's cluster: %w", err)
-		}
-		cfg.ID = string(system.UID)
-	}
-	if f.cluster != "" && f.tracker != "" { // without a member, nobody would process ModelReplicas here
-		cfg.Hub = &clusters.Cluster{Name: f.cluster, Region: f.region}
-	}
-	inventory, err := clusters.New(cfg)
-	if err != nil {
-		return nil, err
-	}
-	return inventory, mgr.Add(manager.RunnableFunc(inventory.Run))
 }
 
 // loadIdentity loads the controller's certificate. If issuer is not nil, it issues and renews that certificate.

@@ -9,9 +9,23 @@ import (
 // removeFirstLogin deletes the Secret that release 4ace467 wrote for a ModelReplica. It contains the
 // credentials for pushing, which must stay in the hub. No owner deletes it, so it has to go before the
 // ModelReplica forgets its name.
-func (w *watchedCluster) removeFirstLogin(ctx context.Context, r *shoalv1alpha1.ModelReplica) error {
+func (w *writer) removeFirstLogin(ctx context.Context, r *shoalv1alpha1.ModelReplica) error {
 	if r.Spec.PullSecret != r.Name+".pull" {
 		return nil
 	}
 	return w.deleteSecret(ctx, r.Spec.PullSecret)
+}
+
+// ApplyLogin is WriteLogin for a docker configuration without a version.
+//
+// Deprecated: use WriteLogin.
+func (i *Inventory) ApplyLogin(ctx context.Context, cluster string, replica *shoalv1alpha1.ModelReplica, config []byte) error {
+	return i.WriteLogin(ctx, cluster, replica, Login{Config: config})
+}
+
+// RemoveLogin deletes a pull Secret over a direct connection, if it exists. Errors are like those of ApplyReplica.
+//
+// Deprecated: use RemoveObsoleteSecrets.
+func (i *Inventory) RemoveLogin(ctx context.Context, cluster, name string) error {
+	return i.sendDirectly(ctx, cluster, func(ctx context.Context, w *writer) error { return w.deleteSecret(ctx, name) })
 }

@@ -15,7 +15,7 @@ import (
 // Announcement tells a cluster which layers of a model its registry already has. A ModelReplica cannot do that, because it
 // needs the digest of the image.
 //
-// The announcement is a further key in the model's pull Secret, which has no owner yet. ApplyLogin replaces it. If that does
+// The announcement is a further key in the model's pull Secret, which has no owner yet. WriteLogin replaces it. If that does
 // not happen, the cluster deletes the Secret, so that the hub has nothing to remember.
 type Announcement struct {
 	// Replica is the name that the ModelReplica will have.
@@ -53,14 +53,13 @@ func ParseAnnouncement(raw []byte) (a Announcement, err error) {
 }
 
 // Announce writes an Announcement to a cluster, with the docker configuration config, which may be nil. It does nothing if
-// the cluster has the ModelReplica, which may use the Secret. Errors are like those of ApplyReplica.
+// the cluster has the ModelReplica, which may use the Secret, or if it is behind an engine. Errors are like those of
+// ApplyReplica.
 func (i *Inventory) Announce(ctx context.Context, cluster, secret string, a Announcement, config []byte) error {
-	w, err := i.usableCluster(cluster)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
+	return i.sendDirectly(ctx, cluster, func(ctx context.Context, w *writer) error { return w.announce(ctx, secret, a, config) })
+}
+
+func (w *writer) announce(ctx context.Context, secret string, a Announcement, config []byte) error {
 	if existing, err := w.readOwnReplica(ctx, a.Replica); err != nil || existing.UID != "" {
 		return err
 	}

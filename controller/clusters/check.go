@@ -90,7 +90,7 @@ func askCluster(ctx context.Context, e *entry) *Error {
 	if err != nil {
 		return newError(e.Name, Invalid, "Secret %s cannot be used: %v", e.Secret, err)
 	}
-	w := &watchedCluster{Cluster: e.Cluster, host: host(e.connection.Host), source: "Secret " + e.Secret}
+	w := &writer{cluster: e.Name, host: host(e.connection.Host), source: "Secret " + e.Secret}
 	answer, err := link.roundTripper.RoundTrip(request)
 	if err != nil {
 		return w.connectionError(err)

@@ -31,15 +31,23 @@ func withObsoleteSecrets(wanted, existing *shoalv1alpha1.ModelReplica) map[strin
 }
 
 // RemoveObsoleteSecrets deletes the ObsoleteSecrets of a ModelReplica, which must have been read from the cluster.
-// Errors are like those of ApplyReplica.
+// Errors are like those of ApplyReplica. Behind an engine, the cluster deletes them itself.
 func (i *Inventory) RemoveObsoleteSecrets(ctx context.Context, cluster string, r *shoalv1alpha1.ModelReplica) error {
+	return i.sendDirectly(ctx, cluster, func(ctx context.Context, w *writer) error { return w.removeObsoleteSecrets(ctx, r) })
+}
+
+func (w *writer) removeObsoleteSecrets(ctx context.Context, r *shoalv1alpha1.ModelReplica) error {
 	for _, name := range ObsoleteSecrets(r) {
 		if !strings.HasPrefix(name, LoginPrefix) && name != r.Name+".pull" {
 			continue // no hub has written it
 		}
-		if err := i.RemoveLogin(ctx, cluster, name); err != nil {
+		if err := w.deleteSecret(ctx, name); err != nil {
 			return err
 		}
 	}
-	return i.annotate(ctx, cluster, r, obsoleteAnnotation, nil)
+	gone := map[string]*string{obsoleteAnnotation: nil}
+	if r.Spec.PullSecret == "" {
+		gone[loginAnnotation] = nil
+	}
+	return w.annotate(ctx, r, gone)
 }

@@ -17,22 +17,31 @@ import (
 // type kubernetes.io/dockerconfigjson, and cannot read any (policy shoal-secrets in Shoal's chart).
 const LoginPrefix = "shoal-pull-"
 
-// ApplyLogin writes the docker configuration config to a cluster, as the Secret named by replica.Spec.PullSecret. The
-// Secret is deleted together with replica, which must have been read from the cluster. Errors are like those of
-// ApplyReplica.
-func (i *Inventory) ApplyLogin(ctx context.Context, cluster string, replica *shoalv1alpha1.ModelReplica, config []byte) error {
-	w, err := i.usableCluster(cluster)
-	if err != nil {
+// Login is what a cluster needs to pull an image.
+type Login struct {
+	// Config is a docker configuration.
+	Config []byte
+	// Version changes with Config, and must not help to guess it. It may be empty.
+	Version string
+}
+
+// loginAnnotation of a ModelReplica is the Version of the Login in its pull Secret. The hub cannot read that Secret, so
+// it would otherwise write all of them again after a restart.
+const loginAnnotation = "shoal.dev/login"
+
+// LoginVersion returns the Version of the Login that WriteLogin has last written for r, or "".
+func LoginVersion(r *shoalv1alpha1.ModelReplica) string { return r.Annotations[loginAnnotation] }
+
+func (w *writer) writeLogin(ctx context.Context, replica *shoalv1alpha1.ModelReplica, login Login) error {
+	owner := metav1.OwnerReference{APIVersion: shoalv1alpha1.GroupVersion().String(), Kind: "ModelReplica", Name: replica.Name, UID: replica.UID}
+	if err := w.applySecret(ctx, replica.Spec.PullSecret, login.Config, nil, owner); err != nil || LoginVersion(replica) == login.Version {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	owner := metav1.OwnerReference{APIVersion: shoalv1alpha1.GroupVersion().String(), Kind: "ModelReplica", Name: replica.Name, UID: replica.UID}
-	return w.applySecret(ctx, replica.Spec.PullSecret, config, nil, owner)
+	return w.annotate(ctx, replica, map[string]*string{loginAnnotation: &login.Version})
 }
 
 // applySecret writes a pull Secret. announcement may be nil. What the hub has written earlier is replaced.
-func (w *watchedCluster) applySecret(ctx context.Context, name string, config, announcement []byte, owners ...metav1.OwnerReference) error {
+func (w *writer) applySecret(ctx context.Context, name string, config, announcement []byte, owners ...metav1.OwnerReference) error {
 	data := map[string]any{corev1.DockerConfigJsonKey: base64.StdEncoding.EncodeToString(config)}
 	if announcement != nil {
 		data[AnnouncementKey] = base64.StdEncoding.EncodeToString(announcement)
@@ -49,18 +58,7 @@ func (w *watchedCluster) applySecret(ctx context.Context, name string, config, a
 	})
 }
 
-// RemoveLogin deletes a Secret that ApplyLogin wrote, if it exists. Errors are like those of ApplyReplica.
-func (i *Inventory) RemoveLogin(ctx context.Context, cluster, name string) error {
-	w, err := i.usableCluster(cluster)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	return w.deleteSecret(ctx, name)
-}
-
-func (w *watchedCluster) deleteSecret(ctx context.Context, name string) error {
+func (w *writer) deleteSecret(ctx context.Context, name string) error {
 	return w.inPullNamespace("delete", name, func(namespace string) error {
 		return client.IgnoreNotFound(w.client.Delete(ctx, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}}))
 	})
@@ -72,8 +70,8 @@ const pullNamespaceSuffix = "-pull"
 
 // inPullNamespace sends a request about a pull Secret to the namespace in which the hub may write. It remembers nothing,
 // because that namespace changes when the cluster is upgraded.
-func (w *watchedCluster) inPullNamespace(verb, name string, request func(namespace string) error) error {
-	namespace := w.Namespace
+func (w *writer) inPullNamespace(verb, name string, request func(namespace string) error) error {
+	namespace := w.namespace
 	err := request(namespace)
 	if apierrors.IsForbidden(err) {
 		other := namespace + pullNamespaceSuffix

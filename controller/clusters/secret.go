@@ -1,6 +1,7 @@
 package clusters
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"encoding/base64"
@@ -42,6 +43,8 @@ const (
 	// NamespaceAnnotation on a Secret names the namespace of Shoal in the cluster, if it is not defaultNamespace.
 	NamespaceAnnotation = "shoal.dev/namespace"
 	defaultNamespace    = "shoal-system"
+	// IdentityAnnotation is on the Secrets of shoal cluster add. It is the UID of the cluster's namespace kube-system.
+	IdentityAnnotation = "shoal.dev/cluster-id"
 )
 
 // entry is a cluster and its connection, as described by a Secret.
@@ -50,6 +53,7 @@ type entry struct {
 	hasName     bool              // false if the name is invalid or taken by another cluster
 	fingerprint [sha256.Size]byte // changes with the connection
 	connection  *rest.Config      // nil if Err is set
+	token       *renewableToken   // nil if the hub does not renew the credentials
 }
 
 // readSecret returns the cluster that a Secret describes. If the Secret is invalid, Err says why. If even the name
@@ -57,7 +61,7 @@ type entry struct {
 func readSecret(secret *corev1.Secret) entry {
 	e := entry{
 		Cluster:     Cluster{Name: secret.Name, Secret: secret.Namespace + "/" + secret.Name, Labels: maps.Clone(secret.Labels)},
-		fingerprint: fingerprint(secret),
+		fingerprint: fingerprint(secret, nil),
 	}
 	e.Namespace = cmp.Or(secret.Annotations[NamespaceAnnotation], defaultNamespace)
 	for _, key := range regionKeys {
@@ -79,21 +83,30 @@ func readSecret(secret *corev1.Secret) entry {
 			return e
 		}
 		e.connection, e.Server, e.Insecure = connection, connection.Host, connection.Insecure
+		if c.label == KubeconfigLabel && secret.Annotations[IdentityAnnotation] != "" {
+			e.token = parseRenewableToken(connection.BearerToken)
+			e.fingerprint = fingerprint(secret, e.token)
+		}
 		return e
 	}
 	e.Err = newError(e.Name, Invalid, "Secret %s describes no cluster: label it as docs/clusters.md says", e.Secret)
 	return e
 }
 
-// fingerprint returns a hash of everything in a Secret that determines the connection.
-func fingerprint(secret *corev1.Secret) [sha256.Size]byte {
+// fingerprint returns a hash of everything in a Secret that determines the connection. The renewal of token, which may
+// be nil, does not change it.
+func fingerprint(secret *corev1.Secret, token *renewableToken) [sha256.Size]byte {
 	h := sha256.New()
 	for _, c := range conventions() {
 		fmt.Fprintf(h, "%q ", secret.Labels[c.label])
 	}
 	fmt.Fprintf(h, "%q ", secret.Annotations[NamespaceAnnotation])
 	for _, key := range slices.Sorted(maps.Keys(secret.Data)) {
-		fmt.Fprintf(h, "%q %q ", key, secret.Data[key])
+		value := secret.Data[key]
+		if token != nil {
+			value = bytes.ReplaceAll(value, []byte(token.text), []byte(token.anchor.UID))
+		}
+		fmt.Fprintf(h, "%q %q ", key, value)
 	}
 	return [sha256.Size]byte(h.Sum(nil))
 }

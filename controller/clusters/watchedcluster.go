@@ -4,24 +4,17 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
-	"fmt"
 	"log/slog"
-	"net"
 	"net/http"
-	"net/url"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/runtime"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/rest"
 	toolscache "k8s.io/client-go/tools/cache"
-	"k8s.io/client-go/util/connrotation"
 	"sigs.k8s.io/controller-runtime/pkg/cache"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
@@ -33,8 +26,8 @@ const (
 	// by itself after 60 seconds. A shorter limit frees the workers of the reconciler if a cluster hangs.
 	requestTimeout = 30 * time.Second
 	// qps and burst limit the rate of the hub's requests to a cluster. That is enough for a few hundred ModelReplicas
-	// after a restart, and a light load for an API server, which serves thousands per second.
-	qps, burst = 20, 40
+	// within seconds, and a light load for an API server, which serves thousands per second.
+	qps, burst = 50, 100
 )
 
 // watchedCluster watches the ModelReplicas of one cluster, and records whether the cluster can be used.
@@ -44,11 +37,10 @@ const (
 // nothing while it waits after a refused connection.
 type watchedCluster struct {
 	Cluster
+	writer
 	fingerprint [sha256.Size]byte
-	id          string // ID of this hub
-	host        string // of the API server, for messages
-	source      string // where the credentials come from, for messages
-	client      client.Client
+	token       atomic.Pointer[renewableToken] // nil if the hub does not renew the credentials
+	storeToken  func(ctx context.Context, secret string, fresh *renewableToken) error
 	cache       cache.Cache
 	transport   *transport
 	log         *slog.Logger
@@ -67,13 +59,14 @@ type watchedCluster struct {
 }
 
 // newWatchedCluster returns a cluster that is not watched yet. It sends no requests.
-func (i *Inventory) newWatchedCluster(e *entry) (*watchedCluster, error) {
+func (d *direct) newWatchedCluster(e *entry) (*watchedCluster, error) {
 	cfg := rest.CopyConfig(e.connection)
 	cfg.QPS, cfg.Burst, cfg.UserAgent = qps, burst, "shoal-hub"
 	w := &watchedCluster{
-		Cluster: e.Cluster, fingerprint: e.fingerprint, id: i.cfg.ID, host: host(cfg.Host), notify: i.notify,
-		log:    i.cfg.Log.With(slog.String("cluster", e.Name)),
-		source: "the hub's own configuration", err: connecting(e.Name), since: time.Now(),
+		Cluster: e.Cluster, fingerprint: e.fingerprint, notify: d.notify, storeToken: d.storeToken,
+		writer: writer{id: d.cfg.ID, namespace: e.Namespace, cluster: e.Name, host: host(cfg.Host), source: "the hub's own configuration"},
+		log:    d.cfg.Log.With(slog.String("cluster", e.Name)),
+		err:    connecting(e.Name), since: time.Now(),
 	}
 	if !e.Hub {
 		w.source = "Secret " + e.Secret
@@ -82,14 +75,12 @@ func (i *Inventory) newWatchedCluster(e *entry) (*watchedCluster, error) {
 	if w.transport, err = newTransport(cfg, e.Hub); err != nil {
 		return nil, err
 	}
-	w.client, err = client.New(cfg, client.Options{
-		HTTPClient: &http.Client{Transport: w, Timeout: requestTimeout}, Scheme: i.kinds.scheme, Mapper: i.kinds.mapper,
-	})
+	w.client, err = client.New(cfg, d.kinds.clientOptions(w))
 	if err != nil {
 		return nil, err
 	}
 	ours := labels.SelectorFromSet(labels.Set{HubLabel: w.id})
-	w.cache, err = i.kinds.newCache(cfg, w, map[client.Object]cache.ByObject{&shoalv1alpha1.ModelReplica{}: {Label: ours}}, func(error) {}) // RoundTrip records the errors
+	w.cache, err = d.kinds.newCache(cfg, w, map[client.Object]cache.ByObject{&shoalv1alpha1.ModelReplica{}: {Label: ours}}, func(error) {}) // RoundTrip records the errors
 	return w, err
 }
 
@@ -114,6 +105,29 @@ func (w *watchedCluster) start(ctx context.Context) {
 			w.update(func() { w.synced = true })
 		}
 	})
+	if w.token.Load() != nil {
+		w.running.Go(func() { w.renewTokens(ctx) })
+	}
+}
+
+func (w *watchedCluster) replica(ctx context.Context, name string) (*shoalv1alpha1.ModelReplica, error) {
+	var r shoalv1alpha1.ModelReplica
+	if err := w.cache.Get(ctx, client.ObjectKey{Name: name}, &r); err != nil {
+		return nil, err
+	}
+	return &r, nil
+}
+
+func (w *watchedCluster) replicaNames(ctx context.Context) ([]string, error) {
+	var list shoalv1alpha1.ModelReplicaList
+	if err := w.cache.List(ctx, &list, client.UnsafeDisableDeepCopy); err != nil {
+		return nil, err
+	}
+	names := make([]string, len(list.Items))
+	for k := range list.Items {
+		names[k] = list.Items[k].Name
+	}
+	return names, nil
 }
 
 // stop stops watching, and returns when all goroutines have ended. Clients of the cluster reject all requests from now
@@ -134,11 +148,12 @@ func (w *watchedCluster) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 		return nil, errors.New("these credentials are no longer used")
 	}
-	answer, err := w.transport.roundTripper.RoundTrip(r)
-	if err == nil && answer.StatusCode == http.StatusUnprocessableEntity && r.URL.Query().Has("sendInitialEvents") {
-		return answer, nil // an older API server cannot stream a list, and client-go asks for a plain one next
+	if token := w.token.Load(); token != nil {
+		r = utilnet.CloneRequest(r)
+		r.Header.Set("Authorization", "Bearer "+token.text)
 	}
-	if r.Method == http.MethodGet && strings.HasSuffix(r.URL.Path, "/modelreplicas") && r.Context().Err() == nil {
+	answer, err := w.transport.roundTripper.RoundTrip(r)
+	if strings.HasSuffix(r.URL.Path, "/modelreplicas") && showsHealth(r, answer) {
 		heard := (*Error)(nil)
 		if err != nil {
 			heard = w.connectionError(err)
@@ -148,6 +163,14 @@ func (w *watchedCluster) RoundTrip(r *http.Request) (*http.Response, error) {
 		w.update(func() { w.lastErr = heard })
 	}
 	return answer, err
+}
+
+// showsHealth reports whether the result of a request for a collection says how its API server is. answer may be nil.
+func showsHealth(r *http.Request, answer *http.Response) bool {
+	if answer != nil && answer.StatusCode == http.StatusUnprocessableEntity && r.URL.Query().Has("sendInitialEvents") {
+		return false // an older API server cannot stream a list, and client-go asks for a plain one next
+	}
+	return r.Method == http.MethodGet && r.Context().Err() == nil
 }
 
 // update calls change with mu held. If the state of the cluster is different afterwards, it logs that and notifies the
@@ -181,77 +204,4 @@ func (w *watchedCluster) state() (*Error, time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.err, w.since
-}
-
-// host returns the host and port of an API server's URL.
-func host(server string) string {
-	if u, err := url.Parse(server); err == nil && u.Host != "" {
-		return u.Host
-	}
-	return server
-}
-
-// transport has the connections to one API server.
-type transport struct {
-	roundTripper http.RoundTripper // adds the credentials
-	close        func()
-}
-
-// newTransport returns a transport. It does not connect yet.
-//
-// If shared is set, client-go provides the connections, keeps them for ever, and uses the files and programs that cfg
-// names. That is right for the hub, whose cfg comes from its operator. Other clusters get their own connections, which
-// can be closed when the credentials change.
-func newTransport(cfg *rest.Config, shared bool) (*transport, error) {
-	if shared {
-		wrapped, err := rest.TransportFor(cfg)
-		return &transport{roundTripper: wrapped, close: func() { utilnet.CloseIdleConnectionsFor(wrapped) }}, err
-	}
-	trust, err := rest.TLSConfigFor(cfg)
-	if err != nil {
-		return nil, err
-	}
-	dialer := connrotation.NewDialer((&net.Dialer{Timeout: 10 * time.Second, KeepAlive: 30 * time.Second}).DialContext)
-	base := utilnet.SetTransportDefaults(&http.Transport{ // including pings over HTTP/2, which find dead connections
-		Proxy: cfg.Proxy, TLSClientConfig: trust, TLSHandshakeTimeout: 10 * time.Second, IdleConnTimeout: 90 * time.Second,
-		DialContext:        dialer.DialContext,
-		DisableCompression: cfg.DisableCompression,
-	})
-	wrapped, err := rest.HTTPWrappersForConfig(cfg, base)
-	if err != nil {
-		return nil, fmt.Errorf("credentials: %w", err)
-	}
-	return &transport{roundTripper: wrapped, close: func() {
-		base.CloseIdleConnections()
-		dialer.CloseAll() // a watch that has just ended still has its connection
-	}}, nil
-}
-
-// knownKinds has the kinds ModelReplica and Secret with their API paths. Without it, the client would ask each cluster
-// for all of its kinds.
-type knownKinds struct {
-	scheme *runtime.Scheme
-	mapper meta.RESTMapper
-}
-
-func newKnownKinds() knownKinds {
-	scheme := runtime.NewScheme()
-	mapper := meta.NewDefaultRESTMapper(nil)
-	replicas := shoalv1alpha1.GroupVersion()
-	_ = shoalv1alpha1.AddToScheme(scheme) // never fails
-	_ = corev1.AddToScheme(scheme)        // never fails
-	mapper.Add(replicas.WithKind("ModelReplica"), meta.RESTScopeRoot)
-	for _, kind := range []string{"Secret", "SecretList"} { // a cache of one namespace needs the scope of the list
-		mapper.Add(corev1.SchemeGroupVersion.WithKind(kind), meta.RESTScopeNamespace)
-	}
-	return knownKinds{scheme, mapper}
-}
-
-// newCache returns a cache for the given objects only. It calls failed for each watch error, and then retries.
-func (k knownKinds) newCache(cfg *rest.Config, through http.RoundTripper, objects map[client.Object]cache.ByObject, failed func(error)) (cache.Cache, error) {
-	return cache.New(cfg, cache.Options{
-		HTTPClient: &http.Client{Transport: through}, Scheme: k.scheme, Mapper: k.mapper, ByObject: objects,
-		DefaultTransform: cache.TransformStripManagedFields(), ReaderFailOnMissingInformer: true,
-		DefaultWatchErrorHandler: func(_ context.Context, _ *toolscache.Reflector, err error) { failed(err) },
-	})
 }

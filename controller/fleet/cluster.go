@@ -14,7 +14,6 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
-	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
@@ -56,6 +55,8 @@ type Description struct {
 	// ModelDistributions can choose clusters by Labels.
 	Region string
 	Labels map[string]string
+	// TokenLife is how long each token of the hub is valid. Default: DefaultTokenLife.
+	TokenLife time.Duration
 }
 
 // AddResult is the result of Hub.Add.
@@ -67,11 +68,17 @@ type AddResult struct {
 	UnreachableHere bool
 	// Loopback means that Server is an address such as 127.0.0.1, at which the hub cannot reach the cluster.
 	Loopback bool
+	// TokenLife is how long each token is valid. It is 0 if the token does not expire, because the hub or the cluster has
+	// a release that cannot renew it.
+	TokenLife time.Duration
 }
 
 // Add adds a cluster to the fleet. If it is there already, Add changes its description and renews its credentials. The
 // error wraps ErrNotInstalled if the cluster lacks Shoal.
 func (h *Hub) Add(ctx context.Context, c *Cluster, e Description) (AddResult, error) {
+	if err := h.checkDirect(); err != nil {
+		return AddResult{}, err
+	}
 	if wrong := validation.IsDNS1123Subdomain(e.Name); len(wrong) > 0 {
 		return AddResult{}, fmt.Errorf("%q cannot be a cluster's name: use lower-case letters, digits, '-' and '.'", e.Name)
 	}
@@ -79,14 +86,21 @@ func (h *Hub) Add(ctx context.Context, c *Cluster, e Description) (AddResult, er
 	if err != nil {
 		return AddResult{}, err
 	}
+	if e.TokenLife == 0 && old != nil {
+		e.TokenLife, _ = time.ParseDuration(old.Annotations[tokenLifeAnnotation]) // 0 if it has none
+	}
 	if e.Server == "" && old != nil {
 		e.Server = clusters.Read([]corev1.Secret{*old})[0].Server
 	}
-	token, err := c.createToken(ctx, h.id)
+	life, err := h.tokenLife(ctx, c, e.TokenLife)
 	if err != nil {
 		return AddResult{}, err
 	}
-	done := AddResult{Changed: old != nil}
+	token, err := c.createToken(ctx, h.id, life)
+	if err != nil {
+		return AddResult{}, err
+	}
+	done := AddResult{Changed: old != nil, TokenLife: token.life}
 	err = h.checkAndStore(ctx, c, e, old, token, &done)
 	if errors.Is(err, errUncertain) {
 		return AddResult{}, err // the hub may already use the token, so it stays valid. The next Add revokes it
@@ -94,16 +108,16 @@ func (h *Hub) Add(ctx context.Context, c *Cluster, e Description) (AddResult, er
 	if err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 		defer cancel()
-		return AddResult{}, errors.Join(err, c.deleteToken(ctx, token.Name))
+		return AddResult{}, errors.Join(err, c.deleteToken(ctx, token.secret))
 	}
-	if _, err := c.revokeTokens(ctx, h.id, token.Name); err != nil {
+	if _, err := c.revokeTokens(ctx, h.id, token.secret); err != nil {
 		return AddResult{}, fmt.Errorf("the hub has new credentials, but the old ones are still valid: run this again: %w", err)
 	}
 	return done, nil
 }
 
 // checkAndStore checks the new credentials and stores them in the hub.
-func (h *Hub) checkAndStore(ctx context.Context, c *Cluster, e Description, old, token *corev1.Secret, done *AddResult) error {
+func (h *Hub) checkAndStore(ctx context.Context, c *Cluster, e Description, old *corev1.Secret, token token, done *AddResult) error {
 	secret, err := c.newSecret(e, token)
 	if err != nil {
 		return err
@@ -173,73 +187,8 @@ func errorOf(c clusters.Cluster) error {
 	return c.Err
 }
 
-// createToken creates a token of the ServiceAccount for a hub. It is valid until it is revoked.
-func (c *Cluster) createToken(ctx context.Context, hub string) (*corev1.Secret, error) {
-	_, err := c.client.CoreV1().ServiceAccounts(c.namespace).Get(ctx, account, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
-		return nil, fmt.Errorf("%w in namespace %s", ErrNotInstalled, c.namespace)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("the cluster: %w", err)
-	}
-	secrets := c.client.CoreV1().Secrets(c.namespace)
-	token, err := secrets.Create(ctx, &corev1.Secret{
-		ObjectMeta: metav1.ObjectMeta{
-			GenerateName: account + "-", Labels: map[string]string{clusters.HubLabel: hub},
-			Annotations: map[string]string{corev1.ServiceAccountNameKey: account},
-		},
-		Type: corev1.SecretTypeServiceAccountToken,
-	}, metav1.CreateOptions{})
-	if err != nil {
-		return nil, fmt.Errorf("the cluster: %w", err)
-	}
-	name := token.Name
-	err = wait.PollUntilContextTimeout(ctx, 100*time.Millisecond, 30*time.Second, true, func(ctx context.Context) (bool, error) {
-		token, err = secrets.Get(ctx, name, metav1.GetOptions{})
-		return err == nil && len(token.Data[corev1.ServiceAccountTokenKey]) > 0, err
-	})
-	if err != nil {
-		if wait.Interrupted(err) {
-			err = errors.New("it has not filled in the token after 30 seconds: check that its kube-controller-manager runs")
-		}
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
-		defer cancel()
-		return nil, errors.Join(fmt.Errorf("the cluster: %w", err), c.deleteToken(ctx, name))
-	}
-	return token, nil
-}
-
-func (c *Cluster) deleteToken(ctx context.Context, token string) error {
-	err := c.client.CoreV1().Secrets(c.namespace).Delete(ctx, token, metav1.DeleteOptions{})
-	if err != nil && !apierrors.IsNotFound(err) {
-		return fmt.Errorf("the cluster: %w", err)
-	}
-	return nil
-}
-
-// revokeTokens deletes the tokens of a hub, except one, and returns how many it deleted.
-func (c *Cluster) revokeTokens(ctx context.Context, hub, except string) (int, error) {
-	list, err := c.client.CoreV1().Secrets(c.namespace).List(ctx, metav1.ListOptions{
-		LabelSelector: clusters.HubLabel + "=" + hub, FieldSelector: "type=" + string(corev1.SecretTypeServiceAccountToken),
-	})
-	if err != nil {
-		return 0, fmt.Errorf("the cluster: %w", err)
-	}
-	n := 0
-	for _, s := range list.Items {
-		if s.Name == except {
-			continue
-		}
-		if err := c.deleteToken(ctx, s.Name); err != nil {
-			return n, err
-		}
-		n++
-	}
-	return n, nil
-}
-
 // newSecret returns the Secret that describes the cluster to the hub. Its namespace is not set.
-func (c *Cluster) newSecret(e Description, token *corev1.Secret) (*corev1.Secret, error) {
+func (c *Cluster) newSecret(e Description, token token) (*corev1.Secret, error) {
 	config := rest.CopyConfig(c.config)
 	if err := rest.LoadTLSFiles(config); err != nil {
 		return nil, fmt.Errorf("the cluster's context: %w", err)
@@ -252,11 +201,11 @@ func (c *Cluster) newSecret(e Description, token *corev1.Secret) (*corev1.Secret
 	// A kubeconfig without a CA relies on the CAs of the system, or verifies nothing. If it verifies nothing, or the hub
 	// uses another address, add the CA of the cluster.
 	if len(server.CertificateAuthorityData) == 0 && (elsewhere || config.Insecure) {
-		server.CertificateAuthorityData = token.Data[corev1.ServiceAccountRootCAKey]
+		server.CertificateAuthorityData = token.ca
 	}
 	k := clientcmdapi.NewConfig()
 	k.Clusters[e.Name] = &server
-	k.AuthInfos[account] = &clientcmdapi.AuthInfo{Token: string(token.Data[corev1.ServiceAccountTokenKey])}
+	k.AuthInfos[account] = &clientcmdapi.AuthInfo{Token: token.text}
 	k.Contexts[e.Name] = &clientcmdapi.Context{Cluster: e.Name, AuthInfo: account}
 	k.CurrentContext = e.Name
 	raw, err := clientcmd.Write(*k)
@@ -269,8 +218,12 @@ func (c *Cluster) newSecret(e Description, token *corev1.Secret) (*corev1.Secret
 	if e.Region != "" {
 		labels[clusters.RegionLabel] = e.Region
 	}
+	annotations := map[string]string{identityAnnotation: c.id, clusters.NamespaceAnnotation: c.namespace}
+	if e.TokenLife != 0 {
+		annotations[tokenLifeAnnotation] = e.TokenLife.String()
+	}
 	return &corev1.Secret{
-		ObjectMeta: metav1.ObjectMeta{Name: e.Name, Labels: labels, Annotations: map[string]string{identityAnnotation: c.id, clusters.NamespaceAnnotation: c.namespace}},
+		ObjectMeta: metav1.ObjectMeta{Name: e.Name, Labels: labels, Annotations: annotations},
 		Data:       map[string][]byte{"kubeconfig": raw},
 	}, nil
 }

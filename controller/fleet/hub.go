@@ -3,7 +3,7 @@
 // A cluster belongs to the fleet if the hub has a Secret for it (package clusters). The Secret contains a token of the
 // ServiceAccount shoal-hub, which Shoal's chart creates in every cluster. Hub.Add creates a new token each time, and
 // revokes the old ones when the hub has the new one. So running it again renews the credentials without an
-// interruption, and a failure never revokes the token that the hub uses.
+// interruption, and a failure never revokes the token that the hub uses. The token is short-lived, and the hub renews it.
 //
 // Results and errors contain no tokens, keys or kubeconfigs.
 package fleet
@@ -27,13 +27,20 @@ import (
 
 // identityAnnotation of a Secret is the identity of the cluster: the UID of its namespace kube-system. With it, Add
 // refuses a second name for the same cluster, and a second cluster with the same name.
-const identityAnnotation = "shoal.dev/cluster-id"
+const identityAnnotation = clusters.IdentityAnnotation
+
+// tokenLifeAnnotation of a Secret is the Description.TokenLife that the administrator has given.
+const tokenLifeAnnotation = "shoal.dev/token-life"
+
+// engineLabel of the controller's Deployment says how the hub reaches its clusters. Earlier releases do not have it.
+const engineLabel, directEngine = "shoal.dev/engine", "direct"
 
 // Hub is the cluster with the hub, accessed by an administrator.
 type Hub struct {
 	client    kubernetes.Interface
 	namespace string
 	id        string
+	engine    string // "": an earlier release, which renews no tokens
 }
 
 // NewHub connects to the cluster with the hub. namespace is the namespace of Shoal there.
@@ -42,7 +49,26 @@ func NewHub(ctx context.Context, config *rest.Config, namespace string) (*Hub, e
 	if err != nil {
 		return nil, fmt.Errorf("the hub: %w", err)
 	}
-	return &Hub{client, namespace, id}, nil
+	h := &Hub{client, namespace, id, directEngine}
+	switch controller, err := client.AppsV1().Deployments(namespace).Get(ctx, "shoal-controller", metav1.GetOptions{}); {
+	case err == nil:
+		h.engine = controller.Labels[engineLabel]
+	case apierrors.IsForbidden(err):
+		h.engine = "" // a token that the hub does not renew would end the delivery a day later
+	case !apierrors.IsNotFound(err): // without the chart, there is no Deployment
+		return nil, fmt.Errorf("the hub: %w", err)
+	}
+	return h, nil
+}
+
+// UsesEngine reports whether the hub has its clusters from a fleet engine. It then ignores the Secrets of Add.
+func (h *Hub) UsesEngine() bool { return h.engine != "" && h.engine != directEngine }
+
+func (h *Hub) checkDirect() error {
+	if h.UsesEngine() {
+		return fmt.Errorf("the hub has its clusters from %s: join and list them there (docs/karmada.md)", h.engine)
+	}
+	return nil
 }
 
 // connect returns a client for a cluster, and the identity of the cluster.
@@ -71,6 +97,9 @@ func (h *Hub) listSecrets(ctx context.Context) ([]corev1.Secret, error) {
 // List returns the clusters of the fleet except the hub's own, sorted by name. It connects to each from this machine,
 // with the hub's credentials. Each cluster's Err is the result of that attempt.
 func (h *Hub) List(ctx context.Context) ([]clusters.Cluster, error) {
+	if err := h.checkDirect(); err != nil {
+		return nil, err
+	}
 	secrets, err := h.listSecrets(ctx)
 	if err != nil {
 		return nil, err

@@ -7,6 +7,8 @@ import (
 	"io"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/util/duration"
+
 	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/internal/table"
 )
@@ -32,6 +34,11 @@ func (a AddResult) Print(w, stderr io.Writer, name string) {
 	} else {
 		fmt.Fprintf(w, "Cluster %s is added. The hub uses %s.\n", name, a.Server)
 		fmt.Fprintf(w, "It now gets the models of every ModelDistribution that chooses it: with allClusters, the name %s, or its labels.\n", name)
+	}
+	if a.TokenLife == 0 {
+		fmt.Fprintln(stderr, "warning: the token does not expire, because the hub or the cluster may have a release of Shoal that cannot renew it. Upgrade both, and run this again.")
+	} else {
+		fmt.Fprintf(w, "The token is valid for %s, and the hub renews it.\n", duration.HumanDuration(a.TokenLife))
 	}
 	switch {
 	case a.Loopback:
@@ -92,14 +99,7 @@ func (a Access) PrintRemoved(w io.Writer, name string, known bool, revoked int, 
 		fmt.Fprintf(w, "Cluster %s is removed from the hub.\n", name)
 	}
 	context := cmp.Or(a.Context, "CONTEXT")
-	switch {
-	case a.Context == "":
-		fmt.Fprintf(w, "The hub's token in the cluster is still valid. To revoke it: shoal cluster remove %s --context %s\n", name, context)
-	case revoked > 0:
-		fmt.Fprintln(w, "The hub's token in the cluster is revoked.")
-	default:
-		fmt.Fprintln(w, "The cluster has no token that this command created for the hub.")
-	}
+	a.printToken(w, name, revoked)
 	var replicas []string
 	for _, d := range deliveries {
 		if d.Replica != "" {
@@ -110,4 +110,21 @@ func (a Access) PrintRemoved(w io.Writer, name string, known bool, revoked int, 
 		fmt.Fprintf(w, "Its models are still there. To delete them: kubectl --context %s delete modelreplicas %s\n", context, strings.Join(replicas, " "))
 	}
 	fmt.Fprintf(w, "Shoal is still installed there. To uninstall it: helm uninstall shoal --kube-context %s --namespace %s\n", context, a.Namespace)
+}
+
+// PrintRevoked prints the result of Hub.Remove for a hub that uses an engine.
+func (a Access) PrintRevoked(w io.Writer, name string, revoked int) {
+	fmt.Fprintf(w, "The hub has no credentials for cluster %s any more. Its models still come through the engine.\n", name)
+	a.printToken(w, name, revoked)
+}
+
+func (a Access) printToken(w io.Writer, name string, revoked int) {
+	switch {
+	case a.Context == "":
+		fmt.Fprintf(w, "The hub's token in the cluster is still valid. To revoke it: shoal cluster remove %s --context CONTEXT\n", name)
+	case revoked > 0:
+		fmt.Fprintln(w, "The hub's token in the cluster is revoked.")
+	default:
+		fmt.Fprintln(w, "The cluster has no token that this command created for the hub.")
+	}
 }

@@ -3,15 +3,17 @@ package hub
 import (
 	"context"
 
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/registries"
 )
 
-// listDistributions returns all ModelDistributions, with the earlier names of their fields resolved, and with the
+// listDistributions returns ModelDistributions, with the earlier names of their fields resolved, and with the
 // default registry.
-func (h *reconciler) listDistributions(ctx context.Context) ([]v1alpha1.ModelDistribution, error) {
+func (h *reconciler) listDistributions(ctx context.Context, which ...client.ListOption) ([]v1alpha1.ModelDistribution, error) {
 	var list v1alpha1.ModelDistributionList
-	if err := h.client.List(ctx, &list); err != nil {
+	if err := h.client.List(ctx, &list, which...); err != nil {
 		return nil, err
 	}
 	for i := range list.Items {

@@ -12,7 +12,8 @@ import (
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"oras.land/oras-go/v2/errdef"
-	"sigs.k8s.io/controller-runtime/pkg/event"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
@@ -235,10 +236,7 @@ func (h *reconciler) requeueBuiltInUsers(ctx context.Context) {
 	all, _ := h.listDistributions(ctx) // otherwise the next periodic reconciliation finds the change
 	for i := range all {
 		if b := builtInUse(&all[i]); cmp.Or(b.isTarget, b.isSource, b.isLeftover) {
-			select {
-			case h.changes <- event.GenericEvent{Object: &all[i]}:
-			case <-ctx.Done():
-			}
+			h.enqueue(ctrl.Request{NamespacedName: client.ObjectKeyFromObject(&all[i])}, 0)
 		}
 	}
 }

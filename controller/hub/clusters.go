@@ -3,10 +3,8 @@ package hub
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -48,7 +46,7 @@ func (h *reconciler) desiredReplica(md *v1alpha1.ModelDistribution, o observed, 
 		},
 	}
 	if o.home != "" {
-		r.Annotations = map[string]string{homeAnnotation: o.home}
+		r.Annotations = map[string]string{clusters.HomeAnnotation: o.home}
 	}
 	// Mirrors do not know namespaces, so the hub decides who may use their roles.
 	switch roles := h.packer.Registries.Roles; {
@@ -79,7 +77,8 @@ func (h *reconciler) observeClusters(ctx context.Context, md *v1alpha1.ModelDist
 	if o.home, err = h.homeCluster(ctx); err != nil {
 		return err
 	}
-	if o.deleting.IsZero() {
+	if o.deleting.IsZero() && md.Spec.Targets.Clusters != nil {
+		o.fleetErr = h.cfg.Clusters.Incomplete()
 		if err := h.readPullLogins(ctx, md, o, chosen); err != nil {
 			return err
 		}
@@ -95,18 +94,20 @@ func (h *reconciler) observeClusters(ctx context.Context, md *v1alpha1.ModelDist
 // observeOtherClusters adds the clusters that have a ModelReplica of md, and should have none. If md is deleted, they
 // include the chosen ones.
 func (h *reconciler) observeOtherClusters(ctx context.Context, md *v1alpha1.ModelDistribution, o *observed, chosen []clusters.Cluster) {
-	others := map[string]bool{}
+	others, listed := map[string]bool{}, map[string]bool{}
 	for _, c := range md.Status.Clusters {
 		others[c.Name] = true
 	}
-	for _, c := range h.cfg.Clusters.List() { // an earlier object with the same name may have chosen them
-		r, err := h.cfg.Clusters.Replica(ctx, c.Name, replicaName(md))
-		if err == nil && r.DeletionTimestamp.IsZero() && homeOf(r) == o.home {
-			others[c.Name] = true
-		}
-	}
 	for _, c := range chosen {
 		others[c.Name] = !o.deleting.IsZero()
+	}
+	for _, c := range h.cfg.Clusters.List() { // an earlier object with the same name may have chosen them
+		listed[c.Name] = true
+		if _, known := others[c.Name]; known {
+			continue
+		}
+		r, err := h.cfg.Clusters.Replica(ctx, c.Name, replicaName(md))
+		others[c.Name] = err == nil && r.DeletionTimestamp.IsZero() && homeOf(r) == o.home
 	}
 	for _, name := range slices.Sorted(maps.Keys(others)) {
 		if !others[name] {
@@ -114,6 +115,8 @@ func (h *reconciler) observeOtherClusters(ctx context.Context, md *v1alpha1.Mode
 		}
 		c := observedCluster{name: name, err: h.replicas.state(operationKey{md.UID, removePrefix + name}).Err}
 		if h.observeReplica(ctx, md, &c); c.hasReplica {
+			c.err = cmp.Or(c.err, clusters.Refusal(c.replica))
+			c.chosen = o.fleetErr != nil && c.unreachable != nil && !listed[name] // as far as the hub knows
 			o.clusters = append(o.clusters, c)
 		}
 	}
@@ -136,7 +139,7 @@ func (h *reconciler) readPullLogins(ctx context.Context, md *v1alpha1.ModelDistr
 		if _, secretWrong := errors.AsType[*registries.SecretError](err); err != nil && !secretWrong {
 			return err // the API server does not answer, which must not change the status of the model
 		}
-		o.pullLogins[i] = pullLogin{config, err}
+		o.pullLogins[i] = pullLogin{clusters.Login{Config: config, Version: h.secrets.version(md.Namespace, l.PullSecret, config)}, err}
 	}
 	return nil
 }
@@ -172,6 +175,7 @@ func (h *reconciler) observeChosenCluster(ctx context.Context, md *v1alpha1.Mode
 	if o.wantsImageVolume && !slices.ContainsFunc(o.locations, o.canPullFrom) {
 		c.err = errNoImageVolume
 	}
+	c.err = cmp.Or(c.err, clusters.Refusal(c.replica))
 	return c
 }
 
@@ -284,13 +288,15 @@ func (h *reconciler) startApplyingReplica(md *v1alpha1.ModelDistribution, o obse
 func (h *reconciler) startWritingLogin(md *v1alpha1.ModelDistribution, o observed, task clusterTask) {
 	k := slices.IndexFunc(o.clusters, func(c observedCluster) bool { return c.name == task.cluster })
 	replica, login := o.clusters[k].replica, o.pullLogins[task.registry]
-	if replica == nil || login.err != nil {
-		return // the status of the cluster reports the error
+	if replica == nil || replica.UID == "" || login.err != nil {
+		return // the status of the cluster reports why
 	}
 	key := operationKey{md.UID, task.cluster}
+	if clusters.LoginVersion(replica) == login.Version && unreadableSince(replica).IsZero() && h.logins.state(key).Err == nil {
+		return
+	}
 	h.logins.expire(key, unreadableSince(replica))
-	input := fmt.Sprintf("%s %x", replica.UID, sha256.Sum256(login.config))
-	h.logins.ensureStarted(key, input, func(ctx context.Context, _ func(packing.Progress)) (any, error) {
-		return loginWritten{}, h.cfg.Clusters.ApplyLogin(ctx, task.cluster, replica, login.config)
+	h.logins.ensureStarted(key, string(replica.UID)+login.Version, func(ctx context.Context, _ func(packing.Progress)) (any, error) {
+		return loginWritten{}, h.cfg.Clusters.WriteLogin(ctx, task.cluster, replica, login.Login)
 	})
 }

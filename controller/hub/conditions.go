@@ -158,8 +158,10 @@ func (w conditionWriter) setDistributed() {
 		w.set(kind, false, conditions.ReasonWaiting, "these clusters wait until their registry has the image: "+conditions.FirstOf(pending, ", "))
 	case len(unreachable) > 0:
 		w.set(kind, false, conditions.ReasonClusterUnreachable, conditions.FirstOf(unreachable, "; "))
+	case chosen == 0 && w.o.fleetErr != nil:
+		w.set(kind, false, conditions.ReasonClusterUnreachable, conditions.OneLine(w.o.fleetErr))
 	case chosen == 0:
-		w.set(kind, false, conditions.ReasonNoClusters, "no cluster of the hub matches spec.targets.clusters: correct it, or add a cluster with shoal cluster add")
+		w.set(kind, false, conditions.ReasonNoClusters, "no cluster of the hub matches spec.targets.clusters: correct it, or add a cluster with shoal cluster add or in the fleet's engine")
 	default:
 		w.set(kind, true, conditions.ReasonDone, conditions.Count(chosen, "cluster has", "clusters have")+" a ModelReplica")
 	}

@@ -46,6 +46,9 @@ func (w conditionWriter) setHealthy() {
 			pending = append(pending, c.name)
 		}
 	}
+	if w.o.fleetErr != nil {
+		unreachable = []string{conditions.OneLine(w.o.fleetErr)}
+	}
 	before := apimeta.FindStatusCondition(w.status.Conditions, kind)
 	switch {
 	case w.o.builtIn.problem() != "":

@@ -4,20 +4,20 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	batchv1 "k8s.io/api/batch/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/tools/events"
+	"k8s.io/client-go/util/workqueue"
 	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/builder"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/controller"
-	"sigs.k8s.io/controller-runtime/pkg/event"
 	"sigs.k8s.io/controller-runtime/pkg/handler"
 	"sigs.k8s.io/controller-runtime/pkg/manager"
+	"sigs.k8s.io/controller-runtime/pkg/predicate"
 	"sigs.k8s.io/controller-runtime/pkg/source"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
@@ -74,7 +74,7 @@ func (cfg *Config) setDefaults() {
 
 const (
 	// parallelClusters limits the number of concurrent writes to clusters.
-	parallelClusters = 16
+	parallelClusters = 64
 	// replicaRecheckInterval is how soon a ModelReplica may be written again if it still differs from the spec.
 	replicaRecheckInterval = 5 * time.Second
 	// orphanInterval is how often the hub looks for ConfigMaps of deleted ModelDistributions. Such ConfigMaps exist
@@ -105,7 +105,10 @@ type reconciler struct {
 	replicas *operations // a prefix such as applyPrefix, and the cluster
 	logins   *operations // by cluster: writes the pull Secret, at first with an announcement
 
-	changes chan event.GenericEvent // objects whose operation has ended
+	// secrets reads the Secrets of ModelDistributions.
+	secrets *secretReader
+	// queue is that of the controller, once it runs.
+	queue atomic.Pointer[workqueue.TypedRateLimitingInterface[ctrl.Request]]
 }
 
 // Add adds the hub to a manager. It runs until the manager stops.
@@ -116,9 +119,9 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 	cfg.setDefaults()
 	h := &reconciler{
 		cfg: cfg, client: mgr.GetClient(), apiServer: mgr.GetAPIReader(), events: mgr.GetEventRecorder("shoal-hub"),
-		packer:  &packing.Packer{Registries: registries.NewClient(registries.SecretsOf(mgr.GetAPIReader()), cfg.Reach), OpenSource: cfg.OpenSource, Log: cfg.Log},
-		changes: make(chan event.GenericEvent, 64),
+		secrets: &secretReader{Reader: mgr.GetAPIReader()},
 	}
+	h.packer = &packing.Packer{Registries: registries.NewClient(registries.SecretsOf(h.secrets), cfg.Reach), OpenSource: cfg.OpenSource, Log: cfg.Log}
 	h.packer.Registries.Roles = cfg.Roles
 	if cfg.BuiltIn != nil {
 		h.packer.Registries.BuiltIn, h.builtIn.cfg, h.builtIn.changed = cfg.BuiltIn.Client, cfg.BuiltIn, h.requeueBuiltInUsers
@@ -146,11 +149,11 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 // addOperations creates the operations, which end when the manager stops.
 func (h *reconciler) addOperations(mgr ctrl.Manager) error {
 	ctx, cancel := context.WithCancel(context.Background())
-	h.packs = newOperations(ctx, h.cfg.ParallelPacks, h.cfg.RecheckInterval, h.requeue)
-	h.copies = newOperations(ctx, h.cfg.ParallelCopies, h.cfg.RecheckInterval, h.requeue)
-	h.aheads = newOperations(ctx, h.cfg.ParallelCopies, never, h.requeue)
-	h.replicas = newOperations(ctx, parallelClusters, replicaRecheckInterval, h.requeue)
-	h.logins = newOperations(ctx, parallelClusters, never, h.requeue) // a cluster reports if it cannot read the image
+	h.packs = newOperations(ctx, h.cfg.ParallelPacks, h.cfg.RecheckInterval, h.requeuer(0))
+	h.copies = newOperations(ctx, h.cfg.ParallelCopies, h.cfg.RecheckInterval, h.requeuer(0))
+	h.aheads = newOperations(ctx, h.cfg.ParallelCopies, never, h.requeuer(0))
+	h.replicas = newOperations(ctx, parallelClusters, replicaRecheckInterval, h.requeuer(clusters.BatchTime))
+	h.logins = newOperations(ctx, parallelClusters, never, h.requeuer(clusters.BatchTime)) // a cluster reports if it cannot read the image
 	err := mgr.Add(manager.RunnableFunc(func(ctx context.Context) error {
 		<-ctx.Done()
 		cancel()
@@ -181,11 +184,18 @@ func (h *reconciler) deleteOrphans(ctx context.Context) error {
 }
 
 func (h *reconciler) addController(mgr ctrl.Manager) error {
+	if err := addIndexes(mgr); err != nil {
+		return err
+	}
 	build := ctrl.NewControllerManagedBy(mgr).Named("modeldistribution").
 		For(&v1alpha1.ModelDistribution{}).
 		// A change of one object may create or end a conflict with another one.
-		Watches(&v1alpha1.ModelDistribution{}, handler.EnqueueRequestsFromMapFunc(h.distributionsOfSameImage)).
-		WatchesRawSource(source.Channel(h.changes, &handler.EnqueueRequestForObject{})).
+		Watches(&v1alpha1.ModelDistribution{}, handler.EnqueueRequestsFromMapFunc(h.distributionsOfSameImage),
+			builder.WithPredicates(predicate.Funcs{UpdateFunc: affectsConflicts})).
+		WatchesRawSource(source.Func(func(_ context.Context, queue workqueue.TypedRateLimitingInterface[ctrl.Request]) error {
+			h.queue.Store(&queue)
+			return nil
+		})).
 		WithOptions(controller.Options{MaxConcurrentReconciles: 4})
 	if h.jobs != nil {
 		build = build.Owns(&batchv1.Job{}) // finds Jobs that are no longer wanted
@@ -194,65 +204,4 @@ func (h *reconciler) addController(mgr ctrl.Manager) error {
 		build = build.WatchesRawSource(h.cfg.Clusters.Source(h.distributionsInCluster))
 	}
 	return build.Complete(h)
-}
-
-// requeue requests a reconciliation of the object with this UID. If it cannot, the next periodic reconciliation picks
-// up the change.
-func (h *reconciler) requeue(uid types.UID) {
-	var list v1alpha1.ModelDistributionList
-	if err := h.client.List(context.Background(), &list); err != nil {
-		return
-	}
-	for i := range list.Items {
-		if list.Items[i].UID == uid {
-			select {
-			case h.changes <- event.GenericEvent{Object: &list.Items[i]}:
-			default:
-			}
-		}
-	}
-}
-
-// distributionsOfSameImage returns the other ModelDistributions that push to an image of o.
-func (h *reconciler) distributionsOfSameImage(ctx context.Context, o client.Object) []ctrl.Request {
-	md, ok := o.(*v1alpha1.ModelDistribution)
-	if !ok {
-		return nil
-	}
-	md = md.DeepCopy() // o belongs to the cache
-	md.Spec.ResolveAliases()
-	registries.SetDefaultRegistry(md)
-	return h.requestsFor(ctx, func(other *v1alpha1.ModelDistribution) bool {
-		return other.UID != md.UID && registries.SameImage(other, md)
-	})
-}
-
-// distributionsInCluster returns the ModelDistributions that a change in a cluster may concern. They include those
-// that only a ModelReplica still names.
-func (h *reconciler) distributionsInCluster(ctx context.Context, c clusters.Change) (out []ctrl.Request) {
-	replicas := []string{c.Replica}
-	if c.Replica == "" {
-		out = h.requestsFor(ctx, func(*v1alpha1.ModelDistribution) bool { return true })
-		replicas, _ = h.cfg.Clusters.ReplicaNames(ctx, c.Cluster) // there is another change when the cluster can be used
-	}
-	for _, replica := range replicas {
-		if namespace, name, ok := strings.Cut(replica, "."); ok {
-			out = append(out, ctrl.Request{NamespacedName: types.NamespacedName{Namespace: namespace, Name: name}})
-		}
-	}
-	return out
-}
-
-func (h *reconciler) requestsFor(ctx context.Context, matches func(*v1alpha1.ModelDistribution) bool) []ctrl.Request {
-	all, err := h.listDistributions(ctx)
-	if err != nil {
-		return nil // the next periodic reconciliation finds the change
-	}
-	var out []ctrl.Request
-	for i := range all {
-		if md := &all[i]; matches(md) {
-			out = append(out, ctrl.Request{NamespacedName: client.ObjectKeyFromObject(md)})
-		}
-	}
-	return out
 }

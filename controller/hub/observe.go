@@ -11,6 +11,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
@@ -34,6 +35,8 @@ type observed struct {
 	registries []observedRegistry
 	// clusters are the clusters that the spec chooses, and others that still have a ModelReplica of the object.
 	clusters []observedCluster
+	// fleetErr is why the spec may choose more clusters than these.
+	fleetErr error
 	// pullLogins are the credentials with which clusters pull, by the index of the registry.
 	pullLogins map[int]pullLogin
 	// wantsMemory means that a node counts as preloaded only if it has the model in memory.
@@ -117,8 +120,8 @@ func (c observedCluster) condition(kind string) metav1.Condition {
 
 // pullLogin is a docker configuration with the entry of one registry, or the reason why there is none.
 type pullLogin struct {
-	config []byte
-	err    error
+	clusters.Login
+	err error
 }
 
 // observe collects what is known about md.
@@ -145,11 +148,10 @@ func (h *reconciler) observe(ctx context.Context, md *v1alpha1.ModelDistribution
 		}
 		o.registries = append(o.registries, r)
 	}
-	all, err := h.listDistributions(ctx)
-	if err != nil {
+	var err error
+	if o.conflictsWith, err = h.conflictOf(ctx, md); err != nil {
 		return o, err
 	}
-	o.conflictsWith = registries.ConflictingDistribution(md, all)
 	return o, h.observeClusters(ctx, md, &o)
 }
 

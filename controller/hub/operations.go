@@ -22,8 +22,8 @@ type operations struct {
 	changed func(uid types.UID) // is called when a run has ended
 
 	mu      sync.Mutex
-	ctx     context.Context // of all runs
-	byKey   map[operationKey]*operation
+	ctx     context.Context                     // of all runs
+	byUID   map[types.UID]map[string]*operation // and by name
 	running sync.WaitGroup
 }
 
@@ -60,6 +60,8 @@ type operation struct {
 	input   string
 	cancel  context.CancelFunc
 	endedAt time.Time // of the last successful run
+	// postponed means that a reconciliation wanted another run before Next.
+	postponed bool
 	// yields is set by setYields. yieldsUntil is zero until the operation first has to wait.
 	yields      bool
 	yieldsUntil time.Time
@@ -78,12 +80,23 @@ const (
 func newOperations(ctx context.Context, parallel int, recheck time.Duration, changed func(types.UID)) *operations {
 	return &operations{
 		slots: make(chan struct{}, parallel), changed: changed, recheck: recheck, ctx: ctx,
-		byKey: map[operationKey]*operation{},
+		byUID: map[types.UID]map[string]*operation{},
 	}
 }
 
 // wait waits for all runs to end, after the context of newOperations has ended.
 func (o *operations) wait() { o.running.Wait() }
+
+// ensureLocked returns an operation, and adds it if it is new. The caller holds mu.
+func (o *operations) ensureLocked(key operationKey) *operation {
+	if o.byUID[key.uid] == nil {
+		o.byUID[key.uid] = map[string]*operation{}
+	}
+	if o.byUID[key.uid][key.name] == nil {
+		o.byUID[key.uid][key.name] = &operation{}
+	}
+	return o.byUID[key.uid][key.name]
+}
 
 // ensureStarted starts an operation, unless it is running, is waiting for its next try, or has succeeded recently. If
 // the input has changed, the operation starts at once. A run with the old input is canceled first; its end causes the
@@ -92,15 +105,12 @@ func (o *operations) ensureStarted(key operationKey, input string, work operatio
 	now := time.Now()
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	op := o.byKey[key]
-	if op == nil {
-		op = &operation{}
-		o.byKey[key] = op
-	}
+	op := o.ensureLocked(key)
 	if op.Running && op.input != input {
 		op.cancel()
 	}
-	if op.Running || op.input == input && now.Before(op.Next) || o.ctx.Err() != nil {
+	op.postponed = !op.Running && op.input == input && now.Before(op.Next)
+	if op.Running || op.postponed || o.ctx.Err() != nil {
 		return
 	}
 	if op.input != input {
@@ -179,7 +189,7 @@ func (o *operations) progressRecorder(op *operation) func(packing.Progress) {
 func (o *operations) expire(key operationKey, t time.Time) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if op := o.byKey[key]; op != nil && op.Succeeded && op.endedAt.Before(t) {
+	if op := o.byUID[key.uid][key.name]; op != nil && op.Succeeded && op.endedAt.Before(t) {
 		op.Next = time.Time{}
 	}
 }
@@ -188,7 +198,7 @@ func (o *operations) expire(key operationKey, t time.Time) {
 func (o *operations) state(key operationKey) operationState {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	op := o.byKey[key]
+	op := o.byUID[key.uid][key.name]
 	if op == nil {
 		return operationState{}
 	}
@@ -203,15 +213,18 @@ func (o *operations) state(key operationKey) operationState {
 func (o *operations) cancelUnwanted(uid types.UID, wanted func(name string) bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for key, op := range o.byKey {
-		if key.uid != uid || wanted(key.name) {
+	for name, op := range o.byUID[uid] {
+		if wanted(name) {
 			continue
 		}
 		if op.Running {
 			op.cancel()
 			continue // a later reconciliation removes the entry once the run has ended
 		}
-		delete(o.byKey, key)
+		delete(o.byUID[uid], name)
+	}
+	if len(o.byUID[uid]) == 0 {
+		delete(o.byUID, uid)
 	}
 }
 
@@ -219,20 +232,20 @@ func (o *operations) cancelUnwanted(uid types.UID, wanted func(name string) bool
 func (o *operations) isRunning(uid types.UID) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for key, op := range o.byKey {
-		if key.uid == uid && op.Running {
+	for _, op := range o.byUID[uid] {
+		if op.Running {
 			return true
 		}
 	}
 	return false
 }
 
-// nextRetry returns the first time after t at which a failed operation of the object may run again, or the zero time.
+// nextRetry returns the first time after t at which a failed or postponed operation of the object may run again, or the zero time.
 func (o *operations) nextRetry(uid types.UID, t time.Time) (next time.Time) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for key, op := range o.byKey {
-		if key.uid == uid && op.Err != nil && op.Next.After(t) && (next.IsZero() || op.Next.Before(next)) {
+	for _, op := range o.byUID[uid] {
+		if (op.Err != nil || op.postponed) && op.Next.After(t) && (next.IsZero() || op.Next.Before(next)) {
 			next = op.Next
 		}
 	}

@@ -123,8 +123,8 @@ func TestOperationLimit(t *testing.T) {
 			t.Error("an operation is still running")
 		}
 		o.cancelUnwanted("uid", func(name string) bool { return name == "a" })
-		if len(o.byKey) != 1 {
-			t.Errorf("%d operations are left", len(o.byKey))
+		if len(o.byUID) != 1 || len(o.byUID["uid"]) != 1 {
+			t.Errorf("these operations are left: %v", o.byUID)
 		}
 	})
 }

@@ -21,13 +21,10 @@ import (
 // cluster with its ID sees all ModelReplicas before the user has applied the objects again. So each ModelReplica names
 // the cluster in which its ModelDistribution was, and only the hub in that cluster deletes it.
 
-// homeAnnotation of a ModelReplica is the UID of the namespace kube-system in the cluster of its ModelDistribution.
-const homeAnnotation = "shoal.dev/hub-cluster"
-
 // homeOf returns the cluster of r's ModelDistribution. Earlier releases wrote only the hub's ID, which is the same UID
 // by default.
 func homeOf(r *shoalv1alpha1.ModelReplica) string {
-	return cmp.Or(r.Annotations[homeAnnotation], r.Labels[clusters.HubLabel])
+	return cmp.Or(r.Annotations[clusters.HomeAnnotation], r.Labels[clusters.HubLabel])
 }
 
 // homeCluster returns the identity of the hub's own cluster, or "" if the hub may not read it.

@@ -65,10 +65,7 @@ const (
 func (o *operations) setYields(key operationKey, yields bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.byKey[key] == nil {
-		o.byKey[key] = &operation{}
-	}
-	o.byKey[key].yields = yields
+	o.ensureLocked(key).yields = yields
 }
 
 // newYielder returns a function that returns when the work for an operation may go on. Work that comes before a run uses
@@ -77,7 +74,7 @@ func (o *operations) newYielder(key operationKey) func(ctx context.Context) erro
 	mustWait := func() bool {
 		o.mu.Lock()
 		defer o.mu.Unlock()
-		op := o.byKey[key]
+		op := o.byUID[key.uid][key.name]
 		if op == nil {
 			return false
 		}

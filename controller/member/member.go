@@ -42,6 +42,8 @@ type Config struct {
 	Webhook *scheduling.WebhookConfig
 	// FluidProfile is the ThinRuntimeProfile that mounts models for Fluid. "" means that the cluster has no Fluid.
 	FluidProfile string
+	// CreateNamespaces lets the member create the namespaces that a ModelReplica names and the cluster lacks.
+	CreateNamespaces bool
 	// Log may be nil.
 	Log *slog.Logger
 }

@@ -134,7 +134,12 @@ func (m *reconciler) reconcileReplica(ctx context.Context, s *replicaState, obje
 	if err := m.findFluidVolumes(ctx, r, existing, fluid); err != nil {
 		return err
 	}
+	refused, err := m.createNamespaces(ctx, r, objects.namespaces)
+	if err != nil {
+		return err
+	}
 	s.plan = planVolumes(r, existing, objects.namespaces)
+	s.plan.problems = append(refused, s.plan.problems...)
 	s.plan.planFluid(r, existing, objects, m.cfg.FluidProfile)
 	if err := m.applyVolumePlan(ctx, r, &s.plan); err != nil {
 		return err
@@ -148,7 +153,7 @@ func (m *reconciler) reconcileReplica(ctx context.Context, s *replicaState, obje
 	if equality.Semantic.DeepEqual(before, &r.Status) {
 		return nil
 	}
-	err := m.client.Status().Update(ctx, r)
+	err = m.client.Status().Update(ctx, r)
 	if err == nil {
 		conditions.RecordEvents(m.nodeEvents.events, r, before.Conditions, r.Status.Conditions)
 	}

@@ -177,7 +177,7 @@ func namespaceProblem(r *shoalv1alpha1.ModelReplica, name string, namespace *met
 	own, _, _ := strings.Cut(r.Name, ".")
 	switch {
 	case namespace == nil:
-		return fmt.Sprintf("this cluster has no namespace %s: create it", name)
+		return fmt.Sprintf("this cluster has no namespace %s: create it, or set the chart's value member.createNamespaces", name)
 	case !namespace.DeletionTimestamp.IsZero():
 		return fmt.Sprintf("the namespace %s is being deleted: create it again", name)
 	case name != own && namespace.Labels[ModelsLabel] != "true":

@@ -14,7 +14,6 @@ import (
 	"github.com/go-logr/logr"
 	"go.uber.org/goleak"
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
@@ -50,6 +49,7 @@ type fleet struct {
 	log   *strings.Builder
 }
 
+// TestClusters has what only direct connections do. TestEngines has the rest.
 func TestClusters(t *testing.T) {
 	ctrllog.SetLogger(logr.Discard())
 	f := &fleet{hub: newServer(t), a: newServer(t), b: newBareServer(t), log: &strings.Builder{}}
@@ -68,19 +68,15 @@ func TestClusters(t *testing.T) {
 			t.Errorf("the log has credentials:\n%s", text)
 		}
 	}()
-	defer f.run(t)()
+	defer f.run(t, nil)()
 
 	t.Run("Hub", f.hubIsACluster)
 	t.Run("Join", f.clustersJoin)
 	t.Run("Match", f.targetsChoose)
-	t.Run("Apply", f.replicasAreApplied)
-	t.Run("Foreign", f.foreignIsLeftAlone)
-	t.Run("Status", f.statusIsHeard)
 	t.Run("Broken", f.brokenSecretsSayWhy)
 	t.Run("Rotate", f.credentialsRotate)
 	t.Run("Rights", f.rightsAreMissed)
 	t.Run("Down", f.memberComesBack)
-	t.Run("Remove", f.replicasAreRemoved)
 	t.Run("Leave", f.clustersLeave)
 }
 
@@ -100,12 +96,14 @@ func verifyNoLeak(t *testing.T, servers ...*server) func() {
 	}
 }
 
-// run runs the Inventory and receives its changes like a controller. It returns a function that stops both.
-func (f *fleet) run(t *testing.T) func() {
+// run runs the Inventory and receives its changes like a controller. karmada may be nil. It returns a function that stops
+// both.
+func (f *fleet) run(t *testing.T, karmada *clusters.KarmadaConfig) func() {
 	var err error
 	f.Inventory, err = clusters.New(clusters.Config{
 		REST: f.hub.control.Config(), ID: hubID, Namespace: shoalNS, Log: slog.New(slog.NewJSONHandler(f.log, nil)),
-		Hub: &clusters.Cluster{Name: "hub", Region: "cn-hangzhou", Labels: map[string]string{"env": "test"}},
+		Hub:     &clusters.Cluster{Name: "hub", Region: "cn-hangzhou", Labels: map[string]string{"env": "test"}},
+		Karmada: karmada,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -163,9 +161,9 @@ func (f *fleet) awaitErr(t *testing.T, name string, reason clusters.Reason, text
 	if c, _ := f.find(name); c.Since.IsZero() {
 		t.Errorf("cluster %s is so since ever", name)
 	}
-	_, err := f.Client(name)
+	_, err := f.ReplicaNames(within(t), name)
 	if clusters.ReasonOf(err) != reason {
-		t.Errorf("a client of cluster %s: %v", name, err)
+		t.Errorf("the replicas of cluster %s: %v", name, err)
 	}
 	if err != nil {
 		t.Log(err)
@@ -324,82 +322,6 @@ func version(t *testing.T, s *server) string {
 	return s.kubectl(t, "get", "--ignore-not-found", "-o", "jsonpath={.metadata.resourceVersion}", "modelreplica", fleetName)
 }
 
-// replicasAreApplied: ApplyReplica creates a ModelReplica with the permissions of the chart, does nothing if it is up to date,
-// and changes it otherwise.
-func (f *fleet) replicasAreApplied(t *testing.T) {
-	for name, s := range map[string]*server{"hub": f.hub, "a": f.a, "b": f.b} {
-		t.Run(name, func(t *testing.T) {
-			apply := func(r *shoalv1alpha1.ModelReplica) {
-				t.Helper()
-				if err := f.ApplyReplica(within(t), name, r); err != nil {
-					t.Fatal(err)
-				}
-			}
-			apply(fleetReplica())
-			f.await(t, name, fleetName, func() bool {
-				r, err := f.Replica(within(t), name, fleetName)
-				return err == nil && r.Labels[clusters.HubLabel] == hubID && r.Labels["app"] == "qwen"
-			})
-			before := version(t, s)
-			apply(fleetReplica())
-			if after := version(t, s); after != before || after == "" {
-				t.Errorf("applied again, the replica went from version %s to %s", before, after)
-			}
-			changed := fleetReplica()
-			changed.Spec.PreloadConfig, changed.Spec.Paused = nil, true
-			apply(changed)
-			f.await(t, name, fleetName, func() bool {
-				r, err := f.Replica(within(t), name, fleetName)
-				return err == nil && r.Spec.Paused && r.Spec.PreloadConfig == nil
-			})
-			apply(fleetReplica())
-		})
-	}
-}
-
-// foreignIsLeftAlone: objects of another hub or a person are not changed.
-func (f *fleet) foreignIsLeftAlone(t *testing.T) {
-	for name, tc := range map[string]struct{ label, want string }{
-		"another hub": {clusters.HubLabel + "=other-hub", "belongs to the hub other-hub"},
-		"a person":    {clusters.HubLabel + "-", "not made by a hub"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			f.a.kubectl(t, "label", "--overwrite", "modelreplica", fleetName, tc.label)
-			err := f.ApplyReplica(within(t), "a", fleetReplica())
-			if clusters.ReasonOf(err) != clusters.Foreign || !strings.Contains(err.Error(), tc.want) {
-				t.Errorf("Apply over a foreign replica: %v", err)
-			}
-			before := version(t, f.a)
-			if err := f.RemoveReplica(within(t), "a", fleetName); err != nil {
-				t.Errorf("Remove of a foreign replica: %v", err)
-			}
-			if version(t, f.a) != before {
-				t.Error("Remove changed a foreign replica")
-			}
-			f.a.kubectl(t, "label", "--overwrite", "modelreplica", fleetName, clusters.HubLabel+"="+hubID)
-			if err := f.ApplyReplica(within(t), "a", fleetReplica()); err != nil {
-				t.Fatal(err)
-			}
-		})
-	}
-}
-
-// statusIsHeard: the hub receives the status that the controller of a cluster writes.
-func (f *fleet) statusIsHeard(t *testing.T) {
-	warm := []byte(`{"status": {"inMemory": "3/3"}}`)
-	must(f.a.replicas().Patch(within(t), fleetName, types.MergePatchType, warm, metav1.PatchOptions{}, "status"))(t)
-	f.await(t, "a", fleetName, func() bool {
-		r, err := f.Replica(within(t), "a", fleetName)
-		return err == nil && r.Status.InMemory == "3/3"
-	})
-	if _, err := f.Replica(within(t), "a", "default.none"); !apierrors.IsNotFound(err) {
-		t.Errorf("a replica that is not there: %v", err)
-	}
-	if _, err := f.Replica(within(t), "nowhere", fleetName); clusters.ReasonOf(err) != clusters.Unknown {
-		t.Errorf("a replica in a cluster that is not there: %v", err)
-	}
-}
-
 func (f *fleet) brokenSecretsSayWhy(t *testing.T) {
 	argo := map[string]string{"argocd.argoproj.io/secret-type": "cluster"}
 	kube := map[string]string{"sigs.k8s.io/multicluster-runtime-kubeconfig": "true"}
@@ -483,6 +405,9 @@ func (f *fleet) rightsAreMissed(t *testing.T) {
 // memberComesBack: a cluster that is killed is Unreachable, and does not affect the others. When it is back, the hub
 // receives the changes.
 func (f *fleet) memberComesBack(t *testing.T) {
+	if err := f.ApplyReplica(within(t), "b", fleetReplica()); err != nil {
+		t.Fatal(err)
+	}
 	if err := f.b.control.APIServer.Kill(); err != nil {
 		t.Fatal(err)
 	}
@@ -508,24 +433,6 @@ func (f *fleet) memberComesBack(t *testing.T) {
 		r, err := f.Replica(within(t), "b", fleetName)
 		return err == nil && r.Status.InMemory == "2/3"
 	})
-}
-
-func (f *fleet) replicasAreRemoved(t *testing.T) {
-	for name, s := range map[string]*server{"hub": f.hub, "a": f.a, "b": f.b} {
-		if err := f.RemoveReplica(within(t), name, fleetName); err != nil {
-			t.Fatal(err)
-		}
-		if v := version(t, s); v != "" {
-			t.Errorf("cluster %s still has its replica, of version %s", name, v)
-		}
-		f.await(t, name, fleetName, func() bool {
-			_, err := f.Replica(within(t), name, fleetName)
-			return apierrors.IsNotFound(err)
-		})
-		if err := f.RemoveReplica(within(t), name, fleetName); err != nil {
-			t.Errorf("removed again: %v", err)
-		}
-	}
 }
 
 func (f *fleet) clustersLeave(t *testing.T) {

@@ -307,7 +307,12 @@ func (s *server) secret(t *testing.T, name, kind string, data map[string]string)
 // account returns the path of a kubeconfig for a ServiceAccount in Shoal's namespace.
 func (s *server) account(t *testing.T, name string) string {
 	t.Helper()
-	token := strings.TrimSpace(s.kubectl(t, "create", "token", name, "-n", shoalNS, "--duration=1h"))
+	return s.accountIn(t, shoalNS, name)
+}
+
+func (s *server) accountIn(t *testing.T, namespace, name string) string {
+	t.Helper()
+	token := strings.TrimSpace(s.kubectl(t, "create", "token", name, "-n", namespace, "--duration=1h"))
 	file := filepath.Join(t.TempDir(), "kubeconfig")
 	writeFile(t, file, fmt.Sprintf(`{apiVersion: v1, kind: Config, current-context: c, contexts: [{name: c, context: {cluster: c, user: u}}],
 clusters: [{name: c, cluster: {server: %q, certificate-authority-data: %s}}], users: [{name: u, user: {token: %s}}]}`,

@@ -230,3 +230,9 @@ envFrom:
     name: shoal-alibaba-cloud
     optional: true
 {{- end }}
+
+{{/* The fleet engine through which the hub reaches its clusters. Empty: it connects to them directly, or there is no hub. */}}
+{{- define "shoal.engine" -}}
+{{- $name := (.Values.hub.engine).name | default "direct" }}
+{{- if and .Values.hub.enabled (ne $name "direct") }}{{ $name }}{{ end }}
+{{- end }}

@@ -17,6 +17,9 @@ metadata:
   name: shoal-controller
   namespace: {{ include "shoal.namespace" . }}
   labels: {{- include "shoal.labels" (list . "controller") | nindent 4 }}
+    {{- if .Values.hub.enabled }}
+    shoal.dev/engine: {{ include "shoal.engine" . | default "direct" }} # for shoal cluster
+    {{- end }}
   {{- include "shoal.workloadAnnotations" (list . "controller") | nindent 2 }}
 spec:
   replicas: 1
@@ -58,6 +61,10 @@ spec:
         {{- end }}
         {{- if .Values.member.enabled }}
         - --tracker={{ include "shoal.tracker" . }}
+        - --deliveries
+        {{- if .Values.member.createNamespaces }}
+        - --create-namespaces
+        {{- end }}
         {{- range include "shoal.mirrors" . | fromJsonArray }}
         - --mirror={{ . }}
         {{- end }}
@@ -90,6 +97,13 @@ spec:
         - --dir=/var/lib/shoal
         {{- with .Values.hub.id }}
         - --hub-id={{ . }}
+        {{- end }}
+        {{- with include "shoal.engine" . }}
+        - --engine={{ . }}
+        - --engine-kubeconfig=/etc/shoal/engine/kubeconfig
+        {{- with $.Values.hub.engine.policyGroup }}
+        - --engine-policy-group={{ . }}
+        {{- end }}
         {{- end }}
         - --packer={{ .Values.hub.packer }}
         {{- if eq .Values.hub.packer "job" }}
@@ -141,8 +155,18 @@ spec:
           mountPath: /etc/shoal/job-pod
           readOnly: true
         {{- end }}
+        {{- if include "shoal.engine" . }}
+        - name: engine
+          mountPath: /etc/shoal/engine
+          readOnly: true
+        {{- end }}
         {{- include "shoal.extraCAsMount" . | nindent 8 }}
       volumes:
+      {{- if include "shoal.engine" . }}
+      - name: engine
+        secret:
+          secretName: {{ .Values.hub.engine.secret | quote }}
+      {{- end }}
       {{- include "shoal.extraCAsVolume" . | nindent 6 }}
       {{- if include "shoal.packsInJobs" . }}
       - name: job-pod

@@ -34,6 +34,34 @@ subjects:
   name: shoal-hub
   namespace: {{ include "shoal.namespace" . }}
 ---
+# It can renew its own token: see the policy shoal-hub-tokens.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: shoal-hub-tokens
+  namespace: {{ include "shoal.namespace" . }}
+  labels: {{- $labels | nindent 4 }}
+rules:
+- apiGroups: [""]
+  resources: [serviceaccounts/token]
+  resourceNames: [shoal-hub]
+  verbs: [create]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: shoal-hub-tokens
+  namespace: {{ include "shoal.namespace" . }}
+  labels: {{- $labels | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: shoal-hub-tokens
+subjects:
+- kind: ServiceAccount
+  name: shoal-hub
+  namespace: {{ include "shoal.namespace" . }}
+---
 # It can write only Secrets for pulling: see pull-secrets.yaml.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

@@ -4,10 +4,10 @@
 {{- /*
 Restrictions that RBAC cannot express. docs/security.md says what takes their place before Kubernetes 1.30.
 */}}
-# Shoal's accounts write Secrets for pulling images, and the controller also its certificate authority. Other Secrets of this
-# namespace have credentials of other clusters. Whoever can patch a Secret can also read it, because the answer to a patch is
-# the whole object; whoever can create any Secret can have a token of every account here. They may also delete
-# the Secrets NAMESPACE.NAME.pull, which the hub of release 4ace467 has written.
+# Shoal's accounts write Secrets for pulling images, and the controller also its certificate authority and the tokens of
+# shoal cluster add. Other Secrets of this namespace have credentials of other clusters. Whoever can patch a Secret can also
+# read it, because the answer to a patch is the whole object; whoever can create any Secret can have a token of every account
+# here. They may also delete the Secrets NAMESPACE.NAME.pull, which the hub of release 4ace467 has written.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -29,7 +29,10 @@ spec:
   - expression: >-
       request.name.startsWith("shoal-pull-") && (object == null ? oldObject : object).type == "kubernetes.io/dockerconfigjson" ||
       object == null && request.name.endsWith(".pull") && has(oldObject.metadata.labels) && "shoal.dev/hub" in oldObject.metadata.labels ||
-      request.name == "shoal-ca" && request.userInfo.username == "{{ $account }}controller"
+      request.userInfo.username == "{{ $account }}controller" && (request.name == "shoal-ca"
+      {{- if and .Values.hub.enabled (not (include "shoal.engine" .)) }} || request.operation == "UPDATE" &&
+      has(oldObject.metadata.annotations) && "shoal.dev/cluster-id" in oldObject.metadata.annotations
+      {{- end }})
     message: Shoal writes only Secrets of the type kubernetes.io/dockerconfigjson whose names begin with shoal-pull-
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -80,6 +83,39 @@ spec:
 {{- end }}
 {{- if .Values.member.enabled }}
 ---
+# With its token, a hub gets only tokens that end within 30 days, and that shoal cluster remove revokes.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: shoal-hub-tokens
+  labels: {{- $labels | nindent 4 }}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+    - apiGroups: [""]
+      apiVersions: ["*"]
+      resources: [serviceaccounts/token]
+      operations: [CREATE]
+  matchConditions:
+  - name: hub
+    expression: >-
+      request.userInfo.username == "{{ $account }}hub"
+  validations:
+  - expression: >-
+      has(object.spec.boundObjectRef) && object.spec.boundObjectRef.kind == "Secret" &&
+      object.spec.boundObjectRef.name.startsWith("shoal-hub-") && object.spec.expirationSeconds <= 2592000
+    message: a hub gets only tokens for up to 30 days that are bound to its Secret shoal-hub-*
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: shoal-hub-tokens
+  labels: {{- $labels | nindent 4 }}
+spec:
+  policyName: shoal-hub-tokens
+  validationActions: [Deny]
+---
 # The controller can create only volumes of Shoal's driver, and of its own Datasets. With others, Pods could get any folder of a
 # node. It can change and delete only volumes that Shoal has created, and delete the claim of a lost mirror.
 apiVersion: admissionregistration.k8s.io/v1
@@ -124,6 +160,41 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 spec:
   policyName: shoal-volumes
+  validationActions: [Deny]
+{{- end }}
+{{- if and .Values.member.enabled .Values.member.createNamespaces }}
+---
+# The controller cannot exempt a namespace from the cluster's rules for Pods.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: shoal-namespaces
+  labels: {{- $labels | nindent 4 }}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+    - apiGroups: [""]
+      apiVersions: ["*"]
+      resources: [namespaces]
+      operations: [CREATE]
+  matchConditions:
+  - name: controller
+    expression: >-
+      request.userInfo.username == "{{ $account }}controller"
+  validations:
+  - expression: >-
+      !request.name.startsWith("kube-") &&
+      object.metadata.?labels[?"pod-security.kubernetes.io/enforce"].orValue("") != "privileged"
+    message: the controller creates no privileged namespaces, and none that begin with kube-
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: shoal-namespaces
+  labels: {{- $labels | nindent 4 }}
+spec:
+  policyName: shoal-namespaces
   validationActions: [Deny]
 {{- end }}
 {{- if include "shoal.steers" . }}

@@ -21,7 +21,7 @@ metadata:
 rules:
 - apiGroups: [""]
   resources: [secrets]
-  verbs: [get, list, watch, delete{{ if .Values.hub.enabled }}, create, patch{{ end }}]
+  verbs: [get, list, watch, delete, create, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -53,13 +53,26 @@ rules:
 # Member: ModelReplicas, their volumes, and the nodes that have the models.
 - apiGroups: [shoal.dev]
   resources: [modelreplicas]
-  verbs: [get, list, watch, patch{{ if .Values.hub.enabled }}, create, delete{{ end }}]
+  verbs: [get, list, watch, patch, create, delete]
+# What a hub asks for through a fleet engine.
+- apiGroups: [shoal.dev]
+  resources: [modeldeliveries]
+  verbs: [get, list, watch]
+- apiGroups: [shoal.dev]
+  resources: [modeldeliveries/status]
+  verbs: [patch]
 - apiGroups: [shoal.dev]
   resources: [modelreplicas/status, modelreplicas/finalizers]
   verbs: [update, patch]
 - apiGroups: [""]
   resources: [nodes, namespaces]
   verbs: [get, list, watch]
+{{- if .Values.member.createNamespaces }}
+# See the policy shoal-namespaces.
+- apiGroups: [""]
+  resources: [namespaces]
+  verbs: [create]
+{{- end }}
 # Which nodes have the CSI driver.
 - apiGroups: [storage.k8s.io]
   resources: [csinodes]
@@ -183,7 +196,7 @@ rules:
 # The Secrets shoal-pull-*, see pull-secrets.yaml.
 - apiGroups: [""]
   resources: [secrets]
-  verbs: [get, list, watch, delete{{ if .Values.hub.enabled }}, patch{{ end }}]
+  verbs: [get, list, watch, delete, patch]
 {{- end }}
 {{- with .Values.certificates.existingCA }}
 - apiGroups: [""]
@@ -192,10 +205,13 @@ rules:
   verbs: [get, list, watch]
 {{- end }}
 {{- if .Values.hub.enabled }}
-# The clusters of the fleet are Secrets, and the state of each packing is a ConfigMap.
+{{- if not (include "shoal.engine" .) }}
+# The clusters of the fleet are Secrets, in which the hub renews its tokens.
 - apiGroups: [""]
   resources: [secrets]
-  verbs: [get, list, watch]
+  verbs: [get, list, watch, update]
+{{- end }}
+# The state of each packing is a ConfigMap.
 - apiGroups: [""]
   resources: [configmaps]
   verbs: [get, list, watch, update, patch, delete]
