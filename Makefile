@@ -143,7 +143,7 @@ race-rest:
 # All checks that take too long for .ci/run, one after the other. Needs root, micromamba, npm and about four hours.
 .PHONY: check-long
 check-long:
-	@set -e; for target in lint-workflows race-rest test-thirdparty e2e-full e2e-platforms test-release fuzz soak; do \
+	@set -e; for target in lint-workflows race-rest test-thirdparty test-karmada e2e-full e2e-platforms test-release fuzz soak; do \
 	  $(MAKE) --no-print-directory $$target STRICT=1 FUZZTIME=20s; done
 
 # Measures how fast many nodes get a model over links with a limited rate: real processes in network namespaces. Needs root and
@@ -269,11 +269,27 @@ e2e: tools
 LLAMA := bin/llama
 HUB_LIBRARY := bin/hub-library
 FLUID := bin/fluid
+KARMADA := bin/karmada
 .PHONY: e2e-full
-e2e-full: tools $(LLAMA)/installed $(HUB_LIBRARY)/installed $(FLUID)/installed
+e2e-full: tools $(LLAMA)/installed $(HUB_LIBRARY)/installed $(FLUID)/installed karmada
 	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_LLAMA=$(CURDIR)/$(LLAMA) SHOAL_E2E=full \
-	  SHOAL_HUB_LIBRARY=$(CURDIR)/$(HUB_LIBRARY) SHOAL_FLUID=$(CURDIR)/$(FLUID) \
+	  SHOAL_HUB_LIBRARY=$(CURDIR)/$(HUB_LIBRARY) SHOAL_FLUID=$(CURDIR)/$(FLUID) SHOAL_KARMADA=$(CURDIR)/$(KARMADA) \
 	  $(GOTEST) -timeout 120m -count 1 ./test/e2e $(ARGS)
+
+# Builds Karmada's programs, and copies the manifests of its API. The first time takes six minutes on two CPUs.
+.PHONY: karmada test-karmada
+karmada: $(KARMADA)/installed
+$(KARMADA)/installed: test/tools/karmada/go.mod
+	rm -rf $(@D)
+	cd test/tools/karmada && go build -o $(CURDIR)/$(@D)/bin/ tool
+	from=$$(cd test/tools/karmada && go list -m -f '{{.Dir}}' github.com/karmada-io/karmada) && \
+	  cp -r --no-preserve=mode $$from/charts/karmada/_crds/bases $(@D)/crds && cp -r --no-preserve=mode $$from/artifacts/deploy $(@D)
+	touch $@
+
+# Runs the tests of engines against Karmada's programs. make test-controlplane uses a stand-in. Needs no root.
+test-karmada: tools karmada
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_KARMADA=$(CURDIR)/$(KARMADA) \
+	  $(GOTEST) -timeout 20m -parallel 1 -count 1 ./test/controlplane -run 'TestEngines|TestMoveToEngine' $(ARGS)
 
 $(HUB_LIBRARY)/installed:
 	rm -rf $(@D)

@@ -57,6 +57,18 @@ func (a *authority) serve(name string, ips []string, dns ...string) error {
 	return a.sign(name, template)
 }
 
+// client creates name.crt and name.key for a client.
+func (a *authority) client(name string) error {
+	return a.sign(name, &x509.Certificate{ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
+}
+
+// pool returns a pool that trusts the authority.
+func (a *authority) pool() *x509.CertPool {
+	pool := x509.NewCertPool()
+	pool.AddCert(a.cert)
+	return pool
+}
+
 // sign completes a certificate, and creates name.crt and name.key.
 func (a *authority) sign(name string, template *x509.Certificate) error {
 	template.Subject, template.SerialNumber = pkix.Name{CommonName: name}, big.NewInt(time.Now().UnixNano())

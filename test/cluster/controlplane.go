@@ -34,6 +34,7 @@ type ControlPlane struct {
 
 	dir    string
 	url    string
+	etcd   string // its URL
 	ca     *authority
 	tokens map[string]string // by user
 
@@ -68,6 +69,7 @@ type plan struct {
 	nodes          []string
 	group          string
 	inside         func(argv ...string) []string
+	flags          []string // further ones of the API server
 }
 
 func newControlPlane(p plan) (*ControlPlane, error) {
@@ -83,6 +85,7 @@ func newControlPlane(p plan) (*ControlPlane, error) {
 		}
 	}
 	etcd, peer := fmt.Sprintf("http://127.0.0.1:%d", p.etcd), fmt.Sprintf("http://127.0.0.1:%d", p.etcdPeer)
+	c.etcd = etcd
 	c.Etcd = part(filepath.Join(p.tools, "etcd"), nil,
 		"--name=etcd", "--data-dir="+filepath.Join(p.dir, "etcd"), "--log-level=warn",
 		"--listen-client-urls="+etcd, "--advertise-client-urls="+etcd,
@@ -115,7 +118,7 @@ func newControlPlane(p plan) (*ControlPlane, error) {
 		}
 		flags = append(flags, "--admission-control-config-file="+file)
 	}
-	c.APIServer = part(p.kubernetes.path("kube-apiserver"), c.answers, flags...)
+	c.APIServer = part(p.kubernetes.path("kube-apiserver"), c.answers, append(flags, p.flags...)...)
 	// Controllers and scheduler open no port: nobody asks them, and a port can be taken before they start.
 	c.Controllers = part(p.kubernetes.path("kube-controller-manager"), nil,
 		"--kubeconfig="+c.Kubeconfig("system:kube-controller-manager"), "--secure-port=0",
@@ -201,7 +204,7 @@ func (c *ControlPlane) Config() *rest.Config {
 // Certificate creates a client certificate for a user of the API server. It returns the paths of the certificate and
 // its key.
 func (c *ControlPlane) Certificate(user string) (cert, key string, err error) {
-	err = c.ca.sign(user, &x509.Certificate{ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
+	err = c.ca.client(user)
 	return c.ca.path(user + ".crt"), c.ca.path(user + ".key"), err
 }
 
@@ -319,9 +322,17 @@ func StartControlPlane(ctx context.Context, tools, dir string) (*ControlPlane, e
 			return nil, fmt.Errorf("no %s in %s: run make tools", name, tools)
 		}
 	}
+	return startOnFreePorts(ctx, plan{
+		tools: tools, dir: dir, ip: "127.0.0.1",
+		only: "persistentvolume-binder-controller,persistentvolume-protection-controller,persistentvolumeclaim-protection-controller,garbage-collector-controller,namespace-controller,serviceaccount-controller",
+	})
+}
+
+// startOnFreePorts starts etcd and an API server on this machine, without their controllers.
+func startOnFreePorts(ctx context.Context, p plan) (*ControlPlane, error) {
 	var last error
 	for range 5 { // another program may take a port between the choice and its use
-		c, err := startOnLoopback(ctx, tools, dir)
+		c, err := tryFreePorts(ctx, p)
 		if err == nil || ctx.Err() != nil {
 			return c, err
 		}
@@ -330,19 +341,17 @@ func StartControlPlane(ctx context.Context, tools, dir string) (*ControlPlane, e
 	return nil, last
 }
 
-func startOnLoopback(ctx context.Context, tools, dir string) (*ControlPlane, error) {
+func tryFreePorts(ctx context.Context, p plan) (*ControlPlane, error) {
 	ports, err := freePorts(ctx, 3)
 	if err != nil {
 		return nil, err
 	}
-	if err := os.RemoveAll(filepath.Join(dir, "etcd")); err != nil {
+	if err := os.RemoveAll(filepath.Join(p.dir, "etcd")); err != nil {
 		return nil, err
 	}
-	c, err := newControlPlane(plan{
-		tools: tools, kubernetes: suite{dir: tools}, dir: dir, ip: "127.0.0.1", bind: "127.0.0.1", etcd: ports[0], etcdPeer: ports[1], port: ports[2],
-		only:   "persistentvolume-binder-controller,persistentvolume-protection-controller,persistentvolumeclaim-protection-controller,garbage-collector-controller,namespace-controller,serviceaccount-controller",
-		inside: func(argv ...string) []string { return argv },
-	})
+	p.kubernetes, p.bind, p.etcd, p.etcdPeer, p.port = suite{dir: p.tools}, p.ip, ports[0], ports[1], ports[2]
+	p.inside = func(argv ...string) []string { return argv }
+	c, err := newControlPlane(p)
 	if err != nil {
 		return nil, err
 	}
