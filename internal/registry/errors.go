@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"cmp"
 	"crypto/x509"
 	"encoding/json"
 	"errors"
@@ -30,6 +31,7 @@ type Error struct {
 	Err    error
 
 	help   Help
+	name   string // see Config.Name
 	mirror bool // the request went to a Shoal mirror
 }
 
@@ -71,6 +73,8 @@ func (e *Error) text() string {
 		return e.Op + ": the mirror says: " + message
 	}
 	switch message := e.message(); {
+	case e.name != "":
+		return fmt.Sprintf("%s: %s: %s", e.name, e.Op, cmp.Or(message, e.Err.Error()))
 	case e.help.Name != "" && e.Status == 0:
 		return fmt.Sprintf("%s does not answer: %s: %v", e.help.Name, e.help.NoAnswer, e.Err)
 	case e.help.Name != "" && message != "" && slices.Contains(explained, e.Status):
@@ -212,7 +216,7 @@ func (r *Repository) Explain(op string, err error) error {
 	}
 	return &Error{
 		Registry: r.Reference.Registry, Repository: r.Reference.Repository, Op: op,
-		Status: status, Err: err, help: r.help, mirror: r.IsMirror(),
+		Status: status, Err: err, help: r.help, name: r.name, mirror: r.IsMirror(),
 	}
 }
 

@@ -14,6 +14,7 @@
 package registry
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -43,6 +44,8 @@ type Config struct {
 	TLS *tls.Config
 	// Dial opens all connections, without a proxy, for a registry whose name is no address. It may be nil.
 	Dial func(context.Context) (net.Conn, error)
+	// Name is set for a repository that is in no registry, such as a folder. It names the repository in errors.
+	Name string
 	// Reserves means that the registry takes the requests of Reserve.
 	Reserves bool
 	// Credential finds the credentials for a registry's host; nil means DockerLogins.
@@ -84,6 +87,7 @@ type Repository struct {
 	retry     Retry
 	retrying  func(Retrying) // may be nil
 	help      Help
+	name      string // see Config.Name
 	reserves  bool
 	limiter   *rate.Limiter // nil means no limit
 	transport *transport
@@ -122,7 +126,7 @@ func Open(reference string, cfg Config) (*Repository, error) {
 		base = &mirrorTransport{base: base, namespace: cfg.Namespace, pod: cfg.OnBehalf}
 	}
 	r := &Repository{
-		Repository: repo, retry: cfg.Retry, retrying: cfg.Retrying, help: cfg.Help, reserves: cfg.Reserves,
+		Repository: repo, retry: cfg.Retry, retrying: cfg.Retrying, help: cfg.Help, name: cfg.Name, reserves: cfg.Reserves,
 		limiter: cfg.Limiter, transport: transport, base: base, uploadLogin: new(atomic.Pointer[string]),
 	}
 	client := &auth.Client{
@@ -153,8 +157,10 @@ func (r *Repository) IsMirror() bool {
 // Close closes idle connections that are not shared.
 func (r *Repository) Close() { r.transport.CloseIdleConnections() }
 
-// Name returns "host[:port]/repository".
-func (r *Repository) Name() string { return r.Reference.Registry + "/" + r.Reference.Repository }
+// Name returns "host[:port]/repository", or Config.Name.
+func (r *Repository) Name() string {
+	return cmp.Or(r.name, r.Reference.Registry+"/"+r.Reference.Repository)
+}
 
 // URL returns the address of a path below the repository, such as "blobs/sha256:...".
 func (r *Repository) URL(path string) string {

@@ -78,7 +78,8 @@ type CopyResult struct {
 
 // copier is one call of Copy.
 type copier struct {
-	from, to   *registry.Repository
+	from       *registry.Repository
+	to         *registry.Repository // nil in CopyToLayout
 	dest       *destination // writes to the repository to
 	opener     blobOpener   // reads the repository from
 	wait       func(ctx context.Context) error
@@ -176,17 +177,9 @@ func (c *copier) copyImage(ctx context.Context, cfg CopyConfig) (*CopyResult, er
 // copyGraph copies the image without changes. image may be nil. If it is not nil and the copy would lack part of its
 // metadata, the error is a *model.OrdinaryError.
 func (c *copier) copyGraph(ctx context.Context, cfg CopyConfig, root ocispec.Descriptor, image *model.Image) (*CopyResult, error) {
-	name := cfg.Tag
-	if isDigest(name) {
-		name = cfg.ToTag // the tag of the ModelPack manifest is derived from the tag of the image
-	}
-	graph, err := readGraph(ctx, c.from, root, cfg.Tag, name+model.ModelPackSuffix, c.log)
+	graph, result, err := c.readImage(ctx, cfg, root)
 	if err != nil {
 		return nil, err
-	}
-	result := &CopyResult{
-		Root: graph.root.Desc, ModelPack: graph.modelPack.Desc,
-		Manifests: len(graph.manifests), Blobs: len(graph.blobs),
 	}
 	if image != nil {
 		if err := graph.checkMetadata(image); err != nil {
@@ -234,6 +227,22 @@ func (c *copier) copyGraph(ctx context.Context, cfg CopyConfig, root ocispec.Des
 	}
 	c.countBytes(result, manifests)
 	return result, nil
+}
+
+// readImage returns what belongs to the image root, and the result of its copy without the counts of bytes.
+func (c *copier) readImage(ctx context.Context, cfg CopyConfig, root ocispec.Descriptor) (*imageGraph, *CopyResult, error) {
+	name := cfg.Tag
+	if isDigest(name) {
+		name = cfg.ToTag // the tag of the ModelPack manifest is derived from the tag of the image
+	}
+	graph, err := readGraph(ctx, c.from, root, cfg.Tag, name+model.ModelPackSuffix, c.log)
+	if err != nil {
+		return nil, nil, err
+	}
+	return graph, &CopyResult{
+		Root: graph.root.Desc, ModelPack: graph.modelPack.Desc,
+		Manifests: len(graph.manifests), Blobs: len(graph.blobs),
+	}, nil
 }
 
 // checkTarget returns an error if the image must not get the tag cfg.ToTag.

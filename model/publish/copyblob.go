@@ -97,7 +97,7 @@ func (c *copier) planBlobs(blobs []ocispec.Descriptor) {
 	for _, desc := range blobs {
 		c.size += desc.Size
 	}
-	if len(blobs) > 0 && c.from.Reference.Host() != c.to.Reference.Host() {
+	if len(blobs) > 0 && c.to != nil && c.from.Reference.Host() != c.to.Reference.Host() {
 		largest := slices.MaxFunc(blobs, func(a, b ocispec.Descriptor) int { return cmp.Compare(a.Size, b.Size) })
 		c.dest.warnOfSize(blobName(largest), largest.Size)
 	}
