@@ -100,11 +100,12 @@ var libraries = []struct {
 	{"github.com/containerd/containerd/", []string{"peer/internal/snapshots"}, "only this package calls containerd"},
 	{"k8s.io/cri-api/", []string{"peer/internal/snapshots"}, "only this package calls containerd"},
 	{"github.com/container-storage-interface/", []string{"peer/csi"}, "only peer/csi speaks CSI"},
+	{module + "/internal/karmada", kubernetes, "it brings Kubernetes along, which only api, controller and cmd know"},
 	{"k8s.io/", kubernetes, "only api, controller and cmd know Kubernetes: nodes and mirrors hold no credentials for it"},
 	{"sigs.k8s.io/controller-runtime", kubernetes, "only api, controller and cmd know Kubernetes: nodes and mirrors hold no credentials for it"},
 }
 
-var kubernetes = []string{"api", "api/...", "controller", "controller/...", "cmd/..."}
+var kubernetes = []string{"api", "api/...", "controller", "controller/...", "cmd/...", "internal/karmada"}
 
 // unrestricted are the packages that may import any library.
 var unrestricted = []string{"bench", "bench/...", "test", "test/..."}
@@ -112,20 +113,17 @@ var unrestricted = []string{"bench", "bench/...", "test", "test/..."}
 // judge checks whether the package importer may import the package imported. It returns what is wrong, or "" if the
 // import is allowed. importer is a path in this module, such as peer/store. imported is a complete import path.
 func judge(importer, imported string) string {
-	if own, ok := strings.CutPrefix(imported, module+"/"); ok {
-		return judgeOwn(importer, own)
-	}
-	if matches(importer, unrestricted) {
-		return ""
-	}
 	for _, l := range libraries {
-		if !strings.HasPrefix(imported, l.prefix) {
+		if !strings.HasPrefix(imported, l.prefix) || matches(importer, unrestricted) {
 			continue
 		}
 		if !matches(importer, l.importers) {
 			return fmt.Sprintf("%s imports %s: %s", importer, imported, l.why)
 		}
-		return ""
+		break
+	}
+	if own, ok := strings.CutPrefix(imported, module+"/"); ok {
+		return judgeOwn(importer, own)
 	}
 	return ""
 }
