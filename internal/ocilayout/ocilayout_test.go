@@ -135,7 +135,9 @@ func openError(l Location) error {
 
 func inBothForms(t *testing.T, test func(*testing.T, Location)) {
 	for name, archive := range map[string]bool{"folder": false, "archive": true} {
-		t.Run(name, func(t *testing.T) { test(t, Location{Path: filepath.Join(t.TempDir(), "new", "layout"), Archive: archive}) })
+		t.Run(name, func(t *testing.T) {
+			test(t, Location{Path: filepath.Join(t.TempDir(), "new", "layout"), Archive: archive})
+		})
 	}
 }
 

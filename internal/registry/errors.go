@@ -32,7 +32,7 @@ type Error struct {
 
 	help   Help
 	name   string // see Config.Name
-	mirror bool // the request went to a Shoal mirror
+	mirror bool   // the request went to a Shoal mirror
 }
 
 // Help says how users of the program change its settings for a registry. Errors quote it.

@@ -52,6 +52,9 @@ func (v Value) Fields() (map[string]Value, error) {
 	return fields, nil
 }
 
+// YAML returns v as a YAML text, in which each value has its spelling.
+func (v Value) YAML() ([]byte, error) { return yaml.Marshal(v.node) }
+
 func (v Value) isNull() bool { return v.node.ShortTag() == "!!null" }
 
 // want does not quote the value, which may be a password.

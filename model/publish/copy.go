@@ -80,8 +80,8 @@ type CopyResult struct {
 type copier struct {
 	from       *registry.Repository
 	to         *registry.Repository // nil in CopyToLayout
-	dest       *destination // writes to the repository to
-	opener     blobOpener   // reads the repository from
+	dest       *destination         // writes to the repository to
+	opener     blobOpener           // reads the repository from
 	wait       func(ctx context.Context) error
 	mountFrom  []string
 	log        *slog.Logger

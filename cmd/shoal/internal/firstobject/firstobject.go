@@ -1,5 +1,5 @@
-// Package firstobject makes the ModelDistribution of `shoal distribute` from its command line. It sends no request, and
-// checks the names itself, because --print has no API server.
+// Package firstobject makes the ModelDistribution of `shoal distribute` and `shoal migrate` from the command line. It sends
+// no request, and checks the names itself, because a printed object has no API server.
 package firstobject
 
 import (
@@ -36,10 +36,6 @@ type Options struct {
 // New returns the object for a source of shoal push. If the cluster cannot read that source, the object's source is
 // an upload (registries.IsUpload).
 func New(name string, opts Options) (*v1alpha1.ModelDistribution, error) {
-	md := &v1alpha1.ModelDistribution{Spec: v1alpha1.ModelDistributionSpec{
-		ModelVersion: v1alpha1.ModelVersion(opts.Version), Targets: v1alpha1.Targets{Clusters: clusters(opts)},
-		ReplaceTag: opts.Replace, DeletionPolicy: v1alpha1.DeletionPolicy(opts.DeletionPolicy),
-	}}
 	hub, err := findHub(name)
 	if err != nil {
 		return nil, err
@@ -48,11 +44,7 @@ func New(name string, opts Options) (*v1alpha1.ModelDistribution, error) {
 	if hub != nil {
 		suggested = path.Base(hub.Model)
 	}
-	modelName := cmp.Or(opts.ModelName, simplify(suggested, maxDerivedName))
-	md.Spec.ModelName = v1alpha1.ModelName(modelName)
-	md.ObjectMeta = metav1.ObjectMeta{
-		Namespace: opts.Namespace, Name: cmp.Or(opts.Name, simplify(modelName+"-"+opts.Version, len(modelName)+1+len(opts.Version))),
-	}
+	md := named(suggested, opts)
 	switch {
 	case hub != nil && hub.Part == "" && !opts.Upload:
 		md.Spec.ModelSource = hubSource(hub, opts)
@@ -62,6 +54,27 @@ func New(name string, opts Options) (*v1alpha1.ModelDistribution, error) {
 		md.Spec.ModelSource.Image = &v1alpha1.ImageSource{Reference: registries.BuiltInLocation(md).Reference()}
 	}
 	return md, check(md)
+}
+
+// ForSource returns the object for a source that the cluster reads. Its default name is derived from suggested.
+func ForSource(source v1alpha1.ModelSource, suggested string, opts Options) (*v1alpha1.ModelDistribution, error) {
+	md := named(suggested, opts)
+	md.Spec.ModelSource = source
+	return md, check(md)
+}
+
+// named returns the object without its source.
+func named(suggested string, opts Options) *v1alpha1.ModelDistribution {
+	modelName := cmp.Or(opts.ModelName, simplify(suggested, maxDerivedName))
+	name := modelName + "-" + opts.Version
+	return &v1alpha1.ModelDistribution{
+		ObjectMeta: metav1.ObjectMeta{Namespace: opts.Namespace, Name: cmp.Or(opts.Name, simplify(name, len(name)))},
+		Spec: v1alpha1.ModelDistributionSpec{
+			ModelName: v1alpha1.ModelName(modelName), ModelVersion: v1alpha1.ModelVersion(opts.Version),
+			Targets:    v1alpha1.Targets{Clusters: clusters(opts)},
+			ReplaceTag: opts.Replace, DeletionPolicy: v1alpha1.DeletionPolicy(opts.DeletionPolicy),
+		},
+	}
 }
 
 // findHub returns the model that name has on a model hub, or nil. A folder can be called hf.co.

@@ -1,0 +1,226 @@
+package migrate
+
+import (
+	"cmp"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// download is a command that brings files of a source to a folder of its container.
+type download struct {
+	from origin
+	dir  string
+	// part is the folder of the source that arrives in dir, or "" for all of it.
+	part string
+	// orDir is the folder instead of dir with some versions of the program, or "".
+	orDir string
+	// hubName is set if dir is a cache of Hugging Face.
+	hubName string
+}
+
+// harmless are programs that an init container does not need once nothing is downloaded.
+var harmless = strings.Fields(`: [ [[ test true false set trap exit break continue sleep echo printf date cd pwd ls du df grep
+	mkdir touch chmod chown sync pip pip3 apt apt-get apk yum dnf`)
+
+// readDownload returns what a command downloads. It returns nil for a command that only prepares a download.
+func readDownload(c call) (*download, error) {
+	name, args := c.program()
+	verb := ""
+	if len(args) > 0 {
+		verb = args[0].text
+	}
+	isPython := strings.HasPrefix(name, "python")
+	switch {
+	case c.writes:
+		return nil, unclear("it writes a file of its own")
+	case slices.Contains(harmless, name), isPython && verb == "-m" && len(args) > 1 && args[1].text == "pip":
+		return nil, nil
+	case isPython && verb == "-c" && len(args) == 2:
+		return readPython(c, args[1].text)
+	case name == "storage-initializer" && len(args) == 2:
+		from, err := parseOrigin(verb, c.vars)
+		return &download{from: from, dir: c.resolve(args[1].text)}, err
+	case name == "curl" || name == "wget":
+		return readFileDownload(c, name, args)
+	case name == "aws" || strings.HasPrefix(name, "ossutil"):
+		return readBucketCopy(c, name, args)
+	case !slices.Contains([]string{"hf", "huggingface-cli", "modelscope", "git"}, name):
+		return nil, unclearf("the program %s is not known", quotable(name))
+	case slices.Contains([]string{"auth", "login", "config"}, verb), verb == "lfs" && len(args) <= 3 && !hasOption(args, "-I", "-X", "--include", "--exclude"):
+		return nil, nil
+	case name == "git" && verb == "clone":
+		return readClone(c, args[1:])
+	case name != "git" && verb == "download":
+		return readHubDownload(c, name == "modelscope", args[1:])
+	}
+	return nil, unclearf("this use of %s is not known", name)
+}
+
+func hasOption(args []word, names ...string) bool {
+	return slices.ContainsFunc(args, func(w word) bool {
+		name, _, _ := strings.Cut(strings.ReplaceAll(w.text, "_", "-"), "=")
+		return slices.Contains(names, name)
+	})
+}
+
+func readHubDownload(c call, onModelScope bool, args []word) (*download, error) {
+	a, err := grammar{
+		switches: "--quiet --resume-download --force-download",
+		values:   "--model --revision --local-dir --cache-dir --token --max-workers --local-dir-use-symlinks --repo-type",
+		lists:    "--include --exclude",
+	}.parse(args)
+	if a.has("--model") {
+		a.rest = slices.Insert(a.rest, 0, a.last("--model"))
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case len(a.rest) == 0 || cmp.Or(a.last("--repo-type"), "model") != "model":
+		return nil, unclear("it downloads something other than a model")
+	}
+	from := hubOrigin(onModelScope, a.rest[0], a.last("--revision"), c.vars)
+	from.include, from.exclude = a.rest[1:], nil
+	if len(a.rest) == 1 { // names of files switch the patterns off
+		from.include, from.exclude = a.all("--include"), a.all("--exclude")
+	}
+	return toLocalDirOrCache(c, from, a.last("--local-dir"), a.last("--cache-dir"))
+}
+
+func toLocalDirOrCache(c call, from origin, local, cache string) (*download, error) {
+	switch {
+	case local != "":
+		return &download{from: from, dir: c.resolve(local)}, nil
+	case from.kind == modelScope || cmp.Or(from.revision, "main") != "main":
+		return nil, unclear("it fills a cache, and Shoal has only that of Hugging Face with the revision main")
+	}
+	home := cmp.Or(c.vars["HF_HOME"], cmp.Or(c.vars["HOME"], "/root")+"/.cache/huggingface")
+	cache = cmp.Or(cache, c.vars.first("HF_HUB_CACHE", "HUGGINGFACE_HUB_CACHE"), home+"/hub")
+	return &download{from: from, dir: c.resolve(cache), hubName: from.name}, nil
+}
+
+var (
+	// pythonDownload matches a program that only calls snapshot_download.
+	pythonDownload = regexp.MustCompile(`^(?:\s*(?:from|import) [\w., ]+[;\n])+\s*(?:\w+ *= *)?(?:\w+\.)?snapshot_download\(([^()]*)\)[;\s]*$`)
+	pythonArgument = regexp.MustCompile(`^\s*(?:(\w+)\s*=\s*)?(?:['"]([^'"]*)['"]|True|False|\d+|os\.environ\[['"]\w+['"]\])\s*$`)
+)
+
+func readPython(c call, program string) (*download, error) {
+	found := pythonDownload.FindStringSubmatch(program)
+	if found == nil {
+		return nil, unclear("its Python program does more than call snapshot_download")
+	}
+	named := variables{}
+	for text := range strings.SplitSeq(strings.TrimRight(found[1], ", \n"), ",") {
+		argument := pythonArgument.FindStringSubmatch(text)
+		known := []string{"", "repo_id", "model_id", "revision", "local_dir", "cache_dir", "token", "max_workers", "local_dir_use_symlinks", "resume_download"}
+		if argument == nil || !slices.Contains(known, argument[1]) || named[argument[1]] != "" {
+			return nil, unclear("an argument of snapshot_download is not known")
+		}
+		named[argument[1]] = cmp.Or(argument[2], unknown)
+	}
+	from := hubOrigin(strings.Contains(program, "modelscope "), named.first("", "repo_id", "model_id"), named["revision"], c.vars)
+	return toLocalDirOrCache(c, from, named["local_dir"], named["cache_dir"])
+}
+
+func readClone(c call, args []word) (*download, error) {
+	a, err := grammar{switches: "-q --quiet --progress --single-branch", values: "-b --branch --depth"}.parse(args)
+	if err != nil || len(a.rest) == 0 {
+		return nil, cmp.Or(err, error(unclear("git clone has no address")))
+	}
+	from, file, err := parseHubURL(a.rest[0], c.vars)
+	if file != "" {
+		return nil, unclear("git clone has the address of a file")
+	}
+	from.revision = a.last("-b", "--branch")
+	return &download{from: from, dir: c.resolve(append(a.rest, path.Base(from.name))[1])}, err
+}
+
+// readFileDownload reads curl and wget.
+func readFileDownload(c call, program string, args []word) (*download, error) {
+	g, output, folder := grammar{
+		switches: "-f -s -S -L -O -# --fail --silent --show-error --location --remote-name --create-dirs --progress-bar --retry-all-errors",
+		values:   "-o -H -C --output --output-dir --header --continue-at --retry --retry-delay --connect-timeout --max-time",
+	}, []string{"-o", "--output"}, []string{"--output-dir"}
+	if program == "wget" {
+		g, output, folder = grammar{
+			switches: "-q -c -N -nc -nv --quiet --continue --no-clobber --no-verbose --show-progress",
+			values:   "-O -P -t -T --output-document --directory-prefix --header --tries --timeout --progress",
+		}, []string{"-O", "--output-document"}, []string{"-P", "--directory-prefix"}
+	}
+	a, err := g.parse(args)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(a.rest) != 1 || program == "curl" && !a.has("-o", "--output", "-O", "--remote-name"):
+		return nil, unclearf("%s does not save exactly one file", program)
+	}
+	from, file, err := parseHubURL(a.rest[0], c.vars)
+	if err != nil {
+		return nil, err
+	}
+	return oneFile(from, file, c.resolve(path.Join(a.last(folder...), cmp.Or(a.last(output...), path.Base(file)))))
+}
+
+// oneFile returns the download of a file of a source to a path.
+func oneFile(from origin, file, to string) (*download, error) {
+	if file == "" || path.Base(file) != path.Base(to) {
+		return nil, unclear("it saves a file under another name than the source has")
+	}
+	from.include = []string{file}
+	return &download{from: from, dir: path.Dir(to), part: strings.TrimPrefix(path.Dir("/"+file), "/")}, nil
+}
+
+// readBucketCopy reads aws and ossutil.
+func readBucketCopy(c call, program string, args []word) (*download, error) {
+	a, err := grammar{
+		switches: "-r -f -u --recursive --force --update --delete --dryrun --quiet --no-progress --only-show-errors --no-sign-request --size-only",
+		values: "-e -i -k -t -j --endpoint --endpoint-url --region --access-key-id --access-key-secret --sts-token --sign-version " +
+			"--jobs --job --parallel --part-size --checkpoint-dir --include --exclude",
+	}.parse(args)
+	if program == "aws" && len(a.rest) > 0 && a.rest[0] == "s3" {
+		a.rest = a.rest[1:]
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case len(a.rest) != 3 || a.rest[0] != "cp" && a.rest[0] != "sync":
+		return nil, unclearf("this use of %s is not known", program)
+	}
+	from, err := parseOrigin(a.rest[1], c.vars)
+	if err != nil {
+		return nil, err
+	}
+	from.endpoint = cmp.Or(a.last("-e", "--endpoint", "--endpoint-url"), from.endpoint)
+	from.region = cmp.Or(a.last("--region"), from.region)
+	d := &download{from: from, dir: c.resolve(a.rest[2])}
+	if a.rest[0] == "cp" && !a.has("-r", "--recursive") {
+		if strings.HasSuffix(a.rest[2], "/") || a.rest[2] == "." {
+			d.dir = path.Join(d.dir, path.Base(from.path))
+		}
+		folder, file := path.Split(from.path)
+		from.path = strings.TrimSuffix(folder, "/")
+		return oneFile(from, file, d.dir)
+	}
+	if program != "aws" && a.rest[0] == "cp" && from.path != "" && !strings.HasSuffix(a.rest[1], "/") {
+		d.orDir = path.Join(d.dir, path.Base(from.path)) // ossutil 1 copies the folder, and not its content
+	}
+	d.from.include, d.from.exclude, err = bucketFilters(a, program)
+	return d, err
+}
+
+// bucketFilters returns the patterns of a copy. In these programs, a later pattern overrides an earlier one.
+func bucketFilters(a arguments, program string) (include, exclude []string, err error) {
+	include, exclude = a.all("--include"), a.all("--exclude")
+	first := slices.IndexFunc(a.options, func(o [2]string) bool { return o[0] == "--include" || o[0] == "--exclude" })
+	switch {
+	case len(include) == 0:
+		return nil, exclude, nil
+	case len(exclude) == 0 && program == "aws": // it begins with all files
+		return nil, nil, nil
+	case len(exclude) == 0 || len(exclude) == 1 && a.options[first] == [2]string{"--exclude", "*"}:
+		return include, nil, nil
+	}
+	return nil, nil, unclear("it mixes --include and --exclude")
+}
