@@ -154,9 +154,19 @@ func every(ctx context.Context, pause time.Duration, try func() error) error {
 // joinContexts writes one kubeconfig with a context for each cluster. The context has the cluster's name.
 func joinContexts(t *testing.T, clusters map[string]*cluster.Cluster) (file string) {
 	t.Helper()
-	all := clientcmdapi.NewConfig()
+	files := map[string]string{}
 	for name, c := range clusters {
-		one, err := clientcmd.LoadFromFile(c.Kubeconfig(cluster.Admin))
+		files[name] = c.Kubeconfig(cluster.Admin)
+	}
+	return joinKubeconfigs(t, files)
+}
+
+// joinKubeconfigs is joinContexts for the files of the clusters.
+func joinKubeconfigs(t *testing.T, files map[string]string) (file string) {
+	t.Helper()
+	all := clientcmdapi.NewConfig()
+	for name, from := range files {
+		one, err := clientcmd.LoadFromFile(from)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -34,9 +34,9 @@ func migrate(t testing.TB, text string, opts Options) (Result, error) {
 
 func (r Result) text() string { return string(Join(slices.Concat(r.Models, r.Workload))) }
 
-// TestManifests has the shapes of the manifests that vLLM, SGLang and ACK document. A file NAME.out has the notes and the
+// TestDocumentedManifests has the shapes of the manifests that vLLM, SGLang and ACK document. A file NAME.out has the notes and the
 // output for NAME.yaml. Migrating that output again changes nothing.
-func TestManifests(t *testing.T) {
+func TestDocumentedManifests(t *testing.T) {
 	fleet := Options{Registries: []string{"registry.example.com/models"}, PushSecret: "push", PolicyGroup: "policy.one.alibabacloud.com"}
 	fleet.Object.Clusters, fleet.Object.Preload = []string{"hangzhou", "beijing"}, true
 	for name, opts := range map[string]Options{
@@ -184,7 +184,7 @@ func TestUnclearDownloads(t *testing.T) {
 	}
 }
 
-func TestServers(t *testing.T) {
+func TestServerArguments(t *testing.T) {
 	const path, named = "/shoal/m-v1", " --served-model-name=o/m"
 	for _, tc := range []struct{ container, source, want string }{
 		{"image: vllm/vllm-openai, args: [--model, o/m, --port=80]", "huggingFace", "--model " + path + named + " --port=80"},
@@ -206,7 +206,7 @@ func TestServers(t *testing.T) {
 	}
 }
 
-func TestVolumes(t *testing.T) {
+func TestModelsInVolumes(t *testing.T) {
 	const (
 		nas    = "{name: v, persistentVolumeClaim: {claimName: nas}}"
 		inline = "{name: v, csi: {driver: ossplugin.csi.alibabacloud.com, nodePublishSecretRef: {name: key}, volumeAttributes: {Bucket: bucket, url: oss-cn-beijing.aliyuncs.com}}}"
@@ -230,7 +230,7 @@ func TestVolumes(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestWhatCannotBeMigrated(t *testing.T) {
 	server := deployment("containers: [{name: app, command: [vllm, serve, o/m]}]")
 	data := deployment("volumes: [{name: v, persistentVolumeClaim: {claimName: data}}], containers: [{name: app, volumeMounts: [{name: v, mountPath: /data}]}]")
 	for _, tc := range []struct {
