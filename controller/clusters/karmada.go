@@ -58,8 +58,8 @@ type karmadaEngine struct {
 	since    time.Time         // when problems or synced last changed
 }
 
-// karmadaQPS limits the rate of requests to Karmada, which serves all clusters.
-const karmadaQPS = 200
+// karmadaQPS limits the rate of requests to Karmada, which serves all clusters. It lets 10,000 replicas start in 25 s.
+const karmadaQPS = 400
 
 func newKarmadaEngine(cfg Config, notify func(Change)) (*karmadaEngine, error) {
 	if cfg.Karmada.REST == nil {

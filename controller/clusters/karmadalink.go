@@ -108,7 +108,14 @@ func (l karmadaLink) request(ctx context.Context, replica string, next func(*del
 	raced := func(err error) bool {
 		return apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) || apierrors.IsNotFound(err)
 	}
+	isNew := !l.deliveries.has(name)
 	err := retry.OnError(retry.DefaultBackoff, raced, func() error {
+		if isNew { // most requests are, and need no read. If the cache is behind, Karmada refuses the second one
+			isNew = false
+			if spec, err := next(nil); spec != nil && err == nil {
+				return l.create(ctx, name, spec)
+			}
+		}
 		var stored shoalv1alpha1.ModelDelivery
 		var existing *delivery
 		switch err := l.client.Get(ctx, client.ObjectKey{Name: name}, &stored); {
@@ -127,12 +134,16 @@ func (l karmadaLink) request(ctx context.Context, replica string, next func(*del
 			return err
 		}
 		if existing == nil {
-			return l.client.Create(ctx, &shoalv1alpha1.ModelDelivery{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: l.labels()}, Spec: *spec})
+			return l.create(ctx, name, spec)
 		}
 		stored.Spec = *spec
 		return l.client.Update(ctx, &stored)
 	})
 	return l.requestError("write ModelDelivery "+name, err)
+}
+
+func (l karmadaLink) create(ctx context.Context, name string, spec *shoalv1alpha1.ModelDeliverySpec) error {
+	return l.client.Create(ctx, &shoalv1alpha1.ModelDelivery{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: l.labels()}, Spec: *spec})
 }
 
 func (l karmadaLink) writeLogin(ctx context.Context, r *shoalv1alpha1.ModelReplica, login Login) error {
