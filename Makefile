@@ -222,6 +222,11 @@ bin/releases/%/shoal:
 bench-push: bin/shoal
 	@go run ./bench/push $(ARGS)
 
+# Measures a hub with 200 models on 50 clusters, most of them simulated, in about a quarter of an hour. Needs no root.
+.PHONY: bench-fleet
+bench-fleet: bin/shoal tools
+	@go run ./bench/fleet $(ARGS)
+
 # Measure a push from a bucket; a server and a pull on a busy node (as root); and Pods on a test cluster (as make e2e).
 # make bench-cluster BENCH=StartTimes
 BENCH ?= .
@@ -259,7 +264,7 @@ TOOLS := bin/tools
 tools:
 	cd test/tools && go run ./build --out $(CURDIR)/$(TOOLS)
 
-# Tests Shoal on real clusters. Needs root, and Debian's packages runc, iproute2, nftables and skopeo.
+# Tests Shoal on real clusters. Needs root, and Debian's packages runc, iproute2, nftables, skopeo and curl.
 # make e2e ARGS="-run TestCluster -v -keep"
 .PHONY: e2e
 e2e: tools
