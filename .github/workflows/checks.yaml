@@ -43,6 +43,6 @@ jobs:
     - name: Install what test clusters need
       run: |
         sudo apt-get update -qq
-        sudo apt-get install -qq -y --no-install-recommends runc iproute2 nftables skopeo
+        sudo apt-get install -qq -y --no-install-recommends runc iproute2 nftables skopeo curl
     - name: Check, as root for the test clusters
       run: sudo env "PATH=$PATH" make check-long
