@@ -58,15 +58,14 @@ type karmadaEngine struct {
 	since    time.Time         // when problems or synced last changed
 }
 
-// karmadaQPS limits the rate of requests to Karmada, which serves all clusters. It lets 10,000 replicas start in 25 s.
-const karmadaQPS = 400
-
 func newKarmadaEngine(cfg Config, notify func(Change)) (*karmadaEngine, error) {
 	if cfg.Karmada.REST == nil {
 		return nil, errors.New("KarmadaConfig needs REST")
 	}
 	config := rest.CopyConfig(cfg.Karmada.REST)
-	config.QPS, config.Burst, config.UserAgent = karmadaQPS, 2*karmadaQPS, "shoal-hub"
+	// The hub limits how many changes run at once, and the API server has its own rules of fairness. A limit for the rate
+	// would have to serve all clusters.
+	config.QPS, config.UserAgent = -1, "shoal-hub"
 	k := &karmadaEngine{id: cfg.ID, host: host(config.Host), log: cfg.Log, notify: notify, problems: map[string]string{}, since: time.Now()}
 	if !strings.HasPrefix(config.Host, "https://") {
 		return nil, errors.New("the server has to be https://: credentials go over nothing else")
