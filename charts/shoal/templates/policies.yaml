@@ -103,7 +103,7 @@ spec:
       request.userInfo.username == "{{ $account }}hub"
   validations:
   - expression: >-
-      has(object.spec.boundObjectRef) && object.spec.boundObjectRef.kind == "Secret" &&
+      has(object.spec.boundObjectRef) && dyn(object.spec.boundObjectRef) != null && object.spec.boundObjectRef.kind == "Secret" &&
       object.spec.boundObjectRef.name.startsWith("shoal-hub-") && object.spec.expirationSeconds <= 2592000
     message: a hub gets only tokens for up to 30 days that are bound to its Secret shoal-hub-*
 ---
