@@ -47,6 +47,7 @@ func (s *server) chart(t *testing.T, values ...string) {
 var kinds = []struct{ name, values string }{
 	{"default", ""},
 	{"roles and a proxy", rolesAndProxy},
+	{"Karmada", "hub.engine.name=karmada,hub.engine.secret=engine,hub.engine.policyGroup=policy.one.alibabacloud.com,member.createNamespaces=true"},
 	{"hub only", "member.enabled=false,hub.id=old-hub,hub.packer=job,hub.secretNamespaces={default},hub.reach.oss=http://10.0.0.1:80"},
 	{"member only", "hub.enabled=false,cluster.name=beijing-1,cluster.region=cn-beijing,mirror.replicas=3,mirror.storage.size=500Gi," +
 		"peer.containerd.configure=false"},
@@ -83,6 +84,9 @@ func TestChartRefuses(t *testing.T) {
 		{"a key among the authorities", "certificates.extraCAs=BEGIN CERTIFICATE BEGIN PRIVATE KEY", "contains a private key"},
 		{"a number in the environment", "mirror.env[0].name=A,mirror.env[0].value=1", "got number, want string"},
 		{"nothing to install", "hub.enabled=false,member.enabled=false", "hub.enabled and member.enabled are both false"},
+		{"unknown engine", "hub.engine.name=ocm", "at '/hub/engine/name': value must be one of 'direct', 'karmada'"},
+		{"engine without a kubeconfig", "hub.engine.name=karmada", "hub.engine.secret is not"},
+		{"kubeconfig without an engine", "hub.engine.secret=engine", "hub.engine.name is direct"},
 		{"half a region", "region.tracker=https://10.0.0.1:7070", "region.tracker is set, but region.mirror is not"},
 		{"region of a hub", "member.enabled=false,region.tracker=https://a:1,region.mirror=https://a:2", "Only a member joins a region"},
 		{"region with another authority", "cluster.name=b,region.tracker=https://a:1,region.mirror=https://a:2", "set certificates.existingCA to its name"},
@@ -269,7 +273,7 @@ func TestChartPermissions(t *testing.T) {
 	rights := []struct{ verb, group, resource, name, namespace, granted string }{
 		{"create", "authentication.k8s.io", "tokenreviews", "", "", all},
 		{"update", "", "secrets", "shoal-ca", shoalNS, all},
-		{"update", "", "secrets", "cluster-b", shoalNS, none},
+		{"update", "", "secrets", "cluster-b", shoalNS, hubs}, // to renew its token; a policy limits that to the Secrets of clusters,
 		{"list", "", "secrets", "", shoalNS, all},
 		{"list", "", "secrets", "", "team", none},
 		{"get", "", "secrets", "push-secret", "team", hubs},
@@ -284,7 +288,9 @@ func TestChartPermissions(t *testing.T) {
 		{"create", "batch", "jobs", "", "other", "jobs"},
 		{"create", "", "pods", "", "team", none},
 		{"list", "", "pods", "", "other", "default member"},
-		{"create", shoal, "modelreplicas", "", "", "default"},
+		{"create", shoal, "modelreplicas", "", "", "default member"}, // for what an engine delivers
+		{"create", shoal, "modeldeliveries", "", "", none},
+		{"create", "", "namespaces", "", "", none},
 		{"update", shoal, "modelreplicas/status", "m", "", "default member"},
 		{"list", "", "nodes", "", "", "default member"},
 		{"patch", "", "nodes", "n1", "", "default member"},
@@ -292,7 +298,7 @@ func TestChartPermissions(t *testing.T) {
 		{"get", "", "persistentvolumeclaims", "m", "team", "default jobs team member"},
 		{"delete", "", "persistentvolumeclaims", "m", "team", "default member"},
 		{"get", "", "secrets", "shoal-pull-1", shoalNS, all},
-		{"patch", "", "secrets", "shoal-pull-1", shoalNS, "default"},
+		{"patch", "", "secrets", "shoal-pull-1", shoalNS, "default member"},
 		{"delete", "", "secrets", "shoal-pull-1", shoalNS, "default member"},
 		{"delete", "", "pods", "shoal-mirror-0", shoalNS, "default member"},
 		{"delete", "", "pods", "shoal-registry-0", shoalNS, hubs},

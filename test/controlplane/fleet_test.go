@@ -19,8 +19,6 @@ import (
 func TestFleet(t *testing.T) {
 	s := newSurroundings(t)
 	a, b := newServer(t), newServer(t)
-	a.issueTokens(t)
-	b.issueTokens(t)
 	c := &commands{server: &server{kubeconfig: contexts(t, map[string]*server{"hub": s.server, "beijing-1": a, "b": b})}, binary: s.binary}
 	run := func(want string, args ...string) {
 		t.Helper()
@@ -38,7 +36,7 @@ func TestFleet(t *testing.T) {
 	}
 	tokens := func(s *server) []string {
 		t.Helper()
-		return strings.Fields(s.kubectl(t, "get", "secret", "-n", shoalNS, "--field-selector=type=kubernetes.io/service-account-token", "-o", "name"))
+		return strings.Fields(s.kubectl(t, "get", "secret", "-n", shoalNS, "--selector=shoal.dev/hub", "--field-selector=type!=kubernetes.io/dockerconfigjson", "-o", "name"))
 	}
 	addA := []string{"add", "beijing-1", "--context", "beijing-1", "--hub-context", "hub"}
 
@@ -49,6 +47,7 @@ func TestFleet(t *testing.T) {
 	// A failed command changes nothing.
 	a.kubectl(t, "create", "namespace", shoalNS)
 	a.kubectl(t, "create", "serviceaccount", "shoal-hub", "-n", shoalNS)
+	a.issueTokens(t) // this account may not renew its token
 	refuse("may not watch ModelReplicas", addA...)
 	a.kubectl(t, "delete", "serviceaccount", "shoal-hub", "-n", shoalNS)
 	a.chart(t, asMember)

@@ -85,7 +85,9 @@ func TestKarmada(t *testing.T) {
 		t.Helper()
 		hub.prints(want, "get", "mdist", sampleName, fmt.Sprintf(`--output=jsonpath={.status.clusters[?(@.name=="%s")].%s}`, name, field))
 	}
-	isReady := func(model string) { hub.run("kubectl", "wait", "--for=condition=Ready", "mdist/"+model, "--timeout=3m") }
+	isReady := func(model string) {
+		hub.run("kubectl", "wait", "--for=condition=Ready", "mdist/"+model, "--timeout=3m")
+	}
 
 	folder := t.TempDir()
 	must(t, os.WriteFile(filepath.Join(folder, "config.json"), []byte("{}"), 0o644))
