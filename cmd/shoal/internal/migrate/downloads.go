@@ -89,11 +89,11 @@ func (m *migration) checkDownload(c *corev1.Container, d *download) (place, erro
 	if _, err := d.from.source(); err != nil {
 		return place{}, err
 	}
-	to, _, ok := placeOf(c, d.dir)
+	to, ok := placeOf(c, d.dir)
 	if !ok || strings.Contains(d.dir, unknown) {
 		return place{}, unclear("it downloads to a folder that is not known to be in a volume")
 	}
-	if other, _, ok := placeOf(c, d.orDir); ok && m.isNamed(other) {
+	if other, ok := placeOf(c, d.orDir); ok && m.isNamed(other) {
 		to = other
 	} else if ok && !m.isNamed(to) {
 		m.note("check the mount: ossutil 1 would copy the folder itself to %s, and ossutil 2 its content to %s", d.orDir, d.dir)

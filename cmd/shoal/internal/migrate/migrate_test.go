@@ -273,7 +273,7 @@ func TestFilesKeepTheirPaths(t *testing.T) {
 		}
 		const file = "/d/d/weights"
 		pod := podOf(t, result)
-		p, _, _ := placeOf(&pod.Containers[0], "/app"+strings.TrimPrefix(initSub+target+file, appSub))
+		p, _ := placeOf(&pod.Containers[0], "/app"+strings.TrimPrefix(initSub+target+file, appSub))
 		isBlocked := func(v corev1.VolumeMount) bool { return v.Name == "v" && v.ReadOnly }
 		if p != (place{volumeName, file}) || slices.ContainsFunc(pod.Containers[0].VolumeMounts, isBlocked) {
 			t.Fatalf("the application sees %v:\n%s\n%s", p, text, result.text())

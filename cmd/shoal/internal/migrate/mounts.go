@@ -28,14 +28,15 @@ func (p place) overlaps(other place) bool {
 
 func rootOf(mount corev1.VolumeMount) place { return place{mount.Name, path.Join("/", mount.SubPath)} }
 
-// placeOf returns what a container sees at a path, and the mount that shows it.
-func placeOf(c *corev1.Container, name string) (p place, mount corev1.VolumeMount, ok bool) {
+// placeOf returns what a container sees at a path, if that is in a volume.
+func placeOf(c *corev1.Container, name string) (p place, ok bool) {
+	var mount corev1.VolumeMount
 	for _, v := range c.VolumeMounts {
 		if rest, inside := below(name, v.MountPath); inside && path.IsAbs(name) && len(v.MountPath) > len(mount.MountPath) {
 			p, mount = place{v.Name, path.Join(rootOf(v).dir, rest)}, v
 		}
 	}
-	return p, mount, mount.Name != "" && mount.SubPathExpr == ""
+	return p, mount.Name != "" && mount.SubPathExpr == ""
 }
 
 func (p place) isSeenBy(c *corev1.Container) bool {
@@ -51,7 +52,7 @@ func namedPlaces(c *corev1.Container) (all []place) {
 		texts = append(texts, e.Value)
 	}
 	for _, found := range absolutePath.FindAllStringSubmatch(strings.Join(texts, " "), maxCalls) {
-		if p, _, ok := placeOf(c, found[1]); ok {
+		if p, ok := placeOf(c, found[1]); ok {
 			all = append(all, p)
 		}
 	}

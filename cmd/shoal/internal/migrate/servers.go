@@ -97,7 +97,7 @@ func (m *migration) replaceServedModels(ctx context.Context) error {
 }
 
 func (m *migration) replaceServed(ctx context.Context, c *corev1.Container, s *served) error {
-	_, _, isInVolume := placeOf(c, s.resolve(s.model))
+	_, isInVolume := placeOf(c, s.resolve(s.model))
 	if isInVolume || path.IsAbs(s.model) || strings.HasPrefix(s.model, ".") {
 		return m.replaceServedPath(ctx, c, s.resolve(s.model))
 	}
@@ -149,7 +149,7 @@ func (m *migration) replaceServedPath(ctx context.Context, c *corev1.Container, 
 	if path.Ext(name) == ".gguf" {
 		files, name = []string{splitGGUF.ReplaceAllString(path.Base(name), "-*-of-$1")}, path.Dir(name)
 	}
-	p, _, ok := placeOf(c, name)
+	p, ok := placeOf(c, name)
 	switch {
 	case !ok || strings.Contains(name, unknown):
 		return unclear("the path of its model is not known to be in a volume")

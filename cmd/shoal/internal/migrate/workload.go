@@ -62,7 +62,7 @@ func findWorkload(ctx context.Context, objects Objects, name string) (*workload,
 	}
 	switch len(all) {
 	case 0:
-		return nil, fmt.Errorf("found no %s: check the name and --namespace", strings.TrimSpace(strings.Join(kinds, " or ")+" "+name))
+		return nil, fmt.Errorf("found no %s: check its name, its namespace, and the cluster or the file", strings.TrimSpace(strings.Join(kinds, " or ")+" "+name))
 	case 1:
 		return all[0], nil
 	}
