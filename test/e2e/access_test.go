@@ -14,14 +14,12 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"sync"
 	"testing"
 	"text/tabwriter"
 	"time"
 
-	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
@@ -105,7 +103,7 @@ type impostor struct {
 // lure starts an impostor on a node. It runs until the test ends.
 func lure(t *testing.T, n *cluster.Node) *impostor {
 	t.Helper()
-	l, err := listenOn(n, endpointAddress)
+	l, err := n.Listen(t.Context(), endpointAddress)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -171,32 +169,6 @@ type peekedConn struct {
 
 // Read implements io.Reader.
 func (c *peekedConn) Read(p []byte) (int, error) { return c.r.Read(p) }
-
-// listenOn listens in a node's network.
-func listenOn(n *cluster.Node, address string) (net.Listener, error) {
-	type result struct {
-		l   net.Listener
-		err error
-	}
-	done := make(chan result)
-	go func() {
-		runtime.LockOSThread() // it is never unlocked: the thread is in another network namespace, and ends with the goroutine
-		space, err := os.Open(n.Proc("ns/net"))
-		if err != nil {
-			done <- result{nil, err}
-			return
-		}
-		defer space.Close()
-		if err := unix.Setns(int(space.Fd()), unix.CLONE_NEWNET); err != nil {
-			done <- result{nil, err}
-			return
-		}
-		l, err := (&net.ListenConfig{}).Listen(context.Background(), "tcp", address)
-		done <- result{l, err}
-	}()
-	r := <-done
-	return r.l, r.err
-}
 
 // remembers returns the words that are in the memory of a process.
 func remembers(pid int, words ...string) (found []string, err error) {
