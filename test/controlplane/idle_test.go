@@ -3,6 +3,7 @@ package controlplane
 import (
 	"fmt"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -98,4 +99,40 @@ func TestIdle(t *testing.T) {
 		}
 	}
 	t.Logf("%d requests until all models were ready, none in %s", len(before), quiet)
+}
+
+// TestRestartRepeatsNothing: a hub that is started again writes neither a replica nor its pull Secret again.
+func TestRestartRepeatsNothing(t *testing.T) {
+	s := newSurroundings(t)
+	a := newServer(t)
+	s.join("a", "cn-hangzhou", a)
+	s.put(folder, modelFiles(1, 1<<10))
+	s.server.pushSecret(t, "pull", pushUser, pushPass)
+	deliver := func(name string) {
+		s.server.create(t, theSample(t, name, func(md *v1alpha1.ModelDistribution) {
+			md.Spec.ModelVersion, md.Spec.Targets.Registries[0].PullSecret = v1alpha1.ModelVersion(name), "pull"
+		}))
+		s.server.until(t, name, "Distributed", isTrue(v1alpha1.ConditionDistributed))
+		a.kubectl(t, "wait", "modelreplica", "default."+name, "--timeout=2m", `--for=jsonpath={.metadata.annotations.shoal\.dev/login}`)
+	}
+	hub := s.start("--cluster-name", "")
+	deliver("first")
+	hub.end(syscall.SIGTERM)
+	first := a.replica(t)
+	writes := func() (count int) {
+		all, err := a.control.Requests()
+		succeed(t, err)
+		for _, q := range all {
+			if name := q.ObjectRef.Name; q.Verb != "get" && (name == first.Name || name == first.Spec.PullSecret) {
+				count++
+			}
+		}
+		return count
+	}
+	before := writes()
+	s.start("--cluster-name", "")
+	deliver("second") // by then, the hub has looked at the first model
+	if after := writes(); before == 0 || after != before {
+		t.Errorf("%d writes before the restart, and %d after it", before, after-before)
+	}
 }

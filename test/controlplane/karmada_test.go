@@ -84,6 +84,11 @@ func (k *karmada) prepare(t *testing.T) {
 	k.kubectl(t, "apply", "--server-side", "-f", filepath.Join(crds, "shoal.dev_modeldeliveries.yaml"), "-f", filepath.Join(chart, "files/karmada.yaml"))
 	k.kubectl(t, "wait", "--for=condition=Established", "crd", "--all")
 	k.account = k.accountIn(t, metav1.NamespaceSystem, "shoal-engine")
+	for _, verb := range []string{"get", "list", "patch"} { // Karmada keeps the credentials of its clusters there
+		if out, _ := (&server{kubeconfig: k.account}).try(t, "auth", "can-i", verb, "secrets", "-n", "karmada-cluster"); !strings.HasPrefix(out, "no") {
+			t.Errorf("may the hub %s the Secrets of clusters? %s", verb, out)
+		}
+	}
 }
 
 func (k *karmada) config(t *testing.T) *clusters.KarmadaConfig {
