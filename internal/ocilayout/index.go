@@ -6,10 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"regexp"
 	"strings"
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+	orasregistry "oras.land/oras-go/v2/registry"
 
 	"github.com/shoal-project/shoal/internal/stream"
 )
@@ -69,8 +69,9 @@ func nameOf(entry ocispec.Descriptor) string {
 	return cmp.Or(entry.Annotations["io.containerd.image.name"], entry.Annotations[ocispec.AnnotationRefName])
 }
 
-// isTag matches tags (distribution-spec, "Pulling manifests").
-var isTag = regexp.MustCompile(`^\w[\w.-]{0,127}$`).MatchString
+func isTag(text string) bool {
+	return orasregistry.Reference{Reference: text}.ValidateReferenceAsTag() == nil
+}
 
 // splitName returns the repository and the tag in a name. Both can be empty.
 func splitName(name string) (repository, tag string) {

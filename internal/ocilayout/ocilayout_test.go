@@ -11,8 +11,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/fstest"
+	"testing/iotest"
 
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -167,6 +169,7 @@ func TestWritingContinues(t *testing.T) {
 		must(t, w.Write(m.descs[1], strings.NewReader("first")))
 		refused(t, w.Write(m.descs[2], strings.NewReader("wrong!")), "it is damaged where it comes from")
 		refused(t, w.Write(m.descs[2], strings.NewReader("sec")), "its 3 bytes")
+		refused(t, w.Write(m.descs[2], iotest.ErrReader(syscall.ENOSPC)), "copy again to continue, or delete "+w.work)
 		_, err = Create(l, m.descs, nil)
 		refused(t, err, "another copy writes it")
 		w.Close()

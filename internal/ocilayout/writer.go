@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"github.com/gofrs/flock"
 	"github.com/opencontainers/go-digest"
@@ -83,7 +84,11 @@ func (w *Writer) Has(ctx context.Context, desc ocispec.Descriptor) bool {
 
 // Write stores a blob, if content has its digest. Several goroutines may call it, each for other blobs.
 func (w *Writer) Write(desc ocispec.Descriptor, content io.Reader) error {
-	return w.target.write(desc, func(to io.Writer) error { return copyVerified(to, content, desc) })
+	err := w.target.write(desc, func(to io.Writer) error { return copyVerified(to, content, desc) })
+	if errors.Is(err, syscall.ENOSPC) {
+		return fmt.Errorf("%w: free space and copy again to continue, or delete %s", err, w.work)
+	}
+	return err
 }
 
 func copyVerified(to io.Writer, from io.Reader, desc ocispec.Descriptor) error {

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/shoal-project/shoal/internal/cloud"
+	"github.com/shoal-project/shoal/internal/ocilayout"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/userinput"
 )
@@ -61,6 +62,9 @@ func (f *registryFlags) openImage(ctx context.Context, reference string, t *tran
 
 // checkReference also refuses a reference for which docker would use its default registry.
 func checkReference(reference string) error {
+	if layout, _ := ocilayout.Parse(reference); layout != nil {
+		return fmt.Errorf("%s is an OCI layout: bring it to a registry with shoal copy", reference)
+	}
 	ref, err := userinput.ParseReference(reference)
 	if err == nil && !strings.ContainsAny(ref.Registry, ".:") && ref.Registry != "localhost" {
 		return fmt.Errorf("%s names no registry: write HOST/%s", reference, reference)

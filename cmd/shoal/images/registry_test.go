@@ -1,6 +1,9 @@
 package images
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestWrongReferences(t *testing.T) {
 	flags := registryFlags{plainHTTP: true}
@@ -8,5 +11,11 @@ func TestWrongReferences(t *testing.T) {
 		if _, err := flags.open(t.Context(), reference, nil); err == nil {
 			t.Errorf("%s is accepted", reference)
 		}
+	}
+}
+
+func TestOnlyCopyTakesALayout(t *testing.T) {
+	if err := checkReference("oci:model"); err == nil || !strings.Contains(err.Error(), "with shoal copy") {
+		t.Errorf("got %v", err)
 	}
 }
