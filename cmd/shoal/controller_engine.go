@@ -25,7 +25,7 @@ type engineFlags struct {
 }
 
 func (f *engineFlags) register(fl *pflag.FlagSet) {
-	fl.StringVar(&f.name, "engine", "direct", "how the hub reaches its clusters: direct, with the Secrets of shoal cluster add, or karmada")
+	fl.StringVar(&f.name, "engine", "direct", "how the hub reaches its clusters: direct or karmada")
 	fl.StringVar(&f.kubeconfig, "engine-kubeconfig", "", "with --engine=karmada: kubeconfig of Karmada's API server")
 	fl.StringVar(&f.policyGroup, "engine-policy-group", "", "with --engine=karmada: API group of its policies (default: policy.karmada.io)")
 	fl.BoolVar(&f.deliveries, "deliveries", false, "with --tracker: carry out the ModelDeliveries that a fleet engine brings to this cluster")

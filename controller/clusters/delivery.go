@@ -141,8 +141,8 @@ func (d *delivery) view(r report) *shoalv1alpha1.ModelReplica {
 	return view
 }
 
-// asksFor reports whether nothing is gained by asking for wanted again: the same request is on its way, or the cluster
-// has carried it out and nobody has changed the result.
+// asksFor reports whether d already asks for wanted, so that the hub needs no new request. It is false if the cluster has
+// carried the request out, and somebody has changed the result since.
 func (d *delivery) asksFor(wanted *shoalv1alpha1.ModelReplica, r report) bool {
 	if d.spec.RemovedAt != nil || d.spec.SuccessorOf != "" || !equality.Semantic.DeepEqual(d.wanted, wanted) {
 		return false

@@ -292,8 +292,8 @@ func (e *engineSuite) clusterLeaves(t *testing.T) {
 	}
 }
 
-// TestMoveToEngine: a cluster keeps its ModelReplica and its pull Secret while the hub moves from a direct connection to
-// an engine that lists no clusters, then has the cluster, then is down, and then has lost the cluster.
+// TestMoveToEngine: a hub moves from a direct connection to an engine. At first, the engine lists no clusters. Then it has
+// the cluster, is down, and loses the cluster. The cluster keeps its ModelReplica and its pull Secret all the time.
 func TestMoveToEngine(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{"StandIn", "KarmadaPull"} {

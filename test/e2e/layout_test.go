@@ -15,8 +15,8 @@ import (
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
-// TestLayouts: a model keeps its digest and its files on the way through an OCI layout, if Shoal is at one end and skopeo,
-// crane, oras or tar at the other. An archive that is cut off writes no tag.
+// TestLayouts: Shoal exchanges OCI layouts with skopeo, crane, oras and tar. The model keeps its digest and its files. An
+// archive that is cut off writes no tag.
 func TestLayouts(t *testing.T) {
 	w := newWorld(t)
 	from, err := w.AddRegistry(t.Context(), "from", cluster.RegistryOptions{})

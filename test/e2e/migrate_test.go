@@ -45,11 +45,11 @@ spec:
         command: [/bin/sh, -ec]
         args:
         - |
-          cd /work
+          cd /scratch
           /bin/curl -fsSLO --retry 9 "$MODEL/config.json"
           /bin/curl -fsSLO --retry 9 "$MODEL/weights.bin"
         envFrom: [{configMapRef: {name: settings}}]
-        volumeMounts: [{name: files, mountPath: /work}]
+        volumeMounts: [{name: files, mountPath: /scratch}]
       containers:
       - name: app
         image: shoal.test/testapp:1

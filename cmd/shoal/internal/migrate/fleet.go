@@ -21,8 +21,8 @@ const kindSecret = "Secret"
 // reference names an object in the workload's namespace.
 type reference struct{ kind, name string }
 
-// forFleet returns what the engine needs to run the workload in several clusters: the objects that it depends on, except
-// for Secrets, the workload, and the policy for all of them.
+// forFleet returns what the engine needs to run the workload in several clusters. These are the workload, its dependencies,
+// and one policy for all of them. Secrets are named in the policy, but not returned.
 //
 // The policy names each object. With propagateDeps, Karmada would also take over Shoal's claims.
 func (m *migration) forFleet(ctx context.Context, workload object) (documents []object, err error) {

@@ -76,11 +76,11 @@ func deployment(pod string, others ...string) string {
 	return strings.Join(append([]string{fmt.Sprintf(text, pod)}, others...), "\n---\n")
 }
 
-// downloading returns a Deployment whose init container runs a script with the volume /work, which the application has at /data.
+// downloading returns a Deployment whose init container runs a script with the volume /scratch, which the application has at /data.
 func downloading(script, env string) string {
 	quoted, _ := json.Marshal(script)
 	return deployment(fmt.Sprintf(`volumes: [{name: v, emptyDir: {}}], containers: [{name: app, args: [/data/x/m], volumeMounts: [{name: v, mountPath: /data}]}],
-  initContainers: [{name: get, command: [/bin/sh, -ec], args: [%s], env: [%s], volumeMounts: [{name: v, mountPath: /work}]}]`, quoted, env),
+  initContainers: [{name: get, command: [/bin/sh, -ec], args: [%s], env: [%s], volumeMounts: [{name: v, mountPath: /scratch}]}]`, quoted, env),
 		"apiVersion: v1\nkind: ConfigMap\nmetadata: {name: settings}\ndata: {model: o/from-map}")
 }
 
@@ -118,34 +118,34 @@ func podOf(t *testing.T, r Result) corev1.PodSpec {
 func TestDownloads(t *testing.T) {
 	const hf, whole, inFolder = "{huggingFace:{model:o/m}} ", "model:/data", "v:/data model:/data/m"
 	for _, tc := range []struct{ script, env, want string }{
-		{"hf download o/m --local-dir /work", "", hf + whole},
-		{"pip install -q huggingface_hub && mkdir -p /work/m\nhuggingface-cli download o/m --local-dir=/work/m --quiet >/dev/null 2>&1", "", hf + inFolder},
-		{`D=/work/m; if [ ! -f "$D/done" ]; then hf download "${MODEL}" --local-dir $D; touch $D/done; fi`, "{name: MODEL, value: o/m}", hf + inFolder},
-		{"hf download $(MODEL) --local-dir ${DIR:-/work}", "{name: MODEL, valueFrom: {configMapKeyRef: {name: settings, key: model}}}", "{huggingFace:{model:o/from-map}} " + whole},
+		{"hf download o/m --local-dir /scratch", "", hf + whole},
+		{"pip install -q huggingface_hub && mkdir -p /scratch/m\nhuggingface-cli download o/m --local-dir=/scratch/m --quiet >/dev/null 2>&1", "", hf + inFolder},
+		{`D=/scratch/m; if [ ! -f "$D/done" ]; then hf download "${MODEL}" --local-dir $D; touch $D/done; fi`, "{name: MODEL, value: o/m}", hf + inFolder},
+		{"hf download $(MODEL) --local-dir ${DIR:-/scratch}", "{name: MODEL, valueFrom: {configMapKeyRef: {name: settings, key: model}}}", "{huggingFace:{model:o/from-map}} " + whole},
 		{
-			"hf download o/m --revision v2 --include '*.json' '*.safetensors' --exclude 'original/*' --local-dir /work",
+			"hf download o/m --revision v2 --include '*.json' '*.safetensors' --exclude 'original/*' --local-dir /scratch",
 			"{name: HF_ENDPOINT, value: 'https://hf-mirror.com'}, {name: HF_TOKEN, valueFrom: {secretKeyRef: {name: hf, key: token}}}",
 			"{huggingFace:{model:o/m,revision:v2,endpoint:https://hf-mirror.com,secret:hf},include:[*.json,*.safetensors],exclude:[original/**]} " + whole,
 		},
-		{"hf download o/m", "{name: HF_HOME, value: /work}", "{huggingFace:{model:o/m}}o/m v:/data model:/data/hub"},
-		{"hf download o/a --local-dir /work/a; hf download p/a --local-dir /work/b", "", "{huggingFace:{model:o/a}} {huggingFace:{model:p/a}} v:/data model-2:/data/b model:/data/a"},
-		{"modelscope download --model o/m --local_dir /work", "", "{modelScope:{model:o/m}} " + whole},
-		{`python3 -c "from modelscope import snapshot_download; snapshot_download('o/m', local_dir='/work')"`, "", "{modelScope:{model:o/m}} " + whole},
-		{"git lfs install; cd /work; git clone --depth 1 https://oauth2:$TOKEN@www.modelscope.cn/o/m.git; cd m; git lfs pull", "", "{modelScope:{model:o/m}} " + inFolder},
+		{"hf download o/m", "{name: HF_HOME, value: /scratch}", "{huggingFace:{model:o/m}}o/m v:/data model:/data/hub"},
+		{"hf download o/a --local-dir /scratch/a; hf download p/a --local-dir /scratch/b", "", "{huggingFace:{model:o/a}} {huggingFace:{model:p/a}} v:/data model-2:/data/b model:/data/a"},
+		{"modelscope download --model o/m --local_dir /scratch", "", "{modelScope:{model:o/m}} " + whole},
+		{`python3 -c "from modelscope import snapshot_download; snapshot_download('o/m', local_dir='/scratch')"`, "", "{modelScope:{model:o/m}} " + whole},
+		{"git lfs install; cd /scratch; git clone --depth 1 https://oauth2:$TOKEN@www.modelscope.cn/o/m.git; cd m; git lfs pull", "", "{modelScope:{model:o/m}} " + inFolder},
 		{
-			"curl -fsSLo /work/a.gguf 'https://huggingface.co/o/m/resolve/main/q4/a.gguf?download=true'; wget -qP /work https://hf.co/o/m/resolve/main/q4/b.gguf", "",
+			"curl -fsSLo /scratch/a.gguf 'https://huggingface.co/o/m/resolve/main/q4/a.gguf?download=true'; wget -qP /scratch https://hf.co/o/m/resolve/main/q4/b.gguf", "",
 			"{huggingFace:{model:o/m,revision:main},include:[q4/a.gguf,q4/b.gguf]} model:/data:q4",
 		},
 		{
-			"ossutil cp -rf oss://bucket/x/m/ /work/m -e oss-cn-beijing-internal.aliyuncs.com -i $ID -k hush", "{name: ID, valueFrom: {secretKeyRef: {name: key, key: akId}}}",
+			"ossutil cp -rf oss://bucket/x/m/ /scratch/m -e oss-cn-beijing-internal.aliyuncs.com -i $ID -k hush", "{name: ID, valueFrom: {secretKeyRef: {name: key, key: akId}}}",
 			"{oss:{region:cn-beijing,bucket:bucket,endpoint:oss-cn-beijing-internal.aliyuncs.com,path:x/m,secret:key}} " + inFolder,
 		},
-		{"ossutil64 cp -r oss://bucket/m /work/x --region cn-beijing", "", "{oss:{region:cn-beijing,bucket:bucket,path:m}} v:/data model:/data/x/m"},
+		{"ossutil64 cp -r oss://bucket/m /scratch/x --region cn-beijing", "", "{oss:{region:cn-beijing,bucket:bucket,path:m}} v:/data model:/data/x/m"},
 		{
-			"aws --endpoint-url http://minio:9000 s3 sync s3://bucket/m /work --exclude '*' --include '*.bin'", "{name: AWS_REGION, value: eu-west-1}",
+			"aws --endpoint-url http://minio:9000 s3 sync s3://bucket/m /scratch --exclude '*' --include '*.bin'", "{name: AWS_REGION, value: eu-west-1}",
 			"{s3:{region:eu-west-1,bucket:bucket,endpoint:http://minio:9000,path:m},include:[*.bin]} " + whole,
 		},
-		{"aws s3 cp s3://bucket/m/a.gguf /work/", "", "{s3:{region:us-east-1,bucket:bucket,path:m},include:[a.gguf]} " + whole},
+		{"aws s3 cp s3://bucket/m/a.gguf /scratch/", "", "{s3:{region:us-east-1,bucket:bucket,path:m},include:[a.gguf]} " + whole},
 	} {
 		result, err := migrate(t, downloading(tc.script, tc.env), Options{})
 		if err != nil {
@@ -158,23 +158,23 @@ func TestDownloads(t *testing.T) {
 
 // An init container that could do anything else stays, and the note quotes nothing of its script but names.
 func TestUnclearDownloads(t *testing.T) {
-	const get = "hf download o/m --local-dir /work"
+	const get = "hf download o/m --local-dir /scratch"
 	for script, want := range map[string]string{
-		get + " && python convert.py --key hush":             "the program python is not known",
-		get + "; echo hush > /work/config.json":              "it writes a file of its own",
-		get + " --newer=hush":                                "the option --newer is not known",
-		get + "; hf download o/other --local-dir /work/in":   "two downloads of different sources",
-		get + " --repo-type dataset":                         "something other than a model",
-		get + " --include '[ab].bin'":                        "cannot have its patterns",
-		"hf download $SECRET --local-dir /work":              "comes from a Secret",
-		"hf download $(cat /hush) --local-dir /work":         "the program cat is not known",
-		"hf download o/m --local-dir /tmp/m":                 "not known to be in a volume",
-		"hf download o/m --local-dir m":                      "not known to be in a volume",
-		"curl -o /work/m https://u:hush@example.com/m?hush":  "not that of a model",
-		"curl -o /work/m https://hf.co/o/m/resolve/main/x":   "under another name",
-		"ossutil sync oss://bucket/m /work":                  "the region of its bucket",
-		"if hush; then":                                      "not valid for bash",
-		"A=x;" + strings.Repeat("A=$A$A;", 99) + get + "/$A": "not known to be in a volume",
+		get + " && python convert.py --key hush":               "the program python is not known",
+		get + "; echo hush > /scratch/config.json":             "it writes a file of its own",
+		get + " --newer=hush":                                  "the option --newer is not known",
+		get + "; hf download o/other --local-dir /scratch/in":  "two downloads of different sources",
+		get + " --repo-type dataset":                           "something other than a model",
+		get + " --include '[ab].bin'":                          "cannot have its patterns",
+		"hf download $SECRET --local-dir /scratch":             "comes from a Secret",
+		"hf download $(cat /hush) --local-dir /scratch":        "the program cat is not known",
+		"hf download o/m --local-dir /tmp/m":                   "not known to be in a volume",
+		"hf download o/m --local-dir m":                        "not known to be in a volume",
+		"curl -o /scratch/m https://u:hush@example.com/m?hush": "not that of a model",
+		"curl -o /scratch/m https://hf.co/o/m/resolve/main/x":  "under another name",
+		"ossutil sync oss://bucket/m /scratch":                 "the region of its bucket",
+		"if hush; then":                                        "not valid for bash",
+		"A=x;" + strings.Repeat("A=$A$A;", 99) + get + "/$A":   "not known to be in a volume",
 	} {
 		result, err := migrate(t, downloading(script, "{name: SECRET, valueFrom: {secretKeyRef: {name: s, key: k}}}"), Options{})
 		notes := strings.Join(result.Notes, "\n")
@@ -265,7 +265,7 @@ func TestFilesKeepTheirPaths(t *testing.T) {
 		initSub, target, appSub := folder(), folder(), folder()
 		text := deployment(fmt.Sprintf(`volumes: [{name: v, emptyDir: {}}],
   containers: [{name: app, volumeMounts: [{name: v, mountPath: /app, subPath: %q, readOnly: %t}]}],
-  initContainers: [{name: get, command: [hf, download, o/m, --local-dir, /work%s], volumeMounts: [{name: v, mountPath: /work, subPath: %q}]}]`,
+  initContainers: [{name: get, command: [hf, download, o/m, --local-dir, /scratch%s], volumeMounts: [{name: v, mountPath: /scratch, subPath: %q}]}]`,
 			strings.TrimPrefix(appSub, "/"), random.IntN(2) == 0, target, strings.TrimPrefix(initSub, "/")))
 		result, err := migrate(t, text, Options{})
 		if err != nil {
@@ -291,7 +291,7 @@ func FuzzManifest(f *testing.F) {
 }
 
 func FuzzScript(f *testing.F) {
-	f.Add(`export D=/work; for i in 1; do hf download "${M:-o/m}" --local-dir $D || curl -fLo $D/a https://hf.co/o/m/resolve/main/a; done`)
+	f.Add(`export D=/scratch; for i in 1; do hf download "${M:-o/m}" --local-dir $D || curl -fLo $D/a https://hf.co/o/m/resolve/main/a; done`)
 	f.Add("vllm serve o/m \\\n --port 80")
 	f.Fuzz(func(t *testing.T, script string) {
 		checkOutput(t, downloading(script, ""))
