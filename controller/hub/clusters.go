@@ -127,7 +127,7 @@ func (h *reconciler) observeOtherClusters(ctx context.Context, md *v1alpha1.Mode
 func (h *reconciler) readPullLogins(ctx context.Context, md *v1alpha1.ModelDistribution, o *observed, chosen []clusters.Cluster) error {
 	for _, c := range chosen {
 		if r, err := h.cfg.Clusters.Replica(ctx, c.Name, replicaName(md)); err == nil && !unreadableSince(r).IsZero() {
-			h.packer.Registries.ForgetSecrets(md.Namespace)
+			h.packer.Registries.RereadSecrets(md.Namespace)
 		}
 	}
 	o.pullLogins = map[int]pullLogin{}

@@ -34,12 +34,11 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 	deprecated := md.Spec.ResolveAliases()
 	registries.SetDefaultRegistry(&md)
 	before := md.Status.DeepCopy()
-	// A deleted object keeps the cached Secrets. If its namespace is deleted, they are all that is left to delete its tags.
 	if md.Generation != before.ObservedGeneration && md.DeletionTimestamp.IsZero() {
 		if len(deprecated) > 0 {
 			h.warn(&md, "DeprecatedField", "Reconcile", strings.Join(deprecated, "; "))
 		}
-		h.packer.Registries.ForgetSecrets(md.Namespace)
+		h.packer.Registries.RereadSecrets(md.Namespace)
 	}
 	resultUnsaved := h.recordResults(&md)
 	o, err := h.observe(ctx, &md)

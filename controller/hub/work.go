@@ -58,7 +58,7 @@ func (todo actions) wantsCopyOperation(name string, locations []registries.Locat
 
 // startPacking packs the model into the registry o.locations[to].
 func (h *reconciler) startPacking(md *v1alpha1.ModelDistribution, o observed, to int) {
-	h.packs.ensureStarted(operationKey{md.UID, packOperation}, packInput(&md.Spec)+string(o.packed), h.forgetSecretsOnError(md.Namespace, func(ctx context.Context, report func(packing.Progress)) (any, error) {
+	h.packs.ensureStarted(operationKey{md.UID, packOperation}, packInput(&md.Spec)+string(o.packed), h.rereadSecretsOnError(md.Namespace, func(ctx context.Context, report func(packing.Progress)) (any, error) {
 		if h.jobs != nil && !o.builtIn.isSource { // a Job may read only the repository that it writes
 			return h.jobs.Pack(ctx, md, to, report)
 		}
@@ -100,7 +100,7 @@ func (h *reconciler) startCopy(md *v1alpha1.ModelDistribution, o observed, task 
 	if h.aheads.state(key).Running {
 		return // it holds the saved progress, and its end causes another reconciliation
 	}
-	h.copies.ensureStarted(key, input, h.forgetSecretsOnError(md.Namespace, func(ctx context.Context, report func(packing.Progress)) (any, error) {
+	h.copies.ensureStarted(key, input, h.rereadSecretsOnError(md.Namespace, func(ctx context.Context, report func(packing.Progress)) (any, error) {
 		return h.packer.EnsureImage(ctx, packing.CopyTask{
 			Namespace: md.Namespace, Digest: o.packed, To: to, From: from,
 			StateDir: h.stateDir(md), KeepTag: !registries.MayMoveTag(md, to), Wait: h.copies.newYielder(key),
@@ -123,7 +123,7 @@ func (h *reconciler) startDeletingImages(ctx context.Context, md *v1alpha1.Model
 	if len(inUse) > 0 && !retainsUpload(&md.Spec, o) {
 		freeBuiltIn = func(ctx context.Context) error { return h.freeLater(ctx, md, inUse) }
 	}
-	h.copies.ensureStarted(operationKey{md.UID, deleteOperation}, string(md.Spec.DeletionPolicy), h.forgetSecretsOnError(md.Namespace, func(ctx context.Context, _ func(packing.Progress)) (any, error) { //nolint:contextcheck // as above
+	h.copies.ensureStarted(operationKey{md.UID, deleteOperation}, string(md.Spec.DeletionPolicy), h.rereadSecretsOnError(md.Namespace, func(ctx context.Context, _ func(packing.Progress)) (any, error) { //nolint:contextcheck // as above
 		failed := tagErrors{}
 		for _, l := range unshared {
 			if err := h.packer.DeleteTagsOf(ctx, md.Namespace, digest.Digest(md.Status.Digest), []registries.Location{l}); err != nil {
@@ -195,13 +195,13 @@ func otherUsers(md *v1alpha1.ModelDistribution, all []v1alpha1.ModelDistribution
 	return others
 }
 
-// forgetSecretsOnError wraps work so that a failure removes the namespace's Secrets from the cache: the user may
+// rereadSecretsOnError wraps work so that the namespace's Secrets are read again after a failure: the user may
 // correct them before the next try.
-func (h *reconciler) forgetSecretsOnError(namespace string, work operationFunc) operationFunc {
+func (h *reconciler) rereadSecretsOnError(namespace string, work operationFunc) operationFunc {
 	return func(ctx context.Context, report func(packing.Progress)) (any, error) {
 		result, err := work(ctx, report)
 		if err != nil {
-			h.packer.Registries.ForgetSecrets(namespace)
+			h.packer.Registries.RereadSecrets(namespace)
 		}
 		return result, err
 	}

@@ -172,7 +172,7 @@ func (p *Packer) DeleteTags(ctx context.Context, namespace string, locations []r
 func (p *Packer) DeleteTagsOf(ctx context.Context, namespace string, d digest.Digest, locations []registries.Location) error {
 	var failed []error
 	for _, l := range locations {
-		repo, err := p.Registries.Open(ctx, namespace, l)
+		repo, err := p.Registries.OpenForDeletion(ctx, namespace, l)
 		if err == nil {
 			err = untagImage(ctx, repo, l.Tag, d)
 			repo.Close()

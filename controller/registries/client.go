@@ -57,6 +57,16 @@ func (c *Client) Close() {
 // Open returns the repository of a location. The Secret that the location names is in namespace. The caller closes the
 // repository. The error is a *SecretError or a *registry.Error, or says that the location is invalid.
 func (c *Client) Open(ctx context.Context, namespace string, l Location) (*registry.Repository, error) {
+	return c.open(ctx, c.cachedSecretData, namespace, l)
+}
+
+// OpenForDeletion is Open, but uses the last known login if the Secret is gone. When a namespace is deleted, its Secrets
+// go before the tags of its models.
+func (c *Client) OpenForDeletion(ctx context.Context, namespace string, l Location) (*registry.Repository, error) {
+	return c.open(ctx, c.lastSecretData, namespace, l)
+}
+
+func (c *Client) open(ctx context.Context, read SecretReader, namespace string, l Location) (*registry.Repository, error) {
 	if l.Host == "" { // the CRD of release c1191a0 has dropped the earlier name of the field
 		return nil, errors.New("a registry has no address: give it as spec.targets.registries[].host")
 	}
@@ -65,7 +75,7 @@ func (c *Client) Open(ctx context.Context, namespace string, l Location) (*regis
 	if l.Host == builtin.Host {
 		return c.openBuiltIn(namespace, l, cfg)
 	}
-	find, err := c.Credentials(ctx, namespace, l)
+	find, err := c.credentials(ctx, read, namespace, l)
 	if err != nil {
 		return nil, err
 	}
@@ -118,9 +128,13 @@ func speaksHTTP(ctx context.Context, host string) (bool, error) {
 // Credentials returns the function by which requests to a location get their credentials. The error is a *SecretError if the
 // Secret is missing or has no entry for the registry, or if the namespace may not use the role that it needs.
 func (c *Client) Credentials(ctx context.Context, namespace string, l Location) (auth.CredentialFunc, error) {
+	return c.credentials(ctx, c.cachedSecretData, namespace, l)
+}
+
+func (c *Client) credentials(ctx context.Context, read SecretReader, namespace string, l Location) (auth.CredentialFunc, error) {
 	switch {
 	case l.Secret != "":
-		return c.secretCredentials(ctx, namespace, l)
+		return c.secretCredentials(ctx, read, namespace, l)
 	case cloud.IsECR(l.Host):
 		return c.ecrCredentials(namespace, l)
 	case l.ACRInstance != "":

@@ -51,22 +51,40 @@ func (e *SecretError) Unwrap() error { return e.Err }
 type cachedSecret struct {
 	data map[string][]byte
 	at   time.Time
+	// doubted is set by RereadSecrets.
+	doubted bool
 }
 
-// secretCacheTime is how long a Secret is cached unless ForgetSecrets removes it. Registries are checked every few
-// minutes for as long as a model exists. These checks should not cause requests to the API server.
-const secretCacheTime = 12 * time.Hour
+const (
+	// secretRereadTime is how long a cached Secret is used without reading it again. Registries are checked every few
+	// minutes for as long as a model exists. These checks should not cause requests to the API server.
+	secretRereadTime = 6 * time.Hour
+	// secretCacheTime is how long lastSecretData may use it. It is longer, so that a check renews the entry in time.
+	secretCacheTime = 12 * time.Hour
+)
+
+func (c *Client) cached(namespace, name string) (cachedSecret, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s, ok := c.secrets[types.NamespacedName{Namespace: namespace, Name: name}]
+	return s, ok
+}
 
 // cachedSecretData returns the data of a Secret for a registry, from the cache if possible. Errors are not cached.
 func (c *Client) cachedSecretData(ctx context.Context, namespace, name string) (map[string][]byte, error) {
-	key := types.NamespacedName{Namespace: namespace, Name: name}
-	c.mu.Lock()
-	s, ok := c.secrets[key]
-	c.mu.Unlock()
-	if ok && time.Since(s.at) < secretCacheTime {
+	if s, ok := c.cached(namespace, name); ok && !s.doubted && time.Since(s.at) < secretRereadTime {
 		return s.data, nil
 	}
 	return c.freshSecretData(ctx, namespace, name)
+}
+
+// lastSecretData is cachedSecretData, but returns the last known data of a Secret that cannot be read any more.
+func (c *Client) lastSecretData(ctx context.Context, namespace, name string) (map[string][]byte, error) {
+	data, err := c.cachedSecretData(ctx, namespace, name)
+	if s, ok := c.cached(namespace, name); err != nil && ok && time.Since(s.at) < secretCacheTime {
+		return s.data, nil
+	}
+	return data, err
 }
 
 // freshSecretData reads a Secret, and caches it.
@@ -82,12 +100,24 @@ func (c *Client) freshSecretData(ctx context.Context, namespace, name string) (m
 		c.secrets = map[types.NamespacedName]cachedSecret{}
 	}
 	maps.DeleteFunc(c.secrets, func(_ types.NamespacedName, s cachedSecret) bool { return time.Since(s.at) >= secretCacheTime })
-	c.secrets[key] = cachedSecret{data, time.Now()}
+	c.secrets[key] = cachedSecret{data: data, at: time.Now()}
 	return data, nil
 }
 
-// ForgetSecrets removes the Secrets of a namespace from the cache. Call it after a failure or a change of an object:
-// the user may have corrected a Secret.
+// RereadSecrets makes the next use of each Secret of a namespace read it again. Call it after a failure or a change of
+// an object: the user may have corrected a Secret. OpenForDeletion still has the last known data.
+func (c *Client) RereadSecrets(namespace string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for key, s := range c.secrets {
+		if key.Namespace == namespace {
+			s.doubted = true
+			c.secrets[key] = s
+		}
+	}
+}
+
+// ForgetSecrets removes the Secrets of a namespace from the cache. Call it when no object there needs them.
 func (c *Client) ForgetSecrets(namespace string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -118,10 +148,10 @@ func (c *Client) RefreshingSecret(namespace, name string) func(context.Context) 
 	}
 }
 
-// secretCredentials returns a function that returns the login in the Secret of a location. A client
+// secretCredentials returns a function that returns the login in the Secret of a location, as read returns it. A client
 // asks a second time only if its login is no longer enough, so the Secret is then read again.
-func (c *Client) secretCredentials(ctx context.Context, namespace string, l Location) (auth.CredentialFunc, error) {
-	first, err := secretLogin(ctx, c.cachedSecretData, namespace, l)
+func (c *Client) secretCredentials(ctx context.Context, read SecretReader, namespace string, l Location) (auth.CredentialFunc, error) {
+	first, err := secretLogin(ctx, read, namespace, l)
 	if err != nil {
 		return nil, err
 	}

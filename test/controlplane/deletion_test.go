@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"os/exec"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -178,6 +179,25 @@ func TestDeleteImages(t *testing.T) {
 		}
 		r.server.kubectl(t, "wait", "mdist", "--all", "-n", "team", "--for=condition=Distributed", "--timeout=2m")
 		r.server.kubectl(t, "delete", "secret", "--all", "-n", "team") // Kubernetes may choose this order, too
+
+		// The deletion interrupts a check of the registry, and the first try to delete a tag fails. The login must
+		// outlast both.
+		var checking, refused atomic.Bool
+		r.fail(hangzhou, func(req *http.Request) registryserver.Fault {
+			switch {
+			case req.Method == http.MethodDelete && !refused.Swap(true):
+				return registryserver.Fault{Status: http.StatusForbidden}
+			case strings.HasSuffix(req.URL.Path, "/manifests/"+tags[0]) && !checking.Swap(true):
+				return registryserver.Fault{Wait: t.Context().Done()}
+			}
+			return registryserver.Fault{}
+		})
+		await(t, func() string {
+			if !checking.Load() {
+				return "the hub does not check the registry"
+			}
+			return ""
+		})
 		r.server.kubectl(t, "delete", "namespace", "team")
 		for _, tag := range tags {
 			if r.tagged(hangzhou, "qwen/qwen3-8b", tag) {
