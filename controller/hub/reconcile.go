@@ -38,7 +38,7 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 		if len(deprecated) > 0 {
 			h.warn(&md, "DeprecatedField", "Reconcile", strings.Join(deprecated, "; "))
 		}
-		h.packer.Registries.RereadSecrets(md.Namespace)
+		h.packer.Registries.ConfirmSecrets(ctx, md.Namespace, registries.Locations(&md.Spec))
 	}
 	resultUnsaved := h.recordResults(&md)
 	o, err := h.observe(ctx, &md)

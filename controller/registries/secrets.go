@@ -104,8 +104,8 @@ func (c *Client) freshSecretData(ctx context.Context, namespace, name string) (m
 	return data, nil
 }
 
-// RereadSecrets makes the next use of each Secret of a namespace read it again. Call it after a failure or a change of
-// an object: the user may have corrected a Secret. OpenForDeletion still has the last known data.
+// RereadSecrets makes the next use of each Secret of a namespace read it again. Call it after a failure:
+// the user may have corrected a Secret. OpenForDeletion still has the last known data.
 func (c *Client) RereadSecrets(namespace string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -113,6 +113,22 @@ func (c *Client) RereadSecrets(namespace string) {
 		if key.Namespace == namespace {
 			s.doubted = true
 			c.secrets[key] = s
+		}
+	}
+}
+
+// ConfirmSecrets is RereadSecrets for a new or changed object with these locations. It also forgets those of its Secrets
+// that cannot be read now, so that the object gains no login of a Secret that was deleted before.
+func (c *Client) ConfirmSecrets(ctx context.Context, namespace string, locations []Location) {
+	c.RereadSecrets(namespace)
+	for _, l := range locations {
+		if _, ok := c.cached(namespace, l.Secret); !ok {
+			continue
+		}
+		if _, err := c.cachedSecretData(ctx, namespace, l.Secret); err != nil { // the object's next operation reports it
+			c.mu.Lock()
+			delete(c.secrets, types.NamespacedName{Namespace: namespace, Name: l.Secret})
+			c.mu.Unlock()
 		}
 	}
 }

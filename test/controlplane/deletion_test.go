@@ -205,6 +205,29 @@ func TestDeleteImages(t *testing.T) {
 			}
 		}
 	})
+	t.Run("SecretOfOthers", func(t *testing.T) { // it was deleted before the object came, so its login is not for this one
+		pushingWith := func(name string) *v1alpha1.ModelDistribution {
+			md := theSample(t, name)
+			md.Spec.ModelVersion, md.Spec.Targets.Clusters, md.Spec.Targets.Registries[0].Secret = "others", nil, "revoked"
+			return md
+		}
+		r.server.create(t, small(t, "neighbour")) // so that the hub keeps the Secrets of the namespace
+		r.server.pushSecret(t, "revoked", pushUser, pushPass)
+		r.server.create(t, pushingWith("earlier"))
+		r.server.until(t, "earlier", "Distributed", isTrue(v1alpha1.ConditionDistributed))
+		r.server.kubectl(t, "delete", "mdist", "earlier")
+		r.server.kubectl(t, "delete", "secret", "revoked")
+
+		later := pushingWith("later")
+		deletingImages(later)
+		r.server.create(t, later)
+		r.server.until(t, "later", "packed", func(md *v1alpha1.ModelDistribution) bool { return md.Status.Digest != "" })
+		r.server.kubectl(t, "delete", "mdist", "later", "--wait=false")
+		r.explains(t, "later", "could not be deleted: there is no Secret revoked")
+		if !r.tagged(hangzhou, "qwen/qwen3-8b", "others") {
+			t.Error("the tag was deleted with the login of a deleted Secret")
+		}
+	})
 }
 
 // TestDeletedWithoutHub: ModelDistributions are deleted or replaced while Shoal is not installed. The next hub removes
