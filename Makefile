@@ -383,7 +383,7 @@ HUB_CLIENT := bin/hub-client
 test-thirdparty: bin/shoal $(THIRDPARTY)/installed $(HUB_CLIENT)/installed
 	@command -v skopeo >/dev/null || { apt-get update -qq && apt-get install -qq -y --no-install-recommends skopeo; }
 	SHOAL=$(CURDIR)/bin/shoal SHOAL_THIRDPARTY=$(CURDIR)/$(THIRDPARTY) SHOAL_HUB_CLIENT=$(CURDIR)/$(HUB_CLIENT) \
-	  $(GOTEST) -timeout 20m -count 1 ./test/thirdparty ./internal/modelhubtest $(ARGS)
+	  $(GOTEST) -timeout 20m -count 1 ./test/thirdparty ./internal/testkit/modelhubtest $(ARGS)
 
 $(HUB_CLIENT)/installed:
 	npm install --prefix $(@D) --ignore-scripts --no-audit --no-fund @huggingface/hub@2.17.11

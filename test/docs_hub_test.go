@@ -18,7 +18,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/osstest"
 )
 
 // hubServer answers the requests of shoal status, explain, apply and plan as an API server with a single ModelDistribution does. The

@@ -3,8 +3,8 @@ package test
 import (
 	"testing"
 
-	"github.com/shoal-project/shoal/internal/probe"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/probe"
 )
 
 // maxAnonymous limits the memory of a node without the page cache, even if a hostile peer attacks it.

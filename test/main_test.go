@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/cloud/cloudtest"
+	"github.com/shoal-project/shoal/internal/testkit/cloudtest"
 )
 
 // binary is the path of the program, which TestMain builds.

@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/shoal-project/shoal/internal/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/osstest"
 )
 
 // A push from OSS that was killed continues, and reads and sends only the rest.

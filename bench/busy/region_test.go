@@ -16,7 +16,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/internal/testbed/program"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
 )
 
 const shoal = "../../bin/shoal"

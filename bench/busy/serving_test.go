@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/shoal-project/shoal/internal/testbed/sample"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
 )
 
 // BenchmarkServing measures how much a transfer slows down a server on the same node. It logs the 99th percentile of the response

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/shoal-project/shoal/internal/testbed"
+	"github.com/shoal-project/shoal/internal/testkit/testbed"
 )
 
 // measureBaselines measures the same links without Shoal: every node reads from the registry, and each node reads from the next one.

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/probe"
-	"github.com/shoal-project/shoal/internal/testbed"
+	"github.com/shoal-project/shoal/internal/testkit/probe"
+	"github.com/shoal-project/shoal/internal/testkit/testbed"
 )
 
 // counters are values that only grow. What happened during a run is the difference between two of them.

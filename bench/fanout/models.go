@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/shoal-project/shoal/internal/probe"
-	"github.com/shoal-project/shoal/internal/testbed/sample"
+	"github.com/shoal-project/shoal/internal/testkit/probe"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

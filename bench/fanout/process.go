@@ -3,8 +3,8 @@ package main
 import (
 	"context"
 
-	"github.com/shoal-project/shoal/internal/testbed"
-	"github.com/shoal-project/shoal/internal/testbed/program"
+	"github.com/shoal-project/shoal/internal/testkit/testbed"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
 )
 
 // process is a program that runs on a host.

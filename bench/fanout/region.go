@@ -7,8 +7,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/shoal-project/shoal/internal/testbed"
-	"github.com/shoal-project/shoal/internal/testbed/sample"
+	"github.com/shoal-project/shoal/internal/testkit/testbed"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
 )
 
 // region is a registry, a mirror, a tracker and nodes, each on a host of its own.

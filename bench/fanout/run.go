@@ -16,8 +16,8 @@ import (
 	"github.com/docker/go-units"
 
 	"github.com/shoal-project/shoal/bench/internal/results"
-	"github.com/shoal-project/shoal/internal/testbed"
-	"github.com/shoal-project/shoal/internal/testbed/sample"
+	"github.com/shoal-project/shoal/internal/testkit/testbed"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
 )
 
 // suite is what all runs share.

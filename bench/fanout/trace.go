@@ -8,7 +8,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/testbed"
+	"github.com/shoal-project/shoal/internal/testkit/testbed"
 )
 
 // startTrace writes how many bytes the links of registry, mirror and nodes have carried to the file of --trace, ten times per second,

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/testbed/sample"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
 )
 
 // comparison is one line of the benchmark. measure does one run. The region is reset afterwards.

@@ -14,7 +14,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/testbed/sample"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
 )
 
 // This file runs the programs with which Shoal is compared.

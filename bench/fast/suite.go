@@ -21,8 +21,8 @@ import (
 	"github.com/shoal-project/shoal/bench/internal/results"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/registryserver"
-	"github.com/shoal-project/shoal/internal/testbed/program"
-	"github.com/shoal-project/shoal/internal/testbed/sample"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
 )
 
 // dirPrefix begins the names of the folders that killed runs leave. The next run removes them.

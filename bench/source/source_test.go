@@ -19,9 +19,9 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/shoal-project/shoal/internal/buckettest"
 	"github.com/shoal-project/shoal/internal/registryserver"
-	"github.com/shoal-project/shoal/internal/s3test"
+	"github.com/shoal-project/shoal/internal/testkit/buckettest"
+	"github.com/shoal-project/shoal/internal/testkit/s3test"
 )
 
 // link starts a proxy for a server that limits the bytes per second in each direction, and returns its address.

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/cloud"
-	"github.com/shoal-project/shoal/internal/cloud/cloudtest"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/cloudtest"
 )
 
 // TestSecretLogins: the login of the project is used, and the Secret is read again for a second call.

@@ -17,7 +17,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/acr"
-	"github.com/shoal-project/shoal/internal/acr/acrtest"
+	"github.com/shoal-project/shoal/internal/testkit/acrtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/cloud"
-	"github.com/shoal-project/shoal/internal/cloud/cloudtest"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/cloudtest"
 )
 
 // TestRoleEndpoints only compares names: no request goes to them.

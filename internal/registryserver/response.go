@@ -10,7 +10,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/faults"
+	"github.com/shoal-project/shoal/internal/testkit/faults"
 )
 
 // Fault is the failure of one request. The zero value is no failure.

@@ -21,7 +21,7 @@ import (
 	"github.com/distribution/distribution/v3/registry/handlers"
 
 	"github.com/shoal-project/shoal/internal/distributionapp"
-	"github.com/shoal-project/shoal/internal/faults"
+	"github.com/shoal-project/shoal/internal/testkit/faults"
 )
 
 // Config configures a registry. The zero value keeps everything in memory, and serves plain HTTP on a free port of

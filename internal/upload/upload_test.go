@@ -26,7 +26,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
-	"github.com/shoal-project/shoal/internal/registrytest"
+	"github.com/shoal-project/shoal/internal/testkit/registrytest"
 )
 
 const mib = 1 << 20

@@ -19,9 +19,9 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
-	"github.com/shoal-project/shoal/internal/acr/acrtest"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/acrtest"
 	"github.com/shoal-project/shoal/mirror"
 )
 

@@ -15,10 +15,10 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/osstest"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/internal/testbed/program"
+	"github.com/shoal-project/shoal/internal/testkit/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

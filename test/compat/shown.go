@@ -10,7 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/testbed/program"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
 )
 
 // shownNames returns what the running program prints and serves. The source alone does not show

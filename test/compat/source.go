@@ -16,7 +16,7 @@ import (
 // program shows only some of them: many appear only after a fault, or only on Kubernetes.
 func sourceNames(all []*packages.Package) (found names) {
 	for _, p := range all {
-		if strings.HasSuffix(p.Name, "test") || isBelow(p.PkgPath, "internal/testbed") { // stand-ins
+		if strings.HasSuffix(p.Name, "test") || isBelow(p.PkgPath, "internal/testkit/testbed") { // stand-ins
 			continue
 		}
 		// CRDs cover the first one. The others read the JSON of other products.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
-	"github.com/shoal-project/shoal/internal/faults"
-	"github.com/shoal-project/shoal/internal/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/faults"
+	"github.com/shoal-project/shoal/internal/testkit/osstest"
 )
 
 // TestMirrorReadsWhileModelIsPacked: the bucket holds back the end of one shard. The other three reach the mirror, with the

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/modelhubtest"
+	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
 )
 
 // TestModelHubs: private models of Hugging Face and ModelScope are packed, and the status has their commit.

@@ -20,8 +20,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/faults"
-	"github.com/shoal-project/shoal/internal/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/faults"
+	"github.com/shoal-project/shoal/internal/testkit/osstest"
 )
 
 // kubelet replaces the Job controller and a kubelet. It runs the command of a Job as a process on this machine, with

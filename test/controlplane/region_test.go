@@ -27,11 +27,11 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/acr/acrtest"
-	"github.com/shoal-project/shoal/internal/cloud/cloudtest"
-	"github.com/shoal-project/shoal/internal/osstest"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/acrtest"
+	"github.com/shoal-project/shoal/internal/testkit/cloudtest"
+	"github.com/shoal-project/shoal/internal/testkit/osstest"
 	"github.com/shoal-project/shoal/internal/weights"
 	"github.com/shoal-project/shoal/model/publish"
 )

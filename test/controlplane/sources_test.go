@@ -14,8 +14,8 @@ import (
 	"oras.land/oras-go/v2"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/buckettest"
-	"github.com/shoal-project/shoal/internal/s3test"
+	"github.com/shoal-project/shoal/internal/testkit/buckettest"
+	"github.com/shoal-project/shoal/internal/testkit/s3test"
 )
 
 // TestSources: the same model from an S3 store, from an artifact of oras, and from a PVC that is created later.

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/buckettest"
-	"github.com/shoal-project/shoal/internal/s3test"
+	"github.com/shoal-project/shoal/internal/testkit/buckettest"
+	"github.com/shoal-project/shoal/internal/testkit/s3test"
 )
 
 // firstRelease has files of release 4ace467, unchanged: its CRDs, and the accounts of its hub.

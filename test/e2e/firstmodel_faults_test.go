@@ -19,7 +19,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
-	"github.com/shoal-project/shoal/internal/faults"
+	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 

@@ -18,8 +18,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/shoal-project/shoal/internal/faults"
-	"github.com/shoal-project/shoal/internal/modelhubtest"
+	"github.com/shoal-project/shoal/internal/testkit/faults"
+	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 

@@ -15,8 +15,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shoal-project/shoal/internal/nodesettings"
-	"github.com/shoal-project/shoal/internal/osstest"
-	"github.com/shoal-project/shoal/internal/probe"
+	"github.com/shoal-project/shoal/internal/testkit/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/probe"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 

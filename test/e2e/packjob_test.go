@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shoal-project/shoal/internal/faults"
-	"github.com/shoal-project/shoal/internal/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/faults"
+	"github.com/shoal-project/shoal/internal/testkit/osstest"
 )
 
 // TestPackJob: a model is packed by a Job on a node. Its Pod is killed in the middle, and the Job's next Pod reads and

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/osstest"
 )
 
 // TestRollout: the ways to change the version of a running Deployment that delete a model while Pods use it.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/osstest"
 )
 
 const (

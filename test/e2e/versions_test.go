@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/osstest"
 )
 
 // versioned returns a ModelDistribution for a version in the example's bucket. No node preloads it.

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/testbed/sample"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

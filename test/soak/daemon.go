@@ -13,9 +13,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/shoal-project/shoal/internal/probe"
-	"github.com/shoal-project/shoal/internal/testbed"
-	"github.com/shoal-project/shoal/internal/testbed/program"
+	"github.com/shoal-project/shoal/internal/testkit/probe"
+	"github.com/shoal-project/shoal/internal/testkit/testbed"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
 )
 
 // daemon is a process of the region. It has its own host and its own disk. It is started again whenever it ends, as by

@@ -34,7 +34,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/shoal-project/shoal/internal/testbed"
+	"github.com/shoal-project/shoal/internal/testkit/testbed"
 )
 
 type flags struct {

@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 	"sync"
 
-	"github.com/shoal-project/shoal/internal/testbed"
-	"github.com/shoal-project/shoal/internal/testbed/sample"
+	"github.com/shoal-project/shoal/internal/testkit/testbed"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
 )
 
 // Contents of models. Three versions are a family with the same first weights. All models have the same vocabulary.

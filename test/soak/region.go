@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/testbed"
+	"github.com/shoal-project/shoal/internal/testkit/testbed"
 	"github.com/shoal-project/shoal/tracker/client"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/shoal-project/shoal/internal/testbed"
+	"github.com/shoal-project/shoal/internal/testkit/testbed"
 	"github.com/shoal-project/shoal/tracker/client"
 )
 

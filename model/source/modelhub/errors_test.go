@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/faults"
-	"github.com/shoal-project/shoal/internal/modelhubtest"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/testkit/faults"
+	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
 	"github.com/shoal-project/shoal/model/source"
 	"github.com/shoal-project/shoal/model/source/remote"
 )

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/cloud"
-	"github.com/shoal-project/shoal/internal/cloud/cloudtest"
-	"github.com/shoal-project/shoal/internal/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/cloudtest"
+	"github.com/shoal-project/shoal/internal/testkit/osstest"
 	"github.com/shoal-project/shoal/model/source/oss"
 )
 

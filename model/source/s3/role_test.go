@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/shoal-project/shoal/internal/buckettest"
 	"github.com/shoal-project/shoal/internal/cloud"
-	"github.com/shoal-project/shoal/internal/cloud/cloudtest"
-	"github.com/shoal-project/shoal/internal/s3test"
+	"github.com/shoal-project/shoal/internal/testkit/buckettest"
+	"github.com/shoal-project/shoal/internal/testkit/cloudtest"
+	"github.com/shoal-project/shoal/internal/testkit/s3test"
 	"github.com/shoal-project/shoal/model/source/bucket"
 	"github.com/shoal-project/shoal/model/source/s3"
 )

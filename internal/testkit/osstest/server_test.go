@@ -14,8 +14,8 @@ import (
 	"github.com/aliyun/aliyun-oss-go-sdk/oss"
 	"go.uber.org/goleak"
 
-	"github.com/shoal-project/shoal/internal/buckettest"
-	"github.com/shoal-project/shoal/internal/faults"
+	"github.com/shoal-project/shoal/internal/testkit/buckettest"
+	"github.com/shoal-project/shoal/internal/testkit/faults"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

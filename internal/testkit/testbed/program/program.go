@@ -22,7 +22,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/probe"
+	"github.com/shoal-project/shoal/internal/testkit/probe"
 )
 
 // Place is a host on which programs run. Its zero value is this machine.

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/buckettest"
+	"github.com/shoal-project/shoal/internal/testkit/buckettest"
 )
 
 // Object is an object in a bucket.

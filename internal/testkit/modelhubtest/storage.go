@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/faults"
+	"github.com/shoal-project/shoal/internal/testkit/faults"
 )
 
 // storageURL returns a signed URL of a file in the object store.

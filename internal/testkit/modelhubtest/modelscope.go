@@ -5,7 +5,7 @@ import (
 	"path"
 	"strings"
 
-	"github.com/shoal-project/shoal/internal/faults"
+	"github.com/shoal-project/shoal/internal/testkit/faults"
 )
 
 // maxEntries is the maximum length of a list of ModelScope. Longer lists are cut off without an error

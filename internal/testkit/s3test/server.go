@@ -19,8 +19,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/buckettest"
-	"github.com/shoal-project/shoal/internal/faults"
+	"github.com/shoal-project/shoal/internal/testkit/buckettest"
+	"github.com/shoal-project/shoal/internal/testkit/faults"
 )
 
 // Config configures a server.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/buckettest"
+	"github.com/shoal-project/shoal/internal/testkit/buckettest"
 )
 
 const (

@@ -113,7 +113,7 @@ func TestOneLayer(t *testing.T) {
 }
 
 func TestCheckSteps(t *testing.T) {
-	own := step{"internal/archtest", "matches"}
+	own := step{"internal/testkit/archtest", "matches"}
 	for name, tc := range map[string]struct {
 		steps []step
 		want  string // part of the first error; "" for none

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/shoal-project/shoal/internal/testbed/sample"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
 )
 
 // runDirEnv is set in the process that runs in the private namespaces. Its value is the folder for data.

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/buckettest"
+	"github.com/shoal-project/shoal/internal/testkit/buckettest"
 )
 
 // maxSkew is the largest error of a client's clock that the server accepts.

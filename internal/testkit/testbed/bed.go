@@ -22,7 +22,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/shoal-project/shoal/internal/testbed/program"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
 )
 
 // Bed is a network of hosts. The hosts of a zone are connected by a bridge.

@@ -11,7 +11,7 @@ import (
 	"unicode"
 )
 
-const root = "../.."
+const root = "../../.."
 
 // markdownFiles are all pages for people, without those of other projects.
 func markdownFiles(t *testing.T) []string {

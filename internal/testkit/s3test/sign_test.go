@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/buckettest"
+	"github.com/shoal-project/shoal/internal/testkit/buckettest"
 )
 
 const (

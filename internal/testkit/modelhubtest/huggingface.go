@@ -13,7 +13,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/shoal-project/shoal/internal/faults"
+	"github.com/shoal-project/shoal/internal/testkit/faults"
 )
 
 // serveHuggingFace answers the requests with which huggingface_hub and @huggingface/hub download a model:
