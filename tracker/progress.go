@@ -245,9 +245,11 @@ func limitTexts(p *wire.Progress) {
 		m.SecondCopy = m.SecondCopy[:min(len(m.SecondCopy), maxNote)]
 	}
 	p.Throttled = p.Throttled[:min(len(p.Throttled), maxNote)]
+	p.Version = p.Version[:min(len(p.Version), maxLabel)]
 	p.Problems = p.Problems[:min(len(p.Problems), maxProblems)]
 	for i := range p.Problems {
 		problem := &p.Problems[i]
+		problem.Reason = problem.Reason[:min(len(problem.Reason), maxLabel)]
 		problem.Message = problem.Message[:min(len(problem.Message), maxError)]
 	}
 }

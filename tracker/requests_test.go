@@ -174,6 +174,10 @@ func requestsAbout(content blob) map[string]request {
 			_, err := c.Progress(ctx)
 			return err
 		},
+		"list the nodes": func(ctx context.Context, c *client.Client) error {
+			_, err := c.Nodes(ctx)
+			return err
+		},
 		"list the swarms": func(ctx context.Context, c *client.Client) error {
 			_, err := c.Swarms(ctx)
 			return err
@@ -223,6 +227,10 @@ func TestRoles(t *testing.T) {
 		{"controller", "read all progress", false},
 		{"client", "read all progress", false},
 		{"node/a", "read all progress", true},
+		{"controller", "list the nodes", false},
+		{"client", "list the nodes", false},
+		{"node/a", "list the nodes", true},
+		{"mirror", "list the nodes", true},
 		{"mirror", "read all progress", true},
 		{"mirror", "read the whole set", false},
 		{"node/a", "read the whole set", true},

@@ -56,6 +56,8 @@ type Config struct {
 	Registerer prometheus.Registerer
 	// Logger logs state changes. nil means slog.Default.
 	Logger *slog.Logger
+	// Version is the release of this program, for wire.NodesReply.
+	Version string
 	// Now returns the current time. nil means time.Now.
 	Now func() time.Time
 	// Rand determines the epoch and the order of equally near peers. nil means crypto/rand. A simulation sets a
@@ -187,6 +189,7 @@ func (s *Server) Handler() http.Handler {
 	mux.Handle("GET "+wire.ProgressPath, s.handle(s.getProgress, certs.Controller, certs.Client))
 	mux.Handle("GET "+wire.StatusPath, s.handle(s.getStatus, certs.Controller))
 	mux.Handle("GET "+wire.HoldersPath, s.handle(s.getHolders, certs.Controller, certs.Client))
+	mux.Handle("GET "+wire.NodesPath, s.handle(s.getNodes, certs.Controller, certs.Client))
 	mux.Handle("POST "+wire.ProgressPath, s.handle(s.postProgress, downloaders...))
 	return mux
 }

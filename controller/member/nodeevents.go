@@ -1,10 +1,7 @@
 package member
 
 import (
-	"fmt"
 	"maps"
-	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/tools/events"
@@ -35,8 +32,8 @@ func (e *nodeEvents) record(nodes []corev1.Node, problems map[string][]wire.Prob
 		}
 		messages := map[string]string{}
 		for _, problem := range all {
-			if runtime := node.Status.NodeInfo.ContainerRuntimeVersion; affects(problem, runtime) {
-				messages[problem.Reason] = messageFor(problem, runtime)
+			if problem, ok := problem.On(node.Status.NodeInfo.ContainerRuntimeVersion); ok {
+				messages[problem.Reason] = problem.Message
 			}
 		}
 		for reason, message := range messages {
@@ -46,35 +43,4 @@ func (e *nodeEvents) record(nodes []corev1.Node, problems map[string][]wire.Prob
 		}
 		e.recorded[name] = messages
 	}
-}
-
-// affects reports whether a node with this container runtime has the problem. For example, a problem with
-// ContainerdBefore "2.2" affects containerd://2.1.4, but not containerd://2.2.0.
-func affects(p wire.Problem, runtime string) bool {
-	version, ok := majorMinor(strings.TrimPrefix(runtime, "containerd://"))
-	if !ok {
-		return true
-	}
-	if since, ok := majorMinor(p.ContainerdSince); ok && slices.Compare(version, since) < 0 {
-		return false
-	}
-	before, ok := majorMinor(p.ContainerdBefore)
-	return !ok || slices.Compare(version, before) < 0
-}
-
-// majorMinor returns the first two numbers of a version.
-func majorMinor(version string) (numbers []int, ok bool) {
-	var major, minor int
-	_, err := fmt.Sscanf(strings.TrimPrefix(version, "v"), "%d.%d", &major, &minor)
-	return []int{major, minor}, err == nil
-}
-
-// messageFor returns the message of a problem on a node with this container runtime. A peer does not know the runtime,
-// and its advice about containerd does not help on a node with another one.
-func messageFor(p wire.Problem, runtime string) string {
-	if !strings.HasPrefix(p.Reason, "Containerd") || runtime == "" || strings.HasPrefix(runtime, "containerd:") {
-		return p.Message
-	}
-	return fmt.Sprintf("the container runtime is %s, and only containerd can pull images through Shoal. "+
-		"Volumes with models work all the same. If no node has containerd, set peer.containerd.configure=false", runtime)
 }

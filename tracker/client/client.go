@@ -249,6 +249,19 @@ func (c *Client) Holders(ctx context.Context, name string) (wire.Holders, error)
 	return h, nil
 }
 
+// Nodes returns which node of the caller's cluster has which model. Callers should keep to the reply's ReuseMS.
+func (c *Client) Nodes(ctx context.Context) (wire.NodesReply, error) {
+	var reply wire.NodesReply
+	err := c.callJSON(ctx, http.MethodGet, wire.NodesPath, nil, &reply, 0)
+	if err == nil && reply.ReuseMS == 0 {
+		err = errOtherAnswer
+	}
+	if err != nil {
+		return wire.NodesReply{}, fmt.Errorf("read the nodes: %w", err)
+	}
+	return reply, nil
+}
+
 // Report sends the progress of a node or mirror. Nodes repeat it at least every 10 seconds, and mirrors every 30 seconds.
 func (c *Client) Report(ctx context.Context, p wire.Progress) error {
 	if err := c.callJSON(ctx, http.MethodPost, wire.ProgressPath, p, nil, 0); err != nil {

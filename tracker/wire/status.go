@@ -20,6 +20,10 @@ type Progress struct {
 	Problems []Problem `json:"problems,omitempty"`
 	// Throttled is why the node slows down its transfers, such as "Pods wait for the CPU". "" means that it does not.
 	Throttled string `json:"throttled,omitempty"`
+	// Version is the sender's release. Earlier releases send none.
+	Version string `json:"version,omitempty"`
+	// Disk is the disk of a node. It is zero if it is not known.
+	Disk Disk `json:"disk,omitzero"`
 	// AgeMS is the age of the report in milliseconds. The tracker sets it in its answers.
 	AgeMS int64 `json:"ageMS,omitempty"`
 }
@@ -54,6 +58,9 @@ type ModelProgress struct {
 	Note string `json:"note,omitempty"`
 	// SecondCopy is why containerd has a copy of its own of an image volume, instead of links to the node's files.
 	SecondCopy string `json:"secondCopy,omitempty"`
+	// Pods is how many volumes of Pods show the model, and WaitingPods how many wait for it. Image volumes do not count.
+	Pods        int32 `json:"pods,omitempty"`
+	WaitingPods int32 `json:"waitingPods,omitempty"`
 }
 
 // Problem is something on a node that a person has to correct.
@@ -72,6 +79,9 @@ const (
 	ProblemMirrorRefuses    = "MirrorRefuses"    // a full mirror has also refused a blob
 	ProblemPeersUnreachable = "PeersUnreachable" // a node cannot connect to other nodes
 )
+
+// ProblemCertificate is the reason of a node whose certificate should have been renewed.
+const ProblemCertificate = "CertificateExpires"
 
 // MirrorName is the name of a mirror in Progress. If a region has several mirrors, a slash and the
 // mirror's own name follow, as in "mirror/east". Node names contain no slash (certs.ParseIdentity), and the tracker

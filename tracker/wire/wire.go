@@ -9,6 +9,7 @@
 //	tracker      -> node         DesiredReply    the models that the node should have
 //	controller   -> tracker      Desired         the models that the cluster's nodes should have
 //	tracker      -> controller   StatusReply     how far the cluster is with each model
+//	tracker      -> controller   NodesReply      which node has which model, for people
 //
 // The JSON names are permanent. During an upgrade, components of two versions talk to each other.
 package wire
@@ -32,6 +33,7 @@ const (
 	ProgressPath = "/v1/progress" // GET, POST
 	StatusPath   = "/v1/status"   // GET ?after=&wait=&epoch=
 	HoldersPath  = "/v1/holders"  // GET ?name=
+	NodesPath    = "/v1/nodes"    // GET
 )
 
 // Limits of the tracker. It refuses a longer hash layer with status 413. It ignores list entries of an Announce beyond
