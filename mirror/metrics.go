@@ -1,7 +1,10 @@
 package mirror
 
 import (
+	"sync"
+
 	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
 
 	"github.com/shoal-project/shoal/mirror/internal/fill"
 )
@@ -42,11 +45,30 @@ func newMetrics() *metrics {
 func (m *metrics) register(r prometheus.Registerer) error {
 	for _, c := range append(m.aliases(),
 		m.UpstreamBytes, m.manifestRequests, m.SentBytes, m.Requests, m.Fills, m.FillsEnded, m.Filling, m.staleTags, m.pinned,
-		m.PassedBytes, m.EvictedBytes,
+		m.PassedBytes, m.EvictedBytes, m.spared(),
 	) {
 		if err := r.Register(c); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// spared returns the counter of how much more the mirror has sent than read. While the mirror reads ahead of its clients,
+// the counter keeps its value: Prometheus would take a lower one for a restart.
+func (m *metrics) spared() prometheus.CounterFunc {
+	var mu sync.Mutex
+	var most float64
+	value := func(c prometheus.Counter) float64 {
+		var sample dto.Metric
+		_ = c.Write(&sample) // never fails for a counter
+		return sample.GetCounter().GetValue()
+	}
+	opts := prometheus.CounterOpts{Name: "shoal_mirror_spared_bytes_total", Help: "Bytes sent to clients beyond those read from upstream."}
+	return prometheus.NewCounterFunc(opts, func() float64 {
+		mu.Lock()
+		defer mu.Unlock()
+		most = max(most, value(m.SentBytes)-value(m.UpstreamBytes))
+		return most
+	})
 }

@@ -65,6 +65,8 @@ type Config struct {
 	Tracker Tracker
 	// Name distinguishes the mirrors of a region in their reports to the tracker. It may be empty if there is only one.
 	Name string
+	// Version is the release of this program, for these reports.
+	Version string
 	// ACR finds temporary credentials for replicas that name an instance of Alibaba Cloud Container Registry. It may
 	// be nil.
 	ACR ACR

@@ -109,7 +109,8 @@ func (m *Mirror) reportLoop(ctx context.Context) {
 		case <-tick.C:
 		}
 		m.reports.mu.Lock()
-		report, known := wire.Progress{Node: name, Models: m.reports.models, Problems: m.reports.problems}, m.reports.known
+		report := wire.Progress{Node: name, Version: m.cfg.Version, Models: m.reports.models, Problems: m.reports.problems}
+		known := m.reports.known
 		m.reports.mu.Unlock()
 		if !known {
 			continue

@@ -6,7 +6,10 @@ import "github.com/prometheus/client_golang/prometheus"
 type collector struct {
 	peer                                       *Peer
 	received, imported, byRanges, sent, wasted *prometheus.Desc
-	models, unchecked                          *prometheus.Desc
+	models, unchecked, problems                *prometheus.Desc
+	diskSize, diskRoom, longestWait            *prometheus.Desc
+	waits                                      prometheus.Histogram
+	refusals                                   prometheus.Counter
 }
 
 func newCollector(p *Peer) *collector {
@@ -17,20 +20,35 @@ func newCollector(p *Peer) *collector {
 		peer: p,
 		received: desc("shoal_peer_received_bytes_total",
 			"Bytes of layers that were received, from: registry (the mirror, or an upstream registry itself) or peers.", "from"),
-		imported:  desc("shoal_peer_imported_bytes_total", "Bytes of layers that were received from peers in other zones; shoal_peer_received_bytes_total has them too."),
-		byRanges:  desc("shoal_peer_range_bytes_total", "Bytes of layers that peers in the same zone sent by HTTP ranges, because the node was fast; shoal_peer_received_bytes_total has them too."),
-		sent:      desc("shoal_peer_sent_bytes_total", "Bytes of layers that were sent to peers."),
-		wasted:    desc("shoal_peer_wasted_bytes_total", "Bytes of layers that were received twice or with wrong content."),
-		models:    desc("shoal_peer_models", "Desired models by state.", "state"),
-		unchecked: desc("shoal_peer_unchecked_layers", "Layers whose pieces are all verified and whose sha256 is still being checked."),
+		imported:    desc("shoal_peer_imported_bytes_total", "Bytes of layers that were received from peers in other zones; shoal_peer_received_bytes_total has them too."),
+		byRanges:    desc("shoal_peer_range_bytes_total", "Bytes of layers that peers in the same zone sent by HTTP ranges, because the node was fast; shoal_peer_received_bytes_total has them too."),
+		sent:        desc("shoal_peer_sent_bytes_total", "Bytes of layers that were sent to peers."),
+		wasted:      desc("shoal_peer_wasted_bytes_total", "Bytes of layers that were received twice or with wrong content."),
+		models:      desc("shoal_peer_models", "Desired models by state.", "state"),
+		unchecked:   desc("shoal_peer_unchecked_layers", "Layers whose pieces are all verified and whose sha256 is still being checked."),
+		problems:    desc("shoal_peer_problem", "1 for each reason for which a person has to correct something on the node.", "reason"),
+		diskSize:    desc("shoal_peer_disk_bytes", "Size of the file system for models."),
+		diskRoom:    desc("shoal_peer_room_bytes", "How much more the node can store, if it removes the models that it does not need."),
+		longestWait: desc("shoal_peer_volume_longest_wait_seconds", "For how long the oldest volume without its model has waited."),
+		waits: prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name: "shoal_peer_volume_wait_seconds", Help: "Time from the kubelet's first call for a volume until its model was available.",
+			Buckets: []float64{0.1, 0.5, 1, 2, 5, 10, 30, 60, 120, 300, 600, 1800, 3600},
+		}),
+		refusals: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "shoal_peer_volume_refusals_total", Help: "Calls for volumes that failed because a person has to correct something.",
+		}),
 	}
 }
 
 // Describe implements prometheus.Collector.
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{c.received, c.imported, c.byRanges, c.sent, c.wasted, c.models, c.unchecked} {
+	for _, d := range []*prometheus.Desc{
+		c.received, c.imported, c.byRanges, c.sent, c.wasted, c.models, c.unchecked, c.problems, c.diskSize, c.diskRoom, c.longestWait,
+	} {
 		ch <- d
 	}
+	c.waits.Describe(ch)
+	c.refusals.Describe(ch)
 }
 
 // Collect implements prometheus.Collector.
@@ -45,13 +63,31 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	count(c.byRanges, sum.ByRanges)
 	count(c.sent, sum.Sent)
 	count(c.wasted, sum.Wasted)
-	ch <- prometheus.MustNewConstMetric(c.unchecked, prometheus.GaugeValue, float64(c.peer.transfers.Unchecked()))
+	gauge := func(desc *prometheus.Desc, value float64, labels ...string) {
+		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, labels...)
+	}
+	gauge(c.unchecked, float64(c.peer.transfers.Unchecked()))
+	status := c.peer.Status()
 	states := map[string]int{StateResolving: 0, StateFetching: 0, StateReady: 0, StateFailed: 0}
-	models, _ := c.peer.progress()
-	for _, m := range models {
+	for _, m := range status.Models {
 		states[m.State]++
 	}
 	for state, n := range states {
-		ch <- prometheus.MustNewConstMetric(c.models, prometheus.GaugeValue, float64(n), state)
+		gauge(c.models, float64(n), state)
 	}
+	reasons := map[string]bool{}
+	for _, p := range status.Problems {
+		// Whether the node has a problem of some versions of containerd is known only to the controller.
+		if !reasons[p.Reason] && p.ContainerdSince+p.ContainerdBefore == "" {
+			reasons[p.Reason] = true
+			gauge(c.problems, 1, p.Reason)
+		}
+	}
+	if status.Disk.Size > 0 {
+		gauge(c.diskSize, float64(status.Disk.Size))
+		gauge(c.diskRoom, float64(status.Disk.Room))
+	}
+	gauge(c.longestWait, c.peer.longestWait().Seconds())
+	c.waits.Collect(ch)
+	c.refusals.Collect(ch)
 }

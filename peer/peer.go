@@ -27,6 +27,8 @@ import (
 type Config struct {
 	// Name is the node's name, as in its certificate. Zone and Rack say where the node is.
 	Name, Zone, Rack string
+	// Version is the release of this program, for the node's reports.
+	Version string
 	// DefaultZone returns the zone if Zone is "". Its answer may change. It may be nil.
 	DefaultZone func() string
 	Store       *store.Store
@@ -112,6 +114,7 @@ type Peer struct {
 	transfers *transfer.Manager
 	images    *pullthrough.Server
 	keeper    *memory.Keeper
+	metrics   *collector
 
 	// Wake-ups. Those with a buffer of one are sent without blocking.
 	reportNow      chan struct{}                 // a report is due
@@ -158,6 +161,7 @@ func New(cfg Config) (*Peer, error) {
 		volumes: map[string]*volume{}, tasks: map[string]*task{}, ending: map[*task]bool{}, withdrawals: map[digest.Digest]int{},
 		loans: map[string]loan{},
 	}
+	p.metrics = newCollector(p)
 	p.taskChanged.Store(new(make(chan struct{})))
 	p.loadVolumes()
 	p.loadVerdicts()
@@ -181,7 +185,7 @@ func New(cfg Config) (*Peer, error) {
 		return nil, err
 	}
 	if cfg.Registerer != nil {
-		if err := errors.Join(cfg.Registerer.Register(newCollector(p)), cfg.Registerer.Register(p.originAlias())); err != nil {
+		if err := errors.Join(cfg.Registerer.Register(p.metrics), cfg.Registerer.Register(p.originAlias())); err != nil {
 			return nil, err
 		}
 	}

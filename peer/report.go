@@ -31,6 +31,11 @@ func (p *Peer) notifyTaskChanged() {
 	if before := p.taskChanged.Swap(new(make(chan struct{}))); before != nil {
 		close(*before)
 	}
+	p.reportSoon()
+}
+
+// reportSoon sends the next report at once.
+func (p *Peer) reportSoon() {
 	select {
 	case p.reportNow <- struct{}{}:
 	default:
@@ -67,7 +72,8 @@ func (p *Peer) sendReports(ctx context.Context) error {
 }
 
 func (p *Peer) report(models []wire.ModelProgress) wire.Progress {
-	out := wire.Progress{Node: p.cfg.Name, Models: models, Unused: p.unusedImages(models)}
+	p.countPods(models)
+	out := wire.Progress{Node: p.cfg.Name, Version: p.cfg.Version, Models: models, Unused: p.unusedImages(models), Disk: p.disk()}
 	if p.cfg.Problems != nil {
 		out.Problems = p.cfg.Problems()
 	}
@@ -75,6 +81,19 @@ func (p *Peer) report(models []wire.ModelProgress) wire.Progress {
 		out.Throttled = p.cfg.Throttled()
 	}
 	return out
+}
+
+// disk returns the space of the node. It is zero if the disk cannot be read: the models then report the error.
+func (p *Peer) disk() wire.Disk {
+	size, free, err := p.cfg.Store.Capacity()
+	if err != nil {
+		return wire.Disk{}
+	}
+	missing, err := p.cfg.Store.MissingSpace(nil, 0, nil)
+	if err != nil {
+		return wire.Disk{}
+	}
+	return wire.Disk{Size: size, Free: free, Room: -missing}
 }
 
 // unusedImages returns the wire.ImageID of the cluster's models that are on the disk, and not among those reported. A Pod

@@ -40,8 +40,9 @@ type volume struct {
 	// volume's files stay, but cannot be fetched again.
 	restored bool
 
-	waiting  int       // calls that wait for the model
-	lastCall time.Time // when the last call ended
+	requested time.Time // when the first call began
+	waiting   int       // calls that wait for the model
+	lastCall  time.Time // when the last call ended
 }
 
 func (v *volume) demand() demand {
@@ -58,9 +59,10 @@ func (p *Peer) RequestVolume(ctx context.Context, v csi.Volume) (isNew bool, err
 	known := p.volumes[v.Target]
 	p.mu.Unlock()
 	if known == nil {
-		known = &volume{Volume: v, reference: v.Image}
+		known = &volume{Volume: v, reference: v.Image, requested: time.Now()}
 		if !v.Inline() {
 			if known.reference, err = p.lookUpImage(ctx, v); err != nil {
+				p.metrics.refusals.Inc()
 				return true, err
 			}
 		}
@@ -136,6 +138,7 @@ func (p *Peer) AwaitVolume(ctx context.Context, target string) (string, error) {
 				return dir, err
 			}
 			if err := t.failure(); err != nil && !registry.Unavailable(err) {
+				p.metrics.refusals.Inc()
 				return "", explainToUser(v, err)
 			}
 		}
@@ -174,6 +177,10 @@ func (p *Peer) pinVolume(v *volume, t *task) (string, error) {
 	p.mu.Lock()
 	v.manifest = tree
 	p.mu.Unlock()
+	if before == "" {
+		p.metrics.waits.Observe(time.Since(v.requested).Seconds())
+		p.reportSoon()
+	}
 	if before != tree {
 		if err := errors.Join(p.saveVolumes(), p.unpinUnused(before)); err != nil {
 			return "", err
@@ -235,6 +242,7 @@ func (p *Peer) ReleaseVolume(target string) error {
 	if v == nil || v.manifest == "" {
 		return nil
 	}
+	p.reportSoon()
 	return errors.Join(p.saveVolumes(), p.unpinUnused(v.manifest))
 }
 

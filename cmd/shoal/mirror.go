@@ -137,7 +137,7 @@ func (f *mirrorFlags) mirrorConfig(registries *upstreams.Opener) (cfg mirror.Con
 	cfg = mirror.Config{
 		Dir: f.dir, Quota: int64(f.quota), Parallel: f.parallel, TagTTL: f.old.tagTTL,
 		Reach: registries.Addresses(), ACR: registries.ReplicaCredentials, ECR: new(cloud.AWS).ECRLogin,
-		Identify: f.Identify(), Registerer: f.Metrics, Logger: f.Log,
+		Identify: f.Identify(), Version: thisRelease().Version, Registerer: f.Metrics, Logger: f.Log,
 	}
 	if cfg.Name, err = os.Hostname(); err != nil {
 		return cfg, err

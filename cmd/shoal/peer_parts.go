@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/mirror/upstreams"
@@ -136,7 +137,7 @@ func (f *peerFlags) newPeer(disk *store.Store, track *client.Client, bt *swarm.C
 		ContainerdSocket: f.endpoint.socket,
 
 		Wait: governor.WaitDownload, Hurry: governor.Hurry, Throttled: func() string { return governor.Pressure().Reason() },
-		Problems: f.problems, Registerer: f.Metrics, Logger: f.Log,
+		Problems: f.problems, Version: thisRelease().Version, Registerer: f.Metrics, Logger: f.Log,
 	}
 	if finder != nil { // a nil *gossipFinder in the interface would not be nil
 		cfg.Finder = finder
@@ -159,6 +160,11 @@ func (f *peerFlags) problems() []wire.Problem {
 	}
 	if d := f.running.driver.Load(); d != nil && d.LabelProblem() != "" {
 		all = append(all, wire.Problem{Reason: "ModelLabels", Message: d.LabelProblem()})
+	}
+	if b := f.Bundle(); b != nil && b.Overdue(time.Now()) {
+		all = append(all, wire.Problem{Reason: wire.ProblemCertificate, Message: fmt.Sprintf(
+			"the certificate of the node ends at %s, and was not renewed: check that the controller runs, and that the node reaches "+
+				"its port 7074. Without a controller, run shoal certs issue", b.Expiry().UTC().Format(time.RFC3339))})
 	}
 	return all
 }

@@ -34,7 +34,7 @@ func runTracker(ctx context.Context, d *daemon.Daemon) error {
 	if err := d.LoadIdentity(ctx, certs.Identity{Role: certs.Tracker}); err != nil {
 		return err
 	}
-	server, err := tracker.New(tracker.Config{Identify: d.Identify(), Registerer: d.Metrics, Logger: d.Log})
+	server, err := tracker.New(tracker.Config{Identify: d.Identify(), Version: thisRelease().Version, Registerer: d.Metrics, Logger: d.Log})
 	if err != nil {
 		return err
 	}

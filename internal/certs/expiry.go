@@ -28,6 +28,13 @@ func RefuseExpired(next http.Handler) http.Handler {
 	})
 }
 
+// Overdue reports whether less than a quarter of the certificate's life is left. A Renewer replaces it after half of it.
+// It is false while there is no certificate.
+func (b *Bundle) Overdue(now time.Time) bool {
+	leaf := b.latest().cert.Leaf
+	return leaf != nil && leaf.NotAfter.Sub(now) < leaf.NotAfter.Sub(leaf.NotBefore.Add(skew))/4
+}
+
 // sessionsByCertificate resumes only TLS sessions that began with the current certificate. In a resumed session, the
 // server sees the certificate of the first connection, so it would never see a renewed one.
 type sessionsByCertificate struct {

@@ -155,3 +155,19 @@ func TestGossipKey(t *testing.T) {
 		t.Error("the gossip key does not depend on exactly the authority")
 	}
 }
+
+func TestOverdue(t *testing.T) {
+	ca, err := NewAuthority()
+	must(t, err)
+	node, renewer := expecting(t, ca, Identity{Role: Node, Name: "n1"}, time.Hour)
+	if node.Overdue(time.Now()) {
+		t.Error("it is overdue before it has a certificate")
+	}
+	must(t, renewer.First(t.Context()))
+	must(t, node.Check())
+	for left, want := range map[time.Duration]bool{30 * time.Minute: false, 16 * time.Minute: false, 14 * time.Minute: true, -time.Hour: true} {
+		if got := node.Overdue(node.Expiry().Add(-left)); got != want {
+			t.Errorf("with %s left: %t", left, got)
+		}
+	}
+}

@@ -18,6 +18,7 @@ import (
 	"log/slog"
 	"net/http"
 	"os"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -38,6 +39,7 @@ type Daemon struct {
 	Plaintext bool   // no TLS
 	Verbose   bool   // log at the level Debug
 	admin     string
+	metrics   string
 	config    string
 	pprof     bool
 	issuer    issuerFlags
@@ -87,6 +89,7 @@ func (d *Daemon) Register(cmd *cobra.Command, listen string) {
 func (d *Daemon) RegisterBasics(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&d.admin, "admin", "127.0.0.1:0", "IP:PORT of /metrics, /status, /healthz and /readyz, without TLS")
+	f.StringVar(&d.metrics, "metrics", "", "IP:PORT that serves only /metrics, without TLS, for a Prometheus on another machine (default: off)")
 	f.StringVar(&d.config, "config", "", "YAML file with values of flags, by the names of the flags")
 	f.BoolVar(&d.pprof, "pprof", false, "serve /debug/pprof (CPU and memory profiles) on --admin")
 	f.BoolVar(&d.Verbose, "verbose", false, "also log single requests and the messages of libraries")
@@ -166,9 +169,18 @@ func (d *Daemon) loadBundle() error {
 
 func (d *Daemon) useBundle(bundle *certs.Bundle) error {
 	d.bundle = bundle
-	return d.Metrics.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	expiry := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "shoal_certificate_expiry_timestamp_seconds", Help: "When the certificate of this process expires, in seconds since 1970.",
-	}, func() float64 { return float64(d.bundle.Expiry().Unix()) }))
+	}, func() float64 { return float64(d.bundle.Expiry().Unix()) })
+	overdue := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "shoal_certificate_overdue", Help: "1 if less than a quarter of the life of this process's certificate is left, else 0.",
+	}, func() float64 {
+		if d.bundle.Overdue(time.Now()) {
+			return 1
+		}
+		return 0
+	})
+	return errors.Join(d.Metrics.Register(expiry), d.Metrics.Register(overdue))
 }
 
 // RenewIdentity renews the certificate until ctx ends, if it comes from an issuer.

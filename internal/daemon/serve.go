@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/pprof"
+	"syscall"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -37,9 +38,55 @@ func (d *Daemon) Serve(ctx context.Context, l net.Listener, tlsConfig *tls.Confi
 	return httpserver.Serve(ctx, l, httpserver.Config{Handler: certs.RefuseExpired(h), TLS: tlsConfig, Logger: d.Log}, drainTime)
 }
 
-// ServeAdmin serves metrics, status and health on --admin until ctx ends. ready returns why the daemon is not ready; it may
-// be nil.
+// ServeAdmin serves metrics, status and health on --admin, and metrics on --metrics, until ctx ends. ready returns why the
+// daemon is not ready; it may be nil.
 func (d *Daemon) ServeAdmin(ctx context.Context, ready func() error) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return d.serveAdmin(ctx, ready) })
+	group.Go(func() error { return d.serveMetrics(ctx) })
+	return group.Wait()
+}
+
+// bindInterval is how often the daemon tries the port of --metrics while another program has it.
+const bindInterval = 5 * time.Second
+
+// serveMetrics waits for a port that is taken. Peers share the ports of their nodes, and Pods must get their models
+// whether or not monitoring works.
+func (d *Daemon) serveMetrics(ctx context.Context) error {
+	if d.metrics == "" {
+		return nil
+	}
+	l, err := d.Bind(ctx, "metrics", d.metrics)
+	if errors.Is(err, syscall.EADDRINUSE) {
+		d.Log.Error("another program has the port of --metrics: end it, or choose another port", "error", err)
+	}
+	for errors.Is(err, syscall.EADDRINUSE) {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(bindInterval):
+		}
+		l, err = d.Bind(ctx, "metrics", d.metrics)
+	}
+	if err != nil {
+		return err
+	}
+	// Everybody in the network can call it, so the memory of concurrent answers is limited.
+	return d.Serve(ctx, l, nil, d.metricsRoute(promhttp.HandlerOpts{MaxRequestsInFlight: 8}))
+}
+
+// metricsRoute returns a mux with nothing but /metrics.
+func (d *Daemon) metricsRoute(opts promhttp.HandlerOpts) *http.ServeMux {
+	gatherer := d.Gatherer
+	if gatherer == nil {
+		gatherer = d.Metrics
+	}
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", promhttp.HandlerFor(gatherer, opts))
+	return mux
+}
+
+func (d *Daemon) serveAdmin(ctx context.Context, ready func() error) error {
 	if d.admin == "" {
 		return nil
 	}
@@ -51,17 +98,12 @@ func (d *Daemon) ServeAdmin(ctx context.Context, ready func() error) error {
 }
 
 func (d *Daemon) adminHandler(ready func() error) http.Handler {
-	mux := http.NewServeMux()
+	mux := d.metricsRoute(promhttp.HandlerOpts{})
 	if d.pprof {
 		mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 		mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 		mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
 	}
-	gatherer := d.Gatherer
-	if gatherer == nil {
-		gatherer = d.Metrics
-	}
-	mux.Handle("GET /metrics", promhttp.HandlerFor(gatherer, promhttp.HandlerOpts{}))
 	if d.Status != nil {
 		mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "application/json")

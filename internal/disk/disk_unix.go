@@ -14,11 +14,18 @@ import (
 
 // Free returns how many bytes an unprivileged process can still write to the file system of dir.
 func Free(dir string) (int64, error) {
+	_, free, err := Capacity(dir)
+	return free, err
+}
+
+// Capacity returns the size of the file system of dir in bytes, and the result of Free.
+func Capacity(dir string) (size, free int64, err error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {
-		return 0, fmt.Errorf("free space of %s: %w", dir, err)
+		return 0, 0, fmt.Errorf("free space of %s: %w", dir, err)
 	}
-	return int64(st.Bavail) * int64(st.Bsize), nil //nolint:unconvert // the types differ between platforms
+	block := int64(st.Bsize) //nolint:unconvert // the types differ between platforms
+	return int64(st.Blocks) * block, int64(st.Bavail) * block, nil
 }
 
 // SyncDir makes sure that the names of the files in dir survive a power failure.

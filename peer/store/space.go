@@ -210,3 +210,6 @@ func (s *Store) Headroom() (int64, error) {
 	missing, err := s.missingNow(nil)
 	return -missing, err
 }
+
+// Capacity returns the size of the store's file system, and how much of it is free, in bytes.
+func (s *Store) Capacity() (size, free int64, err error) { return disk.Capacity(s.cfg.Dir) }
