@@ -18,6 +18,7 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/controller/scheduling"
+	"github.com/shoal-project/shoal/internal/imagevolumes"
 )
 
 // CacheObjects returns the options of the manager's cache. They limit it to what a member needs: its own volumes, the
@@ -58,7 +59,7 @@ func nodeChanged(e event.UpdateEvent) bool {
 	before, isNode := e.ObjectOld.(*corev1.Node)
 	now, isNodeToo := e.ObjectNew.(*corev1.Node)
 	return !isNode || !isNodeToo || scheduling.NodeIsUp(before) != scheduling.NodeIsUp(now) ||
-		!maps.Equal(before.Labels, now.Labels) || hasImageVolumes(before) != hasImageVolumes(now)
+		!maps.Equal(before.Labels, now.Labels) || imagevolumes.OnNode(before) != imagevolumes.OnNode(now)
 }
 
 // clusterObjects are the objects of the cluster that a reconciliation uses.

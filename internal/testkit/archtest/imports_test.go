@@ -101,11 +101,13 @@ var libraries = []struct {
 	{"k8s.io/cri-api/", []string{"peer/internal/snapshots"}, "only this package calls containerd"},
 	{"github.com/container-storage-interface/", []string{"peer/csi"}, "only peer/csi speaks CSI"},
 	{module + "/internal/karmada", kubernetes, "it brings Kubernetes along, which only api, controller and cmd know"},
+	{module + "/internal/imagevolumes", kubernetes, "it brings Kubernetes along, which only api, controller and cmd know"},
+	{module + "/internal/testkit/", []string{"internal/testkit/...", "internal/registryserver", "peer/peertest"}, "stand-ins and helpers are for tests"},
 	{"k8s.io/", kubernetes, "only api, controller and cmd know Kubernetes: nodes and mirrors hold no credentials for it"},
 	{"sigs.k8s.io/controller-runtime", kubernetes, "only api, controller and cmd know Kubernetes: nodes and mirrors hold no credentials for it"},
 }
 
-var kubernetes = []string{"api", "api/...", "controller", "controller/...", "cmd/...", "internal/karmada"}
+var kubernetes = []string{"api", "api/...", "controller", "controller/...", "cmd/...", "internal/karmada", "internal/imagevolumes"}
 
 // unrestricted are the packages that may import any library.
 var unrestricted = []string{"bench", "bench/...", "test", "test/..."}
