@@ -27,6 +27,7 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/lostmirror"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeview"
 	"github.com/shoal-project/shoal/controller/authority"
 	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/controller/hub"
@@ -70,6 +71,8 @@ type controllerFlags struct {
 	mirrorPods      []string
 	sharedCA        string
 	certificateLife time.Duration
+
+	nodes nodeview.Server // hub and member each add their part
 }
 
 func controllerCommand() *cobra.Command {
@@ -222,6 +225,7 @@ func (f *controllerFlags) addMember(ctx context.Context, mgr ctrl.Manager, track
 	}
 	cfg := member.Config{Tracker: track, Namespace: f.pullNamespace, PeerNamespace: f.namespace, FluidProfile: f.fluidProfile, Log: f.Log}
 	cfg.CreateNamespaces = f.makeNamespaces
+	f.showOwnNodes(mgr, track)
 	if err := f.steering.apply(ctx, &f.Daemon, &cfg); err != nil {
 		return err
 	}
@@ -259,6 +263,10 @@ func (f *controllerFlags) addHub(ctx context.Context, mgr ctrl.Manager, issuer *
 	if err != nil {
 		return err
 	}
+	f.nodes.Members = inventory
+	if err := f.addModelMetrics(mgr); err != nil {
+		return err
+	}
 	return hub.Add(mgr, hub.Config{ //nolint:contextcheck // it runs as long as the manager
 		Clusters: inventory, OpenSource: sources.Opener{Reach: reach}.Open, Reach: reach, Jobs: jobs, StateDir: filepath.Join(f.dir, "packs"),
 		ParallelPacks: f.packs, ParallelCopies: f.copies, RecheckInterval: f.recheck, Roles: f.roles, BuiltIn: builtIn, Log: f.Log,
@@ -280,8 +288,8 @@ func (f *controllerFlags) loadIdentity(ctx context.Context, issuer *authority.Au
 	return f.LoadRenewed(ctx, self, issuer.Trusted, issuer.SignOwn)
 }
 
-// servePods issues certificates to the Pods of this cluster, receives the reports of packing Jobs, and checks the logins
-// of the built-in registry.
+// servePods issues certificates to the Pods of this cluster, receives the reports of packing Jobs, checks the logins of
+// the built-in registry, and lists the nodes for viewers.
 func (f *controllerFlags) servePods(ctx context.Context, mgr ctrl.Manager, issuer *authority.Authority) error {
 	server, err := kubernetes.NewForConfig(mgr.GetConfig())
 	if err != nil {
@@ -295,6 +303,9 @@ func (f *controllerFlags) servePods(ctx context.Context, mgr ctrl.Manager, issue
 	mux.Handle("POST "+certs.CertificatesPath, issuer)
 	mux.HandleFunc("GET "+nodesettings.Path, issuer.ServeSettings)
 	mux.Handle(packing.ReportsPath, packing.NewReportServer(server, f.namespace))
+	f.nodes.Tokens = server.AuthenticationV1().TokenReviews()
+	f.nodes.Namespace, f.nodes.Cluster, f.nodes.Version = f.namespace, f.cluster, thisRelease().Version
+	mux.Handle("GET "+nodeview.Path, &f.nodes)
 	if f.hub {
 		mux.Handle(builtin.UploadsPath, hub.NewUploadServer(mgr.GetClient()))
 	}

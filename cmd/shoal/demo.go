@@ -23,7 +23,7 @@ The demo generates a model, or copies the one of --model, and pushes it to its o
 it starts a tracker, a mirror and the nodes as separate processes that use mutual TLS. Each byte leaves the registry
 once; the nodes fetch different pieces and exchange them. After that, one file of the model changes, and only this file is
 transferred for the second version.`,
-		Example: "  shoal demo\n  shoal demo --nodes 8 --size 2GiB --uplink 100MiB\n  shoal demo --model ./qwen3-8b --json",
+		Example: "  shoal demo\n  shoal demo --open --uplink 20MiB\n  shoal demo --nodes 8 --size 2GiB --uplink 100MiB\n  shoal demo --model ./qwen3-8b --json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Size, cfg.Uplink = int64(modelSize), int64(uplink)
@@ -37,6 +37,7 @@ transferred for the second version.`,
 	fl.Var(&uplink, "uplink", "bytes per second that leave the registry (0: no limit)")
 	fl.StringVar(&cfg.Model, "model", "", "folder of a model to deliver instead of a generated one")
 	fl.StringVar(&cfg.Dir, "dir", "", "folder to work in, which is kept (default: a temporary folder)")
+	fl.BoolVar(&cfg.Open, "open", false, "show the page of shoal dashboard in a browser while the pieces spread, and keep it until ^C")
 	fl.BoolVar(&cfg.JSON, "json", false, "print one JSON object on the last line of stdout")
 	fl.BoolVar(&cfg.Plaintext, "plaintext", false, "use no TLS between the processes")
 	return cmd

@@ -93,8 +93,9 @@ The exit code is 1 if something prevents the distribution.`,
 
 func statusCommand() *cobra.Command {
 	var (
-		kube kubeFlags
-		opts distribution.StatusOptions
+		kube  viewFlags
+		opts  distribution.StatusOptions
+		nodes bool
 	)
 	cmd := &cobra.Command{
 		Use:   "status [NAME]",
@@ -102,9 +103,12 @@ func statusCommand() *cobra.Command {
 		Long: `Show one line for each ModelDistribution. With NAME, show everything about one: how much of it is packed, which
 registries have it, how many nodes of each cluster have it, and all problems.
 
+With --nodes, list each node that has the model or should have it, with the progress of its transfer. This needs the
+ClusterRole shoal-viewer.
+
 With --watch, the command continues until ^C, or until NAME is deleted. A terminal shows the whole page again after each
 change; otherwise only changed lines are printed.`,
-		Example: "  shoal status qwen3-8b-v1 --watch",
+		Example: "  shoal status qwen3-8b-v1 --watch\n  shoal status qwen3-8b-v1 --nodes",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 1 {
@@ -113,16 +117,23 @@ change; otherwise only changed lines are printed.`,
 			if opts.All && opts.Name != "" {
 				return errors.New("give NAME or --all-namespaces, not both")
 			}
+			opts.Out = cmd.OutOrStdout()
+			switch {
+			case nodes && (opts.Name == "" || opts.Watch):
+				return errors.New("--nodes needs NAME, and does not watch: to follow all models on all nodes, run shoal dashboard")
+			case nodes:
+				return kube.printNodes(cmd.Context(), opts, cmd.ErrOrStderr())
+			}
 			client, err := kube.distributions(cmd.ErrOrStderr())
 			if err != nil {
 				return err
 			}
-			opts.Out = cmd.OutOrStdout()
 			return client.Status(cmd.Context(), opts)
 		},
 	}
 	kube.register(cmd)
 	fl := cmd.Flags()
+	fl.BoolVar(&nodes, "nodes", false, "list the nodes of NAME")
 	fl.BoolVarP(&opts.Watch, "watch", "w", false, "show changes until ^C")
 	fl.BoolVarP(&opts.All, "all-namespaces", "A", false, "show the ModelDistributions of all namespaces")
 	fl.BoolVar(&opts.JSON, "json", false, "print the ModelDistribution, or a list of them, as one JSON object; with --watch, one object per change")

@@ -25,13 +25,17 @@ func (f *kubeFlags) register(cmd *cobra.Command) {
 
 var errNoCluster = errors.New("no cluster is configured: give --kubeconfig FILE, or set KUBECONFIG")
 
-// load reads the kubeconfig. It does not connect to the cluster. The API server's warnings go to warnings.
-func (f *kubeFlags) load(warnings io.Writer) (config *rest.Config, namespace string, err error) {
+func (f *kubeFlags) loader() clientcmd.ClientConfig {
 	rules := clientcmd.NewDefaultClientConfigLoadingRules()
 	rules.ExplicitPath = f.kubeconfig
 	overrides := &clientcmd.ConfigOverrides{CurrentContext: f.context}
 	overrides.Context.Namespace = f.namespace
-	loader := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, overrides)
+	return clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, overrides)
+}
+
+// load reads the kubeconfig. It does not connect to the cluster. The API server's warnings go to warnings.
+func (f *kubeFlags) load(warnings io.Writer) (config *rest.Config, namespace string, err error) {
+	loader := f.loader()
 	config, err = loader.ClientConfig()
 	if clientcmd.IsEmptyConfig(err) {
 		return nil, "", errNoCluster

@@ -195,3 +195,19 @@ func (i *Inventory) Client(name string) (client.Client, error) {
 	}
 	return nil, newError(name, Denied, "the hub reaches it through an engine, and has no credentials for it")
 }
+
+// ErrIndirect means that the hub has no connection to a cluster, because it uses an engine.
+var ErrIndirect = errors.New("the hub reaches the cluster through an engine")
+
+// Connection returns the configuration of a client for a cluster, with the hub's credentials. Its Transport changes when
+// they do; the old one then rejects all requests. The error is ErrIndirect or an *Error.
+func (i *Inventory) Connection(name string) (*rest.Config, error) {
+	l, err := i.engine.link(name)
+	if err != nil {
+		return nil, err
+	}
+	if w, ok := l.(*watchedCluster); ok {
+		return &rest.Config{Host: w.server, Transport: w, QPS: qps, Burst: burst, UserAgent: "shoal-hub"}, nil
+	}
+	return nil, ErrIndirect
+}

@@ -38,6 +38,7 @@ const (
 type watchedCluster struct {
 	Cluster
 	writer
+	server      string // URL of the API server, also for the hub
 	fingerprint [sha256.Size]byte
 	token       atomic.Pointer[renewableToken] // nil if the hub does not renew the credentials
 	storeToken  func(ctx context.Context, secret string, fresh *renewableToken) error
@@ -63,7 +64,7 @@ func (d *direct) newWatchedCluster(e *entry) (*watchedCluster, error) {
 	cfg := rest.CopyConfig(e.connection)
 	cfg.QPS, cfg.Burst, cfg.UserAgent = qps, burst, "shoal-hub"
 	w := &watchedCluster{
-		Cluster: e.Cluster, fingerprint: e.fingerprint, notify: d.notify, storeToken: d.storeToken,
+		Cluster: e.Cluster, server: cfg.Host, fingerprint: e.fingerprint, notify: d.notify, storeToken: d.storeToken,
 		writer: writer{id: d.cfg.ID, namespace: e.Namespace, cluster: e.Name, host: host(cfg.Host), source: "the hub's own configuration"},
 		log:    d.cfg.Log.With(slog.String("cluster", e.Name)),
 		err:    connecting(e.Name), since: time.Now(),

@@ -8,6 +8,7 @@
 //
 //	Status   prints them as tables
 //	Explain  finds the one reason why the ModelDistribution is not Ready
+//	Describe returns the same for the web page and for metrics
 //	Apply    writes the spec; with Wait, it follows the status until Explain finds no reason to wait any longer
 //
 // Distribute also uploads files to the built-in registry, through a tunnel of the API server.
@@ -95,15 +96,21 @@ func (c *Client) list(ctx context.Context, s selection) (all []*v1alpha1.ModelDi
 	if err != nil {
 		return nil, "", readable(err)
 	}
+	all, err = decodeList(found)
+	return all, found.GetResourceVersion(), err
+}
+
+// decodeList returns the items of a list, sorted by namespace and name.
+func decodeList(found *unstructured.UnstructuredList) (all []*v1alpha1.ModelDistribution, err error) {
 	for i := range found.Items {
 		d, err := decode(&found.Items[i])
 		if err != nil {
-			return nil, "", err
+			return nil, err
 		}
 		all = append(all, d)
 	}
 	slices.SortFunc(all, byName)
-	return all, found.GetResourceVersion(), nil
+	return all, nil
 }
 
 // follow calls show with the selected ModelDistributions, at once and after each change, until show is done or fails.

@@ -264,7 +264,7 @@ func TestExplain(t *testing.T) {
 		},
 		{
 			"a node fails without a message", example(4, withCluster(1, true, "", v1alpha1.NodesStatus{Wanted: 3, Failed: 1})), stateHeld,
-			"1 of 6 nodes cannot get the model.", "kubectl get modelreplica", []string{"condition Preloaded", "cluster hangzhou"},
+			"1 of 6 nodes cannot get the model.", "--nodes", []string{"condition Preloaded", "cluster hangzhou"},
 		},
 		{
 			"nodes are downloading it", example(4, withCluster(1, true, "", full)), stateWaiting,

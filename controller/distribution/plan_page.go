@@ -35,8 +35,8 @@ func (e *estimate) head() string {
 		rows = append(rows, []string{"Read:", "unknown, because the source cannot be listed"})
 	default:
 		rows = append(rows,
-			[]string{"Read:", fmt.Sprintf("%s, %d of %s", partText(s.ReadBytes, s.Bytes), s.ReadFiles, countText(s.Files, "file", "files"))},
-			[]string{"Reused:", fmt.Sprintf("%s, %d of %s", partText(s.ReusedBytes, s.ImageBytes), s.ReusedLayers, countText(s.Layers, "layer", "layers"))})
+			[]string{"Read:", fmt.Sprintf("%s, %d of %s", partText(s.ReadBytes, s.Bytes), s.ReadFiles, table.Count(s.Files, "file", "files"))},
+			[]string{"Reused:", fmt.Sprintf("%s, %d of %s", partText(s.ReusedBytes, s.ImageBytes), s.ReusedLayers, table.Count(s.Layers, "layer", "layers"))})
 	}
 	return table.Text(rows)
 }
@@ -77,9 +77,9 @@ func (e *estimate) clusterLines() string {
 	case v1alpha1.TierMemory:
 		where = "on disk and in memory"
 	}
-	here := countText(c.Wanted, "node", "nodes")
+	here := table.Count(c.Wanted, "node", "nodes")
 	if len(c.Nodes) > c.Wanted {
-		here = fmt.Sprintf("%d of %s", c.Wanted, countText(len(c.Nodes), "node", "nodes"))
+		here = fmt.Sprintf("%d of %s", c.Wanted, table.Count(len(c.Nodes), "node", "nodes"))
 	}
 	return table.Text(append(rows, []string{"Nodes:", fmt.Sprintf("%s, %s; %s in the kubeconfig's cluster", match, where, here)}))
 }

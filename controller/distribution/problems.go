@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/internal/table"
 )
 
 // The functions below return a finding if it applies to d, and nil otherwise.
@@ -90,13 +91,13 @@ func findReady(d *v1alpha1.ModelDistribution) *finding {
 	if c == nil || c.Status != metav1.ConditionTrue || d.Status.ObservedGeneration < d.Generation {
 		return nil
 	}
-	summary := "It is Ready: " + countText(len(d.Status.Registries), "registry", "registries")
+	summary := "It is Ready: " + table.Count(len(d.Status.Registries), "registry", "registries")
 	if n := len(d.Status.Clusters); n > 0 {
-		summary += " and " + countText(n, "cluster", "clusters")
+		summary += " and " + table.Count(n, "cluster", "clusters")
 	}
 	summary += " have it"
 	if have, wanted := countPreloaded(d); wanted > 0 {
-		summary += fmt.Sprintf(", and %d of %s have it %s", have, countText(wanted, "node", "nodes"), tierText(d))
+		summary += fmt.Sprintf(", and %d of %s have it %s", have, table.Count(wanted, "node", "nodes"), tierText(d))
 	}
 	f := &finding{State: stateReady, Summary: summary + "." + noPreference(d) + notDurable(d)}
 	if problems := problemsWhileReady(d); len(problems) > 0 {
@@ -246,7 +247,7 @@ func findFailedNodes(d *v1alpha1.ModelDistribution) *finding {
 		return nil
 	}
 	_, wanted := countPreloaded(d)
-	f.Summary = fmt.Sprintf("%d of %s cannot get the model", failed, countText(wanted, "node", "nodes"))
+	f.Summary = fmt.Sprintf("%d of %s cannot get the model", failed, table.Count(wanted, "node", "nodes"))
 	if first.Node != "" {
 		f.Summary += ": " + first.Node + " has " + first.Reason + prefixed(": ", first.Message)
 	}
@@ -255,7 +256,7 @@ func findFailedNodes(d *v1alpha1.ModelDistribution) *finding {
 		f.Summary += others(failed-1, "node", "fails too", "fail too")
 	}
 	if first.Message == "" {
-		f.Advice = "For details, run kubectl get modelreplica -o yaml in the cluster, and read the peer's log on the node. To exclude nodes, use targets.clusters.preloadConfig.nodeSelector."
+		f.Advice = "For details, run shoal status with --nodes, and read the peer's log on the node. To exclude nodes, use targets.clusters.preloadConfig.nodeSelector."
 	}
 	f.Evidence = append(untrue(d, v1alpha1.ConditionPreloaded), f.Evidence...)
 	return f

@@ -59,6 +59,14 @@ func statusHead(d *v1alpha1.ModelDistribution, now time.Time) string {
 
 // packingLine returns the progress of packing, or "" if there is none to show.
 func packingLine(d *v1alpha1.ModelDistribution) string {
+	if text := packingText(d); text != "" {
+		return table.Text([][]string{{"Packed:", text}})
+	}
+	return ""
+}
+
+// packingText is packingLine without its label.
+func packingText(d *v1alpha1.ModelDistribution) string {
 	p := d.Status.Packing
 	if p == nil || p.TotalBytes == 0 {
 		return ""
@@ -75,7 +83,7 @@ func packingLine(d *v1alpha1.ModelDistribution) string {
 			parts = append(parts, "no progress")
 		}
 	}
-	return table.Text([][]string{{"Packed:", strings.Join(parts, ", ")}})
+	return strings.Join(parts, ", ")
 }
 
 func registryTable(d *v1alpha1.ModelDistribution) string {
@@ -89,17 +97,22 @@ func registryTable(d *v1alpha1.ModelDistribution) string {
 func clusterTable(d *v1alpha1.ModelDistribution) string {
 	rows := [][]string{{"CLUSTER", "READY", "ON DISK", "IN MEMORY", "WANTED", "FAILED", "MESSAGE"}}
 	for _, c := range d.Status.Clusters {
-		ready := "no"
-		if c.Ready {
-			ready = "yes"
-		}
-		if c.Unreachable {
-			ready += ", when last asked"
-		}
-		n := c.Nodes
+		ready, n := readyText(c, "yes", "no"), c.Nodes
 		rows = append(rows, []string{c.Name, ready, fmt.Sprint(n.OnDisk), fmt.Sprint(n.InMemory), fmt.Sprint(n.Wanted), fmt.Sprint(n.Failed), c.Message})
 	}
 	return tableOrNothing(rows)
+}
+
+// readyText says with one of two words whether Pods of a cluster can use the model.
+func readyText(c v1alpha1.ClusterStatus, yes, no string) string {
+	text := no
+	if c.Ready {
+		text = yes
+	}
+	if c.Unreachable {
+		text += ", when last asked"
+	}
+	return text
 }
 
 // failureTable returns one line per failed node. The status names only a few of them; the others are counted in one line per
@@ -111,7 +124,7 @@ func failureTable(d *v1alpha1.ModelDistribution) string {
 			rows = append(rows, []string{f.Node, c.Name, f.Reason, f.Message})
 		}
 		if more := int(c.Nodes.Failed) - len(c.Nodes.Failures); more > 0 {
-			rows = append(rows, []string{fmt.Sprintf("(%d more)", more), c.Name, "", "for all nodes, run kubectl get modelreplica -o yaml in this cluster"})
+			rows = append(rows, []string{fmt.Sprintf("(%d more)", more), c.Name, "", "for all nodes, add --nodes"})
 		}
 	}
 	return tableOrNothing(rows)

@@ -56,14 +56,6 @@ func partText(part, whole int64) string {
 	return "-"
 }
 
-// countText returns "1 registry" or "2 registries".
-func countText(n int, one, many string) string {
-	if n == 1 {
-		return "1 " + one
-	}
-	return fmt.Sprint(n, " ", many)
-}
-
 func percent(part, whole int64) float64 {
 	if whole == 0 {
 		return 100

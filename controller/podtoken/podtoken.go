@@ -41,20 +41,32 @@ type Reviewer struct {
 // API server.
 func (v Reviewer) Review(ctx context.Context, r *http.Request) (Pod, error) {
 	token, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-	if !ok || token == "" {
+	if !ok {
 		return Pod{}, ErrRefused
+	}
+	user, err := v.User(ctx, token, Audience)
+	if err != nil {
+		return Pod{}, err
+	}
+	return podOf(user)
+}
+
+// User returns the owner of a token for an audience. Errors are those of Review.
+func (v Reviewer) User(ctx context.Context, token, audience string) (authenticationv1.UserInfo, error) {
+	if token == "" {
+		return authenticationv1.UserInfo{}, ErrRefused
 	}
 	review, err := v.Tokens.Create(ctx, &authenticationv1.TokenReview{
-		Spec: authenticationv1.TokenReviewSpec{Token: token, Audiences: []string{Audience}},
+		Spec: authenticationv1.TokenReviewSpec{Token: token, Audiences: []string{audience}},
 	}, metav1.CreateOptions{})
 	if err != nil {
-		return Pod{}, fmt.Errorf("ask the API server about a token: %w", err)
+		return authenticationv1.UserInfo{}, fmt.Errorf("ask the API server about a token: %w", err)
 	}
 	// An authenticator that does not support audiences accepts every token, and does not return the audience.
-	if s := review.Status; !s.Authenticated || !slices.Contains(s.Audiences, Audience) {
-		return Pod{}, ErrRefused
+	if s := review.Status; !s.Authenticated || !slices.Contains(s.Audiences, audience) {
+		return authenticationv1.UserInfo{}, ErrRefused
 	}
-	return podOf(review.Status.User)
+	return review.Status.User, nil
 }
 
 // podOf returns the Pod in the answer of the API server. Tokens that do not belong to a Pod are refused.

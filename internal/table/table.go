@@ -51,3 +51,20 @@ func Digest(d string) string {
 	_, hex, _ := strings.Cut(d, ":")
 	return hex[:min(len(hex), 12)]
 }
+
+// Count returns a text such as "1 registry" or "2 registries".
+func Count(n int, one, many string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return fmt.Sprint(n, " ", many)
+}
+
+// Names returns a text such as "a, b, c and 7 more".
+func Names(names []string) string {
+	const most = 3
+	if len(names) <= most {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+}

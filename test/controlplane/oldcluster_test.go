@@ -48,6 +48,7 @@ func TestWithoutPolicies(t *testing.T) {
 	} {
 		old.kubectl(t, "auth", "can-i", "create", weaker[1], "-n", weaker[2], "--as=system:serviceaccount:"+shoalNS+":"+weaker[0])
 	}
+	old.kubectl(t, "create", "token", "shoal-viewer", "-n", shoalNS, "--as=system:serviceaccount:"+shoalNS+":shoal-hub")
 	old.kubectl(t, "auth", "can-i", "patch", "nodes", "--as=system:serviceaccount:"+shoalNS+":shoal-controller")
 
 	url := "http://" + s.daemon("tracker", "tracker", "--listen", "127.0.0.1:0", "--plaintext")

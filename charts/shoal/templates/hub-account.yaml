@@ -62,6 +62,22 @@ subjects:
   name: shoal-hub
   namespace: {{ include "shoal.namespace" . }}
 ---
+# It can list the nodes of this cluster for those who look at the hub.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: shoal-hub-viewer
+  namespace: {{ include "shoal.namespace" . }}
+  labels: {{- $labels | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: shoal-viewer
+subjects:
+- kind: ServiceAccount
+  name: shoal-hub
+  namespace: {{ include "shoal.namespace" . }}
+---
 # It can write only Secrets for pulling: see pull-secrets.yaml.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

@@ -100,7 +100,8 @@ spec:
   matchConditions:
   - name: hub
     expression: >-
-      request.userInfo.username == "{{ $account }}hub"
+      request.userInfo.username == "{{ $account }}hub" &&
+      !(request.namespace == "{{ include "shoal.namespace" . }}" && request.name == "shoal-viewer")
   validations:
   - expression: >-
       has(object.spec.boundObjectRef) && dyn(object.spec.boundObjectRef) != null && object.spec.boundObjectRef.kind == "Secret" &&

@@ -35,6 +35,7 @@ type Config struct {
 	Dir       string // folder to work in, which is kept; "": a temporary folder
 	JSON      bool   // print one JSON object to Out, and everything else to Err
 	Plaintext bool   // no TLS between the processes
+	Open      bool   // show the web page in a browser, and end only with the context
 	Out, Err  io.Writer
 }
 
@@ -83,6 +84,11 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	if err := d.startRegion(ctx); err != nil {
 		return err
 	}
+	if cfg.Open {
+		if err := d.openPage(ctx, &group); err != nil {
+			return err
+		}
+	}
 	v1, err := d.deliver(ctx, files, "v1", nil)
 	if err != nil {
 		return err
@@ -94,7 +100,12 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	if err != nil {
 		return err
 	}
-	return d.report(v1, v2)
+	if err := d.report(v1, v2); err != nil || !cfg.Open {
+		return err
+	}
+	fmt.Fprintln(cfg.Err, "The page stays until you press ^C.")
+	<-ctx.Done()
+	return nil
 }
 
 // prepareModel creates the model in a folder of the demo, or copies the user's, and returns the folder.

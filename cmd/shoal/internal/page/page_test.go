@@ -1,0 +1,144 @@
+package page
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"html"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"regexp"
+	"strings"
+	"testing"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeview"
+	"github.com/shoal-project/shoal/tracker/wire"
+)
+
+// example has one model in a cluster with 30 nodes, and in one whose nodes are not known.
+func example() Data {
+	d := &v1alpha1.ModelDistribution{ObjectMeta: metav1.ObjectMeta{Namespace: "team", Name: "m"}}
+	d.Status.Clusters = []v1alpha1.ClusterStatus{
+		{Name: "east", Nodes: v1alpha1.NodesStatus{Wanted: 99}},
+		{Name: "west", Nodes: v1alpha1.NodesStatus{Wanted: 5, OnDisk: 3, InMemory: 1}},
+	}
+	east := nodeview.Cluster{Name: "east"}
+	east.Settled, east.Models = true, []wire.ModelUse{{Name: "other.m", Bytes: 1 << 30}, {Name: "team.m", Pods: 2}}
+	for i := range 30 {
+		east.Nodes = append(east.Nodes, wire.NodeState{Name: fmt.Sprintf("n%02d", i), Places: "-M", Disk: wire.Disk{Size: 9 << 30, Room: 4 << 30}})
+	}
+	east.Nodes[7].Places = "WM"
+	east.Nodes[29].Places, east.Nodes[29].Transfers = "-F", []wire.Transfer{{Model: 1, Error: "<b>full</b>"}}
+	return Data{
+		Distributions: []*v1alpha1.ModelDistribution{d},
+		Fleet:         nodeview.Fleet{Clusters: []nodeview.Cluster{east, {Name: "west", Indirect: true, Error: "only counts"}}},
+	}
+}
+
+func newPage(t testing.TB, d Data) *Page {
+	t.Helper()
+	p, err := Listen(t.Context(), Config{Listen: "127.0.0.1:0", Read: func(context.Context) Data { return d }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { p.listener.Close() })
+	return p
+}
+
+func request(p *Page, method, url string) *httptest.ResponseRecorder {
+	w := httptest.NewRecorder()
+	p.ServeHTTP(w, httptest.NewRequest(method, url, nil))
+	return w
+}
+
+func TestView(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change       func(*Data)
+		query        string
+		shows, hides []string
+	}{
+		"everything": {shows: []string{
+			"2 models, 30 nodes", "team/m Pending 30 in memory, 2 on disk, 2 waiting, 1 failed", "west: only counts",
+			"Which disk fills next? n07 It has room for 3GiB more.", "n29 east ✕ n00", "failed <b>full</b>", "1 to 25 of 30",
+		}},
+		"one model":     {query: "model=team.m", shows: []string{"The way of team/m", "2 Pods have mounted it", "Node Cluster team/m n29"}},
+		"a filter":      {query: "node=N0&cluster=east", shows: []string{"n09"}, hides: []string{"n10", "n29"}},
+		"a late page":   {query: "nodes=77", shows: []string{"26 to 30 of 30"}},
+		"a wrong model": {query: "model=gone", shows: []string{"there is no model gone"}},
+		"one namespace": {change: func(d *Data) { d.Namespace = "team" }, shows: []string{"team/m"}, hides: []string{"other.m"}},
+		"an unreachable cluster": {
+			change: func(d *Data) { d.Distributions[0].Status.Clusters[1].Unreachable = true },
+			shows:  []string{"29 in memory, 1 failed, 5 unknown"},
+		},
+		"no connection": {
+			change: func(d *Data) {
+				*d = Data{DistributionsErr: errors.New("no API server"), FleetErr: errors.New("no proxy")}
+			},
+			shows: []string{"no API server", "no proxy"}, hides: []string{"0 models", "There are no models", "Nothing"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := example()
+			if tc.change != nil {
+				tc.change(&d)
+			}
+			p := newPage(t, d)
+			text := regexp.MustCompile(`<[^>]*>`).ReplaceAllString(request(p, http.MethodGet, p.URL()+"?"+tc.query).Body.String(), " ")
+			text = html.UnescapeString(strings.Join(strings.Fields(text), " "))
+			for _, want := range tc.shows {
+				if !strings.Contains(text, want) {
+					t.Errorf("want %q in: %s", want, text)
+				}
+			}
+			for _, unwanted := range tc.hides {
+				if strings.Contains(text, unwanted) {
+					t.Errorf("%q is in: %s", unwanted, text)
+				}
+			}
+		})
+	}
+}
+
+func TestPageNeedsItsAddress(t *testing.T) {
+	p := newPage(t, example())
+	for _, tc := range []struct {
+		method, url string
+		want        int
+	}{
+		{"GET", p.URL(), 200},
+		{"GET", p.URL() + "page.js", 200},
+		{"GET", "http://localhost:1/" + p.secret + "/", 200},
+		{"GET", "http://[::1]/" + p.secret, 302},
+		{"GET", p.URL() + "page.html", 404},
+		{"POST", p.URL(), 405},
+		{"GET", "http://127.0.0.1/", 403},
+		{"GET", "http://127.0.0.1/" + p.secret[1:] + "/", 403},
+		{"GET", "http://127.0.0.1.example.com/" + p.secret + "/", 403},
+	} {
+		if w := request(p, tc.method, tc.url); w.Code != tc.want || w.Header().Get("Content-Security-Policy") == "" {
+			t.Errorf("%s %s: %d, want %d", tc.method, tc.url, w.Code, tc.want)
+		}
+	}
+	for _, address := range []string{":0", "0.0.0.0:0", "8080"} {
+		if _, err := Listen(t.Context(), Config{Listen: address}); err == nil || !strings.Contains(err.Error(), "loopback") {
+			t.Errorf("--listen %s: %v", address, err)
+		}
+	}
+}
+
+// FuzzChoice: no address breaks the page, or puts an element into it.
+func FuzzChoice(f *testing.F) {
+	f.Add(`"><script>`, "-1")
+	f.Add("team.m", "9223372036854775807")
+	p := newPage(f, example())
+	f.Fuzz(func(t *testing.T, text, number string) {
+		query := url.Values{"model": {text}, "node": {text}, "cluster": {text}, "nodes": {number}, "disks": {number}}
+		if w := request(p, http.MethodGet, p.URL()+"?"+query.Encode()); w.Code != http.StatusOK || strings.Count(w.Body.String(), "<script") != 1 {
+			t.Errorf("%d: %s", w.Code, w.Body)
+		}
+	})
+}

@@ -1,0 +1,172 @@
+package distribution
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/table"
+)
+
+// Description is what Status and Explain say about a ModelDistribution, for the web page, metrics and shoal doctor.
+type Description struct {
+	Phase v1alpha1.Phase
+	// State is one of States. Summary and Advice are the sentences of Explain.
+	State, Summary, Advice string
+	// Steps are the way of the model: source, image, registries, clusters and nodes.
+	Steps []Step
+}
+
+// States returns the values of Description.State.
+func States() []string {
+	return []string{string(stateReady), string(stateWaiting), string(stateHeld), string(statePaused), string(stateDeleting)}
+}
+
+// Step is one station on the way of a model.
+type Step struct {
+	Name  string
+	State StepState
+	Lines []string
+}
+
+// StepState says how far a Step is.
+type StepState string
+
+// The values of StepState.
+const (
+	StepDone    StepState = "done"
+	StepWaiting StepState = "waiting" // it takes time, or waits for an earlier step
+	StepBlocked StepState = "blocked" // a person has to correct something
+)
+
+// Describe returns the description of d.
+func Describe(d *v1alpha1.ModelDistribution) Description {
+	f := explain(d)
+	return Description{
+		Phase: phaseOf(d), State: string(f.State), Summary: table.OneLine(f.Summary), Advice: table.OneLine(f.Advice),
+		Steps: []Step{sourceStep(d, f), imageStep(d, f), registriesStep(d), clustersStep(d), nodesStep(d)},
+	}
+}
+
+// NeedsHelp reports whether a person has to correct something. Pods may be able to use the model all the same.
+func (d Description) NeedsHelp() bool {
+	if d.State == string(statePaused) || d.State == string(stateDeleting) {
+		return false
+	}
+	return d.State == string(stateHeld) || slices.ContainsFunc(d.Steps, func(s Step) bool { return s.State == StepBlocked })
+}
+
+// newStep returns a step with the state of a condition. The message of a condition that is not true becomes its last line.
+func newStep(d *v1alpha1.ModelDistribution, name, condition string, lines ...string) Step {
+	step := Step{Name: name, State: StepWaiting, Lines: lines}
+	switch c := meta.FindStatusCondition(d.Status.Conditions, condition); {
+	case c == nil:
+	case c.Status == metav1.ConditionTrue:
+		step.State = StepDone
+	case c.Message != "":
+		step.Lines = append(step.Lines, c.Message)
+	}
+	return step
+}
+
+// isHeldAt reports whether f needs a person, and was found in this condition.
+func (f finding) isHeldAt(condition string) bool {
+	return f.State == stateHeld && len(f.Evidence) > 0 && f.Evidence[0].Name == condition
+}
+
+func sourceStep(d *v1alpha1.ModelDistribution, f finding) Step {
+	step := newStep(d, "Source", v1alpha1.ConditionSourceResolved, sourceText(&d.Spec.ModelSource))
+	if f.isHeldAt(v1alpha1.ConditionSourceResolved) {
+		step.State = StepBlocked
+	}
+	return step
+}
+
+func imageStep(d *v1alpha1.ModelDistribution, f finding) Step {
+	step := newStep(d, "Image", v1alpha1.ConditionPackaged)
+	if d.Status.Digest != "" {
+		step.Lines = append(step.Lines, table.Digest(d.Status.Digest)+", "+table.Bytes(d.Status.Bytes))
+	} else if text := packingText(d); text != "" {
+		step.Lines = []string{text}
+	}
+	if f.isHeldAt(v1alpha1.ConditionPackaged) {
+		step.State = StepBlocked
+	}
+	return step
+}
+
+func registriesStep(d *v1alpha1.ModelDistribution) Step {
+	step := Step{Name: "Registries", State: newStep(d, "", v1alpha1.ConditionSynced).State}
+	for _, r := range d.Status.Registries {
+		step.Lines = append(step.Lines, r.Reference+": "+string(r.State)+prefixed(": ", r.Message))
+	}
+	if findFailedRegistry(d) != nil {
+		step.State = StepBlocked
+	}
+	return step
+}
+
+func clustersStep(d *v1alpha1.ModelDistribution) Step {
+	step := Step{Name: "Clusters", State: newStep(d, "", v1alpha1.ConditionDistributed).State}
+	for _, c := range d.Status.Clusters {
+		step.Lines = append(step.Lines, c.Name+": "+readyText(c, "ready", "not ready")+prefixed(": ", c.Message))
+		if !c.Ready {
+			step.State = StepWaiting
+		}
+	}
+	problem := problemWhileReady(d, v1alpha1.ConditionHealthy)
+	if problem != nil {
+		step.Lines = append(step.Lines, problem.Message)
+	}
+	if problem != nil || findFailedCluster(d) != nil {
+		step.State = StepBlocked
+	}
+	return step
+}
+
+func nodesStep(d *v1alpha1.ModelDistribution) Step {
+	step := newStep(d, "Nodes", v1alpha1.ConditionPreloaded)
+	if have, wanted := countPreloaded(d); wanted > 0 {
+		count := fmt.Sprintf("%d of %s have it %s", have, table.Count(wanted, "node", "nodes"), tierText(d))
+		step.Lines = slices.Insert(step.Lines, 0, count)
+	} else if step.State == StepDone {
+		step.Lines = []string{"no node has to preload it"}
+	}
+	isReady := meta.IsStatusConditionTrue(d.Status.Conditions, v1alpha1.ConditionReady)
+	if findFailedNodes(d) != nil || isReady && problemWhileReady(d, v1alpha1.ConditionPreloaded) != nil {
+		step.State = StepBlocked
+	}
+	return step
+}
+
+// problemWhileReady returns the condition of this kind among problemsWhileReady, or nil.
+func problemWhileReady(d *v1alpha1.ModelDistribution, kind string) *metav1.Condition {
+	return meta.FindStatusCondition(problemsWhileReady(d), kind)
+}
+
+// Get returns a ModelDistribution of the client's namespace.
+func (c *Client) Get(ctx context.Context, name string) (*v1alpha1.ModelDistribution, error) {
+	return c.get(ctx, selection{c.namespace, name})
+}
+
+// Visible returns the ModelDistributions of all namespaces. If the user has named a namespace, or may not list all, it
+// returns those of one namespace, and its name. The name is also returned with an error.
+func (c *Client) Visible(ctx context.Context) (all []*v1alpha1.ModelDistribution, namespace string, err error) {
+	if !c.fixed {
+		found, err := c.distributions.List(ctx, metav1.ListOptions{})
+		switch {
+		case err == nil:
+			all, err = decodeList(found)
+			return all, "", err
+		case !apierrors.IsForbidden(err):
+			return nil, "", readable(err)
+		}
+	}
+	all, _, err = c.list(ctx, selection{namespace: c.namespace})
+	return all, c.namespace, err
+}
