@@ -2,7 +2,7 @@
 package charts
 
 import (
-	_ "embed" // Chart.yaml
+	_ "embed" // Chart.yaml and values.yaml
 	"fmt"
 
 	"sigs.k8s.io/yaml"
@@ -10,6 +10,12 @@ import (
 
 //go:embed shoal/Chart.yaml
 var chart []byte
+
+//go:embed shoal/values.yaml
+var values string
+
+// Values returns the chart's default values in YAML.
+func Values() []byte { return []byte(values) }
 
 // Version returns Shoal's version as tags and image references have it, such as "v0.1.0".
 func Version() string {

@@ -67,7 +67,7 @@ func root() *cobra.Command {
 	}
 	cmd.SetVersionTemplate(thisRelease().String() + "\n")
 	cmd.AddCommand(images.Commands()...)
-	cmd.AddCommand(distributeCommand(), migrateCommand(), dashboardCommand())
+	cmd.AddCommand(distributeCommand(), migrateCommand(), dashboardCommand(), doctorCommand())
 	cmd.AddCommand(certsCommand(), desiredCommand(), planCommand(), applyCommand(), statusCommand(), explainCommand(), clusterCommand(), uninstallCommand(), versionCommand())
 	cmd.AddCommand(linuxCommands()...)
 	return cmd

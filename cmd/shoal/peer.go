@@ -101,7 +101,7 @@ This needs root and CAP_SYS_ADMIN.`,
 	fl.DurationVar(&f.scrub, "scrub", 7*24*time.Hour, "how often all files on disk are verified again (0: never)")
 	f.Register(cmd, "127.0.0.1:7072")
 	f.registerAliases(fl)
-	cmd.AddCommand(checkCommand(), peerUninstallCommand(), peerBindCommand())
+	cmd.AddCommand(checkCommand(), peerUninstallCommand(), peerBindCommand(), probeCommand())
 	return cmd
 }
 

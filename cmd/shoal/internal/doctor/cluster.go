@@ -1,0 +1,174 @@
+package doctor
+
+import (
+	"cmp"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/version"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/imagevolumes"
+	"github.com/shoal-project/shoal/internal/table"
+)
+
+// enforceLabel is the level of Pod Security in a namespace.
+const enforceLabel = "pod-security.kubernetes.io/enforce"
+
+// peerNodes returns the nodes that would run a peer, as the chart chooses them.
+func peerNodes(nodes []corev1.Node, selector map[string]string) []corev1.Node {
+	return slices.DeleteFunc(slices.Clone(nodes), func(n corev1.Node) bool {
+		isVirtual := n.Labels["type"] == "virtual-kubelet" || n.Labels["eks.amazonaws.com/compute-type"] == "fargate"
+		return n.Labels[corev1.LabelOSStable] != "linux" || isVirtual || !labels.SelectorFromSet(selector).Matches(labels.Set(n.Labels))
+	})
+}
+
+func judgeCluster(r *Report, cfg *Config, f *facts) {
+	if v, err := version.ParseGeneric(f.kubernetes); err == nil && v.LessThan(version.MajorMinor(1, 25)) {
+		r.add(checkCluster, Error, "Kubernetes "+f.kubernetes+" is too old", "upgrade it to 1.25 or later")
+	}
+	if r.skips(f.nodes.err, checkCluster) {
+		return
+	}
+	if !f.isInstalled() && f.hasPeers(cfg) && len(peerNodes(f.nodes.value, cfg.Values.Peer.NodeSelector)) == 0 {
+		r.add(checkCluster, Error, "no node could run a peer", "add a Linux node that is not virtual, or correct the Helm value peer.nodeSelector")
+	}
+	says := "Kubernetes " + f.kubernetes + " with " + table.Count(len(f.nodes.value), "node", "nodes")
+	if !f.isInstalled() {
+		says += "; Shoal is not installed"
+	}
+	r.fine(checkCluster, says)
+}
+
+func judgeAdmission(r *Report, cfg *Config, f *facts) {
+	if !f.hasPeers(cfg) || r.skips(f.refusal.err, checkComponents) {
+		return
+	}
+	if f.refusal.value != "" {
+		r.add(checkComponents, Error, "the cluster refuses the privileged Pods of peers: "+f.refusal.value, fmt.Sprintf(
+			"run kubectl label namespace %s %s=privileged --overwrite, or exempt the namespace from your policy", cfg.Namespace, enforceLabel))
+	}
+	r.fine(checkComponents, "the cluster admits the privileged Pods of peers")
+}
+
+// authorityWarning is how long before its end a certificate authority gets a warning. Shoal replaces its own much earlier.
+const authorityWarning = 30 * 24 * time.Hour
+
+func judgeOwnAuthority(r *Report, cfg *Config, f *facts) {
+	name := cfg.Values.Certificates.ExistingCA
+	switch {
+	case name == "":
+		r.fine(checkCertificates, "Shoal will create its own certificate authority")
+	case r.skips(f.authority.err, checkCertificates):
+	case f.authority.value == nil:
+		r.add(checkCertificates, Error, "there is no Secret "+name+" in "+cfg.Namespace, "create it, or correct the Helm value certificates.existingCA")
+	default:
+		judgeExpiry(r, f.authority.value, "the Secret "+name, f.now)
+	}
+}
+
+func judgeAuthorities(r *Report, cfg *Config, f *facts) {
+	switch {
+	case r.skips(f.authorities.err, checkCertificates):
+	case f.authorities.value == nil:
+		r.add(checkCertificates, Error, "the controller has not written the ConfigMap shoal-ca, so no other Pod starts",
+			"run kubectl logs -n "+cfg.Namespace+" deployment/"+controllerName+", and check the Secret of certificates.existingCA")
+	default:
+		judgeExpiry(r, f.authorities.value, "the ConfigMap shoal-ca", f.now)
+	}
+}
+
+// judgeExpiry judges the authority that ends last. The others are being replaced by it.
+func judgeExpiry(r *Report, certificates []byte, where string, now time.Time) {
+	var end time.Time
+	for block, rest := pem.Decode(certificates); block != nil; block, rest = pem.Decode(rest) {
+		if c, err := x509.ParseCertificate(block.Bytes); err == nil && c.IsCA && c.NotAfter.After(end) {
+			end = c.NotAfter
+		}
+	}
+	const fix = "put a new authority into the Secret of certificates.existingCA; Shoal replaces its own while the controller runs"
+	switch day := end.UTC().Format(time.DateOnly); {
+	case end.IsZero():
+		r.add(checkCertificates, Error, where+" has no certificate of an authority", fix)
+	case now.After(end):
+		r.add(checkCertificates, Error, "the certificate authority in "+where+" has expired on "+day, fix)
+	case end.Sub(now) < authorityWarning:
+		r.add(checkCertificates, Warning, "the certificate authority in "+where+" expires on "+day, fix)
+	default:
+		r.fine(checkCertificates, "the certificate authority is valid until "+day)
+	}
+}
+
+// judgeVolumes says which kinds of volume the cluster has. A missing kind is a problem only if a model needs it.
+func judgeVolumes(r *Report, cfg *Config, f *facts) {
+	if !f.hasPeers(cfg) || r.skips(cmp.Or(f.objects.err, f.kinds.err, f.nodes.err), CheckVolumes) {
+		return
+	}
+	if f.isInstalled() && !f.objects.value[driverPath] {
+		r.add(CheckVolumes, Error, "the CSIDriver csi.shoal.dev is missing, so Pods cannot mount models", helmAgain)
+	}
+	r.fine(CheckVolumes, "CSI: supported")
+	var noFluid string
+	switch {
+	case !f.kinds.value["thinruntimeprofiles"]:
+		noFluid = "the cluster has no Fluid"
+	case f.isInstalled() && f.controllerFlag("fluid-profile") == "":
+		noFluid = "Shoal was installed without it: " + helmAgain + ", with fluid.enabled=true"
+	}
+	judgeKind := func(kind v1alpha1.VolumeKind, whyNot, yes string) {
+		switch users := f.ownModelsWith(kind); {
+		case whyNot == "":
+			r.add(CheckVolumes, OK, string(kind)+": "+yes, "")
+		case len(users) > 0:
+			r.add(CheckVolumes, Error, fmt.Sprintf("%s: needed by %s, but %s", kind, table.Names(users), whyNot), "or set spec.targets.clusters.volume to CSI")
+		default:
+			r.add(CheckVolumes, OK, string(kind)+": not supported; "+whyNot, "")
+		}
+	}
+	if !r.skips(f.imageVolumes.err, CheckVolumes) {
+		able := slices.DeleteFunc(slices.Clone(f.nodes.value), func(n corev1.Node) bool { return !imagevolumes.OnNode(&n) })
+		judgeKind(v1alpha1.VolumeImage, imagevolumes.WhyNot(f.imageVolumes.value, f.nodes.value),
+			fmt.Sprintf("supported on %d of %s", len(able), table.Count(len(f.nodes.value), "node", "nodes")))
+	}
+	judgeKind(v1alpha1.VolumeFluid, noFluid, "supported")
+}
+
+// ownModelsWith returns the ModelDistributions that want a kind of volume in this cluster.
+func (f *facts) ownModelsWith(kind v1alpha1.VolumeKind) (names []string) {
+	isHere := func(c v1alpha1.ClusterStatus) bool { return c.Name == f.controllerFlag("cluster-name") }
+	for _, d := range f.distributions.value {
+		if c := d.Spec.Targets.Clusters; c != nil && c.Volume == kind && slices.ContainsFunc(d.Status.Clusters, isHere) {
+			names = append(names, d.Namespace+"/"+d.Name)
+		}
+	}
+	return names
+}
+
+func judgeSteering(r *Report, cfg *Config, f *facts) {
+	if !f.hasPeers(cfg) || r.skips(cmp.Or(f.objects.err, f.kinds.err), checkSteering) {
+		return
+	}
+	const prefer = "new Pods prefer the nodes that have their model, by "
+	const missing = " is missing, so new Pods do not prefer the nodes that have their model"
+	switch hasWebhook := f.controllerFlag("webhook") != ""; {
+	case !f.isInstalled() && f.kinds.value["mutatingadmissionpolicies"]:
+		r.fine(checkSteering, "supported by admission policies")
+	case !f.isInstalled():
+		r.fine(checkSteering, "supported by a webhook: the API server has to reach port 10250 of Pods")
+	case f.controllerFlag("steer-pods") == "":
+		r.fine(checkSteering, "turned off by the Helm value steering.enabled")
+	case hasWebhook && !f.objects.value[webhookPath]:
+		r.add(checkSteering, Warning, "the MutatingWebhookConfiguration shoal-steering"+missing, helmAgain)
+	case hasWebhook:
+		r.fine(checkSteering, prefer+"a webhook")
+	case !f.objects.value[policyPath]:
+		r.add(checkSteering, Warning, "the MutatingAdmissionPolicyBinding shoal-prefer-nodes"+missing, helmAgain)
+	default:
+		r.fine(checkSteering, prefer+"admission policies")
+	}
+}

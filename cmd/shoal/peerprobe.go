@@ -1,0 +1,98 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"github.com/shoal-project/shoal/cmd/shoal/internal/doctor"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeprobe"
+	"github.com/shoal-project/shoal/internal/disk"
+)
+
+type probeFlags struct {
+	nodeprobe.Config
+	root, dir, podDir string
+	keepFree          keepFree
+	containerd        containerdFiles
+	containerdVersion string
+}
+
+// probeCommand is what the Pods of shoal doctor --probe run.
+func probeCommand() *cobra.Command {
+	var f probeFlags
+	cmd := &cobra.Command{
+		Use: "probe", Short: "Check a node for shoal doctor", Hidden: true, Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			roots, err := x509.SystemCertPool() // those of the image, as hub and mirrors use them
+			if err != nil {
+				return err
+			}
+			roots.AppendCertsFromPEM([]byte(os.Getenv(doctor.ExtraCAsVariable)))
+			f.Client = &http.Client{Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: roots}}}
+			// After this, absolute symbolic links lead where they do on the node.
+			if err := errors.Join(unix.Chroot(f.root), os.Chdir("/")); err != nil {
+				return fmt.Errorf("--root: %w", err)
+			}
+			return nodeprobe.Run(cmd.Context(), f.Config, f.checkFiles(cmd.Context()), cmd.OutOrStdout())
+		},
+	}
+	fl := cmd.Flags()
+	fl.StringVar(&f.root, "root", "/host", "where the node's file system is mounted")
+	fl.StringVar(&f.IP, "ip", "", "address of the node")
+	fl.StringSliceVar(&f.Others, "others", nil, "addresses of other nodes with a probe")
+	fl.StringSliceVar(&f.Ports, "ports", nil, "ports between peers, such as 7072/TCP")
+	fl.StringSliceVar(&f.LoopbackPorts, "loopback-ports", nil, "ports that have to be free on loopback")
+	fl.StringSliceVar(&f.Registries, "registries", nil, "addresses of registries")
+	fl.StringVar(&f.dir, "dir", "", "folder for models, which need not exist")
+	fl.Var(&f.keepFree, "keep-free", keepFreeHelp)
+	fl.StringVar(&f.podDir, "pod-dir", "", "where the kubelet should have the folder of this Pod")
+	fl.StringVar(&f.containerdVersion, "containerd-version", "", "version of containerd (default: do not check it)")
+	f.containerd.register(fl, "", "")
+	return cmd
+}
+
+// checkFiles checks containerd's configuration as shoal peer check does, the kubelet's folder and the disk.
+func (f *probeFlags) checkFiles(ctx context.Context) nodeprobe.Result {
+	result := nodeprobe.Result{Files: map[string]string{}}
+	if f.containerdVersion != "" {
+		if reads, message, err := f.containerd.check(ctx, f.containerdVersion); err != nil {
+			result.Files[doctor.CheckContainerd] = fmt.Sprintf("its configuration cannot be read (%v): correct it, or set peer.containerd.configFile", err)
+		} else if !reads {
+			result.Files[doctor.CheckContainerd] = message
+		}
+	}
+	if _, err := os.Stat(f.podDir); errors.Is(err, fs.ErrNotExist) {
+		result.Files[doctor.CheckVolumes] = "the kubelet does not keep its Pods in " + filepath.Dir(f.podDir) +
+			": set the Helm value peer.kubeletDir to its --root-dir"
+	}
+	var err error
+	if result.Room, err = f.room(); err != nil {
+		result.Files[doctor.CheckDisks] = fmt.Sprintf("%v: correct the Helm value peer.dir", err)
+	}
+	return result
+}
+
+// room returns how many bytes of models fit into --dir.
+func (f *probeFlags) room() (int64, error) {
+	reserve, err := f.keepFree.bytesIn(f.dir)
+	if err != nil {
+		return 0, err
+	}
+	for dir := f.dir; ; dir = filepath.Dir(dir) {
+		if free, err := disk.Free(dir); !errors.Is(err, fs.ErrNotExist) || dir == filepath.Dir(dir) {
+			return free - reserve, err
+		}
+	}
+}
