@@ -211,12 +211,29 @@ certificates:
   # Further certificate authorities in PEM, for registries, buckets and proxies. Set it with `--set-file certificates.extraCAs=ca.crt`
   extraCAs: ""
 
+metrics:
+  # Whether all components, including the peers on the addresses of their nodes, serve their metrics on a port that has nothing else. It has no TLS and no login. See [monitoring](../../docs/monitoring.md)
+  enabled: false
+  # That port
+  port: 7078
+  # Whether the chart has a PodMonitor for the Prometheus Operator
+  podMonitor: false
+  # Whether the chart has a PrometheusRule with [alerts](../../docs/monitoring.md#alerts)
+  alerts: false
+  # Additional labels of these two, by which your Prometheus selects them, such as `{release: kube-prometheus-stack}`
+  labels: {}
+  # Whether the chart has a ConfigMap with a dashboard, for the sidecar of Grafana's chart
+  dashboard: false
+  # Labels by which that sidecar finds it
+  dashboardLabels:
+    grafana_dashboard: "1"
+
 networkPolicy:
   # Whether NetworkPolicies admit only Shoal's own traffic to controller, registry, tracker and mirrors. They also make Shoal work in a namespace that denies all traffic
   enabled: false
-  # Address ranges from which the nodes of the region connect. Empty: all addresses; callers still need a certificate. Leave it empty with Cilium, whose ranges do not match nodes by default
+  # Address ranges from which the nodes of the region connect, and the API server for `shoal dashboard`. Empty: all addresses; callers still need a certificate. Leave it empty with Cilium, whose ranges do not match nodes by default
   nodeCIDRs: []
-  # Who may read metrics on port 7079, as in the `from` of a NetworkPolicy. Empty: nobody
+  # Who may read metrics on port 7079 and on `metrics.port`, as in the `from` of a NetworkPolicy. Empty: nobody
   metricsFrom: []
 
 resourceQuota:

@@ -83,6 +83,8 @@ func TestChartRefuses(t *testing.T) {
 		{"a file name for authorities", "certificates.extraCAs=ca.crt", "at '/certificates/extraCAs'"},
 		{"a key among the authorities", "certificates.extraCAs=BEGIN CERTIFICATE BEGIN PRIVATE KEY", "contains a private key"},
 		{"a number in the environment", "mirror.env[0].name=A,mirror.env[0].value=1", "got number, want string"},
+		{"alerts without metrics", "metrics.alerts=true", "metrics.alerts is set, but metrics.enabled is not"},
+		{"metrics on the peers' port", "metrics.enabled=true,metrics.port=7076", "metrics.port=7076 is another port of Shoal"},
 		{"nothing to install", "hub.enabled=false,member.enabled=false", "hub.enabled and member.enabled are both false"},
 		{"unknown engine", "hub.engine.name=ocm", "at '/hub/engine/name': value must be one of 'direct', 'karmada'"},
 		{"engine without a kubeconfig", "hub.engine.name=karmada", "hub.engine.secret is not"},

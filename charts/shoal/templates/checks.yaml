@@ -54,6 +54,16 @@
 {{- if and (include "shoal.nominates" .) (semverCompare "<1.27.0-0" .Capabilities.KubeVersion.Version) }}
 {{- fail "\n\nsteering.strong needs the scheduling gates of Kubernetes 1.27. Upgrade the cluster, or remove the value." }}
 {{- end }}
+{{- range $name := list "podMonitor" "alerts" }}
+{{- if and (get ($.Values.metrics | default dict) $name) (not (include "shoal.metricsPort" $)) }}
+{{- fail (printf "\n\nmetrics.%s is set, but metrics.enabled is not. Set both." $name) }}
+{{- end }}
+{{- end }}
+{{- with include "shoal.metricsPort" . }}
+{{- if has . (list "7070" "7071" "7072" "7073" "7074" "7077" "7079" "10250" (include "shoal.gossipPort" $) (include "shoal.gossipAPIPort" $)) }}
+{{- fail (printf "\n\nmetrics.port=%s is another port of Shoal: use a free one, such as 7078." .) }}
+{{- end }}
+{{- end }}
 {{- if include "shoal.ownRegion" . }}
 {{- with lookup "apps/v1" "StatefulSet" (include "shoal.namespace" .) "shoal-mirror" }}
 {{- if ne (empty $.Values.mirror.storage.size) (empty .spec.volumeClaimTemplates) }}

@@ -7,7 +7,7 @@ metadata:
 spec:
   selector: {{- include "shoal.selector" (list . "controller") | nindent 4 }}
   ports:
-  - name: https # certificates, reports of packing Jobs, and logins of the built-in registry
+  - name: https # certificates, reports of packing Jobs, logins of the built-in registry, and the list of nodes
     port: 7074
     targetPort: https
 ---
@@ -50,6 +50,7 @@ spec:
         - --listen=:7074
         - --certs=/var/run/shoal/certs
         - --admin=:7079
+        {{- include "shoal.metricsArgs" (list . "") | nindent 8 }}
         - --leader-elect # a controller on a node that was lost may still run
         - --certificate-life={{ .Values.certificates.life }}
         {{- with .Values.certificates.existingCA }}
@@ -136,6 +137,7 @@ spec:
           containerPort: 7074
         - name: admin
           containerPort: 7079
+        {{- include "shoal.metricsPorts" . | nindent 8 }}
         {{- if eq (include "shoal.steers" .) "webhook" }}
         - name: webhook # the firewalls of managed clusters let the control plane reach this port, because kubelets use it
           containerPort: 10250

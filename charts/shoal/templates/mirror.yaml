@@ -118,6 +118,7 @@ spec:
         {{- end }}
         - --listen=:7071
         - --admin=:7079
+        {{- include "shoal.metricsArgs" (list . "") | nindent 8 }}
         - --tracker={{ include "shoal.tracker" . }}
         {{- if include "shoal.hasRegistry" . }}
         - --built-in-registry={{ include "shoal.registry" . }}
@@ -138,6 +139,7 @@ spec:
           containerPort: 7071
         - name: admin
           containerPort: 7079
+        {{- include "shoal.metricsPorts" . | nindent 8 }}
         {{- include "shoal.probes" . | nindent 8 }}
         {{- /* TLS and hashes take more CPU if the node has it. The memory is without the page cache, which the kernel takes back. */}}
         {{- include "shoal.resources" (list . "200m" "256Mi" "mirror") | nindent 8 }}

@@ -52,6 +52,9 @@ spec:
   {{- with $policy.metricsFrom }}
   - ports:
     - {protocol: TCP, port: 7079}
+    {{- with include "shoal.metricsPort" $ }}
+    - {protocol: TCP, port: {{ . }}}
+    {{- end }}
     from: {{- toYaml . | nindent 4 }}
   {{- end }}
   {{- end }}

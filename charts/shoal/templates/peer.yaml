@@ -70,6 +70,7 @@ spec:
         - --zone=$(ZONE)
         - --listen=[$(HOST_IP)]:7072 # the brackets are for IPv6, and do no harm with IPv4
         - --admin=127.0.0.1:7079
+        {{- include "shoal.metricsArgs" (list . "[$(HOST_IP)]") | nindent 8 }}
         - --dir={{ $dir }}
         - --kubelet-dir={{ .Values.peer.kubeletDir }}
         {{- if include "shoal.hasRegistry" . }}
@@ -86,6 +87,9 @@ spec:
         {{- include "shoal.containerdArgs" . | nindent 8 }}
         {{- include "shoal.extraArgs" (list . "peer") | nindent 8 }}
         {{- include "shoal.env" (list . (include "shoal.peerEnv" . | fromYamlArray) "peer") | nindent 8 }}
+        {{- with include "shoal.metricsPorts" . }}
+        ports: {{- . | nindent 8 }}
+        {{- end }}
         startupProbe:
           httpGet:
             host: 127.0.0.1

@@ -99,6 +99,7 @@ spec:
         - --keep-free={{ $values.keepFree | default .Values.peer.keepFree }}
         - --listen=:7077
         - --admin=:7079
+        {{- include "shoal.metricsArgs" (list . "") | nindent 8 }}
         - --hub=https://shoal-controller.{{ include "shoal.namespace" . }}.svc:7074
         - --certs=/var/run/certs
         {{- include "shoal.issuerArgs" . | nindent 8 }}
@@ -109,6 +110,7 @@ spec:
           containerPort: 7077
         - name: admin
           containerPort: 7079
+        {{- include "shoal.metricsPorts" . | nindent 8 }}
         {{- include "shoal.probes" . | nindent 8 }}
         {{- /* It streams, and takes more CPU if the node has it. */}}
         {{- include "shoal.resources" (list . "50m" "64Mi" "registry") | nindent 8 }}

@@ -55,6 +55,7 @@ spec:
         - tracker
         - --listen=:7070
         - --admin=:7079
+        {{- include "shoal.metricsArgs" (list . "") | nindent 8 }}
         - --certs=/var/lib/shoal/certs
         {{- include "shoal.issuerArgs" . | nindent 8 }}
         {{- include "shoal.extraArgs" (list . "tracker") | nindent 8 }}
@@ -64,6 +65,7 @@ spec:
           containerPort: 7070
         - name: admin
           containerPort: 7079
+        {{- include "shoal.metricsPorts" . | nindent 8 }}
         {{- include "shoal.probes" . | nindent 8 }}
         {{- /* Each peer that receives a model sends a few requests per second. The memory records which peer has which pieces. */}}
         {{- include "shoal.resources" (list . "100m" "128Mi" "tracker") | nindent 8 }}
