@@ -143,7 +143,7 @@ race-rest:
 # All checks that take too long for .ci/run, one after the other. Needs root, micromamba, npm and about four hours.
 .PHONY: check-long
 check-long:
-	@set -e; for target in lint-workflows race-rest test-thirdparty test-karmada e2e-full e2e-platforms test-release fuzz soak; do \
+	@set -e; for target in lint-workflows race-rest test-thirdparty test-karmada test-page e2e-full e2e-platforms test-release fuzz soak; do \
 	  $(MAKE) --no-print-directory $$target STRICT=1 FUZZTIME=20s; done
 
 # Measures how fast many nodes get a model over links with a limited rate: real processes in network namespaces. Needs root and
@@ -180,6 +180,7 @@ bench: bin/shoal bin/fanout $(BEFORE:%=bin/releases/%/shoal)
 bench-all: bench bin/sim
 	$(MAKE) --no-print-directory bench-fast ARGS="--out $(RESULTS)/fast.jsonl"
 	$(MAKE) --no-print-directory bench-cluster BENCH='StartTimes|BusyNode' | grep '^Benchmark.*ns/op' >$(RESULTS)/cluster.txt
+	$(MAKE) --no-print-directory bench-dashboard | grep '^Benchmark.*ns/op' >$(RESULTS)/dashboard.txt
 	$(MAKE) --no-print-directory bench-sim-page bench-page
 
 .PHONY: bench-sim-page
@@ -270,16 +271,49 @@ tools:
 e2e: tools
 	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOTEST) -timeout 30m -count 1 ./test/e2e $(ARGS)
 
-# The same, with tests that take too long for CI. Also needs micromamba, which installs llama.cpp, huggingface_hub and Helm 3.
+# The same, with tests that take too long for CI. Also needs Debian, and micromamba for llama.cpp, huggingface_hub and Helm 3.
 LLAMA := bin/llama
 HUB_LIBRARY := bin/hub-library
 FLUID := bin/fluid
 KARMADA := bin/karmada
+PROMETHEUS := bin/prometheus
 .PHONY: e2e-full
-e2e-full: tools $(LLAMA)/installed $(HUB_LIBRARY)/installed $(FLUID)/installed karmada
-	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_LLAMA=$(CURDIR)/$(LLAMA) SHOAL_E2E=full \
+e2e-full: tools $(LLAMA)/installed $(HUB_LIBRARY)/installed $(FLUID)/installed $(PROMETHEUS)/installed karmada
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_LLAMA=$(CURDIR)/$(LLAMA) SHOAL_E2E=full SHOAL_PROMETHEUS=$(CURDIR)/$(PROMETHEUS)/usr/bin \
 	  SHOAL_HUB_LIBRARY=$(CURDIR)/$(HUB_LIBRARY) SHOAL_FLUID=$(CURDIR)/$(FLUID) SHOAL_KARMADA=$(CURDIR)/$(KARMADA) \
 	  $(GOTEST) -timeout 120m -count 1 ./test/e2e $(ARGS)
+
+# The package is only unpacked, because installing it would start a system service.
+$(PROMETHEUS)/installed:
+	rm -rf $(@D) && mkdir -p $(@D)
+	apt-cache show prometheus >/dev/null 2>&1 || apt-get update -qq
+	cd $(@D) && apt-get download -qq prometheus || { echo "run: apt-get update"; exit 1; }
+	cd $(@D) && dpkg-deb --extract prometheus_*.deb . && rm prometheus_*.deb
+	touch $@
+
+# Checks the types of the web page's script, and uses the page in Debian's Chromium: with simulated nodes, and on real clusters.
+# Needs what make e2e needs.
+BROWSER_ENV = SHOAL_BROWSER=1 SHOAL=$(CURDIR)/bin/shoal SHOAL_TOOLS=$(CURDIR)/$(TOOLS)
+PAGE_TEST = $(BROWSER_ENV) $(if $(STRICT),go run ./test/noskip test-page,go test) -timeout 20m -count 1
+.PHONY: test-page screenshots bench-dashboard browser
+test-page: bin/shoal tools browser
+	tsc --noEmit --allowJs --checkJs --strict --target es2022 --module es2022 cmd/shoal/internal/page/files/page.js
+	$(PAGE_TEST) ./test/page $(ARGS)
+	$(PAGE_TEST) -run TestPage ./test/e2e $(ARGS)
+
+# The same. It also writes pictures of the page to bin/screenshots, and renews that of the README.
+screenshots:
+	mkdir -p bin/screenshots
+	SHOAL_SCREENSHOTS=$(CURDIR)/bin/screenshots $(MAKE) --no-print-directory test-page
+	cp bin/screenshots/busy-light.png docs/dashboard.png
+
+# Measures the page with 50 models on 1,000 simulated nodes, in two minutes.
+bench-dashboard: bin/shoal browser
+	@$(BROWSER_ENV) $(GOBENCH) ./test/page
+
+browser:
+	@command -v chromedriver >/dev/null && command -v tsc >/dev/null || \
+	  { apt-get update -qq && apt-get install -qq -y --no-install-recommends chromium chromium-driver fonts-dejavu-core node-typescript; }
 
 # Builds Karmada's programs, and copies the manifests of its API. The first time takes six minutes on two CPUs.
 .PHONY: karmada test-karmada

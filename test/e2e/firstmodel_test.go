@@ -132,6 +132,15 @@ func TestFirstModel(t *testing.T) {
 	}{
 		{"Hub", func(u firstUser, t *testing.T) {
 			first(t, distribute, onHub)
+			u.await(func() error {
+				for _, n := range u.nodesOf(firstModel) {
+					if n.Bytes > firstSize {
+						return nil
+					}
+				}
+				return errors.New("shoal status --nodes lists no node with the model")
+			})
+			u.isHealthy()
 			u.run("kubectl", "delete", "mdist", firstModel) // Retain does not keep what can be packed again
 			u.awaitStored(0, 1<<20)
 		}},
