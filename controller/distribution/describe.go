@@ -89,13 +89,13 @@ func sourceStep(d *v1alpha1.ModelDistribution, f finding) Step {
 
 func imageStep(d *v1alpha1.ModelDistribution, f finding) Step {
 	step := newStep(d, "Image", v1alpha1.ConditionPackaged)
-	if d.Status.Digest != "" {
-		step.Lines = append(step.Lines, table.Digest(d.Status.Digest)+", "+table.Bytes(d.Status.Bytes))
-	} else if text := packingText(d); text != "" {
-		step.Lines = []string{text}
-	}
-	if f.isHeldAt(v1alpha1.ConditionPackaged) {
+	switch progress := packingText(d); {
+	case f.isHeldAt(v1alpha1.ConditionPackaged):
 		step.State = StepBlocked
+	case d.Status.Digest != "":
+		step.Lines = append(step.Lines, table.Digest(d.Status.Digest)+", "+table.Bytes(d.Status.Bytes))
+	case progress != "":
+		step.Lines = []string{progress}
 	}
 	return step
 }
@@ -131,6 +131,9 @@ func clustersStep(d *v1alpha1.ModelDistribution) Step {
 
 func nodesStep(d *v1alpha1.ModelDistribution) Step {
 	step := newStep(d, "Nodes", v1alpha1.ConditionPreloaded)
+	if failures := firstFailures(d); len(failures) > 0 {
+		step.Lines = failures // the condition only counts them
+	}
 	if have, wanted := countPreloaded(d); wanted > 0 {
 		count := fmt.Sprintf("%d of %s have it %s", have, table.Count(wanted, "node", "nodes"), tierText(d))
 		step.Lines = slices.Insert(step.Lines, 0, count)
@@ -142,6 +145,16 @@ func nodesStep(d *v1alpha1.ModelDistribution) Step {
 		step.State = StepBlocked
 	}
 	return step
+}
+
+// firstFailures returns the errors of up to three nodes.
+func firstFailures(d *v1alpha1.ModelDistribution) (lines []string) {
+	for _, c := range d.Status.Clusters {
+		for _, f := range c.Nodes.Failures {
+			lines = append(lines, f.Node+prefixed(": ", f.Message))
+		}
+	}
+	return lines[:min(len(lines), 3)]
 }
 
 // problemWhileReady returns the condition of this kind among problemsWhileReady, or nil.

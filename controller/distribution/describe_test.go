@@ -19,9 +19,13 @@ func TestDescribe(t *testing.T) {
 		"no source": {
 			example(0, withPhase(v1alpha1.PhaseFailed), withCondition("SourceResolved", "Denied", "wrong key")), "bwwww", "wrong key",
 		},
+		"packing fails": {
+			example(1, withPhase(v1alpha1.PhaseFailed), withPacking(v1alpha1.PackingStatus{TotalBytes: 1}), withCondition("Packaged", "Failed", "403")),
+			"dbwww", "403",
+		},
 		"a registry fails": {example(2, withRegistry(1, v1alpha1.RegistryFailed, 0, "no Secret")), "ddbww", "m.cn-beijing/qwen3-8b:v1: Failed: no Secret"},
 		"a cluster fails":  {example(3, withCluster(0, false, "no driver", v1alpha1.NodesStatus{})), "dddbw", "beijing: not ready: no driver"},
-		"a node fails":     {example(6, withCluster(0, true, "", failedNode)), "ddddb", "3 of 6 nodes have it in memory"},
+		"a node fails":     {example(6, withCluster(0, true, "", failedNode)), "ddddb", "3 of 6 nodes have it in memory\nn: full"},
 		"ready":            {example(6), "ddddd", "5a5a5a5a5a5a, 16GiB"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -66,9 +66,9 @@ func TestPage(t *testing.T) {
 	b.Shows("#answers", "2 models, 4 nodes", "8 in memory", "Nothing")
 	u.photograph("idle")
 
-	u.followTransfer()
-	u.seeFailures()
-	u.lackRights()
+	t.Run("Transfer", func(t *testing.T) { u.in(t).followTransfer() })
+	t.Run("Failures", func(t *testing.T) { u.in(t).seeFailures() })
+	t.Run("Rights", func(t *testing.T) { u.in(t).lackRights() })
 
 	b.Open(u.dashboard("--kubeconfig", contexts, "--context", "west")) // a member has no ModelDistributions
 	b.Shows("#models", "default.bge-small Ready", "1 of 1 node")
@@ -88,6 +88,13 @@ func TestPage(t *testing.T) {
 }
 
 const registryMarkup = `<img src=x onerror=alert(1)><b>denied</b>`
+
+// in returns the same watcher for a subtest.
+func (u watcher) in(t *testing.T) watcher {
+	i := *u.installation
+	i.t, u.installation, u.browser = t, &i, u.browser.In(t)
+	return u
+}
 
 // dashboard starts shoal dashboard, and returns the address of its page.
 func (u watcher) dashboard(args ...string) string {
@@ -198,7 +205,7 @@ func (u watcher) seeFailures() {
 	u.add("gemma-small", 30<<20)
 	b.Open(u.url + "?model=default.gemma-small")
 	b.Shows("#way .blocked", "Nodes blocked", small, "no room for the model")
-	b.Shows("#answers", "1 model needs help", "Which disk fills next? "+small)
+	b.Shows("#answers", "1 model needs help default/gemma-small: "+small, "Which disk fills next? "+small)
 	b.Shows("#models tr[data-key='default.gemma-small']", "3 in memory, 1 failed")
 	u.photograph("failing")
 	u.expect(u.run("bin/shoal", "status", "gemma-small", "--nodes"), small, "failed", "no room for the model")

@@ -2,9 +2,10 @@ package nodeview
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"io"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -51,18 +52,16 @@ func NewClient(config *rest.Config, namespace string) (*Client, error) {
 }
 
 // Fleet returns the nodes of the cluster and, on a hub, those of its members. Errors say what to do.
-func (c *Client) Fleet(ctx context.Context) (Fleet, error) { return c.get(ctx, "", maxFleet) }
+func (c *Client) Fleet(ctx context.Context) (Fleet, error) { return c.get(ctx, false, maxFleet) }
 
-func (c *Client) get(ctx context.Context, own string, limit int64) (Fleet, error) {
+// get leaves out the members of a hub if own is true.
+func (c *Client) get(ctx context.Context, own bool, limit int64) (Fleet, error) {
 	token, err := c.currentToken(ctx)
 	if err != nil {
 		return Fleet{}, c.explain(err)
 	}
 	request := c.core.RESTClient().Get().Namespace(c.namespace).Resource("services").Name(service).SubResource("proxy").
-		Suffix(Path).SetHeader(tokenHeader, token).MaxRetries(0)
-	if own != "" {
-		request = request.Param("own", own)
-	}
+		Suffix(Path).SetHeader(tokenHeader, token).Param("own", strconv.FormatBool(own)).MaxRetries(0)
 	body, err := request.Stream(ctx)
 	if err != nil {
 		if apierrors.IsUnauthorized(err) {
@@ -71,10 +70,6 @@ func (c *Client) get(ctx context.Context, own string, limit int64) (Fleet, error
 		return Fleet{}, c.explain(err)
 	}
 	defer body.Close()
-	return read(body, limit)
-}
-
-func read(body io.Reader, limit int64) (Fleet, error) {
 	raw, err := stream.ReadAll(body, limit)
 	if err != nil {
 		return Fleet{}, fmt.Errorf("the controller's answer: %w", err)
@@ -114,7 +109,7 @@ func (DeniedError) Error() string {
 
 // explain returns what an error of the API server or of its proxy means.
 func (c *Client) explain(err error) error {
-	status, answered := err.(apierrors.APIStatus) //nolint:errorlint // client-go does not wrap it
+	status, answered := errors.AsType[*apierrors.StatusError](err)
 	switch {
 	case apierrors.IsForbidden(err):
 		return DeniedError{}

@@ -161,7 +161,7 @@ func (s *Server) member(c clusters.Cluster) (*member, error) {
 
 // readMember returns the nodes of the client's own cluster.
 func (c *Client) readMember(ctx context.Context) (Cluster, time.Duration) {
-	fleet, err := c.get(ctx, "true", maxMember)
+	fleet, err := c.get(ctx, true, maxMember)
 	switch {
 	case err != nil:
 		return unknown(err), minKeep

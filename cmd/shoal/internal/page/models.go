@@ -29,6 +29,8 @@ type model struct {
 	Summary, Advice string
 	Steps           []distribution.Step
 	Counts          counts
+	// FromStatus means that Counts has numbers from the status, because the nodes of a cluster are not known.
+	FromStatus bool
 
 	distribution      *v1alpha1.ModelDistribution // may be nil
 	reference         string
@@ -40,6 +42,17 @@ type model struct {
 // urgency is lowest for the models that a person should see first.
 func (m *model) urgency() int {
 	return slices.Index([]tone{toneBad, toneBusy, tonePlain, toneGood}, m.Tone)
+}
+
+// obstacle returns what holds the model back. The summary of a model that is Ready begins with what works.
+func (m *model) obstacle() string {
+	isReady := m.distribution != nil && m.distribution.Status.Phase == v1alpha1.PhaseReady
+	for _, step := range m.Steps {
+		if isReady && step.State == distribution.StepBlocked && len(step.Lines) > 0 {
+			return step.Lines[len(step.Lines)-1]
+		}
+	}
+	return m.Summary
 }
 
 // counts are numbers of nodes.
@@ -134,6 +147,7 @@ func (m *model) describeDistribution(fleet nodeview.Fleet) {
 	for _, status := range m.distribution.Status.Clusters {
 		if !slices.ContainsFunc(fleet.Clusters, func(c nodeview.Cluster) bool { return c.Name == status.Name && c.Error == "" }) {
 			m.Counts.addStatus(status)
+			m.FromStatus = m.FromStatus || status.Nodes.Wanted > 0
 		}
 	}
 	waits := slices.ContainsFunc(m.Steps, func(s distribution.Step) bool { return s.State == distribution.StepWaiting })

@@ -62,7 +62,7 @@ func TestView(t *testing.T) {
 		shows, hides []string
 	}{
 		"everything": {shows: []string{
-			"2 models, 30 nodes", "team/m Pending 30 in memory, 2 on disk, 2 waiting, 1 failed", "west: only counts",
+			"2 models, 30 nodes", "team/m Pending 30 in memory, 2 on disk, 2 waiting, 1 failed, as last reported", "west: only counts",
 			"Which disk fills next? n07 It has room for 3GiB more.", "n29 east ✕ n00", "failed <b>full</b>", "1 to 25 of 30",
 		}},
 		"one model":     {query: "model=team.m", shows: []string{"The way of team/m", "2 Pods have mounted it", "Node Cluster team/m n29"}},

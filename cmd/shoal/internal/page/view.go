@@ -1,6 +1,7 @@
 package page
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -83,7 +84,9 @@ func listNotices(d *Data) (all []notice) {
 	} else if d.Namespace != "" {
 		all = append(all, notice{tonePlain, "Models", "only those of the namespace " + d.Namespace + " are shown"})
 	}
-	if d.FleetErr != nil {
+	if errors.Is(d.FleetErr, nodeview.DeniedError{}) {
+		all = append(all, notice{tonePlain, "Nodes", d.FleetErr.Error()})
+	} else if d.FleetErr != nil {
 		all = append(all, notice{toneBad, "Nodes", d.FleetErr.Error()})
 	}
 	var indirect []string
@@ -140,7 +143,7 @@ func lateAnswer(models []*model, transfers []transfer, c choice) answer {
 	}
 	if bad := with(toneBad); len(bad) > 0 {
 		a.Head, a.Tone = table.Count(len(bad), "model needs", "models need")+" help", toneBad
-		a.Text, a.Link = bad[0].Name+": "+bad[0].Summary, c.With("model", bad[0].ID)+"#way"
+		a.Text, a.Link = bad[0].Name+": "+bad[0].obstacle(), c.With("model", bad[0].ID)+"#way"
 		return a
 	}
 	busy := with(toneBusy)
