@@ -100,6 +100,15 @@ func gather(ctx context.Context, cfg *Config) (*facts, error) {
 }
 
 func (f *facts) gatherInstalled(ctx context.Context, cfg *Config) {
+	// A new tracker needs up to 12 s to hear from all nodes. If that time is over, the checks say so.
+	const settling = 15 * time.Second
+	_ = wait.PollUntilContextTimeout(ctx, time.Second, settling, true, func(context.Context) (bool, error) {
+		f.fleet = known(cfg.Nodes.Fleet(ctx))
+		return !slices.ContainsFunc(f.fleet.value.Clusters, func(c nodeview.Cluster) bool { return c.Error == "" && !c.Settled }), nil
+	})
+	if again, err := listWorkloads(ctx, cfg); err == nil && len(again) > 0 { // Pods may have become ready meanwhile
+		f.workloads = again
+	}
 	pods, err := cfg.Kube.CoreV1().Pods(cfg.Namespace).List(ctx, metav1.ListOptions{LabelSelector: partOfShoal})
 	if f.pods.err = err; err == nil {
 		f.pods.value = pods.Items
@@ -118,12 +127,6 @@ func (f *facts) gatherInstalled(ctx context.Context, cfg *Config) {
 	if f.controllerFlag("hub") != "false" {
 		f.distributions.value, _, f.distributions.err = cfg.Distributions.Visible(ctx)
 	}
-	// A new tracker needs up to 12 s to hear from all nodes. If that time is over, the checks say so.
-	const settling = 15 * time.Second
-	_ = wait.PollUntilContextTimeout(ctx, time.Second, settling, true, func(context.Context) (bool, error) {
-		f.fleet = known(cfg.Nodes.Fleet(ctx))
-		return !slices.ContainsFunc(f.fleet.value.Clusters, func(c nodeview.Cluster) bool { return c.Error == "" && !c.Settled }), nil
-	})
 }
 
 func dryRun() metav1.CreateOptions { return metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}} }
