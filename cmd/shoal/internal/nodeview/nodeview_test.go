@@ -49,6 +49,7 @@ b     east     arriving   1GiB of 4GiB  20MiB/s  2m34s  1 node, 75% from peers  
 c     east     failed     0B of 4GiB    -        -      -                       no [2J room
 e     east     unknown    -             -        -      -                       ` + Silence + `
 Nodes of cluster west may be missing: it does not answer
+It is not Ready: shoal explain m -n default says why.
 `
 	var text, raw strings.Builder
 	nodes := example().NodesOf(d)

@@ -23,6 +23,8 @@ type ModelNodes struct {
 	Nodes     []Copy `json:"nodes"`
 	// Incomplete are the model's clusters whose nodes may be missing.
 	Incomplete []Gap `json:"incomplete,omitempty"`
+
+	isReady bool
 }
 
 // Gap is why the nodes of a cluster may be missing.
@@ -33,7 +35,7 @@ type Gap struct {
 
 // NodesOf returns the nodes that have the model of d, or should have it.
 func (f Fleet) NodesOf(d *v1alpha1.ModelDistribution) ModelNodes {
-	found := ModelNodes{Namespace: d.Namespace, Name: d.Name, Nodes: []Copy{}}
+	found := ModelNodes{Namespace: d.Namespace, Name: d.Name, Nodes: []Copy{}, isReady: d.Status.Phase == v1alpha1.PhaseReady}
 	for _, status := range d.Status.Clusters {
 		i := slices.IndexFunc(f.Clusters, func(c Cluster) bool { return c.Name == status.Name })
 		if i < 0 {
@@ -66,6 +68,9 @@ func (m ModelNodes) Print(out io.Writer, asJSON bool) error {
 	}
 	for _, gap := range m.Incomplete {
 		fmt.Fprintln(&text, table.OneLine("Nodes of cluster "+gap.Cluster+" may be missing: "+gap.Message))
+	}
+	if !m.isReady {
+		fmt.Fprintf(&text, "It is not Ready: shoal explain %s -n %s says why.\n", m.Name, m.Namespace)
 	}
 	_, err := io.WriteString(out, text.String())
 	return err
