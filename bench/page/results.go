@@ -15,10 +15,11 @@ import (
 
 // measured are all raw results. The template calls its methods.
 type measured struct {
-	fast    []results.Line
-	Fanout  []fanoutRun
-	sims    []simulation
-	Cluster map[string]float64 // metrics of make bench-cluster, by unit
+	fast      []results.Line
+	Fanout    []fanoutRun
+	sims      []simulation
+	Cluster   map[string]float64 // metrics of make bench-cluster, by unit
+	Dashboard map[string]float64 // the same for make bench-dashboard
 }
 
 // fanoutRun is a line of bench/fanout. It is a baseline, measured without Shoal, if it has a Name.
@@ -48,11 +49,12 @@ type simulation struct {
 }
 
 func readResults(dir string) (m measured, err error) {
-	var errs [4]error
+	var errs [5]error
 	m.fast, errs[0] = results.Read[results.Line](filepath.Join(dir, "fast.jsonl"))
 	m.Fanout, errs[1] = results.Read[fanoutRun](filepath.Join(dir, "fanout.jsonl"))
 	m.sims, errs[2] = results.Read[simulation](filepath.Join(dir, "sim.jsonl"))
 	m.Cluster, errs[3] = readMetrics(filepath.Join(dir, "cluster.txt"))
+	m.Dashboard, errs[4] = readMetrics(filepath.Join(dir, "dashboard.txt"))
 	return m, errors.Join(errs[:]...)
 }
 

@@ -60,3 +60,20 @@ func BenchmarkPage(b *testing.B) {
 	b.ReportMetric(slices.Max(loads), "page_usable_s")
 	b.ReportMetric(with/without, "page_tracker_cpu")
 }
+
+// BenchmarkReply measures the tracker's CPU time for one list of these nodes. The ratio of BenchmarkPage varies by more than
+// these replies cost.
+func BenchmarkReply(b *testing.B) {
+	const replies = 200
+	r := newLargeRegion(b)
+	r.reportAll(b, largeNodes)
+	before, err := r.tracker.CPU()
+	must(b, err)
+	for range replies {
+		_, err := r.client.Nodes(b.Context())
+		must(b, err)
+	}
+	after, err := r.tracker.CPU()
+	must(b, err)
+	b.ReportMetric(1000*(after-before)/replies, "page_reply_ms")
+}
