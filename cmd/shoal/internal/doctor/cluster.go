@@ -36,7 +36,8 @@ func judgeCluster(r *Report, cfg *Config, f *facts) {
 		return
 	}
 	if !f.isInstalled() && f.hasPeers(cfg) && len(peerNodes(f.nodes.value, cfg.Values.Peer.NodeSelector)) == 0 {
-		r.add(checkCluster, Error, "no node could run a peer", "add a Linux node that is not virtual, or correct the Helm value peer.nodeSelector")
+		r.add(checkCluster, Error, "no node could run a peer",
+			"add a Linux node that is not virtual, or correct the Helm value peer.nodeSelector")
 	}
 	says := "Kubernetes " + f.kubernetes + " with " + table.Count(len(f.nodes.value), "node", "nodes")
 	if !f.isInstalled() {
@@ -51,7 +52,8 @@ func judgeAdmission(r *Report, cfg *Config, f *facts) {
 	}
 	if f.refusal.value != "" {
 		r.add(checkComponents, Error, "the cluster refuses the privileged Pods of peers: "+f.refusal.value, fmt.Sprintf(
-			"run kubectl label namespace %s %s=privileged --overwrite, or exempt the namespace from your policy", cfg.Namespace, enforceLabel))
+			"run kubectl label namespace %s %s=privileged --overwrite, or exempt the namespace from your policy",
+			cfg.Namespace, enforceLabel))
 	}
 	r.fine(checkComponents, "the cluster admits the privileged Pods of peers")
 }
@@ -66,7 +68,8 @@ func judgeOwnAuthority(r *Report, cfg *Config, f *facts) {
 		r.fine(checkCertificates, "Shoal will create its own certificate authority")
 	case r.skips(f.authority.err, checkCertificates):
 	case f.authority.value == nil:
-		r.add(checkCertificates, Error, "there is no Secret "+name+" in "+cfg.Namespace, "create it, or correct the Helm value certificates.existingCA")
+		r.add(checkCertificates, Error, "there is no Secret "+name+" in "+cfg.Namespace,
+			"create it, or correct the Helm value certificates.existingCA")
 	default:
 		judgeExpiry(r, f.authority.value, "the Secret "+name, f.now)
 	}
@@ -125,7 +128,8 @@ func judgeVolumes(r *Report, cfg *Config, f *facts) {
 		case whyNot == "":
 			r.add(CheckVolumes, OK, string(kind)+": "+yes, "")
 		case len(users) > 0:
-			r.add(CheckVolumes, Error, fmt.Sprintf("%s: needed by %s, but %s", kind, table.Names(users), whyNot), "or set spec.targets.clusters.volume to CSI")
+			r.add(CheckVolumes, Error, fmt.Sprintf("%s: needed by %s, but %s", kind, table.Names(users), whyNot),
+				"or set spec.targets.clusters.volume to CSI")
 		default:
 			r.add(CheckVolumes, OK, string(kind)+": not supported; "+whyNot, "")
 		}

@@ -158,7 +158,8 @@ func discoverKinds(cfg *Config) (map[string]bool, error) {
 
 // findElsewhere returns another namespace with a controller, or "" if the user sees none.
 func findElsewhere(ctx context.Context, cfg *Config) string {
-	list, err := cfg.Kube.AppsV1().Deployments("").List(ctx, metav1.ListOptions{LabelSelector: partOfShoal, FieldSelector: "metadata.name=" + controllerName})
+	controllers := metav1.ListOptions{LabelSelector: partOfShoal, FieldSelector: "metadata.name=" + controllerName}
+	list, err := cfg.Kube.AppsV1().Deployments("").List(ctx, controllers)
 	if err != nil || len(list.Items) == 0 {
 		return ""
 	}

@@ -24,7 +24,8 @@ func judgeProbes(r *Report, cfg *Config, f *facts) {
 			failures.add("a Pod with Shoal's image does not work: "+p.failure, p.node.Name)
 		}
 	}
-	r.addEach(checkComponents, Error, failures, "if the node cannot pull the image, correct the Helm values under image, or import it on the node")
+	r.addEach(checkComponents, Error, failures,
+		"if the node cannot pull the image, correct the Helm values under image, or import it on the node")
 	err := f.probes.err
 	if err == nil && len(failures) > 0 {
 		err = errors.New("no probe has run")

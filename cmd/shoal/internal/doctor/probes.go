@@ -50,7 +50,8 @@ func chooseNodes(nodes []corev1.Node, limit int) (chosen []corev1.Node) {
 	kinds := map[string][]corev1.Node{}
 	for _, n := range nodes {
 		if info := n.Status.NodeInfo; scheduling.NodeIsUp(&n) && nodeIP(&n) != "" {
-			kind := fmt.Sprint(n.Labels[corev1.LabelTopologyZone], n.Labels[corev1.LabelInstanceTypeStable], info.OSImage, info.ContainerRuntimeVersion)
+			kind := fmt.Sprint(n.Labels[corev1.LabelTopologyZone], n.Labels[corev1.LabelInstanceTypeStable],
+				info.OSImage, info.ContainerRuntimeVersion)
 			kinds[kind] = append(kinds[kind], n)
 		}
 	}

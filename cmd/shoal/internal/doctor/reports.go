@@ -107,7 +107,9 @@ func judgeUnheard(r *Report, c *nodeview.Cluster, f *facts) {
 	var unheard []string
 	for i := range f.pods.value {
 		p := &f.pods.value[i]
-		if since := readySince(p); p.Labels[componentLabel] == "peer" && since != nil && f.now.Sub(since.Time) > reportDelay && !heard[p.Spec.NodeName] {
+		since := readySince(p)
+		isDue := since != nil && f.now.Sub(since.Time) > reportDelay
+		if p.Labels[componentLabel] == "peer" && isDue && !heard[p.Spec.NodeName] {
 			unheard = append(unheard, p.Spec.NodeName)
 		}
 	}

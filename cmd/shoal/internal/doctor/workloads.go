@@ -42,7 +42,8 @@ func listWorkloads(ctx context.Context, cfg *Config) ([]workload, error) {
 		return nil, err
 	}
 	var refusals []corev1.Event
-	if list, err := cfg.Kube.CoreV1().Events(cfg.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "reason=FailedCreate"}); err == nil {
+	failed := metav1.ListOptions{FieldSelector: "reason=FailedCreate"}
+	if list, err := cfg.Kube.CoreV1().Events(cfg.Namespace).List(ctx, failed); err == nil {
 		refusals = list.Items // without them, the finding only lacks its reason
 	}
 	slices.SortFunc(refusals, func(a, b corev1.Event) int { return a.LastTimestamp.Compare(b.LastTimestamp.Time) })
@@ -122,7 +123,8 @@ func judgeComponents(r *Report, cfg *Config, f *facts) {
 		ready += int(w.ready)
 		switch {
 		case w.wanted == 0 && w.name == peerName:
-			r.add(checkComponents, Error, "no node runs a peer", "correct the Helm values peer.nodeSelector, peer.tolerations and peer.affinity")
+			r.add(checkComponents, Error, "no node runs a peer",
+				"correct the Helm values peer.nodeSelector, peer.tolerations and peer.affinity")
 		case w.wanted == 0:
 			r.add(checkComponents, Error, w.name+" is scaled to 0", helmAgain)
 		case w.ready < w.wanted:
@@ -131,7 +133,8 @@ func judgeComponents(r *Report, cfg *Config, f *facts) {
 			if why := cmp.Or(firstNotReady(f.pods.value, component), w.refusal); why != "" {
 				says += ": " + why
 			}
-			r.add(checkComponents, Error, says, fmt.Sprintf("run kubectl describe pods -n %s -l %s=%s", cfg.Namespace, componentLabel, component))
+			r.add(checkComponents, Error, says,
+				fmt.Sprintf("run kubectl describe pods -n %s -l %s=%s", cfg.Namespace, componentLabel, component))
 		}
 	}
 	for _, kind := range []string{"modeldistributions", "modelreplicas", "modeldeliveries"} {
@@ -223,7 +226,8 @@ func judgeVersions(r *Report, cfg *Config, f *facts) {
 		}
 	}
 	if len(releases) > 1 {
-		r.add(checkVersions, Warning, "the components are of different releases: "+releases.String(), "finish the upgrade in the order of docs/upgrade.md")
+		r.add(checkVersions, Warning, "the components are of different releases: "+releases.String(),
+			"finish the upgrade in the order of docs/upgrade.md")
 	} else if releases[cfg.Version] == nil {
 		says := fmt.Sprintf("this program is %s, and the cluster runs %s", cfg.Version, f.fleet.value.Version)
 		r.add(checkVersions, Warning, says, "use the program of the cluster's release")

@@ -196,7 +196,8 @@ func (m *model) describeNodes() {
 		m.Label, m.Tone, m.Summary = "Failed", toneBad, "The mirror cannot read it: "+m.mirrorError
 	case failed > 0:
 		nodes.State = distribution.StepBlocked
-		m.Label, m.Tone, m.Summary = "Failed", toneBad, fmt.Sprintf("%d of %s cannot get the model.", failed, table.Count(all, "node", "nodes"))
+		m.Label, m.Tone = "Failed", toneBad
+		m.Summary = fmt.Sprintf("%d of %s cannot get the model.", failed, table.Count(all, "node", "nodes"))
 	}
 	m.Steps = []distribution.Step{registry, nodes}
 }
@@ -204,7 +205,9 @@ func (m *model) describeNodes() {
 // addPods adds the last step of the model's way.
 func (m *model) addPods() {
 	step := distribution.Step{Name: "Pods", State: distribution.StepDone}
-	if slices.ContainsFunc(m.Steps, func(s distribution.Step) bool { return s.Name != "Nodes" && s.State != distribution.StepDone }) && m.pods == 0 {
+	// Pods do not wait for the preload.
+	isOpen := func(s distribution.Step) bool { return s.Name != "Nodes" && s.State != distribution.StepDone }
+	if slices.ContainsFunc(m.Steps, isOpen) && m.pods == 0 {
 		step.State = distribution.StepWaiting
 	}
 	switch d := m.distribution; {
@@ -214,7 +217,8 @@ func (m *model) addPods() {
 		step.Lines = []string{table.Count(m.pods, "Pod has", "Pods have") + " mounted it"}
 	}
 	if m.waitingPods > 0 {
-		step.State, step.Lines = distribution.StepWaiting, append(step.Lines, table.Count(m.waitingPods, "Pod waits", "Pods wait")+" for it")
+		step.State = distribution.StepWaiting
+		step.Lines = append(step.Lines, table.Count(m.waitingPods, "Pod waits", "Pods wait")+" for it")
 	}
 	m.Steps = append(m.Steps, step)
 }

@@ -46,8 +46,9 @@ type cell struct {
 // Cells returns one cell for each model.
 func (n node) Cells(models []*model) []cell {
 	all, known := make([]cell, len(models)), places()
+	byName := func(use wire.ModelUse, id string) int { return cmp.Compare(use.Name, id) }
 	for i, m := range models {
-		k, ok := slices.BinarySearchFunc(n.Cluster.Models, m.ID, func(use wire.ModelUse, id string) int { return cmp.Compare(use.Name, id) })
+		k, ok := slices.BinarySearchFunc(n.Cluster.Models, m.ID, byName)
 		if !ok {
 			continue
 		}

@@ -157,7 +157,8 @@ func lateAnswer(models []*model, transfers []transfer, c choice) answer {
 		sum.BytesPerSecond, sum.SecondsLeft = sum.BytesPerSecond+t.BytesPerSecond, max(sum.SecondsLeft, t.SecondsLeft)
 	}
 	if sum.SecondsLeft > 0 {
-		a.Text = fmt.Sprintf("%s at %s together. The slowest has %s left.", table.Count(len(transfers), "transfer", "transfers"), sum.Rate(), sum.Left())
+		a.Text = fmt.Sprintf("%s at %s together. The slowest has %s left.",
+			table.Count(len(transfers), "transfer", "transfers"), sum.Rate(), sum.Left())
 		a.Link = "#transfers"
 	}
 	return a
