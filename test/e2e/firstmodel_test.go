@@ -133,12 +133,13 @@ func TestFirstModel(t *testing.T) {
 		{"Hub", func(u firstUser, t *testing.T) {
 			first(t, distribute, onHub)
 			u.await(func() error {
-				for _, n := range u.nodesOf(firstModel) {
+				nodes := u.nodesOf(firstModel) // the Pod has ended, and its copy stays
+				for _, n := range nodes {
 					if n.Bytes > firstSize {
 						return nil
 					}
 				}
-				return errors.New("shoal status --nodes lists no node with the model")
+				return fmt.Errorf("shoal status --nodes lists no node with the model: %+v", nodes)
 			})
 			u.isHealthy()
 			u.run("kubectl", "delete", "mdist", firstModel) // Retain does not keep what can be packed again

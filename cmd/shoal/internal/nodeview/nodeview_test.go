@@ -62,6 +62,14 @@ It is not Ready: shoal explain m -n default says why.
 	}
 }
 
+func TestSizeOfUnusedCopy(t *testing.T) {
+	d := &v1alpha1.ModelDistribution{}
+	d.Status.Bytes, d.Status.Clusters = 7, []v1alpha1.ClusterStatus{{Name: "east", Replica: "team.other"}}
+	if got := example().NodesOf(d).Nodes[0]; got.State != "on disk" || got.Bytes != 7 || got.Total != 7 {
+		t.Errorf("%+v", got)
+	}
+}
+
 // useAll calls everything that indexes the lists of an answer.
 func useAll(raw []byte) bool {
 	fleet, err := Parse(raw)

@@ -46,7 +46,12 @@ func (f Fleet) NodesOf(d *v1alpha1.ModelDistribution) ModelNodes {
 		if !c.Settled {
 			found.Incomplete = append(found.Incomplete, Gap{c.Name, cmp.Or(c.Error, Settling)})
 		}
-		found.Nodes = append(found.Nodes, c.Copies(func(model string, _ wire.Place) bool { return model == status.Replica })...)
+		for _, one := range c.Copies(func(model string, _ wire.Place) bool { return model == status.Replica }) {
+			if one.Place == wire.PlaceDisk && one.Total == 0 { // nodes report no size for a copy that nothing uses
+				one.Bytes, one.Total = d.Status.Bytes, d.Status.Bytes
+			}
+			found.Nodes = append(found.Nodes, one)
+		}
 	}
 	return found
 }
