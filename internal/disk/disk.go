@@ -16,7 +16,10 @@ func RemoveTree(dir string) error {
 		if err != nil || !d.IsDir() {
 			return err
 		}
-		return os.Chmod(path, 0o700)
+		if err := os.Chmod(path, 0o700); !CannotChmod(err) {
+			return err
+		}
+		return nil // RemoveAll fails if it matters
 	})
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

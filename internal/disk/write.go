@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"crypto/rand"
 	"errors"
 	"io/fs"
 	"os"
@@ -28,13 +29,16 @@ func WriteFileNoSync(name string, content []byte, mode fs.FileMode) error {
 }
 
 func replace(name string, content []byte, mode fs.FileMode, sync bool) error {
-	f, err := os.CreateTemp(filepath.Dir(name), TempPrefix)
+	temp := filepath.Join(filepath.Dir(name), TempPrefix+rand.Text())
+	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
 	if err != nil {
 		return err
 	}
 	_, err = f.Write(content)
 	if err == nil {
-		err = f.Chmod(mode)
+		if err = f.Chmod(mode); CannotChmod(err) { // it only undoes the umask
+			err = nil
+		}
 	}
 	if err == nil && sync {
 		err = f.Sync()

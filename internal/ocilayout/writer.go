@@ -13,6 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/stream"
 )
 
@@ -25,6 +26,9 @@ type Writer struct {
 	work   string // the folder for unfinished files
 	lock   *flock.Flock
 }
+
+// Locked reports whether other Writers are kept out. Some file systems have no locks.
+func (w *Writer) Locked() bool { return w.lock.Locked() }
 
 // target is a folder or an archive that is being written.
 type target interface {
@@ -67,7 +71,10 @@ func (w *Writer) lockWork() error {
 	}
 	w.lock = flock.New(filepath.Join(w.work, "lock"))
 	locked, err := w.lock.TryLock()
-	if err == nil && !locked {
+	switch {
+	case disk.CannotLock(err):
+		return nil
+	case err == nil && !locked:
 		return errors.New("another copy writes it: wait for it or stop it")
 	}
 	return err

@@ -65,7 +65,7 @@ type PackConfig struct {
 	// files, that image is the result, unless Expect asks for another one.
 	KeepTag bool
 	// StateDir is where the progress is saved, so that an interrupted Pack can be resumed. If it is
-	// empty, nothing is saved.
+	// empty, nothing is saved. If it cannot be written, that is only a warning.
 	StateDir string
 	// Parallel is the number of layers that are packed at once. Each one takes 8 MiB of memory. 0
 	// means 4.
@@ -134,7 +134,7 @@ func Pack(ctx context.Context, cfg PackConfig) (*PackResult, error) {
 		p.log = slog.New(slog.DiscardHandler)
 	}
 	p.dest = newDestination(cfg.Target, p.log, cfg.Warn)
-	folder, err := openStateFolder(cfg.StateDir, "pack", p.target.Name()+":"+cfg.Tag)
+	folder, err := p.dest.openState(cfg.StateDir, "pack", cfg.Tag)
 	if err != nil {
 		return nil, err
 	}
@@ -280,7 +280,7 @@ func parallelOr(configured int) int {
 // keepChecksums passes the checksums of a layer's files to the source, if it is a ChecksumKeeper.
 func (p *packer) keepChecksums(l model.Layer) {
 	keeper, ok := p.source.(ChecksumKeeper)
-	if !ok {
+	if !ok || p.state.failed.Load() { // the checksums are usually kept on the same disk
 		return
 	}
 	sums := make(map[string]digest.Digest, len(l.Files))

@@ -101,9 +101,7 @@ func (p *packer) uploadLayer(ctx context.Context, i int, state *layerState) (mod
 	if err := p.dest.pushDocument(ctx, model.Document{Desc: layer.HashesDescriptor(), Raw: raw}); err != nil {
 		return model.Layer{}, err
 	}
-	if err := state.saveDone(layer); err != nil {
-		return model.Layer{}, fmt.Errorf("save the progress of the pack: %w", err)
-	}
+	p.state.noteSaved(state.saveDone(layer))
 	p.keepChecksums(layer)
 	p.reportProgress(i, layer.Size, false)
 	return layer, nil
@@ -146,7 +144,10 @@ func (u *layerUpload) markAt(p *position) *upload.Mark {
 			}
 			return stream, nil
 		},
-		Save: func(location string) error { return u.state.saveProgress(location, p) },
+		Save: func(location string) error {
+			u.packer.state.noteSaved(u.state.saveProgress(location, p))
+			return nil
+		},
 	}
 }
 

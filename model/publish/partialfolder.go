@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"syscall"
 	"time"
 
 	"github.com/gofrs/flock"
@@ -87,7 +86,7 @@ func openPartialFolder(ctx context.Context, target string, log *slog.Logger) (*p
 		p.lock = flock.New(filepath.Join(p.dir, "lock"))
 		locked, err := p.lock.TryLock()
 		switch {
-		case errors.Is(err, errors.ErrUnsupported), errors.Is(err, syscall.ENOLCK):
+		case disk.CannotLock(err):
 			log.Warn("this file system does not support locks: make sure that no other pull writes to this directory", "dir", at)
 			return p.claim()
 		case locked && p.isCurrentLock():
@@ -186,9 +185,6 @@ func (p *partialFolder) wasInterrupted(image digest.Digest) bool {
 
 // moveToTarget moves the contents of the subfolder `files` to the target.
 func (p *partialFolder) moveToTarget(files string) error {
-	if err := os.Chmod(files, 0o755); err != nil {
-		return err
-	}
 	if !p.inside {
 		if err := os.Rename(files, p.target); err != nil {
 			return err

@@ -100,6 +100,9 @@ func Pull(ctx context.Context, from ImageReader, reference, dir string, cfg Pull
 	}
 	files, err := p.fetchFiles(ctx, part.target)
 	if err == nil {
+		err = p.checkChmod(os.Chmod(files, 0o755))
+	}
+	if err == nil {
 		err = part.moveToTarget(files)
 	}
 	if err != nil {
@@ -122,8 +125,22 @@ type puller struct {
 	ordinary *ordinary.Image
 	dir      string // the subfolder for this image in the partialFolder
 
-	result   PullResult
-	received atomic.Int64
+	result        PullResult
+	received      atomic.Int64
+	warnedOfModes atomic.Bool
+}
+
+// checkChmod returns the error of a chmod, unless the file system refuses all of them. The files are
+// right without it, and they were created with modes that let everybody read them.
+func (p *puller) checkChmod(err error) error {
+	if !disk.CannotChmod(err) {
+		return err
+	}
+	if !p.warnedOfModes.Swap(true) {
+		p.log.Warn("this file system refuses chmod: the files may be writable, and programs not executable",
+			"error", err)
+	}
+	return nil
 }
 
 // resolveImage reads the description of the image.
@@ -181,7 +198,7 @@ func (p *puller) fetchFiles(ctx context.Context, target string) (files string, e
 		return "", err
 	}
 	files = filepath.Join(p.dir, "files")
-	if err := os.MkdirAll(files, 0o700); err != nil {
+	if err := os.MkdirAll(files, 0o755); err != nil {
 		return "", err
 	}
 	if p.ordinary != nil {

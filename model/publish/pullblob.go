@@ -103,13 +103,10 @@ func (r *blobReader) close() {
 	}
 }
 
-// unfinishedMode is the mode of a file that is being written.
-const unfinishedMode = 0o600
-
 // writeFile reads the content of a file from r, writes it, and returns its sha256. The first
 // `saved` bytes are in the file already and are not written again. The file is synced before it
 // gets its mode.
-func writeFile(root *os.Root, file model.TarFile, saved int64, r io.Reader, buf []byte) (digest.Digest, error) {
+func (p *puller) writeFile(root *os.Root, file model.TarFile, saved int64, r io.Reader, buf []byte) (digest.Digest, error) {
 	name := filepath.FromSlash(file.Path)
 	sum := sha256.New()
 	if err := copyExactly(sum, r, saved, buf); err != nil {
@@ -117,10 +114,10 @@ func writeFile(root *os.Root, file model.TarFile, saved int64, r io.Reader, buf 
 	}
 	// A read-only file is complete. Windows does not keep the rest of the mode.
 	if info, err := root.Lstat(name); err != nil || saved < file.Size || info.Mode()&0o222 != 0 {
-		if err := appendToFile(root, name, file.Size, saved, r, sum, buf); err != nil {
+		if err := appendToFile(root, file, saved, r, sum, buf); err != nil {
 			return "", err
 		}
-		if err := root.Chmod(name, file.Mode()); err != nil {
+		if err := p.checkChmod(root.Chmod(name, file.Mode())); err != nil {
 			return "", err
 		}
 	}
@@ -128,8 +125,8 @@ func writeFile(root *os.Root, file model.TarFile, saved int64, r io.Reader, buf 
 }
 
 // appendToFile writes the bytes that follow the first `saved` ones, and adds them to sum.
-func appendToFile(root *os.Root, name string, size, saved int64, r io.Reader, sum io.Writer, buf []byte) error {
-	f, err := root.OpenFile(name, os.O_CREATE|os.O_WRONLY, unfinishedMode)
+func appendToFile(root *os.Root, file model.TarFile, saved int64, r io.Reader, sum io.Writer, buf []byte) error {
+	f, err := root.OpenFile(filepath.FromSlash(file.Path), os.O_CREATE|os.O_WRONLY, file.Mode()|0o200)
 	if err != nil {
 		return err
 	}
@@ -137,7 +134,7 @@ func appendToFile(root *os.Root, name string, size, saved int64, r io.Reader, su
 		_, err = f.Seek(saved, io.SeekStart)
 	}
 	if err == nil {
-		err = copySideBySide(r, size-saved, buf, f, sum)
+		err = copySideBySide(r, file.Size-saved, buf, f, sum)
 	}
 	if err == nil {
 		err = f.Sync()

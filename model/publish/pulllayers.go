@@ -92,7 +92,7 @@ func (p *puller) pullLayer(ctx context.Context, root *os.Root, i int) (saved int
 			return saved, err
 		}
 		have := min(max(saved-file.Offset, 0), file.Size)
-		sum, err := writeFile(root, file, have, r, buf)
+		sum, err := p.writeFile(root, file, have, r, buf)
 		if err != nil {
 			return saved, fmt.Errorf("file %q: %w", file.Path, err)
 		}

@@ -33,7 +33,7 @@ func (p *puller) pullOrdinary(ctx context.Context, dir string) error {
 		return err
 	}
 	// An earlier Pull may have been interrupted in the middle of a file.
-	if err := errors.Join(disk.RemoveTree(dir), os.Mkdir(dir, 0o700)); err != nil {
+	if err := errors.Join(disk.RemoveTree(dir), os.Mkdir(dir, 0o755)); err != nil {
 		return err
 	}
 	free, err := disk.Free(dir)
@@ -54,7 +54,7 @@ func (p *puller) pullOrdinary(ctx context.Context, dir string) error {
 			return err
 		}
 		if e.IsDir() { // Unpack makes folders read-only, because the peers need it
-			return errors.Join(os.Chmod(name, 0o755), disk.SyncDir(name))
+			return errors.Join(p.checkChmod(os.Chmod(name, 0o755)), disk.SyncDir(name))
 		}
 		info, err := e.Info()
 		if err != nil || !info.Mode().IsRegular() {
@@ -102,7 +102,7 @@ func (p *puller) pullBlob(ctx context.Context, root *os.Root, desc ocispec.Descr
 	}
 	r := p.openBlob(ctx, desc, old, saved, progress)
 	defer r.close()
-	if _, err := writeFile(root, model.TarFile{Path: name, Size: desc.Size}, saved, r, make([]byte, copyBuffer)); err != nil {
+	if _, err := p.writeFile(root, model.TarFile{Path: name, Size: desc.Size}, saved, r, make([]byte, copyBuffer)); err != nil {
 		return saved, err
 	}
 	return saved, r.verifyDigest()

@@ -5,45 +5,78 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 
 	"github.com/gofrs/flock"
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/format"
 )
 
 // stateFolder is the folder with the saved progress of a Pack or Copy. It is deleted when the work
-// is complete.
+// is complete. The work does not depend on it: if it cannot be written, the user gets one warning.
 type stateFolder struct {
-	dir  string // "" if nothing is saved
-	lock *flock.Flock
+	dir    string // "" if nothing is saved
+	lock   *flock.Flock
+	kind   string
+	warn   func(string)
+	failed atomic.Bool // something could not be saved
 }
 
 // stateVersion is the version of the JSON files in a stateFolder. Those of 4ace467 and c1191a0 have
 // none, and are otherwise the same.
 const stateVersion = 1
 
-// openStateFolder creates and locks the folder for the work on name, which is a repository with a
-// tag. kind is "pack" or "copy". If another process works on the same name, it returns an error.
+// openStateFolder is openState without warnings.
 func openStateFolder(stateDir, kind, name string) (*stateFolder, error) {
+	return lockState(stateDir, kind, name, func(string) {})
+}
+
+// openState creates and locks the folder for the work on a tag. kind is "pack" or "copy". The error
+// means that another process works on the same tag, or that a newer release has begun to.
+func (d *destination) openState(stateDir, kind, tag string) (*stateFolder, error) {
+	return lockState(stateDir, kind, d.Name()+":"+tag, d.warn)
+}
+
+func lockState(stateDir, kind, name string, warn func(string)) (*stateFolder, error) {
+	s := &stateFolder{kind: kind, warn: warn}
 	if stateDir == "" {
-		return &stateFolder{}, nil
+		return s, nil
 	}
 	dir := filepath.Join(stateDir, kind, digest.FromString(name).Encoded())
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return nil, fmt.Errorf("save the progress of the %s: %w", kind, err)
+		s.noteSaved(err)
+		return s, nil
 	}
-	lock := flock.New(dir + ".lock")
-	switch locked, err := lock.TryLock(); {
+	s.lock = flock.New(dir + ".lock")
+	switch locked, err := s.lock.TryLock(); {
+	case disk.CannotLock(err):
+		warn(fmt.Sprintf("the file system of %s does not support locks: "+
+			"make sure that no other %s writes %s", stateDir, kind, name))
 	case err != nil:
-		return nil, fmt.Errorf("save the progress of the %s: %w", kind, err)
+		s.noteSaved(err)
+		return s, nil
 	case !locked:
 		return nil, fmt.Errorf("another %s writes %s: wait for it or stop it", kind, name)
 	}
-	if err := checkStateVersions(dir); err != nil {
-		return nil, errors.Join(fmt.Errorf("continue the %s: %w", kind, err), lock.Close())
+	switch err := checkStateVersions(dir); {
+	case errors.Is(err, format.ErrNewer):
+		return nil, errors.Join(fmt.Errorf("continue the %s: %w", kind, err), s.lock.Close())
+	case err != nil:
+		s.noteSaved(err)
+		return s, s.lock.Close()
 	}
-	return &stateFolder{dir: dir, lock: lock}, nil
+	s.dir = dir
+	return s, nil
+}
+
+// noteSaved takes the result of writing to the folder, and warns of the first error.
+func (s *stateFolder) noteSaved(err error) {
+	if err != nil && !s.failed.Swap(true) {
+		s.warn(fmt.Sprintf("the progress cannot be saved, so an interrupted %s repeats work (%v): "+
+			"make the folder writable, or choose another one with --state", s.kind, err))
+	}
 }
 
 // checkStateVersions refuses a folder with the progress of a newer release.
@@ -72,6 +105,9 @@ func (s *stateFolder) release(done bool) error {
 	var err error
 	if done {
 		err = os.RemoveAll(s.dir)
+	}
+	if s.failed.Load() {
+		err = nil // the user knows already
 	}
 	return errors.Join(err, s.lock.Close())
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"io/fs"
 	"iter"
 	"log/slog"
 	"maps"
@@ -48,7 +47,7 @@ func newChecksumCache(stateDir, root string, log *slog.Logger) *checksumCache {
 		return c
 	}
 	dir := filepath.Join(stateDir, "checksums")
-	if err := checksumFormat.Check(dir); err != nil {
+	if err := checksumFormat.Check(dir); errors.Is(err, format.ErrNewer) { // add reports other errors
 		log.Warn("the saved checksums of files are not used: all files will be read", "error", err)
 		return c
 	}
@@ -60,16 +59,14 @@ func newChecksumCache(stateDir, root string, log *slog.Logger) *checksumCache {
 // if most entries were replaced.
 func (c *checksumCache) load() map[string]cachedChecksum {
 	f, err := os.Open(c.file)
-	if c.file == "" || errors.Is(err, fs.ErrNotExist) {
-		return nil
+	if err != nil {
+		return nil // there are none yet, or add will fail too
 	}
 	sums, objects := map[string]cachedChecksum{}, 0
-	if err == nil {
-		for d := json.NewDecoder(bufio.NewReader(f)); err == nil; objects++ {
-			err = d.Decode(&sums)
-		}
-		f.Close()
+	for d := json.NewDecoder(bufio.NewReader(f)); err == nil; objects++ {
+		err = d.Decode(&sums)
 	}
+	f.Close()
 	maps.DeleteFunc(sums, func(_ string, e cachedChecksum) bool { return e.SHA256.Validate() != nil })
 	damaged := !errors.Is(err, io.EOF)
 	if damaged {

@@ -51,6 +51,8 @@ type Source struct {
 	log       *slog.Logger
 	bytesRead atomic.Int64
 
+	warnedOfChecksums atomic.Bool
+
 	mu            sync.Mutex            // guards the results of List
 	listed        map[string]listedFile // by path
 	lastChoice    *choice.Choice
@@ -180,7 +182,7 @@ func (s *Source) KeepChecksums(sums map[string]digest.Digest) {
 			}
 		}
 	})
-	if err != nil {
+	if err != nil && !s.warnedOfChecksums.Swap(true) {
 		s.log.Warn("the checksums of files cannot be kept: the next version will read all files again", "error", err)
 	}
 }
