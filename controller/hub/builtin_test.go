@@ -188,7 +188,7 @@ func TestUploadLogins(t *testing.T) {
 		request, answer := httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, http.NoBody), httptest.NewRecorder()
 		request.Header.Set("Authorization", "Bearer "+c.password)
 		NewUploadServer(oneObject{md: md}).ServeHTTP(answer, request)
-		if granted := answer.Body.String() == `{"repository":"a/m"}`+"\n"; granted != c.granted || !granted && answer.Code != http.StatusForbidden {
+		if granted := answer.Body.String() == `{"repository":"a/m","tag":"v1"}`+"\n"; granted != c.granted || !granted && answer.Code != http.StatusForbidden {
 			t.Errorf("%s: %d %s", name, answer.Code, answer.Body)
 		}
 	}

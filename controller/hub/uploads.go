@@ -35,7 +35,8 @@ func NewUploadServer(cache client.Reader) http.Handler {
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(builtin.Grant{Repository: registries.BuiltInLocation(&md).Repository}) // the client is gone
+		own := registries.BuiltInLocation(&md)
+		_ = json.NewEncoder(w).Encode(builtin.Grant{Repository: own.Repository, Tag: own.Tag}) // the client is gone
 	})
 	return mux
 }

@@ -45,7 +45,7 @@ type Storage struct {
 }
 
 // UploadAnnotation is on a ModelDistribution while a person uploads its files. The value is the KeyOf a password,
-// which may then write to the model's repository.
+// which may then write the model's version.
 const UploadAnnotation = "shoal.dev/upload"
 
 // KeyOf returns the value of UploadAnnotation for a password. Passwords are random, so it does not reveal them.
@@ -55,6 +55,9 @@ func KeyOf(password string) string { return fmt.Sprintf("sha256:%x", sha256.Sum2
 type Grant struct {
 	// Repository is the only one that the login may read and write.
 	Repository string `json:"repository"`
+	// Tag is the only version whose tags and reservation the login may change. Hubs of earlier releases send none.
+	// Such a login may add tags, and replace none.
+	Tag string `json:"tag,omitempty"`
 }
 
 // UploadsPath is where the hub checks the password of an upload. NAMESPACE/NAME of the ModelDistribution follows.

@@ -29,7 +29,7 @@ import (
 type target struct {
 	kind       kind
 	repository string
-	tag        string        // of a reservation
+	tag        string        // of a reservation or a manifest; "" for a manifest that is named by its digest
 	blob       digest.Digest // "" unless it is about a blob with a valid digest
 }
 
@@ -69,6 +69,9 @@ func parseTarget(r *http.Request) target {
 		to.kind = kindBase
 	case v2.RouteNameManifest:
 		to.kind = kindManifest
+		if reference := match.Vars["reference"]; !strings.Contains(reference, ":") {
+			to.tag = reference
+		}
 	case v2.RouteNameBlobUpload, v2.RouteNameBlobUploadChunk:
 		to.kind = kindUpload
 	case v2.RouteNameBlob, v2.RouteNameTags:

@@ -145,19 +145,22 @@ func (l layout) unlinkGarbage(repository string) error {
 // referrersTag matches the tags of signatures and other referrers. They name the digest of their subject.
 var referrersTag = regexp.MustCompile(`^sha256-([0-9a-f]{64})(\.[a-z]+)?$`)
 
-// mark returns everything that the tags of a repository lead to. staleTags are the folders of broken tags, and of tags
-// that refer to an image that is gone.
-func (l layout) mark(repository string) (wanted map[digest.Digest]bool, staleTags []string, err error) {
-	tags, err := readLinks(l.in(repository, tagsDir), 1, "current/link")
+// mark returns everything that the tags of a repository lead to, apart from the tags in without. staleTags are the
+// folders of broken tags, and of tags that refer to an image that is gone.
+func (l layout) mark(repository string, without ...string) (wanted map[digest.Digest]bool, staleTags []string, err error) {
+	tags, err := readLinks(l.in(repository, tagsDir), 1, currentLink)
 	if err != nil {
 		return nil, nil, err
+	}
+	for _, tag := range without {
+		delete(tags, filepath.Join(l.in(repository, tagsDir), tag))
 	}
 	m := &marking{layout: l, repository: repository, wanted: map[digest.Digest]bool{}, read: map[digest.Digest]bool{}}
 	for more := true; more; { // a referrer can have referrers
 		more = false
 		for folder, d := range tags {
-			subject := referrersTag.FindStringSubmatch(filepath.Base(folder))
-			if d == "" || subject != nil && !m.wanted[digest.NewDigestFromEncoded(digest.SHA256, subject[1])] {
+			subject := subjectOf(filepath.Base(folder))
+			if d == "" || subject != "" && !m.wanted[subject] {
 				continue
 			}
 			if err := m.addManifest(d); err != nil {
@@ -188,6 +191,9 @@ func (m *marking) addManifest(root digest.Digest) error {
 		m.read[d], m.wanted[d] = true, true
 		link := filepath.Join(m.layout.in(m.repository, revisionsDir), string(d.Algorithm()), d.Encoded(), "link")
 		if _, err := os.Stat(link); errors.Is(err, os.ErrNotExist) {
+			if d == root { // its layers must not look like garbage
+				return fmt.Errorf("manifest %s has a tag: %w", d, err)
+			}
 			continue // not a manifest of this repository, so it may have any size
 		}
 		raw, err := os.ReadFile(m.layout.blob(d))

@@ -29,6 +29,8 @@ const (
 	revisionsDir = manifestsDir + "/revisions"
 	tagsDir      = manifestsDir + "/tags"
 	uploadsDir   = "_uploads"
+	// currentLink is in the folder of a tag.
+	currentLink = "current/link"
 )
 
 func (l layout) reservations() string { return filepath.Join(string(l), "reservations") }

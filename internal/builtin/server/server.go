@@ -4,6 +4,7 @@
 // inside a cluster needs:
 //
 //	access.go        who may read and write which repository
+//	version.go       a login changes only its own version
 //	reservations.go  an image that does not fit is refused before its upload
 //	collect.go       what no tag leads to is deleted while the registry runs
 //
@@ -144,6 +145,11 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 	to := parseTarget(r)
 	if err := who.check(r.Method, to); err != nil {
 		return err
+	}
+	if who.role == "" {
+		if err := s.layout.checkVersion(who.grant, r.Method, to); err != nil {
+			return err
+		}
 	}
 	switch to.kind {
 	case kindStatus:

@@ -30,7 +30,8 @@ import (
 	"github.com/shoal-project/shoal/model/source/folder"
 )
 
-// fixture is a registry behind TLS, on a disk of a given capacity. The login "a" may write a/model, and so on.
+// fixture is a registry behind TLS, on a disk of a given capacity. The login "a@v1" may write a/model:v1, and so on.
+// The login "a" is one that a hub of an earlier release has checked.
 type fixture struct {
 	t        *testing.T
 	dir, ca  string
@@ -74,7 +75,8 @@ func (f *fixture) config() Config {
 			if password != "right" {
 				return builtin.Grant{}, ErrRefused
 			}
-			return builtin.Grant{Repository: user + "/model"}, nil
+			namespace, tag, _ := strings.Cut(user, "@")
+			return builtin.Grant{Repository: namespace + "/model", Tag: tag}, nil
 		},
 	}
 }
@@ -166,7 +168,7 @@ func pack(ctx context.Context, dir string, to *registry.Repository, tag, state s
 
 func (f *fixture) push(who, tag string, seeds ...byte) *publish.PackResult {
 	f.t.Helper()
-	result, err := pack(f.t.Context(), newModel(f.t, seeds...), f.open(who, who+"/model"), tag, "")
+	result, err := pack(f.t.Context(), newModel(f.t, seeds...), f.open(who+"@"+tag, who+"/model"), tag, "")
 	must(f.t, err)
 	return result
 }

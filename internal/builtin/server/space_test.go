@@ -199,6 +199,18 @@ func TestReservationsAreBounded(t *testing.T) {
 	must(t, f.open("b", "b/model").Reserve(t.Context(), "v1", 1))
 }
 
+// TestManifestWithoutLink: the layers of an image stay if the link of its index is lost.
+func TestManifestWithoutLink(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	index := f.push("a", "v1", 1).Image.Index.Digest
+	must(t, f.open("hub", "a/model").Untag(t.Context(), "v1"+modelPackSuffix))
+	f.collect()
+	must(t, os.RemoveAll(filepath.Join(layout(f.dir).in("a/model", revisionsDir), "sha256", index.Encoded())))
+	f.restart()
+	f.wantShards(1)
+}
+
 // TestDamagedRepository: it keeps its blobs, and the space of others is freed all the same.
 func TestDamagedRepository(t *testing.T) {
 	t.Parallel()

@@ -1,0 +1,63 @@
+package server
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+
+	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/internal/builtin"
+)
+
+// The versions of a model share a repository, so that they can share layers. A login that moved the tag of another
+// version would delete that version, because the collector removes what no tag leads to.
+
+// modelPackSuffix is model.ModelPackSuffix, which this package must not import.
+const modelPackSuffix = "-modelpack"
+
+// checkVersion returns an error if a login would change a tag or a reservation of another version than its own.
+func (l layout) checkVersion(grant builtin.Grant, method string, to target) error {
+	if to.tag == "" || isRead(method) {
+		return nil
+	}
+	allowed, err := l.mayChange(grant, to)
+	if allowed || err != nil {
+		return err
+	}
+	if grant.Tag == "" {
+		return &refusal{http.StatusForbidden, "DENIED", fmt.Sprintf(
+			"the tag %s exists, and a login of an earlier release cannot replace it: "+
+				"try again when Shoal's controller is upgraded", to.tag)}
+	}
+	return &refusal{http.StatusForbidden, "DENIED", fmt.Sprintf(
+		"the login is for the version %s, and %s belongs to another one", grant.Tag, to.tag)}
+}
+
+func (l layout) mayChange(grant builtin.Grant, to target) (bool, error) {
+	switch {
+	case to.kind == kindReservation:
+		return grant.Tag == "" || grant.Tag == to.tag, nil
+	case grant.Tag == "": // its version is not known, so it only adds tags
+		_, err := os.Stat(filepath.Join(l.in(to.repository, tagsDir), to.tag, currentLink))
+		return os.IsNotExist(err), unlessMissing(err)
+	case to.tag == grant.Tag || to.tag == grant.Tag+modelPackSuffix:
+		return true, nil
+	}
+	subject := subjectOf(to.tag)
+	if subject == "" {
+		return false, nil
+	}
+	// A signature arrives before the tag of its image. So it may refer to anything that no other version has.
+	ofOthers, _, err := l.mark(to.repository, grant.Tag, grant.Tag+modelPackSuffix)
+	return err == nil && !ofOthers[subject], err
+}
+
+// subjectOf returns the manifest to which a tag attaches signatures or other referrers, or "" for other tags.
+func subjectOf(tag string) digest.Digest {
+	if parts := referrersTag.FindStringSubmatch(tag); parts != nil {
+		return digest.NewDigestFromEncoded(digest.SHA256, parts[1])
+	}
+	return ""
+}
