@@ -55,7 +55,7 @@ func (j *Jobs) Pack(ctx context.Context, md *v1alpha1.ModelDistribution, to int,
 	}
 	task.Account, task.Roles = account, j.registries.Roles.Only(md.Namespace)
 	task.URL, task.Pod = j.cfg.URL+ReportsPath+string(md.UID), j.cfg.Pod.digest()
-	if task.builtInRepository() != "" {
+	if task.builtInGrant().Repository != "" {
 		task.BuiltIn = j.cfg.BuiltIn
 	}
 	for first := true; ; first = false {
@@ -171,11 +171,14 @@ func (j *Jobs) startJob(ctx context.Context, md *v1alpha1.ModelDistribution, tas
 	// From now on, the report server rejects Pods of earlier attempts.
 	state := j.stateConfigMap(md)
 	state.Annotations = map[string]string{attemptAnnotation: task.Attempt, distributionAnnotation: md.Namespace + "/" + md.Name}
-	state.Annotations[accountAnnotation], state.Annotations[repositoryAnnotation] = task.Account, task.builtInRepository()
+	state.Annotations[accountAnnotation] = task.Account
+	grant := task.builtInGrant()
+	state.Annotations[repositoryAnnotation], state.Annotations[tagAnnotation] = grant.Repository, grant.Tag
 	err := j.client.Create(ctx, state)
 	if apierrors.IsAlreadyExists(err) {
-		patch := client.RawPatch(types.MergePatchType, fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%q,%q:%q,%q:%q,%q:null}}}`,
-			attemptAnnotation, task.Attempt, accountAnnotation, task.Account, repositoryAnnotation, task.builtInRepository(), reportAnnotation))
+		patch := client.RawPatch(types.MergePatchType, fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%q,%q:%q,%q:%q,%q:%q,%q:null}}}`,
+			attemptAnnotation, task.Attempt, accountAnnotation, task.Account,
+			repositoryAnnotation, grant.Repository, tagAnnotation, grant.Tag, reportAnnotation))
 		err = j.client.Patch(ctx, state, patch)
 	}
 	if err != nil {

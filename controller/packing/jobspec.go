@@ -40,6 +40,8 @@ const (
 	accountAnnotation = "shoal.dev/pack-account"
 	// repositoryAnnotation of the ConfigMap is the repository of the built-in registry into which the Pod packs, or "".
 	repositoryAnnotation = "shoal.dev/pack-repository"
+	// tagAnnotation of the ConfigMap is the version that the Pod may write there. Earlier releases wrote none.
+	tagAnnotation = "shoal.dev/pack-tag"
 	// taskAnnotation of the Pod is its jobTask. The Pod reads it from a file.
 	taskAnnotation = "shoal.dev/pack-task"
 )
@@ -139,12 +141,12 @@ func (t jobTask) marshal() []byte {
 	return raw
 }
 
-// builtInRepository returns the repository into which the model is packed, "" if it is not in the built-in registry.
-func (t jobTask) builtInRepository() string {
+// builtInGrant returns what the Pod may write in the built-in registry. It is empty if the model goes to another one.
+func (t jobTask) builtInGrant() builtin.Grant {
 	if l := registries.Locations(&t.Spec)[0]; l.Host == builtin.Host && builtin.InNamespace(l.Repository, t.Namespace) {
-		return l.Repository
+		return builtin.Grant{Repository: l.Repository, Tag: l.Tag}
 	}
-	return ""
+	return builtin.Grant{}
 }
 
 // secrets returns the names of the Secrets that the task needs, without duplicates.

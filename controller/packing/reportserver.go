@@ -184,7 +184,7 @@ func sendState(_ context.Context, w http.ResponseWriter, _ *http.Request, state 
 
 // sendGrant implements podHandler for the built-in registry, which passes on the token of a Pod.
 func sendGrant(_ context.Context, w http.ResponseWriter, _ *http.Request, state *corev1.ConfigMap) error {
-	grant := builtin.Grant{Repository: state.Annotations[repositoryAnnotation]}
+	grant := builtin.Grant{Repository: state.Annotations[repositoryAnnotation], Tag: state.Annotations[tagAnnotation]}
 	if grant.Repository == "" {
 		return &httpError{http.StatusForbidden, "this packing does not use the built-in registry"}
 	}

@@ -29,7 +29,9 @@ func newTestServer(t *testing.T) (*fake.Clientset, http.Handler) {
 	t.Helper()
 	client := fake.NewClientset(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{
 		Name: namePrefix + testUID, Namespace: "shoal-system",
-		Annotations: map[string]string{attemptAnnotation: "two", distributionAnnotation: "models/qwen"},
+		Annotations: map[string]string{
+			attemptAnnotation: "two", distributionAnnotation: "models/qwen", repositoryAnnotation: "models/qwen", tagAnnotation: "v1",
+		},
 	}})
 	client.PrependReactor("create", "tokenreviews", func(action clienttesting.Action) (bool, runtime.Object, error) {
 		review := action.(clienttesting.CreateAction).GetObject().(*authenticationv1.TokenReview)
@@ -57,6 +59,7 @@ func TestReportServer(t *testing.T) {
 		want                              string // in the answer
 	}{
 		"report":                     {"PUT", own, testUID, "two", good, 204, ""},
+		"login":                      {"GET", own, testUID + "/registry", "two", "", 200, `{"repository":"models/qwen","tag":"v1"}`},
 		"state":                      {"GET", own, testUID, "two", "", 200, "{"},
 		"no token":                   {"PUT", "", testUID, "two", good, 401, "ServiceAccount token"},
 		"wrong token":                {"PUT", "guess", testUID, "two", good, 401, "ServiceAccount token"},
