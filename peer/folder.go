@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/peer/csi"
@@ -33,7 +34,7 @@ const MountedDir = "mounted"
 
 // RegistryDir is the name of the folder in a peer's folder where the built-in registry stores its images, if it uses the
 // disk of this node.
-const RegistryDir = "built-in-registry"
+const RegistryDir = builtin.Folder
 
 // certificates are the files that a peer writes below certs. That folder may also contain unrelated files, such as the
 // key of a certificate authority.
@@ -43,8 +44,8 @@ var certificates = []string{
 }
 
 // contents are the other names in a peer's folder: those of a claim, of savedState, and of the store. The lock is the
-// last one, because it is held until everything else is removed.
-var contents = []string{claimTemp, "node", "pins.json", ".pins.json.tmp", MountedDir, RegistryDir, "models", "records", "blobs", "lock"}
+// last one, because it is held until everything else is removed. RegistryDir is not among them, because it may stay.
+var contents = []string{claimTemp, "node", "pins.json", ".pins.json.tmp", MountedDir, "models", "records", "blobs", "lock"}
 
 // ClaimFolder creates the folder of a peer and marks it, so that RemoveFolder can remove it later. It is called before
 // anything is written there. It refuses a folder that contains unrelated files: the store removes unknown files below
@@ -107,6 +108,8 @@ const lockRetry = 200 * time.Millisecond
 // is left in it. It waits until no peer has the folder locked. If `keepModels` is true, or while Pods use models, it
 // removes only certificates and keys. If Pods use models, the error names them. RemoveFolder returns the disk space
 // that the models took, in bytes. A missing folder is not an error. The folder of a newer release is refused.
+//
+// RegistryDir stays if it has images, because they may be the only copy of uploaded models.
 func RemoveFolder(ctx context.Context, dir string, keepModels bool) (bytes int64, err error) {
 	created, claimed, err := readClaim(dir)
 	if err != nil || !claimed {
@@ -175,10 +178,21 @@ func removeContents(dir string, created int) error {
 	if err := csi.CloseView(filepath.Join(dir, MountedDir)); err != nil {
 		return err
 	}
-	for _, name := range contents {
+	keepRegistry, err := builtin.HasImages(filepath.Join(dir, RegistryDir))
+	if err != nil {
+		return err
+	}
+	names := contents
+	if !keepRegistry {
+		names = append([]string{RegistryDir}, contents...)
+	}
+	for _, name := range names {
 		if err := disk.RemoveTree(filepath.Join(dir, name)); err != nil {
 			return err
 		}
+	}
+	if keepRegistry { // claimFile stays too, or the next peer would refuse the folder
+		return disk.RemoveUnfinished(dir)
 	}
 	if err := errors.Join(disk.RemoveUnfinished(dir), os.Remove(filepath.Join(dir, claimFile))); err != nil {
 		return err

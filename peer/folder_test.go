@@ -2,6 +2,7 @@ package peer
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -92,6 +93,34 @@ func TestRemoveFolder(t *testing.T) {
 				t.Errorf("the second time: %v", err)
 			}
 		})
+	}
+}
+
+// TestRemoveFolderKeepsImages: the built-in registry may have the only copy of a model. An empty one is removed.
+func TestRemoveFolderKeepsImages(t *testing.T) {
+	for file, stays := range map[string]bool{
+		"data/registry/docker/registry/v2/repositories/a/m/_manifests/tags/v1/current/link": true,
+		"data/registry/docker/registry/v2/repositories/a/tags/_uploads/1/data":              false,
+	} {
+		dir := filepath.Join(t.TempDir(), "shoal")
+		makePeerFolder(t, dir)
+		name := filepath.Join(dir, RegistryDir, file)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, nil, 0o644)); err != nil {
+			t.Fatal(err)
+		}
+		for range 2 {
+			if _, err := RemoveFolder(t.Context(), dir, false); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for name, want := range map[string]bool{name: stays, dir: stays, filepath.Join(dir, "blobs"): false} {
+			if _, err := os.Stat(name); (err == nil) != want {
+				t.Errorf("%s should stay: %t, %v", name, want, err)
+			}
+		}
+		if err := ClaimFolder(dir); err != nil {
+			t.Errorf("the next peer refuses the folder: %v", err)
+		}
 	}
 }
 

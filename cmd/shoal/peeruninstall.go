@@ -9,12 +9,14 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/daemon"
 	"github.com/shoal-project/shoal/internal/table"
 	"github.com/shoal-project/shoal/peer"
@@ -40,7 +42,8 @@ func peerUninstallCommand() *cobra.Command {
 content again; other files are removed. containerd needs no restart.
 
 With --dir, also remove the folder of shoal peer. The command waits until the peer has ended. With --keep-models, only
-certificates and keys are removed from the folder.
+certificates and keys are removed from the folder. Images of the built-in registry stay in both cases, because they may be
+the only copy of uploaded models.
 
 With --wait, the command does not end by itself, so that it can run in a DaemonSet. /readyz on --admin answers 200 when the
 node is restored.`,
@@ -84,10 +87,15 @@ node is restored.`,
 // waits for the peer to exit, and a running peer would write the hosts.toml files again.
 func (f *peerUninstallFlags) restoreNode(ctx context.Context, out io.Writer) error {
 	var models int64
+	var hasImages bool
 	var errs []error
+	registryDir := filepath.Join(f.dir, peer.RegistryDir)
 	if f.dir != "" {
 		var err error
 		models, err = peer.RemoveFolder(ctx, f.dir, f.keepModels)
+		if err == nil {
+			hasImages, err = builtin.HasImages(registryDir)
+		}
 		errs = append(errs, err)
 	}
 	if f.socket != "" {
@@ -104,7 +112,11 @@ func (f *peerUninstallFlags) restoreNode(ctx context.Context, out io.Writer) err
 	}
 	err := errors.Join(errs...)
 	if f.json {
-		return errors.Join(err, json.NewEncoder(out).Encode(map[string]any{"restored": append([]string{}, changed...), "modelBytes": models}))
+		result := map[string]any{"restored": append([]string{}, changed...), "modelBytes": models}
+		if hasImages {
+			result["keptImages"] = registryDir
+		}
+		return errors.Join(err, json.NewEncoder(out).Encode(result))
 	}
 	for _, name := range changed {
 		fmt.Fprintln(out, "restored", name)
@@ -116,6 +128,9 @@ func (f *peerUninstallFlags) restoreNode(ctx context.Context, out io.Writer) err
 	case f.dir == "" || err != nil:
 	case f.keepModels:
 		fmt.Fprintf(out, "kept %s of models in %s\n", size, f.dir)
+	case hasImages:
+		fmt.Fprintf(out, "removed %s of models from %s\n", size, f.dir)
+		fmt.Fprintf(out, "kept the images of the built-in registry: to give them up, delete the folder %s\n", registryDir)
 	default:
 		fmt.Fprintf(out, "removed %s with %s of models\n", f.dir, size)
 	}

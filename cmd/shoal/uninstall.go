@@ -24,8 +24,8 @@ func uninstallCommand() *cobra.Command {
 The command refuses while Pods have models mounted, because Kubernetes could not delete these Pods without Shoal.
 
 It stops the controller, removes Shoal's finalizers from all ModelDistributions and ModelReplicas, and restores every node:
-it removes Shoal's changes to the configuration of containerd, and the peer's folder. At the end, it prints the nodes that
-did not answer, and a command that restores them later.`,
+it removes Shoal's changes to the configuration of containerd, and the peer's folder. Images of the built-in registry stay.
+At the end, it prints the nodes that did not answer, and a command that restores them later.`,
 		Example: "  shoal uninstall --namespace shoal-system",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -63,7 +63,7 @@ func (cfg *Config) restoreNodes(ctx context.Context) error {
 		return err
 	}
 	n.printResult(cfg, states, left)
-	return nil
+	return cfg.reportRegistryFolder(ctx, n.dir)
 }
 
 // nodes is the configuration of the peers, as their DaemonSet has it.

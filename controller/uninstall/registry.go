@@ -2,6 +2,7 @@ package uninstall
 
 import (
 	"context"
+	"path"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -29,11 +30,22 @@ func (cfg *Config) stopRegistry(ctx context.Context) error {
 	if left > 0 {
 		cfg.printf("The Pod of the built-in registry has not ended, probably because its node is down: delete it with --force.")
 	}
-	onNode := "are removed with the models"
-	if cfg.KeepModels {
-		onNode = "stay"
+	cfg.printf("The claim %s/%s of the built-in registry stays for a later installation. It may have the only copy of uploaded "+
+		"models. To give them up, run kubectl delete pvc %[2]s -n %[1]s, or delete the namespace.", cfg.Namespace, builtin.Name)
+	return nil
+}
+
+// reportRegistryFolder says where images stay if the built-in registry uses the disk of a node. dir is the peers' folder.
+func (cfg *Config) reportRegistryFolder(ctx context.Context, dir string) error {
+	list, err := cfg.Kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{FieldSelector: "metadata.name=" + builtin.Name})
+	if err != nil {
+		return err
 	}
-	cfg.printf("The claim %s/%s of the built-in registry stays for a later installation: delete it to free its volume. "+
-		"Images on the disk of a node %s.", cfg.Namespace, builtin.Name, onNode)
+	for i := range list.Items {
+		if node := list.Items[i].Annotations[builtin.NodeAnnotation]; node != "" {
+			cfg.printf("If the built-in registry has images, they stay on the node %s. To give them up, delete the folder %s there.",
+				node, path.Join(dir, builtin.Folder))
+		}
+	}
 	return nil
 }
