@@ -136,7 +136,9 @@ func canRetire(o observed) bool {
 		return false
 	}
 	mayRead := func(c observedCluster) bool { return c.hasReplica && (c.replica == nil || c.readsBuiltIn()) }
-	copied := o.packed == "" || len(registriesWithImage(o)) == len(o.registries)
+	// The status is no proof: a registry may have lost the image while the hub was down.
+	unconfirmed := func(r observedRegistry) bool { return !r.copy.Succeeded }
+	copied := o.packed == "" || !slices.ContainsFunc(o.registries, unconfirmed)
 	return copied && !slices.ContainsFunc(o.clusters, mayRead)
 }
 
@@ -223,6 +225,8 @@ func (b observedBuiltIn) problem() string {
 		return ""
 	case !b.enabled:
 		return registries.ErrBuiltInOff.Error()
+	case b.storage.NodeAway && b.isUpload:
+		return "the built-in registry: " + b.storage.Problem + ". You then have to upload this model again"
 	case b.lost:
 		return b.whyAway()
 	case b.storage.Problem != "":

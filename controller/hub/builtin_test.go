@@ -66,6 +66,7 @@ func TestRetirement(t *testing.T) {
 	}{
 		"moved":                 {in(reading("hub", "own.example.com/a/m@"+image)), true},
 		"not copied":            {func(o *observed) { o.registries[0].copy = running }, false},
+		"not checked":           {func(o *observed) { o.registries[0] = observedRegistry{before: v1alpha1.RegistrySynced} }, false},
 		"still read":            {in(reading("hub", builtin.Host+"/a/m@"+image)), false},
 		"a cluster is away":     {in(observedCluster{name: "c", chosen: true, hasReplica: true, unreachable: errUnreachable}), false},
 		"an unfinished packing": {func(o *observed) { o.packed, o.registries[0].copy = "", operationState{} }, true},
@@ -137,6 +138,9 @@ func TestStatusOfBuiltIn(t *testing.T) {
 		"on a node":         {func(o *observed) { o.builtIn.storage.NotDurable = "one node" }, v1alpha1.ConditionDurable, "False one node. If"},
 		"a restart":         {func(o *observed) { o.builtIn.answers = false }, v1alpha1.ConditionHealthy, "True"},
 		"away":              {func(o *observed) { o.builtIn.lost = true }, v1alpha1.ConditionHealthy, "False the built-in registry does not answer"},
+		"its node is away": {func(o *observed) {
+			o.builtIn.storage, o.builtIn.isUpload = builtin.Storage{Problem: "n1 is cordoned", NodeAway: true}, true
+		}, v1alpha1.ConditionHealthy, "False the built-in registry: n1 is cordoned. You then have to upload this model again"},
 		"turned off": {func(o *observed) {
 			o.builtIn.enabled, o.registries[0].copy = false, operationState{Err: registries.ErrBuiltInOff}
 		}, v1alpha1.ConditionSynced, "False " + ownImage + ": the built-in registry is turned off"},

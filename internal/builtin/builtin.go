@@ -34,6 +34,15 @@ type Status struct {
 	Run string `json:"run"`
 }
 
+// ImagesPath is where the registry sends its Images to the hub.
+const ImagesPath = "/shoal/v1/images"
+
+// Images lists what the registry stores.
+type Images struct {
+	// Names are REPOSITORY:TAG of all versions. Their ModelPack manifests and signatures are left out.
+	Names []string `json:"names"`
+}
+
 // Storage describes the volume of the registry.
 type Storage struct {
 	// Bound means that the registry has a volume.
@@ -42,6 +51,8 @@ type Storage struct {
 	NotDurable string
 	// Problem says what a person has to correct, or is "".
 	Problem string
+	// NodeAway means that Problem is about the node that has the volume.
+	NodeAway bool
 }
 
 // UploadAnnotation is on a ModelDistribution while a person uploads its files. The value is the KeyOf a password,

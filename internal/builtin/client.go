@@ -43,26 +43,42 @@ func (c *Client) Open(repository string, cfg registry.Config) (*registry.Reposit
 	return registry.Open(Host+"/"+repository, cfg)
 }
 
-// statusTimeout is short, because the registry answers from its memory.
-const statusTimeout = 5 * time.Second
+const (
+	// statusTimeout is short, because the registry reads no file for its answers.
+	statusTimeout = 5 * time.Second
+	// maxAnswer is enough for the names of 100,000 images.
+	maxAnswer = 16 << 20
+)
 
 // Status asks the registry for its state.
 func (c *Client) Status(ctx context.Context) (status Status, err error) {
+	err = c.getJSON(ctx, StatusPath, &status)
+	return status, err
+}
+
+// Images asks the registry for Images.Names. A registry of an earlier release answers with an error.
+func (c *Client) Images(ctx context.Context) ([]string, error) {
+	var images Images
+	err := c.getJSON(ctx, ImagesPath, &images)
+	return images.Names, err
+}
+
+func (c *Client) getJSON(ctx context.Context, path string, answer any) error {
 	client := http.Client{Timeout: statusTimeout, Transport: &http.Transport{
 		DialContext:     func(ctx context.Context, _, _ string) (net.Conn, error) { return c.Dial(ctx) },
 		TLSClientConfig: c.TLS, DisableKeepAlives: true,
 	}}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+Host+StatusPath, http.NoBody)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+Host+path, http.NoBody)
 	if err != nil {
-		return status, err
+		return err
 	}
 	resp, err := client.Do(req)
 	if err != nil {
-		return status, err
+		return err
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return status, fmt.Errorf("status of the built-in registry: %w", registry.ReadError(resp))
+		return fmt.Errorf("ask the built-in registry for %s: %w", path, registry.ReadError(resp))
 	}
-	return status, json.NewDecoder(io.LimitReader(resp.Body, 4<<10)).Decode(&status)
+	return json.NewDecoder(io.LimitReader(resp.Body, maxAnswer)).Decode(answer)
 }

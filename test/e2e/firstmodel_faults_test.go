@@ -240,13 +240,7 @@ func TestRegistryStorage(t *testing.T) {
 
 	losePower(t, first)
 	u.run("kubectl", "delete", "node", first.Name)
-	var second *cluster.Node
-	u.await(func() error {
-		if second = u.registryNode(); second == first {
-			return fmt.Errorf("the registry waits for %s", first.Name)
-		}
-		return nil
-	})
+	second := u.awaitRegistryLeaves(first)
 	u.awaitStored(40<<20, 42<<20)
 	u.awaitCondition("job-v1", "Ready", "True")
 	u.expect(u.field("job-v1", "registries[0].digest"), digest)

@@ -39,6 +39,7 @@ const (
 	kindUnknown     kind = iota // includes the catalog, which would name the models of all namespaces
 	kindBase                    // /v2/
 	kindStatus                  // builtin.StatusPath
+	kindImages                  // builtin.ImagesPath
 	kindReservation             // registry.ReservationsPath
 	kindManifest
 	kindUpload
@@ -49,8 +50,11 @@ var reservationPath = regexp.MustCompile(`^/v2/(.+)/` + registry.ReservationsPat
 
 // parseTarget uses distribution's own router, so that both agree on the repository of an odd path.
 func parseTarget(r *http.Request) target {
-	if r.URL.Path == builtin.StatusPath {
+	switch r.URL.Path {
+	case builtin.StatusPath:
 		return target{kind: kindStatus}
+	case builtin.ImagesPath:
+		return target{kind: kindImages}
 	}
 	if parts := reservationPath.FindStringSubmatch(r.URL.Path); parts != nil {
 		ref := orasregistry.Reference{Repository: parts[1], Reference: parts[2]}

@@ -71,6 +71,26 @@ func (l layout) repositories() (names []string, err error) {
 	return names, err
 }
 
+// images returns builtin.Images.Names.
+func (l layout) images() (names []string, err error) {
+	repositories, err := l.repositories()
+	if err != nil {
+		return nil, err
+	}
+	for _, repository := range repositories {
+		folders, err := below(l.in(repository, tagsDir), 1)
+		if err != nil {
+			return nil, err
+		}
+		for _, folder := range folders {
+			if tag := filepath.Base(folder); subjectOf(tag) == "" && !strings.HasSuffix(tag, modelPackSuffix) {
+				names = append(names, repository+":"+tag)
+			}
+		}
+	}
+	return names, nil
+}
+
 // below returns the paths that are depth levels below dir. Unlike filepath.Glob, it reports errors: a folder that
 // cannot be read must not look empty.
 func below(dir string, depth int) (paths []string, err error) {

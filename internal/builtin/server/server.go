@@ -156,6 +156,8 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(builtin.Status{Run: s.run}) // an error means that the client is gone
 		return nil
+	case kindImages:
+		return s.sendImages(w)
 	case kindReservation:
 		return s.serveReservation(w, r, to)
 	}
@@ -169,6 +171,16 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 	}
 	limitMount(r, who)
 	return s.serveWrite(w, r, to)
+}
+
+func (s *Server) sendImages(w http.ResponseWriter) error {
+	names, err := s.layout.images()
+	if err != nil {
+		return err
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(builtin.Images{Names: names}) // an error means that the client is gone
+	return nil
 }
 
 // sendBlob sends a blob from its file. If it cannot, it writes nothing, and distribution says why. distribution itself

@@ -226,6 +226,8 @@ func TestWhoUsesTheRegistry(t *testing.T) {
 		{"a", "DELETE", "/v2/a/model/blobs/" + layer, "", 403},
 		{"a", "GET", "/v2/a/model/more/tags/list", "", 403},
 		{"a", "GET", builtin.StatusPath, "", 403},
+		{"a", "GET", builtin.ImagesPath, "", 403},
+		{"mirror", "GET", builtin.ImagesPath, "", 403},
 		{"a", "POST", "/v2/a/model/blobs/uploads/?" + mount, "", 201},
 		{"b", "GET", "/v2/a/model/manifests/v1", "", 403},
 		{"b", "GET", "/v2/a/model/tags/list", "", 403},

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 	"net/http"
+	"slices"
 	"testing"
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -91,6 +92,9 @@ func TestUploadOfSignedImage(t *testing.T) {
 	}
 	f.wantShards(1)
 	f.wantManifest(signature, true)
+	if images, err := f.as("hub").Images(t.Context()); !slices.Equal(images, []string{"a/model:v1", "a/model:v2"}) {
+		t.Errorf("the registry lists %q: %v", images, err)
+	}
 }
 
 // TestSameFilesInTwoVersions: a login may write an image that another version has, too.

@@ -12,12 +12,19 @@ import (
 	"github.com/shoal-project/shoal/internal/builtin"
 )
 
-// startTime is how long the Pod may wait before that counts as a problem. Its node may first have to start its peer.
-const startTime = 2 * time.Minute
+const (
+	// startTime is how long the Pod may wait before that counts as a problem. Its node may first have to start its peer.
+	startTime = 2 * time.Minute
+	// awayTime is the same if the node with its disk is away. A review normally ends before it.
+	awayTime = 15 * time.Second
+)
 
 // describe returns what the statuses of ModelDistributions say about the volume.
 func describe(cfg Config, o objects) builtin.Storage {
 	s := builtin.Storage{Bound: o.claim != nil && o.claim.Spec.VolumeName != "" && o.volume != nil, Problem: findProblem(cfg, o)}
+	if o.nodeTrouble() != "" && o.now.Sub(o.pod.CreationTimestamp.Time) > awayTime {
+		s.Problem, s.NodeAway = describeWait(cfg, o), true
+	}
 	if !s.Bound || !o.onNodeDisk() && !isLocal(o.volume) {
 		return s
 	}
@@ -31,6 +38,21 @@ func describe(cfg Config, o objects) builtin.Storage {
 	s.NotDurable = fmt.Sprintf("the built-in registry uses the disk of one node, because %s. To change that, name a registry in "+
 		"spec.targets.registries, or set the Helm value registry.storage.className and run %s", why, deleteClaim(cfg))
 	return s
+}
+
+// describeWait says what is missing while the node with the disk is away, and how the wait ends.
+func describeWait(cfg Config, o objects) string {
+	text := fmt.Sprintf("no node can run it, because its disk is on the node %s, which %s. ", o.diskNode(), o.nodeTrouble())
+	remedy := "Bring the node back"
+	if o.node != nil && o.node.Spec.Unschedulable {
+		remedy = "When the node is back, run kubectl uncordon " + o.diskNode()
+	}
+	if o.diskStays != "" {
+		text += "Shoal waits, because " + o.diskStays
+	} else {
+		text += fmt.Sprintf("After %s, it moves to another node if its models can be packed again", cfg.patience())
+	}
+	return text + ". " + remedy + ". To start empty on another node instead, run " + deleteClaim(cfg)
 }
 
 func deleteClaim(cfg Config) string {

@@ -1,6 +1,7 @@
 package registrypod
 
 import (
+	"cmp"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -17,12 +18,9 @@ import (
 const (
 	// classPatience is how long a StorageClass may take to make a volume. A default class without its driver is common.
 	classPatience = 2 * time.Minute
-	// nodePatience is how long the registry waits for the node with its disk. A GPU node takes minutes to restart.
-	nodePatience = 10 * time.Minute
+	// DefaultPatience is how long the registry waits for the node with its disk. A GPU node takes minutes to restart.
+	DefaultPatience = 10 * time.Minute
 )
-
-// nodeAnnotation of the volume on a node's disk names that node.
-const nodeAnnotation = "shoal.dev/node"
 
 // objects are those of the registry. One that does not exist is nil.
 type objects struct {
@@ -35,9 +33,34 @@ type objects struct {
 	// node is the node of nodeName. drivers are its CSI drivers, while the Pod waits for the node's disk.
 	node    *corev1.Node
 	drivers *storagev1.CSINode
+	// record is what recordAnnotation should say, or nil if that is not known.
+	record *string
+	// diskStays is why the disk of a node that is away must not be given up, or "".
+	diskStays string
+	// needsReview means that diskStays is too old to act on.
+	needsReview bool
 }
 
 func (o objects) onNodeDisk() bool { return o.volume != nil && o.volume.Name == builtin.Name }
+
+// hasNodeDisk reports whether the claim is bound to the disk of a node, and stays.
+func (o objects) hasNodeDisk() bool {
+	return o.onNodeDisk() && o.claim != nil && o.claim.Spec.VolumeName != "" && o.claim.DeletionTimestamp == nil
+}
+
+// nodeTrouble says why the registry cannot run on the node with its disk, such as "is cordoned", or returns "".
+func (o objects) nodeTrouble() string {
+	switch {
+	case !o.hasNodeDisk() || o.diskNode() == "" || o.pod == nil:
+	case o.node == nil:
+		return "is deleted"
+	case !kubeobjects.NodeIsReady(o.node):
+		return "is not ready"
+	case o.node.Spec.Unschedulable && o.pod.Spec.NodeName == "":
+		return "is cordoned"
+	}
+	return ""
+}
 
 func (o objects) isRunning() bool {
 	return o.pod != nil && o.pod.DeletionTimestamp == nil && o.pod.Status.Phase == corev1.PodRunning
@@ -48,7 +71,7 @@ func (o objects) diskNode() string {
 	if !o.onNodeDisk() {
 		return ""
 	}
-	return o.volume.Annotations[nodeAnnotation]
+	return o.volume.Annotations[builtin.NodeAnnotation]
 }
 
 // nodeName returns the node of the Pod, or the one for which it waits.
@@ -72,7 +95,9 @@ func plan(cfg Config, o objects) *step {
 	if o.set == nil {
 		return nil
 	}
-	for _, rule := range []func(Config, objects) *step{replacePod, provideClaim, provideNodeDisk, keepNodeDisk, growClaim} {
+	for _, rule := range []func(Config, objects) *step{
+		replacePod, provideClaim, provideNodeDisk, keepRecord, keepNodeDisk, growClaim,
+	} {
 		if todo := rule(cfg, o); todo != nil {
 			return todo
 		}
@@ -137,19 +162,36 @@ func provideNodeDisk(cfg Config, o objects) *step {
 	return nil
 }
 
-// keepNodeDisk ties the volume to the node that the scheduler has chosen, and gives it up if that node is lost.
-func keepNodeDisk(_ Config, o objects) *step {
+// keepRecord notes on the claim which images cannot be had again.
+func keepRecord(_ Config, o objects) *step {
+	if record, known := o.claim.Annotations[recordAnnotation]; o.record == nil || known && record == *o.record {
+		return nil
+	}
+	noted := o.claim.DeepCopy()
+	metav1.SetMetaDataAnnotation(&noted.ObjectMeta, recordAnnotation, *o.record)
+	return &step{what: "note the only copies on the claim " + builtin.Name, change: noted, before: o.claim}
+}
+
+// keepNodeDisk ties the volume to the node that the scheduler has chosen. It gives the volume up if that node stays
+// away, and everything on it can be had again.
+func keepNodeDisk(cfg Config, o objects) *step {
 	switch {
-	case !o.onNodeDisk() || o.pod == nil || o.claim.Spec.VolumeName == "" || o.claim.DeletionTimestamp != nil:
+	case !o.hasNodeDisk() || o.pod == nil:
 	case o.diskNode() == "" && o.isRunning() && o.node != nil:
 		return &step{what: "keep the registry on the node " + o.node.Name, change: tiedTo(o.volume, o.node), before: o.volume}
-	case o.diskNode() == "" || o.pod.Spec.NodeName != "":
-	case o.node == nil,
-		(!kubeobjects.NodeIsReady(o.node) || o.node.Spec.Unschedulable) && o.now.Sub(o.pod.CreationTimestamp.Time) > nodePatience:
+	case o.nodeTrouble() == "" || o.pod.Spec.NodeName != "" || o.diskStays != "" || o.needsReview:
+	case o.node == nil || o.hasWaited(cfg):
 		return &step{what: "give up the disk of the lost node " + o.diskNode(), remove: o.claim}
 	}
 	return nil
 }
+
+// hasWaited reports whether the Pod has been without a node for too long.
+func (o objects) hasWaited(cfg Config) bool {
+	return o.pod.Spec.NodeName == "" && o.now.Sub(o.pod.CreationTimestamp.Time) > cfg.patience()
+}
+
+func (cfg Config) patience() time.Duration { return cmp.Or(cfg.Patience, DefaultPatience) }
 
 func growClaim(cfg Config, o objects) *step {
 	if o.onNodeDisk() || o.claim.Status.Phase != corev1.ClaimBound || o.claim.Spec.Resources.Requests.Storage().Cmp(cfg.Size) >= 0 {
@@ -171,6 +213,7 @@ func newClaim(cfg Config) *corev1.PersistentVolumeClaim {
 		AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},
 		Resources:   corev1.VolumeResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceStorage: cfg.Size}},
 	}}
+	claim.Annotations = map[string]string{recordAnnotation: ""}
 	if cfg.Class != "" { // otherwise the API server fills in the default class, if there is one
 		claim.Spec.StorageClassName = &cfg.Class
 	}
@@ -194,7 +237,7 @@ func newNodeVolume(claim *corev1.PersistentVolumeClaim) *corev1.PersistentVolume
 // tiedTo returns a copy of a volume that only one node can mount. Kubernetes lets a volume get its node affinity once.
 func tiedTo(volume *corev1.PersistentVolume, node *corev1.Node) *corev1.PersistentVolume {
 	volume = volume.DeepCopy()
-	metav1.SetMetaDataAnnotation(&volume.ObjectMeta, nodeAnnotation, node.Name)
+	metav1.SetMetaDataAnnotation(&volume.ObjectMeta, builtin.NodeAnnotation, node.Name)
 	volume.Spec.NodeAffinity = &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{
 		NodeSelectorTerms: []corev1.NodeSelectorTerm{{MatchExpressions: []corev1.NodeSelectorRequirement{{
 			Key: corev1.LabelHostname, Operator: corev1.NodeSelectorOpIn, Values: []string{node.Labels[corev1.LabelHostname]},

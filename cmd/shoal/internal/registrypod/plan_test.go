@@ -45,6 +45,7 @@ func TestPlan(t *testing.T) {
 		local       change = func(_ *Config, o *objects) { o.volume.Spec.HostPath = &corev1.HostPathVolumeSource{} }
 		untied      change = func(_ *Config, o *objects) { o.volume = newNodeVolume(o.claim) }
 		nodeDown    change = func(_ *Config, o *objects) { o.node.Status.Conditions = nil }
+		cordoned    change = func(_ *Config, o *objects) { o.node.Spec.Unschedulable = true }
 		nodeGone    change = func(_ *Config, o *objects) { o.node = nil }
 		podEnds     change = func(_ *Config, o *objects) { o.pod.DeletionTimestamp = new(metav1.Now()) }
 		anHourLater change = func(_ *Config, o *objects) { o.now = o.now.Add(time.Hour) }
@@ -84,13 +85,22 @@ func TestPlan(t *testing.T) {
 		"a deleted claim": {
 			changes: []change{ofClass, inCloud, func(_ *Config, o *objects) { o.claim.DeletionTimestamp = new(metav1.Now()) }}, step: "deleted claim",
 		},
-		"a Pod that ends":         {changes: []change{ofClass, inCloud, podEnds}},
-		"a Pod on a lost node":    {changes: []change{ofClass, inCloud, podEnds, nodeDown}, step: "from its lost node"},
-		"a Pod on a deleted node": {changes: []change{ofClass, inCloud, nodeGone}, step: "from its lost node"},
-		"a node that restarts":    {changes: []change{unscheduled, nodeDown}, notDurable: "one node"},
-		"a node that stays off":   {changes: []change{unscheduled, nodeDown, anHourLater}, step: "give up", notDurable: "one node", problem: "no node"},
-		"a deleted node":          {changes: []change{unscheduled, nodeGone}, step: "give up", notDurable: "one node"},
-		"a full node":             {changes: []change{unscheduled, anHourLater}, notDurable: "one node", problem: "no node can run it"},
+		"a Pod that ends":              {changes: []change{ofClass, inCloud, podEnds}},
+		"a Pod on a lost node":         {changes: []change{ofClass, inCloud, podEnds, nodeDown}, step: "from its lost node"},
+		"a Pod on a deleted node":      {changes: []change{ofClass, inCloud, nodeGone}, step: "from its lost node"},
+		"a node that restarts":         {changes: []change{unscheduled, nodeDown}, notDurable: "one node"},
+		"a node that stays off":        {changes: []change{unscheduled, nodeDown, anHourLater}, step: "give up", notDurable: "one node", problem: "no node"},
+		"a deleted node":               {changes: []change{unscheduled, nodeGone}, step: "give up", notDurable: "one node"},
+		"a node that is silent":        {changes: []change{nodeDown, anHourLater}, notDurable: "one node", problem: "n1, which is not ready"},
+		"a cordoned node that runs it": {changes: []change{cordoned, anHourLater}, notDurable: "one node"},
+		"a drained node": {
+			changes: []change{unscheduled, cordoned, anHourLater}, step: "give up", notDurable: "one node", problem: "kubectl uncordon n1",
+		},
+		"a drained node and more patience": {
+			changes:    []change{unscheduled, cordoned, anHourLater, func(c *Config, _ *objects) { c.Patience = 2 * time.Hour }},
+			notDurable: "one node", problem: "After 2h0m0s, it moves",
+		},
+		"a full node": {changes: []change{unscheduled, anHourLater}, notDurable: "one node", problem: "no node can run it"},
 		"a volume of a class is never given up": {
 			changes: []change{ofClass, inCloud, unscheduled, nodeGone, anHourLater}, problem: "If that volume is lost",
 		},

@@ -4,7 +4,7 @@
 // working. For the same reason, the StatefulSet has the strategy OnDelete, for which Helm does not wait. So an upgrade
 // succeeds even if the registry gets no volume.
 //
-// Only a volume on a node's disk is ever given up. plan.go has the rules.
+// Only a volume on a node's disk is ever given up, and only if all its images can be had again. plan.go has the rules.
 package registrypod
 
 import (
@@ -23,6 +23,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/manager"
 
+	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/kubeobjects"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/retry"
@@ -42,20 +43,28 @@ type Config struct {
 	Class string
 	// HasPeers means that peers run in this cluster. Their CSI driver provides the disk of a node.
 	HasPeers bool
-	Log      *slog.Logger
+	// Patience is how long the registry waits for a node that is down or cordoned. Default: DefaultPatience.
+	Patience time.Duration
+	// Images returns the images that the registry has, as REPOSITORY:TAG.
+	Images func(context.Context) ([]string, error)
+	// CheckSource returns an error unless the source of a model still has the files that were packed.
+	CheckSource func(context.Context, *v1alpha1.ModelDistribution) error
+	Log         *slog.Logger
 }
 
 // Keeper looks after the registry's Pod and volume.
 type Keeper struct {
 	cfg     Config
 	reader  client.Reader // without a cache, which would need the right to list
+	cache   client.Reader // for ModelDistributions
 	writer  client.Writer
 	storage atomic.Pointer[builtin.Storage]
+	review  review // the last one, while the node with the disk is away
 }
 
 // Add adds a Keeper to a manager.
 func Add(mgr manager.Manager, cfg Config) (*Keeper, error) {
-	k := &Keeper{cfg: cfg, reader: mgr.GetAPIReader(), writer: mgr.GetClient()}
+	k := &Keeper{cfg: cfg, reader: mgr.GetAPIReader(), cache: mgr.GetCache(), writer: mgr.GetClient()}
 	k.storage.Store(&builtin.Storage{})
 	return k, mgr.Add(k)
 }
@@ -78,12 +87,28 @@ func (k *Keeper) Start(ctx context.Context) error {
 
 // check does the next step, and reports whether another one may follow soon.
 func (k *Keeper) check(ctx context.Context) (busy bool) {
+	o := k.takeStep(ctx)
+	if o.needsReview { // it may take long, so the next check reads the objects again before it acts on the result
+		askSources := mustAskSources(k.cfg, o)
+		objection := k.findObjection(ctx, askSources)
+		k.review = review{ended: time.Now(), askedSources: askSources, objection: objection}
+	}
+	return o.needsReview || k.Storage().Problem == "" && !o.isRunning()
+}
+
+// takeStep reads the objects, and does what plan says.
+func (k *Keeper) takeStep(ctx context.Context) objects {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	before := k.Storage()
 	storage := before
 	o, err := k.observe(ctx)
 	if err == nil {
+		if o.nodeTrouble() == "" {
+			k.review = review{}
+		}
+		o.record = k.nextRecord(ctx, o)
+		o.diskStays, o.needsReview = whyDiskStays(k.cfg, o, k.review)
 		storage = describe(k.cfg, o)
 		if todo := plan(k.cfg, o); todo != nil {
 			err = k.apply(ctx, todo)
@@ -96,7 +121,7 @@ func (k *Keeper) check(ctx context.Context) (busy bool) {
 		k.cfg.Log.Warn("the built-in registry has a problem", "error", storage.Problem)
 	}
 	k.storage.Store(&storage)
-	return storage.Problem == "" && !o.isRunning()
+	return o
 }
 
 // observe reads the objects.

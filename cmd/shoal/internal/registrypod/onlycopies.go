@@ -1,0 +1,176 @@
+package registrypod
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/builtin"
+)
+
+// This file finds out whether all images on the disk of a node can be had again. The ModelDistributions do not tell that
+// alone, because an upload outlasts its object. The registry cannot be asked once its node is away. So the claim has a
+// record, which is kept up to date while the registry runs.
+
+const (
+	// recordAnnotation of the claim lists images that cannot be had again, as REPOSITORY:TAG with spaces between them.
+	// It is empty if there are none. A claim of an earlier release lacks it.
+	recordAnnotation = "shoal.dev/only-copies"
+	// maxRecorded bounds the annotation. One image is enough to keep the disk.
+	maxRecorded = 100
+	// reviewInterval is how long the result of a review counts, and sourceTimeout limits its check of one source.
+	reviewInterval, sourceTimeout = time.Minute, 30 * time.Second
+)
+
+// Reasons why the disk of a node is not given up. Users of all namespaces read them, so they name no model.
+const (
+	hasUploads    = "that disk has the only copy of uploaded models"
+	hasNoRecord   = "it is not known whether that disk has the only copy of a model"
+	cannotList    = "the ModelDistributions cannot be listed, to see whether that disk has the only copy of a model"
+	sourceInDoubt = "the source of a model on that disk has changed or cannot be read (the controller's log names it)"
+)
+
+// holding is what a ModelDistribution has in the built-in registry.
+type holding struct {
+	// images are the object's complete images there, as REPOSITORY:TAG.
+	images []string
+	// elsewhere means that another registry has the image, too.
+	elsewhere bool
+	// uploaded means that the source is in the built-in registry itself.
+	uploaded bool
+}
+
+func holdingOf(md *v1alpha1.ModelDistribution) holding {
+	spec := md.Spec.DeepCopy()
+	spec.ResolveAliases()
+	h := holding{uploaded: registries.HasBuiltInSource(spec)}
+	for _, r := range md.Status.Registries {
+		switch image, isBuiltIn := strings.CutPrefix(r.Reference, builtin.Host+"/"); {
+		case r.State != v1alpha1.RegistrySynced:
+		case isBuiltIn:
+			h.images = append(h.images, image)
+		default:
+			h.elsewhere = true
+		}
+	}
+	if image, ok := strings.CutPrefix(md.Status.BuiltInImage, builtin.Host+"/"); ok && h.elsewhere {
+		h.images = append(h.images, image) // it stays there as the object's source, or until clusters have moved
+	}
+	return h
+}
+
+// findOnlyCopies returns the record for a registry that has these images. An image that no object accounts for was
+// retained, and counts. An upload that is deleted with its object does not: a review finds that object while it exists.
+func findOnlyCopies(images []string, all []v1alpha1.ModelDistribution) []string {
+	var retained []string
+	accounted := map[string]bool{}
+	for i := range all {
+		h := holdingOf(&all[i])
+		if h.uploaded && !h.elsewhere && all[i].Spec.DeletionPolicy != v1alpha1.DeletionDelete {
+			retained = append(retained, h.images...)
+			continue
+		}
+		for _, image := range h.images {
+			accounted[image] = true
+		}
+	}
+	unaccounted := slices.DeleteFunc(slices.Clone(images), func(image string) bool { return accounted[image] })
+	found := slices.Compact(slices.Sorted(slices.Values(append(unaccounted, retained...))))
+	return found[:min(len(found), maxRecorded)]
+}
+
+// nextRecord returns what the claim's record should say, or nil if that is not known.
+func (k *Keeper) nextRecord(ctx context.Context, o objects) *string {
+	var list v1alpha1.ModelDistributionList
+	if !o.hasNodeDisk() || k.cache.List(ctx, &list, client.UnsafeDisableDeepCopy) != nil {
+		return nil
+	}
+	record, known := o.claim.Annotations[recordAnnotation]
+	images := strings.Fields(record)
+	if o.isRunning() && o.nodeTrouble() == "" {
+		if listed, err := k.cfg.Images(ctx); err == nil { // the hub reports a registry that does not answer
+			images, known = listed, true
+		}
+	}
+	if !known {
+		return nil
+	}
+	return new(strings.Join(findOnlyCopies(images, list.Items), " "))
+}
+
+// review is the last check before a disk is given up. It reads the ModelDistributions from the API server, because a
+// cache may be outdated.
+type review struct {
+	ended        time.Time
+	askedSources bool
+	// objection is why the disk has to stay, or "".
+	objection string
+}
+
+// mustAskSources reports whether a review has to ask the sources. That waits until the disk is about to be given up. It
+// is left out if the node is deleted: waiting would rarely save a model whose source has changed, and stop all others.
+func mustAskSources(cfg Config, o objects) bool { return o.node != nil && o.hasWaited(cfg) }
+
+// whyDiskStays returns objects.diskStays and objects.needsReview.
+func whyDiskStays(cfg Config, o objects, last review) (why string, needsReview bool) {
+	if o.nodeTrouble() == "" {
+		return "", false
+	}
+	switch record, known := o.claim.Annotations[recordAnnotation]; {
+	case !known:
+		return hasNoRecord, false
+	case record != "":
+		return hasUploads, false
+	}
+	return last.objection, o.now.Sub(last.ended) > reviewInterval || last.askedSources != mustAskSources(cfg, o)
+}
+
+// findObjection returns review.objection.
+func (k *Keeper) findObjection(ctx context.Context, askSources bool) string {
+	all, err := k.listDistributions(ctx)
+	if err != nil {
+		k.cfg.Log.Warn("the built-in registry keeps its disk: cannot list ModelDistributions", "error", err)
+		return cannotList
+	}
+	var packed []*v1alpha1.ModelDistribution
+	for i := range all {
+		switch h := holdingOf(&all[i]); {
+		case len(h.images) == 0 || h.elsewhere:
+		case h.uploaded:
+			return hasUploads
+		case all[i].DeletionTimestamp.IsZero():
+			packed = append(packed, &all[i])
+		}
+	}
+	for _, md := range packed {
+		if askSources && !k.canPackAgain(ctx, md) {
+			return sourceInDoubt
+		}
+	}
+	return ""
+}
+
+func (k *Keeper) listDistributions(ctx context.Context) ([]v1alpha1.ModelDistribution, error) {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	var list v1alpha1.ModelDistributionList
+	err := k.reader.List(ctx, &list)
+	return list.Items, err
+}
+
+func (k *Keeper) canPackAgain(ctx context.Context, md *v1alpha1.ModelDistribution) bool {
+	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
+	defer cancel()
+	md.Spec.ResolveAliases()
+	err := k.cfg.CheckSource(ctx, md)
+	if err != nil {
+		k.cfg.Log.Warn("the built-in registry keeps its disk: a model may not be packed again",
+			"model", md.Namespace+"/"+md.Name, "error", err)
+	}
+	return err == nil
+}
