@@ -7,6 +7,7 @@ package remote
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"io"
 	"log/slog"
@@ -164,6 +165,8 @@ func Transport() *http.Transport {
 	t.MaxIdleConnsPerHost = 64 // with the default of 2, most ranges would need a new connection
 	t.Protocols = new(http.Protocols)
 	t.Protocols.SetHTTP1(true) // with HTTP/2, all ranges would share one connection
+	// The clone would still offer HTTP/2 in the TLS handshake, and a server that accepts it understands no request.
+	t.TLSClientConfig, t.TLSNextProto = &tls.Config{NextProtos: []string{"http/1.1"}}, nil
 	return t
 }
 
