@@ -58,8 +58,7 @@ func (s *Session) readRun(ctx context.Context, from ranges.Holder, run ranges.Ru
 // fetchLeased fetches a part of a lease. If a node in another zone does not send it, the registries are asked.
 func (s *Session) fetchLeased(ctx context.Context, l wire.Lease, run ranges.Run) (err error) {
 	if l.IsImport() {
-		from := otherNode{s, l.Addr, s.client.ranges.stallTime}
-		run, err = s.readRun(ctx, from, run, ranges.Zones, func(n int64, _ time.Time) { s.imported.Add(n) })
+		run, err = s.readFromNode(ctx, l.Addr, run, ranges.Zones, func(n int64, _ time.Time) { s.imported.Add(n) })
 		switch {
 		case err == nil:
 			s.zoneFailures.addSuccess()

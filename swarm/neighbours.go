@@ -91,7 +91,7 @@ func (s *Session) fetchClaim(ctx context.Context, c *claim, spare *spareMirror) 
 		return
 	}
 	host := hostOf(c.addr)
-	_, err := s.readRun(ctx, otherNode{s, c.addr, SilentAfter}, c.run, ranges.Neighbours, func(n int64, now time.Time) {
+	_, err := s.readFromNode(ctx, c.addr, c.run, ranges.Neighbours, func(n int64, now time.Time) {
 		s.byRanges.Add(n)
 		s.client.fromNeighbours.Add(n)
 		s.offers.countClaimed(c, n, now)

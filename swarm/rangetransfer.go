@@ -17,6 +17,7 @@ import (
 	"github.com/anacrolix/torrent/metainfo"
 	"golang.org/x/time/rate"
 
+	"github.com/shoal-project/shoal/internal/pace"
 	"github.com/shoal-project/shoal/internal/ranges"
 )
 
@@ -27,10 +28,11 @@ const (
 	idleTime = 30 * time.Second
 	// dialTime is how long another node may take to accept a connection.
 	dialTime = 3 * time.Second
-	// zoneStallTime is how long a node in another zone may take to begin its answer, and then to send each
-	// stallBytes of the body. The minimum rate is therefore 6 KiB per second.
+	// zoneStallTime is how long a node in another zone may send nothing.
 	zoneStallTime = 10 * time.Second
-	stallBytes    = 64 << 10
+	// zoneFloor and neighbourFloor are the rates in bytes per second below which a node is slow, whatever others
+	// deliver. They are lower than for a registry, because a slow node's work falls to the mirror.
+	zoneFloor, neighbourFloor = 6 << 10, 32 << 10
 	// waitingHeader has the value waitingValue if a Pod waits for the pieces, and no mirror has them (RFC 9218).
 	waitingHeader, waitingValue = "Priority", "u=0"
 )
@@ -54,6 +56,9 @@ type rangeTransfer struct {
 	sent      atomic.Int64  // bytes
 	awaitedAt atomic.Int64  // when the last request with waitingHeader arrived (UnixNano)
 	stallTime time.Duration // zoneStallTime, except in tests
+
+	// A node's rate is compared with that of the others that it reaches in the same way.
+	zones, neighbours pace.Link
 }
 
 func newRangeTransfer(c *Client, l net.Listener, cfg Config) *rangeTransfer {
@@ -61,6 +66,7 @@ func newRangeTransfer(c *Client, l net.Listener, cfg Config) *rangeTransfer {
 	z := &rangeTransfer{
 		client: c, upload: cfg.Upload, hurry: cfg.Hurry, stallTime: zoneStallTime,
 		slots: make(chan struct{}, maxExports), ended: make(chan struct{}),
+		zones: pace.Link{Floor: zoneFloor}, neighbours: pace.Link{Floor: neighbourFloor},
 	}
 	z.http = &http.Client{
 		Transport: &http.Transport{
@@ -186,6 +192,24 @@ type otherNode struct {
 	session   *Session
 	addr      string
 	stallTime time.Duration
+	link      *pace.Link
+}
+
+// readFromNode is readRun for the node at addr. A slow connection is replaced once. If the new one is slow, too, the
+// error is pace.ErrSlow: another holder is the better replacement.
+func (s *Session) readFromNode(ctx context.Context, addr string, run ranges.Run, way ranges.Way,
+	received func(n int64, now time.Time),
+) (rest ranges.Run, err error) {
+	z := s.client.ranges
+	from := otherNode{s, addr, z.stallTime, &z.zones}
+	if way == ranges.Neighbours {
+		from.stallTime, from.link = SilentAfter, &z.neighbours
+	}
+	ctx = pace.WithTransfer(ctx, new(pace.Transfer))
+	if rest, err = s.readRun(ctx, from, run, way, received); errors.Is(err, pace.ErrSlow) {
+		return s.readRun(ctx, from, rest, way, received)
+	}
+	return rest, err
 }
 
 func (n otherNode) newRequest(ctx context.Context, method string, run ranges.Run) (*http.Request, error) {
@@ -195,23 +219,31 @@ func (n otherNode) newRequest(ctx context.Context, method string, run ranges.Run
 
 // Range implements ranges.Holder.
 func (n otherNode) Range(ctx context.Context, off, length int64) (io.ReadCloser, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	body := newStallingBody(n.stallTime, cancel)
+	ctx, watch := pace.Start(ctx, n.link, pace.TransferOf(ctx), n.stallTime)
+	watch.Wait()
+	resp, err := n.requestRange(ctx, off, length) //nolint:bodyclose // the caller closes it
+	if err != nil {
+		watch.Stop()
+		return nil, watch.Explain(err)
+	}
+	return pace.Answer(ctx, resp, n.session.client.ranges.http), nil
+}
+
+func (n otherNode) requestRange(ctx context.Context, off, length int64) (*http.Response, error) {
 	piece := n.session.verifier.length
 	req, err := n.newRequest(ctx, http.MethodGet, ranges.Run{First: int(off / piece), Count: int((length + piece - 1) / piece)})
 	if err != nil {
-		return nil, errors.Join(err, body.Close())
+		return nil, err
 	}
-	resp, err := n.session.client.ranges.http.Do(req) //nolint:bodyclose // stallingBody closes it
+	resp, err := n.session.client.ranges.http.Do(req)
 	if err != nil {
-		return nil, errors.Join(err, body.Close())
+		return nil, err
 	}
-	body.begin(resp.Body)
 	if resp.StatusCode != http.StatusOK || resp.ContentLength != length {
-		err := fmt.Errorf("%s answers %s with %d bytes, want %d", req.URL, resp.Status, resp.ContentLength, length)
-		return nil, errors.Join(err, body.Close())
+		resp.Body.Close()
+		return nil, fmt.Errorf("%s answers %s with %d bytes, want %d", req.URL, resp.Status, resp.ContentLength, length)
 	}
-	return body, nil
+	return resp, nil
 }
 
 // tellWaiting tells the node that a Pod waits for piece i.

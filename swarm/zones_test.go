@@ -83,7 +83,7 @@ func TestZoneNodeFails(t *testing.T) {
 		"never answers": hang,
 		"stops": func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Content-Length", fmt.Sprint(len(piece)))
-			_, _ = w.Write(piece[:stallBytes+1000])
+			_, _ = w.Write(piece[:100_000])
 			w.(http.Flusher).Flush()
 			hang(w, r)
 		},

@@ -11,12 +11,13 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/internal/pace"
 	"github.com/shoal-project/shoal/internal/pullapi"
 )
 
-// OpenRange reads n bytes of a blob, beginning at off. If the connection breaks, ends early or stalls, the reader
-// continues with a new request. It fails after Retry.Tries consecutive requests that returned no data. The caller has
-// to check the digest. Errors are of type *Error.
+// OpenRange reads n bytes of a blob, beginning at off. If the connection breaks, ends early, stalls or is too slow, the
+// reader continues with a new request. It fails after Retry.Tries consecutive requests that returned no data. The
+// caller has to check the digest. Errors are of type *Error.
 func (r *Repository) OpenRange(ctx context.Context, desc ocispec.Descriptor, off, n int64) (io.ReadCloser, error) {
 	if off < 0 || n < 0 || off+n > desc.Size {
 		return nil, fmt.Errorf("blob %s: range %d+%d is outside its %d bytes", desc.Digest, off, n, desc.Size)
@@ -25,7 +26,7 @@ func (r *Repository) OpenRange(ctx context.Context, desc ocispec.Descriptor, off
 		return nil, fmt.Errorf("blob %q: %w", desc.Digest, err)
 	}
 	ctx = auth.AppendRepositoryScope(ctx, r.Reference, auth.ActionPull)
-	ctx, cancel := context.WithCancelCause(ctx)
+	ctx, cancel := context.WithCancelCause(pace.WithTransfer(ctx, &pace.Transfer{Size: off + n}))
 	reader := &blobReader{ctx: ctx, cancel: cancel, repo: r, desc: desc, at: off, end: off + n}
 	if n > 0 {
 		// The first request is sent here, so that OpenRange returns the error if the blob is missing.
@@ -51,6 +52,23 @@ type blobReader struct {
 
 // open requests the rest of the range.
 func (b *blobReader) open() error {
+	for {
+		if err := b.request(); !b.isReplaced(err) {
+			return err
+		}
+	}
+}
+
+// isReplaced reports whether err is the end of a slow connection, which costs no try. It tells Config.Retrying.
+func (b *blobReader) isReplaced(err error) bool {
+	slow := errors.Is(err, pace.ErrSlow)
+	if slow && b.repo.retrying != nil {
+		b.repo.retrying(Retrying{Registry: b.repo.Reference.Registry, Cause: "sends slowly on one connection"})
+	}
+	return slow
+}
+
+func (b *blobReader) request() error {
 	req, err := http.NewRequestWithContext(b.ctx, http.MethodGet, b.repo.URL("blobs/"+b.desc.Digest.String()), nil)
 	if err != nil {
 		return err
@@ -121,6 +139,9 @@ func (b *blobReader) Read(p []byte) (int, error) {
 	}
 	for attempt := range b.repo.Attempts(b.ctx) {
 		n, err := b.readOnce(p)
+		for b.isReplaced(err) && n == 0 {
+			n, err = b.readOnce(p)
+		}
 		if n > 0 || err == nil {
 			b.at += int64(n)
 			return n, nil

@@ -48,11 +48,11 @@ func (b *blobTimeouts) note(path string, wait time.Duration, timeout bool) {
 func (t *transport) limitBlobWait(ctx context.Context, cancel context.CancelCauseFunc, call *call, at *url.URL) (answered func(error)) {
 	wait := t.timeouts.get(at.Path)
 	timeout := time.AfterFunc(wait, func() { cancel(errStalled) })
-	pinging, stop := context.WithCancel(ctx)
+	pinging, stop := context.WithCancel(context.Background()) // without ctx's trace: their answers are not the blob's
 	var group sync.WaitGroup
 	group.Go(func() {
 		for pause := pingAfter; retry.Sleep(pinging, pause) == nil; pause = quickHeader {
-			err := t.ping(pinging, at)
+			err := t.ping(pinging, at) //nolint:contextcheck // answered ends it
 			switch {
 			case pinging.Err() != nil:
 			case err == nil:

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/pace"
 )
 
 // Liveness remembers which hosts accept connections but do not answer, as a frozen process does. For a while, requests
@@ -202,7 +204,7 @@ func (c *call) end(err error) {
 		return
 	}
 	delete(h.calls, c)
-	if timedOut(err) && c.provesSilence(time.Now()) {
+	if timedOut(err) && !errors.Is(err, pace.ErrSlow) && c.provesSilence(time.Now()) {
 		h.silentAt = time.Now()
 	}
 	c.live.removeUnused(h)

@@ -146,15 +146,9 @@ func TestManifestThatStalls(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		resp, err := tr.RoundTrip(req)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer resp.Body.Close()
 		begun := time.Now()
-		got, err := io.ReadAll(resp.Body)
-		if len(got) != 5 || !errors.Is(err, errStalled) || time.Since(begun) != 30*time.Second {
-			t.Errorf("%d bytes after %v: %v", len(got), time.Since(begun), err)
+		if _, err := tr.RoundTrip(req); !errors.Is(err, errStalled) || time.Since(begun) != 30*time.Second {
+			t.Errorf("after %v: %v", time.Since(begun), err)
 		}
 	})
 }

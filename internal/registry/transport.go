@@ -7,9 +7,14 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
+	"path"
 	"strings"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/pace"
+	"github.com/shoal-project/shoal/internal/pullapi"
 )
 
 const (
@@ -21,9 +26,11 @@ const (
 	// stores hash or move a blob before they answer its last PUT. A mirror answers when its upstream has sent the first
 	// byte. For blobs of other registries, see blobTimeouts.
 	slowHeader = 5 * time.Minute
+	// uploadPatience multiplies Config.Stall for uploads. A registry stops reading while it writes to its object store.
+	uploadPatience = 4
 )
 
-// transport sends requests to one registry. They fail if the registry sends nothing for too long.
+// transport sends requests to one registry. Package pace ends those that make too little progress.
 type transport struct {
 	*Connections
 	shared   bool          // other repositories use the connections, too
@@ -46,6 +53,7 @@ func newTransport(host string, cfg Config) *transport {
 type Connections struct {
 	quick, slow *http.Transport // they differ in how long an answer may take
 	guard       *addressGuard
+	down, up    pace.Link
 }
 
 // MirrorConnections returns connections to a Shoal mirror at host:port. config is nil for plain HTTP.
@@ -77,9 +85,9 @@ func newConnections(host string, cfg Config) *Connections {
 		}
 	}
 	if cfg.Namespace != "" {
-		return &Connections{with(mirrorHeader), with(slowHeader), guard}
+		return &Connections{quick: with(mirrorHeader), slow: with(slowHeader), guard: guard}
 	}
-	return &Connections{with(quickHeader), with(slowHeader), guard}
+	return &Connections{quick: with(quickHeader), slow: with(slowHeader), guard: guard}
 }
 
 // Close closes the connections that no request uses.
@@ -88,6 +96,9 @@ func (c *Connections) Close() {
 	c.slow.CloseIdleConnections()
 }
 
+// CloseIdleConnections implements pace.Pool.
+func (c *Connections) CloseIdleConnections() { c.Close() }
+
 // CloseIdleConnections closes the connections that no request uses, unless they are shared.
 func (t *transport) CloseIdleConnections() {
 	if !t.shared {
@@ -95,8 +106,56 @@ func (t *transport) CloseIdleConnections() {
 	}
 }
 
-// RoundTrip implements http.RoundTripper.
+// RoundTrip implements http.RoundTripper. A slow connection ends the transfer of a blob with pace.ErrSlow, if the
+// context has a pace.Transfer. For other answers, RoundTrip replaces the connection itself.
 func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
+	if isUpload(req) || isBlobRead(req) {
+		return t.sendWatched(req, pace.TransferOf(req.Context()))
+	}
+	return t.fetchDocument(req)
+}
+
+// isUpload reports whether the body of a request is a stream, which can be sent only once.
+func isUpload(req *http.Request) bool {
+	return req.Body != nil && req.Body != http.NoBody && req.GetBody == nil
+}
+
+// isBlobRead reports whether a request is for a blob, also after redirects.
+func isBlobRead(req *http.Request) bool {
+	for req.Response != nil && req.Response.Request != nil {
+		req = req.Response.Request
+	}
+	return req.Method == http.MethodGet && strings.HasSuffix(path.Dir(req.URL.Path), "/blobs")
+}
+
+// sendWatched sends a request once. transfer may be nil.
+func (t *transport) sendWatched(req *http.Request, transfer *pace.Transfer) (*http.Response, error) {
+	link, silence := &t.down, t.stall
+	if isUpload(req) {
+		link, silence = &t.up, uploadPatience*t.stall
+	}
+	ctx, watch := pace.Start(req.Context(), link, transfer, silence)
+	if req.Method == http.MethodGet {
+		// An answer may take minutes to begin, but then its header must not trickle.
+		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotFirstResponseByte: watch.Wait})
+	}
+	req = req.WithContext(ctx)
+	if isUpload(req) {
+		first, _, _ := strings.Cut(req.Header.Get("Content-Range"), "-")
+		offset, _ := pullapi.ParseOffset(first)
+		req.Body = watch.Upload(req.Body, offset, t.Connections)
+	}
+	resp, err := t.sendIfAlive(req)
+	if err != nil || resp.Body == http.NoBody {
+		watch.Stop()
+		return resp, watch.Explain(err)
+	}
+	resp.Body = pace.Answer(ctx, resp, t.Connections)
+	return resp, nil
+}
+
+// sendIfAlive sends a request, unless its host is known to be silent. It tells the Liveness what the host sends.
+func (t *transport) sendIfAlive(req *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
 	var ping func(context.Context) error
 	if t.mirror {
@@ -133,10 +192,7 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		cancel(nil)
 		return resp, nil
 	}
-	body := &watchedBody{ReadCloser: resp.Body, ctx: ctx, cancel: cancel, call: call, stall: t.stall}
-	body.watchdog = time.AfterFunc(t.stall, func() { cancel(errStalled) })
-	body.watchdog.Stop() // until the first read
-	resp.Body = body
+	resp.Body = &liveBody{ReadCloser: resp.Body, ctx: ctx, cancel: cancel, call: call}
 	return resp, nil
 }
 
@@ -170,22 +226,17 @@ func (t *transport) ping(ctx context.Context, at *url.URL) error {
 	return resp.Body.Close()
 }
 
-// watchedBody is the body of an answer. A read fails if no data arrives for too long. The time between two reads does
-// not count, because the reader may be slow itself.
-type watchedBody struct {
+// liveBody is the body of an answer. Its bytes show that the host is alive.
+type liveBody struct {
 	io.ReadCloser
-	ctx      context.Context // of the request: Read takes no context
-	cancel   context.CancelCauseFunc
-	call     *call
-	stall    time.Duration
-	watchdog *time.Timer
+	ctx    context.Context // of the request: Read takes no context
+	cancel context.CancelCauseFunc
+	call   *call
 }
 
 // Read implements io.Reader.
-func (b *watchedBody) Read(p []byte) (int, error) {
-	b.watchdog.Reset(b.stall)
+func (b *liveBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	b.watchdog.Stop()
 	if n > 0 {
 		b.call.noteBytes()
 	}
@@ -199,26 +250,14 @@ func (b *watchedBody) Read(p []byte) (int, error) {
 }
 
 // Close implements io.Closer.
-func (b *watchedBody) Close() error {
+func (b *liveBody) Close() error {
 	defer b.cancel(nil)
-	b.watchdog.Stop()
 	b.call.end(nil)
 	return b.ReadCloser.Close()
 }
 
 // errStalled means that a registry sent nothing for too long.
-var errStalled error = stalledError{}
-
-type stalledError struct{}
-
-// Error implements error.
-func (stalledError) Error() string { return "the registry sent nothing for too long" }
-
-// Timeout implements net.Error.
-func (stalledError) Timeout() bool { return true }
-
-// Temporary implements net.Error.
-func (stalledError) Temporary() bool { return true }
+var errStalled = pace.ErrStalled
 
 // whyCanceled returns why this package canceled a request. If it did not, it returns err.
 func whyCanceled(ctx context.Context, err error) error {

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/pace"
 	"github.com/shoal-project/shoal/internal/registry"
 )
 
@@ -25,8 +26,8 @@ const (
 func (t *transfer) sendWithRetries(ctx context.Context) (err error) {
 	for attempt := range t.target.Attempts(ctx) {
 		err = t.sendRest(ctx)
-		for t.streaming && registry.Classify(err) == registry.Denied && t.renewLogin(ctx) {
-			err = t.sendRest(ctx) // logins expire every few minutes, so this is no failed attempt
+		for t.continuesFreely(ctx, err) {
+			err = t.sendRest(ctx)
 		}
 		if err == nil {
 			return nil
@@ -58,6 +59,22 @@ func (t *transfer) sendWithRetries(ctx context.Context) (err error) {
 		err = failed.error
 	}
 	return cmp.Or(ctx.Err(), err)
+}
+
+// continuesFreely reports whether err is no failed attempt, and prepares the next request. Logins expire every few
+// minutes, and a slow connection is only replaced.
+func (t *transfer) continuesFreely(ctx context.Context, err error) bool {
+	switch {
+	case !t.streaming:
+		return false
+	case errors.Is(err, pace.ErrSlow):
+		t.log.Info("an upload is slow: trying a new connection")
+		if t.doubt = unknown; t.last.form == onePut || t.method.refused[inChunks] {
+			t.dropSession(ctx)
+		}
+		return true
+	}
+	return registry.Classify(err) == registry.Denied && t.renewLogin(ctx)
 }
 
 // judgeFailure decides how to go on after err, and prepares that.

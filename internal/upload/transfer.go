@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"sync"
 	"time"
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/pace"
 	"github.com/shoal-project/shoal/internal/registry"
 )
 
@@ -21,6 +23,8 @@ type transfer struct {
 	blob   Blob
 	method method
 	seen   evidence
+	pace   pace.Transfer
+	log    *slog.Logger
 
 	last      request // the last one with bytes
 	streaming bool    // it has not succeeded
@@ -55,8 +59,8 @@ const (
 	unknown
 )
 
-func newTransfer(target Target, blob Blob, m method) *transfer {
-	t := &transfer{target: target, blob: blob, method: m}
+func newTransfer(target Target, blob Blob, m method, log *slog.Logger) *transfer {
+	t := &transfer{target: target, blob: blob, method: m, pace: pace.Transfer{Size: blob.Size}, log: log}
 	if saved := blob.Saved; saved != nil {
 		t.session = session{location: blob.Location, has: saved.At, mark: saved, saved: true, restored: true, doubt: unknown}
 	}
@@ -75,7 +79,7 @@ func (t *transfer) sendRest(ctx context.Context) error {
 		if err != nil {
 			return streamError{err}
 		}
-		t.blob.Size, t.blob.Digest = size, d
+		t.blob.Size, t.pace.Size, t.blob.Digest = size, size, d
 		form = t.chooseForm()
 	}
 	if err := t.wait(ctx); err != nil {
@@ -208,7 +212,7 @@ func (t *transfer) sendPart(ctx context.Context, feed *feed, r request) (registr
 	t.last, t.streaming = r, true
 	var watching sync.WaitGroup
 	watching.Go(func() { t.watchProgress(b) })
-	answer, err := t.target.SendPart(ctx, t.location, part)
+	answer, err := t.target.SendPart(pace.WithTransfer(ctx, &t.pace), t.location, part)
 	b.detach()
 	watching.Wait()
 	if err == nil {

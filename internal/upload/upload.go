@@ -102,7 +102,7 @@ func (u *Uploader) Send(ctx context.Context, blob Blob) (resumed int64, err erro
 	u.mu.Lock()
 	first := u.learned
 	u.mu.Unlock()
-	t := newTransfer(u.target, blob, first)
+	t := newTransfer(u.target, blob, first, u.log)
 	if err := t.sendWithRetries(ctx); err != nil {
 		return 0, err
 	}

@@ -6,6 +6,9 @@ package faults
 import (
 	"net/http"
 	"sync/atomic"
+	"time"
+
+	"github.com/shoal-project/shoal/internal/retry"
 )
 
 // Fault is the failure of one request. The zero value is no failure.
@@ -22,6 +25,8 @@ type Fault struct {
 	Flip bool
 	// Cut breaks the connection before the byte.
 	Cut bool
+	// Rate, if it is not 0, is how many bytes per second are sent from there on.
+	Rate int
 }
 
 // Writer writes an answer with a Fault, and counts the bytes of its body.
@@ -66,8 +71,25 @@ func (w *Writer) Write(p []byte) (int, error) {
 			p = append([]byte{^p[0]}, p[1:]...)
 		}
 	}
-	n, err := w.send(p)
+	send := w.send
+	if w.Fault.Rate > 0 && w.at >= w.Fault.At {
+		send = w.trickle
+	}
+	n, err := send(p)
 	return done + n, err
+}
+
+// trickle sends p at the fault's rate, in up to ten parts a second.
+func (w *Writer) trickle(p []byte) (done int, err error) {
+	for done < len(p) && err == nil {
+		n := min(max(w.Fault.Rate/10, 1), len(p)-done)
+		_ = http.NewResponseController(w.ResponseWriter).Flush()
+		if err = retry.Sleep(w.Request.Context(), time.Duration(n)*time.Second/time.Duration(w.Fault.Rate)); err == nil {
+			n, err = w.send(p[done : done+n])
+			done += n
+		}
+	}
+	return done, err
 }
 
 // send counts the bytes before it writes them, so that a test which has received the last byte finds it counted.

@@ -48,7 +48,12 @@ func (s *Source) openWith(ctx context.Context, path string, offset int64, open o
 			if err != nil {
 				return nil, err
 			}
-			if err := o.checkRange(answer, offset, n); err != nil {
+			if o.Size <= int64(s.cfg.RangeBytes) && o.isWhole(answer) {
+				_, err = io.CopyN(io.Discard, answer.Body, offset) // a larger object would be sent for each range
+			} else {
+				err = o.checkRange(answer, offset, n)
+			}
+			if err != nil {
 				answer.Body.Close()
 				return nil, err
 			}
@@ -57,12 +62,17 @@ func (s *Source) openWith(ctx context.Context, path string, offset int64, open o
 	}, offset), nil
 }
 
+// isWhole reports whether an answer has the whole object, because the store or a proxy ignores ranges.
+func (o Object) isWhole(answer *http.Response) bool {
+	return answer.Header.Get("Content-Range") == "" && answer.StatusCode == http.StatusOK && answer.ContentLength == o.Size
+}
+
 // checkRange compares the header of an answer with the listed object and the requested range.
 func (o Object) checkRange(answer *http.Response, offset int64, length int) error {
 	want := fmt.Sprintf("bytes %d-%d/%d", offset, offset+int64(length)-1, o.Size)
 	got := answer.Header.Get("Content-Range")
 	span, total, _ := strings.Cut(got, "/")
-	if got == "" && answer.StatusCode == http.StatusOK && offset == 0 && answer.ContentLength == o.Size {
+	if offset == 0 && o.isWhole(answer) {
 		return nil // the whole object, which begins with the range
 	}
 	// The status does not matter: "rclone serve s3" answers ranges with 200.

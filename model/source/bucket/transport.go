@@ -9,11 +9,12 @@ import (
 	"io"
 	"net/http"
 
+	"github.com/shoal-project/shoal/internal/pace"
 	"github.com/shoal-project/shoal/model/source/remote"
 )
 
 // Transport returns a *Refusal as the error if the status of an answer is not a success. It limits
-// the size of the other answers that are read into memory.
+// the size of the other answers that are read into memory, and ends those that are too slow.
 type Transport struct {
 	Base http.RoundTripper
 }
@@ -37,6 +38,7 @@ func (t Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 		return nil, newRefusal(resp.StatusCode, resp.Header, raw)
 	}
+	resp.Body = pace.Answer(r.Context(), resp, t)
 	if resp.StatusCode != http.StatusPartialContent {
 		resp.Body = http.MaxBytesReader(nil, resp.Body, maxListing)
 	}

@@ -1,6 +1,7 @@
 package modelhub
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -124,7 +125,8 @@ func (endless) Read(p []byte) (int, error) { return len(p), nil }
 // TestRangesIgnored reads through a proxy that removes the Range header.
 func TestRangesIgnored(t *testing.T) {
 	each(t, func(t *testing.T, b *bed, kind string) {
-		b.Commit(name, map[string][]byte{"small": noise(1, 900), "large.bin": noise(1, 5000)})
+		large := noise(1, 5000)
+		b.Commit(name, map[string][]byte{"small": noise(1, 900), "large.bin": large})
 		s := b.open(t, kind)
 		if _, err := s.List(t.Context()); err != nil {
 			t.Fatal(err)
@@ -133,8 +135,11 @@ func TestRangesIgnored(t *testing.T) {
 		if got, err := readAll(t.Context(), s, "small", 0); err != nil || len(got) != 900 {
 			t.Errorf("%d bytes, %v", len(got), err)
 		}
-		_, err := readAll(t.Context(), s, "large.bin", 0)
-		explained(t, err, "/large.bin at ", "choose another")
+		for _, offset := range []int64{0, 1234} {
+			if got, err := readAll(t.Context(), s, "large.bin", offset); err != nil || !bytes.Equal(got, large[offset:]) {
+				t.Errorf("%d bytes from %d on, %v", len(got), offset, err)
+			}
+		}
 	})
 }
 

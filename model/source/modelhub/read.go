@@ -14,6 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/shoal-project/shoal/internal/pace"
 	"github.com/shoal-project/shoal/model/source/remote"
 )
 
@@ -38,8 +39,12 @@ var hubPath = regexp.MustCompile(`/resolve(-cache)?/|/repo$`)
 
 func isStorage(at *url.URL) bool { return !hubPath.MatchString(at.Path) }
 
-// errInStorage tells download.Read to go on with ranges.
-var errInStorage = errors.New("the file is in the hub's storage")
+var (
+	// errInStorage tells download.Read to go on with ranges.
+	errInStorage = errors.New("the file is in the hub's storage")
+	// errNoRanges tells it to go on with one request, because each range would bring the file from its start.
+	errNoRanges = errors.New("the hub's storage ignores ranges")
+)
 
 // Open implements publish.Source. It reads a file in the hub's storage with several ranges ahead,
 // and any other with one request. An error wraps source.ErrChanged if the hub no longer has the
@@ -81,12 +86,13 @@ func (s *Source) OpenHead(ctx context.Context, path string) (io.ReadCloser, erro
 // download is an open file.
 type download struct {
 	file
-	source      *Source
-	atHub       *url.URL
-	offset      int64
-	reader      io.ReadCloser
-	openStorage func() io.ReadCloser // from offset on
-	forget      bool                 // whether Close drops the URL
+	source     *Source
+	atHub      *url.URL
+	offset     int64
+	reader     io.ReadCloser
+	openRanges func() io.ReadCloser // of the storage, from offset on
+	openStream func() io.ReadCloser // the same with one request
+	forget     bool                 // whether Close drops the URL
 }
 
 type openFunc = func(context.Context, remote.File, int64) io.ReadCloser
@@ -111,10 +117,12 @@ func (s *Source) newDownload(ctx context.Context, path string, offset int64, ran
 		d.reader = io.NopCloser(bytes.NewReader((*content)[offset:]))
 		return d, nil
 	}
-	from := remote.File{Name: f.path, Size: f.size, Errors: hubErrors{s}, Request: d.requestFromHub}
-	d.reader = s.cfg.OpenStream(ctx, from, offset)
-	from.Request = d.requestRange
-	d.openStorage = func() io.ReadCloser { return ranges(ctx, from, d.offset) }
+	by := func(request func(context.Context, int64, int) (io.ReadCloser, error)) remote.File {
+		return remote.File{Name: f.path, Size: f.size, Errors: hubErrors{s}, Request: request}
+	}
+	d.reader = s.cfg.OpenStream(ctx, by(d.requestFromHub), offset)
+	d.openRanges = func() io.ReadCloser { return ranges(ctx, by(d.requestRange), d.offset) }
+	d.openStream = func() io.ReadCloser { return s.cfg.OpenStream(ctx, by(d.requestRest), d.offset) }
 	return d, nil
 }
 
@@ -122,7 +130,12 @@ func (s *Source) newDownload(ctx context.Context, path string, offset int64, ran
 func (d *download) Read(p []byte) (int, error) {
 	n, err := d.reader.Read(p)
 	if errors.Is(err, errInStorage) {
-		d.reader = d.openStorage()
+		d.reader = d.openRanges()
+		n, err = d.reader.Read(p)
+	}
+	if errors.Is(err, errNoRanges) {
+		d.reader.Close()
+		d.reader = d.openStream()
 		n, err = d.reader.Read(p)
 	}
 	d.offset += int64(n)
@@ -159,17 +172,39 @@ func (d *download) requestFromHub(ctx context.Context, offset int64, n int) (io.
 	case err != nil:
 		return nil, err
 	case whole != nil && offset == 0:
-		return d.bodyOf(whole, 0)
+		return d.bodyOf(ctx, whole, 0)
 	case whole != nil:
 		whole.Body.Close()
 	case isStorage(at):
 		return nil, errInStorage
 	}
-	return d.requestRange(ctx, offset, n)
+	return d.requestRest(ctx, offset, n)
 }
 
-// requestRange requests a range. If the file's URL has expired, it gets a new one.
+// requestRest requests the rest of the file, also from a server that ignores ranges.
+func (d *download) requestRest(ctx context.Context, offset int64, n int) (io.ReadCloser, error) {
+	answer, err := d.sendRange(ctx, offset, n)
+	if err != nil {
+		return nil, err
+	}
+	return d.bodyOf(ctx, answer, offset)
+}
+
+// requestRange requests one of several ranges, or returns errNoRanges.
 func (d *download) requestRange(ctx context.Context, offset int64, n int) (io.ReadCloser, error) {
+	answer, err := d.sendRange(ctx, offset, n)
+	if err != nil {
+		return nil, err
+	}
+	if offset > 0 && isWhole(answer) {
+		answer.Body.Close()
+		return nil, errNoRanges
+	}
+	return d.bodyOf(ctx, answer, offset)
+}
+
+// sendRange sends the request for a range. If the file's URL has expired, it gets a new one.
+func (d *download) sendRange(ctx context.Context, offset int64, n int) (*http.Response, error) {
 	span := fmt.Sprintf("bytes=%d-%d", offset, offset+int64(n)-1)
 	for expired := (*url.URL)(nil); ; {
 		whole, at, err := d.locate(ctx, expired)
@@ -181,7 +216,7 @@ func (d *download) requestRange(ctx context.Context, offset int64, n int) (io.Re
 		}
 		answer, _, err := d.source.sendRequest(ctx, at, span, nil)
 		if err == nil {
-			return d.bodyOf(answer, offset)
+			return answer, nil
 		}
 		_, refused := errors.AsType[*refusal](err)
 		if _, temporary := (hubErrors{}).IsTemporary(err); !refused || temporary || expired != nil {
@@ -191,27 +226,35 @@ func (d *download) requestRange(ctx context.Context, offset int64, n int) (io.Re
 	}
 }
 
-func (d *download) bodyOf(answer *http.Response, offset int64) (io.ReadCloser, error) {
-	if err := checkRange(answer, offset, d.size); err != nil {
-		answer.Body.Close()
+// bodyOf returns the bytes of an answer from offset on.
+func (d *download) bodyOf(ctx context.Context, answer *http.Response, offset int64) (io.ReadCloser, error) {
+	body := pace.Answer(ctx, answer, d.source.client)
+	err := checkRange(answer, offset, d.size)
+	if err == nil && isWhole(answer) {
+		_, err = io.CopyN(io.Discard, body, offset)
+	}
+	if err != nil {
+		body.Close()
 		return nil, err
 	}
-	return answer.Body, nil
+	return body, nil
+}
+
+// isWhole reports whether an answer has the file from its start, whatever was requested.
+func isWhole(answer *http.Response) bool {
+	return answer.StatusCode == http.StatusOK && answer.Header.Get("Content-Range") == ""
 }
 
 // checkRange compares the header of an answer with the requested range. ModelScope answers some
 // requests for a range with status 200 instead of 206, but with a correct Content-Range.
 func checkRange(answer *http.Response, offset, size int64) error {
-	got := answer.Header.Get("Content-Range")
-	if got == "" && answer.StatusCode == http.StatusOK { // the whole file
-		switch {
-		case answer.ContentLength >= 0 && answer.ContentLength != size:
+	if isWhole(answer) {
+		if answer.ContentLength >= 0 && answer.ContentLength != size {
 			return &lengthError{got: fmt.Sprint(answer.ContentLength), want: size}
-		case offset > 0:
-			return errors.New("the answer to a range is the whole file: this endpoint cannot be used for large files, choose another")
 		}
 		return nil
 	}
+	got := answer.Header.Get("Content-Range")
 	span, total, _ := strings.Cut(got, "/")
 	switch {
 	case !strings.HasPrefix(span, fmt.Sprintf("bytes %d-", offset)):

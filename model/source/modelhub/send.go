@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"net/url"
 
-	"github.com/shoal-project/shoal/model/source/remote"
+	"github.com/shoal-project/shoal/internal/pace"
 )
 
 // Limits on a hub's answers. Sizes are in bytes.
@@ -33,14 +33,14 @@ func (s *Source) getJSON(ctx context.Context, path string, decode func([]byte) e
 		return reply{}, err
 	}
 	var got reply
-	err = s.cfg.Repeat(ctx, "", hubErrors{s}, func(ctx context.Context, alive func()) error {
+	err = s.cfg.Repeat(ctx, "", hubErrors{s}, func(ctx context.Context, _ func()) error {
 		answer, from, err := s.sendRequest(ctx, at, "", nil)
 		if err != nil {
 			return err
 		}
 		defer answer.Body.Close()
 		got = reply{answer.Header, from}
-		raw, err := io.ReadAll(remote.Watch(http.MaxBytesReader(nil, answer.Body, maxList), alive))
+		raw, err := io.ReadAll(http.MaxBytesReader(nil, pace.Answer(ctx, answer, s.client), maxList))
 		switch {
 		case err != nil:
 			return err

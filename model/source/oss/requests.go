@@ -67,6 +67,7 @@ func (r *requests) Get(ctx context.Context, o bucket.Object, offset, length int6
 		return nil, addAdvice(err)
 	}
 	answer := &http.Response{StatusCode: result.Response.StatusCode, Header: result.Response.Headers, Body: result.Response.Body}
+	answer.ContentLength, _ = strconv.ParseInt(answer.Header.Get("Content-Length"), 10, 64) // 0 fits no object
 	checksum, err := checksumOf(answer.Header)
 	if err == nil && checksum != "" && o.Checksum != "" && checksum != o.Checksum {
 		err = source.ErrChanged // although it has the same ETag

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 
+	"github.com/shoal-project/shoal/internal/pace"
 	"github.com/shoal-project/shoal/internal/streams"
 )
 
@@ -28,8 +29,8 @@ func (o *Options) Open(ctx context.Context, f File, offset int64) io.ReadCloser 
 	}
 	// A range takes as many requests as necessary.
 	fetch := func(ctx context.Context, offset int64, buf []byte, arrived func(n int)) error {
-		got := 0
-		return o.Repeat(ctx, f.Name, f, func(ctx context.Context, alive func()) error {
+		got, transfer := 0, &pace.Transfer{Size: offset + int64(len(buf))}
+		return o.repeatWatched(ctx, f.Name, f, transfer, func(ctx context.Context, alive func()) error {
 			body, err := f.Request(ctx, offset+int64(got), len(buf)-got)
 			if err != nil {
 				return err

@@ -1,11 +1,12 @@
 // Package remote downloads files for the sources that read over a network (bucket, modelhub). It
 // reads several ranges of a file ahead, so that one file gets more than the bandwidth of one
-// connection, and it repeats requests that failed.
+// connection. It repeats requests that failed, and replaces connections that are too slow.
 //
 //	Options.Open -> streams.Open -> Options.Repeat -> File.Request, one HTTP request
 package remote
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -17,6 +18,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/shoal-project/shoal/internal/pace"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/streams"
 )
@@ -32,11 +34,13 @@ type Options struct {
 	// Retry says how often a request is repeated. If Retry.Tries is 0, retry.Default is used.
 	Retry retry.Policy
 	// Stall is how long a server may send nothing before the request is repeated. 0 means 30 s.
+	// A connection that is slow for a third of this time is replaced.
 	Stall time.Duration
 	// Log may be nil.
 	Log *slog.Logger
 
 	tuner *streams.Tuner // nil if ReadAhead is fixed
+	link  *pace.Link
 }
 
 // SetDefaults replaces zero values by the defaults.
@@ -54,13 +58,16 @@ func (o *Options) SetDefaults() {
 	if o.Stall <= 0 {
 		o.Stall = 30 * time.Second
 	}
+	if o.link == nil {
+		o.link = new(pace.Link)
+	}
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
 }
 
 // ErrStalled means that the server sent no byte for Options.Stall.
-var ErrStalled = errors.New("no byte came for a while")
+var ErrStalled = pace.ErrStalled
 
 // Errors classifies and explains the errors of a source's server.
 type Errors interface {
@@ -76,12 +83,37 @@ type Errors interface {
 // and calls alive whenever bytes arrive. If f does not call alive within o.Stall, its context is cancelled, and the try
 // counts as failed with ErrStalled. The error is the result of errs.Explain, or ctx.Err().
 func (o *Options) Repeat(ctx context.Context, about string, errs Errors, f func(ctx context.Context, alive func()) error) error {
+	return o.repeatWatched(ctx, about, errs, new(pace.Transfer), f)
+}
+
+// repeatWatched is Repeat for the requests of a transfer.
+func (o *Options) repeatWatched(ctx context.Context, about string, errs Errors, transfer *pace.Transfer,
+	f func(ctx context.Context, alive func()) error,
+) error {
+	return o.repeat(ctx, about, errs, func() error {
+		ctx, watch := o.watch(ctx, transfer)
+		defer watch.Stop()
+		watch.Wait()
+		return watch.Explain(f(ctx, watch.Wait))
+	})
+}
+
+// watch begins a request of a transfer. The sources pass its answer to pace.Answer.
+func (o *Options) watch(ctx context.Context, transfer *pace.Transfer) (context.Context, *pace.Watch) {
+	return pace.Start(ctx, cmp.Or(o.link, new(pace.Link)), transfer, o.Stall)
+}
+
+// repeat is the loop of Repeat. The end of a slow connection costs no try.
+func (o *Options) repeat(ctx context.Context, about string, errs Errors, try func() error) error {
 	policy := o.Retry
 	policy.Max = math.MaxInt64 // the pauses are limited below
 	tries, start := 0, time.Now()
 	for attempt := range policy.Attempts(ctx) {
 		tries++
-		err := o.try(ctx, f)
+		err := try()
+		for ; errors.Is(err, pace.ErrSlow) && ctx.Err() == nil; err = try() {
+			o.Log.Info("the source sends slowly: trying a new connection", "about", about)
+		}
 		if err == nil {
 			return nil
 		}
@@ -127,19 +159,6 @@ func (o *Options) pause(try int, retryAfter string) time.Duration {
 		return min(asked, o.Retry.Max)
 	}
 	return o.Retry.Pause(try)
-}
-
-// try calls f once, and cancels it if it stalls.
-func (o *Options) try(ctx context.Context, f func(ctx context.Context, alive func()) error) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	watchdog := time.AfterFunc(o.Stall, func() { cancel(ErrStalled) })
-	defer watchdog.Stop()
-	err := f(ctx, func() { watchdog.Reset(o.Stall) })
-	if err != nil && errors.Is(context.Cause(ctx), ErrStalled) {
-		return ErrStalled
-	}
-	return err
 }
 
 // Watch wraps body in a reader that calls alive whenever bytes arrive. See Options.Repeat.

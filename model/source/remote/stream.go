@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io"
 	"math"
+
+	"github.com/shoal-project/shoal/internal/pace"
 )
 
 // OpenStream is like Open, but sends one request for the rest of the file, and another one only
@@ -31,9 +33,10 @@ type stream struct {
 	// length returns how many bytes to request from at on, if the reader wants some.
 	length func(at int64, wanted int) int64
 
+	transfer    pace.Transfer
 	body        io.ReadCloser // nil between requests
-	cancel      context.CancelFunc
-	offset, end int64 // of the bytes that body has left
+	watch       *pace.Watch   // of body
+	offset, end int64         // of the bytes that body has left
 }
 
 // Read implements io.Reader.
@@ -44,37 +47,45 @@ func (s *stream) Read(p []byte) (n int, err error) {
 	case len(p) == 0:
 		return 0, nil
 	}
-	err = s.options.Repeat(s.ctx, s.file.Name, s.file.Errors, func(try context.Context, _ func()) error {
-		if s.body == nil {
-			if err := s.request(try, len(p)); err != nil {
-				return err
-			}
-		}
-		stop := context.AfterFunc(try, s.cancel)
-		n, err = io.ReadAtLeast(s.body, p[:min(int64(len(p)), s.end-s.offset)], 1)
-		s.offset += int64(n)
-		if !stop() || err != nil || s.offset == s.end {
-			_ = s.Close()
-		}
-		if errors.Is(err, io.EOF) {
-			return io.ErrUnexpectedEOF
-		}
+	err = s.options.repeat(s.ctx, s.file.Name, s.file.Errors, func() (err error) {
+		n, err = s.readOnce(p)
 		return err
 	})
 	return n, err
 }
 
-// request sends the next request. Its body outlives try, which ends with one Read.
-func (s *stream) request(try context.Context, wanted int) error {
-	ctx, cancel := context.WithCancel(s.ctx)
-	defer context.AfterFunc(try, cancel)()
-	n := min(s.length(s.offset, wanted), s.file.Size-s.offset)
-	body, err := s.file.Request(ctx, s.offset, int(n)) //nolint:contextcheck // the answer outlives this attempt
-	if err != nil {
-		cancel()
-		return err
+// readOnce reads from the current answer. It sends a request if there is none.
+func (s *stream) readOnce(p []byte) (int, error) {
+	if s.body == nil {
+		if err := s.request(len(p)); err != nil {
+			return 0, err
+		}
 	}
-	s.body, s.cancel, s.end = body, cancel, s.offset+n
+	s.watch.Wait()
+	n, err := io.ReadAtLeast(s.body, p[:min(int64(len(p)), s.end-s.offset)], 1)
+	s.watch.Pause()
+	if errors.Is(err, io.EOF) {
+		err = io.ErrUnexpectedEOF
+	}
+	err = s.watch.Explain(err)
+	if s.offset += int64(n); err != nil || s.offset == s.end {
+		_ = s.Close()
+	}
+	return n, err
+}
+
+// request sends the next request.
+func (s *stream) request(wanted int) error {
+	n := min(s.length(s.offset, wanted), s.file.Size-s.offset)
+	s.transfer.Size = s.offset + n
+	ctx, watch := s.options.watch(s.ctx, &s.transfer)
+	watch.Wait()
+	body, err := s.file.Request(ctx, s.offset, int(n))
+	if err != nil {
+		watch.Stop()
+		return watch.Explain(err)
+	}
+	s.body, s.watch, s.end = body, watch, s.offset+n
 	return nil
 }
 
@@ -82,7 +93,7 @@ func (s *stream) request(try context.Context, wanted int) error {
 func (s *stream) Close() error {
 	if s.body != nil {
 		s.body.Close()
-		s.cancel()
+		s.watch.Stop()
 		s.body = nil
 	}
 	return nil
