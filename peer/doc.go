@@ -9,6 +9,8 @@
 //	confirmLayers   meanwhile, ask the image's own repository whether it has them
 //	keepAvailable   make the files visible, and repair them if they change       Ready
 //
+// check.go looks for changed files before each mount and three times a minute. verify.go hashes everything, rarely.
+//
 // While no mirror answers, a neighbour that has the model vouches for it, and takes the place of the repository
 // (vouched.go, offers.go).
 //

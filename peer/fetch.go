@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/model"
@@ -49,6 +48,9 @@ func (t *task) fetchImage(ctx context.Context, repos transfer.Repositories, img 
 	}
 	defer release()
 	t.setState(StateFetching, nil)
+	if err := t.withdrawIfDamaged(ctx, img); err != nil {
+		return err
+	}
 	defer t.closeLayers()
 	if t.vouched.Load() {
 		return t.keepVouched(ctx, repos, img)
@@ -123,6 +125,7 @@ func (t *task) fetchLayers(ctx context.Context, img *image) error {
 			t.mu.Lock()
 			t.layers = append(t.layers, layer)
 			t.mu.Unlock()
+			t.noteEarlierDamage(img, layer.Blob())
 			return layer.Wait(ctx)
 		})
 	}
@@ -159,121 +162,4 @@ func (t *task) closeLayers() {
 	t.mu.Lock()
 	t.layers = nil
 	t.mu.Unlock()
-}
-
-// errDamaged means that a file of an available model has changed on the disk. The model's report shows the text.
-var errDamaged = errors.New("pieces on disk are wrong")
-
-// keepAvailable makes the model's files available, and repairs them when they are damaged. It returns when ctx ends, or
-// with an error that a repair would not solve.
-func (t *task) keepAvailable(ctx context.Context, img *image) error {
-	for {
-		// Both are read before the files are made available, so that damage found in the meantime is not missed.
-		seen, withdrawals := t.countDamages(), t.peer.countWithdrawals(img.manifest())
-		err := t.makeAvailable(ctx, img)
-		if err == nil {
-			err = t.awaitDamage(ctx, seen)
-		}
-		_, corrupt := errors.AsType[*store.CorruptError](err)
-		if !corrupt && !errors.Is(err, errDamaged) {
-			return err
-		}
-		if err := t.withdraw(img, withdrawals, err); err != nil {
-			return err
-		}
-		if corrupt {
-			return err // the layer contradicts its manifest: fetching it again would not help
-		}
-		t.setState(StateFetching, errDamaged)
-		for _, layer := range t.openLayers() {
-			if err := layer.Wait(ctx); err != nil {
-				return err
-			}
-		}
-	}
-}
-
-// makeAvailable makes the model's files visible in its folder.
-func (t *task) makeAvailable(ctx context.Context, img *image) error {
-	tree, err := img.makeAvailable(ctx, t.peer.cfg.Store, t.model.Name)
-	if err != nil {
-		return err
-	}
-	t.mu.Lock()
-	t.readyAfter, t.tree = time.Since(t.started), tree
-	t.mu.Unlock()
-	t.hadModel.Store(t.model.login == nil)
-	t.setState(StateReady, nil)
-	t.peer.offersChanged()
-	t.log.Info("the model is ready", "path", tree, "bytes", img.size(), "seconds", t.readyAfter.Seconds())
-	return nil
-}
-
-// withdraw removes the model's folder. `why` is the reason, for the log and the error. Pods that have the model mounted
-// keep their files. Even if this task never made the model available, the folder may exist from before the node's last
-// restart.
-//
-// Several models can have the same image, and each of their tasks notices the damage. Only the first one withdraws the
-// folder, which also removes the names of the other models. `withdrawals` is what countWithdrawals returned before the
-// files were made available. If the count has changed, withdraw does nothing: another task has withdrawn the folder,
-// and may have repaired it already.
-func (t *task) withdraw(img *image, withdrawals int, why error) error {
-	t.mu.Lock()
-	t.tree = ""
-	t.mu.Unlock()
-	p := t.peer
-	p.pinning.Lock()
-	defer p.pinning.Unlock()
-	if p.withdrawals[img.manifest()] != withdrawals {
-		return nil
-	}
-	err := p.cfg.Store.MakeUnavailable(img.manifest())
-	if errors.Is(err, store.ErrNotFound) {
-		return nil
-	}
-	if err != nil {
-		return errors.Join(err, why)
-	}
-	p.withdrawals[img.manifest()]++
-	t.log.Error("the model is withdrawn, because its files are wrong", "error", why)
-	return nil
-}
-
-// countWithdrawals returns how many times an image was withdrawn because its files were wrong.
-func (p *Peer) countWithdrawals(manifest digest.Digest) int {
-	p.pinning.Lock()
-	defer p.pinning.Unlock()
-	return p.withdrawals[manifest]
-}
-
-// countDamages returns how many times damage was found in the model's layers.
-func (t *task) countDamages() (n int) {
-	for _, layer := range t.openLayers() {
-		n += layer.Damages()
-	}
-	return n
-}
-
-// awaitDamage returns errDamaged when countDamages no longer returns `seen`. It does so even if the layer was repaired
-// meanwhile, because the model's folder may contain the old file. It returns another error if a layer fails or ctx
-// ends.
-func (t *task) awaitDamage(ctx context.Context, seen int) error {
-	for {
-		changed := t.peer.transfers.Changed()
-		for _, layer := range t.openLayers() {
-			if err := layer.Err(); err != nil {
-				return err
-			}
-		}
-		if t.countDamages() != seen {
-			return errDamaged
-		}
-		select {
-		case <-changed:
-		case <-t.treeDamaged:
-			return errDamaged
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
 }

@@ -179,6 +179,18 @@ func (i *image) makeAvailable(ctx context.Context, s *store.Store, name string) 
 	return s.MakeUnpackedAvailable(ctx, tree)
 }
 
+// damageOf describes the wrong pieces that were found in a layer of the image.
+func (i *image) damageOf(blob *store.Blob) *store.DamageError {
+	if i.Ordinary != nil {
+		for _, l := range i.Ordinary.Layers {
+			if l.Digest == blob.Key().Digest && l.Encoding == ordinary.Raw {
+				return &store.DamageError{File: l.Path, Problem: "has wrong bytes"}
+			}
+		}
+	}
+	return cmp.Or(blob.LastDamage(), &store.DamageError{Problem: fmt.Sprintf("the layer %s has wrong bytes", blob.Key().Digest)})
+}
+
 type sectionCloser struct {
 	io.Reader
 	io.Closer

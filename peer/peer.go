@@ -71,6 +71,9 @@ type Config struct {
 	Layers int
 	// ResolveEvery is how often the node looks up the tags of its models again. 0 means every 10 minutes.
 	ResolveEvery time.Duration
+	// CheckEvery is how often the names, sizes and modification times of all models' files are checked. 0 means every 20
+	// seconds. They are also checked before each mount.
+	CheckEvery time.Duration
 	// VerifyEvery is how often everything on the disk is hashed again. 0 means never.
 	VerifyEvery time.Duration
 	// UsedOnlyByMounts means that only Pods use the models, and only through the CSI driver of this node. The node
@@ -92,6 +95,9 @@ func (c Config) withDefaults() Config {
 	c.Layers = max(c.Layers, 0)
 	if c.ResolveEvery <= 0 {
 		c.ResolveEvery = resolveEvery
+	}
+	if c.CheckEvery <= 0 {
+		c.CheckEvery = checkEvery
 	}
 	if c.KeepPulled <= 0 {
 		c.KeepPulled = pullthrough.DefaultKeepFor
@@ -135,6 +141,7 @@ type Peer struct {
 	tasks    map[string]*task    // by demand.key
 	ending   map[*task]bool      // tasks that are not wanted any more, and still run
 	resuming bool                // the tasks of the last run are being started
+	damages  []*damageRecord     // the oldest first
 }
 
 // New returns a Peer that does nothing until Run is called. It returns an error if the configuration is incomplete.
@@ -201,6 +208,7 @@ func (p *Peer) Run(ctx context.Context) error {
 	}
 	group.Go(func() error { return p.followVolumes(ctx, group) })
 	group.Go(func() error { return p.watchDisk(ctx) })
+	group.Go(func() error { return p.checkModels(ctx) })
 	group.Go(func() error { return p.followImageVolumes(ctx) })
 	if p.cfg.Tracker != nil {
 		group.Go(func() error { return p.followDesired(ctx, group) })

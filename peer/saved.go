@@ -29,6 +29,7 @@ const (
 	imageFolder   = "images"
 	clusterFile   = "cluster.json" // the images of the cluster's whole desired set
 	verdictFolder = "verdicts"
+	scrubFile     = "scrub.json"
 )
 
 // savedFormat is the version of the folder.

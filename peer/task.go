@@ -38,14 +38,14 @@ type task struct {
 	cancel  context.CancelFunc // ends run
 	ended   chan struct{}      // closed after run
 
-	unwanted    atomic.Bool            // the node should not have the model any more
-	hadModel    atomic.Bool            // the node has the model of this reference, or had it in its last run; see resolve
-	noRoom      atomic.Bool            // the disk has no room for the model, so nothing of it is pinned
-	unanswered  atomic.Bool            // no registry answered when this attempt began
-	vouched     atomic.Bool            // the attempt relies on the word of a neighbour; see vouched.go
-	neighbour   atomic.Pointer[string] // the address of the neighbour that answered last
-	retryNow    chan struct{}          // ends the pause after a failed attempt
-	treeDamaged chan struct{}          // a file of the model was found damaged
+	unwanted   atomic.Bool            // the node should not have the model any more
+	hadModel   atomic.Bool            // the node has the model of this reference, or had it in its last run; see resolve
+	noRoom     atomic.Bool            // the disk has no room for the model, so nothing of it is pinned
+	unanswered atomic.Bool            // no registry answered when this attempt began
+	vouched    atomic.Bool            // the attempt relies on the word of a neighbour; see vouched.go
+	neighbour  atomic.Pointer[string] // the address of the neighbour that answered last
+	retryNow   chan struct{}          // ends the pause after a failed attempt
+	checkNow   chan struct{}          // see requestCheck
 
 	mu           sync.Mutex
 	stopAttempt  context.CancelCauseFunc
@@ -63,7 +63,7 @@ type task struct {
 func newTask(p *Peer, d demand) *task {
 	t := &task{
 		peer: p, model: d, started: time.Now(), state: StateResolving, ended: make(chan struct{}),
-		retryNow: make(chan struct{}, 1), treeDamaged: make(chan struct{}, 1),
+		retryNow: make(chan struct{}, 1), checkNow: make(chan struct{}, 1),
 		log: p.log.With("model", d.Name, "reference", d.Reference), imageVolume: imageVolume{wanted: d.ImageVolume},
 	}
 	if d.login != nil {

@@ -50,9 +50,8 @@ func TestUpgrade(t *testing.T) {
 				t.Errorf("%s was unpacked again: %v", name, err)
 			}
 		}
-		if err := n.verifyUnpacked(t.Context()); err != nil {
-			t.Error(err)
-		}
+		n.scrub()
+		n.checkAll(t.Context())
 		if all := n.store.Blobs(); len(all) != blobs {
 			t.Errorf("there are %d blobs, there were %d", len(all), blobs)
 		}

@@ -2,6 +2,11 @@ package peer
 
 import (
 	"context"
+	"errors"
+	"io/fs"
+	"maps"
+	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -9,50 +14,93 @@ import (
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
-// verifyModels is the periodic check (Config.VerifyEvery): it hashes everything on the disk once in each interval,
-// until ctx ends. Wrong pieces are fetched again. The check after a crash or a power failure is in
-// peer/store/recover.go.
+// This file is the full check (Config.VerifyEvery), which finds bytes that have changed without a new modification time.
+// The check after a crash or a power failure is in peer/store/recover.go.
+
+// scrubState is the progress of the full check, as it is saved for a restart.
+type scrubState struct {
+	// Ended is when the last full check ended.
+	Ended time.Time `json:"ended"`
+	// After is the last step that the current check has finished. It is "" between checks.
+	After string `json:"after,omitempty"`
+}
+
+// pause returns the time until the check begins or continues. A clock that was set back delays it by at most one interval.
+func (s scrubState) pause(now time.Time, interval time.Duration) time.Duration {
+	if s.After != "" {
+		return 0
+	}
+	return min(interval, max(0, s.Ended.Add(interval).Sub(now)))
+}
+
+// verifyModels hashes everything on the disk once in each interval, until ctx ends. Wrong pieces are fetched again.
 func (p *Peer) verifyModels(ctx context.Context, interval time.Duration) error {
-	for retry.SleepAbout(ctx, interval) {
-		if err := p.transfers.VerifyAll(ctx); err != nil {
-			return err
+	state := p.loadScrub(time.Now(), interval)
+	for retry.Sleep(ctx, state.pause(time.Now(), interval)) == nil {
+		steps := p.scrubSteps()
+		for _, name := range slices.Sorted(maps.Keys(steps)) {
+			if name <= state.After {
+				continue
+			}
+			if err := steps[name](ctx); err != nil {
+				return err
+			}
+			state.After = name
+			p.saveScrub(state)
 		}
-		if err := p.verifyUnpacked(ctx); err != nil {
-			return err
-		}
+		state = scrubState{Ended: time.Now()}
+		p.saveScrub(state)
 	}
 	return ctx.Err()
 }
 
-// verifyUnpacked hashes the files that were unpacked from layers of ordinary images. The store keeps them in addition
-// to the layers.
-func (p *Peer) verifyUnpacked(ctx context.Context) error {
-	images := map[digest.Digest][]*task{}
-	for _, t := range p.allTasks() {
-		if img := t.currentImage(); img != nil && img.Ordinary != nil && t.availableAt() != "" {
-			images[img.manifest()] = append(images[img.manifest()], t)
+// loadScrub returns the saved state. If there is none, the first check is due after a random time between a half and a
+// whole interval, so that nodes that were installed together do not check together.
+func (p *Peer) loadScrub(now time.Time, interval time.Duration) (state scrubState) {
+	err := p.saved.load(scrubFile, &state)
+	if err == nil && !state.Ended.After(now) {
+		return state
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		p.log.Warn("cannot read when all files were last verified", "error", err)
+	}
+	state = scrubState{Ended: now.Add(-rand.N(interval) / 2)}
+	p.saveScrub(state)
+	return state
+}
+
+func (p *Peer) saveScrub(state scrubState) {
+	if err := p.saved.save(scrubFile, state); err != nil {
+		p.log.Warn("cannot save for a restart which files are verified", "error", err)
+	}
+}
+
+// scrubSteps returns the steps of a full check, by names that stay the same across restarts. A step returns an error only
+// if ctx has ended.
+func (p *Peer) scrubSteps() map[string]func(context.Context) error {
+	steps := map[string]func(context.Context) error{}
+	for _, blob := range p.cfg.Store.Blobs() {
+		key := blob.Key
+		steps["layer "+key.String()+" "+key.Layout+key.Scope] = func(ctx context.Context) error {
+			return p.transfers.VerifyLayer(ctx, key)
 		}
 	}
-	for manifest, tasks := range images {
-		right, err := p.cfg.Store.VerifyUnpacked(ctx, manifest)
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		if err != nil {
-			p.log.Warn("cannot verify the files of a model", "model", tasks[0].model.Name, "error", err)
-			continue
-		}
-		if right {
-			continue
-		}
-		// Notify all tasks at once: the first one withdraws the files, and with them the names of all models with this
-		// image.
-		for _, t := range tasks {
-			select {
-			case t.treeDamaged <- struct{}{}:
-			default:
-			}
-		}
+	for _, m := range p.cfg.Store.Models() {
+		steps["model "+m.Digest.String()] = func(ctx context.Context) error { return p.verifyUnpacked(ctx, m.Digest) }
 	}
-	return nil
+	return steps
+}
+
+// verifyUnpacked hashes the files that were unpacked from the layers of an ordinary image. The store keeps them in
+// addition to the layers.
+func (p *Peer) verifyUnpacked(ctx context.Context, manifest digest.Digest) error {
+	right, err := p.cfg.Store.VerifyUnpacked(ctx, manifest)
+	switch {
+	case ctx.Err() != nil:
+	case err != nil:
+		p.log.Warn("cannot verify the files of a model", "digest", manifest, "error", err)
+	case !right:
+		p.requestChecks(manifest)
+	}
+	return ctx.Err()
 }

@@ -9,11 +9,13 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/peer/peertest"
+	"github.com/shoal-project/shoal/peer/store"
 )
 
 // damage changes a byte of an available file while the registry delivers nothing. It waits until the model is
@@ -29,7 +31,7 @@ func (n *node) damage(name, file string, files map[string][]byte) {
 	})
 	peertest.Flip(n.t, filepath.Join(n.tree(name), filepath.FromSlash(file)), 1_000_000)
 	m := n.reach(name, StateFetching)
-	if m.Error != errDamaged.Error() {
+	if !strings.HasPrefix(m.Error, errDamaged.Error()) || !strings.Contains(m.Error, file) {
 		n.t.Errorf("during the repair: %+v", m)
 	}
 	if _, err := os.Stat(n.tree(name) + "/"); !errors.Is(err, fs.ErrNotExist) {
@@ -139,10 +141,11 @@ func TestAwaitDamage(t *testing.T) {
 	n := r.newNode()
 	n.reach("v1", StateReady)
 	task := n.allTasks()[0]
-	seen := task.countDamages()
+	img := task.currentImage()
+	before := task.takeBaseline(img)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := task.awaitDamage(ended, seen); !errors.Is(err, context.Canceled) {
+	if err := task.awaitDamage(ended, img, before); !errors.Is(err, context.Canceled) {
 		t.Errorf("without damage: %v", err)
 	}
 	peertest.Flip(t, filepath.Join(n.tree("v1"), "weights", "a.safetensors"), 1_000_000)
@@ -150,13 +153,13 @@ func TestAwaitDamage(t *testing.T) {
 		t.Fatal(err)
 	}
 	peertest.Until(t, func() string {
-		if task.countDamages() == seen || task.availableAt() == "" {
+		if before.layerDamage(img) == nil || task.availableAt() == "" {
 			return "the model is not repaired"
 		}
 		return ""
 	})
-	if err := task.awaitDamage(t.Context(), seen); !errors.Is(err, errDamaged) {
-		t.Errorf("after the repair: %v", err)
+	if _, damaged := errors.AsType[*store.DamageError](task.awaitDamage(t.Context(), img, before)); !damaged {
+		t.Error("after the repair, the damage is forgotten")
 	}
 }
 
@@ -171,30 +174,32 @@ func TestLateTaskKeepsOtherName(t *testing.T) {
 	n := r.newNode()
 	n.reach("one", StateReady)
 	n.reach("other", StateReady)
-	tasks := map[string]*task{}
-	for _, task := range n.allTasks() {
-		tasks[task.model.Name] = task
+	manifest := n.allTasks()[0].currentImage().manifest()
+	before := n.countWithdrawals(manifest)
+	if err := n.withdrawImage(manifest, before, &store.DamageError{Problem: "seen by the first task"}); err != nil {
+		t.Fatal(err)
 	}
-	exists := func(name string) bool {
-		_, err := os.Stat(filepath.Join(n.tree(name), "config.json"))
-		return err == nil
-	}
-	tasks["one"].treeDamaged <- struct{}{}
 	peertest.Until(t, func() string {
-		if exists("other") || !exists("one") {
-			return "the first task has not repaired the files"
+		if names, err := n.store.LinkedNames(manifest); len(names) != 2 {
+			return fmt.Sprintf("the repaired files have the names %q, %v", names, err)
 		}
 		return ""
 	})
-	tasks["other"].treeDamaged <- struct{}{}
-	peertest.Until(t, func() string {
-		if !exists("other") {
-			return "the second task has not made the files available"
+	if err := n.withdrawImage(manifest, before, &store.DamageError{Problem: "seen by the second task"}); err != nil {
+		t.Fatal(err)
+	}
+	if names, err := n.store.LinkedNames(manifest); len(names) != 2 || n.countWithdrawals(manifest) != before+1 {
+		t.Errorf("the second task has withdrawn the repaired files: %q, %v", names, err)
+	}
+}
+
+// scrub runs all steps of the full check.
+func (n *node) scrub() {
+	n.t.Helper()
+	for _, step := range n.scrubSteps() {
+		if err := step(n.t.Context()); err != nil {
+			n.t.Fatal(err)
 		}
-		return ""
-	})
-	if !exists("one") {
-		t.Error("the second task has removed the name of the first model")
 	}
 }
 
@@ -215,9 +220,7 @@ func TestTwoNamesOfDamagedImage(t *testing.T) {
 		if err := errors.Join(os.Chmod(damaged, 0o644), os.WriteFile(damaged, []byte("[]"), 0o644)); err != nil {
 			t.Fatal(err)
 		}
-		if err := n.verifyUnpacked(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		n.scrub()
 		for _, name := range []string{"one", "other"} {
 			peertest.Until(t, func() string {
 				if got, err := os.ReadFile(filepath.Join(n.tree(name), "config.json")); err != nil || string(got) != "{}" {
@@ -227,4 +230,65 @@ func TestTwoNamesOfDamagedImage(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestScrubPause(t *testing.T) {
+	now, day := time.Now(), 24*time.Hour
+	for name, c := range map[string]struct {
+		state scrubState
+		want  time.Duration
+	}{
+		"three days ago":     {scrubState{Ended: now.Add(-3 * day)}, 4 * day},
+		"overdue":            {scrubState{Ended: now.Add(-30 * day)}, 0},
+		"interrupted":        {scrubState{Ended: now, After: "layer 1"}, 0},
+		"clock was set back": {scrubState{Ended: now.Add(300 * day)}, 7 * day},
+	} {
+		if got := c.state.pause(now, 7*day); got != c.want {
+			t.Errorf("%s: %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+// TestScrubAcrossRestarts: a restart keeps the time of the last full check, and an interrupted check continues.
+func TestScrubAcrossRestarts(t *testing.T) {
+	r, files := newRegion(t), peertest.ModelFiles(1)
+	r.Push("v1", files)
+	r.Desire("v1")
+	n := r.newNode(func(c *Config) { c.VerifyEvery = time.Hour })
+	n.reach("v1", StateReady)
+	n.stop()
+	var first scrubState
+	if err := n.saved.load(scrubFile, &first); err != nil {
+		t.Fatal(err)
+	}
+	if again := n.loadScrub(time.Now(), time.Hour); !again.Ended.Equal(first.Ended) {
+		t.Errorf("a restart has moved the last check from %v to %v", first.Ended, again.Ended)
+	}
+	file := filepath.Join(n.tree("v1"), victim)
+	info, err := os.Stat(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	peertest.Flip(t, file, 1_000_000)
+	if err := os.Chtimes(file, time.Time{}, info.ModTime()); err != nil {
+		t.Fatal(err)
+	}
+	resume := func(from scrubState) {
+		n.stop()
+		n.saveScrub(from)
+		n.start()
+		peertest.Until(t, func() string {
+			var now scrubState
+			if err := n.saved.load(scrubFile, &now); err != nil || now.After != "" || !now.Ended.After(from.Ended) {
+				return fmt.Sprintf("the check has not ended: %+v, %v", now, err)
+			}
+			return ""
+		})
+	}
+	resume(scrubState{Ended: first.Ended, After: "model"}) // all layers are done
+	if n.reach("v1", StateReady); difference(os.DirFS(n.tree("v1")+"/"), files) == "" {
+		t.Error("the check has hashed finished layers again")
+	}
+	resume(scrubState{Ended: time.Now().Add(-2 * time.Hour)})
+	n.awaitRepair("v1", files)
 }

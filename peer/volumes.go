@@ -133,7 +133,7 @@ func (p *Peer) AwaitVolume(ctx context.Context, target string) (string, error) {
 		t := p.taskOf(v)
 		p.mu.Unlock()
 		if t != nil {
-			dir, err := p.pinVolume(v, t)
+			dir, err := p.handOut(ctx, v, t)
 			if dir != "" || err != nil {
 				return dir, err
 			}
@@ -158,6 +158,14 @@ func (p *Peer) taskOf(v *volume) *task {
 	}
 	d.Name = "" // see demands
 	return p.tasks[d.key()]
+}
+
+// handOut returns the folder for a volume, or "" if the files of t are not available or have changed.
+func (p *Peer) handOut(ctx context.Context, v *volume, t *task) (string, error) {
+	if unchanged, err := t.checkForMount(ctx); !unchanged {
+		return "", err
+	}
+	return p.pinVolume(v, t)
 }
 
 // pinVolume pins the files that t has made available for the volume, and returns their folder. It returns "" if there

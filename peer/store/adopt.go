@@ -16,6 +16,9 @@ import (
 	"github.com/shoal-project/shoal/internal/stream"
 )
 
+// adoptedFile marks a blob whose files may have been taken over by hard links.
+const adoptedFile = "adopted"
+
 // AdoptFile uses a file that is already on this disk, so that its bytes need not be fetched. If the file at path has
 // the content of file i of the layer, or of a whole raw blob for i = 0, the store links it into the blob's folder. It
 // copies a file that is on another file system. It also copies a file that is not world-readable, because changing the
@@ -103,6 +106,9 @@ func (b *Blob) takeFile(from *os.File, info os.FileInfo, path string, file int) 
 		if linked, err = os.Lstat(tmp); err == nil && !os.SameFile(linked, info) {
 			err = errors.New("the file was replaced meanwhile")
 		}
+		if marker := filepath.Join(b.dir, adoptedFile); err == nil && !exists(marker) {
+			err = disk.WriteFile(marker, nil, 0o644)
+		}
 	} else if errors.Is(err, unix.EXDEV) || errors.Is(err, unix.EPERM) || errors.Is(err, unix.EMLINK) {
 		err = copyFile(tmp, from)
 	}
@@ -113,12 +119,10 @@ func (b *Blob) takeFile(from *os.File, info os.FileInfo, path string, file int) 
 		os.Remove(tmp)
 		return err
 	}
-	if err := os.Rename(tmp, at); err != nil {
+	if err := b.replaceFile(file, func() error { return os.Rename(tmp, at) }); err != nil {
 		os.Remove(tmp)
 		return err
 	}
-	b.store.openFiles.closeBelow(b.dir)
-	b.dirty[file].Store(true)
 	return disk.SyncDir(filepath.Dir(at))
 }
 

@@ -92,16 +92,13 @@ func (s *Store) MakeAvailable(ctx context.Context, m Model) (_ string, err error
 	}
 	defer end()
 	dir := s.ModelDir(m.Digest)
-	if !s.areLinksCurrent(dir, r, m.Layers) {
-		write := s.linkModel
-		if s.isMounted(m.Digest) && exists(dir) {
-			write = s.repairLinks
-		}
-		if err := write(ctx, dir, r, m.Layers); err != nil {
-			return "", fmt.Errorf("model %s: make it available: %w", m.Digest, err)
-		}
+	if r.files, err = s.listLayers(m.Layers); err == nil {
+		err = s.updateLinks(ctx, dir, r, m.Layers)
 	}
-	if err := s.setName(m.Name, m.Digest); err != nil {
+	if err == nil {
+		err = s.SetName(m.Name, m.Digest)
+	}
+	if err != nil {
 		return "", fmt.Errorf("model %s: make it available: %w", m.Digest, err)
 	}
 	return dir, nil
@@ -125,49 +122,52 @@ func (b *Blob) checkAvailable(ctx context.Context) error {
 	if err := b.checkSkeleton(ctx); err != nil {
 		return err
 	}
+	if err := b.fillCutFiles(ctx); err != nil {
+		return err
+	}
 	return b.Sync()
 }
 
-// areLinksCurrent reports whether the model's folder exists and has links to the current files of the blobs. They can
-// differ: if a file is deleted from a blob's folder and created again, the model's folder still links to the old one.
-func (s *Store) areLinksCurrent(dir string, r *modelRecord, layers []model.Layer) bool {
+// updateLinks makes sure that the model's folder has links to the current files of the blobs, and nothing else.
+func (s *Store) updateLinks(ctx context.Context, dir string, r *modelRecord, layers []model.Layer) error {
 	s.mu.Lock()
 	known := s.models[r.Digest]
 	s.mu.Unlock()
-	if known == nil || !slices.Equal(known.Layers, r.Layers) {
-		return false
+	if known != nil && slices.Equal(known.Layers, r.Layers) && r.files.compare(ctx, dir) == nil {
+		s.setListing(r.Digest, r.files)
+		return nil
 	}
-	for _, l := range layers {
-		for i, m := range l.Files {
-			if !sameFile(filepath.Join(dir, filepath.FromSlash(m.Path)), filepath.Join(s.blobsDir, LayerKey(l).dir(), contentFile(i))) {
-				return false
-			}
-		}
+	if err := s.makeFolders(); err != nil {
+		return err
 	}
-	return true
-}
-
-// linkModel creates a folder with links to the files of the blobs, and makes it the model's folder.
-func (s *Store) linkModel(ctx context.Context, dir string, r *modelRecord, layers []model.Layer) error {
 	tmp, err := os.MkdirTemp(s.modelsDir, trashPrefix)
 	if err != nil {
 		return err
 	}
 	if err = s.linkFiles(ctx, tmp, layers); err == nil {
-		s.modelsLock.Lock()
-		err = s.replaceModelDir(tmp, dir, r)
-		s.modelsLock.Unlock()
+		err = s.installModelDir(tmp, dir, r)
 	}
-	if err != nil {
-		return errors.Join(err, disk.RemoveTree(tmp))
+	return errors.Join(err, disk.RemoveTree(tmp))
+}
+
+// installModelDir gives the model's folder the content of tmp. A mounted folder is repaired in place, because Pods would
+// not see a new one. The caller removes what is left of tmp.
+func (s *Store) installModelDir(tmp, dir string, r *modelRecord) error {
+	s.modelsLock.Lock()
+	defer s.modelsLock.Unlock()
+	if !s.isMounted(r.Digest) || !isFolder(dir) {
+		return s.replaceModelDir(tmp, dir, r)
 	}
-	return nil
+	if err := repairFolder(tmp, dir); err != nil {
+		return err
+	}
+	return s.saveRecord(r)
 }
 
 // replaceModelDir makes the folder tmp the model's folder, with an atomic rename. The record is written first. If the
 // process is killed in between, Open deletes the record. s.modelsLock is held.
 func (s *Store) replaceModelDir(tmp, dir string, r *modelRecord) error {
-	if err := s.makeUnavailableLocked(r.Digest); err != nil && !errors.Is(err, ErrNotFound) {
+	if err := s.removeModelDir(r.Digest); err != nil {
 		return err
 	}
 	err := s.saveRecord(r)
@@ -185,10 +185,9 @@ func exists(name string) bool {
 	return err == nil
 }
 
-func sameFile(one, other string) bool {
-	a, errA := os.Lstat(one)
-	b, errB := os.Lstat(other)
-	return errA == nil && errB == nil && os.SameFile(a, b)
+func isFolder(name string) bool {
+	info, err := os.Lstat(name)
+	return err == nil && info.IsDir()
 }
 
 // linkFiles creates the links to all files of the model below tmp. Files get mode 0444 or 0555,

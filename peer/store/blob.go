@@ -33,6 +33,8 @@ type Blob struct {
 	layer       *model.Layer
 	layout      *layout
 	dirty       []atomic.Bool // for each file: written since the last sync
+	watches     []fileWatch   // for each file
+	repairLock  semaphore     // held while files are restored and verified
 	wakeup      chan struct{} // wakes the worker
 	stop        func()        // ends the worker and waits for it
 	hashLock    semaphore     // guards hash
@@ -41,8 +43,7 @@ type Blob struct {
 
 	hash hash.Hash // sha256 of the first `hashed` pieces
 
-	syncLock sync.Mutex // guards stamps and the state file
-	stamps   []int64
+	syncLock sync.Mutex // guards the state file
 
 	mu            sync.RWMutex // guards the fields below
 	marked        bitmap.Bitmap
@@ -155,7 +156,10 @@ func (b *Blob) writeFiles(p []byte, off int64) error {
 			return false, err
 		}
 		defer b.store.openFiles.release(f)
-		_, err = f.WriteAt(p[:n], at)
+		err = b.watches[file].during(func() (fileStat, error) { return statOpen(f.File) }, func() error {
+			_, err := f.WriteAt(p[:n], at)
+			return err
+		})
 		if errors.Is(err, unix.ENOSPC) { // another program has filled the disk
 			err = fmt.Errorf("%w: %w", ErrNoSpace, err)
 		}

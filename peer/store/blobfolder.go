@@ -27,6 +27,9 @@ func (s *Store) makeBlobFolder(e *blobEntry, spec Spec) error {
 	if !spec.Root.IsZero() && spec.Hashes == nil {
 		return errors.New("the store does not have it; give its hash layer")
 	}
+	if err := s.makeFolders(); err != nil {
+		return err
+	}
 	tmp, err := os.MkdirTemp(s.blobsDir, trashPrefix)
 	if err != nil {
 		return err
@@ -136,15 +139,15 @@ func (s *Store) loadBlob(ctx context.Context, e *blobEntry, brought *Spec) (*Blo
 	b := &Blob{
 		store: s, entry: e, key: e.key, dir: dir, size: spec.Size,
 		pieceLength: spec.pieceLength(), pieces: spec.countPieces(), hashes: hashes, layer: spec.Layer, layout: layout,
-		dirty: make([]atomic.Bool, len(layout.files)), stamps: make([]int64, len(layout.files)),
-		wakeup: make(chan struct{}, 1), hashLock: newMutex(),
+		dirty: make([]atomic.Bool, len(layout.files)), watches: make([]fileWatch, len(layout.files)),
+		wakeup: make(chan struct{}, 1), hashLock: newMutex(), repairLock: newMutex(),
 		marked: bitmap.New(spec.countPieces()), missing: spec.countPieces(),
 	}
 	if _, err := os.Lstat(filepath.Join(dir, sharedFile)); err == nil {
 		b.shared.Store(true)
 	}
 	saved := s.readState(b)
-	if !layout.isUnchanged(dir, func(i int) (int64, bool) { return saved.Stamps[i], true }) {
+	if !layout.isUnchanged(dir, saved.Stamps) {
 		if err := s.makeModelsUnavailable(e.key); err != nil {
 			return nil, err
 		}
@@ -155,6 +158,12 @@ func (s *Store) loadBlob(ctx context.Context, e *blobEntry, brought *Spec) (*Blo
 	}
 	if err := b.recoverPieces(ctx, saved, files); err != nil {
 		return nil, err
+	}
+	for i := range b.pieces {
+		if saved.Pieces.Has(i) && !b.Have(i) {
+			b.noteDamage(i, func(file int) bool { return files[file] != fileUnchanged })
+			break
+		}
 	}
 	return b, nil
 }

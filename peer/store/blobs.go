@@ -5,15 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 )
 
 // blobEntry is what the store knows about a blob. A blob is open while somebody uses it, and closed
 // otherwise.
 type blobEntry struct {
-	key      Key
-	size     int64
-	loadLock semaphore // held while the blob is created, opened or closed
+	key        Key
+	size       int64
+	loadLock   semaphore                   // held while the blob is created, opened or closed
+	lastDamage atomic.Pointer[DamageError] // see Blob.LastDamage
 
 	// Store.mu guards the fields below.
 	users            int
@@ -83,6 +85,12 @@ func (s *Store) loadForUse(ctx context.Context, e *blobEntry, spec *Spec) (*Blob
 	s.mu.Lock()
 	blob, onDisk, closed := e.blob, e.onDisk, s.closed
 	s.mu.Unlock()
+	if blob == nil && onDisk && !exists(filepath.Join(s.blobsDir, e.key.dir())) { // something has removed its folder
+		onDisk = false
+		s.mu.Lock()
+		e.onDisk, e.complete, e.verified, e.allocatedBytes = false, false, false, 0
+		s.mu.Unlock()
+	}
 	switch {
 	case closed:
 		return nil, ErrClosed

@@ -12,6 +12,8 @@
 //	    state                         which pieces were synced
 //	    skeleton  files/<n>           the content (a raw blob: data)
 //	    shared                        exists if data may be a link to another program's file
+//	    adopted                       exists if files were taken over by hard links
+//	    cut/<n>                       a file that was cut short, during its repair
 //	records/<manifest sha256>.json    the blobs of a model
 //	models/<manifest sha256>/         the files of an available model
 //	models/by-name/<name>             a symbolic link to the model's folder
@@ -29,6 +31,8 @@
 //	blob.go, blobs.go, blobfolder.go  read and write blobs
 //	recover.go, sync.go               survive crashes and power failures
 //	verifypieces.go, verifydigest.go  verify pieces and whole blobs
+//	check.go, watch.go                notice that something else has changed files
+//	restore.go, repair.go             repair the files of blobs, and mounted folders
 //	available.go, unpacked.go         make models available
 //	limits.go, space.go, remove.go    disk space
 //	scratch.go                        temporary files within the limits

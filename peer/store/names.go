@@ -1,7 +1,6 @@
 package store
 
 import (
-	"maps"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -13,8 +12,8 @@ import (
 	"github.com/shoal-project/shoal/internal/disk"
 )
 
-// setName links a name to a model's folder. It does nothing if name is empty.
-func (s *Store) setName(name string, d digest.Digest) error {
+// SetName links a name to the folder of an available model. It writes nothing if name is empty, or is linked already.
+func (s *Store) SetName(name string, d digest.Digest) error {
 	if name == "" {
 		return nil
 	}
@@ -42,6 +41,14 @@ func (s *Store) linkName(name string, d digest.Digest) error {
 	if old, err := os.Readlink(at); err == nil && old == target {
 		return nil
 	}
+	if err := s.makeFolders(); err != nil {
+		return err
+	}
+	if isFolder(at) { // a rename cannot replace it
+		if err := disk.RemoveTree(at); err != nil {
+			return err
+		}
+	}
 	tmp := filepath.Join(s.modelsDir, trashPrefix+"link") // only one exists at a time, because s.modelsLock is held
 	os.Remove(tmp)
 	if err := os.Symlink(target, tmp); err != nil {
@@ -62,7 +69,7 @@ func (s *Store) removeNamesIf(drop func(dir string) bool) error {
 	dir := filepath.Join(s.modelsDir, byName)
 	names, err := os.ReadDir(dir)
 	if err != nil {
-		return err
+		return ignoreMissing(err)
 	}
 	for _, name := range names {
 		at := filepath.Join(dir, name.Name())
@@ -94,16 +101,25 @@ func escapeName(name string) string {
 // ModelNames returns the names of a model: those that are linked to it now, and its first name,
 // which may be linked to another model by now.
 func (s *Store) ModelNames(manifest digest.Digest) ([]string, error) {
-	names := map[string]bool{}
+	names, err := s.LinkedNames(manifest)
+	if err != nil {
+		return nil, err
+	}
 	s.mu.Lock()
 	if r := s.models[manifest]; r != nil && r.Name != "" {
-		names[r.Name] = true
+		names = append(names, r.Name)
 	}
 	s.mu.Unlock()
+	slices.Sort(names)
+	return slices.Compact(names), nil
+}
+
+// LinkedNames returns the names that are linked to a model now.
+func (s *Store) LinkedNames(manifest digest.Digest) (names []string, err error) {
 	dir := filepath.Join(s.modelsDir, byName)
 	links, err := os.ReadDir(dir)
 	if err != nil {
-		return nil, err
+		return nil, ignoreMissing(err)
 	}
 	for _, link := range links {
 		target, err := os.Readlink(filepath.Join(dir, link.Name()))
@@ -114,7 +130,7 @@ func (s *Store) ModelNames(manifest digest.Digest) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		names[name] = true
+		names = append(names, name)
 	}
-	return slices.Sorted(maps.Keys(names)), nil
+	return names, nil
 }

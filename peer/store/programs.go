@@ -45,10 +45,7 @@ func (b *Blob) openProgramWritable(file int) (*os.File, error) {
 	if f, err := openWritable(path); !errors.Is(err, unix.ETXTBSY) {
 		return f, err
 	}
-	b.syncLock.Lock() // isModifiedOnDisk must not see the copy before it is marked as dirty
-	err := copyResized(path, b.layout.files[file].size)
-	b.dirty[file].Store(true)
-	b.syncLock.Unlock()
+	err := b.replaceFile(file, func() error { return copyResized(path, b.layout.files[file].size) })
 	if err := errors.Join(err, disk.SyncDir(filepath.Dir(path))); err != nil {
 		return nil, err
 	}

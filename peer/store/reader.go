@@ -22,7 +22,7 @@ func (r *Reader) ReadAt(p []byte, off int64) (int, error) { return r.blob.ReadAt
 func (r *Reader) Key() Key { return r.blob.key }
 
 // ModifiedOnDisk reports whether a file of the blob was changed by something other than the store.
-func (r *Reader) ModifiedOnDisk() bool { return r.blob.isModifiedOnDisk() }
+func (r *Reader) ModifiedOnDisk() bool { return r.blob.ModifiedOnDisk() }
 
 // Verify hashes the blob again and reports whether it is right. If it is wrong, OpenVerified does
 // not return it any more.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/digests"
 	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/model"
 )
 
 // modelRecord describes an available model, in records/<manifest sha256>.json. The modification
@@ -32,7 +33,11 @@ type modelRecord struct {
 	Sum           string `json:"sum,omitempty"`
 
 	lastUsed time.Time
+	files    listing // nil for an unpacked model with more than maxListed files
 }
+
+// stampOfDamage is the Stamp of an unpacked model whose files have wrong bytes.
+const stampOfDamage = "changed"
 
 func (s *Store) saveRecord(r *modelRecord) error {
 	raw, err := json.Marshal(r)
@@ -122,16 +127,37 @@ func (s *Store) readRecord(ctx context.Context, at string) (*modelRecord, error)
 		}
 	}
 	if r.Unpacked {
-		now, err := s.surveyFiles(ctx, s.ModelDir(r.Digest), r.Layers, false)
-		if r.Stamp == "" && r.Sum == "" { // an earlier version of Shoal wrote neither: accept the files as they are
-			r.Stamp = now.stamp
-		}
-		if err == nil && now.stamp != r.Stamp {
-			err = errors.New("its files changed on the disk")
-		}
+		r.files, err = s.listUnpacked(ctx, &r)
+	} else {
+		r.files, err = s.listBlobs(r.Layers)
+	}
+	return &r, err
+}
+
+// listUnpacked returns the listing of an unpacked model whose files have not changed.
+func (s *Store) listUnpacked(ctx context.Context, r *modelRecord) (listing, error) {
+	now, err := s.surveyFiles(ctx, s.ModelDir(r.Digest), r.Layers, false)
+	if r.Stamp == "" && r.Sum == "" { // an earlier version of Shoal wrote neither: accept the files as they are
+		r.Stamp = now.stamp
+	}
+	if err == nil && now.stamp != r.Stamp {
+		err = errors.New("its files changed on the disk")
+	}
+	return now.files, err
+}
+
+// listBlobs is listLayers for closed blobs.
+func (s *Store) listBlobs(keys []Key) (listing, error) {
+	var layers []model.Layer
+	for _, key := range keys {
+		spec, err := readSpec(filepath.Join(s.blobsDir, key.dir()))
 		if err != nil {
 			return nil, err
 		}
+		if spec.Layer == nil {
+			return nil, fmt.Errorf("blob %s has no file table", key)
+		}
+		layers = append(layers, *spec.Layer)
 	}
-	return &r, nil
+	return s.listLayers(layers)
 }

@@ -3,12 +3,9 @@ package store
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
-
-	"github.com/shoal-project/shoal/internal/disk"
+	"slices"
 )
 
 // This file verifies blobs after a crash or a power failure. Whenever a blob is opened, this code decides which of the
@@ -31,51 +28,30 @@ const (
 	fileUnchanged                      // it has the same modification time
 )
 
-// prepareFiles makes sure that all files of the blob exist with their final sizes, and returns the condition in which
-// it found each file. Missing bytes are holes, which take no disk space.
+// prepareFiles restores all files of the blob, and returns the condition in which it found each file.
 func (b *Blob) prepareFiles(saved blobState) ([]fileCondition, error) {
+	if err := b.restoreFolder(); err != nil {
+		return nil, err
+	}
 	files := make([]fileCondition, len(b.layout.files))
-	created := false
-	for i, file := range b.layout.files {
-		path := b.filePath(i)
-		info, err := os.Lstat(path)
+	for i := range files {
+		now, lost, err := b.restoreFile(i)
 		switch {
-		case errors.Is(err, fs.ErrNotExist):
-			created = true
-			err = makeFile(path, file.size)
 		case err != nil:
-		case !info.Mode().IsRegular():
-			err = fmt.Errorf("%s is not a file; remove it", path)
-		case info.Size() != file.size && b.shared.Load():
-			created = true
-			err = errors.Join(os.Remove(path), makeFile(path, file.size))
-		case info.Size() != file.size && countLinks(path) > 1: // a Pod may have it mounted, and must not read zeros in the holes
-			created = true
-			err = copyResized(path, file.size)
-		case info.Size() != file.size:
-			err = resize(path, file.size)
-		case info.ModTime().UnixNano() == saved.Stamps[i]:
+			return nil, err
+		case lost:
+			files[i] = fileLost
+		case now.modified == saved.Stamps[i]:
 			files[i] = fileUnchanged
 		default:
 			files[i] = fileModified
 		}
-		if err != nil {
-			return nil, err
-		}
-		if info, err = os.Lstat(path); err != nil {
-			return nil, err
-		}
-		b.stamps[i] = info.ModTime().UnixNano()
+		b.watches[i].reset(now, trusted)
 	}
-	if !created {
+	if !slices.Contains(files, fileLost) {
 		return files, nil
 	}
-	if b.layer != nil {
-		if err := disk.SyncDir(filepath.Join(b.dir, "files")); err != nil {
-			return nil, err
-		}
-	}
-	return files, disk.SyncDir(b.dir)
+	return files, b.syncFolders()
 }
 
 func makeFile(path string, size int64) error {

@@ -103,7 +103,7 @@ func (s *Store) removeBlob(e *blobEntry) error {
 	// This happens while s.mu is held, so that nobody opens the blob in between. Whoever creates it
 	// afterwards gets a new folder.
 	gone, err := moveToTrash(s.blobsDir, e.key.dir())
-	if err == nil {
+	if err = ignoreMissing(err); err == nil {
 		delete(s.blobs, e.key)
 	}
 	s.mu.Unlock()

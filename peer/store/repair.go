@@ -12,44 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shoal-project/shoal/internal/disk"
-	"github.com/shoal-project/shoal/model"
 )
-
-// repairLinks replaces the files of a mounted model that are no longer hard links to the files of the blobs. Each file
-// is replaced atomically, so the Pod keeps its folder.
-func (s *Store) repairLinks(ctx context.Context, dir string, r *modelRecord, layers []model.Layer) error {
-	s.modelsLock.Lock()
-	defer s.modelsLock.Unlock()
-	for _, l := range layers {
-		for i, m := range l.Files {
-			if err := ctx.Err(); err != nil {
-				return err
-			}
-			at, file := filepath.Join(dir, filepath.FromSlash(m.Path)), filepath.Join(s.blobsDir, LayerKey(l).dir(), contentFile(i))
-			if sameFile(at, file) {
-				continue
-			}
-			if err := s.replaceLink(file, at, m.Mode()); err != nil {
-				return err
-			}
-		}
-	}
-	return s.saveRecord(r)
-}
-
-// replaceLink replaces the file `at` by a link to `file`.
-func (s *Store) replaceLink(file, at string, mode fs.FileMode) error {
-	if err := os.Chmod(file, mode); err != nil {
-		return err
-	}
-	tmp := filepath.Join(s.modelsDir, trashPrefix+"link") // only one exists at a time, because s.modelsLock is held
-	os.Remove(tmp)
-	if err := os.Link(file, tmp); err != nil {
-		return err
-	}
-	dir := filepath.Dir(at)
-	return errors.Join(withWritableDir(dir, func() error { return os.Rename(tmp, at) }), disk.SyncDir(dir))
-}
 
 // linkUnchangedFiles replaces files in the folder `tmp` by hard links to identical files in the folder `at`, which Pods
 // have mounted. So Pods continue with the files that they have open. Links to layers are not replaced. Otherwise, a
@@ -116,7 +79,9 @@ func repairFolder(tmp, at string) error {
 		if err != nil {
 			return err
 		}
-		if _, err := os.Lstat(filepath.Join(tmp, old[len(at):])); !errors.Is(err, fs.ErrNotExist) {
+		if _, err := os.Lstat(filepath.Join(tmp, old[len(at):])); err == nil && e.IsDir() {
+			return os.Chmod(old, 0o555)
+		} else if !errors.Is(err, fs.ErrNotExist) {
 			return ignoreMissing(err)
 		}
 		err = withWritableDir(filepath.Dir(old), func() error { return disk.RemoveTree(old) })

@@ -108,7 +108,7 @@ func (s *Store) scanBlob(dir string) (*blobEntry, error) {
 			return nil, fmt.Errorf("%s: %w", dir, err)
 		}
 		if err == nil {
-			e.complete = layout.isUnchanged(dir, func(i int) (int64, bool) { return st.Stamps[i], true })
+			e.complete = layout.isUnchanged(dir, st.Stamps)
 			for i := range spec.countPieces() {
 				e.complete = e.complete && st.Pieces.Has(i)
 			}

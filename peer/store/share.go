@@ -44,19 +44,12 @@ func (b *Blob) ShareFile(ctx context.Context, path string) (bool, error) {
 	}
 	b.shareLock.Lock()
 	defer b.shareLock.Unlock()
-	b.syncLock.Lock() // isModifiedOnDisk must not see the new file before it is marked as dirty
-	err = b.linkSharedFile(path, info)
-	b.dirty[0].Store(true)
-	b.syncLock.Unlock()
-	if err != nil {
+	if err := b.replaceFile(0, func() error { return b.linkSharedFile(path, info) }); err != nil {
 		if errors.Is(err, unix.EXDEV) || errors.Is(err, unix.EPERM) || errors.Is(err, unix.EMLINK) {
 			return false, nil
 		}
 		return false, fmt.Errorf("blob %s: share %s: %w", b.key.Digest, path, err)
 	}
-	b.mu.Lock()
-	b.changed = true
-	b.mu.Unlock()
 	return true, b.Sync()
 }
 
@@ -85,7 +78,6 @@ func (b *Blob) linkSharedFile(path string, info os.FileInfo) error {
 	if err := os.Rename(tmp, at); err != nil {
 		return errors.Join(err, os.Remove(tmp))
 	}
-	b.store.openFiles.closeBelow(b.dir)
 	return disk.SyncDir(b.dir)
 }
 
@@ -116,17 +108,9 @@ func (b *Blob) unshareFile() error {
 	if err := copyFile(tmp, from); err != nil {
 		return errors.Join(err, os.Remove(tmp))
 	}
-	b.syncLock.Lock() // as in ShareFile
-	err = os.Rename(tmp, at)
-	b.store.openFiles.closeBelow(b.dir)
-	b.dirty[0].Store(true)
-	b.syncLock.Unlock()
-	if err != nil {
+	if err := b.replaceFile(0, func() error { return os.Rename(tmp, at) }); err != nil {
 		return errors.Join(err, os.Remove(tmp))
 	}
-	b.mu.Lock()
-	b.changed = true // otherwise, the state file would keep the modification time of the old file
-	b.mu.Unlock()
 	if err := disk.SyncDir(b.dir); err != nil {
 		return err
 	}

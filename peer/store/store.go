@@ -108,15 +108,8 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		scratches:  map[*Scratch]bool{},
 		spaceLock:  newMutex(), reservations: map[*reservation]bool{}, busyModels: map[digest.Digest]chan struct{}{}, unpackLock: newMutex(),
 	}
-	// The models folder comes first, because creating it also creates cfg.Dir with a mode that lets everybody reach the
-	// models.
-	for _, dir := range []struct {
-		name string
-		mode os.FileMode
-	}{{filepath.Join(s.modelsDir, byName), 0o755}, {s.blobsDir, 0o700}, {s.recordsDir, 0o700}} {
-		if err := os.MkdirAll(dir.name, dir.mode); err != nil {
-			return nil, err
-		}
+	if err := s.makeFolders(); err != nil {
+		return nil, err
 	}
 	var err error
 	if s.dirLock, err = lockDir(cfg.Dir); err != nil {
@@ -127,6 +120,16 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("store %s: %w", cfg.Dir, err)
 	}
 	return s, nil
+}
+
+// makeFolders creates the folders of the store, also if something has removed them while it is open.
+func (s *Store) makeFolders() error {
+	// The models folder comes first, because creating it also creates Config.Dir with a mode that lets everybody reach the
+	// models.
+	return errors.Join(
+		os.MkdirAll(filepath.Join(s.modelsDir, byName), 0o755),
+		os.MkdirAll(s.blobsDir, 0o700), os.MkdirAll(s.recordsDir, 0o700),
+	)
 }
 
 // Close syncs and closes all blobs. They must not be used afterwards.

@@ -19,9 +19,29 @@ import (
 
 // surveyResult describes the files of an unpacked model, to notice changes.
 type surveyResult struct {
-	stamp    string // hash of the names, sizes and modification times
-	sum      string // hash of the names and contents; "" if the files were not read
-	ownBytes int64  // disk space of the files that are not layers
+	stamp    string  // hash of the names, sizes and modification times
+	sum      string  // hash of the names and contents; "" if the files were not read
+	ownBytes int64   // disk space of the files that are not layers
+	files    listing // nil if there are more than maxListed
+}
+
+// maxListed limits the listing of an unpacked model to about 10 MB of memory. Damage of a larger model is noticed by its
+// stamp, which cannot name the file.
+const maxListed = 50_000
+
+// list adds an entry to the listing. Everybody must be able to read it.
+func (r *surveyResult) list(name string, entry fileStat) {
+	if len(r.files) >= maxListed {
+		r.files = nil
+	}
+	if r.files == nil {
+		return
+	}
+	entry.mode = entry.kind() | entry.mode&0o111 | 0o444
+	if entry.kind() == unix.S_IFDIR {
+		entry = readOnlyDir
+	}
+	r.files[filepath.Clean("."+name)] = entry
 }
 
 // inode identifies a file on this disk, independent of its names.
@@ -47,7 +67,7 @@ func (s *Store) surveyFiles(ctx context.Context, dir string, layers []Key, read 
 	ofLayer := s.layerFiles(layers)
 	sums := map[inode]uint32{} // checksums of files with several hard links, so that each file is read once
 	stamp, sum := sha256.New(), sha256.New()
-	var found surveyResult
+	found := surveyResult{files: listing{}}
 	err := filepath.WalkDir(dir, func(at string, e fs.DirEntry, err error) error {
 		if err = errors.Join(err, ctx.Err()); err != nil {
 			return err
@@ -57,6 +77,7 @@ func (s *Store) surveyFiles(ctx context.Context, dir string, layers []Key, read 
 			return &fs.PathError{Op: "lstat", Path: at, Err: err}
 		}
 		name, is := at[len(dir):], fmt.Sprint(e.Type())
+		found.list(name, statOf(&st))
 		if e.Type() == fs.ModeSymlink {
 			if is, err = os.Readlink(at); err != nil {
 				return err

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -43,7 +42,10 @@ func (b *Blob) Sync() error {
 		b.mu.Unlock()
 		return err
 	}
-	s.Stamps = b.stamps
+	s.Stamps = make([]int64, len(b.watches))
+	for i := range b.watches {
+		s.Stamps[i] = b.watches[i].stamp()
+	}
 	raw, err := s.encode()
 	if err == nil {
 		err = disk.WriteFile(filepath.Join(b.dir, "state"), raw, 0o644)
@@ -69,40 +71,22 @@ func (b *Blob) syncFiles() error {
 		group.Go(func() error {
 			f, err := b.openFile(i, false)
 			if err != nil {
-				return err
+				return ignoreMissing(err) // its watch notices that the file is gone
 			}
 			defer b.store.openFiles.release(f)
 			// Use fsync, because fdatasync may not write the modification time. Without it, the file would be hashed
 			// again after a power failure.
-			if err := f.Sync(); err != nil {
-				return err
-			}
-			info, err := f.Stat()
-			if err != nil {
-				return err
-			}
-			b.stamps[i] = info.ModTime().UnixNano()
-			return nil
+			return f.Sync()
 		})
 	}
 	return group.Wait()
 }
 
-// isModifiedOnDisk reports whether the size or modification time of a file has changed since the last sync.
-func (b *Blob) isModifiedOnDisk() bool {
-	if !b.syncLock.TryLock() {
-		return false // a sync is running
-	}
-	defer b.syncLock.Unlock()
-	return !b.layout.isUnchanged(b.dir, func(i int) (int64, bool) { return b.stamps[i], !b.dirty[i].Load() })
-}
-
-// isUnchanged reports whether the files in dir have their expected sizes, and the modification times that stamp
-// returns. If stamp returns false, the file is not checked.
-func (l *layout) isUnchanged(dir string, stamp func(file int) (at int64, ok bool)) bool {
+// isUnchanged reports whether the files in dir have their expected sizes, and these modification times.
+func (l *layout) isUnchanged(dir string, stamps []int64) bool {
 	for i, file := range l.files {
-		info, err := os.Lstat(filepath.Join(dir, file.name))
-		if at, ok := stamp(i); ok && (err != nil || info.Size() != file.size || info.ModTime().UnixNano() != at) {
+		now, err := statPath(filepath.Join(dir, file.name))
+		if err != nil || now.size != file.size || now.modified != stamps[i] {
 			return false
 		}
 	}

@@ -48,7 +48,7 @@ func (s *Store) MakeUnpackedAvailable(ctx context.Context, m UnpackedModel) (_ s
 			return "", fmt.Errorf("model %s: blob %s: %w", m.Digest, key.Digest, ErrIncomplete)
 		}
 		paths[key] = b.filePath(0)
-		if err := b.unshareFile(); err != nil {
+		if err := errors.Join(b.fillCutFiles(ctx), b.unshareFile()); err != nil {
 			return "", fmt.Errorf("model %s: %w", m.Digest, err)
 		}
 		if err := os.Chmod(paths[key], 0o444); err != nil {
@@ -65,7 +65,7 @@ func (s *Store) MakeUnpackedAvailable(ctx context.Context, m UnpackedModel) (_ s
 		err = s.unpackModel(ctx, m, paths)
 	}
 	if err == nil {
-		err = s.setName(m.Name, m.Digest)
+		err = s.SetName(m.Name, m.Digest)
 	}
 	if err != nil {
 		return "", fmt.Errorf("model %s: make it available: %w", m.Digest, err)
@@ -103,16 +103,33 @@ func (s *Store) lockModel(ctx context.Context, d digest.Digest) (end func(), err
 func (s *Store) isUnpackedCurrent(ctx context.Context, m UnpackedModel) (bool, error) {
 	s.mu.Lock()
 	known := s.models[m.Digest]
+	var files listing
+	if known != nil {
+		files = known.files
+	}
 	s.mu.Unlock()
 	if known == nil || !known.Unpacked || !slices.Equal(known.Layers, m.Layers) {
 		return false, nil
 	}
-	now, err := s.surveyFiles(ctx, s.ModelDir(m.Digest), m.Layers, false)
-	return err == nil && now.stamp == known.Stamp, ignoreMissing(err)
+	dir := s.ModelDir(m.Digest)
+	if files != nil { // the stamp includes neither permissions nor inodes
+		if err := files.compare(ctx, dir); err != nil && !isSuspicion(err) {
+			return false, ctx.Err()
+		}
+	}
+	now, err := s.surveyFiles(ctx, dir, m.Layers, false)
+	if err != nil || now.stamp != known.Stamp {
+		return false, ignoreMissing(err)
+	}
+	s.setListing(m.Digest, now.files)
+	return true, nil
 }
 
 // unpackModel unpacks the files into a new folder, and makes it the model's folder.
 func (s *Store) unpackModel(ctx context.Context, m UnpackedModel, paths map[Key]string) (err error) {
+	if err := s.makeFolders(); err != nil {
+		return err
+	}
 	tmp, err := os.MkdirTemp(s.modelsDir, trashPrefix)
 	if err != nil {
 		return err
@@ -131,7 +148,7 @@ func (s *Store) unpackModel(ctx context.Context, m UnpackedModel, paths map[Key]
 		return err
 	}
 	at := s.ModelDir(m.Digest)
-	if s.isMounted(m.Digest) && exists(at) {
+	if s.isMounted(m.Digest) && isFolder(at) {
 		if err := linkUnchangedFiles(ctx, tmp, at, s.layerFiles(m.Layers)); err != nil {
 			return err
 		}
@@ -149,21 +166,14 @@ func (s *Store) unpackModel(ctx context.Context, m UnpackedModel, paths map[Key]
 	r := &modelRecord{
 		Version: formatVersion, Digest: m.Digest, Name: m.Name, Layers: m.Layers,
 		Unpacked: true, UnpackedBytes: unpacked.ownBytes, Stamp: unpacked.stamp, Sum: unpacked.sum,
+		files: unpacked.files,
 	}
-	s.modelsLock.Lock()
-	defer s.modelsLock.Unlock()
-	if s.isMounted(m.Digest) && exists(at) {
-		if err := repairFolder(tmp, at); err != nil {
-			return err
-		}
-		return s.saveRecord(r)
-	}
-	return s.replaceModelDir(tmp, at, r)
+	return s.installModelDir(tmp, at, r)
 }
 
 // VerifyUnpacked reads all files of an unpacked model and reports whether they are right. If not,
 // the next MakeUnpackedAvailable unpacks them again. It does not read links to layers, because
-// layers are verified separately.
+// layers are verified separately. Files that are right and were only touched count as unchanged again.
 func (s *Store) VerifyUnpacked(ctx context.Context, manifest digest.Digest) (bool, error) {
 	s.mu.Lock()
 	known := s.models[manifest]
@@ -172,7 +182,7 @@ func (s *Store) VerifyUnpacked(ctx context.Context, manifest digest.Digest) (boo
 		return true, nil
 	}
 	now, err := s.surveyFiles(ctx, s.ModelDir(manifest), known.Layers, true)
-	if err != nil && !isDamaged(err) || err == nil && now.sum == known.Sum {
+	if err != nil && !isDamaged(err) || err == nil && now.sum == known.Sum && now.stamp == known.Stamp {
 		return err == nil, err
 	}
 	s.modelsLock.Lock()
@@ -184,12 +194,13 @@ func (s *Store) VerifyUnpacked(ctx context.Context, manifest digest.Digest) (boo
 		return true, nil
 	}
 	changed := *known
-	if err == nil && known.Sum == "" { // an earlier version of Shoal did not write the sum
-		changed.Sum = now.sum
+	// An earlier version of Shoal did not write the sum.
+	if err == nil && (now.sum == known.Sum || known.Sum == "" && now.stamp == known.Stamp) {
+		changed.Sum, changed.Stamp, changed.files = now.sum, now.stamp, now.files
 		return true, s.saveRecord(&changed)
 	}
 	s.log.Error("files of a model changed on the disk: they are unpacked again", "digest", manifest)
-	changed.Stamp = "changed"
+	changed.Stamp = stampOfDamage
 	return false, s.saveRecord(&changed)
 }
 

@@ -157,8 +157,7 @@ func (b *Blob) recheckPieces(ctx context.Context) error {
 	if err != nil || len(bad) == 0 {
 		return err
 	}
-	err = fmt.Errorf("blob %s: %d pieces changed on disk: %w", b.key.Digest, len(bad), ErrIncomplete)
-	return errors.Join(err, b.restartHash(ctx), b.Sync())
+	return fmt.Errorf("blob %s: %d pieces changed on disk: %w", b.key.Digest, len(bad), ErrIncomplete)
 }
 
 // unmarkAllPieces removes all marks of a raw blob whose sha256 is wrong. There is no way to tell which of its pieces

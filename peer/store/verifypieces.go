@@ -58,16 +58,98 @@ func (b *Blob) checkPiece(i int) (bool, error) {
 // VerifyPieces hashes all marked pieces from the disk, removes the marks of those that are wrong, and returns their
 // indexes. It verifies a raw blob as a whole. If it finds wrong pieces, it writes the state file before it returns.
 // Otherwise, a piece that was damaged without a change of the modification time would be trusted after a restart.
-func (b *Blob) VerifyPieces(ctx context.Context) ([]int, error) {
-	if b.hashes == nil {
-		return b.verifyWholeBlob(ctx)
+func (b *Blob) VerifyPieces(ctx context.Context) ([]int, error) { return b.verify(ctx, true) }
+
+// VerifyChanged is like VerifyPieces, but hashes only the files for which ModifiedOnDisk is true. Both give files that
+// were removed, replaced or resized their places and sizes back.
+func (b *Blob) VerifyChanged(ctx context.Context) ([]int, error) { return b.verify(ctx, false) }
+
+func (b *Blob) verify(ctx context.Context, all bool) (bad []int, err error) {
+	if err := b.repairLock.acquire(ctx); err != nil {
+		return nil, err
 	}
+	defer b.repairLock.release()
+	changed, err := b.restoreChanged()
+	if err != nil || len(changed) == 0 && !all {
+		return nil, err
+	}
+	isChanged := func(file int) bool {
+		_, found := slices.BinarySearch(changed, file)
+		return found
+	}
+	if b.hashes == nil {
+		bad, err = b.verifyWholeBlob(ctx)
+	} else {
+		bad, err = b.verifyMarked(ctx, func(i int) bool { return all || slices.ContainsFunc(b.filesOf(i), isChanged) })
+	}
+	if len(bad) > 0 {
+		b.noteDamage(bad[0], isChanged)
+	}
+	if len(bad) == 0 && len(changed) == 0 {
+		return nil, err
+	}
+	b.mu.RLock()
+	verified := b.verified
+	b.mu.RUnlock()
+	if err == nil && !verified { // the unfinished sha256 may include wrong bytes
+		err = b.restartHash(ctx)
+	}
+	if err == nil || b.hashes == nil && verified && ctx.Err() == nil { // on a full disk, only the state is not saved
+		for _, file := range changed {
+			b.watches[file].endVerifying()
+			b.markDirty(file)
+		}
+	}
+	return bad, errors.Join(err, b.Sync())
+}
+
+// filesOf returns the files that have bytes of piece i.
+func (b *Blob) filesOf(i int) (files []int) {
+	off, n := b.pieceSpan(i)
+	_ = b.layout.forEachExtent(off, n, func(file int, _, _ int64) (bool, error) {
+		files = append(files, file)
+		return true, nil
+	})
+	return files
+}
+
+// pathInModel returns the path of a file of the blob in its model, or "" if it has none.
+func (b *Blob) pathInModel(file int) string {
+	if b.layer == nil || file == skeletonFile {
+		return ""
+	}
+	return b.layer.Files[file-1].Path
+}
+
+// noteDamage describes a wrong piece for LastDamage. If the piece spans several files, it blames those that have changed.
+func (b *Blob) noteDamage(piece int, isChanged func(file int) bool) {
+	files := b.filesOf(piece)
+	if slices.ContainsFunc(files, isChanged) {
+		files = slices.DeleteFunc(files, func(file int) bool { return !isChanged(file) })
+	}
+	files = slices.DeleteFunc(files, func(file int) bool { return b.pathInModel(file) == "" })
+	damage := layerDamage(b.key, "has wrong bytes")
+	if len(files) > 0 {
+		damage = &DamageError{File: b.pathInModel(files[0]), Problem: "has wrong bytes"}
+	}
+	if len(files) > 1 {
+		damage.Problem = "or a file that is stored next to it has wrong bytes"
+	}
+	b.entry.lastDamage.Store(damage)
+}
+
+// LastDamage describes the wrong pieces that were found last, also after their repair. It returns nil if none were found
+// since the store was opened.
+func (b *Blob) LastDamage() *DamageError { return b.entry.lastDamage.Load() }
+
+// verifyMarked hashes the marked pieces for which pick returns true, and returns those that are wrong.
+func (b *Blob) verifyMarked(ctx context.Context, pick func(i int) bool) ([]int, error) {
 	var (
 		mu  sync.Mutex
 		bad []int
 	)
 	marked := bitmap.Bitmap(b.Bitmap())
-	err := b.checkPieces(ctx, marked.Has, func(i int, right bool) {
+	err := b.checkPieces(ctx, func(i int) bool { return marked.Has(i) && pick(i) }, func(i int, right bool) {
 		if !right {
 			mu.Lock()
 			bad = append(bad, i)
@@ -75,9 +157,6 @@ func (b *Blob) VerifyPieces(ctx context.Context) ([]int, error) {
 		}
 	})
 	slices.Sort(bad)
-	if len(bad) > 0 {
-		err = errors.Join(err, b.Sync())
-	}
 	return bad, err
 }
 

@@ -232,7 +232,7 @@ func TestMirrorThatLies(t *testing.T) {
 		t.Fatal(files, err)
 	}
 	peertest.Flip(t, files[0], 1_000_000)
-	if right, err := layer.transfer.verify(t.Context()); right || err != nil {
+	if right, err := layer.transfer.verify(t.Context(), false); right || err != nil {
 		t.Errorf("the damage was not found: %v", err)
 	}
 	peertest.Until(t, func() string {

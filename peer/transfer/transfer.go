@@ -29,7 +29,7 @@ type transfer struct {
 	failover ranges.Failover // for reads without a swarm
 	checked  chan struct{}   // closed when the layer is checked
 	damages  atomic.Int32    // see Layer.Damages
-	verifies chan chan []int // asks the run method to hash the whole layer again, and answer with the wrong pieces
+	verifies chan verification
 
 	users  []*Layer // guarded by Manager.mu, the oldest one first
 	shared bool     // see Layer.WasShared; guarded by Manager.mu
@@ -45,7 +45,7 @@ type transfer struct {
 func newTransfer(m *Manager, spec store.Spec, blob *store.Blob, cancel context.CancelFunc) *transfer {
 	return &transfer{
 		manager: m, key: spec.Key(), size: spec.Size, layer: spec.Layer, blob: blob, cancel: cancel,
-		ended: make(chan struct{}), ready: make(chan struct{}), checked: make(chan struct{}), verifies: make(chan chan []int),
+		ended: make(chan struct{}), ready: make(chan struct{}), checked: make(chan struct{}), verifies: make(chan verification),
 	}
 }
 
@@ -96,8 +96,8 @@ func (t *transfer) keepComplete(ctx context.Context, complete, sessionEnded <-ch
 			if err != nil {
 				return err
 			}
-		case answer := <-t.verifies:
-			if !t.verifyPieces(ctx, answer) {
+		case v := <-t.verifies:
+			if !t.verifyPieces(ctx, v) {
 				return nil
 			}
 		}

@@ -92,7 +92,7 @@ func TestVerifyOnFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 { // the second time shows that the transfer has survived the first one
-		if right, err := layer.transfer.verify(t.Context()); !right || err != nil {
+		if right, err := layer.transfer.verify(t.Context(), false); !right || err != nil {
 			t.Errorf("the layer is right: %t, %v", right, err)
 		}
 	}

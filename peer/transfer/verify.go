@@ -1,38 +1,59 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
 	"github.com/shoal-project/shoal/peer/store"
 )
 
-// verifyPieces hashes the whole layer again, and answers with the wrong pieces. It reports whether the layer is still
-// complete.
-func (t *transfer) verifyPieces(ctx context.Context, answer chan<- []int) bool {
-	wrong, err := t.blob.VerifyPieces(ctx)
-	answer <- wrong
-	switch {
-	case ctx.Err() != nil:
-	case len(wrong) > 0 || !t.blob.Complete():
-		// Wrong pieces are fetched again whatever err is. On a full disk, for example, the state file cannot be written, but
-		// the pieces can: they replace the wrong bytes in place.
-		t.manager.log.Error("pieces on the disk are wrong, and are fetched again", "digest", t.key.Digest, "pieces", len(wrong), "error", err)
-		t.markDamaged()
-		return false
-	case err != nil:
-		t.manager.log.Warn("cannot verify a layer on the disk", "digest", t.key.Digest, "error", err)
-	}
-	return true
+// verification asks the run method of a transfer to hash its layer.
+type verification struct {
+	onlyChanged bool // see store.Blob.VerifyChanged
+	answer      chan verified
 }
 
-// verify asks run to hash the whole layer again, and reports whether it is right. If it is not, the wrong pieces are
-// being fetched again.
-func (t *transfer) verify(ctx context.Context) (bool, error) {
-	answer := make(chan []int, 1)
+// verified is the answer to a verification.
+type verified struct {
+	right bool
+	err   error // why the layer could not be hashed
+}
+
+func verifyBlob(ctx context.Context, blob *store.Blob, onlyChanged bool) (wrong []int, err error) {
+	if onlyChanged {
+		return blob.VerifyChanged(ctx)
+	}
+	return blob.VerifyPieces(ctx)
+}
+
+// verifyPieces answers a verification. It reports whether the layer is still complete.
+func (t *transfer) verifyPieces(ctx context.Context, v verification) bool {
+	wrong, err := verifyBlob(ctx, t.blob, v.onlyChanged)
+	if ctx.Err() != nil || len(wrong) == 0 && (t.blob.Complete() || v.onlyChanged && !t.isReady()) {
+		if err != nil && ctx.Err() == nil && !t.blob.ModifiedOnDisk() { // nothing speaks against the layer
+			t.manager.log.Warn("cannot verify a layer on the disk", "digest", t.key.Digest, "error", err)
+			err = nil
+		}
+		v.answer <- verified{len(wrong) == 0, err}
+		return true
+	}
+	// Wrong pieces are fetched again whatever err is. On a full disk, for example, the state file cannot be written, but
+	// the pieces can: they replace the wrong bytes in place.
+	t.manager.log.Error("pieces on the disk are wrong, and are fetched again", "digest", t.key.Digest, "pieces", len(wrong), "error", err)
+	t.markDamaged() // before the answer, so that the caller waits for the repair
+	v.answer <- verified{}
+	return false
+}
+
+// verify asks run to hash the layer again, and reports whether it is right. If it is not, the wrong pieces are being
+// fetched again.
+func (t *transfer) verify(ctx context.Context, onlyChanged bool) (bool, error) {
+	v := verification{onlyChanged, make(chan verified, 1)}
 	select {
-	case t.verifies <- answer:
-		return len(<-answer) == 0, nil
+	case t.verifies <- v:
+		answer := <-v.answer
+		return answer.right, answer.err
 	case <-t.ended:
 		return false, nil
 	case <-ctx.Done():
@@ -40,69 +61,80 @@ func (t *transfer) verify(ctx context.Context) (bool, error) {
 	}
 }
 
-// VerifyAll hashes everything in the store again, one layer after another. Wrong pieces are fetched again: at once if
-// the layer has a transfer, or else when a model needs it next.
-func (m *Manager) VerifyAll(ctx context.Context) error {
-	if err := m.verifyTransfers(ctx); err != nil {
-		return err
-	}
-	for _, blob := range m.cfg.Store.Blobs() {
-		if err := m.verifyUnused(ctx, blob.Key); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// verifyTransfers hashes the layers of all transfers that are complete.
-func (m *Manager) verifyTransfers(ctx context.Context) error {
-	m.mu.Lock()
-	var ready []*transfer
-	for _, t := range m.transfers {
-		if t.isReady() {
-			ready = append(ready, t)
-		}
-	}
-	m.mu.Unlock()
-	for _, t := range ready {
-		if _, err := t.verify(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// verifyUnused hashes a layer that has no transfer. Without this check, a byte that changed on the disk would end up in
-// the next model that contains this layer.
-func (m *Manager) verifyUnused(ctx context.Context, key store.Key) error {
-	if m.transferOf(key) != nil {
+// VerifyChanged hashes the files of the layer that something other than the store has changed. If pieces are wrong, they
+// are fetched again, and Damages has grown when it returns.
+func (l *Layer) VerifyChanged(ctx context.Context) error {
+	// A verification that is still running may have found wrong pieces already.
+	if lostPieces := l.transfer.isReady() && !l.Blob().Complete(); !lostPieces && !l.Blob().ModifiedOnDisk() {
 		return nil
+	}
+	_, err := l.transfer.verify(ctx, true)
+	return cmp.Or(err, l.Err())
+}
+
+// VerifyAll calls VerifyLayer for everything in the store, one layer after another.
+func (m *Manager) VerifyAll(ctx context.Context) error {
+	for _, blob := range m.cfg.Store.Blobs() {
+		if err := m.VerifyLayer(ctx, blob.Key); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// VerifyLayer hashes a layer again. Wrong pieces are fetched again: at once if the layer has a transfer, or else when a
+// model needs it next. It logs why a layer cannot be hashed, and returns an error only if ctx has ended.
+func (m *Manager) VerifyLayer(ctx context.Context, key store.Key) error {
+	if err := m.verifyStored(ctx, key, false); err != nil && ctx.Err() == nil {
+		m.log.Warn("cannot verify a layer on the disk", "digest", key.Digest, "error", err)
+	}
+	return ctx.Err()
+}
+
+// VerifyChanged is like Layer.VerifyChanged, for a layer that need not have a transfer.
+func (m *Manager) VerifyChanged(ctx context.Context, key store.Key) error {
+	return m.verifyStored(ctx, key, true)
+}
+
+// verifyStored hashes a layer of the store, unless it is being fetched.
+func (m *Manager) verifyStored(ctx context.Context, key store.Key, onlyChanged bool) error {
+	if t := m.transferOf(key); t != nil {
+		if !t.blob.Complete() {
+			return nil
+		}
+		_, err := t.verify(ctx, onlyChanged)
+		return err
 	}
 	blob, err := m.cfg.Store.OpenBlob(ctx, key)
 	if errors.Is(err, store.ErrNotFound) {
 		return nil // removed meanwhile
 	}
 	if err != nil {
-		return m.verifyFailed(ctx, key, err)
+		return err
 	}
-	wrong, err := blob.VerifyPieces(ctx)
+	wrong, err := verifyBlob(ctx, blob, onlyChanged)
+	if err == nil && key.Root.IsZero() && blob.Complete() { // a raw blob that was touched while it was closed
+		err = blob.VerifyDigest(ctx)
+	}
 	if len(wrong) > 0 {
 		m.log.Warn("pieces of an unused layer are wrong on the disk, and are fetched again when a model needs them", "digest", key.Digest, "pieces", len(wrong))
-		// A transfer that started meanwhile has to notice that pieces are missing.
-		if t := m.transferOf(key); t != nil && t.isReady() {
-			_, verifyErr := t.verify(ctx)
-			err = errors.Join(err, verifyErr)
-		}
+		err = errors.Join(err, m.alertNewTransfer(ctx, key))
 	}
-	return m.verifyFailed(ctx, key, errors.Join(err, blob.Close()))
+	return errors.Join(err, blob.Close())
 }
 
-// verifyFailed logs why a layer could not be verified. It returns ctx.Err(), not err.
-func (m *Manager) verifyFailed(ctx context.Context, key store.Key, err error) error {
-	if err != nil && ctx.Err() == nil {
-		m.log.Warn("cannot verify a layer on the disk", "digest", key.Digest, "error", err)
+// alertNewTransfer makes a transfer that has started during a verification notice that pieces are missing.
+func (m *Manager) alertNewTransfer(ctx context.Context, key store.Key) error {
+	if err := m.lockUnchanging(ctx, key); err != nil {
+		return err
 	}
-	return ctx.Err()
+	t := m.transfers[key]
+	m.mu.Unlock()
+	if t == nil {
+		return nil
+	}
+	_, err := t.verify(ctx, false)
+	return err
 }
 
 func (m *Manager) transferOf(key store.Key) *transfer {
@@ -115,7 +147,7 @@ func (m *Manager) transferOf(key store.Key) *transfer {
 // fetched again.
 func (m *Manager) Verify(ctx context.Context, r *store.Reader) (bool, error) {
 	if t := m.transferOf(r.Key()); t != nil {
-		return t.verify(ctx)
+		return t.verify(ctx, false)
 	}
 	return r.Verify(ctx)
 }

@@ -1,0 +1,264 @@
+package peer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/peer/transfer"
+)
+
+// This file keeps the files of a task's model available, and repairs them. check.go and verify.go look for damage.
+
+// errDamaged is the error of a model during its repair. The model's report shows the text, followed by the cause.
+var errDamaged = errors.New("files on the node's disk were damaged, and are being repaired")
+
+// hashingPatience is how long a model stays Ready while files that have changed are hashed. Most such files were only
+// touched. New Pods wait from the beginning.
+const hashingPatience = 15 * time.Second
+
+// baseline counts what had happened to an image before its files were made available.
+type baseline struct {
+	damages     map[*transfer.Layer]int // see Layer.Damages
+	withdrawals int                     // see countWithdrawals
+}
+
+func (t *task) takeBaseline(img *image) baseline {
+	b := baseline{damages: map[*transfer.Layer]int{}, withdrawals: t.peer.countWithdrawals(img.manifest())}
+	for _, layer := range t.openLayers() {
+		b.damages[layer] = layer.Damages()
+	}
+	return b
+}
+
+// layerDamage returns a *store.DamageError if a layer was found damaged since the baseline. It does so even if the layer
+// was repaired meanwhile, because the model's folder may contain the old file. It returns another error if a layer fails.
+func (b baseline) layerDamage(img *image) error {
+	for layer := range b.damages {
+		if err := layer.Err(); err != nil {
+			return err
+		}
+	}
+	for layer, before := range b.damages {
+		if layer.Damages() != before {
+			return img.damageOf(layer.Blob())
+		}
+	}
+	return nil
+}
+
+// keepAvailable makes the model's files available, and repairs them when they are damaged. It returns when ctx ends, or
+// with an error that a repair would not solve.
+func (t *task) keepAvailable(ctx context.Context, img *image) error {
+	for {
+		if err := t.completeLayers(ctx); err != nil {
+			return err
+		}
+		before := t.takeBaseline(img) // first, so that damage found in the meantime is not missed
+		err := t.makeAvailable(ctx, img, before)
+		if err == nil {
+			err = t.awaitDamage(ctx, img, before)
+		}
+		_, corrupt := errors.AsType[*store.CorruptError](err)
+		if _, damaged := errors.AsType[*store.DamageError](err); !corrupt && !damaged {
+			return err
+		}
+		if err := t.withdraw(img, before.withdrawals, err); err != nil {
+			return err
+		}
+		if corrupt {
+			return err // the layer contradicts its manifest: fetching it again would not help
+		}
+	}
+}
+
+// completeLayers returns when all layers are complete, and none of their files has changed since it was verified.
+func (t *task) completeLayers(ctx context.Context) error {
+	for {
+		if err := t.verifyChangedLayers(ctx); err != nil {
+			return err
+		}
+		changed := false
+		for _, layer := range t.openLayers() {
+			if err := layer.Wait(ctx); err != nil {
+				return err
+			}
+			changed = changed || layer.Blob().ModifiedOnDisk()
+		}
+		if !changed {
+			return nil
+		}
+		if err := retry.Sleep(ctx, recheckPause); err != nil {
+			return err
+		}
+	}
+}
+
+// verifyChangedLayers hashes the files that something else has changed. Wrong pieces are fetched again.
+func (t *task) verifyChangedLayers(ctx context.Context) error {
+	for _, layer := range t.openLayers() {
+		if err := layer.VerifyChanged(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// makeAvailable makes the model's files visible in its folder.
+func (t *task) makeAvailable(ctx context.Context, img *image, before baseline) error {
+	tree, err := img.makeAvailable(ctx, t.peer.cfg.Store, t.model.Name)
+	if err != nil {
+		return err
+	}
+	t.mu.Lock()
+	t.readyAfter, t.tree = time.Since(t.started), tree
+	t.mu.Unlock()
+	t.hadModel.Store(t.model.login == nil)
+	if t.peer.countWithdrawals(img.manifest()) == before.withdrawals {
+		t.peer.noteRepair(img.manifest())
+	}
+	t.setState(StateReady, nil)
+	t.peer.offersChanged()
+	t.log.Info("the model is ready", "path", tree, "bytes", img.size(), "seconds", t.readyAfter.Seconds())
+	return nil
+}
+
+// awaitDamage returns a *store.DamageError when the model's files are wrong. It returns another error if a layer fails or
+// ctx ends.
+func (t *task) awaitDamage(ctx context.Context, img *image, before baseline) error {
+	for {
+		changed := t.peer.transfers.Changed()
+		if err := before.layerDamage(img); err != nil {
+			return err
+		}
+		select {
+		case <-changed:
+		case <-t.checkNow:
+			if err := t.inspect(ctx, img, before); err != nil {
+				return err
+			}
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// requestCheck makes the task inspect its model's files.
+func (t *task) requestCheck() {
+	select {
+	case t.checkNow <- struct{}{}:
+	default:
+	}
+}
+
+// inspect returns a *store.DamageError if the model's files are wrong. It hashes files that may only have been touched.
+func (t *task) inspect(ctx context.Context, img *image, before baseline) error {
+	p := t.peer
+	err := p.cfg.Store.CheckModel(ctx, img.manifest())
+	found, _ := errors.AsType[*store.DamageError](err)
+	switch {
+	case errors.Is(err, store.ErrNotFound) || p.countWithdrawals(img.manifest()) != before.withdrawals:
+		return &store.DamageError{Problem: "the files that it shares with another model have changed"}
+	case err == nil:
+		p.notifyTaskChanged() // a volume may have seen a change that has ended
+		return nil
+	case found == nil || !found.Suspected:
+		return err
+	}
+	stop := t.leaveReadyAfter(hashingPatience, fmt.Errorf("files on the node's disk are being verified: %w", found))
+	err = t.verifySuspected(ctx, img, before, found)
+	stop()
+	if err == nil {
+		_, err = img.makeAvailable(ctx, p.cfg.Store, t.model.Name) // the store notes the new modification times
+	}
+	if err != nil {
+		return err
+	}
+	t.log.Info("files of the model were touched, and are still right", "cause", found)
+	t.setState(StateReady, nil)
+	return nil
+}
+
+// leaveReadyAfter reports the model as not ready after d, unless stop is called first.
+func (t *task) leaveReadyAfter(d time.Duration, why error) (stop func()) {
+	done := make(chan struct{})
+	timer := time.AfterFunc(d, func() {
+		defer close(done)
+		t.setState(StateFetching, why)
+	})
+	return func() {
+		if !timer.Stop() {
+			<-done
+		}
+	}
+}
+
+// verifySuspected hashes the files that have changed, and returns a *store.DamageError if they are wrong.
+func (t *task) verifySuspected(ctx context.Context, img *image, before baseline, found *store.DamageError) error {
+	if err := cmp.Or(t.verifyChangedLayers(ctx), before.layerDamage(img)); err != nil {
+		return err
+	}
+	right, err := t.peer.cfg.Store.VerifyUnpacked(ctx, img.manifest())
+	if err != nil || right {
+		return err
+	}
+	return found
+}
+
+// withdraw removes the model's folder, and reports the model as not ready. `why` is the reason. Pods that have the model
+// mounted keep their folder, which is repaired in place. Even if this task never made the model available, the folder may
+// exist from before the node's last restart.
+//
+// Several models can have the same image, and each of their tasks notices the damage. Only the first one withdraws the
+// folder, which also removes the names of the other models. `withdrawals` is what countWithdrawals returned before the
+// files were made available. If the count has changed, the folder stays: another task has withdrawn it, and may have
+// repaired it already.
+func (t *task) withdraw(img *image, withdrawals int, why error) error {
+	t.mu.Lock()
+	t.tree = ""
+	t.mu.Unlock()
+	if err := t.peer.withdrawImage(img.manifest(), withdrawals, why); err != nil {
+		return errors.Join(err, why)
+	}
+	if _, damaged := errors.AsType[*store.DamageError](why); damaged {
+		t.setRepairing(img, why)
+	}
+	return nil
+}
+
+// setRepairing reports the model as not ready. Another task with the same image may know the cause better than `why`.
+func (t *task) setRepairing(img *image, why error) {
+	t.setState(StateFetching, fmt.Errorf("%w: %s", errDamaged, t.peer.causeOfDamage(img.manifest(), why.Error())))
+}
+
+// withdrawImage makes an image unavailable, unless countWithdrawals differs from `withdrawals`.
+func (p *Peer) withdrawImage(manifest digest.Digest, withdrawals int, why error) error {
+	p.pinning.Lock()
+	defer p.pinning.Unlock()
+	if p.withdrawals[manifest] != withdrawals {
+		return nil
+	}
+	if damage, ok := errors.AsType[*store.DamageError](why); ok {
+		p.noteDamage(manifest, damage.Error())
+	}
+	if err := p.cfg.Store.MakeUnavailable(manifest); err != nil && !errors.Is(err, store.ErrNotFound) {
+		return err
+	}
+	p.withdrawals[manifest]++
+	p.log.Error("a model is withdrawn, because its files are wrong", "digest", manifest, "error", why)
+	p.requestChecks(manifest)
+	return nil
+}
+
+// countWithdrawals returns how many times an image was withdrawn because its files were wrong.
+func (p *Peer) countWithdrawals(manifest digest.Digest) int {
+	p.pinning.Lock()
+	defer p.pinning.Unlock()
+	return p.withdrawals[manifest]
+}
