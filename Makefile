@@ -143,7 +143,8 @@ race-rest:
 # All checks that take too long for .ci/run, one after the other. Needs root, micromamba, npm and about four hours.
 .PHONY: check-long
 check-long:
-	@set -e; for target in lint-workflows race-rest test-thirdparty test-karmada test-page e2e-full e2e-platforms test-release fuzz soak; do \
+	@set -e; for target in lint-workflows race-rest test-thirdparty test-karmada test-page e2e-full e2e-platforms \
+	  e2e-karmada e2e-fluid test-release fuzz soak; do \
 	  $(MAKE) --no-print-directory $$target STRICT=1 FUZZTIME=20s; done
 
 # Measures how fast many nodes get a model over links with a limited rate: real processes in network namespaces. Needs root and
@@ -274,14 +275,11 @@ e2e: tools
 # The same, with tests that take too long for CI. Also needs Debian, and micromamba for llama.cpp, huggingface_hub and Helm 3.
 LLAMA := bin/llama
 HUB_LIBRARY := bin/hub-library
-FLUID := bin/fluid
-KARMADA := bin/karmada
 PROMETHEUS := bin/prometheus
 .PHONY: e2e-full
-e2e-full: tools $(LLAMA)/installed $(HUB_LIBRARY)/installed $(FLUID)/installed $(PROMETHEUS)/installed karmada
+e2e-full: tools $(LLAMA)/installed $(HUB_LIBRARY)/installed $(PROMETHEUS)/installed
 	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_LLAMA=$(CURDIR)/$(LLAMA) SHOAL_E2E=full SHOAL_PROMETHEUS=$(CURDIR)/$(PROMETHEUS)/usr/bin \
-	  SHOAL_HUB_LIBRARY=$(CURDIR)/$(HUB_LIBRARY) SHOAL_FLUID=$(CURDIR)/$(FLUID) SHOAL_KARMADA=$(CURDIR)/$(KARMADA) \
-	  $(GOTEST) -timeout 120m -count 1 ./test/e2e $(ARGS)
+	  SHOAL_HUB_LIBRARY=$(CURDIR)/$(HUB_LIBRARY) $(GOTEST) -timeout 120m -count 1 ./test/e2e $(ARGS)
 
 # The package is only unpacked, because installing it would start a system service.
 $(PROMETHEUS)/installed:
@@ -316,7 +314,8 @@ browser:
 	  { apt-get update -qq && apt-get install -qq -y --no-install-recommends chromium chromium-driver fonts-dejavu-core node-typescript; }
 
 # Builds Karmada's programs, and copies the manifests of its API. The first time takes six minutes on two CPUs.
-.PHONY: karmada test-karmada
+KARMADA := bin/karmada
+.PHONY: karmada test-karmada e2e-karmada
 karmada: $(KARMADA)/installed
 $(KARMADA)/installed: test/tools/karmada/go.mod
 	rm -rf $(@D)
@@ -330,6 +329,11 @@ test-karmada: tools karmada
 	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_KARMADA=$(CURDIR)/$(KARMADA) \
 	  $(GOTEST) -timeout 20m -parallel 1 -count 1 ./test/controlplane -run 'TestEngines|TestMoveToEngine' $(ARGS)
 
+# Tests fleets of real clusters with Karmada's programs. Needs what make e2e needs.
+e2e-karmada: tools karmada
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_KARMADA=$(CURDIR)/$(KARMADA) \
+	  $(GOTEST) -timeout 40m -count 1 ./test/e2e -run '^(TestKarmada|TestMigrate)$$' $(ARGS)
+
 $(HUB_LIBRARY)/installed:
 	rm -rf $(@D)
 	$(CONDA_CREATE) $(CURDIR)/$(@D) huggingface_hub=1
@@ -337,6 +341,7 @@ $(HUB_LIBRARY)/installed:
 
 # Fluid's controllers and CSI plugin, with the charts and scripts of its images. Its Go module lacks the symbolic link to
 # the chart "library".
+FLUID := bin/fluid
 $(FLUID)/installed: test/tools/fluid/go.mod
 	rm -rf $(@D)
 	$(CONDA_CREATE) $(CURDIR)/$(@D) kubernetes-helm=3.19
@@ -363,10 +368,18 @@ PLATFORM_PROGRAMS := kubernetes-1.25 kubernetes-1.30 kubernetes-1.34 helm-3.14 h
 e2e-platforms:
 	@set -e; for target in test-platforms $(if $(ARGS),,test-pulls test-kernel); do $(MAKE) --no-print-directory $$target; done
 
-test-platforms: tools $(PLATFORM_PROGRAMS:%=$(PLATFORM_TOOLS)/%/installed) $(FLUID)/installed
-	@command -v iptables >/dev/null || { apt-get update -qq && apt-get install -qq -y --no-install-recommends iptables; }
-	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_PLATFORMS=$(CURDIR)/$(PLATFORM_TOOLS) SHOAL_FLUID=$(CURDIR)/$(FLUID) \
+test-platforms: tools iptables $(PLATFORM_PROGRAMS:%=$(PLATFORM_TOOLS)/%/installed)
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_PLATFORMS=$(CURDIR)/$(PLATFORM_TOOLS) \
 	  $(PLATFORM_TEST) -timeout 60m -count 1 ./test/e2e -run TestPlatforms $(ARGS)
+
+# Mounts a model through Fluid's programs, on the newest and the oldest Kubernetes. Needs what make e2e-platforms needs.
+.PHONY: e2e-fluid iptables
+e2e-fluid: tools iptables $(FLUID)/installed $(patsubst %,$(PLATFORM_TOOLS)/%/installed,kubernetes-1.25 helm-3.14 containerd-1.6)
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_PLATFORMS=$(CURDIR)/$(PLATFORM_TOOLS) SHOAL_FLUID=$(CURDIR)/$(FLUID) \
+	  $(GOTEST) -timeout 30m -count 1 ./test/e2e -run '^TestFluid$$' $(ARGS)
+
+iptables:
+	@command -v iptables >/dev/null || { apt-get update -qq && apt-get install -qq -y --no-install-recommends iptables; }
 
 $(PLATFORM_TOOLS)/kubernetes-%/installed:
 	rm -rf $(@D)

@@ -22,10 +22,11 @@ const fluidModel = "qwen2.5-7b"
 
 // TestFluid mounts a model through the real controllers and the real CSI plugin of Fluid.
 func TestFluid(t *testing.T) {
-	if !full {
-		t.Skip("run make e2e-full")
+	if os.Getenv("SHOAL_FLUID") == "" {
+		t.Skip("SHOAL_FLUID is not set: run make e2e-fluid")
 	}
-	testFluid(t, platformConfig{})
+	t.Run("New", func(t *testing.T) { testFluid(t, platformConfig{}) })
+	t.Run("Old", func(t *testing.T) { testFluid(t, platformConfig{kubernetes: "1.25", containerd: "1.6", helm: "3.14"}) })
 }
 
 func testFluid(t *testing.T, cfg platformConfig) {
@@ -85,9 +86,6 @@ func (p *platform) startFluid(n *cluster.Node) {
 	t := p.t
 	t.Helper()
 	fluid := os.Getenv("SHOAL_FLUID")
-	if fluid == "" {
-		t.Fatal("SHOAL_FLUID is not set: run make e2e-full")
-	}
 	p.run("kubectl", "apply", "--server-side", "--filename", filepath.Join(fluid, "charts/fluid/fluid/crds"))
 	p.run("kubectl", "wait", "--for=condition=Established", "crd", "--all")
 	p.run("kubectl", "create", "namespace", "fluid-system")

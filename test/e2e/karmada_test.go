@@ -14,11 +14,8 @@ import (
 
 func skipWithoutKarmada(t *testing.T) {
 	t.Helper()
-	if !full {
-		t.Skip("run make e2e-full")
-	}
 	if os.Getenv("SHOAL_KARMADA") == "" {
-		t.Fatal("SHOAL_KARMADA is not set: run make e2e-full")
+		t.Skip("SHOAL_KARMADA is not set: run make e2e-karmada")
 	}
 }
 

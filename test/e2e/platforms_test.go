@@ -21,7 +21,6 @@ func TestPlatforms(t *testing.T) {
 	t.Run("IPv6", testIPv6Platform)
 	t.Run("GitOps", testGitOpsPlatform)
 	t.Run("Steering", func(t *testing.T) { testSteering(t, platformConfig{kubernetes: "1.30", helm: "3.14"}) })
-	t.Run("Fluid", func(t *testing.T) { testFluid(t, platformConfig{kubernetes: "1.25", containerd: "1.6", helm: "3.14"}) })
 }
 
 // eksConfigPath is containerd's config_path on the nodes of EKS.
