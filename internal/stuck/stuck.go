@@ -1,0 +1,98 @@
+// Package stuck names the reasons for which a Pod or a preload does not get its model, and the remedy for each. It also
+// has the one rule that says when a transfer is stuck.
+//
+// Peers and members give a reason to whatever they find. Status, Events, shoal doctor, the page and the alert show it
+// without knowing the reasons, so a new cause needs no change there. See docs/adr/0025-one-way-for-causes.md.
+package stuck
+
+import (
+	"errors"
+	"strings"
+)
+
+// The reasons. They are permanent, because they are in conditions, Events and metrics.
+const (
+	NoRoom       = "NoRoom"       // the node's disk is too full
+	DiskFails    = "DiskFails"    // the node's disk is broken or read-only
+	ImageDamaged = "ImageDamaged" // the registry has other bytes than the manifest names
+	ImageRefused = "ImageRefused" // the registry lacks the image, or does not give it to this login
+	Unreachable  = "Unreachable"  // mirror or registry do not answer, or fail
+	FilesDamaged = "FilesDamaged" // a file of the model has changed on the node
+	MountFailed  = "MountFailed"  // the volume is wrong, or the kernel does not mount it
+	PullFailed   = "PullFailed"   // the container runtime cannot pull an image volume
+	NoPeer       = "NoPeer"       // the node has no working peer
+	NoProgress   = "NoProgress"   // nothing arrives, and there is no error
+	Other        = "TransferFailed"
+)
+
+// Remedy returns what a person does about a reason. It also has an answer for the reasons of later releases.
+func Remedy(reason string) string {
+	switch reason {
+	case NoRoom:
+		return "free space on the node, or set the Helm value peer.dir to a folder on a larger disk"
+	case DiskFails:
+		return "repair the disk of the node, or choose other nodes"
+	case ImageDamaged:
+		return "restore the blob in the registry's storage, or delete it there and push the model again"
+	case ImageRefused:
+		return "check that the registry has the image, and that the pull Secret may read it"
+	case Unreachable:
+		return "check that the region's mirror runs, and that it reaches the registry"
+	case FilesDamaged:
+		return "restart the Pods that have read the file, and find out what writes to Shoal's folder on the node"
+	case MountFailed:
+		return "correct the volume as the Pod's events say, or read the log of the node's peer"
+	case PullFailed:
+		return "check that the node's peer runs, and that the Pod's imagePullSecrets may read the image"
+	case NoPeer:
+		return "check the node's Pod of the DaemonSet shoal-peer, and the Helm values peer.nodeSelector, peer.tolerations and peer.kubeletDir"
+	case NoProgress:
+		return "check the node's disk, and its connections to tracker and mirror; shoal doctor helps"
+	}
+	return "read the log of the node's peer"
+}
+
+// Cause is why something is stuck. The zero value means that it is not.
+type Cause struct {
+	Reason string
+	// Message says what is wrong, and what to do.
+	Message string
+}
+
+// maxWhat limits the text before the remedy, so that the limits of tracker and status never cut the remedy off.
+const maxWhat = 500
+
+// Because returns a Cause whose message is `what`, followed by the remedy.
+func Because(reason, what string) Cause {
+	what = strings.ReplaceAll(what, "\n", "; ")
+	if len(what) > maxWhat {
+		what = strings.ToValidUTF8(what[:maxWhat], "") + "…"
+	}
+	return Cause{reason, strings.TrimSuffix(what, ".") + ". To do: " + Remedy(reason)}
+}
+
+// Error is an error with a known reason.
+type Error struct {
+	Reason string
+	// HasRemedy means that the text of Err says what to do.
+	HasRemedy bool
+	Err       error
+}
+
+// Error implements error.
+func (e *Error) Error() string { return e.Err.Error() }
+
+// Unwrap returns e.Err.
+func (e *Error) Unwrap() error { return e.Err }
+
+// CauseOf returns the Cause of an error. An error that is no *Error gets the reason `otherwise`.
+func CauseOf(err error, otherwise string) Cause {
+	known, ok := errors.AsType[*Error](err)
+	switch {
+	case !ok:
+		return Because(otherwise, err.Error())
+	case known.HasRemedy:
+		return Cause{known.Reason, err.Error()}
+	}
+	return Because(known.Reason, err.Error())
+}
