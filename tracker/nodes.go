@@ -92,7 +92,7 @@ func placeOf(m *wire.ModelProgress) wire.Place {
 		return wire.PlaceMemory
 	case m.State == stateReady:
 		return wire.PlaceDisk
-	case m.State == stateFailed:
+	case hasFailed(m):
 		return wire.PlaceFailed
 	}
 	return wire.PlaceArriving
@@ -118,7 +118,7 @@ func (r *report) transfers(progress []*wire.ModelProgress, limit int) (all []wir
 		t := wire.Transfer{
 			Model: k, Bytes: m.Bytes, Total: m.Total, RegistryBytes: m.RegistryBytes, PeerBytes: m.PeerBytes, Error: m.Error,
 		}
-		if m.State != stateFailed {
+		if !hasFailed(m) {
 			perSecond := r.rates[m.Name].perSecond
 			if perSecond == 0 { // the first measurement takes minRateTime
 				perSecond = float64(m.RegistryBytes+m.PeerBytes) / max(m.Seconds, 1)

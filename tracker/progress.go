@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,7 +22,9 @@ const (
 	// maxError is the maximum length of an error text in a report. The rest is cut off.
 	maxError = 1024
 	// maxProblems is the maximum number of problems in a report. The rest is cut off.
-	maxProblems = 8
+	maxProblems = 24
+	// maxPodNames is the maximum length of Problem.Pods. The names after it are left out.
+	maxPodNames = 2048
 	// maxFaults is how many faults the tracker remembers per node. A fault is a model that the node could not store.
 	maxFaults = 256
 	// mirrorSilentAfter is when a mirror counts as missing. Mirrors report every 30 s, so a restart may take 45 s.
@@ -241,6 +244,7 @@ func limitTexts(p *wire.Progress) {
 			m.Cluster = ""
 		}
 		m.Error = m.Error[:min(len(m.Error), maxError)]
+		m.Stuck = m.Stuck[:min(len(m.Stuck), maxLabel)]
 		m.Note = m.Note[:min(len(m.Note), maxError)]
 		m.SecondCopy = m.SecondCopy[:min(len(m.SecondCopy), maxNote)]
 	}
@@ -251,6 +255,10 @@ func limitTexts(p *wire.Progress) {
 		problem := &p.Problems[i]
 		problem.Reason = problem.Reason[:min(len(problem.Reason), maxLabel)]
 		problem.Message = problem.Message[:min(len(problem.Message), maxError)]
+		problem.Model = problem.Model[:min(len(problem.Model), maxError)]
+		if len(problem.Pods) > maxPodNames {
+			problem.Pods = problem.Pods[:max(0, strings.LastIndexByte(problem.Pods[:maxPodNames], ','))]
+		}
 	}
 }
 

@@ -161,11 +161,14 @@ func (c *clusterStatus) update(set *desiredSet, reports []*report, mirrorsDue, n
 	}
 	nodes := map[string]*item[wire.NodeProblems]{}
 	for _, r := range reports {
-		previous := c.nodes[r.Node]
-		if wire.IsMirror(r.Node) || previous == nil && len(r.Problems) == 0 {
+		previous, problems := c.nodes[r.Node], r.Problems
+		if r.isSilent(now) { // its Pods may be gone
+			problems = slices.DeleteFunc(slices.Clone(problems), func(p wire.Problem) bool { return p.Model+p.Pods != "" })
+		}
+		if wire.IsMirror(r.Node) || previous == nil && len(problems) == 0 {
 			continue
 		}
-		nodes[r.Node] = updateItem(previous, wire.NodeProblems{Node: r.Node, Problems: r.Problems}, &c.revision)
+		nodes[r.Node] = updateItem(previous, wire.NodeProblems{Node: r.Node, Problems: problems}, &c.revision)
 	}
 	c.models, c.nodes = models, nodes
 }
@@ -243,11 +246,11 @@ func (s *Server) getHolders(w http.ResponseWriter, r *http.Request, who caller) 
 	}
 	var found wire.Holders
 	left := wire.MaxAnswer - replyOverhead
-	image := wire.ImageID(m.Reference)
+	image, now := wire.ImageID(m.Reference), s.cfg.Now()
 	for _, node := range s.progress.inCluster(who.id.Cluster) {
 		has := node.find(&m)
 		isUnused := has == nil && slices.Contains(node.Unused, image)
-		if wire.IsMirror(node.Node) || !isUnused && (has == nil || has.State != stateReady) {
+		if wire.IsMirror(node.Node) || node.isSilent(now) || !isUnused && (has == nil || has.State != stateReady) {
 			continue
 		}
 		if left -= len(node.Node) + len(`"",`); left < 0 { // the list already has thousands of nodes, which is enough

@@ -279,6 +279,10 @@ func TestSilentNode(t *testing.T) {
 		if m := status(t, c, 0, 0).Models[0]; m.Wanted != 1 || m.OnDisk != onDisk || m.Silent != silent || m.Fetching != fetching {
 			t.Errorf("%s: %+v", when, m)
 		}
+		revision := status(t, c, 0, 0).Models[0].HoldersRevision
+		if holders, err := c.Holders(t.Context(), "m"); err != nil || len(holders.OnDisk)+len(holders.InMemory) != int(onDisk) || (revision == "") != (onDisk == 0) {
+			t.Errorf("%s: the holders are %v of revision %q, %v", when, holders, revision, err)
+		}
 	}
 	r.report("a", wire.ModelProgress{State: stateReady})
 	r.report("pod", wire.ModelProgress{State: "Fetching"})
@@ -288,6 +292,36 @@ func TestSilentNode(t *testing.T) {
 	check("it is down", 0, 1, 0)
 	r.report("a", wire.ModelProgress{State: stateReady})
 	check("it is back", 1, 0, 0)
+}
+
+// A node that is stuck has failed, whatever its state is. The Pods that it names end when it stops reporting.
+func TestStuckNode(t *testing.T) {
+	r := newRegion(t, Config{})
+	c := r.client()
+	m := wire.DesiredModel{Name: "m", Reference: "r.example/m:1", Nodes: []string{"a"}}
+	r.desire(m)
+	r.clock.advance(allReportedAfter)
+	message := strings.Repeat("cause ", 100) + "remedy"
+	problems := []wire.Problem{{Reason: "ImageDamaged", Model: "m", Pods: strings.Repeat("ns/pod,", 1000) + "ns/last"}, {Reason: "OfTheNode"}}
+	if err := c.Report(t.Context(), wire.Progress{Node: "a", Problems: problems, Models: []wire.ModelProgress{
+		{Name: m.Name, Reference: m.Reference, State: "Fetching", Stuck: "ImageDamaged", Error: message},
+	}}); err != nil {
+		t.Fatal(err)
+	}
+	reply := status(t, c, 0, 0)
+	if got := reply.Models[0]; got.Failed != 1 || got.Fetching != 0 || got.Failures[0] != (wire.NodeNote{Node: "a", Message: message, Reason: "ImageDamaged"}) {
+		t.Errorf("the status is %+v", got)
+	}
+	if pods := reply.Nodes[0].Problems[0].Pods; len(pods) > maxPodNames || !strings.HasSuffix(pods, ",ns/pod") {
+		t.Errorf("the Pods are %s", pods)
+	}
+	if nodes, err := c.Nodes(t.Context()); err != nil || nodes.Nodes[0].Places != "F" {
+		t.Errorf("the nodes are %+v, %v", nodes, err)
+	}
+	r.clock.advance(silentAfter + time.Second)
+	if left := status(t, c, reply.Revision, 0).Nodes[0].Problems; len(left) != 1 || left[0].Reason != "OfTheNode" {
+		t.Errorf("a silent node has the problems %+v", left)
+	}
 }
 
 // TestNodesBesideThePreload: a requested node is told to fetch a model, and a node with an unused copy holds it. Neither
@@ -306,7 +340,7 @@ func TestNodesBesideThePreload(t *testing.T) {
 	r.report("a", wire.ModelProgress{State: stateReady, Bytes: 100, SecondCopy: "other mounts"})
 	r.report("b", wire.ModelProgress{State: stateFailed, Error: "disk full"})
 	before := status(t, c, 0, 0).Models[0]
-	if got := fmt.Sprint(before.Wanted, before.Failed, before.FailedRequests, before.SecondCopies); got != "1 0 [{b disk full}] {1 {a other mounts}}" {
+	if got := fmt.Sprint(before.Wanted, before.Failed, before.FailedRequests, before.SecondCopies); got != "1 0 [{b disk full }] {1 {a other mounts }}" {
 		t.Errorf("the status is %s", got)
 	}
 	if err := c.Report(t.Context(), wire.Progress{Node: "c", Unused: []string{wire.ImageID(m.Reference), "another"}}); err != nil {

@@ -24,9 +24,12 @@ func isInMemory(m *wire.ModelProgress) bool {
 // fileBytes returns how much memory all of a model takes. Peers of release c1191a0 report only the size of the layers.
 func fileBytes(m *wire.ModelProgress) int64 { return cmp.Or(m.FileBytes, m.Total) }
 
-// maxNote is the maximum length of the text in a NodeNote. Together with wire.MaxNotes, it keeps a ModelStatus below
-// 20 KB.
-const maxNote = 300
+// hasFailed reports whether a node does not get a model: its last attempt has failed, or it makes no progress.
+func hasFailed(m *wire.ModelProgress) bool { return m.State == stateFailed || m.Stuck != "" }
+
+// maxNote and maxFailure are the maximum lengths of the text in a NodeNote. That of a failure ends with the remedy.
+// Together with wire.MaxNotes, they keep a ModelStatus below 40 KB.
+const maxNote, maxFailure = 300, 800
 
 // modelSummary is a ModelStatus that is being calculated.
 type modelSummary struct {
@@ -53,12 +56,19 @@ func summarize(set *desiredSet, reports []*report, now time.Time) []wire.ModelSt
 			}
 			continue
 		}
+		if silent { // what it said last may not be true any more
+			for _, k := range set.modelsFor(r.Node) {
+				all[k].Silent++
+				all[k].addWanted(r, nil, set.models[k].Tier)
+			}
+			continue
+		}
 		hash := fnv.New64a()
 		_, _ = hash.Write([]byte(r.Node)) // never fails
 		node := hash.Sum64()
 		for k, m := range progress {
 			all[k].addHolder(node, m)
-			if !silent && m != nil && m.State != stateReady && m.State != stateFailed {
+			if m != nil && m.State != stateReady && !hasFailed(m) {
 				all[k].Fetching++
 			}
 		}
@@ -70,15 +80,11 @@ func summarize(set *desiredSet, reports []*report, now time.Time) []wire.ModelSt
 			}
 		}
 		for _, k := range set.requested[r.Node] {
-			if m := progress[k]; m != nil && m.State == stateFailed {
-				all[k].FailedRequests = appendNote(all[k].FailedRequests, r.Node, m.Error)
+			if m := progress[k]; m != nil && hasFailed(m) {
+				all[k].FailedRequests = appendNote(all[k].FailedRequests, failureNote(r.Node, m))
 			}
 		}
 		for _, k := range set.modelsFor(r.Node) {
-			if silent {
-				all[k].Silent++
-				progress[k] = nil
-			}
 			all[k].addWanted(r, progress[k], set.models[k].Tier)
 		}
 	}
@@ -190,8 +196,8 @@ func (s *modelSummary) addWanted(r *report, m *wire.ModelProgress, tier string) 
 		s.noEstimate = true
 		return
 	}
-	switch m.State {
-	case stateReady:
+	switch {
+	case m.State == stateReady:
 		s.OnDisk++
 		if isInMemory(m) {
 			s.InMemory++
@@ -199,14 +205,14 @@ func (s *modelSummary) addWanted(r *report, m *wire.ModelProgress, tier string) 
 		if m.SecondCopy != "" {
 			countReporter(&s.SecondCopies, r.Node, m.SecondCopy)
 		}
-	case stateFailed:
+	case hasFailed(m):
 		s.Failed++
-		s.Failures = appendNote(s.Failures, r.Node, m.Error)
+		s.Failures = appendNote(s.Failures, failureNote(r.Node, m))
 		return
 	default:
 		if r.Throttled != "" {
 			s.Throttled++
-			s.ThrottledNodes = appendNote(s.ThrottledNodes, r.Node, r.Throttled)
+			s.ThrottledNodes = appendNote(s.ThrottledNodes, wire.NodeNote{Node: r.Node, Message: r.Throttled})
 		}
 	}
 	left := r.timeLeft(m, tier)
@@ -214,10 +220,14 @@ func (s *modelSummary) addWanted(r *report, m *wire.ModelProgress, tier string) 
 	s.noEstimate = s.noEstimate || left == 0 && m.State != stateReady
 }
 
+func failureNote(node string, m *wire.ModelProgress) wire.NodeNote {
+	return wire.NodeNote{Node: node, Message: m.Error[:min(len(m.Error), maxFailure)], Reason: m.Stuck}
+}
+
 // appendNote appends a note if there are fewer than wire.MaxNotes.
-func appendNote(notes []wire.NodeNote, node, message string) []wire.NodeNote {
+func appendNote(notes []wire.NodeNote, note wire.NodeNote) []wire.NodeNote {
 	if len(notes) >= wire.MaxNotes {
 		return notes
 	}
-	return append(notes, wire.NodeNote{Node: node, Message: message[:min(len(message), maxNote)]})
+	return append(notes, note)
 }

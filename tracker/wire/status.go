@@ -16,7 +16,7 @@ type Progress struct {
 	// Unused has the ImageIDs of the cluster's models that are complete on the node, but not in Models.
 	// No Pod uses them, and the node does not preload them.
 	Unused []string `json:"unused,omitempty"`
-	// Problems concern the node itself, not one of its models.
+	// Problems concern the node itself, or Pods on it.
 	Problems []Problem `json:"problems,omitempty"`
 	// Throttled is why the node slows down its transfers, such as "Pods wait for the CPU". "" means that it does not.
 	Throttled string `json:"throttled,omitempty"`
@@ -51,6 +51,9 @@ type ModelProgress struct {
 	// because layers have headers and padding.
 	FileBytes int64  `json:"fileBytes,omitempty"`
 	Error     string `json:"error,omitempty"`
+	// Stuck is set while the model makes no progress, whatever its State is. It is one word, such as ImageDamaged.
+	// Error then has the cause and the remedy.
+	Stuck string `json:"stuck,omitempty"`
 	// NodeFault means that Error concerns only this node, such as a full disk. Another node may still be able to store
 	// the model.
 	NodeFault bool `json:"nodeFault,omitempty"`
@@ -71,6 +74,15 @@ type Problem struct {
 	ContainerdBefore string `json:"containerdBefore,omitempty"`
 	// ContainerdSince is set if only this version of containerd and later ones have the problem, such as "2.1".
 	ContainerdSince string `json:"containerdSince,omitempty"`
+	// Pods is set if Pods do not get their model, or have seen damaged files. It has NAMESPACE/NAME of each, separated
+	// by commas. Model is the name of their model, or "" for an inline volume.
+	Pods  string `json:"pods,omitempty"`
+	Model string `json:"model,omitempty"`
+}
+
+// PodNames returns the items of p.Pods.
+func (p Problem) PodNames() []string {
+	return strings.FieldsFunc(p.Pods, func(r rune) bool { return r == ',' })
 }
 
 // Reasons of problems that concern the delivery of all models. The tracker sums them up in RegionStatus.
@@ -141,8 +153,8 @@ type ModelStatus struct {
 	Silent int32 `json:"silent,omitempty"`
 	// Fetching is how many nodes are fetching the model, whether or not they should preload it.
 	Fetching int32 `json:"fetching,omitempty"`
-	// Failed is how many nodes cannot get the model now. Throttled is how many fetch it slowly because their Pods need
-	// the machine. Failures and ThrottledNodes name at most MaxNotes of them.
+	// Failed is how many wanted nodes have failed to get the model, or are stuck. Throttled is how many fetch it slowly
+	// because their Pods need the machine. Failures and ThrottledNodes name at most MaxNotes of them.
 	Failed         int32      `json:"failed,omitempty"`
 	Throttled      int32      `json:"throttled,omitempty"`
 	Failures       []NodeNote `json:"failures,omitempty"`
@@ -167,6 +179,8 @@ type ModelStatus struct {
 type NodeNote struct {
 	Node    string `json:"node"`
 	Message string `json:"message"`
+	// Reason is ModelProgress.Stuck, or "".
+	Reason string `json:"reason,omitempty"`
 }
 
 // NodeProblems lists all problems of a node. An empty list means that the problems are solved.
@@ -175,7 +189,8 @@ type NodeProblems struct {
 	Problems []Problem `json:"problems,omitempty"`
 }
 
-// Holders lists all nodes that have a model, whether or not they should preload it. Each node is in one list.
+// Holders lists all nodes that have a model and still report, whether or not they should preload it. Each node is in
+// one list.
 type Holders struct {
 	InMemory []string `json:"inMemory,omitempty"`
 	OnDisk   []string `json:"onDisk,omitempty"` // and not in memory
