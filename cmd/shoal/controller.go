@@ -224,7 +224,7 @@ func (f *controllerFlags) addMember(ctx context.Context, mgr ctrl.Manager, track
 		return err
 	}
 	cfg := member.Config{Tracker: track, Namespace: f.pullNamespace, PeerNamespace: f.namespace, FluidProfile: f.fluidProfile, Log: f.Log}
-	cfg.CreateNamespaces = f.makeNamespaces
+	cfg.CreateNamespaces, cfg.Registerer = f.makeNamespaces, f.Metrics
 	f.showOwnNodes(mgr, track)
 	if err := f.steering.apply(ctx, &f.Daemon, &cfg); err != nil {
 		return err

@@ -50,6 +50,8 @@ const (
 	ReasonMirrorFull = "MirrorFull"
 	// ReasonBuiltInRegistry: the built-in registry is turned off, does not answer, or has a problem with its volume.
 	ReasonBuiltInRegistry = "BuiltInRegistry"
+	// ReasonPodsStuck: Pods wait for the model without progress.
+	ReasonPodsStuck = "PodsStuck"
 	// ReasonUninstalled: Shoal was uninstalled, so no controller writes the status.
 	ReasonUninstalled = "Uninstalled"
 	// ReasonFailed: the message says what failed.

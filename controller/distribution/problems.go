@@ -103,11 +103,15 @@ func findReady(d *v1alpha1.ModelDistribution) *finding {
 	if problems := problemsWhileReady(d); len(problems) > 0 {
 		f.State, f.Summary = stateHeld, "Pods can use it, but it needs your help."
 		for _, c := range problems {
+			if c.Reason == conditions.ReasonPodsStuck {
+				f.Summary = "Some Pods cannot use it, and need your help."
+			}
 			f.Summary += " " + c.Reason + ": " + sentence(c.Message)
 			f.Evidence = append(f.Evidence, evidence{Kind: "condition", Name: c.Type, State: string(c.Status) + " " + c.Reason})
 		}
 	}
 	if failed := findFailedNodes(d); failed != nil { // Pods on other nodes can use the model
+		f.State = stateHeld
 		f.Summary, f.Advice, f.Evidence = f.Summary+" "+failed.Summary, failed.Advice, append(f.Evidence, failed.Evidence...)
 	}
 	return f

@@ -69,6 +69,7 @@ type clusterObjects struct {
 	drivers    []storagev1.CSINode // which CSI drivers each node has
 	namespaces map[string]*metav1.PartialObjectMetadata
 	peers      map[string]bool             // the nodes that have a peer's Pod, and whether it is ready
+	starting   []corev1.Pod                // see addStartingCache
 	volumes    map[types.UID]volumes       // by ModelReplica
 	fluid      map[types.UID]*fluidObjects // by ModelReplica
 	// noFluid is why no Fluid volumes can be made, or "".
@@ -100,6 +101,9 @@ func (m *reconciler) listObjects(ctx context.Context) (*clusterObjects, error) {
 	}
 	var err error
 	if o.peers, err = m.listPeers(ctx); err != nil {
+		return nil, err
+	}
+	if o.starting, err = m.listStarting(ctx); err != nil {
 		return nil, err
 	}
 	for i := range namespaces.Items {
@@ -161,8 +165,8 @@ func (o *clusterObjects) nodeNames() map[string]bool {
 }
 
 // hasDriver reports whether the kubelet of at least one node knows Shoal's CSI driver.
-func (o *clusterObjects) hasDriver() bool {
-	return slices.ContainsFunc(o.drivers, func(n storagev1.CSINode) bool {
-		return slices.ContainsFunc(n.Spec.Drivers, func(d storagev1.CSINodeDriver) bool { return d.Name == Driver })
-	})
+func (o *clusterObjects) hasDriver() bool { return slices.ContainsFunc(o.drivers, knowsDriver) }
+
+func knowsDriver(n storagev1.CSINode) bool {
+	return slices.ContainsFunc(n.Spec.Drivers, func(d storagev1.CSINodeDriver) bool { return d.Name == Driver })
 }

@@ -3,6 +3,7 @@ package member
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,11 +22,15 @@ const (
 	reasonPeersDown   = "PeersDown"
 	reasonPodUnserved = "PodUnserved"
 	reasonNoSteering  = "NoSteering"
+	reasonStaleLabel  = "StaleLabel"
 )
 
 // outageGrace is how long an outage of the tracker or of a peer counts as a restart. It includes the time to pull
 // Shoal's image.
 const outageGrace = time.Minute
+
+// silenceNoticed is how long after a peer's last report the tracker calls it silent.
+const silenceNoticed = 30 * time.Second
 
 // outages remembers when the current outages began.
 type outages struct {
@@ -47,7 +52,11 @@ func (o *outages) update(states []*replicaState, trackerDown bool, now time.Time
 	for _, s := range states {
 		s.trackerLost = trackerDown && lasts(o.tracker)
 		if m, complete := s.countedNodes(); complete && m.Silent > 0 {
-			since := cmp.Or(before.peers[s.replica.UID], now)
+			began := now
+			if counted, _ := s.region.modelStatus(s.replica); counted.Silent > 0 {
+				began = now.Add(-silenceNoticed)
+			}
+			since := cmp.Or(before.peers[s.replica.UID], began)
 			o.peers[s.replica.UID], s.peersLost = since, lasts(since)
 		}
 	}
@@ -80,7 +89,10 @@ func (s *replicaState) setHealthy() {
 	mirror, _ := mirrorProblem(region)
 	var reason string
 	var messages []string
-	for _, p := range []problem{mirror, s.unservedPods(&m), isolatedPeers(region), s.brokenWebhook()} {
+	for _, p := range slices.Concat(
+		[]problem{mirror}, s.stuckProblems(),
+		[]problem{s.unservedPods(&m), s.staleLabels(), isolatedPeers(region), s.brokenWebhook()},
+	) {
 		if p.reason != "" {
 			reason, messages = cmp.Or(reason, p.reason), append(messages, conditions.Shorten(p.message))
 		}
@@ -134,6 +146,18 @@ func (s *replicaState) unservedPods(m *wire.ModelStatus) problem {
 	return problem{reasonPodUnserved, fmt.Sprintf(
 		"Pods with shoal.dev/schedule: required stay Pending (%s), because no node has the model, and %s, or create the Pods without that label",
 		conditions.FirstOf(pods, ", "), fix)}
+}
+
+// staleLabels returns the problem of nodes that have the label for a model, but not the model.
+func (s *replicaState) staleLabels() problem {
+	nodes := s.region.staleLabels[s.replica.Name]
+	if len(nodes) == 0 {
+		return problem{}
+	}
+	return problem{reasonStaleLabel, fmt.Sprintf(
+		"new Pods with shoal.dev/schedule: required can land on %s and wait there: the peer does not report the model, "+
+			"but the node keeps its label for a Pod that runs there. Run shoal doctor, and cordon the node until it is repaired",
+		conditions.FirstOf(nodes, ", "))}
 }
 
 // brokenWebhook returns the problem that new Pods are not steered.

@@ -44,7 +44,7 @@ func TestHealthOverTime(t *testing.T) {
 		{name: "a new tracker waits for it", region: &wire.RegionStatus{}, model: wire.ModelStatus{Wanted: 2, OnDisk: 2}, want: "MirrorFull MirrorFull Done"},
 		{name: "the mirror is lost", region: &wire.RegionStatus{NoMirror: true}, model: has, want: "NoMirror NoMirror Done"},
 		{name: "a peer is silent", region: &works, model: silent, want: "Done Done InProgress"},
-		{name: "it stays silent", after: outageGrace, region: &works, model: silent, want: "Done Done PeersDown"},
+		{name: "it stays silent", after: outageGrace - silenceNoticed, region: &works, model: silent, want: "Done Done PeersDown"},
 		{name: "the tracker forgets it", restart: true, region: &works, model: forgotten, want: "Done Done PeersDown"},
 		{name: "it is back", region: &works, model: has, want: "Done Done Done"},
 	} {

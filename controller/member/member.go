@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/client-go/util/workqueue"
@@ -44,6 +45,8 @@ type Config struct {
 	FluidProfile string
 	// CreateNamespaces lets the member create the namespaces that a ModelReplica names and the cluster lacks.
 	CreateNamespaces bool
+	// Registerer gets the metric shoal_model_stuck. It may be nil.
+	Registerer prometheus.Registerer
 	// Log may be nil.
 	Log *slog.Logger
 }
@@ -57,9 +60,12 @@ type reconciler struct {
 	client     client.Client // reads from the cache of CacheObjects
 	apiServer  client.Reader
 	peerPods   client.Reader // nil without Config.PeerNamespace
+	starting   client.Reader // see addStartingCache
 	region     *regionWatcher
 	prefetcher *prefetcher // nil without Config.Mirrors
 	nodeEvents nodeEvents
+	podEvents  podEvents
+	obstacles  *obstacleMetric
 	scheduling *scheduling.Controller // nil without Config.PreferNodes
 	webhook    *scheduling.Webhook    // nil without Config.Webhook
 	imageAPI   imageVolumeAPI
@@ -85,6 +91,18 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 	}
 	m := &reconciler{cfg: cfg, client: mgr.GetClient(), apiServer: mgr.GetAPIReader(), region: newRegionWatcher(cfg.Tracker, cfg.Log), driverMissingSince: time.Now()}
 	m.nodeEvents = nodeEvents{events: mgr.GetEventRecorder("shoal-member"), recorded: map[string]map[string]string{}}
+	m.podEvents = podEvents{events: m.nodeEvents.events, pods: m.apiServer, log: cfg.Log}
+	m.obstacles = newObstacleMetric()
+	if cfg.Registerer != nil {
+		if err := cfg.Registerer.Register(m.obstacles); err != nil {
+			return err
+		}
+	}
+	starting, err := addStartingCache(mgr)
+	if err != nil {
+		return err
+	}
+	m.starting = starting
 	if err := mgr.Add(m.region); err != nil {
 		return err
 	}
@@ -95,7 +113,6 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 		}
 	}
 	if cfg.PreferNodes {
-		var err error
 		if m.scheduling, err = scheduling.Add(mgr, m.region); err != nil {
 			return err
 		}
@@ -103,7 +120,6 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 	if cfg.PreferNodes && cfg.Webhook != nil {
 		webhook := *cfg.Webhook
 		webhook.Namespace, webhook.Log = cfg.ownNamespace(), cfg.Log
-		var err error
 		if m.webhook, err = scheduling.AddWebhook(mgr, webhook, m.region.notify); err != nil {
 			return err
 		}
@@ -129,6 +145,7 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 		Watches(&corev1.Node{}, all, builder.WithPredicates(predicate.Funcs{UpdateFunc: nodeChanged})).
 		Watches(&storagev1.CSINode{}, all).
 		Watches(&corev1.Namespace{}, all, builder.OnlyMetadata, builder.WithPredicates(predicate.LabelChangedPredicate{})).
+		WatchesRawSource(source.Kind(starting, client.Object(&corev1.Pod{}), all, predicate.NewPredicateFuncs(m.mayMountModel))).
 		WatchesRawSource(source.Channel(m.region.changes, all)).
 		// One reconciliation at the start, even without any ModelReplica: a new tracker waits for its first desired set.
 		WatchesRawSource(source.Func(func(_ context.Context, queue workqueue.TypedRateLimitingInterface[reconcile.Request]) error {

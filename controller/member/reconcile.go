@@ -64,7 +64,11 @@ func (m *reconciler) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 	failed := errors.Join(m.deleteLeftovers(ctx, objects.leftovers, users), m.deleteEnded(ctx, announced.ended))
 	// Pods, quotas, policies and volumes of others are not watched, and an outage gets older without any event.
 	poll := m.outages.update(states, region.err != nil, time.Now()) || len(objects.leftovers) > 0 || announced.pending
+	obstacles, isEarly := findObstacles(objects, states, &region, time.Now())
+	m.obstacles.set(obstacles)
+	poll = m.podEvents.record(ctx, obstacles) || poll || isEarly
 	for _, s := range states {
+		s.stuck = obstacles[s.replica.Name]
 		failed = errors.Join(failed, m.reconcileReplica(ctx, s, objects, users))
 		poll = poll || s.awaitsSecret || len(s.users)+len(s.plan.problems) > 0 || s.noImageVolumes != "" || s.replica.Spec.Volume == v1alpha1.VolumeFluid
 		if len(s.plan.fluidWaits) > 0 { // Fluid's objects are not watched either

@@ -31,6 +31,8 @@ type regionState struct {
 	problems map[string][]wire.Problem
 	// delivery is the state of mirrors and peers. It is nil if the tracker is of an earlier release.
 	delivery *wire.RegionStatus
+	// staleLabels are the nodes that attract Pods which require a model, and lack it.
+	staleLabels map[string][]string
 	// waitingPods require a node with their model, and have none. It is nil until package scheduling has looked.
 	waitingPods map[string][]string
 	// requested are the nodes that should fetch a model for these Pods.
@@ -54,6 +56,8 @@ type regionWatcher struct {
 
 	mu      sync.Mutex
 	current regionState
+	// epoch is that of the last reply. It is "" after an error.
+	epoch string
 	// sent is the desired set that the tracker has, nil if it may have another one.
 	sent *wire.Desired
 	// sentDesiredSet ends the pause after an error: a tracker that has just received its desired set can answer.
@@ -96,6 +100,16 @@ func (w *regionWatcher) SetWaitingPods(byModel map[string][]string) {
 	defer w.mu.Unlock()
 	if w.current.waitingPods == nil || !maps.EqualFunc(w.current.waitingPods, byModel, slices.Equal) {
 		w.current.waitingPods = byModel
+		w.notify()
+	}
+}
+
+// SetStaleLabels implements scheduling.StaleLabelsRecorder.
+func (w *regionWatcher) SetStaleLabels(byModel map[string][]string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !maps.EqualFunc(w.current.staleLabels, byModel, slices.Equal) {
+		w.current.staleLabels = byModel
 		w.notify()
 	}
 }
@@ -166,6 +180,7 @@ func (w *regionWatcher) Start(ctx context.Context) error {
 			sleep(ctx, time.Duration(len(reply.Models))*pausePerModel, nil)
 			continue
 		}
+		revision = 0 // the tracker may forget a node meanwhile, and would not say that its problems have ended
 		w.recordError(err)
 		w.notify()
 		sleep(ctx, pauses.Pause(try), w.sentDesiredSet)
@@ -198,6 +213,7 @@ func (w *regionWatcher) notify() {
 func (w *regionWatcher) recordError(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.epoch = ""
 	if errors.Is(err, tracker.ErrNoDesired) {
 		w.tracker.Close() // old connections may lead to the tracker's predecessor, which still runs on a node that was lost
 		w.sent, w.current.err, w.current.settled = nil, nil, false
@@ -219,6 +235,10 @@ func (w *regionWatcher) recordReply(reply wire.StatusReply) bool {
 	changed := w.current.err != nil || w.current.settled != reply.Settled || len(reply.Models)+len(reply.Nodes) > 0 ||
 		!reflect.DeepEqual(w.current.delivery, reply.Region)
 	w.current.err, w.current.settled, w.current.delivery = nil, reply.Settled, reply.Region
+	if w.epoch != reply.Epoch { // the reply begins with revision 0, and leaves out nodes without problems
+		w.epoch, changed = reply.Epoch, true
+		clear(w.current.problems)
+	}
 	for _, m := range reply.Models {
 		w.current.models[m.Name] = m
 	}

@@ -13,6 +13,7 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -27,6 +28,8 @@ type replicaState struct {
 	// trackerLost and peersLost mean that an outage of the tracker, or of peers that preload the model, has lasted
 	// longer than a restart.
 	trackerLost, peersLost bool
+	// stuck is what keeps the model from Pods and preloads on nodes.
+	stuck []obstacle
 	// login is how mirrors log in to the registry. loginErr is why the pull Secret cannot be used.
 	login    *wire.Login
 	loginErr error
@@ -84,7 +87,7 @@ func nodesStatus(m *wire.ModelStatus) v1alpha1.NodesStatus {
 		n.ReadyAt = new(metav1.NewTime(m.ReadyAt))
 	}
 	for _, f := range m.Failures {
-		n.Failures = append(n.Failures, v1alpha1.NodeFailure{Node: f.Node, Reason: "TransferFailed", Message: f.Message})
+		n.Failures = append(n.Failures, v1alpha1.NodeFailure{Node: f.Node, Reason: stuck.Other, Message: f.Message})
 	}
 	return n
 }
@@ -156,11 +159,14 @@ func (s *replicaState) setImageReadable() {
 		return
 	}
 	m, _ := s.region.modelStatus(r)
+	damaged := slices.IndexFunc(s.stuck, func(o obstacle) bool { return o.Reason == stuck.ImageDamaged })
 	switch p, blocks := mirrorProblem(s.region.delivery); {
 	case s.region.err != nil:
 		s.keepCondition(kind, conditions.ReasonTrackerUnreachable, trackerMessage(s.region.err))
 	case blocks:
 		s.setCondition(kind, metav1.ConditionFalse, p.reason, p.message)
+	case m.MirrorState != "Failed" && damaged >= 0: // the mirror's own verdict covers no layer's bytes
+		s.setCondition(kind, metav1.ConditionFalse, stuck.ImageDamaged, s.stuck[damaged].String())
 	case m.MirrorState == "Ready":
 		s.setCondition(kind, metav1.ConditionTrue, conditions.ReasonDone, "the region's mirror can read the image")
 	case m.MirrorState == "Failed":

@@ -62,6 +62,7 @@ type Controller struct {
 	nextUpdate time.Time
 	holders    map[string]modelHolders // by model
 	requests   requests
+	stale      map[download]time.Time // since when a labelled node lacks a model
 }
 
 // Region provides what the region's tracker knows.
@@ -77,6 +78,12 @@ type Region interface {
 type WaitingPodsRecorder interface {
 	// SetWaitingPods gets all of these Pods as sorted NAMESPACE/NAME, by the name of the ModelReplica.
 	SetWaitingPods(byModel map[string][]string)
+}
+
+// StaleLabelsRecorder is a Region that wants to know which nodes have the label of a model that they lack.
+type StaleLabelsRecorder interface {
+	// SetStaleLabels gets all of these nodes, sorted, by the name of the ModelReplica.
+	SetStaleLabels(byModel map[string][]string)
 }
 
 // DownloadRequester is a Region that can make nodes fetch models.
@@ -154,7 +161,7 @@ func (c *Controller) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 	}
 	failed = errors.Join(failed, c.listHolders(ctx, volumes, nodes.Items, byName))
 	waiting, err := c.serveRequiringPods(ctx, volumes, nodes.Items, models)
-	if waiting {
+	if waiting || len(c.stale) > 0 {
 		recheckAfter = waitingCheckInterval
 	}
 	return ctrl.Result{RequeueAfter: recheckAfter}, errors.Join(failed, err)

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 
+	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -115,8 +116,8 @@ func (r *requests) update(need downloadNeed, waiting []*corev1.Pod, nodes []core
 
 func isBeingPreloaded(m wire.ModelStatus) bool { return m.Wanted > m.OnDisk+m.Failed+m.Silent }
 
-// noteFailures remembers the nodes that cannot get a requested model. If no mirror can read the image, the nodes are not
-// to blame, and keep trying.
+// noteFailures remembers the nodes that cannot get a requested model. If no mirror can read the image, or no mirror sends
+// the right bytes, the nodes are not to blame, and keep trying.
 func (r *requests) noteFailures(models map[string]wire.ModelStatus, now time.Time) {
 	if r.failed == nil {
 		r.failed = map[download]time.Time{}
@@ -124,7 +125,8 @@ func (r *requests) noteFailures(models map[string]wire.ModelStatus, now time.Tim
 	maps.DeleteFunc(r.failed, func(_ download, at time.Time) bool { return now.Sub(at) >= avoidFailed })
 	for name, m := range models {
 		for _, f := range m.FailedRequests {
-			if d := (download{name, f.Node}); r.current[d] && m.MirrorState != "Failed" {
+			isBlameless := m.MirrorState == "Failed" || f.Reason == stuck.ImageDamaged || f.Reason == stuck.Unreachable
+			if d := (download{name, f.Node}); r.current[d] && !isBlameless {
 				r.failed[d] = now
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -42,6 +43,9 @@ func (c *Controller) serveRequiringPods(ctx context.Context, volumes *modelVolum
 		}
 	}
 	failed := c.labelNodes(ctx, pods.Items, nodes, required, has)
+	if r, ok := c.region.(StaleLabelsRecorder); ok {
+		r.SetStaleLabels(c.findStaleLabels(nodes, required, has, time.Now()))
+	}
 	if r, ok := c.region.(DownloadRequester); ok {
 		need := downloadNeed{required: required, has: has, models: models, fetchable: volumes.fetchable}
 		if err := c.updateRequests(ctx, need, pods.Items, nodes); err != nil {
@@ -74,6 +78,39 @@ func (c *Controller) labelNodes(ctx context.Context, pods []corev1.Pod, nodes []
 		failed = errors.Join(failed, c.patchMetadata(ctx, &nodes[i], "labels", changes))
 	}
 	return failed
+}
+
+// staleAfter is how long a labelled node may lack a model without a message. It outlasts the restart of a peer.
+const staleAfter = 20 * time.Second
+
+// findStaleLabels returns the nodes that have lacked a model for staleAfter, and still have its label. See labelChanges
+// for why a label stays.
+func (c *Controller) findStaleLabels(nodes []corev1.Node, required map[string][]string, has map[string]map[string]bool, now time.Time) map[string][]string {
+	before := c.stale
+	c.stale = map[download]time.Time{}
+	for i := range nodes {
+		n := &nodes[i]
+		if !NodeIsUp(n) || n.Spec.Unschedulable { // no new Pod lands there
+			continue
+		}
+		for label := range n.Labels {
+			for _, model := range required[label] {
+				if d := (download{model, n.Name}); !has[model][n.Name] {
+					c.stale[d] = cmp.Or(before[d], now)
+				}
+			}
+		}
+	}
+	byModel := map[string][]string{}
+	for d, since := range c.stale {
+		if now.Sub(since) >= staleAfter {
+			byModel[d.model] = append(byModel[d.model], d.node)
+		}
+	}
+	for _, names := range byModel {
+		slices.Sort(names)
+	}
+	return byModel
 }
 
 // requiredLabels returns the labels that Pods require, and for each label the models that a node needs to get it.

@@ -12,6 +12,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/imagevolumes"
 )
 
 // modelVolumes says which volumes of Pods are models.
@@ -68,11 +69,7 @@ func (v *modelVolumes) modelsOf(pod *corev1.Pod) (mounted []string) {
 	return mounted
 }
 
-// namesImage reports whether a volume is the image of r: by its digest in any registry, or by its tag.
+// namesImage reports whether a volume is the image of r.
 func namesImage(volume corev1.Volume, r *shoalv1alpha1.ModelReplica) bool {
-	if volume.Image == nil || r.Spec.Volume != v1alpha1.VolumeImage {
-		return false
-	}
-	repository, digest, _ := strings.Cut(r.Spec.Reference, "@")
-	return strings.HasSuffix(volume.Image.Reference, "@"+digest) || volume.Image.Reference == repository+":"+string(r.Spec.ModelVersion)
+	return r.Spec.Volume == v1alpha1.VolumeImage && imagevolumes.Shows(volume, r.Spec.Reference, string(r.Spec.ModelVersion))
 }

@@ -1,4 +1,5 @@
-// Package imagevolumes finds out whether the Pods of a cluster can mount image volumes. The member and shoal doctor call it.
+// Package imagevolumes finds out whether the Pods of a cluster can mount image volumes, and which image a volume
+// shows. The member and shoal doctor call it.
 package imagevolumes
 
 import (
@@ -48,4 +49,11 @@ func OnNode(n *corev1.Node) bool {
 	}
 	runtime, release, _ := strings.Cut(n.Status.NodeInfo.ContainerRuntimeVersion, "://")
 	return !before(n.Status.NodeInfo.KubeletVersion, 1, 31) && runtime != "docker" && (runtime != "containerd" || !before(release, 2, 1))
+}
+
+// Shows reports whether a volume is the image host/repository@digest: by that digest in any registry, or by its tag.
+func Shows(volume corev1.Volume, reference, tag string) bool {
+	repository, digest, _ := strings.Cut(reference, "@")
+	return volume.Image != nil &&
+		(strings.HasSuffix(volume.Image.Reference, "@"+digest) || volume.Image.Reference == repository+":"+tag)
 }

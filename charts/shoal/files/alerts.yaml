@@ -2,6 +2,15 @@
 groups:
 - name: shoal
   rules:
+  # It needs no "for": the series exists only after the cause has lasted.
+  - alert: ShoalModelStuck
+    expr: shoal_model_stuck == 1
+    labels:
+      severity: warning
+    annotations:
+      summary: "The node {{ $labels.stuck_node }} has {{ $labels.reason }} with {{ or $labels.model \"an inline volume\" }}."
+      description: "To do: {{ $labels.remedy }}."
+      runbook_url: https://github.com/shoal-project/shoal/blob/main/docs/monitoring.md#shoalmodelstuck
   - alert: ShoalModelHeld
     expr: shoal_model_state{state="Held"} == 1
     for: 15m

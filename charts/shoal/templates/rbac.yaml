@@ -84,19 +84,16 @@ rules:
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
   verbs: [get, list, watch, create, patch, delete]
-# The status of a model that is being removed names the Pods that still use it.
+# The status of a model names the Pods that wait for it in vain, and those that still use it after its deletion.
 - apiGroups: [""]
   resources: [pods]
-  verbs: [list]
+  verbs: [list, watch]
 {{- if include "shoal.steers" . }}
 # New Pods prefer nodes that have their model. The controller writes the names of these nodes on the claim. If
 # there are more than 50, it writes those with the most free resources. It labels these nodes; see the policy shoal-nodes.
 - apiGroups: [""]
   resources: [nodes]
   verbs: [patch]
-- apiGroups: [""]
-  resources: [pods]
-  verbs: [watch]
 {{- end }}
 {{- if eq (include "shoal.steers" .) "webhook" }}
 # Tell the API server the certificate of the webhook.

@@ -1,6 +1,26 @@
 # For promtool test rules. Each test has series that must stay quiet, or a time at which all must.
 rule_files: [../../../charts/shoal/files/alerts.yaml]
 tests:
+- interval: 15s
+  input_series:
+  - {series: 'shoal_model_stuck{model="a.m", stuck_node="gpu-1", reason="NoRoom", remedy="free space"}', values: _ 1x3 stale}
+  - {series: 'shoal_model_stuck{stuck_node="gpu-2", reason="ImageRefused", remedy="log in"}', values: _ 1x3 stale}
+  alert_rule_test:
+  - {alertname: ShoalModelStuck, eval_time: 0s, exp_alerts: []}
+  - alertname: ShoalModelStuck
+    eval_time: 1m
+    exp_alerts:
+    - exp_labels: {model: "a.m", stuck_node: "gpu-1", reason: "NoRoom", remedy: "free space", severity: "warning"}
+      exp_annotations:
+        summary: The node gpu-1 has NoRoom with a.m.
+        description: "To do: free space."
+        runbook_url: https://github.com/shoal-project/shoal/blob/main/docs/monitoring.md#shoalmodelstuck
+    - exp_labels: {stuck_node: "gpu-2", reason: "ImageRefused", remedy: "log in", severity: "warning"}
+      exp_annotations:
+        summary: The node gpu-2 has ImageRefused with an inline volume.
+        description: "To do: log in."
+        runbook_url: https://github.com/shoal-project/shoal/blob/main/docs/monitoring.md#shoalmodelstuck
+  - {alertname: ShoalModelStuck, eval_time: 2m, exp_alerts: []}
 - interval: 1m
   input_series:
   - {series: 'shoal_model_state{model="a.held", state="Held"}', values: 1x20}

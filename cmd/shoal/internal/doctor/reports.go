@@ -15,6 +15,7 @@ import (
 	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeview"
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/distribution"
+	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/internal/table"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -41,8 +42,8 @@ func (f *facts) reporting() (all []*nodeview.Cluster, err error) {
 }
 
 // checkOf returns where a problem that a node reports belongs.
-func checkOf(reason string) (check string, level Level) {
-	switch {
+func checkOf(p nodeview.Problem) (check string, level Level) {
+	switch reason := p.Reason; {
 	case strings.HasPrefix(reason, "Containerd"):
 		return CheckContainerd, Warning
 	case reason == wire.ProblemPeersUnreachable:
@@ -55,6 +56,12 @@ func checkOf(reason string) (check string, level Level) {
 		return CheckDisks, Error
 	case reason == "DriverMissing" || reason == "ModelLabels":
 		return CheckVolumes, Error
+	case reason == stuck.FilesDamaged:
+		return CheckDisks, Warning
+	case reason == stuck.NoRoom || reason == stuck.DiskFails:
+		return CheckDisks, Error
+	case p.StopsPods:
+		return checkModels, Error
 	}
 	return checkComponents, Warning
 }
@@ -77,7 +84,7 @@ func judgeReports(r *Report, _ *Config, f *facts) {
 			judgeUnheard(r, c, f)
 		}
 		for _, p := range c.Problems() {
-			check, level := checkOf(p.Reason)
+			check, level := checkOf(p)
 			r.add(check, level, inCluster(c, table.Names(p.Nodes))+": "+p.Message, "")
 		}
 	}

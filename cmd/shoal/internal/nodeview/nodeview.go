@@ -86,18 +86,22 @@ type Problem struct {
 	Nodes  []string
 	// Message is that of the first node.
 	Message string
+	// StopsPods means that the first node names Pods that the problem concerns.
+	StopsPods bool
+
+	model string
 }
 
 // ReasonSilent is the Reason of nodes that have stopped reporting.
 const ReasonSilent = "Silent"
 
-// Problems returns the problems of the cluster's nodes and mirrors, one for each reason.
+// Problems returns the problems of the cluster's nodes and mirrors, one for each reason and model.
 func (c *Cluster) Problems() (all []Problem) {
-	add := func(node, reason, message string) {
-		i := slices.IndexFunc(all, func(p Problem) bool { return p.Reason == reason })
+	add := func(node string, found wire.Problem) {
+		i := slices.IndexFunc(all, func(p Problem) bool { return p.Reason == found.Reason && p.model == found.Model })
 		switch {
 		case i < 0:
-			all = append(all, Problem{reason, []string{node}, message})
+			all = append(all, Problem{found.Reason, []string{node}, found.Message, found.Pods != "", found.Model})
 		case all[i].Nodes[len(all[i].Nodes)-1] != node:
 			all[i].Nodes = append(all[i].Nodes, node)
 		}
@@ -105,12 +109,12 @@ func (c *Cluster) Problems() (all []Problem) {
 	for _, n := range slices.Concat(c.Nodes, c.Mirrors) {
 		if n.Silent {
 			if !wire.IsMirror(n.Name) { // a mirror that was replaced by one with another name is no problem
-				add(n.Name, ReasonSilent, Silence)
+				add(n.Name, wire.Problem{Reason: ReasonSilent, Message: Silence})
 			}
 			continue
 		}
 		for _, p := range n.Problems {
-			add(n.Name, p.Reason, p.Message)
+			add(n.Name, p)
 		}
 	}
 	return all

@@ -1,0 +1,68 @@
+package member
+
+import (
+	"context"
+	"log/slog"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/tools/events"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/internal/stuck"
+)
+
+// maxPodEvents is how many Pods one reconciliation tells. Each needs a request to the API server.
+const maxPodEvents = 20
+
+// podEvents tells running Pods that files of their model were damaged. Pods that wait get their Events from the kubelet.
+type podEvents struct {
+	events   events.EventRecorder
+	pods     client.Reader
+	log      *slog.Logger
+	recorded map[podEvent]bool
+}
+
+type podEvent struct{ pod, node, message string }
+
+// record records the Events that are new. It reports whether some are left for the next call.
+func (e *podEvents) record(ctx context.Context, byModel map[string][]obstacle) (unfinished bool) {
+	before, requests := e.recorded, 0
+	e.recorded = map[podEvent]bool{}
+	for _, all := range byModel {
+		for _, o := range all {
+			if o.Reason != stuck.FilesDamaged {
+				continue
+			}
+			for _, pod := range o.pods {
+				event := podEvent{pod, o.node, o.Message}
+				done := before[event] || e.recorded[event]
+				if !done && requests < maxPodEvents {
+					requests++
+					done = e.send(ctx, event)
+				}
+				e.recorded[event], unfinished = done, unfinished || !done
+			}
+		}
+	}
+	return unfinished
+}
+
+// send looks the Pod up, because kubectl describe finds Events by its UID. A node can name only its own Pods.
+func (e *podEvents) send(ctx context.Context, event podEvent) (done bool) {
+	namespace, name, _ := strings.Cut(event.pod, "/")
+	if namespace == "" || name == "" {
+		return true
+	}
+	var found corev1.PodList
+	err := e.pods.List(ctx, &found, client.InNamespace(namespace), client.MatchingFields{"metadata.name": name, "spec.nodeName": event.node})
+	if err != nil {
+		e.log.Warn("cannot tell a Pod about damaged files", "pod", event.pod, "error", err)
+		return false
+	}
+	for i := range found.Items {
+		e.events.Eventf(&found.Items[i], nil, corev1.EventTypeWarning, stuck.FilesDamaged, "Check", "%s", conditions.Shorten(event.message))
+	}
+	return true
+}

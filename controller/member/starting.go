@@ -1,0 +1,169 @@
+package member
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/cache"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/scheduling"
+	"github.com/shoal-project/shoal/internal/imagevolumes"
+	"github.com/shoal-project/shoal/internal/stuck"
+)
+
+// A peer reports the Pods that it cannot serve. This file finds the Pods that no peer hears of: those on a node without
+// a working peer, and those whose image volume the runtime cannot pull.
+
+// addStartingCache adds a cache of the Pods that have a node and do not run yet.
+func addStartingCache(mgr ctrl.Manager) (cache.Cache, error) {
+	pods, err := cache.New(mgr.GetConfig(), cache.Options{
+		HTTPClient: mgr.GetHTTPClient(), Scheme: mgr.GetScheme(), Mapper: mgr.GetRESTMapper(),
+		DefaultFieldSelector: fields.AndSelectors(
+			fields.OneTermEqualSelector("status.phase", string(corev1.PodPending)),
+			fields.OneTermNotEqualSelector("spec.nodeName", ""),
+		),
+		DefaultTransform: keepStartFields,
+	})
+	if err != nil {
+		return nil, err
+	}
+	return pods, mgr.Add(pods)
+}
+
+// keepStartFields removes everything from a Pod except its node, its status, and the volumes that can be models.
+func keepStartFields(o any) (any, error) {
+	if p, ok := o.(*corev1.Pod); ok {
+		volumes := slices.DeleteFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
+			return v.PersistentVolumeClaim == nil && v.Image == nil && !isInline(v)
+		})
+		p.ManagedFields, p.Labels, p.Annotations, p.OwnerReferences = nil, nil, nil, nil
+		p.Spec = corev1.PodSpec{NodeName: p.Spec.NodeName, Volumes: volumes}
+	}
+	return o, nil
+}
+
+func isInline(v corev1.Volume) bool { return v.CSI != nil && v.CSI.Driver == Driver }
+
+// mayMountModel spares the reconciliations for Pods that have nothing to do with Shoal.
+func (m *reconciler) mayMountModel(o client.Object) bool {
+	p, ok := o.(*corev1.Pod)
+	return ok && slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
+		if v.PersistentVolumeClaim == nil {
+			return true
+		}
+		// The cache has only Shoal's claims. It may not be filled yet, and an event handler must not wait for that.
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		defer cancel()
+		key := client.ObjectKey{Namespace: p.Namespace, Name: v.PersistentVolumeClaim.ClaimName}
+		return m.client.Get(ctx, key, &corev1.PersistentVolumeClaim{}) == nil
+	})
+}
+
+func (m *reconciler) listStarting(ctx context.Context) ([]corev1.Pod, error) {
+	var pods corev1.PodList
+	if err := m.starting.List(ctx, &pods); err != nil {
+		return nil, err
+	}
+	slices.SortFunc(pods.Items, func(a, b corev1.Pod) int {
+		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+	})
+	return pods.Items, nil
+}
+
+// startGrace is how long a Pod may be on its node before it counts as stuck. On a new node, the peer starts beside it.
+const startGrace = 40 * time.Second
+
+// unservedByPeers returns the obstacles of starting Pods, in the form of findObstacles.
+func unservedByPeers(o *clusterObjects, now time.Time) (byModel map[string][]obstacle, isEarly bool) {
+	byModel = map[string][]obstacle{}
+	if len(o.starting) == 0 {
+		return byModel, false
+	}
+	lacksPeer := o.nodesWithoutPeer()
+	for i := range o.starting {
+		p := &o.starting[i]
+		for _, v := range p.Spec.Volumes {
+			model, isModel := o.modelOf(p.Namespace, v)
+			reason, what := startProblem(p, v, lacksPeer[p.Spec.NodeName])
+			if !isModel || reason == "" || !p.DeletionTimestamp.IsZero() {
+				continue
+			}
+			if now.Sub(scheduledAt(p)) < startGrace {
+				isEarly = true
+				continue
+			}
+			name := p.Namespace + "/" + p.Name
+			if !slices.ContainsFunc(byModel[model], func(known obstacle) bool { return known.node == p.Spec.NodeName }) {
+				found := obstacle{stuck.Because(reason, "the Pod "+name+" waits: "+what), p.Spec.NodeName, []string{name}}
+				byModel[model] = append(byModel[model], found)
+			}
+		}
+	}
+	return byModel, isEarly
+}
+
+// nodesWithoutPeer returns the nodes that are up, and whose peer is not ready or not known to their kubelet.
+func (o *clusterObjects) nodesWithoutPeer() map[string]bool {
+	lacks := map[string]bool{}
+	for i := range o.nodes {
+		lacks[o.nodes[i].Name] = scheduling.NodeIsUp(&o.nodes[i])
+	}
+	for _, n := range o.drivers {
+		if ready, hasPod := o.peers[n.Name]; knowsDriver(n) && (ready || !hasPod) {
+			delete(lacks, n.Name)
+		}
+	}
+	return lacks
+}
+
+// modelOf returns the name of the ModelReplica that a volume shows. It is "" for an inline volume.
+func (o *clusterObjects) modelOf(namespace string, v corev1.Volume) (name string, isModel bool) {
+	i := slices.IndexFunc(o.replicas, func(r shoalv1alpha1.ModelReplica) bool {
+		if v.Image != nil {
+			return r.Spec.Volume == v1alpha1.VolumeImage && imagevolumes.Shows(v, r.Spec.Reference, string(r.Spec.ModelVersion))
+		}
+		c := v.PersistentVolumeClaim
+		return c != nil && c.ClaimName == r.Spec.ClaimName && o.volumes[r.UID].pvcs[namespace] != nil
+	})
+	if i < 0 {
+		return "", isInline(v)
+	}
+	return o.replicas[i].Name, true
+}
+
+// startProblem returns why a Pod does not get a volume, or no reason.
+func startProblem(p *corev1.Pod, v corev1.Volume, lacksPeer bool) (reason, what string) {
+	// The kubelet mounts all volumes before it creates the sandbox or pulls an image.
+	mounted := slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReadyToStartContainers && c.Status == corev1.ConditionTrue
+	})
+	for _, c := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {
+		waiting := c.State.Waiting
+		if waiting != nil && v.Image != nil && strings.Contains(waiting.Message, v.Image.Reference) {
+			return stuck.PullFailed, "its image volume cannot be pulled, and its events say why"
+		}
+		mounted = mounted || waiting == nil || waiting.Reason != "ContainerCreating" && waiting.Reason != "PodInitializing"
+	}
+	if v.Image == nil && lacksPeer && !mounted {
+		return stuck.NoPeer, "no peer on its node is ready to mount the model"
+	}
+	return "", ""
+}
+
+func scheduledAt(p *corev1.Pod) time.Time {
+	for _, c := range p.Status.Conditions {
+		if c.Type == corev1.PodScheduled && !c.LastTransitionTime.IsZero() {
+			return c.LastTransitionTime.Time
+		}
+	}
+	return p.CreationTimestamp.Time
+}
