@@ -12,6 +12,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/digests"
+	"github.com/shoal-project/shoal/internal/jsonlimit"
 )
 
 func tableDescriptor(annotations map[string]string) (ocispec.Descriptor, error) {
@@ -112,7 +113,7 @@ func ParseFileTable(raw []byte) ([]Layer, error) {
 		return nil, fmt.Errorf("has %d bytes, the limit is %d", len(raw), MaxTable)
 	}
 	var layers []Layer
-	if err := json.Unmarshal(raw, &layers); err != nil {
+	if err := jsonlimit.Unmarshal(raw, &layers, MaxTable/64); err != nil { // a sha256 alone has 64 bytes
 		return nil, err
 	}
 	if len(layers) == 0 || len(layers) > MaxLayers {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -18,6 +17,7 @@ import (
 	"oras.land/oras-go/v2/errdef"
 
 	"github.com/shoal-project/shoal/internal/digests"
+	"github.com/shoal-project/shoal/internal/jsonlimit"
 	"github.com/shoal-project/shoal/internal/registry"
 )
 
@@ -218,7 +218,7 @@ func fetchJSON(ctx context.Context, target content.Fetcher, desc ocispec.Descrip
 	if err != nil {
 		return fmt.Errorf("%s %s: %w", what, desc.Digest, err)
 	}
-	if err := json.Unmarshal(raw, into); err != nil {
+	if err := jsonlimit.Unmarshal(raw, into, jsonlimit.InManifest); err != nil {
 		return fmt.Errorf("%s %s: %w", what, desc.Digest, err)
 	}
 	return nil

@@ -16,6 +16,9 @@ import (
 // maxLicenses and maxLicenseName limit what a model card can add to a manifest.
 const maxLicenses, maxLicenseName = 8, 100
 
+// maxKey is the longest key of a model card that is parsed, in bytes with its value. That also limits its nesting.
+const maxKey = 4 << 10
+
 // licenses returns SPDX expressions from the first place that names a licence: the model card, the header of a GGUF
 // file, or the text of a licence.
 func licenses(card []byte, gguf weights.Contents, text []byte) []string {
@@ -52,7 +55,11 @@ func cardLicenses(card []byte) (names []string, otherName string) {
 		License json.RawMessage `json:"license"`
 		Name    string          `json:"license_name"`
 	}
-	if yaml.Unmarshal(bytes.Join(licenseKeys.FindAll(found[1], 2), nil), &keys) != nil {
+	short := slices.DeleteFunc(licenseKeys.FindAll(found[1], 2), func(key []byte) bool { return len(key) > maxKey })
+	text := bytes.Join(short, nil)
+	// The parser would expand aliases, with which a few lines can stand for gigabytes.
+	mayHaveAlias := bytes.Contains(text, []byte("&")) && bytes.Contains(text, []byte("*"))
+	if mayHaveAlias || yaml.Unmarshal(text, &keys) != nil {
 		return nil, ""
 	}
 	var one string

@@ -5,14 +5,16 @@ package modelfacts
 import (
 	"cmp"
 	"context"
-	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"regexp"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shoal-project/shoal/internal/jsonlimit"
 	"github.com/shoal-project/shoal/internal/userinput"
 	"github.com/shoal-project/shoal/internal/weights"
 )
@@ -38,6 +40,10 @@ const (
 	maxText = 1 << 20
 	// maxShards is the most headers that are read. Models with a trillion parameters have about 300 shards.
 	maxShards = 2000
+	// maxHeaders is how much is read of all shards but the first, in bytes. Those 300 shards need about 40 MB.
+	maxHeaders = 128 << 20
+	// maxItems limits the lists of a configuration. The longest real ones name some thousand layers or labels.
+	maxItems = 200_000
 	// parallelReads hides the round trips to a registry.
 	parallelReads = 8
 )
@@ -75,9 +81,14 @@ func Read(ctx context.Context, files Files) (Facts, error) {
 	if len(shards) > maxShards {
 		shards = nil
 	}
+	var headerBytes atomic.Int64
 	for i, name := range shards {
 		group.Go(func() error {
-			contents, ok, err := files.readContents(ctx, name)
+			counter := &headerBytes
+			if i == 0 { // it names the architecture, which must not depend on the order of the reads
+				counter = nil
+			}
+			contents, ok, err := files.readContents(ctx, name, counter)
 			mu.Lock()
 			defer mu.Unlock()
 			found.add(contents, ok, i == 0)
@@ -88,7 +99,7 @@ func Read(ctx context.Context, files Files) (Facts, error) {
 		return Facts{}, err
 	}
 	var c config
-	_ = json.Unmarshal(settings, &c) // it skips values of another type, and a file that is no JSON says nothing
+	_ = jsonlimit.Unmarshal(settings, &c, maxItems) // it skips values of another type, and other files say nothing
 	facts := Facts{
 		Architecture: word(cmp.Or(append(c.Architectures, c.Pipeline, c.ModelType, found.first.Architecture)...)),
 		Family:       word(cmp.Or(c.ModelType, found.first.Architecture)),
@@ -122,16 +133,37 @@ func (f Files) readFirst(ctx context.Context, names []string) ([]byte, error) {
 	return nil, nil
 }
 
-func (f Files) readContents(ctx context.Context, name string) (c weights.Contents, ok bool, err error) {
+// readContents reads a header, and adds its bytes to counter unless that is nil. Past maxHeaders, ok is false.
+func (f Files) readContents(ctx context.Context, name string, counter *atomic.Int64) (c weights.Contents, ok bool, err error) {
+	if counter != nil && counter.Load() > maxHeaders {
+		return c, false, nil
+	}
 	r, err := f.Open(ctx, name)
 	if err == nil {
 		defer r.Close()
-		c, ok, err = weights.ReadContents(name, r, f.Sizes[name])
+		c, ok, err = weights.ReadContents(name, headerReader{r, counter}, f.Sizes[name])
 	}
-	if err != nil {
+	if err != nil && !errors.Is(err, errManyHeaders) {
 		return c, false, fmt.Errorf("read %q: %w", name, err)
 	}
 	return c, ok, nil
+}
+
+var errManyHeaders = errors.New("the headers are too large")
+
+// headerReader fails once all readers with its counter have read more than maxHeaders.
+type headerReader struct {
+	io.Reader
+	counter *atomic.Int64 // may be nil
+}
+
+// Read implements io.Reader.
+func (r headerReader) Read(b []byte) (int, error) {
+	n, err := r.Reader.Read(b)
+	if r.counter != nil && r.counter.Add(int64(n)) > maxHeaders {
+		return 0, errManyHeaders
+	}
+	return n, err
 }
 
 var plainWord = regexp.MustCompile(`^[\w.+-]{1,100}$`)

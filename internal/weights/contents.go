@@ -1,10 +1,13 @@
 package weights
 
 import (
+	"bytes"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"io"
+
+	"github.com/shoal-project/shoal/internal/jsonlimit"
 )
 
 // Contents is what the header of a file says about the model.
@@ -22,6 +25,9 @@ const maxDescribed = 4 << 20
 
 // maxTypes and maxTypeName limit what a header can make the caller keep. safetensors has about 20 types.
 const maxTypes, maxTypeName = 32, 16
+
+// maxTensorItems limits the dimensions and offsets of a tensor. PyTorch allows 64 dimensions.
+const maxTensorItems = 100
 
 // ReadContents reads the header of a file of size bytes from r. ok is false if the header is not understood. The error
 // is always that of r.
@@ -65,17 +71,28 @@ func readTensorTypes(r io.Reader, size int64, c *Contents) error {
 	if _, err := io.ReadFull(r, text); err != nil {
 		return err
 	}
-	var entries map[string]json.RawMessage
-	if json.Unmarshal(text, &entries) != nil {
+	if !json.Valid(text) {
 		return errBadJSON
 	}
-	delete(entries, "__metadata__")
-	for _, raw := range entries {
+	// A map of all entries would take twenty times the memory of the header.
+	entries := json.NewDecoder(bytes.NewReader(text))
+	if first, _ := entries.Token(); first != json.Delim('{') {
+		return errBadJSON
+	}
+	for entries.More() {
+		var raw json.RawMessage
+		name, err := entries.Token()
+		if err != nil || entries.Decode(&raw) != nil {
+			return errBadJSON
+		}
+		if name == "__metadata__" {
+			continue
+		}
 		var tensor struct {
 			Type  string  `json:"dtype"`
 			Shape []int64 `json:"shape"`
 		}
-		if json.Unmarshal(raw, &tensor) != nil || len(tensor.Type) > maxTypeName || len(c.Elements) > maxTypes {
+		if jsonlimit.Unmarshal(raw, &tensor, maxTensorItems) != nil || tensor.Type == "" || len(tensor.Type) > maxTypeName {
 			return errBadJSON
 		}
 		elements := int64(1)
@@ -85,7 +102,9 @@ func readTensorTypes(r io.Reader, size int64, c *Contents) error {
 			}
 			elements *= n
 		}
-		c.add(tensor.Type, elements)
+		if c.add(tensor.Type, elements); len(c.Elements) > maxTypes {
+			return errBadJSON
+		}
 	}
 	return nil
 }

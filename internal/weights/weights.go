@@ -4,6 +4,7 @@
 package weights
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"path"
@@ -18,9 +19,11 @@ type Header struct {
 	Parts int
 	// Unclear says why the header was not fully understood, or is "".
 	Unclear string
+	// Text says that the file is text, such as a web page, although its format is binary.
+	Text bool
 }
 
-// HasHeader reports whether ReadHeader knows the format of a file with this name.
+// HasHeader reports whether this package knows the header of a file with this name.
 func HasHeader(name string) bool { return IsGGUF(name) || extension(name) == ".safetensors" }
 
 // IsGGUF reports whether name is that of a GGUF file.
@@ -34,12 +37,31 @@ type unclear string
 // Error implements error.
 func (u unclear) Error() string { return string(u) }
 
-// ProbeBytes is the most that ReadHeader reads of a file that is not in the format of its name.
+// ProbeBytes is the most that ReadHeader reads of a binary file that is not in the format of its name.
 const ProbeBytes = 9
 
-// ReadHeader reads the header of a file of size bytes from r. It reads nothing if HasHeader is
+// ReadHeader reads the header of a file of size bytes from r. It reads nothing if HasSigns is
 // false. The error is always that of r.
 func ReadHeader(name string, r io.Reader, size int64) (h Header, err error) {
+	if !HasSigns(name, size) {
+		return Header{}, nil
+	}
+	var head []byte
+	for _, n := range []int64{ProbeBytes, textBytes} {
+		more := make([]byte, min(max(size, 0), n)-int64(len(head)))
+		if _, err := io.ReadFull(r, more); err != nil {
+			return Header{}, err
+		}
+		head = append(head, more...)
+		text, ok := asText(head)
+		if !ok {
+			break
+		}
+		if n == textBytes && size > 0 && replacesWeights(name, text) {
+			return Header{Text: true, Unclear: "it is text"}, nil
+		}
+	}
+	r = io.MultiReader(bytes.NewReader(head), r)
 	switch {
 	case IsGGUF(name):
 		h, err = readGGUF(r, size, &Contents{Elements: map[string]int64{}})

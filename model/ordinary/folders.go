@@ -93,7 +93,7 @@ func (u *unpacker) removeTree(name string) error {
 func (u *unpacker) makeReadOnly(dir string, in folder) error {
 	for name, below := range in {
 		at := path.Join(dir, name)
-		if err := errors.Join(u.makeReadOnly(at, below), u.root.Chmod(at, 0o555)); err != nil {
+		if err := errors.Join(u.makeReadOnly(at, below), u.opts.CheckChmod(u.root.Chmod(at, 0o555))); err != nil {
 			return err
 		}
 	}

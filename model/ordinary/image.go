@@ -17,6 +17,7 @@ import (
 	"oras.land/oras-go/v2/content"
 
 	"github.com/shoal-project/shoal/internal/digests"
+	"github.com/shoal-project/shoal/internal/jsonlimit"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model"
 )
@@ -186,7 +187,7 @@ func fetchManifest(ctx context.Context, target content.Fetcher, desc ocispec.Des
 // chooseManifest returns the manifest in an index that suits this machine best.
 func chooseManifest(raw []byte) (ocispec.Descriptor, error) {
 	var index ocispec.Index
-	if err := json.Unmarshal(raw, &index); err != nil {
+	if err := jsonlimit.Unmarshal(raw, &index, jsonlimit.InManifest); err != nil {
 		return ocispec.Descriptor{}, err
 	}
 	best, rank := ocispec.Descriptor{}, 0
@@ -217,7 +218,7 @@ func ParseManifest(raw []byte) (*Image, error) {
 		return nil, fmt.Errorf("manifest of %d bytes, the limit is %d", len(raw), model.MaxManifest)
 	}
 	var m ocispec.Manifest
-	if err := json.Unmarshal(raw, &m); err != nil {
+	if err := jsonlimit.Unmarshal(raw, &m, jsonlimit.InManifest); err != nil {
 		return nil, fmt.Errorf("manifest: %w", err)
 	}
 	if len(m.Layers) == 0 || len(m.Layers) > MaxLayers {

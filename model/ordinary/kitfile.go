@@ -10,6 +10,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/content"
 
+	"github.com/shoal-project/shoal/internal/jsonlimit"
 	"github.com/shoal-project/shoal/model"
 )
 
@@ -55,7 +56,7 @@ func (i *Image) readKitfile(ctx context.Context, target content.Fetcher, manifes
 // (kitops-ml/kitops, pkg/lib/filesystem/unpack/legacy.go).
 func (i *Image) applyKitfile(raw []byte) error {
 	var kit kitfile
-	if err := json.Unmarshal(raw, &kit); err != nil {
+	if err := jsonlimit.Unmarshal(raw, &kit, jsonlimit.InManifest); err != nil {
 		return err
 	}
 	entries := map[string][]kitEntry{

@@ -27,6 +27,15 @@ type Options struct {
 	// Link returns the path of a file with the bytes of a raw layer, which Unpack links into the
 	// folder. If it returns "", the bytes are copied. If Link is nil, all are copied.
 	Link func(Layer) string
+	// CheckChmod gets the result of each chmod, and returns it unless it does not matter. It may be nil.
+	CheckChmod func(error) error
+}
+
+// MaxUnpacked returns the most bytes that layers of this size may hold. Compression reduces a model's
+// files only slightly, but it makes zeros a thousand times smaller.
+func MaxUnpacked(layerBytes int64) int64 {
+	const maxGrowth, freeGrowth = 100, 1 << 30
+	return freeGrowth + maxGrowth*min(layerBytes, maxTotalSize)
 }
 
 // Further limits on the resources that unpacking an image may use.
@@ -39,9 +48,6 @@ const (
 	// meanNameBytes limits the average length of the names of files and folders, because names are
 	// kept in memory.
 	meanNameBytes = 32
-	// The total size of the files is limited to freeGrowth bytes plus maxGrowth times the size of the layers.
-	// Compression reduces a model's files only slightly, but it makes zeros a thousand times smaller.
-	maxGrowth, freeGrowth = 100, 1 << 30
 	// meanHeaderBytes limits the average length of a file's tar headers.
 	meanHeaderBytes = 4096
 )
@@ -61,7 +67,10 @@ func Unpack(ctx context.Context, dir string, image *Image, open func(Layer) (io.
 	if opts.MaxBytes <= 0 {
 		opts.MaxBytes = 1 << 40
 	}
-	opts.MaxBytes = min(opts.MaxBytes, freeGrowth+maxGrowth*min(image.Size(), maxTotalSize))
+	opts.MaxBytes = min(opts.MaxBytes, MaxUnpacked(image.Size()))
+	if opts.CheckChmod == nil {
+		opts.CheckChmod = func(err error) error { return err }
+	}
 	if opts.MaxFiles <= 0 {
 		opts.MaxFiles = 500_000
 	}
@@ -279,7 +288,7 @@ func (u *unpacker) writeFile(name string, mode fs.FileMode, size int64, from io.
 		return fmt.Errorf("has %d bytes; the files may have %d in all, and %d are written", size, u.opts.MaxBytes, u.written)
 	}
 	u.spareBytes += size
-	f, err := u.root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	f, err := u.root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode|0o200)
 	if err != nil {
 		return err
 	}
@@ -289,7 +298,7 @@ func (u *unpacker) writeFile(name string, mode fs.FileMode, size int64, from io.
 		err = fmt.Errorf("ends after %d of %d bytes: %w", n, size, io.ErrUnexpectedEOF)
 	}
 	if err == nil {
-		err = f.Chmod(mode)
+		err = u.opts.CheckChmod(f.Chmod(mode))
 	}
 	return errors.Join(err, f.Close())
 }

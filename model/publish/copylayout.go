@@ -50,6 +50,9 @@ func CopyToLayout(ctx context.Context, cfg CopyConfig, to ocilayout.Location) (*
 		return nil, err
 	}
 	defer w.Close()
+	if !w.Locked() {
+		c.log.Warn("this file system does not support locks: make sure that no other copy writes there", "to", to.Path)
+	}
 	c.planBlobs(graph.blobs)
 	if err := inParallel(ctx, len(c.blobs), parallelOr(cfg.Parallel), func(ctx context.Context, i int) error {
 		if err := c.writeBlob(ctx, w, i); err != nil {

@@ -43,8 +43,9 @@ func (p *puller) pullOrdinary(ctx context.Context, dir string) error {
 	err = ordinary.Unpack(ctx, dir, p.ordinary, func(l ordinary.Layer) (io.ReadCloser, error) {
 		return root.Open(l.Digest.Encoded())
 	}, ordinary.Options{
-		MaxBytes: max(1, free),
-		Link:     func(l ordinary.Layer) string { return filepath.Join(blobs, l.Digest.Encoded()) },
+		MaxBytes:   max(1, free),
+		Link:       func(l ordinary.Layer) string { return filepath.Join(blobs, l.Digest.Encoded()) },
+		CheckChmod: p.checkChmod,
 	})
 	if err != nil {
 		return err

@@ -37,6 +37,7 @@ type Choice struct {
 	downloads map[string]string // the final path of each unfinished file, or "" if it proves nothing
 	tools     []string
 	snapshot  string // the first snapshot of Hugging Face's cache that lies inside the model
+	listing
 }
 
 // ForFolder begins the listing of a folder.
@@ -109,6 +110,7 @@ func (c *Choice) AddFile(file string) bool {
 		c.hasFiles[dir] = true
 	}
 	if c.globs.Match(file) {
+		c.chosen++
 		if c.snapshot == "" && strings.Contains(file, "snapshots/") {
 			c.snapshot = inSnapshot.FindString(file)
 		}

@@ -102,6 +102,11 @@ func (s *Source) listObjects(ctx context.Context, chosen *choice.Choice) ([]Obje
 	var objects []Object
 	passed := 0
 	for token := ""; ; {
+		if err := chosen.AdmitPage(token); errors.Is(err, choice.ErrRepeatedPage) {
+			return nil, fmt.Errorf("%s: %w", s, ErrNoEnd)
+		} else if err != nil {
+			return nil, fmt.Errorf("%s: %w", s, err)
+		}
 		var page []Object
 		next := ""
 		err := s.repeat(ctx, s.prefix, func(ctx context.Context, _ func()) (err error) {
@@ -128,9 +133,6 @@ func (s *Source) listObjects(ctx context.Context, chosen *choice.Choice) ([]Obje
 		if next == "" {
 			break
 		}
-		if next == token {
-			return nil, fmt.Errorf("%s: %w", s, ErrNoEnd)
-		}
 		token = next
 	}
 	// Some gateways mark the folder a/ with an empty object a. Only the files in it show that.
@@ -154,6 +156,9 @@ var ErrNoEnd = errors.New("the listing does not go on: is this endpoint an objec
 func (s *Source) isModelFile(o Object, chosen *choice.Choice) (take bool, err error) {
 	wrong := func(reason string) error {
 		return fmt.Errorf("%s: %s: rename or remove the object, or exclude it", s.objectName(strconv.Quote(o.Key)), reason)
+	}
+	if err := chosen.Admit(o.Key, o.ETag); err != nil {
+		return false, fmt.Errorf("%s: %w", s, err)
 	}
 	path, below := s.pathOf(o)
 	if !below {

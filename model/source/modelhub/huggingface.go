@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"strings"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/jsonlimit"
 )
 
 var huggingFace = hub{
@@ -31,7 +33,7 @@ var huggingFace = hub{
 // escape encodes text as a URL path segment. All characters that could have a meaning for a server are escaped.
 func escape(text string) string { return strings.ReplaceAll(url.QueryEscape(text), "+", "%20") }
 
-func listHuggingFace(ctx context.Context, s *Source) (commit string, files []file, err error) {
+func listHuggingFace(ctx context.Context, s *Source, l *listing) (commit string, err error) {
 	api := "/api/models/" + s.cfg.Model
 	var info struct {
 		ID  string `json:"id"`
@@ -40,7 +42,7 @@ func listHuggingFace(ctx context.Context, s *Source) (commit string, files []fil
 	decode := func(raw []byte) error { return json.Unmarshal(raw, &info) }
 	answer, err := s.getJSON(ctx, api+"/revision/"+escape(s.cfg.Revision)+"?expand=sha", decode)
 	if err != nil {
-		return "", nil, err
+		return "", err
 	}
 	if modelName.MatchString(info.ID) && strings.Contains(answer.from.Path, "/api/models/"+info.ID+"/revision/") {
 		s.mu.Lock()
@@ -48,9 +50,12 @@ func listHuggingFace(ctx context.Context, s *Source) (commit string, files []fil
 		s.mu.Unlock()
 	}
 	if !isCommit(info.SHA) {
-		return "", nil, fmt.Errorf("%s: the answer names no commit: is this endpoint a Hugging Face hub?", s)
+		return "", fmt.Errorf("%s: the answer names no commit: is this endpoint a Hugging Face hub?", s)
 	}
 	for query := "recursive=true&expand=false"; query != ""; {
+		if err := l.addPage(query); err != nil {
+			return "", err
+		}
 		var page []struct {
 			Type, Path, OID string
 			Size            int64
@@ -59,28 +64,23 @@ func listHuggingFace(ctx context.Context, s *Source) (commit string, files []fil
 				Size int64
 			}
 		}
-		decode := func(raw []byte) error { return json.Unmarshal(raw, &page) }
+		decode := func(raw []byte) error { return jsonlimit.Unmarshal(raw, &page, maxPageItems) }
 		answer, err := s.getJSON(ctx, api+"/tree/"+info.SHA+"?"+query, decode)
 		if err != nil {
-			return "", nil, err
+			return "", err
 		}
 		for _, e := range page {
-			if e.Type != "file" {
-				continue
-			}
 			f := file{path: e.Path, size: e.Size, checksum: "git-blob:" + e.OID, inGit: e.LFS == nil}
 			if e.LFS != nil {
 				f.size, f.checksum = e.LFS.Size, "sha256:"+strings.ToLower(e.LFS.OID)
 			}
-			files = append(files, f)
+			if err := l.addEntry(f, e.Type == "file"); err != nil {
+				return "", err
+			}
 		}
-		next := nextPage(answer.header)
-		if next == query {
-			return "", nil, fmt.Errorf("%s: the list of files does not go on: is this endpoint a Hugging Face hub?", s)
-		}
-		query = next
+		query = nextPage(answer.header)
 	}
-	return info.SHA, files, nil
+	return info.SHA, nil
 }
 
 var nextLink = regexp.MustCompile(`<([^>]*)>\s*;\s*rel="?next"?`)

@@ -71,8 +71,8 @@ type hub struct {
 	storedToken func() (string, error)
 	// prepare adds further headers to a request to the hub. It may be nil.
 	prepare func(http.Header)
-	// list returns the commit of the revision and all its files.
-	list func(ctx context.Context, s *Source) (commit string, files []file, err error)
+	// list adds all files of the revision to l, and returns its commit.
+	list func(ctx context.Context, s *Source, l *listing) (commit string, err error)
 	// fileURL returns the path and query of a file.
 	fileURL func(model, commit, path string) string
 	// authorize adds the token to the header of a request.
@@ -162,45 +162,78 @@ func isCommit(revision string) bool { return commitName.MatchString(revision) }
 // List implements publish.Source. It returns an error if a path cannot be in an image, or if no file is left after
 // filtering.
 func (s *Source) List(ctx context.Context) ([]model.File, error) {
-	commit, all, err := s.hub.list(ctx, s)
-	if err != nil {
-		return nil, err
-	}
-	var files []model.File
-	listed := map[string]file{}
-	chosen, inPart := choice.ForRemote(s.cfg.Files), 0
-	for _, f := range all {
-		name, ok := s.pathOf(f)
-		if !ok {
-			continue
-		}
-		inPart++
-		if !chosen.AddFile(name) {
-			continue
-		}
-		if err := model.CheckPath(name); err != nil {
-			return nil, fmt.Errorf("%s: %w: leave the file out by exclude", s, err)
-		}
-		f.location = new(location)
-		listed[name] = f
-		files = append(files, model.File{Path: name, Size: f.size, Checksum: f.checksum, Revision: cmp.Or(f.checksum, commit)})
-	}
+	l := &listing{source: s, choice: choice.ForRemote(s.cfg.Files), files: map[string]file{}}
+	commit, err := s.hub.list(ctx, s, l)
 	switch {
-	case len(all) == 0:
+	case err != nil:
+		return nil, err
+	case l.all == 0:
 		return nil, fmt.Errorf("%s: the model has no files: check that its upload is complete", s)
-	case inPart == 0:
+	case l.inPart == 0:
 		return nil, fmt.Errorf("%s: the model has no folder or file %q: check the address", s, s.part)
-	case len(files) == 0:
-		return nil, fmt.Errorf("%s: none of its %d files is one that the patterns choose: check include and exclude%s", s, inPart, chosen.Hint())
+	case len(l.files) == 0:
+		return nil, fmt.Errorf("%s: none of its %d files is one that the patterns choose: check include and exclude%s", s, l.inPart, l.choice.Hint())
+	}
+	files := make([]model.File, len(l.names))
+	for i, name := range l.names {
+		f := l.files[name]
+		files[i] = model.File{Path: name, Size: f.size, Checksum: f.checksum, Revision: cmp.Or(f.checksum, commit)}
 	}
 	s.cfg.Log.Info("the model is read from one commit", "model", s.cfg.Model, "commit", commit)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.commit, s.listed = commit, listed
+	s.commit, s.listed = commit, l.files
 	s.keptBytes.Store(0)
-	chosen.LogTools(s.cfg.Log)
-	s.warnings, s.unfinished = chosen.Warnings(), choice.Unfinished(chosen, listed)
+	l.choice.LogTools(s.cfg.Log)
+	s.warnings, s.unfinished = l.choice.Warnings(), choice.Unfinished(l.choice, l.files)
 	return files, nil
+}
+
+// maxPageItems limits the entries of one answer. A mirror may send all files at once.
+const maxPageItems = 200_000
+
+// listing is one call of List. It keeps only the files of the model, and limits the others.
+type listing struct {
+	source      *Source
+	choice      *choice.Choice
+	names       []string        // in the hub's order
+	files       map[string]file // by name
+	all, inPart int             // count the files, also those that are left out
+}
+
+// addPage counts a page before it is requested.
+func (l *listing) addPage(token string) error {
+	if err := l.choice.AdmitPage(token); err != nil {
+		return fmt.Errorf("%s: %w", l.source, err)
+	}
+	return nil
+}
+
+// addEntry takes a file or a folder of the repository.
+func (l *listing) addEntry(f file, isFile bool) error {
+	if err := l.choice.Admit(f.path, f.checksum); err != nil {
+		return fmt.Errorf("%s: %w", l.source, err)
+	}
+	if !isFile {
+		return nil
+	}
+	l.all++
+	name, ok := l.source.pathOf(f)
+	if !ok {
+		return nil
+	}
+	if l.inPart++; !l.choice.AddFile(name) {
+		return nil
+	}
+	if err := model.CheckPath(name); err != nil {
+		return fmt.Errorf("%s: %w: leave the file out by exclude", l.source, err)
+	}
+	if _, twice := l.files[name]; twice || f.size < 0 {
+		return fmt.Errorf("%s: the list of files has %q twice, or with a negative size: check the endpoint", l.source, name)
+	}
+	f.location = new(location)
+	l.names, l.files[name] = append(l.names, name), f
+	return nil
 }
 
 // pathOf returns the path of a file in the model, if it lies in s.part.
@@ -212,6 +245,13 @@ func (s *Source) pathOf(f file) (string, bool) {
 		return path.Base(f.path), true
 	}
 	return strings.CutPrefix(f.path, s.part+"/")
+}
+
+// Origins returns the path of a listed file in the repository, for publish.CheckLogins.
+func (s *Source) Origins(name string) []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return []string{s.listed[name].path}
 }
 
 // Warnings returns what List has left out although the user may expect it.

@@ -3,7 +3,6 @@ package modelhub
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -11,6 +10,7 @@ import (
 	"os"
 	"strings"
 
+	"github.com/shoal-project/shoal/internal/jsonlimit"
 	"github.com/shoal-project/shoal/model/source/remote"
 )
 
@@ -53,28 +53,36 @@ type tree struct {
 	LatestCommitter struct{ ID, ShortID string }
 }
 
-func listModelScope(ctx context.Context, s *Source) (commit string, files []file, err error) {
+func listModelScope(ctx context.Context, s *Source, l *listing) (commit string, err error) {
 	all, err := s.listFolder(ctx, s.cfg.Revision, "", true)
 	if err != nil {
-		return "", nil, err
+		return "", err
 	}
 	commit = all.commit(s.cfg.Revision)
-	if len(all.Files) >= maxEntries {
-		if all, err = s.listFolders(ctx, commit, ""); err != nil {
-			return "", nil, err
-		}
+	if len(all.Files) < maxEntries {
+		return commit, all.addTo(l)
 	}
-	for _, e := range all.Files {
-		if e.Type == "tree" {
-			continue
+	for folders := []string{""}; len(folders) > 0; {
+		below, err := s.listTruncated(ctx, commit, folders[0], l)
+		if err != nil {
+			return "", err
 		}
+		folders = append(folders[1:], below...)
+	}
+	return commit, nil
+}
+
+func (t tree) addTo(l *listing) error {
+	for _, e := range t.Files {
 		f := file{path: e.Path, size: e.Size}
 		if e.Sha256 != "" {
 			f.checksum = "sha256:" + strings.ToLower(e.Sha256)
 		}
-		files = append(files, f)
+		if err := l.addEntry(f, e.Type != "tree"); err != nil {
+			return err
+		}
 	}
-	return commit, files, nil
+	return nil
 }
 
 // commit returns the commit that was listed for revision. ModelScope may report only the abbreviated hash. The full
@@ -86,7 +94,7 @@ func (t tree) commit(revision string) string {
 		return revision
 	case isCommit(latest.ID):
 		return latest.ID
-	case latest.ShortID == "":
+	case latest.ShortID == "" || len(latest.ShortID) > 64: // no hash is longer
 		return revision // if the branch moves, the checksums of changed files differ
 	}
 	for _, e := range t.Files {
@@ -97,33 +105,33 @@ func (t tree) commit(revision string) string {
 	return latest.ShortID // this commit has only deleted files
 }
 
-// listFolders lists a folder with all its subfolders. If the recursive listing is truncated, it lists each subfolder
-// separately.
-func (s *Source) listFolders(ctx context.Context, commit, folder string) (tree, error) {
+// listTruncated adds a folder with all its subfolders to l. If the recursive listing is truncated, it adds only the
+// folder's own files, and returns the subfolders.
+func (s *Source) listTruncated(ctx context.Context, commit, folder string, l *listing) (below []string, err error) {
 	all, err := s.listFolder(ctx, commit, folder, true)
-	if err != nil || len(all.Files) < maxEntries {
-		return all, err
+	if err != nil {
+		return nil, err
+	}
+	if len(all.Files) < maxEntries {
+		return nil, all.addTo(l)
 	}
 	level, err := s.listFolder(ctx, commit, folder, false)
 	if err != nil {
-		return tree{}, err
+		return nil, err
 	}
 	if len(level.Files) >= maxEntries {
-		return tree{}, fmt.Errorf("%s: ModelScope lists only the first %d files of the folder %q: clone the model with git, and push the clone", s, maxEntries, "/"+folder)
+		return nil, fmt.Errorf("%s: ModelScope lists only the first %d files of the folder %q: clone the model with git, and push the clone", s, maxEntries, "/"+folder)
 	}
-	var found tree
 	for _, e := range level.Files {
 		if e.Type != "tree" {
-			found.Files = append(found.Files, e)
 			continue
 		}
-		below, err := s.listFolders(ctx, commit, e.Path)
-		if err != nil {
-			return tree{}, err
+		if err := l.addPage(e.Path); err != nil {
+			return nil, err
 		}
-		found.Files = append(found.Files, below.Files...)
+		below = append(below, e.Path)
 	}
-	return found, nil
+	return below, level.addTo(l)
 }
 
 func (s *Source) listFolder(ctx context.Context, revision, folder string, recursive bool) (tree, error) {
@@ -142,7 +150,7 @@ func (s *Source) listFolder(ctx context.Context, revision, folder string, recurs
 			Success bool
 			Data    *tree
 		}{Data: &found}
-		if err := json.Unmarshal(raw, &answer); err != nil {
+		if err := jsonlimit.Unmarshal(raw, &answer, maxPageItems); err != nil {
 			return err
 		}
 		switch {
