@@ -132,6 +132,9 @@ func (p *Packer) packImage(ctx context.Context, t Task, target *registry.Reposit
 		return Result{}, &sources.Error{Err: err}
 	}
 	if files != nil {
+		if t.Expect != "" {
+			files.AllowAnyGrowth()
+		}
 		return p.packFiles(ctx, t, files, target, report)
 	}
 	copied, err := p.copyImage(ctx, publish.CopyConfig{

@@ -205,7 +205,9 @@ func (s *surveyor) listSourceImage(ctx context.Context) error {
 		return err
 	}
 	if artifact != nil {
-		artifact.Close() // listing its files would download it
+		if err := s.checkArtifact(ctx, artifact); err != nil {
+			return err
+		}
 	} else {
 		s.image, s.files = root, modelFiles(ctx, repo, root)
 	}

@@ -15,12 +15,30 @@ import (
 // checkFiles checks the files of the source as a packing does. The error is one of the source.
 func (s *surveyor) checkFiles(ctx context.Context, source publish.Source, files []model.File) error {
 	s.files, s.Warnings = files, publish.SourceWarnings(source)
-	if s.md.Spec.ModelSource.AllowIncomplete || s.md.Status.Digest != "" {
+	switch {
+	case s.md.Status.Digest != "":
 		return nil
+	case s.md.Spec.ModelSource.AllowIncomplete:
+		return s.noteRefusal(publish.CheckLogins(ctx, source, files))
 	}
 	warnings, err := publish.Check(ctx, source, files)
 	s.Warnings = slices.Concat(s.Warnings, warnings)
-	if _, incomplete := errors.AsType[*publish.IncompleteError](err); incomplete {
+	return s.noteRefusal(err)
+}
+
+// checkArtifact checks what can be known of an artifact's files without downloading it, and closes it.
+func (s *surveyor) checkArtifact(ctx context.Context, artifact *publish.ImageSource) error {
+	defer artifact.Close()
+	if s.md.Status.Digest != "" {
+		return nil
+	}
+	return s.noteRefusal(artifact.CheckNamedFiles(ctx))
+}
+
+// noteRefusal adds the result of a check to Refusals, or returns it if the check could not be made.
+func (s *surveyor) noteRefusal(err error) error {
+	_, incomplete := errors.AsType[*publish.IncompleteError](err)
+	if _, hasLogins := errors.AsType[*publish.LoginError](err); incomplete || hasLogins {
 		s.Refusals = append(s.Refusals, WithAdvice(err))
 		return nil
 	}

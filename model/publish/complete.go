@@ -2,15 +2,12 @@ package publish
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"sync"
-
-	"golang.org/x/sync/errgroup"
+	"unicode"
 
 	"github.com/shoal-project/shoal/internal/weights"
 	"github.com/shoal-project/shoal/model"
@@ -42,19 +39,31 @@ const (
 	// maxIndex is the largest index of shards that is read, in bytes. The index of a model with a
 	// trillion parameters has 10 MB.
 	maxIndex = 64 << 20
+	// maxIndexes and maxIndexBytes limit all indexes of a model together.
+	maxIndexes, maxIndexBytes = 1000, 256 << 20
 	// parallelChecks hides the round trips to a remote source. Each needs at most 1 MiB.
 	parallelChecks = 8
 	// maxProblems bounds memory, and maxCheckWarnings what the user has to read.
 	maxProblems      = 10_000
 	maxCheckWarnings = 5
+	// maxName is how much of a name a problem or a warning shows, in bytes.
+	maxName = 300
 )
 
 // Check looks for signs that parts of a model are missing: gaps in shards, git-lfs pointers,
-// unfinished downloads, and weights that are shorter than their header says. It reads only small
-// files and headers. files are those that source has listed.
+// unfinished downloads, and weights that are text or shorter than their header says. It reads only
+// small files and headers. files are those that source has listed.
 //
-// The error is an *IncompleteError or an error of the source. Warnings are returned in both cases.
+// It calls CheckLogins first. The error is a *LoginError, an *IncompleteError or an error of the
+// source. Warnings are returned with it.
 func Check(ctx context.Context, source Source, files []model.File) (warnings []string, err error) {
+	if err := CheckLogins(ctx, source, files); err != nil {
+		return nil, err
+	}
+	return checkComplete(ctx, source, files)
+}
+
+func checkComplete(ctx context.Context, source Source, files []model.File) (warnings []string, err error) {
 	c := &checker{source: source, splits: map[int][]string{}}
 	if err = c.checkNames(files); err == nil {
 		err = c.checkShards(ctx, files)
@@ -79,11 +88,26 @@ type findings struct {
 	moreWarnings       int
 }
 
+// sentence is fmt.Sprintf for names from a model. They are cut, and cannot steer a terminal.
+func sentence(format string, args []any) string {
+	for i, arg := range args {
+		if name, ok := arg.(string); ok && len(name) > maxName {
+			args[i] = strings.ToValidUTF8(name[:maxName/2]+"..."+name[len(name)-maxName/2:], "")
+		}
+	}
+	return strings.Map(func(r rune) rune {
+		if !unicode.IsGraphic(r) {
+			return '?'
+		}
+		return r
+	}, fmt.Sprintf(format, args...))
+}
+
 func (f *findings) refuse(format string, args ...any) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if len(f.problems) < maxProblems {
-		f.problems = append(f.problems, fmt.Sprintf(format, args...))
+		f.problems = append(f.problems, sentence(format, args))
 	}
 }
 
@@ -91,7 +115,7 @@ func (f *findings) refuse(format string, args ...any) {
 func (f *findings) warn(format string, args ...any) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.warnings = append(f.warnings, fmt.Sprintf(format, args...))
+	f.warnings = append(f.warnings, sentence(format, args))
 	slices.Sort(f.warnings)
 	if len(f.warnings) > maxCheckWarnings {
 		f.warnings = f.warnings[:maxCheckWarnings]
@@ -125,12 +149,18 @@ func (c *checker) checkNames(files []model.File) (err error) {
 // checkShards reads the indexes one after another, because they can be large.
 func (c *checker) checkShards(ctx context.Context, files []model.File) error {
 	shards := newShardCheck(&c.findings, files)
-	for _, f := range files {
+	indexes := slices.DeleteFunc(slices.Clone(files), func(f model.File) bool { return !isIndex(f.Path) })
+	slices.SortFunc(indexes, func(a, b model.File) int { return strings.Compare(a.Path, b.Path) })
+	var total int64
+	for i, f := range indexes {
 		switch {
-		case !isIndex(f.Path):
 		case f.Size > maxIndex:
 			c.warn("%s is not checked, because it has more than %d MiB", f.Path, maxIndex>>20)
+		case i >= maxIndexes || total+f.Size > maxIndexBytes:
+			c.warn("%s is not checked, because only %d indexes of %d MiB together are",
+				f.Path, maxIndexes, maxIndexBytes>>20)
 		default:
+			total += f.Size
 			text, isPointer, err := c.readSmall(ctx, f)
 			if err != nil {
 				return err
@@ -152,19 +182,13 @@ func mayBePointer(f model.File) bool { return f.Size >= minPointer && f.Size <= 
 
 // checkContents opens each file at most once, because model hubs limit the rate of requests.
 func (c *checker) checkContents(ctx context.Context, files []model.File) error {
-	group, groupCtx := errgroup.WithContext(ctx)
-	group.SetLimit(parallelChecks)
-	if s, ok := c.source.(interface{ Sequential() bool }); ok && s.Sequential() {
-		group.SetLimit(1)
-		files = slices.Clone(files)
-		slices.SortFunc(files, func(a, b model.File) int { return cmp.Compare(a.Path, b.Path) })
-	}
+	var toRead []model.File
 	for _, f := range files {
-		if groupCtx.Err() == nil && (weights.HasHeader(f.Path) || mayBePointer(f) && !isIndex(f.Path)) {
-			group.Go(func() error { return c.checkContent(groupCtx, f) })
+		if weights.HasSigns(f.Path, f.Size) || mayBePointer(f) && !isIndex(f.Path) {
+			toRead = append(toRead, f)
 		}
 	}
-	if err := cmp.Or(group.Wait(), ctx.Err()); err != nil {
+	if err := checkEach(ctx, c.source, toRead, c.checkContent); err != nil {
 		return err
 	}
 	for parts, found := range c.splits {
@@ -181,6 +205,9 @@ func (c *checker) checkContent(ctx context.Context, f model.File) error {
 	switch {
 	case err != nil:
 		return err
+	case h.Text:
+		c.refuse("%s is text, not weights: it may be a web page or an error that a download has saved; "+
+			"download the file again", f.Path)
 	case f.Size < h.MinSize:
 		c.refuse("%s is cut off: it has %d bytes, but its header says at least %d; download it again",
 			f.Path, f.Size, h.MinSize)
@@ -222,14 +249,8 @@ func (c *checker) readHeader(ctx context.Context, f model.File) (weights.Header,
 
 // readSmall reads a whole file, and refuses it if it is a git-lfs pointer.
 func (c *checker) readSmall(ctx context.Context, f model.File) (text []byte, isPointer bool, err error) {
-	r, err := openForCheck(ctx, c.source, f.Path)
-	if err != nil {
+	if text, err = readWhole(ctx, c.source, f); err != nil {
 		return nil, false, err
-	}
-	defer r.Close()
-	text = make([]byte, max(f.Size, 0))
-	if _, err := io.ReadFull(r, text); err != nil {
-		return nil, false, fmt.Errorf("read %q: %w", f.Path, err)
 	}
 	if isPointer = bytes.HasPrefix(text, []byte(pointerVersion)); isPointer {
 		c.refuse("%s is a git-lfs pointer, not the file: run `git lfs pull`", f.Path)

@@ -4,12 +4,14 @@ import (
 	"archive/tar"
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"path"
+	"strings"
 
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -30,11 +32,18 @@ func (a *ImageSource) addRawLayer(ctx context.Context, l *imageLayer) error {
 	return a.addFile(l.Path, imageFile{layer: l, size: l.Size, sum: l.Digest, executable: program})
 }
 
+// admit returns an error if the image has too many or too long names.
+func (a *ImageSource) admit(name string) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.choice.Admit(name)
+}
+
 // addFolder notes a folder for Warnings.
 func (a *ImageSource) addFolder(name string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.folders++; a.folders < maxFiles && model.CheckPath(name) == nil {
+	if model.CheckPath(name) == nil {
 		a.choice.AddFolder(name)
 	}
 }
@@ -100,6 +109,7 @@ func (a *ImageSource) scanLayer(ctx context.Context, l *imageLayer) error {
 		return err
 	}
 	defer closePlain()
+	plain = a.growth.meter(plain)
 	counted := &countingReader{r: plain}
 	buf := make([]byte, copyBuffer)
 	if err := a.scanTar(l, counted, buf); err != nil {
@@ -126,7 +136,11 @@ func (a *ImageSource) scanTar(l *imageLayer, r *countingReader, buf []byte) erro
 		if err != nil {
 			return fmt.Errorf("tar: %w", err)
 		}
-		name := path.Clean(l.PathInImage(h.Name))
+		// The name can be a part of a header of 1 MiB, which it would keep in memory.
+		name := strings.Clone(path.Clean(l.PathInImage(h.Name)))
+		if err := cmp.Or(a.admit(name), a.growth.addFile(h)); err != nil {
+			return err
+		}
 		switch h.Typeflag {
 		case tar.TypeXGlobalHeader:
 		case tar.TypeDir:
@@ -134,7 +148,7 @@ func (a *ImageSource) scanTar(l *imageLayer, r *countingReader, buf []byte) erro
 		case tar.TypeReg:
 			f := imageFile{layer: l, offset: r.n, size: h.Size}
 			if err := a.scanFile(&f, h, archive, buf); err != nil {
-				return fmt.Errorf("%q: %w", h.Name, err)
+				return fmt.Errorf("%q: %w", name, err)
 			}
 			if err := a.addFile(name, f); err != nil {
 				return err
@@ -143,7 +157,7 @@ func (a *ImageSource) scanTar(l *imageLayer, r *countingReader, buf []byte) erro
 			if a.choice.OfTool(name) {
 				continue
 			}
-			return fmt.Errorf("%q is a link or a special file: replace it by a copy of the file, and push the image again", h.Name)
+			return fmt.Errorf("%q is a link or a special file: replace it by a copy of the file, and push the image again", name)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"sync"
 
@@ -23,11 +24,13 @@ import (
 // List reads them to verify the layers and to compute the files' checksums, and Pack reads them
 // again.
 type ImageSource struct {
-	from     ImageReader
-	revision digest.Digest
-	image    *ordinary.Image
-	rules    model.Rules
-	windows  *semaphore.Weighted // memory of the decompressors of List
+	from      ImageReader
+	revision  digest.Digest
+	image     *ordinary.Image
+	rules     model.Rules
+	windows   *semaphore.Weighted // memory of the decompressors of List
+	growth    *growth             // of the tars of List
+	wasPacked bool
 
 	mu          sync.Mutex
 	files       map[string]imageFile
@@ -35,7 +38,6 @@ type ImageSource struct {
 	idleCursors map[digest.Digest]*cursor // by compressed layer
 	choice      *choice.Choice
 	toolFiles   []string // left out
-	folders     int      // how many List has seen
 	compressed  bool     // List has found a compressed layer
 }
 
@@ -151,10 +153,27 @@ func isCompressed(l ordinary.Layer) bool {
 // Close closes the layers that are still open.
 func (a *ImageSource) Close() { a.closeIdleCursors(0) }
 
+// AllowAnyGrowth lets the layers decompress to any size. It is for an image that was packed before,
+// perhaps by a release without that limit.
+func (a *ImageSource) AllowAnyGrowth() { a.wasPacked = true }
+
+// tarBytes returns the size of the layers that are tars.
+func (a *ImageSource) tarBytes() (sum int64) {
+	for _, l := range a.image.Layers {
+		if l.Encoding != ordinary.Raw {
+			sum += l.Size
+		}
+	}
+	return sum
+}
+
 // List implements Source.
 func (a *ImageSource) List(ctx context.Context) ([]model.File, error) {
 	a.files, a.memoryUsed = map[string]imageFile{}, 0
-	a.choice, a.toolFiles, a.folders = choice.ForImage(a.rules), nil, 0
+	a.choice, a.toolFiles, a.growth = choice.ForImage(a.rules), nil, newGrowth(a.tarBytes())
+	if a.wasPacked {
+		a.growth.limit = math.MaxInt64
+	}
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(parallelOr(0))
 	for _, l := range a.image.Layers {
@@ -181,6 +200,20 @@ func (a *ImageSource) List(ctx context.Context) ([]model.File, error) {
 		})
 	}
 	return files, nil
+}
+
+// CheckNamedFiles is CheckLogins for the layers that are single files. It reads no tars, and replaces
+// the result of the last List.
+func (a *ImageSource) CheckNamedFiles(ctx context.Context) error {
+	a.files = map[string]imageFile{}
+	var files []model.File
+	for _, l := range a.image.Layers {
+		if l.Encoding == ordinary.Raw && !a.choice.OfTool(l.Path) {
+			a.files[l.Path] = imageFile{layer: &imageLayer{Layer: l}, size: l.Size}
+			files = append(files, model.File{Path: l.Path, Size: l.Size})
+		}
+	}
+	return CheckLogins(ctx, a, files)
 }
 
 // Warnings says what the files of the last List lack, compared with the image.

@@ -11,6 +11,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/content"
 
+	"github.com/shoal-project/shoal/internal/jsonlimit"
 	"github.com/shoal-project/shoal/internal/modelfacts"
 	"github.com/shoal-project/shoal/model"
 )
@@ -111,7 +112,8 @@ func (d *destination) keptModelPack(ctx context.Context, modelPack model.Documen
 		return kept, false, fmt.Errorf("read the tag %s: %w", tag.tag, err)
 	}
 	var tagged, wanted ocispec.Manifest
-	if json.Unmarshal(kept.Raw, &tagged) != nil || json.Unmarshal(modelPack.Raw, &wanted) != nil {
+	if jsonlimit.Unmarshal(kept.Raw, &tagged, jsonlimit.InManifest) != nil ||
+		json.Unmarshal(modelPack.Raw, &wanted) != nil {
 		return kept, false, nil
 	}
 	sameLayer := func(a, b ocispec.Descriptor) bool { return a.Digest == b.Digest }

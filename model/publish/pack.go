@@ -60,6 +60,7 @@ type PackConfig struct {
 	// reused layer keeps the checksums of the source that it was first packed from.
 	Repeatable bool
 	// Expect is the digest that the image must have, or "". Any other one is a *DigestError.
+	// Logins are packed only if this image holds them.
 	Expect digest.Digest
 	// KeepTag returns a *TagError if Tag names other content. If it names a model with the same
 	// files, that image is the result, unless Expect asks for another one.
@@ -108,7 +109,8 @@ type packer struct {
 	size         int64          // of all layers, in bytes
 	previous     []string       // see PackConfig
 	inRepository *repositoryLayers
-	tagLooksSame bool // the tag is kept, and its files have the same paths and sizes
+	tagLooksSame bool        // the tag is kept, and its files have the same paths and sizes
+	logins       *LoginError // those of the source, if the expected image may hold them already
 
 	reused      []bool       // by layer
 	read, sent  atomic.Int64 // bytes
@@ -121,7 +123,8 @@ type packer struct {
 // interrupted, the next call resumes the uploads.
 //
 // The error is that of the source (a file that changed while it was packed, a wrong checksum), that
-// of the registry, or a *model.PathError for a file that cannot be in an image.
+// of the registry, a *LoginError, an *IncompleteError, or a *model.PathError for a file that cannot
+// be in an image.
 func Pack(ctx context.Context, cfg PackConfig) (*PackResult, error) {
 	if cfg.Source == nil || cfg.Target == nil || cfg.Tag == "" {
 		return nil, errors.New("pack: source, target and tag are needed")
@@ -153,6 +156,11 @@ func (p *packer) packModel(ctx context.Context, cfg PackConfig) (*PackResult, er
 	if err := p.readRepository(ctx, cfg.Tag); err != nil {
 		return nil, err
 	}
+	if p.logins != nil {
+		if err := p.checkExpected(ctx, cfg); err != nil {
+			return nil, err
+		}
+	}
 	if cfg.KeepTag { // most other content shows before anything is sent
 		// Some registries deny reading a repository until the first upload has created it.
 		same, err := CheckTag(ctx, p.target, cfg.Tag, "", slices.Concat(p.groups...))
@@ -161,13 +169,9 @@ func (p *packer) packModel(ctx context.Context, cfg PackConfig) (*PackResult, er
 		}
 		p.tagLooksSame = same != nil
 	}
-	parallel := parallelOr(cfg.Parallel)
-	if s, ok := p.source.(interface{ Sequential() bool }); ok && s.Sequential() {
-		parallel = 1
-	}
 	var result *PackResult
 	err := p.dest.writeImage(ctx, imageParts{
-		tag: cfg.Tag, count: len(p.layers), parallel: parallel, missingBytes: p.missingBytes,
+		tag: cfg.Tag, count: len(p.layers), parallel: p.parallel(cfg), missingBytes: p.missingBytes,
 		send: func(ctx context.Context, i int) ([]ocispec.Descriptor, error) {
 			layer, err := p.packLayer(ctx, i)
 			if err != nil {
@@ -194,6 +198,14 @@ func (p *packer) packModel(ctx context.Context, cfg PackConfig) (*PackResult, er
 	}
 	result.BytesRead, result.BytesSent = p.read.Load(), p.sent.Load()+p.dest.written.Load()
 	return result, nil
+}
+
+// parallel returns the number of layers that are read at once.
+func (p *packer) parallel(cfg PackConfig) int {
+	if isSequential(p.source) {
+		return 1
+	}
+	return parallelOr(cfg.Parallel)
 }
 
 // finishImage makes an image of the layers, which the registry has.
@@ -230,9 +242,13 @@ func (p *packer) planLayers(ctx context.Context, cfg PackConfig) (err error) {
 			return fmt.Errorf("list the source: %w", err)
 		}
 	}
+	err = CheckLogins(ctx, p.source, files)
+	if found, ok := errors.AsType[*LoginError](err); ok && cfg.Expect != "" {
+		p.logins, err = found, nil
+	}
 	var doubts []string
-	if !cfg.AllowIncomplete {
-		doubts, err = Check(ctx, p.source, files)
+	if err == nil && !cfg.AllowIncomplete {
+		doubts, err = checkComplete(ctx, p.source, files)
 	}
 	for _, text := range slices.Concat(SourceWarnings(p.source), doubts) {
 		p.dest.warn(text)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"strings"
 
 	"github.com/opencontainers/go-digest"
 
@@ -21,8 +22,8 @@ const maxFiles = model.MaxTable / 128
 
 // parseLayerTar reads the tar of a layer and returns its files with their digests. The error is
 // errOtherTar if a header or the padding differs from what Shoal writes.
-func parseLayerTar(r io.Reader) (model.Layer, error) {
-	skeleton := &skeletonHash{r: r, sum: sha256.New()}
+func parseLayerTar(r io.Reader, limit *growth) (model.Layer, error) {
+	skeleton := &skeletonHash{r: limit.meter(r), sum: sha256.New()}
 	archive := tar.NewReader(skeleton)
 	var files []model.File
 	var sums []digest.Digest
@@ -39,12 +40,18 @@ func parseLayerTar(r io.Reader) (model.Layer, error) {
 		if len(files) == maxFiles {
 			return model.Layer{}, fmt.Errorf("%w (it has more than %d files)", errOtherTar, maxFiles)
 		}
+		if err := model.CheckPath(h.Name); err != nil {
+			return model.Layer{}, fmt.Errorf("%w (%w)", errOtherTar, err)
+		}
+		if err := limit.addFile(h); err != nil {
+			return model.Layer{}, err
+		}
 		skeleton.on = false
 		sum := digest.SHA256.Digester()
 		if err := copyExactly(sum.Hash(), archive, h.Size, buf); err != nil {
 			return model.Layer{}, err
 		}
-		files = append(files, model.File{Path: h.Name, Size: h.Size, Executable: h.Mode&0o111 != 0})
+		files = append(files, model.File{Path: strings.Clone(h.Name), Size: h.Size, Executable: h.Mode&0o111 != 0})
 		sums = append(sums, sum.Digest())
 	}
 	if _, err := io.CopyBuffer(io.Discard, struct{ io.Reader }{skeleton}, buf); err != nil {

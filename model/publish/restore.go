@@ -3,7 +3,6 @@ package publish
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"hash"
@@ -15,6 +14,7 @@ import (
 	"oras.land/oras-go/v2/content"
 	"oras.land/oras-go/v2/errdef"
 
+	"github.com/shoal-project/shoal/internal/jsonlimit"
 	"github.com/shoal-project/shoal/internal/upload"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/ordinary"
@@ -98,7 +98,7 @@ func fetchJSON(ctx context.Context, from ImageReader, desc ocispec.Descriptor, i
 	if err != nil {
 		return err
 	}
-	return json.Unmarshal(raw, into)
+	return jsonlimit.Unmarshal(raw, into, jsonlimit.InManifest)
 }
 
 // restoreLayer copies layer i and returns its description. original is its digest before compression. If the target
@@ -170,7 +170,7 @@ func (s *restoredStream) openLayer(ctx context.Context, encoding ordinary.Encodi
 	var tar *io.PipeReader
 	tar, s.toParser = io.Pipe()
 	s.parsing.Go(func() (err error) {
-		s.layer, err = parseLayerTar(tar)
+		s.layer, err = parseLayerTar(tar, newGrowth(desc.Size))
 		tar.CloseWithError(err)
 		return err
 	})

@@ -14,12 +14,17 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/shoal-project/shoal/internal/jsonlimit"
 	"github.com/shoal-project/shoal/internal/weights"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/choice"
 )
 
 // maxShards is the highest number of files in a series. Names that claim more do not count as shards.
 const maxShards = 100_000
+
+// maxIndexItems limits the lists in the metadata of an index. Most indexes have none.
+const maxIndexItems = 1_000_000
 
 var (
 	// shardName matches model-00001-of-000163.safetensors, model-1-of-61.safetensors and
@@ -68,15 +73,12 @@ func newShardCheck(found *findings, files []model.File) *shardCheck {
 	c := &shardCheck{
 		findings: found, there: make(map[string]bool, len(files)), missing: map[string]string{},
 		needed: map[string]bool{}, indexed: map[string]bool{},
-		weightsIn: map[string]bool{}, weightsBelow: map[string]bool{},
+		weightsIn: map[string]bool{}, weightsBelow: foldersAboveWeights(files),
 	}
 	for _, f := range files {
 		c.there[f.Path] = true
 		if weights.Likely(f.Path, f.Size) {
 			c.weightsIn[path.Dir(f.Path)] = true
-			for dir := path.Dir(f.Path); !c.weightsBelow[dir]; dir = path.Dir(dir) {
-				c.weightsBelow[dir] = true
-			}
 		}
 	}
 	return c
@@ -131,7 +133,7 @@ func parseIndex(text []byte) ([]string, error) {
 		WeightMap fileSet `json:"weight_map"`
 	}
 	text = bytes.TrimPrefix(text, []byte("\ufeff"))
-	if err := json.Unmarshal(text, &index); err != nil {
+	if err := jsonlimit.Unmarshal(text, &index, maxIndexItems); err != nil {
 		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok && syntax.Offset >= int64(len(text)) {
 			err = io.ErrUnexpectedEOF
 		}
@@ -155,6 +157,9 @@ func (s *fileSet) UnmarshalJSON(object []byte) error {
 		_, err := d.Token()
 		if err = cmp.Or(err, d.Decode(&file)); err != nil {
 			return err
+		}
+		if len(file) > choice.MaxName {
+			return fmt.Errorf("it has a name of more than %d bytes", choice.MaxName)
 		}
 		if (*s)[file] = true; len(*s) > maxShards {
 			return fmt.Errorf("it names more than %d files", maxShards)

@@ -1,10 +1,14 @@
 package publish
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"io"
+	"slices"
 
 	"github.com/opencontainers/go-digest"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/internal/weights"
 	"github.com/shoal-project/shoal/model"
@@ -28,6 +32,11 @@ type ChecksumKeeper interface {
 	KeepChecksums(sums map[string]digest.Digest)
 }
 
+// originSource is a Source that knows more about the place of a file than its path in the model.
+type originSource interface {
+	Origins(path string) []string
+}
+
 // headOpener is a Source that can open a file without reading ahead.
 type headOpener interface {
 	OpenHead(ctx context.Context, path string) (io.ReadCloser, error)
@@ -44,6 +53,43 @@ func openForCheck(ctx context.Context, source Source, path string) (io.ReadClose
 		return s.OpenHead(ctx, path)
 	}
 	return source.Open(ctx, path, 0)
+}
+
+// isSequential reports whether the files should be read one after another, in the order of their paths.
+func isSequential(source Source) bool {
+	s, ok := source.(interface{ Sequential() bool })
+	return ok && s.Sequential()
+}
+
+// checkEach calls check for the files, several at once if the source allows it.
+func checkEach(ctx context.Context, source Source, files []model.File, check func(context.Context, model.File) error) error {
+	group, groupCtx := errgroup.WithContext(ctx)
+	group.SetLimit(parallelChecks)
+	if isSequential(source) {
+		group.SetLimit(1)
+		files = slices.Clone(files)
+		slices.SortFunc(files, func(a, b model.File) int { return cmp.Compare(a.Path, b.Path) })
+	}
+	for _, f := range files {
+		if groupCtx.Err() == nil {
+			group.Go(func() error { return check(groupCtx, f) })
+		}
+	}
+	return cmp.Or(group.Wait(), ctx.Err())
+}
+
+// readWhole reads a file for a check. The caller limits its size.
+func readWhole(ctx context.Context, source Source, f model.File) ([]byte, error) {
+	r, err := openForCheck(ctx, source, f.Path)
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	content := make([]byte, max(f.Size, 0))
+	if _, err := io.ReadFull(r, content); err != nil {
+		return nil, fmt.Errorf("read %q: %w", f.Path, err)
+	}
+	return content, nil
 }
 
 // SourceWarnings returns what the last List of source has noticed, for example a pattern that

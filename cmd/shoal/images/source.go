@@ -43,7 +43,8 @@ cloud's SDK finds, or anonymously.
 
 A folder can be a download, a git clone, or a model in the cache of Hugging Face's client. Files that tools need only for
 themselves, such as .git and .cache, are left out. The command refuses incomplete models: with missing or cut-off weights,
-with git-lfs pointers instead of files, or with a download that is still running.`
+with git-lfs pointers instead of files, or with a download that is still running. It also refuses a source with
+logins, such as the token of a hub, a private key, or the credentials of Docker or a cloud.`
 
 // sourceFlags say how a source is read, and which of its files are packed.
 type sourceFlags struct {

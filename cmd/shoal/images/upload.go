@@ -34,7 +34,7 @@ func (u *Uploader) Choice() (files source.Globs, allowIncomplete bool) {
 	return u.from.files, u.incomplete
 }
 
-// Check returns an error if a source cannot be read, or is incomplete.
+// Check returns an error if a source cannot be read, holds logins, or is incomplete.
 func (u *Uploader) Check(cmd *cobra.Command, name string) error {
 	t, end := startDisplay(cmd, "uploading")
 	defer end()
@@ -43,13 +43,17 @@ func (u *Uploader) Check(cmd *cobra.Command, name string) error {
 		return err
 	}
 	defer src.close()
-	if src.files == nil || u.incomplete {
+	if src.files == nil {
 		return nil
 	}
 	files, err := src.files.List(cmd.Context())
-	if err == nil {
-		_, err = publish.Check(cmd.Context(), src.files, files)
+	switch {
+	case err != nil:
+		return err
+	case u.incomplete:
+		return publish.CheckLogins(cmd.Context(), src.files, files)
 	}
+	_, err = publish.Check(cmd.Context(), src.files, files)
 	if _, ok := errors.AsType[*publish.IncompleteError](err); ok {
 		return fmt.Errorf("%w\nto upload it nevertheless, add --allow-incomplete", err)
 	}

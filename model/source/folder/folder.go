@@ -13,6 +13,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -41,7 +42,8 @@ type Config struct {
 // links are followed if they stay in the folder, or lead from a snapshot in Hugging Face's cache to
 // a file of that cache.
 type Source struct {
-	root string // absolute, without links
+	root  string // absolute, without links
+	named string // what the user has named: absolute, with its links
 	// single is set if the model is one file: its name in the model, and its absolute path in root.
 	single    struct{ name, abs string }
 	within    string
@@ -94,6 +96,7 @@ func (s *Source) findRoot(name string) error {
 	if err != nil {
 		return err
 	}
+	s.named = abs
 	target, err := filepath.EvalSymlinks(abs)
 	if err != nil {
 		return err
@@ -122,6 +125,20 @@ func (s *Source) allows(abs string) bool {
 
 // String names the folder.
 func (s *Source) String() string { return "directory " + s.root }
+
+// Origins returns the absolute paths of a listed file, before and after links, for
+// publish.CheckLogins.
+func (s *Source) Origins(name string) []string {
+	s.mu.Lock()
+	at := s.listed[name]
+	s.mu.Unlock()
+	named := s.named
+	if s.single.name == "" {
+		named = filepath.Join(named, name)
+	}
+	target := filepath.Join(at.base, at.name)
+	return slices.Compact([]string{filepath.ToSlash(named), filepath.ToSlash(target)})
+}
 
 // BytesRead returns how many bytes were read so far from the results of Open.
 func (s *Source) BytesRead() int64 { return s.bytesRead.Load() }
