@@ -15,8 +15,6 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/internal/stream"
-	"github.com/shoal-project/shoal/mirror/internal/manifests"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 )
 
@@ -61,16 +59,11 @@ func (m *Mirror) list(ctx context.Context, repo Repository, path, query, accept 
 	if query != "" {
 		path += "?" + query
 	}
-	resp, err := up.Quick.Request(ctx, repo, http.MethodGet, path, http.Header{"Accept": {accept}})
+	content, header, err := up.Quick.List(ctx, repo, path, accept)
 	if err != nil {
 		return nil, nil, m.failures.Add(key, err, time.Now())
 	}
-	defer resp.Body.Close()
-	content, err := stream.ReadAll(resp.Body, manifests.MaxManifest)
-	if err != nil {
-		return nil, nil, registries.WrapError(repo, fmt.Errorf("%s: %w", path, err))
-	}
-	return content, resp.Header, nil
+	return content, header, nil
 }
 
 func (m *Mirror) serveReferrers(w http.ResponseWriter, r *http.Request, repo Repository, target pullapi.Target) error {

@@ -74,14 +74,15 @@ func TestPrefetchGrantsNothing(t *testing.T) {
 
 	request := requestFor(layer, size, size)
 	request.Login = prefetch.Login(login)
-	if status, body := r.prefetch(controller, request); status != http.StatusNoContent || r.upstream.Sent(layer) != size {
+	refusals := r.upstream.Sent(layer) // their bodies
+	if status, body := r.prefetch(controller, request); status != http.StatusNoContent || r.upstream.Sent(layer) != refusals+size {
 		t.Fatalf("%d %s; the registry has sent %d bytes", status, body, r.upstream.Sent(layer))
 	}
 	if got := r.get(blobPath(layer), asHeader, "cluster/one/node/n1"); got.status != http.StatusForbidden {
 		t.Errorf("a node reads a layer of no image: %d", got.status)
 	}
 	tracker.reply(wire.DesiredReply{Models: []wire.DesiredModel{{Name: "m", Cluster: "one", Reference: "reg.example.com/" + repoName + ":v1", Login: &login}}})
-	if got := r.get(blobPath(layer), asHeader, "cluster/one/node/n1"); !bytes.Equal(got.body, content) || r.upstream.Sent(layer) != size {
+	if got := r.get(blobPath(layer), asHeader, "cluster/one/node/n1"); !bytes.Equal(got.body, content) || r.upstream.Sent(layer) != refusals+size {
 		t.Errorf("with the image: %d; the registry has sent %d bytes of %d", got.status, r.upstream.Sent(layer), size)
 	}
 }

@@ -119,7 +119,7 @@ func (t *task) followTag(ctx context.Context, stop context.CancelCauseFunc) {
 			continue
 		}
 		before := t.currentImage().digest()
-		now, err := t.lookUpTag(ctx)
+		now, err := t.lookUpTag(ctx, before)
 		if t.pinnedDigest() != "" {
 			t.followVerdict(ctx, err)
 		} else if err == nil && now != before {
@@ -130,15 +130,14 @@ func (t *task) followTag(ctx context.Context, stop context.CancelCauseFunc) {
 	}
 }
 
-func (t *task) lookUpTag(ctx context.Context) (digest.Digest, error) {
+func (t *task) lookUpTag(ctx context.Context, known digest.Digest) (digest.Digest, error) {
 	repos, tag, err := t.peer.cfg.Registries.Open(t.model.Reference, nil)
 	if err != nil {
 		return "", err
 	}
 	defer repos.Close()
 	return transfer.AskUntilAnswered(ctx, repos, func(r *registry.Repository) (digest.Digest, error) {
-		desc, err := r.Resolve(ctx, tag)
-		return desc.Digest, err
+		return r.CurrentDigest(ctx, tag, known)
 	})
 }
 

@@ -9,7 +9,6 @@ import (
 	"net/http"
 
 	"github.com/opencontainers/go-digest"
-	"oras.land/oras-go/v2/registry/remote/errcode"
 
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/registry"
@@ -89,27 +88,22 @@ func ClientBlob(ctx context.Context, r *registry.Repository, d digest.Digest, au
 		return BlobState{}, explain(r, "look up "+d.String(), err)
 	}
 	defer resp.Body.Close()
-	return blobState(r, resp)
+	if resp.ContentLength < 0 {
+		return BlobState{}, fmt.Errorf("the mirror %s does not tell the size of %s", r.Reference.Registry, d)
+	}
+	return BlobState{Size: resp.ContentLength, Confirmed: isConfirmed(resp.Header)}, nil
 }
 
 // ConfirmBlob asks for the state of a blob. wait is the same as for ClientBlob.
 func ConfirmBlob(ctx context.Context, r *registry.Repository, d digest.Digest, wait bool) (BlobState, error) {
-	resp, err := r.Request(ctx, http.MethodHead, "blobs/"+d.String(), confirmHeader(wait))
-	if _, refused := errors.AsType[*errcode.ErrorResponse](err); refused {
-		// The answer to a HEAD request has no body. The answer to a GET request says why the registry refuses.
-		if resp, err = r.Request(ctx, http.MethodGet, "blobs/"+d.String(), registry.FirstByte()); err == nil {
-			resp.Body.Close()
-			if size := registry.SizeOfBlob(resp); size >= 0 && !r.IsMirror() {
-				return BlobState{Size: size, Confirmed: true}, nil
-			}
-			err = errors.New("HEAD and GET disagree whether it is there")
-		}
+	info, err := r.StatBlob(ctx, d, confirmHeader(wait))
+	if err == nil && info.Head == nil && r.IsMirror() { // a mirror confirms a blob only in its answer to HEAD
+		err = r.Explain("look up "+d.String(), errors.New("HEAD and GET disagree whether it is there"))
 	}
 	if err != nil {
-		return BlobState{}, explain(r, "look up "+d.String(), err)
+		return BlobState{}, err
 	}
-	defer resp.Body.Close()
-	return blobState(r, resp)
+	return BlobState{Size: info.Size, Confirmed: isConfirmed(info.Head)}, nil
 }
 
 func confirmHeader(wait bool) http.Header {
@@ -119,15 +113,12 @@ func confirmHeader(wait bool) http.Header {
 	return http.Header{}
 }
 
-// blobState reads the answer to a HEAD request for a blob. If the answer has no ConfirmHeader, the blob counts as
+// isConfirmed reads the answer to a HEAD request for a blob. If the answer has no ConfirmHeader, the blob counts as
 // confirmed. Old mirrors do not send the header. Neither do registries that are read without a mirror, and these are
 // trusted because somebody has configured them.
-func blobState(r *registry.Repository, resp *http.Response) (BlobState, error) {
-	if resp.ContentLength < 0 {
-		return BlobState{}, fmt.Errorf("registry %s, repository %s: it does not tell a blob's size", r.Reference.Registry, r.Reference.Repository)
-	}
-	value := resp.Header.Get(pullapi.ConfirmHeader)
-	return BlobState{Size: resp.ContentLength, Confirmed: value == "" || value == pullapi.Confirmed}, nil
+func isConfirmed(answer http.Header) bool {
+	value := answer.Get(pullapi.ConfirmHeader)
+	return value == "" || value == pullapi.Confirmed
 }
 
 // explain adds advice to an error. A challenge is no failure, and stays as it is.

@@ -2,18 +2,16 @@ package registry
 
 import (
 	"cmp"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"regexp"
 	"slices"
-	"syscall"
-	"time"
+	"strings"
 
+	"github.com/opencontainers/go-digest"
 	"oras.land/oras-go/v2/errdef"
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
@@ -51,15 +49,6 @@ var urlWithQuery = regexp.MustCompile(`(https?://[^\s"'?]+)\?[^\s"']*`)
 // gives everybody access to the object.
 func HideQueries(text string) string { return urlWithQuery.ReplaceAllString(text, "$1") }
 
-// withoutQueries is an error whose text has no queries of URLs.
-type withoutQueries struct{ error }
-
-// Error implements error.
-func (e withoutQueries) Error() string { return HideQueries(e.error.Error()) }
-
-// Unwrap returns the original error.
-func (e withoutQueries) Unwrap() error { return e.error }
-
 // Error implements error.
 func (e *Error) Error() string { return HideQueries(e.text()) }
 
@@ -75,7 +64,7 @@ func (e *Error) text() string {
 	switch message := e.message(); {
 	case e.name != "":
 		return fmt.Sprintf("%s: %s: %s", e.name, e.Op, cmp.Or(message, e.Err.Error()))
-	case e.help.Name != "" && e.Status == 0:
+	case e.help.Name != "" && e.Status == 0 && !wasAnswered(e.Err):
 		return fmt.Sprintf("%s does not answer: %s: %v", e.help.Name, e.help.NoAnswer, e.Err)
 	case e.help.Name != "" && message != "" && slices.Contains(explained, e.Status):
 		return e.help.Name + ": " + message
@@ -117,6 +106,8 @@ func (e *Error) advice() string {
 		return "the registry takes no layer of this size; raise its limit, " + splitAdvice
 	case errors.Is(e.Err, errUnknownUpload):
 		return "the registry lost the upload; some do so after every broken connection, so check the network and the timeouts of proxies"
+	case IsRefusal(e.Status) && RedirectedTo(e.Err) != "":
+		return RedirectAdvice(e.Err)
 	case e.Status == http.StatusUnauthorized:
 		return fmt.Sprintf("the registry needs a login, or refuses the one that was used; run `docker login %s`, or configure a pull secret", e.Registry)
 	case e.Status == http.StatusForbidden:
@@ -131,11 +122,29 @@ func (e *Error) advice() string {
 		return "the registry, or a proxy before it, takes no body of this size; raise its limit"
 	case e.Status >= 500:
 		return "the registry fails; look at its health and log, then try again"
+	case e.Status == http.StatusRequestedRangeNotSatisfiable && e.readBlob() != "":
+		return "the blob is shorter than the manifest says; if it is damaged, " + RepairAdvice(e.readBlob())
+	case e.BrokeOff() && e.readBlob() != "" && !e.mirror:
+		return brokenOffAdvice + "; if it always stops at the same byte, the blob is missing or cut short: " +
+			RepairAdvice(e.readBlob())
 	case e.Status == 0:
 		return ConnectionAdvice(e.Err, e.help)
 	default:
 		return fmt.Sprintf("refused with status %d", e.Status)
 	}
+}
+
+// BrokeOff reports whether the registry has begun its answer, and has ended it too early.
+func (e *Error) BrokeOff() bool {
+	return e.Status == 0 && wasAnswered(e.Err) && (errors.Is(e.Err, io.ErrUnexpectedEOF) || errors.Is(e.Err, errShortBody))
+}
+
+// readBlob returns the digest of the blob whose read has failed, or "" for other requests.
+func (e *Error) readBlob() digest.Digest {
+	if d, ok := strings.CutPrefix(e.Op, "read blob "); ok {
+		return digest.Digest(d)
+	}
+	return ""
 }
 
 // mirrorMessage returns the message in a mirror's answer. It says what is wrong, with which registry, and what to do.
@@ -161,46 +170,6 @@ func (e *Error) message() string {
 	return ""
 }
 
-// ConnectionAdvice says what to do about a request that got no answer.
-func ConnectionAdvice(err error, help Help) string {
-	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](err)
-	_, isUnknown := errors.AsType[x509.UnknownAuthorityError](err)
-	_, isOtherName := errors.AsType[x509.HostnameError](err)
-	_, isInternal := errors.AsType[*internalAddressError](err)
-	_, isLogin := errors.AsType[*LoginError](err)
-	dns, isDNS := errors.AsType[*net.DNSError](err)
-	switch {
-	case errors.Is(err, errdef.ErrInvalidReference):
-		return "a tag has at most 128 letters, digits, '_', '.' and '-'"
-	case errors.Is(err, http.ErrSchemeMismatch):
-		return "it speaks plain HTTP, not HTTPS" + quoteHelp("; where the network can be trusted: ", help.PlainHTTP)
-	case isInvalid && invalid.Reason == x509.Expired:
-		return fmt.Sprintf("its certificate has expired (%s), or this machine's clock is wrong; have the certificate renewed", invalid.Cert.NotAfter.Format(time.DateOnly))
-	case isUnknown:
-		return "this machine does not know who signed its certificate; name that authority's certificate in SSL_CERT_FILE" + quoteHelp(", or with ", help.CA)
-	case isOtherName:
-		return "its certificate is for another name; use the name that it has"
-	case isLogin:
-		return "its login cannot be read"
-	case isInternal:
-		return "it leads to an address inside this network; if that is right, configure the registry where it is read (mirror.upstreams)"
-	case isDNS && dns.IsNotFound:
-		return "there is no host of this name; check its spelling"
-	case errors.Is(err, syscall.ECONNREFUSED):
-		return "nothing listens there; check address and port, and that the registry runs"
-	case timedOut(err):
-		return "it does not answer in time; check the address, the network, and firewalls on the way"
-	}
-	return "no answer; check the address and the network"
-}
-
-func quoteHelp(before, help string) string {
-	if help == "" {
-		return ""
-	}
-	return before + help
-}
-
 // Explain wraps an error of the registry client in an *Error. It returns err as it is if the caller's own context has
 // ended.
 func (r *Repository) Explain(op string, err error) error {
@@ -223,22 +192,60 @@ func (r *Repository) Explain(op string, err error) error {
 // errWrongContent marks errors about the content of an answer. Asking again does not help.
 var errWrongContent = errors.New("wrong content")
 
+// contentError says what is wrong with the content of an answer.
+type contentError struct {
+	where string // the beginning of the text, or ""
+	cause error
+}
+
+// Error implements error.
+func (e *contentError) Error() string {
+	return HideQueries(fmt.Sprintf("%s%v: %v", e.where, errWrongContent, e.cause))
+}
+
+// Is makes it an errWrongContent.
+func (e *contentError) Is(target error) bool { return target == errWrongContent }
+
+// Unwrap returns the cause.
+func (e *contentError) Unwrap() error { return e.cause }
+
 // wrongContent returns an error that says what is wrong with the content of an answer.
 func (r *Repository) wrongContent(op string, err error) error {
-	return withoutQueries{fmt.Errorf("registry %s, repository %s: %s: %w: %w", r.Reference.Registry, r.Reference.Repository, op, errWrongContent, err)}
+	where := fmt.Sprintf("registry %s, repository %s", r.Reference.Registry, r.Reference.Repository)
+	return &contentError{cmp.Or(r.name, where) + ": " + op + ": ", err}
 }
+
+// Cause returns what went wrong in a request, without the names of registry and repository, and without the advice of
+// an *Error. It is for callers that describe the failure in their own words.
+func Cause(err error) error {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e.Err
+	}
+	if e, ok := errors.AsType[*contentError](err); ok {
+		return &contentError{cause: e.cause}
+	}
+	return err
+}
+
+// IsWrongContent reports whether err is about the content of an answer, and says what is wrong with it.
+func IsWrongContent(err error) bool { return errors.Is(err, errWrongContent) }
 
 // Reason returns the text of err for users who have no access to the region's mirrors: a mirror's message, without
 // the mirror's address. If no mirror was asked, it is the text of err.
 func Reason(err error) string {
-	var silent bool
+	var silent, brokenOff bool
 	for _, e := range registryErrors(err) {
 		if message := e.mirrorMessage(); message != "" {
 			return message
 		}
-		silent = silent || e.mirror && e.Status == 0
+		if e.mirror && e.Status == 0 {
+			silent, brokenOff = true, brokenOff || e.BrokeOff()
+		}
 	}
-	if silent {
+	switch {
+	case brokenOff:
+		return "the region's mirror begins to answer, and then stops"
+	case silent:
 		return "the region's mirror does not answer"
 	}
 	return err.Error()
@@ -267,7 +274,33 @@ const maxErrorBody = 8 << 10
 // ReadError returns the error that an answer describes (distribution-spec, "Error codes").
 func ReadError(resp *http.Response) error {
 	raw, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody)) // the status is enough
-	return withRetryAfter(parseError(resp, raw), resp.Header)
+	err := withRetryAfter(parseError(resp, raw), resp.Header)
+	if wasRedirected(resp) {
+		return &redirectedError{err, resp.Request.URL.Host}
+	}
+	return err
+}
+
+// wasRedirected reports whether an answer comes from outside the registry's API, after a redirect.
+func wasRedirected(resp *http.Response) bool {
+	return resp.Request.Response != nil && !strings.HasPrefix(resp.Request.URL.Path, "/v2/")
+}
+
+// redirectedError is the error of a server to which the registry has redirected, usually an object store.
+type redirectedError struct {
+	error
+	host string
+}
+
+// Unwrap returns the server's error.
+func (e *redirectedError) Unwrap() error { return e.error }
+
+// RedirectedTo returns host[:port] of the server that has sent err after a redirect, or "" if the registry has.
+func RedirectedTo(err error) string {
+	if e, ok := errors.AsType[*redirectedError](err); ok {
+		return e.host
+	}
+	return ""
 }
 
 func parseError(resp *http.Response, body []byte) error {

@@ -30,6 +30,7 @@ func TestReadManifest(t *testing.T) {
 	cut := func(w http.ResponseWriter) {
 		w.Header().Set("Content-Length", fmt.Sprint(len(raw)))
 		send(w, raw[:500])
+		http.NewResponseController(w).Flush()
 		panic(http.ErrAbortHandler)
 	}
 	for name, tc := range map[string]struct {
@@ -44,11 +45,11 @@ func TestReadManifest(t *testing.T) {
 			}
 			send(w, raw)
 		}, "", false},
-		"cut for ever":   {func(_ int64, w http.ResponseWriter) { cut(w) }, "no answer", true},
+		"cut for ever":   {func(_ int64, w http.ResponseWriter) { cut(w) }, "begins to answer", true},
 		"too short":      {func(_ int64, w http.ResponseWriter) { send(w, raw[1:]) }, "wrong content", false},
 		"too long":       {func(_ int64, w http.ResponseWriter) { send(w, append(raw, ' ')) }, "wrong content", false},
 		"other bytes":    {func(_ int64, w http.ResponseWriter) { send(w, bytes.Repeat([]byte("x"), 1000)) }, "wrong content", false},
-		"another type":   {func(_ int64, w http.ResponseWriter) { w.Header().Set("Content-Type", "text/html"); w.Write(raw) }, "wrong content", false},
+		"another type":   {func(_ int64, w http.ResponseWriter) { w.Header().Set("Content-Type", "text/html"); w.Write(raw) }, "", false},
 		"not there":      {func(_ int64, w http.ResponseWriter) { w.WriteHeader(http.StatusNotFound) }, "not found", false},
 		"not for anyone": {func(_ int64, w http.ResponseWriter) { w.WriteHeader(http.StatusForbidden) }, "ask for the right", false},
 	} {
@@ -68,7 +69,7 @@ func TestReadManifest(t *testing.T) {
 		})
 	}
 	huge := desc
-	huge.Size = maxManifest + 1
+	huge.Size = MaxManifest + 1
 	if _, err := serve(t, http.NotFoundHandler()).ReadManifest(t.Context(), huge); err == nil || !strings.Contains(err.Error(), "the limit is") {
 		t.Errorf("a manifest that is too long: %v", err)
 	}
@@ -95,7 +96,17 @@ func TestListReferrers(t *testing.T) {
 		want     string
 		later    bool
 	}{
-		"the API":    {api: func(w http.ResponseWriter, _ *http.Request) { answer(w, 200, index(3)) }, n: 3},
+		"the API":        {api: func(w http.ResponseWriter, _ *http.Request) { answer(w, 200, index(3)) }, n: 3},
+		"a generic type": {api: func(w http.ResponseWriter, _ *http.Request) { w.Write(index(3)) }, n: 3},
+		"a type with parameters": {api: func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Type", ocispec.MediaTypeImageIndex+"; charset=utf-8")
+			w.Write(index(3))
+		}, n: 3},
+		"a tag without a length": {api: http.NotFound, tag: func(w http.ResponseWriter, _ *http.Request) {
+			w.Header()["Content-Type"] = nil
+			http.NewResponseController(w).Flush()
+			w.Write(index(2))
+		}, n: 2},
 		"no API":     {api: http.NotFound, tag: func(w http.ResponseWriter, _ *http.Request) { answer(w, 200, index(2)) }, n: 2},
 		"status 405": {api: func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(405) }, tag: func(w http.ResponseWriter, _ *http.Request) { answer(w, 200, index(2)) }, n: 2},
 		"none":       {api: http.NotFound, tag: http.NotFound},

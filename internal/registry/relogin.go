@@ -51,6 +51,9 @@ func mayHaveExpired(req *http.Request, resp *http.Response) bool {
 	if borrowed && req.Method != http.MethodPut && req.Method != http.MethodPatch {
 		return false
 	}
+	if req.Method == http.MethodHead && wasRedirected(resp) { // the registry has accepted the login
+		return false
+	}
 	switch resp.StatusCode {
 	case http.StatusUnauthorized:
 		return borrowed

@@ -1,7 +1,9 @@
 // Package registry reads and writes a repository of an OCI registry. The mirror, nodes, and the commands that push,
 // pull and copy images use it.
 //
-// It builds on oras-go, which handles manifests, tags, referrers and credentials. This package adds:
+// It builds on oras-go, which handles tags, referrers and credentials. This package adds:
+//   - reads of manifests and lookups of blobs that cope with missing or wrong headers, and with a refused HEAD;
+//   - a check that the registry can send what it claims to have (Check);
 //   - a limited number of retries with growing pauses;
 //   - errors that say what to do;
 //   - reads of blobs that continue after a broken connection (OpenRange);
@@ -14,6 +16,7 @@
 package registry
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -27,7 +30,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/time/rate"
 	"oras.land/oras-go/v2/registry/remote"
@@ -92,8 +94,11 @@ type Repository struct {
 	limiter   *rate.Limiter // nil means no limit
 	transport *transport
 	base      http.RoundTripper // transport, with the namespace for a mirror
+	logins    remote.Client     // base, with logins, redirects and retries
 
-	uploadLogin *atomic.Pointer[string] // the Authorization header that an upload was last accepted with
+	uploadLogin *atomic.Pointer[string]   // the Authorization header that an upload was last accepted with
+	resolved    *atomic.Pointer[Manifest] // what Resolve has read last
+	unreadable  *atomic.Pointer[error]    // why Check cannot read blobs
 }
 
 // Open prepares the repository that reference names: "host[:port]/name", with an optional tag or digest, which is
@@ -128,6 +133,7 @@ func Open(reference string, cfg Config) (*Repository, error) {
 	r := &Repository{
 		Repository: repo, retry: cfg.Retry, retrying: cfg.Retrying, help: cfg.Help, name: cfg.Name, reserves: cfg.Reserves,
 		limiter: cfg.Limiter, transport: transport, base: base, uploadLogin: new(atomic.Pointer[string]),
+		resolved: new(atomic.Pointer[Manifest]), unreadable: new(atomic.Pointer[error]),
 	}
 	client := &auth.Client{
 		Client: &http.Client{Transport: &retryTransport{repo: r}, CheckRedirect: checkRedirect},
@@ -137,7 +143,8 @@ func Open(reference string, cfg Config) (*Repository, error) {
 		},
 	}
 	client.SetUserAgent(cfg.UserAgent)
-	repo.Client = newLoginClient(client)
+	r.logins = newLoginClient(client)
+	repo.Client = orasClient{r.logins}
 	repo.PlainHTTP = cfg.PlainHTTP
 	// Old referrers indexes are left to the registry's garbage collector: many registries refuse deletes.
 	repo.SkipReferrersGC = true
@@ -185,7 +192,7 @@ func (r *Repository) Request(ctx context.Context, method, path string, header ht
 
 // do sends a request with the repository's credentials. Answers with a status of 400 or higher are errors.
 func (r *Repository) do(req *http.Request) (*http.Response, error) {
-	resp, err := r.Client.Do(req)
+	resp, err := r.logins.Do(req)
 	if err != nil {
 		return nil, err
 	}
@@ -210,12 +217,18 @@ func (r *Repository) Fetch(ctx context.Context, desc ocispec.Descriptor) (io.Rea
 	if !IsManifest(desc.MediaType) {
 		return r.OpenRange(ctx, desc, 0, desc.Size)
 	}
-	rc, err := r.Repository.Fetch(ctx, desc)
-	return rc, r.Explain("read manifest "+desc.Digest.String(), err)
+	raw, err := r.ReadManifest(ctx, desc)
+	if err != nil {
+		return nil, err
+	}
+	return io.NopCloser(bytes.NewReader(raw)), nil
 }
 
 // Push implements content.Pusher.
 func (r *Repository) Push(ctx context.Context, desc ocispec.Descriptor, content io.Reader) error {
+	if !IsManifest(desc.MediaType) {
+		return r.pushBlob(ctx, desc, content)
+	}
 	return r.Explain("write "+desc.Digest.String(), r.Repository.Push(ctx, desc, content))
 }
 
@@ -227,18 +240,6 @@ func (r *Repository) PushReference(ctx context.Context, desc ocispec.Descriptor,
 // Tag implements content.Tagger.
 func (r *Repository) Tag(ctx context.Context, desc ocispec.Descriptor, reference string) error {
 	return r.Explain("tag "+reference, r.Repository.Tag(ctx, desc, reference))
-}
-
-// Exists implements content.ReadOnlyStorage.
-func (r *Repository) Exists(ctx context.Context, desc ocispec.Descriptor) (bool, error) {
-	ok, err := r.Repository.Exists(ctx, desc)
-	return ok, r.Explain("look up "+desc.Digest.String(), err)
-}
-
-// BlobSize returns the size in bytes of a blob that the repository has.
-func (r *Repository) BlobSize(ctx context.Context, d digest.Digest) (int64, error) {
-	desc, err := r.Blobs().Resolve(ctx, d.String())
-	return desc.Size, r.Explain("look up "+d.String(), err)
 }
 
 // Extension reads up to limit bytes from an extension of the registry. path is _<extension>/..., below the repository

@@ -29,7 +29,7 @@ func (t httpsTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.Body != nil {
 		req.Body.Close()
 	}
-	return nil, fmt.Errorf("the registry leads to %s://%s, and only HTTPS is followed", req.URL.Scheme, req.URL.Host)
+	return nil, fmt.Errorf("the registry leads to %s://%s, and only HTTPS is followed: %w", req.URL.Scheme, req.URL.Host, errWrongContent)
 }
 
 // mirrorTransport tells a mirror which registry is meant, and for which Pod the request is.

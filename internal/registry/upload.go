@@ -11,7 +11,6 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -119,12 +118,7 @@ func (r *Repository) SendPart(ctx context.Context, location string, p Part) (Upl
 	if err := r.checkLocation(location); err != nil {
 		return Upload{}, err
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	// A registry stops reading while it writes to its object store, so it gets more time than for an answer.
-	body := watchStream(p.Body, 4*r.transport.stall, cancel)
-	defer body.watchdog.Stop()
-	req, err := r.partRequest(ctx, location, p, body)
+	req, err := r.partRequest(ctx, location, p, struct{ io.Reader }{p.Body}) // net/http must not repeat it
 	if err != nil {
 		return Upload{}, err
 	}
@@ -167,28 +161,18 @@ func (r *Repository) partRequest(ctx context.Context, location string, p Part, b
 	return req, nil
 }
 
-// watchedStream is the body of a request. It cancels the request if the registry takes no data for too
-// long. The time within a read does not count, because the source may be slow itself.
-type watchedStream struct {
-	body     io.Reader
-	stall    time.Duration
-	watchdog *time.Timer
-}
-
-func watchStream(body io.Reader, stall time.Duration, cancel context.CancelCauseFunc) *watchedStream {
-	s := &watchedStream{body, stall, time.AfterFunc(stall, func() { cancel(errStalled) })}
-	s.watchdog.Stop() // until the first read
-	return s
-}
-
-// Read implements io.Reader.
-func (s *watchedStream) Read(p []byte) (int, error) {
-	s.watchdog.Stop()
-	n, err := s.body.Read(p)
-	if err == nil {
-		s.watchdog.Reset(s.stall)
+// pushBlob sends a small blob in one request. Unlike in SendPart, content that is in memory is sent again after a
+// failure.
+func (r *Repository) pushBlob(ctx context.Context, desc ocispec.Descriptor, content io.Reader) error {
+	u, err := r.OpenUpload(ctx)
+	if err != nil {
+		return err
 	}
-	return n, err
+	req, err := r.partRequest(ctx, u.Location, Part{Length: desc.Size, Whole: true, Commit: desc.Digest}, content)
+	if err == nil {
+		_, err = r.doUpload(req) //nolint:bodyclose // doUpload closes it
+	}
+	return r.Explain("write "+desc.Digest.String(), err)
 }
 
 // UploadChunk implements publish.Uploader.
@@ -215,7 +199,7 @@ func (r *Repository) CommitUpload(ctx context.Context, location string, d digest
 		return nil
 	}
 	// If the answer to a PUT was lost, the retry fails because the upload has ended. But the blob is there.
-	if ok, existsErr := r.Repository.Blobs().Exists(ctx, ocispec.Descriptor{Digest: d, Size: size}); existsErr == nil && ok {
+	if has, sizeErr := r.BlobSize(ctx, d); sizeErr == nil && has == size {
 		return nil
 	}
 	return r.Explain("commit blob "+d.String(), lostUpload(err))
@@ -256,7 +240,7 @@ func (r *Repository) uploadRequest(ctx context.Context, method, location string,
 }
 
 func (r *Repository) doUpload(req *http.Request) (*http.Response, error) {
-	resp, err := r.Client.Do(req)
+	resp, err := r.logins.Do(req)
 	if err != nil {
 		return nil, err
 	}
@@ -274,19 +258,22 @@ func (r *Repository) nextLocation(resp *http.Response, old string) (string, erro
 	}
 	u, err := resp.Location()
 	if err != nil {
-		return "", fmt.Errorf("the registry does not say where the upload continues: %w", err)
+		return "", r.wrongContent("upload", fmt.Errorf("the registry does not say where the upload continues: %w", err))
 	}
+	// A registry behind a proxy may not know how clients reach it: the proxy terminates TLS, or passes the Host header
+	// on without its port (distribution/distribution#2862).
 	base := resp.Request.URL
-	if u.Hostname() == base.Hostname() && u.Scheme == "http" && base.Scheme == "https" {
-		// Behind a proxy that terminates TLS, a registry does not know that clients use HTTPS.
+	defaultPort := u.Port() == "" || u.Port() == map[string]string{"http": "80", "https": "443"}[u.Scheme]
+	if strings.EqualFold(u.Hostname(), base.Hostname()) && (defaultPort || u.Scheme == "http" && base.Scheme == "https") {
 		u.Scheme, u.Host = base.Scheme, base.Host
-	}
-	if u.Port() == "" && base.Port() == "443" && u.Hostname() == base.Hostname() {
-		u.Host = base.Host
 	}
 	location := u.String()
 	return location, r.checkLocation(location)
 }
+
+const otherPlace = "the registry sends it to another place, %s://%s, which must not get the credentials; " +
+	"push to that address if it is the same registry, or let the proxy before the registry pass on the client's " +
+	"Host header and X-Forwarded-Proto, or let the registry send relative addresses (distribution: http.relativeurls)"
 
 // checkLocation returns an error if a location is not at the registry itself: its host would get the credentials.
 func (r *Repository) checkLocation(location string) error {
@@ -299,7 +286,7 @@ func (r *Repository) checkLocation(location string) error {
 		return err
 	}
 	if u.Scheme != registry.Scheme || !strings.EqualFold(u.Host, registry.Host) {
-		return fmt.Errorf("registry %s sends the upload to another place, %s://%s: refused, it would get the credentials", registry.Host, u.Scheme, u.Host)
+		return r.wrongContent("upload", fmt.Errorf(otherPlace, u.Scheme, u.Host))
 	}
 	return nil
 }

@@ -2,30 +2,20 @@ package manifests
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"io/fs"
 	"log/slog"
-	"mime"
-	"net/http"
 	"time"
 
 	"github.com/opencontainers/go-digest"
-	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/digests"
 	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/internal/stream"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 )
 
 // Manifest is a manifest or an index whose digest was checked.
 type Manifest = pullapi.Manifest
-
-// MaxManifest is the length limit of manifests in bytes. Registries have to accept 4 MiB (distribution-spec).
-const MaxManifest = 4 << 20
 
 // Manifest returns the manifest with this tag or sha256 digest. The mirror resolves a tag upstream at most once per
 // Config.TagTTL. While upstream is down or does not answer, the last known manifest is returned. The error may be
@@ -84,10 +74,7 @@ func (c *Cache) manifestByDigest(ctx context.Context, repo registries.Repository
 			if err != nil {
 				return err
 			}
-			resp, err := up.Quick.Request(ctx, repo, http.MethodHead, "manifests/"+d.String(), registry.AcceptManifests())
-			if err == nil {
-				resp.Body.Close()
-			}
+			_, err = up.Quick.ChangedManifest(ctx, repo, d.String(), d)
 			return err
 		})
 		if err != nil {
@@ -98,7 +85,7 @@ func (c *Cache) manifestByDigest(ctx context.Context, repo registries.Repository
 	// The mirror may have the manifest from another repository, or from another account. That gives this account no
 	// right to read it. Upstream has to send it, because a registry could claim to have any manifest.
 	return c.askManifest(ctx, repo, d.String(), func(ctx context.Context) (Manifest, error) {
-		return c.fetchManifest(ctx, repo, d.String())
+		return c.fetchManifest(ctx, repo, d.String(), Manifest{})
 	})
 }
 
@@ -147,17 +134,17 @@ func (c *Cache) askManifest(ctx context.Context, repo registries.Repository, ref
 	return manifest, err
 }
 
-// refreshTag asks upstream which manifest a tag points to now. known is its last known digest, or "". If the tag has
-// not moved, a HEAD request is enough. Registries count only GET requests as pulls.
+// refreshTag asks upstream which manifest a tag points to now. known is its last known digest, or "".
 func (c *Cache) refreshTag(ctx context.Context, repo registries.Repository, tag string, known digest.Digest) (Manifest, error) {
-	manifest, err := c.unchangedManifest(ctx, repo, tag, known)
+	var last Manifest
+	if known != "" {
+		if saved, err := c.store.readManifest(known); err == nil { // otherwise it is fetched again
+			last = saved
+		}
+	}
+	manifest, err := c.fetchManifest(ctx, repo, tag, last)
 	if err != nil {
 		return Manifest{}, err
-	}
-	if manifest.Digest == "" {
-		if manifest, err = c.fetchManifest(ctx, repo, tag); err != nil {
-			return Manifest{}, err
-		}
 	}
 	if err := c.store.SaveTag(KnownTag{Repository: repo, Tag: tag, Digest: manifest.Digest, Checked: time.Now()}); err != nil {
 		c.logNotSaved(ctx, repo, tag, err)
@@ -171,79 +158,25 @@ func (c *Cache) logNotSaved(ctx context.Context, repo registries.Repository, ref
 		slog.String("repository", repo.Name), slog.String("reference", reference), slog.Any("error", err))
 }
 
-// unchangedManifest returns the known manifest if the tag still points to it, or else an empty one.
-func (c *Cache) unchangedManifest(ctx context.Context, repo registries.Repository, tag string, known digest.Digest) (Manifest, error) {
-	if known == "" {
-		return Manifest{}, nil
-	}
-	manifest, err := c.store.readManifest(known)
-	if err != nil {
-		return Manifest{}, nil //nolint:nilerr // the caller fetches it then
-	}
+// fetchManifest reads a manifest from upstream and saves it. last is what reference named before, and may be empty. If
+// that has not changed, it is not read again.
+func (c *Cache) fetchManifest(ctx context.Context, repo registries.Repository, reference string, last Manifest) (Manifest, error) {
 	up, err := c.cfg.Upstreams.Find(repo.Upstream)
 	if err != nil {
 		return Manifest{}, err
 	}
-	resp, err := up.Quick.Request(ctx, repo, http.MethodHead, "manifests/"+tag, registry.AcceptManifests())
+	changed, err := up.Quick.ChangedManifest(ctx, repo, reference, last.Digest)
 	if err != nil {
 		return Manifest{}, err
 	}
-	defer resp.Body.Close()
-	if resp.Header.Get("Docker-Content-Digest") != known.String() {
-		return Manifest{}, nil
-	}
-	c.NoteReadable(manifestKey(repo, known), int64(len(manifest.Content)))
-	return manifest, nil
-}
-
-// fetchManifest reads a manifest from upstream, checks it and saves it.
-func (c *Cache) fetchManifest(ctx context.Context, repo registries.Repository, reference string) (Manifest, error) {
-	up, err := c.cfg.Upstreams.Find(repo.Upstream)
-	if err != nil {
-		return Manifest{}, err
-	}
-	resp, err := up.Quick.Request(ctx, repo, http.MethodGet, "manifests/"+reference, registry.AcceptManifests())
-	if err != nil {
-		return Manifest{}, err
-	}
-	defer resp.Body.Close()
-	content, err := stream.ReadAll(resp.Body, MaxManifest)
-	if err != nil {
-		return Manifest{}, registries.WrapError(repo, fmt.Errorf("manifest %s: %w", reference, err))
-	}
-	manifest := Manifest{MediaType: mediaType(resp.Header.Get("Content-Type"), content), Digest: digest.FromBytes(content), Content: content}
-	want := digest.Digest(reference)
-	if !digests.IsSHA256(want) { // for a tag, the digest in the header has to be right, if there is one
-		want = digest.Digest(resp.Header.Get("Docker-Content-Digest"))
-	}
-	if digests.IsSHA256(want) && want != manifest.Digest {
-		return Manifest{}, &registries.UpstreamError{Upstream: repo.Upstream, Repository: repo.Name, Status: http.StatusBadGateway,
-			Err: fmt.Errorf("%w: manifest %s came as %s", registries.ErrWrongBytes, want, manifest.Digest)}
-	}
-	if !json.Valid(content) {
-		return Manifest{}, registries.WrapError(repo, fmt.Errorf("manifest %s: upstream's answer is no JSON", reference))
-	}
-	if err := c.store.saveManifest(manifest); err != nil {
-		c.logNotSaved(ctx, repo, reference, err)
-		return manifest, nil
-	}
-	c.NoteReadable(manifestKey(repo, manifest.Digest), int64(len(content)))
-	return manifest, nil
-}
-
-// mediaType returns the media type in the answer's header. If that is a generic type, such as application/json, it
-// returns the type in the manifest.
-func mediaType(header string, content []byte) string {
-	if t, _, err := mime.ParseMediaType(header); err == nil && t != "application/json" && t != "text/plain" && t != "application/octet-stream" {
-		return t
-	}
-	var manifest struct {
-		MediaType string `json:"mediaType"`
-	}
-	if json.Unmarshal(content, &manifest) == nil {
-		if t, _, err := mime.ParseMediaType(manifest.MediaType); err == nil {
-			return t
+	manifest := last
+	if changed != nil {
+		manifest = *changed
+		if err := c.store.saveManifest(manifest); err != nil {
+			c.logNotSaved(ctx, repo, reference, err)
+			return manifest, nil
 		}
 	}
-	return ocispec.MediaTypeImageManifest
+	c.NoteReadable(manifestKey(repo, manifest.Digest), int64(len(manifest.Content)))
+	return manifest, nil
 }

@@ -5,9 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -175,83 +173,65 @@ const (
 
 var errBusy = errors.New("too many questions to this registry wait for their answers; ask again")
 
-// Request sends a request to a path below a repository. The answer's status is below 400; for others the error is an
-// *UpstreamError. The caller closes the body.
-func (u *Client) Request(ctx context.Context, repo Repository, method, path string, header http.Header) (*http.Response, error) {
+// ask calls do with a client for the repository, within the limits for requests. The error is an *UpstreamError, unless
+// ctx has ended.
+func (u *Client) ask(ctx context.Context, repo Repository, do func(context.Context, *registry.Repository) error) error {
+	defer u.asked.Add(-1)
 	if u.asked.Add(1) > maxRequests {
-		u.asked.Add(-1)
-		return nil, &UpstreamError{Upstream: repo.Upstream, Repository: repo.Name, Status: http.StatusTooManyRequests, Err: errBusy}
+		return &UpstreamError{Upstream: repo.Upstream, Repository: repo.Name, Status: http.StatusTooManyRequests, Err: errBusy}
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, requestTime, ErrSlow)
-	done := sync.OnceFunc(func() {
-		cancel()
-		u.asked.Add(-1)
-	})
-	resp, err := u.send(ctx, repo, method, path, header)
-	if err != nil {
-		done()
-		return nil, err
-	}
-	resp.Body = &answerBody{resp.Body, done}
-	return resp, nil
-}
-
-// answerBody calls done when the answer is closed.
-type answerBody struct {
-	io.ReadCloser
-	done func()
-}
-
-// Close implements io.Closer.
-func (b *answerBody) Close() error {
-	defer b.done()
-	return b.ReadCloser.Close()
-}
-
-func (u *Client) send(ctx context.Context, repo Repository, method, path string, header http.Header) (*http.Response, error) {
 	client, err := u.Client(repo)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	resp, err := client.Request(ctx, method, path, header)
-	return resp, u.Explain(repo, err)
+	ctx, cancel := context.WithTimeoutCause(ctx, requestTime, ErrSlow)
+	defer cancel()
+	return u.Explain(repo, registry.Cause(do(ctx, client)))
 }
 
-// BlobInfo is what upstream says about a blob.
-type BlobInfo struct {
-	Size   int64 // -1 if upstream does not say
-	Ranges bool  // upstream can send parts of the blob
+// List reads a list of tags or referrers from a path below a repository. It returns the answer's body and header.
+func (u *Client) List(ctx context.Context, repo Repository, path, accept string) (content []byte, header http.Header, err error) {
+	err = u.ask(ctx, repo, func(ctx context.Context, client *registry.Repository) error {
+		resp, err := client.Request(ctx, http.MethodGet, path, http.Header{"Accept": {accept}})
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+		header = resp.Header
+		content, err = client.ReadManifestBody("read "+path, resp)
+		return err
+	})
+	return content, header, err
 }
+
+// ChangedManifest reads the manifest that a tag or digest names. It returns nil if upstream confirms that this is
+// still the digest known, which may be "". The error may be ErrWrongBytes.
+func (u *Client) ChangedManifest(ctx context.Context, repo Repository, reference string, known digest.Digest) (m *registry.Manifest, err error) {
+	err = u.ask(ctx, repo, func(ctx context.Context, client *registry.Repository) (err error) {
+		m, err = client.ChangedManifest(ctx, reference, known)
+		if _, wrong := errors.AsType[*registry.MismatchError](err); wrong {
+			return wrongBytesError(repo, errors.Unwrap(err))
+		}
+		return err
+	})
+	return m, err
+}
+
+// BlobInfo is what upstream says about a blob. If it does not say that it sends ranges, the blob is read as one stream:
+// a registry that ignores ranges would send the blob from its start for each of them.
+type BlobInfo = registry.BlobInfo
 
 // StatBlob asks upstream for the size of a blob.
-func (u *Client) StatBlob(ctx context.Context, repo Repository, d digest.Digest) (BlobInfo, error) {
-	resp, err := u.Request(ctx, repo, http.MethodHead, "blobs/"+d.String(), nil)
-	if err == nil && resp.ContentLength < 0 || HasStatus(err, http.StatusMethodNotAllowed) || HasStatus(err, http.StatusNotFound) {
-		// The answer to a request for one byte has the size of the whole blob (Content-Range).
-		if err == nil {
-			resp.Body.Close()
-		}
-		resp, err = u.Request(ctx, repo, http.MethodGet, "blobs/"+d.String(), registry.FirstByte())
+func (u *Client) StatBlob(ctx context.Context, repo Repository, d digest.Digest) (info BlobInfo, err error) {
+	err = u.ask(ctx, repo, func(ctx context.Context, client *registry.Repository) (err error) {
+		info, err = client.StatBlob(ctx, d, nil)
+		return err
+	})
+	if err == nil && info.Size > store.MaxSize {
+		err = fmt.Errorf("blob %s: upstream says that it has %d bytes; %d are the most", d, info.Size, int64(store.MaxSize))
+		return BlobInfo{}, WrapError(repo, err)
 	}
-	if err != nil {
-		return BlobInfo{}, err
-	}
-	defer resp.Body.Close()
-	info := blobInfoOf(resp)
-	switch {
-	case info.Size < 0:
-		return BlobInfo{}, WrapError(repo, fmt.Errorf("blob %s: upstream does not tell its size", d))
-	case info.Size > store.MaxSize:
-		return BlobInfo{}, WrapError(repo, fmt.Errorf("blob %s: upstream says that it has %d bytes; %d are the most", d, info.Size, int64(store.MaxSize)))
-	}
-	return info, nil
-}
-
-// blobInfoOf reads the header of an answer for a blob. If the registry does not say that it supports ranges, the blob
-// is read as one stream: a registry that ignores ranges would send the blob from its start for each of them.
-func blobInfoOf(resp *http.Response) BlobInfo {
-	ranges := resp.StatusCode == http.StatusPartialContent || strings.EqualFold(resp.Header.Get("Accept-Ranges"), "bytes")
-	return BlobInfo{Size: registry.SizeOfBlob(resp), Ranges: ranges}
+	return info, err
 }
 
 // TryToken sends upstream a HEAD request with a client's authorization, and none of the mirror's credentials. It

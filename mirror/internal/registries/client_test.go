@@ -23,11 +23,8 @@ func TestQuestionsAreBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	ask := func(tag string) error {
-		resp, err := up.Request(t.Context(), Repository{Upstream: "reg.example.com", Name: "a/b"}, http.MethodGet, "manifests/"+tag, nil)
-		if err != nil {
-			return err
-		}
-		return resp.Body.Close()
+		_, _, err := up.List(t.Context(), Repository{Upstream: "reg.example.com", Name: "a/b"}, "manifests/"+tag, "*/*")
+		return err
 	}
 	up.asked.Store(maxRequests)
 	if err := ask("v1"); !HasStatus(err, http.StatusTooManyRequests) || !errors.Is(err, errBusy) {

@@ -55,10 +55,13 @@ func (e *UpstreamError) text() string {
 			e.Upstream, e.operatorAdvice("insecure: true"), certificate.Err)
 	case loginFailed:
 		return fmt.Sprintf("upstream registry %s, repository %s: %v", e.Upstream, e.Repository, login)
+	case registry.IsRefusal(e.Status) && registry.RedirectedTo(e.Err) != "":
+		return fmt.Sprintf("upstream registry %s, repository %s: %s (status %d)",
+			e.Upstream, e.Repository, registry.RedirectAdvice(e.Err), e.Status)
 	case e.Status == http.StatusUnauthorized, e.Status == http.StatusForbidden:
 		return fmt.Sprintf("registry %s %s", e.Upstream, e.refusal())
 	case e.Status == 0:
-		if _, explained := errors.AsType[*registry.Error](e.Err); !explained {
+		if _, explained := errors.AsType[*registry.Error](e.Err); !explained && !registry.IsWrongContent(e.Err) && !errors.Is(e.Err, ErrSlow) {
 			return fmt.Sprintf("upstream registry %s, repository %s: %s: %v", e.Upstream, e.Repository, registry.ConnectionAdvice(e.Err, registry.Help{}), e.Err)
 		}
 	}
@@ -184,8 +187,15 @@ func WrapError(repo Repository, err error) error {
 
 // WrongDigestError returns the ErrWrongBytes for a blob.
 func WrongDigestError(repo Repository, want, got digest.Digest) error {
-	return &UpstreamError{Upstream: repo.Upstream, Repository: repo.Name, Status: http.StatusBadGateway,
-		Err: fmt.Errorf("%w: %s came as %s", ErrWrongBytes, want, got)}
+	return wrongBytesError(repo, fmt.Errorf("%s came as %s; if this repeats, the blob is damaged: %s",
+		want, got, registry.RepairAdvice(want)))
+}
+
+func wrongBytesError(repo Repository, cause error) error {
+	return &UpstreamError{
+		Upstream: repo.Upstream, Repository: repo.Name, Status: http.StatusBadGateway,
+		Err: fmt.Errorf("%w: %w", ErrWrongBytes, cause),
+	}
 }
 
 // ErrSlow means that upstream has not answered in time.
