@@ -73,7 +73,8 @@ func (t *task) confirmLayer(ctx context.Context, repos transfer.Repositories, sp
 		})
 		switch {
 		case err == nil && state.Size != spec.Size:
-			return false, fmt.Errorf("layer %s: the manifest says that it has %d bytes, and its registry has %d: push the image again", spec.Digest, spec.Size, state.Size)
+			return false, fmt.Errorf("layer %s: the manifest says that it has %d bytes, and its registry has %d; "+
+				"if the layer is damaged, %s", spec.Digest, spec.Size, state.Size, registry.RepairAdvice(spec.Digest))
 		case err == nil && (state.Confirmed || !read):
 			return state.Confirmed, nil
 		case err == nil: // the mirror is reading the layer, and has held the request for a while

@@ -53,9 +53,9 @@ func (p *Packer) EnsureImage(ctx context.Context, t CopyTask, report func(Progre
 		return CopyResult{}, err
 	}
 	defer target.Close()
-	desc, err := target.Resolve(ctx, t.To.Tag)
+	named, err := target.CurrentDigest(ctx, t.To.Tag, t.Digest)
 	switch {
-	case err == nil && desc.Digest == t.Digest:
+	case err == nil && named == t.Digest:
 		return CopyResult{}, nil
 	case err != nil && !errors.Is(err, errdef.ErrNotFound):
 		return CopyResult{}, err
@@ -65,7 +65,9 @@ func (p *Packer) EnsureImage(ctx context.Context, t CopyTask, report func(Progre
 		StateDir: t.StateDir, Verbatim: true, KeepTag: t.KeepTag, Wait: t.Wait,
 	}
 	if _, err := target.Resolve(ctx, t.Digest.String()); err == nil { // only the tag is missing, or names another image
-		return p.copyImage(ctx, cfg, report)
+		if result, err := p.copyImage(ctx, cfg, report); !errors.Is(err, errdef.ErrNotFound) && !isBrokenOff(err) {
+			return result, err
+		} // otherwise the registry has lost a part of the image, too
 	}
 	var failed []error
 	for _, from := range sameRegistryFirst(t.From, t.To) {
@@ -88,6 +90,12 @@ func (p *Packer) EnsureImage(ctx context.Context, t CopyTask, report func(Progre
 		return CopyResult{}, errors.Join(failed...)
 	}
 	return CopyResult{}, fmt.Errorf("%s: %w", t.To.Reference(), ErrImageLost)
+}
+
+// isBrokenOff reports whether err may mean that a registry lists a blob whose bytes are gone.
+func isBrokenOff(err error) bool {
+	failed, ok := errors.AsType[*registry.Error](err)
+	return ok && failed.BrokeOff()
 }
 
 // aheadInterval is how often CopyAhead looks for finished layers.

@@ -58,7 +58,8 @@ func (s *blobStream) Mark() (*upload.Mark, error) {
 func (s *blobStream) Finish() (digest.Digest, error) {
 	got := digest.NewDigest(s.desc.Digest.Algorithm(), s.sum)
 	if got != s.desc.Digest {
-		return "", &upload.DamagedError{Err: fmt.Errorf("the %d bytes that %s serves are %s: it is damaged there, push the image again", s.at, s.from.Name(), got)}
+		return "", &upload.DamagedError{Err: fmt.Errorf("the %d bytes that %s serves are %s: it is damaged there; %s",
+			s.at, s.from.Name(), got, s.from.RepairAdvice(s.desc.Digest))}
 	}
 	return got, nil
 }
@@ -67,8 +68,9 @@ func (s *blobStream) Close() { s.body.Close() }
 
 // blobState is the saved progress of a blob's upload.
 type blobState struct {
-	file  string // "" if nothing is saved
-	saved savedBlob
+	folder *stateFolder
+	file   string // "" if nothing is saved
+	saved  savedBlob
 }
 
 // savedBlob is what blobState saves. A damaged file does no harm: the digest of the whole blob is
@@ -87,7 +89,7 @@ func openBlobState(folder *stateFolder, d digest.Digest) *blobState {
 	if folder.dir == "" {
 		return &blobState{}
 	}
-	s := &blobState{file: filepath.Join(folder.dir, d.Algorithm().String()+"-"+d.Encoded()+".json")}
+	s := &blobState{folder: folder, file: filepath.Join(folder.dir, d.Algorithm().String()+"-"+d.Encoded()+".json")}
 	raw, err := os.ReadFile(s.file)
 	if err != nil || json.Unmarshal(raw, &s.saved) != nil {
 		s.saved = savedBlob{}
@@ -105,7 +107,8 @@ func (s *blobState) saver(at int64, sum []byte) func(location string) error {
 		if err != nil {
 			return err
 		}
-		return disk.WriteFileNoSync(s.file, raw, 0o644)
+		s.folder.noteSaved(disk.WriteFileNoSync(s.file, raw, 0o644))
+		return nil
 	}
 }
 

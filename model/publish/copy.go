@@ -134,7 +134,7 @@ func newCopier(cfg CopyConfig) (c *copier, err error) {
 		c.log = slog.New(slog.DiscardHandler)
 	}
 	c.dest = newDestination(cfg.To, c.log, cfg.Warn)
-	c.state, err = openStateFolder(cfg.StateDir, "copy", c.to.Name()+":"+cfg.ToTag)
+	c.state, err = c.dest.openState(cfg.StateDir, "copy", cfg.ToTag)
 	return c, err
 }
 

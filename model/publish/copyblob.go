@@ -3,12 +3,10 @@ package publish
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
-	"oras.land/oras-go/v2/errdef"
 
 	"github.com/shoal-project/shoal/internal/upload"
 )
@@ -26,18 +24,19 @@ func (c *copier) copyBlob(ctx context.Context, i int) error {
 // registry has it, or it is sent.
 func (c *copier) placeBlob(ctx context.Context, i int) error {
 	desc := c.blobs[i]
-	switch size, err := c.to.BlobSize(ctx, desc.Digest); {
-	case err == nil && size != desc.Size:
-		return fmt.Errorf("blob %s has %d bytes in %s, and %d by the manifest in %s: one of them is damaged, push the image again", desc.Digest, size, c.to.Name(), desc.Size, c.from.Name())
-	case err == nil:
+	switch there, err := c.dest.Exists(ctx, desc); {
+	case err != nil:
+		return err
+	case there:
 		c.tallies[i] = tally{present: desc.Size}
 		c.reportProgress(i, desc.Size, true)
 		return nil
-	case !errors.Is(err, errdef.ErrNotFound):
-		return err
 	}
 	for _, repository := range c.mountFrom {
 		mounted, err := c.to.MountBlob(ctx, desc.Digest, repository)
+		if mounted { // the other repository may list a blob that is gone
+			mounted, err = c.dest.Exists(ctx, desc)
+		}
 		if err != nil {
 			return err
 		}

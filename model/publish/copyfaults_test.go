@@ -82,14 +82,15 @@ func TestCopyOverFaults(t *testing.T) {
 		"source: 503 for a while":       {fails(get, "/manifests/", 3, status(503)), nil, "", false},
 		"source: 500 for ever":          {fails(get, layer, forever, status(500)), nil, "look at its health", true},
 		"source: cut for a while":       {fails(get, layer, 5, registryserver.Fault{At: 3 << 20, Cut: true}), nil, "", false},
-		"source: cut for ever":          {fails(get, layer, forever, registryserver.Fault{Cut: true}), nil, "check the address", true},
+		"source: cut for ever":          {fails(get, layer, forever, registryserver.Fault{Cut: true}), nil, "begins to answer", true},
 		"source: cut manifests":         {fails(get, "/manifests/", 3, registryserver.Fault{At: 99, Cut: true}), nil, "", false},
-		"source: manifests for ever":    {fails(get, "/manifests/", forever, registryserver.Fault{At: 99, Cut: true}), nil, "check the address", true},
+		"source: manifests for ever":    {fails(get, "/manifests/", forever, registryserver.Fault{At: 99, Cut: true}), nil, "begins to answer", true},
 		"source: a wrong byte":          {fails(get, layer, forever, registryserver.Fault{At: 9 << 20, Flip: true}), nil, "it is damaged there", false},
 		"source: a wrong byte at first": {fails(get, layer, forever, registryserver.Fault{Flip: true}), nil, "it is damaged there", false},
 		"source: a wrong small blob":    {fails(get, small, forever, registryserver.Fault{At: 9, Flip: true}), nil, "it is damaged there", false},
 		"source: a wrong manifest":      {fails(get, "/manifests/", forever, registryserver.Fault{At: 99, Flip: true}), nil, "mismatched digest", false},
-		"target: 401":                   {nil, fails(head, "/blobs/", forever, status(401)), "docker login", false},
+		"target: 401":                   {nil, fails(post, "/blobs/", forever, status(401)), "docker login", false},
+		"target: 401 only to HEAD":      {nil, fails(head, "/blobs/", forever, status(401)), "", false},
 		"target: 403":                   {nil, fails(post, "", forever, status(403)), "ask for the right", false},
 		"target: no such repository":    {nil, fails(post, "", forever, status(404)), "want the repository to be created", false},
 		"target: full":                  {nil, fails(patch, "", forever, status(507)), "is full", false},
@@ -199,7 +200,7 @@ func TestCopyFromLiar(t *testing.T) {
 		desc.Size++
 		root := pushManifest(t, from, ocispec.MediaTypeImageManifest, ociManifest(pushBlob(t, from, ocispec.MediaTypeImageConfig, []byte("{}")), nil, desc))
 		_, err := publish.Copy(t.Context(), publish.CopyConfig{From: from, To: to, Tag: root.Digest.String(), ToTag: "v1"})
-		if err == nil || !strings.Contains(err.Error(), "one of them is damaged") {
+		if err == nil || !strings.Contains(err.Error(), "the manifest says 1001") {
 			t.Errorf("error %v", err)
 		}
 	})

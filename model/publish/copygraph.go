@@ -111,9 +111,6 @@ func (g *graphReader) addSignatures(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if !registry.IsManifest(desc.MediaType) {
-			continue
-		}
 		signature, err := g.readManifest(ctx, desc)
 		if err == nil {
 			err = g.addManifest(ctx, signature, 1)
@@ -127,9 +124,6 @@ func (g *graphReader) addSignatures(ctx context.Context) error {
 }
 
 func (g *graphReader) addRoot(ctx context.Context, desc ocispec.Descriptor) (err error) {
-	if !registry.IsManifest(desc.MediaType) {
-		return fmt.Errorf("it is a %q, and only OCI and docker schema 2 images can be copied: push it again with a newer client", desc.MediaType)
-	}
 	if g.graph.root, err = g.readManifest(ctx, desc); err != nil {
 		return err
 	}

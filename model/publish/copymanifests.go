@@ -34,7 +34,7 @@ func (c *copier) pushManifests(ctx context.Context, graph *imageGraph, absent []
 	there, tallies := make([]bool, len(all)), make([]tally, len(all))
 	if err := inParallel(ctx, len(all), parallelManifests, func(ctx context.Context, i int) (err error) {
 		if !absent[i] {
-			there[i], err = c.to.Exists(ctx, all[i].Desc)
+			there[i], err = c.dest.Exists(ctx, all[i].Desc)
 		}
 		return err
 	}); err != nil {
@@ -49,7 +49,7 @@ func (c *copier) pushManifests(ctx context.Context, graph *imageGraph, absent []
 				return err
 			}
 		}
-		err = c.to.Push(ctx, m.Desc, bytes.NewReader(m.Raw))
+		err = c.dest.Push(ctx, m.Desc, bytes.NewReader(m.Raw))
 		if err == nil {
 			tallies[i].sent = m.Desc.Size
 		} else if m.Desc.Digest == modelPack && c.dest.doWithoutModelPack(err, tag) {

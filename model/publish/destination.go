@@ -30,8 +30,9 @@ type destination struct {
 	warn     func(string)
 	written  atomic.Int64 // bytes of documents that were sent
 
-	mu   sync.Mutex
-	held map[digest.Digest]bool // blobs of the image that the registry has got
+	mu      sync.Mutex
+	held    map[digest.Digest]bool               // blobs of the image that the registry has got
+	damaged map[digest.Digest]ocispec.Descriptor // what Exists has found damaged, until it was checked again
 }
 
 // newDestination returns a destination. If warn is nil, warnings are logged.
@@ -43,7 +44,10 @@ func newDestination(to Registry, log *slog.Logger, warn func(string)) *destinati
 	if warn == nil {
 		warn = func(text string) { log.Warn(text) }
 	}
-	return &destination{Registry: to, uploader: upload.New(target, log), log: log, warn: warn, held: map[digest.Digest]bool{}}
+	return &destination{
+		Registry: to, uploader: upload.New(target, log), log: log, warn: warn,
+		held: map[digest.Digest]bool{}, damaged: map[digest.Digest]ocispec.Descriptor{},
+	}
 }
 
 // warnOfSize warns if the registry is known to refuse the image's largest layer.
@@ -115,8 +119,13 @@ func (d *destination) sendParts(ctx context.Context, parts imageParts) error {
 		if err != nil {
 			return err
 		}
+		if round == 1 {
+			d.warnOfUnread()
+		}
 		if err = d.findExpired(ctx, blobs); err == nil {
-			if err = parts.finish(ctx); registry.Classify(err) != registry.Missing {
+			if err = parts.finish(ctx); err == nil {
+				return d.checkRepairs(ctx)
+			} else if registry.Classify(err) != registry.Missing {
 				return err
 			}
 			err = cmp.Or(d.findExpired(ctx, blobs), err)
@@ -130,12 +139,13 @@ func (d *destination) sendParts(ctx context.Context, parts imageParts) error {
 
 var errExpired = errors.New("the registry deletes layers before the image is complete: let its garbage collection wait longer")
 
-// findExpired sets the parts to nil of which the registry lacks a blob, and then returns errExpired.
+// findExpired sets the parts to nil of which the registry lacks a blob, and then returns errExpired. A blob
+// that is damaged although its part was sent is an error.
 func (d *destination) findExpired(ctx context.Context, blobs [][]ocispec.Descriptor) error {
 	var expired atomic.Bool
 	err := inParallel(ctx, len(blobs), 8, func(ctx context.Context, i int) error {
 		for _, desc := range blobs[i] {
-			if there, err := d.Exists(ctx, desc); !there {
+			if there, err := d.checkSent(ctx, desc); !there {
 				blobs[i] = nil
 				expired.Store(true)
 				return err

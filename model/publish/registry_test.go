@@ -34,7 +34,7 @@ type testRegistry struct {
 	fault func(w http.ResponseWriter, r *http.Request) bool // returns true if it has answered the request
 }
 
-func newRegistry(t *testing.T) *testRegistry {
+func newRegistry(t *testing.T, change ...func(configuration.Storage)) *testRegistry {
 	t.Helper()
 	config := &configuration.Configuration{
 		Version: "0.1",
@@ -43,6 +43,9 @@ func newRegistry(t *testing.T) *testRegistry {
 			"delete":      {"enabled": true},
 			"maintenance": {"uploadpurging": map[any]any{"enabled": false}},
 		},
+	}
+	for _, c := range change {
+		c(config.Storage)
 	}
 	config.Log.AccessLog.Disabled = true
 	config.Log.Level = "error"

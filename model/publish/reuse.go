@@ -10,7 +10,6 @@ import (
 	"unicode"
 
 	"github.com/opencontainers/go-digest"
-	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2"
 	"oras.land/oras-go/v2/errdef"
 
@@ -60,7 +59,8 @@ func readRepositoryLayers(ctx context.Context, target TagLister, tag string, gro
 		if ctx.Err() != nil {
 			return e, ctx.Err()
 		}
-		if told, ok := errors.AsType[*registry.Error](resolveErr); ok && !errors.Is(resolveErr, errdef.ErrNotFound) {
+		told, ok := errors.AsType[*registry.Error](resolveErr)
+		if ok && !errors.Is(resolveErr, errdef.ErrNotFound) && !told.BrokeOff() { // a push may repair a damaged image
 			return e, told
 		}
 		if resolveErr != nil || seen[image.Manifest.Digest] {
@@ -224,13 +224,10 @@ func (p *packer) findByPieces(ctx context.Context, i int, similar []model.Layer)
 	return model.Layer{}, false, nil
 }
 
-// hasLayer reports whether target has a layer and its hash layer.
+// hasLayer reports whether target can send a layer and its hash layer.
 func hasLayer(ctx context.Context, target oras.ReadOnlyTarget, l model.Layer) (bool, error) {
-	for _, desc := range []ocispec.Descriptor{
-		{MediaType: ocispec.MediaTypeImageLayer, Digest: l.Digest, Size: l.Size},
-		l.HashesDescriptor(),
-	} {
-		if ok, err := target.Exists(ctx, desc); err != nil || !ok {
+	for _, desc := range blobsOf(l) {
+		if state, err := findContent(ctx, target, desc); state != contentIntact {
 			return false, err
 		}
 	}
