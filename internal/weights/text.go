@@ -35,8 +35,7 @@ var (
 	// refusal matches the words with which servers refuse a download.
 	refusal = regexp.MustCompile(`(?i)\b([45]\d\d|not ?found|denied|forbidden|unauthori[sz]ed|restricted|gated|error|invalid|` +
 		`expired|log ?in|sign ?in|too many|rate limit|gateway|unavailable|redirecting|moved)\b`)
-	// placeholder matches what no server answers, and what people put in place of weights to try a tool.
-	placeholder = regexp.MustCompile(`\A([\w.-]+|\{\})\z`)
+	plainWords = regexp.MustCompile(`\A([\w\s.-]+|\{\})\z`)
 )
 
 // HasSigns reports whether ReadHeader can find something wrong with a file of this name and size.
@@ -74,6 +73,13 @@ func asText(head []byte) (text []byte, ok bool) {
 	return nil, false
 }
 
+// isFiller reports whether text consists of one or two words, perhaps repeated. People put that in place
+// of weights to try a tool.
+func isFiller(text []byte) bool {
+	words := slices.Compact(slices.Sorted(strings.FieldsSeq(string(text))))
+	return len(words) <= 2 && plainWords.Match(text)
+}
+
 // replacesWeights reports whether a file that begins with text should have been binary.
 func replacesWeights(name string, text []byte) bool {
 	kind := extension(name)
@@ -83,7 +89,7 @@ func replacesWeights(name string, text []byte) bool {
 		return false
 	case isMessage || document.Match(text):
 		return true
-	case placeholder.Match(text):
+	case isFiller(text):
 		return false
 	case slices.Contains(binaryFormats, kind):
 		return true

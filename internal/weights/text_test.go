@@ -46,6 +46,7 @@ func TestRealFilesAreNotText(t *testing.T) {
 		"model.onnx":                        "\x08\x07\x12\x07pytorch",
 		"pytorch_model.bin":                 "PK\x03\x04\x00\x00\x08\x08",
 		"placeholder.gguf":                  "weights\n",
+		"filler.onnx":                       strings.Repeat("other weights ", 9),
 		"empty.bin":                         "",
 		"header-of-65279-bytes.safetensors": "\xff\xfe\x00\x00\x00\x00\x00\x00{\"a\"",
 	} {
