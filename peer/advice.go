@@ -12,7 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/swarm"
 )
 
 // otherDisk is advice for nodes whose large disk is not the one that the peer uses, as in many clouds.
@@ -54,9 +56,45 @@ func reasonForUser(err error) string {
 	return why
 }
 
+// reasonOf returns the reason of package stuck for an error of a task.
+func reasonOf(err error) string {
+	_, wrongPiece := errors.AsType[*swarm.RootError](err)
+	_, wrongLayer := errors.AsType[*store.CorruptError](err)
+	_, suspected := errors.AsType[*store.DamageError](err)
+	_, ofRegistry := errors.AsType[*registry.Error](err)
+	switch {
+	case errors.Is(err, store.ErrNoSpace) || errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT):
+		return stuck.NoRoom
+	case wrongPiece || wrongLayer || registry.HasWrongBytes(err):
+		return stuck.ImageDamaged
+	case registry.Refused(err):
+		return stuck.ImageRefused
+	case ofRegistry:
+		return stuck.Unreachable
+	case suspected || errors.Is(err, errDamaged):
+		return stuck.FilesDamaged
+	case isNodeFault(err):
+		return stuck.DiskFails
+	}
+	return stuck.Other
+}
+
+// withReason returns an error of a task as the cluster's status shows it.
+func withReason(err error) error {
+	_, noRoom := errors.AsType[noRoomError](err)
+	hasAdvice := noRoom || registry.HasWrongBytes(err)
+	return &stuck.Error{Reason: reasonOf(err), HasRemedy: hasAdvice, Err: errors.New(reasonForUser(err))}
+}
+
 // explainToUser returns an error for the events of a Pod whose model cannot be fetched. It says what the user has to
 // do.
 func explainToUser(v *volume, err error) error {
+	reason := reasonOf(err)
+	hasAdvice := errors.Is(err, store.ErrNoSpace) || reason == stuck.ImageRefused || registry.HasWrongBytes(err)
+	return &stuck.Error{Reason: reason, HasRemedy: hasAdvice, Err: describeRefusal(v, err)}
+}
+
+func describeRefusal(v *volume, err error) error {
 	name := v.Model
 	if v.Inline() {
 		name = v.reference

@@ -8,7 +8,9 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"go.uber.org/goleak"
 
@@ -47,6 +49,7 @@ type node struct {
 	dir    string
 	quota  int64 // of the store, from the next start on
 	change []func(*Config)
+	ahead  atomic.Int64 // how far the clock of obstacles.go is ahead
 
 	*Peer
 	store *store.Store
@@ -82,6 +85,7 @@ func (n *node) start() {
 	if n.Peer, err = New(cfg); err != nil {
 		n.t.Fatal(err)
 	}
+	n.now = func() time.Time { return time.Now().Add(time.Duration(n.ahead.Load())) }
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- n.Run(ctx) }()

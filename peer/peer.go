@@ -121,6 +121,8 @@ type Peer struct {
 	images    *pullthrough.Server
 	keeper    *memory.Keeper
 	metrics   *collector
+	refusals  refusals
+	now       func() time.Time // the clock of obstacles.go
 
 	// Wake-ups. Those with a buffer of one are sent without blocking.
 	reportNow      chan struct{}                 // a report is due
@@ -163,7 +165,7 @@ func New(cfg Config) (*Peer, error) {
 		cfg.Logger.Warn("images that an earlier version has fetched are fetched again", "error", err)
 	}
 	p := &Peer{
-		cfg: cfg, log: cfg.Logger, saved: saved,
+		cfg: cfg, log: cfg.Logger, saved: saved, now: time.Now,
 		reportNow: make(chan struct{}, 1), volumesChanged: make(chan struct{}, 1), makingRoom: semaphore.NewWeighted(1),
 		volumes: map[string]*volume{}, tasks: map[string]*task{}, ending: map[*task]bool{}, withdrawals: map[digest.Digest]int{},
 		loans: map[string]loan{},

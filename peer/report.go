@@ -3,6 +3,8 @@ package peer
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -77,6 +79,7 @@ func (p *Peer) report(models []wire.ModelProgress) wire.Progress {
 	if p.cfg.Problems != nil {
 		out.Problems = p.cfg.Problems()
 	}
+	out.Problems = slices.Concat(out.Problems, p.podProblems())
 	if p.cfg.Throttled != nil {
 		out.Throttled = p.cfg.Throttled()
 	}
@@ -122,7 +125,7 @@ func (p *Peer) progress() (models []wire.ModelProgress, busy bool) {
 	return models, busy
 }
 
-// progress returns the progress of the model. err is the error whose text is in out.Error.
+// progress returns the progress of the model. err is its current error.
 func (t *task) progress() (out wire.ModelProgress, err error) {
 	layers := t.openLayers()
 	t.mu.Lock()
@@ -142,20 +145,28 @@ func (t *task) progress() (out wire.ModelProgress, err error) {
 	}
 	imageVolume, tree := t.imageVolume, t.tree
 	t.mu.Unlock()
+	var trouble error
+	awaitsNetwork := out.State == StateResolving
 	for _, layer := range layers {
 		moved := layer.Stats()
 		out.Bytes += layer.Blob().HeldBytes()
 		out.RegistryBytes += moved.FromRegistry
 		out.PeerBytes += moved.FromPeers
 		out.WastedBytes += moved.Wasted
-		if err == nil && out.State != StateReady {
-			err = layer.Trouble()
+		awaitsNetwork = awaitsNetwork || layer.Blob().HeldBytes() < layer.Blob().Size()
+		if trouble == nil && out.State != StateReady {
+			trouble = layer.Trouble()
 		}
 	}
+	if errors.Is(err, errDamaged) && trouble != nil {
+		err = fmt.Errorf("%w, but: %w", err, trouble)
+	}
+	err = cmp.Or(err, trouble)
 	if err != nil {
 		out.Error, out.NodeFault = err.Error(), isNodeFault(err)
 	}
 	imageVolume.report(&out, tree)
+	t.markIfStuck(&out, err, awaitsNetwork)
 	return out, err
 }
 

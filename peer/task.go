@@ -58,6 +58,7 @@ type task struct {
 	tree         string            // the folder of the model's files; "" if they are not available
 	readyAfter   time.Duration     // from started until the model was ready
 	imageVolume  imageVolume
+	stall        stall
 }
 
 func newTask(p *Peer, d demand) *task {
@@ -201,7 +202,8 @@ func (t *task) isStuck() bool {
 // isFetching reports whether the model is being fetched and makes progress.
 func (t *task) isFetching() bool {
 	t.mu.Lock()
-	fetching := t.err == nil && t.unconfirmed == nil && (t.state == StateResolving || t.state == StateFetching)
+	fetching := t.err == nil && t.unconfirmed == nil && t.stall.last.Stuck == "" &&
+		(t.state == StateResolving || t.state == StateFetching)
 	t.mu.Unlock()
 	for _, layer := range t.openLayers() {
 		fetching = fetching && layer.Trouble() == nil

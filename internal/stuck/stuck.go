@@ -33,7 +33,8 @@ func Remedy(reason string) string {
 	case DiskFails:
 		return "repair the disk of the node, or choose other nodes"
 	case ImageDamaged:
-		return "restore the blob in the registry's storage, or delete it there and push the model again"
+		return "delete the damaged blob in the registry's storage, then push the image again, or delete its tag if a " +
+			"ModelDistribution has written it"
 	case ImageRefused:
 		return "check that the registry has the image, and that the pull Secret may read it"
 	case Unreachable:

@@ -59,6 +59,13 @@ type Node interface {
 	RestoreVolumes(mounted map[string]string) error
 }
 
+// AnswerRecorder is a Node that wants to know why Pods do not get their volumes.
+type AnswerRecorder interface {
+	// NoteAnswer is called when a volume is refused or cannot be mounted. `refused` is nil if that is over: the volume
+	// is mounted, or its Pod has ended.
+	NoteAnswer(v Volume, refused error)
+}
+
 // Mounts makes folders visible at other places. BindMounts implements it.
 type Mounts interface {
 	// Mount mounts dir at target, read-only. It creates target if necessary.

@@ -3,6 +3,7 @@ package csi
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -73,6 +74,7 @@ func interrupted(ctx context.Context) error {
 func (d *Driver) NodePublishVolume(ctx context.Context, req *csi.NodePublishVolumeRequest) (*csi.NodePublishVolumeResponse, error) {
 	v, err := d.parseVolume(ctx, req)
 	if err != nil {
+		d.noteAnswer(v, err)
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
 	ctx, end, err := d.startCall(ctx, v.Target)
@@ -97,10 +99,20 @@ func (d *Driver) NodePublishVolume(ctx context.Context, req *csi.NodePublishVolu
 	d.labelModel(dir)
 	if err := d.mount(dir, v); err != nil {
 		d.log.Error("cannot mount a model", "model", v.displayName(), "pod", v.Pod, "error", err)
-		return nil, status.Errorf(codes.Unavailable, "%s is on this node but cannot be mounted: %v", v.displayName(), err)
+		err = fmt.Errorf("%s is on this node but cannot be mounted: %w", v.displayName(), err)
+		d.noteAnswer(v, err)
+		return nil, status.Error(codes.Unavailable, err.Error())
 	}
+	d.noteAnswer(v, nil)
 	d.log.Info("a model is mounted", "model", v.displayName(), "pod", v.Pod, "path", v.Target)
 	return &csi.NodePublishVolumeResponse{}, nil
+}
+
+// noteAnswer tells the node about an answer to the kubelet, so that the cause reaches the cluster's status.
+func (d *Driver) noteAnswer(v Volume, refused error) {
+	if node, ok := d.cfg.Node.(AnswerRecorder); ok && v.Target != "" {
+		node.NoteAnswer(v, refused)
+	}
 }
 
 // mount shows the model's folder in the layout that the volume asks for.
@@ -154,6 +166,7 @@ func (d *Driver) refuse(ctx context.Context, v Volume, why error) error {
 		return interrupted(ctx)
 	}
 	d.log.Warn("a Pod cannot have its model", "model", v.displayName(), "pod", v.Pod, "error", why)
+	d.noteAnswer(v, why)
 	if err := d.cfg.Node.ReleaseVolume(v.Target); err != nil {
 		d.log.Error("cannot release a model", "model", v.displayName(), "error", err)
 	}
@@ -180,6 +193,7 @@ func (d *Driver) NodeUnpublishVolume(ctx context.Context, req *csi.NodeUnpublish
 	if err := d.cfg.Node.ReleaseVolume(target); err != nil {
 		return nil, status.Errorf(codes.Internal, "release the model: %v", err)
 	}
+	d.noteAnswer(Volume{Target: target}, nil)
 	d.log.Info("a model is unmounted", "path", target)
 	return &csi.NodeUnpublishVolumeResponse{}, nil
 }

@@ -1,0 +1,139 @@
+package peer
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/stuck"
+	"github.com/shoal-project/shoal/peer/csi"
+	"github.com/shoal-project/shoal/peer/peertest"
+	"github.com/shoal-project/shoal/tracker/wire"
+)
+
+// podVolume returns a volume of the model v1 in a folder like the kubelet's.
+func podVolume(t *testing.T) (v csi.Volume, podDir string) {
+	podDir = t.TempDir()
+	return csi.Volume{Target: filepath.Join(podDir, "volumes/kubernetes.io~csi/pv/mount"), Model: "v1", Pod: "ns/server"}, podDir
+}
+
+// A cause stays in the report across attempts, for the preload and for the Pod, and ends with the repair.
+func TestStuckTransferIsReported(t *testing.T) {
+	for _, reason := range []string{stuck.ImageDamaged, stuck.Unreachable} {
+		t.Run(reason, func(t *testing.T) {
+			r := newRegion(t)
+			img := r.Push("v1", peertest.ModelFiles(1))
+			layer := img.Layers[len(img.Layers)-1].Digest
+			r.SetFault(peertest.RegistryDown)
+			if reason == stuck.ImageDamaged {
+				r.SetFault(peertest.WrongByte(layer))
+			}
+			r.Desire("v1")
+			n := r.newNode()
+			v, _ := podVolume(t)
+			if _, err := n.RequestVolume(t.Context(), v); err != nil {
+				t.Fatal(err)
+			}
+			peertest.Until(t, func() string {
+				n.ahead.Add(int64(stuck.After))
+				m, problems := n.model("v1"), n.Status().Problems
+				if m.Stuck != reason || !strings.HasSuffix(m.Error, stuck.Remedy(reason)) || len(problems) != 1 ||
+					problems[0] != (wire.Problem{Reason: reason, Model: "v1", Pods: v.Pod, Message: "the Pod ns/server waits for v1: " + m.Error}) {
+					return fmt.Sprintf("the report has %+v and %+v", m, problems)
+				}
+				return ""
+			})
+			r.SetFault(nil)
+			peertest.Until(t, func() string { // as the kubelet does
+				if _, err := n.RequestVolume(t.Context(), v); err != nil {
+					return err.Error()
+				}
+				if _, err := n.AwaitVolume(t.Context(), v.Target); err != nil {
+					return err.Error()
+				}
+				return ""
+			})
+			if report := n.Status(); report.Models[0].Stuck != "" || len(report.Problems) > 0 {
+				t.Errorf("after the repair, the report is %+v", report)
+			}
+		})
+	}
+}
+
+// A refusal ends the task, but the Pod goes on waiting.
+func TestRefusalIsReported(t *testing.T) {
+	r := newRegion(t)
+	r.Push("v1", peertest.ModelFiles(1))
+	v1 := r.Desired("v1")
+	v1.AllNodes = false
+	r.DesireModels(v1)
+	full, n := r.newNode(func(c *Config) { c.Store = fullStore(t) }), r.newNode()
+	for _, c := range []struct {
+		name          string
+		node          *node
+		status        int // of the registry
+		reason, words string
+		end           func(n *node, v csi.Volume, podDir string) error
+	}{
+		{"it is mounted", full, 0, stuck.NoRoom, "peer.dir", func(n *node, v csi.Volume, _ string) error { n.NoteAnswer(v, nil); return nil }},
+		{"the Pod is deleted", full, 0, stuck.NoRoom, "no room for v1", func(_ *node, _ csi.Volume, dir string) error { return os.Remove(dir) }},
+		{"the kubelet stops asking", n, http.StatusForbidden, stuck.ImageRefused, "pullSecret", func(n *node, _ csi.Volume, _ string) error {
+			n.ahead.Add(int64(refusalLasts + 1))
+			return nil
+		}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			r.SetFault(func(*http.Request) registryserver.Fault { return registryserver.Fault{Status: c.status} })
+			v, podDir := podVolume(t)
+			_, err := c.node.RequestVolume(t.Context(), v)
+			if err == nil {
+				_, err = c.node.AwaitVolume(t.Context(), v.Target)
+			}
+			c.node.NoteAnswer(v, err)
+			if err := c.node.ReleaseVolume(v.Target); err != nil {
+				t.Fatal(err)
+			}
+			got := c.node.Status().Problems
+			if len(got) != 1 || got[0].Reason != c.reason || got[0].Model != "v1" || got[0].Pods != v.Pod || !strings.Contains(got[0].Message, c.words) {
+				t.Errorf("the problems are %+v", got)
+			}
+			if err := c.end(c.node, v, podDir); err != nil {
+				t.Fatal(err)
+			}
+			if got := c.node.Status().Problems; len(got) > 0 {
+				t.Errorf("in the end, the problems are %+v", got)
+			}
+		})
+	}
+}
+
+// Running Pods are named even if the repair is quicker than a report.
+func TestDamageIsReported(t *testing.T) {
+	r := newRegion(t)
+	r.Push("v1", map[string][]byte{"weights.bin": make([]byte, 5000)})
+	r.Desire("v1")
+	n := r.newNode()
+	v, _ := podVolume(t)
+	file := filepath.Join(n.mount(v), "weights.bin")
+	if err := os.Chmod(file, 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Truncate(file, 1); err != nil {
+		t.Fatal(err)
+	}
+	n.mount(csi.Volume{Target: "/later", Model: "v1", Pod: "ns/later"})
+	got := n.Status().Problems
+	if len(got) != 1 || got[0].Reason != stuck.FilesDamaged || got[0].Pods != v.Pod || !strings.Contains(got[0].Message, "weights.bin") {
+		t.Errorf("the problems are %+v", got)
+	}
+	if err := n.ReleaseVolume(v.Target); err != nil {
+		t.Fatal(err)
+	}
+	if got := n.Status().Problems; len(got) > 0 {
+		t.Errorf("without the Pod, the problems are %+v", got)
+	}
+}
