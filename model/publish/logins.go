@@ -51,15 +51,15 @@ func (e *LoginError) files() string {
 // CheckLogins looks for files in which tools keep logins. files are those that source has listed. It
 // reads only small files with suspicious names. The error is a *LoginError or an error of the source.
 //
-// A source may have the method Origins(path string) []string. It returns the paths that a file has
-// outside the model, with slashes. They show that "config.json" is "/home/me/.docker/config.json".
+// A source may have the method Origins(path string) []string. It returns the whole paths of a file,
+// with slashes, of which one ends with path. They show that "config.json" is "/root/.docker/config.json".
 func CheckLogins(ctx context.Context, source Source, files []model.File) error {
 	var suspects []model.File
 	suspicions, withWeights := map[string]logins.Suspicion{}, foldersAboveWeights(files)
 	for _, f := range files {
 		file := logins.File{Paths: []string{f.Path}, Size: f.Size, BesideWeights: withWeights[path.Dir(f.Path)]}
 		if s, ok := source.(originSource); ok {
-			file.Paths = append(s.Origins(f.Path), f.Path)
+			file.Paths = s.Origins(f.Path)
 		}
 		if s, ok := logins.Suspect(file); ok {
 			suspects, suspicions[f.Path] = append(suspects, f), s

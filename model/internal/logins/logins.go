@@ -17,8 +17,8 @@ const MaxContent = 1 << 20
 
 // File is a file of a source.
 type File struct {
-	// Paths are its path in the model, and the paths that it has in the source: with the folders
-	// above the model, and after links. They have slashes.
+	// Paths are those that it has in the source: with the folders above the model, and before and
+	// after links. They have slashes.
 	Paths []string
 	// Size is in bytes.
 	Size int64
@@ -79,6 +79,9 @@ func withoutBackupSuffix(name string) string {
 // matches reports whether a file lies at this place. dir begins and ends with a slash.
 func (p *place) matches(dir, name string) bool {
 	isName := func(pattern string) bool {
+		if strings.IndexByte(pattern, '*') < 0 { // most are plain names, and a model can have 400,000 files
+			return pattern == name
+		}
 		ok, _ := path.Match(pattern, name) // a test checks the patterns
 		return ok
 	}

@@ -11,7 +11,7 @@ type place struct {
 	// folder is a part of the file's folder, such as "/.ssh/". A $ after it means that the folder
 	// ends there. If it is empty, any folder matches.
 	folder string
-	// names and except are patterns of path.Match for the file's name.
+	// names and except are names of files, or patterns of path.Match with a *.
 	names, except []string
 	// content matches a file with a login. If it is nil, the path is proof enough.
 	content *regexp.Regexp
