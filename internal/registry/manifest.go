@@ -14,6 +14,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/shoal-project/shoal/internal/jsonlimit"
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/retry"
 )
@@ -184,7 +185,7 @@ func manifestType(told string, raw []byte) (string, error) {
 	if !json.Valid(raw) {
 		return "", errors.New("the answer is no JSON")
 	}
-	if err := json.Unmarshal(raw, &m); err != nil {
+	if err := jsonlimit.Unmarshal(raw, &m, jsonlimit.InManifest); err != nil {
 		return "", fmt.Errorf("the answer is no manifest: %w", err)
 	}
 	toldIndex := told == ocispec.MediaTypeImageIndex || told == dockerList

@@ -116,7 +116,10 @@ func TestListReferrers(t *testing.T) {
 		"403":      {api: func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(403) }, want: "ask for the right"},
 		"500":      {api: func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(500) }, want: "look at its health", later: true},
 		"too many": {api: func(w http.ResponseWriter, _ *http.Request) { answer(w, 200, index(11)) }, want: "more than 10"},
-		"no JSON":  {api: func(w http.ResponseWriter, _ *http.Request) { answer(w, 200, []byte("<html>")) }, want: "wrong content"},
+		"a list that fills memory": {api: func(w http.ResponseWriter, _ *http.Request) {
+			answer(w, 200, []byte(`{"manifests":[`+strings.Repeat("{},", 200_000)+`{}]}`))
+		}, want: "too large"},
+		"no JSON": {api: func(w http.ResponseWriter, _ *http.Request) { answer(w, 200, []byte("<html>")) }, want: "wrong content"},
 		"endless pages": {api: func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Link", "<"+r.URL.Path+`>; rel="next"`)
 			answer(w, 200, index(0))

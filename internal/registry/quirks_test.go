@@ -126,6 +126,7 @@ func TestParseManifest(t *testing.T) {
 		"index and manifest in one": {raw: `{"config":{},"manifests":[]}`, told: oci, refused: "both"},
 		"schema 1":                  {raw: `{"schemaVersion":1}`, digest: wrong, refused: "newer client"},
 		"an error with status 200":  {raw: `{"errors":[]}`, told: "application/json", refused: "no manifest"},
+		"a list that fills memory":  {raw: `{"layers":[` + strings.Repeat("0,", 200_000) + `0]}`, told: oci, refused: "too large"},
 		"a web page":                {raw: `<html>`, told: oci, refused: "no JSON"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote"
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
+	"github.com/shoal-project/shoal/internal/jsonlimit"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/stream"
 )
@@ -92,7 +93,10 @@ func (c orasClient) Do(req *http.Request) (*http.Response, error) {
 		reference = ""
 		resp.Header.Del(digestHeader)
 	}
-	if m, err := parseManifest(reference, resp.Header, raw); err == nil { // otherwise oras-go judges the answer
+	switch m, err := parseManifest(reference, resp.Header, raw); {
+	case errors.Is(err, jsonlimit.ErrLimit):
+		return nil, err
+	case err == nil: // otherwise oras-go judges the answer
 		resp.Header.Set("Content-Type", m.MediaType)
 		resp.Header.Set(digestHeader, m.Digest.String())
 	}

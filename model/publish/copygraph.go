@@ -16,6 +16,7 @@ import (
 	"oras.land/oras-go/v2/content"
 	"oras.land/oras-go/v2/errdef"
 
+	"github.com/shoal-project/shoal/internal/jsonlimit"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model"
 )
@@ -140,6 +141,10 @@ func (g *graphReader) readManifest(ctx context.Context, desc ocispec.Descriptor)
 	raw, err := g.from.ReadManifest(ctx, desc)
 	if err != nil {
 		return model.Document{}, err
+	}
+	// oras-go decodes it without limits.
+	if err := jsonlimit.Unmarshal(raw, new(struct{}), jsonlimit.InManifest); err != nil {
+		return model.Document{}, fmt.Errorf("manifest %s: %w", desc.Digest, err)
 	}
 	return model.Document{Desc: ocispec.Descriptor{MediaType: desc.MediaType, Digest: desc.Digest, Size: desc.Size}, Raw: raw}, nil
 }

@@ -1,7 +1,6 @@
 package manifests
 
 import (
-	"encoding/json"
 	"fmt"
 	"slices"
 
@@ -9,6 +8,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/digests"
+	"github.com/shoal-project/shoal/internal/jsonlimit"
 	"github.com/shoal-project/shoal/model"
 )
 
@@ -31,7 +31,7 @@ func (c Content) FileTable() digest.Digest {
 
 // Parse returns what a manifest or an index lists.
 func Parse(m Manifest) (c Content, err error) {
-	if err = json.Unmarshal(m.Content, &c); err != nil {
+	if err = jsonlimit.Unmarshal(m.Content, &c, jsonlimit.InManifest); err != nil {
 		err = fmt.Errorf("manifest %s: %w", m.Digest, err)
 	}
 	return c, err
