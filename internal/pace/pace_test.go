@@ -53,7 +53,7 @@ type simulatedBody struct {
 	reads      int
 }
 
-var buffer = make([]byte, 64*mib)
+var buffer = make([]byte, 64*mib) // its length is that of the longest read
 
 func (b *simulatedBody) Read([]byte) (int, error) {
 	if b.ctx.Err() != nil {
@@ -220,6 +220,31 @@ func TestReplacementIsANewConnection(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLongChunkIsNoSilence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := faults.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			conn, _, _ := http.NewResponseController(w).Hijack()
+			defer conn.Close()
+			fmt.Fprintf(conn, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n", 100*kib)
+			for range 100 {
+				time.Sleep(time.Second)
+				conn.Write(make([]byte, kib))
+			}
+		}))
+		ctx, _ := Start(t.Context(), new(Link), nil, silence)
+		req, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://server", nil)
+		resp, err := network.Transport().RoundTrip(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		body := Answer(ctx, resp, nil)
+		defer body.Close()
+		if n, err := io.ReadFull(body, make([]byte, 100*kib)); err != nil {
+			t.Errorf("%d bytes: %v", n, err)
+		}
+	})
 }
 
 // BenchmarkRead measures what the rule adds to each read.

@@ -189,16 +189,24 @@ func Answer(ctx context.Context, resp *http.Response, pool Pool) io.ReadCloser {
 	w.pool, w.multiplexed = pool, resp.ProtoMajor > 1
 	resumes := resp.Header.Get("Content-Range") != "" // proxies pass Accept-Ranges on, and still drop Range
 	w.beginBody(0, resp.ContentLength, resumes)
-	return &answerBody{resp.Body, w}
+	return &answerBody{ReadCloser: resp.Body, watch: w, chunked: len(resp.TransferEncoding) > 0}
 }
+
+// maxChunkedRead is as long as a TLS record. Within a chunk, net/http returns only when the buffer is full, so a longer
+// read would make a slow link look silent.
+const maxChunkedRead = 16 << 10
 
 type answerBody struct {
 	io.ReadCloser
-	watch *Watch
+	watch   *Watch
+	chunked bool
 }
 
 // Read implements io.Reader.
 func (b *answerBody) Read(p []byte) (int, error) {
+	if b.chunked {
+		p = p[:min(len(p), maxChunkedRead)]
+	}
 	b.watch.Wait()
 	n, err := b.ReadCloser.Read(p)
 	if err == nil {
