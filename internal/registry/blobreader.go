@@ -100,7 +100,7 @@ func (b *blobReader) skipToStart(resp *http.Response, whole bool) error {
 	case http.StatusOK:
 		if whole {
 			if got := resp.ContentLength; got >= 0 && got != b.desc.Size {
-				return fmt.Errorf("the registry has %d bytes, the manifest says %d: %w", got, b.desc.Size, errWrongContent)
+				return b.repo.wrongBlobSize(b.desc, got)
 			}
 			return nil
 		}

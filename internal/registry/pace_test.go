@@ -1,11 +1,18 @@
 package registry
 
 import (
+	"bufio"
 	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -22,7 +29,7 @@ import (
 func openInMemory(t *testing.T, cfg Config, handler http.HandlerFunc) (*Repository, *faults.Network) {
 	t.Helper()
 	network := faults.Serve(t, handler)
-	cfg.PlainHTTP, cfg.Dial, cfg.Retry.Tries = true, network.Dial, max(cfg.Retry.Tries, 1)
+	cfg.PlainHTTP, cfg.Dial, cfg.Retry.Tries = true, network.Dial, 1
 	cfg.Credential, cfg.Liveness = auth.StaticCredential("", auth.EmptyCredential), new(Liveness)
 	repo, err := Open("registry.invalid/m", cfg)
 	if err != nil {
@@ -116,28 +123,63 @@ func TestSlowConnectionsOfDocuments(t *testing.T) {
 	}
 }
 
-// A mirror may take minutes until it begins to answer. Once it has begun, the header has to arrive.
-func TestHeaderThatTrickles(t *testing.T) {
-	blob, desc := blobOf(100)
-	synctest.Test(t, func(t *testing.T) {
-		var requests atomic.Int64
-		repo, _ := openInMemory(t, Config{Namespace: "r", Retry: Retry{Tries: 2}}, func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path == "/v2/" || requests.Add(1) > 1 {
-				w.Write(blob)
-				return
-			}
-			time.Sleep(2 * time.Minute)
-			conn, _, err := http.NewResponseController(w).Hijack()
-			for text := "HTTP/1.1 200 OK\r\nServer: "; err == nil; text = "x" {
-				_, err = io.WriteString(conn, text)
-				time.Sleep(time.Second)
-			}
+// tricklingConn writes one byte a second once it is slow.
+type tricklingConn struct {
+	net.Conn
+	slow bool
+}
+
+func (c *tricklingConn) Write(p []byte) (n int, err error) {
+	for ; c.slow && n < len(p) && err == nil; n++ {
+		time.Sleep(time.Second)
+		_, err = c.Conn.Write(p[n : n+1])
+	}
+	if c.slow {
+		return n, err
+	}
+	return c.Conn.Write(p)
+}
+
+// A mirror may wait for its upstream for minutes. But once its answer has begun, the header has to arrive.
+func TestHeaderOfAMirror(t *testing.T) {
+	withCertificate := httptest.NewTLSServer(nil)
+	withCertificate.Close()
+	for name, tc := range map[string]struct {
+		waits    time.Duration
+		trickles bool
+		want     error
+		after    time.Duration
+	}{
+		"waits":                    {4 * time.Minute, false, nil, 4 * time.Minute},
+		"trickles":                 {0, true, errStalled, 36 * time.Second},
+		"waits, and then trickles": {time.Minute, true, errStalled, 91 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				near, far := net.Pipe()
+				var serving sync.WaitGroup
+				defer serving.Wait()
+				defer far.Close()
+				serving.Go(func() {
+					raw := &tricklingConn{Conn: far}
+					conn := tls.Server(raw, withCertificate.TLS)
+					if _, err := http.ReadRequest(bufio.NewReader(conn)); err == nil {
+						serving.Go(func() { io.Copy(io.Discard, far) })
+						time.Sleep(tc.waits)
+						raw.slow = tc.trickles
+						fmt.Fprintf(conn, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nServer: %500s\r\n\r\n", "mirror")
+					}
+				})
+				tr := newTransport("mirror.invalid", Config{
+					Namespace: "r", Stall: 30 * time.Second, TLS: &tls.Config{InsecureSkipVerify: true},
+					Dial: func(context.Context) (net.Conn, error) { return near, nil },
+				})
+				req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://mirror.invalid/v2/m/blobs/sha256:0", nil)
+				began := time.Now()
+				if _, err := tr.RoundTrip(req); !errors.Is(err, tc.want) || time.Since(began) != tc.after {
+					t.Errorf("after %v: %v", time.Since(began), err)
+				}
+			})
 		})
-		began := time.Now()
-		body, err := repo.Fetch(t.Context(), desc)
-		if err != nil || time.Since(began) != 2*time.Minute+30*time.Second {
-			t.Fatalf("after %v: %v", time.Since(began), err)
-		}
-		body.Close()
-	})
+	}
 }

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/http/httptrace"
 	"net/url"
 	"path"
 	"strings"
@@ -67,6 +66,9 @@ func newConnections(host string, cfg Config) *Connections {
 	if cfg.Dial != nil {
 		proxy = http.ProxyURL(nil)
 		dial = func(ctx context.Context, _, _ string) (net.Conn, error) { return cfg.Dial(ctx) }
+	}
+	if cfg.Namespace != "" {
+		dial = dialMirror(dial)
 	}
 	// An empty TLSNextProto turns HTTP/2 off. Several connections of HTTP/1.1 are faster than one of HTTP/2, where
 	// all streams share the flow control.
@@ -135,9 +137,10 @@ func (t *transport) sendWatched(req *http.Request, transfer *pace.Transfer) (*ht
 		link, silence = &t.up, uploadPatience*t.stall
 	}
 	ctx, watch := pace.Start(req.Context(), link, transfer, silence)
-	if req.Method == http.MethodGet {
-		// An answer may take minutes to begin, but then its header must not trickle.
-		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotFirstResponseByte: watch.Wait})
+	if t.mirror {
+		var answered func()
+		ctx, answered = onLateHeader(ctx, watch.Wait)
+		defer answered()
 	}
 	req = req.WithContext(ctx)
 	if isUpload(req) {
