@@ -79,7 +79,7 @@ func (f *distributeFlags) run(cmd *cobra.Command, source string) error {
 	}
 	opts := distribution.DistributeOptions{Object: md, Timeout: f.timeout, Out: cmd.OutOrStdout(), Progress: cmd.ErrOrStderr()}
 	if registries.IsUpload(md) {
-		if err := f.uploader.Check(cmd, source); err != nil {
+		if err := f.checkUpload(cmd, source, config, md); err != nil {
 			return err
 		}
 		opts.Upload = f.uploader.Upload(cmd, source)

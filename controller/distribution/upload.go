@@ -79,9 +79,10 @@ var errUploadRefused = errors.New("the files cannot be uploaded")
 
 func isRefusal(err error) bool {
 	_, incomplete := errors.AsType[*publish.IncompleteError](err)
+	_, hasLogin := errors.AsType[*publish.LoginError](err)
 	refused, _ := errors.AsType[*registry.Error](err)
 	noRoom := refused != nil && refused.Status == http.StatusInsufficientStorage && strings.HasPrefix(refused.Op, registry.OpReserve)
-	return incomplete || noRoom || hasOtherContent(err) || errors.Is(err, errUploadRefused)
+	return incomplete || hasLogin || noRoom || hasOtherContent(err) || errors.Is(err, errUploadRefused)
 }
 
 func hasOtherContent(err error) bool {
