@@ -15,7 +15,8 @@ import (
 const migrateHelp = `Print a ModelDistribution for the model of a Deployment or StatefulSet, and the workload as it mounts the model's claim.
 The command changes nothing, and reads no Secret. Its notes on stderr say what has changed, and what it has not understood.
 
-It knows OSS volumes, other claims, init containers that download, and the model in the arguments of vLLM and SGLang.
+It rewrites only what is certain: the model argument of a server, an init container that only downloads, and the volume of --volume.
+Otherwise it prints a proposal without the workload, names the cause, and fails.
 
 With several --clusters, it also prints Karmada's policy for the workload, and the objects that the workload depends on. Apply
 --part=model to the hub's cluster, and --part=workload to Karmada.`
@@ -53,7 +54,8 @@ func migrateCommand() *cobra.Command {
 	fl.StringVar(&f.Object.Secret, "secret", "", "Secret with which the hub reads the source (default: the workload's, if it has the right keys)")
 	fl.StringVar(&f.Source, "source", "", "where the model is, if the workload does not tell: hf://, modelscope://, oss:// or s3://")
 	fl.StringVar(&f.Endpoint, "source-endpoint", "", "endpoint of the source, such as oss-cn-hangzhou.aliyuncs.com")
-	fl.StringVar(&f.Volume, "volume", "", "volume of the Pod that has the model, if the workload does not tell")
+	fl.StringVar(&f.Volume, "volume", "", "volume of the Pod that has the model, as VOLUME or VOLUME/FOLDER, if the workload does not tell")
+	fl.StringSliceVar(&f.RemoveInit, "remove-init", nil, "init containers to remove, although they may do more than download the model")
 	fl.StringSliceVar(&f.Registries, "registry", nil, "registries that get the model, each as HOST/NAMESPACE (default: the built-in registry)")
 	fl.StringVar(&f.PushSecret, "push-secret", "", "Secret with which the hub pushes to these registries")
 	fl.StringVar(&f.PullSecret, "pull-secret", "", "Secret with which clusters pull from these registries")
@@ -74,6 +76,9 @@ func (f *migrateFlags) run(cmd *cobra.Command) error {
 		fmt.Fprintln(cmd.ErrOrStderr(), "note:", note)
 	}
 	if err != nil {
+		if f.part != "workload" {
+			fmt.Fprintf(cmd.OutOrStdout(), "%s", result.Proposal)
+		}
 		return err
 	}
 	parts := map[string][][]byte{"model": result.Models, "workload": result.Workload, "all": slices.Concat(result.Models, result.Workload)}

@@ -32,22 +32,15 @@ func (a arguments) has(names ...string) bool { return len(a.all(names...)) > 0 }
 
 // last returns the value of an option that counts, or "".
 func (a arguments) last(names ...string) string {
-	values := a.all(names...)
-	if len(values) == 0 {
-		return ""
-	}
+	values := append([]string{""}, a.all(names...)...)
 	return values[len(values)-1]
 }
 
 // parse refuses options that the grammar lacks: they could change which files are downloaded.
 func (g grammar) parse(words []word) (a arguments, err error) {
-	in := func(list, name string) bool { return slices.Contains(strings.Fields(list), name) }
-	var texts []string
-	for _, w := range slices.Backward(words) {
-		texts = append(texts, w.text) // a stack
-	}
+	texts := texts(words)
 	pop := func() (text string) {
-		text, texts = texts[len(texts)-1], texts[:len(texts)-1]
+		text, texts = texts[0], texts[1:]
 		return text
 	}
 	for len(texts) > 0 {
@@ -57,15 +50,15 @@ func (g grammar) parse(words []word) (a arguments, err error) {
 			continue
 		}
 		name, value, hasValue := strings.Cut(text, "=")
-		if name = strings.ReplaceAll(name, "_", "-"); text[1] != '-' && !in(g.switches+" "+g.values, name) {
+		if name = strings.ReplaceAll(name, "_", "-"); text[1] != '-' && !oneOf(name, g.switches+" "+g.values) {
 			name, value, hasValue = text[:2], text[2:], len(text) > 2 // such as -fsSL or -O-
-			if hasValue && in(g.switches, name) {
-				texts = append(texts, "-"+value)
+			if hasValue && oneOf(name, g.switches) {
+				texts = slices.Insert(texts, 0, "-"+value)
 			}
 		}
 		switch {
-		case in(g.switches, name):
-		case !in(g.values+" "+g.lists, name):
+		case oneOf(name, g.switches):
+		case !oneOf(name, g.values+" "+g.lists):
 			return a, unclearf("the option %s is not known", quotable(name))
 		case !hasValue && len(texts) == 0:
 			return a, unclearf("the option %s has no value", name)
@@ -73,7 +66,7 @@ func (g grammar) parse(words []word) (a arguments, err error) {
 			value = pop()
 		}
 		a.options = append(a.options, [2]string{name, value})
-		for in(g.lists, name) && !hasValue && len(texts) > 0 && !strings.HasPrefix(texts[len(texts)-1], "-") {
+		for oneOf(name, g.lists) && !hasValue && len(texts) > 0 && !strings.HasPrefix(texts[0], "-") {
 			a.options = append(a.options, [2]string{name, pop()})
 		}
 	}

@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"cmp"
+	"encoding/json"
 	"path"
 	"regexp"
 	"slices"
@@ -16,16 +17,20 @@ type download struct {
 	part string
 	// orDir is the folder instead of dir with some versions of the program, or "".
 	orDir string
-	// hubName is set if dir is a cache of Hugging Face.
-	hubName string
+	// isCache means that dir is a cache of a hub's client.
+	isCache bool
 }
 
-// harmless are programs that an init container does not need once nothing is downloaded.
-var harmless = strings.Fields(`: [ [[ test true false set trap exit break continue sleep echo printf date cd pwd ls du df grep
-	mkdir touch chmod chown sync pip pip3 apt apt-get apk yum dnf`)
+// Lists of programs. Each ends with a space, so that they can be joined.
+const (
+	hubClients     = "hf huggingface-cli modelscope git "
+	onlyReads      = ": [ test true false set exit break continue sleep echo printf date cd pwd ls du df grep sync "
+	changesFolders = "mkdir chmod chown "
+	installs       = "pip pip3 apt apt-get apk yum dnf "
+)
 
-// readDownload returns what a command downloads. It returns nil for a command that only prepares a download.
-func readDownload(c call) (*download, error) {
+// readDownload returns what a command downloads. It returns nothing for a command that only prepares a download.
+func readDownload(c call) ([]download, error) {
 	name, args := c.program()
 	verb := ""
 	if len(args) > 0 {
@@ -33,22 +38,28 @@ func readDownload(c call) (*download, error) {
 	}
 	isPython := strings.HasPrefix(name, "python")
 	switch {
-	case c.writes:
+	case c.output != "":
 		return nil, unclear("it writes a file of its own")
-	case slices.Contains(harmless, name), isPython && verb == "-m" && len(args) > 1 && args[1].text == "pip":
+	case oneOf(name, installs), isPython && verb == "-m" && len(args) > 1 && args[1].text == "pip":
+		toFolder := hasOption(args, "-t", "--target", "--prefix", "--root", "--user", "download", "wheel")
+		if toFolder || c.vars["PIP_TARGET"] != "" {
+			return nil, unclear("it does more than download: it installs packages into a folder")
+		}
+		return nil, nil
+	case oneOf(name, onlyReads+changesFolders+"touch"):
 		return nil, nil
 	case isPython && verb == "-c" && len(args) == 2:
 		return readPython(c, args[1].text)
-	case name == "storage-initializer" && len(args) == 2:
-		from, err := parseOrigin(verb, c.vars)
-		return &download{from: from, dir: c.resolve(args[1].text)}, err
+	case oneOf(name, "initializer-entrypoint storage-initializer"):
+		return readKServe(c, args)
 	case name == "curl" || name == "wget":
 		return readFileDownload(c, name, args)
 	case name == "aws" || strings.HasPrefix(name, "ossutil"):
 		return readBucketCopy(c, name, args)
-	case !slices.Contains([]string{"hf", "huggingface-cli", "modelscope", "git"}, name):
+	case !oneOf(name, hubClients):
 		return nil, unclearf("the program %s is not known", quotable(name))
-	case slices.Contains([]string{"auth", "login", "config"}, verb), verb == "lfs" && len(args) <= 3 && !hasOption(args, "-I", "-X", "--include", "--exclude"):
+	case oneOf(verb, "auth login config"),
+		verb == "lfs" && len(args) <= 3 && !hasOption(args, "-I", "-X", "--include", "--exclude"):
 		return nil, nil
 	case name == "git" && verb == "clone":
 		return readClone(c, args[1:])
@@ -65,7 +76,7 @@ func hasOption(args []word, names ...string) bool {
 	})
 }
 
-func readHubDownload(c call, onModelScope bool, args []word) (*download, error) {
+func readHubDownload(c call, onModelScope bool, args []word) ([]download, error) {
 	a, err := grammar{
 		switches: "--quiet --resume-download --force-download",
 		values:   "--model --revision --local-dir --cache-dir --token --max-workers --local-dir-use-symlinks --repo-type",
@@ -88,25 +99,62 @@ func readHubDownload(c call, onModelScope bool, args []word) (*download, error) 
 	return toLocalDirOrCache(c, from, a.last("--local-dir"), a.last("--cache-dir"))
 }
 
-func toLocalDirOrCache(c call, from origin, local, cache string) (*download, error) {
-	switch {
-	case local != "":
-		return &download{from: from, dir: c.resolve(local)}, nil
-	case from.kind == modelScope || cmp.Or(from.revision, "main") != "main":
-		return nil, unclear("it fills a cache, and Shoal has only that of Hugging Face with the revision main")
+func toLocalDirOrCache(c call, from origin, local, cache string) ([]download, error) {
+	if local != "" {
+		return []download{{from: from, dir: c.resolve(local)}}, nil
+	} else if cache == "" && from.kind == modelScope {
+		cache = cmp.Or(c.vars["MODELSCOPE_CACHE"], "/root/.cache/modelscope")
 	}
-	home := cmp.Or(c.vars["HF_HOME"], cmp.Or(c.vars["HOME"], "/root")+"/.cache/huggingface")
-	cache = cmp.Or(cache, c.vars.first("HF_HUB_CACHE", "HUGGINGFACE_HUB_CACHE"), home+"/hub")
-	return &download{from: from, dir: c.resolve(cache), hubName: from.name}, nil
+	return []download{{from: from, dir: c.resolve(cmp.Or(cache, hubCache(c.vars))), isCache: true}}, nil
+}
+
+// hubCache returns the cache of Hugging Face's client.
+func hubCache(vars variables) string {
+	home := cmp.Or(vars["HF_HOME"], cmp.Or(vars["HOME"], "/root")+"/.cache/huggingface")
+	return cmp.Or(vars.first("HF_HUB_CACHE", "HUGGINGFACE_HUB_CACHE"), home+"/hub")
+}
+
+// isArchive matches the files that KServe unpacks.
+var isArchive = regexp.MustCompile(`(?i)\.(zip|tar|tgz|gz|bz2|xz)$`).MatchString
+
+// readKServe reads KServe's storage initializer. Its arguments are pairs of a source and a folder.
+func readKServe(c call, args []word) (all []download, err error) {
+	if len(args)%2 != 0 || c.vars.first("STORAGE_CONFIG", "STORAGE_OVERRIDE_CONFIG") != "" {
+		return nil, unclear("KServe's storage initializer has STORAGE_CONFIG, or other arguments than sources and folders")
+	}
+	for pair := range slices.Chunk(args, 2) {
+		from, err := parseOrigin(pair[0].text, c.vars)
+		from.include = kservePatterns(c.vars["STORAGE_ALLOW_PATTERNS"])
+		from.exclude = kservePatterns(c.vars["STORAGE_IGNORE_PATTERNS"])
+		switch folder, file := path.Split(from.path); {
+		case err != nil:
+			return nil, err
+		case isArchive(file):
+			return nil, unclear("KServe unpacks the archive that it downloads, and Shoal needs a folder with its files")
+		case isModelFile(file):
+			from.path, from.include = strings.TrimSuffix(folder, "/"), []string{file}
+		}
+		all = append(all, download{from: from, dir: c.resolve(pair[1].text)})
+	}
+	return all, nil
+}
+
+// kservePatterns reads a list in JSON, or one with commas.
+func kservePatterns(text string) (patterns []string) {
+	if json.Unmarshal([]byte(text), &patterns) == nil {
+		return patterns
+	}
+	return strings.FieldsFunc(strings.ReplaceAll(text, ", ", ","), func(r rune) bool { return r == ',' })
 }
 
 var (
 	// pythonDownload matches a program that only calls snapshot_download.
-	pythonDownload = regexp.MustCompile(`^(?:\s*(?:from|import) [\w., ]+[;\n])+\s*(?:\w+ *= *)?(?:\w+\.)?snapshot_download\(([^()]*)\)[;\s]*$`)
+	pythonDownload = regexp.MustCompile(`^(?:\s*(?:from|import) (?:os|huggingface_hub|modelscope)\b[\w., ]*[;\n])+` +
+		`\s*(?:\w+ *= *)?(?:\w+\.)?snapshot_download\(([^()]*)\)[;\s]*$`)
 	pythonArgument = regexp.MustCompile(`^\s*(?:(\w+)\s*=\s*)?(?:['"]([^'"]*)['"]|True|False|\d+|os\.environ\[['"]\w+['"]\])\s*$`)
 )
 
-func readPython(c call, program string) (*download, error) {
+func readPython(c call, program string) ([]download, error) {
 	found := pythonDownload.FindStringSubmatch(program)
 	if found == nil {
 		return nil, unclear("its Python program does more than call snapshot_download")
@@ -114,8 +162,8 @@ func readPython(c call, program string) (*download, error) {
 	named := variables{}
 	for text := range strings.SplitSeq(strings.TrimRight(found[1], ", \n"), ",") {
 		argument := pythonArgument.FindStringSubmatch(text)
-		known := []string{"", "repo_id", "model_id", "revision", "local_dir", "cache_dir", "token", "max_workers", "local_dir_use_symlinks", "resume_download"}
-		if argument == nil || !slices.Contains(known, argument[1]) || named[argument[1]] != "" {
+		const known = "repo_id model_id revision local_dir cache_dir token max_workers local_dir_use_symlinks resume_download"
+		if argument == nil || argument[1] != "" && !oneOf(argument[1], known) || named[argument[1]] != "" {
 			return nil, unclear("an argument of snapshot_download is not known")
 		}
 		named[argument[1]] = cmp.Or(argument[2], unknown)
@@ -124,7 +172,7 @@ func readPython(c call, program string) (*download, error) {
 	return toLocalDirOrCache(c, from, named["local_dir"], named["cache_dir"])
 }
 
-func readClone(c call, args []word) (*download, error) {
+func readClone(c call, args []word) ([]download, error) {
 	a, err := grammar{switches: "-q --quiet --progress --single-branch", values: "-b --branch --depth"}.parse(args)
 	if err != nil || len(a.rest) == 0 {
 		return nil, cmp.Or(err, error(unclear("git clone has no address")))
@@ -134,11 +182,11 @@ func readClone(c call, args []word) (*download, error) {
 		return nil, unclear("git clone has the address of a file")
 	}
 	from.revision = a.last("-b", "--branch")
-	return &download{from: from, dir: c.resolve(append(a.rest, path.Base(from.name))[1])}, err
+	return []download{{from: from, dir: c.resolve(append(a.rest, path.Base(from.name))[1])}}, err
 }
 
 // readFileDownload reads curl and wget.
-func readFileDownload(c call, program string, args []word) (*download, error) {
+func readFileDownload(c call, program string, args []word) ([]download, error) {
 	g, output, folder := grammar{
 		switches: "-f -s -S -L -O -# --fail --silent --show-error --location --remote-name --create-dirs --progress-bar --retry-all-errors",
 		values:   "-o -H -C --output --output-dir --header --continue-at --retry --retry-delay --connect-timeout --max-time",
@@ -164,16 +212,16 @@ func readFileDownload(c call, program string, args []word) (*download, error) {
 }
 
 // oneFile returns the download of a file of a source to a path.
-func oneFile(from origin, file, to string) (*download, error) {
+func oneFile(from origin, file, to string) ([]download, error) {
 	if file == "" || path.Base(file) != path.Base(to) {
 		return nil, unclear("it saves a file under another name than the source has")
 	}
 	from.include = []string{file}
-	return &download{from: from, dir: path.Dir(to), part: strings.TrimPrefix(path.Dir("/"+file), "/")}, nil
+	return []download{{from: from, dir: path.Dir(to), part: strings.TrimPrefix(path.Dir("/"+file), "/")}}, nil
 }
 
 // readBucketCopy reads aws and ossutil.
-func readBucketCopy(c call, program string, args []word) (*download, error) {
+func readBucketCopy(c call, program string, args []word) ([]download, error) {
 	a, err := grammar{
 		switches: "-r -f -u --recursive --force --update --delete --dryrun --quiet --no-progress --only-show-errors --no-sign-request --size-only",
 		values: "-e -i -k -t -j --endpoint --endpoint-url --region --access-key-id --access-key-secret --sts-token --sign-version " +
@@ -194,7 +242,7 @@ func readBucketCopy(c call, program string, args []word) (*download, error) {
 	}
 	from.endpoint = cmp.Or(a.last("-e", "--endpoint", "--endpoint-url"), from.endpoint)
 	from.region = cmp.Or(a.last("--region"), from.region)
-	d := &download{from: from, dir: c.resolve(a.rest[2])}
+	d := download{from: from, dir: c.resolve(a.rest[2])}
 	if a.rest[0] == "cp" && !a.has("-r", "--recursive") {
 		if strings.HasSuffix(a.rest[2], "/") || a.rest[2] == "." {
 			d.dir = path.Join(d.dir, path.Base(from.path))
@@ -207,7 +255,7 @@ func readBucketCopy(c call, program string, args []word) (*download, error) {
 		d.orDir = path.Join(d.dir, path.Base(from.path)) // ossutil 1 copies the folder, and not its content
 	}
 	d.from.include, d.from.exclude, err = bucketFilters(a, program)
-	return d, err
+	return []download{d}, err
 }
 
 // bucketFilters returns the patterns of a copy. In these programs, a later pattern overrides an earlier one.

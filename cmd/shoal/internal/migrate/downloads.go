@@ -1,106 +1,184 @@
 package migrate
 
 import (
-	"context"
+	"cmp"
+	"errors"
+	"fmt"
+	"path"
 	"reflect"
 	"slices"
 	"strings"
-
-	corev1 "k8s.io/api/core/v1"
 )
 
-// replaceDownloads removes the init containers that do nothing but download, and mounts claims in place of their files.
-func (m *migration) replaceDownloads(ctx context.Context) error {
-	for _, c := range slices.Clone(m.pod.InitContainers) {
-		isWritable := func(v corev1.VolumeMount) bool { return !v.ReadOnly && m.canHoldModel(v.Name) }
-		if c.RestartPolicy != nil || !slices.ContainsFunc(c.VolumeMounts, isWritable) { // the former is a sidecar
+// findDownloads finds the init containers that do nothing but download, and those of --remove-init.
+func (m *migration) findDownloads() {
+	for _, c := range m.containers {
+		isNamed := slices.Contains(m.RemoveInit, c.Name)
+		mayDownload := c.isInit && slices.ContainsFunc(c.VolumeMounts, m.canTakeModel)
+		if c.isRemoved = isNamed; !mayDownload || isNamed && m.Source != "" {
 			continue
 		}
-		if err := m.noteIfUnclear("the init container "+c.Name, m.replaceDownloader(ctx, &c)); err != nil {
-			return err
+		downloads, otherWork := m.readDownloads(c)
+		found, err := m.locate(c, downloads)
+		if !isNamed {
+			err = cmp.Or(otherWork, err)
 		}
+		if err == nil {
+			m.found, c.isRemoved = append(m.found, found...), isNamed || len(found) > 0
+			continue
+		}
+		m.doubt(c, err, isNamed)
+		m.adviseOnRemoving(c, downloads, found)
+		m.leavesDownload = m.leavesDownload || len(downloads) > 0
+		c.isUnclear = !isNamed && (otherWork != nil || !downloads[0].isCache)
 	}
-	return nil
 }
 
-func (m *migration) replaceDownloader(ctx context.Context, c *corev1.Container) error {
-	downloads, err := m.readDownloads(ctx, c)
-	if err != nil || len(downloads) == 0 {
-		return err
+// adviseOnRemoving proposes the downloads of an init container that stays, and names the options that remove it.
+func (m *migration) adviseOnRemoving(c *container, downloads []download, found []*finding) {
+	options, folder := " --source=SOURCE --volume=", "VOLUME/FOLDER"
+	if len(found) > 0 && len(found) == len(downloads) {
+		m.proposed, options, folder = append(m.proposed, found...), "", ""
+	} else if len(downloads) > 0 {
+		switch p, err := placeOf(c.Container, downloads[0].dir); {
+		case downloads[0].isCache && !m.hasServer:
+			m.advice = append(m.advice, "to read a claim as a cache, see huggingFaceName in docs/volumes.md")
+			return
+		case downloads[0].isCache:
+			options, folder = " --source=SOURCE", ""
+		case err == nil:
+			folder = path.Join(p.volume, p.dir)
+		}
 	}
-	places := make([]place, len(downloads))
-	for i := range downloads {
-		if places[i], err = m.checkDownload(c, &downloads[i]); err != nil {
-			return err
-		}
-		if slices.ContainsFunc(slices.Concat(m.replaced, places[:i]), places[i].overlaps) {
-			return unclear("two downloads of different sources go into one folder")
-		}
-	}
-	m.pod.InitContainers = slices.DeleteFunc(m.pod.InitContainers, func(other corev1.Container) bool { return other.Name == c.Name })
-	for i, d := range downloads {
-		added, err := m.addModel(ctx, d.from, d.hubName)
-		if err != nil {
-			return err
-		}
-		if err := m.mountInstead(ctx, places[i], added, d.part); err != nil {
-			return err
-		}
-		m.note("the claim %s replaces the init container %s", added.object.Name, c.Name)
-	}
-	return nil
+	options = "--remove-init=" + c.Name + options + folder
+	m.advice = append(m.advice, fmt.Sprintf("if %s only fetches one model, give %s", c, options))
 }
 
-// readDownloads returns the downloads of a container. It joins those that get files of one source into one folder.
-func (m *migration) readDownloads(ctx context.Context, c *corev1.Container) (downloads []download, err error) {
-	if len(c.Command)+len(c.Args) == 0 {
-		return nil, unclear("its command is in its image")
-	}
-	calls, err := m.calls(ctx, c)
-	if err != nil {
-		return nil, err
-	}
+// readDownloads returns the downloads of a container, and an error if it may do more. It joins the downloads that get
+// files of one source into one folder.
+func (m *migration) readDownloads(c *container) (downloads []download, otherWork error) {
 	withoutFiles := func(d download) download {
 		d.from.include = nil
 		return d
 	}
-	for _, call := range calls {
-		d, err := readDownload(call)
-		if err != nil {
-			return nil, err
-		} else if d == nil {
+	for _, command := range c.calls {
+		found, err := readDownload(command)
+		if otherWork = cmp.Or(otherWork, err); err != nil {
 			continue
 		}
-		switch i := slices.IndexFunc(downloads, func(o download) bool { return reflect.DeepEqual(withoutFiles(o), withoutFiles(*d)) }); {
-		case i < 0:
-			downloads = append(downloads, *d)
-		case len(d.from.include) == 0 || len(downloads[i].from.include) == 0:
-			downloads[i].from.include = nil
-		default:
-			downloads[i].from.include = slices.Compact(slices.Sorted(slices.Values(slices.Concat(downloads[i].from.include, d.from.include))))
+		for _, d := range found {
+			isSame := func(o download) bool { return reflect.DeepEqual(withoutFiles(o), withoutFiles(d)) }
+			switch i := slices.IndexFunc(downloads, isSame); {
+			case i < 0:
+				downloads = append(downloads, d)
+			case len(d.from.include) == 0 || len(downloads[i].from.include) == 0:
+				downloads[i].from.include = nil
+			default:
+				files := slices.Concat(downloads[i].from.include, d.from.include)
+				downloads[i].from.include = slices.Compact(slices.Sorted(slices.Values(files)))
+			}
 		}
 	}
-	return downloads, nil
+	for i := 0; i < len(c.calls) && len(downloads) > 0 && otherWork == nil; i++ {
+		otherWork = cmp.Or(c.checkCondition(c.calls[i], downloads), m.checkPreparation(c, c.calls[i], downloads))
+	}
+	return downloads, cmp.Or(c.unread, otherWork)
 }
 
-// checkDownload completes a download, and returns where its files go.
-func (m *migration) checkDownload(c *corev1.Container, d *download) (place, error) {
-	d.from = m.withOptions(d.from)
-	if _, err := d.from.source(); err != nil {
-		return place{}, err
+// checkCondition returns an error if a command may decide whether a download runs, and asks more than whether its files or
+// the script's marker are there already.
+func (c *container) checkCondition(command call, downloads []download) error {
+	name, args := command.program()
+	runs := func(test func(call) bool) bool { return slices.ContainsFunc(c.calls, test) }
+	isDecided := func(o call) bool {
+		found, _ := readDownload(o)
+		succeeds := o.runs("exit") && (len(o.words) == 1 || o.words[1].text == "0")
+		return len(found) > 0 || succeeds
 	}
-	to, ok := placeOf(c, d.dir)
-	if !ok || strings.Contains(d.dir, unknown) {
-		return place{}, unclear("it downloads to a folder that is not known to be in a volume")
+	isOther := func(text string) bool {
+		file := command.resolve(text)
+		isOwn := slices.ContainsFunc(downloads, func(d download) bool { return isBelow(file, d.dir) || isBelow(d.dir, file) })
+		// The unknown text of -z "$(ls -A DIR)" is checked as a command of its own.
+		return text != unknown && (!isOwn || !strings.ContainsAny(text, "/.")) &&
+			!runs(func(o call) bool { return o.runs("touch") && slices.Contains(texts(o.words), text) })
 	}
-	if other, ok := placeOf(c, d.orDir); ok && m.isNamed(other) {
-		to = other
-	} else if ok && !m.isNamed(to) {
-		m.note("check the mount: ossutil 1 would copy the folder itself to %s, and ossutil 2 its content to %s", d.orDir, d.dir)
+	asksMore := name == "false" || oneOf(name, "[ test ls") && slices.ContainsFunc(operands(args), isOther) ||
+		name == "grep" && !runs(func(o call) bool { return hasOption(o.words, "--dryrun") })
+	if asksMore && runs(func(o call) bool { return o.statement == command.statement && isDecided(o) }) {
+		return unclear("a condition may decide what it downloads")
 	}
-	if !slices.ContainsFunc(m.containers(), func(other *corev1.Container) bool { return other.Name != c.Name && to.isSeenBy(other) }) {
-		return place{}, unclear("no other container mounts what it downloads")
+	return nil
+}
+
+func operands(args []word) []string {
+	return slices.DeleteFunc(texts(args), func(text string) bool { return strings.HasPrefix(text, "-") || oneOf(text, "! ]") })
+}
+
+// checkPreparation returns an error if a command leaves something in a volume that another container may need.
+func (m *migration) checkPreparation(c *container, command call, downloads []download) error {
+	name, args := command.program()
+	files := operands(args)
+	if oneOf(name, "chmod chown") && len(files) > 0 {
+		files = files[1:]
 	}
-	d.from.secret = m.findSecret(c, d.from)
-	return to, nil
+	isDownload := func(p place) bool {
+		return slices.ContainsFunc(downloads, func(d download) bool {
+			to, _ := placeOf(c.Container, d.dir)
+			return to.contains(p)
+		})
+	}
+	for _, text := range files {
+		file := command.resolve(text)
+		p, outside := placeOf(c.Container, file)
+		isAbove := slices.ContainsFunc(downloads, func(d download) bool { return isBelow(d.dir, file) })
+		usesRest := func(o *container) bool {
+			namesRest := slices.ContainsFunc(o.places(o.paths, p.volume), func(p place) bool { return !isDownload(p) })
+			return o != c && o.sees(p) && (!o.namesAllPaths() || namesRest)
+		}
+		isSpare := true
+		switch name {
+		case "mkdir":
+			isSpare = isAbove
+		case "chmod", "chown": // everyone may write to an emptyDir, whoever owns it
+			isSpare = isDownload(p) || isAbove && (m.isEmptyDir(p.volume) || !slices.ContainsFunc(m.containers, usesRest))
+		case "touch": // another container may wait for it
+			isSpare = !slices.ContainsFunc(m.containers, func(o *container) bool { return o != c && o.names(p) })
+		}
+		if !isSpare && !errors.Is(outside, errNoVolume) {
+			return unclearf("it does more than download: %s changes something else in a volume", name)
+		}
+	}
+	return nil
+}
+
+// locate returns where other containers find the downloads of c. With an error, it returns those up to that one.
+func (m *migration) locate(c *container, downloads []download) (found []*finding, err error) {
+	for _, d := range downloads {
+		f := &finding{from: d.from, part: d.part, downloader: c}
+		if _, err := m.withOptions(d.from).source(); err != nil {
+			return found, err
+		}
+		if f.at, err = placeOf(c.Container, d.dir); err != nil {
+			return found, fmt.Errorf("the folder of a download is not known to be in a volume: %w", err)
+		}
+		if other, err := placeOf(c.Container, d.orDir); err == nil && m.isNamed(other) {
+			f.at = other
+		} else if err == nil && !m.isNamed(f.at) {
+			return found, unclear("ossutil 1 copies the folder itself, and ossutil 2 its content: end the address with a slash")
+		}
+		readers := slices.DeleteFunc(slices.Clone(m.containers), func(o *container) bool { return o == c || !o.sees(f.at) })
+		switch {
+		case len(readers) == 0:
+			return found, unclear("no other container mounts what it downloads")
+		case d.isCache && (len(readers) > 1 || !readers[0].server.needsOnly(d.from)):
+			return found, unclear("it fills a cache, and more than the model argument of vLLM or SGLang may read that")
+		case d.isCache:
+			f.at, f.server = place{}, readers[0]
+		case overlapsAny(f.at, m.found) || overlapsAny(f.at, found):
+			return found, unclear("two downloads of different sources go into one folder")
+		}
+		f.from.secret = m.findSecret(c.Container, m.withOptions(d.from))
+		found = append(found, f)
+	}
+	return found, nil
 }

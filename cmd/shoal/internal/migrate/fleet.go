@@ -3,15 +3,17 @@ package migrate
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/shoal-project/shoal/internal/karmada"
 )
@@ -22,99 +24,118 @@ const kindSecret = "Secret"
 type reference struct{ kind, name string }
 
 // forFleet returns what the engine needs to run the workload in several clusters. These are the workload, its dependencies,
-// and one policy for all of them. Secrets are named in the policy, but not returned.
+// and their policies. Secrets are named in a policy, but not returned.
 //
-// The policy names each object. With propagateDeps, Karmada would also take over Shoal's claims.
-func (m *migration) forFleet(ctx context.Context, workload object) (documents []object, err error) {
-	version, err := karmada.PolicyVersion(m.PolicyGroup)
-	if err != nil {
-		return nil, fmt.Errorf("--policy-group: %w", err)
-	}
-	policy := karmada.Policy{
-		TypeMeta:   metav1.TypeMeta{APIVersion: version.String(), Kind: "PropagationPolicy"},
-		ObjectMeta: metav1.ObjectMeta{Name: m.meta.Name + "-" + strings.ToLower(m.kind), Namespace: m.Object.Namespace},
-		Spec: karmada.PolicySpec{
-			Selectors: []karmada.Selector{{APIVersion: versionOf(m.kind).String(), Kind: m.kind, Name: m.meta.Name}},
-			Placement: karmada.Placement{Affinity: karmada.Affinity{Names: m.Object.Clusters}},
-			// The running workload is taken over, and not started again.
-			ConflictResolution: "Overwrite",
-		},
-	}
+// The policies name each object. With propagateDeps, Karmada would also take over Shoal's claims.
+func (m *migration) forFleet(ctx context.Context) (documents []*object, err error) {
+	version, groupErr := karmada.PolicyVersion(m.PolicyGroup)
 	references, err := m.dependencies(ctx)
-	if err != nil {
+	scalers, scalersErr := m.autoscalers(ctx)
+	if groupErr != nil {
+		return nil, fmt.Errorf("--policy-group: %w", groupErr)
+	} else if err = cmp.Or(err, scalersErr); err != nil {
 		return nil, err
 	}
-	for _, r := range references {
-		policy.Spec.Selectors = append(policy.Spec.Selectors, karmada.Selector{APIVersion: "v1", Kind: r.kind, Name: r.name})
+	// Claims and Secrets may be the only copy of what they hold. Their policy never deletes them in a cluster.
+	selectors := map[bool][]karmada.Selector{false: {{APIVersion: m.raw.GetAPIVersion(), Kind: m.kind, Name: m.meta.Name}}}
+	for _, r := range append(references, scalers...) {
 		o, err := m.copyOf(ctx, r)
 		if err != nil {
 			return nil, err
-		} else if o != nil {
-			documents = append(documents, o)
 		}
+		selector := karmada.Selector{APIVersion: "v1", Kind: r.kind, Name: r.name}
+		isData := r.kind == kindClaim || r.kind == kindSecret
+		if o != nil {
+			documents, selector.APIVersion = append(documents, o), o.GetAPIVersion()
+		}
+		selectors[isData] = append(selectors[isData], selector)
 	}
-	var last object
-	raw, err := json.Marshal(policy)
-	err = errors.Join(err, json.Unmarshal(raw, &last))
-	documents = append(documents, workload, last)
+	documents = append(documents, m.raw)
+	for i, suffix := range []string{"", "-data"}[:len(selectors)] {
+		policy, err := runtime.DefaultUnstructuredConverter.ToUnstructured(&karmada.Policy{
+			TypeMeta:   metav1.TypeMeta{APIVersion: version.String(), Kind: "PropagationPolicy"},
+			ObjectMeta: metav1.ObjectMeta{Name: m.meta.Name + "-" + strings.ToLower(m.kind) + suffix},
+			Spec: karmada.PolicySpec{
+				Selectors: selectors[i > 0], Preserve: i > 0,
+				Placement:          karmada.Placement{Affinity: karmada.Affinity{Names: m.Object.Clusters}},
+				ConflictResolution: "Overwrite", // the running workload is taken over, and not started again
+			},
+		})
+		if err != nil {
+			return nil, err
+		}
+		documents = append(documents, &object{Object: policy})
+	}
 	for _, o := range documents {
-		err = errors.Join(err, o.edit(func(meta object) error {
-			return errors.Join(removing("ownerReferences", "finalizers")(meta), set(meta, "namespace", m.Object.Namespace))
-		}, "metadata"))
+		remove(o, "ownerReferences finalizers", "metadata")
+		o.SetNamespace(m.Object.Namespace)
 	}
 	m.note("apply --part=model to the hub's cluster, and --part=workload to the engine, which needs the namespace %s. "+
 		"In each cluster, the engine overwrites objects with these names, and runs all replicas", m.Object.Namespace)
-	return documents, err
+	return documents, nil
+}
+
+// autoscalers returns what scales the workload, and tells Karmada to leave the replicas to that.
+func (m *migration) autoscalers(ctx context.Context) (all []reference, err error) {
+	for _, kind := range []string{kindAutoscaler, kindKEDA} { // KEDA names its target with the same fields
+		found, err := findAll[autoscalingv2.HorizontalPodAutoscaler](ctx, m.objects, kind, "")
+		if err != nil && (kind == kindAutoscaler || !apierrors.IsForbidden(err)) { // a ScaledObject also has an HPA
+			return nil, err
+		}
+		for _, scaler := range found {
+			r, target := reference{kind, scaler.Name}, scaler.Spec.ScaleTargetRef
+			if owner := metav1.GetControllerOf(&scaler); owner != nil && owner.Kind == kindKEDA {
+				r = reference{kindKEDA, owner.Name}
+			}
+			if cmp.Or(target.Kind, kindDeployment) == m.kind && target.Name == m.meta.Name && !slices.Contains(all, r) {
+				all = append(all, r)
+			}
+		}
+	}
+	if len(all) == 0 {
+		return nil, nil
+	} else if m.kind != kindDeployment {
+		return nil, fmt.Errorf("the autoscaler %s scales it, and Karmada would undo that for a %s: "+
+			"remove the autoscaler, and create a FederatedHPA in Karmada afterwards", all[0].name, m.kind)
+	}
+	m.note("the autoscaler %s sets the replicas in each cluster, so each needs its metrics. "+
+		"A ScaledObject also needs KEDA and its TriggerAuthentication there, and KEDA's CRDs in the engine", all[0].name)
+	m.raw.SetLabels(labels.Merge(m.meta.Labels, labels.Set{"resourcetemplate.karmada.io/retain-replicas": "true"}))
+	return all, nil
 }
 
 // copyOf returns an object without what belongs to its cluster, or nil if the user has to copy it.
-func (m *migration) copyOf(ctx context.Context, r reference) (o object, err error) {
+func (m *migration) copyOf(ctx context.Context, r reference) (o *object, err error) {
 	if r.kind != kindSecret {
-		found, err := get[object](ctx, m.objects, r.kind, r.name)
-		if err != nil {
-			return nil, err
-		} else if found != nil {
-			o = *found
-		}
+		o, err = get[object](ctx, m.objects, r.kind, r.name)
 	}
-	if o == nil {
+	switch {
+	case err != nil:
+	case o == nil:
 		m.note("the %s %s is not printed: create it in the engine, for example with: "+
-			"karmadactl promote %s %[2]s -n %[4]s -C CLUSTER --auto-create-policy=false", r.kind, r.name, strings.ToLower(r.kind), m.Object.Namespace)
-		return nil, nil
-	}
-	switch r.kind {
-	case kindAccount:
-		err = o.edit(removing("secrets"))
+			"karmadactl promote %s %[2]s -n %[4]s -C CLUSTER --auto-create-policy=false",
+			r.kind, r.name, strings.ToLower(r.kind), m.Object.Namespace)
+	case r.kind == kindAccount:
+		delete(o.Object, "secrets")
 		m.note("the roles of the ServiceAccount %s, and its pull Secrets, do not follow to other clusters", r.name)
-	case kindService:
-		err = o.edit(removeAddresses, "spec")
-	case kindClaim:
-		err = errors.Join(o.edit(removing("volumeName"), "spec"),
-			o.edit(removing("pv.kubernetes.io/", "volume.kubernetes.io/", "volume.beta.kubernetes.io/"), "metadata", "annotations"))
+	case r.kind == kindService:
+		if address, _, _ := unstructured.NestedString(o.Object, "spec", "clusterIP"); address != corev1.ClusterIPNone {
+			remove(o, "clusterIP clusterIPs healthCheckNodePort", "spec")
+		}
+	case r.kind == kindClaim:
+		remove(o, "volumeName", "spec")
+		remove(o, "pv.kubernetes.io/ volume.kubernetes.io/ volume.beta.kubernetes.io/", "metadata", "annotations")
 		m.note("the claim %s needs a volume in each cluster, and its files do not follow", r.name)
 	}
-	return o, errors.Join(err, o.removeState())
-}
-
-// removeAddresses removes the addresses that a cluster has given to a Service.
-func removeAddresses(spec object) error {
-	if string(spec["clusterIP"]) == `"None"` {
-		return nil
-	}
-	return removing("clusterIP", "clusterIPs", "healthCheckNodePort")(spec)
+	return o, err
 }
 
 // dependencies returns the objects that the changed Pod names, and the Services that select it.
 func (m *migration) dependencies(ctx context.Context) ([]reference, error) {
-	all := []reference{{kindAccount, cmp.Or(m.pod.ServiceAccountName, m.pod.DeprecatedServiceAccount)}}
-	for _, secret := range m.pod.ImagePullSecrets {
-		all = append(all, reference{kindSecret, secret.Name})
-	}
-	for _, c := range m.containers() {
-		all = append(all, inEnvironment(c)...)
-	}
+	all := referencesIn(m.raw.Object["spec"], "")
+	all = append(all, reference{kindAccount, cmp.Or(m.pod.ServiceAccountName, m.pod.DeprecatedServiceAccount)})
 	for _, v := range m.pod.Volumes {
-		if all = append(all, inVolume(v)...); v.HostPath != nil {
+		if v.HostPath != nil {
 			m.note("the volume %s is a path of the node: the nodes of all clusters need it", v.Name)
 		}
 	}
@@ -135,46 +156,25 @@ func (m *migration) dependencies(ctx context.Context) ([]reference, error) {
 	return slices.Compact(all), err
 }
 
-func inEnvironment(c *corev1.Container) (all []reference) {
-	for _, from := range c.EnvFrom {
-		if from.ConfigMapRef != nil {
-			all = append(all, reference{kindConfigMap, from.ConfigMapRef.Name})
+// referencesIn returns the objects that a field of a Pod, or any field in it, names.
+func referencesIn(field any, key string) (all []reference) {
+	switch value := field.(type) {
+	case []any:
+		for _, item := range value {
+			all = append(all, referencesIn(item, key)...)
 		}
-		if from.SecretRef != nil {
-			all = append(all, reference{kindSecret, from.SecretRef.Name})
+	case map[string]any:
+		name, _ := cmp.Or(value["name"], value["secretName"], value["claimName"]).(string)
+		switch {
+		case oneOf(key, "configMap configMapRef configMapKeyRef"):
+			return []reference{{kindConfigMap, name}}
+		case oneOf(key, "secret secretRef secretKeyRef nodePublishSecretRef imagePullSecrets"):
+			return []reference{{kindSecret, name}}
+		case key == "persistentVolumeClaim":
+			return []reference{{kindClaim, name}}
 		}
-	}
-	for _, e := range c.Env {
-		switch from := e.ValueFrom; {
-		case from == nil:
-		case from.ConfigMapKeyRef != nil:
-			all = append(all, reference{kindConfigMap, from.ConfigMapKeyRef.Name})
-		case from.SecretKeyRef != nil:
-			all = append(all, reference{kindSecret, from.SecretKeyRef.Name})
-		}
-	}
-	return all
-}
-
-func inVolume(v corev1.Volume) (all []reference) {
-	switch {
-	case v.ConfigMap != nil:
-		return []reference{{kindConfigMap, v.ConfigMap.Name}}
-	case v.Secret != nil:
-		return []reference{{kindSecret, v.Secret.SecretName}}
-	case v.PersistentVolumeClaim != nil:
-		return []reference{{kindClaim, v.PersistentVolumeClaim.ClaimName}}
-	case v.CSI != nil && v.CSI.NodePublishSecretRef != nil:
-		return []reference{{kindSecret, v.CSI.NodePublishSecretRef.Name}}
-	case v.Projected == nil:
-		return nil
-	}
-	for _, source := range v.Projected.Sources {
-		if source.ConfigMap != nil {
-			all = append(all, reference{kindConfigMap, source.ConfigMap.Name})
-		}
-		if source.Secret != nil {
-			all = append(all, reference{kindSecret, source.Secret.Name})
+		for key, inner := range value {
+			all = append(all, referencesIn(inner, key)...)
 		}
 	}
 	return all

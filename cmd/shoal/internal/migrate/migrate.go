@@ -1,8 +1,8 @@
 // Package migrate implements `shoal migrate`. It finds the models that a Deployment or StatefulSet uses, and returns
 // ModelDistributions for them and the workload with their claims.
 //
-// It only reads, and never reads a Secret. Its notes quote no command line and no value of a variable, which can hold
-// passwords. What it does not understand stays as it is, and gets a note.
+// It rewrites only what is certain, and checks the result. Otherwise it returns a proposal and an error. It only reads, and
+// never reads a Secret. Its notes quote only names and paths, because command lines and variables can hold passwords.
 package migrate
 
 import (
@@ -12,7 +12,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -28,8 +27,10 @@ type Options struct {
 	Object firstobject.Options
 	// Source and Endpoint say where the model is, instead of the workload. They may be empty.
 	Source, Endpoint string
-	// Volume names the volume with the model. It may be empty.
+	// Volume is the VOLUME or VOLUME/FOLDER with the model. It may be empty.
 	Volume string
+	// RemoveInit names init containers that are removed, whatever else they do.
+	RemoveInit []string
 	// Registries are HOST[/NAMESPACE] of the registries that get the models. PushSecret and PullSecret are for all of them.
 	Registries             []string
 	PushSecret, PullSecret string
@@ -43,6 +44,8 @@ type Result struct {
 	Models [][]byte
 	// Workload are YAML documents for the workload's cluster, or for the engine if there are several clusters.
 	Workload [][]byte
+	// Proposal is set instead of both if the workload cannot be changed with certainty. It is YAML without the workload.
+	Proposal []byte
 	// Notes say what has changed, what is left to do, and what was not understood.
 	Notes []string
 }
@@ -55,17 +58,32 @@ type migration struct {
 	Options
 	objects Objects
 	*workload
-	models []*model
+	containers []*container
+	// found are the models that are certain. proposed are those of init containers that stay.
+	found, proposed []*finding
+	models          []*model
 	// existing are the ModelDistributions of claims that the workload mounts already.
-	existing   []object
+	existing   []*object
 	registries []v1alpha1.RegistryTarget
-	notes      []string
+	// advice becomes notes only with a proposal.
+	notes, advice []string
 	// shoals are the claims of the workload that belong to Shoal, before or after the migration.
 	shoals map[string]bool
-	// replaced are the places at which containers now see a model.
-	replaced []place
+	// isUncertain means that the workload must not be changed. leavesDownload means that a known download stays.
+	isUncertain, leavesDownload bool
 	// hasServer means that a container runs vLLM or SGLang.
 	hasServer bool
+}
+
+// finding is a model, and how the workload gets it.
+type finding struct {
+	from origin
+	// at is where containers see the folder part of the source. It is empty if server fetches the model by its name.
+	at   place
+	part string
+	// downloader puts the model there, and reader names it. Each of the three may be nil.
+	downloader, reader, server *container
+	model                      *model
 }
 
 // volumeName begins the names of the volumes that are added.
@@ -81,8 +99,12 @@ func Run(ctx context.Context, objects Objects, opts Options) (result Result, err
 		return result, err
 	}
 	m.Object.Namespace = cmp.Or(m.meta.Namespace, opts.Object.Namespace)
-	if err = m.findModels(ctx); err == nil {
+	if err = m.findModels(ctx); err == nil && !m.isUncertain {
 		err = m.render(ctx, &result)
+	}
+	if err == nil && m.isUncertain {
+		result.Proposal, err = m.propose(ctx)
+		err = cmp.Or(err, errors.New("found no model that is certain, and changed nothing: see the notes"))
 	}
 	result.Notes = m.notes
 	if err != nil {
@@ -91,90 +113,69 @@ func Run(ctx context.Context, objects Objects, opts Options) (result Result, err
 	return result, nil
 }
 
-func (m *migration) note(format string, args ...any) {
-	if text := fmt.Sprintf(format, args...); !slices.Contains(m.notes, text) {
-		m.notes = append(m.notes, text)
-	}
-}
-
-// findModels changes m.pod so that it mounts the claims of its models.
+// findModels sets m.found.
 func (m *migration) findModels(ctx context.Context) error {
-	for _, step := range []func(context.Context) error{m.findShoalClaims, m.replaceDownloads, m.replaceServedModels, m.replaceVolumes} {
-		if err := step(ctx); err != nil {
-			return err
+	err := cmp.Or(m.findShoalClaims(ctx), m.readContainers(ctx))
+	for _, name := range m.RemoveInit {
+		if !slices.ContainsFunc(m.pod.InitContainers, func(c corev1.Container) bool { return c.Name == name }) {
+			err = cmp.Or(err, fmt.Errorf("it has no init container %s: correct --remove-init", name))
 		}
 	}
-	m.removeUnusedVolumes()
-	switch o := m.Object; {
-	case len(m.models) == 0 && len(m.shoals) == 0:
-		return errors.New("found no model that Shoal can read: name its volume with --volume, or its source with --source")
-	case len(m.models) > 1 && o.Name+o.ModelName+m.Source != "":
-		return fmt.Errorf("it has %d models: remove --name, --model-name and --source, and edit the output", len(m.models))
-	}
-	return nil
-}
-
-func (m *migration) render(ctx context.Context, result *Result) error {
-	var err error
-	if result.Models, err = m.distributions(); err != nil {
-		return err
-	}
-	changed, err := m.changed()
 	if err != nil {
 		return err
 	}
-	documents := []object{changed}
-	if len(m.Object.Clusters) > 1 {
-		if documents, err = m.forFleet(ctx, changed); err != nil {
-			return err
+	m.findDownloads()
+	for _, c := range m.containers {
+		if c.server != nil && !c.isRemoved {
+			err = cmp.Or(err, m.require(c, m.findServed(ctx, c)))
 		}
 	}
-	for _, o := range documents {
-		text, err := o.yaml()
-		if err != nil {
+	err = cmp.Or(err, m.findVolumes(ctx))
+	m.isUncertain = m.isUncertain || len(m.found)+len(m.shoals) == 0 || m.leavesDownload && !m.hasServer
+	return err
+}
+
+// mountClaims changes m.pod so that it mounts the claims of some findings.
+func (m *migration) mountClaims(ctx context.Context, findings []*finding) (err error) {
+	for _, f := range findings {
+		if f.model, err = m.addModel(ctx, f.from); err != nil {
 			return err
 		}
-		result.Workload = append(result.Workload, text)
+		for _, c := range m.containers {
+			if c == f.server {
+				m.doubt(c, c.giveClaim(f.model), true)
+			} else if c.sees(f.at) && !c.keepsVolume(f.at) {
+				m.mountInstead(c, f)
+			}
+		}
 	}
-	m.adviseOnApplying()
 	return nil
 }
 
-// adviseOnApplying says what could go wrong when the user applies the output.
-func (m *migration) adviseOnApplying() {
-	if len(m.models) == 0 {
-		return
+// render changes the workload, and sets the documents of result if the check passes.
+func (m *migration) render(ctx context.Context, result *Result) error {
+	if err := m.mountClaims(ctx, m.found); err != nil {
+		return err
 	}
-	if m.stopsFirst {
-		m.note("this %s stops a Pod before it starts the next one: apply --part=model, wait until the model is Ready, "+
-			"and then apply --part=workload", m.kind)
+	printed, err := m.changed(m.withoutUnused())
+	if err != nil {
+		return err
 	}
-	_, applied := m.meta.Annotations[corev1.LastAppliedConfigAnnotation]
-	switch {
-	case len(m.meta.OwnerReferences) > 0:
-		m.note("the %s %s owns this %s, and may undo the change: make it there", m.meta.OwnerReferences[0].Kind, m.meta.OwnerReferences[0].Name, m.kind)
-	case strings.EqualFold(m.meta.Labels["app.kubernetes.io/managed-by"], "Helm"):
-		m.note("the next helm upgrade undoes the change: make it in the chart, too")
-	}
-	if m.meta.UID != "" && !applied && len(m.Object.Clusters) < 2 {
-		m.note("kubectl apply has not created this %s, so it may leave what was removed: "+
-			"use kubectl replace for --part=workload", m.kind)
-	}
-}
-
-// unclear says why a part of a workload is not understood. Other errors end the migration.
-type unclear string
-
-// Error implements error.
-func (u unclear) Error() string { return string(u) }
-
-func unclearf(format string, args ...any) error { return unclear(fmt.Sprintf(format, args...)) }
-
-// noteIfUnclear turns an error of type unclear into a note, and returns any other one.
-func (m *migration) noteIfUnclear(what string, err error) error {
-	if why, ok := errors.AsType[unclear](err); ok {
-		m.note("not understood: %s stays as it is: %s", what, why)
+	if m.check(printed.pod); m.isUncertain {
 		return nil
 	}
+	m.pod = printed.pod
+	m.describeChanges()
+	models, err := m.distributions()
+	documents := []*object{m.raw}
+	if err == nil && len(m.Object.Clusters) > 1 {
+		documents, err = m.forFleet(ctx)
+	}
+	for _, o := range documents {
+		text, textErr := manifest(o)
+		result.Workload, err = append(result.Workload, text), cmp.Or(err, textErr)
+	}
+	result.Models = models
+	m.adviseOnApplying()
 	return err
 }

@@ -94,7 +94,7 @@ func summary(t *testing.T, r Result) string {
 			t.Fatal(err)
 		}
 		source, _ := json.Marshal(md.Spec.ModelSource)
-		parts = append(parts, strings.ReplaceAll(string(source), `"`, "")+string(md.Spec.Targets.Clusters.HuggingFaceName))
+		parts = append(parts, strings.ReplaceAll(string(source), `"`, ""))
 	}
 	pod := podOf(t, r)
 	for _, c := range pod.InitContainers {
@@ -127,7 +127,6 @@ func TestDownloads(t *testing.T) {
 			"{name: HF_ENDPOINT, value: 'https://hf-mirror.com'}, {name: HF_TOKEN, valueFrom: {secretKeyRef: {name: hf, key: token}}}",
 			"{huggingFace:{model:o/m,revision:v2,endpoint:https://hf-mirror.com,secret:hf},include:[*.json,*.safetensors],exclude:[original/**]} " + whole,
 		},
-		{"hf download o/m", "{name: HF_HOME, value: /scratch}", "{huggingFace:{model:o/m}}o/m v:/data model:/data/hub"},
 		{"hf download o/a --local-dir /scratch/a; hf download p/a --local-dir /scratch/b", "", "{huggingFace:{model:o/a}} {huggingFace:{model:p/a}} v:/data model-2:/data/b model:/data/a"},
 		{"modelscope download --model o/m --local_dir /scratch", "", "{modelScope:{model:o/m}} " + whole},
 		{`python3 -c "from modelscope import snapshot_download; snapshot_download('o/m', local_dir='/scratch')"`, "", "{modelScope:{model:o/m}} " + whole},
@@ -217,7 +216,7 @@ func TestModelsInVolumes(t *testing.T) {
 		{nas, "/mnt", "vllm, serve, /mnt/a/m", "", "{pvc:{claimName:nas,path:a/m}} model:/mnt/a/m"},
 		{nas, "/mnt, subPath: a", "vllm, serve, /mnt/m, --chat-template, /mnt/chat.jinja", "", "{pvc:{claimName:nas,path:a/m}} v:/mnt:a model:/mnt/m"},
 		{nas, "/mnt", "vllm, serve, /mnt/m/q-00001-of-00002.gguf", "", "{pvc:{claimName:nas,path:m},include:[q-*-of-00002.gguf]} model:/mnt/m"},
-		{inline, "/models, subPath: m", "tritonserver", "", oss + "path:m,secret:key}} model:/models"},
+		{inline, "/models, subPath: m", "tritonserver, --model-store, /models", "", oss + "path:m,secret:key}} model:/models"},
 		{flex, "/mnt", "tritonserver", "v", oss + "path:all}} model:/mnt"},
 	} {
 		pod := fmt.Sprintf("volumes: [%s], containers: [{name: app, command: [%s], volumeMounts: [{name: v, mountPath: %s}]}]", tc.volume, tc.command, tc.mount)
@@ -242,6 +241,7 @@ func TestWhatCannotBeMigrated(t *testing.T) {
 		{data, Options{Volume: "w"}, "no container mounts a volume w"},
 		{server, Options{Workload: "sts/app"}, "found no StatefulSet app"},
 		{server, Options{Workload: "pod/app"}, "write deployment/NAME"},
+		{"{apiVersion: leaderworkerset.x-k8s.io/v1, kind: LeaderWorkerSet, metadata: {name: app}}", Options{}, "other kinds are not supported"},
 		{server, Options{Source: "https://example.com/m"}, "--source: the address does not begin with"},
 		{server, Options{Registries: []string{"models"}}, "--registry: write HOST"},
 		{server + "---\n" + server, Options{}, "has the Deployment app twice"},
@@ -303,7 +303,7 @@ func FuzzScript(f *testing.F) {
 func checkOutput(t *testing.T, text string) {
 	var opts Options
 	opts.Object.Clusters = []string{"a", "b"}
-	if result, err := migrate(t, text, opts); err == nil && strings.Contains(string(Join(result.Models)), `\0`) {
+	if result, err := migrate(t, text, opts); err == nil && strings.Contains(string(Join(result.Models)), unknown) {
 		t.Errorf("a ModelDistribution has an unknown value:\n%s", result.text())
 	}
 }

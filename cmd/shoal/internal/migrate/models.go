@@ -1,49 +1,44 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/firstobject"
 	"github.com/shoal-project/shoal/controller/distribution"
 )
 
-// model is a model that the workload uses.
+// model is a ModelDistribution that is printed.
 type model struct {
-	source v1alpha1.ModelSource
-	// hubName is set if containers expect the model in a cache of Hugging Face.
-	hubName string
-	// volume is the name of its volume in the changed workload.
+	// from is the source as the workload tells it. volume is the name of its volume in the changed workload.
+	from   origin
 	volume string
 	object *v1alpha1.ModelDistribution
 }
 
-// addModel returns the model of a source, and gives the Pod a volume for it. It returns an error of type unclear if the
-// source cannot be used.
-func (m *migration) addModel(ctx context.Context, from origin, hubName string) (*model, error) {
-	source, err := from.source()
+// addModel returns the model of a source, and gives the Pod a volume for it.
+func (m *migration) addModel(ctx context.Context, from origin) (*model, error) {
+	if i := slices.IndexFunc(m.models, func(known *model) bool { return reflect.DeepEqual(known.from, from) }); i >= 0 {
+		return m.models[i], nil
+	} else if len(m.models) > 0 && m.Object.Name+m.Object.ModelName+m.Source != "" {
+		return nil, errors.New("it has several models: remove --name, --model-name and --source, and edit the output")
+	}
+	md, err := m.newObject(ctx, m.withOptions(from))
 	if err != nil {
 		return nil, err
 	}
-	for _, known := range m.models {
-		if reflect.DeepEqual(known.source, source) && known.hubName == hubName {
-			return known, nil
-		}
-	}
-	md, err := m.newObject(ctx, source, from.modelName())
-	if err != nil {
-		return nil, err
-	}
-	md.Spec.Targets.Clusters.HuggingFaceName = v1alpha1.HuggingFaceName(hubName)
-	added := &model{source: source, hubName: hubName, object: md, volume: volumeName}
-	for n := 2; m.volume(added.volume) != nil; n++ {
+	added := &model{from: from, object: md, volume: volumeName}
+	for n := 2; m.volume(added.volume).Name != ""; n++ {
 		added.volume = fmt.Sprint(volumeName, "-", n)
 	}
 	m.pod.Volumes = append(m.pod.Volumes, corev1.Volume{Name: added.volume, VolumeSource: corev1.VolumeSource{
@@ -56,10 +51,15 @@ func (m *migration) addModel(ctx context.Context, from origin, hubName string) (
 // maxModels limits the models of a workload.
 const maxModels = 32
 
-func (m *migration) newObject(ctx context.Context, source v1alpha1.ModelSource, name string) (*v1alpha1.ModelDistribution, error) {
+func (m *migration) newObject(ctx context.Context, from origin) (*v1alpha1.ModelDistribution, error) {
 	if len(m.models) == maxModels {
 		return nil, fmt.Errorf("it has more than %d models", maxModels)
 	}
+	source, err := from.source()
+	if err != nil {
+		return nil, err
+	}
+	name := from.modelName()
 	md, err := firstobject.ForSource(source, name, m.Object)
 	if err == nil && m.shoals[md.Name] && m.Object.Name+m.Object.ModelName == "" {
 		md, err = firstobject.ForSource(source, fmt.Sprintf("%.40s-%d", name, len(m.shoals)+1), m.Object)
@@ -72,6 +72,11 @@ func (m *migration) newObject(ctx context.Context, source v1alpha1.ModelSource, 
 		for key, value := range m.pod.NodeSelector {
 			preload.NodeSelector[key] = v1alpha1.LabelValue(value)
 		}
+	}
+	// Another source in its place could cost an upload its only copy. The user need not have the right to read it.
+	old, _ := get[v1alpha1.ModelDistribution](ctx, m.objects, kindDistribution, md.Name)
+	if old != nil && !equality.Semantic.DeepDerivative(source, old.Spec.ModelSource) {
+		return nil, fmt.Errorf("the ModelDistribution %s exists with another source: give another --name or --version", md.Name)
 	}
 	other, err := get[corev1.PersistentVolumeClaim](ctx, m.objects, kindClaim, md.Name)
 	isMounted := slices.ContainsFunc(m.template.Spec.Volumes, func(v corev1.Volume) bool { return m.claimOf(v.Name) == md.Name })
@@ -92,25 +97,19 @@ func (m *migration) distributions() (documents [][]byte, err error) {
 		documents = append(documents, text)
 	}
 	for _, o := range m.existing {
-		if err := errors.Join(o.removeState(), o.edit(removing("finalizers"), "metadata"), o.edit(m.editTargets, "spec")); err != nil {
-			return nil, err
-		}
-		text, err := o.yaml()
-		if err != nil {
-			return nil, err
+		var md v1alpha1.ModelDistribution
+		err := decode(o, &md)
+		m.extendTargets(&md.Spec.Targets)
+		targets, targetsErr := runtime.DefaultUnstructuredConverter.ToUnstructured(&md.Spec.Targets)
+		o.SetFinalizers(nil)
+		err = cmp.Or(err, targetsErr, unstructured.SetNestedMap(o.Object, targets, "spec", "targets"))
+		text, textErr := manifest(o)
+		if err = cmp.Or(err, textErr); err != nil {
+			return nil, fmt.Errorf("the ModelDistribution %s: %w", o.GetName(), err)
 		}
 		documents = append(documents, text)
 	}
 	return documents, nil
-}
-
-func (m *migration) editTargets(spec object) error {
-	var targets v1alpha1.Targets
-	if err := json.Unmarshal(spec["targets"], &targets); err != nil {
-		return fmt.Errorf("spec.targets of a ModelDistribution: %w", err)
-	}
-	m.extendTargets(&targets)
-	return set(spec, "targets", targets)
 }
 
 // extendTargets adds the registries and clusters of the options. It takes none away.

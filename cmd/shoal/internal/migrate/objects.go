@@ -1,19 +1,23 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	kubejson "k8s.io/apimachinery/pkg/util/json"
 	"k8s.io/client-go/dynamic"
+	ctrlclient "sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/yaml"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
@@ -30,42 +34,46 @@ const (
 	kindAccount      = "ServiceAccount"
 	kindService      = "Service"
 	kindDistribution = "ModelDistribution"
+	kindAutoscaler   = "HorizontalPodAutoscaler"
+	kindKEDA         = "ScaledObject"
 )
 
-// checks has a function for each kind that names the line of a wrong value.
-var checks = map[string]func(userinput.Value) ([]byte, error){
-	kindDeployment:   userinput.JSON[appsv1.Deployment],
-	kindStatefulSet:  userinput.JSON[appsv1.StatefulSet],
-	kindClaim:        userinput.JSON[corev1.PersistentVolumeClaim],
-	kindVolume:       userinput.JSON[corev1.PersistentVolume],
-	kindConfigMap:    userinput.JSON[corev1.ConfigMap],
-	kindAccount:      userinput.JSON[corev1.ServiceAccount],
-	kindService:      userinput.JSON[corev1.Service],
-	kindDistribution: userinput.JSON[v1alpha1.ModelDistribution],
+// kinds has the version of each kind, and a function that names the line of a wrong value.
+var kinds = map[string]struct {
+	version schema.GroupVersion
+	check   func(userinput.Value) ([]byte, error)
+}{
+	kindDeployment:   {appsv1.SchemeGroupVersion, userinput.JSON[appsv1.Deployment]},
+	kindStatefulSet:  {appsv1.SchemeGroupVersion, userinput.JSON[appsv1.StatefulSet]},
+	kindClaim:        {corev1.SchemeGroupVersion, userinput.JSON[corev1.PersistentVolumeClaim]},
+	kindVolume:       {corev1.SchemeGroupVersion, userinput.JSON[corev1.PersistentVolume]},
+	kindConfigMap:    {corev1.SchemeGroupVersion, userinput.JSON[corev1.ConfigMap]},
+	kindAccount:      {corev1.SchemeGroupVersion, userinput.JSON[corev1.ServiceAccount]},
+	kindService:      {corev1.SchemeGroupVersion, userinput.JSON[corev1.Service]},
+	kindDistribution: {v1alpha1.GroupVersion(), userinput.JSON[v1alpha1.ModelDistribution]},
+	kindAutoscaler:   {autoscalingv2.SchemeGroupVersion, userinput.JSON[autoscalingv2.HorizontalPodAutoscaler]},
+	kindKEDA:         {schema.GroupVersion{Group: "keda.sh", Version: "v1alpha1"}, userinput.JSON[metav1.PartialObjectMetadata]},
 }
 
-func versionOf(kind string) schema.GroupVersion {
-	switch kind {
-	case kindDeployment, kindStatefulSet:
-		return appsv1.SchemeGroupVersion
-	case kindDistribution:
-		return v1alpha1.GroupVersion()
-	}
-	return corev1.SchemeGroupVersion
+// object keeps all fields that it was read with. Go's types would add defaults, and lose those of a newer Kubernetes.
+type object = unstructured.Unstructured
+
+// Objects finds objects in one namespace, and PersistentVolumes. It returns the one with a name, if that exists, or all
+// of the kind if name is empty.
+type Objects func(ctx context.Context, kind, name string) ([]object, error)
+
+// decode converts through JSON, whose errors name the field.
+func decode[T any](o *object, to *T) error {
+	raw, err := o.MarshalJSON()
+	return cmp.Or(err, kubejson.Unmarshal(raw, to))
 }
 
-// Objects are the objects of one namespace, and the PersistentVolumes.
-type Objects interface {
-	// find returns the object with a name, if it exists, or all objects of the kind if name is empty.
-	find(ctx context.Context, kind, name string) ([]json.RawMessage, error)
-}
-
-// findAll is Objects.find for a Go type.
+// findAll calls objects for a Go type.
 func findAll[T any](ctx context.Context, objects Objects, kind, name string) ([]T, error) {
-	found, err := objects.find(ctx, kind, name)
+	found, err := objects(ctx, kind, name)
 	all := make([]T, len(found))
 	for i := 0; i < len(found) && err == nil; i++ {
-		err = kubejson.Unmarshal(found[i], &all[i])
+		err = decode(&found[i], &all[i])
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", strings.TrimSpace(kind+" "+name), err)
@@ -87,48 +95,30 @@ func get[T any](ctx context.Context, objects Objects, kind, name string) (*T, er
 
 // InCluster returns the objects of a namespace of a cluster.
 func InCluster(client dynamic.Interface, namespace string) Objects {
-	return &cluster{client: client, namespace: namespace}
-}
-
-type cluster struct {
-	client    dynamic.Interface
-	namespace string
-}
-
-func (c *cluster) find(ctx context.Context, kind, name string) (found []json.RawMessage, err error) {
-	all := c.client.Resource(versionOf(kind).WithResource(strings.ToLower(kind) + "s"))
-	var resource dynamic.ResourceInterface = all
-	if kind != kindVolume {
-		resource = all.Namespace(c.namespace)
-	}
-	if name != "" {
-		o, err := resource.Get(ctx, name, metav1.GetOptions{})
-		if apierrors.IsNotFound(err) {
-			return nil, nil
-		} else if err != nil {
-			return nil, err
+	return func(ctx context.Context, kind, name string) ([]object, error) {
+		all := client.Resource(kinds[kind].version.WithResource(strings.ToLower(kind) + "s"))
+		var resource dynamic.ResourceInterface = all
+		if kind != kindVolume {
+			resource = all.Namespace(namespace)
 		}
-		raw, err := o.MarshalJSON()
-		return []json.RawMessage{raw}, err
+		var err error
+		if name == "" {
+			var list *unstructured.UnstructuredList
+			if list, err = resource.List(ctx, metav1.ListOptions{}); err == nil {
+				return list.Items, nil
+			}
+		} else {
+			var one *object
+			if one, err = resource.Get(ctx, name, metav1.GetOptions{}); err == nil {
+				return []object{*one}, nil
+			}
+		}
+		return nil, ctrlclient.IgnoreNotFound(err)
 	}
-	list, err := resource.List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, err
-	}
-	found = make([]json.RawMessage, len(list.Items))
-	for i := 0; i < len(found) && err == nil; i++ {
-		found[i], err = list.Items[i].MarshalJSON()
-	}
-	return found, err
 }
 
-// file has the objects of a file, by kind.
-type file map[string][]namedObject
-
-type namedObject struct {
-	name, namespace string
-	raw             json.RawMessage
-}
+// file has the objects of a file, by kind and name.
+type file map[string]map[string]*object
 
 // InFile returns the objects of a file, or of stdin if name is "-". If namespace is not empty, it leaves out the objects
 // that name another one.
@@ -143,7 +133,7 @@ func InFile(name string, stdin io.Reader, namespace string) (Objects, error) {
 			return nil, fmt.Errorf("%s, document %d: %w", userinput.Name(name), d.Number, err)
 		}
 	}
-	return f, f.checkNames()
+	return f.find, nil
 }
 
 func (f file) add(v userinput.Value, namespace string) error {
@@ -160,60 +150,68 @@ func (f file) add(v userinput.Value, namespace string) error {
 		}
 		return nil
 	}
-	check, isRead := checks[kind]
-	switch want := versionOf(kind); {
+	known, isRead := kinds[kind]
+	switch group, _, _ := strings.Cut(version, "/"); {
 	case kind == "":
 		return fmt.Errorf("line %d: the object has no kind", v.Line())
-	case isRead && want == appsv1.SchemeGroupVersion && version != want.String():
-		return fmt.Errorf("line %d: the %s has the apiVersion %q: only %s is known", v.Line(), kind, version, want)
-	case !isRead || version != want.String(): // Knative has a Service, too
+	case known.version.Group == appsv1.GroupName && version != known.version.String():
+		return fmt.Errorf("line %d: the %s has the apiVersion %q: only %s is known", v.Line(), kind, version, known.version)
+	case !isRead || version != known.version.String() && group != autoscalingv2.GroupName: // Knative has a Service, too
 		return nil
 	}
-	if _, err := check(v); err != nil {
+	o := new(object)
+	_, err = known.check(v)
+	text, yamlErr := v.YAML()
+	raw, jsonErr := yaml.YAMLToJSON(text) // as kubectl does it: the mode 0644 is octal
+	if err := cmp.Or(err, yamlErr, jsonErr, kubejson.Unmarshal(raw, &o.Object)); err != nil {
 		return err
 	}
-	text, err := v.YAML()
-	if err != nil {
-		return err
-	}
-	raw, err := yaml.YAMLToJSON(text) // as kubectl does it: the mode 0644 is octal
-	if err != nil {
-		return err
-	}
-	var o metav1.PartialObjectMetadata
-	switch err := kubejson.Unmarshal(raw, &o); {
-	case err != nil:
-		return err
-	case o.Name == "":
+	switch other := f[kind][o.GetName()]; {
+	case o.GetName() == "":
 		return fmt.Errorf("line %d: metadata.name is missing", v.Line())
-	case namespace == "" || o.Namespace == "" || o.Namespace == namespace:
-		f[kind] = append(f[kind], namedObject{name: o.Name, namespace: o.Namespace, raw: raw})
+	case namespace != "" && cmp.Or(o.GetNamespace(), namespace) != namespace:
+	case other != nil && other.GetNamespace() != o.GetNamespace():
+		return fmt.Errorf("the file has the %s %s in several namespaces: choose one with --namespace", kind, o.GetName())
+	case other != nil:
+		return fmt.Errorf("the file has the %s %s twice", kind, o.GetName())
+	case f[kind] == nil:
+		f[kind] = map[string]*object{o.GetName(): o}
+	default:
+		f[kind][o.GetName()] = o
 	}
 	return nil
 }
 
-// checkNames refuses a file in which a name does not identify an object.
-func (f file) checkNames() error {
-	for kind, objects := range f {
-		seen := map[string]string{}
-		for _, o := range objects {
-			switch namespace, twice := seen[o.name]; {
-			case twice && namespace != o.namespace:
-				return fmt.Errorf("the file has the %s %s in several namespaces: choose one with --namespace", kind, o.name)
-			case twice:
-				return fmt.Errorf("the file has the %s %s twice", kind, o.name)
-			}
-			seen[o.name] = o.namespace
-		}
+func (f file) find(_ context.Context, kind, name string) (found []object, _ error) {
+	names := []string{name}
+	if name == "" {
+		names = slices.Sorted(maps.Keys(f[kind]))
 	}
-	return nil
-}
-
-func (f file) find(_ context.Context, kind, name string) (found []json.RawMessage, _ error) {
-	for _, o := range f[kind] {
-		if name == "" || name == o.name {
-			found = append(found, o.raw)
+	for _, name := range names {
+		if o := f[kind][name]; o != nil {
+			found = append(found, *o.DeepCopy())
 		}
 	}
 	return found, nil
+}
+
+// remove removes fields below a path, and the field there if it is empty then. "a/" stands for all that begin with it.
+func remove(o *object, names string, path ...string) {
+	field, _, _ := unstructured.NestedFieldNoCopy(o.Object, path...)
+	fields, _ := field.(map[string]any)
+	for key := range fields {
+		if prefix, _, _ := strings.Cut(key, "/"); oneOf(key, names) || oneOf(prefix+"/", names) {
+			if delete(fields, key); len(fields) == 0 {
+				unstructured.RemoveNestedField(o.Object, path...)
+			}
+		}
+	}
+}
+
+// manifest returns an object as YAML, without what a cluster has added to it.
+func manifest(o *object) ([]byte, error) {
+	delete(o.Object, "status")
+	remove(o, "uid resourceVersion generation creationTimestamp managedFields selfLink", "metadata")
+	remove(o, corev1.LastAppliedConfigAnnotation+" deployment.kubernetes.io/revision", "metadata", "annotations")
+	return yaml.Marshal(o.Object)
 }

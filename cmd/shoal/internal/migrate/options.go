@@ -53,9 +53,9 @@ func (m *migration) checkOptions() error {
 // withOptions returns the source that the user has named, or else from.
 func (m *migration) withOptions(from origin) origin {
 	if given, err := parseOrigin(m.Source, nil); err == nil {
-		given.secret, given.include, given.exclude = m.Object.Secret, from.include, from.exclude
+		given.secret, given.include, given.exclude = from.secret, from.include, from.exclude
 		from = given
 	}
-	from.endpoint = cmp.Or(m.Endpoint, from.endpoint)
+	from.endpoint, from.secret = cmp.Or(m.Endpoint, from.endpoint), cmp.Or(m.Object.Secret, from.secret)
 	return from
 }

@@ -72,8 +72,8 @@ func parseHubURL(text string, vars variables) (o origin, file string, err error)
 		text = scheme + "://" + rest[strings.Index(rest, "@")+1:]
 	}
 	u, err := url.Parse(text)
-	if err != nil {
-		return o, "", unclear("an address is computed when the container runs")
+	if err != nil || strings.Contains(text, unknown) {
+		return o, "", cmp.Or(needKnown("an address", text), error(unclear("an address is not valid")))
 	}
 	found, site := hubPath.FindStringSubmatch(u.Path), u.Scheme+"://"+u.Host
 	if found == nil || strings.HasPrefix(u.Path, "/datasets/") {
@@ -150,7 +150,7 @@ func (o origin) source() (s v1alpha1.ModelSource, err error) {
 	if found := ossRegion.FindStringSubmatch(o.endpoint); found != nil && o.kind == oss {
 		o.region = found[1]
 	}
-	if o.kind == s3 && (o.region == "" || o.region == unknown) {
+	if o.kind == s3 && (o.region == "" || strings.Contains(o.region, unknown)) {
 		o.region = "us-east-1" // the store names the right one
 	}
 	if err := o.check(); err != nil {
@@ -178,9 +178,9 @@ func (o origin) source() (s v1alpha1.ModelSource, err error) {
 func (o origin) check() error {
 	isBucket := o.kind == oss || o.kind == s3
 	patterns := slices.Concat(o.include, o.exclude)
-	switch {
-	case strings.Contains(o.name+o.path+o.revision+o.endpoint+o.region+strings.Join(patterns, ""), unknown):
-		return unclear("a part of its source comes from a Secret, or is set when the container runs: give --source")
+	switch err := needKnown("its source", o.name+o.path+o.revision+o.endpoint+o.region+strings.Join(patterns, "")); {
+	case err != nil:
+		return err
 	case o.isHub() && !validHubName(o.name):
 		return unclear("the name of its model is not OWNER/NAME")
 	case isBucket && !validBucket(o.name):
@@ -188,7 +188,7 @@ func (o origin) check() error {
 	case !validEndpoint(o.endpoint):
 		return unclear("the endpoint of its source is not a host or a plain URL")
 	case isBucket && !validRegion(o.region):
-		return unclear("the region of its bucket is not known: give --source and --source-endpoint")
+		return unclear("the region of its bucket is not known without --source-endpoint")
 	case !validRevision(o.revision) || strings.Contains(o.revision, "..") || invalidPath(o.path):
 		return unclear("the revision or the folder of its model is not valid")
 	case slices.ContainsFunc(patterns, invalidGlob) || max(len(o.include), len(o.exclude)) > 32:

@@ -1,24 +1,20 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"maps"
 	"path"
 	"regexp"
 	"slices"
 	"strings"
 
-	corev1 "k8s.io/api/core/v1"
+	"mvdan.cc/sh/v3/syntax"
 )
 
-var (
-	// isPlainWord matches texts that a shell leaves as they are.
-	isPlainWord = regexp.MustCompile(`^[\w./:-]+$`).MatchString
-	// splitGGUF matches the number of a part of a GGUF model.
-	splitGGUF = regexp.MustCompile(`-\d{5}-of-(\d{5}\.gguf)$`)
-)
-
-// served is the model in the arguments of vLLM or SGLang.
-type served struct {
+// server is a call of vLLM or SGLang.
+type server struct {
 	call
 	args []word
 	// at is the word that has the model, after prefix.
@@ -26,30 +22,31 @@ type served struct {
 	prefix, model string
 }
 
-// servedModel returns the model that a container serves, or nil if it runs no known server.
-func (m *migration) servedModel(ctx context.Context, c *corev1.Container) (*served, error) {
-	calls, err := m.calls(ctx, c)
-	var found []*served
-	for _, call := range calls {
-		if args, ok := serverArguments(call.words); ok {
-			found = append(found, &served{call: call, args: args})
+// readServer sets c.server if the container runs a known server with a model.
+func (c *container) readServer() error {
+	for _, call := range c.calls {
+		args, ok := serverArguments(call.words)
+		if !ok {
+			continue
+		} else if c.server != nil {
+			c.server = nil
+			return unclear("its script starts several servers")
 		}
+		c.server = &server{call: call, args: args}
 	}
-	switch {
-	case len(found) == 0:
-		return nil, err
-	case len(found) > 1:
-		return nil, unclear("its script starts several servers")
+	s := c.server
+	if s == nil {
+		return nil
 	}
-	s := found[0]
-	if s.at, s.prefix, s.model = optionValue(s.args, "--model", "--model-path"); s.model != "" {
-		return s, nil
+	if s.at, s.prefix, s.model = optionValue(s.args, "--model --model-path"); s.model != "" {
+		return nil
 	}
 	if len(s.args) == 0 || strings.HasPrefix(s.args[0].text, "-") {
-		return nil, unclear("its arguments name no model")
+		c.server = nil
+		return unclear("its arguments name no model")
 	}
 	s.at, s.model = s.args[0], s.args[0].text
-	return s, nil
+	return nil
 }
 
 // serverArguments returns the arguments of vLLM or SGLang, if the words start one of them.
@@ -67,11 +64,11 @@ func serverArguments(words []word) ([]word, bool) {
 	return nil, false
 }
 
-// optionValue returns the value of an option, and the word in which it follows prefix.
-func optionValue(args []word, names ...string) (at word, prefix, value string) {
+// optionValue returns the last value of some options, and the word in which it follows prefix.
+func optionValue(args []word, names string) (at word, prefix, value string) {
 	for i, w := range args {
 		switch name, after, isJoined := strings.Cut(w.text, "="); {
-		case !slices.Contains(names, strings.ReplaceAll(name, "_", "-")):
+		case !oneOf(strings.ReplaceAll(name, "_", "-"), names):
 		case isJoined:
 			at, prefix, value = w, name+"=", after
 		case i+1 < len(args):
@@ -81,80 +78,112 @@ func optionValue(args []word, names ...string) (at word, prefix, value string) {
 	return at, prefix, value
 }
 
-// replaceServedModels gives each server its model by a claim.
-func (m *migration) replaceServedModels(ctx context.Context) error {
-	for i := range m.pod.Containers {
-		c := &m.pod.Containers[i]
-		s, err := m.servedModel(ctx, c)
-		if s != nil {
-			m.hasServer, err = true, m.replaceServed(ctx, c, s)
+func (s *server) option(name string) string {
+	_, _, value := optionValue(s.args, name)
+	return value
+}
+
+// hidesOptions reports whether the server may get options that are not in its arguments.
+func (s *server) hidesOptions() bool {
+	for i, w := range s.args {
+		isValue := i > 0 && strings.HasPrefix(s.args[i-1].text, "-") && !strings.Contains(s.args[i-1].text, "=")
+		name := strings.Trim(w.text, unknownValue(""))
+		if _, maySet := s.vars.lookup(name); !maySet && syntax.ValidName(name) {
+			continue // it is empty, or has the image's own options
 		}
-		if err := m.noteIfUnclear("the container "+c.Name, err); err != nil {
-			return err
+		if w != s.at && strings.HasPrefix(w.text, unknown) && (!isValue || strings.Contains(name, "ARGS")) {
+			return true
 		}
 	}
+	return hasOption(s.args, "--config")
+}
+
+// origin returns the source that the arguments name.
+func (s *server) origin() (origin, error) {
+	vars := maps.Clone(s.vars)
+	for _, w := range s.words[:len(s.words)-len(s.args)] { // as after env
+		name, value, _ := strings.Cut(w.text, "=")
+		vars[name] = value
+	}
+	hub := vars.first("VLLM_USE_MODELSCOPE", "SGLANG_USE_MODELSCOPE")
+	if err := needKnown("its model", s.model+hub); err != nil {
+		return origin{}, err
+	} else if strings.Contains(s.model, "://") {
+		return parseOrigin(s.model, vars)
+	}
+	return hubOrigin(oneOf(strings.ToLower(hub), "true 1"), s.model, s.option("--revision"), vars), nil
+}
+
+// needsOnly reports whether the server has a model of a hub as its model, and in no other argument. s may be nil.
+func (s *server) needsOnly(model origin) bool {
+	if s == nil {
+		return false
+	}
+	from, err := s.origin()
+	name, _, _ := optionValue(s.args, "--served-model-name")
+	namesIt := func(w word) bool { return w != s.at && w != name && strings.Contains(w.text, model.name) }
+	return err == nil && !s.hidesOptions() && from.kind == model.kind && from.name == model.name &&
+		!slices.ContainsFunc(s.args, namesIt) && cmp.Or(from.revision, "main") == cmp.Or(model.revision, "main")
+}
+
+// isPlainWord matches texts that a shell leaves as they are.
+var isPlainWord = regexp.MustCompile(`^[\w./:-]+$`).MatchString
+
+// findServed finds the model of a server.
+func (m *migration) findServed(ctx context.Context, c *container) error {
+	s := c.server
+	hasClaim := slices.ContainsFunc(c.VolumeMounts, m.isShoalMount)
+	seesDownload := slices.ContainsFunc(m.found, func(f *finding) bool { return c.sees(f.at) })
+	if strings.Contains(s.model, unknown) && (hasClaim || seesDownload || m.Volume != "") {
+		return nil // its argument stays, and its paths keep their files
+	}
+	_, outside := placeOf(c.Container, s.resolve(s.model))
+	if outside == nil || path.IsAbs(s.model) || strings.HasPrefix(s.model, ".") {
+		return m.findPath(ctx, c, s.resolve(s.model))
+	}
+	usesCache := s.vars["HF_HUB_OFFLINE"] != "" && hasClaim // as with huggingFaceName
+	if usesCache || slices.ContainsFunc(m.found, func(f *finding) bool { return f.server == c }) {
+		return nil
+	}
+	if s.hidesOptions() && (m.Source == "" || s.option("--served-model-name") == "") {
+		return unclear("--config or a variable may give it further options. " +
+			"Have --served-model-name in its arguments, and give --source with the revision, if it has one")
+	}
+	from, err := s.origin()
+	if err == nil || m.Source != "" {
+		_, err = m.withOptions(from).source()
+	}
+	if err != nil {
+		return fmt.Errorf("%w. Write the model in its arguments, or give --source", err)
+	}
+	cache, _ := placeOf(c.Container, cmp.Or(s.option("--download-dir"), hubCache(s.vars)))
+	for _, other := range m.containers {
+		if other.isUnclear && other.mayWrite(cache) {
+			return unclearf("%s may change the model in its cache. If it only fetches it, give --remove-init=%s",
+				other, other.Name)
+		}
+	}
+	from.secret = m.findSecret(c.Container, m.withOptions(from))
+	m.found = append(m.found, &finding{from: from, server: c})
 	return nil
 }
 
-func (m *migration) replaceServed(ctx context.Context, c *corev1.Container, s *served) error {
-	_, isInVolume := placeOf(c, s.resolve(s.model))
-	if isInVolume || path.IsAbs(s.model) || strings.HasPrefix(s.model, ".") {
-		return m.replaceServedPath(ctx, c, s.resolve(s.model))
+// giveClaim changes the argument of a server into the path of a claim. A path works for every source and revision, and
+// the server can still download other things, such as a tokenizer.
+func (c *container) giveClaim(model *model) error {
+	s, mount := c.server, model.mount("/shoal/"+model.object.Name, "")
+	c.changed.VolumeMounts = append(c.changed.VolumeMounts, mount)
+	name, hasPrefix := s.model, true
+	if !isPlainWord(name) { // it keeps its quotes and variables
+		name, hasPrefix = strings.CutPrefix(slices.Concat(c.Command, c.Args)[s.at.item][s.at.start:s.at.end], s.prefix)
 	}
-	if m.hasHubCache(c, s) {
-		return nil
+	if s.at.end == 0 || !hasPrefix {
+		return unclear("its model shares a variable or quotes with other arguments. Make it an argument of its own")
 	}
-	if strings.Contains(s.model, unknown) {
-		return unclear("its model comes from a Secret, or is set when the container runs")
-	}
-	_, _, revision := optionValue(s.args, "--revision")
-	onModelScope := slices.Contains([]string{"true", "1"}, strings.ToLower(s.vars.first("VLLM_USE_MODELSCOPE", "SGLANG_USE_MODELSCOPE")))
-	from := hubOrigin(onModelScope, s.model, revision, s.vars)
-	if strings.Contains(s.model, "://") {
-		var err error
-		if from, err = parseOrigin(s.model, s.vars); err != nil {
-			return err
-		}
-	}
-	if !isPlainWord(s.model) {
-		return unclear("its model is neither OWNER/NAME nor a path")
-	}
-	from = m.withOptions(from)
-	from.secret = m.findSecret(c, from)
-	added, err := m.addModel(ctx, from, "")
-	if err != nil {
-		return err
-	}
-	// A path works for every source and revision, and lets the server download other things, such as a tokenizer.
-	mount := added.mount("")
-	mount.MountPath = "/shoal/" + added.object.Name
 	words := []string{s.prefix + mount.MountPath}
 	if !hasOption(s.args, "--served-model-name") {
-		words = append(words, "--served-model-name="+s.model)
+		words = append(words, "--served-model-name="+name)
 	}
-	replace(c, s.at, words...)
-	c.VolumeMounts = append(c.VolumeMounts, mount)
-	m.note("the container %s reads %s from the claim %s, and clients keep the model's name", c.Name, s.model, added.object.Name)
+	c.replace(s.at, words...)
 	return nil
-}
-
-// hasHubCache reports whether the server already finds its model in a claim that looks like a cache of Hugging Face.
-func (m *migration) hasHubCache(c *corev1.Container, s *served) bool {
-	return s.vars["HF_HUB_OFFLINE"] != "" && slices.ContainsFunc(c.VolumeMounts, func(v corev1.VolumeMount) bool { return m.isShoalVolume(v.Name) })
-}
-
-// replaceServedPath replaces the folder of a volume from which a server reads its model.
-func (m *migration) replaceServedPath(ctx context.Context, c *corev1.Container, name string) error {
-	var files []string
-	if path.Ext(name) == ".gguf" {
-		files, name = []string{splitGGUF.ReplaceAllString(path.Base(name), "-*-of-$1")}, path.Dir(name)
-	}
-	p, ok := placeOf(c, name)
-	switch {
-	case !ok || strings.Contains(name, unknown):
-		return unclear("the path of its model is not known to be in a volume")
-	case m.isShoalVolume(p.volume):
-		return nil
-	}
-	return m.replacePlace(ctx, p, files)
 }

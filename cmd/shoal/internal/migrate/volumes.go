@@ -40,7 +40,7 @@ func (m *migration) findShoalClaims(ctx context.Context) error {
 			continue
 		}
 		if m.shoals[name] = true; md != nil {
-			m.existing = append(m.existing, *md)
+			m.existing = append(m.existing, md)
 		} else {
 			m.note("the claim %s is Shoal's already: check that its ModelDistribution names all clusters of the workload", name)
 		}
@@ -50,9 +50,9 @@ func (m *migration) findShoalClaims(ctx context.Context) error {
 
 func isShoals(c *corev1.PersistentVolumeClaim) bool { return c.Labels[member.ReplicaLabel] != "" }
 
-func (m *migration) isShoalVolume(name string) bool {
-	v := m.volume(name)
-	return m.shoals[m.claimOf(name)] || v != nil && v.CSI != nil && v.CSI.Driver == shoalDriver
+func (m *migration) isShoalMount(mount corev1.VolumeMount) bool {
+	v := m.volume(mount.Name)
+	return m.shoals[m.claimOf(mount.Name)] || v.CSI != nil && v.CSI.Driver == shoalDriver
 }
 
 // claimOf returns the claim of a volume, or "". For a StatefulSet's own claims, it is that of the first Pod.
@@ -60,73 +60,103 @@ func (m *migration) claimOf(volume string) string {
 	if slices.ContainsFunc(m.ownClaims, func(c corev1.PersistentVolumeClaim) bool { return c.Name == volume }) {
 		return volume + "-" + m.meta.Name + "-0"
 	}
-	if v := m.volume(volume); v != nil && v.PersistentVolumeClaim != nil {
+	if v := m.volume(volume); v.PersistentVolumeClaim != nil {
 		return v.PersistentVolumeClaim.ClaimName
 	}
 	return ""
 }
 
-// canHoldModel is false for volumes whose content comes from Kubernetes.
-func (m *migration) canHoldModel(volume string) bool {
-	v := m.volume(volume)
-	return v == nil || v.ConfigMap == nil && v.Secret == nil && v.Projected == nil && v.DownwardAPI == nil
+// canTakeModel is false for mounts that are read-only, or whose content comes from Kubernetes.
+func (m *migration) canTakeModel(mount corev1.VolumeMount) bool {
+	v := m.volume(mount.Name)
+	return !mount.ReadOnly && v.ConfigMap == nil && v.Secret == nil && v.Projected == nil && v.DownwardAPI == nil
 }
 
-var looksLikeModel = regexp.MustCompile(`(?i)model|weights`).MatchString
+// modelOptions are the options with which Triton, llama.cpp, TGI, TensorFlow Serving, TorchServe and KServe take a path.
+const modelOptions = "-m --model --model-path --model-dir --model-id --model-base-path --model-repository --model-store"
 
-// replaceVolumes replaces the volume of --volume. Without that option, and if no model was found in another way, it
-// replaces the claims and OSS volumes that are named like a model.
-func (m *migration) replaceVolumes(ctx context.Context) error {
-	guesses := m.Volume == "" && len(m.shoals) == 0 && !m.hasServer
-	var roots []place
-	for _, c := range m.pod.Containers {
+// findVolumes finds the model of --volume. If there is none in any other way, it looks at the arguments of other servers.
+func (m *migration) findVolumes(ctx context.Context) (err error) {
+	name, folder, _ := strings.Cut(m.Volume, "/")
+	if name != "" && !isMounted(m.pod, name) {
+		return fmt.Errorf("no container mounts a volume %s: correct --volume", name)
+	}
+	hasModel := name != "" || m.hasServer || len(m.found)+len(m.shoals) > 0
+	for _, c := range m.containers[len(m.pod.InitContainers):] {
 		for _, v := range c.VolumeMounts {
-			volume := m.volume(v.Name)
-			isStored := m.claimOf(v.Name) != "" || volume != nil && (volume.CSI != nil || volume.FlexVolume != nil)
-			switch root := rootOf(v); {
-			case m.isShoalVolume(v.Name) || slices.ContainsFunc(slices.Concat(roots, m.replaced), root.overlaps):
-			case v.Name == m.Volume, guesses && isStored && looksLikeModel(v.Name+v.MountPath+m.claimOf(v.Name)):
-				roots = append(roots, root)
-			case guesses && isStored:
-				m.note("not understood: the volume %s stays as it is: if it has a model, give --volume=%[1]s", v.Name)
+			if p := (place{name, path.Join("/", folder)}); p.overlaps(rootOf(v)) {
+				err = cmp.Or(err, m.require(c, m.findPath(ctx, c, pathOf(v, p))))
+			}
+		}
+		for _, command := range c.calls {
+			for i := 0; i < len(command.words) && !hasModel; i++ {
+				_, _, value := optionValue(command.words[i:min(i+2, len(command.words))], modelOptions)
+				if p, _ := placeOf(c.Container, value); p.volume != "" {
+					err = cmp.Or(err, m.require(c, m.findPath(ctx, c, value)))
+				}
 			}
 		}
 	}
-	if m.Volume != "" && len(roots) == 0 && !slices.ContainsFunc(m.replaced, func(p place) bool { return p.volume == m.Volume }) {
-		return fmt.Errorf("no container mounts a volume %s: correct --volume", m.Volume)
-	}
-	for _, root := range roots {
-		if err := m.noteIfUnclear("the volume "+root.volume, m.replacePlace(ctx, root, nil)); err != nil {
-			return err
-		}
-	}
-	return nil
+	return err
 }
 
-// replacePlace replaces a folder of a volume, or some files in it, by a claim with the same content.
-func (m *migration) replacePlace(ctx context.Context, p place, files []string) error {
-	from, err := m.originOf(ctx, p)
-	if _, isUnclear := errors.AsType[unclear](err); err != nil && (!isUnclear || m.Source == "") {
-		return err
+var (
+	// isModelFile matches the names of files in which models are stored.
+	isModelFile = regexp.MustCompile(`\.(gguf|ggml|onnx|bin|pth?|ckpt|safetensors|` +
+		`engine|plan|pkl|joblib|h5|keras|mar|nemo|tflite|llamafile)$`).MatchString
+	// splitGGUF matches the number of a part of a GGUF model.
+	splitGGUF = regexp.MustCompile(`-\d{5}-of-(\d{5}\.gguf)$`)
+)
+
+// findPath finds the model that a container has at a path.
+func (m *migration) findPath(ctx context.Context, c *container, name string) error {
+	p, err := placeOf(c.Container, name)
+	switch {
+	case err != nil:
+		return fmt.Errorf("the path of its model is not known to be in a volume: %w", err)
+	case m.isShoalMount(corev1.VolumeMount{Name: p.volume}), overlapsAny(p, m.found):
+		return nil
+	case strings.HasPrefix(path.Base(name), ".") && c.canWrite(p):
+		return unclearf("programs write to %s, and it may hold logins. "+
+			"Copy the model out of it, and use shoal distribute", name)
 	}
-	from = m.withOptions(from)
-	from.include = files
-	added, err := m.addModel(ctx, from, "")
-	if err != nil {
-		return err
-	}
-	m.note("the claim %s replaces the model in the volume %s. It has the files as they are now: "+
-		"for other files, create a ModelDistribution with another version", added.object.Name, p.volume)
-	if from.kind == claim {
-		m.note("the hub packs the claim %s in a Job: it needs the chart's value hub.packer=job, has to run in this cluster, "+
-			"and the volume has to allow one more Pod", from.name)
-	}
-	for _, c := range m.pod.InitContainers {
-		if m.isInit(&c) && !m.readsOnly(&c, p) {
-			m.note("what the init container %s writes there is no longer read: remove it if it only downloads", c.Name)
+	f, folder := &finding{at: p, reader: c}, p
+	var files []string
+	if isModelFile(p.dir) {
+		folder.dir, files = path.Dir(p.dir), []string{splitGGUF.ReplaceAllString(path.Base(p.dir), "-*-of-$1")}
+		if around, _ := placeOf(c.Container, path.Dir(name)); around != folder { // only the file is mounted
+			f.part = path.Base(p.dir)
+		} else if f.at = folder; !m.readsOnlyGGUF(c, p) {
+			files = nil
 		}
 	}
-	return m.mountInstead(ctx, p, added, "")
+	f.from, err = m.originOf(ctx, folder)
+	_, isUnclear := errors.AsType[unclear](err)
+	fills := func(o *container) bool { return o.isUnclear && o.mayWrite(p) }
+	if (isUnclear || len(m.proposed) > 0) && m.Source == "" && slices.ContainsFunc(m.containers, fills) {
+		m.isUncertain = true // the note about that init container names the cause
+		return nil
+	} else if err != nil && (!isUnclear || m.Source == "") {
+		return err
+	}
+	if f.from.include = files; m.Source != "" {
+		f.from.secret = ""
+		for _, name := range m.RemoveInit {
+			f.from.secret = cmp.Or(f.from.secret, m.findSecret(m.container(name).Container, m.withOptions(f.from)))
+		}
+	}
+	if _, err = m.withOptions(f.from).source(); err == nil {
+		m.found = append(m.found, f)
+	}
+	return err
+}
+
+// readsOnlyGGUF reports whether a server is known to need only one GGUF model of a folder that no other container sees.
+func (m *migration) readsOnlyGGUF(c *container, file place) bool {
+	folder := place{file.volume, path.Dir(file.dir)}
+	return c.namesAllPaths() && path.Ext(file.dir) == ".gguf" &&
+		!slices.ContainsFunc(c.places(c.paths, file.volume), func(p place) bool { return p != file && folder.contains(p) }) &&
+		!slices.ContainsFunc(m.containers, func(o *container) bool { return o != c && o.sees(folder) })
 }
 
 // originOf returns the source that has the files of a place.
@@ -135,12 +165,13 @@ func (m *migration) originOf(ctx context.Context, p place) (from origin, err err
 	switch {
 	case name != "":
 		from, err = m.originOfClaim(ctx, name)
-	case v != nil && v.CSI != nil && v.CSI.Driver == ossDriver:
+	case v.CSI != nil && v.CSI.Driver == ossDriver:
 		from = m.ossOrigin(v.Name, v.CSI.VolumeAttributes, localSecret(v.CSI.NodePublishSecretRef))
-	case v != nil && v.FlexVolume != nil && v.FlexVolume.Driver == ossFlexDriver:
+	case v.FlexVolume != nil && v.FlexVolume.Driver == ossFlexDriver:
 		from = m.ossOrigin(v.Name, v.FlexVolume.Options, localSecret(v.FlexVolume.SecretRef))
 	default:
-		return from, unclearf("Shoal cannot read the volume %s, which is neither a claim nor in OSS: give --source", p.volume)
+		from.name = p.volume
+		err = unclearf("Shoal cannot read the volume %s, which is neither a claim nor in OSS: give --source", p.volume)
 	}
 	from.path = strings.Trim(path.Join("/", from.path, p.dir), "/")
 	return from, err
@@ -166,7 +197,7 @@ func (m *migration) originOfClaim(ctx context.Context, name string) (origin, err
 	case volume.Spec.FlexVolume != nil && volume.Spec.FlexVolume.Driver == ossFlexDriver:
 		return m.ossOrigin(volume.Name, volume.Spec.FlexVolume.Options, volume.Spec.FlexVolume.SecretRef), nil
 	}
-	return origin{kind: claim, name: name, secret: m.Object.Secret}, nil
+	return origin{kind: claim, name: name}, nil
 }
 
 // volumeOfClaim returns the PersistentVolume of a claim, or nil. In a file, it is the only one that can be bound to it.
