@@ -54,7 +54,7 @@ type storedBlob struct {
 
 // Wait implements pullapi.Blob. It hashes a suspect blob first.
 func (b *storedBlob) Wait(ctx context.Context, _ int64) error {
-	if _, _, suspect := b.server.received.Get(b.digest, time.Now()); !suspect {
+	if _, _, suspect := b.server.received.Get(b.digest, time.Now()); !suspect && !b.ModifiedOnDisk() {
 		return nil
 	}
 	right, err := b.server.cfg.Transfers.Verify(ctx, b.Reader)

@@ -122,10 +122,25 @@ func (b *Blob) checkAvailable(ctx context.Context) error {
 	if err := b.checkSkeleton(ctx); err != nil {
 		return err
 	}
-	if err := b.fillCutFiles(ctx); err != nil {
+	if err := errors.Join(b.fillCutFiles(ctx), b.setModes()); err != nil {
 		return err
 	}
 	return b.Sync()
+}
+
+// setModes gives the files of a layer mode 0444 or 0555.
+func (b *Blob) setModes() error {
+	for i, m := range b.layer.Files {
+		at := b.filePath(i + 1)
+		info, err := os.Lstat(at)
+		if err == nil && info.Mode().IsRegular() && info.Mode() != m.Mode() {
+			err = os.Chmod(at, m.Mode())
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // updateLinks makes sure that the model's folder has links to the current files of the blobs, and nothing else.
@@ -190,8 +205,8 @@ func isFolder(name string) bool {
 	return err == nil && info.IsDir()
 }
 
-// linkFiles creates the links to all files of the model below tmp. Files get mode 0444 or 0555,
-// folders 0555. os.Root makes sure that no path leads out of the store.
+// linkFiles creates the links to all files of the model below tmp. Folders get mode
+// 0555. os.Root makes sure that no path leads out of the store.
 func (s *Store) linkFiles(ctx context.Context, tmp string, layers []model.Layer) error {
 	root, err := os.OpenRoot(s.cfg.Dir)
 	if err != nil {
@@ -218,11 +233,7 @@ func (s *Store) linkFiles(ctx context.Context, tmp string, layers []model.Layer)
 				seen[dir] = true
 				dirs = append(dirs, dir)
 			}
-			file := filepath.Join(from, contentFile(i))
-			if err := root.Chmod(file, m.Mode()); err != nil {
-				return err
-			}
-			if err := root.Link(file, at); err != nil {
+			if err := root.Link(filepath.Join(from, contentFile(i)), at); err != nil {
 				return err
 			}
 		}

@@ -91,7 +91,10 @@ func (b *Blob) restartHash(ctx context.Context) error {
 //   - *CorruptError if all pieces are right and the sha256 is wrong,
 //   - *CorruptError if the sha256 of a raw blob is wrong; this also unmarks all its pieces,
 //   - *model.SkeletonError if the headers do not match the file table.
-func (b *Blob) VerifyDigest(ctx context.Context) error {
+func (b *Blob) VerifyDigest(ctx context.Context) error { return b.verifyDigest(ctx, false) }
+
+// verifyDigest is VerifyDigest. again means that it has restarted the hash.
+func (b *Blob) verifyDigest(ctx context.Context, again bool) error {
 	for more := true; more; {
 		err := b.awaitHashing(ctx)
 		if err != nil {
@@ -113,7 +116,7 @@ func (b *Blob) VerifyDigest(ctx context.Context) error {
 		return fmt.Errorf("blob %s: %d of %d pieces missing: %w", b.key.Digest, missing, b.pieces, ErrIncomplete)
 	}
 	if !verified {
-		if err := b.checkDigest(ctx, sum); err != nil {
+		if err := b.checkDigest(ctx, sum, again); err != nil {
 			return err
 		}
 	}
@@ -125,7 +128,7 @@ func (b *Blob) VerifyDigest(ctx context.Context) error {
 
 // checkDigest compares the sha256 of the whole blob with its digest. saved is the state of the
 // hash.
-func (b *Blob) checkDigest(ctx context.Context, saved []byte) error {
+func (b *Blob) checkDigest(ctx context.Context, saved []byte, again bool) error {
 	sha, err := restoreHash(saved)
 	if err != nil {
 		return err
@@ -143,6 +146,15 @@ func (b *Blob) checkDigest(ctx context.Context, saved []byte) error {
 	}
 	if err := b.recheckPieces(ctx); err != nil { // perhaps the disk is damaged, and the manifest is right
 		return err
+	}
+	b.mu.RLock()
+	known := b.digestWrong
+	b.mu.RUnlock()
+	if !again && !known { // the hash may include damaged bytes that were repaired afterwards
+		if err := b.restartHash(ctx); err != nil {
+			return err
+		}
+		return b.verifyDigest(ctx, true)
 	}
 	b.mu.Lock()
 	b.digestWrong, b.changed = true, true

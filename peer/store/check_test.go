@@ -1,0 +1,152 @@
+package store_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/peer/store/storetest"
+)
+
+// TestChangedDuringDownload changes a piece that is marked and not synced. The store's later writes to the same file, a
+// sync and a restart must not hide that.
+func TestChangedDuringDownload(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		t.Run(fmt.Sprintf("restart=%t", restart), func(t *testing.T) {
+			cfg := store.Config{Dir: t.TempDir()}
+			s, l := open(t, cfg), small(t, 1)
+			b := create(t, s, spec(l))
+			put(t, b, l, 0, 1)
+			if b.ModifiedOnDisk() {
+				t.Error("the store's own writes count as changes")
+			}
+			file := filepath.Join(folder(t, cfg.Dir, l), "files/2")
+			flip(t, file, 600_000)
+			if err := os.Chtimes(file, time.Unix(1, 0), time.Unix(1, 0)); err != nil {
+				t.Fatal(err)
+			}
+			put(t, b, l)
+			if err := b.Sync(); err != nil {
+				t.Fatal(err)
+			}
+			if restart {
+				closeBlob(t, b)
+				b = create(t, reopen(t, s, cfg), spec(l))
+			} else if bad, err := b.VerifyChanged(t.Context()); err != nil || !slices.Equal(bad, []int{1}) {
+				t.Errorf("wrong pieces: %v, %v", bad, err)
+			}
+			defer closeBlob(t, b)
+			if fetched := put(t, b, l); !slices.Equal(fetched, []int{1}) {
+				t.Errorf("fetched %v again", fetched)
+			}
+			if err := b.VerifyDigest(t.Context()); err != nil || b.ModifiedOnDisk() {
+				t.Errorf("after the repair: %v, modified: %t", err, b.ModifiedOnDisk())
+			}
+		})
+	}
+}
+
+// TestRepairSparesOtherFiles: a repair writes neither through a link that has replaced a file of the blob, nor into an
+// adopted file in which its first owner has saved something else.
+func TestRepairSparesOtherFiles(t *testing.T) {
+	l := small(t, 1)
+	for name, c := range map[string]struct {
+		size int64 // of the other file
+		link func(other, stored string) error
+	}{
+		"hard link":     {l.Files[2].Size, os.Link},
+		"symbolic link": {l.Files[2].Size, os.Symlink},
+		"adopted":       {1000, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg := store.Config{Dir: t.TempDir()}
+			s := open(t, cfg)
+			b := create(t, s, spec(l))
+			defer closeBlob(t, b)
+			other, content := filepath.Join(files(t, l), "model.safetensors"), bytes.Repeat([]byte("x"), int(c.size))
+			if c.link == nil {
+				if ok, err := b.AdoptFile(t.Context(), 2, other); !ok {
+					t.Fatal(err)
+				}
+			}
+			put(t, b, l)
+			err := os.WriteFile(other, content, 0o644)
+			if stored := filepath.Join(folder(t, cfg.Dir, l), "files/2"); c.link != nil {
+				err = errors.Join(err, os.Remove(stored), c.link(other, stored))
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			if bad, err := b.VerifyChanged(t.Context()); err != nil || len(bad) == 0 {
+				t.Fatalf("wrong pieces: %v, %v", bad, err)
+			}
+			put(t, b, l)
+			checkFiles(t, makeAvailable(t, s, "m", l), l)
+			if got, err := os.ReadFile(other); err != nil || !bytes.Equal(got, content) {
+				t.Errorf("the other file has changed: %d bytes, %v", len(got), err)
+			}
+		})
+	}
+}
+
+// BenchmarkCheckModel measures what the check adds to a mount of 1,000 files in 20 layers.
+func BenchmarkCheckModel(b *testing.B) {
+	dir := b.TempDir()
+	s, err := store.Open(b.Context(), store.Config{Dir: dir})
+	if err != nil {
+		b.Fatal(err)
+	}
+	b.Cleanup(func() { _ = errors.Join(s.Close(), disk.RemoveTree(dir)) })
+	m := store.Model{Digest: manifest("m")}
+	for i := range 20 {
+		m.Layers = append(m.Layers, addOpenLayer(b, s, i, 50))
+	}
+	if _, err := s.MakeAvailable(b.Context(), m); err != nil {
+		b.Fatal(err)
+	}
+	before := cpuTime(b)
+	for b.Loop() {
+		if err := s.CheckModel(b.Context(), m.Digest); err != nil {
+			b.Fatal(err)
+		}
+	}
+	b.ReportMetric(1000*(cpuTime(b)-before).Seconds()/float64(b.N), "CPU-ms/op")
+}
+
+// addOpenLayer adds a layer that stays open, like those of a model that the node should have.
+func addOpenLayer(b *testing.B, s *store.Store, number, files int) model.Layer {
+	sizes := map[string]int64{}
+	for i := range files {
+		sizes[fmt.Sprintf("folder-%d/file-%d", number, i)] = 100
+	}
+	l := storetest.NewLayer(b, 1, sizes)
+	blob, err := s.CreateBlob(b.Context(), spec(l))
+	if err == nil {
+		_, err = blob.WriteAt(l.Bytes, 0)
+	}
+	for i := 0; err == nil && i < blob.NumPieces(); i++ {
+		err = blob.MarkPiece(i)
+	}
+	if err != nil {
+		b.Fatal(err)
+	}
+	return l.Layer
+}
+
+func cpuTime(b *testing.B) time.Duration {
+	var usage unix.Rusage
+	if err := unix.Getrusage(unix.RUSAGE_SELF, &usage); err != nil {
+		b.Fatal(err)
+	}
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}
