@@ -167,12 +167,15 @@ func (v *imageVolumes) update(ctx context.Context, t *task) {
 	switch {
 	case v.client == nil:
 		next.SecondCopy, v.held[img.manifest()] = "the peer has no --containerd-socket", true
-	case isCurrent && !v.client.IsLost(ctx, state.Prepared):
+	case isCurrent && !state.IsOutdated(tree) && !v.client.IsLost(ctx, state.Prepared):
 		next.Prepared = state.Prepared
 	default:
-		var err error
-		if repaired { // the snapshots may have links to the damaged files
-			err = v.client.Release(ctx, img.manifest())
+		if unchanged, err := t.checkForMount(ctx); !unchanged && err == nil {
+			return // containerd must not get damaged files
+		}
+		err := state.Relink(tree)
+		if repaired && state.SecondCopy != "" { // containerd may have unpacked damaged layers
+			err = errors.Join(err, v.client.Release(ctx, img.manifest()))
 		}
 		if err == nil {
 			next.Prepared, err = v.prepare(ctx, img, tree)
@@ -183,6 +186,7 @@ func (v *imageVolumes) update(ctx context.Context, t *task) {
 		if err != nil {
 			t.log.Error("cannot give the model to containerd", "error", err)
 			next = imageVolume{wanted: true, err: err, failures: state.failures + 1, next: time.Now().Add(retryPolicy.Pause(state.failures))}
+			next.Prepared = state.Prepared // the next try has to repair its links
 		} else {
 			t.log.Info("containerd has the model", "secondCopy", next.SecondCopy)
 		}

@@ -115,9 +115,50 @@ func securityLabel(name string) string {
 func areLinked(image Image, folders []string) bool {
 	return slices.EqualFunc(image.Layers, folders, func(l Layer, folder string) bool {
 		return l.Files != nil && !slices.ContainsFunc(l.Files, func(f model.TarFile) bool {
-			own, errOwn := os.Lstat(filepath.Join(image.Dir, f.Path))
-			other, errOther := os.Lstat(filepath.Join(folder, f.Path))
-			return errOwn != nil || errOther != nil || !os.SameFile(own, other)
+			return !isLinked(image.Dir, folder, f)
 		})
 	})
+}
+
+func isLinked(dir, snapshot string, f model.TarFile) bool {
+	own, errOwn := os.Lstat(filepath.Join(dir, f.Path))
+	other, errOther := os.Lstat(filepath.Join(snapshot, f.Path))
+	return errOwn == nil && errOther == nil && os.SameFile(own, other)
+}
+
+// IsOutdated reports whether the snapshots were links to the files in dir, and some of them are not any more.
+func (p Prepared) IsOutdated(dir string) bool {
+	for folder, files := range p.linked {
+		if isFolder(folder) && slices.ContainsFunc(files, func(f model.TarFile) bool { return !isLinked(dir, folder, f) }) {
+			return true
+		}
+	}
+	return false
+}
+
+// Relink replaces outdated links by links to the files in dir, which the caller has just checked. A repair may have given
+// dir another file, and containerd keeps a snapshot with the damaged one for as long as an image or a Pod uses it.
+// It does nothing for the snapshots of another folder.
+func (p Prepared) Relink(dir string) error {
+	if dir != p.dir {
+		return nil
+	}
+	for folder, files := range p.linked {
+		if !isFolder(folder) {
+			continue // containerd has removed the snapshot
+		}
+		outdated := slices.DeleteFunc(slices.Clone(files), func(f model.TarFile) bool { return isLinked(dir, folder, f) })
+		if len(outdated) == 0 {
+			continue
+		}
+		for _, f := range outdated {
+			if err := os.RemoveAll(filepath.Join(folder, f.Path)); err != nil {
+				return err
+			}
+		}
+		if err := linkFiles(dir, folder, outdated); err != nil {
+			return fmt.Errorf("repair containerd's snapshot %s: %w", folder, err)
+		}
+	}
+	return nil
 }

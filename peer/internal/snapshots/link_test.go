@@ -1,6 +1,7 @@
 package snapshots
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -36,6 +37,18 @@ func TestLinkFiles(t *testing.T) {
 	}
 	if !areLinked(image, []string{snapshot}) || areLinked(image, []string{t.TempDir()}) || areLinked(image, nil) {
 		t.Error("areLinked is wrong")
+	}
+
+	// A repair has replaced one file, and something has removed another one from the snapshot.
+	p, config := Prepared{dir: image.Dir, linked: map[string][]model.TarFile{snapshot: files}}, filepath.Join(image.Dir, "config.json")
+	if p.IsOutdated(image.Dir) {
+		t.Error("new links are outdated")
+	}
+	if err := errors.Join(os.Remove(config), os.WriteFile(config, []byte("[]"), 0o444), os.RemoveAll(filepath.Join(snapshot, "a"))); err != nil {
+		t.Fatal(err)
+	}
+	if outdated, err := p.IsOutdated(image.Dir), p.Relink(image.Dir); !outdated || err != nil || !areLinked(image, []string{snapshot}) {
+		t.Errorf("outdated: %t; after Relink: %v", outdated, err)
 	}
 
 	if err := linkFiles(image.Dir, filepath.Join(snapshot, "missing"), files); err == nil || !strings.Contains(err.Error(), "peer.containerd.root") {

@@ -45,7 +45,8 @@ type Prepared struct {
 	// Folders have the files of the second copy. There are none if this process cannot read them.
 	Folders []string
 
-	snapshotter, top string
+	snapshotter, top, dir string
+	linked                map[string][]model.TarFile // by the folder of their snapshot; nil for a second copy
 }
 
 // copiedLabel is a label of the snapshots that containerd has unpacked for Shoal. Its value is the reason.
@@ -215,9 +216,13 @@ func (ch *chain) describe(ctx context.Context) (Prepared, error) {
 	if err != nil {
 		return Prepared{}, fmt.Errorf("look at containerd's snapshot: %w", err)
 	}
-	p := Prepared{snapshotter: ch.snapshotter, top: ch.top()}
+	p := Prepared{snapshotter: ch.snapshotter, top: ch.top(), dir: ch.image.Dir}
 	folders := lowerFolders(view.GetMounts())
 	if ch.snapshotter == "overlayfs" && areLinked(ch.image, folders) {
+		p.linked = map[string][]model.TarFile{}
+		for i, folder := range folders {
+			p.linked[folder] = ch.image.Layers[i].Files
+		}
 		return p, nil
 	}
 	for _, info := range ch.done {
