@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
-	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 // limits are the limits of the processes' anonymous memory in bytes. docs/performance.md documents that of a node. Soaks
@@ -77,15 +76,9 @@ func (s *soak) recovered(ctx context.Context) error {
 
 // allReady returns an error if the tracker does not report all desired models as Ready.
 func (s *soak) allReady(ctx context.Context) error {
-	reports, err := s.track.Progress(ctx)
+	states, err := s.states(ctx)
 	if err != nil {
 		return err
-	}
-	states := map[string]wire.ModelProgress{}
-	for _, r := range reports {
-		for _, m := range r.Models {
-			states[r.Node+" "+m.Name] = m
-		}
 	}
 	var errs []error
 	for _, m := range s.wanted() {
@@ -111,7 +104,7 @@ func (s *soak) allRight(ctx context.Context) error {
 			if !m.has(n.host.Name) {
 				continue
 			}
-			got, err := sums(ctx, tree(n, m.Name))
+			got, err := sums(ctx, tree(n, m.Name), sample.Sum)
 			if err != nil {
 				return fmt.Errorf("%s on %s: %w", m.Name, n.host.Name, err)
 			}
@@ -123,7 +116,7 @@ func (s *soak) allRight(ctx context.Context) error {
 	return nil
 }
 
-// forgetRepaired forgets the flipped bytes of files that allRight has just read, and of files that are gone. A byte in a layer
+// forgetRepaired forgets the damage of files that allRight has just read, and of files that are gone. A byte in a layer
 // that no model needs now can be wrong until a node hashes its disk again.
 func (s *soak) forgetRepaired() {
 	right := map[uint64]bool{}
@@ -139,7 +132,7 @@ func (s *soak) forgetRepaired() {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.flipped, func(inode uint64, file string) bool { return right[inode] || inodeOf(file) != inode })
+	maps.DeleteFunc(s.harmed, func(inode uint64, file string) bool { return right[inode] || inodeOf(file) != inode })
 }
 
 // inodeOf returns a file's inode, and 0 if there is no such file.
@@ -166,8 +159,8 @@ func differences(got, want map[string]string) string {
 	return strings.Join(out, ", ")
 }
 
-// sums returns the sha256 of the files below a folder, by their paths.
-func sums(ctx context.Context, dir string) (map[string]string, error) {
+// sums returns the sums of the files below a folder, by their paths.
+func sums(ctx context.Context, dir string, sum func(context.Context, string) (string, error)) (map[string]string, error) {
 	root, err := filepath.EvalSymlinks(dir)
 	if err != nil {
 		return nil, err
@@ -181,7 +174,7 @@ func sums(ctx context.Context, dir string) (map[string]string, error) {
 		if err != nil {
 			return err
 		}
-		out[name], err = sample.Sum(ctx, p)
+		out[name], err = sum(ctx, p)
 		return err
 	})
 	return out, err
@@ -288,6 +281,7 @@ func (s *soak) checkFile(ctx context.Context, n *daemon, model, name, want strin
 	if err != nil {
 		return nil //nolint:nilerr // it is not visible now
 	}
+	inode := inodeOf(at)
 	got, err := sample.Sum(ctx, at)
 	if err != nil {
 		return nil //nolint:nilerr // it is not visible any more
@@ -296,15 +290,14 @@ func (s *soak) checkFile(ctx context.Context, n *daemon, model, name, want strin
 	if got == want {
 		return nil
 	}
-	info, err := os.Stat(at)
-	if err != nil {
-		return nil //nolint:nilerr // it was withdrawn meanwhile
+	if inodeOf(at) != inode {
+		return nil // it was withdrawn or replaced meanwhile
 	}
 	s.mu.Lock()
-	flipped := s.flipped[info.Sys().(*syscall.Stat_t).Ino]
+	harmed := s.harmed[inode]
 	s.mu.Unlock()
-	if flipped != "" {
-		s.count("of them wrong, because a byte was flipped on that disk")
+	if harmed != "" {
+		s.count("of them wrong, because they were damaged on that disk")
 		return nil
 	}
 	return fmt.Errorf("%s shows a wrong file: %s of %s has sha256 %s and not %s (%s)", n.host.Name, name, model, got, want, at)

@@ -26,6 +26,8 @@ type daemon struct {
 	what string   // that it listens for, in its log
 	args []string // the program and its arguments
 	disk string   // where its disk is mounted
+	// noScrub means that the node never hashes its whole disk, so that only its cheap check can find damage.
+	noScrub bool
 
 	mu      sync.Mutex
 	running *program.Program // nil while it does not run
@@ -192,8 +194,6 @@ func (d *daemon) strike(ctx context.Context, f fault) error {
 		return testbed.Run(context.WithoutCancel(ctx), "ip", "link", "set", d.host.Port, "up")
 	case fill:
 		return d.fill(ctx, f.lasts)
-	case flip:
-		return nil // by the soak, which remembers it
 	}
 	return fmt.Errorf("no fault %q", f.what)
 }

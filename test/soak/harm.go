@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"math/rand/v2"
 	"os"
@@ -15,23 +16,23 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// flip changes a byte on a daemon's disk. If the disk has no suitable file yet, it waits for one.
-func (s *soak) flip(ctx context.Context, d *daemon, f fault) error {
+// harm damages a file on a daemon's disk. If the disk has no suitable file yet, it waits for one.
+func (s *soak) harm(ctx context.Context, d *daemon, f fault) error {
 	r := rand.New(rand.NewPCG(uint64(f.pick), 0)) //nolint:gosec // not negative
 	for {
-		files, err := listFiles(filepath.Join(d.disk, "shoal"), r.IntN(2) == 0)
+		files, err := listFiles(filepath.Join(d.disk, "shoal"), chooseFiles(f.kind, r))
 		if err != nil {
 			return err
 		}
 		if len(files) > 0 {
 			at := files[r.IntN(len(files))]
-			inode, err := flipByte(at, r, func(inode uint64) {
+			err := harmFile(at, f.what, r, func(inode uint64) {
 				s.mu.Lock()
 				defer s.mu.Unlock()
-				s.flipped[inode] = at
+				s.harmed[inode] = at
 			})
 			if err == nil {
-				s.log("flipped a byte of %s (inode %d)", at, inode)
+				s.log("%s: %s", f.what, at)
 				return nil
 			}
 			if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOSPC) {
@@ -44,8 +45,28 @@ func (s *soak) flip(ctx context.Context, d *daemon, f fault) error {
 	}
 }
 
-// listFiles returns files below dir: either those with the content of blobs, or those with metadata.
-func listFiles(dir string, data bool) (files []string, err error) {
+// fileClass is a kind of files in the folder of a node or mirror.
+type fileClass int
+
+const (
+	metadataFiles fileClass = iota
+	blobFiles               // the content of blobs
+	modelFiles              // in the folders of models: links to the content of blobs
+)
+
+// chooseFiles chooses what a fault hits. A failing disk hits anything. Other programs mostly find the folders of models.
+func chooseFiles(k kind, r *rand.Rand) fileClass {
+	switch {
+	case k.what == flip && r.IntN(2) == 0:
+		return metadataFiles
+	case k.what == flip || k.role == mirror || r.IntN(4) == 0:
+		return blobFiles
+	}
+	return modelFiles
+}
+
+// listFiles returns the files of a class below dir.
+func listFiles(dir string, class fileClass) (files []string, err error) {
 	err = filepath.WalkDir(dir, func(p string, e fs.DirEntry, err error) error {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil // removed meanwhile
@@ -53,9 +74,14 @@ func listFiles(dir string, data bool) (files []string, err error) {
 		if err != nil || !e.Type().IsRegular() {
 			return err
 		}
-		holdsData := e.Name() == "data" || e.Name() == "skeleton" || filepath.Base(filepath.Dir(p)) == "files"
-		inTree := strings.Contains(p, "/models/") // a link to one of those
-		if holdsData == data && !inTree {
+		is := metadataFiles
+		switch {
+		case strings.Contains(p, "/models/"):
+			is = modelFiles
+		case e.Name() == "data" || e.Name() == "skeleton" || filepath.Base(filepath.Dir(p)) == "files":
+			is = blobFiles
+		}
+		if is == class {
 			files = append(files, p)
 		}
 		return nil
@@ -63,40 +89,46 @@ func listFiles(dir string, data bool) (files []string, err error) {
 	return files, err
 }
 
-// flipByte inverts a byte of a file, and keeps the modification time, as a failing disk does. It calls tell before the
-// change.
-func flipByte(name string, r *rand.Rand, tell func(inode uint64)) (inode uint64, err error) {
+// harmFile damages a file in the way that `what` names. It calls tell before the change.
+func harmFile(name, what string, r *rand.Rand, tell func(inode uint64)) (err error) {
 	f, err := os.OpenFile(name, os.O_RDWR, 0)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	info, err := f.Stat()
 	if err != nil {
-		return 0, err
+		return err
 	}
 	if info.Size() == 0 {
-		return 0, fmt.Errorf("%s is empty: %w", name, fs.ErrNotExist)
+		return fmt.Errorf("%s is empty: %w", name, fs.ErrNotExist)
 	}
-	inode = info.Sys().(*syscall.Stat_t).Ino
 	at := r.Int64N(info.Size())
 	b := make([]byte, 1)
-	if _, err := f.ReadAt(b, at); err != nil {
-		return 0, err
+	if _, err := f.ReadAt(b, at); errors.Is(err, io.EOF) {
+		return fmt.Errorf("%s was just cut: %w", name, fs.ErrNotExist)
+	} else if err != nil {
+		return err
 	}
-	tell(inode)
+	tell(info.Sys().(*syscall.Stat_t).Ino)
+	switch what {
+	case remove:
+		return os.Remove(name)
+	case cut:
+		return f.Truncate(at)
+	}
 	b[0] = ^b[0]
-	if _, err := f.WriteAt(b, at); err != nil {
-		return 0, err
+	if _, err := f.WriteAt(b, at); err != nil || what == change {
+		return err
 	}
-	return inode, os.Chtimes(name, time.Time{}, info.ModTime())
+	return os.Chtimes(name, time.Time{}, info.ModTime())
 }
 
-// isFlipped reports whether a byte of a blob was flipped on a node's disk, and the file was not found correct since.
-func (s *soak) isFlipped(n *daemon, d digest.Digest) bool {
+// isHarmed reports whether a file of a blob was damaged on a node's disk, and was not found correct since.
+func (s *soak) isHarmed(n *daemon, d digest.Digest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, file := range s.flipped {
+	for _, file := range s.harmed {
 		if strings.HasPrefix(file, n.disk+"/") && strings.Contains(file, d.Encoded()) {
 			return true
 		}

@@ -70,8 +70,8 @@ func (s *soak) pullImages(ctx context.Context) {
 		if err == nil {
 			err = pull(ctx, way, s.region.registry, imageName(i))
 		}
-		if wrong, ok := errors.AsType[*wrongBytesError](err); ok && s.isFlipped(n, wrong.want) {
-			s.count("images that came wrong, because a byte was flipped on that disk")
+		if wrong, ok := errors.AsType[*wrongBytesError](err); ok && s.isHarmed(n, wrong.want) {
+			s.count("images that came wrong, because a file was damaged on that disk")
 			err = pull(ctx, way, s.region.registry, imageName(i)) // as the kubelet does
 		}
 		if wrong, ok := errors.AsType[*wrongBytesError](err); ok {

@@ -3,15 +3,17 @@
 // disks. Models are pushed, desired on changing nodes, and removed. A client pulls ordinary images like containerd
 // does.
 //
-// The time is divided into rounds. In a round, processes are killed, frozen and disconnected, disks are filled, and
-// bytes on disks are flipped, often several at the same time (plan.go). Then all faults except the flipped bytes are
-// removed, and Shoal has to recover. The soak checks the following. The first check that fails ends it with exit code
-// 1:
+// The time is divided into rounds. In a round, processes are killed, frozen and disconnected, disks are filled, single
+// connections trickle, and stored files are changed, cut, deleted or get a flipped byte, often several at the same time
+// (plan.go). Then all faults except damaged files and trickling connections are removed, and Shoal has to recover. The
+// soak checks the following. The first check that fails ends it with exit code 1:
 //
-//   - A file of a model that programs can see is right. The one exception is a byte that was flipped on that disk behind the
-//     file system's back: nobody can know of it before the file is read again. The node finds it when it hashes its disk
-//     (--scrub), withdraws the model, and fetches the piece again. So a wrong file is an error only if nothing was flipped in
-//     it since it was last found right, or if it outlasts a quiet period.
+//   - A file of a model that programs can see is right. The one exception is a file that the soak has damaged on that disk.
+//     The node finds it, withdraws the model, and repairs the file. So a wrong file is an error only if it was not damaged
+//     since it was last found right, or if it outlasts a quiet period.
+//   - No model stays Ready for more than two minutes while one of its files is wrong or missing (ready.go). Only --scrub
+//     finds a flipped byte, because the modification time stays. Half of the nodes have neither, so that --scrub does not
+//     hide a failure of the cheap check.
 //   - No wrong byte spreads: every node checks each piece that it gets. An image that a client receives whole has its digest, with
 //     the same exception. containerd notices that and asks again, and then the node looks at its disk first.
 //   - After a round, every desired model is Ready on every node that should have it, in one copy, within a bound.

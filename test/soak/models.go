@@ -22,8 +22,9 @@ const (
 
 // content is what a model is made of.
 type content struct {
-	sums  map[string]string // sha256 by file
-	bytes map[string]int64  // by sha256: what nodes have once, however many models have it
+	sums      map[string]string // sha256 by file
+	checksums map[string]string // see checksum
+	bytes     map[string]int64  // by sha256: what nodes have once, however many models have it
 }
 
 // library creates the contents of models when they are needed.
@@ -39,7 +40,7 @@ func (l *library) write(ctx context.Context, version int) (dir string, err error
 	if dir, err = os.MkdirTemp(l.dir, "model-"); err != nil {
 		return "", err
 	}
-	c := content{map[string]string{}, map[string]int64{}}
+	c := content{map[string]string{}, map[string]string{}, map[string]int64{}}
 	family := version / perFamily
 	for name, f := range map[string]struct {
 		size int64
@@ -56,6 +57,9 @@ func (l *library) write(ctx context.Context, version int) (dir string, err error
 		}
 		sum, err := sample.Sum(ctx, at)
 		if err != nil {
+			return dir, err
+		}
+		if c.checksums[name], err = checksum(ctx, at); err != nil {
 			return dir, err
 		}
 		c.sums[name] = sum

@@ -10,7 +10,7 @@ type fault struct {
 	kind
 	pick  int           // chooses among the processes of the kind's role
 	after time.Duration // since the fault before it began
-	lasts time.Duration // until the fault is removed; Shoal itself has to find a flipped byte
+	lasts time.Duration // until the fault is removed; Shoal itself has to find damaged files and slow connections
 }
 
 // kind is what goes wrong with which role.
@@ -25,6 +25,10 @@ const (
 	disconnect = "disconnect" // no frame goes in or out
 	fill       = "fill"       // something else takes all of the disk
 	flip       = "flip"       // a byte of a file changes, and the modification time stays the same
+	change     = "change"     // another program writes a byte of a file
+	cut        = "cut"        // a file loses its end
+	remove     = "remove"     // a file is deleted
+	trickle    = "trickle"    // one connection that sends data becomes very slow
 )
 
 // Roles of processes.
@@ -43,6 +47,8 @@ var kinds = []kind{
 	{disconnect, node}, {disconnect, mirror}, {disconnect, tracker}, {disconnect, registry},
 	{fill, node}, {fill, mirror},
 	{flip, node}, {flip, mirror},
+	{change, node}, {change, mirror}, {cut, node}, {cut, mirror}, {remove, node}, {remove, mirror},
+	{trickle, node}, {trickle, mirror}, {trickle, registry},
 }
 
 const (

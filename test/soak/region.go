@@ -28,7 +28,7 @@ const (
 	// address is the address of this process in the network of the hosts. It acts as the controller.
 	address = "10.77.0.1"
 	mirrors = 2
-	// scrub is the interval at which nodes hash their whole disk. It limits how long a flipped byte can stay.
+	// scrub is the interval at which every other node hashes its whole disk. It limits how long a flipped byte can stay.
 	scrub = "20s"
 	// stay is how long a node keeps the blobs that containerd has pulled.
 	stay = "15s"
@@ -107,9 +107,13 @@ func newRegion(ctx context.Context, dir, logs, shoal string, nodes int, size sca
 				return nil, err
 			}
 		}
+		scrubEvery := scrub
+		if n.noScrub = i%2 == 1; n.noScrub {
+			scrubEvery = "0"
+		}
 		err = r.daemon(n, "node/"+name, "swarm", append([]string{
 			"peer", "--name", name, "--listen", n.host.IP + ":7072", "--dir", filepath.Join(n.disk, "shoal"), "--tracker", r.tracker,
-			"--kubelet-dir", r.path(name, "kubelet"), "--keep-free", "8MiB", "--scrub", scrub,
+			"--kubelet-dir", r.path(name, "kubelet"), "--keep-free", "8MiB", "--scrub", scrubEvery,
 			"--containerd-config", r.path(name, "certs.d"), "--containerd-registry", r.registry,
 			"--containerd-root", r.path(name, "containerd"), "--containerd-stay", stay,
 			// All processes share the CPUs. Otherwise each node would slow down for the others, as for Pods.

@@ -65,6 +65,8 @@ func (s *soak) summary(broken error) {
 	for _, what := range slices.Sorted(maps.Keys(s.counts)) {
 		fmt.Printf("  %5d  %s\n", s.counts[what], what)
 	}
+	fmt.Printf("  %5.0f  s was the longest time that a model stayed Ready with a wrong file; the limit is %.0f s\n",
+		s.longestWrong.Seconds(), readyLimit.Seconds())
 	fmt.Println("Highest anonymous memory:")
 	for _, role := range []string{node, mirror, tracker} {
 		var peak int64

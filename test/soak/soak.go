@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -29,13 +30,15 @@ type soak struct {
 	random  *rand.Rand // of the load, which one goroutine makes
 	began   time.Time
 
-	mu      sync.Mutex
-	models  map[string]*desired
-	serial  int
-	flipped map[uint64]string // by inode: files with a flipped byte that were not found correct since
-	faults  map[kind]int
-	counts  map[string]int
-	stop    context.CancelCauseFunc
+	mu     sync.Mutex
+	models map[string]*desired
+	serial int
+	harmed map[uint64]string // by inode: damaged files that were not found correct since
+	faults map[kind]int
+	counts map[string]int
+	stop   context.CancelCauseFunc
+	// longestWrong is the longest time for which a model was Ready with a wrong file.
+	longestWrong time.Duration
 }
 
 // run runs the soak inside the private namespaces.
@@ -71,7 +74,7 @@ func run(ctx context.Context, f flags, dir string) (code int, err error) {
 	}
 	s := &soak{
 		flags: f, dir: dir, journal: journal, library: &library{dir: dir, weights: f.scale().weights, of: map[int]content{}}, random: rand.New(rand.NewPCG(f.seed, 1<<32)),
-		models: map[string]*desired{}, flipped: map[uint64]string{}, faults: map[kind]int{}, counts: map[string]int{}, began: time.Now(),
+		models: map[string]*desired{}, harmed: map[uint64]string{}, faults: map[kind]int{}, counts: map[string]int{}, began: time.Now(),
 	}
 	if s.region, err = newRegion(ctx, dir, f.logs, f.shoal, f.nodes, f.scale()); err != nil {
 		return 1, err
@@ -133,7 +136,7 @@ func (s *soak) rounds(ctx context.Context) error {
 	ctx, s.stop = context.WithCancelCause(ctx)
 	watched := s.start(ctx, s.control, s.watchMemory)
 	defer watched()
-	used := s.start(ctx, s.watchFiles, s.pullImages)
+	used := s.start(ctx, s.watchFiles, s.watchReady, s.pullImages)
 	defer used()
 	// On a slow machine, too, each kind of fault happens ten times in 20 minutes.
 	least := int(s.time / (4 * time.Minute))
@@ -201,13 +204,19 @@ func (s *soak) round(ctx context.Context, round int) error {
 // strike makes a fault happen.
 func (s *soak) strike(ctx context.Context, f fault) error {
 	of := s.region.of(f.role)
+	if f.what == flip { // only a scrub finds it
+		of = slices.DeleteFunc(of, func(d *daemon) bool { return d.noScrub })
+	}
 	d := of[f.pick%len(of)]
 	s.mu.Lock()
 	s.faults[f.kind]++
 	s.mu.Unlock()
 	s.log("%s %s for %.1f s", f.what, d.host.Name, f.lasts.Seconds())
-	if f.what == flip {
-		return s.flip(ctx, d, f)
+	switch f.what {
+	case flip, change, cut, remove:
+		return s.harm(ctx, d, f)
+	case trickle:
+		return s.trickle(ctx, d)
 	}
 	if err := d.strike(ctx, f); err != nil {
 		return fmt.Errorf("%s: %w", f.kind, err)
