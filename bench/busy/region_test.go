@@ -1,5 +1,5 @@
 // Package busy measures Shoal on a node whose CPU has other work: how much a transfer delays a server,
-// and how long a pull takes. Run it with make bench-busy, as root.
+// how long a pull takes, and how much CPU an idle peer takes. Run it with make bench-busy, as root.
 package busy
 
 import (
@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -92,15 +93,29 @@ func (r *region) reference(tag string) string { return r.registry + "/models/m:"
 
 // deliver desires an image on nodes, and returns when the last of them has it.
 func (r *region) deliver(tag string, nodes ...string) {
-	set := fmt.Sprintf("models:\n- name: %s\n  reference: %s\n  nodes:\n", tag, r.reference(tag))
-	for _, n := range nodes {
-		set += "  - " + n + "\n"
+	r.desire([]string{tag}, nodes...)
+	r.awaitReady(nodes[len(nodes)-1], tag)
+}
+
+// desire replaces the desired set.
+func (r *region) desire(tags []string, nodes ...string) {
+	set := "models:\n"
+	for _, tag := range tags {
+		set += fmt.Sprintf("- {name: %s, reference: %q, nodes: [%s]}\n", tag, r.reference(tag), strings.Join(nodes, ", "))
 	}
 	file := filepath.Join(r.dir, "desired.yaml")
 	check(r.b, os.WriteFile(file, []byte(set), 0o644))
 	r.run("desired", file, "--tracker", r.tracker, "--certs", r.issue("controller"))
+}
+
+func (r *region) awaitReady(node string, tags ...string) {
 	r.until(func() bool {
-		_, ready := r.nodes[nodes[len(nodes)-1]].ReadyAfter([]string{tag})
+		select {
+		case <-r.nodes[node].Done():
+			r.b.Fatalf("%s has ended: %v\n%s", node, r.nodes[node].Err(), r.nodes[node].LastLines())
+		default:
+		}
+		_, ready := r.nodes[node].ReadyAfter(tags)
 		return ready
 	})
 }
