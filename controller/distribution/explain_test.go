@@ -141,6 +141,12 @@ func TestExplain(t *testing.T) {
 			"Pods can use it, but it needs your help. PodUnserved: a Pod waits. NoNodes: correct the selector.", "", []string{"condition Healthy", "condition Preloaded"},
 		},
 		{
+			"ready, and Pods are stuck", example(6, func(d *v1alpha1.ModelDistribution) {
+				d.Status.Conditions = append(d.Status.Conditions, metav1.Condition{Type: "Healthy", Status: "False", Reason: "PodsStuck", Message: "node a: no room"})
+			}), stateHeld,
+			"Some Pods cannot use it, and need your help. PodsStuck: node a: no room.", "", []string{"condition Healthy"},
+		},
+		{
 			"ready without clusters", example(6, func(d *v1alpha1.ModelDistribution) {
 				d.Spec.Targets.Clusters, d.Status.Clusters = nil, nil
 			}), stateReady, "It is Ready: 2 registries have it.", "", nil,

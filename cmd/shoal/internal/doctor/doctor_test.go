@@ -72,6 +72,14 @@ func TestJudge(t *testing.T) {
 				node(f).Problems = []wire.Problem{{Reason: wire.ProblemCertificate, Message: "it ends"}}
 			}, "warning certificates: n1: it ends",
 		},
+		"a Pod without room": {
+			func(f *facts) {
+				node(f).Problems = []wire.Problem{{Reason: "NoRoom", Message: "free 1GiB", Model: "default.m", Pods: "default/p"}}
+			}, "error disks: n1: free 1GiB",
+		},
+		"a Pod with an inline volume is stuck for a new reason": {
+			func(f *facts) { node(f).Problems = []wire.Problem{{Reason: "New", Message: "why", Pods: "default/p"}} }, "error models: n1: why",
+		},
 		"a peer without the tracker": {func(f *facts) { node(f).Silent = true }, "error ports: n1: the peer runs, but does not reach the tracker"},
 		"a model that fits nowhere":  {func(f *facts) { node(f).Places = "-" }, "warning disks: no node has room for default.m (2GiB)"},
 		"a full disk":                {func(f *facts) { node(f).Disk.Room = -1 }, "warning disks: n1: no room for another model"},

@@ -222,15 +222,16 @@ func judgeModels(r *Report, _ *Config, f *facts) {
 			}
 		}
 	}
-	held := groups{}
+	held := map[Level]groups{Error: {}, Warning: {}}
 	for _, d := range f.distributions.value {
 		tried += len(d.Status.Registries)
 		judgeWrites(r, d)
 		if described := distribution.Describe(d); described.NeedsHelp() {
-			held.add(strings.TrimSpace(described.Summary+" "+described.Advice), d.Namespace+"/"+d.Name)
+			held[levelOfHeld(d)].add(strings.TrimSpace(described.Summary+" "+described.Advice), d.Namespace+"/"+d.Name)
 		}
 	}
-	r.addEach(checkModels, Warning, held, "")
+	r.addEach(checkModels, Error, held[Error], "")
+	r.addEach(checkModels, Warning, held[Warning], "")
 	if r.skips(f.distributions.err, checkRegistries, checkModels) || r.skips(f.fleet.err, checkRegistries) {
 		return
 	}
@@ -242,6 +243,14 @@ func judgeModels(r *Report, _ *Config, f *facts) {
 	if n := len(f.distributions.value); n > 0 {
 		r.fine(checkModels, table.Count(n, "ModelDistribution needs", "ModelDistributions need")+" no help")
 	}
+}
+
+// levelOfHeld returns how bad it is that d needs help.
+func levelOfHeld(d *v1alpha1.ModelDistribution) Level {
+	if c := meta.FindStatusCondition(d.Status.Conditions, v1alpha1.ConditionHealthy); c != nil && c.Reason == conditions.ReasonPodsStuck {
+		return Error
+	}
+	return Warning
 }
 
 // judgeWrites names the registries that do not get the image of d.
