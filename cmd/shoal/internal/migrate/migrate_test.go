@@ -217,6 +217,7 @@ func TestModelsInVolumes(t *testing.T) {
 		{nas, "/mnt, subPath: a", "vllm, serve, /mnt/m, --chat-template, /mnt/chat.jinja", "", "{pvc:{claimName:nas,path:a/m}} v:/mnt:a model:/mnt/m"},
 		{nas, "/mnt", "vllm, serve, /mnt/m/q-00001-of-00002.gguf", "", "{pvc:{claimName:nas,path:m},include:[q-*-of-00002.gguf]} model:/mnt/m"},
 		{inline, "/models, subPath: m", "tritonserver, --model-store, /models", "", oss + "path:m,secret:key}} model:/models"},
+		{nas, "/m.xgb, subPath: a/m.xgb", "serve", "v", "{pvc:{claimName:nas,path:a},include:[m.xgb]} model:/m.xgb:m.xgb"},
 		{flex, "/mnt", "tritonserver", "v", oss + "path:all}} model:/mnt"},
 	} {
 		pod := fmt.Sprintf("volumes: [%s], containers: [{name: app, command: [%s], volumeMounts: [{name: v, mountPath: %s}]}]", tc.volume, tc.command, tc.mount)

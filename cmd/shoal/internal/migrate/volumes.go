@@ -104,6 +104,7 @@ var (
 	// isModelFile matches the names of files in which models are stored.
 	isModelFile = regexp.MustCompile(`\.(gguf|ggml|onnx|bin|pth?|ckpt|safetensors|` +
 		`engine|plan|pkl|joblib|h5|keras|mar|nemo|tflite|llamafile)$`).MatchString
+	hasExtension = regexp.MustCompile(`\.[A-Za-z][A-Za-z0-9]*$`).MatchString
 	// splitGGUF matches the number of a part of a GGUF model.
 	splitGGUF = regexp.MustCompile(`-\d{5}-of-(\d{5}\.gguf)$`)
 )
@@ -122,9 +123,12 @@ func (m *migration) findPath(ctx context.Context, c *container, name string) err
 	}
 	f, folder := &finding{at: p, reader: c}, p
 	var files []string
-	if isModelFile(p.dir) {
+	around, _ := placeOf(c.Container, path.Dir(name))
+	isMount := around != place{p.volume, path.Dir(p.dir)}
+	// A subPath with any extension may be a file. Taking it from its parent folder is right for a folder, too.
+	if isModelFile(p.dir) || isMount && hasExtension(p.dir) && m.Source == "" {
 		folder.dir, files = path.Dir(p.dir), []string{splitGGUF.ReplaceAllString(path.Base(p.dir), "-*-of-$1")}
-		if around, _ := placeOf(c.Container, path.Dir(name)); around != folder { // only the file is mounted
+		if isMount {
 			f.part = path.Base(p.dir)
 		} else if f.at = folder; !m.readsOnlyGGUF(c, p) {
 			files = nil
