@@ -561,7 +561,7 @@ func TestOtherServers(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := readAll(t.Context(), s, "f", 0)
-	explained(t, err, "asked for bytes 0-999/5000", "status 200")
+	explained(t, err, "asked for bytes 1000-1999/5000", "status 200")
 	s.Close()
 }
 
