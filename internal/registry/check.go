@@ -105,10 +105,7 @@ func (r *Repository) readProof(ctx context.Context, desc ocispec.Descriptor) err
 	if desc.Size > smallBlob {
 		header = http.Header{"Range": {fmt.Sprintf("bytes=%d-%[1]d", desc.Size-1)}}
 	}
-	resp, err := r.Request(ctx, http.MethodGet, "blobs/"+desc.Digest.String(), header)
-	if StatusOf(err) == http.StatusRequestedRangeNotSatisfiable {
-		return fmt.Errorf("%w: it has fewer than its %d bytes", ErrDamaged, desc.Size)
-	}
+	resp, err := r.getPart(ctx, desc.Digest, header)
 	if err != nil {
 		return err
 	}
@@ -124,7 +121,7 @@ func (r *Repository) readProof(ctx context.Context, desc ocispec.Descriptor) err
 		}
 		return err
 	}
-	// If the registry ignores ranges, this is the first byte.
+	// If the registry sends no ranges, this is the first byte.
 	if _, err := io.ReadFull(resp.Body, make([]byte, 1)); err != nil || size >= 0 {
 		return err
 	}

@@ -170,11 +170,11 @@ func (r *Repository) completeBlobInfo(ctx context.Context, d digest.Digest, head
 		// Some proxies tell the length of the empty body of the answer (getnora-io/nora#337).
 		return BlobInfo{Size: head.size, Ranges: acceptsRanges(head.header), Head: head.header}, nil
 	}
-	resp, err := r.Request(ctx, http.MethodGet, "blobs/"+d.String(), FirstByte())
-	if StatusOf(err) == http.StatusRequestedRangeNotSatisfiable { // it has no first byte
-		return BlobInfo{Size: 0, Head: head.header}, nil
-	}
-	if err != nil {
+	resp, err := r.getPart(ctx, d, FirstByte())
+	switch {
+	case err != nil && StatusOf(headErr) == http.StatusNotFound: // a proxy cache may be failing to fetch it
+		return BlobInfo{}, err
+	case err != nil:
 		return BlobInfo{}, afterBoth(headErr, err)
 	}
 	defer resp.Body.Close()
@@ -186,6 +186,16 @@ func (r *Repository) completeBlobInfo(ctx context.Context, d digest.Digest, head
 		_, _ = resp.Body.Read(make([]byte, 2)) // the connection is kept only if the body was read to its end
 	}
 	return BlobInfo{Size: SizeOfBlob(resp), Ranges: isPart, Head: head.header}, nil
+}
+
+// getPart requests the range in header, which may be nil. If the registry refuses that range, or any range, it requests
+// the whole blob, whose header tells the size as well. The caller need not read the body to its end.
+func (r *Repository) getPart(ctx context.Context, d digest.Digest, header http.Header) (*http.Response, error) {
+	resp, err := r.Request(ctx, http.MethodGet, "blobs/"+d.String(), header)
+	if header != nil && Classify(err) == Rejected {
+		return r.Request(ctx, http.MethodGet, "blobs/"+d.String(), nil)
+	}
+	return resp, err
 }
 
 func acceptsRanges(header http.Header) bool {

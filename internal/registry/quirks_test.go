@@ -175,6 +175,16 @@ func TestRefusalStands(t *testing.T) {
 	}
 }
 
+// TestProxyCacheIsDown: a cache that has not fetched a blob yet, and cannot fetch it, has not said that it is missing.
+func TestProxyCacheIsDown(t *testing.T) {
+	repo := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.WriteHeader(map[string]int{http.MethodHead: http.StatusNotFound, http.MethodGet: http.StatusBadGateway}[r.Method])
+	}))
+	if _, err := repo.BlobSize(t.Context(), digest.FromString("blob")); !Unavailable(err) {
+		t.Errorf("error %v", err)
+	}
+}
+
 func TestCheck(t *testing.T) {
 	large, largeDesc := blobOf(smallBlob + 100)
 	small, smallDesc := blobOf(100)
@@ -196,6 +206,9 @@ func TestCheck(t *testing.T) {
 		return func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }
 	}
 	noBody := registrytest.Rewrite(func(_ *http.Request, answer *httptest.ResponseRecorder) { answer.Body.Reset() })
+	refusesRanges := registrytest.RefuseIf(http.StatusRequestedRangeNotSatisfiable, "", "", func(r *http.Request) bool {
+		return r.Header.Get("Range") != ""
+	})
 	var requests atomic.Int64
 	breaksOnce := registrytest.Rewrite(func(_ *http.Request, answer *httptest.ResponseRecorder) {
 		if requests.Add(1) == 1 {
@@ -213,6 +226,7 @@ func TestCheck(t *testing.T) {
 		"small":                     {sends(small), smallDesc, nil},
 		"a connection breaks once":  {breaksOnce(sends(large)), largeDesc, nil},
 		"no ranges and no lengths":  {registrytest.Chunked(registrytest.NoRanges(sends(large))), largeDesc, nil},
+		"ranges are refused":        {refusesRanges(sends(large)), largeDesc, nil},
 		"cut short":                 {sends(large[:1000]), largeDesc, ErrDamaged},
 		"cut short, without ranges": {registrytest.NoRanges(sends(large[:1000])), largeDesc, ErrDamaged},
 		"too long":                  {sends(append(large, 0)), largeDesc, ErrDamaged},
