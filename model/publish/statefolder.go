@@ -28,19 +28,10 @@ type stateFolder struct {
 // none, and are otherwise the same.
 const stateVersion = 1
 
-// openStateFolder is openState without warnings.
-func openStateFolder(stateDir, kind, name string) (*stateFolder, error) {
-	return lockState(stateDir, kind, name, func(string) {})
-}
-
 // openState creates and locks the folder for the work on a tag. kind is "pack" or "copy". The error
 // means that another process works on the same tag, or that a newer release has begun to.
 func (d *destination) openState(stateDir, kind, tag string) (*stateFolder, error) {
-	return lockState(stateDir, kind, d.Name()+":"+tag, d.warn)
-}
-
-func lockState(stateDir, kind, name string, warn func(string)) (*stateFolder, error) {
-	s := &stateFolder{kind: kind, warn: warn}
+	s, name := &stateFolder{kind: kind, warn: d.warn}, d.Name()+":"+tag
 	if stateDir == "" {
 		return s, nil
 	}
@@ -52,7 +43,7 @@ func lockState(stateDir, kind, name string, warn func(string)) (*stateFolder, er
 	s.lock = flock.New(dir + ".lock")
 	switch locked, err := s.lock.TryLock(); {
 	case disk.CannotLock(err):
-		warn(fmt.Sprintf("the file system of %s does not support locks: "+
+		s.warn(fmt.Sprintf("the file system of %s does not support locks: "+
 			"make sure that no other %s writes %s", stateDir, kind, name))
 	case err != nil:
 		s.noteSaved(err)
