@@ -98,12 +98,15 @@ func (w *Writer) Write(desc ocispec.Descriptor, content io.Reader) error {
 	return err
 }
 
+// ErrDamaged means that the content of a blob does not have its digest.
+var ErrDamaged = errors.New("it is damaged where it comes from")
+
 func copyVerified(to io.Writer, from io.Reader, desc ocispec.Descriptor) error {
 	sum := desc.Digest.Algorithm().Hash()
 	buffer := make([]byte, min(1<<20, desc.Size+1))
 	n, err := io.CopyBuffer(io.MultiWriter(to, sum), io.LimitReader(from, desc.Size), buffer)
 	if got := digest.NewDigest(desc.Digest.Algorithm(), sum); err == nil && (got != desc.Digest || n != desc.Size) {
-		return fmt.Errorf("its %d bytes are %s: it is damaged where it comes from", n, got)
+		return fmt.Errorf("its %d bytes are %s: %w", n, got, ErrDamaged)
 	}
 	return err
 }

@@ -109,10 +109,14 @@ func (c *copier) writeBlob(ctx context.Context, w *ocilayout.Writer, i int) erro
 		return err
 	}
 	defer body.Close()
-	return w.Write(desc, io.TeeReader(body, counter(func(n int) {
+	err = w.Write(desc, io.TeeReader(body, counter(func(n int) {
 		c.tallies[i].sent += int64(n)
 		c.reportProgress(i, c.tallies[i].sent, false)
 	})))
+	if errors.Is(err, ocilayout.ErrDamaged) {
+		err = fmt.Errorf("%w: %s", err, c.from.RepairAdvice(desc.Digest))
+	}
+	return err
 }
 
 // counter is an io.Writer that is only told how many bytes are written.

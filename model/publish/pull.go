@@ -18,6 +18,7 @@ import (
 	"oras.land/oras-go/v2"
 
 	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/ordinary"
 )
@@ -248,6 +249,15 @@ func bytesBelow(dir string) (sum int64, err error) {
 
 // errDamaged means that bytes do not have the expected digest.
 var errDamaged = errors.New("wrong bytes")
+
+// layerError names the layer of an error. If wrong bytes have come from the registry, and none from an
+// earlier Pull, it says how to repair the layer.
+func (p *puller) layerError(layer digest.Digest, saved int64, err error) error {
+	if repo, ok := p.from.(*registry.Repository); ok && saved == 0 && errors.Is(err, errDamaged) {
+		err = fmt.Errorf("%w; if this repeats, the layer is damaged: %s", err, repo.RepairAdvice(layer))
+	}
+	return fmt.Errorf("layer %s: %w", layer, err)
+}
 
 // pullEach calls pull for the numbers from 0 to n-1, several at once. pull returns how many bytes
 // it took from an earlier Pull. If the result is damaged, these bytes may be the reason: pullEach

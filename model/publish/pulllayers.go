@@ -36,7 +36,7 @@ func (p *puller) pullLayers(ctx context.Context, dir string) error {
 		func(ctx context.Context, i int) (int64, error) {
 			saved, err := p.pullLayer(ctx, root, i)
 			if err != nil {
-				err = fmt.Errorf("layer %s: %w", layers[i].Digest, err)
+				err = p.layerError(layers[i].Digest, saved, err)
 			}
 			return saved, err
 		},

@@ -3,7 +3,6 @@ package publish
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -84,7 +83,7 @@ func (p *puller) pullBlobs(ctx context.Context, root *os.Root) error {
 		desc := ocispec.Descriptor{Digest: l.Digest, Size: l.Size, Annotations: map[string]string{ocispec.AnnotationTitle: l.Path}}
 		saved, err := p.pullBlob(ctx, root, desc, Progress{Layer: i, Layers: len(layers), Name: blobName(desc), Total: total})
 		if err != nil {
-			err = fmt.Errorf("layer %s: %w", l.Digest, err)
+			err = p.layerError(l.Digest, saved, err)
 		}
 		return saved, err
 	}, func(i int) error { return root.Remove(layers[i].Digest.Encoded()) })
