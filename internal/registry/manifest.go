@@ -19,8 +19,8 @@ import (
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
-// MaxManifest is the length limit of manifests in bytes. Registries have to accept 4 MiB (distribution-spec).
-const MaxManifest = 4 << 20
+// maxManifest is the length limit of manifests in bytes. Registries have to accept 4 MiB (distribution-spec).
+const maxManifest = 4 << 20
 
 // digestHeader has the digest of a manifest. Not every registry sends it.
 const digestHeader = "Docker-Content-Digest"
@@ -72,8 +72,8 @@ func (r *Repository) ReadManifest(ctx context.Context, desc ocispec.Descriptor) 
 // readManifest is ReadManifest, but always asks the registry.
 func (r *Repository) readManifest(ctx context.Context, desc ocispec.Descriptor) ([]byte, error) {
 	op := "read manifest " + desc.Digest.String()
-	if desc.Size < 0 || desc.Size > MaxManifest {
-		return nil, r.wrongContent(op, fmt.Errorf("it has %d bytes, the limit is %d", desc.Size, MaxManifest))
+	if desc.Size < 0 || desc.Size > maxManifest {
+		return nil, r.wrongContent(op, fmt.Errorf("it has %d bytes, the limit is %d", desc.Size, maxManifest))
 	}
 	if err := desc.Digest.Validate(); err != nil {
 		return nil, r.wrongContent(op, err)
@@ -111,7 +111,7 @@ func (r *Repository) getManifestBytes(ctx context.Context, op, reference string)
 
 // ReadManifestBody reads an answer that should be a manifest. op names the request for errors.
 func (r *Repository) ReadManifestBody(op string, resp *http.Response) ([]byte, error) {
-	return r.readAll(op, resp.Body, MaxManifest)
+	return r.readAll(op, resp.Body, maxManifest)
 }
 
 // wrongManifest returns the error for an answer that is not the requested manifest, with advice.

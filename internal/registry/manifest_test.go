@@ -69,7 +69,7 @@ func TestReadManifest(t *testing.T) {
 		})
 	}
 	huge := desc
-	huge.Size = MaxManifest + 1
+	huge.Size = maxManifest + 1
 	if _, err := serve(t, http.NotFoundHandler()).ReadManifest(t.Context(), huge); err == nil || !strings.Contains(err.Error(), "the limit is") {
 		t.Errorf("a manifest that is too long: %v", err)
 	}

@@ -85,7 +85,7 @@ func (c orasClient) Do(req *http.Request) (*http.Response, error) {
 		return resp, err
 	}
 	defer resp.Body.Close()
-	raw, err := stream.ReadAll(resp.Body, MaxManifest)
+	raw, err := stream.ReadAll(resp.Body, maxManifest)
 	if err != nil {
 		return nil, err
 	}
