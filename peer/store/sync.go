@@ -54,6 +54,7 @@ func (b *Blob) Sync() error {
 		b.mu.Lock()
 		b.changed = true
 		b.mu.Unlock()
+		b.wakeWorker() // it tries again
 		return fmt.Errorf("blob %s: write its state: %w", b.key.Digest, err)
 	}
 	return nil
@@ -107,10 +108,11 @@ func (b *Blob) startWorker(ctx context.Context) {
 	}()
 }
 
+// runWorker stops its ticker while there is nothing to sync. An idle node has hundreds of open blobs.
 func (b *Blob) runWorker(ctx context.Context) {
 	tick := time.NewTicker(syncEvery)
 	defer tick.Stop()
-	for {
+	for resting := false; ; {
 		due := false
 		select {
 		case <-ctx.Done():
@@ -118,9 +120,18 @@ func (b *Blob) runWorker(ctx context.Context) {
 		case <-tick.C:
 			due = true
 		case <-b.wakeup:
+			if resting {
+				tick.Reset(syncEvery)
+			}
 		}
 		if err := b.hashAndSync(ctx, due, tick.C); err != nil && ctx.Err() == nil {
 			b.store.log.WarnContext(ctx, "blob is not synced", slog.String("digest", b.key.Digest.String()), slog.Any("error", err))
+		}
+		b.mu.RLock()
+		resting = b.verified && b.missing == 0 && !b.changed
+		b.mu.RUnlock()
+		if resting {
+			tick.Stop()
 		}
 	}
 }

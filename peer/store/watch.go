@@ -145,6 +145,7 @@ func (b *Blob) markDirty(file int) {
 	b.mu.Lock()
 	b.changed = true
 	b.mu.Unlock()
+	b.wakeWorker()
 }
 
 // changedFiles returns the files that something other than the store has written, replaced or removed.
