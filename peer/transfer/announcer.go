@@ -32,6 +32,7 @@ const (
 type announcer struct {
 	cfg     Config
 	contact *trackerContact
+	batcher *batcher
 	key     wire.Key
 	size    int64
 
@@ -39,10 +40,12 @@ type announcer struct {
 	found   []wire.Peer // the last answer of PeerFinder
 	foundAt time.Time
 	warned  bool // the tracker has refused the last announce
+	// idleInterval is the tracker's interval if it knows that the blob is complete, and 0 otherwise.
+	idleInterval time.Duration
 }
 
-func newAnnouncer(cfg Config, contact *trackerContact, key wire.Key, size int64) *announcer {
-	return &announcer{cfg: cfg, contact: contact, key: key, size: size, created: time.Now()}
+func newAnnouncer(b *batcher, key wire.Key, size int64) *announcer {
+	return &announcer{cfg: b.cfg, contact: b.contact, batcher: b, key: key, size: size, created: time.Now()}
 }
 
 // Announce implements swarm.Leaser.
@@ -75,15 +78,7 @@ func (a *announcer) findPeers(ctx context.Context) []wire.Peer {
 }
 
 func (a *announcer) announceToTracker(ctx context.Context, r swarm.Report) (swarm.Reply, error) {
-	var reply wire.AnnounceReply
-	err := a.contact.call(ctx, func(ctx context.Context) (err error) {
-		reply, err = a.cfg.Tracker.Announce(ctx, a.key, wire.Announce{
-			Node: a.cfg.Name, Addr: a.cfg.Swarm.Addr(), Zone: a.cfg.zone(), Rack: a.cfg.Rack, Size: a.size,
-			Have: r.Have, Complete: r.Complete, Open: r.Open, Stuck: r.Stuck, Doubts: r.Doubts, OnlyOwnZone: r.OnlyOwnZone,
-			Want: r.Want, WantImports: r.WantImports, Run: r.Run, ImportRun: r.ImportRun, Left: r.Left,
-		})
-		return err
-	})
+	reply, err := a.send(ctx, r)
 	if isRefusal(err) && !a.warned {
 		a.contact.log.Warn("the tracker refuses a swarm: the node continues without leases", "digest", a.key.Digest, "error", err)
 	}
@@ -91,5 +86,31 @@ func (a *announcer) announceToTracker(ctx context.Context, r swarm.Report) (swar
 	if err != nil {
 		return swarm.Reply{}, fmt.Errorf("tracker: %w", err)
 	}
-	return swarm.Reply{Leases: reply.Leases, Retry: reply.Retry(), Interval: reply.Interval(), Peers: reply.Peers}, nil
+	interval := reply.Interval()
+	if a.idleInterval = 0; r.Complete && interval > 0 && a.batcher.isUsable() {
+		a.idleInterval, interval = interval, a.batcher.untilNext(interval)
+	}
+	return swarm.Reply{Leases: reply.Leases, Retry: reply.Retry(), Interval: interval, Peers: reply.Peers}, nil
+}
+
+// send sends a report at once if it has news, and otherwise with those of the node's other blobs.
+func (a *announcer) send(ctx context.Context, r swarm.Report) (reply wire.AnnounceReply, err error) {
+	if a.idleInterval > 0 && r.Complete && !r.Left && len(r.Open) == 0 && a.batcher.isUsable() {
+		batched, err := a.batcher.announce(ctx, wire.CompleteBlob{Key: a.key.String(), Size: a.size}, a.idleInterval)
+		if err != nil {
+			return reply, err
+		}
+		if batched != nil {
+			return *batched, nil
+		}
+	}
+	err = a.contact.call(ctx, func(ctx context.Context) (err error) {
+		reply, err = a.cfg.Tracker.Announce(ctx, a.key, wire.Announce{
+			Node: a.cfg.Name, Addr: a.cfg.Swarm.Addr(), Zone: a.cfg.zone(), Rack: a.cfg.Rack, Size: a.size,
+			Have: r.Have, Complete: r.Complete, Open: r.Open, Stuck: r.Stuck, Doubts: r.Doubts, OnlyOwnZone: r.OnlyOwnZone,
+			Want: r.Want, WantImports: r.WantImports, Run: r.Run, ImportRun: r.ImportRun, Left: r.Left,
+		})
+		return err
+	})
+	return reply, err
 }

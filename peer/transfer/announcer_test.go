@@ -40,7 +40,7 @@ func newAnnouncing(t *testing.T, change ...func(*Config)) *announcing {
 		c(&cfg)
 	}
 	key := wire.Key{Digest: digest.FromString("blob"), Root: model.Hash{1}}
-	return &announcing{newAnnouncer(cfg, &trackerContact{log: slog.New(slog.DiscardHandler)}, key, 3*model.HashLayerPiece), t, r}
+	return &announcing{newAnnouncer(newBatcher(cfg, &trackerContact{log: slog.New(slog.DiscardHandler)}), key, 3*model.HashLayerPiece), t, r}
 }
 
 func (a *announcing) ask(want int) swarm.Reply {
@@ -123,7 +123,7 @@ func TestTrackerLost(t *testing.T) {
 	if err != nil || done.Interval != findPeersIdle {
 		t.Errorf("with a complete blob: %+v, %v", done, err)
 	}
-	later, err := newAnnouncer(a.cfg, a.contact, a.key, a.size).Announce(t.Context(), swarm.Report{Have: []byte{0}})
+	later, err := newAnnouncer(a.batcher, a.key, a.size).Announce(t.Context(), swarm.Report{Have: []byte{0}})
 	if err != nil || !slices.Equal(later.Peers, near.peers) || later.Share {
 		t.Errorf("a later session must know its peers at once, and wait with its share: %+v, %v", later, err)
 	}

@@ -35,7 +35,7 @@ func (t *transfer) joinSwarm(ctx context.Context, torrent swarm.Torrent, storage
 	}
 	key := wire.Key{Digest: torrent.Digest, Root: torrent.Root}
 	session, err := m.cfg.Swarm.Join(torrent, storage, swarm.JoinConfig{
-		Registries: registries, Leaser: newAnnouncer(m.cfg, &m.contact, key, torrent.Size), Awaited: t.isAwaited,
+		Registries: registries, Leaser: newAnnouncer(m.batcher, key, torrent.Size), Awaited: t.isAwaited,
 	})
 	if err != nil {
 		return nil, err

@@ -55,6 +55,7 @@ type Manager struct {
 	cfg     Config
 	log     *slog.Logger
 	contact trackerContact
+	batcher *batcher
 	running sync.WaitGroup // transfers
 
 	mu        sync.Mutex
@@ -73,10 +74,12 @@ func New(cfg Config) *Manager {
 	if cfg.Wait == nil {
 		cfg.Wait = func(context.Context, int) error { return nil }
 	}
-	return &Manager{
+	m := &Manager{
 		cfg: cfg, log: cfg.Logger, transfers: map[store.Key]*transfer{}, changing: map[store.Key]chan struct{}{},
 		open: map[*transfer]bool{}, changed: make(chan struct{}), contact: trackerContact{log: cfg.Logger},
 	}
+	m.batcher = newBatcher(cfg, &m.contact)
+	return m
 }
 
 // RawBlob describes a blob without a pieces root to the store. A manifest can give a blob a wrong size, and must not
