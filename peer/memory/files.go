@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 )
 
 // File says how much of a file is in memory.
@@ -99,9 +100,22 @@ func eachFileBelow(ctx context.Context, dir string, seen map[inode]bool, fn func
 	})
 }
 
+// openUnpolled is like os.Open, without the five system calls with which that tries to poll a regular file.
+func openUnpolled(path string) (*os.File, error) {
+	for {
+		fd, err := syscall.Open(path, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
+		if err == nil {
+			return os.NewFile(uintptr(fd), path), nil
+		}
+		if !errors.Is(err, syscall.EINTR) {
+			return nil, &fs.PathError{Op: "open", Path: path, Err: err}
+		}
+	}
+}
+
 // withFile opens a file and calls fn, unless the file is in seen.
 func withFile(path, name string, seen map[inode]bool, fn func(f *os.File, file File) error) (err error) {
-	f, err := os.Open(path)
+	f, err := openUnpolled(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // it was removed after its folder was read
 	}

@@ -46,7 +46,7 @@ type KeeperConfig struct {
 	Parallel        int
 	Wait            func(ctx context.Context, n int) error
 	// Interval is the time between two rounds. 0 means 5 s, so that a model that the kernel has dropped is back within
-	// about 10 s.
+	// about 10 s. With hundreds of files, it is up to twice as long.
 	Interval time.Duration
 	// Registerer gets the metrics. nil means none.
 	Registerer prometheus.Registerer
@@ -117,14 +117,14 @@ func (k *Keeper) State(dir string) (s State, ok bool) {
 // Run works until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
 	var both errgroup.Group
-	both.Go(func() error { repeat(ctx, k.cfg.Interval, k.loadModels); return nil })
-	both.Go(func() error { repeat(ctx, pressureInterval, k.relievePressure); return nil })
+	both.Go(func() error { repeat(ctx, k.cfg.Interval, 2*k.cfg.Interval, k.loadModels); return nil })
+	both.Go(func() error { repeat(ctx, pressureInterval, pressureInterval, k.relievePressure); return nil })
 	return both.Wait()
 }
 
 // repeat calls work until ctx ends. The time between two calls is at least interval. work returns how long it kept a
-// CPU busy.
-func repeat(ctx context.Context, interval time.Duration, work func(context.Context) time.Duration) {
+// CPU busy. The time grows up to relaxed if that keeps work below a thousandth of a CPU, as on a node with many files.
+func repeat(ctx context.Context, interval, relaxed time.Duration, work func(context.Context) time.Duration) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -133,7 +133,8 @@ func repeat(ctx context.Context, interval time.Duration, work func(context.Conte
 			return
 		case <-timer.C:
 		}
-		timer.Reset(max(interval, restFactor*work(ctx)))
+		busy := work(ctx)
+		timer.Reset(max(interval, min(relaxed, 1000*busy), restFactor*busy))
 	}
 }
 
