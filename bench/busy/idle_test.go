@@ -18,8 +18,11 @@ const (
 	idleSettle, idleTime = 45 * time.Second, 2 * time.Minute
 )
 
-// BenchmarkIdleNode measures the CPU time of whole peers that have nothing to do, in thousandths of a CPU: with 50 models
-// that they preload, with 50 that nothing uses, and without models.
+// BenchmarkIdleNode measures the CPU time of whole peers that have nothing to do, in thousandths of a CPU. "preloaded" and
+// "neighbour" preload 50 models, "unused" has them without needing them, and "empty" has none.
+//
+// They run with --no-yield, because the cost of yielding depends on the machine and not on the models. "yielding" is an empty
+// node without that flag. Without Pods in cgroups, it measures the CPU with a probe, which costs far more.
 func BenchmarkIdleNode(b *testing.B) {
 	r := newRegion(b)
 	var names []string
@@ -27,15 +30,18 @@ func BenchmarkIdleNode(b *testing.B) {
 		names = append(names, fmt.Sprintf("model-%d", i))
 		r.pushSmallModel(names[i])
 	}
-	for _, node := range []string{"empty", "unused", "preloaded"} {
-		r.addNode(node, "--keep-free", "8MiB", "--pprof")
+	r.addNode("yielding")
+	r.addNode("empty", "--no-yield")
+	holders := []string{"unused", "preloaded", "neighbour"}
+	for _, node := range holders {
+		r.addNode(node, "--no-yield", "--keep-free", "8MiB")
 	}
-	r.desire(names, "unused", "preloaded")
-	for _, node := range []string{"unused", "preloaded"} {
+	r.desire(names, holders...)
+	for _, node := range holders {
 		r.awaitReady(node, names...)
 		check(b, r.nodes[node].AwaitChecked(b.Context()))
 	}
-	r.desire(names, "preloaded")
+	r.desire(names, holders[1:]...)
 	check(b, retry.Sleep(b.Context(), idleSettle))
 	used := map[string]float64{}
 	add := func(sign float64) {
