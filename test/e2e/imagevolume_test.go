@@ -66,6 +66,8 @@ func TestImageVolume(t *testing.T) {
 	}
 	copies(p.linked, "after the first Pods", 1.02)
 	copies(p.copied, "after the first Pods", 2.04)
+	p.repairsLinks(first)
+	copies(p.linked, "after a repair", 1.02)
 
 	stranger := p.reader("stranger", p.linked, first)
 	stranger.Spec.ImagePullSecrets = nil
@@ -170,6 +172,26 @@ func (p *imageVolumes) readsFromMemory(n *cluster.Node, image string) {
 			t.Fatalf("%s: the first read takes %.1f %% from the disk", n.Name, 100*share)
 		}
 	}
+}
+
+// repairsLinks cuts one file of containerd's snapshots and removes another one, while a Pod uses the image.
+func (p *imageVolumes) repairsLinks(image string) {
+	t := p.t
+	t.Helper()
+	weights, err := filepath.Glob(p.linked.Proc("root/var/lib/containerd/io.containerd.snapshotter.v1.overlayfs/snapshots/*/fs/*.safetensors"))
+	if err != nil || len(weights) < 2 {
+		t.Fatalf("the weights are %q: %v", weights, err)
+	}
+	must(t, errors.Join(os.Truncate(weights[0], 1000), os.Remove(weights[1])))
+	p.eventually(func(context.Context) error {
+		for _, name := range weights {
+			if info, err := os.Stat(name); err != nil || info.Size() < 32<<20 {
+				return errors.Join(err, fmt.Errorf("%s is not repaired", name))
+			}
+		}
+		return nil
+	})
+	p.readsWithoutLayers("repaired", p.linked, image)
 }
 
 // readsWithoutLayers checks that a Pod reads the right files, and that containerd has pulled none of the layers. It would
