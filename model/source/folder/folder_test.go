@@ -155,8 +155,8 @@ func TestKeepChecksums(t *testing.T) {
 	// Pretend that the file was modified long ago.
 	id := d.listed["f"]
 	sum := digest.FromString("hello")
-	if minAge(time.Unix(0, id.CTime)) > time.Since(time.Unix(0, id.CTime)) {
-		d.KeepChecksums(map[string]digest.Digest{"f": sum})
+	d.KeepChecksums(map[string]digest.Digest{"f": sum})
+	if minAge(time.Unix(0, id.CTime)) > time.Since(time.Unix(0, id.CTime)) { // so it was too young during the call, too
 		if _, files := list(t, root, state); files["f"].Checksum != "" {
 			t.Error("a checksum was kept of a file that changed within the clock's tick")
 		}
