@@ -46,7 +46,7 @@ type KeeperConfig struct {
 	Parallel        int
 	Wait            func(ctx context.Context, n int) error
 	// Interval is the time between two rounds. 0 means 5 s, so that a model that the kernel has dropped is back within
-	// about 10 s. With hundreds of files, it is up to twice as long.
+	// about 10 s. With hundreds of files, it is up to three times as long.
 	Interval time.Duration
 	// Registerer gets the metrics. nil means none.
 	Registerer prometheus.Registerer
@@ -117,7 +117,7 @@ func (k *Keeper) State(dir string) (s State, ok bool) {
 // Run works until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
 	var both errgroup.Group
-	both.Go(func() error { repeat(ctx, k.cfg.Interval, 2*k.cfg.Interval, k.loadModels); return nil })
+	both.Go(func() error { repeat(ctx, k.cfg.Interval, 3*k.cfg.Interval, k.loadModels); return nil })
 	both.Go(func() error { repeat(ctx, pressureInterval, pressureInterval, k.relievePressure); return nil })
 	return both.Wait()
 }

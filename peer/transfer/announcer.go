@@ -34,6 +34,7 @@ type announcer struct {
 	contact *trackerContact
 	batcher *batcher
 	key     wire.Key
+	keyText string
 	size    int64
 
 	created time.Time
@@ -45,7 +46,7 @@ type announcer struct {
 }
 
 func newAnnouncer(b *batcher, key wire.Key, size int64) *announcer {
-	return &announcer{cfg: b.cfg, contact: b.contact, batcher: b, key: key, size: size, created: time.Now()}
+	return &announcer{cfg: b.cfg, contact: b.contact, batcher: b, key: key, keyText: key.String(), size: size, created: time.Now()}
 }
 
 // Announce implements swarm.Leaser.
@@ -71,7 +72,7 @@ func (a *announcer) Announce(ctx context.Context, r swarm.Report) (swarm.Reply, 
 // does not answer delays the PeerFinder.
 func (a *announcer) findPeers(ctx context.Context) []wire.Peer {
 	if time.Since(a.foundAt) >= findPeersBusy {
-		a.found = a.cfg.Finder.FindPeers(ctx, a.key.String())
+		a.found = a.cfg.Finder.FindPeers(ctx, a.keyText)
 		a.foundAt = time.Now()
 	}
 	return a.found
@@ -96,7 +97,7 @@ func (a *announcer) announceToTracker(ctx context.Context, r swarm.Report) (swar
 // send sends a report at once if it has news, and otherwise with those of the node's other blobs.
 func (a *announcer) send(ctx context.Context, r swarm.Report) (reply wire.AnnounceReply, err error) {
 	if a.idleInterval > 0 && r.Complete && !r.Left && len(r.Open) == 0 && a.batcher.isUsable() {
-		batched, err := a.batcher.announce(ctx, wire.CompleteBlob{Key: a.key.String(), Size: a.size}, a.idleInterval)
+		batched, err := a.batcher.announce(ctx, wire.CompleteBlob{Key: a.keyText, Size: a.size}, a.idleInterval)
 		if err != nil {
 			return reply, err
 		}
