@@ -45,6 +45,8 @@ func (b *blobTimeouts) note(path string, wait time.Duration, timeout bool) {
 // limitBlobWait cancels a request for a blob if the answer does not begin in time. It also cancels the request if the
 // registry does not answer other requests either. The caller calls answered with the request's error. For mirrors,
 // Liveness does the same.
+//
+//nolint:contextcheck // answered ends the pings
 func (t *transport) limitBlobWait(ctx context.Context, cancel context.CancelCauseFunc, call *call, at *url.URL) (answered func(error)) {
 	wait := t.timeouts.get(at.Path)
 	timeout := time.AfterFunc(wait, func() { cancel(errStalled) })
@@ -52,7 +54,7 @@ func (t *transport) limitBlobWait(ctx context.Context, cancel context.CancelCaus
 	var group sync.WaitGroup
 	group.Go(func() {
 		for pause := pingAfter; retry.Sleep(pinging, pause) == nil; pause = quickHeader {
-			err := t.ping(pinging, at) //nolint:contextcheck // answered ends it
+			err := t.ping(pinging, at)
 			switch {
 			case pinging.Err() != nil:
 			case err == nil:

@@ -332,7 +332,7 @@ func TestRefusedConnections(t *testing.T) {
 		"NO_PROXY":                   {Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: proxy.Listener.Addr().String()})},
 	} {
 		req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, server.URL, http.NoBody)
-		_, err := (&http.Client{Transport: transport}).Do(req) //nolint:bodyclose // there is no answer
+		_, err := (&http.Client{Transport: transport}).Do(req)
 		if got := ConnectionAdvice(err, Help{}); !strings.Contains(got, want) {
 			t.Errorf("%v: advice %q, want %q", err, got, want)
 		}

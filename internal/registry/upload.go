@@ -170,7 +170,7 @@ func (r *Repository) pushBlob(ctx context.Context, desc ocispec.Descriptor, cont
 	}
 	req, err := r.partRequest(ctx, u.Location, Part{Length: desc.Size, Whole: true, Commit: desc.Digest}, content)
 	if err == nil {
-		_, err = r.doUpload(req) //nolint:bodyclose // doUpload closes it
+		_, err = r.doUpload(req)
 	}
 	return r.Explain("write "+desc.Digest.String(), err)
 }

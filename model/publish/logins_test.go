@@ -3,6 +3,7 @@ package publish_test
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -55,9 +56,7 @@ func TestAdviceOnLoginsWorks(t *testing.T) {
 	t.Parallel()
 	kept := map[string][]byte{"hub/m/model.bin": bytesOf(1, 100), "hub/m/token/vocab.txt": []byte("a")}
 	tree := map[string][]byte{"token": secret, "stored_tokens": secret, "it's [a], {b}/.s3cfg": secret, ".netrc": secret}
-	for name, content := range kept {
-		tree[name] = content
-	}
+	maps.Copy(tree, kept)
 	root := writeTree(t, tree)
 	text := refusedLogins(t, publish.PackConfig{Source: newDir(t, root, "")}, "it's [a], {b}/.s3cfg", "stored_tokens", "token")
 
