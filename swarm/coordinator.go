@@ -234,7 +234,7 @@ func (c *coordinator) connectPeers(now time.Time, hasNew bool) {
 		c.reconnectAt = now.Add(ReconnectInterval)
 		c.dialled = slices.DeleteFunc(c.dialled, func(addr string) bool { return !slices.Contains(connected, addr) })
 	}
-	addrs := slices.Collect(maps.Values(c.known))
+	addrs := c.usefulAddrs()
 	rand.Shuffle(len(addrs), func(i, j int) { addrs[i], addrs[j] = addrs[j], addrs[i] })
 	var infos []torrent.PeerInfo
 	for _, addr := range addrs {
@@ -246,6 +246,20 @@ func (c *coordinator) connectPeers(now time.Time, hasNew bool) {
 	if len(infos) > 0 {
 		c.s.bt.AddPeers(infos)
 	}
+}
+
+// usefulAddrs returns the addresses that are worth dialling. closeCompletePeers closes connections between nodes that have
+// all pieces. Idle nodes would otherwise repeat a TLS handshake for each blob and neighbour in every ReconnectInterval.
+func (c *coordinator) usefulAddrs() (addrs []string) {
+	if !c.s.verifier.isComplete() {
+		return slices.Collect(maps.Values(c.known))
+	}
+	for _, p := range c.near {
+		if !p.Complete {
+			addrs = append(addrs, p.Addr)
+		}
+	}
+	return addrs
 }
 
 // reportLeft reports that the node has left the swarm, so that its leases end at once. It is called after ctx has ended.

@@ -44,12 +44,21 @@ func (s *Server) announce(w http.ResponseWriter, r *http.Request, who caller) er
 	if err := decode(w, r, maxAnnounce, &msg); err != nil {
 		return err
 	}
-	a, err := validateAnnounce(key, msg)
+	reply, err := s.applyAnnounce(key, msg, who)
 	if err != nil {
 		return err
 	}
+	return writeJSON(w, http.StatusOK, reply)
+}
+
+// applyAnnounce checks an announce, and passes it to its swarm.
+func (s *Server) applyAnnounce(key wire.Key, msg wire.Announce, who caller) (none wire.AnnounceReply, err error) {
+	a, err := validateAnnounce(key, msg)
+	if err != nil {
+		return none, err
+	}
 	if err := who.speakFor(msg.Node); err != nil {
-		return err
+		return none, err
 	}
 	a.peer.Node = who.id.Qualify(msg.Node) // other nodes see this name, and use it in their Doubts
 	a.isNew = msg.Epoch != s.epoch
@@ -57,18 +66,18 @@ func (s *Server) announce(w http.ResponseWriter, r *http.Request, who caller) er
 	for {
 		sw, err := s.findSwarm(a.id, a.peer.Node, a.leaves)
 		if err != nil {
-			return err
+			return none, err
 		}
 		if sw == nil {
-			return writeJSON(w, http.StatusOK, s.newReply())
+			return s.newReply(), nil
 		}
 		reply, ok, err := sw.announce(a)
 		if err != nil {
-			return err
+			return none, err
 		}
 		if ok {
 			s.metrics.announces.Inc()
-			return writeJSON(w, http.StatusOK, reply)
+			return reply, nil
 		}
 		s.removeSwarm(sw) // it ended in the meantime: create a new one
 	}

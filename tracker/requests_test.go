@@ -148,8 +148,12 @@ func requestsAbout(content blob) map[string]request {
 		return func(ctx context.Context, c *client.Client) error { return c.Report(ctx, wire.Progress{Node: name}) }
 	}
 	return map[string]request{
-		"announce node a":           announce("a"),
-		"announce node b":           announce("b"),
+		"announce node a": announce("a"),
+		"announce node b": announce("b"),
+		"announce a batch of node a": func(ctx context.Context, c *client.Client) error {
+			_, err := c.AnnounceBatch(ctx, wire.BatchAnnounce{Node: "a", Addr: "127.0.0.1:1"})
+			return err
+		},
 		"announce the mirror":       announce("mirror"),
 		"announce mirror/a":         announce("mirror/a"),
 		"announce mirror/east":      announce("mirror/east"),
@@ -207,6 +211,9 @@ func TestRoles(t *testing.T) {
 		{"client", "write the desired set", true},
 		{"node/a", "announce node a", false},
 		{"node/a", "announce node b", true},
+		{"node/a", "announce a batch of node a", false},
+		{"node/b", "announce a batch of node a", true},
+		{"client", "announce a batch of node a", true},
 		{"node/a", "announce mirror/a", true},
 		{"node/mirror", "announce the mirror", true},
 		{"mirror", "announce the mirror", false},

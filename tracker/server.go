@@ -176,6 +176,7 @@ func (s *Server) Handler() http.Handler {
 	downloaders := []certs.Role{certs.Node, certs.Mirror}
 	mux := http.NewServeMux()
 	mux.Handle("POST "+wire.SwarmsPath+"/{key}/announce", s.handle(s.announce, downloaders...))
+	mux.Handle("POST "+wire.SwarmsPath, s.handle(s.announceBatch, downloaders...))
 	// Nodes may not list the swarms. A key contains the pieces root, and whoever knows it can join the swarm and read the
 	// blob. Nodes get it only from the manifest.
 	mux.Handle("GET "+wire.SwarmsPath, s.handle(s.listSwarms, certs.Controller, certs.Client))

@@ -4,6 +4,7 @@
 // tracker/client. Bodies are JSON, except for hash layers, which are binary.
 //
 //	node         -> tracker      Announce        what the node has of a blob
+//	node         -> tracker      BatchAnnounce   the blobs that the node still has completely
 //	tracker      -> node         AnnounceReply   the pieces to fetch, and the peers to connect to
 //	node, mirror -> tracker      Progress        how far the node is with each model
 //	tracker      -> node         DesiredReply    the models that the node should have
@@ -26,7 +27,7 @@ import (
 
 // Paths of the tracker's HTTP API. {key} is a Key in its text form.
 const (
-	SwarmsPath   = "/v1/swarms"   // GET; POST {key}/announce below it
+	SwarmsPath   = "/v1/swarms"   // GET, POST; POST {key}/announce below it
 	HashesPath   = "/v1/hashes"   // GET and PUT {key}?size=BYTES
 	DesiredPath  = "/v1/desired"  // GET ?node=&revision=&wait=&epoch=, PUT
 	ModelPath    = "/v1/model"    // GET ?name=

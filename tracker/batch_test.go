@@ -1,0 +1,44 @@
+package tracker
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/tracker/wire"
+)
+
+// TestBatchAnnounce: batches keep a node in its swarms, also in those of a restarted tracker.
+func TestBatchAnnounce(t *testing.T) {
+	r := newRegion(t, Config{})
+	c, one, other := r.client(), keyOf(1, model.Hash{1}), keyOf(2, model.Hash{2})
+	batch := wire.BatchAnnounce{Node: "a", Addr: "127.0.0.1:1", Blobs: []wire.CompleteBlob{
+		{Key: one.String(), Size: testSize}, {Key: one.String(), Size: -1}, {Key: other.String(), Size: testSize},
+	}}
+	for round := range 10 {
+		if round == 1 {
+			r.restart()
+		}
+		r.clock.advance(5 * time.Second)
+		replies, err := c.AnnounceBatch(t.Context(), batch)
+		if err != nil || replies[0] == nil || replies[1] != nil || replies[2] == nil || replies[2].Interval() != 5*time.Second {
+			t.Fatalf("%+v, %v", replies, err)
+		}
+	}
+	for _, key := range []wire.Key{one, other} {
+		got := newNode(r, "b", "127.0.0.2:1", key).ask(0).Peers
+		if want := []wire.Peer{{Node: "a", Addr: batch.Addr, Complete: true}}; !slices.Equal(got, want) {
+			t.Errorf("peers: %+v", got)
+		}
+	}
+	for name, blobs := range map[string][]wire.CompleteBlob{
+		"wrong key": {{Key: "abc", Size: 1}},
+		"too many":  slices.Repeat(batch.Blobs[:1], wire.MaxBatch+1),
+	} {
+		batch.Blobs = blobs
+		if _, err := c.AnnounceBatch(t.Context(), batch); err == nil {
+			t.Errorf("%s: accepted", name)
+		}
+	}
+}
