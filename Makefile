@@ -239,6 +239,12 @@ bench-source bench-busy: bench-%: bin/shoal
 bench-cluster: tools
 	@SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOBENCH) ./test/e2e
 
+# Measures what the check of a model's files adds to a mount, and the CPU time of idle peers with 50 models, in five minutes.
+.PHONY: bench-idle
+bench-idle: BENCH = CheckModel|IdleNode
+bench-idle: bin/shoal
+	@$(GOBENCH) -p 1 ./peer/store ./bench/busy
+
 # Simulates a thousand nodes and a model of 1 TB in virtual time. The tracker's code is real; links and the torrent library are simulated.
 # First, it repeats some measurements of bench-fanout for comparison. The last line of the output is a JSON object.
 # make bench-sim ARGS="--nodes 100 --rate 25gbit", or ARGS=--help

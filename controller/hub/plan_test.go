@@ -2,6 +2,7 @@ package hub
 
 import (
 	"errors"
+	"net/url"
 	"slices"
 	"strings"
 	"testing"
@@ -24,7 +25,7 @@ var (
 	now            = time.Date(2026, 11, 26, 12, 0, 0, 0, time.UTC)
 	succeeded      = operationState{Succeeded: true}
 	running        = operationState{Running: true}
-	registryFails  = operationState{Err: &registry.Error{Registry: "a", Err: errors.New("down")}, Tries: 1}
+	registryFails  = operationState{Err: &registry.Error{Registry: "a", Err: &url.Error{Op: "Get", Err: errors.New("down")}}, Tries: 1}
 	sourceFails    = operationState{Err: &sources.Error{Err: errors.New("no bucket")}, Tries: 5}
 	imageMissing   = operationState{Err: packing.ErrImageLost, Tries: 1}
 	errUnreachable = errors.New("cannot be reached")

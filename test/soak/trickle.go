@@ -55,7 +55,7 @@ func slowDownTransfer(pid int, port uint16, dialled bool) (netip.AddrPort, error
 	if err != nil {
 		return netip.AddrPort{}, err
 	}
-	defer unix.Close(process)
+	defer func() { _ = unix.Close(process) }() // nothing was written
 	files, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
 	if errors.Is(err, os.ErrNotExist) {
 		err = unix.ESRCH
@@ -76,7 +76,7 @@ func slowDownTransfer(pid int, port uint16, dialled bool) (netip.AddrPort, error
 		if to.IsValid() && (from.Port() == port || dialled && to.Port() == port) && isBusy(fd) {
 			return to, errors.Join(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MAX_PACING_RATE, trickleRate), unix.Close(fd))
 		}
-		unix.Close(fd)
+		_ = unix.Close(fd) // a copy of the process's descriptor
 	}
 	return netip.AddrPort{}, nil
 }

@@ -77,7 +77,11 @@ func TestSlowAndBrokenConnections(t *testing.T) {
 				if err != nil || !bytes.Equal(got, content) || time.Since(began).Seconds() > tc.seconds {
 					t.Errorf("%d bytes after %v: %v", len(got), time.Since(began), err)
 				}
-				if sent.Load() > int64(len(content))*3/2 {
+				limit := int64(len(content)) * 3 / 2
+				if tc.hub.noRanges { // what came before each cut comes again
+					limit = max(limit, int64(len(content))+tc.hub.times*tc.hub.fault.At+64<<10)
+				}
+				if sent.Load() > limit {
 					t.Errorf("%d bytes were sent for %d", sent.Load(), len(content))
 				}
 			})
