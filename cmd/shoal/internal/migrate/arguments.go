@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -59,9 +60,9 @@ func (g grammar) parse(words []word) (a arguments, err error) {
 		switch {
 		case oneOf(name, g.switches):
 		case !oneOf(name, g.values+" "+g.lists):
-			return a, unclearf("the option %s is not known", quotable(name))
+			return a, fmt.Errorf("the option %s is not known", quotable(name))
 		case !hasValue && len(texts) == 0:
-			return a, unclearf("the option %s has no value", name)
+			return a, fmt.Errorf("the option %s has no value", name)
 		case !hasValue:
 			value = pop()
 		}

@@ -75,6 +75,15 @@ func TestCertain(t *testing.T) {
 		"an empty variable":         {pod(empty, shell("app", "vllm serve o/m --port 80 $MORE")), fromHub + byPath},
 		"steps in a branch":         {fetching(`if [ ! -d /data/m ]; then cd /data; R=o/m; git clone https://hf.co/$R; fi`), fromHub + alone},
 		"a retry loop":              {fetching("for try in 1 2 3; do " + fetch + " && break; sleep 9; done"), fromHub + alone},
+		"a counter":                 {fetching("n=0; until [ $n -ge 5 ]; do " + fetch + " && break; n=$((n+1)); done"), fromHub + alone},
+		"a known switch":            {fetching(`if [ "$REPO" != none ]; then `+fetchRepo+"; fi", fromMap), fromHub + alone},
+		"with or without a token":   {fetching(`if [ -n "$HF_TOKEN" ]; then ` + fetch + " --token $HF_TOKEN; else " + fetch + "; fi"), fromHub + alone},
+		"two tests":                 {fetching(`if [[ ! -d /data/m || -z "$(ls -A /data/m)" ]]; then ` + fetch + "; fi"), fromHub + alone},
+		"a trap and a mode":         {fetching("trap 'echo failed' ERR; mkdir -p -m 777 /data/m && " + fetch), fromHub + alone},
+		"a module of ModelScope":    {fetching(`python -c "import sys; from modelscope.hub.snapshot_download import snapshot_download; snapshot_download('o/m', local_dir='/data/m')"`), "{modelScope:{model:o/m}} " + alone},
+		"a part in the cache":       {pod(empty, shell("get", "hf download o/m config.json", hfHome), vllm("o/m", hfHome)), fromHub + byPath},
+		"the streamer's endpoint":   {pod(empty, vllm("'s3://bucket/m'", "env: [{name: RUNAI_STREAMER_S3_ENDPOINT, value: minio}]")), "{s3:{region:us-east-1,bucket:bucket,endpoint:minio,path:m}} " + byPath},
+		"TGI":                       {pod(stored, "{name: app, env: [{name: MODEL_ID, value: /data/m}], "+mounted+"}"), fromClaim + beside},
 		"until it works":            {fetching("until " + fetch + "; do sleep 9; done"), fromHub + alone},
 		"unless it is there":        {fetching(`[[ -f /data/m/config.json ]] && exit 0; ` + fetch), fromHub + alone},
 		"if the folder is empty":    {fetching(`if [ -z "$(ls -A /data/m)" ]; then ` + fetch + "; fi"), fromHub + alone},
@@ -150,10 +159,18 @@ func TestUncertain(t *testing.T) {
 	for name, tc := range map[string]struct{ text, cause string }{
 		"if and else":            {fetching(`if [ "$S" = s ]; then REPO=o/s; else REPO=o/l; fi; ` + fetchRepo), repo},
 		"a fallback in a loop":   {fetching(`REPO=o/m; for i in 1 2; do ` + fetchRepo + ` && break; REPO=o/old; done`), repo},
-		"a fallback after ||":    {fetching(fetch + " || hf download o/old --local-dir /data/m"), "two downloads"},
+		"a fallback after ||":    {fetching(fetch + " || hf download o/old --local-dir /data/m"), condition},
 		"case":                   {fetching(`case $S in s) ` + fetch + `;; esac`), condition},
 		"a switch":               {fetching(`[ -n "$ON" ] && `+fetch, "env: [{name: 'ON', value: ''}]"), condition},
 		"an early exit":          {fetching(`cd /data/m; [[ $S == s ]] && exit 0; `+fetch, "env: [{name: S, value: s}]"), condition},
+		"after exit":             {fetching("exit 0; " + fetch), condition},
+		"after exec":             {fetching("exec echo off; " + fetch), condition},
+		"after break":            {fetching("for i in 1 2; do break; " + fetch + "; done"), condition},
+		"an empty list":          {fetching("for i in $L; do "+fetch+"; done", "env: [{name: L}]"), condition},
+		"only if it is there":    {fetching("[ -f /data/m/config.json ] && " + fetch), condition},
+		"in the background":      {fetching(fetch + " &"), condition},
+		"a dry run":              {fetching("aws s3 sync --dryrun s3://bucket/m /data/m"), condition},
+		"a fallback file":        {fetching(fetch + " q4.gguf || " + fetch + " q8.gguf"), condition},
 		"a subshell":             {fetching(`(REPO=o/l); `+fetchRepo, fromMap), repo},
 		"a pipe":                 {fetching(`REPO=o/l | true; `+fetchRepo, fromMap), repo},
 		"a function":             {fetching(`f() { `+fetchRepo+`; }; REPO=o/l; f`, fromMap), "the program f"},
@@ -179,6 +196,18 @@ func TestUncertain(t *testing.T) {
 		"an unknown revision":          {pod(empty, vllm("o/m, --revision, $(REV)", fromSecret)), "depends on $REV"},
 		"options in a file":            {pod(empty, vllm("o/m, --served-model-name=m, --config, /etc/vllm.yaml")), "--config"},
 
+		"a cache by XDG":         {pod(empty, shell("get", "rclone copy r:hub /data"), vllm("o/m", "env: [{name: XDG_CACHE_HOME, value: /data}]")), "may change the model"},
+		"a cache in a home":      {pod(empty, shell("get", "rclone copy r:hub /data"), "{name: app, image: vllm, args: [o/m], volumeMounts: [{name: v, mountPath: /home/u/.cache}]}"), "may change the model"},
+		"a sidecar at the cache": {pod(empty, shell("sync", "rclone sync r:hub /data", "restartPolicy: Always"), vllm("o/m", hfHome)), "may change the model"},
+		"a patch in the cache":   {pod(empty, shell("app", "rm /data/hub/models--o--m/x; vllm serve o/m", hfHome)), "folder in its cache"},
+		"offline":                {pod(stored, vllm("o/m", "env: [{name: HF_HUB_OFFLINE, value: '1'}]")), "it is offline"},
+		"two revisions":          {pod(empty, vllm("o/m, --tokenizer-revision, v2")), "another revision"},
+		"options after a switch": {pod(empty, shell("app", "vllm serve o/m --served-model-name m --enforce-eager $(cat /more)")), "further options"},
+		"an unknown program":     {pod(stored, shell("fix", "python prepare.py --log /data/log"), vllm("/data/m")), writes},
+		"a wildcard":             {pod(empty, getter, shell("fix", "rm /data/*/generation_config.json"), vllm("/data/m")), writes},
+		"llama.cpp downloads":    {pod(stored, "{name: app, args: [-m, /data/m/q.gguf, -hf, o/m], "+mounted+"}"), writes},
+		"llama.cpp saves slots":  {pod(stored, "{name: app, args: [-m, /data/q.gguf, --slot-save-path, /data/s], "+mounted+"}"), writes},
+		"Ollama's store":         {pod(empty, getter, "{name: app, env: [{name: OLLAMA_MODELS, value: /data/m}], "+mounted+"}"), writes},
 		"a conversion":           {pod(empty, getter, shell("convert", "python to_gguf.py /data/m"), vllm("/data/m")), "the init container convert stays as it is: it " + writes},
 		"a second download":      {pod(empty, getter, shell("lora", "rclone copy r:sql /data/m/sql"), vllm("/data/m")), writes},
 		"a claim that is filled": {pod(stored, shell("sync", "rclone sync r:all /data"), vllm("/data/m")), writes},
@@ -223,7 +252,8 @@ func TestCheck(t *testing.T) {
 		m := &migration{objects: objects, shoals: map[string]bool{}}
 		m.Object.Namespace, m.Object.Version = "default", "v1"
 		m.workload, _ = findWorkload(t.Context(), objects, "")
-		if err := errors.Join(m.findModels(t.Context()), m.mountClaims(t.Context(), m.found)); err != nil {
+		m.findModels(t.Context())
+		if err := errors.Join(m.err, m.mountClaims(t.Context(), m.found)); err != nil {
 			t.Fatal(err)
 		}
 		spoil(&m.pod.Containers[0])

@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"cmp"
+	"fmt"
 	"path"
 	"regexp"
 	"slices"
@@ -49,18 +50,18 @@ func (m *migration) checkPaths(c *container, now *corev1.Container) error {
 			rest, _ := below(want.dir, f.at.dir)
 			want = place{f.model.volume, path.Join("/", f.part, rest)}
 			if m.mayLack(f, rest) && !c.isModelPath(name) {
-				return unclearf("it names %s, which the download may not have. If it has, give --remove-init=%s",
+				return fmt.Errorf("it names %s, which the download may not have. If it has, give --remove-init=%s",
 					name, f.downloader.Name)
 			}
 		}
 		if got, _ := placeOf(now, name); err == nil && got != want {
-			return unclearf("it would see something else at %s", name)
+			return fmt.Errorf("it would see something else at %s", name)
 		}
 	}
 	for _, v := range now.VolumeMounts {
 		outer, _ := placeOf(now, path.Dir(path.Clean(v.MountPath)))
 		if slices.ContainsFunc(m.models, func(model *model) bool { return model.volume == outer.volume }) {
-			return unclearf("its mount at %s would be inside a read-only claim. Mount it elsewhere", v.MountPath)
+			return fmt.Errorf("its mount at %s would be inside a read-only claim. Mount it elsewhere", v.MountPath)
 		}
 	}
 	return nil
@@ -93,7 +94,7 @@ func (m *migration) checkMounts(c *container, f *finding) error {
 		case v.SubPathExpr != "":
 			return errSubPathExpr
 		case v.ReadOnly && f.downloader != nil:
-			return unclearf("the model's folder cannot be created in its read-only mount %s. "+
+			return fmt.Errorf("the model's folder cannot be created in its read-only mount %s. "+
 				"Mount only that folder", v.MountPath)
 		}
 	}
@@ -101,7 +102,7 @@ func (m *migration) checkMounts(c *container, f *finding) error {
 }
 
 // isCacheVariable matches variables such as HF_HOME and TRITON_CACHE_DIR, which name folders that programs write to.
-var isCacheVariable = regexp.MustCompile(`(^|_)(HOME|CACHE|TMPDIR|LOGS?)(_|$)`).MatchString
+var isCacheVariable = regexp.MustCompile(`(^|_)(HOME|CACHE|TMPDIR|LOGS?|OLLAMA_MODELS)(_|$)`).MatchString
 
 // checkWrites returns an error if a container may write to a place, where the claim would hide or refuse its files.
 func (m *migration) checkWrites(c *container, f *finding) error {
@@ -127,7 +128,7 @@ func (m *migration) checkWrites(c *container, f *finding) error {
 	if c.isInit {
 		advice += ". If it is not needed with the claim, give --remove-init=" + c.Name
 	}
-	return unclearf("it may write to the model's folder in the volume %s. %s", f.at.volume, advice)
+	return fmt.Errorf("it may write to the model's folder in the volume %s. %s", f.at.volume, advice)
 }
 
 // pathsBesideServing returns the paths that the application's container may write to: those of its hooks, caches and
@@ -141,9 +142,10 @@ func (c *container) pathsBesideServing() []string {
 	}
 	for i, command := range c.calls {
 		_, isServer := serverArguments(command.words)
-		_, _, downloads := optionValue(command.words, "--download-dir")
+		_, _, downloads := optionValue(command.words, "--download-dir --slot-save-path")
+		fetches := hasOption(command.words, "-hf", "--hf-repo", "-mu", "--model-url") // llama.cpp, to the path of -m
 		paths = append(paths, command.output, downloads+"/file")
-		if !isServer && !command.runs(onlyReads) && (c.server != nil || i < len(c.calls)-1) {
+		if fetches || !isServer && !command.runs(onlyReads) && (c.server != nil || i < len(c.calls)-1) {
 			paths = append(append(paths, pathsIn(command.dir, command.text())...), command.dir+"/file")
 		}
 	}

@@ -3,6 +3,8 @@ package migrate
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"maps"
 	"path"
 	"regexp"
@@ -18,9 +20,11 @@ type container struct {
 	*corev1.Container
 	changed           *corev1.Container
 	isInit, isRemoved bool // a sidecar is no init container here
-	// isUnclear means that it is an init container that stays, and may do more than fill a cache.
-	isUnclear bool
-	vars      variables
+	// fillsCache means that it is an init container that stays, and only downloads into a cache.
+	fillsCache bool
+	vars       variables
+	// writable are its mounts, without those that are read-only or have content from Kubernetes.
+	writable []corev1.VolumeMount
 	// calls are its commands, unless unread says why they are not known.
 	calls    []call
 	unread   error
@@ -45,21 +49,18 @@ func (m *migration) container(name string) *container {
 	return m.containers[slices.IndexFunc(m.containers, func(c *container) bool { return c.Name == name })]
 }
 
-func (m *migration) readContainers(ctx context.Context) error {
+func (m *migration) readContainers(ctx context.Context) {
 	changed := containersOf(m.pod)
 	for i, was := range containersOf(&m.template.Spec) {
-		vars, err := m.environment(ctx, was)
-		c := &container{Container: was, changed: changed[i], vars: vars}
+		c := &container{Container: was, changed: changed[i], vars: m.environment(ctx, was)}
+		c.writable = slices.DeleteFunc(slices.Clone(was.VolumeMounts), m.isReadOnly)
 		c.isInit = i < len(m.pod.InitContainers) && was.RestartPolicy == nil
 		if c.unread = c.readCalls(); !c.isInit && len(c.Command)+len(c.Args) > 0 {
 			m.doubt(c, cmp.Or(c.unread, c.readServer()), false)
 		}
-		if err := cmp.Or(err, c.readPaths()); err != nil {
-			return err
-		}
+		m.fail(c.readPaths())
 		m.containers, m.hasServer = append(m.containers, c), m.hasServer || c.server != nil
 	}
-	return nil
 }
 
 // entrypoints are the commands of well-known images, by a part of their name.
@@ -78,12 +79,15 @@ var entrypoints = []struct {
 var isShell = regexp.MustCompile(`^(sh|bash|ash|dash|zsh)( [-+]-?\w+| pipefail| errexit)* -[a-z]*c[a-z]*( --)?$`).MatchString
 
 func (c *container) readCalls() (err error) {
-	whole := call{dir: cmp.Or(c.WorkingDir, unknown), vars: c.vars}
+	whole := call{dir: cmp.Or(c.WorkingDir, unknown), vars: c.vars, reached: always}
+	for _, v := range c.writable {
+		whole.volumes = append(whole.volumes, v.MountPath)
+	}
 	items := slices.Concat(c.Command, c.Args)
 	if len(items) == 0 {
-		return unclear("its command is in its image")
+		return errors.New("its command is in its image")
 	} else if max(len(c.vars), len(items)) > maxVariables {
-		return unclearf("it has more than %d variables or arguments", maxVariables)
+		return fmt.Errorf("it has more than %d variables or arguments", maxVariables)
 	}
 	for _, e := range entrypoints {
 		if len(c.Command)+len(whole.words) == 0 && e.image.MatchString(c.Image) {
@@ -105,6 +109,8 @@ func (c *container) readCalls() (err error) {
 var (
 	// pathLike matches paths in a text, also those in JSON and after an equals sign.
 	pathLike = regexp.MustCompile(`[^][\s"',;:&|()=<>{}\\]*/[^][\s"',;:&|()=<>{}\\]*`)
+	// pattern matches a path from its first name with a wildcard.
+	pattern = regexp.MustCompile(`[^/]*[*?].*`)
 	// credential matches the value of a variable that is named like a password, and not like a path.
 	credential = regexp.MustCompile("(?i)" + unknown + `\w*(TOKEN|KEY|KEY_ID|SECRET|PASSWORD)` + "\uE001")
 )
@@ -113,7 +119,7 @@ var (
 func pathsIn(dir, text string) (paths []string) {
 	for _, found := range pathLike.FindAllString(text, -1) {
 		if !strings.HasPrefix(found, "//") { // the rest of a URL
-			paths = append(paths, call{dir: path.Join("/", strings.TrimPrefix(dir, unknown))}.resolve(found))
+			paths = append(paths, call{dir: path.Join("/", strings.TrimPrefix(dir, unknown))}.resolve(pattern.ReplaceAllString(found, "")))
 		}
 	}
 	return paths

@@ -3,6 +3,8 @@ package migrate
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"path"
 	"regexp"
 	"slices"
@@ -27,7 +29,12 @@ const (
 	onlyReads      = ": [ test true false set exit break continue sleep echo printf date cd pwd ls du df grep sync "
 	changesFolders = "mkdir chmod chown "
 	installs       = "pip pip3 apt apt-get apk yum dnf "
+	// copiesFiles write only where their arguments say. Any other program may write to all its volumes.
+	copiesFiles = "cp mv rm ln touch cat tar unzip curl wget aws ossutil ossutil64 rclone rsync gsutil gcloud s5cmd mc azcopy "
 )
+
+// isMessage matches a script that only prints, or exits.
+var isMessage = regexp.MustCompile(`^(echo [^;&|<>(\n\x60]*)?(; *)?(exit[ \d]*)?$`).MatchString
 
 // readDownload returns what a command downloads. It returns nothing for a command that only prepares a download.
 func readDownload(c call) ([]download, error) {
@@ -39,14 +46,14 @@ func readDownload(c call) ([]download, error) {
 	isPython := strings.HasPrefix(name, "python")
 	switch {
 	case c.output != "":
-		return nil, unclear("it writes a file of its own")
+		return nil, errors.New("it writes a file of its own")
 	case oneOf(name, installs), isPython && verb == "-m" && len(args) > 1 && args[1].text == "pip":
 		toFolder := hasOption(args, "-t", "--target", "--prefix", "--root", "--user", "download", "wheel")
 		if toFolder || c.vars["PIP_TARGET"] != "" {
-			return nil, unclear("it does more than download: it installs packages into a folder")
+			return nil, errors.New("it does more than download: it installs packages into a folder")
 		}
 		return nil, nil
-	case oneOf(name, onlyReads+changesFolders+"touch"):
+	case oneOf(name, onlyReads+changesFolders+"touch"), name == "trap" && isMessage(verb):
 		return nil, nil
 	case isPython && verb == "-c" && len(args) == 2:
 		return readPython(c, args[1].text)
@@ -57,7 +64,7 @@ func readDownload(c call) ([]download, error) {
 	case name == "aws" || strings.HasPrefix(name, "ossutil"):
 		return readBucketCopy(c, name, args)
 	case !oneOf(name, hubClients):
-		return nil, unclearf("the program %s is not known", quotable(name))
+		return nil, fmt.Errorf("the program %s is not known", quotable(name))
 	case oneOf(verb, "auth login config"),
 		verb == "lfs" && len(args) <= 3 && !hasOption(args, "-I", "-X", "--include", "--exclude"):
 		return nil, nil
@@ -66,7 +73,7 @@ func readDownload(c call) ([]download, error) {
 	case name != "git" && verb == "download":
 		return readHubDownload(c, name == "modelscope", args[1:])
 	}
-	return nil, unclearf("this use of %s is not known", name)
+	return nil, fmt.Errorf("this use of %s is not known", name)
 }
 
 func hasOption(args []word, names ...string) bool {
@@ -89,7 +96,7 @@ func readHubDownload(c call, onModelScope bool, args []word) ([]download, error)
 	case err != nil:
 		return nil, err
 	case len(a.rest) == 0 || cmp.Or(a.last("--repo-type"), "model") != "model":
-		return nil, unclear("it downloads something other than a model")
+		return nil, errors.New("it downloads something other than a model")
 	}
 	from := hubOrigin(onModelScope, a.rest[0], a.last("--revision"), c.vars)
 	from.include, from.exclude = a.rest[1:], nil
@@ -110,7 +117,7 @@ func toLocalDirOrCache(c call, from origin, local, cache string) ([]download, er
 
 // hubCache returns the cache of Hugging Face's client.
 func hubCache(vars variables) string {
-	home := cmp.Or(vars["HF_HOME"], cmp.Or(vars["HOME"], "/root")+"/.cache/huggingface")
+	home := cmp.Or(vars["HF_HOME"], cmp.Or(vars["XDG_CACHE_HOME"], cmp.Or(vars["HOME"], "/root")+"/.cache")+"/huggingface")
 	return cmp.Or(vars.first("HF_HUB_CACHE", "HUGGINGFACE_HUB_CACHE"), home+"/hub")
 }
 
@@ -120,7 +127,7 @@ var isArchive = regexp.MustCompile(`(?i)\.(zip|tar|tgz|gz|bz2|xz)$`).MatchString
 // readKServe reads KServe's storage initializer. Its arguments are pairs of a source and a folder.
 func readKServe(c call, args []word) (all []download, err error) {
 	if len(args)%2 != 0 || c.vars.first("STORAGE_CONFIG", "STORAGE_OVERRIDE_CONFIG") != "" {
-		return nil, unclear("KServe's storage initializer has STORAGE_CONFIG, or other arguments than sources and folders")
+		return nil, errors.New("KServe's storage initializer has STORAGE_CONFIG, or other arguments than sources and folders")
 	}
 	for pair := range slices.Chunk(args, 2) {
 		from, err := parseOrigin(pair[0].text, c.vars)
@@ -130,7 +137,7 @@ func readKServe(c call, args []word) (all []download, err error) {
 		case err != nil:
 			return nil, err
 		case isArchive(file):
-			return nil, unclear("KServe unpacks the archive that it downloads, and Shoal needs a folder with its files")
+			return nil, errors.New("KServe unpacks the archive that it downloads, and Shoal needs a folder with its files")
 		case isModelFile(file):
 			from.path, from.include = strings.TrimSuffix(folder, "/"), []string{file}
 		}
@@ -149,7 +156,7 @@ func kservePatterns(text string) (patterns []string) {
 
 var (
 	// pythonDownload matches a program that only calls snapshot_download.
-	pythonDownload = regexp.MustCompile(`^(?:\s*(?:from|import) (?:os|huggingface_hub|modelscope)\b[\w., ]*[;\n])+` +
+	pythonDownload = regexp.MustCompile(`^(?:\s*(?:from|import) (?:os|sys|huggingface_hub|modelscope)\b[\w., ]*[;\n])+` +
 		`\s*(?:\w+ *= *)?(?:\w+\.)?snapshot_download\(([^()]*)\)[;\s]*$`)
 	pythonArgument = regexp.MustCompile(`^\s*(?:(\w+)\s*=\s*)?(?:['"]([^'"]*)['"]|True|False|\d+|os\.environ\[['"]\w+['"]\])\s*$`)
 )
@@ -157,29 +164,30 @@ var (
 func readPython(c call, program string) ([]download, error) {
 	found := pythonDownload.FindStringSubmatch(program)
 	if found == nil {
-		return nil, unclear("its Python program does more than call snapshot_download")
+		return nil, errors.New("its Python program does more than call snapshot_download")
 	}
 	named := variables{}
 	for text := range strings.SplitSeq(strings.TrimRight(found[1], ", \n"), ",") {
 		argument := pythonArgument.FindStringSubmatch(text)
 		const known = "repo_id model_id revision local_dir cache_dir token max_workers local_dir_use_symlinks resume_download"
 		if argument == nil || argument[1] != "" && !oneOf(argument[1], known) || named[argument[1]] != "" {
-			return nil, unclear("an argument of snapshot_download is not known")
+			return nil, errors.New("an argument of snapshot_download is not known")
 		}
 		named[argument[1]] = cmp.Or(argument[2], unknown)
 	}
-	from := hubOrigin(strings.Contains(program, "modelscope "), named.first("", "repo_id", "model_id"), named["revision"], c.vars)
+	onModelScope := strings.Contains(program, "from modelscope") || strings.Contains(program, "import modelscope")
+	from := hubOrigin(onModelScope, named.first("", "repo_id", "model_id"), named["revision"], c.vars)
 	return toLocalDirOrCache(c, from, named["local_dir"], named["cache_dir"])
 }
 
 func readClone(c call, args []word) ([]download, error) {
 	a, err := grammar{switches: "-q --quiet --progress --single-branch", values: "-b --branch --depth"}.parse(args)
 	if err != nil || len(a.rest) == 0 {
-		return nil, cmp.Or(err, error(unclear("git clone has no address")))
+		return nil, cmp.Or(err, errors.New("git clone has no address"))
 	}
 	from, file, err := parseHubURL(a.rest[0], c.vars)
 	if file != "" {
-		return nil, unclear("git clone has the address of a file")
+		return nil, errors.New("git clone has the address of a file")
 	}
 	from.revision = a.last("-b", "--branch")
 	return []download{{from: from, dir: c.resolve(append(a.rest, path.Base(from.name))[1])}}, err
@@ -202,7 +210,7 @@ func readFileDownload(c call, program string, args []word) ([]download, error) {
 	case err != nil:
 		return nil, err
 	case len(a.rest) != 1 || program == "curl" && !a.has("-o", "--output", "-O", "--remote-name"):
-		return nil, unclearf("%s does not save exactly one file", program)
+		return nil, fmt.Errorf("%s does not save exactly one file", program)
 	}
 	from, file, err := parseHubURL(a.rest[0], c.vars)
 	if err != nil {
@@ -214,7 +222,7 @@ func readFileDownload(c call, program string, args []word) ([]download, error) {
 // oneFile returns the download of a file of a source to a path.
 func oneFile(from origin, file, to string) ([]download, error) {
 	if file == "" || path.Base(file) != path.Base(to) {
-		return nil, unclear("it saves a file under another name than the source has")
+		return nil, errors.New("it saves a file under another name than the source has")
 	}
 	from.include = []string{file}
 	return []download{{from: from, dir: path.Dir(to), part: strings.TrimPrefix(path.Dir("/"+file), "/")}}, nil
@@ -234,7 +242,7 @@ func readBucketCopy(c call, program string, args []word) ([]download, error) {
 	case err != nil:
 		return nil, err
 	case len(a.rest) != 3 || a.rest[0] != "cp" && a.rest[0] != "sync":
-		return nil, unclearf("this use of %s is not known", program)
+		return nil, fmt.Errorf("this use of %s is not known", program)
 	}
 	from, err := parseOrigin(a.rest[1], c.vars)
 	if err != nil {
@@ -270,5 +278,5 @@ func bucketFilters(a arguments, program string) (include, exclude []string, err 
 	case len(exclude) == 0 || len(exclude) == 1 && a.options[first] == [2]string{"--exclude", "*"}:
 		return include, nil, nil
 	}
-	return nil, nil, unclear("it mixes --include and --exclude")
+	return nil, nil, errors.New("it mixes --include and --exclude")
 }

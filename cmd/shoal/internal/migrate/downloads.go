@@ -14,7 +14,7 @@ import (
 func (m *migration) findDownloads() {
 	for _, c := range m.containers {
 		isNamed := slices.Contains(m.RemoveInit, c.Name)
-		mayDownload := c.isInit && slices.ContainsFunc(c.VolumeMounts, m.canTakeModel)
+		mayDownload := c.isInit && len(c.writable) > 0
 		if c.isRemoved = isNamed; !mayDownload || isNamed && m.Source != "" {
 			continue
 		}
@@ -30,7 +30,7 @@ func (m *migration) findDownloads() {
 		m.doubt(c, err, isNamed)
 		m.adviseOnRemoving(c, downloads, found)
 		m.leavesDownload = m.leavesDownload || len(downloads) > 0
-		c.isUnclear = !isNamed && (otherWork != nil || !downloads[0].isCache)
+		c.fillsCache = otherWork == nil && downloads[0].isCache
 	}
 }
 
@@ -61,10 +61,18 @@ func (m *migration) readDownloads(c *container) (downloads []download, otherWork
 		d.from.include = nil
 		return d
 	}
+	var certain, others []download
 	for _, command := range c.calls {
 		found, err := readDownload(command)
 		if otherWork = cmp.Or(otherWork, err); err != nil {
 			continue
+		}
+		// vLLM's chart searches the output of a dry run until a Job has copied the files.
+		isAwaited := slices.ContainsFunc(c.calls, func(o call) bool { return o.runs("grep") })
+		if command.reached >= yes && (isAwaited || !hasOption(command.words, "--dryrun")) {
+			certain = append(certain, found...)
+		} else {
+			others = append(others, found...)
 		}
 		for _, d := range found {
 			isSame := func(o download) bool { return reflect.DeepEqual(withoutFiles(o), withoutFiles(d)) }
@@ -79,47 +87,27 @@ func (m *migration) readDownloads(c *container) (downloads []download, otherWork
 			}
 		}
 	}
-	for i := 0; i < len(c.calls) && len(downloads) > 0 && otherWork == nil; i++ {
-		otherWork = cmp.Or(c.checkCondition(c.calls[i], downloads), m.checkPreparation(c, c.calls[i], downloads))
+	for _, d := range others {
+		if !slices.ContainsFunc(certain, func(o download) bool { return reflect.DeepEqual(o, d) }) {
+			otherWork = cmp.Or(otherWork, errors.New("a condition may decide what it downloads, or a download never runs"))
+		}
+	}
+	for i := 0; i < len(c.calls) && len(downloads) > 0; i++ {
+		otherWork = cmp.Or(otherWork, m.checkPreparation(c, c.calls[i], downloads))
 	}
 	return downloads, cmp.Or(c.unread, otherWork)
 }
 
-// checkCondition returns an error if a command may decide whether a download runs, and asks more than whether its files or
-// the script's marker are there already.
-func (c *container) checkCondition(command call, downloads []download) error {
-	name, args := command.program()
-	runs := func(test func(call) bool) bool { return slices.ContainsFunc(c.calls, test) }
-	isDecided := func(o call) bool {
-		found, _ := readDownload(o)
-		succeeds := o.runs("exit") && (len(o.words) == 1 || o.words[1].text == "0")
-		return len(found) > 0 || succeeds
-	}
-	isOther := func(text string) bool {
-		file := command.resolve(text)
-		isOwn := slices.ContainsFunc(downloads, func(d download) bool { return isBelow(file, d.dir) || isBelow(d.dir, file) })
-		// The unknown text of -z "$(ls -A DIR)" is checked as a command of its own.
-		return text != unknown && (!isOwn || !strings.ContainsAny(text, "/.")) &&
-			!runs(func(o call) bool { return o.runs("touch") && slices.Contains(texts(o.words), text) })
-	}
-	asksMore := name == "false" || oneOf(name, "[ test ls") && slices.ContainsFunc(operands(args), isOther) ||
-		name == "grep" && !runs(func(o call) bool { return hasOption(o.words, "--dryrun") })
-	if asksMore && runs(func(o call) bool { return o.statement == command.statement && isDecided(o) }) {
-		return unclear("a condition may decide what it downloads")
-	}
-	return nil
-}
-
 func operands(args []word) []string {
-	return slices.DeleteFunc(texts(args), func(text string) bool { return strings.HasPrefix(text, "-") || oneOf(text, "! ]") })
+	return slices.DeleteFunc(texts(args), func(text string) bool { return strings.HasPrefix(text, "-") })
 }
 
 // checkPreparation returns an error if a command leaves something in a volume that another container may need.
 func (m *migration) checkPreparation(c *container, command call, downloads []download) error {
 	name, args := command.program()
 	files := operands(args)
-	if oneOf(name, "chmod chown") && len(files) > 0 {
-		files = files[1:]
+	if len(files) > 0 && (oneOf(name, "chmod chown") || hasOption(args, "-m")) {
+		files = files[1:] // the mode or the owner
 	}
 	isDownload := func(p place) bool {
 		return slices.ContainsFunc(downloads, func(d download) bool {
@@ -145,7 +133,7 @@ func (m *migration) checkPreparation(c *container, command call, downloads []dow
 			isSpare = !slices.ContainsFunc(m.containers, func(o *container) bool { return o != c && o.names(p) })
 		}
 		if !isSpare && !errors.Is(outside, errNoVolume) {
-			return unclearf("it does more than download: %s changes something else in a volume", name)
+			return fmt.Errorf("it does more than download: %s changes something else in a volume", name)
 		}
 	}
 	return nil
@@ -164,18 +152,20 @@ func (m *migration) locate(c *container, downloads []download) (found []*finding
 		if other, err := placeOf(c.Container, d.orDir); err == nil && m.isNamed(other) {
 			f.at = other
 		} else if err == nil && !m.isNamed(f.at) {
-			return found, unclear("ossutil 1 copies the folder itself, and ossutil 2 its content: end the address with a slash")
+			return found, errors.New("ossutil 1 copies the folder itself, and ossutil 2 its content: end the address with a slash")
 		}
 		readers := slices.DeleteFunc(slices.Clone(m.containers), func(o *container) bool { return o == c || !o.sees(f.at) })
 		switch {
 		case len(readers) == 0:
-			return found, unclear("no other container mounts what it downloads")
+			return found, errors.New("no other container mounts what it downloads")
 		case d.isCache && (len(readers) > 1 || !readers[0].server.needsOnly(d.from)):
-			return found, unclear("it fills a cache, and more than the model argument of vLLM or SGLang may read that")
+			return found, errors.New("it fills a cache, and more than the model argument of vLLM or SGLang may read that")
 		case d.isCache:
-			f.at, f.server = place{}, readers[0]
+			if f.at, f.server = (place{}), readers[0]; !f.server.server.isOffline() {
+				f.from.include = nil // the server fetches what the cache lacks
+			}
 		case overlapsAny(f.at, m.found) || overlapsAny(f.at, found):
-			return found, unclear("two downloads of different sources go into one folder")
+			return found, errors.New("two downloads of different sources go into one folder")
 		}
 		f.from.secret = m.findSecret(c.Container, m.withOptions(d.from))
 		found = append(found, f)

@@ -9,7 +9,6 @@ import (
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/labels"
@@ -20,34 +19,23 @@ import (
 
 const kindSecret = "Secret"
 
-// reference names an object in the workload's namespace.
-type reference struct{ kind, name string }
-
 // forFleet returns what the engine needs to run the workload in several clusters. These are the workload, its dependencies,
 // and their policies. Secrets are named in a policy, but not returned.
 //
 // The policies name each object. With propagateDeps, Karmada would also take over Shoal's claims.
-func (m *migration) forFleet(ctx context.Context) (documents []*object, err error) {
-	version, groupErr := karmada.PolicyVersion(m.PolicyGroup)
-	references, err := m.dependencies(ctx)
-	scalers, scalersErr := m.autoscalers(ctx)
-	if groupErr != nil {
-		return nil, fmt.Errorf("--policy-group: %w", groupErr)
-	} else if err = cmp.Or(err, scalersErr); err != nil {
-		return nil, err
+func (m *migration) forFleet(ctx context.Context) (documents []*object) {
+	version, err := karmada.PolicyVersion(m.PolicyGroup)
+	if err != nil {
+		m.fail(fmt.Errorf("--policy-group: %w", err))
 	}
 	// Claims and Secrets may be the only copy of what they hold. Their policy never deletes them in a cluster.
 	selectors := map[bool][]karmada.Selector{false: {{APIVersion: m.raw.GetAPIVersion(), Kind: m.kind, Name: m.meta.Name}}}
-	for _, r := range append(references, scalers...) {
-		o, err := m.copyOf(ctx, r)
-		if err != nil {
-			return nil, err
-		}
+	for _, r := range append(m.dependencies(ctx), m.autoscalers(ctx)...) {
 		selector := karmada.Selector{APIVersion: "v1", Kind: r.kind, Name: r.name}
-		isData := r.kind == kindClaim || r.kind == kindSecret
-		if o != nil {
+		if o := m.copyOf(ctx, r); o != nil {
 			documents, selector.APIVersion = append(documents, o), o.GetAPIVersion()
 		}
+		isData := r.kind == kindClaim || r.kind == kindSecret
 		selectors[isData] = append(selectors[isData], selector)
 	}
 	documents = append(documents, m.raw)
@@ -61,9 +49,7 @@ func (m *migration) forFleet(ctx context.Context) (documents []*object, err erro
 				ConflictResolution: "Overwrite", // the running workload is taken over, and not started again
 			},
 		})
-		if err != nil {
-			return nil, err
-		}
+		m.fail(err)
 		documents = append(documents, &object{Object: policy})
 	}
 	for _, o := range documents {
@@ -72,17 +58,13 @@ func (m *migration) forFleet(ctx context.Context) (documents []*object, err erro
 	}
 	m.note("apply --part=model to the hub's cluster, and --part=workload to the engine, which needs the namespace %s. "+
 		"In each cluster, the engine overwrites objects with these names, and runs all replicas", m.Object.Namespace)
-	return documents, nil
+	return documents
 }
 
 // autoscalers returns what scales the workload, and tells Karmada to leave the replicas to that.
-func (m *migration) autoscalers(ctx context.Context) (all []reference, err error) {
+func (m *migration) autoscalers(ctx context.Context) (all []reference) {
 	for _, kind := range []string{kindAutoscaler, kindKEDA} { // KEDA names its target with the same fields
-		found, err := findAll[autoscalingv2.HorizontalPodAutoscaler](ctx, m.objects, kind, "")
-		if err != nil && (kind == kindAutoscaler || !apierrors.IsForbidden(err)) { // a ScaledObject also has an HPA
-			return nil, err
-		}
-		for _, scaler := range found {
+		for _, scaler := range findAll[autoscalingv2.HorizontalPodAutoscaler](ctx, m, kind, "") {
 			r, target := reference{kind, scaler.Name}, scaler.Spec.ScaleTargetRef
 			if owner := metav1.GetControllerOf(&scaler); owner != nil && owner.Kind == kindKEDA {
 				r = reference{kindKEDA, owner.Name}
@@ -93,24 +75,23 @@ func (m *migration) autoscalers(ctx context.Context) (all []reference, err error
 		}
 	}
 	if len(all) == 0 {
-		return nil, nil
+		return nil
 	} else if m.kind != kindDeployment {
-		return nil, fmt.Errorf("the autoscaler %s scales it, and Karmada would undo that for a %s: "+
-			"remove the autoscaler, and create a FederatedHPA in Karmada afterwards", all[0].name, m.kind)
+		m.fail(fmt.Errorf("the autoscaler %s scales it, and Karmada would undo that for a %s: "+
+			"remove the autoscaler, and create a FederatedHPA in Karmada afterwards", all[0].name, m.kind))
 	}
 	m.note("the autoscaler %s sets the replicas in each cluster, so each needs its metrics. "+
 		"A ScaledObject also needs KEDA and its TriggerAuthentication there, and KEDA's CRDs in the engine", all[0].name)
 	m.raw.SetLabels(labels.Merge(m.meta.Labels, labels.Set{"resourcetemplate.karmada.io/retain-replicas": "true"}))
-	return all, nil
+	return all
 }
 
 // copyOf returns an object without what belongs to its cluster, or nil if the user has to copy it.
-func (m *migration) copyOf(ctx context.Context, r reference) (o *object, err error) {
+func (m *migration) copyOf(ctx context.Context, r reference) (o *object) {
 	if r.kind != kindSecret {
-		o, err = get[object](ctx, m.objects, r.kind, r.name)
+		o = get[object](ctx, m, r.kind, r.name)
 	}
 	switch {
-	case err != nil:
 	case o == nil:
 		m.note("the %s %s is not printed: create it in the engine, for example with: "+
 			"karmadactl promote %s %[2]s -n %[4]s -C CLUSTER --auto-create-policy=false",
@@ -127,11 +108,11 @@ func (m *migration) copyOf(ctx context.Context, r reference) (o *object, err err
 		remove(o, "pv.kubernetes.io/ volume.kubernetes.io/ volume.beta.kubernetes.io/", "metadata", "annotations")
 		m.note("the claim %s needs a volume in each cluster, and its files do not follow", r.name)
 	}
-	return o, err
+	return o
 }
 
 // dependencies returns the objects that the changed Pod names, and the Services that select it.
-func (m *migration) dependencies(ctx context.Context) ([]reference, error) {
+func (m *migration) dependencies(ctx context.Context) []reference {
 	all := referencesIn(m.raw.Object["spec"], "")
 	all = append(all, reference{kindAccount, cmp.Or(m.pod.ServiceAccountName, m.pod.DeprecatedServiceAccount)})
 	for _, v := range m.pod.Volumes {
@@ -139,8 +120,7 @@ func (m *migration) dependencies(ctx context.Context) ([]reference, error) {
 			m.note("the volume %s is a path of the node: the nodes of all clusters need it", v.Name)
 		}
 	}
-	services, err := findAll[corev1.Service](ctx, m.objects, kindService, "")
-	for _, s := range services {
+	for _, s := range findAll[corev1.Service](ctx, m, kindService, "") {
 		selector := labels.Set(s.Spec.Selector)
 		delete(selector, "apps.kubernetes.io/pod-index") // a StatefulSet adds these two to its Pods
 		delete(selector, "statefulset.kubernetes.io/pod-name")
@@ -153,7 +133,7 @@ func (m *migration) dependencies(ctx context.Context) ([]reference, error) {
 		return r.name == "" || isInEveryCluster || r.kind == kindClaim && m.shoals[r.name]
 	})
 	slices.SortFunc(all, func(a, b reference) int { return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.name, b.name)) })
-	return slices.Compact(all), err
+	return slices.Compact(all)
 }
 
 // referencesIn returns the objects that a field of a Pod, or any field in it, names.

@@ -73,7 +73,11 @@ type migration struct {
 	isUncertain, leavesDownload bool
 	// hasServer means that a container runs vLLM or SGLang.
 	hasServer bool
+	// err is the first error that ends the migration. After it, nothing more is read or noted.
+	err error
 }
+
+func (m *migration) fail(err error) { m.err = cmp.Or(m.err, err) }
 
 // finding is a model, and how the workload gets it.
 type finding struct {
@@ -99,40 +103,37 @@ func Run(ctx context.Context, objects Objects, opts Options) (result Result, err
 		return result, err
 	}
 	m.Object.Namespace = cmp.Or(m.meta.Namespace, opts.Object.Namespace)
-	if err = m.findModels(ctx); err == nil && !m.isUncertain {
-		err = m.render(ctx, &result)
+	if m.findModels(ctx); m.err == nil && !m.isUncertain {
+		result = m.render(ctx)
 	}
-	if err == nil && m.isUncertain {
-		result.Proposal, err = m.propose(ctx)
-		err = cmp.Or(err, errors.New("found no model that is certain, and changed nothing: see the notes"))
+	if m.err == nil && m.isUncertain {
+		result.Proposal = m.propose(ctx)
+		m.fail(errors.New("found no model that is certain, and changed nothing: see the notes"))
 	}
-	result.Notes = m.notes
-	if err != nil {
-		return result, fmt.Errorf("%s %s: %w", m.kind, m.meta.Name, err)
+	if result.Notes = m.notes; m.err != nil {
+		return Result{Proposal: result.Proposal, Notes: m.notes}, fmt.Errorf("%s %s: %w", m.kind, m.meta.Name, m.err)
 	}
 	return result, nil
 }
 
 // findModels sets m.found.
-func (m *migration) findModels(ctx context.Context) error {
-	err := cmp.Or(m.findShoalClaims(ctx), m.readContainers(ctx))
+func (m *migration) findModels(ctx context.Context) {
 	for _, name := range m.RemoveInit {
 		if !slices.ContainsFunc(m.pod.InitContainers, func(c corev1.Container) bool { return c.Name == name }) {
-			err = cmp.Or(err, fmt.Errorf("it has no init container %s: correct --remove-init", name))
+			m.fail(fmt.Errorf("it has no init container %s: correct --remove-init", name))
+			return
 		}
 	}
-	if err != nil {
-		return err
-	}
+	m.findShoalClaims(ctx)
+	m.readContainers(ctx)
 	m.findDownloads()
 	for _, c := range m.containers {
 		if c.server != nil && !c.isRemoved {
-			err = cmp.Or(err, m.require(c, m.findServed(ctx, c)))
+			m.doubt(c, m.findServed(ctx, c), true)
 		}
 	}
-	err = cmp.Or(err, m.findVolumes(ctx))
+	m.findVolumes(ctx)
 	m.isUncertain = m.isUncertain || len(m.found)+len(m.shoals) == 0 || m.leavesDownload && !m.hasServer
-	return err
 }
 
 // mountClaims changes m.pod so that it mounts the claims of some findings.
@@ -152,30 +153,26 @@ func (m *migration) mountClaims(ctx context.Context, findings []*finding) (err e
 	return nil
 }
 
-// render changes the workload, and sets the documents of result if the check passes.
-func (m *migration) render(ctx context.Context, result *Result) error {
-	if err := m.mountClaims(ctx, m.found); err != nil {
-		return err
-	}
+// render changes the workload, and returns its documents if the check passes.
+func (m *migration) render(ctx context.Context) (result Result) {
+	m.fail(m.mountClaims(ctx, m.found))
 	printed, err := m.changed(m.withoutUnused())
-	if err != nil {
-		return err
+	if m.fail(err); m.err != nil {
+		return result
 	}
 	if m.check(printed.pod); m.isUncertain {
-		return nil
+		return result
 	}
 	m.pod = printed.pod
 	m.describeChanges()
-	models, err := m.distributions()
+	result.Models = m.distributions()
 	documents := []*object{m.raw}
-	if err == nil && len(m.Object.Clusters) > 1 {
-		documents, err = m.forFleet(ctx)
+	if len(m.Object.Clusters) > 1 {
+		documents = m.forFleet(ctx)
 	}
 	for _, o := range documents {
-		text, textErr := manifest(o)
-		result.Workload, err = append(result.Workload, text), cmp.Or(err, textErr)
+		result.Workload = append(result.Workload, m.manifest(o))
 	}
-	result.Models = models
 	m.adviseOnApplying()
-	return err
+	return result
 }

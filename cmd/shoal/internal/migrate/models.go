@@ -73,43 +73,37 @@ func (m *migration) newObject(ctx context.Context, from origin) (*v1alpha1.Model
 			preload.NodeSelector[key] = v1alpha1.LabelValue(value)
 		}
 	}
-	// Another source in its place could cost an upload its only copy. The user need not have the right to read it.
-	old, _ := get[v1alpha1.ModelDistribution](ctx, m.objects, kindDistribution, md.Name)
+	// Another source in its place could cost an upload its only copy.
+	old := get[v1alpha1.ModelDistribution](ctx, m, kindDistribution, md.Name)
 	if old != nil && !equality.Semantic.DeepDerivative(source, old.Spec.ModelSource) {
 		return nil, fmt.Errorf("the ModelDistribution %s exists with another source: give another --name or --version", md.Name)
 	}
-	other, err := get[corev1.PersistentVolumeClaim](ctx, m.objects, kindClaim, md.Name)
+	other := get[corev1.PersistentVolumeClaim](ctx, m, kindClaim, md.Name)
 	isMounted := slices.ContainsFunc(m.template.Spec.Volumes, func(v corev1.Volume) bool { return m.claimOf(v.Name) == md.Name })
 	if other != nil && !isShoals(other) || isMounted {
 		return nil, fmt.Errorf("the claim %s exists, and Shoal needs that name: give another --name or --version", md.Name)
 	}
-	return md, err
+	return md, nil
 }
 
 // distributions returns the ModelDistributions as YAML.
-func (m *migration) distributions() (documents [][]byte, err error) {
+func (m *migration) distributions() (documents [][]byte) {
 	for _, model := range m.models {
 		m.extendTargets(&model.object.Spec.Targets)
 		text, err := distribution.Manifest(model.object)
-		if err != nil {
-			return nil, err
-		}
+		m.fail(err)
 		documents = append(documents, text)
 	}
 	for _, o := range m.existing {
 		var md v1alpha1.ModelDistribution
-		err := decode(o, &md)
+		m.fail(decode(o, &md))
 		m.extendTargets(&md.Spec.Targets)
-		targets, targetsErr := runtime.DefaultUnstructuredConverter.ToUnstructured(&md.Spec.Targets)
+		targets, err := runtime.DefaultUnstructuredConverter.ToUnstructured(&md.Spec.Targets)
+		m.fail(cmp.Or(err, unstructured.SetNestedMap(o.Object, targets, "spec", "targets")))
 		o.SetFinalizers(nil)
-		err = cmp.Or(err, targetsErr, unstructured.SetNestedMap(o.Object, targets, "spec", "targets"))
-		text, textErr := manifest(o)
-		if err = cmp.Or(err, textErr); err != nil {
-			return nil, fmt.Errorf("the ModelDistribution %s: %w", o.GetName(), err)
-		}
-		documents = append(documents, text)
+		documents = append(documents, m.manifest(o))
 	}
-	return documents, nil
+	return documents
 }
 
 // extendTargets adds the registries and clusters of the options. It takes none away.

@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"cmp"
+	"errors"
 	"path"
 	"slices"
 	"strings"
@@ -43,9 +44,9 @@ func pathOf(mount corev1.VolumeMount, p place) string {
 	return mount.MountPath
 }
 
-const (
-	errNoVolume    unclear = "no volume is mounted there"
-	errSubPathExpr unclear = "a mount has subPathExpr, which is not read: write subPath"
+var (
+	errNoVolume    = errors.New("no volume is mounted there")
+	errSubPathExpr = errors.New("a mount has subPathExpr, which is not read: write subPath")
 )
 
 // placeOf returns what a container sees at a path.
@@ -60,7 +61,7 @@ func placeOf(c *corev1.Container, name string) (p place, err error) {
 		}
 	}
 	if err == nil && strings.ContainsAny(name, "*?[{") {
-		err = unclear("the path is a pattern")
+		err = errors.New("the path is a pattern")
 	}
 	return p, cmp.Or(needKnown("the path", name), err)
 }
@@ -87,13 +88,16 @@ func (c *container) sees(p place) bool {
 }
 
 func (c *container) canWrite(p place) bool {
-	return slices.ContainsFunc(c.VolumeMounts, func(v corev1.VolumeMount) bool { return !v.ReadOnly && rootOf(v).overlaps(p) })
+	return !c.isRemoved && slices.ContainsFunc(c.writable, func(v corev1.VolumeMount) bool { return rootOf(v).overlaps(p) })
 }
 
-// mayWrite is canWrite, except for a container that only reads, or names only other parts of the volume.
+// mayWrite is canWrite, except for a container that only reads, or is known to keep to other parts of the volume.
 func (c *container) mayWrite(p place) bool {
+	isOpaque := func(o call) bool {
+		return c.isInit && !o.runs(onlyReads+changesFolders+installs+hubClients+copiesFiles)
+	}
 	named := c.places(c.paths, p.volume)
-	isElsewhere := !c.hidesPaths && len(named) > 0 && !slices.ContainsFunc(named, p.overlaps)
+	isElsewhere := !c.hidesPaths && !slices.ContainsFunc(c.calls, isOpaque) && len(named) > 0 && !slices.ContainsFunc(named, p.overlaps)
 	return c.canWrite(p) && !c.runsOnly(onlyReads) && !isElsewhere
 }
 
@@ -150,7 +154,7 @@ func (m *migration) isSpent(c *container, v corev1.VolumeMount) bool {
 	root := rootOf(v)
 	isOther := func(p place) bool { return m.findingAt(p) == nil }
 	hasModel := func(f *finding) bool { return root.contains(f.at) && root != f.at }
-	fills := func(o *container) bool { return o != c && !o.isRemoved && o.canWrite(root) }
+	fills := func(o *container) bool { return o != c && o.canWrite(root) }
 	return c.namesAllPaths() && v.SubPathExpr == "" && slices.ContainsFunc(m.found, hasModel) &&
 		!slices.ContainsFunc(c.places(c.paths, v.Name), isOther) && !isBelow(hubCache(c.vars), v.MountPath) &&
 		!slices.ContainsFunc(m.containers, fills)

@@ -1,7 +1,7 @@
 package migrate
 
 import (
-	"errors"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,7 +10,7 @@ import (
 )
 
 func (m *migration) note(format string, args ...any) {
-	if text := fmt.Sprintf(format, args...); !slices.Contains(m.notes, text) {
+	if text := fmt.Sprintf(format, args...); m.err == nil && !slices.Contains(m.notes, text) {
 		m.notes = append(m.notes, text)
 	}
 }
@@ -63,14 +63,6 @@ func (m *migration) adviseOnApplying() {
 	}
 }
 
-// unclear says why a part of a workload is not understood. Other errors end the migration.
-type unclear string
-
-// Error implements error.
-func (u unclear) Error() string { return string(u) }
-
-func unclearf(format string, args ...any) error { return unclear(fmt.Sprintf(format, args...)) }
-
 // doubt notes why a container is not understood, if why is not nil. With isNeeded, the workload stays as it is.
 func (m *migration) doubt(c *container, why error, isNeeded bool) {
 	if why != nil {
@@ -79,11 +71,53 @@ func (m *migration) doubt(c *container, why error, isNeeded bool) {
 	}
 }
 
-// require turns an error of type unclear into a doubt that keeps the workload as it is. It returns any other error.
-func (m *migration) require(c *container, err error) error {
-	if _, ok := errors.AsType[unclear](err); ok {
-		m.doubt(c, err, true)
-		return nil
+const proposalText = `# A proposal: check its source. Then give the Pod this volume, and the model's reader this mount:
+#   volumes: [{name: %[1]s, persistentVolumeClaim: {claimName: %[2]s, readOnly: true}}]
+#   volumeMounts: [{name: %[1]s, mountPath: %[3]q, subPath: %[4]q, readOnly: true}]
+%[5]s`
+
+// propose returns ModelDistributions, and comments that say how to mount their claims. If no source is known, the
+// ModelDistributions are comments, too, so that kubectl applies no guess.
+func (m *migration) propose(ctx context.Context) []byte {
+	isGuess := len(m.found)+len(m.proposed) == 0
+	if isGuess && len(m.advice) == 0 && !m.hasServer {
+		m.guessVolumes(ctx)
+	} else if len(m.found) == 0 || m.leavesDownload {
+		m.notes = append(m.notes, m.advice...)
 	}
-	return err
+	findings := slices.Concat(m.found, m.proposed)
+	if len(findings) == 0 {
+		findings = []*finding{{from: origin{kind: huggingFace, name: "OWNER/NAME"}}}
+	}
+	m.fail(m.mountClaims(ctx, slices.DeleteFunc(findings, func(f *finding) bool { return f.model != nil })))
+	documents := m.distributions()[:len(m.models)]
+	for i, model := range m.models {
+		mount, text := model.mount("/shoal/"+model.object.Name, ""), string(documents[i])
+		for _, c := range m.containers {
+			if j := slices.IndexFunc(c.changed.VolumeMounts, func(v corev1.VolumeMount) bool { return v.Name == model.volume }); j >= 0 {
+				mount = c.changed.VolumeMounts[j]
+			}
+		}
+		if isGuess {
+			text = "# " + strings.ReplaceAll(strings.TrimSpace(text), "\n", "\n# ") + "\n"
+		}
+		documents[i] = fmt.Appendf(nil, proposalText, model.volume, model.object.Name, mount.MountPath, mount.SubPath, text)
+	}
+	return Join(documents)
+}
+
+// guessVolumes takes each volume that outlives the Pod for a model.
+func (m *migration) guessVolumes(ctx context.Context) {
+	m.note("no argument of a container names a model in a volume")
+	for _, c := range m.containers[len(m.pod.InitContainers):] {
+		for _, v := range c.VolumeMounts {
+			if volume := m.volume(v.Name); m.claimOf(v.Name) == "" && volume.CSI == nil && volume.FlexVolume == nil {
+				continue
+			}
+			err := m.findPath(ctx, c, v.MountPath)
+			if m.doubt(c, err, true); err == nil {
+				m.note("if the volume %s has only a model, and nothing writes to it, give --volume=%[1]s", v.Name)
+			}
+		}
+	}
 }

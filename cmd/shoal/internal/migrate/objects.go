@@ -5,13 +5,13 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -68,29 +68,31 @@ func decode[T any](o *object, to *T) error {
 	return cmp.Or(err, kubejson.Unmarshal(raw, to))
 }
 
-// findAll calls objects for a Go type.
-func findAll[T any](ctx context.Context, objects Objects, kind, name string) ([]T, error) {
-	found, err := objects(ctx, kind, name)
+// findAll calls m.objects for a Go type. The user need not have the right to read the kinds that only add detail.
+func findAll[T any](ctx context.Context, m *migration, kind, name string) []T {
+	if m.err != nil {
+		return nil
+	}
+	found, err := m.objects(ctx, kind, name)
 	all := make([]T, len(found))
-	for i := 0; i < len(found) && err == nil; i++ {
-		err = decode(&found[i], &all[i])
+	for i := range found {
+		err = cmp.Or(err, decode(&found[i], &all[i]))
 	}
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", strings.TrimSpace(kind+" "+name), err)
+	isDetail := kind == kindVolume || kind == kindDistribution || kind == kindKEDA // a ScaledObject also has an HPA
+	if err != nil && (!isDetail || !apierrors.IsForbidden(err)) {
+		m.fail(fmt.Errorf("read %s: %w", strings.TrimSpace(kind+" "+name), err))
 	}
-	return all, nil
+	return all
 }
 
 // get returns an object, or nil if it does not exist.
-func get[T any](ctx context.Context, objects Objects, kind, name string) (*T, error) {
-	if name == "" {
-		return nil, nil
+func get[T any](ctx context.Context, m *migration, kind, name string) *T {
+	if name != "" {
+		if all := findAll[T](ctx, m, kind, name); len(all) > 0 {
+			return &all[0]
+		}
 	}
-	all, err := findAll[T](ctx, objects, kind, name)
-	if len(all) == 0 {
-		return nil, err
-	}
-	return &all[0], nil
+	return nil
 }
 
 // InCluster returns the objects of a namespace of a cluster.
@@ -101,24 +103,23 @@ func InCluster(client dynamic.Interface, namespace string) Objects {
 		if kind != kindVolume {
 			resource = all.Namespace(namespace)
 		}
-		var err error
 		if name == "" {
-			var list *unstructured.UnstructuredList
-			if list, err = resource.List(ctx, metav1.ListOptions{}); err == nil {
-				return list.Items, nil
-			}
-		} else {
-			var one *object
-			if one, err = resource.Get(ctx, name, metav1.GetOptions{}); err == nil {
-				return []object{*one}, nil
-			}
+			list, err := resource.List(ctx, metav1.ListOptions{})
+			return cmp.Or(list, &unstructured.UnstructuredList{}).Items, ctrlclient.IgnoreNotFound(err)
 		}
-		return nil, ctrlclient.IgnoreNotFound(err)
+		one, err := resource.Get(ctx, name, metav1.GetOptions{})
+		if err != nil {
+			return nil, ctrlclient.IgnoreNotFound(err)
+		}
+		return []object{*one}, nil
 	}
 }
 
-// file has the objects of a file, by kind and name.
-type file map[string]map[string]*object
+// reference names an object in the workload's namespace.
+type reference struct{ kind, name string }
+
+// file has the objects of a file.
+type file map[reference]*object
 
 // InFile returns the objects of a file, or of stdin if name is "-". If namespace is not empty, it leaves out the objects
 // that name another one.
@@ -166,7 +167,7 @@ func (f file) add(v userinput.Value, namespace string) error {
 	if err := cmp.Or(err, yamlErr, jsonErr, kubejson.Unmarshal(raw, &o.Object)); err != nil {
 		return err
 	}
-	switch other := f[kind][o.GetName()]; {
+	switch other := f[reference{kind, o.GetName()}]; {
 	case o.GetName() == "":
 		return fmt.Errorf("line %d: metadata.name is missing", v.Line())
 	case namespace != "" && cmp.Or(o.GetNamespace(), namespace) != namespace:
@@ -174,24 +175,19 @@ func (f file) add(v userinput.Value, namespace string) error {
 		return fmt.Errorf("the file has the %s %s in several namespaces: choose one with --namespace", kind, o.GetName())
 	case other != nil:
 		return fmt.Errorf("the file has the %s %s twice", kind, o.GetName())
-	case f[kind] == nil:
-		f[kind] = map[string]*object{o.GetName(): o}
 	default:
-		f[kind][o.GetName()] = o
+		f[reference{kind, o.GetName()}] = o
 	}
 	return nil
 }
 
 func (f file) find(_ context.Context, kind, name string) (found []object, _ error) {
-	names := []string{name}
-	if name == "" {
-		names = slices.Sorted(maps.Keys(f[kind]))
-	}
-	for _, name := range names {
-		if o := f[kind][name]; o != nil {
+	for r, o := range f {
+		if r.kind == kind && (name == "" || r.name == name) {
 			found = append(found, *o.DeepCopy())
 		}
 	}
+	slices.SortFunc(found, func(a, b object) int { return cmp.Compare(a.GetName(), b.GetName()) })
 	return found, nil
 }
 
@@ -209,9 +205,11 @@ func remove(o *object, names string, path ...string) {
 }
 
 // manifest returns an object as YAML, without what a cluster has added to it.
-func manifest(o *object) ([]byte, error) {
+func (m *migration) manifest(o *object) []byte {
 	delete(o.Object, "status")
 	remove(o, "uid resourceVersion generation creationTimestamp managedFields selfLink", "metadata")
 	remove(o, corev1.LastAppliedConfigAnnotation+" deployment.kubernetes.io/revision", "metadata", "annotations")
-	return yaml.Marshal(o.Object)
+	text, err := yaml.Marshal(o.Object)
+	m.fail(err)
+	return text
 }

@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"cmp"
+	"errors"
 	"net/url"
 	"path"
 	"regexp"
@@ -56,9 +57,10 @@ func parseOrigin(text string, vars variables) (origin, error) {
 	case oss:
 		o.endpoint, o.region = vars["OSS_ENDPOINT"], vars["OSS_REGION"]
 	case s3:
-		o.endpoint, o.region = vars.first("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"), vars.first("AWS_REGION", "AWS_DEFAULT_REGION")
+		o.endpoint = vars.first("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "RUNAI_STREAMER_S3_ENDPOINT")
+		o.region = vars.first("AWS_REGION", "AWS_DEFAULT_REGION")
 	default:
-		return o, unclear("the address does not begin with hf://, modelscope://, oss:// or s3://")
+		return o, errors.New("the address does not begin with hf://, modelscope://, oss:// or s3://")
 	}
 	return o, nil
 }
@@ -73,11 +75,11 @@ func parseHubURL(text string, vars variables) (o origin, file string, err error)
 	}
 	u, err := url.Parse(text)
 	if err != nil || strings.Contains(text, unknown) {
-		return o, "", cmp.Or(needKnown("an address", text), error(unclear("an address is not valid")))
+		return o, "", cmp.Or(needKnown("an address", text), errors.New("an address is not valid"))
 	}
 	found, site := hubPath.FindStringSubmatch(u.Path), u.Scheme+"://"+u.Host
 	if found == nil || strings.HasPrefix(u.Path, "/datasets/") {
-		return o, "", unclear("an address is not that of a model on Hugging Face or ModelScope")
+		return o, "", errors.New("an address is not that of a model on Hugging Face or ModelScope")
 	}
 	o = origin{kind: huggingFace, name: found[1], revision: found[2]}
 	switch host := strings.TrimPrefix(u.Host, "www."); {
@@ -89,7 +91,7 @@ func parseHubURL(text string, vars variables) (o origin, file string, err error)
 	case found[3] != "" || host == "hf-mirror.com" || site == strings.TrimSuffix(vars["HF_ENDPOINT"], "/"):
 		o.endpoint = site
 	default:
-		return o, "", unclear("an address is not that of a model on Hugging Face or ModelScope")
+		return o, "", errors.New("an address is not that of a model on Hugging Face or ModelScope")
 	}
 	return o, found[3], nil
 }
@@ -182,17 +184,17 @@ func (o origin) check() error {
 	case err != nil:
 		return err
 	case o.isHub() && !validHubName(o.name):
-		return unclear("the name of its model is not OWNER/NAME")
+		return errors.New("the name of its model is not OWNER/NAME")
 	case isBucket && !validBucket(o.name):
-		return unclear("the name of its bucket is not valid")
+		return errors.New("the name of its bucket is not valid")
 	case !validEndpoint(o.endpoint):
-		return unclear("the endpoint of its source is not a host or a plain URL")
+		return errors.New("the endpoint of its source is not a host or a plain URL")
 	case isBucket && !validRegion(o.region):
-		return unclear("the region of its bucket is not known without --source-endpoint")
+		return errors.New("the region of its bucket is not known without --source-endpoint")
 	case !validRevision(o.revision) || strings.Contains(o.revision, "..") || invalidPath(o.path):
-		return unclear("the revision or the folder of its model is not valid")
+		return errors.New("the revision or the folder of its model is not valid")
 	case slices.ContainsFunc(patterns, invalidGlob) || max(len(o.include), len(o.exclude)) > 32:
-		return unclear("a ModelDistribution cannot have its patterns: at most 32, with only * and ?")
+		return errors.New("a ModelDistribution cannot have its patterns: at most 32, with only * and ?")
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"cmp"
+	"errors"
 	"maps"
 	"path"
 	"slices"
@@ -32,8 +33,9 @@ type call struct {
 	dir, output string
 	// vars are the environment and the variables of the shell.
 	vars variables
-	// statement counts the statements of the script. An if or a list with && is one statement.
-	statement int
+	// volumes are the paths of the container's writable volumes.
+	volumes []string
+	reached answer
 }
 
 func oneOf(name, list string) bool { return slices.Contains(strings.Fields(list), name) }
@@ -85,10 +87,8 @@ func nodes[T syntax.Node](root syntax.Node) (all []T) {
 }
 
 // parseScript returns all commands of a shell script, whether or not they run. c is the state at its start.
-//
-// It evaluates no condition. A variable or the directory is known only if a plain sequence of commands has set it.
 func (c call) parseScript(script string, item int) (calls []call, err error) {
-	const tooLong = unclear("its script is too long")
+	tooLong := errors.New("its script is too long")
 	if len(script) > maxScript {
 		return nil, tooLong
 	}
@@ -102,88 +102,19 @@ func (c call) parseScript(script string, item int) (calls []call, err error) {
 	})
 	parsed, err := syntax.NewParser().Parse(strings.NewReader(text), "")
 	if err != nil {
-		return nil, unclear("its script is not valid for bash")
+		return nil, errors.New("its script is not valid for bash")
 	}
 	if len(nodes[*syntax.Stmt](parsed)) > maxCalls {
 		return nil, tooLong
 	}
-	s := reader{state: c, item: item, certain: map[*syntax.Stmt]bool{}}
-	if len(nodes[*syntax.FuncDecl](parsed)) > 0 { // a function can run at any point
-		s.state.forgetAssigned(parsed)
-		s.certain = nil
+	s := reader{call: c, item: item, exited: never, broke: never, hasFunctions: len(nodes[*syntax.FuncDecl](parsed)) > 0}
+	if s.reached = always; s.hasFunctions {
+		s.forgetAssigned(parsed)
 	}
-	for _, stmt := range parsed.Stmts {
-		s.state.statement++
-		s.readSequence(stmt)
-	}
-	if s.size > maxScript {
+	if s.sequence(parsed.Stmts...); s.size > maxScript {
 		return nil, tooLong
 	}
 	return s.calls, nil
-}
-
-// reader collects the commands of a script.
-type reader struct {
-	state      call
-	item, size int
-	calls      []call
-	// certain has the statements that run whenever the rest of their sequence does. It is nil if none is trusted.
-	certain map[*syntax.Stmt]bool
-}
-
-// readSequence reads statements that run one after the other. What a branch of an if sets holds only in that branch.
-func (s *reader) readSequence(stmts ...*syntax.Stmt) {
-	for _, stmt := range stmts {
-		if s.certain != nil {
-			markCertain(stmt, s.certain)
-		}
-		syntax.Walk(stmt, s.visit)
-	}
-}
-
-func (s *reader) visit(node syntax.Node) bool {
-	switch n := node.(type) {
-	case *syntax.IfClause:
-		for _, test := range n.Cond {
-			syntax.Walk(test, s.visit)
-		}
-		dir := s.state.dir
-		s.readSequence(n.Then...)
-		if s.state.forgetAssigned(n); s.state.dir != dir {
-			s.state.dir = unknown
-		}
-		if n.Else != nil {
-			s.visit(n.Else)
-		}
-		return false
-	case *syntax.Stmt:
-		next := s.state.follow(n, s.item, s.certain[n])
-		if s.size += len(next.text()); len(next.words) > maxCalls {
-			s.size += maxScript
-		} else if len(next.words) > 0 || next.output != "" {
-			s.calls = append(s.calls, next)
-		}
-	}
-	return s.size <= maxScript
-}
-
-// markCertain marks the parts of a statement that always run in the shell of its sequence. It reports whether that also
-// holds for a command after && at its end.
-func markCertain(stmt *syntax.Stmt, certain map[*syntax.Stmt]bool) bool {
-	switch cmd := stmt.Cmd.(type) {
-	case *syntax.DeclClause:
-		certain[stmt] = !stmt.Background
-	case *syntax.CallExpr:
-		certain[stmt] = !stmt.Background
-		const expectedToSucceed = "cd set echo curl wget " + hubClients + changesFolders + installs
-		if len(cmd.Args) > 0 && !oneOf(path.Base(cmd.Args[0].Lit()), expectedToSucceed) {
-			return false
-		}
-	case *syntax.BinaryCmd:
-		certain[stmt] = !stmt.Background && (cmd.Op == syntax.AndStmt || cmd.Op == syntax.OrStmt)
-		return certain[stmt] && markCertain(cmd.X, certain) && cmd.Op == syntax.AndStmt && markCertain(cmd.Y, certain)
-	}
-	return certain[stmt] && !stmt.Negated
 }
 
 // forgetAssigned makes the variables unknown that a part of a script may set.
@@ -196,43 +127,6 @@ func (c *call) forgetAssigned(part syntax.Node) {
 			c.vars[loop.Name.Value] = unknownValue(loop.Name.Value)
 		}
 	}
-}
-
-// follow returns the command of a statement, and applies its cd or its assignments to c.
-func (c *call) follow(stmt *syntax.Stmt, item int, isCertain bool) call {
-	if !isCertain {
-		c.forgetAssigned(stmt)
-	}
-	next := call{dir: c.dir, vars: c.vars, statement: c.statement}
-	for _, r := range stmt.Redirs {
-		if to := c.evaluate(r.Word.Parts); oneOf(r.Op.String(), "> >> >| &> &>>") && !strings.HasPrefix(to, "/dev/") {
-			next.output = c.resolve(to)
-		}
-	}
-	switch cmd := stmt.Cmd.(type) {
-	case *syntax.CallExpr:
-		next.words = c.arguments(cmd.Args, item)
-		next.assign(cmd.Assigns)
-	case *syntax.DeclClause:
-		next.assign(cmd.Args)
-	case *syntax.TestClause:
-		next.words = append([]word{{text: "test"}}, c.arguments(nodes[*syntax.Word](cmd), item)...)
-	case *syntax.CaseClause, *syntax.FuncDecl, *syntax.ArithmCmd, *syntax.LetClause:
-		next.words = []word{{text: "test"}, {text: "anything"}}
-	}
-	switch name, args := next.program(); {
-	case name == "" && isCertain:
-		c.vars = next.vars
-	case name == "cd" && isCertain && len(args) == 1:
-		c.dir = c.resolve(args[0].text)
-	case oneOf(name, "cd pushd popd"):
-		c.dir = unknown
-	case len(args) == 1 && strings.HasSuffix(args[0].text, "/bin/activate"): // Python's virtual environment
-	case oneOf(name, ". source eval read unset getopts mapfile") || name == "printf" && hasOption(args, "-v"):
-		c.vars = maps.Clone(c.vars)
-		c.vars.forget("")
-	}
-	return next
 }
 
 // arguments returns what the shell makes of words. It splits a variable that has no quotes.

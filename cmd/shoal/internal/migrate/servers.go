@@ -3,6 +3,7 @@ package migrate
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"path"
@@ -30,7 +31,7 @@ func (c *container) readServer() error {
 			continue
 		} else if c.server != nil {
 			c.server = nil
-			return unclear("its script starts several servers")
+			return errors.New("its script starts several servers")
 		}
 		c.server = &server{call: call, args: args}
 	}
@@ -43,7 +44,7 @@ func (c *container) readServer() error {
 	}
 	if len(s.args) == 0 || strings.HasPrefix(s.args[0].text, "-") {
 		c.server = nil
-		return unclear("its arguments name no model")
+		return errors.New("its arguments name no model")
 	}
 	s.at, s.model = s.args[0], s.args[0].text
 	return nil
@@ -83,10 +84,17 @@ func (s *server) option(name string) string {
 	return value
 }
 
+func (s *server) isOffline() bool {
+	return oneOf(strings.ToLower(s.vars.first("HF_HUB_OFFLINE", "TRANSFORMERS_OFFLINE")), "1 true on yes")
+}
+
+// hasNoValue matches the options of a server that the next word does not belong to.
+var hasNoValue = regexp.MustCompile(`=|^--(enable|disable|no|trust|enforce|skip)[-_]`).MatchString
+
 // hidesOptions reports whether the server may get options that are not in its arguments.
 func (s *server) hidesOptions() bool {
 	for i, w := range s.args {
-		isValue := i > 0 && strings.HasPrefix(s.args[i-1].text, "-") && !strings.Contains(s.args[i-1].text, "=")
+		isValue := i > 0 && strings.HasPrefix(s.args[i-1].text, "-") && !hasNoValue(s.args[i-1].text)
 		name := strings.Trim(w.text, unknownValue(""))
 		if _, maySet := s.vars.lookup(name); !maySet && syntax.ValidName(name) {
 			continue // it is empty, or has the image's own options
@@ -141,12 +149,12 @@ func (m *migration) findServed(ctx context.Context, c *container) error {
 	if outside == nil || path.IsAbs(s.model) || strings.HasPrefix(s.model, ".") {
 		return m.findPath(ctx, c, s.resolve(s.model))
 	}
-	usesCache := s.vars["HF_HUB_OFFLINE"] != "" && hasClaim // as with huggingFaceName
+	usesCache := s.isOffline() && hasClaim // as with huggingFaceName
 	if usesCache || slices.ContainsFunc(m.found, func(f *finding) bool { return f.server == c }) {
 		return nil
 	}
 	if s.hidesOptions() && (m.Source == "" || s.option("--served-model-name") == "") {
-		return unclear("--config or a variable may give it further options. " +
+		return errors.New("--config or a variable may give it further options. " +
 			"Have --served-model-name in its arguments, and give --source with the revision, if it has one")
 	}
 	from, err := s.origin()
@@ -156,15 +164,50 @@ func (m *migration) findServed(ctx context.Context, c *container) error {
 	if err != nil {
 		return fmt.Errorf("%w. Write the model in its arguments, or give --source", err)
 	}
-	cache, _ := placeOf(c.Container, cmp.Or(s.option("--download-dir"), hubCache(s.vars)))
-	for _, other := range m.containers {
-		if other.isUnclear && other.mayWrite(cache) {
-			return unclearf("%s may change the model in its cache. If it only fetches it, give --remove-init=%s",
-				other, other.Name)
-		}
+	if err := m.checkHubModel(c, from); err != nil {
+		return err
 	}
 	from.secret = m.findSecret(c.Container, m.withOptions(from))
 	m.found = append(m.found, &finding{from: from, server: c})
+	return nil
+}
+
+// mayBeCache matches mounts that a hub's client may use without being told, depending on the user of the image.
+var mayBeCache = regexp.MustCompile(`^/(root|home(/[^/]+)?)/?$|/\.cache(/?$|/huggingface|/modelscope)`).MatchString
+
+// checkHubModel returns an error if the model that a server loads by its name may differ from the one on the hub.
+func (m *migration) checkHubModel(c *container, from origin) error {
+	s := c.server
+	paths := []string{s.option("--download-dir"), hubCache(s.vars), s.vars["MODELSCOPE_CACHE"], s.vars["TRANSFORMERS_CACHE"]}
+	for _, v := range c.VolumeMounts {
+		if mayBeCache(v.MountPath) {
+			paths = append(paths, v.MountPath)
+		}
+	}
+	for _, name := range paths {
+		cache, _ := placeOf(c.Container, name)
+		for _, o := range m.containers {
+			if o.server != nil || o.fillsCache || !o.mayWrite(cache) || o.runsOnly(onlyReads+changesFolders) {
+				continue
+			} else if o.isInit {
+				m.advice = nil // it would name --volume, which is wrong for a cache
+				return fmt.Errorf("%s may change the model in its cache. If it only fetches it, give --remove-init=%s", o, o.Name)
+			}
+			return fmt.Errorf("%s may change the model in its cache. If it only reads there, set readOnly in its mount", o)
+		}
+	}
+	namesCopy := func(name string) bool {
+		return strings.Contains(name, "models--"+strings.ReplaceAll(from.name, "/", "--"))
+	}
+	switch revision := cmp.Or(s.option("--code-revision"), s.option("--tokenizer-revision"), from.revision); {
+	case m.Source != "":
+	case slices.ContainsFunc(c.paths, namesCopy):
+		return errors.New("it names the model's folder in its cache, and may change files there. If it does not, give --source")
+	case s.isOffline() && from.isHub() && from.revision == "":
+		return errors.New("it is offline, and its cache may have any revision of the model. Give --source with that revision")
+	case revision != from.revision && s.option("--tokenizer") == "":
+		return errors.New("its tokenizer or code has another revision than its weights, and a claim has only one")
+	}
 	return nil
 }
 
@@ -178,7 +221,7 @@ func (c *container) giveClaim(model *model) error {
 		name, hasPrefix = strings.CutPrefix(slices.Concat(c.Command, c.Args)[s.at.item][s.at.start:s.at.end], s.prefix)
 	}
 	if s.at.end == 0 || !hasPrefix {
-		return unclear("its model shares a variable or quotes with other arguments. Make it an argument of its own")
+		return errors.New("its model shares a variable or quotes with other arguments. Make it an argument of its own")
 	}
 	words := []string{s.prefix + mount.MountPath}
 	if !hasOption(s.args, "--served-model-name") {

@@ -3,6 +3,7 @@ package migrate
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"regexp"
 	"strings"
 
@@ -28,10 +29,10 @@ var unknownName = regexp.MustCompile(unknown + "([\\w.-]+)\uE001")
 // needKnown returns an error if a part of text is unknown. what is the subject of its sentence.
 func needKnown(what, text string) error {
 	if found := unknownName.FindStringSubmatch(text); found != nil {
-		return unclearf("%s depends on $%s, which comes from a Secret, a ConfigMap that was not read, "+
+		return fmt.Errorf("%s depends on $%s, which comes from a Secret, a ConfigMap that was not read, "+
 			"the image, or a condition or loop", what, found[1])
 	} else if strings.Contains(text, unknown) {
-		return unclearf("%s is computed when the container runs", what)
+		return fmt.Errorf("%s is computed when the container runs", what)
 	}
 	return nil
 }
@@ -87,16 +88,15 @@ func limited(text string) string {
 }
 
 // environment returns the variables of a container.
-func (m *migration) environment(ctx context.Context, c *corev1.Container) (vars variables, err error) {
+func (m *migration) environment(ctx context.Context, c *corev1.Container) variables {
 	read := func(name string) variables {
-		found, getErr := get[corev1.ConfigMap](ctx, m.objects, kindConfigMap, name)
-		if err = cmp.Or(err, getErr); found != nil {
+		if found := get[corev1.ConfigMap](ctx, m, kindConfigMap, name); found != nil {
 			return found.Data
 		}
 		m.note("the ConfigMap %s was not found, and its variables are not known: add it to the file or the namespace", name)
 		return variables{anyName: unknown}
 	}
-	vars = variables{}
+	vars := variables{}
 	for _, from := range c.EnvFrom {
 		data := variables{anyName: unknown}
 		if from.ConfigMapRef != nil {
@@ -119,5 +119,5 @@ func (m *migration) environment(ctx context.Context, c *corev1.Container) (vars 
 		}
 		vars[e.Name] = value
 	}
-	return vars, err
+	return vars
 }

@@ -3,7 +3,6 @@ package migrate
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"path"
 	"regexp"
@@ -11,7 +10,6 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
@@ -25,17 +23,10 @@ const (
 )
 
 // findShoalClaims finds the claims of the workload that Shoal has made, so that a second migration only adds clusters.
-func (m *migration) findShoalClaims(ctx context.Context) error {
+func (m *migration) findShoalClaims(ctx context.Context) {
 	for _, v := range m.pod.Volumes {
 		name := m.claimOf(v.Name)
-		found, err := get[corev1.PersistentVolumeClaim](ctx, m.objects, kindClaim, name)
-		if err != nil {
-			return err
-		}
-		md, err := get[object](ctx, m.objects, kindDistribution, name)
-		if err != nil && !apierrors.IsForbidden(err) {
-			return err
-		}
+		found, md := get[corev1.PersistentVolumeClaim](ctx, m, kindClaim, name), get[object](ctx, m, kindDistribution, name)
 		if found != nil && !isShoals(found) || found == nil && md == nil && (name == "" || !strings.HasPrefix(v.Name, volumeName)) {
 			continue
 		}
@@ -45,7 +36,6 @@ func (m *migration) findShoalClaims(ctx context.Context) error {
 			m.note("the claim %s is Shoal's already: check that its ModelDistribution names all clusters of the workload", name)
 		}
 	}
-	return nil
 }
 
 func isShoals(c *corev1.PersistentVolumeClaim) bool { return c.Labels[member.ReplicaLabel] != "" }
@@ -66,38 +56,47 @@ func (m *migration) claimOf(volume string) string {
 	return ""
 }
 
-// canTakeModel is false for mounts that are read-only, or whose content comes from Kubernetes.
-func (m *migration) canTakeModel(mount corev1.VolumeMount) bool {
+func (m *migration) isReadOnly(mount corev1.VolumeMount) bool {
 	v := m.volume(mount.Name)
-	return !mount.ReadOnly && v.ConfigMap == nil && v.Secret == nil && v.Projected == nil && v.DownwardAPI == nil
+	return mount.ReadOnly || v.ConfigMap != nil || v.Secret != nil || v.Projected != nil || v.DownwardAPI != nil
 }
 
 // modelOptions are the options with which Triton, llama.cpp, TGI, TensorFlow Serving, TorchServe and KServe take a path.
 const modelOptions = "-m --model --model-path --model-dir --model-id --model-base-path --model-repository --model-store"
 
+// modelPaths returns the values of modelOptions, and of the variables that these servers have for them.
+func (c *container) modelPaths() (values []string) {
+	for _, command := range c.calls {
+		for i := range command.words {
+			_, _, value := optionValue(command.words[i:min(i+2, len(command.words))], modelOptions)
+			values = append(values, value)
+		}
+	}
+	if !slices.ContainsFunc(values, func(value string) bool { return value != "" }) {
+		return []string{c.vars.first("MODEL_ID", "LLAMA_ARG_MODEL", "MODEL_BASE_PATH", "MODEL_PATH", "MODEL_DIR")}
+	}
+	return values
+}
+
 // findVolumes finds the model of --volume. If there is none in any other way, it looks at the arguments of other servers.
-func (m *migration) findVolumes(ctx context.Context) (err error) {
+func (m *migration) findVolumes(ctx context.Context) {
 	name, folder, _ := strings.Cut(m.Volume, "/")
 	if name != "" && !isMounted(m.pod, name) {
-		return fmt.Errorf("no container mounts a volume %s: correct --volume", name)
+		m.fail(fmt.Errorf("no container mounts a volume %s: correct --volume", name))
 	}
 	hasModel := name != "" || m.hasServer || len(m.found)+len(m.shoals) > 0
 	for _, c := range m.containers[len(m.pod.InitContainers):] {
 		for _, v := range c.VolumeMounts {
 			if p := (place{name, path.Join("/", folder)}); p.overlaps(rootOf(v)) {
-				err = cmp.Or(err, m.require(c, m.findPath(ctx, c, pathOf(v, p))))
+				m.doubt(c, m.findPath(ctx, c, pathOf(v, p)), true)
 			}
 		}
-		for _, command := range c.calls {
-			for i := 0; i < len(command.words) && !hasModel; i++ {
-				_, _, value := optionValue(command.words[i:min(i+2, len(command.words))], modelOptions)
-				if p, _ := placeOf(c.Container, value); p.volume != "" {
-					err = cmp.Or(err, m.require(c, m.findPath(ctx, c, value)))
-				}
+		for _, value := range c.modelPaths() {
+			if p, _ := placeOf(c.Container, value); p.volume != "" && !hasModel {
+				m.doubt(c, m.findPath(ctx, c, value), true)
 			}
 		}
 	}
-	return err
 }
 
 var (
@@ -118,7 +117,7 @@ func (m *migration) findPath(ctx context.Context, c *container, name string) err
 	case m.isShoalMount(corev1.VolumeMount{Name: p.volume}), overlapsAny(p, m.found):
 		return nil
 	case strings.HasPrefix(path.Base(name), ".") && c.canWrite(p):
-		return unclearf("programs write to %s, and it may hold logins. "+
+		return fmt.Errorf("programs write to %s, and it may hold logins. "+
 			"Copy the model out of it, and use shoal distribute", name)
 	}
 	f, folder := &finding{at: p, reader: c}, p
@@ -135,12 +134,11 @@ func (m *migration) findPath(ctx context.Context, c *container, name string) err
 		}
 	}
 	f.from, err = m.originOf(ctx, folder)
-	_, isUnclear := errors.AsType[unclear](err)
-	fills := func(o *container) bool { return o.isUnclear && o.mayWrite(p) }
-	if (isUnclear || len(m.proposed) > 0) && m.Source == "" && slices.ContainsFunc(m.containers, fills) {
+	fills := func(o *container) bool { return o.isInit && o.mayWrite(p) && !o.keepsVolume(p) }
+	if (err != nil || len(m.proposed) > 0) && m.Source == "" && slices.ContainsFunc(m.containers, fills) {
 		m.isUncertain = true // the note about that init container names the cause
 		return nil
-	} else if err != nil && (!isUnclear || m.Source == "") {
+	} else if err != nil && m.Source == "" {
 		return err
 	}
 	if f.from.include = files; m.Source != "" {
@@ -166,16 +164,25 @@ func (m *migration) readsOnlyGGUF(c *container, file place) bool {
 // originOf returns the source that has the files of a place.
 func (m *migration) originOf(ctx context.Context, p place) (from origin, err error) {
 	name, v := m.claimOf(p.volume), m.volume(p.volume)
-	switch {
-	case name != "":
-		from, err = m.originOfClaim(ctx, name)
+	stored := m.volumeOfClaim(ctx, name)
+	switch csi, flex := stored.Spec.CSI, stored.Spec.FlexVolume; {
+	case csi != nil && csi.Driver == ossDriver:
+		from = m.ossOrigin(stored.Name, csi.VolumeAttributes, csi.NodePublishSecretRef)
+	case flex != nil && flex.Driver == ossFlexDriver:
+		from = m.ossOrigin(stored.Name, flex.Options, flex.SecretRef)
 	case v.CSI != nil && v.CSI.Driver == ossDriver:
 		from = m.ossOrigin(v.Name, v.CSI.VolumeAttributes, localSecret(v.CSI.NodePublishSecretRef))
 	case v.FlexVolume != nil && v.FlexVolume.Driver == ossFlexDriver:
 		from = m.ossOrigin(v.Name, v.FlexVolume.Options, localSecret(v.FlexVolume.SecretRef))
-	default:
+	case name == "":
 		from.name = p.volume
-		err = unclearf("Shoal cannot read the volume %s, which is neither a claim nor in OSS: give --source", p.volume)
+		err = fmt.Errorf("the volume %s is neither a claim nor in OSS, so Shoal cannot read it: give --source", p.volume)
+	case stored.Name == "":
+		m.note("the PersistentVolume of the claim %s is not known: if it is in OSS, migrate with the right to read it, "+
+			"or add it and its claim to the file", name)
+		fallthrough
+	default:
+		from = origin{kind: claim, name: name}
 	}
 	from.path = strings.Trim(path.Join("/", from.path, p.dir), "/")
 	return from, err
@@ -188,44 +195,26 @@ func localSecret(ref *corev1.LocalObjectReference) *corev1.SecretReference {
 	return &corev1.SecretReference{Name: ref.Name}
 }
 
-func (m *migration) originOfClaim(ctx context.Context, name string) (origin, error) {
-	volume, err := m.volumeOfClaim(ctx, name)
-	switch {
-	case apierrors.IsForbidden(err), err == nil && volume == nil:
-		m.note("the PersistentVolume of the claim %s is not known: if it is in OSS, migrate with the right to read it, "+
-			"or add it and its claim to the file", name)
-	case err != nil:
-		return origin{}, err
-	case volume.Spec.CSI != nil && volume.Spec.CSI.Driver == ossDriver:
-		return m.ossOrigin(volume.Name, volume.Spec.CSI.VolumeAttributes, volume.Spec.CSI.NodePublishSecretRef), nil
-	case volume.Spec.FlexVolume != nil && volume.Spec.FlexVolume.Driver == ossFlexDriver:
-		return m.ossOrigin(volume.Name, volume.Spec.FlexVolume.Options, volume.Spec.FlexVolume.SecretRef), nil
-	}
-	return origin{kind: claim, name: name}, nil
-}
-
-// volumeOfClaim returns the PersistentVolume of a claim, or nil. In a file, it is the only one that can be bound to it.
-func (m *migration) volumeOfClaim(ctx context.Context, name string) (*corev1.PersistentVolume, error) {
-	c, err := get[corev1.PersistentVolumeClaim](ctx, m.objects, kindClaim, name)
-	switch {
-	case c == nil:
-		return nil, err
-	case c.Spec.VolumeName != "" || c.UID != "":
-		return get[corev1.PersistentVolume](ctx, m.objects, kindVolume, c.Spec.VolumeName)
+// volumeOfClaim returns the PersistentVolume of a claim, or an empty one. In a file, it is the only one that can be bound.
+func (m *migration) volumeOfClaim(ctx context.Context, name string) *corev1.PersistentVolume {
+	c, none := get[corev1.PersistentVolumeClaim](ctx, m, kindClaim, name), &corev1.PersistentVolume{}
+	if c == nil {
+		return none
+	} else if c.Spec.VolumeName != "" || c.UID != "" {
+		return cmp.Or(get[corev1.PersistentVolume](ctx, m, kindVolume, c.Spec.VolumeName), none)
 	}
 	selector, err := metav1.LabelSelectorAsSelector(cmp.Or(c.Spec.Selector, &metav1.LabelSelector{}))
 	if err != nil {
-		return nil, fmt.Errorf("the claim %s: %w", name, err)
+		m.fail(fmt.Errorf("the claim %s: %w", name, err)) // findAll then returns nothing
 	}
-	all, err := findAll[corev1.PersistentVolume](ctx, m.objects, kindVolume, "")
-	all = slices.DeleteFunc(all, func(v corev1.PersistentVolume) bool {
+	all := slices.DeleteFunc(findAll[corev1.PersistentVolume](ctx, m, kindVolume, ""), func(v corev1.PersistentVolume) bool {
 		otherClass := c.Spec.StorageClassName != nil && *c.Spec.StorageClassName != v.Spec.StorageClassName
 		return otherClass || !selector.Matches(labels.Set(v.Labels)) || v.Spec.ClaimRef != nil && v.Spec.ClaimRef.Name != name
 	})
 	if len(all) != 1 {
-		return nil, err
+		return none
 	}
-	return &all[0], nil
+	return &all[0]
 }
 
 // ossOrigin reads the attributes of an OSS volume, whose driver ignores their case.
