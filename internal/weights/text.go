@@ -14,6 +14,8 @@ import (
 const (
 	// textBytes is how much of a file has to be text.
 	textBytes = 1024
+	// minText is the least that proves text. Fewer random bytes often are printable.
+	minText = 8
 	// maxPage is the size of the largest file without a known header that is looked at, in bytes.
 	// Pages of model hubs have below 1 MB.
 	maxPage = 8 << 20
@@ -89,7 +91,7 @@ func replacesWeights(name string, text []byte) bool {
 		return false
 	case isMessage || document.Match(text):
 		return true
-	case isFiller(text):
+	case isFiller(text), len(text) > 0 && len(text) < minText:
 		return false
 	case slices.Contains(binaryFormats, kind):
 		return true
