@@ -1,15 +1,18 @@
 package controlplane
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -24,8 +27,22 @@ func (r *region) has(t *testing.T, node string, inMemory bool, models ...string)
 		}
 		report.Models = append(report.Models, m)
 	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.reports[node] = report
 	if err := r.tracker.Report(within(t), report); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// repeatReports repeats the reports of has until ctx ends, as peers do. A silent node holds no model.
+func (r *region) repeatReports(ctx context.Context) {
+	for retry.SleepAbout(ctx, 5*time.Second) {
+		r.mu.Lock()
+		for _, report := range r.reports {
+			_ = r.tracker.Report(ctx, report) // the next one follows soon
+		}
+		r.mu.Unlock()
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
@@ -26,6 +27,9 @@ type region struct {
 	tracker    *client.Client
 	trackerURL string
 	controller *hub
+
+	mu      sync.Mutex
+	reports map[string]wire.Progress // the last one of each node, see has
 }
 
 func newRegion(t *testing.T) *region {
@@ -46,7 +50,11 @@ func newIdleRegion(t *testing.T) *region {
 	}
 	t.Cleanup(track.Close)
 	s.server.driver(t, "n1")
-	return &region{surroundings: s, tracker: track, trackerURL: url}
+	r := &region{surroundings: s, tracker: track, trackerURL: url, reports: map[string]wire.Progress{}}
+	var repeating sync.WaitGroup
+	repeating.Go(func() { r.repeatReports(t.Context()) })
+	t.Cleanup(repeating.Wait)
+	return r
 }
 
 func (r *region) startController() {
