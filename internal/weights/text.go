@@ -15,7 +15,7 @@ const (
 	// textBytes is how much of a file has to be text.
 	textBytes = 1024
 	// minText is the least that proves text. Fewer random bytes often are printable.
-	minText = 8
+	minText = 4
 	// maxPage is the size of the largest file without a known header that is looked at, in bytes.
 	// Pages of model hubs have below 1 MB.
 	maxPage = 8 << 20

@@ -104,3 +104,11 @@ func FuzzText(f *testing.F) {
 		}
 	})
 }
+
+func TestFewBytesAreNoText(t *testing.T) {
+	for _, content := range []string{"\xea", "#", "a;"} {
+		if text, ok := asText([]byte(content)); ok && replacesWeights("weights.bin", text) {
+			t.Errorf("%q counts as text", content)
+		}
+	}
+}
