@@ -66,6 +66,8 @@ steering:
   keepSpreading: false
   # Whether a webhook changes the Pods even on Kubernetes 1.36 or later, where admission policies can. Use it if other webhooks add the volumes
   webhook: false
+  # Whether a `required` Pod that fits on no node gets a [placeholder Pod](../../docs/scheduling.md#autoscalers), for which an autoscaler adds a node. The controller then creates Pods in this namespace
+  placeholders: true
 
 fluid:
   # Whether models can have `volume: Fluid`. This has an effect only if the cluster has Fluid when Helm runs
@@ -160,6 +162,8 @@ peer:
   tolerations:
   - operator: Exists
   containerd:
+    # Whether peers have containerd's socket, and the node's `/etc` and `/var/lib`. With `false`, they serve only claims and inline volumes. See [security](../../docs/security.md)
+    enabled: true
     # Whether containerd pulls images through Shoal. `false` and `helm uninstall` restore its files. See [containerd](../../docs/containerd.md)
     configure: true
     # Configuration file of containerd on each node. Empty: `/etc/containerd/config.toml`
