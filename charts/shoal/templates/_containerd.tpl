@@ -13,6 +13,16 @@ node: a mount of a missing /etc/containerd would keep the Pod from starting wher
 {{- end }}
 {{- end }}
 
+{{/* Whether peers work with containerd: "true" or "". Without it, they serve only claims, and get none of its folders. */}}
+{{- define "shoal.usesContainerd" -}}
+{{- if dig "enabled" true .Values.peer.containerd }}true{{ end }}
+{{- end }}
+
+{{/* Whether an init container takes all that peers have left out of containerd: "true" or "". */}}
+{{- define "shoal.leavesContainerd" -}}
+{{- if and (not (include "shoal.usesContainerd" .)) .Values.peer.containerd.restore }}true{{ end }}
+{{- end }}
+
 {{- define "shoal.containerdRoot" -}}
 {{ .Values.peer.containerd.root | default "/var/lib/containerd" | clean }}
 {{- end }}
@@ -31,11 +41,12 @@ because containerd names its snapshots so. The socket itself cannot be mounted: 
 {{- if not (or (hasPrefix (print (include "shoal.nodeDir" .) "/") (print $root "/")) (has $root (values $folders))) }}
 {{- $_ := set $folders "containerd-root" $root }}
 {{- end }}
-{{- toJson $folders }}
+{{- include "shoal.usesContainerd" . | empty | ternary dict $folders | toJson }}
 {{- end }}
 
 {{- define "shoal.containerdArgs" -}}
-{{- $c := .Values.peer.containerd -}}
+{{- $c := .Values.peer.containerd }}
+{{- if include "shoal.usesContainerd" . -}}
 - --containerd-socket={{ include "shoal.containerdSocket" . }}
 {{- if $c.configure }}
 {{ include "shoal.containerdFiles" . }}
@@ -44,6 +55,7 @@ because containerd names its snapshots so. The socket itself cannot be mounted: 
 {{- end }}
 {{- range $c.registries }}
 - {{ print "--containerd-registry=" . | quote }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}
@@ -89,7 +101,8 @@ because containerd names its snapshots so. The socket itself cannot be mounted: 
 {{- end }}
 
 {{- define "shoal.containerdInit" -}}
-{{- if not .Values.peer.containerd.configure }}
+{{- $leaves := include "shoal.leavesContainerd" . }}
+{{- if or $leaves (and (include "shoal.usesContainerd" .) (not .Values.peer.containerd.configure)) }}
 initContainers:
 - name: restore-containerd # until the last upgrade, peers may have configured it
   {{- include "shoal.container" . | nindent 2 }}
@@ -110,7 +123,31 @@ initContainers:
   - uninstall
   - --best-effort # a folder that has become read-only must not keep the peer from starting
   {{- include "shoal.containerdFiles" . | nindent 2 }}
+  {{- if $leaves }}
+  - --containerd-socket={{ include "shoal.containerdSocket" . }}
+  {{- end }}
   volumeMounts:
   {{- include "shoal.containerdMounts" . | nindent 2 }}
+  {{- if $leaves }}
+  - name: containerd-socket
+    mountPath: {{ dir (include "shoal.containerdSocket" .) }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/*
+Refuses to take containerd's folders from peers that have used them. Nobody could remove Shoal's hosts.toml files then, and
+containerd would keep the snapshots of image volumes for ever. Call it with the DaemonSet that the cluster has.
+*/}}
+{{- define "shoal.checkContainerdRestored" -}}
+{{- $pod := .spec.template.spec }}
+{{- $wait := printf "kubectl --namespace %s rollout status daemonset shoal-peer" .metadata.namespace }}
+{{- if contains "\"--containerd-" (toJson (first $pod.containers).args) }}
+{{- fail (printf "\n\npeer.containerd.enabled is false, but containerd may have settings and snapshots of the peers that run. Remove them in three steps:\n1. Repeat this command with --set peer.containerd.restore=true\n2. %s\n3. Repeat this command with --set peer.containerd.restore=false" $wait) }}
+{{- end }}
+{{- $restored := min (.status.updatedNumberScheduled | default 0) (.status.numberReady | default 0) }}
+{{- $done := and (eq (int .status.observedGeneration) (int .metadata.generation)) (ge $restored (int64 .status.desiredNumberScheduled)) }}
+{{- if and (contains "\"restore-containerd\"" (toJson $pod.initContainers)) (not $done) }}
+{{- fail (printf "\n\ncontainerd is not restored on all nodes yet. Wait for that, and delete the nodes that will not come back: %s" $wait) }}
 {{- end }}
 {{- end }}

@@ -203,7 +203,8 @@ containerd's. Shoal and containerd share files by hard links, and a hard link ne
 */}}
 {{- define "shoal.nodeDir" -}}
 {{- $dir := .Values.peer.dir }}
-{{- if hasPrefix "/var/lib/" $dir }}/var/lib
+{{- if not (include "shoal.usesContainerd" .) }}{{ $dir }}
+{{- else if hasPrefix "/var/lib/" $dir }}/var/lib
 {{- else if eq (dir $dir) (dir (include "shoal.containerdRoot" .)) }}{{ dir $dir }}
 {{- else }}{{ $dir }}
 {{- end }}
@@ -213,14 +214,24 @@ containerd's. Shoal and containerd share files by hard links, and a hard link ne
   mountPath: {{ include "shoal.nodeDir" . }}
   # Without this, volumes of other Pods below /var/lib would stay mounted in the peer, and could not be detached.
   mountPropagation: HostToContainer
+{{- if include "shoal.usesContainerd" . }}
 {{ include "shoal.containerdMounts" . }}
+{{- end }}
 {{- end }}
 {{- define "shoal.nodeVolumes" -}}
 - name: models
   hostPath:
     path: {{ include "shoal.nodeDir" . }}
     type: DirectoryOrCreate
+{{- if or (include "shoal.usesContainerd" .) (include "shoal.leavesContainerd" .) }}
 {{ include "shoal.containerdVolumes" . }}
+{{- end }}
+{{- if include "shoal.leavesContainerd" . }}
+- name: containerd-socket
+  hostPath:
+    path: {{ dir (include "shoal.containerdSocket" .) }}
+    type: DirectoryOrCreate
+{{- end }}
 {{- end }}
 
 {{/* Keys for Alibaba Cloud, for clusters whose Pods have no role there. See docs/mirror.md. */}}

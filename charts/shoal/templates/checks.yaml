@@ -71,3 +71,12 @@
 {{- end }}
 {{- end }}
 {{- end }}
+{{- if include "shoal.usesContainerd" . }}
+{{- if .Values.peer.containerd.restore }}
+{{- fail "\n\npeer.containerd.restore is set, but peer.containerd.enabled is not false. Set that too, or remove the value." }}
+{{- end }}
+{{- else if and .Values.member.enabled (not .Values.peer.containerd.restore) }}
+{{- with lookup "apps/v1" "DaemonSet" (include "shoal.namespace" .) "shoal-peer" }}
+{{- include "shoal.checkContainerdRestored" . }}
+{{- end }}
+{{- end }}
