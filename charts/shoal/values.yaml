@@ -32,8 +32,10 @@ hub:
   id: ""
   # Where the hub packs models: `inprocess`, or `job` for a Job per model, which can run on any node and read models from volumes. With `job` and empty `hub.secretNamespaces`, the hub can run Jobs in all namespaces
   packer: inprocess
-  # Namespaces in which the hub may read the Secrets that ModelDistributions name, and run packing Jobs. Empty: all
+  # Namespaces in which the hub may read the Secrets that ModelDistributions name, and run packing Jobs. Empty: see `hub.clusterWide`
   secretNamespaces: []
+  # Whether an empty `hub.secretNamespaces` means all namespaces. With `false`, it means none
+  clusterWide: true
   # Other addresses for registries and OSS endpoints, such as `{oss-cn-hangzhou.aliyuncs.com: "https://proxy.example.com"}`
   reach: {}
   engine:
@@ -66,7 +68,7 @@ steering:
   keepSpreading: false
   # Whether a webhook changes the Pods even on Kubernetes 1.36 or later, where admission policies can. Use it if other webhooks add the volumes
   webhook: false
-  # Whether a `required` Pod that fits on no node gets a [placeholder Pod](../../docs/scheduling.md#autoscalers), for which an autoscaler adds a node. The controller then creates Pods in this namespace
+  # Whether a `required` Pod that fits on no node gets a [placeholder Pod](../../docs/scheduling.md#autoscalers), for which an autoscaler adds a node. The controller then creates Pods in this namespace. Needs Kubernetes 1.30
   placeholders: true
 
 fluid:
@@ -164,6 +166,8 @@ peer:
   containerd:
     # Whether peers have containerd's socket, and the node's `/etc` and `/var/lib`. With `false`, they serve only claims and inline volumes. See [security](../../docs/security.md)
     enabled: true
+    # For one upgrade on the way to `enabled: false`: an init container removes Shoal's settings and snapshots from containerd. See [claims only](../../docs/platforms.md#claims-only)
+    restore: false
     # Whether containerd pulls images through Shoal. `false` and `helm uninstall` restore its files. See [containerd](../../docs/containerd.md)
     configure: true
     # Configuration file of containerd on each node. Empty: `/etc/containerd/config.toml`

@@ -275,6 +275,7 @@ roleRef:
   name: shoal-hub-namespaces
 subjects: {{- include "shoal.controllerSubject" $ | nindent 0 }}
 {{- else }}
+{{- if dig "clusterWide" true .Values.hub }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -286,6 +287,7 @@ roleRef:
   kind: ClusterRole
   name: shoal-hub-namespaces
 subjects: {{- include "shoal.controllerSubject" . | nindent 0 }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- define "shoal.controllerSubject" -}}
