@@ -150,8 +150,10 @@ mirror:
   reach: {}
 
 peer:
-  # Folder for models on each node. Below `/var/lib`, or next to `peer.containerd.root`, image volumes and images that containerd has pulled take no additional space. If you change it later, the nodes keep the old folder unless you uninstall Shoal first
+  # Folder for models on each node. Image volumes and images that containerd has pulled take no additional space if it is in the same mount as `peer.containerd.root`. If that folder is a mount itself, use one inside it, such as `/var/lib/containerd/shoal`
   dir: /var/lib/shoal
+  # Folders that were `peer.dir` earlier. Peers [take their models and uploads over](../../docs/platforms.md#another-folder-for-models). `helm upgrade` finds them by itself, but `helm template` and Argo CD do not
+  previousDirs: []
   # Folder of the kubelet on each node, its flag `--root-dir`. Shoal mounts models into Pods below it
   kubeletDir: /var/lib/kubelet
   # How much of the nodes' disks peers leave free, as a share or in bytes. The kubelet evicts Pods when less than 15% is free. This also applies to mirrors that use the disk of a node
