@@ -138,7 +138,11 @@ func RemoveFolder(ctx context.Context, dir string, keepModels bool) (bytes int64
 	if err := awaitUnmounts(ctx, dir); err != nil {
 		return bytes, err
 	}
-	return bytes, removeContents(dir, created)
+	hasImages, err := builtin.HasImages(filepath.Join(dir, RegistryDir))
+	if err != nil {
+		return bytes, err
+	}
+	return bytes, removeContents(dir, created, hasImages)
 }
 
 // readClaim returns how many folders were created for a peer's folder. claimed is false if there is nothing to remove.
@@ -174,12 +178,8 @@ func removeCertificates(dir string) error {
 	return nil
 }
 
-func removeContents(dir string, created int) error {
+func removeContents(dir string, created int, keepRegistry bool) error {
 	if err := csi.CloseView(filepath.Join(dir, MountedDir)); err != nil {
-		return err
-	}
-	keepRegistry, err := builtin.HasImages(filepath.Join(dir, RegistryDir))
-	if err != nil {
 		return err
 	}
 	names := contents

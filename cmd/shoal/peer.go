@@ -23,6 +23,7 @@ type peerFlags struct {
 	daemon.Daemon
 	name, zone, rack string
 	dir, kubeletDir  string
+	previousDirs     []string
 	registryPod      string
 	tracker          string
 	mirrors          []string
@@ -40,6 +41,7 @@ type peerFlags struct {
 	warm             bool // see aliases.go
 
 	settings *nodesettings.Follower // nil without --issuer
+	previous *peer.PreviousFolders
 	running  running
 }
 
@@ -82,6 +84,7 @@ This needs root and CAP_SYS_ADMIN.`,
 	fl.StringVar(&f.zone, "zone", "", "zone of the node: each piece enters a zone once, and the nodes of the zone share it (default: with --issuer, the node's label topology.kubernetes.io/zone)")
 	fl.StringVar(&f.rack, "rack", "", "rack of the node: peers of the same rack are preferred")
 	fl.StringVar(&f.dir, "dir", "", "folder for the peer's data and models (required)")
+	fl.StringArrayVar(&f.previousDirs, "previous-dir", nil, "folder that was --dir earlier: its models are moved, or else removed when no Pod uses them, and the built-in registry keeps its images there (repeatable, the latest first)")
 	fl.StringVar(&f.registryPod, "registry-pod", "", "with --kubelet-dir: the Pod of the built-in registry as NAMESPACE/NAME, which may mount a writable folder below --dir")
 	fl.StringVar(&f.kubeletDir, "kubelet-dir", "", "folder of the kubelet (its flag --root-dir), such as /var/lib/kubelet: let Pods mount models")
 	fl.StringVar(&f.tracker, "tracker", "", "address of the tracker, https://HOST:PORT; not needed with --model")
@@ -153,6 +156,7 @@ func runPeer(ctx context.Context, f *peerFlags) (err error) {
 	group.Go(func() error { return finder.run(ctx, node) })
 	group.Go(func() error { return node.Run(ctx) })
 	group.Go(func() error { return runDriver(ctx) })
+	group.Go(func() error { f.previous.Clear(ctx); return nil })
 	group.Go(func() error { return f.endpoint.run(ctx, &f.Daemon, node.Images()) })
 	return group.Wait()
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -77,6 +78,9 @@ func (f *peerFlags) ready() error {
 func (f *peerFlags) openStore(ctx context.Context) (*store.Store, error) {
 	free, err := f.keepFree.bytesIn(f.dir)
 	if err != nil {
+		return nil, err
+	}
+	if f.previous, err = peer.TakeOverFolders(f.dir, f.previousDirs, f.Log); err != nil {
 		return nil, err
 	}
 	isUrgent := f.isDownloadUrgent
@@ -154,7 +158,7 @@ func (f *peerFlags) newPeer(disk *store.Store, track *client.Client, bt *swarm.C
 
 // problems returns the problems of the node that the peer reports to the tracker.
 func (f *peerFlags) problems() []wire.Problem {
-	all := append(f.endpoint.problems(), f.running.finder.Load().problems()...)
+	all := slices.Concat(f.endpoint.problems(), f.running.finder.Load().problems(), f.previous.Problems())
 	if d := f.running.driver.Load(); d != nil && d.Problem() != "" {
 		all = append(all, wire.Problem{Reason: "DriverMissing", Message: d.Problem()})
 	}
@@ -188,7 +192,7 @@ func (f *peerFlags) newDriver(node *peer.Peer) (run func(context.Context) error,
 	}
 	driver, err := csi.New(csi.Config{
 		KubeletDir: f.kubeletDir, NodeName: f.name, Version: thisRelease().Version, Node: node, Mounts: mounts, Logger: f.Log,
-		Registry: &csi.RegistryFolder{Dir: filepath.Join(f.dir, peer.RegistryDir), Pod: f.registryPod},
+		Registry: &csi.RegistryFolder{Dir: f.previous.RegistryDir(), Pod: f.registryPod},
 		Labels:   &csi.Labels{Folders: []string{filepath.Join(f.dir, "blobs"), filepath.Join(f.dir, "models")}, Foreign: f.adopt},
 	})
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -27,6 +28,7 @@ type peerUninstallFlags struct {
 	daemon.Daemon
 	containerd containerdFiles
 	dir        string
+	previous   []string
 	socket     string
 	keepModels bool
 	wait, json bool
@@ -75,6 +77,7 @@ node is restored.`,
 	f.containerd.register(fl, endpoint.Auto, "")
 	fl.BoolVar(&f.bestEffort, "best-effort", false, "print why a hosts.toml cannot be restored, and succeed all the same")
 	fl.StringVar(&f.dir, "dir", "", "folder of shoal peer to remove")
+	fl.StringArrayVar(&f.previous, "previous-dir", nil, "with --dir: folder that the peer had earlier, to remove in the same way (repeatable)")
 	fl.StringVar(&f.socket, "containerd-socket", "", "socket of containerd: let it remove the snapshots of image volumes")
 	fl.BoolVar(&f.keepModels, "keep-models", false, "keep the models in --dir")
 	fl.BoolVar(&f.wait, "wait", false, "continue to run until SIGTERM when the node is restored")
@@ -86,18 +89,8 @@ node is restored.`,
 // restoreNode removes the peer's folder and restores the hosts.toml files. The folder comes first because removing it
 // waits for the peer to exit, and a running peer would write the hosts.toml files again.
 func (f *peerUninstallFlags) restoreNode(ctx context.Context, out io.Writer) error {
-	var models int64
-	var hasImages bool
-	var errs []error
-	registryDir := filepath.Join(f.dir, peer.RegistryDir)
-	if f.dir != "" {
-		var err error
-		models, err = peer.RemoveFolder(ctx, f.dir, f.keepModels)
-		if err == nil {
-			hasImages, err = builtin.HasImages(registryDir)
-		}
-		errs = append(errs, err)
-	}
+	removed, err := f.removeFolders(ctx)
+	errs := []error{err}
 	if f.socket != "" {
 		errs = append(errs, peer.ReleaseSnapshots(ctx, f.socket))
 	}
@@ -110,12 +103,16 @@ func (f *peerUninstallFlags) restoreNode(ctx context.Context, out io.Writer) err
 		}
 		changed, folders, errs = append(changed, files...), append(folders, hosts.Dir), append(errs, err)
 	}
-	err := errors.Join(errs...)
+	err = errors.Join(errs...)
 	if f.json {
-		result := map[string]any{"restored": append([]string{}, changed...), "modelBytes": models}
-		if hasImages {
-			result["keptImages"] = registryDir
+		var models int64
+		result := map[string]any{"restored": append([]string{}, changed...)}
+		for _, folder := range slices.Backward(removed) { // so that keptImages is the folder that the registry uses
+			if models += folder.models; folder.hasImages {
+				result["keptImages"] = filepath.Join(folder.dir, peer.RegistryDir)
+			}
 		}
+		result["modelBytes"] = models
 		return errors.Join(err, json.NewEncoder(out).Encode(result))
 	}
 	for _, name := range changed {
@@ -124,15 +121,48 @@ func (f *peerUninstallFlags) restoreNode(ctx context.Context, out io.Writer) err
 	if len(changed) == 0 && len(folders) > 0 && err == nil {
 		fmt.Fprintf(out, "Shoal has changed no hosts.toml below %s\n", strings.Join(folders, " and "))
 	}
-	switch size := table.Bytes(models); {
-	case f.dir == "" || err != nil:
-	case f.keepModels:
-		fmt.Fprintf(out, "kept %s of models in %s\n", size, f.dir)
-	case hasImages:
-		fmt.Fprintf(out, "removed %s of models from %s\n", size, f.dir)
-		fmt.Fprintf(out, "kept the images of the built-in registry: to give them up, delete the folder %s\n", registryDir)
-	default:
-		fmt.Fprintf(out, "removed %s with %s of models\n", f.dir, size)
+	if err != nil {
+		return err
 	}
-	return err
+	for _, folder := range removed {
+		folder.print(out, f.keepModels)
+	}
+	return nil
+}
+
+// removedFolder is what was in a folder of the peer.
+type removedFolder struct {
+	dir       string
+	models    int64 // bytes
+	hasImages bool  // of the built-in registry, which stay
+}
+
+// removeFolders removes --dir, and then the previous folders. It stops at an error, because a peer may still run, or a
+// volume of --dir may hide the mount of a previous folder.
+func (f *peerUninstallFlags) removeFolders(ctx context.Context) (removed []removedFolder, err error) {
+	if f.dir == "" {
+		return nil, nil
+	}
+	for _, dir := range append([]string{f.dir}, peer.OtherPeerFolders(f.dir, f.previous)...) {
+		folder := removedFolder{dir: dir}
+		if folder.models, err = peer.RemoveFolder(ctx, dir, f.keepModels); err == nil {
+			folder.hasImages, err = builtin.HasImages(filepath.Join(dir, peer.RegistryDir))
+		}
+		if removed = append(removed, folder); err != nil {
+			break
+		}
+	}
+	return removed, err
+}
+
+func (r removedFolder) print(out io.Writer, keepModels bool) {
+	switch size := table.Bytes(r.models); {
+	case keepModels:
+		fmt.Fprintf(out, "kept %s of models in %s\n", size, r.dir)
+	case r.hasImages:
+		fmt.Fprintf(out, "removed %s of models from %s\n", size, r.dir)
+		fmt.Fprintf(out, "kept the images of the built-in registry: to give them up, delete the folder %s\n", filepath.Join(r.dir, peer.RegistryDir))
+	default:
+		fmt.Fprintf(out, "removed %s with %s of models\n", r.dir, size)
+	}
 }

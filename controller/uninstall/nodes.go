@@ -37,7 +37,7 @@ func (cfg *Config) restoreNodes(ctx context.Context) error {
 		selector: set.Spec.Selector, image: peer.Image, keepModels: cfg.KeepModels,
 		dir: flagValue(peer.Args, "dir"), hosts: flagValue(peer.Args, "containerd-config"),
 		hostRoot: flagValue(peer.Args, "host-root"), toml: flagValue(peer.Args, "containerd-toml"),
-		socket: flagValue(peer.Args, "containerd-socket"),
+		socket: flagValue(peer.Args, "containerd-socket"), previous: flagValues(peer.Args, "previous-dir"),
 	}
 	patch, err := json.Marshal(n.patch())
 	if err != nil {
@@ -63,14 +63,15 @@ func (cfg *Config) restoreNodes(ctx context.Context) error {
 		return err
 	}
 	n.printResult(cfg, states, left)
-	return cfg.reportRegistryFolder(ctx, n.dir)
+	return cfg.reportRegistryFolder(ctx, append([]string{n.dir}, n.previous...))
 }
 
 // nodes is the configuration of the peers, as their DaemonSet has it.
 type nodes struct {
 	selector   *metav1.LabelSelector
 	image      string
-	dir, hosts string // folders on each node; hosts is "" if Shoal has not configured containerd
+	dir, hosts string   // folders on each node; hosts is "" if Shoal has not configured containerd
+	previous   []string // the peers' folders before dir
 	// hostRoot and toml are --host-root and --containerd-toml of the peers, or "".
 	hostRoot, toml string
 	socket         string // of containerd, or ""
@@ -80,6 +81,9 @@ type nodes struct {
 // args returns the arguments of the command that restores a node. root is where the file system of the node is mounted.
 func (n *nodes) args(root string) []string {
 	args := []string{"peer", "uninstall", "--dir=" + root + n.dir}
+	for _, dir := range n.previous {
+		args = append(args, "--previous-dir="+root+dir)
+	}
 	switch {
 	case n.hosts == "":
 	case n.hostRoot == "": // peers of earlier releases
@@ -182,13 +186,16 @@ func (n *nodes) printResult(cfg *Config, states map[string]string, left int) {
 }
 
 // flagValue returns VALUE of the argument --name=VALUE, "" if there is none.
-func flagValue(args []string, name string) string {
+func flagValue(args []string, name string) string { return cmp.Or(flagValues(args, name)...) }
+
+// flagValues returns VALUE of each argument --name=VALUE.
+func flagValues(args []string, name string) (values []string) {
 	for _, a := range args {
 		if value, ok := strings.CutPrefix(a, "--"+name+"="); ok {
-			return value
+			values = append(values, value)
 		}
 	}
-	return ""
+	return values
 }
 
 func isReady(p *corev1.Pod) bool {

@@ -3,6 +3,7 @@ package uninstall
 import (
 	"context"
 	"path"
+	"strings"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -35,8 +36,13 @@ func (cfg *Config) stopRegistry(ctx context.Context) error {
 	return nil
 }
 
-// reportRegistryFolder says where images stay if the built-in registry uses the disk of a node. dir is the peers' folder.
-func (cfg *Config) reportRegistryFolder(ctx context.Context, dir string) error {
+// reportRegistryFolder says where images stay if the built-in registry uses the disk of a node. dirs are the peers'
+// present and previous folders.
+func (cfg *Config) reportRegistryFolder(ctx context.Context, dirs []string) error {
+	var folders []string
+	for _, dir := range dirs {
+		folders = append(folders, path.Join(dir, builtin.Folder))
+	}
 	list, err := cfg.Kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{FieldSelector: "metadata.name=" + builtin.Name})
 	if err != nil {
 		return err
@@ -44,7 +50,7 @@ func (cfg *Config) reportRegistryFolder(ctx context.Context, dir string) error {
 	for i := range list.Items {
 		if node := list.Items[i].Annotations[builtin.NodeAnnotation]; node != "" {
 			cfg.printf("If the built-in registry has images, they stay on the node %s. To give them up, delete the folder %s there.",
-				node, path.Join(dir, builtin.Folder))
+				node, strings.Join(folders, " or "))
 		}
 	}
 	return nil
