@@ -31,11 +31,7 @@ func TestUpgrade(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-full")
 	}
-	old := t.TempDir()
-	outputIn(t, root, "git", "archive", "--output", filepath.Join(old, "source.tar"), lastRelease)
-	outputIn(t, old, "tar", "-xf", "source.tar")
-	outputIn(t, old, "make", "image", "IMAGE_PLATFORMS=linux/amd64")
-
+	old := buildRelease(t, lastRelease)
 	w := newWorld(t)
 	s := newSample(t, 16<<20, nil)
 	c, client := addCluster(t, w, "one", 2)
@@ -51,12 +47,7 @@ func TestUpgrade(t *testing.T) {
 		"cluster": map[string]any{"region": "cn-hangzhou"}, "hub": map[string]any{"reach": s.reach},
 		"mirror": map[string]any{"upstreams": []any{map[string]any{"name": hangzhouHost, "address": s.reach[hangzhouHost], "secret": "pull"}}},
 	})
-	helm := func(version string, args ...string) {
-		t.Helper()
-		i.run(append(append([]string{"helm"}, args...), "--namespace", shoalNS, "--wait", "--timeout=5m")...)
-		i.runs(version)
-	}
-	helm(lastVersion, "install", "shoal", filepath.Join(old, "charts/shoal"), room, "--values", values)
+	i.helm(lastVersion, "install", "shoal", filepath.Join(old, "charts/shoal"), room, "--values", values)
 	i.apply(preloaded("v1"))
 	i.awaitPreloaded("qwen-v1")
 	server := reader("server", c.Nodes[0].Name, claim("qwen-v1"))
@@ -76,7 +67,7 @@ func TestUpgrade(t *testing.T) {
 		tag := fmt.Sprint("v", k+2)
 		transfer := s.startTransfer(i, tag)
 		models[tag] = transfer.model
-		helm(step.version, step.args...)
+		i.helm(step.version, step.args...)
 		transfer.finish()
 
 		if now := i.inodes("qwen-v1"); now != firstFiles {
@@ -105,6 +96,23 @@ func TestUpgrade(t *testing.T) {
 		}
 	}
 	t.Logf("the Pod read the first model %d times without an error", strings.Count(read, "the same\n"))
+}
+
+// buildRelease returns a folder with the source of a release, and its image in bin.
+func buildRelease(t *testing.T, release string) string {
+	t.Helper()
+	dir := t.TempDir()
+	outputIn(t, root, "git", "archive", "--output", filepath.Join(dir, "source.tar"), release)
+	outputIn(t, dir, "tar", "-xf", "source.tar")
+	outputIn(t, dir, "make", "image", "IMAGE_PLATFORMS=linux/amd64")
+	return dir
+}
+
+// helm runs a command of helm, and waits until all Pods of Shoal have a version.
+func (i *installation) helm(version string, args ...string) {
+	i.t.Helper()
+	i.run(append(append([]string{"helm"}, args...), "--namespace", shoalNS, "--wait", "--timeout=5m")...)
+	i.runs(version)
 }
 
 func (i *installation) awaitPreloaded(name string) {

@@ -1,4 +1,7 @@
 # Alibaba Cloud Container Service for Kubernetes. See docs/platforms.md.
 peer:
-  # The data disk of a node pool. Without one, this folder is on the system disk.
-  dir: /var/lib/container/shoal
+  # containerd's folder is a mount of the node pool's data disk. Only a folder inside it can share files with containerd.
+  # Without a data disk, it is on the system disk.
+  dir: /var/lib/containerd/shoal
+  # The folder of Shoal 0.2, where the built-in registry may have its images.
+  previousDirs: [/var/lib/container/shoal]

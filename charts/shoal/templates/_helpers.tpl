@@ -199,12 +199,14 @@ livenessProbe:
 
 {{/*
 The folder of the node that the peer sees: its own, or /var/lib where that contains it, or the folder that has both its own and
-containerd's. Shoal and containerd share files by hard links, and a hard link needs both folders in one mount.
+containerd's, which may be containerd's itself. Shoal and containerd share files by hard links, and a hard link needs both
+folders in one mount.
 */}}
 {{- define "shoal.nodeDir" -}}
 {{- $dir := .Values.peer.dir }}
 {{- if not (include "shoal.usesContainerd" .) }}{{ $dir }}
 {{- else if hasPrefix "/var/lib/" $dir }}/var/lib
+{{- else if hasPrefix (print (include "shoal.containerdRoot" .) "/") $dir }}{{ include "shoal.containerdRoot" . }}
 {{- else if eq (dir $dir) (dir (include "shoal.containerdRoot" .)) }}{{ dir $dir }}
 {{- else }}{{ $dir }}
 {{- end }}

@@ -7,8 +7,12 @@
 {{- end }}
 {{- end }}
 {{- end }}
-{{- if or (not (regexMatch "^(/[A-Za-z0-9_-][A-Za-z0-9._-]*){2,}$" .peer.dir)) (eq .peer.dir "/var/lib") }}
-{{- fail (printf "\n\npeer.dir=%s is not a folder for models: use an absolute path such as /var/lib/shoal or /data/shoal, which Shoal has for itself." .peer.dir) }}
+{{- range $name, $dirs := dict "dir" (list .peer.dir) "previousDirs" .peer.previousDirs }}
+{{- range $dirs }}
+{{- if or (not (regexMatch "^(/[A-Za-z0-9_-][A-Za-z0-9._-]*){2,}$" .)) (eq . "/var/lib") }}
+{{- fail (printf "\n\npeer.%s=%s is not a folder for models: use an absolute path such as /var/lib/shoal or /data/shoal, which Shoal has for itself." $name .) }}
+{{- end }}
+{{- end }}
 {{- end }}
 {{- if not (regexMatch "^([0-9]+[KMGTP]i?)?$" .mirror.storage.size) }}
 {{- fail (printf "\n\nmirror.storage.size=%s is not a size: use a number with a unit, such as 500Gi." .mirror.storage.size) }}

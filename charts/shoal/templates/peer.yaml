@@ -1,5 +1,12 @@
 {{- if .Values.member.enabled }}
 {{- $dir := .Values.peer.dir }}
+{{- $previousDirs := include "shoal.previousDirs" . | fromJsonArray }}
+{{- $previousMounts := dict }}{{/* by the names of their volumes */}}
+{{- range $i, $folder := $previousDirs }}
+{{- if not (hasPrefix (print (include "shoal.nodeDir" $) "/") (print $folder "/")) }}
+{{- $_ := set $previousMounts (print "previous-" $i) $folder }}
+{{- end }}
+{{- end }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -72,6 +79,9 @@ spec:
         - --admin=127.0.0.1:7079
         {{- include "shoal.metricsArgs" (list . "[$(HOST_IP)]") | nindent 8 }}
         - --dir={{ $dir }}
+        {{- range $previousDirs }}
+        - --previous-dir={{ . }}
+        {{- end }}
         - --kubelet-dir={{ .Values.peer.kubeletDir }}
         {{- if include "shoal.hasRegistry" . }}
         - --registry-pod={{ include "shoal.namespace" . }}/shoal-registry-0
@@ -117,6 +127,10 @@ spec:
         {{- include "shoal.extraCAsMount" . | nindent 8 }}
         # Privilege: the folders of the node that it writes to.
         {{- include "shoal.nodeMounts" . | nindent 8 }}
+        {{- range $name, $folder := $previousMounts }}
+        - name: {{ $name }}
+          mountPath: {{ $folder }}
+        {{- end }}
         # Privilege: lets containerd make snapshots for image volumes, and reads them.
         {{- range $name, $folder := include "shoal.snapshotFolders" . | fromJson }}
         - name: {{ $name }}
@@ -139,7 +153,7 @@ spec:
       {{- include "shoal.issuerVolume" . | nindent 6 }}
       {{- include "shoal.extraCAsVolume" . | nindent 6 }}
       {{- include "shoal.nodeVolumes" . | nindent 6 }}
-      {{- range $name, $folder := include "shoal.snapshotFolders" . | fromJson }}
+      {{- range $name, $folder := merge (include "shoal.snapshotFolders" . | fromJson) $previousMounts }}
       - name: {{ $name }}
         hostPath:
           path: {{ $folder }}
