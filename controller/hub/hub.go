@@ -121,7 +121,8 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 		cfg: cfg, client: mgr.GetClient(), apiServer: mgr.GetAPIReader(), events: mgr.GetEventRecorder("shoal-hub"),
 		secrets: &secretReader{Reader: mgr.GetAPIReader()},
 	}
-	h.packer = &packing.Packer{Registries: registries.NewClient(registries.SecretsOf(h.secrets), cfg.Reach), OpenSource: cfg.OpenSource, Log: cfg.Log}
+	readSecret := withSecretAdvice(registries.SecretsOf(h.secrets))
+	h.packer = &packing.Packer{Registries: registries.NewClient(readSecret, cfg.Reach), OpenSource: cfg.OpenSource, Log: cfg.Log}
 	h.packer.Registries.Roles = cfg.Roles
 	if cfg.BuiltIn != nil {
 		h.packer.Registries.BuiltIn, h.builtIn.cfg, h.builtIn.changed = cfg.BuiltIn.Client, cfg.BuiltIn, h.requeueBuiltInUsers

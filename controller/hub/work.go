@@ -60,7 +60,8 @@ func (todo actions) wantsCopyOperation(name string, locations []registries.Locat
 func (h *reconciler) startPacking(md *v1alpha1.ModelDistribution, o observed, to int) {
 	h.packs.ensureStarted(operationKey{md.UID, packOperation}, packInput(&md.Spec)+string(o.packed), h.rereadSecretsOnError(md.Namespace, func(ctx context.Context, report func(packing.Progress)) (any, error) {
 		if h.jobs != nil && !o.builtIn.isSource { // a Job may read only the repository that it writes
-			return h.jobs.Pack(ctx, md, to, report)
+			result, err := h.jobs.Pack(ctx, md, to, report)
+			return result, withJobAdvice(md.Namespace, err)
 		}
 		task := packing.NewTask(md, o.locations[to])
 		task.StateDir = h.stateDir(md)

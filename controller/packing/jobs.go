@@ -218,13 +218,19 @@ func (j *Jobs) DeleteJob(ctx context.Context, md *v1alpha1.ModelDistribution, ke
 
 // DeleteAll deletes everything that was created for the packing of md.
 func (j *Jobs) DeleteAll(ctx context.Context, md *v1alpha1.ModelDistribution) error {
-	// The Job is last: as long as it exists, DeleteJob tries again.
-	for _, object := range []client.Object{j.stateConfigMap(md), newServiceAccount(md)} {
-		if err := j.client.Delete(ctx, object); client.IgnoreNotFound(err) != nil {
-			return err
-		}
+	if err := j.client.Delete(ctx, j.stateConfigMap(md)); client.IgnoreNotFound(err) != nil {
+		return err
 	}
-	return j.deleteJob(ctx, md)
+	err := client.IgnoreNotFound(j.client.Delete(ctx, newServiceAccount(md)))
+	if err == nil {
+		err = j.deleteJob(ctx, md) // it is last: as long as it exists, DeleteJob tries again
+	}
+	// A namespace in which the hub has no rights must not hold up the deletion of md. md owns both objects, so
+	// Kubernetes deletes them with it.
+	if apierrors.IsForbidden(err) {
+		return nil
+	}
+	return err
 }
 
 func (j *Jobs) deleteJob(ctx context.Context, md *v1alpha1.ModelDistribution) error {
