@@ -29,7 +29,8 @@ func doctorCommand() *cobra.Command {
 		Use:   "doctor",
 		Short: "Check a cluster before or after the installation, and name the fixes",
 		Long: `Check a cluster, and name the fix for each problem: Shoal's Pods and versions, certificates, containerd's configuration, the
-ports between nodes, disks, registries, and the kinds of volume and steering.
+ports between nodes, disks, registries, and the kinds of volume and steering. It also names the wide rights that nothing
+uses, with the Helm values that drop them. That is advice, and does not change the exit code.
 
 After the installation, the command reads what the nodes report, on a hub also those of its members. It changes nothing.
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/version"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/imagevolumes"
@@ -21,10 +21,12 @@ import (
 const enforceLabel = "pod-security.kubernetes.io/enforce"
 
 // peerNodes returns the nodes that would run a peer, as the chart chooses them.
-func peerNodes(nodes []corev1.Node, selector map[string]string) []corev1.Node {
+func peerNodes(nodes []corev1.Node, v *Values) []corev1.Node {
+	chosen := nodeaffinity.NewRequiredNodeAffinity(v.Peer.NodeSelector, v.Peer.Affinity)
 	return slices.DeleteFunc(slices.Clone(nodes), func(n corev1.Node) bool {
 		isVirtual := n.Labels["type"] == "virtual-kubelet" || n.Labels["eks.amazonaws.com/compute-type"] == "fargate"
-		return n.Labels[corev1.LabelOSStable] != "linux" || isVirtual || !labels.SelectorFromSet(selector).Matches(labels.Set(n.Labels))
+		matches, _ := chosen.Match(&n) // an invalid term matches no node
+		return n.Labels[corev1.LabelOSStable] != "linux" || isVirtual || !matches
 	})
 }
 
@@ -35,9 +37,9 @@ func judgeCluster(r *Report, cfg *Config, f *facts) {
 	if r.skips(f.nodes.err, checkCluster) {
 		return
 	}
-	if !f.isInstalled() && f.hasPeers(cfg) && len(peerNodes(f.nodes.value, cfg.Values.Peer.NodeSelector)) == 0 {
+	if !f.isInstalled() && f.hasPeers(cfg) && len(peerNodes(f.nodes.value, &cfg.Values)) == 0 {
 		r.add(checkCluster, Error, "no node could run a peer",
-			"add a Linux node that is not virtual, or correct the Helm value peer.nodeSelector")
+			"add a Linux node that is not virtual, or correct the Helm values peer.nodeSelector and peer.affinity")
 	}
 	says := "Kubernetes " + f.kubernetes + " with " + table.Count(len(f.nodes.value), "node", "nodes")
 	if !f.isInstalled() {
@@ -136,8 +138,11 @@ func judgeVolumes(r *Report, cfg *Config, f *facts) {
 	}
 	if !r.skips(f.imageVolumes.err, CheckVolumes) {
 		able := slices.DeleteFunc(slices.Clone(f.nodes.value), func(n corev1.Node) bool { return !imagevolumes.OnNode(&n) })
-		judgeKind(v1alpha1.VolumeImage, imagevolumes.WhyNot(f.imageVolumes.value, f.nodes.value),
-			fmt.Sprintf("supported on %d of %s", len(able), table.Count(len(f.nodes.value), "node", "nodes")))
+		yes := fmt.Sprintf("supported on %d of %s", len(able), table.Count(len(f.nodes.value), "node", "nodes"))
+		if f.servesOnlyClaims(cfg) {
+			yes += ", but with peer.containerd.enabled=false, each kubelet pulls the image from your registry itself"
+		}
+		judgeKind(v1alpha1.VolumeImage, imagevolumes.WhyNot(f.imageVolumes.value, f.nodes.value), yes)
 	}
 	judgeKind(v1alpha1.VolumeFluid, noFluid, "supported")
 }
@@ -160,12 +165,12 @@ func judgeSteering(r *Report, cfg *Config, f *facts) {
 	const prefer = "new Pods prefer the nodes that have their model, by "
 	const missing = " is missing, so new Pods do not prefer the nodes that have their model"
 	switch hasWebhook := f.controllerFlag("webhook") != ""; {
+	case !f.isInstalled() && !cfg.Values.Steering.Enabled, f.isInstalled() && f.controllerFlag("steer-pods") == "":
+		r.fine(checkSteering, "turned off by the Helm value steering.enabled")
 	case !f.isInstalled() && f.kinds.value["mutatingadmissionpolicies"]:
 		r.fine(checkSteering, "supported by admission policies")
 	case !f.isInstalled():
 		r.fine(checkSteering, "supported by a webhook: the API server has to reach port 10250 of Pods")
-	case f.controllerFlag("steer-pods") == "":
-		r.fine(checkSteering, "turned off by the Helm value steering.enabled")
 	case hasWebhook && !f.objects.value[webhookPath]:
 		r.add(checkSteering, Warning, "the MutatingWebhookConfiguration shoal-steering"+missing, helmAgain)
 	case hasWebhook:

@@ -54,6 +54,7 @@ const (
 	CheckVolumes      = "volumes"
 	checkSteering     = "steering"
 	checkModels       = "models"
+	checkRights       = "rights"
 )
 
 // Level says how bad a Finding is.
@@ -72,7 +73,7 @@ type Finding struct {
 	Check string `json:"check"`
 	Level Level  `json:"level"`
 	Says  string `json:"says"`
-	// Do is the fix, unless Says names it.
+	// Do is the fix, unless Says names it. With the level OK, it is optional.
 	Do string `json:"do,omitempty"`
 }
 
@@ -101,6 +102,7 @@ func judge(cfg *Config, f *facts) Report {
 	if r.Installed {
 		checks = []func(*Report, *Config, *facts){
 			judgeCluster, judgeComponents, judgeVersions, judgeAuthorities, judgeReports, judgeDisks, judgeModels,
+			judgeMisses, judgeRights,
 		}
 	}
 	for _, check := range append(checks, judgeVolumes, judgeSteering) {
@@ -108,7 +110,7 @@ func judge(cfg *Config, f *facts) Report {
 	}
 	order := []string{
 		checkCluster, checkComponents, checkVersions, checkCertificates, CheckContainerd, checkPorts, CheckDisks,
-		checkRegistries, CheckVolumes, checkSteering, checkModels,
+		checkRegistries, CheckVolumes, checkSteering, checkModels, checkRights,
 	}
 	slices.SortStableFunc(r.Findings, func(a, b Finding) int {
 		return cmp.Compare(slices.Index(order, a.Check), slices.Index(order, b.Check))
@@ -176,7 +178,9 @@ func (r Report) Print(out io.Writer, asJSON bool) error {
 	var text strings.Builder
 	for _, f := range r.Findings {
 		fmt.Fprintf(&text, "%-8s %-13s %s\n", f.Level, f.Check, f.Says)
-		if f.Do != "" {
+		if f.Do != "" && f.Level == OK {
+			fmt.Fprintf(&text, "%22s Optional: %s\n", "", f.Do)
+		} else if f.Do != "" {
 			fmt.Fprintf(&text, "%22s To do: %s\n", "", f.Do)
 		}
 	}

@@ -141,7 +141,7 @@ func TestChooseNodes(t *testing.T) {
 	nodes := []corev1.Node{linuxNode("a1", "a"), linuxNode("a2", "a"), linuxNode("a3", "a"), linuxNode("down", "b"), linuxNode("b1", "b"), linuxNode("windows", "c")}
 	nodes[3].Status.Conditions[0].Status, nodes[5].Labels[corev1.LabelOSStable] = corev1.ConditionUnknown, "windows"
 	var names []string
-	for _, n := range chooseNodes(peerNodes(nodes, nil), 3) {
+	for _, n := range chooseNodes(peerNodes(nodes, &Values{}), 3) {
 		names = append(names, n.Name)
 	}
 	if want := []string{"a1", "b1", "a2"}; !slices.Equal(names, want) {

@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/wait"
 
+	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeview"
 	"github.com/shoal-project/shoal/internal/imagevolumes"
@@ -45,7 +46,14 @@ type facts struct {
 	authorities   fact[[]byte]          // of the ConfigMap shoal-ca; nil if there is none
 	objects       fact[map[string]bool] // which of the chart's objects exist, by their paths
 	distributions fact[[]*v1alpha1.ModelDistribution]
+	onlyNamespace string // of distributions; "" if they are of all namespaces
+	replicas      fact[[]shoalv1alpha1.ModelReplica]
 	fleet         fact[nodeview.Fleet]
+
+	// For the check of rights.
+	grants          fact[hubGrants]
+	upstreams       fact[[]string]
+	hasRequiredPods fact[bool]
 }
 
 // partOfShoal selects the objects of the chart.
@@ -125,8 +133,12 @@ func (f *facts) gatherInstalled(ctx context.Context, cfg *Config) {
 		}
 	}
 	if f.controllerFlag("hub") != "false" {
-		f.distributions.value, _, f.distributions.err = cfg.Distributions.Visible(ctx)
+		f.distributions.value, f.onlyNamespace, f.distributions.err = cfg.Distributions.Visible(ctx)
 	}
+	if f.hasPeers(cfg) {
+		f.replicas = known(listReplicas(ctx, cfg))
+	}
+	f.gatherRights(ctx, cfg)
 }
 
 func dryRun() metav1.CreateOptions { return metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}} }

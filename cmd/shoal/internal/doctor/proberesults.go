@@ -16,18 +16,25 @@ func judgeProbes(r *Report, cfg *Config, f *facts) {
 		return
 	}
 	var results []probe
-	failures := groups{}
+	failures, noPods, noModels := groups{}, groups{}, groups{}
 	for _, p := range f.probes.value {
-		if p.failure == "" {
+		switch {
+		case p.failure == "":
 			results = append(results, p)
-		} else {
+		case strings.Contains(p.failure, `volume "`+podsVolume+`"`):
+			noPods.add(p.failure, p.node.Name)
+		case strings.Contains(p.failure, `volume "`+modelsVolume+`"`):
+			noModels.add(p.failure, p.node.Name)
+		default:
 			failures.add("a Pod with Shoal's image does not work: "+p.failure, p.node.Name)
 		}
 	}
+	r.addEach(CheckVolumes, Error, noPods, "set the Helm value peer.kubeletDir to the kubelet's --root-dir")
+	r.addEach(CheckDisks, Error, noModels, "correct the Helm value peer.dir")
 	r.addEach(checkComponents, Error, failures,
 		"if the node cannot pull the image, correct the Helm values under image, or import it on the node")
 	err := f.probes.err
-	if err == nil && len(failures) > 0 {
+	if err == nil && len(f.probes.value) > 0 {
 		err = errors.New("no probe has run")
 	} else if err == nil {
 		err = errors.New("add --probe, which starts a Pod on the nodes")
@@ -51,7 +58,7 @@ func judgeProbedFiles(r *Report, cfg *Config, probes []probe) {
 		}
 		// Without containerd, the problem has a message.
 		other, _ := wire.Problem{Reason: "ContainerdConfig"}.On(p.node.Status.NodeInfo.ContainerRuntimeVersion)
-		if other.Message != "" && cfg.Values.Peer.Containerd.Configure {
+		if other.Message != "" && cfg.Values.configuresContainerd() {
 			problems[CheckContainerd].add(other.Message, p.node.Name)
 		}
 		if p.result.Files[CheckDisks] == "" {
@@ -61,7 +68,7 @@ func judgeProbedFiles(r *Report, cfg *Config, probes []probe) {
 	r.addEach(CheckContainerd, Warning, problems[CheckContainerd], "")
 	r.addEach(CheckDisks, Error, problems[CheckDisks], "")
 	r.addEach(CheckVolumes, Error, problems[CheckVolumes], "")
-	if cfg.Values.Peer.Containerd.Configure {
+	if cfg.Values.configuresContainerd() {
 		r.fine(CheckContainerd, "it will pull through Shoal on "+table.Count(len(probes), "probed node", "probed nodes"))
 	} else {
 		r.fine(CheckContainerd, "Shoal will not configure it")

@@ -75,17 +75,39 @@ func nodeIP(n *corev1.Node) string {
 	return ""
 }
 
-// probePod returns the Pod for a node. It can read the node's files, and uses its network.
+// The volumes of a probe for peers that serve only claims.
+const modelsVolume, podsVolume = "models", "pods"
+
+// probeMounts returns what a probe can read of its node, and the folder in which it finds that. Links in containerd's
+// configuration can lead anywhere, so it gets all files. If peers do without containerd, it gets two of their folders.
+func probeMounts(v *Values) (root string, volumes []corev1.Volume, mounts []corev1.VolumeMount) {
+	mount := func(name, folder, at string, kind corev1.HostPathType) {
+		source := corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: folder, Type: &kind}}
+		volumes = append(volumes, corev1.Volume{Name: name, VolumeSource: source})
+		mounts = append(mounts, corev1.VolumeMount{Name: name, MountPath: at, ReadOnly: true})
+	}
+	if v.Peer.Containerd.Enabled {
+		mount("host", "/", "/host", corev1.HostPathDirectory)
+		return "/host", volumes, mounts
+	}
+	pods := path.Join(v.Peer.KubeletDir, "pods")
+	mount(modelsVolume, v.Peer.Dir, v.Peer.Dir, corev1.HostPathDirectoryOrCreate)
+	mount(podsVolume, pods, pods, corev1.HostPathDirectory)
+	return "/", volumes, mounts
+}
+
+// probePod returns the Pod for a node. It can read files of the node, and uses its network.
 func probePod(cfg *Config, node *corev1.Node, others []string) *corev1.Pod {
 	v := &cfg.Values
 	shared, loopback := v.ports()
+	root, volumes, mounts := probeMounts(v)
 	args := []string{
-		"peer", "probe", "--root=/host", "--ip=" + nodeIP(node), "--others=" + strings.Join(others, ","),
+		"peer", "probe", "--root=" + root, "--ip=" + nodeIP(node), "--others=" + strings.Join(others, ","),
 		"--ports=" + strings.Join(shared, ","), "--loopback-ports=" + strings.Join(loopback, ","),
 		"--dir=" + v.Peer.Dir, "--keep-free=" + v.Peer.KeepFree, "--pod-dir=" + path.Join(v.Peer.KubeletDir, "pods", "$(POD_UID)"),
 		"--registries=" + strings.Join(cfg.Registries, ","),
 	}
-	if version, ok := strings.CutPrefix(node.Status.NodeInfo.ContainerRuntimeVersion, "containerd://"); ok && v.Peer.Containerd.Configure {
+	if version, ok := strings.CutPrefix(node.Status.NodeInfo.ContainerRuntimeVersion, "containerd://"); ok && v.configuresContainerd() {
 		args = append(args, "--containerd-version="+version, "--containerd-config="+cmp.Or(v.Peer.Containerd.ConfigPath, "auto"))
 		if file := v.Peer.Containerd.ConfigFile; file != "" {
 			args = append(args, "--containerd-toml="+file)
@@ -95,11 +117,11 @@ func probePod(cfg *Config, node *corev1.Node, others []string) *corev1.Pod {
 		NodeName: node.Name, HostNetwork: true, RestartPolicy: corev1.RestartPolicyNever, AutomountServiceAccountToken: new(false),
 		ActiveDeadlineSeconds: new(int64(probeLife.Seconds())), TerminationGracePeriodSeconds: new(int64(1)),
 		Tolerations: []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
-		Volumes:     []corev1.Volume{{Name: "host", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/"}}}},
+		Volumes:     volumes,
 		Containers: []corev1.Container{{
 			Name: "probe", Image: v.image(), ImagePullPolicy: v.Image.PullPolicy, Args: args,
 			TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
-			VolumeMounts:             []corev1.VolumeMount{{Name: "host", MountPath: "/host", ReadOnly: true}},
+			VolumeMounts:             mounts,
 			// A Pod that names its node is rejected if the node lacks room for its requests.
 			Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{
 				corev1.ResourceCPU: resource.MustParse("0"), corev1.ResourceMemory: resource.MustParse("0"),
@@ -124,7 +146,7 @@ func probePod(cfg *Config, node *corev1.Node, others []string) *corev1.Pod {
 
 // runProbes starts Pods on some of the nodes, returns their results, and deletes them.
 func runProbes(ctx context.Context, cfg *Config, all []corev1.Node) (probes []probe, err error) {
-	nodes := chooseNodes(peerNodes(all, cfg.Values.Peer.NodeSelector), cfg.ProbeNodes)
+	nodes := chooseNodes(peerNodes(all, &cfg.Values), cfg.ProbeNodes)
 	if len(nodes) == 0 || !cfg.Values.Member.Enabled {
 		return nil, errors.New("no node that is ready would run a peer")
 	}
@@ -152,7 +174,7 @@ func runProbes(ctx context.Context, cfg *Config, all []corev1.Node) (probes []pr
 		}
 		probes = append(probes, probe{node: node, pod: pod.Name})
 	}
-	if err := awaitStart(ctx, pods, run, probes); err != nil {
+	if err := awaitStart(ctx, cfg, namespace, run, probes); err != nil {
 		return nil, err
 	}
 	awaitResults(ctx, pods, probes)
@@ -169,12 +191,14 @@ func createPod(ctx context.Context, pods typedcorev1.PodInterface, pod *corev1.P
 }
 
 // awaitStart waits until each Pod runs or has failed, and notes the failures.
-func awaitStart(ctx context.Context, pods typedcorev1.PodInterface, run string, probes []probe) error {
+func awaitStart(ctx context.Context, cfg *Config, namespace, run string, probes []probe) error {
+	pods := cfg.Kube.CoreV1().Pods(namespace)
 	err := wait.PollUntilContextTimeout(ctx, 500*time.Millisecond, startTime, true, func(context.Context) (done bool, err error) {
 		list, err := pods.List(ctx, metav1.ListOptions{LabelSelector: probeLabel + "=" + run})
 		if err != nil {
 			return false, err
 		}
+		unmounted := failedMounts(ctx, cfg, namespace)
 		done = true
 		for i := range probes {
 			at := slices.IndexFunc(list.Items, func(p corev1.Pod) bool { return p.Name == probes[i].pod })
@@ -186,6 +210,9 @@ func awaitStart(ctx context.Context, pods typedcorev1.PodInterface, run string, 
 				probes[i].failure = ""
 			}
 			isStuck := strings.HasPrefix(probes[i].failure, "Err") || strings.Contains(probes[i].failure, "BackOff")
+			if why := unmounted[p.Name]; why != "" && p.Status.Phase == corev1.PodPending {
+				probes[i].failure, isStuck = why, true
+			}
 			done = done && (p.Status.Phase != corev1.PodPending || isStuck)
 		}
 		return done, nil
@@ -194,6 +221,19 @@ func awaitStart(ctx context.Context, pods typedcorev1.PodInterface, run string, 
 		return ctx.Err() // after startTime, the failures say what the Pods wait for
 	}
 	return err
+}
+
+// failedMounts returns why Pods cannot mount a folder of their node, by the names of the Pods. Only events say so.
+func failedMounts(ctx context.Context, cfg *Config, namespace string) map[string]string {
+	list, err := cfg.Kube.CoreV1().Events(namespace).List(ctx, metav1.ListOptions{FieldSelector: "reason=FailedMount"})
+	if err != nil {
+		return nil // such a Pod fails after startTime, without its reason
+	}
+	why := map[string]string{}
+	for _, e := range list.Items {
+		why[e.InvolvedObject.Name] = e.Message
+	}
+	return why
 }
 
 // awaitResults reads the logs until each probe has reached the others, or has tried lastRounds more times.

@@ -11,6 +11,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/api/meta"
 
+	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeview"
 	"github.com/shoal-project/shoal/controller/conditions"
@@ -243,6 +244,21 @@ func judgeModels(r *Report, _ *Config, f *facts) {
 	if n := len(f.distributions.value); n > 0 {
 		r.fine(checkModels, table.Count(n, "ModelDistribution needs", "ModelDistributions need")+" no help")
 	}
+}
+
+// judgeMisses names the models whose Pods miss the nodes that have them. On a hub, judgeModels does that for all clusters.
+func judgeMisses(r *Report, _ *Config, f *facts) {
+	if f.controllerFlag("hub") != "false" || r.skips(f.replicas.err, checkSteering) {
+		return
+	}
+	misses := groups{}
+	for _, replica := range f.replicas.value {
+		c := meta.FindStatusCondition(replica.Status.Conditions, shoalv1alpha1.ConditionHealthy)
+		if c != nil && c.Reason == "MissedNodes" {
+			misses.add(c.Message, replica.Name)
+		}
+	}
+	r.addEach(checkSteering, Warning, misses, "")
 }
 
 // levelOfHeld returns how bad it is that d needs help.

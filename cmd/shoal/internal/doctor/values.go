@@ -27,12 +27,17 @@ type Values struct {
 	Member struct {
 		Enabled bool `json:"enabled"`
 	} `json:"member"`
+	Steering struct {
+		Enabled bool `json:"enabled"`
+	} `json:"steering"`
 	Peer struct {
 		Dir          string            `json:"dir"`
 		KubeletDir   string            `json:"kubeletDir"`
 		KeepFree     string            `json:"keepFree"`
 		NodeSelector map[string]string `json:"nodeSelector"`
+		Affinity     *corev1.Affinity  `json:"affinity"`
 		Containerd   struct {
+			Enabled    bool   `json:"enabled"`
 			Configure  bool   `json:"configure"`
 			ConfigFile string `json:"configFile"`
 			ConfigPath string `json:"configPath"`
@@ -87,8 +92,15 @@ func (v *Values) merge(documents []userinput.Document) error {
 		if err != nil {
 			return err
 		}
-		if err := json.Unmarshal(raw, v); err != nil {
+		var alone Values
+		if err := cmp.Or(json.Unmarshal(raw, &alone), json.Unmarshal(raw, v)); err != nil {
 			return fmt.Errorf("line %d: %w", d.Line(), err)
+		}
+		// Helm replaces a list, but encoding/json has merged the terms into the earlier ones.
+		if a := alone.Peer.Affinity; a != nil && a.NodeAffinity != nil {
+			if required := a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution; required != nil {
+				v.Peer.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution = required
+			}
 		}
 	}
 	return nil
@@ -98,13 +110,17 @@ func (v *Values) image() string {
 	return v.Image.Repository + ":" + cmp.Or(v.Image.Tag, charts.Version())
 }
 
+func (v *Values) configuresContainerd() bool {
+	return v.Peer.Containerd.Enabled && v.Peer.Containerd.Configure
+}
+
 // ports returns those that peers open for each other, and those that they open on loopback.
 func (v *Values) ports() (shared, loopback []string) {
 	shared, loopback = []string{"7072/TCP"}, []string{"7079/TCP"}
 	if g := v.Peer.Gossip; g.Enabled {
 		shared = append(shared, fmt.Sprint(g.APIPort, "/TCP"), fmt.Sprint(g.Port, "/TCP"), fmt.Sprint(g.Port, "/UDP"))
 	}
-	if v.Peer.Containerd.Configure {
+	if v.configuresContainerd() {
 		loopback = append(loopback, "7073/TCP")
 	}
 	return shared, loopback

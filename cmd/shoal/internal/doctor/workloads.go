@@ -94,6 +94,14 @@ func (f *facts) hasPeers(cfg *Config) bool {
 	return cfg.Values.Member.Enabled
 }
 
+// servesOnlyClaims reports whether the peers do without containerd, or will.
+func (f *facts) servesOnlyClaims(cfg *Config) bool {
+	if f.isInstalled() {
+		return f.flag(peerName, "containerd-socket") == ""
+	}
+	return !cfg.Values.Peer.Containerd.Enabled
+}
+
 // expectedWorkloads returns those that the controller's flags rely on.
 func (f *facts) expectedWorkloads() []string {
 	names := []string{controllerName}
@@ -194,6 +202,9 @@ func whyNotReady(p *corev1.Pod) string {
 func judgeVersions(r *Report, cfg *Config, f *facts) {
 	images := groups{}
 	for _, p := range f.pods.value {
+		if p.Labels[componentLabel] == "placeholder" { // no rollout replaces it
+			continue
+		}
 		// Other containers are sidecars. Jobs that have ended may be of an earlier release.
 		for _, c := range p.Spec.Containers {
 			if c.Name == p.Labels[componentLabel] && p.Status.Phase != corev1.PodSucceeded && p.Status.Phase != corev1.PodFailed {

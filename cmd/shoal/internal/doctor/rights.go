@@ -1,0 +1,233 @@
+package doctor
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/table"
+	"github.com/shoal-project/shoal/tracker/wire"
+)
+
+// unusedRight says which wide right nothing uses, and how to drop it. It returns "" if the right is used or not granted.
+type unusedRight func(*facts) (says, do string)
+
+// judgeRights names the wide rights that the cluster could do without. The defaults have such rights, so these findings
+// have the level OK.
+func judgeRights(r *Report, cfg *Config, f *facts) {
+	var checks []unusedRight
+	if f.controllerFlag("hub") != "false" && !r.skips(cmp.Or(f.grants.err, f.whyNotAllModels()), checkRights) {
+		checks = append(checks, unusedNamespaces, unusedJobs, unusedACRRole, unusedUploads)
+	}
+	err := cmp.Or(f.replicas.err, f.nodes.err, f.pods.err, f.upstreams.err, f.hasRequiredPods.err)
+	if f.hasPeers(cfg) && !r.skips(err, checkRights) {
+		checks = append(checks, unusedContainerd, unusedControlPlanes, unusedWebhook, unusedPlaceholders, unusedFluid)
+	}
+	before := len(r.Findings)
+	for _, check := range checks {
+		if says, do := check(f); says != "" {
+			r.add(checkRights, OK, says, do)
+		}
+	}
+	if len(r.Findings) == before {
+		r.fine(checkRights, "no wide right was found that nothing uses")
+	}
+}
+
+// whyNotAllModels returns an error unless the facts have the ModelDistributions of all namespaces.
+func (f *facts) whyNotAllModels() error {
+	if f.distributions.err == nil && f.onlyNamespace != "" {
+		return fmt.Errorf("which rights the hub needs depends on the models of all namespaces, not only of %s", f.onlyNamespace)
+	}
+	return f.distributions.err
+}
+
+// namespacesWith returns the sorted namespaces of the ModelDistributions that have a property.
+func (f *facts) namespacesWith(has func(*v1alpha1.ModelDistribution) bool) (namespaces []string) {
+	for _, d := range f.distributions.value {
+		if has(d) {
+			namespaces = append(namespaces, d.Namespace)
+		}
+	}
+	slices.Sort(namespaces)
+	return slices.Compact(namespaces)
+}
+
+func namesSecret(d *v1alpha1.ModelDistribution) bool {
+	return sources.SecretName(&d.Spec.ModelSource) != "" || slices.ContainsFunc(d.Spec.Targets.Registries,
+		func(r v1alpha1.RegistryTarget) bool { return r.Secret != "" || r.PullSecret != "" })
+}
+
+// helmList returns a list as helm's --set takes it.
+func helmList(items []string) string { return "{" + strings.Join(items, ",") + "}" }
+
+func unusedNamespaces(f *facts) (says, do string) {
+	right, needed := "read Secrets", f.namespacesWith(namesSecret)
+	if f.controllerFlag("packer") == "job" {
+		right, needed = "read Secrets and run Jobs", f.namespacesWith(func(*v1alpha1.ModelDistribution) bool { return true })
+	}
+	switch g := f.grants.value; {
+	case g.everywhere && len(needed) == 0:
+		return "the hub may " + right + " in all namespaces, and no model needs that", "set hub.clusterWide=false"
+	case g.everywhere:
+		return "the hub may " + right + " in all namespaces, and models need that only in " + table.Names(needed),
+			"set hub.clusterWide=false and hub.secretNamespaces=" + helmList(needed)
+	}
+	unused := slices.DeleteFunc(slices.Clone(f.grants.value.namespaces), func(n string) bool { return slices.Contains(needed, n) })
+	if len(unused) == 0 {
+		return "", ""
+	}
+	// Without hub.clusterWide=false, a list that has become empty would mean all namespaces.
+	return "the hub may " + right + " in " + table.Names(unused) + ", where no model needs that",
+		"set hub.clusterWide=false, and remove these namespaces from hub.secretNamespaces"
+}
+
+func unusedJobs(f *facts) (says, do string) {
+	readsVolume := func(d *v1alpha1.ModelDistribution) bool { return d.Spec.ModelSource.PVC != nil }
+	if f.controllerFlag("packer") != "job" || len(f.namespacesWith(readsVolume)) > 0 {
+		return "", ""
+	}
+	return "the hub may run Jobs, and no model has a volume as its source",
+		"set hub.packer=inprocess, unless you need the Jobs' nodes or roles"
+}
+
+// unusedACRRole is silent until a model uses the role: outside Alibaba Cloud, the hub has none.
+func unusedACRRole(f *facts) (says, do string) {
+	users := f.namespacesWith(func(d *v1alpha1.ModelDistribution) bool {
+		return slices.ContainsFunc(registries.Locations(&d.Spec), func(l registries.Location) bool {
+			return l.ACRInstance != "" || l.PullACRInstance != ""
+		})
+	})
+	if len(users) == 0 || !slices.Contains(strings.Split(f.controllerFlag("acr-role-namespaces"), ","), "*") {
+		return "", ""
+	}
+	return "all namespaces may use Shoal's roles for ACR, and models need them only in " + table.Names(users),
+		"set hub.roles.acrNamespaces=" + helmList(users)
+}
+
+func unusedUploads(f *facts) (says, do string) {
+	if !f.grants.value.openUploads || len(f.namespacesWith(registries.IsUpload)) > 0 {
+		return "", ""
+	}
+	return "every user may connect to the built-in registry, and no model is an uploaded folder",
+		"set registry.uploadGroups to [], or to the groups that will upload"
+}
+
+// hasReplicaWith reports whether a model has this kind of volume in the cluster.
+func (f *facts) hasReplicaWith(kind v1alpha1.VolumeKind) bool {
+	return slices.ContainsFunc(f.replicas.value, func(r shoalv1alpha1.ModelReplica) bool { return r.Spec.Volume == kind })
+}
+
+func unusedContainerd(f *facts) (says, do string) {
+	if f.flag(peerName, "containerd-socket") == "" || f.hasReplicaWith(v1alpha1.VolumeImage) || f.mayPullThroughShoal() {
+		return "", ""
+	}
+	return "peers have containerd's socket and the nodes' /etc, and no image volume or pull of containerd needs them",
+		"set peer.containerd.enabled=false"
+}
+
+// mayPullThroughShoal reports whether containerd has an image of a registry that the mirrors serve. A node lists its
+// 50 largest images.
+func (f *facts) mayPullThroughShoal() bool {
+	if f.flag(peerName, "containerd-config") == "" {
+		return false
+	}
+	if f.controllerFlag("mirror-pod") == "" || f.flag("shoal-mirror", "upstream") != "" {
+		return true // the mirrors' registries are not known here
+	}
+	hostOf := func(image string) string {
+		host, _, _ := strings.Cut(image, "/")
+		return host
+	}
+	served := slices.Clone(f.upstreams.value)
+	for _, r := range f.replicas.value {
+		served = append(served, hostOf(r.Spec.Reference))
+	}
+	for _, n := range f.nodes.value {
+		for _, image := range n.Status.Images {
+			if slices.ContainsFunc(image.Names, func(name string) bool { return slices.Contains(served, hostOf(name)) }) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// isControlPlane reports whether a node has one of the labels that the chart's platforms/strict.yaml excludes.
+func isControlPlane(n *corev1.Node) bool {
+	return slices.ContainsFunc([]string{"control-plane", "master", "etcd"}, func(role string) bool {
+		_, has := n.Labels["node-role.kubernetes.io/"+role]
+		return has
+	})
+}
+
+// unusedControlPlanes is silent if one of these peers may be needed, because the remedy removes them all.
+func unusedControlPlanes(f *facts) (says, do string) {
+	controlPlanes := map[string]bool{}
+	for i := range f.nodes.value {
+		controlPlanes[f.nodes.value[i].Name] = isControlPlane(&f.nodes.value[i])
+	}
+	var idle []string
+	var hasOtherPeers bool
+	for _, p := range f.pods.value {
+		switch component, node := p.Labels[componentLabel], p.Spec.NodeName; {
+		case component == "registry" && controlPlanes[node]: // its volume may be the peer's folder
+			return "", ""
+		case component != "peer" || node == "":
+		case !controlPlanes[node]:
+			hasOtherPeers = true
+		case !f.reportsNoModel(node):
+			return "", ""
+		default:
+			idle = append(idle, node)
+		}
+	}
+	if len(idle) == 0 || !hasOtherPeers {
+		return "", ""
+	}
+	slices.Sort(idle)
+	return "privileged peers run on control planes that have no model: " + table.Names(idle),
+		"set peer.affinity as the chart's platforms/strict.yaml does"
+}
+
+// reportsNoModel reports whether a node of this cluster says that it neither has nor fetches a model.
+func (f *facts) reportsNoModel(node string) bool {
+	for _, c := range f.fleet.value.Clusters {
+		for _, n := range c.Nodes {
+			if c.Own && n.Name == node {
+				return !n.Silent && strings.Trim(n.Places, string(wire.PlaceNone)) == ""
+			}
+		}
+	}
+	return false
+}
+
+func unusedWebhook(f *facts) (says, do string) {
+	if f.controllerFlag("webhook") == "" || f.controllerFlag("nominate") != "" || !f.kinds.value["mutatingadmissionpolicies"] {
+		return "", ""
+	}
+	return "the controller's webhook may change every new Pod, and admission policies could steer them instead",
+		"run helm upgrade with steering.webhook=false, unless other webhooks add the volumes"
+}
+
+func unusedPlaceholders(f *facts) (says, do string) {
+	if f.controllerFlag("placeholders") == "" || f.hasRequiredPods.value {
+		return "", ""
+	}
+	return "the controller may create placeholder Pods, and no Pod has shoal.dev/schedule=required at present",
+		"set steering.placeholders=false, unless such Pods will need an autoscaler"
+}
+
+func unusedFluid(f *facts) (says, do string) {
+	if f.controllerFlag("fluid-profile") == "" || f.hasReplicaWith(v1alpha1.VolumeFluid) {
+		return "", ""
+	}
+	return "the controller may create objects of Fluid, and no model has volume: Fluid", "set fluid.enabled=false"
+}
