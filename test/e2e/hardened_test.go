@@ -54,7 +54,10 @@ func TestHardened(t *testing.T) {
 	})
 	t.Run("Secrets", func(t *testing.T) { u.in(t).testStrictSecrets(model) })
 
-	t.Logf("$ helm uninstall shoal\n%s", u.run("helm", "uninstall", "shoal", "--namespace", shoalNS, "--wait"))
+	const images = "/var/lib/shoal/built-in-registry"
+	registryNode := u.registryNode()
+	u.expect(u.run("helm", "uninstall", "shoal", "--namespace", shoalNS, "--wait"), "restored: 2", "delete the folder "+images)
+	u.run(registryNode.Inside("rm", "--recursive", images)...)
 	for n, was := range before {
 		u.await(func() error {
 			// A peer cannot remove the folder that it has mounted. This fails unless the folder is empty.

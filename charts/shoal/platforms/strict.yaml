@@ -30,5 +30,5 @@ peer:
         nodeSelectorTerms:
         - matchExpressions:
           - {key: node-role.kubernetes.io/control-plane, operator: DoesNotExist}
-          - {key: node-role.kubernetes.io/master, operator: DoesNotExist}
+          - {key: node-role.kubernetes.io/master, operator: DoesNotExist} # deprecated, so Helm prints a warning
           - {key: node-role.kubernetes.io/etcd, operator: DoesNotExist}

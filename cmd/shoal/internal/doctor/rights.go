@@ -194,7 +194,7 @@ func unusedControlPlanes(f *facts) (says, do string) {
 	}
 	slices.Sort(idle)
 	return "privileged peers run on control planes that have no model: " + table.Names(idle),
-		"set peer.affinity as the chart's platforms/strict.yaml does"
+		"set peer.affinity as the chart's platforms/strict.yaml does; these nodes keep Shoal's files and settings"
 }
 
 // reportsNoModel reports whether a node of this cluster says that it neither has nor fetches a model.
