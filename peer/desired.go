@@ -209,31 +209,3 @@ func (p *Peer) allTasks() []*task {
 	defer p.mu.Unlock()
 	return slices.Collect(maps.Values(p.tasks))
 }
-
-// priorityInterval is how often a task that waits for more important ones checks again.
-const priorityInterval = 200 * time.Millisecond
-
-// awaitPriority waits while a model with a higher priority is being fetched. So a model that a Pod waits for comes
-// before one that is preloaded. A model that does not make progress does not delay others.
-func (p *Peer) awaitPriority(ctx context.Context, t *task) error {
-	for logged := false; p.hasMoreImportant(t); logged = true {
-		if !logged {
-			t.log.Info("the model waits for one with a higher priority")
-		}
-		if !retry.SleepAbout(ctx, priorityInterval) {
-			return ctx.Err()
-		}
-	}
-	return nil
-}
-
-func (p *Peer) hasMoreImportant(t *task) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, other := range p.tasks {
-		if other.model.Priority > t.model.Priority && other.isFetching() {
-			return true
-		}
-	}
-	return false
-}

@@ -118,6 +118,7 @@ func (t *task) fetchLayers(ctx context.Context, img *image) error {
 			spec.Hashes = t.hashesWithoutMirror(ctx, spec)
 			layer, err := t.peer.transfers.Open(ctx, transfer.Request{
 				Spec: spec, Reference: t.model.Reference, Login: t.model.login, Awaited: t.isAwaited,
+				Held: func() bool { return t.peer.isHeld(t) },
 			})
 			if err != nil {
 				return err

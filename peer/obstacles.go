@@ -42,7 +42,7 @@ func (t *task) markIfStuck(m *wire.ModelProgress, err error, awaitsNetwork bool)
 	case m.Error != "": // containerd does not take the image volume
 		sample.Cause = stuck.Because(stuck.Other, m.Error)
 	case m.State != StateReady:
-		sample.Excused = p.cfg.Throttled != nil && p.cfg.Throttled() != "" || p.hasMoreImportant(t)
+		sample.Excused = p.cfg.Throttled != nil && p.cfg.Throttled() != "" || p.isHeld(t)
 	}
 	if !awaitsNetwork || len(p.cfg.Adopt) > 0 {
 		sample.Patience = stuck.AfterSilence + time.Duration(m.Total/slowestDisk)*time.Second

@@ -144,6 +144,7 @@ type Peer struct {
 	ending   map[*task]bool      // tasks that are not wanted any more, and still run
 	resuming bool                // the tasks of the last run are being started
 	damages  []*damageRecord     // the oldest first
+	turns    turns               // see isHeld
 }
 
 // New returns a Peer that does nothing until Run is called. It returns an error if the configuration is incomplete.

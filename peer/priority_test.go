@@ -23,6 +23,7 @@ import (
 func newTasks(models ...wire.DesiredModel) (*Peer, []*task) {
 	p := &Peer{
 		log: discard(), images: new(pullthrough.Server), reportNow: make(chan struct{}, 1), tasks: map[string]*task{}, ending: map[*task]bool{},
+		now: func() time.Time { return time.Time{} }, // no trial of the link begins
 	}
 	var all []*task
 	for _, m := range models {
@@ -33,7 +34,7 @@ func newTasks(models ...wire.DesiredModel) (*Peer, []*task) {
 	return p, all
 }
 
-func TestHasMoreImportant(t *testing.T) {
+func TestIsHeld(t *testing.T) {
 	broken := errors.New("broken")
 	for name, c := range map[string]struct {
 		own, other int // priorities
@@ -53,10 +54,10 @@ func TestHasMoreImportant(t *testing.T) {
 	} {
 		p, all := newTasks(wire.DesiredModel{Name: "own", Priority: c.own}, wire.DesiredModel{Name: "other", Priority: c.other})
 		all[1].setState(c.state, c.err)
-		if got := p.hasMoreImportant(all[0]); got != c.want {
+		if got := p.isHeld(all[0]); got != c.want {
 			t.Errorf("%s: %t", name, got)
 		}
-		if p.hasMoreImportant(all[1]) && c.other > c.own {
+		if p.isHeld(all[1]) && c.other > c.own {
 			t.Errorf("%s: the more important model waits", name)
 		}
 	}
@@ -187,6 +188,71 @@ func TestPreloadWaits(t *testing.T) {
 	n.reach("preload", StateReady)
 	n.checkTree("wanted", peertest.ModelFiles(2))
 	n.checkTree("preload", peertest.ModelFiles(1))
+}
+
+// TestSlowModelLeavesRoom: a preload is fetched while a Pod's model, which has no error, does not use the link.
+func TestSlowModelLeavesRoom(t *testing.T) {
+	r := newRegion(t)
+	r.Push("preload", map[string][]byte{"weights": make([]byte, 1<<20)}) // no layer is also in the other image
+	asked, _ := holdLayers(r, r.Push("slow", peertest.ModelFiles(2)))
+	slow := r.Desired("slow")
+	slow.Priority = awaitedPriority
+	r.DesireModels(slow)
+	n := r.newNode()
+	<-asked
+	r.DesireModels(r.Desired("preload"), slow)
+	n.reach("preload", StateFetching)
+	for range 2 {
+		n.ahead.Add(int64(minHold / 2))
+		n.model("preload") // looks at the clock
+	}
+	n.reach("preload", StateReady)
+	if m := n.model("slow"); m.State != StateFetching || m.Stuck != "" {
+		t.Errorf("the preload has waited until the slow model was %+v", m)
+	}
+}
+
+// TestPodTakesTheLink: layers of a preload that have begun pause when a Pod begins to wait, and go on afterwards.
+func TestPodTakesTheLink(t *testing.T) {
+	r := newRegion(t)
+	files := map[string][]byte{"weights": make([]byte, 1<<20)}
+	preload, wanted := r.Push("preload", files), r.Push("wanted", peertest.ModelFiles(2))
+	asked, release := holdLayers(r, preload, wanted)
+	r.Desire("preload")
+	n := r.newNode()
+	request := <-asked
+	v := csi.Volume{Target: "target", Image: r.Reference("wanted")}
+	if _, err := n.RequestVolume(t.Context(), v); err != nil {
+		t.Fatal(err)
+	}
+	<-request.Done()
+	if m := n.model("preload"); m.Error != "" {
+		t.Errorf("the request has ended with an error: %+v", m)
+	}
+	release()
+	n.mount(v)
+	n.reach("preload", StateReady)
+	n.checkTree("preload", files)
+}
+
+// holdLayers delays the answers for the layers of images until release is called. `asked` gets the first request.
+func holdLayers(r *region, images ...*model.Image) (asked <-chan context.Context, release func()) {
+	gate, first := make(chan struct{}), make(chan context.Context, 1)
+	all := new(model.Image)
+	for _, image := range images {
+		all.Layers = append(all.Layers, image.Layers...)
+	}
+	r.SetFault(blobFault(all, func(req *http.Request) registryserver.Fault {
+		if req.Method != http.MethodGet {
+			return registryserver.Fault{}
+		}
+		select {
+		case first <- req.Context():
+		default:
+		}
+		return registryserver.Fault{Wait: gate}
+	}))
+	return first, func() { close(gate) }
 }
 
 // TestStuckModelDelaysNobody: a less important model is fetched while no byte of a more important one arrives.

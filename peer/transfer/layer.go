@@ -13,6 +13,7 @@ type Layer struct {
 	transfer *transfer
 	repos    Repositories
 	awaited  func() bool // see Request; guarded by Manager.mu
+	held     func() bool // the same
 	before   swarm.Stats // the transfer's stats when this user opened the layer
 }
 

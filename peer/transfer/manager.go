@@ -103,6 +103,9 @@ type Request struct {
 	AnyRoot bool
 	// Awaited reports whether a Pod waits for the layer. It is called without locks. nil means never.
 	Awaited func() bool
+	// Held reports whether the layer should leave the link to others. The transfer pauses while that is true for all of
+	// its users. It is called without locks. nil means never.
+	Held func() bool
 }
 
 // Open starts the transfer of a layer, or joins it if the layer has other users. The caller closes the Layer. Open
@@ -119,7 +122,7 @@ func (m *Manager) Open(ctx context.Context, r Request) (*Layer, error) {
 		return nil, err
 	}
 	m.mu.Lock()
-	layer.awaited = r.Awaited
+	layer.awaited, layer.held = r.Awaited, r.Held
 	m.mu.Unlock()
 	return layer, nil
 }

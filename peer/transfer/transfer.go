@@ -57,7 +57,7 @@ func (t *transfer) run(ctx context.Context) {
 	}
 	err := t.adoptFiles(ctx)
 	for err == nil && ctx.Err() == nil {
-		err = fetch(ctx) // nil means that pieces have to be fetched again
+		err = t.fetchInTurn(ctx, fetch) // nil means that pieces have to be fetched again
 	}
 	if err != nil && ctx.Err() == nil {
 		t.fail(err)
