@@ -80,6 +80,7 @@ func (p *Peer) report(models []wire.ModelProgress) wire.Progress {
 		out.Problems = p.cfg.Problems()
 	}
 	out.Problems = slices.Concat(out.Problems, p.podProblems())
+	out.Waits = p.podWaits()
 	if p.cfg.Throttled != nil {
 		out.Throttled = p.cfg.Throttled()
 	}

@@ -43,6 +43,7 @@ type volume struct {
 	requested time.Time // when the first call began
 	waiting   int       // calls that wait for the model
 	lastCall  time.Time // when the last call ended
+	notice    notice    // see podWaits
 }
 
 func (v *volume) demand() demand {
@@ -230,6 +231,10 @@ func (p *Peer) VolumeProgress(target string) csi.Progress {
 	if t == nil {
 		return csi.Progress{}
 	}
+	return t.progressForPods()
+}
+
+func (t *task) progressForPods() csi.Progress {
 	now, trouble := t.progress()
 	out := csi.Progress{Bytes: now.Bytes, Total: now.Total}
 	if trouble != nil {

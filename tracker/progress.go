@@ -93,6 +93,7 @@ func (r *report) follow(previous *report) (changed bool) {
 		r.rates[m.Name] = known.update(m, r.at)
 	}
 	return previous == nil || previous.isSilent(r.at) || r.Throttled != previous.Throttled ||
+		!slices.Equal(r.Waits, previous.Waits) ||
 		!slices.Equal(r.Models, previous.Models) || !slices.Equal(r.Unused, previous.Unused) || !slices.Equal(r.Problems, previous.Problems)
 }
 
@@ -180,7 +181,7 @@ func (p *progressReports) visibleTo(who caller, now time.Time) []wire.Progress {
 		}
 		if !who.seesAllClusters() {
 			if wire.IsMirror(r.Node) {
-				r.Models, r.Problems = modelsOfCluster(r.Models, who.id.Cluster), nil
+				r.Models, r.Problems, r.Waits = modelsOfCluster(r.Models, who.id.Cluster), nil, nil
 				if len(r.Models) == 0 {
 					continue
 				}
@@ -250,6 +251,13 @@ func limitTexts(p *wire.Progress) {
 	}
 	p.Throttled = p.Throttled[:min(len(p.Throttled), maxNote)]
 	p.Version = p.Version[:min(len(p.Version), maxLabel)]
+	p.Waits = p.Waits[:min(len(p.Waits), wire.MaxWaits)]
+	for i := range p.Waits {
+		w := &p.Waits[i]
+		w.Model = w.Model[:min(len(w.Model), maxError)]
+		w.Pod = w.Pod[:min(len(w.Pod), maxError)]
+		w.Message = w.Message[:min(len(w.Message), maxError)]
+	}
 	p.Problems = p.Problems[:min(len(p.Problems), maxProblems)]
 	for i := range p.Problems {
 		problem := &p.Problems[i]

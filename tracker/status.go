@@ -161,14 +161,16 @@ func (c *clusterStatus) update(set *desiredSet, reports []*report, mirrorsDue, n
 	}
 	nodes := map[string]*item[wire.NodeProblems]{}
 	for _, r := range reports {
-		previous, problems := c.nodes[r.Node], r.Problems
+		previous, problems, waits := c.nodes[r.Node], r.Problems, r.Waits
 		if r.isSilent(now) { // its Pods may be gone
 			problems = slices.DeleteFunc(slices.Clone(problems), func(p wire.Problem) bool { return p.Model+p.Pods != "" })
+			waits = nil
 		}
-		if wire.IsMirror(r.Node) || previous == nil && len(problems) == 0 {
+		if wire.IsMirror(r.Node) || previous == nil && len(problems)+len(waits) == 0 {
 			continue
 		}
-		nodes[r.Node] = updateItem(previous, wire.NodeProblems{Node: r.Node, Problems: problems}, &c.revision)
+		node := wire.NodeProblems{Node: r.Node, Problems: problems, Waits: waits}
+		nodes[r.Node] = updateItem(previous, node, &c.revision)
 	}
 	c.models, c.nodes = models, nodes
 }

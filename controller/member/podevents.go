@@ -16,12 +16,13 @@ import (
 // maxPodEvents is how many Pods one reconciliation tells. Each needs a request to the API server.
 const maxPodEvents = 20
 
-// podEvents tells running Pods that files of their model were damaged. Pods that wait get their Events from the kubelet.
+// podEvents tells running Pods that files of their model were damaged, and starting Pods what they wait for.
 type podEvents struct {
 	events   events.EventRecorder
 	pods     client.Reader
 	log      *slog.Logger
 	recorded map[podEvent]bool
+	told     map[waitEvent]bool // see recordWaiting
 }
 
 type podEvent struct{ pod, node, message string }

@@ -67,6 +67,7 @@ func (m *reconciler) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 	obstacles, isEarly := findObstacles(objects, states, &region, time.Now())
 	m.obstacles.set(obstacles)
 	poll = m.podEvents.record(ctx, obstacles) || poll || isEarly
+	poll = m.podEvents.recordWaiting(objects, obstacles, region.waits) || poll
 	for _, s := range states {
 		s.stuck = obstacles[s.replica.Name]
 		failed = errors.Join(failed, m.reconcileReplica(ctx, s, objects, users))

@@ -29,6 +29,8 @@ type regionState struct {
 	models map[string]wire.ModelStatus
 	// problems are the problems of nodes.
 	problems map[string][]wire.Problem
+	// waits are the downloads for which Pods wait, by node. Peers and trackers of earlier releases send none.
+	waits map[string][]wire.Wait
 	// delivery is the state of mirrors and peers. It is nil if the tracker is of an earlier release.
 	delivery *wire.RegionStatus
 	// staleLabels are the nodes that attract Pods which require a model, and lack it.
@@ -70,7 +72,10 @@ type regionWatcher struct {
 
 func newRegionWatcher(client *tracker.Client, log *slog.Logger) *regionWatcher {
 	w := &regionWatcher{tracker: client, log: log, changes: make(chan event.GenericEvent, 1), sentDesiredSet: make(chan struct{}, 1)}
-	w.current = regionState{err: errors.New("it has not answered yet"), models: map[string]wire.ModelStatus{}, problems: map[string][]wire.Problem{}}
+	w.current = regionState{
+		err: errors.New("it has not answered yet"), models: map[string]wire.ModelStatus{},
+		problems: map[string][]wire.Problem{}, waits: map[string][]wire.Wait{},
+	}
 	return w
 }
 
@@ -79,7 +84,7 @@ func (w *regionWatcher) state() regionState {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	s := w.current
-	s.models, s.problems = maps.Clone(s.models), maps.Clone(s.problems)
+	s.models, s.problems, s.waits = maps.Clone(s.models), maps.Clone(s.problems), maps.Clone(s.waits)
 	return s
 }
 
@@ -238,6 +243,7 @@ func (w *regionWatcher) recordReply(reply wire.StatusReply) bool {
 	if w.epoch != reply.Epoch { // the reply begins with revision 0, and leaves out nodes without problems
 		w.epoch, changed = reply.Epoch, true
 		clear(w.current.problems)
+		clear(w.current.waits)
 	}
 	for _, m := range reply.Models {
 		w.current.models[m.Name] = m
@@ -247,6 +253,11 @@ func (w *regionWatcher) recordReply(reply wire.StatusReply) bool {
 			w.current.problems[n.Node] = n.Problems
 		} else {
 			delete(w.current.problems, n.Node)
+		}
+		if len(n.Waits) > 0 {
+			w.current.waits[n.Node] = n.Waits
+		} else {
+			delete(w.current.waits, n.Node)
 		}
 	}
 	return changed
@@ -282,10 +293,12 @@ func (w *regionWatcher) forgetRemoved(revision int64) int64 {
 		return revision
 	}
 	w.removed = false
-	before := len(w.current.models) + len(w.current.problems)
+	count := func() int { return len(w.current.models) + len(w.current.problems) + len(w.current.waits) }
+	before := count()
 	maps.DeleteFunc(w.current.models, func(name string, _ wire.ModelStatus) bool { return !w.expectedModels[name] })
 	maps.DeleteFunc(w.current.problems, func(name string, _ []wire.Problem) bool { return !w.expectedNodes[name] })
-	if len(w.current.models)+len(w.current.problems) == before {
+	maps.DeleteFunc(w.current.waits, func(name string, _ []wire.Wait) bool { return !w.expectedNodes[name] })
+	if count() == before {
 		return revision
 	}
 	return 0

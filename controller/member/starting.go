@@ -142,21 +142,28 @@ func (o *clusterObjects) modelOf(namespace string, v corev1.Volume) (name string
 
 // startProblem returns why a Pod does not get a volume, or no reason.
 func startProblem(p *corev1.Pod, v corev1.Volume, lacksPeer bool) (reason, what string) {
-	// The kubelet mounts all volumes before it creates the sandbox or pulls an image.
-	mounted := slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReadyToStartContainers && c.Status == corev1.ConditionTrue
-	})
 	for _, c := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {
 		waiting := c.State.Waiting
 		if waiting != nil && v.Image != nil && strings.Contains(waiting.Message, v.Image.Reference) {
 			return stuck.PullFailed, "its image volume cannot be pulled, and its events say why"
 		}
-		mounted = mounted || waiting == nil || waiting.Reason != "ContainerCreating" && waiting.Reason != "PodInitializing"
 	}
-	if v.Image == nil && lacksPeer && !mounted {
+	if v.Image == nil && lacksPeer && !hasMounts(p) {
 		return stuck.NoPeer, "no peer on its node is ready to mount the model"
 	}
 	return "", ""
+}
+
+// hasMounts reports whether a Pod has its volumes. The kubelet mounts them before it creates the sandbox or pulls an image.
+func hasMounts(p *corev1.Pod) bool {
+	mounted := slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReadyToStartContainers && c.Status == corev1.ConditionTrue
+	})
+	for _, c := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {
+		waiting := c.State.Waiting
+		mounted = mounted || waiting == nil || waiting.Reason != "ContainerCreating" && waiting.Reason != "PodInitializing"
+	}
+	return mounted
 }
 
 func scheduledAt(p *corev1.Pod) time.Time {

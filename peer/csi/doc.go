@@ -7,8 +7,9 @@
 // The kubelet calls the driver when a Pod is about to start. The driver makes the node fetch the model, waits for it,
 // and mounts its files read-only. On nodes with SELinux, it labels them first (labels.go).
 //
-// While the model is downloading, the driver answers with an error that says how far the download is (progress.go). The
-// kubelet shows this error as an event of the Pod, and calls again.
+// Each call waits as long as the kubelet allows, because each error makes the kubelet pause longer (await.go). Then the
+// driver answers with an error that says how far the download is (progress.go). The kubelet shows this error as an event
+// of the Pod, and calls again.
 //
 // The package guarantees that a Pod sees all files of its model or does not start, and that mounts outlast the process.
 // It mounts only below the kubelet's folder, and never changes the content of a model.

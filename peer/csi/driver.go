@@ -88,6 +88,7 @@ type Driver struct {
 
 	mu    sync.Mutex
 	calls map[string]*call // that are being answered, by target
+	told  map[string]told  // by volume ID
 
 	csi.UnimplementedIdentityServer
 	csi.UnimplementedNodeServer
@@ -110,7 +111,10 @@ func New(cfg Config) (*Driver, error) {
 	if !filepath.IsAbs(root) {
 		return nil, fmt.Errorf("the kubelet's folder %s is not an absolute path", cfg.KubeletDir)
 	}
-	return &Driver{cfg: cfg, log: cfg.Logger, root: root, started: time.Now(), calls: map[string]*call{}}, nil
+	return &Driver{
+		cfg: cfg, log: cfg.Logger, root: root, started: time.Now(),
+		calls: map[string]*call{}, told: map[string]told{},
+	}, nil
 }
 
 // registerTime is how long the kubelet may take to find the driver. It watches for new sockets.

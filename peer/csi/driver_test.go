@@ -25,6 +25,7 @@ import (
 // fake is a Node with its Mounts.
 type fake struct {
 	refusal error         // of RequestVolume
+	fixedAt time.Time     // when the refusal ends; zero means never
 	takes   time.Duration // from the first RequestVolume until the model is available
 
 	mu      sync.Mutex
@@ -39,6 +40,9 @@ func (f *fake) RequestVolume(_ context.Context, v Volume) (bool, error) {
 	_, known := f.volumes[v.Target]
 	if !known {
 		f.volumes[v.Target], f.since[v.Target] = v, time.Now()
+	}
+	if !f.fixedAt.IsZero() && !time.Now().Before(f.fixedAt) {
+		return !known, nil
 	}
 	return !known, f.refusal
 }
@@ -122,8 +126,7 @@ func TestWaits(t *testing.T) {
 			after   time.Duration
 			message string
 		}{
-			{10 * time.Second, "m is on its way to this node: 5 %, 1 GiB/s, 3 min left"},
-			{125 * time.Second, "m is on its way to this node: 69 %, 1 GiB/s, 55 s left"},
+			{118 * time.Second, "m is on its way to this node: 65 %, 1 GiB/s, 62 s left"},
 			{180 * time.Second, ""},
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute) // like the kubelet

@@ -17,8 +17,8 @@ type Progress struct {
 	rate float64 // bytes per second
 }
 
-// withRate returns p with the rate since an earlier progress.
-func (p Progress) withRate(before Progress, interval time.Duration) Progress {
+// WithRate returns p with the rate since an earlier progress.
+func (p Progress) WithRate(before Progress, interval time.Duration) Progress {
 	p.rate = float64(p.Bytes-before.Bytes) / max(interval, time.Second).Seconds()
 	return p
 }

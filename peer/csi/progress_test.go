@@ -11,7 +11,7 @@ import (
 func TestProgressShowsTrouble(t *testing.T) {
 	now := Progress{Bytes: 60 << 20, Total: 100 << 20, Trouble: errors.New("no room in the store")}
 	for want, arrived := range map[string]int64{"60 %, 563 B/s, but": 56300, "60 %, but nothing arrives": 0} {
-		got := now.withRate(Progress{Bytes: now.Bytes - arrived}, 100*time.Second).String("m")
+		got := now.WithRate(Progress{Bytes: now.Bytes - arrived}, 100*time.Second).String("m")
 		if !strings.Contains(got, want) || !strings.HasSuffix(got, "no room in the store") || strings.Contains(got, "left") {
 			t.Errorf("%q, want %q and the reason", got, want)
 		}

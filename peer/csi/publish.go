@@ -4,22 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-)
-
-// How long a call waits for a model. The kubelet shows each error as an event of the Pod. After an error it pauses
-// before it calls again: half a second, then a second, and so on up to two minutes. A model that arrives during a pause
-// is mounted only after the pause. So each call should wait as long as it can.
-const (
-	// firstWait is the limit of the first call, so that the Pod's events soon say that the model is on its way.
-	firstWait = 10 * time.Second
-	// maxWait is the limit of later calls. The kubelet times out after two minutes, so the driver stops waiting a little
-	// earlier (answerTime).
-	maxWait, answerTime = 115 * time.Second, 5 * time.Second
 )
 
 // errReplaced ends a call when the kubelet makes another one for the same volume.
@@ -92,7 +80,7 @@ func (d *Driver) NodePublishVolume(ctx context.Context, req *csi.NodePublishVolu
 	if _, ok := mounted[v.Target]; ok { // the kubelet was restarted, or did not get the answer
 		return &csi.NodePublishVolumeResponse{}, nil
 	}
-	dir, err := d.awaitModel(ctx, v)
+	dir, err := d.awaitModel(ctx, req.GetVolumeId(), v)
 	if err != nil {
 		return nil, err
 	}
@@ -127,50 +115,6 @@ func (d *Driver) mount(dir string, v Volume) error {
 		return errors.New("this driver cannot show the layout of Hugging Face's cache")
 	}
 	return mounts.MountAsHubCache(dir, v.Target, v.HuggingFaceName)
-}
-
-// awaitModel makes the node fetch the volume's model, and returns its folder. If that takes too long, the error reports
-// the progress of the download.
-func (d *Driver) awaitModel(ctx context.Context, v Volume) (string, error) {
-	isNew, err := d.cfg.Node.RequestVolume(ctx, v)
-	if err != nil {
-		return "", d.refuse(ctx, v, err)
-	}
-	wait := maxWait
-	if deadline, ok := ctx.Deadline(); ok {
-		wait = max(0, min(wait, time.Until(deadline)-answerTime))
-	}
-	if isNew {
-		wait = min(wait, firstWait)
-	}
-	waiting, cancel := context.WithTimeout(ctx, wait)
-	defer cancel()
-	before, began := d.cfg.Node.VolumeProgress(v.Target), time.Now()
-	dir, err := d.cfg.Node.AwaitVolume(waiting, v.Target)
-	switch {
-	case err == nil:
-		return dir, nil
-	case waiting.Err() == nil:
-		return "", d.refuse(ctx, v, err)
-	case ctx.Err() != nil:
-		return "", interrupted(ctx)
-	}
-	now := d.cfg.Node.VolumeProgress(v.Target).withRate(before, time.Since(began))
-	return "", status.Error(codes.Unavailable, now.String(v.displayName()))
-}
-
-// refuse releases the volume, and returns an answer that says what a person has to correct. The volume must be released
-// here, because the kubelet does not call NodeUnpublishVolume after FailedPrecondition.
-func (d *Driver) refuse(ctx context.Context, v Volume, why error) error {
-	if ctx.Err() != nil {
-		return interrupted(ctx)
-	}
-	d.log.Warn("a Pod cannot have its model", "model", v.displayName(), "pod", v.Pod, "error", why)
-	d.noteAnswer(v, why)
-	if err := d.cfg.Node.ReleaseVolume(v.Target); err != nil {
-		d.log.Error("cannot release a model", "model", v.displayName(), "error", err)
-	}
-	return status.Error(codes.FailedPrecondition, why.Error())
 }
 
 // NodeUnpublishVolume implements csi.NodeServer. It unmounts the model.

@@ -65,13 +65,18 @@ func TestStuckPodIsReported(t *testing.T) {
 		i.finishes(model, pod)
 		i.isQuiet("wrong")
 	})
-	step("FullDisk", func(_ *testing.T, i *installation) {
+	step("FullDisk", func(t *testing.T, i *installation) {
 		model := distribute(i, "large", 32<<20)
 		i.run(second.Inside("fallocate", "--length=160M", disk+"/other")...)
 		pod := i.create(reader("large", second.Name, claim("large")))
 		i.reports("large", second.Name, "NoRoom", "disks", "default/large", "no room", "peer.dir")
+		hears(t, client, pod, "MountVolume", "no room")
+		// The kubelet's call for the first Pod is still open, so only the controller can tell this one.
+		later := i.create(reader("later", second.Name, claim("large")))
+		hears(t, client, later, "for default.large", "no room")
 		i.run(second.Inside("rm", disk+"/other")...)
 		i.finishes(model, pod)
+		i.finishes(model, later)
 		i.isQuiet("large")
 	})
 	step("CutFile", func(t *testing.T, i *installation) {

@@ -18,6 +18,8 @@ type Progress struct {
 	Unused []string `json:"unused,omitempty"`
 	// Problems concern the node itself, or Pods on it.
 	Problems []Problem `json:"problems,omitempty"`
+	// Waits are the downloads for which Pods on the node wait.
+	Waits []Wait `json:"waits,omitempty"`
 	// Throttled is why the node slows down its transfers, such as "Pods wait for the CPU". "" means that it does not.
 	Throttled string `json:"throttled,omitempty"`
 	// Version is the sender's release. Earlier releases send none.
@@ -84,6 +86,21 @@ type Problem struct {
 func (p Problem) PodNames() []string {
 	return strings.FieldsFunc(p.Pods, func(r rune) bool { return r == ',' })
 }
+
+// Wait tells Pods how far their model is. Unlike a Problem, it asks nobody to correct anything. It changes only every
+// few minutes, because each change becomes an Event.
+type Wait struct {
+	// Model is set for a model of the cluster, and concerns all Pods on the node that have a claim of it. Pod is set
+	// for an inline volume, as NAMESPACE/NAME.
+	Model string `json:"model,omitempty"`
+	Pod   string `json:"pod,omitempty"`
+	// Arrived means that the node has the model, and that the kubelet has not asked for it since.
+	Arrived bool   `json:"arrived,omitempty"`
+	Message string `json:"message"`
+}
+
+// MaxWaits is the maximum number of Waits in a report.
+const MaxWaits = 24
 
 // Reasons of problems that concern the delivery of all models. The tracker sums them up in RegionStatus.
 const (
@@ -183,10 +200,11 @@ type NodeNote struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// NodeProblems lists all problems of a node. An empty list means that the problems are solved.
+// NodeProblems lists all problems and waits of a node. An empty list means that they have ended.
 type NodeProblems struct {
 	Node     string    `json:"node"`
 	Problems []Problem `json:"problems,omitempty"`
+	Waits    []Wait    `json:"waits,omitempty"`
 }
 
 // Holders lists all nodes that have a model and still report, whether or not they should preload it. Each node is in
