@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -70,17 +69,11 @@ func (i *installation) since(object, condition string) time.Time {
 func (i *installation) complete(node, model string) time.Time {
 	i.t.Helper()
 	pod := i.run("kubectl", "--namespace", shoalNS, "get", "pods", "--selector=app.kubernetes.io/component=peer", "--field-selector=spec.nodeName="+node, "--output=name")
-	for line := range strings.Lines(i.run("kubectl", "--namespace", shoalNS, "logs", strings.TrimSpace(pod), "--tail=-1")) {
-		var entry struct {
-			Time       time.Time
-			Msg, Model string
-		}
-		if json.Unmarshal([]byte(line), &entry) == nil && entry.Msg == "the model is ready" && entry.Model == "default."+model {
-			return entry.Time
-		}
+	at := readyAt(i.run("kubectl", "--namespace", shoalNS, "logs", strings.TrimSpace(pod), "--tail=-1"), model)
+	if at.IsZero() {
+		i.t.Errorf("the peer of %s never had %s", node, model)
 	}
-	i.t.Errorf("the peer of %s never had %s", node, model)
-	return time.Time{}
+	return at
 }
 
 // BenchmarkStartTimes measures the time from kubectl apply to the first byte that a Pod reads. For comparison, it measures
@@ -176,49 +169,4 @@ func BenchmarkStartTimes(b *testing.B) {
 		b.Fatal(err)
 	}
 	b.Logf("%d MiB, %d MiB/s from the bucket and from each registry:\n%s", s.size()>>20, uplink>>20, text.String())
-}
-
-// BenchmarkLateModel measures how long a Pod waits after its node has the model, for downloads of 10 seconds, 3 and 10
-// minutes. The kubelet pauses before it asks for a volume again, and each pause is longer than the one before.
-func BenchmarkLateModel(b *testing.B) {
-	const shard = 16 << 20
-	w := newWorld(b)
-	s := newSample(b, shard, nil)
-	c, client := addCluster(b, w, "one", 1)
-	i := newInstallation(b, c, client)
-	i.prepare()
-	importReader(b, c.Nodes...)
-	s.secrets(i)
-	// Each model has its own name for the registry, and the mirror reads each name at another rate.
-	downloads := map[string]time.Duration{"short": 10 * time.Second, "medium": 3 * time.Minute, "long": 10 * time.Minute}
-	files := map[string]string{"short": "model-0", "medium": "model-1", "long": "model-2"} // the mirror reads the same bytes once
-	var upstreams []any
-	for name, takes := range downloads {
-		s.reach[name+".test"] = s.reach[hangzhouHost]
-		upstreams = append(upstreams, map[string]any{"name": name + ".test", "rate": fmt.Sprint(int(shard / takes.Seconds()))})
-	}
-	i.install(map[string]any{"hub": map[string]any{"reach": s.reach}, "mirror": map[string]any{"reach": s.reach, "upstreams": upstreams}})
-	for name := range downloads {
-		i.run("kubectl", "create", "secret", "docker-registry", name, "--docker-server="+name+".test", "--docker-username="+pushUser, "--docker-password="+pushPassword)
-		i.apply(fmt.Sprintf(`{apiVersion: ack.alibabacloud.com/v1alpha1, kind: ModelDistribution, metadata: {name: %[1]s}, spec: {modelName: %[1]s, modelVersion: v1,
-modelSource: {oss: {region: cn-hangzhou, bucket: %[2]s, endpoint: %[3]s, path: /%[4]s, secret: access}, include: [%[5]s.safetensors]},
-targets: {registries: [{host: %[1]s.test, namespace: late, secret: %[1]s, pullSecret: %[1]s, options: {type: Generic}}], clusters: {allClusters: true}}}}`, name, sampleBucket, ossHost, sampleFolder, files[name]))
-	}
-	var running sync.WaitGroup
-	for name, takes := range downloads {
-		running.Go(func() {
-			pod := timer(name, c.Nodes[0].Name, claim(name))
-			began := time.Now()
-			at := timesOf(b, client, pod)
-			if b.Failed() {
-				return
-			}
-			ready := i.complete(c.Nodes[0].Name, name)
-			b.Logf("%s: the node had the model after %.1f s, and the Pod ran %.1f s later\n%s", takes, ready.Sub(began).Seconds(), at["began"].Sub(ready).Seconds(), describe(client, pod))
-		})
-	}
-	running.Wait()
-	if b.Failed() {
-		b.Log(i.state())
-	}
 }
