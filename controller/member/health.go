@@ -23,6 +23,7 @@ const (
 	reasonPodUnserved = "PodUnserved"
 	reasonNoSteering  = "NoSteering"
 	reasonStaleLabel  = "StaleLabel"
+	reasonMissedNodes = "MissedNodes"
 )
 
 // outageGrace is how long an outage of the tracker or of a peer counts as a restart. It includes the time to pull
@@ -91,7 +92,7 @@ func (s *replicaState) setHealthy() {
 	var messages []string
 	for _, p := range slices.Concat(
 		[]problem{mirror}, s.stuckProblems(),
-		[]problem{s.unservedPods(&m), s.staleLabels(), isolatedPeers(region), s.brokenWebhook()},
+		[]problem{s.unservedPods(&m), s.staleLabels(), isolatedPeers(region), s.brokenWebhook(), s.missedNodes()},
 	) {
 		if p.reason != "" {
 			reason, messages = cmp.Or(reason, p.reason), append(messages, conditions.Shorten(p.message))
@@ -135,11 +136,15 @@ func isolatedPeers(region *wire.RegionStatus) problem {
 
 // unservedPods returns the problem of Pods that wait for a node with the model, while no node has it or will get it.
 func (s *replicaState) unservedPods(m *wire.ModelStatus) problem {
-	pods := s.region.waitingPods[s.replica.Name]
-	if len(pods) == 0 || m.HoldersRevision != "" || m.Wanted > 0 || m.Fetching > 0 || len(s.region.requested[s.replica.Name]) > 0 {
+	pods, advice := s.region.waitingPods[s.replica.Name], s.region.advice[s.replica.Name]
+	if advice.Obstacle != "" {
+		return problem{reasonPodUnserved, advice.Obstacle + ". Correct that, or create the Pod without shoal.dev/schedule: required"}
+	}
+	if len(pods) == 0 || advice.Expected || m.HoldersRevision != "" || m.Wanted > 0 || m.Fetching > 0 || len(s.region.requested[s.replica.Name]) > 0 {
 		return problem{}
 	}
-	fix := "no node that could fetch it has room for them: add a node, which autoscalers do not do for such Pods"
+	fix := "no node that could fetch it has room for them: add a node with a peer " +
+		"(autoscalers do that only with the Helm value steering.placeholders, since Kubernetes 1.30)"
 	if s.replica.Spec.Paused {
 		fix = "it is paused: set spec.paused to false"
 	}
@@ -158,6 +163,17 @@ func (s *replicaState) staleLabels() problem {
 		"new Pods with shoal.dev/schedule: required can land on %s and wait there: the peer does not report the model, "+
 			"but the node keeps its label for a Pod that runs there. Run shoal doctor, and cordon the node until it is repaired",
 		conditions.FirstOf(nodes, ", "))}
+}
+
+// missedNodes returns the problem of Pods that had to download the model, although a node with it had room.
+func (s *replicaState) missedNodes() problem {
+	advice := s.region.advice[s.replica.Name]
+	if advice.Missed == 0 {
+		return problem{}
+	}
+	return problem{reasonMissedNodes, fmt.Sprintf(
+		"in the last hour, %d Pods (such as %s) started on nodes without the model, although nodes with it had room. "+
+			"The scheduler looks only at a sample of a large cluster: set the Helm value steering.strong=true", advice.Missed, advice.LastMissed)}
 }
 
 // brokenWebhook returns the problem that new Pods are not steered.

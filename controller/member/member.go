@@ -39,6 +39,8 @@ type Config struct {
 	PeerNamespace string
 	// PreferNodes enables package scheduling. It needs the admission policies of Shoal's chart, or Webhook.
 	PreferNodes bool
+	// Placeholders lets package scheduling create Pods in Shoal's namespace, for which autoscalers add nodes.
+	Placeholders bool
 	// Webhook steers Pods in place of these policies. It may be nil. Its Namespace and Log are set by Add.
 	Webhook *scheduling.WebhookConfig
 	// FluidProfile is the ThinRuntimeProfile that mounts models for Fluid. "" means that the cluster has no Fluid.
@@ -113,7 +115,11 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 		}
 	}
 	if cfg.PreferNodes {
-		if m.scheduling, err = scheduling.Add(mgr, m.region); err != nil {
+		steering := scheduling.Config{Strong: cfg.Webhook != nil && cfg.Webhook.Strong}
+		if cfg.Placeholders {
+			steering.PlaceholderNamespace = cfg.ownNamespace()
+		}
+		if m.scheduling, err = scheduling.AddWith(mgr, m.region, steering); err != nil {
 			return err
 		}
 	}

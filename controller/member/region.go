@@ -33,6 +33,8 @@ type regionState struct {
 	waits map[string][]wire.Wait
 	// delivery is the state of mirrors and peers. It is nil if the tracker is of an earlier release.
 	delivery *wire.RegionStatus
+	// advice is about Pods that wait for a new node, or have missed the nodes with their model.
+	advice adviceByModel
 	// staleLabels are the nodes that attract Pods which require a model, and lack it.
 	staleLabels map[string][]string
 	// waitingPods require a node with their model, and have none. It is nil until package scheduling has looked.

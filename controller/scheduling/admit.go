@@ -43,6 +43,35 @@ func isOwn(term corev1.PreferredSchedulingTerm) bool {
 	return !slices.ContainsFunc(term.Preference.MatchExpressions, func(e corev1.NodeSelectorRequirement) bool { return e.Key == nodeLabel })
 }
 
+// mayPrefer reports whether Shoal may add preferences to a Pod.
+//
+// They would outweigh the Pod's soft rules about other Pods, and Karpenter would drop preferred Pod affinities first.
+// Kueue tells the roles in a group of Pods apart by their affinities, unless the Pods have their role already.
+func mayPrefer(pod *corev1.Pod) bool {
+	isSoft := func(c corev1.TopologySpreadConstraint) bool {
+		return c.WhenUnsatisfiable == corev1.ScheduleAnyway && isOwnSpreading(c)
+	}
+	_, inGroup := pod.Labels["kueue.x-k8s.io/pod-group-name"]
+	_, hasRole := pod.Annotations["kueue.x-k8s.io/role-hash"]
+	if inGroup && !hasRole || slices.ContainsFunc(pod.Spec.TopologySpreadConstraints, isSoft) {
+		return false
+	}
+	a := pod.Spec.Affinity
+	return a == nil || (a.PodAffinity == nil || len(a.PodAffinity.PreferredDuringSchedulingIgnoredDuringExecution) == 0) &&
+		(a.PodAntiAffinity == nil || len(a.PodAntiAffinity.PreferredDuringSchedulingIgnoredDuringExecution) == 0)
+}
+
+// shieldAlternatives gives a Pod with alternatives, such as "spot, else on-demand", an empty preference.
+//
+// Karpenter treats a Pod's heaviest preference as required. No new node meets Shoal's, and Karpenter drops all but the
+// last alternative before it drops a preference. Every node meets the empty one, and the scheduler ignores it.
+func shieldAlternatives(pod *corev1.Pod) {
+	affinity := nodeAffinityOf(pod)
+	if r := affinity.RequiredDuringSchedulingIgnoredDuringExecution; r != nil && len(r.NodeSelectorTerms) > 1 && !slices.ContainsFunc(preferences(pod), isOwn) {
+		affinity.PreferredDuringSchedulingIgnoredDuringExecution = append(preferences(pod), corev1.PreferredSchedulingTerm{Weight: 100})
+	}
+}
+
 // weightFor returns the weight for nodes that have one of the Pod's models in memory. The preferences for all models
 // together have at most half the weight of the Pod's weakest own preference.
 func weightFor(pod *corev1.Pod) int32 {
@@ -66,6 +95,10 @@ func weightFor(pod *corev1.Pod) int32 {
 
 // prefer lets a Pod prefer the nodes that the annotations of one of its models list. It reports whether there are any.
 func prefer(pod *corev1.Pod, annotations map[string]string) (added bool) {
+	if annotations[inMemoryAnnotation]+annotations[onDiskAnnotation] == "" {
+		return false
+	}
+	shieldAlternatives(pod)
 	weight := weightFor(pod)
 	for _, key := range []string{inMemoryAnnotation, onDiskAnnotation} {
 		if list, ok := annotations[key]; ok && weight > 0 {
@@ -79,13 +112,20 @@ func prefer(pod *corev1.Pod, annotations map[string]string) (added bool) {
 	return added
 }
 
+// noSpreadLabel selects the Pods of the constraint that stopDefaultSpreading adds: none.
+const noSpreadLabel = "shoal.dev/spread"
+
+func isOwnSpreading(c corev1.TopologySpreadConstraint) bool {
+	return c.LabelSelector == nil || c.LabelSelector.MatchLabels[noSpreadLabel] == ""
+}
+
 // stopDefaultSpreading gives a Pod without spread constraints one that has no effect. The scheduler then leaves out its
 // default constraints, which outweigh the preference as soon as a node has a few Pods of the same Deployment.
 func stopDefaultSpreading(pod *corev1.Pod) {
 	if len(pod.Spec.TopologySpreadConstraints) == 0 {
 		pod.Spec.TopologySpreadConstraints = []corev1.TopologySpreadConstraint{{
 			MaxSkew: 1, TopologyKey: corev1.LabelOSStable, WhenUnsatisfiable: corev1.ScheduleAnyway,
-			LabelSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"shoal.dev/spread": "none"}},
+			LabelSelector: &metav1.LabelSelector{MatchLabels: map[string]string{noSpreadLabel: "none"}},
 		}}
 	}
 }
@@ -122,6 +162,15 @@ func requiredLabelFor(pod *corev1.Pod, namespace string) string {
 	return domain + "/" + name
 }
 
+// Cluster Autoscaler models a new node on an existing one, with Shoal's labels. The real node lacks them, so it would add
+// one node after the other for a Pod that requires its models. It adds none for a Pod that is younger than its delay.
+const (
+	delayAnnotation = "cluster-autoscaler.kubernetes.io/pod-scale-up-delay"
+	endlessDelay    = "876000h"
+	// ownDelayAnnotation keeps the delay that the Pod had. Its placeholder waits that long.
+	ownDelayAnnotation = "shoal.dev/scale-up-delay"
+)
+
 // require lets a Pod run only on nodes with its models.
 func require(pod *corev1.Pod, namespace string) {
 	label := requiredLabelFor(pod, namespace)
@@ -129,6 +178,10 @@ func require(pod *corev1.Pod, namespace string) {
 		return
 	}
 	metav1.SetMetaDataLabel(&pod.ObjectMeta, scheduleLabel, "required")
+	if own, ok := pod.Annotations[delayAnnotation]; ok && own != endlessDelay {
+		pod.Annotations[ownDelayAnnotation] = own
+	}
+	metav1.SetMetaDataAnnotation(&pod.ObjectMeta, delayAnnotation, endlessDelay)
 	hasModels := corev1.NodeSelectorRequirement{Key: label, Operator: corev1.NodeSelectorOpExists}
 	affinity := nodeAffinityOf(pod)
 	required := affinity.RequiredDuringSchedulingIgnoredDuringExecution

@@ -3,8 +3,20 @@ package scheduling
 import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/fields"
+	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/cache"
 )
+
+// addPodCache adds a cache of some Pods to a manager. The manager's own cache would contain the Pods of all nodes, which
+// are rarely needed.
+func addPodCache(mgr ctrl.Manager, options cache.Options) (cache.Cache, error) {
+	options.HTTPClient, options.Scheme, options.Mapper = mgr.GetHTTPClient(), mgr.GetScheme(), mgr.GetRESTMapper()
+	pods, err := cache.New(mgr.GetConfig(), options)
+	if err != nil {
+		return nil, err
+	}
+	return pods, mgr.Add(pods)
+}
 
 // PodCache returns the options for Pods in the manager's cache: running Pods, and only their node and their resource
 // requests.

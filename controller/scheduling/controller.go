@@ -54,14 +54,19 @@ const (
 
 // Controller records which nodes have each model, in PVC annotations and node labels.
 type Controller struct {
-	client  client.Client
-	pods    client.Reader // the Pods with shoal.dev/schedule=required
-	region  Region
-	changes chan event.GenericEvent // causes a reconciliation
+	client       client.Client
+	apiServer    client.Reader
+	pods         client.Reader // the Pods with shoal.dev/schedule=required
+	starting     client.Reader // see startingPods; nil in the strong mode
+	placeholders *placeholders // nil without Config.PlaceholderNamespace
+	region       Region
+	changes      chan event.GenericEvent // causes a reconciliation
 
 	nextUpdate time.Time
 	holders    map[string]modelHolders // by model
 	requests   requests
+	prospects  map[string]Prospect // by model
+	misses     misses
 	stale      map[download]time.Time // since when a labelled node lacks a model
 }
 
@@ -98,31 +103,56 @@ type modelHolders struct {
 	wire.Holders
 }
 
-// Add adds a Controller to a manager, whose cache must use the options of PodCache for Pods.
-func Add(mgr ctrl.Manager, region Region) (*Controller, error) {
-	// A separate cache: the manager's cache would contain the Pods of all nodes, which are rarely needed.
-	pods, err := cache.New(mgr.GetConfig(), cache.Options{
-		HTTPClient: mgr.GetHTTPClient(), Scheme: mgr.GetScheme(), Mapper: mgr.GetRESTMapper(),
-		DefaultLabelSelector: labels.SelectorFromSet(labels.Set{scheduleLabel: "required"}), DefaultFieldSelector: livePods,
-	})
-	if err != nil {
-		return nil, err
-	}
-	if err := mgr.Add(pods); err != nil {
-		return nil, err
-	}
+// Config configures a Controller.
+type Config struct {
+	// PlaceholderNamespace has the PodTemplate shoal-placeholder, from which the Controller makes Pods that ask
+	// autoscalers for nodes. "" means that it makes none.
+	PlaceholderNamespace string
+	// Strong says that a Webhook nominates nodes, so the Controller need not look for Pods that miss them.
+	Strong bool
+}
+
+// Add is AddWith, with an empty Config.
+func Add(mgr ctrl.Manager, region Region) (*Controller, error) { return AddWith(mgr, region, Config{}) }
+
+// AddWith adds a Controller to a manager, whose cache must use the options of PodCache for Pods.
+func AddWith(mgr ctrl.Manager, region Region, cfg Config) (*Controller, error) {
 	c := &Controller{
-		client: mgr.GetClient(), pods: pods, region: region,
-		changes: make(chan event.GenericEvent, 1), holders: map[string]modelHolders{},
+		client: mgr.GetClient(), apiServer: mgr.GetAPIReader(), region: region,
+		changes: make(chan event.GenericEvent, 1), holders: map[string]modelHolders{}, misses: misses{},
 	}
 	all := handler.EnqueueRequestsFromMapFunc(func(context.Context, client.Object) []reconcile.Request { return []reconcile.Request{{}} })
-	return c, ctrl.NewControllerManagedBy(mgr).Named("steering").
+	build := ctrl.NewControllerManagedBy(mgr).Named("steering").
 		WatchesRawSource(source.Channel(c.changes, all)).
 		Watches(&corev1.PersistentVolumeClaim{}, all).
 		Watches(&shoalv1alpha1.ModelReplica{}, all, builder.WithPredicates(predicate.GenerationChangedPredicate{})).
-		Watches(&corev1.Node{}, all, builder.WithPredicates(predicate.LabelChangedPredicate{})).
-		WatchesRawSource(source.Kind(pods, client.Object(&corev1.Pod{}), all)).
-		Complete(c)
+		Watches(&corev1.Node{}, all, builder.WithPredicates(predicate.LabelChangedPredicate{}))
+	var failed error
+	watchPods := func(options cache.Options, only ...predicate.Predicate) client.Reader {
+		pods, err := addPodCache(mgr, options)
+		if failed = errors.Join(failed, err); err == nil {
+			build = build.WatchesRawSource(source.Kind(pods, client.Object(&corev1.Pod{}), all, only...))
+		}
+		return pods
+	}
+	c.pods = watchPods(cache.Options{DefaultLabelSelector: labels.Set{scheduleLabel: "required"}.AsSelector(), DefaultFieldSelector: livePods})
+	if !cfg.Strong {
+		c.starting = watchPods(cache.Options{DefaultFieldSelector: startingPods, DefaultTransform: keepSteered},
+			predicate.NewPredicateFuncs(func(o client.Object) bool {
+				pod, ok := o.(*corev1.Pod)
+				return ok && mayHaveMissed(pod, time.Now())
+			}))
+	}
+	if namespace := cfg.PlaceholderNamespace; namespace != "" {
+		c.placeholders = &placeholders{namespace: namespace, client: c.client, apiServer: c.apiServer, pods: watchPods(cache.Options{
+			DefaultNamespaces:    map[string]cache.Config{namespace: {}},
+			DefaultLabelSelector: labels.Set{"app.kubernetes.io/component": "placeholder"}.AsSelector(),
+		})}
+	}
+	if failed != nil {
+		return nil, failed
+	}
+	return c, build.Complete(c)
 }
 
 // RegionChanged causes a reconciliation. Call it when the tracker has reported something new.
@@ -159,7 +189,10 @@ func (c *Controller) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 	if err != nil {
 		return ctrl.Result{}, err
 	}
-	failed = errors.Join(failed, c.listHolders(ctx, volumes, nodes.Items, byName))
+	failed = errors.Join(failed, c.listHolders(ctx, volumes, nodes.Items, byName), c.findMisses(ctx, volumes, nodes.Items, time.Now()))
+	if len(c.misses) > 0 {
+		recheckAfter = resourceCheckInterval
+	}
 	waiting, err := c.serveRequiringPods(ctx, volumes, nodes.Items, models)
 	if waiting || len(c.stale) > 0 {
 		recheckAfter = waitingCheckInterval

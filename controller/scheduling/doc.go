@@ -9,8 +9,10 @@
 //     of each new Pod.
 //   - A Pod with the label shoal.dev/schedule=required runs only on nodes with its models (require.go). It gets a node
 //     affinity to a label such as a.default.models.shoal.dev/available, and this package gives the label to the nodes.
-//     If the Pod fits on none of them, another node is asked to fetch the models (request.go).
-//   - In the strong mode, each new Pod is also nominated for one of its preferred nodes (nominate.go).
+//     If the Pod fits on none of them, another node is asked to fetch the models (request.go). If it fits on no node
+//     at all, a placeholder Pod asks the cluster's autoscaler for one (placeholder.go).
+//   - In the strong mode, each new Pod is also nominated for one of its preferred nodes (nominate.go). Without it,
+//     the status says when Pods miss them (misses.go).
 //
 // The admission policies in charts/shoal/templates/scheduling.yaml change new Pods. Where they are missing, a webhook
 // does the same (admit.go, webhook.go).

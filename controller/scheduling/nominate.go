@@ -40,14 +40,8 @@ const (
 // for a nominated Pod. Pods with gates of others are in a queue, and a node would be held for them all that time.
 func canBeNominated(pod *corev1.Pod) bool {
 	s := &pod.Spec
-	isSoft := func(c corev1.TopologySpreadConstraint) bool { return c.WhenUnsatisfiable == corev1.ScheduleAnyway }
-	if s.NodeName != "" || len(s.SchedulingGates) > 0 || s.SchedulerName != corev1.DefaultSchedulerName ||
-		slices.ContainsFunc(preferences(pod), isOwn) || slices.ContainsFunc(s.TopologySpreadConstraints, isSoft) {
-		return false
-	}
-	a := s.Affinity
-	return a == nil || (a.PodAffinity == nil || len(a.PodAffinity.PreferredDuringSchedulingIgnoredDuringExecution) == 0) &&
-		(a.PodAntiAffinity == nil || len(a.PodAntiAffinity.PreferredDuringSchedulingIgnoredDuringExecution) == 0)
+	return s.NodeName == "" && len(s.SchedulingGates) == 0 && s.SchedulerName == corev1.DefaultSchedulerName &&
+		!slices.ContainsFunc(preferences(pod), isOwn)
 }
 
 func addGate(pod *corev1.Pod) {
@@ -66,8 +60,7 @@ type nominator struct {
 }
 
 func addNominator(mgr ctrl.Manager) error {
-	pods, err := cache.New(mgr.GetConfig(), cache.Options{
-		HTTPClient: mgr.GetHTTPClient(), Scheme: mgr.GetScheme(), Mapper: mgr.GetRESTMapper(),
+	pods, err := addPodCache(mgr, cache.Options{
 		DefaultLabelSelector: labels.SelectorFromSet(labels.Set{gate: "true"}), DefaultFieldSelector: livePods,
 	})
 	if err != nil {
@@ -79,9 +72,9 @@ func addNominator(mgr ctrl.Manager) error {
 		}
 		return nil
 	})
-	return errors.Join(mgr.Add(pods), ctrl.NewControllerManagedBy(mgr).Named("nomination").
+	return ctrl.NewControllerManagedBy(mgr).Named("nomination").
 		WatchesRawSource(source.Kind(pods, client.Object(&corev1.Pod{}), unscheduled)).
-		Complete(&nominator{client: mgr.GetClient(), pods: pods}))
+		Complete(&nominator{client: mgr.GetClient(), pods: pods})
 }
 
 // Reconcile implements reconcile.Reconciler. It handles all Pods, whatever the request is.

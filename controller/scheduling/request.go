@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -21,6 +22,8 @@ const (
 	maxServed = 200
 	// avoidFailed is how long a node is not asked for a model that it has failed to get.
 	avoidFailed = 10 * time.Minute
+	// peerStart is how long a new node may take until it has a peer.
+	peerStart = 5 * time.Minute
 )
 
 // download is a model on a node.
@@ -51,15 +54,30 @@ type downloadNeed struct {
 	models    map[string]wire.ModelStatus
 	fetchable map[string]bool // by model
 	hasPeer   map[string]bool // by node
+	kept      map[string]bool // the nodes with a placeholder or keeper
+	running   []neighbour
 }
 
-// updateRequests replaces the current requests. pods are those that require their models, the oldest first.
-func (c *Controller) updateRequests(ctx context.Context, need downloadNeed, pods []corev1.Pod, nodes []corev1.Node) error {
+// placement is where a waiting Pod is expected.
+type placement struct {
+	pod       *corev1.Pod // without its requirement, and with all rules that rules.go adds
+	models    []string
+	fetchable bool   // whether a new node could get the models
+	node      string // "" if the Pod fits nowhere
+	keep      bool   // whether the node has to stay for the Pod
+}
+
+// updateRequests replaces the current requests, and the placeholders. pods are those that require their models, the
+// oldest first. It returns the prospects by model.
+func (c *Controller) updateRequests(ctx context.Context, need downloadNeed, volumes *modelVolumes, pods []corev1.Pod, nodes []corev1.Node) (map[string]Prospect, error) {
 	var waiting []*corev1.Pod
 	for i := range pods {
 		// A Pod with a gate may wait in a queue for days.
 		p := &pods[i]
 		if isUnscheduled(p) && len(p.Spec.SchedulingGates) == 0 && need.required[requiredLabel(p)] != nil && len(waiting) < maxServed {
+			if err := restrictToVolumes(ctx, c.apiServer, p, volumes); err != nil {
+				return nil, err
+			}
 			waiting = append(waiting, p)
 		}
 	}
@@ -67,51 +85,138 @@ func (c *Controller) updateRequests(ctx context.Context, need downloadNeed, pods
 	var drivers storagev1.CSINodeList
 	if len(waiting) > 0 { // the first call starts to cache the Pods of all nodes
 		if err := errors.Join(c.client.List(ctx, &running), c.client.List(ctx, &drivers)); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	need.hasPeer = map[string]bool{}
+	need.hasPeer, need.kept, need.running = map[string]bool{}, map[string]bool{}, neighboursOf(pods, nodes)
 	for _, n := range drivers.Items {
 		need.hasPeer[n.Name] = slices.ContainsFunc(n.Spec.Drivers, func(d storagev1.CSINodeDriver) bool { return d.Name == driver })
 	}
-	c.requests.update(need, waiting, nodes, usageOf(running.Items), time.Now())
-	return nil
+	// The two caches may differ for a moment. A Pod that counted twice would seem to need a new node.
+	hasNode := map[types.UID]bool{}
+	for i := range running.Items {
+		hasNode[running.Items[i].UID] = true
+	}
+	waiting = slices.DeleteFunc(waiting, func(p *corev1.Pod) bool { return hasNode[p.UID] })
+	if c.placeholders == nil {
+		c.requests.update(need, waiting, nodes, usageOf(running.Items), time.Now())
+		return nil, nil
+	}
+	existing, err := c.placeholders.list(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for i := range existing {
+		need.kept[existing[i].Spec.NodeName] = true
+	}
+	others := slices.DeleteFunc(running.Items, func(p corev1.Pod) bool { return c.placeholders.owns(&p) })
+	return c.placeholders.update(ctx, c.requests.update(need, waiting, nodes, usageOf(others), time.Now()), existing, nodes)
+}
+
+// neighboursOf returns the Pods that have a node, and are not being deleted.
+func neighboursOf(pods []corev1.Pod, nodes []corev1.Node) (all []neighbour) {
+	byName := map[string]*corev1.Node{}
+	for i := range nodes {
+		byName[nodes[i].Name] = &nodes[i]
+	}
+	for i := range pods {
+		if node := byName[pods[i].Spec.NodeName]; node != nil && pods[i].DeletionTimestamp.IsZero() {
+			all = append(all, neighbour{&pods[i], node})
+		}
+	}
+	return all
 }
 
 // update places each waiting Pod on a node, in thought, and requests the models that this node lacks. Pods share nodes
 // as far as they fit, and a download stays on its node while a Pod fits there. It changes used.
-func (r *requests) update(need downloadNeed, waiting []*corev1.Pod, nodes []corev1.Node, used usage, now time.Time) {
+func (r *requests) update(need downloadNeed, waiting []*corev1.Pod, nodes []corev1.Node, used usage, now time.Time) (placed []placement) {
 	r.noteFailures(need.models, now)
-	before := r.current
+	before, neighbours := r.current, slices.Clone(need.running)
 	r.current = map[download]bool{}
 	for _, pod := range waiting {
-		models, wants := need.required[requiredLabel(pod)], needsOf(withoutRequirement(pod))
-		node := used.bestNode(wants, nodes, func(n *corev1.Node) int {
-			score := 1
-			for _, model := range models {
-				switch d := (download{model, n.Name}); {
-				case need.has[model][n.Name]:
-					score += 2
-				case !need.fetchable[model] || !need.hasPeer[n.Name] || !r.failed[d].IsZero():
-					return 0
-				case before[d] || r.current[d]:
-					score++
-				case isBeingPreloaded(need.models[model]): // the Pod may fit on one of those nodes
-					return 0
-				}
-			}
-			return score
-		})
+		place := placement{pod: withoutRequirement(pod), models: need.required[requiredLabel(pod)]}
+		place.fetchable = !slices.ContainsFunc(place.models, func(model string) bool { return !need.fetchable[model] })
+		avoidNeighbours(place.pod, neighbours, need.holdersOf(place.models, nodes))
+		wants := needsOf(place.pod)
+		rank := func(n *corev1.Node) int { return r.rank(&need, before, place.models, n, now) }
+		node := used.bestNode(wants, nodes, rank)
 		if node == nil {
-			continue
+			node = used.bestNode(wants.despiteSoftTaints(), nodes, rank)
 		}
-		used.add(node.Name, wants.requests)
-		for _, model := range models {
-			if !need.has[model][node.Name] {
-				r.current[download{model, node.Name}] = true
+		if node != nil {
+			used.add(node.Name, wants.requests)
+			neighbours = append(neighbours, neighbour{pod, node})
+			place.node, place.keep = node.Name, need.kept[node.Name]
+			if rank(node) != rankPreloading {
+				place.keep = r.request(&need, place.models, node.Name) || place.keep
+			}
+		}
+		placed = append(placed, place)
+	}
+	return placed
+}
+
+// request asks a node for the models that it lacks, as soon as it has a peer. It reports whether it lacks any.
+func (r *requests) request(need *downloadNeed, models []string, node string) (lacks bool) {
+	for _, model := range models {
+		if !need.has[model][node] {
+			lacks = true
+			if need.hasPeer[node] {
+				r.current[download{model, node}] = true
 			}
 		}
 	}
+	return lacks
+}
+
+// Ranks of a node for a waiting Pod, the worst first. A node with the rank 0 is not for the Pod.
+const (
+	// rankFailing: the node was kept for the Pod, and cannot fetch. A new node of the same pool would do no better.
+	rankFailing = iota + 1
+	// rankStarting: the node is new, and has no peer yet.
+	rankStarting
+	// rankPreloading: other nodes preload a model, and the Pod may fit on one of those.
+	rankPreloading
+	// rankUsable: the node can fetch the models. It gets one more point for each that it fetches, and two for each that it has.
+	rankUsable
+)
+
+// rank returns the rank of a node for a Pod with these models. before are the earlier requests.
+func (r *requests) rank(need *downloadNeed, before map[download]bool, models []string, n *corev1.Node, now time.Time) int {
+	rank, points := rankUsable, 0
+	for _, model := range models {
+		switch d := (download{model, n.Name}); {
+		case need.has[model][n.Name]:
+			points += 2
+		case !need.fetchable[model]:
+			return 0
+		case !need.hasPeer[n.Name] && now.Sub(n.CreationTimestamp.Time) < peerStart:
+			rank = min(rank, rankStarting)
+		case !need.hasPeer[n.Name] || !r.failed[d].IsZero():
+			if !need.kept[n.Name] {
+				return 0
+			}
+			rank = rankFailing
+		case before[d] || r.current[d] || need.kept[n.Name]:
+			points++
+		case isBeingPreloaded(need.models[model]):
+			rank = min(rank, rankPreloading)
+		}
+	}
+	if rank < rankUsable {
+		return rank
+	}
+	return rank + points
+}
+
+// holdersOf returns the nodes that have all of the models.
+func (need *downloadNeed) holdersOf(models []string, nodes []corev1.Node) (holders []*corev1.Node) {
+	for i := range nodes {
+		if !slices.ContainsFunc(models, func(model string) bool { return !need.has[model][nodes[i].Name] }) {
+			holders = append(holders, &nodes[i])
+		}
+	}
+	return holders
 }
 
 func isBeingPreloaded(m wire.ModelStatus) bool { return m.Wanted > m.OnDisk+m.Failed+m.Silent }
@@ -131,17 +236,4 @@ func (r *requests) noteFailures(models map[string]wire.ModelStatus, now time.Tim
 			}
 		}
 	}
-}
-
-// withoutRequirement returns a copy of a Pod that does not require its models.
-func withoutRequirement(pod *corev1.Pod) *corev1.Pod {
-	label, free := requiredLabel(pod), pod.DeepCopy()
-	for _, term := range free.Spec.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms {
-		for i, e := range term.MatchExpressions {
-			if e.Key == label { // replaced by one that is always true, because an empty term matches no node
-				term.MatchExpressions[i] = corev1.NodeSelectorRequirement{Key: "shoal.dev/unused", Operator: corev1.NodeSelectorOpDoesNotExist}
-			}
-		}
-	}
-	return free
 }

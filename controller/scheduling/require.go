@@ -25,8 +25,8 @@ const (
 	maxRequiredLabels = 100
 )
 
-// serveRequiringPods labels nodes, and requests downloads, for the Pods that require their models. It reports whether
-// any of these Pods has no node.
+// serveRequiringPods labels nodes, and requests downloads and nodes, for the Pods that require their models. It reports
+// whether any of these Pods has no node.
 func (c *Controller) serveRequiringPods(ctx context.Context, volumes *modelVolumes, nodes []corev1.Node, models map[string]wire.ModelStatus) (waiting bool, err error) {
 	var pods corev1.PodList
 	if err := c.pods.List(ctx, &pods); err != nil {
@@ -48,11 +48,11 @@ func (c *Controller) serveRequiringPods(ctx context.Context, volumes *modelVolum
 	}
 	if r, ok := c.region.(DownloadRequester); ok {
 		need := downloadNeed{required: required, has: has, models: models, fetchable: volumes.fetchable}
-		if err := c.updateRequests(ctx, need, pods.Items, nodes); err != nil {
-			return true, errors.Join(failed, err)
-		}
+		c.prospects, err = c.updateRequests(ctx, need, volumes, pods.Items, nodes)
+		failed = errors.Join(failed, err)
 		r.RequestDownloads(c.requests.byModel())
 	}
+	c.giveAdvice() // first, so that a Pod never seems to wait in vain for a moment
 	byModel := waitingPods(pods.Items, volumes)
 	if r, ok := c.region.(WaitingPodsRecorder); ok {
 		r.SetWaitingPods(byModel)

@@ -118,6 +118,9 @@ func (w *Webhook) steer(ctx context.Context, pod *corev1.Pod, namespace string) 
 	case "required":
 		require(pod, namespace)
 	}
+	if !mayPrefer(pod) {
+		return nil
+	}
 	models, err := w.annotationsFor(ctx, pod, namespace)
 	if err != nil {
 		return err

@@ -157,6 +157,9 @@ func (r *region) checkAdmission(t *testing.T) {
 {matchFields: [{key: metadata.name, operator: In, values: [n3]}]}, {}]}`
 	const spreads = "topologySpreadConstraints: [{maxSkew: 1, topologyKey: zone, whenUnsatisfiable: DoNotSchedule, labelSelector: {}}]"
 	const ownTerms = "required zone=a one" + available + "\nrequired metadata.name=n3 one" + available + "\nrequired\n"
+	const shielded = "100\n50 " + in + "host0,host1\n25 " + in + "host2" + neutral // with an empty preference
+	const near = "affinity: {%s: {preferredDuringSchedulingIgnoredDuringExecution: [{weight: 1, podAffinityTerm: {topologyKey: zone, labelSelector: {}}}]}}"
+	const inGroup = "labels: {kueue.x-k8s.io/pod-group-name: a}"
 	long := strings.Repeat("a", 120)
 	for _, c := range []struct{ name, pod, want string }{
 		{"a model", vllm("", "", "one"), preferred},
@@ -174,7 +177,17 @@ func (r *region) checkAdmission(t *testing.T) {
 			"80 hostname=host3\n20 " + in + "host0,host1\n10 " + in + "host2\n20 " + in + "host0" + neutral,
 		},
 		{"own preference of the least weight", vllm("", affinity(fmt.Sprintf(weighs, 1)), "one"), "1 hostname=host3"},
-		{"own terms", vllm("", affinity(terms), "one"), "required zone=a\nrequired metadata.name=n3\nrequired\n" + preferred},
+		{"own terms", vllm("", affinity(terms), "one"), "required zone=a\nrequired metadata.name=n3\nrequired\n" + shielded},
+		{
+			"own terms and two models", vllm("", affinity(terms), "one", "two"),
+			"required zone=a\nrequired metadata.name=n3\nrequired\n100\n25 " + in + "host0,host1\n12 " + in + "host2\n25 " + in + "host0" + neutral,
+		},
+		{"a preferred Pod affinity", vllm("", fmt.Sprintf(near, "podAffinity"), "one"), ""},
+		{"a preferred Pod anti-affinity", vllm("", fmt.Sprintf(near, "podAntiAffinity"), "one"), ""},
+		{"required, a preferred Pod anti-affinity", vllm(required, fmt.Sprintf(near, "podAntiAffinity"), "one"), "required one" + available},
+		{"own soft spreading", vllm("", strings.Replace(spreads, "DoNotSchedule", "ScheduleAnyway", 1), "one"), ""},
+		{"in a group of Kueue", vllm(inGroup, "", "one"), ""},
+		{"with its role in that group", vllm(inGroup+", annotations: {kueue.x-k8s.io/role-hash: main}", "", "one"), preferred},
 		{"an image by its digest", vllm("", "", repository+"@"+digest), image + neutral},
 		{"an image in another registry", vllm("", "", "other.example.com/qwen:8b@"+digest), image + neutral},
 		{"an image by its tag", vllm("namespace: other", "", repository+":image"), image + neutral},
@@ -186,13 +199,26 @@ func (r *region) checkAdmission(t *testing.T) {
 		{"required, and a claim that is no model", vllm(required, "", "one", "data-0"), "required one" + available + "\n" + preferred},
 		{"required, only writable claims", vllm(required, "", "data-0", "data-1"), "required data-0.data-1" + available},
 		{"required, no volumes", vllm(required, ""), ""},
-		{"required, own terms", vllm(required, affinity(terms), "one"), ownTerms + preferred},
+		{"required, own terms", vllm(required, affinity(terms), "one"), ownTerms + shielded},
 		{"required, long names", vllm(required, "", long+"-a", long+"-b"), "required x" + (long + "-a." + long + "-b")[18:] + available},
 		{"required, before the model", vllm(required, "", "late"), "required late" + available},
 		{"required, an image", vllm(required, "", "data-0", "[::1]:5000/Qwen_3:V1."), "required image-1-5000-qwen-3-v1" + available},
 	} {
 		if got, want := s.admitted(t, c.pod, "--dry-run=server"), inOrder(c.want); got != want {
 			t.Errorf("%s:\n%s\nwant\n%s", c.name, got, want)
+		}
+	}
+	// Cluster Autoscaler must add no node for a required Pod itself. The Pod's own delay is kept for its placeholder.
+	const delay = "cluster-autoscaler.kubernetes.io/pod-scale-up-delay"
+	for own, want := range map[string]string{
+		"team: a":           `{"` + delay + `":"876000h","team":"a"}`,
+		delay + ": 10m":     `{"` + delay + `":"876000h","shoal.dev/scale-up-delay":"10m"}`,
+		delay + ": 876000h": `{"` + delay + `":"876000h"}`,
+	} {
+		file := filepath.Join(t.TempDir(), "pod.yaml")
+		writeFile(t, file, vllm(required+", annotations: {"+own+"}", "", "one"))
+		if got := s.kubectl(t, "create", "--dry-run=server", "--output=jsonpath={.metadata.annotations}", "--filename", file); got != want {
+			t.Errorf("%s: the annotations are %s, want %s", own, got, want)
 		}
 	}
 }

@@ -75,6 +75,9 @@ spec:
         {{- if include "shoal.steers" . }}
         - --steer-pods
         {{- end }}
+        {{- if include "shoal.hasPlaceholders" . }}
+        - --placeholders
+        {{- end }}
         {{- if eq (include "shoal.steers" .) "webhook" }}
         - --webhook=:10250
         {{- if (.Values.steering).keepSpreading }}

@@ -152,6 +152,16 @@ rules:
   resources: [podtemplates]
   verbs: [create]
 {{- end }}
+{{- if include "shoal.hasPlaceholders" . }}
+# Ask autoscalers for nodes; see the policy shoal-placeholders.
+- apiGroups: [""]
+  resources: [podtemplates]
+  resourceNames: [shoal-placeholder]
+  verbs: [get]
+- apiGroups: [""]
+  resources: [pods]
+  verbs: [create, delete]
+{{- end }}
 {{- if include "shoal.ownRegion" . }}
 # Replace a mirror whose node is lost. Kubernetes would wait for that node for ever.
 - apiGroups: [""]

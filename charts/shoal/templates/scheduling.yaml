@@ -1,6 +1,7 @@
 {{- if eq (include "shoal.steers" .) "policies" }}
 {{- $labels := include "shoal.labels" (list . "policy") }}
 {{- $schedule := `object.metadata.?labels[?"shoal.dev/schedule"].or(object.metadata.?annotations[?"shoal.dev/schedule"]).orValue("")` }}
+{{- $delay := "cluster-autoscaler.kubernetes.io/pod-scale-up-delay" }}
 {{- /*
 How new Pods get to the nodes that have their model. The API server evaluates these policies itself, so there is nothing that
 could be down. An error in them leaves the Pod as it is. The webhook does the same: change controller/scheduling/admit.go, too.
@@ -32,6 +33,18 @@ spec:
     expression: params.metadata.?annotations.orValue({}).exists(a, a in ["shoal.dev/in-memory", "shoal.dev/on-disk"])
   - name: not-switched-off
     expression: {{ $schedule }} != "any"
+  # The preferences would outweigh such rules, and Karpenter would drop preferred Pod affinities first.
+  - name: no-soft-rules-about-other-pods
+    expression: >-
+      object.spec.?affinity.?podAffinity.?preferredDuringSchedulingIgnoredDuringExecution.orValue([]).size() == 0 &&
+      object.spec.?affinity.?podAntiAffinity.?preferredDuringSchedulingIgnoredDuringExecution.orValue([]).size() == 0 &&
+      object.spec.?topologySpreadConstraints.orValue([]).all(c,
+        c.whenUnsatisfiable != "ScheduleAnyway" || "shoal.dev/spread" in c.?labelSelector.?matchLabels.orValue({}))
+  # Kueue tells the roles in a group of Pods apart by their affinities, unless the Pods have their role already.
+  - name: no-role-to-be-found
+    expression: >-
+      !("kueue.x-k8s.io/pod-group-name" in object.metadata.?labels.orValue({})) ||
+      "kueue.x-k8s.io/role-hash" in object.metadata.?annotations.orValue({})
   variables:
   # The weights of the Pod's own preferences. If the Pod has several models, it may have Shoal's preferences for another one already.
   - name: own
@@ -39,11 +52,17 @@ spec:
       object.spec.?affinity.?nodeAffinity.?preferredDuringSchedulingIgnoredDuringExecution.orValue([])
       .filter(t, !t.preference.?matchExpressions.orValue([]).exists(e, e.key == "shoal.dev/node"))
       .map(t, int(t.weight))
+  # Karpenter treats the heaviest preference as required. If no new node meets it, "spot, else on-demand" becomes on-demand.
+  # So such a Pod first gets an empty preference, which every node meets. It counts as the Pod's own.
+  - name: shield
+    expression: >-
+      variables.own.size() == 0 &&
+      object.spec.?affinity.?nodeAffinity.?requiredDuringSchedulingIgnoredDuringExecution.?nodeSelectorTerms.orValue([]).size() > 1
   # The preferences for all models together have at most half the weight of the Pod's weakest own preference.
   - name: weight
     expression: >-
-      variables.own.size() == 0 ? 100 :
-      variables.own.min() / 2 / object.spec.volumes.filter(v, has(v.persistentVolumeClaim) || has(v.image)).size()
+      variables.own.size() == 0 && !variables.shield ? 100 :
+      (variables.shield ? 100 : variables.own.min()) / 2 / object.spec.volumes.filter(v, has(v.persistentVolumeClaim) || has(v.image)).size()
   - name: preferences
     expression: >-
       ["shoal.dev/in-memory", "shoal.dev/on-disk"].transformList(i, a, a in params.metadata.annotations && variables.weight / (i + 1) > 0, {
@@ -67,6 +86,8 @@ spec:
             "labelSelector": dyn({"matchLabels": {"shoal.dev/spread": "none"}})
           }]}]) +
         {{- end }}
+        (!variables.shield ? [] : [JSONPatch{op: "add", path: "/spec/affinity/nodeAffinity/preferredDuringSchedulingIgnoredDuringExecution/-",
+          value: {"weight": dyn(100), "preference": dyn({})}}]) +
         variables.preferences.map(p,
           JSONPatch{op: "add", path: "/spec/affinity/nodeAffinity/preferredDuringSchedulingIgnoredDuringExecution/-", value: p})
 ---
@@ -125,11 +146,16 @@ spec:
         "operator": "Exists"}
   - name: terms
     expression: object.spec.?affinity.?nodeAffinity.?requiredDuringSchedulingIgnoredDuringExecution.?nodeSelectorTerms.orValue([])
+  - name: delay
+    expression: object.metadata.?annotations[?"{{ $delay }}"].orValue("876000h")
   mutations:
+  # With the delay, Cluster Autoscaler adds no node for the Pod itself. Its placeholder waits for the Pod's own delay.
   - patchType: ApplyConfiguration
     applyConfiguration:
       expression: >-
-        Object{metadata: Object.metadata{labels: {"shoal.dev/schedule": "required"}}}
+        Object{metadata: Object.metadata{labels: {"shoal.dev/schedule": "required"}, annotations: variables.delay == "876000h" ?
+          {"{{ $delay }}": "876000h"} :
+          {"{{ $delay }}": "876000h", "shoal.dev/scale-up-delay": string(variables.delay)}}}
   - patchType: JSONPatch
     jsonPatch:
       # A node has to match one of the Pod's own terms, so each of them gets the expression. An empty term matches no node.

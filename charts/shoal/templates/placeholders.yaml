@@ -1,0 +1,111 @@
+{{- /* Whether the controller makes placeholders: "true" or "". Without policies, the right to create Pods here would be root on all nodes. */}}
+{{- define "shoal.hasPlaceholders" -}}
+{{- if and (include "shoal.steers" .) (include "shoal.hasPolicies" .) (dig "placeholders" true (.Values.steering | default dict)) }}true{{ end }}
+{{- end }}
+{{- if include "shoal.hasPlaceholders" . }}
+{{- $namespace := include "shoal.namespace" . }}
+{{- $labels := include "shoal.labels" (list . "placeholder") }}
+# The Pods that ask autoscalers for a node for a Pod with shoal.dev/schedule: required, and keep that node during the download.
+apiVersion: v1
+kind: PodTemplate
+metadata:
+  name: shoal-placeholder
+  namespace: {{ $namespace }}
+  labels: {{- $labels | nindent 4 }}
+template:
+  metadata:
+    labels: {{- merge (include "shoal.selector" (list . "placeholder") | fromYaml) (.Values.commonLabels | default dict) | toYaml | nindent 6 }}
+    annotations:
+      karpenter.sh/do-not-disrupt: "true"
+      cluster-autoscaler.kubernetes.io/safe-to-evict: "false"
+  spec:
+    priorityClassName: shoal-placeholder
+    terminationGracePeriodSeconds: 1
+    automountServiceAccountToken: false
+    enableServiceLinks: false
+    {{- include "shoal.pullSecrets" . | nindent 4 }}
+    {{- include "shoal.restrictedPod" . | nindent 4 }}
+    containers:
+    - name: placeholder
+      args: [placeholder]
+      {{- include "shoal.container" . | nindent 6 }}
+      {{- include "shoal.restrictedContainer" . | nindent 6 }}
+---
+# Cluster Autoscaler gives a node that it is adding to the pending Pod with the highest priority. If that was the user's Pod, the
+# placeholder would get a second node.
+apiVersion: scheduling.k8s.io/v1
+kind: PriorityClass
+metadata:
+  name: shoal-placeholder
+  labels: {{- $labels | nindent 4 }}
+value: 1000000000
+preemptionPolicy: Never
+description: For Shoal's Pods that ask an autoscaler for a node. They evict no Pod, and leave the node as soon as they have it.
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: shoal-placeholder-priority
+  labels: {{- $labels | nindent 4 }}
+spec:
+  failurePolicy: Ignore # it sees all new Pods, and a fault in it must not refuse them
+  matchConstraints: {{- include "shoal.newPods" . | nindent 4 }}
+  validations:
+  - expression: object.spec.?priorityClassName.orValue("") != "shoal-placeholder" || request.namespace == "{{ $namespace }}"
+    message: the PriorityClass shoal-placeholder is only for Shoal's own Pods
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: shoal-placeholder-priority
+  labels: {{- $labels | nindent 4 }}
+spec:
+  policyName: shoal-placeholder-priority
+  validationActions: [Deny]
+---
+# The controller creates only Pods that do nothing and reach nothing. It deletes only these, mirrors and the built-in registry.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: shoal-placeholders
+  labels: {{- $labels | nindent 4 }}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+    - apiGroups: [""]
+      apiVersions: ["*"]
+      resources: [pods]
+      operations: [CREATE, DELETE]
+  matchConditions:
+  - name: controller
+    expression: request.userInfo.username == "system:serviceaccount:{{ $namespace }}:shoal-controller"
+  validations:
+  - expression: >-
+      object != null || oldObject.metadata.name.matches("^shoal-(placeholder-.*|mirror-[0-9]+|registry-0)$")
+    message: the controller deletes only placeholders, mirrors and the built-in registry
+  - expression: >-
+      object == null || object.metadata.name.startsWith("shoal-placeholder-") &&
+      object.metadata.labels["app.kubernetes.io/component"] == "placeholder" && !("shoal.dev/nominate" in object.metadata.labels) &&
+      object.spec.priorityClassName == "shoal-placeholder" &&
+      object.spec.securityContext.runAsNonRoot && object.spec.securityContext.seccompProfile.type == "RuntimeDefault" &&
+      object.spec.?serviceAccountName.orValue("default") == "default" && !object.spec.?automountServiceAccountToken.orValue(true) &&
+      !has(object.spec.volumes) && !has(object.spec.initContainers) && !has(object.spec.resourceClaims) &&
+      !has(object.spec.runtimeClassName) && !has(object.spec.securityContext.sysctls) &&
+      !object.spec.?hostNetwork.orValue(false) && !object.spec.?hostPID.orValue(false) && !object.spec.?hostIPC.orValue(false) &&
+      object.spec.containers.all(c, c.image == {{ include "shoal.image" . | quote }} && c.args == ["placeholder"] &&
+      !has(c.command) && !has(c.envFrom) && c.?env.orValue([]).all(e, !has(e.valueFrom)) && !has(c.ports) && !has(c.lifecycle) &&
+      !has(c.livenessProbe) && !has(c.readinessProbe) && !has(c.startupProbe) &&
+      c.securityContext.?runAsNonRoot.orValue(true) && !has(c.securityContext.seccompProfile) && !has(c.securityContext.procMount) &&
+      !c.securityContext.?privileged.orValue(false) && !has(c.securityContext.capabilities.add))
+    message: the controller creates only Pods from the PodTemplate shoal-placeholder, and no webhook may change their image or add volumes
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: shoal-placeholders
+  labels: {{- $labels | nindent 4 }}
+spec:
+  policyName: shoal-placeholders
+  validationActions: [Deny]
+{{- end }}

@@ -1,0 +1,50 @@
+package scheduling
+
+import (
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// Advice is what the status of a model should say about the steering of its Pods.
+type Advice struct {
+	Prospect
+	// Missed is how many Pods have lately started elsewhere, although a node with the model had room for them.
+	Missed int
+	// LastMissed is the last of them, as NAMESPACE/NAME.
+	LastMissed string
+}
+
+// Prospect says whether the Pods that require a model can expect a new node.
+type Prospect struct {
+	// Expected means that an autoscaler may be adding a node, or that a new node is getting ready.
+	Expected bool
+	// Obstacle names a Pod for which Shoal cannot ask for a node, and says why.
+	Obstacle string
+}
+
+// and adds the prospect of one more Pod.
+func (p Prospect) and(other Prospect, pod *corev1.Pod) Prospect {
+	p.Expected = p.Expected || other.Expected
+	if p.Obstacle == "" && other.Obstacle != "" {
+		p.Obstacle = fmt.Sprintf("no autoscaler adds or keeps a node for the Pod %s/%s, because %s", pod.Namespace, pod.Name, other.Obstacle)
+	}
+	return p
+}
+
+// AdviceRecorder is a Region that wants to know the Advice.
+type AdviceRecorder interface {
+	// SetAdvice gets it by the name of the ModelReplica.
+	SetAdvice(byModel map[string]Advice)
+}
+
+func (c *Controller) giveAdvice() {
+	if r, ok := c.region.(AdviceRecorder); ok {
+		byModel := map[string]Advice{}
+		for model, prospect := range c.prospects {
+			byModel[model] = Advice{Prospect: prospect}
+		}
+		c.misses.advise(byModel)
+		r.SetAdvice(byModel)
+	}
+}

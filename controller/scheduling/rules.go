@@ -1,0 +1,157 @@
+package scheduling
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+)
+
+// This file expresses the rules of a waiting Pod as one node affinity. Shoal chooses a node by it, and a placeholder
+// asks an autoscaler for a node with it.
+
+// withoutRequirement returns a copy of a Pod that neither requires nor prefers its models.
+func withoutRequirement(pod *corev1.Pod) *corev1.Pod {
+	label, free := requiredLabel(pod), pod.DeepCopy()
+	affinity := free.Spec.Affinity.NodeAffinity
+	for _, term := range affinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms {
+		for i, e := range term.MatchExpressions {
+			if e.Key == label { // replaced by one that is always true, because an empty term matches no node
+				term.MatchExpressions[i] = corev1.NodeSelectorRequirement{Key: "shoal.dev/unused", Operator: corev1.NodeSelectorOpDoesNotExist}
+			}
+		}
+	}
+	isShoals := func(term corev1.PreferredSchedulingTerm) bool { return !isOwn(term) }
+	affinity.PreferredDuringSchedulingIgnoredDuringExecution = slices.DeleteFunc(preferences(free), isShoals)
+	return free
+}
+
+// restrict lets a Pod with a required node affinity run only on nodes that also match one of the terms.
+func restrict(pod *corev1.Pod, terms ...corev1.NodeSelectorTerm) {
+	required := pod.Spec.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution
+	var both []corev1.NodeSelectorTerm
+	for _, own := range required.NodeSelectorTerms {
+		if len(own.MatchExpressions)+len(own.MatchFields) == 0 { // it matches no node
+			continue
+		}
+		for _, term := range terms {
+			both = append(both, corev1.NodeSelectorTerm{
+				MatchExpressions: slices.Concat(own.MatchExpressions, term.MatchExpressions),
+				MatchFields:      slices.Concat(own.MatchFields, term.MatchFields),
+			})
+		}
+	}
+	required.NodeSelectorTerms = both
+}
+
+// exclude keeps such a Pod off the nodes on which a label has one of the values.
+func exclude(pod *corev1.Pod, label string, values []string) {
+	if len(values) > 0 {
+		values = slices.Compact(slices.Sorted(slices.Values(values)))
+		restrict(pod, corev1.NodeSelectorTerm{MatchExpressions: []corev1.NodeSelectorRequirement{
+			{Key: label, Operator: corev1.NodeSelectorOpNotIn, Values: values},
+		}})
+	}
+}
+
+// restrictToVolumes lets a Pod run only where its other volumes are, such as a disk in one zone.
+func restrictToVolumes(ctx context.Context, from client.Reader, pod *corev1.Pod, models *modelVolumes) error {
+	for _, v := range pod.Spec.Volumes {
+		if v.PersistentVolumeClaim == nil {
+			continue
+		}
+		key := client.ObjectKey{Namespace: pod.Namespace, Name: v.PersistentVolumeClaim.ClaimName}
+		if _, isModel := models.claims[key]; isModel {
+			continue
+		}
+		var claim corev1.PersistentVolumeClaim
+		var volume corev1.PersistentVolume
+		err := from.Get(ctx, key, &claim)
+		if err == nil && claim.Spec.VolumeName != "" {
+			err = from.Get(ctx, client.ObjectKey{Name: claim.Spec.VolumeName}, &volume)
+		}
+		if client.IgnoreNotFound(err) != nil {
+			return fmt.Errorf("reading the volume of the claim %s: %w", key, err)
+		}
+		if a := volume.Spec.NodeAffinity; a != nil && a.Required != nil {
+			restrict(pod, a.Required.NodeSelectorTerms...)
+		}
+	}
+	return nil
+}
+
+// neighbour is a Pod that requires its models, and the node on which it runs or is expected.
+type neighbour struct {
+	pod  *corev1.Pod
+	node *corev1.Node
+}
+
+// avoidNeighbours keeps a Pod off the nodes that its required anti-affinity and its hard spread constraints forbid. Most
+// of these rules are about the other replicas of its workload, which require their models, too. holders are the nodes
+// with the Pod's models: the scheduler spreads it only over their domains.
+func avoidNeighbours(pod *corev1.Pod, neighbours []neighbour, holders []*corev1.Node) {
+	count := func(key string, matches func(*corev1.Pod) bool) map[string]int32 {
+		byDomain := map[string]int32{}
+		for _, n := range neighbours {
+			if domain, ok := n.node.Labels[key]; ok && matches(n.pod) {
+				byDomain[domain]++
+			}
+		}
+		return byDomain
+	}
+	if apart := pod.Spec.Affinity.PodAntiAffinity; apart != nil {
+		for _, term := range apart.RequiredDuringSchedulingIgnoredDuringExecution {
+			taken := count(term.TopologyKey, matcherOf(term, pod.Namespace))
+			exclude(pod, term.TopologyKey, slices.Collect(maps.Keys(taken)))
+		}
+	}
+	for _, c := range pod.Spec.TopologySpreadConstraints {
+		if c.WhenUnsatisfiable != corev1.DoNotSchedule {
+			continue
+		}
+		pods := count(c.TopologyKey, matcherOf(corev1.PodAffinityTerm{LabelSelector: c.LabelSelector}, pod.Namespace))
+		for _, n := range holders {
+			if domain, ok := n.Labels[c.TopologyKey]; ok {
+				pods[domain] += 0
+			}
+		}
+		exclude(pod, c.TopologyKey, crowdedDomains(pods, c))
+	}
+}
+
+// crowdedDomains returns the domains in which one more Pod would break a spread constraint.
+func crowdedDomains(pods map[string]int32, c corev1.TopologySpreadConstraint) (crowded []string) {
+	var fewest int32
+	if len(pods) > 0 && (c.MinDomains == nil || len(pods) >= int(*c.MinDomains)) {
+		fewest = slices.Min(slices.Collect(maps.Values(pods)))
+	}
+	for domain, count := range pods {
+		if count+1-fewest > c.MaxSkew {
+			crowded = append(crowded, domain)
+		}
+	}
+	return crowded
+}
+
+// matcherOf returns a function that reports whether the term of a Pod in namespace is about another Pod. A selector of
+// namespaces counts as all of them.
+func matcherOf(term corev1.PodAffinityTerm, namespace string) func(*corev1.Pod) bool {
+	selector, err := metav1.LabelSelectorAsSelector(term.LabelSelector)
+	return func(other *corev1.Pod) bool {
+		inScope := term.NamespaceSelector != nil || slices.Contains(term.Namespaces, other.Namespace) ||
+			len(term.Namespaces) == 0 && other.Namespace == namespace
+		return err == nil && inScope && selector.Matches(labels.Set(other.Labels))
+	}
+}
+
+// despiteSoftTaints returns needs that taints with the effect PreferNoSchedule do not limit.
+func (n needs) despiteSoftTaints() needs {
+	soft := corev1.Toleration{Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectPreferNoSchedule}
+	n.tolerations = append(slices.Clone(n.tolerations), soft)
+	return n
+}
