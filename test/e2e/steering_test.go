@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -72,7 +73,7 @@ func testSteering(t *testing.T, cfg platformConfig) {
 		t.Errorf("only %d of %d Pods are on the nodes with the model", on, gpuPods)
 	}
 	p.addGPUNodes(20, 500)
-	p.landGPUPods("default mode, 500 nodes", gpuPods)
+	p.landGPUPods("default mode, 500 nodes", gpuPods, p.recommendsStrongMode)
 
 	p.upgrade(map[string]any{"steering": map[string]any{"strong": true}})
 	p.eventually(func(ctx context.Context) error {
@@ -87,6 +88,22 @@ func testSteering(t *testing.T, cfg platformConfig) {
 	}
 	if on, elsewhere := p.landGPUPods("strong mode, 500 nodes", gpuPods+8); on != gpuPods || elsewhere != 8 {
 		t.Errorf("of %d Pods, %d are on the nodes with the model, and %d elsewhere", gpuPods+8, on, elsewhere)
+	}
+}
+
+// recommendsStrongMode waits until the status recommends the strong mode, and checks that doctor repeats it.
+func (p *platform) recommendsStrongMode() {
+	p.t.Helper()
+	const advice = "steering.strong=true"
+	p.eventually(func(context.Context) error {
+		if got := p.replica(sampleName, `.status.conditions[?(@.type=="Healthy")].message`); !strings.Contains(got, advice) {
+			return errors.New("the status says: " + got)
+		}
+		return nil
+	})
+	problems := p.doctor(false)
+	if !slices.ContainsFunc(problems, func(d diagnosis) bool { return strings.Contains(d.Says+d.Do, advice) }) {
+		p.t.Errorf("shoal doctor says: %+v", problems)
 	}
 }
 
@@ -214,9 +231,9 @@ func gpuPod() *corev1.Pod {
 	return pod
 }
 
-// landGPUPods creates a Deployment, and deletes it when all of its Pods have a node. It returns how many were on nodes with
-// the model, and how many elsewhere.
-func (p *platform) landGPUPods(name string, pods int) (with, without int) {
+// landGPUPods creates a Deployment, and deletes it when all of its Pods have a node and the checks have run. It returns how
+// many were on nodes with the model, and how many elsewhere.
+func (p *platform) landGPUPods(name string, pods int, checks ...func()) (with, without int) {
 	p.t.Helper()
 	pod := gpuPod()
 	pod.Name = ""
@@ -230,6 +247,9 @@ func (p *platform) landGPUPods(name string, pods int) (with, without int) {
 		return nil
 	})))
 	p.t.Logf("%s: %d of %d Pods are on the nodes with the model", name, with, pods)
+	for _, check := range checks {
+		check()
+	}
 	p.run("kubectl", "delete", "deployment/server", "--cascade=foreground", "--timeout=2m")
 	return with, pods - with
 }
