@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -226,6 +227,14 @@ func TestPodTakesTheLink(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-request.Done()
+	peertest.Until(t, func() string { // a silent request would end without a pause, too
+		for _, l := range preload.Layers {
+			if strings.Contains(strings.Join(n.transfers.SwarmKeys(), " "), l.Digest.Encoded()) {
+				return "the node is still in the swarm of " + l.Digest.String()
+			}
+		}
+		return ""
+	})
 	if m := n.model("preload"); m.Error != "" {
 		t.Errorf("the request has ended with an error: %+v", m)
 	}

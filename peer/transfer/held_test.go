@@ -3,6 +3,7 @@ package transfer
 import (
 	"context"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -41,6 +42,7 @@ func TestHeldLayerPauses(t *testing.T) {
 			running := <-asked
 			held.Store(true)
 			<-running.Done()
+			peertest.Until(t, func() string { return strings.Join(n.SwarmKeys(), " ") })
 			if layer.Err() != nil || layer.Trouble() != nil {
 				t.Errorf("the paused layer has %v and %v", layer.Err(), layer.Trouble())
 			}
