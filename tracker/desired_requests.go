@@ -144,7 +144,7 @@ func (d *desiredSet) nodeView(node string) []wire.DesiredModel {
 	models := make([]wire.DesiredModel, len(indexes))
 	for i, m := range indexes {
 		models[i] = d.models[m]
-		models[i].Login = nil
+		models[i].Login, models[i].Awaited = nil, slices.Contains(d.requested[node], m)
 		removeNodes(&models[i])
 	}
 	return models

@@ -31,6 +31,8 @@ type DesiredModel struct {
 	NodeCount int `json:"nodeCount,omitempty"`
 	// Requested lists further nodes that fetch the model, because Pods wait for it. They do not count as preloading it.
 	Requested []string `json:"requested,omitempty"`
+	// Awaited means that the node is among Requested. The tracker sets it in its answers to nodes.
+	Awaited bool `json:"awaited,omitempty"`
 	// ImageVolume means that Pods mount the model as an image volume. Nodes give its layers to their containerd.
 	ImageVolume bool `json:"imageVolume,omitempty"`
 	// Paused means that no further node fetches the model. Nodes that have it keep it.
