@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"time"
 
 	"github.com/docker/go-units"
 	"golang.org/x/sys/unix"
@@ -20,20 +21,47 @@ import (
 // otherDisk is advice for nodes whose large disk is not the one that the peer uses, as in many clouds.
 const otherDisk = "if the node has a larger disk, set the Helm value peer.dir to a folder on it"
 
-// noRoomError is a store.ErrNoSpace with advice for users. Its value is how many bytes are missing.
-type noRoomError int64
+// noRoomError is a store.ErrNoSpace with advice for users.
+type noRoomError struct {
+	missing int64 // how many more bytes would let the node fetch the model at once
+	removed bool  // the node has removed the model for lack of room
+	// until is set if there is room for a removed model, and says until when it has to last.
+	until        time.Time
+	unusedImages int64 // the size of unused container images, if they take the missing room
+}
 
 // errGivenUp ends an attempt whose model has to make room for others.
-const errGivenUp = noRoomError(0)
+var errGivenUp = noRoomError{removed: true}
 
 // Error implements error.
 func (e noRoomError) Error() string {
-	if e == errGivenUp {
-		return "the disk of this node became too full, and the model was removed: it comes back when there is room for all of it"
+	const removed = "the disk of this node became too full, and the model was removed"
+	free := "free " + sizeText(e.missing) + " more"
+	switch {
+	case e == errGivenUp:
+		return removed + ": it comes back when there is room for all of it"
+	case !e.until.IsZero():
+		return fmt.Sprintf("%s more than once. It comes back if the room lasts until %s, or if a Pod waits for it. "+
+			"To end this, find out what fills the disk from time to time, or %s; %s%s",
+			removed, e.until.UTC().Format("Jan 2 15:04 UTC"), free, otherDisk, imagesAdvice(e.unusedImages))
+	case e.removed:
+		return fmt.Sprintf("%s. There is still no room for the model: %s, or choose other nodes; %s%s",
+			removed, free, otherDisk, imagesAdvice(e.unusedImages))
 	}
-	return fmt.Sprintf("the disk of this node has no room for the model: free %s more, or choose other nodes; %s",
-		units.BytesSize(float64(e)), otherDisk)
+	return fmt.Sprintf("the disk of this node has no room for the model: %s, or choose other nodes; %s%s",
+		free, otherDisk, imagesAdvice(e.unusedImages))
 }
+
+// imagesAdvice returns a sentence about unused container images of this size, or "" for 0.
+func imagesAdvice(bytes int64) string {
+	if bytes == 0 {
+		return ""
+	}
+	return ". Container images that no Pod uses take about " + sizeText(bytes) + " or more of the disk, and only the " +
+		"kubelet removes them: set its imageMaximumGCAge, or lower its imageGCHighThresholdPercent"
+}
+
+func sizeText(bytes int64) string { return units.BytesSize(float64(bytes)) }
 
 // Is makes errors.Is report that this is a store.ErrNoSpace.
 func (e noRoomError) Is(target error) bool { return target == store.ErrNoSpace }
@@ -82,7 +110,8 @@ func reasonOf(err error) string {
 // withReason returns an error of a task as the cluster's status shows it.
 func withReason(err error) error {
 	_, noRoom := errors.AsType[noRoomError](err)
-	hasAdvice := noRoom || registry.HasWrongBytes(err)
+	_, noCopy := errors.AsType[noCopyError](err)
+	hasAdvice := noRoom || noCopy || registry.HasWrongBytes(err)
 	return &stuck.Error{Reason: reasonOf(err), HasRemedy: hasAdvice, Err: errors.New(reasonForUser(err))}
 }
 
@@ -101,10 +130,12 @@ func describeRefusal(v *volume, err error) error {
 	}
 	if errors.Is(err, store.ErrNoSpace) {
 		free := "space"
-		if missing, ok := errors.AsType[noRoomError](err); ok && missing > 0 {
-			free = units.BytesSize(float64(missing)) + " more"
+		refusal, _ := errors.AsType[noRoomError](err)
+		if refusal.missing > 0 {
+			free = sizeText(refusal.missing) + " more"
 		}
-		return fmt.Errorf("the disk of this node has no room for %s, even without the models that no Pod uses: free %s on it, or run the Pod on another node; %s", name, free, otherDisk)
+		return fmt.Errorf("the disk of this node has no room for %s, even without the models that no Pod uses: free %s on it, or run the Pod on another node; %s%s",
+			name, free, otherDisk, imagesAdvice(refusal.unusedImages))
 	}
 	refused, ok := errors.AsType[*registry.Error](err)
 	if !ok {

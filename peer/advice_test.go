@@ -43,7 +43,7 @@ func TestFullMirrorIsNotTheNode(t *testing.T) {
 }
 
 func TestNoRoomNamesPeerDir(t *testing.T) {
-	missing := noRoomError(1 << 30)
+	missing := noRoomError{missing: 1 << 30}
 	for _, err := range []error{missing, explainToUser(&volume{Volume: csi.Volume{Model: "v1"}}, missing)} {
 		if !strings.Contains(err.Error(), "Helm value peer.dir") {
 			t.Errorf("the advice is %q", err)

@@ -26,6 +26,10 @@ const (
 	snapshotCheckInterval = time.Minute
 )
 
+// noSocket is the reason for a second copy on a node whose peer cannot call containerd.
+const noSocket = "the kubelet pulls the image itself, because the peer has no --containerd-socket " +
+	"(Helm value peer.containerd.enabled): use volume: CSI for one copy"
+
 // imageVolume is how far containerd is with a model that Pods mount as an image volume.
 type imageVolume struct {
 	wanted bool
@@ -44,16 +48,21 @@ func (v imageVolume) isUnreadable(tree string) bool {
 }
 
 // report corrects the progress of a model whose files are available in tree. It is ready when containerd has it.
-func (v imageVolume) report(m *wire.ModelProgress, tree string) {
+// report returns the error if containerd's disk has no room.
+func (v imageVolume) report(m *wire.ModelProgress, tree string) (noRoom error) {
 	switch {
 	case !v.wanted || m.State != StateReady:
 	case v.tree == tree:
 		m.SecondCopy = v.SecondCopy
 	case v.err != nil:
 		m.State, m.Error, m.NodeFault = StateFailed, v.err.Error(), true
+		if errors.Is(v.err, store.ErrNoSpace) {
+			return v.err
+		}
 	default:
 		m.State = StateFetching
 	}
+	return nil
 }
 
 func (t *task) imageVolumeState() imageVolume {
@@ -68,6 +77,7 @@ func (t *task) wantImageVolume(wanted bool) {
 	defer t.mu.Unlock()
 	if t.imageVolume.wanted != wanted {
 		t.imageVolume = imageVolume{wanted: wanted}
+		t.copyBytes.Store(0)
 	}
 }
 
@@ -166,7 +176,7 @@ func (v *imageVolumes) update(ctx context.Context, t *task) {
 	next := imageVolume{wanted: true, tree: tree, withdrawals: withdrawals, next: time.Now().Add(snapshotCheckInterval)}
 	switch {
 	case v.client == nil:
-		next.SecondCopy, v.held[img.manifest()] = "the peer has no --containerd-socket", true
+		next.SecondCopy, v.held[img.manifest()] = noSocket, true
 	case isCurrent && !state.IsOutdated(tree) && !v.client.IsLost(ctx, state.Prepared):
 		next.Prepared = state.Prepared
 	default:
@@ -178,7 +188,7 @@ func (v *imageVolumes) update(ctx context.Context, t *task) {
 			err = errors.Join(err, v.client.Release(ctx, img.manifest()))
 		}
 		if err == nil {
-			next.Prepared, err = v.prepare(ctx, img, tree)
+			next.Prepared, err = v.prepare(ctx, t, img, tree)
 		}
 		if errors.Is(err, errUnverified) || ctx.Err() != nil {
 			return
@@ -206,7 +216,7 @@ var errUnverified = errors.New("a layer is not verified yet")
 
 // prepare lets containerd make snapshots of an image. A model is available when its pieces are right, but the image itself
 // says what they should be. Only the sha256 and the headers prove that the files are those of the layer's digest.
-func (v *imageVolumes) prepare(ctx context.Context, img *image, tree string) (snapshots.Prepared, error) {
+func (v *imageVolumes) prepare(ctx context.Context, t *task, img *image, tree string) (snapshots.Prepared, error) {
 	s := v.peer.cfg.Store
 	for _, spec := range img.specs() {
 		if err := checkVerified(ctx, s, spec.Key()); err != nil {
@@ -226,7 +236,7 @@ func (v *imageVolumes) prepare(ctx context.Context, img *image, tree string) (sn
 		}
 	}
 	v.held[img.manifest()] = true // also if only a part succeeds
-	return v.client.Prepare(ctx, described)
+	return t.prepareWithinLimits(ctx, v.client, described, img.size())
 }
 
 // checkVerified returns nil if the sha256 of a blob is right, and the headers of a layer match its file table.

@@ -67,6 +67,12 @@ type Config struct {
 	// ContainerdSocket is the socket of the node's containerd, which gets the models that Pods mount as image volumes. ""
 	// means none.
 	ContainerdSocket string
+	// KeepFree returns how many bytes stay free in the file system of a folder of containerd, if that is not the file
+	// system of the Store. nil means none.
+	KeepFree func(folder string) (int64, error)
+	// MaxRefetchWait limits how long room has to last before the node fetches a model that it has removed twice for lack
+	// of room. 0 means DefaultMaxRefetchWait.
+	MaxRefetchWait time.Duration
 	// Layers is how many layers of a model are fetched at once. 0 means 3 to 16, depending on the rate.
 	Layers int
 	// ResolveEvery is how often the node looks up the tags of its models again. 0 means every 10 minutes.
@@ -102,6 +108,12 @@ func (c Config) withDefaults() Config {
 	if c.KeepPulled <= 0 {
 		c.KeepPulled = pullthrough.DefaultKeepFor
 	}
+	if c.MaxRefetchWait <= 0 {
+		c.MaxRefetchWait = DefaultMaxRefetchWait
+	}
+	if c.KeepFree == nil {
+		c.KeepFree = func(string) (int64, error) { return 0, nil }
+	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -113,16 +125,18 @@ func (c Config) withDefaults() Config {
 
 // Peer holds the models of one node. It implements csi.Node.
 type Peer struct {
-	cfg       Config
-	log       *slog.Logger
-	saved     savedState
-	verdicts  *verdicts
-	transfers *transfer.Manager
-	images    *pullthrough.Server
-	keeper    *memory.Keeper
-	metrics   *collector
-	refusals  refusals
-	now       func() time.Time // the clock of obstacles.go
+	cfg             Config
+	log             *slog.Logger
+	saved           savedState
+	verdicts        *verdicts
+	transfers       *transfer.Manager
+	images          *pullthrough.Server
+	keeper          *memory.Keeper
+	metrics         *collector
+	refusals        refusals
+	removals        *removals
+	unusedByKubelet cachedSize       // see unusedContainerImages
+	now             func() time.Time // the clock of obstacles.go and removals.go
 
 	// Wake-ups. Those with a buffer of one are sent without blocking.
 	reportNow      chan struct{}                 // a report is due
@@ -175,6 +189,7 @@ func New(cfg Config) (*Peer, error) {
 	p.taskChanged.Store(new(make(chan struct{})))
 	p.loadVolumes()
 	p.loadVerdicts()
+	p.removals = loadRemovals(saved, cfg.Logger)
 	registries := &p.cfg.Registries
 	registries.Connect()
 	p.transfers = transfer.New(transfer.Config{

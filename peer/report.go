@@ -166,8 +166,8 @@ func (t *task) progress() (out wire.ModelProgress, err error) {
 	if err != nil {
 		out.Error, out.NodeFault = err.Error(), isNodeFault(err)
 	}
-	imageVolume.report(&out, tree)
-	t.markIfStuck(&out, err, awaitsNetwork)
+	noRoomForCopy := imageVolume.report(&out, tree)
+	t.markIfStuck(&out, cmp.Or(err, noRoomForCopy), awaitsNetwork)
 	return out, err
 }
 

@@ -24,7 +24,7 @@ const diskInterval = 5 * time.Second
 func (p *Peer) watchDisk(ctx context.Context) error {
 	started, failed := time.Now(), false
 	for retry.SleepAbout(ctx, diskInterval) {
-		err := p.keepLimits(ctx)
+		err := errors.Join(p.keepLimits(ctx), p.followRemovals())
 		if time.Since(started) > p.cfg.KeepPulled { // by then, the kubelet has requested the volumes of waiting Pods again
 			_, orphans := p.cfg.Store.RemoveOrphans(ctx, time.Now().Add(-p.cfg.KeepPulled), p.neededLayers())
 			err = errors.Join(err, orphans)
@@ -62,7 +62,7 @@ func (p *Peer) keepLimits(ctx context.Context) error {
 		return err
 	}
 	defer p.makingRoom.Release(1)
-	if _, err := p.makeRoom(ctx, nil, 0, awaitedPriority); err != nil {
+	if _, err := p.makeRoom(ctx, nil, awaitedPriority); err != nil {
 		return err
 	}
 	_, err = p.cfg.Store.EnforceLimits(ctx)
@@ -77,49 +77,59 @@ func (t *task) reserve(ctx context.Context, img *image) (release func(), err err
 		return nil, err
 	}
 	defer p.makingRoom.Release(1)
-	hadNoRoom := t.noRoom.Swap(false)
+	t.noRoom.Store(false)
 	if err := t.pin(img); err != nil {
 		return nil, err
 	}
-	p.mu.Lock()
-	priority := t.model.Priority
-	p.mu.Unlock()
-	var extra int64
-	if hadNoRoom && priority < awaitedPriority {
-		extra = img.size() / 10 // otherwise, a node whose disk has just enough room could fetch and remove the model again and again
+	if err := t.checkRemoval(ctx, img); err != nil {
+		return nil, err
 	}
-	missing, err := p.makeRoom(ctx, img.specs(), extra, priority)
+	priority, _ := t.urgency()
+	missing, err := p.makeRoom(ctx, img.specs(), priority)
 	if err != nil {
 		return nil, err
 	}
 	if missing > 0 {
-		return nil, noRoomError(missing)
+		return nil, noRoomError{missing: missing}
 	}
-	return p.cfg.Store.ReserveSpace(ctx, img.manifest(), img.specs())
+	if release, err = p.cfg.Store.ReserveSpace(ctx, img.manifest(), img.specs()); err == nil {
+		p.removals.noteReturn(img.manifest(), p.now())
+	}
+	return release, err
 }
 
-// makeRoom removes what no Pod uses until there is room for `layers` and `extra` more bytes. It returns how many bytes
-// are still missing. It removes, in this order:
+// urgency returns the model's priority, and whether a Pod waits for it: on this node, or to be scheduled here.
+func (t *task) urgency() (priority int, awaited bool) {
+	awaited = t.isAwaited() // the task may not have awaitedPriority yet
+	t.peer.mu.Lock()
+	defer t.peer.mu.Unlock()
+	awaited = awaited || slices.ContainsFunc(t.peer.desired, func(m wire.DesiredModel) bool {
+		return m.Awaited && m.Reference == t.model.Reference
+	})
+	return t.model.Priority, awaited || t.model.Priority == awaitedPriority
+}
+
+// makeRoom removes what no Pod uses until there is room for `layers`. It returns how many bytes are still
+// missing. It removes, in this order:
 //
 //  1. models that the node need not have any more, and blobs that containerd has pulled
 //  2. preloaded models with a priority lower than `below`
 //
 // makeRoom skips step 2 if the layers would not fit even after that step. p.makingRoom is held.
-func (p *Peer) makeRoom(ctx context.Context, layers []store.Spec, extra int64, below int) (missing int64, err error) {
-	missing, err = p.cfg.Store.MissingSpace(layers, extra, nil)
+func (p *Peer) makeRoom(ctx context.Context, layers []store.Spec, below int) (missing int64, err error) {
+	missing, err = p.cfg.Store.MissingSpace(layers, 0, nil)
 	if err == nil && missing > 0 {
-		p.images.RemoveIdle(layers)
-		if err := p.awaitEnding(ctx); err != nil {
+		if err := p.dropUnneeded(ctx, layers); err != nil {
 			return 0, err
 		}
-		missing, err = p.cfg.Store.MissingSpace(layers, extra, nil)
+		missing, err = p.cfg.Store.MissingSpace(layers, 0, nil)
 	}
 	if err != nil || missing <= 0 {
 		return missing, err
 	}
 	preloaded := p.preloadedTasks(below)
 	removals, missing, err := chooseRemovals(preloaded, func(manifests []digest.Digest) (int64, error) {
-		return p.cfg.Store.MissingSpace(layers, extra, manifests)
+		return p.cfg.Store.MissingSpace(layers, 0, manifests)
 	})
 	if err != nil || missing > 0 && len(layers) > 0 {
 		return missing, err
@@ -171,9 +181,10 @@ func chooseRemovals(tasks []*task, lacking func(without []digest.Digest) (int64,
 	return chosen, missing, nil
 }
 
-// awaitEnding waits until the tasks that are not wanted any more have ended. Each leaves its swarms first, and then
-// unpins its image.
-func (p *Peer) awaitEnding(ctx context.Context) error {
+// dropUnneeded removes the blobs that containerd has pulled, except `keep`. Then it waits until the tasks that are not
+// wanted any more have ended. Each leaves its swarms first, and then unpins its image.
+func (p *Peer) dropUnneeded(ctx context.Context, keep []store.Spec) error {
+	p.images.RemoveIdle(keep)
 	p.mu.Lock()
 	ending := slices.Collect(maps.Keys(p.ending))
 	p.mu.Unlock()
@@ -239,6 +250,7 @@ func (t *task) giveUp(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
+	t.noteRemoval()
 	t.unpinForRoom()
 	return nil
 }
@@ -247,6 +259,9 @@ func (t *task) giveUp(ctx context.Context) error {
 func (t *task) unpinForRoom() {
 	t.noRoom.Store(true)
 	t.hadModel.Store(false)
+	t.mu.Lock()
+	t.imageVolume.tree = "" // containerd loses the model too
+	t.mu.Unlock()
 	if err := t.unpin(); err != nil { // the pin is gone until the next restart
 		t.log.Warn("cannot save that a model may be removed", "error", err)
 	}

@@ -30,6 +30,7 @@ const (
 	clusterFile   = "cluster.json" // the images of the cluster's whole desired set
 	verdictFolder = "verdicts"
 	scrubFile     = "scrub.json"
+	removalsFile  = "removals.json"
 )
 
 // savedFormat is the version of the folder.

@@ -41,6 +41,7 @@ type task struct {
 	unwanted   atomic.Bool            // the node should not have the model any more
 	hadModel   atomic.Bool            // the node has the model of this reference, or had it in its last run; see resolve
 	noRoom     atomic.Bool            // the disk has no room for the model, so nothing of it is pinned
+	copyBytes  atomic.Int64           // the size of containerd's second copy, if it is on the store's disk
 	unanswered atomic.Bool            // no registry answered when this attempt began
 	vouched    atomic.Bool            // the attempt relies on the word of a neighbour; see vouched.go
 	neighbour  atomic.Pointer[string] // the address of the neighbour that answered last
@@ -130,17 +131,18 @@ func (t *task) attempt(ctx context.Context) error {
 		t.setState(StateFailed, errGivenUp) // before ended is closed: from then on, the store may remove the files
 		return errGivenUp
 	}
-	return t.handleFault(err)
+	return t.handleFault(ctx, err)
 }
 
 // handleFault adds advice to an error that concerns only this node. If the disk is full, it also unpins the model, so
 // that the store may remove the model's data.
-func (t *task) handleFault(err error) error {
+func (t *task) handleFault(ctx context.Context, err error) error {
 	if errors.Is(err, store.ErrNoSpace) {
 		t.unpinForRoom()
-		if _, hasAdvice := errors.AsType[noRoomError](err); hasAdvice {
-			return err
+		if refusal, ok := errors.AsType[noRoomError](err); ok {
+			return t.peer.withUnusedImages(ctx, refusal)
 		}
+		t.noteRemoval()
 		return fmt.Errorf("the disk of this node is full (%s): %w", otherDisk, err)
 	}
 	if isNodeFault(err) {

@@ -30,6 +30,7 @@ type peerFlags struct {
 	upstreams        []string
 	quota            size
 	keepFree         keepFree
+	maxRefetchWait   time.Duration
 	layers           int
 	scrub            time.Duration
 	models, adopt    []string
@@ -92,6 +93,8 @@ This needs root and CAP_SYS_ADMIN.`,
 	fl.StringArrayVar(&f.upstreams, "upstream", nil, "registry to read without credentials if no mirror delivers: NAME or NAME=http(s)://HOST[:PORT] (repeatable)")
 	fl.Var(&f.quota, "quota", "limit of the disk usage of models, such as 500GiB (default: no limit but --keep-free)")
 	fl.Var(&f.keepFree, "keep-free", keepFreeHelp)
+	fl.DurationVar(&f.maxRefetchWait, "max-refetch-wait", peer.DefaultMaxRefetchWait,
+		"the longest time for which room has to last before a model comes back that a full disk has displaced twice")
 	fl.BoolVar(&f.allInMemory, "all-in-memory", false, "keep all models in memory (the page cache), and not only those of the tier Memory")
 	fl.Var(&f.memory, "memory", "limit of the models in memory together, such as 200GiB (default: as much as fits)")
 	fl.Var(&f.reserve, "memory-reserve", "memory that stays available to other processes")

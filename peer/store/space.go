@@ -96,6 +96,9 @@ func (s *Store) MissingSpace(layers []Spec, extra int64, spare []digest.Digest) 
 	return missing + extra, err
 }
 
+// HasBlobs reports whether all of the layers are in the store and complete.
+func (s *Store) HasBlobs(layers []Spec) bool { return s.hasAllBlobs(sizesOf(layers)) }
+
 func sizesOf(layers []Spec) map[Key]int64 {
 	sizes := map[Key]int64{}
 	for _, l := range layers {
@@ -136,9 +139,21 @@ func (s *Store) missingNow(more map[Key]int64) (int64, error) {
 // Example with a quota of 100 GB: the store has a pinned model of 60 GB and a model of 30 GB that nobody needs, and
 // `more` has a blob of 50 GB. Then 40 GB are missing now, and 10 GB after removals.
 func (s *Store) countMissingSpace(more map[Key]int64, afterRemovals bool, spare []digest.Digest) (int64, error) {
-	free, err := disk.Free(s.cfg.Dir)
+	c, err := s.countSpace(more, afterRemovals, spare)
 	if err != nil {
 		return 0, err
+	}
+	return s.cfg.missingBytes(c.free, c.coming, c.charged), nil
+}
+
+// spaceCount has the arguments of missingBytes.
+type spaceCount struct{ free, coming, charged int64 }
+
+// countSpace does the counting for countMissingSpace.
+func (s *Store) countSpace(more map[Key]int64, afterRemovals bool, spare []digest.Digest) (spaceCount, error) {
+	free, err := disk.Free(s.cfg.Dir)
+	if err != nil {
+		return spaceCount{}, err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -182,7 +197,7 @@ func (s *Store) countMissingSpace(more map[Key]int64, afterRemovals bool, spare 
 			free += r.UnpackedBytes
 		}
 	}
-	return s.cfg.missingBytes(free, coming, charged), nil
+	return spaceCount{free, coming + s.outside.Load(), charged}, nil
 }
 
 // missingBytes returns how many bytes are missing for both limits to hold. `free` is the free space

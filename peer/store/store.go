@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -71,6 +72,8 @@ type Store struct {
 	modelsLock sync.Mutex // guards the folder of models, pinsFile and pinsUnsaved
 	// pinsUnsaved is true if the last change of the pins could not be written.
 	pinsUnsaved bool
+
+	outside atomic.Int64 // see ReserveOutside
 
 	mu     sync.Mutex
 	closed bool

@@ -116,6 +116,7 @@ func newRegion(ctx context.Context, dir, logs, shoal string, nodes int, size sca
 			"--kubelet-dir", r.path(name, "kubelet"), "--keep-free", "8MiB", "--scrub", scrubEvery,
 			"--containerd-config", r.path(name, "certs.d"), "--containerd-registry", r.registry,
 			"--containerd-root", r.path(name, "containerd"), "--containerd-stay", stay,
+			"--max-refetch-wait", "10s", // disks are filled again and again, and each round ends with all models
 			// All processes share the CPUs. Otherwise each node would slow down for the others, as for Pods.
 			"--no-yield",
 		}, flags...)...)

@@ -13,12 +13,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path"
 	"strings"
 	"time"
 
 	contentapi "github.com/containerd/containerd/api/services/content/v1"
 	diffapi "github.com/containerd/containerd/api/services/diff/v1"
+	introspectionapi "github.com/containerd/containerd/api/services/introspection/v1"
 	leasesapi "github.com/containerd/containerd/api/services/leases/v1"
 	snapshotsapi "github.com/containerd/containerd/api/services/snapshots/v1"
 	"github.com/opencontainers/go-digest"
@@ -50,7 +50,9 @@ type Client struct {
 	snapshots snapshotsapi.SnapshotsClient
 	content   contentapi.ContentClient
 	diff      diffapi.DiffClient
+	plugins   introspectionapi.IntrospectionClient
 	images    cri.ImageServiceClient
+	runtime   cri.RuntimeServiceClient
 }
 
 // New returns a client for the containerd at a Unix socket. It connects when it is first used.
@@ -68,6 +70,7 @@ func New(socket string) (*Client, error) {
 	return &Client{
 		socket: socket, conn: conn, leases: leasesapi.NewLeasesClient(conn), snapshots: snapshotsapi.NewSnapshotsClient(conn),
 		content: contentapi.NewContentClient(conn), diff: diffapi.NewDiffClient(conn), images: cri.NewImageServiceClient(conn),
+		plugins: introspectionapi.NewIntrospectionClient(conn), runtime: cri.NewRuntimeServiceClient(conn),
 	}, nil
 }
 
@@ -130,18 +133,4 @@ func (c *Client) createLease(ctx context.Context, name string) error {
 func (c *Client) deleteLease(ctx context.Context, name string) error {
 	_, err := c.leases.Delete(ctx, &leasesapi.DeleteRequest{ID: name, Sync: true})
 	return ignore(codes.NotFound, err)
-}
-
-// snapshotter returns the name of the snapshotter for the kubelet's images. containerd lists its folder first.
-func (c *Client) snapshotter(ctx context.Context) (string, error) {
-	info, err := c.images.ImageFsInfo(ctx, &cri.ImageFsInfoRequest{})
-	if err != nil {
-		return "", fmt.Errorf("no containerd for Kubernetes answers at %s: set the Helm value peer.containerd.socket, "+
-			"or use volume: CSI: %w", c.socket, err)
-	}
-	if len(info.GetImageFilesystems()) == 0 {
-		return "", errors.New("containerd names no folder for images")
-	}
-	folder := path.Base(info.GetImageFilesystems()[0].GetFsId().GetMountpoint())
-	return strings.TrimPrefix(folder, "io.containerd.snapshotter.v1."), nil
 }

@@ -68,7 +68,8 @@ func linkFiles(from, to string, files []model.TarFile) error {
 			return err
 		}
 		if err := os.Link(source, target); errors.Is(err, unix.EXDEV) {
-			return errors.New("the folders of Shoal and containerd are in different mounts: move peer.dir next to containerd's folder")
+			return errors.New("the folders of Shoal and containerd are in different mounts: " +
+				"set peer.dir to a folder inside containerd's, such as /var/lib/containerd/shoal")
 		} else if err != nil {
 			return err
 		}

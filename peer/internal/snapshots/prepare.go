@@ -26,6 +26,8 @@ type Image struct {
 	// Dir is the folder with the files of all layers.
 	Dir    string
 	Layers []Layer
+	// Reserve is called before containerd unpacks a layer. Its error ends Prepare.
+	Reserve func(context.Context, Need) error
 }
 
 // Layer is a layer whose sha256 the caller has verified.
@@ -44,6 +46,8 @@ type Prepared struct {
 	SecondCopy string
 	// Folders have the files of the second copy. There are none if this process cannot read them.
 	Folders []string
+	// SnapshotFolder is that of Need.
+	SnapshotFolder string
 
 	snapshotter, top, dir string
 	linked                map[string][]model.TarFile // by the folder of their snapshot; nil for a second copy
@@ -58,10 +62,11 @@ const maxMountable = 350
 // chain is one call of Prepare.
 type chain struct {
 	*Client
-	image       Image
-	snapshotter string
-	lease       string
-	done        []*snapshotsapi.Info // the snapshots that the lease holds, the lowest first
+	layout
+	image     Image
+	fileBytes int64 // the size of the files in image.Dir; 0 until it is needed
+	lease     string
+	done      []*snapshotsapi.Info // the snapshots that the lease holds, the lowest first
 }
 
 // Prepare makes sure that containerd has snapshots of all layers, and keeps them until Release. They consist of hard
@@ -70,7 +75,7 @@ type chain struct {
 func (c *Client) Prepare(ctx context.Context, image Image) (_ Prepared, err error) {
 	ctx = inNamespace(ctx)
 	ch := &chain{Client: c, image: image, lease: modelLease + image.Manifest.Encoded()}
-	if ch.snapshotter, err = c.snapshotter(ctx); err != nil {
+	if ch.layout, err = c.findLayout(ctx); err != nil {
 		return Prepared{}, err
 	}
 	if err := ch.resume(ctx); err != nil {
@@ -175,6 +180,10 @@ func (ch *chain) addLayer(ctx context.Context, l Layer) error {
 			return err
 		}
 	}
+	reason := whyNot.Error()
+	if err := ch.reserve(ctx, reason); err != nil {
+		return err
+	}
 	key, mounts, err := ch.begin(ctx)
 	if err != nil {
 		return err
@@ -183,12 +192,23 @@ func (ch *chain) addLayer(ctx context.Context, l Layer) error {
 	if err != nil {
 		return err
 	}
-	reason := whyNot.Error()
 	if err := ch.commit(ctx, key, ch.nextName(diffID), map[string]string{copiedLabel: reason[:min(len(reason), 1000)]}); err != nil {
 		return err
 	}
 	// Without the lease, containerd removes the layer from its content store, where it would be a third copy.
 	return errors.Join(ch.deleteLease(ctx, workLease), ch.createLease(ctx, workLease))
+}
+
+// reserve asks the caller for the space of all remaining layers.
+func (ch *chain) reserve(ctx context.Context, why string) (err error) {
+	if ch.fileBytes == 0 {
+		if ch.fileBytes, err = sizeOfFiles(ch.image.Dir); err != nil {
+			return err
+		}
+	}
+	need := ch.need(ch.image.Layers, len(ch.done), ch.fileBytes)
+	need.Why = why
+	return ch.image.Reserve(ctx, need)
 }
 
 // begin creates a writable snapshot on top of the finished ones.
@@ -209,16 +229,26 @@ func (ch *chain) commit(ctx context.Context, key, name string, labels map[string
 	return ch.hold(ctx, name)
 }
 
-// describe finds out which files Pods will read.
-func (ch *chain) describe(ctx context.Context) (Prepared, error) {
+// layerFolders returns the folder of each snapshot, the lowest first. Only overlayfs has such folders. Other
+// snapshotters give a view a device of its own, or even another copy.
+func (ch *chain) layerFolders(ctx context.Context) ([]string, error) {
+	if ch.snapshotter != "overlayfs" {
+		return nil, nil
+	}
 	view, err := ch.snapshots.View(withLease(ctx, workLease),
 		&snapshotsapi.ViewSnapshotRequest{Snapshotter: ch.snapshotter, Key: ch.lease + "-view", Parent: ch.top()})
+	return lowerFolders(view.GetMounts()), err
+}
+
+// describe finds out which files Pods will read.
+func (ch *chain) describe(ctx context.Context) (Prepared, error) {
+	folders, err := ch.layerFolders(ctx)
 	if err != nil {
 		return Prepared{}, fmt.Errorf("look at containerd's snapshot: %w", err)
 	}
 	p := Prepared{snapshotter: ch.snapshotter, top: ch.top(), dir: ch.image.Dir}
-	folders := lowerFolders(view.GetMounts())
-	if ch.snapshotter == "overlayfs" && areLinked(ch.image, folders) {
+	p.SnapshotFolder, _ = ch.visibleFolders()
+	if areLinked(ch.image, folders) {
 		p.linked = map[string][]model.TarFile{}
 		for i, folder := range folders {
 			p.linked[folder] = ch.image.Layers[i].Files
@@ -232,8 +262,7 @@ func (ch *chain) describe(ctx context.Context) (Prepared, error) {
 	if n := len(ch.done); n > maxMountable {
 		p.SecondCopy += fmt.Sprintf(". It has %d layers, and containerd may fail to mount more than %d", n, maxMountable)
 	}
-	// Other snapshotters give a view a folder or a device of its own.
-	if p.Folders = folders; ch.snapshotter != "overlayfs" || len(folders) == 0 || !slices.ContainsFunc(folders, isFolder) {
+	if p.Folders = folders; !slices.ContainsFunc(folders, isFolder) {
 		p.Folders, p.SecondCopy = nil, p.SecondCopy+". The peer cannot keep that copy in memory"
 	}
 	return p, nil

@@ -1,0 +1,182 @@
+package peer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+	"golang.org/x/sys/unix"
+
+	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/peer/internal/snapshots"
+	"github.com/shoal-project/shoal/peer/store"
+)
+
+// This file is about the disk space that containerd takes: for second copies of models, and for unused images.
+
+// noCopyError is a store.ErrNoSpace that means that containerd's second copy of a model does not fit.
+type noCopyError struct {
+	why             string // see snapshots.Need
+	folder          string // on the disk that is too full; "" if the peer sees none of containerd's
+	needed, missing int64
+	unusedImages    int64 // see noRoomError
+}
+
+// Error implements error.
+func (e noCopyError) Error() string {
+	where := "the disk of " + e.folder
+	if e.folder == "" {
+		where = "the peer's disk, which stands for containerd's until peer.containerd.root is right"
+	}
+	return fmt.Sprintf("the node has the model, but no room for its image volume: containerd needs %s for a second copy "+
+		"on %s. Free %s more there, lower peer.keepFree, or use volume: CSI. The copy is needed because %s%s",
+		sizeText(e.needed), where, sizeText(e.missing), e.why, imagesAdvice(e.unusedImages))
+}
+
+// Is makes errors.Is report that this is a store.ErrNoSpace.
+func (e noCopyError) Is(target error) bool { return target == store.ErrNoSpace }
+
+// prepareWithinLimits gives containerd an image of `size` bytes. containerd unpacks a layer only if all remaining ones
+// fit. Otherwise the error is a noCopyError.
+func (t *task) prepareWithinLimits(ctx context.Context, client *snapshots.Client, image snapshots.Image, size int64) (snapshots.Prepared, error) {
+	p := t.peer
+	noteCopy := func(folder string) {
+		if p.isOnStoreDisk(folder) {
+			t.copyBytes.Store(size)
+		}
+	}
+	image.Reserve = func(ctx context.Context, need snapshots.Need) error {
+		err := p.reserveCopy(ctx, need)
+		if err == nil {
+			noteCopy(need.SnapshotFolder)
+		}
+		return err
+	}
+	prepared, err := client.Prepare(ctx, image)
+	_, released := p.cfg.Store.ReserveOutside(ctx, 0, 0)
+	if refusal, ok := errors.AsType[noCopyError](err); ok {
+		refusal.unusedImages = p.unusedContainerImages(ctx, refusal.folder, refusal.missing)
+		return prepared, refusal // it concerns no single layer
+	}
+	if prepared.SecondCopy != "" {
+		noteCopy(prepared.SnapshotFolder)
+	} else if err == nil {
+		t.copyBytes.Store(0)
+	}
+	return prepared, errors.Join(err, released)
+}
+
+// diskNeed is the part of a snapshots.Need that is on one disk. `later` of its bytes are written after the next layer.
+type diskNeed struct {
+	folder       string
+	bytes, later int64
+}
+
+// reserveCopy returns a noCopyError unless each of containerd's disks has room. On the store's disk, it removes unused
+// models if necessary, and keeps downloads from taking the room. A second copy displaces no preloaded model.
+func (p *Peer) reserveCopy(ctx context.Context, need snapshots.Need) error {
+	disks := []diskNeed{{need.SnapshotFolder, need.Unpacked, need.Later}, {need.ContentFolder, need.Blob, 0}}
+	if need.SnapshotFolder == need.ContentFolder || isSameDisk(need.SnapshotFolder, need.ContentFolder) {
+		disks = []diskNeed{{need.SnapshotFolder, need.Unpacked + need.Blob, need.Later}}
+	}
+	for _, d := range disks {
+		missing, err := p.reserveOnDisk(ctx, d)
+		if err != nil {
+			return err
+		}
+		if missing > 0 {
+			return noCopyError{why: need.Why, folder: d.folder, needed: d.bytes, missing: missing}
+		}
+	}
+	return nil
+}
+
+func (p *Peer) reserveOnDisk(ctx context.Context, d diskNeed) (missing int64, err error) {
+	if p.isOnStoreDisk(d.folder) {
+		return p.cfg.Store.ReserveOutside(ctx, d.bytes, d.later)
+	}
+	free, err := disk.Free(d.folder)
+	if err != nil {
+		return 0, err
+	}
+	keep, err := p.cfg.KeepFree(d.folder)
+	return keep + d.bytes - free, err
+}
+
+// isOnStoreDisk reports whether a folder of containerd is in the store's file system. Most nodes have one disk, so it
+// assumes that for "", a folder that the peer does not see.
+func (p *Peer) isOnStoreDisk(folder string) bool {
+	return folder == "" || isSameDisk(folder, p.cfg.Store.Dir())
+}
+
+// isSameDisk reports whether two folders are in one file system, also if they are in different mounts of it.
+func isSameDisk(a, b string) bool {
+	var first, second unix.Stat_t
+	return unix.Stat(a, &first) == nil && unix.Stat(b, &second) == nil && first.Dev == second.Dev
+}
+
+const (
+	// unusedImagesInterval is how long containerd's answer about unused images counts. It takes a call for each container.
+	unusedImagesInterval = time.Minute
+	// unusedImagesTimeout is short, because a Pod may be waiting for the error.
+	unusedImagesTimeout = 3 * time.Second
+	// imageGrowth is about how many times its download an image takes on the disk, with its blobs and unpacked layers.
+	imageGrowth = 3
+)
+
+// cachedSize is containerd's last answer about unused images.
+type cachedSize struct {
+	mu     sync.Mutex
+	at     time.Time
+	bytes  int64
+	folder string
+}
+
+// withUnusedImages adds the unused container images to an error, if they are its cause.
+func (p *Peer) withUnusedImages(ctx context.Context, e noRoomError) noRoomError {
+	e.unusedImages = p.unusedContainerImages(ctx, "", e.missing)
+	return e
+}
+
+// unusedContainerImages returns the size of the images that the kubelet could remove, if that would free the `missing`
+// bytes on the disk of a folder. "" means the store's disk. It returns 0 otherwise, and if containerd does not answer.
+func (p *Peer) unusedContainerImages(ctx context.Context, folder string, missing int64) int64 {
+	if p.cfg.ContainerdSocket == "" {
+		return 0
+	}
+	c := &p.unusedByKubelet
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if time.Since(c.at) > unusedImagesInterval {
+		var err error
+		if c.bytes, c.folder, err = p.askForUnusedImages(ctx); err != nil { // normal on a node with another runtime
+			p.log.Debug("cannot ask containerd for unused images", "error", err)
+		}
+		c.at = time.Now()
+	}
+	if imageGrowth*c.bytes < missing || !isSameDisk(c.folder, cmp.Or(folder, p.cfg.Store.Dir())) {
+		return 0
+	}
+	return c.bytes
+}
+
+func (p *Peer) askForUnusedImages(ctx context.Context) (bytes int64, folder string, err error) {
+	client, err := snapshots.New(p.cfg.ContainerdSocket)
+	if err != nil {
+		return 0, "", err
+	}
+	defer func() { err = errors.Join(err, client.Close()) }()
+	var held []digest.Digest // removing these frees nothing while Shoal holds their snapshots
+	for _, t := range p.allTasks() {
+		if img := t.currentImage(); img != nil && t.imageVolumeState().tree != "" && !t.noRoom.Load() {
+			held = append(held, img.digest())
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, unusedImagesTimeout)
+	defer cancel()
+	return client.UnusedImages(ctx, held)
+}

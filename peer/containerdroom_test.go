@@ -1,0 +1,53 @@
+package peer
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/shoal-project/shoal/peer/internal/snapshots"
+)
+
+// TestImageVolumeRoom in test/e2e has a real containerd, and a disk that fills.
+func TestReserveCopy(t *testing.T) {
+	const huge = 1 << 55
+	own, other := t.TempDir(), "/dev" // another file system
+	if isSameDisk(own, other) {
+		t.Fatalf("%s is in the file system of %s", other, own)
+	}
+	for name, c := range map[string]struct {
+		need        snapshots.Need
+		keepOnOther int64
+		want        *noCopyError // without missing
+	}{
+		"it fits": {need: snapshots.Need{Unpacked: 9, Blob: 5, SnapshotFolder: own, ContentFolder: own}},
+		"one disk takes snapshots and blob": {
+			need: snapshots.Need{Unpacked: huge, Blob: 5, SnapshotFolder: own, ContentFolder: own},
+			want: &noCopyError{folder: own, needed: huge + 5},
+		},
+		"the disk of the blob is too small": {
+			need: snapshots.Need{Unpacked: 9, Blob: huge, SnapshotFolder: own, ContentFolder: other},
+			want: &noCopyError{folder: other, needed: huge},
+		},
+		"the other disk keeps its reserve": {
+			need: snapshots.Need{Unpacked: 9, Blob: 5, SnapshotFolder: other, ContentFolder: own}, keepOnOther: huge,
+			want: &noCopyError{folder: other, needed: 9},
+		},
+		"the peer sees no folder": {need: snapshots.Need{Unpacked: huge}, want: &noCopyError{needed: huge}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			keepFree := func(string) (int64, error) { return c.keepOnOther, nil }
+			p := &Peer{cfg: Config{Store: fullStore(t), KeepFree: keepFree}} // the quota is not for containerd's files
+			err := p.reserveCopy(t.Context(), c.need)
+			if c.want == nil {
+				if err != nil {
+					t.Error(err)
+				}
+				return
+			}
+			got, _ := errors.AsType[noCopyError](err)
+			if got.folder != c.want.folder || got.needed != c.want.needed || got.missing < huge/2 {
+				t.Errorf("got %v, want %v", err, c.want)
+			}
+		})
+	}
+}
