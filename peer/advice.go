@@ -57,7 +57,7 @@ func imagesAdvice(bytes int64) string {
 	if bytes == 0 {
 		return ""
 	}
-	return ". Container images that no Pod uses take about " + sizeText(bytes) + " or more of the disk, and only the " +
+	return ". Container images that no Pod uses take about " + sizeText(bytes) + " of the disk, and only the " +
 		"kubelet removes them: set its imageMaximumGCAge, or lower its imageGCHighThresholdPercent"
 }
 

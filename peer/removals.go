@@ -38,6 +38,8 @@ type removal struct {
 	// Margin is the room that the image needs to come back: a tenth of its size, and its second copy in containerd,
 	// which the removal has freed too.
 	Margin int64 `json:"margin"`
+	// Copy is the part of Margin that only an image volume needs.
+	Copy int64 `json:"copy,omitempty"`
 	// Wait is how long that room has to last. It is 0 after the first removal.
 	Wait time.Duration `json:"wait,omitempty"`
 	// RoomSince is since when there has been that room without a break. It is zero while there is not.
@@ -52,7 +54,7 @@ type removal struct {
 //   - After a further removal, such room is known to come and go. It counts when it has lasted twice as long as the last
 //     time, or at once if it exceeds MostRoom by the Margin.
 //   - A Pod waits for the model. The caller then does not ask.
-//   - The model has another image, which has no removal.
+//   - The model has another image, which has no removal. Or it has another kind of volume, and needs no Copy.
 //
 // Example: a job fills the disk for 10 minutes of every hour. The model comes back after the first run, and is removed
 // again 50 minutes later. From then on, the room would have to last for 100 minutes, so there is no third download.
@@ -109,8 +111,9 @@ func loadRemovals(saved savedState, log *slog.Logger) *removals {
 	return all
 }
 
-// noteRemoval records that an image is removed for lack of room.
-func (all *removals) noteRemoval(manifest digest.Digest, margin int64, now time.Time) {
+// noteRemoval records that an image of `size` bytes is removed for lack of room, together with a second copy of
+// `copyBytes`.
+func (all *removals) noteRemoval(manifest digest.Digest, size, copyBytes int64, now time.Time) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	r, known := all.byManifest[manifest]
@@ -119,9 +122,11 @@ func (all *removals) noteRemoval(manifest digest.Digest, margin int64, now time.
 	case r.IsBack:
 		r.Wait = max(minRefetchWait, r.Wait, 2*now.Sub(r.RoomSince))
 	default: // several models have the image
-		margin = max(margin, r.Margin)
+		copyBytes = max(copyBytes, r.Copy)
 	}
-	all.byManifest[manifest] = removal{At: now, Margin: margin, Wait: r.Wait, MostRoom: r.MostRoom}
+	all.byManifest[manifest] = removal{
+		At: now, Margin: size/10 + copyBytes, Copy: copyBytes, Wait: r.Wait, MostRoom: r.MostRoom,
+	}
 	all.save()
 }
 
@@ -195,8 +200,21 @@ func (all *removals) save() {
 // noteRemoval records that the task's model is removed for lack of room.
 func (t *task) noteRemoval() {
 	if img := t.currentImage(); img != nil {
-		t.peer.removals.noteRemoval(img.manifest(), img.size()/10+t.copyBytes.Swap(0), t.peer.now())
+		t.peer.removals.noteRemoval(img.manifest(), img.size(), t.copyBytes.Swap(0), t.peer.now())
 	}
+}
+
+// noteLeaving records a removal if the node loses the task while containerd has no room for the model. The tracker
+// replaces such a node, the store may then remove the unused model, and the tracker may choose the node again.
+func (t *task) noteLeaving() {
+	refusal, ok := errors.AsType[noCopyError](t.imageVolumeState().err)
+	if !ok {
+		return
+	}
+	if t.peer.isOnStoreDisk(refusal.folder) {
+		t.copyBytes.Store(t.currentImage().size())
+	}
+	t.noteRemoval()
 }
 
 // checkRemoval returns a noRoomError if the node has removed the image, and nothing has changed since.
@@ -232,6 +250,9 @@ func (t *task) room(img *image) (int64, error) {
 		return t.copyBytes.Load() - missing, err
 	}
 	missing, err := s.MissingSpace(img.specs(), 0, displaceable)
+	if r, _ := t.peer.removals.get(img.manifest()); !t.imageVolumeState().wanted {
+		missing -= r.Copy // with another kind of volume, it needs none
+	}
 	return -missing, err
 }
 

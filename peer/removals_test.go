@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"context"
 	"errors"
 	"math/rand/v2"
 	"os"
@@ -35,7 +36,7 @@ func simulateDisk(t *testing.T, minutes int, secondCopy int64, restarts bool, ro
 		all.observe(map[digest.Digest]int64{manifest: left}, now)
 		switch {
 		case isThere && left < secondCopy:
-			all.noteRemoval(manifest, 10+secondCopy, now)
+			all.noteRemoval(manifest, 100, secondCopy, now)
 			isThere = false
 		case !isThere && left >= 0 && all.check(manifest, left, now, DefaultMaxRefetchWait) == nil:
 			all.noteReturn(manifest, now)
@@ -115,7 +116,7 @@ func TestDamagedRemovals(t *testing.T) {
 			t.Fatal(err)
 		}
 		manifest := digest.FromString("model")
-		loadRemovals(saved, discard()).noteRemoval(manifest, 7, time.Now())
+		loadRemovals(saved, discard()).noteRemoval(manifest, 70, 0, time.Now())
 		if r, _ := loadRemovals(saved, discard()).get(manifest); r.Margin != 7 {
 			t.Errorf("after %q, the removal is %+v", text, r)
 		}
@@ -165,6 +166,30 @@ func TestDisplacedTwice(t *testing.T) {
 			n.reach("v1", StateReady)
 		})
 	}
+}
+
+// TestChosenAgain: the tracker replaces a node that has no room for a second copy, and chooses it again after the unused
+// model has left the disk.
+func TestChosenAgain(t *testing.T) {
+	r := newRegion(t)
+	pushed := r.Push("v1", peertest.ModelFiles(1))
+	v1 := r.Desired("v1")
+	v1.ImageVolume = true
+	n := r.newNode(usedOnlyByMounts)
+	n.restart(pushed.Size() * 3 / 2)
+	before := newTask(n.Peer, demand{DesiredModel: v1})
+	before.image = &image{Model: pushed}
+	before.imageVolume.err = noCopyError{missing: pushed.Size()}
+	before.unwanted.Store(true)
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	before.run(ended)
+
+	r.DesireModels(v1)
+	n.awaitNodeFault("v1", "still no room")
+	v1.ImageVolume = false
+	r.DesireModels(v1)
+	n.reach("v1", StateReady)
 }
 
 func TestErrorsNameUnusedImages(t *testing.T) {

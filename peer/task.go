@@ -101,6 +101,7 @@ func (t *task) run(ctx context.Context) {
 		t.setState(StateResolving, err)
 	}
 	if t.unwanted.Load() {
+		t.noteLeaving()
 		if err := t.unpin(); err != nil {
 			t.log.Warn("cannot save that a model may be removed", "error", err) // the pin is gone until the next restart
 		}

@@ -20,7 +20,8 @@ func TestImageVolumeRoom(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-full")
 	}
-	t.Run("no room for a second copy", testNoRoomForSecondCopy)
+	t.Run("NoRoomForSecondCopy", testNoRoomForSecondCopy)
+	t.Run("BindMount", testContainerdOnBindMount)
 }
 
 // oneSmallDisk moves containerd's folder to a small disk, and gives the peer another mount of that disk.

@@ -248,6 +248,7 @@ func (ch *chain) describe(ctx context.Context) (Prepared, error) {
 	}
 	p := Prepared{snapshotter: ch.snapshotter, top: ch.top(), dir: ch.image.Dir}
 	p.SnapshotFolder, _ = ch.visibleFolders()
+	ch.replaceCopies(folders)
 	if areLinked(ch.image, folders) {
 		p.linked = map[string][]model.TarFile{}
 		for i, folder := range folders {
