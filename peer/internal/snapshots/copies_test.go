@@ -33,7 +33,7 @@ func TestReplaceCopies(t *testing.T) {
 			); err != nil {
 				t.Fatal(err)
 			}
-			ch := &chain{image: image, snapshotter: "overlayfs", done: []*snapshotsapi.Info{{Labels: map[string]string{copiedLabel: c.label}}}}
+			ch := &chain{image: image, layout: layout{snapshotter: "overlayfs"}, done: []*snapshotsapi.Info{{Labels: map[string]string{copiedLabel: c.label}}}}
 			ch.replaceCopies([]string{folder})
 			if got := areLinked(image, []string{folder}); got != c.linked {
 				t.Errorf("linked: %t", got)
