@@ -92,7 +92,7 @@ func (s *replicaState) setHealthy() {
 	var messages []string
 	for _, p := range slices.Concat(
 		[]problem{mirror}, s.stuckProblems(),
-		[]problem{s.unservedPods(&m), s.staleLabels(), isolatedPeers(region), s.brokenWebhook(), s.missedNodes()},
+		[]problem{s.unservedPods(&m), s.staleLabels(), isolatedPeers(region), s.brokenWebhook(), s.refusedList(), s.missedNodes()},
 	) {
 		if p.reason != "" {
 			reason, messages = cmp.Or(reason, p.reason), append(messages, conditions.Shorten(p.message))
@@ -182,6 +182,16 @@ func (s *replicaState) brokenWebhook() problem {
 		return problem{}
 	}
 	return problem{reasonNoSteering, "new Pods do not prefer the nodes with the model, because Shoal's webhook does not work: " + s.webhookProblem}
+}
+
+// refusedList returns the problem of a claim on which Shoal cannot list the nodes with the model.
+func (s *replicaState) refusedList() problem {
+	refusal := s.region.advice[s.replica.Name].Refusal
+	if refusal == "" {
+		return problem{}
+	}
+	return problem{reasonNoSteering, "new Pods may not prefer the nodes with the model, because Shoal cannot change its claim. " +
+		"Allow that, or delete the claim when no Pod uses it, and Shoal creates another one (" + refusal + ")"}
 }
 
 // noNodesMessage says why no node preloads the model.

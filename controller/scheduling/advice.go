@@ -9,6 +9,8 @@ import (
 // Advice is what the status of a model should say about the steering of its Pods.
 type Advice struct {
 	Prospect
+	// Refusal says why the nodes with the model cannot be listed on one of its claims.
+	Refusal string
 	// Missed is how many Pods have lately started elsewhere, although a node with the model had room for them.
 	Missed int
 	// LastMissed is the last of them, as NAMESPACE/NAME.
@@ -41,8 +43,10 @@ type AdviceRecorder interface {
 func (c *Controller) giveAdvice() {
 	if r, ok := c.region.(AdviceRecorder); ok {
 		byModel := map[string]Advice{}
-		for model, prospect := range c.prospects {
-			byModel[model] = Advice{Prospect: prospect}
+		for model := range c.holders {
+			if advice := (Advice{Prospect: c.prospects[model], Refusal: c.refusals[model]}); advice != (Advice{}) {
+				byModel[model] = advice
+			}
 		}
 		c.misses.advise(byModel)
 		r.SetAdvice(byModel)

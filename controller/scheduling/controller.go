@@ -9,6 +9,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	ctrl "sigs.k8s.io/controller-runtime"
@@ -67,6 +68,7 @@ type Controller struct {
 	requests   requests
 	prospects  map[string]Prospect // by model
 	misses     misses
+	refusals   map[string]string      // by model: why the API server refuses the annotations
 	stale      map[download]time.Time // since when a labelled node lacks a model
 }
 
@@ -190,7 +192,7 @@ func (c *Controller) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 		return ctrl.Result{}, err
 	}
 	failed = errors.Join(failed, c.listHolders(ctx, volumes, nodes.Items, byName), c.findMisses(ctx, volumes, nodes.Items, time.Now()))
-	if len(c.misses) > 0 {
+	if len(c.misses)+len(c.refusals) > 0 {
 		recheckAfter = resourceCheckInterval
 	}
 	waiting, err := c.serveRequiringPods(ctx, volumes, nodes.Items, models)
@@ -202,9 +204,10 @@ func (c *Controller) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 
 // listHolders writes the annotations, and gives the listed nodes their label.
 func (c *Controller) listHolders(ctx context.Context, volumes *modelVolumes, nodes []corev1.Node, byName map[string]holder) (failed error) {
-	listed, changes := map[string]bool{}, map[client.Object]map[string]*string{}
+	listed, changes, modelOf := map[string]bool{}, map[client.Object]map[string]*string{}, map[client.Object]string{}
 	for model, held := range c.holders {
 		for _, o := range volumes.byModel[model] {
+			modelOf[o] = model
 			changes[o] = annotationChanges(o, held.Holders, byName)
 			for _, key := range []string{inMemoryAnnotation, onDiskAnnotation} {
 				list := o.GetAnnotations()[key]
@@ -222,11 +225,18 @@ func (c *Controller) listHolders(ctx context.Context, volumes *modelVolumes, nod
 			failed = errors.Join(failed, c.patchMetadata(ctx, &nodes[i], "labels", map[string]*string{nodeLabel: &host}))
 		}
 	}
+	c.refusals = map[string]string{}
 	for o, annotations := range changes {
 		if _, labelled := o.GetLabels()[replicaLabel]; !labelled { // a ModelReplica
 			failed = errors.Join(failed, c.patchMetadata(ctx, o, "labels", map[string]*string{replicaLabel: new("")}))
 		}
-		failed = errors.Join(failed, c.patchMetadata(ctx, o, "annotations", annotations))
+		err := c.patchMetadata(ctx, o, "annotations", annotations)
+		if !apierrors.IsForbidden(err) {
+			failed = errors.Join(failed, err)
+			continue
+		}
+		// A rule of one namespace, such as a newer LimitRange, must not delay all other work by a back-off.
+		c.refusals[modelOf[o]] = max(c.refusals[modelOf[o]], "namespace "+o.GetNamespace()+": "+err.Error())
 	}
 	return failed
 }

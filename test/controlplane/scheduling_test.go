@@ -270,6 +270,21 @@ func TestScheduling(t *testing.T) {
 			return ""
 		})
 	})
+	t.Run("Refused", func(t *testing.T) { // a LimitRange also checks the changes of an older claim
+		s.applyText(t, "{apiVersion: v1, kind: LimitRange, metadata: {name: late, namespace: accepts}, spec: {limits: [{type: PersistentVolumeClaim, min: {storage: 5Gi}}]}}")
+		inMemory := false
+		await(t, func() string { // the API server enforces it only after a moment
+			inMemory = !inMemory
+			r.has(t, "n2", inMemory, "one")
+			r.mirrorReads(t, "")
+			got := s.kubectl(t, "get", "modelreplica", "default.one", `--output=jsonpath={.status.conditions[?(@.type=="Healthy")].message}`)
+			if !strings.Contains(got, "namespace accepts: ") || !strings.Contains(got, "minimum storage") {
+				return got
+			}
+			return ""
+		})
+		s.kubectl(t, "delete", "limitrange", "late", "--namespace", "accepts")
+	})
 	t.Run("Required", func(t *testing.T) { // nodes have the label as long as a Pod requires it
 		labelled := func(want string) {
 			t.Helper()
