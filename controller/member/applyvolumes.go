@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -55,8 +54,8 @@ func (m *reconciler) createVolume(ctx context.Context, r *shoalv1alpha1.ModelRep
 		return "", nil
 	case apierrors.IsAlreadyExists(err):
 		return m.checkOwner(ctx, r, o)
-	case apierrors.IsForbidden(err) || apierrors.IsInvalid(err) || apierrors.IsBadRequest(err): // by a quota or a policy
-		return fmt.Sprintf("the cluster refuses the %s: %v", kindAndName(o), err), nil
+	case isRefusal(err):
+		return fmt.Sprintf("the cluster refuses the %s: %s", kindAndName(o), describeRefusal(err)), nil
 	case apierrors.IsNotFound(err): // the namespace was just deleted, which causes another reconciliation
 		return "", nil
 	}
@@ -89,63 +88,4 @@ func (m *reconciler) checkOwner(ctx context.Context, r *shoalv1alpha1.ModelRepli
 		return fmt.Sprintf("there is already a %s that does not belong to this model: delete it, or give the ModelDistribution another name", kindAndName(o)), nil
 	}
 	return "", nil
-}
-
-// claimUsers finds the Pods that use PVCs. It lists the Pods of each namespace at most once.
-type claimUsers struct {
-	apiServer client.Reader
-	found     map[string]map[string]claimPods // by namespace and PVC
-}
-
-// claimPods are the Pods that name a PVC, as NAMESPACE/NAME. Those that have finished do not need it, but Kubernetes keeps
-// a deleted PVC until they are deleted, too.
-type claimPods struct{ active, finished []string }
-
-// fill sets v.users for the deleted PVCs, or for all PVCs.
-func (u claimUsers) fill(ctx context.Context, v volumes, all bool) error {
-	for namespace, pvc := range v.pvcs {
-		if !all && pvc.DeletionTimestamp.IsZero() {
-			continue
-		}
-		if u.found[namespace] == nil {
-			byClaim, err := u.list(ctx, namespace)
-			if err != nil {
-				return fmt.Errorf("find the Pods that use the PVC %s/%s: %w", namespace, pvc.Name, err)
-			}
-			u.found[namespace] = byClaim
-		}
-		pods := u.found[namespace][pvc.Name]
-		if v.users[namespace] = pods.active; !pvc.DeletionTimestamp.IsZero() {
-			v.users[namespace] = slices.Concat(pods.active, pods.finished)
-		}
-	}
-	return nil
-}
-
-func (u claimUsers) list(ctx context.Context, namespace string) (map[string]claimPods, error) {
-	byClaim := map[string]claimPods{}
-	for page := ""; ; {
-		var pods corev1.PodList
-		if err := u.apiServer.List(ctx, &pods, client.InNamespace(namespace), client.Limit(500), client.Continue(page)); err != nil {
-			return nil, err
-		}
-		for i := range pods.Items {
-			p := &pods.Items[i]
-			for _, v := range p.Spec.Volumes {
-				if v.PersistentVolumeClaim == nil {
-					continue
-				}
-				name, of := namespace+"/"+p.Name, byClaim[v.PersistentVolumeClaim.ClaimName]
-				if p.Status.Phase != corev1.PodSucceeded && p.Status.Phase != corev1.PodFailed {
-					of.active = append(of.active, name)
-				} else if p.Spec.NodeName != "" {
-					of.finished = append(of.finished, name+" (it has finished: delete it)")
-				}
-				byClaim[v.PersistentVolumeClaim.ClaimName] = of
-			}
-		}
-		if page = pods.Continue; page == "" {
-			return byClaim, nil
-		}
-	}
 }

@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -37,6 +38,8 @@ const (
 	fluidDriver = "fuse.csi.fluid.io"
 	// fluidNameAttribute and fluidNamespaceAttribute of a PV name its ThinRuntime.
 	fluidNameAttribute, fluidNamespaceAttribute = "runtime_name", "runtime_namespace"
+	// fluidSizeAnnotation of a Dataset is the size of Fluid's own PVC. Without it, that asks for fluidDefaultSize.
+	fluidSizeAnnotation, fluidDefaultSize = "pvc.fluid.io/resources.requests.storage", "100Pi"
 	// storeLabel is "true" on the PV and the PVC of a store.
 	storeLabel = "shoal.dev/fluid-store"
 
@@ -54,10 +57,15 @@ var (
 type fluidObjects struct {
 	datasets, runtimes map[string]*unstructured.Unstructured // by namespace
 	stores             volumes
+	// refusals say why the cluster refuses Fluid's own PVC, by namespace.
+	refusals map[string]string
 }
 
 func newFluidObjects() *fluidObjects {
-	return &fluidObjects{map[string]*unstructured.Unstructured{}, map[string]*unstructured.Unstructured{}, newVolumes()}
+	return &fluidObjects{
+		datasets: map[string]*unstructured.Unstructured{}, runtimes: map[string]*unstructured.Unstructured{},
+		stores: newVolumes(), refusals: map[string]string{},
+	}
 }
 
 func (f *fluidObjects) isEmpty() bool {
@@ -76,6 +84,9 @@ func datasetName(r *shoalv1alpha1.ModelReplica) string {
 	readable := strings.Trim(fmt.Sprintf("%.24s", notInLabel.ReplaceAllString(r.Spec.ClaimName, "-")), "-")
 	return cmp.Or(readable, "model") + "-" + digest.FromString(r.Name + string(r.UID)).Encoded()[:8]
 }
+
+// storeName returns the name of the PVC that Fluid's Pods mount.
+func storeName(r *shoalv1alpha1.ModelReplica) string { return datasetName(r) + "-store" }
 
 // listFluid reads Fluid's objects if any ModelReplica needs that. They are not cached: Fluid may come and go.
 func (m *reconciler) listFluid(ctx context.Context, o *clusterObjects) error {
@@ -113,7 +124,7 @@ func (m *reconciler) listFluid(ctx context.Context, o *clusterObjects) error {
 	return nil
 }
 
-// findFluidVolumes sets existing.ofFluid for the namespaces that lack Shoal's PV.
+// findFluidVolumes sets existing.ofFluid or fluid.refusals for the namespaces that lack Shoal's PV.
 func (m *reconciler) findFluidVolumes(ctx context.Context, r *shoalv1alpha1.ModelReplica, existing volumes, fluid *fluidObjects) error {
 	for namespace, dataset := range fluid.datasets {
 		if existing.pvs[volumeName(r, namespace)] != nil || !dataset.GetDeletionTimestamp().IsZero() {
@@ -122,6 +133,9 @@ func (m *reconciler) findFluidVolumes(ctx context.Context, r *shoalv1alpha1.Mode
 		var claim corev1.PersistentVolumeClaim
 		var pv corev1.PersistentVolume
 		err := m.apiServer.Get(ctx, client.ObjectKeyFromObject(dataset), &claim)
+		if apierrors.IsNotFound(err) && r.DeletionTimestamp.IsZero() {
+			fluid.refusals[namespace] = m.tryFluidClaim(ctx, dataset, existing.claimSize(namespace))
+		}
 		if err == nil && claim.Spec.VolumeName != "" {
 			err = m.apiServer.Get(ctx, client.ObjectKey{Name: claim.Spec.VolumeName}, &pv)
 		}
@@ -142,6 +156,30 @@ func (m *reconciler) findFluidVolumes(ctx context.Context, r *shoalv1alpha1.Mode
 		existing.ofFluid[namespace] = source
 	}
 	return nil
+}
+
+// tryFluidClaim returns why the cluster refuses the PVC that Fluid makes for a Dataset, or "". Fluid itself says that
+// only in its log. size is what a new PVC should ask for.
+func (m *reconciler) tryFluidClaim(ctx context.Context, dataset *unstructured.Unstructured, size int64) string {
+	asks, err := resource.ParseQuantity(dataset.GetAnnotations()[fluidSizeAnnotation])
+	if err != nil {
+		asks = resource.MustParse(fluidDefaultSize)
+	}
+	claim := &corev1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{Namespace: dataset.GetNamespace(), Name: dataset.GetName()},
+		Spec: corev1.PersistentVolumeClaimSpec{
+			AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadOnlyMany}, StorageClassName: new("fluid"),
+			Resources: corev1.VolumeResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceStorage: asks}},
+		},
+	}
+	if err = m.client.Create(ctx, claim, client.DryRunAll); !isRefusal(err) {
+		return ""
+	}
+	if asks.CmpInt64(size) == 0 {
+		return fmt.Sprintf("the cluster refuses Fluid's %s: %s", kindAndName(claim), describeRefusal(err))
+	}
+	return fmt.Sprintf("the cluster refuses Fluid's %s: run kubectl annotate --overwrite dataset --namespace %s %s %s=%s (%v)",
+		kindAndName(claim), claim.Namespace, claim.Name, fluidSizeAnnotation, resource.NewQuantity(size, resource.BinarySI), err)
 }
 
 // planFluid adds the objects behind the PVCs to a plan of planVolumes. Like that, it is a pure function.
@@ -194,7 +232,10 @@ func (p *volumePlan) planDataset(r *shoalv1alpha1.ModelReplica, in *metav1.Parti
 		p.problems = append(p.problems, fmt.Sprintf(
 			"Fluid runs a privileged Pod in the namespace %s, which has %s=%s: remove that label, or use the volume CSI", namespace, enforce, level))
 	}
-	pv, pvc := namedPair(r, namespace+"."+name+"-store", namespace, name+"-store")
+	if refusal := fluid.refusals[namespace]; refusal != "" {
+		p.problems = append(p.problems, refusal)
+	}
+	pv, pvc := namedPair(r, namespace+"."+storeName(r), namespace, storeName(r))
 	pv.Labels[storeLabel], pvc.Labels[storeLabel] = "true", "true"
 	p.planPair(r, pv, pvc, fluid.stores)
 	create := func(kind schema.GroupVersionKind, spec map[string]any) {
@@ -203,6 +244,10 @@ func (p *volumePlan) planDataset(r *shoalv1alpha1.ModelReplica, in *metav1.Parti
 		o.SetNamespace(namespace)
 		o.SetName(name)
 		o.SetLabels(map[string]string{ReplicaLabel: labelValue(r.Name)})
+		if kind == datasetKind {
+			size := resource.NewQuantity(fluid.stores.claimSize(namespace), resource.BinarySI)
+			o.SetAnnotations(map[string]string{fluidSizeAnnotation: size.String()})
+		}
 		p.create = append(p.create, o)
 	}
 	if fluid.datasets[namespace] == nil {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -88,6 +89,11 @@ func (m *reconciler) applyHandover(ctx context.Context, r *shoalv1alpha1.ModelRe
 		if err == nil {
 			err = m.client.Patch(ctx, o, client.MergeFromWithOptions(before, client.MergeFromWithOptimisticLock{}))
 		}
+		if isRefusal(err) { // a LimitRange that is newer than a PVC refuses every change of it
+			plan.problems = append(plan.problems, fmt.Sprintf("the cluster refuses to change the %s: %s. Or delete it: Shoal creates it again",
+				kindAndName(o), describeRefusal(err)))
+			return
+		}
 		failed = errors.Join(failed, m.retryConflict(client.IgnoreNotFound(err)))
 	}
 	for _, o := range plan.handOver {
@@ -114,7 +120,7 @@ func (m *reconciler) applyHandover(ctx context.Context, r *shoalv1alpha1.ModelRe
 // deleteLeftovers deletes the volumes that no ModelReplica has adopted, and that no Pod uses.
 func (m *reconciler) deleteLeftovers(ctx context.Context, leftovers map[string]volumes, users claimUsers) (failed error) {
 	for _, v := range leftovers {
-		if err := users.fill(ctx, v, true); err != nil {
+		if err := m.updateUsers(ctx, v, users, true); err != nil {
 			return errors.Join(failed, err)
 		}
 		var plan volumePlan

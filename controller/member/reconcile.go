@@ -60,11 +60,12 @@ func (m *reconciler) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 		}
 	}
 	m.cacheOutdated = false
-	users := claimUsers{m.apiServer, map[string]map[string]claimPods{}}
+	users := claimUsers{m.apiServer, map[string]map[string][]claimPod{}}
 	failed := errors.Join(m.deleteLeftovers(ctx, objects.leftovers, users), m.deleteEnded(ctx, announced.ended))
 	// Pods, quotas, policies and volumes of others are not watched, and an outage gets older without any event.
 	poll := m.outages.update(states, region.err != nil, time.Now()) || len(objects.leftovers) > 0 || announced.pending
 	obstacles, isEarly := findObstacles(objects, states, &region, time.Now())
+	failed = errors.Join(failed, addFluidObstacles(ctx, obstacles, objects, users, time.Now()))
 	m.obstacles.set(obstacles)
 	poll = m.podEvents.record(ctx, obstacles) || poll || isEarly
 	poll = m.podEvents.recordWaiting(objects, obstacles, region.waits) || poll
@@ -131,12 +132,12 @@ func (m *reconciler) reconcileReplica(ctx context.Context, s *replicaState, obje
 	}
 	existing := objects.volumes[r.UID]
 	deleted := !r.DeletionTimestamp.IsZero()
-	if err := users.fill(ctx, existing, deleted || existing.hasOtherKind(r)); err != nil {
+	if err := m.updateUsers(ctx, existing, users, deleted || existing.hasOtherKind(r)); err != nil {
 		return err
 	}
 	s.users = slices.Concat(slices.Collect(maps.Values(existing.users))...)
 	fluid := objects.fluid[r.UID]
-	if err := m.findFluidVolumes(ctx, r, existing, fluid); err != nil {
+	if err := errors.Join(m.findMinimums(ctx, r, objects), m.findFluidVolumes(ctx, r, existing, fluid)); err != nil {
 		return err
 	}
 	refused, err := m.createNamespaces(ctx, r, objects.namespaces)

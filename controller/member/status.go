@@ -121,9 +121,10 @@ func (s *replicaState) setVolumesReady() {
 	switch {
 	case !r.DeletionTimestamp.IsZero() && len(s.users) > 0:
 		message := "the model is deleted, and stays until the end of these Pods, which use it: " + conditions.FirstOf(s.users, ", ")
-		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonInUse, message)
+		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonInUse, strings.Join(append([]string{message}, s.plan.problems...), ". "))
 	case !r.DeletionTimestamp.IsZero():
-		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonDeleting, strings.Join(append([]string{"the model is being deleted"}, s.plan.fluidWaits...), ". "))
+		steps := slices.Concat([]string{"the model is being deleted"}, s.plan.fluidWaits, s.plan.problems)
+		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonDeleting, strings.Join(steps, ". "))
 	case r.Spec.Volume == v1alpha1.VolumeImage && s.noImageVolumes != "":
 		s.setCondition(kind, metav1.ConditionFalse, "NoImageVolumes", s.noImageVolumes)
 	case s.plan.noFluid != "":

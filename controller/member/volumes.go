@@ -9,7 +9,6 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -38,12 +37,15 @@ type volumes struct {
 	users map[string][]string
 	// ofFluid are the volumes that Fluid has made, by namespace. They are only looked up for PVs that have to be created.
 	ofFluid map[string]*corev1.CSIPersistentVolumeSource
+	// minimums are the least sizes of PVCs, by namespace. They are only looked up for PVCs that have to be created.
+	minimums map[string]int64
 }
 
 func newVolumes() volumes {
 	return volumes{
 		pvs: map[string]*corev1.PersistentVolume{}, pvcs: map[string]*corev1.PersistentVolumeClaim{},
 		users: map[string][]string{}, ofFluid: map[string]*corev1.CSIPersistentVolumeSource{},
+		minimums: map[string]int64{},
 	}
 }
 
@@ -186,9 +188,8 @@ func namespaceProblem(r *shoalv1alpha1.ModelReplica, name string, namespace *met
 	return ""
 }
 
-// planPair plans the PV and the PVC of one namespace, so that they become bound to each other. If one of them exists,
-// the other one gets the same size: the hub may have corrected the size since, and a PVC is never bound to a smaller
-// PV.
+// planPair plans the PV and the PVC of one namespace, so that they become bound to each other. The PV is never
+// smaller than the PVC, and a bound PVC keeps its capacity: Kubernetes would try to resize the volume otherwise.
 func (p *volumePlan) planPair(r *shoalv1alpha1.ModelReplica, newPV *corev1.PersistentVolume, newPVC *corev1.PersistentVolumeClaim, existing volumes) {
 	namespace := newPVC.Namespace
 	pv, pvc := existing.pvs[newPV.Name], existing.pvcs[namespace]
@@ -199,13 +200,18 @@ func (p *volumePlan) planPair(r *shoalv1alpha1.ModelReplica, newPV *corev1.Persi
 	if pvc != nil && !isOwned(pvc) {
 		p.adopt = append(p.adopt, pvc)
 	}
+	size := existing.claimSize(namespace)
 	switch {
+	case pvc == nil && pv != nil && pv.Spec.Capacity.Storage().CmpInt64(size) < 0:
+		p.replace(pv)
+		return
 	case outdated:
 		p.replace(pv)
 	case pv == nil:
+		newPV.Spec.Capacity = storage(max(r.Spec.Bytes, size))
 		if pvc != nil { // somebody has deleted the PV. The PVC is Lost until a new PV names its UID
 			newPV.Spec.ClaimRef.UID = pvc.UID
-			newPV.Spec.Capacity = pvc.Spec.Resources.Requests
+			newPV.Spec.Capacity = storage(max(pvc.Spec.Resources.Requests.Storage().Value(), pvc.Status.Capacity.Storage().Value()))
 		}
 		p.create = append(p.create, newPV)
 	case !isOwned(pv):
@@ -214,9 +220,7 @@ func (p *volumePlan) planPair(r *shoalv1alpha1.ModelReplica, newPV *corev1.Persi
 		p.rebind[pv] = pvc.UID
 	}
 	if pvc == nil {
-		if pv != nil {
-			newPVC.Spec.Resources.Requests = pv.Spec.Capacity
-		}
+		newPVC.Spec.Resources.Requests = storage(size)
 		p.create = append(p.create, newPVC)
 	}
 }
@@ -232,14 +236,14 @@ func volumePair(r *shoalv1alpha1.ModelReplica, namespace string) (*corev1.Persis
 
 // namedPair returns a PV of Shoal's driver with this name, and its PVC.
 func namedPair(r *shoalv1alpha1.ModelReplica, name, namespace, claim string) (*corev1.PersistentVolume, *corev1.PersistentVolumeClaim) {
-	size := corev1.ResourceList{corev1.ResourceStorage: *resource.NewQuantity(max(r.Spec.Bytes, 1), resource.BinarySI)}
 	access := []corev1.PersistentVolumeAccessMode{corev1.ReadOnlyMany}
 	noClass := "" // prevents a provisioner from creating a volume for the PVC
 	label := map[string]string{ReplicaLabel: labelValue(r.Name)}
 	pv := &corev1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: label},
 		Spec: corev1.PersistentVolumeSpec{
-			Capacity: size, AccessModes: access, PersistentVolumeReclaimPolicy: corev1.PersistentVolumeReclaimRetain, StorageClassName: noClass,
+			Capacity: storage(max(r.Spec.Bytes, smallClaim)), AccessModes: access,
+			PersistentVolumeReclaimPolicy: corev1.PersistentVolumeReclaimRetain, StorageClassName: noClass,
 			ClaimRef: &corev1.ObjectReference{Kind: "PersistentVolumeClaim", APIVersion: "v1", Namespace: namespace, Name: claim},
 			PersistentVolumeSource: corev1.PersistentVolumeSource{CSI: &corev1.CSIPersistentVolumeSource{
 				Driver: Driver, ReadOnly: true,
@@ -255,7 +259,8 @@ func namedPair(r *shoalv1alpha1.ModelReplica, name, namespace, claim string) (*c
 	pvc := &corev1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{Name: claim, Namespace: namespace, Labels: label},
 		Spec: corev1.PersistentVolumeClaimSpec{
-			AccessModes: access, StorageClassName: &noClass, VolumeName: name, Resources: corev1.VolumeResourceRequirements{Requests: size},
+			AccessModes: access, StorageClassName: &noClass, VolumeName: name,
+			Resources: corev1.VolumeResourceRequirements{Requests: storage(smallClaim)},
 		},
 	}
 	return pv, pvc

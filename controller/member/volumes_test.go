@@ -5,7 +5,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
 // TestPlanVolumes: a PV and a PVC of another release, or of another size.
@@ -46,16 +45,29 @@ func TestPlanVolumes(t *testing.T) {
 	}
 	r.Spec.Volume = known
 
-	r.Spec.Bytes *= 2
-	size := func(o client.Object) int64 {
-		if pv, ok := o.(*corev1.PersistentVolume); ok {
+	r.Spec.Bytes = 8 << 30
+	size := func(p volumePlan) int64 {
+		t.Helper()
+		if len(p.create) != 1 || len(p.delete) > 0 {
+			t.Fatalf("%+v", p)
+		}
+		if pv, ok := p.create[0].(*corev1.PersistentVolume); ok {
 			return pv.Spec.Capacity.Storage().Value()
 		}
-		return o.(*corev1.PersistentVolumeClaim).Spec.Resources.Requests.Storage().Value() //nolint:forcetypeassert // it is one of two kinds
+		return p.create[0].(*corev1.PersistentVolumeClaim).Spec.Resources.Requests.Storage().Value() //nolint:forcetypeassert // it is one of two kinds
 	}
-	for name, p := range map[string]volumePlan{"the claim": plan(pv, nil), "the volume": plan(nil, pvc)} {
-		if len(p.create) != 1 || size(p.create[0]) != 100 {
-			t.Errorf("%s is created again with another size than the other one: %+v", name, p.create)
-		}
+	pv.Spec.Capacity, pvc.Status.Capacity = storage(4<<30), storage(4<<30)
+	if got := size(plan(pv, nil)); got != smallClaim {
+		t.Errorf("the claim is created again with %d bytes", got)
+	}
+	if got := size(plan(nil, pvc)); got != 4<<30 {
+		t.Errorf("the volume is created again with %d bytes, which is not the capacity of its claim", got)
+	}
+	pv.Spec.Capacity, pvc.Spec.Resources.Requests = storage(100), storage(100)
+	if p := plan(pv, pvc); len(p.create)+len(p.delete)+len(p.pending) > 0 {
+		t.Errorf("a pair of a release with a tiny model: %+v", p)
+	}
+	if p := plan(pv, nil); len(p.create) > 0 || len(p.delete) != 1 {
+		t.Errorf("a volume that is too small for a new claim: %+v", p)
 	}
 }

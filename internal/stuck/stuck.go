@@ -21,6 +21,7 @@ const (
 	MountFailed  = "MountFailed"  // the volume is wrong, or the kernel does not mount it
 	PullFailed   = "PullFailed"   // the container runtime cannot pull an image volume
 	NoPeer       = "NoPeer"       // the node has no working peer
+	NoFluidPod   = "NoFluidPod"   // Fluid has not started its Pod on the node
 	NoProgress   = "NoProgress"   // nothing arrives, and there is no error
 	Other        = "TransferFailed"
 )
@@ -47,6 +48,10 @@ func Remedy(reason string) string {
 		return "check that the node's peer runs, and that the Pod's imagePullSecrets may read the image"
 	case NoPeer:
 		return "check the node's Pod of the DaemonSet shoal-peer, and the Helm values peer.nodeSelector, peer.tolerations and peer.kubeletDir"
+	case NoFluidPod:
+		return "if the DaemonSet's events name a quota for the priority class, as on GKE, set Fluid's Helm value " +
+			"runtime.criticalFusePod=false and create the model again, or give the namespace a quota for system-node-critical. " +
+			"Without events, check Fluid's CSI plugin on the node"
 	case NoProgress:
 		return "check the node's disk, and its connections to tracker and mirror; shoal doctor helps"
 	}

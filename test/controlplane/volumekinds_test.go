@@ -73,6 +73,9 @@ schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: t
 	runtime := func(profile, volume, fuse string) string {
 		return object("ThinRuntime", fmt.Sprintf("profileName: %s, volumes: [{name: m, %s}], fuse: {volumeMounts: [{name: m, mountPath: /model}], %s}", profile, volume, fuse))
 	}
+	annotated := func(annotations string) string {
+		return strings.Replace(object("Dataset", "mounts: [{mountPoint: 'shoal://a'}]"), "name: a", "name: a, annotations: {"+annotations+"}", 1)
+	}
 	volume := func(attributes string) string {
 		return `{apiVersion: v1, kind: PersistentVolume, metadata: {name: v}, spec: {capacity: {storage: "1"}, accessModes: [ReadOnlyMany],
 csi: {driver: fuse.csi.fluid.io, volumeHandle: v, volumeAttributes: {` + attributes + "}}}}"
@@ -89,6 +92,8 @@ csi: {driver: fuse.csi.fluid.io, volumeHandle: v, volumeAttributes: {` + attribu
 		{object("Dataset", "mounts: [{mountPoint: 'local:///etc'}]"), false},
 		{object("Dataset", "mounts: [{mountPoint: 'shoal://a', options: {fluid.io/fuse-host-volume: /}}]"), false},
 		{object("Dataset", "mounts: [{mountPoint: 'shoal://a'}]"), true},
+		{annotated("pvc.fluid.io/resources.requests.storage: 1Mi"), true},
+		{annotated("pvc.fluid.io/resources.requests.storage: 1Mi, other: a"), false},
 		{volume("fluid_path: /var/lib/kubelet"), false},
 		{volume(path + ", fluid_sub_path: ../.."), false},
 		{volume(path), true},

@@ -258,9 +258,7 @@ func TestVolumes(t *testing.T) {
 		if set, err := r.tracker.Desired(within(t), "", "", 0); err != nil || len(set.Models) != 1 {
 			t.Errorf("it left the desired set: %v, %v", set.Models, err)
 		}
-		r.server.kubectl(t, "patch", "pod", "vllm", "--subresource=status", "--patch", `{"status":{"phase":"Succeeded"}}`)
-		r.until(t, "one", shoalv1alpha1.ConditionReady, metav1.ConditionFalse, "default/vllm (it has finished: delete it)")
-		r.server.kubectl(t, "delete", "pod", "vllm", "--force", "--grace-period=0")
+		r.server.finishPod(t, "vllm", "Succeeded")
 		r.gone(t, "modelreplica", "default.one")
 		r.gone(t, "pv", "default.one.default")
 	})

@@ -20,7 +20,10 @@ import (
 // fluidModel is no name that Fluid accepts.
 const fluidModel = "qwen2.5-7b"
 
-// TestFluid mounts a model through the real controllers and the real CSI plugin of Fluid.
+// criticalNeedsQuota is GKE's rule for the system's priority classes.
+var criticalNeedsQuota, _, _ = strings.Cut(strictAdmission, "- name: PodSecurity")
+
+// TestFluid mounts a model through the real controllers and the real CSI plugin of Fluid, in a namespace with quotas.
 func TestFluid(t *testing.T) {
 	if os.Getenv("SHOAL_FLUID") == "" {
 		t.Skip("SHOAL_FLUID is not set: run make e2e-fluid")
@@ -30,11 +33,14 @@ func TestFluid(t *testing.T) {
 }
 
 func testFluid(t *testing.T, cfg platformConfig) {
-	cfg.nodes = 1
+	cfg.nodes, cfg.Admission = 1, criticalNeedsQuota
 	p := newPlatform(t, cfg)
 	n := p.cluster.Nodes[0]
 	p.install(p.values(nil))
 	p.createSecrets()
+	p.apply(`{apiVersion: v1, kind: ResourceQuota, metadata: {name: storage}, spec: {hard: {requests.storage: 1Gi}}}
+---
+{apiVersion: v1, kind: LimitRange, metadata: {name: claims}, spec: {limits: [{type: PersistentVolumeClaim, min: {storage: 100Mi}}]}}`)
 	p.applyModel(fluidModel, "v1", "volume: Fluid, preloadConfig: {}")
 	p.says(fluidModel, "Ready", "NoFluid", "this cluster has no Fluid")
 
@@ -45,6 +51,18 @@ func testFluid(t *testing.T, cfg platformConfig) {
 	if driver := p.run("kubectl", "get", "pv", "default."+fluidModel+".default", "--output=jsonpath={.spec.csi.driver}"); driver != "fuse.csi.fluid.io" {
 		t.Fatalf("the claim has a volume of %s", driver)
 	}
+
+	// GKE's rule refuses Fluid's Pod. The status says so, and one of its remedies works.
+	first := p.create(reader("first", "", claim(fluidModel)))
+	p.run("kubectl", "wait", "--for=condition=Healthy=false", "modeldistribution/"+fluidModel, "--timeout=2m")
+	p.says(fluidModel, "Healthy", "default/first", "Fluid has no Pod on its node", "criticalFusePod=false")
+	_, command, _ := strings.Cut(p.replica(fluidModel, `.status.conditions[?(@.type=="Healthy")].message`), "Run ")
+	command, _, _ = strings.Cut(command, ". To do")
+	p.expect(p.run(strings.Fields(command)...), "insufficient quota")
+	p.apply(`{apiVersion: v1, kind: ResourceQuota, metadata: {name: critical},
+spec: {scopeSelector: {matchExpressions: [{scopeName: PriorityClass, operator: In, values: [system-node-critical]}]}}}`)
+	p.finishes(p.sample, first) // this Pod stays, and does not delay the deletion
+
 	server := reader("server", "", claim(fluidModel))
 	server.Spec.Containers[0].Args = []string{"serve"}
 	server = run(t, p.client, server, false)
@@ -59,7 +77,7 @@ func testFluid(t *testing.T, cfg platformConfig) {
 	p.run("kubectl", "delete", "pod", server.Name)
 	p.eventually(func(ctx context.Context) error {
 		left := p.run("kubectl", "get", "modeldistributions,modelreplicas,datasets,thinruntimes,pv,pvc,pods,daemonsets", "--ignore-not-found", "--output=name")
-		if left = strings.TrimSpace(strings.Replace(left, "persistentvolume/shoal-registry", "", 1)); left != "" {
+		if left = strings.TrimSpace(strings.NewReplacer("persistentvolume/shoal-registry", "", "pod/first", "").Replace(left)); left != "" {
 			return errors.New("these are left: " + left)
 		}
 		mounts, err := n.Run(ctx, "cat", "/proc/self/mountinfo")

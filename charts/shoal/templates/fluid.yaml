@@ -48,7 +48,9 @@ spec:
       oldObject == null || has(oldObject.metadata.labels) && "shoal.dev/replica" in oldObject.metadata.labels
     message: the controller deletes only objects with the label shoal.dev/replica
   - expression: >-
-      object == null || !has(object.metadata.annotations) && (request.resource.resource == "datasets" ?
+      object == null ||
+      (!has(object.metadata.annotations) || object.metadata.annotations.all(k, k == "pvc.fluid.io/resources.requests.storage")) &&
+      (request.resource.resource == "datasets" ?
       variables.spec.all(k, k in ["accessModes", "mounts"]) &&
       variables.spec.mounts.all(m, m.mountPoint.startsWith("shoal://") && m.all(k, k in ["name", "mountPoint", "readOnly"])) :
       variables.spec.all(k, k in ["profileName", "volumes", "fuse"]) && variables.spec.profileName == "shoal" &&
