@@ -35,7 +35,8 @@ type peerFlags struct {
 	scrub            time.Duration
 	models, adopt    []string
 	allInMemory      bool
-	memory, reserve  size
+	memory           size
+	reserve          reserveFlags
 	gossip           gossipFlags
 	yield            yieldFlags
 	endpoint         endpointFlags
@@ -56,7 +57,7 @@ type running struct {
 }
 
 func peerCommand() *cobra.Command {
-	f := peerFlags{Daemon: daemon.Daemon{Name: "peer"}, keepFree: keepFree{bytes: gib}, reserve: gib}
+	f := peerFlags{Daemon: daemon.Daemon{Name: "peer"}, keepFree: keepFree{bytes: gib}}
 	host, _ := os.Hostname() // without a host name, --name is needed
 	cmd := &cobra.Command{
 		Use:   "peer",
@@ -97,7 +98,7 @@ This needs root and CAP_SYS_ADMIN.`,
 		"the longest time for which room has to last before a model comes back that a full disk has displaced twice")
 	fl.BoolVar(&f.allInMemory, "all-in-memory", false, "keep all models in memory (the page cache), and not only those of the tier Memory")
 	fl.Var(&f.memory, "memory", "limit of the models in memory together, such as 200GiB (default: as much as fits)")
-	fl.Var(&f.reserve, "memory-reserve", "memory that stays available to other processes")
+	f.reserve.register(fl)
 	fl.IntVar(&f.layers, "layers", 0, "number of layers of a model that are downloaded in parallel (0: 3 to 16, depending on the rate)")
 	fl.StringArrayVar(&f.models, "model", nil, "NAME=REFERENCE of a model that the node should have, whatever the tracker says (repeatable)")
 	fl.StringArrayVar(&f.adopt, "adopt", nil, "folder on this node that already has models, or an OCI image layout: the peer makes hard links to its files instead of downloading them, and copies files that only some users can read (repeatable)")
@@ -156,6 +157,7 @@ func runPeer(ctx context.Context, f *peerFlags) (err error) {
 	group.Go(func() error { return f.followSettings(ctx, finder) })
 	group.Go(func() error { return f.ServeAdmin(ctx, f.ready) })
 	group.Go(func() error { return governor.Run(ctx) })
+	group.Go(func() error { return f.reserve.run(ctx) })
 	group.Go(func() error { return finder.run(ctx, node) })
 	group.Go(func() error { return node.Run(ctx) })
 	group.Go(func() error { return runDriver(ctx) })

@@ -129,11 +129,14 @@ func (f *peerFlags) newPeer(disk *store.Store, track *client.Client, bt *swarm.C
 	if err != nil {
 		return nil, err
 	}
+	if err := f.reserve.prepare(f); err != nil {
+		return nil, err
+	}
 	cfg := peer.Config{
 		Name: f.name, Zone: f.zone, DefaultZone: f.defaultZone, Rack: f.rack, Dir: filepath.Join(f.dir, "node"),
 		Store: disk, Swarm: bt, Tracker: track, Registries: registries, Models: models, Adopt: f.adopt,
 		Memory: memory.KeeperConfig{
-			Budget: int64(f.memory), Reserve: int64(f.reserve), Wait: governor.WaitBackground,
+			Budget: int64(f.memory), Reserve: int64(f.reserve.bytes), Thresholds: f.reserve.thresholds, Wait: governor.WaitBackground,
 			OtherFiles: filepath.Join(f.dir, "blobs"), // has models that are still being downloaded, too
 		},
 		AllInMemory: f.allInMemory, UsedOnlyByMounts: f.kubeletDir != "", Layers: f.layers, VerifyEvery: f.scrub,
@@ -158,7 +161,7 @@ func (f *peerFlags) newPeer(disk *store.Store, track *client.Client, bt *swarm.C
 
 // problems returns the problems of the node that the peer reports to the tracker.
 func (f *peerFlags) problems() []wire.Problem {
-	all := slices.Concat(f.endpoint.problems(), f.running.finder.Load().problems(), f.previous.Problems())
+	all := slices.Concat(f.endpoint.problems(), f.running.finder.Load().problems(), f.previous.Problems(), f.reserve.problems())
 	if d := f.running.driver.Load(); d != nil && d.Problem() != "" {
 		all = append(all, wire.Problem{Reason: "DriverMissing", Message: d.Problem()})
 	}

@@ -3,6 +3,7 @@ package authority
 import (
 	"encoding/json"
 	"net/http"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -15,7 +16,7 @@ import (
 // maxRefresh is how often a peer asks for its settings. With 5,000 nodes, that makes three requests a second.
 const maxRefresh = 30 * time.Minute
 
-// ServeSettings answers a peer (GET nodesettings.Path) with the zone of its node, and the keys of the gossip. It admits
+// ServeSettings answers a peer (GET nodesettings.Path) with a few fields of its Node, and the keys of the gossip. It admits
 // the Pods that can get the certificate of a node.
 func (a *Authority) ServeSettings(w http.ResponseWriter, r *http.Request) {
 	pod, ok := a.admitPod(w, r)
@@ -40,9 +41,22 @@ func (a *Authority) ServeSettings(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(nodesettings.Settings{ // an error means that the Pod is gone
-		Zone:       node.Labels[corev1.LabelTopologyZone],
-		GossipKeys: s.gossipKeys(),
+		Zone:              node.Labels[corev1.LabelTopologyZone],
+		AllocatableMemory: allocatableMemory(node),
+		KubeletPort:       node.Status.DaemonEndpoints.KubeletEndpoint.Port,
+		GossipKeys:        s.gossipKeys(),
 		// Each peer asks several times between two steps of a replacement.
 		RefreshSeconds: int(min(a.cfg.Life/4, maxRefresh).Seconds()),
 	})
+}
+
+// allocatableMemory includes the huge pages, which the kubelet subtracts from the allocatable memory.
+func allocatableMemory(node *corev1.Node) int64 {
+	bytes := node.Status.Allocatable.Memory().Value()
+	for name, size := range node.Status.Capacity {
+		if strings.HasPrefix(string(name), corev1.ResourceHugePagesPrefix) {
+			bytes += size.Value()
+		}
+	}
+	return bytes
 }

@@ -1,5 +1,5 @@
-// Package nodesettings carries what the controller tells the peer of a node besides its certificate: the node's zone,
-// and the keys of the gossip.
+// Package nodesettings carries what the controller tells the peer of a node besides its certificate: the keys of the
+// gossip, and a few fields of the Node.
 //
 // Package controller/authority answers GET Path. The peer runs a Follower, which keeps the last answer on the node's
 // disk. So a peer that restarts while the controller is down has the same settings as before.
@@ -35,6 +35,10 @@ const (
 type Settings struct {
 	// Zone is the node's label topology.kubernetes.io/zone.
 	Zone string `json:"zone,omitempty"`
+	// AllocatableMemory is the node's allocatable memory in bytes, with its huge pages. 0 means that it is not known.
+	AllocatableMemory int64 `json:"allocatableMemory,omitempty"`
+	// KubeletPort is 0 if it is not known.
+	KubeletPort int32 `json:"kubeletPort,omitempty"`
 	// GossipKeys have 32 bytes each. The first one encrypts, and all of them decrypt.
 	GossipKeys [][]byte `json:"gossipKeys"`
 	// RefreshSeconds is when to ask again at the latest.

@@ -45,6 +45,9 @@ type KeeperConfig struct {
 	Budget, Reserve int64
 	Parallel        int
 	Wait            func(ctx context.Context, n int) error
+	// Thresholds returns the kubelet's current thresholds, which the Keeper adds to DefaultReserve. nil means that they
+	// are not known. If Reserve is set, it counts instead of both.
+	Thresholds func() Thresholds
 	// Interval is the time between two rounds. 0 means 5 s, so that a model that the kernel has dropped is back within
 	// about 10 s. With hundreds of files, it is up to three times as long.
 	Interval time.Duration
@@ -90,6 +93,10 @@ func NewKeeper(cfg KeeperConfig) (*Keeper, error) {
 	}
 	if cfg.Interval <= 0 {
 		cfg.Interval = 5 * time.Second
+	}
+	if cfg.Reserve > 0 || cfg.Thresholds == nil {
+		fixed := Thresholds{Complete: cfg.Reserve > 0}
+		cfg.Thresholds = func() Thresholds { return fixed }
 	}
 	if cfg.Reserve <= 0 {
 		cfg.Reserve = DefaultReserve
@@ -207,7 +214,7 @@ func (k *Keeper) measureModel(ctx context.Context, t Tree) []File {
 // loadModel loads what is missing of a model. If the kernel drops the pages at once, the pause before the next try
 // grows each time.
 func (k *Keeper) loadModel(ctx context.Context, t Tree, s State, cfg Config) State {
-	result, err := loadFolders(ctx, t.folders(), cfg)
+	result, err := loadFolders(ctx, t.folders(), cfg, k.cfg.Thresholds())
 	if err != nil {
 		if ctx.Err() == nil {
 			k.log.Warn("cannot load a model into memory", "model", t.Name, "error", err)

@@ -12,10 +12,11 @@ import (
 	"strings"
 )
 
-// limit is the memory of the machine, or of a cgroup with a limit. Both values are bytes.
+// limit is the memory of the machine, or of a cgroup with a limit. All values are bytes.
 type limit struct {
 	free         int64 // what processes can still take without a page being dropped
 	inactiveFile int64 // file pages that the kernel drops first
+	size         int64
 }
 
 // available returns what the kubelet calls memory.available: all memory except for the working set, which is the used
@@ -23,7 +24,7 @@ type limit struct {
 // for the cgroup of all Pods. By default it evicts Pods below 100 MiB.
 func (l limit) available() int64 { return l.free + l.inactiveFile }
 
-// limits are all limits of the page cache: the machine's memory, and that of cgroups with a limit.
+// limits are all limits of the page cache: those of cgroups, and last the machine's memory.
 type limits []limit
 
 // available returns the lowest available memory.
@@ -69,8 +70,8 @@ func readLimits() (limits, error) {
 
 // parseMeminfo reads /proc/meminfo (proc_meminfo(5)).
 func parseMeminfo(r io.Reader) (l limit, err error) {
-	err = readFields(r, map[string]*int64{"MemFree:": &l.free, "Inactive(file):": &l.inactiveFile})
-	return limit{l.free << 10, l.inactiveFile << 10}, err
+	err = readFields(r, map[string]*int64{"MemTotal:": &l.size, "MemFree:": &l.free, "Inactive(file):": &l.inactiveFile})
+	return limit{l.free << 10, l.inactiveFile << 10, l.size << 10}, err
 }
 
 // readFields reads the numbers in lines that begin with the keys of want. All of them must be there.
@@ -144,7 +145,7 @@ func (c cgroupFiles) readLimit(dir string) (l limit, ok bool) {
 		return l, false
 	}
 	defer f.Close()
-	l.free = max(0, total-usage)
+	l.size, l.free = total, max(0, total-usage)
 	return l, readFields(f, map[string]*int64{c.inactive: &l.inactiveFile}) == nil
 }
 

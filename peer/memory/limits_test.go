@@ -12,10 +12,10 @@ import (
 func TestMeminfo(t *testing.T) {
 	const text = "MemTotal: 1000 kB\nMemFree: 300 kB\nActive(file): 150 kB\nInactive(file): 200 kB\nHugePages_Total: 0\n"
 	m, err := parseMeminfo(strings.NewReader(text))
-	if err != nil || m != (limit{300 << 10, 200 << 10}) || m.available() != 500<<10 {
+	if err != nil || m != (limit{300 << 10, 200 << 10, 1000 << 10}) || m.available() != 500<<10 {
 		t.Errorf("%+v, %v", m, err)
 	}
-	for _, wrong := range []string{"", strings.Replace(text, "300", "x", 1), strings.Replace(text, "MemFree", "Other", 1), "MemFree: -1 kB\nInactive(file): 1 kB"} {
+	for _, wrong := range []string{"", strings.Replace(text, "300", "x", 1), strings.Replace(text, "MemFree", "Other", 1), "MemTotal: 1 kB\nMemFree: -1 kB\nInactive(file): 1 kB"} {
 		if _, err := parseMeminfo(strings.NewReader(wrong)); err == nil {
 			t.Errorf("%q is accepted", wrong)
 		}
@@ -28,18 +28,18 @@ func TestRoom(t *testing.T) {
 		cached, reserve int64
 		want            int64
 	}{
-		"free memory":                      {limits{{100, 0}}, 0, 10, 90},
-		"inactive pages of others":         {limits{{10, 100}}, 0, 10, 100},
-		"inactive pages of models":         {limits{{10, 100}}, 70, 10, 30},
-		"all inactive pages are of models": {limits{{10, 100}}, 200, 4, 6},
-		"too little is left":               {limits{{10, 0}}, 0, 20, 0},
-		"a cgroup has less room":           {limits{{30, 0}, {100, 0}}, 0, 10, 20},
+		"free memory":                      {limits{{100, 0, 200}}, 0, 10, 90},
+		"inactive pages of others":         {limits{{10, 100, 200}}, 0, 10, 100},
+		"inactive pages of models":         {limits{{10, 100, 200}}, 70, 10, 30},
+		"all inactive pages are of models": {limits{{10, 100, 200}}, 200, 4, 6},
+		"too little is left":               {limits{{10, 0, 200}}, 0, 20, 0},
+		"a cgroup has less room":           {limits{{30, 0, 200}, {100, 0, 200}}, 0, 10, 20},
 	} {
 		if got := c.all.room(c.cached, c.reserve); got != c.want {
 			t.Errorf("%s: %d, want %d", name, got, c.want)
 		}
 	}
-	if got := (limits{{10, 5}, {3, 4}, {100, 0}}).available(); got != 7 {
+	if got := (limits{{10, 5, 200}, {3, 4, 200}, {100, 0, 200}}).available(); got != 7 {
 		t.Errorf("available: %d", got)
 	}
 }
@@ -65,11 +65,11 @@ func TestCcgroupLimits(t *testing.T) {
 		own  string
 		want limits
 	}{
-		"cgroup v2":        {"0::/kubepods/pod\n", limits{{100, 300}}},
-		"cgroup v1":        {"5:memory:/kubepods/pod\n4:cpu,cpuacct:/kubepods\n0::/\n", limits{{500, 200}}},
+		"cgroup v2":        {"0::/kubepods/pod\n", limits{{100, 300, 1000}}},
+		"cgroup v1":        {"5:memory:/kubepods/pod\n4:cpu,cpuacct:/kubepods\n0::/\n", limits{{500, 200, 2000}}},
 		"no limit":         {"0::/system/x\n", nil},
 		"not a cgroup":     {"nonsense", nil},
-		"out of the mount": {"0::/../../kubepods\n", limits{{100, 300}}},
+		"out of the mount": {"0::/../../kubepods\n", limits{{100, 300, 1000}}},
 	} {
 		if got := cgroupLimits(root, c.own); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
@@ -86,7 +86,7 @@ func TestLimitOfCgroupNamespace(t *testing.T) {
 		}
 	}
 	for _, own := range []string{"0::/\n", "0::/init.scope\n"} {
-		if got := cgroupLimits(root, own); !slices.Equal(got, limits{{100, 300}}) {
+		if got := cgroupLimits(root, own); !slices.Equal(got, limits{{100, 300, 1000}}) {
 			t.Errorf("%q: %v", own, got)
 		}
 	}

@@ -32,8 +32,8 @@ type Config struct {
 }
 
 const (
-	// DefaultReserve is ten times the free memory below which the kubelet evicts Pods by default. The kubelet checks
-	// every 10 s, and processes can allocate a few hundred MiB in the second that the Keeper needs to react.
+	// DefaultReserve is the Keeper's distance from the kubelet's thresholds. Processes can allocate a few hundred MiB in
+	// the second that the Keeper needs to react.
 	DefaultReserve = 1 << 30
 	// spanSize is how many bytes of a file are checked at once. With 16 MiB, the system calls cost almost nothing, and
 	// disk reads are long and sequential.
@@ -55,10 +55,10 @@ type Result struct {
 // Load reads the missing parts of the files below dir into the page cache, in the order of their paths. It stops early
 // if the budget is used up or if memory has no room for more. Neither is an error.
 func Load(ctx context.Context, dir string, cfg Config) (Result, error) {
-	return loadFolders(ctx, []string{dir}, cfg)
+	return loadFolders(ctx, []string{dir}, cfg, Thresholds{})
 }
 
-func loadFolders(ctx context.Context, dirs []string, cfg Config) (Result, error) {
+func loadFolders(ctx context.Context, dirs []string, cfg Config, t Thresholds) (Result, error) {
 	before, err := measureFolders(ctx, dirs)
 	if err != nil {
 		return Result{}, err
@@ -70,7 +70,7 @@ func loadFolders(ctx context.Context, dirs []string, cfg Config) (Result, error)
 	if cfg.Budget <= 0 {
 		cfg.Budget = total
 	}
-	l := &loader{cfg: cfg, had: had}
+	l := &loader{cfg: cfg, thresholds: t, had: had}
 	l.left.Store(cfg.Budget - had)
 	if cfg.Progress != nil {
 		cfg.Progress(min(had, total))
@@ -89,7 +89,7 @@ func loadFolders(ctx context.Context, dirs []string, cfg Config) (Result, error)
 	case errors.Is(stopped, errBudget):
 		out.Stopped = fmt.Sprintf("the budget of %s is used up", units.BytesSize(float64(cfg.Budget)))
 	case errors.Is(stopped, errNoRoom):
-		out.Stopped = fmt.Sprintf("memory has no room for more if %s stay available to other processes", units.BytesSize(float64(cfg.Reserve)))
+		out.Stopped = fmt.Sprintf("memory has no room for more if %s stay available to other processes", units.BytesSize(float64(cfg.Reserve+t.Node)))
 	default:
 		out.Stopped = "the kernel has dropped pages again, because other processes need the memory"
 	}
@@ -103,11 +103,12 @@ var (
 
 // loader is one call of Load.
 type loader struct {
-	cfg     Config
-	had     int64        // bytes that were in memory before
-	left    atomic.Int64 // bytes of the budget
-	read    atomic.Int64
-	buffers sync.Pool
+	cfg        Config
+	thresholds Thresholds
+	had        int64        // bytes that were in memory before
+	left       atomic.Int64 // bytes of the budget
+	read       atomic.Int64
+	buffers    sync.Pool
 }
 
 // loadFile reads the missing parts of a file, several spans at once.
@@ -135,7 +136,7 @@ func (l *loader) loadSpan(ctx context.Context, f *os.File, off, n int64) error {
 	if err != nil {
 		return err
 	}
-	if now.room(l.cfg.Others+l.had+l.read.Load(), l.cfg.Reserve) < n-have {
+	if now.above(l.thresholds).room(l.cfg.Others+l.had+l.read.Load(), l.cfg.Reserve) < n-have {
 		return errNoRoom
 	}
 	missing := []span{{off, n}}

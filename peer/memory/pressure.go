@@ -23,10 +23,10 @@ var errEnough = errors.New("enough memory is available")
 //
 // The kernel drops the pages of models as soon as a process needs the memory. But the kubelet counts pages that were
 // used twice, for example written and then hashed, as used memory, and evicts Pods. So when less memory than Reserve is
-// available, the Keeper deactivates such pages until twice the Reserve is available.
+// available above the kubelet's thresholds, the Keeper deactivates such pages until that is twice the Reserve.
 func (k *Keeper) relievePressure(ctx context.Context) time.Duration {
 	began := time.Now()
-	if now, err := k.limits(); err != nil || now.available() >= k.cfg.Reserve {
+	if now, err := k.limits(); err != nil || now.spare(k.cfg.Thresholds()) >= k.cfg.Reserve {
 		return 0
 	}
 	seen := map[inode]bool{}
@@ -46,7 +46,7 @@ func (k *Keeper) relievePressure(ctx context.Context) time.Duration {
 func (k *Keeper) deactivateFiles(ctx context.Context, dirs []string, seen map[inode]bool, mayDrop bool) (more bool) {
 	err := eachFile(ctx, dirs, seen, func(f *os.File, file File) error {
 		for off := int64(0); off < file.Size; off += deactivateSize {
-			if now, err := k.limits(); err != nil || now.available() >= 2*k.cfg.Reserve {
+			if now, err := k.limits(); err != nil || now.spare(k.cfg.Thresholds()) >= 2*k.cfg.Reserve {
 				return cmp.Or(err, errEnough)
 			}
 			err := deactivate(f, off, min(deactivateSize, file.Size-off))
@@ -74,7 +74,7 @@ func (k *Keeper) makeRoom(ctx context.Context, trees []Tree, i int, cached, miss
 	var seen map[inode]bool
 	for _, other := range slices.Backward(mayGo) {
 		now, err := k.limits()
-		if err != nil || now.room(cached-dropped, k.cfg.Reserve) >= missing {
+		if err != nil || now.above(k.cfg.Thresholds()).room(cached-dropped, k.cfg.Reserve) >= missing {
 			return dropped
 		}
 		s, _ := k.State(other.Dir)

@@ -20,6 +20,7 @@ import (
 
 	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	corev1apply "k8s.io/client-go/applyconfigurations/core/v1"
 	"k8s.io/client-go/kubernetes"
@@ -117,6 +118,9 @@ func TestAuthority(t *testing.T) {
 	}
 	t.Run("the settings of a node", func(t *testing.T) {
 		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", Labels: map[string]string{corev1.LabelTopologyZone: "east"}}}
+		node.Status.Allocatable = corev1.ResourceList{"memory": resource.MustParse("5Gi")}
+		node.Status.Capacity = corev1.ResourceList{"memory": resource.MustParse("8Gi"), "hugepages-2Mi": resource.MustParse("2Gi")}
+		node.Status.DaemonEndpoints.KubeletEndpoint.Port = 10251
 		if _, err := client.CoreV1().Nodes().Create(within(t), node, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
@@ -132,6 +136,9 @@ func TestAuthority(t *testing.T) {
 			got, err := nodesettings.Parse(answer.Body.Bytes())
 			if answer.Code != want || (err == nil && got.Zone == "east") != (want == http.StatusOK) {
 				t.Errorf("status %d, want %d; zone %q, %v", answer.Code, want, got.Zone, err)
+			}
+			if want == http.StatusOK && (got.AllocatableMemory != 7<<30 || got.KubeletPort != 10251) {
+				t.Errorf("%d bytes are allocatable, and the kubelet has the port %d", got.AllocatableMemory, got.KubeletPort)
 			}
 		}
 	})

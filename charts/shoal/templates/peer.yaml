@@ -83,6 +83,9 @@ spec:
         - --previous-dir={{ . }}
         {{- end }}
         - --kubelet-dir={{ .Values.peer.kubeletDir }}
+        {{- if include "shoal.asksKubelet" . }}
+        - --kubelet-token=/var/run/kubelet/token
+        {{- end }}
         {{- if include "shoal.hasRegistry" . }}
         - --registry-pod={{ include "shoal.namespace" . }}/shoal-registry-0
         {{- end }}
@@ -125,6 +128,12 @@ spec:
         volumeMounts:
         {{- include "shoal.issuerMount" . | nindent 8 }}
         {{- include "shoal.extraCAsMount" . | nindent 8 }}
+        {{- if include "shoal.asksKubelet" . }}
+        # Privilege: reads the configuration of the kubelet, see peer-kubelet.yaml.
+        - name: kubelet-token
+          mountPath: /var/run/kubelet
+          readOnly: true
+        {{- end }}
         # Privilege: the folders of the node that it writes to.
         {{- include "shoal.nodeMounts" . | nindent 8 }}
         {{- range $name, $folder := $previousMounts }}
@@ -152,6 +161,12 @@ spec:
       volumes:
       {{- include "shoal.issuerVolume" . | nindent 6 }}
       {{- include "shoal.extraCAsVolume" . | nindent 6 }}
+      {{- if include "shoal.asksKubelet" . }}
+      - name: kubelet-token
+        projected:
+          sources:
+          - serviceAccountToken: {path: token, expirationSeconds: 3600}
+      {{- end }}
       {{- include "shoal.nodeVolumes" . | nindent 6 }}
       {{- range $name, $folder := merge (include "shoal.snapshotFolders" . | fromJson) $previousMounts }}
       - name: {{ $name }}
