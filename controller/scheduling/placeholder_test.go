@@ -177,3 +177,17 @@ func TestPlaceholdersKeepApart(t *testing.T) {
 		t.Errorf("it spreads with a sibling: %t, with another placeholder: %t", spreads(b), spreads(other))
 	}
 }
+
+// Karpenter ignores a Pod whose node affinity names hosts.
+func TestPlaceholdersNameNoHosts(t *testing.T) {
+	pod := withoutRequirement(waitingPod(t, "a", ""))
+	wants := avoid(pod, map[string][]string{corev1.LabelHostname: {"a1"}, "zone": {"b"}})
+	for name, want := range map[string]bool{"a1": false, "a2": true, "b1": false} {
+		if got := (usage{}).fits(wants, new(gpuNode(name))); got != want {
+			t.Errorf("it fits on %s: %t", name, got)
+		}
+	}
+	if got := placeholderFor(pod).Spec.Affinity.NodeAffinity.String(); strings.Contains(got, corev1.LabelHostname) || !strings.Contains(got, "zone") {
+		t.Errorf("the placeholder has %s", got)
+	}
+}

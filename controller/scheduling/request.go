@@ -54,7 +54,7 @@ type downloadNeed struct {
 	models    map[string]wire.ModelStatus
 	fetchable map[string]bool // by model
 	hasPeer   map[string]bool // by node
-	kept      map[string]bool // the nodes with a placeholder or keeper
+	kept      map[string]bool // the nodes with a keeper
 	running   []neighbour
 }
 
@@ -110,7 +110,7 @@ func (c *Controller) updateRequests(ctx context.Context, need downloadNeed, volu
 		need.kept[existing[i].Spec.NodeName] = true
 	}
 	others := slices.DeleteFunc(running.Items, func(p corev1.Pod) bool { return c.placeholders.owns(&p) })
-	return c.placeholders.update(ctx, c.requests.update(need, waiting, nodes, usageOf(others), time.Now()), existing, nodes)
+	return c.placeholders.update(ctx, c.requests.update(need, waiting, nodes, usageOf(others), time.Now()), existing)
 }
 
 // neighboursOf returns the Pods that have a node, and are not being deleted.
@@ -136,8 +136,7 @@ func (r *requests) update(need downloadNeed, waiting []*corev1.Pod, nodes []core
 	for _, pod := range waiting {
 		place := placement{pod: withoutRequirement(pod), models: need.required[requiredLabel(pod)]}
 		place.fetchable = !slices.ContainsFunc(place.models, func(model string) bool { return !need.fetchable[model] })
-		avoidNeighbours(place.pod, neighbours, need.holdersOf(place.models, nodes))
-		wants := needsOf(place.pod)
+		wants := avoid(place.pod, forbiddenDomains(pod, neighbours, need.holdersOf(place.models, nodes)))
 		rank := func(n *corev1.Node) int { return r.rank(&need, before, place.models, n, now) }
 		node := used.bestNode(wants, nodes, rank)
 		if node == nil {

@@ -59,6 +59,19 @@ func exclude(pod *corev1.Pod, label string, values []string) {
 	}
 }
 
+// avoid excludes forbidden domains from such a Pod, and returns its needs. Only the needs exclude hosts: Karpenter ignores
+// a placeholder whose node affinity names the label for them.
+func avoid(pod *corev1.Pod, forbidden map[string][]string) needs {
+	for _, label := range slices.Sorted(maps.Keys(forbidden)) {
+		if label != corev1.LabelHostname {
+			exclude(pod, label, forbidden[label])
+		}
+	}
+	withHosts := pod.DeepCopy()
+	exclude(withHosts, corev1.LabelHostname, forbidden[corev1.LabelHostname])
+	return needsOf(withHosts)
+}
+
 // restrictToVolumes lets a Pod run only where its other volumes are, such as a disk in one zone.
 func restrictToVolumes(ctx context.Context, from client.Reader, pod *corev1.Pod, models *modelVolumes) error {
 	for _, v := range pod.Spec.Volumes {
@@ -91,10 +104,11 @@ type neighbour struct {
 	node *corev1.Node
 }
 
-// avoidNeighbours keeps a Pod off the nodes that its required anti-affinity and its hard spread constraints forbid. Most
-// of these rules are about the other replicas of its workload, which require their models, too. holders are the nodes
-// with the Pod's models: the scheduler spreads it only over their domains.
-func avoidNeighbours(pod *corev1.Pod, neighbours []neighbour, holders []*corev1.Node) {
+// forbiddenDomains returns the values of node labels that a Pod's required anti-affinity and hard spread constraints
+// forbid, by label. Most of these rules are about the other replicas of its workload, which require their models, too.
+// holders are the nodes with the Pod's models: the scheduler spreads it only over their domains.
+func forbiddenDomains(pod *corev1.Pod, neighbours []neighbour, holders []*corev1.Node) map[string][]string {
+	forbidden := map[string][]string{}
 	count := func(key string, matches func(*corev1.Pod) bool) map[string]int32 {
 		byDomain := map[string]int32{}
 		for _, n := range neighbours {
@@ -107,7 +121,7 @@ func avoidNeighbours(pod *corev1.Pod, neighbours []neighbour, holders []*corev1.
 	if apart := pod.Spec.Affinity.PodAntiAffinity; apart != nil {
 		for _, term := range apart.RequiredDuringSchedulingIgnoredDuringExecution {
 			taken := count(term.TopologyKey, matcherOf(term, pod.Namespace))
-			exclude(pod, term.TopologyKey, slices.Collect(maps.Keys(taken)))
+			forbidden[term.TopologyKey] = slices.AppendSeq(forbidden[term.TopologyKey], maps.Keys(taken))
 		}
 	}
 	for _, c := range pod.Spec.TopologySpreadConstraints {
@@ -120,8 +134,9 @@ func avoidNeighbours(pod *corev1.Pod, neighbours []neighbour, holders []*corev1.
 				pods[domain] += 0
 			}
 		}
-		exclude(pod, c.TopologyKey, crowdedDomains(pods, c))
+		forbidden[c.TopologyKey] = append(forbidden[c.TopologyKey], crowdedDomains(pods, c)...)
 	}
+	return forbidden
 }
 
 // crowdedDomains returns the domains in which one more Pod would break a spread constraint.

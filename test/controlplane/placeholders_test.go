@@ -11,6 +11,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/clientcmd"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 )
@@ -31,10 +34,10 @@ func (s *server) addGPUNode(t *testing.T, name string, gpus int) {
 }
 
 // bind does what the scheduler does when it has chosen a node.
-func (s *server) bind(t *testing.T, namespace, pod, node string) {
+func (s *server) bind(t *testing.T, pod, node string) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "binding.yaml")
-	writeFile(t, file, fmt.Sprintf("{apiVersion: v1, kind: Binding, metadata: {name: %s, namespace: %s}, target: {name: %s}}", pod, namespace, node))
+	writeFile(t, file, fmt.Sprintf("{apiVersion: v1, kind: Binding, metadata: {name: %s}, target: {name: %s}}", pod, node))
 	s.kubectl(t, "create", "--filename", file)
 }
 
@@ -90,18 +93,19 @@ resources: {requests: {storage: 1Gi}}}}`)
 			terms = append(terms, fmt.Sprint(e.Key, " ", e.Operator, " ", e.Values))
 		}
 	}
-	const rest = ", shoal.dev/unused DoesNotExist [], zone In [a], kubernetes.io/hostname NotIn [full]"
+	const rest = ", shoal.dev/unused DoesNotExist [], zone In [a]"
 	if got, want := strings.Join(terms, ", "), "capacity In [spot]"+rest+", capacity In [on-demand]"+rest; got != want {
 		t.Errorf("the placeholder requires\n%s\nwant\n%s", got, want)
 	}
-	if gpus := placeholder.Spec.Containers[0].Resources.Limits["nvidia.com/gpu"]; gpus.Value() != 1 || *placeholder.Spec.PreemptionPolicy != corev1.PreemptNever {
+	if gpus := placeholder.Spec.Containers[0].Resources.Limits["nvidia.com/gpu"]; gpus.Value() != 1 || placeholder.Spec.SchedulerName == corev1.DefaultSchedulerName {
 		t.Errorf("the placeholder is %+v", placeholder.Spec)
 	}
+
+	s.kubectl(t, "wait", "--namespace", shoalNS, "pod/"+placeholder.Name, "--for=jsonpath={.status.conditions[0].reason}=Unschedulable", "--timeout=2m")
 
 	// After a restart, the controller finds its Pods again.
 	r.controller.end(syscall.SIGKILL)
 	s.addGPUNode(t, "new", 1)
-	s.bind(t, shoalNS, placeholder.Name, "new")
 	r.controller = r.start("--tracker", r.trackerURL, "--plaintext", "--steer-pods", "--placeholders", "--region", "cn-hangzhou")
 	await(t, func() string {
 		if set, err := r.tracker.Desired(within(t), "new", "", 0); err != nil || len(set.Models) == 0 {
@@ -114,7 +118,7 @@ resources: {requests: {storage: 1Gi}}}}`)
 		t.Errorf("during the download, the node has %+v", keeper)
 	}
 	r.has(t, "new", false, "one")
-	s.bind(t, "default", "server", "new")
+	s.bind(t, "server", "new")
 	s.placeholderOn(t, "none")
 
 	t.Run("Rights", func(t *testing.T) {
@@ -142,6 +146,8 @@ resources: {requests: {storage: 1Gi}}}}`)
 			"a host's network":         func(p *corev1.Pod) { p.Spec.HostNetwork = true },
 			"a Pod that it may change": func(p *corev1.Pod) { p.Labels["shoal.dev/nominate"] = "true" },
 			"root":                     func(p *corev1.Pod) { p.Spec.SecurityContext.RunAsNonRoot = new(false) },
+			"a scheduler":              func(p *corev1.Pod) { p.Spec.NodeName = "" },
+			"a GPU":                    func(p *corev1.Pod) { p.Spec.Containers[0].Resources = placeholder.Spec.Containers[0].Resources },
 			"a volume": func(p *corev1.Pod) {
 				p.Spec.Volumes = []corev1.Volume{{Name: "root", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/"}}}}
 			},
@@ -149,7 +155,7 @@ resources: {requests: {storage: 1Gi}}}}`)
 				p.Spec.Containers[0].SecurityContext = &corev1.SecurityContext{Privileged: new(true), Capabilities: &corev1.Capabilities{}}
 			},
 		} {
-			if out, err := create(controller, change); err == nil || !strings.Contains(out, "creates only Pods from the PodTemplate") {
+			if out, err := create(controller, change); err == nil || !strings.Contains(out, "the controller creates") {
 				t.Errorf("%s: %s", name, out)
 			}
 		}
@@ -160,6 +166,15 @@ resources: {requests: {storage: 1Gi}}}}`)
 		s.admitted(t, vllm("namespace: "+shoalNS, ""))
 		if out, err := controller.try(t, "delete", "pod", "vllm", "--namespace", shoalNS); err == nil || !strings.Contains(out, "deletes only placeholders") {
 			t.Errorf("another Pod: %s", out)
+		}
+		config, err := clientcmd.BuildConfigFromFlags("", r.account) // kubectl would read the status first
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = kubernetes.NewForConfigOrDie(config).CoreV1().Pods(shoalNS).
+			Patch(within(t), "vllm", types.MergePatchType, []byte(`{"status":{"phase":"Failed"}}`), metav1.PatchOptions{}, "status")
+		if err == nil || !strings.Contains(err.Error(), "only the status of placeholders") {
+			t.Errorf("the status of another Pod: %v", err)
 		}
 	})
 	t.Run("Refused", func(t *testing.T) {
@@ -207,7 +222,7 @@ func TestMissedNodes(t *testing.T) {
 		for _, model := range []string{"full", "room"} {
 			pods++
 			s.admitted(t, gpuServer(fmt.Sprint("p", pods), "", "", model))
-			s.bind(t, "default", fmt.Sprint("p", pods), "cold0")
+			s.bind(t, fmt.Sprint("p", pods), "cold0")
 		}
 		r.mirrorReads(t, "")
 		if got := healthy("room"); !strings.Contains(got, "set the Helm value steering.strong=true") {

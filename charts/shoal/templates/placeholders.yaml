@@ -40,7 +40,7 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 value: 1000000000
 preemptionPolicy: Never
-description: For Shoal's Pods that ask an autoscaler for a node. They evict no Pod, and leave the node as soon as they have it.
+description: For Shoal's Pods that ask an autoscaler for a node. They are never scheduled, or request nothing.
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -77,15 +77,31 @@ spec:
       apiVersions: ["*"]
       resources: [pods]
       operations: [CREATE, DELETE]
+    - apiGroups: [""]
+      apiVersions: ["*"]
+      resources: [pods/status]
+      operations: [UPDATE]
   matchConditions:
   - name: controller
-    expression: request.userInfo.username == "system:serviceaccount:{{ $namespace }}:shoal-controller"
+    expression: >-
+      request.userInfo.username == "system:serviceaccount:{{ $namespace }}:shoal-controller" && request.namespace == "{{ $namespace }}"
   validations:
+  - expression: >-
+      request.operation != "UPDATE" ||
+      oldObject.spec.schedulerName == "shoal-placeholder" && object.metadata.labels == oldObject.metadata.labels &&
+      !has(object.status.nominatedNodeName)
+    message: the controller changes only the status of placeholders
+  # Such a Pod is either never scheduled, or takes no GPU.
+  - expression: >-
+      request.operation != "CREATE" || (has(object.spec.nodeName) ?
+      object.spec.containers.all(c, c.?resources.?limits.orValue({}).all(r, r in ["cpu", "memory", "ephemeral-storage"])) :
+      object.spec.schedulerName == "shoal-placeholder")
+    message: the controller creates no Pod that takes a GPU
   - expression: >-
       object != null || oldObject.metadata.name.matches("^shoal-(placeholder-.*|mirror-[0-9]+|registry-0)$")
     message: the controller deletes only placeholders, mirrors and the built-in registry
   - expression: >-
-      object == null || object.metadata.name.startsWith("shoal-placeholder-") &&
+      request.operation != "CREATE" || object.metadata.name.startsWith("shoal-placeholder-") &&
       object.metadata.labels["app.kubernetes.io/component"] == "placeholder" && !("shoal.dev/nominate" in object.metadata.labels) &&
       object.spec.priorityClassName == "shoal-placeholder" &&
       object.spec.securityContext.runAsNonRoot && object.spec.securityContext.seccompProfile.type == "RuntimeDefault" &&

@@ -245,7 +245,8 @@ spec:
 {{- end }}
 {{- if include "shoal.nominates" . }}
 ---
-# The controller can change only Pods that have got its scheduling gate, and only until they have a node.
+# The controller can change only Pods that have got its scheduling gate, and only until they have a node. The status of Pods in
+# this namespace is left to the policy shoal-placeholders.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -266,6 +267,9 @@ spec:
   validations:
   - expression: >-
       !has(oldObject.spec.nodeName) && has(oldObject.metadata.labels) && "shoal.dev/nominate" in oldObject.metadata.labels
+      {{- if include "shoal.hasPlaceholders" . }} ||
+      request.namespace == "{{ include "shoal.namespace" . }}" && request.?subResource.orValue("") == "status"
+      {{- end }}
     message: the controller changes only Pods with the label shoal.dev/nominate that have no node
 ---
 apiVersion: admissionregistration.k8s.io/v1

@@ -161,6 +161,9 @@ rules:
 - apiGroups: [""]
   resources: [pods]
   verbs: [create, delete]
+- apiGroups: [""]
+  resources: [pods/status]
+  verbs: [patch]
 {{- end }}
 {{- if include "shoal.ownRegion" . }}
 # Replace a mirror whose node is lost. Kubernetes would wait for that node for ever.
