@@ -305,7 +305,10 @@ func TestChartPermissions(t *testing.T) {
 		{"delete", "", "pods", "shoal-mirror-0", shoalNS, "default member"},
 		{"delete", "", "pods", "shoal-registry-0", shoalNS, hubs},
 		{"patch", "apps", "statefulsets", "shoal-registry", shoalNS, none},
-		{"delete", "", "pods", "shoal-peer-abcde", shoalNS, none},
+		{"delete", "", "pods", "shoal-peer-abcde", shoalNS, "default"}, // a policy limits these three to placeholders
+		{"create", "", "pods", "", shoalNS, "default"},
+		{"patch", "", "pods/status", "shoal-peer-abcde", shoalNS, "default"},
+		{"patch", "", "pods", "shoal-peer-abcde", shoalNS, none},
 		{"patch", "apps", "daemonsets", "shoal-peer", shoalNS, none},
 	}
 	wrong := func(install string) (wrong []string) {
@@ -331,7 +334,7 @@ func TestChartPermissions(t *testing.T) {
 	for _, install := range []struct{ name, values string }{
 		{"default", ""},
 		{"hub", "member.enabled=false"},
-		{"member", "hub.enabled=false"},
+		{"member", "hub.enabled=false,steering.placeholders=false"},
 		{"jobs", "member.enabled=false,hub.packer=job"},
 		{"team", "member.enabled=false,hub.packer=job,hub.secretNamespaces={team}"},
 	} {
