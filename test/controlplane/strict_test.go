@@ -162,10 +162,11 @@ func TestDoctorNamesUnusedRights(t *testing.T) {
 	s.kubectl(t, "wait", "--for=condition=Established", "crd", "--all")
 	s.create(t, theSample(t, "one"))
 	const secrets, roles = "hub.secretNamespaces={default}", "hub.roles.acrNamespaces={default}"
-	advises(secrets, roles, "registry.uploadGroups", claimsOnly)
+	advises(secrets, roles, "registry.uploadGroups", claimsOnly, "steering.placeholders=false")
 
 	s.apply(t, map[string]any{"apiVersion": "v1", "kind": "Node", "metadata": map[string]any{"name": "n1"}})
 	s.kubectl(t, "patch", "node", "n1", "--subresource=status", "-p", `{"status":{"images":[{"names":["docker.io/a/b:1"]}]}}`)
+	s.kubectl(t, "run", "server", "--image=server", "--labels=shoal.dev/schedule=required")
 	advises(secrets, roles, "registry.uploadGroups")
 
 	s.strictChart(t, "--set=peer.containerd.restore=true,hub.secretNamespaces={default,kube-public},"+roles)

@@ -57,11 +57,12 @@ func TestHardened(t *testing.T) {
 	const images = "/var/lib/shoal/built-in-registry"
 	registryNode := u.registryNode()
 	u.expect(u.run("helm", "uninstall", "shoal", "--namespace", shoalNS, "--wait"), "restored: 2", "delete the folder "+images)
-	u.run(registryNode.Inside("rm", "--recursive", images)...)
+	u.run(registryNode.Inside("rm", "--recursive", images, "/var/lib/shoal/.shoal-peer")...) // the mark stays with them
 	for n, was := range before {
 		u.await(func() error {
 			// A peer cannot remove the folder that it has mounted. This fails unless the folder is empty.
-			if _, err := n.Run(within(t), "/bin/sh", "-c", "! test -e /var/lib/shoal || rmdir /var/lib/shoal"); err != nil {
+			const remove = "! test -e /var/lib/shoal || { find /var/lib/shoal; rmdir /var/lib/shoal; }"
+			if _, err := n.Run(within(t), "/bin/sh", "-c", remove); err != nil {
 				return err
 			}
 			if now := snapshot(t, n); now != was {
