@@ -89,6 +89,9 @@ func TestStrictValues(t *testing.T) {
 				t.Errorf("%s: the chart has %s", file, wide)
 			}
 		}
+		if _, ok := objects["NetworkPolicy/shoal-controller"]; !ok {
+			t.Errorf("%s: the controller has no NetworkPolicy", file)
+		}
 		for _, folder := range hostPaths(objects) {
 			if !strings.HasSuffix(folder, "/shoal") && !strings.Contains(folder, "/kubelet/") && folder != "/sys/fs/cgroup" {
 				t.Errorf("%s: a Pod mounts %s", file, folder)
@@ -166,6 +169,7 @@ func TestDoctorNamesUnusedRights(t *testing.T) {
 
 	s.apply(t, map[string]any{"apiVersion": "v1", "kind": "Node", "metadata": map[string]any{"name": "n1"}})
 	s.kubectl(t, "patch", "node", "n1", "--subresource=status", "-p", `{"status":{"images":[{"names":["docker.io/a/b:1"]}]}}`)
+	s.kubectl(t, "create", "serviceaccount", "default")
 	s.kubectl(t, "run", "server", "--image=server", "--labels=shoal.dev/schedule=required")
 	advises(secrets, roles, "registry.uploadGroups")
 
