@@ -144,7 +144,7 @@ race-rest:
 .PHONY: check-long
 check-long:
 	@set -e; for target in lint-workflows race-rest test-thirdparty test-karmada test-page e2e-full e2e-platforms \
-	  e2e-karmada e2e-fluid test-release fuzz soak; do \
+	  e2e-karmada e2e-fluid e2e-karpenter test-release fuzz soak; do \
 	  $(MAKE) --no-print-directory $$target STRICT=1 FUZZTIME=20s; done
 
 # Measures how fast many nodes get a model over links with a limited rate: real processes in network namespaces. Needs root and
@@ -384,6 +384,21 @@ e2e-fluid: tools iptables $(FLUID)/installed $(patsubst %,$(PLATFORM_TOOLS)/%/in
 	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_PLATFORMS=$(CURDIR)/$(PLATFORM_TOOLS) SHOAL_FLUID=$(CURDIR)/$(FLUID) \
 	  $(GOTEST) -timeout 30m -count 1 ./test/e2e -run '^TestFluid$$' $(ARGS)
 
+# Karpenter with its provider for tests, and its CRDs.
+KARPENTER := bin/karpenter
+$(KARPENTER)/installed: test/tools/karpenter/go.mod
+	rm -rf $(@D) && mkdir -p $(@D)/crds
+	cd test/tools/karpenter && go build -o $(CURDIR)/$(@D)/bin/ tool
+	from=$$(cd test/tools/karpenter && go list -m -f '{{.Dir}}' sigs.k8s.io/karpenter) && \
+	  cp --no-preserve=mode $$from/kwok/charts/crds/* $$from/kwok/apis/crds/* $(@D)/crds
+	touch $@
+
+# Lets Karpenter add nodes for Pods with models. Needs what make e2e needs.
+.PHONY: e2e-karpenter
+e2e-karpenter: tools $(KARPENTER)/installed
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_KARPENTER=$(CURDIR)/$(KARPENTER) \
+	  $(GOTEST) -timeout 30m -count 1 ./test/e2e -run '^TestScaleFromZero$$/^Karpenter$$' $(ARGS)
+
 iptables:
 	@command -v iptables >/dev/null || { apt-get update -qq && apt-get install -qq -y --no-install-recommends iptables; }
 
@@ -405,10 +420,10 @@ $(PLATFORM_TOOLS)/containerd-%/installed:
 	cd $(@D) && dpkg-deb --extract containerd_*.deb . && rm containerd_*.deb && ln -s usr/bin bin
 	touch $@
 
-# Compares the peer's rules for containerd's configuration with real containerd programs.
+# Compares the peer's rules for containerd's configuration and snapshotters with real containerd programs.
 test-pulls: tools $(PLATFORM_TOOLS)/containerd-1.6/installed
 	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_CONTAINERDS=$(CURDIR)/$(PLATFORM_TOOLS)/containerd-1.6/bin/containerd \
-	  $(PLATFORM_TEST) -count 1 ./test/pulls $(ARGS)
+	  $(PLATFORM_TEST) -count 1 ./test/pulls ./peer/internal/snapshots $(ARGS)
 
 # Runs the tests that depend on the kernel in a virtual machine: Debian's Linux with only cgroup v2, and with SELinux.
 KERNEL := bin/kernel

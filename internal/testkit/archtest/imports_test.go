@@ -103,7 +103,7 @@ var libraries = []struct {
 	{module + "/internal/karmada", kubernetes, "it brings Kubernetes along, which only api, controller and cmd know"},
 	{module + "/internal/imagevolumes", kubernetes, "it brings Kubernetes along, which only api, controller and cmd know"},
 	{module + "/internal/testkit/", []string{"internal/testkit/...", "internal/registryserver", "peer/peertest"}, "stand-ins and helpers are for tests"},
-	{"k8s.io/", kubernetes, "only api, controller and cmd know Kubernetes: nodes and mirrors hold no credentials for it"},
+	{"k8s.io/", kubernetes, "only api, controller and cmd know Kubernetes: nodes and mirrors do not call its API server"},
 	{"sigs.k8s.io/controller-runtime", kubernetes, "only api, controller and cmd know Kubernetes: nodes and mirrors hold no credentials for it"},
 }
 
