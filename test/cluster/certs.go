@@ -57,9 +57,11 @@ func (a *authority) serve(name string, ips []string, dns ...string) error {
 	return a.sign(name, template)
 }
 
-// client creates name.crt and name.key for a client.
-func (a *authority) client(name string) error {
-	return a.sign(name, &x509.Certificate{ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
+// client creates name.crt and name.key for a client that is a member of these groups.
+func (a *authority) client(name string, groups ...string) error {
+	return a.sign(name, &x509.Certificate{
+		Subject: pkix.Name{Organization: groups}, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+	})
 }
 
 // pool returns a pool that trusts the authority.
@@ -71,7 +73,7 @@ func (a *authority) pool() *x509.CertPool {
 
 // sign completes a certificate, and creates name.crt and name.key.
 func (a *authority) sign(name string, template *x509.Certificate) error {
-	template.Subject, template.SerialNumber = pkix.Name{CommonName: name}, big.NewInt(time.Now().UnixNano())
+	template.Subject.CommonName, template.SerialNumber = name, big.NewInt(time.Now().UnixNano())
 	template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().AddDate(1, 0, 0)
 	template.KeyUsage = x509.KeyUsageDigitalSignature
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

@@ -83,11 +83,8 @@ func (c *Cluster) startControlPlane(ctx context.Context, nodes int) error {
 	p := plan{
 		tools: c.world.cfg.Tools, kubernetes: c.kubernetes, options: c.options,
 		dir: filepath.Join(c.world.cfg.Dir, c.Name), ip: c.options.address(c.host.ip), bind: "0.0.0.0",
-		etcd: 2379, etcdPeer: 2380, port: 443, scheduler: true,
+		etcd: 2379, etcdPeer: 2380, port: 443, scheduler: true, hasNodes: nodes > 0,
 		group: c.host.group(), inside: c.host.inside,
-	}
-	for i := range nodes {
-		p.nodes = append(p.nodes, fmt.Sprintf("%s-n%d", c.Name, i+1))
 	}
 	if c.ControlPlane, err = newControlPlane(p); err != nil {
 		return err
@@ -97,11 +94,13 @@ func (c *Cluster) startControlPlane(ctx context.Context, nodes int) error {
 
 func (c *Cluster) startNodes(ctx context.Context, nodes int) error {
 	for i := range nodes { // one after the other, because they change the same router and read the same image of pause
-		n, err := c.newNode(ctx, i+1)
+		n, err := c.newNode(ctx, fmt.Sprintf("%s-n%d", c.Name, i+1))
 		if err != nil {
 			return err
 		}
-		c.Nodes = append(c.Nodes, n)
+		if err := n.start(ctx); err != nil {
+			return err
+		}
 	}
 	var wait errgroup.Group
 	for _, n := range c.Nodes {
@@ -118,6 +117,28 @@ func (c *Cluster) startNodes(ctx context.Context, nodes int) error {
 		wait.Go(func() error { return c.startDNS(ctx) })
 	}
 	return wait.Wait()
+}
+
+// AddNode adds a node to a cluster that has nodes, and returns when it is ready. It has the images from the start; each
+// is a tar of an OCI layout. If a Node object has this name, the kubelet takes it over, with its labels and taints.
+func (c *Cluster) AddNode(ctx context.Context, name string, images ...string) (*Node, error) {
+	if len(c.Nodes) >= maxNodes {
+		return nil, fmt.Errorf("node %s: a cluster has at most %d nodes", name, maxNodes)
+	}
+	ctx, cancel := context.WithTimeout(ctx, startPatience)
+	defer cancel()
+	n, err := c.newNode(ctx, name)
+	if err == nil {
+		err = n.start(ctx, images...)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("node %s: %w", name, err)
+	}
+	if err := n.AwaitReady(ctx, true); err != nil {
+		return nil, fmt.Errorf("%w; its log %s ends with\n%s", err, n.Kubelet.Log, tail(n.Kubelet.Log))
+	}
+	c.world.cfg.Log("%s: %s is ready", c.Name, n.Name)
+	return n, nil
 }
 
 // awaitAccount waits for the ServiceAccount default. Without it, the API server rejects Pods that name no other

@@ -13,7 +13,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -66,7 +65,7 @@ type plan struct {
 	port           int    // the API server's
 	scheduler      bool
 	only           string // of the controllers, "" for all
-	nodes          []string
+	hasNodes       bool
 	group          string
 	inside         func(argv ...string) []string
 	flags          []string // further ones of the API server
@@ -97,7 +96,7 @@ func newControlPlane(p plan) (*ControlPlane, error) {
 	}
 	// Nodes reach the API server through its Service. A loopback address cannot be an endpoint of a Service.
 	reconciler := "none"
-	if len(p.nodes) > 0 {
+	if p.hasNodes {
 		reconciler = "lease"
 	}
 	flags := []string{
@@ -133,7 +132,7 @@ func newControlPlane(p plan) (*ControlPlane, error) {
 			"--leader-elect=false",
 		)
 	}
-	if len(p.nodes) > 0 {
+	if p.hasNodes {
 		corefile, err := c.writeCorefile(p.ip)
 		if err != nil {
 			return nil, err
@@ -157,17 +156,13 @@ func (c *ControlPlane) identities(p plan) error {
 	if err := c.ca.keyPair("accounts"); err != nil {
 		return err
 	}
-	groups := maps.Clone(users)
-	for _, n := range p.nodes {
-		groups["system:node:"+n] = "system:nodes"
-	}
 	var csv strings.Builder
-	for user, group := range groups {
+	for user, group := range users {
 		raw := make([]byte, 16)
 		_, _ = rand.Read(raw) // never fails
 		c.tokens[user] = hex.EncodeToString(raw)
 		fmt.Fprintf(&csv, "%s,%s,%s,%q\n", c.tokens[user], user, user, group)
-		if err := c.writeKubeconfig(user); err != nil {
+		if err := c.writeKubeconfig(user, &clientcmdapi.AuthInfo{Token: c.tokens[user]}); err != nil {
 			return err
 		}
 	}
@@ -179,7 +174,18 @@ func (c *ControlPlane) Kubeconfig(user string) string {
 	return filepath.Join(c.dir, strings.ReplaceAll(user, ":", "-")+".kubeconfig")
 }
 
-func (c *ControlPlane) writeKubeconfig(user string) error {
+// admitNode writes the kubeconfig of a kubelet, and returns its path. It has a certificate, because the API server reads
+// its tokens only at the start.
+func (c *ControlPlane) admitNode(name string) (string, error) {
+	user := "system:node:" + name
+	if err := c.ca.client(user, "system:nodes"); err != nil {
+		return "", err
+	}
+	login := &clientcmdapi.AuthInfo{ClientCertificate: c.ca.path(user + ".crt"), ClientKey: c.ca.path(user + ".key")}
+	return c.Kubeconfig(user), c.writeKubeconfig(user, login)
+}
+
+func (c *ControlPlane) writeKubeconfig(user string, login *clientcmdapi.AuthInfo) error {
 	ca, err := os.ReadFile(c.ca.path("ca.crt"))
 	if err != nil {
 		return err
@@ -187,7 +193,7 @@ func (c *ControlPlane) writeKubeconfig(user string) error {
 	const name = "cluster"
 	k := clientcmdapi.NewConfig()
 	k.Clusters[name] = &clientcmdapi.Cluster{Server: c.url, CertificateAuthorityData: ca}
-	k.AuthInfos[user] = &clientcmdapi.AuthInfo{Token: c.tokens[user]}
+	k.AuthInfos[user] = login
 	k.Contexts[name] = &clientcmdapi.Context{Cluster: name, AuthInfo: user}
 	k.CurrentContext = name
 	return clientcmd.WriteToFile(*k, c.Kubeconfig(user))

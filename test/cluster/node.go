@@ -65,10 +65,11 @@ shift
 exec "$@"
 `
 
-func (c *Cluster) newNode(ctx context.Context, number int) (*Node, error) {
-	w := c.world
+// newNode adds a node to c.Nodes. Its programs are not started yet.
+func (c *Cluster) newNode(ctx context.Context, name string) (*Node, error) {
+	w, number := c.world, len(c.Nodes)+1
 	n := &Node{
-		Name: fmt.Sprintf("%s-n%d", c.Name, number), cluster: c,
+		Name: name, cluster: c,
 		ipv4:    fmt.Sprintf("10.99.%d.%d", c.number, 10+number),
 		podCIDR: fmt.Sprintf("10.%d.%d.0/24", 100+c.number, number),
 	}
@@ -80,7 +81,10 @@ func (c *Cluster) newNode(ctx context.Context, number int) (*Node, error) {
 	if err := makeGroup(group + "/pods/" + n.Name); err != nil {
 		return nil, err
 	}
-	var err error
+	kubeconfig, err := c.admitNode(n.Name)
+	if err != nil {
+		return nil, err
+	}
 	n.host, err = w.newHost(ctx, n.Name, "--mount", "--propagation", "private", "/bin/sh", "-c", machine, "machine", dir)
 	if err != nil {
 		return nil, err
@@ -96,15 +100,16 @@ func (c *Cluster) newNode(ctx context.Context, number int) (*Node, error) {
 		return nil, err
 	}
 	n.Containerd = n.process(c.containerd, "containerd", n.containerdAnswers, "--config", containerdFile)
-	n.Kubelet = n.newKubelet()
+	n.Kubelet = n.newKubelet(kubeconfig)
 	n.Proxy = n.newProxy()
-	return n, n.start(ctx)
+	c.Nodes = append(c.Nodes, n)
+	return n, nil
 }
 
-func (n *Node) newKubelet() *Process {
+func (n *Node) newKubelet(kubeconfig string) *Process {
 	c := n.cluster
 	flags := []string{
-		"--config=" + kubeletFile, "--kubeconfig=" + c.Kubeconfig("system:node:"+n.Name),
+		"--config=" + kubeletFile, "--kubeconfig=" + kubeconfig,
 		"--hostname-override=" + n.Name, "--node-ip=" + n.IP, "--v=2",
 	}
 	if c.kubernetes.before(1, 27) { // it ignores this setting in its file
@@ -210,13 +215,15 @@ func (n *Node) containerdAnswers(ctx context.Context) error {
 	return err
 }
 
-// start starts containerd, the kubelet and kube-proxy, in that order.
-func (n *Node) start(ctx context.Context) error {
+// start starts containerd, the kubelet and kube-proxy, in that order. It imports the images before the kubelet starts.
+func (n *Node) start(ctx context.Context, images ...string) error {
 	if err := n.Containerd.Start(ctx); err != nil {
 		return err
 	}
-	if err := n.Import(ctx, n.cluster.world.pauseTar()); err != nil {
-		return err
+	for _, tar := range append([]string{n.cluster.world.pauseTar()}, images...) {
+		if err := n.Import(ctx, tar); err != nil {
+			return err
+		}
 	}
 	if err := n.Kubelet.Start(ctx); err != nil {
 		return err
@@ -229,6 +236,9 @@ func (n *Node) Import(ctx context.Context, tar string) error {
 	_, err := n.Run(ctx, n.cluster.containerd.path("ctr"), "--namespace=k8s.io", "images", "import", tar)
 	return err
 }
+
+// Shape limits the node's link to a rate in each direction, in the format of tc ("100mbit"). "" removes the limit.
+func (n *Node) Shape(ctx context.Context, rate string) error { return n.host.shape(ctx, rate) }
 
 // Kill simulates a power failure of the node. It ends all processes, mounts and the network of the node.
 func (n *Node) Kill(ctx context.Context) error {
