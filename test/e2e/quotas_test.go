@@ -32,7 +32,7 @@ func TestQuotas(t *testing.T) {
 	i.run("kubectl", "delete", "modeldistribution", "model-v1", "--timeout=2m")
 	i.run("kubectl", "wait", "--for=delete", "modelreplica/default.model-v1", "pvc/model-v1", "--timeout=2m")
 	next := newModel("next", 1<<20)
-	i.run("bin/shoal", "distribute", next.folder(t, "model"), "--timeout=3m")
+	i.run("bin/shoal", "distribute", next.folder(t, "model"), "--replace", "--timeout=3m")
 	next.reads(t, client, reader("second", "", claim("model-v1")))
 
 	i.run("kubectl", "delete", "pod", "first", "--timeout=1m")
