@@ -35,6 +35,9 @@ func TestEvictionThreshold(t *testing.T) {
 	squeeze := func() {
 		t.Helper()
 		p.run("kubectl", "delete", "pods", "--all", "--timeout=1m")
+		// The peer has to read the pages first, so that they are charged to the Pods.
+		uncache(t, n, sampleName)
+		getsCached(t, n, sampleName)
 		for range 3 { // files that were used twice count as used memory
 			p.run(n.Inside("sh", "-c", "cat /var/lib/shoal/models/by-name/default."+sampleName+"/* >/dev/null")...)
 		}
@@ -66,7 +69,7 @@ func TestEvictionThreshold(t *testing.T) {
 	p.awaitNodeEvent(n, "403 Forbidden", "--memory-reserve")
 
 	p.run("kubectl", "delete", "pods", "--all", "--timeout=1m")
-	p.upgrade(map[string]any{"peer": map[string]any{"extraArgs": []string{"--memory-reserve=1GiB"}}})
+	p.upgrade(map[string]any{"peer": map[string]any{"extraArgs": []string{"--no-yield", "--memory-reserve=1GiB"}}})
 	p.run("kubectl", "--namespace", shoalNS, "rollout", "status", "daemonset/shoal-peer", "--timeout=2m")
 	squeeze()
 	p.run("kubectl", "wait", "--for=condition=MemoryPressure", "node/"+n.Name, "--timeout=1m")
