@@ -18,8 +18,8 @@ import (
 
 var lateDownload = flag.Duration("late-download", 20*time.Minute, "how long a download of BenchmarkLateModel takes")
 
-// lateShares are the durations of the downloads, in percent of -late-download. With 20 minutes, they end in the kubelet's
-// pause of 8 s, early in that of 64 s, during a call, early in the pause of 122 s, and during the next call.
+// lateShares are the durations of the downloads, in percent of -late-download. With 20 minutes, they end near the
+// kubelet's pause of 8 s, early in that of 64 s, during a call, early in the pause of 122 s, and during the next call.
 var lateShares = []int{50, 85, 95, 100, 112}
 
 // lateModel is a model of BenchmarkLateModel, and for how long each kind of Pod waited after the node had it.
