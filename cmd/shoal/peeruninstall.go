@@ -106,13 +106,13 @@ func (f *peerUninstallFlags) restoreNode(ctx context.Context, out io.Writer) err
 	err = errors.Join(errs...)
 	if f.json {
 		var models int64
-		result := map[string]any{"restored": append([]string{}, changed...)}
-		for _, folder := range slices.Backward(removed) { // so that keptImages is the folder that the registry uses
-			if models += folder.models; folder.hasImages {
-				result["keptImages"] = filepath.Join(folder.dir, peer.RegistryDir)
-			}
+		for _, folder := range removed {
+			models += folder.models
 		}
-		result["modelBytes"] = models
+		result := map[string]any{"restored": append([]string{}, changed...), "modelBytes": models}
+		if i := slices.IndexFunc(removed, func(folder removedFolder) bool { return folder.hasImages }); i >= 0 {
+			result["keptImages"] = filepath.Join(removed[i].dir, peer.RegistryDir) // the one that the registry uses
+		}
 		return errors.Join(err, json.NewEncoder(out).Encode(result))
 	}
 	for _, name := range changed {
