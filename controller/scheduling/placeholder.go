@@ -2,7 +2,6 @@ package scheduling
 
 import (
 	"context"
-	"errors"
 	"strings"
 	"time"
 
@@ -58,35 +57,41 @@ func (p *placeholders) owns(pod *corev1.Pod) bool {
 // update makes the Pods that the placements need, and deletes the others. It returns the prospects of the Pods that fit
 // on no node, by model.
 func (p *placeholders) update(ctx context.Context, placed []placement, existing []corev1.Pod) (map[string]Prospect, error) {
-	now, current := time.Now(), map[string]*corev1.Pod{}
+	now, wanted := time.Now(), map[string]bool{}
+	pods, expected := make([]*corev1.Pod, len(placed)), make([]Prospect, len(placed))
+	for i := range placed {
+		if pods[i], expected[i] = standIn(&placed[i], now); pods[i] != nil {
+			wanted[pods[i].Name] = true
+		}
+	}
+	// Deletions come first. An autoscaler that saw a placeholder beside the keeper that replaces it would add another node.
+	current := map[string]*corev1.Pod{}
 	for i := range existing {
-		current[existing[i].Name] = &existing[i]
+		pod := &existing[i]
+		if current[pod.Name] = pod; !wanted[pod.Name] && pod.DeletionTimestamp.IsZero() {
+			if err := p.client.Delete(ctx, pod); client.IgnoreNotFound(err) != nil {
+				return nil, err
+			}
+		}
 	}
 	var template corev1.PodTemplate // read when the first Pod is created
-	wanted, prospects := map[string]bool{}, map[string]Prospect{}
-	for i := range placed {
-		place := &placed[i]
-		pod, prospect := standIn(place, now)
-		if pod != nil && !wanted[pod.Name] {
-			wanted[pod.Name] = true
-			if err := p.ensure(ctx, pod, current[pod.Name], &template); err != nil {
+	prospects := map[string]Prospect{}
+	for i, pod := range pods {
+		prospect := expected[i]
+		if pod != nil {
+			found := current[pod.Name]
+			if found != nil && now.Sub(found.CreationTimestamp.Time) > autoscalerPatience {
+				prospect.Expected = false
+			}
+			if err := p.ensure(ctx, pod, found, &template); err != nil {
 				prospect = Prospect{Obstacle: "Shoal cannot create its placeholder: " + err.Error()}
 			}
 		}
-		if pod != nil && current[pod.Name] != nil && now.Sub(current[pod.Name].CreationTimestamp.Time) > autoscalerPatience {
-			prospect.Expected = false
-		}
-		for _, model := range place.models {
-			prospects[model] = prospects[model].and(prospect, place.pod)
+		for _, model := range placed[i].models {
+			prospects[model] = prospects[model].and(prospect, placed[i].pod)
 		}
 	}
-	var failed error
-	for _, pod := range current {
-		if !wanted[pod.Name] && pod.DeletionTimestamp.IsZero() {
-			failed = errors.Join(failed, client.IgnoreNotFound(p.client.Delete(ctx, pod)))
-		}
-	}
-	return prospects, failed
+	return prospects, nil
 }
 
 // ensure completes a Pod from the template and creates it, unless it was found.

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/client-go/kubernetes"
 	corehelpers "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
@@ -18,8 +19,8 @@ import (
 
 // standInAutoscaler is a stand-in for Cluster Autoscaler with one node group. It is not that program and has none of its
 // code. It follows StaticAutoscaler.RunOnce in kubernetes/autoscaler with the default flags; the comments name the
-// functions. Of the scheduler's rules it knows node selectors, required node affinity, taints and GPUs. It counts rounds
-// where the original counts minutes.
+// functions. Of the scheduler's rules it knows node selectors, required node affinity, anti-affinity on hosts, taints and
+// GPUs. It counts rounds where the original counts minutes.
 type standInAutoscaler struct {
 	client kubernetes.Interface
 
@@ -179,13 +180,26 @@ func pack(pod *corev1.Pod, nodes []*simulatedNode) bool {
 	for _, node := range nodes {
 		matches, err := nodeaffinity.GetRequiredNodeAffinity(pod).Match(node.Node)
 		_, repelled := corehelpers.FindMatchingUntoleratedTaint(logr.Discard(), node.Spec.Taints, pod.Spec.Tolerations, repels, false)
-		taken := needsGPU(pod) && slices.ContainsFunc(node.pods, needsGPU)
+		taken := needsGPU(pod) && slices.ContainsFunc(node.pods, needsGPU) ||
+			slices.ContainsFunc(node.pods, func(other *corev1.Pod) bool { return avoids(pod, other) })
 		if err == nil && matches && !repelled && !taken {
 			node.pods = append(node.pods, pod)
 			return true
 		}
 	}
 	return false
+}
+
+// avoids reports whether a required anti-affinity keeps a Pod off the host of another one in its namespace.
+func avoids(pod, other *corev1.Pod) bool {
+	a := pod.Spec.Affinity
+	if a == nil || a.PodAntiAffinity == nil || pod.Namespace != other.Namespace {
+		return false
+	}
+	return slices.ContainsFunc(a.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution, func(term corev1.PodAffinityTerm) bool {
+		selector, err := metav1.LabelSelectorAsSelector(term.LabelSelector)
+		return err == nil && term.TopologyKey == corev1.LabelHostname && selector.Matches(labels.Set(other.Labels))
+	})
 }
 
 func needsGPU(pod *corev1.Pod) bool {

@@ -76,6 +76,7 @@ func testScaling(t *testing.T, start func(*platform) autoscaler) {
 			pool.getsOneNode(poolPod(fmt.Sprint("server-", number), c.required))
 		})
 	}
+	t.Run("required, during the download for another Pod", func(t *testing.T) { shared.in(t).getsNodeEach("early", "late") })
 }
 
 // poolPod returns a Pod that fills a node of the pool. It asks for a spot node, or else for one on demand.
@@ -258,6 +259,36 @@ func (p *pool) getsOneNode(pod *corev1.Pod) {
 	})
 	p.runRounds(2, check)
 	p.readsOnSpotNode(pod, n)
+}
+
+// getsNodeEach creates one required Pod after the other, while the nodes of the earlier ones download with idle GPUs.
+func (p *pool) getsNodeEach(names ...string) {
+	p.t.Helper()
+	p.runRounds(0, func() {})
+	old, asked := len(p.machines), p.asked
+	p.slow = true
+	for i, name := range names {
+		p.create(poolPod(name, true))
+		p.runUntil(func() error {
+			if len(p.machines) <= old+i {
+				return fmt.Errorf("the Pod %s gets no node", name)
+			}
+			return nil
+		})
+		p.runRounds(3, func() {})
+	}
+	for _, n := range p.machines {
+		must(p.t, n.Shape(within(p.t), ""))
+	}
+	p.runUntil(func() error {
+		if i := slices.IndexFunc(names, func(name string) bool { return !ready(p.pod(name)) }); i >= 0 {
+			return fmt.Errorf("the Pod %s is not ready", names[i])
+		}
+		return p.noPlaceholder()
+	})
+	if got := p.asked - asked; got != len(names) {
+		p.t.Errorf("the autoscaler has asked for %d nodes for %d Pods\n%s", got, len(names), p.state())
+	}
 }
 
 // sampleOnNode is the folder that appears on a node when the model is complete there, for Node.Proc.
