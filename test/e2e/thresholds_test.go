@@ -35,15 +35,17 @@ func TestEvictionThreshold(t *testing.T) {
 	squeeze := func() {
 		t.Helper()
 		p.run("kubectl", "delete", "pods", "--all", "--timeout=1m")
-		// The peer has to read the pages first, so that they are charged to the Pods.
-		uncache(t, n, sampleName)
-		getsCached(t, n, sampleName)
+		// The mirror's copy leaves the memory, too.
+		p.run(n.Inside("sh", "-c", `find /var/lib -xdev -ignore_readdir_race -type f -size +200M \
+  -exec sync {} \; -exec dd if={} iflag=nocache count=0 status=none \;`)...)
+		besideModel := podsAvailable() - p.sample.size()
+		getsCached(t, n, sampleName) // the peer has to read the pages, so that they are charged to the Pods
 		for range 3 { // files that were used twice count as used memory
 			p.run(n.Inside("sh", "-c", "cat /var/lib/shoal/models/by-name/default."+sampleName+"/* >/dev/null")...)
 		}
-		t.Logf("%d MiB are available to Pods", podsAvailable()>>20)
+		t.Logf("%d MiB are available to Pods, and %d MiB if the model counts", podsAvailable()>>20, besideModel>>20)
 		// In two steps, because the peer needs a second.
-		for k, size := range []int64{podsAvailable() - hardThreshold - 512<<20, 768 << 20} {
+		for k, size := range []int64{besideModel - hardThreshold - 512<<20, 1 << 30} {
 			pod := run(t, p.client, appPod(fmt.Sprint("taker", k), readerImage, n.Name, "take", fmt.Sprint(size)), false)
 			must(t, until(within(t), func(ctx context.Context) error {
 				out, _ := p.command(ctx, "/bin/sh", "-c", "kubectl logs "+pod.Name+"; kubectl get pods").CombinedOutput()
