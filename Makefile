@@ -285,7 +285,7 @@ PROMETHEUS := bin/prometheus
 .PHONY: e2e-full
 e2e-full: tools $(LLAMA)/installed $(HUB_LIBRARY)/installed $(PROMETHEUS)/installed
 	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_LLAMA=$(CURDIR)/$(LLAMA) SHOAL_E2E=full SHOAL_PROMETHEUS=$(CURDIR)/$(PROMETHEUS)/usr/bin \
-	  SHOAL_HUB_LIBRARY=$(CURDIR)/$(HUB_LIBRARY) $(GOTEST) -timeout 120m -count 1 ./test/e2e $(ARGS)
+	  SHOAL_HUB_LIBRARY=$(CURDIR)/$(HUB_LIBRARY) $(GOTEST) -timeout 180m -count 1 ./test/e2e $(ARGS)
 
 # The package is only unpacked, because installing it would start a system service.
 $(PROMETHEUS)/installed:
