@@ -3,8 +3,8 @@ package peer
 import "time"
 
 // Nothing tells a node how fast its link is. So it finds out by trial whether the link has room beside its most important
-// downloads, the leaders: it measures their rate alone, lets the other downloads run, and holds these again as soon as the
-// leaders fall behind that rate.
+// downloads, the leaders. It measures their rate alone, and then lets the other downloads run. It holds these again as soon
+// as the leaders fall behind that rate.
 const (
 	// minHold is how long the leaders have the link alone. Their rate is measured in the second half, after connections
 	// have sped up. The time doubles with each trial that slows them down, up to maxHold.

@@ -40,7 +40,7 @@ func TestEvictionThreshold(t *testing.T) {
   -exec sync {} \; -exec dd if={} iflag=nocache count=0 status=none \;`)...)
 		besideModel := podsAvailable() - p.sample.size()
 		getsCached(t, n, sampleName) // the peer has to read the pages, so that they are charged to the Pods
-		for range 3 { // files that were used twice count as used memory
+		for range 3 {                // files that were used twice count as used memory
 			p.run(n.Inside("sh", "-c", "cat /var/lib/shoal/models/by-name/default."+sampleName+"/* >/dev/null")...)
 		}
 		t.Logf("%d MiB are available to Pods, and %d MiB if the model counts", podsAvailable()>>20, besideModel>>20)
