@@ -13,8 +13,8 @@ import (
 // No new node has the label that a Pod requires, so no autoscaler adds a node for that Pod. Two kinds of Pods in Shoal's
 // namespace act for it (docs/adr/0026-placeholders-ask-for-nodes.md):
 //
-//   - A placeholder has the requests and rules of a Pod that fits on no node. Autoscalers see it as unschedulable, but
-//     it is never scheduled, so it takes nothing from other Pods.
+//   - A placeholder has the requests and rules of a Pod, until a node with room has the models. Autoscalers see it
+//     as unschedulable, but it is never scheduled, so it takes nothing from other Pods.
 //   - A keeper requests nothing. It keeps autoscalers from removing a node that downloads for a waiting Pod.
 
 const (
@@ -54,17 +54,17 @@ func (p *placeholders) owns(pod *corev1.Pod) bool {
 	return pod.Namespace == p.namespace && strings.HasPrefix(pod.Name, placeholderPrefix)
 }
 
-// update makes the Pods that the placements need, and deletes the others. It returns the prospects of the Pods that fit
-// on no node, by model.
+// update makes the Pods that the placements need, and deletes the others. It returns the prospects by model.
 func (p *placeholders) update(ctx context.Context, placed []placement, existing []corev1.Pod) (map[string]Prospect, error) {
 	now, wanted := time.Now(), map[string]bool{}
-	pods, expected := make([]*corev1.Pod, len(placed)), make([]Prospect, len(placed))
+	pods, expected := make([][]*corev1.Pod, len(placed)), make([]Prospect, len(placed))
 	for i := range placed {
-		if pods[i], expected[i] = standIn(&placed[i], now); pods[i] != nil {
-			wanted[pods[i].Name] = true
+		pods[i], expected[i] = standIns(&placed[i], now)
+		for _, pod := range pods[i] {
+			wanted[pod.Name] = true
 		}
 	}
-	// Deletions come first. An autoscaler that saw a placeholder beside the keeper that replaces it would add another node.
+	// Deletions come first. An autoscaler that saw a placeholder beside the one that replaces it would add another node.
 	current := map[string]*corev1.Pod{}
 	for i := range existing {
 		pod := &existing[i]
@@ -76,9 +76,8 @@ func (p *placeholders) update(ctx context.Context, placed []placement, existing 
 	}
 	var template corev1.PodTemplate // read when the first Pod is created
 	prospects := map[string]Prospect{}
-	for i, pod := range pods {
-		prospect := expected[i]
-		if pod != nil {
+	for i, prospect := range expected {
+		for _, pod := range pods[i] {
 			found := current[pod.Name]
 			if found != nil && now.Sub(found.CreationTimestamp.Time) > autoscalerPatience {
 				prospect.Expected = false

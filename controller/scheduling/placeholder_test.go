@@ -65,27 +65,27 @@ func TestStandIns(t *testing.T) {
 		{name: "no node", pods: 2, want: "placeholder placeholder"},
 		{name: "a holder has room", nodes: "a", holders: "a", pods: 1, want: "-"},
 		{name: "the holder is full", nodes: "a", holders: "a", running: "a a", pods: 1, want: "placeholder"},
-		{name: "a node downloads", nodes: "a", pods: 3, want: "keeper:a keeper:a placeholder", downloads: "a"},
-		{name: "the node that was added", nodes: "a b", kept: "b", pods: 1, want: "keeper:b", downloads: "b"},
-		{name: "it has no peer yet", nodes: "a", young: "a", noPeer: "a", pods: 1, want: "keeper:a"},
-		{name: "it never gets a peer", nodes: "a", kept: "a", noPeer: "a", pods: 1, want: "keeper:a"},
+		{name: "a node downloads", nodes: "a", pods: 3, want: "keeper:a+room keeper:a+room placeholder", downloads: "a"},
+		{name: "the node that was added", nodes: "a b", kept: "b", pods: 1, want: "keeper:b+room", downloads: "b"},
+		{name: "it has no peer yet", nodes: "a", young: "a", noPeer: "a", pods: 1, want: "keeper:a+room"},
+		{name: "it never gets a peer", nodes: "a", kept: "a", noPeer: "a", pods: 1, want: "keeper:a+room"},
 		{name: "another pool has no peers", nodes: "a", noPeer: "a", pods: 1, want: "placeholder"},
 		{name: "it has the model, and the Pod is not bound yet", nodes: "a", holders: "a", kept: "a", pods: 1, want: "keeper:a"},
 		{
-			name: "its download fails", nodes: "a", kept: "a", pods: 1, want: "keeper:a", downloads: "a",
+			name: "its download fails", nodes: "a", kept: "a", pods: 1, want: "keeper:a+room", downloads: "a",
 			status: wire.ModelStatus{FailedRequests: []wire.NodeNote{{Node: "a"}}},
 		},
-		{name: "it preloads", nodes: "a", kept: "a", status: wire.ModelStatus{Wanted: 1}, pods: 1, want: "keeper:a", downloads: "a"},
-		{name: "other nodes preload", nodes: "a", status: wire.ModelStatus{Wanted: 1}, pods: 3, want: "- - placeholder"},
-		{name: "it has a soft taint", nodes: "a", softTaint: "a", pods: 1, want: "keeper:a", downloads: "a"},
+		{name: "it preloads", nodes: "a", kept: "a", status: wire.ModelStatus{Wanted: 1}, pods: 1, want: "keeper:a+room", downloads: "a"},
+		{name: "other nodes preload", nodes: "a", status: wire.ModelStatus{Wanted: 1}, pods: 3, want: "room room placeholder"},
+		{name: "it has a soft taint", nodes: "a", softTaint: "a", pods: 1, want: "keeper:a+room", downloads: "a"},
 		{name: "paused", paused: true, pods: 1, want: "-"},
 		{
 			name: "replicas keep apart", nodes: "a b", holders: "a", running: "a", spec: apart, pods: 2,
-			want: "keeper:b placeholder", downloads: "b",
+			want: "keeper:b+room placeholder", downloads: "b",
 		},
 		{
 			name: "replicas spread", nodes: "a1 b1 b2", holders: "a1 b1", running: "a1 a1 b1", spec: spread, pods: 3,
-			want: "- keeper:b2 placeholder", downloads: "b2",
+			want: "- keeper:b2+room placeholder", downloads: "b2",
 		},
 		{name: "devices of DRA", spec: "resourceClaims: [{name: gpu}]", pods: 1, want: "obstacle"},
 		{name: "in a queue", change: func(p *corev1.Pod) { p.Status.Conditions = nil }, pods: 1, want: "-"},
@@ -137,16 +137,22 @@ func TestStandIns(t *testing.T) {
 			r := requests{current: map[download]bool{{"m", c.kept}: true}}
 			var got []string
 			for _, place := range r.update(need, waiting, nodes, usageOf(running), now) {
-				switch pod, prospect := standIn(&place, now); {
-				case prospect.Obstacle != "":
-					got = append(got, "obstacle")
-				case pod == nil:
-					got = append(got, "-")
-				case pod.Spec.NodeName != "":
-					got = append(got, "keeper:"+pod.Spec.NodeName)
-				default:
-					got = append(got, "placeholder")
+				pods, prospect := standIns(&place, now)
+				var kinds []string
+				for _, pod := range pods {
+					switch {
+					case pod.Spec.NodeName != "":
+						kinds = append(kinds, "keeper:"+pod.Spec.NodeName)
+					case pod.Spec.Affinity.PodAntiAffinity == nil: // it fits beside a keeper
+						kinds = append(kinds, "room")
+					default:
+						kinds = append(kinds, "placeholder")
+					}
 				}
+				if prospect.Obstacle != "" {
+					kinds = append(kinds, "obstacle")
+				}
+				got = append(got, cmp.Or(strings.Join(kinds, "+"), "-"))
 			}
 			if downloads := strings.Join(r.byModel()["m"], " "); strings.Join(got, " ") != c.want || downloads != c.downloads {
 				t.Errorf("got %q and downloads on %q, want %q and %q", got, downloads, c.want, c.downloads)
@@ -189,5 +195,20 @@ func TestPlaceholdersNameNoHosts(t *testing.T) {
 	}
 	if got := placeholderFor(pod).Spec.Affinity.NodeAffinity.String(); strings.Contains(got, corev1.LabelHostname) || !strings.Contains(got, "zone") {
 		t.Errorf("the placeholder has %s", got)
+	}
+}
+
+// Karpenter would add a spot node for a placeholder that kept its first alternative.
+func TestPlaceholderOnNode(t *testing.T) {
+	pod := withoutRequirement(waitingPod(t, "a", `affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [
+{matchExpressions: [{key: zone, operator: In, values: [s]}]}, {matchExpressions: [{key: zone, operator: In, values: [o]}]}]},
+preferredDuringSchedulingIgnoredDuringExecution: [{weight: 1, preference: {matchExpressions: [{key: zone, operator: In, values: [s]}]}}]}}`))
+	got := placeholderOn(new(gpuNode("on-demand")), pod)
+	wants := needsOf(got)
+	if !(usage{}).fits(wants, new(gpuNode("on-demand"))) || (usage{}).fits(wants, new(gpuNode("spot"))) || len(preferences(got)) > 0 {
+		t.Errorf("the placeholder has %s", got.Spec.Affinity)
+	}
+	if got.Name == placeholderFor(pod).Name {
+		t.Error("it cannot replace the placeholder that has asked for the node")
 	}
 }

@@ -62,9 +62,10 @@ type downloadNeed struct {
 type placement struct {
 	pod       *corev1.Pod // without its requirement, and with all rules that rules.go adds
 	models    []string
-	fetchable bool   // whether a new node could get the models
-	node      string // "" if the Pod fits nowhere
-	keep      bool   // whether the node has to stay for the Pod
+	fetchable bool         // whether a new node could get the models
+	node      *corev1.Node // nil if the Pod fits nowhere
+	lacks     bool         // whether the node lacks any of the models
+	keep      bool         // whether the node has to stay for the Pod
 }
 
 // updateRequests replaces the current requests, and the placeholders. pods are those that require their models, the
@@ -145,9 +146,10 @@ func (r *requests) update(need downloadNeed, waiting []*corev1.Pod, nodes []core
 		if node != nil {
 			used.add(node.Name, wants.requests)
 			neighbours = append(neighbours, neighbour{pod, node})
-			place.node, place.keep = node.Name, need.kept[node.Name]
-			if rank(node) != rankPreloading {
-				place.keep = r.request(&need, place.models, node.Name) || place.keep
+			place.node, place.lacks, place.keep = node, need.lacks(place.models, node.Name), need.kept[node.Name]
+			if place.lacks && rank(node) != rankPreloading {
+				place.keep = true
+				r.request(&need, place.models, node.Name)
 			}
 		}
 		placed = append(placed, place)
@@ -155,17 +157,17 @@ func (r *requests) update(need downloadNeed, waiting []*corev1.Pod, nodes []core
 	return placed
 }
 
-// request asks a node for the models that it lacks, as soon as it has a peer. It reports whether it lacks any.
-func (r *requests) request(need *downloadNeed, models []string, node string) (lacks bool) {
+// request asks a node for the models that it lacks, as soon as it has a peer.
+func (r *requests) request(need *downloadNeed, models []string, node string) {
 	for _, model := range models {
-		if !need.has[model][node] {
-			lacks = true
-			if need.hasPeer[node] {
-				r.current[download{model, node}] = true
-			}
+		if !need.has[model][node] && need.hasPeer[node] {
+			r.current[download{model, node}] = true
 		}
 	}
-	return lacks
+}
+
+func (need *downloadNeed) lacks(models []string, node string) bool {
+	return slices.ContainsFunc(models, func(model string) bool { return !need.has[model][node] })
 }
 
 // Ranks of a node for a waiting Pod, the worst first. A node with the rank 0 is not for the Pod.
@@ -211,7 +213,7 @@ func (r *requests) rank(need *downloadNeed, before map[download]bool, models []s
 // holdersOf returns the nodes that have all of the models.
 func (need *downloadNeed) holdersOf(models []string, nodes []corev1.Node) (holders []*corev1.Node) {
 	for i := range nodes {
-		if !slices.ContainsFunc(models, func(model string) bool { return !need.has[model][nodes[i].Name] }) {
+		if !need.lacks(models, nodes[i].Name) {
 			holders = append(holders, &nodes[i])
 		}
 	}

@@ -42,15 +42,15 @@ func (c *Controller) serveRequiringPods(ctx context.Context, volumes *modelVolum
 			}
 		}
 	}
-	failed := c.labelNodes(ctx, pods.Items, nodes, required, has)
-	if r, ok := c.region.(StaleLabelsRecorder); ok {
-		r.SetStaleLabels(c.findStaleLabels(nodes, required, has, time.Now()))
-	}
 	if r, ok := c.region.(DownloadRequester); ok {
 		need := downloadNeed{required: required, has: has, models: models, fetchable: volumes.fetchable}
 		c.prospects, err = c.updateRequests(ctx, need, volumes, pods.Items, nodes)
-		failed = errors.Join(failed, err)
 		r.RequestDownloads(c.requests.byModel())
+	}
+	// Labels come second. A placeholder whose room its Pod has just taken would get another node.
+	failed := errors.Join(err, c.labelNodes(ctx, pods.Items, nodes, required, has))
+	if r, ok := c.region.(StaleLabelsRecorder); ok {
+		r.SetStaleLabels(c.findStaleLabels(nodes, required, has, time.Now()))
 	}
 	c.giveAdvice() // first, so that a Pod never seems to wait in vain for a moment
 	byModel := waitingPods(pods.Items, volumes)

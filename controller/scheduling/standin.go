@@ -13,26 +13,35 @@ import (
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/component-helpers/resource"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 )
 
-// standIn returns the placeholder or keeper that a placement needs, if any, without the fields of the template.
-func standIn(place *placement, now time.Time) (*corev1.Pod, Prospect) {
+// standIns returns the keeper and the placeholder that a placement needs, if any, without the fields of the template.
+func standIns(place *placement, now time.Time) (pods []*corev1.Pod, prospect Prospect) {
+	if place.keep {
+		pods, prospect.Expected = append(pods, keeperOn(place.node.Name)), true
+	}
 	pod := place.pod
 	switch {
-	case place.keep:
-		return keeperOn(place.node), Prospect{Expected: true}
-	case place.node != "" || !place.fetchable:
-		return nil, Prospect{}
+	case !place.fetchable || place.node != nil && !place.lacks:
+		return pods, prospect
 	case len(pod.Spec.ResourceClaims) > 0:
-		return nil, Prospect{Obstacle: "a placeholder cannot ask for its resourceClaims"}
+		if place.node == nil {
+			prospect.Obstacle = "a placeholder cannot ask for its resourceClaims"
+		}
+		return pods, prospect
 	case !isUnschedulable(pod) || pod.Status.NominatedNodeName != "": // a scheduler has it in a queue, or makes room for it
-		return nil, Prospect{}
+		return pods, prospect
 	}
 	delay, _ := time.ParseDuration(pod.Annotations[ownDelayAnnotation]) // Cluster Autoscaler ignores a wrong value, too
-	if now.Sub(pod.CreationTimestamp.Time) < max(delay, schedulerGrace) {
-		return nil, Prospect{Expected: true}
+	switch {
+	case now.Sub(pod.CreationTimestamp.Time) < max(delay, schedulerGrace):
+	case place.node == nil:
+		pods = append(pods, placeholderFor(pod))
+	default:
+		pods = append(pods, placeholderOn(place.node, pod))
 	}
-	return placeholderFor(pod), Prospect{Expected: true}
+	return pods, Prospect{Expected: true}
 }
 
 func keeperOn(node string) *corev1.Pod {
@@ -42,24 +51,51 @@ func keeperOn(node string) *corev1.Pod {
 	}
 }
 
-// placeholderFor returns a Pod with the requests and rules of another one. Its name changes with the rules.
+// placeholderFor returns the placeholder of a Pod that fits on no node. It has all rules of the Pod.
 func placeholderFor(original *corev1.Pod) *corev1.Pod {
-	spec := original.Spec.DeepCopy()
+	pod := withRequestsOf(original)
+	pod.Spec.Affinity = original.Spec.Affinity.DeepCopy()
+	nameNamespace(pod.Spec.Affinity, original.Namespace)
+	keepApart(pod, original)
+	// The free room on a node with a keeper is promised to other Pods.
+	avoidPods(pod, corev1.PodAffinityTerm{
+		TopologyKey: corev1.LabelHostname, LabelSelector: &metav1.LabelSelector{MatchLabels: map[string]string{keeperLabel: "true"}},
+	})
+	return named(pod, original)
+}
+
+// placeholderOn returns the placeholder of a Pod that waits for the models of a node. With it, autoscalers count the
+// Pod's room as taken. Otherwise, Karpenter would evict a running Pod to fill the idle GPU, and again on the next new node.
+//
+// It has only rules that the node meets. Karpenter would add a node for a preference, or for an earlier alternative.
+func placeholderOn(node *corev1.Node, original *corev1.Pod) *corev1.Pod {
+	pod := withRequestsOf(original)
+	pod.Spec.Tolerations = needsOf(original).despiteSoftTaints().tolerations
+	for _, term := range original.Spec.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms {
+		only := &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{term}}
+		if matches, _ := nodeaffinity.NewLazyErrorNodeSelector(only).Match(node); matches {
+			pod.Spec.Affinity = &corev1.Affinity{NodeAffinity: &corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: only}}
+			break
+		}
+	}
+	return named(pod, original)
+}
+
+// withRequestsOf returns a Pod with the requests, the node selector and the tolerations of another one.
+func withRequestsOf(original *corev1.Pod) *corev1.Pod {
 	requests := resource.PodRequests(original, resource.PodResourcesOptions{})
 	limits := maps.Clone(requests) // the API server wants a limit for each GPU
 	maps.DeleteFunc(limits, func(name corev1.ResourceName, _ apiresource.Quantity) bool {
 		return name == corev1.ResourceCPU || name == corev1.ResourceMemory || name == corev1.ResourceEphemeralStorage
 	})
-	pod := &corev1.Pod{Spec: corev1.PodSpec{
+	return &corev1.Pod{Spec: corev1.PodSpec{
 		Containers:   []corev1.Container{{Resources: corev1.ResourceRequirements{Requests: requests, Limits: limits}}},
-		NodeSelector: spec.NodeSelector, Affinity: spec.Affinity, Tolerations: spec.Tolerations,
+		NodeSelector: original.Spec.NodeSelector, Tolerations: original.Spec.Tolerations,
 	}}
-	nameNamespace(spec.Affinity, original.Namespace)
-	keepApart(pod, original)
-	// The free room on a node with a keeper is promised to other Pods, which an autoscaler cannot know.
-	avoidPods(pod, corev1.PodAffinityTerm{
-		TopologyKey: corev1.LabelHostname, LabelSelector: &metav1.LabelSelector{MatchLabels: map[string]string{keeperLabel: "true"}},
-	})
+}
+
+// named gives a placeholder a name that changes with its rules, because those of an existing Pod cannot change.
+func named(pod, original *corev1.Pod) *corev1.Pod {
 	rules, _ := json.Marshal(pod.Spec.Affinity) // cannot fail
 	pod.Name = placeholderPrefix + shortHash([]byte(original.UID), rules)
 	pod.Annotations = map[string]string{forPodAnnotation: original.Namespace + "/" + original.Name}

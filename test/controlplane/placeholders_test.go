@@ -41,9 +41,9 @@ func (s *server) bind(t *testing.T, pod, node string) {
 	s.kubectl(t, "create", "--filename", file)
 }
 
-// placeholderOn waits until the only placeholder or keeper is one on this node, and returns it. The node "none" waits until
-// there is none.
-func (s *server) placeholderOn(t *testing.T, node string) (found corev1.Pod) {
+// placeholdersOn waits until there is exactly one placeholder or keeper for each of these nodes, and returns them in that
+// order. A placeholder has the node "", which comes first.
+func (s *server) placeholdersOn(t *testing.T, nodes ...string) (live []corev1.Pod) {
 	t.Helper()
 	await(t, func() string {
 		var pods corev1.PodList
@@ -51,16 +51,14 @@ func (s *server) placeholderOn(t *testing.T, node string) (found corev1.Pod) {
 		if err := json.Unmarshal([]byte(out), &pods); err != nil {
 			t.Fatal(err)
 		}
-		live := slices.DeleteFunc(pods.Items, func(p corev1.Pod) bool { return p.DeletionTimestamp != nil })
-		switch {
-		case len(live) == 1 && live[0].Spec.NodeName == node:
-			found = live[0]
-		case len(live) > 0 || node != "none":
-			return fmt.Sprintf("want one placeholder on the node %q, got %s", node, out)
+		live = slices.DeleteFunc(pods.Items, func(p corev1.Pod) bool { return p.DeletionTimestamp != nil })
+		slices.SortFunc(live, func(a, b corev1.Pod) int { return strings.Compare(a.Spec.NodeName, b.Spec.NodeName) })
+		if !slices.EqualFunc(live, nodes, func(p corev1.Pod, node string) bool { return p.Spec.NodeName == node }) {
+			return fmt.Sprintf("want placeholders on the nodes %q, got %s", nodes, out)
 		}
 		return ""
 	})
-	return found
+	return live
 }
 
 // TestPlaceholders follows a required Pod from a full cluster to a new node. The test acts as the scheduler and the autoscaler.
@@ -86,7 +84,7 @@ resources: {requests: {storage: 1Gi}}}}`)
 	s.admitted(t, gpuServer("server", required, alternatives, "one", "data-0"))
 	unschedulable("server")
 
-	placeholder := s.placeholderOn(t, "")
+	placeholder := s.placeholdersOn(t, "")[0]
 	var terms []string
 	for _, term := range placeholder.Spec.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms {
 		for _, e := range term.MatchExpressions {
@@ -113,13 +111,14 @@ resources: {requests: {storage: 1Gi}}}}`)
 		}
 		return ""
 	})
-	keeper := s.placeholderOn(t, "new")
-	if keeper.Name == placeholder.Name || len(keeper.Spec.Containers[0].Resources.Requests) > 0 || keeper.Annotations["karpenter.sh/do-not-disrupt"] != "true" {
+	keeper := s.placeholdersOn(t, "", "new")[1]
+	if len(keeper.Spec.Containers[0].Resources.Requests) > 0 || keeper.Annotations["karpenter.sh/do-not-disrupt"] != "true" {
 		t.Errorf("during the download, the node has %+v", keeper)
 	}
 	r.has(t, "new", false, "one")
+	s.placeholdersOn(t, "new")
 	s.bind(t, "server", "new")
-	s.placeholderOn(t, "none")
+	s.placeholdersOn(t)
 
 	t.Run("Rights", func(t *testing.T) {
 		controller := &server{kubeconfig: r.account}

@@ -262,20 +262,26 @@ func (p *pool) getsOneNode(pod *corev1.Pod) {
 }
 
 // getsNodeEach creates one required Pod after the other, while the nodes of the earlier ones download with idle GPUs.
+// The autoscaler must not fill these with the Pods of other nodes.
 func (p *pool) getsNodeEach(names ...string) {
 	p.t.Helper()
 	p.runRounds(0, func() {})
-	old, asked := len(p.machines), p.asked
+	old, asked := slices.Collect(maps.Keys(p.machines)), p.asked
+	oldNodesStay := func() {
+		if i := slices.IndexFunc(old, func(name string) bool { return p.machines[name] == nil }); i >= 0 {
+			p.t.Fatalf("the autoscaler has evicted the Pod of %s\n%s", old[i], p.state())
+		}
+	}
 	p.slow = true
 	for i, name := range names {
 		p.create(poolPod(name, true))
 		p.runUntil(func() error {
-			if len(p.machines) <= old+i {
+			if oldNodesStay(); len(p.machines) <= len(old)+i {
 				return fmt.Errorf("the Pod %s gets no node", name)
 			}
 			return nil
 		})
-		p.runRounds(3, func() {})
+		p.runRounds(5, oldNodesStay)
 	}
 	for _, n := range p.machines {
 		must(p.t, n.Shape(within(p.t), ""))
