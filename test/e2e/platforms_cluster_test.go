@@ -233,7 +233,8 @@ func (p *platform) helmUninstall() {
 	p.t.Logf("$ helm uninstall shoal\n%s", p.run("helm", "uninstall", "shoal", "--namespace", shoalNS, "--wait"))
 }
 
-// rememberNodes notes what Shoal might change on the nodes. restored waits until the nodes are like that again.
+// rememberNodes notes what Shoal might change on the nodes. restored waits until the nodes are like that again,
+// apart from the upload of distribute, which it gives up.
 func (p *platform) rememberNodes() (restored func()) {
 	p.t.Helper()
 	look := func(n *cluster.Node) string {
@@ -246,6 +247,7 @@ func (p *platform) rememberNodes() (restored func()) {
 	}
 	return func() {
 		p.t.Helper()
+		p.giveUpUpload()
 		for _, n := range p.cluster.Nodes {
 			p.eventually(func(ctx context.Context) error {
 				if after := look(n); after != before[n] {
@@ -255,6 +257,22 @@ func (p *platform) rememberNodes() (restored func()) {
 				return nil
 			})
 		}
+	}
+}
+
+// giveUpUpload checks that an uninstall has left the images of the built-in registry on one node, and nothing else there.
+// Then it deletes them.
+func (p *platform) giveUpUpload() {
+	p.t.Helper()
+	var kept []string
+	for _, n := range p.cluster.Nodes {
+		if exists(n.Proc("root/var/lib/shoal/built-in-registry")) {
+			kept = append(kept, n.Name)
+			p.run(n.Inside("/bin/sh", "-c", "cd /var/lib && rm -r shoal/built-in-registry shoal/.shoal-peer && rmdir shoal")...)
+		}
+	}
+	if len(kept) != 1 {
+		p.t.Errorf("the nodes %q have kept the upload, want one", kept)
 	}
 }
 
