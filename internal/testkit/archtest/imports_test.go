@@ -104,7 +104,7 @@ var libraries = []struct {
 	{module + "/internal/imagevolumes", kubernetes, "it brings Kubernetes along, which only api, controller and cmd know"},
 	{module + "/internal/testkit/", []string{"internal/testkit/...", "internal/registryserver", "peer/peertest"}, "stand-ins and helpers are for tests"},
 	{"k8s.io/", kubernetes, "only api, controller and cmd know Kubernetes: nodes and mirrors do not call its API server"},
-	{"sigs.k8s.io/controller-runtime", kubernetes, "only api, controller and cmd know Kubernetes: nodes and mirrors hold no credentials for it"},
+	{"sigs.k8s.io/controller-runtime", kubernetes, "only api, controller and cmd know Kubernetes: nodes and mirrors do not call its API server"},
 }
 
 var kubernetes = []string{"api", "api/...", "controller", "controller/...", "cmd/...", "internal/karmada", "internal/imagevolumes"}
