@@ -84,14 +84,11 @@ func (m *Mirror) upstreamOf(r *http.Request, who access.Caller) (string, error) 
 	// The node may know a new model, and so its registry, before the mirror does. So the mirror asks the tracker before
 	// it refuses an unknown registry. It skips this for requests made for a Pod, where unknown registries are normal:
 	// containerd tries Shoal first, whichever registry an image is in.
-	changed, waitErr := m.awaitDesired(r.Context(), version)
-	switch {
-	case changed:
-		return m.chooseUpstream(pullapi.Namespace(r))
-	case waitErr != nil:
-		return name, waitErr
+	if _, err := m.awaitDesired(r.Context(), version); err != nil {
+		return name, err
 	}
-	return name, err
+	// Also if the images are the same: the registry of a model that is being packed has none yet.
+	return m.chooseUpstream(pullapi.Namespace(r))
 }
 
 // answerTime is how long a request waits for upstream before the first byte. If the request comes from containerd, a

@@ -104,3 +104,23 @@ func TestPrefetchNeedsRoomForTheModel(t *testing.T) {
 		t.Errorf("a model that fits: %v; kept: %t, and the desired one: %t", err, r.kept(layer), r.kept(desired))
 	}
 }
+
+// TestPrefetchIsFirst: the request arrives before the desired set, which has a new registry and no new image.
+func TestPrefetchIsFirst(t *testing.T) {
+	const size = 5000
+	tracker := &trackerWithNews{
+		fakeTracker: make(fakeTracker),
+		set:         wire.DesiredReply{Registries: map[string][]string{"one": {"reg.example.com"}}},
+	}
+	r := newRig(t, func(c *Config) {
+		c.Tracker, c.Identify = tracker, identify
+		c.Reach, c.Upstreams = map[string]Upstream{"reg.example.com": c.Upstreams[0]}, nil
+	})
+	tracker.reply(wire.DesiredReply{Registries: map[string][]string{"one": nil}})
+	layer, _ := r.push(size)
+
+	status, body := r.prefetch("cluster/one/controller", requestFor(layer, size, size))
+	if sent := r.upstream.Sent(layer); status != http.StatusNoContent || sent != size {
+		t.Errorf("%d %s; the registry has sent %d bytes of %d", status, body, sent, size)
+	}
+}
