@@ -2,10 +2,12 @@ package scheduling
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 )
@@ -34,6 +36,8 @@ const (
 	schedulerGrace = 5 * time.Second
 	// autoscalerPatience is how long an autoscaler may take for a node: Cluster Autoscaler's --max-node-provision-time.
 	autoscalerPatience = 15 * time.Minute
+	// keeperInterval is the shortest time between two keepers of a node, whose kubelet may refuse each of them.
+	keeperInterval = time.Minute
 )
 
 // placeholders creates and deletes both kinds of Pods.
@@ -55,8 +59,8 @@ func (p *placeholders) owns(pod *corev1.Pod) bool {
 }
 
 // update makes the Pods that the placements need, and deletes the others. It returns the prospects by model.
-func (p *placeholders) update(ctx context.Context, placed []placement, existing []corev1.Pod) (map[string]Prospect, error) {
-	now, wanted := time.Now(), map[string]bool{}
+func (p *placeholders) update(ctx context.Context, placed []placement, existing []corev1.Pod, now time.Time) (map[string]Prospect, error) {
+	wanted := map[string]bool{}
 	pods, expected := make([][]*corev1.Pod, len(placed)), make([]Prospect, len(placed))
 	for i := range placed {
 		pods[i], expected[i] = standIns(&placed[i], now)
@@ -82,7 +86,7 @@ func (p *placeholders) update(ctx context.Context, placed []placement, existing 
 			if found != nil && now.Sub(found.CreationTimestamp.Time) > autoscalerPatience {
 				prospect.Expected = false
 			}
-			if err := p.ensure(ctx, pod, found, &template); err != nil {
+			if err := p.ensure(ctx, pod, found, &template, now); err != nil {
 				prospect = Prospect{Obstacle: "Shoal cannot create its placeholder: " + err.Error()}
 			}
 		}
@@ -93,9 +97,15 @@ func (p *placeholders) update(ctx context.Context, placed []placement, existing 
 	return prospects, nil
 }
 
-// ensure completes a Pod from the template and creates it, unless it was found.
-func (p *placeholders) ensure(ctx context.Context, pod, found *corev1.Pod, template *corev1.PodTemplate) error {
-	if found != nil {
+// ensure completes a Pod from the template and creates it, unless it was found and has not ended.
+func (p *placeholders) ensure(ctx context.Context, pod, found *corev1.Pod, template *corev1.PodTemplate, now time.Time) error {
+	switch {
+	case found == nil:
+	case found.Status.Phase == corev1.PodFailed || found.Status.Phase == corev1.PodSucceeded:
+		if err := p.deleteEnded(ctx, found, now); err != nil {
+			return err
+		}
+	default:
 		return p.markUnschedulable(ctx, found) // the controller may have stopped before that
 	}
 	if template.Name == "" {
@@ -125,6 +135,19 @@ func (p *placeholders) ensure(ctx context.Context, pod, found *corev1.Pod, templ
 		return client.IgnoreAlreadyExists(err)
 	}
 	return p.markUnschedulable(ctx, complete)
+}
+
+// deleteEnded frees the name of a keeper that the kubelet has evicted or refused. Autoscalers ignore such a Pod, and would
+// remove its node during the download.
+func (p *placeholders) deleteEnded(ctx context.Context, keeper *corev1.Pod, now time.Time) error {
+	if now.Sub(keeper.CreationTimestamp.Time) < keeperInterval {
+		return fmt.Errorf("the kubelet of %s has ended it: %s", keeper.Spec.NodeName, strings.TrimRight(keeper.Status.Message, ". "))
+	}
+	err := p.client.Delete(ctx, keeper, client.Preconditions{UID: &keeper.UID})
+	if apierrors.IsConflict(err) { // it is replaced already
+		return nil
+	}
+	return client.IgnoreNotFound(err)
 }
 
 // markUnschedulable tells autoscalers that a placeholder needs a node. No scheduler looks at it.

@@ -111,7 +111,8 @@ func (c *Controller) updateRequests(ctx context.Context, need downloadNeed, volu
 		need.kept[existing[i].Spec.NodeName] = true
 	}
 	others := slices.DeleteFunc(running.Items, func(p corev1.Pod) bool { return c.placeholders.owns(&p) })
-	return c.placeholders.update(ctx, c.requests.update(need, waiting, nodes, usageOf(others), time.Now()), existing)
+	now := time.Now()
+	return c.placeholders.update(ctx, c.requests.update(need, waiting, nodes, usageOf(others), now), existing, now)
 }
 
 // neighboursOf returns the Pods that have a node, and are not being deleted.
