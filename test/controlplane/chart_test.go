@@ -241,7 +241,7 @@ func TestChartForeignCRD(t *testing.T) {
 		t.Errorf("over another product's CRD: %v\n%s", err, out)
 	}
 	s.chart(t, "hub.enabled=false")
-	s.kubectl(t, "delete", "crd", name)
+	s.deleteCRDs(t, name)
 	s.chart(t, "")
 	if out, err := helm(t, s.kubeconfig, "uninstall", "shoal", "--namespace", shoalNS, "--no-hooks"); err != nil || !strings.Contains(out, name) {
 		t.Errorf("the uninstallation does not name what it keeps: %v\n%s", err, out)

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -47,6 +48,21 @@ func (s *server) install(t *testing.T) {
 	t.Helper()
 	s.kubectl(t, "apply", "--server-side", "-f", crds)
 	s.kubectl(t, "wait", "--for=condition=Established", "crd", "--all")
+}
+
+// deleteCRDs deletes the CRDs with these names, or all if there is no name, and waits until they are gone.
+//
+// It lists their objects first, which starts the API server's cache for them. Without that cache, the server's cleanup
+// fails. If its retry then meets a conflict, the next one comes after five minutes (apiextensions-apiserver,
+// crd_finalizer.go).
+func (s *server) deleteCRDs(t *testing.T, names ...string) {
+	t.Helper()
+	if len(names) == 0 {
+		names = strings.Fields(s.kubectl(t, "get", "crd", "--output=jsonpath={.items[*].metadata.name}"))
+	}
+	// A list in chunks would be answered without the cache.
+	s.kubectl(t, "get", strings.Join(names, ","), "--all-namespaces", "--chunk-size=0")
+	s.kubectl(t, append([]string{"delete", "crd"}, names...)...)
 }
 
 // newBareServer starts an API server without the CRDs of Shoal. It stops at the end of the test.

@@ -106,7 +106,7 @@ func TestUninstall(t *testing.T) {
 	}
 	s.kubectl(t, "delete", "-n", shoalNS, "daemonset/shoal-peer", "deployment/shoal-controller", "statefulset/shoal-registry")
 	s.kubectl(t, "patch", "modeldistribution", "one", "--type=merge", "-p", `{"metadata":{"finalizers":null}}`)
-	s.kubectl(t, "delete", "crd", "--all")
+	s.deleteCRDs(t)
 	if nothing := i.uninstall(t, "--keep-crds=false"); nothing != "" {
 		t.Errorf("where nothing is, it says:\n%s", nothing)
 	}
