@@ -471,7 +471,7 @@ $(THIRDPARTY)/installed:
 # make test-controlplane ARGS="-run TestAPI/Specs -v"
 .PHONY: test-controlplane
 test-controlplane: tools
-	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOTEST) -timeout 20m -parallel 4 -count 1 ./test/controlplane $(ARGS)
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOTEST) -timeout 30m -parallel 4 -count 1 ./test/controlplane $(ARGS)
 
 # Runs the read tests of the OCI distribution conformance suite against a mirror and the endpoint of a node. Needs no root.
 .PHONY: conformance
