@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/ports"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/store"
@@ -246,11 +247,10 @@ func TestVolumeTrouble(t *testing.T) {
 		pullapi.WriteError(w, http.StatusForbidden, "DENIED", says)
 	}))
 	t.Cleanup(refusing.Close)
-	silent := httptest.NewServer(http.NotFoundHandler())
-	silent.Close()
+	silent := "http://127.0.0.1:" + ports.Port(t)
 	r := newRegion(t)
 	r.SetTrackerDown(true)
-	for address, want := range map[string]string{refusing.URL: says, silent.URL: "the region's mirror does not answer"} {
+	for address, want := range map[string]string{refusing.URL: says, silent: "the region's mirror does not answer"} {
 		address = strings.TrimPrefix(address, "http://")
 		n := r.newNode(func(c *Config) { c.Registries = transfer.Registries{Mirrors: []string{address, address}} })
 		if _, err := n.RequestVolume(t.Context(), csi.Volume{Target: "/pods/1", Model: "m", Image: "reg.example.com/models/m:v1"}); err != nil {
@@ -290,11 +290,10 @@ func TestVolumeOfUnservedRegistry(t *testing.T) {
 
 // TestVolumeWaitsForMirror: a Pod waits while the mirror is down, though the registry refuses a node without a login.
 func TestVolumeWaitsForMirror(t *testing.T) {
-	silent := httptest.NewServer(http.NotFoundHandler())
-	silent.Close()
+	silent := "http://127.0.0.1:" + ports.Port(t)
 	r := newRegion(t)
 	r.SetFault(peertest.RegistryRefuses)
-	n := r.newNode(func(c *Config) { c.Registries.Mirrors = []string{strings.TrimPrefix(silent.URL, "http://")} })
+	n := r.newNode(func(c *Config) { c.Registries.Mirrors = []string{strings.TrimPrefix(silent, "http://")} })
 	if _, err := n.RequestVolume(t.Context(), csi.Volume{Target: "/pods/1", Image: r.Reference("v1")}); err != nil {
 		t.Fatal(err)
 	}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/nodesettings"
+	"github.com/shoal-project/shoal/internal/testkit/ports"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -168,7 +169,7 @@ func TestKeysFromIssuer(t *testing.T) {
 	layer := r.push(dir, "v1").Layers[0]
 	r.setDesired("v1")
 	// Another program has the port of the first node. Its address has brackets, as in the chart.
-	taken, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.2:0")
+	taken, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.2:"+ports.Port(t))
 	if err != nil {
 		t.Fatal(err)
 	}

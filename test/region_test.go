@@ -18,6 +18,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/ports"
 	"github.com/shoal-project/shoal/internal/testkit/probe"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/client"
@@ -130,7 +131,7 @@ func (r *region) addDisk(disk string, flags ...string) *daemon {
 		args = append(args, "--tracker", "https://"+r.tracker.addr)
 	}
 	d := r.prepare(name, "swarm", "peer", "node/"+name, args...)
-	d.addr = fmt.Sprintf("127.0.0.%d:0", i+1)
+	d.addr = fmt.Sprintf("127.0.0.%d:%s", i+1, ports.Port(r.t))
 	d.dir, d.disk = filepath.Join(r.dir, name), disk
 	d.start()
 	r.nodes = append(r.nodes, d)
@@ -146,7 +147,7 @@ func (r *region) start(name, what, command, role string, args ...string) *daemon
 
 func (r *region) prepare(name, what, command, role string, args ...string) *daemon {
 	r.t.Helper()
-	d := &daemon{r: r, name: name, what: what, addr: "127.0.0.1:0"}
+	d := &daemon{r: r, name: name, what: what, addr: "127.0.0.1:" + ports.Port(r.t)}
 	d.args = append([]string{command, "--certs", r.issue(role)}, args...)
 	return d
 }

@@ -18,6 +18,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/testkit/ports"
 )
 
 func TestMain(m *testing.M) {
@@ -202,19 +203,14 @@ func TestDeadPeer(t *testing.T) {
 
 // TestJoinLater: a node finds a peer that starts later. Other entries in Join may be wrong.
 func TestJoinLater(t *testing.T) {
-	free, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := free.Addr().(*net.TCPAddr)
-	free.Close()
+	port := ports.Port(t)
 	n := start(t, nil, "early", func(c *Config) {
-		c.Join = []string{"does-not-exist.invalid:1", fmt.Sprintf("localhost:%d", addr.Port), "nonsense"}
+		c.Join = []string{"does-not-exist.invalid:1", "localhost:" + port, "nonsense"}
 	})
 	if len(n.Peers()) != 1 {
 		t.Fatal("the node knows a peer before there is one")
 	}
-	start(t, nil, "late", func(c *Config) { c.Bind = addr.String() })
+	start(t, nil, "late", func(c *Config) { c.Bind = "127.0.0.1:" + port })
 	until(t, "they find each other", func() bool { return len(n.Peers()) == 2 })
 }
 

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/shoal-project/shoal/internal/testkit/ports"
 )
 
 func listen(t *testing.T, addr string) (l net.Listener, port string) {
@@ -32,13 +34,11 @@ func listen(t *testing.T, addr string) (l net.Listener, port string) {
 // closedAddr returns an address at which nobody listens.
 func closedAddr(t *testing.T) string {
 	t.Helper()
-	l, _ := listen(t, "127.0.0.79:0")
-	_ = l.Close()
-	return l.Addr().String()
+	return "127.0.0.79:" + ports.Port(t)
 }
 
 func TestClosedPort(t *testing.T) {
-	swarm, port := listen(t, "127.0.0.77:0")
+	swarm, port := listen(t, "127.0.0.77:"+ports.Port(t))
 	a := start(t, nil, "a", nil)
 	start(t, nil, "cluster/one/b", func(c *Config) { c.Join, c.Swarm = []string{a.Addr()}, swarm.Addr().String() })
 	until(t, "a knows b", func() bool { return len(a.Peers()) == 2 })
@@ -78,8 +78,7 @@ func TestDeadPeerIsNotReported(t *testing.T) {
 }
 
 func TestSilentContact(t *testing.T) {
-	l, port := listen(t, "127.0.0.1:0")
-	_ = l.Close()
+	port := ports.Port(t)
 	a := start(t, nil, "a", func(c *Config) { c.Bind, c.Join = "127.0.0.2:0", []string{"localhost:" + port} })
 	until(t, "a has tried its contact", func() bool { return len(a.silentContacts.keepOnly(func(string) bool { return true })) == 1 })
 	if got := a.Unreachable(); got != "" {
@@ -176,7 +175,7 @@ func FuzzContacts(f *testing.F) {
 }
 
 func TestPortTaken(t *testing.T) {
-	other, err := (&net.ListenConfig{}).ListenPacket(t.Context(), "udp", "127.0.0.78:0")
+	other, err := (&net.ListenConfig{}).ListenPacket(t.Context(), "udp", "127.0.0.78:"+ports.Port(t))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -24,6 +24,8 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+
+	"github.com/shoal-project/shoal/internal/testkit/ports"
 )
 
 // ControlPlane is etcd and an API server. For clusters with Pods, it also has the controller manager, the scheduler and
@@ -336,26 +338,11 @@ func StartControlPlane(ctx context.Context, tools, dir string) (*ControlPlane, e
 
 // startOnFreePorts starts etcd and an API server on this machine, without their controllers.
 func startOnFreePorts(ctx context.Context, p plan) (*ControlPlane, error) {
-	var last error
-	for range 5 { // another program may take a port between the choice and its use
-		c, err := tryFreePorts(ctx, p)
-		if err == nil || ctx.Err() != nil {
-			return c, err
-		}
-		last = err
-	}
-	return nil, last
-}
-
-func tryFreePorts(ctx context.Context, p plan) (*ControlPlane, error) {
-	ports, err := freePorts(ctx, 3)
+	free, err := ports.Reserve(ctx, 3)
 	if err != nil {
 		return nil, err
 	}
-	if err := os.RemoveAll(filepath.Join(p.dir, "etcd")); err != nil {
-		return nil, err
-	}
-	p.kubernetes, p.bind, p.etcd, p.etcdPeer, p.port = suite{dir: p.tools}, p.ip, ports[0], ports[1], ports[2]
+	p.kubernetes, p.bind, p.etcd, p.etcdPeer, p.port = suite{dir: p.tools}, p.ip, free[0], free[1], free[2]
 	p.inside = func(argv ...string) []string { return argv }
 	c, err := newControlPlane(p)
 	if err != nil {
@@ -376,18 +363,4 @@ func tryFreePorts(ctx context.Context, p plan) (*ControlPlane, error) {
 func (c *ControlPlane) StartVolumeControllers(ctx context.Context) error {
 	c.Controllers = c.volumes
 	return c.Controllers.Start(ctx)
-}
-
-// freePorts returns ports that were free a moment ago.
-func freePorts(ctx context.Context, n int) ([]int, error) {
-	var ports []int
-	for range n {
-		l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
-		if err != nil {
-			return nil, err
-		}
-		defer l.Close()
-		ports = append(ports, l.Addr().(*net.TCPAddr).Port)
-	}
-	return ports, nil
 }

@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/shoal-project/shoal/internal/testkit/ports"
 )
 
 // KarmadaConfig says where Karmada runs.
@@ -76,11 +78,11 @@ func StartKarmada(ctx context.Context, cfg KarmadaConfig) (*Karmada, error) {
 }
 
 func (k *Karmada) startPrograms(ctx context.Context) error {
-	ports, err := freePorts(ctx, 3)
+	free, err := ports.Reserve(ctx, 3)
 	if err != nil {
 		return err
 	}
-	aggregated, webhook, manager := ports[0], ports[1], fmt.Sprint("127.0.0.1:", ports[2])
+	aggregated, webhook, manager := free[0], free[1], fmt.Sprint("127.0.0.1:", free[2])
 	if err := k.ca.serve("tls", []string{"127.0.0.1"}, "karmada-aggregated-apiserver.karmada-system.svc"); err != nil {
 		return err
 	}

@@ -3,7 +3,6 @@ package controlplane
 import (
 	"bytes"
 	"encoding/json"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -22,6 +21,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/ports"
 )
 
 // kubelet replaces the Job controller and a kubelet. It runs the command of a Job as a process on this machine, with
@@ -40,14 +40,7 @@ func newKubelet(s *surroundings) *kubelet {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	l, err := (&net.ListenConfig{}).Listen(s.t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	address := l.Addr().String() // free, and the same for every hub of the test
-	if err := l.Close(); err != nil {
-		s.t.Fatal(err)
-	}
+	address := "127.0.0.1:" + ports.Port(s.t) // the same for every hub of the test
 	return &kubelet{s, client, map[string]bool{}, []string{
 		"--packer=job", "--packer-image=registry.example.com/shoal:test", "--packer-hub=https://" + address, "--listen=" + address, "--certs=" + s.t.TempDir(),
 	}, map[string]string{}}

@@ -21,6 +21,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/buckettest"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/ports"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/source"
 	"github.com/shoal-project/shoal/model/source/bucket"
@@ -342,8 +343,7 @@ func TestErrors(t *testing.T) {
 	archived.StorageClass = "Archive"
 	elsewhere := refuse(403, "AccessDenied")
 	elsewhere.Endpoint = "oss-cn-beijing.aliyuncs.com"
-	closed := httptest.NewServer(nil)
-	closed.Close()
+	closed := "http://127.0.0.1:" + ports.Port(t)
 	object, directory := "oss://mybucket/m/v1/f at http://127.0.0.1:", "oss://mybucket/m/v1/ at http://127.0.0.1:"
 	for name, tc := range map[string]struct {
 		config func(*Config)
@@ -378,7 +378,7 @@ func TestErrors(t *testing.T) {
 		"429 for ever":         {fault: buckettest.Only("GET", "v1%2Ff", buckettest.Forever, refuse(429, "")), want: []string{object, "limits the rate"}},
 		"bodies break off":     {fault: buckettest.Only("GET", "v1%2Ff", buckettest.Forever, osstest.Fault{Fault: faults.Fault{At: 10, Cut: true}}), want: []string{object, "broke off again and again", "4 tries"}},
 		"bodies get stuck":     {config: func(c *Config) { c.Stall = 200 * time.Millisecond }, fault: buckettest.Only("GET", "v1%2Ff", buckettest.Forever, osstest.Fault{Fault: faults.Fault{At: 10, Wait: make(chan struct{})}}), want: []string{object, "no byte came for 200ms"}},
-		"no server":            {config: func(c *Config) { c.Endpoint = closed.URL }, want: []string{"oss://mybucket/m/v1/ at " + closed.URL, "no answer", "refused"}},
+		"no server":            {config: func(c *Config) { c.Endpoint = closed }, want: []string{"oss://mybucket/m/v1/ at " + closed, "no answer", "refused"}},
 		"an unknown code":      {fault: buckettest.Only("GET", "v1%2Ff", buckettest.Forever, refuse(400, "Odd")), want: []string{object, "the store refuses: injected fault", "Odd"}},
 		"a redirection":        {fault: buckettest.Only("GET", "v1%2Ff", buckettest.Forever, refuse(302, "")), want: []string{object, "the store refuses", "status 302"}},
 		"expired by the clock": {config: func(c *Config) { c.Credentials = expiring() }, want: []string{"expired at", "renew"}},
