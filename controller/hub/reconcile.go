@@ -156,14 +156,11 @@ func (h *reconciler) requeueAfter(md *v1alpha1.ModelDistribution, o observed, st
 // release removes the finalizer of a deleted ModelDistribution and everything that the hub keeps for it.
 func (h *reconciler) release(ctx context.Context, md *v1alpha1.ModelDistribution) error {
 	for _, o := range h.allOperations() {
-		o.cancelUnwanted(md.UID, func(string) bool { return false })
+		o.cancelUnwanted(md.UID, func(name string) bool { return name == deleteOperation })
 	}
 	var neighbours v1alpha1.ModelDistributionList
 	if err := h.client.List(ctx, &neighbours, client.InNamespace(md.Namespace)); err != nil {
 		return err
-	}
-	if !slices.ContainsFunc(neighbours.Items, func(other v1alpha1.ModelDistribution) bool { return other.UID != md.UID }) {
-		h.packer.Registries.ForgetSecrets(md.Namespace)
 	}
 	if h.jobs != nil {
 		if err := h.jobs.DeleteAll(ctx, md); err != nil {
@@ -173,5 +170,14 @@ func (h *reconciler) release(ctx context.Context, md *v1alpha1.ModelDistribution
 	if err := os.RemoveAll(h.stateDir(md)); err != nil {
 		h.cfg.Log.Warn("cannot delete the state of a packing", "path", h.stateDir(md), "error", err)
 	}
-	return ignoreConflict(client.IgnoreNotFound(finalizer.Remove(ctx, h.client, md, finalizer.Hub)))
+	// If this fails, the next reconciliation must still know how the deletion of the tags has ended. It could not delete
+	// them again without the login, whose Secret may have gone with the namespace.
+	if err := client.IgnoreNotFound(finalizer.Remove(ctx, h.client, md, finalizer.Hub)); err != nil {
+		return ignoreConflict(err)
+	}
+	h.copies.cancelUnwanted(md.UID, func(string) bool { return false })
+	if !slices.ContainsFunc(neighbours.Items, func(other v1alpha1.ModelDistribution) bool { return other.UID != md.UID }) {
+		h.packer.Registries.ForgetSecrets(md.Namespace)
+	}
+	return nil
 }
