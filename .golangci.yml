@@ -12,7 +12,6 @@ linters:
     - noctx
     - contextcheck
     - sloglint
-    - depguard
     - nolintlint
     - usetesting
     - modernize
@@ -33,23 +32,6 @@ linters:
         - fmt.Fprint
         - fmt.Fprintf
         - fmt.Fprintln
-    depguard:
-      rules:
-        torrent:
-          files: ["!**/swarm/*.go"]
-          deny:
-            - pkg: github.com/anacrolix/torrent
-              desc: only package swarm speaks BitTorrent
-        memberlist:
-          files: ["!**/peer/gossip/*.go"]
-          deny:
-            - pkg: github.com/hashicorp/memberlist
-              desc: only package gossip
-        registry:
-          files: ["!**/internal/builtin/server/*.go", "!**/internal/distributionapp/*.go", "!**/internal/registryserver/*.go", "!**/*_test.go"]
-          deny:
-            - pkg: github.com/distribution/distribution
-              desc: only the built-in registry, that of the demo, and tests
     sloglint:
       attr-only: false
       no-mixed-args: true

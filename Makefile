@@ -130,7 +130,7 @@ platforms:
 	done
 
 # The race detector needs cgo and much time, so it checks only the packages with the most concurrency.
-RACE := ./internal/pace/... ./internal/progress/... ./tracker/... ./peer/... ./mirror/... ./swarm/... ./internal/ranges/... ./internal/streams/... ./internal/registry/... ./internal/upload/... ./internal/acr/...
+RACE := ./internal/retry/pace/... ./internal/terminal/progress/... ./tracker/... ./peer/... ./mirror/... ./swarm/... ./internal/ranges/... ./internal/readahead/... ./internal/registry/... ./model/internal/upload/... ./internal/cloud/acr/...
 race:
 	@if command -v $${CC:-cc} >/dev/null; then CGO_ENABLED=1 $(GOTEST) -race -short -timeout 30m $(RACE); \
 	else echo "no C compiler: the race detector is skipped (apt-get install gcc)"; test -z "$(STRICT)"; fi

@@ -10,7 +10,7 @@ import (
 
 	"oras.land/oras-go/v2/registry/remote/auth"
 
-	"github.com/shoal-project/shoal/internal/mirrorclient"
+	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
 	"github.com/shoal-project/shoal/internal/registryserver"
 )
 

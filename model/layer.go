@@ -9,7 +9,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/digests"
+	"github.com/shoal-project/shoal/internal/oci/digests"
 )
 
 // maxFileSize is the largest file, in bytes. It keeps sums of sizes from overflowing.

@@ -9,7 +9,7 @@ import (
 	"io"
 	"slices"
 
-	"github.com/shoal-project/shoal/internal/sha256lanes"
+	"github.com/shoal-project/shoal/model/internal/sha256lanes"
 )
 
 // Sizes of the Merkle tree over a blob (BEP 52).

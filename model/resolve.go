@@ -16,9 +16,9 @@ import (
 	"oras.land/oras-go/v2/content"
 	"oras.land/oras-go/v2/errdef"
 
-	"github.com/shoal-project/shoal/internal/digests"
-	"github.com/shoal-project/shoal/internal/jsonlimit"
+	"github.com/shoal-project/shoal/internal/oci/digests"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
 )
 
 // OrdinaryError means that an image is not a model image, or that its metadata (the file table and

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/shoal-project/shoal/internal/mirrorclient"
+	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"

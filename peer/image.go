@@ -10,7 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"oras.land/oras-go/v2"
 
-	"github.com/shoal-project/shoal/internal/digests"
+	"github.com/shoal-project/shoal/internal/oci/digests"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/ordinary"
 	"github.com/shoal-project/shoal/peer/store"

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/stuck"
-	"github.com/shoal-project/shoal/internal/table"
+	"github.com/shoal-project/shoal/internal/terminal/table"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/tracker/wire"
 )

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/mirrorclient"
+	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"

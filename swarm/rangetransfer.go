@@ -17,8 +17,8 @@ import (
 	"github.com/anacrolix/torrent/metainfo"
 	"golang.org/x/time/rate"
 
-	"github.com/shoal-project/shoal/internal/pace"
 	"github.com/shoal-project/shoal/internal/ranges"
+	"github.com/shoal-project/shoal/internal/retry/pace"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/pace"
 	"github.com/shoal-project/shoal/internal/ranges"
+	"github.com/shoal-project/shoal/internal/retry/pace"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 )
 

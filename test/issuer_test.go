@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/nodesettings"
+	"github.com/shoal-project/shoal/internal/certs/nodesettings"
 	"github.com/shoal-project/shoal/internal/testkit/ports"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/client"

@@ -24,7 +24,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/karmada"
+	"github.com/shoal-project/shoal/internal/kube/karmada"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/crypto/x509roots/fallback/bundle"
 
 	"github.com/shoal-project/shoal/charts"
-	"github.com/shoal-project/shoal/internal/containerimage"
+	"github.com/shoal-project/shoal/internal/oci/containerimage"
 )
 
 // build writes an image for the platforms to an archive, and prints its digest.

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/shoal-project/shoal/internal/daemon"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/daemon"
 	"github.com/shoal-project/shoal/internal/userinput"
 	"github.com/shoal-project/shoal/mirror/upstreams"
 	"github.com/shoal-project/shoal/peer/memory"

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"net/http"
 	"path/filepath"
 	"time"
@@ -15,37 +14,23 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes"
-	clientgoscheme "k8s.io/client-go/kubernetes/scheme"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/metrics"
-	"sigs.k8s.io/controller-runtime/pkg/metrics/server"
 
-	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
-	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/lostmirror"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeview"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/daemon"
+	"github.com/shoal-project/shoal/controller"
 	"github.com/shoal-project/shoal/controller/authority"
-	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/controller/hub"
 	"github.com/shoal-project/shoal/controller/member"
-	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/sources"
-	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/cloud"
-	"github.com/shoal-project/shoal/internal/daemon"
-	"github.com/shoal-project/shoal/internal/nodesettings"
 	"github.com/shoal-project/shoal/internal/prefetch"
 	"github.com/shoal-project/shoal/tracker/client"
 )
-
-// leaderLease is the name of the Lease that the active controller holds, with or without the hub. Do not rename it: during
-// an upgrade, an old and a new controller could then be active at the same time.
-const leaderLease = "shoal-hub"
 
 type controllerFlags struct {
 	daemon.Daemon
@@ -71,8 +56,6 @@ type controllerFlags struct {
 	mirrorPods      []string
 	sharedCA        string
 	certificateLife time.Duration
-
-	nodes nodeview.Server // hub and member each add their part
 }
 
 func controllerCommand() *cobra.Command {
@@ -165,14 +148,7 @@ func runController(ctx context.Context, f *controllerFlags) error {
 }
 
 // run runs the hub and the member. issuer is nil if certificates are issued manually.
-func (f *controllerFlags) run(ctx context.Context, config *rest.Config, issuer *authority.Authority) error {
-	mgr, err := f.newManager(config)
-	if err != nil {
-		return err
-	}
-	if err := lostmirror.Add(mgr, lostmirror.Config{Namespace: f.namespace, Pods: f.mirrorPods, Log: f.Log}); err != nil {
-		return err
-	}
+func (f *controllerFlags) run(ctx context.Context, config *rest.Config, issuer *authority.Authority) (err error) {
 	f.Metrics = prometheus.NewRegistry() // without the metrics of the process, which the manager's registry has, too
 	f.Gatherer = prometheus.Gatherers{metrics.Registry, f.Metrics}
 	if f.tracker != "" || issuer != nil {
@@ -180,8 +156,13 @@ func (f *controllerFlags) run(ctx context.Context, config *rest.Config, issuer *
 			return err
 		}
 	}
+	cfg := controller.Config{
+		REST: config, Namespace: f.namespace, Cluster: f.cluster, Version: thisRelease().Version,
+		LeaderElect: f.leaderElect, Deliveries: f.engine.deliveries, MirrorPods: f.mirrorPods,
+		Authority: issuer, Serve: f.serve, Registerer: f.Metrics, Log: f.Log,
+	}
 	if f.hub {
-		if err := f.addHub(ctx, mgr, issuer); err != nil {
+		if cfg.Hub, err = f.hubConfig(); err != nil {
 			return err
 		}
 	}
@@ -191,86 +172,53 @@ func (f *controllerFlags) run(ctx context.Context, config *rest.Config, issuer *
 			return err
 		}
 		defer track.Close()
-		if err := f.addMember(ctx, mgr, track); err != nil {
+		if cfg.Member, err = f.memberConfig(ctx, track); err != nil {
 			return err
 		}
 	}
-	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return f.ServeAdmin(ctx, nil) })
-	group.Go(func() error { return f.RenewIdentity(ctx) })
-	group.Go(func() error { return mgr.Start(ctx) })
-	if issuer != nil {
-		group.Go(func() error { return f.servePods(ctx, mgr, issuer) })
-	}
-	return group.Wait()
+	return controller.Run(ctx, cfg)
 }
 
-func (f *controllerFlags) newManager(config *rest.Config) (ctrl.Manager, error) {
-	scheme := runtime.NewScheme()
-	if err := errors.Join(clientgoscheme.AddToScheme(scheme), v1alpha1.AddToScheme(scheme), shoalv1alpha1.AddToScheme(scheme)); err != nil {
+func (f *controllerFlags) hubConfig() (*controller.HubConfig, error) {
+	reach, err := parseReach(f.reach)
+	if err != nil {
 		return nil, err
 	}
-	cached := packCache()
-	maps.Copy(cached.ByObject, member.CacheObjects(f.pullNamespace))
-	return ctrl.NewManager(config, ctrl.Options{
-		Scheme: scheme, Cache: cached, Metrics: server.Options{BindAddress: "0"}, // ServeAdmin serves its metrics
-		LeaderElection: f.leaderElect, LeaderElectionID: leaderLease, LeaderElectionNamespace: f.namespace, LeaderElectionReleaseOnCancel: true,
-	})
+	jobs, err := f.packer.jobs(f.namespace)
+	if err != nil {
+		return nil, err
+	}
+	builtIn, err := f.builtIn.config(&f.Daemon)
+	if err != nil {
+		return nil, err
+	}
+	karmada, err := f.engine.karmada()
+	if err != nil {
+		return nil, err
+	}
+	return &controller.HubConfig{
+		ID: f.hubID, Region: f.region, Karmada: karmada, BuiltIn: builtIn,
+		Models: hub.Config{
+			OpenSource: sources.Opener{Reach: reach}.Open, Reach: reach, Roles: f.roles,
+			Jobs: jobs, StateDir: filepath.Join(f.dir, "packs"),
+			ParallelPacks: f.packs, ParallelCopies: f.copies, RecheckInterval: f.recheck, Log: f.Log,
+		},
+	}, nil
 }
 
-func (f *controllerFlags) addMember(ctx context.Context, mgr ctrl.Manager, track *client.Client) error {
+func (f *controllerFlags) memberConfig(ctx context.Context, track *client.Client) (*member.Config, error) {
 	mirrors, err := parseMirrors(f.mirrors, f.Plaintext)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	cfg := member.Config{Tracker: track, Namespace: f.pullNamespace, PeerNamespace: f.namespace, FluidProfile: f.fluidProfile, Log: f.Log}
-	cfg.CreateNamespaces, cfg.Registerer = f.makeNamespaces, f.Metrics
-	f.showOwnNodes(mgr, track)
-	if err := f.steering.apply(ctx, &f.Daemon, &cfg); err != nil {
-		return err
+	cfg := &member.Config{
+		Tracker: track, Namespace: f.pullNamespace, PeerNamespace: f.namespace, FluidProfile: f.fluidProfile,
+		CreateNamespaces: f.makeNamespaces, Registerer: f.Metrics, Log: f.Log,
 	}
 	if len(mirrors) > 0 {
 		cfg.Mirrors = prefetch.NewClient(mirrors, f.ClientTLS(certs.Mirror))
 	}
-	if f.engine.deliveries {
-		if err := clusters.AddRelay(ctx, mgr, f.pullNamespace); err != nil {
-			return err
-		}
-	}
-	return member.Add(mgr, cfg)
-}
-
-func (f *controllerFlags) addHub(ctx context.Context, mgr ctrl.Manager, issuer *authority.Authority) error {
-	reach, err := parseReach(f.reach)
-	if err != nil {
-		return err
-	}
-	jobs, err := f.packer.jobs(f.namespace)
-	if err != nil {
-		return err
-	}
-	builtIn, err := f.addBuiltIn(mgr, issuer)
-	if err != nil {
-		return err
-	}
-	if jobs != nil {
-		jobs.Authority = issuer.Trusted
-		if builtIn != nil {
-			jobs.BuiltIn = builtIn.Address
-		}
-	}
-	inventory, err := f.newInventory(ctx, mgr)
-	if err != nil {
-		return err
-	}
-	f.nodes.Members = inventory
-	if err := f.addModelMetrics(mgr); err != nil {
-		return err
-	}
-	return hub.Add(mgr, hub.Config{ //nolint:contextcheck // it runs as long as the manager
-		Clusters: inventory, OpenSource: sources.Opener{Reach: reach}.Open, Reach: reach, Jobs: jobs, StateDir: filepath.Join(f.dir, "packs"),
-		ParallelPacks: f.packs, ParallelCopies: f.copies, RecheckInterval: f.recheck, Roles: f.roles, BuiltIn: builtIn, Log: f.Log,
-	})
+	return cfg, f.steering.apply(ctx, &f.Daemon, cfg)
 }
 
 // loadIdentity loads the controller's certificate. If issuer is not nil, it issues and renews that certificate.
@@ -288,26 +236,19 @@ func (f *controllerFlags) loadIdentity(ctx context.Context, issuer *authority.Au
 	return f.LoadRenewed(ctx, self, issuer.Trusted, issuer.SignOwn)
 }
 
-// servePods issues certificates to the Pods of this cluster, receives the reports of packing Jobs, checks the logins of
-// the built-in registry, and lists the nodes for viewers.
-func (f *controllerFlags) servePods(ctx context.Context, mgr ctrl.Manager, issuer *authority.Authority) error {
-	server, err := kubernetes.NewForConfig(mgr.GetConfig())
-	if err != nil {
-		return err
+// serve is controller.Config.Serve.
+func (f *controllerFlags) serve(ctx context.Context, pods http.Handler) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return f.ServeAdmin(ctx, nil) })
+	group.Go(func() error { return f.RenewIdentity(ctx) })
+	if pods != nil {
+		group.Go(func() error {
+			l, err := f.Bind(ctx, "certificates", f.Listen)
+			if err != nil {
+				return err
+			}
+			return f.Serve(ctx, l, f.Bundle().OpenServer(), pods) // callers have no certificate yet, and authenticate with a token
+		})
 	}
-	l, err := f.Bind(ctx, "certificates", f.Listen)
-	if err != nil {
-		return err
-	}
-	mux := http.NewServeMux()
-	mux.Handle("POST "+certs.CertificatesPath, issuer)
-	mux.HandleFunc("GET "+nodesettings.Path, issuer.ServeSettings)
-	mux.Handle(packing.ReportsPath, packing.NewReportServer(server, f.namespace))
-	f.nodes.Tokens = server.AuthenticationV1().TokenReviews()
-	f.nodes.Namespace, f.nodes.Cluster, f.nodes.Version = f.namespace, f.cluster, thisRelease().Version
-	mux.Handle("GET "+nodeview.Path, &f.nodes)
-	if f.hub {
-		mux.Handle(builtin.UploadsPath, hub.NewUploadServer(mgr.GetClient()))
-	}
-	return f.Serve(ctx, l, f.Bundle().OpenServer(), mux) // callers have no certificate yet, and authenticate with a token
+	return group.Wait()
 }

@@ -3,17 +3,11 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 
 	"github.com/spf13/pflag"
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/clientcmd"
-	ctrl "sigs.k8s.io/controller-runtime"
-	"sigs.k8s.io/controller-runtime/pkg/manager"
 
 	"github.com/shoal-project/shoal/controller/clusters"
 )
@@ -43,29 +37,14 @@ func (f *engineFlags) check() error {
 	return nil
 }
 
-// newInventory returns the inventory of the fleet's clusters, and adds it to the manager, which runs it.
-func (f *controllerFlags) newInventory(ctx context.Context, mgr ctrl.Manager) (*clusters.Inventory, error) {
-	cfg := clusters.Config{REST: mgr.GetConfig(), ID: f.hubID, Namespace: f.namespace, Log: f.Log}
-	if cfg.ID == "" {
-		var system corev1.Namespace // its UID identifies the cluster
-		if err := mgr.GetAPIReader().Get(ctx, types.NamespacedName{Name: metav1.NamespaceSystem}, &system); err != nil {
-			return nil, fmt.Errorf("read the identity of the hub's cluster: %w", err)
-		}
-		cfg.ID = string(system.UID)
+// karmada returns nil for another engine.
+func (f *engineFlags) karmada() (*clusters.KarmadaConfig, error) {
+	if f.name != "karmada" {
+		return nil, nil //nolint:nilnil // in controller.HubConfig, nil means direct connections
 	}
-	if f.cluster != "" && f.tracker != "" { // without a member, nobody would process ModelReplicas here
-		cfg.Hub = &clusters.Cluster{Name: f.cluster, Region: f.region}
-	}
-	if f.engine.name == "karmada" {
-		config, err := clientcmd.BuildConfigFromFlags("", f.engine.kubeconfig)
-		if err != nil {
-			return nil, fmt.Errorf("--engine-kubeconfig: %w", err)
-		}
-		cfg.Karmada = &clusters.KarmadaConfig{REST: config, PolicyGroup: f.engine.policyGroup}
-	}
-	inventory, err := clusters.New(cfg)
+	config, err := clientcmd.BuildConfigFromFlags("", f.kubeconfig)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("--engine-kubeconfig: %w", err)
 	}
-	return inventory, mgr.Add(manager.RunnableFunc(inventory.Run))
+	return &clusters.KarmadaConfig{REST: config, PolicyGroup: f.policyGroup}, nil
 }

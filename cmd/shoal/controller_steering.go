@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/shoal-project/shoal/cmd/shoal/internal/daemon"
 	"github.com/shoal-project/shoal/controller/member"
 	"github.com/shoal-project/shoal/controller/scheduling"
-	"github.com/shoal-project/shoal/internal/daemon"
 )
 
 // steeringFlags say how a member steers Pods to the nodes that have their models.

@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeview"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/page"
 	"github.com/shoal-project/shoal/controller/distribution"
+	"github.com/shoal-project/shoal/internal/kube/nodeview"
 )
 
 type dashboardFlags struct {

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/table"
+	"github.com/shoal-project/shoal/internal/terminal/table"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/shoal-project/shoal/internal/daemon"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/daemon"
 	"github.com/shoal-project/shoal/peer/endpoint"
 	"github.com/shoal-project/shoal/tracker/wire"
 )

@@ -12,10 +12,10 @@ import (
 	"golang.org/x/sync/errgroup"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/cmd/shoal/internal/daemon"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/cloud"
-	"github.com/shoal-project/shoal/internal/daemon"
 	"github.com/shoal-project/shoal/mirror"
 	"github.com/shoal-project/shoal/mirror/upstreams"
 	"github.com/shoal-project/shoal/peer/memory"

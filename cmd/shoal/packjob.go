@@ -13,16 +13,13 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/labels"
-	"sigs.k8s.io/controller-runtime/pkg/cache"
-	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/shoal-project/shoal/cmd/shoal/internal/daemon"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/sources"
-	"github.com/shoal-project/shoal/internal/daemon"
 )
 
 // packerFlags say where the hub packs models.
@@ -99,15 +96,6 @@ func parseResources(flag string, values map[string]string) (corev1.ResourceList,
 		all[corev1.ResourceName(name)] = q
 	}
 	return all, nil
-}
-
-// packCache limits the controller's cache of Jobs to packing Jobs. Other Jobs of a large cluster would only cost memory.
-func packCache() cache.Options {
-	packing, err := labels.Parse(packing.JobLabel)
-	if err != nil { // the label is a constant
-		panic(err)
-	}
-	return cache.Options{ByObject: map[client.Object]cache.ByObject{&batchv1.Job{}: {Label: packing}}}
 }
 
 // packJobCommand returns the command that packing Jobs run.

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/shoal-project/shoal/internal/daemon"
-	"github.com/shoal-project/shoal/internal/nodesettings"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/daemon"
+	"github.com/shoal-project/shoal/internal/certs/nodesettings"
 	"github.com/shoal-project/shoal/peer"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/swarm"

@@ -17,9 +17,9 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shoal-project/shoal/cmd/shoal/internal/daemon"
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/daemon"
-	"github.com/shoal-project/shoal/internal/table"
+	"github.com/shoal-project/shoal/internal/terminal/table"
 	"github.com/shoal-project/shoal/peer"
 	"github.com/shoal-project/shoal/peer/endpoint"
 )

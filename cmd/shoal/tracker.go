@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shoal-project/shoal/cmd/shoal/internal/daemon"
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/daemon"
 	"github.com/shoal-project/shoal/tracker"
 )
 

@@ -10,7 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/nodesettings"
+	"github.com/shoal-project/shoal/internal/certs/nodesettings"
 )
 
 // maxRefresh is how often a peer asks for its settings. With 5,000 nodes, that makes three requests a second.

@@ -24,7 +24,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
-	"github.com/shoal-project/shoal/internal/karmada"
+	"github.com/shoal-project/shoal/internal/kube/karmada"
 )
 
 // KarmadaConfig says how a hub reaches Karmada.

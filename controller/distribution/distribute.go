@@ -21,7 +21,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/progress"
+	"github.com/shoal-project/shoal/internal/terminal/progress"
 )
 
 // distributeManager owns the fields that Distribute sets. With the manager of Apply, it would remove the others.

@@ -12,7 +12,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/table"
+	"github.com/shoal-project/shoal/internal/terminal/table"
 )
 
 // estimate says what applying a ModelDistribution would transfer, and whether it fits. Sizes are the bytes of layers.

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/table"
+	"github.com/shoal-project/shoal/internal/terminal/table"
 )
 
 // finding is the one reason why a ModelDistribution is not Ready.

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/table"
+	"github.com/shoal-project/shoal/internal/terminal/table"
 )
 
 // page returns the estimate as human-readable text.

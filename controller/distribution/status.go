@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/progress"
+	"github.com/shoal-project/shoal/internal/terminal/progress"
 )
 
 // StatusOptions are the options of Status.

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/progress"
-	"github.com/shoal-project/shoal/internal/table"
+	"github.com/shoal-project/shoal/internal/terminal/progress"
+	"github.com/shoal-project/shoal/internal/terminal/table"
 )
 
 // waitForAll waits for all objects in parallel, and sets their phases. It joins the errors of those that do not become

@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/shoal-project/shoal/controller/clusters"
-	"github.com/shoal-project/shoal/internal/table"
+	"github.com/shoal-project/shoal/internal/terminal/table"
 )
 
 // Access says how an administrator reaches a cluster: by a context of the kubeconfig, which can be empty, and the namespace of

@@ -18,7 +18,7 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/controller/scheduling"
-	"github.com/shoal-project/shoal/internal/imagevolumes"
+	"github.com/shoal-project/shoal/internal/kube/imagevolumes"
 )
 
 // CacheObjects returns the options of the manager's cache. They limit it to what a member needs: its own volumes, the

@@ -9,7 +9,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/controller/conditions"
-	"github.com/shoal-project/shoal/internal/imagevolumes"
+	"github.com/shoal-project/shoal/internal/kube/imagevolumes"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

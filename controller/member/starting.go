@@ -16,7 +16,7 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/scheduling"
-	"github.com/shoal-project/shoal/internal/imagevolumes"
+	"github.com/shoal-project/shoal/internal/kube/imagevolumes"
 	"github.com/shoal-project/shoal/internal/stuck"
 )
 

@@ -16,9 +16,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
-	"github.com/shoal-project/shoal/internal/acr"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/cloud"
+	"github.com/shoal-project/shoal/internal/cloud/acr"
 	"github.com/shoal-project/shoal/internal/registry"
 )
 

@@ -8,7 +8,7 @@ import (
 	"oras.land/oras-go/v2/registry"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/acr"
+	"github.com/shoal-project/shoal/internal/cloud/acr"
 )
 
 // Location is an image in one registry, and how to log in there.

@@ -12,7 +12,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/imagevolumes"
+	"github.com/shoal-project/shoal/internal/kube/imagevolumes"
 )
 
 // modelVolumes says which volumes of Pods are models.

@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
+	"time"
 )
 
 // Host is the registry's name in image references. It is no address: ICANN has reserved .internal, and each client is
@@ -24,6 +25,9 @@ const (
 	Pod  = Name + "-0"
 	Port = 7077
 )
+
+// DefaultPatience is how long the registry waits for the node with its disk. A GPU node takes minutes to restart.
+const DefaultPatience = 10 * time.Minute
 
 // StatusPath is where the registry sends its Status to the hub.
 const StatusPath = "/shoal/v1/status"

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/shoal-project/shoal/internal/acr"
+	"github.com/shoal-project/shoal/internal/cloud/acr"
 )
 
 // Alibaba is the credential chain of Alibaba Cloud. See acr.DefaultKeys.

@@ -7,7 +7,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/shoal-project/shoal/internal/acr"
+	"github.com/shoal-project/shoal/internal/cloud/acr"
 )
 
 // Keys sign requests.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/digests"
+	"github.com/shoal-project/shoal/internal/oci/digests"
 )
 
 // Kind says what a path of the API names.

@@ -11,8 +11,8 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
-	"github.com/shoal-project/shoal/internal/pace"
 	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/retry/pace"
 )
 
 // OpenRange reads n bytes of a blob, beginning at off. If the connection breaks, ends early, stalls or is too slow, the

@@ -14,9 +14,9 @@ import (
 	"oras.land/oras-go/v2/registry/remote"
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
-	"github.com/shoal-project/shoal/internal/jsonlimit"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/stream"
+	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
 )
 
 // maxReferrerPages is the maximum number of pages in a list of referrers. A hostile registry could send pages for ever.

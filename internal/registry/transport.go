@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/pace"
 	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/retry/pace"
 )
 
 const (

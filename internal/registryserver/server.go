@@ -20,7 +20,7 @@ import (
 
 	"github.com/distribution/distribution/v3/registry/handlers"
 
-	"github.com/shoal-project/shoal/internal/distributionapp"
+	"github.com/shoal-project/shoal/internal/builtin/distributionapp"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
-	"github.com/shoal-project/shoal/internal/acr"
+	"github.com/shoal-project/shoal/internal/cloud/acr"
 	"github.com/shoal-project/shoal/mirror"
 )
 

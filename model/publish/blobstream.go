@@ -15,7 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/internal/upload"
+	"github.com/shoal-project/shoal/model/internal/upload"
 )
 
 // blobStream implements upload.Stream for a blob of another repository.

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"unicode"
 
-	"github.com/shoal-project/shoal/internal/weights"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/weights"
 )
 
 // IncompleteError means that parts of a model are missing. Nothing was sent.

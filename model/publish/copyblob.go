@@ -8,7 +8,7 @@ import (
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/shoal-project/shoal/internal/upload"
+	"github.com/shoal-project/shoal/model/internal/upload"
 )
 
 // copyBlob makes sure that the target has blob i, and reports that.

@@ -16,8 +16,8 @@ import (
 	"oras.land/oras-go/v2/content"
 	"oras.land/oras-go/v2/errdef"
 
-	"github.com/shoal-project/shoal/internal/jsonlimit"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
 	"github.com/shoal-project/shoal/model"
 )
 

@@ -18,8 +18,8 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/internal/upload"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/upload"
 )
 
 // destination is the repository to which a Pack or a Copy writes.

@@ -11,8 +11,8 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/internal/upload"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/upload"
 )
 
 // pushDocuments pushes the manifests of an image and everything that they refer to except the layers.

@@ -16,8 +16,8 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/shoal-project/shoal/internal/weights"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/weights"
 	"github.com/shoal-project/shoal/model/ordinary"
 )
 

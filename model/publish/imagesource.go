@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
-	"github.com/shoal-project/shoal/internal/weights"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/internal/choice"
+	"github.com/shoal-project/shoal/model/internal/weights"
 	"github.com/shoal-project/shoal/model/ordinary"
 )
 

@@ -10,10 +10,10 @@ import (
 	"sync"
 	"unicode"
 
-	"github.com/shoal-project/shoal/internal/upload"
-	"github.com/shoal-project/shoal/internal/weights"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/internal/logins"
+	"github.com/shoal-project/shoal/model/internal/upload"
+	"github.com/shoal-project/shoal/model/internal/weights"
 )
 
 // LoginError means that a source holds logins, such as tokens or private keys. Nothing was sent. Its

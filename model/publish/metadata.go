@@ -11,9 +11,9 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/content"
 
-	"github.com/shoal-project/shoal/internal/jsonlimit"
-	"github.com/shoal-project/shoal/internal/modelfacts"
+	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/modelfacts"
 )
 
 // ReadMetadata reads what the files in these layers say about the model. It asks the registry only for a few small

@@ -9,8 +9,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/internal/upload"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/upload"
 )
 
 // packLayer makes sure that the registry has layer i, and returns its description. It tries the

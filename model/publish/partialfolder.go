@@ -15,7 +15,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/disk"
-	"github.com/shoal-project/shoal/internal/format"
+	"github.com/shoal-project/shoal/internal/disk/format"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/shoal-project/shoal/internal/streams"
+	"github.com/shoal-project/shoal/internal/readahead"
 )
 
 const (
@@ -22,12 +22,12 @@ const (
 // blobOpener reads large blobs of one repository over several connections, if that is faster.
 type blobOpener struct {
 	from  ImageReader
-	tuner *streams.Tuner
+	tuner *readahead.Tuner
 }
 
 func newBlobOpener(from ImageReader, ranges int) blobOpener {
 	// With two ranges, the next one is on its way while the first is being used.
-	return blobOpener{from, streams.NewTuner(streams.Limits{Least: 2, Most: ranges, Total: ranges})}
+	return blobOpener{from, readahead.NewTuner(readahead.Limits{Least: 2, Most: ranges, Total: ranges})}
 }
 
 // openFrom returns the bytes of a blob from off to its end.
@@ -45,8 +45,8 @@ func (o blobOpener) openFrom(ctx context.Context, desc ocispec.Descriptor, off i
 			return err
 		}
 		defer body.Close()
-		_, err = streams.ReadFull(body, buf, arrived)
+		_, err = readahead.ReadFull(body, buf, arrived)
 		return err
 	}
-	return streams.Open(ctx, o.tuner, streams.File{Size: desc.Size, RangeBytes: aheadBytes, Fetch: fetch}, off), nil
+	return readahead.Open(ctx, o.tuner, readahead.File{Size: desc.Size, RangeBytes: aheadBytes, Fetch: fetch}, off), nil
 }

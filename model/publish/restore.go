@@ -14,9 +14,9 @@ import (
 	"oras.land/oras-go/v2/content"
 	"oras.land/oras-go/v2/errdef"
 
-	"github.com/shoal-project/shoal/internal/jsonlimit"
-	"github.com/shoal-project/shoal/internal/upload"
+	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/upload"
 	"github.com/shoal-project/shoal/model/ordinary"
 )
 

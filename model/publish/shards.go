@@ -14,10 +14,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/shoal-project/shoal/internal/jsonlimit"
-	"github.com/shoal-project/shoal/internal/weights"
+	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/internal/choice"
+	"github.com/shoal-project/shoal/model/internal/weights"
 )
 
 // maxShards is the highest number of files in a series. Names that claim more do not count as shards.

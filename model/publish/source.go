@@ -10,8 +10,8 @@ import (
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/shoal-project/shoal/internal/weights"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/weights"
 )
 
 // Source is where the files of a model are before they are packed. If it is also a fmt.Stringer, checksum errors

@@ -18,8 +18,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/mirrorclient"
 	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/peer/endpoint"
 )

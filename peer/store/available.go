@@ -12,8 +12,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/digests"
 	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/internal/oci/digests"
 	"github.com/shoal-project/shoal/model"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/disk"
-	"github.com/shoal-project/shoal/internal/format"
+	"github.com/shoal-project/shoal/internal/disk/format"
 )
 
 // scanAll reads the descriptions of all blobs and models in the store's folder. It does not open

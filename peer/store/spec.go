@@ -9,8 +9,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/digests"
-	"github.com/shoal-project/shoal/internal/format"
+	"github.com/shoal-project/shoal/internal/disk/format"
+	"github.com/shoal-project/shoal/internal/oci/digests"
 	"github.com/shoal-project/shoal/model"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/shoal-project/shoal/internal/containerimage"
+	"github.com/shoal-project/shoal/internal/oci/containerimage"
 )
 
 // This file has the images that tests push to registries and import into nodes.

@@ -14,7 +14,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote"
 
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/containerimage"
+	"github.com/shoal-project/shoal/internal/oci/containerimage"
 )
 
 // The models in the data of a release. Recorded data depends on their names and files.

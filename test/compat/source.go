@@ -20,7 +20,8 @@ func sourceNames(all []*packages.Package) (found names) {
 			continue
 		}
 		// CRDs cover the first one. The others read the JSON of other products.
-		ownJSON := !isBelow(p.PkgPath, "api", "internal", "model/source/modelhub")
+		ownJSON := !isBelow(p.PkgPath, "api", "internal", "model/internal", "model/source/modelhub") ||
+			isBelow(p.PkgPath, "internal/kube/nodeview")
 		for _, file := range p.Syntax {
 			s := scanner{info: p.TypesInfo, found: &found}
 			ast.Inspect(file, s.findRoute)

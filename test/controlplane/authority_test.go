@@ -27,7 +27,7 @@ import (
 
 	"github.com/shoal-project/shoal/controller/authority"
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/nodesettings"
+	"github.com/shoal-project/shoal/internal/certs/nodesettings"
 )
 
 // TestAuthority: which Pod gets which certificate, with tokens of a real API server.

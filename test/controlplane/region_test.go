@@ -32,7 +32,6 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/acrtest"
 	"github.com/shoal-project/shoal/internal/testkit/cloudtest"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
-	"github.com/shoal-project/shoal/internal/weights"
 	"github.com/shoal-project/shoal/model/publish"
 )
 
@@ -173,8 +172,8 @@ func down(*http.Request) registryserver.Fault {
 	return registryserver.Fault{Status: http.StatusServiceUnavailable}
 }
 
-// headerBytes is what a check of modelFiles reads to find that the shards have no headers.
-const headerBytes = 4 * weights.ProbeBytes
+// headerBytes is what a check of modelFiles reads to find that the shards have no headers: 9 bytes of each.
+const headerBytes = 4 * 9
 
 // modelFiles are four shards and two small files.
 func modelFiles(seed byte, shard int) map[string][]byte {

@@ -14,7 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/shoal-project/shoal/internal/nodesettings"
+	"github.com/shoal-project/shoal/internal/certs/nodesettings"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
 	"github.com/shoal-project/shoal/internal/testkit/probe"
 	"github.com/shoal-project/shoal/test/cluster"

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/progress"
+	"github.com/shoal-project/shoal/internal/terminal/progress"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source/folder"

@@ -9,7 +9,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/ocilayout"
 	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/internal/table"
+	"github.com/shoal-project/shoal/internal/terminal/table"
 	"github.com/shoal-project/shoal/model/publish"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/shoal-project/shoal/internal/progress"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/terminal/progress"
 	"github.com/shoal-project/shoal/model/publish"
 )
 

@@ -29,8 +29,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/distributionapp"
-	"github.com/shoal-project/shoal/internal/format"
+	"github.com/shoal-project/shoal/internal/builtin/distributionapp"
+	"github.com/shoal-project/shoal/internal/disk/format"
 	"github.com/shoal-project/shoal/internal/pullapi"
 )
 

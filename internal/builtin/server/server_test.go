@@ -24,7 +24,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/format"
+	"github.com/shoal-project/shoal/internal/disk/format"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source/folder"

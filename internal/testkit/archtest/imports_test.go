@@ -28,12 +28,13 @@ type rule struct {
 var rules = []rule{
 	{"api", []string{"internal/..."}, "api, model and internal import nothing of the components"},
 	{"api/...", []string{"api", "api/...", "internal/..."}, "api, model and internal import nothing of the components"},
+	{"internal/kube/nodeview", []string{"api/...", "controller/clusters", "controller/podtoken", "tracker/client", "tracker/wire", "internal/..."}, "the controller serves it and commands read it, so it cannot be internal to either"},
 	{"internal/...", []string{"internal/..."}, "api, model and internal import nothing of the components"},
 	{"charts", nil, "the chart is data"},
-	{"model", []string{"internal/..."}, "api, model and internal import nothing of the components"},
+	{"model", []string{"model/internal/sha256lanes", "internal/..."}, "api, model and internal import nothing of the components"},
 	{"model/ordinary", []string{"model", "internal/..."}, "ordinary images are described with the checks of model"},
 	{"model/publish", []string{"model", "model/ordinary", "model/internal/...", "internal/..."}, "what moves images knows their format and calls sources by its own interface"},
-	{"model/internal/...", []string{"model", "model/source", "internal/..."}, "all sources choose their files in the same way"},
+	{"model/internal/...", []string{"model", "model/source", "model/internal/...", "internal/..."}, "what sources and publish share knows neither"},
 	{"model/source", []string{"model", "internal/..."}, "sources know the model and nothing else"},
 	{"model/source/...", []string{"model", "model/source", "model/source/bucket", "model/source/remote", "model/source/internal/...", "model/internal/...", "internal/..."}, "sources know the model and nothing else"},
 
@@ -59,6 +60,7 @@ var rules = []rule{
 	{"peer/peertest", []string{"peer/store", "peer/store/...", "swarm", "tracker", "tracker/...", "model", "model/...", "internal/..."}, "peertest is for tests"},
 	{"peer", []string{"peer/...", "swarm", "tracker/client", "tracker/wire", "model", "model/ordinary", "internal/..."}, "peer connects its parts, the swarm and the tracker's client"},
 
+	{"controller", []string{"controller/...", "api/...", "internal/..."}, "it only connects the loops"},
 	{"controller/finalizer", nil, "finalizers are written the same way for every kind of object"},
 	{"controller/conditions", []string{"api", "api/..."}, "the hub and the members describe their objects in the same words"},
 	{"controller/registries", []string{"controller/conditions", "controller/internal/...", "controller/sources", "api", "api/...", "model", "model/publish", "internal/..."}, "registries are used by packings and by the hub, and know neither"},
@@ -91,8 +93,8 @@ var libraries = []struct {
 	why       string
 }{
 	{"github.com/anacrolix/", []string{"swarm"}, "only swarm speaks BitTorrent"},
-	{"github.com/distribution/distribution/", []string{"internal/distributionapp", "internal/builtin/server", "internal/registryserver"}, "only the built-in registry, and that of demo and tests, run distribution"},
-	{"github.com/aliyun/credentials-go/", []string{"internal/acr"}, "its chain of credentials has problems that internal/acr works around"},
+	{"github.com/distribution/distribution/", []string{"internal/builtin/distributionapp", "internal/builtin/server", "internal/registryserver"}, "only the built-in registry, and that of demo and tests, run distribution"},
+	{"github.com/aliyun/credentials-go/", []string{"internal/cloud/acr"}, "its chain of credentials has problems that internal/cloud/acr works around"},
 	{"github.com/aliyun/aliyun-oss-go-sdk", []string{"model/source/oss"}, "only the source of OSS knows its SDK"},
 	{"github.com/aws/", []string{"model/source/s3", "internal/cloud"}, "only the source of S3 signs as Amazon wants it, with the credentials of package cloud"},
 	{"github.com/hashicorp/memberlist", []string{"peer/gossip"}, "only gossip knows memberlist"},
@@ -100,14 +102,13 @@ var libraries = []struct {
 	{"github.com/containerd/containerd/", []string{"peer/internal/snapshots"}, "only this package calls containerd"},
 	{"k8s.io/cri-api/", []string{"peer/internal/snapshots"}, "only this package calls containerd"},
 	{"github.com/container-storage-interface/", []string{"peer/csi"}, "only peer/csi speaks CSI"},
-	{module + "/internal/karmada", kubernetes, "it brings Kubernetes along, which only api, controller and cmd know"},
-	{module + "/internal/imagevolumes", kubernetes, "it brings Kubernetes along, which only api, controller and cmd know"},
+	{module + "/internal/kube/", kubernetes, "it brings Kubernetes along, which only api, controller and cmd know"},
 	{module + "/internal/testkit/", []string{"internal/testkit/...", "internal/registryserver", "peer/peertest"}, "stand-ins and helpers are for tests"},
 	{"k8s.io/", kubernetes, "only api, controller and cmd know Kubernetes: nodes and mirrors do not call its API server"},
 	{"sigs.k8s.io/controller-runtime", kubernetes, "only api, controller and cmd know Kubernetes: nodes and mirrors do not call its API server"},
 }
 
-var kubernetes = []string{"api", "api/...", "controller", "controller/...", "cmd/...", "internal/karmada", "internal/imagevolumes"}
+var kubernetes = []string{"api", "api/...", "controller", "controller/...", "cmd/...", "internal/kube/..."}
 
 // unrestricted are the packages that may import any library.
 var unrestricted = []string{"bench", "bench/...", "test", "test/..."}

@@ -48,7 +48,7 @@ type destination interface {
 }
 
 // blobFetch reads one blob from upstream, in one or more streams. A stream is a chain of ranges: shortly before a
-// range ends, the next one is requested. streams.Tuner decides how many streams a blob has.
+// range ends, the next one is requested. readahead.Tuner decides how many streams a blob has.
 type blobFetch struct {
 	cache     *Cache
 	repo      registries.Repository

@@ -7,8 +7,8 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/shoal-project/shoal/internal/digests"
-	"github.com/shoal-project/shoal/internal/jsonlimit"
+	"github.com/shoal-project/shoal/internal/oci/digests"
+	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
 	"github.com/shoal-project/shoal/model"
 )
 

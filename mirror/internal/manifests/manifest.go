@@ -9,7 +9,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/digests"
+	"github.com/shoal-project/shoal/internal/oci/digests"
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 )

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/time/rate"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/internal/readahead"
 	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/internal/streams"
 	"github.com/shoal-project/shoal/peer/store"
 )
 
@@ -86,7 +86,7 @@ type Client struct {
 	asked       atomic.Int64  // running requests, without ranges
 	live        *registry.Liveness
 
-	Streams *streams.Tuner
+	Streams *readahead.Tuner
 	logins  *Logins
 	acr     ACR
 	noRole  *sync.Map // by account: why there are no temporary credentials

@@ -11,8 +11,8 @@ import (
 	"github.com/opencontainers/go-digest"
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
-	"github.com/shoal-project/shoal/internal/acr"
 	"github.com/shoal-project/shoal/internal/cloud"
+	"github.com/shoal-project/shoal/internal/cloud/acr"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/retry"
 )

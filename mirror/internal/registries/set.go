@@ -10,8 +10,8 @@ import (
 
 	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/internal/readahead"
 	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/internal/streams"
 	"github.com/shoal-project/shoal/mirror/internal/jsonfile"
 )
 
@@ -218,12 +218,12 @@ func (u *Set) Close() {
 // open makes a client. Requests for manifests use Client.Quick, which gives up sooner.
 func (u *Set) open(cfg Upstream) *Client {
 	// A stream holds two slots for a moment, because its next range is requested early.
-	limits := streams.Limits{Least: 1, Most: u.cfg.Parallel, Total: max(u.cfg.Parallel, min(4*u.cfg.Parallel, 64))}
+	limits := readahead.Limits{Least: 1, Most: u.cfg.Parallel, Total: max(u.cfg.Parallel, min(4*u.cfg.Parallel, 64))}
 	limit, noRole := cfg.limiter(), new(sync.Map)
 	open := func(retry registry.Retry) *Client {
 		return &Client{
 			cfg: cfg, retry: retry, stall: u.cfg.Stall, Limit: limit, Slots: make(chan struct{}, 2*limits.Total),
-			Streams: streams.NewTuner(limits), clients: map[Repository]*registry.Repository{},
+			Streams: readahead.NewTuner(limits), clients: map[Repository]*registry.Repository{},
 			logins: u.cfg.Logins, acr: u.cfg.ACR, noRole: noRole, live: &u.live, DirectSlots: make(chan struct{}, maxDirectReads),
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shoal-project/shoal/internal/weights"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/weights"
 	"github.com/shoal-project/shoal/model/source"
 )
 

@@ -9,7 +9,7 @@ import (
 	"io"
 	"net/http"
 
-	"github.com/shoal-project/shoal/internal/pace"
+	"github.com/shoal-project/shoal/internal/retry/pace"
 	"github.com/shoal-project/shoal/model/source/remote"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/format"
+	"github.com/shoal-project/shoal/internal/disk/format"
 )
 
 // identity tells two versions of a file apart without reading it.

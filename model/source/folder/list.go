@@ -12,9 +12,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shoal-project/shoal/internal/weights"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/internal/choice"
+	"github.com/shoal-project/shoal/model/internal/weights"
 )
 
 // maxFiles is the most that an image can hold. Links to folders can multiply a few files to more.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/jsonlimit"
+	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
 )
 
 var huggingFace = hub{

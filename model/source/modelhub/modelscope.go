@@ -10,7 +10,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/shoal-project/shoal/internal/jsonlimit"
+	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
 	"github.com/shoal-project/shoal/model/source/remote"
 )
 

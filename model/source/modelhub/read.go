@@ -14,7 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/shoal-project/shoal/internal/pace"
+	"github.com/shoal-project/shoal/internal/retry/pace"
 	"github.com/shoal-project/shoal/model/source/remote"
 )
 

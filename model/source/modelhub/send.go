@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"net/url"
 
-	"github.com/shoal-project/shoal/internal/pace"
+	"github.com/shoal-project/shoal/internal/retry/pace"
 )
 
 // Limits on a hub's answers. Sizes are in bytes.

@@ -23,7 +23,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/buckettest"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
-	"github.com/shoal-project/shoal/internal/weights"
+	"github.com/shoal-project/shoal/model/internal/weights"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source"
 	"github.com/shoal-project/shoal/model/source/bucket"

@@ -4,8 +4,8 @@ import (
 	"context"
 	"io"
 
-	"github.com/shoal-project/shoal/internal/pace"
-	"github.com/shoal-project/shoal/internal/streams"
+	"github.com/shoal-project/shoal/internal/readahead"
+	"github.com/shoal-project/shoal/internal/retry/pace"
 )
 
 // File is a file on a server.
@@ -25,7 +25,7 @@ type File struct {
 func (o *Options) Open(ctx context.Context, f File, offset int64) io.ReadCloser {
 	tuner := o.tuner
 	if tuner == nil {
-		tuner = streams.NewTuner(streams.Limits{Least: o.ReadAhead, Most: o.ReadAhead})
+		tuner = readahead.NewTuner(readahead.Limits{Least: o.ReadAhead, Most: o.ReadAhead})
 	}
 	// A range takes as many requests as necessary.
 	fetch := func(ctx context.Context, offset int64, buf []byte, arrived func(n int)) error {
@@ -36,10 +36,10 @@ func (o *Options) Open(ctx context.Context, f File, offset int64) io.ReadCloser 
 				return err
 			}
 			defer body.Close()
-			n, err := streams.ReadFull(Watch(body, alive), buf[got:], arrived)
+			n, err := readahead.ReadFull(Watch(body, alive), buf[got:], arrived)
 			got += n
 			return err
 		})
 	}
-	return streams.Open(ctx, tuner, streams.File{Size: f.Size, RangeBytes: o.RangeBytes, Fetch: fetch}, offset)
+	return readahead.Open(ctx, tuner, readahead.File{Size: f.Size, RangeBytes: o.RangeBytes, Fetch: fetch}, offset)
 }

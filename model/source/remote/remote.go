@@ -2,7 +2,7 @@
 // reads several ranges of a file ahead, so that one file gets more than the bandwidth of one
 // connection. It repeats requests that failed, and replaces connections that are too slow.
 //
-//	Options.Open -> streams.Open -> Options.Repeat -> File.Request, one HTTP request
+//	Options.Open -> readahead.Open -> Options.Repeat -> File.Request, one HTTP request
 package remote
 
 import (
@@ -18,9 +18,9 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/shoal-project/shoal/internal/pace"
+	"github.com/shoal-project/shoal/internal/readahead"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/internal/streams"
+	"github.com/shoal-project/shoal/internal/retry/pace"
 )
 
 // Options say how a source reads over a network. The zero value is usable.
@@ -39,7 +39,7 @@ type Options struct {
 	// Log may be nil.
 	Log *slog.Logger
 
-	tuner *streams.Tuner // nil if ReadAhead is fixed
+	tuner *readahead.Tuner // nil if ReadAhead is fixed
 	link  *pace.Link
 }
 
@@ -47,7 +47,7 @@ type Options struct {
 func (o *Options) SetDefaults() {
 	if o.ReadAhead <= 0 {
 		o.ReadAhead = 4
-		o.tuner = streams.NewTuner(streams.Limits{Least: o.ReadAhead, Most: 32, Total: 32})
+		o.tuner = readahead.NewTuner(readahead.Limits{Least: o.ReadAhead, Most: 32, Total: 32})
 	}
 	if o.RangeBytes <= 0 {
 		o.RangeBytes = 4 << 20

@@ -6,7 +6,7 @@ import (
 	"io"
 	"math"
 
-	"github.com/shoal-project/shoal/internal/pace"
+	"github.com/shoal-project/shoal/internal/retry/pace"
 )
 
 // OpenStream is like Open, but sends one request for the rest of the file, and another one only

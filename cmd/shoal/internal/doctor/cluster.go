@@ -13,8 +13,8 @@ import (
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/imagevolumes"
-	"github.com/shoal-project/shoal/internal/table"
+	"github.com/shoal-project/shoal/internal/kube/imagevolumes"
+	"github.com/shoal-project/shoal/internal/terminal/table"
 )
 
 // enforceLabel is the level of Pod Security in a namespace.

@@ -18,9 +18,9 @@ import (
 
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeview"
 	"github.com/shoal-project/shoal/controller/distribution"
-	"github.com/shoal-project/shoal/internal/table"
+	"github.com/shoal-project/shoal/internal/kube/nodeview"
+	"github.com/shoal-project/shoal/internal/terminal/table"
 )
 
 // Config says what to check.

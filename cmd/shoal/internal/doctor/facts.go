@@ -14,8 +14,8 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeview"
-	"github.com/shoal-project/shoal/internal/imagevolumes"
+	"github.com/shoal-project/shoal/internal/kube/imagevolumes"
+	"github.com/shoal-project/shoal/internal/kube/nodeview"
 )
 
 // fact is something about the cluster, or why it could not be read.

@@ -13,11 +13,11 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeview"
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/distribution"
+	"github.com/shoal-project/shoal/internal/kube/nodeview"
 	"github.com/shoal-project/shoal/internal/stuck"
-	"github.com/shoal-project/shoal/internal/table"
+	"github.com/shoal-project/shoal/internal/terminal/table"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

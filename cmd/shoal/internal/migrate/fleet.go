@@ -14,7 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"github.com/shoal-project/shoal/internal/karmada"
+	"github.com/shoal-project/shoal/internal/kube/karmada"
 )
 
 const kindSecret = "Secret"

@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeview"
 	"github.com/shoal-project/shoal/controller/distribution"
-	"github.com/shoal-project/shoal/internal/table"
+	"github.com/shoal-project/shoal/internal/kube/nodeview"
+	"github.com/shoal-project/shoal/internal/terminal/table"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeview"
+	"github.com/shoal-project/shoal/internal/kube/nodeview"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

@@ -20,8 +20,8 @@ import (
 	"net/netip"
 	"strings"
 
-	"github.com/shoal-project/shoal/internal/httpserver"
-	"github.com/shoal-project/shoal/internal/table"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/httpserver"
+	"github.com/shoal-project/shoal/internal/terminal/table"
 )
 
 //go:embed files

@@ -15,7 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeview"
+	"github.com/shoal-project/shoal/internal/kube/nodeview"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

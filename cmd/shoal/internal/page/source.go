@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeview"
 	"github.com/shoal-project/shoal/controller/distribution"
+	"github.com/shoal-project/shoal/internal/kube/nodeview"
 	"github.com/shoal-project/shoal/tracker/client"
 )
 

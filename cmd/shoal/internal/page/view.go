@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeview"
-	"github.com/shoal-project/shoal/internal/table"
+	"github.com/shoal-project/shoal/internal/kube/nodeview"
+	"github.com/shoal-project/shoal/internal/terminal/table"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

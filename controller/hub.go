@@ -1,0 +1,141 @@
+package controller
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/manager"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/clusters"
+	"github.com/shoal-project/shoal/controller/hub"
+	"github.com/shoal-project/shoal/controller/internal/modelmetrics"
+	"github.com/shoal-project/shoal/controller/internal/registrypod"
+	"github.com/shoal-project/shoal/controller/packing"
+	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/kube/nodeview"
+)
+
+// HubConfig configures the loops of a hub.
+type HubConfig struct {
+	// Models says how models are packed and copied. Run sets its Clusters and BuiltIn, and the
+	// Authority and BuiltIn of its Jobs.
+	Models hub.Config
+	// ID identifies the hub in its clusters. Default: the UID of the namespace kube-system.
+	ID string
+	// Region is the region of the hub's own cluster.
+	Region string
+	// Karmada is nil if the hub connects to its clusters directly.
+	Karmada *clusters.KarmadaConfig
+	// BuiltIn is nil if there is no built-in registry.
+	BuiltIn *BuiltInConfig
+}
+
+// BuiltInConfig describes the built-in registry.
+type BuiltInConfig struct {
+	// Address is HOST:PORT, and TLS is for connections to it.
+	Address string
+	TLS     *tls.Config
+	// Size and Class are those of its volume. Without a size, the controller leaves its Pod alone.
+	Size  resource.Quantity
+	Class string
+	// Patience is how long it waits for the node with its disk. Default: 10 minutes.
+	Patience time.Duration
+}
+
+// addHub adds the loops of a hub, and lets people see the nodes of its clusters.
+func addHub(ctx context.Context, mgr ctrl.Manager, cfg Config, nodes *nodeview.Server) (err error) {
+	models := cfg.Hub.Models
+	if cfg.Hub.BuiltIn != nil {
+		if models.BuiltIn, err = addBuiltIn(mgr, cfg); err != nil {
+			return err
+		}
+	}
+	if models.Jobs != nil {
+		models.Jobs.Authority = cfg.Authority.Trusted
+		if models.BuiltIn != nil {
+			models.Jobs.BuiltIn = models.BuiltIn.Address
+		}
+	}
+	if models.Clusters, err = addInventory(ctx, mgr, cfg); err != nil {
+		return err
+	}
+	nodes.Members = models.Clusters
+	// Only the active controller serves the state of the models, so that none counts twice.
+	err = mgr.Add(manager.RunnableFunc(func(context.Context) error {
+		return cfg.Registerer.Register(modelmetrics.New(mgr.GetClient()))
+	}))
+	if err != nil {
+		return err
+	}
+	return hub.Add(mgr, models) //nolint:contextcheck // it runs as long as the manager
+}
+
+// addInventory adds the loop that keeps the connections to the fleet's clusters.
+func addInventory(ctx context.Context, mgr ctrl.Manager, cfg Config) (*clusters.Inventory, error) {
+	fleet := clusters.Config{
+		REST: mgr.GetConfig(), ID: cfg.Hub.ID, Namespace: cfg.Namespace, Karmada: cfg.Hub.Karmada, Log: cfg.Log,
+	}
+	if fleet.ID == "" {
+		var system corev1.Namespace
+		if err := mgr.GetAPIReader().Get(ctx, client.ObjectKey{Name: metav1.NamespaceSystem}, &system); err != nil {
+			return nil, fmt.Errorf("read the identity of the hub's cluster: %w", err)
+		}
+		fleet.ID = string(system.UID)
+	}
+	if cfg.Cluster != "" && cfg.Member != nil { // without a member, nobody would process ModelReplicas here
+		fleet.Hub = &clusters.Cluster{Name: cfg.Cluster, Region: cfg.Hub.Region}
+	}
+	inventory, err := clusters.New(fleet)
+	if err != nil {
+		return nil, err
+	}
+	return inventory, mgr.Add(manager.RunnableFunc(inventory.Run))
+}
+
+// addBuiltIn returns the built-in registry, and adds the loop that gives its Pod a volume.
+func addBuiltIn(mgr ctrl.Manager, cfg Config) (*hub.BuiltInRegistry, error) {
+	b := cfg.Hub.BuiltIn
+	registry := &hub.BuiltInRegistry{
+		Client:      &builtin.Client{Dial: builtin.DialTo(b.Address), TLS: b.TLS},
+		Address:     b.Address,
+		Namespace:   cfg.Namespace,
+		Authorities: cfg.Authority.Trusted,
+		Storage:     func() builtin.Storage { return builtin.Storage{} },
+	}
+	if len(cfg.MirrorPods) > 0 {
+		registry.Cluster = cfg.Cluster
+	}
+	if b.Size.IsZero() {
+		return registry, nil
+	}
+	pod, err := registrypod.Add(mgr, registrypod.Config{
+		Namespace: cfg.Namespace, Size: b.Size, Class: b.Class, Patience: b.Patience, HasPeers: cfg.Member != nil,
+		Images: registry.Client.Images, CheckSource: sourceChecker(mgr, cfg), Log: cfg.Log,
+	})
+	if err != nil {
+		return nil, err
+	}
+	registry.Storage = pod.Storage
+	return registry, nil
+}
+
+// sourceChecker returns a registrypod.Config.CheckSource, which reads sources as the hub does.
+func sourceChecker(mgr ctrl.Manager, cfg Config) func(context.Context, *v1alpha1.ModelDistribution) error {
+	models := cfg.Hub.Models
+	return func(ctx context.Context, md *v1alpha1.ModelDistribution) error {
+		clients := registries.NewClient(registries.SecretsOf(mgr.GetAPIReader()), models.Reach)
+		defer clients.Close()
+		clients.Roles = models.Roles
+		packer := packing.Packer{Registries: clients, OpenSource: models.OpenSource, Log: cfg.Log}
+		return packer.CheckSource(ctx, md)
+	}
+}
