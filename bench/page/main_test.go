@@ -26,7 +26,10 @@ func TestPageShowsTheRawResults(t *testing.T) {
 }
 
 func TestMissingFigureIsAnError(t *testing.T) {
-	if cells, err := (measured{}).Cells("cold.plain"); err == nil {
-		t.Errorf("a figure without results is shown as %q", cells)
+	if text, err := (measured{}).Figure("cold.plain"); err == nil {
+		t.Errorf("a figure without results is shown as %q", text)
+	}
+	if text, err := (measured{}).Ratio("cold, 8 nodes at 200 Mbit/s"); err == nil {
+		t.Errorf("a ratio without results is shown as %q", text)
 	}
 }

@@ -2,12 +2,9 @@ package main
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"html"
 	"math"
-
-	"github.com/shoal-project/shoal/bench/internal/results"
 )
 
 // plotted are the ratios of bench/fast in the plot.
@@ -22,40 +19,38 @@ var plotted = []struct{ figure, label string }{
 	{"pull.capped_aria2", "pull, limited connections / aria2"},
 }
 
-// row is a ratio, and the same for the earlier release or 0. A row without a ratio is a heading.
+// row is a line of the plot. A row without a ratio is a heading.
 type row struct {
-	label       string
-	now, before float64
+	label string
+	ratio float64
 }
 
 // Sizes in pixels, and the ends of the logarithmic axis.
 const (
 	left, width, top, rowHeight = 350, 450, 60, 22
-	lowest, highest             = 0.125, 64
+	lowest, highest             = 0.25, 16
 )
 
 func plotRows(m measured) ([]row, error) {
 	rows := []row{{label: "Links without a limit"}}
 	for _, p := range plotted {
-		now, nowErr := m.line(p.figure, results.Now)
-		before, err := m.line(p.figure, results.Before)
-		if err := errors.Join(nowErr, err); err != nil {
+		l, err := m.line(p.figure)
+		if err != nil {
 			return nil, err
 		}
-		rows = append(rows, row{p.label, now.Median(), before.Median()})
+		rows = append(rows, row{p.label, l.Median()})
 	}
 	rows = append(rows, row{label: "Many nodes / one node alone"})
 	for _, r := range m.Fanout {
-		rows = append(rows, row{r.Label(), r.Ratio, r.BeforeRatio})
+		rows = append(rows, row{r.Label(), r.Ratio})
 	}
 	return rows, nil
 }
 
-// drawPlot returns an SVG with a dot for each ratio, and a ring for that of the earlier release.
+// drawPlot returns an SVG with a dot for each ratio.
 func drawPlot(m measured) ([]byte, error) {
-	release, releaseErr := m.Release()
 	rows, err := plotRows(m)
-	if err := errors.Join(releaseErr, err); err != nil {
+	if err != nil {
 		return nil, err
 	}
 	x := func(ratio float64) float64 {
@@ -66,7 +61,7 @@ func drawPlot(m measured) ([]byte, error) {
 	bottom := top + rowHeight*len(rows)
 	draw(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12">`, left+width+70, bottom+10)
 	draw(`<rect width="100%%" height="100%%" fill="#fff"/>`)
-	draw(`<text x="10" y="22" font-size="15">Lower is better. A dot is this version, a ring is release %s.</text>`, html.EscapeString(release))
+	draw(`<text x="10" y="22" font-size="15">Lower is better.</text>`)
 	for tick := 2 * lowest; tick < highest; tick *= 2 {
 		colour := "#ddd"
 		if tick == 1 {
@@ -77,17 +72,13 @@ func drawPlot(m measured) ([]byte, error) {
 	}
 	for i, r := range rows {
 		y := top + i*rowHeight + rowHeight/2
-		if r.now == 0 {
+		if r.ratio == 0 {
 			draw(`<text x="10" y="%d" font-weight="bold">%s</text>`, y+4, r.label)
 			continue
 		}
 		draw(`<text x="%d" y="%d" text-anchor="end">%s</text>`, left-8, y+4, html.EscapeString(r.label))
-		if r.before > 0 {
-			draw(`<line x1="%.1f" y1="%d" x2="%.1f" y2="%[2]d" stroke="#999"/>`, x(r.before), y, x(r.now))
-			draw(`<circle cx="%.1f" cy="%d" r="5" fill="#fff" stroke="#666"/>`, x(r.before), y)
-		}
-		draw(`<circle cx="%.1f" cy="%d" r="4" fill="#1f6f8b"/>`, x(r.now), y)
-		draw(`<text x="%d" y="%d">%s</text>`, left+width+15, y+4, number(r.now))
+		draw(`<circle cx="%.1f" cy="%d" r="4" fill="#1f6f8b"/>`, x(r.ratio), y)
+		draw(`<text x="%d" y="%d">%s</text>`, left+width+15, y+4, number(r.ratio))
 	}
 	draw(`</svg>`)
 	return out.Bytes(), nil

@@ -28,10 +28,8 @@ type fanoutRun struct {
 	Nodes, Runs                             int
 	Size                                    int64
 	Ratio                                   float64
-	BeforeRatio                             float64 `json:"before_ratio"`
 	RegistryCopies                          float64 `json:"origin_copies"`
 	MirrorCopies                            float64 `json:"mirror_copies"`
-	BeforeCopies                            float64 `json:"before_mirror_copies"`
 	Busy                                    float64 `json:"cpu_busy"`
 	Memory                                  float64 `json:"rss_anon_mib_max"`
 }
@@ -42,8 +40,6 @@ type simulation struct {
 	Ratio       float64
 	Copies      float64 `json:"origin_copies"`
 	Calibration []struct {
-		Nodes int
-		Rate  string
 		Error float64 `json:"ratio_error"`
 	}
 }
@@ -75,10 +71,10 @@ func readMetrics(file string) (map[string]float64, error) {
 	return metrics, nil
 }
 
-func (m measured) line(figure, program string) (results.Line, error) {
-	i := slices.IndexFunc(m.fast, func(l results.Line) bool { return l.Figure == figure && l.Program == program })
+func (m measured) line(figure string) (results.Line, error) {
+	i := slices.IndexFunc(m.fast, func(l results.Line) bool { return l.Figure == figure && l.Program == results.Now })
 	if i < 0 {
-		return results.Line{}, fmt.Errorf("fast.jsonl has no figure %s for the program %q: run make bench-all with BEFORE", figure, program)
+		return results.Line{}, fmt.Errorf("fast.jsonl has no figure %s: run make bench-all", figure)
 	}
 	return m.fast[i], nil
 }
@@ -99,32 +95,45 @@ func withRange(runs []float64) string {
 	return fmt.Sprintf("%s (%s to %s)", median, least, most)
 }
 
-// Now returns the median of a figure of bench/fast.
-func (m measured) Now(figure string) (string, error) {
-	l, err := m.line(figure, results.Now)
+// Median returns the median of a figure of bench/fast.
+func (m measured) Median(figure string) (string, error) {
+	l, err := m.line(figure)
 	if err != nil {
 		return "", err
 	}
 	return number(l.Median()), nil
 }
 
-// Cells returns two cells of a table: a figure of bench/fast with its range, and the median of the earlier release.
-func (m measured) Cells(figure string) (string, error) {
-	now, nowErr := m.line(figure, results.Now)
-	before, err := m.line(figure, results.Before)
-	if err := errors.Join(nowErr, err); err != nil {
+// Figure returns the median of a figure of bench/fast, with its range.
+func (m measured) Figure(figure string) (string, error) {
+	l, err := m.line(figure)
+	if err != nil {
 		return "", err
 	}
-	return withRange(now.Runs) + " | " + number(before.Median()), nil
+	return withRange(l.Runs), nil
 }
 
 // Conditions returns a line of bench/fast that stands for the conditions of all.
-func (m measured) Conditions() (results.Line, error) { return m.line("cold.plain", results.Now) }
+func (m measured) Conditions() (results.Line, error) { return m.line("cold.plain") }
 
-// Release returns the name of the earlier release.
-func (m measured) Release() (string, error) {
-	l, err := m.line("cold.plain", results.Before)
-	return l.Commit, err
+// Ratio returns the ratio of the run of bench/fanout that has this label.
+func (m measured) Ratio(label string) (string, error) {
+	i := slices.IndexFunc(m.Fanout, func(r fanoutRun) bool { return r.Label() == label })
+	if i < 0 {
+		return "", fmt.Errorf("fanout.jsonl has no run %q: run make bench", label)
+	}
+	return number(m.Fanout[i].Ratio), nil
+}
+
+// RegistryCopies returns the most copies that the registry sent in a run of bench/fanout with Shoal.
+func (m measured) RegistryCopies() string {
+	most := 0.0
+	for _, r := range m.Fanout {
+		if r.Name == "" {
+			most = max(most, r.RegistryCopies)
+		}
+	}
+	return number(most)
 }
 
 // Simulated returns two cells of a table for all simulations with this many nodes: the ratio, and the mirror's copies.
@@ -141,16 +150,16 @@ func (m measured) Simulated(nodes int) (string, error) {
 	return withRange(ratios) + " | " + withRange(copies), nil
 }
 
-// SimulationErrors lists how much the simulation differs from the real runs.
+// SimulationErrors returns the range by which the simulation differs from the real runs.
 func (m measured) SimulationErrors() (string, error) {
-	if len(m.sims) == 0 {
-		return "", errors.New("sim.jsonl is empty: run make bench-sim-page")
+	if len(m.sims) == 0 || len(m.sims[0].Calibration) == 0 {
+		return "", errors.New("sim.jsonl has no calibration: run make bench-sim-page")
 	}
-	var rows []string
+	var percents []int
 	for _, c := range m.sims[0].Calibration {
-		rows = append(rows, fmt.Sprintf("| %d at %s | %+d %% |", c.Nodes, rateText(c.Rate), int(math.Round(100*c.Error))))
+		percents = append(percents, int(math.Round(100*c.Error)))
 	}
-	return strings.Join(rows, "\n"), nil
+	return fmt.Sprintf("%+d to %+d %%", slices.Min(percents), slices.Max(percents)), nil
 }
 
 func rateText(rate string) string {
@@ -175,8 +184,8 @@ func (r fanoutRun) Label() string {
 // Cells returns the run as cells of a table.
 func (r fanoutRun) Cells() string {
 	if r.Name != "" {
-		return number(r.Ratio) + " | | | | | | |"
+		return number(r.Ratio) + " | | | |"
 	}
-	return fmt.Sprintf("%.2f | %.2f | %.2f | %.2f | %.2f | %.0f %% | %.0f MiB | %d",
-		r.Ratio, r.BeforeRatio, r.MirrorCopies, r.BeforeCopies, r.RegistryCopies, 100*r.Busy, r.Memory, r.Runs)
+	return fmt.Sprintf("%.2f | %.2f | %.0f | %.0f | %d",
+		r.Ratio, r.MirrorCopies, 100*r.Busy, r.Memory, r.Runs)
 }
