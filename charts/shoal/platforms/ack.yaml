@@ -1,4 +1,7 @@
 # Alibaba Cloud Container Service for Kubernetes. See docs/platforms.md.
+#
+# - Virtual nodes get no peer.
+# - make e2e-platforms reproduces its containerd 1.6.
 peer:
   # containerd's folder is a mount of the node pool's data disk. Only a folder inside it can share files with containerd.
   # Without a data disk, it is on the system disk.

@@ -1,4 +1,8 @@
 # Azure Kubernetes Service. See docs/platforms.md.
+#
+# - If all pools have the kubelet disk type Temporary, set peer.containerd.root=/mnt/aks/containers and
+#   peer.dir=/mnt/aks/containers/shoal.
+# - make e2e-platforms reproduces its tainted nodes.
 controller:
   # The system node pool may be the only one that always has nodes.
   tolerations: &system

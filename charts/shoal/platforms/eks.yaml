@@ -1,4 +1,8 @@
 # Amazon Elastic Kubernetes Service, with Amazon Linux. See docs/platforms.md.
+#
+# - If containerd is not on the local disks, as with the strategy Mount, set peer.dir to a folder on them.
+# - Fargate's nodes get no peer, and their Pods cannot mount models. Bottlerocket was not checked.
+# - make e2e-platforms reproduces its two folders in config_path.
 peer:
   # With instance.localStorage.strategy RAID0, containerd's folder is a mount of the local NVMe disks. Only a folder inside it
   # can share files with containerd. Without such disks, it is on the system disk of 20 GiB.

@@ -1,4 +1,10 @@
 # Google Kubernetes Engine, Standard mode. Autopilot refuses the privileged peers. See docs/platforms.md.
+#
+# - Where GKE configures containerd with registry.mirrors, ordinary images bypass Shoal.
+# - Install Fluid with runtime.criticalFusePod=false: GKE refuses the priority class system-node-critical without a
+#   quota. Fluid's CSI plugin has to use the kubeconfig /var/lib/kubelet/kubeconfig, and to mount the CA and the program
+#   that this file names (https://github.com/fluid-cloudnative/fluid/issues/4203).
+# - make e2e-platforms reproduces its quota for critical Pods.
 peer:
   # With --ephemeral-storage-local-ssd, containerd's folder is a mount of the local SSDs. Only a folder inside it can share
   # files with containerd. Without such disks, it is on the boot disk.

@@ -1,4 +1,7 @@
 # k3s. See docs/platforms.md.
+#
+# - Registries that have mirrors in registries.yaml are left alone.
+# - Do not set peer.containerd.configPath: k3s may delete that folder when it starts.
 peer:
   containerd:
     socket: /run/k3s/containerd/containerd.sock

@@ -1,4 +1,6 @@
 # kind. See docs/platforms.md.
+#
+# Before containerd 2.2, set config_path with containerdConfigPatches if ordinary images should use Shoal.
 peer:
   # All nodes share the disk and the CPUs of one machine.
   keepFree: 5Gi
