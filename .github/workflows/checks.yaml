@@ -24,8 +24,16 @@ jobs:
     - uses: actions/setup-go@v6
       with:
         go-version-file: go.mod
+        cache: false # it would keep the folders of the runner's user, and root builds
+    - uses: actions/cache@v4
+      with:
+        path: ${{ runner.temp }}/cache
+        key: build-${{ hashFiles('**/go.mod', '**/go.sum', 'test/tools/**/*.go') }}
     - name: Check, as root for the test clusters
-      run: sudo env "PATH=$PATH" .ci/run
+      run: |
+        cache=$RUNNER_TEMP/cache
+        sudo env "PATH=$PATH" "CACHE=$cache/shoal" "GOCACHE=$cache/go-build" "GOMODCACHE=$cache/go-mod" .ci/run
+        sudo chown -R "$USER" "$cache"
 
   long:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

@@ -1,0 +1,110 @@
+# Benchmarks. The Makefile includes this file.
+
+# Measures how fast many nodes get a model over links with a limited rate: real processes in network namespaces. Needs root and
+# iproute2. The last line of the output is a JSON object.
+# make bench-fanout NODES=8 SIZE=128MiB RATE=200mbit ARGS="--scenario all --runs 3"
+NODES ?= 8
+SIZE ?= 128MiB
+RATE ?= 200mbit
+.PHONY: bench-fanout bin/fanout
+bin/fanout:
+	go build -ldflags "-X main.revision=$$(git describe --always --dirty --abbrev=12)" -o $@ ./bench/fanout
+bench-fanout: bin/shoal bin/fanout #: measure many nodes on links with a limited rate
+	@bin/fanout --nodes $(NODES) --size $(SIZE) --rate $(RATE) $(ARGS)
+
+# Measures many nodes on links with a limited rate for docs/performance.md, in about 40 minutes. BEFORE names a release that is
+# measured in turns.
+# make bench BEFORE=c1191a0
+RUNS ?= 3
+RESULTS := bench/results
+FANOUT = bin/fanout --size $(SIZE) --runs $(RUNS) --out $(RESULTS)/fanout.jsonl $(BEFORE:%=--before bin/releases/%/shoal)
+.PHONY: bench bench-all bench-page
+bench: bin/shoal bin/fanout $(BEFORE:%=bin/releases/%/shoal) #: renew these figures in docs/performance.md
+	mkdir -p $(RESULTS) && rm -f $(RESULTS)/fanout.jsonl
+	$(FANOUT) --nodes 1
+	$(FANOUT) --nodes 4
+	$(FANOUT) --nodes 8 --scenario all --baselines
+	$(FANOUT) --nodes 16 --rate 100mbit
+	$(FANOUT) --nodes 8 --plaintext
+	$(FANOUT) --nodes 8 --rate 100mbit --scenario cold,staggered
+	$(FANOUT) --nodes 60 --rate 20mbit --size 64MiB --runs 1 --scenario staggered
+	$(MAKE) --no-print-directory bench-page
+
+# Renews all raw results of docs/performance.md, in about three hours. Needs what make bench-fast and make e2e need.
+bench-all: bench bin/sim #: renew all raw results of that page
+	$(MAKE) --no-print-directory bench-fast ARGS="--out $(RESULTS)/fast.jsonl"
+	$(MAKE) --no-print-directory bench-cluster BENCH='StartTimes|BusyNode' | grep '^Benchmark.*ns/op' >$(RESULTS)/cluster.txt
+	$(MAKE) --no-print-directory bench-dashboard | grep '^Benchmark.*ns/op' >$(RESULTS)/dashboard.txt
+	$(MAKE) --no-print-directory bench-sim-page bench-page
+
+.PHONY: bench-sim-page
+SIM = bin/sim --measured $(RESULTS)/fanout.jsonl
+bench-sim-page: bin/sim #: renew its simulated results
+	$(SIM) --nodes 1 --rate 100gbit --latency 1ms --cores 128 --zones 1 --lost 0 | tail -n 1 >$(RESULTS)/sim.jsonl
+	for seed in 1 2 3 4 5; do $(SIM) --nodes 200 --rate 25gbit --played 3 --seed $$seed | tail -n 1; done >>$(RESULTS)/sim.jsonl
+
+# Writes docs/performance.md and its plot from bench/page/performance.md.tmpl and the raw results.
+bench-page: #: write that page from the raw results
+	go run ./bench/page
+
+# Measures Shoal on links without a limit, beside aria2, libtorrent, crane and the least work that a node can do. Needs
+# root, Debian and 10 GiB of memory. BEFORE names a release that is measured in turns. The last line of the output is a
+# JSON object.
+# make bench-fast BEFORE=c1191a0 ARGS="--only cold,floor --runs 5"
+.PHONY: bench-fast bench-node bin/fast
+bin/fast:
+	go build -ldflags "-X main.revision=$$(git describe --always --dirty --abbrev=12)" -o $@ ./bench/fast
+bench-fast: SIZE = 1GiB
+bench-fast: bin/shoal bin/fast bin/crane $(BEFORE:%=bin/releases/%/shoal) #: measure links without a limit, beside other programs
+	@command -v aria2c >/dev/null && /usr/bin/python3 -c 'import libtorrent' 2>/dev/null || \
+	  { apt-get update -qq && apt-get install -qq -y --no-install-recommends aria2 python3-libtorrent; }
+	@bin/fast --size $(SIZE) $(BEFORE:%=--before bin/releases/%) $(ARGS)
+
+bench-node: #: measure one node, beside libtorrent
+	@$(MAKE) --no-print-directory bench-fast ARGS="--only floor,libtorrent $(ARGS)"
+
+bin/crane: test/tools/go.mod
+	cd test/tools && go build -o ../../$@ github.com/google/go-containerregistry/cmd/crane
+
+# The source and the program of a release.
+bin/releases/%/shoal:
+	rm -rf $(@D) && mkdir -p $(@D) && git archive $* | tar -x -C $(@D)
+	cd $(@D) && go build -o shoal ./cmd/shoal
+
+# Measures the CPU time and the memory of shoal push for 10,000 and 100,000 small files, and for large ones. The last line of the
+# output is a JSON object.
+.PHONY: bench-push
+bench-push: bin/shoal #: measure a push of many small files
+	@go run ./bench/push $(ARGS)
+
+# Measures a hub with 200 models on 50 clusters, most of them simulated, in about a quarter of an hour. Needs no root.
+.PHONY: bench-fleet
+bench-fleet: bin/shoal tools #: measure a hub with 50 clusters
+	@go run ./bench/fleet $(ARGS)
+
+# Measure a push from a bucket; a server and a pull on a busy node (as root); and Pods on a test cluster (as make e2e).
+# make bench-cluster BENCH=StartTimes
+BENCH ?= .
+GOBENCH = go test -run '^$$' -bench '$(BENCH)' -benchtime 1x -timeout 60m -v
+.PHONY: bench-source bench-busy bench-cluster
+bench-source: #: measure a push from a bucket
+bench-busy: #: measure a server and a pull on a busy node
+bench-source bench-busy: bench-%: bin/shoal
+	@$(GOBENCH) ./bench/$*
+bench-cluster: tools #: measure Pods on a test cluster
+	@SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOBENCH) ./test/e2e
+
+# Measures what the check of a model's files adds to a mount, and the CPU time of idle peers with 50 models, in five minutes.
+.PHONY: bench-idle
+bench-idle: BENCH = CheckModel|IdleNode
+bench-idle: bin/shoal #: measure idle peers
+	@$(GOBENCH) -p 1 ./peer/store ./bench/busy
+
+# Simulates a thousand nodes and a model of 1 TB in virtual time. The tracker's code is real; links and the torrent library are simulated.
+# First, it repeats some measurements of bench-fanout for comparison. The last line of the output is a JSON object.
+# make bench-sim ARGS="--nodes 100 --rate 25gbit", or ARGS=--help
+.PHONY: bench-sim bin/sim
+bin/sim:
+	go build -o $@ ./bench/sim
+bench-sim: bin/sim #: simulate a thousand nodes
+	@bin/sim $(ARGS)

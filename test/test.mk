@@ -1,0 +1,253 @@
+# Tests that need root, other programs or much time. The Makefile includes this file.
+
+# All checks that take too long for .ci/run, one after the other. Needs root, micromamba, npm and about four hours.
+.PHONY: check-long
+check-long: #: run all checks that take too long for CI
+	@set -e; for target in platforms lint-workflows race-rest test-thirdparty test-karmada test-page e2e-full e2e-platforms \
+	  e2e-karmada e2e-fluid e2e-karpenter test-release fuzz soak; do \
+	  $(MAKE) --no-print-directory $$target STRICT=1 FUZZTIME=20s; done
+
+# Causes faults in a region of real processes, and checks that it recovers (test/soak). Needs root and iproute2. Several runs are possible
+# at the same time.
+# make soak TIME=1h SEED=7 ARGS="--nodes 5"
+TIME ?= 20m
+SEED ?= 0
+.PHONY: soak bin/soak
+bin/soak:
+	go build -o $@ ./test/soak
+soak: bin/shoal bin/soak #: cause faults in a region for TIME
+	@bin/soak --time $(TIME) --seed $(SEED) $(ARGS)
+
+# Builds the programs of a test cluster (Kubernetes, etcd, containerd, ...) from Go modules. The first time takes 15 minutes on two CPUs.
+# Later, only what has changed is built. The checkout gets a copy, because another checkout may need other versions.
+.PHONY: tools
+tools: #: build the programs of a test cluster
+	cd test/tools && go run ./build --out $(abspath $(CACHE))/tools
+	@mkdir -p $(TOOLS) && flock $(CACHE)/tools/.lock cp --archive --update --remove-destination $(CACHE)/tools/* $(TOOLS)
+
+# Tests Shoal on real clusters. Needs root, and Debian's packages runc, iproute2, nftables, skopeo and curl.
+# make e2e ARGS="-run TestCluster -v -keep"
+.PHONY: e2e
+e2e: bin/shoal tools ## test on real clusters on this machine (as root)
+	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOTEST) -timeout 30m -count 1 ./test/e2e $(ARGS)
+
+# The same, with tests that take too long for CI. Also needs Debian, and micromamba for llama.cpp, huggingface_hub and Helm 3.
+LLAMA := bin/llama
+HUB_LIBRARY := bin/hub-library
+PROMETHEUS := bin/prometheus
+.PHONY: e2e-full
+e2e-full: bin/shoal tools $(LLAMA)/installed $(HUB_LIBRARY)/installed $(PROMETHEUS)/installed #: make e2e, with the long tests
+	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_LLAMA=$(CURDIR)/$(LLAMA) SHOAL_E2E=full SHOAL_PROMETHEUS=$(CURDIR)/$(PROMETHEUS)/usr/bin \
+	  SHOAL_HUB_LIBRARY=$(CURDIR)/$(HUB_LIBRARY) $(GOTEST) -timeout 180m -count 1 ./test/e2e $(ARGS)
+
+# The package is only unpacked, because installing it would start a system service.
+$(PROMETHEUS)/installed:
+	rm -rf $(@D) && mkdir -p $(@D)
+	apt-cache show prometheus >/dev/null 2>&1 || apt-get update -qq
+	cd $(@D) && apt-get download -qq prometheus || { echo "run: apt-get update"; exit 1; }
+	cd $(@D) && dpkg-deb --extract prometheus_*.deb . && rm prometheus_*.deb
+	touch $@
+
+# Checks the types of the web page's script, and uses the page in Debian's Chromium: with simulated nodes, and on real clusters.
+# Needs what make e2e needs.
+BROWSER_ENV = SHOAL_BROWSER=1 $(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS)
+PAGE_TEST = $(BROWSER_ENV) $(if $(STRICT),go run ./test/noskip test-page,go test) -timeout 20m -count 1
+.PHONY: test-page screenshots bench-dashboard browser
+test-page: bin/shoal tools browser #: test the web page in Chromium
+	tsc --noEmit --allowJs --checkJs --strict --target es2022 --module es2022 cmd/shoal/internal/page/files/page.js
+	$(PAGE_TEST) ./test/page $(ARGS)
+	$(PAGE_TEST) -run TestPage ./test/e2e $(ARGS)
+
+# The same. It also writes pictures of the page to bin/screenshots, and renews that of the README.
+screenshots: #: write pictures of the web page
+	mkdir -p bin/screenshots
+	SHOAL_SCREENSHOTS=$(CURDIR)/bin/screenshots $(MAKE) --no-print-directory test-page
+	cp bin/screenshots/busy-light.png docs/dashboard.png
+
+# Measures the page with 50 models on 1,000 simulated nodes, in two minutes.
+bench-dashboard: bin/shoal browser #: measure the web page
+	@$(BROWSER_ENV) $(GOBENCH) ./test/page
+
+browser:
+	@command -v chromedriver >/dev/null && command -v tsc >/dev/null || \
+	  { apt-get update -qq && apt-get install -qq -y --no-install-recommends chromium chromium-driver fonts-dejavu-core node-typescript; }
+
+# Builds Karmada's programs, and copies the manifests of its API. The first time takes six minutes on two CPUs.
+KARMADA := bin/karmada
+.PHONY: karmada test-karmada e2e-karmada
+karmada: $(KARMADA)/installed #: build Karmada's programs
+$(KARMADA)/installed: test/tools/karmada/go.mod
+	rm -rf $(@D)
+	cd test/tools/karmada && go build -o $(CURDIR)/$(@D)/bin/ tool
+	from=$$(cd test/tools/karmada && go list -m -f '{{.Dir}}' github.com/karmada-io/karmada) && \
+	  cp -r --no-preserve=mode $$from/charts/karmada/_crds/bases $(@D)/crds && cp -r --no-preserve=mode $$from/artifacts/deploy $(@D)
+	touch $@
+
+# Runs the tests of engines against Karmada's programs. make test-controlplane uses a stand-in. Needs no root.
+test-karmada: tools karmada #: test the controller with Karmada's programs
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_KARMADA=$(CURDIR)/$(KARMADA) \
+	  $(GOTEST) -timeout 20m -parallel 1 -count 1 ./test/controlplane -run 'TestEngines|TestMoveToEngine' $(ARGS)
+
+# Tests fleets of real clusters with Karmada's programs. Needs what make e2e needs.
+e2e-karmada: tools karmada #: test fleets of real clusters with Karmada
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_KARMADA=$(CURDIR)/$(KARMADA) \
+	  $(GOTEST) -timeout 40m -count 1 ./test/e2e -run '^(TestKarmada|TestMigrate)$$' $(ARGS)
+
+$(HUB_LIBRARY)/installed:
+	rm -rf $(@D)
+	$(CONDA_CREATE) $(CURDIR)/$(@D) huggingface_hub=1
+	touch $@
+
+# Fluid's controllers and CSI plugin, with the charts and scripts of its images. Its Go module lacks the symbolic link to
+# the chart "library".
+FLUID := bin/fluid
+$(FLUID)/installed: test/tools/fluid/go.mod
+	rm -rf $(@D)
+	$(CONDA_CREATE) $(CURDIR)/$(@D) kubernetes-helm=3.19
+	ln -s helm $(@D)/bin/ddc-helm
+	cd test/tools/fluid && go build -o $(CURDIR)/$(@D)/bin/ tool
+	from=$$(cd test/tools/fluid && go list -m -f '{{.Dir}}' github.com/fluid-cloudnative/fluid) && \
+	  cp -r --no-preserve=mode $$from/charts $$from/csi/shell $(@D)
+	mkdir -p $(@D)/charts/thin/charts && cp -r $(@D)/charts/library $(@D)/charts/thin/charts
+	chmod +x $(@D)/shell/*
+	touch $@
+
+$(LLAMA)/installed:
+	rm -rf $(@D)
+	$(CONDA_CREATE) $(CURDIR)/$(@D) 'llama.cpp=9222=cpu*'
+	touch $@
+
+# Installs the chart on other versions of Kubernetes, containerd and Helm, and under the rules of managed clusters. Needs what make e2e
+# needs, Debian 12 and micromamba. Without ARGS, it also runs test-pulls and test-kernel.
+# make e2e-platforms ARGS="-run TestPlatforms/Old -v"
+PLATFORM_TEST = $(if $(STRICT),go run ./test/noskip e2e-platforms,go test)
+PLATFORM_TOOLS := bin/platforms
+PLATFORM_PROGRAMS := kubernetes-1.25 kubernetes-1.30 kubernetes-1.34 helm-3.14 helm-3.19 containerd-1.6
+.PHONY: e2e-platforms test-platforms test-pulls test-kernel
+e2e-platforms: #: make test-platforms, test-pulls and test-kernel
+	@set -e; for target in test-platforms $(if $(ARGS),,test-pulls test-kernel); do $(MAKE) --no-print-directory $$target; done
+
+test-platforms: tools iptables $(PLATFORM_PROGRAMS:%=$(PLATFORM_TOOLS)/%/installed) #: test other versions of Kubernetes, containerd and Helm
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_PLATFORMS=$(CURDIR)/$(PLATFORM_TOOLS) \
+	  $(PLATFORM_TEST) -timeout 60m -count 1 ./test/e2e -run TestPlatforms $(ARGS)
+
+# Mounts a model through Fluid's programs, on the newest and the oldest Kubernetes. Needs what make e2e-platforms needs.
+.PHONY: e2e-fluid iptables
+e2e-fluid: tools iptables $(FLUID)/installed $(patsubst %,$(PLATFORM_TOOLS)/%/installed,kubernetes-1.25 helm-3.14 containerd-1.6) #: test with Fluid
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_PLATFORMS=$(CURDIR)/$(PLATFORM_TOOLS) SHOAL_FLUID=$(CURDIR)/$(FLUID) \
+	  $(GOTEST) -timeout 30m -count 1 ./test/e2e -run '^TestFluid$$' $(ARGS)
+
+# Karpenter with its provider for tests, and its CRDs.
+KARPENTER := bin/karpenter
+$(KARPENTER)/installed: test/tools/karpenter/go.mod
+	rm -rf $(@D) && mkdir -p $(@D)/crds
+	cd test/tools/karpenter && go build -o $(CURDIR)/$(@D)/bin/ tool
+	from=$$(cd test/tools/karpenter && go list -m -f '{{.Dir}}' sigs.k8s.io/karpenter) && \
+	  cp --no-preserve=mode $$from/kwok/charts/crds/* $$from/kwok/apis/crds/* $(@D)/crds
+	touch $@
+
+# Lets Karpenter add nodes for Pods with models. Needs what make e2e needs.
+.PHONY: e2e-karpenter
+e2e-karpenter: tools $(KARPENTER)/installed #: test with Karpenter
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_KARPENTER=$(CURDIR)/$(KARPENTER) \
+	  $(GOTEST) -timeout 30m -count 1 ./test/e2e -run '^TestScaleFromZero$$/^Karpenter$$' $(ARGS)
+
+iptables:
+	@command -v iptables >/dev/null || { apt-get update -qq && apt-get install -qq -y --no-install-recommends iptables; }
+
+$(PLATFORM_TOOLS)/kubernetes-%/installed:
+	rm -rf $(@D)
+	$(CONDA_CREATE) $(CURDIR)/$(@D) kubernetes-server=$* kubernetes-node=$* kubernetes-client=$*
+	touch $@
+
+$(PLATFORM_TOOLS)/helm-%/installed:
+	rm -rf $(@D)
+	$(CONDA_CREATE) $(CURDIR)/$(@D) kubernetes-helm=$*
+	touch $@
+
+# The package is only unpacked, because installing it would start a system service.
+$(PLATFORM_TOOLS)/containerd-%/installed:
+	rm -rf $(@D) && mkdir -p $(@D)
+	apt-cache show containerd >/dev/null 2>&1 || apt-get update -qq
+	cd $(@D) && apt-get download -qq 'containerd=$*.*' || { echo "containerd $* is in Debian 12; run: apt-get update"; exit 1; }
+	cd $(@D) && dpkg-deb --extract containerd_*.deb . && rm containerd_*.deb && ln -s usr/bin bin
+	touch $@
+
+# Compares the peer's rules for containerd's configuration and snapshotters with real containerd programs.
+test-pulls: tools $(PLATFORM_TOOLS)/containerd-1.6/installed #: compare the peer's rules with real containerd programs
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_CONTAINERDS=$(CURDIR)/$(PLATFORM_TOOLS)/containerd-1.6/bin/containerd \
+	  $(PLATFORM_TEST) -count 1 ./test/pulls ./peer/internal/snapshots $(ARGS)
+
+# Runs the tests that depend on the kernel in a virtual machine: Debian's Linux with only cgroup v2, and with SELinux.
+KERNEL := bin/kernel
+test-kernel: $(KERNEL)/installed #: test cgroup v2 and SELinux in a virtual machine
+	@command -v qemu-system-x86_64 >/dev/null && command -v secilc >/dev/null || \
+	  { apt-get update -qq && apt-get install -qq -y --no-install-recommends qemu-system-x86 secilc e2fsprogs; }
+	SHOAL_KERNEL=$(CURDIR)/$(KERNEL) $(PLATFORM_TEST) -timeout 30m -count 1 -v ./test/kernel $(ARGS)
+
+# Debian's kernel is only unpacked: it runs in a virtual machine.
+$(KERNEL)/installed:
+	rm -rf $(@D) && mkdir -p $(@D)/debs
+	apt-get update -qq
+	cd $(@D)/debs && apt-get download -qq busybox-static \
+	  $$(apt-cache depends linux-image-cloud-amd64 | awk '/Depends: linux-image/ { print $$2 }')
+	cd $(@D)/debs && for deb in *.deb; do dpkg -x $$deb . || exit 1; done
+	cd $(@D) && cp debs/boot/vmlinuz-* vmlinuz && cp debs/bin/busybox debs/lib/modules/*/kernel/fs/overlayfs/overlay.ko . && rm -r debs
+	touch $@
+
+# Tests push, copy and pull with real servers of other projects, and our imitation of Hugging Face with its own client.
+# Needs Debian, micromamba and npm. It needs root only if skopeo or the package lists are missing.
+# make test-thirdparty ARGS="-run TestProxy -v"
+THIRDPARTY := bin/thirdparty
+HUB_CLIENT := bin/hub-client
+.PHONY: test-thirdparty
+test-thirdparty: bin/shoal $(THIRDPARTY)/installed $(HUB_CLIENT)/installed #: test with buckets, registries and proxies of other projects
+	@command -v skopeo >/dev/null || { apt-get update -qq && apt-get install -qq -y --no-install-recommends skopeo; }
+	$(WITH_SHOAL) SHOAL_THIRDPARTY=$(CURDIR)/$(THIRDPARTY) SHOAL_HUB_CLIENT=$(CURDIR)/$(HUB_CLIENT) \
+	  $(GOTEST) -timeout 20m -count 1 ./test/thirdparty ./internal/testkit/modelhubtest $(ARGS)
+
+$(HUB_CLIENT)/installed:
+	npm install --prefix $(@D) --ignore-scripts --no-audit --no-fund @huggingface/hub@2.17.11
+	touch $@
+
+# Debian's packages are only unpacked, because installing them would start system services.
+$(THIRDPARTY)/installed:
+	rm -rf $(@D)
+	$(CONDA_CREATE) $(CURDIR)/$(@D) seaweedfs=4.18 rclone=1.73
+	apt-cache show tinyproxy-bin >/dev/null 2>&1 || apt-get update -qq
+	cd $(@D) && apt-get download -qq docker-registry tinyproxy-bin libnss-wrapper nginx || \
+	  { echo "run: apt-get update"; exit 1; }
+	set -e; for package in $(@D)/*.deb; do dpkg-deb --extract $$package $(@D); rm $$package; done
+	touch $@
+
+# Tests Shoal's API and controller on real API servers, without nodes. Needs no root.
+# make test-controlplane ARGS="-run TestAPI/Specs -v"
+.PHONY: test-controlplane
+test-controlplane: bin/shoal tools #: test API and controller on real API servers
+	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOTEST) -timeout 30m -parallel 4 -count 1 ./test/controlplane $(ARGS)
+
+# Runs the read tests of the OCI distribution conformance suite against a mirror and the endpoint of a node. Needs no root.
+.PHONY: conformance
+conformance: tools #: run the read tests of the OCI distribution suite
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) go test -count 1 -run TestConformance -v ./test/e2e
+
+# Test clusters to work with: CONTRIBUTING.md#test-clusters.
+CLUSTERS ?= 1
+NODES_PER_CLUSTER = $(if $(filter command line environment,$(origin NODES)),$(NODES),2)
+.PHONY: cluster-up cluster-down cluster-status bin/cluster
+bin/cluster:
+	go build -o $@ ./test/cluster/cmd/cluster
+cluster-up: tools bin/cluster ## start test clusters to work with (as root)
+	@bin/cluster up --tools $(TOOLS) --clusters $(CLUSTERS) --nodes $(NODES_PER_CLUSTER)
+cluster-down: bin/cluster ## remove the test clusters
+	@bin/cluster down
+cluster-status: bin/cluster #: show how to reach the test clusters
+	@bin/cluster status --tools $(TOOLS)
+
+FUZZTIME ?= 1m
+.PHONY: fuzz
+fuzz: #: run every fuzz target for FUZZTIME
+	@set -e; for p in $$(go list ./...); do \
+	  for f in $$(go test -list '^Fuzz' $$p | grep '^Fuzz' || true); do \
+	    echo "== $$p $$f"; go test -run '^$$' -fuzz "^$$f$$" -fuzztime $(FUZZTIME) $$p; \
+	  done; done
