@@ -9,7 +9,7 @@ import (
 	"github.com/shoal-project/shoal/mirror/internal/fill"
 )
 
-// metrics are described in docs/metrics.md.
+// metrics are described in docs/monitoring.md#metrics.
 type metrics struct {
 	fill.Metrics
 	manifestRequests *prometheus.CounterVec // by result

@@ -39,9 +39,10 @@ type stage struct {
 func TestDocs(t *testing.T) {
 	t.Parallel()
 	stages := map[string]func(t *testing.T) *stage{
-		"README.md":         demoStage,
-		"docs/following.md": hubStage,
-		"docs/one-layer.md": layerStage,
+		"README.md":                 demoStage,
+		"docs/troubleshooting.md":   hubStage,
+		"test/testdata/docs/hub.md": hubStage,
+		"docs/one-layer.md":         layerStage,
 	}
 	for _, file := range pages(t) {
 		text, err := os.ReadFile(file)
@@ -70,7 +71,7 @@ func pages(t *testing.T) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return append(files, "../README.md", "../CONTRIBUTING.md")
+	return append(files, "../README.md", "../CONTRIBUTING.md", "../test/testdata/docs/hub.md")
 }
 
 var consoleBlock = regexp.MustCompile("(?m)(?:^<!-- (.*) -->\n)?^```console\n((?:.*\n)*?)```$")

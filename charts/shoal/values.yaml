@@ -39,7 +39,7 @@ hub:
   # Other addresses for registries and OSS endpoints, such as `{oss-cn-hangzhou.aliyuncs.com: "https://proxy.example.com"}`
   reach: {}
   engine:
-    # How the hub reaches its clusters: `direct`, with the credentials of `shoal cluster add`, or through [`karmada`](../../docs/karmada.md)
+    # How the hub reaches its clusters: `direct`, with the credentials of `shoal cluster add`, or through [`karmada`](../../docs/clusters.md#use-karmada)
     name: direct
     # Name of a Secret in this namespace with the engine's kubeconfig, under the key `kubeconfig`
     secret: ""
@@ -60,7 +60,7 @@ member:
   createNamespaces: false
 
 steering:
-  # Whether new Pods [prefer the nodes that have their model](../../docs/scheduling.md)
+  # Whether new Pods [prefer the nodes that have their model](../../docs/volumes.md#start-pods-where-the-model-is)
   enabled: true
   # Whether the controller also nominates a node for each such Pod. Use it if more than 100 nodes fit your Pods. Needs Kubernetes 1.27
   strong: false
@@ -68,7 +68,7 @@ steering:
   keepSpreading: false
   # Whether a webhook changes the Pods even on Kubernetes 1.36 or later, where admission policies can. Use it if other webhooks add the volumes
   webhook: false
-  # Whether a `required` Pod that fits on no node gets a [placeholder Pod](../../docs/scheduling.md#autoscalers), for which an autoscaler adds a node. The controller then creates Pods in this namespace. Needs Kubernetes 1.30
+  # Whether a `required` Pod that fits on no node gets a [placeholder Pod](../../docs/volumes.md#autoscalers), for which an autoscaler adds a node. The controller then creates Pods in this namespace. Needs Kubernetes 1.30
   placeholders: true
 
 fluid:
@@ -113,7 +113,7 @@ controller:
   serviceAccountAnnotations: {}
 
 registry:
-  # Whether the hub runs the [built-in registry](../../docs/built-in-registry.md), for models that name no other one. It runs on the nodes of `controller.nodeSelector` and `controller.tolerations`, unless it has its own
+  # Whether the hub runs the [built-in registry](../../docs/registries.md#use-the-built-in-registry), for models that name no other one. It runs on the nodes of `controller.nodeSelector` and `controller.tolerations`, unless it has its own
   enabled: true
   storage:
     # Size of its volume. You can raise it later if the StorageClass allows that. It does not limit the disk of a node
@@ -144,7 +144,7 @@ mirror:
     size: ""
     # StorageClass of these volumes. Empty: the default class of the cluster
     className: ""
-  # Registries that need a login, another address or a limit, such as `{name: registry.example.com, secret: NAME}` with a pull Secret of this namespace. Also possible are `address`, `ca` (a certificate authority in PEM), `insecure`, `rate`, `acr` and `ecr`, see docs/mirror.md. Other registries of models need no entry. Ordinary images come through Shoal only from these registries and from those of models
+  # Registries that need a login, another address or a limit, such as `{name: registry.example.com, secret: NAME}` with a pull Secret of this namespace. Also possible are `address`, `ca` (a certificate authority in PEM), `insecure`, `rate`, `acr` and `ecr`, see docs/operations.md#configure-the-mirror. Other registries of models need no entry. Ordinary images come through Shoal only from these registries and from those of models
   upstreams: []
   # Other addresses for registries and for the OpenAPI of ACR, as in `hub.reach`
   reach: {}
@@ -152,7 +152,7 @@ mirror:
 peer:
   # Folder for models on each node. Image volumes and images that containerd has pulled take no additional space if it is in the same mount as `peer.containerd.root`. If that folder is a mount itself, use one inside it, such as `/var/lib/containerd/shoal`
   dir: /var/lib/shoal
-  # Folders that were `peer.dir` earlier. Peers [take their models and uploads over](../../docs/platforms.md#another-folder-for-models). `helm upgrade` finds them by itself, but `helm template` and Argo CD do not
+  # Folders that were `peer.dir` earlier. Peers [take their models and uploads over](../../docs/install.md#another-folder-for-models). `helm upgrade` finds them by itself, but `helm template` and Argo CD do not
   previousDirs: []
   # Folder of the kubelet on each node, its flag `--root-dir`. Shoal mounts models into Pods below it
   kubeletDir: /var/lib/kubelet
@@ -168,9 +168,9 @@ peer:
   containerd:
     # Whether peers have containerd's socket, and the node's `/etc` and `/var/lib`. With `false`, they serve only claims and inline volumes. See [security](../../docs/security.md)
     enabled: true
-    # For one upgrade on the way to `enabled: false`: an init container removes Shoal's settings and snapshots from containerd. See [claims only](../../docs/platforms.md#claims-only)
+    # For one upgrade on the way to `enabled: false`: an init container removes Shoal's settings and snapshots from containerd. See [claims only](../../docs/install.md#claims-only)
     restore: false
-    # Whether containerd pulls images through Shoal. `false` and `helm uninstall` restore its files. See [containerd](../../docs/containerd.md)
+    # Whether containerd pulls images through Shoal. `false` and `helm uninstall` restore its files. See [containerd](../../docs/operations.md#pull-ordinary-images-through-shoal)
     configure: true
     # Configuration file of containerd on each node. Empty: `/etc/containerd/config.toml`
     configFile: ""
@@ -194,7 +194,7 @@ peer:
 
 cloudIdentity:
   controller:
-    # Annotations of the ServiceAccount `shoal-controller`, such as `eks.amazonaws.com/role-arn` or `pod-identity.alibabacloud.com/role-name`. See docs/logins.md
+    # Annotations of the ServiceAccount `shoal-controller`, such as `eks.amazonaws.com/role-arn` or `pod-identity.alibabacloud.com/role-name`. See docs/registries.md#logins
     serviceAccountAnnotations: {}
   jobs:
     # The same for `shoal-pack`, the ServiceAccount of packing Jobs in each namespace that `hub.roles.namespaces` names

@@ -31,7 +31,7 @@ func (e *IncompleteError) Error() string {
 }
 
 const (
-	// The prefix of a git-lfs pointer, and the range of its size in bytes (git-lfs, docs/spec.md). A
+	// The prefix of a git-lfs pointer, and the range of its size in bytes (git-lfs/docs/spec.md). A
 	// pointer contains a version, a sha256 and a size.
 	pointerVersion = "version https://git-lfs.github.com/spec/"
 	minPointer     = 120

@@ -15,7 +15,7 @@ import (
 	"github.com/shoal-project/shoal/internal/disk"
 )
 
-// Hosts is one of containerd's folders of registry hosts, such as /etc/containerd/certs.d (containerd, docs/hosts.md).
+// Hosts is one of containerd's folders of registry hosts, such as /etc/containerd/certs.d (containerd/docs/hosts.md).
 // A registry can have a folder in it with a hosts.toml or with certificates, which containerd reads at each pull.
 //
 // Shoal adds one block of text to a hosts.toml, before the other hosts. It does not change any other byte, and

@@ -9,6 +9,7 @@
 //	names.txt       commands, flags, chart values, CRD fields, routes, JSON keys and metrics
 //	api.txt         the exported Go API, as declarations; apidiff compares it with the tree
 //	data.tar.zst    what its program wrote: images, node store, mirror folder, push state, certificates
+//	addresses.txt   the pages of the manual that it names; see addresses.sh
 //	exceptions.txt  differences that are accepted, each below a comment with the reason
 package main
 

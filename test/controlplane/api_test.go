@@ -65,13 +65,15 @@ func sampleIsAccepted(t *testing.T, s *server) {
 	}
 }
 
-// docsAreAccepted: the API server accepts every complete object in docs/modeldistribution.md.
+// docsAreAccepted: the API server accepts every complete object in docs/modeldistribution.md and its examples.
 func docsAreAccepted(t *testing.T, s *server) {
 	page, err := os.ReadFile(filepath.Join(docs, "modeldistribution.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	tried := 0
+	sources := filepath.Join(examples, "sources.yaml")
+	accepted := s.kubectl(t, "apply", "--validate=strict", "--dry-run=server", "-f", sources)
+	tried := strings.Count(accepted, "(server dry run)")
 	for _, block := range strings.Split(string(page), "```yaml\n")[1:] {
 		text, _, _ := strings.Cut(block, "```")
 		if !strings.HasPrefix(text, "apiVersion:") {

@@ -20,7 +20,7 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// copyTools are the commands of docs/compatibility.md. SRC and DST are images without a scheme.
+// copyTools are the commands of docs/registries.md. SRC and DST are images without a scheme.
 var copyTools = map[string][]string{
 	"`shoal copy SRC DST`":                                            {"shoal copy SRC DST --from-plain-http --to-plain-http --state STATE"},
 	"`crane copy SRC DST`":                                            {"crane copy --insecure SRC DST"},
@@ -35,7 +35,7 @@ var copyTools = map[string][]string{
 // copied returns the name of the image in the registry to which it was copied.
 const copied = "/copies/demo:v1"
 
-// TestCopyTools makes each copy in the table of docs/compatibility.md, and checks what two nodes get.
+// TestCopyTools makes each copy in the table of docs/registries.md, and checks what two nodes get.
 func TestCopyTools(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-full")
@@ -80,7 +80,7 @@ func TestCopyTools(t *testing.T) {
 		copies[row] = to
 	}
 
-	page, err := os.ReadFile("../../docs/compatibility.md")
+	page, err := os.ReadFile("../../docs/registries.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -60,7 +60,7 @@ func TestHuggingFaceCache(t *testing.T) {
 		t.Errorf("the Pod and the node have the inodes %q", inodes)
 	}
 
-	// Other kinds of volumes get the layout from the Pod, as docs/volumes.md shows.
+	// Other kinds of volumes get the layout from the Pod, as examples/hub-cache.yaml shows.
 	pod := reader("by-image", "", imageOf(p.replica("as-image", ".spec.reference"), ""))
 	pod.Spec.ImagePullSecrets, pod.Annotations = []corev1.LocalObjectReference{{Name: "login"}}, map[string]string{"revision": "local"}
 	pod.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{

@@ -1,4 +1,4 @@
-# Alibaba Cloud Container Service for Kubernetes. See docs/platforms.md.
+# Alibaba Cloud Container Service for Kubernetes. See docs/install.md#clouds-and-distributions.
 #
 # - Virtual nodes get no peer.
 # - make e2e-platforms reproduces its containerd 1.6.

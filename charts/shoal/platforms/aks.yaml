@@ -1,4 +1,4 @@
-# Azure Kubernetes Service. See docs/platforms.md.
+# Azure Kubernetes Service. See docs/install.md#clouds-and-distributions.
 #
 # - If all pools have the kubelet disk type Temporary, set peer.containerd.root=/mnt/aks/containers and
 #   peer.dir=/mnt/aks/containers/shoal.

@@ -1,4 +1,4 @@
-# Google Kubernetes Engine, Standard mode. Autopilot refuses the privileged peers. See docs/platforms.md.
+# Google Kubernetes Engine, Standard mode. Autopilot refuses the privileged peers. See docs/install.md#clouds-and-distributions.
 #
 # - Where GKE configures containerd with registry.mirrors, ordinary images bypass Shoal.
 # - Install Fluid with runtime.criticalFusePod=false: GKE refuses the priority class system-node-critical without a

@@ -1,4 +1,4 @@
-# kind. See docs/platforms.md.
+# kind. See docs/install.md#clouds-and-distributions.
 #
 # Before containerd 2.2, set config_path with containerdConfigPatches if ordinary images should use Shoal.
 peer:

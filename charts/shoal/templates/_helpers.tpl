@@ -236,7 +236,7 @@ folders in one mount.
 {{- end }}
 {{- end }}
 
-{{/* Keys for Alibaba Cloud, for clusters whose Pods have no role there. See docs/mirror.md. */}}
+{{/* Keys for Alibaba Cloud, for clusters whose Pods have no role there. See docs/registries.md. */}}
 {{- define "shoal.cloudKeys" -}}
 envFrom:
 - secretRef:

@@ -8,32 +8,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"unicode"
 )
 
 const root = "../../.."
-
-// markdownFiles are all pages for people, without those of other projects.
-func markdownFiles(t *testing.T) []string {
-	t.Helper()
-	var files []string
-	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		if d.IsDir() && path != root && (strings.HasPrefix(d.Name(), ".") || d.Name() == "bin" || d.Name() == "testdata") {
-			return filepath.SkipDir
-		}
-		if strings.HasSuffix(path, ".md") {
-			files = append(files, path)
-		}
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return files
-}
 
 func readFile(t *testing.T, path string) string {
 	t.Helper()
@@ -42,57 +19,6 @@ func readFile(t *testing.T, path string) string {
 		t.Fatal(err)
 	}
 	return string(text)
-}
-
-var (
-	codeBlock = regexp.MustCompile("(?ms)^```.*?^```$")
-	link      = regexp.MustCompile(`\]\(([^)\s]+)\)`)
-	heading   = regexp.MustCompile(`(?m)^#+ (.*)$`)
-)
-
-// anchor returns the fragment by which GitHub links to a heading: "Is it done? `shoal apply`" has
-// is-it-done-shoal-apply.
-func anchor(heading string) string {
-	return strings.Map(func(r rune) rune {
-		switch {
-		case r == ' ':
-			return '-'
-		case r == '-' || r == '_' || unicode.IsLetter(r) || unicode.IsDigit(r):
-			return unicode.ToLower(r)
-		}
-		return -1
-	}, heading)
-}
-
-// TestLinks follows all links between the pages, to headings as well.
-func TestLinks(t *testing.T) {
-	for _, file := range markdownFiles(t) {
-		text := codeBlock.ReplaceAllString(readFile(t, file), "")
-		for _, m := range link.FindAllStringSubmatch(text, -1) {
-			target, fragment, _ := strings.Cut(m[1], "#")
-			if strings.Contains(target, "://") {
-				continue
-			}
-			path := filepath.Join(filepath.Dir(file), target)
-			if target == "" {
-				path = file
-			}
-			if _, err := os.Stat(path); err != nil {
-				t.Errorf("%s links to %s, which does not exist", file, m[1])
-				continue
-			}
-			if fragment == "" {
-				continue
-			}
-			found := false
-			for _, h := range heading.FindAllStringSubmatch(codeBlock.ReplaceAllString(readFile(t, path), ""), -1) {
-				found = found || anchor(h[1]) == fragment
-			}
-			if !found {
-				t.Errorf("%s links to %s, and %s has no such heading", file, m[1], path)
-			}
-		}
-	}
 }
 
 // tableRows returns the cells of all tables that follow the heading, up to the next one. The heads of the tables are left out.

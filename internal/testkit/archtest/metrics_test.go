@@ -19,7 +19,7 @@ var (
 	written   = regexp.MustCompile("`(shoal_[a-z_]+)")
 )
 
-// TestMetricsAreDocumented compares docs/metrics.md with the metrics in the source.
+// TestMetricsAreDocumented compares docs/monitoring.md with the metrics in the source.
 func TestMetricsAreDocumented(t *testing.T) {
 	var built []string
 	for _, dir := range []string{"internal", "mirror", "tracker", "swarm", "peer", "controller", "cmd"} {
@@ -42,7 +42,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	page, err := os.ReadFile(filepath.Join(root, "docs", "metrics.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs", "monitoring.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,12 +52,12 @@ func TestMetricsAreDocumented(t *testing.T) {
 	}
 	for _, name := range built {
 		if !slices.Contains(documented, name) {
-			t.Errorf("docs/metrics.md lacks %s", name)
+			t.Errorf("docs/monitoring.md lacks %s", name)
 		}
 	}
 	for _, name := range documented {
 		if !slices.Contains(built, name) {
-			t.Errorf("docs/metrics.md has %s, which no component has", name)
+			t.Errorf("docs/monitoring.md has %s, which no component has", name)
 		}
 	}
 }

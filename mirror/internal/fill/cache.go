@@ -36,7 +36,7 @@ type Config struct {
 	Metrics   Metrics
 }
 
-// Metrics are described in docs/metrics.md.
+// Metrics are described in docs/monitoring.md#metrics.
 type Metrics struct {
 	UpstreamBytes, SentBytes, PassedBytes, EvictedBytes prometheus.Counter
 	Requests                                            *prometheus.CounterVec // by result

@@ -17,7 +17,7 @@ var huggingFace = hub{
 	name: "Hugging Face", scheme: "hf://", endpoint: "https://huggingface.co", branch: "main",
 	tokenEnv: "HF_TOKEN", endpointEnv: "HF_ENDPOINT",
 	sites:       map[string]string{"huggingface.co": "https://huggingface.co", "hf.co": "https://huggingface.co"},
-	window:      5 * time.Minute, // huggingface/hub-docs, docs/hub/rate-limits.md
+	window:      5 * time.Minute, // huggingface/hub-docs/docs/hub/rate-limits.md
 	storedToken: huggingFaceLogin,
 	list:        listHuggingFace,
 	fileURL: func(model, commit, path string) string {

@@ -1,11 +1,4 @@
-# A ModelDistribution for each source
-
-[The manual](../../../docs/modeldistribution.md) explains the fields, and has the example for `oss`. A test checks that
-the API server accepts each object.
-
-## `modelScope`
-
-```yaml
+# One ModelDistribution for each source; modeldistribution.yaml has the one for OSS. Copy the one that you need.
 apiVersion: ack.alibabacloud.com/v1alpha1
 kind: ModelDistribution
 metadata:
@@ -30,11 +23,7 @@ spec:
     clusters:
       names: [beijing-1, beijing-2]
       namespaces: [serving]
-```
-
-## `huggingFace`
-
-```yaml
+---
 apiVersion: ack.alibabacloud.com/v1alpha1
 kind: ModelDistribution
 metadata:
@@ -63,11 +52,7 @@ spec:
       preloadConfig:
         tier: Disk
         nodeCount: 3
-```
-
-## `s3`
-
-```yaml
+---
 apiVersion: ack.alibabacloud.com/v1alpha1
 kind: ModelDistribution
 metadata:
@@ -101,11 +86,7 @@ spec:
       preloadConfig:
         nodeSelector: {pool: cpu}
         priority: 10
-```
-
-## `image`
-
-```yaml
+---
 apiVersion: ack.alibabacloud.com/v1alpha1
 kind: ModelDistribution
 metadata:
@@ -123,11 +104,7 @@ spec:
       secret: push-secret
       options: {type: ACR, instanceName: model-distribution, region: cn-hangzhou}
   deletionPolicy: Delete
-```
-
-## `pvc`
-
-```yaml
+---
 apiVersion: ack.alibabacloud.com/v1alpha1
 kind: ModelDistribution
 metadata:
@@ -149,4 +126,3 @@ spec:
     clusters:
       allClusters: true
       preloadConfig: {}        # every node that runs Shoal, disk and page cache
-```
