@@ -29,6 +29,7 @@ var rules = []rule{
 	{"api", []string{"internal/..."}, "api, model and internal import nothing of the components"},
 	{"api/...", []string{"api", "api/...", "internal/..."}, "api, model and internal import nothing of the components"},
 	{"internal/kube/nodeview", []string{"api/...", "controller/clusters", "controller/podtoken", "tracker/client", "tracker/wire", "internal/..."}, "the controller serves it and commands read it, so it cannot be internal to either"},
+	{"internal/testkit/testbed/regiontest", []string{"tracker/client", "tracker/wire", "internal/..."}, "it runs the components as processes, and calls the tracker like a controller"},
 	{"internal/...", []string{"internal/..."}, "api, model and internal import nothing of the components"},
 	{"charts", nil, "the chart is data"},
 	{"model", []string{"model/internal/sha256lanes", "internal/..."}, "api, model and internal import nothing of the components"},
