@@ -26,7 +26,7 @@ type convention struct {
 	read         func(*corev1.Secret) (name string, connection *rest.Config, err error)
 }
 
-// conventions returns the supported conventions: Argo CD's (docs/operator-manual/declarative-setup.md, "Clusters"), and
+// conventions returns the supported conventions: Argo CD's (argo-cd/docs/operator-manual/declarative-setup.md, "Clusters"), and
 // that of the kubeconfig provider of sigs.k8s.io/multicluster-runtime. If a Secret has both labels, the first
 // convention takes precedence.
 func conventions() []convention {

@@ -38,7 +38,7 @@ var (
 	codeBlock = regexp.MustCompile("(?ms)^```.*?^```$")
 	link      = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	// address is a page of the manual in a message or a comment. Write that of another project as PROJECT/docs/...
-	address = regexp.MustCompile(`(?:[^/]|\.\./|shoal/blob/main/)(docs/[a-z0-9/-]+\.md(?:#[a-z0-9-]+)?)`)
+	address = regexp.MustCompile(`(?:[^/\w-]|\.\./|shoal/blob/main/)(docs/[a-z0-9/-]+\.md(?:#[a-z0-9-]+)?)`)
 	heading = regexp.MustCompile(`(?m)^#+ (.*)$`)
 )
 

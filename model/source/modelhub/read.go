@@ -33,8 +33,8 @@ type location struct {
 	content atomic.Pointer[[]byte]
 }
 
-// hubPath matches the paths at which the hubs serve files, and count requests (huggingface/hub-docs,
-// docs/hub/rate-limits.md). The host does not tell, because mirrors redirect to the original hub.
+// hubPath matches the paths at which the hubs serve files, and count requests
+// (huggingface/hub-docs/docs/hub/rate-limits.md). The host does not tell, because mirrors redirect to the original hub.
 var hubPath = regexp.MustCompile(`/resolve(-cache)?/|/repo$`)
 
 func isStorage(at *url.URL) bool { return !hubPath.MatchString(at.Path) }
