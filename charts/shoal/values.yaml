@@ -194,7 +194,7 @@ peer:
 
 cloudIdentity:
   controller:
-    # Annotations of the ServiceAccount `shoal-controller`, such as `eks.amazonaws.com/role-arn` or `pod-identity.alibabacloud.com/role-name`. See docs/registries.md#logins
+    # Annotations of the ServiceAccount `shoal-controller`, such as `eks.amazonaws.com/role-arn` or `pod-identity.alibabacloud.com/role-name`. See docs/registries.md#cloud-roles
     serviceAccountAnnotations: {}
   jobs:
     # The same for `shoal-pack`, the ServiceAccount of packing Jobs in each namespace that `hub.roles.namespaces` names

@@ -33,7 +33,7 @@ cluster, the controller issues the certificates.`,
 		},
 	}, &cobra.Command{
 		Use:     "issue CA-DIR DIR ROLE",
-		Short:   "Issue a certificate for a role: node/NAME, mirror, tracker, controller or client",
+		Short:   "Issue a certificate for a role: node/NAME, mirror, tracker, controller, registry or client",
 		Example: "  shoal certs issue ca certs/node-1 node/node-1",
 		Args:    cobra.ExactArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -76,7 +76,7 @@ Credentials are those of "docker login" for each of the registries.`,
 	to.register(cmd, "to-", "the registry of DST")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object on the last line of stdout")
 	cmd.Flags().StringVar(&state, "state", defaultState(), "folder for the state of unfinished copies")
-	cmd.Flags().IntVar(&parallel, "parallel", 0, "number of blobs that are copied in parallel, each with 8 MiB of memory (0: a good default)")
+	cmd.Flags().IntVar(&parallel, "parallel", 0, "number of blobs that are copied in parallel, each with 16 MiB of memory (0: a good default)")
 	return cmd
 }
 

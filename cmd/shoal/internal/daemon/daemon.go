@@ -88,7 +88,7 @@ func (d *Daemon) Register(cmd *cobra.Command, listen string) {
 // RegisterBasics adds the flags of every daemon, and creates Log and Metrics before the command runs.
 func (d *Daemon) RegisterBasics(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&d.admin, "admin", "127.0.0.1:0", "IP:PORT of /metrics, /status, /healthz and /readyz, without TLS")
+	f.StringVar(&d.admin, "admin", "127.0.0.1:0", "IP:PORT of /metrics, /healthz, /readyz and a peer's /status, without TLS")
 	f.StringVar(&d.metrics, "metrics", "", "IP:PORT that serves only /metrics, without TLS, for a Prometheus on another machine (default: off)")
 	f.StringVar(&d.config, "config", "", "YAML file with values of flags, by the names of the flags")
 	f.BoolVar(&d.pprof, "pprof", false, "serve /debug/pprof (CPU and memory profiles) on --admin")
