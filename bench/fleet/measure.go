@@ -13,11 +13,11 @@ import (
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/wait"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 func modelName(i int) string { return fmt.Sprintf("model-%03d", i) }
@@ -167,15 +167,20 @@ func (m *models) change(ctx context.Context, write func(context.Context, *v1alph
 		return 0, err
 	}
 	var late *v1alpha1.ModelDistribution
-	err := wait.PollUntilContextTimeout(ctx, 50*time.Millisecond, 4*time.Minute, true, func(context.Context) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, 4*time.Minute)
+	defer cancel()
+	err := wait.PollEvery(ctx, 50*time.Millisecond, func(context.Context) error {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		for _, late = range m.last {
 			if late.Status.ObservedGeneration != late.Generation || !done(late) {
-				return false, nil
+				return errors.New("it has not reached the state")
 			}
 		}
-		return len(m.last) == m.count, nil
+		if len(m.last) != m.count {
+			return fmt.Errorf("%d of %d models were seen", len(m.last), m.count)
+		}
+		return nil
 	})
 	if err != nil && late != nil {
 		err = fmt.Errorf("%s: %w: %s", late.Name, err, encode(late.Status.Conditions))

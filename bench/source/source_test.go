@@ -22,6 +22,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/buckettest"
 	"github.com/shoal-project/shoal/internal/testkit/s3test"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // link starts a proxy for a server that limits the bytes per second in each direction, and returns its address.
@@ -104,7 +105,7 @@ func BenchmarkSource(b *testing.B) {
 	b.Cleanup(func() { <-stopped })
 
 	began := time.Now()
-	req, err := http.NewRequestWithContext(b.Context(), http.MethodGet, "http://"+link(b, files.Listener.Addr().String(), gigabit), http.NoBody)
+	req, err := http.NewRequestWithContext(wait.Within(b, 30*time.Minute), http.MethodGet, "http://"+link(b, files.Listener.Addr().String(), gigabit), http.NoBody)
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -120,7 +121,7 @@ func BenchmarkSource(b *testing.B) {
 	}
 	plain := time.Since(began)
 
-	cmd := exec.CommandContext(b.Context(), "../../bin/shoal", "push", "s3://models/m", link(b, reg.Addr().String(), gigabit)+"/models/m:v1", "--plain-http", "--state", b.TempDir())
+	cmd := exec.CommandContext(wait.Within(b, 30*time.Minute), "../../bin/shoal", "push", "s3://models/m", link(b, reg.Addr().String(), gigabit)+"/models/m:v1", "--plain-http", "--state", b.TempDir())
 	cmd.Env = append(cmd.Env, "HOME="+b.TempDir(), "AWS_ACCESS_KEY_ID=ak", "AWS_SECRET_ACCESS_KEY=sk", "AWS_SESSION_TOKEN=", "AWS_ENDPOINT_URL=http://"+link(b, bucket.Listener.Addr().String(), gigabit))
 	var says strings.Builder
 	cmd.Stdout, cmd.Stderr = &says, &says
