@@ -39,16 +39,16 @@ func BenchmarkIdleNode(b *testing.B) {
 	r.desire(names, holders...)
 	for _, node := range holders {
 		r.awaitReady(node, names...)
-		check(b, r.nodes[node].AwaitChecked(b.Context()))
+		check(b, r.node(node).AwaitChecked(b.Context()))
 	}
 	r.desire(names, holders[1:]...)
 	check(b, retry.Sleep(b.Context(), idleSettle))
 	used := map[string]float64{}
 	add := func(sign float64) {
-		for name, node := range r.nodes {
+		for _, node := range r.Nodes {
 			seconds, err := node.CPU()
 			check(b, err)
-			used[name] += sign * seconds
+			used[node.Name] += sign * seconds
 		}
 	}
 	add(-1)
@@ -73,5 +73,5 @@ func (r *region) pushSmallModel(name string) {
 		check(r.b, os.MkdirAll(filepath.Dir(file), 0o755))
 		check(r.b, os.WriteFile(file, fmt.Appendf(nil, "%s %16000d", name, i), 0o644))
 	}
-	r.run("push", dir, r.reference(name), "--plain-http", "--state", filepath.Join(r.dir, "state"))
+	r.run("push", dir, r.reference(name), "--plain-http", "--state", r.Path("state"))
 }

@@ -4,8 +4,6 @@ import (
 	"bufio"
 	"context"
 	"crypto/sha256"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -20,8 +18,10 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
-	"github.com/pelletier/go-toml/v2"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // runHog uses a whole CPU until ctx ends.
@@ -37,10 +37,11 @@ func runPull(ctx context.Context, args []string) error {
 	dir, hosts, urls := args[0], args[1], args[2:]
 	client := http.DefaultClient
 	if hosts != "" {
-		var err error
-		if client, _, err = readHosts(hosts); err != nil {
+		_, transport, err := regiontest.ReadHosts(hosts)
+		if err != nil {
 			return err
 		}
+		client = &http.Client{Transport: transport}
 	}
 	began := time.Now()
 	group, ctx := errgroup.WithContext(ctx)
@@ -94,8 +95,8 @@ func BenchmarkPull(b *testing.B) {
 		r.addNode("measured", "--containerd-config", config, "--containerd-registry", r.registry, "--containerd-listen", "127.0.0.1:0")
 	})
 	hosts := filepath.Join(config, r.registry, "hosts.toml")
-	r.until(func() bool { _, err := os.Stat(hosts); return err == nil })
-	_, endpoint, err := readHosts(hosts)
+	wait.Until(b, func() error { _, err := os.Stat(hosts); return err })
+	endpoint, _, err := regiontest.ReadHosts(hosts)
 	check(b, err)
 
 	pull := func(through bool, layers []digest.Digest) time.Duration {
@@ -166,26 +167,4 @@ func BenchmarkPull(b *testing.B) {
 		})
 	}
 	measure("twice as many busy loops as CPUs")
-}
-
-// readHosts returns a client for the endpoint in a hosts.toml, and its address.
-func readHosts(file string) (*http.Client, string, error) {
-	var hosts struct {
-		Host map[string]struct {
-			CA     string
-			Client [][]string
-		}
-	}
-	raw, err := os.ReadFile(file)
-	if err == nil {
-		err = toml.Unmarshal(raw, &hosts)
-	}
-	for url, host := range hosts.Host {
-		authority, readErr := os.ReadFile(host.CA)
-		cert, err := tls.LoadX509KeyPair(host.Client[0][0], host.Client[0][1])
-		config := &tls.Config{RootCAs: x509.NewCertPool(), Certificates: []tls.Certificate{cert}}
-		config.RootCAs.AppendCertsFromPEM(authority)
-		return &http.Client{Transport: &http.Transport{TLSClientConfig: config}}, url, errors.Join(readErr, err)
-	}
-	return nil, "", errors.Join(err, fmt.Errorf("%s names no host", file))
 }

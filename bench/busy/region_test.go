@@ -6,8 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
-	"strings"
+	"slices"
 	"testing"
 	"time"
 
@@ -16,8 +15,9 @@ import (
 	"oras.land/oras-go/v2/registry/remote"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
-	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 const shoal = "../../bin/shoal"
@@ -42,51 +42,33 @@ func check(b *testing.B, err error) {
 
 // region is a registry in this process, and a tracker, a mirror and nodes with mutual TLS.
 type region struct {
-	b               *testing.B
-	place           program.Place
-	dir             string
-	registry        string // HOST:PORT
-	tracker, mirror string // URLs
-	nodes           map[string]*program.Program
+	*regiontest.Region
+	b        *testing.B
+	registry string // HOST:PORT
 }
 
+// patience ends a push or a delivery that hangs. A large model takes long on a node that yields.
+const patience = 30 * time.Minute
+
 func newRegion(b *testing.B) *region {
-	r := &region{b: b, dir: b.TempDir(), nodes: map[string]*program.Program{}}
-	registry, err := registryserver.New(registryserver.Config{Dir: b.TempDir()})
+	registry, stop, err := regiontest.StartRegistry(b.Context(), registryserver.Config{Dir: b.TempDir()})
 	check(b, err)
-	ended := make(chan error, 1)
-	go func() { ended <- registry.Run(b.Context()) }()
-	b.Cleanup(func() { check(b, <-ended) })
-	r.registry = registry.Addr().String()
-	r.run("certs", "init", filepath.Join(r.dir, "ca"))
-	r.tracker = "https://" + r.start("tracker", "tracker", "tracker", "--listen", "127.0.0.1:0").Addr()
-	r.mirror = "https://" + r.start("mirror", "mirror", "mirror", "--listen", "127.0.0.1:0",
-		"--dir", b.TempDir(), "--upstream", r.registry+"=http://"+r.registry).Addr()
+	b.Cleanup(func() { check(b, stop()) })
+	r := &region{&regiontest.Region{Shoal: shoal, Dir: b.TempDir()}, b, registry.Addr().String()}
+	b.Cleanup(r.Close)
+	check(b, r.StartTracker(b.Context()))
+	check(b, r.NewMirror("mirror", regiontest.Upstream(r.registry)).Start(b.Context()))
 	return r
 }
 
-func (r *region) run(args ...string) {
-	check(r.b, r.place.Output(r.b.Context(), nil, append([]string{shoal}, args...)...))
-}
-
-func (r *region) issue(role string) string {
-	dir := filepath.Join(r.dir, "certs", role)
-	r.run("certs", "issue", filepath.Join(r.dir, "ca"), dir, role)
-	return dir
-}
-
-func (r *region) start(listener, role string, args ...string) *program.Program {
-	p, err := r.place.Start(r.b.Context(), listener, append(append([]string{shoal}, args...), "--certs", r.issue(role))...)
-	check(r.b, err)
-	r.b.Cleanup(p.Kill)
-	return p
-}
+func (r *region) run(args ...string) { check(r.b, r.Run(wait.Within(r.b, patience), args...)) }
 
 func (r *region) addNode(name string, flags ...string) {
-	r.nodes[name] = r.start("swarm", "node/"+name, append([]string{
-		"peer", "--name", name, "--dir", r.b.TempDir(), "--listen", fmt.Sprintf("127.0.0.%d:0", len(r.nodes)+2),
-		"--tracker", r.tracker, "--mirror", r.mirror,
-	}, flags...)...)
+	check(r.b, r.NewNode(name, flags...).Start(r.b.Context()))
+}
+
+func (r *region) node(name string) *regiontest.Daemon {
+	return r.Nodes[slices.IndexFunc(r.Nodes, func(n *regiontest.Daemon) bool { return n.Name == name })]
 }
 
 func (r *region) reference(tag string) string { return r.registry + "/models/m:" + tag }
@@ -99,31 +81,16 @@ func (r *region) deliver(tag string, nodes ...string) {
 
 // desire replaces the desired set.
 func (r *region) desire(tags []string, nodes ...string) {
-	set := "models:\n"
+	var set wire.Desired
 	for _, tag := range tags {
-		set += fmt.Sprintf("- {name: %s, reference: %q, nodes: [%s]}\n", tag, r.reference(tag), strings.Join(nodes, ", "))
+		set.Models = append(set.Models, wire.DesiredModel{Name: tag, Reference: r.reference(tag), Nodes: nodes})
 	}
-	file := filepath.Join(r.dir, "desired.yaml")
-	check(r.b, os.WriteFile(file, []byte(set), 0o644))
-	r.run("desired", file, "--tracker", r.tracker, "--certs", r.issue("controller"))
+	check(r.b, r.Control.SetDesired(r.b.Context(), set))
 }
 
 func (r *region) awaitReady(node string, tags ...string) {
-	r.until(func() bool {
-		select {
-		case <-r.nodes[node].Done():
-			r.b.Fatalf("%s has ended: %v\n%s", node, r.nodes[node].Err(), r.nodes[node].LastLines())
-		default:
-		}
-		_, ready := r.nodes[node].ReadyAfter(tags)
-		return ready
-	})
-}
-
-func (r *region) until(done func() bool) {
-	for !done() {
-		check(r.b, retry.Sleep(r.b.Context(), 20*time.Millisecond))
-	}
+	_, err := regiontest.AwaitModels(wait.Within(r.b, patience), 20*time.Millisecond, tags, r.node(node))
+	check(r.b, err)
 }
 
 // pushBlob pushes size random bytes. Another seed results in other bytes.
@@ -135,7 +102,7 @@ func (r *region) pushBlob(size int64, seed ...byte) digest.Digest {
 	repo, err := remote.NewRepository(r.reference("any"))
 	check(r.b, err)
 	repo.PlainHTTP = true
-	pushed, err := oras.PushBytes(r.b.Context(), repo, "application/octet-stream", content)
+	pushed, err := oras.PushBytes(wait.Within(r.b, patience), repo, "application/octet-stream", content)
 	check(r.b, err)
 	return pushed.Digest
 }

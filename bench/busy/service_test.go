@@ -22,6 +22,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // helperEnv is the environment variable with which the test binary runs a helper instead of the tests.
@@ -58,7 +60,7 @@ func helper(b *testing.B, name string, args ...string) (*exec.Cmd, io.Closer) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	cmd := exec.CommandContext(b.Context(), self, args...)
+	cmd := exec.CommandContext(wait.Within(b, patience), self, args...)
 	cmd.Env = append(os.Environ(), helperEnv+"="+name)
 	cmd.Stderr = os.Stderr
 	cmd.WaitDelay = 10 * time.Second
@@ -245,14 +247,14 @@ func (s *service) load(b *testing.B) (finish func() latencies) {
 	if err := cmd.Start(); err != nil {
 		b.Fatal(err)
 	}
-	wait := sync.OnceValue(func() error {
+	awaitEnd := sync.OnceValue(func() error {
 		end.Close()
 		return cmd.Wait()
 	})
-	b.Cleanup(func() { _ = wait() })
+	b.Cleanup(func() { _ = awaitEnd() })
 	return func() latencies {
 		b.Helper()
-		if err := wait(); err != nil {
+		if err := awaitEnd(); err != nil {
 			b.Fatalf("the load: %v", err)
 		}
 		var l latencies

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 
@@ -35,28 +34,28 @@ func (s *suite) measureBaselines(ctx context.Context) (out []baseline, err error
 			return nil, err
 		}
 	}
-	bound, err := r.measureBound(ctx, r.nodes[0])
+	bound, err := r.measureBound(ctx, r.Nodes[0])
 	if err != nil {
 		return nil, err
 	}
 	fromRegistry, err := r.downloadOnAll(ctx, func(i int) []string {
-		dir := filepath.Join(r.dir, "pull", strconv.Itoa(i))
+		dir := r.Path("pull", strconv.Itoa(i))
 		_ = os.MkdirAll(dir, 0o755) // the download reports what is wrong with it
 		return []string{"download", r.reference("one"), dir}
 	})
 	if err != nil {
 		return nil, err
 	}
-	for _, n := range r.nodes {
-		p, err := n.host.StartTool(ctx, "zeros", s.self, "send-zeros", n.host.IP+":7000")
+	for _, n := range r.Nodes {
+		p, err := n.Place.StartTool(ctx, "zeros", s.self, "send-zeros", r.hosts[n.Name].IP+":7000")
 		if err != nil {
 			return nil, err
 		}
 		defer p.Kill()
 	}
 	ring, err := r.downloadOnAll(ctx, func(i int) []string {
-		next := r.nodes[(i+1)%len(r.nodes)]
-		return []string{"receive-zeros", next.host.IP + ":7000", strconv.FormatInt(s.size, 10)}
+		next := r.Nodes[(i+1)%len(r.Nodes)]
+		return []string{"receive-zeros", r.hosts[next.Name].IP + ":7000", strconv.FormatInt(s.size, 10)}
 	})
 	return []baseline{
 		{"every node from the registry", s.flags.nodes, fromRegistry, fromRegistry / bound},
@@ -66,12 +65,12 @@ func (s *suite) measureBaselines(ctx context.Context) (out []baseline, err error
 
 // downloadOnAll runs this program with other arguments on all nodes at once, and returns the seconds of the slowest one.
 func (r *region) downloadOnAll(ctx context.Context, args func(i int) []string) (slowest float64, err error) {
-	seconds := make([]float64, len(r.nodes))
+	seconds := make([]float64, len(r.Nodes))
 	group, ctx := errgroup.WithContext(ctx)
-	for i, n := range r.nodes {
+	for i, n := range r.Nodes {
 		group.Go(func() error {
 			var d download
-			err := n.host.Output(ctx, &d, append([]string{r.suite.self}, args(i)...)...)
+			err := n.Place.Output(ctx, &d, append([]string{r.suite.self}, args(i)...)...)
 			seconds[i] = d.Seconds
 			return err
 		})

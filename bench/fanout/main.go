@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/shoal-project/shoal/internal/testkit/testbed"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
 )
 
 type flags struct {
@@ -62,9 +63,9 @@ func execute(ctx context.Context) (code int, err error) {
 			if dir := testbed.RunDir(); dir != "" {
 				return measureAll(cmd.Context(), f, dir)
 			}
-			lock, err := testbed.Lock(cmd.Context(), "shoal-bench")
+			lock, err := testbed.LockBenchmarks(cmd.Context())
 			if err != nil {
-				return fmt.Errorf("another benchmark is running, and both would be slower: %w", err)
+				return err
 			}
 			defer lock.Close()
 			code, err = testbed.Isolate(cmd.Context(), cmp.Or(f.dir, os.TempDir()), "shoal-bench")
@@ -72,7 +73,7 @@ func execute(ctx context.Context) (code int, err error) {
 		},
 	}
 	f.register(root)
-	root.AddCommand(registryCommand(), downloadCommand(), sendZerosCommand(), receiveZerosCommand())
+	root.AddCommand(regiontest.RegistryCommand(), downloadCommand(), sendZerosCommand(), receiveZerosCommand())
 	err = root.ExecuteContext(ctx)
 	return code, err
 }

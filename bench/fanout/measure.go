@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/testkit/probe"
 	"github.com/shoal-project/shoal/internal/testkit/testbed"
 )
@@ -34,7 +34,7 @@ type nodeCounters struct {
 
 // measureBound returns the seconds that one node needs to read the models from the registry by plain HTTP.
 func (r *region) measureBound(ctx context.Context, n *node) (float64, error) {
-	dir := filepath.Join(r.dir, "bound")
+	dir := r.Path("bound")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return 0, err
 	}
@@ -44,7 +44,7 @@ func (r *region) measureBound(ctx context.Context, n *node) (float64, error) {
 		args = append(args, r.reference(m))
 	}
 	var d download
-	err := n.host.Output(ctx, &d, append(args, dir)...)
+	err := n.Place.Output(ctx, &d, append(args, dir)...)
 	return d.Seconds, err
 }
 
@@ -54,20 +54,14 @@ const graceTime = 7 * time.Second
 
 // warmUp brings a small model to all nodes, and waits until the tracker grants leases.
 func (r *region) warmUp(ctx context.Context) error {
-	over := time.NewTimer(graceTime)
-	defer over.Stop()
+	over := time.Now().Add(graceTime)
 	if err := r.setDesired(ctx, []string{warmUpModel}, nil); err != nil {
 		return err
 	}
-	if err := r.awaitModels(ctx, []string{warmUpModel}, r.nodes...); err != nil {
+	if err := r.awaitModels(ctx, []string{warmUpModel}, r.Nodes...); err != nil {
 		return err
 	}
-	select {
-	case <-over.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return retry.Sleep(ctx, time.Until(over))
 }
 
 // startCounting sets the values from which measure counts.
@@ -78,8 +72,8 @@ func (r *region) startCounting(ctx context.Context) (err error) {
 
 func (r *region) readCounters(ctx context.Context) (c counters, err error) {
 	c.nodes = map[string]nodeCounters{}
-	for _, n := range r.nodes {
-		if c.nodes[n.name], err = n.readCounters(ctx); err != nil {
+	for _, n := range r.Nodes {
+		if c.nodes[n.Name], err = r.readNodeCounters(ctx, n); err != nil {
 			return c, err
 		}
 	}
@@ -90,14 +84,14 @@ func (r *region) readCounters(ctx context.Context) (c counters, err error) {
 	if c.registry, err = strconv.ParseInt(strings.TrimSpace(string(sent)), 10, 64); err != nil {
 		return c, err
 	}
-	if c.mirror, err = r.mirror.Metric(ctx, "shoal_mirror_sent_bytes_total"); err != nil {
+	if c.mirror, err = r.Mirror.Metric(ctx, "shoal_mirror_sent_bytes_total"); err != nil {
 		return c, err
 	}
-	if c.mirrorCPU, err = r.mirror.CPU(); err != nil {
+	if c.mirrorCPU, err = r.Mirror.CPU(); err != nil {
 		return c, err
 	}
 	// The series appears with the first rescue.
-	c.rescues, err = r.tracker.Metric(ctx, `shoal_tracker_leases_total{kind="rescue"}`)
+	c.rescues, err = r.Tracker.Metric(ctx, `shoal_tracker_leases_total{kind="rescue"}`)
 	if err != nil && !errors.Is(err, probe.ErrNoMetric) {
 		return c, err
 	}
@@ -108,7 +102,7 @@ func (r *region) readCounters(ctx context.Context) (c counters, err error) {
 	return c, err
 }
 
-func (n *node) readCounters(ctx context.Context) (c nodeCounters, err error) {
+func (r *region) readNodeCounters(ctx context.Context, n *node) (c nodeCounters, err error) {
 	for _, metric := range []struct {
 		into *int64
 		name string
@@ -125,7 +119,7 @@ func (n *node) readCounters(ctx context.Context) (c nodeCounters, err error) {
 	if err := n.AwaitChecked(ctx); err != nil {
 		return c, err
 	}
-	if c.link, err = testbed.Counter(n.host.Port, "tx_bytes"); err != nil {
+	if c.link, err = testbed.Counter(r.hosts[n.Name].Port, "tx_bytes"); err != nil {
 		return c, err
 	}
 	c.cpu, err = n.CPU()
@@ -174,8 +168,8 @@ func (r *region) measure(ctx context.Context, res *result, nodes []*node) error 
 	gib := total / (1 << 30)
 	var received, wasted, links int64
 	var cpu float64
-	for _, n := range r.nodes {
-		was, is := r.before.nodes[n.name], now.nodes[n.name]
+	for _, n := range r.Nodes {
+		was, is := r.before.nodes[n.Name], now.nodes[n.Name]
 		fromMirror := is.fromMirror - was.fromMirror
 		res.MirrorBytesByNode = append(res.MirrorBytesByNode, fromMirror)
 		received += fromMirror + is.fromPeers - was.fromPeers
@@ -184,14 +178,14 @@ func (r *region) measure(ctx context.Context, res *result, nodes []*node) error 
 		cpu += is.cpu - was.cpu
 	}
 	res.DuplicateRatio = float64(wasted) / float64(max(received, 1))
-	res.CPUNode = cpu / gib / float64(len(r.nodes))
+	res.CPUNode = cpu / gib / float64(len(r.Nodes))
 	res.LinkOverhead = float64(links)/float64(max(received, 1)) - 1
 	res.RegistryCopies = float64(now.registry-r.before.registry) / total
 	res.MirrorCopies = float64(now.mirror-r.before.mirror) / total
 	res.Rescues = now.rescues - r.before.rescues
 	res.CPUMirror = (now.mirrorCPU - r.before.mirrorCPU) / gib
 	res.ThinCopies = float64(now.thinLink-r.before.thinLink) / total
-	mirrorMemory, err := probe.AnonymousMemory(r.mirror.Pid())
+	mirrorMemory, err := probe.AnonymousMemory(r.Mirror.Pid())
 	if err != nil {
 		return err
 	}
@@ -210,7 +204,7 @@ func (r *region) measureTimes(res *result, nodes []*node) error {
 	for _, n := range nodes {
 		t, ok := n.ReadyAfter(r.suite.modelNames())
 		if !ok {
-			return fmt.Errorf("%s has not finished", n.name)
+			return fmt.Errorf("%s has not finished", n.Name)
 		}
 		times = append(times, t)
 	}

@@ -2,10 +2,11 @@ package main
 
 import (
 	"context"
-	"os"
 	"path/filepath"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
 )
 
 // startProfiles records CPU profiles of mirror, tracker and nodes for the next five seconds, if --profiles is set. wait returns when
@@ -15,21 +16,8 @@ func (r *region) startProfiles(ctx context.Context) (wait func() error) {
 	if r.suite.flags.profiles == "" {
 		return group.Wait
 	}
-	profiled := []*process{r.mirror, r.tracker}
-	for _, n := range r.nodes {
-		profiled = append(profiled, n.process)
-	}
-	for _, p := range profiled {
-		group.Go(func() error {
-			raw, err := p.Get(ctx, "/debug/pprof/profile?seconds=5")
-			if err != nil {
-				return err
-			}
-			if err := os.MkdirAll(r.suite.flags.profiles, 0o755); err != nil {
-				return err
-			}
-			return os.WriteFile(filepath.Join(r.suite.flags.profiles, p.host.Name+".pprof"), raw, 0o644)
-		})
+	for _, d := range append([]*regiontest.Daemon{r.Mirror, r.Tracker}, r.Nodes...) {
+		group.Go(func() error { return d.Profile(ctx, 5, filepath.Join(r.suite.flags.profiles, d.Name+".pprof")) })
 	}
 	return group.Wait
 }

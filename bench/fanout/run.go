@@ -17,6 +17,7 @@ import (
 
 	"github.com/shoal-project/shoal/bench/internal/results"
 	"github.com/shoal-project/shoal/internal/testkit/testbed"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
 )
 
@@ -79,11 +80,8 @@ func newSuite(f flags, dir string) (s *suite, err error) {
 	if s.size, err = units.RAMInBytes(f.size); err != nil {
 		return nil, err
 	}
-	if s.shoal, err = filepath.Abs(f.shoal); err != nil {
+	if s.shoal, err = program.Find(f.shoal); err != nil {
 		return nil, err
-	}
-	if _, err := os.Stat(s.shoal); err != nil {
-		return nil, fmt.Errorf("%w: run make build", err)
 	}
 	s.self, err = os.Executable()
 	return s, err
@@ -208,11 +206,11 @@ func (s *suite) runOnce(ctx context.Context, c scenario) (res result, err error)
 	if err != nil {
 		return res, err
 	}
-	if res.BoundS, err = r.measureBound(ctx, r.nodes[0]); err != nil {
+	if res.BoundS, err = r.measureBound(ctx, r.Nodes[0]); err != nil {
 		return res, err
 	}
-	for _, n := range r.nodes {
-		if err := r.startNode(ctx, n); err != nil {
+	for _, n := range r.Nodes {
+		if err := n.Start(ctx); err != nil {
 			return res, err
 		}
 	}

@@ -29,7 +29,7 @@ var scenarios = []scenario{
 }
 
 func playCold(ctx context.Context, r *region, _ string, _ int) ([]*node, error) {
-	nodes := r.nodes
+	nodes := r.Nodes
 	if err := r.setDesired(ctx, r.suite.modelNames(), nil); err != nil {
 		return nil, err
 	}
@@ -37,7 +37,7 @@ func playCold(ctx context.Context, r *region, _ string, _ int) ([]*node, error) 
 }
 
 func playStaggered(ctx context.Context, r *region, _ string, count int) ([]*node, error) {
-	nodes := r.nodes
+	nodes := r.Nodes
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for i := range count {
@@ -56,10 +56,10 @@ func playStaggered(ctx context.Context, r *region, _ string, count int) ([]*node
 // playScaleOut counts all nodes except the first one. The time of each begins when it gets the order.
 func playScaleOut(ctx context.Context, r *region, _ string, count int) ([]*node, error) {
 	models := r.suite.modelNames()
-	if err := r.setDesired(ctx, models, r.nodes[:1]); err != nil {
+	if err := r.setDesired(ctx, models, r.Nodes[:1]); err != nil {
 		return nil, err
 	}
-	if err := r.awaitModels(ctx, models, r.nodes[0]); err != nil {
+	if err := r.awaitModels(ctx, models, r.Nodes[0]); err != nil {
 		return nil, err
 	}
 	// The mirror keeps running, because the nodes read the manifest there. It should send no layers from now on.
@@ -68,16 +68,16 @@ func playScaleOut(ctx context.Context, r *region, _ string, count int) ([]*node,
 	}
 	done := 1
 	for more := 1; done < count; more *= 2 {
-		next := r.nodes[done:min(done+more, count)]
+		next := r.Nodes[done:min(done+more, count)]
 		done += len(next)
-		if err := r.setDesired(ctx, models, r.nodes[:done]); err != nil {
+		if err := r.setDesired(ctx, models, r.Nodes[:done]); err != nil {
 			return nil, err
 		}
 		if err := r.awaitModels(ctx, models, next...); err != nil {
 			return nil, err
 		}
 	}
-	return r.nodes[1:], nil
+	return r.Nodes[1:], nil
 }
 
 func playSlowNode(ctx context.Context, r *region, rate string, count int) ([]*node, error) {
@@ -85,42 +85,42 @@ func playSlowNode(ctx context.Context, r *region, rate string, count int) ([]*no
 	if err != nil {
 		return nil, err
 	}
-	slow, err := r.addNodes(ctx, 1, "a", quarter)
+	slow, err := r.addNode(ctx, quarter)
 	if err != nil {
 		return nil, err
 	}
-	counted := r.nodes[:count]
+	counted := r.Nodes[:count]
 	if err := r.setDesired(ctx, r.suite.modelNames(), nil); err != nil {
 		return nil, err
 	}
 	if err := r.awaitModels(ctx, r.suite.modelNames(), counted...); err != nil {
 		return nil, err
 	}
-	return counted, r.awaitModels(ctx, r.suite.modelNames(), slow...)
+	return counted, r.awaitModels(ctx, r.suite.modelNames(), slow)
 }
 
 func playLostNode(ctx context.Context, r *region, rate string, count int) ([]*node, error) {
-	lost, err := r.addNodes(ctx, 1, "a", rate)
+	lost, err := r.addNode(ctx, rate)
 	if err != nil {
 		return nil, err
 	}
-	counted := r.nodes[:count]
+	counted := r.Nodes[:count]
 	if err := r.setDesired(ctx, r.suite.modelNames(), nil); err != nil {
 		return nil, err
 	}
-	if err := lost[0].awaitBytes(ctx, r.suite.size/2); err != nil {
+	if err := awaitBytes(ctx, lost, r.suite.size/2); err != nil {
 		return nil, err
 	}
-	lost[0].Kill()
-	replacement, err := r.addNodes(ctx, 1, "a", rate)
+	lost.Kill()
+	replacement, err := r.addNode(ctx, rate)
 	if err != nil {
 		return nil, err
 	}
-	r.nodes = append(r.nodes[:count:count], replacement...)
+	r.Nodes = append(r.Nodes[:count:count], replacement)
 	if err := r.awaitModels(ctx, r.suite.modelNames(), counted...); err != nil {
 		return nil, err
 	}
-	return counted, r.awaitModels(ctx, r.suite.modelNames(), replacement...)
+	return counted, r.awaitModels(ctx, r.suite.modelNames(), replacement)
 }
 
 // scaleRate multiplies a rate in the format of tc: half of 200mbit is 100000kbit.

@@ -16,21 +16,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/internal/testkit/testbed"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
 	"github.com/shoal-project/shoal/model"
 )
 
 // The hidden commands in this file are programs that the benchmark runs on its hosts, in addition to shoal itself.
-
-// registryCommand runs a distribution registry.
-func registryCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "registry DIR ADDR", Hidden: true, Args: cobra.ExactArgs(2),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return testbed.ServeRegistry(cmd.Context(), args[0], args[1])
-		},
-	}
-}
 
 // download is what downloadCommand and receiveZerosCommand print.
 type download struct {
@@ -113,11 +103,10 @@ func sendZerosCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "send-zeros ADDR", Hidden: true, Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			l, err := (&net.ListenConfig{}).Listen(cmd.Context(), "tcp", args[0])
+			l, err := program.Listen(cmd.Context(), "zeros", args[0])
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(os.Stderr, `{"msg":"listening","what":"zeros","addr":%q}`+"\n", l.Addr())
 			for {
 				conn, err := l.Accept()
 				if err != nil {

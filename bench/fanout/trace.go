@@ -21,21 +21,21 @@ func (r *region) startTrace(ctx context.Context) (stop func() error, err error) 
 	if err != nil {
 		return nil, err
 	}
+	hosts := []*testbed.Host{r.hosts[r.registry.Name], r.hosts[r.Mirror.Name]}
+	for _, n := range r.Nodes {
+		hosts = append(hosts, r.hosts[n.Name])
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan error, 1)
-	go func() { done <- r.writeTrace(ctx, f) }()
+	go func() { done <- writeTrace(ctx, f, hosts) }()
 	return func() error {
 		cancel()
 		return errors.Join(<-done, f.Close())
 	}, nil
 }
 
-func (r *region) writeTrace(ctx context.Context, f *os.File) error {
+func writeTrace(ctx context.Context, f *os.File, hosts []*testbed.Host) error {
 	out := bufio.NewWriter(f)
-	hosts := []*testbed.Host{r.registry.host, r.mirror.host}
-	for _, n := range r.nodes {
-		hosts = append(hosts, n.host)
-	}
 	fmt.Fprint(out, "seconds")
 	for _, h := range hosts {
 		fmt.Fprintf(out, ",%s up,%s down", h.Name, h.Name)

@@ -15,6 +15,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/csi"
 )
 
@@ -76,17 +78,20 @@ func (r *region) mountAsPod(ctx context.Context, kubelet string, m *modelImage) 
 		VolumeCapability: &spec.VolumeCapability{AccessType: &spec.VolumeCapability_Mount{Mount: &spec.VolumeCapability_MountVolume{}}},
 		VolumeContext:    map[string]string{"csi.storage.k8s.io/ephemeral": "true", "image": m.reference(r.upstream)},
 	}
+	mounting, cancel := context.WithTimeout(ctx, deliveryTimeout)
+	defer cancel()
 	began := time.Now()
-	for {
-		_, err = driver.NodePublishVolume(ctx, request)
-		if status.Code(err) != codes.Unavailable || time.Since(began) > 5*time.Minute { // that code reports progress
-			break
+	err = wait.PollEvery(mounting, 0, func(context.Context) error {
+		_, err := driver.NodePublishVolume(ctx, request) // the driver limits how long it blocks
+		if status.Code(err) == codes.Unavailable {       // that code reports progress
+			return err
 		}
-	}
+		return wait.Final(err)
+	})
 	if err != nil {
 		return 0, err
 	}
-	seconds, err = time.Since(began).Seconds(), m.checkCopy(ctx, target)
+	seconds, err = time.Since(began).Seconds(), sample.Check(ctx, target, m.sums)
 	_, unmountErr := driver.NodeUnpublishVolume(context.WithoutCancel(ctx), &spec.NodeUnpublishVolumeRequest{VolumeId: m.name, TargetPath: target})
 	return seconds, errors.Join(err, unmountErr)
 }

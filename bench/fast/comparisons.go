@@ -56,7 +56,7 @@ func (r *region) compareCold(ctx context.Context) (figures, error) {
 	if err := errors.Join(aria2Err, plainErr, err, r.reset(ctx)); err != nil {
 		return nil, err
 	}
-	tracker, err := r.through(ctx, link{roundTrip: 20 * time.Millisecond}, r.tracker.Addr())
+	tracker, err := r.through(ctx, link{roundTrip: 20 * time.Millisecond}, r.Tracker.Addr())
 	if err != nil {
 		return nil, err
 	}
@@ -191,7 +191,7 @@ func (r *region) pull(ctx context.Context, of shape, registry string) (usage, er
 	if err != nil {
 		return u, err
 	}
-	return u, errors.Join(m.checkCopy(ctx, dir), sample.Remove(dir))
+	return u, errors.Join(sample.Check(ctx, dir, m.sums), sample.Remove(dir))
 }
 
 func (r *region) comparePull(ctx context.Context) (figures, error) {

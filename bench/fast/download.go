@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
 	"github.com/shoal-project/shoal/model"
 )
 
@@ -124,11 +124,10 @@ func serveCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			l, err := (&net.ListenConfig{}).Listen(cmd.Context(), "tcp", "127.0.0.1:0")
+			l, err := program.Listen(cmd.Context(), "serve", "127.0.0.1:0")
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(os.Stderr, `{"msg":"listening","what":"serve","addr":%q}`+"\n", l.Addr())
 			server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.FileServer(http.Dir(args[0]))}
 			return server.Serve(tls.NewListener(l, bundle.Server()))
 		},

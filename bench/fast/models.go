@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"path/filepath"
 
 	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
 )
@@ -42,17 +41,3 @@ func (s *suite) pushed(ctx context.Context, of shape) (m *modelImage, err error)
 func (m *modelImage) reference(registry string) string { return registry + "/" + m.name + ":v1" }
 
 func (m *modelImage) gib() float64 { return float64(m.size) / (1 << 30) }
-
-// checkCopy returns an error unless dir has the files of the model.
-func (m *modelImage) checkCopy(ctx context.Context, dir string) error {
-	for name, want := range m.sums {
-		got, err := sample.Sum(ctx, filepath.Join(dir, name))
-		if err != nil {
-			return err
-		}
-		if got != want {
-			return fmt.Errorf("%s in %s has the wrong content", name, dir)
-		}
-	}
-	return nil
-}

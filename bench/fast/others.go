@@ -77,8 +77,8 @@ func (r *region) downloadByAria2(ctx context.Context, m *modelImage, registry st
 
 // measureFloor runs floorCommand against serveCommand.
 func (r *region) measureFloor(ctx context.Context, m *modelImage) (usage, error) {
-	serverCerts, serverErr := r.issueCerts("mirror")
-	clientCerts, err := r.issueCerts("client")
+	serverCerts, serverErr := r.Certs(ctx, "mirror")
+	clientCerts, err := r.Certs(ctx, "client")
 	if err := errors.Join(serverErr, err); err != nil {
 		return usage{}, err
 	}
@@ -114,5 +114,5 @@ func (r *region) sendByLibtorrent(ctx context.Context, m *modelImage) (float64, 
 	if err := r.place.Output(ctx, &seconds, r.flags.python, "-c", libtorrentScript, "get", torrent, dir, seed.Addr()); err != nil {
 		return 0, err
 	}
-	return seconds, errors.Join(m.checkCopy(ctx, dir), sample.Remove(dir))
+	return seconds, errors.Join(sample.Check(ctx, dir, m.sums), sample.Remove(dir))
 }

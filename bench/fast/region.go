@@ -7,17 +7,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
-	"syscall"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/internal/testkit/probe"
-	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
-	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -25,122 +20,60 @@ import (
 type region struct {
 	*suite
 	*subject
-	plaintext bool
-	tracker   *program.Program
-	desired   *client.Client
-	leasesAt  time.Time // a new tracker delays leases until then
+	*regiontest.Region
+	leasesAt time.Time // a new tracker delays leases until then
 
 	upstream string // the registry's address as the mirror knows it
-	mirror   *program.Program
-	nodes    []*node
 	proxies  []*proxy
 }
 
 // node is a running peer.
-type node struct {
-	*program.Program
-	name, dir string
-}
+type node = regiontest.Daemon
 
-func (s *suite) newRegion(ctx context.Context, of *subject, plaintext bool) (r *region, err error) {
-	r = &region{suite: s, subject: of, plaintext: plaintext}
-	if r.tracker, err = r.startDaemon(ctx, "tracker", "tracker", of.shoal, "tracker", "--listen", "127.0.0.1:0"); err != nil {
-		return nil, err
-	}
-	cfg := client.Config{URL: r.url(r.tracker.Addr())}
-	if !plaintext {
-		bundle, err := s.loadCerts("controller")
-		if err != nil {
-			return nil, err
-		}
-		cfg.TLS = bundle.Client(certs.Tracker)
-	}
-	r.desired, err = client.New(cfg)
-	return r, err
+func (s *suite) newRegion(of *subject, plaintext bool) *region {
+	return &region{suite: s, subject: of, Region: &regiontest.Region{
+		Shoal: of.shoal, Dir: s.path("region-" + of.name), Place: s.place,
+		Plaintext: plaintext, Profiling: s.flags.profiles != "",
+	}}
 }
 
 // runPath returns a path that is removed after the run.
 func (r *region) runPath(name string) string { return r.path("run", name) }
 
 // reset ends everything but the tracker. Nodes get time to leave their swarms, so that the next run does not look for them.
-func (r *region) reset(ctx context.Context) error {
-	for _, n := range r.nodes {
-		_ = syscall.Kill(n.Pid(), syscall.SIGTERM) // fails only if it has ended
-	}
-	for _, n := range r.nodes {
-		select {
-		case <-n.Done():
-		case <-time.After(10 * time.Second):
+func (r *region) reset(ctx context.Context) (err error) {
+	for _, n := range r.Nodes {
+		if n.Program != nil {
+			_ = n.Stop(10 * time.Second) // how it ends is not measured
 		}
-		n.Kill()
+		err = errors.Join(err, sample.Remove(n.Dir))
 	}
-	if r.mirror != nil {
-		r.mirror.Kill()
+	if r.Mirror != nil && r.Mirror.Program != nil {
+		r.Mirror.Kill()
+		err = errors.Join(err, sample.Remove(r.Mirror.Dir))
 	}
 	for _, p := range r.proxies {
 		p.close()
 	}
-	r.nodes, r.mirror, r.proxies = nil, nil, nil
-	return errors.Join(r.desired.SetDesired(ctx, wire.Desired{}), sample.Remove(r.path("run")), sample.Remove(r.path("cache")))
-}
-
-func (r *region) url(addr string) string {
-	if r.plaintext {
-		return "http://" + addr
-	}
-	return "https://" + addr
-}
-
-// startDaemon starts a component of Shoal. what is the name under which it logs its address.
-func (r *region) startDaemon(ctx context.Context, role, what string, args ...string) (*program.Program, error) {
-	if r.flags.profiles != "" {
-		args = append(args, "--pprof")
-	}
-	if r.plaintext {
-		return r.place.Start(ctx, what, append(args, "--plaintext")...)
-	}
-	dir, err := r.issueCerts(role)
-	if err != nil {
-		return nil, err
-	}
-	return r.place.Start(ctx, what, append(args, "--certs", dir)...)
-}
-
-// issueCerts returns the folder with the certificate of a role. It issues the certificate if necessary.
-func (s *suite) issueCerts(role string) (string, error) {
-	dir := s.path("certs", role)
-	if _, err := os.Stat(dir); err == nil {
-		return dir, nil
-	}
-	id, err := certs.ParseIdentity(role)
-	if err != nil {
-		return "", err
-	}
-	return dir, certs.Issue(s.path("ca"), dir, id)
-}
-
-func (s *suite) loadCerts(role string) (*certs.Bundle, error) {
-	dir, err := s.issueCerts(role)
-	if err != nil {
-		return nil, err
-	}
-	return certs.Load(dir)
+	r.Nodes, r.Mirror, r.proxies = nil, nil, nil
+	return errors.Join(err, r.Control.SetDesired(ctx, wire.Desired{}),
+		sample.Remove(r.path("run")), sample.Remove(r.path("cache")))
 }
 
 // startMirror starts an empty mirror that reads the registry at this address.
-func (r *region) startMirror(ctx context.Context, upstream string) (err error) {
+func (r *region) startMirror(ctx context.Context, upstream string) error {
 	r.upstream = upstream
-	r.mirror, err = r.startDaemon(ctx, "mirror", "mirror", r.shoal, "mirror", "--listen", "127.0.0.1:0",
-		"--dir", r.runPath("mirror"), "--keep-free", "1MiB", "--upstream", upstream+"=http://"+upstream)
-	return err
+	if err := os.MkdirAll(r.path("run"), 0o755); err != nil {
+		return err
+	}
+	return r.NewMirror("mirror", "--keep-free", "1MiB", regiontest.Upstream(upstream)).Start(ctx)
 }
 
 // nodeOptions says how a node differs from the usual one.
 type nodeOptions struct {
 	tracker string   // address
 	command []string // replaces the program shoal
-	// flags replace --no-yield. Nodes that share CPUs would take each other for Pods, and slow down.
-	flags []string
+	flags   []string // replace regiontest.NoYield
 }
 
 // startNode starts an empty node, and returns when it has its connections and the tracker gives leases at once.
@@ -149,26 +82,21 @@ func (r *region) startNode(ctx context.Context, o nodeOptions) (*node, error) {
 	if err != nil {
 		return nil, err
 	}
-	if o.tracker == "" {
-		o.tracker = r.tracker.Addr()
-	}
-	if o.command == nil {
-		o.command = []string{r.shoal}
-	}
 	if o.flags == nil {
-		o.flags = []string{"--no-yield"}
+		o.flags = []string{regiontest.NoYield}
 	}
-	n := &node{name: fmt.Sprint("node-", len(r.nodes)+1)}
-	n.dir = r.runPath(n.name)
-	n.Program, err = r.startDaemon(ctx, "node/"+n.name, "swarm", slices.Concat(o.command, []string{
-		"peer", "--name", n.name, "--listen", fmt.Sprintf("127.0.0.%d:0", len(r.nodes)+2), "--dir", n.dir, "--keep-free", "1MiB",
-		"--tracker", r.url(o.tracker), "--mirror", r.url(r.mirror.Addr()), "--model", tiny.name + "=" + tiny.reference(r.upstream),
-	}, o.flags)...)
-	if err != nil {
+	n := r.NewNode(fmt.Sprint("node-", len(r.Nodes)+1),
+		"--keep-free", "1MiB", "--model", tiny.name+"="+tiny.reference(r.upstream))
+	if o.tracker != "" {
+		n.SetFlag("--tracker", r.URL(o.tracker))
+	}
+	if o.command != nil {
+		n.Command = o.command
+	}
+	if err := n.Start(ctx, o.flags...); err != nil {
 		return nil, err
 	}
-	r.nodes = append(r.nodes, n)
-	if _, err := n.awaitModel(ctx, tiny); err != nil {
+	if _, err := awaitModel(ctx, n, tiny); err != nil {
 		return nil, err
 	}
 	if r.leasesAt.IsZero() {
@@ -177,22 +105,15 @@ func (r *region) startNode(ctx context.Context, o nodeOptions) (*node, error) {
 	return n, retry.Sleep(ctx, time.Until(r.leasesAt))
 }
 
+// deliveryTimeout limits the wait for one model.
+const deliveryTimeout = 5 * time.Minute
+
 // awaitModel waits until a model is available. It returns the highest anonymous memory of the node in MiB.
-func (n *node) awaitModel(ctx context.Context, m *modelImage) (memory float64, err error) {
-	for began := time.Now(); time.Since(began) < 5*time.Minute; {
-		now, err := probe.AnonymousMemory(n.Pid())
-		if err != nil {
-			return 0, fmt.Errorf("%s has ended: %w\n%s", n.name, err, n.LastLines())
-		}
-		memory = max(memory, float64(now)/(1<<20))
-		if _, ok := n.ReadyAfter([]string{m.name}); ok {
-			return memory, nil
-		}
-		if err := retry.Sleep(ctx, 5*time.Millisecond); err != nil {
-			return 0, err
-		}
-	}
-	return 0, fmt.Errorf("%s does not get the model:\n%s", n.name, n.LastLines())
+func awaitModel(ctx context.Context, n *node, m *modelImage) (memory float64, err error) {
+	ctx, cancel := context.WithTimeout(ctx, deliveryTimeout)
+	defer cancel()
+	peak, err := regiontest.AwaitModels(ctx, 5*time.Millisecond, []string{m.name}, n)
+	return float64(peak) / (1 << 20), err
 }
 
 // delivery is what happened until a model was available. CPU times are in seconds per GiB.
@@ -208,9 +129,9 @@ type delivery struct {
 // deliver puts a model into the desired set of nodes, waits until they have it, and checks their files.
 func (r *region) deliver(ctx context.Context, m *modelImage, to ...*node) (d delivery, err error) {
 	wanted := wire.DesiredModel{Name: m.name, Reference: m.reference(r.upstream)}
-	for _, n := range r.nodes { // earlier holders keep the model
+	for _, n := range r.Nodes { // earlier holders keep the model
 		if _, has := n.ReadyAfter([]string{m.name}); has || slices.Contains(to, n) {
-			wanted.Nodes = append(wanted.Nodes, n.name)
+			wanted.Nodes = append(wanted.Nodes, n.Name)
 		}
 	}
 	if err := r.touchMemory(m.size * int64(len(to)+1)); err != nil {
@@ -222,11 +143,11 @@ func (r *region) deliver(ctx context.Context, m *modelImage, to ...*node) (d del
 		return d, err
 	}
 	began := time.Now()
-	if err := r.desired.SetDesired(ctx, wire.Desired{Models: []wire.DesiredModel{wanted}}); err != nil {
+	if err := r.Control.SetDesired(ctx, wire.Desired{Models: []wire.DesiredModel{wanted}}); err != nil {
 		return d, err
 	}
 	for _, n := range to {
-		memory, err := n.awaitModel(ctx, m)
+		memory, err := awaitModel(ctx, n, m)
 		if err != nil {
 			return d, err
 		}
@@ -240,7 +161,7 @@ func (r *region) deliver(ctx context.Context, m *modelImage, to ...*node) (d del
 	d.registryCopies = float64(after.fromRegistry-before.fromRegistry) / float64(m.size)
 	d.mirrorCopies = float64(after.fromMirror-before.fromMirror) / float64(m.size)
 	for _, n := range to {
-		err = errors.Join(err, m.checkCopy(ctx, filepath.Join(n.dir, "models", "by-name", m.name)), n.AwaitChecked(ctx))
+		err = errors.Join(err, sample.Check(ctx, n.ModelDir(m.name), m.sums), n.AwaitChecked(ctx))
 	}
 	return d, err
 }
@@ -260,10 +181,10 @@ func (r *region) readCounters(ctx context.Context, nodes []*node) (c counters, e
 		c.nodeCPU += cpu
 	}
 	var errs [4]error
-	c.mirrorCPU, errs[0] = r.mirror.CPU()
-	c.announces, errs[1] = r.tracker.Metric(ctx, "shoal_tracker_announces_total")
-	c.fromRegistry, errs[2] = r.mirror.Metric(ctx, "shoal_mirror_upstream_bytes_total")
-	c.fromMirror, errs[3] = r.mirror.Metric(ctx, "shoal_mirror_sent_bytes_total")
+	c.mirrorCPU, errs[0] = r.Mirror.CPU()
+	c.announces, errs[1] = r.Tracker.Metric(ctx, "shoal_tracker_announces_total")
+	c.fromRegistry, errs[2] = r.Mirror.Metric(ctx, "shoal_mirror_upstream_bytes_total")
+	c.fromMirror, errs[3] = r.Mirror.Metric(ctx, "shoal_mirror_sent_bytes_total")
 	return c, errors.Join(errs[:]...)
 }
 
@@ -273,13 +194,9 @@ func (r *region) startProfiles(ctx context.Context, n *node) (wait func()) {
 	if r.flags.profiles == "" {
 		return group.Wait
 	}
-	for name, p := range map[string]*program.Program{n.name: n.Program, "mirror": r.mirror} {
+	for _, d := range []*regiontest.Daemon{n, r.Mirror} {
 		group.Go(func() {
-			raw, err := p.Get(ctx, "/debug/pprof/profile?seconds=4")
-			if err == nil {
-				err = os.WriteFile(filepath.Join(r.flags.profiles, strings.Join([]string{r.name, name, "pprof"}, ".")), raw, 0o644)
-			}
-			if err != nil {
+			if err := d.Profile(ctx, 4, filepath.Join(r.flags.profiles, r.name+"."+d.Name+".pprof")); err != nil {
 				fmt.Fprintln(os.Stderr, "no profile:", err)
 			}
 		})

@@ -6,22 +6,21 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"syscall"
 	"text/tabwriter"
 
 	"github.com/docker/go-units"
 
 	"github.com/shoal-project/shoal/bench/internal/results"
-	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/testbed"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
 )
 
@@ -55,10 +54,9 @@ func measureAll(ctx context.Context, f flags) (err error) {
 	if err != nil {
 		return err
 	}
-	// This name in the abstract namespace (unix(7)) allows one benchmark at a time, and disappears with this process.
-	lock, err := (&net.ListenConfig{}).Listen(ctx, "unix", "@shoal-bench")
+	lock, err := testbed.LockBenchmarks(ctx)
 	if err != nil {
-		return fmt.Errorf("another benchmark is running, and both would be slower: %w", err)
+		return err
 	}
 	defer lock.Close()
 	s, err := newSuite(f)
@@ -119,7 +117,7 @@ func newSuite(f flags) (s *suite, err error) {
 		return nil, err
 	}
 	s.place = program.Place{Name: "loopback", Logs: f.logs, Command: s.command}
-	return s, certs.CreateCA(s.path("ca"))
+	return s, nil
 }
 
 // command returns a command that ends with this process, and that knows neither the user's logins nor a cache.
@@ -147,12 +145,9 @@ func (s *suite) touchMemory(bytes int64) error {
 func (s *suite) path(names ...string) string { return filepath.Join(s.dir, filepath.Join(names...)) }
 
 func (s *suite) addSubjects() error {
-	shoal, err := filepath.Abs(s.flags.shoal)
+	shoal, err := program.Find(s.flags.shoal)
 	if err != nil {
 		return err
-	}
-	if _, err := os.Stat(shoal); err != nil {
-		return fmt.Errorf("%w: run make build", err)
 	}
 	s.subjects = []*subject{{results.Now, revision, shoal, "."}}
 	if s.flags.before == "" {
@@ -174,11 +169,11 @@ func (s *suite) compare(ctx context.Context, c comparison) (lines []results.Line
 	defer func() { err = errors.Join(err, stopRegistry(), sample.Remove(s.path("models"))) }()
 	var regions []*region
 	for _, of := range s.subjects {
-		r, err := s.newRegion(ctx, of, c.plaintext)
-		if err != nil {
+		r := s.newRegion(of, c.plaintext)
+		defer r.Close()
+		if err := r.StartTracker(ctx); err != nil {
 			return nil, err
 		}
-		defer r.tracker.Kill()
 		regions = append(regions, r)
 	}
 	runs := make([]map[string][]float64, len(regions))
@@ -215,23 +210,11 @@ func (s *suite) compare(ctx context.Context, c comparison) (lines []results.Line
 
 // startRegistry runs a registry inside this process. stop also removes its folder.
 func startRegistry(ctx context.Context, dir string) (addr string, stop func() error, err error) {
-	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
+	server, stopServer, err := regiontest.StartRegistry(ctx, registryserver.Config{Dir: dir})
 	if err != nil {
 		return "", nil, err
 	}
-	server, err := registryserver.New(registryserver.Config{Dir: dir, Listener: l}) //nolint:contextcheck // Run gets it
-	if err != nil {
-		return "", nil, errors.Join(err, l.Close())
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	var running sync.WaitGroup
-	var failure error
-	running.Go(func() { failure = server.Run(ctx) })
-	return l.Addr().String(), func() error {
-		cancel()
-		running.Wait()
-		return errors.Join(failure, sample.Remove(dir))
-	}, nil
+	return server.Addr().String(), func() error { return errors.Join(stopServer(), sample.Remove(dir)) }, nil
 }
 
 func printLines(lines []results.Line) error {

@@ -116,7 +116,7 @@ func (r *region) measureSwarm(ctx context.Context) (figures, error) {
 		}
 	}
 	before, beforeErr := readLockTimes(ctx, nodes, file)
-	d, deliverErr := r.deliver(ctx, m, r.nodes...)
+	d, deliverErr := r.deliver(ctx, m, r.Nodes...)
 	after, err := readLockTimes(ctx, nodes, file)
 	if err := errors.Join(beforeErr, deliverErr, err); err != nil {
 		return nil, err
@@ -125,7 +125,7 @@ func (r *region) measureSwarm(ctx context.Context) (figures, error) {
 	var byRanges int64
 	for i := range nodes {
 		longest = max(longest, after[i]-before[i])
-		n, _ := r.nodes[i].Metric(ctx, "shoal_peer_range_bytes_total") // earlier releases lack it
+		n, _ := r.Nodes[i].Metric(ctx, "shoal_peer_range_bytes_total") // earlier releases lack it
 		byRanges += n
 	}
 	return figures{
@@ -151,7 +151,7 @@ func (r *region) measureMixed(ctx context.Context) (figures, error) {
 			return nil, err
 		}
 	}
-	d, err := r.deliver(ctx, m, r.nodes...)
+	d, err := r.deliver(ctx, m, r.Nodes...)
 	return figures{"mirror_copies": d.mirrorCopies, "registry_copies": d.registryCopies}, err
 }
 

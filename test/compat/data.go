@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/oci/containerimage"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // The models in the data of a release. Recorded data depends on their names and files.
@@ -67,9 +68,6 @@ func writeData(ctx context.Context, shoal, dir string) (shown names, err error) 
 		if err := r.pushModels(ctx); err != nil {
 			return err
 		}
-		if err := r.place.Output(ctx, nil, "certs", "init", r.path("ca")); err != nil {
-			return err
-		}
 		if err := r.startServices(ctx); err != nil {
 			return err
 		}
@@ -80,7 +78,7 @@ func writeData(ctx context.Context, shoal, dir string) (shown names, err error) 
 		if shown, err = r.shownNames(ctx, node); err != nil {
 			return err
 		}
-		return stop(ctx, node, r.mirror)
+		return errors.Join(node.Stop(wait.Patience), r.Mirror.Stop(wait.Patience))
 	})
 	return shown, err
 }
@@ -89,7 +87,7 @@ func writeData(ctx context.Context, shoal, dir string) (shown names, err error) 
 func (r *region) pushModels(ctx context.Context) error {
 	var pushed struct{ Digest string }
 	for _, model := range []string{tagged, pinned} {
-		if err := r.place.Output(ctx, &pushed, r.pushArgs(model)...); err != nil {
+		if err := r.Place.Output(ctx, &pushed, append([]string{r.Shoal}, r.pushArgs(model)...)...); err != nil {
 			return err
 		}
 	}
@@ -98,13 +96,13 @@ func (r *region) pushModels(ctx context.Context) error {
 - {name: %s, reference: %q, nodes: [old, new]}
 - {name: %s, reference: %q, nodes: [old]}
 `, tagged, reference(tagged), pinned, registryName+"/models/"+pinned+"@"+pushed.Digest, ordinary, reference(ordinary))
-	return errors.Join(r.pushOrdinary(ctx), os.WriteFile(r.path(desiredFile), []byte(set), 0o644))
+	return errors.Join(r.pushOrdinary(ctx), os.WriteFile(r.Path(desiredFile), []byte(set), 0o644))
 }
 
 func (r *region) pushOrdinary(ctx context.Context) error {
 	layer := containerimage.Files{}
 	for name, content := range filesOf(ordinary) {
-		layer[name] = r.dir + "." + filepath.Base(name)
+		layer[name] = r.Dir + "." + filepath.Base(name)
 		if err := os.WriteFile(layer[name], content, 0o644); err != nil {
 			return err
 		}
@@ -130,7 +128,7 @@ func interruptPush(ctx context.Context, shoal, dir string) error {
 			}
 			return push.Err() != nil
 		}))
-		if err := r.place.Output(push, nil, r.pushArgs(unfinished)...); push.Err() == nil {
+		if err := r.Run(push, r.pushArgs(unfinished)...); push.Err() == nil {
 			return errors.Join(err, errors.New("the push has ended before a second chunk"))
 		}
 		return nil
@@ -164,7 +162,7 @@ func openData(ctx context.Context, shoal, archive, dir string) error {
 // openCertificates reads a node's certificate. It expires after a year, so the daemons get new ones
 // from the recorded authority. That lasts ten years; then the release has to be recorded again.
 func (r *region) openCertificates(context.Context) error {
-	bundle, err := certs.Load(r.path("certs", "node", "old"))
+	bundle, err := certs.Load(r.Path("certs", "node", "old"))
 	if err != nil {
 		return err
 	}
@@ -175,7 +173,7 @@ func (r *region) openCertificates(context.Context) error {
 }
 
 func (r *region) resumePush(ctx context.Context) error {
-	if err := r.place.Output(ctx, nil, r.pushArgs(unfinished)...); err != nil {
+	if err := r.Run(ctx, r.pushArgs(unfinished)...); err != nil {
 		return err
 	}
 	if sent := r.registry.Received(); sent >= weightsSize {
@@ -186,8 +184,8 @@ func (r *region) resumePush(ctx context.Context) error {
 
 func (r *region) pullImages(ctx context.Context) error {
 	for _, model := range []string{tagged, pinned, ordinary, unfinished} {
-		dir := r.path("pulled-" + model)
-		if err := r.place.Output(ctx, nil, "pull", reference(model), dir, "--plain-http"); err != nil {
+		dir := r.Path("pulled-" + model)
+		if err := r.Run(ctx, "pull", reference(model), dir, "--plain-http"); err != nil {
 			return err
 		}
 		if err := compareFiles(dir, model); err != nil {
@@ -208,7 +206,7 @@ func (r *region) openMirror(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return stop(ctx, node)
+	return node.Stop(wait.Patience)
 }
 
 func (r *region) openStore(ctx context.Context) error {

@@ -19,10 +19,10 @@ func (r *region) shownNames(ctx context.Context, node *program.Program) (all nam
 	var inspected json.RawMessage
 	for _, args := range [][]string{
 		r.pushArgs(tagged),
-		{"pull", reference(tagged), r.dir + ".pulled", "--plain-http", "--json"},
+		{"pull", reference(tagged), r.Dir + ".pulled", "--plain-http", "--json"},
 		{"inspect", reference(tagged), "--plain-http", "--json"},
 	} {
-		if err := r.place.Output(ctx, &inspected, args...); err != nil {
+		if err := r.Place.Output(ctx, &inspected, append([]string{r.Shoal}, args...)...); err != nil {
 			return nil, err
 		}
 		all.add("output shoal "+args[0], keyPaths("", inspected)...)
@@ -32,7 +32,9 @@ func (r *region) shownNames(ctx context.Context, node *program.Program) (all nam
 		return nil, err
 	}
 	all.add("output peer /status", keyPaths("", status)...)
-	for component, p := range map[string]*program.Program{"tracker": r.tracker, "mirror": r.mirror, "peer": node} {
+	for component, p := range map[string]*program.Program{
+		"tracker": r.Tracker.Program, "mirror": r.Mirror.Program, "peer": node,
+	} {
 		page, err := p.Get(ctx, "/metrics")
 		if err != nil {
 			return nil, err
@@ -74,7 +76,7 @@ func (r *region) mirrorRoutes(ctx context.Context, inspected []byte) (all names,
 	if err := json.Unmarshal(inspected, &image); err != nil {
 		return nil, err
 	}
-	bundle, err := certs.Load(r.path("certs", "node", "old"))
+	bundle, err := certs.Load(r.Path("certs", "node", "old"))
 	if err != nil {
 		return nil, err
 	}
@@ -88,7 +90,7 @@ func (r *region) mirrorRoutes(ctx context.Context, inspected []byte) (all names,
 		"GET /v2/NAME/referrers/IMAGE", "GET /v2/NAME/_shoal/segments/BLOB?from=0",
 	} {
 		method, path, _ := strings.Cut(route, " ")
-		req, err := http.NewRequestWithContext(ctx, method, "https://"+r.mirror.Addr()+fill.Replace(path), http.NoBody)
+		req, err := http.NewRequestWithContext(ctx, method, r.Mirror.URL()+fill.Replace(path), http.NoBody)
 		if err != nil {
 			return nil, err
 		}

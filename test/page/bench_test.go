@@ -25,21 +25,21 @@ func BenchmarkPage(b *testing.B) {
 	region.Go(func() {
 		for i, began := 0, time.Now(); ctx.Err() == nil; i++ {
 			time.Sleep(time.Until(began.Add(time.Duration(i) * reportEvery / largeNodes)))
-			if err := r.client.Report(ctx, r.progress(i%largeNodes, gib+int64(i)<<16)); err != nil && ctx.Err() == nil {
+			if err := r.Control.Report(ctx, r.progress(i%largeNodes, gib+int64(i)<<16)); err != nil && ctx.Err() == nil {
 				b.Error(err)
 			}
 		}
 	})
 	region.Go(func() { // the controller
-		for reply, err := r.client.Status(ctx, 0, 0); err == nil; {
-			reply, err = r.client.Status(ctx, reply.Revision, wire.MaxWait)
+		for reply, err := r.Control.Status(ctx, 0, 0); err == nil; {
+			reply, err = r.Control.Status(ctx, reply.Revision, wire.MaxWait)
 		}
 	})
 	trackerCPU := func() float64 {
-		before, err := r.tracker.CPU()
+		before, err := r.Tracker.CPU()
 		must(b, err)
 		time.Sleep(window)
-		after, err := r.tracker.CPU()
+		after, err := r.Tracker.CPU()
 		must(b, err)
 		return after - before
 	}
@@ -67,13 +67,13 @@ func BenchmarkReply(b *testing.B) {
 	const replies = 200
 	r := newLargeRegion(b)
 	r.reportAll(b, largeNodes)
-	before, err := r.tracker.CPU()
+	before, err := r.Tracker.CPU()
 	must(b, err)
 	for range replies {
-		_, err := r.client.Nodes(b.Context())
+		_, err := r.Control.Nodes(b.Context())
 		must(b, err)
 	}
-	after, err := r.tracker.CPU()
+	after, err := r.Tracker.CPU()
 	must(b, err)
 	b.ReportMetric(1000*(after-before)/replies, "page_reply_ms")
 }

@@ -47,7 +47,7 @@ func TestMarkupStaysText(t *testing.T) {
 		node.Node, node.Problems = markup("node"+suffix), []wire.Problem{{Reason: "Other" + suffix, Message: markup("problem" + suffix)}}
 		node.Models[0].State, node.Models[0].Error = "Failed", markup("error"+suffix)
 		mirror := wire.Progress{Node: wire.MirrorName, Models: node.Models}
-		must(t, errors.Join(r.client.Report(t.Context(), node), r.client.Report(t.Context(), mirror)))
+		must(t, errors.Join(r.Control.Report(t.Context(), node), r.Control.Report(t.Context(), mirror)))
 		if round == 0 {
 			b.Open(r.url)
 			b.Open(browser.Eval[string](b, `document.querySelector("#models a").href`))
@@ -111,7 +111,7 @@ func TestLostConnection(t *testing.T) {
 		}
 	}
 	b.Open(r.url)
-	for pid, text := range map[int]string{r.tracker.Pid(): "tracker does not list the nodes", r.dashboard.Process.Pid: "Connection lost"} {
+	for pid, text := range map[int]string{r.Tracker.Pid(): "tracker does not list the nodes", r.dashboard.Process.Pid: "Connection lost"} {
 		works()
 		must(t, syscall.Kill(pid, syscall.SIGSTOP))
 		says(text)
@@ -152,7 +152,7 @@ func TestLargeRegion(t *testing.T) {
 	// An update keeps the focus, and what the user has typed.
 	tabTo("input[name=node]")
 	b.Press("node-7")
-	must(t, r.client.Report(t.Context(), r.progress(30, 8*gib)))
+	must(t, r.Control.Report(t.Context(), r.progress(30, 8*gib)))
 	b.Shows("#nodes", "node-030 ↓ 50%")
 	b.Press("77" + browser.Enter)
 	b.Shows("#transfers tbody", "node-777 default.model-00 1GiB of 16GiB")

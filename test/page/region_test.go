@@ -10,8 +10,7 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/testkit/browser"
-	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
-	"github.com/shoal-project/shoal/tracker/client"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -30,8 +29,7 @@ func must(t testing.TB, err error) {
 
 // region is a tracker with its page.
 type region struct {
-	tracker   *program.Program
-	client    *client.Client
+	*regiontest.Region
 	dashboard *exec.Cmd
 	url       string
 	models    []wire.DesiredModel
@@ -40,20 +38,15 @@ type region struct {
 // newRegion starts a region in which all nodes should have models with these names.
 func newRegion(t testing.TB, names ...string) *region {
 	t.Helper()
-	var r region
-	var err error
-	r.tracker, err = new(program.Place).Start(t.Context(), "tracker", os.Getenv("SHOAL"), "tracker", "--plaintext", "--listen=127.0.0.1:0")
-	must(t, err)
-	t.Cleanup(r.tracker.Kill)
-	r.client, err = client.New(client.Config{URL: "http://" + r.tracker.Addr()})
-	must(t, err)
-	t.Cleanup(r.client.Close)
+	r := region{Region: &regiontest.Region{Shoal: os.Getenv("SHOAL"), Dir: t.TempDir(), Plaintext: true}}
+	t.Cleanup(r.Close)
+	must(t, r.StartTracker(t.Context()))
 	for k, name := range names {
 		reference := fmt.Sprintf("registry.example.com/models/model-%02d@sha256:%064x", k, k)
 		r.models = append(r.models, wire.DesiredModel{Name: name, Reference: reference, AllNodes: true})
 	}
-	must(t, r.client.SetDesired(t.Context(), wire.Desired{Models: r.models}))
-	r.dashboard = shoal(t.Context(), "dashboard", "--open=false", "--plaintext", "--tracker=http://"+r.tracker.Addr())
+	must(t, r.Control.SetDesired(t.Context(), wire.Desired{Models: r.models}))
+	r.dashboard = shoal(t.Context(), "dashboard", "--open=false", "--plaintext", "--tracker", r.Tracker.URL())
 	r.url = browser.ServePage(t, r.dashboard)
 	return &r
 }
@@ -89,6 +82,6 @@ func (r *region) progress(node int, bytes int64) wire.Progress {
 func (r *region) reportAll(t testing.TB, nodes int) {
 	t.Helper()
 	for node := range nodes {
-		must(t, r.client.Report(t.Context(), r.progress(node, gib)))
+		must(t, r.Control.Report(t.Context(), r.progress(node, gib)))
 	}
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // limits are the limits of the processes' anonymous memory in bytes. docs/performance.md documents that of a node. Soaks
@@ -36,22 +38,16 @@ var spare = map[string]int64{node: 25, mirror: 64 + 25, tracker: 25}
 func (s *soak) until(ctx context.Context, check func(context.Context) error) error {
 	bound, cancel := context.WithTimeout(ctx, s.recover)
 	defer cancel()
-	for last := ""; ; {
-		err := check(ctx)
-		if err == nil {
-			return nil
+	var last string
+	err := wait.PollEvery(bound, time.Second, func(context.Context) error {
+		err := check(ctx) // a check that began in time may finish
+		if err != nil && err.Error() != last {
+			last = err.Error()
+			s.log("not yet: %s", last)
 		}
-		if now := err.Error(); now != last {
-			s.log("not yet: %s", now)
-			last = now
-		}
-		if !pause(bound, time.Second) {
-			if ctx.Err() != nil {
-				return context.Cause(ctx)
-			}
-			return fmt.Errorf("not within %s: %w", s.recover, err)
-		}
-	}
+		return err
+	})
+	return cmp.Or(context.Cause(ctx), err)
 }
 
 // recovered waits until every desired model is on its nodes, with the right content and in one copy.
@@ -92,10 +88,6 @@ func (s *soak) allReady(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-func tree(n *daemon, model string) string {
-	return filepath.Join(n.disk, "shoal", "models", "by-name", model)
-}
-
 // allRight reads every file of every desired model on every node.
 func (s *soak) allRight(ctx context.Context) error {
 	for _, m := range s.wanted() {
@@ -104,7 +96,7 @@ func (s *soak) allRight(ctx context.Context) error {
 			if !m.has(n.host.Name) {
 				continue
 			}
-			got, err := sums(ctx, tree(n, m.Name), sample.Sum)
+			got, err := sums(ctx, n.process.ModelDir(m.Name), sample.Sum)
 			if err != nil {
 				return fmt.Errorf("%s on %s: %w", m.Name, n.host.Name, err)
 			}
@@ -126,7 +118,7 @@ func (s *soak) forgetRepaired() {
 				continue
 			}
 			for name := range s.library.content(m.version).sums {
-				right[inodeOf(filepath.Join(tree(n, m.Name), name))] = true
+				right[inodeOf(filepath.Join(n.process.ModelDir(m.Name), name))] = true
 			}
 		}
 	}
@@ -277,7 +269,7 @@ func (s *soak) watchFiles(ctx context.Context) {
 }
 
 func (s *soak) checkFile(ctx context.Context, n *daemon, model, name, want string) error {
-	at, err := filepath.EvalSymlinks(filepath.Join(tree(n, model), name))
+	at, err := filepath.EvalSymlinks(filepath.Join(n.process.ModelDir(model), name))
 	if err != nil {
 		return nil //nolint:nilerr // it is not visible now
 	}

@@ -13,19 +13,21 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/testkit/probe"
 	"github.com/shoal-project/shoal/internal/testkit/testbed"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // daemon is a process of the region. It has its own host and its own disk. It is started again whenever it ends, as by
 // a kubelet.
 type daemon struct {
-	role string
-	host *testbed.Host
-	what string   // that it listens for, in its log
-	args []string // the program and its arguments
-	disk string   // where its disk is mounted
+	role    string
+	host    *testbed.Host
+	process *regiontest.Daemon // only run may use its Program; others call now
+	disk    string             // where its disk is mounted
 	// noScrub means that the node never hashes its whole disk, so that only its cheap check can find damage.
 	noScrub bool
 
@@ -41,14 +43,14 @@ type daemon struct {
 // run keeps the daemon running until ctx ends. Then it stops the daemon with SIGTERM.
 func (d *daemon) run(ctx context.Context) error {
 	for ctx.Err() == nil {
-		p, err := d.host.Start(ctx, d.what, d.args...)
-		if err != nil {
+		if err := d.process.Start(ctx); err != nil {
 			if ctx.Err() == nil {
 				d.noteCrash(err.Error())
 				pause(ctx, time.Second)
 			}
 			continue
 		}
+		p := d.process.Program
 		d.set(p)
 		select {
 		case <-p.Done():
@@ -57,14 +59,14 @@ func (d *daemon) run(ctx context.Context) error {
 		}
 		d.set(nil)
 		d.mu.Lock()
-		wait, killed := time.Until(d.down), d.killed
+		delay, killed := time.Until(d.down), d.killed
 		d.killed = false
 		d.mu.Unlock()
 		if !killed {
 			d.noteCrash(p.LastLines())
-			wait = time.Second
+			delay = time.Second
 		}
-		pause(ctx, wait)
+		pause(ctx, delay)
 	}
 	return nil
 }
@@ -93,43 +95,32 @@ func (d *daemon) crash() string {
 const stopTime = 20 * time.Second
 
 func (d *daemon) stop(p *program.Program) error {
-	_ = syscall.Kill(p.Pid(), syscall.SIGTERM) // fails only where it has ended
-	select {
-	case <-p.Done():
-	case <-time.After(stopTime):
+	if d.role == registry { // it is no daemon of Shoal's
 		p.Kill()
-		return fmt.Errorf("%s does not end within %s of SIGTERM:\n%s", d.host.Name, stopTime, p.LastLines())
+		return nil
 	}
-	if err := p.Err(); err != nil && d.role != registry { // the registry is no daemon of Shoal's
-		return fmt.Errorf("%s ends badly after SIGTERM: %w\n%s", d.host.Name, err, p.LastLines())
-	}
-	return nil
+	return p.Stop(stopTime)
 }
 
 // now returns the process, or nil while there is none.
 func (d *daemon) now() *program.Program {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.running != nil {
-		select {
-		case <-d.running.Done():
-			return nil
-		default:
-		}
+	if d.running == nil || d.running.Ended() {
+		return nil
 	}
 	return d.running
 }
 
 // await waits until the daemon runs.
-func (d *daemon) await(ctx context.Context) (*program.Program, error) {
-	for {
-		if p := d.now(); p != nil {
-			return p, nil
+func (d *daemon) await(ctx context.Context) (p *program.Program, err error) {
+	err = wait.Poll(ctx, func(context.Context) error {
+		if p = d.now(); p == nil {
+			return fmt.Errorf("%s does not start:\n%s", d.host.Name, d.crash())
 		}
-		if !pause(ctx, 50*time.Millisecond) {
-			return nil, fmt.Errorf("%s does not start: %w\n%s", d.host.Name, context.Cause(ctx), d.crash())
-		}
-	}
+		return nil
+	})
+	return p, err
 }
 
 // measure measures the anonymous memory of the daemon. It returns the highest value so far in bytes.
@@ -155,11 +146,7 @@ func (d *daemon) goroutines(ctx context.Context) (int64, error) {
 
 // pause waits, and reports whether ctx is still valid.
 func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
+	return retry.Sleep(ctx, d) == nil && ctx.Err() == nil
 }
 
 // strike makes a fault happen, and returns when it is over.
@@ -181,9 +168,9 @@ func (d *daemon) strike(ctx context.Context, f fault) error {
 		if err != nil {
 			return err
 		}
-		_ = syscall.Kill(p.Pid(), syscall.SIGSTOP) // fails only where it was killed meanwhile
+		_ = p.Signal(syscall.SIGSTOP) // fails only where it was killed meanwhile
 		pause(ctx, f.lasts)
-		_ = syscall.Kill(p.Pid(), syscall.SIGCONT)
+		_ = p.Signal(syscall.SIGCONT)
 		return nil
 	case disconnect:
 		// Only the interface on the bridge goes down. The host sees a link without a carrier, and keeps its addresses.

@@ -3,24 +3,21 @@ package main
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
 	"net/http"
-	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/opencontainers/go-digest"
 	"github.com/opencontainers/image-spec/specs-go"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
-	"github.com/pelletier/go-toml/v2"
 
 	registryclient "github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
 )
 
 const (
@@ -118,36 +115,13 @@ type way struct {
 
 // endpoint reads the address of the node's endpoint from hosts.toml, like containerd.
 func (s *soak) endpoint(n *daemon) (way, error) {
-	raw, err := os.ReadFile(filepath.Join(s.region.path(n.host.Name, "certs.d"), s.region.registry, "hosts.toml"))
+	hosts := filepath.Join(s.region.path(n.host.Name, "certs.d"), s.region.registry, "hosts.toml")
+	url, transport, err := regiontest.ReadHosts(hosts)
 	if err != nil {
 		return way{}, err
 	}
-	var hosts struct {
-		Host map[string]struct {
-			CA     string     `toml:"ca"`
-			Client [][]string `toml:"client"`
-		} `toml:"host"`
-	}
-	if err := toml.Unmarshal(raw, &hosts); err != nil {
-		return way{}, err
-	}
-	for url, host := range hosts.Host {
-		pem, err := os.ReadFile(host.CA)
-		if err != nil {
-			return way{}, err
-		}
-		roots := x509.NewCertPool()
-		roots.AppendCertsFromPEM(pem)
-		cert, err := tls.LoadX509KeyPair(host.Client[0][0], host.Client[0][1])
-		if err != nil {
-			return way{}, err
-		}
-		return way{&http.Client{Timeout: patience, Transport: &http.Transport{
-			DialContext: n.host.Dial, DisableKeepAlives: true,
-			TLSClientConfig: &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12},
-		}}, url}, nil
-	}
-	return way{}, fmt.Errorf("hosts.toml of %s names no host", n.host.Name)
+	transport.DialContext, transport.DisableKeepAlives = n.host.Dial, true
+	return way{url: url, client: &http.Client{Timeout: patience, Transport: transport}}, nil
 }
 
 // wrongBytesError means that a complete download has another digest.

@@ -37,6 +37,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/shoal-project/shoal/internal/testkit/testbed"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
 )
 
 type flags struct {
@@ -83,12 +84,7 @@ func execute(ctx context.Context) (code int, err error) {
 	fl.DurationVar(&f.recover, "recover", 4*time.Minute, "for how long recovering from a round may take")
 	fl.StringVar(&f.shoal, "shoal", "bin/shoal", "the program that is tested")
 	fl.StringVar(&f.logs, "logs", "", "folder for the logs of all programs, a file a host (default: a new one, if the soak fails)")
-	root.AddCommand(&cobra.Command{
-		Use: "registry DIR ADDR", Hidden: true, Args: cobra.ExactArgs(2),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return testbed.ServeRegistry(cmd.Context(), args[0], args[1])
-		},
-	})
+	root.AddCommand(regiontest.RegistryCommand())
 	err = root.ExecuteContext(ctx)
 	return code, err
 }

@@ -97,7 +97,7 @@ func (s *soak) push(ctx context.Context, version int, reference string) error {
 		return err
 	}
 	for {
-		err := testbed.Run(ctx, s.region.shoal, "push", dir, reference, "--plain-http", "--state", filepath.Join(s.dir, "state"))
+		err := testbed.Run(ctx, s.region.Shoal, "push", dir, reference, "--plain-http", "--state", filepath.Join(s.dir, "state"))
 		if err == nil {
 			return nil
 		}

@@ -90,7 +90,7 @@ func (s *soak) states(ctx context.Context) (map[string]wire.ModelProgress, error
 
 // wrongFiles returns the checksums of the files that differ from the model, by their paths.
 func (s *soak) wrongFiles(ctx context.Context, n *daemon, m *desired) map[string]string {
-	got, _ := sums(ctx, tree(n, m.Name), checksum) // what cannot be read is missing
+	got, _ := sums(ctx, n.process.ModelDir(m.Name), checksum) // what cannot be read is missing
 	wrong := map[string]string{}
 	maps.Copy(wrong, got)
 	for path, want := range s.library.content(m.version).checksums {

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/internal/testkit/testbed"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
 	"github.com/shoal-project/shoal/tracker/client"
 )
 
@@ -66,11 +67,8 @@ func run(ctx context.Context, f flags, dir string) (code int, err error) {
 		return 1, err
 	}
 	defer journal.Close()
-	if f.shoal, err = filepath.Abs(f.shoal); err != nil {
+	if f.shoal, err = program.Find(f.shoal); err != nil {
 		return 1, err
-	}
-	if _, err := os.Stat(f.shoal); err != nil {
-		return 1, fmt.Errorf("%w: make build", err)
 	}
 	s := &soak{
 		flags: f, dir: dir, journal: journal, library: &library{dir: dir, weights: f.scale().weights, of: map[int]content{}}, random: rand.New(rand.NewPCG(f.seed, 1<<32)),
@@ -79,7 +77,7 @@ func run(ctx context.Context, f flags, dir string) (code int, err error) {
 	if s.region, err = newRegion(ctx, dir, f.logs, f.shoal, f.nodes, f.scale()); err != nil {
 		return 1, err
 	}
-	if s.track, err = s.region.controller(); err != nil {
+	if s.track, err = s.region.Client(ctx, "controller"); err != nil {
 		return 1, err
 	}
 	defer s.track.Close()

@@ -83,6 +83,15 @@ func Lock(ctx context.Context, name string) (net.Listener, error) {
 	return (&net.ListenConfig{}).Listen(ctx, "unix", "@"+name)
 }
 
+// LockBenchmarks allows one benchmark at a time on this machine.
+func LockBenchmarks(ctx context.Context) (net.Listener, error) {
+	lock, err := Lock(ctx, "shoal-bench")
+	if err != nil {
+		return nil, fmt.Errorf("another benchmark is running, and both would be slower: %w", err)
+	}
+	return lock, nil
+}
+
 // claimFolder locks a name, and creates a folder with this name. In the other order, another run could remove the folder as that of
 // a killed run.
 func claimFolder(ctx context.Context, parent, name string) (string, net.Listener, error) {

@@ -1,12 +1,13 @@
-// Package program runs the programs that a benchmark measures, and reads their logs, their admin addresses, and their entries in
-// /proc. The benchmarks and the soak test call it.
+// Package program runs programs for tests and benchmarks, and reads their logs, their admin
+// addresses, and their entries in /proc.
 //
-// A program runs until Kill. The caller makes sure that it also ends when the benchmark is killed.
+// A program runs until Kill or Stop. The caller makes sure that it also ends when the caller is killed.
 package program
 
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -20,9 +21,12 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/shoal-project/shoal/internal/testkit/probe"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // Place is a host on which programs run. Its zero value is this machine.
@@ -37,20 +41,18 @@ type Place struct {
 
 // Program is a running program.
 type Program struct {
-	place *Place
-	cmd   *exec.Cmd
-	http  *http.Client  // for its admin address
-	up    chan struct{} // closed when it listens
-	done  chan struct{} // closed when it has ended
-	err   error         // how it ended
+	name      string // for errors
+	what      string // the name of its main address
+	cmd       *exec.Cmd
+	http      *http.Client  // for its admin address
+	done      chan struct{} // closed when it has ended
+	err       error         // how it ended
+	signalled atomic.Bool
 
 	mu    sync.Mutex
-	what  string
-	bare  bool // it has no admin address
-	addr  string
-	admin string
+	addrs map[string]string  // by the name in the log
 	ready map[string]float64 // seconds until each model was ready, by name
-	tail  []string
+	log   []string
 }
 
 // logLine has the fields of a log line that matter here.
@@ -65,12 +67,12 @@ type logLine struct {
 // Start starts a program. It waits until the program has logged two addresses: its admin address, and
 // the one that daemon.Bind logs under the name `what`, such as "tracker".
 func (h *Place) Start(ctx context.Context, what string, args ...string) (*Program, error) {
-	return h.launch(ctx, what, false, args...)
+	return h.launch(ctx, []string{what, "admin"}, args...)
 }
 
 // StartTool is like Start, for a program without an admin address.
 func (h *Place) StartTool(ctx context.Context, what string, args ...string) (*Program, error) {
-	return h.launch(ctx, what, true, args...)
+	return h.launch(ctx, []string{what}, args...)
 }
 
 func (h *Place) command(args ...string) *exec.Cmd {
@@ -80,9 +82,11 @@ func (h *Place) command(args ...string) *exec.Cmd {
 	return exec.Command(args[0], args[1:]...) //nolint:noctx // ended by its owner
 }
 
-func (h *Place) launch(ctx context.Context, what string, bare bool, args ...string) (*Program, error) {
+func (h *Place) launch(ctx context.Context, listeners []string, args ...string) (*Program, error) {
 	p := &Program{
-		place: h, cmd: h.command(args...), what: what, bare: bare, up: make(chan struct{}), done: make(chan struct{}), ready: map[string]float64{},
+		name: listeners[0] + " on " + cmp.Or(h.Name, "this machine"), what: listeners[0],
+		cmd: h.command(args...), done: make(chan struct{}),
+		addrs: map[string]string{}, ready: map[string]float64{},
 		http: &http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: h.Dial}},
 	}
 	pipe, err := p.cmd.StderrPipe()
@@ -109,15 +113,23 @@ func (h *Place) launch(ctx context.Context, what string, bare bool, args ...stri
 		}
 		p.err = p.cmd.Wait()
 	}()
-	select {
-	case <-p.up:
-		return p, nil
-	case <-p.done:
-		return nil, fmt.Errorf("%s on %s ended:\n%s", what, h.Name, p.LastLines())
-	case <-ctx.Done():
-		p.Kill()
-		return nil, ctx.Err()
+	for _, what := range listeners {
+		if _, err := p.AwaitAddr(ctx, what); err != nil {
+			p.Kill()
+			return nil, err
+		}
 	}
+	return p, nil
+}
+
+// Listen is for a tool that Start or StartTool runs. It listens, and logs the address as Shoal does.
+func Listen(ctx context.Context, what, addr string) (net.Listener, error) {
+	l, err := new(net.ListenConfig).Listen(ctx, "tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	fmt.Fprintf(os.Stderr, `{"msg":"listening","what":%q,"addr":%q}`+"\n", what, l.Addr())
+	return l, nil
 }
 
 // readLog finds the addresses and the finished models in the log.
@@ -128,32 +140,30 @@ func (p *Program) readLog(logs io.Reader) {
 		var l logLine
 		_ = json.Unmarshal(lines.Bytes(), &l) // other lines have none of the fields
 		p.mu.Lock()
-		p.tail = append(p.tail, lines.Text())
-		p.tail = p.tail[max(0, len(p.tail)-15):]
-		was := p.listens()
-		switch {
-		case l.Msg == "the model is ready":
+		p.log = append(p.log, lines.Text())
+		switch l.Msg {
+		case "the model is ready":
 			p.ready[l.Model] = l.Seconds
-		case l.Msg == "listening" && l.What == p.what:
-			p.addr = l.Addr
-		case l.Msg == "listening" && l.What == "admin":
-			p.admin = l.Addr
-		}
-		if !was && p.listens() {
-			close(p.up)
+		case "listening":
+			p.addrs[l.What] = l.Addr
 		}
 		p.mu.Unlock()
 	}
 	_, _ = io.Copy(io.Discard, logs)
 }
 
-func (p *Program) listens() bool { return p.addr != "" && (p.bare || p.admin != "") }
+// Log returns all that the program has logged.
+func (p *Program) Log() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return strings.Join(p.log, "\n") + "\n"
+}
 
 // LastLines returns the last lines of the log.
 func (p *Program) LastLines() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return strings.Join(p.tail, "\n")
+	return strings.Join(p.log[max(0, len(p.log)-15):], "\n")
 }
 
 // ReadyAfter returns the seconds after which all of the models were ready. ok is false if one is not ready yet.
@@ -171,10 +181,26 @@ func (p *Program) ReadyAfter(models []string) (seconds float64, ok bool) {
 }
 
 // Addr returns the address on which it listens.
-func (p *Program) Addr() string {
+func (p *Program) Addr() string { return p.addr(p.what) }
+
+func (p *Program) addr(what string) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.addr
+	return p.addrs[what]
+}
+
+// AwaitAddr waits until the program has logged an address under a name, such as "metrics".
+func (p *Program) AwaitAddr(ctx context.Context, what string) (string, error) {
+	err := wait.Poll(ctx, func(context.Context) error {
+		switch ended := p.Ended(); {
+		case p.addr(what) != "":
+			return nil
+		case ended:
+			return wait.Final(fmt.Errorf("%s ended:\n%s", p.name, p.LastLines()))
+		}
+		return fmt.Errorf("%s has logged no address for %q:\n%s", p.name, what, p.LastLines())
+	})
+	return p.addr(what), err
 }
 
 // Pid returns its process ID.
@@ -186,16 +212,51 @@ func (p *Program) Done() <-chan struct{} { return p.done }
 // Err returns how the program ended; nil means exit code 0. Call it after Done is closed.
 func (p *Program) Err() error { return p.err }
 
+// Ended reports whether the program has ended.
+func (p *Program) Ended() bool {
+	select {
+	case <-p.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// Crashed reports whether the program has ended although Signal, Stop and Kill were not called.
+func (p *Program) Crashed() bool { return p.Ended() && !p.signalled.Load() }
+
+// Signal sends a signal. It fails if the program has ended.
+func (p *Program) Signal(sig os.Signal) error {
+	p.signalled.Store(true)
+	return p.cmd.Process.Signal(sig)
+}
+
+// Stop sends SIGTERM, and kills the program if it still runs after limit. It returns an error unless
+// the program has ended in time with exit code 0.
+func (p *Program) Stop(limit time.Duration) error {
+	defer p.Kill()
+	err := p.Signal(syscall.SIGTERM)
+	select {
+	case <-p.done:
+	case <-time.After(limit):
+		return fmt.Errorf("%s does not end within %s of SIGTERM:\n%s", p.name, limit, p.LastLines())
+	}
+	if err := errors.Join(err, p.err); err != nil {
+		return fmt.Errorf("%s ends badly after SIGTERM: %w\n%s", p.name, err, p.LastLines())
+	}
+	return nil
+}
+
 // Kill ends the program at once, and waits for it.
 func (p *Program) Kill() {
-	_ = p.cmd.Process.Kill() // fails only if it has ended
+	_ = p.Signal(os.Kill) // fails only if it has ended
 	<-p.done
 	p.http.CloseIdleConnections()
 }
 
-// Get returns the answer for a path of the admin address.
+// Get returns the answer for a path of the admin address. Any status but 200 is an error.
 func (p *Program) Get(ctx context.Context, path string) ([]byte, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.admin+path, nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.addr("admin")+path, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -204,7 +265,20 @@ func (p *Program) Get(ctx context.Context, path string) ([]byte, error) {
 		return nil, fmt.Errorf("%w; the program's log ends with:\n%s", err, p.LastLines())
 	}
 	defer resp.Body.Close()
-	return io.ReadAll(resp.Body)
+	body, err := io.ReadAll(resp.Body)
+	if err == nil && resp.StatusCode != http.StatusOK {
+		err = fmt.Errorf("%s of %s: %s: %s", path, p.name, resp.Status, body)
+	}
+	return body, err
+}
+
+// Profile writes a CPU profile of the next seconds to a file. The program needs --pprof.
+func (p *Program) Profile(ctx context.Context, seconds int, file string) error {
+	raw, err := p.Get(ctx, fmt.Sprint("/debug/pprof/profile?seconds=", seconds))
+	if err != nil {
+		return err
+	}
+	return errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, raw, 0o644))
 }
 
 // Metric returns the sum of a metric over its labels.
@@ -215,26 +289,20 @@ func (p *Program) Metric(ctx context.Context, name string) (int64, error) {
 	}
 	v, err := probe.Metric(string(page), name)
 	if err != nil {
-		return 0, fmt.Errorf("%s on %s: %w", p.what, p.place.Name, err)
+		return 0, fmt.Errorf("%s: %w", p.name, err)
 	}
 	return int64(v), nil
 }
 
 // AwaitChecked waits until a peer has verified the SHA-256 of every layer whose pieces it has.
 func (p *Program) AwaitChecked(ctx context.Context) error {
-	for {
+	return wait.PollEvery(ctx, 10*time.Millisecond, func(ctx context.Context) error {
 		n, err := p.Metric(ctx, "shoal_peer_unchecked_layers")
-		if err != nil || n == 0 {
-			return err
+		if n > 0 {
+			return fmt.Errorf("%s has not checked %d layers", p.name, n)
 		}
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-p.done:
-			return fmt.Errorf("%s on %s ended:\n%s", p.what, p.place.Name, p.LastLines())
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-	}
+		return wait.Final(err)
+	})
 }
 
 // CPU returns the CPU time of the process in seconds (fields 14 and 15 of stat in proc(5)).

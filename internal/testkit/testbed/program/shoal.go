@@ -20,6 +20,14 @@ func Shoal(ctx context.Context, dir string) (string, error) {
 	return Build(ctx, dir, "github.com/shoal-project/shoal/cmd/shoal")
 }
 
+// Find returns the absolute path of the program that a flag --shoal names.
+func Find(path string) (string, error) {
+	if _, err := os.Stat(path); err != nil {
+		return "", fmt.Errorf("%w: run make build", err)
+	}
+	return filepath.Abs(path)
+}
+
 // Build builds a package into dir, and returns the path of the program.
 func Build(ctx context.Context, dir, pkg string) (string, error) {
 	path := filepath.Join(dir, filepath.Base(pkg))

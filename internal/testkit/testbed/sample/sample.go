@@ -86,6 +86,20 @@ func Sum(ctx context.Context, file string) (string, error) {
 	return fmt.Sprintf("%x", h.Sum(nil)), err
 }
 
+// Check returns an error unless dir has the files whose sums Make has returned.
+func Check(ctx context.Context, dir string, sums map[string]string) error {
+	for name, want := range sums {
+		got, err := Sum(ctx, filepath.Join(dir, name))
+		if err != nil {
+			return err
+		}
+		if got != want {
+			return fmt.Errorf("%s in %s has the wrong content", name, dir)
+		}
+	}
+	return nil
+}
+
 // Remove removes dir, including read-only folders.
 func Remove(dir string) error {
 	_ = filepath.WalkDir(dir, func(p string, d os.DirEntry, err error) error {
