@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -21,7 +22,7 @@ func (r *region) askMirror(identity, path string) (int, string) {
 	}
 	transport := &http.Transport{TLSClientConfig: bundle.Client(certs.Mirror)}
 	defer transport.CloseIdleConnections()
-	req, err := http.NewRequestWithContext(r.t.Context(), http.MethodGet, "https://"+r.mirror.addr+path+"?ns="+r.upstream.host, http.NoBody)
+	req, err := http.NewRequestWithContext(wait.Context(r.t), http.MethodGet, r.Mirror.URL()+path+"?ns="+r.upstream.host, http.NoBody)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -42,9 +43,8 @@ func (r *region) askMirror(identity, path string) (int, string) {
 func TestPrivateModel(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 0)
-	r.mirror = r.startMirror("mirror-2", "--tracker", "https://"+r.tracker.addr)
-	dir, files := makeModel(t)
-	image := r.push(dir, "v1")
+	r.Mirror = r.startMirror("mirror-2", "--tracker", r.Tracker.URL())
+	image, files := r.addModel()
 	r.upstream.set(func(req *http.Request) registryserver.Fault {
 		if user, password, _ := req.BasicAuth(); user == "alice" && password == "right" {
 			return registryserver.Fault{}
@@ -54,13 +54,13 @@ func TestPrivateModel(t *testing.T) {
 	node := r.addNode()
 	desire := func(password string) {
 		t.Helper()
-		m := wire.DesiredModel{Name: "v1", Reference: r.reference("v1"), Nodes: []string{node.name}, Login: &wire.Login{Username: "alice", Password: password}}
-		if err := r.control.SetDesired(t.Context(), wire.Desired{Models: []wire.DesiredModel{m}}); err != nil {
+		m := wire.DesiredModel{Name: "v1", Reference: r.reference("v1"), Nodes: []string{node.Name}, Login: &wire.Login{Username: "alice", Password: password}}
+		if err := r.Control.SetDesired(t.Context(), wire.Desired{Models: []wire.DesiredModel{m}}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	reports := func() map[string]string { // by mirror or node
-		all, err := r.control.Progress(t.Context())
+		all, err := r.Control.Progress(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -77,7 +77,7 @@ func TestPrivateModel(t *testing.T) {
 	r.until("mirror and node report that the login is wrong", func() bool {
 		now := reports()
 		const want = "refuses the login of pullSecret"
-		return strings.Contains(now["mirror"], want) && strings.Contains(now[node.name], want)
+		return strings.Contains(now["mirror"], want) && strings.Contains(now[node.Name], want)
 	})
 	desire("right")
 	r.awaitFiles(image, files, node)

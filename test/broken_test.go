@@ -13,15 +13,16 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// onOwnDisk changes cmd so that it mounts d.disk at d.dir first. Only this process sees the mount.
-func (d *daemon) onOwnDisk(cmd *exec.Cmd) {
-	cmd.Args = append([]string{"sh", "-c", "set -e; " + d.disk + `; shift; exec "$@"`, "sh", d.dir, cmd.Path}, cmd.Args[1:]...)
+// onOwnDisk changes cmd so that it mounts a disk at dir first. Only this process sees the mount.
+func onOwnDisk(cmd *exec.Cmd, disk, dir string) *exec.Cmd {
+	cmd.Args = append([]string{"sh", "-c", "set -e; " + disk + `; shift; exec "$@"`, "sh", dir, cmd.Path}, cmd.Args[1:]...)
 	cmd.Path = "/bin/sh"
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags:  syscall.CLONE_NEWUSER | syscall.CLONE_NEWNS,
 		UidMappings: []syscall.SysProcIDMap{{HostID: os.Getuid(), Size: 1}},
 		GidMappings: []syscall.SysProcIDMap{{HostID: os.Getgid(), Size: 1}},
 	}
+	return cmd
 }
 
 // Shell commands that mount a disk at $1.
@@ -30,12 +31,14 @@ const (
 	readOnlyDisk = `mount --bind "$1" "$1"; mount -o remount,bind,ro "$1"`
 )
 
-// data returns the path at which the test can read d.dir.
-func (d *daemon) data() string {
-	if d.disk == "" {
-		return d.dir
-	}
-	return filepath.Join("/proc", fmt.Sprint(d.cmd.Process.Pid), "root", d.dir)
+// startOnSmallDisk starts a daemon with its own disk. d.Dir becomes the path at which the test sees it.
+func (r *region) startOnSmallDisk(d *daemon) *daemon {
+	r.t.Helper()
+	dir := d.Dir
+	d.Place.Command = func(args ...string) *exec.Cmd { return onOwnDisk(r.Place.Command(args...), smallDisk, dir) }
+	r.start(d)
+	d.Dir = filepath.Join("/proc", fmt.Sprint(d.Pid()), "root", dir)
+	return d
 }
 
 // fill writes a file until the disk of dir is full, and returns its name.
@@ -60,7 +63,7 @@ func fill(t *testing.T, dir string) string {
 func (r *region) awaitError(node *daemon, tag string, words ...string) {
 	r.t.Helper()
 	var m wire.ModelProgress
-	r.until(fmt.Sprintf("%s reports an error with %q for %s", node.name, words, tag), func() bool {
+	r.until(fmt.Sprintf("%s reports an error with %q for %s", node.Name, words, tag), func() bool {
 		m = r.report(node, tag)
 		for _, w := range words {
 			if !strings.Contains(m.Error, w) {
@@ -72,26 +75,25 @@ func (r *region) awaitError(node *daemon, tag string, words ...string) {
 	if strings.Contains(m.Error, "\n") {
 		r.t.Errorf("the error has more than one line: %q", m.Error)
 	}
-	r.t.Logf("%s: %s", node.name, m.Error)
+	r.t.Logf("%s: %s", node.Name, m.Error)
 }
 
 // Another program fills the disk during a download. The download continues when there is space again.
 func TestDiskFull(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 1)
-	broken := r.addDisk(smallDisk, "--keep-free", "1MiB")
-	dir, files := makeModel(t)
-	image := r.push(dir, "v1")
+	broken := r.startOnSmallDisk(r.newNode("--keep-free", "1MiB"))
+	image, files := r.addModel()
 	h := r.holdLargestLayer(image)
 	r.setDesired("v1")
-	r.awaitHeldPart(image, h, "v1", r.nodes...)
-	file := fill(t, broken.data())
+	r.awaitHeldPart(image, h, "v1", r.Nodes...)
+	file := fill(t, broken.Dir)
 	h.release()
 	r.awaitError(broken, "v1", "no room in the store; ", "no space left")
-	if _, err := os.Stat(broken.tree(image)); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("%s: %v", broken.tree(image), err)
+	if _, err := os.Stat(tree(broken, image)); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("%s: %v", tree(broken, image), err)
 	}
-	r.awaitFiles(image, files, r.nodes[0]) // the other node is not affected
+	r.awaitFiles(image, files, r.Nodes[0]) // the other node is not affected
 	if err := os.Remove(file); err != nil {
 		t.Fatal(err)
 	}
@@ -103,18 +105,17 @@ func TestDiskFull(t *testing.T) {
 func TestDiskFullLater(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 0)
-	n := r.addDisk(smallDisk, "--keep-free", "10MiB", "--kubelet-dir", t.TempDir())
-	dir, files := makeModel(t)
-	image := r.push(dir, "v1")
+	n := r.startOnSmallDisk(r.newNode("--keep-free", "10MiB", "--kubelet-dir", t.TempDir()))
+	image, files := r.addModel()
 	r.setDesired("v1")
 	r.awaitFiles(image, files, n)
-	file := fill(t, n.data())
+	file := fill(t, n.Dir)
 	r.awaitError(n, "v1", "the disk of this node")
 	if m := r.report(n, "v1"); !m.NodeFault {
 		t.Errorf("another node could have the model: %+v", m)
 	}
 	r.until("the model's files are gone", func() bool {
-		_, err := os.Stat(n.tree(image))
+		_, err := os.Stat(tree(n, image))
 		return errors.Is(err, os.ErrNotExist)
 	})
 	if err := os.Remove(file); err != nil {
@@ -127,29 +128,25 @@ func TestDiskFullLater(t *testing.T) {
 func TestReadOnlyFolder(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 1)
-	n := r.nodes[0]
-	dir, files := makeModel(t)
-	image := r.push(dir, "v1")
+	n := r.Nodes[0]
+	image, files := r.addModel()
 	h := r.holdLargestLayer(image)
 	r.setDesired("v1")
 	r.awaitHeldPart(image, h, "v1", n)
-	n.end(syscall.SIGTERM)
-	cmd := shoal(t, append(n.args, "--listen", n.addr)...)
-	n.disk = readOnlyDisk
-	n.onOwnDisk(cmd)
-	n.disk = ""
-	res := finish(t, cmd)
-	if res.code != 1 || !strings.Contains(res.stderr, "read-only file system") || !strings.Contains(res.stderr, n.dir) {
+	r.stop(n)
+	cmd := shoal(t, append(n.Args, "--listen", n.Listen)...)
+	res := finish(t, onOwnDisk(cmd, readOnlyDisk, n.Dir))
+	if res.code != 1 || !strings.Contains(res.stderr, "read-only file system") || !strings.Contains(res.stderr, n.Dir) {
 		t.Errorf("exit code %d\n%s", res.code, res.stderr)
 	}
 	if lines := strings.Count(strings.TrimSpace(res.stderr), "\n") + 1; lines != 1 {
 		t.Errorf("%d lines on stderr:\n%s", lines, res.stderr)
 	}
 	t.Log(res.stderr)
-	n.start()
+	r.start(n)
 	h.release()
 	r.awaitFiles(image, files, n)
-	if got, most := n.metric(`shoal_peer_received_bytes_total{from="registry"}`), h.layer.Size; got > most {
+	if got, most := r.metric(n, `shoal_peer_received_bytes_total{from="registry"}`), h.layer.Size; got > most {
 		t.Errorf("%d bytes were fetched again, at most %d were missing", got, most)
 	}
 }

@@ -2,6 +2,7 @@ package test
 
 import (
 	"bytes"
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -26,7 +27,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
-	"github.com/shoal-project/shoal/tracker/wire"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // manyLayers writes a model with 256 layers, which is the limit for an image.
@@ -112,15 +113,12 @@ func TestStoppedTerminal(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer terminal.Close()
-	for {
-		res := finish(t, shoal(t, "inspect", ref))
-		if res.code == 0 {
-			break
-		}
-		if t.Context().Err() != nil {
-			t.Fatalf("nothing was pushed: %s", res.stderr)
-		}
-	}
+	repo := openRepository(t, ref)
+	must(t, wait.Poll(wait.Within(t, patience), func(ctx context.Context) error {
+		_, err := repo.Resolve(ctx, "v1")
+		return err
+	}))
+	succeed(t, "inspect", ref)
 	go func() { _, _ = io.Copy(io.Discard, terminal) }()
 	if err := cmd.Wait(); err != nil {
 		t.Error(err)
@@ -263,8 +261,7 @@ func newTLSUpstream(t *testing.T, valid time.Duration) (host, ca string) {
 func TestMirrorNamesTheCause(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 0)
-	dir, _ := makeModel(t)
-	r.push(dir, "v1")
+	r.addModel()
 	for name, tc := range map[string]struct {
 		flags []string
 		want  string
@@ -274,21 +271,13 @@ func TestMirrorNamesTheCause(t *testing.T) {
 		"an upstream of plain HTTP": {[]string{"--upstream", r.upstream.host + "=https://" + r.upstream.host}, "write http:// before its address", "write http:// before its address"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			mirror := r.start("mirror-"+tc.want[:2], "mirror", "mirror", "mirror", append([]string{"--dir", t.TempDir()}, tc.flags...)...)
+			mirror := r.start(r.NewMirror("mirror-"+tc.want[:2], tc.flags...))
+			r.Mirror = mirror
 			node := r.addNode()
-			node.end(9)
-			for i, arg := range node.args {
-				if arg == "--mirror" {
-					node.args[i+1] = "https://" + mirror.addr
-				}
-			}
-			node.start()
-			if err := r.control.SetDesired(t.Context(), wire.Desired{Models: []wire.DesiredModel{{Name: "v1", Reference: r.reference("v1"), AllNodes: true}}}); err != nil {
-				t.Fatal(err)
-			}
+			r.setDesired("v1")
 			r.awaitError(node, "v1", tc.want)
-			if !strings.Contains(mirror.logs.String(), tc.log) {
-				t.Errorf("the mirror's log does not say %q:\n%s", tc.log, mirror.logs)
+			if !strings.Contains(mirror.Log(), tc.log) {
+				t.Errorf("the mirror's log does not say %q:\n%s", tc.log, mirror.Log())
 			}
 		})
 	}

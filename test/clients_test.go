@@ -20,11 +20,11 @@ import (
 	"github.com/regclient/regclient/types/ref"
 	"oras.land/oras-go/v2"
 	"oras.land/oras-go/v2/content/oci"
+	orasremote "oras.land/oras-go/v2/registry/remote"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/certs"
-
-	orasremote "oras.land/oras-go/v2/registry/remote"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // The libraries of crane, oras and regctl pull through the mirror: a model image, and an index of two ordinary images, by tag and by
@@ -32,8 +32,7 @@ import (
 func TestClients(t *testing.T) {
 	t.Parallel()
 	r := newBareRegion(t)
-	dir, _ := makeModel(t)
-	r.push(dir, "v1")
+	r.addModel()
 	index, err := random.Index(1<<20, 3, 2)
 	if err != nil {
 		t.Fatal(err)
@@ -42,7 +41,7 @@ func TestClients(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := remote.WriteIndex(to, index, remote.WithContext(t.Context())); err != nil {
+	if err := remote.WriteIndex(to, index, remote.WithContext(wait.Context(t))); err != nil {
 		t.Fatal(err)
 	}
 	dirs := r.issue("node/reader")
@@ -57,7 +56,7 @@ func TestClients(t *testing.T) {
 		"crane": func(reference, layoutDir string) error { return cranePull(t, transport, reference, layoutDir) },
 		"oras":  func(reference, layoutDir string) error { return orasPull(t, transport, reference, layoutDir) },
 		"regctl": func(reference, layoutDir string) error {
-			return regctlPull(t, r.mirror.addr, dirs, reference, layoutDir)
+			return regctlPull(t, r.Mirror.Listen, dirs, reference, layoutDir)
 		},
 	}
 	for _, repository := range []string{"models/m", "team/app"} {
@@ -66,7 +65,7 @@ func TestClients(t *testing.T) {
 		for client, pull := range pulls {
 			for _, reference := range []string{":v1", "@" + root.String()} {
 				layoutDir := t.TempDir()
-				if err := pull(r.mirror.addr+"/"+repository+reference, layoutDir); err != nil {
+				if err := pull(r.Mirror.Listen+"/"+repository+reference, layoutDir); err != nil {
 					t.Errorf("%s pulls %s%s: %v", client, repository, reference, err)
 					continue
 				}
@@ -87,7 +86,7 @@ func cranePull(t *testing.T, transport http.RoundTripper, reference, dir string)
 	if err != nil {
 		return err
 	}
-	got, err := remote.Get(from, remote.WithContext(t.Context()), remote.WithTransport(transport))
+	got, err := remote.Get(from, remote.WithContext(wait.Context(t)), remote.WithTransport(transport))
 	if err != nil {
 		return err
 	}
@@ -119,7 +118,7 @@ func orasPull(t *testing.T, transport http.RoundTripper, reference, dir string) 
 	if err != nil {
 		return err
 	}
-	_, err = oras.Copy(t.Context(), from, from.Reference.Reference, to, "", oras.DefaultCopyOptions)
+	_, err = oras.Copy(wait.Context(t), from, from.Reference.Reference, to, "", oras.DefaultCopyOptions)
 	return err
 }
 
@@ -144,7 +143,7 @@ func regctlPull(t *testing.T, host, dir, reference, layoutDir string) error {
 	if err != nil {
 		return err
 	}
-	return client.ImageCopy(t.Context(), from, to)
+	return client.ImageCopy(wait.Context(t), from, to)
 }
 
 // reachable returns the digest of reference at the registry, and the digests and the total size of all blobs that belong to it.
@@ -155,7 +154,7 @@ func reachable(t *testing.T, reference string) (root digest.Digest, all []digest
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := remote.Get(from, remote.WithContext(t.Context()))
+	got, err := remote.Get(from, remote.WithContext(wait.Context(t)))
 	if err != nil {
 		t.Fatal(err)
 	}

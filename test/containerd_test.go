@@ -1,10 +1,9 @@
 package test
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/hex"
 	"fmt"
 	"io"
@@ -14,14 +13,15 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/opencontainers/go-digest"
-	"github.com/pelletier/go-toml/v2"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/probe"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // pullPath connects to the endpoint of a node like containerd does.
@@ -35,49 +35,10 @@ func (r *region) containerdPath(config string) pullPath {
 	r.t.Helper()
 	file := filepath.Join(config, r.upstream.host, "hosts.toml")
 	r.until("the node has written hosts.toml", func() bool { _, err := os.Stat(file); return err == nil })
-	return pathFrom(r.t, file)
-}
-
-func pathFrom(t *testing.T, file string) pullPath {
-	t.Helper()
-	path, err := parseHosts(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(path.client.CloseIdleConnections)
-	return path
-}
-
-// parseHosts reads the address and the certificates in a hosts.toml.
-func parseHosts(file string) (path pullPath, err error) {
-	raw, err := os.ReadFile(file)
-	if err != nil {
-		return path, err
-	}
-	var hosts struct {
-		Host map[string]struct {
-			CA     string     `toml:"ca"`
-			Client [][]string `toml:"client"`
-		} `toml:"host"`
-	}
-	if err := toml.Unmarshal(raw, &hosts); err != nil || len(hosts.Host) != 1 {
-		return path, fmt.Errorf("%w in\n%s", err, raw)
-	}
-	for url, host := range hosts.Host {
-		pem, err := os.ReadFile(host.CA)
-		if err != nil {
-			return path, err
-		}
-		roots := x509.NewCertPool()
-		roots.AppendCertsFromPEM(pem)
-		cert, err := tls.LoadX509KeyPair(host.Client[0][0], host.Client[0][1])
-		if err != nil {
-			return path, err
-		}
-		transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{cert}}}
-		path = pullPath{&http.Client{Transport: transport}, url}
-	}
-	return path, nil
+	url, transport, err := regiontest.ReadHosts(file)
+	must(r.t, err)
+	r.t.Cleanup(transport.CloseIdleConnections)
+	return pullPath{&http.Client{Transport: transport, Timeout: wait.Patience}, url}
 }
 
 // read copies n bytes of a blob, starting at off, to w.
@@ -145,10 +106,10 @@ func TestManyReadersOfOneBlob(t *testing.T) {
 	}
 	size := mib << 20
 	r := newRegion(t, 0)
-	config := filepath.Join(r.dir, "certs.d")
+	config := r.Path("certs.d")
 	node := r.addNode(r.containerdFlags(config)...)
 	d := r.pushBlob("cold", size)
-	before := r.mirror.metric("shoal_mirror_sent_bytes_total")
+	before := r.metric(r.Mirror, "shoal_mirror_sent_bytes_total")
 	path := r.containerdPath(config)
 	path.client.Transport.(*http.Transport).MaxIdleConnsPerHost = readers
 
@@ -160,11 +121,11 @@ func TestManyReadersOfOneBlob(t *testing.T) {
 		group.Go(func() error {
 			off := int64(i) * part
 			n := min(part, size-off)
-			var out strings.Builder
-			if err := path.read(ctx, &out, r.upstream.host, "models/m", d, off, n); err != nil {
+			out := bytes.NewBuffer(make([]byte, 0, n+bytes.MinRead))
+			if err := path.read(ctx, out, r.upstream.host, "models/m", d, off, n); err != nil {
 				return fmt.Errorf("reader %d: %w", i, err)
 			}
-			parts[i] = []byte(out.String())
+			parts[i] = out.Bytes()
 			return nil
 		})
 	}
@@ -182,8 +143,9 @@ func TestManyReadersOfOneBlob(t *testing.T) {
 			t.Errorf("%s: the bytes do not match the digest", what)
 		}
 	}
-	sent := r.mirror.metric("shoal_mirror_sent_bytes_total") - before
-	anon := node.anonymous()
+	sent := r.metric(r.Mirror, "shoal_mirror_sent_bytes_total") - before
+	anon, err := probe.AnonymousMemory(node.Pid())
+	must(t, err)
 	t.Logf("%d readers of %d MiB: the mirror sent %.3f copies, the node has %d MiB of anonymous memory", readers, mib, float64(sent)/float64(size), anon>>20)
 	if sent > size*105/100 {
 		t.Errorf("the mirror sent %d bytes of %d", sent, size)
@@ -201,7 +163,7 @@ func TestManyReadersOfOneBlob(t *testing.T) {
 func TestNodeKilledInMidBlob(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 0, func(c *registryserver.Config) { c.UplinkBytesPerSecond = 16 << 20 })
-	config := filepath.Join(r.dir, "certs.d")
+	config := r.Path("certs.d")
 	node := r.addNode(r.containerdFlags(config)...)
 	const size = 24 << 20
 	d := r.pushBlob("slow", size)
@@ -209,11 +171,11 @@ func TestNodeKilledInMidBlob(t *testing.T) {
 	if err := path.read(t.Context(), io.Discard, r.upstream.host, "models/m", d, 0, 5<<20); err != nil {
 		t.Fatal(err)
 	}
-	node.end(syscall.SIGKILL)
+	r.kill(node)
 	if err := path.read(t.Context(), io.Discard, r.upstream.host, "models/m", d, 0, size); err == nil {
 		t.Error("a killed node answers")
 	}
-	node.start()
+	r.start(node)
 	sum := sha256.New()
 	r.until("the node serves again", func() bool {
 		sum.Reset()
@@ -222,24 +184,4 @@ func TestNodeKilledInMidBlob(t *testing.T) {
 	if got := hex.EncodeToString(sum.Sum(nil)); got != d.Encoded() {
 		t.Errorf("the blob came as %s", got)
 	}
-}
-
-// anonymous returns the memory of the process without the page cache, in bytes.
-func (d *daemon) anonymous() int64 {
-	d.r.t.Helper()
-	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", d.cmd.Process.Pid))
-	if err != nil {
-		d.r.t.Fatal(err)
-	}
-	for line := range strings.Lines(string(raw)) {
-		if f := strings.Fields(line); len(f) > 1 && f[0] == "RssAnon:" {
-			kib, err := strconv.ParseInt(f[1], 10, 64)
-			if err != nil {
-				d.r.t.Fatal(err)
-			}
-			return kib << 10
-		}
-	}
-	d.r.t.Fatal("/proc has no RssAnon")
-	return 0
 }

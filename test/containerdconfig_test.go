@@ -49,17 +49,16 @@ func TestPeerWithoutContainerd(t *testing.T) {
 		n := r.addNode("--containerd-config=auto", "--host-root", nodeWithFiles(t, c.files), "--containerd-listen", c.listen)
 		reasons[n] = c.reason
 	}
-	model, files := makeModel(t)
-	image := r.push(model, "v1")
+	image, files := r.addModel()
 	r.setDesired("v1")
-	r.awaitFiles(image, files, r.nodes...)
+	r.awaitFiles(image, files, r.Nodes...)
 	for n, reason := range reasons {
-		r.until(n.name+" reports "+reason, func() bool {
-			return slices.ContainsFunc(n.status().Problems, func(p wire.Problem) bool {
+		r.until(n.Name+" reports "+reason, func() bool {
+			return slices.ContainsFunc(r.status(n).Problems, func(p wire.Problem) bool {
 				return p.Reason == reason && strings.Contains(p.Message, "peer.containerd.configure=false")
 			})
 		})
-		n.get("/readyz")
+		r.get(n, "/readyz")
 	}
 }
 

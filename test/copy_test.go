@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // copied is the output of shoal copy --json.
@@ -47,17 +49,13 @@ func TestKilledCopyContinues(t *testing.T) {
 	held := newGate(5*chunk + chunk/2)
 	west.set(held.fault)
 	first := run(copying...)
-	select {
-	case <-held.reached:
-	case <-t.Context().Done():
-		t.Fatal(t.Context().Err())
-	}
+	wait.Receive(t, "a request that the registry holds", held.reached)
 	first.signal(syscall.SIGKILL)
 	if res := first.wait(); res.code != -1 {
 		t.Fatalf("the first copy was not killed, its exit code is %d\n%s", res.code, res.stderr)
 	}
 	close(held.opened)
-	<-held.held.Done() // the registry has finished the request
+	wait.Receive(t, "the end of the held request", held.held.Done())
 	west.set(nil)
 	if res := run("inspect", dst+":v1", "--plain-http").wait(); res.code != 1 {
 		t.Errorf("a killed copy is visible: %s", res.stdout)

@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"net/http/httptest"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -23,34 +22,32 @@ func layerStage(t *testing.T) *stage {
 	oss.Put("models-poc", "qwen3-8b/v1/model.safetensors", osstest.Bytes(safetensors(0, 20<<20)))
 	oss.Put("models-poc", "qwen3-8b/v1/config.json", osstest.Bytes([]byte(`{"model_type": "qwen3"}`)))
 
-	r := &region{t: t, dir: t.TempDir(), upstream: newUpstream(t, nil)}
-	succeed(t, "certs", "init", filepath.Join(r.dir, "ca"))
-	r.mirror = r.start("mirror", "mirror", "mirror", "mirror", "--dir", filepath.Join(r.dir, "mirror"), "--upstream", "registry.example.com=http://"+r.upstream.host)
-	r.tracker = r.start("tracker", "tracker", "tracker", "tracker")
-	r.connect()
+	r := newEmptyRegion(t)
+	r.start(r.NewMirror("mirror", "--upstream", "registry.example.com=http://"+r.upstream.host))
+	r.startTracker()
 	r.addNode()
 	r.addNode()
 
 	return &stage{
-		dir: r.dir, env: []string{"OSS_ACCESS_KEY_ID=id", "OSS_ACCESS_KEY_SECRET=secret"},
+		dir: r.Dir, env: []string{"OSS_ACCESS_KEY_ID=id", "OSS_ACCESS_KEY_SECRET=secret"},
 		command: strings.NewReplacer(
 			"registry.example.com", r.upstream.host,
 			"--oss-region", "--oss-endpoint "+bucket.URL+" --oss-insecure --oss-region",
-			"https://10.0.0.1:7070", "https://"+r.tracker.addr,
+			"https://10.0.0.1:7070", r.Tracker.URL(),
 			"certs/controller", r.issue("controller"),
-			"/var/lib/shoal", r.nodes[0].dir,
+			"/var/lib/shoal", r.Nodes[0].Dir,
 		),
-		output: strings.NewReplacer(r.upstream.host, "registry.example.com", r.nodes[0].dir, "/var/lib/shoal"),
+		output: strings.NewReplacer(r.upstream.host, "registry.example.com", r.Nodes[0].Dir, "/var/lib/shoal"),
 		enter: func(string) { // the nodes have the model
 			desired := wire.Desired{Models: []wire.DesiredModel{{Name: "qwen3-8b", Reference: reference, AllNodes: true}}}
-			if err := r.control.SetDesired(t.Context(), desired); err != nil {
+			if err := r.Control.SetDesired(t.Context(), desired); err != nil {
 				t.Fatal(err)
 			}
-			for _, n := range r.nodes {
+			for _, n := range r.Nodes {
 				r.awaitReady(n, "qwen3-8b")
 			}
-			for _, d := range append([]*daemon{r.mirror, r.tracker}, r.nodes...) {
-				if err := os.WriteFile(filepath.Join(r.dir, d.name+".log"), []byte(d.logs.String()), 0o600); err != nil {
+			for _, d := range append([]*daemon{r.Mirror, r.Tracker}, r.Nodes...) {
+				if err := os.WriteFile(r.Path(d.Name+".log"), []byte(d.Log()), 0o600); err != nil {
 					t.Fatal(err)
 				}
 			}

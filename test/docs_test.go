@@ -14,6 +14,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 var updateDocs = flag.Bool("update", false, "write the output of the commands into the documentation")
@@ -119,7 +121,7 @@ func (s *stage) run(t *testing.T, command string) string {
 	if s.command != nil {
 		command = s.command.Replace(command)
 	}
-	cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", command)
+	cmd := exec.CommandContext(wait.Context(t), "/bin/sh", "-c", command)
 	cmd.Dir = s.dir
 	cmd.Env = append(shoal(t).Env, "PATH="+filepath.Dir(binary)+":"+os.Getenv("PATH"))
 	cmd.Env = append(cmd.Env, s.env...)

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
@@ -15,15 +14,17 @@ import (
 // gossipFlags returns the flags of a node that uses gossip on its own address, and should have tag.
 func (r *region) gossipFlags(tag string) []string {
 	r.t.Helper()
-	keys := filepath.Join(r.dir, "gossip.keys")
+	keys := r.Path("gossip.keys")
 	if _, err := os.Stat(keys); err != nil {
 		writeFile(r.t, keys, []byte(succeed(r.t, "certs", "gossip-key")))
 	}
 	flags := []string{
-		"--gossip", fmt.Sprintf("127.0.0.%d:0", len(r.nodes)+2), "--gossip-keys", keys, "--model", tag + "=" + r.reference(tag),
+		"--gossip", fmt.Sprintf("127.0.0.%d:0", len(r.Nodes)+2), "--gossip-keys", keys, "--model", tag + "=" + r.reference(tag),
 	}
-	if len(r.nodes) > 0 {
-		flags = append(flags, "--join", r.nodes[0].also["gossip"])
+	if len(r.Nodes) > 0 {
+		first, err := r.Nodes[0].AwaitAddr(r.t.Context(), "gossip")
+		must(r.t, err)
+		flags = append(flags, "--join", first)
 	}
 	return flags
 }
@@ -32,14 +33,13 @@ func (r *region) gossipFlags(tag string) []string {
 func TestNoTracker(t *testing.T) {
 	t.Parallel()
 	r := newBareRegion(t)
-	dir, files := makeModel(t)
-	image := r.push(dir, "v1")
+	image, files := r.addModel()
 	for range 8 {
 		r.addNode(r.gossipFlags("v1")...)
 	}
-	r.awaitFiles(image, files, r.nodes...)
+	r.awaitFiles(image, files, r.Nodes...)
 	total := imageSize(image)
-	sent := r.mirror.metric("shoal_mirror_sent_bytes_total")
+	sent := r.metric(r.Mirror, "shoal_mirror_sent_bytes_total")
 	t.Logf("the mirror sent %.3f copies to 8 nodes", float64(sent)/float64(total))
 	if sent > total*120/100 {
 		t.Errorf("the mirror sent %d bytes of %d", sent, total)
@@ -56,7 +56,7 @@ func TestNoTracker(t *testing.T) {
 func TestOnlyPeersLeft(t *testing.T) {
 	t.Parallel()
 	r := newBareRegion(t)
-	dir, files := makeModel(t)
+	dir, files := makeModel(t, 0)
 	files["d.safetensors"] = append([]byte("d"), files["a.safetensors"]...)
 	writeFile(t, filepath.Join(dir, "d.safetensors"), files["d.safetensors"])
 	image := r.push(dir, "v1")
@@ -78,37 +78,37 @@ func TestOnlyPeersLeft(t *testing.T) {
 	})
 	alone := []string{"--layers", "8", "--model", "v1=" + r.reference("v1")} // so that no layer waits for those that the registry does not send
 	for _, shard := range []string{"a", "b", "c", "d"} {
-		own := filepath.Join(r.dir, "own-"+shard)
+		own := r.Path("own-" + shard)
 		writeFile(t, filepath.Join(own, shard+".safetensors"), files[shard+".safetensors"])
 		r.addNode(append(alone, "--adopt", own)...)
 	}
-	for i, n := range r.nodes {
+	for i, n := range r.Nodes {
 		shard := files[string(rune('a'+i))+".safetensors"]
-		r.until(n.name+" has its file", func() bool {
-			models := n.status().Models
+		r.until(n.Name+" has its file", func() bool {
+			models := r.status(n).Models
 			return len(models) == 1 && models[0].Bytes >= int64(len(shard))+small
 		})
-		r.until(n.name+" has a confirmation for all layers", func() bool { return confirmed(t, n) })
-		if _, err := os.Stat(n.tree(image)); err == nil {
-			t.Fatalf("%s has the whole model: the test shows nothing", n.name)
+		r.until(n.Name+" has a confirmation for all layers", func() bool { return confirmed(t, n) })
+		if _, err := os.Stat(tree(n, image)); err == nil {
+			t.Fatalf("%s has the whole model: the test shows nothing", n.Name)
 		}
 	}
-	r.mirror.end(syscall.SIGKILL)
+	r.kill(r.Mirror)
 	r.upstream.set(func(*http.Request) registryserver.Fault {
 		return registryserver.Fault{Status: http.StatusServiceUnavailable}
 	})
-	nodes := r.nodes
-	r.nodes = nil
+	nodes := r.Nodes
+	r.Nodes = nil
 	for _, n := range nodes {
-		n.end(syscall.SIGKILL)
-		n.start(r.gossipFlags("v1")...)
-		r.nodes = append(r.nodes, n)
+		r.kill(n)
+		r.start(n, r.gossipFlags("v1")...)
+		r.Nodes = append(r.Nodes, n)
 	}
-	r.awaitFiles(image, files, r.nodes...)
-	for _, n := range r.nodes {
-		for _, m := range n.status().Models {
+	r.awaitFiles(image, files, r.Nodes...)
+	for _, n := range r.Nodes {
+		for _, m := range r.status(n).Models {
 			if m.RegistryBytes != 0 {
-				t.Errorf("%s reports %d bytes from the registry, which is down", n.name, m.RegistryBytes)
+				t.Errorf("%s reports %d bytes from the registry, which is down", n.Name, m.RegistryBytes)
 			}
 		}
 	}
@@ -117,7 +117,7 @@ func TestOnlyPeersLeft(t *testing.T) {
 // confirmed reports whether a node remembers that the registry has all layers of its only model.
 func confirmed(t *testing.T, n *daemon) bool {
 	t.Helper()
-	found, err := filepath.Glob(filepath.Join(n.dir, "node", "images", "*.json"))
+	found, err := filepath.Glob(filepath.Join(n.Dir, "node", "images", "*.json"))
 	if err != nil || len(found) != 1 {
 		return false
 	}
@@ -132,8 +132,7 @@ func confirmed(t *testing.T, n *daemon) bool {
 func TestGossipBlocked(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 0)
-	dir, files := makeModel(t)
-	image := r.push(dir, "v1")
+	image, files := r.addModel()
 	for range 3 {
 		// Nothing listens at the address to join, as behind a firewall.
 		flags := r.gossipFlags("v1")
@@ -143,13 +142,13 @@ func TestGossipBlocked(t *testing.T) {
 		r.addNode(append(flags, "--join", "127.0.0.250:1")...)
 	}
 	r.setDesired("v1")
-	r.awaitFiles(image, files, r.nodes...)
-	if sent, total := r.mirror.metric("shoal_mirror_sent_bytes_total"), imageSize(image); sent > total*102/100 {
+	r.awaitFiles(image, files, r.Nodes...)
+	if sent, total := r.metric(r.Mirror, "shoal_mirror_sent_bytes_total"), imageSize(image); sent > total*102/100 {
 		t.Errorf("the mirror sent %d bytes of %d", sent, total)
 	}
-	for _, n := range r.nodes {
-		if members := n.metric("shoal_gossip_peers"); members != 1 {
-			t.Errorf("%s has found %d peers: the test shows nothing", n.name, members)
+	for _, n := range r.Nodes {
+		if members := r.metric(n, "shoal_gossip_peers"); members != 1 {
+			t.Errorf("%s has found %d peers: the test shows nothing", n.Name, members)
 		}
 	}
 }
@@ -158,36 +157,35 @@ func TestGossipBlocked(t *testing.T) {
 func TestTrackerComesAndGoes(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 0)
-	dir, files := makeModel(t)
-	image := r.push(dir, "v1")
+	image, files := r.addModel()
 	h := r.holdLargestLayer(image)
-	r.tracker.end(syscall.SIGKILL)
+	r.kill(r.Tracker)
 	for range 3 {
 		r.addNode(r.gossipFlags("v1")...)
 	}
-	for _, n := range r.nodes {
-		r.until(n.name+" continues without the tracker", func() bool {
-			models := n.status().Models
+	for _, n := range r.Nodes {
+		r.until(n.Name+" continues without the tracker", func() bool {
+			models := r.status(n).Models
 			return len(models) == 1 && models[0].Bytes > 0
 		})
 	}
-	r.tracker.start()
+	r.start(r.Tracker)
 	r.until("the nodes announce to the tracker", func() bool {
-		swarms, err := r.control.Swarms(t.Context())
+		swarms, err := r.Control.Swarms(t.Context())
 		if err != nil {
 			return false
 		}
 		for _, s := range swarms {
-			if s.Nodes == len(r.nodes) && strings.HasPrefix(s.Key, h.layer.Digest.Encoded()) {
+			if s.Nodes == len(r.Nodes) && strings.HasPrefix(s.Key, h.layer.Digest.Encoded()) {
 				return true
 			}
 		}
 		return false
 	})
-	r.tracker.end(syscall.SIGKILL)
+	r.kill(r.Tracker)
 	h.release()
-	r.awaitFiles(image, files, r.nodes...)
-	if sent, total := r.mirror.metric("shoal_mirror_sent_bytes_total"), imageSize(image); sent > total*120/100 {
+	r.awaitFiles(image, files, r.Nodes...)
+	if sent, total := r.metric(r.Mirror, "shoal_mirror_sent_bytes_total"), imageSize(image); sent > total*120/100 {
 		t.Errorf("the mirror sent %d bytes of %d", sent, total)
 	}
 }

@@ -29,19 +29,18 @@ func TestHostilePeers(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			r := newRegion(t, 3, func(c *registryserver.Config) { c.UplinkBytesPerSecond = 12 << 20 })
-			dir, files := makeModel(t)
-			image := r.push(dir, "v1")
+			image, files := r.addModel()
 			e := r.evil(i+1, image, "v1", "", c.dial, c.attack)
 			defer e.stop()
 			r.setDesired("v1")
-			r.awaitFiles(image, files, r.nodes...)
-			for _, n := range r.nodes {
-				got, err := probe.AnonymousMemory(n.cmd.Process.Pid)
+			r.awaitFiles(image, files, r.Nodes...)
+			for _, n := range r.Nodes {
+				got, err := probe.AnonymousMemory(n.Pid())
 				if err != nil {
 					t.Fatal(err)
 				}
 				if got > maxAnonymous {
-					t.Errorf("%s uses %d MiB of anonymous memory", n.name, got>>20)
+					t.Errorf("%s uses %d MiB of anonymous memory", n.Name, got>>20)
 				}
 			}
 			if e.conns.Load() == 0 {
@@ -59,11 +58,10 @@ func TestHostilePeers(t *testing.T) {
 func TestWrongRole(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 2)
-	dir, files := makeModel(t)
-	image := r.push(dir, "v1")
+	image, files := r.addModel()
 	e := r.evil(1, image, "v1", "tracker", true, silent)
 	r.setDesired("v1")
-	r.awaitFiles(image, files, r.nodes...)
+	r.awaitFiles(image, files, r.Nodes...)
 	if n := e.conns.Load(); n != 0 {
 		t.Errorf("%d connections of a tracker's certificate reached the swarm", n)
 	}

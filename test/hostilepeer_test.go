@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -56,10 +57,6 @@ func (r *region) evil(i int, image *model.Image, tag, role string, dial bool, at
 	t.Helper()
 	name, ip := fmt.Sprintf("evil-%d", i), fmt.Sprintf("127.0.0.%d", 100+i)
 	node := "node/" + name
-	bundle, err := certs.Load(r.issue(node))
-	if err != nil {
-		t.Fatal(err)
-	}
 	swarm, err := certs.Load(r.issue(cmp.Or(role, node)))
 	if err != nil {
 		t.Fatal(err)
@@ -68,14 +65,14 @@ func (r *region) evil(i int, image *model.Image, tag, role string, dial bool, at
 	if err != nil {
 		t.Fatal(err)
 	}
-	track, err := client.New(client.Config{URL: "https://" + r.tracker.addr, TLS: bundle.Client(certs.Tracker)})
+	track, err := r.Client(t.Context(), node)
 	if err != nil {
 		t.Fatal(err)
 	}
 	e := &evil{r: r, attack: attack, name: name, ip: ip, addr: l.Addr().String(), bundle: swarm, layers: map[[20]byte]model.Layer{}}
 	repo := openRepository(t, r.reference(tag))
 	for _, layer := range image.Layers {
-		hashes, err := model.FetchHashLayer(t.Context(), repo, layer)
+		hashes, err := model.FetchHashLayer(wait.Context(t), repo, layer)
 		if err != nil {
 			t.Fatal(err)
 		}

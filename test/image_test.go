@@ -13,6 +13,7 @@ import (
 	"oras.land/oras-go/v2/content"
 	"oras.land/oras-go/v2/registry/remote"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 )
 
@@ -27,19 +28,18 @@ func TestRootOfOtherBytes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := newRegion(t, 2)
-			dir, files := makeModel(t)
-			honest := r.push(dir, "v1")
+			honest, files := r.addModel()
 			pushLie(t, openRepository(t, r.upstream.host+"/models/m"), honest, "evil")
 			r.setDesired(tags[0])
-			for _, n := range r.nodes {
+			for _, n := range r.Nodes {
 				r.until("the node reports its progress", func() bool {
 					m := r.report(n, tags[0])
 					return m.State == "Ready" || m.Error != ""
 				})
 			}
 			r.setDesired("v1", "evil")
-			r.awaitFiles(honest, files, r.nodes...)
-			for _, n := range r.nodes {
+			r.awaitFiles(honest, files, r.Nodes...)
+			for _, n := range r.Nodes {
 				var said string
 				r.until("the wrong image is found", func() bool {
 					m := r.report(n, "evil")
@@ -51,8 +51,8 @@ func TestRootOfOtherBytes(t *testing.T) {
 				})
 				t.Log(said)
 			}
-			r.awaitFiles(honest, files, r.nodes...)
-			if m := r.awaitReady(r.nodes[0], "v1"); m.Bytes != m.Total {
+			r.awaitFiles(honest, files, r.Nodes...)
+			if m := r.awaitReady(r.Nodes[0], "v1"); m.Bytes != m.Total {
 				t.Errorf("%+v", m)
 			}
 		})
@@ -112,7 +112,7 @@ func pushLie(t *testing.T, repo *remote.Repository, image *model.Image, tag stri
 		t.Fatal(err)
 	}
 	desc := content.NewDescriptorFromBytes(ocispec.MediaTypeImageIndex, text)
-	if err := repo.PushReference(t.Context(), desc, bytes.NewReader(text), tag); err != nil {
+	if err := repo.PushReference(wait.Context(t), desc, bytes.NewReader(text), tag); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -120,7 +120,7 @@ func pushLie(t *testing.T, repo *remote.Repository, image *model.Image, tag stri
 func push(t *testing.T, repo *remote.Repository, mediaType string, b []byte) ocispec.Descriptor {
 	t.Helper()
 	desc := ocispec.Descriptor{MediaType: mediaType, Digest: digest.FromBytes(b), Size: int64(len(b))}
-	if err := repo.Push(t.Context(), desc, bytes.NewReader(b)); err != nil {
+	if err := repo.Push(wait.Context(t), desc, bytes.NewReader(b)); err != nil {
 		t.Fatal(err)
 	}
 	return desc
@@ -128,7 +128,7 @@ func push(t *testing.T, repo *remote.Repository, mediaType string, b []byte) oci
 
 func fetchJSON(t *testing.T, repo *remote.Repository, desc ocispec.Descriptor, v any) {
 	t.Helper()
-	rc, err := repo.Fetch(t.Context(), desc)
+	rc, err := repo.Fetch(wait.Context(t), desc)
 	if err != nil {
 		t.Fatal(err)
 	}

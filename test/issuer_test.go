@@ -14,7 +14,6 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -22,7 +21,6 @@ import (
 	"github.com/shoal-project/shoal/internal/certs/nodesettings"
 	"github.com/shoal-project/shoal/internal/testkit/ports"
 	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -39,10 +37,10 @@ type issuer struct {
 func (r *region) newIssuer() *issuer {
 	t := r.t
 	t.Helper()
-	caFile, token := filepath.Join(r.dir, "ca", "ca.crt"), filepath.Join(r.dir, "token")
+	caFile, token := r.Path("ca", "ca.crt"), r.Path("token")
 	writeFile(t, token, []byte("token"))
 	cert, certErr := os.ReadFile(caFile)
-	key, keyErr := os.ReadFile(filepath.Join(r.dir, "ca", "ca.key"))
+	key, keyErr := os.ReadFile(r.Path("ca", "ca.key"))
 	ca, caErr := certs.ParseAuthority(cert, key)
 	own, err := certs.Load(r.issue("controller"))
 	if err := errors.Join(certErr, keyErr, caErr, err); err != nil {
@@ -87,25 +85,19 @@ func (i *issuer) sendKeys() {
 	i.settings.Store(&nodesettings.Settings{Zone: "east", GossipKeys: [][]byte{i.ca.GossipKey()}})
 }
 
-func (d *daemon) hasReady(model string) bool {
-	return slices.ContainsFunc(d.status().Models, func(m wire.ModelProgress) bool { return m.Name == model && m.State == "Ready" })
+func (r *region) hasReady(d *daemon, model string) bool {
+	return slices.ContainsFunc(r.status(d).Models, func(m wire.ModelProgress) bool { return m.Name == model && m.State == "Ready" })
 }
 
 // nodesInZone returns the nodes that the tracker names to a new node of a zone.
 func (r *region) nodesInZone(layer model.Layer, zone string) (names []string) {
 	t := r.t
 	t.Helper()
-	bundle, err := certs.Load(r.issue("node/new"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	tracker, err := client.New(client.Config{URL: "https://" + r.tracker.addr, TLS: bundle.Client(certs.Tracker)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	tracker, err := r.Client(t.Context(), "node/new")
+	must(t, err)
 	defer tracker.Close()
 	key := wire.Key{Digest: layer.Digest, Root: layer.Root}
-	announce := wire.Announce{Node: "new", Addr: r.tracker.addr, Zone: zone, Size: layer.Size, Have: []byte{0}}
+	announce := wire.Announce{Node: "new", Addr: r.Tracker.Listen, Zone: zone, Size: layer.Size, Have: []byte{0}}
 	reply, err := tracker.Announce(t.Context(), key, announce)
 	announce.Left = true
 	if _, leaveErr := tracker.Announce(t.Context(), key, announce); err != nil || leaveErr != nil {
@@ -131,31 +123,29 @@ func TestExpiredCertificate(t *testing.T) {
 	n := r.addNode(i.flags...)
 	r.setDesired("v1")
 	r.awaitReady(n, "v1")
-	for _, d := range []*daemon{n, r.tracker, r.mirror} {
-		d.end(syscall.SIGKILL)
-	}
+	r.kill(n, r.Tracker, r.Mirror)
 
-	if err := os.RemoveAll(filepath.Join(r.dir, "certs", "node")); err != nil {
+	if err := os.RemoveAll(r.Path("certs", "node")); err != nil {
 		t.Fatal(err)
 	}
 	i.down.Store(true)
-	n.start()
-	r.until("the model is ready without any certificate", func() bool { return n.hasReady("v1") })
+	r.start(n)
+	r.until("the model is ready without any certificate", func() bool { return r.hasReady(n, "v1") })
 	i.expired.Store(true)
 	i.down.Store(false)
-	r.until("the node has an expired certificate", func() bool { return n.metric("shoal_certificate_expiry_timestamp_seconds") > 0 })
-	n.end(syscall.SIGKILL)
-	n.start("--model", "v2="+r.reference("v2"))
-	r.until("the model is ready with an expired certificate", func() bool { return n.hasReady("v1") })
-	n.get("/readyz")
+	r.until("the node has an expired certificate", func() bool { return r.metric(n, "shoal_certificate_expiry_timestamp_seconds") > 0 })
+	r.kill(n)
+	r.start(n, "--model", "v2="+r.reference("v2"))
+	r.until("the model is ready with an expired certificate", func() bool { return r.hasReady(n, "v1") })
+	r.get(n, "/readyz")
 
-	r.tracker.start()
-	r.mirror.start()
+	r.start(r.Tracker)
+	r.start(r.Mirror)
 	r.until("the node says why it gets no other model", func() bool {
-		return slices.ContainsFunc(n.status().Models, func(m wire.ModelProgress) bool { return strings.Contains(m.Error, "expired at") })
+		return slices.ContainsFunc(r.status(n).Models, func(m wire.ModelProgress) bool { return strings.Contains(m.Error, "expired at") })
 	})
 	i.down.Store(false)
-	r.until("the node has recovered", func() bool { return n.hasReady("v2") })
+	r.until("the node has recovered", func() bool { return r.hasReady(n, "v2") })
 }
 
 // Peers work with a controller that sends no keys, and gossip when it does. They follow a change of the keys. After a
@@ -177,41 +167,39 @@ func TestKeysFromIssuer(t *testing.T) {
 	_, port, _ := net.SplitHostPort(taken.Addr().String())
 	first := r.addNode(append([]string{"--gossip", "[127.0.0.2]:" + port}, i.flags...)...)
 	second := r.addNode(append([]string{"--gossip", "127.0.0.3:0", "--zone", "west", "--join", taken.Addr().String()}, i.flags...)...)
-	for _, n := range r.nodes {
+	for _, n := range r.Nodes {
 		r.awaitReady(n, "v1")
 	}
 
 	i.sendKeys()
 	r.until("the first node reports its port", func() bool {
-		problems := first.status().Problems
+		problems := r.status(first).Problems
 		return len(problems) == 1 && problems[0].Reason == "PeersUnreachable" && strings.Contains(problems[0].Message, ":"+port)
 	})
 	_ = taken.Close()
 	met := func() bool {
-		return strings.Contains(second.get("/metrics"), "\nshoal_gossip_peers 2\n") && len(first.status().Problems) == 0
+		return strings.Contains(r.get(second, "/metrics"), "\nshoal_gossip_peers 2\n") && len(r.status(first).Problems) == 0
 	}
 	r.until("the nodes gossip", met)
-	for zone, want := range map[string]string{"east": first.name, "west": second.name} { // --zone wins
+	for zone, want := range map[string]string{"east": first.Name, "west": second.Name} { // --zone wins
 		r.until(want+" is in the zone "+zone, func() bool { return slices.Equal(r.nodesInZone(layer, zone), []string{want}) })
 	}
 	r.until("the second node remembers the first", func() bool {
-		_, err := os.Stat(filepath.Join(second.dir, "node", "contacts"))
+		_, err := os.Stat(filepath.Join(second.Dir, "node", "contacts"))
 		return err == nil
 	})
 
 	i.settings.Store(&nodesettings.Settings{GossipKeys: [][]byte{bytes.Repeat([]byte{1}, 32)}})
 	third := r.addNode(append([]string{"--gossip", "127.0.0.4:0", "--join", taken.Addr().String()}, i.flags...)...)
 	r.until("the running nodes use the key that a new node gets", func() bool {
-		return strings.Contains(third.get("/metrics"), "\nshoal_gossip_peers 3\n") && second.metric("shoal_gossip_peers") == 3
+		return strings.Contains(r.get(third, "/metrics"), "\nshoal_gossip_peers 3\n") && r.metric(second, "shoal_gossip_peers") == 3
 	})
 
 	i.down.Store(true)
-	for _, d := range []*daemon{first, second, third, r.tracker, r.mirror} {
-		d.end(syscall.SIGKILL)
-	}
-	at := slices.Index(second.args, "--join")
-	second.args = slices.Delete(second.args, at, at+2)
-	first.start()
-	second.start()
+	r.kill(first, second, third, r.Tracker, r.Mirror)
+	at := slices.Index(second.Args, "--join")
+	second.Args = slices.Delete(second.Args, at, at+2)
+	r.start(first)
+	r.start(second)
 	r.until("the nodes gossip again", met)
 }

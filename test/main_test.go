@@ -16,10 +16,15 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/testkit/cloudtest"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
-// binary is the path of the program, which TestMain builds.
-var binary string
+// TestMain sets these.
+var (
+	binary    string // the program
+	sharedDir string // for files that outlast a test
+)
 
 func TestMain(m *testing.M) {
 	cloudtest.Isolate(func(name, value string) { _ = os.Setenv(name, value) }) // the names are valid
@@ -37,10 +42,11 @@ func run(m *testing.M) (int, error) {
 		return 0, err
 	}
 	defer os.RemoveAll(dir)
-	binary = filepath.Join(dir, "shoal")
-	out, err := exec.CommandContext(context.Background(), "go", "build", "-o", binary, "../cmd/shoal").CombinedOutput()
-	if err != nil {
-		return 0, fmt.Errorf("go build ./cmd/shoal: %w\n%s", err, out)
+	sharedDir = dir
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute) // the build cache may be empty
+	defer cancel()
+	if binary, err = program.Shoal(ctx, dir); err != nil {
+		return 0, err
 	}
 	return m.Run(), nil
 }
@@ -60,15 +66,38 @@ var watchTree = sync.OnceValue(func() error {
 	})
 })
 
-// shoal returns a command that runs the program with args. It uses neither the credentials nor the state of the user, and is killed
-// at the end of the test.
+// patience ends a command or a transfer that hangs. On an overloaded machine, a push of 256 layers
+// takes longer than wait.Patience.
+const patience = 5 * time.Minute
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// shoal returns a command that runs the program with args. It is killed after patience.
 func shoal(t *testing.T, args ...string) *exec.Cmd {
+	t.Helper()
+	return isolated(wait.Within(t, patience), t, binary, args...)
+}
+
+// place returns where daemons run until the end of the test.
+func place(t *testing.T) *program.Place {
+	return &program.Place{Command: func(args ...string) *exec.Cmd {
+		return isolated(t.Context(), t, args[0], args[1:]...)
+	}}
+}
+
+// isolated returns a command that uses neither the credentials nor the state of the user.
+func isolated(ctx context.Context, t *testing.T, name string, args ...string) *exec.Cmd {
 	t.Helper()
 	if err := watchTree(); err != nil {
 		t.Fatal(err)
 	}
 	home := t.TempDir()
-	cmd := exec.CommandContext(t.Context(), binary, args...)
+	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Env = append(os.Environ(), "HOME="+home, "XDG_CACHE_HOME="+filepath.Join(home, "cache"), "DOCKER_CONFIG="+home)
 	// Without WaitDelay, Wait would not return while a child of a killed program still has its pipes open.
 	cmd.WaitDelay = 10 * time.Second

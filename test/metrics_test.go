@@ -1,12 +1,13 @@
 package test
 
 import (
-	"bufio"
-	"encoding/json"
 	"net"
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // TestMetricsPort: --metrics serves nothing else, and a daemon works while another program has that port.
@@ -17,48 +18,40 @@ func TestMetricsPort(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer taken.Close()
-	start := func(address string) (await func(message, what string) string) {
-		cmd := shoal(t, "tracker", "--plaintext", "--pprof", "--listen=127.0.0.1:0", "--metrics="+address)
-		stderr, err := cmd.StderrPipe()
-		if err != nil || cmd.Start() != nil {
-			t.Fatal("the tracker does not start")
-		}
-		t.Cleanup(func() { cmd.Wait() })
-		type line struct{ Msg, What, Addr string }
-		var seen []line
-		lines := bufio.NewScanner(stderr)
-		return func(message, what string) string {
-			for i := 0; ; i++ {
-				if i == len(seen) {
-					if seen = append(seen, line{}); !lines.Scan() || json.Unmarshal(lines.Bytes(), &seen[i]) != nil {
-						t.Fatalf("the tracker has not logged %q: %+v %s", message, seen, lines.Text())
-					}
-				}
-				if strings.HasPrefix(seen[i].Msg, message) && seen[i].What == what {
-					return seen[i].Addr
-				}
-			}
-		}
+	start := func(address string) *program.Program {
+		p, err := place(t).Start(t.Context(), "tracker",
+			binary, "tracker", "--plaintext", "--pprof", "--listen=127.0.0.1:0", "--metrics="+address)
+		must(t, err)
+		t.Cleanup(p.Kill)
+		return p
 	}
 	expect := func(url string, want int) {
 		t.Helper()
-		response, err := http.Get("http://" + url)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if response.Body.Close(); response.StatusCode != want {
-			t.Errorf("%s: %s, want %d", url, response.Status, want)
+		if got := statusOf(t, "http://"+url); got != want {
+			t.Errorf("%s: %d, want %d", url, got, want)
 		}
 	}
-	metrics := start("127.0.0.1:0")("listening", "metrics")
+	metrics, err := start("127.0.0.1:0").AwaitAddr(t.Context(), "metrics")
+	must(t, err)
 	for path, want := range map[string]int{"/metrics": 200, "/healthz": 404, "/status": 404, "/debug/pprof/": 404, "/v1/progress": 404} {
 		expect(metrics+path, want)
 	}
-	await := start(taken.Addr().String())
-	await("another program has the port", "")
-	expect(await("listening", "tracker")+"/v1/nodes", 200)
+	tracker := start(taken.Addr().String())
+	wait.For(t, "the tracker's warning", func() bool {
+		return strings.Contains(tracker.Log(), `"msg":"another program has the port`)
+	})
+	expect(tracker.Addr()+"/v1/nodes", 200)
 
 	if res := finish(t, shoal(t, "tracker", "--plaintext", "--listen=127.0.0.1:0", "--metrics=7078")); res.code != 1 || !strings.Contains(res.stderr, "metrics: ") {
 		t.Errorf("an address without a colon: %+v", res)
 	}
+}
+
+// statusOf returns the status code of the answer to a GET request.
+func statusOf(t *testing.T, url string) int {
+	t.Helper()
+	resp, err := (&http.Client{Timeout: wait.Patience}).Get(url)
+	must(t, err)
+	resp.Body.Close()
+	return resp.StatusCode
 }

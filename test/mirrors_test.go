@@ -12,18 +12,6 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// startMirror starts another mirror in the region. name is also that of its folder.
-func (r *region) startMirror(name string, flags ...string) *daemon {
-	r.t.Helper()
-	m := &daemon{r: r, name: name, what: "mirror", addr: "127.0.0.1:0"}
-	m.args = append([]string{
-		"mirror", "--certs", filepath.Join(r.dir, "certs", "mirror"), "--dir", filepath.Join(r.dir, name),
-		"--upstream", r.upstream.host + "=http://" + r.upstream.host,
-	}, flags...)
-	m.start()
-	return m
-}
-
 // Two mirrors share the work, and the registry still sends each byte once. When one of them is killed or frozen in the middle of a
 // layer, the other one continues.
 func TestTwoMirrors(t *testing.T) {
@@ -40,14 +28,13 @@ func TestTwoMirrors(t *testing.T) {
 			r := newRegion(t, 0)
 			other := r.startMirror("mirror-2")
 			for range 3 {
-				r.addNode("--mirror", "https://"+other.addr)
+				r.addNode("--mirror", other.URL())
 			}
-			dir, files := makeModel(t)
-			image := r.push(dir, "v1")
+			image, files := r.addModel()
 			r.setDesired("v1")
-			r.awaitFiles(image, files, r.nodes...)
+			r.awaitFiles(image, files, r.Nodes...)
 			const read = "shoal_mirror_upstream_bytes_total"
-			a, b := r.mirror.metric(read), other.metric(read)
+			a, b := r.metric(r.Mirror, read), r.metric(other, read)
 			t.Logf("%d bytes of %d by one mirror, %d by the other", a, imageSize(image), b)
 			for _, layer := range image.Layers {
 				if sent := r.upstream.Sent(layer.Digest); sent != layer.Size {
@@ -55,23 +42,23 @@ func TestTwoMirrors(t *testing.T) {
 				}
 			}
 
-			dir, files = makeModelOf(t, 1)
+			dir, files := makeModel(t, 1)
 			image = r.push(dir, "v2")
 			h := r.holdLargestLayer(image)
 			r.setDesired("v1", "v2")
 			var filling *daemon
 			r.until("a mirror downloads the layer", func() bool {
-				for _, m := range []*daemon{r.mirror, other} {
-					if m.metric("shoal_mirror_fills_running") > 0 && r.upstream.Sent(h.layer.Digest) > 0 {
+				for _, m := range []*daemon{r.Mirror, other} {
+					if r.metric(m, "shoal_mirror_fills_running") > 0 && r.upstream.Sent(h.layer.Digest) > 0 {
 						filling = m
 					}
 				}
 				return filling != nil
 			})
-			filling.signal(c.end)
+			must(t, filling.Signal(c.end))
 			h.release()
 			since := time.Now()
-			r.awaitFiles(image, files, r.nodes...)
+			r.awaitFiles(image, files, r.Nodes...)
 			t.Logf("the model was there %.1f s after its mirror was %s", time.Since(since).Seconds(), c.name)
 		})
 	}
@@ -84,23 +71,22 @@ func TestFlippedByteOnMirror(t *testing.T) {
 		t.Run(fmt.Sprintf("restart=%v", restart), func(t *testing.T) {
 			t.Parallel()
 			r := newRegion(t, 1)
-			dir, files := makeModel(t)
-			image := r.push(dir, "v1")
+			image, files := r.addModel()
 			r.setDesired("v1")
-			r.awaitFiles(image, files, r.nodes...)
-			r.nodes[0].end(syscall.SIGKILL) // the next node gets everything from the mirror
+			r.awaitFiles(image, files, r.Nodes...)
+			r.kill(r.Nodes[0]) // the next node gets everything from the mirror
 			if restart {
-				r.mirror.end(syscall.SIGTERM)
+				r.stop(r.Mirror)
 			}
 			for _, layer := range image.Layers {
-				data, err := filepath.Glob(filepath.Join(r.dir, "mirror", "store", "blobs", layer.Digest.Encoded()+"*", "data"))
+				data, err := filepath.Glob(r.Path("mirror", "store", "blobs", layer.Digest.Encoded()+"*", "data"))
 				if err != nil || len(data) != 1 {
 					t.Fatalf("the mirror's copies of %s: %v, %v", layer.Digest, data, err)
 				}
 				flip(t, data[0], layer.Size/2, true)
 			}
 			if restart {
-				r.mirror.start()
+				r.start(r.Mirror)
 			}
 			r.awaitFiles(image, files, r.addNode())
 		})
@@ -112,26 +98,25 @@ func TestFlippedByteOnMirror(t *testing.T) {
 func TestMirrorSmallerThanALayer(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 0)
-	r.mirror.end(syscall.SIGKILL)
-	r.mirror.args = append(r.mirror.args, "--quota", "12MiB")
-	r.mirror.start()
+	r.kill(r.Mirror)
+	r.Mirror.Args = append(r.Mirror.Args, "--quota", "12MiB")
+	r.start(r.Mirror)
 	first := []*daemon{r.addNode(), r.addNode()}
-	dir, files := makeModel(t)
-	image := r.push(dir, "v1")
+	image, files := r.addModel()
 	h := r.holdLargestLayer(image)
 	r.setDesired("v1")
 	r.awaitHeldPart(image, h, "v1", first...)
-	r.mirror.end(syscall.SIGKILL)
+	r.kill(r.Mirror)
 	h.release()
-	r.mirror.start()
+	r.start(r.Mirror)
 	r.awaitFiles(image, files, first...)
 	t.Logf("the registry sent %.2f copies", float64(r.upstream.SentTotal())/float64(imageSize(image)))
 
 	for _, node := range first {
-		node.end(syscall.SIGTERM)
+		r.stop(node)
 	}
 	r.awaitFiles(image, files, r.addNode())
-	if passed := r.mirror.metric("shoal_mirror_passed_bytes_total"); passed < h.layer.Size {
+	if passed := r.metric(r.Mirror, "shoal_mirror_passed_bytes_total"); passed < h.layer.Size {
 		t.Errorf("%d bytes have passed through", passed)
 	}
 }
@@ -141,16 +126,12 @@ func TestMirrorSmallerThanALayer(t *testing.T) {
 func TestMirrorDiskFills(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 0)
-	dir := filepath.Join(r.dir, "mirror-2")
-	r.mirror = r.prepare("mirror-2", "mirror", "mirror", "mirror", "--dir", dir, "--keep-free", "1MiB",
-		"--tracker", "https://"+r.tracker.addr, "--reach", r.upstream.host+"=http://"+r.upstream.host)
-	r.mirror.dir, r.mirror.disk = dir, smallDisk
-	r.mirror.start()
+	r.Mirror = r.startOnSmallDisk(r.NewMirror("mirror-2", "--keep-free", "1MiB",
+		"--tracker", r.Tracker.URL(), "--reach", r.upstream.host+"=http://"+r.upstream.host))
 	node := r.addNode()
-	folder, files := makeModel(t)
-	image := r.push(folder, "v1")
+	image, files := r.addModel()
 	h := r.holdLargestLayer(image)
-	err := r.control.SetDesired(t.Context(), wire.Desired{
+	err := r.Control.SetDesired(t.Context(), wire.Desired{
 		Models: []wire.DesiredModel{{Name: "v1", Reference: r.reference("v1"), AllNodes: true}}, Registries: []string{r.upstream.host},
 	})
 	if err != nil {
@@ -158,7 +139,7 @@ func TestMirrorDiskFills(t *testing.T) {
 	}
 	r.awaitHeldPart(image, h, "v1", node)
 	fillMore := func() {
-		other, err := os.MkdirTemp(r.mirror.data(), "other") //nolint:usetesting // it has to be on the mirror's small disk
+		other, err := os.MkdirTemp(r.Mirror.Dir, "other") //nolint:usetesting // it has to be on the mirror's small disk
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -166,7 +147,7 @@ func TestMirrorDiskFills(t *testing.T) {
 	}
 	r.until("the mirror says that its disk is full", func() bool {
 		fillMore() // again and again, because the mirror gives way
-		return strings.Contains(r.mirror.logs.String(), "has no room on its disk")
+		return strings.Contains(r.Mirror.Log(), "has no room on its disk")
 	})
 	fillMore()
 	h.release()

@@ -14,11 +14,10 @@ import (
 func TestModelFromNeighbour(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 0)
-	dir, files := makeModel(t)
-	image := r.push(dir, "v1")
+	image, files := r.addModel()
 	reference := r.upstream.host + "/models/m@" + image.Digest().String()
 	desired := wire.Desired{Models: []wire.DesiredModel{{Name: "v1", Reference: reference, AllNodes: true}}}
-	if err := r.control.SetDesired(t.Context(), desired); err != nil {
+	if err := r.Control.SetDesired(t.Context(), desired); err != nil {
 		t.Fatal(err)
 	}
 	gossip := func() []string {
@@ -28,8 +27,8 @@ func TestModelFromNeighbour(t *testing.T) {
 	}
 	r.awaitFiles(image, files, r.addNode(gossip()...))
 
-	r.mirror.signal(syscall.SIGSTOP)
-	r.tracker.signal(syscall.SIGSTOP)
+	must(t, r.Mirror.Signal(syscall.SIGSTOP))
+	must(t, r.Tracker.Signal(syscall.SIGSTOP))
 	began := time.Now()
 	cold := r.addNode(append(gossip(), "--model", "v1="+reference)...) // as a volume names it
 	r.awaitFiles(image, files, cold)

@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -21,14 +20,14 @@ const newerFile = `{"version":99,"size":"large","layers":{},"pieces":7}`
 func TestNewerFormats(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 1)
-	node, source := r.nodes[0], t.TempDir()
+	node, source := r.Nodes[0], t.TempDir()
 	files := map[string][]byte{"model.bin": []byte("weights")}
 	writeFile(t, filepath.Join(source, "model.bin"), files["model.bin"])
 	image := r.push(source, "v1")
 	r.setDesired("v1")
 	r.awaitReady(node, "v1")
-	node.end(syscall.SIGTERM)
-	r.mirror.end(syscall.SIGTERM)
+	r.stop(node)
+	r.stop(r.Mirror)
 
 	state, pulled, ref := t.TempDir(), t.TempDir(), r.reference("v2")
 	pack := filepath.Join("pack", "pack", digest.FromString(ref).Encoded())
@@ -38,20 +37,20 @@ func TestNewerFormats(t *testing.T) {
 		writeFile(t, filepath.Join(pulled, ".m.partial", name), nil)
 	}
 	withChecksum := fmt.Sprintf("%x\n%s", sha256.Sum256([]byte(newerFile)), newerFile)
-	uninstall := []string{"peer", "uninstall", "--dir", node.dir}
-	mirror := filepath.Join(r.dir, "mirror")
+	uninstall := []string{"peer", "uninstall", "--dir", node.Dir}
+	mirror := r.Path("mirror")
 	for _, tc := range []struct {
 		name, dir, file, content string
 		args                     []string
 	}{
-		{"store", node.dir, "lock", newerFile, node.args},
-		{"state of the peer", node.dir, "node/format", newerFile, node.args},
-		{"blob", node.dir, "blobs/*/blob.json", newerFile, node.args},
-		{"pieces", node.dir, "blobs/*/state", withChecksum, node.args},
-		{"record", node.dir, "records/*.json", newerFile, node.args},
-		{"uninstall a store", node.dir, "lock", newerFile, uninstall},
-		{"uninstall a peer", node.dir, "node/format", newerFile, uninstall},
-		{"mirror", mirror, "format", newerFile, r.mirror.args},
+		{"store", node.Dir, "lock", newerFile, node.Args},
+		{"state of the peer", node.Dir, "node/format", newerFile, node.Args},
+		{"blob", node.Dir, "blobs/*/blob.json", newerFile, node.Args},
+		{"pieces", node.Dir, "blobs/*/state", withChecksum, node.Args},
+		{"record", node.Dir, "records/*.json", newerFile, node.Args},
+		{"uninstall a store", node.Dir, "lock", newerFile, uninstall},
+		{"uninstall a peer", node.Dir, "node/format", newerFile, uninstall},
+		{"mirror", mirror, "format", newerFile, r.Mirror.Args},
 		{"push", filepath.Join(state, "pack"), "pack/*/layer.json", newerFile,
 			[]string{"push", source, ref, "--state", state}},
 		{"pull", pulled, ".m.partial/format", newerFile,
@@ -78,7 +77,7 @@ func TestNewerFormats(t *testing.T) {
 			}
 		})
 	}
-	checkTree(t, node.tree(image), files)
+	checkTree(t, tree(node, image), files)
 }
 
 // contents returns the paths below dir, with the content of each regular file.

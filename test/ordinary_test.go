@@ -18,6 +18,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // pushOrdinaryImage pushes an image whose layers come from other tools.
@@ -27,7 +28,7 @@ func (r *region) pushOrdinaryImage(tag, config string, layers ...ordinaryLayer) 
 	repo := openRepository(t, r.reference(tag))
 	push := func(desc ocispec.Descriptor, content io.Reader) ocispec.Descriptor {
 		t.Helper()
-		if err := repo.Push(t.Context(), desc, content); err != nil {
+		if err := repo.Push(wait.Context(t), desc, content); err != nil {
 			t.Fatal(err)
 		}
 		return desc
@@ -61,7 +62,7 @@ func (r *region) pushOrdinaryImage(tag, config string, layers ...ordinaryLayer) 
 		t.Fatal(err)
 	}
 	desc := ocispec.Descriptor{MediaType: m.MediaType, Digest: digest.FromBytes(raw), Size: int64(len(raw))}
-	if err := repo.PushReference(t.Context(), desc, bytes.NewReader(raw), tag); err != nil {
+	if err := repo.PushReference(wait.Context(t), desc, bytes.NewReader(raw), tag); err != nil {
 		t.Fatal(err)
 	}
 	return desc
@@ -124,33 +125,33 @@ func TestOrdinaryLayerOverASlowUplink(t *testing.T) {
 		ordinaryLayer{mediaType: "application/vnd.docker.image.rootfs.diff.tar.gzip", file: layer})
 	began := time.Now()
 	r.setDesired("docker")
-	for _, n := range r.nodes {
-		r.until(n.name+" has the layer", func() bool { return r.report(n, "docker").Bytes >= info.Size() })
+	for _, n := range r.Nodes {
+		r.until(n.Name+" has the layer", func() bool { return r.report(n, "docker").Bytes >= info.Size() })
 	}
 	moved := time.Since(began)
-	for _, n := range r.nodes {
+	for _, n := range r.Nodes {
 		m := r.awaitReady(n, "docker")
 		if m.Bytes != info.Size() {
-			t.Errorf("%s has %d bytes of %d", n.name, m.Bytes, info.Size())
+			t.Errorf("%s has %d bytes of %d", n.Name, m.Bytes, info.Size())
 		}
 	}
 	took := time.Since(began)
 	bound := time.Duration(float64(info.Size()) / float64(uplink<<20) * float64(time.Second))
-	sent := r.mirror.metric("shoal_mirror_sent_bytes_total")
+	sent := r.metric(r.Mirror, "shoal_mirror_sent_bytes_total")
 	t.Logf("%d bytes over %d MiB/s, size/uplink is %.1f s: the last of 3 nodes has the layer after %.1f s (%.2f), and the unpacked tree after %.1f s; the mirror sent %.3f copies",
 		info.Size(), uplink, bound.Seconds(), moved.Seconds(), moved.Seconds()/bound.Seconds(), took.Seconds(), float64(sent)/float64(info.Size()))
 	if sent > info.Size()*105/100 {
 		t.Errorf("the mirror sent %d bytes of %d", sent, info.Size())
 	}
-	for _, n := range r.nodes {
-		f, err := os.Open(filepath.Join(n.dir, "models", desc.Digest.Encoded(), "weights", "model.bin"))
+	for _, n := range r.Nodes {
+		f, err := os.Open(filepath.Join(n.Dir, "models", desc.Digest.Encoded(), "weights", "model.bin"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		got, err := digest.FromReader(f)
 		f.Close()
 		if err != nil || got != want {
-			t.Errorf("%s: the file is %s, %v; want %s", n.name, got, err, want)
+			t.Errorf("%s: the file is %s, %v; want %s", n.Name, got, err, want)
 		}
 	}
 }
@@ -172,11 +173,11 @@ func TestModelPackArtifact(t *testing.T) {
 	}
 	desc := r.pushOrdinaryImage("modctl", "application/vnd.cncf.model.config.v1+json", layers...)
 	r.setDesired("modctl")
-	for _, n := range r.nodes {
+	for _, n := range r.Nodes {
 		m := r.awaitReady(n, "modctl")
-		checkTree(t, filepath.Join(n.dir, "models", desc.Digest.Encoded()), files)
-		if got := diskUse(t, n.dir); got > m.Total*101/100+256<<10 {
-			t.Errorf("%s uses %d bytes of disk for %d", n.name, got, m.Total)
+		checkTree(t, filepath.Join(n.Dir, "models", desc.Digest.Encoded()), files)
+		if got := diskUse(t, n.Dir); got > m.Total*101/100+256<<10 {
+			t.Errorf("%s uses %d bytes of disk for %d", n.Name, got, m.Total)
 		}
 	}
 }

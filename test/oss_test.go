@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // A push from OSS that was killed continues, and reads and sends only the rest.
@@ -45,15 +46,11 @@ func TestPushFromOSS(t *testing.T) {
 	held := newGate(5*chunk + chunk/2)
 	reg.set(held.fault)
 	first := begin(t, with(key...))
-	select {
-	case <-held.reached:
-	case <-t.Context().Done():
-		t.Fatal(t.Context().Err())
-	}
+	wait.Receive(t, "a request that the registry holds", held.reached)
 	first.signal(syscall.SIGKILL)
 	first.wait()
 	close(held.opened)
-	<-held.held.Done()
+	wait.Receive(t, "the end of the held request", held.held.Done())
 	reg.set(nil)
 
 	before := oss.Sent("models", "qwen/v1/"+bigFile)

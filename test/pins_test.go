@@ -6,12 +6,11 @@ import "testing"
 func TestMirrorKeepsDesired(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 0)
-	m := r.startMirror("mirror-2", "--tracker", "https://"+r.tracker.addr)
-	dir, _ := makeModel(t)
-	image := r.push(dir, "v1")
+	m := r.startMirror("mirror-2", "--tracker", r.Tracker.URL())
+	image, _ := r.addModel()
 	const pinned = "shoal_mirror_pinned_blobs"
 	r.setDesired("v1")
-	r.until("the desired model's layers are pinned", func() bool { return m.metric(pinned) >= int64(len(image.Layers)) })
+	r.until("the desired model's layers are pinned", func() bool { return r.metric(m, pinned) >= int64(len(image.Layers)) })
 	r.setDesired()
-	r.until("nothing is pinned", func() bool { return m.metric(pinned) == 0 })
+	r.until("nothing is pinned", func() bool { return r.metric(m, pinned) == 0 })
 }

@@ -1,7 +1,9 @@
 package test
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -73,28 +75,31 @@ func (g *memoryGroup) available(t *testing.T) int64 {
 // A model that fills most of the memory of a node's Pods does not count as used memory, even after it was read twice. Otherwise the
 // kubelet would evict Pods.
 func TestModelsCauseNoMemoryPressure(t *testing.T) {
+	t.Parallel()
 	const size, other = 320 << 20, 150 << 20 // bytes of the model, and of memory for everything else
 	group := newMemoryGroup(t, size+other)
 	r := newRegion(t, 0)
 	dir := t.TempDir()
-	content := make([]byte, size)
-	_, _ = rand.NewChaCha8([32]byte{7}).Read(content) // never fails
-	writeFile(t, filepath.Join(dir, "model.bin"), content)
+	f, err := os.Create(filepath.Join(dir, "model.bin"))
+	must(t, err)
+	_, err = io.CopyN(f, rand.NewChaCha8([32]byte{7}), size)
+	must(t, errors.Join(err, f.Close()))
 	image := r.push(dir, "v1")
 	node := r.addNode()
-	if err := os.WriteFile(filepath.Join(group.dir, "cgroup.procs"), fmt.Append(nil, node.cmd.Process.Pid), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(group.dir, "cgroup.procs"), fmt.Append(nil, node.Pid()), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	r.setDesired("v1")
 	r.awaitReady(node, "v1")
 	for range 2 {
-		if _, err := os.ReadFile(filepath.Join(node.tree(image), "model.bin")); err != nil {
-			t.Fatal(err)
-		}
+		f, err := os.Open(filepath.Join(tree(node, image), "model.bin"))
+		must(t, err)
+		_, err = io.Copy(io.Discard, f)
+		must(t, errors.Join(err, f.Close()))
 	}
 	t.Logf("%d MiB are available", group.available(t)>>20)
 	r.until("the model does not count as used memory", func() bool { return group.available(t) > size })
-	if dropped := size - cachedOrEvicted(t, filepath.Join(node.tree(image), "model.bin")); dropped > size/10 {
+	if dropped := size - cachedOrEvicted(t, filepath.Join(tree(node, image), "model.bin")); dropped > size/10 {
 		t.Errorf("the peer has dropped %d MiB of the model from memory", dropped>>20)
 	}
 }

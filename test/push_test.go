@@ -21,6 +21,8 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 )
 
@@ -31,6 +33,7 @@ type fault func(*http.Request) registryserver.Fault
 type upstream struct {
 	*registryserver.Server
 	host string
+	dir  string
 
 	mu    sync.Mutex
 	fault fault
@@ -43,21 +46,10 @@ func newUpstream(t *testing.T, users map[string]string, change ...func(*registry
 	for _, c := range change {
 		c(&cfg)
 	}
-	var err error
-	u.Server, err = registryserver.New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	u.host = u.Addr().String()
-	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
-	done := make(chan error, 1)
-	go func() { done <- u.Run(ctx) }()
-	t.Cleanup(func() {
-		cancel()
-		if err := <-done; err != nil {
-			t.Error(err)
-		}
-	})
+	server, stop, err := regiontest.StartRegistry(t.Context(), cfg)
+	must(t, err)
+	t.Cleanup(func() { must(t, stop()) })
+	u.Server, u.host, u.dir = server, server.Addr().String(), cfg.Dir
 	return u
 }
 
@@ -169,14 +161,12 @@ func checkTree(t *testing.T, dir string, want map[string][]byte) {
 		if err != nil {
 			return err
 		}
-		content, err := os.ReadFile(path)
-		if err != nil {
-			return err
-		}
 		name = filepath.ToSlash(name)
 		got[name] = true
-		if expected, ok := want[name]; !ok || string(content) != string(expected) {
-			t.Errorf("%s: wrong content, or an additional file (%d bytes)", name, len(content))
+		if expected, ok := want[name]; !ok {
+			t.Errorf("%s is an additional file", path)
+		} else if err := compareFile(path, expected); err != nil {
+			t.Error(err)
 		}
 		return nil
 	})
@@ -293,17 +283,13 @@ func TestKilledPushContinues(t *testing.T) {
 	held := newGate(5*chunk + chunk/2)
 	reg.set(held.fault)
 	first := begin(t, shoal(t, push...))
-	select {
-	case <-held.reached:
-	case <-t.Context().Done():
-		t.Fatal(t.Context().Err())
-	}
+	wait.Receive(t, "a request that the registry holds", held.reached)
 	first.signal(syscall.SIGKILL)
 	if res := first.wait(); res.code != -1 {
 		t.Fatalf("the first push was not killed, its exit code is %d\n%s", res.code, res.stderr)
 	}
 	close(held.opened)
-	<-held.held.Done() // the registry has finished the request
+	wait.Receive(t, "the end of the held request", held.held.Done())
 	reg.set(nil)
 	if res := finish(t, shoal(t, "inspect", ref, "--plain-http")); res.code != 1 {
 		t.Errorf("a killed push is visible: %s", res.stdout)
@@ -378,7 +364,6 @@ func TestPushOverFaults(t *testing.T) {
 func TestPullOverFaults(t *testing.T) {
 	t.Parallel()
 	dir, files := writeModel(t, 17<<20)
-	// The digest of the layer is the same in every registry.
 	first := newUpstream(t, nil)
 	ref := first.host + "/models/faults:v1"
 	succeed(t, "push", dir, ref, "--state", t.TempDir())
@@ -407,7 +392,7 @@ func TestPullOverFaults(t *testing.T) {
 			t.Parallel()
 			reg := newUpstream(t, nil)
 			ref := reg.host + "/models/faults:v1"
-			succeed(t, "push", dir, ref, "--state", t.TempDir())
+			reg.copyFrom(t, first.dir)
 			out := filepath.Join(t.TempDir(), "out")
 			reg.set(tc.fault)
 			res := finish(t, shoal(t, "pull", ref, out))
@@ -514,11 +499,7 @@ func TestStoppedPullContinues(t *testing.T) {
 	})
 	out := filepath.Join(t.TempDir(), "out")
 	pull := begin(t, shoal(t, "pull", ref, out))
-	select {
-	case <-reached:
-	case <-t.Context().Done():
-		t.Fatal(t.Context().Err())
-	}
+	wait.Receive(t, "a request that the registry holds", reached)
 	if _, err := os.Lstat(out); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("half a model is visible: %v", err)
 	}

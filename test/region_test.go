@@ -1,292 +1,161 @@
 package test
 
 import (
-	"bufio"
-	"bytes"
-	"encoding/json"
+	"context"
+	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/registryserver"
-	"github.com/shoal-project/shoal/internal/testkit/ports"
-	"github.com/shoal-project/shoal/internal/testkit/probe"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 // region is a registry in this process, and a mirror, a tracker and nodes as separate processes with mutual TLS.
 type region struct {
+	*regiontest.Region
 	t        *testing.T
-	dir      string
 	upstream *upstream
-	tracker  *daemon
-	mirror   *daemon
-	nodes    []*daemon
-	control  *client.Client
-	yield    bool // new nodes slow down while Pods wait for CPU or disk
 }
 
-// daemon is a process that can be killed, and started again at the same address.
-type daemon struct {
-	r     *region
-	name  string
-	what  string // for which it logs that it is "listening"
-	args  []string
-	dir   string
-	addr  string
-	admin string
-	also  map[string]string // its other addresses, by what it listens for
-	disk  string            // shell command that mounts a disk at dir; "": none
+type daemon = regiontest.Daemon
 
-	cmd       *exec.Cmd
-	logs      *logBuffer
-	gone      chan struct{}
-	signalled bool // the test has sent it a signal
-}
-
-// logBuffer has the log of a process.
-type logBuffer struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (b *logBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.String()
-}
-
-// newBareRegion starts a region without a tracker and nodes.
-func newBareRegion(t *testing.T, change ...func(*registryserver.Config)) *region {
+// newEmptyRegion starts only the registry. change changes its configuration.
+func newEmptyRegion(t *testing.T, change ...func(*registryserver.Config)) *region {
 	t.Helper()
-	r := &region{t: t, dir: t.TempDir(), upstream: newUpstream(t, nil, change...)}
-	succeed(t, "certs", "init", filepath.Join(r.dir, "ca"))
-	r.mirror = r.start("mirror", "mirror", "mirror", "mirror",
-		"--dir", filepath.Join(r.dir, "mirror"), "--upstream", r.upstream.host+"=http://"+r.upstream.host)
+	r := &region{t: t, upstream: newUpstream(t, nil, change...)}
+	r.Region = &regiontest.Region{Shoal: binary, Dir: t.TempDir(), Place: *place(t)}
+	t.Cleanup(r.Close)
 	return r
 }
 
-// newRegion starts a region. change changes the configuration of the registry.
+// newBareRegion also starts a mirror.
+func newBareRegion(t *testing.T, change ...func(*registryserver.Config)) *region {
+	t.Helper()
+	r := newEmptyRegion(t, change...)
+	r.startMirror("mirror")
+	return r
+}
+
+// newRegion also starts a tracker and nodes.
 func newRegion(t *testing.T, nodes int, change ...func(*registryserver.Config)) *region {
 	t.Helper()
 	r := newBareRegion(t, change...)
-	r.tracker = r.start("tracker", "tracker", "tracker", "tracker")
+	r.startTracker()
 	for range nodes {
 		r.addNode()
 	}
-	r.connect()
 	return r
 }
 
-// connect lets the test speak to the tracker as a controller.
-func (r *region) connect() {
-	t := r.t
-	t.Helper()
-	bundle, err := certs.Load(r.issue("controller"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.control, err = client.New(client.Config{URL: "https://" + r.tracker.addr, TLS: bundle.Client(certs.Tracker)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(r.control.Close)
+func (r *region) startTracker() {
+	r.t.Helper()
+	must(r.t, r.StartTracker(r.t.Context()))
+	r.logOnFailure(r.Tracker)
 }
 
-// issue returns the folder with a new certificate.
-func (r *region) issue(role string) string {
+func (r *region) startMirror(name string, flags ...string) *daemon {
 	r.t.Helper()
-	dir := filepath.Join(r.dir, "certs", filepath.FromSlash(role))
-	succeed(r.t, "certs", "issue", filepath.Join(r.dir, "ca"), dir, role)
+	return r.start(r.NewMirror(name, append(flags, regiontest.Upstream(r.upstream.host))...))
+}
+
+// newNode prepares another node.
+func (r *region) newNode(flags ...string) *daemon {
+	return r.NewNode(fmt.Sprint("n", len(r.Nodes)+1), append([]string{regiontest.NoYield}, flags...)...)
+}
+
+// addNode starts another node.
+func (r *region) addNode(flags ...string) *daemon {
+	r.t.Helper()
+	return r.start(r.newNode(flags...))
+}
+
+// start starts a daemon, at the address of its last run if it had one.
+func (r *region) start(d *daemon, flags ...string) *daemon {
+	r.t.Helper()
+	must(r.t, d.Start(r.t.Context(), flags...))
+	r.logOnFailure(d)
+	return d
+}
+
+func (r *region) logOnFailure(d *daemon) {
+	thisRun := d.Program
+	r.t.Cleanup(func() {
+		if thisRun.Kill(); r.t.Failed() {
+			r.t.Logf("%s:\n%s", d.Name, thisRun.Log())
+		}
+	})
+}
+
+// kill kills daemons, which must still be running.
+func (r *region) kill(daemons ...*daemon) {
+	r.t.Helper()
+	for _, d := range daemons {
+		must(r.t, d.Signal(syscall.SIGKILL))
+		wait.Receive(r.t, "the end of "+d.Name, d.Done())
+	}
+}
+
+// stop sends SIGTERM, after which the daemon must end with exit code 0.
+func (r *region) stop(d *daemon) {
+	r.t.Helper()
+	must(r.t, d.Stop(wait.Patience))
+}
+
+// issue returns the folder with the certificate of an identity.
+func (r *region) issue(identity string) string {
+	r.t.Helper()
+	dir, err := r.Certs(r.t.Context(), identity)
+	must(r.t, err)
 	return dir
 }
 
-// addNode starts another node with its own loopback address.
-func (r *region) addNode(flags ...string) *daemon {
-	r.t.Helper()
-	return r.addDisk("", flags...)
-}
-
-// addDisk is like addNode, with a separate disk for the folder of the node.
-func (r *region) addDisk(disk string, flags ...string) *daemon {
-	r.t.Helper()
-	i := len(r.nodes) + 1
-	name := fmt.Sprintf("n%d", i)
-	args := append([]string{"--name", name, "--dir", filepath.Join(r.dir, name), "--mirror", "https://" + r.mirror.addr}, flags...)
-	if !r.yield {
-		args = append(args, "--no-yield") // otherwise it would slow down for the other processes of the test
-	}
-	if r.tracker != nil {
-		args = append(args, "--tracker", "https://"+r.tracker.addr)
-	}
-	d := r.prepare(name, "swarm", "peer", "node/"+name, args...)
-	d.addr = fmt.Sprintf("127.0.0.%d:%s", i+1, ports.Port(r.t))
-	d.dir, d.disk = filepath.Join(r.dir, name), disk
-	d.start()
-	r.nodes = append(r.nodes, d)
-	return d
-}
-
-func (r *region) start(name, what, command, role string, args ...string) *daemon {
-	r.t.Helper()
-	d := r.prepare(name, what, command, role, args...)
-	d.start()
-	return d
-}
-
-func (r *region) prepare(name, what, command, role string, args ...string) *daemon {
-	r.t.Helper()
-	d := &daemon{r: r, name: name, what: what, addr: "127.0.0.1:" + ports.Port(r.t)}
-	d.args = append([]string{command, "--certs", r.issue(role)}, args...)
-	return d
-}
-
-// start starts the daemon at the address of its last run, and waits until it listens.
-func (d *daemon) start(flags ...string) {
-	t := d.r.t
-	t.Helper()
-	cmd := shoal(t, append(append(d.args, "--listen", d.addr), flags...)...)
-	if d.disk != "" {
-		d.onOwnDisk(cmd)
-	}
-	stderr, err := cmd.StderrPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	logs, up, gone := &logBuffer{}, make(chan struct{}), make(chan struct{})
-	d.cmd, d.logs, d.gone, d.admin, d.also, d.signalled = cmd, logs, gone, "", map[string]string{}, false
-	go func() {
-		defer close(gone)
-		var addr string
-		for lines := bufio.NewScanner(stderr); lines.Scan(); {
-			logs.mu.Lock()
-			logs.text.Write(append(lines.Bytes(), '\n'))
-			logs.mu.Unlock()
-			var l struct{ Msg, What, Addr string }
-			if json.Unmarshal(lines.Bytes(), &l) != nil || l.Msg != "listening" || (addr != "" && d.admin != "") {
-				continue
-			}
-			switch l.What {
-			case d.what:
-				addr = l.Addr
-			case "admin":
-				d.admin = l.Addr
-			default:
-				d.also[l.What] = l.Addr
-			}
-			if addr != "" && d.admin != "" {
-				d.addr = addr
-				close(up)
-			}
-		}
-		_ = cmd.Wait()
-	}()
-	t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		<-gone
-		if t.Failed() {
-			t.Logf("%s:\n%s", d.name, logs)
-		}
-	})
-	select {
-	case <-up:
-	case <-gone:
-		t.Fatalf("%s ended:\n%s", d.name, logs)
-	case <-t.Context().Done():
-		t.Fatalf("%s does not listen:\n%s", d.name, logs)
-	}
-}
-
-func (d *daemon) signal(sig syscall.Signal) {
-	d.r.t.Helper()
-	d.signalled = true
-	if err := d.cmd.Process.Signal(sig); err != nil {
-		d.r.t.Fatal(err)
-	}
-}
-
-// endedUnexpectedly reports whether the daemon has ended although the test has sent it no signal.
-func (d *daemon) endedUnexpectedly() bool {
-	select {
-	case <-d.gone:
-		return !d.signalled
-	default:
-		return false
-	}
-}
-
-// end sends a signal, waits for the end, and returns the exit code, or -1 if the signal has killed the process.
-func (d *daemon) end(sig syscall.Signal) int {
-	d.r.t.Helper()
-	d.signal(sig)
-	<-d.gone
-	return d.cmd.ProcessState.ExitCode()
-}
-
 // get returns the answer for a path of the admin address.
-func (d *daemon) get(path string) string {
-	t := d.r.t
-	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+d.admin+path, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	if err != nil || resp.StatusCode != http.StatusOK {
-		t.Fatalf("%s: %s %v %s", path, resp.Status, err, text)
-	}
+func (r *region) get(d *daemon, path string) string {
+	r.t.Helper()
+	text, err := d.Get(r.t.Context(), path)
+	must(r.t, err)
 	return string(text)
 }
 
-// status returns what a node says about its models on /status.
-func (d *daemon) status() (p wire.Progress) {
-	d.r.t.Helper()
-	if err := json.Unmarshal([]byte(d.get("/status")), &p); err != nil {
-		d.r.t.Fatal(err)
-	}
+func (r *region) status(node *daemon) wire.Progress {
+	r.t.Helper()
+	p, err := node.Status(r.t.Context())
+	must(r.t, err)
 	return p
 }
 
-// metric returns the sum of a metric over its labels.
-func (d *daemon) metric(name string) int64 {
-	d.r.t.Helper()
-	v, err := probe.Metric(d.get("/metrics"), name)
-	if err != nil {
-		d.r.t.Fatal(err)
-	}
-	return int64(v)
+func (r *region) metric(d *daemon, name string) int64 {
+	r.t.Helper()
+	v, err := d.Metric(r.t.Context(), name)
+	must(r.t, err)
+	return v
 }
 
 // push pushes the files of dir as a tag, and returns the image.
 func (r *region) push(dir, tag string, flags ...string) *model.Image {
 	r.t.Helper()
-	ref := r.upstream.host + "/models/m:" + tag
+	ref := r.reference(tag)
 	r.upstream.Uncounted(func() {
-		succeed(r.t, append([]string{"push", dir, ref, "--plain-http", "--state", filepath.Join(r.dir, "state")}, flags...)...)
+		succeed(r.t, append([]string{"push", dir, ref, "--plain-http", "--state", r.Path("state")}, flags...)...)
 	})
-	image, err := model.Resolve(r.t.Context(), openRepository(r.t, ref), tag)
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	return r.resolve(tag)
+}
+
+func (r *region) resolve(tag string) *model.Image {
+	r.t.Helper()
+	image, err := model.Resolve(wait.Context(r.t), openRepository(r.t, r.reference(tag)), tag)
+	must(r.t, err)
 	return image
 }
 
@@ -295,9 +164,9 @@ func (r *region) setDesired(tags ...string) {
 	r.t.Helper()
 	var d wire.Desired
 	for _, tag := range tags {
-		d.Models = append(d.Models, wire.DesiredModel{Name: tag, Reference: r.upstream.host + "/models/m:" + tag, AllNodes: true})
+		d.Models = append(d.Models, wire.DesiredModel{Name: tag, Reference: r.reference(tag), AllNodes: true})
 	}
-	if err := r.control.SetDesired(r.t.Context(), d); err != nil {
+	if err := r.Control.SetDesired(r.t.Context(), d); err != nil {
 		r.t.Fatal(err)
 	}
 }
@@ -305,24 +174,16 @@ func (r *region) setDesired(tags ...string) {
 // until waits until ok returns true. The test fails if a node ends unexpectedly, or if its time is up.
 func (r *region) until(what string, ok func() bool) {
 	r.t.Helper()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	deadline, has := r.t.Deadline()
-	for !ok() {
-		for _, n := range r.nodes {
-			if n.endedUnexpectedly() {
-				r.t.Fatalf("%s: not reached, because %s has ended unexpectedly", what, n.name)
-			}
+	// Most checks are requests, which take CPU time from the daemons.
+	must(r.t, wait.PollEvery(wait.Within(r.t, patience), 50*time.Millisecond, func(context.Context) error {
+		if ok() {
+			return nil
 		}
-		select {
-		case <-tick.C:
-		case <-r.t.Context().Done():
-			r.t.Fatalf("%s: not reached", what)
+		if i := slices.IndexFunc(r.Nodes, (*daemon).Crashed); i >= 0 {
+			return wait.Final(fmt.Errorf("%s: not reached, because %s has ended", what, r.Nodes[i].Name))
 		}
-		if has && time.Until(deadline) < 20*time.Second {
-			r.t.Fatalf("%s: not reached in time", what)
-		}
-	}
+		return errors.New(what + ": not reached")
+	}))
 }
 
 // reference returns the reference of the image that push has pushed as tag.
@@ -330,13 +191,13 @@ func (r *region) reference(tag string) string { return r.upstream.host + "/model
 
 // report returns the last report of a node on an image, or the zero value if there is none.
 func (r *region) report(node *daemon, tag string) wire.ModelProgress {
-	all, err := r.control.Progress(r.t.Context())
+	all, err := r.Control.Progress(r.t.Context())
 	if err != nil {
 		return wire.ModelProgress{} // the tracker may be down
 	}
 	for _, p := range all {
 		for _, m := range p.Models {
-			if p.Node == node.name && m.Name == tag {
+			if p.Node == node.Name && m.Name == tag {
 				return m
 			}
 		}
@@ -345,19 +206,19 @@ func (r *region) report(node *daemon, tag string) wire.ModelProgress {
 }
 
 // tree returns the folder in which the node makes the files of an image available.
-func (d *daemon) tree(image *model.Image) string {
-	return filepath.Join(d.data(), "models", image.Manifest.Digest.Encoded())
+func tree(d *daemon, image *model.Image) string {
+	return filepath.Join(d.Dir, "models", image.Manifest.Digest.Encoded())
 }
 
 // awaitFiles waits until the image is available on the nodes, and compares every file.
 func (r *region) awaitFiles(image *model.Image, files map[string][]byte, nodes ...*daemon) {
 	r.t.Helper()
 	for _, n := range nodes {
-		r.until(n.name+" has the model", func() bool {
-			_, err := os.Stat(n.tree(image))
+		r.until(n.Name+" has the model", func() bool {
+			_, err := os.Stat(tree(n, image))
 			return err == nil
 		})
-		checkTree(r.t, n.tree(image), files)
+		checkTree(r.t, tree(n, image), files)
 	}
 }
 
@@ -365,7 +226,7 @@ func (r *region) awaitFiles(image *model.Image, files map[string][]byte, nodes .
 func (r *region) awaitReady(node *daemon, tag string) wire.ModelProgress {
 	r.t.Helper()
 	var m wire.ModelProgress
-	r.until(node.name+" reports "+tag+" as ready", func() bool {
+	r.until(node.Name+" reports "+tag+" as ready", func() bool {
 		m = r.report(node, tag)
 		return m.State == "Ready"
 	})
@@ -413,7 +274,7 @@ func (r *region) awaitHeldPart(image *model.Image, h held, tag string, nodes ...
 	}
 	want -= h.layer.Size - heldFrom/piece*piece
 	for _, n := range nodes {
-		r.until(fmt.Sprintf("%s has %d bytes", n.name, want), func() bool { return r.report(n, tag).Bytes >= want })
+		r.until(fmt.Sprintf("%s has %d bytes", n.Name, want), func() bool { return r.report(n, tag).Bytes >= want })
 	}
 	return want
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/testkit/buckettest"
 	"github.com/shoal-project/shoal/internal/testkit/s3test"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // The same files from S3, and from an artifact of oras, result in the same model. An image is copied unchanged.
@@ -25,16 +26,16 @@ func TestPushFromOtherSources(t *testing.T) {
 	var layers []ocispec.Descriptor
 	for name, content := range files {
 		store.Put("models", "m/"+name, s3test.Bytes(content))
-		layer, err := oras.PushBytes(t.Context(), artifacts, "application/octet-stream", content)
+		layer, err := oras.PushBytes(wait.Context(t), artifacts, "application/octet-stream", content)
 		if err != nil {
 			t.Fatal(err)
 		}
 		layer.Annotations = map[string]string{ocispec.AnnotationTitle: name}
 		layers = append(layers, layer)
 	}
-	manifest, err := oras.PackManifest(t.Context(), artifacts, oras.PackManifestVersion1_1, "application/vnd.example", oras.PackManifestOptions{Layers: layers})
+	manifest, err := oras.PackManifest(wait.Context(t), artifacts, oras.PackManifestVersion1_1, "application/vnd.example", oras.PackManifestOptions{Layers: layers})
 	if err == nil {
-		err = artifacts.Tag(t.Context(), manifest, "v1")
+		err = artifacts.Tag(wait.Context(t), manifest, "v1")
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -55,14 +56,14 @@ func TestPushFromOtherSources(t *testing.T) {
 		checkTree(t, out, files)
 	}
 	packed := openRepository(t, reg.host+"/models/m:s3")
-	want, err := packed.Resolve(t.Context(), "s3")
+	want, err := packed.Resolve(wait.Context(t), "s3")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if res := push("oci://" + reg.host + "/models/m:s3"); res.code != 0 { // an image is copied
 		t.Fatal(res.stderr)
 	}
-	if got, err := packed.Resolve(t.Context(), "oci"); err != nil || got.Digest != want.Digest {
+	if got, err := packed.Resolve(wait.Context(t), "oci"); err != nil || got.Digest != want.Digest {
 		t.Errorf("the copy is %s, %v, want %s", got.Digest, err, want.Digest)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"maps"
-	"math/rand/v2"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -18,30 +17,6 @@ import (
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/model"
 )
-
-// makeModel writes a model with three files of 20 to 22 MiB, and some small files.
-func makeModel(t *testing.T) (dir string, files map[string][]byte) {
-	t.Helper()
-	return makeModelOf(t, 0)
-}
-
-// makeModelOf is like makeModel, but with other content for each seed.
-func makeModelOf(t *testing.T, seed byte) (dir string, files map[string][]byte) {
-	t.Helper()
-	files = map[string][]byte{"config.json": []byte("{}"), "empty": nil, "子/读 我.md": []byte("hello")}
-	for i, name := range []string{"a.safetensors", "b.safetensors", "c.safetensors"} {
-		b := make([]byte, 20<<20+i<<20)
-		if _, err := rand.NewChaCha8([32]byte{byte(i), seed}).Read(b); err != nil {
-			t.Fatal(err)
-		}
-		files[name] = b
-	}
-	dir = t.TempDir()
-	for name, b := range files {
-		writeFile(t, filepath.Join(dir, name), b)
-	}
-	return dir, files
-}
 
 func writeFile(t *testing.T, name string, b []byte) {
 	t.Helper()
@@ -67,43 +42,43 @@ func openRepository(t *testing.T, ref string) *remote.Repository {
 func TestTwoVersions(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 4)
-	dir, files := makeModel(t)
+	dir, files := makeModel(t, 0)
 	v1 := r.push(dir, "v1")
 	r.setDesired("v1")
-	r.awaitFiles(v1, files, r.nodes...)
+	r.awaitFiles(v1, files, r.Nodes...)
 	for _, l := range v1.Layers {
 		if sent := r.upstream.Sent(l.Digest); sent != l.Size {
 			t.Errorf("the registry sent %d bytes of layer %s, it has %d", sent, l.Digest, l.Size)
 		}
 	}
 	total := imageSize(v1)
-	for _, n := range r.nodes {
+	for _, n := range r.Nodes {
 		m := r.awaitReady(n, "v1")
 		if m.WastedBytes > total/100 {
-			t.Errorf("%s: %+v", n.name, m)
+			t.Errorf("%s: %+v", n.Name, m)
 		}
-		if got := diskUse(t, n.dir); got > total*101/100 {
-			t.Errorf("%s takes %d bytes for %d", n.name, got, total)
+		if got := diskUse(t, n.Dir); got > total*101/100 {
+			t.Errorf("%s takes %d bytes for %d", n.Name, got, total)
 		}
 	}
 
 	changed := maps.Clone(files)
 	changed["b.safetensors"] = append(bytes.Clone(files["b.safetensors"]), 1)
 	writeFile(t, filepath.Join(dir, "b.safetensors"), changed["b.safetensors"])
-	fromUpstream, fromMirror := r.mirror.metric("shoal_mirror_upstream_bytes_total"), r.mirror.metric("shoal_mirror_sent_bytes_total")
+	fromUpstream, fromMirror := r.metric(r.Mirror, "shoal_mirror_upstream_bytes_total"), r.metric(r.Mirror, "shoal_mirror_sent_bytes_total")
 	v2 := r.push(dir, "v2")
 	r.setDesired("v2")
-	r.awaitFiles(v2, changed, r.nodes...)
+	r.awaitFiles(v2, changed, r.Nodes...)
 	size := int64(len(changed["b.safetensors"]))
 	for what, moved := range map[string]int64{
-		"registry": r.mirror.metric("shoal_mirror_upstream_bytes_total") - fromUpstream,
-		"mirror":   r.mirror.metric("shoal_mirror_sent_bytes_total") - fromMirror,
+		"registry": r.metric(r.Mirror, "shoal_mirror_upstream_bytes_total") - fromUpstream,
+		"mirror":   r.metric(r.Mirror, "shoal_mirror_sent_bytes_total") - fromMirror,
 	} {
 		if moved < size || moved > size*102/100 {
 			t.Errorf("version 2 moved %d bytes from the %s, the changed file has %d", moved, what, size)
 		}
 	}
-	checkTree(t, r.nodes[0].tree(v1), files) // version 1 is still available and correct
+	checkTree(t, tree(r.Nodes[0], v1), files) // version 1 is still available and correct
 }
 
 // diskUse returns the allocated bytes below dir. A file with several names counts once.
@@ -137,17 +112,16 @@ func TestTrackerKilled(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := newRegion(t, 3)
-			dir, files := makeModel(t)
-			image := r.push(dir, "v1")
+			image, files := r.addModel()
 			h := r.holdLargestLayer(image)
 			r.setDesired("v1")
-			r.awaitHeldPart(image, h, "v1", r.nodes...)
-			r.tracker.end(syscall.SIGKILL)
+			r.awaitHeldPart(image, h, "v1", r.Nodes...)
+			r.kill(r.Tracker)
 			if back {
-				r.tracker.start()
+				r.start(r.Tracker)
 			}
 			h.release()
-			r.awaitFiles(image, files, r.nodes...)
+			r.awaitFiles(image, files, r.Nodes...)
 			var sent int64
 			for _, l := range image.Layers {
 				sent += r.upstream.Sent(l.Digest)
@@ -163,36 +137,34 @@ func TestTrackerKilled(t *testing.T) {
 func TestMirrorKilledAfterThePiecesAreOut(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 2)
-	dir, files := makeModel(t)
-	image := r.push(dir, "v1")
+	image, files := r.addModel()
 	h := r.holdLargestLayer(image)
 	r.setDesired("v1")
-	r.awaitHeldPart(image, h, "v1", r.nodes...)
+	r.awaitHeldPart(image, h, "v1", r.Nodes...)
 	// The second node is frozen while the first one gets the rest. After that, only the first one has it.
-	r.nodes[1].signal(syscall.SIGSTOP)
+	must(t, r.Nodes[1].Signal(syscall.SIGSTOP))
 	h.release()
-	r.awaitFiles(image, files, r.nodes[0])
-	r.mirror.end(syscall.SIGKILL)
+	r.awaitFiles(image, files, r.Nodes[0])
+	r.kill(r.Mirror)
 	r.upstream.set(fails(every, 1<<40, status(http.StatusServiceUnavailable)))
-	r.nodes[1].signal(syscall.SIGCONT)
-	r.awaitFiles(image, files, r.nodes[1])
+	must(t, r.Nodes[1].Signal(syscall.SIGCONT))
+	r.awaitFiles(image, files, r.Nodes[1])
 }
 
 // A node that was killed downloads only what is missing.
 func TestNodeKilled(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 3)
-	dir, files := makeModel(t)
-	image := r.push(dir, "v1")
+	image, files := r.addModel()
 	h := r.holdLargestLayer(image)
 	r.setDesired("v1")
-	before := r.awaitHeldPart(image, h, "v1", r.nodes...)
-	victim := r.nodes[2]
-	victim.end(syscall.SIGKILL)
+	before := r.awaitHeldPart(image, h, "v1", r.Nodes...)
+	victim := r.Nodes[2]
+	r.kill(victim)
 	h.release()
-	r.awaitFiles(image, files, r.nodes[0], r.nodes[1])
+	r.awaitFiles(image, files, r.Nodes[0], r.Nodes[1])
 
-	victim.start()
+	r.start(victim)
 	r.awaitFiles(image, files, victim)
 	m := r.awaitReady(victim, "v1")
 	if got, missing := m.RegistryBytes+m.PeerBytes, imageSize(image)-before; got > missing {
@@ -216,25 +188,23 @@ func TestFlippedByte(t *testing.T) {
 			t.Parallel()
 			r := newRegion(t, 0)
 			n := r.addNode("--scrub", "300ms")
-			dir, files := makeModel(t)
-			image := r.push(dir, "v1")
+			image, files := r.addModel()
 			r.setDesired("v1")
 			r.awaitFiles(image, files, n)
 			r.awaitReady(n, "v1")
-			path := filepath.Join(n.tree(image), "b.safetensors")
+			path := filepath.Join(tree(n, image), "b.safetensors")
 			running := name == "while it runs"
 			if !running {
-				n.end(syscall.SIGTERM)
+				r.stop(n)
 			}
 			before := r.report(n, "v1")
 			flip(t, path, 5<<20, c.keepTime)
 			if !running {
 				before.RegistryBytes, before.PeerBytes = 0, 0
-				n.start(c.flags...)
+				r.start(n, c.flags...)
 			}
 			r.until("the byte is repaired", func() bool {
-				b, err := os.ReadFile(path)
-				return err == nil && bytes.Equal(b, files["b.safetensors"])
+				return compareFile(path, files["b.safetensors"]) == nil
 			})
 			piece := model.PieceLength(int64(len(files["b.safetensors"])))
 			r.until("one piece was fetched", func() bool {
@@ -282,7 +252,6 @@ func flip(t *testing.T, name string, at int64, keepTime bool) {
 // Nodes get a model in spite of temporary faults of the registry, and report permanent ones.
 func TestFaultyRegistryBehindTheMirror(t *testing.T) {
 	t.Parallel()
-	dir, files := makeModel(t)
 	throttled := registryserver.Fault{Status: http.StatusTooManyRequests, Header: http.Header{"Retry-After": {"1"}}}
 	passing := map[string]fault{
 		"429 with Retry-After": fails(every, 3, throttled),
@@ -295,22 +264,22 @@ func TestFaultyRegistryBehindTheMirror(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := newRegion(t, 1)
-			image := r.push(dir, "v1")
+			image, files := r.addModel()
 			r.upstream.set(f)
 			r.setDesired("v1")
-			r.awaitFiles(image, files, r.nodes...)
+			r.awaitFiles(image, files, r.Nodes...)
 		})
 	}
 	for name, code := range map[string]int{"401": http.StatusUnauthorized, "404": http.StatusNotFound} {
 		t.Run(name+" permanently", func(t *testing.T) {
 			t.Parallel()
 			r := newRegion(t, 1)
-			r.push(dir, "v1")
+			r.addModel()
 			r.upstream.set(fails(every, 1<<40, status(code)))
 			r.setDesired("v1")
 			var said string
 			r.until("the node says why", func() bool {
-				said = r.report(r.nodes[0], "v1").Error
+				said = r.report(r.Nodes[0], "v1").Error
 				return said != ""
 			})
 			if !strings.Contains(said, r.upstream.host) {
@@ -318,7 +287,7 @@ func TestFaultyRegistryBehindTheMirror(t *testing.T) {
 			}
 			t.Log(said)
 			// An available model would have files in its folder, and a link in the folder by-name.
-			if found, err := filepath.Glob(filepath.Join(r.nodes[0].dir, "models/*/*")); err != nil || len(found) > 0 {
+			if found, err := filepath.Glob(filepath.Join(r.Nodes[0].Dir, "models/*/*")); err != nil || len(found) > 0 {
 				t.Errorf("a model is available: %v %v", found, err)
 			}
 		})
@@ -328,17 +297,19 @@ func TestFaultyRegistryBehindTheMirror(t *testing.T) {
 // Every daemon answers on its admin address, and ends with exit code 0 after SIGTERM.
 func TestDaemonsEndProperly(t *testing.T) {
 	t.Parallel()
-	r := newRegion(t, 1)
-	for _, d := range append(r.nodes, r.mirror, r.tracker) {
-		if got := d.get("/healthz"); got != "ok\n" {
-			t.Errorf("%s: healthz says %q", d.name, got)
+	r := newEmptyRegion(t)
+	r.CertsByCommand = true // as users get them
+	r.startMirror("mirror")
+	r.startTracker()
+	r.addNode()
+	for _, d := range append(r.Nodes, r.Mirror, r.Tracker) {
+		if got := r.get(d, "/healthz"); got != "ok\n" {
+			t.Errorf("%s: healthz says %q", d.Name, got)
 		}
-		d.get("/readyz")
-		if !strings.Contains(d.get("/metrics"), "shoal_"+map[string]string{"n1": "peer"}[d.name]) {
-			t.Errorf("%s has no metrics of its own", d.name)
+		r.get(d, "/readyz")
+		if !strings.Contains(r.get(d, "/metrics"), "shoal_"+map[string]string{"n1": "peer"}[d.Name]) {
+			t.Errorf("%s has no metrics of its own", d.Name)
 		}
-		if code := d.end(syscall.SIGTERM); code != 0 {
-			t.Errorf("%s: exit code %d after SIGTERM\n%s", d.name, code, d.logs)
-		}
+		r.stop(d)
 	}
 }

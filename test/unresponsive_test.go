@@ -19,12 +19,11 @@ func TestUnresponsive(t *testing.T) {
 			r.t.Cleanup(func() { close(gate) })
 			r.upstream.set(func(*http.Request) registryserver.Fault { return registryserver.Fault{Wait: gate} })
 		},
-		"the mirror": func(r *region) { r.mirror.signal(syscall.SIGSTOP) },
+		"the mirror": func(r *region) { must(r.t, r.Mirror.Signal(syscall.SIGSTOP)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := newBareRegion(t)
-			r.tracker = r.start("tracker", "tracker", "tracker", "tracker")
+			r := newRegion(t, 0)
 			config := t.TempDir()
 			r.addNode(r.containerdFlags(config)...)
 			path := r.containerdPath(config)

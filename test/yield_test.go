@@ -13,11 +13,10 @@ func TestYieldingNode(t *testing.T) {
 	files, dir := map[string][]byte{"model.bin": make([]byte, 4<<20)}, t.TempDir()
 	writeFile(t, filepath.Join(dir, "model.bin"), files["model.bin"])
 	image := r.push(dir, "v1")
-	r.yield = true
-	node := r.addNode("--max-upload", "8MiB")
+	node := r.start(r.NewNode("n1", "--max-upload", "8MiB"))
 	r.setDesired("v1")
 	r.awaitFiles(image, files, node)
-	if limit := node.metric(`shoal_yield_limit_bytes_per_second{direction="upload"}`); limit <= 0 || limit > 8<<20 {
+	if limit := r.metric(node, `shoal_yield_limit_bytes_per_second{direction="upload"}`); limit <= 0 || limit > 8<<20 {
 		t.Errorf("the node uploads up to %d bytes per second", limit)
 	}
 }

@@ -1,7 +1,6 @@
 package test
 
 import (
-	"syscall"
 	"testing"
 )
 
@@ -17,18 +16,17 @@ func TestZones(t *testing.T) {
 			for _, z := range []string{"a", "a", "b", "b", "b"} {
 				zones[z] = append(zones[z], r.addNode("--zone", z))
 			}
-			dir, files := makeModel(t)
-			image := r.push(dir, "v1")
+			image, files := r.addModel()
 			total := imageSize(image)
 			allowed := total + total/20
 			if kill {
 				h := r.holdLargestLayer(image)
 				r.setDesired("v1")
-				r.awaitHeldPart(image, h, "v1", r.nodes...)
+				r.awaitHeldPart(image, h, "v1", r.Nodes...)
 				victim := zones["a"][0]
 				zones["a"] = zones["a"][1:]
 				allowed += total / 4
-				victim.end(syscall.SIGKILL)
+				r.kill(victim)
 				h.release()
 			} else {
 				r.setDesired("v1")
@@ -38,8 +36,8 @@ func TestZones(t *testing.T) {
 				var into, imported int64
 				for _, n := range nodes {
 					r.awaitReady(n, "v1")
-					into += n.metric(`shoal_peer_received_bytes_total{from="registry"}`)
-					imported += n.metric("shoal_peer_imported_bytes_total")
+					into += r.metric(n, `shoal_peer_received_bytes_total{from="registry"}`)
+					imported += r.metric(n, "shoal_peer_imported_bytes_total")
 				}
 				t.Logf("zone %s: %.3f copies entered the zone, %.3f of them from the other zone", z, float64(into+imported)/float64(total), float64(imported)/float64(total))
 				if imported == 0 || into+imported > allowed {
