@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
 )
@@ -29,8 +30,8 @@ type baseline struct {
 	withdrawals int                     // see countWithdrawals
 }
 
-func (t *task) takeBaseline(img *image) baseline {
-	b := baseline{damages: map[*transfer.Layer]int{}, withdrawals: t.peer.countWithdrawals(img.manifest())}
+func (t *task) takeBaseline(img *image.Image) baseline {
+	b := baseline{damages: map[*transfer.Layer]int{}, withdrawals: t.peer.countWithdrawals(img.Manifest())}
 	for _, layer := range t.openLayers() {
 		b.damages[layer] = layer.Damages()
 	}
@@ -39,7 +40,7 @@ func (t *task) takeBaseline(img *image) baseline {
 
 // layerDamage returns a *store.DamageError if a layer was found damaged since the baseline. It does so even if the layer
 // was repaired meanwhile, because the model's folder may contain the old file. It returns another error if a layer fails.
-func (b baseline) layerDamage(img *image) error {
+func (b baseline) layerDamage(img *image.Image) error {
 	for layer := range b.damages {
 		if err := layer.Err(); err != nil {
 			return err
@@ -47,7 +48,7 @@ func (b baseline) layerDamage(img *image) error {
 	}
 	for layer, before := range b.damages {
 		if layer.Damages() != before {
-			return img.damageOf(layer.Blob())
+			return img.DamageOf(layer.Blob())
 		}
 	}
 	return nil
@@ -55,7 +56,7 @@ func (b baseline) layerDamage(img *image) error {
 
 // keepAvailable makes the model's files available, and repairs them when they are damaged. It returns when ctx ends, or
 // with an error that a repair would not solve.
-func (t *task) keepAvailable(ctx context.Context, img *image) error {
+func (t *task) keepAvailable(ctx context.Context, img *image.Image) error {
 	for {
 		if err := t.completeLayers(ctx); err != nil {
 			return err
@@ -111,8 +112,8 @@ func (t *task) verifyChangedLayers(ctx context.Context) error {
 }
 
 // makeAvailable makes the model's files visible in its folder.
-func (t *task) makeAvailable(ctx context.Context, img *image, before baseline) error {
-	tree, err := img.makeAvailable(ctx, t.peer.cfg.Store, t.model.Name)
+func (t *task) makeAvailable(ctx context.Context, img *image.Image, before baseline) error {
+	tree, err := img.MakeAvailable(ctx, t.peer.cfg.Store, t.model.Name)
 	if err != nil {
 		return err
 	}
@@ -120,18 +121,18 @@ func (t *task) makeAvailable(ctx context.Context, img *image, before baseline) e
 	t.readyAfter, t.tree = time.Since(t.started), tree
 	t.mu.Unlock()
 	t.hadModel.Store(t.model.login == nil)
-	if t.peer.countWithdrawals(img.manifest()) == before.withdrawals {
-		t.peer.noteRepair(img.manifest())
+	if t.peer.countWithdrawals(img.Manifest()) == before.withdrawals {
+		t.peer.noteRepair(img.Manifest())
 	}
 	t.setState(StateReady, nil)
 	t.peer.offersChanged()
-	t.log.Info("the model is ready", "path", tree, "bytes", img.size(), "seconds", t.readyAfter.Seconds())
+	t.log.Info("the model is ready", "path", tree, "bytes", img.Size(), "seconds", t.readyAfter.Seconds())
 	return nil
 }
 
 // awaitDamage returns a *store.DamageError when the model's files are wrong. It returns another error if a layer fails or
 // ctx ends.
-func (t *task) awaitDamage(ctx context.Context, img *image, before baseline) error {
+func (t *task) awaitDamage(ctx context.Context, img *image.Image, before baseline) error {
 	for {
 		changed := t.peer.transfers.Changed()
 		if err := before.layerDamage(img); err != nil {
@@ -158,12 +159,12 @@ func (t *task) requestCheck() {
 }
 
 // inspect returns a *store.DamageError if the model's files are wrong. It hashes files that may only have been touched.
-func (t *task) inspect(ctx context.Context, img *image, before baseline) error {
+func (t *task) inspect(ctx context.Context, img *image.Image, before baseline) error {
 	p := t.peer
-	err := p.cfg.Store.CheckModel(ctx, img.manifest())
+	err := p.cfg.Store.CheckModel(ctx, img.Manifest())
 	found, _ := errors.AsType[*store.DamageError](err)
 	switch {
-	case errors.Is(err, store.ErrNotFound) || p.countWithdrawals(img.manifest()) != before.withdrawals:
+	case errors.Is(err, store.ErrNotFound) || p.countWithdrawals(img.Manifest()) != before.withdrawals:
 		return &store.DamageError{Problem: "the files that it shares with another model have changed"}
 	case err == nil:
 		p.notifyTaskChanged() // a volume may have seen a change that has ended
@@ -175,7 +176,7 @@ func (t *task) inspect(ctx context.Context, img *image, before baseline) error {
 	err = t.verifySuspected(ctx, img, before, found)
 	stop()
 	if err == nil {
-		_, err = img.makeAvailable(ctx, p.cfg.Store, t.model.Name) // the store notes the new modification times
+		_, err = img.MakeAvailable(ctx, p.cfg.Store, t.model.Name) // the store notes the new modification times
 	}
 	if err != nil {
 		return err
@@ -200,11 +201,11 @@ func (t *task) leaveReadyAfter(d time.Duration, why error) (stop func()) {
 }
 
 // verifySuspected hashes the files that have changed, and returns a *store.DamageError if they are wrong.
-func (t *task) verifySuspected(ctx context.Context, img *image, before baseline, found *store.DamageError) error {
+func (t *task) verifySuspected(ctx context.Context, img *image.Image, before baseline, found *store.DamageError) error {
 	if err := cmp.Or(t.verifyChangedLayers(ctx), before.layerDamage(img)); err != nil {
 		return err
 	}
-	right, err := t.peer.cfg.Store.VerifyUnpacked(ctx, img.manifest())
+	right, err := t.peer.cfg.Store.VerifyUnpacked(ctx, img.Manifest())
 	if err != nil || right {
 		return err
 	}
@@ -219,11 +220,11 @@ func (t *task) verifySuspected(ctx context.Context, img *image, before baseline,
 // folder, which also removes the names of the other models. `withdrawals` is what countWithdrawals returned before the
 // files were made available. If the count has changed, the folder stays: another task has withdrawn it, and may have
 // repaired it already.
-func (t *task) withdraw(img *image, withdrawals int, why error) error {
+func (t *task) withdraw(img *image.Image, withdrawals int, why error) error {
 	t.mu.Lock()
 	t.tree = ""
 	t.mu.Unlock()
-	if err := t.peer.withdrawImage(img.manifest(), withdrawals, why); err != nil {
+	if err := t.peer.withdrawImage(img.Manifest(), withdrawals, why); err != nil {
 		return errors.Join(err, why)
 	}
 	if _, damaged := errors.AsType[*store.DamageError](why); damaged {
@@ -233,8 +234,8 @@ func (t *task) withdraw(img *image, withdrawals int, why error) error {
 }
 
 // setRepairing reports the model as not ready. Another task with the same image may know the cause better than `why`.
-func (t *task) setRepairing(img *image, why error) {
-	t.setState(StateFetching, fmt.Errorf("%w: %s", errDamaged, t.peer.causeOfDamage(img.manifest(), why.Error())))
+func (t *task) setRepairing(img *image.Image, why error) {
+	t.setState(StateFetching, fmt.Errorf("%w: %s", errDamaged, t.peer.causeOfDamage(img.Manifest(), why.Error())))
 }
 
 // withdrawImage makes an image unavailable, unless countWithdrawals differs from `withdrawals`.

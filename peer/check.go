@@ -9,6 +9,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/store"
 )
 
@@ -41,7 +42,7 @@ func (p *Peer) checkAll(ctx context.Context) (took time.Duration) {
 	}
 	for _, t := range tasks {
 		if img := t.currentImage(); img != nil {
-			images[img.manifest()] = append(images[img.manifest()], t)
+			images[img.Manifest()] = append(images[img.Manifest()], t)
 		}
 	}
 	for manifest, owners := range images {
@@ -118,8 +119,8 @@ func (p *Peer) repairWithoutTask(ctx context.Context, manifest digest.Digest, wi
 
 // relink makes an image available again from the layers on the disk, under the names that it has.
 func (p *Peer) relink(ctx context.Context, manifest digest.Digest) error {
-	var img *image
-	_ = p.saved.eachFileOf(manifest, func(_ string, saved *image) error { // a file that cannot be read is ignored
+	var img *image.Image
+	_ = p.saved.eachFileOf(manifest, func(_ string, saved *image.Image) error { // a file that cannot be read is ignored
 		img = saved
 		return nil
 	})
@@ -135,12 +136,12 @@ func (p *Peer) relink(ctx context.Context, manifest digest.Digest) error {
 	if len(names) > 0 {
 		first = names[0]
 	}
-	for _, spec := range img.specs() {
+	for _, spec := range img.Specs() {
 		if err := p.transfers.VerifyChanged(ctx, spec.Key()); err != nil {
 			return err
 		}
 	}
-	if _, err := img.makeAvailable(ctx, p.cfg.Store, first); err != nil {
+	if _, err := img.MakeAvailable(ctx, p.cfg.Store, first); err != nil {
 		return err
 	}
 	for _, name := range names {
@@ -156,7 +157,7 @@ func (t *task) checkForMount(ctx context.Context) (bool, error) {
 	if dir == "" {
 		return false, nil
 	}
-	err := t.peer.cfg.Store.CheckModel(ctx, manifestOf(dir))
+	err := t.peer.cfg.Store.CheckModel(ctx, image.ManifestOf(dir))
 	if _, damaged := errors.AsType[*store.DamageError](err); damaged || errors.Is(err, store.ErrNotFound) {
 		t.requestCheck()
 		return false, retry.Sleep(ctx, recheckPause)
@@ -165,9 +166,9 @@ func (t *task) checkForMount(ctx context.Context) (bool, error) {
 }
 
 // withdrawIfDamaged withdraws an image that was damaged before this attempt began, for example while the peer was down.
-func (t *task) withdrawIfDamaged(ctx context.Context, img *image) error {
-	withdrawals := t.peer.countWithdrawals(img.manifest())
-	found, damaged := errors.AsType[*store.DamageError](t.peer.cfg.Store.CheckModel(ctx, img.manifest()))
+func (t *task) withdrawIfDamaged(ctx context.Context, img *image.Image) error {
+	withdrawals := t.peer.countWithdrawals(img.Manifest())
+	found, damaged := errors.AsType[*store.DamageError](t.peer.cfg.Store.CheckModel(ctx, img.Manifest()))
 	if !damaged || found.Suspected { // completeLayers hashes what is suspected
 		return nil
 	}
@@ -175,10 +176,10 @@ func (t *task) withdrawIfDamaged(ctx context.Context, img *image) error {
 }
 
 // noteEarlierDamage records the wrong pieces that the store has found when it opened a layer, if Pods may have read them.
-func (t *task) noteEarlierDamage(img *image, blob *store.Blob) {
-	if blob.Complete() || blob.LastDamage() == nil || !slices.Contains(t.peer.cfg.Store.Pins()[store.Mounted], img.manifest()) {
+func (t *task) noteEarlierDamage(img *image.Image, blob *store.Blob) {
+	if blob.Complete() || blob.LastDamage() == nil || !slices.Contains(t.peer.cfg.Store.Pins()[store.Mounted], img.Manifest()) {
 		return
 	}
-	t.peer.noteDamage(img.manifest(), img.damageOf(blob).Error())
-	t.setRepairing(img, img.damageOf(blob))
+	t.peer.noteDamage(img.Manifest(), img.DamageOf(blob).Error())
+	t.setRepairing(img, img.DamageOf(blob))
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/peer/csi"
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/peertest"
 )
 
@@ -237,7 +238,7 @@ func TestNewPodGetsNoDamage(t *testing.T) {
 // TestRemovedParts removes more and more of the store.
 func TestRemovedParts(t *testing.T) {
 	eachKindOfImage(t, func(t *testing.T, n *node, files map[string][]byte) {
-		manifest := n.allTasks()[0].currentImage().manifest()
+		manifest := n.allTasks()[0].currentImage().Manifest()
 		for _, patterns := range [][]string{
 			{"models/by-name/m"}, {"models/by-name"}, {"models/[0-9a-f][0-9a-f]*"}, {"blobs/*"}, {"blobs", "models", "records"},
 		} {
@@ -275,14 +276,14 @@ func TestTouchedFiles(t *testing.T) {
 			}
 		}
 		n.mountAsPod("new", "m")
-		if m := n.model("m"); m.RegistryBytes != fetched || len(n.recentDamages()) > 0 || n.countWithdrawals(manifestOf(tree)) > 0 {
+		if m := n.model("m"); m.RegistryBytes != fetched || len(n.recentDamages()) > 0 || n.countWithdrawals(image.ManifestOf(tree)) > 0 {
 			t.Errorf("%+v, %+v", m, n.recentDamages())
 		}
 		if !maps.EqualFunc(before, snapshot(t, tree), os.SameFile) {
 			t.Error("files were replaced")
 		}
 		n.restart(0) // the new times were saved
-		if err := n.store.CheckModel(t.Context(), manifestOf(tree)); err != nil {
+		if err := n.store.CheckModel(t.Context(), image.ManifestOf(tree)); err != nil {
 			t.Errorf("after a restart: %v", err)
 		}
 	}, checkNever)

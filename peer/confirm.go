@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
 )
@@ -53,12 +54,12 @@ const trustedSize = 512 << 30
 
 // confirmSizes compares the sizes of the layers in the manifest with those in the registry. It does so only if other
 // models would have to make room for the image, or if the image is larger than trustedSize.
-func (t *task) confirmSizes(ctx context.Context, repos transfer.Repositories, img *image) error {
+func (t *task) confirmSizes(ctx context.Context, repos transfer.Repositories, img *image.Image) error {
 	room, err := t.peer.cfg.Store.FreeSpace()
-	if err != nil || img.Confirmed || t.vouched.Load() || img.size() <= min(room, trustedSize) {
+	if err != nil || img.Confirmed || t.vouched.Load() || img.Size() <= min(room, trustedSize) {
 		return err
 	}
-	_, err = t.confirmLayers(ctx, repos, img.specs(), false)
+	_, err = t.confirmLayers(ctx, repos, img.Specs(), false)
 	return err
 }
 

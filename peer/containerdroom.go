@@ -173,7 +173,7 @@ func (p *Peer) askForUnusedImages(ctx context.Context) (bytes int64, folder stri
 	var held []digest.Digest // removing these frees nothing while Shoal holds their snapshots
 	for _, t := range p.allTasks() {
 		if img := t.currentImage(); img != nil && t.imageVolumeState().tree != "" && !t.noRoom.Load() {
-			held = append(held, img.digest())
+			held = append(held, img.Digest())
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, unusedImagesTimeout)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -121,12 +122,12 @@ func hashPieces(content []byte) (model.HashLayer, model.Hash) {
 func (n *node) storeContradiction(tag string, layer digest.Digest) {
 	n.t.Helper()
 	ctx, s := n.t.Context(), peertest.OpenStore(n.t, n.dir, 0)
-	image, err := resolveImage(ctx, n.region.Open(tag), tag)
+	img, err := image.Read(ctx, n.region.Open(tag), tag, image.TableRoom(0))
 	if err != nil {
 		n.t.Fatal(err)
 	}
 	var wrong *store.Blob
-	for _, spec := range image.specs() {
+	for _, spec := range img.Specs() {
 		content := n.region.Read(tag, ocispec.Descriptor{MediaType: ocispec.MediaTypeImageLayer, Digest: spec.Digest, Size: spec.Size})
 		spec.Hashes, _ = hashPieces(content)
 		blob, err := s.CreateBlob(ctx, spec)
@@ -149,7 +150,7 @@ func (n *node) storeContradiction(tag string, layer digest.Digest) {
 			n.t.Fatal(err)
 		}
 	}
-	if _, err := image.makeAvailable(ctx, s, tag); err != nil {
+	if _, err := img.MakeAvailable(ctx, s, tag); err != nil {
 		n.t.Fatal(err)
 	}
 	if _, ok := errors.AsType[*store.CorruptError](wrong.VerifyDigest(ctx)); !ok {

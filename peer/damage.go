@@ -76,7 +76,7 @@ func (p *Peer) expireDamages(now time.Time) {
 // tasksOf returns the tasks that have this image. p.mu is held.
 func (p *Peer) tasksOf(manifest digest.Digest) (tasks []*task) {
 	for _, t := range p.tasks {
-		if img := t.currentImage(); img != nil && img.manifest() == manifest {
+		if img := t.currentImage(); img != nil && img.Manifest() == manifest {
 			tasks = append(tasks, t)
 		}
 	}

@@ -196,7 +196,7 @@ func (p *Peer) hasModel(d demand) bool {
 // unpinImage removes the pin of an image, unless another task needs the image. p.pinning is held.
 func (p *Peer) unpinImage(manifest digest.Digest) error {
 	for _, t := range p.allTasks() {
-		if img := t.currentImage(); img != nil && img.manifest() == manifest && !t.noRoom.Load() {
+		if img := t.currentImage(); img != nil && img.Manifest() == manifest && !t.noRoom.Load() {
 			return nil
 		}
 	}

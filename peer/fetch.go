@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
 )
@@ -37,7 +38,7 @@ func (t *task) fetchModel(ctx context.Context) error {
 }
 
 // fetchImage fetches the image, and keeps it available until ctx ends. It returns earlier only with an error.
-func (t *task) fetchImage(ctx context.Context, repos transfer.Repositories, img *image) error {
+func (t *task) fetchImage(ctx context.Context, repos transfer.Repositories, img *image.Image) error {
 	t.vouched.Store(t.hasVoucher(img))
 	if err := t.confirmSizes(ctx, repos, img); err != nil {
 		return err
@@ -64,14 +65,14 @@ func (t *task) fetchImage(ctx context.Context, repos transfer.Repositories, img 
 // fetchAndConfirm fetches all layers, and returns when the image's own repository has confirmed that it has them. The
 // confirmation is saved: the node keeps the model across restarts, and while the registry is down. For an inline
 // volume, the registry is asked each time, because its answer concerns only this Pod.
-func (t *task) fetchAndConfirm(ctx context.Context, repos transfer.Repositories, img *image) error {
+func (t *task) fetchAndConfirm(ctx context.Context, repos transfer.Repositories, img *image.Image) error {
 	if img.Confirmed && t.model.login == nil {
 		return t.fetchLayers(ctx, img)
 	}
 	var claimed []store.Spec
 	both, bothCtx := errgroup.WithContext(ctx)
 	both.Go(func() (err error) {
-		claimed, err = t.confirmLayers(bothCtx, repos, img.specs(), false)
+		claimed, err = t.confirmLayers(bothCtx, repos, img.Specs(), false)
 		if err == nil && len(claimed) == 0 {
 			t.saveConfirmed(bothCtx, img)
 		}
@@ -94,9 +95,9 @@ func (t *task) fetchAndConfirm(ctx context.Context, repos transfer.Repositories,
 const layersInterval = 250 * time.Millisecond
 
 // fetchLayers fetches the layers into the store, several at once.
-func (t *task) fetchLayers(ctx context.Context, img *image) error {
+func (t *task) fetchLayers(ctx context.Context, img *image.Image) error {
 	group, ctx := errgroup.WithContext(ctx)
-	specs := img.specs()
+	specs := img.Specs()
 	ended, running := make(chan struct{}, len(specs)), 0
 	for _, spec := range specs {
 		for ctx.Err() == nil && running >= cmp.Or(t.peer.cfg.Layers, t.peer.cfg.Swarm.LayersAtOnce()) {

@@ -12,6 +12,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/snapshots"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
@@ -150,7 +151,7 @@ func (v *imageVolumes) wantedModels() map[digest.Digest]bool {
 	asImage := map[digest.Digest]bool{}
 	for _, t := range v.peer.allTasks() {
 		if img := t.currentImage(); img != nil && t.model.Name != "" {
-			asImage[img.manifest()] = asImage[img.manifest()] || t.imageVolumeState().wanted
+			asImage[img.Manifest()] = asImage[img.Manifest()] || t.imageVolumeState().wanted
 		}
 	}
 	wanted := map[digest.Digest]bool{}
@@ -164,19 +165,19 @@ func (v *imageVolumes) wantedModels() map[digest.Digest]bool {
 // update gives the model of a task to containerd, if that is wanted and due.
 func (v *imageVolumes) update(ctx context.Context, t *task) {
 	state, tree, img := t.imageVolumeState(), t.availableAt(), t.currentImage()
-	if !state.wanted || tree == "" || manifestOf(tree) != img.manifest() {
+	if !state.wanted || tree == "" || image.ManifestOf(tree) != img.Manifest() {
 		return
 	}
-	withdrawals := v.peer.countWithdrawals(img.manifest())
+	withdrawals := v.peer.countWithdrawals(img.Manifest())
 	repaired := state.tree == tree && state.withdrawals != withdrawals
-	isCurrent := state.tree == tree && !repaired && v.held[img.manifest()]
+	isCurrent := state.tree == tree && !repaired && v.held[img.Manifest()]
 	if (isCurrent || state.err != nil) && time.Now().Before(state.next) {
 		return
 	}
 	next := imageVolume{wanted: true, tree: tree, withdrawals: withdrawals, next: time.Now().Add(snapshotCheckInterval)}
 	switch {
 	case v.client == nil:
-		next.SecondCopy, v.held[img.manifest()] = noSocket, true
+		next.SecondCopy, v.held[img.Manifest()] = noSocket, true
 	case isCurrent && !state.IsOutdated(tree) && !v.client.IsLost(ctx, state.Prepared):
 		next.Prepared = state.Prepared
 	default:
@@ -185,7 +186,7 @@ func (v *imageVolumes) update(ctx context.Context, t *task) {
 		}
 		err := state.Relink(tree)
 		if repaired && state.SecondCopy != "" { // containerd may have unpacked damaged layers
-			err = errors.Join(err, v.client.Release(ctx, img.manifest()))
+			err = errors.Join(err, v.client.Release(ctx, img.Manifest()))
 		}
 		if err == nil {
 			next.Prepared, err = v.prepare(ctx, t, img, tree)
@@ -216,14 +217,14 @@ var errUnverified = errors.New("a layer is not verified yet")
 
 // prepare lets containerd make snapshots of an image. A model is available when its pieces are right, but the image itself
 // says what they should be. Only the sha256 and the headers prove that the files are those of the layer's digest.
-func (v *imageVolumes) prepare(ctx context.Context, t *task, img *image, tree string) (snapshots.Prepared, error) {
+func (v *imageVolumes) prepare(ctx context.Context, t *task, img *image.Image, tree string) (snapshots.Prepared, error) {
 	s := v.peer.cfg.Store
-	for _, spec := range img.specs() {
+	for _, spec := range img.Specs() {
 		if err := checkVerified(ctx, s, spec.Key()); err != nil {
 			return snapshots.Prepared{}, err
 		}
 	}
-	described := snapshots.Image{Manifest: img.manifest(), Dir: tree}
+	described := snapshots.Image{Manifest: img.Manifest(), Dir: tree}
 	if img.Model != nil {
 		for _, l := range img.Model.Layers {
 			desc := ocispec.Descriptor{MediaType: ocispec.MediaTypeImageLayer, Digest: l.Digest, Size: l.Size}
@@ -235,8 +236,8 @@ func (v *imageVolumes) prepare(ctx context.Context, t *task, img *image, tree st
 			described.Layers = append(described.Layers, snapshots.Layer{Descriptor: desc, Open: blobOpener(s, transfer.RawBlob(l.Digest, l.Size).Key())})
 		}
 	}
-	v.held[img.manifest()] = true // also if only a part succeeds
-	return t.prepareWithinLimits(ctx, v.client, described, img.size())
+	v.held[img.Manifest()] = true // also if only a part succeeds
+	return t.prepareWithinLimits(ctx, v.client, described, img.Size())
 }
 
 // checkVerified returns nil if the sha256 of a blob is right, and the headers of a layer match its file table.
@@ -258,7 +259,10 @@ func blobOpener(s *store.Store, key store.Key) func(context.Context) (io.ReadClo
 		if err != nil {
 			return nil, err
 		}
-		return sectionCloser{io.NewSectionReader(blob, 0, blob.Size()), blob}, nil
+		return struct {
+			io.Reader
+			io.Closer
+		}{io.NewSectionReader(blob, 0, blob.Size()), blob}, nil
 	}
 }
 

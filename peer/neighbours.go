@@ -17,6 +17,7 @@ import (
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/stream"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -49,7 +50,7 @@ const (
 	// neighbourTimeout limits a whole request. Most answers have a few kilobytes.
 	neighbourTimeout = 30 * time.Second
 	// maxVoucher is the maximum size of a voucher in bytes: four documents in base64.
-	maxVoucher = (3*model.MaxManifest+maxTable)*4/3 + 4096
+	maxVoucher = image.MaxMetadata*4/3 + 4096
 )
 
 var errNoNeighbour = errors.New("no neighbour has the model")
@@ -142,16 +143,16 @@ func (t *task) askNeighbour(ctx context.Context, path string, limit int64, accep
 }
 
 // imageFromNeighbours returns the task's image from a neighbour that vouches for it.
-func (t *task) imageFromNeighbours(ctx context.Context) (img *image, err error) {
+func (t *task) imageFromNeighbours(ctx context.Context) (img *image.Image, err error) {
 	err = t.askNeighbour(ctx, "", maxVoucher, func(raw []byte) (err error) {
-		img, err = parseVoucher(ctx, raw, t.pinnedDigest(), tableRoom(t.otherTables()))
+		img, err = parseVoucher(ctx, raw, t.pinnedDigest(), image.TableRoom(t.otherTables()))
 		return err
 	})
 	return img, err
 }
 
 // parseVoucher returns the image with the digest d from a neighbour's answer. It trusts nothing in it.
-func parseVoucher(ctx context.Context, raw []byte, d digest.Digest, room int64) (*image, error) {
+func parseVoucher(ctx context.Context, raw []byte, d digest.Digest, room int64) (*image.Image, error) {
 	var answer voucher
 	if err := json.Unmarshal(raw, &answer); err != nil {
 		return nil, err
@@ -159,7 +160,7 @@ func parseVoucher(ctx context.Context, raw []byte, d digest.Digest, room int64) 
 	if answer.Metadata == nil {
 		return nil, errors.New("the answer has no metadata")
 	}
-	return answer.Metadata.image(ctx, d, room)
+	return answer.Metadata.Image(ctx, d, room)
 }
 
 // hashesFromNeighbours returns the hash layer of one of the task's layers, verified against the layer's root.

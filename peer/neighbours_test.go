@@ -23,6 +23,7 @@ import (
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/peer/csi"
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -234,7 +235,7 @@ func TestMirrorIsLostBeforeItConfirms(t *testing.T) {
 	h.DesireModels(m)
 	holder := h.join()
 	holder.mount(claimOf(m))
-	layers := holder.allTasks()[0].currentImage().specs()
+	layers := holder.allTasks()[0].currentImage().Specs()
 	h.SetFault(func(req *http.Request) registryserver.Fault {
 		for _, l := range layers {
 			if d := peertest.BlobOf(req); d == l.Digest.String() || d == l.Layer.Hashes.String() {
@@ -376,7 +377,7 @@ func TestOnlyNodesOfTheCluster(t *testing.T) {
 	holder := h.join()
 	holder.mount(claimOf(m))
 	id := wire.ImageID(m.Reference)
-	hashes := id + "/hashes/" + holder.allTasks()[0].currentImage().specs()[0].Digest.String()
+	hashes := id + "/hashes/" + holder.allTasks()[0].currentImage().Specs()[0].Digest.String()
 	node := certs.Identity{Role: certs.Node, Name: "a", Cluster: "one"}
 	for _, tt := range []struct {
 		who        certs.Identity
@@ -477,10 +478,10 @@ func sampleVoucher(t *testing.T) ([]byte, digest.Digest) {
 // TestChangedMetadataIsRejected: the image's digest covers every byte of the metadata.
 func TestChangedMetadataIsRejected(t *testing.T) {
 	raw, d := sampleVoucher(t)
-	if img, err := parseVoucher(t.Context(), raw, d, maxTable); err != nil || img.digest() != d {
+	if img, err := parseVoucher(t.Context(), raw, d, image.TableRoom(0)); err != nil || img.Digest() != d {
 		t.Fatalf("the unchanged metadata: %v", err)
 	}
-	if _, err := parseVoucher(t.Context(), raw, d, 1); !errors.Is(err, errManyFiles) {
+	if _, err := parseVoucher(t.Context(), raw, d, 1); !errors.Is(err, image.ErrManyFiles) {
 		t.Errorf("without room for the file table: %v", err)
 	}
 	random := rand.New(rand.NewPCG(1, 2))
@@ -502,7 +503,7 @@ func TestChangedMetadataIsRejected(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := parseVoucher(t.Context(), changed, d, maxTable); err == nil {
+		if _, err := parseVoucher(t.Context(), changed, d, image.TableRoom(0)); err == nil {
 			t.Fatalf("round %d: a changed document is accepted: %s", round, *document)
 		}
 	}
@@ -514,8 +515,8 @@ func FuzzVoucher(f *testing.F) {
 	f.Add([]byte(`{"metadata":{"index":"e30=","table":""}}`), digest.FromString("{}").String())
 	f.Add([]byte(`{"metadata":null}`), "sha256:")
 	f.Fuzz(func(t *testing.T, raw []byte, d string) {
-		img, err := parseVoucher(t.Context(), raw, digest.Digest(d), maxTable)
-		if err == nil && (img.validate() != nil || img.digest().String() != d) {
+		img, err := parseVoucher(t.Context(), raw, digest.Digest(d), image.TableRoom(0))
+		if err == nil && (img.Validate() != nil || img.Digest().String() != d) {
 			t.Errorf("accepted %+v for %s", img, d)
 		}
 	})

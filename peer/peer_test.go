@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -130,7 +131,7 @@ func gather(t *testing.T, from prometheus.Gatherer) map[string]float64 {
 	return out
 }
 
-func modelImage(m *model.Image) *image { return &image{Model: m} }
+func modelImage(m *model.Image) *image.Image { return &image.Image{Model: m} }
 
 // TestStopDuringTransfer: after a restart, a node does not fetch again what it has.
 func TestStopDuringTransfer(t *testing.T) {
@@ -154,7 +155,7 @@ func TestStopDuringTransfer(t *testing.T) {
 	})
 	n.stop()
 	r.SetFault(nil)
-	layers := modelImage(image).specs()
+	layers := modelImage(image).Specs()
 	held := func() (sum int64) {
 		s := peertest.OpenStore(t, n.dir, 0)
 		defer func() {

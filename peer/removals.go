@@ -11,6 +11,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/store"
 )
 
@@ -200,7 +201,7 @@ func (all *removals) save() {
 // noteRemoval records that the task's model is removed for lack of room.
 func (t *task) noteRemoval() {
 	if img := t.currentImage(); img != nil {
-		t.peer.removals.noteRemoval(img.manifest(), img.size(), t.copyBytes.Swap(0), t.peer.now())
+		t.peer.removals.noteRemoval(img.Manifest(), img.Size(), t.copyBytes.Swap(0), t.peer.now())
 	}
 }
 
@@ -212,45 +213,45 @@ func (t *task) noteLeaving() {
 		return
 	}
 	if t.peer.isOnStoreDisk(refusal.folder) {
-		t.copyBytes.Store(t.currentImage().size())
+		t.copyBytes.Store(t.currentImage().Size())
 	}
 	t.noteRemoval()
 }
 
 // checkRemoval returns a noRoomError if the node has removed the image, and nothing has changed since.
-func (t *task) checkRemoval(ctx context.Context, img *image) error {
+func (t *task) checkRemoval(ctx context.Context, img *image.Image) error {
 	p := t.peer
-	r, known := p.removals.get(img.manifest())
-	if _, awaited := t.urgency(); !known || r.IsBack || awaited || p.cfg.Store.HasBlobs(img.specs()) {
+	r, known := p.removals.get(img.Manifest())
+	if _, awaited := t.urgency(); !known || r.IsBack || awaited || p.cfg.Store.HasBlobs(img.Specs()) {
 		return nil
 	}
 	room, err := t.room(img)
 	if err == nil && room < r.Margin {
-		if err = p.dropUnneeded(ctx, img.specs()); err == nil {
+		if err = p.dropUnneeded(ctx, img.Specs()); err == nil {
 			room, err = t.room(img)
 		}
 	}
 	if err != nil {
 		return err
 	}
-	return p.removals.check(img.manifest(), room, p.now(), p.cfg.MaxRefetchWait)
+	return p.removals.check(img.Manifest(), room, p.now(), p.cfg.MaxRefetchWait)
 }
 
 // room returns the room of an image, as type removal defines it. Models that it may displace count as room, and so does
 // its second copy. So the result changes only with what others do.
-func (t *task) room(img *image) (int64, error) {
+func (t *task) room(img *image.Image) (int64, error) {
 	s := t.peer.cfg.Store
 	priority, _ := t.urgency()
 	var displaceable []digest.Digest
 	for _, other := range t.peer.preloadedTasks(priority) {
-		displaceable = append(displaceable, other.currentImage().manifest())
+		displaceable = append(displaceable, other.currentImage().Manifest())
 	}
-	if s.HasBlobs(img.specs()) {
+	if s.HasBlobs(img.Specs()) {
 		missing, err := s.MissingSpace(nil, 0, displaceable)
 		return t.copyBytes.Load() - missing, err
 	}
-	missing, err := s.MissingSpace(img.specs(), 0, displaceable)
-	if r, _ := t.peer.removals.get(img.manifest()); !t.imageVolumeState().wanted {
+	missing, err := s.MissingSpace(img.Specs(), 0, displaceable)
+	if r, _ := t.peer.removals.get(img.Manifest()); !t.imageVolumeState().wanted {
 		missing -= r.Copy // with another kind of volume, it needs none
 	}
 	return -missing, err
@@ -265,15 +266,15 @@ func (p *Peer) followRemovals() error {
 		if img == nil {
 			continue
 		}
-		if _, known := p.removals.get(img.manifest()); !known {
+		if _, known := p.removals.get(img.Manifest()); !known {
 			continue
 		}
 		room, err := t.room(img)
 		if err != nil {
 			return err
 		}
-		if other, ok := rooms[img.manifest()]; !ok || room > other { // several models may have the image
-			rooms[img.manifest()] = room
+		if other, ok := rooms[img.Manifest()]; !ok || room > other { // several models may have the image
+			rooms[img.Manifest()] = room
 		}
 		if _, awaited := t.urgency(); awaited && room >= 0 && errors.Is(t.failure(), store.ErrNoSpace) {
 			t.retry()

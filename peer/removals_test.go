@@ -14,6 +14,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/peer/csi"
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -178,7 +179,7 @@ func TestChosenAgain(t *testing.T) {
 	n := r.newNode(usedOnlyByMounts)
 	n.restart(pushed.Size() * 3 / 2)
 	before := newTask(n.Peer, demand{DesiredModel: v1})
-	before.image = &image{Model: pushed}
+	before.image = &image.Image{Model: pushed}
 	before.imageVolume.err = noCopyError{missing: pushed.Size()}
 	before.unwanted.Store(true)
 	ended, cancel := context.WithCancel(t.Context())

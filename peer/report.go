@@ -14,6 +14,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/memory"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -142,7 +143,7 @@ func (t *task) progress() (out wire.ModelProgress, err error) {
 	}
 	err = cmp.Or(t.err, t.unconfirmed)
 	if t.image != nil {
-		out.Total, out.Note, out.Digest = t.image.size(), t.image.note(), t.image.digest().String()
+		out.Total, out.Note, out.Digest = t.image.Size(), t.image.Note(), t.image.Digest().String()
 	}
 	imageVolume, tree := t.imageVolume, t.tree
 	t.mu.Unlock()
@@ -183,7 +184,7 @@ func (p *Peer) availableTrees() []memory.Tree {
 	for _, t := range p.tasks {
 		if dir, v := t.availableAt(), t.imageVolumeState(); dir != "" && !v.isUnreadable(dir) {
 			out = append(out, memory.Tree{
-				Name: t.model.Name, Dir: dir, Priority: t.model.Priority, InUse: mounted[manifestOf(dir)],
+				Name: t.model.Name, Dir: dir, Priority: t.model.Priority, InUse: mounted[image.ManifestOf(dir)],
 				Copy: strings.Join(v.Folders, string(filepath.ListSeparator)),
 				Keep: p.cfg.AllInMemory || t.model.Tier == wire.TierMemory,
 			})

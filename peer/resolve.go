@@ -3,15 +3,14 @@ package peer
 import (
 	"context"
 	"errors"
-	"io"
 	"time"
 
 	"github.com/opencontainers/go-digest"
-	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/transfer"
 )
 
@@ -28,7 +27,7 @@ var errTagMoved = errors.New("the tag names another image now")
 // saved image if the registry now refuses an image that the node has. A running node keeps its model after a refusal
 // (see followTag), so a restarted node must keep it too. For an inline volume, nothing is saved, because the answer
 // concerns only its Pod.
-func (t *task) resolve(ctx context.Context, repos transfer.Repositories, tag string) (*image, error) {
+func (t *task) resolve(ctx context.Context, repos transfer.Repositories, tag string) (*image.Image, error) {
 	img, err := t.readImage(ctx, repos, tag)
 	if t.model.login != nil || ctx.Err() != nil {
 		return img, err
@@ -43,7 +42,7 @@ func (t *task) resolve(ctx context.Context, repos transfer.Repositories, tag str
 	}
 	switch {
 	case err == nil:
-		img.Confirmed = notSaved == nil && saved.Confirmed && saved.manifest() == img.manifest()
+		img.Confirmed = notSaved == nil && saved.Confirmed && saved.Manifest() == img.Manifest()
 		t.saveImage(img)
 		if img.Confirmed {
 			t.recordVerdict(verdictConfirmed, img)
@@ -54,12 +53,12 @@ func (t *task) resolve(ctx context.Context, repos transfer.Repositories, tag str
 	case registry.Unavailable(err) && t.wasRefused() && !t.hadModel.Load():
 		return nil, err // the last answer counts
 	case registry.Unavailable(err):
-		t.log.Warn("no registry answers: the node uses the image that the reference named before", "digest", saved.manifest(), "error", err)
+		t.log.Warn("no registry answers: the node uses the image that the reference named before", "digest", saved.Manifest(), "error", err)
 		return saved, nil
 	case !registry.Refused(err) || !saved.Confirmed:
 		return nil, err
 	case t.hadModel.Load():
-		t.log.Warn("the registry refuses the image now: the node keeps what it has", "digest", saved.manifest(), "error", err)
+		t.log.Warn("the registry refuses the image now: the node keeps what it has", "digest", saved.Manifest(), "error", err)
 		return saved, nil
 	}
 	saved.Confirmed = false // otherwise the next restart would keep the image
@@ -68,13 +67,12 @@ func (t *task) resolve(ctx context.Context, repos transfer.Repositories, tag str
 }
 
 // readImage reads an image from the first repository that answers. A model image keeps its metadata.
-func (t *task) readImage(ctx context.Context, repos transfer.Repositories, tag string) (*image, error) {
-	room := tableRoom(t.otherTables())
-	return transfer.AskUntilAnswered(ctx, repos, func(r *registry.Repository) (*image, error) {
-		documents := &metadata{}
-		img, err := resolveImage(ctx, recorder{limitedTables{r, room}, documents}, tag)
-		if err == nil && img.Model != nil && t.pinnedDigest() != "" {
-			img.Metadata = documents
+func (t *task) readImage(ctx context.Context, repos transfer.Repositories, tag string) (*image.Image, error) {
+	room := image.TableRoom(t.otherTables())
+	return transfer.AskUntilAnswered(ctx, repos, func(r *registry.Repository) (*image.Image, error) {
+		img, err := image.Read(ctx, r, tag, room)
+		if err == nil && t.pinnedDigest() == "" {
+			img.Metadata = nil // no neighbour can ask for it
 		}
 		return img, err
 	})
@@ -82,21 +80,21 @@ func (t *task) readImage(ctx context.Context, repos transfer.Repositories, tag s
 
 // resolveAsOrdinary resolves an image as an ordinary one, although Shoal has packed it as a model image. `why` is the
 // reason.
-func resolveAsOrdinary(ctx context.Context, repos transfer.Repositories, tag string, why *model.OrdinaryError) (*image, error) {
-	return transfer.AskUntilAnswered(ctx, repos, func(r *registry.Repository) (*image, error) {
-		return resolveOrdinary(ctx, r, tag, why)
+func resolveAsOrdinary(ctx context.Context, repos transfer.Repositories, tag string, why *model.OrdinaryError) (*image.Image, error) {
+	return transfer.AskUntilAnswered(ctx, repos, func(r *registry.Repository) (*image.Image, error) {
+		return image.ResolveOrdinary(ctx, r, tag, why)
 	})
 }
 
 // saveImage saves which image the reference names, for use after a restart.
-func (t *task) saveImage(img *image) {
+func (t *task) saveImage(img *image.Image) {
 	if err := t.peer.saved.saveImage(t.model.Reference, img); err != nil {
 		t.log.Warn("cannot save for a restart which image the reference names", "error", err)
 	}
 }
 
 // saveConfirmed records that the image's repository has all of its layers.
-func (t *task) saveConfirmed(ctx context.Context, img *image) {
+func (t *task) saveConfirmed(ctx context.Context, img *image.Image) {
 	if t.model.login == nil {
 		img.Confirmed = true
 		t.saveImage(img)
@@ -118,7 +116,7 @@ func (t *task) followTag(ctx context.Context, stop context.CancelCauseFunc) {
 		if t.availableAt() == "" || t.vouched.Load() {
 			continue
 		}
-		before := t.currentImage().digest()
+		before := t.currentImage().Digest()
 		now, err := t.lookUpTag(ctx, before)
 		if t.pinnedDigest() != "" {
 			t.followVerdict(ctx, err)
@@ -141,20 +139,6 @@ func (t *task) lookUpTag(ctx context.Context, known digest.Digest) (digest.Diges
 	})
 }
 
-// Limits for the file tables that are kept in memory, measured by their size in the registry, in bytes. Each file takes
-// 150 bytes of a table in the registry, and three times as much in memory.
-const (
-	maxTable   = 8 << 20  // of one image
-	maxTables  = 24 << 20 // of all images
-	smallTable = 1 << 20  // smaller tables are always read: models have a few hundred files
-)
-
-var errManyFiles = errors.New("it has too many files for this node's memory")
-
-// tableRoom returns the maximum size of the next file table. `other` is the size of all other file tables in bytes.
-// Example: if they have 20 MiB, there is room for 4 MiB.
-func tableRoom(other int64) int64 { return min(maxTable, max(smallTable, maxTables-other)) }
-
 // otherTables returns the size of the file tables of all other tasks in bytes.
 func (t *task) otherTables() (sum int64) {
 	for _, other := range t.peer.allTasks() {
@@ -163,19 +147,4 @@ func (t *task) otherTables() (sum int64) {
 		}
 	}
 	return sum
-}
-
-// limitedTables is a repository that refuses file tables of more than `room` bytes. Their images are fetched as
-// ordinary ones, which need no file table.
-type limitedTables struct {
-	*registry.Repository
-	room int64
-}
-
-// Fetch implements content.Fetcher.
-func (l limitedTables) Fetch(ctx context.Context, desc ocispec.Descriptor) (io.ReadCloser, error) {
-	if desc.MediaType == model.MediaTypeFileTable && desc.Size > l.room {
-		return nil, errManyFiles
-	}
-	return l.Repository.Fetch(ctx, desc)
 }

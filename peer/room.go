@@ -11,6 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -43,7 +44,7 @@ func (p *Peer) neededLayers() map[store.Key]bool {
 	layers := map[store.Key]bool{}
 	for _, t := range p.allTasks() {
 		if img := t.currentImage(); img != nil && !t.noRoom.Load() {
-			for _, spec := range img.specs() {
+			for _, spec := range img.Specs() {
 				layers[spec.Key()] = true
 			}
 		}
@@ -71,7 +72,7 @@ func (p *Peer) keepLimits(ctx context.Context) error {
 
 // reserve pins an image and reserves disk space for all of it, before anything is fetched. If necessary, it gives up
 // preloaded models with a lower priority. The caller calls release when its attempt ends.
-func (t *task) reserve(ctx context.Context, img *image) (release func(), err error) {
+func (t *task) reserve(ctx context.Context, img *image.Image) (release func(), err error) {
 	p := t.peer
 	if err := p.makingRoom.Acquire(ctx, 1); err != nil {
 		return nil, err
@@ -85,15 +86,15 @@ func (t *task) reserve(ctx context.Context, img *image) (release func(), err err
 		return nil, err
 	}
 	priority, _ := t.urgency()
-	missing, err := p.makeRoom(ctx, img.specs(), priority)
+	missing, err := p.makeRoom(ctx, img.Specs(), priority)
 	if err != nil {
 		return nil, err
 	}
 	if missing > 0 {
 		return nil, noRoomError{missing: missing}
 	}
-	if release, err = p.cfg.Store.ReserveSpace(ctx, img.manifest(), img.specs()); err == nil {
-		p.removals.noteReturn(img.manifest(), p.now())
+	if release, err = p.cfg.Store.ReserveSpace(ctx, img.Manifest(), img.Specs()); err == nil {
+		p.removals.noteReturn(img.Manifest(), p.now())
 	}
 	return release, err
 }
@@ -135,7 +136,7 @@ func (p *Peer) makeRoom(ctx context.Context, layers []store.Spec, below int) (mi
 		return missing, err
 	}
 	for _, t := range preloaded {
-		manifest := t.currentImage().manifest()
+		manifest := t.currentImage().Manifest()
 		if !slices.Contains(removals, manifest) {
 			continue
 		}
@@ -157,7 +158,7 @@ func (p *Peer) makeRoom(ctx context.Context, layers []store.Spec, below int) (mi
 func chooseRemovals(tasks []*task, lacking func(without []digest.Digest) (int64, error)) ([]digest.Digest, int64, error) {
 	var chosen []digest.Digest
 	for _, t := range slices.Backward(tasks) { // a shared image is as important as its most important task
-		if manifest := t.currentImage().manifest(); !slices.Contains(chosen, manifest) {
+		if manifest := t.currentImage().Manifest(); !slices.Contains(chosen, manifest) {
 			chosen = slices.Insert(chosen, 0, manifest)
 		}
 	}
@@ -211,7 +212,7 @@ func (p *Peer) preloadedTasks(below int) []*task {
 	for _, v := range p.volumes {
 		needed[v.manifest] = true
 		if t := p.taskOf(v); t != nil && t.currentImage() != nil { // the task may not have awaitedPriority yet
-			needed[t.currentImage().manifest()] = true
+			needed[t.currentImage().Manifest()] = true
 		}
 	}
 	var preloaded []*task
@@ -220,12 +221,12 @@ func (p *Peer) preloadedTasks(below int) []*task {
 		switch {
 		case img == nil || t.noRoom.Load():
 		case t.model.login != nil || t.model.Priority >= below || t.model.Priority == awaitedPriority || p.isConfigured(t.model):
-			needed[img.manifest()] = true
+			needed[img.Manifest()] = true
 		default:
 			preloaded = append(preloaded, t)
 		}
 	}
-	preloaded = slices.DeleteFunc(preloaded, func(t *task) bool { return needed[t.currentImage().manifest()] })
+	preloaded = slices.DeleteFunc(preloaded, func(t *task) bool { return needed[t.currentImage().Manifest()] })
 	slices.SortFunc(preloaded, func(a, b *task) int {
 		return cmp.Or(cmp.Compare(a.model.Priority, b.model.Priority), cmp.Compare(a.availableAt(), b.availableAt()), cmp.Compare(a.model.Name, b.model.Name))
 	})

@@ -23,6 +23,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/csi"
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -65,7 +66,7 @@ func TestChooseRemovals(t *testing.T) {
 			for _, layers := range c.images {
 				manifest := digest.FromString(layers)
 				images[manifest] = layers
-				tasks = append(tasks, &task{image: &image{Model: &model.Image{Manifest: ocispec.Descriptor{Digest: manifest}}}})
+				tasks = append(tasks, &task{image: &image.Image{Model: &model.Image{Manifest: ocispec.Descriptor{Digest: manifest}}}})
 			}
 			missing := func(without []digest.Digest) (int64, error) {
 				freed := map[rune]bool{}

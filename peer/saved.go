@@ -14,6 +14,7 @@ import (
 	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/disk/format"
 	"github.com/shoal-project/shoal/internal/oci/digests"
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -91,7 +92,7 @@ const maxImages = 1000
 
 // saveImage saves the image that `reference` names. If there are too many references, it removes the one that was saved
 // first.
-func (s savedState) saveImage(reference string, img *image) error {
+func (s savedState) saveImage(reference string, img *image.Image) error {
 	if err := s.save(imageFile(reference), img); err != nil || s.dir == "" {
 		return err
 	}
@@ -113,22 +114,22 @@ func (s savedState) saveImage(reference string, img *image) error {
 }
 
 // image returns the image that reference named when it was last resolved.
-func (s savedState) image(reference string) (*image, error) {
-	var img image
+func (s savedState) image(reference string) (*image.Image, error) {
+	var img image.Image
 	if err := s.load(imageFile(reference), &img); err != nil {
 		return nil, err
 	}
-	return &img, img.validate()
+	return &img, img.Validate()
 }
 
 // namesOther reports whether reference is known to name an image other than the one with this manifest.
 func (s savedState) namesOther(reference string, manifest digest.Digest) bool {
 	if img, err := s.image(reference); err == nil {
-		return img.manifest() != manifest
+		return img.Manifest() != manifest
 	}
 	_, named, _ := strings.Cut(reference, "@")
 	known, same := false, false
-	_ = s.eachFileOf(manifest, func(_ string, img *image) error { // a file that cannot be read is ignored
+	_ = s.eachFileOf(manifest, func(_ string, img *image.Image) error { // a file that cannot be read is ignored
 		if img.Model != nil {
 			known, same = true, same || img.Model.Digest().String() == named
 		}
@@ -139,15 +140,15 @@ func (s savedState) namesOther(reference string, manifest digest.Digest) bool {
 
 // removeImage removes the references that name the image with this manifest.
 func (s savedState) removeImage(manifest digest.Digest) error {
-	return s.eachFileOf(manifest, func(file string, _ *image) error { return os.Remove(file) })
+	return s.eachFileOf(manifest, func(file string, _ *image.Image) error { return os.Remove(file) })
 }
 
 // eachFileOf calls fn with the files of references that name the image with this manifest.
-func (s savedState) eachFileOf(manifest digest.Digest, fn func(file string, img *image) error) error {
+func (s savedState) eachFileOf(manifest digest.Digest, fn func(file string, img *image.Image) error) error {
 	files, err := filepath.Glob(filepath.Join(s.dir, imageFolder, "*.json"))
 	for _, file := range files {
-		var img image
-		if s.load(filepath.Join(imageFolder, filepath.Base(file)), &img) == nil && img.validate() == nil && img.manifest() == manifest {
+		var img image.Image
+		if s.load(filepath.Join(imageFolder, filepath.Base(file)), &img) == nil && img.Validate() == nil && img.Manifest() == manifest {
 			err = errors.Join(err, fn(file, &img))
 		}
 	}

@@ -19,16 +19,17 @@ import (
 	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/ordinary"
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/store/storetest"
 	"github.com/shoal-project/shoal/peer/transfer"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-func testImages(tb testing.TB) map[string]*image {
+func testImages(tb testing.TB) map[string]*image.Image {
 	tb.Helper()
 	layer := storetest.NewLayer(tb, 1, map[string]int64{"a": 1000, "b/c": 0})
 	manifest := ocispec.Descriptor{MediaType: ocispec.MediaTypeImageManifest, Digest: digest.FromString("manifest"), Size: 100}
-	return map[string]*image{
+	return map[string]*image.Image{
 		"model": {Model: &model.Image{Reference: "v1", Manifest: manifest, Layers: []model.Layer{layer.Layer}}},
 		"ordinary": {Ordinary: &ordinary.Image{Kind: ordinary.ModelPack, Manifest: manifest, Layers: []ordinary.Layer{
 			{Digest: layer.Digest, Size: 7, MediaType: "x", Encoding: ordinary.Raw, Path: "a"},
@@ -129,7 +130,7 @@ func TestFailedSave(t *testing.T) {
 // TestDamagedState: an image file with invalid content is refused.
 func TestDamagedState(t *testing.T) {
 	good := testImages(t)
-	raw := func(c *image) string {
+	raw := func(c *image.Image) string {
 		b, err := json.Marshal(c)
 		if err != nil {
 			t.Fatal(err)
@@ -137,7 +138,7 @@ func TestDamagedState(t *testing.T) {
 		return string(b)
 	}
 	ofModel, ofOrdinary := raw(good["model"]), raw(good["ordinary"])
-	sum := good["model"].manifest().String()
+	sum := good["model"].Manifest().String()
 	for name, text := range map[string]string{
 		"empty":           "",
 		"cut off":         ofModel[:len(ofModel)/2],
@@ -214,10 +215,10 @@ func FuzzSavedState(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if image.manifest() == "" || image.size() < 0 || len(image.specs()) == 0 {
-			t.Fatalf("image %s of %d bytes, %d layers", image.manifest(), image.size(), len(image.specs()))
+		if image.Manifest() == "" || image.Size() < 0 || len(image.Specs()) == 0 {
+			t.Fatalf("image %s of %d bytes, %d layers", image.Manifest(), image.Size(), len(image.Specs()))
 		}
-		for _, spec := range image.specs() {
+		for _, spec := range image.Specs() {
 			if spec.Key().String() == "" || spec.Size < 0 {
 				t.Fatalf("layer %+v", spec)
 			}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
 )
@@ -54,7 +55,7 @@ type task struct {
 	state        string
 	err          error
 	unconfirmed  error             // why the image's repository has not confirmed its layers yet
-	image        *image            // the image that the reference last resolved to; nil if unknown
+	image        *image.Image      // the image that the reference last resolved to; nil if unknown
 	layers       []*transfer.Layer // the open layers
 	tree         string            // the folder of the model's files; "" if they are not available
 	readyAfter   time.Duration     // from started until the model was ready
@@ -225,34 +226,34 @@ func (t *task) availableAt() string {
 }
 
 // currentImage returns the image that the model's reference resolved to, or nil if that is unknown.
-func (t *task) currentImage() *image {
+func (t *task) currentImage() *image.Image {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.image
 }
 
 // pin keeps img in the store, and removes the pin of the image that the reference named before.
-func (t *task) pin(img *image) error {
+func (t *task) pin(img *image.Image) error {
 	t.peer.pinning.Lock()
 	defer t.peer.pinning.Unlock()
-	if err := t.peer.cfg.Store.Pin(img.manifest(), pinOwner); err != nil {
+	if err := t.peer.cfg.Store.Pin(img.Manifest(), pinOwner); err != nil {
 		return err
 	}
 	t.mu.Lock()
 	before := t.image
 	t.image = img
 	t.mu.Unlock()
-	if before == nil || before.manifest() == img.manifest() {
+	if before == nil || before.Manifest() == img.Manifest() {
 		return nil
 	}
-	return t.peer.unpinImage(before.manifest())
+	return t.peer.unpinImage(before.Manifest())
 }
 
 func (t *task) unpin() error {
 	t.peer.pinning.Lock()
 	defer t.peer.pinning.Unlock()
 	if img := t.currentImage(); img != nil {
-		return t.peer.unpinImage(img.manifest())
+		return t.peer.unpinImage(img.Manifest())
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -32,7 +33,7 @@ type imageVerdict struct {
 // voucher is the file of a verdict, and what a node sends to its neighbours. A refusal has no Metadata.
 type voucher struct {
 	imageVerdict
-	Metadata *metadata `json:"metadata,omitempty"`
+	Metadata *image.Metadata `json:"metadata,omitempty"`
 }
 
 // verdicts is what the node knows about who may have an image while no mirror answers: which images are in its cluster's

@@ -174,7 +174,7 @@ func TestLateTaskKeepsOtherName(t *testing.T) {
 	n := r.newNode()
 	n.reach("one", StateReady)
 	n.reach("other", StateReady)
-	manifest := n.allTasks()[0].currentImage().manifest()
+	manifest := n.allTasks()[0].currentImage().Manifest()
 	before := n.countWithdrawals(manifest)
 	if err := n.withdrawImage(manifest, before, &store.DamageError{Problem: "seen by the first task"}); err != nil {
 		t.Fatal(err)

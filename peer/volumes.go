@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"path/filepath"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/peer/csi"
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
 	"github.com/shoal-project/shoal/tracker/client"
@@ -178,7 +178,7 @@ func (p *Peer) pinVolume(v *volume, t *task) (string, error) {
 	if dir == "" {
 		return "", nil
 	}
-	tree := manifestOf(dir)
+	tree := image.ManifestOf(dir)
 	if err := p.cfg.Store.Pin(tree, store.Mounted); err != nil {
 		return "", err
 	}
@@ -199,11 +199,6 @@ func (p *Peer) pinVolume(v *volume, t *task) (string, error) {
 		return "", nil
 	}
 	return dir, nil
-}
-
-// manifestOf returns the manifest of the image whose files are in dir. The store names the folder after it.
-func manifestOf(dir string) digest.Digest {
-	return digest.NewDigestFromEncoded(digest.SHA256, filepath.Base(dir))
 }
 
 // unpinUnused removes the pin of a tree if no volume shows it any more. p.pinning is held.
@@ -268,15 +263,15 @@ func (p *Peer) RestoreVolumes(mounted map[string]string) error {
 		if mounted[target] == "" {
 			delete(p.volumes, target)
 		} else {
-			v.manifest = manifestOf(mounted[target])
+			v.manifest = image.ManifestOf(mounted[target])
 		}
 	}
 	trees := map[digest.Digest]bool{}
 	for target, dir := range mounted {
 		if p.volumes[target] == nil {
-			p.volumes[target] = &volume{Volume: csi.Volume{Target: target}, manifest: manifestOf(dir), restored: true}
+			p.volumes[target] = &volume{Volume: csi.Volume{Target: target}, manifest: image.ManifestOf(dir), restored: true}
 		}
-		trees[manifestOf(dir)] = true
+		trees[image.ManifestOf(dir)] = true
 	}
 	p.notifyVolumesChanged()
 	p.mu.Unlock()

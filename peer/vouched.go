@@ -12,6 +12,7 @@ import (
 	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
 )
@@ -33,10 +34,10 @@ func (t *task) pinnedDigest() digest.Digest {
 }
 
 // recordVerdict records the last word on the task's image. img is nil for a refusal. Its metadata moves to the disk.
-func (t *task) recordVerdict(word verdict, img *image) {
+func (t *task) recordVerdict(word verdict, img *image.Image) {
 	next := voucher{imageVerdict: imageVerdict{Reference: t.model.Reference, Verdict: word}}
 	if img != nil {
-		next.Manifest, next.Metadata, img.Metadata = img.manifest(), img.Metadata, nil
+		next.Manifest, next.Metadata, img.Metadata = img.Manifest(), img.Metadata, nil
 	}
 	if t.pinnedDigest() == "" {
 		return
@@ -65,10 +66,10 @@ func (t *task) wasRefused() bool {
 }
 
 // hasVoucher reports whether a neighbour has vouched for img, and no registry has answered since.
-func (t *task) hasVoucher(img *image) bool {
+func (t *task) hasVoucher(img *image.Image) bool {
 	last := t.peer.verdicts.on(t.model.Reference)
 	return t.model.login == nil && img.Model != nil && !img.Confirmed &&
-		last.Verdict == verdictVouched && last.Manifest == img.manifest()
+		last.Verdict == verdictVouched && last.Manifest == img.Manifest()
 }
 
 // mayBeVouched reports whether a voucher would help an attempt that waits for a confirmation. It would not if the node
@@ -80,7 +81,7 @@ func (t *task) mayBeVouched() bool {
 
 // askForVoucher returns the image if a neighbour vouches for it, and nil otherwise. It is called while no registry
 // answers.
-func (t *task) askForVoucher(ctx context.Context) *image {
+func (t *task) askForVoucher(ctx context.Context) *image.Image {
 	if t.wasRefused() {
 		return nil
 	}
@@ -91,7 +92,7 @@ func (t *task) askForVoucher(ctx context.Context) *image {
 		}
 		return nil
 	}
-	t.log.Warn("no registry answers: a neighbour vouches for the image", "digest", img.manifest())
+	t.log.Warn("no registry answers: a neighbour vouches for the image", "digest", img.Manifest())
 	t.saveImage(img)
 	t.recordVerdict(verdictVouched, img)
 	return img
@@ -99,7 +100,7 @@ func (t *task) askForVoucher(ctx context.Context) *image {
 
 // keepVouched fetches an image for which a neighbour has vouched, and keeps it available until ctx ends or a registry
 // refuses it. Pods that have it mounted by then keep their files.
-func (t *task) keepVouched(ctx context.Context, repos transfer.Repositories, img *image) error {
+func (t *task) keepVouched(ctx context.Context, repos transfer.Repositories, img *image.Image) error {
 	both, ctx := errgroup.WithContext(ctx)
 	both.Go(func() error { return t.awaitConfirmation(ctx, repos) })
 	both.Go(func() error {
@@ -116,7 +117,7 @@ func (t *task) awaitConfirmation(ctx context.Context, repos transfer.Repositorie
 	for attempt := range retryPolicy.Attempts(ctx) {
 		img, err := t.readImage(ctx, repos, t.pinnedDigest().String())
 		if err == nil {
-			_, err = t.confirmLayers(ctx, repos, img.specs(), true)
+			_, err = t.confirmLayers(ctx, repos, img.Specs(), true)
 		}
 		switch {
 		case err == nil:
@@ -159,7 +160,7 @@ func (t *task) followVerdict(ctx context.Context, err error) {
 
 // completeVerdict makes sure that a confirmed model image has its verdict. It reads the metadata again, which an image
 // from the disk does not have.
-func (t *task) completeVerdict(ctx context.Context, img *image) {
+func (t *task) completeVerdict(ctx context.Context, img *image.Image) {
 	if t.pinnedDigest() == "" || img.Model == nil || t.peer.verdicts.on(t.model.Reference).Verdict == verdictConfirmed {
 		return
 	}

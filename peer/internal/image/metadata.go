@@ -1,4 +1,4 @@
-package peer
+package image
 
 import (
 	"bytes"
@@ -14,9 +14,9 @@ import (
 	"github.com/shoal-project/shoal/model"
 )
 
-// metadata has the documents that describe a model image, byte for byte as in the registry. So a node that knows the
+// Metadata has the documents that describe a model image, byte for byte as in the registry. So a node that knows the
 // image's digest can verify all of them. It implements oras.ReadOnlyTarget.
-type metadata struct {
+type Metadata struct {
 	Index    []byte `json:"index,omitempty"`
 	Manifest []byte `json:"manifest"`
 	Config   []byte `json:"config"`
@@ -24,7 +24,7 @@ type metadata struct {
 }
 
 // document returns the field for documents of this type.
-func (m *metadata) document(mediaType string) *[]byte {
+func (m *Metadata) document(mediaType string) *[]byte {
 	switch {
 	case model.IsIndex(mediaType):
 		return &m.Index
@@ -36,21 +36,21 @@ func (m *metadata) document(mediaType string) *[]byte {
 	return &m.Config
 }
 
-// image verifies the documents against the image's digest, and returns the image. The file table may have `room`
+// Image verifies the documents against the image's digest, and returns the image. The file table may have `room`
 // bytes.
-func (m *metadata) image(ctx context.Context, d digest.Digest, room int64) (*image, error) {
+func (m *Metadata) Image(ctx context.Context, d digest.Digest, room int64) (*Image, error) {
 	if int64(len(m.Table)) > room {
-		return nil, errManyFiles
+		return nil, ErrManyFiles
 	}
 	resolved, err := model.Resolve(ctx, m, d.String())
 	if err != nil {
 		return nil, errors.New(err.Error()) // not an OrdinaryError: that would be a statement about the image
 	}
-	return &image{Model: resolved, Metadata: m}, nil
+	return &Image{Model: resolved, Metadata: m}, nil
 }
 
 // Resolve implements content.Resolver for a digest. Whoever fetches the document verifies it against that digest.
-func (m *metadata) Resolve(_ context.Context, reference string) (ocispec.Descriptor, error) {
+func (m *Metadata) Resolve(_ context.Context, reference string) (ocispec.Descriptor, error) {
 	desc := ocispec.Descriptor{MediaType: ocispec.MediaTypeImageIndex, Digest: digest.Digest(reference)}
 	if len(m.Index) == 0 {
 		desc.MediaType = ocispec.MediaTypeImageManifest
@@ -60,19 +60,19 @@ func (m *metadata) Resolve(_ context.Context, reference string) (ocispec.Descrip
 }
 
 // Fetch implements content.Fetcher.
-func (m *metadata) Fetch(_ context.Context, desc ocispec.Descriptor) (io.ReadCloser, error) {
+func (m *Metadata) Fetch(_ context.Context, desc ocispec.Descriptor) (io.ReadCloser, error) {
 	return io.NopCloser(bytes.NewReader(*m.document(desc.MediaType))), nil
 }
 
 // Exists implements content.ReadOnlyStorage.
-func (m *metadata) Exists(_ context.Context, desc ocispec.Descriptor) (bool, error) {
+func (m *Metadata) Exists(_ context.Context, desc ocispec.Descriptor) (bool, error) {
 	return digest.FromBytes(*m.document(desc.MediaType)) == desc.Digest, nil
 }
 
 // recorder is a repository that keeps the documents that are read from it.
 type recorder struct {
 	limitedTables
-	into *metadata
+	into *Metadata
 }
 
 // Fetch implements content.Fetcher.

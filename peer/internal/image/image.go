@@ -1,4 +1,6 @@
-package peer
+// Package image is what a reference names: a model image or an ordinary one. It reads both kinds from a
+// registry and describes them to the store, so that package peer and its parts can treat them alike.
+package image
 
 import (
 	"cmp"
@@ -6,9 +8,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 
 	"github.com/opencontainers/go-digest"
-	"oras.land/oras-go/v2"
 
 	"github.com/shoal-project/shoal/internal/oci/digests"
 	"github.com/shoal-project/shoal/model"
@@ -17,83 +19,57 @@ import (
 	"github.com/shoal-project/shoal/peer/transfer"
 )
 
-// image is what a reference names: a model image, or an ordinary one. Either Model or Ordinary is set. The JSON form is
+// Image is what a reference names: a model image, or an ordinary one. Either Model or Ordinary is set. The JSON form is
 // saved on the disk.
-type image struct {
+type Image struct {
 	Model    *model.Image    `json:"model,omitempty"`
 	Ordinary *ordinary.Image `json:"foreign,omitempty"`
 	// Lost says why a model image is fetched as an ordinary one.
 	Lost string `json:"lost,omitempty"`
-	// Confirmed means that the image's own repository has every layer. See task.confirmLayers.
+	// Confirmed means that the image's own repository has every layer. See package access.
 	Confirmed bool `json:"confirmed,omitempty"`
-	// Metadata is set for a model image that was just read, until task.recordVerdict saves it in a file of its own.
-	Metadata *metadata `json:"-"`
+	// Metadata is set for a model image that was just read, until it is saved with a verdict.
+	Metadata *Metadata `json:"-"`
 }
 
-func resolveImage(ctx context.Context, r oras.ReadOnlyTarget, tag string) (*image, error) {
-	resolved, err := model.Resolve(ctx, r, tag)
-	if err == nil {
-		return &image{Model: resolved}, nil
-	}
-	why, ok := errors.AsType[*model.OrdinaryError](err)
-	if !ok {
-		return nil, err
-	}
-	return resolveOrdinary(ctx, r, tag, why)
-}
-
-// resolveOrdinary resolves `tag` as an ordinary image. `why` says why the image cannot be used as a model image.
-func resolveOrdinary(ctx context.Context, r oras.ReadOnlyTarget, tag string, why *model.OrdinaryError) (*image, error) {
-	resolved, err := ordinary.Resolve(ctx, r, tag)
-	if err != nil {
-		return nil, err
-	}
-	img := &image{Ordinary: resolved}
-	switch {
-	case errors.Is(why.Reason, errManyFiles):
-		img.Lost = errManyFiles.Error()
-	case why.MetadataLost:
-		img.Lost = why.Reason.Error()
-	}
-	return img, nil
-}
-
-// note returns a warning for users about the image, or "".
-func (i *image) note() string {
+// Note returns a warning for users about the image, or "".
+func (i *Image) Note() string {
 	if i.Lost == "" {
 		return ""
 	}
 	advice := "`shoal copy` restores what is missing"
-	if i.Lost == errManyFiles.Error() {
+	if i.Lost == ErrManyFiles.Error() {
 		advice = "pack its small files into archives"
 	}
 	return "it is fetched as an ordinary image, which is slower and takes twice the disk space, because " + i.Lost + "; " + advice
 }
 
-func (i *image) manifest() digest.Digest {
+// Manifest returns the digest of the manifest, by which the store knows the image.
+func (i *Image) Manifest() digest.Digest {
 	if i.Model != nil {
 		return i.Model.Manifest.Digest
 	}
 	return i.Ordinary.Manifest.Digest
 }
 
-// digest returns the digest that the reference names: that of the index, or of the manifest if there is no index.
-func (i *image) digest() digest.Digest {
+// Digest returns the digest that the reference names: that of the index, or of the manifest if there is no index.
+func (i *Image) Digest() digest.Digest {
 	if i.Model != nil {
 		return i.Model.Digest()
 	}
 	return cmp.Or(i.Ordinary.Index, i.Ordinary.Manifest.Digest)
 }
 
-func (i *image) size() int64 {
+// Size returns the size of the layers in bytes.
+func (i *Image) Size() int64 {
 	if i.Model != nil {
 		return i.Model.Size()
 	}
 	return i.Ordinary.Size()
 }
 
-// specs describes the layers to the store, each layer once. The specs do not include the piece hashes.
-func (i *image) specs() []store.Spec {
+// Specs describes the layers to the store, each layer once. The specs do not include the piece hashes.
+func (i *Image) Specs() []store.Spec {
 	var out []store.Spec
 	if i.Model != nil {
 		for _, l := range i.Model.Layers {
@@ -114,12 +90,12 @@ func (i *image) specs() []store.Spec {
 // maxImage is the maximum size of an image in bytes. It keeps sums of sizes from overflowing.
 const maxImage = 1 << 60
 
-// validate checks an image that was read from a file.
-func (i *image) validate() error {
+// Validate checks an image that was read from a file.
+func (i *Image) Validate() error {
 	if (i.Model == nil) == (i.Ordinary == nil) {
 		return errors.New("is neither a model image nor an ordinary image")
 	}
-	if err := digests.Check(i.manifest()); err != nil {
+	if err := digests.Check(i.Manifest()); err != nil {
 		return fmt.Errorf("manifest: %w", err)
 	}
 	left := int64(maxImage)
@@ -143,20 +119,20 @@ func (i *image) validate() error {
 			}
 		}
 	}
-	if len(i.specs()) == 0 {
+	if len(i.Specs()) == 0 {
 		return errors.New("has no layers")
 	}
 	return nil
 }
 
-// makeAvailable makes the image's files visible in the folder of the model called name, and returns their folder. All
+// MakeAvailable makes the image's files visible in the folder of the model called name, and returns their folder. All
 // layers must be complete. The layers of an ordinary image are unpacked.
-func (i *image) makeAvailable(ctx context.Context, s *store.Store, name string) (string, error) {
+func (i *Image) MakeAvailable(ctx context.Context, s *store.Store, name string) (string, error) {
 	if i.Model != nil {
-		return s.MakeAvailable(ctx, store.Model{Name: name, Digest: i.manifest(), Layers: i.Model.Layers})
+		return s.MakeAvailable(ctx, store.Model{Name: name, Digest: i.Manifest(), Layers: i.Model.Layers})
 	}
-	tree := store.UnpackedModel{Name: name, Digest: i.manifest()}
-	for _, spec := range i.specs() {
+	tree := store.UnpackedModel{Name: name, Digest: i.Manifest()}
+	for _, spec := range i.Specs() {
 		tree.Layers = append(tree.Layers, spec.Key())
 	}
 	tree.Unpack = func(ctx context.Context, dir string, data func(store.Key) string) error {
@@ -179,8 +155,8 @@ func (i *image) makeAvailable(ctx context.Context, s *store.Store, name string) 
 	return s.MakeUnpackedAvailable(ctx, tree)
 }
 
-// damageOf describes the wrong pieces that were found in a layer of the image.
-func (i *image) damageOf(blob *store.Blob) *store.DamageError {
+// DamageOf describes the wrong pieces that were found in a layer of the image.
+func (i *Image) DamageOf(blob *store.Blob) *store.DamageError {
 	if i.Ordinary != nil {
 		for _, l := range i.Ordinary.Layers {
 			if l.Digest == blob.Key().Digest && l.Encoding == ordinary.Raw {
@@ -194,4 +170,9 @@ func (i *image) damageOf(blob *store.Blob) *store.DamageError {
 type sectionCloser struct {
 	io.Reader
 	io.Closer
+}
+
+// ManifestOf returns the manifest of the image whose files are in dir. The store names the folder after it.
+func ManifestOf(dir string) digest.Digest {
+	return digest.NewDigestFromEncoded(digest.SHA256, filepath.Base(dir))
 }
