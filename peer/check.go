@@ -120,7 +120,7 @@ func (p *Peer) repairWithoutTask(ctx context.Context, manifest digest.Digest, wi
 // relink makes an image available again from the layers on the disk, under the names that it has.
 func (p *Peer) relink(ctx context.Context, manifest digest.Digest) error {
 	var img *image.Image
-	_ = p.saved.eachFileOf(manifest, func(_ string, saved *image.Image) error { // a file that cannot be read is ignored
+	_ = p.saved.EachFileOf(manifest, func(_ string, saved *image.Image) error { // a file that cannot be read is ignored
 		img = saved
 		return nil
 	})

@@ -99,10 +99,10 @@ func (p *Peer) followDesired(ctx context.Context, group *errgroup.Group) error {
 		}
 		pause = trackerRetryMin
 		p.transfers.TrackerAnswered()
-		p.noteDesiredImages(p.verdicts.setDesired(reply.Images))
+		p.noteDesiredImages(p.verdicts.SetDesired(reply.Images))
 		if reply.Revision != revision {
 			revision = reply.Revision
-			if err := p.saved.saveDesired(reply.Models); err != nil {
+			if err := p.saved.SaveDesired(reply.Models); err != nil {
 				p.log.Warn("cannot save the desired set for a restart", "error", err)
 			}
 			p.setDesired(ctx, group, reply.Models)
@@ -123,7 +123,7 @@ func (p *Peer) resumeTasks(ctx context.Context, group *errgroup.Group) error {
 	p.mu.Lock()
 	if p.cfg.Tracker != nil {
 		var err error
-		if p.desired, err = p.saved.desired(); err != nil {
+		if p.desired, err = p.saved.Desired(); err != nil {
 			p.log.Warn("cannot read the saved desired set: the tracker is asked for it", "error", err)
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/peer/csi"
+	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/store"
 )
 
@@ -43,15 +44,18 @@ var certificates = []string{
 	"certs/settings.json", // has the keys of the gossip
 }
 
-// contents are the other names in a peer's folder: those of a claim, of savedState, and of the store. The lock is the
+// contents are the other names in a peer's folder: those of a claim, of state.Folder, and of the store. The lock is the
 // last one, because it is held until everything else is removed. RegistryDir is not among them, because it may stay.
 var contents = []string{claimTemp, "node", "pins.json", ".pins.json.tmp", MountedDir, "models", "records", "blobs", "lock"}
+
+// stateIn returns the saved state in the folder of a peer.
+func stateIn(dir string) state.Folder { return state.Folder{Dir: filepath.Join(dir, "node")} }
 
 // ClaimFolder creates the folder of a peer and marks it, so that RemoveFolder can remove it later. It is called before
 // anything is written there. It refuses a folder that contains unrelated files: the store removes unknown files below
 // models and blobs, and RemoveFolder removes both folders. It also refuses the folder of a newer release.
 func ClaimFolder(dir string) error {
-	if err := savedFormat.Check(filepath.Join(dir, "node")); err != nil {
+	if err := stateIn(dir).CheckFormat(); err != nil {
 		return err
 	}
 	created, err := disk.MakeTree(dir)
@@ -115,7 +119,7 @@ func RemoveFolder(ctx context.Context, dir string, keepModels bool) (bytes int64
 	if err != nil || !claimed {
 		return 0, err
 	}
-	if err := savedFormat.Check(filepath.Join(dir, "node")); err != nil {
+	if err := stateIn(dir).CheckFormat(); err != nil {
 		return 0, err
 	}
 	lock, err := store.Lock(dir)
@@ -213,7 +217,7 @@ func awaitUnmounts(ctx context.Context, dir string) error {
 	if err != nil || len(mounted) == 0 {
 		return err
 	}
-	known, err := savedState{filepath.Join(dir, "node")}.volumes()
+	known, err := stateIn(dir).Volumes()
 	if err != nil {
 		return err
 	}

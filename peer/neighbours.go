@@ -18,6 +18,7 @@ import (
 	"github.com/shoal-project/shoal/internal/stream"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -153,7 +154,7 @@ func (t *task) imageFromNeighbours(ctx context.Context) (img *image.Image, err e
 
 // parseVoucher returns the image with the digest d from a neighbour's answer. It trusts nothing in it.
 func parseVoucher(ctx context.Context, raw []byte, d digest.Digest, room int64) (*image.Image, error) {
-	var answer voucher
+	var answer state.Voucher
 	if err := json.Unmarshal(raw, &answer); err != nil {
 		return nil, err
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -187,10 +188,10 @@ func (n *neighbour) waitsFor(v csi.Volume) {
 	}
 }
 
-func (n *neighbour) awaitVerdict(m wire.DesiredModel, want verdict) {
+func (n *neighbour) awaitVerdict(m wire.DesiredModel, want state.Verdict) {
 	n.t.Helper()
 	peertest.Until(n.t, func() string {
-		if got := n.verdicts.on(m.Reference).Verdict; got != want {
+		if got := n.verdicts.On(m.Reference).Verdict; got != want {
 			return "the verdict is " + string(got) + ", want " + string(want)
 		}
 		return ""
@@ -281,7 +282,7 @@ func TestMirrorHasTheLastWord(t *testing.T) {
 
 	h.SetFault(nil)
 	cold.mount(second)
-	cold.awaitVerdict(m, verdictConfirmed)
+	cold.awaitVerdict(m, state.Confirmed)
 }
 
 // TestClaimNeedsNoNetwork: a node mounts a model that it has, although nobody answers. That holds for a model from the
@@ -308,7 +309,7 @@ func TestClaimNeedsNoNetwork(t *testing.T) {
 		n.checkTree("m", peertest.ModelFiles(1))
 	}
 	h.SetFault(nil)
-	vouched.awaitVerdict(m, verdictConfirmed)
+	vouched.awaitVerdict(m, state.Confirmed)
 }
 
 // TestNeighbourDoesNotVouch: a neighbour has all the files, and the volume still has to wait for the mirror.
@@ -349,7 +350,7 @@ func TestNeighbourDoesNotVouch(t *testing.T) {
 		"refused since": func(h *neighbourhood, holder *neighbour, m wire.DesiredModel) csi.Volume {
 			holder.mount(claimOf(m))
 			h.SetFault(peertest.RegistryRefuses)
-			holder.awaitVerdict(m, verdictRefused)
+			holder.awaitVerdict(m, state.Refused)
 			return claimOf(m)
 		},
 	} {
@@ -468,7 +469,7 @@ func sampleVoucher(t *testing.T) ([]byte, digest.Digest) {
 	r.DesireModels(m)
 	n := r.newNode()
 	n.mount(claimOf(m))
-	raw, err := os.ReadFile(filepath.Join(n.saved.dir, verdictFile(wire.ImageID(m.Reference))))
+	raw, err := os.ReadFile(filepath.Join(n.saved.Dir, "verdicts", wire.ImageID(m.Reference)+".json"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -486,7 +487,7 @@ func TestChangedMetadataIsRejected(t *testing.T) {
 	}
 	random := rand.New(rand.NewPCG(1, 2))
 	for round := range 400 {
-		var v voucher
+		var v state.Voucher
 		if err := json.Unmarshal(raw, &v); err != nil {
 			t.Fatal(err)
 		}

@@ -5,12 +5,12 @@ import (
 	"maps"
 	"net/http"
 	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -34,7 +34,7 @@ func (p *Peer) offers() map[string]offer {
 		layers[m.Digest] = m.Layers
 	}
 	all := map[string]offer{}
-	for id, one := range p.verdicts.allowed() {
+	for id, one := range p.verdicts.Allowed() {
 		if keys, available := layers[one.Manifest]; available {
 			all[id] = offer{one.Reference, keys}
 		}
@@ -52,7 +52,7 @@ func (p *Peer) offersChanged() {
 // loadVerdicts reads the verdicts of the last run. Without a tracker, Config.Models are the desired set.
 func (p *Peer) loadVerdicts() {
 	var err error
-	if p.verdicts, err = loadVerdicts(p.saved); err != nil {
+	if p.verdicts, err = state.LoadVerdicts(p.saved); err != nil {
 		p.log.Warn("cannot read which models the node may hand on to its neighbours", "error", err)
 	}
 	if p.cfg.Tracker == nil {
@@ -60,11 +60,11 @@ func (p *Peer) loadVerdicts() {
 		for _, m := range p.cfg.Models {
 			ids = append(ids, wire.ImageID(m.Reference))
 		}
-		p.noteDesiredImages(p.verdicts.setDesired(ids))
+		p.noteDesiredImages(p.verdicts.SetDesired(ids))
 	}
 }
 
-// noteDesiredImages takes the results of verdicts.setDesired.
+// noteDesiredImages takes the results of verdicts.SetDesired.
 func (p *Peer) noteDesiredImages(changed bool, err error) {
 	if err != nil {
 		p.log.Warn("cannot save for a restart which images the cluster has", "error", err)
@@ -79,7 +79,7 @@ func (p *Peer) noteDesiredImages(changed bool, err error) {
 func (p *Peer) NeighboursHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET "+NeighboursPath+"{id}", p.serveOffer(func(r *http.Request, _ offer) (*os.File, error) {
-		return os.Open(filepath.Join(p.saved.dir, verdictFile(r.PathValue("id"))))
+		return p.saved.OpenVoucher(r.PathValue("id"))
 	}))
 	mux.Handle("GET "+NeighboursPath+"{id}/hashes/{digest}", p.serveOffer(p.openHashLayer))
 	return mux
@@ -95,7 +95,7 @@ func (p *Peer) serveOffer(open func(*http.Request, offer) (*os.File, error)) htt
 			}
 		}
 		offered, ok := p.offers()[r.PathValue("id")]
-		if !ok || p.saved.dir == "" {
+		if !ok || p.saved.Dir == "" {
 			http.Error(w, "this node does not vouch for the image: ask the mirror", http.StatusNotFound)
 			return
 		}

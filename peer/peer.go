@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/memory"
 	"github.com/shoal-project/shoal/peer/pullthrough"
 	"github.com/shoal-project/shoal/peer/store"
@@ -127,8 +128,8 @@ func (c Config) withDefaults() Config {
 type Peer struct {
 	cfg             Config
 	log             *slog.Logger
-	saved           savedState
-	verdicts        *verdicts
+	saved           state.Folder
+	verdicts        *state.Verdicts
 	transfers       *transfer.Manager
 	images          *pullthrough.Server
 	keeper          *memory.Keeper
@@ -172,8 +173,8 @@ func New(cfg Config) (*Peer, error) {
 		return nil, errors.New("peer: without a tracker, the node does not know which models it should have: give it models")
 	}
 	cfg = cfg.withDefaults()
-	saved := savedState{cfg.Dir}
-	if err := saved.claim(); err != nil && !isNodeFault(err) { // a peer must start on a full disk
+	saved := state.Folder{Dir: cfg.Dir}
+	if err := saved.Claim(); err != nil && !isNodeFault(err) { // a peer must start on a full disk
 		return nil, fmt.Errorf("peer: %w", err)
 	}
 	if err := cfg.Store.Rescope(transfer.RawScope); err != nil {

@@ -209,7 +209,7 @@ func usedTrees(dir string) (map[string]bool, error) {
 	for _, tree := range mounted {
 		used[filepath.Base(tree)] = true
 	}
-	saved, _ := savedState{filepath.Join(dir, "node")}.volumes() // damaged only by a power failure, which ends all containers
+	saved, _ := stateIn(dir).Volumes() // damaged only by a power failure, which ends all containers
 	for _, v := range saved {
 		if _, err := os.Lstat(v.Target); !errors.Is(err, fs.ErrNotExist) {
 			used[v.Tree.Encoded()] = true

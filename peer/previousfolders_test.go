@@ -13,6 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sys/unix"
 
+	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/store"
 )
 
@@ -128,8 +129,8 @@ func TestClearKeepsUsedModels(t *testing.T) {
 	makePeerFolder(t, dir)
 	used, target := digest.FromString("used"), t.TempDir()
 	makeFolders(t, old, "models/"+used.Encoded()+"/weights", "models/"+digest.FromString("ended").Encoded())
-	volumes := []savedVolume{{Target: target, Tree: used}, {Target: target + "-gone", Tree: digest.FromString("ended")}}
-	if err := (savedState{filepath.Join(old, "node")}).saveVolumes(volumes); err != nil {
+	volumes := []state.Volume{{Target: target, Tree: used}, {Target: target + "-gone", Tree: digest.FromString("ended")}}
+	if err := stateIn(old).SaveVolumes(volumes); err != nil {
 		t.Fatal(err)
 	}
 	p := takeOver(t, dir, old)

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/peer/csi"
+	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/peertest"
 )
 
@@ -95,5 +97,16 @@ func TestFailedModelIsNotMounted(t *testing.T) {
 	task.tree, task.state = "/models/m", StateFailed
 	if dir := task.availableAt(); dir != "" {
 		t.Errorf("a model that has failed can be mounted from %s", dir)
+	}
+}
+
+// TestTaskIgnoresDamagedImage: a task does not begin with a saved image that package state refuses.
+func TestTaskIgnoresDamagedImage(t *testing.T) {
+	p, d := &Peer{log: discard(), saved: state.Folder{Dir: t.TempDir()}}, loanDemand("r/m:1")
+	if err := p.saved.SaveImage(d.Reference, &image.Image{}); err != nil {
+		t.Fatal(err)
+	}
+	if img := newTask(p, d).currentImage(); img != nil {
+		t.Errorf("the task reads it as %+v", img)
 	}
 }

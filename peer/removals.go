@@ -12,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/store"
 )
 
@@ -88,7 +89,7 @@ func (r *removal) observe(room int64, now time.Time) {
 
 // removals has the removals of a node. It is safe for concurrent use.
 type removals struct {
-	saved savedState
+	saved state.Folder
 	log   *slog.Logger
 
 	mu         sync.Mutex
@@ -96,10 +97,10 @@ type removals struct {
 	unsaved    bool
 }
 
-func loadRemovals(saved savedState, log *slog.Logger) *removals {
+func loadRemovals(saved state.Folder, log *slog.Logger) *removals {
 	all := &removals{saved: saved, log: log, byManifest: map[digest.Digest]removal{}}
 	var loaded map[digest.Digest]removal
-	if err := saved.load(removalsFile, &loaded); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := saved.Load(state.RemovalsFile, &loaded); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		log.Warn("cannot read which models were removed for lack of room: they are fetched when they fit", "error", err)
 		return all
 	}
@@ -191,7 +192,7 @@ func (all *removals) observe(rooms map[digest.Digest]int64, now time.Time) {
 
 // save writes the removals. On a full disk that fails, and observe tries again. all.mu is held.
 func (all *removals) save() {
-	err := all.saved.save(removalsFile, all.byManifest)
+	err := all.saved.Save(state.RemovalsFile, all.byManifest)
 	if err != nil && !all.unsaved {
 		all.log.Warn("cannot save for a restart which models were removed for lack of room", "error", err)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -24,9 +25,9 @@ import (
 // returns the minutes at which the model is downloaded.
 func simulateDisk(t *testing.T, minutes int, secondCopy int64, restarts bool, room func(minute int) int64) (downloads []int) {
 	t.Helper()
-	var saved savedState
+	var saved state.Folder
 	if restarts {
-		saved.dir = t.TempDir()
+		saved.Dir = t.TempDir()
 	}
 	all, manifest, isThere := loadRemovals(saved, discard()), digest.FromString("model"), false
 	for minute := range minutes {
@@ -112,8 +113,8 @@ func TestNoLoopWithAnyJob(t *testing.T) {
 
 func TestDamagedRemovals(t *testing.T) {
 	for _, text := range []string{"", "null", "[]", `{"x": {"margin": "much"}}`} {
-		saved := savedState{t.TempDir()}
-		if err := os.WriteFile(filepath.Join(saved.dir, removalsFile), []byte(text), 0o600); err != nil {
+		saved := state.Folder{Dir: t.TempDir()}
+		if err := os.WriteFile(filepath.Join(saved.Dir, state.RemovalsFile), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		manifest := digest.FromString("model")

@@ -11,6 +11,7 @@ import (
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/transfer"
 )
 
@@ -34,7 +35,7 @@ func (t *task) resolve(ctx context.Context, repos transfer.Repositories, tag str
 	}
 	t.noteRefusal(err)
 	t.unanswered.Store(registry.Unavailable(err))
-	saved, notSaved := t.peer.saved.image(t.model.Reference)
+	saved, notSaved := t.peer.saved.Image(t.model.Reference)
 	if registry.Unavailable(err) && (notSaved != nil || !saved.Confirmed && !t.hasVoucher(saved)) {
 		if img := t.askForVoucher(ctx); img != nil {
 			return img, nil
@@ -45,7 +46,7 @@ func (t *task) resolve(ctx context.Context, repos transfer.Repositories, tag str
 		img.Confirmed = notSaved == nil && saved.Confirmed && saved.Manifest() == img.Manifest()
 		t.saveImage(img)
 		if img.Confirmed {
-			t.recordVerdict(verdictConfirmed, img)
+			t.recordVerdict(state.Confirmed, img)
 		}
 		return img, nil
 	case notSaved != nil:
@@ -88,7 +89,7 @@ func resolveAsOrdinary(ctx context.Context, repos transfer.Repositories, tag str
 
 // saveImage saves which image the reference names, for use after a restart.
 func (t *task) saveImage(img *image.Image) {
-	if err := t.peer.saved.saveImage(t.model.Reference, img); err != nil {
+	if err := t.peer.saved.SaveImage(t.model.Reference, img); err != nil {
 		t.log.Warn("cannot save for a restart which image the reference names", "error", err)
 	}
 }
@@ -98,7 +99,7 @@ func (t *task) saveConfirmed(ctx context.Context, img *image.Image) {
 	if t.model.login == nil {
 		img.Confirmed = true
 		t.saveImage(img)
-		t.recordVerdict(verdictConfirmed, img)
+		t.recordVerdict(state.Confirmed, img)
 		t.completeVerdict(ctx, img)
 	}
 }

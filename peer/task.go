@@ -72,7 +72,7 @@ func newTask(p *Peer, d demand) *task {
 	if d.login != nil {
 		return t // the registry is asked each time whether the Pod may read the image
 	}
-	if img, err := p.saved.image(d.Reference); err == nil {
+	if img, err := p.saved.Image(d.Reference); err == nil {
 		t.image = img // its pin from the last run stays
 	}
 	return t

@@ -92,7 +92,7 @@ func (p *Peer) clusterHas(ctx context.Context, manifest digest.Digest) (bool, er
 		case client.IsNoModel(err):
 		case err != nil:
 			return false, err
-		case !p.saved.namesOther(m.Reference, manifest):
+		case !p.saved.NamesOther(m.Reference, manifest):
 			return true, nil
 		}
 	}
@@ -109,5 +109,5 @@ func (p *Peer) removeModel(manifest digest.Digest) error {
 		return err
 	}
 	p.log.Info("a model is removed, because the cluster does not have it any more", "digest", manifest)
-	return errors.Join(p.saved.removeImage(manifest), p.verdicts.forgetManifest(manifest))
+	return errors.Join(p.saved.RemoveImage(manifest), p.verdicts.ForgetManifest(manifest))
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/csi"
+	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/tracker/client"
 )
@@ -53,7 +54,7 @@ func TestOnlyExplicitAnswersDelete(t *testing.T) {
 				return ""
 			})
 
-			asking := &Peer{verdicts: &verdicts{}, cfg: Config{Store: n.store, Tracker: other}, saved: n.saved, log: discard()}
+			asking := &Peer{verdicts: &state.Verdicts{}, cfg: Config{Store: n.store, Tracker: other}, saved: n.saved, log: discard()}
 			now, unused := time.Now(), &unusedModels{peer: asking}
 			for range 5 {
 				now = now.Add(2 * nextQuestion)

@@ -12,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/peer/internal/state"
 )
 
 // This file is the full check (Config.VerifyEvery), which finds bytes that have changed without a new modification time.
@@ -35,42 +36,42 @@ func (s scrubState) pause(now time.Time, interval time.Duration) time.Duration {
 
 // verifyModels hashes everything on the disk once in each interval, until ctx ends. Wrong pieces are fetched again.
 func (p *Peer) verifyModels(ctx context.Context, interval time.Duration) error {
-	state := p.loadScrub(time.Now(), interval)
-	for retry.Sleep(ctx, state.pause(time.Now(), interval)) == nil {
+	progress := p.loadScrub(time.Now(), interval)
+	for retry.Sleep(ctx, progress.pause(time.Now(), interval)) == nil {
 		steps := p.scrubSteps()
 		for _, name := range slices.Sorted(maps.Keys(steps)) {
-			if name <= state.After {
+			if name <= progress.After {
 				continue
 			}
 			if err := steps[name](ctx); err != nil {
 				return err
 			}
-			state.After = name
-			p.saveScrub(state)
+			progress.After = name
+			p.saveScrub(progress)
 		}
-		state = scrubState{Ended: time.Now()}
-		p.saveScrub(state)
+		progress = scrubState{Ended: time.Now()}
+		p.saveScrub(progress)
 	}
 	return ctx.Err()
 }
 
 // loadScrub returns the saved state. If there is none, the first check is due after a random time between a half and a
 // whole interval, so that nodes that were installed together do not check together.
-func (p *Peer) loadScrub(now time.Time, interval time.Duration) (state scrubState) {
-	err := p.saved.load(scrubFile, &state)
-	if err == nil && !state.Ended.After(now) {
-		return state
+func (p *Peer) loadScrub(now time.Time, interval time.Duration) (progress scrubState) {
+	err := p.saved.Load(state.ScrubFile, &progress)
+	if err == nil && !progress.Ended.After(now) {
+		return progress
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		p.log.Warn("cannot read when all files were last verified", "error", err)
 	}
-	state = scrubState{Ended: now.Add(-rand.N(interval) / 2)}
-	p.saveScrub(state)
-	return state
+	progress = scrubState{Ended: now.Add(-rand.N(interval) / 2)}
+	p.saveScrub(progress)
+	return progress
 }
 
-func (p *Peer) saveScrub(state scrubState) {
-	if err := p.saved.save(scrubFile, state); err != nil {
+func (p *Peer) saveScrub(progress scrubState) {
+	if err := p.saved.Save(state.ScrubFile, progress); err != nil {
 		p.log.Warn("cannot save for a restart which files are verified", "error", err)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/store"
 )
@@ -258,7 +259,7 @@ func TestScrubAcrossRestarts(t *testing.T) {
 	n.reach("v1", StateReady)
 	n.stop()
 	var first scrubState
-	if err := n.saved.load(scrubFile, &first); err != nil {
+	if err := n.saved.Load(state.ScrubFile, &first); err != nil {
 		t.Fatal(err)
 	}
 	if again := n.loadScrub(time.Now(), time.Hour); !again.Ended.Equal(first.Ended) {
@@ -279,7 +280,7 @@ func TestScrubAcrossRestarts(t *testing.T) {
 		n.start()
 		peertest.Until(t, func() string {
 			var now scrubState
-			if err := n.saved.load(scrubFile, &now); err != nil || now.After != "" || !now.Ended.After(from.Ended) {
+			if err := n.saved.Load(state.ScrubFile, &now); err != nil || now.After != "" || !now.Ended.After(from.Ended) {
 				return fmt.Sprintf("the check has not ended: %+v, %v", now, err)
 			}
 			return ""

@@ -13,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
 	"github.com/shoal-project/shoal/tracker/client"
@@ -293,19 +294,19 @@ func (p *Peer) RestoreVolumes(mounted map[string]string) error {
 // saveVolumes saves the mounted volumes, for use after a restart. It does not save logins.
 func (p *Peer) saveVolumes() error {
 	p.mu.Lock()
-	saved := []savedVolume{}
+	saved := []state.Volume{}
 	for _, v := range p.volumes {
 		if v.manifest != "" {
-			saved = append(saved, savedVolume{Target: v.Target, Model: v.Model, Image: v.reference, Pod: v.Pod, Tree: v.manifest})
+			saved = append(saved, state.Volume{Target: v.Target, Model: v.Model, Image: v.reference, Pod: v.Pod, Tree: v.manifest})
 		}
 	}
 	p.mu.Unlock()
-	return p.saved.saveVolumes(saved)
+	return p.saved.SaveVolumes(saved)
 }
 
 // loadVolumes reads what was mounted when the node last ran.
 func (p *Peer) loadVolumes() {
-	saved, err := p.saved.volumes()
+	saved, err := p.saved.Volumes()
 	if err != nil {
 		p.log.Warn("cannot read which models Pods have mounted: the mounts are looked up instead", "error", err)
 	}

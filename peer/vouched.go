@@ -13,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
 )
@@ -34,8 +35,8 @@ func (t *task) pinnedDigest() digest.Digest {
 }
 
 // recordVerdict records the last word on the task's image. img is nil for a refusal. Its metadata moves to the disk.
-func (t *task) recordVerdict(word verdict, img *image.Image) {
-	next := voucher{imageVerdict: imageVerdict{Reference: t.model.Reference, Verdict: word}}
+func (t *task) recordVerdict(word state.Verdict, img *image.Image) {
+	next := state.Voucher{ImageVerdict: state.ImageVerdict{Reference: t.model.Reference, Verdict: word}}
 	if img != nil {
 		next.Manifest, next.Metadata, img.Metadata = img.Manifest(), img.Metadata, nil
 	}
@@ -44,9 +45,9 @@ func (t *task) recordVerdict(word verdict, img *image.Image) {
 	}
 	var err error
 	if img != nil && next.Metadata == nil { // there is nothing to hand on, but an earlier refusal has ended
-		err = t.peer.verdicts.forgetRefusal(t.model.Reference)
+		err = t.peer.verdicts.ForgetRefusal(t.model.Reference)
 	} else {
-		err = t.peer.verdicts.record(next)
+		err = t.peer.verdicts.Record(next)
 	}
 	if err != nil {
 		t.log.Warn("cannot save the registry's answer: neighbours cannot get the model while no mirror answers", "error", err)
@@ -57,26 +58,26 @@ func (t *task) recordVerdict(word verdict, img *image.Image) {
 // noteRefusal records a refusal if err is one. It counts until a registry has confirmed the image again.
 func (t *task) noteRefusal(err error) {
 	if registry.Refused(err) {
-		t.recordVerdict(verdictRefused, nil)
+		t.recordVerdict(state.Refused, nil)
 	}
 }
 
 func (t *task) wasRefused() bool {
-	return t.peer.verdicts.on(t.model.Reference).Verdict == verdictRefused
+	return t.peer.verdicts.On(t.model.Reference).Verdict == state.Refused
 }
 
 // hasVoucher reports whether a neighbour has vouched for img, and no registry has answered since.
 func (t *task) hasVoucher(img *image.Image) bool {
-	last := t.peer.verdicts.on(t.model.Reference)
+	last := t.peer.verdicts.On(t.model.Reference)
 	return t.model.login == nil && img.Model != nil && !img.Confirmed &&
-		last.Verdict == verdictVouched && last.Manifest == img.Manifest()
+		last.Verdict == state.Vouched && last.Manifest == img.Manifest()
 }
 
 // mayBeVouched reports whether a voucher would help an attempt that waits for a confirmation. It would not if the node
 // fetches the image as an ordinary one: the next attempt would wait again.
 func (t *task) mayBeVouched() bool {
-	saved, err := t.peer.saved.image(t.model.Reference)
-	return err == nil && saved.Model != nil && t.peer.verdicts.on(t.model.Reference).Verdict != verdictVouched
+	saved, err := t.peer.saved.Image(t.model.Reference)
+	return err == nil && saved.Model != nil && t.peer.verdicts.On(t.model.Reference).Verdict != state.Vouched
 }
 
 // askForVoucher returns the image if a neighbour vouches for it, and nil otherwise. It is called while no registry
@@ -94,7 +95,7 @@ func (t *task) askForVoucher(ctx context.Context) *image.Image {
 	}
 	t.log.Warn("no registry answers: a neighbour vouches for the image", "digest", img.Manifest())
 	t.saveImage(img)
-	t.recordVerdict(verdictVouched, img)
+	t.recordVerdict(state.Vouched, img)
 	return img
 }
 
@@ -161,7 +162,7 @@ func (t *task) followVerdict(ctx context.Context, err error) {
 // completeVerdict makes sure that a confirmed model image has its verdict. It reads the metadata again, which an image
 // from the disk does not have.
 func (t *task) completeVerdict(ctx context.Context, img *image.Image) {
-	if t.pinnedDigest() == "" || img.Model == nil || t.peer.verdicts.on(t.model.Reference).Verdict == verdictConfirmed {
+	if t.pinnedDigest() == "" || img.Model == nil || t.peer.verdicts.On(t.model.Reference).Verdict == state.Confirmed {
 		return
 	}
 	repos, tag, err := t.peer.cfg.Registries.Open(t.model.Reference, nil)
@@ -170,6 +171,6 @@ func (t *task) completeVerdict(ctx context.Context, img *image.Image) {
 	}
 	defer repos.Close()
 	if img, err := t.readImage(ctx, repos, tag); err == nil { // otherwise followTag tries again
-		t.recordVerdict(verdictConfirmed, img)
+		t.recordVerdict(state.Confirmed, img)
 	}
 }

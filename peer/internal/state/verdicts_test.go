@@ -1,4 +1,4 @@
-package peer
+package state
 
 import (
 	"fmt"
@@ -11,24 +11,24 @@ import (
 
 // TestVerdictsAreBounded: the verdicts on images outside of the desired set make room for others, on the disk too.
 func TestVerdictsAreBounded(t *testing.T) {
-	saved := savedState{t.TempDir()}
-	v, err := loadVerdicts(saved)
+	saved := Folder{t.TempDir()}
+	v, err := LoadVerdicts(saved)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := v.setDesired([]string{wire.ImageID("0")}); err != nil {
+	if _, err := v.SetDesired([]string{wire.ImageID("0")}); err != nil {
 		t.Fatal(err)
 	}
 	for i := range maxImages + 20 {
-		if err := v.record(voucher{imageVerdict: imageVerdict{Reference: fmt.Sprint(i), Verdict: verdictRefused}}); err != nil {
+		if err := v.Record(Voucher{ImageVerdict: ImageVerdict{Reference: fmt.Sprint(i), Verdict: Refused}}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if v, err = loadVerdicts(saved); err != nil {
+	if v, err = LoadVerdicts(saved); err != nil {
 		t.Fatal(err)
 	}
-	if len(v.byImage) != maxImages || v.on("0").Verdict != verdictRefused {
-		t.Errorf("%d verdicts, and that on the desired image is %+v", len(v.byImage), v.on("0"))
+	if len(v.byImage) != maxImages || v.On("0").Verdict != Refused {
+		t.Errorf("%d verdicts, and that on the desired image is %+v", len(v.byImage), v.On("0"))
 	}
 }
 
@@ -40,27 +40,27 @@ func FuzzVerdicts(f *testing.F) {
 	f.Add([]byte(`{"`+wire.ImageID("other")+`":true}`), []byte(`{"reference":"other","verdict":"confirmed"}`))
 	f.Add([]byte(`null`), []byte(`{"reference":"r","verd`))
 	f.Fuzz(func(t *testing.T, cluster, one []byte) {
-		saved := savedState{t.TempDir()}
-		if err := os.Mkdir(filepath.Join(saved.dir, verdictFolder), 0o700); err != nil {
+		saved := Folder{t.TempDir()}
+		if err := os.Mkdir(filepath.Join(saved.Dir, verdictFolder), 0o700); err != nil {
 			t.Fatal(err)
 		}
 		for name, content := range map[string][]byte{clusterFile: cluster, verdictFile(id): one} {
-			if err := os.WriteFile(filepath.Join(saved.dir, name), content, 0o600); err != nil {
+			if err := os.WriteFile(filepath.Join(saved.Dir, name), content, 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
-		v, _ := loadVerdicts(saved) // the node only logs the error
-		for _, allowed := range v.allowed() {
+		v, _ := LoadVerdicts(saved) // the node only logs the error
+		for _, allowed := range v.Allowed() {
 			if allowed.Reference != "r" {
 				t.Errorf("%+v is allowed", allowed)
 			}
 		}
-		if _, err := v.setDesired([]string{id}); err != nil {
+		if _, err := v.SetDesired([]string{id}); err != nil {
 			t.Fatal(err)
 		}
-		err := v.record(voucher{imageVerdict: imageVerdict{Reference: "r", Verdict: verdictRefused}})
-		if err != nil || len(v.allowed()) > 0 {
-			t.Errorf("after a refusal: %v, %v", v.allowed(), err)
+		err := v.Record(Voucher{ImageVerdict: ImageVerdict{Reference: "r", Verdict: Refused}})
+		if err != nil || len(v.Allowed()) > 0 {
+			t.Errorf("after a refusal: %v, %v", v.Allowed(), err)
 		}
 	})
 }

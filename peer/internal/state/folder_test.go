@@ -1,4 +1,4 @@
-package peer
+package state
 
 import (
 	"bytes"
@@ -39,42 +39,42 @@ func testImages(tb testing.TB) map[string]*image.Image {
 }
 
 func TestSavedState(t *testing.T) {
-	m := savedState{filepath.Join(t.TempDir(), "node")}
-	if models, err := m.desired(); models != nil || err != nil {
+	m := Folder{filepath.Join(t.TempDir(), "node")}
+	if models, err := m.Desired(); models != nil || err != nil {
 		t.Errorf("before the first save: %v, %v", models, err)
 	}
-	if _, err := m.image("r/m:1"); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := m.Image("r/m:1"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("before the first save: %v", err)
 	}
 	for _, models := range [][]wire.DesiredModel{{{Name: "a", Reference: "r/a:1", Priority: -3, Tier: wire.TierMemory}, {Name: "b", Reference: "r/b:1"}}, {}} {
-		if err := m.saveDesired(models); err != nil {
+		if err := m.SaveDesired(models); err != nil {
 			t.Fatal(err)
 		}
-		got, err := m.desired()
+		got, err := m.Desired()
 		if err != nil || !cmp.Equal(got, models) {
 			t.Errorf("%v was read as %v, %v", models, got, err)
 		}
 	}
 	for name, image := range testImages(t) {
-		if err := m.saveImage("r/"+name+":1", image); err != nil {
+		if err := m.SaveImage("r/"+name+":1", image); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for name, image := range testImages(t) {
-		got, err := m.image("r/" + name + ":1")
+		got, err := m.Image("r/" + name + ":1")
 		if err != nil || !cmp.Equal(got, image) {
 			t.Errorf("%s: %s, %v", name, cmp.Diff(image, got), err)
 		}
 	}
-	if left, err := filepath.Glob(filepath.Join(m.dir, "*", disk.TempPrefix+"*")); err != nil || len(left) != 0 {
+	if left, err := filepath.Glob(filepath.Join(m.Dir, "*", disk.TempPrefix+"*")); err != nil || len(left) != 0 {
 		t.Errorf("unfinished files are left: %v, %v", left, err)
 	}
 }
 
 // TestSavedImagesAreLimited: the references of all versions that a node ever had do not fill its disk.
 func TestSavedImagesAreLimited(t *testing.T) {
-	m := savedState{t.TempDir()}
-	dir := filepath.Join(m.dir, imageFolder)
+	m := Folder{t.TempDir()}
+	dir := filepath.Join(m.Dir, imageFolder)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -84,10 +84,10 @@ func TestSavedImagesAreLimited(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := m.saveImage("r/m:1", testImages(t)["model"]); err != nil {
+	if err := m.SaveImage("r/m:1", testImages(t)["model"]); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := m.image("r/m:1"); err != nil {
+	if _, err := m.Image("r/m:1"); err != nil {
 		t.Error(err)
 	}
 	left, err := os.ReadDir(dir)
@@ -98,31 +98,31 @@ func TestSavedImagesAreLimited(t *testing.T) {
 
 // TestNoFolder: without a folder, nothing is saved.
 func TestNoFolder(t *testing.T) {
-	m := savedState{}
-	if err := errors.Join(m.saveDesired([]wire.DesiredModel{{Name: "a"}}), m.saveImage("r/m:1", testImages(t)["model"])); err != nil {
+	m := Folder{}
+	if err := errors.Join(m.SaveDesired([]wire.DesiredModel{{Name: "a"}}), m.SaveImage("r/m:1", testImages(t)["model"])); err != nil {
 		t.Error(err)
 	}
-	if models, err := m.desired(); models != nil || err != nil {
+	if models, err := m.Desired(); models != nil || err != nil {
 		t.Errorf("it has saved %v, %v", models, err)
 	}
 }
 
 // TestFailedSave: a save that fails does not change what was saved before.
 func TestFailedSave(t *testing.T) {
-	m := savedState{t.TempDir()}
-	if err := m.saveDesired([]wire.DesiredModel{{Name: "a"}}); err != nil {
+	m := Folder{t.TempDir()}
+	if err := m.SaveDesired([]wire.DesiredModel{{Name: "a"}}); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(m.dir, imageFolder), nil, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(m.Dir, imageFolder), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.saveImage("r/m:1", testImages(t)["model"]); err == nil {
+	if err := m.SaveImage("r/m:1", testImages(t)["model"]); err == nil {
 		t.Error("an image was saved below a file")
 	}
-	if err := m.save(desiredFile, make(chan int)); err == nil {
+	if err := m.Save(desiredFile, make(chan int)); err == nil {
 		t.Error("a value without a JSON form was saved")
 	}
-	if got, err := m.desired(); err != nil || len(got) != 1 {
+	if got, err := m.Desired(); err != nil || len(got) != 1 {
 		t.Errorf("left: %v, %v", got, err)
 	}
 }
@@ -160,20 +160,16 @@ func TestDamagedState(t *testing.T) {
 		if text == ofModel || text == ofOrdinary {
 			t.Fatalf("%s: nothing was changed", name)
 		}
-		m := savedState{t.TempDir()}
-		at := filepath.Join(m.dir, imageFile("r/m:1"))
+		m := Folder{t.TempDir()}
+		at := filepath.Join(m.Dir, imageFile("r/m:1"))
 		if err := os.MkdirAll(filepath.Dir(at), 0o700); err != nil {
 			t.Fatal(err)
 		}
 		if err := os.WriteFile(at, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := m.image("r/m:1"); err == nil {
+		if _, err := m.Image("r/m:1"); err == nil {
 			t.Errorf("%s: %s is accepted", name, text)
-		}
-		p := &Peer{log: discard(), saved: m}
-		if image := newTask(p, demand{DesiredModel: wire.DesiredModel{Reference: "r/m:1"}}).currentImage(); image != nil {
-			t.Errorf("%s: the task reads it as %+v", name, image)
 		}
 	}
 }
@@ -194,7 +190,7 @@ func FuzzSavedState(f *testing.F) {
 		f.Add([]byte(text))
 	}
 	dir := f.TempDir()
-	m := savedState{dir}
+	m := Folder{dir}
 	if err := os.Mkdir(filepath.Join(dir, imageFolder), 0o700); err != nil {
 		f.Fatal(err)
 	}
@@ -204,14 +200,14 @@ func FuzzSavedState(f *testing.F) {
 				t.Fatal(err)
 			}
 		}
-		if models, err := m.desired(); err == nil {
+		if models, err := m.Desired(); err == nil {
 			for _, d := range models {
 				if repos, _, err := (&transfer.Registries{Mirrors: []string{"mirror:1"}}).Open(d.Reference, nil); err == nil {
 					repos.Close()
 				}
 			}
 		}
-		image, err := m.image("r/m:1")
+		image, err := m.Image("r/m:1")
 		if err != nil {
 			return
 		}
@@ -223,14 +219,14 @@ func FuzzSavedState(f *testing.F) {
 				t.Fatalf("layer %+v", spec)
 			}
 		}
-		if err := m.saveImage("r/m:1", image); err != nil {
+		if err := m.SaveImage("r/m:1", image); err != nil {
 			t.Fatal(err)
 		}
 		first, err := os.ReadFile(filepath.Join(dir, imageFile("r/m:1")))
 		if err != nil {
 			t.Fatal(err)
 		}
-		again, err := m.image("r/m:1")
+		again, err := m.Image("r/m:1")
 		if err != nil {
 			t.Fatalf("a saved image is refused: %v", err)
 		}

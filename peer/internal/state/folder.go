@@ -1,0 +1,210 @@
+// Package state is what a node remembers across a restart, besides its store. Package peer and its parts call
+// it. Earlier and later releases read the same files, so their names and JSON keys never change.
+package state
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/internal/disk/format"
+	"github.com/shoal-project/shoal/internal/oci/digests"
+	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/tracker/wire"
+)
+
+// Folder is the folder with the state that the node needs after a restart if the tracker or the registries are
+// unreachable: the desired set, the volumes of Pods, and the images of references. The files are treated as untrusted
+// input. If Dir is empty, nothing is saved.
+type Folder struct{ Dir string }
+
+// Names in the folder. imageFolder and verdictFolder have a file for each reference.
+const (
+	desiredFile   = "desired.json"
+	volumesFile   = "volumes.json"
+	imageFolder   = "images"
+	clusterFile   = "cluster.json" // the images of the cluster's whole desired set
+	verdictFolder = "verdicts"
+	ScrubFile     = "scrub.json"
+	RemovalsFile  = "removals.json"
+)
+
+// savedFormat is the version of the folder.
+var savedFormat = format.Marker{Name: format.File, Version: 2}
+
+// CheckFormat returns an error for the folder of a newer release. It writes nothing.
+func (s Folder) CheckFormat() error { return savedFormat.Check(s.Dir) }
+
+// Claim creates the folder. It refuses the folder of a newer release.
+func (s Folder) Claim() error {
+	if s.Dir == "" {
+		return nil
+	}
+	if err := os.MkdirAll(s.Dir, 0o700); err != nil {
+		return err
+	}
+	return savedFormat.Claim(s.Dir)
+}
+
+// SaveDesired saves the node's desired set.
+func (s Folder) SaveDesired(models []wire.DesiredModel) error { return s.Save(desiredFile, models) }
+
+// Desired returns the saved desired set, or nil if there is none.
+func (s Folder) Desired() ([]wire.DesiredModel, error) {
+	var models []wire.DesiredModel
+	err := s.Load(desiredFile, &models)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return models, err
+}
+
+// Volume is a model that a Pod has mounted.
+type Volume struct {
+	Target string        `json:"target"`
+	Model  string        `json:"model,omitempty"` // "" for an inline volume
+	Image  string        `json:"image"`
+	Pod    string        `json:"pod"`
+	Tree   digest.Digest `json:"tree"`
+}
+
+// SaveVolumes saves the mounted volumes.
+func (s Folder) SaveVolumes(volumes []Volume) error { return s.Save(volumesFile, volumes) }
+
+// Volumes returns the saved volumes, or nil if there are none.
+func (s Folder) Volumes() ([]Volume, error) {
+	var volumes []Volume
+	err := s.Load(volumesFile, &volumes)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	for _, v := range volumes {
+		err = errors.Join(err, digests.Check(v.Tree))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return volumes, nil
+}
+
+// maxImages is how many references are saved. Nodes usually have far fewer models. A node with more forgets the oldest
+// references, and needs the registry for them after a restart.
+const maxImages = 1000
+
+// SaveImage saves the image that `reference` names. If there are too many references, it removes the one that was saved
+// first.
+func (s Folder) SaveImage(reference string, img *image.Image) error {
+	if err := s.Save(imageFile(reference), img); err != nil || s.Dir == "" {
+		return err
+	}
+	dir := filepath.Join(s.Dir, imageFolder)
+	files, err := os.ReadDir(dir)
+	if err != nil || len(files) <= maxImages {
+		return err
+	}
+	var oldest fs.FileInfo
+	for _, file := range files {
+		if info, err := file.Info(); err == nil && (oldest == nil || info.ModTime().Before(oldest.ModTime())) {
+			oldest = info
+		}
+	}
+	if err := os.Remove(filepath.Join(dir, oldest.Name())); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil // another task has removed it
+}
+
+// Image returns the image that reference named when it was last resolved.
+func (s Folder) Image(reference string) (*image.Image, error) {
+	var img image.Image
+	if err := s.Load(imageFile(reference), &img); err != nil {
+		return nil, err
+	}
+	return &img, img.Validate()
+}
+
+// NamesOther reports whether reference is known to name an image other than the one with this manifest.
+func (s Folder) NamesOther(reference string, manifest digest.Digest) bool {
+	if img, err := s.Image(reference); err == nil {
+		return img.Manifest() != manifest
+	}
+	_, named, _ := strings.Cut(reference, "@")
+	known, same := false, false
+	_ = s.EachFileOf(manifest, func(_ string, img *image.Image) error { // a file that cannot be read is ignored
+		if img.Model != nil {
+			known, same = true, same || img.Model.Digest().String() == named
+		}
+		return nil
+	})
+	return named != "" && known && !same
+}
+
+// RemoveImage removes the references that name the image with this manifest.
+func (s Folder) RemoveImage(manifest digest.Digest) error {
+	return s.EachFileOf(manifest, func(file string, _ *image.Image) error { return os.Remove(file) })
+}
+
+// EachFileOf calls fn with the files of references that name the image with this manifest.
+func (s Folder) EachFileOf(manifest digest.Digest, fn func(file string, img *image.Image) error) error {
+	files, err := filepath.Glob(filepath.Join(s.Dir, imageFolder, "*.json"))
+	for _, file := range files {
+		var img image.Image
+		if s.Load(filepath.Join(imageFolder, filepath.Base(file)), &img) == nil && img.Validate() == nil && img.Manifest() == manifest {
+			err = errors.Join(err, fn(file, &img))
+		}
+	}
+	return err
+}
+
+func imageFile(reference string) string {
+	return filepath.Join(imageFolder, wire.ImageID(reference)+".json")
+}
+
+// remove removes a file if it exists.
+func (s Folder) remove(name string) error {
+	if s.Dir == "" {
+		return nil
+	}
+	if err := os.Remove(filepath.Join(s.Dir, name)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// Load reads a JSON file. The error is fs.ErrNotExist if there is none.
+func (s Folder) Load(name string, into any) error {
+	if s.Dir == "" {
+		return fs.ErrNotExist
+	}
+	raw, err := os.ReadFile(filepath.Join(s.Dir, name))
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(raw, into); err != nil {
+		return fmt.Errorf("%s: %w", filepath.Join(s.Dir, name), err)
+	}
+	return nil
+}
+
+// Save replaces the file. It does not call fsync: after a power failure, the node asks the tracker and the registries.
+func (s Folder) Save(name string, v any) error {
+	if s.Dir == "" {
+		return nil
+	}
+	raw, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	file := filepath.Join(s.Dir, name)
+	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+		return err
+	}
+	return disk.WriteFileNoSync(file, raw, 0o600)
+}
