@@ -1,4 +1,4 @@
-package peer
+package folder
 
 import (
 	"context"
@@ -15,7 +15,7 @@ import (
 // makePeerFolder creates the folder of a peer that has a model.
 func makePeerFolder(t *testing.T, dir string) {
 	t.Helper()
-	if err := ClaimFolder(dir); err != nil {
+	if err := Claim(dir); err != nil {
 		t.Fatal(err)
 	}
 	s, err := store.Open(t.Context(), store.Config{Dir: dir})
@@ -73,7 +73,7 @@ func TestRemoveFolder(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if bytes, err := RemoveFolder(t.Context(), dir, c.keep); err != nil || bytes != 1<<20 {
+			if bytes, err := Remove(t.Context(), dir, c.keep); err != nil || bytes != 1<<20 {
 				t.Errorf("%d bytes of models, %v", bytes, err)
 			}
 			var found []string
@@ -89,7 +89,7 @@ func TestRemoveFolder(t *testing.T) {
 			if c.keep {
 				return
 			}
-			if _, err := RemoveFolder(t.Context(), dir, false); (err != nil) != (c.later != "") {
+			if _, err := Remove(t.Context(), dir, false); (err != nil) != (c.later != "") {
 				t.Errorf("the second time: %v", err)
 			}
 		})
@@ -109,7 +109,7 @@ func TestRemoveFolderKeepsImages(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 2 {
-			if _, err := RemoveFolder(t.Context(), dir, false); err != nil {
+			if _, err := Remove(t.Context(), dir, false); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -118,7 +118,7 @@ func TestRemoveFolderKeepsImages(t *testing.T) {
 				t.Errorf("%s should stay: %t, %v", name, want, err)
 			}
 		}
-		if err := ClaimFolder(dir); err != nil {
+		if err := Claim(dir); err != nil {
 			t.Errorf("the next peer refuses the folder: %v", err)
 		}
 	}
@@ -162,7 +162,7 @@ func TestClaimFolder(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			err := ClaimFolder(dir)
+			err := Claim(dir)
 			if (err != nil) != (c.refuse != "") || err != nil && !strings.Contains(err.Error(), c.refuse) {
 				t.Fatalf("%v, want %q", err, c.refuse)
 			}
@@ -181,7 +181,7 @@ func TestRemoveFolderEmptyClaim(t *testing.T) {
 	if err := os.Truncate(filepath.Join(dir, claimFile), 0); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := RemoveFolder(t.Context(), dir, false); err != nil {
+	if _, err := Remove(t.Context(), dir, false); err != nil {
 		t.Error(err)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
@@ -199,7 +199,7 @@ func TestRemoveFolderOfOthers(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := RemoveFolder(t.Context(), dir, false); err == nil {
+	if _, err := Remove(t.Context(), dir, false); err == nil {
 		t.Error("a mirror's folder was removed")
 	}
 	if _, err := os.Stat(filepath.Join(dir, "blobs")); err != nil {
@@ -217,14 +217,14 @@ func TestRemoveFolderWaits(t *testing.T) {
 	}
 	ctx, stop := context.WithTimeout(t.Context(), 2*lockRetry)
 	defer stop()
-	if _, err := RemoveFolder(ctx, dir, false); err == nil {
+	if _, err := Remove(ctx, dir, false); err == nil {
 		t.Error("the folder of a running peer was removed")
 	}
 	if _, err := os.Stat(filepath.Join(dir, "blobs", "x", "data")); err != nil {
 		t.Error(err)
 	}
 	time.AfterFunc(2*lockRetry, func() { _ = lock.Close() })
-	if _, err := RemoveFolder(t.Context(), dir, false); err != nil {
+	if _, err := Remove(t.Context(), dir, false); err != nil {
 		t.Error(err)
 	}
 }

@@ -1,9 +1,10 @@
-package peer
+package folder
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -24,7 +25,7 @@ func twoFolders(t *testing.T) (old, dir string) {
 	t.Helper()
 	old, dir = filepath.Join(t.TempDir(), "old"), filepath.Join(t.TempDir(), "new")
 	makePeerFolder(t, old)
-	if err := ClaimFolder(dir); err != nil {
+	if err := Claim(dir); err != nil {
 		t.Fatal(err)
 	}
 	return old, dir
@@ -39,9 +40,9 @@ func makeFolders(t *testing.T, parent string, names ...string) {
 	}
 }
 
-func takeOver(t *testing.T, dir string, previous ...string) *PreviousFolders {
+func takeOver(t *testing.T, dir string, previous ...string) *Previous {
 	t.Helper()
-	p, err := TakeOverFolders(dir, previous, discard())
+	p, err := TakeOver(dir, previous, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -159,7 +160,7 @@ func TestTakeOverLeavesAlone(t *testing.T) {
 	takeOver(t, old, alias, others).Clear(t.Context())
 	wantNames(t, filepath.Join(others, "models"), "theirs")
 
-	if _, err := TakeOverFolders(filepath.Join(old, "models", "new"), []string{old}, discard()); err == nil {
+	if _, err := TakeOver(filepath.Join(old, "models", "new"), []string{old}, slog.New(slog.DiscardHandler)); err == nil {
 		t.Error("a folder is accepted that would be removed with the previous one")
 	}
 

@@ -1,4 +1,4 @@
-package peer
+package folder
 
 import (
 	"context"
@@ -21,12 +21,12 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// PreviousFolders are the folders that the peer of a node had before its present one. Their models are moved to the
+// Previous are the folders that the peer of a node had before its present one. Their models are moved to the
 // present folder if that is on the same file system. Otherwise each model is removed when no Pod uses it.
 //
 // RegistryDir is never moved. It may have the only copy of uploaded models, the registry may be writing to it, and the
 // peer of an earlier release looks for it there after a rollback.
-type PreviousFolders struct {
+type Previous struct {
 	dir      string   // the present folder
 	previous []string // the latest first
 	log      *slog.Logger
@@ -36,10 +36,10 @@ type PreviousFolders struct {
 	failure      atomic.Pointer[error] // of the last attempt to clear the folders
 }
 
-// TakeOverFolders moves the models of a previous folder to dir, which is claimed and not open yet. previous has the
+// TakeOver moves the models of a previous folder to dir, which is claimed and not open yet. previous has the
 // latest folder first. After a crash, the next call continues the move.
-func TakeOverFolders(dir string, previous []string, log *slog.Logger) (*PreviousFolders, error) {
-	p := &PreviousFolders{dir: dir, previous: OtherPeerFolders(dir, previous), log: log}
+func TakeOver(dir string, previous []string, log *slog.Logger) (*Previous, error) {
+	p := &Previous{dir: dir, previous: Others(dir, previous), log: log}
 	for _, old := range p.previous {
 		if rest, ok := strings.CutPrefix(filepath.Clean(dir), filepath.Clean(old)+"/"); ok {
 			if name, _, _ := strings.Cut(rest, "/"); name == RegistryDir || slices.Contains(contents, name) {
@@ -59,8 +59,8 @@ func TakeOverFolders(dir string, previous []string, log *slog.Logger) (*Previous
 	return p, nil
 }
 
-// OtherPeerFolders returns those of the folders that a peer has used. It leaves out dir, also under another name.
-func OtherPeerFolders(dir string, folders []string) []string {
+// Others returns those of the folders that a peer has used. It leaves out dir, also under another name.
+func Others(dir string, folders []string) []string {
 	own, _ := os.Stat(dir) // nil is the same as no other file
 	return slices.DeleteFunc(slices.Clone(folders), func(folder string) bool {
 		info, err := os.Stat(folder)
@@ -88,7 +88,7 @@ func moveStore(old, dir string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, from.Close(), to.Close()) }()
-	if err := ClaimFolder(old); err != nil {
+	if err := Claim(old); err != nil {
 		return err
 	}
 	lock, err := store.Lock(old)
@@ -105,7 +105,7 @@ func moveStore(old, dir string) (err error) {
 }
 
 // findRegistry chooses the first folder of the registry that has images, or else the first one that exists.
-func (p *PreviousFolders) findRegistry() {
+func (p *Previous) findRegistry() {
 	p.registry = filepath.Join(p.dir, RegistryDir)
 	if len(p.previous) == 0 {
 		return
@@ -130,10 +130,10 @@ func (p *PreviousFolders) findRegistry() {
 }
 
 // RegistryDir returns the folder of the built-in registry on this node.
-func (p *PreviousFolders) RegistryDir() string { return p.registry }
+func (p *Previous) RegistryDir() string { return p.registry }
 
 // Problems returns what a person has to do about the folders.
-func (p *PreviousFolders) Problems() []wire.Problem {
+func (p *Previous) Problems() []wire.Problem {
 	var messages []string
 	if err := p.failure.Load(); err != nil && *err != nil {
 		messages = append(messages, fmt.Sprintf("a previous folder of the peer cannot be cleared (%v): correct that, or delete it", *err))
@@ -152,7 +152,7 @@ func (p *PreviousFolders) Problems() []wire.Problem {
 const clearInterval = 10 * time.Second
 
 // Clear returns when nothing but RegistryDir is left in the previous folders, or when ctx ends.
-func (p *PreviousFolders) Clear(ctx context.Context) {
+func (p *Previous) Clear(ctx context.Context) {
 	for left := slices.Clone(p.previous); len(left) > 0; {
 		var failure error
 		left = slices.DeleteFunc(left, func(dir string) bool {
@@ -174,7 +174,7 @@ func (p *PreviousFolders) Clear(ctx context.Context) {
 
 // clearFolder removes all that no Pod uses from a previous folder. done is false while Pods use models.
 func clearFolder(dir string) (done bool, err error) {
-	if err := ClaimFolder(dir); err != nil {
+	if err := Claim(dir); err != nil {
 		return false, err
 	}
 	lock, err := store.Lock(dir)
