@@ -41,12 +41,3 @@ func TestFullMirrorIsNotTheNode(t *testing.T) {
 		t.Errorf("the node reports %+v", m)
 	}
 }
-
-func TestNoRoomNamesPeerDir(t *testing.T) {
-	missing := noRoomError{missing: 1 << 30}
-	for _, err := range []error{missing, explainToUser(&volume{Volume: csi.Volume{Model: "v1"}}, missing)} {
-		if !strings.Contains(err.Error(), "Helm value peer.dir") {
-			t.Errorf("the advice is %q", err)
-		}
-	}
-}

@@ -10,15 +10,13 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
 )
 
 // This file keeps the files of a task's model available, and repairs them. check.go and verify.go look for damage.
-
-// errDamaged is the error of a model during its repair. The model's report shows the text, followed by the cause.
-var errDamaged = errors.New("files on the node's disk were damaged, and are being repaired")
 
 // hashingPatience is how long a model stays Ready while files that have changed are hashed. Most such files were only
 // touched. New Pods wait from the beginning.
@@ -235,7 +233,7 @@ func (t *task) withdraw(img *image.Image, withdrawals int, why error) error {
 
 // setRepairing reports the model as not ready. Another task with the same image may know the cause better than `why`.
 func (t *task) setRepairing(img *image.Image, why error) {
-	t.setState(StateFetching, fmt.Errorf("%w: %s", errDamaged, t.peer.causeOfDamage(img.Manifest(), why.Error())))
+	t.setState(StateFetching, fmt.Errorf("%w: %s", advice.ErrDamaged, t.peer.causeOfDamage(img.Manifest(), why.Error())))
 }
 
 // withdrawImage makes an image unavailable, unless countWithdrawals differs from `withdrawals`.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
@@ -12,36 +11,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/snapshots"
-	"github.com/shoal-project/shoal/peer/store"
 )
 
 // This file is about the disk space that containerd takes: for second copies of models, and for unused images.
 
-// noCopyError is a store.ErrNoSpace that means that containerd's second copy of a model does not fit.
-type noCopyError struct {
-	why             string // see snapshots.Need
-	folder          string // on the disk that is too full; "" if the peer sees none of containerd's
-	needed, missing int64
-	unusedImages    int64 // see noRoomError
-}
-
-// Error implements error.
-func (e noCopyError) Error() string {
-	where := "the disk of " + e.folder
-	if e.folder == "" {
-		where = "the peer's disk, which stands for containerd's until peer.containerd.root is right"
-	}
-	return fmt.Sprintf("the node has the model, but no room for its image volume: containerd needs %s for a second copy "+
-		"on %s. Free %s more there, lower peer.keepFree, or use volume: CSI. The copy is needed because %s%s",
-		sizeText(e.needed), where, sizeText(e.missing), e.why, imagesAdvice(e.unusedImages))
-}
-
-// Is makes errors.Is report that this is a store.ErrNoSpace.
-func (e noCopyError) Is(target error) bool { return target == store.ErrNoSpace }
-
 // prepareWithinLimits gives containerd an image of `size` bytes. containerd unpacks a layer only if all remaining ones
-// fit. Otherwise the error is a noCopyError.
+// fit. Otherwise the error is a advice.NoCopyError.
 func (t *task) prepareWithinLimits(ctx context.Context, client *snapshots.Client, image snapshots.Image, size int64) (snapshots.Prepared, error) {
 	p := t.peer
 	noteCopy := func(folder string) {
@@ -58,8 +35,8 @@ func (t *task) prepareWithinLimits(ctx context.Context, client *snapshots.Client
 	}
 	prepared, err := client.Prepare(ctx, image)
 	_, released := p.cfg.Store.ReserveOutside(ctx, 0, 0)
-	if refusal, ok := errors.AsType[noCopyError](err); ok {
-		refusal.unusedImages = p.unusedContainerImages(ctx, refusal.folder, refusal.missing)
+	if refusal, ok := errors.AsType[advice.NoCopyError](err); ok {
+		refusal.UnusedImages = p.unusedContainerImages(ctx, refusal.Folder, refusal.Missing)
 		return prepared, refusal // it concerns no single layer
 	}
 	if prepared.SecondCopy != "" {
@@ -76,7 +53,7 @@ type diskNeed struct {
 	bytes, later int64
 }
 
-// reserveCopy returns a noCopyError unless each of containerd's disks has room. On the store's disk, it removes unused
+// reserveCopy returns a advice.NoCopyError unless each of containerd's disks has room. On the store's disk, it removes unused
 // models if necessary, and keeps downloads from taking the room. A second copy displaces no preloaded model.
 func (p *Peer) reserveCopy(ctx context.Context, need snapshots.Need) error {
 	disks := []diskNeed{{need.SnapshotFolder, need.Unpacked, need.Later}, {need.ContentFolder, need.Blob, 0}}
@@ -89,7 +66,7 @@ func (p *Peer) reserveCopy(ctx context.Context, need snapshots.Need) error {
 			return err
 		}
 		if missing > 0 {
-			return noCopyError{why: need.Why, folder: d.folder, needed: d.bytes, missing: missing}
+			return advice.NoCopyError{Why: need.Why, Folder: d.folder, Needed: d.bytes, Missing: missing}
 		}
 	}
 	return nil
@@ -137,8 +114,8 @@ type cachedSize struct {
 }
 
 // withUnusedImages adds the unused container images to an error, if they are its cause.
-func (p *Peer) withUnusedImages(ctx context.Context, e noRoomError) noRoomError {
-	e.unusedImages = p.unusedContainerImages(ctx, "", e.missing)
+func (p *Peer) withUnusedImages(ctx context.Context, e advice.NoRoomError) advice.NoRoomError {
+	e.UnusedImages = p.unusedContainerImages(ctx, "", e.Missing)
 	return e
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/snapshots"
 )
 
@@ -17,22 +18,22 @@ func TestReserveCopy(t *testing.T) {
 	for name, c := range map[string]struct {
 		need        snapshots.Need
 		keepOnOther int64
-		want        *noCopyError // without missing
+		want        *advice.NoCopyError // without missing
 	}{
 		"it fits": {need: snapshots.Need{Unpacked: 9, Blob: 5, SnapshotFolder: own, ContentFolder: own}},
 		"one disk takes snapshots and blob": {
 			need: snapshots.Need{Unpacked: huge, Blob: 5, SnapshotFolder: own, ContentFolder: own},
-			want: &noCopyError{folder: own, needed: huge + 5},
+			want: &advice.NoCopyError{Folder: own, Needed: huge + 5},
 		},
 		"the disk of the blob is too small": {
 			need: snapshots.Need{Unpacked: 9, Blob: huge, SnapshotFolder: own, ContentFolder: other},
-			want: &noCopyError{folder: other, needed: huge},
+			want: &advice.NoCopyError{Folder: other, Needed: huge},
 		},
 		"the other disk keeps its reserve": {
 			need: snapshots.Need{Unpacked: 9, Blob: 5, SnapshotFolder: other, ContentFolder: own}, keepOnOther: huge,
-			want: &noCopyError{folder: other, needed: 9},
+			want: &advice.NoCopyError{Folder: other, Needed: 9},
 		},
-		"the peer sees no folder": {need: snapshots.Need{Unpacked: huge}, want: &noCopyError{needed: huge}},
+		"the peer sees no folder": {need: snapshots.Need{Unpacked: huge}, want: &advice.NoCopyError{Needed: huge}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			keepFree := func(string) (int64, error) { return c.keepOnOther, nil }
@@ -44,8 +45,8 @@ func TestReserveCopy(t *testing.T) {
 				}
 				return
 			}
-			got, _ := errors.AsType[noCopyError](err)
-			if got.folder != c.want.folder || got.needed != c.want.needed || got.missing < huge/2 {
+			got, _ := errors.AsType[advice.NoCopyError](err)
+			if got.Folder != c.want.Folder || got.Needed != c.want.Needed || got.Missing < huge/2 {
 				t.Errorf("got %v, want %v", err, c.want)
 			}
 		})

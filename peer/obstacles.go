@@ -15,6 +15,7 @@ import (
 	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 	"github.com/shoal-project/shoal/peer/csi"
+	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -38,7 +39,7 @@ func (t *task) markIfStuck(m *wire.ModelProgress, err error, awaitsNetwork bool)
 	case errors.Is(err, errClaimed): // the mirror is reading the layer
 		sample.Excused = true
 	case err != nil:
-		sample.Cause = stuck.CauseOf(withReason(err), stuck.Other)
+		sample.Cause = stuck.CauseOf(advice.WithReason(err), stuck.Other)
 	case m.Error != "": // containerd does not take the image volume
 		sample.Cause = stuck.Because(stuck.Other, m.Error)
 	case m.State != StateReady:
@@ -54,7 +55,7 @@ func (t *task) markIfStuck(m *wire.ModelProgress, err error, awaitsNetwork bool)
 		*s = stall{}
 		return
 	}
-	if t.noRoom.Load() || m.Digest != s.last.Digest || errors.Is(err, errDamaged) && m.Bytes < s.last.Bytes {
+	if t.noRoom.Load() || m.Digest != s.last.Digest || errors.Is(err, advice.ErrDamaged) && m.Bytes < s.last.Bytes {
 		s.watch.Forget()
 	}
 	if cause := s.watch.Observe(sample, p.now()); cause.Reason != "" {

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/memory"
 	"github.com/shoal-project/shoal/peer/pullthrough"
@@ -174,7 +175,7 @@ func New(cfg Config) (*Peer, error) {
 	}
 	cfg = cfg.withDefaults()
 	saved := state.Folder{Dir: cfg.Dir}
-	if err := saved.Claim(); err != nil && !isNodeFault(err) { // a peer must start on a full disk
+	if err := saved.Claim(); err != nil && !advice.IsNodeFault(err) { // a peer must start on a full disk
 		return nil, fmt.Errorf("peer: %w", err)
 	}
 	if err := cfg.Store.Rescope(transfer.RawScope); err != nil {

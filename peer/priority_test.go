@@ -15,6 +15,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/csi"
+	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/pullthrough"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -51,7 +52,7 @@ func TestIsHeld(t *testing.T) {
 		"the other model is ready":                 {1, 2, StateReady, nil, false},
 		"the other model has failed":               {1, 2, StateFailed, broken, false},
 		"the other model is tried again":           {1, 2, StateResolving, broken, false},
-		"the other model is being repaired":        {1, 2, StateFetching, errDamaged, false},
+		"the other model is being repaired":        {1, 2, StateFetching, advice.ErrDamaged, false},
 	} {
 		p, all := newTasks(wire.DesiredModel{Name: "own", Priority: c.own}, wire.DesiredModel{Name: "other", Priority: c.other})
 		all[1].setState(c.state, c.err)

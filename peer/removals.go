@@ -11,6 +11,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/store"
@@ -50,7 +51,7 @@ type removal struct {
 	MostRoom int64 `json:"mostRoom,omitempty"`
 }
 
-// check returns a noRoomError unless something has changed since the removal. These are the changes:
+// check returns a advice.NoRoomError unless something has changed since the removal. These are the changes:
 //
 //   - After the first removal: there is room for the Margin. Something else must have freed it.
 //   - After a further removal, such room is known to come and go. It counts when it has lasted twice as long as the last
@@ -67,9 +68,9 @@ func (r *removal) check(room int64, now time.Time, maxWait time.Duration) error 
 	case r.IsBack:
 		return nil
 	case room < r.Margin:
-		return noRoomError{missing: r.Margin - room, removed: true}
+		return advice.NoRoomError{Missing: r.Margin - room, Removed: true}
 	case now.Before(until) && room < r.MostRoom+r.Margin:
-		return noRoomError{missing: r.MostRoom + r.Margin - room, removed: true, until: until}
+		return advice.NoRoomError{Missing: r.MostRoom + r.Margin - room, Removed: true, Until: until}
 	}
 	r.MostRoom = max(r.MostRoom, room)
 	return nil
@@ -209,17 +210,17 @@ func (t *task) noteRemoval() {
 // noteLeaving records a removal if the node loses the task while containerd has no room for the model. The tracker
 // replaces such a node, the store may then remove the unused model, and the tracker may choose the node again.
 func (t *task) noteLeaving() {
-	refusal, ok := errors.AsType[noCopyError](t.imageVolumeState().err)
+	refusal, ok := errors.AsType[advice.NoCopyError](t.imageVolumeState().err)
 	if !ok {
 		return
 	}
-	if t.peer.isOnStoreDisk(refusal.folder) {
+	if t.peer.isOnStoreDisk(refusal.Folder) {
 		t.copyBytes.Store(t.currentImage().Size())
 	}
 	t.noteRemoval()
 }
 
-// checkRemoval returns a noRoomError if the node has removed the image, and nothing has changed since.
+// checkRemoval returns a advice.NoRoomError if the node has removed the image, and nothing has changed since.
 func (t *task) checkRemoval(ctx context.Context, img *image.Image) error {
 	p := t.peer
 	r, known := p.removals.get(img.Manifest())

@@ -2,22 +2,20 @@ package peer
 
 import (
 	"context"
-	"errors"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/peer/csi"
+	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/peertest"
-	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -181,7 +179,7 @@ func TestChosenAgain(t *testing.T) {
 	n.restart(pushed.Size() * 3 / 2)
 	before := newTask(n.Peer, demand{DesiredModel: v1})
 	before.image = &image.Image{Model: pushed}
-	before.imageVolume.err = noCopyError{missing: pushed.Size()}
+	before.imageVolume.err = advice.NoCopyError{Missing: pushed.Size()}
 	before.unwanted.Store(true)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -192,23 +190,4 @@ func TestChosenAgain(t *testing.T) {
 	v1.ImageVolume = false
 	r.DesireModels(v1)
 	n.reach("v1", StateReady)
-}
-
-func TestErrorsNameUnusedImages(t *testing.T) {
-	full := noRoomError{missing: 1 << 30, unusedImages: 40 << 30}
-	removed := full
-	removed.removed = true
-	waiting := removed
-	waiting.until = time.Now()
-	noCopy := noCopyError{why: "of a reason", folder: "/containerd", needed: 9 << 30, missing: 1 << 30, unusedImages: 40 << 30}
-	for _, err := range []error{full, removed, waiting, noCopy, describeRefusal(&volume{}, full)} {
-		for _, want := range []string{"1GiB more", "40GiB", "imageMaximumGCAge"} {
-			if !strings.Contains(err.Error(), want) {
-				t.Errorf("%q lacks %q", err, want)
-			}
-		}
-	}
-	if !errors.Is(noCopy, store.ErrNoSpace) {
-		t.Error("the reason of a missing copy is not NoRoom")
-	}
 }

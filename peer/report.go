@@ -14,6 +14,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/memory"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -160,12 +161,12 @@ func (t *task) progress() (out wire.ModelProgress, err error) {
 			trouble = layer.Trouble()
 		}
 	}
-	if errors.Is(err, errDamaged) && trouble != nil {
+	if errors.Is(err, advice.ErrDamaged) && trouble != nil {
 		err = fmt.Errorf("%w, but: %w", err, trouble)
 	}
 	err = cmp.Or(err, trouble)
 	if err != nil {
-		out.Error, out.NodeFault = err.Error(), isNodeFault(err)
+		out.Error, out.NodeFault = err.Error(), advice.IsNodeFault(err)
 	}
 	noRoomForCopy := imageVolume.report(&out, tree)
 	t.markIfStuck(&out, cmp.Or(err, noRoomForCopy), awaitsNetwork)

@@ -11,6 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -91,7 +92,7 @@ func (t *task) reserve(ctx context.Context, img *image.Image) (release func(), e
 		return nil, err
 	}
 	if missing > 0 {
-		return nil, noRoomError{missing: missing}
+		return nil, advice.NoRoomError{Missing: missing}
 	}
 	if release, err = p.cfg.Store.ReserveSpace(ctx, img.Manifest(), img.Specs()); err == nil {
 		p.removals.noteReturn(img.Manifest(), p.now())
@@ -244,7 +245,7 @@ func (t *task) giveUp(ctx context.Context) error {
 	stop, ended := t.stopAttempt, t.attemptEnded
 	t.mu.Unlock()
 	if ended != nil {
-		stop(errGivenUp)
+		stop(advice.ErrGivenUp)
 		select {
 		case <-ended:
 		case <-ctx.Done():

@@ -23,6 +23,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/csi"
+	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/store"
@@ -279,7 +280,7 @@ func TestGiveUp(t *testing.T) {
 	if dir := task.availableAt(); dir != "" {
 		t.Errorf("Pods still get %s", dir)
 	}
-	if err := <-ended; !errors.Is(err, errGivenUp) {
+	if err := <-ended; !errors.Is(err, advice.ErrGivenUp) {
 		t.Error(err)
 	}
 }
@@ -409,7 +410,7 @@ func TestBrokenDisk(t *testing.T) {
 	}
 	r.Desire("v1")
 	n.awaitNodeFault("v1", "repair")
-	if isNodeFault(errors.New("the registry is down")) || !isNodeFault(fmt.Errorf("sync: %w", syscall.EROFS)) {
+	if advice.IsNodeFault(errors.New("the registry is down")) || !advice.IsNodeFault(fmt.Errorf("sync: %w", syscall.EROFS)) {
 		t.Error("a failure of a registry is a node fault, or a read-only disk is not")
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
@@ -110,7 +111,7 @@ func (t *task) run(ctx context.Context) {
 }
 
 // attempt fetches the model and keeps it available until ctx ends. It returns earlier only with an error: the model
-// cannot be fetched, its tag has moved (errTagMoved), or it had to make room for others (errGivenUp).
+// cannot be fetched, its tag has moved (errTagMoved), or it had to make room for others (advice.ErrGivenUp).
 func (t *task) attempt(ctx context.Context) error {
 	trying, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -129,9 +130,9 @@ func (t *task) attempt(ctx context.Context) error {
 		return err
 	case errors.Is(cause, errTagMoved):
 		return errTagMoved
-	case errors.Is(cause, errGivenUp):
-		t.setState(StateFailed, errGivenUp) // before ended is closed: from then on, the store may remove the files
-		return errGivenUp
+	case errors.Is(cause, advice.ErrGivenUp):
+		t.setState(StateFailed, advice.ErrGivenUp) // before ended is closed: from then on, the store may remove the files
+		return advice.ErrGivenUp
 	}
 	return t.handleFault(ctx, err)
 }
@@ -141,13 +142,13 @@ func (t *task) attempt(ctx context.Context) error {
 func (t *task) handleFault(ctx context.Context, err error) error {
 	if errors.Is(err, store.ErrNoSpace) {
 		t.unpinForRoom()
-		if refusal, ok := errors.AsType[noRoomError](err); ok {
+		if refusal, ok := errors.AsType[advice.NoRoomError](err); ok {
 			return t.peer.withUnusedImages(ctx, refusal)
 		}
 		t.noteRemoval()
-		return fmt.Errorf("the disk of this node is full (%s): %w", otherDisk, err)
+		return fmt.Errorf("the disk of this node is full (%s): %w", advice.OtherDisk, err)
 	}
-	if isNodeFault(err) {
+	if advice.IsNodeFault(err) {
 		return fmt.Errorf("the disk of this node fails: repair it, or choose other nodes: %w", err)
 	}
 	return err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/peer/csi"
+	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/store"
@@ -132,7 +133,7 @@ func (p *Peer) AwaitVolume(ctx context.Context, target string) (string, error) {
 	for {
 		changed := *p.taskChanged.Load()
 		p.mu.Lock()
-		t := p.taskOf(v)
+		t, asked := p.taskOf(v), v.Volume
 		p.mu.Unlock()
 		if t != nil {
 			dir, err := p.handOut(ctx, v, t)
@@ -141,7 +142,7 @@ func (p *Peer) AwaitVolume(ctx context.Context, target string) (string, error) {
 			}
 			if err := t.failure(); err != nil && !registry.Unavailable(err) {
 				p.metrics.refusals.Inc()
-				return "", explainToUser(v, err)
+				return "", advice.ExplainToUser(asked, v.reference, err)
 			}
 		}
 		select {
@@ -234,7 +235,7 @@ func (t *task) progressForPods() csi.Progress {
 	now, trouble := t.progress()
 	out := csi.Progress{Bytes: now.Bytes, Total: now.Total}
 	if trouble != nil {
-		out.Trouble = errors.New(reasonForUser(trouble))
+		out.Trouble = errors.New(advice.ReasonForUser(trouble))
 	}
 	return out
 }
@@ -284,7 +285,7 @@ func (p *Peer) RestoreVolumes(mounted map[string]string) error {
 		errs = append(errs, p.unpinUnused(tree))
 	}
 	err := errors.Join(errs...)
-	if isNodeFault(err) { // The pins still apply in memory. A peer must start on a full disk, so that it can free space.
+	if advice.IsNodeFault(err) { // The pins still apply in memory. A peer must start on a full disk, so that it can free space.
 		p.log.Warn("cannot save for a restart which models Pods have mounted", "error", err)
 		return nil
 	}

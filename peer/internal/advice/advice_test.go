@@ -1,0 +1,39 @@
+package advice
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/shoal-project/shoal/peer/csi"
+	"github.com/shoal-project/shoal/peer/store"
+)
+
+func TestNoRoomNamesPeerDir(t *testing.T) {
+	missing := NoRoomError{Missing: 1 << 30}
+	for _, err := range []error{missing, ExplainToUser(csi.Volume{Model: "v1"}, "", missing)} {
+		if !strings.Contains(err.Error(), "Helm value peer.dir") {
+			t.Errorf("the advice is %q", err)
+		}
+	}
+}
+
+func TestErrorsNameUnusedImages(t *testing.T) {
+	full := NoRoomError{Missing: 1 << 30, UnusedImages: 40 << 30}
+	removed := full
+	removed.Removed = true
+	waiting := removed
+	waiting.Until = time.Now()
+	noCopy := NoCopyError{Why: "of a reason", Folder: "/containerd", Needed: 9 << 30, Missing: 1 << 30, UnusedImages: 40 << 30}
+	for _, err := range []error{full, removed, waiting, noCopy, describeRefusal(csi.Volume{}, "", full)} {
+		for _, want := range []string{"1GiB more", "40GiB", "imageMaximumGCAge"} {
+			if !strings.Contains(err.Error(), want) {
+				t.Errorf("%q lacks %q", err, want)
+			}
+		}
+	}
+	if !errors.Is(noCopy, store.ErrNoSpace) {
+		t.Error("the reason of a missing copy is not NoRoom")
+	}
+}
