@@ -3,22 +3,13 @@ package peer
 import (
 	"context"
 	"crypto/tls"
-	"encoding/json"
-	"errors"
-	"fmt"
-	"math/rand/v2"
-	"net"
+	"maps"
 	"net/http"
-	"slices"
 	"time"
 
-	"github.com/opencontainers/go-digest"
-
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/stream"
-	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/state"
+	"github.com/shoal-project/shoal/peer/internal/vouch"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -26,7 +17,7 @@ import (
 //
 //	GET /v1/images/ID                  index, manifest, config and file table, as JSON
 //	GET /v1/images/ID/hashes/DIGEST    the hash layer of one of the image's layers
-const NeighboursPath = "/v1/images/"
+const NeighboursPath = vouch.Path
 
 // Neighbours says how a node reaches the other nodes of its cluster. While no mirror answers, they vouch for the models
 // that they have (docs/adr/0016). With the zero value, the node does not ask them.
@@ -42,133 +33,80 @@ type Neighbours struct {
 	Cluster func() string
 }
 
-const (
-	// A node asks at most askNeighbours of the nearNeighbours nearest ones. It chooses them at random, so that a few that
-	// fail cannot block it, and so that nodes that start together ask different ones.
-	askNeighbours, nearNeighbours = 4, 16
-	// connectTimeout limits each step until a neighbour's answer begins. The neighbour may have been on the mirror's node.
-	connectTimeout = 2 * time.Second
-	// neighbourTimeout limits a whole request. Most answers have a few kilobytes.
-	neighbourTimeout = 30 * time.Second
-	// maxVoucher is the maximum size of a voucher in bytes: four documents in base64.
-	maxVoucher = image.MaxMetadata*4/3 + 4096
-)
+// NeighboursHandler answers the requests below NeighboursPath: only those of this cluster's nodes, and only for
+// images of the desired set.
+func (p *Peer) NeighboursHandler() http.Handler { return p.offers.Handler() }
 
-var errNoNeighbour = errors.New("no neighbour has the model")
-
-func (n Neighbours) cluster() string {
-	if n.Cluster == nil {
-		return ""
+// offersChanged tells other peers that SwarmKeys returns other keys.
+func (p *Peer) offersChanged() {
+	if p.cfg.Finder != nil && p.cfg.Neighbours.Find != nil {
+		p.cfg.Finder.SwarmsChanged()
 	}
-	return n.Cluster()
 }
 
-// key returns the key by which the nodes of this cluster find those that have an image.
-func (n Neighbours) key(id string) string { return "image/" + n.cluster() + "/" + id }
-
-// isNeighbour reports whether id is a node of this cluster. Each cluster has its own desired set and its own logins.
-func (n Neighbours) isNeighbour(id certs.Identity) bool {
-	return id.Role == certs.Node && id.Cluster == n.cluster()
+// loadVerdicts reads the verdicts of the last run. Without a tracker, Config.Models are the desired set.
+func (p *Peer) loadVerdicts() {
+	var err error
+	if p.verdicts, err = state.LoadVerdicts(p.saved); err != nil {
+		p.log.Warn("cannot read which models the node may hand on to its neighbours", "error", err)
+	}
+	if p.cfg.Tracker == nil {
+		var ids []string
+		for _, m := range p.cfg.Models {
+			ids = append(ids, wire.ImageID(m.Reference))
+		}
+		p.noteDesiredImages(p.verdicts.SetDesired(ids))
+	}
 }
 
-// get reads at most limit bytes from a neighbour. Each request has its own connection: requests are rare, and a
-// connection that is kept may lead to a lost node.
-func (n Neighbours) get(ctx context.Context, addr, path string, limit int64) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, neighbourTimeout)
-	defer cancel()
-	scheme := "https://"
-	if n.TLS == nil {
-		scheme = "http://"
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, scheme+addr+NeighboursPath+path, http.NoBody)
+// noteDesiredImages takes the results of verdicts.SetDesired.
+func (p *Peer) noteDesiredImages(changed bool, err error) {
 	if err != nil {
-		return nil, err
+		p.log.Warn("cannot save for a restart which images the cluster has", "error", err)
 	}
-	transport := &http.Transport{
-		DialContext: (&net.Dialer{Timeout: connectTimeout}).DialContext, TLSClientConfig: n.TLS,
-		TLSHandshakeTimeout: connectTimeout, ResponseHeaderTimeout: connectTimeout,
-		DisableKeepAlives: true, DisableCompression: true,
+	if changed {
+		p.offersChanged()
 	}
-	resp, err := transport.RoundTrip(req) // follows no redirect
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-	if resp.TLS != nil {
-		if id, err := certs.Of(resp.TLS.PeerCertificates[0]); err != nil || !n.isNeighbour(id) {
-			return nil, fmt.Errorf("it answers as %s, which is no node of this cluster", id)
-		}
-	}
-	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("it answers with status %d", resp.StatusCode)
-	}
-	return stream.ReadAll(resp.Body, limit)
 }
 
-// askNeighbour requests a path below the task's image from one neighbour after another, until accept returns nil for an
-// answer. The neighbour that answered last is asked first.
-func (t *task) askNeighbour(ctx context.Context, path string, limit int64, accept func([]byte) error) error {
-	n, id := t.peer.cfg.Neighbours, wire.ImageID(t.model.Reference)
-	if n.Find == nil || t.pinnedDigest() == "" {
-		return errNoNeighbour
-	}
-	ask := func(addr string) error {
-		raw, err := n.get(ctx, addr, id+path, limit)
-		if err == nil {
-			err = accept(raw)
-		}
-		if err != nil {
-			return fmt.Errorf("neighbour %s: %w", addr, err)
-		}
-		t.neighbour.Store(&addr)
-		return nil
-	}
-	if last := t.neighbour.Load(); last != nil && ask(*last) == nil {
-		return nil
-	}
-	found := n.Find(ctx, n.key(id))
-	if len(found) == 0 {
-		return errNoNeighbour
-	}
-	found = slices.Clone(found[:min(len(found), nearNeighbours)])
-	rand.Shuffle(len(found), func(i, j int) { found[i], found[j] = found[j], found[i] })
-	var errs []error
-	for _, addr := range found[:min(len(found), askNeighbours)] {
-		err := ask(addr)
-		if err == nil {
-			return nil
-		}
-		errs = append(errs, err)
-	}
-	return errors.Join(errs...)
+// lendFor is how long a node stays in the swarms of a model after a neighbour has asked for it, or has last got a piece.
+const lendFor = 5 * time.Minute
+
+// loan keeps a task running for a model that a neighbour needs. Without a task, the node is in no swarm: for example
+// after the last Pod that used the model has ended.
+type loan struct {
+	until time.Time
+	sent  int64 // bytes that the node had sent of the model at the last check
 }
 
-// imageFromNeighbours returns the task's image from a neighbour that vouches for it.
-func (t *task) imageFromNeighbours(ctx context.Context) (img *image.Image, err error) {
-	err = t.askNeighbour(ctx, "", maxVoucher, func(raw []byte) (err error) {
-		img, err = parseVoucher(ctx, raw, t.pinnedDigest(), image.TableRoom(t.otherTables()))
-		return err
-	})
-	return img, err
+// lend makes the node send the pieces of a model to its neighbours.
+func (p *Peer) lend(reference string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.loans[reference] = loan{until: time.Now().Add(lendFor), sent: p.loans[reference].sent}
+	p.notifyVolumesChanged()
 }
 
-// parseVoucher returns the image with the digest d from a neighbour's answer. It trusts nothing in it.
-func parseVoucher(ctx context.Context, raw []byte, d digest.Digest, room int64) (*image.Image, error) {
-	var answer state.Voucher
-	if err := json.Unmarshal(raw, &answer); err != nil {
-		return nil, err
+// endLoans ends the loans that no neighbour has used for lendFor. p.mu is held.
+func (p *Peer) endLoans(now time.Time) {
+	for _, t := range p.tasks {
+		l, lent := p.loans[t.model.Reference]
+		if !lent || t.model.key() != loanDemand(t.model.Reference).key() {
+			continue
+		}
+		var sent int64
+		for _, layer := range t.openLayers() {
+			sent += layer.Stats().Sent
+		}
+		if sent != l.sent {
+			p.loans[t.model.Reference] = loan{until: now.Add(lendFor), sent: sent}
+		}
 	}
-	if answer.Metadata == nil {
-		return nil, errors.New("the answer has no metadata")
-	}
-	return answer.Metadata.Image(ctx, d, room)
+	maps.DeleteFunc(p.loans, func(_ string, l loan) bool { return now.After(l.until) })
 }
 
-// hashesFromNeighbours returns the hash layer of one of the task's layers, verified against the layer's root.
-func (t *task) hashesFromNeighbours(ctx context.Context, l model.Layer) (hashes model.HashLayer, err error) {
-	err = t.askNeighbour(ctx, "/hashes/"+l.Digest.String(), l.HashesDescriptor().Size, func(raw []byte) (err error) {
-		hashes, err = model.ParseHashLayer(raw, l.Root, l.Size)
-		return err
-	})
-	return hashes, err
+// loanDemand returns the demand of a loan. It has the priority of a volume, because a Pod on another node waits for it.
+func loanDemand(reference string) (d demand) {
+	d.Reference, d.Priority = reference, awaitedPriority
+	return d
 }

@@ -3,9 +3,7 @@ package peer
 import (
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"errors"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -25,6 +23,7 @@ import (
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/state"
+	"github.com/shoal-project/shoal/peer/internal/vouch"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -339,7 +338,7 @@ func TestNeighbourDoesNotVouch(t *testing.T) {
 			holder.mount(claimOf(m))
 			h.DesireModels(h.Desired("other")) // a model for all nodes ends their long polls
 			peertest.Until(h.T, func() string {
-				if len(holder.offers()) > 0 {
+				if len(holder.offers.IDs()) > 0 {
 					return "the neighbour still offers the model"
 				}
 				return ""
@@ -392,8 +391,8 @@ func TestOnlyNodesOfTheCluster(t *testing.T) {
 		{certs.Identity{Role: certs.Node, Name: "a", Cluster: "two"}, hashes, "status 403"},
 		{certs.Identity{Role: certs.Mirror, Cluster: "one"}, id, "status 403"},
 	} {
-		caller := Neighbours{TLS: h.certificate(tt.who).Client(certs.Node), Cluster: func() string { return "one" }}
-		_, err := caller.get(t.Context(), holder.api, tt.path, maxVoucher)
+		caller := vouch.Neighbours{TLS: h.certificate(tt.who).Client(certs.Node), Cluster: func() string { return "one" }}
+		_, err := caller.Get(t.Context(), holder.api, tt.path, image.MaxMetadata)
 		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s asks for %s: error %v, want %q", tt.who, tt.path, err, tt.want)
 		}
@@ -459,66 +458,4 @@ func TestLoanEnds(t *testing.T) {
 		}
 	}
 	holder.release(claimOf(m))
-}
-
-// sampleVoucher returns what a neighbour sends for a model, and the model's digest.
-func sampleVoucher(t *testing.T) ([]byte, digest.Digest) {
-	t.Helper()
-	r := newRegion(t)
-	m := r.pushModel("m", 1)
-	r.DesireModels(m)
-	n := r.newNode()
-	n.mount(claimOf(m))
-	raw, err := os.ReadFile(filepath.Join(n.saved.Dir, "verdicts", wire.ImageID(m.Reference)+".json"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return raw, n.allTasks()[0].pinnedDigest()
-}
-
-// TestChangedMetadataIsRejected: the image's digest covers every byte of the metadata.
-func TestChangedMetadataIsRejected(t *testing.T) {
-	raw, d := sampleVoucher(t)
-	if img, err := parseVoucher(t.Context(), raw, d, image.TableRoom(0)); err != nil || img.Digest() != d {
-		t.Fatalf("the unchanged metadata: %v", err)
-	}
-	if _, err := parseVoucher(t.Context(), raw, d, 1); !errors.Is(err, image.ErrManyFiles) {
-		t.Errorf("without room for the file table: %v", err)
-	}
-	random := rand.New(rand.NewPCG(1, 2))
-	for round := range 400 {
-		var v state.Voucher
-		if err := json.Unmarshal(raw, &v); err != nil {
-			t.Fatal(err)
-		}
-		document := []*[]byte{&v.Metadata.Index, &v.Metadata.Manifest, &v.Metadata.Config, &v.Metadata.Table}[round%4]
-		switch at := random.IntN(len(*document)); random.IntN(3) {
-		case 0:
-			(*document)[at] ^= 1 << random.IntN(8)
-		case 1:
-			*document = (*document)[:at]
-		default:
-			*document = append(*document, ' ')
-		}
-		changed, err := json.Marshal(v)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := parseVoucher(t.Context(), changed, d, image.TableRoom(0)); err == nil {
-			t.Fatalf("round %d: a changed document is accepted: %s", round, *document)
-		}
-	}
-}
-
-// FuzzVoucher: any answer of a neighbour gives an error, or a valid image with the requested digest.
-func FuzzVoucher(f *testing.F) {
-	f.Add([]byte(`{"metadata":{"manifest":"e30="}}`), digest.FromString("{}").String())
-	f.Add([]byte(`{"metadata":{"index":"e30=","table":""}}`), digest.FromString("{}").String())
-	f.Add([]byte(`{"metadata":null}`), "sha256:")
-	f.Fuzz(func(t *testing.T, raw []byte, d string) {
-		img, err := parseVoucher(t.Context(), raw, digest.Digest(d), image.TableRoom(0))
-		if err == nil && (img.Validate() != nil || img.Digest().String() != d) {
-			t.Errorf("accepted %+v for %s", img, d)
-		}
-	})
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/state"
+	"github.com/shoal-project/shoal/peer/internal/vouch"
 	"github.com/shoal-project/shoal/peer/memory"
 	"github.com/shoal-project/shoal/peer/pullthrough"
 	"github.com/shoal-project/shoal/peer/store"
@@ -131,6 +132,7 @@ type Peer struct {
 	log             *slog.Logger
 	saved           state.Folder
 	verdicts        *state.Verdicts
+	offers          *vouch.Offers
 	transfers       *transfer.Manager
 	images          *pullthrough.Server
 	keeper          *memory.Keeper
@@ -191,6 +193,10 @@ func New(cfg Config) (*Peer, error) {
 	p.taskChanged.Store(new(make(chan struct{})))
 	p.loadVolumes()
 	p.loadVerdicts()
+	p.offers = &vouch.Offers{
+		Neighbours: vouch.Neighbours(cfg.Neighbours), Store: cfg.Store, Saved: p.saved, Verdicts: p.verdicts,
+		Lend: p.lend, Log: p.log,
+	}
 	p.removals = loadRemovals(saved, cfg.Logger)
 	registries := &p.cfg.Registries
 	registries.Connect()
@@ -257,8 +263,8 @@ func (p *Peer) Images() *pullthrough.Server { return p.images }
 // for each model that it hands on to its neighbours.
 func (p *Peer) SwarmKeys() []string {
 	keys := p.transfers.SwarmKeys()
-	for id := range p.offers() {
-		keys = append(keys, p.cfg.Neighbours.key(id))
+	for _, id := range p.offers.IDs() {
+		keys = append(keys, p.offers.Neighbours.Key(id))
 	}
 	return keys
 }

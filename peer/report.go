@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -104,12 +103,17 @@ func (p *Peer) disk() wire.Disk {
 
 // unusedImages returns the wire.ImageID of the cluster's models that are on the disk, and not among those reported. A Pod
 // starts at once with such a model.
-func (p *Peer) unusedImages(reported []wire.ModelProgress) []string {
-	available := p.offers()
+func (p *Peer) unusedImages(reported []wire.ModelProgress) (unused []string) {
+	named := map[string]bool{}
 	for _, m := range reported {
-		delete(available, wire.ImageID(m.Reference))
+		named[wire.ImageID(m.Reference)] = true
 	}
-	return slices.Sorted(maps.Keys(available))
+	for _, id := range p.offers.IDs() {
+		if !named[id] {
+			unused = append(unused, id)
+		}
+	}
+	return unused
 }
 
 // progress returns the progress of all named models. busy means that one of them is not ready.

@@ -13,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/internal/vouch"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
 )
@@ -40,15 +41,15 @@ type task struct {
 	cancel  context.CancelFunc // ends run
 	ended   chan struct{}      // closed after run
 
-	unwanted   atomic.Bool            // the node should not have the model any more
-	hadModel   atomic.Bool            // the node has the model of this reference, or had it in its last run; see resolve
-	noRoom     atomic.Bool            // the disk has no room for the model, so nothing of it is pinned
-	copyBytes  atomic.Int64           // the size of containerd's second copy, if it is on the store's disk
-	unanswered atomic.Bool            // no registry answered when this attempt began
-	vouched    atomic.Bool            // the attempt relies on the word of a neighbour; see vouched.go
-	neighbour  atomic.Pointer[string] // the address of the neighbour that answered last
-	retryNow   chan struct{}          // ends the pause after a failed attempt
-	checkNow   chan struct{}          // see requestCheck
+	unwanted   atomic.Bool  // the node should not have the model any more
+	hadModel   atomic.Bool  // the node has the model of this reference, or had it in its last run; see resolve
+	noRoom     atomic.Bool  // the disk has no room for the model, so nothing of it is pinned
+	copyBytes  atomic.Int64 // the size of containerd's second copy, if it is on the store's disk
+	unanswered atomic.Bool  // no registry answered when this attempt began
+	vouched    atomic.Bool  // the attempt relies on the word of a neighbour; see vouched.go
+	asker      *vouch.Asker
+	retryNow   chan struct{} // ends the pause after a failed attempt
+	checkNow   chan struct{} // see requestCheck
 
 	mu           sync.Mutex
 	stopAttempt  context.CancelCauseFunc
@@ -70,6 +71,7 @@ func newTask(p *Peer, d demand) *task {
 		retryNow: make(chan struct{}, 1), checkNow: make(chan struct{}, 1),
 		log: p.log.With("model", d.Name, "reference", d.Reference), imageVolume: imageVolume{wanted: d.ImageVolume},
 	}
+	t.asker = &vouch.Asker{Neighbours: vouch.Neighbours(p.cfg.Neighbours), Reference: d.Reference, Digest: t.pinnedDigest()}
 	if d.login != nil {
 		return t // the registry is asked each time whether the Pod may read the image
 	}

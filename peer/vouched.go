@@ -14,12 +14,13 @@ import (
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/state"
+	"github.com/shoal-project/shoal/peer/internal/vouch"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
 )
 
 // This file is the side of a node that needs a model while no mirror answers. It takes the word of a neighbour, and asks
-// the mirror as soon as there is one. offers.go is the side of the neighbour.
+// the mirror as soon as there is one. vouch.Offers is the side of the neighbour.
 
 // errVouched ends an attempt that waits for a registry's confirmation. The next attempt does not need it.
 var errVouched = errors.New("a neighbour vouches for the image")
@@ -86,9 +87,9 @@ func (t *task) askForVoucher(ctx context.Context) *image.Image {
 	if t.wasRefused() {
 		return nil
 	}
-	img, err := t.imageFromNeighbours(ctx)
+	img, err := t.asker.Image(ctx, image.TableRoom(t.otherTables()))
 	if err != nil {
-		if !errors.Is(err, errNoNeighbour) && ctx.Err() == nil {
+		if !errors.Is(err, vouch.ErrNoNeighbour) && ctx.Err() == nil {
 			t.log.Warn("neither a registry nor a neighbour gives the image", "error", err)
 		}
 		return nil
@@ -143,7 +144,7 @@ func (t *task) hashesWithoutMirror(ctx context.Context, spec store.Spec) model.H
 	if blob, err := t.peer.cfg.Store.OpenBlob(ctx, spec.Key()); err == nil && blob.Close() == nil {
 		return nil
 	}
-	hashes, err := t.hashesFromNeighbours(ctx, *spec.Layer)
+	hashes, err := t.asker.Hashes(ctx, *spec.Layer)
 	if err != nil {
 		t.log.Debug("no neighbour sends the piece hashes of a layer", "digest", spec.Digest, "error", err)
 	}
