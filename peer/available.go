@@ -118,7 +118,7 @@ func (t *task) makeAvailable(ctx context.Context, img *image.Image, before basel
 	t.mu.Lock()
 	t.readyAfter, t.tree = time.Since(t.started), tree
 	t.mu.Unlock()
-	t.hadModel.Store(t.model.login == nil)
+	t.gate.SetHadModel(true)
 	if t.peer.countWithdrawals(img.Manifest()) == before.withdrawals {
 		t.peer.noteRepair(img.Manifest())
 	}

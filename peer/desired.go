@@ -168,7 +168,7 @@ func (p *Peer) updateTasks(ctx context.Context, group *errgroup.Group) {
 func (p *Peer) startTask(ctx context.Context, group *errgroup.Group, d demand) {
 	p.log.Info("a model is desired on this node", "model", d.Name, "reference", d.Reference)
 	t := newTask(p, d)
-	t.hadModel.Store(p.hasModel(d))
+	t.gate.SetHadModel(p.hasModel(d))
 	p.tasks[d.key()] = t
 	ctx, t.cancel = context.WithCancel(ctx)
 	group.Go(func() error {
@@ -189,7 +189,7 @@ func (p *Peer) hasModel(d demand) bool {
 		return false
 	}
 	return p.resuming || slices.ContainsFunc(slices.Collect(maps.Values(p.tasks)), func(t *task) bool {
-		return t.model.Reference == d.Reference && t.hadModel.Load()
+		return t.model.Reference == d.Reference && t.gate.HadModel()
 	})
 }
 

@@ -9,9 +9,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/peer/internal/access"
 	"github.com/shoal-project/shoal/peer/internal/image"
-	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
 )
 
@@ -23,24 +24,23 @@ func (t *task) fetchModel(ctx context.Context) error {
 		return err
 	}
 	defer repos.Close()
-	img, err := t.resolve(ctx, repos, tag)
+	img, err := t.gate.Resolve(ctx, repos, tag)
 	if err != nil {
 		return fmt.Errorf("image %s: %w", t.model.Reference, err)
 	}
 	err = t.fetchImage(ctx, repos, img)
 	if lost, ok := errors.AsType[*model.OrdinaryError](err); ok { // the registry has lost a hash layer
-		if img, err = resolveAsOrdinary(ctx, repos, tag, lost); err == nil {
+		if img, err = access.ResolveAsOrdinary(ctx, repos, tag, lost); err == nil {
 			err = t.fetchImage(ctx, repos, img)
 		}
 	}
-	t.noteRefusal(err)
+	t.gate.NoteRefusal(err)
 	return err
 }
 
 // fetchImage fetches the image, and keeps it available until ctx ends. It returns earlier only with an error.
 func (t *task) fetchImage(ctx context.Context, repos transfer.Repositories, img *image.Image) error {
-	t.vouched.Store(t.hasVoucher(img))
-	if err := t.confirmSizes(ctx, repos, img); err != nil {
+	if err := t.gate.Begin(ctx, repos, img); err != nil {
 		return err
 	}
 	release, err := t.reserve(ctx, img)
@@ -53,42 +53,27 @@ func (t *task) fetchImage(ctx context.Context, repos transfer.Repositories, img 
 		return err
 	}
 	defer t.closeLayers()
-	if t.vouched.Load() {
+	if t.gate.IsVouched() {
 		return t.keepVouched(ctx, repos, img)
 	}
-	if err := t.fetchAndConfirm(ctx, repos, img); err != nil {
+	if err := t.gate.ConfirmDuring(ctx, repos, img, t.fetchLayers); err != nil {
 		return err
 	}
 	return t.keepAvailable(ctx, img)
 }
 
-// fetchAndConfirm fetches all layers, and returns when the image's own repository has confirmed that it has them. The
-// confirmation is saved: the node keeps the model across restarts, and while the registry is down. For an inline
-// volume, the registry is asked each time, because its answer concerns only this Pod.
-func (t *task) fetchAndConfirm(ctx context.Context, repos transfer.Repositories, img *image.Image) error {
-	if img.Confirmed && t.model.login == nil {
-		return t.fetchLayers(ctx, img)
-	}
-	var claimed []store.Spec
-	both, bothCtx := errgroup.WithContext(ctx)
-	both.Go(func() (err error) {
-		claimed, err = t.confirmLayers(bothCtx, repos, img.Specs(), false)
-		if err == nil && len(claimed) == 0 {
-			t.saveConfirmed(bothCtx, img)
+// keepVouched fetches an image for which a neighbour has vouched, and keeps it available until ctx ends or a registry
+// refuses it. Pods that have it mounted by then keep their files.
+func (t *task) keepVouched(ctx context.Context, repos transfer.Repositories, img *image.Image) error {
+	both, ctx := errgroup.WithContext(ctx)
+	both.Go(func() error { return t.gate.AwaitConfirmation(ctx, repos) })
+	both.Go(func() error {
+		if err := t.fetchLayers(ctx, img); err != nil {
+			return err
 		}
-		return err
+		return t.keepAvailable(ctx, img)
 	})
-	both.Go(func() error { return t.fetchLayers(bothCtx, img) })
-	if err := both.Wait(); err != nil || len(claimed) == 0 {
-		return err
-	}
-	// The registry still has to prove that it has these layers, by sending them to the mirror. Usually the mirror has
-	// already received most of them during the download above.
-	if _, err := t.confirmLayers(ctx, repos, claimed, true); err != nil {
-		return err
-	}
-	t.saveConfirmed(ctx, img)
-	return nil
+	return both.Wait()
 }
 
 // layersInterval is how often fetchLayers checks whether the rate allows another layer.
@@ -116,7 +101,7 @@ func (t *task) fetchLayers(ctx context.Context, img *image.Image) error {
 			if err := t.peer.awaitPriority(ctx, t); err != nil {
 				return err
 			}
-			spec.Hashes = t.hashesWithoutMirror(ctx, spec)
+			spec.Hashes = t.gate.HashesWithoutMirror(ctx, spec)
 			layer, err := t.peer.transfers.Open(ctx, transfer.Request{
 				Spec: spec, Reference: t.model.Reference, Login: t.model.login, Awaited: t.isAwaited,
 				Held: func() bool { return t.peer.isHeld(t) },
@@ -164,4 +149,37 @@ func (t *task) closeLayers() {
 	t.mu.Lock()
 	t.layers = nil
 	t.mu.Unlock()
+}
+
+// resolveEvery is how often a node looks up the tag of a model again. A mirror asks the registry about
+// a tag at most every 30 seconds, even if many nodes ask (mirror.Config.TagTTL). With 5,000 nodes of ten models each, a mirror gets 80 requests a second.
+const resolveEvery = 10 * time.Minute
+
+// errTagMoved ends an attempt whose tag names another image now.
+var errTagMoved = errors.New("the tag names another image now")
+
+// followTag calls stop with errTagMoved when the model's tag names a different image from the one that the node has.
+// Otherwise nodes that start before and after a tag is moved would have different files under one name. Pods that have
+// the model mounted keep their files.
+func (t *task) followTag(ctx context.Context, stop context.CancelCauseFunc) {
+	if !t.gate.NeedsLookups() {
+		return
+	}
+	for retry.SleepAbout(ctx, t.peer.cfg.ResolveEvery) {
+		if t.availableAt() != "" && !t.gate.IsVouched() && t.gate.HasMoved(ctx, t.currentImage()) {
+			stop(errTagMoved)
+			return
+		}
+	}
+}
+
+// tableRoom returns the maximum size of the task's file table beside those of all other tasks.
+func (t *task) tableRoom() int64 {
+	var sum int64
+	for _, other := range t.peer.allTasks() {
+		if img := other.currentImage(); other != t && img != nil && img.Model != nil {
+			sum += img.Model.Table.Size
+		}
+	}
+	return image.TableRoom(sum)
 }

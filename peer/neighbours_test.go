@@ -176,7 +176,7 @@ func (n *neighbour) waitsFor(v csi.Volume) {
 		return ""
 	})
 	for _, t := range n.allTasks() { // a task that fetches from a neighbour can have trouble, too
-		if t.model.Reference == v.Image && (t.vouched.Load() || v.Inline() && t.currentImage() != nil) {
+		if t.model.Reference == v.Image && (t.gate.IsVouched() || v.Inline() && t.currentImage() != nil) {
 			n.t.Fatal("the node has taken the word of a neighbour")
 		}
 	}

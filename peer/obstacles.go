@@ -15,6 +15,7 @@ import (
 	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 	"github.com/shoal-project/shoal/peer/csi"
+	"github.com/shoal-project/shoal/peer/internal/access"
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -36,7 +37,7 @@ func (t *task) markIfStuck(m *wire.ModelProgress, err error, awaitsNetwork bool)
 	p := t.peer
 	sample := stuck.Sample{Verified: m.Bytes, Received: m.RegistryBytes + m.PeerBytes}
 	switch {
-	case errors.Is(err, errClaimed): // the mirror is reading the layer
+	case errors.Is(err, access.ErrClaimed): // the mirror is reading the layer
 		sample.Excused = true
 	case err != nil:
 		sample.Cause = stuck.CauseOf(advice.WithReason(err), stuck.Other)

@@ -146,7 +146,7 @@ func (t *task) progress() (out wire.ModelProgress, err error) {
 	if t.state == StateReady {
 		out.Seconds = t.readyAfter.Seconds()
 	}
-	err = cmp.Or(t.err, t.unconfirmed)
+	err = cmp.Or(t.err, t.gate.Unconfirmed())
 	if t.image != nil {
 		out.Total, out.Note, out.Digest = t.image.Size(), t.image.Note(), t.image.Digest().String()
 	}

@@ -260,7 +260,7 @@ func (t *task) giveUp(ctx context.Context) error {
 // unpinForRoom removes the pin of a model for which the disk has no room.
 func (t *task) unpinForRoom() {
 	t.noRoom.Store(true)
-	t.hadModel.Store(false)
+	t.gate.SetHadModel(false)
 	t.mu.Lock()
 	t.imageVolume.tree = "" // containerd loses the model too
 	t.mu.Unlock()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/peer/internal/access"
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/vouch"
@@ -41,22 +42,19 @@ type task struct {
 	cancel  context.CancelFunc // ends run
 	ended   chan struct{}      // closed after run
 
-	unwanted   atomic.Bool  // the node should not have the model any more
-	hadModel   atomic.Bool  // the node has the model of this reference, or had it in its last run; see resolve
-	noRoom     atomic.Bool  // the disk has no room for the model, so nothing of it is pinned
-	copyBytes  atomic.Int64 // the size of containerd's second copy, if it is on the store's disk
-	unanswered atomic.Bool  // no registry answered when this attempt began
-	vouched    atomic.Bool  // the attempt relies on the word of a neighbour; see vouched.go
-	asker      *vouch.Asker
-	retryNow   chan struct{} // ends the pause after a failed attempt
-	checkNow   chan struct{} // see requestCheck
+	gate *access.Gate
+
+	unwanted  atomic.Bool   // the node should not have the model any more
+	noRoom    atomic.Bool   // the disk has no room for the model, so nothing of it is pinned
+	copyBytes atomic.Int64  // the size of containerd's second copy, if it is on the store's disk
+	retryNow  chan struct{} // ends the pause after a failed attempt
+	checkNow  chan struct{} // see requestCheck
 
 	mu           sync.Mutex
 	stopAttempt  context.CancelCauseFunc
 	attemptEnded chan struct{}
 	state        string
 	err          error
-	unconfirmed  error             // why the image's repository has not confirmed its layers yet
 	image        *image.Image      // the image that the reference last resolved to; nil if unknown
 	layers       []*transfer.Layer // the open layers
 	tree         string            // the folder of the model's files; "" if they are not available
@@ -71,7 +69,12 @@ func newTask(p *Peer, d demand) *task {
 		retryNow: make(chan struct{}, 1), checkNow: make(chan struct{}, 1),
 		log: p.log.With("model", d.Name, "reference", d.Reference), imageVolume: imageVolume{wanted: d.ImageVolume},
 	}
-	t.asker = &vouch.Asker{Neighbours: vouch.Neighbours(p.cfg.Neighbours), Reference: d.Reference, Digest: t.pinnedDigest()}
+	t.gate = access.NewGate(access.Config{
+		Reference: d.Reference, Login: d.login,
+		Registries: &p.cfg.Registries, Neighbours: vouch.Neighbours(p.cfg.Neighbours),
+		Store: p.cfg.Store, Saved: p.saved, Verdicts: p.verdicts,
+		Retry: retryPolicy, TableRoom: t.tableRoom, VerdictChanged: p.offersChanged, Log: t.log,
+	})
 	if d.login != nil {
 		return t // the registry is asked each time whether the Pod may read the image
 	}
@@ -88,7 +91,7 @@ func (t *task) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			break
 		}
-		if errors.Is(err, errTagMoved) || errors.Is(err, errVouched) {
+		if errors.Is(err, errTagMoved) || errors.Is(err, access.ErrVouched) {
 			t.setState(StateResolving, nil)
 			failures = 0
 			continue
@@ -209,7 +212,7 @@ func (t *task) isStuck() bool {
 // isFetching reports whether the model is being fetched and makes progress.
 func (t *task) isFetching() bool {
 	t.mu.Lock()
-	fetching := t.err == nil && t.unconfirmed == nil && t.stall.last.Stuck == "" &&
+	fetching := t.err == nil && t.gate.Unconfirmed() == nil && t.stall.last.Stuck == "" &&
 		(t.state == StateResolving || t.state == StateFetching)
 	t.mu.Unlock()
 	for _, layer := range t.openLayers() {
