@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/transfer"
 	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -58,7 +58,7 @@ func (p *Peer) demands() []demand {
 		}
 		d := v.demand()
 		if i := slices.IndexFunc(all, func(other demand) bool { return other.key() == d.key() }); i >= 0 {
-			all[i].Priority = awaitedPriority
+			all[i].Priority = room.AwaitedPriority
 			continue
 		}
 		if slices.ContainsFunc(all, func(other demand) bool { return d.Name != "" && other.Name == d.Name }) {
@@ -131,13 +131,7 @@ func (p *Peer) resumeTasks(ctx context.Context, group *errgroup.Group) error {
 	p.updateTasks(ctx, group)
 	p.resuming = false
 	p.mu.Unlock()
-	p.pinning.Lock()
-	defer p.pinning.Unlock()
-	var errs []error
-	for _, manifest := range p.cfg.Store.Pins()[pinOwner] {
-		errs = append(errs, p.unpinImage(manifest))
-	}
-	return errors.Join(errs...)
+	return p.room.UnpinUnwanted()
 }
 
 // updateTasks starts and stops tasks, so that there is one for each demand. p.mu is held.
@@ -191,16 +185,6 @@ func (p *Peer) hasModel(d demand) bool {
 	return p.resuming || slices.ContainsFunc(slices.Collect(maps.Values(p.tasks)), func(t *task) bool {
 		return t.model.Reference == d.Reference && t.gate.HadModel()
 	})
-}
-
-// unpinImage removes the pin of an image, unless another task needs the image. p.pinning is held.
-func (p *Peer) unpinImage(manifest digest.Digest) error {
-	for _, t := range p.allTasks() {
-		if img := t.currentImage(); img != nil && img.Manifest() == manifest && !t.noRoom.Load() {
-			return nil
-		}
-	}
-	return p.cfg.Store.Unpin(manifest, pinOwner)
 }
 
 // allTasks returns the tasks in no particular order.

@@ -43,7 +43,7 @@ func (t *task) fetchImage(ctx context.Context, repos transfer.Repositories, img 
 	if err := t.gate.Begin(ctx, repos, img); err != nil {
 		return err
 	}
-	release, err := t.reserve(ctx, img)
+	release, err := t.peer.room.Reserve(ctx, t.claim, img)
 	if err != nil {
 		return err
 	}

@@ -78,7 +78,7 @@ func (t *task) wantImageVolume(wanted bool) {
 	defer t.mu.Unlock()
 	if t.imageVolume.wanted != wanted {
 		t.imageVolume = imageVolume{wanted: wanted}
-		t.copyBytes.Store(0)
+		t.claim.ForgetCopy()
 	}
 }
 
@@ -237,7 +237,7 @@ func (v *imageVolumes) prepare(ctx context.Context, t *task, img *image.Image, t
 		}
 	}
 	v.held[img.Manifest()] = true // also if only a part succeeds
-	return t.prepareWithinLimits(ctx, v.client, described, img.Size())
+	return v.peer.room.PrepareWithinLimits(ctx, t.claim, v.client, described, img.Size())
 }
 
 // checkVerified returns nil if the sha256 of a blob is right, and the headers of a layer match its file table.

@@ -13,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/csi"
+	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -58,12 +59,12 @@ func TestDeletedModel(t *testing.T) {
 	image := n.mount(csi.Volume{Target: "/pods/3", Image: r.Reference("inline")})
 	all := n.bytesHeld()
 
-	now, unused := time.Now(), &unusedModels{peer: n.Peer}
+	now, unused := time.Now(), n.unusedModels()
 	check := func(times int) {
 		t.Helper()
 		for range times {
-			now = now.Add(2 * nextQuestion)
-			_ = unused.removeDeleted(t.Context(), now) // after an error, the next call asks again
+			now = now.Add(2 * room.NextQuestion)
+			_ = unused.RemoveDeleted(t.Context(), now) // after an error, the next call asks again
 		}
 	}
 	expectAll := func(why string) {

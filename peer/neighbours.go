@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/internal/vouch"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -107,6 +108,6 @@ func (p *Peer) endLoans(now time.Time) {
 
 // loanDemand returns the demand of a loan. It has the priority of a volume, because a Pod on another node waits for it.
 func loanDemand(reference string) (d demand) {
-	d.Reference, d.Priority = reference, awaitedPriority
+	d.Reference, d.Priority = reference, room.AwaitedPriority
 	return d
 }

@@ -56,7 +56,7 @@ func (t *task) markIfStuck(m *wire.ModelProgress, err error, awaitsNetwork bool)
 		*s = stall{}
 		return
 	}
-	if t.noRoom.Load() || m.Digest != s.last.Digest || errors.Is(err, advice.ErrDamaged) && m.Bytes < s.last.Bytes {
+	if t.claim.LacksRoom() || m.Digest != s.last.Digest || errors.Is(err, advice.ErrDamaged) && m.Bytes < s.last.Bytes {
 		s.watch.Forget()
 	}
 	if cause := s.watch.Observe(sample, p.now()); cause.Reason != "" {

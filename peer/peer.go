@@ -12,9 +12,9 @@ import (
 	"github.com/opencontainers/go-digest"
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sync/semaphore"
 
 	"github.com/shoal-project/shoal/peer/internal/advice"
+	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/internal/vouch"
 	"github.com/shoal-project/shoal/peer/memory"
@@ -25,6 +25,9 @@ import (
 	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
+
+// DefaultMaxRefetchWait is the default of Config.MaxRefetchWait. It outlasts the pauses of a daily job.
+const DefaultMaxRefetchWait = room.DefaultMaxRefetchWait
 
 // Config holds the node's identity, dependencies and settings.
 type Config struct {
@@ -128,19 +131,18 @@ func (c Config) withDefaults() Config {
 
 // Peer holds the models of one node. It implements csi.Node.
 type Peer struct {
-	cfg             Config
-	log             *slog.Logger
-	saved           state.Folder
-	verdicts        *state.Verdicts
-	offers          *vouch.Offers
-	transfers       *transfer.Manager
-	images          *pullthrough.Server
-	keeper          *memory.Keeper
-	metrics         *collector
-	refusals        refusals
-	removals        *removals
-	unusedByKubelet cachedSize       // see unusedContainerImages
-	now             func() time.Time // the clock of obstacles.go and removals.go
+	cfg       Config
+	log       *slog.Logger
+	saved     state.Folder
+	verdicts  *state.Verdicts
+	offers    *vouch.Offers
+	transfers *transfer.Manager
+	images    *pullthrough.Server
+	keeper    *memory.Keeper
+	metrics   *collector
+	refusals  refusals
+	room      *room.Manager
+	now       func() time.Time // the clock of reports, priorities and removals
 
 	// Wake-ups. Those with a buffer of one are sent without blocking.
 	reportNow      chan struct{}                 // a report is due
@@ -148,9 +150,8 @@ type Peer struct {
 	taskChanged    atomic.Pointer[chan struct{}] // closed and replaced when the state of a task changes
 
 	// Locks, in the order in which they are taken.
-	makingRoom *semaphore.Weighted // a mutex: held while room is made for a model
-	pinning    sync.Mutex          // held while pins in the store change, and while a model is withdrawn
-	mu         sync.Mutex
+	pinning sync.Mutex // held while pins in the store change, and while a model is withdrawn
+	mu      sync.Mutex
 
 	withdrawals map[digest.Digest]int // see countWithdrawals; guarded by pinning
 
@@ -185,7 +186,7 @@ func New(cfg Config) (*Peer, error) {
 	}
 	p := &Peer{
 		cfg: cfg, log: cfg.Logger, saved: saved, now: time.Now,
-		reportNow: make(chan struct{}, 1), volumesChanged: make(chan struct{}, 1), makingRoom: semaphore.NewWeighted(1),
+		reportNow: make(chan struct{}, 1), volumesChanged: make(chan struct{}, 1),
 		volumes: map[string]*volume{}, tasks: map[string]*task{}, ending: map[*task]bool{}, withdrawals: map[digest.Digest]int{},
 		loans: map[string]loan{},
 	}
@@ -197,7 +198,6 @@ func New(cfg Config) (*Peer, error) {
 		Neighbours: vouch.Neighbours(cfg.Neighbours), Store: cfg.Store, Saved: p.saved, Verdicts: p.verdicts,
 		Lend: p.lend, Log: p.log,
 	}
-	p.removals = loadRemovals(saved, cfg.Logger)
 	registries := &p.cfg.Registries
 	registries.Connect()
 	p.transfers = transfer.New(transfer.Config{
@@ -212,6 +212,11 @@ func New(cfg Config) (*Peer, error) {
 	}); err != nil {
 		return nil, err
 	}
+	p.room = room.NewManager(room.Config{
+		Store: cfg.Store, Saved: p.saved, Pulled: p.images, Pinning: &p.pinning, Demands: p.roomDemands,
+		KeepPulled: cfg.KeepPulled, MaxRefetchWait: cfg.MaxRefetchWait, ContainerdSocket: cfg.ContainerdSocket,
+		KeepFree: cfg.KeepFree, Now: func() time.Time { return p.now() }, Log: p.log,
+	})
 	inMemory := cfg.Memory
 	inMemory.Trees, inMemory.Registerer, inMemory.Logger = p.availableTrees, cfg.Registerer, cfg.Logger
 	if p.keeper, err = memory.NewKeeper(inMemory); err != nil {
@@ -233,14 +238,14 @@ func (p *Peer) Run(ctx context.Context) error {
 		p.log.Error("models that are not wanted any more stay on the disk", "error", err)
 	}
 	group.Go(func() error { return p.followVolumes(ctx, group) })
-	group.Go(func() error { return p.watchDisk(ctx) })
+	group.Go(func() error { return p.room.Run(ctx, p.retryWithRoom) })
 	group.Go(func() error { return p.checkModels(ctx) })
 	group.Go(func() error { return p.followImageVolumes(ctx) })
 	if p.cfg.Tracker != nil {
 		group.Go(func() error { return p.followDesired(ctx, group) })
 		group.Go(func() error { return p.sendReports(ctx) })
 		if p.cfg.UsedOnlyByMounts {
-			group.Go(func() error { return (&unusedModels{peer: p}).run(ctx) })
+			group.Go(func() error { return p.unusedModels().Run(ctx) })
 		}
 	}
 	if p.cfg.VerifyEvery > 0 {
@@ -254,6 +259,12 @@ func (p *Peer) Run(ctx context.Context) error {
 		return nil
 	}
 	return err
+}
+
+func (p *Peer) unusedModels() *room.UnusedModels {
+	return &room.UnusedModels{
+		Store: p.cfg.Store, Tracker: p.cfg.Tracker, Saved: p.saved, Verdicts: p.verdicts, Log: p.log,
+	}
 }
 
 // Images returns the server for the ordinary images that the node's containerd pulls. Package endpoint calls it.

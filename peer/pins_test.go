@@ -9,6 +9,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -20,7 +21,7 @@ func (n *node) awaitPins(want ...digest.Digest) {
 	peertest.Until(n.t, func() string {
 		var got []digest.Digest
 		for _, m := range n.store.Models() {
-			if slices.Contains(m.Owners, pinOwner) {
+			if slices.Contains(m.Owners, room.PinOwner) {
 				got = append(got, m.Digest)
 			}
 		}

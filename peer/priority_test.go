@@ -16,6 +16,7 @@ import (
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/advice"
+	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/pullthrough"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -198,7 +199,7 @@ func TestSlowModelLeavesRoom(t *testing.T) {
 	r.Push("preload", map[string][]byte{"weights": make([]byte, 1<<20)}) // no layer is also in the other image
 	asked, _ := holdLayers(r, r.Push("slow", peertest.ModelFiles(2)))
 	slow := r.Desired("slow")
-	slow.Priority = awaitedPriority
+	slow.Priority = room.AwaitedPriority
 	r.DesireModels(slow)
 	n := r.newNode()
 	<-asked

@@ -147,8 +147,8 @@ func (t *task) progress() (out wire.ModelProgress, err error) {
 		out.Seconds = t.readyAfter.Seconds()
 	}
 	err = cmp.Or(t.err, t.gate.Unconfirmed())
-	if t.image != nil {
-		out.Total, out.Note, out.Digest = t.image.Size(), t.image.Note(), t.image.Digest().String()
+	if img := t.currentImage(); img != nil {
+		out.Total, out.Note, out.Digest = img.Size(), img.Note(), img.Digest().String()
 	}
 	imageVolume, tree := t.imageVolume, t.tree
 	t.mu.Unlock()

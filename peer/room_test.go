@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,13 +17,11 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
-	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/advice"
-	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -44,57 +41,6 @@ func (n *node) awaitNodeFault(name string, words ...string) {
 		}
 		return ""
 	})
-}
-
-// TestChooseRemovals: each layer has 1 GiB.
-func TestChooseRemovals(t *testing.T) {
-	for name, c := range map[string]struct {
-		images  []string // one letter for each layer, the least important image first
-		missing int64
-		want    []string
-		left    int64
-	}{
-		"the least important one is enough": {[]string{"ab", "cd"}, 2, []string{"ab"}, 0},
-		"both are needed":                   {[]string{"ab", "cd"}, 3, []string{"ab", "cd"}, -1},
-		"they are not enough":               {[]string{"ab", "cd"}, 5, []string{"ab", "cd"}, 1},
-		"the removal of one frees nothing":  {[]string{"a", "ab", "c"}, 1, []string{"ab"}, 0},
-		"two images have the same layers":   {[]string{"ab", "ba"}, 2, []string{"ab", "ba"}, 0},
-		"two tasks have the image":          {[]string{"a", "b", "a"}, 1, []string{"b"}, 0},
-	} {
-		t.Run(name, func(t *testing.T) {
-			var tasks []*task
-			images := map[digest.Digest]string{}
-			for _, layers := range c.images {
-				manifest := digest.FromString(layers)
-				images[manifest] = layers
-				tasks = append(tasks, &task{image: &image.Image{Model: &model.Image{Manifest: ocispec.Descriptor{Digest: manifest}}}})
-			}
-			missing := func(without []digest.Digest) (int64, error) {
-				freed := map[rune]bool{}
-				for _, manifest := range without {
-					for _, layer := range images[manifest] {
-						freed[layer] = true
-					}
-				}
-				for manifest, layers := range images {
-					if !slices.Contains(without, manifest) {
-						for _, layer := range layers {
-							delete(freed, layer)
-						}
-					}
-				}
-				return c.missing - int64(len(freed)), nil
-			}
-			chosen, left, err := chooseRemovals(tasks, missing)
-			var got []string
-			for _, manifest := range chosen {
-				got = append(got, images[manifest])
-			}
-			if err != nil || !slices.Equal(got, c.want) || left != c.left {
-				t.Errorf("got %v, %d GiB missing, %v; want %v, %d GiB missing", got, left, err, c.want, c.left)
-			}
-		})
-	}
 }
 
 // TestFullDisk: if the disk becomes too full, models leave it that no Pod uses, the least important one first.
@@ -175,7 +121,7 @@ func TestTwoNamesOfOneImage(t *testing.T) {
 		}
 		return ""
 	})
-	if err := n.keepLimits(t.Context()); err != nil {
+	if err := n.room.KeepLimits(t.Context()); err != nil {
 		t.Error(err)
 	}
 }
@@ -274,7 +220,7 @@ func TestGiveUp(t *testing.T) {
 		}
 		return ""
 	})
-	if err := task.giveUp(t.Context()); err != nil {
+	if err := n.room.GiveUp(t.Context(), task.claim); err != nil {
 		t.Fatal(err)
 	}
 	if dir := task.availableAt(); dir != "" {
@@ -348,7 +294,7 @@ func TestModelsReadDirectly(t *testing.T) {
 	n.reach("v1", StateReady)
 	n.restart(size / 2)
 	n.reach("v1", StateReady)
-	if err := n.keepLimits(t.Context()); !errors.Is(err, store.ErrNoSpace) {
+	if err := n.room.KeepLimits(t.Context()); !errors.Is(err, store.ErrNoSpace) {
 		t.Errorf("%v", err)
 	}
 	n.checkTree("v1", peertest.ModelFiles(1))

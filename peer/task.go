@@ -3,7 +3,6 @@ package peer
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -14,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/peer/internal/access"
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/internal/vouch"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
@@ -30,9 +30,6 @@ const (
 // retryPolicy pauses for about a second after the first failure, and for about a minute after many.
 var retryPolicy = retry.Policy{Tries: retry.Forever, Base: 4 * time.Second / 3, Max: 80 * time.Second}
 
-// pinOwner is the owner of pins in the store for models that the node should have.
-const pinOwner = "desired"
-
 // task fetches one model and keeps it available.
 type task struct {
 	peer    *Peer
@@ -42,25 +39,21 @@ type task struct {
 	cancel  context.CancelFunc // ends run
 	ended   chan struct{}      // closed after run
 
-	gate *access.Gate
+	gate  *access.Gate
+	claim *room.Claim
 
-	unwanted  atomic.Bool   // the node should not have the model any more
-	noRoom    atomic.Bool   // the disk has no room for the model, so nothing of it is pinned
-	copyBytes atomic.Int64  // the size of containerd's second copy, if it is on the store's disk
-	retryNow  chan struct{} // ends the pause after a failed attempt
-	checkNow  chan struct{} // see requestCheck
+	unwanted atomic.Bool   // the node should not have the model any more
+	retryNow chan struct{} // ends the pause after a failed attempt
+	checkNow chan struct{} // see requestCheck
 
-	mu           sync.Mutex
-	stopAttempt  context.CancelCauseFunc
-	attemptEnded chan struct{}
-	state        string
-	err          error
-	image        *image.Image      // the image that the reference last resolved to; nil if unknown
-	layers       []*transfer.Layer // the open layers
-	tree         string            // the folder of the model's files; "" if they are not available
-	readyAfter   time.Duration     // from started until the model was ready
-	imageVolume  imageVolume
-	stall        stall
+	mu          sync.Mutex
+	state       string
+	err         error
+	layers      []*transfer.Layer // the open layers
+	tree        string            // the folder of the model's files; "" if they are not available
+	readyAfter  time.Duration     // from started until the model was ready
+	imageVolume imageVolume
+	stall       stall
 }
 
 func newTask(p *Peer, d demand) *task {
@@ -75,13 +68,22 @@ func newTask(p *Peer, d demand) *task {
 		Store: p.cfg.Store, Saved: p.saved, Verdicts: p.verdicts,
 		Retry: retryPolicy, TableRoom: t.tableRoom, VerdictChanged: p.offersChanged, Log: t.log,
 	})
-	if d.login != nil {
-		return t // the registry is asked each time whether the Pod may read the image
+	var last *image.Image
+	if d.login == nil { // otherwise the registry is asked each time whether the Pod may read the image
+		if img, err := p.saved.Image(d.Reference); err == nil {
+			last = img
+		}
 	}
-	if img, err := p.saved.Image(d.Reference); err == nil {
-		t.image = img // its pin from the last run stays
-	}
+	t.claim = room.NewClaim(last, t.loseModel, t.log)
 	return t
+}
+
+// loseModel records that the store may remove the model for lack of room.
+func (t *task) loseModel() {
+	t.gate.SetHadModel(false)
+	t.mu.Lock()
+	t.imageVolume.tree = "" // containerd loses the model too
+	t.mu.Unlock()
 }
 
 // run tries to fetch the model until ctx ends.
@@ -108,10 +110,7 @@ func (t *task) run(ctx context.Context) {
 		t.setState(StateResolving, err)
 	}
 	if t.unwanted.Load() {
-		t.noteLeaving()
-		if err := t.unpin(); err != nil {
-			t.log.Warn("cannot save that a model may be removed", "error", err) // the pin is gone until the next restart
-		}
+		t.peer.room.Release(t.claim, t.imageVolumeState().err)
 	}
 }
 
@@ -120,11 +119,8 @@ func (t *task) run(ctx context.Context) {
 func (t *task) attempt(ctx context.Context) error {
 	trying, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	ended := make(chan struct{})
-	defer close(ended)
-	t.mu.Lock()
-	t.stopAttempt, t.attemptEnded = stop, ended
-	t.mu.Unlock()
+	end := t.claim.BeginAttempt(stop)
+	defer end()
 	var following sync.WaitGroup
 	following.Go(func() { t.followTag(trying, stop) })
 	err := t.fetchModel(trying)
@@ -136,27 +132,10 @@ func (t *task) attempt(ctx context.Context) error {
 	case errors.Is(cause, errTagMoved):
 		return errTagMoved
 	case errors.Is(cause, advice.ErrGivenUp):
-		t.setState(StateFailed, advice.ErrGivenUp) // before ended is closed: from then on, the store may remove the files
+		t.setState(StateFailed, advice.ErrGivenUp) // before end: from then on, the store may remove the files
 		return advice.ErrGivenUp
 	}
-	return t.handleFault(ctx, err)
-}
-
-// handleFault adds advice to an error that concerns only this node. If the disk is full, it also unpins the model, so
-// that the store may remove the model's data.
-func (t *task) handleFault(ctx context.Context, err error) error {
-	if errors.Is(err, store.ErrNoSpace) {
-		t.unpinForRoom()
-		if refusal, ok := errors.AsType[advice.NoRoomError](err); ok {
-			return t.peer.withUnusedImages(ctx, refusal)
-		}
-		t.noteRemoval()
-		return fmt.Errorf("the disk of this node is full (%s): %w", advice.OtherDisk, err)
-	}
-	if advice.IsNodeFault(err) {
-		return fmt.Errorf("the disk of this node fails: repair it, or choose other nodes: %w", err)
-	}
-	return err
+	return t.peer.room.HandleFault(ctx, t.claim, err)
 }
 
 // pauseOrRetry waits for d, or until retry is called. It reports whether ctx is still valid.
@@ -182,6 +161,15 @@ func (t *task) retry() {
 	select {
 	case t.retryNow <- struct{}{}:
 	default:
+	}
+}
+
+// retryWithRoom makes the task of a claim try again at once, if it has failed for lack of room.
+func (p *Peer) retryWithRoom(c *room.Claim) {
+	for _, t := range p.allTasks() {
+		if t.claim == c && errors.Is(t.failure(), store.ErrNoSpace) {
+			t.retry()
+		}
 	}
 }
 
@@ -232,34 +220,4 @@ func (t *task) availableAt() string {
 }
 
 // currentImage returns the image that the model's reference resolved to, or nil if that is unknown.
-func (t *task) currentImage() *image.Image {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.image
-}
-
-// pin keeps img in the store, and removes the pin of the image that the reference named before.
-func (t *task) pin(img *image.Image) error {
-	t.peer.pinning.Lock()
-	defer t.peer.pinning.Unlock()
-	if err := t.peer.cfg.Store.Pin(img.Manifest(), pinOwner); err != nil {
-		return err
-	}
-	t.mu.Lock()
-	before := t.image
-	t.image = img
-	t.mu.Unlock()
-	if before == nil || before.Manifest() == img.Manifest() {
-		return nil
-	}
-	return t.peer.unpinImage(before.Manifest())
-}
-
-func (t *task) unpin() error {
-	t.peer.pinning.Lock()
-	defer t.peer.pinning.Unlock()
-	if img := t.currentImage(); img != nil {
-		return t.peer.unpinImage(img.Manifest())
-	}
-	return nil
-}
+func (t *task) currentImage() *image.Image { return t.claim.Image() }

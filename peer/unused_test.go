@@ -9,7 +9,7 @@ import (
 
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/csi"
-	"github.com/shoal-project/shoal/peer/internal/state"
+	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/tracker/client"
 )
@@ -54,11 +54,11 @@ func TestOnlyExplicitAnswersDelete(t *testing.T) {
 				return ""
 			})
 
-			asking := &Peer{verdicts: &state.Verdicts{}, cfg: Config{Store: n.store, Tracker: other}, saved: n.saved, log: discard()}
-			now, unused := time.Now(), &unusedModels{peer: asking}
+			now, unused := time.Now(), n.unusedModels()
+			unused.Tracker = other
 			for range 5 {
-				now = now.Add(2 * nextQuestion)
-				_ = unused.removeDeleted(t.Context(), now) // most of the answers are errors
+				now = now.Add(2 * room.NextQuestion)
+				_ = unused.RemoveDeleted(t.Context(), now) // most of the answers are errors
 			}
 			if deleted := len(n.store.Models()) == 0; deleted != tc.deleted {
 				t.Errorf("deleted: %t, want %t", deleted, tc.deleted)

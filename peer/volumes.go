@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -14,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
@@ -21,14 +21,10 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-const (
-	// awaitedPriority is the priority of a model that a Pod waits for. Every preloaded model comes after it.
-	awaitedPriority = math.MaxInt
-	// abandonedAfter is how long the node fetches a model after the last call for its volume. The kubelet repeats a
-	// call after at most two minutes. If a Pod is deleted before it gets its volume, the calls may simply stop, and
-	// nothing tells the node to stop fetching.
-	abandonedAfter = 5 * time.Minute
-)
+// abandonedAfter is how long the node fetches a model after the last call for its volume. The kubelet repeats a
+// call after at most two minutes. If a Pod is deleted before it gets its volume, the calls may simply stop, and
+// nothing tells the node to stop fetching.
+const abandonedAfter = 5 * time.Minute
 
 // volume is a model that a Pod has mounted, or waits for.
 type volume struct {
@@ -49,7 +45,7 @@ type volume struct {
 }
 
 func (v *volume) demand() demand {
-	d := demand{DesiredModel: wire.DesiredModel{Name: v.Model, Reference: v.reference, Priority: awaitedPriority}}
+	d := demand{DesiredModel: wire.DesiredModel{Name: v.Model, Reference: v.reference, Priority: room.AwaitedPriority}}
 	if v.Inline() {
 		d.login, d.volume = &transfer.Login{Username: v.Username, Password: v.Password}, v.Target
 	}

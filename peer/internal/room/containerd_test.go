@@ -1,4 +1,4 @@
-package peer
+package room
 
 import (
 	"errors"
@@ -6,6 +6,7 @@ import (
 
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/snapshots"
+	"github.com/shoal-project/shoal/peer/peertest"
 )
 
 // TestImageVolumeRoom in test/e2e has a real containerd, and a disk that fills.
@@ -37,8 +38,10 @@ func TestReserveCopy(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			keepFree := func(string) (int64, error) { return c.keepOnOther, nil }
-			p := &Peer{cfg: Config{Store: fullStore(t), KeepFree: keepFree}} // the quota is not for containerd's files
-			err := p.reserveCopy(t.Context(), c.need)
+			full := peertest.OpenStore(t, t.TempDir(), 1) // the quota is not for containerd's files
+			defer full.Close()
+			m := NewManager(Config{Store: full, KeepFree: keepFree})
+			err := m.reserveCopy(t.Context(), c.need)
 			if c.want == nil {
 				if err != nil {
 					t.Error(err)

@@ -1,13 +1,15 @@
-package peer
+package room
 
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"time"
 
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/client"
 )
@@ -19,18 +21,23 @@ const (
 	// The node asks for the first time when the model has not been in use for firstQuestion. The cluster keeps a deleted
 	// model until its Pods are gone.
 	firstQuestion = 20 * time.Second
-	// If the tracker answers that the cluster has the model, the node asks again after nextQuestion.
-	nextQuestion = time.Minute
+	// NextQuestion is the pause after the answer that the cluster has the model.
+	NextQuestion = time.Minute
 	// If it answers that the cluster does not have it, the node asks again after secondQuestion. The model can be deleted
 	// and created again at once, so it is removed only after a second such answer.
 	secondQuestion = 30 * time.Second
 )
 
-// unusedModels are the models on the disk that no Pod uses, and that the node need not have. A model that the cluster
+// UnusedModels are the models on the disk that no Pod uses, and that the node need not have. A model that the cluster
 // still has stays until its space is needed. A model is removed if the cluster has deleted it, or if its name belongs
 // to another image now.
-type unusedModels struct {
-	peer *Peer
+type UnusedModels struct {
+	Store    *store.Store
+	Tracker  *client.Client
+	Saved    state.Folder
+	Verdicts *state.Verdicts
+	Log      *slog.Logger
+
 	next map[digest.Digest]question
 }
 
@@ -40,22 +47,23 @@ type question struct {
 	deleted bool // the last answer said that the model is deleted
 }
 
-func (u *unusedModels) run(ctx context.Context) error {
+// Run removes deleted models until ctx ends.
+func (u *UnusedModels) Run(ctx context.Context) error {
 	for retry.SleepAbout(ctx, diskInterval) {
-		if err := u.removeDeleted(ctx, time.Now()); err != nil && ctx.Err() == nil {
-			u.peer.log.Debug("cannot find out whether the cluster still has a model", "error", err)
+		if err := u.RemoveDeleted(ctx, time.Now()); err != nil && ctx.Err() == nil {
+			u.Log.Debug("cannot find out whether the cluster still has a model", "error", err)
 		}
 	}
 	return ctx.Err()
 }
 
-// removeDeleted asks the questions that are due, and removes the models that the cluster has deleted. After the first
+// RemoveDeleted asks the questions that are due, and removes the models that the cluster has deleted. After the first
 // error, it asks no more questions in this call.
-func (u *unusedModels) removeDeleted(ctx context.Context, now time.Time) error {
+func (u *UnusedModels) RemoveDeleted(ctx context.Context, now time.Time) error {
 	before := u.next
 	u.next = map[digest.Digest]question{}
 	var failed error
-	for _, m := range u.peer.cfg.Store.Models() {
+	for _, m := range u.Store.Models() {
 		if len(m.Owners) > 0 {
 			continue
 		}
@@ -65,12 +73,12 @@ func (u *unusedModels) removeDeleted(ctx context.Context, now time.Time) error {
 			q.at = now.Add(retry.Jitter(firstQuestion))
 		case failed == nil && !now.Before(q.at):
 			var exists bool
-			if exists, failed = u.peer.clusterHas(ctx, m.Digest); failed != nil || exists {
-				q = question{at: now.Add(retry.Jitter(nextQuestion))}
+			if exists, failed = u.clusterHas(ctx, m.Digest); failed != nil || exists {
+				q = question{at: now.Add(retry.Jitter(NextQuestion))}
 			} else if !q.deleted {
 				q = question{at: now.Add(retry.Jitter(secondQuestion)), deleted: true}
 			} else {
-				failed = u.peer.removeModel(m.Digest)
+				failed = u.removeModel(m.Digest)
 			}
 		}
 		u.next[m.Digest] = q
@@ -81,18 +89,18 @@ func (u *unusedModels) removeDeleted(ctx context.Context, now time.Time) error {
 // clusterHas reports whether the cluster has a model with this image. It returns true for an image that only Pods have
 // named: like the images of containers, it stays until its space is needed. Without an explicit answer about each name,
 // it returns an error.
-func (p *Peer) clusterHas(ctx context.Context, manifest digest.Digest) (bool, error) {
-	names, err := p.cfg.Store.ModelNames(manifest)
+func (u *UnusedModels) clusterHas(ctx context.Context, manifest digest.Digest) (bool, error) {
+	names, err := u.Store.ModelNames(manifest)
 	if err != nil || len(names) == 0 {
 		return true, err
 	}
 	for _, name := range names {
-		m, err := p.cfg.Tracker.Model(ctx, name)
+		m, err := u.Tracker.Model(ctx, name)
 		switch {
 		case client.IsNoModel(err):
 		case err != nil:
 			return false, err
-		case !p.saved.NamesOther(m.Reference, manifest):
+		case !u.Saved.NamesOther(m.Reference, manifest):
 			return true, nil
 		}
 	}
@@ -100,14 +108,14 @@ func (p *Peer) clusterHas(ctx context.Context, manifest digest.Digest) (bool, er
 }
 
 // removeModel removes a model from the disk, unless it is in use again.
-func (p *Peer) removeModel(manifest digest.Digest) error {
-	err := p.cfg.Store.RemoveModel(manifest)
+func (u *UnusedModels) removeModel(manifest digest.Digest) error {
+	err := u.Store.RemoveModel(manifest)
 	if errors.Is(err, store.ErrInUse) || errors.Is(err, store.ErrNotFound) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	p.log.Info("a model is removed, because the cluster does not have it any more", "digest", manifest)
-	return errors.Join(p.saved.RemoveImage(manifest), p.verdicts.ForgetManifest(manifest))
+	u.Log.Info("a model is removed, because the cluster does not have it any more", "digest", manifest)
+	return errors.Join(u.Saved.RemoveImage(manifest), u.Verdicts.ForgetManifest(manifest))
 }

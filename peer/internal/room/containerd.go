@@ -1,4 +1,4 @@
-package peer
+package room
 
 import (
 	"cmp"
@@ -17,32 +17,33 @@ import (
 
 // This file is about the disk space that containerd takes: for second copies of models, and for unused images.
 
-// prepareWithinLimits gives containerd an image of `size` bytes. containerd unpacks a layer only if all remaining ones
+// PrepareWithinLimits gives containerd an image of `size` bytes. containerd unpacks a layer only if all remaining ones
 // fit. Otherwise the error is a advice.NoCopyError.
-func (t *task) prepareWithinLimits(ctx context.Context, client *snapshots.Client, image snapshots.Image, size int64) (snapshots.Prepared, error) {
-	p := t.peer
+func (m *Manager) PrepareWithinLimits(
+	ctx context.Context, c *Claim, client *snapshots.Client, image snapshots.Image, size int64,
+) (snapshots.Prepared, error) {
 	noteCopy := func(folder string) {
-		if p.isOnStoreDisk(folder) {
-			t.copyBytes.Store(size)
+		if m.isOnStoreDisk(folder) {
+			c.copyBytes.Store(size)
 		}
 	}
 	image.Reserve = func(ctx context.Context, need snapshots.Need) error {
-		err := p.reserveCopy(ctx, need)
+		err := m.reserveCopy(ctx, need)
 		if err == nil {
 			noteCopy(need.SnapshotFolder)
 		}
 		return err
 	}
 	prepared, err := client.Prepare(ctx, image)
-	_, released := p.cfg.Store.ReserveOutside(ctx, 0, 0)
+	_, released := m.cfg.Store.ReserveOutside(ctx, 0, 0)
 	if refusal, ok := errors.AsType[advice.NoCopyError](err); ok {
-		refusal.UnusedImages = p.unusedContainerImages(ctx, refusal.Folder, refusal.Missing)
+		refusal.UnusedImages = m.unusedContainerImages(ctx, refusal.Folder, refusal.Missing)
 		return prepared, refusal // it concerns no single layer
 	}
 	if prepared.SecondCopy != "" {
 		noteCopy(prepared.SnapshotFolder)
 	} else if err == nil {
-		t.copyBytes.Store(0)
+		c.copyBytes.Store(0)
 	}
 	return prepared, errors.Join(err, released)
 }
@@ -55,13 +56,13 @@ type diskNeed struct {
 
 // reserveCopy returns a advice.NoCopyError unless each of containerd's disks has room. On the store's disk, it removes unused
 // models if necessary, and keeps downloads from taking the room. A second copy displaces no preloaded model.
-func (p *Peer) reserveCopy(ctx context.Context, need snapshots.Need) error {
+func (m *Manager) reserveCopy(ctx context.Context, need snapshots.Need) error {
 	disks := []diskNeed{{need.SnapshotFolder, need.Unpacked, need.Later}, {need.ContentFolder, need.Blob, 0}}
 	if need.SnapshotFolder == need.ContentFolder || isSameDisk(need.SnapshotFolder, need.ContentFolder) {
 		disks = []diskNeed{{need.SnapshotFolder, need.Unpacked + need.Blob, need.Later}}
 	}
 	for _, d := range disks {
-		missing, err := p.reserveOnDisk(ctx, d)
+		missing, err := m.reserveOnDisk(ctx, d)
 		if err != nil {
 			return err
 		}
@@ -72,22 +73,22 @@ func (p *Peer) reserveCopy(ctx context.Context, need snapshots.Need) error {
 	return nil
 }
 
-func (p *Peer) reserveOnDisk(ctx context.Context, d diskNeed) (missing int64, err error) {
-	if p.isOnStoreDisk(d.folder) {
-		return p.cfg.Store.ReserveOutside(ctx, d.bytes, d.later)
+func (m *Manager) reserveOnDisk(ctx context.Context, d diskNeed) (missing int64, err error) {
+	if m.isOnStoreDisk(d.folder) {
+		return m.cfg.Store.ReserveOutside(ctx, d.bytes, d.later)
 	}
 	free, err := disk.Free(d.folder)
 	if err != nil {
 		return 0, err
 	}
-	keep, err := p.cfg.KeepFree(d.folder)
+	keep, err := m.cfg.KeepFree(d.folder)
 	return keep + d.bytes - free, err
 }
 
 // isOnStoreDisk reports whether a folder of containerd is in the store's file system. Most nodes have one disk, so it
 // assumes that for "", a folder that the peer does not see.
-func (p *Peer) isOnStoreDisk(folder string) bool {
-	return folder == "" || isSameDisk(folder, p.cfg.Store.Dir())
+func (m *Manager) isOnStoreDisk(folder string) bool {
+	return folder == "" || isSameDisk(folder, m.cfg.Store.Dir())
 }
 
 // isSameDisk reports whether two folders are in one file system, also if they are in different mounts of it.
@@ -114,42 +115,42 @@ type cachedSize struct {
 }
 
 // withUnusedImages adds the unused container images to an error, if they are its cause.
-func (p *Peer) withUnusedImages(ctx context.Context, e advice.NoRoomError) advice.NoRoomError {
-	e.UnusedImages = p.unusedContainerImages(ctx, "", e.Missing)
+func (m *Manager) withUnusedImages(ctx context.Context, e advice.NoRoomError) advice.NoRoomError {
+	e.UnusedImages = m.unusedContainerImages(ctx, "", e.Missing)
 	return e
 }
 
 // unusedContainerImages returns the size of the images that the kubelet could remove, if that would free the `missing`
 // bytes on the disk of a folder. "" means the store's disk. It returns 0 otherwise, and if containerd does not answer.
-func (p *Peer) unusedContainerImages(ctx context.Context, folder string, missing int64) int64 {
-	if p.cfg.ContainerdSocket == "" {
+func (m *Manager) unusedContainerImages(ctx context.Context, folder string, missing int64) int64 {
+	if m.cfg.ContainerdSocket == "" {
 		return 0
 	}
-	c := &p.unusedByKubelet
+	c := &m.unusedByKubelet
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if time.Since(c.at) > unusedImagesInterval {
 		var err error
-		if c.bytes, c.folder, err = p.askForUnusedImages(ctx); err != nil { // normal on a node with another runtime
-			p.log.Debug("cannot ask containerd for unused images", "error", err)
+		if c.bytes, c.folder, err = m.askForUnusedImages(ctx); err != nil { // normal on a node with another runtime
+			m.cfg.Log.Debug("cannot ask containerd for unused images", "error", err)
 		}
 		c.at = time.Now()
 	}
-	if imageGrowth*c.bytes < missing || !isSameDisk(c.folder, cmp.Or(folder, p.cfg.Store.Dir())) {
+	if imageGrowth*c.bytes < missing || !isSameDisk(c.folder, cmp.Or(folder, m.cfg.Store.Dir())) {
 		return 0
 	}
 	return c.bytes
 }
 
-func (p *Peer) askForUnusedImages(ctx context.Context) (bytes int64, folder string, err error) {
-	client, err := snapshots.New(p.cfg.ContainerdSocket)
+func (m *Manager) askForUnusedImages(ctx context.Context) (bytes int64, folder string, err error) {
+	client, err := snapshots.New(m.cfg.ContainerdSocket)
 	if err != nil {
 		return 0, "", err
 	}
 	defer func() { err = errors.Join(err, client.Close()) }()
 	var held []digest.Digest // removing these frees nothing while Shoal holds their snapshots
-	for _, t := range p.allTasks() {
-		if img := t.currentImage(); img != nil && t.imageVolumeState().tree != "" && !t.noRoom.Load() {
+	for _, d := range m.cfg.Demands().Wanted {
+		if img := d.pinned(); img != nil && d.InContainerd {
 			held = append(held, img.Digest())
 		}
 	}

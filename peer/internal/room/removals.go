@@ -1,7 +1,6 @@
-package peer
+package room
 
 import (
-	"context"
 	"errors"
 	"io/fs"
 	"log/slog"
@@ -12,17 +11,15 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/peer/internal/advice"
-	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/state"
-	"github.com/shoal-project/shoal/peer/store"
 )
 
 // This file prevents loops of download and removal. The node remembers each image that it has removed for lack of room,
 // also across restarts. removal.check is the one rule for when it fetches the image again.
 
 const (
-	// minRefetchWait is how long room has to last at least. The kubelet removes images every five minutes.
-	minRefetchWait = 10 * time.Minute
+	// MinRefetchWait is how long room has to last at least. The kubelet removes images every five minutes.
+	MinRefetchWait = 10 * time.Minute
 	// DefaultMaxRefetchWait is the default of Config.MaxRefetchWait. It outlasts the pauses of a daily job.
 	DefaultMaxRefetchWait = 2 * settledAfter
 	// settledAfter is how long a model has to stay until its removals are forgotten.
@@ -123,7 +120,7 @@ func (all *removals) noteRemoval(manifest digest.Digest, size, copyBytes int64, 
 	switch {
 	case !known:
 	case r.IsBack:
-		r.Wait = max(minRefetchWait, r.Wait, 2*now.Sub(r.RoomSince))
+		r.Wait = max(MinRefetchWait, r.Wait, 2*now.Sub(r.RoomSince))
 	default: // several models have the image
 		copyBytes = max(copyBytes, r.Copy)
 	}
@@ -198,90 +195,4 @@ func (all *removals) save() {
 		all.log.Warn("cannot save for a restart which models were removed for lack of room", "error", err)
 	}
 	all.unsaved = err != nil
-}
-
-// noteRemoval records that the task's model is removed for lack of room.
-func (t *task) noteRemoval() {
-	if img := t.currentImage(); img != nil {
-		t.peer.removals.noteRemoval(img.Manifest(), img.Size(), t.copyBytes.Swap(0), t.peer.now())
-	}
-}
-
-// noteLeaving records a removal if the node loses the task while containerd has no room for the model. The tracker
-// replaces such a node, the store may then remove the unused model, and the tracker may choose the node again.
-func (t *task) noteLeaving() {
-	refusal, ok := errors.AsType[advice.NoCopyError](t.imageVolumeState().err)
-	if !ok {
-		return
-	}
-	if t.peer.isOnStoreDisk(refusal.Folder) {
-		t.copyBytes.Store(t.currentImage().Size())
-	}
-	t.noteRemoval()
-}
-
-// checkRemoval returns a advice.NoRoomError if the node has removed the image, and nothing has changed since.
-func (t *task) checkRemoval(ctx context.Context, img *image.Image) error {
-	p := t.peer
-	r, known := p.removals.get(img.Manifest())
-	if _, awaited := t.urgency(); !known || r.IsBack || awaited || p.cfg.Store.HasBlobs(img.Specs()) {
-		return nil
-	}
-	room, err := t.room(img)
-	if err == nil && room < r.Margin {
-		if err = p.dropUnneeded(ctx, img.Specs()); err == nil {
-			room, err = t.room(img)
-		}
-	}
-	if err != nil {
-		return err
-	}
-	return p.removals.check(img.Manifest(), room, p.now(), p.cfg.MaxRefetchWait)
-}
-
-// room returns the room of an image, as type removal defines it. Models that it may displace count as room, and so does
-// its second copy. So the result changes only with what others do.
-func (t *task) room(img *image.Image) (int64, error) {
-	s := t.peer.cfg.Store
-	priority, _ := t.urgency()
-	var displaceable []digest.Digest
-	for _, other := range t.peer.preloadedTasks(priority) {
-		displaceable = append(displaceable, other.currentImage().Manifest())
-	}
-	if s.HasBlobs(img.Specs()) {
-		missing, err := s.MissingSpace(nil, 0, displaceable)
-		return t.copyBytes.Load() - missing, err
-	}
-	missing, err := s.MissingSpace(img.Specs(), 0, displaceable)
-	if r, _ := t.peer.removals.get(img.Manifest()); !t.imageVolumeState().wanted {
-		missing -= r.Copy // with another kind of volume, it needs none
-	}
-	return -missing, err
-}
-
-// followRemovals measures the room of the images that were removed. Tasks try too rarely to see each time that the disk
-// is full.
-func (p *Peer) followRemovals() error {
-	rooms := map[digest.Digest]int64{}
-	for _, t := range p.allTasks() {
-		img := t.currentImage()
-		if img == nil {
-			continue
-		}
-		if _, known := p.removals.get(img.Manifest()); !known {
-			continue
-		}
-		room, err := t.room(img)
-		if err != nil {
-			return err
-		}
-		if other, ok := rooms[img.Manifest()]; !ok || room > other { // several models may have the image
-			rooms[img.Manifest()] = room
-		}
-		if _, awaited := t.urgency(); awaited && room >= 0 && errors.Is(t.failure(), store.ErrNoSpace) {
-			t.retry()
-		}
-	}
-	p.removals.observe(rooms, p.now())
-	return nil
 }

@@ -1,0 +1,51 @@
+package peer
+
+import (
+	"slices"
+
+	"github.com/shoal-project/shoal/peer/internal/room"
+	"github.com/shoal-project/shoal/tracker/wire"
+)
+
+// The parts below peer/internal know neither tasks nor volumes. This file lists for each what it has to know now.
+
+// roomDemands returns what the node needs of its disk.
+func (p *Peer) roomDemands() (all room.Demands) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	awaited := map[*task]bool{} // these tasks may not have room.AwaitedPriority yet
+	for _, v := range p.volumes {
+		t := p.taskOf(v)
+		awaited[t] = awaited[t] || v.manifest == ""
+		all.InVolumes = append(all.InVolumes, v.manifest)
+		if t != nil && t.currentImage() != nil {
+			all.InVolumes = append(all.InVolumes, t.currentImage().Manifest())
+		}
+	}
+	requested := map[string]bool{} // by Pods that wait to be scheduled here
+	for _, m := range p.desired {
+		requested[m.Reference] = requested[m.Reference] || m.Awaited
+	}
+	describe := func(t *task) room.Demand {
+		v := t.imageVolumeState()
+		return room.Demand{
+			Claim: t.claim, Name: t.model.Name, Dir: t.availableAt(), Priority: t.model.Priority,
+			Awaited: awaited[t] || requested[t.model.Reference] || t.model.Priority == room.AwaitedPriority,
+			// Without UsedOnlyByMounts, other programs might be reading the model.
+			Protected:   !p.cfg.UsedOnlyByMounts || t.model.login != nil || p.isConfigured(t.model),
+			ImageVolume: v.wanted, InContainerd: v.tree != "", Released: t.ended,
+		}
+	}
+	for _, t := range p.tasks {
+		all.Wanted = append(all.Wanted, describe(t))
+	}
+	for t := range p.ending {
+		all.Leaving = append(all.Leaving, describe(t))
+	}
+	return all
+}
+
+// isConfigured reports whether d is for one of Config.Models.
+func (p *Peer) isConfigured(d demand) bool {
+	return slices.ContainsFunc(p.cfg.Models, func(m wire.DesiredModel) bool { return d.key() == demand{DesiredModel: m}.key() })
+}
