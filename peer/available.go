@@ -9,11 +9,10 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/internal/layers"
 	"github.com/shoal-project/shoal/peer/store"
-	"github.com/shoal-project/shoal/peer/transfer"
 )
 
 // This file keeps the files of a task's model available, and repairs them. check.go and verify.go look for damage.
@@ -24,39 +23,19 @@ const hashingPatience = 15 * time.Second
 
 // baseline counts what had happened to an image before its files were made available.
 type baseline struct {
-	damages     map[*transfer.Layer]int // see Layer.Damages
-	withdrawals int                     // see countWithdrawals
+	withdrawals int
+	layers      layers.Baseline
 }
 
 func (t *task) takeBaseline(img *image.Image) baseline {
-	b := baseline{damages: map[*transfer.Layer]int{}, withdrawals: t.peer.countWithdrawals(img.Manifest())}
-	for _, layer := range t.openLayers() {
-		b.damages[layer] = layer.Damages()
-	}
-	return b
-}
-
-// layerDamage returns a *store.DamageError if a layer was found damaged since the baseline. It does so even if the layer
-// was repaired meanwhile, because the model's folder may contain the old file. It returns another error if a layer fails.
-func (b baseline) layerDamage(img *image.Image) error {
-	for layer := range b.damages {
-		if err := layer.Err(); err != nil {
-			return err
-		}
-	}
-	for layer, before := range b.damages {
-		if layer.Damages() != before {
-			return img.DamageOf(layer.Blob())
-		}
-	}
-	return nil
+	return baseline{t.peer.countWithdrawals(img.Manifest()), t.layers.Baseline()}
 }
 
 // keepAvailable makes the model's files available, and repairs them when they are damaged. It returns when ctx ends, or
 // with an error that a repair would not solve.
 func (t *task) keepAvailable(ctx context.Context, img *image.Image) error {
 	for {
-		if err := t.completeLayers(ctx); err != nil {
+		if err := t.layers.AwaitComplete(ctx); err != nil {
 			return err
 		}
 		before := t.takeBaseline(img) // first, so that damage found in the meantime is not missed
@@ -75,38 +54,6 @@ func (t *task) keepAvailable(ctx context.Context, img *image.Image) error {
 			return err // the layer contradicts its manifest: fetching it again would not help
 		}
 	}
-}
-
-// completeLayers returns when all layers are complete, and none of their files has changed since it was verified.
-func (t *task) completeLayers(ctx context.Context) error {
-	for {
-		if err := t.verifyChangedLayers(ctx); err != nil {
-			return err
-		}
-		changed := false
-		for _, layer := range t.openLayers() {
-			if err := layer.Wait(ctx); err != nil {
-				return err
-			}
-			changed = changed || layer.Blob().ModifiedOnDisk()
-		}
-		if !changed {
-			return nil
-		}
-		if err := retry.Sleep(ctx, recheckPause); err != nil {
-			return err
-		}
-	}
-}
-
-// verifyChangedLayers hashes the files that something else has changed. Wrong pieces are fetched again.
-func (t *task) verifyChangedLayers(ctx context.Context) error {
-	for _, layer := range t.openLayers() {
-		if err := layer.VerifyChanged(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // makeAvailable makes the model's files visible in its folder.
@@ -133,7 +80,7 @@ func (t *task) makeAvailable(ctx context.Context, img *image.Image, before basel
 func (t *task) awaitDamage(ctx context.Context, img *image.Image, before baseline) error {
 	for {
 		changed := t.peer.transfers.Changed()
-		if err := before.layerDamage(img); err != nil {
+		if err := before.layers.Damage(img); err != nil {
 			return err
 		}
 		select {
@@ -200,7 +147,7 @@ func (t *task) leaveReadyAfter(d time.Duration, why error) (stop func()) {
 
 // verifySuspected hashes the files that have changed, and returns a *store.DamageError if they are wrong.
 func (t *task) verifySuspected(ctx context.Context, img *image.Image, before baseline, found *store.DamageError) error {
-	if err := cmp.Or(t.verifyChangedLayers(ctx), before.layerDamage(img)); err != nil {
+	if err := cmp.Or(t.layers.VerifyChanged(ctx), before.layers.Damage(img)); err != nil {
 		return err
 	}
 	right, err := t.peer.cfg.Store.VerifyUnpacked(ctx, img.Manifest())

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/internal/layers"
 	"github.com/shoal-project/shoal/peer/store"
 )
 
@@ -21,8 +22,6 @@ const (
 	// checkRest keeps the check below a twentieth of a CPU: the pause is at least this many times as long as the check. It
 	// matters from about 300,000 files on.
 	checkRest = 20
-	// recheckPause is the pause before files are looked at again that keep changing.
-	recheckPause = 250 * time.Millisecond
 )
 
 // checkModels checks all models on the disk once in each Config.CheckEvery, until ctx ends.
@@ -160,7 +159,7 @@ func (t *task) checkForMount(ctx context.Context) (bool, error) {
 	err := t.peer.cfg.Store.CheckModel(ctx, image.ManifestOf(dir))
 	if _, damaged := errors.AsType[*store.DamageError](err); damaged || errors.Is(err, store.ErrNotFound) {
 		t.requestCheck()
-		return false, retry.Sleep(ctx, recheckPause)
+		return false, retry.Sleep(ctx, layers.RecheckPause)
 	}
 	return err == nil, err
 }
@@ -169,7 +168,7 @@ func (t *task) checkForMount(ctx context.Context) (bool, error) {
 func (t *task) withdrawIfDamaged(ctx context.Context, img *image.Image) error {
 	withdrawals := t.peer.countWithdrawals(img.Manifest())
 	found, damaged := errors.AsType[*store.DamageError](t.peer.cfg.Store.CheckModel(ctx, img.Manifest()))
-	if !damaged || found.Suspected { // completeLayers hashes what is suspected
+	if !damaged || found.Suspected { // keepAvailable hashes what is suspected
 		return nil
 	}
 	return t.withdraw(img, withdrawals, found)

@@ -13,6 +13,8 @@ import (
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/internal/access"
 	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/internal/layers"
+	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
 )
 
@@ -52,7 +54,7 @@ func (t *task) fetchImage(ctx context.Context, repos transfer.Repositories, img 
 	if err := t.withdrawIfDamaged(ctx, img); err != nil {
 		return err
 	}
-	defer t.closeLayers()
+	defer t.layers.Close()
 	if t.gate.IsVouched() {
 		return t.keepVouched(ctx, repos, img)
 	}
@@ -76,47 +78,25 @@ func (t *task) keepVouched(ctx context.Context, repos transfer.Repositories, img
 	return both.Wait()
 }
 
-// layersInterval is how often fetchLayers checks whether the rate allows another layer.
-const layersInterval = 250 * time.Millisecond
-
 // fetchLayers fetches the layers into the store, several at once.
 func (t *task) fetchLayers(ctx context.Context, img *image.Image) error {
-	group, ctx := errgroup.WithContext(ctx)
-	specs := img.Specs()
-	ended, running := make(chan struct{}, len(specs)), 0
-	for _, spec := range specs {
-		for ctx.Err() == nil && running >= cmp.Or(t.peer.cfg.Layers, t.peer.cfg.Swarm.LayersAtOnce()) {
-			select {
-			case <-ended:
-				running--
-			case <-time.After(layersInterval):
-			}
+	limit := func() int { return cmp.Or(t.peer.cfg.Layers, t.peer.cfg.Swarm.LayersAtOnce()) }
+	return layers.Each(ctx, img.Specs(), limit, func(ctx context.Context, spec store.Spec) error {
+		if err := t.peer.awaitPriority(ctx, t); err != nil {
+			return err
 		}
-		if ctx.Err() != nil {
-			return cmp.Or(group.Wait(), ctx.Err())
-		}
-		running++
-		group.Go(func() error {
-			defer func() { ended <- struct{}{} }()
-			if err := t.peer.awaitPriority(ctx, t); err != nil {
-				return err
-			}
-			spec.Hashes = t.gate.HashesWithoutMirror(ctx, spec)
-			layer, err := t.peer.transfers.Open(ctx, transfer.Request{
-				Spec: spec, Reference: t.model.Reference, Login: t.model.login, Awaited: t.isAwaited,
-				Held: func() bool { return t.peer.isHeld(t) },
-			})
-			if err != nil {
-				return err
-			}
-			t.mu.Lock()
-			t.layers = append(t.layers, layer)
-			t.mu.Unlock()
-			t.noteEarlierDamage(img, layer.Blob())
-			return layer.Wait(ctx)
+		spec.Hashes = t.gate.HashesWithoutMirror(ctx, spec)
+		layer, err := t.peer.transfers.Open(ctx, transfer.Request{
+			Spec: spec, Reference: t.model.Reference, Login: t.model.login, Awaited: t.isAwaited,
+			Held: func() bool { return t.peer.isHeld(t) },
 		})
-	}
-	return group.Wait()
+		if err != nil {
+			return err
+		}
+		t.layers.Add(layer)
+		t.noteEarlierDamage(img, layer.Blob())
+		return layer.Wait(ctx)
+	})
 }
 
 // isAwaited reports whether a Pod waits for the model.
@@ -130,25 +110,6 @@ func (t *task) isAwaited() bool {
 		}
 	}
 	return false
-}
-
-func (t *task) openLayers() []*transfer.Layer {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return append([]*transfer.Layer(nil), t.layers...)
-}
-
-// closeLayers closes all layers, many at once. Each takes a second while the tracker does not answer.
-func (t *task) closeLayers() {
-	var group errgroup.Group
-	group.SetLimit(32)
-	for _, layer := range t.openLayers() {
-		group.Go(func() error { layer.Close(); return nil })
-	}
-	_ = group.Wait() // no function returns an error
-	t.mu.Lock()
-	t.layers = nil
-	t.mu.Unlock()
 }
 
 // resolveEvery is how often a node looks up the tag of a model again. A mirror asks the registry about

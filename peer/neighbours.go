@@ -95,11 +95,7 @@ func (p *Peer) endLoans(now time.Time) {
 		if !lent || t.model.key() != loanDemand(t.model.Reference).key() {
 			continue
 		}
-		var sent int64
-		for _, layer := range t.openLayers() {
-			sent += layer.Stats().Sent
-		}
-		if sent != l.sent {
+		if sent := t.layers.Traffic().Sent; sent != l.sent {
 			p.loans[t.model.Reference] = loan{until: now.Add(lendFor), sent: sent}
 		}
 	}

@@ -44,10 +44,8 @@ func (p *Peer) isHeld(t *task) bool {
 	}
 	var received int64
 	for leader := range leaders {
-		for _, layer := range leader.openLayers() {
-			moved := layer.Stats()
-			received += moved.FromRegistry + moved.FromPeers
-		}
+		moved := leader.layers.Traffic()
+		received += moved.FromRegistry + moved.FromPeers
 	}
 	return !p.turns.link.hasRoom(received, p.now())
 }

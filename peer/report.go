@@ -134,7 +134,6 @@ func (p *Peer) progress() (models []wire.ModelProgress, busy bool) {
 
 // progress returns the progress of the model. err is its current error.
 func (t *task) progress() (out wire.ModelProgress, err error) {
-	layers := t.openLayers()
 	t.mu.Lock()
 	out = wire.ModelProgress{
 		Name: t.model.Name, Reference: t.model.Reference, State: t.state,
@@ -152,18 +151,13 @@ func (t *task) progress() (out wire.ModelProgress, err error) {
 	}
 	imageVolume, tree := t.imageVolume, t.tree
 	t.mu.Unlock()
+	held, size := t.layers.Bytes()
+	moved := t.layers.Traffic()
+	out.Bytes, out.RegistryBytes, out.PeerBytes, out.WastedBytes = held, moved.FromRegistry, moved.FromPeers, moved.Wasted
+	awaitsNetwork := out.State == StateResolving || held < size
 	var trouble error
-	awaitsNetwork := out.State == StateResolving
-	for _, layer := range layers {
-		moved := layer.Stats()
-		out.Bytes += layer.Blob().HeldBytes()
-		out.RegistryBytes += moved.FromRegistry
-		out.PeerBytes += moved.FromPeers
-		out.WastedBytes += moved.Wasted
-		awaitsNetwork = awaitsNetwork || layer.Blob().HeldBytes() < layer.Blob().Size()
-		if trouble == nil && out.State != StateReady {
-			trouble = layer.Trouble()
-		}
+	if out.State != StateReady {
+		trouble = t.layers.Trouble()
 	}
 	if errors.Is(err, advice.ErrDamaged) && trouble != nil {
 		err = fmt.Errorf("%w, but: %w", err, trouble)

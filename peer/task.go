@@ -13,10 +13,10 @@ import (
 	"github.com/shoal-project/shoal/peer/internal/access"
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/internal/layers"
 	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/internal/vouch"
 	"github.com/shoal-project/shoal/peer/store"
-	"github.com/shoal-project/shoal/peer/transfer"
 )
 
 // States of a model on a node, as they are reported.
@@ -39,8 +39,9 @@ type task struct {
 	cancel  context.CancelFunc // ends run
 	ended   chan struct{}      // closed after run
 
-	gate  *access.Gate
-	claim *room.Claim
+	gate   *access.Gate
+	claim  *room.Claim
+	layers layers.Set
 
 	unwanted atomic.Bool   // the node should not have the model any more
 	retryNow chan struct{} // ends the pause after a failed attempt
@@ -49,9 +50,8 @@ type task struct {
 	mu          sync.Mutex
 	state       string
 	err         error
-	layers      []*transfer.Layer // the open layers
-	tree        string            // the folder of the model's files; "" if they are not available
-	readyAfter  time.Duration     // from started until the model was ready
+	tree        string        // the folder of the model's files; "" if they are not available
+	readyAfter  time.Duration // from started until the model was ready
 	imageVolume imageVolume
 	stall       stall
 }
@@ -203,10 +203,7 @@ func (t *task) isFetching() bool {
 	fetching := t.err == nil && t.gate.Unconfirmed() == nil && t.stall.last.Stuck == "" &&
 		(t.state == StateResolving || t.state == StateFetching)
 	t.mu.Unlock()
-	for _, layer := range t.openLayers() {
-		fetching = fetching && layer.Trouble() == nil
-	}
-	return fetching
+	return fetching && t.layers.Trouble() == nil
 }
 
 // availableAt returns the folder of the model's files. It returns "" if they are not available, or may be damaged.

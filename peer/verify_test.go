@@ -155,7 +155,7 @@ func TestAwaitDamage(t *testing.T) {
 		t.Fatal(err)
 	}
 	peertest.Until(t, func() string {
-		if before.layerDamage(img) == nil || task.availableAt() == "" {
+		if before.layers.Damage(img) == nil || task.availableAt() == "" {
 			return "the model is not repaired"
 		}
 		return ""
