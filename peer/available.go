@@ -5,9 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
-
-	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/image"
@@ -15,7 +14,7 @@ import (
 	"github.com/shoal-project/shoal/peer/store"
 )
 
-// This file keeps the files of a task's model available, and repairs them. check.go and verify.go look for damage.
+// This file keeps the files of a task's model available, and repairs them. Package repair looks for damage.
 
 // hashingPatience is how long a model stays Ready while files that have changed are hashed. Most such files were only
 // touched. New Pods wait from the beginning.
@@ -28,7 +27,7 @@ type baseline struct {
 }
 
 func (t *task) takeBaseline(img *image.Image) baseline {
-	return baseline{t.peer.countWithdrawals(img.Manifest()), t.layers.Baseline()}
+	return baseline{t.peer.checker.Withdrawals(img.Manifest()), t.layers.Baseline()}
 }
 
 // keepAvailable makes the model's files available, and repairs them when they are damaged. It returns when ctx ends, or
@@ -66,8 +65,8 @@ func (t *task) makeAvailable(ctx context.Context, img *image.Image, before basel
 	t.readyAfter, t.tree = time.Since(t.started), tree
 	t.mu.Unlock()
 	t.gate.SetHadModel(true)
-	if t.peer.countWithdrawals(img.Manifest()) == before.withdrawals {
-		t.peer.noteRepair(img.Manifest())
+	if t.peer.checker.Withdrawals(img.Manifest()) == before.withdrawals {
+		t.peer.checker.NoteRepair(img.Manifest())
 	}
 	t.setState(StateReady, nil)
 	t.peer.offersChanged()
@@ -95,21 +94,13 @@ func (t *task) awaitDamage(ctx context.Context, img *image.Image, before baselin
 	}
 }
 
-// requestCheck makes the task inspect its model's files.
-func (t *task) requestCheck() {
-	select {
-	case t.checkNow <- struct{}{}:
-	default:
-	}
-}
-
 // inspect returns a *store.DamageError if the model's files are wrong. It hashes files that may only have been touched.
 func (t *task) inspect(ctx context.Context, img *image.Image, before baseline) error {
 	p := t.peer
 	err := p.cfg.Store.CheckModel(ctx, img.Manifest())
 	found, _ := errors.AsType[*store.DamageError](err)
 	switch {
-	case errors.Is(err, store.ErrNotFound) || p.countWithdrawals(img.Manifest()) != before.withdrawals:
+	case errors.Is(err, store.ErrNotFound) || p.checker.Withdrawals(img.Manifest()) != before.withdrawals:
 		return &store.DamageError{Problem: "the files that it shares with another model have changed"}
 	case err == nil:
 		p.notifyTaskChanged() // a volume may have seen a change that has ended
@@ -162,14 +153,14 @@ func (t *task) verifySuspected(ctx context.Context, img *image.Image, before bas
 // exist from before the node's last restart.
 //
 // Several models can have the same image, and each of their tasks notices the damage. Only the first one withdraws the
-// folder, which also removes the names of the other models. `withdrawals` is what countWithdrawals returned before the
+// folder, which also removes the names of the other models. `withdrawals` is what Checker.Withdrawals returned before the
 // files were made available. If the count has changed, the folder stays: another task has withdrawn it, and may have
 // repaired it already.
 func (t *task) withdraw(img *image.Image, withdrawals int, why error) error {
 	t.mu.Lock()
 	t.tree = ""
 	t.mu.Unlock()
-	if err := t.peer.withdrawImage(img.Manifest(), withdrawals, why); err != nil {
+	if err := t.peer.checker.Withdraw(img.Manifest(), withdrawals, why); err != nil {
 		return errors.Join(err, why)
 	}
 	if _, damaged := errors.AsType[*store.DamageError](why); damaged {
@@ -180,31 +171,24 @@ func (t *task) withdraw(img *image.Image, withdrawals int, why error) error {
 
 // setRepairing reports the model as not ready. Another task with the same image may know the cause better than `why`.
 func (t *task) setRepairing(img *image.Image, why error) {
-	t.setState(StateFetching, fmt.Errorf("%w: %s", advice.ErrDamaged, t.peer.causeOfDamage(img.Manifest(), why.Error())))
+	t.setState(StateFetching, fmt.Errorf("%w: %s", advice.ErrDamaged, t.peer.checker.CauseOfDamage(img.Manifest(), why.Error())))
 }
 
-// withdrawImage makes an image unavailable, unless countWithdrawals differs from `withdrawals`.
-func (p *Peer) withdrawImage(manifest digest.Digest, withdrawals int, why error) error {
-	p.pinning.Lock()
-	defer p.pinning.Unlock()
-	if p.withdrawals[manifest] != withdrawals {
+// withdrawIfDamaged withdraws an image that was damaged before this attempt began, for example while the peer was down.
+func (t *task) withdrawIfDamaged(ctx context.Context, img *image.Image) error {
+	withdrawals := t.peer.checker.Withdrawals(img.Manifest())
+	found, damaged := errors.AsType[*store.DamageError](t.peer.cfg.Store.CheckModel(ctx, img.Manifest()))
+	if !damaged || found.Suspected { // keepAvailable hashes what is suspected
 		return nil
 	}
-	if damage, ok := errors.AsType[*store.DamageError](why); ok {
-		p.noteDamage(manifest, damage.Error())
-	}
-	if err := p.cfg.Store.MakeUnavailable(manifest); err != nil && !errors.Is(err, store.ErrNotFound) {
-		return err
-	}
-	p.withdrawals[manifest]++
-	p.log.Error("a model is withdrawn, because its files are wrong", "digest", manifest, "error", why)
-	p.requestChecks(manifest)
-	return nil
+	return t.withdraw(img, withdrawals, found)
 }
 
-// countWithdrawals returns how many times an image was withdrawn because its files were wrong.
-func (p *Peer) countWithdrawals(manifest digest.Digest) int {
-	p.pinning.Lock()
-	defer p.pinning.Unlock()
-	return p.withdrawals[manifest]
+// noteEarlierDamage records the wrong pieces that the store has found when it opened a layer, if Pods may have read them.
+func (t *task) noteEarlierDamage(img *image.Image, blob *store.Blob) {
+	if blob.Complete() || blob.LastDamage() == nil || !slices.Contains(t.peer.cfg.Store.Pins()[store.Mounted], img.Manifest()) {
+		return
+	}
+	t.peer.checker.NoteDamage(img.Manifest(), img.DamageOf(blob).Error())
+	t.setRepairing(img, img.DamageOf(blob))
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/internal/repair"
 	"github.com/shoal-project/shoal/peer/peertest"
 )
 
@@ -136,8 +137,8 @@ func (n *node) awaitRepair(name string, files map[string][]byte) {
 		if m := n.model(name); m.State != StateReady {
 			return fmt.Sprintf("%+v", m)
 		}
-		if slices.ContainsFunc(n.recentDamages(), func(d damage) bool { return !d.Repaired }) {
-			return fmt.Sprintf("%+v", n.recentDamages())
+		if slices.ContainsFunc(n.checker.RecentDamages(), func(d repair.Damage) bool { return !d.Repaired }) {
+			return fmt.Sprintf("%+v", n.checker.RecentDamages())
 		}
 		return difference(os.DirFS(n.tree(name)+"/"), files)
 	})
@@ -188,15 +189,15 @@ func TestDamageUnderRunningPod(t *testing.T) {
 		for i, h := range harms() {
 			fetched := n.model("m").RegistryBytes
 			n.harm(tree, h.do)
-			n.checkAll(t.Context())
+			n.checker.CheckAll(t.Context())
 			peertest.Until(t, func() string {
-				if got := len(n.recentDamages()); got != i+1 {
+				if got := len(n.checker.RecentDamages()); got != i+1 {
 					return fmt.Sprintf("%s: %d damages", h.name, got)
 				}
 				return ""
 			})
 			n.awaitRepair("m", files)
-			if d := n.recentDamages()[i]; d.Model != "m" || !strings.Contains(d.Cause, h.cause) || !slices.Equal(d.Pods, []string{"ns/one"}) {
+			if d := n.checker.RecentDamages()[i]; d.Model != "m" || !strings.Contains(d.Cause, h.cause) || !slices.Equal(d.Pods, []string{"ns/one"}) {
 				t.Errorf("%s: %+v, want the cause %s", h.name, d, h.cause)
 			}
 			if wrong := difference(pod.FS(), files); wrong != "" {
@@ -209,7 +210,7 @@ func TestDamageUnderRunningPod(t *testing.T) {
 		if err := n.ReleaseVolume("/pods/ns/one"); err != nil {
 			t.Fatal(err)
 		}
-		if pods := n.recentDamages()[0].Pods; len(pods) > 0 {
+		if pods := n.checker.RecentDamages()[0].Pods; len(pods) > 0 {
 			t.Errorf("after the Pod has ended: %q", pods)
 		}
 	}, checkNever)
@@ -225,7 +226,7 @@ func TestNewPodGetsNoDamage(t *testing.T) {
 			if wrong := difference(pod.FS(), files); wrong != "" {
 				t.Errorf("%s: the Pod sees %s", h.name, wrong)
 			}
-			if all := n.recentDamages(); len(all[len(all)-1].Pods) > 0 {
+			if all := n.checker.RecentDamages(); len(all[len(all)-1].Pods) > 0 {
 				t.Errorf("%s: the new Pod counts as a reader: %+v", h.name, all)
 			}
 			if err := n.ReleaseVolume("/pods/new"); err != nil {
@@ -252,7 +253,7 @@ func TestRemovedParts(t *testing.T) {
 				}
 			}
 			peertest.Until(t, func() string {
-				n.checkAll(t.Context())
+				n.checker.CheckAll(t.Context())
 				if err := n.store.CheckModel(t.Context(), manifest); err != nil {
 					return fmt.Sprintf("%s: %v", patterns, err)
 				}
@@ -276,8 +277,8 @@ func TestTouchedFiles(t *testing.T) {
 			}
 		}
 		n.mountAsPod("new", "m")
-		if m := n.model("m"); m.RegistryBytes != fetched || len(n.recentDamages()) > 0 || n.countWithdrawals(image.ManifestOf(tree)) > 0 {
-			t.Errorf("%+v, %+v", m, n.recentDamages())
+		if m := n.model("m"); m.RegistryBytes != fetched || len(n.checker.RecentDamages()) > 0 || n.checker.Withdrawals(image.ManifestOf(tree)) > 0 {
+			t.Errorf("%+v, %+v", m, n.checker.RecentDamages())
 		}
 		if !maps.EqualFunc(before, snapshot(t, tree), os.SameFile) {
 			t.Error("files were replaced")
@@ -308,7 +309,7 @@ func TestCheckWritesNothing(t *testing.T) {
 	eachKindOfImage(t, func(t *testing.T, n *node, _ map[string][]byte) {
 		peertest.Until(t, func() string { return strings.Repeat("a layer is unchecked", n.transfers.Unchecked()) })
 		before := snapshot(t, n.dir)
-		n.checkAll(t.Context())
+		n.checker.CheckAll(t.Context())
 		same := func(a, b fs.FileInfo) bool { return os.SameFile(a, b) && a.ModTime().Equal(b.ModTime()) }
 		if !maps.EqualFunc(before, snapshot(t, n.dir), same) {
 			t.Error("the check has changed the node's folder")
@@ -402,7 +403,7 @@ func TestUnusedModel(t *testing.T) {
 				n.unwant("m")
 				n.harm(tree, h.do)
 				if checked {
-					n.checkAll(t.Context())
+					n.checker.CheckAll(t.Context())
 					_, err := os.Stat(n.tree("m"))
 					if wrong := difference(os.DirFS(n.tree("m")+"/"), files); wrong != "" && (err == nil || h.local && h.name != "grown") {
 						t.Errorf("%s: after a check, its name shows %s", h.name, wrong)
@@ -434,7 +435,7 @@ func TestDamageWhilePeerIsDown(t *testing.T) {
 		n.harm(tree, h.do)
 		n.start()
 		n.awaitRepair("m", files)
-		if all := n.recentDamages(); len(all) != 1 || !strings.Contains(all[0].Cause, "weights") || len(all[0].Pods) != 1 {
+		if all := n.checker.RecentDamages(); len(all) != 1 || !strings.Contains(all[0].Cause, "weights") || len(all[0].Pods) != 1 {
 			t.Errorf("%s: %+v", h.name, all)
 		}
 		if wrong := difference(pod.FS(), files); wrong != "" {

@@ -34,7 +34,7 @@ const noSocket = "the kubelet pulls the image itself, because the peer has no --
 // imageVolume is how far containerd is with a model that Pods mount as an image volume.
 type imageVolume struct {
 	wanted bool
-	// tree is the folder of the model that containerd has, "" if it has none. withdrawals is countWithdrawals at that time.
+	// tree is the folder of the model that containerd has, "" if it has none. withdrawals is Checker.Withdrawals at that time.
 	tree        string
 	withdrawals int
 	snapshots.Prepared
@@ -168,7 +168,7 @@ func (v *imageVolumes) update(ctx context.Context, t *task) {
 	if !state.wanted || tree == "" || image.ManifestOf(tree) != img.Manifest() {
 		return
 	}
-	withdrawals := v.peer.countWithdrawals(img.Manifest())
+	withdrawals := v.peer.checker.Withdrawals(img.Manifest())
 	repaired := state.tree == tree && state.withdrawals != withdrawals
 	isCurrent := state.tree == tree && !repaired && v.held[img.Manifest()]
 	if (isCurrent || state.err != nil) && time.Now().Before(state.next) {
@@ -181,7 +181,7 @@ func (v *imageVolumes) update(ctx context.Context, t *task) {
 	case isCurrent && !state.IsOutdated(tree) && !v.client.IsLost(ctx, state.Prepared):
 		next.Prepared = state.Prepared
 	default:
-		if unchanged, err := t.checkForMount(ctx); !unchanged && err == nil {
+		if unchanged, err := t.peer.checker.CheckForMount(ctx, t.availableAt(), t.checkNow); !unchanged && err == nil {
 			return // containerd must not get damaged files
 		}
 		err := state.Relink(tree)

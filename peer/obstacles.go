@@ -17,6 +17,7 @@ import (
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/access"
 	"github.com/shoal-project/shoal/peer/internal/advice"
+	"github.com/shoal-project/shoal/peer/internal/repair"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -149,9 +150,9 @@ func (p *Peer) podProblems() []wire.Problem {
 	for i := range all {
 		all[i].Message = waitersText(all[i].PodNames()) + " for " + cmp.Or(all[i].Model, "an inline volume") + ": " + all[i].Message
 	}
-	for _, d := range p.recentDamages() {
+	for _, d := range p.checker.RecentDamages() {
 		if len(d.Pods) > 0 {
-			add(d.Model, d.cause(), d.Pods...)
+			add(d.Model, causeOf(d), d.Pods...)
 		}
 	}
 	return all[:min(len(all), maxPodProblems)]
@@ -182,8 +183,8 @@ func waitersText(pods []string) string {
 	return "the Pods " + table.Names(pods) + " wait"
 }
 
-// cause describes damage for the Pods that had the files.
-func (d damage) cause() stuck.Cause {
+// causeOf describes damage for the Pods that had the files.
+func causeOf(d repair.Damage) stuck.Cause {
 	state := "Shoal repairs it"
 	if d.Repaired {
 		state = "Shoal has repaired it"

@@ -9,11 +9,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/opencontainers/go-digest"
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/peer/internal/advice"
+	"github.com/shoal-project/shoal/peer/internal/repair"
 	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/internal/vouch"
@@ -109,7 +109,7 @@ func (c Config) withDefaults() Config {
 		c.ResolveEvery = resolveEvery
 	}
 	if c.CheckEvery <= 0 {
-		c.CheckEvery = checkEvery
+		c.CheckEvery = repair.DefaultInterval
 	}
 	if c.KeepPulled <= 0 {
 		c.KeepPulled = pullthrough.DefaultKeepFor
@@ -142,6 +142,7 @@ type Peer struct {
 	metrics   *collector
 	refusals  refusals
 	room      *room.Manager
+	checker   *repair.Checker
 	now       func() time.Time // the clock of reports, priorities and removals
 
 	// Wake-ups. Those with a buffer of one are sent without blocking.
@@ -153,8 +154,6 @@ type Peer struct {
 	pinning sync.Mutex // held while pins in the store change, and while a model is withdrawn
 	mu      sync.Mutex
 
-	withdrawals map[digest.Digest]int // see countWithdrawals; guarded by pinning
-
 	// mu guards these.
 	desired  []wire.DesiredModel // the tracker's last answer
 	volumes  map[string]*volume  // by csi.Volume.Target
@@ -162,7 +161,6 @@ type Peer struct {
 	tasks    map[string]*task    // by demand.key
 	ending   map[*task]bool      // tasks that are not wanted any more, and still run
 	resuming bool                // the tasks of the last run are being started
-	damages  []*damageRecord     // the oldest first
 	turns    turns               // see isHeld
 }
 
@@ -187,7 +185,7 @@ func New(cfg Config) (*Peer, error) {
 	p := &Peer{
 		cfg: cfg, log: cfg.Logger, saved: saved, now: time.Now,
 		reportNow: make(chan struct{}, 1), volumesChanged: make(chan struct{}, 1),
-		volumes: map[string]*volume{}, tasks: map[string]*task{}, ending: map[*task]bool{}, withdrawals: map[digest.Digest]int{},
+		volumes: map[string]*volume{}, tasks: map[string]*task{}, ending: map[*task]bool{},
 		loans: map[string]loan{},
 	}
 	p.metrics = newCollector(p)
@@ -217,6 +215,10 @@ func New(cfg Config) (*Peer, error) {
 		KeepPulled: cfg.KeepPulled, MaxRefetchWait: cfg.MaxRefetchWait, ContainerdSocket: cfg.ContainerdSocket,
 		KeepFree: cfg.KeepFree, Now: func() time.Time { return p.now() }, Log: p.log,
 	})
+	p.checker = repair.NewChecker(repair.Config{
+		Store: cfg.Store, Transfers: p.transfers, Saved: p.saved, Pinning: &p.pinning,
+		Users: p.fileUsers, DamagesChanged: p.reportSoon, Log: p.log,
+	})
 	inMemory := cfg.Memory
 	inMemory.Trees, inMemory.Registerer, inMemory.Logger = p.availableTrees, cfg.Registerer, cfg.Logger
 	if p.keeper, err = memory.NewKeeper(inMemory); err != nil {
@@ -239,7 +241,7 @@ func (p *Peer) Run(ctx context.Context) error {
 	}
 	group.Go(func() error { return p.followVolumes(ctx, group) })
 	group.Go(func() error { return p.room.Run(ctx, p.retryWithRoom) })
-	group.Go(func() error { return p.checkModels(ctx) })
+	group.Go(func() error { return p.checker.Run(ctx, p.cfg.CheckEvery) })
 	group.Go(func() error { return p.followImageVolumes(ctx) })
 	if p.cfg.Tracker != nil {
 		group.Go(func() error { return p.followDesired(ctx, group) })
@@ -249,7 +251,7 @@ func (p *Peer) Run(ctx context.Context) error {
 		}
 	}
 	if p.cfg.VerifyEvery > 0 {
-		group.Go(func() error { return p.verifyModels(ctx, p.cfg.VerifyEvery) })
+		group.Go(func() error { return p.checker.Scrub(ctx, p.cfg.VerifyEvery) })
 	}
 	err := group.Wait()
 	p.images.Close()

@@ -45,7 +45,7 @@ type task struct {
 
 	unwanted atomic.Bool   // the node should not have the model any more
 	retryNow chan struct{} // ends the pause after a failed attempt
-	checkNow chan struct{} // see requestCheck
+	checkNow chan struct{} // see repair.Alarm
 
 	mu          sync.Mutex
 	state       string

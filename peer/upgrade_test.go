@@ -51,7 +51,7 @@ func TestUpgrade(t *testing.T) {
 			}
 		}
 		n.scrub()
-		n.checkAll(t.Context())
+		n.checker.CheckAll(t.Context())
 		if all := n.store.Blobs(); len(all) != blobs {
 			t.Errorf("there are %d blobs, there were %d", len(all), blobs)
 		}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/peer/internal/advice"
+	"github.com/shoal-project/shoal/peer/internal/repair"
 	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/store"
@@ -177,8 +178,8 @@ func TestLateTaskKeepsOtherName(t *testing.T) {
 	n.reach("one", StateReady)
 	n.reach("other", StateReady)
 	manifest := n.allTasks()[0].currentImage().Manifest()
-	before := n.countWithdrawals(manifest)
-	if err := n.withdrawImage(manifest, before, &store.DamageError{Problem: "seen by the first task"}); err != nil {
+	before := n.checker.Withdrawals(manifest)
+	if err := n.checker.Withdraw(manifest, before, &store.DamageError{Problem: "seen by the first task"}); err != nil {
 		t.Fatal(err)
 	}
 	peertest.Until(t, func() string {
@@ -187,10 +188,10 @@ func TestLateTaskKeepsOtherName(t *testing.T) {
 		}
 		return ""
 	})
-	if err := n.withdrawImage(manifest, before, &store.DamageError{Problem: "seen by the second task"}); err != nil {
+	if err := n.checker.Withdraw(manifest, before, &store.DamageError{Problem: "seen by the second task"}); err != nil {
 		t.Fatal(err)
 	}
-	if names, err := n.store.LinkedNames(manifest); len(names) != 2 || n.countWithdrawals(manifest) != before+1 {
+	if names, err := n.store.LinkedNames(manifest); len(names) != 2 || n.checker.Withdrawals(manifest) != before+1 {
 		t.Errorf("the second task has withdrawn the repaired files: %q, %v", names, err)
 	}
 }
@@ -198,7 +199,7 @@ func TestLateTaskKeepsOtherName(t *testing.T) {
 // scrub runs all steps of the full check.
 func (n *node) scrub() {
 	n.t.Helper()
-	for _, step := range n.scrubSteps() {
+	for _, step := range n.checker.ScrubSteps() {
 		if err := step(n.t.Context()); err != nil {
 			n.t.Fatal(err)
 		}
@@ -234,23 +235,6 @@ func TestTwoNamesOfDamagedImage(t *testing.T) {
 	}
 }
 
-func TestScrubPause(t *testing.T) {
-	now, day := time.Now(), 24*time.Hour
-	for name, c := range map[string]struct {
-		state scrubState
-		want  time.Duration
-	}{
-		"three days ago":     {scrubState{Ended: now.Add(-3 * day)}, 4 * day},
-		"overdue":            {scrubState{Ended: now.Add(-30 * day)}, 0},
-		"interrupted":        {scrubState{Ended: now, After: "layer 1"}, 0},
-		"clock was set back": {scrubState{Ended: now.Add(300 * day)}, 7 * day},
-	} {
-		if got := c.state.pause(now, 7*day); got != c.want {
-			t.Errorf("%s: %v, want %v", name, got, c.want)
-		}
-	}
-}
-
 // TestScrubAcrossRestarts: a restart keeps the time of the last full check, and an interrupted check continues.
 func TestScrubAcrossRestarts(t *testing.T) {
 	r, files := newRegion(t), peertest.ModelFiles(1)
@@ -259,11 +243,11 @@ func TestScrubAcrossRestarts(t *testing.T) {
 	n := r.newNode(func(c *Config) { c.VerifyEvery = time.Hour })
 	n.reach("v1", StateReady)
 	n.stop()
-	var first scrubState
+	var first repair.ScrubState
 	if err := n.saved.Load(state.ScrubFile, &first); err != nil {
 		t.Fatal(err)
 	}
-	if again := n.loadScrub(time.Now(), time.Hour); !again.Ended.Equal(first.Ended) {
+	if again := n.checker.LoadScrub(time.Now(), time.Hour); !again.Ended.Equal(first.Ended) {
 		t.Errorf("a restart has moved the last check from %v to %v", first.Ended, again.Ended)
 	}
 	file := filepath.Join(n.tree("v1"), victim)
@@ -275,22 +259,24 @@ func TestScrubAcrossRestarts(t *testing.T) {
 	if err := os.Chtimes(file, time.Time{}, info.ModTime()); err != nil {
 		t.Fatal(err)
 	}
-	resume := func(from scrubState) {
+	resume := func(from repair.ScrubState) {
 		n.stop()
-		n.saveScrub(from)
+		if err := n.saved.Save(state.ScrubFile, from); err != nil {
+			t.Fatal(err)
+		}
 		n.start()
 		peertest.Until(t, func() string {
-			var now scrubState
+			var now repair.ScrubState
 			if err := n.saved.Load(state.ScrubFile, &now); err != nil || now.After != "" || !now.Ended.After(from.Ended) {
 				return fmt.Sprintf("the check has not ended: %+v, %v", now, err)
 			}
 			return ""
 		})
 	}
-	resume(scrubState{Ended: first.Ended, After: "model"}) // all layers are done
+	resume(repair.ScrubState{Ended: first.Ended, After: "model"}) // all layers are done
 	if n.reach("v1", StateReady); difference(os.DirFS(n.tree("v1")+"/"), files) == "" {
 		t.Error("the check has hashed finished layers again")
 	}
-	resume(scrubState{Ended: time.Now().Add(-2 * time.Hour)})
+	resume(repair.ScrubState{Ended: time.Now().Add(-2 * time.Hour)})
 	n.awaitRepair("v1", files)
 }

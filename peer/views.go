@@ -3,6 +3,7 @@ package peer
 import (
 	"slices"
 
+	"github.com/shoal-project/shoal/peer/internal/repair"
 	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -48,4 +49,24 @@ func (p *Peer) roomDemands() (all room.Demands) {
 // isConfigured reports whether d is for one of Config.Models.
 func (p *Peer) isConfigured(d demand) bool {
 	return slices.ContainsFunc(p.cfg.Models, func(m wire.DesiredModel) bool { return d.key() == demand{DesiredModel: m}.key() })
+}
+
+// fileUsers returns who is concerned if files are damaged.
+func (p *Peer) fileUsers() (all repair.Users) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, t := range p.tasks {
+		o := repair.Owner{Name: t.model.Name, Reference: t.model.Reference, Dir: t.availableAt(), Alarm: t.checkNow}
+		if img := t.currentImage(); img != nil {
+			o.Manifest = img.Manifest()
+		}
+		all.Owners = append(all.Owners, o)
+	}
+	for _, v := range p.volumes {
+		all.Mounts = append(all.Mounts, repair.Mount{
+			ID:    repair.MountID{Target: v.Target, Requested: v.requested},
+			Model: v.Model, Reference: v.reference, Pod: v.Pod, Manifest: v.manifest,
+		})
+	}
+	return all
 }

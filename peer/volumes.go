@@ -161,7 +161,7 @@ func (p *Peer) taskOf(v *volume) *task {
 
 // handOut returns the folder for a volume, or "" if the files of t are not available or have changed.
 func (p *Peer) handOut(ctx context.Context, v *volume, t *task) (string, error) {
-	if unchanged, err := t.checkForMount(ctx); !unchanged {
+	if unchanged, err := p.checker.CheckForMount(ctx, t.availableAt(), t.checkNow); !unchanged {
 		return "", err
 	}
 	return p.pinVolume(v, t)
