@@ -141,7 +141,9 @@ func (p *Peer) updateTasks(ctx context.Context, group *errgroup.Group) {
 		wanted[d.key()] = true
 		if t := p.tasks[d.key()]; t != nil {
 			t.model.Tier, t.model.Priority = d.Tier, d.Priority // they can change while the model stays
-			t.wantImageVolume(d.ImageVolume)
+			if t.imageVolume.Want(d.ImageVolume) {
+				t.claim.ForgetCopy()
+			}
 			continue
 		}
 		p.startTask(ctx, group, d)

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 
 	"github.com/shoal-project/shoal/peer/internal/folder"
+	"github.com/shoal-project/shoal/peer/internal/imagevolume"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -50,3 +51,9 @@ func (p *PreviousFolders) Clear(ctx context.Context) { p.folders.Clear(ctx) }
 
 // OtherPeerFolders returns those of the folders that a peer has used. It leaves out dir, also under another name.
 func OtherPeerFolders(dir string, folders []string) []string { return folder.Others(dir, folders) }
+
+// ReleaseSnapshots lets the containerd at socket remove all snapshots that a peer has made. The peer must have ended. It
+// does nothing if there is no such socket.
+func ReleaseSnapshots(ctx context.Context, socket string) error {
+	return imagevolume.ReleaseAll(ctx, socket)
+}

@@ -1,19 +1,13 @@
 package peer
 
 import (
-	"errors"
 	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
 
-	"github.com/opencontainers/go-digest"
-	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
-
-	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/peertest"
-	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -39,39 +33,6 @@ func TestImageVolumeWithoutContainerd(t *testing.T) {
 	n.reach("v1", StateReady)
 	if trees := n.availableTrees(); len(trees) != 1 {
 		t.Errorf("with a claim, the node keeps %+v", trees)
-	}
-}
-
-// TestUnverifiedLayerIsNotLinked: a layer whose pieces are right may still have another sha256 than its digest.
-func TestUnverifiedLayerIsNotLinked(t *testing.T) {
-	r := newRegion(t)
-	layer := r.Push("v1", peertest.ModelFiles(1)).Layers[0]
-	content := r.Read("v1", ocispec.Descriptor{MediaType: ocispec.MediaTypeImageLayer, Digest: layer.Digest, Size: layer.Size})
-	hashes, root := hashPieces(content)
-	s := peertest.OpenStore(t, t.TempDir(), 0)
-	defer s.Close()
-	liar := layer
-	liar.Digest = digest.FromString("the layer of another image")
-	for _, l := range []model.Layer{layer, liar} {
-		blob, err := s.CreateBlob(t.Context(), store.Spec{Digest: l.Digest, Size: l.Size, Root: root, Hashes: hashes, Layer: &l})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := blob.WriteAt(content, 0); err != nil {
-			t.Fatal(err)
-		}
-		for i := range blob.NumPieces() {
-			if err := blob.MarkPiece(i); err != nil {
-				t.Fatal(err)
-			}
-		}
-		_ = blob.VerifyDigest(t.Context()) // checkVerified has the result
-		if err := checkVerified(t.Context(), s, blob.Key()); errors.Is(err, errUnverified) != (l.Digest == liar.Digest) {
-			t.Errorf("%s: %v", l.Digest, err)
-		}
-		if err := blob.Close(); err != nil {
-			t.Error(err)
-		}
 	}
 }
 

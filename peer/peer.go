@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/peer/internal/advice"
+	"github.com/shoal-project/shoal/peer/internal/imagevolume"
 	"github.com/shoal-project/shoal/peer/internal/repair"
 	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/internal/state"
@@ -242,7 +243,12 @@ func (p *Peer) Run(ctx context.Context) error {
 	group.Go(func() error { return p.followVolumes(ctx, group) })
 	group.Go(func() error { return p.room.Run(ctx, p.retryWithRoom) })
 	group.Go(func() error { return p.checker.Run(ctx, p.cfg.CheckEvery) })
-	group.Go(func() error { return p.followImageVolumes(ctx) })
+	group.Go(func() error {
+		return imagevolume.Run(ctx, imagevolume.Config{
+			Socket: p.cfg.ContainerdSocket, Store: p.cfg.Store, Room: p.room, Checker: p.checker,
+			Models: p.imageVolumeModels, Changed: p.notifyTaskChanged, Retry: retryPolicy, Log: p.log,
+		})
+	})
 	if p.cfg.Tracker != nil {
 		group.Go(func() error { return p.followDesired(ctx, group) })
 		group.Go(func() error { return p.sendReports(ctx) })

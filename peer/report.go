@@ -5,17 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
-	"strings"
 	"time"
-
-	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/peer/internal/advice"
-	"github.com/shoal-project/shoal/peer/internal/image"
-	"github.com/shoal-project/shoal/peer/memory"
+	"github.com/shoal-project/shoal/peer/internal/imagevolume"
+	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -149,7 +145,7 @@ func (t *task) progress() (out wire.ModelProgress, err error) {
 	if img := t.currentImage(); img != nil {
 		out.Total, out.Note, out.Digest = img.Size(), img.Note(), img.Digest().String()
 	}
-	imageVolume, tree := t.imageVolume, t.tree
+	imageVolume, tree := t.imageVolume.State(), t.tree
 	t.mu.Unlock()
 	held, size := t.layers.Bytes()
 	moved := t.layers.Traffic()
@@ -166,31 +162,25 @@ func (t *task) progress() (out wire.ModelProgress, err error) {
 	if err != nil {
 		out.Error, out.NodeFault = err.Error(), advice.IsNodeFault(err)
 	}
-	noRoomForCopy := imageVolume.report(&out, tree)
+	noRoomForCopy := addImageVolume(&out, imageVolume, tree)
 	t.markIfStuck(&out, cmp.Or(err, noRoomForCopy), awaitsNetwork)
 	return out, err
 }
 
-// availableTrees returns the folders of the available models for memory.Keeper, the most important ones first.
-func (p *Peer) availableTrees() []memory.Tree {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	mounted := map[digest.Digest]bool{}
-	for _, v := range p.volumes {
-		mounted[v.manifest] = true
-	}
-	var out []memory.Tree
-	for _, t := range p.tasks {
-		if dir, v := t.availableAt(), t.imageVolumeState(); dir != "" && !v.isUnreadable(dir) {
-			out = append(out, memory.Tree{
-				Name: t.model.Name, Dir: dir, Priority: t.model.Priority, InUse: mounted[image.ManifestOf(dir)],
-				Copy: strings.Join(v.Folders, string(filepath.ListSeparator)),
-				Keep: p.cfg.AllInMemory || t.model.Tier == wire.TierMemory,
-			})
+// addImageVolume corrects the progress of a model whose files are available in tree. The model is ready when
+// containerd has it. It returns the error if containerd's disk has no room.
+func addImageVolume(m *wire.ModelProgress, v imagevolume.State, tree string) (noRoom error) {
+	switch {
+	case !v.Wanted || m.State != StateReady:
+	case v.Tree == tree:
+		m.SecondCopy = v.SecondCopy
+	case v.Err != nil:
+		m.State, m.Error, m.NodeFault = StateFailed, v.Err.Error(), true
+		if errors.Is(v.Err, store.ErrNoSpace) {
+			return v.Err
 		}
+	default:
+		m.State = StateFetching
 	}
-	slices.SortFunc(out, func(a, b memory.Tree) int {
-		return cmp.Or(cmp.Compare(b.Priority, a.Priority), cmp.Compare(a.Dir, b.Dir))
-	})
-	return out
+	return nil
 }

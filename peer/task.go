@@ -13,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/peer/internal/access"
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/internal/imagevolume"
 	"github.com/shoal-project/shoal/peer/internal/layers"
 	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/internal/vouch"
@@ -39,29 +40,30 @@ type task struct {
 	cancel  context.CancelFunc // ends run
 	ended   chan struct{}      // closed after run
 
-	gate   *access.Gate
-	claim  *room.Claim
-	layers layers.Set
+	gate        *access.Gate
+	claim       *room.Claim
+	layers      layers.Set
+	imageVolume imagevolume.Volume
 
 	unwanted atomic.Bool   // the node should not have the model any more
 	retryNow chan struct{} // ends the pause after a failed attempt
 	checkNow chan struct{} // see repair.Alarm
 
-	mu          sync.Mutex
-	state       string
-	err         error
-	tree        string        // the folder of the model's files; "" if they are not available
-	readyAfter  time.Duration // from started until the model was ready
-	imageVolume imageVolume
-	stall       stall
+	mu         sync.Mutex
+	state      string
+	err        error
+	tree       string        // the folder of the model's files; "" if they are not available
+	readyAfter time.Duration // from started until the model was ready
+	stall      stall
 }
 
 func newTask(p *Peer, d demand) *task {
 	t := &task{
 		peer: p, model: d, started: time.Now(), state: StateResolving, ended: make(chan struct{}),
 		retryNow: make(chan struct{}, 1), checkNow: make(chan struct{}, 1),
-		log: p.log.With("model", d.Name, "reference", d.Reference), imageVolume: imageVolume{wanted: d.ImageVolume},
+		log: p.log.With("model", d.Name, "reference", d.Reference),
 	}
+	t.imageVolume.Want(d.ImageVolume)
 	t.gate = access.NewGate(access.Config{
 		Reference: d.Reference, Login: d.login,
 		Registries: &p.cfg.Registries, Neighbours: vouch.Neighbours(p.cfg.Neighbours),
@@ -81,9 +83,7 @@ func newTask(p *Peer, d demand) *task {
 // loseModel records that the store may remove the model for lack of room.
 func (t *task) loseModel() {
 	t.gate.SetHadModel(false)
-	t.mu.Lock()
-	t.imageVolume.tree = "" // containerd loses the model too
-	t.mu.Unlock()
+	t.imageVolume.Lose()
 }
 
 // run tries to fetch the model until ctx ends.
@@ -110,7 +110,7 @@ func (t *task) run(ctx context.Context) {
 		t.setState(StateResolving, err)
 	}
 	if t.unwanted.Load() {
-		t.peer.room.Release(t.claim, t.imageVolumeState().err)
+		t.peer.room.Release(t.claim, t.imageVolume.State().Err)
 	}
 }
 

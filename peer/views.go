@@ -1,10 +1,18 @@
 package peer
 
 import (
+	"cmp"
+	"path/filepath"
 	"slices"
+	"strings"
 
+	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/internal/imagevolume"
 	"github.com/shoal-project/shoal/peer/internal/repair"
 	"github.com/shoal-project/shoal/peer/internal/room"
+	"github.com/shoal-project/shoal/peer/memory"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -28,13 +36,13 @@ func (p *Peer) roomDemands() (all room.Demands) {
 		requested[m.Reference] = requested[m.Reference] || m.Awaited
 	}
 	describe := func(t *task) room.Demand {
-		v := t.imageVolumeState()
+		v := t.imageVolume.State()
 		return room.Demand{
 			Claim: t.claim, Name: t.model.Name, Dir: t.availableAt(), Priority: t.model.Priority,
 			Awaited: awaited[t] || requested[t.model.Reference] || t.model.Priority == room.AwaitedPriority,
 			// Without UsedOnlyByMounts, other programs might be reading the model.
 			Protected:   !p.cfg.UsedOnlyByMounts || t.model.login != nil || p.isConfigured(t.model),
-			ImageVolume: v.wanted, InContainerd: v.tree != "", Released: t.ended,
+			ImageVolume: v.Wanted, InContainerd: v.Tree != "", Released: t.ended,
 		}
 	}
 	for _, t := range p.tasks {
@@ -69,4 +77,38 @@ func (p *Peer) fileUsers() (all repair.Users) {
 		})
 	}
 	return all
+}
+
+// imageVolumeModels returns the models that containerd may have to get.
+func (p *Peer) imageVolumeModels() (all []imagevolume.Model) {
+	for _, t := range p.allTasks() {
+		all = append(all, imagevolume.Model{
+			Name: t.model.Name, Dir: t.availableAt, Volume: &t.imageVolume, Claim: t.claim, Alarm: t.checkNow, Log: t.log,
+		})
+	}
+	return all
+}
+
+// availableTrees returns the folders of the available models for memory.Keeper, the most important ones first.
+func (p *Peer) availableTrees() []memory.Tree {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	mounted := map[digest.Digest]bool{}
+	for _, v := range p.volumes {
+		mounted[v.manifest] = true
+	}
+	var out []memory.Tree
+	for _, t := range p.tasks {
+		if dir, v := t.availableAt(), t.imageVolume.State(); dir != "" && !v.IsUnreadable(dir) {
+			out = append(out, memory.Tree{
+				Name: t.model.Name, Dir: dir, Priority: t.model.Priority, InUse: mounted[image.ManifestOf(dir)],
+				Copy: strings.Join(v.Folders, string(filepath.ListSeparator)),
+				Keep: p.cfg.AllInMemory || t.model.Tier == wire.TierMemory,
+			})
+		}
+	}
+	slices.SortFunc(out, func(a, b memory.Tree) int {
+		return cmp.Or(cmp.Compare(b.Priority, a.Priority), cmp.Compare(a.Dir, b.Dir))
+	})
+	return out
 }
