@@ -49,7 +49,7 @@ type node struct {
 	dir    string
 	quota  int64 // of the store, from the next start on
 	change []func(*Config)
-	ahead  atomic.Int64 // how far the clock of obstacles.go is ahead
+	ahead  atomic.Int64 // how far Peer.now is ahead
 
 	*Peer
 	store *store.Store

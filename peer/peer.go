@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/imagevolume"
+	"github.com/shoal-project/shoal/peer/internal/obstacles"
 	"github.com/shoal-project/shoal/peer/internal/repair"
 	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/internal/state"
@@ -141,7 +142,7 @@ type Peer struct {
 	images    *pullthrough.Server
 	keeper    *memory.Keeper
 	metrics   *collector
-	refusals  refusals
+	refusals  obstacles.Refusals
 	room      *room.Manager
 	checker   *repair.Checker
 	now       func() time.Time // the clock of reports, priorities and removals

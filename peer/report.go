@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/stuck"
+	"github.com/shoal-project/shoal/peer/internal/access"
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/imagevolume"
 	"github.com/shoal-project/shoal/peer/store"
@@ -183,4 +185,47 @@ func addImageVolume(m *wire.ModelProgress, v imagevolume.State, tree string) (no
 		m.State = StateFetching
 	}
 	return nil
+}
+
+// slowestDisk is the lowest rate, in bytes per second, at which a sound disk hashes, syncs or unpacks a model.
+const slowestDisk = 10 << 20
+
+// stall is what a task remembers to find out whether it is stuck.
+type stall struct {
+	watch stuck.Watch
+	last  wire.ModelProgress
+}
+
+// markIfStuck sets m.Stuck and m.Error if the task makes no progress. err is its current error. awaitsNetwork is false
+// while the node works on its own disk.
+func (t *task) markIfStuck(m *wire.ModelProgress, err error, awaitsNetwork bool) {
+	p := t.peer
+	sample := stuck.Sample{Verified: m.Bytes, Received: m.RegistryBytes + m.PeerBytes}
+	switch {
+	case errors.Is(err, access.ErrClaimed): // the mirror is reading the layer
+		sample.Excused = true
+	case err != nil:
+		sample.Cause = stuck.CauseOf(advice.WithReason(err), stuck.Other)
+	case m.Error != "": // containerd does not take the image volume
+		sample.Cause = stuck.Because(stuck.Other, m.Error)
+	case m.State != StateReady:
+		sample.Excused = p.cfg.Throttled != nil && p.cfg.Throttled() != "" || p.isHeld(t)
+	}
+	if !awaitsNetwork || len(p.cfg.Adopt) > 0 {
+		sample.Patience = stuck.AfterSilence + time.Duration(m.Total/slowestDisk)*time.Second
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := &t.stall
+	if m.State == StateReady {
+		*s = stall{}
+		return
+	}
+	if t.claim.LacksRoom() || m.Digest != s.last.Digest || errors.Is(err, advice.ErrDamaged) && m.Bytes < s.last.Bytes {
+		s.watch.Forget()
+	}
+	if cause := s.watch.Observe(sample, p.now()); cause.Reason != "" {
+		m.Stuck, m.Error = cause.Reason, cause.Message
+	}
+	s.last = *m
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/internal/obstacles"
 	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/store"
@@ -38,10 +39,10 @@ type volume struct {
 	// volume's files stay, but cannot be fetched again.
 	restored bool
 
-	requested time.Time // when the first call began
-	waiting   int       // calls that wait for the model
-	lastCall  time.Time // when the last call ended
-	notice    notice    // see podWaits
+	requested time.Time        // when the first call began
+	waiting   int              // calls that wait for the model
+	lastCall  time.Time        // when the last call ended
+	notice    obstacles.Notice // see podWaits
 }
 
 func (v *volume) demand() demand {

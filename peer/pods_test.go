@@ -5,12 +5,17 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/peer/csi"
+	"github.com/shoal-project/shoal/peer/internal/obstacles"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -82,7 +87,7 @@ func TestRefusalIsReported(t *testing.T) {
 		{"it is mounted", full, 0, stuck.NoRoom, "peer.dir", func(n *node, v csi.Volume, _ string) error { n.NoteAnswer(v, nil); return nil }},
 		{"the Pod is deleted", full, 0, stuck.NoRoom, "no room for v1", func(_ *node, _ csi.Volume, dir string) error { return os.Remove(dir) }},
 		{"the kubelet stops asking", n, http.StatusForbidden, stuck.ImageRefused, "pullSecret", func(n *node, _ csi.Volume, _ string) error {
-			n.ahead.Add(int64(refusalLasts + 1))
+			n.ahead.Add(int64(obstacles.RefusalLasts + 1))
 			return nil
 		}},
 	} {
@@ -135,5 +140,83 @@ func TestDamageIsReported(t *testing.T) {
 	}
 	if got := n.Status().Problems; len(got) > 0 {
 		t.Errorf("without the Pod, the problems are %+v", got)
+	}
+}
+
+// The report tells waiting Pods about their download, and that it has ended while the kubelet pauses.
+func TestWaitsAreReported(t *testing.T) {
+	r := newRegion(t)
+	asked, release := holdLayers(r, r.Push("v1", peertest.ModelFiles(1)))
+	r.Desire("v1")
+	n := r.newNode()
+	<-asked
+	image := r.Reference("v1")
+	volumes := []csi.Volume{
+		{Target: "a", Model: "v1", Pod: "ns/a"}, {Target: "b", Model: "v1", Pod: "ns/b"}, {Target: "c", Image: image, Pod: "ns/c"},
+	}
+	for _, v := range volumes {
+		if _, err := n.RequestVolume(t.Context(), v); err != nil {
+			t.Fatal(err)
+		}
+	}
+	expect := func(want ...wire.Wait) {
+		t.Helper()
+		peertest.Until(t, func() string {
+			if got := n.Status().Waits; !slices.Equal(got, want) {
+				return fmt.Sprintf("the report has %+v, want %+v", got, want)
+			}
+			return ""
+		})
+	}
+	peertest.Until(t, func() string {
+		if n.VolumeProgress("c").Total == 0 {
+			return "the inline volume has no manifest"
+		}
+		return ""
+	})
+	n.Status() // the first notice is due some time after a report
+	n.ahead.Add(int64(obstacles.FirstNotice))
+	const onItsWay = " is on its way to this node: 0 %"
+	expect(wire.Wait{Model: "v1", Message: "v1" + onItsWay}, wire.Wait{Pod: "ns/c", Message: image + onItsWay})
+	release()
+	const here = " is on this node. The kubelet mounts it at its next try, within two minutes"
+	expect(wire.Wait{Model: "v1", Arrived: true, Message: "v1" + here}, wire.Wait{Pod: "ns/c", Arrived: true, Message: image + here})
+	for _, v := range volumes {
+		n.mount(v)
+	}
+	expect()
+}
+
+// TestVolumesAreCounted: reports and metrics say which Pods wait, and for how long they have.
+func TestVolumesAreCounted(t *testing.T) {
+	r := newRegion(t)
+	r.Push("v1", peertest.ModelFiles(1))
+	r.DesireModels(r.Desired("v1"))
+	n := r.newNode()
+	metrics := prometheus.NewPedanticRegistry()
+	metrics.MustRegister(n.Peer.metrics)
+	for range 2 { // the kubelet repeats calls
+		n.mount(csi.Volume{Target: "/pods/1", Model: "v1"})
+	}
+	if _, err := n.RequestVolume(t.Context(), csi.Volume{Target: "/pods/2", Model: "v1"}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := n.RequestVolume(t.Context(), csi.Volume{Target: "/pods/3", Model: "unknown"}); err == nil {
+		t.Fatal("an unknown model is accepted")
+	}
+	status, values := n.Status(), gather(t, metrics)
+	if m, d := status.Models[0], status.Disk; m.Pods != 1 || m.WaitingPods != 1 || d.Room <= 0 || d.Size < d.Free {
+		t.Errorf("the report is %+v", status)
+	}
+	var waits dto.Metric
+	if err := n.Peer.metrics.waits.Write(&waits); err != nil || waits.GetHistogram().GetSampleCount() != 1 {
+		t.Errorf("the waits are %v, %v", waits.GetHistogram(), err)
+	}
+	if values["shoal_peer_volume_longest_wait_seconds"] == 0 || values["shoal_peer_volume_refusals_total"] != 1 {
+		t.Errorf("the metrics are %v", values)
+	}
+	n.mount(csi.Volume{Target: "/pods/2", Model: "v1"})
+	if wait := n.longestWait(); wait != 0 {
+		t.Errorf("nobody waits, but the longest wait is %s", wait)
 	}
 }

@@ -1,0 +1,117 @@
+package peer
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/shoal-project/shoal/peer/csi"
+	"github.com/shoal-project/shoal/peer/internal/obstacles"
+	"github.com/shoal-project/shoal/tracker/wire"
+)
+
+// This file is what the node's reports say about Pods.
+
+// waitingVolume is a volume without files, and the task that fetches them.
+type waitingVolume struct {
+	csi.Volume
+	task *task
+}
+
+func (p *Peer) waitingVolumes() map[string]waitingVolume {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	all := map[string]waitingVolume{}
+	for target, v := range p.volumes {
+		if t := p.taskOf(v); v.manifest == "" && t != nil {
+			all[target] = waitingVolume{v.Volume, t}
+		}
+	}
+	return all
+}
+
+// podWaits returns one Wait for each model of the cluster that Pods wait for, and one for each inline volume.
+// The controller turns them into Events. The CSI driver could tell a Pod only with an error, and each error makes
+// the kubelet pause longer.
+func (p *Peer) podWaits() []wire.Wait {
+	var all []wire.Wait
+	waiting := p.waitingVolumes()
+	for _, target := range slices.Sorted(maps.Keys(waiting)) {
+		w := p.waitOf(waiting[target])
+		known := slices.ContainsFunc(all, func(other wire.Wait) bool { return w.Model != "" && other.Model == w.Model })
+		if w.Message != "" && !known {
+			all = append(all, w)
+		}
+	}
+	return all[:min(len(all), wire.MaxWaits)]
+}
+
+// waitOf returns what the Pods of a volume should be told. The message is "" if there is nothing to tell.
+func (p *Peer) waitOf(w waitingVolume) wire.Wait {
+	out, name := wire.Wait{Model: w.Model}, cmp.Or(w.Model, w.Image)
+	if w.Inline() {
+		out.Pod = w.Pod
+	}
+	progress, arrived := w.task.progressForPods(), w.task.availableAt() != ""
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch v := p.volumes[w.Target]; {
+	case v == nil || v.manifest != "":
+	case !arrived:
+		v.notice = v.notice.Next(name, progress, p.now())
+		out.Message = v.notice.Message
+	case v.waiting == 0 && v.notice.Message != "":
+		out.Arrived = true
+		out.Message = name + " is on this node. The kubelet mounts it at its next try, within two minutes"
+	}
+	return out
+}
+
+// NoteAnswer implements csi.AnswerRecorder.
+func (p *Peer) NoteAnswer(v csi.Volume, refused error) {
+	if p.refusals.Note(v, refused, p.now()) {
+		p.reportSoon()
+	}
+}
+
+// podProblems returns the Pods that wait in vain or have seen damaged files.
+func (p *Peer) podProblems() []wire.Problem {
+	var waiters []obstacles.Waiter
+	for _, w := range p.waitingVolumes() {
+		progress, _ := w.task.progress()
+		waiters = append(waiters, obstacles.Waiter{Volume: w.Volume, Progress: progress})
+	}
+	return obstacles.Problems(&p.refusals, waiters, p.checker.RecentDamages(), p.now())
+}
+
+// countPods sets how many Pods have mounted each model, and how many wait for it.
+func (p *Peer) countPods(models []wire.ModelProgress) {
+	type image struct{ model, reference string }
+	mounted, waiting := map[image]int32{}, map[image]int32{}
+	p.mu.Lock()
+	for _, v := range p.volumes {
+		if v.manifest == "" {
+			waiting[image{v.Model, v.reference}]++
+		} else {
+			mounted[image{v.Model, v.reference}]++
+		}
+	}
+	p.mu.Unlock()
+	for i := range models {
+		m := &models[i]
+		m.Pods, m.WaitingPods = mounted[image{m.Name, m.Reference}], waiting[image{m.Name, m.Reference}]
+	}
+}
+
+// longestWait returns for how long the oldest volume without files has waited, or 0 if there is none.
+func (p *Peer) longestWait() (longest time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, v := range p.volumes {
+		if v.manifest == "" {
+			longest = max(longest, time.Since(v.requested))
+		}
+	}
+	return longest
+}
