@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/peer/internal/linkshare"
 )
 
 // priorityInterval is how often a task that waits for more important ones checks again.
@@ -14,7 +15,7 @@ const priorityInterval = 200 * time.Millisecond
 // turns is what the node has found out about its link, and with which leaders.
 type turns struct {
 	leaders map[*task]bool
-	link    linkShare
+	link    linkshare.Trial
 }
 
 // awaitPriority waits while t is held.
@@ -47,7 +48,7 @@ func (p *Peer) isHeld(t *task) bool {
 		moved := leader.layers.Traffic()
 		received += moved.FromRegistry + moved.FromPeers
 	}
-	return !p.turns.link.hasRoom(received, p.now())
+	return !p.turns.link.HasRoom(received, p.now())
 }
 
 // leadersAbove returns the tasks with the highest priority among those that are fetching, if that is above `priority`.

@@ -16,6 +16,7 @@ import (
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/advice"
+	"github.com/shoal-project/shoal/peer/internal/linkshare"
 	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/pullthrough"
@@ -206,7 +207,7 @@ func TestSlowModelLeavesRoom(t *testing.T) {
 	r.DesireModels(r.Desired("preload"), slow)
 	n.reach("preload", StateFetching)
 	for range 2 {
-		n.ahead.Add(int64(minHold / 2))
+		n.ahead.Add(int64(linkshare.MinHold / 2))
 		n.model("preload") // looks at the clock
 	}
 	n.reach("preload", StateReady)

@@ -1,4 +1,4 @@
-package peer
+package linkshare
 
 import (
 	"testing"
@@ -37,14 +37,14 @@ func TestLinkShare(t *testing.T) {
 			return mib
 		}, 1, 0.95, 0.4},
 	} {
-		var s linkShare
+		var s Trial
 		var got, alone float64
 		var shared time.Duration
 		for at := time.Duration(0); at < total; at += step {
 			rate := min(c.source(at), c.link)
 			alone += rate * step.Seconds()
-			if s.hasRoom(int64(got)/c.burst*c.burst, time.Unix(0, 0).Add(at)) {
-				if at < minHold {
+			if s.HasRoom(int64(got)/c.burst*c.burst, time.Unix(0, 0).Add(at)) {
+				if at < MinHold {
 					t.Fatalf("%s: the link is shared after %v", name, at)
 				}
 				rate, shared = min(rate, c.link/10), shared+step
