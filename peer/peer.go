@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/imagevolume"
+	"github.com/shoal-project/shoal/peer/internal/metrics"
 	"github.com/shoal-project/shoal/peer/internal/obstacles"
 	"github.com/shoal-project/shoal/peer/internal/repair"
 	"github.com/shoal-project/shoal/peer/internal/room"
@@ -141,7 +142,7 @@ type Peer struct {
 	transfers *transfer.Manager
 	images    *pullthrough.Server
 	keeper    *memory.Keeper
-	metrics   *collector
+	metrics   *metrics.Collector
 	refusals  obstacles.Refusals
 	room      *room.Manager
 	checker   *repair.Checker
@@ -190,10 +191,18 @@ func New(cfg Config) (*Peer, error) {
 		volumes: map[string]*volume{}, tasks: map[string]*task{}, ending: map[*task]bool{},
 		loans: map[string]loan{},
 	}
-	p.metrics = newCollector(p)
 	p.taskChanged.Store(new(make(chan struct{})))
 	p.loadVolumes()
 	p.loadVerdicts()
+	if err := p.connectParts(); err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+// connectParts builds the parts that all tasks share.
+func (p *Peer) connectParts() (err error) {
+	cfg := &p.cfg
 	p.offers = &vouch.Offers{
 		Neighbours: vouch.Neighbours(cfg.Neighbours), Store: cfg.Store, Saved: p.saved, Verdicts: p.verdicts,
 		Lend: p.lend, Log: p.log,
@@ -205,12 +214,11 @@ func New(cfg Config) (*Peer, error) {
 		Tracker: cfg.Tracker, Finder: cfg.Finder, Adopt: cfg.Adopt, Wait: cfg.Wait, Logger: cfg.Logger,
 		DefaultZone: cfg.DefaultZone,
 	})
-	var err error
 	if p.images, err = pullthrough.New(pullthrough.Config{
 		Store: cfg.Store, Registries: registries, Transfers: p.transfers, KeepFor: cfg.KeepPulled, ContentStore: cfg.ContentStore,
 		Hurry: cfg.Hurry, Registerer: cfg.Registerer, Logger: cfg.Logger,
 	}); err != nil {
-		return nil, err
+		return err
 	}
 	p.room = room.NewManager(room.Config{
 		Store: cfg.Store, Saved: p.saved, Pulled: p.images, Pinning: &p.pinning, Demands: p.roomDemands,
@@ -224,14 +232,13 @@ func New(cfg Config) (*Peer, error) {
 	inMemory := cfg.Memory
 	inMemory.Trees, inMemory.Registerer, inMemory.Logger = p.availableTrees, cfg.Registerer, cfg.Logger
 	if p.keeper, err = memory.NewKeeper(inMemory); err != nil {
-		return nil, err
+		return err
 	}
-	if cfg.Registerer != nil {
-		if err := errors.Join(cfg.Registerer.Register(p.metrics), cfg.Registerer.Register(p.originAlias())); err != nil {
-			return nil, err
-		}
+	p.metrics = metrics.New(p.transfers, p.sample)
+	if cfg.Registerer == nil {
+		return nil
 	}
-	return p, nil
+	return p.metrics.Register(cfg.Registerer)
 }
 
 // Run works until ctx ends. It returns when everything that it started has ended.

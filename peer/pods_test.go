@@ -209,7 +209,7 @@ func TestVolumesAreCounted(t *testing.T) {
 		t.Errorf("the report is %+v", status)
 	}
 	var waits dto.Metric
-	if err := n.Peer.metrics.waits.Write(&waits); err != nil || waits.GetHistogram().GetSampleCount() != 1 {
+	if err := n.Peer.metrics.Waits.Write(&waits); err != nil || waits.GetHistogram().GetSampleCount() != 1 {
 		t.Errorf("the waits are %v, %v", waits.GetHistogram(), err)
 	}
 	if values["shoal_peer_volume_longest_wait_seconds"] == 0 || values["shoal_peer_volume_refusals_total"] != 1 {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/imagevolume"
+	"github.com/shoal-project/shoal/peer/internal/metrics"
 	"github.com/shoal-project/shoal/peer/internal/repair"
 	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/memory"
@@ -111,4 +112,14 @@ func (p *Peer) availableTrees() []memory.Tree {
 		return cmp.Or(cmp.Compare(b.Priority, a.Priority), cmp.Compare(a.Dir, b.Dir))
 	})
 	return out
+}
+
+// sample returns the state of the node for its metrics.
+func (p *Peer) sample() metrics.Sample {
+	report := p.Status()
+	states := map[string]int{StateResolving: 0, StateFetching: 0, StateReady: 0, StateFailed: 0}
+	for _, m := range report.Models {
+		states[m.State]++
+	}
+	return metrics.Sample{Report: report, States: states, LongestWait: p.longestWait()}
 }

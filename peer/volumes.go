@@ -62,7 +62,7 @@ func (p *Peer) RequestVolume(ctx context.Context, v csi.Volume) (isNew bool, err
 		known = &volume{Volume: v, reference: v.Image, requested: time.Now()}
 		if !v.Inline() {
 			if known.reference, err = p.lookUpImage(ctx, v); err != nil {
-				p.metrics.refusals.Inc()
+				p.metrics.Refusals.Inc()
 				return true, err
 			}
 		}
@@ -138,7 +138,7 @@ func (p *Peer) AwaitVolume(ctx context.Context, target string) (string, error) {
 				return dir, err
 			}
 			if err := t.failure(); err != nil && !registry.Unavailable(err) {
-				p.metrics.refusals.Inc()
+				p.metrics.Refusals.Inc()
 				return "", advice.ExplainToUser(asked, v.reference, err)
 			}
 		}
@@ -186,7 +186,7 @@ func (p *Peer) pinVolume(v *volume, t *task) (string, error) {
 	v.manifest = tree
 	p.mu.Unlock()
 	if before == "" {
-		p.metrics.waits.Observe(time.Since(v.requested).Seconds())
+		p.metrics.Waits.Observe(time.Since(v.requested).Seconds())
 		p.reportSoon()
 	}
 	if before != tree {

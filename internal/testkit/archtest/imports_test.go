@@ -67,6 +67,7 @@ var rules = []rule{
 	{"peer/internal/imagevolume", []string{"peer/internal/image", "peer/internal/repair", "peer/internal/room", "peer/internal/snapshots", "peer/store", "peer/transfer", "internal/..."}, "containerd gets only what is checked and has room"},
 	{"peer/internal/obstacles", []string{"peer/internal/repair", "peer/csi", "tracker/wire", "internal/..."}, "obstacles only describes what others have found"},
 	{"peer/internal/linkshare", nil, "the trial of the link is arithmetic"},
+	{"peer/internal/metrics", []string{"peer/transfer", "tracker/wire", "internal/..."}, "metrics only read"},
 	{"peer/internal/snapshots", []string{"model", "internal/..."}, "containerd's client knows neither the store nor the node"},
 	{"peer/transfer", []string{"peer/store", "swarm", "tracker/client", "tracker/wire", "model", "internal/..."}, "transfer connects the store, the swarm and the tracker"},
 	{"peer/pullthrough", []string{"peer/store", "peer/transfer", "internal/..."}, "pullthrough reads the store, and what transfer fetches"},

@@ -1,11 +1,11 @@
-package peer
+package metrics
 
 import "github.com/prometheus/client_golang/prometheus"
 
 // originAlias returns the bytes from mirrors and registries under their name in release 4ace467.
-func (p *Peer) originAlias() prometheus.Collector {
+func (c *Collector) originAlias() prometheus.Collector {
 	return prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "shoal_peer_origin_bytes_total",
 		Help: `Deprecated: use shoal_peer_received_bytes_total{from="registry"}.`,
-	}, func() float64 { return float64(p.transfers.Stats().FromRegistry) })
+	}, func() float64 { return float64(c.transfers.Stats().FromRegistry) })
 }

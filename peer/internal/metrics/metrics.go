@@ -1,23 +1,46 @@
-package peer
+// Package metrics shows the report and the transfers of a node to Prometheus. Package peer registers it.
+package metrics
 
-import "github.com/prometheus/client_golang/prometheus"
+import (
+	"errors"
+	"time"
 
-// collector reads the node's counts when Prometheus asks for them.
-type collector struct {
-	peer                                       *Peer
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/shoal-project/shoal/peer/transfer"
+	"github.com/shoal-project/shoal/tracker/wire"
+)
+
+// Sample is the state of a node at one moment.
+type Sample struct {
+	Report wire.Progress
+	// States has the number of models in each state, also if that is 0.
+	States map[string]int
+	// LongestWait is for how long the oldest volume without files has waited.
+	LongestWait time.Duration
+}
+
+// Collector reads the node's counts when Prometheus asks for them.
+type Collector struct {
+	// Waits gets the seconds that each volume has waited. Refusals counts the calls that were refused.
+	Waits    prometheus.Histogram
+	Refusals prometheus.Counter
+
+	transfers *transfer.Manager
+	sample    func() Sample
+
 	received, imported, byRanges, sent, wasted *prometheus.Desc
 	models, unchecked, problems                *prometheus.Desc
 	diskSize, diskRoom, longestWait            *prometheus.Desc
-	waits                                      prometheus.Histogram
-	refusals                                   prometheus.Counter
 }
 
-func newCollector(p *Peer) *collector {
+// New returns a Collector that is not registered yet.
+func New(transfers *transfer.Manager, sample func() Sample) *Collector {
 	desc := func(name, help string, labels ...string) *prometheus.Desc {
 		return prometheus.NewDesc(name, help, labels, nil)
 	}
-	return &collector{
-		peer: p,
+	return &Collector{
+		transfers: transfers, sample: sample,
 		received: desc("shoal_peer_received_bytes_total",
 			"Bytes of layers that were received, from: registry (the mirror, or an upstream registry itself) or peers.", "from"),
 		imported:    desc("shoal_peer_imported_bytes_total", "Bytes of layers that were received from peers in other zones; shoal_peer_received_bytes_total has them too."),
@@ -30,33 +53,38 @@ func newCollector(p *Peer) *collector {
 		diskSize:    desc("shoal_peer_disk_bytes", "Size of the file system for models."),
 		diskRoom:    desc("shoal_peer_room_bytes", "How much more the node can store, if it removes the models that it does not need."),
 		longestWait: desc("shoal_peer_volume_longest_wait_seconds", "For how long the oldest volume without its model has waited."),
-		waits: prometheus.NewHistogram(prometheus.HistogramOpts{
+		Waits: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "shoal_peer_volume_wait_seconds", Help: "Time from the kubelet's first call for a volume until its model was available.",
 			Buckets: []float64{0.1, 0.5, 1, 2, 5, 10, 30, 60, 120, 300, 600, 1800, 3600},
 		}),
-		refusals: prometheus.NewCounter(prometheus.CounterOpts{
+		Refusals: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "shoal_peer_volume_refusals_total", Help: "Calls for volumes that failed because a person has to correct something.",
 		}),
 	}
 }
 
+// Register registers the metrics, also under their earlier names.
+func (c *Collector) Register(r prometheus.Registerer) error {
+	return errors.Join(r.Register(c), r.Register(c.originAlias()))
+}
+
 // Describe implements prometheus.Collector.
-func (c *collector) Describe(ch chan<- *prometheus.Desc) {
+func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		c.received, c.imported, c.byRanges, c.sent, c.wasted, c.models, c.unchecked, c.problems, c.diskSize, c.diskRoom, c.longestWait,
 	} {
 		ch <- d
 	}
-	c.waits.Describe(ch)
-	c.refusals.Describe(ch)
+	c.Waits.Describe(ch)
+	c.Refusals.Describe(ch)
 }
 
 // Collect implements prometheus.Collector.
-func (c *collector) Collect(ch chan<- prometheus.Metric) {
+func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	count := func(desc *prometheus.Desc, n int64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(n), labels...)
 	}
-	sum := c.peer.transfers.Stats()
+	sum := c.transfers.Stats()
 	count(c.received, sum.FromRegistry, "registry")
 	count(c.received, sum.FromPeers, "peers")
 	count(c.imported, sum.Imported)
@@ -66,13 +94,10 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(desc *prometheus.Desc, value float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, labels...)
 	}
-	gauge(c.unchecked, float64(c.peer.transfers.Unchecked()))
-	status := c.peer.Status()
-	states := map[string]int{StateResolving: 0, StateFetching: 0, StateReady: 0, StateFailed: 0}
-	for _, m := range status.Models {
-		states[m.State]++
-	}
-	for state, n := range states {
+	gauge(c.unchecked, float64(c.transfers.Unchecked()))
+	now := c.sample()
+	status := now.Report
+	for state, n := range now.States {
 		gauge(c.models, float64(n), state)
 	}
 	reasons := map[string]bool{}
@@ -87,7 +112,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 		gauge(c.diskSize, float64(status.Disk.Size))
 		gauge(c.diskRoom, float64(status.Disk.Room))
 	}
-	gauge(c.longestWait, c.peer.longestWait().Seconds())
-	c.waits.Collect(ch)
-	c.refusals.Collect(ch)
+	gauge(c.longestWait, now.LongestWait.Seconds())
+	c.Waits.Collect(ch)
+	c.Refusals.Collect(ch)
 }
