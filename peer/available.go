@@ -74,8 +74,8 @@ func (t *task) makeAvailable(ctx context.Context, img *image.Image, before basel
 	return nil
 }
 
-// awaitDamage returns a *store.DamageError when the model's files are wrong. It returns another error if a layer fails or
-// ctx ends.
+// awaitDamage returns a *store.DamageError when the model's files are wrong. It returns another error if a
+// layer fails or ctx ends.
 func (t *task) awaitDamage(ctx context.Context, img *image.Image, before baseline) error {
 	for {
 		changed := t.peer.transfers.Changed()
@@ -148,14 +148,14 @@ func (t *task) verifySuspected(ctx context.Context, img *image.Image, before bas
 	return found
 }
 
-// withdraw removes the model's folder, and reports the model as not ready. `why` is the reason. Pods that have the model
-// mounted keep their folder, which is repaired in place. Even if this task never made the model available, the folder may
-// exist from before the node's last restart.
+// withdraw removes the model's folder, and reports the model as not ready. `why` is the reason. Pods that
+// have the model mounted keep their folder, which is repaired in place. Even if this task never made the
+// model available, the folder may exist from before the node's last restart.
 //
-// Several models can have the same image, and each of their tasks notices the damage. Only the first one withdraws the
-// folder, which also removes the names of the other models. `withdrawals` is what Checker.Withdrawals returned before the
-// files were made available. If the count has changed, the folder stays: another task has withdrawn it, and may have
-// repaired it already.
+// Several models can have the same image, and each of their tasks notices the damage. Only the first one
+// withdraws the folder, which also removes the names of the other models. `withdrawals` is what
+// Checker.Withdrawals returned before the files were made available. If the count has changed, the folder
+// stays: another task has withdrawn it, and may have repaired it already.
 func (t *task) withdraw(img *image.Image, withdrawals int, why error) error {
 	t.mu.Lock()
 	t.tree = ""
@@ -184,7 +184,8 @@ func (t *task) withdrawIfDamaged(ctx context.Context, img *image.Image) error {
 	return t.withdraw(img, withdrawals, found)
 }
 
-// noteEarlierDamage records the wrong pieces that the store has found when it opened a layer, if Pods may have read them.
+// noteEarlierDamage records the wrong pieces that the store has found when it opened a layer, if Pods may
+// have read them.
 func (t *task) noteEarlierDamage(img *image.Image, blob *store.Blob) {
 	if blob.Complete() || blob.LastDamage() == nil || !slices.Contains(t.peer.cfg.Store.Pins()[store.Mounted], img.Manifest()) {
 		return

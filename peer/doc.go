@@ -1,26 +1,56 @@
-// Package peer is the program on each node. It asks the tracker which models the node should have, fetches them, makes
-// their files available, and reports their progress. cmd/shoal runs it.
-//
-// Each model has a task, which takes these steps and reports these states:
-//
-//	resolve         find the image that the reference names                      Resolving
-//	reserve         reserve disk space for all of it
-//	fetchLayers     fetch the layers (package transfer)                          Fetching
-//	confirmLayers   meanwhile, ask the image's own repository whether it has them
-//	keepAvailable   make the files visible, and repair them if they change       Ready
-//
-// check.go looks for changed files before each mount and three times a minute. verify.go hashes everything, rarely.
-//
-// While no mirror answers, a neighbour that has the model vouches for it, and takes the place of the repository
-// (vouched.go, offers.go).
-//
-// The package only follows the desired set and the volumes of Pods, and connects the other packages:
-//
-//	peer/transfer     fetches one layer from the mirror and from other peers into the store
-//	peer/store        keeps layers on the disk, and exposes their files
-//	peer/memory       keeps models in the page cache
-//	peer/pullthrough  serves the ordinary images that containerd pulls
-//	peer/csi          mounts models into Pods; it calls package peer
+// Package peer is the program on each node. It asks the tracker which models the node should have, fetches
+// them, makes their files available, and reports their progress. cmd/shoal runs it.
 //
 // A model appears only when all of its pieces are verified. A node has no credentials for Kubernetes.
+//
+// # One download
+//
+// The desired set, the volumes of Pods and loans to neighbours are demands. Each demand has a task. For a
+// Pod, the way is as follows. A preload comes from followDesired, and joins it at updateTasks.
+//
+//	csi: NodePublishVolume      the kubelet asks for a volume
+//	RequestVolume               records it, and wakes followVolumes (channel volumesChanged)
+//	updateTasks                 starts a task, which repeats fetchModel after each failure
+//	  access.Gate.Resolve       finds the image, if the node may have it            Resolving
+//	  room.Manager.Reserve      pins it, and reserves space for all of it
+//	  fetchLayers               runs while the repository confirms the layers       Fetching
+//	    transfer.Manager.Open   opens one layer, and calls joinSwarm
+//	    swarm: coordinator.run  gets leases and peers from the tracker
+//	    swarm: fetchLeased      reads leased pieces from the mirror; peers send the rest
+//	    swarm: verifier         checks the pieces, which go to store.Blob.WriteAt
+//	  keepAvailable             calls Store.MakeAvailable, and repairs the files    Ready
+//	AwaitVolume                 wakes (channel taskChanged), checks the files, and pins them
+//	csi: Mount                  shows them to the Pod
+//
+// # Parts
+//
+// This package has the demands, tasks, volumes and reports, and connects these packages:
+//
+//	transfer     fetches one layer from the mirror and from other peers into the store
+//	store        keeps layers on the disk, and exposes their files
+//	memory       keeps models in the page cache
+//	pullthrough  serves the ordinary images that containerd pulls
+//	csi          mounts models into Pods; it calls package peer
+//
+// The packages below internal know neither Peer nor task. Those that work on all models get a list from
+// views.go.
+//
+//	image        what a reference names
+//	access       whether the node may have an image
+//	vouch        asks and answers neighbours while no mirror answers
+//	room         pins, disk space, and which models leave
+//	layers       the open layers of one model
+//	linkshare    when less important downloads may use the link
+//	repair       finds damaged files, and withdraws them
+//	imagevolume  when containerd gets a model; snapshots makes the calls
+//	state        what outlasts a restart
+//	folder       claims, moves and removes the peer's folder
+//	advice       errors in words for users
+//	obstacles    what keeps Pods from their models
+//	metrics      what Prometheus reads
+//
+// # Locks
+//
+// They are taken in this order: makingRoom in room.Manager, Peer.pinning, mu in repair.Checker, Peer.mu,
+// task.mu. The lists of views.go take Peer.mu, so the Manager and the Checker are never called under it.
 package peer

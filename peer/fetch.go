@@ -112,8 +112,9 @@ func (t *task) isAwaited() bool {
 	return false
 }
 
-// resolveEvery is how often a node looks up the tag of a model again. A mirror asks the registry about
-// a tag at most every 30 seconds, even if many nodes ask (mirror.Config.TagTTL). With 5,000 nodes of ten models each, a mirror gets 80 requests a second.
+// resolveEvery is how often a node looks up the tag of a model again. A mirror asks the registry about a tag
+// at most every 30 seconds, even if many nodes ask (mirror.Config.TagTTL). With 5,000 nodes of ten models
+// each, a mirror gets 80 requests a second.
 const resolveEvery = 10 * time.Minute
 
 // errTagMoved ends an attempt whose tag names another image now.

@@ -153,7 +153,7 @@ type Peer struct {
 	volumesChanged chan struct{}                 // a volume was added or removed
 	taskChanged    atomic.Pointer[chan struct{}] // closed and replaced when the state of a task changes
 
-	// Locks, in the order in which they are taken.
+	// The package comment has the order of all locks.
 	pinning sync.Mutex // held while pins in the store change, and while a model is withdrawn
 	mu      sync.Mutex
 

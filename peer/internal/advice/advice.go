@@ -40,7 +40,7 @@ func ReasonForUser(err error) string {
 	return why
 }
 
-// reasonOf returns the reason of package stuck for an error of a task.
+// reasonOf returns the reason of package stuck for an error of a model.
 func reasonOf(err error) string {
 	_, wrongPiece := errors.AsType[*swarm.RootError](err)
 	_, wrongLayer := errors.AsType[*store.CorruptError](err)
@@ -63,7 +63,7 @@ func reasonOf(err error) string {
 	return stuck.Other
 }
 
-// WithReason returns an error of a task as the cluster's status shows it.
+// WithReason returns an error of a model as the cluster's status shows it.
 func WithReason(err error) error {
 	_, noRoom := errors.AsType[NoRoomError](err)
 	_, noCopy := errors.AsType[NoCopyError](err)

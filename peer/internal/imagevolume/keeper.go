@@ -193,8 +193,9 @@ func (k *keeper) update(ctx context.Context, m Model) {
 // errUnverified means that the sha256 of a layer is still being computed.
 var errUnverified = errors.New("a layer is not verified yet")
 
-// prepare lets containerd make snapshots of an image. A model is available when its pieces are right, but the image itself
-// says what they should be. Only the sha256 and the headers prove that the files are those of the layer's digest.
+// prepare lets containerd make snapshots of an image. A model is available when its pieces are right, but the
+// image itself says what they should be. Only the sha256 and the headers prove that the files are those of
+// the layer's digest.
 func (k *keeper) prepare(ctx context.Context, m Model, img *image.Image, tree string) (snapshots.Prepared, error) {
 	s := k.cfg.Store
 	for _, spec := range img.Specs() {

@@ -10,7 +10,8 @@ import (
 // State is how far containerd is with a model that Pods mount as an image volume.
 type State struct {
 	Wanted bool
-	// Tree is the folder of the model that containerd has, "" if it has none. withdrawals is Checker.Withdrawals at that time.
+	// Tree is the folder of the model that containerd has, "" if it has none. withdrawals is Checker.Withdrawals
+	// at that time.
 	Tree        string
 	withdrawals int
 	snapshots.Prepared

@@ -129,8 +129,9 @@ func (s *Set) Baseline() Baseline {
 	return b
 }
 
-// Damage returns a *store.DamageError if a layer was found damaged since the baseline. It does so even if the layer
-// was repaired meanwhile, because the model's folder may contain the old file. It returns another error if a layer fails.
+// Damage returns a *store.DamageError if a layer was found damaged since the baseline. It does so even if the
+// layer was repaired meanwhile, because the model's folder may contain the old file. It returns another error
+// if a layer fails.
 func (b Baseline) Damage(img *image.Image) error {
 	for layer := range b {
 		if err := layer.Err(); err != nil {

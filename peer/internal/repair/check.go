@@ -90,9 +90,9 @@ func (c *Checker) restoreNames(manifest digest.Digest, withdrawals int) error {
 	return errors.Join(errs...)
 }
 
-// repairUnowned handles a model that the node does not fetch: it is unused, or Pods have it from before its tag moved,
-// or through an inline volume from before a restart. The model is repaired if the disk has everything for that. Otherwise
-// it is withdrawn, and its next owner fetches the wrong pieces.
+// repairUnowned handles a model that the node does not fetch: it is unused, or Pods have it from before its
+// tag moved, or through an inline volume from before a restart. The model is repaired if the disk has
+// everything for that. Otherwise it is withdrawn, and its next owner fetches the wrong pieces.
 func (c *Checker) repairUnowned(ctx context.Context, manifest digest.Digest, withdrawals int, found *store.DamageError) error {
 	if c.CauseOfDamage(manifest, "") != "" {
 		return nil // it is withdrawn already, and stays only for its Pods

@@ -74,7 +74,8 @@ func (c *Checker) expireDamages(users Users, now time.Time) {
 	})
 }
 
-// NoteDamage records damage of an image, once for each model that has the image. Until the repair, the first cause stays.
+// NoteDamage records damage of an image, once for each model that has the image. Until the repair, the first
+// cause stays.
 func (c *Checker) NoteDamage(manifest digest.Digest, cause string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -15,8 +15,8 @@ import (
 	"github.com/shoal-project/shoal/peer/internal/state"
 )
 
-// This file is the full check (peer.Config.VerifyEvery), which finds bytes that have changed without a new modification time.
-// The check after a crash or a power failure is in peer/store/recover.go.
+// This file is the full check (peer.Config.VerifyEvery), which finds bytes that have changed without a new
+// modification time. The check after a crash or a power failure is in peer/store/recover.go.
 
 // ScrubState is the progress of the full check, as it is saved for a restart.
 type ScrubState struct {
@@ -26,7 +26,8 @@ type ScrubState struct {
 	After string `json:"after,omitempty"`
 }
 
-// pause returns the time until the check begins or continues. A clock that was set back delays it by at most one interval.
+// pause returns the time until the check begins or continues. A clock that was set back delays it by at most
+// one interval.
 func (s ScrubState) pause(now time.Time, interval time.Duration) time.Duration {
 	if s.After != "" {
 		return 0
@@ -76,8 +77,8 @@ func (c *Checker) saveScrub(progress ScrubState) {
 	}
 }
 
-// ScrubSteps returns the steps of a full check, by names that stay the same across restarts. A step returns an error only
-// if ctx has ended.
+// ScrubSteps returns the steps of a full check, by names that stay the same across restarts. A step returns
+// an error only if ctx has ended.
 func (c *Checker) ScrubSteps() map[string]func(context.Context) error {
 	steps := map[string]func(context.Context) error{}
 	for _, blob := range c.cfg.Store.Blobs() {

@@ -18,7 +18,7 @@ import (
 // This file is about the disk space that containerd takes: for second copies of models, and for unused images.
 
 // PrepareWithinLimits gives containerd an image of `size` bytes. containerd unpacks a layer only if all remaining ones
-// fit. Otherwise the error is a advice.NoCopyError.
+// fit. Otherwise the error is an advice.NoCopyError.
 func (m *Manager) PrepareWithinLimits(
 	ctx context.Context, c *Claim, client *snapshots.Client, image snapshots.Image, size int64,
 ) (snapshots.Prepared, error) {
@@ -54,8 +54,9 @@ type diskNeed struct {
 	bytes, later int64
 }
 
-// reserveCopy returns a advice.NoCopyError unless each of containerd's disks has room. On the store's disk, it removes unused
-// models if necessary, and keeps downloads from taking the room. A second copy displaces no preloaded model.
+// reserveCopy returns an advice.NoCopyError unless each of containerd's disks has room. On the store's disk,
+// it removes unused models if necessary, and keeps downloads from taking the room. A second copy displaces no
+// preloaded model.
 func (m *Manager) reserveCopy(ctx context.Context, need snapshots.Need) error {
 	disks := []diskNeed{{need.SnapshotFolder, need.Unpacked, need.Later}, {need.ContentFolder, need.Blob, 0}}
 	if need.SnapshotFolder == need.ContentFolder || isSameDisk(need.SnapshotFolder, need.ContentFolder) {

@@ -189,7 +189,7 @@ func (m *Manager) dropUnneeded(ctx context.Context, keep []store.Spec) error {
 	return nil
 }
 
-// checkRemoval returns a advice.NoRoomError if the node has removed the image, and nothing has changed since.
+// checkRemoval returns an advice.NoRoomError if the node has removed the image, and nothing has changed since.
 func (m *Manager) checkRemoval(ctx context.Context, c *Claim, img *image.Image) error {
 	r, known := m.removals.get(img.Manifest())
 	if !known || r.IsBack || m.cfg.Demands().of(c).Awaited || m.cfg.Store.HasBlobs(img.Specs()) {

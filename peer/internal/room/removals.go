@@ -20,7 +20,7 @@ import (
 const (
 	// MinRefetchWait is how long room has to last at least. The kubelet removes images every five minutes.
 	MinRefetchWait = 10 * time.Minute
-	// DefaultMaxRefetchWait is the default of Config.MaxRefetchWait. It outlasts the pauses of a daily job.
+	// DefaultMaxRefetchWait is the default of peer.Config.MaxRefetchWait. It outlasts the pauses of a daily job.
 	DefaultMaxRefetchWait = 2 * settledAfter
 	// settledAfter is how long a model has to stay until its removals are forgotten.
 	settledAfter = 24 * time.Hour
@@ -48,7 +48,7 @@ type removal struct {
 	MostRoom int64 `json:"mostRoom,omitempty"`
 }
 
-// check returns a advice.NoRoomError unless something has changed since the removal. These are the changes:
+// check returns an advice.NoRoomError unless something has changed since the removal. These are the changes:
 //
 //   - After the first removal: there is room for the Margin. Something else must have freed it.
 //   - After a further removal, such room is known to come and go. It counts when it has lasted twice as long as the last
