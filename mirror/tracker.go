@@ -27,28 +27,20 @@ const trackerPause = 5 * time.Second
 // followTracker serves the registries that replicas name, and pins the blobs of desired models, until ctx ends. If
 // the tracker does not answer, or has no desired set yet, nothing changes.
 func (m *Mirror) followTracker(ctx context.Context) {
-	var revision string
-	for ctx.Err() == nil {
+	client.Follower{
+		Ask: func(ctx context.Context, revision string) (wire.DesiredReply, error) {
+			return m.cfg.Tracker.Desired(ctx, "", revision, wire.MaxWait)
+		},
 		// The tracker sends the same set again after a while. By then, tags may point to other images.
-		reply, err := m.cfg.Tracker.Desired(ctx, "", revision, wire.MaxWait)
-		switch {
-		case ctx.Err() != nil:
-			return
-		case errors.Is(err, client.ErrNoDesired):
-			continue // the tracker has waited before it answered
-		case err == nil:
-			revision = reply.Revision
+		Apply: func(set wire.DesiredReply, _ bool) error {
 			// Nodes can read the images at once. Pinning their blobs takes longer, because it reads all manifests.
-			err = errors.Join(m.serveDesired(reply), m.pinDesired(ctx, reply))
-		}
-		if err != nil && ctx.Err() == nil {
+			return errors.Join(m.serveDesired(set), m.pinDesired(ctx, set))
+		},
+		Failed: func(err error, _ int) time.Duration {
 			m.log.WarnContext(ctx, "not all desired models can be read", slog.Any("error", err))
-			select {
-			case <-time.After(trackerPause):
-			case <-ctx.Done():
-			}
-		}
-	}
+			return trackerPause
+		},
+	}.Run(ctx)
 }
 
 // serveDesired lets nodes read the images in set. The registries come first, because nodes may read as soon as the

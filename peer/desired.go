@@ -17,13 +17,12 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-const (
-	// pollTime is how long the tracker may hold a request for the desired set. It is short, so that a dead connection
-	// is noticed.
-	pollTime = 30 * time.Second
-	// trackerRetryMin is the pause after the first failed request. It doubles up to trackerRetryMax.
-	trackerRetryMin, trackerRetryMax = 500 * time.Millisecond, 5 * time.Second
-)
+// pollTime is how long the tracker may hold a request for the desired set. It is short, so that a dead
+// connection is noticed.
+const pollTime = 30 * time.Second
+
+// trackerRetry has the mean pauses after failed requests to the tracker.
+var trackerRetry = retry.Policy{Base: 500 * time.Millisecond, Max: 5 * time.Second}
 
 // demand is a model that the node should have.
 type demand struct {
@@ -78,36 +77,30 @@ func (p *Peer) demands() []demand {
 // followDesired asks the tracker for the desired set until ctx ends, and starts and stops tasks when it changes. While
 // the tracker does not answer, or has no desired set, nothing changes.
 func (p *Peer) followDesired(ctx context.Context, group *errgroup.Group) error {
-	var revision string
-	pause := trackerRetryMin
-	for {
-		reply, err := p.cfg.Tracker.Desired(ctx, p.cfg.Name, revision, pollTime)
-		switch {
-		case ctx.Err() != nil:
-			return ctx.Err()
-		case errors.Is(err, client.ErrNoDesired):
-			pause = trackerRetryMin
-			p.transfers.TrackerAnswered()
-			continue
-		case err != nil:
+	client.Follower{
+		Ask: func(ctx context.Context, revision string) (wire.DesiredReply, error) {
+			set, err := p.cfg.Tracker.Desired(ctx, p.cfg.Name, revision, pollTime)
+			if err == nil || errors.Is(err, client.ErrNoDesired) {
+				p.transfers.TrackerAnswered()
+			}
+			return set, err
+		},
+		Apply: func(set wire.DesiredReply, changed bool) error {
+			p.noteDesiredImages(p.verdicts.SetDesired(set.Images))
+			if changed {
+				if err := p.saved.SaveDesired(set.Models); err != nil {
+					p.log.Warn("cannot save the desired set for a restart", "error", err)
+				}
+				p.setDesired(ctx, group, set.Models)
+			}
+			return nil
+		},
+		Failed: func(err error, before int) time.Duration {
 			p.log.Warn("cannot read the desired set from the tracker", "error", err)
-			if !retry.SleepAbout(ctx, pause) {
-				return ctx.Err()
-			}
-			pause = min(2*pause, trackerRetryMax)
-			continue
-		}
-		pause = trackerRetryMin
-		p.transfers.TrackerAnswered()
-		p.noteDesiredImages(p.verdicts.SetDesired(reply.Images))
-		if reply.Revision != revision {
-			revision = reply.Revision
-			if err := p.saved.SaveDesired(reply.Models); err != nil {
-				p.log.Warn("cannot save the desired set for a restart", "error", err)
-			}
-			p.setDesired(ctx, group, reply.Models)
-		}
-	}
+			return retry.Jitter(trackerRetry.Backoff(before))
+		},
+	}.Run(ctx)
+	return ctx.Err()
 }
 
 func (p *Peer) setDesired(ctx context.Context, group *errgroup.Group, models []wire.DesiredModel) {

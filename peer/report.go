@@ -63,7 +63,7 @@ func (p *Peer) sendReports(ctx context.Context) error {
 		failed = err != nil
 		switch {
 		case failed:
-			timer.Reset(retry.Jitter(trackerRetryMax / 2))
+			timer.Reset(retry.Jitter(trackerRetry.Max / 2))
 		case busy:
 			timer.Reset(reportBusy)
 		default:
