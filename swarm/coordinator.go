@@ -40,11 +40,11 @@ type coordinator struct {
 	interval time.Duration
 	shares   *shares // nil while the Leaser gives leases
 
-	registryPause time.Duration
-	pausedUntil   time.Time // the node asks for no mirror leases until this time, because all registries failed
+	failedLeases int       // in a row
+	pausedUntil  time.Time // the node asks for no mirror leases until this time, because all registries failed
 
-	repeatPause time.Duration
-	repeatAt    time.Time // when requests for stuck pieces may be repeated again
+	repeats  int       // since no piece was stuck
+	repeatAt time.Time // when requests for stuck pieces may be repeated again
 }
 
 func newCoordinator(s *Session) *coordinator {
@@ -105,11 +105,12 @@ func (c *coordinator) endLease(l *openLease) {
 	// Peers must know the pieces before the tracker does. If the node is lost in between, nobody would report them as stuck.
 	c.s.announceNow()
 	if l.err == nil {
-		c.registryPause = 0
+		c.failedLeases = 0
 		return
 	}
-	c.registryPause = min(max(minRegistryPause, 2*c.registryPause), maxPause)
-	c.pausedUntil = time.Now().Add(retry.Jitter(c.registryPause))
+	pause := retry.Policy{Base: minRegistryPause, Max: maxPause}.Backoff(c.failedLeases)
+	c.failedLeases++
+	c.pausedUntil = time.Now().Add(retry.Jitter(pause))
 	c.s.setTrouble(l.err)
 	c.s.log.Warn("no registry sends a leased piece", "piece", l.pieces[0], "error", l.err)
 }
@@ -198,14 +199,14 @@ func (c *coordinator) newReport(now time.Time) Report {
 // repeatRequests lets the library request stuck pieces again. The pause doubles each time.
 func (c *coordinator) repeatRequests(stuck []int, now time.Time) {
 	if len(stuck) == 0 {
-		c.repeatPause = 0
+		c.repeats = 0
 		return
 	}
-	if c.repeatPause > 0 && now.Before(c.repeatAt) {
+	if c.repeats > 0 && now.Before(c.repeatAt) {
 		return
 	}
-	c.repeatPause = min(max(SilentAfter, 2*c.repeatPause), time.Minute)
-	c.repeatAt = now.Add(c.repeatPause)
+	c.repeatAt = now.Add(retry.Policy{Base: SilentAfter, Max: time.Minute}.Backoff(c.repeats))
+	c.repeats++
 	c.s.repeatRequests(stuck)
 }
 

@@ -5,6 +5,8 @@ import (
 	"io"
 	"net"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/retry"
 )
 
 const (
@@ -50,9 +52,8 @@ func newSharedListener(l net.Listener, firstByteTime time.Duration) *sharedListe
 }
 
 func (s *sharedListener) acceptAll() {
-	const minPause = 5 * time.Millisecond
-	pause := minPause
-	for {
+	pauses := retry.Policy{Base: 5 * time.Millisecond, Max: time.Second}
+	for failures := 0; ; {
 		conn, err := s.Listener.Accept()
 		switch {
 		case errors.Is(err, net.ErrClosed):
@@ -60,11 +61,11 @@ func (s *sharedListener) acceptAll() {
 			close(s.ended)
 			return
 		case err != nil: // such as too many open files, until some are closed
-			time.Sleep(pause)
-			pause = min(2*pause, time.Second)
+			time.Sleep(pauses.Backoff(failures))
+			failures++
 			continue
 		}
-		pause = minPause
+		failures = 0
 		remove := s.newConns.add(conn)
 		go func() {
 			defer remove()

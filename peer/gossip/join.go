@@ -15,9 +15,10 @@ import (
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
+// joinRetry has the mean pauses between tries while the node knows no other peer.
+var joinRetry = retry.Policy{Base: 500 * time.Millisecond, Max: 5 * time.Second}
+
 const (
-	// joinRetryMin and joinRetryMax limit the pause between tries while the node knows no other peer.
-	joinRetryMin, joinRetryMax = 500 * time.Millisecond, 5 * time.Second
 	// joinAgain is how often a node that knows other peers contacts the addresses in Config.Join again. This reunites a
 	// region after a network partition.
 	joinAgain = time.Minute
@@ -34,7 +35,7 @@ const (
 func (g *Gossip) keepJoined(ctx context.Context) {
 	remembered := contactsFile{path: g.cfg.ContactsFile, log: g.log}
 	remembered.load()
-	pause := joinRetryMin
+	var failures int
 	var warned bool
 	for {
 		listed, err := g.join(ctx, remembered.addrs)
@@ -50,9 +51,10 @@ func (g *Gossip) keepJoined(ctx context.Context) {
 		}
 		next := joinAgain
 		if len(others) == 0 {
-			next, pause = pause, min(2*pause, joinRetryMax)
+			next = joinRetry.Backoff(failures)
+			failures++
 		} else {
-			pause = joinRetryMin
+			failures = 0
 		}
 		if !retry.SleepAbout(ctx, next*time.Duration(max(1, listed/joinScale))) {
 			return

@@ -122,16 +122,15 @@ var failureRetry = retry.Policy{Base: 200 * time.Millisecond, Max: 30 * time.Sec
 // Run asks the controller from time to time, until ctx ends. It calls changed after the Settings have changed. While
 // the controller is down, or is of a release that has no Settings, the last ones stay.
 func (f *Follower) Run(ctx context.Context, changed func()) {
-	refresh := firstRefresh
-	for failures := 0; ctx.Err() == nil; {
+	for answers, failures := 0, 0; ctx.Err() == nil; {
 		authorities, _ := f.Authorities() // an error also fails the request
 		err := f.update(ctx, changed)
 		var pause time.Duration
 		if err == nil {
 			limit := time.Duration(min(f.Current().RefreshSeconds, int(maxRefresh.Seconds()))) * time.Second
-			refresh = min(refresh, max(limit, firstRefresh))
-			pause, failures = retry.Jitter(refresh), 0
-			refresh *= 2
+			refresh := retry.Policy{Base: firstRefresh, Max: max(limit, firstRefresh)}
+			pause, failures = retry.Jitter(refresh.Backoff(answers)), 0
+			answers++
 		} else {
 			if failures == 0 && ctx.Err() == nil {
 				f.Log.Warn("the controller does not send the node's zone and gossip keys", "saved", f.current.Load() != nil, "error", err)
@@ -140,7 +139,7 @@ func (f *Follower) Run(ctx context.Context, changed func()) {
 			failures++
 		}
 		if f.awaitChange(ctx, pause, authorities) {
-			refresh = firstRefresh // another controller may still answer with the earlier keys
+			answers = 0 // another controller may still answer with the earlier keys
 		}
 	}
 }

@@ -63,14 +63,15 @@ type Follower struct {
 func (f *Follower) Run(ctx context.Context) {
 	var logged memory.Thresholds
 	var loggedSource string
-	for pause := firstPause; ctx.Err() == nil; pause = min(2*pause, maxPause) {
+	pauses := retry.Policy{Base: firstPause, Max: maxPause}
+	for round := 0; ctx.Err() == nil; round++ {
 		f.update(ctx)
 		if t, source := f.current(); t != logged || source != loggedSource {
 			logged, loggedSource = t, source
 			f.Log.Info("the kubelet's thresholds for available memory",
 				"node", t.Node, "pods", t.Pods, "source", source, "includesSoft", t.Complete)
 		}
-		retry.SleepAbout(ctx, pause)
+		retry.SleepAbout(ctx, pauses.Backoff(round))
 	}
 }
 
