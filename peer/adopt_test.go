@@ -8,6 +8,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
 	"github.com/shoal-project/shoal/peer/peertest"
 )
 
@@ -20,6 +21,7 @@ func (r *region) newNodeAdopting(tag string, dirs ...string) *node {
 
 // TestAdoptFolder: the files of a model that are in a folder on the disk are linked, and not fetched.
 func TestAdoptFolder(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	files := peertest.ModelFiles(1)
 	image := r.Push("v1", files)
@@ -47,6 +49,7 @@ func TestAdoptFolder(t *testing.T) {
 
 // TestAdoptOnlyRightFiles: files that are missing or wrong are fetched. The wrong files in the folder do not change.
 func TestAdoptOnlyRightFiles(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	files := peertest.ModelFiles(1)
 	image := r.Push("v1", files)
@@ -83,7 +86,9 @@ func writeLayout(t *testing.T, blobs ...[]byte) string {
 }
 
 func TestAdoptImageLayout(t *testing.T) {
+	t.Parallel()
 	t.Run("model image", func(t *testing.T) {
+		t.Parallel()
 		r := newRegion(t)
 		files := peertest.ModelFiles(1)
 		image := r.Push("v1", files)
@@ -98,6 +103,7 @@ func TestAdoptImageLayout(t *testing.T) {
 		n.checkTree("v1", files)
 	})
 	t.Run("ordinary image", func(t *testing.T) {
+		t.Parallel()
 		r := newRegion(t)
 		files := peertest.RawFiles()
 		r.PushRaw("raw", files)
@@ -108,6 +114,7 @@ func TestAdoptImageLayout(t *testing.T) {
 		n.checkTree("raw", files)
 	})
 	t.Run("damaged blob", func(t *testing.T) {
+		t.Parallel()
 		r := newRegion(t)
 		files := peertest.ModelFiles(1)
 		image := r.Push("v1", files)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/repair"
@@ -133,14 +134,17 @@ func difference(root fs.FS, files map[string][]byte) string {
 // awaitRepair waits until the model is Ready with the right files under its name.
 func (n *node) awaitRepair(name string, files map[string][]byte) {
 	n.t.Helper()
-	peertest.Until(n.t, func() string {
+	wait.Until(n.t, func() error {
 		if m := n.model(name); m.State != StateReady {
-			return fmt.Sprintf("%+v", m)
+			return fmt.Errorf("%+v", m)
 		}
 		if slices.ContainsFunc(n.checker.RecentDamages(), func(d repair.Damage) bool { return !d.Repaired }) {
-			return fmt.Sprintf("%+v", n.checker.RecentDamages())
+			return fmt.Errorf("%+v", n.checker.RecentDamages())
 		}
-		return difference(os.DirFS(n.tree(name)+"/"), files)
+		if wrong := difference(os.DirFS(n.tree(name)+"/"), files); wrong != "" {
+			return errors.New(wrong)
+		}
+		return nil
 	})
 }
 
@@ -184,17 +188,18 @@ func eachKindOfImage(t *testing.T, test func(t *testing.T, n *node, files map[st
 // TestDamageUnderRunningPod: the periodic check finds each kind of damage, reports it with the Pod, and the Pod sees the
 // right files again.
 func TestDamageUnderRunningPod(t *testing.T) {
+	t.Parallel()
 	eachKindOfImage(t, func(t *testing.T, n *node, files map[string][]byte) {
 		tree, pod := n.mountAsPod("ns/one", "m")
 		for i, h := range harms() {
 			fetched := n.model("m").RegistryBytes
 			n.harm(tree, h.do)
-			n.checker.CheckAll(t.Context())
-			peertest.Until(t, func() string {
+			n.checker.CheckAll(wait.Context(t))
+			wait.Until(t, func() error {
 				if got := len(n.checker.RecentDamages()); got != i+1 {
-					return fmt.Sprintf("%s: %d damages", h.name, got)
+					return fmt.Errorf("%s: %d damages", h.name, got)
 				}
-				return ""
+				return nil
 			})
 			n.awaitRepair("m", files)
 			if d := n.checker.RecentDamages()[i]; d.Model != "m" || !strings.Contains(d.Cause, h.cause) || !slices.Equal(d.Pods, []string{"ns/one"}) {
@@ -218,6 +223,7 @@ func TestDamageUnderRunningPod(t *testing.T) {
 
 // TestNewPodGetsNoDamage: without any periodic check, a Pod that comes right after the damage gets the right files.
 func TestNewPodGetsNoDamage(t *testing.T) {
+	t.Parallel()
 	eachKindOfImage(t, func(t *testing.T, n *node, files map[string][]byte) {
 		tree := n.allTasks()[0].availableAt()
 		for _, h := range harms() {
@@ -238,6 +244,7 @@ func TestNewPodGetsNoDamage(t *testing.T) {
 
 // TestRemovedParts removes more and more of the store.
 func TestRemovedParts(t *testing.T) {
+	t.Parallel()
 	eachKindOfImage(t, func(t *testing.T, n *node, files map[string][]byte) {
 		manifest := n.allTasks()[0].currentImage().Manifest()
 		for _, patterns := range [][]string{
@@ -252,12 +259,12 @@ func TestRemovedParts(t *testing.T) {
 					}
 				}
 			}
-			peertest.Until(t, func() string {
-				n.checker.CheckAll(t.Context())
-				if err := n.store.CheckModel(t.Context(), manifest); err != nil {
-					return fmt.Sprintf("%s: %v", patterns, err)
+			wait.Until(t, func() error {
+				n.checker.CheckAll(wait.Context(t))
+				if err := n.store.CheckModel(wait.Context(t), manifest); err != nil {
+					return fmt.Errorf("%s: %w", patterns, err)
 				}
-				return ""
+				return nil
 			})
 			n.awaitRepair("m", files)
 		}
@@ -268,6 +275,7 @@ func TestRemovedParts(t *testing.T) {
 
 // TestTouchedFiles: files whose content is right cause no download, no report and no withdrawal.
 func TestTouchedFiles(t *testing.T) {
+	t.Parallel()
 	eachKindOfImage(t, func(t *testing.T, n *node, files map[string][]byte) {
 		tree, _ := n.mountAsPod("running", "m")
 		before, fetched := snapshot(t, tree), n.model("m").RegistryBytes
@@ -284,7 +292,7 @@ func TestTouchedFiles(t *testing.T) {
 			t.Error("files were replaced")
 		}
 		n.restart(0) // the new times were saved
-		if err := n.store.CheckModel(t.Context(), image.ManifestOf(tree)); err != nil {
+		if err := n.store.CheckModel(wait.Context(t), image.ManifestOf(tree)); err != nil {
 			t.Errorf("after a restart: %v", err)
 		}
 	}, checkNever)
@@ -306,10 +314,11 @@ func snapshot(t *testing.T, dir string) map[string]fs.FileInfo {
 }
 
 func TestCheckWritesNothing(t *testing.T) {
+	t.Parallel()
 	eachKindOfImage(t, func(t *testing.T, n *node, _ map[string][]byte) {
-		peertest.Until(t, func() string { return strings.Repeat("a layer is unchecked", n.transfers.Unchecked()) })
+		wait.For(t, "the check of all layers", func() bool { return n.transfers.Unchecked() == 0 })
 		before := snapshot(t, n.dir)
-		n.checker.CheckAll(t.Context())
+		n.checker.CheckAll(wait.Context(t))
 		same := func(a, b fs.FileInfo) bool { return os.SameFile(a, b) && a.ModTime().Equal(b.ModTime()) }
 		if !maps.EqualFunc(before, snapshot(t, n.dir), same) {
 			t.Error("the check has changed the node's folder")
@@ -332,6 +341,7 @@ func (r *region) holdLayers() (release func()) {
 // TestCutSharedFile: two models share a file, which is cut short while a Pod has it open. During the repair, new Pods wait,
 // and the running Pod reads no zeros. Afterwards, its open file is whole. Further damage during the repair is found too.
 func TestCutSharedFile(t *testing.T) {
+	t.Parallel()
 	r, files, others := newRegion(t), peertest.ModelFiles(1), peertest.ModelFiles(1)
 	others["config.json"] = []byte(`{"layers": 3}`)
 	r.Push("one", files)
@@ -353,7 +363,7 @@ func TestCutSharedFile(t *testing.T) {
 			t.Errorf("during the repair: %+v", m)
 		}
 	}
-	if _, err := n.RequestVolume(t.Context(), csi.Volume{Target: "/pods/new", Model: "other"}); err != nil {
+	if _, err := n.RequestVolume(wait.Context(t), csi.Volume{Target: "/pods/new", Model: "other"}); err != nil {
 		t.Fatal(err)
 	}
 	ended, cancel := context.WithCancel(t.Context())
@@ -368,7 +378,7 @@ func TestCutSharedFile(t *testing.T) {
 		return rewrite(tree+"/weights/b.safetensors", func(f *os.File) error { _, err := f.WriteAt([]byte("X"), 700_000); return err })
 	})
 	release()
-	dir, err := n.AwaitVolume(t.Context(), "/pods/new")
+	dir, err := n.AwaitVolume(wait.Context(t), "/pods/new")
 	if wrong := difference(os.DirFS(dir), others); err != nil || wrong != "" {
 		t.Errorf("the new Pod sees %s, %v", wrong, err)
 	}
@@ -384,18 +394,22 @@ func (n *node) unwant(name string) {
 	m := n.region.Desired(name)
 	m.AllNodes = false
 	n.region.DesireModels(m)
-	peertest.Until(n.t, func() string {
+	wait.Until(n.t, func() error {
 		for _, blob := range n.store.Blobs() {
 			if blob.InUse {
-				return "the model's layers are still in use"
+				return errors.New("the model's layers are still in use")
 			}
 		}
-		return strings.Repeat("the task runs", len(n.allTasks()))
+		if len(n.allTasks()) > 0 {
+			return errors.New("the task runs")
+		}
+		return nil
 	})
 }
 
 // TestUnusedModel: a Pod asks for a model that was damaged while nothing used it.
 func TestUnusedModel(t *testing.T) {
+	t.Parallel()
 	eachKindOfImage(t, func(t *testing.T, n *node, files map[string][]byte) {
 		tree := n.allTasks()[0].availableAt()
 		for _, checked := range []bool{false, true} {
@@ -403,7 +417,7 @@ func TestUnusedModel(t *testing.T) {
 				n.unwant("m")
 				n.harm(tree, h.do)
 				if checked {
-					n.checker.CheckAll(t.Context())
+					n.checker.CheckAll(wait.Context(t))
 					_, err := os.Stat(n.tree("m"))
 					if wrong := difference(os.DirFS(n.tree("m")+"/"), files); wrong != "" && (err == nil || h.local && h.name != "grown") {
 						t.Errorf("%s: after a check, its name shows %s", h.name, wrong)
@@ -422,6 +436,7 @@ func TestUnusedModel(t *testing.T) {
 
 // TestDamageWhilePeerIsDown: the Pod that has kept running is reported, and sees the right files again.
 func TestDamageWhilePeerIsDown(t *testing.T) {
+	t.Parallel()
 	r, files := newRegion(t), peertest.ModelFiles(1)
 	r.Push("m", files)
 	r.Desire("m")

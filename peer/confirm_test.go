@@ -2,12 +2,14 @@ package peer
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"os"
 	"strings"
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/transfer"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -17,6 +19,7 @@ import (
 // make a model of them for a repository that lacks them, whether it has the layers already or could get them from its
 // peers.
 func TestManifestProvesNothing(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	files := peertest.ModelFiles(1)
 	image := r.Push("v1", files)
@@ -52,6 +55,7 @@ func TestManifestProvesNothing(t *testing.T) {
 // TestConfirmationIsSaved: a model that the registry has confirmed stays available if the registry is down after a
 // restart.
 func TestConfirmationIsSaved(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Push("v1", peertest.ModelFiles(1))
 	r.Desire("v1")
@@ -66,6 +70,7 @@ func TestConfirmationIsSaved(t *testing.T) {
 // TestPodReadsWithItsOwnLogin: the image of an inline volume is read with the Pod's login, although the node has the
 // image and may read it itself.
 func TestPodReadsWithItsOwnLogin(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Push("v1", peertest.ModelFiles(1))
 	r.Desire("v1")
@@ -92,13 +97,13 @@ func TestPodReadsWithItsOwnLogin(t *testing.T) {
 			defer close(done)
 			task.run(ctx)
 		}()
-		peertest.Until(t, func() string {
+		wait.Until(t, func() error {
 			if m, _ := task.progress(); m.State != tt.state {
-				return name + " is " + m.State + " " + m.Error
+				return errors.New(name + " is " + m.State + " " + m.Error)
 			}
-			return ""
+			return nil
 		})
 		cancel()
-		<-done
+		wait.Receive(t, "the end of the task", done)
 	}
 }

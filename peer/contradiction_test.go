@@ -17,6 +17,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/peertest"
@@ -27,6 +28,7 @@ import (
 // TestContradiction: a manifest gives a layer the pieces root of other bytes than those of its digest, and a registry
 // delivers the other bytes. The node withdraws the model and reports why. Nobody gets the bytes under the digest.
 func TestContradiction(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	image := r.Push("v1", peertest.ModelFiles(1))
 	layer := slices.MaxFunc(image.Layers, func(a, b model.Layer) int { return cmp.Compare(a.Size, b.Size) })
@@ -48,7 +50,7 @@ func TestContradiction(t *testing.T) {
 // delivers the bytes of that root.
 func (r *region) pushContradiction(tag string, layer model.Layer) (otherRoot model.Hash) {
 	r.T.Helper()
-	ctx, repo := r.T.Context(), r.Open(tag)
+	ctx, repo := wait.Context(r.T), r.Open(tag)
 	content := r.Read(tag, ocispec.Descriptor{MediaType: ocispec.MediaTypeImageLayer, Digest: layer.Digest, Size: layer.Size})
 	at := layer.Size / 2
 	content[at] ^= 0xff
@@ -121,7 +123,7 @@ func hashPieces(content []byte) (model.HashLayer, model.Hash) {
 // TestContradiction.
 func (n *node) storeContradiction(tag string, layer digest.Digest) {
 	n.t.Helper()
-	ctx, s := n.t.Context(), peertest.OpenStore(n.t, n.dir, 0)
+	ctx, s := wait.Context(n.t), peertest.OpenStore(n.t, n.dir, 0)
 	img, err := image.Read(ctx, n.region.Open(tag), tag, image.TableRoom(0))
 	if err != nil {
 		n.t.Fatal(err)
@@ -170,21 +172,21 @@ func (n *node) checkContradiction(layer model.Layer, otherRoot model.Hash) {
 	if !strings.Contains(m.Error, want) || !strings.Contains(m.Error, "pack the model again") {
 		t.Errorf("got %q, want %q", m.Error, want)
 	}
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if _, err := os.Stat(n.tree("wrong") + "/"); !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Sprintf("the model is still available: %v", err)
+			return fmt.Errorf("the model is still available: %w", err)
 		}
-		return ""
+		return nil
 	})
-	if b, err := n.store.OpenVerified(t.Context(), layer.Digest); !errors.Is(err, store.ErrNotFound) {
+	if b, err := n.store.OpenVerified(wait.Context(t), layer.Digest); !errors.Is(err, store.ErrNotFound) {
 		t.Errorf("the store gives the blob under its digest: %v, %v", b, err)
 	}
 	layer.Root = otherRoot
-	blob, err := n.store.OpenBlob(t.Context(), store.LayerKey(layer))
+	blob, err := n.store.OpenBlob(wait.Context(t), store.LayerKey(layer))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, ok := errors.AsType[*store.CorruptError](blob.VerifyDigest(t.Context())); !ok {
+	if _, ok := errors.AsType[*store.CorruptError](blob.VerifyDigest(wait.Context(t))); !ok {
 		t.Error("the store does not remember the contradiction")
 	}
 	if err := blob.Close(); err != nil {

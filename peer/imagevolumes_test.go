@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -14,6 +15,7 @@ import (
 // TestImageVolumeWithoutContainerd: a model is not ready for image volumes until containerd has it, and the report says why.
 // TestImageVolume in test/e2e has a real containerd.
 func TestImageVolumeWithoutContainerd(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Push("v1", peertest.ModelFiles(1))
 	v1 := r.Desired("v1")
@@ -38,6 +40,7 @@ func TestImageVolumeWithoutContainerd(t *testing.T) {
 
 // TestUnusedModelCounts: a node that has a model is one of its holders, also after its last Pod.
 func TestUnusedModelCounts(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	v1 := r.pushModel("v1", 1)
 	r.DesireModels(v1)
@@ -46,10 +49,10 @@ func TestUnusedModelCounts(t *testing.T) {
 	if err := n.ReleaseVolume("/pods/1"); err != nil {
 		t.Fatal(err)
 	}
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if status := n.Status(); len(status.Models) > 0 || strings.Join(status.Unused, " ") != wire.ImageID(v1.Reference) {
-			return fmt.Sprintf("the node reports %+v", status)
+			return fmt.Errorf("the node reports %+v", status)
 		}
-		return ""
+		return nil
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/room"
@@ -44,6 +45,7 @@ func (n *node) bytesHeld() (sum int64) {
 // TestDeletedModel: a model that the cluster has deleted leaves the disk after its last Pod. Layers of other models
 // stay.
 func TestDeletedModel(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	v1, v2 := r.Push("v1", version(1)), r.Push("v2", version(2))
 	r.Push("inline", peertest.ModelFiles(3))
@@ -64,7 +66,7 @@ func TestDeletedModel(t *testing.T) {
 		t.Helper()
 		for range times {
 			now = now.Add(2 * room.NextQuestion)
-			_ = unused.RemoveDeleted(t.Context(), now) // after an error, the next call asks again
+			_ = unused.RemoveDeleted(wait.Context(t), now) // after an error, the next call asks again
 		}
 	}
 	expectAll := func(why string) {
@@ -81,13 +83,13 @@ func TestDeletedModel(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		for _, m := range n.store.Models() {
 			if len(m.Owners) > 0 {
-				return "a model is still pinned"
+				return errors.New("a model is still pinned")
 			}
 		}
-		return ""
+		return nil
 	})
 	r.SetTrackerDown(true)
 	expectAll("the tracker is down")
@@ -137,11 +139,11 @@ func TestReturningNode(t *testing.T) {
 	})
 	r.Desire("v1")
 	n := r.newNode()
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if m := n.model("v1"); m.Bytes < image.Size()-last.Size {
-			return "the first layer is not complete"
+			return errors.New("the first layer is not complete")
 		}
-		return ""
+		return nil
 	})
 	n.stop()
 	r.SetFault(nil)

@@ -14,6 +14,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/store"
@@ -91,7 +92,7 @@ func (n *node) start() {
 	go func() { done <- n.Run(ctx) }()
 	n.end = func() {
 		cancel()
-		if err := <-done; err != nil {
+		if err := wait.Receive(n.t, "the end of the peer", done); err != nil {
 			n.t.Error(err)
 		}
 		tracker.Close()
@@ -134,11 +135,11 @@ func (n *node) model(name string) wire.ModelProgress {
 func (n *node) reach(name, state string) wire.ModelProgress {
 	n.t.Helper()
 	var m wire.ModelProgress
-	peertest.Until(n.t, func() string {
+	wait.Until(n.t, func() error {
 		if m = n.model(name); m.State == state {
-			return ""
+			return nil
 		}
-		return fmt.Sprintf("%s: %+v, want state %s", n.name, m, state)
+		return fmt.Errorf("%s: %+v, want state %s", n.name, m, state)
 	})
 	return m
 }
@@ -146,10 +147,10 @@ func (n *node) reach(name, state string) wire.ModelProgress {
 // mount requests a volume as the CSI driver does, waits for its model, and returns the model's folder.
 func (n *node) mount(v csi.Volume) string {
 	n.t.Helper()
-	if _, err := n.RequestVolume(n.t.Context(), v); err != nil {
+	if _, err := n.RequestVolume(wait.Context(n.t), v); err != nil {
 		n.t.Fatal(err)
 	}
-	dir, err := n.AwaitVolume(n.t.Context(), v.Target)
+	dir, err := n.AwaitVolume(wait.Context(n.t), v.Target)
 	if err != nil {
 		n.t.Fatal(err)
 	}

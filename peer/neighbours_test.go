@@ -20,6 +20,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/state"
@@ -155,25 +156,25 @@ func (n *neighbour) release(v csi.Volume) {
 	if err := n.ReleaseVolume(v.Target); err != nil {
 		n.t.Fatal(err)
 	}
-	peertest.Until(n.t, func() string {
+	wait.Until(n.t, func() error {
 		if len(n.allTasks()) > 0 || len(n.store.Pins()) > 0 {
-			return "the node still uses the model"
+			return errors.New("the node still uses the model")
 		}
-		return ""
+		return nil
 	})
 }
 
 // waitsFor requests a volume, and checks that an attempt ends without the model because no registry answers.
 func (n *neighbour) waitsFor(v csi.Volume) {
 	n.t.Helper()
-	if _, err := n.RequestVolume(n.t.Context(), v); err != nil {
+	if _, err := n.RequestVolume(wait.Context(n.t), v); err != nil {
 		n.t.Fatal(err)
 	}
-	peertest.Until(n.t, func() string {
+	wait.Until(n.t, func() error {
 		if n.VolumeProgress(v.Target).Trouble == nil {
-			return "the volume has no trouble"
+			return errors.New("the volume has no trouble")
 		}
-		return ""
+		return nil
 	})
 	for _, t := range n.allTasks() { // a task that fetches from a neighbour can have trouble, too
 		if t.model.Reference == v.Image && (t.gate.IsVouched() || v.Inline() && t.currentImage() != nil) {
@@ -189,16 +190,17 @@ func (n *neighbour) waitsFor(v csi.Volume) {
 
 func (n *neighbour) awaitVerdict(m wire.DesiredModel, want state.Verdict) {
 	n.t.Helper()
-	peertest.Until(n.t, func() string {
+	wait.Until(n.t, func() error {
 		if got := n.verdicts.On(m.Reference).Verdict; got != want {
-			return "the verdict is " + string(got) + ", want " + string(want)
+			return errors.New("the verdict is " + string(got) + ", want " + string(want))
 		}
-		return ""
+		return nil
 	})
 }
 
 // TestNeighbourVouches: without a mirror, a cold node gets a model that no node preloads.
 func TestNeighbourVouches(t *testing.T) {
+	t.Parallel()
 	for name, prepare := range map[string]func(h *neighbourhood, holder *neighbour, v csi.Volume){
 		"a Pod uses it":     func(*neighbourhood, *neighbour, csi.Volume) {},
 		"its Pod has ended": func(_ *neighbourhood, holder *neighbour, v csi.Volume) { holder.release(v) },
@@ -265,10 +267,10 @@ func TestMirrorHasTheLastWord(t *testing.T) {
 	cold.reach("m", StateFailed)
 	second := claimOf(m)
 	second.Target = "/pods/second"
-	if _, err := cold.RequestVolume(t.Context(), second); err != nil {
+	if _, err := cold.RequestVolume(wait.Context(t), second); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := cold.AwaitVolume(t.Context(), second.Target); err == nil || !strings.Contains(err.Error(), "does not give") {
+	if _, err := cold.AwaitVolume(wait.Context(t), second.Target); err == nil || !strings.Contains(err.Error(), "does not give") {
 		t.Errorf("a second Pod gets the error %v", err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "config.json")); err != nil {
@@ -313,6 +315,7 @@ func TestClaimNeedsNoNetwork(t *testing.T) {
 
 // TestNeighbourDoesNotVouch: a neighbour has all the files, and the volume still has to wait for the mirror.
 func TestNeighbourDoesNotVouch(t *testing.T) {
+	t.Parallel()
 	for name, prepare := range map[string]func(h *neighbourhood, holder *neighbour, m wire.DesiredModel) csi.Volume{
 		"inline volume": func(_ *neighbourhood, holder *neighbour, m wire.DesiredModel) csi.Volume {
 			holder.mount(claimOf(m))
@@ -337,11 +340,11 @@ func TestNeighbourDoesNotVouch(t *testing.T) {
 		"left the desired set": func(h *neighbourhood, holder *neighbour, m wire.DesiredModel) csi.Volume {
 			holder.mount(claimOf(m))
 			h.DesireModels(h.Desired("other")) // a model for all nodes ends their long polls
-			peertest.Until(h.T, func() string {
+			wait.Until(h.T, func() error {
 				if len(holder.offers.IDs()) > 0 {
-					return "the neighbour still offers the model"
+					return errors.New("the neighbour still offers the model")
 				}
-				return ""
+				return nil
 			})
 			h.SetTrackerDown(true)
 			return claimOf(m)
@@ -392,7 +395,7 @@ func TestOnlyNodesOfTheCluster(t *testing.T) {
 		{certs.Identity{Role: certs.Mirror, Cluster: "one"}, id, "status 403"},
 	} {
 		caller := vouch.Neighbours{TLS: h.certificate(tt.who).Client(certs.Node), Cluster: func() string { return "one" }}
-		_, err := caller.Get(t.Context(), holder.api, tt.path, image.MaxMetadata)
+		_, err := caller.Get(wait.Context(t), holder.api, tt.path, image.MaxMetadata)
 		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s asks for %s: error %v, want %q", tt.who, tt.path, err, tt.want)
 		}
@@ -418,7 +421,7 @@ func TestFailingNeighboursAreSkipped(t *testing.T) {
 		r.URL.Path = NeighboursPath + wire.ImageID(other.Reference)
 		holder.NeighboursHandler().ServeHTTP(w, r)
 	}))
-	silent, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	silent, err := (&net.ListenConfig{}).Listen(wait.Context(t), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -61,6 +61,7 @@ func TestOrdinaryInterrupted(t *testing.T) {
 // TestWrongOrdinaryLayer: a model whose registry sends wrong bytes fails, and is fetched when the registry sends the
 // right ones.
 func TestWrongOrdinaryLayer(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	files := peertest.RawFiles()
 	layer := r.PushRaw("raw", files).Layers[1]

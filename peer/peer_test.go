@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/peertest"
@@ -17,6 +18,7 @@ import (
 )
 
 func TestNewChecksConfig(t *testing.T) {
+	t.Parallel()
 	s := peertest.OpenStore(t, t.TempDir(), 0)
 	bt := peertest.NewSwarm(t, 0, nil)
 	defer func() {
@@ -45,7 +47,8 @@ func TestNewChecksConfig(t *testing.T) {
 	}
 }
 
-// checkSent checks that the registry has sent each layer exactly once.
+// checkSent checks that the registry has sent each layer exactly once. Tests that count bytes exactly do
+// not call t.Parallel: a node that gets no CPU for seconds asks for pieces again.
 func (r *region) checkSent(image *model.Image) {
 	r.T.Helper()
 	for _, l := range image.Layers {
@@ -78,20 +81,20 @@ func TestTwoNodesOneCopy(t *testing.T) {
 	first.checkTree("v1", files)
 	second.checkTree("v1", files)
 	r.checkSent(image)
-	peertest.Until(t, func() string {
-		all, err := r.Control.Progress(t.Context())
+	wait.Until(t, func() error {
+		all, err := r.Control.Progress(wait.Context(t))
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, p := range all {
 			if len(p.Models) != 1 || p.Models[0].State != StateReady || p.Models[0].Bytes != image.Size() {
-				return fmt.Sprintf("the tracker knows %+v", p)
+				return fmt.Errorf("the tracker knows %+v", p)
 			}
 		}
 		if len(all) != 2 {
-			return fmt.Sprintf("the tracker knows %d nodes", len(all))
+			return fmt.Errorf("the tracker knows %d nodes", len(all))
 		}
-		return ""
+		return nil
 	})
 	if got := first.SwarmKeys(); len(got) != len(image.Layers) {
 		t.Errorf("the first node is in the swarms %v", got)
@@ -147,11 +150,11 @@ func TestStopDuringTransfer(t *testing.T) {
 	})
 	r.Desire("v1")
 	n := r.newNode()
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if m := n.model("v1"); m.Bytes == 0 {
-			return fmt.Sprintf("%+v", m)
+			return fmt.Errorf("%+v", m)
 		}
-		return ""
+		return nil
 	})
 	n.stop()
 	r.SetFault(nil)
@@ -164,7 +167,7 @@ func TestStopDuringTransfer(t *testing.T) {
 			}
 		}()
 		for _, spec := range layers {
-			b, err := s.OpenBlob(t.Context(), spec.Key())
+			b, err := s.OpenBlob(wait.Context(t), spec.Key())
 			if err != nil {
 				continue // the node has nothing of it
 			}
@@ -207,6 +210,7 @@ func TestNobodyAnswersAfterRestart(t *testing.T) {
 
 // TestMissingTag: a model fails while its tag does not exist, and is fetched when the tag exists.
 func TestMissingTag(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	good := peertest.ModelFiles(1)
 	r.Push("good", good)
@@ -227,6 +231,7 @@ func TestMissingTag(t *testing.T) {
 }
 
 func TestInvalidReferences(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	n := r.newNode(func(c *Config) {
 		c.Tracker = nil

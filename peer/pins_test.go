@@ -9,6 +9,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -18,7 +19,7 @@ import (
 func (n *node) awaitPins(want ...digest.Digest) {
 	n.t.Helper()
 	slices.Sort(want)
-	peertest.Until(n.t, func() string {
+	wait.Until(n.t, func() error {
 		var got []digest.Digest
 		for _, m := range n.store.Models() {
 			if slices.Contains(m.Owners, room.PinOwner) {
@@ -27,13 +28,14 @@ func (n *node) awaitPins(want ...digest.Digest) {
 		}
 		slices.Sort(got)
 		if !slices.Equal(got, want) {
-			return fmt.Sprintf("%s pins %v, want %v", n.name, got, want)
+			return fmt.Errorf("%s pins %v, want %v", n.name, got, want)
 		}
-		return ""
+		return nil
 	})
 }
 
 func TestPinsFollowTheDesiredSet(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	v1, v2 := r.Push("v1", peertest.ModelFiles(1)).Manifest.Digest, r.Push("v2", peertest.ModelFiles(2)).Manifest.Digest
 	if same := r.Push("same", peertest.ModelFiles(2)).Manifest.Digest; same != v2 {
@@ -63,6 +65,7 @@ func TestPinsFollowTheDesiredSet(t *testing.T) {
 
 // TestNotDesiredAfterRestart: a model that left the desired set while the node was down is not pinned any more.
 func TestNotDesiredAfterRestart(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	v1 := r.Push("v1", peertest.ModelFiles(1)).Manifest.Digest
 	r.Desire("v1")
@@ -78,6 +81,7 @@ func TestNotDesiredAfterRestart(t *testing.T) {
 
 // TestTagMovedDuringRestart: a node that was down while a tag was moved fetches the new image, and unpins the old one.
 func TestTagMovedDuringRestart(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	before := r.Push("v1", peertest.ModelFiles(1)).Manifest.Digest
 	r.Desire("v1")
@@ -94,17 +98,18 @@ func TestTagMovedDuringRestart(t *testing.T) {
 
 // TestFollowTag: a running node fetches the new image after a tag was moved.
 func TestFollowTag(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Push("v1", peertest.ModelFiles(1))
 	r.Desire("v1")
 	n := r.newNode(func(c *Config) { c.ResolveEvery = time.Millisecond })
 	n.reach("v1", StateReady)
 	after := r.Push("v1", peertest.ModelFiles(2))
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if m := n.model("v1"); m.State != StateReady || m.Digest != after.Digest().String() {
-			return fmt.Sprintf("the node has %+v, want %s", m, after.Digest())
+			return fmt.Errorf("the node has %+v, want %s", m, after.Digest())
 		}
-		return ""
+		return nil
 	})
 	n.awaitPins(after.Manifest.Digest)
 	n.checkTree("v1", peertest.ModelFiles(2))
@@ -113,10 +118,11 @@ func TestFollowTag(t *testing.T) {
 // TestUnwantedBeforeCancel: a task is marked as unwanted before it is cancelled. Otherwise it would not unpin its
 // image.
 func TestUnwantedBeforeCancel(t *testing.T) {
+	t.Parallel()
 	p, tasks := newTasks(wire.DesiredModel{Name: "m", Reference: "r/m:1"})
 	var marked bool
 	tasks[0].cancel = context.CancelFunc(func() { marked = tasks[0].unwanted.Load() })
-	p.setDesired(t.Context(), nil, nil)
+	p.setDesired(wait.Context(t), nil, nil)
 	if !marked || len(p.tasks) != 0 {
 		t.Errorf("marked: %t; %d tasks are left", marked, len(p.tasks))
 	}

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/stuck"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/obstacles"
 	"github.com/shoal-project/shoal/peer/peertest"
@@ -28,8 +30,10 @@ func podVolume(t *testing.T) (v csi.Volume, podDir string) {
 
 // A cause stays in the report across attempts, for the preload and for the Pod, and ends with the repair.
 func TestStuckTransferIsReported(t *testing.T) {
+	t.Parallel()
 	for _, reason := range []string{stuck.ImageDamaged, stuck.Unreachable} {
 		t.Run(reason, func(t *testing.T) {
+			t.Parallel()
 			r := newRegion(t)
 			img := r.Push("v1", peertest.ModelFiles(1))
 			layer := img.Layers[len(img.Layers)-1].Digest
@@ -40,27 +44,27 @@ func TestStuckTransferIsReported(t *testing.T) {
 			r.Desire("v1")
 			n := r.newNode()
 			v, _ := podVolume(t)
-			if _, err := n.RequestVolume(t.Context(), v); err != nil {
+			if _, err := n.RequestVolume(wait.Context(t), v); err != nil {
 				t.Fatal(err)
 			}
-			peertest.Until(t, func() string {
+			wait.Until(t, func() error {
 				n.ahead.Add(int64(stuck.After))
 				m, problems := n.model("v1"), n.Status().Problems
 				if m.Stuck != reason || !strings.HasSuffix(m.Error, stuck.Remedy(reason)) || len(problems) != 1 ||
 					problems[0] != (wire.Problem{Reason: reason, Model: "v1", Pods: v.Pod, Message: "the Pod ns/server waits for v1: " + m.Error}) {
-					return fmt.Sprintf("the report has %+v and %+v", m, problems)
+					return fmt.Errorf("the report has %+v and %+v", m, problems)
 				}
-				return ""
+				return nil
 			})
 			r.SetFault(nil)
-			peertest.Until(t, func() string { // as the kubelet does
-				if _, err := n.RequestVolume(t.Context(), v); err != nil {
-					return err.Error()
+			wait.Until(t, func() error { // as the kubelet does
+				if _, err := n.RequestVolume(wait.Context(t), v); err != nil {
+					return err
 				}
-				if _, err := n.AwaitVolume(t.Context(), v.Target); err != nil {
-					return err.Error()
+				if _, err := n.AwaitVolume(wait.Context(t), v.Target); err != nil {
+					return err
 				}
-				return ""
+				return nil
 			})
 			if report := n.Status(); report.Models[0].Stuck != "" || len(report.Problems) > 0 {
 				t.Errorf("after the repair, the report is %+v", report)
@@ -71,6 +75,7 @@ func TestStuckTransferIsReported(t *testing.T) {
 
 // A refusal ends the task, but the Pod goes on waiting.
 func TestRefusalIsReported(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Push("v1", peertest.ModelFiles(1))
 	v1 := r.Desired("v1")
@@ -94,9 +99,9 @@ func TestRefusalIsReported(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			r.SetFault(func(*http.Request) registryserver.Fault { return registryserver.Fault{Status: c.status} })
 			v, podDir := podVolume(t)
-			_, err := c.node.RequestVolume(t.Context(), v)
+			_, err := c.node.RequestVolume(wait.Context(t), v)
 			if err == nil {
-				_, err = c.node.AwaitVolume(t.Context(), v.Target)
+				_, err = c.node.AwaitVolume(wait.Context(t), v.Target)
 			}
 			c.node.NoteAnswer(v, err)
 			if err := c.node.ReleaseVolume(v.Target); err != nil {
@@ -118,6 +123,7 @@ func TestRefusalIsReported(t *testing.T) {
 
 // Running Pods are named even if the repair is quicker than a report.
 func TestDamageIsReported(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Push("v1", map[string][]byte{"weights.bin": make([]byte, 5000)})
 	r.Desire("v1")
@@ -145,34 +151,35 @@ func TestDamageIsReported(t *testing.T) {
 
 // The report tells waiting Pods about their download, and that it has ended while the kubelet pauses.
 func TestWaitsAreReported(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	asked, release := holdLayers(r, r.Push("v1", peertest.ModelFiles(1)))
 	r.Desire("v1")
 	n := r.newNode()
-	<-asked
+	wait.Receive(t, "a request for a layer", asked)
 	image := r.Reference("v1")
 	volumes := []csi.Volume{
 		{Target: "a", Model: "v1", Pod: "ns/a"}, {Target: "b", Model: "v1", Pod: "ns/b"}, {Target: "c", Image: image, Pod: "ns/c"},
 	}
 	for _, v := range volumes {
-		if _, err := n.RequestVolume(t.Context(), v); err != nil {
+		if _, err := n.RequestVolume(wait.Context(t), v); err != nil {
 			t.Fatal(err)
 		}
 	}
 	expect := func(want ...wire.Wait) {
 		t.Helper()
-		peertest.Until(t, func() string {
+		wait.Until(t, func() error {
 			if got := n.Status().Waits; !slices.Equal(got, want) {
-				return fmt.Sprintf("the report has %+v, want %+v", got, want)
+				return fmt.Errorf("the report has %+v, want %+v", got, want)
 			}
-			return ""
+			return nil
 		})
 	}
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if n.VolumeProgress("c").Total == 0 {
-			return "the inline volume has no manifest"
+			return errors.New("the inline volume has no manifest")
 		}
-		return ""
+		return nil
 	})
 	n.Status() // the first notice is due some time after a report
 	n.ahead.Add(int64(obstacles.FirstNotice))
@@ -189,6 +196,7 @@ func TestWaitsAreReported(t *testing.T) {
 
 // TestVolumesAreCounted: reports and metrics say which Pods wait, and for how long they have.
 func TestVolumesAreCounted(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Push("v1", peertest.ModelFiles(1))
 	r.DesireModels(r.Desired("v1"))
@@ -198,10 +206,10 @@ func TestVolumesAreCounted(t *testing.T) {
 	for range 2 { // the kubelet repeats calls
 		n.mount(csi.Volume{Target: "/pods/1", Model: "v1"})
 	}
-	if _, err := n.RequestVolume(t.Context(), csi.Volume{Target: "/pods/2", Model: "v1"}); err != nil {
+	if _, err := n.RequestVolume(wait.Context(t), csi.Volume{Target: "/pods/2", Model: "v1"}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.RequestVolume(t.Context(), csi.Volume{Target: "/pods/3", Model: "unknown"}); err == nil {
+	if _, err := n.RequestVolume(wait.Context(t), csi.Volume{Target: "/pods/3", Model: "unknown"}); err == nil {
 		t.Fatal("an unknown model is accepted")
 	}
 	status, values := n.Status(), gather(t, metrics)

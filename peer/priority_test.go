@@ -13,6 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/advice"
@@ -39,6 +40,7 @@ func newTasks(models ...wire.DesiredModel) (*Peer, []*task) {
 }
 
 func TestIsHeld(t *testing.T) {
+	t.Parallel()
 	broken := errors.New("broken")
 	for name, c := range map[string]struct {
 		own, other int // priorities
@@ -68,6 +70,7 @@ func TestIsHeld(t *testing.T) {
 }
 
 func TestAwaited(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		state string
 		err   error
@@ -128,6 +131,7 @@ func TestAwaitPriority(t *testing.T) {
 }
 
 func TestAvailableTrees(t *testing.T) {
+	t.Parallel()
 	p, all := newTasks(
 		wire.DesiredModel{Name: "a", Tier: wire.TierDisk}, wire.DesiredModel{Name: "b", Priority: 5, Tier: wire.TierMemory},
 		wire.DesiredModel{Name: "c"}, wire.DesiredModel{Name: "d", Priority: 7},
@@ -165,6 +169,7 @@ func blobFault(image *model.Image, fault func(*http.Request) registryserver.Faul
 
 // TestPreloadWaits: nothing of a preloaded model is read while a Pod waits for another one.
 func TestPreloadWaits(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	preload, wanted := r.Push("preload", peertest.ModelFiles(1)), r.Push("wanted", peertest.ModelFiles(2))
 	gate := make(chan struct{})
@@ -180,7 +185,7 @@ func TestPreloadWaits(t *testing.T) {
 	first.Priority = 10
 	r.DesireModels(r.Desired("preload"), first)
 	n := r.newNode()
-	<-held
+	wait.Receive(t, "a request for a layer", held)
 	n.reach("preload", StateFetching)
 	for _, l := range preload.Layers {
 		if sent := r.Registry.Sent(l.Digest); sent != 0 {
@@ -196,6 +201,7 @@ func TestPreloadWaits(t *testing.T) {
 
 // TestSlowModelLeavesRoom: a preload is fetched while a Pod's model, which has no error, does not use the link.
 func TestSlowModelLeavesRoom(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Push("preload", map[string][]byte{"weights": make([]byte, 1<<20)}) // no layer is also in the other image
 	asked, _ := holdLayers(r, r.Push("slow", peertest.ModelFiles(2)))
@@ -203,7 +209,7 @@ func TestSlowModelLeavesRoom(t *testing.T) {
 	slow.Priority = room.AwaitedPriority
 	r.DesireModels(slow)
 	n := r.newNode()
-	<-asked
+	wait.Receive(t, "a request for a layer", asked)
 	r.DesireModels(r.Desired("preload"), slow)
 	n.reach("preload", StateFetching)
 	for range 2 {
@@ -218,25 +224,26 @@ func TestSlowModelLeavesRoom(t *testing.T) {
 
 // TestPodTakesTheLink: layers of a preload that have begun pause when a Pod begins to wait, and go on afterwards.
 func TestPodTakesTheLink(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	files := map[string][]byte{"weights": make([]byte, 1<<20)}
 	preload, wanted := r.Push("preload", files), r.Push("wanted", peertest.ModelFiles(2))
 	asked, release := holdLayers(r, preload, wanted)
 	r.Desire("preload")
 	n := r.newNode()
-	request := <-asked
+	request := wait.Receive(t, "a request for a layer", asked)
 	v := csi.Volume{Target: "target", Image: r.Reference("wanted")}
-	if _, err := n.RequestVolume(t.Context(), v); err != nil {
+	if _, err := n.RequestVolume(wait.Context(t), v); err != nil {
 		t.Fatal(err)
 	}
-	<-request.Done()
-	peertest.Until(t, func() string { // a silent request would end without a pause, too
+	wait.Receive(t, "the end of the request", request.Done())
+	wait.Until(t, func() error { // a silent request would end without a pause, too
 		for _, l := range preload.Layers {
 			if strings.Contains(strings.Join(n.transfers.SwarmKeys(), " "), l.Digest.Encoded()) {
-				return "the node is still in the swarm of " + l.Digest.String()
+				return errors.New("the node is still in the swarm of " + l.Digest.String())
 			}
 		}
-		return ""
+		return nil
 	})
 	if m := n.model("preload"); m.Error != "" {
 		t.Errorf("the request has ended with an error: %+v", m)
@@ -269,6 +276,7 @@ func holdLayers(r *region, images ...*model.Image) (asked <-chan context.Context
 
 // TestStuckModelDelaysNobody: a less important model is fetched while no byte of a more important one arrives.
 func TestStuckModelDelaysNobody(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Push("low", map[string][]byte{"weights": make([]byte, 1<<20)}) // no layer is also in the other image
 	r.SetFault(blobFault(r.Push("stuck", peertest.ModelFiles(2)), peertest.RegistryDown))

@@ -1,9 +1,11 @@
 package peer
 
 import (
+	"errors"
 	"os"
 	"testing"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/state"
@@ -13,6 +15,7 @@ import (
 // TestRefusedAfterRestart: a node keeps a model that its registry refuses now, also over a restart. It does not use
 // such a model again after the model has left the desired set.
 func TestRefusedAfterRestart(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Push("v1", peertest.ModelFiles(1))
 	r.Desire("v1")
@@ -35,11 +38,11 @@ func TestRefusedAfterRestart(t *testing.T) {
 
 	// The model is removed from the desired set, and added again. Its files are still on the disk.
 	r.Desire()
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if len(n.allTasks()) > 0 {
-			return "the node still has a task for the model"
+			return errors.New("the node still has a task for the model")
 		}
-		return ""
+		return nil
 	})
 	r.Desire("v1")
 	n.reach("v1", StateFailed)
@@ -51,6 +54,7 @@ func TestRefusedAfterRestart(t *testing.T) {
 // TestTagOfInlineVolume: the image that a tag names for an inline volume does not change the cluster's model with the
 // same tag.
 func TestTagOfInlineVolume(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Push("v1", peertest.ModelFiles(1))
 	r.Desire("v1")
@@ -68,6 +72,7 @@ func TestTagOfInlineVolume(t *testing.T) {
 // TestPinsOfInlineVolume: the image of an inline volume is not pinned after its Pod has ended, even if the node was
 // restarted before.
 func TestPinsOfInlineVolume(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Push("v1", peertest.ModelFiles(1))
 	n := r.newNode()
@@ -80,11 +85,11 @@ func TestPinsOfInlineVolume(t *testing.T) {
 	if err := n.ReleaseVolume("/pods/1"); err != nil {
 		t.Fatal(err)
 	}
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if pins := n.store.Pins(); len(pins) > 0 {
-			return "the image is still pinned"
+			return errors.New("the image is still pinned")
 		}
-		return ""
+		return nil
 	})
 	if _, err := os.Stat(dir); err != nil {
 		t.Error(err)
@@ -93,6 +98,7 @@ func TestPinsOfInlineVolume(t *testing.T) {
 
 // TestFailedModelIsNotMounted: a Pod does not get the files of a model that has failed after they were available.
 func TestFailedModelIsNotMounted(t *testing.T) {
+	t.Parallel()
 	task := newTask(&Peer{log: discard()}, demand{})
 	task.tree, task.state = "/models/m", StateFailed
 	if dir := task.availableAt(); dir != "" {
@@ -102,6 +108,7 @@ func TestFailedModelIsNotMounted(t *testing.T) {
 
 // TestTaskIgnoresDamagedImage: a task does not begin with a saved image that package state refuses.
 func TestTaskIgnoresDamagedImage(t *testing.T) {
+	t.Parallel()
 	p, d := &Peer{log: discard(), saved: state.Folder{Dir: t.TempDir()}}, loanDemand("r/m:1")
 	if err := p.saved.SaveImage(d.Reference, &image.Image{}); err != nil {
 		t.Fatal(err)

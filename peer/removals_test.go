@@ -14,6 +14,7 @@ import (
 
 // TestDisplacedTwice: Pods of another model come and go. The preloaded model comes back once, and then only after a change.
 func TestDisplacedTwice(t *testing.T) {
+	t.Parallel()
 	for name, change := range map[string]func(*node, wire.DesiredModel){
 		"more room":   func(n *node, _ wire.DesiredModel) { n.restart(2 * n.quota) },
 		"a Pod waits": func(n *node, _ wire.DesiredModel) { n.mount(csi.Volume{Target: "/pods/2", Model: "v1"}) },
@@ -60,6 +61,7 @@ func TestDisplacedTwice(t *testing.T) {
 // TestChosenAgain: the tracker replaces a node that has no room for a second copy, and chooses it again after the unused
 // model has left the disk.
 func TestChosenAgain(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	pushed := r.Push("v1", peertest.ModelFiles(1))
 	v1 := r.Desired("v1")

@@ -19,6 +19,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/advice"
@@ -32,19 +33,20 @@ func usedOnlyByMounts(c *Config) { c.UsedOnlyByMounts = true }
 // awaitNodeFault waits until the node reports that it cannot have the model, for a reason that concerns only this node.
 func (n *node) awaitNodeFault(name string, words ...string) {
 	n.t.Helper()
-	peertest.Until(n.t, func() string {
+	wait.Until(n.t, func() error {
 		m := n.model(name)
 		for _, word := range append(words, "the disk of this node") {
 			if !m.NodeFault || !strings.Contains(m.Error, word) {
-				return fmt.Sprintf("%s reports %+v, want %q", n.name, m, words)
+				return fmt.Errorf("%s reports %+v, want %q", n.name, m, words)
 			}
 		}
-		return ""
+		return nil
 	})
 }
 
 // TestFullDisk: if the disk becomes too full, models leave it that no Pod uses, the least important one first.
 func TestFullDisk(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	var desired []wire.DesiredModel
 	images := map[string]*model.Image{}
@@ -73,11 +75,11 @@ func TestFullDisk(t *testing.T) {
 	n.awaitNodeFault("low")
 	n.reach("used", StateReady)
 	n.reach("high", StateReady)
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if _, err := os.Stat(n.store.ModelDir(images["low"].Manifest.Digest)); !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Sprintf("the removed model is still on the disk: %v", err)
+			return fmt.Errorf("the removed model is still on the disk: %w", err)
 		}
-		return ""
+		return nil
 	})
 
 	restart(size / 2)
@@ -93,6 +95,7 @@ func TestFullDisk(t *testing.T) {
 
 // TestTwoNamesOfOneImage: an image leaves the disk for all models that have it, or for none.
 func TestTwoNamesOfOneImage(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	size := r.Push("v1", peertest.ModelFiles(1)).Size()
 	r.Push("new", peertest.ModelFiles(2))
@@ -113,15 +116,15 @@ func TestTwoNamesOfOneImage(t *testing.T) {
 	}
 
 	n.restart(size / 2)
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		for _, name := range []string{"least", "most"} {
 			if m := n.model(name); m.State != StateReady && !m.NodeFault {
-				return name + " is " + m.State
+				return errors.New(name + " is " + m.State)
 			}
 		}
-		return ""
+		return nil
 	})
-	if err := n.room.KeepLimits(t.Context()); err != nil {
+	if err := n.room.KeepLimits(wait.Context(t)); err != nil {
 		t.Error(err)
 	}
 }
@@ -144,6 +147,7 @@ func (s *slowFinder) SwarmsChanged() {
 // TestLeavesSwarmsAtOnce: a node leaves all swarms of a model at the same time. Each takes a second while the tracker
 // does not answer.
 func TestLeavesSwarmsAtOnce(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	layers := len(r.Push("v1", version(1)).Layers)
 	r.Desire("v1")
@@ -154,17 +158,18 @@ func TestLeavesSwarmsAtOnce(t *testing.T) {
 	defer close(gate)
 	finder.gate.Store(&gate)
 	r.Desire()
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if now := int(finder.waiting.Load()); now < layers {
-			return fmt.Sprintf("the node is leaving %d of %d swarms", now, layers)
+			return fmt.Errorf("the node is leaving %d of %d swarms", now, layers)
 		}
-		return ""
+		return nil
 	})
 }
 
 // TestVersionsTakeTurns: a disk with room for one version of a model is not reported as full while the old version is
 // leaving it.
 func TestVersionsTakeTurns(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	size := r.Push("v1", peertest.ModelFiles(1)).Size()
 	r.Push("v2", peertest.ModelFiles(2))
@@ -194,11 +199,11 @@ func TestVersionsTakeTurns(t *testing.T) {
 	})
 	finder.gate.Store(&gate)
 	desire("v2")
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if m := n.model("m"); m.State != StateReady || m.Reference != r.Reference("v2") {
-			return fmt.Sprintf("%+v", m)
+			return fmt.Errorf("%+v", m)
 		}
-		return ""
+		return nil
 	})
 	n.stop()
 	if errorLog.Len() > 0 {
@@ -208,25 +213,26 @@ func TestVersionsTakeTurns(t *testing.T) {
 
 // TestGiveUp: no Pod gets the files of a model after the store may remove them.
 func TestGiveUp(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Push("v1", peertest.ModelFiles(1))
 	n := r.newNode()
 	task := newTask(n.Peer, demand{DesiredModel: r.Desired("v1")})
 	ended := make(chan error, 1)
 	go func() { ended <- task.attempt(t.Context()) }()
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if task.availableAt() == "" {
-			return "the model is not available"
+			return errors.New("the model is not available")
 		}
-		return ""
+		return nil
 	})
-	if err := n.room.GiveUp(t.Context(), task.claim); err != nil {
+	if err := n.room.GiveUp(wait.Context(t), task.claim); err != nil {
 		t.Fatal(err)
 	}
 	if dir := task.availableAt(); dir != "" {
 		t.Errorf("Pods still get %s", dir)
 	}
-	if err := <-ended; !errors.Is(err, advice.ErrGivenUp) {
+	if err := wait.Receive(t, "the end of the attempt", ended); !errors.Is(err, advice.ErrGivenUp) {
 		t.Error(err)
 	}
 }
@@ -234,6 +240,7 @@ func TestGiveUp(t *testing.T) {
 // TestPodComesFirst: a Pod gets its model although the disk is full of preloaded ones. If the model does not fit in any
 // case, no preloaded model is removed.
 func TestPodComesFirst(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	size := r.Push("preloaded", peertest.ModelFiles(1)).Size()
 	r.Push("large", map[string][]byte{"weights": make([]byte, 3*size)})
@@ -244,10 +251,10 @@ func TestPodComesFirst(t *testing.T) {
 	n.reach("preloaded", StateReady)
 
 	large := csi.Volume{Target: "/pods/large", Image: r.Reference("large")}
-	if _, err := n.RequestVolume(t.Context(), large); err != nil {
+	if _, err := n.RequestVolume(wait.Context(t), large); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.AwaitVolume(t.Context(), large.Target); err == nil || !strings.Contains(err.Error(), "no room") {
+	if _, err := n.AwaitVolume(wait.Context(t), large.Target); err == nil || !strings.Contains(err.Error(), "no room") {
 		t.Errorf("a model that is larger than the disk: %v", err)
 	}
 	if m := n.model("preloaded"); m.State != StateReady {
@@ -267,26 +274,28 @@ func TestPodComesFirst(t *testing.T) {
 
 // TestPulledBlobsMakeRoom: blobs that containerd has pulled leave the disk when a model needs their space.
 func TestPulledBlobsMakeRoom(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	pulled, content := r.PushBlob(3<<20, 1)
 	size := r.Push("v1", peertest.ModelFiles(1)).Size()
 	n := r.newNode(func(c *Config) { c.KeepPulled = time.Hour })
 	n.restart(size + 1<<20)
-	if _, _, err := r.ReadBlob(t.Context(), n.Images(), pulled, 0, int64(len(content))); err != nil {
+	if _, _, err := r.ReadBlob(wait.Context(t), n.Images(), pulled, 0, int64(len(content))); err != nil {
 		t.Fatal(err)
 	}
 	r.Desire("v1")
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if m := n.model("v1"); m.State != StateReady && !m.NodeFault {
-			return "the model is " + m.State
+			return errors.New("the model is " + m.State)
 		}
-		return ""
+		return nil
 	})
 	n.checkTree("v1", peertest.ModelFiles(1))
 }
 
 // TestModelsReadDirectly: if programs can read models directly, the node does not know when they do, and removes no model.
 func TestModelsReadDirectly(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	size := r.Push("v1", peertest.ModelFiles(1)).Size()
 	r.Desire("v1")
@@ -294,7 +303,7 @@ func TestModelsReadDirectly(t *testing.T) {
 	n.reach("v1", StateReady)
 	n.restart(size / 2)
 	n.reach("v1", StateReady)
-	if err := n.room.KeepLimits(t.Context()); !errors.Is(err, store.ErrNoSpace) {
+	if err := n.room.KeepLimits(wait.Context(t)); !errors.Is(err, store.ErrNoSpace) {
 		t.Errorf("%v", err)
 	}
 	n.checkTree("v1", peertest.ModelFiles(1))
@@ -303,12 +312,13 @@ func TestModelsReadDirectly(t *testing.T) {
 // TestOrphans: after a restart, the node removes blobs that containerd had pulled. It keeps the layers of a model that
 // it is still fetching.
 func TestOrphans(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	pulled, content := r.PushBlob(3<<20, 1)
 	image, gate := r.Push("v1", peertest.ModelFiles(1)), make(chan struct{})
 	defer close(gate)
 	n := r.newNode(func(c *Config) { c.KeepPulled = time.Hour })
-	if _, _, err := r.ReadBlob(t.Context(), n.Images(), pulled, 0, int64(len(content))); err != nil {
+	if _, _, err := r.ReadBlob(wait.Context(t), n.Images(), pulled, 0, int64(len(content))); err != nil {
 		t.Fatal(err)
 	}
 	r.SetFault(func(req *http.Request) registryserver.Fault {
@@ -325,20 +335,20 @@ func TestOrphans(t *testing.T) {
 		}
 		return all
 	}
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if !blobs()[image.Layers[0].Digest] {
-			return "the model is not being fetched"
+			return errors.New("the model is not being fetched")
 		}
-		return ""
+		return nil
 	})
 	n.stop()
 	n.change = []func(*Config){func(c *Config) { c.KeepPulled = time.Nanosecond }}
 	n.start()
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if blobs()[pulled] {
-			return "the pulled blob is still on the disk"
+			return errors.New("the pulled blob is still on the disk")
 		}
-		return ""
+		return nil
 	})
 	if !blobs()[image.Layers[0].Digest] {
 		t.Error("a layer that is being fetched was removed")
@@ -347,6 +357,7 @@ func TestOrphans(t *testing.T) {
 
 // TestBrokenDisk: a node reports when its own disk prevents a model.
 func TestBrokenDisk(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Push("v1", peertest.ModelFiles(1))
 	n := r.newNode()

@@ -4,12 +4,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/peertest"
 )
 
 // TestWrongLayerSize: a manifest that gives a layer a wrong size does not affect other images with this layer.
 func TestWrongLayerSize(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	files := peertest.RawFiles()
 	m := r.PushRaw("good", files)
@@ -29,6 +31,7 @@ func TestWrongLayerSize(t *testing.T) {
 
 // TestWrongSizeMakesNoRoom: the node removes no model for an image that only claims to be large.
 func TestWrongSizeMakesNoRoom(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	size := r.Push("preloaded", peertest.ModelFiles(1)).Size()
 	m := r.PushRaw("small", map[string][]byte{"config.json": []byte("{}")})
@@ -39,10 +42,10 @@ func TestWrongSizeMakesNoRoom(t *testing.T) {
 	n.restart(size + size/2)
 	n.reach("preloaded", StateReady)
 	v := csi.Volume{Target: "/pods/1", Image: r.Reference("bad")}
-	if _, err := n.RequestVolume(t.Context(), v); err != nil {
+	if _, err := n.RequestVolume(wait.Context(t), v); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.AwaitVolume(t.Context(), v.Target); err == nil || !strings.Contains(err.Error(), "push the image again") {
+	if _, err := n.AwaitVolume(wait.Context(t), v.Target); err == nil || !strings.Contains(err.Error(), "push the image again") {
 		t.Errorf("the wrong image: %v", err)
 	}
 	if m := n.model("preloaded"); m.State != StateReady || m.Error != "" {

@@ -1,12 +1,14 @@
 package peer
 
 import (
+	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"testing"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/room"
@@ -16,6 +18,7 @@ import (
 
 // TestOnlyExplicitAnswersDelete: an unused model stays unless a tracker says that the cluster has no such model.
 func TestOnlyExplicitAnswersDelete(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		name    string
 		status  int
@@ -30,6 +33,7 @@ func TestOnlyExplicitAnswersDelete(t *testing.T) {
 		{"tracker of today", 404, `{"error":"any words","reason":"NoModel"}`, true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
 			r := newRegion(t)
 			r.setModels(map[string]*model.Image{"v1": r.Push("v1", peertest.ModelFiles(1))})
 			web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -47,18 +51,18 @@ func TestOnlyExplicitAnswersDelete(t *testing.T) {
 			if err := n.ReleaseVolume("/pods/1"); err != nil {
 				t.Fatal(err)
 			}
-			peertest.Until(t, func() string {
+			wait.Until(t, func() error {
 				if len(n.store.Models()[0].Owners) > 0 {
-					return "the model is still pinned"
+					return errors.New("the model is still pinned")
 				}
-				return ""
+				return nil
 			})
 
 			now, unused := time.Now(), n.unusedModels()
 			unused.Tracker = other
 			for range 5 {
 				now = now.Add(2 * room.NextQuestion)
-				_ = unused.RemoveDeleted(t.Context(), now) // most of the answers are errors
+				_ = unused.RemoveDeleted(wait.Context(t), now) // most of the answers are errors
 			}
 			if deleted := len(n.store.Models()) == 0; deleted != tc.deleted {
 				t.Errorf("deleted: %t, want %t", deleted, tc.deleted)

@@ -10,12 +10,14 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/peertest"
 )
 
 // TestUpgrade: a node keeps the ordinary images that an earlier version has fetched. That version gave their blobs no
 // scope, and saved nothing about their unpacked files.
 func TestUpgrade(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	raw, packed := peertest.RawFiles(), map[string][]byte{"config.json": []byte(`{"layers": 3}`)}
 	r.PushRaw("raw", raw)
@@ -51,7 +53,7 @@ func TestUpgrade(t *testing.T) {
 			}
 		}
 		n.scrub()
-		n.checker.CheckAll(t.Context())
+		n.checker.CheckAll(wait.Context(t))
 		if all := n.store.Blobs(); len(all) != blobs {
 			t.Errorf("there are %d blobs, there were %d", len(all), blobs)
 		}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/repair"
 	"github.com/shoal-project/shoal/peer/internal/state"
@@ -54,7 +55,9 @@ func (n *node) damage(name, file string, files map[string][]byte) {
 func verifyOften(c *Config) { c.VerifyEvery = 5 * time.Millisecond }
 
 func TestVerifyModels(t *testing.T) {
+	t.Parallel()
 	t.Run("model image", func(t *testing.T) {
+		t.Parallel()
 		r := newRegion(t)
 		files := peertest.ModelFiles(1)
 		image := r.Push("v1", files)
@@ -70,6 +73,7 @@ func TestVerifyModels(t *testing.T) {
 		}
 	})
 	t.Run("raw layer", func(t *testing.T) {
+		t.Parallel()
 		r := newRegion(t)
 		files := map[string][]byte{"model.gguf": peertest.ModelFiles(1)["weights/a.safetensors"]}
 		r.PushRaw("raw", files)
@@ -79,6 +83,7 @@ func TestVerifyModels(t *testing.T) {
 		n.damage("raw", "model.gguf", files)
 	})
 	t.Run("unpacked file", func(t *testing.T) {
+		t.Parallel()
 		r := newRegion(t)
 		files := map[string][]byte{"weights.bin": peertest.ModelFiles(1)["weights/b.safetensors"]}
 		r.PushTar("tar", files)
@@ -86,12 +91,12 @@ func TestVerifyModels(t *testing.T) {
 		n := r.newNode(verifyOften)
 		n.reach("tar", StateReady)
 		peertest.Flip(t, filepath.Join(n.tree("tar"), "weights.bin"), 1000)
-		peertest.Until(t, func() string {
+		wait.Until(t, func() error {
 			got, err := os.ReadFile(filepath.Join(n.tree("tar"), "weights.bin"))
 			if err != nil || !bytes.Equal(got, files["weights.bin"]) {
-				return fmt.Sprintf("the file has %d bytes, and some are wrong: %v", len(got), err)
+				return fmt.Errorf("the file has %d bytes, and some are wrong: %w", len(got), err)
 			}
-			return ""
+			return nil
 		})
 		n.reach("tar", StateReady)
 	})
@@ -100,6 +105,7 @@ func TestVerifyModels(t *testing.T) {
 // TestUnusedLayerIsVerified: a byte changes on the disk while no model needs the layer. The next model with this layer
 // must not contain the wrong byte.
 func TestUnusedLayerIsVerified(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	files := peertest.ModelFiles(1)
 	r.Push("v1", files)
@@ -111,13 +117,13 @@ func TestUnusedLayerIsVerified(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.Desire()
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		for _, blob := range n.store.Blobs() {
 			if blob.InUse {
-				return "the model's layers are still in use"
+				return errors.New("the model's layers are still in use")
 			}
 		}
-		return ""
+		return nil
 	})
 	info, err := os.Stat(damaged)
 	if err != nil {
@@ -127,7 +133,7 @@ func TestUnusedLayerIsVerified(t *testing.T) {
 	if err := os.Chtimes(damaged, time.Time{}, info.ModTime()); err != nil { // a failing disk does not update the time
 		t.Fatal(err)
 	}
-	if err := n.transfers.VerifyAll(t.Context()); err != nil {
+	if err := n.transfers.VerifyAll(wait.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 	r.Desire("v1")
@@ -138,6 +144,7 @@ func TestUnusedLayerIsVerified(t *testing.T) {
 // TestAwaitDamage: a task notices damage that was repaired before it looked. The model's folder may still contain the
 // old file.
 func TestAwaitDamage(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Push("v1", peertest.ModelFiles(1))
 	r.Desire("v1")
@@ -152,16 +159,16 @@ func TestAwaitDamage(t *testing.T) {
 		t.Errorf("without damage: %v", err)
 	}
 	peertest.Flip(t, filepath.Join(n.tree("v1"), "weights", "a.safetensors"), 1_000_000)
-	if err := n.transfers.VerifyAll(t.Context()); err != nil {
+	if err := n.transfers.VerifyAll(wait.Context(t)); err != nil {
 		t.Fatal(err)
 	}
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if before.layers.Damage(img) == nil || task.availableAt() == "" {
-			return "the model is not repaired"
+			return errors.New("the model is not repaired")
 		}
-		return ""
+		return nil
 	})
-	if _, damaged := errors.AsType[*store.DamageError](task.awaitDamage(t.Context(), img, before)); !damaged {
+	if _, damaged := errors.AsType[*store.DamageError](task.awaitDamage(wait.Context(t), img, before)); !damaged {
 		t.Error("after the repair, the damage is forgotten")
 	}
 }
@@ -169,6 +176,7 @@ func TestAwaitDamage(t *testing.T) {
 // TestLateTaskKeepsOtherName: two models have the same image, and its files are damaged. The second task notices it only
 // after the first one has repaired the files. It must not withdraw the repaired files, with the name of the first model.
 func TestLateTaskKeepsOtherName(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.PushTar("one", map[string][]byte{"config.json": []byte("{}")})
 	other := r.Desired("one")
@@ -182,11 +190,11 @@ func TestLateTaskKeepsOtherName(t *testing.T) {
 	if err := n.checker.Withdraw(manifest, before, &store.DamageError{Problem: "seen by the first task"}); err != nil {
 		t.Fatal(err)
 	}
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if names, err := n.store.LinkedNames(manifest); len(names) != 2 {
-			return fmt.Sprintf("the repaired files have the names %q, %v", names, err)
+			return fmt.Errorf("the repaired files have the names %q, %w", names, err)
 		}
-		return ""
+		return nil
 	})
 	if err := n.checker.Withdraw(manifest, before, &store.DamageError{Problem: "seen by the second task"}); err != nil {
 		t.Fatal(err)
@@ -200,7 +208,7 @@ func TestLateTaskKeepsOtherName(t *testing.T) {
 func (n *node) scrub() {
 	n.t.Helper()
 	for _, step := range n.checker.ScrubSteps() {
-		if err := step(n.t.Context()); err != nil {
+		if err := step(wait.Context(n.t)); err != nil {
 			n.t.Fatal(err)
 		}
 	}
@@ -209,6 +217,7 @@ func (n *node) scrub() {
 // TestTwoNamesOfDamagedImage: if two models have the same image, both are available after a damaged file was unpacked
 // again.
 func TestTwoNamesOfDamagedImage(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	files := map[string][]byte{"config.json": []byte("{}"), "weights": make([]byte, 1<<20)}
 	r.PushTar("one", files)
@@ -225,11 +234,11 @@ func TestTwoNamesOfDamagedImage(t *testing.T) {
 		}
 		n.scrub()
 		for _, name := range []string{"one", "other"} {
-			peertest.Until(t, func() string {
+			wait.Until(t, func() error {
 				if got, err := os.ReadFile(filepath.Join(n.tree(name), "config.json")); err != nil || string(got) != "{}" {
-					return fmt.Sprintf("round %d: %s has %q, %v", round, name, got, err)
+					return fmt.Errorf("round %d: %s has %q, %w", round, name, got, err)
 				}
-				return ""
+				return nil
 			})
 		}
 	}
@@ -237,6 +246,7 @@ func TestTwoNamesOfDamagedImage(t *testing.T) {
 
 // TestScrubAcrossRestarts: a restart keeps the time of the last full check, and an interrupted check continues.
 func TestScrubAcrossRestarts(t *testing.T) {
+	t.Parallel()
 	r, files := newRegion(t), peertest.ModelFiles(1)
 	r.Push("v1", files)
 	r.Desire("v1")
@@ -265,12 +275,12 @@ func TestScrubAcrossRestarts(t *testing.T) {
 			t.Fatal(err)
 		}
 		n.start()
-		peertest.Until(t, func() string {
+		wait.Until(t, func() error {
 			var now repair.ScrubState
 			if err := n.saved.Load(state.ScrubFile, &now); err != nil || now.After != "" || !now.Ended.After(from.Ended) {
-				return fmt.Sprintf("the check has not ended: %+v, %v", now, err)
+				return fmt.Errorf("the check has not ended: %+v, %w", now, err)
 			}
-			return ""
+			return nil
 		})
 	}
 	resume(repair.ScrubState{Ended: first.Ended, After: "model"}) // all layers are done

@@ -16,6 +16,7 @@ import (
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/ports"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/store"
@@ -24,6 +25,7 @@ import (
 
 // TestVolumeFetchesItsModel: a volume makes the node fetch its model, and keep it for as long as the volume is mounted.
 func TestVolumeFetchesItsModel(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Push("v1", peertest.ModelFiles(1))
 	v1 := r.Desired("v1")
@@ -47,11 +49,11 @@ func TestVolumeFetchesItsModel(t *testing.T) {
 	if err := n.ReleaseVolume("/pods/1"); err != nil {
 		t.Fatal(err)
 	}
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if m := n.model("v1"); m.State != "" {
-			return "the node still has a task for the model: " + m.State
+			return errors.New("the node still has a task for the model: " + m.State)
 		}
-		return ""
+		return nil
 	})
 	if _, err := os.Stat(dir); err != nil {
 		t.Errorf("the model was removed before its space was needed: %v", err)
@@ -60,6 +62,7 @@ func TestVolumeFetchesItsModel(t *testing.T) {
 
 // TestVolumeWithoutTracker: while the tracker is down, a volume gets the image that its PersistentVolume names.
 func TestVolumeWithoutTracker(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Push("v1", peertest.ModelFiles(1))
 	n := r.newNode()
@@ -70,6 +73,7 @@ func TestVolumeWithoutTracker(t *testing.T) {
 
 // TestTrackerChoosesTheImage: if the tracker and the PersistentVolume name different images, the Pod gets the tracker's.
 func TestTrackerChoosesTheImage(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Push("v1", peertest.ModelFiles(1))
 	r.Push("v2", peertest.ModelFiles(2))
@@ -83,6 +87,7 @@ func TestTrackerChoosesTheImage(t *testing.T) {
 
 // TestVolumeRefused: if a user has to correct something before the model can be fetched, the error says what.
 func TestVolumeRefused(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Push("v1", peertest.ModelFiles(1))
 	v1, missing := r.Desired("v1"), r.Desired("missing")
@@ -108,9 +113,9 @@ func TestVolumeRefused(t *testing.T) {
 			r.SetFault(func(*http.Request) registryserver.Fault { return registryserver.Fault{Status: c.fault} })
 			defer r.SetFault(nil)
 			c.volume.Target = "/pods/" + c.name
-			_, err := c.node.RequestVolume(t.Context(), c.volume)
+			_, err := c.node.RequestVolume(wait.Context(t), c.volume)
 			if err == nil {
-				_, err = c.node.AwaitVolume(t.Context(), c.volume.Target)
+				_, err = c.node.AwaitVolume(wait.Context(t), c.volume.Target)
 			}
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("%v; want %q in it", err, c.want)
@@ -128,7 +133,7 @@ func TestVolumeRefused(t *testing.T) {
 // fullStore returns a store without room.
 func fullStore(t *testing.T) *store.Store {
 	t.Helper()
-	s, err := store.Open(t.Context(), store.Config{Dir: filepath.Join(t.TempDir(), "store"), Quota: 1})
+	s, err := store.Open(wait.Context(t), store.Config{Dir: filepath.Join(t.TempDir(), "store"), Quota: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,6 +148,7 @@ func fullStore(t *testing.T) *store.Store {
 // TestRetryForPod: when a Pod requests a model that has failed, the node tries again at once. So the Pod does not get
 // an old error.
 func TestRetryForPod(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Desire("v1")
 	n := r.newNode()
@@ -154,6 +160,7 @@ func TestRetryForPod(t *testing.T) {
 // TestMountedFilesStay: a Pod keeps the files that it has mounted when the model gets another image. If a file is
 // damaged, the Pod sees the repaired file.
 func TestMountedFilesStay(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Push("v1", peertest.ModelFiles(1))
 	r.Push("v2", peertest.ModelFiles(2))
@@ -178,11 +185,11 @@ func TestMountedFilesStay(t *testing.T) {
 
 	model.Reference = r.Reference("v2")
 	r.DesireModels(model)
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if m := n.model("m"); m.Reference != model.Reference || m.State != StateReady {
-			return "the new image is " + m.State
+			return errors.New("the new image is " + m.State)
 		}
-		return ""
+		return nil
 	})
 	n.checkTree("m", peertest.ModelFiles(2))
 	checkMounted()
@@ -200,17 +207,18 @@ func TestMountedFilesStay(t *testing.T) {
 	if err := n.RestoreVolumes(map[string]string{"/pods/1": dir}); err != nil {
 		t.Fatal(err)
 	}
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if got, err := mounted.ReadFile("weights/a.safetensors"); err != nil || string(got) != string(peertest.ModelFiles(1)["weights/a.safetensors"]) {
-			return "the file is not repaired"
+			return errors.New("the file is not repaired")
 		}
-		return ""
+		return nil
 	})
 	checkMounted()
 }
 
 // TestReleaseDuringTransfer: the node stops fetching a model when the only Pod that waits for it is deleted.
 func TestReleaseDuringTransfer(t *testing.T) {
+	t.Parallel()
 	r := newRegion(t)
 	r.Push("v1", peertest.ModelFiles(1))
 	r.SetFault(func(req *http.Request) registryserver.Fault {
@@ -221,7 +229,7 @@ func TestReleaseDuringTransfer(t *testing.T) {
 	})
 	n := r.newNode()
 	v := csi.Volume{Target: "/pods/1", Image: r.Reference("v1")}
-	if _, err := n.RequestVolume(t.Context(), v); err != nil {
+	if _, err := n.RequestVolume(wait.Context(t), v); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -232,16 +240,17 @@ func TestReleaseDuringTransfer(t *testing.T) {
 	if err := n.ReleaseVolume(v.Target); err != nil {
 		t.Fatal(err)
 	}
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if len(n.allTasks()) > 0 {
-			return "the node still fetches the model"
+			return errors.New("the node still fetches the model")
 		}
-		return ""
+		return nil
 	})
 }
 
 // TestVolumeTrouble: the reason in the events of a Pod appears once, and contains no address inside the region.
 func TestVolumeTrouble(t *testing.T) {
+	t.Parallel()
 	const says = "registry reg.example.com wants a login for models/m (401 Unauthorized); set pullSecret for this registry"
 	refusing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		pullapi.WriteError(w, http.StatusForbidden, "DENIED", says)
@@ -253,16 +262,16 @@ func TestVolumeTrouble(t *testing.T) {
 	for address, want := range map[string]string{refusing.URL: says, silent: "the region's mirror does not answer"} {
 		address = strings.TrimPrefix(address, "http://")
 		n := r.newNode(func(c *Config) { c.Registries = transfer.Registries{Mirrors: []string{address, address}} })
-		if _, err := n.RequestVolume(t.Context(), csi.Volume{Target: "/pods/1", Model: "m", Image: "reg.example.com/models/m:v1"}); err != nil {
+		if _, err := n.RequestVolume(wait.Context(t), csi.Volume{Target: "/pods/1", Model: "m", Image: "reg.example.com/models/m:v1"}); err != nil {
 			t.Fatal(err)
 		}
 		var got string
-		peertest.Until(t, func() string {
+		wait.Until(t, func() error {
 			if trouble := n.VolumeProgress("/pods/1").Trouble; trouble != nil {
 				got = trouble.Error()
-				return ""
+				return nil
 			}
-			return "the node reports no trouble yet"
+			return errors.New("the node reports no trouble yet")
 		})
 		if got != want {
 			t.Errorf("%q, want %q", got, want)
@@ -273,6 +282,7 @@ func TestVolumeTrouble(t *testing.T) {
 // TestVolumeOfUnservedRegistry: an inline volume can name an image in a registry that the mirror does not serve. The
 // error says what to do.
 func TestVolumeOfUnservedRegistry(t *testing.T) {
+	t.Parallel()
 	mirror := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		pullapi.WriteError(w, http.StatusNotFound, pullapi.CodeUpstream, "this mirror does not serve the registry")
 	}))
@@ -280,28 +290,29 @@ func TestVolumeOfUnservedRegistry(t *testing.T) {
 	n := newRegion(t).newNode(func(c *Config) {
 		c.Registries = transfer.Registries{Mirrors: []string{strings.TrimPrefix(mirror.URL, "http://")}}
 	})
-	if _, err := n.RequestVolume(t.Context(), csi.Volume{Target: "/pods/1", Image: "reg.example.com/m:v1"}); err != nil {
+	if _, err := n.RequestVolume(wait.Context(t), csi.Volume{Target: "/pods/1", Image: "reg.example.com/m:v1"}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.AwaitVolume(t.Context(), "/pods/1"); err == nil || !strings.Contains(err.Error(), "mirror does not serve: apply") {
+	if _, err := n.AwaitVolume(wait.Context(t), "/pods/1"); err == nil || !strings.Contains(err.Error(), "mirror does not serve: apply") {
 		t.Errorf("%v", err)
 	}
 }
 
 // TestVolumeWaitsForMirror: a Pod waits while the mirror is down, though the registry refuses a node without a login.
 func TestVolumeWaitsForMirror(t *testing.T) {
+	t.Parallel()
 	silent := "http://127.0.0.1:" + ports.Port(t)
 	r := newRegion(t)
 	r.SetFault(peertest.RegistryRefuses)
 	n := r.newNode(func(c *Config) { c.Registries.Mirrors = []string{strings.TrimPrefix(silent, "http://")} })
-	if _, err := n.RequestVolume(t.Context(), csi.Volume{Target: "/pods/1", Image: r.Reference("v1")}); err != nil {
+	if _, err := n.RequestVolume(wait.Context(t), csi.Volume{Target: "/pods/1", Image: r.Reference("v1")}); err != nil {
 		t.Fatal(err)
 	}
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if n.VolumeProgress("/pods/1").Trouble == nil {
-			return "the node reports no trouble yet"
+			return errors.New("the node reports no trouble yet")
 		}
-		return ""
+		return nil
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -312,6 +323,7 @@ func TestVolumeWaitsForMirror(t *testing.T) {
 
 // TestRestoreOnFullDisk: a node whose disk is full starts. Otherwise it could never make room there.
 func TestRestoreOnFullDisk(t *testing.T) {
+	t.Parallel()
 	n := newRegion(t).newNode(func(c *Config) { c.Dir = filepath.Join(os.DevNull, "no folder") })
 	tree := digest.FromString("mounted")
 	if err := n.RestoreVolumes(map[string]string{"/pods/1": filepath.Join(n.dir, tree.Encoded())}); err != nil {

@@ -15,6 +15,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source/folder"
@@ -75,7 +76,7 @@ func (r *Region) PushTo(repo *registry.Repository, tag string, files map[string]
 	}
 	var result *publish.PackResult
 	r.Registry.Uncounted(func() {
-		result, err = publish.Pack(r.T.Context(), publish.PackConfig{Source: from, Target: repo, Tag: tag})
+		result, err = publish.Pack(wait.Context(r.T), publish.PackConfig{Source: from, Target: repo, Tag: tag})
 	})
 	if err != nil {
 		r.T.Fatal(err)
@@ -94,7 +95,7 @@ func (r *Region) PushBlob(size int, seed uint64) (digest.Digest, []byte) {
 func (r *Region) push(repo *registry.Repository, mediaType string, content []byte) ocispec.Descriptor {
 	r.T.Helper()
 	desc := ocispec.Descriptor{MediaType: mediaType, Digest: digest.FromBytes(content), Size: int64(len(content))}
-	if err := repo.Push(r.T.Context(), desc, bytes.NewReader(content)); err != nil {
+	if err := repo.Push(wait.Context(r.T), desc, bytes.NewReader(content)); err != nil {
 		r.T.Fatal(err)
 	}
 	return desc
@@ -147,7 +148,7 @@ func (r *Region) PushManifest(tag string, m ocispec.Manifest) {
 		r.T.Fatal(err)
 	}
 	desc := ocispec.Descriptor{MediaType: m.MediaType, Digest: digest.FromBytes(raw), Size: int64(len(raw))}
-	if err := r.Open(tag).PushReference(r.T.Context(), desc, bytes.NewReader(raw), tag); err != nil {
+	if err := r.Open(tag).PushReference(wait.Context(r.T), desc, bytes.NewReader(raw), tag); err != nil {
 		r.T.Fatal(err)
 	}
 }
@@ -155,7 +156,7 @@ func (r *Region) PushManifest(tag string, m ocispec.Manifest) {
 // Read returns a blob or manifest from the repository of a tag.
 func (r *Region) Read(tag string, desc ocispec.Descriptor) []byte {
 	r.T.Helper()
-	body, err := r.Open(tag).Fetch(r.T.Context(), desc)
+	body, err := r.Open(tag).Fetch(wait.Context(r.T), desc)
 	if err != nil {
 		r.T.Fatal(err)
 	}

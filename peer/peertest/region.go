@@ -6,6 +6,7 @@ package peertest
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/swarm"
 	"github.com/shoal-project/shoal/tracker"
@@ -82,7 +84,7 @@ func run(t *testing.T, serve func(context.Context) error) {
 	go func() { done <- serve(ctx) }()
 	t.Cleanup(func() {
 		cancel()
-		if err := <-done; err != nil {
+		if err := wait.Receive(t, "the end of the server", done); err != nil {
 			t.Error(err)
 		}
 	})
@@ -173,7 +175,7 @@ func (r *Region) Desire(tags ...string) {
 // DesireModels replaces the tracker's desired set.
 func (r *Region) DesireModels(models ...wire.DesiredModel) {
 	r.T.Helper()
-	if err := r.Control.SetDesired(r.T.Context(), wire.Desired{Models: models}); err != nil {
+	if err := r.Control.SetDesired(wait.Context(r.T), wire.Desired{Models: models}); err != nil {
 		r.T.Fatal(err)
 	}
 }
@@ -226,18 +228,10 @@ func (r *Region) ReadBlob(ctx context.Context, images Images, d digest.Digest, o
 // Until waits for what other goroutines are about to do. missing returns what is not done yet, or "".
 func Until(t *testing.T, missing func() string) {
 	t.Helper()
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	deadline := time.After(time.Minute)
-	for {
-		why := missing()
-		if why == "" {
-			return
+	wait.Until(t, func() error {
+		if why := missing(); why != "" {
+			return errors.New(why)
 		}
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("after a minute: %s", why)
-		}
-	}
+		return nil
+	})
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/store"
 )
 
@@ -18,7 +19,7 @@ func makePeerFolder(t *testing.T, dir string) {
 	if err := Claim(dir); err != nil {
 		t.Fatal(err)
 	}
-	s, err := store.Open(t.Context(), store.Config{Dir: dir})
+	s, err := store.Open(wait.Context(t), store.Config{Dir: dir})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +74,7 @@ func TestRemoveFolder(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if bytes, err := Remove(t.Context(), dir, c.keep); err != nil || bytes != 1<<20 {
+			if bytes, err := Remove(wait.Context(t), dir, c.keep); err != nil || bytes != 1<<20 {
 				t.Errorf("%d bytes of models, %v", bytes, err)
 			}
 			var found []string
@@ -89,7 +90,7 @@ func TestRemoveFolder(t *testing.T) {
 			if c.keep {
 				return
 			}
-			if _, err := Remove(t.Context(), dir, false); (err != nil) != (c.later != "") {
+			if _, err := Remove(wait.Context(t), dir, false); (err != nil) != (c.later != "") {
 				t.Errorf("the second time: %v", err)
 			}
 		})
@@ -109,7 +110,7 @@ func TestRemoveFolderKeepsImages(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 2 {
-			if _, err := Remove(t.Context(), dir, false); err != nil {
+			if _, err := Remove(wait.Context(t), dir, false); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -181,7 +182,7 @@ func TestRemoveFolderEmptyClaim(t *testing.T) {
 	if err := os.Truncate(filepath.Join(dir, claimFile), 0); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Remove(t.Context(), dir, false); err != nil {
+	if _, err := Remove(wait.Context(t), dir, false); err != nil {
 		t.Error(err)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
@@ -192,14 +193,14 @@ func TestRemoveFolderEmptyClaim(t *testing.T) {
 // TestRemoveFolderOfOthers: the folder of a mirror has the same files, and is not removed.
 func TestRemoveFolderOfOthers(t *testing.T) {
 	dir := t.TempDir()
-	s, err := store.Open(t.Context(), store.Config{Dir: dir}) // that of a mirror
+	s, err := store.Open(wait.Context(t), store.Config{Dir: dir}) // that of a mirror
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Remove(t.Context(), dir, false); err == nil {
+	if _, err := Remove(wait.Context(t), dir, false); err == nil {
 		t.Error("a mirror's folder was removed")
 	}
 	if _, err := os.Stat(filepath.Join(dir, "blobs")); err != nil {
@@ -224,7 +225,7 @@ func TestRemoveFolderWaits(t *testing.T) {
 		t.Error(err)
 	}
 	time.AfterFunc(2*lockRetry, func() { _ = lock.Close() })
-	if _, err := Remove(t.Context(), dir, false); err != nil {
+	if _, err := Remove(wait.Context(t), dir, false); err != nil {
 		t.Error(err)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sys/unix"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/store"
 )
@@ -77,7 +78,7 @@ func TestTakeOverAfterCrash(t *testing.T) {
 			}
 			for range 2 {
 				p := takeOver(t, dir, filepath.Join(t.TempDir(), "missing"), old)
-				p.Clear(t.Context())
+				p.Clear(wait.Context(t))
 				if got := p.RegistryDir(); got != filepath.Join(old, RegistryDir) || p.Problems() != nil {
 					t.Errorf("the registry is in %s, with the problems %v", got, p.Problems())
 				}
@@ -114,7 +115,7 @@ func TestTakeOverBetweenMounts(t *testing.T) {
 			if err := unix.Mount(dir, dir, c.fileSystem, flags, ""); err != nil {
 				t.Fatal(err)
 			}
-			takeOver(t, dir, old).Clear(t.Context())
+			takeOver(t, dir, old).Clear(wait.Context(t))
 			wantNames(t, dir, c.want)
 			wantNames(t, old, "")
 			if err := unix.Unmount(dir, 0); err != nil {
@@ -144,7 +145,7 @@ func TestClearKeepsUsedModels(t *testing.T) {
 	if err := os.Remove(target); err != nil {
 		t.Fatal(err)
 	}
-	p.Clear(t.Context())
+	p.Clear(wait.Context(t))
 	wantNames(t, old, "")
 	wantNames(t, filepath.Join(dir, "models"), "by-name data")
 }
@@ -157,7 +158,7 @@ func TestTakeOverLeavesAlone(t *testing.T) {
 	if err := os.Symlink(old, alias); err != nil {
 		t.Fatal(err)
 	}
-	takeOver(t, old, alias, others).Clear(t.Context())
+	takeOver(t, old, alias, others).Clear(wait.Context(t))
 	wantNames(t, filepath.Join(others, "models"), "theirs")
 
 	if _, err := TakeOver(filepath.Join(old, "models", "new"), []string{old}, slog.New(slog.DiscardHandler)); err == nil {
@@ -196,7 +197,7 @@ func TestRegistryOfPreviousFolders(t *testing.T) {
 			makeFolders(t, old, c.inOld)
 			makeFolders(t, dir, c.inNew)
 			p, want := takeOver(t, dir, old), dir
-			p.Clear(t.Context())
+			p.Clear(wait.Context(t))
 			if c.usesOld {
 				want = old
 			}

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/peertest"
 )
 
@@ -18,7 +19,7 @@ func TestManyFiles(t *testing.T) {
 	r := peertest.NewRegion(t)
 	table := r.Push("v1", peertest.ModelFiles(1)).Table.Size
 	for room, ordinary := range map[int64]bool{table: false, table - 1: true} {
-		image, err := Read(t.Context(), r.Open("v1"), "v1", room)
+		image, err := Read(wait.Context(t), r.Open("v1"), "v1", room)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/store"
@@ -25,7 +26,7 @@ func TestUnverifiedLayerIsNotLinked(t *testing.T) {
 	liar := layer
 	liar.Digest = digest.FromString("the layer of another image")
 	for _, l := range []model.Layer{layer, liar} {
-		blob, err := s.CreateBlob(t.Context(), store.Spec{Digest: l.Digest, Size: l.Size, Root: root, Hashes: hashes, Layer: &l})
+		blob, err := s.CreateBlob(wait.Context(t), store.Spec{Digest: l.Digest, Size: l.Size, Root: root, Hashes: hashes, Layer: &l})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -37,8 +38,8 @@ func TestUnverifiedLayerIsNotLinked(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		_ = blob.VerifyDigest(t.Context()) // checkVerified has the result
-		if err := checkVerified(t.Context(), s, blob.Key()); errors.Is(err, errUnverified) != (l.Digest == liar.Digest) {
+		_ = blob.VerifyDigest(wait.Context(t)) // checkVerified has the result
+		if err := checkVerified(wait.Context(t), s, blob.Key()); errors.Is(err, errUnverified) != (l.Digest == liar.Digest) {
 			t.Errorf("%s: %v", l.Digest, err)
 		}
 		if err := blob.Close(); err != nil {
