@@ -63,7 +63,6 @@ func (r *region) newNode(change ...func(*Config)) *node {
 	r.nodes++
 	n := &node{t: r.T, region: r, name: fmt.Sprintf("n%d", r.nodes), dir: r.T.TempDir(), change: change}
 	n.start()
-	r.T.Cleanup(n.stop)
 	return n
 }
 
@@ -90,6 +89,7 @@ func (n *node) start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- n.Run(ctx) }()
+	n.t.Cleanup(n.stop) // at each start, so that it runs before the cleanup of OpenStore walks the folder
 	n.end = func() {
 		cancel()
 		if err := wait.Receive(n.t, "the end of the peer", done); err != nil {
