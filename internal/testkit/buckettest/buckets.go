@@ -1,11 +1,10 @@
 // Package buckettest has the common parts of the simulated object stores (osstest and s3test): buckets, counters,
-// pages and ranges.
+// pages and ranges. It also has the Suite of tests that the sources of both stores pass.
 package buckettest
 
 import (
 	"maps"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -106,35 +105,11 @@ func (b *Buckets[O]) Find(bucket, key string) (o O, inBucket, found bool) {
 	return o, inBucket, found
 }
 
-// Entry is a key with its object.
-type Entry[O any] struct {
-	Key    string
-	Object O
-}
-
-// Page returns up to limit objects of a bucket, sorted by key. It selects the keys that begin with prefix and are
-// greater than start. more is true if there are more objects. found is false if the bucket does not exist.
-func (b *Buckets[O]) Page(bucket, prefix, start string, limit int) (page []Entry[O], more, found bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	objects, found := b.buckets[bucket]
-	for _, key := range slices.Sorted(maps.Keys(objects)) {
-		if key <= start || !strings.HasPrefix(key, prefix) {
-			continue
-		}
-		if len(page) == limit {
-			return page, true, found
-		}
-		page = append(page, Entry[O]{key, objects[key]})
-	}
-	return page, false, found
-}
-
 // Sent returns how many bytes of an object were sent, in all requests.
-func (b *Buckets[O]) Sent(bucket, key string) int64 { return b.Counter(bucket, key).Load() }
+func (b *Buckets[O]) Sent(bucket, key string) int64 { return b.counter(bucket, key).Load() }
 
-// Counter returns the counter for Sent.
-func (b *Buckets[O]) Counter(bucket, key string) *atomic.Int64 {
+// counter returns the counter for Sent.
+func (b *Buckets[O]) counter(bucket, key string) *atomic.Int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.sent == nil {
@@ -154,8 +129,24 @@ func (b *Buckets[O]) Requests() map[string]int64 {
 	return maps.Clone(b.requests)
 }
 
-// Count counts a request.
-func (b *Buckets[O]) Count(operation string) {
+// Begin counts a request for a key, and finds its fault. find may be nil. The answer goes to the
+// returned writer, which applies the fault and counts the bytes of objects.
+func (b *Buckets[O]) Begin(w http.ResponseWriter, r *http.Request, bucket, key string, find func(*http.Request) Fault) (*faults.Writer, Fault) {
+	operation, counter := Operation(r, key), new(atomic.Int64)
+	if operation == GetObject {
+		counter = b.counter(bucket, key)
+	}
+	b.count(operation)
+	var fault Fault
+	if find != nil {
+		fault = find(r)
+	}
+	out := &faults.Writer{ResponseWriter: w, Request: r, Fault: fault.Fault, Counter: counter}
+	out.Begin()
+	return out, fault
+}
+
+func (b *Buckets[O]) count(operation string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.requests == nil {

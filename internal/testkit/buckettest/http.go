@@ -6,11 +6,41 @@ import (
 	"encoding/xml"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
 )
+
+// Operation returns the operation of a request for a key, or "other" if it is not simulated.
+func Operation(r *http.Request, key string) string {
+	switch query := r.URL.Query(); {
+	case r.Method == http.MethodGet && key != "":
+		return GetObject
+	case r.Method == http.MethodHead && key != "":
+		return HeadObject
+	case r.Method == http.MethodGet && query.Get("list-type") == "2" && query.Get("delimiter") == "":
+		return ListObjects
+	}
+	return "other"
+}
+
+// NotImplemented is the message for the operation "other".
+const NotImplemented = "This stand-in only reads objects, and lists by ListObjectsV2 without a delimiter."
+
+// WriteContent sends the bytes of an object from start to end. status says whether they are a range.
+func WriteContent(w http.ResponseWriter, r *http.Request, status int, object *io.SectionReader, start, end int64) {
+	w.Header().Set("Accept-Ranges", "bytes")
+	w.Header().Set("Content-Length", strconv.FormatInt(end-start, 10))
+	if status == http.StatusPartialContent {
+		w.Header().Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", start, end-1, object.Size()))
+	}
+	w.WriteHeader(status)
+	if r.Method == http.MethodGet {
+		_, _ = io.Copy(w, io.NewSectionReader(object, start, end-start)) // it fails only if the client has hung up
+	}
+}
 
 // RequestID returns a new request ID.
 func RequestID() string {

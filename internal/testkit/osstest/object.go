@@ -83,8 +83,6 @@ func (s *Server) object(w http.ResponseWriter, c *call) *Error {
 	}
 	header := w.Header()
 	header.Set("Content-Type", "application/octet-stream")
-	header.Set("Content-Length", strconv.FormatInt(end-start, 10))
-	header.Set("Accept-Ranges", "bytes")
 	header.Set("ETag", o.ETag)
 	header.Set("Last-Modified", o.Modified.UTC().Format(http.TimeFormat))
 	header.Set("X-Oss-Object-Type", o.Type)
@@ -92,13 +90,7 @@ func (s *Server) object(w http.ResponseWriter, c *call) *Error {
 	if o.CRC64 != "" {
 		header.Set("X-Oss-Hash-Crc64ecma", o.CRC64)
 	}
-	if status == http.StatusPartialContent {
-		header.Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", start, end-1, o.Size))
-	}
-	w.WriteHeader(status)
-	if c.Method == http.MethodGet {
-		_, _ = io.Copy(w, io.NewSectionReader(o.Content, start, end-start)) // it fails only if the client has hung up
-	}
+	buckettest.WriteContent(w, c.Request, status, io.NewSectionReader(o.Content, 0, o.Size), start, end)
 	return nil
 }
 

@@ -18,7 +18,6 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/testkit/buckettest"
-	"github.com/shoal-project/shoal/internal/testkit/faults"
 )
 
 // Config configures a server. Keys are needed for any request to succeed.
@@ -83,17 +82,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("X-Oss-Server-Time", "1")
 	var wrong *Error
 	c.bucket, c.key, wrong = s.address(r)
-	operation, counter := c.operation(), new(atomic.Int64)
-	if operation == GetObject {
-		counter = s.Counter(c.bucket, c.key)
-	}
-	s.Count(operation)
-	var fault Fault
-	if s.cfg.Faults != nil {
-		fault = s.cfg.Faults(r)
-	}
-	out := &faults.Writer{ResponseWriter: w, Request: r, Fault: fault.Fault, Counter: counter}
-	out.Begin()
+	out, fault := s.Begin(w, r, c.bucket, c.key, s.cfg.Faults)
 	if wrong == nil && fault.Status != 0 {
 		maps.Copy(w.Header(), fault.Header)
 		wrong = faultError(fault)
@@ -102,7 +91,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		wrong = s.verify(c)
 	}
 	if wrong == nil {
-		wrong = s.answer(out, c, operation)
+		wrong = s.answer(out, c)
 	}
 	if wrong != nil {
 		out.Counter = new(atomic.Int64) // the bytes of an error document do not count for the object
@@ -137,24 +126,12 @@ func (s *Server) address(r *http.Request) (bucket, key string, wrong *Error) {
 	return bucket, key, nil
 }
 
-func (c *call) operation() string {
-	switch {
-	case c.Method == http.MethodGet && c.key == "":
-		return ListObjects
-	case c.Method == http.MethodGet:
-		return GetObject
-	case c.Method == http.MethodHead && c.key != "":
-		return HeadObject
-	}
-	return "other"
-}
-
-func (s *Server) answer(w http.ResponseWriter, c *call, operation string) *Error {
-	switch operation {
+func (s *Server) answer(w http.ResponseWriter, c *call) *Error {
+	switch buckettest.Operation(c.Request, c.key) {
 	case ListObjects:
 		return s.list(w, c)
 	case GetObject, HeadObject:
 		return s.object(w, c)
 	}
-	return &Error{Status: http.StatusNotImplemented, Code: "NotImplemented", Message: "This stand-in only reads."}
+	return &Error{Status: http.StatusNotImplemented, Code: "NotImplemented", Message: buckettest.NotImplemented}
 }

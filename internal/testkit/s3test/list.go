@@ -1,8 +1,8 @@
 package s3test
 
 import (
-	"encoding/base64"
-	"encoding/xml"
+	"cmp"
+	"errors"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -11,35 +11,9 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/buckettest"
 )
 
-// listing is the answer to ListObjectsV2.
-type listing struct {
-	XMLName               xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ ListBucketResult"`
-	Name                  string
-	Prefix                string
-	StartAfter            string `xml:",omitempty"`
-	ContinuationToken     string `xml:",omitempty"`
-	NextContinuationToken string `xml:",omitempty"`
-	KeyCount              int
-	MaxKeys               int
-	EncodingType          string `xml:",omitempty"`
-	IsTruncated           bool
-	Contents              []listed
-}
-
-type listed struct {
-	Key          string
-	LastModified string
-	ETag         string
-	Size         int64
-	StorageClass string
-}
-
-// list answers ListObjectsV2. It does not support delimiters.
+// list answers ListObjectsV2.
 func (s *Server) list(w http.ResponseWriter, c *call) *Error {
 	query := c.URL.Query()
-	if query.Get("list-type") != "2" || query.Get("delimiter") != "" {
-		return &Error{Status: http.StatusNotImplemented, Code: "NotImplemented", Message: "This stand-in lists by ListObjectsV2 without a delimiter."}
-	}
 	limit := 1000
 	if value := query.Get("max-keys"); value != "" {
 		n, err := strconv.Atoi(value)
@@ -48,40 +22,23 @@ func (s *Server) list(w http.ResponseWriter, c *call) *Error {
 		}
 		limit = min(limit, n)
 	}
-	after := query.Get("start-after")
-	if token := query.Get("continuation-token"); token != "" {
-		raw, err := base64.StdEncoding.DecodeString(token)
-		if err != nil {
-			return invalid("The continuation token provided is incorrect")
-		}
-		after = string(raw)
-	}
-	encode := func(text string) string { return text }
-	if query.Get("encoding-type") == "url" {
-		encode = func(text string) string { // S3 writes a space as a plus
-			return strings.ReplaceAll(url.QueryEscape(text), "%2F", "/")
-		}
-	}
-	objects, more, known := s.Page(c.bucket, query.Get("prefix"), after, min(limit, s.cfg.MaxKeys))
-	if !known {
+	page, err := s.List(c.bucket, query, min(limit, s.cfg.MaxKeys), Object.listed)
+	if errors.Is(err, buckettest.ErrNoBucket) {
 		return noBucket(c.bucket)
+	} else if err != nil {
+		return invalid(err.Error())
 	}
-	page := listing{
-		Name: c.bucket, Prefix: encode(query.Get("prefix")), StartAfter: encode(query.Get("start-after")), MaxKeys: limit,
-		EncodingType: query.Get("encoding-type"), ContinuationToken: query.Get("continuation-token"),
-		KeyCount: len(objects), IsTruncated: more,
-	}
-	if more && len(objects) > 0 {
-		page.NextContinuationToken = base64.StdEncoding.EncodeToString([]byte(objects[len(objects)-1].Key))
-	}
-	for _, found := range objects {
-		o := found.Object
-		entry := listed{Key: encode(found.Key), LastModified: o.Modified.UTC().Format("2006-01-02T15:04:05.000Z"), ETag: o.ETag, Size: o.Size, StorageClass: "STANDARD"}
-		if o.StorageClass != "" {
-			entry.StorageClass = o.StorageClass
-		}
-		page.Contents = append(page.Contents, entry)
+	page.Namespace, page.MaxKeys = "http://s3.amazonaws.com/doc/2006-03-01/", limit
+	if page.EncodingType == "url" { // S3 writes a space as a plus
+		page.EscapeKeys(func(key string) string { return strings.ReplaceAll(url.QueryEscape(key), "%2F", "/") })
 	}
 	buckettest.WriteXML(w, http.StatusOK, page)
 	return nil
+}
+
+func (o Object) listed() buckettest.Listed {
+	return buckettest.Listed{
+		LastModified: o.Modified.UTC().Format(buckettest.TimeFormat), ETag: o.ETag, Size: o.Size,
+		StorageClass: cmp.Or(o.StorageClass, "STANDARD"),
+	}
 }

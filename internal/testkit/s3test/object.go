@@ -9,7 +9,6 @@ import (
 	"hash/crc64"
 	"io"
 	"net/http"
-	"strconv"
 	"strings"
 	"time"
 
@@ -70,11 +69,8 @@ func (s *Server) object(w http.ResponseWriter, c *call) *Error {
 		start, end = 0, o.Size
 	default:
 		end, status = min(end, o.Size), http.StatusPartialContent
-		header.Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", start, end-1, o.Size))
 	}
 	header.Set("Content-Type", "binary/octet-stream")
-	header.Set("Content-Length", strconv.FormatInt(end-start, 10))
-	header.Set("Accept-Ranges", "bytes")
 	header.Set("ETag", o.ETag)
 	header.Set("Last-Modified", o.Modified.UTC().Format(http.TimeFormat))
 	header.Set("X-Amz-Server-Side-Encryption", "AES256")
@@ -84,10 +80,7 @@ func (s *Server) object(w http.ResponseWriter, c *call) *Error {
 	if strings.EqualFold(c.Header.Get("X-Amz-Checksum-Mode"), "ENABLED") && status == http.StatusOK {
 		o.addChecksums(header)
 	}
-	w.WriteHeader(status)
-	if c.Method == http.MethodGet {
-		_, _ = io.Copy(w, io.NewSectionReader(o.Content, start, end-start)) // it fails only if the client has hung up
-	}
+	buckettest.WriteContent(w, c.Request, status, io.NewSectionReader(o.Content, 0, o.Size), start, end)
 	return nil
 }
 

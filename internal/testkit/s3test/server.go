@@ -20,7 +20,6 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/testkit/buckettest"
-	"github.com/shoal-project/shoal/internal/testkit/faults"
 )
 
 // Config configures a server.
@@ -69,17 +68,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("X-Amz-Request-Id", id)
 	w.Header().Set("X-Amz-Id-2", "aWQ=")
 	c, wrong := address(r)
-	operation, counter := c.operation(), new(atomic.Int64)
-	if operation == buckettest.GetObject {
-		counter = s.Counter(c.bucket, c.key)
-	}
-	s.Count(operation)
-	var fault buckettest.Fault
-	if s.cfg.Faults != nil {
-		fault = s.cfg.Faults(r)
-	}
-	out := &faults.Writer{ResponseWriter: w, Request: r, Fault: fault.Fault, Counter: counter}
-	out.Begin()
+	out, fault := s.Begin(w, r, c.bucket, c.key, s.cfg.Faults)
 	if wrong == nil && fault.Status != 0 {
 		maps.Copy(w.Header(), fault.Header)
 		wrong = &Error{Status: fault.Status, Code: fault.Code, Message: cmp.Or(fault.Message, "injected fault"), Endpoint: fault.Endpoint}
@@ -91,7 +80,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		wrong = s.verify(c)
 	}
 	if wrong == nil {
-		wrong = s.answer(out, c, operation)
+		wrong = s.answer(out, c)
 	}
 	if wrong != nil {
 		out.Counter = new(atomic.Int64) // the bytes of an error document do not count for the object
@@ -128,18 +117,6 @@ func address(r *http.Request) (*call, *Error) {
 	return c, nil
 }
 
-func (c *call) operation() string {
-	switch {
-	case c.Method == http.MethodGet && c.key == "":
-		return buckettest.ListObjects
-	case c.Method == http.MethodGet:
-		return buckettest.GetObject
-	case c.Method == http.MethodHead && c.key != "":
-		return buckettest.HeadObject
-	}
-	return "other"
-}
-
 func (s *Server) regionOf(bucket string) string { return cmp.Or(s.cfg.Regions[bucket], "us-east-1") }
 
 // checkRegion returns an error if the request went to the endpoint of another region.
@@ -155,12 +132,12 @@ func (s *Server) checkRegion(w http.ResponseWriter, c *call) *Error {
 	}
 }
 
-func (s *Server) answer(w http.ResponseWriter, c *call, operation string) *Error {
-	switch operation {
+func (s *Server) answer(w http.ResponseWriter, c *call) *Error {
+	switch buckettest.Operation(c.Request, c.key) {
 	case buckettest.ListObjects:
 		return s.list(w, c)
 	case buckettest.GetObject, buckettest.HeadObject:
 		return s.object(w, c)
 	}
-	return &Error{Status: http.StatusNotImplemented, Code: "NotImplemented", Message: "This stand-in only reads."}
+	return &Error{Status: http.StatusNotImplemented, Code: "NotImplemented", Message: buckettest.NotImplemented}
 }

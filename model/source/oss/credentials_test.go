@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/testkit/buckettest"
 )
 
 func TestFromSecret(t *testing.T) {
@@ -38,7 +40,7 @@ func TestFromSecret(t *testing.T) {
 			}
 			c, err := FromSecret(data)
 			if tc.err != nil {
-				explained(t, err, tc.err...)
+				buckettest.Explained(t, err, tc.err...)
 				return
 			}
 			if got := c.AccessKeyID + " " + c.AccessKeySecret + " " + c.SecurityToken; err != nil || got != tc.want {
@@ -52,7 +54,7 @@ func TestFromEnv(t *testing.T) {
 	t.Setenv("OSS_ACCESS_KEY_ID", "i")
 	t.Setenv("OSS_ACCESS_KEY_SECRET", "")
 	_, err := FromEnv()
-	explained(t, err, "OSS_ACCESS_KEY_SECRET")
+	buckettest.Explained(t, err, "OSS_ACCESS_KEY_SECRET")
 	t.Setenv("OSS_ACCESS_KEY_SECRET", "s")
 	t.Setenv("OSS_SESSION_TOKEN", "t")
 	if c, err := FromEnv(); err != nil || c.AccessKeySecret != "s" || c.SecurityToken != "t" {

@@ -2,11 +2,8 @@ package oss
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"io"
-	"math/rand/v2"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -21,7 +18,6 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/buckettest"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
-	"github.com/shoal-project/shoal/internal/testkit/ports"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/source"
 	"github.com/shoal-project/shoal/model/source/bucket"
@@ -33,13 +29,19 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/docker/go-events.(*Broadcaster).run"))
 }
 
-const mybucket = "mybucket"
+const models = buckettest.Bucket
 
 // good are the credentials that the server accepts.
-var good = Credentials{AccessKeyID: "ak", AccessKeySecret: "THE-SECRET", SecurityToken: "THE-TOKEN"}
+var good = Credentials{AccessKeyID: buckettest.KeyID, AccessKeySecret: buckettest.Secret, SecurityToken: buckettest.Token}
 
-func using(c Credentials) func() (Credentials, error) {
-	return func() (Credentials, error) { return c, nil }
+var suite = buckettest.Suite[osstest.Object, model.File]{
+	Scheme: "oss", ListRight: "oss:ListObjects", ErrChanged: source.ErrChanged,
+	WrongToken: "InvalidSecurityToken", ExpiredToken: "SecurityTokenExpired",
+	NewServer: func(c buckettest.Config) buckettest.Server[osstest.Object] {
+		return osstest.New(osstest.Config{Keys: c.Keys, Faults: c.Faults, Now: c.Now})
+	},
+	NewObject: osstest.Bytes,
+	NewSource: func(t *testing.T, c buckettest.Client) buckettest.Source[model.File] { return newSource(t, c) },
 }
 
 // bed is a server on loopback.
@@ -52,29 +54,34 @@ type bed struct {
 func newBed(t *testing.T, change ...func(*osstest.Config)) *bed {
 	t.Helper()
 	b := &bed{}
-	cfg := osstest.Config{
-		Keys:   map[string]osstest.Key{good.AccessKeyID: {Secret: good.AccessKeySecret, Token: good.SecurityToken}},
-		Faults: b.faults.Find,
-	}
+	cfg := osstest.Config{Keys: buckettest.Keys(), Faults: b.faults.Find}
 	for _, c := range change {
 		c(&cfg)
 	}
 	b.Server = osstest.New(cfg)
-	server := httptest.NewServer(b)
-	t.Cleanup(server.Close)
-	b.url = server.URL
+	b.url = buckettest.Serve(t, b)
 	return b
 }
 
-// open returns a source for the folder m/v1, with short ranges and short pauses.
+// open returns a source for the folder m/v1.
 func (b *bed) open(t *testing.T, change ...func(*Config)) *bucket.Source {
 	t.Helper()
-	cfg := Config{
-		Endpoint: b.url, Region: "cn-hangzhou", Insecure: true, Credentials: using(good),
-		Config: bucket.Config{
-			Bucket: mybucket, Path: "/m/v1",
-			Options: remote.Options{ReadAhead: 3, RangeBytes: 1000, Retry: retry.Policy{Tries: 4, Base: time.Millisecond, Max: 2 * time.Millisecond}},
-		},
+	return newSource(t, buckettest.NewClient(b.url), change...)
+}
+
+func newSource(t *testing.T, c buckettest.Client, change ...func(*Config)) *bucket.Source {
+	t.Helper()
+	cfg := Config{Endpoint: c.Endpoint, Region: "cn-hangzhou", Insecure: true, Config: bucket.Config{
+		Bucket: c.Bucket, Path: c.Path,
+		Options: remote.Options{ReadAhead: c.ReadAhead, RangeBytes: c.RangeBytes, Stall: c.Stall, Retry: c.Retry},
+	}}
+	if c.KeyID != "" {
+		cfg.Credentials = func() (bucket.Credentials, error) {
+			return bucket.Credentials{AccessKeyID: c.KeyID, AccessKeySecret: c.Secret, SecurityToken: c.Token}, nil
+		}
+	}
+	if c.Region != "" {
+		cfg.Region = c.Region
 	}
 	for _, c := range change {
 		c(&cfg)
@@ -90,30 +97,7 @@ func (b *bed) open(t *testing.T, change ...func(*Config)) *bucket.Source {
 // put writes the files of the folder m/v1.
 func (b *bed) put(files map[string]string) {
 	for name, content := range files {
-		b.Put(mybucket, "m/v1/"+name, osstest.Bytes([]byte(content)))
-	}
-}
-
-func noise(seed byte, n int) []byte {
-	content := make([]byte, n)
-	_, _ = rand.NewChaCha8([32]byte{seed}).Read(content) // never fails
-	return content
-}
-
-// explained checks that err contains all parts and names the object, and does not contain
-// credentials.
-func explained(t *testing.T, err error, parts ...string) {
-	t.Helper()
-	if err == nil {
-		t.Fatalf("no error, want %q", parts)
-	}
-	for _, part := range parts {
-		if !strings.Contains(err.Error(), part) {
-			t.Errorf("error %q, want %q in it", err, part)
-		}
-	}
-	if text := err.Error(); strings.Contains(text, "THE-") || strings.Contains(text, "\n") {
-		t.Errorf("error %q has credentials or lines in it", text)
+		b.Put(models, "m/v1/"+name, osstest.Bytes([]byte(content)))
 	}
 }
 
@@ -131,11 +115,11 @@ func TestList(t *testing.T) {
 		"": "", "sub/": "", "sub/a b+c%2F.txt": "hello", "模型.safetensors": "123456789",
 		".gitattributes": "x", "empty": "", "&<x>?.json": "{}",
 	})
-	b.Put(mybucket, "m/v10/other", osstest.Bytes([]byte("x")))
-	b.Put(mybucket, "m/v1", osstest.Bytes([]byte("x")))
+	b.Put(models, "m/v10/other", osstest.Bytes([]byte("x")))
+	b.Put(models, "m/v1", osstest.Bytes([]byte("x")))
 	old := osstest.Bytes([]byte("old"))
 	old.CRC64 = ""
-	b.Put(mybucket, "m/v1/old", old)
+	b.Put(models, "m/v1/old", old)
 
 	for name, tc := range map[string]struct {
 		files source.Globs
@@ -182,10 +166,10 @@ func TestListRefuses(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := newBed(t)
-			b.Put(mybucket, tc.key, tc.object)
+			b.Put(models, tc.key, tc.object)
 			s := b.open(t, func(c *Config) { c.Files = tc.files })
 			_, err := s.List(t.Context())
-			explained(t, err, tc.want, "oss://mybucket/", b.url)
+			buckettest.Explained(t, err, tc.want, "oss://models/", b.url)
 		})
 	}
 	t.Run("excluded", func(t *testing.T) {
@@ -203,15 +187,7 @@ func TestListRefuses(t *testing.T) {
 func TestEndpointStyles(t *testing.T) {
 	b := newBed(t)
 	b.put(map[string]string{"a/b": "hello"})
-	server := httptest.NewTLSServer(b)
-	defer server.Close()
-	to := &http.Transport{
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // the certificate is for another name
-		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, network, server.Listener.Addr().String())
-		},
-	}
-	defer to.CloseIdleConnections()
+	to := buckettest.ServeTLS(t, b)
 	for _, endpoint := range []string{"", "oss-cn-hangzhou.aliyuncs.com", "https://oss-cn-hangzhou-internal.aliyuncs.com/"} {
 		s := b.open(t, func(c *Config) { c.Endpoint, c.Insecure, c.Transport = endpoint, false, to })
 		if got := read(t, s, "a/b", 1); got != "ello" {
@@ -223,39 +199,27 @@ func TestEndpointStyles(t *testing.T) {
 // read lists the model and reads one file from offset on.
 func read(t *testing.T, s *bucket.Source, path string, offset int64) string {
 	t.Helper()
-	if _, err := s.List(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	got, err := readAll(t.Context(), s, path, offset)
+	got, err := buckettest.ListAndRead(t, s, path, offset)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return string(got)
-}
-
-func readAll(ctx context.Context, s *bucket.Source, path string, offset int64) ([]byte, error) {
-	r, err := s.Open(ctx, path, offset)
-	if err != nil {
-		return nil, err
-	}
-	got, err := io.ReadAll(r)
-	return got, errors.Join(err, r.Close())
+	return got
 }
 
 func TestRead(t *testing.T) {
 	b := newBed(t)
 	for _, size := range []int{0, 1, 999, 1000, 1001, 3000, 10_500} {
-		content := noise(1, size)
-		b.Put(mybucket, "m/v1/f", osstest.Bytes(content))
+		content := buckettest.Noise(1, size)
+		b.Put(models, "m/v1/f", osstest.Bytes(content))
 		for _, offset := range []int{0, 1, 999, 1000, 5000, size - 1, size} {
 			if offset < 0 || offset > size {
 				continue
 			}
-			before := b.Sent(mybucket, "m/v1/f")
+			before := b.Sent(models, "m/v1/f")
 			if got := read(t, b.open(t), "f", int64(offset)); got != string(content[offset:]) {
 				t.Errorf("%d bytes from %d: read %d other ones", size, offset, len(got))
 			}
-			if sent := b.Sent(mybucket, "m/v1/f") - before; sent != int64(size-offset) {
+			if sent := b.Sent(models, "m/v1/f") - before; sent != int64(size-offset) {
 				t.Errorf("%d bytes from %d: %d were sent", size, offset, sent)
 			}
 		}
@@ -276,10 +240,10 @@ func TestRead(t *testing.T) {
 // ahead.
 func TestReadAhead(t *testing.T) {
 	b := newBed(t)
-	b.Put(mybucket, "m/v1/f", osstest.Bytes(noise(1, 100_000)))
+	b.Put(models, "m/v1/f", osstest.Bytes(buckettest.Noise(1, 100_000)))
 	s := b.open(t)
 	read(t, s, "f", 99_999)
-	before := b.Sent(mybucket, "m/v1/f")
+	before := b.Sent(models, "m/v1/f")
 	r, err := s.Open(t.Context(), "f", 0)
 	if err != nil {
 		t.Fatal(err)
@@ -290,126 +254,41 @@ func TestReadAhead(t *testing.T) {
 	if err := errors.Join(r.Close(), r.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if sent := b.Sent(mybucket, "m/v1/f") - before; sent < 5500 || sent > 5000+3*1000 {
+	if sent := b.Sent(models, "m/v1/f") - before; sent < 5500 || sent > 5000+3*1000 {
 		t.Errorf("%d bytes sent for 5500 read with 3 parts of 1000", sent)
 	}
 }
 
-func TestReadOverFaults(t *testing.T) {
-	content := noise(2, 10_500)
-	status := func(status int) osstest.Fault {
-		return osstest.Fault{Fault: faults.Fault{Status: status, Header: http.Header{"Retry-After": {"0"}}}}
-	}
-	cut := osstest.Fault{Fault: faults.Fault{At: 400, Cut: true}}
-	stuck := osstest.Fault{Fault: faults.Fault{At: 400, Wait: make(chan struct{})}}
-	for name, tc := range map[string]struct {
-		fault func(*http.Request) osstest.Fault
-		exact bool // no byte is sent twice
-	}{
-		"500 for a while":      {buckettest.Only("GET", "v1%2Ff", 3, status(500)), true},
-		"503 for a while":      {buckettest.Only("GET", "v1%2Ff", 3, status(503)), true},
-		"429 for a while":      {buckettest.Only("GET", "v1%2Ff", 3, status(429)), true},
-		"503 of the listing":   {buckettest.Only("GET", "list-type", 3, status(503)), true},
-		"503 of the checksums": {buckettest.Only("HEAD", "v1%2Ff", 3, status(503)), true},
-		"bodies break off":     {buckettest.Only("GET", "v1%2Ff", 6, cut), true},
-		"bodies get stuck":     {buckettest.Only("GET", "v1%2Ff", 2, stuck), false},
-		"no answer":            {buckettest.Only("GET", "v1%2Ff", 3, osstest.Fault{Fault: faults.Fault{Cut: true}}), true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			b := newBed(t)
-			b.Put(mybucket, "m/v1/f", osstest.Bytes(content))
-			b.faults.Set(tc.fault)
-			s := b.open(t, func(c *Config) {
-				if !tc.exact {
-					c.Stall, c.Retry.Tries = 200*time.Millisecond, 8
-				}
-			})
-			if got := read(t, s, "f", 0); got != string(content) {
-				t.Errorf("read %d other bytes", len(got))
-			}
-			if sent := b.Sent(mybucket, "m/v1/f"); tc.exact && sent != int64(len(content)) {
-				t.Errorf("%d bytes sent of %d", sent, len(content))
-			}
-		})
-	}
-}
+func TestReadOverFaults(t *testing.T) { suite.OverFaults(t) }
 
-// TestErrors checks the errors that users see.
 func TestErrors(t *testing.T) {
-	refuse := func(status int, code string) osstest.Fault {
-		return osstest.Fault{Fault: faults.Fault{Status: status, Header: http.Header{"Retry-After": {"0"}}}, Code: code}
-	}
-	archived := osstest.Bytes(noise(1, 5000))
+	archived := osstest.Bytes(buckettest.Noise(1, 5000))
 	archived.StorageClass = "Archive"
-	elsewhere := refuse(403, "AccessDenied")
+	elsewhere := buckettest.Refuse(403, "AccessDenied")
 	elsewhere.Endpoint = "oss-cn-beijing.aliyuncs.com"
-	closed := "http://127.0.0.1:" + ports.Port(t)
-	object, directory := "oss://mybucket/m/v1/f at http://127.0.0.1:", "oss://mybucket/m/v1/ at http://127.0.0.1:"
-	for name, tc := range map[string]struct {
-		config func(*Config)
-		server func(*osstest.Config)
-		object osstest.Object
-		fault  func(*http.Request) osstest.Fault
-		want   []string
-	}{
-		"unknown key": {config: func(c *Config) { c.Credentials = using(Credentials{AccessKeyID: "no", AccessKeySecret: "THE-"}) },
-			want: []string{directory, "does not know this access key ID", "InvalidAccessKeyId"}},
-		"wrong secret": {config: func(c *Config) {
-			c.Credentials = using(Credentials{AccessKeyID: "ak", AccessKeySecret: "THE-", SecurityToken: "THE-TOKEN"})
-		}, want: []string{directory, "secret does not fit", "SignatureDoesNotMatch"}},
-		"wrong token": {config: func(c *Config) {
-			c.Credentials = using(Credentials{AccessKeyID: "ak", AccessKeySecret: "THE-SECRET", SecurityToken: "THE-"})
-		}, want: []string{directory, "all three"}},
-		"expired token": {server: func(c *osstest.Config) {
-			c.Keys["ak"] = osstest.Key{Secret: "THE-SECRET", Token: "THE-TOKEN", Expires: time.Unix(1, 0)}
-		}, want: []string{directory, "expired", "renew"}},
-		"missing bucket": {config: func(c *Config) { c.Bucket = "nobucket" },
-			want: []string{"oss://nobucket/m/v1/", "no such bucket", "status 404"}},
-		"another region": {config: func(c *Config) { c.Region = "cn-beijing" },
-			want: []string{directory, "region that was signed"}},
-		"another endpoint":     {fault: buckettest.Only("GET", "list-type", buckettest.Forever, elsewhere), want: []string{directory, "use the endpoint oss-cn-beijing.aliyuncs.com"}},
-		"may not list":         {fault: buckettest.Only("GET", "list-type", buckettest.Forever, refuse(403, "AccessDenied")), want: []string{directory, "oss:ListObjects"}},
-		"may not ask":          {fault: buckettest.Only("HEAD", "v1%2Ff", buckettest.Forever, refuse(403, "AccessDenied")), want: []string{object, "oss:GetObject"}},
-		"may not read":         {fault: buckettest.Only("GET", "v1%2Ff", buckettest.Forever, refuse(403, "AccessDenied")), want: []string{object, "oss:GetObject"}},
-		"archived":             {object: archived, want: []string{object, "archived: restore it", "InvalidObjectState"}},
-		"clock":                {server: func(c *osstest.Config) { c.Now = func() time.Time { return time.Now().Add(time.Hour) } }, want: []string{directory, "clock", "NTP"}},
-		"500 for ever":         {fault: buckettest.Only("GET", "v1%2Ff", buckettest.Forever, refuse(500, "")), want: []string{object, "try again later", "InternalError", "4 tries"}},
-		"503 for ever":         {fault: buckettest.Only("GET", "list-type", buckettest.Forever, refuse(503, "")), want: []string{directory, "overloaded", "4 tries"}},
-		"429 for ever":         {fault: buckettest.Only("GET", "v1%2Ff", buckettest.Forever, refuse(429, "")), want: []string{object, "limits the rate"}},
-		"bodies break off":     {fault: buckettest.Only("GET", "v1%2Ff", buckettest.Forever, osstest.Fault{Fault: faults.Fault{At: 10, Cut: true}}), want: []string{object, "broke off again and again", "4 tries"}},
-		"bodies get stuck":     {config: func(c *Config) { c.Stall = 200 * time.Millisecond }, fault: buckettest.Only("GET", "v1%2Ff", buckettest.Forever, osstest.Fault{Fault: faults.Fault{At: 10, Wait: make(chan struct{})}}), want: []string{object, "no byte came for 200ms"}},
-		"no server":            {config: func(c *Config) { c.Endpoint = closed }, want: []string{"oss://mybucket/m/v1/ at " + closed, "no answer", "refused"}},
-		"an unknown code":      {fault: buckettest.Only("GET", "v1%2Ff", buckettest.Forever, refuse(400, "Odd")), want: []string{object, "the store refuses: injected fault", "Odd"}},
-		"a redirection":        {fault: buckettest.Only("GET", "v1%2Ff", buckettest.Forever, refuse(302, "")), want: []string{object, "the store refuses", "status 302"}},
-		"expired by the clock": {config: func(c *Config) { c.Credentials = expiring() }, want: []string{"expired at", "renew"}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			b := newBed(t)
-			if tc.server != nil {
-				b = newBed(t, tc.server)
-			}
-			if tc.object.Content == nil {
-				tc.object = osstest.Bytes(noise(1, 5000))
-			}
-			b.Put(mybucket, "m/v1/f", tc.object)
-			if tc.fault != nil {
-				b.faults.Set(tc.fault)
-			}
-			s := b.open(t, func(c *Config) {
-				if tc.config != nil {
-					tc.config(c)
-				}
-			})
-			_, err := s.List(t.Context())
-			if err == nil {
-				_, err = readAll(t.Context(), s, "f", 0)
-			}
-			explained(t, err, tc.want...)
-			if errors.Is(err, source.ErrChanged) {
-				t.Errorf("%v is said to be a change", err)
-			}
-		})
-	}
+	suite.Errors(t, map[string]buckettest.Failure[osstest.Object]{
+		"archived": {
+			Object: &archived,
+			Want:   []string{buckettest.InObject, "archived: restore it", "InvalidObjectState"},
+		},
+		"another region": {
+			Client: func(c *buckettest.Client) { c.Region = "cn-beijing" },
+			Want:   []string{buckettest.InFolder, "region that was signed"},
+		},
+		"another endpoint": {
+			Fault: buckettest.Lists(buckettest.Forever, elsewhere),
+			Want:  []string{buckettest.InFolder, "use the endpoint oss-cn-beijing.aliyuncs.com"},
+		},
+	})
+	t.Run("expired by the clock", func(t *testing.T) {
+		b := newBed(t)
+		b.put(map[string]string{"f": "hello"})
+		_, err := buckettest.ListAndRead(t, b.open(t, func(c *Config) { c.Credentials = expiring() }), "f", 0)
+		buckettest.Explained(t, err, "expired at", "renew")
+		if errors.Is(err, source.ErrChanged) {
+			t.Errorf("%v is said to be a change", err)
+		}
+	})
 }
 
 // expiring returns credentials that are valid for one request.
@@ -433,55 +312,26 @@ func TestRenewal(t *testing.T) {
 	s := b.open(t, func(c *Config) { c.Credentials = func() (Credentials, error) { return *current.Load(), nil } })
 	read(t, s, "f", 0)
 	current.Store(&Credentials{AccessKeyID: "ak", AccessKeySecret: "THE-", SecurityToken: "THE-TOKEN"})
-	if _, err := readAll(t.Context(), s, "f", 0); err == nil {
+	if _, err := buckettest.Read(t.Context(), s, "f", 0); err == nil {
 		t.Error("the old credentials are still in use")
 	}
 	current.Store(&good)
 	read(t, s, "f", 0)
 }
 
-// TestChange replaces or deletes the object at every step between the listing and the last byte.
 func TestChange(t *testing.T) {
-	content := noise(1, 10_000)
-	for name, change := range map[string]func(*bed){
-		"replaced":  func(b *bed) { b.Put(mybucket, "m/v1/f", osstest.Bytes(noise(2, 10_000))) },
-		"truncated": func(b *bed) { b.Put(mybucket, "m/v1/f", osstest.Bytes(content[:50])) },
-		"deleted":   func(b *bed) { b.Delete(mybucket, "m/v1/f") },
-	} {
-		for _, when := range []struct {
-			method, part string
-			request      int64
-		}{{"HEAD", "f", 1}, {"GET", "f", 1}, {"GET", "f", 9}} {
-			b := newBed(t)
-			b.Put(mybucket, "m/v1/f", osstest.Bytes(content))
-			var seen atomic.Int64
-			b.faults.Set(func(r *http.Request) osstest.Fault {
-				if r.Method == when.method && !strings.Contains(r.RequestURI, "list-type") && seen.Add(1) == when.request {
-					change(b)
-				}
-				return osstest.Fault{}
-			})
-			s := b.open(t)
-			_, err := s.List(t.Context())
-			if err == nil {
-				_, err = readAll(t.Context(), s, "f", 0)
-			}
-			if !errors.Is(err, source.ErrChanged) {
-				t.Errorf("%s at %v: %v", name, when, err)
-			}
-			explained(t, err, "oss://mybucket/m/v1/f at ", "pack it again")
-		}
-	}
+	suite.Change(t)
+	content := buckettest.Noise(1, 10_000)
 	t.Run("under the same ETag", func(t *testing.T) {
-		for _, other := range [][]byte{noise(2, 10_000), noise(1, 10_001)} {
+		for _, other := range [][]byte{buckettest.Noise(2, 10_000), buckettest.Noise(1, 10_001)} {
 			b := newBed(t)
-			b.Put(mybucket, "m/v1/f", osstest.Bytes(content))
+			b.Put(models, "m/v1/f", osstest.Bytes(content))
 			s := b.open(t)
 			read(t, s, "f", 0)
 			o := osstest.Bytes(other)
 			o.ETag = osstest.Bytes(content).ETag
-			b.Put(mybucket, "m/v1/f", o)
-			if _, err := readAll(t.Context(), s, "f", 0); !errors.Is(err, source.ErrChanged) {
+			b.Put(models, "m/v1/f", o)
+			if _, err := buckettest.Read(t.Context(), s, "f", 0); !errors.Is(err, source.ErrChanged) {
 				t.Errorf("%v", err)
 			}
 		}
@@ -492,7 +342,7 @@ func TestChange(t *testing.T) {
 		s := b.open(t)
 		read(t, s, "f", 0)
 		b.put(map[string]string{"f": "x"})
-		if _, err := readAll(t.Context(), s, "f", 0); !errors.Is(err, source.ErrChanged) {
+		if _, err := buckettest.Read(t.Context(), s, "f", 0); !errors.Is(err, source.ErrChanged) {
 			t.Errorf("%v", err)
 		}
 	})
@@ -500,7 +350,7 @@ func TestChange(t *testing.T) {
 
 func TestCancel(t *testing.T) {
 	b := newBed(t)
-	b.Put(mybucket, "m/v1/f", osstest.Bytes(noise(1, 10_000)))
+	b.Put(models, "m/v1/f", osstest.Bytes(buckettest.Noise(1, 10_000)))
 	s := b.open(t, func(c *Config) { c.Retry.Max = time.Hour })
 	read(t, s, "f", 0)
 	for name, fault := range map[string]osstest.Fault{
@@ -515,7 +365,7 @@ func TestCancel(t *testing.T) {
 				cancel()
 				return fault
 			})
-			if _, err := readAll(ctx, s, "f", 0); !errors.Is(err, context.Canceled) {
+			if _, err := buckettest.Read(ctx, s, "f", 0); !errors.Is(err, context.Canceled) {
 				t.Errorf("%v", err)
 			}
 		})
@@ -544,13 +394,13 @@ func TestOtherServers(t *testing.T) {
 			defer server.Close()
 			s := newBed(t).open(t, func(c *Config) { c.Endpoint = server.URL })
 			_, err := s.List(t.Context())
-			explained(t, err, tc.want, server.URL)
+			buckettest.Explained(t, err, tc.want, server.URL)
 			s.Close()
 		})
 	}
 	// This proxy removes the Range header.
 	b := newBed(t)
-	b.Put(mybucket, "m/v1/f", osstest.Bytes(noise(1, 5000)))
+	b.Put(models, "m/v1/f", osstest.Bytes(buckettest.Noise(1, 5000)))
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r.Header.Del("Range")
 		b.ServeHTTP(w, r)
@@ -560,8 +410,8 @@ func TestOtherServers(t *testing.T) {
 	if _, err := s.List(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	_, err := readAll(t.Context(), s, "f", 0)
-	explained(t, err, "asked for bytes 1000-1999/5000", "status 200")
+	_, err := buckettest.Read(t.Context(), s, "f", 0)
+	buckettest.Explained(t, err, "asked for bytes 1000-1999/5000", "status 200")
 	s.Close()
 }
 
@@ -611,7 +461,8 @@ func TestNewRefuses(t *testing.T) {
 			c.Credentials = func() (Credentials, error) { return Credentials{}, errors.New("no") }
 		},
 	} {
-		cfg := Config{Config: bucket.Config{Bucket: mybucket}, Region: "cn-hangzhou", Credentials: using(good)}
+		cfg := Config{Config: bucket.Config{Bucket: models}, Region: "cn-hangzhou"}
+		cfg.Credentials = func() (Credentials, error) { return good, nil }
 		change(&cfg)
 		if _, err := New(cfg); err == nil {
 			t.Errorf("%s passed", name)

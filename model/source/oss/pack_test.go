@@ -57,19 +57,19 @@ func newRepository(t *testing.T) *registry.Repository {
 
 // shards returns a model with small files and four shards, each of which becomes its own layer.
 func shards(version byte) map[string][]byte {
-	files := map[string][]byte{"config.json": []byte("{}"), "sub/tokenizer.json": noise(9, 5000), "empty": {}}
+	files := map[string][]byte{"config.json": []byte("{}"), "sub/tokenizer.json": buckettest.Noise(9, 5000), "empty": {}}
 	for i := range byte(4) {
-		files[fmt.Sprintf("model-%d.safetensors", i)] = noise(i, 17<<20+int(i))
+		files[fmt.Sprintf("model-%d.safetensors", i)] = buckettest.Noise(i, 17<<20+int(i))
 	}
 	if version > 1 {
-		files["model-2.safetensors"] = noise(100+version, 17<<20+2)
+		files["model-2.safetensors"] = buckettest.Noise(100+version, 17<<20+2)
 	}
 	return files
 }
 
 func (b *bed) upload(dir string, files map[string][]byte) {
 	for name, content := range files {
-		b.Put(mybucket, dir+"/"+name, osstest.Bytes(content))
+		b.Put(models, dir+"/"+name, osstest.Bytes(content))
 	}
 }
 
@@ -77,7 +77,7 @@ func (b *bed) upload(dir string, files map[string][]byte) {
 func (b *bed) sentOf(dir string, files map[string][]byte) map[string]int64 {
 	sent := map[string]int64{}
 	for name := range files {
-		n := b.Sent(mybucket, dir+"/"+name)
+		n := b.Sent(models, dir+"/"+name)
 		if weights.HasHeader(name) {
 			n -= weights.ProbeBytes
 		}
@@ -154,7 +154,7 @@ func TestPackResumes(t *testing.T) {
 	const size = 64 << 20
 	b := newBed(t)
 	repo := newRepository(t)
-	files := map[string][]byte{"big.bin": noise(1, size)}
+	files := map[string][]byte{"big.bin": buckettest.Noise(1, size)}
 	b.upload("m/v1", files)
 	state := t.TempDir()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -167,12 +167,12 @@ func TestPackResumes(t *testing.T) {
 	if !errors.Is(err, context.Canceled) {
 		t.Fatalf("a pack that was stopped: %v", err)
 	}
-	before := b.Sent(mybucket, "m/v1/big.bin")
+	before := b.Sent(models, "m/v1/big.bin")
 	if _, err := publish.Pack(t.Context(), publish.PackConfig{Source: b.open(t, large), Target: repo, Tag: "v1", StateDir: state}); err != nil {
 		t.Fatal(err)
 	}
 	// The progress of the last chunk may not have been saved.
-	if sent := b.Sent(mybucket, "m/v1/big.bin") - before; sent > size/2+8<<20 {
+	if sent := b.Sent(models, "m/v1/big.bin") - before; sent > size/2+8<<20 {
 		t.Errorf("%d bytes of %d were read again", sent, size)
 	}
 	checkPulled(t, repo, "v1", files)
@@ -182,10 +182,7 @@ func TestPackResumes(t *testing.T) {
 // is written.
 func TestPackOverFaults(t *testing.T) {
 	const shard = "v1%2Fmodel-2.safetensors"
-	status := func(status int) osstest.Fault {
-		return osstest.Fault{Fault: faults.Fault{Status: status, Header: http.Header{"Retry-After": {"0"}}}}
-	}
-	files := map[string][]byte{"config.json": []byte("{}"), "model-2.safetensors": noise(2, 17<<20+2)}
+	files := map[string][]byte{"config.json": []byte("{}"), "model-2.safetensors": buckettest.Noise(2, 17<<20+2)}
 	for name, tc := range map[string]struct {
 		fault func(*bed) func(*http.Request) osstest.Fault
 		check func(error) bool // nil if Pack succeeds
@@ -193,7 +190,9 @@ func TestPackOverFaults(t *testing.T) {
 		"bodies break off for a while": {fault: func(*bed) func(*http.Request) osstest.Fault {
 			return buckettest.Only("GET", "safetensors", 12, osstest.Fault{Fault: faults.Fault{At: 1 << 20, Cut: true}})
 		}},
-		"503 for a while": {fault: func(*bed) func(*http.Request) osstest.Fault { return buckettest.Only("GET", shard, 3, status(503)) }},
+		"503 for a while": {fault: func(*bed) func(*http.Request) osstest.Fault {
+			return buckettest.Only("GET", shard, 3, buckettest.Refuse(503, ""))
+		}},
 		"bodies break off": {
 			func(*bed) func(*http.Request) osstest.Fault {
 				return buckettest.Only("GET", shard, buckettest.Forever, osstest.Fault{Fault: faults.Fault{At: 100, Cut: true}})
@@ -202,7 +201,7 @@ func TestPackOverFaults(t *testing.T) {
 		},
 		"500 for ever": {
 			func(*bed) func(*http.Request) osstest.Fault {
-				return buckettest.Only("GET", shard, buckettest.Forever, status(500))
+				return buckettest.Only("GET", shard, buckettest.Forever, buckettest.Refuse(500, ""))
 			},
 			func(err error) bool {
 				refused, ok := errors.AsType[*bucket.Error](err)
@@ -223,8 +222,8 @@ func TestPackOverFaults(t *testing.T) {
 			func(b *bed) func(*http.Request) osstest.Fault {
 				var seen atomic.Int64
 				return func(r *http.Request) osstest.Fault {
-					if r.Method == "GET" && r.URL.Path == "/"+mybucket+"/m/v1/model-2.safetensors" && seen.Add(1) == 3 {
-						b.Put(mybucket, "m/v1/model-2.safetensors", osstest.Bytes(noise(77, 17<<20+2)))
+					if r.Method == "GET" && r.URL.Path == "/"+models+"/m/v1/model-2.safetensors" && seen.Add(1) == 3 {
+						b.Put(models, "m/v1/model-2.safetensors", osstest.Bytes(buckettest.Noise(77, 17<<20+2)))
 					}
 					return osstest.Fault{}
 				}
@@ -253,7 +252,7 @@ func TestPackOverFaults(t *testing.T) {
 			if !tc.check(err) {
 				t.Errorf("error %v", err)
 			}
-			explained(t, err, "oss://mybucket/m/v1/", b.url, "model-2.safetensors")
+			buckettest.Explained(t, err, "oss://models/m/v1/", b.url, "model-2.safetensors")
 			if _, err := repo.Resolve(t.Context(), "v1"); !errors.Is(err, errdef.ErrNotFound) {
 				t.Errorf("a failed pack left a tag: %v", err)
 			}
@@ -287,7 +286,7 @@ func TestPackMemory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.Put(mybucket, "m/v1/big.bin", o)
+	b.Put(models, "m/v1/big.bin", o)
 	repo := newRepository(t)
 	runtime.GC()
 	var before runtime.MemStats
@@ -308,7 +307,7 @@ func TestPackMemory(t *testing.T) {
 	if grown := int64(peak.Load()) - int64(before.HeapInuse); grown > 96<<20 {
 		t.Errorf("the heap grew by %d MiB", grown>>20)
 	}
-	if sent := b.Sent(mybucket, "m/v1/big.bin"); sent != size {
+	if sent := b.Sent(models, "m/v1/big.bin"); sent != size {
 		t.Errorf("%d bytes sent of %d", sent, size)
 	}
 }

@@ -1,19 +1,12 @@
 package s3
 
 import (
-	"context"
 	"crypto/sha256"
-	"crypto/tls"
 	"encoding/base64"
-	"errors"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"go.uber.org/goleak"
@@ -22,6 +15,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/buckettest"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/s3test"
+	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/source"
 	"github.com/shoal-project/shoal/model/source/bucket"
 	"github.com/shoal-project/shoal/model/source/remote"
@@ -32,13 +26,16 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/docker/go-events.(*Broadcaster).run"))
 }
 
-const models = "models"
+const models = buckettest.Bucket
 
-// good are the credentials that the server accepts.
-var good = bucket.Credentials{AccessKeyID: "ak", AccessKeySecret: "THE-SECRET", SecurityToken: "THE-TOKEN"}
-
-func using(c bucket.Credentials) func() (bucket.Credentials, error) {
-	return func() (bucket.Credentials, error) { return c, nil }
+var suite = buckettest.Suite[s3test.Object, model.File]{
+	Scheme: "s3", ListRight: "s3:ListBucket", ErrChanged: source.ErrChanged,
+	WrongToken: "InvalidToken", ExpiredToken: "ExpiredToken",
+	NewServer: func(c buckettest.Config) buckettest.Server[s3test.Object] {
+		return s3test.New(s3test.Config{Keys: c.Keys, Faults: c.Faults, Now: c.Now})
+	},
+	NewObject: s3test.Bytes,
+	NewSource: func(t *testing.T, c buckettest.Client) buckettest.Source[model.File] { return newSource(t, c) },
 }
 
 // bed is a server on loopback.
@@ -51,29 +48,31 @@ type bed struct {
 func newBed(t *testing.T, change ...func(*s3test.Config)) *bed {
 	t.Helper()
 	b := &bed{}
-	cfg := s3test.Config{
-		Keys:   map[string]buckettest.Key{good.AccessKeyID: {Secret: good.AccessKeySecret, Token: good.SecurityToken}},
-		Faults: b.faults.Find,
-	}
+	cfg := s3test.Config{Keys: buckettest.Keys(), Faults: b.faults.Find}
 	for _, c := range change {
 		c(&cfg)
 	}
 	b.Server = s3test.New(cfg)
-	server := httptest.NewServer(b)
-	t.Cleanup(server.Close)
-	b.url = server.URL
+	b.url = buckettest.Serve(t, b)
 	return b
 }
 
-// open returns a source for the folder m/v1, with short ranges and short pauses.
+// open returns a source for the folder m/v1.
 func (b *bed) open(t *testing.T, change ...func(*Config)) *bucket.Source {
 	t.Helper()
-	cfg := Config{
-		Endpoint: b.url, Credentials: using(good),
-		Config: bucket.Config{
-			Bucket: models, Path: "/m/v1",
-			Options: remote.Options{ReadAhead: 3, RangeBytes: 1000, Retry: retry.Policy{Tries: 4, Base: time.Millisecond, Max: 2 * time.Millisecond}},
-		},
+	return newSource(t, buckettest.NewClient(b.url), change...)
+}
+
+func newSource(t *testing.T, c buckettest.Client, change ...func(*Config)) *bucket.Source {
+	t.Helper()
+	cfg := Config{Endpoint: c.Endpoint, Region: c.Region, Config: bucket.Config{
+		Bucket: c.Bucket, Path: c.Path,
+		Options: remote.Options{ReadAhead: c.ReadAhead, RangeBytes: c.RangeBytes, Stall: c.Stall, Retry: c.Retry},
+	}}
+	if c.KeyID != "" {
+		cfg.Credentials = func() (bucket.Credentials, error) {
+			return bucket.Credentials{AccessKeyID: c.KeyID, AccessKeySecret: c.Secret, SecurityToken: c.Token}, nil
+		}
 	}
 	for _, c := range change {
 		c(&cfg)
@@ -97,40 +96,6 @@ var odd = map[string]string{
 	".gitattributes": "x", "a b+c%2F&d=e?f#g.txt": "one", "sub folder/模型 #1.safetensors": "two", "sub folder/deep/100%.json": "{}", "empty": "", "~*'()!.txt": "x",
 }
 
-func readAll(ctx context.Context, s *bucket.Source, path string, offset int64) (string, error) {
-	r, err := s.Open(ctx, path, offset)
-	if err != nil {
-		return "", err
-	}
-	got, err := io.ReadAll(r)
-	return string(got), errors.Join(err, r.Close())
-}
-
-// listAndRead lists the model and reads one file.
-func listAndRead(t *testing.T, s *bucket.Source, path string) (string, error) {
-	t.Helper()
-	if _, err := s.List(t.Context()); err != nil {
-		return "", err
-	}
-	return readAll(t.Context(), s, path, 0)
-}
-
-// explained checks that err contains all parts, has one line, and does not contain credentials.
-func explained(t *testing.T, err error, parts ...string) {
-	t.Helper()
-	if err == nil {
-		t.Fatalf("no error, want %q", parts)
-	}
-	for _, part := range parts {
-		if !strings.Contains(err.Error(), part) {
-			t.Errorf("error %q, want %q in it", err, part)
-		}
-	}
-	if text := err.Error(); strings.Contains(text, "THE-") || strings.Contains(text, "\n") {
-		t.Errorf("error %q has credentials or lines in it", text)
-	}
-}
-
 func TestListAndRead(t *testing.T) {
 	b := newBed(t, func(c *s3test.Config) { c.MaxKeys = 2 })
 	b.put(odd)
@@ -150,7 +115,7 @@ func TestListAndRead(t *testing.T) {
 			t.Fatalf("%s: %v, %v", name, files, err)
 		}
 		for _, f := range files {
-			got, err := readAll(t.Context(), s, f.Path, 0)
+			got, err := buckettest.Read(t.Context(), s, f.Path, 0)
 			if want, known := odd[f.Path]; err != nil || !known || got != want || !strings.HasPrefix(f.Checksum, "crc64-nvme:") {
 				t.Errorf("%s: listed %+v, read %q, %v", name, f, got, err)
 			}
@@ -205,19 +170,10 @@ func TestChecksums(t *testing.T) {
 // amazon sends requests for all hosts of Amazon to b.
 func (b *bed) amazon(t *testing.T, seen func(host string)) http.RoundTripper {
 	t.Helper()
-	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return buckettest.ServeTLS(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		seen(r.Host)
 		b.ServeHTTP(w, r)
 	}))
-	t.Cleanup(server.Close)
-	to := &http.Transport{
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // the certificate is for another name
-		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, network, server.Listener.Addr().String())
-		},
-	}
-	t.Cleanup(to.CloseIdleConnections)
-	return to
 }
 
 // TestAddresses reads buckets at the addresses that Amazon and other stores use.
@@ -245,7 +201,7 @@ func TestAddresses(t *testing.T) {
 				}
 			})
 			s := b.open(t, func(c *Config) { c.Bucket, c.Endpoint, c.Region, c.Transport = tc.bucket, tc.endpoint, tc.region, to })
-			if got, err := listAndRead(t, s, "a b"); err != nil || got != "hello" {
+			if got, err := buckettest.ListAndRead(t, s, "a b", 0); err != nil || got != "hello" {
 				t.Errorf("read %q, %v", got, err)
 			}
 			if diff := cmp.Diff(tc.want, hosts); diff != "" {
@@ -265,122 +221,34 @@ func TestAddresses(t *testing.T) {
 		}
 		b.faults.Set(refuse)
 		s := b.open(t, func(c *Config) { c.Endpoint, c.Transport = "s3.us-east-1.amazonaws.com", to })
-		if got, err := listAndRead(t, s, "f"); err != nil || got != "hello" {
+		if got, err := buckettest.ListAndRead(t, s, "f", 0); err != nil || got != "hello" {
 			t.Errorf("read %q, %v", got, err)
 		}
 	})
 }
 
-// TestErrors checks the errors that users see.
 func TestErrors(t *testing.T) {
-	refuse := func(status int, code string) buckettest.Fault {
-		return buckettest.Fault{Fault: faults.Fault{Status: status, Header: http.Header{"Retry-After": {"0"}}}, Code: code}
-	}
-	archived := s3test.Bytes([]byte(strings.Repeat("x", 5000)))
+	archived := s3test.Bytes(buckettest.Noise(1, 5000))
 	archived.StorageClass = "GLACIER"
-	object, directory := "s3://models/m/v1/f at http://127.0.0.1:", "s3://models/m/v1/ at http://127.0.0.1:"
-	for name, tc := range map[string]struct {
-		config       func(*Config)
-		server       func(*s3test.Config)
-		object       *s3test.Object
-		method, part string // the fault applies to these requests
-		fault        buckettest.Fault
-		want         []string
-	}{
-		"unknown key": {config: func(c *Config) {
-			c.Credentials = using(bucket.Credentials{AccessKeyID: "no", AccessKeySecret: "THE-"})
-		}, want: []string{directory, "does not know this access key ID", "InvalidAccessKeyId"}},
-		"wrong secret": {config: func(c *Config) {
-			c.Credentials = using(bucket.Credentials{AccessKeyID: "ak", AccessKeySecret: "THE-", SecurityToken: "THE-TOKEN"})
-		}, want: []string{directory, "secret does not fit", "SignatureDoesNotMatch"}},
-		"wrong token": {config: func(c *Config) {
-			c.Credentials = using(bucket.Credentials{AccessKeyID: "ak", AccessKeySecret: "THE-SECRET", SecurityToken: "THE-"})
-		}, want: []string{directory, "all three", "InvalidToken"}},
-		"expired token": {server: func(c *s3test.Config) {
-			c.Keys["ak"] = buckettest.Key{Secret: "THE-SECRET", Token: "THE-TOKEN", Expires: time.Unix(1, 0)}
-		}, want: []string{directory, "expired", "renew", "ExpiredToken"}},
-		"no credentials":                         {config: func(c *Config) { c.Credentials = nil }, want: []string{directory, "not everybody may read it", "s3:ListBucket"}},
-		"missing bucket":                         {config: func(c *Config) { c.Bucket = "nobucket" }, want: []string{"s3://nobucket/m/v1/", "no such bucket", "status 404"}},
-		"missing path":                           {config: func(c *Config) { c.Path = "m/v2" }, want: []string{"s3://models/m/v2/", "there is no object"}},
-		"moved, untold":                          {method: "GET", part: "list-type", fault: refuse(301, "PermanentRedirect"), want: []string{directory, "not in the region us-east-1: name its region"}},
-		"may not list":                           {method: "GET", part: "list-type", fault: refuse(403, "AccessDenied"), want: []string{directory, "s3:ListBucket"}},
-		"may not ask":                            {method: "HEAD", part: "/f", fault: refuse(403, ""), want: []string{object, "s3:GetObject"}},
-		"may not read":                           {method: "GET", part: "v1/f", fault: refuse(403, "AccessDenied"), want: []string{object, "s3:GetObject"}},
-		"archived":                               {object: &archived, want: []string{object, "archived: restore it", "InvalidObjectState"}},
-		"clock":                                  {server: func(c *s3test.Config) { c.Now = func() time.Time { return time.Now().Add(time.Hour) } }, want: []string{directory, "clock", "NTP"}},
-		"too fast":                               {method: "GET", part: "v1/f", fault: refuse(503, "SlowDown"), want: []string{object, "limits the rate", "4 tries"}},
-		"500 for ever":                           {method: "GET", part: "v1/f", fault: refuse(500, "InternalError"), want: []string{object, "try again later", "4 tries"}},
-		"bodies break off":                       {method: "GET", part: "v1/f", fault: buckettest.Fault{Fault: faults.Fault{At: 10, Cut: true}}, want: []string{object, "broke off", "4 tries"}},
-		"an IP address of a store without paths": {method: "GET", part: "list-type", fault: refuse(403, "SecondLevelDomainForbidden"), want: []string{directory, "in the host's name"}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			b := newBed(t)
-			if tc.server != nil {
-				b = newBed(t, tc.server)
-			}
-			if tc.object == nil {
-				tc.object = new(s3test.Bytes([]byte(strings.Repeat("x", 5000))))
-			}
-			b.Put(models, "m/v1/f", *tc.object)
-			if tc.part != "" {
-				b.faults.Set(buckettest.Only(tc.method, tc.part, buckettest.Forever, tc.fault))
-			}
-			if tc.config == nil {
-				tc.config = func(*Config) {}
-			}
-			_, err := listAndRead(t, b.open(t, tc.config), "f")
-			explained(t, err, tc.want...)
-			if errors.Is(err, source.ErrChanged) {
-				t.Errorf("%v is said to be a change", err)
-			}
-		})
-	}
+	suite.Errors(t, map[string]buckettest.Failure[s3test.Object]{
+		"archived": {
+			Object: &archived,
+			Want:   []string{buckettest.InObject, "archived: restore it", "InvalidObjectState"},
+		},
+		"moved, untold": {
+			Fault: buckettest.Lists(buckettest.Forever, buckettest.Refuse(301, "PermanentRedirect")),
+			Want:  []string{buckettest.InFolder, "not in the region us-east-1: name its region"},
+		},
+		"an IP address of a store without paths": {
+			Fault: buckettest.Lists(buckettest.Forever, buckettest.Refuse(403, "SecondLevelDomainForbidden")),
+			Want:  []string{buckettest.InFolder, "in the host's name"},
+		},
+	})
 }
 
-// TestOverFaults checks that temporary failures cause no error, and that no byte is sent twice.
-func TestOverFaults(t *testing.T) {
-	content := strings.Repeat("0123456789", 1050)
-	for name, f := range map[string]struct {
-		method, part string
-		fault        faults.Fault
-	}{
-		"503 of a page":     {"GET", "list-type", faults.Fault{Status: 503, Header: http.Header{"Retry-After": {"0"}}}},
-		"503 of an object":  {"GET", "v1/f", faults.Fault{Status: 503}},
-		"503 of a checksum": {"HEAD", "v1/f", faults.Fault{Status: 503}},
-		"bodies break off":  {"GET", "v1/f", faults.Fault{At: 400, Cut: true}},
-	} {
-		b := newBed(t)
-		b.put(map[string]string{"f": content})
-		b.faults.Set(buckettest.Only(f.method, f.part, 3, buckettest.Fault{Fault: f.fault, Code: "SlowDown"}))
-		got, err := listAndRead(t, b.open(t), "f")
-		if err != nil || got != content || b.Sent(models, "m/v1/f") != int64(len(content)) {
-			t.Errorf("%s: read %d bytes, %d were sent, %v", name, len(got), b.Sent(models, "m/v1/f"), err)
-		}
-	}
-}
+func TestOverFaults(t *testing.T) { suite.OverFaults(t) }
 
-// TestChange replaces or deletes the object after it was listed.
-func TestChange(t *testing.T) {
-	for name, change := range map[string]func(*bed){
-		"replaced": func(b *bed) { b.put(map[string]string{"f": "olleh"}) },
-		"deleted":  func(b *bed) { b.Delete(models, "m/v1/f") },
-	} {
-		for _, offset := range []int64{0, 5} {
-			b := newBed(t)
-			b.put(map[string]string{"f": "hello"})
-			s := b.open(t)
-			if _, err := s.List(t.Context()); err != nil {
-				t.Fatal(err)
-			}
-			change(b)
-			_, err := readAll(t.Context(), s, "f", offset)
-			if !errors.Is(err, source.ErrChanged) {
-				t.Errorf("%s, from %d: %v", name, offset, err)
-			}
-			explained(t, err, "s3://models/m/v1/f at ", "pack it again")
-		}
-	}
-}
+func TestChange(t *testing.T) { suite.Change(t) }
 
 func TestFromURL(t *testing.T) {
 	b := newBed(t, func(c *s3test.Config) { c.Public = []string{"open"} })
@@ -405,11 +273,11 @@ func TestFromURL(t *testing.T) {
 		s, err := FromURL(tc.url, bucket.Config{Options: remote.Options{Retry: retry.Policy{Tries: 1}}})
 		got := ""
 		if err == nil {
-			got, err = listAndRead(t, s, "f")
+			got, err = buckettest.ListAndRead(t, s, "f", 0)
 			s.Close()
 		}
 		if tc.want != "" {
-			explained(t, err, tc.want)
+			buckettest.Explained(t, err, tc.want)
 		} else if err != nil || got != "hello" {
 			t.Errorf("%s: read %q, %v", name, got, err)
 		}
