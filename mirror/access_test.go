@@ -23,6 +23,7 @@ import (
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/mirror/internal/manifests"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -78,7 +79,7 @@ func TestNodesReadWhatIsDesired(t *testing.T) {
 	model := func(cluster, password string) wire.DesiredModel {
 		return wire.DesiredModel{Name: "m", Cluster: cluster, Reference: name + ":v1", Login: &wire.Login{Username: "alice", Password: password}}
 	}
-	tracker.reply(wire.DesiredReply{
+	tracker.reply(t, wire.DesiredReply{
 		Models:     []wire.DesiredModel{model("one", "secret"), model("wrong", "guess"), {Name: "m", Cluster: "own", Reference: name + ":v2"}},
 		Registries: map[string][]string{"one": nil, "wrong": nil, "own": nil, "none": nil},
 	})
@@ -116,7 +117,7 @@ func TestNodesReadWhatIsDesired(t *testing.T) {
 	}
 
 	// Nodes cannot read an image that is no longer desired.
-	tracker.reply(wire.DesiredReply{Registries: map[string][]string{"one": nil}})
+	tracker.reply(t, wire.DesiredReply{Registries: map[string][]string{"one": nil}})
 	if got := r.get(blobPath(layer), asHeader, "cluster/one/node/n1"); got.status != http.StatusForbidden {
 		t.Errorf("an image that is no longer desired: %d", got.status)
 	}
@@ -156,12 +157,12 @@ func TestDesiredOutlivesRestart(t *testing.T) {
 		go func() { ended <- m.Run(ctx) }()
 		defer func() {
 			cancel()
-			if err := errors.Join(<-ended, m.Close()); err != nil {
+			if err := errors.Join(wait.Receive(t, "the server stops", ended), m.Close()); err != nil {
 				t.Error(err)
 			}
 		}()
 		if tracker != nil {
-			tracker.reply(wire.DesiredReply{Models: []wire.DesiredModel{{
+			tracker.reply(t, wire.DesiredReply{Models: []wire.DesiredModel{{
 				Name: "m", Cluster: "one", Reference: "reg.example.com/" + repoName + ":v1", Login: &wire.Login{Username: "alice", Password: "secret"},
 			}}})
 		}
@@ -192,7 +193,7 @@ func TestDamagedDesiredFiles(t *testing.T) {
 			r := newRig(t, func(c *Config) { c.Dir, c.Tracker, c.Identify = dir, tracker, identify })
 			layer, content := r.push(5000)
 			r.pushImage("v1", layer)
-			tracker.say("reg.example.com/" + repoName + ":v1")
+			tracker.say(t, "reg.example.com/"+repoName+":v1")
 			if got := r.get(blobPath(layer), asHeader, "node/n1"); !bytes.Equal(got.body, content) {
 				t.Errorf("%d %.200s", got.status, got.body)
 			}
@@ -242,7 +243,7 @@ func TestPodsReadWithTheirOwn(t *testing.T) {
 	layer, _ := r.push(5000)
 	r.pushImage("v1", layer)
 	r.private(func(_ *http.Request, a string) bool { return a == basic("mirror", "own") || a == basic("pod", "right") })
-	tracker.say("reg.example.com/" + repoName + ":v1")
+	tracker.say(t, "reg.example.com/"+repoName+":v1")
 	const node = "node/n1"
 	if got := r.get(blobPath(layer), asHeader, node); got.status != 200 {
 		t.Fatalf("the node itself: %d %s", got.status, got.body)
@@ -284,11 +285,11 @@ func TestBlobOnDiskProvesNothing(t *testing.T) {
 		t.Fatalf("%d %s", got.status, got.body)
 	}
 	other := Repository{Upstream: "reg.example.com", Name: "other/model"}
-	until(t, "the blob is closed, as after a restart", func() bool { r.mirror.blobs.CloseIdle(); return r.fill(layer) == nil })
-	if _, err := r.mirror.Blob(t.Context(), other, layer); !registries.HasStatus(err, http.StatusNotFound) {
+	wait.For(t, "the blob is closed, as after a restart", func() bool { r.mirror.blobs.CloseIdle(); return r.fill(layer) == nil })
+	if _, err := r.mirror.Blob(wait.Context(t), other, layer); !registries.HasStatus(err, http.StatusNotFound) {
 		t.Errorf("opening it through a repository that does not have it: %v, want status 404", err)
 	}
-	if _, err := r.mirror.Stat(t.Context(), other, layer); !registries.HasStatus(err, http.StatusNotFound) {
+	if _, err := r.mirror.Stat(wait.Context(t), other, layer); !registries.HasStatus(err, http.StatusNotFound) {
 		t.Errorf("a repository that does not have the blob: %v, want status 404", err)
 	}
 }
@@ -310,10 +311,10 @@ func TestOutageGivesNoAccess(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if _, err := m.Manifest(t.Context(), repo, "v1"); (err == nil) != allowed {
+		if _, err := m.Manifest(wait.Context(t), repo, "v1"); (err == nil) != allowed {
 			t.Errorf("the tag %s: %v", when, err)
 		}
-		if _, err := m.Stat(t.Context(), repo, layer); (err == nil) != allowed {
+		if _, err := m.Stat(wait.Context(t), repo, layer); (err == nil) != allowed {
 			t.Errorf("the blob %s: %v", when, err)
 		}
 	}
@@ -322,12 +323,12 @@ func TestOutageGivesNoAccess(t *testing.T) {
 	expect("after the revocation", false)
 
 	answerWith(0)
-	blob, err := m.Blob(t.Context(), repo.As(registries.Anonymous), layer) // another account brings the blob to the disk
+	blob, err := m.Blob(wait.Context(t), repo.As(registries.Anonymous), layer) // another account brings the blob to the disk
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer blob.Close()
-	if err := blob.Wait(t.Context(), blob.Size()); err != nil {
+	if err := blob.Wait(wait.Context(t), blob.Size()); err != nil {
 		t.Fatal(err)
 	}
 	answerWith(http.StatusBadGateway)
@@ -358,25 +359,25 @@ func TestLoginPageGivesNoAccess(t *testing.T) {
 	page := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("please log in")) }))
 	t.Cleanup(page.Close)
 	answerWith(registryserver.Fault{Status: http.StatusFound, Header: http.Header{"Location": {page.URL}}})
-	if _, err := m.Stat(t.Context(), stranger, layer); err != nil {
+	if _, err := m.Stat(wait.Context(t), stranger, layer); err != nil {
 		t.Fatal(err)
 	}
 
 	answerWith(registryserver.Fault{})
-	blob, err := m.Blob(t.Context(), owner, layer)
+	blob, err := m.Blob(wait.Context(t), owner, layer)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer blob.Close()
-	if err := blob.Wait(t.Context(), blob.Size()); err != nil {
+	if err := blob.Wait(wait.Context(t), blob.Size()); err != nil {
 		t.Fatal(err)
 	}
 
 	answerWith(registryserver.Fault{Status: http.StatusBadGateway})
-	if _, err := m.Stat(t.Context(), stranger, layer); err == nil {
+	if _, err := m.Stat(wait.Context(t), stranger, layer); err == nil {
 		t.Error("the account that got the login page may read the blob")
 	}
-	if _, err := m.Stat(t.Context(), owner, layer); err != nil {
+	if _, err := m.Stat(wait.Context(t), owner, layer); err != nil {
 		t.Errorf("the account that got the blob: %v", err)
 	}
 }
@@ -412,7 +413,7 @@ func TestNamedRegistriesHaveToSend(t *testing.T) {
 		if read {
 			header = []string{pullapi.ConfirmHeader, "1"}
 		}
-		got := r.do(t.Context(), http.MethodHead, blobPath(layer)+"?ns="+ns, header...)
+		got := r.do(wait.Context(t), http.MethodHead, blobPath(layer)+"?ns="+ns, header...)
 		return got.status, got.header.Get(pullapi.ConfirmHeader) == pullapi.Confirmed
 	}
 	if status, ok := confirmed("reg.example.com", false); status != 200 || !ok {
@@ -442,13 +443,13 @@ func TestReports(t *testing.T) {
 	r.pushImage("v1", layer)
 	r.private(func(req *http.Request, a string) bool { return a == basic("alice", "secret") })
 	reference := "reg.example.com/" + repoName + ":v1"
-	tracker.reply(wire.DesiredReply{Models: []wire.DesiredModel{
+	tracker.reply(t, wire.DesiredReply{Models: []wire.DesiredModel{
 		{Name: "good", Cluster: "one", Reference: reference, Login: &wire.Login{Username: "alice", Password: "secret"}},
 		{Name: "wrong", Cluster: "two", Reference: reference, Login: &wire.Login{Username: "alice", Password: "guess"}},
 		{Name: "none", Cluster: "two", Reference: reference},
 		{Name: "unserved", Cluster: "two", Reference: "other.example.com/" + repoName + ":v1"},
 	}})
-	p := <-tracker.got
+	p := wait.Receive(t, "a report", tracker.got)
 	var got []string
 	for _, m := range p.Models {
 		got = append(got, m.Cluster+"/"+m.Name+" "+m.State)
@@ -494,20 +495,20 @@ func TestCredentialsOfACR(t *testing.T) {
 	layer, _ := r.push(10)
 	r.pushImage("v1", layer)
 	set := wire.DesiredReply{Models: []wire.DesiredModel{{Name: "m", Reference: "reg.example.com/" + repoName + ":v1", Login: &wire.Login{ACRInstance: "cri-1"}}}}
-	tracker.reply(set)
-	if p := <-tracker.got; p.Models[0].State != stateReady {
+	tracker.reply(t, set)
+	if p := wait.Receive(t, "a report", tracker.got); p.Models[0].State != stateReady {
 		t.Errorf("a public image without a role: %+v", p.Models[0])
 	}
 	r.private(func(_ *http.Request, a string) bool { return a == basic("temporary", "cri-1") })
 	r.forgetAnswers()
-	tracker.reply(set)
-	if e := (<-tracker.got).Models[0].Error; !strings.Contains(e, "no credentials: do this") || !strings.Contains(e, "pullSecret") {
+	tracker.reply(t, set)
+	if e := wait.Receive(t, "a report", tracker.got).Models[0].Error; !strings.Contains(e, "no credentials: do this") || !strings.Contains(e, "pullSecret") {
 		t.Errorf("a private image without a role: %q", e)
 	}
 	role.Store(true)
 	r.forgetAnswers()
-	tracker.reply(set)
-	if p := <-tracker.got; p.Models[0].State != stateReady {
+	tracker.reply(t, set)
+	if p := wait.Receive(t, "a report", tracker.got); p.Models[0].State != stateReady {
 		t.Errorf("a private image with a role: %+v", p.Models[0])
 	}
 }
@@ -578,7 +579,7 @@ func TestNodesAreFirst(t *testing.T) {
 			}()
 		}
 		for range 20 {
-			statuses = append(statuses, <-answers)
+			statuses = append(statuses, wait.Receive(t, "an answer", answers))
 		}
 		slices.Sort(statuses)
 		return slices.Compact(statuses)
@@ -614,7 +615,7 @@ func TestLoginPage(t *testing.T) {
 	}))
 	t.Cleanup(page.Close)
 	r.private(func(_ *http.Request, a string) bool { return a == basic("mirror", "own") })
-	tracker.reply(wire.DesiredReply{
+	tracker.reply(t, wire.DesiredReply{
 		Models:     []wire.DesiredModel{{Name: "m", Cluster: "one", Reference: "reg.example.com/" + repoName + ":v1"}},
 		Registries: map[string][]string{"one": nil, "none": nil},
 	})

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // BenchmarkFill reads a blob that the mirror does not have. That includes the verification. The upstream registry
@@ -49,7 +51,7 @@ func benchmark(b *testing.B, cold bool) {
 
 func drop(b *testing.B, m *Mirror, d digest.Digest) {
 	b.Helper()
-	until(b, "the blob is idle", func() bool { m.blobs.CloseIdle(); return m.fillOf(d) == nil })
+	wait.For(b, "the blob is idle", func() bool { m.blobs.CloseIdle(); return m.fillOf(d) == nil })
 	for _, info := range m.store.Blobs() {
 		if err := m.store.RemoveBlob(info.Key); err != nil {
 			b.Fatal(err)

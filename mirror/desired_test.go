@@ -17,6 +17,7 @@ import (
 	"oras.land/oras-go/v2/content"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -44,18 +45,29 @@ func (w fakeTracker) Desired(ctx context.Context, node, _ string, wait time.Dura
 func (w fakeTracker) Report(context.Context, wire.Progress) error { return nil }
 
 // say makes images desired. It returns when the mirror has applied that, and asks again.
-func (w fakeTracker) say(references ...string) {
+func (w fakeTracker) say(t testing.TB, references ...string) {
+	t.Helper()
 	var models []wire.DesiredModel
 	for _, r := range references {
 		models = append(models, wire.DesiredModel{Name: "m" + r, Reference: r})
 	}
-	w.reply(wire.DesiredReply{Models: models})
+	w.reply(t, wire.DesiredReply{Models: models})
 }
 
 // reply answers the mirror, and returns when the mirror asks again.
-func (w fakeTracker) reply(r wire.DesiredReply) {
-	w <- func() (wire.DesiredReply, error) { return r, nil }
-	w <- func() (wire.DesiredReply, error) { return wire.DesiredReply{}, client.ErrNoDesired }
+func (w fakeTracker) reply(t testing.TB, r wire.DesiredReply) {
+	t.Helper()
+	w.answer(t, r, nil)
+	w.answer(t, wire.DesiredReply{}, client.ErrNoDesired)
+}
+
+func (w fakeTracker) answer(t testing.TB, r wire.DesiredReply, err error) {
+	t.Helper()
+	select {
+	case w <- func() (wire.DesiredReply, error) { return r, err }:
+	case <-wait.Context(t).Done():
+		t.Fatal("the mirror does not ask for the desired set")
+	}
 }
 
 // pushImage pushes an index with one image, which has the given layers.
@@ -63,12 +75,12 @@ func (r *rig) pushImage(tag string, layers ...digest.Digest) {
 	r.t.Helper()
 	target := r.open(repoName)
 	config := content.NewDescriptorFromBytes(ocispec.MediaTypeImageConfig, []byte("{}"))
-	if err := target.Push(r.t.Context(), config, strings.NewReader("{}")); err != nil {
+	if err := target.Push(wait.Context(r.t), config, strings.NewReader("{}")); err != nil {
 		r.t.Fatal(err)
 	}
 	image := ocispec.Manifest{Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: ocispec.MediaTypeImageManifest, Config: config}
 	for _, d := range layers {
-		info, err := target.Blobs().Resolve(r.t.Context(), d.String())
+		info, err := target.Blobs().Resolve(wait.Context(r.t), d.String())
 		if err != nil {
 			r.t.Fatal(err)
 		}
@@ -83,7 +95,7 @@ func (r *rig) pushImage(tag string, layers ...digest.Digest) {
 		if reference == "" {
 			reference = desc.Digest.String()
 		}
-		if err := target.PushReference(r.t.Context(), desc, bytes.NewReader(raw), reference); err != nil {
+		if err := target.PushReference(wait.Context(r.t), desc, bytes.NewReader(raw), reference); err != nil {
 			r.t.Fatal(err)
 		}
 		return desc
@@ -120,7 +132,7 @@ func TestDesiredStays(t *testing.T) {
 	second, _ := r.push(4 * mib)
 	r.pushImage("v1", first)
 	r.pushImage("v2", first, second)
-	tracker.say(name+":v1", "elsewhere.example.com/not/ours:v1")
+	tracker.say(t, name+":v1", "elsewhere.example.com/not/ours:v1")
 	must(first) // the least recently used one, which would be removed first
 	for range 3 {
 		other, _ := r.push(4 * mib)
@@ -130,7 +142,7 @@ func TestDesiredStays(t *testing.T) {
 		t.Error("a desired blob was removed for others")
 	}
 
-	tracker.say(name + ":v2")
+	tracker.say(t, name+":v2")
 	must(second)
 	other, _ := r.push(4 * mib)
 	must(other)
@@ -146,7 +158,7 @@ func TestDesiredStays(t *testing.T) {
 	for _, status := range []int{http.StatusServiceUnavailable, http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound} {
 		both := llm(":v2")
 		both.Models = append(both.Models, wire.DesiredModel{Name: "old", Reference: name + ":v1"})
-		if err := r.mirror.pinDesired(t.Context(), both); err != nil || pins() != 3 {
+		if err := r.mirror.pinDesired(wait.Context(t), both); err != nil || pins() != 3 {
 			t.Fatalf("%d pins, want two layers and a config: %v", pins(), err)
 		}
 		r.setFault(func(req *http.Request) registryserver.Fault {
@@ -155,7 +167,7 @@ func TestDesiredStays(t *testing.T) {
 			}
 			return registryserver.Fault{}
 		})
-		err := r.mirror.pinDesired(t.Context(), llm(fmt.Sprintf(":unreadable-%d", status)))
+		err := r.mirror.pinDesired(wait.Context(t), llm(fmt.Sprintf(":unreadable-%d", status)))
 		if down := status == http.StatusServiceUnavailable; down != (err != nil) {
 			t.Errorf("a model that is answered with %d: %v", status, err)
 		}
@@ -167,12 +179,12 @@ func TestDesiredStays(t *testing.T) {
 
 	// The tracker does not know all clusters yet.
 	missing := wire.DesiredReply{Partial: true, Registries: map[string][]string{"other": nil}}
-	if err := r.mirror.pinDesired(t.Context(), missing); err != nil || pins() == 0 {
+	if err := r.mirror.pinDesired(wait.Context(t), missing); err != nil || pins() == 0 {
 		t.Errorf("while its cluster is missing, a model's pins are taken back: %v", err)
 	}
 
-	tracker.say() // nothing
-	until(t, "the windows are closed", func() bool { return r.fill(other) == nil })
+	tracker.say(t) // nothing
+	wait.For(t, "the windows are closed", func() bool { return r.fill(other) == nil })
 	other, _ = r.push(4 * mib)
 	must(other)
 	if len(r.mirror.store.Pins()) > 0 || r.kept(first) && r.kept(second) {

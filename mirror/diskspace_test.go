@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/mirror/internal/fill"
 )
 
@@ -24,18 +25,18 @@ func TestDesiredModelsComeFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	repo := Repository{Upstream: "reg.example.com", Name: repoName}
-	reader, err := r.mirror.Blob(t.Context(), repo, read)
+	reader, err := r.mirror.Blob(wait.Context(t), repo, read)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := reader.Wait(t.Context(), reader.Size()); err != nil {
+	if err := reader.Wait(wait.Context(t), reader.Size()); err != nil {
 		t.Fatal(err)
 	}
 	cut := make(chan error, 1)
 	blocked, unblock := io.Pipe()
 	go func() {
 		defer reader.Close()
-		cut <- reader.CopyRange(t.Context(), unblock, 0, reader.Size())
+		cut <- reader.CopyRange(wait.Context(t), unblock, 0, reader.Size())
 	}()
 	if _, err := blocked.Read(make([]byte, 1)); err != nil {
 		t.Fatal(err)
@@ -48,19 +49,19 @@ func TestDesiredModelsComeFirst(t *testing.T) {
 		}
 		return registryserver.Fault{}
 	})
-	arriving, err := r.mirror.Blob(t.Context(), repo, slow)
+	arriving, err := r.mirror.Blob(wait.Context(t), repo, slow)
 	if err != nil {
 		t.Fatal(err)
 	}
 	go func() {
-		_ = arriving.Wait(t.Context(), 0) // the error says that it was evicted
+		_ = arriving.Wait(wait.Context(t), 0) // the error says that it was evicted
 		arriving.Close()
 	}()
 	go io.Copy(io.Discard, blocked)
 	if got := r.get(blobPath(wanted)); !bytes.Equal(got.body, blob) {
 		t.Errorf("the desired model: %d %.200s %v", got.status, got.body, got.err)
 	}
-	if err := <-cut; err != nil && !errors.Is(err, fill.ErrMadeRoom) {
+	if err := wait.Receive(t, "the reader ends", cut); err != nil && !errors.Is(err, fill.ErrMadeRoom) {
 		t.Errorf("the reader's end: %v", err)
 	}
 	unblock.Close()
@@ -79,22 +80,22 @@ func TestLimitsHold(t *testing.T) {
 	go func() { done <- first.Run(ctx) }()
 	for range 3 {
 		d, _ := r.push(4 * mib)
-		b, err := first.Blob(t.Context(), Repository{Upstream: "reg.example.com", Name: repoName}, d)
+		b, err := first.Blob(wait.Context(t), Repository{Upstream: "reg.example.com", Name: repoName}, d)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := b.Wait(t.Context(), b.Size()); err != nil {
+		if err := b.Wait(wait.Context(t), b.Size()); err != nil {
 			t.Fatal(err)
 		}
 		b.Close()
 	}
 	stop()
-	if err := errors.Join(<-done, first.Close()); err != nil {
+	if err := errors.Join(wait.Receive(t, "the server stops", done), first.Close()); err != nil {
 		t.Fatal(err)
 	}
 	cfg.Quota = 10 * mib
 	r.start(cfg)
-	if err := r.mirror.blobs.EnforceLimits(t.Context()); err != nil {
+	if err := r.mirror.blobs.EnforceLimits(wait.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 	if blobs := r.mirror.store.Blobs(); len(blobs) != 2 {

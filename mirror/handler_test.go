@@ -18,6 +18,7 @@ import (
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 )
 
@@ -44,7 +45,7 @@ func TestRoutes(t *testing.T) {
 		"bad digest":         {"GET", "/v2/a/blobs/sha256:12", 400, "DIGEST_INVALID"},
 		"sha512":             {"GET", "/v2/a/manifests/sha512:" + strings.Repeat("a", 128), 400, "DIGEST_INVALID"},
 	} {
-		got := r.do(t.Context(), tc.method, tc.path)
+		got := r.do(wait.Context(t), tc.method, tc.path)
 		if got.status != tc.status || !strings.Contains(string(got.body), tc.want) {
 			t.Errorf("%s: %d %.200q", name, got.status, got.body)
 		}
@@ -85,7 +86,7 @@ func TestRanges(t *testing.T) {
 	if got := r.get(blobPath(d), "Range", "bytes=1-2", "If-Range", `"other"`); got.status != 200 {
 		t.Errorf("If-Range: %d", got.status)
 	}
-	head := r.do(t.Context(), http.MethodHead, blobPath(d))
+	head := r.do(wait.Context(t), http.MethodHead, blobPath(d))
 	if head.status != 200 || head.header.Get("Content-Length") != "1000" || head.header.Get("Docker-Content-Digest") != d.String() {
 		t.Errorf("head: %d %v", head.status, head.header)
 	}
@@ -95,7 +96,7 @@ func TestRanges(t *testing.T) {
 func TestHeadDoesNotFill(t *testing.T) {
 	r := newRig(t)
 	d, _ := r.push(5000)
-	if head := r.do(t.Context(), http.MethodHead, blobPath(d)); head.status != 200 || head.header.Get("Content-Length") != "5000" {
+	if head := r.do(wait.Context(t), http.MethodHead, blobPath(d)); head.status != 200 || head.header.Get("Content-Length") != "5000" {
 		t.Errorf("%d %v", head.status, head.header)
 	}
 	if sent := r.upstream.Sent(d); sent != 0 {
@@ -140,7 +141,7 @@ func TestManifestByDigest(t *testing.T) {
 	// A manifest with this digest never changes, so upstream is not needed again.
 	r.setFault(func(*http.Request) registryserver.Fault { return registryserver.Fault{Status: 500} })
 	for _, method := range []string{http.MethodGet, http.MethodHead} {
-		got := r.do(t.Context(), method, manifestPath(desc.Digest.String()))
+		got := r.do(wait.Context(t), method, manifestPath(desc.Digest.String()))
 		if got.status != 200 || got.header.Get("Docker-Content-Digest") != desc.Digest.String() || got.header.Get("Content-Length") != itoa(desc.Size) {
 			t.Errorf("%s: %d %v", method, got.status, got.header)
 		}
@@ -247,7 +248,7 @@ func TestReferrers(t *testing.T) {
 	index := []byte(`{"schemaVersion":2,"mediaType":"` + ocispec.MediaTypeImageIndex + `","manifests":[{"mediaType":"` + subject.MediaType +
 		`","digest":"` + subject.Digest.String() + `","size":` + itoa(subject.Size) + `,"artifactType":"application/x.hashes"}]}`)
 	desc := ocispec.Descriptor{MediaType: ocispec.MediaTypeImageIndex, Digest: digest.FromBytes(index), Size: int64(len(index))}
-	if err := r.open(repoName).PushReference(t.Context(), desc, bytes.NewReader(index), "sha256-"+subject.Digest.Encoded()); err != nil {
+	if err := r.open(repoName).PushReference(wait.Context(t), desc, bytes.NewReader(index), "sha256-"+subject.Digest.Encoded()); err != nil {
 		t.Fatal(err)
 	}
 	through, err := registry.Open(strings.TrimPrefix(r.url, "http://")+"/"+repoName, registry.Config{
@@ -258,7 +259,7 @@ func TestReferrers(t *testing.T) {
 	}
 	defer through.Close()
 	var found []ocispec.Descriptor
-	if err := through.Referrers(t.Context(), subject, "application/x.hashes", func(page []ocispec.Descriptor) error {
+	if err := through.Referrers(wait.Context(t), subject, "application/x.hashes", func(page []ocispec.Descriptor) error {
 		found = append(found, page...)
 		return nil
 	}); err != nil || len(found) != 1 {
@@ -288,7 +289,7 @@ func TestHeadAsksForTheRepository(t *testing.T) {
 		t.Fatalf("%d", got.status)
 	}
 	head := func(name string) int {
-		return r.do(t.Context(), http.MethodHead, "/v2/"+name+"/blobs/"+d.String()).status
+		return r.do(wait.Context(t), http.MethodHead, "/v2/"+name+"/blobs/"+d.String()).status
 	}
 	if got := head(repoName); got != http.StatusOK {
 		t.Errorf("the repository that has it: %d", got)

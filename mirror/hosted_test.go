@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // Harbor's proxy cache answers HEAD with 404 until somebody has read the blob.
@@ -28,7 +29,7 @@ func TestUpstreamThatFetchesOnGet(t *testing.T) {
 	if got := r.get(blobPath(d)); !bytes.Equal(got.body, content) {
 		t.Errorf("%d %.200s %v", got.status, got.body, got.err)
 	}
-	if state, err := mirrorclient.ConfirmBlob(t.Context(), r.open(repoName), d, false); err != nil || state.Size != 1000 {
+	if state, err := mirrorclient.ConfirmBlob(wait.Context(t), r.open(repoName), d, false); err != nil || state.Size != 1000 {
 		t.Errorf("without a mirror: %+v, %v", state, err)
 	}
 }

@@ -18,6 +18,8 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/registry/remote/auth"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // sendForever sends zeros until the client hangs up.
@@ -138,7 +140,7 @@ func TestHostileUpstream(t *testing.T) {
 				// The answer may have begun before the error was found. Then the body must not look complete.
 				t.Errorf("the answer looks complete: %d, %d bytes", got.status, len(got.body))
 			}
-			until(t, "the fill is over", func() bool { return r.fill(d) == nil })
+			wait.For(t, "the fill is over", func() bool { return r.fill(d) == nil })
 			if got = r.get(tc.path); got.status < 400 || !strings.Contains(string(got.body), tc.want) {
 				t.Errorf("%d %.300s %v; want %q", got.status, got.body, got.err, tc.want)
 			}
@@ -148,7 +150,7 @@ func TestHostileUpstream(t *testing.T) {
 			if s := stolen.Load(); s != "" {
 				t.Errorf("another host received %q", s)
 			}
-			until(t, "nothing is kept", func() bool { return len(kept(t, dir)) == 0 })
+			wait.For(t, "nothing is kept", func() bool { return len(kept(t, dir)) == 0 })
 		})
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // childEnv is the variable that makes the test binary a mirror. Its value is "DIR UPSTREAM".
@@ -75,7 +76,7 @@ func TestKill(t *testing.T) {
 	})
 
 	dir := t.TempDir()
-	child := exec.CommandContext(t.Context(), os.Args[0])
+	child := exec.CommandContext(wait.Context(t), os.Args[0])
 	child.Env = append(os.Environ(), childEnv+"="+dir+" "+r.upstream.Addr().String())
 	child.Stderr = os.Stderr
 	in, err := child.StdinPipe()

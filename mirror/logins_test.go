@@ -8,6 +8,7 @@ import (
 
 	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -22,11 +23,11 @@ func TestRoleForECR(t *testing.T) {
 	r.pushImage("v1", layer)
 	r.private(func(_ *http.Request, a string) bool { return a == basic("AWS", "temporary") })
 	reference := "reg.example.com/" + repoName + ":v1"
-	tracker.reply(wire.DesiredReply{Models: []wire.DesiredModel{
+	tracker.reply(t, wire.DesiredReply{Models: []wire.DesiredModel{
 		{Name: "allowed", Reference: reference, Login: &wire.Login{ECRRole: true}},
 		{Name: "other", Reference: reference},
 	}})
-	if got := (<-tracker.got).Models; got[0].State != stateReady || got[1].State != stateFailed {
+	if got := wait.Receive(t, "a report", tracker.got).Models; got[0].State != stateReady || got[1].State != stateFailed {
 		t.Errorf("%+v", got)
 	}
 }
@@ -43,12 +44,12 @@ func TestInsecureRegistryAdvice(t *testing.T) {
 	} {
 		tracker := &reporter{fakeTracker: make(fakeTracker), got: make(chan wire.Progress, 10)}
 		newRig(t, func(c *Config) { c.Tracker = tracker })
-		tracker.reply(wire.DesiredReply{
+		tracker.reply(t, wire.DesiredReply{
 			Registries: map[string][]string{"": {host}},
 			Models:     []wire.DesiredModel{{Name: "m", Reference: host + "/m:v1"}},
 		})
 		want := `mirror.upstreams: [{name: "` + host + `", ` + setting + `}]`
-		if got := (<-tracker.got).Models[0].Error; !strings.Contains(got, want) {
+		if got := wait.Receive(t, "a report", tracker.got).Models[0].Error; !strings.Contains(got, want) {
 			t.Errorf("%s\nwant %s", got, want)
 		}
 	}

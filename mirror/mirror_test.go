@@ -10,7 +10,6 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -25,6 +24,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/mirror/internal/fill"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/peer/store"
@@ -117,7 +117,7 @@ func run(t testing.TB, fn func(context.Context) error) {
 	go func() { done <- fn(ctx) }()
 	t.Cleanup(func() {
 		cancel()
-		if err := <-done; err != nil {
+		if err := wait.Receive(t, "the server stops", done); err != nil {
 			t.Error(err)
 		}
 	})
@@ -165,7 +165,7 @@ func (r *rig) push(size int) (digest.Digest, []byte) {
 	blob := make([]byte, size)
 	rand.Read(blob)
 	desc := content.NewDescriptorFromBytes("application/octet-stream", blob)
-	if err := r.open(repoName).Push(r.t.Context(), desc, bytes.NewReader(blob)); err != nil {
+	if err := r.open(repoName).Push(wait.Context(r.t), desc, bytes.NewReader(blob)); err != nil {
 		r.t.Fatal(err)
 	}
 	r.asked()
@@ -177,13 +177,13 @@ func (r *rig) pushTag(tag, what string) ocispec.Descriptor {
 	r.t.Helper()
 	target := r.open(repoName)
 	config := content.NewDescriptorFromBytes("application/vnd.test", []byte(what))
-	if err := target.Push(r.t.Context(), config, strings.NewReader(what)); err != nil {
+	if err := target.Push(wait.Context(r.t), config, strings.NewReader(what)); err != nil {
 		r.t.Fatal(err)
 	}
 	raw := []byte(`{"schemaVersion":2,"mediaType":"` + ocispec.MediaTypeImageManifest + `","config":{"mediaType":"application/vnd.test","digest":"` +
 		config.Digest.String() + `","size":` + itoa(config.Size) + `},"layers":[]}`)
 	desc := content.NewDescriptorFromBytes(ocispec.MediaTypeImageManifest, raw)
-	if err := target.PushReference(r.t.Context(), desc, bytes.NewReader(raw), tag); err != nil {
+	if err := target.PushReference(wait.Context(r.t), desc, bytes.NewReader(raw), tag); err != nil {
 		r.t.Fatal(err)
 	}
 	r.asked()
@@ -215,7 +215,7 @@ func (r *rig) do(ctx context.Context, method, path string, header ...string) ans
 }
 
 func (r *rig) get(path string, header ...string) answer {
-	return r.do(r.t.Context(), http.MethodGet, path, header...)
+	return r.do(wait.Context(r.t), http.MethodGet, path, header...)
 }
 
 func blobPath(d digest.Digest) string { return "/v2/" + repoName + "/blobs/" + d.String() }
@@ -228,18 +228,6 @@ func (m *Mirror) fillOf(d digest.Digest) *fill.State {
 		return &state
 	}
 	return nil
-}
-
-// until waits for the result of another goroutine.
-func until(t testing.TB, what string, done func() bool) {
-	t.Helper()
-	deadline := time.Now().Add(20 * time.Second)
-	for !done() {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within 20 s: %s", what)
-		}
-		runtime.Gosched()
-	}
 }
 
 // TestManyReadersOneCopy: however many clients read a blob, each byte is read from upstream once.
@@ -315,7 +303,7 @@ func TestRangeFarAhead(t *testing.T) {
 			t.Errorf("far range: %d, %d bytes, %v", got.status, len(got.body), got.err)
 		}
 	})
-	until(t, "two readers wait", func() bool { return r.fill(d).Waiting == 2 })
+	wait.For(t, "two readers wait", func() bool { return r.fill(d).Waiting == 2 })
 	close(gate)
 	group.Wait()
 	asked := r.asked()
@@ -333,18 +321,18 @@ func TestFillWithoutReaders(t *testing.T) {
 	d, blob := r.push(12 * mib)
 	gate := make(chan struct{})
 	r.setFault(func(*http.Request) registryserver.Fault { return registryserver.Fault{Wait: gate, At: mib / 4} })
-	ctx, hangUp := context.WithCancel(t.Context())
+	ctx, hangUp := context.WithCancel(wait.Context(t))
 	gone := make(chan answer, 1)
 	go func() { gone <- r.do(ctx, http.MethodGet, blobPath(d)) }()
-	until(t, "the reader waits in the middle", func() bool { f := r.fill(d); return f != nil && f.Waiting == 1 && f.Stored == mib/4 })
+	wait.For(t, "the reader waits in the middle", func() bool { f := r.fill(d); return f != nil && f.Waiting == 1 && f.Stored == mib/4 })
 	hangUp()
-	if got := <-gone; !errors.Is(got.err, context.Canceled) {
+	if got := wait.Receive(t, "the reader ends", gone); !errors.Is(got.err, context.Canceled) {
 		t.Errorf("%d %v", got.status, got.err)
 	}
-	until(t, "the reader is gone", func() bool { return r.fill(d).Waiting == 0 })
+	wait.For(t, "the reader is gone", func() bool { return r.fill(d).Waiting == 0 })
 	r.setFault(nil)
 	close(gate)
-	until(t, "the fill is over", func() bool { return r.fill(d).Complete })
+	wait.For(t, "the fill is over", func() bool { return r.fill(d).Complete })
 	if got := r.get(blobPath(d)); !bytes.Equal(got.body, blob) {
 		t.Errorf("%d, %d bytes, %v", got.status, len(got.body), got.err)
 	}
@@ -366,7 +354,7 @@ func TestWrongBytes(t *testing.T) {
 			if got.err == nil && got.status == http.StatusOK {
 				t.Fatalf("the body looks complete: %d bytes", len(got.body))
 			}
-			until(t, "the fill is over", func() bool { return r.fill(d) == nil })
+			wait.For(t, "the fill is over", func() bool { return r.fill(d) == nil })
 			r.asked()
 			got = r.get(blobPath(d))
 			if got.status != http.StatusBadGateway || !strings.Contains(string(got.body), "DIGEST_INVALID") {
@@ -375,7 +363,7 @@ func TestWrongBytes(t *testing.T) {
 			if asked := r.asked(); len(asked) != 0 {
 				t.Errorf("asked again at once: %v", asked)
 			}
-			until(t, "the blob is removed", func() bool { return len(r.mirror.store.Blobs()) == 0 })
+			wait.For(t, "the blob is removed", func() bool { return len(r.mirror.store.Blobs()) == 0 })
 
 			r.setFault(nil)
 			r.mirror.failures.Clear(registries.ObjectKey{Repo: Repository{Upstream: "reg.example.com", Name: repoName}, What: d.String()})
@@ -441,7 +429,7 @@ func TestUpstreamErrors(t *testing.T) {
 					t.Errorf("%s: asked again at once: %v", path, asked)
 				}
 			}
-			if head := r.do(t.Context(), http.MethodHead, blobPath(d)); head.status != tc.want {
+			if head := r.do(wait.Context(t), http.MethodHead, blobPath(d)); head.status != tc.want {
 				t.Errorf("head: %d", head.status)
 			}
 		})
@@ -465,7 +453,7 @@ func TestOtherRepository(t *testing.T) {
 			t.Errorf("%d", got.status)
 		}
 	})
-	until(t, "the fill has begun", func() bool { return r.fill(d) != nil })
+	wait.For(t, "the fill has begun", func() bool { return r.fill(d) != nil })
 	group.Go(func() {
 		if got := r.get(blobPath(d)); !bytes.Equal(got.body, blob) {
 			t.Errorf("%d %s", got.status, got.body)
@@ -488,7 +476,7 @@ func TestRetryLater(t *testing.T) {
 	if got := r.get(blobPath(d)); got.err == nil && got.status == http.StatusOK {
 		t.Errorf("the body looks complete without its second range: %d bytes", len(got.body))
 	}
-	until(t, "the fill is over", func() bool { return r.fill(d) == nil })
+	wait.For(t, "the fill is over", func() bool { return r.fill(d) == nil })
 	r.setFault(nil)
 	r.mirror.failures.Clear(registries.ObjectKey{Repo: Repository{Upstream: "reg.example.com", Name: repoName}, What: d.String()})
 	if got := r.get(blobPath(d)); !bytes.Equal(got.body, blob) {
@@ -560,25 +548,25 @@ func TestStop(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- m.Run(ctx) }()
 	repo := Repository{Upstream: "reg.example.com", Name: repoName}
-	b, err := m.Blob(t.Context(), repo, d)
+	b, err := m.Blob(wait.Context(t), repo, d)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var got bytes.Buffer
 	copied := make(chan error, 1)
-	go func() { copied <- b.CopyRange(t.Context(), &got, 0, b.Size()) }()
+	go func() { copied <- b.CopyRange(wait.Context(t), &got, 0, b.Size()) }()
 	stop()
-	if err := <-copied; !errors.Is(err, ErrStopped) {
+	if err := wait.Receive(t, "the reader ends", copied); !errors.Is(err, ErrStopped) {
 		t.Errorf("reader: %v", err)
 	}
 	b.Close()
-	if err := <-done; err != nil {
+	if err := wait.Receive(t, "the server stops", done); err != nil {
 		t.Error(err)
 	}
-	if _, err := m.Blob(t.Context(), repo, d); !errors.Is(err, ErrStopped) {
+	if _, err := m.Blob(wait.Context(t), repo, d); !errors.Is(err, ErrStopped) {
 		t.Errorf("after the end: %v", err)
 	}
-	if _, err := m.Manifest(t.Context(), repo, "v1"); !errors.Is(err, ErrStopped) {
+	if _, err := m.Manifest(wait.Context(t), repo, "v1"); !errors.Is(err, ErrStopped) {
 		t.Errorf("manifest after the end: %v", err)
 	}
 	if err := m.Close(); err != nil {
@@ -612,16 +600,16 @@ func TestDamageBetweenRuns(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- first.Run(ctx) }()
-	b, err := first.Blob(t.Context(), repo, d)
+	b, err := first.Blob(wait.Context(t), repo, d)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := b.CopyRange(t.Context(), io.Discard, 0, 4*mib); err != nil {
+	if err := b.CopyRange(wait.Context(t), io.Discard, 0, 4*mib); err != nil {
 		t.Fatal(err)
 	}
 	b.Close()
 	stop()
-	if err := errors.Join(<-done, first.Close()); err != nil {
+	if err := errors.Join(wait.Receive(t, "the server stops", done), first.Close()); err != nil {
 		t.Fatal(err)
 	}
 	data, err := filepath.Glob(filepath.Join(dir, "store", "blobs", "*", "data"))
@@ -642,7 +630,7 @@ func TestDamageBetweenRuns(t *testing.T) {
 	if got := r.get(blobPath(d)); got.err == nil && got.status == http.StatusOK {
 		t.Errorf("a damaged blob looks complete: %d bytes", len(got.body))
 	}
-	until(t, "the fill is over", func() bool { return r.fill(d) == nil })
+	wait.For(t, "the fill is over", func() bool { return r.fill(d) == nil })
 	if got := r.get(blobPath(d)); !bytes.Equal(got.body, blob) {
 		t.Errorf("the next request: %d, %d bytes, %v", got.status, len(got.body), got.err)
 	}

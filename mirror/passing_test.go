@@ -20,6 +20,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -38,7 +39,7 @@ func newNamedRig(t *testing.T, change func(*Config)) *rig {
 	r := newRig(t, change, func(c *Config) {
 		c.Tracker, c.Reach, c.Upstreams = tracker, map[string]Upstream{"reg.example.com": c.Upstreams[0]}, nil
 	})
-	tracker.reply(wire.DesiredReply{Registries: map[string][]string{"": {"reg.example.com"}}})
+	tracker.reply(t, wire.DesiredReply{Registries: map[string][]string{"": {"reg.example.com"}}})
 	r.query = "?ns=reg.example.com"
 	return r
 }
@@ -82,7 +83,7 @@ func (r *rig) sentAtMost(d digest.Digest, limit int) {
 
 // confirmed asks the mirror to confirm a blob, as a node does before it makes a model available.
 func (r *rig) confirmed(d digest.Digest) bool {
-	got := r.do(r.t.Context(), http.MethodHead, blobPath(d), pullapi.ConfirmHeader, pullapi.Confirmed)
+	got := r.do(wait.Context(r.t), http.MethodHead, blobPath(d), pullapi.ConfirmHeader, pullapi.Confirmed)
 	return got.header.Get(pullapi.ConfirmHeader) == pullapi.Confirmed
 }
 
@@ -107,7 +108,7 @@ func TestLargeBlobsPass(t *testing.T) {
 				})
 			}
 			group.Wait()
-			until(t, "the metric has all bytes", func() bool { return counted(t, r.mirror.metrics.PassedBytes) == 3*(17*mib+123) })
+			wait.For(t, "the metric has all bytes", func() bool { return counted(t, r.mirror.metrics.PassedBytes) == 3*(17*mib+123) })
 		})
 	}
 }
@@ -136,7 +137,7 @@ func TestShardsEvictEachOther(t *testing.T) {
 		if i == 0 {
 			first, firstBlob = d, blob
 		}
-		until(t, "the shard is idle", func() bool { return r.fill(d).Users == 0 })
+		wait.For(t, "the shard is idle", func() bool { return r.fill(d).Users == 0 })
 	}
 	r.readAsNodes(paused, pausedBlob, testPiece, len(pausedBlob))
 	r.sentAtMost(paused, len(pausedBlob))
@@ -153,7 +154,7 @@ func TestLaterNode(t *testing.T) {
 	d, blob := r.push(20 * mib)
 	r.readAsNodes(d, blob, 0, 12*mib)
 	r.readAsNodes(d, blob, 0, len(blob))
-	until(t, "the window is closed", func() bool { return r.fill(d) == nil })
+	wait.For(t, "the window is closed", func() bool { return r.fill(d) == nil })
 	before := int(r.upstream.Sent(d))
 	r.readAsNodes(d, blob, 14*mib, len(blob)) // as after a restart of the mirror
 	r.sentAtMost(d, before+6*mib)
@@ -193,19 +194,19 @@ func TestWholePassingBlob(t *testing.T) {
 	})
 	var group sync.WaitGroup
 	for range 3 {
-		b, err := r.mirror.Blob(t.Context(), Repository{Upstream: "reg.example.com", Name: repoName}, d)
+		b, err := r.mirror.Blob(wait.Context(t), Repository{Upstream: "reg.example.com", Name: repoName}, d)
 		if err != nil {
 			t.Fatal(err)
 		}
 		group.Go(func() {
 			defer b.Close()
 			var got bytes.Buffer
-			if err := b.CopyRange(t.Context(), &got, 0, b.Size()); err != nil || !bytes.Equal(got.Bytes(), blob) {
+			if err := b.CopyRange(wait.Context(t), &got, 0, b.Size()); err != nil || !bytes.Equal(got.Bytes(), blob) {
 				t.Errorf("%d bytes, %v", got.Len(), err)
 			}
 		})
 	}
-	until(t, "three readers wait", func() bool { return r.fill(d).Waiting == 3 })
+	wait.For(t, "three readers wait", func() bool { return r.fill(d).Waiting == 3 })
 	close(gate)
 	group.Wait()
 	r.sentAtMost(d, len(blob))
@@ -242,15 +243,15 @@ func TestWrongPassingBlob(t *testing.T) {
 		t.Fatalf("the fault has no effect: %d %v", got.status, got.err)
 	}
 	r.setFault(nil)
-	r.do(t.Context(), http.MethodHead, blobPath(d), pullapi.WrongBytesHeader, "1")
+	r.do(wait.Context(t), http.MethodHead, blobPath(d), pullapi.WrongBytesHeader, "1")
 	r.readAsNodes(d, blob, 0, 8*mib)
-	b, err := r.mirror.Blob(t.Context(), Repository{Upstream: "reg.example.com", Name: repoName}, d)
+	b, err := r.mirror.Blob(wait.Context(t), Repository{Upstream: "reg.example.com", Name: repoName}, d)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer b.Close()
-	_ = b.CopyRange(t.Context(), io.Discard, 8*mib, 4*mib) // the fill may fail before the last bytes are sent
-	if err := b.Wait(t.Context(), b.Size()); !errors.Is(err, ErrWrongBytes) || r.confirmed(d) {
+	_ = b.CopyRange(wait.Context(t), io.Discard, 8*mib, 4*mib) // the fill may fail before the last bytes are sent
+	if err := b.Wait(wait.Context(t), b.Size()); !errors.Is(err, ErrWrongBytes) || r.confirmed(d) {
 		t.Errorf("the end of a wrong blob: %v", err)
 	}
 }
@@ -260,7 +261,7 @@ func TestPassingSegments(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.Quota = 14 * mib }) // the window has to hold a segment of 4 MiB
 	d, blob := r.push(18 * mib)
 	for i := range model.NumSegments(int64(len(blob))) {
-		list, err := r.mirror.Segments(t.Context(), Repository{Upstream: "reg.example.com", Name: repoName}, d, i)
+		list, err := r.mirror.Segments(wait.Context(t), Repository{Upstream: "reg.example.com", Name: repoName}, d, i)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -301,7 +302,7 @@ func TestPassingWithoutRanges(t *testing.T) {
 func TestFullMirror(t *testing.T) {
 	tracker := reportedProblems{make(fakeTracker), make(chan []wire.Problem, 16)}
 	r := newRig(t, func(c *Config) { c.KeepFree, c.Name, c.Tracker = noRoom, "east", tracker })
-	tracker.say()
+	tracker.say(t)
 	advice := []string{"mirror east", "mirror.storage.size", "peer.keepFree"}
 	tracker.await(t, advice, wire.ProblemMirrorFull)
 
@@ -313,7 +314,7 @@ func TestFullMirror(t *testing.T) {
 		return registryserver.Fault{}
 	})
 	for i := range int64(8) {
-		b, err := r.mirror.Blob(t.Context(), Repository{Upstream: "reg.example.com", Name: repoName}, digest.FromString(itoa(i)))
+		b, err := r.mirror.Blob(wait.Context(t), Repository{Upstream: "reg.example.com", Name: repoName}, digest.FromString(itoa(i)))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -323,7 +324,7 @@ func TestFullMirror(t *testing.T) {
 	if got := r.get(blobPath(d)); got.status != http.StatusServiceUnavailable || !containsAll(string(got.body), advice) {
 		t.Errorf("without disk and memory: %d %s", got.status, got.body)
 	}
-	r.mirror.watchDisk(t.Context(), time.Now())
+	r.mirror.watchDisk(wait.Context(t), time.Now())
 	tracker.await(t, advice, wire.ProblemMirrorFull, wire.ProblemMirrorRefuses)
 }
 
@@ -331,17 +332,17 @@ func TestFullMirror(t *testing.T) {
 func TestRoomReturns(t *testing.T) {
 	tracker := reportedProblems{make(fakeTracker), make(chan []wire.Problem, 16)}
 	r := newRig(t, func(c *Config) { c.Quota, c.Tracker = smallQuota, tracker })
-	tracker.say()
-	filler, err := r.mirror.store.CreateScratch(t.Context(), 8*mib)
+	tracker.say(t)
+	filler, err := r.mirror.store.CreateScratch(wait.Context(t), 8*mib)
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.mirror.watchDisk(t.Context(), time.Now())
+	r.mirror.watchDisk(wait.Context(t), time.Now())
 	tracker.await(t, []string{"--quota", "mirror.storage.size"}, wire.ProblemMirrorFull)
 	if err := filler.Close(); err != nil {
 		t.Fatal(err)
 	}
-	r.mirror.watchDisk(t.Context(), time.Now())
+	r.mirror.watchDisk(wait.Context(t), time.Now())
 	tracker.await(t, nil)
 }
 
@@ -363,16 +364,15 @@ func (p reportedProblems) Report(ctx context.Context, report wire.Progress) erro
 // await returns after a report with exactly these reasons. Their messages have to contain the advice.
 func (p reportedProblems) await(t *testing.T, advice []string, reasons ...string) {
 	t.Helper()
-	for problems := range p.problems {
-		if !slices.EqualFunc(problems, reasons, func(p wire.Problem, reason string) bool { return p.Reason == reason }) {
-			continue
+	var problems []wire.Problem
+	wait.For(t, fmt.Sprintf("a report with the problems %q", reasons), func() bool {
+		problems = wait.Receive(t, "a report", p.problems)
+		return slices.EqualFunc(problems, reasons, func(p wire.Problem, reason string) bool { return p.Reason == reason })
+	})
+	for _, problem := range problems {
+		if !containsAll(problem.Message, advice) {
+			t.Errorf("%s: %s", problem.Reason, problem.Message)
 		}
-		for _, problem := range problems {
-			if !containsAll(problem.Message, advice) {
-				t.Errorf("%s: %s", problem.Reason, problem.Message)
-			}
-		}
-		return
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // tokenRegistry is a registry with a token server. Each token opens one repository, or all.
@@ -117,7 +118,7 @@ func TestPodTokens(t *testing.T) {
 	t.Cleanup(http.DefaultClient.CloseIdleConnections)
 	ask := func(repository, authorization string, client bool) *http.Response {
 		t.Helper()
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, server.URL+"/v2/"+repository+"/manifests/v1", http.NoBody)
+		req, err := http.NewRequestWithContext(wait.Context(t), http.MethodGet, server.URL+"/v2/"+repository+"/manifests/v1", http.NoBody)
 		if err != nil {
 			t.Fatal(err)
 		}

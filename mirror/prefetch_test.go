@@ -11,6 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/prefetch"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -20,7 +21,7 @@ func (r *rig) prefetch(who string, request prefetch.Request) (status int, body s
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	req, err := http.NewRequestWithContext(r.t.Context(), http.MethodPost, r.url+prefetch.Path+"?ns="+request.Registry, bytes.NewReader(raw))
+	req, err := http.NewRequestWithContext(wait.Context(r.t), http.MethodPost, r.url+prefetch.Path+"?ns="+request.Registry, bytes.NewReader(raw))
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -48,7 +49,7 @@ func TestPrefetchGrantsNothing(t *testing.T) {
 	layer, content := r.push(size)
 	r.pushImage("v1", layer)
 	r.private(func(_ *http.Request, a string) bool { return a == basic("alice", "secret") })
-	tracker.reply(wire.DesiredReply{Registries: map[string][]string{"one": nil}})
+	tracker.reply(t, wire.DesiredReply{Registries: map[string][]string{"one": nil}})
 	login := wire.Login{Username: "alice", Password: "secret"}
 
 	for name, tt := range map[string]struct {
@@ -81,7 +82,7 @@ func TestPrefetchGrantsNothing(t *testing.T) {
 	if got := r.get(blobPath(layer), asHeader, "cluster/one/node/n1"); got.status != http.StatusForbidden {
 		t.Errorf("a node reads a layer of no image: %d", got.status)
 	}
-	tracker.reply(wire.DesiredReply{Models: []wire.DesiredModel{{Name: "m", Cluster: "one", Reference: "reg.example.com/" + repoName + ":v1", Login: &login}}})
+	tracker.reply(t, wire.DesiredReply{Models: []wire.DesiredModel{{Name: "m", Cluster: "one", Reference: "reg.example.com/" + repoName + ":v1", Login: &login}}})
 	if got := r.get(blobPath(layer), asHeader, "cluster/one/node/n1"); !bytes.Equal(got.body, content) || r.upstream.Sent(layer) != refusals+size {
 		t.Errorf("with the image: %d; the registry has sent %d bytes of %d", got.status, r.upstream.Sent(layer), size)
 	}
@@ -92,15 +93,15 @@ func TestPrefetchNeedsRoomForTheModel(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.Tracker, c.Quota = tracker, 10*mib })
 	desired, _ := r.push(5 * mib)
 	r.pushImage("v1", desired)
-	tracker.say("reg.example.com/" + repoName + ":v1")
+	tracker.say(t, "reg.example.com/"+repoName+":v1")
 	r.get(blobPath(desired))
 	layer, _ := r.push(mib)
 	client := prefetch.NewClient([]string{strings.TrimPrefix(r.url, "http://")}, nil)
 
-	if err := client.Fetch(t.Context(), requestFor(layer, mib, 6*mib)); err == nil || !strings.Contains(err.Error(), "no room for this model") || r.upstream.Sent(layer) > 0 {
+	if err := client.Fetch(wait.Context(t), requestFor(layer, mib, 6*mib)); err == nil || !strings.Contains(err.Error(), "no room for this model") || r.upstream.Sent(layer) > 0 {
 		t.Errorf("a model that does not fit: %v; the registry has sent %d bytes", err, r.upstream.Sent(layer))
 	}
-	if err := client.Fetch(t.Context(), requestFor(layer, mib, 3*mib)); err != nil || !r.kept(layer) || !r.kept(desired) {
+	if err := client.Fetch(wait.Context(t), requestFor(layer, mib, 3*mib)); err != nil || !r.kept(layer) || !r.kept(desired) {
 		t.Errorf("a model that fits: %v; kept: %t, and the desired one: %t", err, r.kept(layer), r.kept(desired))
 	}
 }
@@ -116,7 +117,7 @@ func TestPrefetchIsFirst(t *testing.T) {
 		c.Tracker, c.Identify = tracker, identify
 		c.Reach, c.Upstreams = map[string]Upstream{"reg.example.com": c.Upstreams[0]}, nil
 	})
-	tracker.reply(wire.DesiredReply{Registries: map[string][]string{"one": nil}})
+	tracker.reply(t, wire.DesiredReply{Registries: map[string][]string{"one": nil}})
 	layer, _ := r.push(size)
 
 	status, body := r.prefetch("cluster/one/controller", requestFor(layer, size, size))

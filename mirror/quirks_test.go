@@ -13,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/testkit/registrytest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // TestQuirksOfUpstreams: the mirror, and a node without a mirror, cope with the same answers as push and pull.
@@ -51,7 +52,7 @@ func TestQuirksOfUpstreams(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer direct.Close()
-			if state, err := mirrorclient.ConfirmBlob(t.Context(), direct, d, false); err != nil || state.Size != mib {
+			if state, err := mirrorclient.ConfirmBlob(wait.Context(t), direct, d, false); err != nil || state.Size != mib {
 				t.Errorf("without a mirror: %+v, %v", state, err)
 			}
 		})

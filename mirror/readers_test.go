@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 func TestFewNodesAtOnceGetSpareBytes(t *testing.T) {
@@ -35,7 +36,7 @@ func TestSpareOnlyWhatIsStored(t *testing.T) {
 	r := newRig(t)
 	d, _ := r.push(5000)
 	spare := func() string {
-		return r.do(t.Context(), http.MethodHead, blobPath(d), pullapi.SpareHeader, "1").header.Get(pullapi.SpareHeader)
+		return r.do(wait.Context(t), http.MethodHead, blobPath(d), pullapi.SpareHeader, "1").header.Get(pullapi.SpareHeader)
 	}
 	if got := spare(); got != "" || r.upstream.Sent(d) != 0 {
 		t.Errorf("an empty mirror answers %q, and has read %d bytes", got, r.upstream.Sent(d))

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // damage changes the first byte of the mirror's only blob, but not the file's time, as a broken disk does.
@@ -50,7 +51,7 @@ func TestRecheck(t *testing.T) {
 	}
 	report := func() {
 		t.Helper()
-		if got := r.do(t.Context(), http.MethodHead, blobPath(d), pullapi.WrongBytesHeader, "1"); got.status != http.StatusOK {
+		if got := r.do(wait.Context(t), http.MethodHead, blobPath(d), pullapi.WrongBytesHeader, "1"); got.status != http.StatusOK {
 			t.Fatalf("%d %v", got.status, got.err)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 )
 
@@ -32,7 +33,7 @@ func TestSilentUpstreamKnownTag(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.TagTTL = time.Nanosecond })
 	want := r.pushTag("v1", "config").Digest
 	repo := Repository{Upstream: "reg.example.com", Name: repoName}
-	if _, err := r.mirror.Manifest(t.Context(), repo, "v1"); err != nil {
+	if _, err := r.mirror.Manifest(wait.Context(t), repo, "v1"); err != nil {
 		t.Fatal(err)
 	}
 	gate := make(chan struct{})

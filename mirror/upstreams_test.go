@@ -19,6 +19,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -64,7 +65,7 @@ func TestRegistriesThatReplicasName(t *testing.T) {
 	const unserved = "this mirror does not serve the registry"
 	expect("at first", named, http.StatusNotFound, unserved)
 
-	tracker.reply(wire.DesiredReply{Registries: map[string][]string{"one": {named, "reg.example.com"}}})
+	tracker.reply(t, wire.DesiredReply{Registries: map[string][]string{"one": {named, "reg.example.com"}}})
 	expect("named", named, http.StatusNotFound, "MANIFEST_UNKNOWN") // the registry's own answer
 	expect("named and configured", "reg.example.com", http.StatusNotFound, "MANIFEST_UNKNOWN")
 	expect("another", "other.example.com", http.StatusNotFound, unserved)
@@ -82,9 +83,9 @@ func TestRegistriesThatReplicasName(t *testing.T) {
 		t.Errorf("after a restart: %v, %v", loadErr, err)
 	}
 
-	tracker.reply(wire.DesiredReply{Partial: true, Registries: map[string][]string{"two": nil}})
+	tracker.reply(t, wire.DesiredReply{Partial: true, Registries: map[string][]string{"two": nil}})
 	expect("while its cluster is missing", named, http.StatusNotFound, "MANIFEST_UNKNOWN")
-	tracker.reply(wire.DesiredReply{Partial: true, Registries: map[string][]string{"one": nil}})
+	tracker.reply(t, wire.DesiredReply{Partial: true, Registries: map[string][]string{"one": nil}})
 	expect("when no replica names it", named, http.StatusNotFound, unserved)
 	expect("still configured", "reg.example.com", http.StatusNotFound, "MANIFEST_UNKNOWN")
 }
@@ -114,7 +115,7 @@ func TestNamedRegistriesLeadNowhereElse(t *testing.T) {
 	}
 	for _, repository := range []string{"redirect", "token"} {
 		for _, client := range []string{"", "containerd"} {
-			req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, r.url+"/v2/a/"+repository+"/manifests/v1?ns="+name, http.NoBody)
+			req, err := http.NewRequestWithContext(wait.Context(t), http.MethodGet, r.url+"/v2/a/"+repository+"/manifests/v1?ns="+name, http.NoBody)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -171,17 +172,17 @@ func TestNamedRegistriesShareNothing(t *testing.T) {
 	if got := r.get(blobPath(private)); !bytes.Equal(got.body, content) {
 		t.Fatalf("%d %v", got.status, got.err)
 	}
-	r.do(t.Context(), http.MethodHead, blobPath(private)+"?ns="+name)
+	r.do(wait.Context(t), http.MethodHead, blobPath(private)+"?ns="+name)
 	if got := r.get(blobPath(private) + "?ns=" + name); bytes.Equal(got.body, content) {
 		t.Error("a named registry gives access to a blob of another one")
 	}
 	of := digest.FromBytes(manifest.body)
-	r.do(t.Context(), http.MethodHead, blobPath(of)+"?ns="+name)
+	r.do(wait.Context(t), http.MethodHead, blobPath(of)+"?ns="+name)
 	if got := r.get("/v2/" + repoName + "/manifests/" + of.String() + "?ns=" + name); got.status != http.StatusNotFound {
 		t.Errorf("a named registry gives access to a manifest of another one: %d", got.status)
 	}
 
-	ctx, cancel := context.WithCancel(t.Context())
+	ctx, cancel := context.WithCancel(wait.Context(t))
 	defer cancel()
 	blob, err := r.mirror.Blob(ctx, Repository{Upstream: name, Name: repoName}, slow)
 	if err != nil {

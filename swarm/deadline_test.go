@@ -5,6 +5,8 @@ import (
 	"net"
 	"testing"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // TestDeadlineOfDroppedConnection: a limit closes a connection between Accept and the library's first call.
@@ -14,7 +16,7 @@ func TestDeadlineOfDroppedConnection(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer listener.Close()
-	conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", listener.Addr().String())
+	conn, err := (&net.Dialer{}).DialContext(wait.Context(t), "tcp", listener.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 func TestRegistrySendsWrongBytes(t *testing.T) {
@@ -18,7 +20,7 @@ func TestRegistrySendsWrongBytes(t *testing.T) {
 		s := newSwarm(t, testSize)
 		s.registry.spoil.Store(1 << 40)
 		n := s.start(none)
-		err := <-n.ended
+		err := wait.Receive(t, "the session ends", n.ended)
 		if _, ok := errors.AsType[*RootError](err); !ok {
 			t.Errorf("got %v, want a RootError", err)
 		}

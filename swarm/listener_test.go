@@ -7,6 +7,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // A connection that sends nothing does not delay others. Each connection reaches the listener of its protocol.
@@ -17,7 +19,7 @@ func TestSharedListener(t *testing.T) {
 	}
 	s := newSharedListener(l, firstByteTime)
 	dial := func(greeting string) net.Conn {
-		conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", l.Addr().String())
+		conn, err := (&net.Dialer{}).DialContext(wait.Context(t), "tcp", l.Addr().String())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -31,6 +33,7 @@ func TestSharedListener(t *testing.T) {
 	greeting := string(rune(bitTorrentByte)) + "BitTorrent protocol"
 	dial(greeting)
 	dial("GET / HTTP/1.1\r\n")
+	defer time.AfterFunc(wait.Patience, func() { _ = protocolListener{s, s.http}.Close() }).Stop() // ends Accept
 	for want, p := range map[string]protocolListener{greeting: {s, s.bitTorrent}, "GET / HTTP/1.1\r\n": {s, s.http}} {
 		conn, err := p.Accept()
 		if err != nil {
@@ -64,13 +67,15 @@ func TestSilentConnections(t *testing.T) {
 	defer p.Close()
 	dial := func(from string) net.Conn {
 		t.Helper()
-		conn, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}}).DialContext(t.Context(), "tcp", l.Addr().String())
+		conn, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}}).DialContext(wait.Context(t), "tcp", l.Addr().String())
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = conn.Close() })
 		return conn
 	}
+	defer time.AfterFunc(wait.Patience, func() { _ = p.Close() }).Stop() // ends Accept
+
 	peer := dial("127.0.0.3") // the oldest connection
 	for range 3 * maxNewConns {
 		dial("127.0.0.2")
@@ -80,8 +85,11 @@ func TestSilentConnections(t *testing.T) {
 			t.Fatal(err)
 		}
 		got, err := p.Accept()
-		if err != nil || got.RemoteAddr().String() != conn.LocalAddr().String() {
-			t.Errorf("accepted %v instead of the peer, %v", got.RemoteAddr(), err)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got.RemoteAddr().String() != conn.LocalAddr().String() {
+			t.Errorf("accepted %v instead of the peer", got.RemoteAddr())
 		}
 		_ = got.Close()
 	}
@@ -95,7 +103,7 @@ func TestFirstByteTime(t *testing.T) {
 	}
 	s := newSharedListener(l, time.Millisecond)
 	defer protocolListener{s, s.bitTorrent}.Close()
-	conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", l.Addr().String())
+	conn, err := (&net.Dialer{}).DialContext(wait.Context(t), "tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -138,7 +146,7 @@ func TestConnectionLimits(t *testing.T) {
 			conns = append(conns, &fakeConn{address: address, closed: closed})
 			c.connections.add(conns[len(conns)-1])
 		}
-		if lost := <-closed; lost != c.loser || slices.Contains(c.connections.conns, conns[c.position]) || len(c.connections.conns) != len(conns)-1 {
+		if lost := wait.Receive(t, "a connection is closed", closed); lost != c.loser || slices.Contains(c.connections.conns, conns[c.position]) || len(c.connections.conns) != len(conns)-1 {
 			t.Errorf("%s: a connection from %s was closed, %d are left; want connection %d from %s to be closed", name, lost, len(c.connections.conns), c.position, c.loser)
 		}
 	}

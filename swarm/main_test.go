@@ -20,6 +20,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/bitmap"
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/lease"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -314,7 +315,7 @@ func (s *swarmUnderTest) close() {
 	s.t.Helper()
 	for _, n := range s.nodes {
 		n.stop()
-		if err := <-n.ended; err != nil {
+		if err := wait.Receive(s.t, "the session ends", n.ended); err != nil {
 			s.t.Errorf("%s: %v", n.name, err)
 		}
 		if err := n.client.Close(); err != nil {
@@ -331,8 +332,8 @@ func (s *swarmUnderTest) wait(nodes ...*node) {
 		case <-n.session.Done():
 		case err := <-n.ended:
 			s.t.Fatalf("%s ended: %v", n.name, err)
-		case <-s.t.Context().Done():
-			s.t.Fatal("the test has timed out")
+		case <-wait.Context(s.t).Done():
+			s.t.Fatalf("%s has only the pieces %08b", n.name, n.storage.Bitmap())
 		}
 		if !bytes.Equal(n.storage.bytes, s.blob.bytes) {
 			s.t.Errorf("%s has wrong bytes", n.name)

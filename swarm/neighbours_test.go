@@ -19,6 +19,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/shoal-project/shoal/internal/ranges"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 func all(int) bool { return true }
@@ -273,7 +274,7 @@ func TestRunIsSentWhole(t *testing.T) {
 	n := s.start(all)
 	defer s.close()
 	off := int64(len(s.blob.torrent.Pieces)-3) * n.session.verifier.length
-	body, err := otherNode{n.session, n.client.Addr(), time.Minute, &n.client.ranges.neighbours}.Range(t.Context(), off, testSize-off)
+	body, err := otherNode{n.session, n.client.Addr(), time.Minute, &n.client.ranges.neighbours}.Range(wait.Context(t), off, testSize-off)
 	if err != nil {
 		t.Fatal(err)
 	}

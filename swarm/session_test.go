@@ -4,7 +4,8 @@ import (
 	"errors"
 	"net"
 	"testing"
-	"time"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 func TestMirrorSendsEachPieceOnce(t *testing.T) {
@@ -106,7 +107,8 @@ func TestSilentOwner(t *testing.T) {
 // awaitMeeting waits until the board has told each running node about all other nodes. There are n in total.
 // Connections are not enough: the shares depend on the peers that a Leaser has named.
 func (s *swarmUnderTest) awaitMeeting(n int) {
-	met := func() bool {
+	s.t.Helper()
+	wait.For(s.t, "the nodes learn about each other", func() bool {
 		s.board.mu.Lock()
 		defer s.board.mu.Unlock()
 		for _, others := range s.board.told {
@@ -115,16 +117,7 @@ func (s *swarmUnderTest) awaitMeeting(n int) {
 			}
 		}
 		return len(s.board.told) == len(s.nodes)
-	}
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for !met() {
-		select {
-		case <-tick.C:
-		case <-s.t.Context().Done():
-			s.t.Fatal("the nodes did not learn about each other")
-		}
-	}
+	})
 }
 
 func TestPeerSendsWrongBytes(t *testing.T) {
@@ -145,7 +138,7 @@ func TestStorageFails(t *testing.T) {
 	full := newMemory(s.blob.torrent)
 	full.fail = errors.New("no space left on device")
 	n := s.startWith(full)
-	if err := <-n.ended; !errors.Is(err, full.fail) {
+	if err := wait.Receive(t, "the session ends", n.ended); !errors.Is(err, full.fail) {
 		t.Errorf("got %v", err)
 	}
 	n.ended <- nil

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/bitmap"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/tracker/lease"
 )
 
@@ -177,7 +178,7 @@ func TestInvalidZoneRequests(t *testing.T) {
 		hash + "/pieces/2/more":                      http.StatusNotFound,
 		strings.Repeat("a", 20<<10) + "/pieces/2":    http.StatusRequestHeaderFieldsTooLarge,
 	} {
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, base+path, http.NoBody)
+		req, err := http.NewRequestWithContext(wait.Context(t), http.MethodGet, base+path, http.NoBody)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/bitmap"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -65,7 +66,7 @@ func TestSwarmState(t *testing.T) {
 	if reply := a.ask(1); reply.Holders != 1 || len(reply.Leases) > 0 {
 		t.Fatalf("beside a complete node: %+v, want 1 holder and no lease", reply)
 	}
-	list, err := a.c.Swarms(t.Context())
+	list, err := a.c.Swarms(wait.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +94,7 @@ func TestLeavingEndsLeases(t *testing.T) {
 	gone := newNode(r, "a", "", keyOf(9, model.Hash{}))
 	gone.a.Left = true
 	gone.ask(0)
-	if list, err := a.c.Swarms(t.Context()); err != nil || len(list) != 1 {
+	if list, err := a.c.Swarms(wait.Context(t)); err != nil || len(list) != 1 {
 		t.Fatalf("swarms %+v, error %v, want one", list, err)
 	}
 }
@@ -124,7 +125,7 @@ func TestRestartLeasesNothingAgain(t *testing.T) {
 	if !slices.Equal(pieces(got.Leases), []int{4, 5}) {
 		t.Fatalf("after the grace period: %+v, want leases 4 and 5", got)
 	}
-	list, err := a.c.Swarms(t.Context())
+	list, err := a.c.Swarms(wait.Context(t))
 	if err != nil || len(list) != 1 || list[0].Adopted != 2 || list[0].Held != 2 {
 		t.Fatalf("swarms %+v, error %v, want 2 held pieces and 2 adopted leases", list, err)
 	}
@@ -216,7 +217,7 @@ func TestImports(t *testing.T) {
 	if !slices.Equal(reply.Leases, want) || len(reply.Peers) != 0 {
 		t.Fatalf("%+v, want leases %+v and no peers", reply, want)
 	}
-	list, err := a.c.Swarms(t.Context())
+	list, err := a.c.Swarms(wait.Context(t))
 	if err != nil || len(list) != 1 || list[0].Imports != 2 || list[0].First != 3 {
 		t.Errorf("%+v, %v", list, err)
 	}
@@ -233,11 +234,11 @@ func TestConcurrentAnnounces(t *testing.T) {
 				n.key = keyOf(byte((i+round)%6), model.Hash{})
 				a := n.a
 				a.Want, a.Left = 1, round%3 == 2
-				_, err := n.c.Announce(t.Context(), n.key, a)
+				_, err := n.c.Announce(wait.Context(t), n.key, a)
 				if e := new(client.Error); err != nil && (!asError(err, e) || e.Status != http.StatusServiceUnavailable) {
 					t.Error(err)
 				}
-				if _, err := n.c.Swarms(t.Context()); err != nil {
+				if _, err := n.c.Swarms(wait.Context(t)); err != nil {
 					t.Error(err)
 				}
 				r.server.expire()

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -21,7 +22,7 @@ func TestBatchAnnounce(t *testing.T) {
 			r.restart()
 		}
 		r.clock.advance(5 * time.Second)
-		replies, err := c.AnnounceBatch(t.Context(), batch)
+		replies, err := c.AnnounceBatch(wait.Context(t), batch)
 		if err != nil || replies[0] == nil || replies[1] != nil || replies[2] == nil || replies[2].Interval() != 5*time.Second {
 			t.Fatalf("%+v, %v", replies, err)
 		}
@@ -37,7 +38,7 @@ func TestBatchAnnounce(t *testing.T) {
 		"too many":  slices.Repeat(batch.Blobs[:1], wire.MaxBatch+1),
 	} {
 		batch.Blobs = blobs
-		if _, err := c.AnnounceBatch(t.Context(), batch); err == nil {
+		if _, err := c.AnnounceBatch(wait.Context(t), batch); err == nil {
 			t.Errorf("%s: accepted", name)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/bitmap"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/lease"
@@ -23,7 +24,7 @@ func TestLimits(t *testing.T) {
 	keys := []wire.Key{keyOf(1, model.Hash{}), keyOf(2, model.Hash{}), keyOf(3, model.Hash{})}
 	refused := func(n *node, want string) {
 		t.Helper()
-		_, err := n.c.Announce(t.Context(), n.key, n.a)
+		_, err := n.c.Announce(wait.Context(t), n.key, n.a)
 		if e := new(client.Error); !asError(err, e) || e.Status != http.StatusServiceUnavailable || !strings.Contains(e.Message, want) {
 			t.Fatalf("error %v, want 503 with %q", err, want)
 		}
@@ -40,7 +41,7 @@ func TestLimits(t *testing.T) {
 	newNode(r, "a", "127.0.0.1:1", keys[2]).ask(0)
 
 	for i, name := range []string{"a", "b", "a", "c"} {
-		err := left.c.Report(t.Context(), wire.Progress{Node: name})
+		err := left.c.Report(wait.Context(t), wire.Progress{Node: name})
 		if full := i == 3; (err != nil) != full {
 			t.Fatalf("progress of %s: error %v", name, err)
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/bitmap"
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -54,7 +55,7 @@ func (s *shared) as(identity string) *client.Client {
 // desire writes a desired set with one model for node n1.
 func (s *shared) desire(controller, model string) {
 	s.t.Helper()
-	err := s.as(controller).SetDesired(s.t.Context(), wire.Desired{Models: []wire.DesiredModel{
+	err := s.as(controller).SetDesired(wait.Context(s.t), wire.Desired{Models: []wire.DesiredModel{
 		{Name: model, Reference: "reg.example.com/" + model + ":1", Nodes: []string{"n1"}},
 	}, Registries: []string{model + ".example.com", "reg.example.com"}})
 	if err != nil {
@@ -65,7 +66,7 @@ func (s *shared) desire(controller, model string) {
 // sees returns the models that a client gets, as CLUSTER/MODEL.
 func (s *shared) sees(identity, node string) (models []string, reply wire.DesiredReply) {
 	s.t.Helper()
-	reply, err := s.as(identity).Desired(s.t.Context(), node, "", 0)
+	reply, err := s.as(identity).Desired(wait.Context(s.t), node, "", 0)
 	if err != nil && !errors.Is(err, client.ErrNoDesired) {
 		s.t.Fatal(err)
 	}
@@ -155,7 +156,7 @@ func TestClustersCanHaveNodesWithTheSameName(t *testing.T) {
 	var nodes []*node
 	for i, cluster := range clusters {
 		c := s.as("cluster/" + cluster + "/node/n1")
-		if err := c.Report(t.Context(), wire.Progress{Node: "n1", Cluster: "a lie", Models: []wire.ModelProgress{{Name: cluster}}}); err != nil {
+		if err := c.Report(wait.Context(t), wire.Progress{Node: "n1", Cluster: "a lie", Models: []wire.ModelProgress{{Name: cluster}}}); err != nil {
 			t.Fatal(err)
 		}
 		nodes = append(nodes, &node{t: t, c: c, key: content.key, a: wire.Announce{
@@ -164,12 +165,12 @@ func TestClustersCanHaveNodesWithTheSameName(t *testing.T) {
 	}
 	for i, n := range nodes {
 		n.ask(0)
-		progress, err := s.as("cluster/" + clusters[i] + "/controller").Progress(t.Context())
+		progress, err := s.as("cluster/" + clusters[i] + "/controller").Progress(wait.Context(t))
 		if err != nil || len(progress) != 1 || progress[0].Node != "n1" || progress[0].Models[0].Name != clusters[i] {
 			t.Errorf("the controller of %s reads %+v, %v", clusters[i], progress, err)
 		}
 	}
-	all, err := s.as("client").Progress(t.Context())
+	all, err := s.as("client").Progress(wait.Context(t))
 	if err != nil || len(all) != 2 || all[0].Cluster != clusters[0] || all[1].Cluster != clusters[1] {
 		t.Errorf("a client without a cluster reads %+v, %v", all, err)
 	}
@@ -198,7 +199,7 @@ func TestClustersCanHaveNodesWithTheSameName(t *testing.T) {
 	}
 	first.a.Left = true
 	first.ask(0)
-	if list, err := s.as("controller").Swarms(t.Context()); err != nil || len(list) != 1 || list[0].Nodes != 1 {
+	if list, err := s.as("controller").Swarms(wait.Context(t)); err != nil || len(list) != 1 || list[0].Nodes != 1 {
 		t.Errorf("after the first node has left: %+v, %v", list, err)
 	}
 }
@@ -207,24 +208,24 @@ func TestClustersCanHaveNodesWithTheSameName(t *testing.T) {
 func TestModelByName(t *testing.T) {
 	s := newShared(t)
 	node := s.as("cluster/beijing-1/node/n9")
-	if _, err := node.Model(t.Context(), "qwen"); !errors.Is(err, client.ErrNoDesired) {
+	if _, err := node.Model(wait.Context(t), "qwen"); !errors.Is(err, client.ErrNoDesired) {
 		t.Errorf("before a controller wrote: %v, want ErrNoDesired", err)
 	}
 	login := &wire.Login{Username: "robot", Password: "secret"}
 	models := []wire.DesiredModel{{Name: "llama", Reference: "r/l:1"}, {Name: "qwen", Reference: "r/q:1", Login: login}}
-	if err := s.as("cluster/beijing-1/controller").SetDesired(t.Context(), wire.Desired{Models: models}); err != nil {
+	if err := s.as("cluster/beijing-1/controller").SetDesired(wait.Context(t), wire.Desired{Models: models}); err != nil {
 		t.Fatal(err)
 	}
 	s.desire("cluster/beijing-2/controller", "other")
-	if m, err := node.Model(t.Context(), "qwen"); err != nil || m.Reference != "r/q:1" || m.Login != nil {
+	if m, err := node.Model(wait.Context(t), "qwen"); err != nil || m.Reference != "r/q:1" || m.Login != nil {
 		t.Errorf("a node looks up qwen: %+v, %v", m, err)
 	}
 	for _, name := range []string{"qwe", "other"} {
-		if _, err := node.Model(t.Context(), name); !client.IsNotFound(err) {
+		if _, err := node.Model(wait.Context(t), name); !client.IsNotFound(err) {
 			t.Errorf("a node looks up %s: %v, want not found", name, err)
 		}
 	}
-	if _, err := s.as("cluster/beijing-2/node/n9").Model(t.Context(), "qwen"); !client.IsNotFound(err) {
+	if _, err := s.as("cluster/beijing-2/node/n9").Model(wait.Context(t), "qwen"); !client.IsNotFound(err) {
 		t.Errorf("a node of another cluster looks up qwen: %v, want not found", err)
 	}
 }
@@ -233,7 +234,7 @@ func TestModelByName(t *testing.T) {
 func TestOnlyMirrorsSeeLogins(t *testing.T) {
 	s := newShared(t)
 	set := wire.Desired{Models: []wire.DesiredModel{{Name: "qwen", Reference: "r/q:1", AllNodes: true, Login: &wire.Login{Username: "robot", Password: "secret"}}}}
-	if err := s.as("cluster/beijing-1/controller").SetDesired(t.Context(), set); err != nil {
+	if err := s.as("cluster/beijing-1/controller").SetDesired(wait.Context(t), set); err != nil {
 		t.Fatal(err)
 	}
 	for _, who := range []struct{ identity, node string }{
@@ -255,11 +256,11 @@ func TestMirrorReportIsSplitByCluster(t *testing.T) {
 	report := wire.Progress{Node: "mirror/m0", Models: []wire.ModelProgress{
 		{Name: "qwen", Cluster: "beijing-1", State: "Ready"}, {Name: "llama", Cluster: "beijing-2", State: "Failed", Error: "wrong password"},
 	}}
-	if err := s.as("cluster/beijing-1/mirror").Report(t.Context(), report); err != nil {
+	if err := s.as("cluster/beijing-1/mirror").Report(wait.Context(t), report); err != nil {
 		t.Fatal(err)
 	}
 	for cluster, want := range map[string][]string{"beijing-1": {"qwen"}, "beijing-2": {"llama"}, "beijing-3": nil} {
-		all, err := s.as("cluster/" + cluster + "/controller").Progress(t.Context())
+		all, err := s.as("cluster/" + cluster + "/controller").Progress(wait.Context(t))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -288,7 +289,7 @@ func TestLongMirrorReport(t *testing.T) {
 			Error: "registry registry.example.com wants a login for models/qwen3-8b (401 Unauthorized); set pullSecret for this registry",
 		})
 	}
-	if err := s.as("mirror").Report(t.Context(), report); err != nil {
+	if err := s.as("mirror").Report(wait.Context(t), report); err != nil {
 		t.Error(err)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -17,14 +18,14 @@ import (
 // desire writes models as the desired set.
 func (r *region) desire(models ...wire.DesiredModel) {
 	r.t.Helper()
-	if err := r.client().SetDesired(r.t.Context(), wire.Desired{Models: models}); err != nil {
+	if err := r.client().SetDesired(wait.Context(r.t), wire.Desired{Models: models}); err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-func (r *region) desired(node, revision string, wait time.Duration) wire.DesiredReply {
+func (r *region) desired(node, revision string, hold time.Duration) wire.DesiredReply {
 	r.t.Helper()
-	reply, err := r.client().Desired(r.t.Context(), node, revision, wait)
+	reply, err := r.client().Desired(wait.Context(r.t), node, revision, hold)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -34,7 +35,7 @@ func (r *region) desired(node, revision string, wait time.Duration) wire.Desired
 func TestDesired(t *testing.T) {
 	r := newRegion(t, Config{})
 	c := r.client()
-	if _, err := c.Desired(t.Context(), "a", "", 0); !errors.Is(err, client.ErrNoDesired) {
+	if _, err := c.Desired(wait.Context(t), "a", "", 0); !errors.Is(err, client.ErrNoDesired) {
 		t.Fatalf("error %v before a controller wrote, want ErrNoDesired", err)
 	}
 	everywhere := wire.DesiredModel{Name: "llm", Reference: "r.example/llm:1", Priority: 5, AllNodes: true}
@@ -76,7 +77,7 @@ func TestLongPollEndsAtAChange(t *testing.T) {
 	llm := wire.DesiredModel{Name: "llm", Reference: "r.example/llm:1", Nodes: []string{"a"}}
 	first := make(chan wire.DesiredReply, 1)
 	go func() { // starts before a controller has written a set
-		reply, err := r.client().Desired(t.Context(), "a", "", time.Minute)
+		reply, err := r.client().Desired(wait.Context(t), "a", "", time.Minute)
 		if err != nil {
 			t.Error(err)
 		}
@@ -84,13 +85,13 @@ func TestLongPollEndsAtAChange(t *testing.T) {
 	}()
 	other := wire.DesiredModel{Name: "other", Reference: "r.example/other:1"}
 	r.desire(llm, other)
-	had := <-first
+	had := wait.Receive(t, "the first answer", first)
 	if len(had.Models) != 1 {
 		t.Fatalf("woken with %+v", had)
 	}
 	next := make(chan wire.DesiredReply, 1)
 	go func() {
-		reply, err := r.client().Desired(t.Context(), "a", had.Revision, time.Minute)
+		reply, err := r.client().Desired(wait.Context(t), "a", had.Revision, time.Minute)
 		if err != nil {
 			t.Error(err)
 		}
@@ -101,13 +102,13 @@ func TestLongPollEndsAtAChange(t *testing.T) {
 	r.desire(llm, other)
 	llm.Reference = "r.example/llm:2"
 	r.desire(llm, other)
-	reply := <-next
+	reply := wait.Receive(t, "the next answer", next)
 	if len(reply.Models) != 1 || reply.Models[0].Reference != llm.Reference {
 		t.Fatalf("woken with %+v, want the new reference", reply)
 	}
 	// So does an image that enters or leaves the cluster, because a may have to vouch for it.
 	r.desire(llm)
-	now, err := r.client().Desired(t.Context(), "a", reply.Revision, 0)
+	now, err := r.client().Desired(wait.Context(t), "a", reply.Revision, 0)
 	if err != nil || now.Revision == reply.Revision || len(now.Images) != 1 {
 		t.Fatalf("after an image has left: %+v, %v", now, err)
 	}
@@ -167,7 +168,7 @@ func TestCancelledLongPoll(t *testing.T) {
 		}
 		return time.Now()
 	}})
-	ctx, cancel := context.WithCancel(t.Context())
+	ctx, cancel := context.WithCancel(wait.Context(t))
 	go func() {
 		<-arrived
 		cancel()

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/client"
 )
@@ -14,13 +15,13 @@ func TestHashes(t *testing.T) {
 	c := r.client()
 	put := func(b blob) {
 		t.Helper()
-		if err := c.PutHashes(t.Context(), b.key, b.size, b.layer); err != nil {
+		if err := c.PutHashes(wait.Context(t), b.key, b.size, b.layer); err != nil {
 			t.Fatal(err)
 		}
 	}
 	kept := func(b blob) bool {
 		t.Helper()
-		got, err := c.Hashes(t.Context(), b.key, b.size)
+		got, err := c.Hashes(wait.Context(t), b.key, b.size)
 		if err != nil && !client.IsNotFound(err) {
 			t.Fatal(err)
 		}
@@ -46,11 +47,11 @@ func TestHashes(t *testing.T) {
 	}
 	// A layer that does not match the root of the key is refused.
 	lie := blob{key: two.key, size: two.size, layer: slices.Clone(three.layer)}
-	if err := c.PutHashes(t.Context(), lie.key, lie.size, lie.layer); err == nil {
+	if err := c.PutHashes(wait.Context(t), lie.key, lie.size, lie.layer); err == nil {
 		t.Fatal("a wrong hash layer was accepted")
 	}
 	lie.layer[0] = model.Hash{1}
-	if err := c.PutHashes(t.Context(), three.key, lie.size, lie.layer); err != nil {
+	if err := c.PutHashes(wait.Context(t), three.key, lie.size, lie.layer); err != nil {
 		t.Fatalf("an upload of a layer that is in the cache already failed: %v", err)
 	}
 	if kept(two) || !kept(three) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/bitmap"
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -143,7 +144,7 @@ func (n *node) ask(want int) wire.AnnounceReply {
 	n.t.Helper()
 	a := n.a
 	a.Want = want
-	reply, err := n.c.Announce(n.t.Context(), n.key, a)
+	reply, err := n.c.Announce(wait.Context(n.t), n.key, a)
 	if err != nil {
 		n.t.Fatal(err)
 	}

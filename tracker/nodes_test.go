@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -15,7 +16,7 @@ func TestNodes(t *testing.T) {
 	c := r.client()
 	nodes := func() wire.NodesReply {
 		t.Helper()
-		reply, err := c.Nodes(t.Context())
+		reply, err := c.Nodes(wait.Context(t))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -23,7 +24,7 @@ func TestNodes(t *testing.T) {
 	}
 	report := func(p wire.Progress) {
 		t.Helper()
-		if err := c.Report(t.Context(), p); err != nil {
+		if err := c.Report(wait.Context(t), p); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/rendezvous"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -55,7 +56,7 @@ func TestChoosePreloadNodes(t *testing.T) {
 func (r *region) report(node string, p wire.ModelProgress) {
 	r.t.Helper()
 	p.Name, p.Reference, p.Total = "m", "r.example/m:1", 100
-	if err := r.client().Report(r.t.Context(), wire.Progress{Node: node, Models: []wire.ModelProgress{p}}); err != nil {
+	if err := r.client().Report(wait.Context(r.t), wire.Progress{Node: node, Models: []wire.ModelProgress{p}}); err != nil {
 		r.t.Fatal(err)
 	}
 }
@@ -78,7 +79,7 @@ func TestNodeCount(t *testing.T) {
 	nodes := []string{"n1", "n2", "n3", "n4"}
 	m := wire.DesiredModel{Name: "m", Reference: "r.example/m:1", Nodes: nodes, NodeCount: 2}
 	r.desire(m)
-	if _, err := r.client().Desired(t.Context(), "n1", "", 0); err == nil {
+	if _, err := r.client().Desired(wait.Context(t), "n1", "", 0); err == nil {
 		t.Error("the tracker answers a node before all nodes had time to report")
 	}
 	r.clock.advance(allReportedAfter)
@@ -106,7 +107,7 @@ func TestNodeCount(t *testing.T) {
 	r.restart()
 	r.desire(m)
 	r.client().Close()
-	if _, err := r.client().Desired(t.Context(), "n1", "", 0); err == nil {
+	if _, err := r.client().Desired(wait.Context(t), "n1", "", 0); err == nil {
 		t.Error("after a restart, the tracker answers a node before all nodes had time to report")
 	}
 	for _, n := range nodes {
@@ -138,7 +139,7 @@ func TestUndecided(t *testing.T) {
 	r.desire(wire.DesiredModel{Name: "m", Reference: "r.example/m:1", Nodes: []string{"a", "b"}, NodeCount: 1})
 	r.report("a", wire.ModelProgress{State: "Fetching", Bytes: 50})
 	r.clock.advance(allReportedAfter)
-	if got, err := r.client().Desired(t.Context(), "a", "", 0); !errors.Is(err, client.ErrNoDesired) {
+	if got, err := r.client().Desired(wait.Context(t), "a", "", 0); !errors.Is(err, client.ErrNoDesired) {
 		t.Errorf("a node is told %+v, %v", got, err)
 	}
 	if got := status(t, r.client(), 0, 0); got.Settled {

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -17,14 +18,14 @@ func TestProgress(t *testing.T) {
 	}
 	for _, name := range []string{"b", "a"} {
 		p := wire.Progress{Node: name, Models: []wire.ModelProgress{{Name: "llm", State: "fetching", Bytes: 1, Total: 2, Error: string(long)}}}
-		if err := c.Report(t.Context(), p); err != nil {
+		if err := c.Report(wait.Context(t), p); err != nil {
 			t.Fatal(err)
 		}
 		r.clock.advance(time.Minute)
 	}
 	expect := func(want ...string) []wire.Progress {
 		t.Helper()
-		all, err := c.Progress(t.Context())
+		all, err := c.Progress(wait.Context(t))
 		if err != nil {
 			t.Fatal(err)
 		}

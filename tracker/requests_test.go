@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -35,7 +36,7 @@ func get(t *testing.T, url string) *http.Response {
 // send sends a request on a new connection. The whole answer is in memory.
 func send(t *testing.T, method, url string, body io.Reader) *http.Response {
 	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), method, url, body)
+	req, err := http.NewRequestWithContext(wait.Context(t), method, url, body)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -253,7 +254,7 @@ func TestRoles(t *testing.T) {
 				t.Fatal(err)
 			}
 			t.Cleanup(c.Close)
-			err = requests[tt.request](t.Context(), c)
+			err = requests[tt.request](wait.Context(t), c)
 			var e client.Error
 			switch {
 			case !tt.refused && err != nil:
@@ -280,7 +281,7 @@ func TestMetrics(t *testing.T) {
 	r.clock.advance(500 * time.Millisecond)
 	n.ask(3)
 	n.a.Addr = "nowhere"
-	if _, err := n.c.Announce(t.Context(), n.key, n.a); err == nil {
+	if _, err := n.c.Announce(wait.Context(t), n.key, n.a); err == nil {
 		t.Fatal("a bad address was accepted")
 	}
 	r.clock.advance(5 * time.Second)

@@ -9,13 +9,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-func status(t *testing.T, c *client.Client, after int64, wait time.Duration) wire.StatusReply {
+func status(t *testing.T, c *client.Client, after int64, hold time.Duration) wire.StatusReply {
 	t.Helper()
-	reply, err := c.Status(t.Context(), after, wait)
+	reply, err := c.Status(wait.Context(t), after, hold)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -25,7 +26,7 @@ func status(t *testing.T, c *client.Client, after int64, wait time.Duration) wir
 func TestStatus(t *testing.T) {
 	r := newRegion(t, Config{})
 	c := r.client()
-	if _, err := c.Status(t.Context(), 0, 0); !errors.Is(err, client.ErrNoDesired) {
+	if _, err := c.Status(wait.Context(t), 0, 0); !errors.Is(err, client.ErrNoDesired) {
 		t.Fatalf("error %v before a controller wrote, want ErrNoDesired", err)
 	}
 	m := wire.DesiredModel{Name: "m", Reference: "r.example/m:1", Nodes: []string{"a", "b", "c", "d", "away"}, Tier: wire.TierMemory}
@@ -39,7 +40,7 @@ func TestStatus(t *testing.T) {
 	slow := wire.Progress{Node: "d", Throttled: "Pods wait for the CPU", Models: []wire.ModelProgress{{Name: "m", Reference: m.Reference, State: "Fetching", Total: 100}}}
 	for _, bytes := range []int64{0, 50} {
 		slow.Models[0].Bytes = bytes
-		if err := c.Report(t.Context(), slow); err != nil {
+		if err := c.Report(wait.Context(t), slow); err != nil {
 			t.Fatal(err)
 		}
 		r.clock.advance(10 * time.Second)
@@ -64,7 +65,7 @@ func TestStatus(t *testing.T) {
 	if want := r.clock.Now().Add(10 * time.Second); !got.ReadyAt.Equal(want) { // 50 bytes took 10 s, and 50 are left
 		t.Errorf("expected at %s, want %s", got.ReadyAt, want)
 	}
-	holders, err := c.Holders(t.Context(), "m")
+	holders, err := c.Holders(wait.Context(t), "m")
 	if err != nil || fmt.Sprint(holders) != "{[a pod] [b]}" {
 		t.Errorf("holders are %v, %v", holders, err)
 	}
@@ -75,7 +76,7 @@ func TestStatus(t *testing.T) {
 	}
 	woken := make(chan wire.StatusReply, 1)
 	go func() {
-		reply, err := r.client().Status(t.Context(), first.Revision, time.Minute)
+		reply, err := r.client().Status(wait.Context(t), first.Revision, time.Minute)
 		if err != nil {
 			t.Error(err)
 		}
@@ -83,7 +84,7 @@ func TestStatus(t *testing.T) {
 	}()
 	r.report("mirror", wire.ModelProgress{State: stateReady})
 	// That client had no epoch, so it got everything. This one gets only the change.
-	if reply := <-woken; len(reply.Models) == 0 {
+	if reply := wait.Receive(t, "the long poll returns", woken); len(reply.Models) == 0 {
 		t.Errorf("woken with %+v", reply)
 	}
 	if reply := status(t, c, first.Revision, time.Minute); len(reply.Models) != 1 || reply.Models[0].MirrorState != stateReady || reply.Models[0].MirrorError != "" {
@@ -96,7 +97,7 @@ func TestStatus(t *testing.T) {
 	if len(reply.Models) != 1 || reply.Settled {
 		t.Errorf("after a restart: %+v", reply)
 	}
-	if holders, err := c.Holders(t.Context(), "m"); err == nil || client.IsNotFound(err) {
+	if holders, err := c.Holders(wait.Context(t), "m"); err == nil || client.IsNotFound(err) {
 		t.Errorf("before the nodes have reported, the holders are %v, %v", holders, err)
 	}
 	r.clock.advance(allReportedAfter)
@@ -112,7 +113,7 @@ func TestProblemsOfNodes(t *testing.T) {
 	r.desire()
 	report := func(problems ...wire.Problem) {
 		t.Helper()
-		if err := c.Report(t.Context(), wire.Progress{Node: "a", Problems: problems}); err != nil {
+		if err := c.Report(wait.Context(t), wire.Progress{Node: "a", Problems: problems}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -137,7 +138,7 @@ func TestLargeCluster(t *testing.T) {
 		}
 		set.Models = append(set.Models, m)
 	}
-	if err := r.client().SetDesired(t.Context(), set); err != nil {
+	if err := r.client().SetDesired(wait.Context(t), set); err != nil {
 		t.Fatal(err)
 	}
 	r.clock.advance(allReportedAfter)
@@ -157,7 +158,7 @@ func TestLargeCluster(t *testing.T) {
 	}
 	fetch := func(path string) string {
 		t.Helper()
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, r.url+path, http.NoBody)
+		req, err := http.NewRequestWithContext(wait.Context(t), http.MethodGet, r.url+path, http.NoBody)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -243,7 +244,7 @@ func TestProblemsOfTheRegion(t *testing.T) {
 	r.desire()
 	report := func(node, reason string) {
 		t.Helper()
-		if err := c.Report(t.Context(), wire.Progress{Node: node, Problems: []wire.Problem{{Reason: reason, Message: "of " + node}}}); err != nil {
+		if err := c.Report(wait.Context(t), wire.Progress{Node: node, Problems: []wire.Problem{{Reason: reason, Message: "of " + node}}}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -280,7 +281,7 @@ func TestSilentNode(t *testing.T) {
 			t.Errorf("%s: %+v", when, m)
 		}
 		revision := status(t, c, 0, 0).Models[0].HoldersRevision
-		if holders, err := c.Holders(t.Context(), "m"); err != nil || len(holders.OnDisk)+len(holders.InMemory) != int(onDisk) || (revision == "") != (onDisk == 0) {
+		if holders, err := c.Holders(wait.Context(t), "m"); err != nil || len(holders.OnDisk)+len(holders.InMemory) != int(onDisk) || (revision == "") != (onDisk == 0) {
 			t.Errorf("%s: the holders are %v of revision %q, %v", when, holders, revision, err)
 		}
 	}
@@ -303,7 +304,7 @@ func TestStuckNode(t *testing.T) {
 	r.clock.advance(allReportedAfter)
 	message := strings.Repeat("cause ", 100) + "remedy"
 	problems := []wire.Problem{{Reason: "ImageDamaged", Model: "m", Pods: strings.Repeat("ns/pod,", 1000) + "ns/last"}, {Reason: "OfTheNode"}}
-	if err := c.Report(t.Context(), wire.Progress{Node: "a", Problems: problems, Models: []wire.ModelProgress{
+	if err := c.Report(wait.Context(t), wire.Progress{Node: "a", Problems: problems, Models: []wire.ModelProgress{
 		{Name: m.Name, Reference: m.Reference, State: "Fetching", Stuck: "ImageDamaged", Error: message},
 	}}); err != nil {
 		t.Fatal(err)
@@ -315,7 +316,7 @@ func TestStuckNode(t *testing.T) {
 	if pods := reply.Nodes[0].Problems[0].Pods; len(pods) > maxPodNames || !strings.HasSuffix(pods, ",ns/pod") {
 		t.Errorf("the Pods are %s", pods)
 	}
-	if nodes, err := c.Nodes(t.Context()); err != nil || nodes.Nodes[0].Places != "F" {
+	if nodes, err := c.Nodes(wait.Context(t)); err != nil || nodes.Nodes[0].Places != "F" {
 		t.Errorf("the nodes are %+v, %v", nodes, err)
 	}
 	r.clock.advance(silentAfter + time.Second)
@@ -343,14 +344,14 @@ func TestNodesBesideThePreload(t *testing.T) {
 	if got := fmt.Sprint(before.Wanted, before.Failed, before.FailedRequests, before.SecondCopies); got != "1 0 [{b disk full }] {1 {a other mounts }}" {
 		t.Errorf("the status is %s", got)
 	}
-	if err := c.Report(t.Context(), wire.Progress{Node: "c", Unused: []string{wire.ImageID(m.Reference), "another"}}); err != nil {
+	if err := c.Report(wait.Context(t), wire.Progress{Node: "c", Unused: []string{wire.ImageID(m.Reference), "another"}}); err != nil {
 		t.Fatal(err)
 	}
 	r.clock.advance(time.Second)
 	if after := status(t, c, 0, 0).Models[0]; after.HoldersRevision == before.HoldersRevision || after.OnDisk != 1 {
 		t.Errorf("with an unused copy: %+v", after)
 	}
-	if holders, err := c.Holders(t.Context(), "m"); err != nil || fmt.Sprint(holders) != "{[] [a c]}" {
+	if holders, err := c.Holders(wait.Context(t), "m"); err != nil || fmt.Sprint(holders) != "{[] [a c]}" {
 		t.Errorf("holders are %v, %v", holders, err)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -16,7 +17,7 @@ func TestWaitsOfNodes(t *testing.T) {
 	long := wire.Wait{Model: "m", Message: strings.Repeat("x", maxError+1)}
 	var revision int64
 	for _, sent := range []int{1, wire.MaxWaits + 1, 0} {
-		if err := c.Report(t.Context(), wire.Progress{Node: "a", Waits: slices.Repeat([]wire.Wait{long}, sent)}); err != nil {
+		if err := c.Report(wait.Context(t), wire.Progress{Node: "a", Waits: slices.Repeat([]wire.Wait{long}, sent)}); err != nil {
 			t.Fatal(err)
 		}
 		reply := status(t, c, revision, 0)

@@ -23,6 +23,7 @@ import (
 	"github.com/shoal-project/shoal/charts"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // archive writes an image with small files as programs to a new folder.
@@ -71,20 +72,20 @@ func TestSameImageAnywhere(t *testing.T) {
 }
 
 func TestImage(t *testing.T) {
-	store, err := oci.NewFromTar(t.Context(), archive(t, 0o755, time.Now()))
+	store, err := oci.NewFromTar(wait.Context(t), archive(t, 0o755, time.Now()))
 	if err != nil {
 		t.Fatal(err)
 	}
 	read := func(d ocispec.Descriptor) []byte {
 		t.Helper()
-		raw, err := content.FetchAll(t.Context(), store, d)
+		raw, err := content.FetchAll(wait.Context(t), store, d)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return raw
 	}
 	platform := &ocispec.Platform{OS: "linux", Architecture: "arm64"}
-	_, raw, err := oras.FetchBytes(t.Context(), store, name(), oras.FetchBytesOptions{FetchOptions: oras.FetchOptions{ResolveOptions: oras.ResolveOptions{TargetPlatform: platform}}})
+	_, raw, err := oras.FetchBytes(wait.Context(t), store, name(), oras.FetchBytesOptions{FetchOptions: oras.FetchOptions{ResolveOptions: oras.ResolveOptions{TargetPlatform: platform}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -156,7 +157,7 @@ func TestPush(t *testing.T) {
 	t.Setenv("DOCKER_CONFIG", t.TempDir())
 	file := archive(t, 0o755, time.Now())
 	reference := server.Addr().String() + "/mine/shoal:test"
-	pushed, err := push(t.Context(), file, reference, false)
+	pushed, err := push(wait.Context(t), file, reference, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -165,10 +166,10 @@ func TestPush(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer repo.Close()
-	if got, err := repo.Resolve(t.Context(), "test"); err != nil || got.Digest.String() != pushed {
+	if got, err := repo.Resolve(wait.Context(t), "test"); err != nil || got.Digest.String() != pushed {
 		t.Errorf("the registry has %v, %v; want %s", got.Digest, err, pushed)
 	}
-	if _, err := push(t.Context(), file, server.Addr().String()+"/mine/shoal", false); err == nil || !strings.Contains(err.Error(), "add one") {
+	if _, err := push(wait.Context(t), file, server.Addr().String()+"/mine/shoal", false); err == nil || !strings.Contains(err.Error(), "add one") {
 		t.Errorf("push without a tag: %v", err)
 	}
 }

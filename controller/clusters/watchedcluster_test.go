@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // TestNoStreamingLists: Kubernetes 1.25 refuses client-go's first way to list. Such a cluster is healthy.
@@ -18,7 +20,7 @@ func TestNoStreamingLists(t *testing.T) {
 			transport: &transport{roundTripper: api.Client().Transport}, synced: true,
 			log: slog.New(slog.DiscardHandler), notify: func(Change) {},
 		}
-		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, api.URL+"/apis/shoal.dev/v1alpha1/modelreplicas?"+query, nil)
+		request, err := http.NewRequestWithContext(wait.Context(t), http.MethodGet, api.URL+"/apis/shoal.dev/v1alpha1/modelreplicas?"+query, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -24,6 +24,7 @@ import (
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -74,7 +75,7 @@ func TestRunPod(t *testing.T) {
 	go func() { ended <- registry.Run(ctx) }()
 	defer func() {
 		cancel()
-		if err := <-ended; err != nil {
+		if err := wait.Receive(t, "the server stops", ended); err != nil {
 			t.Error(err)
 		}
 	}()
@@ -92,7 +93,7 @@ func TestRunPod(t *testing.T) {
 	if err := errors.Join(os.WriteFile(cfg.Task, task.marshal(), 0o600), os.WriteFile(cfg.Token, []byte("models:"+namePrefix+testUID+"\n"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if err := RunPod(t.Context(), cfg); err != nil {
+	if err := RunPod(wait.Context(t), cfg); err != nil {
 		t.Fatal(err)
 	}
 	kept, err := client.CoreV1().ConfigMaps("shoal-system").Get(t.Context(), namePrefix+testUID, metav1.GetOptions{})
@@ -107,7 +108,7 @@ func TestRunPod(t *testing.T) {
 	if err := os.WriteFile(cfg.Task, task.marshal(), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := RunPod(t.Context(), cfg); !errors.Is(err, errSuperseded) {
+	if err := RunPod(wait.Context(t), cfg); !errors.Is(err, errSuperseded) {
 		t.Errorf("an old attempt ends with %v", err)
 	}
 

@@ -19,6 +19,7 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/shoal-project/shoal/controller/podtoken"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 const testUID = "11111111-2222-3333-4444-555555555555"
@@ -138,7 +139,7 @@ func TestReportServerSlowPods(t *testing.T) {
 		}}, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodPut, server.URL+ReportsPath+uid+"?attempt=one", body)
+		req, err := http.NewRequestWithContext(wait.Context(t), http.MethodPut, server.URL+ReportsPath+uid+"?attempt=one", body)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -149,7 +150,7 @@ func TestReportServerSlowPods(t *testing.T) {
 				resp.Body.Close()
 			}
 		})
-		<-body.asked
+		wait.Receive(t, "the server reads the body", body.asked)
 	}
 	for _, uid := range []string{"slow-0", "slow-more"} {
 		if status, answer := request(t, server.URL, "PUT", "slow:"+namePrefix+uid, uid, "one", "{}"); status != http.StatusTooManyRequests {
@@ -163,7 +164,7 @@ func TestReportServerSlowPods(t *testing.T) {
 
 func request(t *testing.T, url, method, token, uid, attempt, body string) (status int, answer string) {
 	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), method, url+ReportsPath+uid+"?attempt="+attempt, strings.NewReader(body))
+	req, err := http.NewRequestWithContext(wait.Context(t), method, url+ReportsPath+uid+"?attempt="+attempt, strings.NewReader(body))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
 	"github.com/shoal-project/shoal/internal/testkit/s3test"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source"
@@ -52,21 +53,21 @@ func TestModelHubs(t *testing.T) {
 		spec.Exclude = []v1alpha1.Glob{"*.md"}
 		data := map[string][]byte{"token": []byte(modelhubtest.Token + "\n")}
 		secret := func(context.Context) (map[string][]byte, error) { return data, nil }
-		packed, err := (Opener{}).Open(t.Context(), &spec, secret)
+		packed, err := (Opener{}).Open(wait.Context(t), &spec, secret)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer packed.(interface{ Close() }).Close()
-		files, err := pushed.List(t.Context())
+		files, err := pushed.List(wait.Context(t))
 		if err != nil || len(files) != 1 {
 			t.Errorf("%s: %v, %v", url, files, err)
 		}
-		files, err = packed.List(t.Context())
+		files, err = packed.List(wait.Context(t))
 		if err != nil || len(files) != 1 || packed.(interface{ Revision() string }).Revision() != commit {
 			t.Errorf("%s by the controller: %v, %v", url, files, err)
 		}
 		data = map[string][]byte{"password": nil}
-		if _, err := (Opener{}).Open(t.Context(), &spec, secret); err == nil || !strings.Contains(err.Error(), "the Secret hub has no access token") {
+		if _, err := (Opener{}).Open(wait.Context(t), &spec, secret); err == nil || !strings.Contains(err.Error(), "the Secret hub has no access token") {
 			t.Errorf("%s without a token: %v", url, err)
 		}
 	}
@@ -104,9 +105,9 @@ func TestVolume(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			spec := &v1alpha1.ModelSource{PVC: &v1alpha1.PVCSource{ClaimName: "checkpoints", Path: tc.path}, Exclude: []v1alpha1.Glob{"optimizer*"}}
 			var files []model.File
-			src, err := (Opener{Volume: tc.mount}).Open(t.Context(), spec, nil)
+			src, err := (Opener{Volume: tc.mount}).Open(wait.Context(t), spec, nil)
 			if err == nil {
-				files, err = src.List(t.Context())
+				files, err = src.List(wait.Context(t))
 			}
 			if tc.want != "" {
 				if err == nil || !strings.Contains(err.Error(), tc.want) || tc.mount != "" && !strings.Contains(err.Error(), "the volume of the claim checkpoints") {
@@ -163,7 +164,7 @@ func TestSameLayers(t *testing.T) {
 	go func() { done <- server.Run(ctx) }()
 	defer func() {
 		cancel()
-		if err := <-done; err != nil {
+		if err := wait.Receive(t, "the server stops", done); err != nil {
 			t.Error(err)
 		}
 	}()
@@ -174,7 +175,7 @@ func TestSameLayers(t *testing.T) {
 		"s3":     {S3: &v1alpha1.S3Source{Region: "us-east-1", Bucket: "models", Path: "/m/", Endpoint: v1alpha1.Endpoint(s3Server.URL), Secret: "s"}},
 		"hub":    {HuggingFace: &v1alpha1.HuggingFaceSource{Model: "Qwen/Qwen3-8B", Endpoint: v1alpha1.Endpoint(hubs.HuggingFace)}},
 	} {
-		src, err := Opener{Volume: folder}.Open(t.Context(), &spec, secret)
+		src, err := Opener{Volume: folder}.Open(wait.Context(t), &spec, secret)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -186,7 +187,7 @@ func TestSameLayers(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer repo.Close()
-		packed, err := publish.Pack(t.Context(), publish.PackConfig{Source: src, Target: repo, Tag: "v1"})
+		packed, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: src, Target: repo, Tag: "v1"})
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}

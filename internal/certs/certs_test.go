@@ -14,6 +14,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 func issue(t *testing.T, ca string, id string) *Bundle {
@@ -116,7 +118,7 @@ func TestMutualTLS(t *testing.T) {
 			}
 			transport := &http.Transport{TLSClientConfig: config}
 			defer transport.CloseIdleConnections()
-			req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, srv.URL, nil)
+			req, err := http.NewRequestWithContext(wait.Context(t), http.MethodGet, srv.URL, nil)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -12,6 +12,7 @@ import (
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/testkit/cloudtest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // TestRoleEndpoints only compares names: no request goes to them.
@@ -21,7 +22,7 @@ func TestRoleEndpoints(t *testing.T) {
 		t.Helper()
 		for address := range strings.FieldsSeq(addresses) {
 			scheme, host, _ := strings.Cut(address, "://")
-			keys, err := policy.Role(chain, "a").Keys(t.Context(), &url.URL{Scheme: scheme, Host: host})
+			keys, err := policy.Role(chain, "a").Keys(wait.Context(t), &url.URL{Scheme: scheme, Host: host})
 			if (keys.Token == cloudtest.Token) != want || strings.Contains(fmt.Sprint(err), "hub.roles.endpoints") == want {
 				t.Errorf("%s: %v", address, err)
 			}
@@ -54,7 +55,7 @@ func TestKeysAreRenewed(t *testing.T) {
 				role = policy.Role(cloud.NewAlibaba(), "a")
 			}
 			for range 2 {
-				if _, err := role.Keys(t.Context(), &url.URL{Scheme: "https", Host: "store.test"}); err != nil {
+				if _, err := role.Keys(wait.Context(t), &url.URL{Scheme: "https", Host: "store.test"}); err != nil {
 					t.Fatal(identity, err)
 				}
 			}
@@ -105,14 +106,14 @@ func TestECRLogin(t *testing.T) {
 			{host, "ecr-1"}, {host, "ecr-2"}, {host + ".test", ""}, {"123456789012.dkr.ecr.s3-us-west-2.amazonaws.com", ""},
 			{"123456789012.dkr-ecr.eu-west-1.on.aws", "ecr-3"}, {"123456789012.lambda-url.eu-west-1.on.aws", ""},
 		} {
-			if got, err := find(t.Context(), c.host); err != nil || got.Password != c.want {
+			if got, err := find(wait.Context(t), c.host); err != nil || got.Password != c.want {
 				t.Errorf("%s, %s: %q, %v", identity, c.host, got.Password, err)
 			}
 		}
 	}
 	t.Setenv("AWS_ACCESS_KEY_ID", "without")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "rights")
-	_, err := new(cloud.AWS).ECRLogin(t.Context(), host)
+	_, err := new(cloud.AWS).ECRLogin(wait.Context(t), host)
 	var cause interface{ Refused() bool }
 	if _, typed := errors.AsType[*registry.LoginError](err); !typed || !errors.As(err, &cause) || !cause.Refused() {
 		t.Errorf("without rights: %v", err)

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // TestAddressGuard: to which addresses a registry may lead, depending on its own address.
@@ -53,7 +55,7 @@ func TestRedirectInside(t *testing.T) {
 		http.Redirect(w, r, inside.URL+"/secret?X-Signature=key", http.StatusTemporaryRedirect)
 	}))
 	repo.transport.guard.noteRegistry("203.0.113.1:443")
-	_, err := repo.Resolve(t.Context(), "v1")
+	_, err := repo.Resolve(wait.Context(t), "v1")
 	if _, refused := errors.AsType[*internalAddressError](err); !refused || asked.Load() > 0 {
 		t.Errorf("%d requests inside: %v", asked.Load(), err)
 	}
@@ -77,9 +79,9 @@ func TestErrorsHideQueries(t *testing.T) {
 		repo := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			http.Redirect(w, r, storage.URL+path+"?X-Signature=key&X-Expires=600", http.StatusTemporaryRedirect)
 		}))
-		_, ranged := repo.OpenRange(t.Context(), desc, 0, int64(len(blob)))
-		_, manifest := repo.ReadManifest(t.Context(), desc)
-		_, resolved := repo.Resolve(t.Context(), "v1")
+		_, ranged := repo.OpenRange(wait.Context(t), desc, 0, int64(len(blob)))
+		_, manifest := repo.ReadManifest(wait.Context(t), desc)
+		_, resolved := repo.Resolve(wait.Context(t), "v1")
 		for _, err := range []error{ranged, manifest, resolved} {
 			if err == nil || strings.Contains(err.Error(), "X-") || !strings.Contains(err.Error(), path) {
 				t.Errorf("%s: %v", path, err)

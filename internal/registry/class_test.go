@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"oras.land/oras-go/v2/registry/remote/errcode"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 func TestClassify(t *testing.T) {
@@ -45,7 +47,7 @@ func TestSizeWarning(t *testing.T) {
 // A registry that takes no more bytes does not hold an upload for ever.
 func TestStalledUpload(t *testing.T) {
 	repo := serve(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-t.Context().Done() }))
-	_, err := repo.SendPart(t.Context(), repo.URL("blobs/uploads/1"), Part{Body: rand.Reader, Length: 1 << 40})
+	_, err := repo.SendPart(wait.Context(t), repo.URL("blobs/uploads/1"), Part{Body: rand.Reader, Length: 1 << 40})
 	if !errors.Is(err, errStalled) || Classify(err) != Temporary {
 		t.Error(err)
 	}

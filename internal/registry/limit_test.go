@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"golang.org/x/time/rate"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // never is a rate at which a limiter gets no new tokens during a test. So the tokens that are gone are the bytes that
@@ -20,7 +22,7 @@ func TestLimiterCountsBlobs(t *testing.T) {
 	blob, desc := blobOf(10_000)
 	limiter := rate.NewLimiter(never, 25_000)
 	repo := serve(t, newApp(t), func(c *Config) { c.Limiter = limiter })
-	if err := repo.Push(t.Context(), desc, bytes.NewReader(blob)); err != nil {
+	if err := repo.Push(wait.Context(t), desc, bytes.NewReader(blob)); err != nil {
 		t.Fatal(err)
 	}
 	other := *repo // shares the limiter
@@ -32,7 +34,7 @@ func TestLimiterCountsBlobs(t *testing.T) {
 		{repo, 4_000, 1_000, 14_000},
 		{&other, 0, 10_000, 4_000},
 	} {
-		body, err := tc.repo.OpenRange(t.Context(), desc, tc.off, tc.n)
+		body, err := tc.repo.OpenRange(wait.Context(t), desc, tc.off, tc.n)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -59,10 +61,10 @@ func TestWaitForLimiter(t *testing.T) {
 		}
 		app.ServeHTTP(w, r)
 	}), func(c *Config) { c.Limiter = limiter })
-	if err := repo.Push(t.Context(), desc, bytes.NewReader(blob)); err != nil {
+	if err := repo.Push(wait.Context(t), desc, bytes.NewReader(blob)); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithCancel(t.Context())
+	ctx, cancel := context.WithCancel(wait.Context(t))
 	body, err := repo.OpenRange(ctx, desc, 100, 9_000)
 	if err != nil {
 		t.Fatal(err)
@@ -77,7 +79,7 @@ func TestWaitForLimiter(t *testing.T) {
 		done <- err
 	}()
 	cancel()
-	if err := <-done; !errors.Is(err, context.Canceled) {
+	if err := wait.Receive(t, "the reader ends", done); !errors.Is(err, context.Canceled) {
 		t.Errorf("error %v", err)
 	}
 	if asked != 1 {

@@ -14,6 +14,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // waitFor sends a request that gets no answer within timeout. It returns how long the request ran.
@@ -285,7 +287,7 @@ func TestHeaderTimes(t *testing.T) {
 		{mirror, http.MethodHead, "blobs/sha256:0", mirrorHeader},
 		{mirror, http.MethodGet, "blobs/sha256:0", slowHeader},
 	} {
-		req, err := http.NewRequestWithContext(t.Context(), tt.method, "http://registry.example.com/v2/m/"+tt.path, http.NoBody)
+		req, err := http.NewRequestWithContext(wait.Context(t), tt.method, "http://registry.example.com/v2/m/"+tt.path, http.NoBody)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -335,7 +337,7 @@ func TestTimeoutEndsIdleConnections(t *testing.T) {
 	}
 	first := make(chan error, 1)
 	go func() { first <- get("/together", time.Minute) }()
-	if err := errors.Join(get("/together", time.Minute), <-first); err != nil {
+	if err := errors.Join(get("/together", time.Minute), wait.Receive(t, "the first answer", first)); err != nil {
 		t.Fatal(err)
 	}
 	if err := get("/hangs", 50*time.Millisecond); !timedOut(err) {
@@ -371,12 +373,12 @@ func TestUnansweredRequestsAreRepeated(t *testing.T) {
 		<-r.Context().Done()
 	}), func(c *Config) { c.Retry.Tries = 100 })
 	repo.transport.quick.ResponseHeaderTimeout, repo.transport.slow.ResponseHeaderTimeout = time.Second, time.Second
-	location, err := repo.StartUpload(t.Context())
+	location, err := repo.StartUpload(wait.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, empty := blobOf(0)
-	if err := repo.CommitUpload(t.Context(), location, empty.Digest, 0); err != nil {
+	if err := repo.CommitUpload(wait.Context(t), location, empty.Digest, 0); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -17,6 +17,8 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/errdef"
 	"oras.land/oras-go/v2/registry/remote/auth"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // TestReadManifest: after a broken connection the manifest is read again, but not if its content is wrong.
@@ -56,7 +58,7 @@ func TestReadManifest(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var n atomic.Int64
 			repo := serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { tc.answer(n.Add(1), w) }))
-			got, err := repo.ReadManifest(t.Context(), desc)
+			got, err := repo.ReadManifest(wait.Context(t), desc)
 			if tc.want == "" {
 				if err != nil || !bytes.Equal(got, raw) {
 					t.Errorf("%d bytes, %v", len(got), err)
@@ -70,7 +72,7 @@ func TestReadManifest(t *testing.T) {
 	}
 	huge := desc
 	huge.Size = maxManifest + 1
-	if _, err := serve(t, http.NotFoundHandler()).ReadManifest(t.Context(), huge); err == nil || !strings.Contains(err.Error(), "the limit is") {
+	if _, err := serve(t, http.NotFoundHandler()).ReadManifest(wait.Context(t), huge); err == nil || !strings.Contains(err.Error(), "the limit is") {
 		t.Errorf("a manifest that is too long: %v", err)
 	}
 }
@@ -133,7 +135,7 @@ func TestListReferrers(t *testing.T) {
 					tc.tag(w, r)
 				}
 			}))
-			got, err := repo.ListReferrers(t.Context(), subject, 10)
+			got, err := repo.ListReferrers(wait.Context(t), subject, 10)
 			if tc.want == "" {
 				if err != nil || len(got) != tc.n {
 					t.Errorf("%d referrers, %v", len(got), err)
@@ -162,7 +164,7 @@ func TestMountBlob(t *testing.T) {
 		}
 		app.ServeHTTP(w, r)
 	}))
-	if err := repo.Push(t.Context(), desc, bytes.NewReader(blob)); err != nil {
+	if err := repo.Push(wait.Context(t), desc, bytes.NewReader(blob)); err != nil {
 		t.Fatal(err)
 	}
 	other, err := Open(repo.Reference.Registry+"/ns/other", Config{
@@ -185,16 +187,16 @@ func TestMountBlob(t *testing.T) {
 		{"ns/model", 0, true, false, 1},
 	} {
 		status.Store(tc.status)
-		mounted, err := other.MountBlob(t.Context(), desc.Digest, tc.from)
+		mounted, err := other.MountBlob(wait.Context(t), desc.Digest, tc.from)
 		if mounted != tc.mounted || (err != nil) != tc.bad || tc.bad && !Unavailable(err) || deleted.Load() != tc.deleted {
 			t.Errorf("%+v: mounted %v, %v, %d uploads cancelled", tc, mounted, err, deleted.Load())
 		}
-		_, err = other.BlobSize(t.Context(), desc.Digest)
+		_, err = other.BlobSize(wait.Context(t), desc.Digest)
 		if !tc.mounted != errors.Is(err, errdef.ErrNotFound) {
 			t.Errorf("%+v: %v", tc, err)
 		}
 	}
-	body, err := other.OpenRange(t.Context(), desc, 0, desc.Size)
+	body, err := other.OpenRange(wait.Context(t), desc, 0, desc.Size)
 	if err != nil {
 		t.Fatal(err)
 	}

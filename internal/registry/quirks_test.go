@@ -22,6 +22,7 @@ import (
 	"oras.land/oras-go/v2/errdef"
 
 	"github.com/shoal-project/shoal/internal/testkit/registrytest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // patient keeps a busy machine from ending a request.
@@ -36,7 +37,7 @@ func TestQuirks(t *testing.T) {
 	manifest := content.NewDescriptorFromBytes(ocispec.MediaTypeImageManifest, raw)
 	for name, quirk := range registrytest.Quirks() {
 		t.Run(name, func(t *testing.T) {
-			ctx, repo := t.Context(), serve(t, quirk(newApp(t)), patient)
+			ctx, repo := wait.Context(t), serve(t, quirk(newApp(t)), patient)
 			for _, d := range []ocispec.Descriptor{desc, manifest} {
 				if there, err := repo.Exists(ctx, d); there || err != nil {
 					t.Errorf("%s before the push: %v, %v", d.MediaType, there, err)
@@ -87,10 +88,10 @@ func TestManifestIsOnePull(t *testing.T) {
 		w.Header().Set(digestHeader, digest.FromBytes(raw).String())
 		w.Write(raw)
 	}), patient)
-	desc, err := repo.Resolve(t.Context(), "v1")
-	_, again := repo.Resolve(t.Context(), desc.Digest.String())
-	_, fetched := content.FetchAll(t.Context(), repo, desc)
-	_, polled := repo.CurrentDigest(t.Context(), "v1", desc.Digest)
+	desc, err := repo.Resolve(wait.Context(t), "v1")
+	_, again := repo.Resolve(wait.Context(t), desc.Digest.String())
+	_, fetched := content.FetchAll(wait.Context(t), repo, desc)
+	_, polled := repo.CurrentDigest(wait.Context(t), "v1", desc.Digest)
 	if err := errors.Join(err, again, fetched, polled); err != nil || gets.Load() != 1 {
 		t.Errorf("%d GET requests, %v", gets.Load(), err)
 	}
@@ -166,8 +167,8 @@ func TestRefusalStands(t *testing.T) {
 			isHead := func(r *http.Request) bool { return r.Method == http.MethodHead }
 			repo := serve(t, registrytest.RefuseIf(http.StatusForbidden, "DENIED", "", isHead)(get), patient)
 			d := digest.FromString("private")
-			_, blobErr := repo.StatBlob(t.Context(), d, nil)
-			_, manifestErr := repo.CurrentDigest(t.Context(), d.String(), d)
+			_, blobErr := repo.StatBlob(wait.Context(t), d, nil)
+			_, manifestErr := repo.CurrentDigest(wait.Context(t), d.String(), d)
 			if !Refused(blobErr) || !Refused(manifestErr) {
 				t.Errorf("blob: %v\nmanifest: %v", blobErr, manifestErr)
 			}
@@ -180,7 +181,7 @@ func TestProxyCacheIsDown(t *testing.T) {
 	repo := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(map[string]int{http.MethodHead: http.StatusNotFound, http.MethodGet: http.StatusBadGateway}[r.Method])
 	}))
-	if _, err := repo.BlobSize(t.Context(), digest.FromString("blob")); !Unavailable(err) {
+	if _, err := repo.BlobSize(wait.Context(t), digest.FromString("blob")); !Unavailable(err) {
 		t.Errorf("error %v", err)
 	}
 }
@@ -239,12 +240,12 @@ func TestCheck(t *testing.T) {
 		"storage out of reach":      {onGet(http.RedirectHandler(storage.URL, http.StatusFound).ServeHTTP, large), largeDesc, ErrUnread},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if err := serve(t, c.registry, patient).Check(t.Context(), c.desc); !errors.Is(err, c.want) {
+			if err := serve(t, c.registry, patient).Check(wait.Context(t), c.desc); !errors.Is(err, c.want) {
 				t.Errorf("error %v, want %v", err, c.want)
 			}
 		})
 	}
-	if err := serve(t, onGet(refuse(http.StatusBadGateway), large)).Check(t.Context(), largeDesc); !Unavailable(err) {
+	if err := serve(t, onGet(refuse(http.StatusBadGateway), large)).Check(wait.Context(t), largeDesc); !Unavailable(err) {
 		t.Errorf("a registry that fails: %v", err)
 	}
 }
@@ -277,11 +278,11 @@ func TestNextLocation(t *testing.T) {
 // TestAnswerIsNotSilence: if a server has answered, the error says what is wrong with that answer.
 func TestAnswerIsNotSilence(t *testing.T) {
 	_, desc := blobOf(1000)
-	resolve := func(r *Repository) error { _, err := r.Resolve(t.Context(), "v1"); return err }
-	upload := func(r *Repository) error { _, err := r.OpenUpload(t.Context()); return err }
-	read := func(r *Repository) error { _, err := content.FetchAll(t.Context(), r, desc); return err }
-	list := func(r *Repository) error { _, err := r.ListTags(t.Context()); return err }
-	size := func(r *Repository) error { _, err := r.BlobSize(t.Context(), desc.Digest); return err }
+	resolve := func(r *Repository) error { _, err := r.Resolve(wait.Context(t), "v1"); return err }
+	upload := func(r *Repository) error { _, err := r.OpenUpload(wait.Context(t)); return err }
+	read := func(r *Repository) error { _, err := content.FetchAll(wait.Context(t), r, desc); return err }
+	list := func(r *Repository) error { _, err := r.ListTags(wait.Context(t)); return err }
+	size := func(r *Repository) error { _, err := r.BlobSize(wait.Context(t), desc.Digest); return err }
 	webPage := func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "<html>Log in</html>") }
 	storageSays := func(status int) http.HandlerFunc {
 		return registrytest.SignedStorage(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })).ServeHTTP
@@ -331,7 +332,7 @@ func TestRefusedConnections(t *testing.T) {
 		"refuses the TLS connection": {TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS13}},
 		"NO_PROXY":                   {Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: proxy.Listener.Addr().String()})},
 	} {
-		req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, server.URL, http.NoBody)
+		req, _ := http.NewRequestWithContext(wait.Context(t), http.MethodGet, server.URL, http.NoBody)
 		_, err := (&http.Client{Transport: transport}).Do(req)
 		if got := ConnectionAdvice(err, Help{}); !strings.Contains(got, want) {
 			t.Errorf("%v: advice %q, want %q", err, got, want)

@@ -25,6 +25,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 func TestMain(m *testing.M) {
@@ -83,27 +84,27 @@ func blobOf(n int) ([]byte, ocispec.Descriptor) {
 
 func TestUploadErrors(t *testing.T) {
 	repo := serve(t, newApp(t))
-	location, err := repo.StartUpload(t.Context())
+	location, err := repo.StartUpload(wait.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := repo.UploadChunk(t.Context(), location, 100, []byte("x")); Classify(err) != Rejected {
+	if _, err := repo.UploadChunk(wait.Context(t), location, 100, []byte("x")); Classify(err) != Rejected {
 		t.Errorf("a chunk beyond the end: %v", err)
 	}
-	location, _, err = repo.UploadStatus(t.Context(), location)
+	location, _, err = repo.UploadStatus(wait.Context(t), location)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := repo.CommitUpload(t.Context(), location, digest.FromString("other"), 5); !errors.Is(err, errdef.ErrNotFound) {
+	if err := repo.CommitUpload(wait.Context(t), location, digest.FromString("other"), 5); !errors.Is(err, errdef.ErrNotFound) {
 		t.Errorf("a wrong digest: %v", err)
 	}
-	if err := repo.CancelUpload(t.Context(), location); err != nil && !errors.Is(err, errdef.ErrNotFound) {
+	if err := repo.CancelUpload(wait.Context(t), location); err != nil && !errors.Is(err, errdef.ErrNotFound) {
 		t.Errorf("cancel after the registry dropped the upload: %v", err)
 	}
-	if _, _, err := repo.UploadStatus(t.Context(), location); !errors.Is(err, errdef.ErrNotFound) {
+	if _, _, err := repo.UploadStatus(wait.Context(t), location); !errors.Is(err, errdef.ErrNotFound) {
 		t.Errorf("status of a dropped upload: %v", err)
 	}
-	if _, err := repo.UploadChunk(t.Context(), "http://elsewhere.example/upload", 0, []byte("x")); err == nil || !strings.Contains(err.Error(), "another place") {
+	if _, err := repo.UploadChunk(wait.Context(t), "http://elsewhere.example/upload", 0, []byte("x")); err == nil || !strings.Contains(err.Error(), "another place") {
 		t.Errorf("a location elsewhere: %v", err)
 	}
 }
@@ -112,12 +113,12 @@ func TestUploadErrors(t *testing.T) {
 func TestUploadOneByte(t *testing.T) {
 	blob, desc := blobOf(1)
 	repo := serve(t, newApp(t))
-	location, err := repo.StartUpload(t.Context())
+	location, err := repo.StartUpload(wait.Context(t))
 	if err == nil {
-		location, err = repo.UploadChunk(t.Context(), location, 0, blob)
+		location, err = repo.UploadChunk(wait.Context(t), location, 0, blob)
 	}
 	if err == nil {
-		err = repo.CommitUpload(t.Context(), location, desc.Digest, desc.Size)
+		err = repo.CommitUpload(wait.Context(t), location, desc.Digest, desc.Size)
 	}
 	if err != nil {
 		t.Error(err)
@@ -163,7 +164,7 @@ func TestOpenRange(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var requests atomic.Int64
 			repo := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { tc.handler(requests.Add(1), w, r) }))
-			rc, err := repo.OpenRange(t.Context(), desc, 1000, 90_000)
+			rc, err := repo.OpenRange(wait.Context(t), desc, 1000, 90_000)
 			var got []byte
 			if err == nil {
 				got, err = io.ReadAll(rc)
@@ -181,10 +182,10 @@ func TestOpenRange(t *testing.T) {
 		})
 	}
 	repo := serve(t, http.HandlerFunc(whole))
-	if _, err := repo.OpenRange(t.Context(), desc, 1, desc.Size); err == nil {
+	if _, err := repo.OpenRange(wait.Context(t), desc, 1, desc.Size); err == nil {
 		t.Error("a range past the end was accepted")
 	}
-	empty, err := repo.OpenRange(t.Context(), desc, 5, 0)
+	empty, err := repo.OpenRange(wait.Context(t), desc, 5, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -256,7 +257,7 @@ func TestCredentialsStayHome(t *testing.T) {
 		}
 	})
 	for _, off := range []int64{0, 10} {
-		rc, err := repo.OpenRange(t.Context(), desc, off, desc.Size-off)
+		rc, err := repo.OpenRange(wait.Context(t), desc, off, desc.Size-off)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -266,7 +267,7 @@ func TestCredentialsStayHome(t *testing.T) {
 			t.Errorf("through the redirect: %d bytes, %v", len(got), err)
 		}
 	}
-	if _, err := repo.StartUpload(t.Context()); err == nil {
+	if _, err := repo.StartUpload(wait.Context(t)); err == nil {
 		t.Error("an upload to another host was accepted")
 	}
 	if leaked.Load() > 0 || len(asked) != 1 {
@@ -280,7 +281,7 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 		http.StatusTooManyRequests: "limits the rate", http.StatusBadGateway: "look at its health", http.StatusTeapot: "418",
 	} {
 		repo := serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
-		_, err := repo.Resolve(t.Context(), "v1")
+		_, err := repo.Resolve(wait.Context(t), "v1")
 		var refused *Error
 		if !errors.As(err, &refused) || refused.Status != status || refused.Repository != "ns/model" || !strings.Contains(err.Error(), want) {
 			t.Errorf("%d: %v", status, err)
@@ -344,7 +345,7 @@ func TestConnections(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := repo.Resolve(t.Context(), "v1"); !errors.Is(err, errdef.ErrNotFound) {
+		if _, err := repo.Resolve(wait.Context(t), "v1"); !errors.Is(err, errdef.ErrNotFound) {
 			t.Errorf("a tag that is not there: %v", err)
 		}
 		repo.Close()

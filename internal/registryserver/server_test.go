@@ -24,6 +24,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 func TestMain(m *testing.M) {
@@ -42,7 +43,7 @@ func start(t *testing.T, cfg Config) *Server {
 	go func() { done <- s.Run(ctx) }()
 	t.Cleanup(func() {
 		cancel()
-		if err := <-done; err != nil {
+		if err := wait.Receive(t, "the server stops", done); err != nil {
 			t.Error(err)
 		}
 	})
@@ -67,7 +68,7 @@ func push(t *testing.T, repo *registry.Repository, size int) (ocispec.Descriptor
 	blob := make([]byte, size)
 	rand.Read(blob)
 	desc := content.NewDescriptorFromBytes("application/octet-stream", blob)
-	if err := repo.Push(t.Context(), desc, bytes.NewReader(blob)); err != nil {
+	if err := repo.Push(wait.Context(t), desc, bytes.NewReader(blob)); err != nil {
 		t.Fatal(err)
 	}
 	return desc, blob
@@ -82,14 +83,14 @@ func TestPushPullCount(t *testing.T) {
 			s := start(t, cfg)
 			repo := open(t, s, "ns/deep/model", auth.EmptyCredential)
 			desc, blob := push(t, repo, 1<<20)
-			config, err := oras.PackManifest(t.Context(), repo, oras.PackManifestVersion1_1, "application/x.test", oras.PackManifestOptions{Layers: []ocispec.Descriptor{desc}})
+			config, err := oras.PackManifest(wait.Context(t), repo, oras.PackManifestVersion1_1, "application/x.test", oras.PackManifestOptions{Layers: []ocispec.Descriptor{desc}})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := repo.Tag(t.Context(), config, "v1"); err != nil {
+			if err := repo.Tag(wait.Context(t), config, "v1"); err != nil {
 				t.Fatal(err)
 			}
-			got, err := content.FetchAll(t.Context(), repo, desc)
+			got, err := content.FetchAll(wait.Context(t), repo, desc)
 			if err != nil || !bytes.Equal(got, blob) {
 				t.Fatalf("%d bytes, %v", len(got), err)
 			}
@@ -99,7 +100,7 @@ func TestPushPullCount(t *testing.T) {
 			if s.Received() < desc.Size || s.SentTotal() < desc.Size || s.Requests() < 4 {
 				t.Errorf("received %d, sent %d, %d requests", s.Received(), s.SentTotal(), s.Requests())
 			}
-			if err := repo.Delete(t.Context(), config); err != nil {
+			if err := repo.Delete(wait.Context(t), config); err != nil {
 				t.Errorf("deletes are not enabled: %v", err)
 			}
 		})
@@ -112,7 +113,7 @@ func TestUsers(t *testing.T) {
 	for name, credential := range map[string]auth.Credential{
 		"none": auth.EmptyCredential, "wrong": {Username: "me", Password: "x"}, "unknown": {Username: "you", Password: "secret"},
 	} {
-		_, err := open(t, s, "a/b", credential).Resolve(t.Context(), "v1")
+		_, err := open(t, s, "a/b", credential).Resolve(wait.Context(t), "v1")
 		if refused, ok := errors.AsType[*registry.Error](err); !ok || refused.Status != http.StatusUnauthorized {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -131,7 +132,7 @@ func TestFaults(t *testing.T) {
 	repo := open(t, s, "a/b", auth.EmptyCredential)
 	desc, blob := push(t, repo, 300<<10)
 	get := func() (int, []byte, error) {
-		req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+s.Addr().String()+"/v2/a/b/blobs/"+desc.Digest.String(), nil)
+		req, _ := http.NewRequestWithContext(wait.Context(t), http.MethodGet, "http://"+s.Addr().String()+"/v2/a/b/blobs/"+desc.Digest.String(), nil)
 		resp, err := http.DefaultTransport.RoundTrip(req)
 		if err != nil {
 			t.Fatal(err)
@@ -164,7 +165,7 @@ func TestFaults(t *testing.T) {
 	}
 	release := make(chan struct{})
 	fault.Store(&Fault{Wait: release, At: 64 << 10})
-	req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+s.Addr().String()+"/v2/a/b/blobs/"+desc.Digest.String(), nil)
+	req, _ := http.NewRequestWithContext(wait.Context(t), http.MethodGet, "http://"+s.Addr().String()+"/v2/a/b/blobs/"+desc.Digest.String(), nil)
 	resp, err := http.DefaultTransport.RoundTrip(req)
 	if err != nil {
 		t.Fatal(err)
@@ -193,29 +194,29 @@ func TestRestart(t *testing.T) {
 	go func() { done <- first.Run(ctx) }()
 	repo := open(t, first, "a/b", auth.EmptyCredential)
 	desc, _ := push(t, repo, 1000)
-	location, err := repo.StartUpload(t.Context())
+	location, err := repo.StartUpload(wait.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
-	location, err = repo.UploadChunk(t.Context(), location, 0, []byte("hello "))
+	location, err = repo.UploadChunk(wait.Context(t), location, 0, []byte("hello "))
 	if err != nil {
 		t.Fatal(err)
 	}
 	cancel()
-	if err := <-done; err != nil {
+	if err := wait.Receive(t, "the server stops", done); err != nil {
 		t.Fatal(err)
 	}
 
 	second := start(t, Config{Dir: dir})
 	repo = open(t, second, "a/b", auth.EmptyCredential)
-	if ok, err := repo.Exists(t.Context(), desc); err != nil || !ok {
+	if ok, err := repo.Exists(wait.Context(t), desc); err != nil || !ok {
 		t.Errorf("blob is gone: %v", err)
 	}
 	location = strings.Replace(location, first.Addr().String(), second.Addr().String(), 1)
-	if location, err = repo.UploadChunk(t.Context(), location, 6, []byte("world")); err != nil {
+	if location, err = repo.UploadChunk(wait.Context(t), location, 6, []byte("world")); err != nil {
 		t.Fatal(err)
 	}
-	if err := repo.CommitUpload(t.Context(), location, digest.FromString("hello world"), 11); err != nil {
+	if err := repo.CommitUpload(wait.Context(t), location, digest.FromString("hello world"), 11); err != nil {
 		t.Error(err)
 	}
 }
@@ -223,7 +224,7 @@ func TestRestart(t *testing.T) {
 func TestLogger(t *testing.T) {
 	var log syncBuffer
 	s := start(t, Config{Logger: slog.New(slog.NewJSONHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))})
-	if _, err := open(t, s, "a/b", auth.EmptyCredential).Resolve(t.Context(), "none"); err == nil {
+	if _, err := open(t, s, "a/b", auth.EmptyCredential).Resolve(wait.Context(t), "none"); err == nil {
 		t.Fatal("found")
 	}
 	if !strings.Contains(log.String(), "response completed with error") {

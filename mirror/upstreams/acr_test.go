@@ -22,6 +22,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/acrtest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/mirror"
 )
 
@@ -95,7 +96,7 @@ func background(t *testing.T, fn func(context.Context) error) {
 	go func() { done <- fn(ctx) }()
 	t.Cleanup(func() {
 		cancel()
-		if err := <-done; err != nil {
+		if err := wait.Receive(t, "the server stops", done); err != nil {
 			t.Error(err)
 		}
 	})
@@ -120,15 +121,15 @@ func layerOf(tag string) []byte { return bytes.Repeat([]byte(tag), 300_000) }
 func (r *region) push(t *testing.T, tag string) {
 	t.Helper()
 	repo := r.open(t, r.registry.Addr().String(), "")
-	layer, err := oras.PushBytes(t.Context(), repo, ocispec.MediaTypeImageLayer, layerOf(tag))
+	layer, err := oras.PushBytes(wait.Context(t), repo, ocispec.MediaTypeImageLayer, layerOf(tag))
 	if err != nil {
 		t.Fatal(err)
 	}
-	manifest, err := oras.PackManifest(t.Context(), repo, oras.PackManifestVersion1_1, "application/vnd.test", oras.PackManifestOptions{Layers: []ocispec.Descriptor{layer}})
+	manifest, err := oras.PackManifest(wait.Context(t), repo, oras.PackManifestVersion1_1, "application/vnd.test", oras.PackManifestOptions{Layers: []ocispec.Descriptor{layer}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := repo.Tag(t.Context(), manifest, tag); err != nil {
+	if err := repo.Tag(wait.Context(t), manifest, tag); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -136,7 +137,7 @@ func (r *region) push(t *testing.T, tag string) {
 // pull pulls an image through the mirror, and verifies it.
 func (r *region) pull(t *testing.T, tag string) error {
 	t.Helper()
-	_, err := oras.Copy(t.Context(), r.open(t, r.mirror, acrName), tag, memory.New(), "", oras.DefaultCopyOptions)
+	_, err := oras.Copy(wait.Context(t), r.open(t, r.mirror, acrName), tag, memory.New(), "", oras.DefaultCopyOptions)
 	return err
 }
 
@@ -191,10 +192,10 @@ func TestACROfReplicas(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if found, err := find(t.Context(), name); err != nil || found.Password == "" {
+		if found, err := find(wait.Context(t), name); err != nil || found.Password == "" {
 			t.Errorf("%s: %v", name, err)
 		}
-		if found, err := find(t.Context(), "elsewhere.example.com"); err != nil || found != auth.EmptyCredential {
+		if found, err := find(wait.Context(t), "elsewhere.example.com"); err != nil || found != auth.EmptyCredential {
 			t.Errorf("credentials of %s are given to another host: %v", name, err)
 		}
 	}

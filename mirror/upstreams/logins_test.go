@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 func TestLogins(t *testing.T) {
@@ -36,7 +37,7 @@ func TestLogins(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		ctx := registry.WithRepository(t.Context(), "cache/red/model")
+		ctx := registry.WithRepository(wait.Context(t), "cache/red/model")
 		for host, want := range map[string]string{"b.test": password, "other.test": ""} {
 			if got, err := all[0].Credential(ctx, host); err != nil || got.Password != want {
 				t.Errorf("%s: %s gets %q, %v; want %q", entry, host, got.Password, err, want)

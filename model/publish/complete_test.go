@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 const pointer = "version https://git-lfs.github.com/spec/v1\n" +
@@ -21,11 +23,11 @@ const (
 
 func checkSource(t *testing.T, source bytesSource) ([]string, error) {
 	t.Helper()
-	files, err := source.List(t.Context())
+	files, err := source.List(wait.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return Check(t.Context(), source, files)
+	return Check(wait.Context(t), source, files)
 }
 
 func TestCheckWarns(t *testing.T) {
@@ -103,11 +105,11 @@ func TestIncompleteModels(t *testing.T) {
 		"an unfinished download": {bytesSource{"model.gguf.part": "a", "x.incomplete": ""}, []string{"model.gguf.part is an unfinished", "x.incomplete is an unfinished"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			files, err := tc.files.List(t.Context())
+			files, err := tc.files.List(wait.Context(t))
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, err = Check(t.Context(), tc.files, files)
+			_, err = Check(wait.Context(t), tc.files, files)
 			wrong, ok := errors.AsType[*IncompleteError](err)
 			if ok != (tc.want != nil) || !ok && err != nil {
 				t.Fatalf("%v, want %q", err, tc.want)
@@ -120,11 +122,11 @@ func TestIncompleteModels(t *testing.T) {
 		})
 	}
 	many := bytesSource{"model-00001-of-09999.safetensors": "a"}
-	files, err := many.List(t.Context())
+	files, err := many.List(wait.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Check(t.Context(), many, files); err == nil || strings.Count(err.Error(), "\n") > 12 {
+	if _, err := Check(wait.Context(t), many, files); err == nil || strings.Count(err.Error(), "\n") > 12 {
 		t.Errorf("an endless error: %v", err)
 	}
 }

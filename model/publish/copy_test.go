@@ -27,6 +27,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -60,7 +61,7 @@ func newServer(t *testing.T, users map[string]string) *server {
 	go func() { done <- s.Run(ctx) }()
 	t.Cleanup(func() {
 		cancel()
-		if err := <-done; err != nil {
+		if err := wait.Receive(t, "the server stops", done); err != nil {
 			t.Error(err)
 		}
 	})
@@ -115,7 +116,7 @@ func (s *server) blobBytes() int64 {
 
 func packTree(t *testing.T, repo *registry.Repository, tag string, tree map[string][]byte) *publish.PackResult {
 	t.Helper()
-	packed, err := publish.Pack(t.Context(), publish.PackConfig{Source: newDir(t, writeTree(t, tree), ""), Target: repo, Tag: tag})
+	packed, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: newDir(t, writeTree(t, tree), ""), Target: repo, Tag: tag})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -124,7 +125,7 @@ func packTree(t *testing.T, repo *registry.Repository, tag string, tree map[stri
 
 func mustCopy(t *testing.T, cfg publish.CopyConfig) *publish.CopyResult {
 	t.Helper()
-	result, err := publish.Copy(t.Context(), cfg)
+	result, err := publish.Copy(wait.Context(t), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -138,7 +139,7 @@ func mustCopy(t *testing.T, cfg publish.CopyConfig) *publish.CopyResult {
 func checkPulled(t *testing.T, repo *registry.Repository, tag string, tree map[string][]byte) *model.Image {
 	t.Helper()
 	out := filepath.Join(t.TempDir(), "out")
-	pulled, err := publish.Pull(t.Context(), repo, tag, out, publish.PullConfig{})
+	pulled, err := publish.Pull(wait.Context(t), repo, tag, out, publish.PullConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -154,7 +155,7 @@ func checkPulled(t *testing.T, repo *registry.Repository, tag string, tree map[s
 func checkNoTag(t *testing.T, repo *registry.Repository, tags ...string) {
 	t.Helper()
 	for _, tag := range tags {
-		if _, err := repo.Resolve(t.Context(), tag); !errors.Is(err, errdef.ErrNotFound) {
+		if _, err := repo.Resolve(wait.Context(t), tag); !errors.Is(err, errdef.ErrNotFound) {
 			t.Errorf("tag %s: %v", tag, err)
 		}
 	}
@@ -186,11 +187,11 @@ func TestCopy(t *testing.T) {
 		t.Errorf("packed and copied image differ: %s", diff)
 	}
 	for _, l := range image.Layers {
-		if _, err := model.FetchHashLayer(t.Context(), to, l); err != nil {
+		if _, err := model.FetchHashLayer(wait.Context(t), to, l); err != nil {
 			t.Error(err)
 		}
 	}
-	if desc, err := to.Resolve(t.Context(), "v1"+model.ModelPackSuffix); err != nil || desc.Digest != packed.ModelPack.Digest {
+	if desc, err := to.Resolve(wait.Context(t), "v1"+model.ModelPackSuffix); err != nil || desc.Digest != packed.ModelPack.Digest {
 		t.Errorf("ModelPack tag: %v, %v", desc, err)
 	}
 	if first.BytesSent != first.Bytes || west.Received() < first.Bytes || west.Received() > first.Bytes+64<<10 {
@@ -235,7 +236,7 @@ func TestCopy(t *testing.T) {
 	})
 	t.Run("by digest", func(t *testing.T) {
 		root := packed.Image.Index.Digest.String()
-		if _, err := publish.Copy(t.Context(), publish.CopyConfig{From: from, To: to, Tag: root}); err == nil || !strings.Contains(err.Error(), "give the copy a tag") {
+		if _, err := publish.Copy(wait.Context(t), publish.CopyConfig{From: from, To: to, Tag: root}); err == nil || !strings.Contains(err.Error(), "give the copy a tag") {
 			t.Errorf("copy without a tag: %v", err)
 		}
 		// The copy's tag leads to the ModelPack manifest. It belongs to another version here, so it
@@ -363,7 +364,7 @@ func TestCopyResumes(t *testing.T) {
 			if tc.keep {
 				cfg.StateDir = state
 			}
-			ctx, cancel := context.WithCancel(t.Context())
+			ctx, cancel := context.WithCancel(wait.Context(t))
 			defer cancel()
 			stopped := cfg
 			stopped.Progress = func(p publish.Progress) {
@@ -434,7 +435,7 @@ func TestCopyTwiceAtOnce(t *testing.T) {
 	cfg := publish.CopyConfig{From: from, To: to, Tag: "v1", StateDir: t.TempDir()}
 	first := cfg
 	first.Progress = func(publish.Progress) {
-		if _, err := publish.Copy(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), "wait for it") {
+		if _, err := publish.Copy(wait.Context(t), cfg); err == nil || !strings.Contains(err.Error(), "wait for it") {
 			t.Errorf("second copy: %v", err)
 		}
 	}
@@ -448,7 +449,7 @@ func pushManifest(t *testing.T, repo *registry.Repository, mediaType string, v a
 		t.Fatal(err)
 	}
 	desc := ocispec.Descriptor{MediaType: mediaType, Digest: digest.FromBytes(raw), Size: int64(len(raw))}
-	if err := repo.Push(t.Context(), desc, bytes.NewReader(raw)); err != nil {
+	if err := repo.Push(wait.Context(t), desc, bytes.NewReader(raw)); err != nil {
 		t.Fatal(err)
 	}
 	return desc
@@ -457,7 +458,7 @@ func pushManifest(t *testing.T, repo *registry.Repository, mediaType string, v a
 func pushBlob(t *testing.T, repo *registry.Repository, mediaType string, content []byte) ocispec.Descriptor {
 	t.Helper()
 	desc := ocispec.Descriptor{MediaType: mediaType, Digest: digest.FromBytes(content), Size: int64(len(content))}
-	if err := repo.Push(t.Context(), desc, bytes.NewReader(content)); err != nil {
+	if err := repo.Push(wait.Context(t), desc, bytes.NewReader(content)); err != nil {
 		t.Fatal(err)
 	}
 	return desc
@@ -524,14 +525,14 @@ func TestCopyOrdinaryImages(t *testing.T) {
 			path := "foreign/" + strings.ReplaceAll(strings.ToLower(name), " ", "-")
 			from, to := east.open(path), west.open(path)
 			root := tc.push(t, from)
-			if err := from.Tag(t.Context(), root, "v1"); err != nil {
+			if err := from.Tag(wait.Context(t), root, "v1"); err != nil {
 				t.Fatal(err)
 			}
 			result := mustCopy(t, publish.CopyConfig{From: from, To: to, Tag: "v1"})
 			if result.Manifests != tc.manifests || result.Blobs != tc.blobs || result.ModelPack.Digest != "" {
 				t.Errorf("%+v", result)
 			}
-			if desc, err := to.Resolve(t.Context(), "v1"); err != nil || desc.Digest != root.Digest || desc.MediaType != root.MediaType {
+			if desc, err := to.Resolve(wait.Context(t), "v1"); err != nil || desc.Digest != root.Digest || desc.MediaType != root.MediaType {
 				t.Errorf("%+v, %v", desc, err)
 			}
 			if again := mustCopy(t, publish.CopyConfig{From: from, To: to, Tag: "v1"}); again.BytesSent != 0 {
@@ -607,7 +608,7 @@ func TestCopyReferrers(t *testing.T) {
 			add(packed.ModelPack, "signature-of-modelpack")
 			mustCopy(t, publish.CopyConfig{From: from, To: to, Tag: "v1"})
 			listed := func(repo *registry.Repository, subject ocispec.Descriptor) []digest.Digest {
-				list, err := repo.ListReferrers(t.Context(), subject, 10)
+				list, err := repo.ListReferrers(wait.Context(t), subject, 10)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -648,13 +649,13 @@ func TestCopySignaturesByTag(t *testing.T) {
 		tag := "sha256-" + subject.Encoded() + ".sig"
 		config := pushBlob(t, from, ocispec.MediaTypeImageConfig, []byte(`{"signs":"`+subject+`"}`))
 		signatures[tag] = pushManifest(t, from, ocispec.MediaTypeImageManifest, ociManifest(config, nil))
-		if err := from.Tag(t.Context(), signatures[tag], tag); err != nil {
+		if err := from.Tag(wait.Context(t), signatures[tag], tag); err != nil {
 			t.Fatal(err)
 		}
 	}
 	mustCopy(t, publish.CopyConfig{From: from, To: to, Tag: "v1"})
 	for tag, want := range signatures {
-		got, err := to.Resolve(t.Context(), tag)
+		got, err := to.Resolve(wait.Context(t), tag)
 		if strings.Contains(tag, other.Image.Index.Digest.Encoded()) {
 			if !errors.Is(err, errdef.ErrNotFound) {
 				t.Errorf("another image's signature came along: %v", err)
@@ -680,13 +681,13 @@ func TestCopyRepairsFallbackTag(t *testing.T) {
 		}
 		return registryserver.Fault{}
 	})
-	if _, err := publish.Copy(t.Context(), publish.CopyConfig{From: from, To: to, Tag: "v1"}); err == nil {
+	if _, err := publish.Copy(wait.Context(t), publish.CopyConfig{From: from, To: to, Tag: "v1"}); err == nil {
 		t.Fatal("no error")
 	}
 	west.set(nil)
 	checkNoTag(t, to, "v1")
 	mustCopy(t, publish.CopyConfig{From: from, To: to, Tag: "v1"})
-	if list, err := to.ListReferrers(t.Context(), packed.Image.Index, 10); err != nil || len(list) != 1 {
+	if list, err := to.ListReferrers(wait.Context(t), packed.Image.Index, 10); err != nil || len(list) != 1 {
 		t.Errorf("referrers %v, %v", list, err)
 	}
 }
@@ -697,7 +698,7 @@ func TestCopyMemory(t *testing.T) {
 	const size = 128 << 20
 	east, west := newServer(t, nil), newServer(t, nil)
 	from, to := east.open("models/zero"), west.open("models/zero")
-	if _, err := publish.Pack(t.Context(), publish.PackConfig{Source: &zeroSource{size: size}, Target: from, Tag: "v1"}); err != nil {
+	if _, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: &zeroSource{size: size}, Target: from, Tag: "v1"}); err != nil {
 		t.Fatal(err)
 	}
 	var before runtime.MemStats

@@ -13,6 +13,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 )
 
@@ -23,7 +24,7 @@ func TestCopyAhead(t *testing.T) {
 	tree := goldenTree()
 	var mu sync.Mutex
 	var finished []ocispec.Descriptor
-	packed, err := publish.Pack(t.Context(), publish.PackConfig{
+	packed, err := publish.Pack(wait.Context(t), publish.PackConfig{
 		Source: newDir(t, writeTree(t, tree), ""), Target: from, Tag: "v1", AllowIncomplete: true,
 		Finished: func(l ocispec.Descriptor) {
 			mu.Lock()
@@ -39,7 +40,7 @@ func TestCopyAhead(t *testing.T) {
 		waits.Add(1)
 		return nil
 	}}
-	if err := publish.CopyAhead(t.Context(), cfg, slices.Values(finished)); err != nil || waits.Load() < int64(len(finished)) {
+	if err := publish.CopyAhead(wait.Context(t), cfg, slices.Values(finished)); err != nil || waits.Load() < int64(len(finished)) {
 		t.Fatalf("Wait was called %d times for %d layers: %v", waits.Load(), len(finished), err)
 	}
 	checkNoTag(t, to, "v1")

@@ -18,6 +18,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 )
 
@@ -112,7 +113,7 @@ func TestCopyOverFaults(t *testing.T) {
 			cfg := publish.CopyConfig{From: from, To: to, Tag: "v1", StateDir: t.TempDir()}
 			east.set(tc.east)
 			west.set(tc.west)
-			_, err := publish.Copy(t.Context(), cfg)
+			_, err := publish.Copy(wait.Context(t), cfg)
 			east.set(nil)
 			west.set(nil)
 			if tc.want == "" {
@@ -178,12 +179,12 @@ func TestCopyFromLiar(t *testing.T) {
 				east.set(fails(http.MethodGet, desc.Digest.String(), forever, registryserver.Fault{At: 500, Flip: true}))
 				defer east.set(nil)
 			}
-			_, err := publish.Copy(t.Context(), publish.CopyConfig{From: from, To: to, Tag: root.Digest.String(), ToTag: "v1", StateDir: t.TempDir(), Parallel: 1})
+			_, err := publish.Copy(wait.Context(t), publish.CopyConfig{From: from, To: to, Tag: root.Digest.String(), ToTag: "v1", StateDir: t.TempDir(), Parallel: 1})
 			if err == nil || !strings.Contains(err.Error(), tc.want) || !strings.Contains(err.Error(), desc.Digest.String()) || registry.Unavailable(err) {
 				t.Errorf("error %v, want %q", err, tc.want)
 			}
 			checkNoTag(t, to, "v1")
-			if _, err := to.BlobSize(t.Context(), desc.Digest); !errors.Is(err, errdef.ErrNotFound) {
+			if _, err := to.BlobSize(wait.Context(t), desc.Digest); !errors.Is(err, errdef.ErrNotFound) {
 				t.Errorf("the blob is there: %v", err)
 			}
 			// After an upload was cancelled, distribution keeps the state of the hash, but not the
@@ -199,7 +200,7 @@ func TestCopyFromLiar(t *testing.T) {
 		pushBlob(t, to, ocispec.MediaTypeImageLayer, content["small"])
 		desc.Size++
 		root := pushManifest(t, from, ocispec.MediaTypeImageManifest, ociManifest(pushBlob(t, from, ocispec.MediaTypeImageConfig, []byte("{}")), nil, desc))
-		_, err := publish.Copy(t.Context(), publish.CopyConfig{From: from, To: to, Tag: root.Digest.String(), ToTag: "v1"})
+		_, err := publish.Copy(wait.Context(t), publish.CopyConfig{From: from, To: to, Tag: root.Digest.String(), ToTag: "v1"})
 		if err == nil || !strings.Contains(err.Error(), "the manifest says 1001") {
 			t.Errorf("error %v", err)
 		}
@@ -211,7 +212,7 @@ func pushList(t *testing.T, repo *registry.Repository, subject ocispec.Descripto
 	t.Helper()
 	index := ocispec.Index{Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: ocispec.MediaTypeImageIndex, Manifests: list}
 	desc := pushManifest(t, repo, ocispec.MediaTypeImageIndex, index)
-	if err := repo.Tag(t.Context(), desc, "sha256-"+subject.Digest.Encoded()); err != nil {
+	if err := repo.Tag(wait.Context(t), desc, "sha256-"+subject.Digest.Encoded()); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -246,7 +247,7 @@ func TestCopyBoundsTheGraph(t *testing.T) {
 			other := pushManifest(t, repo, ocispec.MediaTypeImageManifest, ociManifest(pushBlob(t, repo, ocispec.MediaTypeImageConfig, []byte("{ }")), nil))
 			foreign, gone := attach(t, repo, other, "foreign"), attach(t, repo, root, "gone")
 			pushList(t, repo, root, []ocispec.Descriptor{foreign, gone, {MediaType: "text/plain", Digest: other.Digest, Size: other.Size}})
-			if err := repo.Delete(t.Context(), gone); err != nil {
+			if err := repo.Delete(wait.Context(t), gone); err != nil {
 				t.Fatal(err)
 			}
 			return root
@@ -281,7 +282,7 @@ func TestCopyBoundsTheGraph(t *testing.T) {
 			east, west := newServer(t, nil), newServer(t, nil)
 			from, to := east.open("graph/image"), west.open("graph/image")
 			root := tc.push(t, from)
-			result, err := publish.Copy(t.Context(), publish.CopyConfig{From: from, To: to, Tag: root.Digest.String(), ToTag: "v1"})
+			result, err := publish.Copy(wait.Context(t), publish.CopyConfig{From: from, To: to, Tag: root.Digest.String(), ToTag: "v1"})
 			if tc.want == "" {
 				if err != nil || result.Manifests != tc.n {
 					t.Errorf("%+v, %v", result, err)
@@ -322,7 +323,7 @@ func TestCopyHostileManifests(t *testing.T) {
 				return true
 			})
 			to := west.open("models/hostile")
-			_, err := publish.Copy(t.Context(), publish.CopyConfig{From: east.open("models/hostile"), To: to, Tag: "v1"})
+			_, err := publish.Copy(wait.Context(t), publish.CopyConfig{From: east.open("models/hostile"), To: to, Tag: "v1"})
 			if err == nil || registry.Unavailable(err) || !strings.Contains(err.Error(), "image v1 of") {
 				t.Errorf("error %v", err)
 			}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/ocilayout"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 )
 
@@ -38,7 +39,7 @@ func TestCopyThroughLayouts(t *testing.T) {
 	signature := attach(t, from, sbom, "signature")
 	cosignTag := "sha256-" + root.Digest.Encoded() + ".sig"
 	cosigned := pushManifest(t, from, ocispec.MediaTypeImageManifest, ociManifest(pushBlob(t, from, ocispec.MediaTypeImageConfig, []byte("{ }")), nil))
-	if err := from.Tag(t.Context(), cosigned, cosignTag); err != nil {
+	if err := from.Tag(wait.Context(t), cosigned, cosignTag); err != nil {
 		t.Fatal(err)
 	}
 	arrives := func(l ocilayout.Location, tags map[string]ocispec.Descriptor) {
@@ -47,12 +48,12 @@ func TestCopyThroughLayouts(t *testing.T) {
 		mustCopy(t, publish.CopyConfig{From: openLayout(t, l), To: to, Tag: "v1"})
 		checkPulled(t, to, "v1", tree)
 		for tag, want := range tags {
-			if got, err := to.Resolve(t.Context(), tag); err != nil || got.Digest != want.Digest {
+			if got, err := to.Resolve(wait.Context(t), tag); err != nil || got.Digest != want.Digest {
 				t.Errorf("%s is %s, %v", tag, got.Digest, err)
 			}
 		}
 		for _, pair := range [][2]ocispec.Descriptor{{root, sbom}, {sbom, signature}} {
-			list, err := to.ListReferrers(t.Context(), pair[0], 10)
+			list, err := to.ListReferrers(wait.Context(t), pair[0], 10)
 			if err != nil || !slices.ContainsFunc(list, func(d ocispec.Descriptor) bool { return d.Digest == pair[1].Digest }) {
 				t.Errorf("the referrers of %s are %v, %v", pair[0].Digest, list, err)
 			}
@@ -60,26 +61,26 @@ func TestCopyThroughLayouts(t *testing.T) {
 	}
 
 	archive, folder := ocilayout.Location{Path: filepath.Join(t.TempDir(), "m.tar"), Archive: true}, ocilayout.Location{Path: t.TempDir()}
-	first, err := publish.CopyToLayout(t.Context(), publish.CopyConfig{From: from, Tag: "v1"}, archive)
+	first, err := publish.CopyToLayout(wait.Context(t), publish.CopyConfig{From: from, Tag: "v1"}, archive)
 	if err != nil || first.BytesSent != first.Bytes {
 		t.Fatalf("%+v, %v", first, err)
 	}
 	for _, sent := range []int64{first.Bytes, 0} {
-		next, err := publish.CopyToLayout(t.Context(), publish.CopyConfig{From: openLayout(t, archive), Tag: "v1"}, folder)
+		next, err := publish.CopyToLayout(wait.Context(t), publish.CopyConfig{From: openLayout(t, archive), Tag: "v1"}, folder)
 		if err != nil || next.BytesSent != sent || next.Bytes != first.Bytes {
 			t.Fatalf("%+v, %v; want %d bytes sent", next, err, sent)
 		}
 	}
 	arrives(folder, map[string]ocispec.Descriptor{"v1": root, "v1-modelpack": packed.ModelPack, cosignTag: cosigned})
 
-	ours, err := oci.NewFromTar(t.Context(), archive.Path)
+	ours, err := oci.NewFromTar(wait.Context(t), archive.Path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	byOras := ocilayout.Location{Path: t.TempDir()}
 	theirs, err := oci.New(byOras.Path)
 	if err == nil {
-		_, err = oras.ExtendedCopy(t.Context(), ours, "v1", theirs, "v1", oras.DefaultExtendedCopyOptions)
+		_, err = oras.ExtendedCopy(wait.Context(t), ours, "v1", theirs, "v1", oras.DefaultExtendedCopyOptions)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -93,7 +94,7 @@ func TestCopyFromDamagedArchive(t *testing.T) {
 	from, to := newServer(t, nil).open("models/m"), newServer(t, nil).open("models/m")
 	packTree(t, from, "v1", map[string][]byte{"a.txt": []byte("the weights")})
 	archive := ocilayout.Location{Path: filepath.Join(t.TempDir(), "m.tar"), Archive: true}
-	if _, err := publish.CopyToLayout(t.Context(), publish.CopyConfig{From: from, Tag: "v1"}, archive); err != nil {
+	if _, err := publish.CopyToLayout(wait.Context(t), publish.CopyConfig{From: from, Tag: "v1"}, archive); err != nil {
 		t.Fatal(err)
 	}
 	raw, err := os.ReadFile(archive.Path)
@@ -104,8 +105,8 @@ func TestCopyFromDamagedArchive(t *testing.T) {
 		t.Fatal(err)
 	}
 	cfg, folder := publish.CopyConfig{From: openLayout(t, archive), To: to, Tag: "v1"}, ocilayout.Location{Path: t.TempDir()}
-	_, toRegistry := publish.Copy(t.Context(), cfg)
-	_, toFolder := publish.CopyToLayout(t.Context(), cfg, folder)
+	_, toRegistry := publish.Copy(wait.Context(t), cfg)
+	_, toFolder := publish.CopyToLayout(wait.Context(t), cfg, folder)
 	for _, err := range []error{toRegistry, toFolder} {
 		if err == nil || !strings.Contains(err.Error(), "damaged") || !strings.Contains(err.Error(), archive.String()) {
 			t.Errorf("got %v", err)

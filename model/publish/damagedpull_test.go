@@ -9,6 +9,7 @@ import (
 	"github.com/shoal-project/shoal/internal/ocilayout"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/testkit/registrytest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 )
 
@@ -26,8 +27,8 @@ func TestDamagedLayerNamesItsRepair(t *testing.T) {
 		damaging.ServeHTTP(w, r)
 		return true
 	})
-	_, pulled := publish.Pull(t.Context(), repo, "v1", t.TempDir(), publish.PullConfig{})
-	_, copied := publish.CopyToLayout(t.Context(), publish.CopyConfig{From: repo, Tag: "v1"}, ocilayout.Location{Path: t.TempDir()})
+	_, pulled := publish.Pull(wait.Context(t), repo, "v1", t.TempDir(), publish.PullConfig{})
+	_, copied := publish.CopyToLayout(wait.Context(t), publish.CopyConfig{From: repo, Tag: "v1"}, ocilayout.Location{Path: t.TempDir()})
 	for _, err := range []error{pulled, copied} {
 		if err == nil || !strings.Contains(err.Error(), registry.RepairAdvice(layer.Digest)) {
 			t.Error(err)

@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -21,7 +22,7 @@ const script = "#!/bin/sh\n"
 func checkPulledModes(t *testing.T, repo *registry.Repository, tag string, want map[string]string) string {
 	t.Helper()
 	out := filepath.Join(t.TempDir(), "out")
-	if _, err := publish.Pull(t.Context(), repo, tag, out, publish.PullConfig{}); err != nil {
+	if _, err := publish.Pull(wait.Context(t), repo, tag, out, publish.PullConfig{}); err != nil {
 		t.Fatal(err)
 	}
 	got := map[string]string{}
@@ -49,14 +50,14 @@ func TestExecutableFile(t *testing.T) {
 	root := writeTree(t, map[string][]byte{"bin/run": []byte(script), "copy": []byte(script)})
 	pack := func(tag string, executable bool) *publish.PackResult {
 		dir := newDir(t, root, state)
-		files, err := dir.List(t.Context())
+		files, err := dir.List(wait.Context(t))
 		if err != nil {
 			t.Fatal(err)
 		}
 		for i, f := range files {
 			files[i].Executable = executable && f.Path == "bin/run"
 		}
-		result, err := publish.Pack(t.Context(), publish.PackConfig{Source: dir, Files: files, Target: repo, Tag: tag})
+		result, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: dir, Files: files, Target: repo, Tag: tag})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -82,7 +83,7 @@ func TestExecutableFile(t *testing.T) {
 	if err := os.Chmod(filepath.Join(out, "bin/run"), 0o444); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := publish.Pull(t.Context(), repo, "v1", out, publish.PullConfig{}); err == nil || !strings.Contains(err.Error(), "not executable") {
+	if _, err := publish.Pull(wait.Context(t), repo, "v1", out, publish.PullConfig{}); err == nil || !strings.Contains(err.Error(), "not executable") {
 		t.Errorf("a folder with another mode: %v", err)
 	}
 

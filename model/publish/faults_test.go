@@ -19,6 +19,7 @@ import (
 	"oras.land/oras-go/v2/errdef"
 
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source/folder"
@@ -57,7 +58,7 @@ func TestPullOverFaults(t *testing.T) {
 	tree := map[string][]byte{"big.bin": bytesOf(7, 17<<20), "small.json": []byte("{}")}
 	reg := newRegistry(t)
 	repo := reg.open("models/faults")
-	packed, err := publish.Pack(t.Context(), publish.PackConfig{Source: newDir(t, writeTree(t, tree), ""), Target: repo, Tag: "v1"})
+	packed, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: newDir(t, writeTree(t, tree), ""), Target: repo, Tag: "v1"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,7 +92,7 @@ func TestPullOverFaults(t *testing.T) {
 			reg.setFault(tc.fault)
 			defer reg.setFault(nil)
 			parent := t.TempDir()
-			_, err := publish.Pull(t.Context(), repo, "v1", filepath.Join(parent, "out"), publish.PullConfig{})
+			_, err := publish.Pull(wait.Context(t), repo, "v1", filepath.Join(parent, "out"), publish.PullConfig{})
 			if tc.good {
 				if err != nil {
 					t.Fatal(err)
@@ -107,7 +108,7 @@ func TestPullOverFaults(t *testing.T) {
 			// What the first pull has left is right, and the next pull uses it.
 			reg.setFault(nil)
 			out := filepath.Join(parent, "out")
-			if _, err := publish.Pull(t.Context(), repo, "v1", out, publish.PullConfig{}); err != nil {
+			if _, err := publish.Pull(wait.Context(t), repo, "v1", out, publish.PullConfig{}); err != nil {
 				t.Error(err)
 			}
 			if got := readTree(t, out); !maps.EqualFunc(tree, got, bytes.Equal) {
@@ -160,13 +161,13 @@ func TestPackOverFaults(t *testing.T) {
 			reg := newRegistry(t)
 			repo := reg.open("models/faults")
 			reg.setFault(tc.fault)
-			_, err := publish.Pack(t.Context(), publish.PackConfig{Source: newDir(t, writeTree(t, tree), ""), Target: repo, Tag: "v1", StateDir: t.TempDir()})
+			_, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: newDir(t, writeTree(t, tree), ""), Target: repo, Tag: "v1", StateDir: t.TempDir()})
 			reg.setFault(nil)
 			if tc.want == "" {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if _, err := publish.Pull(t.Context(), repo, "v1", filepath.Join(t.TempDir(), "out"), publish.PullConfig{}); err != nil {
+				if _, err := publish.Pull(wait.Context(t), repo, "v1", filepath.Join(t.TempDir(), "out"), publish.PullConfig{}); err != nil {
 					t.Error(err)
 				}
 				return
@@ -178,7 +179,7 @@ func TestPackOverFaults(t *testing.T) {
 			if !errors.As(err, &refused) || refused.Repository != "models/faults" {
 				t.Errorf("error %v names no repository", err)
 			}
-			if _, err := repo.Resolve(t.Context(), "v1"); !errors.Is(err, errdef.ErrNotFound) {
+			if _, err := repo.Resolve(wait.Context(t), "v1"); !errors.Is(err, errdef.ErrNotFound) {
 				t.Errorf("a failed pack left a tag: %v", err)
 			}
 		})
@@ -233,7 +234,7 @@ func TestPackAfterDamage(t *testing.T) {
 	src := &promisedSource{Source: newDir(t, root, ""), checksums: map[string]string{"big.bin": fmt.Sprintf("crc64-ecma:%d", crc)}, damaged: true}
 	repo := newRegistry(t).open("models/damage")
 	pack := func() error {
-		_, err := publish.Pack(t.Context(), publish.PackConfig{Source: src, Target: repo, Tag: "v1", StateDir: state})
+		_, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: src, Target: repo, Tag: "v1", StateDir: state})
 		return err
 	}
 	err := pack()
@@ -241,7 +242,7 @@ func TestPackAfterDamage(t *testing.T) {
 	if !ok || wrong.Path != "big.bin" || !strings.Contains(err.Error(), root) {
 		t.Fatalf("a damaged file: %v", err)
 	}
-	if _, err := repo.Resolve(t.Context(), "v1"); !errors.Is(err, errdef.ErrNotFound) {
+	if _, err := repo.Resolve(wait.Context(t), "v1"); !errors.Is(err, errdef.ErrNotFound) {
 		t.Errorf("a damaged file left a tag: %v", err)
 	}
 	src.damaged = false

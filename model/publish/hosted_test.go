@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/testkit/registrytest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -90,7 +91,7 @@ func TestRulesOfRegistries(t *testing.T) {
 						continue
 					}
 					cfg := publish.PackConfig{Source: newDir(t, writeTree(t, tree), ""), Target: to, Tag: "v1", Warn: warn}
-					if _, err := publish.Pack(t.Context(), cfg); err != nil {
+					if _, err := publish.Pack(wait.Context(t), cfg); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -109,7 +110,7 @@ func TestRulesOfRegistries(t *testing.T) {
 func packText(t *testing.T, cfg publish.PackConfig, text, checksum string) (*publish.PackResult, error) {
 	dir := newDir(t, writeTree(t, map[string][]byte{"a.txt": []byte(text)}), "")
 	cfg.Source, cfg.Tag = &promisedSource{Source: dir, checksums: map[string]string{"a.txt": checksum}}, cmp.Or(cfg.Tag, "v1")
-	return publish.Pack(t.Context(), cfg)
+	return publish.Pack(wait.Context(t), cfg)
 }
 
 func TestRefusalsNameTheirCause(t *testing.T) {
@@ -126,17 +127,17 @@ func TestRefusalsNameTheirCause(t *testing.T) {
 			t.Errorf("error %v, want %q", err, want)
 		}
 	}
-	if err := immutable.Tag(t.Context(), image.Index, "alone"); err != nil {
+	if err := immutable.Tag(wait.Context(t), image.Index, "alone"); err != nil {
 		t.Fatal(err)
 	}
 	packText(t, publish.PackConfig{Target: immutable, Tag: "alone"}, "new", "")
 	checkNoTag(t, immutable, "alone"+model.ModelPackSuffix)
 
 	docs, _ := model.DescribeImage(image.Layers)
-	if err := immutable.Delete(t.Context(), docs.Manifests[1].Desc); err != nil {
+	if err := immutable.Delete(wait.Context(t), docs.Manifests[1].Desc); err != nil {
 		t.Fatal(err)
 	}
-	_, err := publish.Copy(t.Context(), publish.CopyConfig{From: immutable, To: immutable, Tag: "v1", ToTag: "v2", Verbatim: true})
+	_, err := publish.Copy(wait.Context(t), publish.CopyConfig{From: immutable, To: immutable, Tag: "v1", ToTag: "v2", Verbatim: true})
 	if err == nil || !strings.Contains(err.Error(), "linux/arm64") {
 		t.Errorf("a missing platform: %v", err)
 	}
@@ -155,7 +156,7 @@ func TestPackIntoOtherRegistry(t *testing.T) {
 	tree := map[string][]byte{"weights.bin": bytesOf(1, 33<<20)}
 	repo := newRegistry(t).open("models/m")
 	cfg := publish.PackConfig{Source: newDir(t, writeTree(t, tree), ""), Target: otherRegistry{repo, "other/m"}, Tag: "v1"}
-	if _, err := publish.Pack(t.Context(), cfg); err != nil {
+	if _, err := publish.Pack(wait.Context(t), cfg); err != nil {
 		t.Fatal(err)
 	}
 	checkPulled(t, repo, "v1", tree)
@@ -163,7 +164,7 @@ func TestPackIntoOtherRegistry(t *testing.T) {
 
 func TestSizeWarningComesFirst(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithCancel(t.Context())
+	ctx, cancel := context.WithCancel(wait.Context(t))
 	defer cancel()
 	source, warned := &zeroSource{size: 11e9}, ""
 	publish.Pack(ctx, publish.PackConfig{
@@ -195,7 +196,7 @@ func TestKeepTag(t *testing.T) {
 	packTree(t, repo, "v2", map[string][]byte{"a.txt": []byte("six")})
 	_, sameSize := packText(t, keep, "two", "")
 	_, otherSize := packText(t, keep, "three", "")
-	_, copied := publish.Copy(t.Context(), publish.CopyConfig{From: repo, To: repo, Tag: "v2", ToTag: "v1", KeepTag: true})
+	_, copied := publish.Copy(wait.Context(t), publish.CopyConfig{From: repo, To: repo, Tag: "v2", ToTag: "v1", KeepTag: true})
 	for _, err := range []error{sameSize, otherSize, copied} {
 		if taken, ok := errors.AsType[*publish.TagError](err); !ok || taken.Digest != v1 {
 			t.Errorf("other content: %v", err)

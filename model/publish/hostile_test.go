@@ -20,6 +20,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/errdef"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 )
 
@@ -50,7 +51,7 @@ type forgery struct {
 
 func newForgery(t testing.TB, files bytesSource) *forgery {
 	t.Helper()
-	list, err := files.List(t.Context())
+	list, err := files.List(wait.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +64,7 @@ func newForgery(t testing.TB, files bytesSource) *forgery {
 		var read atomic.Int64
 		stream := newLayerStream(files, layers[i], groups[i], &read)
 		raw := make([]byte, layers[i].Size)
-		if _, err := stream.fillBuffer(t.Context(), raw); err != nil {
+		if _, err := stream.fillBuffer(wait.Context(t), raw); err != nil {
 			t.Fatal(err)
 		}
 		layer, _ := stream.describeLayer()
@@ -300,13 +301,13 @@ func TestHostileImages(t *testing.T) {
 			f := newForgery(t, smallModel)
 			tc.forge(f)
 			store := f.publish(t)
-			_, err := model.Resolve(t.Context(), store, "t")
+			_, err := model.Resolve(wait.Context(t), store, "t")
 			if _, ok := errors.AsType[*model.OrdinaryError](err); ok != (tc.ordinary != "") || ok && !strings.Contains(err.Error(), tc.ordinary) {
 				t.Errorf("resolved with %v, want %q", err, tc.ordinary)
 			}
 			parent := t.TempDir()
 			out := filepath.Join(parent, "out")
-			_, err = Pull(t.Context(), store, "t", out, PullConfig{})
+			_, err = Pull(wait.Context(t), store, "t", out, PullConfig{})
 			if tc.refused != "" {
 				if err == nil || !strings.Contains(err.Error(), tc.refused) {
 					t.Errorf("pulled with %v, want %q", err, tc.refused)
@@ -337,7 +338,7 @@ func TestFetchHashLayerRefusesWrongRoot(t *testing.T) {
 	other := f.layers[1].Root
 	l.Hashes = digest.FromBytes(other[:])
 	store.blobs[l.Hashes] = other[:]
-	if _, err := model.FetchHashLayer(t.Context(), store, l); !errors.Is(err, model.ErrRootMismatch) {
+	if _, err := model.FetchHashLayer(wait.Context(t), store, l); !errors.Is(err, model.ErrRootMismatch) {
 		t.Errorf("hash layer of other bytes: %v", err)
 	}
 }
@@ -352,7 +353,7 @@ func TestPullWithoutRoom(t *testing.T) {
 	l.Digest, l.Hashes, l.Files[0].SHA256 = digest.FromString("layer"), digest.FromString("hashes"), digest.FromString("file")
 	l.Root[0] = 1
 	parent := t.TempDir()
-	_, err = Pull(t.Context(), (&forgery{layers: []model.Layer{l}}).publish(t), "t", filepath.Join(parent, "out"), PullConfig{})
+	_, err = Pull(wait.Context(t), (&forgery{layers: []model.Layer{l}}).publish(t), "t", filepath.Join(parent, "out"), PullConfig{})
 	if err == nil || !strings.Contains(err.Error(), "needs 512TiB more") || !strings.Contains(err.Error(), "free space") {
 		t.Errorf("error %v", err)
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 )
 
@@ -70,7 +71,7 @@ func zstdOf(t *testing.T, content []byte) []byte {
 func pushArtifact(t *testing.T, repo *registry.Repository, tag, config string, layers ...ocispec.Descriptor) ocispec.Descriptor {
 	t.Helper()
 	desc := pushManifest(t, repo, ocispec.MediaTypeImageManifest, ociManifest(pushBlob(t, repo, config, []byte("{}")), nil, layers...))
-	if err := repo.Tag(t.Context(), desc, tag); err != nil {
+	if err := repo.Tag(wait.Context(t), desc, tag); err != nil {
 		t.Fatal(err)
 	}
 	return desc
@@ -141,7 +142,7 @@ func TestImageSource(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			from, to := s.open("from/"+name), s.open("to/"+name)
 			root := push(from)
-			artifact, err := publish.OpenImageSource(t.Context(), from, "v1")
+			artifact, err := publish.OpenImageSource(wait.Context(t), from, "v1")
 			if err != nil || artifact == nil {
 				t.Fatalf("%v, %v", artifact, err)
 			}
@@ -150,7 +151,7 @@ func TestImageSource(t *testing.T) {
 				t.Errorf("revision %s, want %s", artifact.Revision(), root.Digest)
 			}
 			before := s.blobBytes()
-			packed, err := publish.Pack(t.Context(), publish.PackConfig{Source: artifact, Target: to, Tag: "v1"})
+			packed, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: artifact, Target: to, Tag: "v1"})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -203,7 +204,7 @@ func TestImageSourceRefused(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			repo := s.open("refused/" + strings.ReplaceAll(name, " ", "-"))
 			tc.push(repo)
-			artifact, err := publish.OpenImageSource(t.Context(), repo, "v1")
+			artifact, err := publish.OpenImageSource(wait.Context(t), repo, "v1")
 			if tc.want == "" {
 				if err != nil || artifact != nil {
 					t.Errorf("%v, %v", artifact, err)
@@ -212,7 +213,7 @@ func TestImageSourceRefused(t *testing.T) {
 			}
 			if err == nil {
 				defer artifact.Close()
-				_, err = publish.Pack(t.Context(), publish.PackConfig{Source: artifact, Target: repo, Tag: "packed"})
+				_, err = publish.Pack(wait.Context(t), publish.PackConfig{Source: artifact, Target: repo, Tag: "packed"})
 			}
 			if err == nil || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("%v, want %q", err, tc.want)
@@ -249,11 +250,11 @@ func TestImageSourceDamaged(t *testing.T) {
 				}
 				return registryserver.Fault{}
 			})
-			artifact, err := publish.OpenImageSource(t.Context(), from, "v1")
+			artifact, err := publish.OpenImageSource(wait.Context(t), from, "v1")
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, err = publish.Pack(t.Context(), publish.PackConfig{Source: artifact, Target: to, Tag: "v1"})
+			_, err = publish.Pack(wait.Context(t), publish.PackConfig{Source: artifact, Target: to, Tag: "v1"})
 			artifact.Close()
 			if _, noticed := errors.AsType[*publish.ChecksumError](err); seen >= reading && !noticed && (err == nil || !strings.Contains(err.Error(), "the bytes that arrived are")) {
 				t.Errorf("%s, reading %d: %v", name, reading, err)

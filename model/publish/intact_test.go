@@ -14,6 +14,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/testkit/registrytest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 )
 
@@ -40,7 +41,7 @@ func TestQuirksOfRegistries(t *testing.T) {
 			if got := checkPulled(t, to, "v1", tree); got.Index.Digest != image.Index.Digest {
 				t.Errorf("the copy is %s, want %s", got.Index.Digest, image.Index.Digest)
 			}
-			if got, err := to.ListReferrers(t.Context(), image.Index, 10); err != nil || len(got) != 1 || got[0].Digest != signature.Digest {
+			if got, err := to.ListReferrers(wait.Context(t), image.Index, 10); err != nil || len(got) != 1 || got[0].Digest != signature.Digest {
 				t.Errorf("the referrers of the copy: %v, %v", got, err)
 			}
 		})
@@ -110,9 +111,9 @@ func TestPushOverDamage(t *testing.T) {
 				to := newRegistryIn(t, dir, c.cache).open("models/m")
 				write := func(tag string) (err error) {
 					if command == "copy" {
-						_, err = publish.Copy(t.Context(), publish.CopyConfig{From: original, To: to, Tag: "v1", ToTag: tag})
+						_, err = publish.Copy(wait.Context(t), publish.CopyConfig{From: original, To: to, Tag: "v1", ToTag: tag})
 					} else {
-						_, err = publish.Pack(t.Context(), publish.PackConfig{Source: newDir(t, writeTree(t, tree), ""), Target: to, Tag: tag})
+						_, err = publish.Pack(wait.Context(t), publish.PackConfig{Source: newDir(t, writeTree(t, tree), ""), Target: to, Tag: tag})
 					}
 					return err
 				}
@@ -148,7 +149,7 @@ func TestAdviceForChangedLayer(t *testing.T) {
 			t.Fatal(err)
 		}
 		cfg := publish.CopyConfig{From: from, To: to, Tag: "v1"}
-		_, err := publish.Copy(t.Context(), cfg)
+		_, err := publish.Copy(wait.Context(t), cfg)
 		followAdvice(t, dir, err)
 		packTree(t, from, "v1", tree)
 		mustCopy(t, cfg)

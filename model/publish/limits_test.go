@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/internal/choice"
 	"github.com/shoal-project/shoal/model/ordinary"
@@ -84,7 +85,7 @@ func TestManyIndexes(t *testing.T) {
 		files = append(files, model.File{Path: fmt.Sprintf("%04d.index.json", i), Size: 2})
 	}
 	source := &sameIndex{}
-	warnings, err := Check(t.Context(), source, files)
+	warnings, err := Check(wait.Context(t), source, files)
 	if err != nil || source.opened != maxIndexes || len(warnings) != 1 || !strings.HasPrefix(warnings[0], "1000.index.json is not checked") {
 		t.Errorf("%d indexes were read: %q, %v", source.opened, warnings, err)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source"
 	"github.com/shoal-project/shoal/model/source/folder"
@@ -39,7 +40,7 @@ func unwritten(t *testing.T) *registry.Repository {
 func refusedLogins(t *testing.T, cfg publish.PackConfig, want ...string) string {
 	t.Helper()
 	cfg.Target, cfg.Tag, cfg.AllowIncomplete = unwritten(t), "v1", true
-	_, err := publish.Pack(t.Context(), cfg)
+	_, err := publish.Pack(wait.Context(t), cfg)
 	found, ok := errors.AsType[*publish.LoginError](err)
 	if !ok || len(found.Logins) != len(want) || strings.Contains(err.Error(), string(secret)) {
 		t.Fatalf("%v, want the logins %q", err, want)
@@ -69,7 +70,7 @@ func TestAdviceOnLoginsWorks(t *testing.T) {
 		t.Fatal(err)
 	}
 	repo := newRegistry(t).open("m")
-	if _, err := publish.Pack(t.Context(), publish.PackConfig{Source: dir, Target: repo, Tag: "v1"}); err != nil {
+	if _, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: dir, Target: repo, Tag: "v1"}); err != nil {
 		t.Fatal(err)
 	}
 	checkPulled(t, repo, "v1", kept)
@@ -95,7 +96,7 @@ func TestLoginsOfFolders(t *testing.T) {
 		refusedLogins(t, publish.PackConfig{Source: newDir(t, filepath.Join(home, root), "")}, want)
 	}
 	leftOut := publish.PackConfig{Source: newDir(t, filepath.Join(home, "n"), ""), Target: newRegistry(t).open("m"), Tag: "v1"}
-	if _, err := publish.Pack(t.Context(), leftOut); err != nil {
+	if _, err := publish.Pack(wait.Context(t), leftOut); err != nil {
 		t.Errorf("a login that is left out: %v", err)
 	}
 }
@@ -117,11 +118,11 @@ func TestLoginsOfHubsAndImages(t *testing.T) {
 	pushArtifact(t, from, "tar", noConfig, pushBlob(t, from, ocispec.MediaTypeImageLayerGzip, gzipOf(t, tarOf(t, tree))))
 	pushArtifact(t, from, "raw", noConfig, named(pushBlob(t, from, "text/plain", secret), ocispec.AnnotationTitle, "backup/token"))
 	for tag, knownByManifest := range map[string]bool{"tar": false, "raw": true} {
-		image, err := publish.OpenImageSource(t.Context(), from, tag)
+		image, err := publish.OpenImageSource(wait.Context(t), from, tag)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := image.CheckNamedFiles(t.Context()); (err != nil) != knownByManifest {
+		if err := image.CheckNamedFiles(wait.Context(t)); (err != nil) != knownByManifest {
 			t.Errorf("%s: %v", tag, err)
 		}
 		if text := refusedLogins(t, publish.PackConfig{Source: image}, "backup/token"); strings.Contains(text, "--exclude") {
@@ -136,7 +137,7 @@ func TestLostImageWithLogin(t *testing.T) {
 	const pushedBy2e6de12 = "sha256:a15708b7352915c43ccff657a0c5fb22f323ddb29c2d4e82ffda30724fb74a0b"
 	tree := map[string][]byte{"config.json": []byte("{}"), "token": secret}
 	repo, warned := newRegistry(t).open("m"), ""
-	_, err := publish.Pack(t.Context(), publish.PackConfig{
+	_, err := publish.Pack(wait.Context(t), publish.PackConfig{
 		Source: newDir(t, writeTree(t, tree), ""), Target: repo, Tag: "v1", Expect: pushedBy2e6de12,
 		Warn: func(text string) { warned += text },
 	})

@@ -12,6 +12,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -30,7 +31,7 @@ func describedTree(license string) map[string][]byte {
 func packDescribed(t *testing.T, repo *registry.Repository, license string, warn func(string)) *publish.PackResult {
 	t.Helper()
 	source := newDir(t, writeTree(t, describedTree(license)), "")
-	result, err := publish.Pack(t.Context(), publish.PackConfig{Source: source, Target: repo, Tag: "v1", Warn: warn})
+	result, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: source, Target: repo, Tag: "v1", Warn: warn})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +41,7 @@ func packDescribed(t *testing.T, repo *registry.Repository, license string, warn
 // taggedConfig returns the config of the tag v1-modelpack, without its list of layers.
 func taggedConfig(t *testing.T, repo *registry.Repository) string {
 	t.Helper()
-	desc, err := repo.Resolve(t.Context(), "v1"+model.ModelPackSuffix)
+	desc, err := repo.Resolve(wait.Context(t), "v1"+model.ModelPackSuffix)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +91,7 @@ func TestMetadata(t *testing.T) {
 	if again := packDescribed(t, bare, "apache-2.0", nil); again.ModelPack.Digest != old.ModelPack.Digest {
 		t.Errorf("the result names %s, the tag %s", again.ModelPack.Digest, old.ModelPack.Digest)
 	}
-	if _, err := publish.Copy(t.Context(), publish.CopyConfig{From: described, To: bare, Tag: "v1"}); err != nil {
+	if _, err := publish.Copy(wait.Context(t), publish.CopyConfig{From: described, To: bare, Tag: "v1"}); err != nil {
 		t.Fatal(err)
 	}
 	expect(bare, bareConfig)

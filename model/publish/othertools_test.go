@@ -11,6 +11,7 @@ import (
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -123,9 +124,9 @@ func TestOtherTools(t *testing.T) {
 					t.Errorf("by the first rules: %s, want %s", got, c.byRules1)
 				}
 			}
-			source, err := publish.OpenImageSource(t.Context(), repo, image)
+			source, err := publish.OpenImageSource(wait.Context(t), repo, image)
 			if c.refusal != "" {
-				_, pulled := publish.Pull(t.Context(), repo, image, t.TempDir(), publish.PullConfig{})
+				_, pulled := publish.Pull(wait.Context(t), repo, image, t.TempDir(), publish.PullConfig{})
 				for _, err := range []error{err, pulled} {
 					if err == nil || !strings.Contains(err.Error(), c.refusal) {
 						t.Errorf("%v, want %q", err, c.refusal)
@@ -138,7 +139,7 @@ func TestOtherTools(t *testing.T) {
 			}
 			defer source.Close()
 			checkPulledModes(t, repo, image, c.want)
-			if _, err := publish.Pack(t.Context(), publish.PackConfig{Source: source, Target: repo, Tag: "packed", AllowIncomplete: true}); err != nil {
+			if _, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: source, Target: repo, Tag: "packed", AllowIncomplete: true}); err != nil {
 				t.Fatal(err)
 			}
 			if c.repacked == nil {
@@ -154,7 +155,7 @@ func TestOtherTools(t *testing.T) {
 
 func listByRules1(t *testing.T, repo publish.ImageReader, image string) string {
 	t.Helper()
-	source, err := publish.OpenImageSourceByRules(t.Context(), repo, image, model.Rules1)
+	source, err := publish.OpenImageSourceByRules(wait.Context(t), repo, image, model.Rules1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -162,7 +163,7 @@ func listByRules1(t *testing.T, repo publish.ImageReader, image string) string {
 		return "copied"
 	}
 	defer source.Close()
-	files, err := source.List(t.Context())
+	files, err := source.List(wait.Context(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -182,12 +183,12 @@ func TestImageWithUnfinishedDownload(t *testing.T) {
 	repo := newServer(t, nil).open("unfinished")
 	layer := tarOf(t, map[string][]byte{"a": nil, "._____temp/w.bin": nil})
 	pushArtifact(t, repo, "v1", noConfig, pushBlob(t, repo, ocispec.MediaTypeImageLayer, layer))
-	source, err := publish.OpenImageSource(t.Context(), repo, "v1")
+	source, err := publish.OpenImageSource(wait.Context(t), repo, "v1")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer source.Close()
-	_, err = publish.Pack(t.Context(), publish.PackConfig{Source: source, Target: repo, Tag: "packed"})
+	_, err = publish.Pack(wait.Context(t), publish.PackConfig{Source: source, Target: repo, Tag: "packed"})
 	if _, ok := errors.AsType[*publish.IncompleteError](err); !ok {
 		t.Errorf("packed with %v", err)
 	}

@@ -26,6 +26,7 @@ import (
 	"oras.land/oras-go/v2/errdef"
 
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source"
@@ -117,7 +118,7 @@ func TestPackPullRoundTrip(t *testing.T) {
 	dir := newDir(t, writeTree(t, tree), t.TempDir())
 
 	var seen atomic.Int64
-	result, err := publish.Pack(t.Context(), publish.PackConfig{Source: dir, Target: repo, Tag: "v1", Progress: func(p publish.Progress) {
+	result, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: dir, Target: repo, Tag: "v1", Progress: func(p publish.Progress) {
 		if p.Done == p.Size {
 			seen.Add(p.Size)
 		}
@@ -134,7 +135,7 @@ func TestPackPullRoundTrip(t *testing.T) {
 	}
 
 	out := filepath.Join(t.TempDir(), "out")
-	pulled, err := publish.Pull(t.Context(), repo, "v1", out, publish.PullConfig{})
+	pulled, err := publish.Pull(wait.Context(t), repo, "v1", out, publish.PullConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,7 +153,7 @@ func TestPackPullRoundTrip(t *testing.T) {
 	t.Run("golden digests", func(t *testing.T) { checkGolden(t, result) })
 	t.Run("hash layers", func(t *testing.T) {
 		for _, l := range image.Layers {
-			hashes, err := model.FetchHashLayer(t.Context(), repo, l)
+			hashes, err := model.FetchHashLayer(wait.Context(t), repo, l)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -167,11 +168,11 @@ func TestPackPullRoundTrip(t *testing.T) {
 		}
 	})
 	t.Run("modelpack", func(t *testing.T) {
-		desc, err := repo.Resolve(t.Context(), "v1"+model.ModelPackSuffix)
+		desc, err := repo.Resolve(wait.Context(t), "v1"+model.ModelPackSuffix)
 		if err != nil || desc.Digest != result.ModelPack.Digest {
 			t.Fatalf("%v, %v", desc, err)
 		}
-		_, err = model.Resolve(t.Context(), repo, "v1"+model.ModelPackSuffix)
+		_, err = model.Resolve(wait.Context(t), repo, "v1"+model.ModelPackSuffix)
 		if ordinary, ok := errors.AsType[*model.OrdinaryError](err); !ok || ordinary.MetadataLost {
 			t.Errorf("resolving the ModelPack manifest: %v", err)
 		}
@@ -180,7 +181,7 @@ func TestPackPullRoundTrip(t *testing.T) {
 
 func fetch(t *testing.T, repo *registry.Repository, desc ocispec.Descriptor) []byte {
 	t.Helper()
-	rc, err := repo.Fetch(t.Context(), desc)
+	rc, err := repo.Fetch(wait.Context(t), desc)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -249,7 +250,7 @@ func TestPackSecondVersion(t *testing.T) {
 	repo := reg.open("models/two")
 	tree, state := goldenTree(), t.TempDir()
 	root := writeTree(t, tree)
-	first, err := publish.Pack(t.Context(), publish.PackConfig{Source: newDir(t, root, state), Target: repo, Tag: "v1"})
+	first, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: newDir(t, root, state), Target: repo, Tag: "v1"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -258,7 +259,7 @@ func TestPackSecondVersion(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := newDir(t, root, state)
-	second, err := publish.Pack(t.Context(), publish.PackConfig{Source: dir, Target: repo, Tag: "v2"})
+	second, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: dir, Target: repo, Tag: "v2"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -273,7 +274,7 @@ func TestPackSecondVersion(t *testing.T) {
 	}
 	tree["model-00001.safetensors"] = changed
 	out := filepath.Join(t.TempDir(), "out")
-	if _, err := publish.Pull(t.Context(), repo, "v2", out, publish.PullConfig{Parallel: 1}); err != nil {
+	if _, err := publish.Pull(wait.Context(t), repo, "v2", out, publish.PullConfig{Parallel: 1}); err != nil {
 		t.Fatal(err)
 	}
 	if !maps.EqualFunc(tree, readTree(t, out), bytes.Equal) {
@@ -293,7 +294,7 @@ func TestPackResumes(t *testing.T) {
 			tree := map[string][]byte{"big.safetensors": bytesOf(5, size), "small": bytesOf(6, 1000)}
 			root, state := writeTree(t, tree), t.TempDir()
 
-			ctx, cancel := context.WithCancel(t.Context())
+			ctx, cancel := context.WithCancel(wait.Context(t))
 			_, err := publish.Pack(ctx, publish.PackConfig{Source: newDir(t, root, ""), Target: repo, Tag: "v1", StateDir: state, Parallel: 2,
 				Progress: func(p publish.Progress) {
 					if p.Name == "big.safetensors" && p.Done > size/2 && savedBeyond(state, size/2) {
@@ -313,7 +314,7 @@ func TestPackResumes(t *testing.T) {
 				})
 			}
 			dir := newDir(t, root, "")
-			result, err := publish.Pack(t.Context(), publish.PackConfig{Source: dir, Target: repo, Tag: "v1", StateDir: state, Parallel: 2})
+			result, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: dir, Target: repo, Tag: "v1", StateDir: state, Parallel: 2})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -321,12 +322,12 @@ func TestPackResumes(t *testing.T) {
 				t.Errorf("%d bytes read after the resume", read)
 			}
 			fresh := newDir(t, root, "")
-			again, err := publish.Pack(t.Context(), publish.PackConfig{Source: fresh, Target: reg.open("models/fresh"), Tag: "v1"})
+			again, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: fresh, Target: reg.open("models/fresh"), Tag: "v1"})
 			if err != nil || again.Image.Index.Digest != result.Image.Index.Digest {
 				t.Errorf("resumed and whole pack differ: %v", err)
 			}
 			out := filepath.Join(t.TempDir(), "out")
-			if _, err := publish.Pull(t.Context(), repo, "v1", out, publish.PullConfig{}); err != nil {
+			if _, err := publish.Pull(wait.Context(t), repo, "v1", out, publish.PullConfig{}); err != nil {
 				t.Fatal(err)
 			}
 			if left, err := filepath.Glob(filepath.Join(state, "pack", "*", "*")); err != nil || len(left) > 0 {
@@ -389,7 +390,7 @@ func TestPackMemory(t *testing.T) {
 	runtime.ReadMemStats(&before)
 	var peak atomic.Uint64
 	src := &zeroSource{size: size}
-	_, err := publish.Pack(t.Context(), publish.PackConfig{Source: src, Target: reg.open("models/zero"), Tag: "v1", StateDir: t.TempDir(),
+	_, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: src, Target: reg.open("models/zero"), Tag: "v1", StateDir: t.TempDir(),
 		Progress: func(publish.Progress) {
 			var now runtime.MemStats
 			runtime.ReadMemStats(&now)
@@ -427,13 +428,13 @@ func TestPackRefuses(t *testing.T) {
 			if err := tc.prepare(root); err != nil {
 				t.Fatal(err)
 			}
-			_, err := publish.Pack(t.Context(), publish.PackConfig{Source: newDir(t, root, ""), Target: repo, Tag: "bad"})
+			_, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: newDir(t, root, ""), Target: repo, Tag: "bad"})
 			if err == nil || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("error %v, want %q", err, tc.want)
 			}
 		})
 	}
-	if _, err := repo.Resolve(t.Context(), "bad"); !errors.Is(err, errdef.ErrNotFound) {
+	if _, err := repo.Resolve(wait.Context(t), "bad"); !errors.Is(err, errdef.ErrNotFound) {
 		t.Errorf("a refused model left a tag: %v", err)
 	}
 }
@@ -443,7 +444,7 @@ func TestPackNoticesChange(t *testing.T) {
 	repo := newRegistry(t).open("models/change")
 	root := writeTree(t, map[string][]byte{"big": bytesOf(1, 64<<20)})
 	var once atomic.Bool
-	_, err := publish.Pack(t.Context(), publish.PackConfig{Source: newDir(t, root, ""), Target: repo, Tag: "v1", Progress: func(publish.Progress) {
+	_, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: newDir(t, root, ""), Target: repo, Tag: "v1", Progress: func(publish.Progress) {
 		if once.CompareAndSwap(false, true) {
 			f, err := os.OpenFile(filepath.Join(root, "big"), os.O_WRONLY, 0)
 			if err == nil {

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 )
 
@@ -42,7 +43,7 @@ func TestPullResumes(t *testing.T) {
 			packTree(t, repo, "v1", tree)
 			parent := t.TempDir()
 			out := filepath.Join(parent, "out")
-			ctx, cancel := context.WithCancel(t.Context())
+			ctx, cancel := context.WithCancel(wait.Context(t))
 			_, err := publish.Pull(ctx, repo, "v1", out, publish.PullConfig{Progress: func(p publish.Progress) {
 				if p.Name == "big.bin" && p.Done > size/2 {
 					cancel()
@@ -55,7 +56,7 @@ func TestPullResumes(t *testing.T) {
 				t.Errorf("a part is visible: %v", err)
 			}
 			tc.damage(t, filepath.Join(parent, ".out.partial"))
-			pulled, err := publish.Pull(t.Context(), repo, "v1", out, publish.PullConfig{})
+			pulled, err := publish.Pull(wait.Context(t), repo, "v1", out, publish.PullConfig{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -117,7 +118,7 @@ func TestPullIntoAVolume(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := publish.Pull(t.Context(), repo, "v1", link, publish.PullConfig{}); err != nil {
+	if _, err := publish.Pull(wait.Context(t), repo, "v1", link, publish.PullConfig{}); err != nil {
 		t.Fatal(err)
 	}
 	check := func() {
@@ -136,7 +137,7 @@ func TestPullIntoAVolume(t *testing.T) {
 	check()
 
 	// This is the state after a kill in the middle of the last step.
-	image, err := repo.Resolve(t.Context(), "v1")
+	image, err := repo.Resolve(wait.Context(t), "v1")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,7 +153,7 @@ func TestPullIntoAVolume(t *testing.T) {
 		os.Rename(filepath.Join(volume, "model-00001.safetensors"), filepath.Join(parts, "files", "model-00001.safetensors"))); err != nil {
 		t.Fatal(err)
 	}
-	again, err := publish.Pull(t.Context(), repo, "v1", link, publish.PullConfig{})
+	again, err := publish.Pull(wait.Context(t), repo, "v1", link, publish.PullConfig{})
 	if err != nil || again.BytesReceived > 1<<20 {
 		t.Errorf("%+v, %v", again, err)
 	}
@@ -171,7 +172,7 @@ func TestPullTwiceAtOnce(t *testing.T) {
 	received := make([]int64, 3)
 	for i := range received {
 		group.Go(func() {
-			pulled, err := publish.Pull(t.Context(), repo, "v1", out, publish.PullConfig{})
+			pulled, err := publish.Pull(wait.Context(t), repo, "v1", out, publish.PullConfig{})
 			if err != nil {
 				t.Error(err)
 				return
@@ -216,7 +217,7 @@ func TestPullIntoADirectory(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			pulled, err := publish.Pull(t.Context(), repo, "v1", dir, publish.PullConfig{})
+			pulled, err := publish.Pull(wait.Context(t), repo, "v1", dir, publish.PullConfig{})
 			if tc.want != "" {
 				if !errors.Is(err, fs.ErrExist) || !strings.Contains(err.Error(), tc.want) {
 					t.Errorf("error %v, want %q", err, tc.want)

@@ -15,6 +15,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -75,7 +76,7 @@ var spoilers = map[string]struct {
 
 func tagAs(t *testing.T, repo *registry.Repository, desc ocispec.Descriptor) {
 	t.Helper()
-	if err := repo.Tag(t.Context(), desc, "v1"); err != nil {
+	if err := repo.Tag(wait.Context(t), desc, "v1"); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -93,7 +94,7 @@ func TestCopyRestores(t *testing.T) {
 			spoil.copy(t, from, spoiled, packed.Image)
 
 			out := filepath.Join(t.TempDir(), "out")
-			pulled, err := publish.Pull(t.Context(), spoiled, "v1", out, publish.PullConfig{})
+			pulled, err := publish.Pull(wait.Context(t), spoiled, "v1", out, publish.PullConfig{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -125,7 +126,7 @@ func TestCopyRestoresHashLayers(t *testing.T) {
 	from, to := newServer(t, nil).open("models/torn"), newServer(t, nil).open("models/torn")
 	tree := goldenTree()
 	packed := packTree(t, from, "v1", tree)
-	if err := from.Blobs().Delete(t.Context(), packed.Image.Layers[0].HashesDescriptor()); err != nil {
+	if err := from.Blobs().Delete(wait.Context(t), packed.Image.Layers[0].HashesDescriptor()); err != nil {
 		t.Fatal(err)
 	}
 	if result := mustCopy(t, publish.CopyConfig{From: from, To: to, Tag: "v1"}); result.Restored == nil {
@@ -184,7 +185,7 @@ func TestCopyOfOnePlatform(t *testing.T) {
 	from, to := newServer(t, nil).open("models/one"), newServer(t, nil).open("models/one")
 	tree := map[string][]byte{"a.txt": []byte("a")}
 	packed := packTree(t, from, "v1", tree)
-	if err := from.Tag(t.Context(), packed.Image.Manifest, "v1-amd64"); err != nil {
+	if err := from.Tag(wait.Context(t), packed.Image.Manifest, "v1-amd64"); err != nil {
 		t.Fatal(err)
 	}
 	result := mustCopy(t, publish.CopyConfig{From: from, To: to, Tag: "v1-amd64"})

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -21,7 +22,7 @@ func TestFindReusable(t *testing.T) {
 	reusable := func(tag string) (*publish.LayerPlan, []model.Layer) {
 		t.Helper()
 		dir := newDir(t, root, state)
-		files, err := dir.List(t.Context())
+		files, err := dir.List(wait.Context(t))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -29,7 +30,7 @@ func TestFindReusable(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		found, err := plan.FindReusable(t.Context(), repo, tag)
+		found, err := plan.FindReusable(wait.Context(t), repo, tag)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -44,14 +45,14 @@ func TestFindReusable(t *testing.T) {
 			t.Errorf("layer %d of an empty registry is %s", i, l.Digest)
 		}
 	}
-	if _, err := publish.Pack(t.Context(), publish.PackConfig{Source: newDir(t, root, state), Target: repo, Tag: "v1"}); err != nil {
+	if _, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: newDir(t, root, state), Target: repo, Tag: "v1"}); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.WriteFile(filepath.Join(root, "model-00001.safetensors"), bytesOf(9, 16<<20), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	plan, found := reusable("v2")
-	packed, err := publish.Pack(t.Context(), publish.PackConfig{Source: newDir(t, root, state), Target: repo, Tag: "v2"})
+	packed, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: newDir(t, root, state), Target: repo, Tag: "v2"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +72,7 @@ func TestFindReusable(t *testing.T) {
 		t.Errorf("%d layers of %d are reusable, %d were reused", reused, len(found), packed.LayersReused)
 	}
 
-	root0, blobs, err := publish.ListImage(t.Context(), repo, "v2", "v2")
+	root0, blobs, err := publish.ListImage(wait.Context(t), repo, "v2", "v2")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +95,7 @@ func TestFindReusableWithoutRegistry(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = plan.FindReusable(t.Context(), reg.open("models/silent"), "v1")
+	_, err = plan.FindReusable(wait.Context(t), reg.open("models/silent"), "v1")
 	if told, ok := errors.AsType[*registry.Error](err); !ok || told.Status != http.StatusForbidden {
 		t.Errorf("it says %v", err)
 	}

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shoal-project/shoal/internal/ocilayout"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 )
 
@@ -23,7 +24,7 @@ import (
 func refuseCalls(t *testing.T, errno unix.Errno, calls ...uint32) bool {
 	const inChild = "SHOAL_TEST_REFUSE_CALLS"
 	if os.Getenv(inChild) == "" {
-		child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+		child := exec.CommandContext(wait.Context(t), os.Args[0], "-test.run=^"+t.Name()+"$")
 		child.Env = append(os.Environ(), inChild+"=1")
 		if out, err := child.CombinedOutput(); err != nil {
 			t.Errorf("%v\n%s", err, out)
@@ -56,7 +57,7 @@ func TestWithoutLocks(t *testing.T) {
 	}
 	log, checkOne := warningLog(t)
 	tree, from, to := threeLayers(), newRegistry(t).open("m"), newRegistry(t).open("m")
-	_, err := publish.Pack(t.Context(), publish.PackConfig{
+	_, err := publish.Pack(wait.Context(t), publish.PackConfig{
 		Source: newDir(t, writeTree(t, tree), ""), Target: from, Tag: "v1", StateDir: t.TempDir(), Log: log,
 	})
 	if err != nil {
@@ -69,7 +70,7 @@ func TestWithoutLocks(t *testing.T) {
 	checkOne("does not support locks")
 	checkPulled(t, to, "v1", tree)
 
-	if _, err := publish.CopyToLayout(t.Context(), cfg, ocilayout.Location{Path: t.TempDir()}); err != nil {
+	if _, err := publish.CopyToLayout(wait.Context(t), cfg, ocilayout.Location{Path: t.TempDir()}); err != nil {
 		t.Fatal(err)
 	}
 	checkOne("does not support locks")
@@ -87,7 +88,7 @@ func TestWithoutChmod(t *testing.T) {
 	pushArtifact(t, repo, "tar", noConfig, pushBlob(t, repo, ocispec.MediaTypeImageLayer, tarOf(t, tree)))
 	for _, tag := range []string{"model", "tar"} {
 		for _, dir := range []string{t.TempDir(), filepath.Join(t.TempDir(), "new")} {
-			if _, err := publish.Pull(t.Context(), repo, tag, dir, publish.PullConfig{Log: log}); err != nil {
+			if _, err := publish.Pull(wait.Context(t), repo, tag, dir, publish.PullConfig{Log: log}); err != nil {
 				t.Fatal(err)
 			}
 			checkOne("refuses chmod")
@@ -100,7 +101,7 @@ func TestWithoutChmod(t *testing.T) {
 		}
 	}
 	cfg := publish.CopyConfig{From: repo, Tag: "model"}
-	if _, err := publish.CopyToLayout(t.Context(), cfg, ocilayout.Location{Path: t.TempDir()}); err != nil {
+	if _, err := publish.CopyToLayout(wait.Context(t), cfg, ocilayout.Location{Path: t.TempDir()}); err != nil {
 		t.Error(err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source/folder"
 )
@@ -50,7 +51,7 @@ func TestPackWithoutSavedProgress(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, err = publish.Pack(t.Context(), publish.PackConfig{
+			_, err = publish.Pack(wait.Context(t), publish.PackConfig{
 				Source: dir, Target: repo, Tag: "v1", StateDir: state, Log: log, Parallel: 1,
 				Progress: func(publish.Progress) { block() },
 			})

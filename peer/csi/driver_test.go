@@ -20,6 +20,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // fake is a Node with its Mounts.
@@ -292,9 +294,9 @@ func TestRunWaitsForCalls(t *testing.T) {
 	go func() {
 		_, _ = csi.NewNodeClient(conn).NodePublishVolume(t.Context(), requestFor(d), grpc.WaitForReady(true))
 	}()
-	<-node.called
+	wait.Receive(t, "the driver calls the node", node.called)
 	cancel()
-	if err := <-done; err != nil {
+	if err := wait.Receive(t, "the server stops", done); err != nil {
 		t.Error(err)
 	}
 	if node.calls.Load() > 0 {
@@ -332,13 +334,13 @@ func TestLastCallIsAnswered(t *testing.T) {
 		_, err := csi.NewNodeClient(connection).NodeUnpublishVolume(t.Context(), &csi.NodeUnpublishVolumeRequest{VolumeId: "v", TargetPath: requestFor(d).TargetPath}, grpc.WaitForReady(true))
 		answered <- err
 	}()
-	<-slow.began
+	wait.Receive(t, "the unmount begins", slow.began)
 	end()
 	close(slow.goOn)
-	if err := <-answered; err != nil {
+	if err := wait.Receive(t, "the call returns", answered); err != nil {
 		t.Error(err)
 	}
-	if err := <-ended; err != nil {
+	if err := wait.Receive(t, "the server stops", ended); err != nil {
 		t.Error(err)
 	}
 }

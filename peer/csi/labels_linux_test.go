@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 const storeLabel = "system_u:object_r:var_lib_t:s0"
@@ -47,13 +49,13 @@ func containerReads(t *testing.T, path string) bool {
 			done <- err
 			return
 		}
-		out, err := exec.CommandContext(t.Context(), "cat", path).CombinedOutput()
+		out, err := exec.CommandContext(wait.Context(t), "cat", path).CombinedOutput()
 		if err != nil {
 			err = fmt.Errorf("%w: %s", err, out)
 		}
 		done <- err
 	}()
-	err := <-done
+	err := wait.Receive(t, "cat ends", done)
 	if err != nil && !strings.Contains(err.Error(), "Permission denied") {
 		t.Fatal(err)
 	}

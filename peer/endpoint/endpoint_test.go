@@ -21,6 +21,7 @@ import (
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/endpoint"
 )
 
@@ -127,7 +128,7 @@ func containerd(t *testing.T, id *endpoint.Identity) *http.Client {
 
 func get(t *testing.T, client *http.Client, method, url, header string) (int, string, http.Header, error) {
 	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), method, url, http.NoBody)
+	req, err := http.NewRequestWithContext(wait.Context(t), method, url, http.NoBody)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -229,7 +230,7 @@ func TestChallenges(t *testing.T) {
 		{"HEAD", blobs, "Bearer good", 404, ""},
 		{"GET", blobs, "", 404, ""},
 	} {
-		req, err := http.NewRequestWithContext(t.Context(), c.method, url+"/v2/token/app/"+c.path+"?ns=reg.test", http.NoBody)
+		req, err := http.NewRequestWithContext(wait.Context(t), c.method, url+"/v2/token/app/"+c.path+"?ns=reg.test", http.NoBody)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/testkit/ports"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 func TestMain(m *testing.M) {
@@ -127,21 +128,6 @@ func start(t *testing.T, bundle *certs.Bundle, name string, change func(*Config)
 
 func key(b byte) []byte { return []byte(strings.Repeat(string(rune('a'+b)), 32)) }
 
-// until waits until ok returns true.
-func until(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	limit := time.After(time.Minute)
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-limit:
-			t.Fatalf("after a minute, this has not happened: %s", what)
-		}
-	}
-}
-
 func names(peers []Peer) []string {
 	var out []string
 	for _, p := range peers {
@@ -162,23 +148,23 @@ func TestFindPeers(t *testing.T) {
 	zone := start(t, b.issue("node/zone"), "zone", join("z1", "r2"))
 	all := []*node{a, far, near, zone}
 	for _, n := range all {
-		until(t, n.cfg.Name+" knows all", func() bool { return len(n.Peers()) == len(all) })
+		wait.For(t, n.cfg.Name+" knows all", func() bool { return len(n.Peers()) == len(all) })
 	}
 	for _, n := range all {
 		n.joinSwarms("x")
 	}
 	near.joinSwarms("x", "y")
-	until(t, "a finds the peers in x", func() bool { return len(a.FindPeers(t.Context(), "x")) == 3 })
-	if got := names(a.FindPeers(t.Context(), "x")); !slices.Equal(got, []string{"near", "zone", "far"}) {
+	wait.For(t, "a finds the peers in x", func() bool { return len(a.FindPeers(wait.Context(t), "x")) == 3 })
+	if got := names(a.FindPeers(wait.Context(t), "x")); !slices.Equal(got, []string{"near", "zone", "far"}) {
 		t.Errorf("x: %v, want the nearest ones first, without a itself", got)
 	}
-	until(t, "far finds the peer in y", func() bool { return slices.Equal(names(far.FindPeers(t.Context(), "y")), []string{"near"}) })
+	wait.For(t, "far finds the peer in y", func() bool { return slices.Equal(names(far.FindPeers(wait.Context(t), "y")), []string{"near"}) })
 	near.joinSwarms("x")
-	until(t, "far finds no peer in y", func() bool { return len(far.FindPeers(t.Context(), "y")) == 0 })
+	wait.For(t, "far finds no peer in y", func() bool { return len(far.FindPeers(wait.Context(t), "y")) == 0 })
 
 	near.stop()
-	until(t, "near left", func() bool { return !slices.Contains(names(a.Peers()), "near") })
-	if got := names(a.FindPeers(t.Context(), "x")); slices.Contains(got, "near") {
+	wait.For(t, "near left", func() bool { return !slices.Contains(names(a.Peers()), "near") })
+	if got := names(a.FindPeers(wait.Context(t), "x")); slices.Contains(got, "near") {
 		t.Errorf("x after near left: %v", got)
 	}
 }
@@ -194,11 +180,11 @@ func TestDeadPeer(t *testing.T) {
 		t.Fatal(err)
 	}
 	start(t, nil, "b", func(c *Config) { c.Join = []string{a.Addr()} })
-	until(t, "a knows both", func() bool { return len(a.Peers()) == 3 })
+	wait.For(t, "a knows both", func() bool { return len(a.Peers()) == 3 })
 	if err := dead.list.Shutdown(); err != nil { // without telling the others
 		t.Fatal(err)
 	}
-	until(t, "the dead node is gone", func() bool { return len(a.Peers()) == 2 })
+	wait.For(t, "the dead node is gone", func() bool { return len(a.Peers()) == 2 })
 }
 
 // TestJoinLater: a node finds a peer that starts later. Other entries in Join may be wrong.
@@ -211,14 +197,14 @@ func TestJoinLater(t *testing.T) {
 		t.Fatal("the node knows a peer before there is one")
 	}
 	start(t, nil, "late", func(c *Config) { c.Bind = "127.0.0.1:" + port })
-	until(t, "they find each other", func() bool { return len(n.Peers()) == 2 })
+	wait.For(t, "they find each other", func() bool { return len(n.Peers()) == 2 })
 }
 
 // TestKeys: only nodes with the same key find each other, and the key can be replaced while they run.
 func TestKeys(t *testing.T) {
 	a := start(t, nil, "a", nil)
 	b := start(t, nil, "b", func(c *Config) { c.Join = []string{a.Addr()} })
-	until(t, "b joins", func() bool { return len(a.Peers()) == 2 })
+	wait.For(t, "b joins", func() bool { return len(a.Peers()) == 2 })
 	stranger := start(t, nil, "stranger", func(c *Config) { c.Keys = [][]byte{key(9)} })
 	if n, err := stranger.list.Join([]string{a.Addr()}); err == nil || n > 0 {
 		t.Error("a node with another key joined")
@@ -231,7 +217,7 @@ func TestKeys(t *testing.T) {
 		}
 	}
 	c := start(t, nil, "c", func(c *Config) { c.Join, c.Keys = []string{b.Addr()}, [][]byte{key(2)} })
-	until(t, "all see each other with the new key", func() bool {
+	wait.For(t, "all see each other with the new key", func() bool {
 		return len(a.Peers()) == 3 && len(b.Peers()) == 3 && len(c.Peers()) == 3
 	})
 	if err := a.SetKeys(nil); err == nil {
@@ -253,7 +239,7 @@ func TestRevokeManyKeys(t *testing.T) {
 func TestIPv6(t *testing.T) {
 	a := start(t, nil, "a", func(c *Config) { c.Bind, c.Swarm = "[::1]:0", "[::1]:1" })
 	b := start(t, nil, "b", func(c *Config) { c.Bind, c.Swarm, c.Join = "[::1]:0", "[::1]:2", []string{a.Addr()} })
-	until(t, "they find each other", func() bool { return len(a.Peers()) == 2 && len(b.Peers()) == 2 })
+	wait.For(t, "they find each other", func() bool { return len(a.Peers()) == 2 && len(b.Peers()) == 2 })
 	for _, m := range b.Peers() {
 		if m.Name == "a" && m.Swarm != "[::1]:1" {
 			t.Errorf("the swarm's address arrived as %q", m.Swarm)
@@ -267,7 +253,7 @@ func TestHandlerChecksRoles(t *testing.T) {
 	n := start(t, b.issue("node/a"), "a", nil)
 	for role, want := range map[string]int{"node/b": http.StatusOK, "tracker": http.StatusForbidden} {
 		c := http.Client{Transport: &http.Transport{TLSClientConfig: b.issue(role).Client(certs.Node)}}
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://"+n.cfg.API+inventoryPath, nil)
+		req, err := http.NewRequestWithContext(wait.Context(t), http.MethodGet, "https://"+n.cfg.API+inventoryPath, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -289,7 +275,7 @@ func TestInventoryOfAnother(t *testing.T) {
 	a := start(t, b.issue("node/a"), "a", nil)
 	victim := start(t, b.issue("node/victim"), "victim", nil)
 	victim.joinSwarms("x")
-	if _, err := a.requestInventory(t.Context(), Peer{Name: "liar", API: victim.cfg.API}); err == nil || !strings.Contains(err.Error(), "answers as node/victim") {
+	if _, err := a.requestInventory(wait.Context(t), Peer{Name: "liar", API: victim.cfg.API}); err == nil || !strings.Contains(err.Error(), "answers as node/victim") {
 		t.Errorf("error: %v", err)
 	}
 }
@@ -338,7 +324,7 @@ func TestRelayedInventories(t *testing.T) {
 	a := start(t, b.issue("node/a"), "a", nil)
 	honest := start(t, b.issue("node/honest"), "honest", func(c *Config) { c.Join = []string{a.Addr()} })
 	honest.joinSwarms("x")
-	until(t, "a knows the honest peer", func() bool {
+	wait.For(t, "a knows the honest peer", func() bool {
 		version, live := a.peers.announcedVersion("honest")
 		return live && version == honest.version.Load()
 	})
@@ -361,9 +347,9 @@ func TestRelayedInventories(t *testing.T) {
 	if known, own := a.others.version("honest"); known != version || own {
 		t.Errorf("version %d, want %d; from the peer itself: %t", known, version, own)
 	}
-	until(t, "a asks the honest peer itself", func() bool { return len(a.FindPeers(t.Context(), "x")) == 1 })
+	wait.For(t, "a asks the honest peer itself", func() bool { return len(a.FindPeers(wait.Context(t), "x")) == 1 })
 	relay("honest", version)
-	if len(a.FindPeers(t.Context(), "x")) != 1 {
+	if len(a.FindPeers(wait.Context(t), "x")) != 1 {
 		t.Error("a relayed inventory replaces the peer's own one")
 	}
 }
@@ -403,7 +389,7 @@ func TestStrangersSendMuch(t *testing.T) {
 	huge := append([]byte{10, 1, 0, 0, 0}, make([]byte, 4<<20)...) // for memberlist, an encrypted message of 16 MiB begins
 	var sent sync.WaitGroup
 	for range 8 {
-		conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", a.Addr())
+		conn, err := (&net.Dialer{}).DialContext(wait.Context(t), "tcp", a.Addr())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -412,7 +398,7 @@ func TestStrangersSendMuch(t *testing.T) {
 	}
 	sent.Wait()
 	in := &a.transport.incoming
-	until(t, "a connection that has sent much is closed", func() bool {
+	wait.For(t, "a connection that has sent much is closed", func() bool {
 		in.mu.Lock()
 		defer in.mu.Unlock()
 		if in.sum > maxIncoming {
@@ -421,7 +407,7 @@ func TestStrangersSendMuch(t *testing.T) {
 		return len(in.sent) < 8
 	})
 	start(t, nil, "b", func(c *Config) { c.Join = []string{a.Addr()} })
-	until(t, "a node joins", func() bool { return len(a.Peers()) == 2 })
+	wait.For(t, "a node joins", func() bool { return len(a.Peers()) == 2 })
 }
 
 func TestIncomingBytes(t *testing.T) {
@@ -510,8 +496,8 @@ func TestSameNameInTwoClusters(t *testing.T) {
 	one := join("beijing-1")
 	two := join("beijing-2", one.Addr())
 	two.joinSwarms("x")
-	until(t, "one finds the node with the same name", func() bool {
-		found := one.FindPeers(t.Context(), "x")
+	wait.For(t, "one finds the node with the same name", func() bool {
+		found := one.FindPeers(wait.Context(t), "x")
 		return len(found) == 1 && found[0].Name == "cluster/beijing-2/n1"
 	})
 }

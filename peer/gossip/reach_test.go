@@ -19,6 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/shoal-project/shoal/internal/testkit/ports"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 func listen(t *testing.T, addr string) (l net.Listener, port string) {
@@ -41,16 +42,16 @@ func TestClosedPort(t *testing.T) {
 	swarm, port := listen(t, "127.0.0.77:"+ports.Port(t))
 	a := start(t, nil, "a", nil)
 	start(t, nil, "cluster/one/b", func(c *Config) { c.Join, c.Swarm = []string{a.Addr()}, swarm.Addr().String() })
-	until(t, "a knows b", func() bool { return len(a.Peers()) == 2 })
+	wait.For(t, "a knows b", func() bool { return len(a.Peers()) == 2 })
 	awaitReport := func(want string) {
 		t.Helper()
-		until(t, "a reports: "+want, func() bool {
-			a.probePeers(t.Context())
+		wait.For(t, "a reports: "+want, func() bool {
+			a.probePeers(wait.Context(t))
 			return a.Unreachable() == want
 		})
 	}
 	_ = swarm.Close()
-	if a.probePeers(t.Context()); a.Unreachable() != "" {
+	if a.probePeers(wait.Context(t)); a.Unreachable() != "" {
 		t.Errorf("after one failure: %s", a.Unreachable())
 	}
 	awaitReport("port " + port + "/TCP of b")
@@ -66,12 +67,12 @@ func TestDeadPeerIsNotReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = dead.list.Join([]string{a.Addr()})
-	until(t, "a knows the node", func() bool { return err != nil || len(a.Peers()) == 2 })
+	wait.For(t, "a knows the node", func() bool { return err != nil || len(a.Peers()) == 2 })
 	if err := errors.Join(err, dead.list.Shutdown()); err != nil { // without telling the others
 		t.Fatal(err)
 	}
 	for range sureAfter {
-		if a.probePeers(t.Context()); a.Unreachable() != "" {
+		if a.probePeers(wait.Context(t)); a.Unreachable() != "" {
 			t.Errorf("a dead node is reported: %s", a.Unreachable())
 		}
 	}
@@ -80,7 +81,7 @@ func TestDeadPeerIsNotReported(t *testing.T) {
 func TestSilentContact(t *testing.T) {
 	port := ports.Port(t)
 	a := start(t, nil, "a", func(c *Config) { c.Bind, c.Join = "127.0.0.2:0", []string{"localhost:" + port} })
-	until(t, "a has tried its contact", func() bool { return len(a.silentContacts.keepOnly(func(string) bool { return true })) == 1 })
+	wait.For(t, "a has tried its contact", func() bool { return len(a.silentContacts.keepOnly(func(string) bool { return true })) == 1 })
 	if got := a.Unreachable(); got != "" {
 		t.Errorf("at first: %s", got)
 	}
@@ -94,7 +95,7 @@ func TestSilentContact(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	start(t, nil, "b", func(c *Config) { c.Bind = "127.0.0.1:" + port })
-	until(t, "a reaches b", func() bool { return len(a.Peers()) == 2 && a.Unreachable() == "" })
+	wait.For(t, "a reaches b", func() bool { return len(a.Peers()) == 2 && a.Unreachable() == "" })
 }
 
 func TestSuspects(t *testing.T) {
@@ -131,13 +132,13 @@ func TestRememberedContacts(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "contacts")
 	a := start(t, nil, "a", nil)
 	b := start(t, nil, "b", func(c *Config) { c.ContactsFile, c.Contacts = file, func() []string { return []string{a.Addr()} } })
-	until(t, "b remembers a", func() bool {
+	wait.For(t, "b remembers a", func() bool {
 		text, _ := os.ReadFile(file)
 		return string(text) == a.Addr()+"\n"
 	})
 	b.stop()
 	again := start(t, nil, "b2", func(c *Config) { c.ContactsFile = file })
-	until(t, "b knows a again", func() bool { return slices.Contains(names(again.Peers()), "a") })
+	wait.For(t, "b knows a again", func() bool { return slices.Contains(names(again.Peers()), "a") })
 }
 
 func TestContactsStayBounded(t *testing.T) {
@@ -195,7 +196,7 @@ func TestZoneArrivesLater(t *testing.T) {
 	b := start(t, nil, "b", func(c *Config) { c.Join = []string{a.Addr()} })
 	zone.Store(new("east"))
 	a.SwarmsChanged()
-	until(t, "b knows the zone of a", func() bool {
+	wait.For(t, "b knows the zone of a", func() bool {
 		return slices.ContainsFunc(b.Peers(), func(p Peer) bool { return p.Zone == "east" })
 	})
 }

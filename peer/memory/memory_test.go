@@ -13,6 +13,8 @@ import (
 
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -190,9 +192,9 @@ func TestKeeperReadsMissingParts(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- k.Run(ctx) }()
-	<-done
+	wait.Receive(t, "the Keeper reports", done)
 	cancel()
-	if err := <-ended; err != nil {
+	if err := wait.Receive(t, "the Keeper stops", ended); err != nil {
 		t.Error(err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/peertest"
 )
 
@@ -26,11 +27,11 @@ func TestWrongBlobIsNeverComplete(t *testing.T) {
 		return registryserver.Fault{Flip: first, At: 1}
 	})
 	for name, off := range map[string]int64{"the whole blob": 0, "its end": 100} {
-		if got, _, err := r.ReadBlob(t.Context(), n, d, off, size-off); err == nil && !bytes.Equal(got, content[off:]) {
+		if got, _, err := r.ReadBlob(wait.Context(t), n, d, off, size-off); err == nil && !bytes.Equal(got, content[off:]) {
 			t.Errorf("%s: all bytes were read, and some are wrong", name)
 		}
 	}
-	if got, _, err := r.ReadBlob(t.Context(), n, d, 0, size); err != nil || !bytes.Equal(got, content) {
+	if got, _, err := r.ReadBlob(wait.Context(t), n, d, 0, size); err != nil || !bytes.Equal(got, content) {
 		t.Errorf("the next reader gets %d bytes, %v", len(got), err)
 	}
 }
@@ -45,7 +46,7 @@ func TestBlobChangesOnDisk(t *testing.T) {
 			const size = 1 << 20
 			d, content := r.PushBlob(size, 12)
 			read := func() error {
-				got, _, err := r.ReadBlob(t.Context(), n, d, 0, size)
+				got, _, err := r.ReadBlob(wait.Context(t), n, d, 0, size)
 				if err == nil && !bytes.Equal(got, content) {
 					err = errWrong
 				}
@@ -57,7 +58,7 @@ func TestBlobChangesOnDisk(t *testing.T) {
 			n.mu.Lock()
 			pulled := n.blobs[blobKey{d, r.Host()}]
 			n.mu.Unlock()
-			if err := pulled.layer.Wait(t.Context()); err != nil { // then it is synced, and read from the disk
+			if err := pulled.layer.Wait(wait.Context(t)); err != nil { // then it is synced, and read from the disk
 				t.Fatal(err)
 			}
 			files, err := filepath.Glob(filepath.Join(n.dir, "store", "blobs", d.Encoded()+"-raw*", "data"))
@@ -76,15 +77,12 @@ func TestBlobChangesOnDisk(t *testing.T) {
 			if err := read(); err == nil || later > 0 && errors.Is(err, errWrong) {
 				t.Errorf("the first reader: %v", err)
 			}
-			peertest.Until(t, func() string {
+			wait.Until(t, func() error {
 				err := read()
 				if errors.Is(err, errWrong) {
 					t.Error("another reader gets wrong bytes")
 				}
-				if err != nil {
-					return err.Error()
-				}
-				return ""
+				return err
 			})
 		})
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/transfer"
 )
@@ -33,7 +34,7 @@ func TestOneTransferForAllReaders(t *testing.T) {
 		readers.Go(func() {
 			off := i * size / 40
 			end := (i + 1) * size / 40
-			got, from, err := r.ReadBlob(t.Context(), n, d, off, end-off)
+			got, from, err := r.ReadBlob(wait.Context(t), n, d, off, end-off)
 			if err != nil || from != FromNetwork || !bytes.Equal(got, content[off:end]) {
 				t.Errorf("reader %d: %d bytes from %s, %v", i, len(got), from, err)
 			}
@@ -43,12 +44,12 @@ func TestOneTransferForAllReaders(t *testing.T) {
 	if sent := r.Registry.Sent(d); sent != size {
 		t.Errorf("the registry has sent %d bytes of %d", sent, size)
 	}
-	peertest.Until(t, func() string { // when the blob is complete, it is read from the disk
-		_, from, err := r.ReadBlob(t.Context(), n, d, 0, 1)
+	wait.Until(t, func() error { // when the blob is complete, it is read from the disk
+		_, from, err := r.ReadBlob(wait.Context(t), n, d, 0, 1)
 		if err != nil || from != FromDisk {
-			return "the blob is read from the " + from
+			return errors.New("the blob is read from the " + from)
 		}
-		return ""
+		return nil
 	})
 }
 
@@ -68,12 +69,9 @@ func (n *node) releaseAll() {
 // awaitRemoval waits until no blob is on the disk.
 func (n *node) awaitRemoval(t *testing.T) {
 	t.Helper()
-	peertest.Until(t, func() string {
+	wait.For(t, "the blob leaves the disk", func() bool {
 		n.releaseAll()
-		if len(n.store.Blobs()) > 0 {
-			return "the blob is still on the disk"
-		}
-		return ""
+		return len(n.store.Blobs()) == 0
 	})
 }
 
@@ -83,7 +81,7 @@ func TestBlobIsRemoved(t *testing.T) {
 	n := newNode(r)
 	d, content := r.PushBlob(5<<20, 2)
 	for range 2 {
-		if got, _, err := r.ReadBlob(t.Context(), n, d, 0, 5<<20); err != nil || !bytes.Equal(got, content) {
+		if got, _, err := r.ReadBlob(wait.Context(t), n, d, 0, 5<<20); err != nil || !bytes.Equal(got, content) {
 			t.Fatalf("%d bytes, %v", len(got), err)
 		}
 		n.awaitRemoval(t)
@@ -96,38 +94,38 @@ func TestBlobBecomesALink(t *testing.T) {
 	contentStore := t.TempDir()
 	n := newNode(r, func(c *Config) { c.ContentStore = contentStore })
 	d, blob := r.PushBlob(5<<20, 8)
-	if _, _, err := r.ReadBlob(t.Context(), n, d, 0, 5<<20); err != nil {
+	if _, _, err := r.ReadBlob(wait.Context(t), n, d, 0, 5<<20); err != nil {
 		t.Fatal(err)
 	}
-	peertest.Until(t, func() string {
-		whole, err := n.store.OpenVerified(t.Context(), d)
+	wait.Until(t, func() error {
+		whole, err := n.store.OpenVerified(wait.Context(t), d)
 		if err != nil {
-			return err.Error()
+			return err
 		}
 		if err := whole.Close(); err != nil {
 			t.Fatal(err)
 		}
-		return ""
+		return nil
 	})
 	theirs := filepath.Join(contentStore, "blobs", "sha256", d.Encoded())
 	peertest.WriteFiles(t, contentStore, map[string][]byte{"blobs/sha256/" + d.Encoded(): blob})
 	n.releaseAll()
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if info, err := os.Stat(theirs); err != nil || info.Sys().(*syscall.Stat_t).Nlink != 2 {
-			return "the node's copy is no link to containerd's file"
+			return errors.New("the node's copy is no link to containerd's file")
 		}
-		return ""
+		return nil
 	})
-	if got, from, err := r.ReadBlob(t.Context(), n, d, 0, 5<<20); err != nil || !bytes.Equal(got, blob) || from != FromDisk {
+	if got, from, err := r.ReadBlob(wait.Context(t), n, d, 0, 5<<20); err != nil || !bytes.Equal(got, blob) || from != FromDisk {
 		t.Errorf("read from the %s, %v", from, err)
 	}
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		if n.blobs[blobKey{d, r.Host()}].readers > 0 {
-			return "the blob is still being linked"
+			return errors.New("the blob is still being linked")
 		}
-		return ""
+		return nil
 	})
 	if n.RemoveIdle(nil); len(n.store.Blobs()) != 1 {
 		t.Error("a full disk loses the link, though it takes no space")
@@ -145,14 +143,14 @@ func TestBlobWithReaderStays(t *testing.T) {
 	r := peertest.NewRegion(t)
 	n := newNode(r)
 	d, content := r.PushBlob(1<<20, 3)
-	blob, _, err := n.OpenBlob(t.Context(), r.Host(), peertest.Repository, d, "")
+	blob, _, err := n.OpenBlob(wait.Context(t), r.Host(), peertest.Repository, d, "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer blob.Close()
 	n.releaseAll()
 	var out bytes.Buffer
-	if err := blob.CopyRange(t.Context(), &out, 0, blob.Size()); err != nil || !bytes.Equal(out.Bytes(), content) {
+	if err := blob.CopyRange(wait.Context(t), &out, 0, blob.Size()); err != nil || !bytes.Equal(out.Bytes(), content) {
 		t.Error(err)
 	}
 }
@@ -163,10 +161,10 @@ func TestBlobOfAnotherRepository(t *testing.T) {
 	r := peertest.NewRegion(t)
 	n := newNode(r)
 	d, _ := r.PushBlob(1<<20, 4)
-	if _, _, err := r.ReadBlob(t.Context(), n, d, 0, 1); err != nil {
+	if _, _, err := r.ReadBlob(wait.Context(t), n, d, 0, 1); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := n.OpenBlob(t.Context(), r.Host(), "models/other", d, ""); err == nil || !strings.Contains(err.Error(), "404") && !strings.Contains(err.Error(), "not found") {
+	if _, _, err := n.OpenBlob(wait.Context(t), r.Host(), "models/other", d, ""); err == nil || !strings.Contains(err.Error(), "404") && !strings.Contains(err.Error(), "not found") {
 		t.Errorf("error %v", err)
 	}
 }
@@ -177,11 +175,11 @@ func TestFailedBlob(t *testing.T) {
 	n := newNode(r)
 	d, content := r.PushBlob(1<<20, 5)
 	r.SetFault(peertest.RegistryRefuses)
-	if _, _, err := r.ReadBlob(t.Context(), n, d, 0, 1); err == nil {
+	if _, _, err := r.ReadBlob(wait.Context(t), n, d, 0, 1); err == nil {
 		t.Error("a blob that the registry refuses was read")
 	}
 	r.SetFault(nil)
-	if got, _, err := r.ReadBlob(t.Context(), n, d, 0, 1<<20); err != nil || !bytes.Equal(got, content) {
+	if got, _, err := r.ReadBlob(wait.Context(t), n, d, 0, 1<<20); err != nil || !bytes.Equal(got, content) {
 		t.Error(err)
 	}
 }
@@ -199,8 +197,8 @@ func TestReadersEnd(t *testing.T) {
 		}
 		return registryserver.Fault{}
 	})
-	short, cancel := context.WithCancel(t.Context())
-	blob, _, err := n.OpenBlob(t.Context(), r.Host(), peertest.Repository, d, "")
+	short, cancel := context.WithCancel(wait.Context(t))
+	blob, _, err := n.OpenBlob(wait.Context(t), r.Host(), peertest.Repository, d, "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -209,18 +207,18 @@ func TestReadersEnd(t *testing.T) {
 		t.Errorf("a reader that has left: %v", err)
 	}
 	waits := make(chan error, 1)
-	go func() { waits <- blob.CopyRange(t.Context(), io.Discard, 0, 10) }()
+	go func() { waits <- blob.CopyRange(wait.Context(t), io.Discard, 0, 10) }()
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)
 		n.Close()
 	}()
-	if err := <-waits; !errors.Is(err, transfer.ErrClosed) {
+	if err := wait.Receive(t, "the reader ends", waits); !errors.Is(err, transfer.ErrClosed) {
 		t.Errorf("when the node shuts down: %v", err)
 	}
 	close(gate)
 	blob.Close()
-	<-closed
+	wait.Receive(t, "Close returns", closed)
 }
 
 // TestClaimedBlob: a registry that nobody has configured can claim to have a blob that the node has from another
@@ -240,25 +238,25 @@ func TestClaimedBlob(t *testing.T) {
 		}
 		return nil
 	}))
-	if got, _, err := r.ReadBlob(t.Context(), n, d, 0, 1<<20); err != nil || !bytes.Equal(got, content) {
+	if got, _, err := r.ReadBlob(wait.Context(t), n, d, 0, 1<<20); err != nil || !bytes.Equal(got, content) {
 		t.Fatal(err)
 	}
 	opened := make(chan error, 1)
 	go func() {
-		blob, _, err := n.OpenBlob(t.Context(), claims, peertest.Repository, d, "")
+		blob, _, err := n.OpenBlob(wait.Context(t), claims, peertest.Repository, d, "")
 		if err == nil {
 			blob.Close()
 		}
 		opened <- err
 	}()
-	<-asked
+	wait.Receive(t, "a request", asked)
 	select {
 	case err := <-opened:
 		t.Errorf("the blob is given before its registry has sent it: %v", err)
 	default:
 	}
 	sent.Store(true)
-	if err := <-opened; err != nil {
+	if err := wait.Receive(t, "Open returns", opened); err != nil {
 		t.Errorf("after its registry has sent it: %v", err)
 	}
 }
@@ -278,12 +276,12 @@ func TestRegistryLiesAboutSize(t *testing.T) {
 		}
 		return nil
 	}))
-	blob, _, err := n.OpenBlob(t.Context(), lies, peertest.Repository, d, "")
+	blob, _, err := n.OpenBlob(wait.Context(t), lies, peertest.Repository, d, "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer blob.Close()
-	if got, _, err := r.ReadBlob(t.Context(), n, d, 0, size); err != nil || !bytes.Equal(got, content) {
+	if got, _, err := r.ReadBlob(wait.Context(t), n, d, 0, size); err != nil || !bytes.Equal(got, content) {
 		t.Errorf("a client of another registry gets %d bytes, %v", len(got), err)
 	}
 }
@@ -296,7 +294,7 @@ func TestLimitIdle(t *testing.T) {
 	var digests []digest.Digest
 	for i := range maxIdle + 2 {
 		d, _ := r.PushBlob(10, uint64(100+i))
-		if _, _, err := r.ReadBlob(t.Context(), n, d, 0, 10); err != nil {
+		if _, _, err := r.ReadBlob(wait.Context(t), n, d, 0, 10); err != nil {
 			t.Fatal(err)
 		}
 		digests = append(digests, d)

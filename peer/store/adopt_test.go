@@ -11,6 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sys/unix"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/store/storetest"
 )
@@ -62,7 +63,7 @@ func TestAdopt(t *testing.T) {
 				t.Errorf("complete: %t, %d of %d bytes", b.Complete(), b.HeldBytes(), b.Size())
 			}
 			put(t, b, l)
-			if err := b.VerifyDigest(t.Context()); err != nil {
+			if err := b.VerifyDigest(wait.Context(t)); err != nil {
 				t.Fatal(err)
 			}
 			closeBlob(t, b)
@@ -93,7 +94,7 @@ func TestAdoptPrivateFile(t *testing.T) {
 			t.Errorf("%s: adopted %t, %v", m.Path, ok, err)
 		}
 	}
-	if err := errors.Join(b.MarkAdopted(t.Context()), b.VerifyDigest(t.Context())); err != nil {
+	if err := errors.Join(b.MarkAdopted(wait.Context(t)), b.VerifyDigest(wait.Context(t))); err != nil {
 		t.Fatal(err)
 	}
 	closeBlob(t, b)
@@ -127,7 +128,7 @@ func TestAdoptRaw(t *testing.T) {
 	if ok, err := b.AdoptFile(t.Context(), 0, at); !ok || err != nil {
 		t.Fatalf("adopted %t, %v", ok, err)
 	}
-	if err := errors.Join(b.MarkAdopted(t.Context()), b.VerifyDigest(t.Context())); err != nil {
+	if err := errors.Join(b.MarkAdopted(wait.Context(t)), b.VerifyDigest(wait.Context(t))); err != nil {
 		t.Fatal(err)
 	}
 	if !b.Verified() {
@@ -163,7 +164,7 @@ func TestMakeUnpackedAvailable(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := errors.Join(b.VerifyDigest(t.Context()), b.Close()); err != nil {
+	if err := errors.Join(b.VerifyDigest(wait.Context(t)), b.Close()); err != nil {
 		t.Fatal(err)
 	}
 	broken := tree

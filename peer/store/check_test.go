@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/store/storetest"
@@ -49,7 +50,7 @@ func TestChangedDuringDownload(t *testing.T) {
 			if fetched := put(t, b, l); !slices.Equal(fetched, []int{1}) {
 				t.Errorf("fetched %v again", fetched)
 			}
-			if err := b.VerifyDigest(t.Context()); err != nil || b.ModifiedOnDisk() {
+			if err := b.VerifyDigest(wait.Context(t)); err != nil || b.ModifiedOnDisk() {
 				t.Errorf("after the repair: %v, modified: %t", err, b.ModifiedOnDisk())
 			}
 		})

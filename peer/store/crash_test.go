@@ -17,6 +17,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/store/storetest"
@@ -113,7 +114,7 @@ func crash(t *testing.T, dir, role string, steps int) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), exe)
+	cmd := exec.CommandContext(wait.Context(t), exe)
 	cmd.Env = append(os.Environ(), crashDir+"="+dir, crashRole+"="+role)
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
@@ -186,7 +187,7 @@ func TestKilledWhileFetching(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if err := b.VerifyDigest(t.Context()); err != nil || !b.Verified() {
+			if err := b.VerifyDigest(wait.Context(t)); err != nil || !b.Verified() {
 				t.Errorf("%s, round %d: finish: %v", role, round, err)
 			}
 			closeBlob(t, b)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/store/storetest"
@@ -39,7 +40,7 @@ func shellLayer(t *testing.T, executable bool) storetest.Layer {
 
 func runShell(t *testing.T, tree string) {
 	t.Helper()
-	if err := exec.CommandContext(t.Context(), filepath.Join(tree, "sh"), "-c", ":").Run(); err != nil {
+	if err := exec.CommandContext(wait.Context(t), filepath.Join(tree, "sh"), "-c", ":").Run(); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -60,7 +61,7 @@ func TestProgramRunsAndIsRepaired(t *testing.T) {
 	if err := os.Chmod(program, 0o555); err != nil {
 		t.Fatal(err)
 	}
-	running := exec.CommandContext(t.Context(), program)
+	running := exec.CommandContext(wait.Context(t), program)
 	input, err := running.StdinPipe()
 	if err == nil {
 		err = running.Start()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/store/storetest"
@@ -122,7 +123,7 @@ func TestRestart(t *testing.T) {
 				t.Errorf("has %v, want %v", have, c.want)
 			}
 			put(t, b, l)
-			if err := b.VerifyDigest(t.Context()); err != nil {
+			if err := b.VerifyDigest(wait.Context(t)); err != nil {
 				t.Error(err)
 			}
 			checkFiles(t, makeAvailable(t, s, "m", l), l)
@@ -164,7 +165,7 @@ func TestRepairInPlace(t *testing.T) {
 	if fetched := put(t, b, l); !slices.Equal(fetched, []int{1}) {
 		t.Errorf("fetched %v again", fetched)
 	}
-	if err := b.VerifyDigest(t.Context()); err != nil || !b.Verified() {
+	if err := b.VerifyDigest(wait.Context(t)); err != nil || !b.Verified() {
 		t.Errorf("finish: %v, verified %v", err, b.Verified())
 	}
 	checkFiles(t, makeAvailable(t, s, "m", l), l)
@@ -203,13 +204,13 @@ func changeBeforeVerification(t *testing.T, change func(file string), want ...in
 	put(t, b, l, 1, 2, 3, 4) // without piece 0, so that nothing was hashed yet
 	change(filepath.Join(folder(t, cfg.Dir, l), "files/2"))
 	put(t, b, l, 0)
-	if err := b.VerifyDigest(t.Context()); !errors.Is(err, store.ErrIncomplete) {
+	if err := b.VerifyDigest(wait.Context(t)); !errors.Is(err, store.ErrIncomplete) {
 		t.Fatalf("finish: %v", err)
 	}
 	if fetched := put(t, b, l); !slices.Equal(fetched, want) {
 		t.Errorf("fetched %v again, want %v", fetched, want)
 	}
-	if err := b.VerifyDigest(t.Context()); err != nil || !b.Verified() {
+	if err := b.VerifyDigest(wait.Context(t)); err != nil || !b.Verified() {
 		t.Errorf("finish: %v, verified %v", err, b.Verified())
 	}
 }
@@ -300,11 +301,11 @@ func TestRaw(t *testing.T) {
 	}
 	fill(b, make([]byte, len(content)), 2)
 	fill(b, content, 1)
-	if _, corrupt := errors.AsType[*store.CorruptError](b.VerifyDigest(t.Context())); !corrupt || b.HeldBytes() != 0 {
+	if _, corrupt := errors.AsType[*store.CorruptError](b.VerifyDigest(wait.Context(t))); !corrupt || b.HeldBytes() != 0 {
 		t.Errorf("verification of wrong bytes: corrupt %v, %d bytes left", corrupt, b.HeldBytes())
 	}
 	fill(b, content, 0, 1, 2)
-	if err := b.VerifyDigest(t.Context()); err != nil || !b.Verified() {
+	if err := b.VerifyDigest(wait.Context(t)); err != nil || !b.Verified() {
 		t.Errorf("finish: %v, verified %v", err, b.Verified())
 	}
 	if bad, err := b.VerifyPieces(t.Context()); err != nil || len(bad) > 0 || !b.Verified() {
@@ -321,7 +322,7 @@ func TestRaw(t *testing.T) {
 		t.Errorf("open of a touched blob: %v", err)
 	}
 	b = create(t, s, sp)
-	if err := b.VerifyDigest(t.Context()); err != nil || !b.Verified() {
+	if err := b.VerifyDigest(wait.Context(t)); err != nil || !b.Verified() {
 		t.Errorf("finish of a touched blob: %v, verified %v", err, b.Verified())
 	}
 	flip(t, data, 600<<10)
@@ -341,7 +342,7 @@ func TestEmptyRaw(t *testing.T) {
 	s := open(t, store.Config{})
 	b := create(t, s, store.Spec{Digest: digest.FromBytes(nil)})
 	defer closeBlob(t, b)
-	if err := b.VerifyDigest(t.Context()); err != nil || !b.Verified() {
+	if err := b.VerifyDigest(wait.Context(t)); err != nil || !b.Verified() {
 		t.Errorf("finish: %v, verified %v", err, b.Verified())
 	}
 }
@@ -354,14 +355,10 @@ func TestBackground(t *testing.T) {
 	defer closeBlob(t, b)
 	put(t, b, l, 3)
 	state := filepath.Join(folder(t, cfg.Dir, l), "state")
-	for {
-		if _, err := os.Stat(state); err == nil {
-			return
-		}
-		if t.Context().Err() != nil {
-			t.Fatal("no state was written")
-		}
-	}
+	wait.Until(t, func() error {
+		_, err := os.Stat(state)
+		return err
+	})
 }
 
 // TestShortenedFile shortens a file of an available model while the store is closed. The model must

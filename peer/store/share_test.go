@@ -10,6 +10,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/store"
 )
 
@@ -25,7 +26,7 @@ func rawBlob(t *testing.T, s *store.Store, content []byte) *store.Blob {
 			t.Fatal(err)
 		}
 	}
-	if err := b.VerifyDigest(t.Context()); err != nil {
+	if err := b.VerifyDigest(wait.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 	return b
@@ -125,7 +126,7 @@ func TestShare(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := b.VerifyDigest(t.Context()); err != nil || !b.Verified() {
+	if err := b.VerifyDigest(wait.Context(t)); err != nil || !b.Verified() {
 		t.Fatal(err)
 	}
 	got, err := os.ReadFile(theirs)

@@ -13,6 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"go.uber.org/goleak"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/store/storetest"
@@ -123,7 +124,7 @@ func fetch(t *testing.T, s *store.Store, l storetest.Layer) {
 	t.Helper()
 	b := create(t, s, spec(l))
 	put(t, b, l)
-	if err := b.VerifyDigest(t.Context()); err != nil {
+	if err := b.VerifyDigest(wait.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 	closeBlob(t, b)
@@ -176,7 +177,7 @@ func TestMakeAvailable(t *testing.T) {
 	b := create(t, s, spec(l))
 	defer closeBlob(t, b)
 	put(t, b, l, 4, 2, 0)
-	if err := b.VerifyDigest(t.Context()); !errors.Is(err, store.ErrIncomplete) {
+	if err := b.VerifyDigest(wait.Context(t)); !errors.Is(err, store.ErrIncomplete) {
 		t.Errorf("finish of a part: %v", err)
 	}
 	if _, err := s.MakeAvailable(t.Context(), store.Model{Digest: manifest("m"), Layers: []model.Layer{l.Layer}}); !errors.Is(err, store.ErrIncomplete) {
@@ -191,7 +192,7 @@ func TestMakeAvailable(t *testing.T) {
 	}
 	tree := makeAvailable(t, s, "qwen/qwen3:8b", l) // this needs all pieces, but not the sha256 of the layer
 	checkFiles(t, tree, l)
-	if err := b.VerifyDigest(t.Context()); err != nil || !b.Verified() || b.HeldBytes() != l.Size {
+	if err := b.VerifyDigest(wait.Context(t)); err != nil || !b.Verified() || b.HeldBytes() != l.Size {
 		t.Errorf("verify: %v, verified %v, %d bytes", err, b.Verified(), b.HeldBytes())
 	}
 	checkFiles(t, filepath.Join(filepath.Dir(tree), "by-name", "qwen%2Fqwen3:8b"), l)
@@ -258,7 +259,7 @@ func TestWrongManifest(t *testing.T) {
 		b := create(t, s, sp)
 		defer closeBlob(t, b)
 		put(t, b, lie)
-		_, corrupt := errors.AsType[*store.CorruptError](b.VerifyDigest(t.Context()))
+		_, corrupt := errors.AsType[*store.CorruptError](b.VerifyDigest(wait.Context(t)))
 		if !corrupt || b.Verified() || !b.Complete() {
 			t.Errorf("corrupt %v, verified %v, complete %v", corrupt, b.Verified(), b.Complete())
 		}
@@ -356,7 +357,7 @@ func TestCancelled(t *testing.T) {
 	if _, err := b.VerifyPieces(ctx); !errors.Is(err, context.Canceled) {
 		t.Errorf("verify: %v", err)
 	}
-	if err := b.VerifyDigest(t.Context()); err != nil {
+	if err := b.VerifyDigest(wait.Context(t)); err != nil {
 		t.Errorf("finish after a cancelled one: %v", err)
 	}
 	closeBlob(t, b)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/store/storetest"
 )
@@ -33,7 +34,7 @@ func built(t *testing.T, s *store.Store, during func()) store.UnpackedModel {
 			t.Fatal(err)
 		}
 	}
-	if err := b.VerifyDigest(t.Context()); err != nil {
+	if err := b.VerifyDigest(wait.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 	return store.UnpackedModel{

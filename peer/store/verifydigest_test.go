@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/store"
 )
 
@@ -36,7 +37,7 @@ func TestPostponedDigest(t *testing.T) {
 		t.Fatalf("verified: %t, %v", b.Verified(), err)
 	}
 	postponed.Store(false)
-	if err := b.VerifyDigest(t.Context()); err != nil || !b.Verified() {
+	if err := b.VerifyDigest(wait.Context(t)); err != nil || !b.Verified() {
 		t.Errorf("verified: %t, %v", b.Verified(), err)
 	}
 }

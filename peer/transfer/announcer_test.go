@@ -12,6 +12,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/swarm"
@@ -74,7 +75,7 @@ func (a *announcing) age(d time.Duration) {
 func TestTrackerFirst(t *testing.T) {
 	near := &finder{peers: []wire.Peer{{Node: "n7", Addr: "127.0.0.7:7"}}}
 	a := newAnnouncing(t, func(c *Config) { c.Finder = near })
-	other, err := a.region.Control.Announce(t.Context(), a.key, wire.Announce{Node: "n2", Addr: "127.0.0.2:2", Zone: "z", Size: a.size, Complete: true})
+	other, err := a.region.Control.Announce(wait.Context(t), a.key, wire.Announce{Node: "n2", Addr: "127.0.0.2:2", Zone: "z", Size: a.size, Complete: true})
 	if err != nil || len(other.Peers) != 0 {
 		t.Fatalf("%+v, %v", other, err)
 	}
@@ -119,11 +120,11 @@ func TestTrackerLost(t *testing.T) {
 	if !slices.Equal(near.keys, []string{a.key.String()}) {
 		t.Errorf("the finder was asked for %v", near.keys)
 	}
-	done, err := a.Announce(t.Context(), swarm.Report{Complete: true})
+	done, err := a.Announce(wait.Context(t), swarm.Report{Complete: true})
 	if err != nil || done.Interval != findPeersIdle {
 		t.Errorf("with a complete blob: %+v, %v", done, err)
 	}
-	later, err := newAnnouncer(a.batcher, a.key, a.size).Announce(t.Context(), swarm.Report{Have: []byte{0}})
+	later, err := newAnnouncer(a.batcher, a.key, a.size).Announce(wait.Context(t), swarm.Report{Have: []byte{0}})
 	if err != nil || !slices.Equal(later.Peers, near.peers) || later.Share {
 		t.Errorf("a later session must know its peers at once, and wait with its share: %+v, %v", later, err)
 	}
@@ -185,7 +186,7 @@ func TestZone(t *testing.T) {
 	for given, want := range map[string]string{"": "from-controller", "z": "z"} {
 		a := newAnnouncing(t, func(c *Config) { c.Zone, c.DefaultZone = given, func() string { return "from-controller" } })
 		a.ask(0)
-		other, err := a.region.Control.Announce(t.Context(), a.key, wire.Announce{Node: "n2", Addr: "127.0.0.2:2", Zone: want, Size: a.size, Have: []byte{0}})
+		other, err := a.region.Control.Announce(wait.Context(t), a.key, wire.Announce{Node: "n2", Addr: "127.0.0.2:2", Zone: want, Size: a.size, Have: []byte{0}})
 		if err != nil || len(other.Peers) != 1 {
 			t.Errorf("with the zone %q, a node in the zone %q gets %+v, %v", given, want, other, err)
 		}

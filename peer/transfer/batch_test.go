@@ -12,6 +12,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/swarm"
 	"github.com/shoal-project/shoal/tracker/client"
@@ -66,7 +67,7 @@ func TestBatches(t *testing.T) {
 				a := newAnnouncer(shared, wire.Key{Digest: digest.FromBytes([]byte{i}), Root: model.Hash{1}}, int64(i)+1)
 				sessions.Go(func() {
 					for range 2 {
-						got, err := a.Announce(t.Context(), swarm.Report{Complete: true})
+						got, err := a.Announce(wait.Context(t), swarm.Report{Complete: true})
 						if err != nil || got.Share || len(got.Peers) != 1 || got.Peers[0].Node != a.key.String() || got.Interval > interval {
 							t.Errorf("blob %d: %+v, %v", i, got, err)
 						}

@@ -3,11 +3,11 @@ package transfer
 import (
 	"context"
 	"net/http"
-	"strings"
 	"sync/atomic"
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/store"
 )
@@ -39,10 +39,10 @@ func TestHeldLayerPauses(t *testing.T) {
 			n := newNode(r)
 			layer := n.mustOpen(t, request)
 			defer layer.Close()
-			running := <-asked
+			running := wait.Receive(t, "a request", asked)
 			held.Store(true)
-			<-running.Done()
-			peertest.Until(t, func() string { return strings.Join(n.SwarmKeys(), " ") })
+			wait.Receive(t, "the request is canceled", running.Done())
+			wait.For(t, "the node leaves all swarms", func() bool { return len(n.SwarmKeys()) == 0 })
 			if layer.Err() != nil || layer.Trouble() != nil {
 				t.Errorf("the paused layer has %v and %v", layer.Err(), layer.Trouble())
 			}

@@ -6,6 +6,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/store"
@@ -61,7 +62,7 @@ func requestFor(r *peertest.Region, tag string, image *model.Image) Request {
 
 func (n *node) mustOpen(t *testing.T, r Request) *Layer {
 	t.Helper()
-	layer, err := n.Open(t.Context(), r)
+	layer, err := n.Open(wait.Context(t), r)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +71,7 @@ func (n *node) mustOpen(t *testing.T, r Request) *Layer {
 
 func mustWait(t *testing.T, layer *Layer) {
 	t.Helper()
-	if err := layer.Wait(t.Context()); err != nil {
+	if err := layer.Wait(wait.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/store"
@@ -26,7 +27,7 @@ func TestOneTransferPerLayer(t *testing.T) {
 	for i := range layers {
 		opening.Go(func() {
 			var err error
-			if layers[i], err = n.Open(t.Context(), request); err != nil {
+			if layers[i], err = n.Open(wait.Context(t), request); err != nil {
 				t.Error(err)
 			}
 		})
@@ -68,7 +69,7 @@ func TestOpenWhileClosing(t *testing.T) {
 	})
 	request := requestFor(r, "v1", image)
 	first := n.mustOpen(t, request)
-	<-reading
+	wait.Receive(t, "the session reads", reading)
 	first.transfer.mu.Lock()
 	first.transfer.past.FromRegistry += 1000 // from an earlier session
 	first.transfer.mu.Unlock()
@@ -77,18 +78,18 @@ func TestOpenWhileClosing(t *testing.T) {
 		defer close(closed)
 		first.Close()
 	}()
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		if n.transfers[request.Key()] != nil {
-			return "the layer is not being closed"
+			return errors.New("the layer is not being closed")
 		}
-		return ""
+		return nil
 	})
 	if got := n.Stats().FromRegistry; got != 1000 {
 		t.Errorf("while a layer is being closed, %d bytes are counted, want 1000", got)
 	}
-	impatient, stop := context.WithCancel(t.Context())
+	impatient, stop := context.WithCancel(wait.Context(t))
 	stop()
 	if layer, err := n.Open(impatient, request); !errors.Is(err, context.Canceled) {
 		t.Errorf("a caller that does not wait gets %v, %v", layer, err)
@@ -97,14 +98,14 @@ func TestOpenWhileClosing(t *testing.T) {
 	var second *Layer
 	go func() {
 		var err error
-		if second, err = n.Open(t.Context(), request); err == nil {
-			err = second.Wait(t.Context())
+		if second, err = n.Open(wait.Context(t), request); err == nil {
+			err = second.Wait(wait.Context(t))
 		}
 		opened <- err
 	}()
 	close(gate)
-	<-closed
-	if err := <-opened; err != nil {
+	wait.Receive(t, "Close returns", closed)
+	if err := wait.Receive(t, "Open returns", opened); err != nil {
 		t.Fatalf("cannot open the layer again: %v", err)
 	}
 	second.Close()
@@ -118,13 +119,13 @@ func TestOpenFails(t *testing.T) {
 	request := requestFor(r, "v1", image)
 	unknown := request
 	unknown.Reference = "registry.example.com/a:b"
-	if _, err := n.Open(t.Context(), unknown); err == nil || !strings.Contains(err.Error(), "neither a mirror nor an upstream") {
+	if _, err := n.Open(wait.Context(t), unknown); err == nil || !strings.Contains(err.Error(), "neither a mirror nor an upstream") {
 		t.Errorf("unknown registry: %v", err)
 	}
 	wrong := request
 	wrong.Hashes = model.HashLayer{}
 	wrong.Size++
-	if _, err := n.Open(t.Context(), wrong); err == nil {
+	if _, err := n.Open(wait.Context(t), wrong); err == nil {
 		t.Error("a wrong size is accepted")
 	}
 	layer := n.mustOpen(t, request)
@@ -169,7 +170,7 @@ func TestWrongRawBlob(t *testing.T) {
 	n := newNode(r)
 	request := Request{Spec: RawBlob(layer.Digest, layer.Size), Reference: r.Reference("raw")}
 	failed := n.mustOpen(t, request)
-	err := failed.Wait(t.Context())
+	err := failed.Wait(wait.Context(t))
 	if e, ok := errors.AsType[*store.CorruptError](err); !ok || e.Key != request.Key() {
 		t.Errorf("got %v, want a CorruptError of %s", err, layer.Digest)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/prefetch"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/peertest"
 )
 
@@ -76,7 +77,7 @@ func TestAskUntilAnswered(t *testing.T) {
 		"nobody waits":    {3, 2, 2},
 		"late, and works": {1, 2, 2},
 	} {
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := context.WithCancel(wait.Context(t))
 		calls := 0
 		got, err := AskUntilAnswered(ctx, repos, func(r *registry.Repository) (int, error) {
 			i := slices.Index(repos, r)
@@ -114,7 +115,7 @@ func TestBlobReader(t *testing.T) {
 	files := map[string][]byte{"a.bin": peertest.ModelFiles(1)["weights/a.safetensors"]}
 	layer := r.PushRaw("raw", files).Layers[0]
 	desc := ocispec.Descriptor{Digest: layer.Digest, Size: layer.Size}
-	body, err := blobReader{r.Open("raw"), desc, 1000}.Range(t.Context(), 24, 5000)
+	body, err := blobReader{r.Open("raw"), desc, 1000}.Range(wait.Context(t), 24, 5000)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -127,7 +128,7 @@ func TestBlobReader(t *testing.T) {
 
 // TestNobodyToAsk: an empty list of repositories is an error. Otherwise, pieces that nobody sent would count as fetched.
 func TestNobodyToAsk(t *testing.T) {
-	if _, err := AskUntilAnswered[int](t.Context(), nil, nil); !errors.Is(err, ErrClosed) {
+	if _, err := AskUntilAnswered[int](wait.Context(t), nil, nil); !errors.Is(err, ErrClosed) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -150,14 +151,14 @@ func TestPrefetchChoosesTheSameMirror(t *testing.T) {
 	controller := prefetch.NewClient(reversed, nil)
 	for i := range 30 {
 		layer := prefetch.Layer{Digest: digest.FromBytes([]byte{byte(i)}), Size: 1}
-		if err := controller.Fetch(t.Context(), prefetch.Request{Registry: "reg.example.com", Repository: "a/b", Layer: layer}); err != nil {
+		if err := controller.Fetch(wait.Context(t), prefetch.Request{Registry: "reg.example.com", Repository: "a/b", Layer: layer}); err != nil {
 			t.Fatal(err)
 		}
 		repos, err := nodes.OpenBlob("reg.example.com/a/b:v1", layer.Digest, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, want := <-asked, repos[0].Reference.Registry; got != want {
+		if got, want := wait.Receive(t, "a request", asked), repos[0].Reference.Registry; got != want {
 			t.Errorf("layer %d went to %s, and nodes ask %s", i, got, want)
 		}
 		repos.Close()

@@ -18,6 +18,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/store/storetest"
@@ -45,7 +46,7 @@ func joinGated(t *testing.T, client *swarm.Client, seed uint64) (joined *joinedS
 	if err != nil {
 		t.Fatal(err)
 	}
-	return runSession(t.Context(), session), func() { close(gate) }
+	return runSession(wait.Context(t), session), func() { close(gate) }
 }
 
 // leaseAll leases both pieces of a blob.
@@ -100,13 +101,13 @@ func TestJoinInOrder(t *testing.T) {
 		return swarms[i], nil
 	}
 	go func() {
-		joined, err := joinInOrder(t.Context(), segments, join)
+		joined, err := joinInOrder(wait.Context(t), segments, join)
 		done <- result{joined, err}
 	}()
 	expect := func(want ...int) {
 		t.Helper()
 		for _, i := range want {
-			if got := <-started; got != i {
+			if got := wait.Receive(t, "a segment starts", started); got != i {
 				t.Fatalf("segment %d has started, want %d", got, i)
 			}
 		}
@@ -124,7 +125,7 @@ func TestJoinInOrder(t *testing.T) {
 	for _, i := range []int{0, 3, 5} {
 		open[i]()
 	}
-	if r := <-done; r.err != nil || len(r.joined) != segments-1 {
+	if r := wait.Receive(t, "all segments are joined", done); r.err != nil || len(r.joined) != segments-1 {
 		t.Errorf("%d segments are joined, %v", len(r.joined), r.err)
 	}
 	for i, joined := range swarms {
@@ -135,7 +136,7 @@ func TestJoinInOrder(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	ended, cancel := context.WithCancel(t.Context())
+	ended, cancel := context.WithCancel(wait.Context(t))
 	cancel()
 	if _, err := joinInOrder(ended, 1, join); !errors.Is(err, context.Canceled) {
 		t.Errorf("after the end of the context: %v", err)
@@ -232,17 +233,17 @@ func TestMirrorThatLies(t *testing.T) {
 		t.Fatal(files, err)
 	}
 	peertest.Flip(t, files[0], 1_000_000)
-	if right, err := layer.transfer.verify(t.Context(), false); right || err != nil {
+	if right, err := layer.transfer.verify(wait.Context(t), false); right || err != nil {
 		t.Errorf("the damage was not found: %v", err)
 	}
-	peertest.Until(t, func() string {
+	wait.Until(t, func() error {
 		if err := layer.Err(); err != nil {
 			t.Fatalf("the blob cannot be fetched: %v", err)
 		}
 		if !layer.transfer.isReady() || !layer.Blob().Verified() {
-			return "the blob is not repaired"
+			return errors.New("the blob is not repaired")
 		}
-		return ""
+		return nil
 	})
 }
 

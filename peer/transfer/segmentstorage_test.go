@@ -6,6 +6,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/store"
@@ -30,7 +31,7 @@ func TestSegmentStorage(t *testing.T) {
 			var made int
 			storetest.Run(t, func(t *testing.T) storetest.Opened {
 				made++
-				b, err := s.CreateBlob(t.Context(), store.Spec{Digest: digest.FromString(name + strconv.Itoa(made)), Size: c.size})
+				b, err := s.CreateBlob(wait.Context(t), store.Spec{Digest: digest.FromString(name + strconv.Itoa(made)), Size: c.size})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -57,7 +58,7 @@ func TestSegmentAfterRestart(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	b, err := s.CreateBlob(t.Context(), store.Spec{Digest: digest.FromString("blob"), Size: size})
+	b, err := s.CreateBlob(wait.Context(t), store.Spec{Digest: digest.FromString("blob"), Size: size})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/store/storetest"
@@ -29,7 +30,7 @@ func TestCheckWrongDigest(t *testing.T) {
 		"raw blob":           {RawBlob(wrong, layer.Size), false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			blob, err := n.store.CreateBlob(t.Context(), c.spec)
+			blob, err := n.store.CreateBlob(wait.Context(t), c.spec)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -42,7 +43,7 @@ func TestCheckWrongDigest(t *testing.T) {
 				}
 			}
 			tr := newTransfer(n.Manager, c.spec, blob, nil)
-			err = tr.check(t.Context())
+			err = tr.check(wait.Context(t))
 			if _, ok := errors.AsType[*store.CorruptError](err); !ok {
 				t.Errorf("got %v, want a CorruptError", err)
 			}
@@ -82,7 +83,7 @@ func TestVerifyOnFullDisk(t *testing.T) {
 	layer := n.mustOpen(t, Request{Spec: RawBlob(raw.Digest, raw.Size), Reference: r.Reference("raw")})
 	defer layer.Close()
 	mustWait(t, layer)
-	<-layer.transfer.checked
+	wait.Receive(t, "the layer is checked", layer.transfer.checked)
 	dirs, err := filepath.Glob(filepath.Join(n.dir, "store", "blobs", raw.Digest.Encoded()+"-*"))
 	if err != nil || len(dirs) != 1 {
 		t.Fatalf("folders of the layer: %q, %v", dirs, err)
@@ -92,7 +93,7 @@ func TestVerifyOnFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 { // the second time shows that the transfer has survived the first one
-		if right, err := layer.transfer.verify(t.Context(), false); !right || err != nil {
+		if right, err := layer.transfer.verify(wait.Context(t), false); !right || err != nil {
 			t.Errorf("the layer is right: %t, %v", right, err)
 		}
 	}

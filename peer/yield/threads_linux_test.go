@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 const priorityEnv = "SHOAL_TEST_PRIORITY"
@@ -95,7 +97,7 @@ func TestSetPriority(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), self)
+	cmd := exec.CommandContext(wait.Context(t), self)
 	cmd.Env = append(os.Environ(), priorityEnv+"=1")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v: %s", err, out)
@@ -111,20 +113,14 @@ func TestCPUProbe(t *testing.T) {
 	if _, err := p.Stalls(time.Second); err != nil && !errors.Is(err, ErrNoPressure) {
 		t.Error(err)
 	}
-	for p.sleeps.Load() == 0 && !p.failed.Load() {
-		select {
-		case <-t.Context().Done():
-			t.Fatal("the probe has not slept")
-		case <-time.After(time.Millisecond):
-		}
-	}
+	wait.For(t, "the probe sleeps or fails", func() bool { return p.sleeps.Load() > 0 || p.failed.Load() })
 	s, err := p.Stalls(time.Second)
 	if s[CPU] < 0 || s[CPU] > 1 || err != nil && !errors.Is(err, ErrNoPressure) {
 		t.Errorf("%v, %v", s, err)
 	}
 	p.pause()
 	cancel()
-	err = <-done
+	err = wait.Receive(t, "the probe stops", done)
 	if p.sleeps.Load() > 0 && err != nil {
 		t.Error(err)
 	}

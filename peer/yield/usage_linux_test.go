@@ -3,6 +3,8 @@ package yield
 import (
 	"testing"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 func TestParseIdleTime(t *testing.T) {
@@ -14,8 +16,7 @@ func TestParseIdleTime(t *testing.T) {
 
 func TestUsageMeter(t *testing.T) {
 	m := newUsageMeter()
-	for m.read().own == 0 { // reading uses the CPU, too
-	}
+	wait.For(t, "reading has used the CPU", func() bool { return m.read().own != 0 })
 	if u := m.read(); u.cpus < 1 || u.elapsed <= 0 || u.idle < 0 {
 		t.Errorf("%+v", u)
 	}

@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // checkSafetensors checks the format of a file: the length of the header, the header, and tensors that fill the rest of the file.
@@ -48,7 +50,7 @@ func TestListenAddress(t *testing.T) {
 
 func TestGeneratedModelIsSafetensors(t *testing.T) {
 	dir := t.TempDir()
-	if err := writeModel(t.Context(), dir, 4<<20); err != nil {
+	if err := writeModel(wait.Context(t), dir, 4<<20); err != nil {
 		t.Fatal(err)
 	}
 	for i := range shards {

@@ -26,6 +26,7 @@ import (
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/disk/format"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source/folder"
 )
@@ -255,7 +256,7 @@ func TestWhoUsesTheRegistry(t *testing.T) {
 
 	raw, err := io.ReadAll(fetch(t, f.open("a", "a/model"), image.Manifest.Digest))
 	must(t, err)
-	if f.open("b", "b/model").PushReference(t.Context(), image.Manifest, bytes.NewReader(raw), "stolen") == nil {
+	if f.open("b", "b/model").PushReference(wait.Context(t), image.Manifest, bytes.NewReader(raw), "stolen") == nil {
 		t.Error("a manifest may list the layers of another repository")
 	}
 }
@@ -272,7 +273,7 @@ func TestRangesNeedLittleMemory(t *testing.T) {
 	defer client.CloseIdleConnections()
 	runtime.ReadMemStats(&before)
 	for i := range requests {
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://"+f.addr+"/v2/a/model/blobs/"+layer.String(), http.NoBody)
+		req, err := http.NewRequestWithContext(wait.Context(t), http.MethodGet, "https://"+f.addr+"/v2/a/model/blobs/"+layer.String(), http.NoBody)
 		must(t, err)
 		req.Header.Set("Range", fmt.Sprintf("bytes=%d-%d", i*length, (i+1)*length-1))
 		resp, err := client.RoundTrip(req)
@@ -314,12 +315,12 @@ func TestAskHub(t *testing.T) {
 	defer hub.Close()
 	logins := newLoginCache(AskHub(hub.URL, nil))
 	for range 2 {
-		if grant, err := logins.check(t.Context(), "upload/a/m", "right"); err != nil || grant.Repository != "a/m" || asked.Load() != 1 {
+		if grant, err := logins.check(wait.Context(t), "upload/a/m", "right"); err != nil || grant.Repository != "a/m" || asked.Load() != 1 {
 			t.Errorf("%v, %v after %d questions", grant, err, asked.Load())
 		}
 	}
 	for password, refused := range map[string]bool{"wrong": true, "right\nX: y": true, "early": false} {
-		if _, err := logins.check(t.Context(), "upload/a/m", password); err == nil || errors.Is(err, ErrRefused) != refused {
+		if _, err := logins.check(wait.Context(t), "upload/a/m", password); err == nil || errors.Is(err, ErrRefused) != refused {
 			t.Errorf("%q: %v", password, err)
 		}
 	}

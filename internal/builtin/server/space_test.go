@@ -17,6 +17,7 @@ import (
 	"oras.land/oras-go/v2"
 
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 func (f *fixture) wantShards(n int64) {
@@ -32,7 +33,7 @@ func TestDeletionFreesSpace(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	first := f.push("a", "v1", 1, 2)
-	signature, err := oras.PackManifest(t.Context(), f.open("hub", "a/model"), oras.PackManifestVersion1_1, "application/vnd.example.signature",
+	signature, err := oras.PackManifest(wait.Context(t), f.open("hub", "a/model"), oras.PackManifestVersion1_1, "application/vnd.example.signature",
 		oras.PackManifestOptions{Subject: &first.Image.Index})
 	must(t, err)
 	f.push("a", "v2", 2, 3)
@@ -59,7 +60,7 @@ func TestDeletionFreesSpace(t *testing.T) {
 
 func (f *fixture) wantManifest(desc ocispec.Descriptor, want bool) {
 	f.t.Helper()
-	if there, err := f.open("hub", "a/model").Exists(f.t.Context(), desc); err != nil || there != want {
+	if there, err := f.open("hub", "a/model").Exists(wait.Context(f.t), desc); err != nil || there != want {
 		f.t.Errorf("the registry has the manifest: %t, want %t (%v)", there, want, err)
 	}
 }
@@ -118,10 +119,10 @@ func TestInterruptedUpload(t *testing.T) {
 	f.interrupt(dir, state)
 	f.restart()
 	f.wantShards(1)
-	if err := f.open("b", "b/model").Reserve(t.Context(), "v1", shard/2); registry.StatusOf(err) != http.StatusInsufficientStorage {
+	if err := f.open("b", "b/model").Reserve(wait.Context(t), "v1", shard/2); registry.StatusOf(err) != http.StatusInsufficientStorage {
 		t.Errorf("another upload gets the reserved space: %v", err)
 	}
-	result, err := pack(t.Context(), dir, f.open("a", "a/model"), "v1", state)
+	result, err := pack(wait.Context(t), dir, f.open("a", "a/model"), "v1", state)
 	must(t, err)
 	if result.BytesSent > shard+1<<18 {
 		t.Errorf("%d bytes were sent", result.BytesSent)
@@ -133,7 +134,7 @@ func TestAbandonedUpload(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	f.interrupt(newModel(t, 1, 2), "")
-	must(t, f.open("hub", "a/model").EndReservation(t.Context(), "v1"))
+	must(t, f.open("hub", "a/model").EndReservation(wait.Context(t), "v1"))
 	f.wantShards(0)
 
 	f.interrupt(newModel(t, 1, 2), "")
@@ -150,7 +151,7 @@ func TestModelThatDoesNotFit(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	f.capacity.Store(shard + shard/2)
-	_, err := pack(t.Context(), newModel(t, 1, 2), f.open("a", "a/model"), "v1", "")
+	_, err := pack(wait.Context(t), newModel(t, 1, 2), f.open("a", "a/model"), "v1", "")
 	for _, want := range []string{"the built-in registry: the model needs 32", "room for 24MiB", "registry.storage.size", "registry.keepFree"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q in: %v", want, err)
@@ -170,12 +171,12 @@ func TestUnannouncedBytes(t *testing.T) {
 	f := newFixture(t)
 	f.capacity.Store(4 << 20)
 	repo := f.open("a", "a/model")
-	location, err := repo.StartUpload(t.Context())
+	location, err := repo.StartUpload(wait.Context(t))
 	must(t, err)
-	if _, err := repo.UploadChunk(t.Context(), location, 0, make([]byte, 5<<20)); err == nil {
+	if _, err := repo.UploadChunk(wait.Context(t), location, 0, make([]byte, 5<<20)); err == nil {
 		t.Error("a chunk was stored that does not fit")
 	}
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodPatch, location, io.LimitReader(rand.Reader, 64<<20))
+	req, err := http.NewRequestWithContext(wait.Context(t), http.MethodPatch, location, io.LimitReader(rand.Reader, 64<<20))
 	must(t, err)
 	req.SetBasicAuth("a", "right")
 	if resp, err := repo.Transport().RoundTrip(req); err == nil {
@@ -191,12 +192,12 @@ func TestReservationsAreBounded(t *testing.T) {
 	f := newFixture(t)
 	repo := f.open("a", "a/model")
 	for i := range maxReservations + 1 {
-		if err := repo.Reserve(t.Context(), fmt.Sprint(i), 0); (err != nil) != (i == maxReservations) {
+		if err := repo.Reserve(wait.Context(t), fmt.Sprint(i), 0); (err != nil) != (i == maxReservations) {
 			t.Fatalf("reservation %d: %v", i, err)
 		}
 	}
-	must(t, repo.Reserve(t.Context(), "0", 1))
-	must(t, f.open("b", "b/model").Reserve(t.Context(), "v1", 1))
+	must(t, repo.Reserve(wait.Context(t), "0", 1))
+	must(t, f.open("b", "b/model").Reserve(wait.Context(t), "v1", 1))
 }
 
 // TestManifestWithoutLink: the layers of an image stay if the link of its index is lost.
@@ -204,7 +205,7 @@ func TestManifestWithoutLink(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	index := f.push("a", "v1", 1).Image.Index.Digest
-	must(t, f.open("hub", "a/model").Untag(t.Context(), "v1"+modelPackSuffix))
+	must(t, f.open("hub", "a/model").Untag(wait.Context(t), "v1"+modelPackSuffix))
 	f.collect()
 	must(t, os.RemoveAll(filepath.Join(layout(f.dir).in("a/model", revisionsDir), "sha256", index.Encoded())))
 	f.restart()

@@ -11,6 +11,7 @@ import (
 	"oras.land/oras-go/v2"
 
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -18,10 +19,10 @@ import (
 // sign attaches a referrer to an image, and tags it as cosign does.
 func sign(t *testing.T, repo *registry.Repository, image ocispec.Descriptor) ocispec.Descriptor {
 	t.Helper()
-	signature, err := oras.PackManifest(t.Context(), repo, oras.PackManifestVersion1_1,
+	signature, err := oras.PackManifest(wait.Context(t), repo, oras.PackManifestVersion1_1,
 		"application/vnd.example.signature", oras.PackManifestOptions{Subject: &image})
 	must(t, err)
-	must(t, repo.Tag(t.Context(), signature, "sha256-"+image.Digest.Encoded()+".sig"))
+	must(t, repo.Tag(wait.Context(t), signature, "sha256-"+image.Digest.Encoded()+".sig"))
 	return signature
 }
 
@@ -53,7 +54,7 @@ func TestLoginReachesOnlyItsVersion(t *testing.T) {
 		{"a", "sha256-" + first.Digest.Encoded() + ".sig", false},
 		{"a", "v3", true},
 	} {
-		err := f.open(c.who, "a/model").PushReference(t.Context(), second, bytes.NewReader(raw), c.tag)
+		err := f.open(c.who, "a/model").PushReference(wait.Context(t), second, bytes.NewReader(raw), c.tag)
 		if c.allowed && err != nil || !c.allowed && registry.StatusOf(err) != http.StatusForbidden {
 			t.Errorf("%s writes %s: %v", c.who, c.tag, err)
 		}
@@ -87,12 +88,12 @@ func TestUploadOfSignedImage(t *testing.T) {
 	signature := sign(t, from, source.push("a", "v1", 1).Image.Index)
 	for _, version := range []string{"v1", "v2"} {
 		to := f.open("a@"+version, "a/model")
-		_, err := publish.Copy(t.Context(), publish.CopyConfig{From: from, To: to, Tag: "v1", ToTag: version})
+		_, err := publish.Copy(wait.Context(t), publish.CopyConfig{From: from, To: to, Tag: "v1", ToTag: version})
 		must(t, err)
 	}
 	f.wantShards(1)
 	f.wantManifest(signature, true)
-	if images, err := f.as("hub").Images(t.Context()); !slices.Equal(images, []string{"a/model:v1", "a/model:v2"}) {
+	if images, err := f.as("hub").Images(wait.Context(t)); !slices.Equal(images, []string{"a/model:v1", "a/model:v2"}) {
 		t.Errorf("the registry lists %q: %v", images, err)
 	}
 }

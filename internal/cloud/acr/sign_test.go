@@ -4,12 +4,14 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // TestSignExample has the example in Alibaba Cloud's documentation ("Request syntax and signature method V3", fixed
 // parameters).
 func TestSignExample(t *testing.T) {
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost,
+	req, err := http.NewRequestWithContext(wait.Context(t), http.MethodPost,
 		"https://ecs.cn-shanghai.aliyuncs.com/?ImageId=win2019_1809_x64_dtc_zh-cn_40G_alibase_20230811.vhd&RegionId=cn-shanghai", http.NoBody)
 	if err != nil {
 		t.Fatal(err)

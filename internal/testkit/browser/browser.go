@@ -16,13 +16,12 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // Keys for Press.
 const Tab, Enter = "\uE004", "\uE007"
-
-// patience ends a test that hangs. It says nothing about speed.
-const patience = 2 * time.Minute
 
 // Browser is a window.
 type Browser struct {
@@ -77,6 +76,7 @@ func startDriver(t testing.TB) string {
 		_ = syscall.Kill(-driver.Process.Pid, syscall.SIGKILL)
 		_ = driver.Wait() // it was killed
 	})
+	defer time.AfterFunc(wait.Patience, func() { out.Close() }).Stop() // ends the scan
 	started := regexp.MustCompile(`successfully on port (\d+)`)
 	for lines := bufio.NewScanner(out); lines.Scan(); {
 		if m := started.FindStringSubmatch(lines.Text()); m != nil {
@@ -100,7 +100,7 @@ func call[T any](b *Browser, method, path string, body object) T {
 	if body == nil {
 		raw = nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), wait.Patience)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, method, b.session+path, bytes.NewReader(raw))
 	must(err)
@@ -143,14 +143,9 @@ func (b *Browser) Text(selector string) string {
 // Until waits until check returns nil.
 func (b *Browser) Until(check func() error) {
 	b.t.Helper()
-	ctx, cancel := context.WithTimeout(b.t.Context(), patience)
-	defer cancel()
-	for tick, err := time.Tick(100*time.Millisecond), check(); err != nil; err = check() {
-		select {
-		case <-tick:
-		case <-ctx.Done():
-			b.t.Fatalf("%v\nThe page says: %.3000s", err, b.Text("body"))
-		}
+	err := wait.PollEvery(b.t.Context(), 100*time.Millisecond, func(context.Context) error { return check() })
+	if err != nil {
+		b.t.Fatalf("%v\nThe page says: %.3000s", err, b.Text("body"))
 	}
 }
 

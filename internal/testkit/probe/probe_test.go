@@ -6,6 +6,8 @@ import (
 	"os"
 	"os/exec"
 	"testing"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 func TestMetric(t *testing.T) {
@@ -31,7 +33,7 @@ func TestAnonymousMemory(t *testing.T) {
 	if err != nil || after-before < 16<<20 {
 		t.Errorf("%d after %d MiB more, %v", after-before, len(b)>>20, err)
 	}
-	cmd := exec.CommandContext(t.Context(), "true")
+	cmd := exec.CommandContext(wait.Context(t), "true")
 	if err := cmd.Run(); err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -38,7 +39,7 @@ func TestLoginForDockerHub(t *testing.T) {
 	u := &Client{cfg: Upstream{Registry: "docker.io"}, logins: NewLogins(nil)}
 	find := u.credentials(u.logins.AccountFor(ClusterPrefix, wire.Login{Username: "u"}, time.Now()))
 	for host, want := range map[string]string{"registry-1.docker.io": "u", "other.test": ""} {
-		if got, err := find(t.Context(), host); err != nil || got.Username != want {
+		if got, err := find(wait.Context(t), host); err != nil || got.Username != want {
 			t.Errorf("%s: %q, %v", host, got.Username, err)
 		}
 	}

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"golang.org/x/time/rate"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // TestQuestionsAreBounded: requests to upstream continue after a client has hung up, but their number is limited.
@@ -23,7 +25,7 @@ func TestQuestionsAreBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	ask := func(tag string) error {
-		_, _, err := up.List(t.Context(), Repository{Upstream: "reg.example.com", Name: "a/b"}, "manifests/"+tag, "*/*")
+		_, _, err := up.List(wait.Context(t), Repository{Upstream: "reg.example.com", Name: "a/b"}, "manifests/"+tag, "*/*")
 		return err
 	}
 	up.asked.Store(maxRequests)

@@ -8,6 +8,8 @@ import (
 	"net/http/httptest"
 	"testing"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // noLogin is the error of a source of credentials.
@@ -50,7 +52,7 @@ func TestErrorOfSilentRegistry(t *testing.T) {
 		}
 		return WrapError(Repository{Upstream: "reg.example.com", Name: "a/b"}, err)
 	}
-	err := ask(t.Context(), time.Millisecond)
+	err := ask(wait.Context(t), time.Millisecond)
 	if told, ok := errors.AsType[*UpstreamError](err); !ok || !told.Down() {
 		t.Errorf("a registry that is silent: %v", err)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"go.uber.org/goleak"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 )
 
@@ -161,9 +162,9 @@ func TestKeepChecksums(t *testing.T) {
 			t.Error("a checksum was kept of a file that changed within the clock's tick")
 		}
 	}
-	for time.Since(time.Unix(0, id.CTime)) < minAge(time.Unix(0, id.CTime)) {
-		// wait a few ticks, until the kernel's clock makes the file old enough
-	}
+	wait.For(t, "the file is old enough", func() bool {
+		return time.Since(time.Unix(0, id.CTime)) >= minAge(time.Unix(0, id.CTime))
+	})
 	d.KeepChecksums(map[string]digest.Digest{"f": sum, "not listed": sum})
 	if _, files := list(t, root, state); files["f"].Checksum != sum.String() {
 		t.Errorf("checksum %q, learned %q", files["f"].Checksum, sum)

@@ -14,6 +14,7 @@ import (
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/source"
 	"github.com/shoal-project/shoal/model/source/remote"
 )
@@ -78,12 +79,12 @@ func TestErrors(t *testing.T) {
 func TestBadModels(t *testing.T) {
 	each(t, func(t *testing.T, b *bed, kind string) {
 		b.Commit(name, nil)
-		_, err := b.open(t, kind).List(t.Context())
+		_, err := b.open(t, kind).List(wait.Context(t))
 		explained(t, err, name, "has no files")
 		b.Commit(name, texts(map[string]string{"a\nb": "x", "c": "x"}))
-		_, err = b.open(t, kind).List(t.Context())
+		_, err = b.open(t, kind).List(wait.Context(t))
 		explained(t, err, name, "by exclude")
-		if _, err := b.open(t, kind, func(c *Config) { c.Files.Exclude = []string{"a*"} }).List(t.Context()); err != nil {
+		if _, err := b.open(t, kind, func(c *Config) { c.Files.Exclude = []string{"a*"} }).List(wait.Context(t)); err != nil {
 			t.Error(err)
 		}
 	})
@@ -109,7 +110,7 @@ func TestOtherServers(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				_, err = s.List(t.Context())
+				_, err = s.List(wait.Context(t))
 				t.Logf("%s: %v", kind, err)
 				explained(t, err, tc.want, server.URL)
 				s.Close()
@@ -128,15 +129,15 @@ func TestRangesIgnored(t *testing.T) {
 		large := noise(1, 5000)
 		b.Commit(name, map[string][]byte{"small": noise(1, 900), "large.bin": large})
 		s := b.open(t, kind)
-		if _, err := s.List(t.Context()); err != nil {
+		if _, err := s.List(wait.Context(t)); err != nil {
 			t.Fatal(err)
 		}
 		s.client.Transport = withoutRange{s.client.Transport}
-		if got, err := readAll(t.Context(), s, "small", 0); err != nil || len(got) != 900 {
+		if got, err := readAll(wait.Context(t), s, "small", 0); err != nil || len(got) != 900 {
 			t.Errorf("%d bytes, %v", len(got), err)
 		}
 		for _, offset := range []int64{0, 1234} {
-			if got, err := readAll(t.Context(), s, "large.bin", offset); err != nil || !bytes.Equal(got, large[offset:]) {
+			if got, err := readAll(wait.Context(t), s, "large.bin", offset); err != nil || !bytes.Equal(got, large[offset:]) {
 				t.Errorf("%d bytes from %d on, %v", len(got), offset, err)
 			}
 		}
@@ -162,10 +163,10 @@ func TestCancel(t *testing.T) {
 			each(t, func(t *testing.T, b *bed, kind string) {
 				b.Commit(name, map[string][]byte{"f.safetensors": noise(1, 5000)})
 				s := b.open(t, kind, func(c *Config) { c.Retry.Max = time.Hour })
-				if _, err := s.List(t.Context()); err != nil {
+				if _, err := s.List(wait.Context(t)); err != nil {
 					t.Fatal(err)
 				}
-				ctx, cancel := context.WithCancel(t.Context())
+				ctx, cancel := context.WithCancel(wait.Context(t))
 				defer cancel()
 				find := func(*http.Request) faults.Fault {
 					cancel()

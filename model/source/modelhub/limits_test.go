@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/source/remote"
 )
@@ -34,7 +35,7 @@ func listPages(t *testing.T, h hub, server pageServer) ([]model.File, error) {
 		t.Fatal(err)
 	}
 	s.client = &http.Client{Transport: server}
-	return s.List(t.Context())
+	return s.List(wait.Context(t))
 }
 
 func inTree(entries string) string {

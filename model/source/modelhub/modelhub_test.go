@@ -18,6 +18,7 @@ import (
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/source"
 	"github.com/shoal-project/shoal/model/source/remote"
@@ -143,10 +144,10 @@ func readAll(ctx context.Context, s *Source, path string, offset int64) ([]byte,
 // listAndRead lists the model and reads one file.
 func listAndRead(t *testing.T, s *Source, path string) ([]byte, error) {
 	t.Helper()
-	if _, err := s.List(t.Context()); err != nil {
+	if _, err := s.List(wait.Context(t)); err != nil {
 		return nil, err
 	}
-	return readAll(t.Context(), s, path, 0)
+	return readAll(wait.Context(t), s, path, 0)
 }
 
 func paths(files []model.File) []string {
@@ -174,7 +175,7 @@ func TestList(t *testing.T) {
 			"excluded": {source.Globs{Exclude: []string{".*", "sub folder"}}, []string{"a b+c%2F&d=e?f#g.txt", "empty"}},
 		} {
 			s := b.open(t, kind, func(c *Config) { c.Files = tc.files })
-			files, err := s.List(t.Context())
+			files, err := s.List(wait.Context(t))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -188,7 +189,7 @@ func TestList(t *testing.T) {
 				if f.Checksum == "" || f.Revision == "" {
 					t.Errorf("listed %+v", f)
 				}
-				got, err := readAll(t.Context(), s, f.Path, 0)
+				got, err := readAll(wait.Context(t), s, f.Path, 0)
 				if err != nil || string(got) != odd[f.Path] {
 					t.Errorf("%s: read %q, %v", f.Path, got, err)
 				}
@@ -211,15 +212,15 @@ func TestRevisions(t *testing.T) {
 			}
 		}
 		moving := b.open(t, kind)
-		if _, err := moving.List(t.Context()); err != nil {
+		if _, err := moving.List(wait.Context(t)); err != nil {
 			t.Fatal(err)
 		}
 		b.Commit(name, texts(map[string]string{"f": "new"}))
-		if got, err := readAll(t.Context(), moving, "f", 0); err != nil || string(got) != "two" {
+		if got, err := readAll(wait.Context(t), moving, "f", 0); err != nil || string(got) != "two" {
 			t.Errorf("after the branch moved: %q, %v", got, err)
 		}
 		b.Squash(name)
-		_, err := readAll(t.Context(), moving, "f", 0)
+		_, err := readAll(wait.Context(t), moving, "f", 0)
 		explained(t, err, name+"@", "/f at ", "no longer has the commit", "pack the model again")
 		if !errors.Is(err, source.ErrChanged) {
 			t.Errorf("%v is no change", err)
@@ -234,11 +235,11 @@ func TestDeletingCommit(t *testing.T) {
 		b.Commit(name, texts(map[string]string{"f": "one", "g": "x"}))
 		b.Commit(name, texts(map[string]string{"f": "one"}))
 		s := b.open(t, kind)
-		if _, err := s.List(t.Context()); err != nil {
+		if _, err := s.List(wait.Context(t)); err != nil {
 			t.Fatal(err)
 		}
 		b.Commit(name, texts(map[string]string{"f": "two"}))
-		if got, err := readAll(t.Context(), s, "f", 0); err != nil || string(got) != "one" {
+		if got, err := readAll(wait.Context(t), s, "f", 0); err != nil || string(got) != "one" {
 			t.Errorf("read %q, %v", got, err)
 		}
 	})
@@ -252,7 +253,7 @@ func TestManyFiles(t *testing.T) {
 	b := newBed(t, 0)
 	b.Commit(name, files)
 	for kind := range kinds {
-		got, err := b.open(t, kind).List(t.Context())
+		got, err := b.open(t, kind).List(wait.Context(t))
 		if err != nil || len(got) != len(files) {
 			t.Errorf("%s: %d files, %v", kind, len(got), err)
 		}
@@ -263,7 +264,7 @@ func TestManyFiles(t *testing.T) {
 			flat[fmt.Sprintf("data/%d", i)] = nil
 		}
 		b.Commit(name, flat)
-		_, err := b.open(t, "ModelScope").List(t.Context())
+		_, err := b.open(t, "ModelScope").List(wait.Context(t))
 		explained(t, err, name, `folder "/data"`, "clone the model with git")
 	})
 }
@@ -275,7 +276,7 @@ func TestRead(t *testing.T) {
 				content := noise(1, size)
 				b.Commit(name, map[string][]byte{path: content})
 				s := b.open(t, kind)
-				if _, err := s.List(t.Context()); err != nil {
+				if _, err := s.List(wait.Context(t)); err != nil {
 					t.Fatal(err)
 				}
 				for _, offset := range []int{0, 1, 1000, size - 1, size} {
@@ -283,7 +284,7 @@ func TestRead(t *testing.T) {
 						continue
 					}
 					before := b.Sent(path)
-					got, err := readAll(t.Context(), s, path, int64(offset))
+					got, err := readAll(wait.Context(t), s, path, int64(offset))
 					if err != nil || string(got) != string(content[offset:]) {
 						t.Errorf("%s, %d bytes from %d: read %d others, %v", path, size, offset, len(got), err)
 					}
@@ -294,7 +295,7 @@ func TestRead(t *testing.T) {
 			}
 		}
 		s := b.open(t, kind)
-		if _, err := s.Open(t.Context(), "small.json", 0); err == nil {
+		if _, err := s.Open(wait.Context(t), "small.json", 0); err == nil {
 			t.Error("a file that was not listed was opened")
 		}
 	})
@@ -307,12 +308,12 @@ func TestStorage(t *testing.T) {
 		content := noise(1, 50_000)
 		b.Commit(name, map[string][]byte{"w.safetensors": content})
 		s := b.open(t, kind, func(c *Config) { c.ReadAhead = 1 })
-		if _, err := s.List(t.Context()); err != nil {
+		if _, err := s.List(wait.Context(t)); err != nil {
 			t.Fatal(err)
 		}
 		before := b.Requests()
 		for range 2 {
-			if got, err := readAll(t.Context(), s, "w.safetensors", 0); err != nil || string(got) != string(content) {
+			if got, err := readAll(wait.Context(t), s, "w.safetensors", 0); err != nil || string(got) != string(content) {
 				t.Fatalf("read %d others, %v", len(got), err)
 			}
 			after := b.Requests()

@@ -16,6 +16,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source/folder"
 )
@@ -39,7 +40,7 @@ func newRepository(t *testing.T) *registry.Repository {
 	t.Cleanup(func() {
 		repo.Close()
 		cancel()
-		if err := <-done; err != nil {
+		if err := wait.Receive(t, "the server stops", done); err != nil {
 			t.Error(err)
 		}
 	})
@@ -72,7 +73,7 @@ func TestSameLayers(t *testing.T) {
 	for what, from := range map[string]publish.Source{
 		"folder": dir, "Hugging Face": b.open(t, "Hugging Face", users), "ModelScope": b.open(t, "ModelScope", users),
 	} {
-		result, err := publish.Pack(t.Context(), publish.PackConfig{Source: from, Target: newRepository(t), Tag: "v1"})
+		result, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: from, Target: newRepository(t), Tag: "v1"})
 		if err != nil {
 			t.Fatalf("%s: %v", what, err)
 		}
@@ -101,7 +102,7 @@ func TestPackAgain(t *testing.T) {
 		repo := newRepository(t)
 		b.Commit(name, texts(odd))
 		for _, tag := range []string{"v1", "v2"} {
-			result, err := publish.Pack(t.Context(), publish.PackConfig{Source: b.open(t, kind), Target: repo, Tag: tag})
+			result, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: b.open(t, kind), Target: repo, Tag: tag})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -126,12 +127,12 @@ func TestWrongBytes(t *testing.T) {
 			}
 			b.fault.Store(&find)
 			repo := newRepository(t)
-			_, err := publish.Pack(t.Context(), publish.PackConfig{Source: b.open(t, kind, users), Target: repo, Tag: "v1"})
+			_, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: b.open(t, kind, users), Target: repo, Tag: "v1"})
 			if wrong, ok := errors.AsType[*publish.ChecksumError](err); !ok || wrong.Path != path || wrong.Scheme != scheme {
 				t.Errorf("%s: %v", path, err)
 			}
 			explained(t, err, name+"@", path, "damaged at its source")
-			if _, err := repo.Resolve(t.Context(), "v1"); !errors.Is(err, errdef.ErrNotFound) {
+			if _, err := repo.Resolve(wait.Context(t), "v1"); !errors.Is(err, errdef.ErrNotFound) {
 				t.Errorf("a failed pack left a tag: %v", err)
 			}
 			b.fault.Store(nil)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source/remote"
 )
@@ -33,7 +34,7 @@ func TestRequestsOfAPush(t *testing.T) {
 	} {
 		b.Commit(name, map[string][]byte{path: tc.content})
 		before := b.Requests()["Hugging Face"] + 2 // for the list
-		if _, err := publish.Pack(t.Context(), publish.PackConfig{Source: b.open(t, "Hugging Face"), Target: repo, Tag: path}); err != nil {
+		if _, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: b.open(t, "Hugging Face"), Target: repo, Tag: path}); err != nil {
 			t.Fatal(err)
 		}
 		requests, extra := int(b.Requests()["Hugging Face"]-before), int(b.Sent(path))-len(tc.content)
@@ -51,7 +52,7 @@ func TestRangesShareANewURL(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.Expire()
-	if _, err := readAll(t.Context(), s, "w.bin", 0); err != nil || b.Requests()["Hugging Face"] != 2+2 {
+	if _, err := readAll(wait.Context(t), s, "w.bin", 0); err != nil || b.Requests()["Hugging Face"] != 2+2 {
 		t.Errorf("%v after %v", err, b.Requests())
 	}
 }
@@ -66,7 +67,7 @@ func TestStreamResumes(t *testing.T) {
 			if got, err := listAndRead(t, s, "f.json"); err != nil || !bytes.Equal(got, content) {
 				t.Errorf("read %d bytes, %v", len(got), err)
 			}
-			if got, err := readAll(t.Context(), s, "f.json", 8000); err != nil || !bytes.Equal(got, content[8000:]) {
+			if got, err := readAll(wait.Context(t), s, "f.json", 8000); err != nil || !bytes.Equal(got, content[8000:]) {
 				t.Errorf("read %d bytes of the end, %v", len(got), err)
 			}
 		}

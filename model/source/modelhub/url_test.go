@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/source"
 )
@@ -91,11 +92,11 @@ func TestChoiceOfFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(s.Close)
-		files, err := s.List(t.Context())
+		files, err := s.List(wait.Context(t))
 		if fmt.Sprint(paths(files)) != tc.want || !strings.Contains(fmt.Sprint(s.Warnings()), "typo") {
 			t.Errorf("%+v: %v, %v, %q", tc, files, err, s.Warnings())
 		}
-		if got, err := readAll(t.Context(), s, "w.bin", 0); string(got) != "right" {
+		if got, err := readAll(wait.Context(t), s, "w.bin", 0); string(got) != "right" {
 			t.Errorf("%+v: read %q, %v", tc, got, err)
 		}
 	}

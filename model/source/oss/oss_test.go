@@ -18,6 +18,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/buckettest"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/source"
 	"github.com/shoal-project/shoal/model/source/bucket"
@@ -129,7 +130,7 @@ func TestList(t *testing.T) {
 		"included": {source.Globs{Include: []string{"*.safetensors", "sub/**"}}, []string{"sub/a b+c%2F.txt", "模型.safetensors"}},
 		"excluded": {source.Globs{Exclude: []string{".*", "old"}}, []string{"&<x>?.json", "empty", "sub/a b+c%2F.txt", "模型.safetensors"}},
 	} {
-		files, err := b.open(t, func(c *Config) { c.Files = tc.files }).List(t.Context())
+		files, err := b.open(t, func(c *Config) { c.Files = tc.files }).List(wait.Context(t))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -168,14 +169,14 @@ func TestListRefuses(t *testing.T) {
 			b := newBed(t)
 			b.Put(models, tc.key, tc.object)
 			s := b.open(t, func(c *Config) { c.Files = tc.files })
-			_, err := s.List(t.Context())
+			_, err := s.List(wait.Context(t))
 			buckettest.Explained(t, err, tc.want, "oss://models/", b.url)
 		})
 	}
 	t.Run("excluded", func(t *testing.T) {
 		b := newBed(t)
 		b.put(map[string]string{"x": "x", "../y": "y"})
-		files, err := b.open(t, func(c *Config) { c.Files.Exclude = []string{"../**"} }).List(t.Context())
+		files, err := b.open(t, func(c *Config) { c.Files.Exclude = []string{"../**"} }).List(wait.Context(t))
 		if err != nil || len(files) != 1 {
 			t.Errorf("%v, %v", files, err)
 		}
@@ -225,12 +226,12 @@ func TestRead(t *testing.T) {
 		}
 	}
 	s := b.open(t)
-	if _, err := s.Open(t.Context(), "f", 0); err == nil {
+	if _, err := s.Open(wait.Context(t), "f", 0); err == nil {
 		t.Error("a file that was not listed was opened")
 	}
 	read(t, s, "f", 0)
 	for _, offset := range []int64{-1, 10_501} {
-		if _, err := s.Open(t.Context(), "f", offset); err == nil {
+		if _, err := s.Open(wait.Context(t), "f", offset); err == nil {
 			t.Errorf("opened at %d", offset)
 		}
 	}
@@ -244,7 +245,7 @@ func TestReadAhead(t *testing.T) {
 	s := b.open(t)
 	read(t, s, "f", 99_999)
 	before := b.Sent(models, "m/v1/f")
-	r, err := s.Open(t.Context(), "f", 0)
+	r, err := s.Open(wait.Context(t), "f", 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -312,7 +313,7 @@ func TestRenewal(t *testing.T) {
 	s := b.open(t, func(c *Config) { c.Credentials = func() (Credentials, error) { return *current.Load(), nil } })
 	read(t, s, "f", 0)
 	current.Store(&Credentials{AccessKeyID: "ak", AccessKeySecret: "THE-", SecurityToken: "THE-TOKEN"})
-	if _, err := buckettest.Read(t.Context(), s, "f", 0); err == nil {
+	if _, err := buckettest.Read(wait.Context(t), s, "f", 0); err == nil {
 		t.Error("the old credentials are still in use")
 	}
 	current.Store(&good)
@@ -331,7 +332,7 @@ func TestChange(t *testing.T) {
 			o := osstest.Bytes(other)
 			o.ETag = osstest.Bytes(content).ETag
 			b.Put(models, "m/v1/f", o)
-			if _, err := buckettest.Read(t.Context(), s, "f", 0); !errors.Is(err, source.ErrChanged) {
+			if _, err := buckettest.Read(wait.Context(t), s, "f", 0); !errors.Is(err, source.ErrChanged) {
 				t.Errorf("%v", err)
 			}
 		}
@@ -342,7 +343,7 @@ func TestChange(t *testing.T) {
 		s := b.open(t)
 		read(t, s, "f", 0)
 		b.put(map[string]string{"f": "x"})
-		if _, err := buckettest.Read(t.Context(), s, "f", 0); !errors.Is(err, source.ErrChanged) {
+		if _, err := buckettest.Read(wait.Context(t), s, "f", 0); !errors.Is(err, source.ErrChanged) {
 			t.Errorf("%v", err)
 		}
 	})
@@ -359,7 +360,7 @@ func TestCancel(t *testing.T) {
 		"waiting to try again":  {Fault: faults.Fault{Status: 503, Header: http.Header{"Retry-After": {"100000"}}}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			ctx, cancel := context.WithCancel(t.Context())
+			ctx, cancel := context.WithCancel(wait.Context(t))
 			defer cancel()
 			b.faults.Set(func(*http.Request) osstest.Fault {
 				cancel()
@@ -393,7 +394,7 @@ func TestOtherServers(t *testing.T) {
 			server := httptest.NewServer(http.HandlerFunc(tc.answer))
 			defer server.Close()
 			s := newBed(t).open(t, func(c *Config) { c.Endpoint = server.URL })
-			_, err := s.List(t.Context())
+			_, err := s.List(wait.Context(t))
 			buckettest.Explained(t, err, tc.want, server.URL)
 			s.Close()
 		})
@@ -407,10 +408,10 @@ func TestOtherServers(t *testing.T) {
 	}))
 	defer server.Close()
 	s := b.open(t, func(c *Config) { c.Endpoint = server.URL })
-	if _, err := s.List(t.Context()); err != nil {
+	if _, err := s.List(wait.Context(t)); err != nil {
 		t.Fatal(err)
 	}
-	_, err := buckettest.Read(t.Context(), s, "f", 0)
+	_, err := buckettest.Read(wait.Context(t), s, "f", 0)
 	buckettest.Explained(t, err, "asked for bytes 1000-1999/5000", "status 200")
 	s.Close()
 }
@@ -488,7 +489,7 @@ func TestAnonymous(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := s.List(t.Context()); err == nil {
+		if _, err := s.List(wait.Context(t)); err == nil {
 			t.Error("a list without an answer")
 		}
 		if signed := seen.authorization != ""; signed != (find != nil) {

@@ -23,6 +23,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/buckettest"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/internal/weights"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source"
@@ -48,7 +49,7 @@ func newRepository(t *testing.T) *registry.Repository {
 	t.Cleanup(func() {
 		repo.Close()
 		cancel()
-		if err := <-done; err != nil {
+		if err := wait.Receive(t, "the server stops", done); err != nil {
 			t.Error(err)
 		}
 	})
@@ -94,7 +95,7 @@ func large(c *Config) { c.ReadAhead, c.RangeBytes = 0, 0 }
 func checkPulled(t *testing.T, repo *registry.Repository, tag string, files map[string][]byte) {
 	t.Helper()
 	out := filepath.Join(t.TempDir(), "out")
-	pulled, err := publish.Pull(t.Context(), repo, tag, out, publish.PullConfig{})
+	pulled, err := publish.Pull(wait.Context(t), repo, tag, out, publish.PullConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -116,7 +117,7 @@ func TestPackVersions(t *testing.T) {
 	repo := newRepository(t)
 	first := shards(1)
 	b.upload("m/v1", first)
-	if _, err := publish.Pack(t.Context(), publish.PackConfig{Source: b.open(t, large), Target: repo, Tag: "v1"}); err != nil {
+	if _, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: b.open(t, large), Target: repo, Tag: "v1"}); err != nil {
 		t.Fatal(err)
 	}
 	for name, n := range b.sentOf("m/v1", first) {
@@ -129,7 +130,7 @@ func TestPackVersions(t *testing.T) {
 	second := shards(2)
 	b.upload("m/v2", second)
 	v2 := func(c *Config) { c.Path = "m/v2" }
-	result, err := publish.Pack(t.Context(), publish.PackConfig{Source: b.open(t, large, v2), Target: repo, Tag: "v2"})
+	result, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: b.open(t, large, v2), Target: repo, Tag: "v2"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,7 +143,7 @@ func TestPackVersions(t *testing.T) {
 	}
 	checkPulled(t, repo, "v2", second)
 
-	again, err := publish.Pack(t.Context(), publish.PackConfig{Source: b.open(t, large, v2), Target: repo, Tag: "v2"})
+	again, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: b.open(t, large, v2), Target: repo, Tag: "v2"})
 	if err != nil || again.BytesRead != 0 || again.Image.Index.Digest != result.Image.Index.Digest {
 		t.Errorf("the same model again: %+v, %v", again, err)
 	}
@@ -157,7 +158,7 @@ func TestPackResumes(t *testing.T) {
 	files := map[string][]byte{"big.bin": buckettest.Noise(1, size)}
 	b.upload("m/v1", files)
 	state := t.TempDir()
-	ctx, cancel := context.WithCancel(t.Context())
+	ctx, cancel := context.WithCancel(wait.Context(t))
 	defer cancel()
 	_, err := publish.Pack(ctx, publish.PackConfig{Source: b.open(t, large), Target: repo, Tag: "v1", StateDir: state, Progress: func(p publish.Progress) {
 		if p.Done >= size/2 {
@@ -168,7 +169,7 @@ func TestPackResumes(t *testing.T) {
 		t.Fatalf("a pack that was stopped: %v", err)
 	}
 	before := b.Sent(models, "m/v1/big.bin")
-	if _, err := publish.Pack(t.Context(), publish.PackConfig{Source: b.open(t, large), Target: repo, Tag: "v1", StateDir: state}); err != nil {
+	if _, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: b.open(t, large), Target: repo, Tag: "v1", StateDir: state}); err != nil {
 		t.Fatal(err)
 	}
 	// The progress of the last chunk may not have been saved.
@@ -238,7 +239,7 @@ func TestPackOverFaults(t *testing.T) {
 			repo := newRepository(t)
 			state := t.TempDir()
 			pack := func() error {
-				_, err := publish.Pack(t.Context(), publish.PackConfig{Source: b.open(t, large), Target: repo, Tag: "v1", StateDir: state})
+				_, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: b.open(t, large), Target: repo, Tag: "v1", StateDir: state})
 				return err
 			}
 			err := pack()
@@ -253,7 +254,7 @@ func TestPackOverFaults(t *testing.T) {
 				t.Errorf("error %v", err)
 			}
 			buckettest.Explained(t, err, "oss://models/m/v1/", b.url, "model-2.safetensors")
-			if _, err := repo.Resolve(t.Context(), "v1"); !errors.Is(err, errdef.ErrNotFound) {
+			if _, err := repo.Resolve(wait.Context(t), "v1"); !errors.Is(err, errdef.ErrNotFound) {
 				t.Errorf("a failed pack left a tag: %v", err)
 			}
 			// Without the fault, the next pack succeeds.
@@ -292,7 +293,7 @@ func TestPackMemory(t *testing.T) {
 	var before runtime.MemStats
 	runtime.ReadMemStats(&before)
 	var peak atomic.Uint64
-	_, err = publish.Pack(t.Context(), publish.PackConfig{
+	_, err = publish.Pack(wait.Context(t), publish.PackConfig{
 		Source: b.open(t, large, func(c *Config) { c.Retry, c.Stall, c.ReadAhead = retry.Default(), time.Minute, 4 }),
 		Target: repo, Tag: "v1",
 		Progress: func(publish.Progress) {

@@ -9,6 +9,7 @@ import (
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/testkit/cloudtest"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/source/oss"
 )
 
@@ -49,7 +50,7 @@ func TestRolesAndCustomDomains(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer source.Close()
-			files, err := source.List(t.Context())
+			files, err := source.List(wait.Context(t))
 			if (len(files) == 1) != (c.problem == "") || !strings.Contains(fmt.Sprint(err), c.problem) {
 				t.Errorf("%v, %v", files, err)
 			}

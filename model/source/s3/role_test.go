@@ -11,6 +11,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/buckettest"
 	"github.com/shoal-project/shoal/internal/testkit/cloudtest"
 	"github.com/shoal-project/shoal/internal/testkit/s3test"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/source/bucket"
 	"github.com/shoal-project/shoal/model/source/s3"
 )
@@ -47,7 +48,7 @@ func TestRoles(t *testing.T) {
 			store := s3test.New(s3test.Config{Keys: keys, Public: []string{"public"}, Regions: map[string]string{"private": "eu-west-1"}})
 			store.Put(c.bucket, "config.json", s3test.Bytes([]byte("{}")))
 			cfg := s3.Config{Config: bucket.Config{Bucket: c.bucket}, Endpoint: c.endpoint, Transport: cloudtest.Transport(t, store)}
-			source, err := s3.NewFromEnv(t.Context(), cfg)
+			source, err := s3.NewFromEnv(wait.Context(t), cfg)
 			if c.namespace != "" {
 				cfg.Role = policy.Role(new(cloud.AWS), c.namespace)
 				source, err = s3.New(cfg)
@@ -56,7 +57,7 @@ func TestRoles(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer source.Close()
-			files, err := source.List(t.Context())
+			files, err := source.List(wait.Context(t))
 			if (len(files) == 1) != (c.problem == "") || !strings.Contains(fmt.Sprint(err), c.problem) {
 				t.Errorf("%v, %v", files, err)
 			}
@@ -72,7 +73,7 @@ func TestPathStyle(t *testing.T) {
 	cloudtest.Start(t, "IRSA")
 	for pathStyle, want := range map[bool]string{false: "models.storage.test/", true: "models.storage.test/models/"} {
 		var last atomic.Value
-		source, err := s3.NewFromEnv(t.Context(), s3.Config{
+		source, err := s3.NewFromEnv(wait.Context(t), s3.Config{
 			Config: bucket.Config{Bucket: "models"}, Endpoint: "models.storage.test", PathStyle: pathStyle,
 			Transport: cloudtest.Transport(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				last.Store(r.Host + r.URL.Path)
@@ -82,7 +83,7 @@ func TestPathStyle(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := source.List(t.Context()); err == nil || last.Load() != want {
+		if _, err := source.List(wait.Context(t)); err == nil || last.Load() != want {
 			t.Errorf("the last request went to %v, want %s: %v", last.Load(), want, err)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/buckettest"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/s3test"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/source"
 	"github.com/shoal-project/shoal/model/source/bucket"
@@ -110,12 +111,12 @@ func TestListAndRead(t *testing.T) {
 		"excluded": {source.Globs{Exclude: []string{".*", "sub folder"}}, 3},
 	} {
 		s := b.open(t, func(c *Config) { c.Files = tc.files })
-		files, err := s.List(t.Context())
+		files, err := s.List(wait.Context(t))
 		if err != nil || len(files) != tc.want {
 			t.Fatalf("%s: %v, %v", name, files, err)
 		}
 		for _, f := range files {
-			got, err := buckettest.Read(t.Context(), s, f.Path, 0)
+			got, err := buckettest.Read(wait.Context(t), s, f.Path, 0)
 			if want, known := odd[f.Path]; err != nil || !known || got != want || !strings.HasPrefix(f.Checksum, "crc64-nvme:") {
 				t.Errorf("%s: listed %+v, read %q, %v", name, f, got, err)
 			}
@@ -130,7 +131,7 @@ func TestManyFiles(t *testing.T) {
 		files[fmt.Sprintf("shards/%02d/%d.json", i%17, i)] = "{}"
 	}
 	b.put(files)
-	got, err := b.open(t).List(t.Context())
+	got, err := b.open(t).List(wait.Context(t))
 	if err != nil || len(got) != len(files) {
 		t.Errorf("%d files, %v", len(got), err)
 	}
@@ -160,7 +161,7 @@ func TestChecksums(t *testing.T) {
 		o.ETag = `"a"`
 		change(&o)
 		b.Put(models, "m/v1/f", o)
-		files, err := b.open(t).List(t.Context())
+		files, err := b.open(t).List(wait.Context(t))
 		if err != nil || len(files) != 1 || files[0].Checksum != want {
 			t.Errorf("listed %+v, %v, want %s", files, err, want)
 		}

@@ -18,6 +18,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -38,7 +39,7 @@ func serve(t *testing.T, cfg Config) string {
 	go func() { ended <- Serve(ctx, l, cfg, time.Second) }()
 	t.Cleanup(func() {
 		cancel()
-		if err := <-ended; err != nil {
+		if err := wait.Receive(t, "the server stops", ended); err != nil {
 			t.Error(err)
 		}
 	})
@@ -144,7 +145,7 @@ func TestSilentConnections(t *testing.T) {
 	var dialer net.Dialer
 	var conns []net.Conn
 	for range 3 {
-		conn, err := dialer.DialContext(t.Context(), "tcp", addr)
+		conn, err := dialer.DialContext(wait.Context(t), "tcp", addr)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -224,7 +225,7 @@ func TestConnectionsOfAnAddress(t *testing.T) {
 		<-r.Context().Done()
 	})})
 	for i, want := range []int{200, 200, 200, 200, 503} {
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, http.NoBody)
+		req, err := http.NewRequestWithContext(wait.Context(t), http.MethodGet, url, http.NoBody)
 		if err != nil {
 			t.Fatal(err)
 		}

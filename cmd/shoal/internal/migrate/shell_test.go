@@ -5,6 +5,8 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // Whatever value the reader of scripts takes for known is the one that a real shell has.
@@ -30,7 +32,7 @@ func TestKnownValuesAreThoseOfTheShell(t *testing.T) {
 	for range 300 {
 		script := statement(3) + `; echo "<$A>" "<$B>"`
 		calls, err := call{vars: variables{"A": "a", "B": "b"}}.parseScript(script, 0)
-		shell := exec.CommandContext(t.Context(), sh, "-c", script)
+		shell := exec.CommandContext(wait.Context(t), sh, "-c", script)
 		shell.Env = []string{"A=a", "B=b"}
 		out, shellErr := shell.Output()
 		if err != nil || shellErr != nil {
