@@ -34,6 +34,7 @@ func TestRoleForECR(t *testing.T) {
 
 // TestInsecureRegistryAdvice: the report names the Helm value with which the registry can be read.
 func TestInsecureRegistryAdvice(t *testing.T) {
+	t.Parallel()
 	plain, secure := httptest.NewServer(http.NotFoundHandler()), httptest.NewTLSServer(http.NotFoundHandler())
 	defer plain.Close()
 	defer secure.Close()

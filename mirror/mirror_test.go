@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"io"
+	mathrand "math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -162,8 +163,10 @@ func (r *rig) open(name string) *registry.Repository {
 // push pushes a random blob to the upstream registry.
 func (r *rig) push(size int) (digest.Digest, []byte) {
 	r.t.Helper()
+	var seed [32]byte
+	rand.Read(seed[:])
 	blob := make([]byte, size)
-	rand.Read(blob)
+	mathrand.NewChaCha8(seed).Read(blob) // several times faster than crypto/rand
 	desc := content.NewDescriptorFromBytes("application/octet-stream", blob)
 	if err := r.open(repoName).Push(wait.Context(r.t), desc, bytes.NewReader(blob)); err != nil {
 		r.t.Fatal(err)

@@ -63,18 +63,27 @@ func TestManyFolders(t *testing.T) {
 
 // skeletonReader returns a layer's skeleton, and zeros as the contents of files.
 type skeletonReader struct {
-	l Layer
+	size  int64
+	parts map[int64][]byte // by offset
+}
+
+func skeletonOf(l Layer) skeletonReader {
+	r := skeletonReader{l.Size, map[int64][]byte{}}
+	_ = l.Skeleton(func(at int64, b []byte) error {
+		r.parts[at] = bytes.Clone(b)
+		return nil
+	})
+	return r
 }
 
 func (r skeletonReader) ReadAt(p []byte, off int64) (int, error) {
 	clear(p)
-	_ = r.l.Skeleton(func(at int64, b []byte) error {
+	for at, b := range r.parts {
 		if at < off+int64(len(p)) && off < at+int64(len(b)) {
 			copy(p[max(at-off, 0):], b[max(off-at, 0):])
 		}
-		return nil
-	})
-	if n := r.l.Size - off; int64(len(p)) > n {
+	}
+	if n := r.size - off; int64(len(p)) > n {
 		return int(max(n, 0)), io.EOF
 	}
 	return len(p), nil
@@ -91,7 +100,7 @@ func TestSkeleton(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	reader := skeletonReader{l}
+	reader := skeletonOf(l)
 	if err := l.VerifySkeleton(reader); err != nil {
 		t.Error(err)
 	}
@@ -194,7 +203,7 @@ func FuzzVerifySkeleton(f *testing.F) {
 			return
 		}
 		raw := make([]byte, l.Size)
-		if n, err := (skeletonReader{l}).ReadAt(raw, 0); n != len(raw) {
+		if n, err := skeletonOf(l).ReadAt(raw, 0); n != len(raw) {
 			t.Fatal(err)
 		}
 		if err := l.VerifySkeleton(bytes.NewReader(raw)); err != nil {

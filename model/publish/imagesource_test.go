@@ -47,7 +47,11 @@ func tarOf(t *testing.T, tree map[string][]byte, more ...tar.Header) []byte {
 func gzipOf(t *testing.T, content []byte) []byte {
 	t.Helper()
 	var buf bytes.Buffer
-	w := gzip.NewWriter(&buf)
+	buf.Grow(len(content) + len(content)/100) // random bytes grow a little
+	w, err := gzip.NewWriterLevel(&buf, gzip.BestSpeed)
+	if err != nil {
+		t.Fatal(err)
+	}
 	if _, err := w.Write(content); err != nil {
 		t.Fatal(err)
 	}
@@ -101,6 +105,8 @@ func TestImageSource(t *testing.T) {
 		"config.json": []byte("{}"), "sub dir/模型 1.txt": []byte("x"), "empty": nil,
 		"model-1.safetensors": bytesOf(1, 17<<20+5), "model-2.safetensors": bytesOf(2, 18<<20), "model-3.safetensors": bytesOf(3, 17<<20),
 	}
+	archive := tarOf(t, tree)
+	gzipped := gzipOf(t, archive)
 	s := newServer(t, nil)
 	want := packTree(t, s.open("folder"), "v1", tree).Image.Layers
 	for name, push := range map[string]func(repo *registry.Repository) ocispec.Descriptor{
@@ -119,10 +125,10 @@ func TestImageSource(t *testing.T) {
 			return pushArtifact(t, repo, "v1", modelPackConfig, layers...)
 		},
 		"modelpack-zstd": func(repo *registry.Repository) ocispec.Descriptor {
-			return pushArtifact(t, repo, "v1", modelPackConfig, pushBlob(t, repo, "application/vnd.cncf.model.weight.v1.tar+zstd", zstdOf(t, tarOf(t, tree))))
+			return pushArtifact(t, repo, "v1", modelPackConfig, pushBlob(t, repo, "application/vnd.cncf.model.weight.v1.tar+zstd", zstdOf(t, archive)))
 		},
 		"kitops-gzip": func(repo *registry.Repository) ocispec.Descriptor {
-			return pushArtifact(t, repo, "v1", kitConfig, pushBlob(t, repo, "application/vnd.kitops.modelkit.model.v1.tar+gzip", gzipOf(t, tarOf(t, tree))))
+			return pushArtifact(t, repo, "v1", kitConfig, pushBlob(t, repo, "application/vnd.kitops.modelkit.model.v1.tar+gzip", gzipped))
 		},
 		"oras-files": func(repo *registry.Repository) ocispec.Descriptor {
 			var layers []ocispec.Descriptor
@@ -133,10 +139,10 @@ func TestImageSource(t *testing.T) {
 		},
 		"oras-folder": func(repo *registry.Repository) ocispec.Descriptor {
 			return pushArtifact(t, repo, "v1", "application/vnd.unknown.config.v1+json",
-				named(pushBlob(t, repo, ocispec.MediaTypeImageLayerGzip, gzipOf(t, tarOf(t, tree))), ocispec.AnnotationTitle, "model", unpacked, "true"))
+				named(pushBlob(t, repo, ocispec.MediaTypeImageLayerGzip, gzipped), ocispec.AnnotationTitle, "model", unpacked, "true"))
 		},
 		"tars-without-a-config": func(repo *registry.Repository) ocispec.Descriptor {
-			return pushArtifact(t, repo, "v1", noConfig, pushBlob(t, repo, ocispec.MediaTypeImageLayer, tarOf(t, tree)))
+			return pushArtifact(t, repo, "v1", noConfig, pushBlob(t, repo, ocispec.MediaTypeImageLayer, archive))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -2,7 +2,6 @@ package publish_test
 
 import (
 	"bytes"
-	"compress/gzip"
 	"encoding/json"
 	"errors"
 	"maps"
@@ -39,15 +38,8 @@ var spoilers = map[string]struct {
 	"one platform, compressed": {func(t *testing.T, from, to *registry.Repository, image *model.Image) {
 		m, config := platform(t, from, image)
 		for i, l := range m.Layers {
-			var b bytes.Buffer
-			z := gzip.NewWriter(&b)
-			if _, err := z.Write(fetch(t, from, l)); err != nil {
-				t.Fatal(err)
-			}
-			if err := z.Close(); err != nil {
-				t.Fatal(err)
-			}
-			m.Layers[i] = pushBlob(t, to, ocispec.MediaTypeImageLayerGzip, b.Bytes())
+			gzipped := gzipOf(t, fetch(t, from, l))
+			m.Layers[i] = pushBlob(t, to, ocispec.MediaTypeImageLayerGzip, gzipped)
 			m.Layers[i].Annotations = l.Annotations
 		}
 		pushBlob(t, to, ocispec.MediaTypeImageConfig, config)
@@ -85,11 +77,11 @@ func tagAs(t *testing.T, repo *registry.Repository, desc ocispec.Descriptor) {
 // layers as the original image.
 func TestCopyRestores(t *testing.T) {
 	t.Parallel()
+	tree := goldenTree()
 	for name, spoil := range spoilers {
 		t.Run(name, func(t *testing.T) {
 			reg := newServer(t, nil)
 			from, spoiled := reg.open("models/good"), reg.open("models/spoiled")
-			tree := goldenTree()
 			packed := packTree(t, from, "v1", tree)
 			spoil.copy(t, from, spoiled, packed.Image)
 

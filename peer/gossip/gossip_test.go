@@ -171,6 +171,7 @@ func TestFindPeers(t *testing.T) {
 
 // TestDeadPeer: a peer that dies without leaving is removed.
 func TestDeadPeer(t *testing.T) {
+	t.Parallel()
 	a := start(t, nil, "a", nil)
 	dead, err := New(Config{Name: "dead", Bind: "127.0.0.1:0", Swarm: closedAddr(t), API: closedAddr(t), Keys: [][]byte{key(1)}})
 	if err != nil {

@@ -60,6 +60,7 @@ func TestClosedPort(t *testing.T) {
 }
 
 func TestDeadPeerIsNotReported(t *testing.T) {
+	t.Parallel()
 	a := start(t, nil, "a", nil)
 	closed := closedAddr(t)
 	dead, err := New(Config{Name: "dead", Bind: "127.0.0.1:0", Swarm: closed, API: closed, Keys: [][]byte{key(1)}})

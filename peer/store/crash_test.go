@@ -57,9 +57,9 @@ func crashChild(dir, role string) {
 	ctx := context.Background()
 	s, err := store.Open(ctx, store.Config{Dir: dir, SyncBytes: 3 << 20})
 	must(err)
-	l := crashLayer(tb{}, 1)
 	switch role {
 	case "layer", "raw":
+		l := crashLayer(tb{}, 1)
 		sp := spec(l)
 		if role == "raw" {
 			sp = rawSpec(l)
@@ -80,9 +80,10 @@ func crashChild(dir, role string) {
 		fmt.Println("finished")
 		select {}
 	case "models":
+		layers := map[uint64]storetest.Layer{1: crashLayer(tb{}, 1), 2: crashLayer(tb{}, 2)}
 		for {
 			for _, seed := range []uint64{1, 2} {
-				l := crashLayer(tb{}, seed)
+				l := layers[seed]
 				b, err := s.CreateBlob(ctx, spec(l))
 				must(err)
 				for i := range b.NumPieces() {

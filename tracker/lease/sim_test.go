@@ -66,6 +66,7 @@ type peer struct {
 	beat    time.Time
 	ask     time.Time
 	share   int
+	arrived bitmap.Bitmap     // pieces that have ever reached the zone; its nodes share the bitmap
 	offered map[int]time.Time // pieces that the node lacks, and since when no honest node could send them
 }
 
@@ -73,8 +74,13 @@ func newWorld(t *testing.T, p plan, seed uint64) *world {
 	w := &world{plan: p, t: t, r: rand.New(rand.NewPCG(seed, 7)), begun: time.Unix(1_700_000_000, 0)}
 	w.now = w.begun
 	w.table = New(p.pieces, Config{}, time.Time{})
+	arrived := make([]bitmap.Bitmap, max(p.zones, 1))
+	for zone := range arrived {
+		arrived[zone] = bitmap.New(p.pieces)
+	}
 	for i := range p.nodes + p.liars {
 		n := &peer{name: fmt.Sprint("n", i), speed: 20, have: bitmap.New(p.pieces), offered: map[int]time.Time{}, from: map[int]*peer{}}
+		n.arrived = arrived[i%len(arrived)]
 		if p.zones > 0 {
 			n.zone = fmt.Sprint("z", i%p.zones)
 		}
@@ -206,12 +212,19 @@ func (w *world) holder(p int) *peer {
 
 // holderInZone is holder for the nodes in the zone of to.
 func (w *world) holderInZone(to *peer, p int) *peer {
-	return w.find(func(n *peer) bool { return n.zone == to.zone && n.have.Has(p) })
+	start := w.r.IntN(len(w.nodes))
+	if !to.arrived.Has(p) { // the usual case: searching for such pieces would take most of the time
+		return nil
+	}
+	return w.findFrom(start, func(n *peer) bool { return n.have.Has(p) && n.zone == to.zone })
 }
 
 // find returns a random honest live node for which good is true, or nil.
 func (w *world) find(good func(*peer) bool) *peer {
-	start := w.r.IntN(len(w.nodes))
+	return w.findFrom(w.r.IntN(len(w.nodes)), good)
+}
+
+func (w *world) findFrom(start int, good func(*peer) bool) *peer {
 	for i := range w.nodes {
 		n := w.nodes[(start+i)%len(w.nodes)]
 		if n.here && !n.liar && good(n) {
@@ -240,6 +253,7 @@ func (w *world) countPart(n *peer) {
 // givePiece gives n the piece p.
 func (w *world) givePiece(n *peer, p int) {
 	n.have.Set(p)
+	n.arrived.Set(p)
 	n.held++
 	delete(n.offered, p)
 	if i := slices.Index(n.open, p); i >= 0 {

@@ -27,6 +27,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/registrytest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 const mib = 1 << 20
@@ -101,10 +102,10 @@ func (b *bench) send(size int, change ...func(*Blob)) error {
 	for _, c := range change {
 		c(&blob)
 	}
-	if _, err := b.Send(b.t.Context(), blob); err != nil {
+	if _, err := b.Send(wait.Context(b.t), blob); err != nil {
 		return err
 	}
-	if got, err := b.repo.BlobSize(b.t.Context(), d); err != nil || got != int64(size) {
+	if got, err := b.repo.BlobSize(wait.Context(b.t), d); err != nil || got != int64(size) {
 		b.t.Errorf("the registry has %d of %d bytes: %v", got, size, err)
 	}
 	return nil

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -57,13 +58,10 @@ func newRepository(t *testing.T) *registry.Repository {
 }
 
 // shards returns a model with small files and four shards, each of which becomes its own layer.
-func shards(version byte) map[string][]byte {
+func shards() map[string][]byte {
 	files := map[string][]byte{"config.json": []byte("{}"), "sub/tokenizer.json": buckettest.Noise(9, 5000), "empty": {}}
 	for i := range byte(4) {
 		files[fmt.Sprintf("model-%d.safetensors", i)] = buckettest.Noise(i, 17<<20+int(i))
-	}
-	if version > 1 {
-		files["model-2.safetensors"] = buckettest.Noise(100+version, 17<<20+2)
 	}
 	return files
 }
@@ -115,7 +113,7 @@ func checkPulled(t *testing.T, repo *registry.Repository, tag string, files map[
 func TestPackVersions(t *testing.T) {
 	b := newBed(t)
 	repo := newRepository(t)
-	first := shards(1)
+	first := shards()
 	b.upload("m/v1", first)
 	if _, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: b.open(t, large), Target: repo, Tag: "v1"}); err != nil {
 		t.Fatal(err)
@@ -127,7 +125,8 @@ func TestPackVersions(t *testing.T) {
 	}
 	checkPulled(t, repo, "v1", first)
 
-	second := shards(2)
+	second := maps.Clone(first)
+	second["model-2.safetensors"] = buckettest.Noise(102, 17<<20+2)
 	b.upload("m/v2", second)
 	v2 := func(c *Config) { c.Path = "m/v2" }
 	result, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: b.open(t, large, v2), Target: repo, Tag: "v2"})
@@ -184,6 +183,7 @@ func TestPackResumes(t *testing.T) {
 func TestPackOverFaults(t *testing.T) {
 	const shard = "v1%2Fmodel-2.safetensors"
 	files := map[string][]byte{"config.json": []byte("{}"), "model-2.safetensors": buckettest.Noise(2, 17<<20+2)}
+	config, object := osstest.Bytes(files["config.json"]), osstest.Bytes(files["model-2.safetensors"])
 	for name, tc := range map[string]struct {
 		fault func(*bed) func(*http.Request) osstest.Fault
 		check func(error) bool // nil if Pack succeeds
@@ -234,7 +234,8 @@ func TestPackOverFaults(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := newBed(t)
-			b.upload("m/v1", files)
+			b.Put(models, "m/v1/config.json", config)
+			b.Put(models, "m/v1/model-2.safetensors", object)
 			b.faults.Set(tc.fault(b))
 			repo := newRepository(t)
 			state := t.TempDir()
@@ -259,7 +260,7 @@ func TestPackOverFaults(t *testing.T) {
 			}
 			// Without the fault, the next pack succeeds.
 			b.faults.Set(func(*http.Request) osstest.Fault { return osstest.Fault{} })
-			b.upload("m/v1", files)
+			b.Put(models, "m/v1/model-2.safetensors", object)
 			if err := pack(); err != nil {
 				t.Error(err)
 			}
