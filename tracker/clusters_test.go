@@ -44,7 +44,7 @@ func newShared(t *testing.T) *shared {
 
 func (s *shared) as(identity string) *client.Client {
 	s.t.Helper()
-	c, err := client.New(client.Config{URL: s.url, TLS: s.ca.issue(identity).Client(certs.Tracker)})
+	c, err := client.New(client.Config{URL: s.url, TLS: s.ca.issue(identity).Client(certs.Tracker), Timeout: wait.Patience})
 	if err != nil {
 		s.t.Fatal(err)
 	}

@@ -249,7 +249,7 @@ func TestRoles(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.identity+" "+tt.request, func(t *testing.T) {
-			c, err := client.New(client.Config{URL: web.URL, TLS: ca.issue(tt.identity).Client(certs.Tracker)})
+			c, err := client.New(client.Config{URL: web.URL, TLS: ca.issue(tt.identity).Client(certs.Tracker), Timeout: wait.Patience})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -144,10 +144,11 @@ func readAll(ctx context.Context, s *Source, path string, offset int64) ([]byte,
 // listAndRead lists the model and reads one file.
 func listAndRead(t *testing.T, s *Source, path string) ([]byte, error) {
 	t.Helper()
-	if _, err := s.List(wait.Context(t)); err != nil {
+	// Some tests wait for minutes of virtual time. The source gives up by itself if no bytes come.
+	if _, err := s.List(t.Context()); err != nil {
 		return nil, err
 	}
-	return readAll(wait.Context(t), s, path, 0)
+	return readAll(t.Context(), s, path, 0)
 }
 
 func paths(files []model.File) []string {
