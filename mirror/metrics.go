@@ -38,7 +38,7 @@ func newMetrics() *metrics {
 		},
 		manifestRequests: counters("upstream_manifest_requests_total", "Requests for manifests to upstream registries, by result (ok, refused, down).", "result"),
 		staleTags:        counter("stale_tags_total", "Tags that were answered with the last known digest because upstream was down."),
-		pinned:           prometheus.NewGauge(prometheus.GaugeOpts{Name: name("pinned_blobs"), Help: "Blobs that desired models need, on disk or not yet. They are evicted last."}),
+		pinned:           prometheus.NewGauge(prometheus.GaugeOpts{Name: name("pinned_blobs"), Help: "Blobs that desired models need, on disk or not yet."}),
 	}
 }
 
