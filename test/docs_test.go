@@ -129,11 +129,15 @@ func (s *stage) run(t *testing.T, command string) string {
 	if exit := (*exec.ExitError)(nil); err != nil && !errors.As(err, &exit) {
 		t.Fatalf("%s: %v", command, err)
 	}
+	out = progressLine.ReplaceAll(out, nil)
 	if s.output != nil {
 		return s.output.Replace(string(out))
 	}
 	return string(out)
 }
+
+// progressLine appears only if a transfer takes some seconds.
+var progressLine = regexp.MustCompile(`(?m)^[a-z]+ing: \d+ %.*\n`)
 
 var number = regexp.MustCompile(`\d+(\.\d+)?([KMG]iB|B\b)?`)
 
