@@ -10,14 +10,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"golang.org/x/sys/unix"
-)
 
-// group is the cgroup with all processes of a world, including those of Pods. It has one folder in each hierarchy of
-// cgroup v1, or a single folder in v2.
-const group = "shoal-cluster"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
+)
 
 const cgroups = "/sys/fs/cgroup"
 
@@ -140,30 +137,21 @@ func members(name string) ([]int, error) {
 
 // endGroup kills every process of the cgroup and removes it.
 func endGroup(ctx context.Context, name string) error {
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for {
+	return wait.Poll(ctx, func(context.Context) error {
 		pids, err := members(name)
 		if err != nil {
-			return err
+			return wait.Final(err)
+		}
+		if len(pids) == 0 {
+			return removeGroup(name)
 		}
 		for _, pid := range pids {
 			if pid > 0 { // 0 is a process of another pid namespace
 				_ = unix.Kill(pid, unix.SIGKILL) // it may have just ended
 			}
 		}
-		if len(pids) == 0 {
-			err = removeGroup(name)
-			if err == nil {
-				return nil
-			}
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("cgroup %s still has processes %v: %w", name, pids, errors.Join(err, ctx.Err()))
-		case <-tick.C:
-		}
-	}
+		return fmt.Errorf("cgroup %s still has processes %v", name, pids)
+	})
 }
 
 // removeGroup removes a cgroup that has no processes from every hierarchy.

@@ -72,7 +72,7 @@ func (c *Cluster) startControlPlane(ctx context.Context, nodes int) error {
 	if c.host, err = c.world.newHost(ctx, c.Name); err != nil {
 		return err
 	}
-	if err := c.host.cable(ctx, fmt.Sprintf("10.99.%d.1", c.number)); err != nil {
+	if err := c.host.cable(ctx, c.world.cfg.Slot.hostIP(c.number, 1)); err != nil {
 		return err
 	}
 	if c.options.IPv6 {
@@ -102,9 +102,9 @@ func (c *Cluster) startNodes(ctx context.Context, nodes int) error {
 			return err
 		}
 	}
-	var wait errgroup.Group
+	var all errgroup.Group
 	for _, n := range c.Nodes {
-		wait.Go(func() error {
+		all.Go(func() error {
 			if err := n.AwaitReady(ctx, true); err != nil {
 				return fmt.Errorf("%w; its log %s ends with\n%s", err, n.Kubelet.Log, tail(n.Kubelet.Log))
 			}
@@ -113,10 +113,10 @@ func (c *Cluster) startNodes(ctx context.Context, nodes int) error {
 		})
 	}
 	if nodes > 0 {
-		wait.Go(func() error { return c.awaitAccount(ctx) })
-		wait.Go(func() error { return c.startDNS(ctx) })
+		all.Go(func() error { return c.awaitAccount(ctx) })
+		all.Go(func() error { return c.startDNS(ctx) })
 	}
-	return wait.Wait()
+	return all.Wait()
 }
 
 // AddNode adds a node to a cluster that has nodes, and returns when it is ready. It has the images from the start; each

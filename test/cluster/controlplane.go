@@ -57,6 +57,9 @@ const proxyUser = "system:kube-proxy"
 // Admin is the user who may do everything.
 const Admin = "admin"
 
+// lessGC lets the parts collect garbage less often. Tests are short of CPU time, not of memory.
+var lessGC = []string{"GOGC=300"}
+
 // plan says where a control plane runs.
 type plan struct {
 	tools, dir     string
@@ -81,7 +84,7 @@ func newControlPlane(p plan) (*ControlPlane, error) {
 	part := func(program string, ready func(context.Context) error, args ...string) *Process {
 		name, argv := filepath.Base(program), append([]string{program}, args...)
 		return &Process{
-			Name: name, Log: filepath.Join(p.dir, name+".log"), group: p.group, ready: ready,
+			Name: name, Log: filepath.Join(p.dir, name+".log"), group: p.group, ready: ready, env: lessGC,
 			command: func() []string { return p.inside(argv...) },
 		}
 	}
@@ -313,11 +316,11 @@ func (c *ControlPlane) start(ctx context.Context) error {
 	return nil
 }
 
-// Stop ends all parts.
+// Stop kills all parts. An orderly end would take seconds, and nothing reads their data afterwards.
 func (c *ControlPlane) Stop() error {
 	var errs []error
 	for _, p := range slices.Backward(c.parts()) {
-		errs = append(errs, p.Stop())
+		errs = append(errs, p.Kill())
 	}
 	return errors.Join(errs...)
 }

@@ -34,7 +34,8 @@ func (w *World) AddHost(ctx context.Context, name string) (*Host, error) {
 		return nil, err
 	}
 	w.extra++
-	return &Host{IP: fmt.Sprintf("10.99.101.%d", w.extra), host: h}, h.cable(ctx, fmt.Sprintf("10.99.101.%d", w.extra))
+	ip := w.cfg.Slot.hostIP(101, w.extra)
+	return &Host{IP: ip, host: h}, h.cable(ctx, ip)
 }
 
 // Start starts a program on the machine, and returns when ready has no error.
@@ -76,7 +77,7 @@ func (h *host) begin(ctx context.Context) error {
 	return h.run(ctx, "ip link set lo up")
 }
 
-func (h *host) group() string { return group + "/hosts/" + h.name }
+func (h *host) group() string { return h.world.cfg.Slot.group() + "/hosts/" + h.name }
 
 // path returns the path of a file in the host's folder.
 func (h *host) path(elem ...string) string {
@@ -109,32 +110,31 @@ func (w *World) connect(ctx context.Context) error {
 	if w.net, err = w.newHost(ctx, "router"); err != nil {
 		return err
 	}
+	s := w.cfg.Slot
+	for _, l := range []string{
+		"ip link add " + s.device() + " type veth peer name machine netns " + strconv.Itoa(w.net.hold.Pid()),
+		"ip addr add " + s.machineIP() + "/16 dev " + s.device(),
+		"ip addr add " + MachineIP + "/32 dev " + s.device(), // it stays as long as any world has it
+		"ip link set " + s.device() + " up",
+		"ip route add " + s.podRange(0, 0, 14) + " via " + s.routerIP(),
+	} {
+		if err := run(ctx, strings.Fields(l)...); err != nil {
+			return fmt.Errorf("connect the machine to the network %s/16: %w", s.hostIP(0, 0), err)
+		}
+	}
 	err = w.net.run(ctx,
 		// Without an address of its own, a bridge takes the lowest MAC address of its ports. This address changes when
 		// a node is killed. Hosts that remember the old one could then reach no Pod for up to a minute.
-		"ip link add br0 address "+card(routerIP)+" type bridge",
-		"ip addr add "+routerIP+"/16 dev br0",
+		"ip link add br0 address "+card(s.routerIP())+" type bridge",
+		"ip addr add "+s.routerIP()+"/16 dev br0",
 		"ip link set br0 up",
-		"ip link add "+machineIf+" type veth peer name machine",
 		"ip link set machine master br0 up",
-		"ip link set "+machineIf+" netns "+strconv.Itoa(os.Getpid()),
+		"ip route add "+MachineIP+" dev br0",
 	)
 	if err != nil {
 		return err
 	}
-	if err := w.net.forward(ctx); err != nil {
-		return err
-	}
-	for _, l := range []string{
-		"ip addr add " + MachineIP + "/16 dev " + machineIf,
-		"ip link set " + machineIf + " up",
-		"ip route add " + podRange + " via " + routerIP,
-	} {
-		if err := run(ctx, strings.Fields(l)...); err != nil {
-			return fmt.Errorf("connect the machine to the network %s: %w", network, err)
-		}
-	}
-	return nil
+	return w.net.forward(ctx)
 }
 
 // cable connects the host to the router, and gives it an IP address.
@@ -154,7 +154,8 @@ func (h *host) cable(ctx context.Context, ip string) error {
 	return h.run(ctx,
 		"ip addr add "+ip+"/16 dev eth0",
 		"ip link set eth0 up",
-		"ip route add default via "+routerIP,
+		"ip route add default via "+w.cfg.Slot.routerIP(),
+		"ip route add "+MachineIP+" dev eth0",
 	)
 }
 

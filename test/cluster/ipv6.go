@@ -36,18 +36,18 @@ func addIPv6(v4, dev string) string {
 
 // connectIPv6 gives the router and this machine IPv6 addresses.
 func (w *World) connectIPv6(ctx context.Context) error {
-	if err := w.net.run(ctx, addIPv6(routerIP, "br0")); err != nil {
+	if err := w.net.run(ctx, addIPv6(w.cfg.Slot.routerIP(), "br0")); err != nil {
 		return err
 	}
 	if err := w.net.forwardIPv6(ctx); err != nil {
 		return err
 	}
-	return run(ctx, strings.Fields(addIPv6(MachineIP, machineIf))...)
+	return run(ctx, strings.Fields(addIPv6(w.cfg.Slot.machineIP(), w.cfg.Slot.device()))...)
 }
 
 // cableIPv6 adds IPv6 to the connection that cable has made.
 func (h *host) cableIPv6(ctx context.Context) error {
-	return h.run(ctx, addIPv6(h.ip, "eth0"), "ip -6 route add default via "+ipv6(routerIP))
+	return h.run(ctx, addIPv6(h.ip, "eth0"), "ip -6 route add default via "+ipv6(h.world.cfg.Slot.routerIP()))
 }
 
 func (h *host) forwardIPv6(ctx context.Context) error {

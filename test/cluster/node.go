@@ -19,7 +19,7 @@ import (
 )
 
 // Node is a machine with containerd, a kubelet and kube-proxy. In its own mount namespace, it has its own /etc, /run,
-// /var/lib, /var/log and /opt.
+// /var/lib, /var/log and /opt, so all programs use their default paths.
 type Node struct {
 	Name       string
 	IP         string
@@ -34,7 +34,7 @@ type Node struct {
 }
 
 // podsGroup is the cgroup of the node's pods.
-func (n *Node) podsGroup() string { return group + "/pods/" + n.host.name }
+func (n *Node) podsGroup() string { return n.cluster.world.cfg.Slot.group() + "/pods/" + n.Name }
 
 // machine is the script that mounts the node's folders in its mount namespace. Then it executes the program that keeps
 // the namespaces alive. $1 is the node's folder.
@@ -70,15 +70,15 @@ func (c *Cluster) newNode(ctx context.Context, name string) (*Node, error) {
 	w, number := c.world, len(c.Nodes)+1
 	n := &Node{
 		Name: name, cluster: c,
-		ipv4:    fmt.Sprintf("10.99.%d.%d", c.number, 10+number),
-		podCIDR: fmt.Sprintf("10.%d.%d.0/24", 100+c.number, number),
+		ipv4:    w.cfg.Slot.hostIP(c.number, 10+number),
+		podCIDR: w.cfg.Slot.podRange(c.number, number, 24),
 	}
 	n.IP = c.options.address(n.ipv4)
 	dir := filepath.Join(w.cfg.Dir, n.Name)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
 	}
-	if err := makeGroup(group + "/pods/" + n.Name); err != nil {
+	if err := makeGroup(n.podsGroup()); err != nil {
 		return nil, err
 	}
 	kubeconfig, err := c.admitNode(n.Name)
@@ -180,7 +180,7 @@ func (n *Node) Listen(ctx context.Context, address string) (l net.Listener, err 
 }
 
 // inNetwork calls do on a thread in the node's network namespace. The thread has to come back: it may be the main thread,
-// which never ends, and whose namespace counts as that of the process. The next world would be connected to the node.
+// which never ends, and whose namespace counts as that of the process. It would keep the node's network alive.
 func (n *Node) inNetwork(do func() error) error {
 	enter := func(namespace *os.File) error { return unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNET) }
 	there, err := os.Open(n.Proc("ns/net"))

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // Process is a program of a cluster. It can be stopped, killed and started again.
@@ -76,7 +78,7 @@ func (p *Process) wait(ctx context.Context) error {
 	return poll(ctx, p.Name+" to answer", func(ctx context.Context) error {
 		select {
 		case <-p.gone:
-			return fatal{fmt.Errorf("%s ended: %w; its log %s ends with\n%s", p.Name, p.err, p.Log, tail(p.Log))}
+			return wait.Final(fmt.Errorf("%s ended: %w; its log %s ends with\n%s", p.Name, p.err, p.Log, tail(p.Log)))
 		default:
 			return p.ready(ctx)
 		}
@@ -118,30 +120,12 @@ func (p *Process) end(sig syscall.Signal, patience time.Duration) error {
 	return nil
 }
 
-// fatal is an error after which poll does not try again.
-type fatal struct{ error }
-
-func (f fatal) Unwrap() error { return f.error }
-
-// poll calls try until it returns no error. If ctx ends first, the error contains what, which says what poll waited
-// for.
+// poll calls try until it returns no error. what names the event in the error.
 func poll(ctx context.Context, what string, try func(context.Context) error) error {
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := try(ctx)
-		if err == nil {
-			return nil
-		}
-		if f := (fatal{}); errors.As(err, &f) {
-			return f.error
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("waited for %s: %w: %w", what, ctx.Err(), err)
-		case <-tick.C:
-		}
+	if err := wait.Poll(ctx, try); err != nil {
+		return fmt.Errorf("waiting for %s: %w", what, err)
 	}
+	return nil
 }
 
 // tail returns the end of a log.
@@ -160,8 +144,13 @@ func run(ctx context.Context, argv ...string) error {
 	return err
 }
 
-// output runs a command and returns its output.
+// output runs a command and returns its output. A ctx without a deadline ends after wait.Patience.
 func output(ctx context.Context, argv ...string) (string, error) {
+	if _, ok := ctx.Deadline(); !ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, wait.Patience)
+		defer cancel()
+	}
 	out, err := exec.CommandContext(ctx, argv[0], argv[1:]...).CombinedOutput()
 	text := strings.TrimSpace(string(out))
 	if err != nil {

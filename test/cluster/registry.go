@@ -57,7 +57,7 @@ func (w *World) newRegistry(ctx context.Context, name string, o RegistryOptions)
 	if err != nil {
 		return nil, err
 	}
-	ip := fmt.Sprintf("10.99.100.%d", len(w.Registries)+1)
+	ip := w.cfg.Slot.hostIP(100, len(w.Registries)+1)
 	if err := h.cable(ctx, ip); err != nil {
 		return nil, err
 	}

@@ -13,6 +13,8 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // Pods reach Services in the usual way. kube-proxy on each node forwards connections to a Service's address to one of
@@ -93,7 +95,7 @@ func (n *Node) newProxy() *Process {
 	}
 	return n.process(c.kubernetes, "kube-proxy", nil,
 		"--kubeconfig="+c.Kubeconfig(proxyUser), "--hostname-override="+n.Name, "--proxy-mode="+mode,
-		"--cluster-cidr="+c.options.address(fmt.Sprintf("10.%d.0.0/16", 100+c.number)),
+		"--cluster-cidr="+c.options.address(c.world.cfg.Slot.podRange(c.number, 0, 16)),
 		"--conntrack-max-per-core=0", "--conntrack-tcp-timeout-established=0", "--conntrack-tcp-timeout-close-wait=0",
 	)
 }
@@ -108,7 +110,7 @@ func awaitHealth(ctx context.Context, p *Process, url string) error {
 	err := poll(ctx, p.Name+" to be well", func(ctx context.Context) error {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
 		if err != nil {
-			return fatal{err}
+			return wait.Final(err)
 		}
 		resp, err := http.DefaultClient.Do(req)
 		if err != nil {

@@ -57,7 +57,7 @@ func (w *World) Summary() Summary {
 	return s
 }
 
-// Leave lets the world continue when this process ends. Load finds it, and Remove ends it.
+// Leave lets the world continue when this process ends. Load finds that of slot 0, and Remove ends it.
 func (w *World) Leave() error {
 	raw, err := json.MarshalIndent(w.Summary(), "", "  ")
 	if err != nil {
@@ -66,19 +66,20 @@ func (w *World) Leave() error {
 	if err := os.WriteFile(filepath.Join(w.cfg.Dir, summaryName), raw, 0o644); err != nil {
 		return err
 	}
-	if err := os.WriteFile(lockFile, []byte(w.cfg.Dir), 0o644); err != nil {
+	if err := os.WriteFile(w.cfg.Slot.lockFile(), []byte(w.cfg.Dir), 0o644); err != nil {
 		return err
 	}
-	return w.lock.Close()
+	w.release()
+	return nil
 }
 
 // ErrNone means that no world was left running.
 var ErrNone = errors.New("no cluster runs on this machine: make cluster-up begins one")
 
-// Load returns the summary of the world that Leave has left running, or ErrNone.
+// Load returns the summary of the world that Leave has left running in slot 0, or ErrNone.
 func Load() (Summary, error) {
 	var s Summary
-	dir, err := leftIn()
+	dir, err := Slot(0).leftIn()
 	if errors.Is(err, fs.ErrNotExist) || err == nil && dir == "" {
 		return s, ErrNone
 	}
@@ -92,7 +93,7 @@ func Load() (Summary, error) {
 	if err := json.Unmarshal(raw, &s); err != nil {
 		return s, fmt.Errorf("%s: %w", dir, err)
 	}
-	pids, err := members(group)
+	pids, err := members(Slot(0).group())
 	s.Processes = len(pids)
 	return s, err
 }

@@ -10,46 +10,30 @@ import (
 	"os/exec"
 	"path/filepath"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // Config says where a world lives.
 type Config struct {
 	Tools string // the programs that make tools builds
 	Dir   string // the folder of the world, which Close removes; its file system must support containerd's overlays
+	Slot  Slot   // differs among worlds that run at the same time
 	// Log receives a message for each step. It may be nil.
 	Log func(format string, args ...any)
 }
 
-// World is a network with clusters and registries. A machine can have only one.
+// World is a network with clusters and registries. A machine can have one in each Slot.
 type World struct {
 	cfg        Config
-	lock       *os.File
-	net        *host // the switch and router in the middle
-	hosts      int   // numbers for interfaces
+	release    func() // unlocks the slot
+	net        *host  // the switch and router in the middle
+	hosts      int    // numbers for interfaces
 	runc       string
 	extra      int // hosts that tests added
 	Clusters   []*Cluster
 	Registries []*Registry
 }
 
-// MachineIP is the address of this machine in the network of the world.
-const MachineIP = "10.99.255.254"
-
-// Addresses of the world. This machine is one of its hosts, so that tests and kubectl can reach the others.
-const (
-	network   = "10.99.0.0/16"
-	routerIP  = "10.99.0.1"
-	machineIf = "shoal0"
-	podRange  = "10.100.0.0/14" // of all clusters
-)
-
-// lockFile is locked while a process uses a world. All worlds use the same file, because they also use the same
-// interface and cgroup. Leave writes the folder of the world into it.
-const lockFile = "/run/lock/shoal-cluster"
-
-// New creates an empty world. First, it removes what a killed process has left of an earlier one.
+// New creates an empty world. First, it removes what a killed process has left of an earlier one in its slot.
 func New(ctx context.Context, cfg Config) (*World, error) {
 	if os.Getuid() != 0 {
 		return nil, errors.New("a cluster with nodes needs root, for namespaces, mounts and cgroups")
@@ -67,15 +51,15 @@ func New(ctx context.Context, cfg Config) (*World, error) {
 	if err := findTools(cfg.Tools); err != nil {
 		return nil, err
 	}
-	lock, err := acquire()
+	release, err := cfg.Slot.acquire()
 	if err != nil {
 		return nil, err
 	}
-	if dir, err := leftIn(); err != nil || dir != "" {
-		lock.Close()
+	if dir, err := cfg.Slot.leftIn(); err != nil || dir != "" {
+		release()
 		return nil, cmp.Or(err, fmt.Errorf("a cluster runs from %s: make cluster-down ends it", dir))
 	}
-	w := &World{cfg: cfg, lock: lock}
+	w := &World{cfg: cfg, release: release}
 	w.runc, _ = exec.LookPath("runc") // findTools found it
 	if err := w.begin(ctx); err != nil {
 		return nil, errors.Join(err, w.Close()) //nolint:contextcheck // also after ctx has ended
@@ -98,43 +82,14 @@ func findTools(dir string) error {
 	return nil
 }
 
-// acquire locks lockFile.
-func acquire() (*os.File, error) {
-	if err := os.MkdirAll(filepath.Dir(lockFile), 0o755); err != nil {
-		return nil, err
-	}
-	f, err := os.OpenFile(lockFile, os.O_CREATE|os.O_RDWR, 0o644)
-	if err != nil {
-		return nil, err
-	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		f.Close()
-		return nil, errors.New("a test or a command is at work with a cluster on this machine: wait for its end")
-	}
-	return f, nil
-}
-
-// leftIn returns the folder of the world that Leave has left running, or "" if there is none.
-func leftIn() (string, error) {
-	raw, err := os.ReadFile(lockFile)
-	if err != nil || len(raw) == 0 {
-		return "", err
-	}
-	pids, err := members(group)
-	if len(pids) == 0 {
-		return "", err // the machine was started anew since then
-	}
-	return string(raw), nil
-}
-
 func (w *World) begin(ctx context.Context) error {
-	if err := clean(ctx, w.cfg.Dir); err != nil {
+	if err := w.cfg.Slot.clean(ctx, w.cfg.Dir); err != nil {
 		return fmt.Errorf("what an earlier cluster left: %w", err)
 	}
 	if err := os.MkdirAll(w.cfg.Dir, 0o755); err != nil {
 		return err
 	}
-	if err := makeGroup(group + "/hosts"); err != nil {
+	if err := makeGroup(w.cfg.Slot.group() + "/hosts"); err != nil {
 		return err
 	}
 	if err := w.writePause(); err != nil {
@@ -145,15 +100,15 @@ func (w *World) begin(ctx context.Context) error {
 
 // clean kills all processes of a world, which also removes its namespaces, mounts and interfaces. Then it removes the
 // cgroups and the folder.
-func clean(ctx context.Context, dir string) error {
+func (s Slot) clean(ctx context.Context, dir string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
-	if err := endGroup(ctx, group); err != nil {
+	if err := endGroup(ctx, s.group()); err != nil {
 		return err
 	}
 	// The interface disappears a moment after its namespace.
-	err := poll(ctx, machineIf+" to go", func(context.Context) error {
-		if _, err := os.Stat("/sys/class/net/" + machineIf); errors.Is(err, fs.ErrNotExist) {
+	err := poll(ctx, s.device()+" to go", func(context.Context) error {
+		if _, err := os.Stat("/sys/class/net/" + s.device()); errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
 		return errors.New("it is still there")
@@ -170,27 +125,38 @@ func clean(ctx context.Context, dir string) error {
 // Close removes the world.
 func (w *World) Close() error {
 	w.cfg.Log("the world ends")
-	err := clean(context.Background(), w.cfg.Dir)
-	w.lock.Close()
+	err := w.cfg.Slot.clean(context.Background(), w.cfg.Dir)
+	w.release()
 	return err
 }
 
-// Remove ends the world that Leave has left running, or removes what is left of one that crashed.
+// Remove ends the worlds that Leave has left running, and removes what is left of those that crashed.
 func Remove(ctx context.Context) error {
-	lock, err := acquire()
-	if err != nil {
-		return err
+	var errs []error
+	for s := range Slot(Slots) {
+		errs = append(errs, s.remove(ctx))
 	}
-	defer lock.Close()
-	dir, err := leftIn()
-	if err != nil {
-		return err
-	}
-	if err := clean(ctx, dir); err != nil {
-		return err
-	}
-	return os.Truncate(lockFile, 0)
+	return errors.Join(errs...)
 }
+
+func (s Slot) remove(ctx context.Context) error {
+	release, err := s.acquire()
+	if err != nil {
+		return err
+	}
+	defer release()
+	dir, err := s.leftIn()
+	if err != nil {
+		return err
+	}
+	if err := s.clean(ctx, dir); err != nil {
+		return err
+	}
+	return os.Truncate(s.lockFile(), 0)
+}
+
+// Processes returns the IDs of the world's processes, including those of Pods.
+func (w *World) Processes() ([]int, error) { return members(w.cfg.Slot.group()) }
 
 func (w *World) tool(name string) string { return filepath.Join(w.cfg.Tools, name) }
 
