@@ -24,6 +24,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
@@ -118,7 +119,7 @@ func lure(t *testing.T, n *cluster.Node) *impostor {
 	}()
 	t.Cleanup(func() {
 		server.Close()
-		<-ended
+		wait.Receive(t, "the end of the server", ended)
 		certificate.Close()
 	})
 	return im
@@ -427,6 +428,7 @@ const endpointAddress = "127.0.0.1:7073" // the default of --containerd-listen
 // its port. Only users who may read the image in the registry get it. The others see the registry's error. Neither
 // Shoal nor the impostor gets a password.
 func TestAccess(t *testing.T) {
+	overlap(t)
 	const private = "team/private"
 	w := newWorld(t)
 	a := &access{t: t, got: map[cell]string{}, why: map[cell]error{}, logins: []login{

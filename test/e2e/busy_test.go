@@ -30,7 +30,7 @@ func pinned(b *testing.B, words ...string) (n int) {
 			continue // it has ended, or is another
 		}
 		pid := filepath.Base(filepath.Dir(name))
-		if out, err := exec.CommandContext(b.Context(), "taskset", "--all-tasks", "--cpu-list", "--pid", "0", pid).CombinedOutput(); err != nil {
+		if out, err := exec.CommandContext(within(b), "taskset", "--all-tasks", "--cpu-list", "--pid", "0", pid).CombinedOutput(); err != nil {
 			b.Fatalf("%v: %s", err, out)
 		}
 		n++
@@ -74,7 +74,7 @@ func BenchmarkBusyNode(b *testing.B) {
 		}
 		return time.Since(began)
 	}
-	shoal := program(b, "../../cmd/shoal")
+	shoal := shoalProgram(b)
 	// mount returns how long a Pod waits for a model that its node does not have.
 	mount := func() time.Duration {
 		seed += 2

@@ -10,6 +10,7 @@ func TestClaimsOnly(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-full")
 	}
+	overlap(t)
 	p := &imageVolumes{platform: newPlatform(t, platformConfig{nodes: 1})}
 	node := p.cluster.Nodes[0]
 	must(t, node.Trust(within(t), p.models))

@@ -27,6 +27,7 @@ import (
 
 // TestCluster checks that the clusters of the other tests work like real ones.
 func TestCluster(t *testing.T) {
+	overlap(t)
 	w := newWorld(t)
 	registry, err := w.AddRegistry(t.Context(), "registry", cluster.RegistryOptions{})
 	if err != nil {
@@ -35,11 +36,11 @@ func TestCluster(t *testing.T) {
 	one, client := addCluster(t, w, "one", 2)
 	_, other := addCluster(t, w, "two", 0)
 	for _, n := range one.Nodes {
-		if err := n.Trust(t.Context(), registry); err != nil {
+		if err := n.Trust(within(t), registry); err != nil {
 			t.Fatal(err)
 		}
 	}
-	app := pushApp(t, registry, "testapp", program(t, "./testapp"))
+	app := pushApp(t, registry, "testapp", buildProgram(t, "./testapp"))
 
 	t.Run("Pod", func(t *testing.T) {
 		for i, n := range one.Nodes {
@@ -114,7 +115,7 @@ func imageVolume(t *testing.T, client kubernetes.Interface, registry *cluster.Re
 		want = append(want, fmt.Sprintf("%x %s", sha256.Sum256(content), name))
 	}
 	reference := registry.Host + "/models/small:v1"
-	out, err := exec.CommandContext(within(t), program(t, "../../cmd/shoal"), "push", "--plain-http", dir, reference).CombinedOutput()
+	out, err := exec.CommandContext(within(t), shoalProgram(t), "push", "--plain-http", dir, reference).CombinedOutput()
 	if err != nil {
 		t.Fatalf("shoal push: %v\n%s", err, out)
 	}
@@ -198,6 +199,7 @@ func get(t *testing.T, url string) string {
 
 // TestRegistry tests a registry with a password and TLS, and a link that is cut.
 func TestRegistry(t *testing.T) {
+	overlap(t)
 	w := newWorld(t)
 	r, err := w.AddRegistry(t.Context(), "private", cluster.RegistryOptions{User: "reader", Password: "secret", TLS: true})
 	if err != nil {
@@ -215,7 +217,7 @@ func TestRegistry(t *testing.T) {
 		}
 	}
 	repo := repository(t, r, "team/app:1", "reader", "secret")
-	if err := r.Cut(t.Context()); err != nil {
+	if err := r.Cut(within(t)); err != nil {
 		t.Fatal(err)
 	}
 	short, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
@@ -223,7 +225,7 @@ func TestRegistry(t *testing.T) {
 	if _, err := repo.Resolve(short, "1"); err == nil {
 		t.Error("the registry answers over a link that is cut")
 	}
-	if err := r.Mend(t.Context()); err != nil {
+	if err := r.Mend(within(t)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := repo.Resolve(within(t), "1"); err != nil {
@@ -245,6 +247,7 @@ func TestControlPlaneAlone(t *testing.T) {
 	if tools == "" {
 		t.Skip("SHOAL_TOOLS is not set: run make e2e")
 	}
+	overlap(t)
 	c, err := cluster.StartControlPlane(within(t), tools, t.TempDir())
 	if err != nil {
 		t.Fatal(err)

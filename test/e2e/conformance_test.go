@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"bufio"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -25,6 +24,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
@@ -34,10 +34,11 @@ func TestConformance(t *testing.T) {
 	if tools == "" {
 		t.Skip("SHOAL_TOOLS is not set: run make e2e or make conformance")
 	}
+	overlap(t)
 	upstream := runRegistry(t, registryserver.Config{Dir: t.TempDir()})
 	content := pushConformance(t, upstream.Addr().String())
 	const name = "reg.test"
-	shoal := program(t, "../../cmd/shoal")
+	shoal := shoalProgram(t)
 	tracker := local(t, shoal, "tracker", "tracker", "--plaintext", "--listen", "127.0.0.1:0")
 	mirror := local(t, shoal, "mirror", "mirror", "--plaintext", "--listen", "127.0.0.1:0", "--dir", t.TempDir(), "--upstream", name+"=http://"+upstream.Addr().String())
 	t.Run("Mirror", func(t *testing.T) { conform(t, mirror, content) })
@@ -69,26 +70,26 @@ func pushConformance(t *testing.T, host string) []string {
 		t.Fatal(err)
 	}
 	im := cluster.Image{Layers: []cluster.Files{{"one": file}, {"two": file}}, Gzip: true}
-	image, _, err := im.Push(t.Context(), repo)
+	image, _, err := im.Push(within(t), repo)
 	if err != nil {
 		t.Fatal(err)
 	}
 	repo.Reference.Reference = "index"
 	other := im
 	other.Arch = "riscv64"
-	if _, _, err := (cluster.Index{im, other}).Push(t.Context(), repo); err != nil {
+	if _, _, err := (cluster.Index{im, other}).Push(within(t), repo); err != nil {
 		t.Fatal(err)
 	}
-	index, err := repo.Resolve(t.Context(), "index")
+	index, err := repo.Resolve(within(t), "index")
 	if err != nil {
 		t.Fatal(err)
 	}
-	artifact, err := oras.PackManifest(t.Context(), repo, oras.PackManifestVersion1_1, "application/x.hashes", oras.PackManifestOptions{Subject: &image})
+	artifact, err := oras.PackManifest(within(t), repo, oras.PackManifestVersion1_1, "application/x.hashes", oras.PackManifestOptions{Subject: &image})
 	if err != nil {
 		t.Fatal(err)
 	}
 	raw, err := func() ([]byte, error) {
-		body, err := repo.Fetch(t.Context(), image)
+		body, err := repo.Fetch(within(t), image)
 		if err != nil {
 			return nil, err
 		}
@@ -145,38 +146,11 @@ func conform(t *testing.T, registry string, settings []string) {
 // local starts a daemon on loopback. It returns the address that daemon.Bind logs under the name `what`.
 func local(t *testing.T, shoal, what string, args ...string) string {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), shoal, args...)
-	logs, err := cmd.StderrPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	found, ended := make(chan string, 1), make(chan struct{})
-	go func() {
-		defer close(ended)
-		for lines := bufio.NewScanner(logs); lines.Scan(); {
-			var l struct{ Msg, What, Addr string }
-			if json.Unmarshal(lines.Bytes(), &l) == nil && l.Msg == "listening" && l.What == what {
-				found <- l.Addr
-			}
-		}
-	}()
-	t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		<-ended
-		_ = cmd.Wait() // killed
-	})
-	select {
-	case addr := <-found:
-		return addr
-	case <-ended:
-		t.Fatalf("%s ended", args[0])
-	case <-t.Context().Done():
-		t.Fatalf("%s does not listen", args[0])
-	}
-	return ""
+	here := program.Place{Name: "this machine"}
+	p, err := here.StartTool(within(t), what, append([]string{shoal}, args...)...)
+	must(t, err)
+	t.Cleanup(p.Kill)
+	return p.Addr()
 }
 
 // asContainerd returns a plain HTTP address that leads to a node's endpoint. It is for clients that cannot use a client

@@ -13,12 +13,14 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
@@ -48,7 +50,7 @@ func newRegion(t *testing.T, w *cluster.World, registry *cluster.Registry, nodes
 	t.Helper()
 	dir := t.TempDir()
 	r := &region{
-		t: t, shoal: program(t, "../../cmd/shoal"), certs: filepath.Join(dir, "certs"),
+		t: t, shoal: shoalProgram(t), certs: filepath.Join(dir, "certs"),
 		agents: map[string]*cluster.Process{}, registry: registry,
 	}
 	r.command("certs", "init", filepath.Join(dir, "ca"))
@@ -58,7 +60,7 @@ func newRegion(t *testing.T, w *cluster.World, registry *cluster.Registry, nodes
 		return to
 	}
 	var err error
-	if r.machine, err = w.AddHost(t.Context(), "shoal"); err != nil {
+	if r.machine, err = w.AddHost(within(t), "shoal"); err != nil {
 		t.Fatal(err)
 	}
 	at := func(ip string, port int) string { return fmt.Sprintf("%s:%d", ip, port) }
@@ -77,7 +79,7 @@ func newRegion(t *testing.T, w *cluster.World, registry *cluster.Registry, nodes
 	r.mirror = start("mirror", at(ip, mirrorAdmin), withLogin, "mirror", "--listen", at(ip, mirrorPort), "--certs", issue("mirror"),
 		"--dir", filepath.Join(dir, "mirror"), "--upstream", registry.Host+"=http://"+registry.Host)
 	for _, n := range nodes {
-		if err := n.Trust(t.Context(), registry); err != nil {
+		if err := n.Trust(within(t), registry); err != nil {
 			t.Fatal(err)
 		}
 		r.agents[n.Name] = start("shoal", at(n.IP, agentAdmin), n.Start, append([]string{"peer", "--name", n.Name, "--listen", at(n.IP, agentPort), "--certs", issue("node/" + n.Name),
@@ -89,7 +91,7 @@ func newRegion(t *testing.T, w *cluster.World, registry *cluster.Registry, nodes
 
 func (r *region) command(args ...string) string {
 	r.t.Helper()
-	out, err := exec.CommandContext(r.t.Context(), r.shoal, args...).CombinedOutput()
+	out, err := exec.CommandContext(within(r.t), r.shoal, args...).CombinedOutput()
 	if err != nil {
 		r.t.Fatalf("shoal %v: %v\n%s", args, err, out)
 	}
@@ -152,7 +154,7 @@ func randomFile(t testing.TB, seed byte, size int) string {
 // sent returns how many bytes have left the registry's machine.
 func (r *region) sent() int64 {
 	r.t.Helper()
-	n, err := r.registry.Sent(r.t.Context())
+	n, err := r.registry.Sent(within(r.t))
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -161,6 +163,7 @@ func (r *region) sent() int64 {
 
 // TestContainerd pulls images with real containerds. They know Shoal only from hosts.toml.
 func TestContainerd(t *testing.T) {
+	overlap(t)
 	w := newWorld(t)
 	registry, err := w.AddRegistry(t.Context(), "registry", cluster.RegistryOptions{})
 	if err != nil {
@@ -168,7 +171,7 @@ func TestContainerd(t *testing.T) {
 	}
 	c, client := addCluster(t, w, "one", 3)
 	r := newRegion(t, w, registry, c.Nodes, t.TempDir())
-	app := program(t, "./testapp")
+	app := buildProgram(t, "./testapp")
 	image := cluster.Image{
 		Entrypoint: []string{"/testapp"}, Gzip: true,
 		Layers: []cluster.Files{{"testapp": app}, {"data/one": randomFile(t, 1, 40<<20)}, {"data/two": randomFile(t, 2, 3<<20)}},
@@ -291,7 +294,7 @@ func TestContainerd(t *testing.T) {
 		before := r.sent()
 		killed := make(chan error, 1)
 		go func() {
-			killed <- until(within(t), func(context.Context) error {
+			killed <- wait.PollEvery(within(t), 50*time.Millisecond, func(context.Context) error {
 				if r.sent()-before < 10<<20 {
 					return errors.New("less than 10 MiB have left the registry")
 				}
@@ -348,6 +351,7 @@ func TestContainerd(t *testing.T) {
 // TestPrivateImages pulls an image from a registry with passwords. Shoal gets no passwords, so it cannot tell who may
 // have the image. All of it comes from the registry.
 func TestPrivateImages(t *testing.T) {
+	overlap(t)
 	const user, password = "reader", "secret"
 	w := newWorld(t)
 	registry, err := w.AddRegistry(t.Context(), "private", cluster.RegistryOptions{User: user, Password: password})
@@ -361,7 +365,7 @@ func TestPrivateImages(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := newRegion(t, w, registry, c.Nodes, login)
-	app := program(t, "./testapp")
+	app := buildProgram(t, "./testapp")
 	repo := repository(t, registry, "team/private:v1", user, password)
 	image := cluster.Image{Entrypoint: []string{"/testapp"}, Layers: []cluster.Files{{"testapp": app}, {"data/secret": randomFile(t, 1, 6<<20)}}}
 	if _, _, err := image.Push(within(t), repo); err != nil {

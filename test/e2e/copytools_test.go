@@ -45,7 +45,7 @@ func TestCopyTools(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	shoal := program(t, "../../cmd/shoal")
+	shoal := shoalProgram(t)
 	t.Setenv("PATH", strings.Join([]string{filepath.Dir(shoal), tools, os.Getenv("PATH")}, string(os.PathListSeparator)))
 	t.Setenv("HOME", t.TempDir())
 	files := map[string][]byte{"config.json": []byte("{}"), "sub/tokenizer.json": []byte("[]"), "model.safetensors": make([]byte, 20<<20)}

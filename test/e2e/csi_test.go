@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer"
 )
 
@@ -25,8 +26,9 @@ func TestSanity(t *testing.T) {
 	if tools == "" {
 		t.Skip("SHOAL_TOOLS is not set: run make e2e")
 	}
+	overlap(t)
 	upstream := runRegistry(t, registryserver.Config{Dir: t.TempDir()})
-	shoal := program(t, "../../cmd/shoal")
+	shoal := shoalProgram(t)
 	model := t.TempDir()
 	weights := make([]byte, 20<<20)
 	_, _ = rand.Read(weights)
@@ -36,7 +38,7 @@ func TestSanity(t *testing.T) {
 		}
 	}
 	host := upstream.Addr().String()
-	if out, err := exec.CommandContext(t.Context(), shoal, "push", model, host+"/m:1", "--allow-incomplete", "--state", t.TempDir()).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(within(t), shoal, "push", model, host+"/m:1", "--allow-incomplete", "--state", t.TempDir()).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 
@@ -60,7 +62,7 @@ func TestSanity(t *testing.T) {
 	local(t, argv[0], "swarm", argv[1:]...)
 
 	socket := filepath.Join(kubelet, "plugins_registry", "csi.shoal.dev.sock")
-	if err := until(within(t), func(context.Context) error { _, err := os.Stat(socket); return err }); err != nil {
+	if err := wait.Poll(within(t), func(context.Context) error { _, err := os.Stat(socket); return err }); err != nil {
 		t.Fatal(err)
 	}
 	volumes := serveVolumes(t, root, host+"/m:1")
@@ -94,7 +96,7 @@ func newMountNamespace(t *testing.T) func(argv ...string) []string {
 		_ = hold.Wait() // killed
 	})
 	proc := "/proc/" + strconv.Itoa(hold.Process.Pid)
-	err = until(within(t), func(context.Context) error {
+	err = wait.Poll(within(t), func(context.Context) error {
 		name, err := os.ReadFile(proc + "/comm")
 		if err == nil && strings.TrimSpace(string(name)) != "pause" {
 			err = os.ErrNotExist
@@ -130,7 +132,7 @@ func serveVolumes(t *testing.T, dir, image string) string {
 	go func() { ended <- server.Serve(l) }()
 	t.Cleanup(func() {
 		server.Stop()
-		if err := <-ended; err != nil {
+		if err := wait.Receive(t, "the end of the CSI controller", ended); err != nil {
 			t.Error(err)
 		}
 	})
@@ -152,6 +154,7 @@ func TestUninstallUsedNode(t *testing.T) {
 	if tools == "" {
 		t.Skip("SHOAL_TOOLS is not set: run make e2e")
 	}
+	overlap(t)
 	root, err := os.MkdirTemp("", "csi") //nolint:usetesting // the path of a Unix socket has at most 107 bytes
 	if err != nil {
 		t.Fatal(err)
@@ -173,10 +176,10 @@ func TestUninstallUsedNode(t *testing.T) {
 	}
 	inside := newMountNamespace(t)
 	mount := inside("mount", "--bind", filepath.Join(dir, tree), target)
-	if out, err := exec.CommandContext(t.Context(), mount[0], mount[1:]...).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(within(t), mount[0], mount[1:]...).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	argv := inside(program(t, "../../cmd/shoal"), "peer", "uninstall", "--dir", dir, "--containerd-config", filepath.Join(root, "none"))
+	argv := inside(shoalProgram(t), "peer", "uninstall", "--dir", dir, "--containerd-config", filepath.Join(root, "none"))
 	uninstall := exec.CommandContext(within(t), argv[0], argv[1:]...)
 	var out strings.Builder
 	uninstall.Stdout, uninstall.Stderr = &out, &out
@@ -188,7 +191,7 @@ func TestUninstallUsedNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer connection.Close()
-	err = until(within(t), func(ctx context.Context) error {
+	err = wait.Poll(within(t), func(ctx context.Context) error {
 		_, err := csi.NewNodeClient(connection).NodeUnpublishVolume(ctx, &csi.NodeUnpublishVolumeRequest{VolumeId: "v", TargetPath: target}, grpc.WaitForReady(true))
 		return err
 	})

@@ -78,10 +78,10 @@ func TestDoctor(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-full")
 	}
+	overlap(t)
 	w, s := newWorld(t), newSample(t, 1, nil)
 	c, client := addCluster(t, w, "one", 2)
 	i := newInstallation(t, c, client)
-	i.run("make", "bin/shoal")
 	i.prepare()
 	first, second := c.Nodes[0], c.Nodes[1]
 	const disk = "/var/lib/shoal"

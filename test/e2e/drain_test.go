@@ -19,9 +19,9 @@ func TestDrainKeepsUploads(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-full")
 	}
+	overlap(t)
 	u := newFirstUser(t, 3)
 	u.prepare()
-	u.run("make", "build")
 	importReader(t, u.cluster.Nodes...)
 	empty := u.cluster.Nodes[0]
 	u.allowServices(empty)

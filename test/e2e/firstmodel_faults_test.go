@@ -111,7 +111,7 @@ func (u firstUser) testFaults(t *testing.T, forFolder string) {
 	server := reader("server", "", claim(firstModel))
 	server.Spec.Containers[0].Args = []string{"reread", "/model"}
 	server = run(t, u.client, server, false)
-	checkMemory(t, "100 MiB")
+	u.checkMemory(t, "100 MiB")
 
 	const size = 160 << 20
 	model, link := newModel("interrupted", size), u.newUplink(t)
@@ -124,7 +124,7 @@ func (u firstUser) testFaults(t *testing.T, forFolder string) {
 	u.awaitCondition("laptop-v1", "Ready", "False", "being uploaded", "shoal distribute FOLDER")
 	stopped, resume = link.stopAt(link.sent.Load() + size/8)
 	wait, _ := u.start(stopped, upload...)
-	kill(t, "registry")
+	kill(t, u.world, "registry")
 	resume()
 	wait()
 	copies := float64(link.sent.Load()) / size
@@ -144,7 +144,7 @@ func (u firstUser) testFaults(t *testing.T, forFolder string) {
 	}))
 	wait, _ = u.start(held, "bin/shoal", "distribute", "hf://team/interrupted")
 	u.awaitStored(firstSize+size+size/4, 1<<40)
-	kill(t, "registry")
+	kill(t, u.world, "registry")
 	close(gate)
 	wait()
 	u.hubFault.Store(nil)
@@ -156,7 +156,7 @@ func (u firstUser) testFaults(t *testing.T, forFolder string) {
 	u.hub.Commit("team/interrupted", newModel("a later commit", 1<<10).files)
 	node := u.registryNode()
 	u.run(node.Inside("mv", registryDir, registryDir+"/../../lost")...)
-	kill(t, "registry")
+	kill(t, u.world, "registry")
 	u.run(node.Inside("rm", "-r", "/var/lib/shoal/built-in-registry/lost")...)
 	for _, name := range []string{firstModel, "laptop-v1"} {
 		u.awaitCondition(name, "Ready", "False", "upload the same files again", "--name "+name)
@@ -169,7 +169,7 @@ func (u firstUser) testFaults(t *testing.T, forFolder string) {
 		u.expect(u.field(name, "registries[0].digest"), digest)
 	}
 	model.reads(t, u.client, reader("packed-again", "", claim("interrupted-v1")))
-	checkMemory(t, "160 MiB")
+	u.checkMemory(t, "160 MiB")
 
 	state := u.run("kubectl", "get", "pod", server.Name, "--output=jsonpath={.metadata.uid} {.status.phase} {.status.containerStatuses[0].restartCount}")
 	u.expect(state, string(server.UID)+" "+string(corev1.PodRunning)+" 0") // it ends at the first error
@@ -178,9 +178,9 @@ func (u firstUser) testFaults(t *testing.T, forFolder string) {
 }
 
 // checkMemory checks the most memory that the registry has used since its start.
-func checkMemory(t *testing.T, after string) {
+func (u firstUser) checkMemory(t *testing.T, after string) {
 	t.Helper()
-	for _, pid := range processesOf(t, "registry") {
+	for _, pid := range processesOf(t, u.world, "registry") {
 		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 		must(t, err)
 		peak, err := strconv.Atoi(string(regexp.MustCompile(`VmHWM:\s+(\d+)`).FindSubmatch(status)[1]))
@@ -200,7 +200,6 @@ func TestRegistryStorage(t *testing.T) {
 	}
 	u := newFirstUser(t, 3)
 	u.prepare()
-	u.run("make", "build")
 	importReader(t, u.cluster.Nodes...)
 	u.apply(brokenClass)
 	services, spare := u.cluster.Nodes[0], u.cluster.Nodes[1:]
@@ -223,7 +222,7 @@ func TestRegistryStorage(t *testing.T) {
 	began := time.Now()
 	u.run("bin/shoal", "distribute", large, "--deletion-policy=Delete")
 	t.Logf("3 GiB were uploaded through the API server at %.0f MiB/s", 3<<10/time.Since(began).Seconds())
-	checkMemory(t, "3 GiB")
+	u.checkMemory(t, "3 GiB")
 
 	first := u.registryNode()
 	u.upgrade(map[string]any{"registry": map[string]any{"extraArgs": []string{"--verbose"}}})
@@ -270,12 +269,12 @@ func TestBuiltInRegistryInFleet(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-full")
 	}
+	overlap(t)
 	u := newFirstUser(t, 1)
 	c, client := addCluster(t, u.world, "far", 1)
 	far := newInstallation(t, c, client)
 	u.prepare()
 	far.prepare()
-	u.run("make", "build")
 	u.install(nil)
 	far.install(map[string]any{"hub": map[string]any{"enabled": false}, "cluster": map[string]any{"name": "far"}})
 	contexts := joinContexts(t, map[string]*cluster.Cluster{"one": u.cluster, "far": c})

@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -54,9 +53,7 @@ func newFirstUser(t *testing.T, nodes int) firstUser {
 		},
 	})
 	t.Cleanup(u.hub.Close)
-	cache, err := exec.CommandContext(t.Context(), "go", "env", "GOCACHE").Output()
-	must(t, err)
-	u.env = []string{"HF_ENDPOINT=" + u.hub.HuggingFace, "XDG_CACHE_HOME=" + t.TempDir(), "GOCACHE=" + strings.TrimSpace(string(cache))}
+	u.env = []string{"HF_ENDPOINT=" + u.hub.HuggingFace, "XDG_CACHE_HOME=" + t.TempDir()}
 	return u
 }
 
@@ -92,6 +89,7 @@ func (s *sample) folder(t testing.TB, name string) string {
 // TestFirstModel runs the commands of the README in a cluster without a StorageClass, for a model on a hub and for a
 // folder. The other subtests use the same installation.
 func TestFirstModel(t *testing.T) {
+	overlapFirst(t)
 	u := newFirstUser(t, 2)
 	build, install, distribute, pod := readmeLines(t)
 	u.follow(build)

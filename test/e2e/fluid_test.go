@@ -24,6 +24,7 @@ const fluidModel = "qwen2.5-7b"
 var criticalNeedsQuota, _, _ = strings.Cut(strictAdmission, "- name: PodSecurity")
 
 // TestFluid mounts a model through the real controllers and the real CSI plugin of Fluid, in a namespace with quotas.
+// Fluid's programs run as processes on the node. GKE's rule for critical Pods applies.
 func TestFluid(t *testing.T) {
 	if os.Getenv("SHOAL_FLUID") == "" {
 		t.Skip("SHOAL_FLUID is not set: run make e2e-fluid")

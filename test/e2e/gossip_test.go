@@ -86,6 +86,7 @@ func TestExpiredCertificate(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-full")
 	}
+	overlap(t)
 	w := newWorld(t)
 	s := newSample(t, 1<<20, nil)
 	second := s.otherVersion("v2")

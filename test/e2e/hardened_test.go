@@ -15,10 +15,12 @@ const strictValues = "--values=charts/shoal/platforms/strict.yaml"
 
 // TestHardened follows the README with the values for strict clusters, on a control plane, an ordinary node and one
 // with a taint for GPUs.
+// Shoal gets no Secret of another namespace and no folder of containerd, and the control plane gets no peer.
 func TestHardened(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-full")
 	}
+	overlap(t)
 	u := newFirstUser(t, 3)
 	controlPlane, gpu := u.cluster.Nodes[0], u.cluster.Nodes[2]
 	u.run("kubectl", "label", "node", controlPlane.Name, "node-role.kubernetes.io/control-plane=")

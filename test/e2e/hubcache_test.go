@@ -23,6 +23,7 @@ for name in os.listdir(folder):
 
 // TestHuggingFaceCache lets the real huggingface_hub find a model by its name, offline, in what a Pod has mounted.
 func TestHuggingFaceCache(t *testing.T) {
+	overlap(t)
 	library := os.Getenv("SHOAL_HUB_LIBRARY")
 	if library == "" {
 		t.Skip("SHOAL_HUB_LIBRARY is not set: run make e2e-full")

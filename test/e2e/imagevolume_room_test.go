@@ -41,6 +41,8 @@ type smallNode struct {
 	node *cluster.Node
 }
 
+// testNoRoomForSecondCopy: with room for 1.5 copies and no links, a model is downloaded once, and the status
+// says why. A removal that frees both copies causes no download.
 func testNoRoomForSecondCopy(t *testing.T) {
 	p := &smallNode{imageVolumes: &imageVolumes{platform: newPlatform(t, platformConfig{nodes: 1})}}
 	p.node = p.cluster.Nodes[0]

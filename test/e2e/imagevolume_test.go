@@ -15,6 +15,7 @@ import (
 	"oras.land/oras-go/v2"
 	"oras.land/oras-go/v2/registry"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/test/cluster"
 )
@@ -27,10 +28,13 @@ type imageVolumes struct {
 }
 
 // TestImageVolume follows the files of an image volume on a preloaded node.
+// The node has at most 1.02 copies on disk, pulls no layer, and serves the first read from memory. Lying
+// images, the kubelet's cleanup and restarts of containerd do no harm.
 func TestImageVolume(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-full")
 	}
+	overlapFirst(t)
 	p := &imageVolumes{platform: newPlatform(t, platformConfig{nodes: 2})}
 	p.linked, p.copied = p.cluster.Nodes[0], p.cluster.Nodes[1]
 	p.run(p.copied.Inside("/bin/sh", "-ec", "mkdir -p /var/lib/other/shoal && mount --bind /var/lib/other /var/lib/other")...)
@@ -241,7 +245,7 @@ func (p *imageVolumes) collectImages(n *cluster.Node, image string) {
 	must(p.t, errors.Join(n.Kubelet.Stop(), n.Kubelet.Start(within(p.t))))
 	ctx, cancel := context.WithTimeout(p.t.Context(), 5*time.Minute+patience) // it collects every five minutes
 	defer cancel()
-	must(p.t, every(ctx, 2*time.Second, func() error {
+	must(p.t, wait.PollEvery(ctx, 2*time.Second, func(context.Context) error {
 		if strings.Contains(p.ctr(n, "images", "list", "--quiet"), image) {
 			return errors.New("the kubelet has not removed the image")
 		}

@@ -40,6 +40,8 @@ type installation struct {
 }
 
 func newInstallation(t testing.TB, c *cluster.Cluster, client kubernetes.Interface) *installation {
+	t.Helper()
+	makeOnce(t, "build") // commands name bin/shoal, as in the docs
 	return &installation{t: t, cluster: c, client: client, home: t.TempDir()}
 }
 
@@ -59,7 +61,7 @@ func (i *installation) command(ctx context.Context, argv ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Dir = root
 	cmd.Env = append(os.Environ(), "PATH="+strings.Join(folders, ":")+":"+os.Getenv("PATH"), "KUBECONFIG="+i.cluster.Kubeconfig(cluster.Admin),
-		"HELM_CACHE_HOME="+i.home, "HELM_CONFIG_HOME="+i.home, "HELM_DATA_HOME="+i.home, "KUBECACHEDIR="+i.home, "IMAGE_PLATFORMS=linux/amd64")
+		"HELM_CACHE_HOME="+i.home, "HELM_CONFIG_HOME="+i.home, "HELM_DATA_HOME="+i.home, "KUBECACHEDIR="+i.home)
 	cmd.Env = append(cmd.Env, i.env...)
 	return cmd
 }
@@ -72,7 +74,7 @@ func exists(name string) bool {
 // run runs a command and returns its output. The test fails if the command fails.
 func (i *installation) run(argv ...string) string {
 	i.t.Helper()
-	ctx, cancel := context.WithTimeout(i.t.Context(), 10*time.Minute) // an image may have to be built
+	ctx, cancel := context.WithTimeout(i.t.Context(), 10*time.Minute) // longer than the commands' own timeouts
 	defer cancel()
 	out, err := i.command(ctx, argv...).CombinedOutput()
 	if err != nil {
@@ -117,6 +119,11 @@ func readmeLines(t *testing.T) (build []string, install, distribute, pod string)
 func (i *installation) follow(lines []string) {
 	i.t.Helper()
 	for _, line := range lines {
+		if targets, ok := strings.CutPrefix(line, "make "); ok {
+			targets, _, _ = strings.Cut(targets, "#")
+			makeOnce(i.t, strings.Fields(targets)...)
+			continue
+		}
 		began := time.Now()
 		if !strings.Contains(line, "# on every node") {
 			i.t.Logf("$ %s\n%s(%.1f s)", line, i.run("/bin/sh", "-ec", line), time.Since(began).Seconds())
@@ -214,7 +221,7 @@ func TestInstall(t *testing.T) {
 // prepare creates Shoal's namespace, imports its image on the nodes, and gives them the label that the example selects.
 func (i *installation) prepare() {
 	i.t.Helper()
-	i.run("make", "image")
+	makeOnce(i.t, "image")
 	image, err := filepath.Abs(filepath.Join(root, "bin/shoal-image.tar"))
 	if err != nil {
 		i.t.Fatal(err)

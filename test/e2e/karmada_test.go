@@ -88,7 +88,6 @@ func TestKarmada(t *testing.T) {
 
 	folder := t.TempDir()
 	must(t, os.WriteFile(filepath.Join(folder, "config.json"), []byte("{}"), 0o644))
-	hub.run("make", "bin/shoal")
 	hub.run("bin/shoal", "distribute", folder, "--model-name=earlier", "--clusters=push", "--timeout=3m")
 	earlier := func() string {
 		return hub.run("kubectl", "get", "pvc/earlier-v1", "modelreplica/default.earlier-v1", "--output=jsonpath={.items[*].metadata['uid','deletionTimestamp']}")

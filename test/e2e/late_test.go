@@ -14,6 +14,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 var lateDownload = flag.Duration("late-download", 20*time.Minute, "how long a download of BenchmarkLateModel takes")
@@ -142,7 +144,7 @@ func awaitWhole(ctx context.Context, client kubernetes.Interface, node, model st
 	if len(peers.Items) != 1 {
 		return at, fmt.Errorf("the node %s has %d peers", node, len(peers.Items))
 	}
-	err = every(ctx, time.Second, func() error {
+	err = wait.PollEvery(ctx, time.Second, func(context.Context) error {
 		log, err := pods.GetLogs(peers.Items[0].Name, &corev1.PodLogOptions{Container: peers.Items[0].Spec.Containers[0].Name}).DoRaw(ctx)
 		if err != nil {
 			return err
@@ -171,7 +173,7 @@ func readyAt(log, model string) time.Time {
 
 // awaitStart waits until a timer has begun, and returns when it did.
 func awaitStart(ctx context.Context, client kubernetes.Interface, pod *corev1.Pod) (at time.Time, err error) {
-	err = every(ctx, time.Second, func() error {
+	err = wait.PollEvery(ctx, time.Second, func(context.Context) error {
 		log, err := client.CoreV1().Pods(pod.Namespace).GetLogs(pod.Name, &corev1.PodLogOptions{}).DoRaw(ctx)
 		if err != nil {
 			return err

@@ -23,7 +23,7 @@ func TestLayouts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	shoal := program(t, "../../cmd/shoal")
+	shoal := shoalProgram(t)
 	t.Setenv("PATH", strings.Join([]string{filepath.Dir(shoal), tools, os.Getenv("PATH")}, string(os.PathListSeparator)))
 	t.Setenv("HOME", t.TempDir())
 	dir, files := t.TempDir(), map[string][]byte{"config.json": []byte("{}"), "model.safetensors": bytes.Repeat([]byte(rand.Text()), 700_000)}

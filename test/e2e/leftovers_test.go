@@ -4,15 +4,18 @@ import (
 	"bufio"
 	"bytes"
 	"io/fs"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
@@ -32,7 +35,7 @@ func TestNothingIsLeft(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	command := program(t, "../cluster/cmd/cluster")
+	command := buildProgram(t, "../cluster/cmd/cluster")
 	dir := filepath.Join(t.TempDir(), "world")
 	before := machineState(t)
 	for i := range rounds {
@@ -77,22 +80,56 @@ func killedHalfWay(t *testing.T, command, dir string) {
 	}
 }
 
-// Closing a world leaves nothing behind, either. While a world exists, a second one is refused.
+// Closing a world leaves nothing behind, either. While a world exists, a second one in its slot is refused.
 func TestOneWorldAtATime(t *testing.T) {
 	if tools == "" {
 		t.Skip("SHOAL_TOOLS is not set: run make e2e")
 	}
 	before := machineState(t)
 	cfg := cluster.Config{Tools: tools, Dir: filepath.Join(t.TempDir(), "world")}
-	w, err := cluster.New(t.Context(), cfg)
+	w, err := cluster.New(within(t), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := cluster.New(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), "wait for its end") {
+	if _, err := cluster.New(within(t), cfg); err == nil || !strings.Contains(err.Error(), "wait for its end") {
 		t.Errorf("a second world: %v", err)
 	}
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
+	}
+	compare(t, before, machineState(t))
+}
+
+// The hosts of worlds in different slots reach this machine at one address, also after the first world
+// has ended.
+func TestWorldsSideBySide(t *testing.T) {
+	if tools == "" {
+		t.Skip("SHOAL_TOOLS is not set: run make e2e")
+	}
+	before := machineState(t)
+	var hosts []*cluster.Host
+	var ends []func() error
+	for slot := range cluster.Slot(cluster.Slots) {
+		w, err := cluster.New(within(t), cluster.Config{Tools: tools, Dir: t.TempDir(), Slot: slot})
+		must(t, err)
+		end := sync.OnceValue(w.Close)
+		t.Cleanup(func() { must(t, end()) })
+		h, err := w.AddHost(within(t), "client")
+		must(t, err)
+		hosts, ends = append(hosts, h), append(ends, end)
+	}
+	clients := make(chan string, len(hosts))
+	services := &sample{reach: map[string]string{}}
+	url := services.serve(t, "machine", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		clients <- r.RemoteAddr
+	}))
+	for slot, h := range hosts {
+		_, err := h.Start(within(t), "curl", nil, "curl", "--noproxy", "*", url)
+		must(t, err)
+		if from := wait.Receive(t, "a request of "+h.IP, clients); !strings.HasPrefix(from, h.IP+":") {
+			t.Errorf("the request of %s came from %s", h.IP, from)
+		}
+		must(t, ends[slot]())
 	}
 	compare(t, before, machineState(t))
 }
@@ -102,7 +139,7 @@ func machineState(t *testing.T) map[string][]string {
 	t.Helper()
 	state := map[string][]string{}
 	read := func(kind string, argv ...string) {
-		out, err := exec.CommandContext(t.Context(), argv[0], argv[1:]...).Output()
+		out, err := exec.CommandContext(within(t), argv[0], argv[1:]...).Output()
 		if err != nil {
 			t.Fatalf("%v: %v", argv, err)
 		}

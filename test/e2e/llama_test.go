@@ -25,6 +25,8 @@ import (
 // TestLlama: llama.cpp, in a Pod without root, generates the same tokens from a claim as from the
 // original file. shoal push reads that file from a Hugging Face cache, and the hub copies the image
 // to a second registry. Neither registry takes chunks.
+//
+// The Pod mounts the folder of llama.cpp, which must lie outside the folders that each node has for itself.
 func TestLlama(t *testing.T) {
 	llama := llamaFolder(t)
 	cached, original := writeHubCache(t, "tiny.gguf", tinyLlama())
@@ -33,7 +35,7 @@ func TestLlama(t *testing.T) {
 	w := newWorld(t)
 	services := &sample{reach: map[string]string{}}
 	source, target := registryWithoutChunks(t, services), registryWithoutChunks(t, services)
-	shoal := program(t, root+"/cmd/shoal")
+	shoal := shoalProgram(t)
 	command(t, shoal, "push", cached, source+"/uploads/tiny:v1", "--plain-http", "--state", t.TempDir())
 
 	c, client := addCluster(t, w, "one", 1)
@@ -72,7 +74,7 @@ spec:
 // TestLlamaFiles: the files that llama.cpp's tools write are pushed without a warning, and are
 // refused once they are cut.
 func TestLlamaFiles(t *testing.T) {
-	llama, shoal := llamaFolder(t), program(t, root+"/cmd/shoal")
+	llama, shoal := llamaFolder(t), shoalProgram(t)
 	original := filepath.Join(t.TempDir(), "tiny.gguf")
 	must(t, os.WriteFile(original, tinyLlama(), 0o600))
 	image := runRegistry(t, registryserver.Config{Dir: t.TempDir()}).Addr().String() + "/tiny:v1"

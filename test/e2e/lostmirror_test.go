@@ -10,6 +10,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
@@ -53,13 +54,14 @@ func (i *installation) awaitMirrorOn(n *cluster.Node) {
 
 // TestLostMirror: the node with mirror, tracker and controller loses power, twice. The first time, no node has the model,
 // and all three are replaced. The second time, they have nowhere to go, and the model comes from a neighbour whose Pod has
-// ended. No node preloads the model.
+// ended. No node preloads the model. A private image stays refused.
 //
 // This cluster notices a dead node after 8 s, and caches DNS answers for 5 s. Most clusters take 50 s and 30 s.
 func TestLostMirror(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-full")
 	}
+	overlap(t)
 	w := newWorld(t)
 	s := newSample(t, 16<<20, nil)
 	c, client := addCluster(t, w, "one", 4)
@@ -115,7 +117,7 @@ targets: {clusters: {allClusters: true}, registries: [
 	if phase := i.run("kubectl", "get", "pod", stranger.Name, "--output=jsonpath={.status.phase}"); phase != "Pending" {
 		t.Errorf("the Pod without a login is %s", phase)
 	}
-	err := every(within(t), time.Second, func() error {
+	err := wait.PollEvery(within(t), time.Second, func(context.Context) error {
 		log := i.run("kubectl", "--namespace", shoalNS, "logs", i.peerOn(cold))
 		if !strings.Contains(log, "the registry confirms the image for which a neighbour has vouched") {
 			return errors.New("the node has not asked the new mirror:\n" + log)
@@ -146,6 +148,7 @@ func TestLostMirrorWithVolume(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-full")
 	}
+	overlap(t)
 	c, client := addCluster(t, newWorld(t), "one", 2)
 	first, second := c.Nodes[0], c.Nodes[1]
 	i := newInstallation(t, c, client)

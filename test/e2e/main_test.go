@@ -1,28 +1,30 @@
 // Package e2e tests Shoal on real clusters, with real API servers, schedulers, kubelets and containerds. Run it with
 // make e2e. It needs the programs of make tools in the folder SHOAL_TOOLS, and skips its tests without them.
+//
+// Each test has a world of its own. The flag -parallel says how many run at a time, at most cluster.Slots.
 package e2e
 
 import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"flag"
 	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"testing"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/kubernetes"
 	"oras.land/oras-go/v2/registry/remote"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
@@ -34,6 +36,33 @@ var (
 // patience is how long the tests wait for anything. It ends a test that hangs, and says nothing about speed.
 const patience = 3 * time.Minute
 
+func TestMain(m *testing.M) {
+	if err := setUp(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	defer os.RemoveAll(builds.dir)
+	m.Run()
+}
+
+// setUp prepares builds and turns. The queue takes over the limit of -parallel, because package testing
+// counts a test that waits for its turn as running.
+func setUp() error {
+	flag.Parse()
+	parallel := flag.Lookup("test.parallel").Value
+	limit, err := strconv.Atoi(parallel.String())
+	if err != nil || limit < 1 {
+		return fmt.Errorf("-parallel %s: want 1 or more", parallel)
+	}
+	turns.admit(min(limit, cluster.Slots))
+	if err := parallel.Set("1000"); err != nil {
+		return err
+	}
+	builds.paths = map[string]string{}
+	builds.dir, err = os.MkdirTemp("", "shoal-builds-*")
+	return err
+}
+
 // newWorld starts an empty world. It is closed when the test ends.
 func newWorld(t testing.TB) *cluster.World {
 	t.Helper()
@@ -44,7 +73,9 @@ func newWorld(t testing.TB) *cluster.World {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, err := cluster.New(t.Context(), cluster.Config{Tools: tools, Dir: filepath.Join(dir, "world"), Log: t.Logf})
+	w, err := cluster.New(within(t), cluster.Config{
+		Tools: tools, Dir: filepath.Join(dir, "world"), Slot: turns.takeSlot(t), Log: t.Logf,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,12 +96,7 @@ func newWorld(t testing.TB) *cluster.World {
 }
 
 // within bounds what a test waits for.
-func within(t testing.TB) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	t.Cleanup(cancel)
-	return ctx
-}
+func within(t testing.TB) context.Context { return wait.Within(t, patience) }
 
 func addCluster(t testing.TB, w *cluster.World, name string, nodes int) (*cluster.Cluster, kubernetes.Interface) {
 	t.Helper()
@@ -83,18 +109,6 @@ func addCluster(t testing.TB, w *cluster.World, name string, nodes int) (*cluste
 		t.Fatal(err)
 	}
 	return c, client
-}
-
-// program builds a program of this module, and returns its path.
-func program(t testing.TB, pkg string) string {
-	t.Helper()
-	file := filepath.Join(t.TempDir(), filepath.Base(pkg))
-	build := exec.CommandContext(t.Context(), "go", "build", "-o", file, pkg)
-	build.Env = append(os.Environ(), "CGO_ENABLED=0") // an image has no libraries
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("go build %s: %v\n%s", pkg, err, out)
-	}
-	return file
 }
 
 // repository returns a client for a repository of the registry. name may end with a tag.
@@ -146,13 +160,16 @@ func run(t testing.TB, client kubernetes.Interface, pod *corev1.Pod, toEnd bool)
 		t.Fatal(err)
 	}
 	var now *corev1.Pod
-	err := wait.PollUntilContextCancel(ctx, 100*time.Millisecond, true, func(ctx context.Context) (bool, error) {
+	err := wait.PollEvery(ctx, 100*time.Millisecond, func(ctx context.Context) error {
 		var err error
 		if now, err = pods.Get(ctx, pod.Name, metav1.GetOptions{}); err != nil {
-			return false, err
+			return wait.Final(err)
 		}
 		ended := now.Status.Phase == corev1.PodFailed || now.Status.Phase == corev1.PodSucceeded
-		return ended || !toEnd && ready(now), nil
+		if ended || !toEnd && ready(now) {
+			return nil
+		}
+		return fmt.Errorf("it is %s", now.Status.Phase)
 	})
 	if err != nil {
 		t.Fatalf("Pod %s: %v\n%s", pod.Name, err, describe(client, pod))
@@ -160,14 +177,9 @@ func run(t testing.TB, client kubernetes.Interface, pod *corev1.Pod, toEnd bool)
 	return now
 }
 
-// until tries until there is no error.
+// until tries until there is no error. Many tries start kubectl, so a shorter pause would keep a CPU busy.
 func until(ctx context.Context, try func(context.Context) error) error {
-	var last error
-	err := wait.PollUntilContextCancel(ctx, 50*time.Millisecond, true, func(ctx context.Context) (bool, error) {
-		last = try(ctx)
-		return last == nil, nil
-	})
-	return errors.Join(err, last)
+	return wait.PollEvery(ctx, 500*time.Millisecond, try)
 }
 
 func ready(pod *corev1.Pod) bool {

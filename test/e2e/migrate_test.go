@@ -17,6 +17,7 @@ import (
 	toolswatch "k8s.io/client-go/tools/watch"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
@@ -63,6 +64,7 @@ spec:
 // TestMigrate: a running Deployment that downloads its model gets it from Shoal, by the unchanged output of shoal migrate.
 // Then it moves to two clusters of Karmada. It has a ready Pod all the time.
 func TestMigrate(t *testing.T) {
+	overlap(t)
 	u := newFirstUser(t, 1)
 	files := map[string][]byte{"config.json": []byte("{}"), "weights.bin": []byte(strings.Repeat("weights ", 1<<18))}
 	u.hub.Commit("acme/tiny", files)
@@ -73,7 +75,6 @@ func TestMigrate(t *testing.T) {
 	importPrograms(t, "shoal.test/curl:1", cluster.Files{"bin/sh": "/bin/dash", "bin/curl": curl}, nil, u.cluster.Nodes...)
 	u.apply(fmt.Sprintf(downloadingApp, u.hub.HuggingFace))
 	u.install(map[string]any{"cluster": map[string]any{"name": "one"}})
-	u.run("make", "bin/shoal")
 	serves := func(i *installation) {
 		i.t.Helper()
 		i.prints("deployment.apps/app", "get", "deployment", "app", "--output=name")
@@ -172,6 +173,6 @@ func (i *installation) alwaysHasReadyPod(t *testing.T, selector string) (end fun
 	}()
 	return func() {
 		changes.Stop()
-		t.Logf("%d changes of Pods were checked", <-counted)
+		t.Logf("%d changes of Pods were checked", wait.Receive(t, "the end of the watch", counted))
 	}
 }

@@ -31,7 +31,7 @@ func importReader(t testing.TB, nodes ...*cluster.Node) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	image := cluster.Image{Entrypoint: []string{"/testapp"}, Layers: []cluster.Files{{"testapp": program(t, "./testapp")}}}
+	image := cluster.Image{Entrypoint: []string{"/testapp"}, Layers: []cluster.Files{{"testapp": buildProgram(t, "./testapp")}}}
 	if err := errors.Join(image.WriteTar(f, readerImage), f.Close()); err != nil {
 		t.Fatal(err)
 	}
@@ -168,6 +168,7 @@ func taken(t *testing.T, n *cluster.Node, folder string) (bytes int64) {
 // own region, and Pods read it. One node has the model before its Pod. Another one gets it because of its Pod, and the
 // disk of a third one is too small.
 func TestModel(t *testing.T) {
+	overlapFirst(t)
 	w := newWorld(t)
 	s := newSample(t, 16<<20, nil)
 	c1, client1 := addCluster(t, w, "one", 2)
@@ -195,7 +196,6 @@ func TestModel(t *testing.T) {
 		"cluster": map[string]any{"name": "two"}, "hub": map[string]any{"enabled": false},
 		"mirror": map[string]any{"reach": s.reach, "upstreams": []any{map[string]any{"name": beijingHost, "rate": "3MiB"}}},
 	})
-	one.run("make", "bin/shoal")
 	one.run("env", "KUBECONFIG="+contexts, "bin/shoal", "cluster", "add", "two", "--context", "two", "--hub-context", "one", "--region", "cn-beijing")
 
 	one.run("kubectl", "apply", "--filename", "examples/modeldistribution.yaml")

@@ -32,7 +32,7 @@ func prometheusProgram(t *testing.T, name string) string {
 
 // TestAlerts: promtool shows each alert firing and staying quiet, and each has a section in the manual.
 func TestAlerts(t *testing.T) {
-	out, err := exec.CommandContext(t.Context(), prometheusProgram(t, "promtool"), "test", "rules", "testdata/alerts_test.yaml").CombinedOutput()
+	out, err := exec.CommandContext(within(t), prometheusProgram(t, "promtool"), "test", "rules", "testdata/alerts_test.yaml").CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
@@ -123,7 +123,9 @@ func scrapeConfig(t *testing.T, podMonitor string, pods []corev1.Pod) map[string
 
 // TestMonitoring: Prometheus runs on one node, and scrapes all components over the network. Each query of the dashboard has
 // an answer, and no alert is pending until a model fails.
+// The targets are derived from the PodMonitor and the Pods. Neither the operator nor Grafana runs.
 func TestMonitoring(t *testing.T) {
+	overlap(t)
 	program := prometheusProgram(t, "prometheus")
 	w, s := newWorld(t), newSample(t, 1, nil)
 	c, client := addCluster(t, w, "one", 2)

@@ -19,6 +19,7 @@ func TestPackJob(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-full")
 	}
+	overlap(t)
 	w := newWorld(t)
 	// The first three quarters of each shard are sent. The rest waits until the first Pod is dead.
 	const shard = 64 << 20

@@ -28,6 +28,7 @@ type watcher struct {
 }
 
 // TestPage uses shoal dashboard and shoal status --nodes on real clusters. With SHOAL_SCREENSHOTS, it writes pictures there.
+// Chromium shows a hub and a member: numbers during a transfer, failures, rights, and lost connections.
 func TestPage(t *testing.T) {
 	b := browser.Start(t)
 	w, s := newWorld(t), newSample(t, 1, nil)
@@ -53,7 +54,6 @@ func TestPage(t *testing.T) {
 	}))
 	hub := add("east", 3, map[string]any{"hub": map[string]any{"reach": s.reach}})
 	west := add("west", 1, map[string]any{"hub": map[string]any{"enabled": false}})
-	hub.run("make", "bin/shoal")
 	contexts := joinKubeconfigs(t, map[string]string{"east": hub.cluster.Kubeconfig(cluster.Admin), "west": west.cluster.Kubeconfig(cluster.Admin)})
 	hub.run("bin/shoal", "cluster", "add", "west", "--kubeconfig", contexts, "--context", "west", "--hub-context", "east", "--region", "cn-hangzhou")
 	importReader(t, hub.cluster.Nodes[0])

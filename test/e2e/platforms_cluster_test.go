@@ -83,7 +83,6 @@ func newPlatform(t *testing.T, cfg platformConfig) *platform {
 	p.models = p.addRegistry("models", cluster.RegistryOptions{TLS: true, User: pushUser, Password: pushPassword})
 	p.cas = p.authorityOf(p.models)
 	p.prepare()
-	p.run("make", "build")
 	importReader(t, c.Nodes...)
 	return p
 }

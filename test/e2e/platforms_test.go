@@ -15,6 +15,7 @@ import (
 
 // TestPlatforms installs the chart on clusters that resemble those of users, lets Pods read a model from a registry with
 // a private CA, and uninstalls the chart. Each subtest combines several conditions in one cluster.
+// Afterwards, containerd's folders, /var/lib and the mounts of each node have to be what they were.
 func TestPlatforms(t *testing.T) {
 	t.Run("Old", testOldPlatform)
 	t.Run("Strict", testStrictPlatform)
@@ -27,6 +28,7 @@ func TestPlatforms(t *testing.T) {
 const eksConfigPath = "/etc/containerd/certs.d:/etc/docker/certs.d"
 
 // testOldPlatform has the oldest supported programs, and nodes in two zones.
+// Peers know their zones, a hub cannot write Shoal's own Secrets, and pulls with private CAs work.
 func testOldPlatform(t *testing.T) {
 	p := newPlatform(t, platformConfig{
 		kubernetes: "1.25", containerd: "1.6", helm: "3.14", nodes: 2,
@@ -116,6 +118,7 @@ mount -o remount,ro /etc/containerd`)...)
 }
 
 // testIPv6Platform has only IPv6 addresses for nodes and Services.
+// Peers gossip and exchange pieces.
 func testIPv6Platform(t *testing.T) {
 	p := newPlatform(t, platformConfig{kubernetes: "1.34", helm: "3.19", nodes: 2, Options: cluster.Options{IPv6: true}})
 	restored := p.rememberNodes()
@@ -142,6 +145,7 @@ func testIPv6Platform(t *testing.T) {
 }
 
 // testGitOpsPlatform applies what helm template prints, as Argo CD does. Its containerd 2 is configured as on EKS.
+// A second rendering has no differences.
 func testGitOpsPlatform(t *testing.T) {
 	p := newPlatform(t, platformConfig{
 		kubernetes: "1.34", helm: "3.19", nodes: 1,

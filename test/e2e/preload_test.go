@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -19,6 +17,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
@@ -133,39 +132,30 @@ func (s *sample) staysInMemory(t *testing.T, client kubernetes.Interface, preloa
 	}
 }
 
-// kill kills all processes of one of Shoal's components in the test clusters at the same time.
-func kill(t *testing.T, component string) {
+// kill kills all processes of one of Shoal's components in a world at the same time.
+func kill(t *testing.T, w *cluster.World, component string) {
 	t.Helper()
-	for _, pid := range processesOf(t, component) {
+	for _, pid := range processesOf(t, w, component) {
 		if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 			t.Error(err)
 		}
 	}
 }
 
-// processesOf returns the processes of one of Shoal's components in the test clusters. There is at least one.
-func processesOf(t *testing.T, component string) (pids []int) {
+// processesOf returns the processes of one of Shoal's components in a world. There is at least one.
+func processesOf(t *testing.T, w *cluster.World, component string) (pids []int) {
 	t.Helper()
-	all, err := filepath.Glob("/proc/[0-9]*/cmdline")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range all {
-		line, err := os.ReadFile(name)
+	all, err := w.Processes()
+	must(t, err)
+	for _, pid := range all {
+		line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 		if err != nil {
 			continue // it has ended
 		}
-		argv := bytes.Split(line, []byte{0})
-		if len(argv) < 2 || filepath.Base(string(argv[0])) != "shoal" || string(argv[1]) != component {
-			continue
+		argv := strings.Split(string(line), "\x00")
+		if len(argv) > 1 && filepath.Base(argv[0]) == "shoal" && argv[1] == component {
+			pids = append(pids, pid)
 		}
-		groups, err := os.ReadFile(filepath.Join(filepath.Dir(name), "cgroup"))
-		if err != nil || !bytes.Contains(groups, []byte("/shoal-cluster/")) {
-			continue // it belongs to another test, or to the developer
-		}
-		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(name)))
-		must(t, err)
-		pids = append(pids, pid)
 	}
 	if len(pids) == 0 {
 		t.Fatalf("no %s runs", component)
@@ -220,7 +210,7 @@ func TestKills(t *testing.T) {
 	}
 	await := func(what string, ok func() bool) {
 		t.Helper()
-		if err := every(within(t), time.Second, func() error {
+		if err := wait.PollEvery(within(t), time.Second, func(context.Context) error {
 			if !ok() {
 				return errors.New("not yet: " + what)
 			}
@@ -239,7 +229,7 @@ func TestKills(t *testing.T) {
 		}
 		t.Logf("kill -9 %s", component)
 		if component != "containerd" {
-			kill(t, component)
+			kill(t, w, component)
 		} else {
 			for _, n := range c.Nodes {
 				if err := errors.Join(n.Containerd.Kill(), n.Containerd.Start(within(t))); err != nil {

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
@@ -78,8 +79,8 @@ func noPressure(t *testing.T, client kubernetes.Interface, n *cluster.Node) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 35*time.Second)
 	defer cancel()
-	_ = every(ctx, time.Second, func() error { // it ends with ctx
-		node, err := client.CoreV1().Nodes().Get(t.Context(), n.Name, metav1.GetOptions{})
+	_ = wait.PollEvery(ctx, time.Second, func(context.Context) error { // it ends with ctx
+		node, err := client.CoreV1().Nodes().Get(within(t), n.Name, metav1.GetOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -88,7 +89,7 @@ func noPressure(t *testing.T, client kubernetes.Interface, n *cluster.Node) {
 				t.Fatalf("MemoryPressure is %s: %s", c.Status, c.Message)
 			}
 		}
-		pods, err := client.CoreV1().Pods("").List(t.Context(), metav1.ListOptions{})
+		pods, err := client.CoreV1().Pods("").List(within(t), metav1.ListOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}

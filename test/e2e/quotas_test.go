@@ -14,7 +14,6 @@ func TestQuotas(t *testing.T) {
 	c, client := addCluster(t, newWorld(t), "one", 1)
 	i := newInstallation(t, c, client)
 	i.prepare()
-	i.run("make", "build")
 	importReader(t, c.Nodes...)
 	i.apply(`{apiVersion: v1, kind: ResourceQuota, metadata: {name: storage}, spec: {hard: {requests.storage: 1Gi}}}
 ---

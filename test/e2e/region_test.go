@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
@@ -25,6 +26,7 @@ func TestSharedRegion(t *testing.T) {
 	if !full {
 		t.Skip("it takes a quarter of an hour: run make e2e-full")
 	}
+	overlapFirst(t)
 	w := newWorld(t)
 	s := newSample(t, 16<<20, nil)
 	c1, client1 := addCluster(t, w, "one", 2)
@@ -34,7 +36,6 @@ func TestSharedRegion(t *testing.T) {
 	shoal := func(args ...string) string {
 		return one.run(append([]string{"env", "KUBECONFIG=" + contexts, "bin/shoal"}, args...)...)
 	}
-	one.run("make", "bin/shoal")
 
 	certs := t.TempDir()
 	authority := func(name string) {
@@ -88,7 +89,7 @@ clusters: {names: [two], preloadConfig: {nodeSelector: {nodegroup: dev}, tier: D
 	defer cancel()
 	await := func(what string, ok func() bool) {
 		t.Helper()
-		if err := every(patient, 5*time.Second, func() error {
+		if err := wait.PollEvery(patient, 5*time.Second, func(context.Context) error {
 			if !ok() {
 				return errors.New("not yet: " + what)
 			}
@@ -130,23 +131,6 @@ clusters: {names: [two], preloadConfig: {nodeSelector: {nodegroup: dev}, tier: D
 			if has := strings.Contains(models, "default.only-two"); err != nil || has != (i == two) {
 				t.Errorf("%s has the models %q, %v", n.Name, models, err)
 			}
-		}
-	}
-}
-
-// every calls a function at intervals until it returns no error.
-func every(ctx context.Context, pause time.Duration, try func() error) error {
-	tick := time.NewTicker(pause)
-	defer tick.Stop()
-	for {
-		err := try()
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return errors.Join(ctx.Err(), err)
-		case <-tick.C:
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoal-project/shoal/charts"
 	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // released returns the path of a file of make release. VERSION in its name is replaced.
@@ -27,9 +28,9 @@ func released(t *testing.T, name string) string {
 }
 
 // outputIn runs a command in a folder, and returns its output.
-func outputIn(t *testing.T, dir string, argv ...string) string {
+func outputIn(t testing.TB, dir string, argv ...string) string {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), argv[0], argv[1:]...)
+	cmd := exec.CommandContext(wait.Within(t, buildPatience), argv[0], argv[1:]...)
 	cmd.Dir = dir
 	out, err := cmd.CombinedOutput()
 	if err != nil {

@@ -17,6 +17,7 @@ func TestRollout(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-full")
 	}
+	overlap(t)
 	w := newWorld(t)
 	s := newSample(t, 1<<20, nil)
 	c, client := addCluster(t, w, "one", 1)

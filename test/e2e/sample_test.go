@@ -15,6 +15,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/acrtest"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
@@ -203,7 +204,7 @@ func runRegistry(t testing.TB, cfg registryserver.Config) *registryserver.Server
 	go func() { done <- r.Run(ctx) }()
 	t.Cleanup(func() {
 		cancel()
-		if err := <-done; err != nil {
+		if err := wait.Receive(t, "the end of the registry", done); err != nil {
 			t.Error(err)
 		}
 	})

@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
@@ -36,7 +37,10 @@ type autoscaler interface {
 
 // TestScaleFromZero checks that a Pod for which no node has room gets exactly one new node, and reads its model there.
 // Karpenter is the real program. Cluster Autoscaler is a stand-in.
+// The test starts a real node for each Node object that the autoscaler creates. It covers preferred and
+// required models, in an empty pool and beside a full node with the model.
 func TestScaleFromZero(t *testing.T) {
+	overlap(t)
 	t.Run("stand-in for Cluster Autoscaler", func(t *testing.T) {
 		if !full {
 			t.Skip("run make e2e-full")
@@ -126,7 +130,7 @@ func (p pool) in(t *testing.T) *pool {
 // runUntil runs the autoscaler and the cloud until there is no error.
 func (p *pool) runUntil(try func() error) {
 	p.t.Helper()
-	err := every(within(p.t), time.Second, func() (err error) {
+	err := wait.PollEvery(within(p.t), time.Second, func(context.Context) (err error) {
 		if p.rounds, p.asked, err = p.scaler.advance(within(p.t)); err != nil {
 			return err
 		}

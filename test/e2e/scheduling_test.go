@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
@@ -24,6 +25,7 @@ type landing struct{ memory, disk, without, pending int }
 
 // TestScheduling prints where the Pods of Deployments start while the scheduler also spreads them.
 func TestScheduling(t *testing.T) {
+	overlap(t)
 	const pods = 20
 	w := newWorld(t)
 	s := newSample(t, 4<<20, nil)
@@ -88,7 +90,7 @@ func TestScheduling(t *testing.T) {
 		pod.Labels = map[string]string{"app": "server", "shoal.dev/schedule": c.schedule}
 		pod.Spec.Affinity, pod.Spec.Containers[0].Resources.Requests = &corev1.Affinity{NodeAffinity: c.own}, c.asks
 		var l landing
-		err := every(within(t), 200*time.Millisecond, i.deploys(pod, pods, func(on map[string]int) error {
+		err := wait.PollEvery(within(t), 200*time.Millisecond, i.deploys(pod, pods, func(on map[string]int) error {
 			l = landing{on[memory.Name], on[disk.Name], on[without.Name], on[""]}
 			if !c.right(l) { // a Pod that was pending may get a node later
 				return fmt.Errorf("%s: %+v", c.name, l)
@@ -114,7 +116,7 @@ func TestScheduling(t *testing.T) {
 
 // deploys creates Deployments. It returns a function that waits until the scheduler has handled all Pods, and then
 // calls look with their number by node.
-func (i *installation) deploys(pod *corev1.Pod, pods int, look func(on map[string]int) error) func() error {
+func (i *installation) deploys(pod *corev1.Pod, pods int, look func(on map[string]int) error) func(context.Context) error {
 	i.t.Helper()
 	pod.Spec.RestartPolicy = corev1.RestartPolicyAlways
 	// The containers never start, because the kubelet waits for this volume. The test needs only the scheduler.
@@ -129,8 +131,8 @@ func (i *installation) deploys(pod *corev1.Pod, pods int, look func(on map[strin
 	if _, err := i.client.AppsV1().Deployments("default").Create(within(i.t), deployment, metav1.CreateOptions{}); err != nil {
 		i.t.Fatal(err)
 	}
-	return func() error {
-		all, err := i.client.CoreV1().Pods("default").List(within(i.t), metav1.ListOptions{LabelSelector: "app=" + app["app"]})
+	return func(ctx context.Context) error {
+		all, err := i.client.CoreV1().Pods("default").List(ctx, metav1.ListOptions{LabelSelector: "app=" + app["app"]})
 		if err != nil {
 			return err
 		}

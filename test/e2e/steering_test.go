@@ -19,6 +19,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/test/cluster"
 	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -32,6 +33,8 @@ const (
 
 // TestSteering counts the Pods that the real scheduler puts on nodes with their model. Shoal runs on one real node. The
 // nodes with GPUs are only Node objects, for which the test reports to the tracker.
+// There are 32 Pods, and 20 or 500 nodes. The status and doctor recommend the strong mode, and Pods start
+// while the controller is down.
 func TestSteering(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-full")
@@ -237,7 +240,7 @@ func (p *platform) landGPUPods(name string, pods int, checks ...func()) (with, w
 	p.t.Helper()
 	pod := gpuPod()
 	pod.Name = ""
-	must(p.t, every(within(p.t), 200*time.Millisecond, p.deploys(pod, pods, func(on map[string]int) error {
+	must(p.t, wait.PollEvery(within(p.t), 200*time.Millisecond, p.deploys(pod, pods, func(on map[string]int) error {
 		if on[""] > 0 {
 			return fmt.Errorf("%d Pods have no node", on[""])
 		}

@@ -18,14 +18,15 @@ import (
 
 // TestStuckPodIsReported keeps Pods from their models in four ways. Each time, explain, doctor and the metric of the alert
 // name the cause, the node and the remedy. After the repair, the Pod starts by itself, and the messages end.
+// The causes are wrong bytes in the registry, a full disk, a file cut short, and a node without a peer.
 func TestStuckPodIsReported(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-full")
 	}
+	overlap(t)
 	w, s := newWorld(t), newSample(t, 1, nil)
 	c, client := addCluster(t, w, "one", 2)
 	i := newInstallation(t, c, client)
-	i.run("make", "bin/shoal")
 	i.prepare()
 	importReader(t, c.Nodes...)
 	first, second := c.Nodes[0], c.Nodes[1]

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -13,6 +14,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // timer returns a Pod that prints when it has read a volume.
@@ -31,8 +34,8 @@ func timesOf(b *testing.B, client kubernetes.Interface, pod *corev1.Pod) (at map
 		return nil
 	}
 	at = map[string]time.Time{}
-	err := every(b.Context(), time.Second/10, func() error {
-		now, err := pods.Get(b.Context(), pod.Name, metav1.GetOptions{})
+	err := wait.PollEvery(wait.Within(b, 10*time.Minute), time.Second/10, func(context.Context) error {
+		now, err := pods.Get(within(b), pod.Name, metav1.GetOptions{})
 		if err != nil {
 			return err
 		}

@@ -65,7 +65,7 @@ func (s *tokens) start(t *testing.T, r *cluster.Registry) {
 	s.file = filepath.Join(t.TempDir(), "tokens.json")
 	s.write(t)
 	var err error
-	if s.server, err = r.Machine.Start(within(t), "tokens", answers("http://"+s.Addr+"/token"), program(t, "./tokenapp"), s.file); err != nil {
+	if s.server, err = r.Machine.Start(within(t), "tokens", answers("http://"+s.Addr+"/token"), buildProgram(t, "./tokenapp"), s.file); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -100,6 +100,7 @@ func TestTokens(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-full")
 	}
+	overlap(t)
 	const private = "team/private"
 	w := newWorld(t)
 	server := tokens{
@@ -119,7 +120,7 @@ func TestTokens(t *testing.T) {
 	n := c.Nodes[0]
 	r := newRegion(t, w, registry, c.Nodes, login, "--containerd-stay", "1s")
 	repo := repository(t, registry, private+":v1", "alice", "secret")
-	image := cluster.Image{Entrypoint: []string{"/testapp"}, Layers: []cluster.Files{{"testapp": program(t, "./testapp")}, {"data/secret": randomFile(t, 1, 6<<20)}}}
+	image := cluster.Image{Entrypoint: []string{"/testapp"}, Layers: []cluster.Files{{"testapp": buildProgram(t, "./testapp")}, {"data/secret": randomFile(t, 1, 6<<20)}}}
 	if _, _, err := image.Push(within(t), repo); err != nil {
 		t.Fatal(err)
 	}

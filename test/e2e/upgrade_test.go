@@ -27,6 +27,7 @@ func preloaded(version string) string {
 
 // TestUpgrade installs the chart and the image of the last release. While a Pod reads one model and a
 // second one is on its way, it upgrades to this tree, rolls back, and upgrades again.
+// No read fails, and no complete file is fetched again.
 func TestUpgrade(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-full")
@@ -96,16 +97,6 @@ func TestUpgrade(t *testing.T) {
 		}
 	}
 	t.Logf("the Pod read the first model %d times without an error", strings.Count(read, "the same\n"))
-}
-
-// buildRelease returns a folder with the source of a release, and its image in bin.
-func buildRelease(t *testing.T, release string) string {
-	t.Helper()
-	dir := t.TempDir()
-	outputIn(t, root, "git", "archive", "--output", filepath.Join(dir, "source.tar"), release)
-	outputIn(t, dir, "tar", "-xf", "source.tar")
-	outputIn(t, dir, "make", "image", "IMAGE_PLATFORMS=linux/amd64")
-	return dir
 }
 
 // helm runs a command of helm, and waits until all Pods of Shoal have a version.

@@ -34,6 +34,7 @@ func TestVersions(t *testing.T) {
 	if !full { // the node deletes nothing before it is sure that the version was deleted
 		t.Skip("run make e2e-full")
 	}
+	overlap(t)
 	w := newWorld(t)
 	s := newSample(t, 16<<20, nil)
 	c, client := addCluster(t, w, "one", 1)
