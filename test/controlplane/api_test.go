@@ -26,6 +26,7 @@ const sampleName = "qwen3-8b-v1"
 var digest = "sha256:" + strings.Repeat("5a", 32)
 
 func TestAPI(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	t.Run("Sample", func(t *testing.T) { sampleIsAccepted(t, s) })
 	t.Run("Docs", func(t *testing.T) { docsAreAccepted(t, s) })

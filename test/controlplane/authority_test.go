@@ -28,10 +28,12 @@ import (
 	"github.com/shoal-project/shoal/controller/authority"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/certs/nodesettings"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // TestAuthority: which Pod gets which certificate, with tokens of a real API server.
 func TestAuthority(t *testing.T) {
+	t.Parallel()
 	s := newBareServer(t)
 	client, err := kubernetes.NewForConfig(s.control.Config())
 	if err != nil {
@@ -234,7 +236,7 @@ func runAuthority(t *testing.T, client kubernetes.Interface, sharedCA string) *a
 	go func() { ended <- issuer.Run(ctx) }()
 	t.Cleanup(func() {
 		stop()
-		if err := <-ended; err != nil {
+		if err := wait.Receive(t, "the end of the issuer", ended); err != nil {
 			t.Error(err)
 		}
 	})

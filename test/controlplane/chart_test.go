@@ -107,7 +107,7 @@ func TestChartRefuses(t *testing.T) {
 // TestChartFlags: the program knows all flags that the chart uses.
 func TestChartFlags(t *testing.T) {
 	t.Parallel()
-	shoal := program(t)
+	shoal := shoalProgram(t)
 	for _, k := range kinds {
 		out, err := helm(t, "", "template", "shoal", chart, "--set", k.values)
 		if err != nil {

@@ -27,6 +27,7 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 const (
@@ -49,7 +50,8 @@ type fleet struct {
 	log   *strings.Builder
 }
 
-// TestClusters has what only direct connections do. TestEngines has the rest.
+// TestClusters has what only direct connections do. TestEngines has the rest. It runs alone, because it
+// looks for leaked goroutines.
 func TestClusters(t *testing.T) {
 	ctrllog.SetLogger(logr.Discard())
 	f := &fleet{hub: newServer(t), a: newServer(t), b: newBareServer(t), log: &strings.Builder{}}
@@ -118,7 +120,7 @@ func (f *fleet) run(t *testing.T, karmada *clusters.KarmadaConfig) func() {
 	stop := func() {
 		cancel()
 		f.queue.ShutDown()
-		if err := <-ended; err != nil {
+		if err := wait.Receive(t, "the end of the inventory", ended); err != nil {
 			t.Errorf("Run: %v", err)
 		}
 	}

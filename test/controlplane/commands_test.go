@@ -20,7 +20,8 @@ import (
 // TestCommands: the commands with which users follow a ModelDistribution. The test writes the statuses instead of the
 // controller.
 func TestCommands(t *testing.T) {
-	c := &commands{server: newServer(t), binary: program(t)}
+	t.Parallel()
+	c := &commands{server: newServer(t), binary: shoalProgram(t)}
 	t.Run("Apply", c.apply)
 	t.Run("Refused", c.refused)
 	t.Run("Conflict", c.conflict)

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -21,6 +20,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // theSample returns examples/modeldistribution.yaml with changes.
@@ -364,16 +364,11 @@ func TestRegistryFaults(t *testing.T) {
 
 	t.Run("Lost", func(t *testing.T) { // somebody deletes the tags
 		repo := s.open(hangzhou, "qwen/three")
-		if err := repo.Untag(t.Context(), "v1"); err != nil {
+		if err := repo.Untag(within(t), "v1"); err != nil {
 			t.Fatal(err)
 		}
-		for ctx := within(t); !s.tagged(hangzhou, "qwen/three", "v1"); {
-			select {
-			case <-ctx.Done():
-				t.Fatal("the tag does not come back")
-			case <-time.After(100 * time.Millisecond): // the status does not show it
-			}
-		}
+		// The status does not show it.
+		wait.For(t, "the tag to come back", func() bool { return s.tagged(hangzhou, "qwen/three", "v1") })
 	})
 }
 

@@ -18,7 +18,6 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/dynamic"
 	clientgoscheme "k8s.io/client-go/kubernetes/scheme"
 	"k8s.io/client-go/tools/clientcmd"
@@ -30,6 +29,8 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/controller/member"
+	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
@@ -116,7 +117,7 @@ func (s *server) runRelay(t *testing.T) {
 	succeed(t, clusters.AddRelay(t.Context(), mgr, shoalNS))
 	ended := make(chan error, 1)
 	go func() { ended <- mgr.Start(t.Context()) }()
-	t.Cleanup(func() { succeed(t, <-ended) })
+	t.Cleanup(func() { succeed(t, wait.Receive(t, "the end of the relay", ended)) })
 }
 
 // karmadaStandIn does what Karmada does with the hub's objects, on a plain API server. It has ACK One's group for policies.
@@ -164,13 +165,13 @@ func newKarmadaStandIn(t *testing.T) *karmada {
 	}
 	var running sync.WaitGroup
 	running.Go(func() {
-		wait.UntilWithContext(t.Context(), func(ctx context.Context) {
+		for ctx := t.Context(); retry.Sleep(ctx, 200*time.Millisecond) == nil; {
 			s.mu.Lock()
-			defer s.mu.Unlock()
 			for name, member := range s.members {
 				s.sync(ctx, name, member)
 			}
-		}, 200*time.Millisecond)
+			s.mu.Unlock()
+		}
 	})
 	t.Cleanup(running.Wait)
 	return k

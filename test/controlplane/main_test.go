@@ -5,6 +5,7 @@ package controlplane
 
 import (
 	"context"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,13 +15,11 @@ import (
 
 	"k8s.io/client-go/dynamic"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
 var tools = os.Getenv("SHOAL_TOOLS")
-
-// patience is how long the tests wait for anything. It ends a test that hangs, and says nothing about speed.
-const patience = 2 * time.Minute
 
 const (
 	crds     = "../../charts/shoal/files/crds"
@@ -98,29 +97,17 @@ func (s *server) kubectl(t *testing.T, args ...string) string {
 	return string(out)
 }
 
-// within returns a context that ends after patience.
-func within(t *testing.T) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	t.Cleanup(cancel)
-	return ctx
-}
+// within returns a context that ends after wait.Patience.
+func within(t *testing.T) context.Context { return wait.Context(t) }
 
-// await repeats a check until it returns "".
+// await repeats a check until it returns "". Most checks start kubectl, so a shorter pause would keep a
+// CPU busy.
 func await(t *testing.T, wrong func() string) {
 	t.Helper()
-	ctx := within(t)
-	tick := time.NewTicker(100 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		why := wrong()
-		if why == "" {
-			return
+	succeed(t, wait.PollEvery(within(t), 500*time.Millisecond, func(context.Context) error {
+		if why := wrong(); why != "" {
+			return errors.New(why)
 		}
-		select {
-		case <-ctx.Done():
-			t.Fatal(why)
-		case <-tick.C:
-		}
-	}
+		return nil
+	}))
 }

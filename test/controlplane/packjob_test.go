@@ -22,6 +22,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
 	"github.com/shoal-project/shoal/internal/testkit/ports"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // kubelet replaces the Job controller and a kubelet. It runs the command of a Job as a process on this machine, with
@@ -51,7 +52,7 @@ func (k *kubelet) job() *batchv1.Job {
 	k.t.Helper()
 	var found *batchv1.Job
 	await(k.t, func() string {
-		list, err := k.client.BatchV1().Jobs("default").List(k.t.Context(), metav1.ListOptions{LabelSelector: "shoal.dev/pack"})
+		list, err := k.client.BatchV1().Jobs("default").List(within(k.t), metav1.ListOptions{LabelSelector: "shoal.dev/pack"})
 		if err != nil {
 			k.t.Fatal(err)
 		}
@@ -69,6 +70,7 @@ func (k *kubelet) job() *batchv1.Job {
 // pod is the process of a Pod.
 type pod struct {
 	*exec.Cmd
+	t    *testing.T
 	out  bytes.Buffer
 	gone chan struct{}
 }
@@ -92,7 +94,7 @@ func (k *kubelet) run(job *batchv1.Job) *pod {
 			name := strings.TrimSuffix(strings.TrimPrefix(item.FieldRef.FieldPath, "metadata.annotations['"), "']")
 			files[item.Path] = []byte(job.Spec.Template.Annotations[name])
 		case v.Secret != nil:
-			secret, err := k.client.CoreV1().Secrets(job.Namespace).Get(k.t.Context(), v.Secret.SecretName, metav1.GetOptions{})
+			secret, err := k.client.CoreV1().Secrets(job.Namespace).Get(within(k.t), v.Secret.SecretName, metav1.GetOptions{})
 			if err != nil {
 				k.t.Fatal(err)
 			}
@@ -125,7 +127,7 @@ func (k *kubelet) run(job *batchv1.Job) *pod {
 		}
 		args = replace(args, m.MountPath, places[m.Name])
 	}
-	p := &pod{Cmd: exec.CommandContext(k.t.Context(), k.binary, replace(args, "/secrets", secrets)...), gone: make(chan struct{})}
+	p := &pod{t: k.t, Cmd: exec.CommandContext(k.t.Context(), k.binary, replace(args, "/secrets", secrets)...), gone: make(chan struct{})}
 	p.Env = append(os.Environ(), "ALIBABA_CLOUD_ACCESS_KEY_ID="+accessKey, "ALIBABA_CLOUD_ACCESS_KEY_SECRET="+accessPass, "HOME="+dir)
 	p.Stderr = &p.out
 	if err := p.Start(); err != nil {
@@ -163,13 +165,13 @@ func replace(args []string, mount, at string) []string {
 func (k *kubelet) token(job *batchv1.Job, audience string) []byte {
 	k.t.Helper()
 	template := job.Spec.Template
-	object, err := k.client.CoreV1().Pods(job.Namespace).Create(k.t.Context(), &corev1.Pod{
+	object, err := k.client.CoreV1().Pods(job.Namespace).Create(within(k.t), &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: job.Name + "-", Annotations: template.Annotations}, Spec: template.Spec,
 	}, metav1.CreateOptions{})
 	if err != nil {
 		k.t.Fatal(err)
 	}
-	request, err := k.client.CoreV1().ServiceAccounts(job.Namespace).CreateToken(k.t.Context(), template.Spec.ServiceAccountName, &authenticationv1.TokenRequest{
+	request, err := k.client.CoreV1().ServiceAccounts(job.Namespace).CreateToken(within(k.t), template.Spec.ServiceAccountName, &authenticationv1.TokenRequest{
 		Spec: authenticationv1.TokenRequestSpec{
 			Audiences: []string{audience}, BoundObjectRef: &authenticationv1.BoundObjectReference{APIVersion: "v1", Kind: "Pod", Name: object.Name, UID: object.UID},
 		},
@@ -180,9 +182,14 @@ func (k *kubelet) token(job *batchv1.Job, audience string) []byte {
 	return []byte(request.Status.Token)
 }
 
+func (p *pod) awaitEnd() {
+	p.t.Helper()
+	wait.Receive(p.t, "the end of the Pod", p.gone)
+}
+
 func (p *pod) end(sig syscall.Signal) {
 	_ = p.Process.Signal(sig) // it may have ended
-	<-p.gone
+	p.awaitEnd()
 }
 
 // packObjects returns everything that the hub has created for packings, in all namespaces.
@@ -194,7 +201,7 @@ func (k *kubelet) packObjects() string {
 func (k *kubelet) waitGone(job *batchv1.Job) {
 	k.t.Helper()
 	await(k.t, func() string {
-		now, err := k.client.BatchV1().Jobs(job.Namespace).Get(k.t.Context(), job.Name, metav1.GetOptions{})
+		now, err := k.client.BatchV1().Jobs(job.Namespace).Get(within(k.t), job.Name, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) || err == nil && now.UID != job.UID {
 			return ""
 		}
@@ -223,14 +230,14 @@ func TestPackJob(t *testing.T) {
 	}
 	account := "system:serviceaccount:default:" + job.Spec.Template.Spec.ServiceAccountName
 	for _, what := range []string{"get configmaps/" + job.Name, "update configmaps/" + job.Name, "get secrets/access", "create pods", "create tokenreviews"} {
-		out, _ := exec.CommandContext(t.Context(), filepath.Join(tools, "kubectl"), append([]string{"--kubeconfig", s.server.kubeconfig, "auth", "can-i", "--as", account}, strings.Fields(what)...)...).Output() // it fails if the answer is no
+		out, _ := exec.CommandContext(within(t), filepath.Join(tools, "kubectl"), append([]string{"--kubeconfig", s.server.kubeconfig, "auth", "can-i", "--as", account}, strings.Fields(what)...)...).Output() // it fails if the answer is no
 		if got := strings.TrimSpace(string(out)); got != "no" {
 			t.Errorf("may the Job %s: %s", what, got)
 		}
 	}
 	p := k.run(job)
 	md := s.server.until(t, "one", "Synced", isTrue(v1alpha1.ConditionSynced))
-	<-p.gone
+	p.awaitEnd()
 	if p.ProcessState.ExitCode() != 0 {
 		t.Errorf("the Pod ended with %s", p.ProcessState)
 	}
@@ -302,7 +309,7 @@ func TestPackJobFaults(t *testing.T) {
 		s.server.secret(t, "wrong", "Opaque", map[string]string{"akId": accessKey, "akSecret": "guess"})
 		s.server.create(t, theSample(t, "one", func(md *v1alpha1.ModelDistribution) { md.Spec.ModelSource.OSS.Secret = "wrong" }))
 		p := k.run(k.job())
-		<-p.gone
+		p.awaitEnd()
 		if p.ProcessState.ExitCode() != 1 {
 			t.Errorf("the Pod ended with %s", p.ProcessState)
 		}
@@ -318,7 +325,7 @@ func TestPackJobFaults(t *testing.T) {
 	t.Run("FirstRegistryDown", func(t *testing.T) { // the registry near the source is down: the model is packed into the other one
 		s.fail(hangzhou, down)
 		s.server.create(t, theSample(t, "two", func(md *v1alpha1.ModelDistribution) { md.Spec.ModelName = "two" }))
-		<-k.run(k.job()).gone
+		k.run(k.job()).awaitEnd()
 		k.run(k.job())
 		s.server.until(t, "two", "packed into the other registry", isTrue(v1alpha1.ConditionPackaged))
 		s.fail(hangzhou, nil)
@@ -369,11 +376,11 @@ func TestPackJobUnwanted(t *testing.T) {
 	}
 	s.server.kubectl(t, "patch", "mdist", "one", "--type=merge", "-p", `{"spec":{"paused":false}}`)
 	second := k.job()
-	<-old.gone // it learns that another attempt has replaced it
+	old.awaitEnd() // it learns that another attempt has replaced it
 	if !strings.Contains(old.out.String(), "another attempt") {
 		t.Errorf("the first Pod says %s", &old.out)
 	}
-	kept, err := k.client.CoreV1().ConfigMaps(shoalNS).Get(t.Context(), first.Name, metav1.GetOptions{})
+	kept, err := k.client.CoreV1().ConfigMaps(shoalNS).Get(within(t), first.Name, metav1.GetOptions{})
 	if err != nil || kept.Annotations["shoal.dev/pack-report"] != "" {
 		t.Errorf("the first Pod reports for the second: %v, %v", kept.Annotations, err)
 	}
@@ -416,7 +423,7 @@ func TestPackJobDies(t *testing.T) {
 			Type: kind, Status: corev1.ConditionTrue, Reason: "BackoffLimitExceeded", Message: "Job has reached the specified backoff limit", LastTransitionTime: now,
 		})
 	}
-	if _, err := k.client.BatchV1().Jobs("default").UpdateStatus(t.Context(), job, metav1.UpdateOptions{}); err != nil {
+	if _, err := k.client.BatchV1().Jobs("default").UpdateStatus(within(t), job, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	s.server.until(t, "one", "its failure", func(md *v1alpha1.ModelDistribution) bool {
@@ -425,7 +432,7 @@ func TestPackJobDies(t *testing.T) {
 	})
 	p := k.run(k.job())
 	s.server.until(t, "one", "Synced", isTrue(v1alpha1.ConditionSynced))
-	<-p.gone
+	p.awaitEnd()
 	if p.ProcessState.ExitCode() != 0 {
 		t.Errorf("the Pod ended with %s", p.ProcessState)
 	}
@@ -462,12 +469,12 @@ func TestPackJobHubAway(t *testing.T) {
 	gone := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{
 		Name: "shoal-pack-gone", Labels: map[string]string{"shoal.dev/pack": "gone"}, Annotations: map[string]string{"shoal.dev/pack-of": "default/gone"},
 	}}
-	if _, err := k.client.CoreV1().ConfigMaps(shoalNS).Create(t.Context(), gone, metav1.CreateOptions{}); err != nil {
+	if _, err := k.client.CoreV1().ConfigMaps(shoalNS).Create(within(t), gone, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	s.start(k.inJobs...)
 	s.server.until(t, "one", "Synced", isTrue(v1alpha1.ConditionSynced))
-	<-p.gone
+	p.awaitEnd()
 	if p.ProcessState.ExitCode() != 0 || len(k.seen) != 1 {
 		t.Errorf("the Pod ended with %s, of %d Jobs", p.ProcessState, len(k.seen))
 	}

@@ -32,6 +32,8 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/acrtest"
 	"github.com/shoal-project/shoal/internal/testkit/cloudtest"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 )
 
@@ -80,7 +82,7 @@ func newBareSurroundings(t *testing.T) *surroundings {
 	t.Helper()
 	t.Parallel() // most of the time they wait
 	s := &surroundings{
-		t: t, server: newBareServer(t), binary: program(t), dir: t.TempDir(),
+		t: t, server: newBareServer(t), binary: shoalProgram(t), dir: t.TempDir(),
 		members: map[string]*registryserver.Server{}, faults: map[string]func(*http.Request) registryserver.Fault{},
 	}
 	s.oss = osstest.New(osstest.Config{Keys: map[string]osstest.Key{accessKey: {Secret: accessPass}}, Faults: func(r *http.Request) osstest.Fault {
@@ -146,7 +148,7 @@ func (s *surroundings) addRegistry(host string, users map[string]string, gate fu
 	go func() { done <- r.Run(ctx) }()
 	s.t.Cleanup(func() {
 		cancel()
-		if err := <-done; err != nil {
+		if err := wait.Receive(s.t, "the end of the registry", done); err != nil {
 			s.t.Error(err)
 		}
 	})
@@ -254,26 +256,19 @@ func (s *surroundings) start(flags ...string) *hub {
 
 func (h *hub) end(sig syscall.Signal) {
 	_ = h.Process.Signal(sig) // it may have ended
-	<-h.gone
+	wait.Receive(h.t, "the end of the controller", h.gone)
 }
 
-// program builds shoal once for all tests.
-func program(t *testing.T) string {
+// shoalProgram returns the path of the program under test, which all tests share.
+func shoalProgram(t *testing.T) string {
 	t.Helper()
 	built.Do(func() {
-		dir, err := os.MkdirTemp("", "shoal-test-") //nolint:usetesting // it outlives this test
-		if err == nil {
-			built.path = filepath.Join(dir, "shoal")
-			var out []byte
-			if out, err = exec.CommandContext(context.Background(), "go", "build", "-o", built.path, "../../cmd/shoal").CombinedOutput(); err != nil {
-				err = fmt.Errorf("%w: %s", err, out)
-			}
+		built.dir, built.err = os.MkdirTemp("", "shoal-test-") //nolint:usetesting // it outlives this test
+		if built.err == nil {
+			built.path, built.err = program.Shoal(wait.Within(t, 15*time.Minute), built.dir)
 		}
-		built.err = err
 	})
-	if built.err != nil {
-		t.Fatal(built.err)
-	}
+	succeed(t, built.err)
 	return built.path
 }
 
@@ -281,16 +276,16 @@ func program(t *testing.T) string {
 func TestMain(m *testing.M) {
 	cloudtest.Isolate(func(name, value string) { _ = os.Setenv(name, value) }) // the names are valid
 	code := m.Run()
-	if built.path != "" {
-		os.RemoveAll(filepath.Dir(built.path))
+	if built.dir != "" {
+		os.RemoveAll(built.dir)
 	}
 	os.Exit(code)
 }
 
 var built struct {
 	sync.Once
-	path string
-	err  error
+	dir, path string
+	err       error
 }
 
 // secret creates or changes a Secret in the namespace default.
@@ -420,7 +415,7 @@ func (s *surroundings) holds(host, repository, tag string, files map[string][]by
 	s.t.Helper()
 	repo := s.open(host, repository)
 	dir := filepath.Join(s.t.TempDir(), "model")
-	pulled, err := publish.Pull(s.t.Context(), repo, tag, dir, publish.PullConfig{})
+	pulled, err := publish.Pull(within(s.t), repo, tag, dir, publish.PullConfig{})
 	if err != nil {
 		s.t.Errorf("%s/%s:%s: %v", host, repository, tag, err)
 		return
@@ -444,6 +439,6 @@ func (s *surroundings) holds(host, repository, tag string, files map[string][]by
 // tagged reports whether a registry has a tag.
 func (s *surroundings) tagged(host, repository, tag string) bool {
 	s.t.Helper()
-	_, err := s.open(host, repository).Resolve(s.t.Context(), tag)
+	_, err := s.open(host, repository).Resolve(within(s.t), tag)
 	return err == nil
 }

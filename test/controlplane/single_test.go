@@ -1,60 +1,34 @@
 package controlplane
 
 import (
-	"bufio"
 	"bytes"
-	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
 )
 
 // daemon starts a component of Shoal and returns its address. It stops at the end of the test.
 func (s *surroundings) daemon(what, command string, args ...string) (addr string) {
 	s.t.Helper()
-	cmd := exec.CommandContext(s.t.Context(), s.binary, append([]string{command, "--admin", "127.0.0.1:0"}, args...)...)
 	home := s.t.TempDir()
-	cmd.Env = append(os.Environ(), "HOME="+home, "DOCKER_CONFIG="+home)
-	cmd.WaitDelay = 10 * time.Second
-	stderr, err := cmd.StderrPipe()
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		s.t.Fatal(err)
-	}
-	up, gone := make(chan string, 1), make(chan struct{})
-	logs := &bytes.Buffer{}
-	go func() {
-		defer close(gone)
-		for lines := bufio.NewScanner(stderr); lines.Scan(); {
-			logs.Write(append(lines.Bytes(), '\n'))
-			var l struct{ Msg, What, Addr string }
-			if json.Unmarshal(lines.Bytes(), &l) == nil && l.Msg == "listening" && l.What == what {
-				up <- l.Addr
-			}
-		}
-		_ = cmd.Wait()
-	}()
+	place := program.Place{Name: command, Logs: s.t.TempDir()}
+	argv := []string{"env", "HOME=" + home, "DOCKER_CONFIG=" + home, s.binary, command, "--admin", "127.0.0.1:0"}
+	p, err := place.Start(within(s.t), what, append(argv, args...)...)
+	succeed(s.t, err)
 	s.t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		<-gone
+		p.Kill()
 		if s.t.Failed() {
-			s.t.Logf("%s %v:\n%s", command, args, logs)
+			log, _ := os.ReadFile(filepath.Join(place.Logs, command+".log")) // whatever there is
+			s.t.Logf("%s %v:\n%s", command, args, log)
 		}
 	})
-	select {
-	case addr = <-up:
-	case <-gone:
-		s.t.Fatalf("%s %v ended:\n%s", command, args, logs)
-	}
-	return addr
+	return p.Addr()
 }
 
 // shoal runs a command until it ends.

@@ -54,14 +54,14 @@ func TestSources(t *testing.T) {
 	artifacts := s.open(hangzhou, "others/model")
 	var layers []ocispec.Descriptor
 	for name, content := range files {
-		layer, err := oras.PushBytes(t.Context(), artifacts, "application/octet-stream", content)
+		layer, err := oras.PushBytes(within(t), artifacts, "application/octet-stream", content)
 		if err != nil {
 			t.Fatal(err)
 		}
 		layer.Annotations = map[string]string{ocispec.AnnotationTitle: name}
 		layers = append(layers, layer)
 	}
-	pushed, err := oras.PackManifest(t.Context(), artifacts, oras.PackManifestVersion1_1, "application/vnd.example.model", oras.PackManifestOptions{Layers: layers})
+	pushed, err := oras.PackManifest(within(t), artifacts, oras.PackManifestVersion1_1, "application/vnd.example.model", oras.PackManifestOptions{Layers: layers})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,7 +78,7 @@ func TestSources(t *testing.T) {
 		_, _, message := conditionOf(md, v1alpha1.ConditionSourceResolved)
 		return strings.Contains(message, "there is no PersistentVolumeClaim checkpoints in namespace default")
 	})
-	_, err = k.client.CoreV1().PersistentVolumeClaims("default").Create(t.Context(), &corev1.PersistentVolumeClaim{
+	_, err = k.client.CoreV1().PersistentVolumeClaims("default").Create(within(t), &corev1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{Name: "checkpoints"},
 		Spec: corev1.PersistentVolumeClaimSpec{
 			AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},

@@ -145,7 +145,7 @@ func TestStrictSecrets(t *testing.T) {
 func TestDoctorNamesUnusedRights(t *testing.T) {
 	t.Parallel()
 	s := newBareServer(t)
-	c := &commands{server: s, binary: program(t)}
+	c := &commands{server: s, binary: shoalProgram(t)}
 	advises := func(want ...string) {
 		t.Helper()
 		out, stderr, _ := c.run(t, "", "doctor", "--json") // it fails, because no Pod runs here

@@ -33,12 +33,13 @@ type installation struct {
 
 // TestUninstall: "shoal uninstall" with the permissions of the chart's account.
 func TestUninstall(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	kube, err := kubernetes.NewForConfig(s.control.Config())
 	if err != nil {
 		t.Fatal(err)
 	}
-	i := &installation{commands: &commands{server: s, binary: program(t)}, kube: kube, dead: []string{"n3"}}
+	i := &installation{commands: &commands{server: s, binary: shoalProgram(t)}, kube: kube, dead: []string{"n3"}}
 	s.kubectl(t, "create", "namespace", shoalNS)
 	rendered, err := exec.CommandContext(within(t), filepath.Join(tools, "helm"), "template", "shoal", "../../charts/shoal",
 		"--namespace", shoalNS, "--set", "crds.enabled=false").Output()
@@ -53,12 +54,12 @@ func TestUninstall(t *testing.T) {
 	}))
 	replica := fleetReplica()
 	replica.APIVersion, replica.Kind, replica.Finalizers = "shoal.dev/v1alpha1", "ModelReplica", []string{finalizer.Member}
-	must(s.replicas().Create(t.Context(), encode(t, replica), metav1.CreateOptions{}))(t)
+	must(s.replicas().Create(within(t), encode(t, replica), metav1.CreateOptions{}))(t)
 	const ready = `"conditions":[{"type":"Ready","status":"True","reason":"Done","message":"","lastTransitionTime":"2026-11-26T12:00:00Z"}]`
 	s.says(t, `{"status":{"inMemory":"2/2","nodes":{"wanted":2,"onDisk":2},`+ready+`}}`)
 	s.kubectl(t, "patch", "mdist", "one", "--subresource=status", "--type=merge", "-p", `{"status":{"phase":"Ready","observedGeneration":1,
 "summary":{"clusters":"2/2","preloaded":"2/2"},"clusters":[{"name":"hub","replica":"default.one","ready":true,"nodes":{"wanted":2}}],`+ready+`}}`)
-	d, err := kube.AppsV1().Deployments(shoalNS).Get(t.Context(), "shoal-controller", metav1.GetOptions{})
+	d, err := kube.AppsV1().Deployments(shoalNS).Get(within(t), "shoal-controller", metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -85,7 +86,7 @@ func TestUninstall(t *testing.T) {
 			t.Errorf("the first time it does not say %q:\n%s", want, first)
 		}
 	}
-	md, err := s.distributions().Get(t.Context(), "one", metav1.GetOptions{})
+	md, err := s.distributions().Get(within(t), "one", metav1.GetOptions{})
 	if err != nil || !slices.Equal(md.GetFinalizers(), []string{"other.dev/keeps"}) {
 		t.Errorf("finalizers %v, %v", md.GetFinalizers(), err)
 	}
@@ -125,7 +126,7 @@ spec: {nodeName: n1, containers: [{name: c, image: vllm}], volumes: [{name: v, c
 		t.Fatalf("the hook has not failed: %s", out)
 	}
 	env := s.kubectl(t, "get", "job", "shoal-uninstall", "-n", shoalNS, "-o", "jsonpath={range .spec.template.spec.containers[0].env[*]}{.name}={.value} {end}")
-	hook := exec.CommandContext(within(t), program(t), "uninstall", "--kubeconfig", s.kubeconfig, "--namespace", shoalNS)
+	hook := exec.CommandContext(within(t), shoalProgram(t), "uninstall", "--kubeconfig", s.kubeconfig, "--namespace", shoalNS)
 	hook.Env = append(os.Environ(), strings.Fields(env)...)
 	refusal, err := hook.CombinedOutput()
 	_, advice, found := strings.Cut(string(refusal), "end that state with: helm ")
@@ -168,7 +169,7 @@ func (i *installation) refuses(t *testing.T) {
 	if err == nil || !strings.Contains(out, "could not be deleted without Shoal: default/claims, default/inline. Delete them") {
 		t.Errorf("while Pods have models mounted: %v, %s", err, out)
 	}
-	if d, err := i.kube.AppsV1().Deployments(shoalNS).Get(t.Context(), "shoal-controller", metav1.GetOptions{}); err != nil || *d.Spec.Replicas != 1 {
+	if d, err := i.kube.AppsV1().Deployments(shoalNS).Get(within(t), "shoal-controller", metav1.GetOptions{}); err != nil || *d.Spec.Replicas != 1 {
 		t.Errorf("the controller was stopped: %v, %v", d.Spec.Replicas, err)
 	}
 	i.kubectl(t, "delete", "pods", "--all", "--force", "--grace-period=0")
@@ -176,7 +177,7 @@ func (i *installation) refuses(t *testing.T) {
 
 func (i *installation) peers(t *testing.T) *appsv1.DaemonSet {
 	t.Helper()
-	set, err := i.kube.AppsV1().DaemonSets(shoalNS).Get(t.Context(), "shoal-peer", metav1.GetOptions{})
+	set, err := i.kube.AppsV1().DaemonSets(shoalNS).Get(within(t), "shoal-peer", metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -189,13 +190,13 @@ func (i *installation) pod(t *testing.T, name, node string, template *corev1.Pod
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: template.Labels}, Spec: *template.Spec.DeepCopy()}
 	p.Spec.NodeName = node
 	pods := i.kube.CoreV1().Pods(shoalNS)
-	p, err := pods.Create(t.Context(), p, metav1.CreateOptions{})
+	p, err := pods.Create(within(t), p, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	p.Status.Phase = corev1.PodRunning
 	p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
-	if _, err := pods.UpdateStatus(t.Context(), p, metav1.UpdateOptions{}); err != nil {
+	if _, err := pods.UpdateStatus(within(t), p, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -246,7 +247,7 @@ func (i *installation) tryUninstall(t *testing.T, args ...string) (string, error
 // follow does the work of the controllers of Deployments and DaemonSets, and of the kubelets.
 func (i *installation) follow(t *testing.T) {
 	t.Helper()
-	ctx := t.Context()
+	ctx := within(t)
 	now := metav1.DeleteOptions{GracePeriodSeconds: new(int64)}
 	if d, err := i.kube.AppsV1().Deployments(shoalNS).Get(ctx, "shoal-controller", metav1.GetOptions{}); err == nil && *d.Spec.Replicas == 0 {
 		if err := i.kube.CoreV1().Pods(shoalNS).Delete(ctx, "controller", now); err != nil && !apierrors.IsNotFound(err) {

@@ -13,6 +13,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // steps are the steps of testdata/init, each with a test that has to pass in it and may not be skipped.
@@ -91,7 +94,7 @@ func boot(t *testing.T, from string) string {
 
 func run(t *testing.T, program string, args ...string) string {
 	t.Helper()
-	out, err := exec.CommandContext(t.Context(), program, args...).CombinedOutput()
+	out, err := exec.CommandContext(wait.Within(t, 25*time.Minute), program, args...).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s %q: %v\n%s", program, args, err, out)
 	}

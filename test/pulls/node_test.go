@@ -15,11 +15,11 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/endpoint"
 )
 
@@ -33,7 +33,7 @@ func eachContainerd(t *testing.T, test func(t *testing.T, program, version strin
 		t.Skip("this needs root, SHOAL_TOOLS and SHOAL_CONTAINERDS: run make e2e-platforms")
 	}
 	for _, program := range append(filepath.SplitList(others), filepath.Join(tools, "containerd")) {
-		out, err := exec.CommandContext(t.Context(), program, "--version").Output()
+		out, err := exec.CommandContext(wait.Context(t), program, "--version").Output()
 		fields := strings.Fields(string(out))
 		if err != nil || len(fields) < 3 {
 			t.Fatalf("%s --version: %s, %v", program, out, err)
@@ -83,13 +83,13 @@ func startNode(t *testing.T, program, proxy string, files map[string]string) *no
 			t.Logf("containerd:\n%s", log[max(0, len(log)-3000):])
 		}
 	})
-	n.until("containerd answers", func() error { return n.crictl("images") })
+	wait.Until(t, func() error { return n.crictl("images") })
 	return n
 }
 
 func (n *node) crictl(args ...string) error {
 	args = append([]string{"--config", os.DevNull, "--timeout", "30s", "--runtime-endpoint", "unix://" + n.root + "/socket"}, args...)
-	if out, err := exec.CommandContext(n.t.Context(), filepath.Join(os.Getenv("SHOAL_TOOLS"), "crictl"), args...).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(wait.Context(n.t), filepath.Join(os.Getenv("SHOAL_TOOLS"), "crictl"), args...).CombinedOutput(); err != nil {
 		return fmt.Errorf("%w: %s", err, out)
 	}
 	return nil
@@ -100,19 +100,6 @@ func (n *node) pull(registry string) (asked bool, err error) {
 	before := n.asked.Load()
 	err = n.crictl("pull", registry+"/app:v1")
 	return n.asked.Load() > before, err
-}
-
-func (n *node) until(what string, try func() error) {
-	n.t.Helper()
-	ctx, cancel := context.WithTimeout(n.t.Context(), time.Minute)
-	defer cancel()
-	for err := try(); err != nil; err = try() {
-		select {
-		case <-ctx.Done():
-			n.t.Fatalf("%s: %v", what, err)
-		case <-time.After(100 * time.Millisecond):
-		}
-	}
 }
 
 // startShoal configures containerd for an endpoint that has no images, as for registries that the mirror does not serve.
@@ -136,14 +123,13 @@ func (n *node) startShoal(dir string) (stop func()) {
 		defer close(done)
 		_ = w.Run(ctx) // without a Registerer, it has no error
 	}()
-	stop = func() { cancel(); <-done; server.Close() }
+	stop = func() {
+		cancel()
+		wait.Receive(n.t, "the end of the watch", done)
+		server.Close()
+	}
 	n.t.Cleanup(stop)
-	n.until("Shoal has configured containerd", func() error {
-		if !w.Checked() {
-			return errors.New("not yet")
-		}
-		return nil
-	})
+	wait.For(n.t, "Shoal to configure containerd", w.Checked)
 	return stop
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/endpoint"
 )
 
@@ -97,7 +98,7 @@ func TestLaterSettings(t *testing.T) {
 		}
 		n.startShoal(endpoint.Auto)
 		n.write(map[string]string{second + "_default/ca.crt": r.cert})
-		n.until("a certificate next to Shoal's file counts", func() error {
+		wait.Until(t, func() error { // a certificate next to Shoal's file counts
 			asked, err := n.pull("any.registry.test")
 			if !asked {
 				return errors.New("the endpoint was not asked")
