@@ -111,7 +111,10 @@ func TestScheduling(t *testing.T) {
 
 	i.run("kubectl", "--namespace", shoalNS, "scale", "deployment/shoal-controller", "--replicas=0")
 	i.run("kubectl", "--namespace", shoalNS, "wait", "--for=delete", "pod", "--selector=app.kubernetes.io/component=controller", "--timeout=1m")
-	s.reads(t, client, reader("alone", "", claim(sampleName)))
+	// Nothing steers this Pod, and the third node has no peer that could mount its model.
+	alone := reader("alone", "", claim(sampleName))
+	alone.Spec.NodeSelector = map[string]string{"nodegroup": "dev"}
+	s.reads(t, client, alone)
 }
 
 // deploys creates Deployments. It returns a function that waits until the scheduler has handled all Pods, and then
