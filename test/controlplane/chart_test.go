@@ -2,7 +2,6 @@ package controlplane
 
 import (
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -26,8 +25,8 @@ func helm(t *testing.T, kubeconfig string, args ...string) (string, error) {
 	if tools == "" {
 		t.Skip("SHOAL_TOOLS is not set: run make test-controlplane")
 	}
-	cmd := exec.CommandContext(within(t), filepath.Join(tools, "helm"), args...)
-	cmd.Env = append(os.Environ(), "KUBECONFIG="+kubeconfig, "HELM_CACHE_HOME="+t.TempDir())
+	cmd := toolCommand(t, "helm", args...)
+	cmd.Env = append(cmd.Env, "KUBECONFIG="+kubeconfig, "HELM_CACHE_HOME="+t.TempDir())
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }

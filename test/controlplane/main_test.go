@@ -89,12 +89,27 @@ func newBareServer(t *testing.T) *server {
 // kubectl runs kubectl and returns its output. An error fails the test.
 func (s *server) kubectl(t *testing.T, args ...string) string {
 	t.Helper()
-	args = append([]string{"--kubeconfig", s.kubeconfig, "--cache-dir", t.TempDir()}, args...)
-	out, err := exec.CommandContext(within(t), filepath.Join(tools, "kubectl"), args...).CombinedOutput()
+	out, err := s.try(t, args...)
 	if err != nil {
-		t.Fatalf("kubectl %v: %v\n%s", args[4:], err, out)
+		t.Fatalf("kubectl %v: %v\n%s", args, err, out)
 	}
-	return string(out)
+	return out
+}
+
+// try returns the output of kubectl, and whether it failed.
+func (s *server) try(t *testing.T, args ...string) (string, error) {
+	t.Helper()
+	args = append([]string{"--kubeconfig", s.kubeconfig, "--cache-dir", t.TempDir()}, args...)
+	out, err := toolCommand(t, "kubectl", args...).CombinedOutput()
+	return string(out), err
+}
+
+// toolCommand returns a command for a short run of a program of make tools. With one thread and less
+// garbage collection, a start of kubectl takes 30 % less CPU time.
+func toolCommand(t *testing.T, name string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(within(t), filepath.Join(tools, name), args...)
+	cmd.Env = append(os.Environ(), "GOMAXPROCS=1", "GOGC=400")
+	return cmd
 }
 
 // within returns a context that ends after wait.Patience.

@@ -4,7 +4,6 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -145,14 +144,6 @@ func (r *region) gone(t *testing.T, args ...string) {
 	await(t, func() string {
 		return r.server.kubectl(t, append([]string{"get", "--ignore-not-found", "-o", "name"}, args...)...)
 	})
-}
-
-// try returns the output of kubectl, and whether it failed.
-func (s *server) try(t *testing.T, args ...string) (string, error) {
-	t.Helper()
-	args = append([]string{"--kubeconfig", s.kubeconfig, "--cache-dir", t.TempDir()}, args...)
-	out, err := exec.CommandContext(within(t), filepath.Join(tools, "kubectl"), args...).CombinedOutput()
-	return string(out), err
 }
 
 // policy creates an admission policy, and waits until it is enforced.
