@@ -73,7 +73,7 @@ func execute(ctx context.Context) (code int, err error) {
 		},
 	}
 	f.register(root)
-	root.AddCommand(regiontest.RegistryCommand(), downloadCommand(), sendZerosCommand(), receiveZerosCommand())
+	root.AddCommand(regiontest.RegistryCommand(), downloadCommand(), sendZerosCommand(), receiveZerosCommand()) //nolint:contextcheck // cobra passes it
 	err = root.ExecuteContext(ctx)
 	return code, err
 }

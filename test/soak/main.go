@@ -84,7 +84,7 @@ func execute(ctx context.Context) (code int, err error) {
 	fl.DurationVar(&f.recover, "recover", 4*time.Minute, "for how long recovering from a round may take")
 	fl.StringVar(&f.shoal, "shoal", "bin/shoal", "the program that is tested")
 	fl.StringVar(&f.logs, "logs", "", "folder for the logs of all programs, a file a host (default: a new one, if the soak fails)")
-	root.AddCommand(regiontest.RegistryCommand())
+	root.AddCommand(regiontest.RegistryCommand()) //nolint:contextcheck // cobra passes it
 	err = root.ExecuteContext(ctx)
 	return code, err
 }
