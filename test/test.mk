@@ -29,7 +29,7 @@ tools: #: build the programs of a test cluster
 # make e2e ARGS="-run TestCluster -v -keep"
 .PHONY: e2e
 e2e: bin/shoal tools ## test on real clusters on this machine (as root)
-	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOTEST) -timeout 30m -count 1 ./test/e2e $(ARGS)
+	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOTEST) -timeout 30m -parallel 3 -count 1 ./test/e2e $(ARGS)
 
 # The same, with tests that take too long for CI. Also needs Debian, and micromamba for llama.cpp, huggingface_hub and Helm 3.
 LLAMA := bin/llama
@@ -38,7 +38,7 @@ PROMETHEUS := bin/prometheus
 .PHONY: e2e-full
 e2e-full: bin/shoal tools $(LLAMA)/installed $(HUB_LIBRARY)/installed $(PROMETHEUS)/installed #: make e2e, with the long tests
 	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_LLAMA=$(CURDIR)/$(LLAMA) SHOAL_E2E=full SHOAL_PROMETHEUS=$(CURDIR)/$(PROMETHEUS)/usr/bin \
-	  SHOAL_HUB_LIBRARY=$(CURDIR)/$(HUB_LIBRARY) $(GOTEST) -timeout 180m -count 1 ./test/e2e $(ARGS)
+	  SHOAL_HUB_LIBRARY=$(CURDIR)/$(HUB_LIBRARY) $(GOTEST) -timeout 180m -parallel 3 -count 1 ./test/e2e $(ARGS)
 
 # The package is only unpacked, because installing it would start a system service.
 $(PROMETHEUS)/installed:
@@ -91,7 +91,7 @@ test-karmada: tools karmada #: test the controller with Karmada's programs
 # Tests fleets of real clusters with Karmada's programs. Needs what make e2e needs.
 e2e-karmada: tools karmada #: test fleets of real clusters with Karmada
 	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_KARMADA=$(CURDIR)/$(KARMADA) \
-	  $(GOTEST) -timeout 40m -count 1 ./test/e2e -run '^(TestKarmada|TestMigrate)$$' $(ARGS)
+	  $(GOTEST) -timeout 40m -parallel 1 -count 1 ./test/e2e -run '^(TestKarmada|TestMigrate)$$' $(ARGS)
 
 $(HUB_LIBRARY)/installed:
 	rm -rf $(@D)
@@ -224,7 +224,7 @@ $(THIRDPARTY)/installed:
 # make test-controlplane ARGS="-run TestAPI/Specs -v"
 .PHONY: test-controlplane
 test-controlplane: bin/shoal tools #: test API and controller on real API servers
-	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOTEST) -timeout 30m -parallel 4 -count 1 ./test/controlplane $(ARGS)
+	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOTEST) -timeout 30m -parallel 6 -count 1 ./test/controlplane $(ARGS)
 
 # Runs the read tests of the OCI distribution conformance suite against a mirror and the endpoint of a node. Needs no root.
 .PHONY: conformance
