@@ -1,7 +1,10 @@
 package publish_test
 
 import (
+	"context"
 	"log"
+	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -16,6 +19,7 @@ import (
 	"go.uber.org/goleak"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/internal/builtin/distributionapp"
 	"github.com/shoal-project/shoal/internal/registry"
 )
 
@@ -48,9 +52,10 @@ func newRegistry(t *testing.T, change ...func(configuration.Storage)) *testRegis
 		c(config.Storage)
 	}
 	config.Log.AccessLog.Disabled = true
-	config.Log.Level = "error"
 	config.HTTP.Secret = "test"
-	app := handlers.NewApp(t.Context(), config)
+	// distribution would log each request to stderr, and bury the message of a test that fails.
+	quiet := distributionapp.WithLogger(context.WithoutCancel(t.Context()), slog.New(slog.DiscardHandler))
+	app := handlers.NewApp(quiet, config)
 	reg := &testRegistry{t: t, app: app}
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		reg.mu.Lock()
@@ -61,6 +66,7 @@ func newRegistry(t *testing.T, change ...func(configuration.Storage)) *testRegis
 		}
 	}))
 	server.Config.ErrorLog = log.New(os.Stderr, "registry: ", 0)
+	server.Config.BaseContext = func(net.Listener) context.Context { return quiet }
 	server.Start()
 	t.Cleanup(func() {
 		server.Close()
