@@ -78,7 +78,10 @@ func TestModelsCauseNoMemoryPressure(t *testing.T) {
 	t.Parallel()
 	const size, other = 320 << 20, 150 << 20 // bytes of the model, and of memory for everything else
 	group := newMemoryGroup(t, size+other)
-	r := newRegion(t, 0)
+	r := newEmptyRegion(t)
+	r.Dir = diskFolder(t) // files in tmpfs always count as used memory
+	r.startMirror("mirror")
+	r.startTracker()
 	dir := t.TempDir()
 	f, err := os.Create(filepath.Join(dir, "model.bin"))
 	must(t, err)
