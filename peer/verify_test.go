@@ -55,9 +55,7 @@ func (n *node) damage(name, file string, files map[string][]byte) {
 func verifyOften(c *Config) { c.VerifyEvery = 5 * time.Millisecond }
 
 func TestVerifyModels(t *testing.T) {
-	t.Parallel()
 	t.Run("model image", func(t *testing.T) {
-		t.Parallel()
 		r := newRegion(t)
 		files := peertest.ModelFiles(1)
 		image := r.Push("v1", files)

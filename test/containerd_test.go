@@ -21,7 +21,6 @@ import (
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/probe"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
-	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // pullPath connects to the endpoint of a node like containerd does.
@@ -38,7 +37,7 @@ func (r *region) containerdPath(config string) pullPath {
 	url, transport, err := regiontest.ReadHosts(file)
 	must(r.t, err)
 	r.t.Cleanup(transport.CloseIdleConnections)
-	return pullPath{&http.Client{Transport: transport, Timeout: wait.Patience}, url}
+	return pullPath{&http.Client{Transport: transport, Timeout: patience}, url}
 }
 
 // read copies n bytes of a blob, starting at off, to w.

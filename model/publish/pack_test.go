@@ -390,7 +390,8 @@ func TestPackMemory(t *testing.T) {
 	runtime.ReadMemStats(&before)
 	var peak atomic.Uint64
 	src := &zeroSource{size: size}
-	_, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: src, Target: reg.open("models/zero"), Tag: "v1", StateDir: t.TempDir(),
+	ctx := wait.Within(t, wait.Patience*time.Duration(1+size>>30))
+	_, err := publish.Pack(ctx, publish.PackConfig{Source: src, Target: reg.open("models/zero"), Tag: "v1", StateDir: t.TempDir(),
 		Progress: func(publish.Progress) {
 			var now runtime.MemStats
 			runtime.ReadMemStats(&now)

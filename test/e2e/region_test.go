@@ -26,7 +26,7 @@ func TestSharedRegion(t *testing.T) {
 	if !full {
 		t.Skip("it takes a quarter of an hour: run make e2e-full")
 	}
-	overlapFirst(t)
+	overlapFirst(t) // its transfer takes minutes, so other tests do not make it lose the race
 	w := newWorld(t)
 	s := newSample(t, 16<<20, nil)
 	c1, client1 := addCluster(t, w, "one", 2)

@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,8 +19,37 @@ import (
 // is long enough for a busy machine.
 const Patience = 2 * time.Minute
 
-// Context returns a context that ends after Patience, or with the test.
-func Context(t testing.TB) context.Context { return Within(t, Patience) }
+// Context returns a context that ends after Patience, or with the test. If a call runs into that
+// deadline, the test fails. Otherwise a hang would pass for the error that a test expects.
+func Context(t testing.TB) context.Context {
+	ctx := &watched{Context: Within(t, Patience)}
+	t.Cleanup(func() {
+		if ctx.hit.Load() {
+			t.Errorf("a call has hung for %s", Patience)
+		}
+	})
+	return ctx
+}
+
+// watched records whether anybody was still there to see its deadline pass.
+type watched struct {
+	context.Context
+	hit atomic.Bool
+}
+
+func (w *watched) Err() error {
+	err := w.Context.Err()
+	if errors.Is(err, context.DeadlineExceeded) {
+		w.hit.Store(true)
+	}
+	return err
+}
+
+// Value hides the inner context. Derived contexts would attach to it, and never call Err.
+func (*watched) Value(any) any { return nil }
+
+// AfterFunc saves a goroutine for each derived context.
+func (w *watched) AfterFunc(f func()) func() bool { return context.AfterFunc(w.Context, f) }
 
 // Within returns a context that ends after d, or with the test.
 func Within(t testing.TB, d time.Duration) context.Context {

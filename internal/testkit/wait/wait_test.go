@@ -53,6 +53,25 @@ type failing struct {
 
 func (f *failing) Fatal(args ...any)                 { f.message = fmt.Sprint(args...) }
 func (f *failing) Fatalf(format string, args ...any) { f.message = fmt.Sprintf(format, args...) }
+func (f *failing) Errorf(format string, args ...any) { f.Fatalf(format, args...) }
+
+func TestOnlyAHangFails(t *testing.T) {
+	for _, hangs := range []bool{false, true} {
+		var f failing
+		synctest.Test(t, func(t *testing.T) {
+			f.TB = t
+			call, cancel := context.WithCancel(Context(&f))
+			if hangs {
+				<-call.Done()
+			}
+			cancel()
+			<-Within(t, 2*Patience).Done() // the test goes on
+		})
+		if (f.message != "") != hangs {
+			t.Errorf("the call hangs: %t, and the failure is %q", hangs, f.message)
+		}
+	}
+}
 
 func TestDeadlinesFire(t *testing.T) {
 	for name, hang := range map[string]func(testing.TB){
