@@ -30,7 +30,7 @@ func buildOnce(t testing.TB, name string, build func(dir string) (string, error)
 	if path, ok := builds.paths[name]; ok {
 		return path
 	}
-	dir, err := os.MkdirTemp(builds.dir, "")
+	dir, err := os.MkdirTemp(builds.dir, "") //nolint:usetesting // later tests use it, too
 	must(t, err)
 	path, err := build(dir)
 	must(t, err)
