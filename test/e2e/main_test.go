@@ -154,11 +154,22 @@ func pushApp(t *testing.T, r *cluster.Registry, name, file string) string {
 // run creates a Pod. It waits until the first container is ready or, with toEnd, has ended.
 func run(t testing.TB, client kubernetes.Interface, pod *corev1.Pod, toEnd bool) *corev1.Pod {
 	t.Helper()
-	ctx := within(t)
-	pods := client.CoreV1().Pods(pod.Namespace)
-	if _, err := pods.Create(ctx, pod, metav1.CreateOptions{}); err != nil {
+	create(t, client, pod)
+	return awaitPod(t, client, pod, toEnd)
+}
+
+func create(t testing.TB, client kubernetes.Interface, pod *corev1.Pod) {
+	t.Helper()
+	if _, err := client.CoreV1().Pods(pod.Namespace).Create(within(t), pod, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// awaitPod is like run, for a Pod that exists.
+func awaitPod(t testing.TB, client kubernetes.Interface, pod *corev1.Pod, toEnd bool) *corev1.Pod {
+	t.Helper()
+	ctx := within(t)
+	pods := client.CoreV1().Pods(pod.Namespace)
 	var now *corev1.Pod
 	err := wait.PollEvery(ctx, 100*time.Millisecond, func(ctx context.Context) error {
 		var err error

@@ -86,7 +86,14 @@ func inline(image, secret string) corev1.VolumeSource {
 // reads runs a reader, and checks that it finds every file of the example's model.
 func (s *sample) reads(t *testing.T, client kubernetes.Interface, pod *corev1.Pod) {
 	t.Helper()
-	if ended := run(t, client, pod, true); ended.Status.Phase != corev1.PodSucceeded {
+	create(t, client, pod)
+	s.awaitReader(t, client, pod)
+}
+
+// awaitReader is like reads, for a reader that exists.
+func (s *sample) awaitReader(t *testing.T, client kubernetes.Interface, pod *corev1.Pod) {
+	t.Helper()
+	if ended := awaitPod(t, client, pod, true); ended.Status.Phase != corev1.PodSucceeded {
 		t.Fatalf("the Pod ended as %s\n%s", ended.Status.Phase, describe(client, pod))
 	}
 	found := logs(t, client, pod)
@@ -170,7 +177,8 @@ func taken(t *testing.T, n *cluster.Node, folder string) (bytes int64) {
 func TestModel(t *testing.T) {
 	overlapFirst(t)
 	w := newWorld(t)
-	s := newSample(t, 16<<20, nil)
+	const shard = 16 << 20
+	s := newSample(t, shard, nil)
 	c1, client1 := addCluster(t, w, "one", 2)
 	c2, client2 := addCluster(t, w, "two", 2)
 	one, two := newInstallation(t, c1, client1), newInstallation(t, c2, client2)
@@ -192,19 +200,25 @@ func TestModel(t *testing.T) {
 		"cluster": map[string]any{"name": "one", "region": "cn-hangzhou"},
 		"hub":     map[string]any{"reach": s.reach}, "mirror": map[string]any{"reach": s.reach},
 	})
-	two.install(map[string]any{ // its mirror reads slowly, so that Events can report progress
+	two.install(map[string]any{
 		"cluster": map[string]any{"name": "two"}, "hub": map[string]any{"enabled": false},
-		"mirror": map[string]any{"reach": s.reach, "upstreams": []any{map[string]any{"name": beijingHost, "rate": "3MiB"}}},
+		"mirror": map[string]any{"reach": s.reach},
 	})
 	one.run("env", "KUBECONFIG="+contexts, "bin/shoal", "cluster", "add", "two", "--context", "two", "--hub-context", "one", "--region", "cn-beijing")
 
+	// Only a Pod that has waited for a while gets an Event. So the download must not end before that.
+	release := s.holdBlobs(beijingHost, shard)
+	defer release()
 	one.run("kubectl", "apply", "--filename", "examples/modeldistribution.yaml")
 	one.run("kubectl", "wait", "--for=condition=Ready", "mdist/"+sampleName, "--timeout=3m")
 	t.Logf("%s", one.run("kubectl", "get", "mdist"))
 
+	waiting := reader("empty", empty.Name, claim(sampleName))
+	create(t, client2, waiting)
 	s.reads(t, client1, reader("preloaded", preloaded.Name, claim(sampleName)))
-	s.reads(t, client2, reader("empty", empty.Name, claim(sampleName)))
-	hears(t, client2, reader("empty", empty.Name, claim(sampleName)), "%", "left")
+	hears(t, client2, waiting, "is on its way to this node", "%")
+	release()
+	s.awaitReader(t, client2, waiting)
 	for name, r := range map[string]struct {
 		sent   int64
 		copies float64

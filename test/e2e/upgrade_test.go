@@ -155,7 +155,7 @@ func (s *sample) startTransfer(i *installation, tag string) heldTransfer {
 		model.files[file] = content
 		s.oss.Put(sampleBucket, "qwen3-8b/"+tag+"/"+file, osstest.Bytes(content))
 	}
-	release := s.holdBlobs(held)
+	release := s.holdBlobs(hangzhouHost, held)
 	t.Cleanup(release)
 	i.apply(preloaded(tag))
 	i.awaitReceived(name, 3*shard)
@@ -191,18 +191,21 @@ func (i *installation) awaitReceived(model string, size int64) {
 	}
 }
 
-// holdBlobs lets the first registry hold back blobs of at least size bytes, until release is called. The packer
+// holdBlobs lets the registry of host hold back blobs of at least size bytes, until release is called. The packer
 // still gets the header of a shard, which is shorter than a piece.
-func (s *sample) holdBlobs(size int64) (release func()) {
+func (s *sample) holdBlobs(host string, size int64) (release func()) {
 	gate := make(chan struct{})
 	s.fault.Store(new(func(r *http.Request) registryserver.Fault {
+		if fmt.Sprint("http://", r.Context().Value(http.LocalAddrContextKey)) != s.reach[host] {
+			return registryserver.Fault{}
+		}
 		_, hex, isBlob := strings.Cut(r.URL.Path, "/blobs/sha256:")
 		var first, last int64
 		_, err := fmt.Sscanf(r.Header.Get("Range"), "bytes=%d-%d", &first, &last)
 		if isHeader := err == nil && last-first < 64<<10; !isBlob || r.Method != http.MethodGet || isHeader {
 			return registryserver.Fault{}
 		}
-		info, err := os.Stat(filepath.Join(s.registryDir[hangzhouHost], "docker/registry/v2/blobs/sha256", hex[:2], hex, "data"))
+		info, err := os.Stat(filepath.Join(s.registryDir[host], "docker/registry/v2/blobs/sha256", hex[:2], hex, "data"))
 		if err != nil || info.Size() < size {
 			return registryserver.Fault{}
 		}
