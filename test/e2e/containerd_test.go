@@ -415,18 +415,18 @@ func oneCopy(t *testing.T, r *region, n *cluster.Node) {
 	t.Helper()
 	linked := func() string { return r.metric(n, `shoal_endpoint_released_blobs_total{result="linked"}`) }
 	dropped := func() string { return r.metric(n, `shoal_endpoint_released_blobs_total{result="dropped"}`) }
-	err := until(within(t), func(context.Context) error {
+	err := until(within(t), func(ctx context.Context) error {
 		if linked() == "0" && dropped() == "0" {
 			return errors.New("containerd and the agent have a copy each")
 		}
-		return nil
+		out, err := n.Run(ctx, "find", "/var/lib/shoal", "-ignore_readdir_race", "-path", "*-raw/data", "-size", "+1M", "-links", "1")
+		if err == nil && len(out) > 0 {
+			return fmt.Errorf("copies of the agent's own: %s", out)
+		}
+		return err
 	})
 	if err != nil {
 		t.Fatal(err)
-	}
-	out, err := n.Run(within(t), "find", "/var/lib/shoal", "-ignore_readdir_race", "-path", "*-raw/data", "-size", "+1M", "-links", "1")
-	if err != nil || len(out) > 0 {
-		t.Errorf("copies of the agent's own: %s, %v", out, err)
 	}
 	theirs, err := n.Run(within(t), "find", "/var/lib/containerd/io.containerd.content.v1.content/blobs", "-size", "+1M", "-links", "+1")
 	t.Logf("%s became links, %s were dropped; containerd's files with a second name: %d (%v)", linked(), dropped(), strings.Count(string(theirs), "\n"), err)

@@ -115,7 +115,9 @@ func (u firstUser) testFaults(t *testing.T, forFolder string) {
 
 	const size = 160 << 20
 	model, link := newModel("interrupted", size), u.newUplink(t)
-	u.hub.Commit("team/interrupted", model.files)
+	// The registry stores equal files once. With the same files, its size would not show the packer's progress.
+	onHub := newModel("interrupted on the hub", size)
+	u.hub.Commit("team/interrupted", onHub.files)
 	upload := []string{"bin/shoal", "distribute", model.folder(t, "laptop"), "--deletion-policy=Delete", link.flag}
 	stopped, resume := link.stopAt(size / 2)
 	_, killCommand := u.start(stopped, upload...)
@@ -163,12 +165,12 @@ func (u firstUser) testFaults(t *testing.T, forFolder string) {
 	}
 	u.run(upload...)
 	u.run("/bin/sh", "-c", forFolder)
-	u.awaitStored(firstSize+size, 1<<40)
+	u.awaitStored(firstSize+2*size, 1<<40)
 	for name, digest := range digests {
 		u.awaitCondition(name, "Ready", "True")
 		u.expect(u.field(name, "registries[0].digest"), digest)
 	}
-	model.reads(t, u.client, reader("packed-again", "", claim("interrupted-v1")))
+	onHub.reads(t, u.client, reader("packed-again", "", claim("interrupted-v1")))
 	u.checkMemory(t, "160 MiB")
 
 	state := u.run("kubectl", "get", "pod", server.Name, "--output=jsonpath={.metadata.uid} {.status.phase} {.status.containerStatuses[0].restartCount}")

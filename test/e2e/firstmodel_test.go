@@ -211,8 +211,13 @@ func (u firstUser) testOwnRegistry(t *testing.T) {
 			"options":{"type":"ACR","instanceId":"cri-xxxxx","instanceName":"model-distribution","region":"cn-hangzhou"}}]}}}`)
 	}
 	u.run("kubectl", "wait", "--timeout=3m", "--for=jsonpath={.status.clusters[0].reference}="+hangzhouHost+"/qwen/moved@"+digest, "mdist/moved-v1")
+	u.await(func() error { // first, because it was Synced before the patch, too
+		if reference := u.field("my-model-v1", "registries[0].reference"); !strings.Contains(reference, hangzhouHost) {
+			return fmt.Errorf("the uploaded model is at %q, want it in %s", reference, hangzhouHost)
+		}
+		return nil
+	})
 	u.awaitCondition("my-model-v1", "Synced", "True")
-	u.expect(u.field("my-model-v1", "registries[0].reference"), hangzhouHost)
 	u.awaitStored(4<<20, 5<<20) // the uploaded model is the source of its object
 	model.reads(t, u.client, reader("moved", "", claim("moved-v1")))
 	if c := u.condition("moved-v1", "Durable"); strings.TrimSpace(c) != "" {

@@ -111,14 +111,16 @@ func readsFast(t *testing.T, client kubernetes.Interface, pod *corev1.Pod) float
 func (s *sample) staysInMemory(t *testing.T, client kubernetes.Interface, preloaded, onDisk *cluster.Node) {
 	t.Helper()
 	getsCached(t, preloaded, sampleName)
-	// A try can fail although Shoal is right: the peer may load pages before the test has seen them dropped, and some
-	// machines evict unused pages while the Pod starts. Each try drops the pages, so it gains nothing from the last one.
+	// A try can fail although Shoal is right: the peer may load pages before the test has seen them dropped.
+	// Each try drops the pages, so it gains nothing from the last one.
 	for try := 1; ; try++ {
 		uncache(t, preloaded, sampleName)
 		left, dropped := cached(t, preloaded, sampleName), time.Now()
 		getsCached(t, preloaded, sampleName)
 		t.Logf("%s has the model in memory again after %.1f s", preloaded.Name, time.Since(dropped).Seconds())
+		unlock := lockInMemory(t, preloaded, sampleName)
 		disk := readsFast(t, client, reader(fmt.Sprint("preloaded-speed-", try), preloaded.Name, claim(sampleName)))
+		unlock()
 		if left < 0.05 && disk <= 0.01 {
 			break
 		}

@@ -57,9 +57,12 @@ func TestVersions(t *testing.T) {
 	i.run("kubectl", "wait", "--for=condition=Ready", "mdist/qwen-v1", "mdist/qwen-v2", "--timeout=3m")
 
 	reads := func(version string) error {
-		found := i.run("kubectl", "exec", "deployment/server", "--", "/testapp", "digests", "/model")
+		found, err := i.command(within(t), "kubectl", "exec", "deployment/server", "--", "/testapp", "digests", "/model").CombinedOutput()
+		if err != nil {
+			return fmt.Errorf("%w: %s", err, found)
+		}
 		for name, content := range versions[version] {
-			if !strings.Contains(found, fmt.Sprintf("%x %s\n", sha256.Sum256(content), name)) {
+			if !strings.Contains(string(found), fmt.Sprintf("%x %s\n", sha256.Sum256(content), name)) {
 				return fmt.Errorf("the Pod does not read %s of %s as it is; it reads:\n%s", name, version, found)
 			}
 		}
