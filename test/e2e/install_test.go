@@ -308,7 +308,8 @@ func (i *installation) file(object any) string {
 func (i *installation) apply(objects string) {
 	i.t.Helper()
 	name := filepath.Join(i.t.TempDir(), "objects.yaml")
-	if err := os.WriteFile(name, []byte(objects), 0o600); err != nil {
+	// Without the first line, kubectl 1.25 takes YAML that begins with a brace for JSON.
+	if err := os.WriteFile(name, []byte("---\n"+objects), 0o600); err != nil {
 		i.t.Fatal(err)
 	}
 	i.run("kubectl", "apply", "--filename", name)
