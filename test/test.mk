@@ -3,7 +3,7 @@
 # All checks that take too long for .ci/run, one after the other. Needs root, micromamba, npm and about four hours.
 .PHONY: check-long
 check-long: #: run all checks that take too long for CI
-	@set -e; for target in platforms lint-workflows race-rest test-thirdparty test-karmada test-page e2e-full e2e-platforms \
+	@set -e; for target in platforms lint-workflows race-rest test-thirdparty test-karmada test-page test-disks e2e-full e2e-platforms \
 	  e2e-karmada e2e-fluid e2e-karpenter test-release fuzz soak; do \
 	  $(MAKE) --no-print-directory $$target STRICT=1 FUZZTIME=20s; done
 
@@ -17,6 +17,18 @@ bin/soak:
 	go build -o $@ ./test/soak
 soak: bin/shoal bin/soak #: cause faults in a region for TIME
 	@bin/soak --time $(TIME) --seed $(SEED) $(ARGS)
+
+# Tests peers and mirrors on ext4 and XFS, with disks that hold writes, fail them or lose power. Needs root, Debian, FUSE and
+# loop devices. SYNCING_RELEASE is the last release that syncs a model before it makes it available: the tests roll back to it.
+# make test-disks ARGS="-run TestNodeLosesPower -v"
+SYNCING_RELEASE := bin/releases/2e6de12/shoal
+.PHONY: test-disks
+test-disks: bin/shoal $(SYNCING_RELEASE) #: test with disks that stall, fail and lose power
+	@command -v mkfs.ext4 >/dev/null && command -v mkfs.xfs >/dev/null || \
+	  { apt-get update -qq && apt-get install -qq -y --no-install-recommends e2fsprogs xfsprogs; }
+	go build -o bin/test-disk ./internal/testkit/disktest/device
+	$(WITH_SHOAL) SHOAL_RELEASE=$(CURDIR)/$(SYNCING_RELEASE) SHOAL_TEST_DISK=$(CURDIR)/bin/test-disk \
+	  $(GOTEST) -timeout 20m -parallel 8 -count 1 ./test/disks $(ARGS)
 
 # Builds the programs of a test cluster (Kubernetes, etcd, containerd, ...) from Go modules. The first time takes 15 minutes on two CPUs.
 # Later, only what has changed is built. The checkout gets a copy, because another checkout may need other versions.

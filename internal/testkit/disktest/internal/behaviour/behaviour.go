@@ -1,0 +1,22 @@
+// Package behaviour has the message with which package disktest controls its device.
+package behaviour
+
+// Fault is what a device does wrong.
+type Fault int
+
+// The values of Fault.
+const (
+	None     Fault = iota
+	Hold           // writes wait for the next Behaviour
+	Fail           // writes end with an I/O error
+	PowerOff       // what was not flushed is lost, and all requests fail
+)
+
+// Behaviour says how a device treats writes.
+type Behaviour struct {
+	Fault Fault
+	// Marker limits Hold and Fail to the writes that contain it. Without one, they apply to flushes too.
+	Marker string
+	// Rate is in bytes per second. 0 means no limit.
+	Rate float64
+}
