@@ -1,0 +1,5 @@
+//go:build !linux
+
+package nodespeed
+
+func diskStat(string) string { return "" }
