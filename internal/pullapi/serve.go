@@ -9,6 +9,8 @@ import (
 	"strconv"
 
 	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/internal/tlsbatch"
 )
 
 // Blob is a blob that is on disk, or arriving.
@@ -92,7 +94,7 @@ func ServeBlob(w http.ResponseWriter, r *http.Request, d digest.Digest, blob Blo
 		status = http.StatusPartialContent
 	}
 	w.WriteHeader(status)
-	if err := blob.CopyRange(r.Context(), w, off, n); err != nil {
+	if err := blob.CopyRange(r.Context(), tlsbatch.Writer(r.Context(), w), off, n); err != nil {
 		return 0, &BrokenError{err}
 	}
 	return n, nil

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/tlsbatch"
 )
 
 // perAddress is the maximum number of connections of an address, as a multiple of Config.PerCaller. It is higher than that
@@ -150,7 +151,7 @@ type connKey struct{}
 
 // addToContext is the ConnContext of an http.Server.
 func (c *connections) addToContext(ctx context.Context, conn net.Conn) context.Context {
-	return context.WithValue(ctx, connKey{}, conn)
+	return context.WithValue(tlsbatch.ConnContext(ctx, conn), connKey{}, conn)
 }
 
 // isRefused reports whether a request came on a refused connection. If so, name identifies the caller.

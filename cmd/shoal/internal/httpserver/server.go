@@ -11,6 +11,8 @@ import (
 	"net"
 	"net/http"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/tlsbatch"
 )
 
 const (
@@ -52,7 +54,7 @@ func Serve(ctx context.Context, l net.Listener, cfg Config, drain time.Duration)
 	}
 	l = limitedListener{l}
 	if cfg.TLS != nil {
-		l = tls.NewListener(l, cfg.TLS)
+		l = tls.NewListener(tlsbatch.NewListener(l), cfg.TLS)
 	}
 	connections := newConnections(cfg)
 	server := &http.Server{
