@@ -16,7 +16,7 @@ const TempPrefix = ".shoal-tmp-"
 // WriteFile atomically replaces the content of the named file. Readers see the old content or the new one, never a
 // part. When WriteFile returns, the new content survives a power failure. Several goroutines may write the same file.
 func WriteFile(name string, content []byte, mode fs.FileMode) error {
-	if err := replace(name, content, mode, true); err != nil {
+	if err := replace(name, content, mode, true, os.Rename); err != nil {
 		return err
 	}
 	return SyncDir(filepath.Dir(name))
@@ -25,10 +25,16 @@ func WriteFile(name string, content []byte, mode fs.FileMode) error {
 // WriteFileNoSync is WriteFile without waiting for the disk. After a power failure the file may have its old content,
 // the new content, or none. It is for files that can be made again.
 func WriteFileNoSync(name string, content []byte, mode fs.FileMode) error {
-	return replace(name, content, mode, false)
+	return replace(name, content, mode, false, os.Rename)
 }
 
-func replace(name string, content []byte, mode fs.FileMode, sync bool) error {
+// WriteFileInMemory is WriteFileNoSync for a disk that may be busy: it does not even begin to write. That makes an
+// empty file likelier after a power failure, so the caller syncs the file later.
+func WriteFileInMemory(name string, content []byte, mode fs.FileMode) error {
+	return replace(name, content, mode, false, renameAtOnce)
+}
+
+func replace(name string, content []byte, mode fs.FileMode, sync bool, rename func(from, to string) error) error {
 	temp := filepath.Join(filepath.Dir(name), TempPrefix+rand.Text())
 	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
 	if err != nil {
@@ -44,7 +50,7 @@ func replace(name string, content []byte, mode fs.FileMode, sync bool) error {
 		err = f.Sync()
 	}
 	if err = errors.Join(err, f.Close()); err == nil {
-		err = os.Rename(f.Name(), name)
+		err = rename(f.Name(), name)
 	}
 	if err != nil {
 		return errors.Join(err, os.Remove(f.Name()))

@@ -7,7 +7,7 @@ import (
 )
 
 func TestWriteFile(t *testing.T) {
-	for name, write := range map[string]func(string, []byte, os.FileMode) error{"synced": WriteFile, "not synced": WriteFileNoSync} {
+	for name, write := range map[string]func(string, []byte, os.FileMode) error{"synced": WriteFile, "not synced": WriteFileNoSync, "in memory": WriteFileInMemory} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			at := filepath.Join(dir, "state.json")
