@@ -121,5 +121,5 @@ func (p *Peer) sample() metrics.Sample {
 	for _, m := range report.Models {
 		states[m.State]++
 	}
-	return metrics.Sample{Report: report, States: states, LongestWait: p.longestWait()}
+	return metrics.Sample{Report: report, States: states, LongestWait: p.longestWait(), Unsynced: p.cfg.Store.UnsyncedBytes()}
 }

@@ -119,7 +119,11 @@ func runPeer(ctx context.Context, f *peerFlags) (err error) {
 	if err := f.prepare(ctx); err != nil {
 		return err
 	}
-	disk, err := f.openStore(ctx)
+	governor, err := f.newGovernor()
+	if err != nil {
+		return err
+	}
+	disk, err := f.openStore(ctx, governor)
 	if err != nil {
 		return err
 	}
@@ -130,10 +134,6 @@ func runPeer(ctx context.Context, f *peerFlags) (err error) {
 	}
 	if track != nil {
 		defer track.Close()
-	}
-	governor, err := f.newGovernor()
-	if err != nil {
-		return err
 	}
 	bt, err := f.startSwarm(ctx, governor)
 	if err != nil {

@@ -75,7 +75,7 @@ func (f *peerFlags) ready() error {
 	return f.endpoint.ready()
 }
 
-func (f *peerFlags) openStore(ctx context.Context) (*store.Store, error) {
+func (f *peerFlags) openStore(ctx context.Context, governor *yield.Governor) (*store.Store, error) {
 	free, err := f.keepFree.bytesIn(f.dir)
 	if err != nil {
 		return nil, err
@@ -85,7 +85,7 @@ func (f *peerFlags) openStore(ctx context.Context) (*store.Store, error) {
 	}
 	isUrgent := f.isDownloadUrgent
 	return store.Open(ctx, store.Config{
-		Dir: f.dir, Quota: int64(f.quota), KeepFree: free, PostponeDigests: &isUrgent, Logger: f.Log,
+		Dir: f.dir, Quota: int64(f.quota), KeepFree: free, PostponeDigests: &isUrgent, Pacer: governor, Logger: f.Log,
 	})
 }
 

@@ -107,7 +107,7 @@ func (b *Blob) takeFile(from *os.File, info os.FileInfo, path string, file int) 
 			err = errors.New("the file was replaced meanwhile")
 		}
 		if marker := filepath.Join(b.dir, adoptedFile); err == nil && !exists(marker) {
-			err = disk.WriteFile(marker, nil, 0o644)
+			err = disk.WriteFileInMemory(marker, nil, 0o644)
 		}
 	} else if errors.Is(err, unix.EXDEV) || errors.Is(err, unix.EPERM) || errors.Is(err, unix.EMLINK) {
 		err = copyFile(tmp, from)
@@ -123,7 +123,7 @@ func (b *Blob) takeFile(from *os.File, info os.FileInfo, path string, file int) 
 		os.Remove(tmp)
 		return err
 	}
-	return disk.SyncDir(filepath.Dir(at))
+	return nil
 }
 
 // copyFile copies a file. If the file system supports it, both files share their blocks (reflink).
@@ -142,8 +142,9 @@ func copyFile(to string, from *os.File) error {
 // MarkAdopted marks the pieces of the files that AdoptFile has adopted. It computes and writes the headers of the
 // layer's tar, and hashes all pieces. Pieces that are wrong stay unmarked, and are fetched.
 func (b *Blob) MarkAdopted(ctx context.Context) error {
+	defer b.wakeWorker()
 	if b.hashes == nil {
-		return b.markAdoptedRaw(ctx)
+		return b.markWholeFile(ctx)
 	}
 	if b.layer != nil {
 		if err := b.layer.Skeleton(func(off int64, p []byte) error {
@@ -153,14 +154,11 @@ func (b *Blob) MarkAdopted(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := b.checkPieces(ctx, func(i int) bool { return !b.Have(i) }, func(int, bool) {}); err != nil {
-		return err
-	}
-	return b.Sync()
+	return b.checkPieces(ctx, func(i int) bool { return !b.Have(i) }, func(int, bool) {})
 }
 
-// markAdoptedRaw marks all pieces of a raw blob if its file has the right digest.
-func (b *Blob) markAdoptedRaw(ctx context.Context) error {
+// markWholeFile marks all pieces of a raw blob if its file has the right digest.
+func (b *Blob) markWholeFile(ctx context.Context) error {
 	if b.Complete() {
 		return nil
 	}
@@ -169,10 +167,10 @@ func (b *Blob) markAdoptedRaw(ctx context.Context) error {
 	if err != nil || sum.Digest() != b.key.Digest {
 		return err
 	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	for i := range b.pieces {
-		if err := b.MarkPiece(i); err != nil {
-			return err
-		}
+		b.setPiece(i, true)
 	}
-	return b.Sync()
+	return b.syncError
 }

@@ -55,8 +55,9 @@ func (s *Store) ModelDir(manifest digest.Digest) string {
 	return filepath.Join(s.modelsDir, manifest.Encoded())
 }
 
-// MakeAvailable makes all files of a model visible at once, by renaming their folder. It syncs the files first, and
-// returns the folder. If the model is available already, only its name and outdated links are updated.
+// MakeAvailable makes all files of a model visible at once, by renaming their folder. It returns the folder
+// without waiting for the disk. If the model is available already, only its name and outdated links are
+// updated.
 //
 // All pieces of the layers must be there. Each piece was verified when it arrived. The sha256 of
 // the whole layers may still be unknown. If it turns out to be wrong, the caller makes the model
@@ -104,7 +105,7 @@ func (s *Store) MakeAvailable(ctx context.Context, m Model) (_ string, err error
 	return dir, nil
 }
 
-// checkAvailable checks that a layer can be part of an available model, and syncs it.
+// checkAvailable checks that a layer can be part of an available model.
 func (b *Blob) checkAvailable(ctx context.Context) error {
 	b.mu.RLock()
 	missing, digestWrong, hashState := b.missing, b.digestWrong, b.hashState
@@ -125,7 +126,16 @@ func (b *Blob) checkAvailable(ctx context.Context) error {
 	if err := errors.Join(b.fillCutFiles(ctx), b.setModes()); err != nil {
 		return err
 	}
-	return b.Sync()
+	return b.syncForModel()
+}
+
+// syncForModel waits for the disk only if that has lost writes.
+func (b *Blob) syncForModel() error {
+	if b.store.isDiskDistrusted() {
+		return b.Sync()
+	}
+	b.syncSoon()
+	return nil
 }
 
 // setModes gives the files of a layer mode 0444 or 0555.
@@ -192,7 +202,7 @@ func (s *Store) replaceModelDir(tmp, dir string, r *modelRecord) error {
 	if err != nil {
 		return errors.Join(err, s.dropRecord(r.Digest))
 	}
-	return disk.SyncDir(s.modelsDir)
+	return nil
 }
 
 func exists(name string) bool {
@@ -238,25 +248,14 @@ func (s *Store) linkFiles(ctx context.Context, tmp string, layers []model.Layer)
 			}
 		}
 	}
-	syncDir := disk.SyncDir
-	if len(dirs) > syncEach {
-		if err := syncTree(tmp); err != nil {
-			return err
-		}
-		syncDir = func(string) error { return nil }
-	}
 	for _, dir := range dirs {
 		dir = filepath.Join(tmp, filepath.FromSlash(dir))
-		if err := errors.Join(syncDir(dir), os.Chmod(dir, 0o555)); err != nil {
+		if err := os.Chmod(dir, 0o555); err != nil {
 			return err
 		}
 	}
 	return nil
 }
-
-// syncEach is the maximum number of folders that are synced individually, which takes milliseconds each. A model may
-// have a million folders, so above this limit the whole file system is synced once instead.
-const syncEach = 100
 
 // MakeUnavailable removes the folder of a model and forgets the model. Its blobs stay. If a Pod has
 // the model mounted, only its names are removed. Its folder stays, so that it can be repaired in place. The error is

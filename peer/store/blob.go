@@ -41,23 +41,30 @@ type Blob struct {
 	shared      atomic.Bool   // the file may also belong to another program; see ShareFile
 	shareLock   sync.Mutex    // held while shared changes, or a program is opened for writing
 
+	postponed atomic.Pointer[func() bool] // see PostponeDigest
+
 	hash hash.Hash // sha256 of the first `hashed` pieces
 
-	syncLock sync.Mutex // guards the state file
+	syncLock    sync.Mutex  // guards the state file
+	namesSynced atomic.Bool // the description and the names of the files are durable
+	retired     atomic.Bool // the folder is removed, or belongs to a later Blob
+	failed      chan struct{}
 
 	mu            sync.RWMutex // guards the fields below
 	marked        bitmap.Bitmap
-	missing       int   // number of pieces that are not marked
-	heldBytes     int64 // size of the marked pieces
-	unsyncedBytes int64 // size of the pieces that were marked since the last sync
-	changed       bool  // the state differs from the state file
+	unwritten     bitmap.Bitmap // marked pieces that the syncer has not given to the disk yet
+	missing       int           // number of pieces that are not marked
+	heldBytes     int64         // size of the marked pieces
+	unsyncedBytes int64         // size of the pieces that were marked since the last sync
+	changed       bool          // the state differs from the state file
+	syncing       bool          // a Sync has taken changes that are not in the state file
 	hashed        int
 	hashState     []byte // the state of hash after the first `hashed` pieces
 	verified      bool
 	digestWrong   bool
 	skeletonRight bool
 	nextChange    chan struct{} // see Changed; nil while nobody waits
-	syncError     error         // after a failed sync, the content on the disk is unknown
+	syncError     error         // see Err
 }
 
 // Key returns the blob's key.
@@ -77,8 +84,7 @@ func (b *Blob) NumPieces() int { return b.pieces }
 // returns nil for a raw blob. The caller must not change them.
 func (b *Blob) PieceHashes() []model.Hash { return b.hashes }
 
-// Close ends the use of the blob. The last user's Close syncs it, and returns the error of the
-// sync.
+// Close ends the use of the blob. It does not wait for the disk; Sync does.
 func (b *Blob) Close() error { return b.store.releaseBlob(b.entry) }
 
 // pieceSpan returns the offset and the length of piece i.
@@ -127,7 +133,7 @@ func (b *Blob) WriteAt(p []byte, off int64) (int, error) {
 	if off < 0 || off > b.size-int64(len(p)) {
 		return 0, fmt.Errorf("blob %s: write of %d bytes at %d passes its end at %d", b.key.Digest, len(p), off, b.size)
 	}
-	if err := b.syncFailure(); err != nil {
+	if err := b.Err(); err != nil {
 		return 0, err
 	}
 	done := 0
@@ -178,20 +184,18 @@ func (b *Blob) Have(i int) bool {
 	return i >= 0 && i < b.pieces && b.marked.Has(i)
 }
 
-// MarkPiece records that the bytes of piece i were written and verified. They are synced to the disk within 5 s. If
+// MarkPiece records that the bytes of piece i were written and verified. They are synced in the background. If
 // MarkPiece returns an error for a valid i, an earlier sync has failed, and the caller must close the blob.
 func (b *Blob) MarkPiece(i int) error {
 	if i < 0 || i >= b.pieces {
 		return fmt.Errorf("blob %s: piece %d of %d", b.key.Digest, i, b.pieces)
 	}
-	if err := b.syncFailure(); err != nil {
-		return err
-	}
 	b.mu.Lock()
 	b.setPiece(i, true)
+	err := b.syncError
 	b.mu.Unlock()
 	b.wakeWorker()
-	return nil
+	return err
 }
 
 // Changed returns a channel that is closed when the next piece is marked, or when the blob is verified. To wait for a
@@ -215,13 +219,14 @@ func (b *Blob) notifyChange() {
 
 // setPiece marks piece i, or removes its mark. b.mu is held.
 func (b *Blob) setPiece(i int, have bool) {
-	if b.marked.Has(i) == have {
+	if b.marked.Has(i) == have || have && b.syncError != nil {
 		return
 	}
 	_, n := b.pieceSpan(i)
 	b.changed = true
 	if have {
 		b.marked.Set(i)
+		b.unwritten.Set(i)
 		b.notifyChange()
 		b.missing--
 		b.heldBytes += n
@@ -236,11 +241,10 @@ func (b *Blob) setPiece(i int, have bool) {
 	}
 }
 
+// wakeWorker lets a change be hashed and synced.
 func (b *Blob) wakeWorker() {
-	select {
-	case b.wakeup <- struct{}{}:
-	default:
-	}
+	wake(b.wakeup)
+	b.syncLater()
 }
 
 // Bitmap returns the marked pieces. Piece i is bit 7-i%8 of byte i/8 (BEP 3).
@@ -273,12 +277,6 @@ func (b *Blob) Verified() bool {
 
 // AllocatedBytes returns how much disk space the blob takes.
 func (b *Blob) AllocatedBytes() (int64, error) { return allocated(b.dir) }
-
-func (b *Blob) syncFailure() error {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	return b.syncError
-}
 
 // corruptError returns the error for a blob whose sha256 is sum.
 func (b *Blob) corruptError(sum []byte) *CorruptError {

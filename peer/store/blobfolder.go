@@ -43,7 +43,7 @@ func (s *Store) makeBlobFolder(e *blobEntry, spec Spec) error {
 	s.mu.Lock()
 	e.onDisk = true
 	s.mu.Unlock()
-	return disk.SyncDir(s.blobsDir)
+	return nil
 }
 
 func fillFolder(dir string, spec Spec) error {
@@ -59,7 +59,7 @@ func fillFolder(dir string, spec Spec) error {
 	if err != nil {
 		return err
 	}
-	return disk.WriteFile(filepath.Join(dir, specFile), raw, 0o644)
+	return disk.WriteFileInMemory(filepath.Join(dir, specFile), raw, 0o644)
 }
 
 func writeHashes(dir string, spec Spec) error {
@@ -70,7 +70,7 @@ func writeHashes(dir string, spec Spec) error {
 	if err != nil {
 		return err
 	}
-	return disk.WriteFile(filepath.Join(dir, hashesFile), wire, 0o644)
+	return disk.WriteFileInMemory(filepath.Join(dir, hashesFile), wire, 0o644)
 }
 
 func readSpec(dir string) (Spec, error) {
@@ -141,7 +141,11 @@ func (s *Store) loadBlob(ctx context.Context, e *blobEntry, brought *Spec) (*Blo
 		pieceLength: spec.pieceLength(), pieces: spec.countPieces(), hashes: hashes, layer: spec.Layer, layout: layout,
 		dirty: make([]atomic.Bool, len(layout.files)), watches: make([]fileWatch, len(layout.files)),
 		wakeup: make(chan struct{}, 1), hashLock: newMutex(), repairLock: newMutex(),
-		marked: bitmap.New(spec.countPieces()), missing: spec.countPieces(),
+		marked: bitmap.New(spec.countPieces()), unwritten: bitmap.New(spec.countPieces()), missing: spec.countPieces(),
+		failed: make(chan struct{}),
+	}
+	if err := e.lost.remove(); err != nil {
+		return nil, err
 	}
 	if _, err := os.Lstat(filepath.Join(dir, sharedFile)); err == nil {
 		b.shared.Store(true)
@@ -162,6 +166,7 @@ func (s *Store) loadBlob(ctx context.Context, e *blobEntry, brought *Spec) (*Blo
 	for i := range b.pieces {
 		if saved.Pieces.Has(i) && !b.Have(i) {
 			b.noteDamage(i, func(file int) bool { return files[file] != fileUnchanged })
+			_ = b.Sync() // the state file must not list the piece while it is written again; the syncer retries
 			break
 		}
 	}

@@ -16,6 +16,7 @@ type blobEntry struct {
 	size       int64
 	loadLock   semaphore                   // held while the blob is created, opened or closed
 	lastDamage atomic.Pointer[DamageError] // see Blob.LastDamage
+	lost       lostFiles
 
 	// Store.mu guards the fields below.
 	users            int
@@ -94,8 +95,10 @@ func (s *Store) loadForUse(ctx context.Context, e *blobEntry, spec *Spec) (*Blob
 	switch {
 	case closed:
 		return nil, ErrClosed
+	case blob != nil && blob.Err() != nil && spec == nil:
+		return nil, fmt.Errorf("%w: %w", ErrNotFound, blob.Err())
 	case blob != nil:
-		return blob, nil
+		return blob, blob.Err() // a failed blob gets no new users, so that it is closed soon
 	case spec == nil && !onDisk:
 		return nil, fmt.Errorf("blob %s: %w", e.key, ErrNotFound)
 	case spec != nil && spec.Size != e.size:
@@ -104,16 +107,17 @@ func (s *Store) loadForUse(ctx context.Context, e *blobEntry, spec *Spec) (*Blob
 	if err := s.reserveBlob(ctx, e); err != nil {
 		return nil, err
 	}
-	if !onDisk {
-		if err := s.makeBlobFolder(e, *spec); err != nil {
-			return nil, fmt.Errorf("blob %s: %w", e.key, err)
-		}
+	var err error
+	if blob = s.reopen(e); blob == nil && !onDisk {
+		err = s.makeBlobFolder(e, *spec)
 	}
-	blob, err := s.loadBlob(ctx, e, spec)
+	if blob == nil && err == nil {
+		blob, err = s.loadBlob(ctx, e, spec)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("blob %s: %w", e.key, err)
 	}
-	blob.startWorker(context.WithoutCancel(ctx))
+	blob.stop = startLoop(ctx, blob.runWorker)
 	blob.wakeWorker()
 	s.mu.Lock()
 	e.blob = blob
@@ -155,7 +159,7 @@ func (s *Store) releaseBlob(e *blobEntry) error {
 	return err
 }
 
-// closeBlob syncs and closes a blob. e.loadLock is held.
+// closeBlob closes a blob, and leaves it to the syncer. e.loadLock is held.
 func (s *Store) closeBlob(e *blobEntry) error {
 	s.mu.Lock()
 	blob := e.blob
@@ -165,8 +169,11 @@ func (s *Store) closeBlob(e *blobEntry) error {
 		return nil
 	}
 	blob.stop()
-	err := blob.Sync()
-	s.openFiles.closeBelow(blob.dir)
+	blob.postponed.Store(nil)
+	synced := blob.isSynced()
+	if synced {
+		s.openFiles.closeBelow(blob.dir)
+	}
 	size, allocErr := blob.AllocatedBytes()
 	shared := blob.Shared()
 	now := time.Now()
@@ -174,8 +181,12 @@ func (s *Store) closeBlob(e *blobEntry) error {
 	s.mu.Lock()
 	e.blob, e.reserved, e.lastUsed = nil, false, now
 	e.complete, e.verified, e.allocatedBytes, e.shared = blob.Complete(), blob.Verified(), size, shared
+	if !synced {
+		s.closing[e.key] = blob
+		s.syncer.add(blob, true)
+	}
 	s.mu.Unlock()
-	return errors.Join(err, allocErr, usedErr)
+	return errors.Join(allocErr, usedErr)
 }
 
 // VerifiedSize returns the size of a blob in bytes, if its sha256 is known to be right. It does not

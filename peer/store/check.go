@@ -80,14 +80,8 @@ func (s *Store) setListing(d digest.Digest, files listing) {
 // To repair the model, the caller calls VerifyChanged for its blobs and VerifyUnpacked, fetches missing pieces, and makes
 // the model available again.
 func (s *Store) CheckModel(ctx context.Context, manifest digest.Digest) error {
-	s.mu.Lock()
-	known := s.models[manifest]
-	var r modelRecord
-	if known != nil {
-		r = *known
-	}
-	s.mu.Unlock()
-	if known == nil {
+	r, known := s.recordOf(manifest)
+	if !known {
 		return fmt.Errorf("model %s: %w", manifest, ErrNotFound)
 	}
 	found := s.checkFolder(ctx, &r)
@@ -114,6 +108,9 @@ func (s *Store) checkFolder(ctx context.Context, r *modelRecord) error {
 	if r.Stamp == stampOfDamage {
 		return &DamageError{Problem: "a file that was unpacked from the image has wrong bytes"}
 	}
+	if r.Stamp == stampOfLostWrite {
+		return &DamageError{Problem: "a file that was unpacked from the image " + problemOfLostWrite}
+	}
 	if r.files != nil {
 		return r.files.compare(ctx, s.ModelDir(r.Digest))
 	}
@@ -129,15 +126,16 @@ func (s *Store) checkBlob(key Key) error {
 	s.mu.Lock()
 	var blob *Blob
 	var complete bool
+	var last *DamageError
 	if e := s.blobs[key]; e != nil {
-		blob, complete = e.blob, e.complete
+		blob, complete, last = e.blob, e.complete, e.lastDamage.Load()
 	}
 	s.mu.Unlock()
 	if blob == nil {
 		if complete {
 			return nil
 		}
-		return layerDamage(key, "is incomplete")
+		return cmp.Or(last, layerDamage(key, "is incomplete"))
 	}
 	// In this order, because a file stays changed until its wrong pieces have lost their marks.
 	modified := blob.ModifiedOnDisk()

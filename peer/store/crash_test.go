@@ -95,6 +95,7 @@ func crashChild(dir, role string) {
 				_, err = s.MakeAvailable(ctx, store.Model{Name: fmt.Sprint("m", seed), Digest: manifest(fmt.Sprint("m", seed)), Layers: []model.Layer{l.Layer}})
 				must(err)
 				must(b.Close())
+				must(s.Sync(ctx))
 				fmt.Println("available", seed)
 			}
 			must(s.RemoveModel(manifest("m1")))

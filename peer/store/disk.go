@@ -52,6 +52,17 @@ func hasData(f *os.File, off, n int64) bool {
 	return err != nil || at < off+n
 }
 
+// hasHole reports whether some of the first `size` bytes of the file at path were never written.
+func hasHole(path string, size int64) bool {
+	f, err := os.Open(path)
+	if err != nil {
+		return true
+	}
+	defer f.Close()
+	at, err := f.Seek(0, unix.SEEK_HOLE)
+	return err != nil || at < size
+}
+
 // openWritable opens a file for writing. Files of available models are read-only, which also applies to their owner,
 // unless that is root. So openWritable makes the file writable just long enough to open it.
 func openWritable(path string) (*os.File, error) {
@@ -82,7 +93,7 @@ func allocated(dir string) (int64, error) {
 		}
 		var st unix.Stat_t
 		if err := unix.Lstat(path, &st); err != nil {
-			return fmt.Errorf("stat %s: %w", path, err)
+			return ignoreMissing(fmt.Errorf("stat %s: %w", path, err)) // the syncer has renamed it
 		}
 		if shared && st.Nlink > 1 {
 			return nil

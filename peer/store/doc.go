@@ -22,6 +22,7 @@
 // The name of a blob's folder includes the pieces root, because a manifest can name a wrong root for a digest. Data
 // fetched for such a manifest is never used for another image.
 //
+// Only Blob.Sync, Store.Sync, Store.Close and repairs wait for the disk. Everything else is synced in the background.
 // After a crash or a power failure, the store trusts only pieces that were synced, in files whose
 // modification times have not changed. It hashes the others, and only those that are wrong are
 // fetched again. See recover.go.
@@ -29,7 +30,8 @@
 // Where to find what:
 //
 //	blob.go, blobs.go, blobfolder.go  read and write blobs
-//	recover.go, sync.go               survive crashes and power failures
+//	syncer.go, sync.go, syncmodel.go  write to the disk in the background
+//	recover.go, lostwrites.go         survive crashes, power failures and failed writes
 //	verifypieces.go, verifydigest.go  verify pieces and whole blobs
 //	check.go, watch.go                notice that something else has changed files
 //	restore.go, repair.go             repair the files of blobs, and mounted folders

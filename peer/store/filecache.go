@@ -83,12 +83,13 @@ func (c *fileCache) cached(path string, write bool) (*openFile, error) {
 // release ends a use of a file that open has returned.
 func (c *fileCache) release(f *openFile) {
 	c.mu.Lock()
-	defer c.mu.Unlock()
 	f.users--
-	if f.gone && f.users == 0 {
-		f.Close()
-	}
+	last := f.gone && f.users == 0
 	c.closeIdle()
+	c.mu.Unlock()
+	if last {
+		f.Close() // for a removed file, this can wait for the disk
+	}
 }
 
 // closeIdle closes the least recently used files that nobody uses, down to the limit. c.mu is held.

@@ -57,7 +57,8 @@ func (s *Store) linkName(name string, d digest.Digest) error {
 	if err := os.Rename(tmp, at); err != nil {
 		return err
 	}
-	return disk.SyncDir(dir)
+	s.syncer.add(pathJob(dir), false)
+	return nil
 }
 
 func (s *Store) removeNames(d digest.Digest) error {

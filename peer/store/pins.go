@@ -14,7 +14,6 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/oci/digests"
 )
 
@@ -109,7 +108,7 @@ func (s *Store) savePins() error {
 	s.mu.Unlock()
 	raw, err := json.Marshal(saved)
 	if err == nil {
-		err = disk.WriteFile(filepath.Join(s.cfg.Dir, pinsFile), raw, 0o644)
+		err = s.WriteFile(filepath.Join(s.cfg.Dir, pinsFile), raw, 0o644)
 	}
 	s.pinsUnsaved = err != nil
 	return err

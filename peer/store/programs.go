@@ -3,11 +3,8 @@ package store
 import (
 	"errors"
 	"os"
-	"path/filepath"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/shoal-project/shoal/internal/disk"
 )
 
 // Linux does not run a file that is open for writing, and does not open a running program for
@@ -46,7 +43,7 @@ func (b *Blob) openProgramWritable(file int) (*os.File, error) {
 		return f, err
 	}
 	err := b.replaceFile(file, func() error { return copyResized(path, b.layout.files[file].size) })
-	if err := errors.Join(err, disk.SyncDir(filepath.Dir(path))); err != nil {
+	if err != nil {
 		return nil, err
 	}
 	return openWritable(path)

@@ -33,25 +33,54 @@ type modelRecord struct {
 	Sum           string `json:"sum,omitempty"`
 
 	lastUsed time.Time
+	unsynced bool    // the unpacked files may be only in memory
 	files    listing // nil for an unpacked model with more than maxListed files
 }
 
-// stampOfDamage is the Stamp of an unpacked model whose files have wrong bytes.
-const stampOfDamage = "changed"
+// These stamps match no files. So every release drops such an unpacked model when it opens the store.
+const (
+	stampOfDamage    = "changed"   // files have wrong bytes
+	stampOfLostWrite = "unwritten" // see lostwrites.go
+	stampOfUnsynced  = "unsynced"  // only in the record's file
+)
 
+// recordOf returns a copy of a model's record.
+func (s *Store) recordOf(manifest digest.Digest) (r modelRecord, found bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if known := s.models[manifest]; known != nil {
+		return *known, true
+	}
+	return r, false
+}
+
+// saveRecord does not wait for the disk. A record counts after a restart only if its layers are synced.
+// s.modelsLock is held.
 func (s *Store) saveRecord(r *modelRecord) error {
-	raw, err := json.Marshal(r)
-	if err != nil {
-		return err
-	}
-	if err := disk.WriteFile(filepath.Join(s.recordsDir, recordName(r.Digest)), raw, 0o644); err != nil {
-		return err
-	}
 	r.lastUsed = time.Now()
+	if err := s.writeRecord(r); err != nil {
+		return err
+	}
 	s.mu.Lock()
 	s.models[r.Digest] = r
 	s.mu.Unlock()
+	s.syncer.add(modelJob{s, r.Digest}, true)
 	return nil
+}
+
+func (s *Store) writeRecord(r *modelRecord) error {
+	saved, at := *r, filepath.Join(s.recordsDir, recordName(r.Digest))
+	if r.unsynced {
+		saved.Stamp = stampOfUnsynced
+	}
+	raw, err := json.Marshal(saved)
+	if err == nil {
+		err = disk.WriteFileInMemory(at, raw, 0o644)
+	}
+	if err != nil {
+		return err
+	}
+	return setLastUsed(at, r.lastUsed)
 }
 
 func (s *Store) dropRecord(d digest.Digest) error {

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
-	"slices"
+	"path/filepath"
 )
 
 // This file verifies blobs after a crash or a power failure. Whenever a blob is opened, this code decides which of the
@@ -48,10 +48,18 @@ func (b *Blob) prepareFiles(saved blobState) ([]fileCondition, error) {
 		}
 		b.watches[i].reset(now, trusted)
 	}
-	if !slices.Contains(files, fileLost) {
-		return files, nil
+	return files, nil
+}
+
+// isUnchanged reports whether the files in dir have their expected sizes, and these modification times.
+func (l *layout) isUnchanged(dir string, stamps []int64) bool {
+	for i, file := range l.files {
+		now, err := statPath(filepath.Join(dir, file.name))
+		if err != nil || now.size != file.size || now.modified != stamps[i] {
+			return false
+		}
 	}
-	return files, b.syncFolders()
+	return true
 }
 
 func makeFile(path string, size int64) error {
@@ -132,6 +140,12 @@ func (b *Blob) recoverPieces(ctx context.Context, saved blobState, files []fileC
 		return err
 	}
 	b.unsyncedBytes, b.changed = 0, worst != fileUnchanged
+	clear(b.unwritten)
+	if isRaw && worst == fileModified && !hasHole(b.filePath(0), b.size) { // perhaps complete, but not synced
+		if err := b.markWholeFile(ctx); !isDamaged(err) {
+			return err
+		}
+	}
 	if isRaw {
 		return nil
 	}

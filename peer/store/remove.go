@@ -3,6 +3,7 @@ package store
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 
 	"github.com/opencontainers/go-digest"
 
@@ -105,6 +106,10 @@ func (s *Store) removeBlob(e *blobEntry) error {
 	gone, err := moveToTrash(s.blobsDir, e.key.dir())
 	if err = ignoreMissing(err); err == nil {
 		delete(s.blobs, e.key)
+		if b := s.closing[e.key]; b != nil {
+			b.retired.Store(true)
+		}
+		s.openFiles.closeBelow(filepath.Join(s.blobsDir, e.key.dir()))
 	}
 	s.mu.Unlock()
 	if err != nil {

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"os"
@@ -14,6 +15,9 @@ import (
 // scope. scope returns the new scope for a blob of size bytes. The models of these blobs stay
 // available. If Rescope is interrupted, the next call continues.
 func (s *Store) Rescope(scope func(size int64) string) error {
+	if err := s.Sync(context.Background()); err != nil { // it copies state files
+		return err
+	}
 	s.modelsLock.Lock()
 	defer s.modelsLock.Unlock()
 	moved := map[Key]Key{}
@@ -136,6 +140,9 @@ func (s *Store) rescopeRecords(moved map[Key]Key) error {
 	s.mu.Unlock()
 	for _, r := range changed {
 		if err := s.saveRecord(r); err != nil {
+			return err
+		}
+		if err := syncPaths(filepath.Join(s.recordsDir, recordName(r.Digest)), s.recordsDir); err != nil {
 			return err
 		}
 	}

@@ -20,6 +20,7 @@ func TestRescope(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	syncStore(t, s)
 	before, err := os.Stat(filepath.Join(at, "layer"))
 	if err != nil {
 		t.Fatal(err)

@@ -242,6 +242,7 @@ func TestChangedDescription(t *testing.T) {
 	cfg := store.Config{Dir: t.TempDir()}
 	s, l := open(t, cfg), small(t, 1)
 	fetch(t, s, l)
+	syncStore(t, s)
 	flip(t, filepath.Join(folder(t, cfg.Dir, l), "blob.json"), 30)
 	if _, err := s.OpenBlob(t.Context(), store.LayerKey(l.Layer)); !errors.Is(err, store.ErrNotFound) { // a mirror then asks its upstream
 		t.Errorf("open: %v", err)

@@ -26,8 +26,8 @@ const cutDir = "cut"
 // b.repairLock is held.
 func (b *Blob) restoreChanged() ([]int, error) {
 	changed := b.changedFiles()
-	if len(changed) == 0 {
-		return nil, nil
+	if err := b.Err(); err != nil || len(changed) == 0 { // a file that has lost writes must not be taken back
+		return nil, err
 	}
 	defer b.store.openFiles.closeBelow(b.dir)
 	if err := b.restoreFolder(); err != nil {
@@ -45,7 +45,8 @@ func (b *Blob) restoreChanged() ([]int, error) {
 		b.watches[i].reset(now, verifying)
 		b.dirty[i].Store(true)
 	}
-	return changed, b.syncFolders()
+	b.namesSynced.Store(false)
+	return changed, nil
 }
 
 // restoreFolder creates the blob's folder and description again if they were removed. The hash layer is fetched again
@@ -129,16 +130,6 @@ func (b *Blob) restoreFile(file int) (now fileStat, lost bool, err error) {
 	return now, true, err
 }
 
-// syncFolders syncs the names of the blob's files.
-func (b *Blob) syncFolders() error {
-	if b.layer != nil {
-		if err := disk.SyncDir(filepath.Join(b.dir, "files")); err != nil {
-			return err
-		}
-	}
-	return disk.SyncDir(b.dir)
-}
-
 func (b *Blob) cutPath(file int) string { return filepath.Join(b.dir, cutDir, strconv.Itoa(file)) }
 
 // keepCutFile keeps a link to a file that is about to be replaced by a copy.
@@ -175,7 +166,7 @@ func (b *Blob) fillCutFiles(ctx context.Context) error {
 				"digest", b.key.Digest, "file", b.pathInModel(file), "error", err)
 		}
 	}
-	return errors.Join(disk.RemoveTree(dir), b.syncFolders())
+	return disk.RemoveTree(dir)
 }
 
 // fillCutFile writes from the beginning to the end, so that the file never has a hole.

@@ -32,14 +32,21 @@ type Config struct {
 	OpenFiles int
 	// PostponeDigests reports whether the CPUs are needed for something else than the sha256 of whole layers. Raw blobs
 	// are hashed all the same, because nothing else verifies them. It is called without locks. nil means never.
-	// It is a pointer, so that a Config can be compared.
+	// Writing to the disk is postponed too, for up to syncEvery. It is a pointer, so that a Config can be compared.
 	PostponeDigests *func() bool
 	// Logger may be nil.
 	Logger *slog.Logger
+	// Pacer limits the writing in the background. nil means no limit.
+	Pacer Pacer
 }
 
-// syncEvery is the longest interval between two syncs of a blob while its pieces are being marked.
-const syncEvery = 5 * time.Second
+// Pacer slows down work that nobody waits for.
+type Pacer interface {
+	// WaitBackground waits until n bytes may be written.
+	WaitBackground(ctx context.Context, n int) error
+}
+
+func (c Config) isUrgent() bool { return c.PostponeDigests != nil && (*c.PostponeDigests)() }
 
 func (c Config) withDefaults() Config {
 	if c.SyncBytes <= 0 {
@@ -67,6 +74,9 @@ type Store struct {
 	openFiles  *fileCache
 	buffers    bufferPool
 	hashers    semaphore // half the CPUs hash pieces; the Pods on this node need the others
+	syncer     *syncer
+	fsync      func(*os.File) error      // for the content of blobs and models; tests replace it
+	lostWrite  atomic.Pointer[time.Time] // when the disk last lost one
 
 	spaceLock  semaphore  // held while space is reserved or freed
 	modelsLock sync.Mutex // guards the folder of models, pinsFile and pinsUnsaved
@@ -81,6 +91,7 @@ type Store struct {
 	models map[digest.Digest]*modelRecord
 	pins   map[digest.Digest]map[string]bool
 
+	closing      map[Key]*Blob // see closing.go
 	reservations map[*reservation]bool
 	scratches    map[*Scratch]bool
 	busyModels   map[digest.Digest]chan struct{} // see lockModel
@@ -105,6 +116,9 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		modelsDir:  filepath.Join(cfg.Dir, "models"),
 		openFiles:  newFileCache(cfg.OpenFiles),
 		hashers:    make(semaphore, max(1, runtime.NumCPU()/2)),
+		syncer:     newSyncer(cfg),
+		fsync:      (*os.File).Sync,
+		closing:    map[Key]*Blob{},
 		blobs:      map[Key]*blobEntry{},
 		models:     map[digest.Digest]*modelRecord{},
 		pins:       map[digest.Digest]map[string]bool{},
@@ -122,6 +136,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		s.dirLock.Close()
 		return nil, fmt.Errorf("store %s: %w", cfg.Dir, err)
 	}
+	s.syncer.stop = startLoop(ctx, s.syncer.run)
 	return s, nil
 }
 
@@ -135,7 +150,7 @@ func (s *Store) makeFolders() error {
 	)
 }
 
-// Close syncs and closes all blobs. They must not be used afterwards.
+// Close closes all blobs, and waits until everything is synced. Blobs must not be used afterwards.
 func (s *Store) Close() error {
 	s.mu.Lock()
 	if s.closed {
@@ -151,8 +166,15 @@ func (s *Store) Close() error {
 	var errs []error
 	for _, e := range all {
 		e.loadLock <- struct{}{}
+		if e.blob != nil {
+			errs = append(errs, e.blob.Sync())
+		}
 		errs = append(errs, s.closeBlob(e))
 		e.loadLock.release()
+	}
+	s.syncer.stop()
+	if err := s.Sync(context.Background()); err != nil { // the next Open hashes what is not synced
+		s.log.Warn("cannot write to the disk", "error", err)
 	}
 	s.openFiles.close()
 	return errors.Join(append(errs, s.dirLock.Close())...)

@@ -2,62 +2,162 @@ package store
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"log/slog"
+	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/internal/disk"
 )
 
-// Sync writes the marked pieces to the disk, and then the state file, which says that they are
-// there.
+// This file makes one blob durable.
+
+// writeStep is how many bytes the syncer gives to the disk at once, or one piece if that is longer. Two steps
+// are on their way, which a disk of 125 MB/s writes in 70 ms.
+const writeStep = 4 << 20
+
+// syncLater tells the syncer about a change.
+func (b *Blob) syncLater() { b.requestSync(false) }
+
+// syncSoon is syncLater for the last change of a series.
+func (b *Blob) syncSoon() { b.requestSync(true) }
+
+func (b *Blob) requestSync(soon bool) {
+	if !b.isSynced() {
+		b.store.syncer.add(b, soon || b.unsynced() >= b.store.cfg.SyncBytes)
+	}
+}
+
+func (b *Blob) unsynced() int64 {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	return b.unsyncedBytes
+}
+
+// isSynced reports whether the state file describes the blob.
+func (b *Blob) isSynced() bool {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	return !b.changed && !b.syncing
+}
+
+// syncBehind implements syncJob. It writes pieces in steps, so that little is left for the fsync.
+func (b *Blob) syncBehind(ctx context.Context, pace func(int64)) error {
+	var started []int
+	for more := true; more; {
+		next, bytes := b.takeUnwritten()
+		pace(bytes)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		more = b.writePieces(next, started) && bytes >= writeStep
+		started = next
+	}
+	var err error
+	if b.Err() == nil { // it was reported already
+		err = b.Sync()
+	}
+	b.store.finishClosing(b, err != nil || b.Err() != nil)
+	return err
+}
+
+// takeUnwritten returns the pieces for the next step, and their size.
+func (b *Blob) takeUnwritten() (pieces []int, bytes int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	first := slices.IndexFunc(b.unwritten, func(eight byte) bool { return eight != 0 })
+	for i := 8 * first; first >= 0 && i < b.pieces && bytes < writeStep; i++ {
+		if b.unwritten.Has(i) {
+			b.unwritten.Clear(i)
+			_, n := b.pieceSpan(i)
+			pieces, bytes = append(pieces, i), bytes+n
+		}
+	}
+	return pieces, bytes
+}
+
+// writePieces starts to write some pieces, and waits for others. It reports whether further steps make sense.
+func (b *Blob) writePieces(start, await []int) bool {
+	b.syncLock.Lock()
+	defer b.syncLock.Unlock()
+	if b.retired.Load() || b.isSynced() {
+		return false
+	}
+	return b.eachRange(start, disk.StartWriting) == nil && b.eachRange(await, disk.AwaitWriting) == nil
+}
+
+// eachRange calls write for the parts of files that have these pieces. b.syncLock is held.
+func (b *Blob) eachRange(pieces []int, write func(f *os.File, at, n int64) error) error {
+	for _, i := range pieces {
+		off, n := b.pieceSpan(i)
+		err := b.layout.forEachExtent(off, n, func(file int, at, n int64) (bool, error) {
+			return true, b.flush(file, func(f *os.File) error { return write(f, at, n) })
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// flush calls write, which brings bytes of a file to the disk, and notes if that fails. It prefers the
+// descriptor that has written the bytes: a new one misses an error that another process has seen.
+func (b *Blob) flush(file int, write func(*os.File) error) error {
+	f, err := b.openFile(file, false)
+	if err != nil {
+		return ignoreMissing(err) // its watch notices that the file is gone
+	}
+	defer b.store.openFiles.release(f)
+	if err = write(f.File); err != nil {
+		b.entry.lost.add(b.filePath(file), err)
+	}
+	return err
+}
+
+// Sync writes the marked pieces to the disk, and then the state file, which says that they are there. The
+// store does the same in the background.
 func (b *Blob) Sync() error {
 	b.syncLock.Lock()
 	defer b.syncLock.Unlock()
 
 	b.mu.Lock()
-	if b.syncError != nil || !b.changed {
+	if b.syncError != nil || !b.changed || b.retired.Load() {
 		defer b.mu.Unlock()
 		return b.syncError
 	}
-	b.changed, b.unsyncedBytes = false, 0
+	b.changed, b.syncing = false, true
+	clear(b.unwritten)
 	// The marks are copied before the files are synced. Pieces that are marked in between are left
 	// to the next Sync.
-	s := blobState{
+	bytes, s := b.unsyncedBytes, blobState{
 		Version: formatVersion, Pieces: slices.Clone(b.marked), Frontier: b.hashed, Sum: b.hashState,
 		Verified: b.verified, Contradicted: b.digestWrong, Skeleton: b.skeletonRight,
 	}
 	b.mu.Unlock()
-
-	if err := b.syncFiles(); err != nil {
-		// After a failed fsync, Linux counts the pages as written. Another fsync would succeed
-		// although they are not on the disk (fsync(2), "EIO").
-		err = fmt.Errorf("blob %s: sync: %w; close it and check the disk", b.key.Digest, err)
-		b.mu.Lock()
-		b.syncError = err
-		b.mu.Unlock()
-		return err
-	}
-	s.Stamps = make([]int64, len(b.watches))
 	for i := range b.watches {
-		s.Stamps[i] = b.watches[i].stamp()
+		s.Stamps = append(s.Stamps, b.watches[i].stamp())
 	}
-	raw, err := s.encode()
+
+	err := b.syncFiles()
+	if cause := b.entry.lost.cause(); cause != nil {
+		return b.fail(cause)
+	}
 	if err == nil {
-		err = disk.WriteFile(filepath.Join(b.dir, "state"), raw, 0o644)
+		err = b.writeState(s)
 	}
-	if err != nil {
-		b.mu.Lock()
-		b.changed = true
-		b.mu.Unlock()
-		b.wakeWorker() // it tries again
-		return fmt.Errorf("blob %s: write its state: %w", b.key.Digest, err)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.syncing = false
+	if err == nil || b.retired.Load() { // its folder may be gone
+		b.unsyncedBytes -= bytes
+		return nil
 	}
-	return nil
+	b.changed = true
+	b.store.syncer.add(b, false)
+	return fmt.Errorf("blob %s: write its state: %w", b.key.Digest, err)
 }
 
 // syncFiles syncs the files that were written. It syncs several at once, because each fsync waits
@@ -70,95 +170,28 @@ func (b *Blob) syncFiles() error {
 			continue
 		}
 		group.Go(func() error {
-			f, err := b.openFile(i, false)
-			if err != nil {
-				return ignoreMissing(err) // its watch notices that the file is gone
-			}
-			defer b.store.openFiles.release(f)
 			// Use fsync, because fdatasync may not write the modification time. Without it, the file would be hashed
 			// again after a power failure.
-			return f.Sync()
+			err := b.flush(i, b.store.fsync)
+			if err != nil {
+				b.dirty[i].Store(true)
+			}
+			return err
 		})
 	}
 	return group.Wait()
 }
 
-// isUnchanged reports whether the files in dir have their expected sizes, and these modification times.
-func (l *layout) isUnchanged(dir string, stamps []int64) bool {
-	for i, file := range l.files {
-		now, err := statPath(filepath.Join(dir, file.name))
-		if err != nil || now.size != file.size || now.modified != stamps[i] {
-			return false
-		}
+// writeState syncs the blob's description and the names of its files, and then writes the state file.
+func (b *Blob) writeState(s blobState) error {
+	in := func(name string) string { return filepath.Join(b.dir, name) }
+	raw, err := s.encode()
+	if !b.namesSynced.Swap(true) {
+		err = errors.Join(err, syncPaths(in(specFile), in(hashesFile), in("files"), b.dir, b.store.blobsDir))
 	}
-	return true
-}
-
-// startWorker starts a goroutine that hashes the blob and syncs it, until b.stop is called.
-func (b *Blob) startWorker(ctx context.Context) {
-	ctx, cancel := context.WithCancel(ctx)
-	done := make(chan struct{})
-	b.stop = func() {
-		cancel()
-		<-done
+	if err != nil {
+		b.namesSynced.Store(false)
+		return err
 	}
-	go func() {
-		defer close(done)
-		b.runWorker(ctx)
-	}()
-}
-
-// runWorker stops its ticker while there is nothing to sync. An idle node has hundreds of open blobs.
-func (b *Blob) runWorker(ctx context.Context) {
-	tick := time.NewTicker(syncEvery)
-	defer tick.Stop()
-	for resting := false; ; {
-		due := false
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-			due = true
-		case <-b.wakeup:
-			if resting {
-				tick.Reset(syncEvery)
-			}
-		}
-		if err := b.hashAndSync(ctx, due, tick.C); err != nil && ctx.Err() == nil {
-			b.store.log.WarnContext(ctx, "blob is not synced", slog.String("digest", b.key.Digest.String()), slog.Any("error", err))
-		}
-		b.mu.RLock()
-		resting = b.verified && b.missing == 0 && !b.changed
-		b.mu.RUnlock()
-		if resting {
-			tick.Stop()
-		}
-	}
-}
-
-// hashAndSync hashes pieces for the sha256 of the whole blob, up to the first piece that is not
-// marked. It syncs the blob whenever that is due.
-func (b *Blob) hashAndSync(ctx context.Context, due bool, tick <-chan time.Time) error {
-	for {
-		b.mu.RLock()
-		full := b.unsyncedBytes >= b.store.cfg.SyncBytes
-		b.mu.RUnlock()
-		if due || full {
-			if err := b.Sync(); err != nil {
-				return err
-			}
-		}
-		select {
-		case <-tick:
-			due = true
-		default:
-			due = false
-		}
-		if b.isDigestPostponed() {
-			return nil
-		}
-		if more, err := b.hashNextPiece(ctx); err != nil || !more {
-			return err
-		}
-	}
+	return disk.WriteFile(in(stateFile), raw, 0o644)
 }

@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"github.com/opencontainers/go-digest"
-	"golang.org/x/sys/unix"
 
 	"github.com/shoal-project/shoal/internal/disk"
 )
@@ -26,8 +25,8 @@ type UnpackedModel struct {
 	Unpack func(ctx context.Context, dir string, data func(Key) string) error
 }
 
-// MakeUnpackedAvailable calls m.Unpack and makes its files visible at once, by renaming their folder. It syncs the
-// files first, and returns the folder. If the model is available and its files have not changed, it does nothing. If a
+// MakeUnpackedAvailable calls m.Unpack and makes its files visible at once, by renaming their folder. It returns the
+// folder without waiting for the disk. If the model is available and its files have not changed, it does nothing. If a
 // Pod has the model mounted, only files that have changed are replaced. Files that are not links to layers count toward
 // the quota.
 //
@@ -48,7 +47,7 @@ func (s *Store) MakeUnpackedAvailable(ctx context.Context, m UnpackedModel) (_ s
 			return "", fmt.Errorf("model %s: blob %s: %w", m.Digest, key.Digest, ErrIncomplete)
 		}
 		paths[key] = b.filePath(0)
-		if err := errors.Join(b.fillCutFiles(ctx), b.unshareFile()); err != nil {
+		if err := errors.Join(b.fillCutFiles(ctx), b.unshareFile(), b.syncForModel()); err != nil {
 			return "", fmt.Errorf("model %s: %w", m.Digest, err)
 		}
 		if err := os.Chmod(paths[key], 0o444); err != nil {
@@ -147,13 +146,13 @@ func (s *Store) unpackModel(ctx context.Context, m UnpackedModel, paths map[Key]
 	if err != nil {
 		return err
 	}
-	at := s.ModelDir(m.Digest)
-	if s.isMounted(m.Digest) && isFolder(at) {
-		if err := linkUnchangedFiles(ctx, tmp, at, s.layerFiles(m.Layers)); err != nil {
-			return err
-		}
+	at, distrusted := s.ModelDir(m.Digest), s.isDiskDistrusted()
+	if distrusted { // the old files may be right only in memory
+		err = syncTree(tmp)
+	} else if s.isMounted(m.Digest) && isFolder(at) {
+		err = linkUnchangedFiles(ctx, tmp, at, s.layerFiles(m.Layers))
 	}
-	if err := syncTree(tmp); err != nil {
+	if err != nil {
 		return err
 	}
 	unpacked, err := s.surveyFiles(ctx, tmp, m.Layers, true)
@@ -166,7 +165,7 @@ func (s *Store) unpackModel(ctx context.Context, m UnpackedModel, paths map[Key]
 	r := &modelRecord{
 		Version: formatVersion, Digest: m.Digest, Name: m.Name, Layers: m.Layers,
 		Unpacked: true, UnpackedBytes: unpacked.ownBytes, Stamp: unpacked.stamp, Sum: unpacked.sum,
-		files: unpacked.files,
+		files: unpacked.files, unsynced: !distrusted,
 	}
 	return s.installModelDir(tmp, at, r)
 }
@@ -181,19 +180,19 @@ func (s *Store) VerifyUnpacked(ctx context.Context, manifest digest.Digest) (boo
 	if known == nil || !known.Unpacked {
 		return true, nil
 	}
+	if known.Stamp == stampOfLostWrite {
+		return false, nil
+	}
 	now, err := s.surveyFiles(ctx, s.ModelDir(manifest), known.Layers, true)
 	if err != nil && !isDamaged(err) || err == nil && now.sum == known.Sum && now.stamp == known.Stamp {
 		return err == nil, err
 	}
 	s.modelsLock.Lock()
 	defer s.modelsLock.Unlock()
-	s.mu.Lock()
-	another := s.models[manifest] != known
-	s.mu.Unlock()
-	if another { // the model was changed or made unavailable meanwhile
+	changed, found := s.recordOf(manifest)
+	if !found || changed.Stamp != known.Stamp { // the model was changed or made unavailable meanwhile
 		return true, nil
 	}
-	changed := *known
 	// An earlier version of Shoal did not write the sum.
 	if err == nil && (now.sum == known.Sum || known.Sum == "" && now.stamp == known.Stamp) {
 		changed.Sum, changed.Stamp, changed.files = now.sum, now.stamp, now.files
@@ -202,14 +201,4 @@ func (s *Store) VerifyUnpacked(ctx context.Context, manifest digest.Digest) (boo
 	s.log.Error("files of a model changed on the disk: they are unpacked again", "digest", manifest)
 	changed.Stamp = stampOfDamage
 	return false, s.saveRecord(&changed)
-}
-
-// syncTree syncs the whole file system, which is faster than syncing thousands of small files.
-func syncTree(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	return unix.Syncfs(int(f.Fd()))
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"time"
 
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/stream"
@@ -45,22 +44,45 @@ func (b *Blob) hashNextPiece(ctx context.Context) (bool, error) {
 	b.mu.Lock()
 	b.hashed, b.hashState, b.changed = i+1, sum, true
 	b.mu.Unlock()
+	b.syncLater()
 	return true, nil
 }
 
+// PostponeDigest replaces Config.PostponeDigests for this blob until it is closed, even if it is raw: its sha256 waits
+// as long as the function returns true. It is for callers whose readers verify the pieces themselves.
+func (b *Blob) PostponeDigest(while func() bool) { b.postponed.Store(&while) }
+
 func (b *Blob) isDigestPostponed() bool {
-	postpone := b.store.cfg.PostponeDigests
-	return b.hashes != nil && postpone != nil && (*postpone)()
+	if while := b.postponed.Load(); while != nil {
+		return (*while)()
+	}
+	return b.hashes != nil && b.store.cfg.isUrgent()
 }
 
-// awaitHashing waits while the rest of the sha256 is postponed. The time is used to sync the blob.
+// runWorker hashes pieces for the sha256 of the whole blob as they are marked, until ctx ends.
+func (b *Blob) runWorker(ctx context.Context) {
+	for ctx.Err() == nil {
+		if b.awaitHashing(ctx) != nil {
+			return
+		}
+		more, err := b.hashNextPiece(ctx)
+		if err != nil && ctx.Err() == nil {
+			b.store.log.WarnContext(ctx, "cannot hash a blob", "digest", b.key.Digest, "error", err)
+		}
+		if !more {
+			awaitWakeup(ctx, b.wakeup, false)
+		}
+	}
+}
+
+// awaitHashing waits while the rest of the sha256 is postponed.
 func (b *Blob) awaitHashing(ctx context.Context) error {
-	for !b.Verified() && b.isDigestPostponed() {
-		if err := cmp.Or(b.Sync(), retry.Sleep(ctx, 250*time.Millisecond)); err != nil {
+	for b.Err() == nil && !b.Verified() && b.isDigestPostponed() {
+		if err := retry.Sleep(ctx, postponedPause); err != nil {
 			return err
 		}
 	}
-	return nil
+	return b.Err()
 }
 
 // onlyWriter hides ReadFrom, so that io.CopyBuffer uses its buffer.
@@ -80,11 +102,12 @@ func (b *Blob) restartHash(ctx context.Context) error {
 	b.mu.Lock()
 	b.hashed, b.hashState, b.changed = 0, nil, true
 	b.mu.Unlock()
+	b.syncLater()
 	return nil
 }
 
 // VerifyDigest hashes the rest of the blob and checks its sha256. For a layer, it also checks the
-// headers of the tar. Then it syncs the blob. If it returns nil, Verified is true.
+// headers of the tar. If it returns nil, Verified is true.
 //
 // The errors are:
 //   - ErrIncomplete if pieces are missing, or were found to be damaged on the disk,
@@ -123,7 +146,8 @@ func (b *Blob) verifyDigest(ctx context.Context, again bool) error {
 	if err := b.checkSkeleton(ctx); err != nil {
 		return err
 	}
-	return b.Sync()
+	b.requestSync(b.hashes != nil) // containerd syncs its own copy of a raw blob now, and gets the disk first
+	return nil
 }
 
 // checkDigest compares the sha256 of the whole blob with its digest. saved is the state of the

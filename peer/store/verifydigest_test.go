@@ -27,7 +27,7 @@ func TestPostponedDigest(t *testing.T) {
 	}
 	checkFiles(t, makeAvailable(t, s, "model", l), l)
 	ctx, cancel := context.WithCancel(t.Context())
-	go func() { // VerifyDigest asks again and again, and the worker at most once for each piece
+	go func() { // VerifyDigest asks again and again
 		for range b.NumPieces() + 3 {
 			<-asked
 		}

@@ -100,6 +100,10 @@ func (b *Blob) verify(ctx context.Context, all bool) (bad []int, err error) {
 			b.markDirty(file)
 		}
 	}
+	if len(bad) == 0 {
+		b.syncSoon()
+		return nil, err
+	}
 	return bad, errors.Join(err, b.Sync())
 }
 

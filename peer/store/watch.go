@@ -139,8 +139,9 @@ func (b *Blob) replaceFile(file int, replace func() error) error {
 	return err
 }
 
-// markDirty makes the next Sync write the file and its modification time to the disk.
+// markDirty makes the next Sync write the file with its name and modification time to the disk.
 func (b *Blob) markDirty(file int) {
+	b.namesSynced.Store(false)
 	b.dirty[file].Store(true)
 	b.mu.Lock()
 	b.changed = true

@@ -85,6 +85,8 @@ func (t *transfer) keepComplete(ctx context.Context, complete, sessionEnded <-ch
 			return nil
 		case <-sessionEnded:
 			return nil // joinedSwarm.leave returns why
+		case <-t.blob.Failed():
+			return t.blob.Err()
 		case <-complete:
 			complete = nil
 			err := t.check(ctx)

@@ -89,7 +89,7 @@ func TestVerifyOnFullDisk(t *testing.T) {
 		t.Fatalf("folders of the layer: %q, %v", dirs, err)
 	}
 	state := filepath.Join(dirs[0], "state")
-	if err := errors.Join(os.Remove(state), os.Mkdir(state, 0o700)); err != nil { // a folder, so that the file cannot be written
+	if err := errors.Join(layer.Blob().Sync(), os.Remove(state), os.Mkdir(state, 0o700)); err != nil { // a folder, so that the file cannot be written
 		t.Fatal(err)
 	}
 	for range 2 { // the second time shows that the transfer has survived the first one

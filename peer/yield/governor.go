@@ -284,7 +284,7 @@ func (g *Governor) WaitDownload(ctx context.Context, n int) error { return g.wai
 // WaitUpload is WaitDownload for bytes that are sent.
 func (g *Governor) WaitUpload(ctx context.Context, n int) error { return g.wait(ctx, upload, n) }
 
-// WaitBackground waits until n bytes may be read from the disk for work that nobody waits for, such as loading models
+// WaitBackground waits until n bytes may be read or written for work that nobody waits for, such as loading models
 // into the page cache. This work is slowed down most.
 func (g *Governor) WaitBackground(ctx context.Context, n int) error {
 	return g.wait(ctx, background, n)

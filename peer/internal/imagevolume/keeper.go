@@ -5,6 +5,7 @@
 package imagevolume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -220,6 +221,7 @@ func (k *keeper) prepare(ctx context.Context, m Model, img *image.Image, tree st
 }
 
 // checkVerified returns nil if the sha256 of a blob is right, and the headers of a layer match its file table.
+// It waits for the disk, because containerd trusts its snapshots after a power failure.
 func checkVerified(ctx context.Context, s *store.Store, key store.Key) (err error) {
 	blob, err := s.OpenBlob(ctx, key)
 	if err != nil {
@@ -229,7 +231,7 @@ func checkVerified(ctx context.Context, s *store.Store, key store.Key) (err erro
 	if !blob.Verified() {
 		return errUnverified
 	}
-	return blob.VerifyDigest(ctx) // now it only checks the headers
+	return cmp.Or(blob.VerifyDigest(ctx), blob.Sync()) // VerifyDigest now only checks the headers
 }
 
 func blobOpener(s *store.Store, key store.Key) func(context.Context) (io.ReadCloser, error) {

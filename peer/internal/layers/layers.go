@@ -134,6 +134,9 @@ func (s *Set) Baseline() Baseline {
 // if a layer fails.
 func (b Baseline) Damage(img *image.Image) error {
 	for layer := range b {
+		if blob := layer.Blob(); blob.Err() != nil { // the disk has lost writes
+			return blob.LastDamage()
+		}
 		if err := layer.Err(); err != nil {
 			return err
 		}

@@ -18,6 +18,8 @@ type Sample struct {
 	States map[string]int
 	// LongestWait is for how long the oldest volume without files has waited.
 	LongestWait time.Duration
+	// Unsynced is store.Store.UnsyncedBytes.
+	Unsynced int64
 }
 
 // Collector reads the node's counts when Prometheus asks for them.
@@ -31,7 +33,7 @@ type Collector struct {
 
 	received, imported, byRanges, sent, wasted *prometheus.Desc
 	models, unchecked, problems                *prometheus.Desc
-	diskSize, diskRoom, longestWait            *prometheus.Desc
+	diskSize, diskRoom, longestWait, unsynced  *prometheus.Desc
 }
 
 // New returns a Collector that is not registered yet.
@@ -52,6 +54,7 @@ func New(transfers *transfer.Manager, sample func() Sample) *Collector {
 		problems:    desc("shoal_peer_problem", "1 for each reason for which a person has to correct something on the node.", "reason"),
 		diskSize:    desc("shoal_peer_disk_bytes", "Size of the file system for models."),
 		diskRoom:    desc("shoal_peer_room_bytes", "How much more the node can store, if it removes the models that it does not need."),
+		unsynced:    desc("shoal_peer_unsynced_bytes", "Verified bytes that are in memory, and not known to be on the disk yet."),
 		longestWait: desc("shoal_peer_volume_longest_wait_seconds", "For how long the oldest volume without its model has waited."),
 		Waits: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "shoal_peer_volume_wait_seconds", Help: "Time from the kubelet's first call for a volume until its model was available.",
@@ -72,6 +75,7 @@ func (c *Collector) Register(r prometheus.Registerer) error {
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		c.received, c.imported, c.byRanges, c.sent, c.wasted, c.models, c.unchecked, c.problems, c.diskSize, c.diskRoom, c.longestWait,
+		c.unsynced,
 	} {
 		ch <- d
 	}
@@ -113,6 +117,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 		gauge(c.diskRoom, float64(status.Disk.Room))
 	}
 	gauge(c.longestWait, now.LongestWait.Seconds())
+	gauge(c.unsynced, float64(now.Unsynced))
 	c.Waits.Collect(ch)
 	c.Refusals.Collect(ch)
 }

@@ -17,13 +17,18 @@ import (
 	"github.com/shoal-project/shoal/internal/disk/format"
 	"github.com/shoal-project/shoal/internal/oci/digests"
 	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 // Folder is the folder with the state that the node needs after a restart if the tracker or the registries are
 // unreachable: the desired set, the volumes of Pods, and the images of references. The files are treated as untrusted
 // input. If Dir is empty, nothing is saved.
-type Folder struct{ Dir string }
+type Folder struct {
+	Dir string
+	// Store writes the files without waiting for a busy disk. It may be nil.
+	Store *store.Store
+}
 
 // Names in the folder. imageFolder and verdictFolder have a file for each reference.
 const (
@@ -193,7 +198,8 @@ func (s Folder) Load(name string, into any) error {
 	return nil
 }
 
-// Save replaces the file. It does not call fsync: after a power failure, the node asks the tracker and the registries.
+// Save replaces the file. It does not wait for the disk: after a power failure, the node asks the tracker and the
+// registries.
 func (s Folder) Save(name string, v any) error {
 	if s.Dir == "" {
 		return nil
@@ -205,6 +211,9 @@ func (s Folder) Save(name string, v any) error {
 	file := filepath.Join(s.Dir, name)
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
+	}
+	if s.Store != nil {
+		return s.Store.WriteFile(file, raw, 0o600)
 	}
 	return disk.WriteFileNoSync(file, raw, 0o600)
 }
