@@ -33,6 +33,7 @@ bench: bin/shoal bin/fanout $(BEFORE:%=bin/releases/%/shoal) #: renew these figu
 # Renews all raw results of docs/performance.md, in about three hours. Needs what make bench-fast and make e2e need.
 bench-all: bench bin/sim #: renew all raw results of that page
 	$(MAKE) --no-print-directory bench-fast ARGS="--out $(RESULTS)/fast.jsonl"
+	$(MAKE) --no-print-directory bench-fast ARGS="--only dirty --out $(RESULTS)/fast.jsonl"
 	$(MAKE) --no-print-directory bench-cluster BENCH='StartTimes|BusyNode' | grep '^Benchmark.*ns/op' >$(RESULTS)/cluster.txt
 	$(MAKE) --no-print-directory bench-dashboard | grep '^Benchmark.*ns/op' >$(RESULTS)/dashboard.txt
 	$(MAKE) --no-print-directory bench-sim-page bench-page
@@ -49,15 +50,15 @@ bench-page: #: write that page from the raw results
 
 # Measures Shoal on links without a limit, beside aria2, libtorrent, crane and the least work that a node can do. Needs
 # root, Debian and 10 GiB of memory. BEFORE names a release that is measured in turns. The last line of the output is a
-# JSON object.
+# JSON object. The comparison dirty needs two thirds of the memory. For each 25 GiB of it, a run takes about a minute.
 # make bench-fast BEFORE=c1191a0 ARGS="--only cold,floor --runs 5"
 .PHONY: bench-fast bench-node bin/fast
 bin/fast:
 	go build -ldflags "-X main.revision=$$(git describe --always --dirty --abbrev=12)" -o $@ ./bench/fast
 bench-fast: SIZE = 1GiB
 bench-fast: bin/shoal bin/fast bin/crane $(BEFORE:%=bin/releases/%/shoal) #: measure links without a limit, beside other programs
-	@command -v aria2c >/dev/null && /usr/bin/python3 -c 'import libtorrent' 2>/dev/null || \
-	  { apt-get update -qq && apt-get install -qq -y --no-install-recommends aria2 python3-libtorrent; }
+	@command -v aria2c >/dev/null && command -v mkfs.ext4 >/dev/null && /usr/bin/python3 -c 'import libtorrent' 2>/dev/null || \
+	  { apt-get update -qq && apt-get install -qq -y --no-install-recommends aria2 e2fsprogs python3-libtorrent; }
 	@bin/fast --size $(SIZE) $(BEFORE:%=--before bin/releases/%) $(ARGS)
 
 bench-node: #: measure one node, beside libtorrent

@@ -8,16 +8,9 @@ import (
 	"runtime"
 	"time"
 
-	spec "github.com/container-storage-interface/spec/lib/go/csi"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/status"
-
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/podvolume"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
-	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/peer/csi"
 )
 
 // compareBusy lets a Pod wait for two models that the mirror has. A neighbour has one of them too, but two endless loops
@@ -67,31 +60,13 @@ func (r *region) mountAsPod(ctx context.Context, kubelet string, m *modelImage) 
 	if err := errors.Join(retry.Sleep(ctx, 3*time.Second), r.touchMemory(m.size)); err != nil {
 		return 0, err
 	}
-	conn, err := grpc.NewClient("unix://"+csi.Socket(kubelet), grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		return 0, err
-	}
-	defer func() { _ = conn.Close() }()
-	driver, target := spec.NewNodeClient(conn), filepath.Join(kubelet, "pods", m.name)
-	request := &spec.NodePublishVolumeRequest{
-		VolumeId: m.name, TargetPath: target, Readonly: true,
-		VolumeCapability: &spec.VolumeCapability{AccessType: &spec.VolumeCapability_Mount{Mount: &spec.VolumeCapability_MountVolume{}}},
-		VolumeContext:    map[string]string{"csi.storage.k8s.io/ephemeral": "true", "image": m.reference(r.upstream)},
-	}
-	mounting, cancel := context.WithTimeout(ctx, deliveryTimeout)
+	volume := podvolume.Volume{Kubelet: kubelet, Name: m.name, Image: m.reference(r.upstream)}
+	mounting, cancel := context.WithTimeout(ctx, m.timeout())
 	defer cancel()
 	began := time.Now()
-	err = wait.PollEvery(mounting, 0, func(context.Context) error {
-		_, err := driver.NodePublishVolume(ctx, request) // the driver limits how long it blocks
-		if status.Code(err) == codes.Unavailable {       // that code reports progress
-			return err
-		}
-		return wait.Final(err)
-	})
-	if err != nil {
+	if err := volume.Mount(mounting); err != nil {
 		return 0, err
 	}
-	seconds, err = time.Since(began).Seconds(), sample.Check(ctx, target, m.sums)
-	_, unmountErr := driver.NodeUnpublishVolume(context.WithoutCancel(ctx), &spec.NodeUnpublishVolumeRequest{VolumeId: m.name, TargetPath: target})
-	return seconds, errors.Join(err, unmountErr)
+	seconds, err = time.Since(began).Seconds(), sample.Check(ctx, volume.Dir(), m.sums)
+	return seconds, errors.Join(err, volume.Unmount(context.WithoutCancel(ctx)))
 }

@@ -14,12 +14,16 @@ type comparison struct {
 	name, what string
 	measure    func(*region, context.Context) (figures, error)
 	plaintext  bool
+	onlyByName bool // it does not suit every machine
 }
 
 var comparisons = []comparison{
 	{name: "cold", what: "one node through an empty mirror, and the same with 20 ms to the tracker", measure: (*region).compareCold},
 	{name: "capped", what: "the same from a registry that limits each connection", measure: (*region).compareCapped},
 	{name: "busy", what: "a Pod waits beside a busy node that has the model (needs root and two CPUs)", measure: (*region).compareBusy},
+	{name: "disk", what: "the disk of a node, its mirror or its neighbour writes 125 MB/s (needs root)", measure: (*region).compareDisk},
+	{name: "dirty", what: "such a node, and a model of twice the machine's limit for dirty pages (only with --only)", measure: (*region).compareDirty, onlyByName: true},
+	{name: "dirty-disk", what: "the same with half of --size as a limit for that disk (needs Linux 6.2; only with --only)", measure: (*region).compareDirtyDisk, onlyByName: true},
 	{name: "floor", what: "CPU time of a node, from a mirror and from a neighbour", measure: (*region).compareFloor},
 	{name: "libtorrent", what: "from one node to another without TLS", measure: (*region).compareLibtorrent, plaintext: true},
 	{name: "swarm", what: "eight nodes: time in the lock of the torrent library", measure: (*region).measureSwarm},

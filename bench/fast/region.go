@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/testkit/disktest"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -25,6 +26,7 @@ type region struct {
 
 	upstream string // the registry's address as the mirror knows it
 	proxies  []*proxy
+	disk     *disktest.Disk // nil unless the run has a slow disk
 }
 
 // node is a running peer.
@@ -42,36 +44,50 @@ func (r *region) runPath(name string) string { return r.path("run", name) }
 
 // reset ends everything but the tracker. Nodes get time to leave their swarms, so that the next run does not look for them.
 func (r *region) reset(ctx context.Context) (err error) {
+	if r.disk != nil {
+		err = r.disk.CutPower() // its daemon would wait for its writes
+	}
 	for _, n := range r.Nodes {
 		if n.Program != nil {
 			_ = n.Stop(10 * time.Second) // how it ends is not measured
 		}
-		err = errors.Join(err, sample.Remove(n.Dir))
+		err = errors.Join(err, sample.Remove(r.Path(n.Name)))
 	}
 	if r.Mirror != nil && r.Mirror.Program != nil {
 		r.Mirror.Kill()
-		err = errors.Join(err, sample.Remove(r.Mirror.Dir))
+		err = errors.Join(err, sample.Remove(r.Path(r.Mirror.Name)))
+	}
+	if r.disk != nil {
+		err = errors.Join(err, r.disk.Close())
 	}
 	for _, p := range r.proxies {
 		p.close()
 	}
-	r.Nodes, r.Mirror, r.proxies = nil, nil, nil
+	r.Nodes, r.Mirror, r.proxies, r.disk = nil, nil, nil, nil
 	return errors.Join(err, r.Control.SetDesired(ctx, wire.Desired{}),
 		sample.Remove(r.path("run")), sample.Remove(r.path("cache")))
 }
 
 // startMirror starts an empty mirror that reads the registry at this address.
 func (r *region) startMirror(ctx context.Context, upstream string) error {
+	return r.startMirrorIn(ctx, upstream, "")
+}
+
+// startMirrorIn is startMirror with another folder, which reset does not remove.
+func (r *region) startMirrorIn(ctx context.Context, upstream, dir string) error {
 	r.upstream = upstream
 	if err := os.MkdirAll(r.path("run"), 0o755); err != nil {
 		return err
 	}
-	return r.NewMirror("mirror", "--keep-free", "1MiB", regiontest.Upstream(upstream)).Start(ctx)
+	mirror := r.NewMirror("mirror", "--keep-free", "1MiB", regiontest.Upstream(upstream))
+	moveTo(mirror, dir)
+	return mirror.Start(ctx)
 }
 
 // nodeOptions says how a node differs from the usual one.
 type nodeOptions struct {
 	tracker string   // address
+	dir     string   // replaces its folder in memory
 	command []string // replaces the program shoal
 	flags   []string // replace regiontest.NoYield
 }
@@ -87,6 +103,7 @@ func (r *region) startNode(ctx context.Context, o nodeOptions) (*node, error) {
 	}
 	n := r.NewNode(fmt.Sprint("node-", len(r.Nodes)+1),
 		"--keep-free", "1MiB", "--model", tiny.name+"="+tiny.reference(r.upstream))
+	moveTo(n, o.dir)
 	if o.tracker != "" {
 		n.SetFlag("--tracker", r.URL(o.tracker))
 	}
@@ -105,12 +122,14 @@ func (r *region) startNode(ctx context.Context, o nodeOptions) (*node, error) {
 	return n, retry.Sleep(ctx, time.Until(r.leasesAt))
 }
 
-// deliveryTimeout limits the wait for one model.
-const deliveryTimeout = 5 * time.Minute
+// timeout limits the wait for the model. It is enough for a slow disk.
+func (m *modelImage) timeout() time.Duration {
+	return 5*time.Minute + 2*time.Duration(m.size/slowRate)*time.Second
+}
 
 // awaitModel waits until a model is available. It returns the highest anonymous memory of the node in MiB.
 func awaitModel(ctx context.Context, n *node, m *modelImage) (memory float64, err error) {
-	ctx, cancel := context.WithTimeout(ctx, deliveryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, m.timeout())
 	defer cancel()
 	peak, err := regiontest.AwaitModels(ctx, 5*time.Millisecond, []string{m.name}, n)
 	return float64(peak) / (1 << 20), err

@@ -37,6 +37,9 @@ type suite struct {
 	subjects []*subject
 	registry string                // address
 	model    map[shape]*modelImage // the models that the registry has
+	large    *modelImage           // see prepareLarge
+	device   string                // the program behind slow disks, once it is built
+	isWarmUp bool                  // the current run does not count
 }
 
 // subject is a version of Shoal.
@@ -83,7 +86,7 @@ func measureAll(ctx context.Context, f flags) (err error) {
 
 func chooseComparisons(only string) (chosen []comparison, err error) {
 	if only == "" {
-		return comparisons, nil
+		return slices.DeleteFunc(slices.Clone(comparisons), func(c comparison) bool { return c.onlyByName }), nil
 	}
 	for name := range strings.SplitSeq(only, ",") {
 		i := slices.IndexFunc(comparisons, func(c comparison) bool { return c.name == name })
@@ -178,6 +181,7 @@ func (s *suite) compare(ctx context.Context, c comparison) (lines []results.Line
 	}
 	runs := make([]map[string][]float64, len(regions))
 	for run := range s.flags.runs + 1 {
+		s.isWarmUp = run == 0
 		for i, r := range regions {
 			if run == 0 {
 				if runs[i] = map[string][]float64{}; i > 0 {
