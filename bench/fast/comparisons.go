@@ -25,6 +25,7 @@ var comparisons = []comparison{
 	{name: "dirty", what: "such a node, and a model of twice the machine's limit for dirty pages (only with --only)", measure: (*region).compareDirty, onlyByName: true},
 	{name: "dirty-disk", what: "the same with half of --size as a limit for that disk (needs Linux 6.2; only with --only)", measure: (*region).compareDirtyDisk, onlyByName: true},
 	{name: "floor", what: "CPU time of a node, from a mirror and from a neighbour", measure: (*region).compareFloor},
+	{name: "mirror", what: "CPU time of an empty mirror, beside a proxy that only hashes, writes and sends", measure: (*region).compareMirror},
 	{name: "libtorrent", what: "from one node to another without TLS", measure: (*region).compareLibtorrent, plaintext: true},
 	{name: "swarm", what: "eight nodes: time in the lock of the torrent library", measure: (*region).measureSwarm},
 	{name: "mixed", what: "six nodes in two zones, half of them of the other release (needs --before)", measure: (*region).measureMixed},

@@ -57,7 +57,7 @@ func (d download) toFolder(ctx context.Context, files []remoteFile, dir string) 
 		for i, f := range files {
 			if n := min(part, f.size-off); n > 0 {
 				more = true
-				group.Go(func() error { return d.copyRange(ctx, client, f.url, written[i], off, n) })
+				group.Go(func() error { return d.copyRange(ctx, client, f.url, io.NewOffsetWriter(written[i], off), off, n) })
 			}
 		}
 	}
@@ -68,7 +68,7 @@ func (d download) toFolder(ctx context.Context, files []remoteFile, dir string) 
 	return time.Since(began).Seconds(), err
 }
 
-func (d download) copyRange(ctx context.Context, client *http.Client, url string, to *os.File, off, n int64) error {
+func (d download) copyRange(ctx context.Context, client *http.Client, url string, to io.Writer, off, n int64) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
 	if err != nil {
 		return err
@@ -91,7 +91,7 @@ func (d download) copyRange(ctx context.Context, client *http.Client, url string
 		if d.hashes {
 			_, _ = pieces.Write(buf) // never fails
 		}
-		if _, err := to.WriteAt(buf, off); err != nil {
+		if _, err := to.Write(buf); err != nil {
 			return err
 		}
 	}

@@ -69,6 +69,6 @@ Comparisons:
 	fl.StringVar(&f.out, "out", "", "file for the figures of all runs")
 	fl.StringVar(&f.profiles, "profiles", "", "folder for CPU profiles of nodes and mirrors (go tool pprof), which slow them down")
 	fl.StringVar(&f.logs, "logs", "", "folder for the logs of all programs")
-	root.AddCommand(serveCommand(), floorCommand())
+	root.AddCommand(serveCommand(), floorCommand(), relayCommand())
 	return root
 }
