@@ -32,6 +32,7 @@
 //	fill          blobs: their transfer, their eviction, and windows
 //	manifests     manifests, tags, and what upstream has let an account read
 //	registries    clients for upstreams, accounts, and errors
+//	writebehind   small files, for whose fsync no request waits
 //
 // Mirror.Blob and Mirror.Manifest are independent of the HTTP server. Mirror.Handler serves them as the read side of
 // the OCI distribution API. The command `shoal mirror` runs New, Run and Handler.

@@ -151,6 +151,7 @@ func TestManifestByDigest(t *testing.T) {
 	}
 	// A damaged copy is not sent.
 	r.setFault(nil)
+	r.mirror.manifestWriter.Wait()
 	name := filepath.Join(filepath.Join(r.mirror.cfg.Dir, "manifests", "manifests"), desc.Digest.Encoded())
 	if err := os.WriteFile(name, []byte("application/x\n{}"), 0o600); err != nil {
 		t.Fatal(err)

@@ -25,6 +25,7 @@ import (
 	"github.com/shoal-project/shoal/mirror/internal/manifests"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/mirror/internal/runner"
+	"github.com/shoal-project/shoal/mirror/internal/writebehind"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -126,6 +127,8 @@ type Mirror struct {
 	manifests     *manifests.Cache
 	blobs         *fill.Cache
 	access        *access.Checker
+	// The desired set has its own writer, so that a withdrawn permission never queues behind manifests.
+	desiredWriter, manifestWriter *writebehind.Files
 
 	trackerAsked   atomic.Pointer[time.Time]     // when awaitDesired last asked the tracker and got an answer
 	loggedFailures *recent.Map[string, struct{}] // causes of failures that were logged
@@ -141,12 +144,13 @@ func New(cfg Config) (*Mirror, error) {
 	m := &Mirror{
 		cfg: cfg, log: cfg.Logger, metrics: newMetrics(), paths: pullapi.NewParser(),
 		runner: runner.New(), logins: registries.NewLogins(cfg.ECR), loggedFailures: recent.New[string, struct{}](time.Minute, 64),
+		desiredWriter: writebehind.New(cfg.Logger), manifestWriter: writebehind.New(cfg.Logger),
 	}
 	m.trackerAsked.Store(new(time.Time))
 	var err error
 	m.upstreams, err = registries.NewSet(registries.SetConfig{
 		Upstreams: cfg.Upstreams, Reach: cfg.Reach, Parallel: cfg.Parallel, Retry: cfg.Retry, Stall: cfg.Stall, ACR: cfg.ACR,
-		Logins: m.logins, File: filepath.Join(cfg.Dir, "registries.json"),
+		Logins: m.logins, File: filepath.Join(cfg.Dir, "registries.json"), Writer: m.desiredWriter,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("mirror: %w", err)
@@ -179,7 +183,8 @@ func (m *Mirror) connectParts() {
 		Upstreams: m.upstreams, Failures: &m.failures, Runner: m.runner, Metrics: m.metrics.Metrics, Logger: m.log,
 	})
 	rules := access.Config{
-		File: filepath.Join(cfg.Dir, "desired.json"), Upstreams: m.upstreams, Logins: m.logins, Manifests: m.manifests, Blobs: m.blobs,
+		File: filepath.Join(cfg.Dir, "desired.json"), Writer: m.desiredWriter,
+		Upstreams: m.upstreams, Logins: m.logins, Manifests: m.manifests, Blobs: m.blobs,
 	}
 	if cfg.Tracker != nil {
 		rules.AwaitDesired = m.awaitDesired
@@ -200,7 +205,7 @@ func (m *Mirror) openFolders() error {
 	}
 	forManifests := manifestQuota(m.cfg.Quota)
 	var err error
-	if m.manifestStore, err = manifests.OpenStore(filepath.Join(m.cfg.Dir, "manifests"), forManifests); err != nil {
+	if m.manifestStore, err = manifests.OpenStore(filepath.Join(m.cfg.Dir, "manifests"), forManifests, m.manifestWriter); err != nil {
 		return err
 	}
 	forBlobs := m.cfg.Quota
@@ -237,10 +242,12 @@ func (m *Mirror) Run(ctx context.Context) error {
 	return nil
 }
 
-// Close closes the store. Call it after Run has returned and the last request was answered.
+// Close waits for the disk, and closes the store. Call it after Run has returned and the last request was answered.
 func (m *Mirror) Close() error {
 	m.blobs.CloseIdle()
 	m.upstreams.Close()
+	m.desiredWriter.Wait()
+	m.manifestWriter.Wait()
 	return m.store.Close()
 }
 

@@ -74,6 +74,7 @@ func TestRegistriesThatReplicasName(t *testing.T) {
 	}
 
 	// A mirror that starts while the tracker does not answer serves the same registries.
+	r.mirror.desiredWriter.Wait()
 	again, err := registries.NewSet(registries.SetConfig{Parallel: 1, File: filepath.Join(r.mirror.cfg.Dir, "registries.json")})
 	if err != nil {
 		t.Fatal(err)

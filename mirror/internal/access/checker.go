@@ -9,12 +9,14 @@ import (
 	"github.com/shoal-project/shoal/mirror/internal/fill"
 	"github.com/shoal-project/shoal/mirror/internal/manifests"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/internal/writebehind"
 )
 
 // Config configures a Checker.
 type Config struct {
 	// File stores the desired images, without credentials, for a restart while the tracker is down.
 	File      string
+	Writer    *writebehind.Files // writes File
 	Upstreams *registries.Set
 	Logins    *registries.Logins
 	Manifests *manifests.Cache

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoal-project/shoal/mirror/internal/jsonfile"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/internal/writebehind"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -19,7 +20,7 @@ import (
 // mirror's credentials.
 type desiredImages struct {
 	file   string     // stores the references, without credentials, for a restart while the tracker is down
-	saving sync.Mutex // held while the file is written
+	saving sync.Mutex // keeps an older set from being saved last
 
 	mu        sync.RWMutex
 	version   int                                                 // changes when the images change
@@ -69,7 +70,7 @@ func (c *Checker) SetDesiredImages(set wire.DesiredReply, now time.Time) error {
 		byCluster[model.Cluster][repo] = append(byCluster[model.Cluster][repo], desiredImage{ref.ReferenceOrDefault(), c.AccountOf(model, now)})
 	}
 	if c.desired.replace(byCluster, set.Partial) {
-		return c.desired.save()
+		return c.desired.save(c.cfg.Writer)
 	}
 	return nil
 }
@@ -137,7 +138,7 @@ type savedImage struct {
 }
 
 // save writes the images to disk, without credentials. Requests do not wait for the disk.
-func (d *desiredImages) save() error {
+func (d *desiredImages) save(writer *writebehind.Files) error {
 	d.saving.Lock()
 	defer d.saving.Unlock()
 	d.mu.RLock()
@@ -153,7 +154,7 @@ func (d *desiredImages) save() error {
 			}
 		}
 	}
-	return jsonfile.Save(d.file, out)
+	return jsonfile.Save(writer, d.file, out)
 }
 
 // Load reads the images that were desired when the mirror last ran. Their credentials come with the tracker's first

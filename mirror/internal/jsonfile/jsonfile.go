@@ -8,7 +8,7 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/mirror/internal/writebehind"
 )
 
 // Load reads a file into v. If the file does not exist, v does not change.
@@ -23,11 +23,12 @@ func Load(name string, v any) error {
 	return json.Unmarshal(raw, v)
 }
 
-// Save replaces a file by the JSON of v.
-func Save(name string, v any) error {
+// Save replaces a file by the JSON of v, in the background.
+func Save(files *writebehind.Files, name string, v any) error {
 	raw, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}
-	return disk.WriteFile(name, raw, 0o600)
+	files.Write(name, raw, nil)
+	return nil
 }

@@ -1,12 +1,14 @@
 package manifests
 
 import (
+	"log/slog"
 	"os"
 	"testing"
 
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/internal/writebehind"
 )
 
 // TestFirstLayoutGrantsNoMore: a note of release 4ace467 counts for the mirror's own account and its
@@ -24,13 +26,12 @@ func TestFirstLayoutGrantsNoMore(t *testing.T) {
 		"manifest": {manifestKey(own, manifest.Digest).What, int64(len(content))},
 	} {
 		for _, readBefore := range []bool{true, false} {
-			s, err := OpenStore(t.TempDir(), mib)
+			s, err := OpenStore(t.TempDir(), mib, writebehind.New(slog.New(slog.DiscardHandler)))
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := s.saveManifest(manifest); err != nil {
-				t.Fatal(err)
-			}
+			s.saveManifest(manifest)
+			s.writer.Wait()
 			if err := os.WriteFile(s.firstNote(registries.ObjectKey{Repo: own, What: blob.String()}), nil, 0o600); err != nil {
 				t.Fatal(err)
 			}

@@ -146,16 +146,7 @@ func (c *Cache) refreshTag(ctx context.Context, repo registries.Repository, tag 
 	if err != nil {
 		return Manifest{}, err
 	}
-	if err := c.store.SaveTag(KnownTag{Repository: repo, Tag: tag, Digest: manifest.Digest, Checked: time.Now()}); err != nil {
-		c.logNotSaved(ctx, repo, tag, err)
-	}
-	return manifest, nil
-}
-
-// logNotSaved logs that a manifest could not be written to disk. Clients get it all the same.
-func (c *Cache) logNotSaved(ctx context.Context, repo registries.Repository, reference string, err error) {
-	c.cfg.Logger.WarnContext(ctx, "cannot save a manifest, it will be read from upstream again", slog.String("upstream", repo.Upstream),
-		slog.String("repository", repo.Name), slog.String("reference", reference), slog.Any("error", err))
+	return manifest, c.store.SaveTag(KnownTag{Repository: repo, Tag: tag, Digest: manifest.Digest, Checked: time.Now()})
 }
 
 // fetchManifest reads a manifest from upstream and saves it. last is what reference named before, and may be empty. If
@@ -172,10 +163,7 @@ func (c *Cache) fetchManifest(ctx context.Context, repo registries.Repository, r
 	manifest := last
 	if changed != nil {
 		manifest = *changed
-		if err := c.store.saveManifest(manifest); err != nil {
-			c.logNotSaved(ctx, repo, reference, err)
-			return manifest, nil
-		}
+		c.store.saveManifest(manifest)
 	}
 	c.NoteReadable(manifestKey(repo, manifest.Digest), int64(len(manifest.Content)))
 	return manifest, nil

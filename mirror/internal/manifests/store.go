@@ -16,8 +16,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/internal/writebehind"
 )
 
 // Store keeps manifests, the last known digests of tags, and notes about who may read what. Its size is
@@ -32,23 +32,25 @@ type Store struct {
 
 	files *limitedFolders // manifests and tags
 	notes *limitedFolders
+	// writer writes manifests and tags. Notes are never synced: if one is lost, the registry is asked.
+	writer *writebehind.Files
 
 	converting *sync.Mutex // see firstlayout.go
 }
 
 // OpenStore opens the store in dir. It uses up to limit bytes: half for manifests and tags, half for notes.
-func OpenStore(dir string, limit int64) (Store, error) {
+func OpenStore(dir string, limit int64, writer *writebehind.Files) (Store, error) {
 	s := Store{manifestsDir: filepath.Join(dir, "manifests"), tagsDir: filepath.Join(dir, "tags"), notesDir: filepath.Join(dir, "blobs")}
 	s.files = &limitedFolders{limit: limit / 2, folders: []string{s.manifestsDir, s.tagsDir}}
 	s.notes = &limitedFolders{limit: limit / 2, folders: []string{s.notesDir}}
-	s.converting = new(sync.Mutex)
+	s.writer, s.converting = writer, new(sync.Mutex)
 	return s, errors.Join(os.MkdirAll(s.manifestsDir, 0o700), os.MkdirAll(s.tagsDir, 0o700), os.MkdirAll(s.notesDir, 0o700))
 }
 
 // readManifest returns a stored manifest. The error is fs.ErrNotExist if there is none, or if it is damaged.
 func (s Store) readManifest(d digest.Digest) (Manifest, error) {
 	name := filepath.Join(s.manifestsDir, d.Encoded())
-	raw, err := os.ReadFile(name)
+	raw, err := s.writer.Read(name)
 	if err != nil {
 		return Manifest{}, err
 	}
@@ -60,9 +62,12 @@ func (s Store) readManifest(d digest.Digest) (Manifest, error) {
 	return Manifest{MediaType: string(mediaType), Digest: d, Content: content}, nil
 }
 
-func (s Store) saveManifest(m Manifest) error {
-	err := disk.WriteFile(filepath.Join(s.manifestsDir, m.Digest.Encoded()), append([]byte(m.MediaType+"\n"), m.Content...), 0o600)
-	return errors.Join(err, s.files.noteWritten(len(m.Content)))
+func (s Store) saveManifest(m Manifest) {
+	s.saveFile(filepath.Join(s.manifestsDir, m.Digest.Encoded()), append([]byte(m.MediaType+"\n"), m.Content...))
+}
+
+func (s Store) saveFile(name string, content []byte) {
+	s.writer.Write(name, content, func() error { return s.files.noteWritten(len(content)) })
 }
 
 // KnownTag records the digest that a tag pointed to when upstream was last asked.
@@ -79,10 +84,10 @@ func (s Store) ReadTag(repo registries.Repository, tag string) (KnownTag, error)
 	if !ok {
 		return KnownTag{}, fs.ErrNotExist
 	}
-	raw, err := os.ReadFile(name)
+	raw, err := s.writer.Read(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		s.convertTag(repo, tag, name)
-		raw, err = os.ReadFile(name)
+		raw, err = s.writer.Read(name)
 	}
 	if err != nil {
 		return KnownTag{}, err
@@ -105,7 +110,8 @@ func (s Store) SaveTag(known KnownTag) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(disk.WriteFile(name, raw, 0o600), s.files.noteWritten(len(raw)))
+	s.saveFile(name, raw)
+	return nil
 }
 
 func (s Store) deleteTag(repo registries.Repository, tag string) error {
@@ -113,7 +119,7 @@ func (s Store) deleteTag(repo registries.Repository, tag string) error {
 	if !ok {
 		return nil
 	}
-	return removeFile(name)
+	return s.writer.Remove(name)
 }
 
 // tagFile returns the file for what an account knows about a tag. ok is false for Pods, about which nothing is

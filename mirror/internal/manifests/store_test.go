@@ -2,6 +2,7 @@ package manifests
 
 import (
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -11,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/internal/writebehind"
 )
 
 const mib = 1 << 20
@@ -18,16 +20,15 @@ const mib = 1 << 20
 // TestManifestsAreBounded: manifests do not fill the disk, and one that is in use stays.
 func TestManifestsAreBounded(t *testing.T) {
 	const limit = 1 * mib
-	s, err := OpenStore(t.TempDir(), 2*limit) // half of it is for notes
+	s, err := OpenStore(t.TempDir(), 2*limit, writebehind.New(slog.New(slog.DiscardHandler))) // half of it is for notes
 	if err != nil {
 		t.Fatal(err)
 	}
 	save := func(content []byte) digest.Digest {
 		t.Helper()
 		d := digest.FromBytes(content)
-		if err := s.saveManifest(Manifest{Digest: d, Content: content}); err != nil {
-			t.Fatal(err)
-		}
+		s.saveManifest(Manifest{Digest: d, Content: content})
+		s.writer.Wait()
 		return d
 	}
 	used := save([]byte("{}"))
@@ -55,7 +56,7 @@ func TestManifestsAreBounded(t *testing.T) {
 
 // TestNotesAreBounded: a registry can claim to have any number of blobs, but the number of notes about them is limited.
 func TestNotesAreBounded(t *testing.T) {
-	s, err := OpenStore(t.TempDir(), 200*minFileSize)
+	s, err := OpenStore(t.TempDir(), 200*minFileSize, writebehind.New(slog.New(slog.DiscardHandler)))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/internal/readahead"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/mirror/internal/jsonfile"
+	"github.com/shoal-project/shoal/mirror/internal/writebehind"
 )
 
 // maxNamed limits the number of registries that only ModelReplicas name. A fleet normally has only a few. Without a
@@ -43,6 +44,8 @@ type SetConfig struct {
 	Logins *Logins
 	// File stores the named registries, for a restart while the tracker is down.
 	File string
+	// Writer writes File.
+	Writer *writebehind.Files
 }
 
 // NewSet returns a Set with the configured registries.
@@ -110,9 +113,8 @@ func (u *Set) SetNamed(named map[string][]string, partial bool) error {
 		return err
 	}
 	u.mu.RLock()
-	now := u.named // update replaces the map, and does not change it
-	u.mu.RUnlock()
-	return errors.Join(err, jsonfile.Save(u.cfg.File, now))
+	defer u.mu.RUnlock() // otherwise an older set could be saved last
+	return errors.Join(err, jsonfile.Save(u.cfg.Writer, u.cfg.File, u.named))
 }
 
 func (u *Set) update(named map[string][]string, partial bool) (changed bool, err error) {

@@ -2,6 +2,7 @@ package registries
 
 import (
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/mirror/internal/writebehind"
 )
 
 // newTestSet returns a Set with the registry reg.example.com at an address.
@@ -17,11 +19,13 @@ func newTestSet(t *testing.T, address string) *Set {
 	set, err := NewSet(SetConfig{
 		Upstreams: []Upstream{{Name: "reg.example.com", Registry: address, PlainHTTP: true, Credential: auth.StaticCredential("", auth.EmptyCredential)}},
 		Parallel:  1, Retry: registry.Retry{Tries: 1}, File: filepath.Join(t.TempDir(), "registries.json"),
+		Writer: writebehind.New(slog.New(slog.DiscardHandler)),
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(set.Close)
+	t.Cleanup(set.cfg.Writer.Wait)
 	return set
 }
 

@@ -1,0 +1,141 @@
+// Package writebehind writes the mirror's small files in the background, so that no request waits for fsync. On a disk
+// that is busy with blobs, that takes seconds.
+//
+// Readers get the new content at once. After a crash or a power failure, a file has the new content or an earlier one,
+// never a part.
+package writebehind
+
+import (
+	"errors"
+	"io/fs"
+	"log/slog"
+	"os"
+	"slices"
+	"sync"
+
+	"github.com/shoal-project/shoal/internal/disk"
+)
+
+// Write waits while maxFiles files or maxBytes bytes are unwritten. That is enough for the manifests of 1,000 models.
+const maxFiles, maxBytes = 4096, 16 << 20
+
+// Files writes one file at a time, in the order of the calls. It is safe for concurrent use.
+type Files struct {
+	log   *slog.Logger
+	write func(name string, content []byte, mode fs.FileMode) error
+
+	mu       sync.Mutex
+	progress sync.Cond
+	pending  map[string]*change
+	queue    []string // the names in pending; a goroutine is writing the first
+	bytes    int      // in pending
+}
+
+// change is the latest state of a file.
+type change struct {
+	content []byte
+	removed bool
+	written func() error // may be nil
+}
+
+// New returns Files that log the writes that fail. Call Wait before the program ends.
+func New(log *slog.Logger) *Files {
+	f := &Files{log: log, write: disk.WriteFile, pending: map[string]*change{}}
+	f.progress.L = &f.mu
+	return f
+}
+
+// Write replaces the content of a file. The caller must not change content afterwards. If written is not nil, it is
+// called when this content is on the disk.
+func (f *Files) Write(name string, content []byte, written func() error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for len(f.queue) >= maxFiles || f.bytes >= maxBytes {
+		f.progress.Wait()
+	}
+	f.setLocked(name, &change{content: content, written: written})
+}
+
+// Read is os.ReadFile, but knows the changes that are not on the disk yet.
+func (f *Files) Read(name string) ([]byte, error) {
+	f.mu.Lock()
+	c := f.pending[name]
+	f.mu.Unlock()
+	switch {
+	case c == nil:
+		return os.ReadFile(name)
+	case c.removed:
+		return nil, fs.ErrNotExist
+	}
+	return slices.Clone(c.content), nil
+}
+
+// Remove removes a file if it exists. An earlier Write does not bring it back.
+func (f *Files) Remove(name string) error {
+	f.mu.Lock()
+	if f.pending[name] != nil {
+		f.setLocked(name, &change{removed: true})
+	}
+	f.mu.Unlock()
+	return f.apply(name, &change{removed: true})
+}
+
+// Wait returns when nothing is left to write.
+func (f *Files) Wait() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for len(f.queue) > 0 {
+		f.progress.Wait()
+	}
+}
+
+func (f *Files) setLocked(name string, c *change) {
+	before := f.pending[name]
+	f.pending[name] = c
+	f.bytes += len(c.content)
+	if before != nil {
+		f.bytes -= len(before.content)
+		return
+	}
+	f.queue = append(f.queue, name)
+	if len(f.queue) == 1 {
+		go f.writeQueue()
+	}
+}
+
+func (f *Files) writeQueue() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for len(f.queue) > 0 {
+		name := f.queue[0]
+		c := f.pending[name]
+		f.mu.Unlock()
+		if err := f.apply(name, c); err != nil {
+			f.log.Warn("cannot save a file; the registry or the tracker will be asked again",
+				slog.String("path", name), slog.Any("error", err))
+		}
+		f.mu.Lock()
+		switch now := f.pending[name]; {
+		case now == c:
+			f.queue = f.queue[1:]
+			f.bytes -= len(c.content)
+			delete(f.pending, name)
+		case !now.removed: // a removal stays first, because it may withdraw a permission
+			f.queue = append(f.queue[1:], name)
+		}
+		f.progress.Broadcast()
+	}
+}
+
+func (f *Files) apply(name string, c *change) error {
+	if c.removed {
+		if err := os.Remove(name); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return nil
+	}
+	if err := f.write(name, c.content, 0o600); err != nil || c.written == nil {
+		return err
+	}
+	return c.written()
+}
