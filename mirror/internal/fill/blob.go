@@ -181,6 +181,7 @@ func (b *Blob) CopyRange(ctx context.Context, w io.Writer, off, n int64) error {
 	return b.readRange(ctx, off, n, func(chunk []byte) error {
 		n, err := w.Write(chunk)
 		b.cache.metrics.SentBytes.Add(float64(n))
+		b.cache.load.noteMoved(n, time.Now())
 		if b.fill.window != nil {
 			b.cache.metrics.PassedBytes.Add(float64(n))
 		}
@@ -197,6 +198,9 @@ func (b *Blob) readRange(ctx context.Context, off, n int64, use func(chunk []byt
 		return b.readPassing(ctx, off, n, use)
 	}
 	whole := off == 0 && end == f.blob.Size()
+	if !whole {
+		f.readInParts.Store(true)
+	}
 	buf := b.cache.buffers.get()
 	defer b.cache.buffers.put(buf)
 	for at := off; ; {

@@ -54,6 +54,7 @@ type Cache struct {
 	buffers  buffers
 	segments segmentCache
 	rechecks *rechecks
+	load     load
 
 	// Room on the disk.
 	makingRoom    sync.Mutex                       // held from the choice of victims until their room is reserved

@@ -14,5 +14,6 @@
 //	eviction.go, fullness.go      make room on the disk, or say that there is none
 //	passing.go, window*.go        passing blobs; windowplan.go has the rules
 //	confirm.go, recheck.go        whether upstream has a blob, and whether the copy is intact
+//	postpone.go                   when the sha256 of a stored blob waits
 //	segments.go                   piece hashes for blobs of ordinary images
 package fill

@@ -168,6 +168,7 @@ func (b *blobFetch) copyRange(ctx context.Context, r *fetchedRange, body io.Read
 		n, err := body.Read(buf)
 		hangs.Reset(hangTime)
 		b.cache.metrics.UpstreamBytes.Add(float64(n))
+		b.cache.load.noteMoved(n, time.Now())
 		if b.hasRanges {
 			b.up.Streams.CountBytes(int64(n), time.Now())
 			b.addStreams(ctx)

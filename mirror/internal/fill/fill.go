@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoal-project/shoal/mirror/internal/registries"
@@ -25,6 +26,8 @@ type fill struct {
 	lastUsed time.Time             // when the last user left; guarded by Cache.mu
 	// stop ends runFill. It is guarded by Cache.mu, and nil before runFill begins.
 	stop context.CancelCauseFunc
+	// readInParts means that a reader did not need the sha256, and digestAwaited that one does. See postpone.go.
+	readInParts, digestAwaited atomic.Bool
 
 	mu sync.Mutex
 	// size and one of blob and window are set before opened is closed, unless the blob cannot be opened.
@@ -153,6 +156,7 @@ func (c *Cache) fillBlob(ctx context.Context, f *fill) error {
 	p := newPlan(blob.Size(), blob.PieceLength(), min(c.cfg.RangeSize, blob.Size()/256), blob.Have)
 	resumed := p.missing < len(p.have)
 	f.setBlob(blob, p)
+	defer c.postponeDigest(f)()
 	if !blob.Complete() {
 		if err := c.fetchBlob(ctx, f, f, info); err != nil {
 			return err
@@ -319,6 +323,9 @@ func (f *fill) has(off, end int64) bool {
 // wait returns when the byte at off is on disk. It returns the end of the bytes that can be read from there, which is
 // at most end. Readers of the whole blob get its last byte after the digest was verified.
 func (f *fill) wait(ctx context.Context, off, end int64, whole bool) (int64, error) {
+	if whole {
+		f.digestAwaited.Store(true)
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var w *waiter

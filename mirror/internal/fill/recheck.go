@@ -66,6 +66,7 @@ func (c *Cache) RecheckBlob(ctx context.Context, node certs.Identity, repo regis
 	}
 	key := up.BlobKey(d)
 	c.distrustPassing(key)
+	c.hurryDigest(key)
 	if _, _, fresh := c.rechecks.right.Get(key, time.Now()); fresh {
 		return nil
 	}
