@@ -19,6 +19,7 @@ import (
 	"github.com/shoal-project/shoal/cmd/shoal/internal/doctor"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeprobe"
 	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/internal/nodespeed"
 )
 
 type probeFlags struct {
@@ -41,11 +42,15 @@ func probeCommand() *cobra.Command {
 			}
 			roots.AppendCertsFromPEM([]byte(os.Getenv(doctor.ExtraCAsVariable)))
 			f.Client = &http.Client{Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: roots}}}
+			scratch, _ := nodeprobe.OpenScratch(nodeprobe.ScratchDir) // nil if an earlier release has created the Pod
+			defer scratch.Close()
 			// After this, absolute symbolic links lead where they do on the node.
 			if err := errors.Join(unix.Chroot(f.root), os.Chdir("/")); err != nil {
 				return fmt.Errorf("--root: %w", err)
 			}
-			return nodeprobe.Run(cmd.Context(), f.Config, f.checkFiles(cmd.Context()), cmd.OutOrStdout())
+			result := f.checkFiles(cmd.Context())
+			result.Speeds = f.speeds(scratch, result.Room)
+			return nodeprobe.Run(cmd.Context(), f.Config, result, cmd.OutOrStdout())
 		},
 	}
 	fl := cmd.Flags()
@@ -90,9 +95,27 @@ func (f *probeFlags) room() (int64, error) {
 	if err != nil {
 		return 0, err
 	}
+	free, err := disk.Free(f.existingDir())
+	return free - reserve, err
+}
+
+// speeds tries the disk of --dir if it has room and scratch is on it. Otherwise, the kernel's counters have to do.
+func (f *probeFlags) speeds(scratch *os.File, room int64) nodespeed.Speeds {
+	speeds := new(nodespeed.Meter).Read(f.existingDir(), f.IP)
+	if scratch == nil || room <= 0 {
+		return speeds
+	}
+	if rate, err := nodeprobe.WriteRate(scratch, f.existingDir()); err == nil {
+		speeds.WriteRate = rate
+	}
+	return speeds
+}
+
+// existingDir returns --dir, or the nearest folder above it that exists.
+func (f *probeFlags) existingDir() string {
 	for dir := f.dir; ; dir = filepath.Dir(dir) {
-		if free, err := disk.Free(dir); !errors.Is(err, fs.ErrNotExist) || dir == filepath.Dir(dir) {
-			return free - reserve, err
+		if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) || dir == filepath.Dir(dir) {
+			return dir
 		}
 	}
 }

@@ -82,4 +82,9 @@ type Disk struct {
 	// Room is how much more the node can store. The reserve of --keep-free and the rest of current transfers are subtracted,
 	// and models that the node may remove are added. It is negative if the node is over its limits.
 	Room int64 `json:"room"`
+	// WriteRate is how fast the disk writes, and LinkRate how fast the node's link is, in bytes per second.
+	// WriteCache is how many bytes can wait in memory for the disk. Each is 0 if it is not known.
+	WriteRate  int64 `json:"writeRate,omitempty"`
+	LinkRate   int64 `json:"linkRate,omitempty"`
+	WriteCache int64 `json:"writeCache,omitempty"`
 }

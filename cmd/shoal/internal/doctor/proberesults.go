@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shoal-project/shoal/internal/nodespeed"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -49,7 +50,7 @@ func judgeProbes(r *Report, cfg *Config, f *facts) {
 
 func judgeProbedFiles(r *Report, cfg *Config, probes []probe) {
 	problems := map[string]groups{CheckContainerd: {}, CheckDisks: {}, CheckVolumes: {}}
-	room := map[string]int64{}
+	room, speeds := map[string]int64{}, map[string]nodespeed.Speeds{}
 	for _, p := range probes {
 		for check, found := range problems {
 			if says := p.result.Files[check]; says != "" {
@@ -62,7 +63,7 @@ func judgeProbedFiles(r *Report, cfg *Config, probes []probe) {
 			problems[CheckContainerd].add(other.Message, p.node.Name)
 		}
 		if p.result.Files[CheckDisks] == "" {
-			room[p.node.Name] = p.result.Room
+			room[p.node.Name], speeds[p.node.Name] = p.result.Room, p.result.Speeds
 		}
 	}
 	r.addEach(CheckContainerd, Warning, problems[CheckContainerd], "")
@@ -74,6 +75,7 @@ func judgeProbedFiles(r *Report, cfg *Config, probes []probe) {
 		r.fine(CheckContainerd, "Shoal will not configure it")
 	}
 	judgeRoom(r, cfg, room)
+	judgePace(r, speeds, cfg.ModelSize)
 }
 
 func judgeProbedPorts(r *Report, cfg *Config, probes []probe) {

@@ -101,6 +101,9 @@ func probePod(cfg *Config, node *corev1.Node, others []string) *corev1.Pod {
 	v := &cfg.Values
 	shared, loopback := v.ports()
 	root, volumes, mounts := probeMounts(v)
+	scratch := corev1.Volume{Name: "scratch", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}}
+	volumes = append(volumes, scratch)
+	mounts = append(mounts, corev1.VolumeMount{Name: scratch.Name, MountPath: nodeprobe.ScratchDir})
 	args := []string{
 		"peer", "probe", "--root=" + root, "--ip=" + nodeIP(node), "--others=" + strings.Join(others, ","),
 		"--ports=" + strings.Join(shared, ","), "--loopback-ports=" + strings.Join(loopback, ","),

@@ -37,7 +37,9 @@ func TestStrictProbes(t *testing.T) {
 	pod := probePod(cfg, &nodes[0], nil).Spec
 	var folders []string
 	for _, v := range pod.Volumes {
-		folders = append(folders, v.HostPath.Path)
+		if v.EmptyDir == nil {
+			folders = append(folders, v.HostPath.Path)
+		}
 	}
 	if want := []string{"/var/lib/shoal", "/var/lib/kubelet/pods"}; !slices.Equal(folders, want) {
 		t.Errorf("a probe mounts %q, want %q", folders, want)

@@ -16,6 +16,7 @@ import (
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/distribution"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
+	"github.com/shoal-project/shoal/internal/nodespeed"
 	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -159,21 +160,27 @@ func judgeDisks(r *Report, cfg *Config, f *facts) {
 	if r.skips(err, CheckDisks) {
 		return
 	}
-	room := map[string]int64{}
+	room, speeds, largest := map[string]int64{}, map[string]nodespeed.Speeds{}, int64(0)
 	for _, c := range all {
 		for i := range c.Nodes {
 			if n := &c.Nodes[i]; !n.Silent && n.Disk.Size > 0 {
 				room[inCluster(c, n.Name)] = c.RoomLeft(n)
+				speeds[inCluster(c, n.Name)] = nodespeed.Speeds{
+					WriteRate: n.Disk.WriteRate, LinkRate: n.Disk.LinkRate, WriteCache: n.Disk.WriteCache,
+				}
 			}
 		}
 		for k, m := range c.Models {
-			judgeFit(r, c, k, cmp.Or(f.sizeOf(m.Name), m.Bytes))
+			size := cmp.Or(f.sizeOf(m.Name), m.Bytes)
+			judgeFit(r, c, k, size)
+			largest = max(largest, size)
 		}
 	}
 	if len(room) == 0 {
 		r.add(CheckDisks, Skipped, "no node reports its disk", "")
 	}
 	judgeRoom(r, cfg, room)
+	judgePace(r, speeds, cmp.Or(cfg.ModelSize, largest))
 }
 
 // sizeOf returns the size of the ModelDistribution with this name on the nodes, or 0.

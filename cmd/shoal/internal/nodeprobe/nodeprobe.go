@@ -1,5 +1,5 @@
-// Package nodeprobe tries the network of a node that has no peer yet. shoal doctor --probe runs it in a Pod on several nodes,
-// and reads the results from the Pods' logs.
+// Package nodeprobe tries the network and the disk of a node that has no peer yet. shoal doctor --probe runs it in a Pod on
+// several nodes, and reads the results from the Pods' logs.
 //
 // Each probe listens on the ports of a peer, and calls those of other probes. The Pods start at different times, so a probe
 // repeats the calls that have failed.
@@ -18,7 +18,13 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/nodespeed"
 )
+
+// ScratchDir is an emptyDir of the Pod. Through it, a probe can try the kubelet's disk without the right to change
+// files of the node.
+const ScratchDir = "/shoal-scratch"
 
 // Result is one line of a probe's log.
 type Result struct {
@@ -28,6 +34,8 @@ type Result struct {
 	Files map[string]string `json:"files,omitempty"`
 	// Room is how many bytes of models fit.
 	Room int64 `json:"room"`
+	// Speeds are those of the disk for models, and of the link.
+	Speeds nodespeed.Speeds `json:"speeds,omitzero"`
 	// Busy are the ports that another program has, such as 7072/TCP.
 	Busy []string `json:"busy,omitempty"`
 	// Unreached has the ports that do not answer, by the address of the other node.
