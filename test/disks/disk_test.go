@@ -80,6 +80,14 @@ func TestDiskKeepsOnlyWhatWasFlushed(t *testing.T) {
 		if !hasContent(d.Path("other"), []byte("other")) {
 			t.Error("a synced file is lost")
 		}
+
+		must(t, d.IgnoreFlushes())
+		must(t, writeAndSync(d.Path("other"), content))
+		must(t, d.CutPower())
+		must(t, d.Remount(t.Context()))
+		if !hasContent(d.Path("other"), []byte("other")) {
+			t.Error("a write has survived without a flush")
+		}
 	})
 }
 

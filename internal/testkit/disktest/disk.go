@@ -116,7 +116,10 @@ func (d *Disk) Hold(w Writes) error { return d.behave(behaviour.Hold, w) }
 // Fail ends writes with an I/O error, including those that are held.
 func (d *Disk) Fail(w Writes) error { return d.behave(behaviour.Fail, w) }
 
-// Work ends Hold and Fail.
+// IgnoreFlushes lets CutPower drop all that is written from now on. Unlike Hold, it lets nothing wait.
+func (d *Disk) IgnoreFlushes() error { return d.behave(behaviour.IgnoreFlushes, All) }
+
+// Work ends Hold, Fail and IgnoreFlushes.
 func (d *Disk) Work() error { return d.behave(behaviour.None, All) }
 
 // CutPower drops all that was not flushed. Kill the programs that use the disk, and call Remount.

@@ -55,7 +55,7 @@ func (d *device) write(w write) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch b := d.behaviour; {
-	case b.Fault == behaviour.None || !bytes.Contains(w.data, []byte(b.Marker)):
+	case b.Fault == behaviour.None, b.Fault == behaviour.IgnoreFlushes, !bytes.Contains(w.data, []byte(b.Marker)):
 		d.carryOut(w)
 	case b.Fault == behaviour.Hold:
 		w.data = bytes.Clone(w.data)
@@ -67,7 +67,7 @@ func (d *device) write(w write) {
 
 // carryOut ends a request after those before it, as the rate allows. d.mu is held.
 func (d *device) carryOut(w write) {
-	if len(w.data) == 0 {
+	if len(w.data) == 0 && d.behaviour.Fault != behaviour.IgnoreFlushes {
 		d.blocks.flush()
 	}
 	d.blocks.write(w.data, w.off)

@@ -6,10 +6,11 @@ type Fault int
 
 // The values of Fault.
 const (
-	None     Fault = iota
-	Hold           // writes wait for the next Behaviour
-	Fail           // writes end with an I/O error
-	PowerOff       // what was not flushed is lost, and all requests fail
+	None          Fault = iota
+	Hold                // writes wait for the next Behaviour
+	Fail                // writes end with an I/O error
+	IgnoreFlushes       // writes stay in the cache
+	PowerOff            // what was not flushed is lost, and all requests fail
 )
 
 // Behaviour says how a device treats writes.
