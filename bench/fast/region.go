@@ -122,9 +122,12 @@ func (r *region) startNode(ctx context.Context, o nodeOptions) (*node, error) {
 	return n, retry.Sleep(ctx, time.Until(r.leasesAt))
 }
 
-// timeout limits the wait for the model. It is enough for a slow disk.
+// deliveryTimeout limits the wait for one model.
+const deliveryTimeout = 5 * time.Minute
+
+// timeout adds the time that a slow disk may need for the model.
 func (m *modelImage) timeout() time.Duration {
-	return 5*time.Minute + 2*time.Duration(m.size/slowRate)*time.Second
+	return deliveryTimeout + 2*time.Duration(m.size/slowRate)*time.Second
 }
 
 // awaitModel waits until a model is available. It returns the highest anonymous memory of the node in MiB.
