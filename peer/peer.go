@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shoal-project/shoal/internal/nodespeed"
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/imagevolume"
 	"github.com/shoal-project/shoal/peer/internal/metrics"
@@ -149,7 +150,8 @@ type Peer struct {
 	now       func() time.Time // the clock of reports, priorities and removals
 
 	// Wake-ups. Those with a buffer of one are sent without blocking.
-	reportNow      chan struct{}                 // a report is due
+	reportNow      chan struct{} // a report is due
+	speeds         nodespeed.Meter
 	volumesChanged chan struct{}                 // a volume was added or removed
 	taskChanged    atomic.Pointer[chan struct{}] // closed and replaced when the state of a task changes
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"time"
 
@@ -86,7 +87,7 @@ func (p *Peer) report(models []wire.ModelProgress) wire.Progress {
 	return out
 }
 
-// disk returns the space of the node. It is zero if the disk cannot be read: the models then report the error.
+// disk returns the space and the speed of the node. It is zero if the disk cannot be read: the models then report the error.
 func (p *Peer) disk() wire.Disk {
 	size, free, err := p.cfg.Store.Capacity()
 	if err != nil {
@@ -96,7 +97,12 @@ func (p *Peer) disk() wire.Disk {
 	if err != nil {
 		return wire.Disk{}
 	}
-	return wire.Disk{Size: size, Free: free, Room: -missing}
+	ip, _, _ := net.SplitHostPort(p.cfg.Swarm.Addr()) // it is that of a listener
+	speeds := p.speeds.Read(p.cfg.Dir, ip)
+	return wire.Disk{
+		Size: size, Free: free, Room: -missing,
+		WriteRate: speeds.WriteRate, LinkRate: speeds.LinkRate, WriteCache: speeds.WriteCache,
+	}
 }
 
 // unusedImages returns the wire.ImageID of the cluster's models that are on the disk, and not among those reported. A Pod
