@@ -180,7 +180,7 @@ func New(cfg Config) (*Peer, error) {
 		return nil, errors.New("peer: without a tracker, the node does not know which models it should have: give it models")
 	}
 	cfg = cfg.withDefaults()
-	saved := state.Folder{Dir: cfg.Dir, Store: cfg.Store}
+	saved := state.Folder{Dir: cfg.Dir, Write: cfg.Store.WriteFile}
 	if err := saved.Claim(); err != nil && !advice.IsNodeFault(err) { // a peer must start on a full disk
 		return nil, fmt.Errorf("peer: %w", err)
 	}

@@ -17,7 +17,6 @@ import (
 	"github.com/shoal-project/shoal/internal/disk/format"
 	"github.com/shoal-project/shoal/internal/oci/digests"
 	"github.com/shoal-project/shoal/peer/internal/image"
-	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -26,8 +25,8 @@ import (
 // input. If Dir is empty, nothing is saved.
 type Folder struct {
 	Dir string
-	// Store writes the files without waiting for a busy disk. It may be nil.
-	Store *store.Store
+	// Write replaces a file. nil means disk.WriteFileNoSync, which can wait for a busy disk.
+	Write func(name string, content []byte, mode fs.FileMode) error
 }
 
 // Names in the folder. imageFolder and verdictFolder have a file for each reference.
@@ -212,8 +211,8 @@ func (s Folder) Save(name string, v any) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
 	}
-	if s.Store != nil {
-		return s.Store.WriteFile(file, raw, 0o600)
+	if s.Write != nil {
+		return s.Write(file, raw, 0o600)
 	}
 	return disk.WriteFileNoSync(file, raw, 0o600)
 }
