@@ -58,6 +58,13 @@ func (c *Cache) openBlob(ctx context.Context, repo registries.Repository, d dige
 			return nil, result, context.Cause(ctx)
 		}
 		switch {
+		case f.blob != nil && f.blob.Err() != nil:
+			// The disk has lost writes. A complete blob stays open, and would fail every later request.
+			c.dropDamaged(f)
+			c.leaveFill(f)
+			if started { // earlier readers still have it open
+				return nil, "error", ErrDamaged
+			}
 		case f.isOpen():
 			if f.blob != nil && f.blob.Verified() {
 				result = "hit"
