@@ -19,6 +19,9 @@ const (
 	// parallelRangeTime is the same with several streams. With 4 streams, the bytes on disk can have a gap of 3
 	// ranges. Nodes read in order, so they wait until the gap is filled.
 	parallelRangeTime = 100 * time.Millisecond
+	// aheadRange is the shortest range in bytes of a fast stream, while no reader waits and so a gap does no harm. Each
+	// request costs the registry CPU time: distribution reads 4 MiB ahead for it.
+	aheadRange = 32 << 20
 	// probeRange is the length in bytes of the ranges of further streams, while the rate is unknown.
 	probeRange = 1 << 20
 	// maxRange limits the length of a range in bytes, because other blobs wait for its slot.
@@ -33,6 +36,8 @@ const (
 	// at least 20 ms. A new request needs some round trips to reach the full rate.
 	leadRoundTrips = 4
 	minLead        = 20 * time.Millisecond
+	// collectTime is how long bytes are collected for one write. Readers must see that a slow upstream makes progress.
+	collectTime = 10 * time.Millisecond
 )
 
 // destination takes the bytes of a blobFetch: a fill that stores them, or a window.
@@ -45,6 +50,8 @@ type destination interface {
 	// write takes the next bytes of a range.
 	write(ctx context.Context, s *span, data []byte) error
 	endRange(s *span)
+	// isAhead reports whether long ranges would delay no reader.
+	isAhead() bool
 }
 
 // blobFetch reads one blob from upstream, in one or more streams. A stream is a chain of ranges: shortly before a
@@ -164,8 +171,12 @@ func (b *blobFetch) fetchRange(ctx context.Context, r *fetchedRange, planned int
 func (b *blobFetch) copyRange(ctx context.Context, r *fetchedRange, body io.Reader, lead int64, hangs *time.Timer) error {
 	buf := b.cache.buffers.get()
 	defer b.cache.buffers.put(buf)
+	read, size := io.Reader.Read, int64(len(buf))
+	if lead > 0 { // the first bytes of a blob are passed on at once
+		read = collect
+	}
 	for at := r.start; at < r.end; {
-		n, err := body.Read(buf)
+		n, err := read(body, buf[:min(r.end-at, size-at%size)])
 		hangs.Reset(hangTime)
 		b.cache.metrics.UpstreamBytes.Add(float64(n))
 		b.cache.load.noteMoved(n, time.Now())
@@ -187,6 +198,17 @@ func (b *blobFetch) copyRange(ctx context.Context, r *fetchedRange, body io.Read
 		}
 	}
 	return nil
+}
+
+// collect reads until buf is full, or collectTime has passed. Otherwise each short read would cost a
+// write, and wake the readers. Buffers end where pieces end, so the last byte of a piece never waits.
+func collect(body io.Reader, buf []byte) (n int, err error) {
+	for begun := time.Now(); ; {
+		more, err := body.Read(buf[n:])
+		if n += more; err != nil || n == len(buf) || time.Since(begun) >= collectTime {
+			return n, err
+		}
+	}
 }
 
 // addStreams starts further streams as soon as the tuner wants them.
@@ -243,6 +265,7 @@ func (b *blobFetch) nextLength() int64 {
 	if !b.hasRanges {
 		return b.desc.Size
 	}
+	ahead := b.to.isAhead()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	streams := b.streams
@@ -254,7 +277,15 @@ func (b *blobFetch) nextLength() int64 {
 	case b.up.Streams.TriesWithin(rangeTime, time.Now()):
 		streams++ // after a long range, the next stream would begin far ahead of the readers
 	}
-	return rangeLength(b.rate, streams, b.roundTrip, b.longest)
+	return max(rangeLength(b.rate, streams, b.roundTrip, b.longest), min(leastLength(b.rate, ahead), rangeGrowth*b.longest))
+}
+
+// leastLength returns aheadRange if a stream is ahead of the readers, and needs at most rangeTime for it.
+func leastLength(rate float64, ahead bool) int64 {
+	if ahead && rate*rangeTime.Seconds() >= aheadRange {
+		return aheadRange
+	}
+	return 0
 }
 
 // rangeLength returns the planned length of a range in bytes. rate is that of one stream in bytes per second, and

@@ -32,3 +32,19 @@ func TestRangesToStart(t *testing.T) {
 		}
 	}
 }
+
+func TestLeastLength(t *testing.T) {
+	for name, c := range map[string]struct {
+		rate  float64
+		ahead bool
+		want  int64
+	}{
+		"fast and ahead": {100e6, true, aheadRange},
+		"a reader waits": {100e6, false, 0},
+		"a slow stream":  {25e6, true, 0},
+	} {
+		if got := leastLength(c.rate, c.ahead); got != c.want {
+			t.Errorf("%s: %d, want %d", name, got, c.want)
+		}
+	}
+}

@@ -417,6 +417,13 @@ func (f *fill) awaitRange(context.Context) (more bool, err error) {
 	return f.plan.hasFreePiece(), nil
 }
 
+// isAhead implements destination.
+func (f *fill) isAhead() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.waiters) == 0
+}
+
 // endRange implements destination.
 func (f *fill) endRange(s *span) {
 	f.mu.Lock()

@@ -177,6 +177,9 @@ func (w *window) noteWritten(s *span, n int64) {
 	w.changedLocked()
 }
 
+// isAhead implements destination. A window moves with its readers.
+func (*window) isAhead() bool { return false }
+
 // endRange implements destination. A range that has failed stays in the plan, so that head does not pass its gap.
 func (w *window) endRange(*span) {}
 
