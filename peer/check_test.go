@@ -317,6 +317,9 @@ func TestCheckWritesNothing(t *testing.T) {
 	t.Parallel()
 	eachKindOfImage(t, func(t *testing.T, n *node, _ map[string][]byte) {
 		wait.For(t, "the check of all layers", func() bool { return n.transfers.Unchecked() == 0 })
+		if err := n.store.Sync(wait.Context(t)); err != nil {
+			t.Fatal(err)
+		}
 		before := snapshot(t, n.dir)
 		n.checker.CheckAll(wait.Context(t))
 		same := func(a, b fs.FileInfo) bool { return os.SameFile(a, b) && a.ModTime().Equal(b.ModTime()) }

@@ -148,10 +148,10 @@ type Peer struct {
 	room      *room.Manager
 	checker   *repair.Checker
 	now       func() time.Time // the clock of reports, priorities and removals
+	speeds    nodespeed.Meter
 
 	// Wake-ups. Those with a buffer of one are sent without blocking.
-	reportNow      chan struct{} // a report is due
-	speeds         nodespeed.Meter
+	reportNow      chan struct{}                 // a report is due
 	volumesChanged chan struct{}                 // a volume was added or removed
 	taskChanged    atomic.Pointer[chan struct{}] // closed and replaced when the state of a task changes
 

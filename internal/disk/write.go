@@ -31,7 +31,7 @@ func WriteFileNoSync(name string, content []byte, mode fs.FileMode) error {
 // WriteFileInMemory is WriteFileNoSync for a disk that may be busy: it does not even begin to write. That makes an
 // empty file likelier after a power failure, so the caller syncs the file later.
 func WriteFileInMemory(name string, content []byte, mode fs.FileMode) error {
-	return replace(name, content, mode, false, renameAtOnce)
+	return replace(name, content, mode, false, RenameInMemory)
 }
 
 func replace(name string, content []byte, mode fs.FileMode, sync bool, rename func(from, to string) error) error {

@@ -28,9 +28,9 @@ func syncRange(f *os.File, off, n int64, flags int) error {
 	return &fs.PathError{Op: "write", Path: f.Name(), Err: err}
 }
 
-// renameAtOnce is os.Rename for a file. ext4 begins to write a file that replaces another one
+// RenameInMemory is os.Rename for a file. ext4 begins to write a file that replaces another one
 // (auto_da_alloc in ext4(5)), which waits if the disk's queue is full. It does not do so for an exchange.
-func renameAtOnce(from, to string) error {
+func RenameInMemory(from, to string) error {
 	if old, err := os.Lstat(to); err != nil || !old.Mode().IsRegular() ||
 		unix.Renameat2(unix.AT_FDCWD, from, unix.AT_FDCWD, to, unix.RENAME_EXCHANGE) != nil {
 		return os.Rename(from, to)

@@ -10,4 +10,5 @@ func StartWriting(*os.File, int64, int64) error { return nil }
 // AwaitWriting does nothing on this system.
 func AwaitWriting(*os.File, int64, int64) error { return nil }
 
-func renameAtOnce(from, to string) error { return os.Rename(from, to) }
+// RenameInMemory is os.Rename on this system.
+func RenameInMemory(from, to string) error { return os.Rename(from, to) }

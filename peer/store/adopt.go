@@ -119,7 +119,7 @@ func (b *Blob) takeFile(from *os.File, info os.FileInfo, path string, file int) 
 		os.Remove(tmp)
 		return err
 	}
-	if err := b.replaceFile(file, func() error { return os.Rename(tmp, at) }); err != nil {
+	if err := b.replaceFile(file, func() error { return disk.RenameInMemory(tmp, at) }); err != nil {
 		os.Remove(tmp)
 		return err
 	}

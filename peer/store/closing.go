@@ -21,8 +21,8 @@ func (s *Store) reopen(e *blobEntry) *Blob {
 	return nil
 }
 
-// finishClosing forgets the Blob of a closed entry after a sync. If that has failed, the entry's pieces are
-// hashed when it is next opened.
+// finishClosing forgets the Blob of a closed entry after a sync. failed means that another
+// sync would not help.
 func (s *Store) finishClosing(b *Blob, failed bool) {
 	isDone := func() bool { return s.closing[b.key] == b && (failed || b.retired.Load() || b.isSynced()) }
 	s.mu.Lock()

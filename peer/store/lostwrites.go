@@ -2,11 +2,16 @@ package store
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // This file handles writes that the disk fails after the kernel has accepted them.
@@ -81,7 +86,32 @@ func (b *Blob) Err() error {
 	return b.syncError
 }
 
-// fail gives up the files that have lost writes, and returns the error for Err. b.syncLock is held.
+// giveUp removes a file that has lost a write. It does so at once, because a restart would not learn of the error.
+func (b *Blob) giveUp(file int, cause error) {
+	b.entry.lost.add(b.filePath(file), cause)
+	_ = errors.Join(b.removeRawState(), os.Remove(b.filePath(file))) // loadBlob tries again
+}
+
+// removeRawState is called before a raw blob gets a new file. Its old marks would be trusted in that file.
+func (b *Blob) removeRawState() error {
+	if b.hashes != nil {
+		return nil
+	}
+	return ignoreMissing(os.Remove(filepath.Join(b.dir, stateFile)))
+}
+
+// markLostFiles makes the unpacked files of a model writable for their owner. No release takes a file with another
+// mode over into the repaired folder, whatever its pages in memory say.
+func (s *Store) markLostFiles(r modelRecord) error {
+	return s.eachOwnEntry(r, func(path string, is fileStat) error {
+		if is.kind() != unix.S_IFREG {
+			return nil
+		}
+		return os.Chmod(path, fs.FileMode(is.mode).Perm()|0o200)
+	})
+}
+
+// fail unmarks the files that have lost writes, and returns the error for Err. b.syncLock is held.
 func (b *Blob) fail(cause error) error {
 	s, e := b.store, b.entry
 	s.distrustDisk()

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -26,7 +27,7 @@ const cutDir = "cut"
 // b.repairLock is held.
 func (b *Blob) restoreChanged() ([]int, error) {
 	changed := b.changedFiles()
-	if err := b.Err(); err != nil || len(changed) == 0 { // a file that has lost writes must not be taken back
+	if err := cmp.Or(b.entry.lost.cause(), b.Err()); err != nil || len(changed) == 0 { // a lost file must not be taken back
 		return nil, err
 	}
 	defer b.store.openFiles.closeBelow(b.dir)
@@ -110,7 +111,9 @@ func (b *Blob) restoreFile(file int) (now fileStat, lost bool, err error) {
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		err = makeFile(path, size)
+		if err = b.removeRawState(); err == nil {
+			err = makeFile(path, size)
+		}
 	case err != nil || isFile && now.size == size:
 		return now, false, err
 	case !isFile || b.shared.Load():

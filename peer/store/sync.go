@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -47,20 +48,22 @@ func (b *Blob) isSynced() bool {
 // syncBehind implements syncJob. It writes pieces in steps, so that little is left for the fsync.
 func (b *Blob) syncBehind(ctx context.Context, pace func(int64)) error {
 	var started []int
-	for more := true; more; {
+	for more, began := true, time.Now(); more; {
 		next, bytes := b.takeUnwritten()
 		pace(bytes)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 		more = b.writePieces(next, started) && bytes >= writeStep
-		started = next
+		if started = next; time.Since(began) > yieldFor && !b.Complete() {
+			break // the link is faster than the disk: save the progress
+		}
 	}
 	var err error
 	if b.Err() == nil { // it was reported already
 		err = b.Sync()
 	}
-	b.store.finishClosing(b, err != nil || b.Err() != nil)
+	b.store.finishClosing(b, b.Err() != nil || err != nil && !exists(b.dir))
 	return err
 }
 
@@ -112,7 +115,7 @@ func (b *Blob) flush(file int, write func(*os.File) error) error {
 	}
 	defer b.store.openFiles.release(f)
 	if err = write(f.File); err != nil {
-		b.entry.lost.add(b.filePath(file), err)
+		b.giveUp(file, err)
 	}
 	return err
 }

@@ -220,6 +220,26 @@ func TestLostWrite(t *testing.T) {
 	}
 }
 
+// The marks of a raw blob must not outlive its file: nothing would notice the holes of the next one.
+func TestLostWriteOfRawBlob(t *testing.T) {
+	s, disk := openOnHeldDisk(t)
+	l := crashLayer(t, 1)
+	b := create(t, s, rawSpec(l))
+	defer closeBlob(t, b)
+	for i, want := range []error{nil, syscall.EIO} {
+		disk.failing.Store(want != nil)
+		off := int64(i) * b.PieceLength()
+		_, err := b.WriteAt(l.Bytes[off:off+b.PieceLength()], off)
+		if err := errors.Join(err, b.MarkPiece(i), b.Sync()); !errors.Is(err, want) {
+			t.Fatalf("piece %d: %v", i, err)
+		}
+	}
+	left, err := filepath.Glob(filepath.Join(s.Dir(), "blobs", "*", "*"))
+	if err != nil || len(left) != 1 || b.HeldBytes() != 0 {
+		t.Errorf("%d bytes are marked, and %v are left, want only the description: %v", b.HeldBytes(), left, err)
+	}
+}
+
 func TestLostWriteOfUnpackedFile(t *testing.T) {
 	s, disk := openOnHeldDisk(t)
 	disk.failing.Store(true)
@@ -240,6 +260,7 @@ func TestLostWriteOfUnpackedFile(t *testing.T) {
 	if right, err := s.VerifyUnpacked(t.Context(), m.Digest); right || err != nil {
 		t.Errorf("the bytes in memory count as right: %t, %v", right, err)
 	}
+	s = reopen(t, s, store.Config{Dir: s.Dir()})
 	if os.SameFile(lost, unpack()) || s.CheckModel(t.Context(), m.Digest) != nil {
 		t.Error("the file was not replaced")
 	}

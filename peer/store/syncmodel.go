@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,8 +35,9 @@ func (j modelJob) syncBehind(ctx context.Context, pace func(int64)) error {
 	}
 	paths := []string{s.modelsDir, filepath.Join(s.recordsDir, recordName(j.manifest)), s.recordsDir}
 	if r.unsynced {
-		err := ignoreMissing(s.syncUnpacked(ctx, dir, pace))
-		if errors.Is(err, context.Canceled) {
+		err := s.syncUnpacked(ctx, r, pace)
+		if failed, ok := errors.AsType[*fs.PathError](err); ok && failed.Op == "open" || errors.Is(err, context.Canceled) {
+			s.syncer.add(j, false) // nothing is lost
 			return err
 		}
 		return errors.Join(s.noteUnpackedSync(r, err), syncPaths(paths...))
@@ -55,7 +57,7 @@ func (j modelJob) syncBehind(ctx context.Context, pace func(int64)) error {
 func (s *Store) noteUnpackedSync(before modelRecord, failure error) error {
 	if failure != nil {
 		s.distrustDisk()
-		failure = fmt.Errorf("model %s: %w; check the disk", before.Digest, failure)
+		failure = fmt.Errorf("model %s: %w; check the disk", before.Digest, errors.Join(failure, s.markLostFiles(before)))
 	}
 	s.modelsLock.Lock()
 	defer s.modelsLock.Unlock()
@@ -66,47 +68,60 @@ func (s *Store) noteUnpackedSync(before modelRecord, failure error) error {
 	if r.unsynced = false; failure != nil {
 		r.Stamp = stampOfLostWrite
 	}
+	err := s.writeRecord(&r)
+	if err != nil && failure == nil {
+		s.syncer.add(modelJob{s, r.Digest}, false)
+		return err
+	}
 	s.mu.Lock()
 	s.models[r.Digest] = &r
 	s.mu.Unlock()
-	return errors.Join(failure, s.writeRecord(&r))
+	return errors.Join(failure, err)
 }
 
-// syncUnpacked writes the large files below dir in steps, and then everything else.
-func (s *Store) syncUnpacked(ctx context.Context, dir string, pace func(int64)) error {
-	err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
-		if err != nil || !e.Type().IsRegular() {
+// eachOwnEntry calls fn for the folders and files of an unpacked model, except for links to its layers.
+func (s *Store) eachOwnEntry(r modelRecord, fn func(path string, is fileStat) error) error {
+	ofLayer := s.layerFiles(r.Layers)
+	return filepath.WalkDir(s.ModelDir(r.Digest), func(path string, e fs.DirEntry, err error) error {
+		if err != nil || !e.IsDir() && !e.Type().IsRegular() {
 			return ignoreMissing(err)
 		}
-		info, err := e.Info()
-		if err == nil && info.Size() >= writeStep && countLinks(path) == 1 { // layers have their own jobs
-			err = s.syncInSteps(ctx, path, info.Size(), pace)
+		is, err := statPath(path)
+		if err == nil && ofLayer[is.inode] == 0 {
+			err = fn(path, is)
 		}
 		return ignoreMissing(err)
 	})
-	if err != nil {
-		return err
-	}
-	return syncTree(dir)
 }
 
-func (s *Store) syncInSteps(ctx context.Context, path string, size int64, pace func(int64)) error {
-	f, err := os.Open(path)
-	if err != nil {
+// syncUnpacked writes the large files of a model in steps, and then syncs all files and folders.
+func (s *Store) syncUnpacked(ctx context.Context, r modelRecord, pace func(int64)) error {
+	each := func(fn func(f *os.File, size int64) error) error {
+		return s.eachOwnEntry(r, func(path string, is fileStat) error {
+			f, err := os.Open(path)
+			if err != nil {
+				return err
+			}
+			defer f.Close()
+			return cmp.Or(fn(f, is.size), ctx.Err())
+		})
+	}
+	entries := 0
+	err := each(func(f *os.File, size int64) (err error) {
+		entries++
+		for off := int64(0); off+writeStep <= size && err == nil && ctx.Err() == nil; off += writeStep {
+			pace(writeStep)
+			err = errors.Join(disk.StartWriting(f, off, writeStep), disk.AwaitWriting(f, max(0, off-writeStep), writeStep))
+		}
 		return err
+	})
+	switch {
+	case err != nil:
+		return err
+	case entries > syncEach && syncTree(s.modelsDir) == nil: // it may miss an error, or have that of another file
+		return each(func(f *os.File, size int64) error { return disk.AwaitWriting(f, 0, size) })
 	}
-	defer f.Close()
-	for off := int64(0); off < size; off += writeStep {
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		pace(writeStep)
-		err := errors.Join(disk.StartWriting(f, off, writeStep), disk.AwaitWriting(f, max(0, off-writeStep), writeStep))
-		if err != nil {
-			return err
-		}
-	}
-	return s.fsync(f)
+	return each(func(f *os.File, _ int64) error { return s.fsync(f) })
 }
 
 // syncTree syncs the whole file system, which is faster than syncing thousands of small files.
