@@ -84,6 +84,18 @@ func (r *readAhead) Read(b []byte) (int, error) {
 	if len(b) == 0 {
 		return 0, nil
 	}
+	next, err := r.Lend(int64(len(b)))
+	return copy(b, next), err
+}
+
+// Lender is implemented by the readers of Open. It saves the copy that Read makes.
+type Lender interface {
+	// Lend returns the next 1 to limit bytes, or an error. They are valid until the next call of the reader.
+	Lend(limit int64) ([]byte, error)
+}
+
+// Lend implements Lender.
+func (r *readAhead) Lend(limit int64) ([]byte, error) {
 	for r.err == nil {
 		if len(r.ranges) == 0 {
 			r.err = io.EOF
@@ -97,14 +109,15 @@ func (r *readAhead) Read(b []byte) (int, error) {
 			part.full = true
 		}
 		if part.read < len(part.buf) {
-			n := copy(b, part.buf[part.read:])
-			part.read += n
-			return n, nil
+			next := part.buf[part.read:]
+			next = next[:min(int64(len(next)), limit)]
+			part.read += len(next)
+			return next, nil
 		}
 		r.ranges[0], r.ranges = nil, r.ranges[1:]
 		r.startRanges(part.buf)
 	}
-	return 0, r.err
+	return nil, r.err
 }
 
 // Close ends the requests that are under way.

@@ -1,6 +1,7 @@
 package publish
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -13,13 +14,13 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/shoal-project/shoal/internal/readahead"
 	"github.com/shoal-project/shoal/model"
 )
 
 // blobReader reads a whole blob and hashes it. The first bytes come from the disk, where an earlier
 // Pull has left them, the others from the registry. Only one goroutine may use it.
 type blobReader struct {
-	ctx        context.Context // of the pull of this layer: io.Reader has no parameter for it
 	pull       *puller
 	desc       ocispec.Descriptor
 	saved      io.Reader // returns the first savedBytes bytes
@@ -27,37 +28,37 @@ type blobReader struct {
 
 	at       int64
 	sum      hash.Hash
+	buf      []byte
 	rest     io.ReadCloser // nil until the saved bytes are read
 	progress Progress
 }
 
 // openBlob returns a reader for a blob. The first `saved` bytes are read from old.
-func (p *puller) openBlob(ctx context.Context, desc ocispec.Descriptor, old io.Reader, saved int64, progress Progress) *blobReader {
+func (p *puller) openBlob(desc ocispec.Descriptor, old io.Reader, saved int64, progress Progress) *blobReader {
 	progress.Size = desc.Size
-	return &blobReader{ctx: ctx, pull: p, desc: desc, saved: old, savedBytes: saved, sum: sha256.New(), progress: progress}
+	return &blobReader{pull: p, desc: desc, saved: old, savedBytes: saved, sum: sha256.New(), progress: progress}
 }
 
-// Read implements io.Reader.
-func (r *blobReader) Read(b []byte) (int, error) {
-	if err := r.ctx.Err(); err != nil {
-		return 0, err
-	}
-	if r.at == r.desc.Size {
-		return 0, io.EOF
-	}
-	n, err := r.readNext(b)
-	if errors.Is(err, io.EOF) {
-		err = nil
-		if n == 0 {
+// copyTo writes the next n bytes to all writers at the same time. One of them has to add the bytes to r.sum. What has
+// arrived before an error is written, too.
+func (r *blobReader) copyTo(ctx context.Context, n int64, to ...io.Writer) error {
+	for end := r.at + n; r.at < end; {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		b, err := r.readNext(ctx, end-r.at)
+		r.at += int64(len(b))
+		if errors.Is(err, io.EOF) {
 			err = fmt.Errorf("%w after %d of %d bytes", io.ErrUnexpectedEOF, r.at, r.desc.Size)
 		}
+		if err := cmp.Or(writeSideBySide(b, to...), err); err != nil {
+			return err
+		}
+		if r.at-r.progress.Done >= progressEvery && r.at < r.desc.Size {
+			r.reportProgress()
+		}
 	}
-	r.sum.Write(b[:n])
-	r.at += int64(n)
-	if r.at-r.progress.Done >= progressEvery && r.at < r.desc.Size {
-		r.reportProgress()
-	}
-	return n, err
+	return nil
 }
 
 // progressEvery is the number of bytes between two reports of the progress.
@@ -70,19 +71,30 @@ func (r *blobReader) reportProgress() {
 	}
 }
 
-func (r *blobReader) readNext(b []byte) (int, error) {
+// readNext returns up to limit bytes, which are valid until the next call.
+func (r *blobReader) readNext(ctx context.Context, limit int64) (b []byte, err error) {
 	if r.at < r.savedBytes {
-		return r.saved.Read(b[:min(int64(len(b)), r.savedBytes-r.at)])
+		return r.readFrom(r.saved, min(limit, r.savedBytes-r.at))
 	}
 	if r.rest == nil {
-		var err error
-		if r.rest, err = r.pull.blobs.openFrom(r.ctx, r.desc, r.at); err != nil {
-			return 0, err
+		if r.rest, err = r.pull.blobs.openFrom(ctx, r.desc, r.at); err != nil {
+			return nil, err
 		}
 	}
-	n, err := r.rest.Read(b)
-	r.pull.received.Add(int64(n))
-	return n, err
+	b, err = r.readFrom(r.rest, limit)
+	r.pull.received.Add(int64(len(b)))
+	return b, err
+}
+
+func (r *blobReader) readFrom(from io.Reader, limit int64) ([]byte, error) {
+	if lender, ok := from.(readahead.Lender); ok {
+		return lender.Lend(limit)
+	}
+	if r.buf == nil {
+		r.buf = make([]byte, copyBuffer)
+	}
+	n, err := io.ReadFull(from, r.buf[:min(copyBuffer, limit)])
+	return r.buf[:n], err
 }
 
 // verifyDigest checks that the blob was read to its end and has the expected digest.
@@ -103,29 +115,25 @@ func (r *blobReader) close() {
 	}
 }
 
-// writeFile reads the content of a file from r, writes it, and returns its sha256. The first
-// `saved` bytes are in the file already and are not written again. The file is synced before it
-// gets its mode.
-func (p *puller) writeFile(root *os.Root, file model.TarFile, saved int64, r io.Reader, buf []byte) (digest.Digest, error) {
+// writeFile reads the content of a file from r, writes it, and adds it to sum, which includes r.sum. The first `saved`
+// bytes are in the file already and are not written again. The file is synced before it gets its mode.
+func (p *puller) writeFile(ctx context.Context, root *os.Root, file model.TarFile, saved int64, r *blobReader, sum io.Writer) error {
 	name := filepath.FromSlash(file.Path)
-	sum := sha256.New()
-	if err := copyExactly(sum, r, saved, buf); err != nil {
-		return "", err
+	if err := r.copyTo(ctx, saved, sum); err != nil {
+		return err
 	}
 	// A read-only file is complete. Windows does not keep the rest of the mode.
 	if info, err := root.Lstat(name); err != nil || saved < file.Size || info.Mode()&0o222 != 0 {
-		if err := appendToFile(root, file, saved, r, sum, buf); err != nil {
-			return "", err
+		if err := appendToFile(ctx, root, file, saved, r, sum); err != nil {
+			return err
 		}
-		if err := p.checkChmod(root.Chmod(name, file.Mode())); err != nil {
-			return "", err
-		}
+		return p.checkChmod(root.Chmod(name, file.Mode()))
 	}
-	return digest.NewDigest(digest.SHA256, sum), nil
+	return nil
 }
 
 // appendToFile writes the bytes that follow the first `saved` ones, and adds them to sum.
-func appendToFile(root *os.Root, file model.TarFile, saved int64, r io.Reader, sum io.Writer, buf []byte) error {
+func appendToFile(ctx context.Context, root *os.Root, file model.TarFile, saved int64, r *blobReader, sum io.Writer) error {
 	f, err := root.OpenFile(filepath.FromSlash(file.Path), os.O_CREATE|os.O_WRONLY, file.Mode()|0o200)
 	if err != nil {
 		return err
@@ -134,7 +142,7 @@ func appendToFile(root *os.Root, file model.TarFile, saved int64, r io.Reader, s
 		_, err = f.Seek(saved, io.SeekStart)
 	}
 	if err == nil {
-		err = copySideBySide(r, file.Size-saved, buf, f, sum)
+		err = r.copyTo(ctx, file.Size-saved, f, sum)
 	}
 	if err == nil {
 		err = f.Sync()

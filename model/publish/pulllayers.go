@@ -11,6 +11,7 @@ import (
 	"path"
 	"path/filepath"
 
+	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/disk"
@@ -84,23 +85,22 @@ func (p *puller) pullLayer(ctx context.Context, root *os.Root, i int) (saved int
 	saved = countSavedBytes(root, l)
 	old := &savedReader{root: root, layer: l}
 	defer old.close()
-	r := p.openBlob(ctx, ocispec.Descriptor{MediaType: ocispec.MediaTypeImageLayer, Digest: l.Digest, Size: l.Size}, old, saved, p.layerProgress(i))
+	r := p.openBlob(ocispec.Descriptor{MediaType: ocispec.MediaTypeImageLayer, Digest: l.Digest, Size: l.Size}, old, saved, p.layerProgress(i))
 	defer r.close()
-	buf := make([]byte, copyBuffer)
 	for m, file := range l.Files {
-		if err := checkSkeleton(r, l, m); err != nil {
+		if err := checkSkeleton(ctx, r, l, m); err != nil {
 			return saved, err
 		}
 		have := min(max(saved-file.Offset, 0), file.Size)
-		sum, err := p.writeFile(root, file, have, r, buf)
-		if err != nil {
+		content := digest.SHA256.Digester()
+		if err := p.writeFile(ctx, root, file, have, r, twinHashes{r.sum, content.Hash()}); err != nil {
 			return saved, fmt.Errorf("file %q: %w", file.Path, err)
 		}
-		if sum != file.SHA256 {
+		if sum := content.Digest(); sum != file.SHA256 {
 			return saved, fmt.Errorf("file %q: %w: they are %s, the file table says %s", file.Path, errDamaged, sum, file.SHA256)
 		}
 	}
-	if err := checkSkeleton(r, l, len(l.Files)); err != nil {
+	if err := checkSkeleton(ctx, r, l, len(l.Files)); err != nil {
 		return saved, err
 	}
 	return saved, r.verifyDigest()
@@ -113,14 +113,14 @@ func (p *puller) layerProgress(i int) Progress {
 
 // checkSkeleton compares the bytes of the tar before file i with those that follow from the file
 // table.
-func checkSkeleton(r io.Reader, l model.Layer, i int) error {
+func checkSkeleton(ctx context.Context, r *blobReader, l model.Layer, i int) error {
 	offset, want := l.SkeletonBefore(i)
-	got := make([]byte, len(want))
-	if _, err := io.ReadFull(r, got); err != nil {
+	var got bytes.Buffer
+	if err := r.copyTo(ctx, int64(len(want)), &got, r.sum); err != nil {
 		return err
 	}
-	for n := range want {
-		if got[n] != want[n] {
+	for n, b := range got.Bytes() {
+		if b != want[n] {
 			return fmt.Errorf("%w: %w", errDamaged, &model.SkeletonError{Layer: l.Digest, Offset: offset + int64(n)})
 		}
 	}

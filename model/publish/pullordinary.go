@@ -100,9 +100,9 @@ func (p *puller) pullBlob(ctx context.Context, root *os.Root, desc ocispec.Descr
 		}
 		old, saved = f, min(info.Size(), desc.Size)
 	}
-	r := p.openBlob(ctx, desc, old, saved, progress)
+	r := p.openBlob(desc, old, saved, progress)
 	defer r.close()
-	if _, err := p.writeFile(root, model.TarFile{Path: name, Size: desc.Size}, saved, r, make([]byte, copyBuffer)); err != nil {
+	if err := p.writeFile(ctx, root, model.TarFile{Path: name, Size: desc.Size}, saved, r, r.sum); err != nil {
 		return saved, err
 	}
 	return saved, r.verifyDigest()

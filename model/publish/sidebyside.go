@@ -1,11 +1,12 @@
 package publish
 
 import (
-	"cmp"
 	"errors"
-	"fmt"
+	"hash"
 	"io"
 	"sync"
+
+	"github.com/shoal-project/shoal/model/internal/sha256lanes"
 )
 
 // sideBySideBytes is the length from which hashing takes much longer than waking another thread.
@@ -27,23 +28,13 @@ func writeSideBySide(b []byte, to ...io.Writer) error {
 	return errors.Join(errs...)
 }
 
-// copySideBySide copies n bytes to all writers. It reads into one half of buf while they get the other one. What was read
-// before an error is written, too.
-func copySideBySide(r io.Reader, n int64, buf []byte, to ...io.Writer) error {
-	var writing sync.WaitGroup
-	var readErr, writeErr error
-	for left, half, other := n, buf[:len(buf)/2], buf[len(buf)/2:]; left > 0 && readErr == nil; half, other = other, half {
-		var got int
-		got, readErr = io.ReadFull(r, half[:min(int64(len(half)), left)])
-		if left -= int64(got); errors.Is(readErr, io.EOF) {
-			readErr = fmt.Errorf("%w after %d of %d bytes", io.ErrUnexpectedEOF, n-left, n)
-		}
-		if writing.Wait(); writeErr != nil {
-			break
-		}
-		b := half[:got]
-		writing.Go(func() { writeErr = writeSideBySide(b, to...) })
+// twinHashes are the sha256 of a tar, and that of the current file in it.
+type twinHashes struct{ tar, file hash.Hash }
+
+// Write implements io.Writer.
+func (t twinHashes) Write(b []byte) (int, error) {
+	if sha256lanes.WriteTwins(t.tar, t.file, b) {
+		return len(b), nil
 	}
-	writing.Wait()
-	return cmp.Or(writeErr, readErr)
+	return len(b), writeSideBySide(b, t.tar, t.file)
 }
