@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -40,9 +41,9 @@ func pinned(b *testing.B, words ...string) (n int) {
 
 // BenchmarkBusyNode prints how long containerd needs to pull an image, from its registry and through Shoal, and how long a
 // Pod waits for a model. Meanwhile, other Pods use all CPU time of the node. The node is the first CPU. Everything that
-// would run on other machines uses the other CPUs.
+// would run on other machines uses the other CPUs. With -short, it measures only the pulls on a link without a limit.
 func BenchmarkBusyNode(b *testing.B) {
-	const rounds = 3
+	const rounds = 5
 	request := corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("250m")} // a Pod without it gets no CPU beside others
 	w := newWorld(b)
 	registry, err := w.AddRegistry(b.Context(), "registry", cluster.RegistryOptions{})
@@ -102,10 +103,13 @@ func BenchmarkBusyNode(b *testing.B) {
 			"through Shoal":     func() time.Duration { return pull("--hosts-dir=/etc/containerd/certs.d") },
 			"mounted":           mount,
 		}
+		if testing.Short() {
+			delete(ways, "mounted")
+		}
 		all := map[string][]time.Duration{}
 		for range rounds {
-			for way, run := range ways {
-				all[way] = append(all[way], run())
+			for _, way := range slices.Sorted(maps.Keys(ways)) {
+				all[way] = append(all[way], ways[way]())
 			}
 		}
 		direct := median(all["from the registry"])
@@ -118,6 +122,9 @@ func BenchmarkBusyNode(b *testing.B) {
 		b.Fatal("the node has no peer or no containerd")
 	}
 	measure("idle node, link without a limit", "pull_unlimited")
+	if testing.Short() {
+		return
+	}
 	if err := registry.Shape(within(b), "500mbit"); err != nil {
 		b.Fatal(err)
 	}
