@@ -314,6 +314,9 @@ const segmentWait = 20 * time.Second
 // the segment does not arrive within segmentWait.
 func (m *Mirror) serveSegments(w http.ResponseWriter, r *http.Request, repo Repository, target pullapi.Target) error {
 	d, _ := target.Digest()
+	if r.URL.Query().Has(pullapi.AloneParameter) {
+		return m.serveAlone(w, r, repo, d)
+	}
 	from, err := strconv.Atoi(r.URL.Query().Get("from"))
 	if err != nil {
 		return fmt.Errorf("from=%q is not a number: %w", r.URL.Query().Get("from"), pullapi.ErrRange)

@@ -93,7 +93,7 @@ func (s *Server) startTransfer(ctx context.Context, reference string, d digest.D
 	// Most blobs of images are small. If each counted as awaited at once, the mirror would send them instead of the peers.
 	lateAt := time.Now().Add(2 * time.Second)
 	return s.cfg.Transfers.Open(ctx, transfer.Request{
-		Spec: spec, Reference: reference, AnyRoot: state.Confirmed,
+		Spec: spec, Reference: reference, AnyRoot: state.Confirmed, Streamed: true,
 		Awaited: func() bool { return time.Now().After(lateAt) && s.Pending() > 0 },
 	})
 }

@@ -24,7 +24,7 @@ var errStore = errors.New("the store does not take the blob")
 // without a swarm. It tries until it has them, or until the store fails.
 func (t *transfer) fetchMissing(ctx context.Context, off, n int64) error {
 	for attempt := range readRetry.Attempts(ctx) {
-		err := t.tryFetchMissing(ctx, off, n)
+		err := t.tryFetchMissing(ctx, t.repositories(), off, n)
 		if err == nil {
 			t.setObstacle(nil)
 			return nil
@@ -41,7 +41,7 @@ func (t *transfer) fetchMissing(ctx context.Context, off, n int64) error {
 	return ctx.Err()
 }
 
-func (t *transfer) tryFetchMissing(ctx context.Context, off, n int64) error {
+func (t *transfer) tryFetchMissing(ctx context.Context, repos Repositories, off, n int64) error {
 	length := t.blob.PieceLength()
 	var missing []ranges.Run
 	for i := int(off / length); i < int((off+n+length-1)/length); i++ {
@@ -59,7 +59,7 @@ func (t *transfer) tryFetchMissing(ctx context.Context, off, n int64) error {
 	}
 	desc := ocispec.Descriptor{MediaType: ocispec.MediaTypeImageLayer, Digest: t.key.Digest, Size: t.size}
 	for _, run := range missing {
-		if err := askInOrder(ctx, t.repositories(), &t.failover, func(repo *registry.Repository) (err error) {
+		if err := askInOrder(ctx, repos, &t.failover, func(repo *registry.Repository) (err error) {
 			run, err = reader.Read(ctx, blobReader{repo: repo, desc: desc}, run)
 			return err
 		}); err != nil {

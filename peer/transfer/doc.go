@@ -16,11 +16,11 @@
 //
 // Layers of ordinary images have no piece hashes in their manifest. They are called raw blobs. The mirror splits a raw
 // blob into segments, and computes the piece hashes of each segment as it arrives. Each segment has a swarm of its own
-// (segments.go).
+// (segments.go). While no other node wants a blob that containerd pulls, the node reads it without swarms (alone.go).
 //
 // The node decides in one place that the tracker is lost (contact.go). Until it answers again, transfers get their peers
 // from the PeerFinder, and divide the pieces among them.
 //
-// The package guarantees that a piece counts only when its hash matches. A damaged piece is fetched again, and the
-// users of the layer learn about it from Layer.Damages.
+// The package guarantees that a piece counts for a model or another node only when its hash, or the sha256 of its layer,
+// matches. A damaged piece is fetched again, and the users of the layer learn about it from Layer.Damages.
 package transfer

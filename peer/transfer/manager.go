@@ -101,6 +101,9 @@ type Request struct {
 	Login *Login
 	// AnyRoot accepts a layer with the same digest and size that the node is already fetching with another pieces root.
 	AnyRoot bool
+	// Streamed means that the user reads a raw blob while it arrives. The node then begins without swarms, over one
+	// connection, if no other node wants the blob. Only the request that starts the transfer decides that.
+	Streamed bool
 	// Awaited reports whether a Pod waits for the layer. It is called without locks. nil means never.
 	Awaited func() bool
 	// Held reports whether the layer should leave the link to others. The transfer pauses while that is true for all of
@@ -150,7 +153,7 @@ func (m *Manager) openLayer(ctx context.Context, r Request, repos Repositories) 
 	done := m.markChanging(key)
 	m.mu.Unlock()
 	defer done()
-	return m.start(ctx, r.Spec, repos)
+	return m.start(ctx, r, repos)
 }
 
 // joinAnyRoot joins the transfer of a layer with this digest and size. It returns nil if there is none.
@@ -198,20 +201,20 @@ func (m *Manager) markChanging(key store.Key) (done func()) {
 
 // start opens the layer's blob in the store and runs the transfer. m.mu is not held, because the store may have to hash
 // what it has of the layer.
-func (m *Manager) start(ctx context.Context, spec store.Spec, repos Repositories) (*Layer, error) {
-	blob, err := m.cfg.Store.CreateBlob(ctx, spec)
+func (m *Manager) start(ctx context.Context, r Request, repos Repositories) (*Layer, error) {
+	blob, err := m.cfg.Store.CreateBlob(ctx, r.Spec)
 	if err != nil {
 		return nil, err
 	}
 	working, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	t := newTransfer(m, spec, blob, cancel)
+	t := newTransfer(m, r.Spec, blob, cancel)
 	m.mu.Lock()
 	m.transfers[t.key], m.open[t] = t, true
 	layer := t.addUser(repos)
 	m.mu.Unlock()
 	m.running.Go(func() {
 		defer close(t.ended)
-		t.run(working)
+		t.run(working, r.Streamed)
 	})
 	return layer, nil
 }

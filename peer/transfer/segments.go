@@ -40,6 +40,7 @@ type rawFetch struct {
 	*transfer
 	described   map[int]model.Segment // from the mirror's last answer
 	wrongCopies int
+	tryAlone    bool // the next attempt begins with fetchAlone
 	// unusable is why an answer of the mirror did not fit the blob. The mirror of another release may cut it into other
 	// segments. One of them could have the expected length by chance, and its hashes would never match.
 	unusable error
@@ -58,6 +59,12 @@ func (f *rawFetch) fetchSegments(ctx context.Context) (err error) {
 		}
 	}()
 	if f.size >= minSwarmSize {
+		if f.tryAlone {
+			f.tryAlone = false
+			if err := f.fetchAlone(ctx); err != nil {
+				return f.forgiveWrongCopy(ctx, err)
+			}
+		}
 		joined, err = joinInOrder(ctx, model.NumSegments(f.size), func(i int) (*joinedSwarm, error) { return f.joinSegment(ctx, i) })
 		if err != nil {
 			return err
@@ -68,7 +75,11 @@ func (f *rawFetch) fetchSegments(ctx context.Context) (err error) {
 	}
 	complete := make(chan struct{})
 	close(complete)
-	err = f.keepComplete(ctx, complete, nil)
+	return f.forgiveWrongCopy(ctx, f.keepComplete(ctx, complete, nil))
+}
+
+// forgiveWrongCopy returns nil if err says that the blob is wrong, and it may be fetched again. Otherwise it returns err.
+func (f *rawFetch) forgiveWrongCopy(ctx context.Context, err error) error {
 	if corrupt, ok := errors.AsType[*store.CorruptError](err); ok {
 		f.reportWrongCopy(ctx, corrupt)
 		if f.wrongCopies < maxWrongCopies {
@@ -120,11 +131,15 @@ func joinInOrder(ctx context.Context, n int, join func(i int) (*joinedSwarm, err
 func (f *rawFetch) joinSegment(ctx context.Context, i int) (*joinedSwarm, error) {
 	off, n := model.SegmentSpan(i, f.size)
 	segment, err := f.describeSegment(ctx, i)
+	storage, pieces := newSegmentStorage(f.blob, off, n), segment.Hashes.Pieces(model.PieceLength(n), n)
+	if err == nil {
+		err = storage.verifyHeld(pieces)
+	}
 	if err == nil {
 		var joined *joinedSwarm
 		joined, err = f.joinSwarm(ctx, swarm.Torrent{
-			Digest: f.key.Digest, Size: n, Root: segment.Root, Pieces: segment.Hashes.Pieces(model.PieceLength(n), n),
-		}, newSegmentStorage(f.blob, off, n), off)
+			Digest: f.key.Digest, Size: n, Root: segment.Root, Pieces: pieces,
+		}, storage, off)
 		if err == nil {
 			return joined, nil
 		}

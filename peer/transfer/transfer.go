@@ -49,11 +49,11 @@ func newTransfer(m *Manager, spec store.Spec, blob *store.Blob, cancel context.C
 	}
 }
 
-// run fetches the layer and serves it until ctx ends, or until the layer cannot be fetched.
-func (t *transfer) run(ctx context.Context) {
+// run fetches the layer and serves it until ctx ends, or until the layer cannot be fetched. See Request for streamed.
+func (t *transfer) run(ctx context.Context, streamed bool) {
 	fetch := t.fetchPieces
 	if t.key.Root.IsZero() {
-		fetch = (&rawFetch{transfer: t}).fetchSegments
+		fetch = (&rawFetch{transfer: t, tryAlone: streamed}).fetchSegments
 	}
 	err := t.adoptFiles(ctx)
 	for err == nil && ctx.Err() == nil {

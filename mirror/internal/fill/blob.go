@@ -28,12 +28,18 @@ type Blob struct {
 // Blob opens a blob, and starts its fill if necessary. It returns when the size is known. The caller closes the blob.
 // The error may be ErrUnknownUpstream, an *UpstreamError, store.ErrNoSpace or ErrStopped.
 func (c *Cache) Blob(ctx context.Context, repo registries.Repository, d digest.Digest) (*Blob, error) {
+	b, _, err := c.countedBlob(ctx, repo, d)
+	return b, err
+}
+
+// countedBlob is openBlob, and counts the request.
+func (c *Cache) countedBlob(ctx context.Context, repo registries.Repository, d digest.Digest) (*Blob, string, error) {
 	b, result, err := c.openBlob(ctx, repo, d)
 	if err != nil && ctx.Err() == nil {
 		result = "error"
 	}
 	c.metrics.Requests.WithLabelValues(result).Inc()
-	return b, err
+	return b, result, err
 }
 
 // openBlob also returns the result for the metric: hit, join, fill or error.

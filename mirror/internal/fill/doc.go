@@ -16,4 +16,5 @@
 //	confirm.go, recheck.go        whether upstream has a blob, and whether the copy is intact
 //	postpone.go                   when the sha256 of a stored blob waits
 //	segments.go                   piece hashes for blobs of ordinary images
+//	alone.go                      whether a node needs those hashes
 package fill

@@ -40,6 +40,9 @@ type fill struct {
 	dropped   bool    // the blob will be removed
 	err       error
 	waiters   []*waiter // the longest waiting comes first
+
+	shared     chan struct{} // closed when nodes need swarms for the blob; see alone.go
+	sharedOnce sync.Once
 }
 
 // waiter is a reader that waits for the byte at off.
@@ -56,7 +59,7 @@ func (w *waiter) notify() {
 }
 
 func newFill(key store.Key, repo registries.Repository) *fill {
-	return &fill{key: key, repo: repo, opened: make(chan struct{}), lastUsed: time.Now()}
+	return &fill{key: key, repo: repo, opened: make(chan struct{}), shared: make(chan struct{}), lastUsed: time.Now()}
 }
 
 // runFill runs a fill to its end, and tells its readers about the result.

@@ -91,6 +91,7 @@ func (c *Cache) Segments(ctx context.Context, repo registries.Repository, d dige
 		return model.SegmentList{}, err
 	}
 	defer blob.Close()
+	blob.fill.noteShared()
 	out := model.SegmentList{Size: blob.Size(), From: from}
 	if from < 0 || from >= model.NumSegments(out.Size) {
 		return out, fmt.Errorf("blob %s has %d segments, there is no number %d: %w", d, model.NumSegments(out.Size), from, pullapi.ErrRange)

@@ -1,0 +1,44 @@
+package fill
+
+import (
+	"context"
+
+	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/mirror/internal/registries"
+)
+
+// A node that is the only one to want a blob of an ordinary image needs neither swarms nor the hashes of segments. This
+// file tells a node whether that is so. Other nodes show up by asking the same, or by asking for segments.
+
+// AskAlone starts the blob's fill if necessary, and reports whether this call has started it. A passing blob always
+// needs its swarms, because upstream would send again what a second node reads. The errors are those of Blob.
+func (c *Cache) AskAlone(ctx context.Context, repo registries.Repository, d digest.Digest) (bool, error) {
+	blob, result, err := c.countedBlob(ctx, repo, d)
+	if err != nil {
+		return false, err
+	}
+	defer blob.Close()
+	alone := result == "fill" && blob.fill.window == nil
+	if !alone {
+		blob.fill.noteShared()
+	}
+	return alone, nil
+}
+
+// WatchAlone returns false when a second node wants the blob, and true if ctx ends first. The errors are those of Blob.
+func (c *Cache) WatchAlone(ctx context.Context, repo registries.Repository, d digest.Digest) (bool, error) {
+	blob, err := c.Blob(ctx, repo, d)
+	if err != nil {
+		return false, err
+	}
+	defer blob.Close()
+	select {
+	case <-blob.fill.shared:
+		return false, nil
+	case <-ctx.Done():
+		return true, nil
+	}
+}
+
+func (f *fill) noteShared() { f.sharedOnce.Do(func() { close(f.shared) }) }
