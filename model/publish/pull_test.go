@@ -233,3 +233,28 @@ func TestPullIntoADirectory(t *testing.T) {
 		})
 	}
 }
+
+// TestPullResumesInRanges continues a file in the middle of a block of sha256. The rest is large enough to be read in
+// ranges.
+func TestPullResumesInRanges(t *testing.T) {
+	t.Parallel()
+	repo := newRegistry(t).open("models/ranges")
+	tree := map[string][]byte{"big.bin": bytesOf(5, 66<<20+3)}
+	packTree(t, repo, "v1", tree)
+	parent := t.TempDir()
+	out := filepath.Join(parent, "out")
+	ctx, cancel := context.WithCancel(wait.Context(t))
+	defer cancel()
+	_, err := publish.Pull(ctx, repo, "v1", out, publish.PullConfig{Progress: func(publish.Progress) { cancel() }})
+	if !errors.Is(err, context.Canceled) {
+		t.Fatalf("a stopped pull: %v", err)
+	}
+	truncate(t, filepath.Join(parent, ".out.partial"), "big.bin", 1<<20+7)
+	pulled, err := publish.Pull(wait.Context(t), repo, "v1", out, publish.PullConfig{})
+	if err != nil || pulled.BytesReceived >= 66<<20 {
+		t.Fatalf("%+v, %v", pulled, err)
+	}
+	if !maps.EqualFunc(tree, readTree(t, out), bytes.Equal) {
+		t.Error("other files than were packed")
+	}
+}
