@@ -12,6 +12,8 @@ import (
 type File struct {
 	Size       int64 // in bytes
 	RangeBytes int   // the length of a range, which is held in memory
+	// Stretch allows longer ranges while a few connections are fast. They need no more memory than many connections.
+	Stretch bool
 	// Fetch fills buf with the bytes from offset on. It calls arrived whenever some have arrived. It is called from
 	// several goroutines.
 	Fetch func(ctx context.Context, offset int64, buf []byte, arrived func(n int)) error
@@ -22,7 +24,7 @@ type File struct {
 func Open(ctx context.Context, tuner *Tuner, f File, offset int64) io.ReadCloser {
 	ctx, cancel := context.WithCancel(ctx)
 	tuner.CountBlobs(1)
-	r := &readAhead{tuner: tuner, file: f, ctx: ctx, next: offset}
+	r := &readAhead{tuner: tuner, file: f, ctx: ctx, next: offset, stretch: 1}
 	r.close = sync.OnceFunc(func() {
 		cancel()
 		r.running.Wait()
@@ -40,6 +42,7 @@ type readAhead struct {
 	close   func()
 	next    int64        // the first byte that was not requested yet
 	ranges  []*fileRange // in the order of the file; the first one is being read
+	stretch int          // the next range has this many times File.RangeBytes
 	running sync.WaitGroup
 	err     error // the result of the last Read
 }
@@ -47,7 +50,8 @@ type readAhead struct {
 // fileRange is a range of the file that was requested.
 type fileRange struct {
 	buf    []byte
-	result chan error // receives one value when buf is full or the request has failed for good
+	result chan error    // receives one value when buf is full or the request has failed for good
+	took   time.Duration // valid after result
 	full   bool
 	read   int // bytes of buf that were read
 }
@@ -55,22 +59,25 @@ type fileRange struct {
 // startRanges requests the next ranges. spare is a buffer that can be used again, or nil.
 func (r *readAhead) startRanges(spare []byte) {
 	for wanted := r.tuner.PerBlob(); len(r.ranges) < wanted && r.next < r.file.Size; spare = nil {
-		offset, n := r.next, min(int64(r.file.RangeBytes), r.file.Size-r.next)
-		if spare == nil {
+		offset, n := r.next, min(int64(r.stretch*r.file.RangeBytes), r.file.Size-r.next)
+		if int64(len(spare)) < n || len(spare) > r.stretch*r.file.RangeBytes {
 			spare = make([]byte, n)
 		}
 		part := &fileRange{buf: spare[:n], result: make(chan error, 1)}
 		r.next += n
 		r.ranges = append(r.ranges, part)
-		r.running.Go(func() { part.result <- r.fetchRange(offset, part.buf) })
+		r.running.Go(func() { part.result <- r.fetchRange(offset, part) })
 	}
 }
 
-func (r *readAhead) fetchRange(offset int64, buf []byte) error {
+func (r *readAhead) fetchRange(offset int64, part *fileRange) error {
 	asked, answered := time.Now(), false
 	r.tuner.CountRunning(1, asked)
-	defer func() { r.tuner.CountRunning(-1, time.Now()) }()
-	return r.file.Fetch(r.ctx, offset, buf, func(n int) {
+	defer func() {
+		part.took = time.Since(asked)
+		r.tuner.CountRunning(-1, time.Now())
+	}()
+	return r.file.Fetch(r.ctx, offset, part.buf, func(n int) {
 		if !answered {
 			answered = true
 			r.tuner.NoteAnswer(time.Since(asked))
@@ -115,6 +122,9 @@ func (r *readAhead) Lend(limit int64) ([]byte, error) {
 			return next, nil
 		}
 		r.ranges[0], r.ranges = nil, r.ranges[1:]
+		if r.file.Stretch {
+			r.stretch = nextStretch(len(part.buf)/r.file.RangeBytes, r.tuner.room(), part.took)
+		}
 		r.startRanges(part.buf)
 	}
 	return nil, r.err

@@ -58,7 +58,8 @@ func TestLargeFileIsPulledInRanges(t *testing.T) {
 	tree, s := map[string][]byte{"weights.bin": content}, newServer(t, nil)
 	repo := s.open("models/large")
 	layer := packTree(t, repo, "v1", tree).Image.Layers[0].Digest.String()
-	for ignoresRanges, want := range map[bool]int64{false: 1 + 18, true: 1 + 1} {
+	// Ranges have 4 MiB, and grow up to 16 MiB if they arrive quickly.
+	for ignoresRanges, want := range map[bool]struct{ least, most int64 }{false: {1 + 5, 1 + 18}, true: {1 + 1, 1 + 1}} {
 		var requests atomic.Int64
 		s.set(func(r *http.Request) registryserver.Fault {
 			if r.Method == http.MethodGet && strings.HasSuffix(r.URL.Path, layer) {
@@ -70,8 +71,8 @@ func TestLargeFileIsPulledInRanges(t *testing.T) {
 			return registryserver.Fault{}
 		})
 		checkPulled(t, repo, "v1", tree)
-		if requests.Load() != want {
-			t.Errorf("the registry ignores ranges: %t; %d requests, want %d", ignoresRanges, requests.Load(), want)
+		if got := requests.Load(); got < want.least || got > want.most {
+			t.Errorf("the registry ignores ranges: %t; %d requests, want %+v", ignoresRanges, got, want)
 		}
 	}
 }

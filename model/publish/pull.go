@@ -67,6 +67,7 @@ type PullResult struct {
 // received. If dir has other files, the error is fs.ErrExist.
 func Pull(ctx context.Context, from ImageReader, reference, dir string, cfg PullConfig) (_ *PullResult, err error) {
 	p := &puller{from: from, blobs: newBlobOpener(from, pullRanges), parallel: parallelOr(cfg.Parallel), onProgress: cfg.Progress, log: cfg.Log}
+	p.blobs.stretch = true
 	if p.log == nil {
 		p.log = slog.New(slog.DiscardHandler)
 	}

@@ -21,13 +21,14 @@ const (
 
 // blobOpener reads large blobs of one repository over several connections, if that is faster.
 type blobOpener struct {
-	from  ImageReader
-	tuner *readahead.Tuner
+	from    ImageReader
+	tuner   *readahead.Tuner
+	stretch bool // see readahead.File
 }
 
 func newBlobOpener(from ImageReader, ranges int) blobOpener {
 	// With two ranges, the next one is on its way while the first is being used.
-	return blobOpener{from, readahead.NewTuner(readahead.Limits{Least: 2, Most: ranges, Total: ranges})}
+	return blobOpener{from: from, tuner: readahead.NewTuner(readahead.Limits{Least: 2, Most: ranges, Total: ranges})}
 }
 
 // openFrom returns the bytes of a blob from off to its end.
@@ -48,5 +49,6 @@ func (o blobOpener) openFrom(ctx context.Context, desc ocispec.Descriptor, off i
 		_, err = readahead.ReadFull(body, buf, arrived)
 		return err
 	}
-	return readahead.Open(ctx, o.tuner, readahead.File{Size: desc.Size, RangeBytes: aheadBytes, Fetch: fetch}, off), nil
+	file := readahead.File{Size: desc.Size, RangeBytes: aheadBytes, Stretch: o.stretch, Fetch: fetch}
+	return readahead.Open(ctx, o.tuner, file, off), nil
 }
