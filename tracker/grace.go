@@ -13,6 +13,7 @@ import (
 //
 //	a node or lease from before the restart was seen   no leases for idleInterval after the first announce
 //	no such sign                                       no leases for interval after the swarm was created
+//	no such sign within restartKnownAfter              leases at once
 //	the swarm was created after idleInterval was over  leases at once
 type grace struct {
 	interval     time.Duration // each node that downloads announces itself within this time
@@ -67,7 +68,8 @@ func (g *grace) leaseStart(created time.Time, isOld bool) time.Time {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	allAnnounced := g.firstAnnounce.Add(g.idleInterval)
-	if !created.Before(allAnnounced) {
+	isFirstTracker := !isOld && !g.restarted && !created.Before(g.firstContact.Add(restartKnownAfter))
+	if isFirstTracker || !created.Before(allAnnounced) {
 		return time.Time{}
 	}
 	start := created.Add(g.interval)
