@@ -71,14 +71,7 @@ func (r *region) prepareLarge(ctx context.Context, size int64) (err error) {
 	if _, err := awaitModel(ctx, r.Nodes[0], m); err != nil {
 		return err
 	}
-	err = wait.Poll(ctx, func(ctx context.Context) error {
-		n, err := r.Mirror.Metric(ctx, "shoal_mirror_fills_running")
-		if n > 0 {
-			return fmt.Errorf("the mirror has not finished %d layers", n)
-		}
-		return wait.Final(err)
-	})
-	return errors.Join(err, r.Mirror.Stop(wait.Patience))
+	return errors.Join(r.awaitFills(ctx), r.Mirror.Stop(wait.Patience))
 }
 
 // deliverBeyond does one run. If ofDisk is true, it sets the limit for the slow disk.

@@ -45,7 +45,8 @@ type folders struct {
 }
 
 func (r *region) compareDisk(ctx context.Context) (figures, error) {
-	m, err := r.pushed(ctx, shape{r.size, 4})
+	// With few layers, all would begin before the disk is busy. That hides a wait at the beginning of a layer.
+	m, err := r.pushed(ctx, shape{r.size, 16})
 	if err != nil {
 		return nil, err
 	}
