@@ -16,6 +16,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/shoal-project/shoal/internal/ranges"
+	"github.com/shoal-project/shoal/internal/tlsbatch"
 )
 
 // Config configures a Client.
@@ -44,6 +45,7 @@ type Client struct {
 	bt       *torrent.Client
 	ranges   *rangeTransfer
 	reached  reachedNodes
+	batches  tlsbatch.Duplex
 	wait     func(ctx context.Context, n int) error
 	download *rate.Limiter // can be nil
 
@@ -80,7 +82,7 @@ func New(cfg Config) (*Client, error) {
 	}
 	c := &Client{
 		log: cfg.Logger, listener: cfg.Listener, wait: cfg.Wait, download: cfg.Download,
-		sessions: map[metainfo.Hash]*Session{},
+		sessions: map[metainfo.Hash]*Session{}, batches: tlsbatch.NewDuplex(),
 	}
 	bt, err := torrent.NewClient(c.libraryConfig(cfg))
 	if err != nil {
@@ -90,7 +92,7 @@ func New(cfg Config) (*Client, error) {
 	listener := cfg.Listener
 	if cfg.ServerTLS != nil {
 		// The handshake happens at the first read: in sharedListener.dispatch.
-		listener = tls.NewListener(listener, cfg.ServerTLS)
+		listener = c.batches.Listener(listener, cfg.ServerTLS)
 	}
 	shared := newSharedListener(listener, firstByteTime)
 	bt.AddListener(protocolListener{shared, shared.bitTorrent})
@@ -141,11 +143,12 @@ func (c *Client) sessionOf(t *torrent.Torrent) *Session {
 type dialer struct {
 	net     net.Dialer
 	tls     *tls.Config
+	batches tlsbatch.Duplex
 	reached *reachedNodes
 }
 
 func (c *Client) newDialer(cfg Config) *dialer {
-	d := &dialer{tls: cfg.ClientTLS, reached: &c.reached}
+	d := &dialer{tls: cfg.ClientTLS, batches: c.batches, reached: &c.reached}
 	if a, ok := cfg.Listener.Addr().(*net.TCPAddr); ok && !a.IP.IsUnspecified() {
 		d.net.LocalAddr = &net.TCPAddr{IP: a.IP, Zone: a.Zone}
 	}
@@ -161,7 +164,7 @@ func (d *dialer) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil || d.tls == nil {
 		return conn, err
 	}
-	secure := tls.Client(conn, d.tls)
+	secure := d.batches.Client(conn, d.tls)
 	if err := secure.HandshakeContext(ctx); err != nil {
 		_ = conn.Close()
 		return nil, fmt.Errorf("TLS with peer %s: %w", addr, err)
