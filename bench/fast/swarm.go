@@ -102,8 +102,25 @@ func readLockTimes(ctx context.Context, nodes int, file func(node int) string) (
 	return held, nil
 }
 
+// deliverAlone measures the only node that downloads, as compareFloor does. It receives from a neighbour, and sends nothing.
+func (r *region) deliverAlone(ctx context.Context) (delivery, error) {
+	m, err := r.pushed(ctx, shape{r.size, 4})
+	if err != nil {
+		return delivery{}, err
+	}
+	if _, err := r.deliverCold(ctx, m, r.registry, nodeOptions{}); err != nil {
+		return delivery{}, err
+	}
+	d, err := r.deliverOnward(ctx, m)
+	return d, errors.Join(err, r.reset(ctx))
+}
+
 func (r *region) measureSwarm(ctx context.Context) (figures, error) {
 	const nodes = 8
+	alone, err := r.deliverAlone(ctx)
+	if err != nil {
+		return nil, err
+	}
 	shoal, buildErr := r.buildWithLockTimer(ctx)
 	m, err := r.pushed(ctx, shape{r.size / 4, 1})
 	if err := errors.Join(buildErr, err, r.startMirror(ctx, r.registry)); err != nil {
@@ -132,6 +149,7 @@ func (r *region) measureSwarm(ctx context.Context) (figures, error) {
 		"lock": longest.Seconds() / m.gib(), "node_cpu": d.nodeCPU, "mb_s": nodes * float64(m.size) / 1e6 / d.seconds,
 		"memory": d.memory, "mirror_copies": d.mirrorCopies, "tracker_calls": d.trackerCalls,
 		"by_ranges": float64(byRanges) / float64(nodes*m.size),
+		"alone_cpu": alone.nodeCPU, "cpu_ratio": d.nodeCPU / alone.nodeCPU,
 	}, nil
 }
 
