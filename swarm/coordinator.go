@@ -34,6 +34,7 @@ type coordinator struct {
 	known       map[string]string // addresses of all known peers, by name
 	near        []wire.Peer       // the last non-empty list from the Leaser
 	reconnectAt time.Time
+	dialLimit   int      // when peers were last dialled
 	dialled     []string // peers that the library was asked to connect to since the last reconnect, and those that are connected
 
 	link     sharedLink
@@ -132,6 +133,7 @@ func (c *coordinator) report(ctx context.Context) time.Duration {
 	}
 	if len(reply.Peers) > 0 {
 		c.near = reply.Peers
+		c.s.near.Store(int64(len(reply.Peers)))
 		c.s.offers.setZoneComplete(slices.ContainsFunc(reply.Peers, func(p wire.Peer) bool { return p.Complete }))
 	}
 	c.connectPeers(now, len(reply.Peers) > 0)
@@ -187,7 +189,7 @@ func (c *coordinator) newReport(now time.Time) Report {
 		stats := c.s.bt.Stats()
 		c.link.update(stats.BytesRead.Int64(), stats.ActivePeers, now)
 	}
-	lastProgress := time.Unix(0, max(c.s.lastPiece.Load(), c.s.lastBlock.Load())).Add(c.link.delay)
+	lastProgress := c.s.lastProgress().Add(c.link.delay)
 	stuck := c.s.offers.stuck(lastProgress, c.s.client.budget.Patience(OrphanAfter, now), now)
 	c.repeatRequests(stuck, now)
 	r.Stuck = c.s.offers.askOtherPeers(stuck, now)
@@ -227,9 +229,14 @@ func (c *coordinator) beginLease(ctx context.Context, l *openLease, now time.Tim
 // IDs. But then a hostile node could copy the ID of another node, and cut that node off.
 func (c *coordinator) connectPeers(now time.Time, hasNew bool) {
 	reconnect := !now.Before(c.reconnectAt)
-	if !reconnect && !hasNew {
+	limit := MaxDialled
+	if len(c.near) > ranges.LargeCrowd && c.s.isCrowded(now) {
+		limit = ranges.CrowdDialled
+	}
+	if !reconnect && !hasNew && limit <= c.dialLimit {
 		return
 	}
+	c.dialLimit = limit
 	connected := c.s.connectedAddrs()
 	if reconnect {
 		c.reconnectAt = now.Add(ReconnectInterval)
@@ -239,7 +246,7 @@ func (c *coordinator) connectPeers(now time.Time, hasNew bool) {
 	rand.Shuffle(len(addrs), func(i, j int) { addrs[i], addrs[j] = addrs[j], addrs[i] })
 	var infos []torrent.PeerInfo
 	for _, addr := range addrs {
-		if len(c.dialled) < MaxDialled && !slices.Contains(connected, addr) && !slices.Contains(c.dialled, addr) {
+		if len(c.dialled) < limit && !slices.Contains(connected, addr) && !slices.Contains(c.dialled, addr) {
 			c.dialled = append(c.dialled, addr)
 			infos = append(infos, torrent.PeerInfo{Addr: torrent.StringAddr(addr)})
 		}

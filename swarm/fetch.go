@@ -42,7 +42,7 @@ func (e *RootError) Error() string {
 func (s *Session) readRun(ctx context.Context, from ranges.Holder, run ranges.Run, way ranges.Way, received func(n int64, now time.Time)) (rest ranges.Run, err error) {
 	reader := ranges.Reader{
 		Size: s.torrent.Size, PieceLength: s.verifier.length, Wait: s.client.wait,
-		To: &rangePieces{verifier: s.verifier, finished: s.unannounced.add},
+		To: &rangePieces{verifier: s.verifier, finished: s.queueAnnouncement},
 		Received: func(n int) {
 			now := time.Now()
 			s.client.budget.Received(way, int64(n), now)
@@ -58,7 +58,7 @@ func (s *Session) readRun(ctx context.Context, from ranges.Holder, run ranges.Ru
 // fetchLeased fetches a part of a lease. If a node in another zone does not send it, the registries are asked.
 func (s *Session) fetchLeased(ctx context.Context, l wire.Lease, run ranges.Run) (err error) {
 	if l.IsImport() {
-		run, err = s.readFromNode(ctx, l.Addr, run, ranges.Zones, func(n int64, _ time.Time) { s.imported.Add(n) })
+		run, err = s.readFromNode(ctx, otherNode{addr: l.Addr}, run, ranges.Zones, func(n int64, _ time.Time) { s.imported.Add(n) })
 		switch {
 		case err == nil:
 			s.zoneFailures.addSuccess()

@@ -103,6 +103,9 @@ type startedConn struct {
 	remove func()
 }
 
+// NetConn is for withSocket.
+func (c *startedConn) NetConn() net.Conn { return c.Conn }
+
 // Close implements net.Conn.
 func (c *startedConn) Close() error {
 	c.remove()

@@ -57,6 +57,8 @@ type memory struct {
 	bytes []byte
 	have  []bool
 	fail  error // returned by the next writes
+
+	beforeRead, beforeWrite func() // may be nil
 }
 
 func newMemory(t Torrent) *memory {
@@ -64,12 +66,18 @@ func newMemory(t Torrent) *memory {
 }
 
 func (m *memory) ReadAt(b []byte, off int64) (int, error) {
+	if m.beforeRead != nil {
+		m.beforeRead()
+	}
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return bytes.NewReader(m.bytes).ReadAt(b, off)
 }
 
 func (m *memory) WriteAt(b []byte, off int64) (int, error) {
+	if m.beforeWrite != nil {
+		m.beforeWrite()
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.fail != nil {

@@ -8,23 +8,25 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/ranges"
+	"github.com/shoal-project/shoal/internal/retry"
 )
 
 // planInterval is how often the plan is made without an event, because rates change and requests get overdue. A fast
-// node makes it every fastPlanInterval. While only the library fetches, idlePlanInterval is enough: each timer wakes a
-// thread, and on a slow link that is a noticeable part of the node's work.
+// node makes it every fastPlanInterval, and a crowded one every crowdPlanInterval. While only the library fetches,
+// idlePlanInterval is enough: each timer wakes a thread, and on a slow link that is a noticeable part of the node's work.
 const (
-	planInterval     = 50 * time.Millisecond
-	fastPlanInterval = 10 * time.Millisecond
-	idlePlanInterval = time.Second
+	planInterval      = 50 * time.Millisecond
+	fastPlanInterval  = 10 * time.Millisecond
+	crowdPlanInterval = 100 * time.Millisecond
+	idlePlanInterval  = time.Second
 )
 
 // fetchOffered requests pieces as soon as peers offer them, until the node has all pieces.
 //
 // The library finds the peers, and says who has which piece. It also carries the pieces while the node is slow, and
 // always from peers of earlier releases. A fast node requests ranges instead, because all bytes of the library pass one
-// lock and one goroutine for each peer. A neighbour whose range fails is left to the library, which bans liars and
-// reports stuck pieces.
+// lock and one goroutine for each peer. So does a crowded node (crowd.go). A neighbour whose range fails is left to the
+// library, which bans liars and reports stuck pieces.
 func (s *Session) fetchOffered(ctx context.Context) error {
 	if s.verifier.isComplete() {
 		return nil
@@ -55,6 +57,8 @@ func (s *Session) fetchOffered(ctx context.Context) error {
 		switch {
 		case w.fast:
 			tick.Reset(fastPlanInterval)
+		case w.crowded && spare == nil:
+			tick.Reset(crowdPlanInterval)
 		case p.hasRanges || spare != nil:
 			tick.Reset(planInterval)
 		default:
@@ -76,6 +80,8 @@ func (s *Session) currentWays(hasSpare bool, now time.Time) ways {
 	c, length := s.client, s.verifier.length
 	w := ways{
 		pieceLength: length, fast: c.budget.IsFast(now), neighbours: c.budget.Neighbours(length, now),
+		crowd: c.budget.Crowd(length, now), crowded: s.isCrowded(now),
+		insist:      now.Sub(s.lastProgress()) > SilentAfter,
 		sendsRanges: func(addr string) bool { return !c.neighbours.isAvoided(addr, now) },
 	}
 	if hasSpare && c.prefersMirror(now) {
@@ -91,7 +97,7 @@ func (s *Session) fetchClaim(ctx context.Context, c *claim, spare *spareMirror) 
 		return
 	}
 	host := hostOf(c.addr)
-	_, err := s.readFromNode(ctx, c.addr, c.run, ranges.Neighbours, func(n int64, now time.Time) {
+	_, err := s.readFromNode(ctx, otherNode{addr: c.addr, busy: c.busy}, c.run, ranges.Neighbours, func(n int64, now time.Time) {
 		s.byRanges.Add(n)
 		s.client.fromNeighbours.Add(n)
 		s.offers.countClaimed(c, n, now)
@@ -100,6 +106,13 @@ func (s *Session) fetchClaim(ctx context.Context, c *claim, spare *spareMirror) 
 			s.suppliers.addRangeBlock(host, now)
 		}
 	})
+	if errors.Is(err, errBusy) {
+		_ = retry.Sleep(ctx, s.offers.noteBusy(c, time.Now())) // the claim ends either way
+		return
+	}
+	if err == nil {
+		s.offers.noteClaimTime(time.Since(c.began))
+	}
 	if err != nil && ctx.Err() == nil && !errors.Is(err, errOverwritten) {
 		s.client.neighbours.add(c.addr, errors.Is(err, errWrongPiece), time.Now())
 		s.log.Info("a neighbour does not send a range: only BitTorrent is used with it", "peer", c.addr, "error", err)

@@ -34,6 +34,9 @@ type offers struct {
 	claims []*claim // open ranges without a lease
 	mirror offer    // the mirror, as far as it sends such ranges
 
+	crowded   bool          // at the last plan (crowd.go)
+	claimTime time.Duration // how long neighbours usually take for a range; 0 before the first one
+
 	// orphans are missing pieces whose last holder has disconnected. The value is the time when this first
 	// happened. A banned peer that reconnects again and again must not reset it.
 	orphans map[int]time.Time
@@ -62,6 +65,8 @@ type offer struct {
 	addr string        // at which the peer sends ranges; "" if it sends none
 	rate ranges.Meter  // of its ranges
 	open ranges.Flight // its claims
+
+	busyUntil time.Time // it has declined a range
 }
 
 func newOffers(pieces int) *offers {
@@ -106,8 +111,12 @@ func (o *offers) keepWanted(i int) {
 func (o *offers) add(peer any, i int) {
 	o.mu.Lock()
 	o.addLocked(peer, i)
+	// The library finds further holders of its pieces by itself, and a common piece can wait for the next plan.
+	matters := o.missing.Test(uint(i)) && !o.inLibrary.Test(uint(i)) && o.holders[i] <= commonHolders
 	o.mu.Unlock()
-	o.planSoon()
+	if matters {
+		o.planSoon()
+	}
 }
 
 // planSoon causes a plan, unless the next one is only milliseconds away.

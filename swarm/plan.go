@@ -17,6 +17,9 @@ const (
 	// overdueAfter is the age at which a request may be repeated with a neighbour that is idle. A request should take a
 	// tenth of a second.
 	overdueAfter = SilentAfter
+	// lateAfter is the age from which the pieces of a request do not count as in flight. Otherwise, neighbours that wait
+	// for their disks would use up the limit, and the others would get no requests.
+	lateAfter = 300 * time.Millisecond
 	// rareChoices is among how many pieces the rarest one is chosen.
 	rareChoices = 32
 )
@@ -27,6 +30,7 @@ type claim struct {
 	addr  string // "" for the mirror
 	run   ranges.Run
 	began time.Time
+	busy  int // see otherNode
 }
 
 // ways says what the node may use besides BitTorrent.
@@ -37,9 +41,16 @@ type ways struct {
 	sendsRanges func(addr string) bool
 	neighbours  ranges.Flight
 	fast        bool
+	// crowd replaces the limit neighbours if the node is crowded (crowd.go).
+	crowd   ranges.Flight
+	crowded bool
+	// insist means that neighbours may not decline, because nothing has arrived for a while.
+	insist bool
 	// mirror is the zero Window unless the node fetches from the mirror without a lease.
 	mirror ranges.Window
 }
+
+func (w ways) prefersRanges() bool { return w.fast || w.crowded }
 
 // plan is what the node has to do now.
 type plan struct {
@@ -57,8 +68,9 @@ func (o *offers) nextPlan(w ways, now time.Time) (p plan) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.polled.Store(w.fast)
+	o.crowded = w.crowded
 	holders, byRanges := o.rangeHolders(w)
-	if !w.fast {
+	if !w.prefersRanges() {
 		byRanges.ClearAll()
 	}
 	for i := range each(byRanges.Intersection(o.inLibrary).Difference(o.requested)) {
@@ -100,7 +112,7 @@ func (o *offers) confirmWithdrawn(runs []ranges.Run) (begun []ranges.Run) {
 // rangeHolders returns the neighbours that send ranges, in random order, and the pieces that they can bring.
 func (o *offers) rangeHolders(w ways) (holders []*offer, pieces *bitset.BitSet) {
 	pieces = bitset.New(uint(len(o.holders)))
-	if !w.fast && len(o.claims) == 0 && o.elsewhere.None() {
+	if !w.prefersRanges() && len(o.claims) == 0 && o.elsewhere.None() {
 		return nil, pieces
 	}
 	for _, h := range o.byPeer {
@@ -129,27 +141,31 @@ func (o *offers) takeFromLibrary(p *plan, i int) {
 
 // claimFromNeighbours gives each neighbour one request in turn, until the limits are reached.
 func (o *offers) claimFromNeighbours(p *plan, open *bitset.BitSet, holders []*offer, w ways, now time.Time) {
-	var all ranges.Flight
-	for _, c := range o.claims {
-		if c.from != &o.mirror {
-			all.Pieces, all.Requests = all.Pieces+c.run.Count, all.Requests+1
-		}
+	limit, late, repeat := w.neighbours, lateAfter, overdueAfter
+	if w.crowded {
+		patience := o.crowdPatience(w.pieceLength)
+		limit, late, repeat = w.crowd, patience, patience
+		o.sortByProgress(holders)
 	}
+	// The link of a crowded node is full while it has other pieces to request.
+	hasChoice := w.crowded && int(open.IntersectionCardinality(o.offered)) > limit.Pieces
+	mayRepeat := !hasChoice || o.elsewhere.Any()
+	all := o.inFlight(now.Add(-late))
 	var overdue *bitset.BitSet
 	for len(holders) > 0 {
 		holders = slices.DeleteFunc(holders, func(h *offer) bool {
-			length := ranges.NextRequest(h.rate, h.open, all, w.neighbours, w.pieceLength, now)
-			if length == 0 {
+			length := ranges.NextRequest(h.rate, h.open, all, limit, w.pieceLength, now)
+			if length == 0 || w.crowded && (h.open.Requests > 0 || now.Before(h.busyUntil)) {
 				return true
 			}
 			from := o.withoutKept(open.Intersection(h.has))
 			from.InPlaceDifference(o.inLibrary)
-			if !w.fast {
+			if !w.prefersRanges() {
 				from.ClearAll()
 			}
-			if from.None() && h.open.Requests == 0 {
+			if from.None() && h.open.Requests == 0 && mayRepeat {
 				if overdue == nil {
-					overdue = o.overdue(now.Add(-overdueAfter), w.fast)
+					overdue = o.overdue(now.Add(-repeat), w.prefersRanges())
 				}
 				from = overdue.Intersection(h.has)
 			}
@@ -157,7 +173,9 @@ func (o *offers) claimFromNeighbours(p *plan, open *bitset.BitSet, holders []*of
 				return true
 			}
 			run := runAround(from, o.chooseRare(from), length)
-			o.addClaim(p, open, h, run, now)
+			if c := o.addClaim(p, open, h, run, now); w.crowded && !w.insist {
+				c.busy = o.busyLimit(h, hasChoice)
+			}
 			if overdue != nil {
 				clearRun(overdue, run)
 			}
@@ -165,6 +183,20 @@ func (o *offers) claimFromNeighbours(p *plan, open *bitset.BitSet, holders []*of
 			return false
 		})
 	}
+}
+
+// inFlight returns the open requests to neighbours, and the pieces of those that began after `since`.
+func (o *offers) inFlight(since time.Time) (all ranges.Flight) {
+	for _, c := range o.claims {
+		if c.from == &o.mirror {
+			continue
+		}
+		all.Requests++
+		if c.began.After(since) {
+			all.Pieces += c.run.Count
+		}
+	}
+	return all
 }
 
 // claimFromMirror requests pieces that the zone has already. When no others are left, it repeats what neighbours have not
@@ -252,7 +284,7 @@ func clearRun(set *bitset.BitSet, run ranges.Run) {
 	}
 }
 
-func (o *offers) addClaim(p *plan, open *bitset.BitSet, from *offer, run ranges.Run, now time.Time) {
+func (o *offers) addClaim(p *plan, open *bitset.BitSet, from *offer, run ranges.Run, now time.Time) *claim {
 	c := &claim{from: from, addr: from.addr, run: run, began: now}
 	o.claims, p.claims = append(o.claims, c), append(p.claims, c)
 	from.open.Pieces, from.open.Requests = from.open.Pieces+run.Count, from.open.Requests+1
@@ -260,6 +292,7 @@ func (o *offers) addClaim(p *plan, open *bitset.BitSet, from *offer, run ranges.
 	for i := run.First; i < run.End(); i++ {
 		o.takeFromLibrary(p, i)
 	}
+	return c
 }
 
 // countClaimed records that bytes of a claim have arrived.

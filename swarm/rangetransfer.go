@@ -39,18 +39,20 @@ const (
 
 // rangeTransfer exchanges runs of pieces with other nodes, by HTTP on their BitTorrent port:
 //
-//	GET /v1/swarms/{info hash}/pieces/{number}?count={pieces}
+//	GET /v1/swarms/{info hash}/pieces/{number}?count={pieces}&busy={ranges}
 //
 // The answer has the pieces, or is 404 if the node lacks one of them. count defaults to 1, and release c1191a0 ignores it.
+// busy is optional. It lets a node answer 429 if it is sending that many such ranges (uplink.go).
 //
 // Nodes of different zones use it for leased pieces, because BitTorrent would send each piece many times over a link that
-// can be slow. Neighbours use it if their link is fast (neighbours.go).
+// can be slow. Neighbours use it if their link is fast or crowded (neighbours.go).
 type rangeTransfer struct {
 	client    *Client
 	server    *http.Server
 	http      *http.Client
 	upload    *rate.Limiter // can be nil
 	hurry     func()
+	uplink    uplink
 	slots     chan struct{}
 	ended     chan struct{}
 	sent      atomic.Int64  // bytes
@@ -84,7 +86,7 @@ func newRangeTransfer(c *Client, l net.Listener, cfg Config) *rangeTransfer {
 	mux.HandleFunc("GET /v1/swarms/{hash}/pieces/{piece}", z.sendRun)
 	z.server = &http.Server{
 		Handler: mux, ReadHeaderTimeout: firstByteTime, IdleTimeout: 2 * idleTime, MaxHeaderBytes: 8 << 10,
-		ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelDebug),
+		ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelDebug), ConnContext: withSocket,
 	}
 	go func() {
 		defer close(z.ended)
@@ -150,6 +152,17 @@ func (z *rangeTransfer) sendRun(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodHead {
 		return
 	}
+	if busy, _ := strconv.Atoi(r.URL.Query().Get("busy")); busy > 0 {
+		began, length := time.Now(), end-off
+		if !z.uplink.admit(busy, length, began) {
+			w.Header().Set("Content-Length", "0") // an unread body would cost the connection
+			w.WriteHeader(http.StatusTooManyRequests)
+			return
+		}
+		defer func() { z.uplink.end(began, length, time.Now()) }()
+		limitUnsent(r.Context(), unsentBytes)
+		defer limitUnsent(r.Context(), 0)
+	}
 	select {
 	case z.slots <- struct{}{}:
 		defer func() { <-z.slots }()
@@ -193,17 +206,21 @@ type otherNode struct {
 	addr      string
 	stallTime time.Duration
 	link      *pace.Link
+	busy      int // 0 if the node may not decline
 }
 
-// readFromNode is readRun for the node at addr. A slow connection is replaced once. If the new one is slow, too, the
+// readFromNode is readRun for the node at from.addr. A slow connection is replaced once. If the new one is slow, too, the
 // error is pace.ErrSlow: another holder is the better replacement.
-func (s *Session) readFromNode(ctx context.Context, addr string, run ranges.Run, way ranges.Way,
+func (s *Session) readFromNode(ctx context.Context, from otherNode, run ranges.Run, way ranges.Way,
 	received func(n int64, now time.Time),
 ) (rest ranges.Run, err error) {
 	z := s.client.ranges
-	from := otherNode{s, addr, z.stallTime, &z.zones}
+	from.session, from.stallTime, from.link = s, z.stallTime, &z.zones
 	if way == ranges.Neighbours {
-		from.stallTime, from.link = SilentAfter, &z.neighbours
+		from.link = &z.neighbours
+		if from.busy == 0 { // on crowded links, one lost packet can cause such a pause
+			from.stallTime = SilentAfter
+		}
 	}
 	ctx = pace.WithTransfer(ctx, new(pace.Transfer))
 	if rest, err = s.readRun(ctx, from, run, way, received); errors.Is(err, pace.ErrSlow) {
@@ -214,6 +231,9 @@ func (s *Session) readFromNode(ctx context.Context, addr string, run ranges.Run,
 
 func (n otherNode) newRequest(ctx context.Context, method string, run ranges.Run) (*http.Request, error) {
 	url := fmt.Sprintf("http://%s/v1/swarms/%s/pieces/%d?count=%d", n.addr, n.session.hash.HexString(), run.First, run.Count)
+	if n.busy > 0 {
+		url += "&busy=" + strconv.Itoa(n.busy)
+	}
 	return http.NewRequestWithContext(ctx, method, url, http.NoBody)
 }
 
@@ -238,6 +258,10 @@ func (n otherNode) requestRange(ctx context.Context, off, length int64) (*http.R
 	resp, err := n.session.client.ranges.http.Do(req)
 	if err != nil {
 		return nil, err
+	}
+	if resp.StatusCode == http.StatusTooManyRequests && n.busy > 0 {
+		resp.Body.Close()
+		return nil, errBusy
 	}
 	if resp.StatusCode != http.StatusOK || resp.ContentLength != length {
 		resp.Body.Close()

@@ -46,7 +46,7 @@ func TestSlowConnectionToANode(t *testing.T) {
 					w.Write(piece)
 				}))
 				client.ranges.http = &http.Client{Transport: network.Transport()}
-				_, err := session.readFromNode(t.Context(), "node", ranges.Run{Count: 1}, tc.way, func(int64, time.Time) {})
+				_, err := session.readFromNode(t.Context(), otherNode{addr: "node"}, ranges.Run{Count: 1}, tc.way, func(int64, time.Time) {})
 				if !errors.Is(err, tc.want) || storage.Have(0) != (err == nil) || network.Connections() != tc.wantConnected {
 					t.Errorf("%d connections: %v", network.Connections(), err)
 				}

@@ -62,6 +62,7 @@ type Session struct {
 	exported     atomic.Int64 // bytes of ranges to other nodes
 	lastPiece    atomic.Int64 // when the last piece was completed, or the Session began (UnixNano)
 	lastBlock    atomic.Int64 // when the last block from a peer arrived (UnixNano)
+	near         atomic.Int64 // how many peers the Leaser has named
 	final        atomic.Pointer[Stats]
 
 	mu          sync.Mutex
@@ -93,7 +94,7 @@ func (c *Client) Join(t Torrent, storage Storage, cfg JoinConfig) (*Session, err
 		client: c, log: c.log.With("digest", t.Digest), torrent: t, cfg: cfg,
 		hash: metainfo.HashBytes(info), offers: newOffers(len(t.Pieces)), suppliers: newSuppliers(),
 		failed: make(chan error, 1), wrongCopies: map[int]int{}, peers: map[*torrent.Peer]*connectedPeer{},
-		unannounced: pieceList{added: make(chan struct{}, 1)},
+		unannounced: pieceList{added: make(chan struct{}, 1), urgent: make(chan struct{}, 1)},
 	}
 	s.verifier = newVerifier(t, storage, s.onPiece, s.fail)
 	s.lastPiece.Store(time.Now().UnixNano())
@@ -207,6 +208,11 @@ func (s *Session) onPiece(i int) {
 	s.lastPiece.Store(time.Now().UnixNano())
 	s.offers.received(i)
 	s.setTrouble(nil)
+}
+
+// lastProgress returns when the last block or piece arrived, or when the Session began.
+func (s *Session) lastProgress() time.Time {
+	return time.Unix(0, max(s.lastPiece.Load(), s.lastBlock.Load()))
 }
 
 // fail ends the Session. Only the first error counts.

@@ -38,7 +38,7 @@ func (c *coordinator) fetchOwnShare(ctx context.Context, now time.Time, peers []
 		c.shares = &shares{began: now, busyAt: now, silent: map[string]bool{}}
 	}
 	own, others := c.s.client.Addr(), c.sharers(peers)
-	if now.Sub(c.shares.began) < connectTime && len(c.s.connectedAddrs()) < min(len(others), MaxDialled) {
+	if now.Sub(c.shares.began) < connectTime && len(c.s.connectedAddrs()) < min(len(others), c.dialLimit) {
 		return
 	}
 	if len(c.mirror.open) > 0 || now.Before(c.pausedUntil) {

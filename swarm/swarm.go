@@ -6,7 +6,7 @@
 //	on a lease, from a registry or its mirror    HTTP ranges    fetch.go
 //	on a lease, from a node in another zone      HTTP ranges    fetch.go
 //	from peers in the zone                       BitTorrent     neighbours.go
-//	the same, if the node is fast                HTTP ranges    neighbours.go
+//	the same, if the node is fast or crowded     HTTP ranges    neighbours.go
 //	from an idle mirror, if a Pod waits          HTTP ranges    awaited.go
 //
 // Package internal/ranges reads the ranges, and derives their number and length from the measured rate.

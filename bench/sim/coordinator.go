@@ -24,6 +24,7 @@ type coordinator struct {
 	activity    map[int32]swarm.Activity // of the peers in near
 	known       []int32                  // all known peers
 	reconnectAt moment                   // when to connect to known peers again
+	dialLimit   int                      // when peers were last dialled
 	dialled     []int32                  // peers that the session tried to connect to since the last reconnect, and those that are connected
 }
 
@@ -54,6 +55,7 @@ func (sim *simulation) announce(s *session) {
 		a.Have = s.have.bitfield(s.layer.pieces)
 		a.Stuck = sim.stuck(s)
 		a.Doubts = sim.doubts(s)
+		sim.requestInCrowd(s) // neighbours may no longer be busy
 	}
 	co.body = a
 	sim.schedule(sim.now+sim.cfg.Latency+sim.cpuDelay(s.node.host), event{kind: announceArrives, a: s.id})
@@ -130,9 +132,14 @@ func (sim *simulation) connectPeers(s *session, peers []wire.Peer) {
 		co.near, co.activity = near, activity
 	}
 	again := sim.now >= co.reconnectAt
-	if !again && len(peers) == 0 {
+	limit := swarm.MaxDialled
+	if len(co.near) > ranges.LargeCrowd && sim.isCrowded(s) {
+		limit = ranges.CrowdDialled
+	}
+	if !again && len(peers) == 0 && limit <= co.dialLimit {
 		return
 	}
+	co.dialLimit = limit
 	linked := map[int32]bool{}
 	for _, l := range s.links {
 		linked[l.peer.node.id] = true
@@ -147,7 +154,7 @@ func (sim *simulation) connectPeers(s *session, peers []wire.Peer) {
 	known := slices.Clone(co.known)
 	sim.random.Shuffle(len(known), func(i, j int) { known[i], known[j] = known[j], known[i] })
 	for _, id := range known {
-		if len(co.dialled) >= swarm.MaxDialled || linked[id] || slices.Contains(co.dialled, id) {
+		if len(co.dialled) >= limit || linked[id] || slices.Contains(co.dialled, id) {
 			continue
 		}
 		co.dialled = append(co.dialled, id)

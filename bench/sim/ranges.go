@@ -37,14 +37,14 @@ func (sim *simulation) requestRange(c *conn) bool {
 	if sim.chooser.open = open; len(open) == 0 {
 		return false
 	}
-	var all int
-	for _, l := range s.links {
-		all += l.out.pending()
-	}
+	all := s.piecesInFlight()
 	now, l := sim.clock(), s.layer
 	limit := s.node.budget.Neighbours(l.length, now)
-	s.atLimit = s.atLimit || all/l.blocks >= limit.Pieces
-	length := ranges.NextRequest(c.rate, ranges.Flight{Pieces: c.pending() / l.blocks}, ranges.Flight{Pieces: all / l.blocks}, limit, l.length, now)
+	if !s.node.budget.IsFast(now) {
+		limit = s.node.budget.Crowd(l.length, now)
+	}
+	s.atLimit = s.atLimit || all >= limit.Pieces
+	length := ranges.NextRequest(c.rate, ranges.Flight{Pieces: c.pending() / l.blocks}, ranges.Flight{Pieces: all}, limit, l.length, now)
 	if length == 0 {
 		return false
 	}

@@ -40,6 +40,9 @@ func (sim *simulation) requestBlocks(c *conn) {
 		sim.requestRanges(c)
 		return
 	}
+	if sim.requestInCrowd(s) {
+		return
+	}
 	room := max(1, min(c.window.Limit(), 2*c.added)) - c.pending()
 	c.added = 0
 	if room <= 0 {

@@ -23,6 +23,7 @@ type session struct {
 	links         []peerLink
 	httpConns     []*conn // to the mirror, and to sessions in other zones
 	atLimit       bool    // it has requested as many ranges from its neighbours as it may
+	crowded       bool    // at the last call of requestInCrowd
 	left          bool    // the node is dead
 	coordinator   coordinator
 }

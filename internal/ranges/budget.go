@@ -32,6 +32,16 @@ const (
 	// requestBytes is the usual length of a request. It is long enough that the request itself costs nothing, and gives
 	// a further connection for each 64 MiB/s.
 	requestBytes = 8 << 20
+	// Leases and requests of a fast node have at least shortRunBytes, if their holder sends that within shortRunTime. Each
+	// one costs messages, and wakes several threads.
+	shortRunBytes, shortRunTime = 2 << 20, 500 * time.Millisecond
+	// crowdTime is neighbourTime for a crowded node. Its rate is measured over steadyTime: at 20 Mbit/s, a few blocks that
+	// arrive together would double the rate of an ordinary Meter.
+	crowdTime, steadyTime = time.Second, 2 * time.Second
+	// fewNeighbours are never a crowd.
+	fewNeighbours = 8
+	// sharedRuns is the number by which the tracker divides the length of a run if several nodes are downloading.
+	sharedRuns = 4
 	// leaseStreams and neighbourStreams limit the requests of a node in one way. Each needs 0.3 MiB of memory.
 	leaseStreams, neighbourStreams = 64, 96
 	// holderStreams limits the requests for one layer to one neighbour.
@@ -42,11 +52,16 @@ const (
 	layerRate            = 256 << 20
 )
 
+// A crowded node with more than LargeCrowd neighbours connects to CrowdDialled of them. It uses only a few at a time, and
+// each connection costs a handshake and announcements.
+const LargeCrowd, CrowdDialled = 16, 10
+
 // Budget decides how many bytes a node has in flight: as many as arrive in a fixed time. The layers that the node is
 // fetching get equal parts. The zero value is usable, also by several goroutines.
 type Budget struct {
 	mu        sync.Mutex
 	all       Meter
+	steady    Meter // like all, over steadyTime
 	byWay     [ways]Meter
 	total     [ways]int64
 	fast      bool
@@ -60,6 +75,8 @@ func (b *Budget) Received(way Way, n int64, now time.Time) {
 	defer b.mu.Unlock()
 	b.updateFast(now) // the rate may have fallen since the last call
 	b.all.Add(n, now)
+	b.steady.span = steadyTime
+	b.steady.Add(n, now)
 	b.byWay[way].Add(n, now)
 	b.total[way] += n
 }
@@ -150,11 +167,12 @@ func (b *Budget) Leases(way Way, pieceLength int64, now time.Time) Window {
 	layers := int64(max(b.layers, 1))
 	bytes := b.byWay[way].Within(requested, now) / layers
 	streams := max(min(bytes/requestBytes, leaseStreams/layers), 2)
-	return Window{
-		Run:     int(max(b.byWay[way].Within(leased, now)/layers/2/pieceLength, 1)),
-		Request: int(max(bytes/streams/pieceLength, 1)),
-		Streams: int(streams),
+	run, request := b.byWay[way].Within(leased, now)/layers/2, bytes/streams
+	if b.fast {
+		least := min(b.byWay[way].Within(shortRunTime, now)/layers, shortRunBytes)
+		run, request = max(run, sharedRuns*least), max(request, least)
 	}
+	return Window{Run: int(max(run/pieceLength, 1)), Request: int(max(request/pieceLength, 1)), Streams: int(streams)}
 }
 
 // Flight is an amount of open requests, or a limit for it.
@@ -162,10 +180,25 @@ type Flight struct{ Pieces, Requests int }
 
 // Neighbours returns how much of a layer the node may request from all neighbours together.
 func (b *Budget) Neighbours(pieceLength int64, now time.Time) Flight {
+	return b.flightWithin(&b.all, neighbourTime, pieceLength, now)
+}
+
+// Crowd is like Neighbours, for a slow node with many neighbours.
+func (b *Budget) Crowd(pieceLength int64, now time.Time) Flight {
+	return b.flightWithin(&b.steady, crowdTime, pieceLength, now)
+}
+
+// IsCrowded reports whether the node is slow, and has too many neighbours to request a piece from each: these pieces
+// would take more than 1.5 s.
+func (b *Budget) IsCrowded(neighbours int, pieceLength int64, now time.Time) bool {
+	return neighbours > fewNeighbours && !b.IsFast(now) && 2*neighbours > 3*b.Crowd(pieceLength, now).Pieces
+}
+
+func (b *Budget) flightWithin(rate *Meter, d time.Duration, pieceLength int64, now time.Time) Flight {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	layers := max(b.layers, 1)
-	pieces := int(b.all.Within(neighbourTime, now)/pieceLength) / layers
+	pieces := int(rate.Within(d, now)/pieceLength) / layers
 	return Flight{Pieces: max(pieces, 4), Requests: max(neighbourStreams/layers, 4)}
 }
 
@@ -178,7 +211,8 @@ func NextRequest(rate Meter, own, all, limit Flight, pieceLength int64, now time
 	window := max(int(rate.Within(neighbourTime, now)/pieceLength), 2)
 	// With two requests, the connection is busy while the next one is on its way.
 	length := max(min(window/2, int(requestBytes/pieceLength)), window/min(holderStreams, limit.Requests), 1)
-	if own.Pieces+length > window || all.Pieces >= limit.Pieces {
+	length = max(length, int(min(rate.Within(shortRunTime, now), shortRunBytes)/pieceLength))
+	if own.Pieces+length > max(window, length) || all.Pieces >= limit.Pieces {
 		return 0
 	}
 	return length

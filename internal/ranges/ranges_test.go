@@ -63,6 +63,40 @@ func TestNodeOfALargeSwarm(t *testing.T) {
 	}
 }
 
+// Each of eight holders sends 5 MiB/s.
+func TestFastNodeAvoidsSinglePieces(t *testing.T) {
+	var b Budget
+	now := receive(&b, Mirror, 5*mib, start)
+	b.Received(Neighbours, 9*mib, now)
+	if got, want := b.Leases(Mirror, mib/2, now), (Window{16, 4, 2}); got != want {
+		t.Errorf("leases: %+v, want %+v", got, want)
+	}
+	if got := NextRequest(b.byWay[Mirror], Flight{}, Flight{}, b.Neighbours(mib/2, now), mib/2, now); got != 4 {
+		t.Errorf("a request has %d pieces, want 4", got)
+	}
+}
+
+func TestIsCrowded(t *testing.T) {
+	for name, tt := range map[string]struct {
+		perSecond, burst int64
+		neighbours       int
+		want             bool
+	}{
+		"few neighbours":         {2_500_000, 0, 8, false},
+		"20 Mbit/s":              {2_500_000, 0, 15, true},
+		"blocks arrive together": {2_500_000, 2 * mib, 15, true},
+		"100 Mbit/s":             {12_500_000, 0, 15, false},
+		"a fast node":            {0, 8 * mib, 50, false},
+	} {
+		var b Budget
+		now := receive(&b, Neighbours, tt.perSecond, start)
+		b.Received(Neighbours, tt.burst, now)
+		if got := b.IsCrowded(tt.neighbours, mib/2, now); got != tt.want {
+			t.Errorf("%s: crowded is %t", name, got)
+		}
+	}
+}
+
 func TestFastDoesNotFlap(t *testing.T) {
 	var b Budget
 	var got []bool

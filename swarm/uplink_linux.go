@@ -1,0 +1,7 @@
+package swarm
+
+import "golang.org/x/sys/unix"
+
+func setUnsentLimit(fd uintptr, n int) {
+	_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, n)
+}
