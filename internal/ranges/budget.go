@@ -59,14 +59,15 @@ const LargeCrowd, CrowdDialled = 16, 10
 // Budget decides how many bytes a node has in flight: as many as arrive in a fixed time. The layers that the node is
 // fetching get equal parts. The zero value is usable, also by several goroutines.
 type Budget struct {
-	mu        sync.Mutex
-	all       Meter
-	steady    Meter // like all, over steadyTime
-	byWay     [ways]Meter
-	total     [ways]int64
-	fast      bool
-	roundTrip time.Duration
-	layers    int
+	mu          sync.Mutex
+	all         Meter
+	steady      Meter     // like all, over steadyTime
+	began, last time.Time // of the bytes that have arrived without a pause of steadyTime
+	byWay       [ways]Meter
+	total       [ways]int64
+	fast        bool
+	roundTrip   time.Duration
+	layers      int
 }
 
 // Received records that n bytes have arrived.
@@ -75,6 +76,10 @@ func (b *Budget) Received(way Way, n int64, now time.Time) {
 	defer b.mu.Unlock()
 	b.updateFast(now) // the rate may have fallen since the last call
 	b.all.Add(n, now)
+	if now.Sub(b.last) > steadyTime {
+		b.began = now
+	}
+	b.last = now
 	b.steady.span = steadyTime
 	b.steady.Add(n, now)
 	b.byWay[way].Add(n, now)
@@ -189,9 +194,14 @@ func (b *Budget) Crowd(pieceLength int64, now time.Time) Flight {
 }
 
 // IsCrowded reports whether the node is slow, and has too many neighbours to request a piece from each: these pieces
-// would take more than 1.5 s.
+// would take more than 1.5 s. A node whose rate is not known yet counts as slow only in a LargeCrowd, because ranges
+// need further connections.
 func (b *Budget) IsCrowded(neighbours int, pieceLength int64, now time.Time) bool {
-	return neighbours > fewNeighbours && !b.IsFast(now) && 2*neighbours > 3*b.Crowd(pieceLength, now).Pieces
+	b.mu.Lock()
+	isKnown := now.Sub(b.began) >= steadyTime && now.Sub(b.last) <= steadyTime
+	b.mu.Unlock()
+	many := neighbours > LargeCrowd || neighbours > fewNeighbours && isKnown
+	return many && !b.IsFast(now) && 2*neighbours > 3*b.Crowd(pieceLength, now).Pieces
 }
 
 func (b *Budget) flightWithin(rate *Meter, d time.Duration, pieceLength int64, now time.Time) Flight {

@@ -89,7 +89,10 @@ func TestIsCrowded(t *testing.T) {
 		"a fast node":            {0, 8 * mib, 50, false},
 	} {
 		var b Budget
-		now := receive(&b, Neighbours, tt.perSecond, start)
+		if got := b.IsCrowded(tt.neighbours, mib/2, start); got != (tt.neighbours > LargeCrowd) {
+			t.Errorf("%s: before the first byte, crowded is %t", name, got)
+		}
+		now := receive(&b, Neighbours, tt.perSecond, receive(&b, Neighbours, tt.perSecond, start))
 		b.Received(Neighbours, tt.burst, now)
 		if got := b.IsCrowded(tt.neighbours, mib/2, now); got != tt.want {
 			t.Errorf("%s: crowded is %t", name, got)
