@@ -97,7 +97,7 @@ func (s *Session) fetchClaim(ctx context.Context, c *claim, spare *spareMirror) 
 		return
 	}
 	host := hostOf(c.addr)
-	_, err := s.readFromNode(ctx, otherNode{addr: c.addr, busy: c.busy}, c.run, ranges.Neighbours, func(n int64, now time.Time) {
+	_, err := s.readFromNode(ctx, otherNode{addr: c.addr, busy: c.busy, crowded: c.crowded}, c.run, ranges.Neighbours, func(n int64, now time.Time) {
 		s.byRanges.Add(n)
 		s.client.fromNeighbours.Add(n)
 		s.offers.countClaimed(c, n, now)

@@ -26,11 +26,12 @@ const (
 
 // claim is a range that the node fetches without a lease.
 type claim struct {
-	from  *offer
-	addr  string // "" for the mirror
-	run   ranges.Run
-	began time.Time
-	busy  int // see otherNode
+	from    *offer
+	addr    string // "" for the mirror
+	run     ranges.Run
+	began   time.Time
+	crowded bool
+	busy    int // see otherNode
 }
 
 // ways says what the node may use besides BitTorrent.
@@ -173,7 +174,8 @@ func (o *offers) claimFromNeighbours(p *plan, open *bitset.BitSet, holders []*of
 				return true
 			}
 			run := runAround(from, o.chooseRare(from), length)
-			if c := o.addClaim(p, open, h, run, now); w.crowded && !w.insist {
+			c := o.addClaim(p, open, h, run, now)
+			if c.crowded = w.crowded; w.crowded && !w.insist {
 				c.busy = o.busyLimit(h, hasChoice)
 			}
 			if overdue != nil {

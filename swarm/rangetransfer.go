@@ -206,7 +206,8 @@ type otherNode struct {
 	addr      string
 	stallTime time.Duration
 	link      *pace.Link
-	busy      int // 0 if the node may not decline
+	crowded   bool // the asking node is
+	busy      int  // 0 if the node may not decline
 }
 
 // readFromNode is readRun for the node at from.addr. A slow connection is replaced once. If the new one is slow, too, the
@@ -218,7 +219,7 @@ func (s *Session) readFromNode(ctx context.Context, from otherNode, run ranges.R
 	from.session, from.stallTime, from.link = s, z.stallTime, &z.zones
 	if way == ranges.Neighbours {
 		from.link = &z.neighbours
-		if from.busy == 0 { // on crowded links, one lost packet can cause such a pause
+		if !from.crowded { // on crowded links, one lost packet can cause such a pause
 			from.stallTime = SilentAfter
 		}
 	}
