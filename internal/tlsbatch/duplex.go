@@ -3,6 +3,7 @@ package tlsbatch
 import (
 	"crypto/tls"
 	"net"
+	"sync"
 )
 
 // Duplex makes TLS connections that batch all their long writes. It is for nodes, where either end of a
@@ -15,7 +16,7 @@ func NewDuplex() Duplex { return Duplex{make(chan struct{}, maxBatches)} }
 // Client is like tls.Client.
 func (d Duplex) Client(conn net.Conn, config *tls.Config) *Conn {
 	below := d.wrap(conn)
-	return &Conn{tls.Client(below, config), below}
+	return &Conn{Conn: tls.Client(below, config), below: below}
 }
 
 // Listener is like tls.NewListener.
@@ -40,13 +41,14 @@ func (l duplexListener) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	below := l.duplex.wrap(conn)
-	return &Conn{tls.Server(below, l.config), below}, nil
+	return &Conn{Conn: tls.Server(below, l.config), below: below}, nil
 }
 
-// Conn is a connection of a Duplex. One goroutine may write at a time.
+// Conn is a connection of a Duplex.
 type Conn struct {
 	*tls.Conn
-	below *serverConn
+	below   *serverConn
+	writing sync.Mutex // a connection has one batch
 }
 
 // Write implements net.Conn.
@@ -54,6 +56,8 @@ func (c *Conn) Write(p []byte) (int, error) {
 	if err := c.Handshake(); err != nil { //nolint:noctx // as in tls.Conn.Write; its messages must not wait in a batch
 		return 0, err
 	}
+	c.writing.Lock()
+	defer c.writing.Unlock()
 	return writer{c.Conn, c.below}.Write(p)
 }
 
