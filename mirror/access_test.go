@@ -130,6 +130,9 @@ func TestNodesReadWhatIsDesired(t *testing.T) {
 		if bytes.Contains(raw, []byte("secret")) || bytes.Contains(raw, []byte("alice")) {
 			t.Errorf("credentials are in %s", path)
 		}
+		if os.IsNotExist(err) { // a temporary file
+			return nil
+		}
 		return err
 	})
 	if err != nil {

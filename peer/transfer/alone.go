@@ -14,8 +14,8 @@ import (
 )
 
 // aloneTimeout limits the first question to the mirror. The swarms also work with other mirrors, so a slow one must not
-// delay them for long.
-const aloneTimeout = 2 * time.Second
+// delay them for long. Tests raise it.
+var aloneTimeout = 2 * time.Second
 
 // fetchAlone reads the blob from its mirror without swarms, as long as no other node wants it. That saves the waits for
 // hashes and leases, and a third of the CPU time. If another node shows up or the mirror fails, it returns nil and

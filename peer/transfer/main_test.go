@@ -14,6 +14,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	aloneTimeout = wait.Patience
 	// distribution never stops the broadcaster of its notifications.
 	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/docker/go-events.(*Broadcaster).run"))
 }

@@ -39,7 +39,7 @@ func testImages(tb testing.TB) map[string]*image.Image {
 }
 
 func TestSavedState(t *testing.T) {
-	m := Folder{filepath.Join(t.TempDir(), "node")}
+	m := Folder{Dir: filepath.Join(t.TempDir(), "node")}
 	if models, err := m.Desired(); models != nil || err != nil {
 		t.Errorf("before the first save: %v, %v", models, err)
 	}
@@ -73,7 +73,7 @@ func TestSavedState(t *testing.T) {
 
 // TestSavedImagesAreLimited: the references of all versions that a node ever had do not fill its disk.
 func TestSavedImagesAreLimited(t *testing.T) {
-	m := Folder{t.TempDir()}
+	m := Folder{Dir: t.TempDir()}
 	dir := filepath.Join(m.Dir, imageFolder)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
@@ -109,7 +109,7 @@ func TestNoFolder(t *testing.T) {
 
 // TestFailedSave: a save that fails does not change what was saved before.
 func TestFailedSave(t *testing.T) {
-	m := Folder{t.TempDir()}
+	m := Folder{Dir: t.TempDir()}
 	if err := m.SaveDesired([]wire.DesiredModel{{Name: "a"}}); err != nil {
 		t.Fatal(err)
 	}
@@ -160,7 +160,7 @@ func TestDamagedState(t *testing.T) {
 		if text == ofModel || text == ofOrdinary {
 			t.Fatalf("%s: nothing was changed", name)
 		}
-		m := Folder{t.TempDir()}
+		m := Folder{Dir: t.TempDir()}
 		at := filepath.Join(m.Dir, imageFile("r/m:1"))
 		if err := os.MkdirAll(filepath.Dir(at), 0o700); err != nil {
 			t.Fatal(err)
@@ -190,7 +190,7 @@ func FuzzSavedState(f *testing.F) {
 		f.Add([]byte(text))
 	}
 	dir := f.TempDir()
-	m := Folder{dir}
+	m := Folder{Dir: dir}
 	if err := os.Mkdir(filepath.Join(dir, imageFolder), 0o700); err != nil {
 		f.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 
 // TestVerdictsAreBounded: the verdicts on images outside of the desired set make room for others, on the disk too.
 func TestVerdictsAreBounded(t *testing.T) {
-	saved := Folder{t.TempDir()}
+	saved := Folder{Dir: t.TempDir()}
 	v, err := LoadVerdicts(saved)
 	if err != nil {
 		t.Fatal(err)
@@ -40,7 +40,7 @@ func FuzzVerdicts(f *testing.F) {
 	f.Add([]byte(`{"`+wire.ImageID("other")+`":true}`), []byte(`{"reference":"other","verdict":"confirmed"}`))
 	f.Add([]byte(`null`), []byte(`{"reference":"r","verd`))
 	f.Fuzz(func(t *testing.T, cluster, one []byte) {
-		saved := Folder{t.TempDir()}
+		saved := Folder{Dir: t.TempDir()}
 		if err := os.Mkdir(filepath.Join(saved.Dir, verdictFolder), 0o700); err != nil {
 			t.Fatal(err)
 		}
