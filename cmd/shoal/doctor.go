@@ -35,8 +35,8 @@ uses, with the Helm values that drop them. That is advice, and does not change t
 After the installation, the command reads what the nodes report, on a hub also those of its members. It changes nothing.
 
 Before the installation, only a Pod can see a node's files and ports. With --probe, the command starts one with Shoal's
-image on some nodes of each kind, and deletes them afterwards. They run as root in the node's network, and read its files.
-Give the values with which you will install the chart.
+image on some nodes of each kind, and deletes them afterwards. They run as root in the node's network, read its files,
+and write to a temporary file for two seconds. Give the values with which you will install the chart.
 
 The exit code is 1 if there is a warning or an error.`,
 		Example: `  shoal doctor --probe --values charts/shoal/platforms/k3s.yaml --model-size 140GiB --registry registry.example.com
