@@ -274,7 +274,7 @@ func TestRunIsSentWhole(t *testing.T) {
 	n := s.start(all)
 	defer s.close()
 	off := int64(len(s.blob.torrent.Pieces)-3) * n.session.verifier.length
-	body, err := otherNode{n.session, n.client.Addr(), time.Minute, &n.client.ranges.neighbours, 0}.Range(wait.Context(t), off, testSize-off)
+	body, err := otherNode{n.session, n.client.Addr(), time.Minute, &n.client.ranges.neighbours, false, 0}.Range(wait.Context(t), off, testSize-off)
 	if err != nil {
 		t.Fatal(err)
 	}
