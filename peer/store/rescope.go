@@ -1,7 +1,6 @@
 package store
 
 import (
-	"context"
 	"errors"
 	"io/fs"
 	"os"
@@ -15,7 +14,7 @@ import (
 // scope. scope returns the new scope for a blob of size bytes. The models of these blobs stay
 // available. If Rescope is interrupted, the next call continues.
 func (s *Store) Rescope(scope func(size int64) string) error {
-	if err := s.Sync(context.Background()); err != nil { // it copies state files
+	if err := s.syncToEnd(); err != nil { // it copies state files
 		return err
 	}
 	s.modelsLock.Lock()

@@ -173,7 +173,7 @@ func (s *Store) Close() error {
 		e.loadLock.release()
 	}
 	s.syncer.stop()
-	if err := s.Sync(context.Background()); err != nil { // the next Open hashes what is not synced
+	if err := s.syncToEnd(); err != nil { // the next Open hashes what is not synced
 		s.log.Warn("cannot write to the disk", "error", err)
 	}
 	s.openFiles.close()
