@@ -33,6 +33,7 @@ bench: bin/shoal bin/fanout $(BEFORE:%=bin/releases/%/shoal) #: renew these figu
 # Renews all raw results of docs/performance.md, in about three hours. Needs what make bench-fast and make e2e need.
 bench-all: bench bin/sim #: renew all raw results of that page
 	$(MAKE) --no-print-directory bench-fast ARGS="--out $(RESULTS)/fast.jsonl"
+	$(MAKE) --no-print-directory bench-fast SIZE=512MiB ARGS="--only disk,dirty --out $(RESULTS)/fast.jsonl"
 	$(MAKE) --no-print-directory bench-fast ARGS="--only dirty --out $(RESULTS)/fast.jsonl"
 	$(MAKE) --no-print-directory bench-cluster BENCH='StartTimes|BusyNode' | grep '^Benchmark.*ns/op' >$(RESULTS)/cluster.txt
 	$(MAKE) --no-print-directory bench-dashboard | grep '^Benchmark.*ns/op' >$(RESULTS)/dashboard.txt
