@@ -34,7 +34,6 @@ bench: bin/shoal bin/fanout $(BEFORE:%=bin/releases/%/shoal) #: renew these figu
 bench-all: bench bin/sim #: renew all raw results of that page
 	$(MAKE) --no-print-directory bench-fast ARGS="--out $(RESULTS)/fast.jsonl"
 	$(MAKE) --no-print-directory bench-fast SIZE=512MiB ARGS="--only disk,dirty --out $(RESULTS)/fast.jsonl"
-	$(MAKE) --no-print-directory bench-fast ARGS="--only dirty --out $(RESULTS)/fast.jsonl"
 	$(MAKE) --no-print-directory bench-cluster BENCH='StartTimes|BusyNode' | grep '^Benchmark.*ns/op' >$(RESULTS)/cluster.txt
 	$(MAKE) --no-print-directory bench-dashboard | grep '^Benchmark.*ns/op' >$(RESULTS)/dashboard.txt
 	$(MAKE) --no-print-directory bench-sim-page bench-page
