@@ -137,7 +137,7 @@ func (s *Store) Sync(ctx context.Context) error {
 
 // syncToEnd is Sync for work that cannot be cancelled.
 //
-//nolint:contextcheck // a store is closed after its user's context has ended
+//nolint:contextcheck,nolintlint // a store is closed after its user's context has ended
 func (s *Store) syncToEnd() error { return s.Sync(context.Background()) }
 
 // UnsyncedBytes returns the size of the verified data that a power failure could still take.
