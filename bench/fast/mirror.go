@@ -21,8 +21,8 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
 )
 
-// compareMirror compares the CPU time of an empty mirror with that of a relay: until the node has the model, and until the
-// mirror has also checked the sha256 of each layer.
+// compareMirror compares the CPU time of an empty mirror with that of a relay. One figure ends when
+// the node has the model. The other includes the sha256 of each layer.
 func (r *region) compareMirror(ctx context.Context) (figures, error) {
 	m, err := r.pushed(ctx, shape{r.size, 4})
 	if err := errors.Join(err, r.startMirror(ctx, r.registry)); err != nil {
