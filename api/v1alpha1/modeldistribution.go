@@ -74,6 +74,11 @@ type ModelDistributionSpec struct {
 	// Shoal: If true, Shoal starts nothing new for this model. What exists stays, and Pods can use it.
 	// +optional
 	Paused bool `json:"paused,omitempty"`
+	// Shoal: The model is packed only if its files have at most this many bytes. Otherwise, Shoal only lists them, and
+	// shows their size in status.sourceBytes. With 0, that is no failure: the model waits for a limit. Default: no limit.
+	// +optional
+	// +kubebuilder:validation:Minimum=0
+	MaxBytes *int64 `json:"maxBytes,omitempty"`
 	// Shoal: If true, the tag modelVersion is moved to this model even if a registry has other content under it.
 	// Default: such a tag stays, and the status names it.
 	// +optional
