@@ -15,6 +15,8 @@ import metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 // +kubebuilder:validation:XValidation:rule=`!has(oldSelf.status) || !has(oldSelf.status.digest) || has(self.spec.modelSource.s3) == has(oldSelf.spec.modelSource.s3) && (!has(self.spec.modelSource.s3) || self.spec.modelSource.s3.bucket == oldSelf.spec.modelSource.s3.bucket && (has(self.spec.modelSource.s3.path) ? self.spec.modelSource.s3.path : has(self.spec.modelSource.s3.prefix) ? self.spec.modelSource.s3.prefix : '') == (has(oldSelf.spec.modelSource.s3.path) ? oldSelf.spec.modelSource.s3.path : has(oldSelf.spec.modelSource.s3.prefix) ? oldSelf.spec.modelSource.s3.prefix : '') && has(self.spec.modelSource.s3.endpoint) == has(oldSelf.spec.modelSource.s3.endpoint) && (!has(self.spec.modelSource.s3.endpoint) || self.spec.modelSource.s3.endpoint == oldSelf.spec.modelSource.s3.endpoint))`,message="the model is packaged, and what it was read from cannot change (secret may): create another ModelDistribution with another modelVersion"
 // +kubebuilder:validation:XValidation:rule=`!has(oldSelf.status) || !has(oldSelf.status.digest) || (has(self.spec.modelSource.image) ? self.spec.modelSource.image.reference : has(self.spec.modelSource.registry) ? self.spec.modelSource.registry.reference : '') == (has(oldSelf.spec.modelSource.image) ? oldSelf.spec.modelSource.image.reference : has(oldSelf.spec.modelSource.registry) ? oldSelf.spec.modelSource.registry.reference : '')`,message="the model is packaged, and what it was read from cannot change (secret may): create another ModelDistribution with another modelVersion"
 // +kubebuilder:validation:XValidation:rule=`!has(oldSelf.status) || !has(oldSelf.status.digest) || has(self.spec.modelSource.pvc) == has(oldSelf.spec.modelSource.pvc) && (!has(self.spec.modelSource.pvc) || self.spec.modelSource.pvc.claimName == oldSelf.spec.modelSource.pvc.claimName && has(self.spec.modelSource.pvc.path) == has(oldSelf.spec.modelSource.pvc.path) && (!has(self.spec.modelSource.pvc.path) || self.spec.modelSource.pvc.path == oldSelf.spec.modelSource.pvc.path))`,message="the model is packaged, and what it was read from cannot change: create another ModelDistribution with another modelVersion"
+// +kubebuilder:validation:XValidation:rule=`!has(oldSelf.status) || !has(oldSelf.status.digest) || has(self.spec.modelSource.gcs) == has(oldSelf.spec.modelSource.gcs) && (!has(self.spec.modelSource.gcs) || self.spec.modelSource.gcs.bucket == oldSelf.spec.modelSource.gcs.bucket && has(self.spec.modelSource.gcs.path) == has(oldSelf.spec.modelSource.gcs.path) && (!has(self.spec.modelSource.gcs.path) || self.spec.modelSource.gcs.path == oldSelf.spec.modelSource.gcs.path) && has(self.spec.modelSource.gcs.endpoint) == has(oldSelf.spec.modelSource.gcs.endpoint) && (!has(self.spec.modelSource.gcs.endpoint) || self.spec.modelSource.gcs.endpoint == oldSelf.spec.modelSource.gcs.endpoint))`,message="the model is packaged, and what it was read from cannot change (secret may): create another ModelDistribution with another modelVersion"
+// +kubebuilder:validation:XValidation:rule=`!has(oldSelf.status) || !has(oldSelf.status.digest) || has(self.spec.modelSource.azureBlob) == has(oldSelf.spec.modelSource.azureBlob) && (!has(self.spec.modelSource.azureBlob) || self.spec.modelSource.azureBlob.account == oldSelf.spec.modelSource.azureBlob.account && self.spec.modelSource.azureBlob.container == oldSelf.spec.modelSource.azureBlob.container && has(self.spec.modelSource.azureBlob.path) == has(oldSelf.spec.modelSource.azureBlob.path) && (!has(self.spec.modelSource.azureBlob.path) || self.spec.modelSource.azureBlob.path == oldSelf.spec.modelSource.azureBlob.path) && has(self.spec.modelSource.azureBlob.endpoint) == has(oldSelf.spec.modelSource.azureBlob.endpoint) && (!has(self.spec.modelSource.azureBlob.endpoint) || self.spec.modelSource.azureBlob.endpoint == oldSelf.spec.modelSource.azureBlob.endpoint))`,message="the model is packaged, and what it was read from cannot change (secret may): create another ModelDistribution with another modelVersion"
 
 // ModelDistribution is one version of a model: where its files are, and which registries and clusters get it.
 //
@@ -57,7 +59,7 @@ type ModelDistributionList struct {
 
 // ModelDistributionSpec is what a user wants. When the model is packaged (status.digest is set), the fields that
 // determine the image become immutable: modelName, modelVersion, and modelSource except for its secrets, regions and
-// endpoints, and insecure of an image. The endpoint of S3 is immutable, too.
+// endpoints, and insecure of an image. The endpoints of s3, gcs and azureBlob are immutable, too.
 //
 // Two registries count as the same if their hosts and whole repository names are equal.
 //
@@ -75,7 +77,7 @@ type ModelDistributionSpec struct {
 	// +optional
 	Paused bool `json:"paused,omitempty"`
 	// Shoal: The model is packed only if its files have at most this many bytes. Otherwise, Shoal only lists them, and
-	// shows their size in status.sourceBytes. With 0, that is no failure: the model waits for a limit. Default: no limit.
+	// shows their size in status.neededBytes. With 0, that is no failure: the model waits for a limit. Default: no limit.
 	// +optional
 	// +kubebuilder:validation:Minimum=0
 	MaxBytes *int64 `json:"maxBytes,omitempty"`

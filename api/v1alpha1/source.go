@@ -2,7 +2,7 @@ package v1alpha1
 
 // ModelSource is where a model's files come from, and which of the files belong to the model.
 //
-// +kubebuilder:validation:XValidation:rule=`[has(self.oss), has(self.modelScope), has(self.huggingFace), has(self.s3), has(self.image) || has(self.registry), has(self.pvc)].filter(given, given).size() == 1`,message="give exactly one source: oss, modelScope, huggingFace, s3, image or pvc"
+// +kubebuilder:validation:XValidation:rule=`[has(self.oss), has(self.modelScope), has(self.huggingFace), has(self.s3), has(self.gcs), has(self.azureBlob), has(self.image) || has(self.registry), has(self.pvc)].filter(given, given).size() == 1`,message="give exactly one source: oss, modelScope, huggingFace, s3, gcs, azureBlob, image or pvc"
 // +kubebuilder:validation:XValidation:rule=`!has(self.image) && !has(self.registry) || !has(self.include) && !has(self.exclude)`,message="an image is copied as it is: remove include and exclude, or take the files from another source"
 // +kubebuilder:validation:XValidation:rule=`!has(self.image) || !has(self.registry) || self.image.reference == self.registry.reference`,message="registry is an earlier name of image: remove it"
 type ModelSource struct {
@@ -18,6 +18,12 @@ type ModelSource struct {
 	// Shoal: A folder in a bucket of Amazon S3 or of a compatible store.
 	// +optional
 	S3 *S3Source `json:"s3,omitempty"`
+	// Shoal: A folder in a bucket of Google Cloud Storage.
+	// +optional
+	GCS *GCSSource `json:"gcs,omitempty"`
+	// Shoal: A folder in a container of Azure Blob Storage.
+	// +optional
+	AzureBlob *AzureBlobSource `json:"azureBlob,omitempty"`
 	// Shoal: An image or artifact in a registry.
 	// +optional
 	Image *ImageSource `json:"image,omitempty"`
@@ -139,6 +145,47 @@ type S3Source struct {
 	// name and a dot is taken for the address of the bucket itself.
 	// +optional
 	PathStyle bool `json:"pathStyle,omitempty"`
+}
+
+// GCSSource is a folder in a bucket of Google Cloud Storage.
+type GCSSource struct {
+	// The name of the bucket.
+	// +kubebuilder:validation:MaxLength=222
+	// +kubebuilder:validation:XValidation:rule=`self.matches('^[a-z0-9][a-z0-9._-]+[a-z0-9]$')`,message="give the bucket's name alone (at least 3 lower-case letters, digits, '-', '_' and '.'), without gs:// or folder"
+	Bucket string `json:"bucket"`
+	// The folder in the bucket. A '/' at the beginning or end has no meaning. Default: the whole bucket.
+	// +optional
+	Path Path `json:"path,omitempty"`
+	// The endpoint of the store. HTTPS is used unless it begins with http://. Default: storage.googleapis.com.
+	// +optional
+	Endpoint Endpoint `json:"endpoint,omitempty"`
+	// The Secret with the JSON key of a service account, in key.json or in its only key. Default: the hub's role if
+	// this namespace may use it, else anonymous access.
+	// +optional
+	Secret SecretName `json:"secret,omitempty"`
+}
+
+// AzureBlobSource is a folder in a container of Azure Blob Storage.
+type AzureBlobSource struct {
+	// The name of the storage account.
+	// +kubebuilder:validation:MaxLength=24
+	// +kubebuilder:validation:XValidation:rule=`self.matches('^[a-z0-9]{3,}$')`,message="give the storage account's name alone (3 to 24 lower-case letters and digits), without .blob.core.windows.net"
+	Account string `json:"account"`
+	// The name of the container.
+	// +kubebuilder:validation:MaxLength=63
+	// +kubebuilder:validation:XValidation:rule=`self.matches('^[a-z0-9][a-z0-9-]+[a-z0-9]$')`,message="give the container's name alone (3 to 63 lower-case letters, digits and '-'), without az:// or folder"
+	Container string `json:"container"`
+	// The folder in the container. A '/' at the beginning or end has no meaning. Default: the whole container.
+	// +optional
+	Path Path `json:"path,omitempty"`
+	// The account's endpoint for blobs. HTTPS is used unless it begins with http://. Default:
+	// ACCOUNT.blob.core.windows.net.
+	// +optional
+	Endpoint Endpoint `json:"endpoint,omitempty"`
+	// The Secret with one of the keys AZURE_STORAGE_SAS_TOKEN, AZURE_STORAGE_KEY and AZURE_STORAGE_CONNECTION_STRING.
+	// Default: the hub's role if this namespace may use it, else anonymous access.
+	// +optional
+	Secret SecretName `json:"secret,omitempty"`
 }
 
 // ImageSource is a model that is already in a registry, pushed by Shoal or by another tool. If Pods can mount the

@@ -78,6 +78,10 @@ func sourceText(s *v1alpha1.ModelSource) string {
 		return "oss://" + string(s.OSS.Bucket) + pathText(s.OSS.Path)
 	case s.S3 != nil:
 		return "s3://" + string(s.S3.Bucket) + pathText(s.S3.Path)
+	case s.GCS != nil:
+		return "gs://" + s.GCS.Bucket + pathText(s.GCS.Path)
+	case s.AzureBlob != nil:
+		return "az://" + s.AzureBlob.Container + pathText(s.AzureBlob.Path)
 	case s.ModelScope != nil:
 		return fmt.Sprintf("modelscope://%s@%s", s.ModelScope.Model, s.ModelScope.Revision)
 	case s.HuggingFace != nil:

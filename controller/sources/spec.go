@@ -48,6 +48,10 @@ func SecretName(s *v1alpha1.ModelSource) string {
 		return string(s.HuggingFace.Secret)
 	case s.S3 != nil:
 		return string(s.S3.Secret)
+	case s.GCS != nil:
+		return string(s.GCS.Secret)
+	case s.AzureBlob != nil:
+		return string(s.AzureBlob.Secret)
 	case s.Image != nil:
 		return string(s.Image.Secret)
 	}
@@ -55,7 +59,7 @@ func SecretName(s *v1alpha1.ModelSource) string {
 }
 
 // Identity returns a text that is equal for two sources that have the same files. Endpoints and credentials are not
-// part of it, except the endpoint of S3, which identifies the object store.
+// part of it, except the endpoints of S3, GCS and Azure, which identify the object store.
 func Identity(s *v1alpha1.ModelSource) string {
 	files := fmt.Sprint(s.Include, s.Exclude)
 	switch {
@@ -67,6 +71,11 @@ func Identity(s *v1alpha1.ModelSource) string {
 		return fmt.Sprintf("huggingface %s %s %s", s.HuggingFace.Model, s.HuggingFace.Revision, files)
 	case s.S3 != nil:
 		return fmt.Sprintf("s3 %s %s %s %s %s", s.S3.Endpoint, s.S3.Region, s.S3.Bucket, trimSlashes(s.S3.Path), files)
+	case s.GCS != nil:
+		return fmt.Sprintf("gcs %s %s %s %s", s.GCS.Endpoint, s.GCS.Bucket, trimSlashes(s.GCS.Path), files)
+	case s.AzureBlob != nil:
+		at := s.AzureBlob
+		return fmt.Sprintf("azure %s %s %s %s %s", at.Endpoint, at.Account, at.Container, trimSlashes(at.Path), files)
 	case s.Image != nil:
 		return "registry " + s.Image.Reference
 	case s.PVC != nil:

@@ -29,6 +29,8 @@ var rules = []rule{
 	{"api", []string{"internal/..."}, "api, model and internal import nothing of the components"},
 	{"api/...", []string{"api", "api/...", "internal/..."}, "api, model and internal import nothing of the components"},
 	{"internal/kube/nodeview", []string{"api/...", "controller/clusters", "controller/podtoken", "tracker/client", "tracker/wire", "internal/..."}, "the controller serves it and commands read it, so it cannot be internal to either"},
+	{"internal/kube/modeluse", []string{"api/...", "model/source/modelhub", "internal/..."}, "admission, the hub and commands read the annotation in the same way"},
+	{"internal/hubcache", nil, "the layout of a client's cache is only names"},
 	{"internal/testkit/testbed/regiontest", []string{"tracker/client", "tracker/wire", "internal/..."}, "it runs the components as processes, and calls the tracker like a controller"},
 	{"internal/testkit/testbed/podvolume", []string{"peer/csi", "internal/..."}, "it calls the CSI driver like a kubelet"},
 	{"internal/...", []string{"internal/..."}, "api, model and internal import nothing of the components"},

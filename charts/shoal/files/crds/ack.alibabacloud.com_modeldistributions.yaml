@@ -88,6 +88,13 @@ spec:
                 - Retain
                 - Delete
                 type: string
+              maxBytes:
+                description: |-
+                  Shoal: The model is packed only if its files have at most this many bytes. Otherwise, Shoal only lists them, and
+                  shows their size in status.neededBytes. With 0, that is no failure: the model waits for a limit. Default: no limit.
+                format: int64
+                minimum: 0
+                type: integer
               modelName:
                 description: The name of the model. It is the last part of the repository
                   in every registry.
@@ -107,6 +114,61 @@ spec:
                       Shoal: Whether to pack the files even if the model looks incomplete, for example because a shard is missing or cut
                       off. It is the same as --allow-incomplete of shoal push.
                     type: boolean
+                  azureBlob:
+                    description: 'Shoal: A folder in a container of Azure Blob Storage.'
+                    properties:
+                      account:
+                        description: The name of the storage account.
+                        maxLength: 24
+                        type: string
+                        x-kubernetes-validations:
+                        - message: give the storage account's name alone (3 to 24
+                            lower-case letters and digits), without .blob.core.windows.net
+                          rule: self.matches('^[a-z0-9]{3,}$')
+                      container:
+                        description: The name of the container.
+                        maxLength: 63
+                        type: string
+                        x-kubernetes-validations:
+                        - message: give the container's name alone (3 to 63 lower-case
+                            letters, digits and '-'), without az:// or folder
+                          rule: self.matches('^[a-z0-9][a-z0-9-]+[a-z0-9]$')
+                      endpoint:
+                        description: |-
+                          The account's endpoint for blobs. HTTPS is used unless it begins with http://. Default:
+                          ACCOUNT.blob.core.windows.net.
+                        maxLength: 255
+                        minLength: 1
+                        type: string
+                        x-kubernetes-validations:
+                        - message: give the endpoint as a host or an http(s) URL,
+                            without user or query, for example oss-cn-hangzhou-internal.aliyuncs.com
+                          rule: self.matches('^(https?://)?([A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?|[[][0-9A-Fa-f:]+[]])(:[0-9]{1,5})?(/[A-Za-z0-9._~/-]*)?$')
+                      path:
+                        description: 'The folder in the container. A ''/'' at the
+                          beginning or end has no meaning. Default: the whole container.'
+                        maxLength: 512
+                        type: string
+                        x-kubernetes-validations:
+                        - message: give the folder's path inside the bucket or volume,
+                            without scheme, '.' and '..', for example /qwen3-8b/v1
+                          rule: '!self.contains(''://'') && !self.matches(''(^|/)[.]{1,2}(/|$)'')
+                            && !self.matches(''[[:cntrl:]]'')'
+                      secret:
+                        description: |-
+                          The Secret with one of the keys AZURE_STORAGE_SAS_TOKEN, AZURE_STORAGE_KEY and AZURE_STORAGE_CONNECTION_STRING.
+                          Default: the hub's role if this namespace may use it, else anonymous access.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                        x-kubernetes-validations:
+                        - message: 'give the name of a Secret in this object''s namespace:
+                            lower-case letters, digits, ''-'' and ''.'''
+                          rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                    required:
+                    - account
+                    - container
+                    type: object
                   exclude:
                     description: |-
                       Shoal: Files that match one of these patterns do not belong to the model, even if include matches them. A
@@ -128,6 +190,51 @@ spec:
                     minItems: 1
                     type: array
                     x-kubernetes-list-type: atomic
+                  gcs:
+                    description: 'Shoal: A folder in a bucket of Google Cloud Storage.'
+                    properties:
+                      bucket:
+                        description: The name of the bucket.
+                        maxLength: 222
+                        type: string
+                        x-kubernetes-validations:
+                        - message: give the bucket's name alone (at least 3 lower-case
+                            letters, digits, '-', '_' and '.'), without gs:// or folder
+                          rule: self.matches('^[a-z0-9][a-z0-9._-]+[a-z0-9]$')
+                      endpoint:
+                        description: 'The endpoint of the store. HTTPS is used unless
+                          it begins with http://. Default: storage.googleapis.com.'
+                        maxLength: 255
+                        minLength: 1
+                        type: string
+                        x-kubernetes-validations:
+                        - message: give the endpoint as a host or an http(s) URL,
+                            without user or query, for example oss-cn-hangzhou-internal.aliyuncs.com
+                          rule: self.matches('^(https?://)?([A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?|[[][0-9A-Fa-f:]+[]])(:[0-9]{1,5})?(/[A-Za-z0-9._~/-]*)?$')
+                      path:
+                        description: 'The folder in the bucket. A ''/'' at the beginning
+                          or end has no meaning. Default: the whole bucket.'
+                        maxLength: 512
+                        type: string
+                        x-kubernetes-validations:
+                        - message: give the folder's path inside the bucket or volume,
+                            without scheme, '.' and '..', for example /qwen3-8b/v1
+                          rule: '!self.contains(''://'') && !self.matches(''(^|/)[.]{1,2}(/|$)'')
+                            && !self.matches(''[[:cntrl:]]'')'
+                      secret:
+                        description: |-
+                          The Secret with the JSON key of a service account, in key.json or in its only key. Default: the hub's role if
+                          this namespace may use it, else anonymous access.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                        x-kubernetes-validations:
+                        - message: 'give the name of a Secret in this object''s namespace:
+                            lower-case letters, digits, ''-'' and ''.'''
+                          rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                    required:
+                    - bucket
+                    type: object
                   huggingFace:
                     description: 'Shoal: A model on Hugging Face.'
                     properties:
@@ -488,10 +595,11 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - message: 'give exactly one source: oss, modelScope, huggingFace,
-                    s3, image or pvc'
+                    s3, gcs, azureBlob, image or pvc'
                   rule: '[has(self.oss), has(self.modelScope), has(self.huggingFace),
-                    has(self.s3), has(self.image) || has(self.registry), has(self.pvc)].filter(given,
-                    given).size() == 1'
+                    has(self.s3), has(self.gcs), has(self.azureBlob), has(self.image)
+                    || has(self.registry), has(self.pvc)].filter(given, given).size()
+                    == 1'
                 - message: 'an image is copied as it is: remove include and exclude,
                     or take the files from another source'
                   rule: '!has(self.image) && !has(self.registry) || !has(self.include)
@@ -1289,6 +1397,27 @@ spec:
             && has(self.spec.modelSource.pvc.path) == has(oldSelf.spec.modelSource.pvc.path)
             && (!has(self.spec.modelSource.pvc.path) || self.spec.modelSource.pvc.path
             == oldSelf.spec.modelSource.pvc.path))'
+        - message: 'the model is packaged, and what it was read from cannot change
+            (secret may): create another ModelDistribution with another modelVersion'
+          rule: '!has(oldSelf.status) || !has(oldSelf.status.digest) || has(self.spec.modelSource.gcs)
+            == has(oldSelf.spec.modelSource.gcs) && (!has(self.spec.modelSource.gcs)
+            || self.spec.modelSource.gcs.bucket == oldSelf.spec.modelSource.gcs.bucket
+            && has(self.spec.modelSource.gcs.path) == has(oldSelf.spec.modelSource.gcs.path)
+            && (!has(self.spec.modelSource.gcs.path) || self.spec.modelSource.gcs.path
+            == oldSelf.spec.modelSource.gcs.path) && has(self.spec.modelSource.gcs.endpoint)
+            == has(oldSelf.spec.modelSource.gcs.endpoint) && (!has(self.spec.modelSource.gcs.endpoint)
+            || self.spec.modelSource.gcs.endpoint == oldSelf.spec.modelSource.gcs.endpoint))'
+        - message: 'the model is packaged, and what it was read from cannot change
+            (secret may): create another ModelDistribution with another modelVersion'
+          rule: '!has(oldSelf.status) || !has(oldSelf.status.digest) || has(self.spec.modelSource.azureBlob)
+            == has(oldSelf.spec.modelSource.azureBlob) && (!has(self.spec.modelSource.azureBlob)
+            || self.spec.modelSource.azureBlob.account == oldSelf.spec.modelSource.azureBlob.account
+            && self.spec.modelSource.azureBlob.container == oldSelf.spec.modelSource.azureBlob.container
+            && has(self.spec.modelSource.azureBlob.path) == has(oldSelf.spec.modelSource.azureBlob.path)
+            && (!has(self.spec.modelSource.azureBlob.path) || self.spec.modelSource.azureBlob.path
+            == oldSelf.spec.modelSource.azureBlob.path) && has(self.spec.modelSource.azureBlob.endpoint)
+            == has(oldSelf.spec.modelSource.azureBlob.endpoint) && (!has(self.spec.modelSource.azureBlob.endpoint)
+            || self.spec.modelSource.azureBlob.endpoint == oldSelf.spec.modelSource.azureBlob.endpoint))'
         - message: 'metadata.name becomes the name of the PVC and a label: use at
             most 63 characters'
           rule: self.metadata.name.size() <= 63
