@@ -110,6 +110,7 @@ const (
 //
 // +kubebuilder:validation:XValidation:rule=`[has(self.allClusters) && self.allClusters, has(self.names), has(self.selector)].filter(given, given).size() == 1`,message="say which clusters, in one way: allClusters: true, names, or selector"
 // +kubebuilder:validation:XValidation:rule=`!has(self.huggingFaceName) || !has(self.volume) || self.volume == 'CSI'`,message="huggingFaceName needs the volume CSI: for other volumes, see docs/volumes.md"
+// +kubebuilder:validation:XValidation:rule=`!has(self.modelScopeName) || !has(self.volume) || self.volume == 'CSI'`,message="modelScopeName needs the volume CSI: remove one of them"
 type ClusterTargets struct {
 	// All clusters that the hub knows, including clusters that are added later.
 	// +optional
@@ -138,6 +139,10 @@ type ClusterTargets struct {
 	// PVC shows the files themselves.
 	// +optional
 	HuggingFaceName HuggingFaceName `json:"huggingFaceName,omitempty"`
+	// Shoal: Lets the PVC show the model as a cache of ModelScope, under a name such as Qwen/Qwen3-8B. With
+	// huggingFaceName, it is a cache of both.
+	// +optional
+	ModelScopeName ModelScopeName `json:"modelScopeName,omitempty"`
 	// The nodes that preload the model. Default: none. The first Pod on a node then waits until the node has fetched
 	// the model.
 	// +optional
@@ -163,6 +168,12 @@ type NamespaceName string
 // +kubebuilder:validation:MaxLength=193
 // +kubebuilder:validation:XValidation:rule=`self.matches('^([A-Za-z0-9_]([-A-Za-z0-9_.]{0,94}[A-Za-z0-9_])?(/|$)){1,2}$') && !self.endsWith('/') && !self.contains('--') && !self.contains('..')`,message="give the name of a model as OWNER/NAME, such as Qwen/Qwen3-8B"
 type HuggingFaceName string
+
+// ModelScopeName is the name of a model in the cache of ModelScope's client.
+//
+// +kubebuilder:validation:MaxLength=193
+// +kubebuilder:validation:XValidation:rule=`self.matches('^([A-Za-z0-9_]([-A-Za-z0-9_.]{0,94}[A-Za-z0-9_])?(/|$)){1,2}$') && !self.endsWith('/') && !self.contains('--') && !self.contains('..')`,message="give the name of a model as OWNER/NAME, such as Qwen/Qwen3-8B"
+type ModelScopeName string
 
 // VolumeKind is how Pods mount a model.
 //

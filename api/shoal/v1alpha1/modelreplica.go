@@ -99,6 +99,16 @@ type ModelReplicaSpec struct {
 	// The name under which the PVCs show the model as a cache of Hugging Face. Default: they show the files themselves.
 	// +optional
 	HuggingFaceName v1alpha1.HuggingFaceName `json:"huggingFaceName,omitempty"`
+	// The name under which the PVCs show the model as a cache of ModelScope.
+	// +optional
+	ModelScopeName v1alpha1.ModelScopeName `json:"modelScopeName,omitempty"`
+	// The commit of the model hub from which the image was packed. A cache shows the files under it.
+	// +optional
+	// +kubebuilder:validation:Pattern=`^[0-9a-f]{40}$`
+	Commit string `json:"commit,omitempty"`
+	// The branch or tag that the source names. A cache shows the files under it, too.
+	// +optional
+	Revision v1alpha1.Revision `json:"revision,omitempty"`
 	// The name of the PVC in each namespace. It is the name of the ModelDistribution.
 	// +kubebuilder:validation:MinLength=1
 	// +kubebuilder:validation:MaxLength=63

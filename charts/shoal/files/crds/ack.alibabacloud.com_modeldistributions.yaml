@@ -652,6 +652,17 @@ spec:
                             Qwen/Qwen3-8B
                           rule: self.matches('^([A-Za-z0-9_]([-A-Za-z0-9_.]{0,94}[A-Za-z0-9_])?(/|$)){1,2}$')
                             && !self.endsWith('/') && !self.contains('--') && !self.contains('..')
+                      modelScopeName:
+                        description: |-
+                          Shoal: Lets the PVC show the model as a cache of ModelScope, under a name such as Qwen/Qwen3-8B. With
+                          huggingFaceName, it is a cache of both.
+                        maxLength: 193
+                        type: string
+                        x-kubernetes-validations:
+                        - message: give the name of a model as OWNER/NAME, such as
+                            Qwen/Qwen3-8B
+                          rule: self.matches('^([A-Za-z0-9_]([-A-Za-z0-9_.]{0,94}[A-Za-z0-9_])?(/|$)){1,2}$')
+                            && !self.endsWith('/') && !self.contains('--') && !self.contains('..')
                       names:
                         description: 'Shoal: The names of the clusters.'
                         items:
@@ -814,6 +825,10 @@ spec:
                     - message: 'huggingFaceName needs the volume CSI: for other volumes,
                         see docs/volumes.md'
                       rule: '!has(self.huggingFaceName) || !has(self.volume) || self.volume
+                        == ''CSI'''
+                    - message: 'modelScopeName needs the volume CSI: remove one of
+                        them'
+                      rule: '!has(self.modelScopeName) || !has(self.volume) || self.volume
                         == ''CSI'''
                   registries:
                     description: |-

@@ -93,6 +93,11 @@ spec:
                 - message: 'give the name of the PVC: lower-case letters, digits,
                     ''-'' and ''.'''
                   rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+              commit:
+                description: The commit of the model hub from which the image was
+                  packed. A cache shows the files under it.
+                pattern: ^[0-9a-f]{40}$
+                type: string
               ecrRole:
                 description: Whether the mirror may get temporary tokens for Amazon
                   ECR with its own role, if there is no pullSecret.
@@ -116,6 +121,15 @@ spec:
                     letters and digits, joined by ''.'', ''_'' or ''-'', for example
                     qwen3-8b'
                   rule: self.matches('^[a-z0-9]+(([.]|_|__|-+)[a-z0-9]+)*$')
+              modelScopeName:
+                description: The name under which the PVCs show the model as a cache
+                  of ModelScope.
+                maxLength: 193
+                type: string
+                x-kubernetes-validations:
+                - message: give the name of a model as OWNER/NAME, such as Qwen/Qwen3-8B
+                  rule: self.matches('^([A-Za-z0-9_]([-A-Za-z0-9_.]{0,94}[A-Za-z0-9_])?(/|$)){1,2}$')
+                    && !self.endsWith('/') && !self.contains('--') && !self.contains('..')
               modelVersion:
                 description: The version of the model.
                 maxLength: 118
@@ -221,6 +235,17 @@ spec:
                 x-kubernetes-validations:
                 - message: 'give the image by its digest, and without a tag: host/repository@sha256:digest'
                   rule: self.matches('^([A-Za-z0-9.-]+|[[][0-9A-Fa-f:]+[]])(:[0-9]{1,5})?(/[a-z0-9]+(([.]|_|__|-+)[a-z0-9]+)*)+@sha256:[0-9a-f]{64}$')
+              revision:
+                description: The branch or tag that the source names. A cache shows
+                  the files under it, too.
+                maxLength: 128
+                minLength: 1
+                type: string
+                x-kubernetes-validations:
+                - message: give a branch, tag or commit of the model, for example
+                    main
+                  rule: self.matches('^[A-Za-z0-9_]([A-Za-z0-9._/-]*[A-Za-z0-9_])?$')
+                    && !self.contains('..')
               volume:
                 description: How Pods mount the model.
                 enum:
