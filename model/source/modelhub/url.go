@@ -12,7 +12,7 @@ import (
 
 // IsURL reports whether name is for FromURL: it has the scheme or the web address of a model hub.
 func IsURL(name string) bool {
-	_, _, ok := hubOf(name)
+	_, _, ok := hubOf(name, os.Getenv)
 	return ok
 }
 
@@ -23,18 +23,15 @@ func IsURL(name string) bool {
 // HF_TOKEN and HF_ENDPOINT, or MODELSCOPE_API_TOKEN and MODELSCOPE_ENDPOINT. The last choice is the
 // token of "hf auth login". So a server must not call FromURL for its users.
 func FromURL(name string, cfg Config) (*Source, error) {
-	h, rest, ok := hubOf(name)
+	h, rest, ok := hubOf(name, os.Getenv)
 	if !ok {
 		return nil, fmt.Errorf("%q is not of the form hf://owner/name or modelscope://owner/name", name)
 	}
-	var part string
-	var err error
-	if strings.HasPrefix(name, h.scheme) {
-		cfg.Model, cfg.Revision, _ = strings.Cut(rest, "@")
-		cfg.Model = strings.TrimSuffix(cfg.Model, "/")
-	} else if cfg.Model, cfg.Revision, part, err = parsePage(rest); err != nil {
-		return nil, fmt.Errorf("%s: %w: name the model as %sowner/name", h.name, err, h.scheme)
+	l, err := h.locate(name, rest)
+	if err != nil {
+		return nil, err
 	}
+	cfg.Model, cfg.Revision = l.Model, l.Revision
 	cfg.Endpoint = cmp.Or(cfg.Endpoint, os.Getenv(h.endpointEnv))
 	cfg.Token = cmp.Or(cfg.Token, strings.TrimSpace(os.Getenv(h.tokenEnv)))
 	if cfg.Token == "" && h.storedToken != nil {
@@ -47,12 +44,43 @@ func FromURL(name string, cfg Config) (*Source, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.part = part
+	s.part = l.Part
 	return s, nil
 }
 
+// ParseURL returns what a name of FromURL says, whatever the environment is. ok is false if it names no model hub.
+// The caller checks the names in the result.
+func ParseURL(name string) (l Location, ok bool, err error) {
+	h, rest, ok := hubOf(name, func(string) string { return "" })
+	if ok {
+		l, err = h.locate(name, rest)
+	}
+	return l, ok, err
+}
+
+// locate parses a URL, given the results of hubOf.
+func (h hub) locate(name, rest string) (l Location, err error) {
+	l = h.at(h.endpoint)
+	if strings.HasPrefix(name, h.scheme) {
+		l.Model, l.Revision, _ = strings.Cut(rest, "@")
+		l.Model = strings.TrimSuffix(l.Model, "/")
+	} else if l.Model, l.Revision, l.Part, err = parsePage(rest); err != nil {
+		return Location{}, fmt.Errorf("%s: %w: name the model as %sowner/name", h.name, err, h.scheme)
+	}
+	return l, nil
+}
+
+// at returns the Location of an endpoint of h.
+func (h hub) at(endpoint string) Location {
+	l := Location{OnModelScope: h.scheme == modelScope.scheme}
+	if endpoint != huggingFace.endpoint && endpoint != modelScope.endpoint { // h.endpoint may be another site
+		l.Endpoint = endpoint
+	}
+	return l
+}
+
 // hubOf returns the hub that a URL names, and what follows the hub's scheme or address.
-func hubOf(name string) (h hub, rest string, ok bool) {
+func hubOf(name string, getenv func(string) string) (h hub, rest string, ok bool) {
 	page := withoutWebScheme(name)
 	for _, h := range []hub{huggingFace, modelScope} {
 		if rest, ok := strings.CutPrefix(name, h.scheme); ok {
@@ -63,7 +91,7 @@ func hubOf(name string) (h hub, rest string, ok bool) {
 			h.endpoint = endpoint
 			return h, rest, true
 		}
-		mirror := strings.TrimRight(withoutWebScheme(os.Getenv(h.endpointEnv)), "/")
+		mirror := strings.TrimRight(withoutWebScheme(getenv(h.endpointEnv)), "/")
 		if rest, ok := strings.CutPrefix(page, mirror+"/"); ok && mirror != "" {
 			return h, rest, true
 		}
@@ -114,9 +142,7 @@ type Location struct {
 
 // Location returns which model s reads, without its token.
 func (s *Source) Location() Location {
-	l := Location{OnModelScope: s.hub.scheme == modelScope.scheme, Model: s.cfg.Model, Revision: s.cfg.Revision, Part: s.part}
-	if s.cfg.Endpoint != s.hub.endpoint {
-		l.Endpoint = s.cfg.Endpoint
-	}
+	l := s.hub.at(s.cfg.Endpoint)
+	l.Model, l.Revision, l.Part = s.cfg.Model, s.cfg.Revision, s.part
 	return l
 }

@@ -134,3 +134,13 @@ func TestTokenOfAnEditor(t *testing.T) {
 	_, err := HuggingFace(Config{Model: name, Token: modelhubtest.Token + "\u200b"})
 	explained(t, err, "character 13 of the token")
 }
+
+// TestLocationKeepsTheSite: the hub has to read the site whose address the user has pasted.
+func TestLocationKeepsTheSite(t *testing.T) {
+	t.Setenv("MODELSCOPE_ENDPOINT", "")
+	for address, want := range map[string]string{"modelscope.ai/models/a/b": "https://modelscope.ai", "modelscope.cn/models/a/b": ""} {
+		if s, err := FromURL(address, Config{}); err != nil || s.Location().Endpoint != want {
+			t.Errorf("%s: %v, %v; want the endpoint %q", address, s, err, want)
+		}
+	}
+}
