@@ -55,6 +55,9 @@ type ModelDistributionStatus struct {
 	// The size of the image in bytes: all blobs that a registry stores for it.
 	// +optional
 	Bytes int64 `json:"bytes,omitempty"`
+	// The size of the source in bytes, for as long as spec.maxBytes is less.
+	// +optional
+	NeededBytes int64 `json:"neededBytes,omitempty"`
 	// The progress of the packing.
 	// +optional
 	Packing *PackingStatus `json:"packing,omitempty"`

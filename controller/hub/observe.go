@@ -2,9 +2,11 @@ package hub
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
+	"github.com/docker/go-units"
 	"github.com/opencontainers/go-digest"
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -28,6 +30,8 @@ type observed struct {
 	packed digest.Digest
 	// packing is the operation that packs the model, or copies it if the source is an image.
 	packing operationState
+	// neededBytes is the size of a source that spec.maxBytes holds back, or 0.
+	neededBytes int64
 	// sourceRegion may be "".
 	sourceRegion string
 	// locations and registries are in the order of spec.targets.registries.
@@ -137,6 +141,7 @@ func (h *reconciler) observe(ctx context.Context, md *v1alpha1.ModelDistribution
 	if o.packingWaitsFor = o.builtIn.packingWaitsFor(md); o.packingWaitsFor != "" && !o.packing.Succeeded {
 		o.packing = operationState{Progress: packing.Progress{WaitsFor: o.packingWaitsFor}} // an earlier error is outdated
 	}
+	o.observeSize()
 	if !md.DeletionTimestamp.IsZero() {
 		o.deleting = md.DeletionTimestamp.Time
 	}
@@ -153,6 +158,20 @@ func (h *reconciler) observe(ctx context.Context, md *v1alpha1.ModelDistribution
 		return o, err
 	}
 	return o, h.observeClusters(ctx, md, &o)
+}
+
+// observeSize notes a source that is too large. With the limit 0, its packing has not failed, but waits.
+func (o *observed) observeSize() {
+	size, ok := errors.AsType[*packing.SizeError](o.packing.Err)
+	if !ok {
+		return
+	}
+	o.neededBytes = size.Bytes
+	if size.Limit == 0 {
+		o.packing.Err = nil
+		o.packing.Progress.WaitsFor = "the source has " + units.BytesSize(float64(size.Bytes)) +
+			", and waits until spec.maxBytes allows that. If Pods have asked for the model, see their Events"
+	}
 }
 
 // recordResults copies the results of packing and copying into the status of md. resultUnsaved means that the status in the

@@ -43,6 +43,7 @@ func updateStatus(md *v1alpha1.ModelDistribution, o observed, status *v1alpha1.M
 
 func describePacking(o observed, status *v1alpha1.ModelDistributionStatus) {
 	p := o.packing.Progress
+	status.NeededBytes = o.neededBytes
 	if p.Revision != "" && (o.packed == "" || status.Revision == "") { // a lost image is packed from the same revision
 		status.Revision = p.Revision
 	}

@@ -75,6 +75,7 @@ func (h *reconciler) startPacking(md *v1alpha1.ModelDistribution, o observed, to
 func packInput(spec *v1alpha1.ModelDistributionSpec) string {
 	raw, err := json.Marshal(v1alpha1.ModelDistributionSpec{
 		ModelName: spec.ModelName, ModelVersion: spec.ModelVersion, ModelSource: spec.ModelSource, ReplaceTag: spec.ReplaceTag,
+		MaxBytes: spec.MaxBytes,
 	})
 	if err != nil { // impossible: a spec consists of strings, numbers and lists
 		panic(err)

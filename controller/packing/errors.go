@@ -2,12 +2,27 @@ package packing
 
 import (
 	"errors"
+	"fmt"
 	"strings"
+
+	"github.com/docker/go-units"
 
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/registry"
 )
+
+// SizeError means that a source is larger than spec.maxBytes allows.
+type SizeError struct {
+	Bytes int64 `json:"bytes"`
+	Limit int64 `json:"limit"`
+}
+
+// Error implements error.
+func (e *SizeError) Error() string {
+	return fmt.Sprintf("the source has %s, and spec.maxBytes is %d: raise it to %d, or choose fewer files",
+		units.BytesSize(float64(e.Bytes)), e.Limit, e.Bytes)
+}
 
 // RegistryAtFault reports whether a packing failed because of its registry, so that another registry may work.
 func RegistryAtFault(err error) bool {
@@ -23,6 +38,7 @@ func RegistryAtFault(err error) bool {
 type reportedError struct {
 	Class   errorClass `json:"class"`
 	Message string     `json:"message"`
+	Size    *SizeError `json:"size,omitempty"`
 }
 
 // errorClass is the cause of an error. The hub's plan and status depend on it.
@@ -42,6 +58,7 @@ const maxErrorBytes = 16 << 10
 func reportError(err error) *reportedError {
 	message := err.Error()
 	r := &reportedError{Class: classOther, Message: strings.ToValidUTF8(message[:min(len(message), maxErrorBytes)], "")}
+	r.Size, _ = errors.AsType[*SizeError](err)
 	_, isSource := errors.AsType[*sources.Error](err)
 	_, isSecret := errors.AsType[*registries.SecretError](err)
 	_, isRegistry := errors.AsType[*registry.Error](err)
@@ -60,6 +77,9 @@ func reportError(err error) *reportedError {
 
 // err returns an error with the same message and the same types as the original, as far as the hub checks them.
 func (r *reportedError) err() error {
+	if r.Size != nil {
+		return r.Size
+	}
 	err := errors.New(r.Message)
 	switch r.Class {
 	case classSource:

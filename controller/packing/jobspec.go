@@ -121,7 +121,7 @@ func newJobTask(md *v1alpha1.ModelDistribution, to int, reach map[string]string)
 	return jobTask{
 		Namespace: md.Namespace, Reach: reach, Rules: t.Rules, Expect: t.Expect, KeepTag: t.KeepTag,
 		Spec: v1alpha1.ModelDistributionSpec{
-			ModelName: md.Spec.ModelName, ModelVersion: md.Spec.ModelVersion, ModelSource: *t.Source,
+			ModelName: md.Spec.ModelName, ModelVersion: md.Spec.ModelVersion, ModelSource: *t.Source, MaxBytes: t.MaxBytes,
 			Targets: v1alpha1.Targets{Registries: []v1alpha1.RegistryTarget{md.Spec.Targets.Registries[to]}},
 		},
 	}

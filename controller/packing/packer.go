@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"math"
 
 	"github.com/opencontainers/go-digest"
 
@@ -36,6 +37,16 @@ type Task struct {
 	Rules   model.Rules
 	Expect  digest.Digest
 	KeepTag bool
+	// MaxBytes limits the size of the source. nil means no limit.
+	MaxBytes *int64
+}
+
+// checkSize returns a *SizeError if a source is too large. An image that was packed before may always be restored.
+func (t Task) checkSize(bytes int64) error {
+	if t.MaxBytes != nil && bytes > *t.MaxBytes && t.Expect == "" {
+		return &SizeError{Bytes: bytes, Limit: *t.MaxBytes}
+	}
+	return nil
 }
 
 // Result is a packed model.
@@ -81,9 +92,13 @@ func (p *Packer) packFiles(ctx context.Context, t Task, source publish.Source, t
 	}
 	progress := newLayerProgress(report, p.Log)
 	for _, f := range files {
-		progress.sum.Total += f.Size
+		progress.sum.Total += min(f.Size, math.MaxInt64-progress.sum.Total)
 	}
 	progress.sum.Revision = sources.Revision(source, files)
+	if err := t.checkSize(progress.sum.Total); err != nil {
+		report(Progress{Revision: progress.sum.Revision})
+		return Result{}, err
+	}
 	report(progress.sum)
 	packed, err := publish.Pack(ctx, publish.PackConfig{
 		Source: source, Files: files, Target: target, Tag: t.To.Tag,
@@ -132,6 +147,9 @@ func (p *Packer) packImage(ctx context.Context, t Task, target *registry.Reposit
 		return Result{}, &sources.Error{Err: err}
 	}
 	if files != nil {
+		if err := t.checkSize(files.LayerBytes()); err != nil {
+			return Result{}, err
+		}
 		if t.Expect != "" {
 			files.AllowAnyGrowth()
 		}
@@ -139,7 +157,7 @@ func (p *Packer) packImage(ctx context.Context, t Task, target *registry.Reposit
 	}
 	copied, err := p.copyImage(ctx, publish.CopyConfig{
 		From: repo, To: target, Tag: desc.Digest.String(), ToTag: t.To.Tag, StateDir: t.StateDir,
-		Expect: t.Expect, KeepTag: t.KeepTag,
+		Expect: t.Expect, KeepTag: t.KeepTag, CheckSize: t.checkSize,
 	}, report)
 	if err != nil {
 		return Result{}, err

@@ -66,7 +66,7 @@ func RunPod(ctx context.Context, cfg PodConfig) error {
 	reporting.Go(func() { hub.sendReports(packCtx, stop) })
 	result, err := p.Pack(packCtx, Task{
 		Namespace: task.Namespace, Source: &task.Spec.ModelSource, To: to, StateDir: cfg.State,
-		Rules: cmp.Or(task.Rules, model.Rules1), Expect: task.Expect, KeepTag: task.KeepTag,
+		Rules: cmp.Or(task.Rules, model.Rules1), Expect: task.Expect, KeepTag: task.KeepTag, MaxBytes: task.Spec.MaxBytes,
 	}, hub.setProgress)
 	if cause := context.Cause(packCtx); err != nil && cause != nil {
 		err = cause

@@ -16,7 +16,7 @@ import (
 func NewTask(md *v1alpha1.ModelDistribution, to registries.Location) Task {
 	t := Task{
 		Namespace: md.Namespace, Source: md.Spec.ModelSource.DeepCopy(), To: to,
-		Rules: model.CurrentRules, KeepTag: !registries.MayMoveTag(md, to),
+		Rules: model.CurrentRules, KeepTag: !registries.MayMoveTag(md, to), MaxBytes: md.Spec.MaxBytes,
 	}
 	if md.Status.Digest != "" {
 		t.Expect, t.Rules = digest.Digest(md.Status.Digest), cmp.Or(model.Rules(md.Status.PackingRules), model.Rules1)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -38,6 +39,8 @@ type CopyConfig struct {
 	Expect digest.Digest
 	// KeepTag returns a *TagError if ToTag names other content than the files of the image.
 	KeepTag bool
+	// CheckSize gets the size of all blobs before Copy reads a layer. Its error ends the copy. It may be nil.
+	CheckSize func(bytes int64) error
 	// Parallel is the number of blobs that are copied at once. Each one takes 16 MiB of memory, and all of them
 	// together up to 56 MiB more if further connections to From are faster. 0 means 4.
 	Parallel int
@@ -51,6 +54,17 @@ type CopyConfig struct {
 	Warn func(text string)
 	// Log may be nil.
 	Log *slog.Logger
+}
+
+func (cfg CopyConfig) checkSize(blobs []ocispec.Descriptor) error {
+	if cfg.CheckSize == nil {
+		return nil
+	}
+	var sum int64
+	for _, b := range blobs {
+		sum += min(b.Size, math.MaxInt64-sum) // a manifest can claim any size
+	}
+	return cfg.CheckSize(sum)
 }
 
 // CopyResult is the result of Copy. Bytes is the sum of BytesSent, BytesMounted and BytesPresent.
@@ -187,6 +201,9 @@ func (c *copier) copyGraph(ctx context.Context, cfg CopyConfig, root ocispec.Des
 		}
 	}
 	if err := c.checkTarget(ctx, cfg, graph); err != nil {
+		return nil, err
+	}
+	if err := cfg.checkSize(graph.blobs); err != nil {
 		return nil, err
 	}
 	c.planBlobs(graph.blobs)

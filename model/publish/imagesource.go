@@ -157,6 +157,14 @@ func (a *ImageSource) Close() { a.closeIdleCursors(0) }
 // perhaps by a release without that limit.
 func (a *ImageSource) AllowAnyGrowth() { a.wasPacked = true }
 
+// LayerBytes returns the size of the image's layers. Unlike List, it reads none of them.
+func (a *ImageSource) LayerBytes() (sum int64) {
+	for _, l := range a.image.Layers {
+		sum += min(l.Size, math.MaxInt64-sum)
+	}
+	return sum
+}
+
 // tarBytes returns the size of the layers that are tars.
 func (a *ImageSource) tarBytes() (sum int64) {
 	for _, l := range a.image.Layers {

@@ -46,6 +46,9 @@ func (c *copier) restoreImage(ctx context.Context, cfg CopyConfig, root ocispec.
 			cfg.Parallel = 1 // its window may take 128 MiB
 		}
 	}
+	if err := cfg.checkSize(blobs); err != nil {
+		return nil, err
+	}
 	c.planBlobs(blobs)
 	layers, result := make([]model.Layer, len(blobs)), &CopyResult{Restored: lost}
 	err = c.dest.writeImage(ctx, imageParts{

@@ -1193,6 +1193,11 @@ spec:
                   immutable.
                 pattern: ^sha256:[0-9a-f]{64}$
                 type: string
+              neededBytes:
+                description: The size of the source in bytes, for as long as spec.maxBytes
+                  is less.
+                format: int64
+                type: integer
               observedGeneration:
                 description: The generation of the spec that this status describes.
                 format: int64
