@@ -28,6 +28,7 @@ import (
 	"github.com/shoal-project/shoal/controller/authority"
 	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/controller/hub"
+	"github.com/shoal-project/shoal/controller/internal/byname"
 	"github.com/shoal-project/shoal/controller/internal/lostmirror"
 	"github.com/shoal-project/shoal/controller/member"
 	"github.com/shoal-project/shoal/controller/packing"
@@ -57,6 +58,9 @@ type Config struct {
 	Member *member.Config
 	// Deliveries lets the member carry out the ModelDeliveries that an engine brings.
 	Deliveries bool
+	// ByName says which models Pods may name in their annotation. A namespace in it needs a Hub with
+	// the built-in registry, and a Member with a webhook.
+	ByName ByNamePolicy
 	// MirrorPods are the mirrors in Namespace. One whose node is lost is replaced.
 	MirrorPods []string
 
@@ -71,12 +75,18 @@ type Config struct {
 	Log        *slog.Logger
 }
 
+// ByNamePolicy is what the operator allows Pods to ask for.
+type ByNamePolicy = byname.Policy
+
 func (cfg Config) check() error {
 	switch {
 	case cfg.REST == nil || cfg.Serve == nil || cfg.Registerer == nil || cfg.Log == nil:
 		return errors.New("controller: REST, Serve, Registerer and Log are required")
 	case cfg.Authority == nil && cfg.Hub != nil && (cfg.Hub.Models.Jobs != nil || cfg.Hub.BuiltIn != nil):
 		return errors.New("controller: packing Jobs and the built-in registry need an Authority")
+	case len(cfg.ByName.Namespaces) == 0:
+	case cfg.Hub == nil || cfg.Hub.BuiltIn == nil || cfg.Member == nil || cfg.Member.Webhook == nil || cfg.Cluster == "":
+		return errors.New("controller: models by name need a hub with the built-in registry, and a named member with a webhook")
 	}
 	return nil
 }
@@ -158,7 +168,20 @@ func addMember(ctx context.Context, mgr ctrl.Manager, cfg Config, nodes *nodevie
 			return err
 		}
 	}
-	return member.Add(mgr, *cfg.Member)
+	allowed := byname.Config{Policy: cfg.ByName, Namespace: cfg.Namespace, Cluster: cfg.Cluster}
+	if cfg.Hub != nil {
+		allowed.HubRoles = cfg.Hub.Models.Roles
+	}
+	admitter, err := byname.Add(mgr, allowed)
+	if err != nil {
+		return err
+	}
+	own := *cfg.Member
+	if len(allowed.Namespaces) > 0 {
+		own.Webhook = new(*own.Webhook)
+		own.Webhook.Admitter = admitter
+	}
+	return member.Add(mgr, own)
 }
 
 // podRoutes issue certificates to the Pods of this cluster, receive the reports of packing Jobs,

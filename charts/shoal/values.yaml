@@ -59,6 +59,26 @@ member:
   # Whether Shoal [creates the namespaces](../../docs/clusters.md#namespaces) that models name and this cluster lacks. It never deletes one
   createNamespaces: false
 
+byName:
+  # Namespaces whose Pods may [name models in the annotation `shoal.dev/use`](../../docs/by-name.md). They have to exist. `["*"]`: all. Empty: none, and Shoal gets no rights for it
+  namespaces: []
+  # Patterns of the sources that these Pods may name, such as `hf://Qwen/*` or `s3://models/*`. `*` matches any characters
+  models: ["hf://*", "modelscope://*"]
+  # How many such models each namespace may have
+  maxModels: 10
+  # Size of these models together, in each namespace
+  maxSize: 100Gi
+  # How long such a model stays without a Pod
+  idleTime: 24h
+  # Endpoint for `hf://`, such as a mirror. Empty: Hugging Face itself
+  huggingFaceEndpoint: ""
+  # Endpoint for `modelscope://`. Empty: ModelScope itself
+  modelScopeEndpoint: ""
+  # Other endpoints that an annotation may name, such as `http://minio.storage.svc:9000`
+  endpoints: []
+  # Whether annotations may use the cloud roles that `hub.roles.namespaces` allows in their namespace
+  roles: false
+
 steering:
   # Whether new Pods [prefer the nodes that have their model](../../docs/volumes.md#start-pods-where-the-model-is)
   enabled: true

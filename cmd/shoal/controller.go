@@ -49,6 +49,7 @@ type controllerFlags struct {
 	builtIn         builtInFlags
 	roles           cloud.Policy
 	steering        steeringFlags
+	byName          byNameFlags
 	fluidProfile    string
 	engine          engineFlags
 	makeNamespaces  bool
@@ -105,6 +106,7 @@ The controller uses the API server of --kubeconfig, or that of the cluster in wh
 	fl.StringSliceVar(&f.roles.ACRNamespaces, "acr-role-namespaces", []string{"*"}, "namespaces that may use these roles for ACR; *: all, empty: none")
 	fl.StringSliceVar(&f.roles.Endpoints, "role-endpoints", nil, "endpoints of buckets that get a role's credentials besides the cloud's own, as http(s)://HOST[:PORT] or https://*.DOMAIN")
 	fl.BoolVar(&f.makeNamespaces, "create-namespaces", false, "with --tracker: create the namespaces that models name and this cluster lacks")
+	f.byName.register(fl)
 	f.engine.register(fl)
 	f.packer.register(fl)
 	f.builtIn.register(fl)
@@ -160,6 +162,9 @@ func (f *controllerFlags) run(ctx context.Context, config *rest.Config, issuer *
 		REST: config, Namespace: f.namespace, Cluster: f.cluster, Version: thisRelease().Version,
 		LeaderElect: f.leaderElect, Deliveries: f.engine.deliveries, MirrorPods: f.mirrorPods,
 		Authority: issuer, Serve: f.serve, Registerer: f.Metrics, Log: f.Log,
+	}
+	if cfg.ByName, err = f.byName.policy(); err != nil {
+		return err
 	}
 	if f.hub {
 		if cfg.Hub, err = f.hubConfig(); err != nil {
@@ -218,7 +223,7 @@ func (f *controllerFlags) memberConfig(ctx context.Context, track *client.Client
 	if len(mirrors) > 0 {
 		cfg.Mirrors = prefetch.NewClient(mirrors, f.ClientTLS(certs.Mirror))
 	}
-	return cfg, f.steering.apply(ctx, &f.Daemon, cfg)
+	return cfg, f.steering.apply(ctx, &f.Daemon, cfg, len(f.byName.allowed.Namespaces) > 0)
 }
 
 // loadIdentity loads the controller's certificate. If issuer is not nil, it issues and renews that certificate.

@@ -181,7 +181,8 @@ func (s *replicaState) brokenWebhook() problem {
 	if s.webhookProblem == "" {
 		return problem{}
 	}
-	return problem{reasonNoSteering, "new Pods do not prefer the nodes with the model, because Shoal's webhook does not work: " + s.webhookProblem}
+	return problem{reasonNoSteering, "new Pods may not prefer the nodes with the model, and get no model by their annotation, " +
+		"because Shoal's webhook does not work: " + s.webhookProblem}
 }
 
 // refusedList returns the problem of a claim on which Shoal cannot list the nodes with the model.

@@ -41,7 +41,7 @@ type Config struct {
 	PreferNodes bool
 	// Placeholders lets package scheduling create Pods in Shoal's namespace, for which autoscalers add nodes.
 	Placeholders bool
-	// Webhook steers Pods in place of these policies. It may be nil. Its Namespace and Log are set by Add.
+	// Webhook steers Pods in place of these policies. It may be nil. Add sets its Namespace, NoSteering and Log.
 	Webhook *scheduling.WebhookConfig
 	// FluidProfile is the ThinRuntimeProfile that mounts models for Fluid. "" means that the cluster has no Fluid.
 	FluidProfile string
@@ -123,9 +123,9 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 			return err
 		}
 	}
-	if cfg.PreferNodes && cfg.Webhook != nil {
+	if cfg.Webhook != nil && (cfg.PreferNodes || cfg.Webhook.Admitter != nil) {
 		webhook := *cfg.Webhook
-		webhook.Namespace, webhook.Log = cfg.ownNamespace(), cfg.Log
+		webhook.Namespace, webhook.Log, webhook.NoSteering = cfg.ownNamespace(), cfg.Log, !cfg.PreferNodes
 		if m.webhook, err = scheduling.AddWebhook(mgr, webhook, m.region.notify); err != nil {
 			return err
 		}

@@ -30,12 +30,23 @@ type WebhookConfig struct {
 	KeepSpreading bool
 	// Strong nominates a node for each new Pod. It needs Kubernetes 1.27.
 	Strong bool
+	// Admitter sees each object first. It may be nil. With NoSteering, nothing else changes a Pod.
+	Admitter   Admitter
+	NoSteering bool
 	// Log is required.
 	Log *slog.Logger
 }
 
-// Webhook changes new Pods in place of the chart's admission policies. It answers from the manager's cache, and never
-// refuses a Pod.
+// Admitter gives new Pods their models. An error refuses the object.
+type Admitter interface {
+	// AdmitPod changes a Pod before it is steered.
+	AdmitPod(ctx context.Context, pod *corev1.Pod, namespace string) (warnings []string, err error)
+	// CheckObject checks another kind of object.
+	CheckObject(ctx context.Context, request admission.Request) (warnings []string, err error)
+}
+
+// Webhook changes new Pods in place of the chart's admission policies. It answers from the manager's cache. Only its
+// Admitter refuses a Pod.
 type Webhook struct {
 	cfg      WebhookConfig
 	client   client.Client
@@ -74,13 +85,21 @@ func AddWebhook(mgr ctrl.Manager, cfg WebhookConfig, changed func()) (*Webhook, 
 func (w *Webhook) Problem() string { return *w.problem.Load() }
 
 func (w *Webhook) handle(ctx context.Context, request admission.Request) admission.Response {
-	if request.Kind.Kind != "Pod" {
+	switch kind := request.Kind.Kind; {
+	case kind == "Pod":
+	case kind == "ConfigMap" || w.cfg.Admitter == nil:
 		w.probes.Add(1)
 		return admission.Allowed("")
+	default:
+		warnings, refusal := w.cfg.Admitter.CheckObject(ctx, request)
+		if refusal != nil {
+			return admission.Denied(refusal.Error())
+		}
+		return admission.Allowed("").WithWarnings(warnings...)
 	}
 	response, err := w.patchPod(ctx, request)
 	if err != nil {
-		w.cfg.Log.Warn("a Pod is not steered to the nodes with its models", "namespace", request.Namespace, "error", err)
+		w.cfg.Log.Warn("a new Pod cannot be changed for its models", "namespace", request.Namespace, "error", err)
 		return admission.Allowed("")
 	}
 	return response
@@ -97,6 +116,13 @@ func (w *Webhook) patchPod(ctx context.Context, request admission.Request) (admi
 	if err != nil {
 		return admission.Response{}, err
 	}
+	var warnings []string
+	if w.cfg.Admitter != nil {
+		var refusal error
+		if warnings, refusal = w.cfg.Admitter.AdmitPod(ctx, &pod, request.Namespace); refusal != nil {
+			return admission.Denied(refusal.Error()), nil
+		}
+	}
 	if err := w.steer(ctx, &pod, request.Namespace); err != nil {
 		return admission.Response{}, err
 	}
@@ -108,10 +134,13 @@ func (w *Webhook) patchPod(ctx context.Context, request admission.Request) (admi
 	if !response.Allowed {
 		return response, errors.New(response.Result.Message)
 	}
-	return response, nil
+	return response.WithWarnings(warnings...), nil
 }
 
 func (w *Webhook) steer(ctx context.Context, pod *corev1.Pod, namespace string) error {
+	if w.cfg.NoSteering {
+		return nil
+	}
 	switch scheduleOf(pod) {
 	case "any":
 		return nil

@@ -84,6 +84,11 @@ upgrade of an older cluster takes effect with the next "helm upgrade".
 {{- end }}
 {{- end }}
 
+{{/* Whether the controller has a webhook: "true" or "". */}}
+{{- define "shoal.hasWebhook" -}}
+{{- if or (eq (include "shoal.steers" .) "webhook") (include "shoal.byName" .) }}true{{ end }}
+{{- end }}
+
 {{/* Whether the controller nominates nodes for Pods: "true" or "". */}}
 {{- define "shoal.nominates" -}}
 {{- if and (include "shoal.steers" .) (.Values.steering).strong }}true{{ end }}

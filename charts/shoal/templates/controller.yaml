@@ -78,11 +78,14 @@ spec:
         {{- if include "shoal.hasPlaceholders" . }}
         - --placeholders
         {{- end }}
-        {{- if eq (include "shoal.steers" .) "webhook" }}
+        {{- if include "shoal.hasWebhook" . }}
         - --webhook=:10250
         {{- if (.Values.steering).keepSpreading }}
         - --keep-spreading
         {{- end }}
+        {{- end }}
+        {{- if include "shoal.byName" . }}
+        {{- include "shoal.byNameArgs" . | trim | nindent 8 }}
         {{- end }}
         {{- if include "shoal.nominates" . }}
         - --nominate
@@ -141,7 +144,7 @@ spec:
         - name: admin
           containerPort: 7079
         {{- include "shoal.metricsPorts" . | nindent 8 }}
-        {{- if eq (include "shoal.steers" .) "webhook" }}
+        {{- if include "shoal.hasWebhook" . }}
         - name: webhook # the firewalls of managed clusters let the control plane reach this port, because kubelets use it
           containerPort: 10250
         {{- end }}

@@ -45,7 +45,7 @@ spec:
     {{- end }}
     {{- end }}
     {{- end }}
-  {{- if and (eq $component "controller") (eq (include "shoal.steers" $) "webhook") }}
+  {{- if and (eq $component "controller") (include "shoal.hasWebhook" $) }}
   - ports: # the addresses of the API server are not known here
     - {protocol: TCP, port: 10250}
   {{- end }}

@@ -95,7 +95,7 @@ rules:
   resources: [nodes]
   verbs: [patch]
 {{- end }}
-{{- if eq (include "shoal.steers" .) "webhook" }}
+{{- if include "shoal.hasWebhook" . }}
 # Tell the API server the certificate of the webhook.
 - apiGroups: [admissionregistration.k8s.io]
   resources: [mutatingwebhookconfigurations]

@@ -26,6 +26,7 @@ spec:
     kind: {{ index . 2 }}
   matchConstraints: {{- include "shoal.newPods" $ | nindent 4 }}
   matchConditions:
+  {{- include "shoal.leaveToWebhook" $ }}
   - name: mounts-this-model
     expression: >-
       object.spec.?volumes.orValue([]).exists(v, {{ index . 3 }})
@@ -119,6 +120,7 @@ spec:
   reinvocationPolicy: Never
   matchConstraints: {{- include "shoal.newPods" . | nindent 4 }}
   matchConditions:
+  {{- include "shoal.leaveToWebhook" $ }}
   - name: required
     expression: {{ $schedule }} == "required"
   - name: may-mount-a-model
@@ -190,4 +192,12 @@ resourceRules:
 {{- define "shoal.nodeAffinity" -}}
 (object.spec.?affinity.hasValue() ? [] : [JSONPatch{op: "add", path: "/spec/affinity", value: {}}]) +
 (object.spec.?affinity.?nodeAffinity.hasValue() ? [] : [JSONPatch{op: "add", path: "/spec/affinity/nodeAffinity", value: {}}])
+{{- end }}
+{{- /* Policies run before the webhook has added the volumes of shoal.dev/use, so it also steers such Pods. */ -}}
+{{- define "shoal.leaveToWebhook" -}}
+{{- with (.Values.byName).namespaces }}
+  - name: no-models-by-name
+    expression: >-
+      !object.metadata.?annotations[?"shoal.dev/use"].hasValue(){{ if not (has "*" .) }} || !(request.namespace in {{ toJson . }}){{ end }}
+{{- end }}
 {{- end }}

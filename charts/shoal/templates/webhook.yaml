@@ -1,8 +1,12 @@
-{{- if eq (include "shoal.steers" .) "webhook" }}
+{{- if include "shoal.hasWebhook" . }}
 {{- $namespace := include "shoal.namespace" . }}
+{{- $steers := eq (include "shoal.steers" .) "webhook" }}
+{{- $byName := include "shoal.byName" . }}
+{{- $mayMount := "has(object.spec.volumes) && object.spec.volumes.exists(v, has(v.persistentVolumeClaim) || has(v.image))" }}
+{{- $use := `?annotations[?"shoal.dev/use"].hasValue()` }}
 {{- /*
-The controller changes new Pods where the policies of scheduling.yaml cannot. It writes its certificate into the configuration
-itself, so the chart has no key and no random value.
+The controller changes new Pods where the policies of scheduling.yaml cannot, and those with the annotation shoal.dev/use.
+It writes its certificate into the configuration itself, so the chart has no key and no random value.
 */}}
 apiVersion: v1
 kind: Service
@@ -27,17 +31,35 @@ webhooks:
   {{- include "shoal.webhookCall" . | nindent 2 }}
   rules:
   - {apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [CREATE], scope: Namespaced}
-  namespaceSelector:
-    matchExpressions:
-    - {key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, kube-node-lease, {{ $namespace | quote }}]}
+  {{- include "shoal.webhookNamespaces" (list . ($steers | ternary (list "*") (.Values.byName).namespaces)) | nindent 2 }}
+  {{- if not $byName }}
   objectSelector:
     matchExpressions:
     - {key: shoal.dev/schedule, operator: NotIn, values: [any]}
+  {{- end }}
   {{- if include "shoal.hasPolicies" . }}
   matchConditions:
   - name: may-mount-a-model
-    expression: has(object.spec.volumes) && object.spec.volumes.exists(v, has(v.persistentVolumeClaim) || has(v.image))
+    expression: {{ list (and $byName (print "object.metadata." $use)) (and $steers $mayMount) | compact | join " || " | quote }}
   {{- end }}
+{{- if $byName }}
+# These objects are only checked: workloads for mistakes in the annotation, and claims for the names of its models.
+- name: use.shoal.dev
+  {{- include "shoal.webhookCall" . | nindent 2 }}
+  rules:
+  - {apiGroups: [apps], apiVersions: [v1], resources: [deployments, statefulsets, daemonsets], operations: [CREATE, UPDATE], scope: Namespaced}
+  - {apiGroups: [batch], apiVersions: [v1], resources: [jobs, cronjobs], operations: [CREATE, UPDATE], scope: Namespaced}
+  - {apiGroups: [""], apiVersions: [v1], resources: [persistentvolumeclaims], operations: [CREATE], scope: Namespaced}
+  {{- include "shoal.webhookNamespaces" (list . .Values.byName.namespaces) | nindent 2 }}
+  {{- if include "shoal.hasPolicies" . }}
+  matchConditions:
+  - name: concerns-a-model
+    expression: >-
+      object.metadata.?name.orValue("").startsWith("use-") || object.metadata.{{ $use }} ||
+      object.spec.?template.?metadata.{{ $use }} ||
+      object.spec.?jobTemplate.?spec.?template.?metadata.{{ $use }}
+  {{- end }}
+{{- end }}
 # With a dry run of such a ConfigMap, the controller checks that the API server reaches it.
 - name: probe.shoal.dev
   {{- include "shoal.webhookCall" . | nindent 2 }}
@@ -55,4 +77,14 @@ clientConfig:
 failurePolicy: Ignore # while the controller is down, Pods are created as they are
 timeoutSeconds: 2
 sideEffects: None
+{{- end }}
+{{- /* Takes the chart and a list of namespaces, in which "*" stands for all. */ -}}
+{{- define "shoal.webhookNamespaces" -}}
+namespaceSelector:
+  matchExpressions:
+  {{- if has "*" (last .) }}
+  - {key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, kube-node-lease, {{ include "shoal.namespace" (first .) | quote }}]}
+  {{- else }}
+  - {key: kubernetes.io/metadata.name, operator: In, values: {{ last . | toJson }}}
+  {{- end }}
 {{- end }}

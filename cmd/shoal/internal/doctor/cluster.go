@@ -173,7 +173,7 @@ func judgeSteering(r *Report, cfg *Config, f *facts) {
 		r.fine(checkSteering, "supported by a webhook: the API server has to reach port 10250 of Pods")
 	case hasWebhook && !f.objects.value[webhookPath]:
 		r.add(checkSteering, Warning, "the MutatingWebhookConfiguration shoal-steering"+missing, helmAgain)
-	case hasWebhook:
+	case hasWebhook && !f.objects.value[policyPath]: // beside policies, it serves the annotation shoal.dev/use
 		r.fine(checkSteering, prefer+"a webhook")
 	case !f.objects.value[policyPath]:
 		r.add(checkSteering, Warning, "the MutatingAdmissionPolicyBinding shoal-prefer-nodes"+missing, helmAgain)

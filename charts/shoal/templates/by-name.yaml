@@ -1,0 +1,83 @@
+{{- /* The rights that the annotation shoal.dev/use needs. webhook.yaml has its admission. */ -}}
+{{- if include "shoal.byName" . }}
+{{- $labels := include "shoal.labels" (list . "controller") }}
+{{- $all := has "*" .Values.byName.namespaces }}
+{{- if not (and .Values.member.enabled (include "shoal.hasRegistry" .) (not (include "shoal.engine" .)) (include "shoal.ownRegion" .)) }}
+{{- fail "\n\nbyName.namespaces needs a cluster that is its own hub, with the built-in registry and its own region, and without hub.engine. Remove the value, and write ModelDistributions." }}
+{{- end }}
+{{- range list "kube-system" "kube-node-lease" (include "shoal.namespace" .) }}
+{{- if has . $.Values.byName.namespaces }}
+{{- fail (printf "\n\nbyName.namespaces has %s, whose Pods Shoal never changes: remove it." .) }}
+{{- end }}
+{{- end }}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: shoal-by-name
+  labels: {{- $labels | nindent 4 }}
+rules:
+- apiGroups: [ack.alibabacloud.com]
+  resources: [modeldistributions]
+  verbs: [create, delete]
+{{- range $all | ternary (list "*") .Values.byName.namespaces }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: {{ if $all }}Cluster{{ end }}RoleBinding
+metadata:
+  name: shoal-by-name
+  {{- if not $all }}
+  namespace: {{ . | quote }}
+  {{- end }}
+  labels: {{- $labels | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: shoal-by-name
+subjects: {{- include "shoal.controllerSubject" $ | nindent 0 }}
+{{- end }}
+{{- if include "shoal.hasPolicies" . }}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: shoal-by-name
+  labels: {{- include "shoal.labels" (list . "policy") | nindent 4 }}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+    - apiGroups: [ack.alibabacloud.com]
+      apiVersions: ["*"]
+      resources: [modeldistributions]
+      operations: [CREATE, DELETE]
+  matchConditions:
+  - name: controller
+    expression: request.userInfo.username == "system:serviceaccount:{{ include "shoal.namespace" . }}:shoal-controller"
+  validations:
+  - expression: request.name.matches("^use-[a-z0-9-]+-[0-9a-f]{16}$")
+    message: Shoal creates and deletes only the ModelDistributions of the annotation shoal.dev/use
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: shoal-by-name
+  labels: {{- include "shoal.labels" (list . "policy") | nindent 4 }}
+spec:
+  policyName: shoal-by-name
+  validationActions: [Deny]
+{{- end }}
+{{- end }}
+
+{{- /* Whether Pods may name models: "true" or "". */ -}}
+{{- define "shoal.byName" -}}
+{{- if (.Values.byName).namespaces }}true{{ end }}
+{{- end }}
+
+{{- /* The controller's flags. Values are missing after helm upgrade --reuse-values; the flags have the same defaults. */ -}}
+{{- define "shoal.byNameArgs" -}}
+{{- $flags := dict "namespaces" "namespaces" "models" "models" "endpoints" "endpoints" "roles" "roles" "idleTime" "idle-time"
+  "maxModels" "max-models" "maxSize" "max-size" "huggingFaceEndpoint" "hugging-face" "modelScopeEndpoint" "modelscope" }}
+{{- range $name, $value := .Values.byName }}
+- {{ printf "--by-name-%s=%s" (get $flags $name) (join "," $value) | quote }}
+{{- end }}
+{{- end }}

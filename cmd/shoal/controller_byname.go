@@ -1,0 +1,45 @@
+//go:build linux
+
+package main
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/shoal-project/shoal/controller"
+	"github.com/shoal-project/shoal/internal/userinput"
+)
+
+// byNameFlags say which models Pods may name in the annotation shoal.dev/use.
+type byNameFlags struct {
+	allowed controller.ByNamePolicy
+	maxSize string
+}
+
+func (f *byNameFlags) register(fl *pflag.FlagSet) {
+	p := &f.allowed
+	fl.StringSliceVar(&p.Namespaces, "by-name-namespaces", nil, "with --webhook and --built-in-registry: namespaces whose Pods may name models in the annotation shoal.dev/use; *: all (default: none)")
+	fl.StringSliceVar(&p.Models, "by-name-models", []string{"hf://*", "modelscope://*"}, "patterns of the sources that these Pods may name; * matches any characters")
+	fl.StringSliceVar(&p.Endpoints, "by-name-endpoints", nil, "endpoints that these Pods may name (default: none)")
+	fl.StringVar(&p.HuggingFace, "by-name-hugging-face", "", "endpoint for their hf:// sources (default: Hugging Face itself)")
+	fl.StringVar(&p.ModelScope, "by-name-modelscope", "", "endpoint for their modelscope:// sources (default: ModelScope itself)")
+	fl.BoolVar(&p.Roles, "by-name-roles", false, "let these Pods use the cloud roles of --role-namespaces")
+	fl.IntVar(&p.MaxModels, "by-name-max-models", 10, "number of models that the Pods of one namespace may name")
+	fl.StringVar(&f.maxSize, "by-name-max-size", "100Gi", "size of these models together")
+	fl.DurationVar(&p.IdleTime, "by-name-idle-time", 24*time.Hour, "how long such a model stays without a Pod")
+}
+
+// policy checks the flags.
+func (f *byNameFlags) policy() (p controller.ByNamePolicy, err error) {
+	p = f.allowed
+	if p.MaxBytes, err = userinput.ParseSize(f.maxSize); err != nil {
+		return p, fmt.Errorf("--by-name-max-size: %w", err)
+	}
+	if p.MaxBytes < 1 || p.MaxModels < 1 || p.IdleTime < time.Second {
+		return p, errors.New("--by-name-max-size and --by-name-max-models have to be at least 1, and --by-name-idle-time 1s")
+	}
+	return p, nil
+}

@@ -1,0 +1,198 @@
+// Package byname provides the models that Pods name in the annotation shoal.dev/use. Package controller adds it to each
+// member.
+//
+// Admission gives a Pod a claim that may not exist yet (admit.go). A loop creates an ordinary ModelDistribution for that
+// claim, within the operator's limits, and deletes it when it has been unused for some time (plan.go). It changes no
+// other ModelDistribution, and keeps all of its state in these objects.
+package byname
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/client-go/util/workqueue"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/cache"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/event"
+	"sigs.k8s.io/controller-runtime/pkg/handler"
+	"sigs.k8s.io/controller-runtime/pkg/source"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
+)
+
+// Controller is the admission and the loop.
+type Controller struct {
+	cfg       Config
+	client    client.Client
+	apiServer client.Reader
+	cache     client.Reader // of Pods and claims, see keepFields
+	teller    teller
+}
+
+// Add adds the loop to a manager. If cfg allows no namespace, it only tells new Pods that their annotation has no
+// effect. That needs no rights besides those of a member.
+func Add(mgr ctrl.Manager, cfg Config) (*Controller, error) {
+	pods := "status.phase=Pending"
+	if len(cfg.Namespaces) > 0 {
+		pods = "status.phase!=Succeeded,status.phase!=Failed"
+	}
+	objects, err := cache.New(mgr.GetConfig(), cache.Options{
+		HTTPClient: mgr.GetHTTPClient(), Scheme: mgr.GetScheme(), Mapper: mgr.GetRESTMapper(),
+		DefaultTransform: keepFields, DefaultUnsafeDisableDeepCopy: new(true),
+		ByObject: map[client.Object]cache.ByObject{&corev1.Pod{}: {Field: fields.ParseSelectorOrDie(pods)}},
+	})
+	if err != nil {
+		return nil, err
+	}
+	c := &Controller{
+		cfg: cfg, client: mgr.GetClient(), apiServer: mgr.GetAPIReader(), cache: objects,
+		teller: teller{events: mgr.GetEventRecorder("shoal-member"), told: map[toldNote]time.Time{}},
+	}
+	changes := handler.Funcs{
+		CreateFunc: func(_ context.Context, e event.CreateEvent, q queue) { enqueue(q, e.Object) },
+		UpdateFunc: func(_ context.Context, e event.UpdateEvent, q queue) { enqueue(q, e.ObjectNew) },
+		DeleteFunc: func(_ context.Context, e event.DeleteEvent, q queue) { enqueue(q, e.Object) },
+	}
+	build := ctrl.NewControllerManagedBy(mgr).Named("byname").WatchesRawSource(source.Kind[client.Object](objects, &corev1.Pod{}, changes))
+	if len(cfg.Namespaces) > 0 {
+		build = build.Watches(&v1alpha1.ModelDistribution{}, changes).
+			WatchesRawSource(source.Kind[client.Object](objects, &corev1.PersistentVolumeClaim{}, changes))
+	}
+	return c, errors.Join(mgr.Add(objects), build.Complete(c))
+}
+
+type queue = workqueue.TypedRateLimitingInterface[ctrl.Request]
+
+// gatherTime lets one reconciliation see many of the Pods that are created together.
+const gatherTime = 100 * time.Millisecond
+
+// enqueue asks for a reconciliation of o's namespace, if o has to do with the annotation.
+func enqueue(q queue, o client.Object) {
+	if matters(o) {
+		q.AddAfter(ctrl.Request{NamespacedName: client.ObjectKey{Name: o.GetNamespace()}}, gatherTime)
+	}
+}
+
+func matters(o client.Object) bool {
+	if pod, ok := o.(*corev1.Pod); ok {
+		return pod.Annotations[modeluse.Annotation] != "" || len(claimsOf(pod)) > 0
+	}
+	return modeluse.IsClaimName(o.GetName())
+}
+
+// keepFields removes what this package does not read from Pods and claims.
+func keepFields(o any) (any, error) {
+	identity := func(m metav1.ObjectMeta) metav1.ObjectMeta {
+		return metav1.ObjectMeta{
+			Namespace: m.Namespace, Name: m.Name, UID: m.UID, ResourceVersion: m.ResourceVersion,
+			CreationTimestamp: m.CreationTimestamp, DeletionTimestamp: m.DeletionTimestamp,
+		}
+	}
+	switch o := o.(type) {
+	case *corev1.Pod:
+		kept := &corev1.Pod{ObjectMeta: identity(o.ObjectMeta), Status: corev1.PodStatus{Phase: o.Status.Phase}}
+		if matters(o) {
+			kept.Annotations, kept.Spec.Volumes = map[string]string{modeluse.Annotation: o.Annotations[modeluse.Annotation]}, o.Spec.Volumes
+		}
+		return kept, nil
+	case *corev1.PersistentVolumeClaim:
+		spec := corev1.PersistentVolumeClaimSpec{VolumeName: o.Spec.VolumeName}
+		return &corev1.PersistentVolumeClaim{ObjectMeta: identity(o.ObjectMeta), Spec: spec}, nil
+	}
+	return o, nil
+}
+
+// retryAfter is the pause after a write that has failed.
+const retryAfter = 5 * time.Second
+
+// Reconcile implements reconcile.Reconciler. The request names a namespace.
+func (c *Controller) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.Result, error) {
+	in, err := c.read(ctx, request.Name, c.client)
+	if err != nil {
+		return ctrl.Result{}, err
+	}
+	todo := plan(&c.cfg, in, time.Now())
+	if len(todo.create)+len(todo.change)+len(todo.remove) > 0 {
+		// The cache may lack the last writes, and the limits would not hold.
+		if in, err = c.read(ctx, request.Name, c.apiServer); err != nil {
+			return ctrl.Result{}, err
+		}
+		todo = plan(&c.cfg, in, time.Now())
+	}
+	var pauses []time.Duration
+	for name, err := range c.write(ctx, todo) {
+		ctrl.LoggerFrom(ctx).Error(err, "cannot write a ModelDistribution for Pods", "model", name)
+		pauses = append(pauses, retryAfter)
+		for i := range in.pods {
+			if pod := &in.pods[i]; slices.Contains(claimsOf(pod), name) {
+				todo.notes = append(todo.notes, note{pod, reasonFailed, fmt.Sprintf("Shoal cannot write the ModelDistribution %s: %v", name, err)})
+			}
+		}
+	}
+	if c.teller.tell(todo.notes, time.Now()) {
+		pauses = append(pauses, time.Second)
+	}
+	if len(todo.notes) > 0 {
+		pauses = append(pauses, repeatAfter)
+	}
+	if !todo.next.IsZero() {
+		pauses = append(pauses, max(time.Until(todo.next), gatherTime))
+	}
+	if len(pauses) == 0 {
+		return ctrl.Result{}, nil
+	}
+	return ctrl.Result{RequeueAfter: slices.Min(pauses)}, nil
+}
+
+// read returns the objects of a namespace that matter. The ModelDistributions come from modelsFrom.
+func (c *Controller) read(ctx context.Context, name string, modelsFrom client.Reader) (namespace, error) {
+	var pods corev1.PodList
+	var claims corev1.PersistentVolumeClaimList
+	var models v1alpha1.ModelDistributionList
+	var err error
+	if c.cfg.checkNamespace(name) == nil {
+		err = errors.Join(modelsFrom.List(ctx, &models, client.InNamespace(name)), c.cache.List(ctx, &claims, client.InNamespace(name)))
+	}
+	err = errors.Join(err, c.cache.List(ctx, &pods, client.InNamespace(name)))
+	in := namespace{
+		name: name, claims: claims.Items,
+		pods:   slices.DeleteFunc(pods.Items, func(p corev1.Pod) bool { return !matters(&p) }),
+		models: slices.DeleteFunc(models.Items, func(md v1alpha1.ModelDistribution) bool { return !matters(&md) }),
+	}
+	slices.SortFunc(in.pods, func(a, b corev1.Pod) int {
+		return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(a.Name, b.Name))
+	})
+	return in, err
+}
+
+// write carries out a plan, and returns the errors by ModelDistribution. It leaves an object alone that has changed
+// meanwhile: a person may have taken it over, and the change causes another reconciliation.
+func (c *Controller) write(ctx context.Context, todo actions) map[string]error {
+	failed := map[string]error{}
+	check := func(md *v1alpha1.ModelDistribution, err error) {
+		if client.IgnoreNotFound(err) != nil && !apierrors.IsConflict(err) && !apierrors.IsAlreadyExists(err) {
+			failed[md.Name] = err
+		}
+	}
+	for _, md := range todo.remove {
+		ctrl.LoggerFrom(ctx).Info("deleting a model that no Pod uses", "model", md.Name, "since", md.Annotations[unusedAnnotation])
+		check(md, c.client.Delete(ctx, md, client.Preconditions{UID: &md.UID, ResourceVersion: &md.ResourceVersion}))
+	}
+	for _, ch := range todo.change {
+		check(ch.to, c.client.Patch(ctx, ch.to, client.MergeFromWithOptions(ch.from, client.MergeFromWithOptimisticLock{})))
+	}
+	for _, md := range todo.create {
+		check(md, c.client.Create(ctx, md))
+	}
+	return failed
+}

@@ -1,0 +1,124 @@
+package byname
+
+import (
+	"fmt"
+	"maps"
+	"strings"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+	corev1 "k8s.io/api/core/v1"
+	apimeta "k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/tools/events"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/conditions"
+)
+
+// Reasons of the Events of Pods. All but the first are warnings.
+const (
+	reasonPreparing = "ModelPreparing"
+	reasonRefused   = "ModelRefused"
+	reasonMissed    = "ModelNotMounted"
+	reasonNameTaken = "ModelNameTaken"
+	reasonLimit     = "ModelOverLimit"
+	reasonFailed    = "ModelFailed"
+)
+
+const missedAdvice = " is not mounted: Shoal did not see the annotation when the Pod was created. Create the Pod again. " +
+	"If that does not help, let the control plane reach port 10250 of Shoal's controller"
+
+// note is an Event that a Pod should have.
+type note struct {
+	pod             *corev1.Pod
+	reason, message string
+}
+
+// failure returns the first condition of md's current spec that needs a person, or nil.
+func failure(md *v1alpha1.ModelDistribution) *metav1.Condition {
+	for _, kind := range []string{
+		v1alpha1.ConditionSourceResolved, v1alpha1.ConditionPackaged, v1alpha1.ConditionSynced,
+		v1alpha1.ConditionDistributed, v1alpha1.ConditionReady, v1alpha1.ConditionHealthy,
+	} {
+		c := apimeta.FindStatusCondition(md.Status.Conditions, kind)
+		if c != nil && c.ObservedGeneration == md.Generation && c.Status == metav1.ConditionFalse && conditions.NeedsAction(c.Reason) {
+			return c
+		}
+	}
+	return nil
+}
+
+// describe returns what the Pods of r wait for. Once md is Ready, the member tells them.
+func (r *request) describe(md *v1alpha1.ModelDistribution) note {
+	if apimeta.IsStatusConditionTrue(md.Status.Conditions, v1alpha1.ConditionReady) {
+		return note{}
+	}
+	explain := fmt.Sprintf(". See: shoal explain --namespace %s %s", md.Namespace, md.Name)
+	failed := failure(md)
+	if failed == nil {
+		progress := ""
+		if p := md.Status.Packing; p != nil && p.TotalBytes > 0 {
+			progress = fmt.Sprintf(": %d%% packed", min(4, 5*(p.DoneBytes+p.ReusedBytes)/p.TotalBytes)*20)
+		}
+		return note{reason: reasonPreparing, message: r.Address() + " is on its way to this cluster" + progress + explain}
+	}
+	message := conditions.Truncate(failed.Message, conditions.MaxMessageBytes*2/3)
+	switch {
+	case failed.Type != v1alpha1.ConditionSourceResolved:
+	case r.Secret == "":
+		message += ". For a login, add secret=NAME to the annotation"
+	default:
+		message += fmt.Sprintf(". The Pod %s names the Secret %s", r.secretOf, r.Secret)
+	}
+	return note{reason: reasonFailed, message: message + explain}
+}
+
+const (
+	// repeatAfter is when a Pod hears the same again. Events last for an hour.
+	repeatAfter = 30 * time.Minute
+	// maxEvents is how many Events are recorded in a second. The recorder drops what exceeds its queue.
+	maxEvents = 50
+)
+
+// teller records the Events of Pods, each once.
+type teller struct {
+	events events.EventRecorder
+	told   map[toldNote]time.Time
+	// sent counts the Events of the second that began at since.
+	since time.Time
+	sent  int
+}
+
+type toldNote struct {
+	pod    types.UID
+	action string
+}
+
+// tell records the notes that are new. It reports whether some are left for a later call.
+func (t *teller) tell(notes []note, now time.Time) (unfinished bool) {
+	if now.Sub(t.since) >= time.Second {
+		t.since, t.sent = now, 0
+		maps.DeleteFunc(t.told, func(_ toldNote, at time.Time) bool { return now.Sub(at) >= repeatAfter })
+	}
+	for _, n := range notes {
+		// The ID of a request follows in brackets, and changes with each try. The recorder takes Events with the same
+		// action for repetitions, and drops their message.
+		gist, _, _ := strings.Cut(n.message, " (")
+		key := toldNote{n.pod.UID, "Use-" + digest.FromString(gist).Encoded()[:8]}
+		if _, ok := t.told[key]; ok {
+			continue
+		}
+		if t.sent == maxEvents {
+			return true
+		}
+		kind := corev1.EventTypeWarning
+		if n.reason == reasonPreparing {
+			kind = corev1.EventTypeNormal
+		}
+		t.events.Eventf(n.pod, nil, kind, n.reason, key.action, "%s", conditions.Shorten(n.message))
+		t.told[key], t.sent = now, t.sent+1
+	}
+	return false
+}

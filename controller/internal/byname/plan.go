@@ -1,0 +1,248 @@
+package byname
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/docker/go-units"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
+)
+
+const (
+	// ownLabel marks the ModelDistributions that Pods have asked for. Its value is the object's name, so a person's copy
+	// with another name does not count.
+	ownLabel = "shoal.dev/for-pods"
+	// unusedAnnotation is when such an object was first found without a Pod.
+	unusedAnnotation = "shoal.dev/unused-since"
+	// failedIdleTime replaces Policy.IdleTime for a model that cannot be packed, so that typing errors use up no limit.
+	failedIdleTime = time.Minute
+)
+
+func isOwn(md *v1alpha1.ModelDistribution) bool {
+	return md.Labels[ownLabel] == md.Name && modeluse.IsClaimName(md.Name) && md.DeletionTimestamp.IsZero()
+}
+
+// namespace is what exists in a namespace.
+type namespace struct {
+	name   string
+	pods   []corev1.Pod // that have not ended, the oldest first
+	models []v1alpha1.ModelDistribution
+	claims []corev1.PersistentVolumeClaim
+}
+
+// actions is what to do in a namespace.
+type actions struct {
+	create, remove []*v1alpha1.ModelDistribution
+	change         []change
+	notes          []note
+	// next is when the first unused model is due, or zero.
+	next time.Time
+}
+
+type change struct{ from, to *v1alpha1.ModelDistribution }
+
+// request is a model and the Pods that ask for it.
+type request struct {
+	// Model has the Secret of secretOf, the newest Pod that names one.
+	modeluse.Model
+
+	secretOf string
+	secrets  map[string]bool
+	pods     []*corev1.Pod
+}
+
+// planner is one call of plan.
+type planner struct {
+	*Config
+	actions
+
+	in     namespace
+	models map[string]*v1alpha1.ModelDistribution // copies, with the planned changes
+	// count and bytes are what counts against the limits. unused are the models among them that have no Pod.
+	count  int
+	bytes  int64
+	unused []string
+}
+
+// plan decides what to do in a namespace. It is a pure function.
+func plan(cfg *Config, in namespace, now time.Time) actions {
+	p := planner{Config: cfg, in: in, models: map[string]*v1alpha1.ModelDistribution{}}
+	used := map[string]bool{}
+	for i := range in.pods {
+		for _, name := range claimsOf(&in.pods[i]) {
+			used[name] = true
+		}
+	}
+	for i := range in.models {
+		md := in.models[i].DeepCopy()
+		if p.models[md.Name] = md; isOwn(md) {
+			p.age(md, used[md.Name], now)
+		}
+	}
+	for _, r := range p.requests() {
+		if n := p.serve(r); n.reason != "" {
+			for _, n.pod = range r.pods {
+				if n.pod.Status.Phase == corev1.PodPending || n.reason == reasonNameTaken {
+					p.notes = append(p.notes, n)
+				}
+			}
+		}
+	}
+	for i := range in.models {
+		if from := &in.models[i]; !equality.Semantic.DeepEqual(from, p.models[from.Name]) {
+			p.change = append(p.change, change{from, p.models[from.Name]})
+		}
+	}
+	return p.actions
+}
+
+func claimsOf(pod *corev1.Pod) (names []string) {
+	for _, v := range pod.Spec.Volumes {
+		if c := v.PersistentVolumeClaim; c != nil && modeluse.IsClaimName(c.ClaimName) {
+			names = append(names, c.ClaimName)
+		}
+	}
+	return names
+}
+
+// reserved returns the bytes with which md counts. The hub packs no more than spec.maxBytes.
+func reserved(md *v1alpha1.ModelDistribution) int64 {
+	return max(*cmp.Or(md.Spec.MaxBytes, new(int64)), md.Status.Bytes)
+}
+
+// age counts a model, notes since when it is unused, and removes it when that was long enough.
+func (p *planner) age(md *v1alpha1.ModelDistribution, used bool, now time.Time) {
+	p.count, p.bytes = p.count+1, p.bytes+reserved(md) // until its removal has succeeded
+	if used {
+		delete(md.Annotations, unusedAnnotation)
+		return
+	}
+	p.unused = append(p.unused, md.Name)
+	since, err := time.Parse(time.RFC3339, md.Annotations[unusedAnnotation])
+	if err != nil {
+		since = now
+		metav1.SetMetaDataAnnotation(&md.ObjectMeta, unusedAnnotation, now.UTC().Format(time.RFC3339))
+	}
+	idle := p.IdleTime
+	if md.Status.Digest == "" && (md.Status.NeededBytes > 0 || failure(md) != nil) {
+		idle = min(idle, failedIdleTime)
+	}
+	if due := since.Add(idle); !now.Before(due) {
+		p.remove = append(p.remove, md)
+	} else if p.next.IsZero() || due.Before(p.next) {
+		p.next = due
+	}
+}
+
+// requests returns the allowed models that Pods wait for or use, in the order of their oldest Pods. It checks each
+// annotation again: the Pod may have missed its admission, and annotations and policies change.
+func (p *planner) requests() (all []*request) {
+	byName := map[string]*request{}
+	for i := range p.in.pods {
+		pod := &p.in.pods[i]
+		for _, m := range p.modelsOf(pod) {
+			r := byName[m.ClaimName()]
+			if r == nil {
+				r = &request{Model: m, secrets: map[string]bool{}}
+				all, byName[m.ClaimName()] = append(all, r), r
+			}
+			if r.pods = append(r.pods, pod); m.Secret != "" {
+				r.Secret, r.secretOf, r.secrets[m.Secret] = m.Secret, pod.Name, true
+			}
+		}
+	}
+	return all
+}
+
+// modelsOf returns the models to provide for a Pod, and tells it about the others.
+func (p *planner) modelsOf(pod *corev1.Pod) (provided []modeluse.Model) {
+	text := pod.Annotations[modeluse.Annotation]
+	if text == "" || !pod.DeletionTimestamp.IsZero() {
+		return nil
+	}
+	models, err := modeluse.Parse(text)
+	if err = cmp.Or(p.checkNamespace(p.in.name), err); err != nil {
+		p.notes = append(p.notes, note{pod, reasonRefused, err.Error()})
+		return nil
+	}
+	for _, m := range models {
+		switch err := p.checkModel(p.in.name, m); {
+		case err != nil:
+			p.notes = append(p.notes, note{pod, reasonRefused, err.Error()})
+		case !slices.Contains(claimsOf(pod), m.ClaimName()):
+			p.notes = append(p.notes, note{pod, reasonMissed, m.Address() + missedAdvice})
+		default:
+			provided = append(provided, m)
+		}
+	}
+	return provided
+}
+
+// serve creates or changes the ModelDistribution of a request. It returns what its Pods should know.
+//
+// A new object has no room, so the hub only lists its source. It then gets exactly the room that it needs. Models that
+// are packed at the same time therefore cannot exceed the limit together, and neither can a source that grows.
+func (p *planner) serve(r *request) note {
+	name := r.ClaimName()
+	md := p.models[name]
+	var claim *corev1.PersistentVolumeClaim
+	if i := slices.IndexFunc(p.in.claims, func(c corev1.PersistentVolumeClaim) bool { return c.Name == name }); i >= 0 {
+		claim = &p.in.claims[i]
+	}
+	switch err := p.checkName(r.Model, md, claim); {
+	case err != nil:
+		return note{reason: reasonNameTaken, message: err.Error() + ", and create the Pod again"}
+	case md == nil && p.count >= p.MaxModels:
+		return p.overLimit("maxModels", fmt.Sprintf("%s has to wait: this namespace may have only %s",
+			r.Address(), conditions.Count(p.MaxModels, "model", "models")))
+	case md == nil:
+		md = &v1alpha1.ModelDistribution{
+			ObjectMeta: metav1.ObjectMeta{Namespace: p.in.name, Name: name, Labels: map[string]string{ownLabel: name}},
+			Spec:       p.specOf(r.Model),
+		}
+		md.Spec.MaxBytes = new(int64)
+		p.create, p.count = append(p.create, md), p.count+1
+		return note{}
+	case !isOwn(md):
+		return r.describe(md)
+	}
+	if needed := md.Status.NeededBytes; needed > reserved(md) {
+		free := max(0, p.MaxBytes-p.bytes+reserved(md))
+		if needed > free {
+			return p.overLimit("maxSize", fmt.Sprintf("%s has %s, and only %s of this namespace's %s are free. The option include chooses fewer files",
+				r.Address(), size(needed), size(free), size(p.MaxBytes)))
+		}
+		p.bytes += needed - reserved(md)
+		md.Spec.MaxBytes = &needed
+		return note{}
+	}
+	// A Secret that works is replaced only when no Pod names it any more.
+	fails := md.Status.Digest == "" && failure(md) != nil
+	if source := &md.Spec.ModelSource; fails || r.Secret != "" && !r.secrets[sources.SecretName(source)] {
+		want := p.specOf(r.Model).ModelSource
+		if want.AllowIncomplete = source.AllowIncomplete; !equality.Semantic.DeepEqual(&want, source) {
+			*source = want
+			return note{}
+		}
+	}
+	return r.describe(md)
+}
+
+func size(bytes int64) string { return units.BytesSize(float64(bytes)) }
+
+func (p *planner) overLimit(value, problem string) note {
+	message := problem + ". Shoal's chart value byName." + value + " sets the limit"
+	if slices.Sort(p.unused); len(p.unused) > 0 {
+		message += ". No Pod uses these ModelDistributions, and you can delete them: " + conditions.FirstOf(p.unused, ", ")
+	}
+	return note{reason: reasonLimit, message: message}
+}

@@ -1,0 +1,137 @@
+package byname
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/cloud"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
+)
+
+// Policy is what the operator allows Pods to ask for. The zero value allows nothing.
+type Policy struct {
+	// Namespaces are those of the Pods. "*" stands for all.
+	Namespaces []string
+	// Models are patterns for the addresses of sources, in which "*" matches any characters.
+	Models []string
+	// Endpoints are the values that the option endpoint may have.
+	Endpoints []string
+	// HuggingFace and ModelScope are the default endpoints of the model hubs. "" means their own.
+	HuggingFace, ModelScope string
+	// Roles lets Pods use the cloud roles that the ModelDistributions of their namespace may use.
+	Roles bool
+	// MaxModels and MaxBytes limit the models of each namespace.
+	MaxModels int
+	MaxBytes  int64
+	// IdleTime is how long a model stays without a Pod.
+	IdleTime time.Duration
+}
+
+// Config configures the admission and the loop.
+type Config struct {
+	Policy
+
+	// Namespace is that of Shoal, and Cluster the name of this cluster in its own hub.
+	Namespace, Cluster string
+	// HubRoles says which ModelDistributions may use cloud roles.
+	HubRoles cloud.Policy
+}
+
+// checkNamespace returns an error unless the Pods of a namespace may ask for models.
+func (c *Config) checkNamespace(name string) error {
+	switch {
+	case name == c.Namespace || name == metav1.NamespaceSystem || name == corev1.NamespaceNodeLease:
+		return fmt.Errorf("the annotation %s has no effect in the namespace %s: use another one", modeluse.Annotation, name)
+	case !slices.Contains(c.Namespaces, name) && !slices.Contains(c.Namespaces, "*"):
+		return fmt.Errorf("the annotation %s has no effect in the namespace %s: "+
+			"add the namespace to Shoal's chart value byName.namespaces, and create the Pod again", modeluse.Annotation, name)
+	}
+	return nil
+}
+
+// checkModel returns an error unless the Pods of an allowed namespace may ask for m.
+func (c *Config) checkModel(namespace string, m modeluse.Model) error {
+	isEndpoint := func(allowed string) bool { return modeluse.CleanEndpoint(allowed) == m.Endpoint }
+	switch {
+	case !slices.ContainsFunc(c.Models, func(pattern string) bool { return namesModel(pattern, m) }):
+		return fmt.Errorf("%s is not allowed: choose a model that matches %q, or add it to Shoal's chart value byName.models",
+			m.Address(), c.Models)
+	case m.Endpoint != "" && !isEndpoint(c.mirror(m)) && !slices.ContainsFunc(c.Endpoints, isEndpoint):
+		return fmt.Errorf("%s: the endpoint %s is not allowed: add it to Shoal's chart value byName.endpoints", m.Address(), m.Endpoint)
+	case !c.Roles && triesRole(m) && c.HubRoles.Permit(namespace) == nil:
+		return fmt.Errorf("%s would be read with Shoal's cloud role: add secret=NAME, or set Shoal's chart value byName.roles", m.Address())
+	}
+	return nil
+}
+
+func triesRole(m modeluse.Model) bool {
+	host, _, _ := strings.Cut(m.Name, "/")
+	return m.Secret == "" && !m.Kind.IsModelHub() && (m.Kind != modeluse.Image || cloud.IsECR(host))
+}
+
+// namesModel reports whether a pattern allows m. Without "@", it allows all revisions of a model on a model hub.
+func namesModel(pattern string, m modeluse.Model) bool {
+	if !m.Kind.IsModelHub() {
+		return matches(pattern, m.Address()) || matches(pattern, m.Address()+"/")
+	}
+	name, revision, pinned := strings.Cut(pattern, "@")
+	if pinned && (m.Revision == "" || !matches(revision, m.Revision)) {
+		return false
+	}
+	m.Revision = ""
+	return matches(strings.ToLower(name), strings.ToLower(m.Address())) // as the model hubs compare names
+}
+
+// matches reports whether text is pattern, with any characters in place of each "*".
+func matches(pattern, text string) bool {
+	parts := strings.Split(pattern, "*")
+	text, ok := strings.CutPrefix(text, parts[0])
+	if !ok || len(parts) == 1 {
+		return ok && text == ""
+	}
+	for _, part := range parts[1 : len(parts)-1] {
+		if _, text, ok = strings.Cut(text, part); !ok {
+			return false
+		}
+	}
+	return strings.HasSuffix(text, parts[len(parts)-1])
+}
+
+// mirror returns the operator's endpoint for m, or "".
+func (c *Config) mirror(m modeluse.Model) string {
+	return map[modeluse.Kind]string{modeluse.HuggingFace: c.HuggingFace, modeluse.ModelScope: c.ModelScope}[m.Kind]
+}
+
+func (c *Config) specOf(m modeluse.Model) v1alpha1.ModelDistributionSpec {
+	return m.Spec(c.Cluster, c.mirror(m))
+}
+
+// checkName returns an error if the objects with the name of m's claim would show other files. Both may be nil.
+func (c *Config) checkName(m modeluse.Model, md *v1alpha1.ModelDistribution, claim *corev1.PersistentVolumeClaim) error {
+	const taken = "%s needs the name %s, which a %s with other content has: delete that object"
+	if claim != nil && !isOwnClaim(claim) {
+		return fmt.Errorf(taken, m.Address(), claim.Name, "PersistentVolumeClaim")
+	}
+	if md == nil {
+		return nil
+	}
+	want, got := c.specOf(m), md.Spec.Targets.Clusters
+	if sources.Identity(&md.Spec.ModelSource) != sources.Identity(&want.ModelSource) || got == nil ||
+		got.HuggingFaceName != want.Targets.Clusters.HuggingFaceName || got.ModelScopeName != want.Targets.Clusters.ModelScopeName {
+		return fmt.Errorf(taken, m.Address(), md.Name, "ModelDistribution")
+	}
+	return nil
+}
+
+// isOwnClaim reports whether a claim is that of the ModelDistribution with its name and namespace. Anybody could copy
+// its labels, but only a member creates the volume REPLICA.NAMESPACE.
+func isOwnClaim(claim *corev1.PersistentVolumeClaim) bool {
+	return claim.Spec.VolumeName == claim.Namespace+"."+claim.Name+"."+claim.Namespace
+}
