@@ -18,6 +18,9 @@ The command changes nothing, and reads no Secret. Its notes on stderr say what h
 It rewrites only what is certain: the model argument of a server, an init container that only downloads, and the volume of --volume.
 Otherwise it prints a proposal without the workload, names the cause, and fails.
 
+If vLLM or SGLang loads one model from Hugging Face and nothing else, a note proposes the annotation shoal.dev/use. You can add that
+line to the unchanged workload instead of applying the output.
+
 With several --clusters, it also prints Karmada's policy for the workload, and the objects that the workload depends on. Apply
 --part=model to the hub's cluster, and --part=workload to Karmada.`
 

@@ -67,6 +67,7 @@ const (
 
 func TestCertain(t *testing.T) {
 	const hfHome, byPath = "env: [{name: HF_HOME, value: /data}]", "v:/data model:/shoal/m-v1"
+	annotations := map[string]string{"options in a variable": "hf://o/m@v2", "a variable twice": "hf://o/m"}
 	for name, tc := range map[string]struct{ text, want string }{
 		"a path from a Secret":      {pod(empty, getter, vllm("$(DIR)", fromSecret)), fromHub + beside},
 		"a test for something else": {fetching(`[ -z "$T" ] && exit 1; if [ -n "$T" ]; then hf auth login; fi; ` + fetch), fromHub + alone},
@@ -128,6 +129,9 @@ func TestCertain(t *testing.T) {
 			}
 			if got := summary(t, result); got != tc.want || strings.Contains(result.text(), "HF_HUB_OFFLINE") {
 				t.Errorf("\n got %s\nwant %s\n%s", got, tc.want, result.text())
+			}
+			if got := proposed(t, result); got != annotations[name] {
+				t.Errorf("the proposed annotation is %q, want %q", got, annotations[name])
 			}
 		})
 	}
@@ -226,7 +230,7 @@ func TestUncertain(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			result, err := migrate(t, tc.text, Options{})
 			notes, proposal := strings.Join(result.Notes, "\n"), string(result.Proposal)
-			if err == nil || result.text() != "" || !strings.Contains(notes, tc.cause) || strings.Contains(notes, "replaces") {
+			if err == nil || result.text() != "" || !strings.Contains(notes, tc.cause) || strings.Contains(notes, "replaces") || proposed(t, result) != "" {
 				t.Fatalf("%v, want the cause %q:\n%s\n%s", err, tc.cause, notes, result.text())
 			}
 			if !strings.Contains(proposal, "kind: ModelDistribution") || !strings.Contains(proposal, "volumeMounts:") || strings.Contains(proposal, "Deployment") {

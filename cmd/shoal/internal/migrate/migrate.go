@@ -103,6 +103,7 @@ func Run(ctx context.Context, objects Objects, opts Options) (result Result, err
 		return result, err
 	}
 	m.Object.Namespace = cmp.Or(m.meta.Namespace, opts.Object.Namespace)
+	m.noteAnnotation()
 	if m.findModels(ctx); m.err == nil && !m.isUncertain {
 		result = m.render(ctx)
 	}
@@ -174,5 +175,6 @@ func (m *migration) render(ctx context.Context) (result Result) {
 		result.Workload = append(result.Workload, m.manifest(o))
 	}
 	m.adviseOnApplying()
+	m.proposeAnnotation()
 	return result
 }

@@ -303,6 +303,9 @@ func FuzzScript(f *testing.F) {
 
 func checkOutput(t *testing.T, text string) {
 	var opts Options
+	if result, err := migrate(t, text, opts); proposed(t, result) != "" && err != nil {
+		t.Errorf("the annotation is proposed despite an error: %v", err)
+	}
 	opts.Object.Clusters = []string{"a", "b"}
 	if result, err := migrate(t, text, opts); err == nil && strings.Contains(string(Join(result.Models)), unknown) {
 		t.Errorf("a ModelDistribution has an unknown value:\n%s", result.text())
