@@ -56,7 +56,7 @@ func plannedTableSize(layers []Layer, groups [][]File) (int, error) {
 	err := encodeTable(layers, func(i, k int) TarFile {
 		m := layers[i].Files[k]
 		m.SHA256 = anyDigest
-		if sum := groups[i][k].Checksum; !strings.HasPrefix(sum, "sha256:") {
+		if sum := groups[i][k].Checksum; !groups[i][k].CheckOnly && !strings.HasPrefix(sum, "sha256:") {
 			m.SourceChecksum = sum
 		}
 		return m

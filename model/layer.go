@@ -134,6 +134,9 @@ type File struct {
 	// Executable says that the file is a program or script that may be executed in the source. Rules1
 	// ignore it.
 	Executable bool
+	// CheckOnly says that Checksum is only compared with the content. The image does not record it, and so
+	// has the same digest as from a folder. A later version has to read the file to find it unchanged.
+	CheckOnly bool
 }
 
 // NewLayer sorts files by path and computes their offsets and the size of the tar. The hashes and digests are left

@@ -96,7 +96,7 @@ func (c *contentHash) verifyChecksum() (digest.Digest, error) {
 
 // sameContent reports whether a file of the source is certainly the same as a file in an image.
 func sameContent(f model.File, m model.TarFile) bool {
-	if f.Path != m.Path || f.Size != m.Size || f.Executable != m.Executable || f.Checksum == "" {
+	if f.Path != m.Path || f.Size != m.Size || f.Executable != m.Executable || f.Checksum == "" || f.CheckOnly {
 		return false
 	}
 	return f.Checksum == m.SHA256.String() || f.Checksum == m.SourceChecksum

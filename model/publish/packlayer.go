@@ -112,7 +112,7 @@ func (p *packer) uploadLayer(ctx context.Context, i int, state *layerState) (mod
 func setSourceChecksums(l model.Layer, files []model.File) {
 	for k := range l.Files {
 		l.Files[k].SourceChecksum = ""
-		if files != nil && !strings.HasPrefix(files[k].Checksum, "sha256:") {
+		if files != nil && !files[k].CheckOnly && !strings.HasPrefix(files[k].Checksum, "sha256:") {
 			l.Files[k].SourceChecksum = files[k].Checksum
 		}
 	}

@@ -173,7 +173,7 @@ func maybeSameContent(f model.File, m model.TarFile) bool {
 	}
 	scheme, _, _ := strings.Cut(f.Checksum, ":")
 	theirs, _, _ := strings.Cut(m.SourceChecksum, ":")
-	return f.Checksum == "" || scheme != "sha256" && scheme != theirs || sameContent(f, m)
+	return f.Checksum == "" || f.CheckOnly || scheme != "sha256" && scheme != theirs || sameContent(f, m)
 }
 
 // findByPieces reads the files of layer i and compares them piece by piece with similar layers. It
