@@ -120,6 +120,9 @@ func newEstimate(md *v1alpha1.ModelDistribution, s *registries.Survey, found mat
 	e.Warnings = s.Warnings
 	push := pushTarget(s)
 	e.Source = estimateSource(md, s, push)
+	if limit := md.Spec.MaxBytes; limit != nil && *limit > 0 && !s.Packed && e.Source.Bytes > *limit {
+		e.problem("the source has %d bytes, and spec.maxBytes allows %d: raise it, or choose fewer files", e.Source.Bytes, *limit)
+	}
 	for i := range s.Registries {
 		r := estimateRegistry(s, i, push)
 		if r.Error != "" {

@@ -224,3 +224,15 @@ func TestPlanPage(t *testing.T) {
 		golden(t, name, e.page())
 	}
 }
+
+func TestPlanWithLimit(t *testing.T) {
+	md := secondVersion()
+	size := newEstimate(md, newSurvey(), matchingNodes{}).Source.Bytes
+	for limit, blocked := range map[int64]bool{0: false, size - 1: true, size: false} {
+		md.Spec.MaxBytes = &limit
+		problems := strings.Join(newEstimate(md, newSurvey(), matchingNodes{}).Problems, "\n")
+		if strings.Contains(problems, "spec.maxBytes") != blocked {
+			t.Errorf("%d bytes with a limit of %d: %q", size, limit, problems)
+		}
+	}
+}
