@@ -126,3 +126,35 @@ spec:
     clusters:
       allClusters: true
       preloadConfig: {}        # every node that runs Shoal, disk and page cache
+---
+apiVersion: ack.alibabacloud.com/v1alpha1
+kind: ModelDistribution
+metadata:
+  name: gemma
+spec:
+  modelName: gemma
+  modelVersion: v1
+  modelSource:
+    gcs:
+      bucket: models
+      path: gemma/v1
+      secret: gcs              # kubectl create secret generic gcs --from-file=key.json
+  targets:
+    clusters:
+      allClusters: true
+---
+apiVersion: ack.alibabacloud.com/v1alpha1
+kind: ModelDistribution
+metadata:
+  name: phi
+spec:
+  modelName: phi
+  modelVersion: v1
+  modelSource:
+    azureBlob:                 # no secret: the hub's workload identity, if hub.roles allows it
+      account: mycompany
+      container: models
+      path: phi/v1
+  targets:
+    clusters:
+      allClusters: true

@@ -13,6 +13,8 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/internal/sourcescope"
+	"github.com/shoal-project/shoal/internal/buckets/azure"
+	"github.com/shoal-project/shoal/internal/buckets/gcs"
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/model/publish"
@@ -42,6 +44,10 @@ func (o Opener) Open(ctx context.Context, s *v1alpha1.ModelSource, secret ReadSe
 		return o.openOSS(ctx, s, secret)
 	case s.S3 != nil:
 		return openS3(ctx, s, secret)
+	case s.GCS != nil:
+		return openGCS(ctx, s, secret)
+	case s.AzureBlob != nil:
+		return openAzure(ctx, s, secret)
 	case s.HuggingFace != nil:
 		return openModelHub(ctx, modelhub.HuggingFace, *s.HuggingFace, chosenFiles(ctx, s), secret)
 	case s.ModelScope != nil:
@@ -101,6 +107,25 @@ func openS3(ctx context.Context, s *v1alpha1.ModelSource, secret ReadSecret) (pu
 	})
 }
 
+func openGCS(ctx context.Context, s *v1alpha1.ModelSource, secret ReadSecret) (publish.Source, error) {
+	return gcs.New(gcs.Config{
+		Endpoint: string(s.GCS.Endpoint),
+		Role:     roleOf(ctx, new(cloud.Google)),
+		Key:      credentialsFrom(ctx, s.GCS.Secret, secret, gcs.FromSecret),
+		Config:   bucketConfig(ctx, s, v1alpha1.Bucket(s.GCS.Bucket), s.GCS.Path),
+	})
+}
+
+func openAzure(ctx context.Context, s *v1alpha1.ModelSource, secret ReadSecret) (publish.Source, error) {
+	at := s.AzureBlob
+	return azure.New(azure.Config{
+		Account: at.Account, Endpoint: string(at.Endpoint),
+		Role:   roleOf(ctx, new(cloud.Azure)),
+		Login:  credentialsFrom(ctx, at.Secret, secret, azure.FromSecret),
+		Config: bucketConfig(ctx, s, v1alpha1.Bucket(at.Container), at.Path),
+	})
+}
+
 func bucketConfig(ctx context.Context, s *v1alpha1.ModelSource, name v1alpha1.Bucket, path v1alpha1.Path) bucket.Config {
 	return bucket.Config{
 		Bucket: string(name), Path: string(path), Files: chosenFiles(ctx, s),
@@ -128,16 +153,16 @@ func roleOf(ctx context.Context, chain cloud.Chain) *cloud.Role {
 
 // credentialsFrom returns a function that reads the credentials of a bucket from a Secret. It returns nil if the source
 // names no Secret.
-func credentialsFrom(ctx context.Context, name v1alpha1.SecretName, secret ReadSecret, parse func(map[string][]byte) (bucket.Credentials, error)) func() (bucket.Credentials, error) {
+func credentialsFrom[C any](ctx context.Context, name v1alpha1.SecretName, secret ReadSecret, parse func(map[string][]byte) (C, error)) func() (C, error) {
 	if name == "" {
 		return nil
 	}
-	return func() (bucket.Credentials, error) {
+	return func() (found C, err error) {
 		data, err := secret(ctx)
 		if err != nil {
-			return bucket.Credentials{}, err
+			return found, err
 		}
-		found, err := parse(data)
+		found, err = parse(data)
 		if err != nil {
 			err = fmt.Errorf("the Secret %s: %w", name, err)
 		}

@@ -95,6 +95,9 @@ func Revision(source publish.Source, files []model.File) string {
 	}
 	lines := make([]string, 0, len(files))
 	for _, f := range files {
+		if f.CheckOnly {
+			f.Checksum = "" // it may have stayed although the content has changed
+		}
 		lines = append(lines, fmt.Sprintf("%q %d %s\n", f.Path, f.Size, cmp.Or(f.Checksum, f.Revision)))
 	}
 	slices.Sort(lines)

@@ -42,6 +42,15 @@ func TestRoleEndpoints(t *testing.T) {
 		https://b.oss-accelerate.aliyuncs.com https://b.ap-southeast-1.oss.aliyuncs.com`)
 	check(cloud.NewAlibaba(), false, `http://b.oss-cn-hangzhou.aliyuncs.com https://1.cn-hangzhou.fc.aliyuncs.com
 		https://b.oss-cn-x.cn-hangzhou.alb.aliyuncs.com https://b.oss-cn-hangzhou.aliyuncs.com.test`)
+	cloudtest.Start(t, "GKE")
+	check(new(cloud.Google), true, `https://storage.googleapis.com https://storage.europe-west3.rep.googleapis.com`)
+	check(new(cloud.Google), false, `http://storage.googleapis.com https://storage.googleapis.com.test
+		https://compute.googleapis.com https://abc.blob.core.windows.net`)
+	cloudtest.Start(t, "AKS")
+	check(new(cloud.Azure), true, `https://abc.blob.core.windows.net https://abc-secondary.blob.core.chinacloudapi.cn
+		https://abc.z12.blob.storage.azure.net:443`)
+	check(new(cloud.Azure), false, `http://abc.blob.core.windows.net https://abc.blob.core.windows.net.test
+		https://abc.z1.web.core.windows.net https://abc.azurewebsites.net https://storage.googleapis.com`)
 }
 
 func TestKeysAreRenewed(t *testing.T) {

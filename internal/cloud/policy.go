@@ -1,6 +1,6 @@
-// Package cloud gets the credentials of this process from the credential chains of the SDKs of AWS
-// and Alibaba Cloud, such as the role of a Pod. The commands, the hub, packing Jobs and the mirror
-// use them for buckets and for Amazon ECR.
+// Package cloud gets the credentials of this process from the credential chains of the SDKs of AWS,
+// Alibaba Cloud, Google Cloud and Azure, such as the role of a Pod. The commands, the hub, packing Jobs
+// and the mirror use them for buckets and for Amazon ECR.
 //
 // The credentials go only to the cloud's own endpoints, or to those that the operator has chosen.
 package cloud
@@ -16,7 +16,7 @@ import (
 // Policy says whose ModelDistributions may use the roles of Shoal's Pods. "*" stands for all
 // namespaces.
 type Policy struct {
-	// Namespaces may use the roles for OSS, S3 and ECR.
+	// Namespaces may use the roles for buckets and ECR.
 	Namespaces []string `json:"namespaces,omitzero"`
 	// ACRNamespaces may use the roles for ACR. nil means all, and an empty list none.
 	ACRNamespaces []string `json:"acrNamespaces,omitzero"`
@@ -45,7 +45,7 @@ func (p Policy) Check() error {
 	return nil
 }
 
-// Permit returns an error unless a namespace may use the roles for OSS, S3 and ECR.
+// Permit returns an error unless a namespace may use the roles for buckets and ECR.
 func (p Policy) Permit(namespace string) error {
 	return permit(p.Namespaces, namespace, "hub.roles.namespaces (--role-namespaces)")
 }

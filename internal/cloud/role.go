@@ -13,7 +13,7 @@ import (
 // Keys sign requests.
 type Keys = acr.Keys
 
-// Chain is the credential chain of one cloud: *AWS or *Alibaba.
+// Chain is the credential chain of one cloud: *AWS, *Alibaba, *Google or *Azure.
 type Chain interface {
 	// configured reports whether the environment or a profile names credentials. If not, only the
 	// machine's metadata service is left, and a laptop waits for that in vain. It sends no request.

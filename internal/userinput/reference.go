@@ -2,6 +2,7 @@ package userinput
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -24,6 +25,8 @@ func explainReference(text string) error {
 	scheme, rest, hasScheme := strings.Cut(text, "://")
 	if !hasScheme {
 		rest = text
+	} else {
+		text, _, _ = strings.Cut(text, "?") // it may be a source with a signature
 	}
 	host, name, _ := strings.Cut(rest, "/")
 	repository, _, _ := strings.Cut(name, "@")
@@ -32,7 +35,7 @@ func explainReference(text string) error {
 	case name != "" && strings.Contains(host, "@"):
 		host = host[strings.LastIndex(host, "@")+1:]
 		return fmt.Errorf("%s/%s: write the image without a user and a password", host, name)
-	case hasScheme && (scheme == "hf" || scheme == "modelscope" || scheme == "oss" || scheme == "s3"):
+	case hasScheme && slices.Contains([]string{"hf", "modelscope", "oss", "s3", "gs", "az"}, scheme):
 		return fmt.Errorf("%s is a source, not an image: shoal push packs it as an image", text)
 	case hasScheme:
 		return fmt.Errorf("%s: write the image without %s://", text, scheme)

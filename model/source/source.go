@@ -8,6 +8,8 @@
 //	oss, s3    the objects below a path of a bucket; both are built on package bucket
 //	modelhub   a model on Hugging Face or ModelScope
 //
+// The packages for Google Cloud Storage and Azure Blob Storage are below internal/buckets.
+//
 // Package remote downloads the files of buckets and hubs. The commands and the packing Job open a
 // source and pass it to publish.Pack.
 package source

@@ -129,6 +129,7 @@ func (k *kubelet) run(job *batchv1.Job) *pod {
 	}
 	p := &pod{t: k.t, Cmd: exec.CommandContext(k.t.Context(), k.binary, replace(args, "/secrets", secrets)...), gone: make(chan struct{})}
 	p.Env = append(os.Environ(), "ALIBABA_CLOUD_ACCESS_KEY_ID="+accessKey, "ALIBABA_CLOUD_ACCESS_KEY_SECRET="+accessPass, "HOME="+dir)
+	p.Env = append(p.Env, k.podEnv...)
 	p.Stderr = &p.out
 	if err := p.Start(); err != nil {
 		k.t.Fatal(err)

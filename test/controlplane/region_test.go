@@ -60,6 +60,7 @@ type surroundings struct {
 	acr     *acrtest.Server
 	members map[string]*registryserver.Server // by host
 	reach   []string
+	podEnv  []string // further variables of hubs and packing Jobs
 
 	mu     sync.Mutex
 	faults map[string]func(*http.Request) registryserver.Fault // by host
@@ -224,6 +225,7 @@ func (s *surroundings) start(flags ...string) *hub {
 	args := append([]string{"controller", "--dir", s.dir, "--kubeconfig", s.account, "--admin", "127.0.0.1:0", "--recheck", "2s"}, s.reach...)
 	cmd := exec.CommandContext(s.t.Context(), s.binary, append(args, flags...)...)
 	cmd.Env = append(os.Environ(), "ALIBABA_CLOUD_ACCESS_KEY_ID="+accessKey, "ALIBABA_CLOUD_ACCESS_KEY_SECRET="+accessPass, "HOME="+s.dir)
+	cmd.Env = append(cmd.Env, s.podEnv...)
 	cmd.WaitDelay = 10 * time.Second
 	stderr, err := cmd.StderrPipe()
 	if err != nil {

@@ -13,6 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shoal-project/shoal/internal/buckets/azure"
+	"github.com/shoal-project/shoal/internal/buckets/gcs"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source"
@@ -34,6 +36,11 @@ const sourceHelp = `SOURCE is a folder, a single file, or one of:
                             OSS_ACCESS_KEY_SECRET and, for STS, OSS_SESSION_TOKEN
   s3://bucket/path          the same for Amazon S3 and compatible stores; AWS_ACCESS_KEY_ID,
                             AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_REGION, AWS_ENDPOINT_URL
+  gs://bucket/path          the same for Google Cloud Storage; GOOGLE_APPLICATION_CREDENTIALS or
+                            "gcloud auth application-default login"
+  az://container/path       the same for Azure Blob Storage; AZURE_STORAGE_CONNECTION_STRING, or
+                            AZURE_STORAGE_ACCOUNT with AZURE_STORAGE_SAS_TOKEN, AZURE_STORAGE_KEY or "az login".
+                            Also https://account.blob.core.windows.net/container/path, which may end with a SAS
   oci://registry/name:tag   an image or artifact of another tool, such as modctl, KitOps or oras. An image that
                             Kubernetes can mount is copied unchanged
 
@@ -112,17 +119,22 @@ func (f *sourceFlags) open(ctx context.Context, name, state string, t *transferD
 		return f.openFolder(name, state, t)
 	}
 	switch scheme {
-	case "s3", "oss":
+	case "s3", "oss", "gs":
 		return withClose(f.openBucket(ctx, scheme, name, t))
 	case "oci":
 		return f.openImage(ctx, rest, t)
+	}
+	if azure.IsURL(name) {
+		blobs := bucket.Config{Files: f.files, Options: remote.Options{Log: t.log}}
+		return withClose(azure.FromURL(name, azure.Config{Config: blobs}))
 	}
 	if modelhub.IsURL(name) {
 		return withClose(modelhub.FromURL(name, modelhub.Config{Files: f.files, Options: remote.Options{Log: t.log}}))
 	}
 	// The rest of the URL is not shown, because it can contain a password or a signature.
 	return openSource{}, fmt.Errorf("this %s:// address is no source: use hf://owner/name, modelscope://owner/name, "+
-		"s3://bucket/path, oss://bucket/path or oci://registry/name:tag, or download the model and push its folder; "+
+		"s3://bucket/path, oss://bucket/path, gs://bucket/path, az://container/path or oci://registry/name:tag, "+
+		"or download the model and push its folder; "+
 		"for a mirror of a hub, set HF_ENDPOINT or MODELSCOPE_ENDPOINT", scheme)
 }
 
@@ -132,7 +144,10 @@ func (f *sourceFlags) openBucket(ctx context.Context, scheme, url string, t *tra
 		return nil, err
 	}
 	objects := bucket.Config{Bucket: name, Path: path, Files: f.files, Options: remote.Options{Log: t.log}}
-	if scheme == "s3" {
+	switch scheme {
+	case "gs":
+		return gcs.NewFromEnv(gcs.Config{Config: objects})
+	case "s3":
 		return s3.NewFromEnv(ctx, s3.Config{Config: objects, PathStyle: f.pathStyle})
 	}
 	return oss.NewFromEnv(oss.Config{ //nolint:contextcheck // the SDK asks for credentials without one

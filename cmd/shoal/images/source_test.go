@@ -37,7 +37,7 @@ func TestNamesOfSources(t *testing.T) {
 	}
 	for name, want := range map[string]string{
 		"https://me:SECRET@files.invalid/a.gguf": "hf://owner/name",
-		"gs://bucket/model":                      "s3://bucket/path",
+		"ftp://host/model":                       "s3://bucket/path",
 		"Qwen/Qwen3-8B":                          "hf://Qwen/Qwen3-8B or modelscope://Qwen/Qwen3-8B",
 	} {
 		_, err := new(sourceFlags).open(t.Context(), name, "state", &transferDisplay{})

@@ -1,5 +1,5 @@
-// Package buckettest has the common parts of the simulated object stores (osstest and s3test): buckets, counters,
-// pages and ranges. It also has the Suite of tests that the sources of both stores pass.
+// Package buckettest has the common parts of the simulated object stores (osstest, s3test, gcstest, azuretest):
+// buckets, counters, pages and ranges. It also has the Suite of tests that the sources of all stores pass.
 package buckettest
 
 import (
@@ -58,9 +58,14 @@ const Forever = 1 << 40
 // Only returns a function for Switch.Set. It selects the requests with this method whose URL contains part. The first
 // of them get the fault f, and times is their number.
 func Only(method, part string, times int64, f Fault) func(*http.Request) Fault {
+	return first(times, f, func(r *http.Request) bool { return r.Method == method && strings.Contains(r.RequestURI, part) })
+}
+
+// first is like Only, for the requests that match.
+func first(times int64, f Fault, match func(*http.Request) bool) func(*http.Request) Fault {
 	var seen atomic.Int64
 	return func(r *http.Request) Fault {
-		if r.Method != method || !strings.Contains(r.RequestURI, part) || seen.Add(1) > times {
+		if !match(r) || seen.Add(1) > times {
 			return Fault{}
 		}
 		return f

@@ -87,3 +87,16 @@ func (l *Listing) EscapeKeys(escape func(string) string) {
 		l.Contents[i].Key = escape(l.Contents[i].Key)
 	}
 }
+
+// Page returns up to limit keys, and the token of the next page or "". Its errors are those of List.
+func (b *Buckets[O]) Page(bucket, prefix, token string, limit int) (keys []string, next string, err error) {
+	query := url.Values{"prefix": {prefix}, "continuation-token": {token}}
+	page, err := b.List(bucket, query, limit, func(O) Listed { return Listed{} })
+	if err != nil {
+		return nil, "", err
+	}
+	for _, o := range page.Contents {
+		keys = append(keys, o.Key)
+	}
+	return keys, page.NextContinuationToken, nil
+}

@@ -1,9 +1,11 @@
 package buckettest
 
 import (
+	"cmp"
 	"errors"
 	"maps"
 	"net/http"
+	"path"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -11,15 +13,19 @@ import (
 
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/ports"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // Suite has the tests that the source of every store passes. O is the type of the server's objects.
 type Suite[O, F any] struct {
-	// Scheme begins the names of objects and rights, as in s3://models and s3:GetObject.
+	// Scheme begins the names of objects, as in s3://models.
 	Scheme string
 	// ListRight is the right to list a bucket.
 	ListRight string
-	// WrongToken and ExpiredToken are the store's error codes for such session tokens.
+	// GetRight is the right to read an object. It defaults to SCHEME:GetObject.
+	GetRight string
+	// WrongToken and ExpiredToken are the store's error codes for such session tokens. They are empty
+	// if the store has no access keys.
 	WrongToken, ExpiredToken string
 	// ErrChanged is the source's error for an object that has changed since it was listed.
 	ErrChanged error
@@ -57,12 +63,21 @@ const (
 )
 
 // Lists gives the fault f to the first requests for the list. times is their number.
-func Lists(times int64, f Fault) func(*http.Request) Fault { return Only("GET", "list-type", times, f) }
+func Lists(times int64, f Fault) func(*http.Request) Fault {
+	return first(times, f, func(r *http.Request) bool { return r.URL.Query().Has("prefix") })
+}
 
 // gets is like Lists, for the requests for the content of the file.
-func gets(times int64, f Fault) func(*http.Request) Fault { return Only("GET", file, times, f) }
+func gets(times int64, f Fault) func(*http.Request) Fault { return forFile(times, f, true) }
 
-func heads(times int64, f Fault) func(*http.Request) Fault { return Only("HEAD", file, times, f) }
+func heads(times int64, f Fault) func(*http.Request) Fault { return forFile(times, f, false) }
+
+// forFile does not go by the method, because GCS has no HEAD.
+func forFile(times int64, f Fault, content bool) func(*http.Request) Fault {
+	return first(times, f, func(r *http.Request) bool {
+		return strings.HasSuffix(r.URL.Path, file) && (r.Header.Get("Range") != "") == content
+	})
+}
 
 // Refuse returns an error document after which a client may try again at once.
 func Refuse(status int, code string) Fault {
@@ -81,6 +96,30 @@ func (s Suite[O, F]) start(t *testing.T, cfg Config, content []byte) (Server[O],
 	server := s.NewServer(cfg)
 	server.Put(Bucket, fileKey, s.NewObject(content))
 	return server, NewClient(Serve(t, server))
+}
+
+// Names reads files whose names need escaping: in their folder, and each as a model of one file.
+func (s Suite[O, F]) Names(t *testing.T) {
+	server, client := s.start(t, Config{}, nil)
+	names := []string{"a b+c%2F&d=e?f#g.txt", "sub folder/模型 #1.bin", "sub folder/o/100%.json", "~*'()!<;.txt"}
+	for _, name := range names {
+		server.Put(Bucket, "m/v1/"+name, s.NewObject([]byte(name)))
+	}
+	server.Put(Bucket, "m/v1/sub folder/", s.NewObject(nil))
+	server.Put(Bucket, "m/v10/other", s.NewObject(nil))
+	folder := s.NewSource(t, client)
+	if files, err := folder.List(wait.Context(t)); len(files) != len(names)+1 {
+		t.Fatalf("%v, %v", files, err)
+	}
+	for _, name := range names {
+		if got, err := Read(wait.Context(t), folder, name, 1); got != name[1:] {
+			t.Errorf("%s: %q, %v", name, got, err)
+		}
+		client.Path = "m/v1/" + name
+		if got, err := ListAndRead(t, s.NewSource(t, client), path.Base(name), 0); got != name {
+			t.Errorf("%s alone: %q, %v", name, got, err)
+		}
+	}
 }
 
 // OverFaults checks that temporary failures cause no error, and that no byte is sent twice.
@@ -163,6 +202,9 @@ type Failure[O any] struct {
 // Errors checks the errors that users see: those of all stores, and those in own.
 func (s Suite[O, F]) Errors(t *testing.T, own map[string]Failure[O]) {
 	all := s.failures("http://127.0.0.1:" + ports.Port(t))
+	if s.WrongToken != "" {
+		maps.Copy(all, s.keyFailures())
+	}
 	maps.Copy(all, own)
 	for name, tc := range all {
 		t.Run(name, func(t *testing.T) {
@@ -188,13 +230,8 @@ func (s Suite[O, F]) Errors(t *testing.T, own map[string]Failure[O]) {
 func (s Suite[O, F]) failures(closed string) map[string]Failure[O] {
 	client := func(change func(*Client), want ...string) Failure[O] { return Failure[O]{Client: change, Want: want} }
 	fault := func(f func(*http.Request) Fault, want ...string) Failure[O] { return Failure[O]{Fault: f, Want: want} }
-	denied := Refuse(403, "AccessDenied")
+	denied, getRight := Refuse(403, "AccessDenied"), cmp.Or(s.GetRight, s.Scheme+":GetObject")
 	return map[string]Failure[O]{
-		"unknown key": client(func(c *Client) { c.KeyID, c.Secret, c.Token = "no", "THE-", "" },
-			InFolder, "does not know this access key ID", "InvalidAccessKeyId"),
-		"wrong secret": client(func(c *Client) { c.Secret = "THE-" },
-			InFolder, "secret does not fit", "SignatureDoesNotMatch"),
-		"wrong token": client(func(c *Client) { c.Token = "THE-" }, InFolder, "all three", s.WrongToken),
 		"no credentials": client(func(c *Client) { c.KeyID = "" },
 			InFolder, "not everybody may read it", s.ListRight),
 		"missing bucket": client(func(c *Client) { c.Bucket = "nobucket" },
@@ -202,17 +239,9 @@ func (s Suite[O, F]) failures(closed string) map[string]Failure[O] {
 		"missing path": client(func(c *Client) { c.Path = "m/v2" }, Bucket+"/m/v2/", "there is no object"),
 		"no server": client(func(c *Client) { c.Endpoint = closed },
 			Bucket+"/m/v1/ at "+closed, "no answer", "refused"),
-		"expired token": {
-			Server: Config{Keys: map[string]Key{KeyID: {Secret: Secret, Token: Token, Expires: time.Unix(1, 0)}}},
-			Want:   []string{InFolder, "expired", "renew", s.ExpiredToken},
-		},
-		"clock": {
-			Server: Config{Now: func() time.Time { return time.Now().Add(time.Hour) }},
-			Want:   []string{InFolder, "clock", "NTP"},
-		},
 		"may not list": fault(Lists(Forever, denied), InFolder, s.ListRight),
-		"may not ask":  fault(heads(Forever, denied), InObject, s.Scheme+":GetObject"),
-		"may not read": fault(gets(Forever, denied), InObject, s.Scheme+":GetObject"),
+		"may not ask":  fault(heads(Forever, denied), InObject, getRight),
+		"may not read": fault(gets(Forever, denied), InObject, getRight),
 		"500 for ever": fault(gets(Forever, Refuse(500, "InternalError")),
 			InObject, "try again later", "InternalError", "4 tries"),
 		"503 for ever": fault(Lists(Forever, Refuse(503, "")), InFolder, "overloaded", "4 tries"),
@@ -225,6 +254,26 @@ func (s Suite[O, F]) failures(closed string) map[string]Failure[O] {
 		"bodies get stuck": {
 			Client: func(c *Client) { c.Stall = 200 * time.Millisecond }, Fault: gets(Forever, stuckAt(10)),
 			Want: []string{InObject, "no byte came for 200ms"},
+		},
+	}
+}
+
+// keyFailures returns the cases of the stores with access keys.
+func (s Suite[O, F]) keyFailures() map[string]Failure[O] {
+	client := func(change func(*Client), want ...string) Failure[O] { return Failure[O]{Client: change, Want: want} }
+	return map[string]Failure[O]{
+		"unknown key": client(func(c *Client) { c.KeyID, c.Secret, c.Token = "no", "THE-", "" },
+			InFolder, "does not know this access key ID", "InvalidAccessKeyId"),
+		"wrong secret": client(func(c *Client) { c.Secret = "THE-" },
+			InFolder, "secret does not fit", "SignatureDoesNotMatch"),
+		"wrong token": client(func(c *Client) { c.Token = "THE-" }, InFolder, "all three", s.WrongToken),
+		"expired token": {
+			Server: Config{Keys: map[string]Key{KeyID: {Secret: Secret, Token: Token, Expires: time.Unix(1, 0)}}},
+			Want:   []string{InFolder, "expired", "renew", s.ExpiredToken},
+		},
+		"clock": {
+			Server: Config{Now: func() time.Time { return time.Now().Add(time.Hour) }},
+			Want:   []string{InFolder, "clock", "NTP"},
 		},
 	}
 }

@@ -1,9 +1,11 @@
 // Package cloudtest imitates the services that give roles their credentials, on loopback: the STS of
-// AWS and of Alibaba Cloud, the agent of Pod Identity, EC2's metadata service, and the API of ECR.
+// AWS and of Alibaba Cloud, the agent of Pod Identity, EC2's metadata service, and the API of ECR. It also
+// has the token and metadata services of Google Cloud and Azure.
 package cloudtest
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/base64"
 	"fmt"
 	"net"
@@ -11,6 +13,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -38,9 +41,10 @@ type Server struct {
 
 // Isolate hides the machine's credentials, and switches the metadata services off.
 func Isolate(setenv func(name, value string)) {
+	prefixes := []string{"AWS", "ALIBABA", "OSS", "GOOGLE", "CLOUDSDK", "STORAGE", "AZURE"}
 	for _, entry := range os.Environ() {
 		name, _, _ := strings.Cut(entry, "=")
-		if prefix, _, _ := strings.Cut(name, "_"); prefix == "AWS" || prefix == "ALIBABA" || prefix == "OSS" {
+		if prefix, _, _ := strings.Cut(name, "_"); slices.Contains(prefixes, prefix) {
 			setenv(name, "")
 		}
 	}
@@ -49,10 +53,13 @@ func Isolate(setenv func(name, value string)) {
 	setenv("AWS_EC2_METADATA_DISABLED", "true")
 	setenv("ALIBABA_CLOUD_ECS_METADATA_DISABLED", "true")
 	setenv("ALIBABA_CLOUD_CLI_PROFILE_DISABLED", "true")
+	setenv("CLOUDSDK_CONFIG", os.DevNull)
+	setenv("GCE_METADATA_HOST", "switched:off") // no valid address
+	setenv("AZURE_TOKEN_CREDENTIALS", "EnvironmentCredential")
 }
 
 // Start starts the services, and gives the test's process one identity: "IRSA", "Pod Identity",
-// "EC2", "RRSA", or "" for none.
+// "EC2", "RRSA", "GKE", "Google key", "AKS", "managed identity", or "" for none.
 func Start(t *testing.T, identity string) *Server {
 	t.Helper()
 	s := &Server{Life: time.Hour, dir: t.TempDir()}
@@ -79,14 +86,39 @@ func Start(t *testing.T, identity string) *Server {
 		t.Setenv("AWS_EC2_METADATA_DISABLED", "false")
 	case "RRSA":
 		// This SDK has no variable for the address of STS. It copies the default transport.
-		before := http.DefaultTransport
-		http.DefaultTransport = Transport(t, s)
-		t.Cleanup(func() { http.DefaultTransport = before })
+		Intercept(t, s)
 		t.Setenv("ALIBABA_CLOUD_ROLE_ARN", "acs:ram::1:role/shoal")
 		t.Setenv("ALIBABA_CLOUD_OIDC_PROVIDER_ARN", "acs:ram::1:oidc-provider/ack")
 		t.Setenv("ALIBABA_CLOUD_OIDC_TOKEN_FILE", token)
+	case "GKE":
+		t.Setenv("GCE_METADATA_HOST", web.Listener.Addr().String())
+	case "Google key":
+		if err := os.WriteFile(token, GoogleKey(s.url+"/token"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		t.Setenv("GOOGLE_APPLICATION_CREDENTIALS", token)
+	case "AKS":
+		Intercept(t, s)
+		t.Setenv("AZURE_TOKEN_CREDENTIALS", "prod")
+		t.Setenv("AZURE_AUTHORITY_HOST", authority)
+		t.Setenv("AZURE_TENANT_ID", "tenant")
+		t.Setenv("AZURE_CLIENT_ID", "shoal")
+		t.Setenv("AZURE_FEDERATED_TOKEN_FILE", token)
+	case "managed identity": // in the way of App Service, whose address can be set
+		Intercept(t, s)
+		t.Setenv("AZURE_TOKEN_CREDENTIALS", "ManagedIdentityCredential")
+		t.Setenv("AZURE_CLIENT_ID", rand.Text()) // the library caches tokens for the whole process
+		t.Setenv("IDENTITY_ENDPOINT", s.url)
+		t.Setenv("IDENTITY_HEADER", podToken)
 	}
 	return s
+}
+
+// Intercept sends all requests of http.DefaultTransport to handler, until the test ends.
+func Intercept(t *testing.T, handler http.Handler) {
+	before := http.DefaultTransport
+	http.DefaultTransport = Transport(t, handler)
+	t.Cleanup(func() { http.DefaultTransport = before })
 }
 
 // Transport returns a transport that sends the requests for all hosts to handler, on loopback.
@@ -107,6 +139,12 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, format, KeyID, Secret, Token, time.Now().Add(s.Life).UTC().Format(time.RFC3339))
 	}
 	switch {
+	case strings.HasSuffix(r.URL.Path, "/.well-known/openid-configuration"):
+		fmt.Fprintf(w, `{"issuer": "%s/v2.0", "authorization_endpoint": "%[1]s/authorize", "token_endpoint": "%[1]s/token"}`,
+			authority+"/tenant")
+	case isGoogleLogin(r), isAzureLogin(r):
+		w.Header().Set("Content-Type", "application/json")
+		fmt.Fprintf(w, `{"access_token": %q, "token_type": "Bearer", "expires_in": %d}`, Token, int(s.Life.Seconds()))
 	case r.FormValue("WebIdentityToken") == podToken:
 		key(`<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials>
 <AccessKeyId>%s</AccessKeyId><SecretAccessKey>%s</SecretAccessKey>

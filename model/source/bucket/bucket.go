@@ -1,5 +1,5 @@
 // Package bucket is the common part of the sources for object stores. The objects below a path of a
-// bucket are the files of a model. Packages oss and s3 add the requests of their stores.
+// bucket are the files of a model. Packages oss, s3, gcs and azure add the requests of their stores.
 //
 // It guarantees the following:
 //
@@ -48,6 +48,8 @@ type Store struct {
 	// Anonymous says that requests are not signed.
 	Anonymous bool
 	Requests
+	// CheckOnly is set in each model.File.
+	CheckOnly bool
 }
 
 // Requests sends single requests to the store. If the status is not a success, the error is a

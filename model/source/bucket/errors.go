@@ -131,8 +131,10 @@ func (s *Source) advice(key string, r *Refusal) string {
 		right = s.store.ListRight
 	}
 	switch {
-	case r.Status == http.StatusForbidden && s.store.Anonymous:
+	case (r.Status == http.StatusForbidden || r.Status == http.StatusUnauthorized) && s.store.Anonymous:
 		return "not everybody may read it, and no credentials were given: give those of somebody who has the right " + right
+	case r.Status == http.StatusUnauthorized:
+		return "the store does not accept these credentials: check that they are current, and meant for it: " + r.Message
 	case r.Status == http.StatusForbidden:
 		return "these credentials may not read it: grant them " + right + " on the bucket, and check that the bucket is yours"
 	case r.Status == http.StatusTooManyRequests, r.Code == "SlowDown":

@@ -50,7 +50,7 @@ func (s *Source) List(ctx context.Context) ([]model.File, error) {
 	for i, o := range objects {
 		path, _ := s.pathOf(o)
 		f := model.File{
-			Path: path, Size: o.Size,
+			Path: path, Size: o.Size, CheckOnly: s.store.CheckOnly,
 			Checksum: cmp.Or(o.Checksum, "etag:"+o.ETag), Revision: o.ETag + "/" + o.Checksum,
 		}
 		files[i] = f

@@ -3,6 +3,7 @@ package bucket
 import (
 	"context"
 	"encoding/base64"
+	"encoding/json"
 	"encoding/xml"
 	"errors"
 	"fmt"
@@ -39,7 +40,7 @@ func (t Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, newRefusal(resp.StatusCode, resp.Header, raw)
 	}
 	resp.Body = pace.Answer(r.Context(), resp, t)
-	if resp.StatusCode != http.StatusPartialContent {
+	if resp.StatusCode != http.StatusPartialContent || r.Header.Get("Range") == "" {
 		resp.Body = http.MaxBytesReader(nil, resp.Body, maxListing)
 	}
 	return resp, nil
@@ -63,7 +64,7 @@ type Refusal struct {
 func (r *Refusal) Error() string { return fmt.Sprintf("status %d %s: %s", r.Status, r.Code, r.Message) }
 
 // newRefusal reads the error document in an answer. If it cannot be read, the Refusal has only the
-// status. The answer to a HEAD request has no body, so OSS puts the document into a header.
+// status. The answer to a HEAD request has no body, so OSS puts the document into a header, and Azure the code.
 func newRefusal(status int, header http.Header, raw []byte) *Refusal {
 	if len(raw) == 0 {
 		raw, _ = base64.StdEncoding.DecodeString(header.Get("X-Oss-Err")) // a damaged document is treated like a missing one
@@ -73,7 +74,7 @@ func newRefusal(status int, header http.Header, raw []byte) *Refusal {
 		Code, Message, Endpoint, Region string
 	}
 	if xml.Unmarshal(raw, &document) != nil {
-		document.Code, document.Message = "", http.StatusText(status)
+		document.Code, document.Message = googleError(status, raw)
 	}
 	first := func(texts ...string) string {
 		for _, text := range texts {
@@ -84,9 +85,26 @@ func newRefusal(status int, header http.Header, raw []byte) *Refusal {
 		return ""
 	}
 	return &Refusal{
-		Status: status, Code: remote.OneLine(document.Code), Message: remote.OneLine(document.Message),
-		RequestID: first(header.Get("X-Oss-Request-Id"), header.Get("X-Amz-Request-Id")),
+		Status: status, Code: first(document.Code, header.Get("X-Ms-Error-Code")), Message: remote.OneLine(document.Message),
+		RequestID: first(header.Get("X-Oss-Request-Id"), header.Get("X-Amz-Request-Id"), header.Get("X-Ms-Request-Id")),
 		Endpoint:  remote.OneLine(document.Endpoint), Region: first(header.Get("X-Amz-Bucket-Region"), document.Region),
 		RetryAfter: header.Get("Retry-After"),
 	}
+}
+
+// googleError reads an error document of Google's JSON API. For anything else, it describes the status.
+func googleError(status int, raw []byte) (code, message string) {
+	var document struct {
+		Error struct {
+			Message string
+			Errors  []struct{ Reason string }
+		}
+	}
+	if json.Unmarshal(raw, &document) != nil || document.Error.Message == "" {
+		return "", http.StatusText(status)
+	}
+	if all := document.Error.Errors; len(all) > 0 {
+		code = all[0].Reason
+	}
+	return code, document.Error.Message
 }

@@ -18,9 +18,9 @@ import (
 
 	sdk "github.com/aliyun/aliyun-oss-go-sdk/oss"
 
+	"github.com/shoal-project/shoal/internal/buckets/optionalrole"
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/model/source/bucket"
-	"github.com/shoal-project/shoal/model/source/internal/optionalrole"
 	"github.com/shoal-project/shoal/model/source/remote"
 )
 

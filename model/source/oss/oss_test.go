@@ -497,3 +497,5 @@ func TestAnonymous(t *testing.T) {
 		}
 	}
 }
+
+func TestNames(t *testing.T) { suite.Names(t) }

@@ -18,9 +18,10 @@ import (
 
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 
+	"github.com/shoal-project/shoal/internal/buckets"
+	"github.com/shoal-project/shoal/internal/buckets/optionalrole"
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/model/source/bucket"
-	"github.com/shoal-project/shoal/model/source/internal/optionalrole"
 	"github.com/shoal-project/shoal/model/source/remote"
 )
 
@@ -97,18 +98,15 @@ func (r *requests) withRole(role *cloud.Role) bucket.Requests {
 
 // setEndpoint parses the address of a store. The host may begin with the bucket's name.
 func (r *requests) setEndpoint(endpoint string) error {
-	if !strings.Contains(endpoint, "://") {
-		endpoint = "https://" + endpoint
-	}
-	u, err := url.Parse(endpoint)
-	if err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" || u.User != nil || u.RawQuery != "" {
-		return fmt.Errorf("S3: the endpoint is no address: give a host, or a URL such as http://minio.storage.svc:9000")
+	u, err := buckets.ParseEndpoint(endpoint)
+	if err != nil {
+		return fmt.Errorf("S3: %w, such as http://minio.storage.svc:9000", err)
 	}
 	host, hosted := strings.CutPrefix(u.Host, r.bucket+".")
 	if r.pathStyle || net.ParseIP(u.Hostname()) != nil {
 		host, hosted = u.Host, false
 	}
-	r.endpoint, r.at.hosted = &url.URL{Scheme: u.Scheme, Host: host, Path: strings.TrimRight(u.Path, "/")}, hosted
+	r.endpoint, r.at.hosted = &url.URL{Scheme: u.Scheme, Host: host, Path: u.Path}, hosted
 	return nil
 }
 

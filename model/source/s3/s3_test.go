@@ -247,6 +247,8 @@ func TestErrors(t *testing.T) {
 	})
 }
 
+func TestNames(t *testing.T) { suite.Names(t) }
+
 func TestOverFaults(t *testing.T) { suite.OverFaults(t) }
 
 func TestChange(t *testing.T) { suite.Change(t) }

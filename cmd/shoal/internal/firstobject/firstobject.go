@@ -128,6 +128,9 @@ var inHubCache = regexp.MustCompile(`/models--(?:[^/]*--)?([^/]+)(?:/snapshots/[
 // nameOf returns the part of a path or an address that names the model.
 func nameOf(name string) string {
 	if scheme, rest, isURL := strings.Cut(name, "://"); isURL {
+		if scheme == "https" || scheme == "az" {
+			rest, _, _ = strings.Cut(rest, "?") // a signature must not become a name
+		}
 		last := path.Base(rest)
 		if i := strings.IndexAny(last, ":@"); scheme == "oci" && i >= 0 {
 			last = last[:i]

@@ -47,6 +47,8 @@ func TestNames(t *testing.T) {
 		{"/cache/hub/models--Qwen--Qwen3-8B", "qwen3-8b-v1", true},
 		{"/cache/hub/models--Qwen--Qwen3-8B/snapshots/0123abc/", "qwen3-8b-v1", true},
 		{"/cache/hub/models--gpt2", "gpt2-v1", true},
+		{"gs://bucket/llama", "llama-v1", true},
+		{"https://abc.blob.core.windows.net/models/llama?sp=rl&sig=a/b", "llama-v1", true},
 		{"s3://bucket/llama/", "llama-v1", true},
 		{"oci://registry.example.com:5000/a/phi:v3", "phi-v1", true},
 	} {

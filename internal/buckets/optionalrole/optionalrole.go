@@ -1,4 +1,4 @@
-// Package optionalrole reads a bucket for which no access key was named. Packages s3 and oss call it.
+// Package optionalrole reads a bucket for which no access key was named. The sources of all stores call it.
 //
 // Such a bucket is public, or a role may read it. Neither way covers the other: a store can refuse a
 // role what it gives to everybody. So a refused request is sent once more in the other way.
@@ -25,7 +25,7 @@ func Credentials(ctx context.Context, role *cloud.Role, u *url.URL) (bucket.Cred
 	return bucket.Credentials{AccessKeyID: keys.ID, AccessKeySecret: keys.Secret, SecurityToken: keys.Token}, nil
 }
 
-// Requests implements bucket.Requests. Signed must get its keys from Credentials.
+// Requests implements bucket.Requests. Signed must get its keys from Role.
 type Requests struct {
 	Role             *cloud.Role
 	Signed, Unsigned bucket.Requests
@@ -62,6 +62,9 @@ func (r *Requests) send(ctx context.Context, request func(bucket.Requests) error
 // denied reports whether other credentials, or none, may get another answer.
 func denied(err error) bool {
 	if r, ok := errors.AsType[*bucket.Refusal](err); ok {
+		if r.Code == "PublicAccessNotPermitted" || r.Code == "ResourceNotFound" {
+			return true // Azure's 409 and 404 for a private container
+		}
 		return r.Code != "InvalidObjectState" && // an archived object
 			(r.Status == http.StatusBadRequest || r.Status == http.StatusUnauthorized || r.Status == http.StatusForbidden)
 	}

@@ -1,0 +1,89 @@
+// Package buckets has what the clients of object stores share. The packages below it add stores to
+// model/source/bucket. They are here because both the commands and the hub call them.
+package buckets
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/shoal-project/shoal/internal/cloud"
+	"github.com/shoal-project/shoal/model/source/bucket"
+	"github.com/shoal-project/shoal/model/source/remote"
+)
+
+// ParseEndpoint parses a host, or a URL without credentials. The result's path does not end with a slash.
+func ParseEndpoint(endpoint string) (*url.URL, error) {
+	if !strings.Contains(endpoint, "://") {
+		endpoint = "https://" + endpoint
+	}
+	u, err := url.Parse(endpoint)
+	if err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" || u.User != nil || u.RawQuery != "" {
+		return nil, errors.New("the endpoint is no address: give a host, or a URL without user and query")
+	}
+	return &url.URL{Scheme: u.Scheme, Host: u.Host, Path: strings.TrimRight(u.Path, "/")}, nil
+}
+
+// Escape encodes all characters that could have a meaning for a server, including slashes.
+func Escape(text string) string { return strings.ReplaceAll(url.QueryEscape(text), "+", "%20") }
+
+// Query encodes a query. Not every server reads "+" as a space.
+func Query(values url.Values) string { return strings.ReplaceAll(values.Encode(), "+", "%20") }
+
+// Signer adds credentials to a request.
+type Signer func(*http.Request) error
+
+// Bearer signs with the token that keys returns for a URL, as cloud.Role.Keys does.
+func Bearer(keys func(context.Context, *url.URL) (cloud.Keys, error)) Signer {
+	return func(r *http.Request) error {
+		found, err := keys(r.Context(), r.URL)
+		if err != nil {
+			return &bucket.CredentialsError{Reason: err.Error()}
+		}
+		r.Header.Set("Authorization", "Bearer "+found.Token)
+		return nil
+	}
+}
+
+// Client sends requests without a body. It follows no redirect.
+type Client struct {
+	// Sign is nil for anonymous requests.
+	Sign Signer
+	http *http.Client
+}
+
+// NewClient returns an anonymous client. transport defaults to remote.Transport.
+func NewClient(transport http.RoundTripper) Client {
+	if transport == nil {
+		transport = remote.Transport()
+	}
+	return Client{http: &http.Client{Transport: bucket.Transport{Base: transport}}}
+}
+
+// Close closes idle connections.
+func (c Client) Close() { c.http.CloseIdleConnections() }
+
+// Send sends a request. If the status is not a success, the error wraps a *bucket.Refusal.
+func (c Client) Send(ctx context.Context, method, address string, header map[string]string) (*http.Response, error) {
+	r, err := http.NewRequestWithContext(ctx, method, address, nil)
+	if err != nil {
+		return nil, err
+	}
+	r.Header.Set("Accept-Encoding", "identity") // a compressed answer would have another length
+	r.Header.Set("User-Agent", "shoal")
+	for name, value := range header {
+		r.Header.Set(name, value)
+	}
+	if c.Sign != nil {
+		if err := c.Sign(r); err != nil {
+			return nil, err
+		}
+	}
+	answer, err := c.http.Do(r)
+	if failed, ok := errors.AsType[*url.Error](err); ok {
+		failed.URL = address // Sign may have added a signature
+	}
+	return answer, err
+}
