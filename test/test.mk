@@ -212,15 +212,26 @@ $(KERNEL)/installed:
 # make test-thirdparty ARGS="-run TestProxy -v"
 THIRDPARTY := bin/thirdparty
 HUB_CLIENT := bin/hub-client
+AZURITE := bin/azurite
+FAKE_GCS := bin/fakegcs/fake-gcs-server
 .PHONY: test-thirdparty
-test-thirdparty: bin/shoal $(THIRDPARTY)/installed $(HUB_CLIENT)/installed #: test with buckets, registries and proxies of other projects
+test-thirdparty: bin/shoal $(THIRDPARTY)/installed $(HUB_CLIENT)/installed $(AZURITE)/installed $(FAKE_GCS) #: test with buckets, registries and proxies of other projects
 	@command -v skopeo >/dev/null || { apt-get update -qq && apt-get install -qq -y --no-install-recommends skopeo; }
 	$(WITH_SHOAL) SHOAL_THIRDPARTY=$(CURDIR)/$(THIRDPARTY) SHOAL_HUB_CLIENT=$(CURDIR)/$(HUB_CLIENT) \
+	  SHOAL_AZURITE=$(CURDIR)/$(AZURITE) SHOAL_FAKE_GCS=$(CURDIR)/$(FAKE_GCS) \
 	  $(GOTEST) -timeout 20m -count 1 ./test/thirdparty ./internal/testkit/modelhubtest $(ARGS)
 
 $(HUB_CLIENT)/installed:
 	npm install --prefix $(@D) --ignore-scripts --no-audit --no-fund @huggingface/hub@2.17.11
 	touch $@
+
+# Later versions of Azurite need Node 22.
+$(AZURITE)/installed:
+	npm install --prefix $(@D) --ignore-scripts --no-audit --no-fund azurite@3.35.0 @azure/storage-blob@12.28.0
+	touch $@
+
+$(FAKE_GCS): test/tools/fakegcs/go.mod
+	cd $(<D) && go build -o $(CURDIR)/$(@D)/ tool
 
 # Debian's packages are only unpacked, because installing them would start system services.
 $(THIRDPARTY)/installed:
