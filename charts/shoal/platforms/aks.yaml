@@ -2,6 +2,7 @@
 #
 # - If all pools have the kubelet disk type Temporary, set peer.containerd.root=/mnt/aks/containers and
 #   peer.dir=/mnt/aks/containers/shoal.
+# - To read Azure Blob Storage with a workload identity, see docs/registries.md#cloud-roles.
 # - make e2e-platforms reproduces its tainted nodes.
 controller:
   # The system node pool may be the only one that always has nodes.

@@ -4,6 +4,7 @@
 # - Install Fluid with runtime.criticalFusePod=false: GKE refuses the priority class system-node-critical without a
 #   quota. Fluid's CSI plugin has to use the kubeconfig /var/lib/kubelet/kubeconfig, and to mount the CA and the program
 #   that this file names (https://github.com/fluid-cloudnative/fluid/issues/4203).
+# - To read Google Cloud Storage with Workload Identity, see docs/registries.md#cloud-roles.
 # - make e2e-platforms reproduces its quota for critical Pods.
 peer:
   # With --ephemeral-storage-local-ssd, containerd's folder is a mount of the local SSDs. Only a folder inside it can share
