@@ -1,6 +1,7 @@
 package test
 
 import (
+	"os"
 	"strings"
 	"testing"
 
@@ -30,6 +31,11 @@ func TestPushFromGCSAndAzure(t *testing.T) {
 	}
 	_, digest, ok := strings.Cut(push(dir, "folder:v1").stdout, "sha256:")
 	for _, scheme := range []string{"gs", "az"} {
+		cmd := shoal(t, "distribute", scheme+"://models/m", "--print")
+		cmd.Env = append(cmd.Env, append(env, "KUBECONFIG="+os.DevNull)...)
+		if res := finish(t, cmd); !strings.Contains(res.stdout, "name: m-v1") {
+			t.Errorf("shoal distribute: %s%s", res.stdout, res.stderr)
+		}
 		for _, step := range []struct{ tag, want string }{{":v1", digest}, {":v2", "reused"}} {
 			if res := push(scheme+"://models/m", scheme+step.tag); !ok || !strings.Contains(res.stdout, step.want) {
 				t.Errorf("%s%s, want %s", res.stdout, res.stderr, step.want)
