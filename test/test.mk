@@ -107,7 +107,7 @@ e2e-karmada: tools karmada #: test fleets of real clusters with Karmada
 
 $(HUB_LIBRARY)/installed:
 	rm -rf $(@D)
-	$(CONDA_CREATE) $(CURDIR)/$(@D) huggingface_hub=1
+	$(CONDA_CREATE) $(CURDIR)/$(@D) huggingface_hub=1 modelscope=1.35
 	touch $@
 
 # Fluid's controllers and CSI plugin, with the charts and scripts of its images. Its Go module lacks the symbolic link to
