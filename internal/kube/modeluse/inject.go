@@ -21,19 +21,23 @@ type client struct {
 	variable, folder string
 	// overrides are variables that some programs prefer. The models appear in their folders, too.
 	overrides []string
-	// offline are variables that keep programs from asking the model hub, which may have a newer commit.
-	offline []string
+	// settings keep programs from asking the model hub, which may have a newer commit, and from writing to the cache.
+	settings []corev1.EnvVar
 }
 
 var clients = map[Kind]client{
 	HuggingFace: {
 		hub: hubcache.HuggingFace, variable: "HF_HUB_CACHE", folder: "/shoal/huggingface",
 		overrides: []string{"HUGGINGFACE_HUB_CACHE", "TRANSFORMERS_CACHE", "SENTENCE_TRANSFORMERS_HOME", "LLAMA_CACHE"},
-		offline:   []string{"HF_HUB_OFFLINE", "LLAMA_OFFLINE"},
+		settings: []corev1.EnvVar{
+			{Name: "HF_HUB_OFFLINE", Value: "1"},
+			{Name: "LLAMA_OFFLINE", Value: "1"}, {Name: "LLAMA_ARG_OFFLINE", Value: "1"}, // builds of llama.cpp differ
+		},
 	},
 	ModelScope: {
 		hub: hubcache.ModelScope, variable: "MODELSCOPE_CACHE", folder: "/shoal/modelscope",
-		offline: []string{"HF_HUB_OFFLINE"},
+		// This client has no variable that makes it offline. vLLM passes HF_HUB_OFFLINE on to it.
+		settings: []corev1.EnvVar{{Name: "HF_HUB_OFFLINE", Value: "1"}, {Name: "MODELSCOPE_HUB_FILE_LOCK", Value: "false"}},
 	},
 }
 
@@ -65,7 +69,7 @@ func (m Model) inject(spec *corev1.PodSpec) (warnings []string, err error) {
 	missing := slices.Clone(m.Containers)
 	for _, containers := range [][]corev1.Container{spec.InitContainers, spec.Containers} {
 		for i := range containers {
-			c := container{Container: &containers[i], volume: name}
+			c := container{Container: &containers[i], pod: spec, volume: name}
 			if len(m.Containers) > 0 && !slices.Contains(m.Containers, c.Name) {
 				continue
 			}
@@ -86,6 +90,7 @@ func (m Model) inject(spec *corev1.PodSpec) (warnings []string, err error) {
 type container struct {
 	*corev1.Container
 
+	pod      *corev1.PodSpec
 	volume   string
 	warnings []string
 }
@@ -113,8 +118,8 @@ func (c *container) add(m Model) error {
 			}
 		}
 	}
-	for _, name := range client.offline {
-		c.set(name, "1")
+	for _, v := range client.settings {
+		c.set(v.Name, v.Value)
 	}
 	c.set(m.Variable, path.Join(c.variable(client.variable).Value, client.hub.Files(m.Name)))
 	return nil
@@ -153,7 +158,10 @@ func (c *container) mount(at, subPath string) error {
 			around = other
 		}
 	}
-	if around.ReadOnly { // the runtime could not create the folder
+	isReadOnly := func(v corev1.Volume) bool {
+		return v.Name == around.Name && (v.Image != nil || v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly)
+	}
+	if around.ReadOnly || slices.ContainsFunc(c.pod.Volumes, isReadOnly) { // the runtime could not create the folder
 		return fmt.Errorf("%s would be in the read-only volume %s: remove that mount, or the variable that names it", at, around.Name)
 	}
 	c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: c.volume, MountPath: at, SubPath: subPath, ReadOnly: true})

@@ -11,6 +11,8 @@ import (
 )
 
 func TestInject(t *testing.T) {
+	const pod = `{initContainers: [{name: init}], containers: [{name: server, %s}],
+volumes: [{name: fixed, persistentVolumeClaim: {claimName: a, readOnly: true}}]}`
 	for _, c := range []struct {
 		name, annotation, server string
 		want, not                []string
@@ -35,12 +37,13 @@ func TestInject(t *testing.T) {
 			[]string{"read-only volume old"}, nil,
 		},
 		{"a folder in use", "hf://a/b", "volumeMounts: [{name: old, mountPath: /shoal/huggingface/models--a--b/}]", []string{"volume old is mounted"}, nil},
+		{"a read-only claim", "hf://a/b", "volumeMounts: [{name: fixed, mountPath: /shoal}]", []string{"read-only volume fixed"}, nil},
 		{"two revisions", "hf://a/b hf://a/b@v1", "", []string{"only once"}, nil},
 		{"no such container", "hf://a/b container=vllm", "", []string{"no container vllm"}, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var spec corev1.PodSpec
-			if err := yaml.UnmarshalStrict(fmt.Appendf(nil, "{initContainers: [{name: init}], containers: [{name: server, %s}]}", c.server), &spec); err != nil {
+			if err := yaml.UnmarshalStrict(fmt.Appendf(nil, pod, c.server), &spec); err != nil {
 				t.Fatal(err)
 			}
 			warnings, err := Inject(&spec, mustParse(t, c.annotation))

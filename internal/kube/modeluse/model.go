@@ -117,7 +117,7 @@ func (m Model) Spec(cluster, mirror string) v1alpha1.ModelDistributionSpec {
 	s := v1alpha1.ModelSource{Include: globs(m.Include), Exclude: globs(m.Exclude)}
 	endpoint, secret := v1alpha1.Endpoint(cmp.Or(m.Endpoint, mirror)), v1alpha1.SecretName(m.Secret)
 	onHub := v1alpha1.HuggingFaceSource{
-		Model: v1alpha1.ModelHubName(m.Name), Revision: v1alpha1.Revision(cmp.Or(m.Revision, defaultBranch[m.Kind])),
+		Model: v1alpha1.ModelHubName(m.Name), Revision: v1alpha1.Revision(m.RevisionOrDefault()),
 		Endpoint: endpoint, Secret: secret,
 	}
 	bucket, folder, _ := strings.Cut(m.Name, "/")
@@ -144,6 +144,9 @@ func (m Model) Spec(cluster, mirror string) v1alpha1.ModelDistributionSpec {
 		Targets: v1alpha1.Targets{Clusters: clusters}, DeletionPolicy: v1alpha1.DeletionDelete,
 	}
 }
+
+// RevisionOrDefault returns the branch, tag or commit of a model on a model hub.
+func (m Model) RevisionOrDefault() string { return cmp.Or(m.Revision, defaultBranch[m.Kind]) }
 
 var defaultBranch = map[Kind]string{HuggingFace: "main", ModelScope: "master"}
 
