@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/docker/go-units"
+	"github.com/opencontainers/go-digest"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -18,17 +19,21 @@ import (
 )
 
 const (
-	// ownLabel marks the ModelDistributions that Pods have asked for. Its value is the object's name, so a person's copy
-	// with another name does not count.
+	// ownLabel marks the ModelDistributions that Pods have asked for. See ownMark.
 	ownLabel = "shoal.dev/for-pods"
 	// unusedAnnotation is when such an object was first found without a Pod.
 	unusedAnnotation = "shoal.dev/unused-since"
-	// failedIdleTime replaces Policy.IdleTime for a model that cannot be packed, so that typing errors use up no limit.
-	failedIdleTime = time.Minute
+	// shortIdleTime replaces Policy.IdleTime for a model that cannot be packed, or whose room a Pod needs.
+	shortIdleTime = time.Minute
 )
 
+// ownMark returns the value of ownLabel. It does not fit a person's copy with another name or namespace.
+func ownMark(namespace, name string) string {
+	return digest.FromString(namespace + "/" + name).Encoded()[:16]
+}
+
 func isOwn(md *v1alpha1.ModelDistribution) bool {
-	return md.Labels[ownLabel] == md.Name && modeluse.IsClaimName(md.Name) && md.DeletionTimestamp.IsZero()
+	return md.Labels[ownLabel] == ownMark(md.Namespace, md.Name) && md.DeletionTimestamp.IsZero()
 }
 
 // namespace is what exists in a namespace.
@@ -70,12 +75,18 @@ type planner struct {
 	// count and bytes are what counts against the limits. unused are the models among them that have no Pod.
 	count  int
 	bytes  int64
-	unused []string
+	unused []unusedModel
+	now    time.Time
+}
+
+type unusedModel struct {
+	md    *v1alpha1.ModelDistribution
+	since time.Time
 }
 
 // plan decides what to do in a namespace. It is a pure function.
 func plan(cfg *Config, in namespace, now time.Time) actions {
-	p := planner{Config: cfg, in: in, models: map[string]*v1alpha1.ModelDistribution{}}
+	p := planner{Config: cfg, in: in, now: now, models: map[string]*v1alpha1.ModelDistribution{}}
 	used := map[string]bool{}
 	for i := range in.pods {
 		for _, name := range claimsOf(&in.pods[i]) {
@@ -85,7 +96,7 @@ func plan(cfg *Config, in namespace, now time.Time) actions {
 	for i := range in.models {
 		md := in.models[i].DeepCopy()
 		if p.models[md.Name] = md; isOwn(md) {
-			p.age(md, used[md.Name], now)
+			p.age(md, used[md.Name])
 		}
 	}
 	for _, r := range p.requests() {
@@ -120,25 +131,31 @@ func reserved(md *v1alpha1.ModelDistribution) int64 {
 }
 
 // age counts a model, notes since when it is unused, and removes it when that was long enough.
-func (p *planner) age(md *v1alpha1.ModelDistribution, used bool, now time.Time) {
+func (p *planner) age(md *v1alpha1.ModelDistribution, used bool) {
 	p.count, p.bytes = p.count+1, p.bytes+reserved(md) // until its removal has succeeded
 	if used {
 		delete(md.Annotations, unusedAnnotation)
 		return
 	}
-	p.unused = append(p.unused, md.Name)
 	since, err := time.Parse(time.RFC3339, md.Annotations[unusedAnnotation])
 	if err != nil {
-		since = now
-		metav1.SetMetaDataAnnotation(&md.ObjectMeta, unusedAnnotation, now.UTC().Format(time.RFC3339))
+		since = p.now
+		metav1.SetMetaDataAnnotation(&md.ObjectMeta, unusedAnnotation, since.UTC().Format(time.RFC3339))
 	}
 	idle := p.IdleTime
 	if md.Status.Digest == "" && (md.Status.NeededBytes > 0 || failure(md) != nil) {
-		idle = min(idle, failedIdleTime)
+		idle = min(idle, shortIdleTime)
 	}
-	if due := since.Add(idle); !now.Before(due) {
+	p.unused = append(p.unused, unusedModel{md, since})
+	p.removeAt(md, since.Add(idle))
+}
+
+func (p *planner) removeAt(md *v1alpha1.ModelDistribution, due time.Time) {
+	switch {
+	case slices.Contains(p.remove, md):
+	case !p.now.Before(due):
 		p.remove = append(p.remove, md)
-	} else if p.next.IsZero() || due.Before(p.next) {
+	case p.next.IsZero() || due.Before(p.next):
 		p.next = due
 	}
 }
@@ -202,11 +219,11 @@ func (p *planner) serve(r *request) note {
 	case err != nil:
 		return note{reason: reasonNameTaken, message: err.Error() + ", and create the Pod again"}
 	case md == nil && p.count >= p.MaxModels:
-		return p.overLimit("maxModels", fmt.Sprintf("%s has to wait: this namespace may have only %s",
+		return p.makeRoom(p.count+1-p.MaxModels, 0, "maxModels", fmt.Sprintf("%s has to wait: this namespace may have only %s",
 			r.Address(), conditions.Count(p.MaxModels, "model", "models")))
 	case md == nil:
 		md = &v1alpha1.ModelDistribution{
-			ObjectMeta: metav1.ObjectMeta{Namespace: p.in.name, Name: name, Labels: map[string]string{ownLabel: name}},
+			ObjectMeta: metav1.ObjectMeta{Namespace: p.in.name, Name: name, Labels: map[string]string{ownLabel: ownMark(p.in.name, name)}},
 			Spec:       p.specOf(r.Model),
 		}
 		md.Spec.MaxBytes = new(int64)
@@ -216,10 +233,9 @@ func (p *planner) serve(r *request) note {
 		return r.describe(md)
 	}
 	if needed := md.Status.NeededBytes; needed > reserved(md) {
-		free := max(0, p.MaxBytes-p.bytes+reserved(md))
-		if needed > free {
-			return p.overLimit("maxSize", fmt.Sprintf("%s has %s, and only %s of this namespace's %s are free. The option include chooses fewer files",
-				r.Address(), size(needed), size(free), size(p.MaxBytes)))
+		if free := p.MaxBytes - p.bytes + reserved(md); needed > free {
+			return p.makeRoom(0, min(needed, p.MaxBytes+1)-free, "maxSize", fmt.Sprintf("%s has %s, and only %s of this namespace's %s are free",
+				r.Address(), size(needed), size(max(free, 0)), size(p.MaxBytes)))
 		}
 		p.bytes += needed - reserved(md)
 		md.Spec.MaxBytes = &needed
@@ -239,10 +255,19 @@ func (p *planner) serve(r *request) note {
 
 func size(bytes int64) string { return units.BytesSize(float64(bytes)) }
 
-func (p *planner) overLimit(value, problem string) note {
-	message := problem + ". Shoal's chart value byName." + value + " sets the limit"
-	if slices.Sort(p.unused); len(p.unused) > 0 {
-		message += ". No Pod uses these ModelDistributions, and you can delete them: " + conditions.FirstOf(p.unused, ", ")
+// makeRoom removes the model that is unused the longest, if the unused ones have the count and bytes that are missing.
+// The next plan continues. value is the limit's name in the chart.
+func (p *planner) makeRoom(count int, bytes int64, value, problem string) note {
+	for _, u := range p.unused {
+		count, bytes = count-1, bytes-reserved(u.md)
 	}
-	return note{reason: reasonLimit, message: message}
+	if count > 0 || bytes > 0 {
+		return note{reason: reasonLimit, message: problem + ". Raise Shoal's chart value byName." + value +
+			", or end Pods with other models. A rollout needs room for the old model and the new one"}
+	}
+	first := slices.MinFunc(p.unused, func(a, b unusedModel) int {
+		return cmp.Or(a.since.Compare(b.since), cmp.Compare(a.md.Name, b.md.Name))
+	})
+	p.removeAt(first.md, first.since.Add(shortIdleTime))
+	return note{reason: reasonLimit, message: problem + ". Shoal removes unused models within a minute"}
 }

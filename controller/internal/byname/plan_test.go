@@ -2,6 +2,7 @@ package byname
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -100,17 +101,34 @@ func TestLimits(t *testing.T) {
 	n.settle(0, 3, "p2 ModelOverLimit hf://o/c has 41B, and only 40B")
 
 	n.pods = n.pods[1:2]
-	n.settle(0, 3, "you can delete them: use-a-")
-	n.settle(failedIdleTime, 2, "p1 ModelOverLimit")
-	n.settle(time.Hour, 1, "p1 ModelPreparing")
+	n.settle(0, 3, "removes unused models")
+	n.settle(shortIdleTime, 1, "p1 ModelPreparing")
 	granted(60)
+}
+
+// TestOnlyNeededRoomIsMade: unused models stay if their room is not needed, or would not be enough.
+func TestOnlyNeededRoomIsMade(t *testing.T) {
+	n := newTeam(t)
+	n.admit("hf://o/a", "hf://o/b", "hf://o/oldest")
+	n.settle(0, 3)
+	for i := 2; i >= 0; i-- {
+		n.models[i].Status, n.pods = v1alpha1.ModelDistributionStatus{Digest: "packed", Bytes: 30}, n.pods[:i]
+		n.settle(shortIdleTime, 3)
+	}
+	n.admit("hf://o/huge")
+	n.settle(shortIdleTime, 3, "ModelPreparing")
+	n.models[2].Status.NeededBytes = math.MaxInt64
+	n.settle(shortIdleTime, 3, "byName.maxSize")
+	if a, b := n.models[0].Spec.ModelName, n.models[1].Spec.ModelName; a != "a" || b != "b" {
+		t.Errorf("%s and %s have stayed", a, b)
+	}
 }
 
 func TestIdleTime(t *testing.T) {
 	n := newTeam(t)
 	n.admit("hf://o/a", "hf://o/kept", "hf://o/copied")
 	n.settle(0, 3)
-	n.models[1].Labels, n.models[2].Name = nil, "use-copy-0123456789abcdef"
+	n.models[1].Labels, n.models[2].Labels[ownLabel] = nil, ownMark("other", n.models[2].Name)
 	n.pods = nil
 	n.settle(0, 3)
 	if next := plan(&n.cfg, n.namespace, n.now).next; !next.Equal(n.now.Add(time.Hour)) {
@@ -165,7 +183,10 @@ func TestWithoutAdmission(t *testing.T) {
 
 func TestPolicy(t *testing.T) {
 	cfg := Config{HubRoles: cloud.Policy{Namespaces: []string{"team"}}, Policy: Policy{
-		Models:    []string{"hf://Qwen/*", "hf://*/*-GGUF", "hf://o/a", "hf://o/pinned@v*", "s3://models/public/*", "oci://*"},
+		Models: []string{
+			"hf://Qwen/*", "hf://*/*-GGUF", "hf://o/a", "hf://o/pinned@v*", "s3://models/public/*",
+			"oci://*.example/*", "oci://*.amazonaws.com/*", "hf://o/head@main",
+		},
 		Endpoints: []string{"minio:9000/"}, HuggingFace: "https://mirror",
 	}}
 	for annotation, want := range map[string]string{
@@ -175,6 +196,7 @@ func TestPolicy(t *testing.T) {
 		"hf://o/a endpoint=mirror": "", "hf://o/a endpoint=http://mirror": "endpoints", "hf://o/a endpoint=mirror/x": "endpoints",
 		"s3://models/public secret=a endpoint=https://minio:9000": "", "s3://models/public-not secret=a": "models",
 		"s3://models/Public/a secret=a": "models", "s3://models secret=a": "models", "s3://models/public/a": "roles",
+		"hf://o/head": "", "oci://other/r.example/a:v1": "models",
 		"oci://r.example/a:v1": "", "oci://123456789012.dkr.ecr.us-east-1.amazonaws.com/a:v1": "roles",
 	} {
 		models, err := modeluse.Parse(annotation)

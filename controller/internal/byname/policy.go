@@ -79,14 +79,21 @@ func triesRole(m modeluse.Model) bool {
 // namesModel reports whether a pattern allows m. Without "@", it allows all revisions of a model on a model hub.
 func namesModel(pattern string, m modeluse.Model) bool {
 	if !m.Kind.IsModelHub() {
-		return matches(pattern, m.Address()) || matches(pattern, m.Address()+"/")
+		at := m.Address()
+		return matches(origin(pattern), origin(at)) && (matches(pattern, at) || matches(pattern, at+"/"))
 	}
 	name, revision, pinned := strings.Cut(pattern, "@")
-	if pinned && (m.Revision == "" || !matches(revision, m.Revision)) {
+	if pinned && !matches(revision, m.RevisionOrDefault()) {
 		return false
 	}
 	m.Revision = ""
 	return matches(strings.ToLower(name), strings.ToLower(m.Address())) // as the model hubs compare names
+}
+
+// origin returns an address without its path. It has to match by itself: *.example must not allow evil/a.example.
+func origin(address string) string {
+	parts := strings.SplitN(address, "/", 4)
+	return strings.Join(parts[:min(len(parts), 3)], "/")
 }
 
 // matches reports whether text is pattern, with any characters in place of each "*".
