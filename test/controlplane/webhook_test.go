@@ -13,23 +13,32 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 )
 
-// startWebhook installs the chart with a value that asks for the webhook, and starts a member with it. The API server
-// has no Services here, so it gets the webhook's URL.
+// startWebhook installs the chart with a value that asks for the webhook, and starts a member with it.
 func (r *region) startWebhook(t *testing.T, value string, flags ...string) (pointTo func(address string)) {
 	t.Helper()
 	r.server.chart(t, "crds.enabled=false", value)
 	if policies := r.server.kubectl(t, "get", "mutatingadmissionpolicies", "--output=name"); policies != "" {
 		t.Fatalf("the policies are there, too: %s", policies)
 	}
+	return r.runWebhook(t, append(flags, "--hub=false", "--tracker", r.trackerURL, "--plaintext")...)
+}
+
+// runWebhook starts a controller with a webhook. The API server has no Services here, so it gets the webhook's URL.
+func (r *region) runWebhook(t *testing.T, flags ...string) (pointTo func(address string)) {
+	t.Helper()
 	if err := r.server.control.StartVolumeControllers(within(t)); err != nil {
 		t.Fatal(err)
 	}
-	member := []string{"--hub=false", "--kubeconfig", r.account, "--tracker", r.trackerURL, "--plaintext", "--steer-pods", "--webhook=127.0.0.1:0"}
+	member := []string{"--kubeconfig", r.account, "--steer-pods", "--webhook=127.0.0.1:0"}
 	pointTo = func(address string) {
 		t.Helper()
 		config := fmt.Sprintf(`"clientConfig":{"service":null,"url":"https://%s/"},"timeoutSeconds":30`, address) // this machine may be busy
-		r.server.kubectl(t, "patch", "mutatingwebhookconfiguration", "shoal-steering", "--patch",
-			fmt.Sprintf(`{"webhooks":[{"name":"pods.shoal.dev",%[1]s},{"name":"probe.shoal.dev",%[1]s}]}`, config))
+		const object = "mutatingwebhookconfiguration/shoal-steering"
+		var hooks []string
+		for name := range strings.FieldsSeq(r.server.kubectl(t, "get", object, "--output=jsonpath={.webhooks[*].name}")) {
+			hooks = append(hooks, fmt.Sprintf(`{"name":%q,%s}`, name, config))
+		}
+		r.server.kubectl(t, "patch", object, "--patch", `{"webhooks":[`+strings.Join(hooks, ",")+`]}`)
 	}
 	pointTo("127.0.0.1:0") // before the member reads it
 	pointTo(r.daemon("webhook", "controller", append(member, flags...)...))

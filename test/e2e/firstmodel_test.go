@@ -107,7 +107,7 @@ func TestFirstModel(t *testing.T) {
 	forFolder = strings.Replace(forFolder, "./Qwen3-0.6B", inFolder.folder(t, "Qwen3-0.6B"), 1)
 
 	began := time.Now()
-	u.follow([]string{install})
+	u.follow([]string{install + " " + allowByName + " --set byName.huggingFaceEndpoint=" + u.hub.HuggingFace})
 	installed := time.Since(began)
 	first := func(t *testing.T, command string, model *sample) {
 		u, began := u.in(t), time.Now()
@@ -141,6 +141,16 @@ func TestFirstModel(t *testing.T) {
 			})
 			u.isHealthy()
 			u.run("kubectl", "delete", "mdist", firstModel) // Retain does not keep what can be packed again
+			u.awaitStored(0, 1<<20)
+		}},
+		{"ByName", func(u firstUser, _ *testing.T) {
+			u.awaitAdmission()
+			u.follow([]string{applyByName})
+			u.run("kubectl", "wait", "--for=jsonpath={.status.phase}=Succeeded", "pod/by-name", "--timeout=3m")
+			for _, content := range onHub.files {
+				u.expect(u.run("kubectl", "logs", "by-name"), fmt.Sprintf("%x", sha256.Sum256(content)))
+			}
+			u.run("kubectl", "delete", "pod/by-name", "mdist/"+claimOfHubModel("Qwen/Qwen3-0.6B"))
 			u.awaitStored(0, 1<<20)
 		}},
 		{"Folder", func(_ firstUser, t *testing.T) { first(t, forFolder, inFolder) }},

@@ -100,6 +100,9 @@ func (i *installation) state() string {
 	return text.String()
 }
 
+// The README's installation ends with allowByName, and applyByName follows it. readmeLines leaves both out.
+const allowByName, applyByName = "--set 'byName.namespaces={default}'", "kubectl apply --filename examples/by-name.yaml"
+
 // readmeLines returns the commands in the README's section about Kubernetes: those that build Shoal, and the three that
 // bring a model into a Pod.
 func readmeLines(t *testing.T) (build []string, install, distribute, pod string) {
@@ -108,7 +111,8 @@ func readmeLines(t *testing.T) (build []string, install, distribute, pod string)
 	if err != nil {
 		t.Fatal(err)
 	}
-	found := regexp.MustCompile("(?s)\n## On Kubernetes\n.*?```sh\n(.*?)\n```.*?```sh\n([^\n]+)\n([^\n]+)\n([^\n]+)\n```").FindStringSubmatch(string(text))
+	found := regexp.MustCompile("(?s)\n## On Kubernetes\n.*?```sh\n(.*?)\n```.*?```sh\n([^\n]+) " +
+		regexp.QuoteMeta(allowByName+"\n"+applyByName) + "\n```.*?```sh\n([^\n]+)\n([^\n]+)\n```").FindStringSubmatch(string(text))
 	if found == nil {
 		t.Fatal("the README's section On Kubernetes lacks the commands that build Shoal, or the three others")
 	}
