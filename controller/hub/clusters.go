@@ -23,6 +23,7 @@ import (
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/cloud"
+	"github.com/shoal-project/shoal/internal/hubcache"
 )
 
 // replicaName returns the name of md's ModelReplica, which is the same in all clusters. Namespaces have no dots, so two
@@ -42,8 +43,12 @@ func (h *reconciler) desiredReplica(md *v1alpha1.ModelDistribution, o observed, 
 		Spec: shoalv1alpha1.ModelReplicaSpec{
 			ModelName: md.Spec.ModelName, ModelVersion: md.Spec.ModelVersion, Reference: l.PinnedReference(o.packed), Bytes: md.Status.Bytes,
 			Volume: cmp.Or(t.Volume, v1alpha1.VolumeCSI), ClaimName: md.Name, PreloadConfig: withoutAliases(t.PreloadConfig), Paused: md.Spec.Paused,
-			Namespaces: []v1alpha1.NamespaceName{v1alpha1.NamespaceName(md.Namespace)}, HuggingFaceName: t.HuggingFaceName,
+			Namespaces:      []v1alpha1.NamespaceName{v1alpha1.NamespaceName(md.Namespace)},
+			HuggingFaceName: t.HuggingFaceName, ModelScopeName: t.ModelScopeName,
 		},
+	}
+	if t.HuggingFaceName != "" || t.ModelScopeName != "" { // members of 0.2.0 refuse these fields, so only caches get them
+		r.Spec.Commit, r.Spec.Revision = hubRevisions(md)
 	}
 	if o.home != "" {
 		r.Annotations = map[string]string{clusters.HomeAnnotation: o.home}
@@ -63,6 +68,20 @@ func (h *reconciler) desiredReplica(md *v1alpha1.ModelDistribution, o observed, 
 		}
 	}
 	return r
+}
+
+// hubRevisions returns the commit that was packed, and the revision that was asked for, if the source is a model hub.
+func hubRevisions(md *v1alpha1.ModelDistribution) (commit string, asked v1alpha1.Revision) {
+	switch s := md.Spec.ModelSource; {
+	case s.HuggingFace != nil:
+		asked = s.HuggingFace.Revision
+	case s.ModelScope != nil:
+		asked = s.ModelScope.Revision
+	}
+	if hubcache.IsCommit(md.Status.Revision) {
+		commit = md.Status.Revision
+	}
+	return commit, asked
 }
 
 // observeClusters sets o.clusters and o.pullLogins.

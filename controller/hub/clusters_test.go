@@ -23,3 +23,26 @@ func TestRolesOfMirrors(t *testing.T) {
 		}
 	}
 }
+
+// TestRevisionsOfReplica: only a cache gets them, and only from a model hub.
+func TestRevisionsOfReplica(t *testing.T) {
+	const commit = "0123456789012345678901234567890123456789"
+	h := &reconciler{packer: &packing.Packer{Registries: &registries.Client{}}}
+	onHub := v1alpha1.ModelSource{HuggingFace: &v1alpha1.HuggingFaceSource{Revision: "v1"}}
+	for name, c := range map[string]struct {
+		source       v1alpha1.ModelSource
+		cache        v1alpha1.ModelScopeName
+		packed, want string
+	}{
+		"a cache":     {onHub, "o/m", commit, "v1@" + commit},
+		"plain files": {onHub, "", commit, "@"},
+		"a bucket":    {v1alpha1.ModelSource{}, "o/m", "sha256:" + commit, "@"},
+	} {
+		var md v1alpha1.ModelDistribution
+		md.Spec.ModelSource, md.Status.Revision = c.source, c.packed
+		md.Spec.Targets.Clusters = &v1alpha1.ClusterTargets{ModelScopeName: c.cache}
+		if spec := h.desiredReplica(&md, observed{}, registries.Location{}).Spec; string(spec.Revision)+"@"+spec.Commit != c.want {
+			t.Errorf("%s: %+v", name, spec)
+		}
+	}
+}

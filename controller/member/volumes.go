@@ -16,6 +16,7 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
 const (
@@ -25,8 +26,6 @@ const (
 	ReplicaLabel = "shoal.dev/replica"
 	// ModelsLabel is "true" on namespaces that accept PVCs of ModelDistributions in other namespaces.
 	ModelsLabel = "shoal.dev/models"
-	// hubNameAttribute makes the driver show the model as a cache of Hugging Face.
-	hubNameAttribute = "huggingFaceName"
 )
 
 // volumes are the existing PVs and PVCs of a ModelReplica. There is one of each for every namespace.
@@ -182,6 +181,9 @@ func namespaceProblem(r *shoalv1alpha1.ModelReplica, name string, namespace *met
 		return fmt.Sprintf("this cluster has no namespace %s: create it, or set the chart's value member.createNamespaces", name)
 	case !namespace.DeletionTimestamp.IsZero():
 		return fmt.Sprintf("the namespace %s is being deleted: create it again", name)
+	case name != own && modeluse.IsClaimName(r.Spec.ClaimName):
+		return fmt.Sprintf("in the namespace %s, the name %s is reserved for models that its own Pods name: give the ModelDistribution another name",
+			name, r.Spec.ClaimName)
 	case name != own && namespace.Labels[ModelsLabel] != "true":
 		return fmt.Sprintf("the namespace %s does not accept models of other namespaces: kubectl label namespace %s %s=true", name, name, ModelsLabel)
 	}
@@ -193,7 +195,7 @@ func namespaceProblem(r *shoalv1alpha1.ModelReplica, name string, namespace *met
 func (p *volumePlan) planPair(r *shoalv1alpha1.ModelReplica, newPV *corev1.PersistentVolume, newPVC *corev1.PersistentVolumeClaim, existing volumes) {
 	namespace := newPVC.Namespace
 	pv, pvc := existing.pvs[newPV.Name], existing.pvcs[namespace]
-	outdated := pv != nil && (namesOtherImage(pv, r) || pv.Spec.CSI.VolumeAttributes[hubNameAttribute] != string(r.Spec.HuggingFaceName))
+	outdated := pv != nil && (namesOtherImage(pv, r) || isOtherCache(pv, r))
 	if pvc == nil || pvc.Status.Phase != corev1.ClaimBound || !pvc.DeletionTimestamp.IsZero() || pv == nil || outdated {
 		p.pending = append(p.pending, namespace)
 	}
@@ -225,6 +227,23 @@ func (p *volumePlan) planPair(r *shoalv1alpha1.ModelReplica, newPV *corev1.Persi
 	}
 }
 
+// cacheAttributes make the driver show the model as the cache of a model hub. A PV has those that are not empty.
+func cacheAttributes(r *shoalv1alpha1.ModelReplica) map[string]string {
+	return map[string]string{
+		"huggingFaceName": string(r.Spec.HuggingFaceName), "modelScopeName": string(r.Spec.ModelScopeName),
+		"commit": r.Spec.Commit, "revision": string(r.Spec.Revision),
+	}
+}
+
+func isOtherCache(pv *corev1.PersistentVolume, r *shoalv1alpha1.ModelReplica) bool {
+	for key, value := range cacheAttributes(r) {
+		if pv.Spec.CSI.VolumeAttributes[key] != value {
+			return true
+		}
+	}
+	return false
+}
+
 func volumeName(r *shoalv1alpha1.ModelReplica, namespace string) string {
 	return r.Name + "." + namespace
 }
@@ -253,8 +272,10 @@ func namedPair(r *shoalv1alpha1.ModelReplica, name, namespace, claim string) (*c
 			}},
 		},
 	}
-	if r.Spec.HuggingFaceName != "" {
-		pv.Spec.CSI.VolumeAttributes[hubNameAttribute] = string(r.Spec.HuggingFaceName)
+	for key, value := range cacheAttributes(r) {
+		if value != "" {
+			pv.Spec.CSI.VolumeAttributes[key] = value
+		}
 	}
 	pvc := &corev1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{Name: claim, Namespace: namespace, Labels: label},

@@ -1,6 +1,7 @@
 package member
 
 import (
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -69,5 +70,31 @@ func TestPlanVolumes(t *testing.T) {
 	}
 	if p := plan(pv, nil); len(p.create) > 0 || len(p.delete) != 1 {
 		t.Errorf("a volume that is too small for a new claim: %+v", p)
+	}
+}
+
+// TestCacheGetsItsCommit: the PV of an earlier release is replaced, and its PVC stays.
+func TestCacheGetsItsCommit(t *testing.T) {
+	r, have := replicaOf(nil), newVolumes()
+	r.Spec.HuggingFaceName = "o/m"
+	pv, pvc := volumePair(r, "default")
+	have.pvs[pv.Name], have.pvcs["default"] = pv, pvc
+	r.Spec.Commit = strings.Repeat("a", 40)
+	if p := planVolumes(r, have, map[string]*metav1.PartialObjectMetadata{"default": {}}); len(p.delete) != 1 || p.delete[0] != pv {
+		t.Errorf("%+v", p)
+	}
+	if pv, _ = volumePair(r, "default"); isOtherCache(pv, r) || pv.Spec.CSI.VolumeAttributes["commit"] != r.Spec.Commit {
+		t.Errorf("the new volume has %v", pv.Spec.CSI.VolumeAttributes)
+	}
+}
+
+// TestReservedClaimName: no namespace can put its files behind the annotation of another namespace's Pods.
+func TestReservedClaimName(t *testing.T) {
+	r := replicaOf(nil)
+	r.Spec.ClaimName = "use-qwen-0123456789abcdef"
+	accepting := &metav1.PartialObjectMetadata{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{ModelsLabel: "true"}}}
+	own, other := namespaceProblem(r, "default", accepting), namespaceProblem(r, "other", accepting)
+	if own != "" || !strings.Contains(other, "reserved") {
+		t.Errorf("its own namespace: %q, another: %q", own, other)
 	}
 }
