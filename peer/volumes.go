@@ -4,11 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shoal-project/shoal/internal/hubcache"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/advice"
@@ -68,6 +72,10 @@ func (p *Peer) RequestVolume(ctx context.Context, v csi.Volume) (isNew bool, err
 		}
 		isNew = true
 	}
+	if err := checkVersion(v, known.reference); err != nil {
+		p.metrics.Refusals.Inc()
+		return isNew, err
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if v.Inline() { // its Secret may have changed
@@ -83,6 +91,18 @@ func (p *Peer) RequestVolume(ctx context.Context, v csi.Volume) (isNew bool, err
 	}
 	p.notifyVolumesChanged()
 	return isNew, nil
+}
+
+// checkVersion prevents that a cache shows the files of one version under the commit of another. When a model is
+// applied again, its PersistentVolume and the tracker do not change at the same moment.
+func checkVersion(v csi.Volume, reference string) error {
+	_, ofVolume, _ := strings.Cut(v.Image, "@")
+	_, ofCluster, _ := strings.Cut(reference, "@")
+	if v.Commit == "" && v.Revision == "" || ofVolume == ofCluster {
+		return nil
+	}
+	return fmt.Errorf("the model %s is changing to another version: the Pod waits until its volume (%s) and the cluster (%s) agree",
+		v.Model, v.Image, reference)
 }
 
 // lookUpImage returns the image of a model of the cluster.
@@ -237,8 +257,16 @@ func (t *task) progressForPods() csi.Progress {
 	return out
 }
 
+// MakeCache shows the folder that AwaitVolume has returned as the cache of a model hub. Package csi calls it.
+func (p *Peer) MakeCache(ctx context.Context, dir, target string, c hubcache.Cache) (string, error) {
+	return p.cfg.Store.MakeCache(ctx, image.ManifestOf(dir), target, c)
+}
+
 // ReleaseVolume implements csi.Node.
 func (p *Peer) ReleaseVolume(target string) error {
+	if err := p.cfg.Store.RemoveCache(target); err != nil { // first, or evicting the model would free no space
+		p.log.Warn("the links of a volume stay until the peer restarts", "path", target, "error", err) // a Pod must end on a broken disk, too
+	}
 	p.pinning.Lock()
 	defer p.pinning.Unlock()
 	p.mu.Lock()
@@ -274,7 +302,7 @@ func (p *Peer) RestoreVolumes(mounted map[string]string) error {
 	}
 	p.notifyVolumesChanged()
 	p.mu.Unlock()
-	errs := []error{p.saveVolumes()}
+	errs := []error{p.cfg.Store.RemoveOtherCaches(slices.Collect(maps.Keys(mounted))), p.saveVolumes()}
 	for tree := range trees {
 		errs = append(errs, p.cfg.Store.Pin(tree, store.Mounted))
 	}

@@ -1,4 +1,4 @@
-// Package hubcache says where the clients of model hubs look for a model in their caches. The CSI driver builds volumes
+// Package hubcache says where the clients of model hubs look for a model in their caches. A node builds volumes
 // by it, and admission mounts their folders. It only computes: all paths are relative to the cache, and stay inside it.
 package hubcache
 
@@ -26,7 +26,7 @@ func ValidName(name string) bool {
 }
 
 // Folders returns the folders of a model with a valid name. Each is complete in itself, so it can be a subPath.
-// ModelScope has two: that of its present client, and that of earlier ones.
+// ModelScope has three: that of its present client, that of earlier ones, and their empty folder for downloads.
 func (h Hub) Folders(name string) []string {
 	if h == HuggingFace {
 		return []string{"models--" + strings.ReplaceAll(name, "/", "--")}
@@ -35,7 +35,11 @@ func (h Hub) Folders(name string) []string {
 	if !hasOwner {
 		owner, model = "damo", name // the client's default
 	}
-	return []string{"models/" + owner + "--" + model, "models/" + owner + "/" + strings.ReplaceAll(model, ".", "___")}
+	return []string{
+		"models/" + owner + "--" + model,
+		"models/" + owner + "/" + strings.ReplaceAll(model, ".", "___"),
+		"models/._____temp/" + owner + "/" + model,
+	}
 }
 
 // Files returns a path in one of Folders that shows only the model's files, whatever their commit is.

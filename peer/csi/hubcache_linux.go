@@ -20,7 +20,8 @@ var snapshotFolder = regexp.MustCompile(`/models--[^/]+/snapshots/[0-9a-f]{40}$`
 //	models--OWNER--NAME/refs/main          has COMMIT
 //	models--OWNER--NAME/snapshots/COMMIT/  the files of dir
 //
-// COMMIT is the beginning of the manifest's sha256. The folders above the model are in a small tmpfs.
+// COMMIT is the beginning of the manifest's sha256. The folders above the model are in a small tmpfs, so a subPath
+// hides the files. Peers of 0.2.0 have mounted such volumes. The driver needs it only for a Node that makes no caches.
 func (m *BindMounts) MountAsHubCache(dir, target, name string) (err error) {
 	if err := os.Mkdir(target, 0o750); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err

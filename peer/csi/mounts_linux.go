@@ -130,33 +130,32 @@ func Mounted(models string) (map[string]string, error) {
 		if !lines.Scan() {
 			return mounted, lines.Err()
 		}
-		target, name, ok := parseModelMount(lines.Text())
+		target, folder, manifest, ok := parseModelMount(lines.Text())
 		if !ok {
 			continue
 		}
-		dir := filepath.Join(models, name)
 		shown, errShown := os.Stat(target)
-		tree, errTree := os.Stat(dir)
+		tree, errTree := os.Stat(filepath.Join(models, folder))
 		if errShown == nil && errTree == nil && os.SameFile(shown, tree) { // otherwise the mount belongs to another peer
-			mounted[snapshotFolder.ReplaceAllString(target, "")] = dir
+			mounted[snapshotFolder.ReplaceAllString(target, "")] = filepath.Join(models, manifest)
 		}
 	}
 }
 
-// modelFolder matches the folder of a model. Its name is the sha256 of the image's manifest.
-var modelFolder = regexp.MustCompile(`/models/([0-9a-f]{64})$`)
+// modelFolder matches the folder of a model, or of its cache (store.CachesDir). Both have the sha256 of the image's manifest.
+var modelFolder = regexp.MustCompile(`/models/(([0-9a-f]{64})|by-name/\.caches/([0-9a-f]{64})-[0-9a-f]+/cache)$`)
 
 // parseModelMount reads a line of /proc/self/mountinfo (proc_pid_mountinfo(5)). ok is false if it is not about a model.
-func parseModelMount(line string) (target, name string, ok bool) {
+func parseModelMount(line string) (target, folder, manifest string, ok bool) {
 	fields := strings.Fields(line) // ID, parent, device, root of the mount in its file system, mount point, ...
 	if len(fields) < 5 {
-		return "", "", false
+		return "", "", "", false
 	}
 	found := modelFolder.FindStringSubmatch(fields[3])
 	if found == nil {
-		return "", "", false
+		return "", "", "", false
 	}
-	return unescape.Replace(fields[4]), found[1], true
+	return unescape.Replace(fields[4]), found[1], found[2] + found[3], true
 }
 
 // unescape replaces the octal codes that the kernel writes for some characters in mountinfo.

@@ -8,6 +8,8 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/shoal-project/shoal/internal/hubcache"
 )
 
 // errReplaced ends a call when the kubelet makes another one for the same volume.
@@ -85,7 +87,7 @@ func (d *Driver) NodePublishVolume(ctx context.Context, req *csi.NodePublishVolu
 		return nil, err
 	}
 	d.labelModel(dir)
-	if err := d.mount(dir, v); err != nil {
+	if err := d.mount(ctx, dir, v); err != nil {
 		d.log.Error("cannot mount a model", "model", v.displayName(), "pod", v.Pod, "error", err)
 		err = fmt.Errorf("%s is on this node but cannot be mounted: %w", v.displayName(), err)
 		d.noteAnswer(v, err)
@@ -103,16 +105,30 @@ func (d *Driver) noteAnswer(v Volume, refused error) {
 	}
 }
 
+// cacheMaker is a Node that can show models as caches of model hubs.
+type cacheMaker interface {
+	// MakeCache returns a folder that shows dir, the result of AwaitVolume, as a cache. It stays until ReleaseVolume.
+	MakeCache(ctx context.Context, dir, target string, c hubcache.Cache) (string, error)
+}
+
 // mount shows the model's folder in the layout that the volume asks for.
-func (d *Driver) mount(dir string, v Volume) error {
-	if v.HuggingFaceName == "" {
+func (d *Driver) mount(ctx context.Context, dir string, v Volume) error {
+	if !v.isCache() {
 		return d.cfg.Mounts.Mount(dir, v.Target)
+	}
+	if node, ok := d.cfg.Node.(cacheMaker); ok {
+		cache, err := node.MakeCache(ctx, dir, v.Target, v.cache())
+		if err != nil {
+			return err
+		}
+		d.labelModel(cache)
+		return d.cfg.Mounts.Mount(cache, v.Target)
 	}
 	mounts, ok := d.cfg.Mounts.(interface {
 		MountAsHubCache(dir, target, name string) error
 	})
-	if !ok {
-		return errors.New("this driver cannot show the layout of Hugging Face's cache")
+	if !ok || v.ModelScopeName != "" {
+		return errors.New("this driver cannot show the layout of the model hub's cache")
 	}
 	return mounts.MountAsHubCache(dir, v.Target, v.HuggingFaceName)
 }

@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
-	"regexp"
 	"strings"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	orasregistry "oras.land/oras-go/v2/registry"
 
 	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/hubcache"
 	"github.com/shoal-project/shoal/internal/registry"
 )
 
@@ -30,14 +30,23 @@ type Volume struct {
 	Username, Password string
 	// Pod is the Pod's namespace/name.
 	Pod string
-	// HuggingFaceName, such as Qwen/Qwen3-8B, asks for the layout of Hugging Face's cache. "" means plain files.
-	HuggingFaceName string
+	// HuggingFaceName, such as Qwen/Qwen3-8B, asks for the layout of Hugging Face's cache.
+	// ModelScopeName asks for that of ModelScope. Without both, the volume has plain files.
+	HuggingFaceName, ModelScopeName string
+	// Commit and Revision are the commit, and the branch or tag, under which a cache shows the files of Image.
+	Commit, Revision string
 
 	isRegistry bool // it is no model, but the storage of the built-in registry
 }
 
 // Inline reports whether the Pod itself names the image.
 func (v Volume) Inline() bool { return v.Model == "" }
+
+func (v Volume) isCache() bool { return v.HuggingFaceName != "" || v.ModelScopeName != "" }
+
+func (v Volume) cache() hubcache.Cache {
+	return hubcache.Cache{HuggingFaceName: v.HuggingFaceName, ModelScopeName: v.ModelScopeName, Commit: v.Commit, Revision: v.Revision}
+}
 
 // displayName returns the name by which users know the volume's content.
 func (v Volume) displayName() string {
@@ -52,7 +61,6 @@ const (
 	attributeModel     = "model"
 	attributeReplica   = "replica" // the model, in the volumes of release 4ace467
 	attributeImage     = "image"
-	attributeHubName   = "huggingFaceName"
 	attributeEphemeral = "csi.storage.k8s.io/ephemeral"
 	attributePod       = "csi.storage.k8s.io/pod.name"
 	attributeNamespace = "csi.storage.k8s.io/pod.namespace"
@@ -76,8 +84,8 @@ func (d *Driver) parseVolume(ctx context.Context, req *csi.NodePublishVolumeRequ
 	if v.Target, err = d.resolveTarget(req.GetTargetPath()); err != nil {
 		return v, err
 	}
-	if v.HuggingFaceName = attributes[attributeHubName]; v.HuggingFaceName != "" && !isHubName(v.HuggingFaceName) {
-		return v, fmt.Errorf("volumeAttributes.%s %.200q is no name of a model: write OWNER/NAME, such as Qwen/Qwen3-8B", attributeHubName, v.HuggingFaceName)
+	if err := v.parseCache(attributes); err != nil {
+		return v, err
 	}
 	if attributes[attributeEphemeral] == "true" {
 		return v, v.parseInline(ctx, attributes, req.GetSecrets())
@@ -92,11 +100,16 @@ func (d *Driver) parseVolume(ctx context.Context, req *csi.NodePublishVolumeRequ
 	return v, nil
 }
 
-var hubName = regexp.MustCompile(`^(\w([\w.-]{0,94}\w)?/)?\w([\w.-]{0,94}\w)?$`)
-
-// isHubName reports whether huggingface_hub accepts the name of a model (validate_repo_id).
-func isHubName(name string) bool {
-	return hubName.MatchString(name) && !strings.Contains(name, "--") && !strings.Contains(name, "..")
+// parseCache reads the names under which the volume is a cache of a model hub.
+func (v *Volume) parseCache(attributes map[string]string) error {
+	v.HuggingFaceName, v.ModelScopeName = attributes["huggingFaceName"], attributes["modelScopeName"]
+	if v.isCache() {
+		v.Commit, v.Revision = attributes["commit"], attributes["revision"]
+	}
+	if err := v.cache().Validate(); err != nil {
+		return fmt.Errorf("volumeAttributes.%w", err)
+	}
+	return nil
 }
 
 // parseInline checks the image of an inline volume, and reads the Pod's login for it.

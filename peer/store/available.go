@@ -97,6 +97,9 @@ func (s *Store) MakeAvailable(ctx context.Context, m Model) (_ string, err error
 		err = s.updateLinks(ctx, dir, r, m.Layers)
 	}
 	if err == nil {
+		err = s.checkCaches(ctx, m.Digest, true)
+	}
+	if err == nil {
 		err = s.SetName(m.Name, m.Digest)
 	}
 	if err != nil {

@@ -95,7 +95,10 @@ func (s *Store) CheckModel(ctx context.Context, manifest digest.Digest) error {
 		}
 		found = cmp.Or(found, err)
 	}
-	return found
+	if found != nil {
+		return found
+	}
+	return s.checkCaches(ctx, manifest, false)
 }
 
 // isSuspicion reports whether err is damage that only hashing can confirm.

@@ -17,6 +17,7 @@
 //	records/<manifest sha256>.json    the blobs of a model
 //	models/<manifest sha256>/         the files of an available model
 //	models/by-name/<name>             a symbolic link to the model's folder
+//	models/by-name/.caches/           mounted models as caches of model hubs, one for each volume
 //	pins.json                         which models and blobs must not be removed
 //
 // The name of a blob's folder includes the pieces root, because a manifest can name a wrong root for a digest. Data
@@ -36,6 +37,7 @@
 //	check.go, watch.go                notice that something else has changed files
 //	restore.go, repair.go             repair the files of blobs, and mounted folders
 //	available.go, unpacked.go         make models available
+//	caches.go                         show models as caches of model hubs
 //	limits.go, space.go, remove.go    disk space
 //	scratch.go                        temporary files within the limits
 //	pins.go                           what must not be removed

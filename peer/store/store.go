@@ -83,6 +83,8 @@ type Store struct {
 	// pinsUnsaved is true if the last change of the pins could not be written.
 	pinsUnsaved bool
 
+	cachesLock sync.Mutex // held while a cache is written, compared or removed
+
 	outside atomic.Int64 // see ReserveOutside
 
 	mu     sync.Mutex

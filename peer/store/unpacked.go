@@ -64,6 +64,9 @@ func (s *Store) MakeUnpackedAvailable(ctx context.Context, m UnpackedModel) (_ s
 		err = s.unpackModel(ctx, m, paths)
 	}
 	if err == nil {
+		err = s.checkCaches(ctx, m.Digest, true)
+	}
+	if err == nil {
 		err = s.SetName(m.Name, m.Digest)
 	}
 	if err != nil {

@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -21,11 +20,10 @@ for name in os.listdir(folder):
         print(hashlib.sha256(file.read()).hexdigest(), name)
 `
 
-// TestHuggingFaceCache lets the real huggingface_hub find a model by its name, offline, in what a Pod has mounted.
+// TestHuggingFaceCache lets the real clients of hubs find a model by its name, offline, in what a Pod has mounted.
 func TestHuggingFaceCache(t *testing.T) {
 	overlap(t)
-	library := os.Getenv("SHOAL_HUB_LIBRARY")
-	if library == "" {
+	if os.Getenv("SHOAL_HUB_LIBRARY") == "" {
 		t.Skip("SHOAL_HUB_LIBRARY is not set: run make e2e-full")
 	}
 	p := newPlatform(t, platformConfig{nodes: 1})
@@ -38,18 +36,13 @@ func TestHuggingFaceCache(t *testing.T) {
 	p.await("Ready", sampleName)
 	p.await("Ready", "as-image")
 
-	// Python is no part of the image. It comes from the node, with the libraries that it needs.
+	clients := newHubClients(p)
+	clients.checkRevisions()
+	clients.checkHandover()
+
 	find := func(pod *corev1.Pod) {
 		t.Helper()
-		c := &pod.Spec.Containers[0]
-		c.Command, c.Args = []string{filepath.Join(library, "bin/python"), "-c", findByName, "Qwen/Qwen3-8B"}, nil
-		c.Env = []corev1.EnvVar{{Name: "HF_HUB_CACHE", Value: "/model"}, {Name: "HF_HUB_OFFLINE", Value: "1"}, {Name: "HOME", Value: "/"}}
-		for i, dir := range []string{library, "/lib", "/lib64"} {
-			name := fmt.Sprint("node-", i)
-			c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: name, MountPath: dir, ReadOnly: true})
-			pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: name, VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: dir}}})
-		}
-		pod.Spec.SecurityContext = &corev1.PodSecurityContext{RunAsUser: new(int64(1000))}
+		clients.runPython(pod, findByName, "Qwen/Qwen3-8B")
 		p.sample.reads(t, p.client, pod)
 	}
 	server := reader("server", "", claim(sampleName))
@@ -75,8 +68,15 @@ func TestHuggingFaceCache(t *testing.T) {
 	// A new peer finds the mounted volume, and unmounts it later.
 	p.run("kubectl", "--namespace", shoalNS, "rollout", "restart", "daemonset/shoal-peer")
 	p.run("kubectl", "--namespace", shoalNS, "rollout", "status", "daemonset/shoal-peer", "--timeout=2m")
-	if found := p.run("kubectl", "exec", server.Name, "--", "/testapp", "digests", "/model"); !strings.Contains(found, fmt.Sprintf("%x", sha256.Sum256(p.sample.files["config.json"]))) {
+	if found := p.run("kubectl", "exec", server.Name, "--", "/testapp", "digests", "/model/models--Qwen--Qwen3-8B/snapshots"); !strings.Contains(found, fmt.Sprintf("%x", sha256.Sum256(p.sample.files["config.json"]))) {
 		t.Errorf("after the restart, the Pod reads:\n%s", found)
 	}
+	p.deleteReaders()
+	p.installation.await(func() error {
+		if left := p.run(n.Inside("/bin/ls", "/var/lib/shoal/models/by-name/.caches")...); left != "" {
+			return fmt.Errorf("caches without a Pod: %s", left)
+		}
+		return nil
+	})
 	p.helmUninstall()
 }

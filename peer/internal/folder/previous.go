@@ -218,17 +218,25 @@ func usedTrees(dir string) (map[string]bool, error) {
 	return used, nil
 }
 
-// removeAllButTrees keeps these folders in dir/models, which have links of their own to their files. It keeps the pins
-// too, which protect the folders from a peer that returns to dir.
+// removeAllButTrees keeps these folders in dir/models and their caches, which have links of their own to their files.
+// It keeps the pins too, which protect the folders from a peer that returns to dir.
 func removeAllButTrees(dir string, used map[string]bool) error {
-	trees, err := os.ReadDir(filepath.Join(dir, "models"))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
 	names := []string{"records", "blobs"}
-	for _, tree := range trees {
-		if !used[tree.Name()] {
-			names = append(names, filepath.Join("models", tree.Name()))
+	caches := filepath.Join("models", store.CachesDir)
+	folders := []string{"models"}
+	if _, err := os.Lstat(filepath.Join(dir, caches)); !errors.Is(err, fs.ErrNotExist) {
+		folders = append(folders, filepath.Dir(caches), caches)
+	}
+	for _, folder := range folders {
+		entries, err := os.ReadDir(filepath.Join(dir, folder))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		for _, e := range entries {
+			tree, _, _ := strings.Cut(e.Name(), "-")
+			if name := filepath.Join(folder, e.Name()); !used[tree] && !slices.Contains(folders, name) {
+				names = append(names, name)
+			}
 		}
 	}
 	for _, name := range names {

@@ -210,3 +210,22 @@ func TestRegistryOfPreviousFolders(t *testing.T) {
 		})
 	}
 }
+
+// TestCachesInPreviousFolder: the cache of a model stays for as long as Pods use the model.
+func TestCachesInPreviousFolder(t *testing.T) {
+	dir := t.TempDir()
+	stays := map[string]bool{"a": true, "b": false, store.CachesDir + "/a-1": true, store.CachesDir + "/b-1": false}
+	for name := range stays {
+		if err := os.MkdirAll(filepath.Join(dir, "models", name), 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := removeAllButTrees(dir, map[string]bool{"a": true}); err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range stays {
+		if _, err := os.Stat(filepath.Join(dir, "models", name)); (err == nil) != want {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

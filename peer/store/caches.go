@@ -1,0 +1,218 @@
+package store
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/opencontainers/go-digest"
+	"golang.org/x/sys/unix"
+
+	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/internal/hubcache"
+)
+
+// A cache shows a mounted model to the client of a model hub. It consists of hard links, because the kubelet binds a
+// subPath without the mounts below it. Each volume has its own cache. Nothing is synced: no mount outlasts a reboot.
+
+const (
+	// CachesDir is the folder of caches in the folder of models. The name of each begins with its manifest's sha256.
+	// Earlier releases empty any other place in that folder, so running Pods would lose their files in a rollback.
+	CachesDir = byName + "/.caches"
+
+	cacheNames   = "names.json" // a hubcache.Cache
+	cacheContent = "cache"      // what Pods mount
+)
+
+// cacheSuffix ends the name of a volume's cache.
+func cacheSuffix(volume string) string { return "-" + digest.FromString(volume).Encoded()[:32] }
+
+// MakeCache returns a folder that shows a model as a cache. The model is pinned as Mounted, and volume is any name for
+// its user. The folder is checked and repaired together with the model, until RemoveCache.
+func (s *Store) MakeCache(ctx context.Context, manifest digest.Digest, volume string, c hubcache.Cache) (string, error) {
+	if err := c.Validate(); err != nil {
+		return "", err
+	}
+	s.cachesLock.Lock()
+	defer s.cachesLock.Unlock()
+	at := filepath.Join(s.modelsDir, CachesDir, manifest.Encoded()+cacheSuffix(volume))
+	from, err := readModelFolder(ctx, s.ModelDir(manifest))
+	if err == nil {
+		err = s.writeCache(at, c, from)
+	}
+	if err != nil {
+		return "", fmt.Errorf("model %s: show it as a cache: %w", manifest, err)
+	}
+	return filepath.Join(at, cacheContent), nil
+}
+
+// RemoveCache removes the cache of a volume, if it has one.
+func (s *Store) RemoveCache(volume string) error {
+	suffix := cacheSuffix(volume)
+	return s.eachCache(func(name string) bool { return strings.HasSuffix(name, suffix) }, disk.RemoveTree)
+}
+
+// RemoveOtherCaches removes all caches but those of these volumes.
+func (s *Store) RemoveOtherCaches(volumes []string) error {
+	return s.eachCache(func(name string) bool {
+		return !slices.ContainsFunc(volumes, func(v string) bool { return strings.HasSuffix(name, cacheSuffix(v)) })
+	}, disk.RemoveTree)
+}
+
+// eachCache calls visit for the caches whose names match, with s.cachesLock held. A file that disappears meanwhile is
+// no error: the next check finds it.
+func (s *Store) eachCache(matches func(name string) bool, visit func(at string) error) error {
+	dir := filepath.Join(s.modelsDir, CachesDir)
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		if err == nil && matches(e.Name()) {
+			s.cachesLock.Lock()
+			err = visit(filepath.Join(dir, e.Name()))
+			s.cachesLock.Unlock()
+		}
+	}
+	return ignoreMissing(err)
+}
+
+// checkCaches returns a *DamageError if a cache differs from its model's folder. With `repair`, it corrects the cache
+// instead.
+func (s *Store) checkCaches(ctx context.Context, manifest digest.Digest, repair bool) error {
+	var from *modelFolder
+	ofModel := func(name string) bool { return strings.HasPrefix(name, manifest.Encoded()) }
+	return s.eachCache(ofModel, func(at string) (err error) {
+		c, ok := readCacheNames(at)
+		if !ok { // it was just removed, or is left from a power failure
+			return nil
+		}
+		if from == nil {
+			if from, err = readModelFolder(ctx, s.ModelDir(manifest)); err != nil {
+				return err
+			}
+		}
+		err = from.compareCache(ctx, filepath.Join(at, cacheContent), c)
+		if _, damaged := errors.AsType[*DamageError](err); damaged && repair {
+			return s.writeCache(at, c, from)
+		}
+		return err
+	})
+}
+
+func readCacheNames(at string) (c hubcache.Cache, ok bool) {
+	raw, err := os.ReadFile(filepath.Join(at, cacheNames))
+	ok = err == nil && json.Unmarshal(raw, &c) == nil && c.Validate() == nil
+	return c, ok
+}
+
+// writeCache creates a cache. It repairs an existing one in place, because a Pod would not see a new folder.
+func (s *Store) writeCache(at string, c hubcache.Cache, from *modelFolder) (err error) {
+	names, err := json.Marshal(c)
+	if err != nil {
+		return err
+	}
+	tmp, err := os.MkdirTemp(s.modelsDir, trashPrefix)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, disk.RemoveTree(tmp)) }()
+	err = errors.Join(
+		os.Chmod(tmp, 0o755), os.MkdirAll(filepath.Dir(at), 0o755),
+		os.WriteFile(filepath.Join(tmp, cacheNames), names, 0o444), from.linkCache(filepath.Join(tmp, cacheContent), c),
+	)
+	switch {
+	case err != nil:
+		return err
+	case isFolder(at):
+		return repairFolder(tmp, at)
+	}
+	return os.Rename(tmp, at)
+}
+
+// modelFolder is what the folder of a model contains now.
+type modelFolder struct {
+	dir   string
+	files []hubcache.File
+	stats listing
+}
+
+func readModelFolder(ctx context.Context, dir string) (*modelFolder, error) {
+	m := &modelFolder{dir: dir, stats: listing{}}
+	return m, filepath.WalkDir(dir, func(at string, e fs.DirEntry, err error) error {
+		if err = errors.Join(err, ctx.Err()); err != nil || at == dir {
+			return err
+		}
+		name := at[len(dir)+1:]
+		m.stats[name], err = statPath(at)
+		m.files = append(m.files, hubcache.File{Path: name, Size: m.stats[name].size, IsDir: e.IsDir()})
+		return err
+	})
+}
+
+// linkCache creates the content of a cache in the new folder dir. Everybody can read it, whatever the umask is.
+func (m *modelFolder) linkCache(dir string, c hubcache.Cache) error {
+	layout := c.Layout(filepath.Base(m.dir), m.files)
+	var folders []string
+	for _, name := range slices.Sorted(maps.Keys(layout)) { // parents first
+		var err error
+		switch at, e := filepath.Join(dir, name), layout[name]; e.Kind {
+		case hubcache.Folder:
+			folders, err = append(folders, at), os.Mkdir(at, 0o755)
+		case hubcache.ModelFile:
+			err = os.Link(filepath.Join(m.dir, e.Value), at)
+		case hubcache.Text:
+			err = errors.Join(os.WriteFile(at, []byte(e.Value), 0o444), os.Chmod(at, 0o444))
+		case hubcache.Symlink:
+			err = os.Symlink(e.Value, at)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	for _, at := range folders {
+		if err := os.Chmod(at, 0o555); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// compareCache returns a *DamageError if dir is not what linkCache would create.
+func (m *modelFolder) compareCache(ctx context.Context, dir string, c hubcache.Cache) error {
+	want := listing{}
+	for name, e := range c.Layout(filepath.Base(m.dir), m.files) {
+		switch e.Kind {
+		case hubcache.Folder:
+			want[name] = readOnlyDir
+		case hubcache.ModelFile:
+			want[name] = m.stats[e.Value]
+		case hubcache.Text, hubcache.Symlink:
+			is, right := statOwnEntry(filepath.Join(dir, name), e)
+			if !right {
+				return &DamageError{File: name, Problem: "is missing or has changed"}
+			}
+			is.mode |= 0o444
+			want[name] = is
+		}
+	}
+	return want.compare(ctx, dir)
+}
+
+// statOwnEntry also reports whether a text or a symbolic link has its value.
+func statOwnEntry(at string, e hubcache.Entry) (is fileStat, right bool) {
+	is, err := statPath(at)
+	switch {
+	case err == nil && e.Kind == hubcache.Symlink:
+		target, err := os.Readlink(at)
+		return is, err == nil && target == e.Value
+	case err == nil && is.kind() == unix.S_IFREG && is.size == int64(len(e.Value)):
+		text, err := os.ReadFile(at)
+		return is, err == nil && string(text) == e.Value
+	}
+	return is, false
+}
