@@ -72,6 +72,7 @@ func (h hubClients) asClient(pod *corev1.Pod) {
 		{Name: "HF_HUB_CACHE", Value: "/model"},
 		{Name: "HF_HUB_OFFLINE", Value: "1"},
 		{Name: "HF_ENDPOINT", Value: h.hub.HuggingFace},
+		{Name: "LLAMA_CACHE", Value: "/model"},
 		{Name: "MODELSCOPE_CACHE", Value: "/model"},
 		{Name: "MODELSCOPE_HUB_FILE_LOCK", Value: "false"},
 		{Name: "MODELSCOPE_DOMAIN", Value: strings.TrimPrefix(h.hub.ModelScope, "http://")},
@@ -128,7 +129,7 @@ func (h hubClients) checkRevisions() {
 	}
 	before := fmt.Sprint(h.hub.Requests())
 
-	pod := appPod("three-models", readerImage, "")
+	pod := appPod("three-models", readerImage, "", "digests")
 	mountSubPaths(pod, "branch", hubcache.HuggingFace.Folders("o/branch"))
 	mountSubPaths(pod, "tiny", hubcache.HuggingFace.Folders("o/tiny"))
 	mountSubPaths(pod, "scope", hubcache.ModelScope.Folders("o/scope-0.5"))
