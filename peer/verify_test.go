@@ -28,7 +28,7 @@ func (n *node) damage(name, file string, files map[string][]byte) {
 	n.t.Helper()
 	gate := make(chan struct{})
 	n.region.SetFault(func(req *http.Request) registryserver.Fault {
-		if req.Header.Get("Range") != "" {
+		if strings.Contains(req.URL.Path, "/blobs/") {
 			return registryserver.Fault{Wait: gate}
 		}
 		return registryserver.Fault{}
