@@ -4,7 +4,7 @@
 .PHONY: check-long
 check-long: #: run all checks that take too long for CI
 	@set -e; for target in platforms lint-workflows race-rest test-thirdparty test-karmada test-page test-disks e2e-full e2e-platforms \
-	  e2e-karmada e2e-fluid e2e-karpenter test-release fuzz soak; do \
+	  e2e-by-name e2e-karmada e2e-fluid e2e-karpenter test-release fuzz soak; do \
 	  $(MAKE) --no-print-directory $$target STRICT=1 FUZZTIME=20s; done
 
 # Causes faults in a region of real processes, and checks that it recovers (test/soak). Needs root and iproute2. Several runs are possible
@@ -148,6 +148,11 @@ test-platforms: tools iptables $(PLATFORM_PROGRAMS:%=$(PLATFORM_TOOLS)/%/install
 e2e-fluid: tools iptables $(FLUID)/installed $(patsubst %,$(PLATFORM_TOOLS)/%/installed,kubernetes-1.25 helm-3.14 containerd-1.6) #: test with Fluid
 	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_PLATFORMS=$(CURDIR)/$(PLATFORM_TOOLS) SHOAL_FLUID=$(CURDIR)/$(FLUID) \
 	  $(GOTEST) -timeout 30m -count 1 ./test/e2e -run '^TestFluid$$' $(ARGS)
+
+# Lets real clients use the models of the annotation shoal.dev/use, on the newest and the oldest Kubernetes.
+.PHONY: e2e-by-name
+e2e-by-name: iptables $(patsubst %,$(PLATFORM_TOOLS)/%/installed,kubernetes-1.25 helm-3.14 containerd-1.6) #: test the annotation shoal.dev/use
+	SHOAL_PLATFORMS=$(CURDIR)/$(PLATFORM_TOOLS) $(MAKE) --no-print-directory e2e-full ARGS="-run TestModelByName $(ARGS)"
 
 # Karpenter with its provider for tests, and its CRDs.
 KARPENTER := bin/karpenter

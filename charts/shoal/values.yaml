@@ -46,7 +46,7 @@ hub:
     # API group of the engine's policies. Empty: `policy.karmada.io`. ACK One documents `policy.one.alibabacloud.com`
     policyGroup: ""
   roles:
-    # Namespaces whose ModelDistributions may use the roles of hub, packing Jobs and mirrors for OSS, S3 and ECR. `["*"]`: all. With `hub.packer=job`, the namespaces must exist
+    # Namespaces whose ModelDistributions may use the roles of hub, packing Jobs and mirrors for buckets and ECR. `["*"]`: all. With `hub.packer=job`, the namespaces must exist
     namespaces: []
     # The same for ACR. `[]`: none
     acrNamespaces: ["*"]

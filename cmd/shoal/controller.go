@@ -102,7 +102,7 @@ The controller uses the API server of --kubeconfig, or that of the cluster in wh
 	fl.IntVar(&f.packs, "packs", 0, "number of models that are packed in parallel (0: 2, or 16 with --packer=job)")
 	fl.IntVar(&f.copies, "copies", 8, "number of copies between registries that run in parallel")
 	fl.DurationVar(&f.recheck, "recheck", 10*time.Minute, "how often the controller checks that registries still have their images")
-	fl.StringSliceVar(&f.roles.Namespaces, "role-namespaces", nil, "namespaces that may use the roles of hub, packing Jobs and mirrors for OSS, S3 and ECR; *: all (default: none)")
+	fl.StringSliceVar(&f.roles.Namespaces, "role-namespaces", nil, "namespaces that may use the roles of hub, packing Jobs and mirrors for buckets and ECR; *: all (default: none)")
 	fl.StringSliceVar(&f.roles.ACRNamespaces, "acr-role-namespaces", []string{"*"}, "namespaces that may use these roles for ACR; *: all, empty: none")
 	fl.StringSliceVar(&f.roles.Endpoints, "role-endpoints", nil, "endpoints of buckets that get a role's credentials besides the cloud's own, as http(s)://HOST[:PORT] or https://*.DOMAIN")
 	fl.BoolVar(&f.makeNamespaces, "create-namespaces", false, "with --tracker: create the namespaces that models name and this cluster lacks")

@@ -59,6 +59,9 @@ func (i *installation) awaitAdmission() {
 func TestModelByName(t *testing.T) {
 	t.Run("Newest", func(t *testing.T) { testModelByName(t, platformConfig{nodes: 2}) })
 	t.Run("Oldest", func(t *testing.T) {
+		if os.Getenv("SHOAL_PLATFORMS") == "" {
+			t.Skip("SHOAL_PLATFORMS is not set: run make e2e-by-name")
+		}
 		testModelByName(t, platformConfig{nodes: 2, kubernetes: "1.25", containerd: "1.6", helm: "3.14"})
 	})
 }
@@ -89,9 +92,9 @@ func testModelByName(t *testing.T, cfg platformConfig) {
 	p.awaitAdmission()
 	// The clients come from the node, in place of an image of several GB. Each runs in a network without any link.
 	importPrograms(t, "shoal.test/offline:1", cluster.Files{"/bin/sleep": "/bin/sleep", "/bin/unshare": "/usr/bin/unshare"}, nil, p.cluster.Nodes...)
-	pod := appPod("server", "shoal.test/offline:1", "")
+	pod := appPod("server", "shoal.test/offline:1", "", "infinity")
 	c := &pod.Spec.Containers[0]
-	c.Command, c.Args = []string{"/bin/sleep", "infinity"}, nil
+	c.Command = []string{"/bin/sleep"}
 	c.SecurityContext = &corev1.SecurityContext{Capabilities: &corev1.Capabilities{Add: []corev1.Capability{"SYS_ADMIN"}}}
 	for i, dir := range []string{llama, library, "/lib", "/lib64"} {
 		name := fmt.Sprint("node-", i)

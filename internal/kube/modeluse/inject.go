@@ -104,6 +104,9 @@ func (c *container) add(m Model) error {
 	if c.variable(client.variable) == nil {
 		c.set(client.variable, client.folder)
 	}
+	if m.Kind == HuggingFace && c.variable("LLAMA_CACHE") == nil { // without it, llama.cpp needs a writable home
+		c.set("LLAMA_CACHE", c.variable(client.variable).Value)
+	}
 	for _, name := range append([]string{client.variable}, client.overrides...) {
 		cache := c.variable(name)
 		if cache == nil {
