@@ -139,7 +139,9 @@ func testModelByName(t *testing.T, cfg platformConfig) {
 	for _, files := range []map[string][]byte{model.files, second} {
 		for name, content := range files {
 			t.Logf("the hub has sent %d bytes of %s, which has %d", hub.Sent(name), name, len(content))
-			if hub.Sent(name) != int64(len(content)) {
+			// Before it packs weights, Shoal reads their header to see that they are complete.
+			header := map[string]int64{weights: 8 + 64<<10}[name]
+			if twice := hub.Sent(name) - int64(len(content)); twice < 0 || twice > header {
 				t.Fail()
 			}
 		}
