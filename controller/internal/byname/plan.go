@@ -233,8 +233,12 @@ func (p *planner) serve(r *request) note {
 		return r.describe(md)
 	}
 	if needed := md.Status.NeededBytes; needed > reserved(md) {
+		if needed > p.MaxBytes {
+			return note{reason: reasonLimit, message: fmt.Sprintf("%s has %s, and this namespace may have only %s: choose fewer files "+
+				"with the option include, or raise Shoal's chart value byName.maxSize", r.Address(), size(needed), size(p.MaxBytes))}
+		}
 		if free := p.MaxBytes - p.bytes + reserved(md); needed > free {
-			return p.makeRoom(0, min(needed, p.MaxBytes+1)-free, "maxSize", fmt.Sprintf("%s has %s, and only %s of this namespace's %s are free",
+			return p.makeRoom(0, needed-free, "maxSize", fmt.Sprintf("%s has %s, and only %s of this namespace's %s are free",
 				r.Address(), size(needed), size(max(free, 0)), size(p.MaxBytes)))
 		}
 		p.bytes += needed - reserved(md)
