@@ -1,5 +1,5 @@
-// Package cloud gets the credentials of this process from the credential chains of the SDKs of AWS,
-// Alibaba Cloud, Google Cloud and Azure, such as the role of a Pod. The commands, the hub, packing Jobs
+// Package cloud gets the credentials of this process, such as the role of a Pod. It asks the SDKs of
+// AWS, Alibaba Cloud, Google Cloud and Azure. The commands, the hub, packing Jobs
 // and the mirror use them for buckets and for Amazon ECR.
 //
 // The credentials go only to the cloud's own endpoints, or to those that the operator has chosen.

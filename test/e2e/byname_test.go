@@ -156,11 +156,19 @@ func testModelByName(t *testing.T, cfg platformConfig) {
 		}
 		return nil
 	})
-	requests, received := hub.Requests(), p.received(name)
+	receivedByNodes := func() (sum int64) { // the tracker's figures omit a node when its last Pod has gone
+		for _, n := range p.cluster.Nodes {
+			bytes, err := p.metric(within(t), n, "shoal_peer_received_bytes_total")
+			must(t, err)
+			sum += int64(bytes)
+		}
+		return sum
+	}
+	requests, received := hub.Requests(), receivedByNodes()
 	p.run("kubectl", "rollout", "restart", "deployment/server")
 	answer()
 	t.Logf("before the rollout, the hub had the requests %v, and the nodes had received %v", requests, received)
-	if now := p.received(name); !maps.Equal(requests, hub.Requests()) || !maps.Equal(received, now) || len(now) == 0 {
+	if now := receivedByNodes(); !maps.Equal(requests, hub.Requests()) || now != received || now < int64(len(model.files[weights])) {
 		t.Errorf("after it, %v and %v", hub.Requests(), now)
 	}
 }
