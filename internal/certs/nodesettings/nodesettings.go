@@ -78,7 +78,7 @@ type Follower struct {
 	Log         *slog.Logger
 
 	current atomic.Pointer[Settings]
-	saved   []byte // the content of File
+	saved   []byte // the current Settings as they are in File, or nil if they are not safely there
 }
 
 // Load reads the Settings of the last run, if there are any.
@@ -163,28 +163,33 @@ func (f *Follower) update(ctx context.Context, changed func()) error {
 	if err != nil {
 		return err
 	}
+	if bytes.Equal(raw, f.saved) {
+		return nil
+	}
+	// The file is replaced first, so that a killed peer never returns to keys that it has given up. It is synced last,
+	// so that gossip does not wait for a busy disk.
+	name := filepath.Join(f.Dir, File)
+	f.saved = nil
+	if err = os.MkdirAll(f.Dir, 0o700); err == nil {
+		err = disk.WriteFileNoSync(name, raw, 0o600)
+	}
+	f.apply(s, changed)
+	if err == nil {
+		err = errors.Join(disk.SyncFile(name), disk.SyncDir(f.Dir))
+	}
+	if err != nil { // a peer must work on a full disk
+		f.Log.Warn("cannot save the zone and the gossip keys for a restart", "error", err)
+		return nil
+	}
+	f.saved = raw
+	return nil
+}
+
+func (f *Follower) apply(s Settings, changed func()) {
 	before := f.Current()
 	f.current.Store(&s)
 	if s.Zone != before.Zone || !slices.EqualFunc(s.GossipKeys, before.GossipKeys, bytes.Equal) {
 		f.Log.Info("got the node's settings", "zone", s.Zone, "keys", len(s.GossipKeys))
 		changed()
 	}
-	if err := f.save(raw); err != nil { // a peer must work on a full disk
-		f.Log.Warn("cannot save the zone and the gossip keys for a restart", "error", err)
-	}
-	return nil
-}
-
-func (f *Follower) save(raw []byte) error {
-	if bytes.Equal(raw, f.saved) {
-		return nil
-	}
-	if err := os.MkdirAll(f.Dir, 0o700); err != nil {
-		return err
-	}
-	if err := disk.WriteFile(filepath.Join(f.Dir, File), raw, 0o600); err != nil {
-		return err
-	}
-	f.saved = raw
-	return nil
 }

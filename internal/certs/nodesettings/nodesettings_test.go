@@ -46,14 +46,22 @@ func TestFollower(t *testing.T) {
 			},
 		}
 		f.Load()
-		go f.Run(t.Context(), func() { changes.Add(1) })
+		afterRestart := func() Settings {
+			restarted := &Follower{Dir: f.Dir, Log: f.Log}
+			restarted.Load()
+			return restarted.Current()
+		}
+		go f.Run(t.Context(), func() {
+			changes.Add(1)
+			if diff := cmp.Diff(f.Current(), afterRestart()); diff != "" {
+				t.Errorf("a peer that is killed as it begins to use new settings loses them: %s", diff)
+			}
+		})
 		expect := func(when string, after time.Duration, want *Settings) {
 			t.Helper()
 			time.Sleep(after)
 			synctest.Wait()
-			restarted := &Follower{Dir: f.Dir, Log: f.Log}
-			restarted.Load()
-			if diff := cmp.Diff(*want, f.Current()) + cmp.Diff(*want, restarted.Current()); diff != "" {
+			if diff := cmp.Diff(*want, f.Current()) + cmp.Diff(*want, afterRestart()); diff != "" {
 				t.Fatalf("%s: %s", when, diff)
 			}
 		}
