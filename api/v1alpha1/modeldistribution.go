@@ -64,6 +64,7 @@ type ModelDistributionList struct {
 // Two registries count as the same if their hosts and whole repository names are equal.
 //
 // +kubebuilder:validation:XValidation:rule=`!has(self.targets.registries) || self.targets.registries.all(r, self.targets.registries.exists_one(o, (has(o.host) ? o.host : has(o.registry) ? o.registry : "") == (has(r.host) ? r.host : has(r.registry) ? r.registry : "") && (has(o.options.instanceName) ? o.options.instanceName : "") == (has(r.options.instanceName) ? r.options.instanceName : "") && (o.options.type == 'Generic' || (has(o.options.region) ? o.options.region : "") == (has(r.options.region) ? r.options.region : "")) && (has(o.repository) ? o.repository : has(o.__namespace__) ? o.__namespace__ + '/' + self.modelName : self.modelName) == (has(r.repository) ? r.repository : has(r.__namespace__) ? r.__namespace__ + '/' + self.modelName : self.modelName)))`,message="two registries are the same place: remove one of them"
+// +kubebuilder:validation:XValidation:rule=`!has(self.compileCache) || !has(self.targets.clusters) || !has(self.targets.clusters.namespaces)`,message="a compile cache is code, and stays in its namespace: remove targets.clusters.namespaces"
 type ModelDistributionSpec struct {
 	// The name of the model. It is the last part of the repository in every registry.
 	ModelName ModelName `json:"modelName"`
@@ -90,6 +91,10 @@ type ModelDistributionSpec struct {
 	// +optional
 	// +kubebuilder:default=Retain
 	DeletionPolicy DeletionPolicy `json:"deletionPolicy,omitempty"`
+	// Shoal: Makes the model a compile cache for Pods that name modelName in their annotation shoal.dev/cache. The command
+	// shoal cache save writes it.
+	// +optional
+	CompileCache *CompileCache `json:"compileCache,omitempty"`
 }
 
 // ModelName is one component of the name of an OCI repository.

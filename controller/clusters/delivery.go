@@ -130,6 +130,7 @@ func (d *delivery) view(r report) *shoalv1alpha1.ModelReplica {
 			view.Spec = *d.wanted.Spec.DeepCopy()
 			view.Generation++
 		}
+		delete(view.Annotations, shoalv1alpha1.LabelsAnnotation) // the model may have lost its last label
 		view.Annotations = labels.Merge(view.Annotations, d.wanted.Annotations)
 	}
 	if view.DeletionTimestamp.IsZero() {
@@ -148,5 +149,6 @@ func (d *delivery) asksFor(wanted *shoalv1alpha1.ModelReplica, r report) bool {
 		return false
 	}
 	return !d.isAnswered(r) || r.replica != nil && equality.Semantic.DeepEqual(r.replica.Spec, wanted.Spec) &&
-		r.replica.Annotations[HomeAnnotation] == wanted.Annotations[HomeAnnotation]
+		r.replica.Annotations[HomeAnnotation] == wanted.Annotations[HomeAnnotation] &&
+		r.replica.Annotations[shoalv1alpha1.LabelsAnnotation] == wanted.Annotations[shoalv1alpha1.LabelsAnnotation]
 }

@@ -15,6 +15,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
@@ -44,7 +45,7 @@ func (h *reconciler) desiredReplica(md *v1alpha1.ModelDistribution, o observed, 
 			ModelName: md.Spec.ModelName, ModelVersion: md.Spec.ModelVersion, Reference: l.PinnedReference(o.packed), Bytes: md.Status.Bytes,
 			Volume: cmp.Or(t.Volume, v1alpha1.VolumeCSI), ClaimName: md.Name, PreloadConfig: withoutAliases(t.PreloadConfig), Paused: md.Spec.Paused,
 			Namespaces:      []v1alpha1.NamespaceName{v1alpha1.NamespaceName(md.Namespace)},
-			HuggingFaceName: t.HuggingFaceName, ModelScopeName: t.ModelScopeName,
+			HuggingFaceName: t.HuggingFaceName, ModelScopeName: t.ModelScopeName, CompileCache: md.Spec.CompileCache,
 		},
 	}
 	if t.HuggingFaceName != "" || t.ModelScopeName != "" { // members of 0.2.0 refuse these fields, so only caches get them
@@ -52,6 +53,9 @@ func (h *reconciler) desiredReplica(md *v1alpha1.ModelDistribution, o observed, 
 	}
 	if o.home != "" {
 		r.Annotations = map[string]string{clusters.HomeAnnotation: o.home}
+	}
+	if len(md.Labels) > 0 {
+		metav1.SetMetaDataAnnotation(&r.ObjectMeta, shoalv1alpha1.LabelsAnnotation, labels.Set(md.Labels).String())
 	}
 	// Mirrors do not know namespaces, so the hub decides who may use their roles.
 	switch roles := h.packer.Registries.Roles; {
@@ -181,7 +185,8 @@ func (h *reconciler) observeChosenCluster(ctx context.Context, md *v1alpha1.Mode
 	}
 	i := choosePullRegistry(*o, cluster.Region, pullable)
 	if c.replica != nil && o.packed != "" && i >= 0 {
-		c.upToDate = equality.Semantic.DeepEqual(c.replica.Spec, h.desiredReplica(md, *o, o.locations[i]).Spec)
+		c.upToDate = equality.Semantic.DeepEqual(c.replica.Spec, h.desiredReplica(md, *o, o.locations[i]).Spec) &&
+			c.replica.Annotations[shoalv1alpha1.LabelsAnnotation] == labels.Set(md.Labels).String()
 	} else {
 		c.upToDate = c.replica != nil && i < 0 // while its registry does not answer, the ModelReplica stays as it is
 	}
@@ -293,7 +298,7 @@ func (h *reconciler) startClusterWork(md *v1alpha1.ModelDistribution, o observed
 // startApplyingReplica creates or changes a ModelReplica.
 func (h *reconciler) startApplyingReplica(md *v1alpha1.ModelDistribution, o observed, task clusterTask) {
 	replica := h.desiredReplica(md, o, o.locations[task.registry])
-	input, err := json.Marshal(replica.Spec)
+	input, err := json.Marshal(replica)
 	if err != nil { // impossible: a spec consists of strings, numbers and lists
 		return
 	}

@@ -18,6 +18,10 @@ type Desired struct {
 type DesiredModel struct {
 	// Name is the model's display name, which is also used for folders. It is unique in a Desired.
 	Name string `json:"name"`
+	// Namespace, ObjectName and Labels are those of the model's ModelDistribution. Volumes select models by them.
+	Namespace  string            `json:"namespace,omitempty"`
+	ObjectName string            `json:"objectName,omitempty"`
+	Labels     map[string]string `json:"labels,omitempty"`
 	// Cluster is the cluster that wants the model, or "" outside of Kubernetes. The tracker sets it in its answers.
 	Cluster string `json:"cluster,omitempty"`
 	// Reference is registry/repository:tag or registry/repository@digest.

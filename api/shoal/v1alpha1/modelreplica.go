@@ -27,6 +27,10 @@ const (
 // cluster then does not wait for the Pods that use the volumes, and keeps the volumes for the new ModelReplica.
 const SuccessorAnnotation = "shoal.dev/successor"
 
+// LabelsAnnotation has the labels of the ModelDistribution, as in a=b,c=d. Volumes select models by them. It is no field,
+// because clusters of 0.2.0 would then refuse every model with a label.
+const LabelsAnnotation = "shoal.dev/labels"
+
 // ModelReplica is one version of a model in one cluster.
 //
 // Its name is NAMESPACE.NAME of the ModelDistribution on the hub. Names are unique, because the names of
@@ -122,6 +126,9 @@ type ModelReplicaSpec struct {
 	// The nodes that preload the model. Default: none.
 	// +optional
 	PreloadConfig *v1alpha1.PreloadConfig `json:"preloadConfig,omitempty"`
+	// For which containers the model is a compile cache. Default: it is none.
+	// +optional
+	CompileCache *v1alpha1.CompileCache `json:"compileCache,omitempty"`
 	// If true, nothing new is started for this model. What exists stays, and Pods can use it.
 	// +optional
 	Paused bool `json:"paused,omitempty"`

@@ -79,6 +79,81 @@ spec:
           spec:
             description: The desired state.
             properties:
+              compileCache:
+                description: |-
+                  Shoal: Makes the model a compile cache for Pods that name modelName in their annotation shoal.dev/cache. The command
+                  shoal cache save writes it.
+                properties:
+                  bytes:
+                    description: The size of the unpacked cache. Unpacking never writes
+                      more.
+                    format: int64
+                    maximum: 34359738368
+                    minimum: 1
+                    type: integer
+                  folders:
+                    description: The saved folders.
+                    items:
+                      description: CacheFolder is a folder of a compile cache.
+                      properties:
+                        closedParent:
+                          description: A folder above it that other users cannot enter,
+                            such as /root. For them, the cache takes its place.
+                          maxLength: 512
+                          type: string
+                        path:
+                          description: Its absolute path in the container.
+                          maxLength: 512
+                          type: string
+                      required:
+                      - path
+                      type: object
+                    maxItems: 32
+                    minItems: 1
+                    type: array
+                  hardware:
+                    additionalProperties:
+                      type: string
+                    description: The labels of the node that name its architecture
+                      and its type of GPU.
+                    maxProperties: 16
+                    type: object
+                  image:
+                    description: The engine's image, as the Pod has named it.
+                    maxLength: 512
+                    minLength: 1
+                    type: string
+                  imageDigest:
+                    description: The digest of that image, as the kubelet has reported
+                      it.
+                    pattern: ^sha256:[0-9a-f]{64}$
+                    type: string
+                  models:
+                    description: The models that the container has mounted, sorted.
+                      Each is a digest, or a name if the Pod does not show the digest.
+                    items:
+                      maxLength: 512
+                      type: string
+                    maxItems: 64
+                    type: array
+                  user:
+                    description: The ID of the container's user.
+                    format: int64
+                    maximum: 2147483647
+                    minimum: 0
+                    type: integer
+                  variables:
+                    additionalProperties:
+                      type: string
+                    description: The variables with which programs find these folders.
+                    maxProperties: 32
+                    type: object
+                required:
+                - bytes
+                - folders
+                - image
+                - imageDigest
+                type: object
               deletionPolicy:
                 default: Retain
                 description: |-
@@ -1012,6 +1087,9 @@ spec:
                 self.modelName : self.modelName) == (has(r.repository) ? r.repository
                 : has(r.__namespace__) ? r.__namespace__ + ''/'' + self.modelName
                 : self.modelName)))'
+            - message: 'a compile cache is code, and stays in its namespace: remove
+                targets.clusters.namespaces'
+              rule: '!has(self.compileCache) || !has(self.targets.clusters) || !has(self.targets.clusters.namespaces)'
           status:
             description: The current state. The controller writes it.
             properties:

@@ -98,6 +98,80 @@ spec:
                   packed. A cache shows the files under it.
                 pattern: ^[0-9a-f]{40}$
                 type: string
+              compileCache:
+                description: 'For which containers the model is a compile cache. Default:
+                  it is none.'
+                properties:
+                  bytes:
+                    description: The size of the unpacked cache. Unpacking never writes
+                      more.
+                    format: int64
+                    maximum: 34359738368
+                    minimum: 1
+                    type: integer
+                  folders:
+                    description: The saved folders.
+                    items:
+                      description: CacheFolder is a folder of a compile cache.
+                      properties:
+                        closedParent:
+                          description: A folder above it that other users cannot enter,
+                            such as /root. For them, the cache takes its place.
+                          maxLength: 512
+                          type: string
+                        path:
+                          description: Its absolute path in the container.
+                          maxLength: 512
+                          type: string
+                      required:
+                      - path
+                      type: object
+                    maxItems: 32
+                    minItems: 1
+                    type: array
+                  hardware:
+                    additionalProperties:
+                      type: string
+                    description: The labels of the node that name its architecture
+                      and its type of GPU.
+                    maxProperties: 16
+                    type: object
+                  image:
+                    description: The engine's image, as the Pod has named it.
+                    maxLength: 512
+                    minLength: 1
+                    type: string
+                  imageDigest:
+                    description: The digest of that image, as the kubelet has reported
+                      it.
+                    pattern: ^sha256:[0-9a-f]{64}$
+                    type: string
+                  models:
+                    description: The models that the container has mounted, sorted.
+                      Each is a digest, or a name if the Pod does not show the digest.
+                    items:
+                      maxLength: 512
+                      type: string
+                    maxItems: 64
+                    type: array
+                  user:
+                    description: The ID of the container's user.
+                    format: int64
+                    maximum: 2147483647
+                    minimum: 0
+                    type: integer
+                  variables:
+                    additionalProperties:
+                      type: string
+                    description: The variables with which programs find these folders.
+                    maxProperties: 32
+                    type: object
+                required:
+                - bytes
+                - folders
+                - image
+                - imageDigest
+                type: object
               ecrRole:
                 description: Whether the mirror may get temporary tokens for Amazon
                   ECR with its own role, if there is no pullSecret.
