@@ -30,6 +30,7 @@ import (
 	"github.com/shoal-project/shoal/controller/hub"
 	"github.com/shoal-project/shoal/controller/internal/byname"
 	"github.com/shoal-project/shoal/controller/internal/lostmirror"
+	"github.com/shoal-project/shoal/controller/internal/podcache"
 	"github.com/shoal-project/shoal/controller/member"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/internal/builtin"
@@ -61,6 +62,8 @@ type Config struct {
 	// ByName says which models Pods may name in their annotation. A namespace in it needs a Hub with
 	// the built-in registry, and a Member with a webhook.
 	ByName ByNamePolicy
+	// CompileCaches says which Pods may name a compile cache. A namespace in it needs a Member with a webhook.
+	CompileCaches CompileCaches
 	// MirrorPods are the mirrors in Namespace. One whose node is lost is replaced.
 	MirrorPods []string
 
@@ -78,12 +81,17 @@ type Config struct {
 // ByNamePolicy is what the operator allows Pods to ask for.
 type ByNamePolicy = byname.Policy
 
+// CompileCaches says which Pods get compile caches, and which image unpacks them.
+type CompileCaches = podcache.Config
+
 func (cfg Config) check() error {
 	switch {
 	case cfg.REST == nil || cfg.Serve == nil || cfg.Registerer == nil || cfg.Log == nil:
 		return errors.New("controller: REST, Serve, Registerer and Log are required")
 	case cfg.Authority == nil && cfg.Hub != nil && (cfg.Hub.Models.Jobs != nil || cfg.Hub.BuiltIn != nil):
 		return errors.New("controller: packing Jobs and the built-in registry need an Authority")
+	case len(cfg.CompileCaches.Namespaces) > 0 && (cfg.CompileCaches.Image == "" || cfg.Member == nil || cfg.Member.Webhook == nil):
+		return errors.New("controller: compile caches need Shoal's image, and a member with a webhook")
 	case len(cfg.ByName.Namespaces) == 0:
 	case cfg.Hub == nil || cfg.Hub.BuiltIn == nil || cfg.Member == nil || cfg.Member.Webhook == nil || cfg.Cluster == "":
 		return errors.New("controller: models by name need a hub with the built-in registry, and a named member with a webhook")
@@ -172,12 +180,16 @@ func addMember(ctx context.Context, mgr ctrl.Manager, cfg Config, nodes *nodevie
 	if cfg.Hub != nil {
 		allowed.HubRoles = cfg.Hub.Models.Roles
 	}
-	admitter, err := byname.Add(mgr, allowed)
+	models, err := byname.Add(mgr, allowed)
+	if err != nil {
+		return err
+	}
+	admitter, err := podcache.Add(mgr, cfg.CompileCaches, models)
 	if err != nil {
 		return err
 	}
 	own := *cfg.Member
-	if len(allowed.Namespaces) > 0 {
+	if len(allowed.Namespaces)+len(cfg.CompileCaches.Namespaces) > 0 {
 		own.Webhook = new(*own.Webhook)
 		own.Webhook.Admitter = admitter
 	}

@@ -1,7 +1,11 @@
 package v1alpha1
 
+import metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 // CompileCache says for which containers a model is a compile cache, and where they get its folders.
 type CompileCache struct {
+	// When it was saved. Of the versions that fit, a Pod gets the newest.
+	SavedAt metav1.Time `json:"savedAt"`
 	// The engine's image, as the Pod has named it.
 	// +kubebuilder:validation:MinLength=1
 	// +kubebuilder:validation:MaxLength=512
@@ -13,7 +17,7 @@ type CompileCache struct {
 	// +optional
 	// +kubebuilder:validation:MaxProperties=16
 	Hardware map[string]string `json:"hardware,omitempty"`
-	// The models that the container has mounted, sorted. Each is a digest, or a name if the Pod does not show the digest.
+	// The claims, images and arguments that name the container's models, sorted. A digest follows if it is known.
 	// +optional
 	// +kubebuilder:validation:MaxItems=64
 	// +kubebuilder:validation:items:MaxLength=512
@@ -26,11 +30,11 @@ type CompileCache struct {
 	// +optional
 	// +kubebuilder:validation:MaxProperties=32
 	Variables map[string]string `json:"variables,omitempty"`
-	// The ID of the container's user.
+	// The ID of the image's user, unless the Pod had a runAsUser.
 	// +optional
 	// +kubebuilder:validation:Minimum=0
 	// +kubebuilder:validation:Maximum=2147483647
-	User int64 `json:"user,omitempty"`
+	ImageUser *int64 `json:"imageUser,omitempty"`
 	// The size of the unpacked cache. Unpacking never writes more.
 	// +kubebuilder:validation:Minimum=1
 	// +kubebuilder:validation:Maximum=34359738368
@@ -46,4 +50,7 @@ type CacheFolder struct {
 	// +optional
 	// +kubebuilder:validation:MaxLength=512
 	ClosedParent string `json:"closedParent,omitempty"`
+	// The ID of the user who can enter closedParent.
+	// +optional
+	Owner int64 `json:"owner,omitempty"`
 }

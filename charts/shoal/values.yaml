@@ -79,6 +79,10 @@ byName:
   # Whether annotations may use the cloud roles that `hub.roles.namespaces` allows in their namespace
   roles: false
 
+compileCaches:
+  # Namespaces whose Pods may [name a compile cache in the annotation `shoal.dev/cache`](../../docs/compile-caches.md). They have to exist. `["*"]`: all. Empty: none, and Shoal gets no rights for it
+  namespaces: []
+
 steering:
   # Whether new Pods [prefer the nodes that have their model](../../docs/volumes.md#start-pods-where-the-model-is)
   enabled: true

@@ -50,6 +50,7 @@ type controllerFlags struct {
 	roles           cloud.Policy
 	steering        steeringFlags
 	byName          byNameFlags
+	caches          controller.CompileCaches
 	fluidProfile    string
 	engine          engineFlags
 	makeNamespaces  bool
@@ -107,6 +108,9 @@ The controller uses the API server of --kubeconfig, or that of the cluster in wh
 	fl.StringSliceVar(&f.roles.Endpoints, "role-endpoints", nil, "endpoints of buckets that get a role's credentials besides the cloud's own, as http(s)://HOST[:PORT] or https://*.DOMAIN")
 	fl.BoolVar(&f.makeNamespaces, "create-namespaces", false, "with --tracker: create the namespaces that models name and this cluster lacks")
 	f.byName.register(fl)
+	fl.StringSliceVar(&f.caches.Namespaces, "cache-namespaces", nil, "with --webhook: namespaces whose Pods may name a compile cache in the annotation shoal.dev/cache; *: all (default: none)")
+	fl.StringVar(&f.caches.Image, "cache-image", "", "Shoal's image, with which these Pods unpack their cache")
+	fl.StringSliceVar(&f.caches.PullSecrets, "cache-pull-secrets", nil, "Secrets in the Pods' namespaces with which nodes pull that image")
 	f.engine.register(fl)
 	f.packer.register(fl)
 	f.builtIn.register(fl)
@@ -160,7 +164,7 @@ func (f *controllerFlags) run(ctx context.Context, config *rest.Config, issuer *
 	}
 	cfg := controller.Config{
 		REST: config, Namespace: f.namespace, Cluster: f.cluster, Version: thisRelease().Version,
-		LeaderElect: f.leaderElect, Deliveries: f.engine.deliveries, MirrorPods: f.mirrorPods,
+		LeaderElect: f.leaderElect, Deliveries: f.engine.deliveries, MirrorPods: f.mirrorPods, CompileCaches: f.caches,
 		Authority: issuer, Serve: f.serve, Registerer: f.Metrics, Log: f.Log,
 	}
 	if cfg.ByName, err = f.byName.policy(); err != nil {
@@ -223,7 +227,7 @@ func (f *controllerFlags) memberConfig(ctx context.Context, track *client.Client
 	if len(mirrors) > 0 {
 		cfg.Mirrors = prefetch.NewClient(mirrors, f.ClientTLS(certs.Mirror))
 	}
-	return cfg, f.steering.apply(ctx, &f.Daemon, cfg, len(f.byName.allowed.Namespaces) > 0)
+	return cfg, f.steering.apply(ctx, &f.Daemon, cfg, len(f.byName.allowed.Namespaces)+len(f.caches.Namespaces) > 0)
 }
 
 // loadIdentity loads the controller's certificate. If issuer is not nil, it issues and renews that certificate.

@@ -86,7 +86,7 @@ upgrade of an older cluster takes effect with the next "helm upgrade".
 
 {{/* Whether the controller has a webhook: "true" or "". */}}
 {{- define "shoal.hasWebhook" -}}
-{{- if or (eq (include "shoal.steers" .) "webhook") (include "shoal.byName" .) }}true{{ end }}
+{{- if or (eq (include "shoal.steers" .) "webhook") (include "shoal.hasAnnotation" .) }}true{{ end }}
 {{- end }}
 
 {{/* Whether the controller nominates nodes for Pods: "true" or "". */}}

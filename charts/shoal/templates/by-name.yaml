@@ -1,14 +1,8 @@
 {{- /* The rights that the annotation shoal.dev/use needs. webhook.yaml has its admission. */ -}}
 {{- if include "shoal.byName" . }}
 {{- $labels := include "shoal.labels" (list . "controller") }}
-{{- $all := has "*" .Values.byName.namespaces }}
 {{- if not (and .Values.member.enabled (include "shoal.hasRegistry" .) (not (include "shoal.engine" .)) (include "shoal.ownRegion" .)) }}
 {{- fail "\n\nbyName.namespaces needs a cluster that is its own hub, with the built-in registry and its own region, and without hub.engine. Remove the value, and write ModelDistributions." }}
-{{- end }}
-{{- range list "kube-system" "kube-node-lease" (include "shoal.namespace" .) }}
-{{- if has . $.Values.byName.namespaces }}
-{{- fail (printf "\n\nbyName.namespaces has %s, whose Pods Shoal never changes: remove it." .) }}
-{{- end }}
 {{- end }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -19,22 +13,7 @@ rules:
 - apiGroups: [ack.alibabacloud.com]
   resources: [modeldistributions]
   verbs: [create, delete]
-{{- range $all | ternary (list "*") .Values.byName.namespaces }}
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: {{ if $all }}Cluster{{ end }}RoleBinding
-metadata:
-  name: shoal-by-name
-  {{- if not $all }}
-  namespace: {{ . | quote }}
-  {{- end }}
-  labels: {{- $labels | nindent 4 }}
-roleRef:
-  apiGroup: rbac.authorization.k8s.io
-  kind: ClusterRole
-  name: shoal-by-name
-subjects: {{- include "shoal.controllerSubject" $ | nindent 0 }}
-{{- end }}
+{{- include "shoal.bindForPods" (list . "shoal-by-name" "byName") }}
 {{- if include "shoal.hasPolicies" . }}
 ---
 apiVersion: admissionregistration.k8s.io/v1

@@ -87,6 +87,11 @@ spec:
         {{- if include "shoal.byName" . }}
         {{- include "shoal.byNameArgs" . | trim | nindent 8 }}
         {{- end }}
+        {{- with (.Values.compileCaches).namespaces }}
+        - {{ print "--cache-namespaces=" (join "," .) | quote }}
+        - {{ print "--cache-image=" (include "shoal.image" $) | quote }}
+        - {{ print "--cache-pull-secrets=" (join "," $.Values.image.pullSecrets) | quote }}
+        {{- end }}
         {{- if include "shoal.nominates" . }}
         - --nominate
         {{- end }}

@@ -243,10 +243,10 @@ spec:
   policyName: shoal-nodes
   validationActions: [Deny]
 {{- end }}
-{{- if include "shoal.nominates" . }}
+{{- if or (include "shoal.nominates" .) (.Values.compileCaches).namespaces }}
 ---
-# The controller can change only Pods that have got its scheduling gate, and only until they have a node. The status of Pods in
-# this namespace is left to the policy shoal-placeholders.
+# Apart from its choice of a compile cache, the controller can change only Pods that have got its scheduling gate, and only
+# until they have a node. The status of Pods in this namespace is left to the policy shoal-placeholders.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -270,7 +270,16 @@ spec:
       {{- if include "shoal.hasPlaceholders" . }} ||
       request.namespace == "{{ include "shoal.namespace" . }}" && request.?subResource.orValue("") == "status"
       {{- end }}
-    message: the controller changes only Pods with the label shoal.dev/nominate that have no node
+      {{- if (.Values.compileCaches).namespaces }} ||
+      oldObject.metadata.?annotations[?"shoal.dev/cache"].hasValue() && request.?subResource.orValue("") == "" &&
+      object.spec == oldObject.spec &&
+      {{- range list "labels" "ownerReferences" "finalizers" }}
+      object.metadata.?{{ . }} == oldObject.metadata.?{{ . }} &&
+      {{- end }}
+      [object, oldObject].all(pod, pod.metadata.annotations.all(key,
+      key == "shoal.dev/cache-choice" || object.metadata.annotations[?key] == oldObject.metadata.annotations[?key]))
+      {{- end }}
+    message: the controller changes only Pods with the label shoal.dev/nominate that have no node, or their choice of a cache
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -193,11 +193,11 @@ resourceRules:
 (object.spec.?affinity.hasValue() ? [] : [JSONPatch{op: "add", path: "/spec/affinity", value: {}}]) +
 (object.spec.?affinity.?nodeAffinity.hasValue() ? [] : [JSONPatch{op: "add", path: "/spec/affinity/nodeAffinity", value: {}}])
 {{- end }}
-{{- /* Policies run before the webhook has added the volumes of shoal.dev/use, so it also steers such Pods. */ -}}
+{{- /* Policies run before the webhook has added the volumes of shoal.dev/use, so it steers all Pods that it sees. */ -}}
 {{- define "shoal.leaveToWebhook" -}}
-{{- with (.Values.byName).namespaces }}
+{{- with include "shoal.annotationNamespaces" . | fromJsonArray }}
   - name: no-models-by-name
     expression: >-
-      !object.metadata.?annotations[?"shoal.dev/use"].hasValue(){{ if not (has "*" .) }} || !(request.namespace in {{ toJson . }}){{ end }}
+      !({{ include "shoal.hasAnnotation" $ }}){{ if not (has "*" .) }} || !(request.namespace in {{ toJson . }}){{ end }}
 {{- end }}
 {{- end }}

@@ -5,7 +5,7 @@
 {{- $mayMount := "has(object.spec.volumes) && object.spec.volumes.exists(v, has(v.persistentVolumeClaim) || has(v.image))" }}
 {{- $use := `?annotations[?"shoal.dev/use"].hasValue()` }}
 {{- /*
-The controller changes new Pods where the policies of scheduling.yaml cannot, and those with the annotation shoal.dev/use.
+The controller changes new Pods where the policies of scheduling.yaml cannot, and those with Shoal's annotations.
 It writes its certificate into the configuration itself, so the chart has no key and no random value.
 */}}
 apiVersion: v1
@@ -31,8 +31,8 @@ webhooks:
   {{- include "shoal.webhookCall" . | nindent 2 }}
   rules:
   - {apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [CREATE], scope: Namespaced}
-  {{- include "shoal.webhookNamespaces" (list . ($steers | ternary (list "*") (.Values.byName).namespaces)) | nindent 2 }}
-  {{- if not $byName }}
+  {{- include "shoal.webhookNamespaces" (list . ($steers | ternary (list "*") (include "shoal.annotationNamespaces" . | fromJsonArray))) | nindent 2 }}
+  {{- if not (include "shoal.hasAnnotation" .) }}
   objectSelector:
     matchExpressions:
     - {key: shoal.dev/schedule, operator: NotIn, values: [any]}
@@ -40,7 +40,7 @@ webhooks:
   {{- if include "shoal.hasPolicies" . }}
   matchConditions:
   - name: may-mount-a-model
-    expression: {{ list (and $byName (print "object.metadata." $use)) (and $steers $mayMount) | compact | join " || " | quote }}
+    expression: {{ list (include "shoal.hasAnnotation" .) (and $steers $mayMount) | compact | join " || " | quote }}
   {{- end }}
 {{- if $byName }}
 # These objects are only checked: workloads for mistakes in the annotation, and claims for the names of its models.

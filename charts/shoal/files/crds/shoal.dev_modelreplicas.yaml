@@ -119,6 +119,10 @@ spec:
                             such as /root. For them, the cache takes its place.
                           maxLength: 512
                           type: string
+                        owner:
+                          description: The ID of the user who can enter closedParent.
+                          format: int64
+                          type: integer
                         path:
                           description: Its absolute path in the container.
                           maxLength: 512
@@ -146,20 +150,26 @@ spec:
                       it.
                     pattern: ^sha256:[0-9a-f]{64}$
                     type: string
+                  imageUser:
+                    description: The ID of the image's user, unless the Pod had a
+                      runAsUser.
+                    format: int64
+                    maximum: 2147483647
+                    minimum: 0
+                    type: integer
                   models:
-                    description: The models that the container has mounted, sorted.
-                      Each is a digest, or a name if the Pod does not show the digest.
+                    description: The claims, images and arguments that name the container's
+                      models, sorted. A digest follows if it is known.
                     items:
                       maxLength: 512
                       type: string
                     maxItems: 64
                     type: array
-                  user:
-                    description: The ID of the container's user.
-                    format: int64
-                    maximum: 2147483647
-                    minimum: 0
-                    type: integer
+                  savedAt:
+                    description: When it was saved. Of the versions that fit, a Pod
+                      gets the newest.
+                    format: date-time
+                    type: string
                   variables:
                     additionalProperties:
                       type: string
@@ -171,6 +181,7 @@ spec:
                 - folders
                 - image
                 - imageDigest
+                - savedAt
                 type: object
               ecrRole:
                 description: Whether the mirror may get temporary tokens for Amazon

@@ -1,0 +1,45 @@
+{{/* What the annotations shoal.dev/use and shoal.dev/cache have in common. */}}
+
+{{/* The namespaces in which one of them is allowed, as JSON. */}}
+{{- define "shoal.annotationNamespaces" -}}
+{{ concat ((.Values.byName).namespaces | default list) ((.Values.compileCaches).namespaces | default list) | uniq | toJson }}
+{{- end }}
+
+{{/* A CEL expression: the Pod has one that is allowed somewhere. Empty if none is. */}}
+{{- define "shoal.hasAnnotation" -}}
+{{- $any := list }}
+{{- range $name, $allowed := dict "use" (.Values.byName).namespaces "cache" (.Values.compileCaches).namespaces }}
+{{- if $allowed }}{{ $any = append $any (printf `object.metadata.?annotations[?"shoal.dev/%s"].hasValue()` $name) }}{{ end }}
+{{- end }}
+{{- join " || " $any }}
+{{- end }}
+
+{{/* Takes the chart, a ClusterRole, and a section of the values. Gives the controller the role in the section's namespaces. */}}
+{{- define "shoal.bindForPods" -}}
+{{- $chart := first . }}
+{{- $role := index . 1 }}
+{{- $section := last . }}
+{{- $namespaces := (get $chart.Values $section).namespaces }}
+{{- range list "kube-system" "kube-node-lease" (include "shoal.namespace" $chart) }}
+{{- if has . $namespaces }}
+{{- fail (printf "\n\n%s.namespaces has %s, whose Pods Shoal never changes: remove it." $section .) }}
+{{- end }}
+{{- end }}
+{{- $all := has "*" $namespaces }}
+{{- range $all | ternary (list "*") $namespaces }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: {{ if $all }}Cluster{{ end }}RoleBinding
+metadata:
+  name: {{ $role }}
+  {{- if not $all }}
+  namespace: {{ . | quote }}
+  {{- end }}
+  labels: {{- include "shoal.labels" (list $chart "controller") | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: {{ $role }}
+subjects: {{- include "shoal.controllerSubject" $chart | nindent 0 }}
+{{- end }}
+{{- end }}

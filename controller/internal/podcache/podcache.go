@@ -1,0 +1,190 @@
+// Package podcache gives Pods the compile caches that they name in the annotation shoal.dev/cache. Package controller
+// adds it to each member.
+//
+// Admission prepares a Pod for the versions that may fit, and never refuses it. When the Pod's node and the digest of
+// its image are known, a loop writes the choice into an annotation, which the Pod's init container reads. Each Pod gets
+// an Event with the result.
+package podcache
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/tools/events"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/cache"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/handler"
+	"sigs.k8s.io/controller-runtime/pkg/predicate"
+	"sigs.k8s.io/controller-runtime/pkg/source"
+
+	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/controller/scheduling"
+	"github.com/shoal-project/shoal/internal/compilecache"
+	"github.com/shoal-project/shoal/internal/kube/cacheuse"
+)
+
+// Config says which Pods get compile caches.
+type Config struct {
+	// Namespaces are those whose Pods may name a cache. "*" stands for all.
+	Namespaces []string
+	// Restorer is required if there is a namespace.
+	cacheuse.Restorer
+}
+
+func (cfg Config) allows(namespace string) bool {
+	return slices.Contains(cfg.Namespaces, namespace) || slices.Contains(cfg.Namespaces, "*")
+}
+
+const (
+	notAllowed = "add its namespace to Shoal's chart value compileCaches.namespaces"
+	missed     = "Shoal did not see the annotation when the Pod was created. If that happens again, run: shoal doctor"
+)
+
+// Controller is the admission and the loop.
+type Controller struct {
+	scheduling.Admitter // adds the models, on which the cache depends
+
+	cfg     Config
+	client  client.Client
+	pods    client.Reader
+	events  events.EventRecorder
+	told    map[client.ObjectKey]types.UID
+	started time.Time
+}
+
+// Add adds the loop to a manager. If cfg allows no namespace, it only tells new Pods that their annotation has no effect.
+func Add(mgr ctrl.Manager, cfg Config, models scheduling.Admitter) (*Controller, error) {
+	selector := "spec.nodeName!="
+	if len(cfg.Namespaces) == 0 {
+		selector += ",status.phase=Pending"
+	}
+	pods, err := cache.New(mgr.GetConfig(), cache.Options{
+		HTTPClient: mgr.GetHTTPClient(), Scheme: mgr.GetScheme(), Mapper: mgr.GetRESTMapper(),
+		DefaultTransform: keepAnnotated, DefaultFieldSelector: fields.ParseSelectorOrDie(selector),
+	})
+	if err != nil {
+		return nil, err
+	}
+	c := &Controller{
+		Admitter: models, cfg: cfg, client: mgr.GetClient(), pods: pods,
+		events: mgr.GetEventRecorder("shoal-member"), told: map[client.ObjectKey]types.UID{}, started: time.Now(),
+	}
+	changes := source.Kind[client.Object](pods, &corev1.Pod{}, &handler.EnqueueRequestForObject{}, predicate.NewPredicateFuncs(namesCache))
+	return c, errors.Join(mgr.Add(pods), ctrl.NewControllerManagedBy(mgr).Named("podcache").WatchesRawSource(changes).Complete(c))
+}
+
+func namesCache(pod client.Object) bool { return pod.GetAnnotations()[cacheuse.Annotation] != "" }
+
+// keepAnnotated reduces all other Pods to their names.
+func keepAnnotated(o any) (any, error) {
+	pod, ok := o.(*corev1.Pod)
+	if !ok {
+		return o, nil
+	}
+	if pod.ManagedFields = nil; namesCache(pod) {
+		return pod, nil
+	}
+	return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name, ResourceVersion: pod.ResourceVersion}}, nil
+}
+
+// AdmitPod implements scheduling.Admitter.
+func (c *Controller) AdmitPod(ctx context.Context, pod *corev1.Pod, namespace string) (warnings []string, err error) {
+	if warnings, err = c.Admitter.AdmitPod(ctx, pod, namespace); err != nil || !namesCache(pod) {
+		return warnings, err
+	}
+	if !c.cfg.allows(namespace) {
+		return append(warnings, compilecache.Skipped+notAllowed), nil
+	}
+	delete(pod.Annotations, cacheuse.ChoiceAnnotation) // the Pod may be a copy of another one
+	if engine, _ := cacheuse.Injected(&pod.Spec); engine != nil {
+		return warnings, nil
+	}
+	offer, err := c.offerFor(ctx, pod, namespace)
+	if err == nil {
+		err = offer.prepare(pod, c.cfg.Restorer)
+	}
+	if err != nil {
+		pod.Annotations[cacheuse.ChoiceAnnotation] = compilecache.Choice{Skip: err.Error()}.String()
+	}
+	return warnings, nil
+}
+
+func (c *Controller) offerFor(ctx context.Context, pod *corev1.Pod, namespace string) (offer, error) {
+	var replicas shoalv1alpha1.ModelReplicaList
+	err := c.client.List(ctx, &replicas, client.UnsafeDisableDeepCopy)
+	return newOffer(replicas.Items, namespace, pod), err
+}
+
+// Reconcile implements reconcile.Reconciler. The request names a Pod that has a node.
+func (c *Controller) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.Result, error) {
+	var pod corev1.Pod
+	if err := c.pods.Get(ctx, request.NamespacedName, &pod); err != nil || !namesCache(&pod) {
+		delete(c.told, request.NamespacedName)
+		return ctrl.Result{}, client.IgnoreNotFound(err)
+	}
+	if !c.cfg.allows(pod.Namespace) {
+		c.tell(&pod, compilecache.Skipped+notAllowed)
+		return ctrl.Result{}, nil
+	}
+	choice, decided := compilecache.ParseChoice(pod.Annotations[cacheuse.ChoiceAnnotation])
+	if engine, _ := cacheuse.Injected(&pod.Spec); engine == nil {
+		if !decided {
+			choice.Skip = missed
+		}
+		c.tell(&pod, compilecache.Skipped+choice.Skip)
+	} else if ended := initStatus(&pod, cacheuse.RestoreContainer).State.Terminated; ended != nil && ended.Message != "" {
+		c.tell(&pod, ended.Message)
+	}
+	if choice.Hardware != nil {
+		return ctrl.Result{}, nil
+	}
+	return ctrl.Result{}, client.IgnoreNotFound(c.writeChoice(ctx, &pod, choice))
+}
+
+// writeChoice completes the choice of a Pod, as soon as that is possible.
+func (c *Controller) writeChoice(ctx context.Context, pod *corev1.Pod, choice compilecache.Choice) error {
+	var node corev1.Node
+	if err := c.client.Get(ctx, client.ObjectKey{Name: pod.Spec.NodeName}, &node); err != nil {
+		return err
+	}
+	hardware := cacheuse.Hardware(&node)
+	if engine, _ := cacheuse.Injected(&pod.Spec); engine != nil {
+		offer, err := c.offerFor(ctx, pod, pod.Namespace)
+		if err != nil {
+			return err
+		}
+		var known bool
+		if choice, known = offer.choose(pod, hardware); !known {
+			return nil
+		}
+	}
+	before := pod.DeepCopy()
+	before.UID = "" // the patch then has the UID, and cannot change a later Pod with this name
+	choice.Hardware = hardware
+	pod.Annotations[cacheuse.ChoiceAnnotation] = choice.String()
+	return c.client.Patch(ctx, pod, client.MergeFrom(before))
+}
+
+// tell records a Pod's Event once. After a restart, it leaves out the Pods that have started long before.
+func (c *Controller) tell(pod *corev1.Pod, message string) {
+	key := client.ObjectKeyFromObject(pod)
+	isOld := pod.Status.StartTime != nil && c.started.Sub(pod.Status.StartTime.Time) > time.Hour
+	if c.told[key] == pod.UID || isOld {
+		return
+	}
+	c.told[key] = pod.UID
+	kind, reason := corev1.EventTypeWarning, "CacheSkipped"
+	if strings.HasPrefix(message, compilecache.Restored) {
+		kind, reason = corev1.EventTypeNormal, "CacheRestored"
+	}
+	c.events.Eventf(pod, nil, kind, reason, "Restore", "%s", conditions.Shorten(message))
+}
