@@ -52,6 +52,7 @@ func distributeCommand() *cobra.Command {
 	fl.StringVar(&f.object.Version, "version", "v1", "version of the model")
 	fl.StringVar(&f.object.Name, "name", "", "name of the ModelDistribution and its claim (default: MODELNAME-VERSION)")
 	fl.StringSliceVar(&f.object.Clusters, "clusters", nil, "clusters that get the model (default: all of the hub)")
+	fl.StringToStringVarP(&f.object.Labels, "label", "l", nil, "KEY=VALUE: a label of the ModelDistribution, by which volumes select adapters")
 	fl.BoolVar(&f.object.Preload, "preload", false, "bring the model to all nodes, before a Pod asks for it")
 	fl.StringVar(&f.object.Secret, "secret", "", "Secret in the namespace whose key token lets the cluster read the model hub")
 	fl.BoolVar(&f.object.Upload, "upload", false, "read a model hub on this machine, with its token, and upload the files")

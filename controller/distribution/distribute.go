@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -179,11 +180,17 @@ func (r *distribution) useExisting(ctx context.Context, existing *v1alpha1.Model
 			has.ModelName, has.ModelVersion, sourceText(&has.ModelSource))
 	}
 	fmt.Fprintf(r.Progress, "modeldistribution %s/%s exists, and keeps its spec: change that with kubectl edit\n", r.is.namespace, r.is.name)
-	if r.Upload == nil {
+	added := metav1.ObjectMeta{Labels: r.Object.Labels}
+	if r.Upload != nil {
+		added.Annotations = map[string]string{builtin.UploadAnnotation: builtin.KeyOf(r.password)}
+	} else if len(added.Labels) == 0 {
 		return nil
 	}
-	patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%q}}}`, builtin.UploadAnnotation, builtin.KeyOf(r.password))
-	_, err := r.distributions.Namespace(r.is.namespace).Patch(ctx, r.is.name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: distributeManager})
+	patch, err := json.Marshal(metav1.PartialObjectMetadata{ObjectMeta: added})
+	if err != nil {
+		return err
+	}
+	_, err = r.distributions.Namespace(r.is.namespace).Patch(ctx, r.is.name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: distributeManager})
 	return readable(err)
 }
 

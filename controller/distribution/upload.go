@@ -155,6 +155,12 @@ func (r *distribution) sendFiles(ctx context.Context, d *v1alpha1.ModelDistribut
 	return err
 }
 
+// InNamespace returns the ModelDistributions of the client's namespace.
+func (c *Client) InNamespace(ctx context.Context) ([]*v1alpha1.ModelDistribution, error) {
+	all, _, err := c.list(ctx, selection{namespace: c.namespace})
+	return all, err
+}
+
 // checkUnused returns an error if another ModelDistribution has its image at a location.
 func (r *distribution) checkUnused(ctx context.Context, at registries.Location) error {
 	all, _, err := r.list(ctx, selection{namespace: r.is.namespace})

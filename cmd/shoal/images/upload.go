@@ -60,6 +60,11 @@ func (u *Uploader) Check(cmd *cobra.Command, name string) error {
 	return err
 }
 
+// UploadFile is Upload for a file that the command has written itself. state is a folder for its own use.
+func UploadFile(cmd *cobra.Command, name, state string) distribution.UploadFunc {
+	return (&Uploader{state: state}).Upload(cmd, name)
+}
+
 // Upload returns the function that sends a source, and shows the progress.
 func (u *Uploader) Upload(cmd *cobra.Command, name string) distribution.UploadFunc {
 	return func(ctx context.Context, task distribution.UploadTask) error {

@@ -13,7 +13,9 @@ import (
 	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/registries"
@@ -27,6 +29,7 @@ type Options struct {
 	Namespace, Name          string
 	ModelName, Version       string
 	Clusters                 []string
+	Labels                   map[string]string
 	Secret, DeletionPolicy   string
 	Files                    source.Globs
 	Preload, Upload, Replace bool
@@ -68,7 +71,7 @@ func named(suggested string, opts Options) *v1alpha1.ModelDistribution {
 	modelName := cmp.Or(opts.ModelName, simplify(suggested, maxDerivedName))
 	name := modelName + "-" + opts.Version
 	return &v1alpha1.ModelDistribution{
-		ObjectMeta: metav1.ObjectMeta{Namespace: opts.Namespace, Name: cmp.Or(opts.Name, simplify(name, len(name)))},
+		ObjectMeta: metav1.ObjectMeta{Namespace: opts.Namespace, Name: cmp.Or(opts.Name, simplify(name, len(name))), Labels: opts.Labels},
 		Spec: v1alpha1.ModelDistributionSpec{
 			ModelName: v1alpha1.ModelName(modelName), ModelVersion: v1alpha1.ModelVersion(opts.Version),
 			Targets:    v1alpha1.Targets{Clusters: clusters(opts)},
@@ -189,6 +192,9 @@ func check(md *v1alpha1.ModelDistribution) error {
 		return fmt.Errorf("--namespace %q: use lower-case letters, digits and '-'", md.Namespace)
 	case policy != "" && policy != v1alpha1.DeletionRetain && policy != v1alpha1.DeletionDelete:
 		return fmt.Errorf("--deletion-policy %q: want Retain or Delete", policy)
+	}
+	if wrong := metavalidation.ValidateLabels(md.Labels, field.NewPath("--label")); len(wrong) > 0 {
+		return wrong[0]
 	}
 	return nil
 }
