@@ -104,19 +104,21 @@ func (f *cacheSaveFlags) run(cmd *cobra.Command, pod string) error {
 	defer os.RemoveAll(dir)
 	file := filepath.Join(dir, compilecache.File)
 	f.object.Namespace, f.object.ModelName = namespace, cmp.Or(f.object.ModelName, source.Name())
-	md, err := newCacheVersion(file, f.object, existing)
-	if err != nil {
+	if _, err := newCacheVersion(file, f.object, existing); err != nil {
 		return err
 	}
 	fmt.Fprintln(notes, "reading the caches of", source.Pod.Name)
-	if md.Spec.CompileCache, err = f.read(ctx, source, file, existing); err != nil {
-		return err
-	}
-	printCache(notes, md.Spec.CompileCache)
-	upload := images.UploadFile(cmd, file, filepath.Join(dir, "state"))
-	err = hub.Distribute(ctx, distribution.DistributeOptions{Object: md, Upload: upload, Timeout: f.timeout, Out: io.Discard, Progress: notes})
+	record, err := f.read(ctx, source, file, existing)
 	if err != nil {
 		return err
+	}
+	printCache(notes, record)
+	md, err := f.upload(cmd, hub, file, record)
+	if err != nil {
+		return err
+	}
+	if err := source.Obstacle(record); err != nil {
+		fmt.Fprintln(notes, "warning: Pods like this one do not get the cache, because", err)
 	}
 	if source.Pod.Annotations[cacheuse.ChoiceAnnotation] == "" {
 		fmt.Fprintf(notes, "note: Pods get the cache only if Shoal's chart value compileCaches.namespaces has %s\n", namespace)
@@ -137,7 +139,24 @@ func (f *cacheSaveFlags) read(
 	return record, errors.Join(err, archive.Close())
 }
 
-// newCacheVersion returns the object for a new version. It takes the place of one whose upload was stopped.
+func (f *cacheSaveFlags) upload(
+	cmd *cobra.Command, hub *distribution.Client, file string, record *v1alpha1.CompileCache,
+) (*v1alpha1.ModelDistribution, error) {
+	existing, err := hub.InNamespace(cmd.Context()) // another command may have added a version meanwhile
+	if err != nil {
+		return nil, err
+	}
+	md, err := newCacheVersion(file, f.object, existing)
+	if err != nil {
+		return nil, err
+	}
+	md.Spec.CompileCache = record
+	return md, hub.Distribute(cmd.Context(), distribution.DistributeOptions{
+		Object: md, Upload: images.UploadFile(cmd, file, file+".state"), Timeout: f.timeout, Out: io.Discard, Progress: cmd.ErrOrStderr(),
+	})
+}
+
+// newCacheVersion returns the object for a new version. If that is named, it can replace one whose upload was stopped.
 func newCacheVersion(file string, opts firstobject.Options, existing []*v1alpha1.ModelDistribution) (*v1alpha1.ModelDistribution, error) {
 	for _, md := range existing {
 		if md.Name == opts.ModelName && md.Spec.CompileCache != nil { // the Pod names one version
@@ -150,7 +169,7 @@ func newCacheVersion(file string, opts firstobject.Options, existing []*v1alpha1
 		case string(md.Spec.ModelName) != opts.ModelName:
 		case md.Spec.CompileCache == nil:
 			return nil, fmt.Errorf("%s is the name of a model: give the cache another --name, such as %[1]s-cache", opts.ModelName)
-		case md.Status.Digest == "":
+		case string(md.Spec.ModelVersion) == opts.Version && md.Status.Digest == "":
 			opts.Replace = true
 		case string(md.Spec.ModelVersion) == opts.Version:
 			return nil, fmt.Errorf("%s exists, and a version never changes: give another --version, or none", md.Name)

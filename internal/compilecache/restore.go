@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/shoal-project/shoal/internal/retry"
@@ -33,9 +34,10 @@ const choiceWait = 30 * time.Second
 
 // Choice is what the controller has decided for a Pod.
 type Choice struct {
-	// Use is the ModelDistribution to unpack, and Bytes its stated size.
-	Use   string `json:"use,omitempty"`
-	Bytes int64  `json:"bytes,omitempty"`
+	// Use is the ModelDistribution to unpack. Bytes and Folders are what it states.
+	Use     string   `json:"use,omitempty"`
+	Bytes   int64    `json:"bytes,omitempty"`
+	Folders []string `json:"folders,omitempty"`
 	// Skip is why none fits.
 	Skip string `json:"skip,omitempty"`
 	// Hardware describes the Pod's node. A user who may not read nodes needs it to save a cache.
@@ -58,6 +60,7 @@ func (c Choice) String() string {
 
 // Restore gives a Pod its copy of a cache, and returns a sentence about the result. It never fails: the Pod then starts
 // without the cache. When a Pod's init containers run again, it keeps what the engine has added.
+// folders are those for which the Pod has mounts.
 func Restore(ctx context.Context, root string, folders []string) string {
 	done := filepath.Join(root, CopyDir, DoneFile)
 	if before, err := os.ReadFile(done); err == nil && len(before) > 0 {
@@ -79,6 +82,9 @@ func restore(ctx context.Context, root string, folders []string) (string, error)
 	if choice.Skip != "" {
 		return "", errors.New(choice.Skip)
 	}
+	if slices.ContainsFunc(choice.Folders, func(folder string) bool { return !slices.Contains(folders, folder) }) {
+		return "", fmt.Errorf("%s was replaced after the Pod was created", choice.Use)
+	}
 	archive, err := os.Open(filepath.Join(root, SavedDir, filepath.Base(choice.Use), File))
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", fmt.Errorf("%[1]s has not reached this node, or is damaged. See: shoal explain %[1]s", choice.Use)
@@ -87,7 +93,7 @@ func restore(ctx context.Context, root string, folders []string) (string, error)
 		return "", err
 	}
 	defer archive.Close()
-	size, err := replace(filepath.Join(root, CopyDir), archive, folders, choice.Bytes)
+	size, err := replace(filepath.Join(root, CopyDir), archive, choice.Folders, choice.Bytes)
 	if err != nil {
 		return "", fmt.Errorf("%s cannot be unpacked: %w. If the node's disk has room, save a new version", choice.Use, err)
 	}

@@ -68,7 +68,7 @@ func newPod(t testing.TB, choice Choice, archive []byte) (root string) {
 // checkRestore restores an archive, and checks what has to hold for any content.
 func checkRestore(t *testing.T, archive []byte) (result string) {
 	const limit = 64 << 10
-	root := newPod(t, Choice{Use: "v1", Bytes: limit}, archive)
+	root := newPod(t, Choice{Use: "v1", Bytes: limit, Folders: folders}, archive)
 	result = Restore(t.Context(), root, folders)
 	var size int64
 	must(t, fs.WalkDir(os.DirFS(root), ".", func(name string, d fs.DirEntry, _ error) error {
@@ -92,7 +92,7 @@ func TestRestore(t *testing.T) {
 	plain := tarOf(t, "./home/cache/./", "home/cache/ü d/", "home/cache/ü d/a.so=code", "home/cache/include->/usr/include", "home/cache/empty/")
 	size, err := Pack(&archive, bytes.NewReader(plain), folders)
 	must(t, err)
-	root := newPod(t, Choice{Use: "v1", Bytes: size.Bytes}, archive.Bytes())
+	root := newPod(t, Choice{Use: "v1", Bytes: size.Bytes, Folders: folders}, archive.Bytes())
 	must(t, os.MkdirAll(root+"/copy/unpacking/home/cache/of-a-crash", 0o755))
 	const want = Restored + "v1 (1 files, 20KiB)"
 	if got := Restore(t.Context(), root, folders); got != want {
@@ -169,6 +169,7 @@ func FuzzRestore(f *testing.F) {
 func TestStartWithoutCache(t *testing.T) {
 	for want, choice := range map[string]Choice{
 		"another GPU": {Skip: "another GPU"}, "v2 has not reached": {Use: "v2", Bytes: 1}, "within 30s, Shoal's controller": {},
+		"v1 was replaced": {Use: "v1", Folders: []string{"/other"}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			if got := Restore(t.Context(), newPod(t, choice, nil), folders); !strings.HasPrefix(got, Skipped+want) {

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/apimachinery/pkg/labels"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
@@ -47,39 +47,40 @@ func newOffer(replicas []shoalv1alpha1.ModelReplica, namespace string, pod *core
 }
 
 // check returns an error unless a version was made for a container's image and models.
-func (o offer) check(version *shoalv1alpha1.ModelReplica, spec *corev1.PodSpec, c *corev1.Container, imageID string) error {
-	models := cacheuse.Models(spec, c, func(claim string) (string, bool) { return o.digests[claim], o.digests[claim] != "" })
+func (o offer) check(version *shoalv1alpha1.ModelReplica, pod *corev1.Pod, c *corev1.Container, imageID string) error {
+	models := cacheuse.Models(pod, c, func(claim string) (string, bool) { return o.digests[claim], o.digests[claim] != "" })
 	saved := version.Spec.CompileCache
 	return cmp.Or(cacheuse.CheckImage(saved, c.Image, imageID), cacheuse.CheckModels(saved.Models, models))
 }
 
 // engineOf returns the index of the first container that can use a version.
-func (o offer) engineOf(version *shoalv1alpha1.ModelReplica, spec *corev1.PodSpec) (int, error) {
+func (o offer) engineOf(version *shoalv1alpha1.ModelReplica, pod *corev1.Pod) (int, error) {
 	if !apimeta.IsStatusConditionTrue(version.Status.Conditions, shoalv1alpha1.ConditionImageReadable) {
 		return 0, errors.New("this cluster cannot read it. See: shoal explain " + version.Spec.ClaimName)
 	}
 	repository, _, _ := strings.Cut(version.Spec.CompileCache.Image, ":")
 	closest := errors.New("the Pod has no container")
-	for i := range spec.Containers {
-		switch err := o.check(version, spec, &spec.Containers[i], ""); {
+	for i := range pod.Spec.Containers {
+		switch err := o.check(version, pod, &pod.Spec.Containers[i], ""); {
 		case err == nil:
 			return i, nil
-		case i == 0 || strings.HasPrefix(spec.Containers[i].Image, repository):
+		case i == 0 || strings.HasPrefix(pod.Spec.Containers[i].Image, repository):
 			closest = err
 		}
 	}
 	return 0, closest
 }
 
-// prepare gives a new Pod the versions that may fit: its node is not known yet. The newest one decides about the folders.
+// prepare gives a new Pod the versions that may fit: its node is not known yet.
 // After an error, the Pod is unchanged.
 func (o offer) prepare(pod *corev1.Pod, restorer cacheuse.Restorer) error {
 	var first error
 	for i, version := range o.versions {
-		engine, err := o.engineOf(version, &pod.Spec)
+		engine, err := o.engineOf(version, pod)
 		if err == nil {
 			spec := pod.Spec.DeepCopy()
-			if err = restorer.Inject(spec, &spec.Containers[engine], version.Spec.CompileCache, o.alike(i, &pod.Spec, engine)); err == nil {
+			layout, names := o.alike(i, pod, engine)
+			if err = restorer.Inject(spec, &spec.Containers[engine], layout, names); err == nil {
 				pod.Spec = *spec
 				return nil
 			}
@@ -89,21 +90,28 @@ func (o offer) prepare(pod *corev1.Pod, restorer cacheuse.Restorer) error {
 	return cmp.Or(first, fmt.Errorf("its namespace has none called %.70q. When this Pod is ready, run shoal cache save for it", o.name))
 }
 
-// alike returns a version, and the newest one with the same folders for each other type of node.
-func (o offer) alike(newest int, spec *corev1.PodSpec, engine int) (names []string) {
-	layout := o.versions[newest].Spec.CompileCache
+// alike returns a version, and the newest one for each other type of node. layout has the folders of them all.
+func (o offer) alike(newest int, pod *corev1.Pod, engine int) (layout *v1alpha1.CompileCache, names []string) {
+	layout = o.versions[newest].Spec.CompileCache.DeepCopy()
 	var covered []map[string]string
 	for _, version := range o.versions[newest:] {
 		saved := version.Spec.CompileCache
 		isCovered := slices.ContainsFunc(covered, func(h map[string]string) bool { return cacheuse.CheckHardware(h, saved.Hardware) == nil })
-		if isCovered || len(names) == maxVersions || !slices.Equal(saved.Folders, layout.Folders) || !maps.Equal(saved.Variables, layout.Variables) {
+		if isCovered || len(names) == maxVersions || labels.Conflicts(saved.Variables, layout.Variables) {
 			continue
 		}
-		if i, err := o.engineOf(version, spec); err == nil && i == engine {
-			names, covered = append(names, version.Spec.ClaimName), append(covered, saved.Hardware)
+		if i, err := o.engineOf(version, pod); err != nil || i != engine {
+			continue
+		}
+		names, covered = append(names, version.Spec.ClaimName), append(covered, saved.Hardware)
+		layout.Variables, layout.Bytes = labels.Merge(layout.Variables, saved.Variables), max(layout.Bytes, saved.Bytes)
+		for _, folder := range saved.Folders {
+			if !slices.Contains(cacheuse.Paths(layout), folder.Path) {
+				layout.Folders = append(layout.Folders, folder)
+			}
 		}
 	}
-	return names
+	return layout, names
 }
 
 // choose decides for a prepared Pod on a node. ok is false until the digest of the engine's image is known.
@@ -116,9 +124,9 @@ func (o offer) choose(pod *corev1.Pod, hardware map[string]string) (_ compilecac
 			continue
 		}
 		saved := version.Spec.CompileCache
-		err := cmp.Or(o.check(version, &pod.Spec, engine, imageID), cacheuse.CheckHardware(saved.Hardware, hardware))
+		err := cmp.Or(o.check(version, pod, engine, imageID), cacheuse.CheckHardware(saved.Hardware, hardware))
 		if err == nil {
-			return compilecache.Choice{Use: version.Spec.ClaimName, Bytes: saved.Bytes}, imageID != ""
+			return compilecache.Choice{Use: version.Spec.ClaimName, Bytes: saved.Bytes, Folders: cacheuse.Paths(saved)}, imageID != ""
 		}
 		first = cmp.Or(first, misfit(version, err))
 	}

@@ -28,7 +28,7 @@ func version(namespace string, number int64, node string) (r shoalv1alpha1.Model
 		ModelName: "k", ClaimName: fmt.Sprint("k-v", number), Namespaces: []v1alpha1.NamespaceName{"a"},
 		CompileCache: &v1alpha1.CompileCache{
 			SavedAt: metav1.Unix(number, 0), Image: "vllm:1", ImageDigest: first, Hardware: hardware,
-			Models: []string{"/m", "qwen@" + first}, Folders: []v1alpha1.CacheFolder{{Path: "/c"}},
+			Models: []string{"/m", "qwen@" + first}, Folders: []v1alpha1.CacheFolder{{Path: "/c"}, {Path: fmt.Sprint("/only/", number)}},
 		},
 	}
 	r.Status.Conditions = []metav1.Condition{{Type: shoalv1alpha1.ConditionImageReadable, Status: metav1.ConditionTrue}}
@@ -58,6 +58,8 @@ func TestChoose(t *testing.T) {
 		"other image":       {func(s *start) { s.engine.Image = "vllm:2" }, "for the image vllm:1, not vllm:2"},
 		"moved tag":         {func(s *start) { s.imageID = second }, "not vllm:1@" + second},
 		"other argument":    {func(s *start) { s.engine.Args[1] = "/m/b" }, "not /m/b and qwen@"},
+		"only an argument":  {func(s *start) { s.engine.Args = []string{"Qwen/B", "--port=1"} }, "not Qwen/B and"},
+		"other subPath":     {func(s *start) { s.engine.VolumeMounts[0].SubPath = "b" }, "and qwen/b@"},
 		"replaced model":    {func(s *start) { s.replicas[0].Spec.Reference = "r@" + second }, "qwen@" + second},
 		"another namespace": {func(s *start) { s.name = "k-v12" }, `has none called "k-v12"`},
 		"no cache":          {func(s *start) { s.name = "qwen" }, `has none called "qwen"`},
@@ -87,6 +89,11 @@ volumes: [{name: m, persistentVolumeClaim: {claimName: qwen}}]`), &pod.Spec); er
 			engine, versions := cacheuse.Injected(&pod.Spec)
 			if choice, ok := offer.choose(&pod, hardware); ok {
 				got = fmt.Sprint(choice.Skip, choice.Use, " of ", versions)
+				for _, folder := range choice.Folders {
+					if !strings.Contains(engine.String(), "MountPath:"+folder+",") {
+						t.Errorf("%s is not mounted", folder)
+					}
+				}
 			}
 			if !strings.Contains(got, tc.want) || engine.Name != "engine" {
 				t.Error(engine.Name, got)

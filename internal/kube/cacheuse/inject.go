@@ -32,11 +32,12 @@ const (
 	minMemory = 128 << 20
 )
 
-// seedScript copies what the mounts will hide, because a Pod without the cache needs what its image has there. It also
-// creates missing folders in other volumes, which the runtime would give to root. It never fails.
+// seedScript copies what the mounts will hide, because a Pod without the cache needs what its image has there. The paths
+// after "--" are in other volumes. It only creates these, or the runtime would give their parents to root. It never fails.
 const seedScript = `cd ` + compilecache.Root + `/` + compilecache.CopyDir + ` && [ ! -e ` + compilecache.DoneFile + ` ] || exit 0
 files=` + compilecache.FilesDir + `
-for at; do mkdir -p "$files$at"; mkdir -p "$at" 2>/dev/null; [ ! -x "$at" ] || cp -pR "$at/." "$files$at"; done
+for at; do shift; [ "$at" != -- ] || break; mkdir -p "$files$at"; [ ! -x "$at" ] || cp -pR "$at/." "$files$at"; done
+for at; do mkdir -p "$files$at" "$at"; done
 chmod -R a+rwX "$files"; exit 0`
 
 // Restorer is the image of RestoreContainer.
@@ -72,14 +73,14 @@ func Injected(spec *corev1.PodSpec) (engine *corev1.Container, versions []string
 	return &spec.Containers[i], strings.Split(strings.TrimSuffix(list, ")"), ",")
 }
 
-// Inject prepares the container engine of spec for one of several versions, all of which have the folders and variables
-// of cache. After an error, the caller has to discard spec.
+// Inject prepares the container engine of spec for one of several versions. cache has the folders and variables of
+// them all. After an error, the caller has to discard spec.
 func (r Restorer) Inject(spec *corev1.PodSpec, engine *corev1.Container, cache *v1alpha1.CompileCache, versions []string) error {
-	if err := cmp.Or(checkPod(spec, engine), setVariables(engine, cache.Variables)); err != nil {
+	if err := cmp.Or(checkPod(spec, engine, cache.Bytes), setVariables(engine, cache.Variables)); err != nil {
 		return err
 	}
 	user := cmp.Or(User(spec, engine), cache.ImageUser)
-	points, around, err := mountFolders(spec, engine, cache.Folders, user)
+	mounted, err := mountFolders(spec, engine, cache.Folders, user)
 	if err != nil {
 		return err
 	}
@@ -88,8 +89,8 @@ func (r Restorer) Inject(spec *corev1.PodSpec, engine *corev1.Container, cache *
 	}
 	check, restore := helperOf(engine, CheckContainer), helperOf(engine, RestoreContainer)
 	check.Image, check.ImagePullPolicy = engine.Image, engine.ImagePullPolicy
-	check.Command = append([]string{"/bin/sh", "-c", seedScript, "sh"}, points...)
-	check.VolumeMounts = append(around, mount(CopyVolume, compilecache.CopyDir))
+	check.Command = slices.Concat([]string{"/bin/sh", "-c", seedScript, "sh"}, mounted.inImage, []string{"--"}, mounted.inVolumes)
+	check.VolumeMounts = append(mounted.around, mount(CopyVolume, compilecache.CopyDir))
 	restore.Image, restore.ImagePullPolicy, restore.SecurityContext.RunAsUser = r.Image, corev1.PullIfNotPresent, user
 	restore.Args = append([]string{"cache", "restore"}, Paths(cache)...)
 	restore.VolumeMounts = []corev1.VolumeMount{
@@ -105,7 +106,7 @@ func (r Restorer) Inject(spec *corev1.PodSpec, engine *corev1.Container, cache *
 	return nil
 }
 
-func checkPod(spec *corev1.PodSpec, engine *corev1.Container) error {
+func checkPod(spec *corev1.PodSpec, engine *corev1.Container, size int64) error {
 	isOurs := func(name string) bool { return strings.HasPrefix(name, RestoreContainer) }
 	if slices.ContainsFunc(spec.Volumes, func(v corev1.Volume) bool { return isOurs(v.Name) }) ||
 		slices.ContainsFunc(slices.Concat(spec.InitContainers, spec.Containers), func(c corev1.Container) bool { return isOurs(c.Name) }) {
@@ -113,6 +114,9 @@ func checkPod(spec *corev1.PodSpec, engine *corev1.Container) error {
 	}
 	if limit := engine.Resources.Limits.Memory().Value(); limit > 0 && limit < minMemory {
 		return fmt.Errorf("unpacking needs a memory limit of %dMi: raise that of the container %s", minMemory>>20, engine.Name)
+	}
+	if limit := engine.Resources.Limits.StorageEphemeral().Value(); limit > 0 && limit < 2*size { // the kubelet would evict the Pod
+		return fmt.Errorf("it takes over half of the container's ephemeral-storage: raise that limit to %dMi", 2*size>>20+1)
 	}
 	return nil
 }
@@ -143,13 +147,18 @@ func helperOf(engine *corev1.Container, name string) corev1.Container {
 		})
 		return kept
 	}
+	needs := corev1.ResourceRequirements{Requests: plain(engine.Resources.Requests), Limits: plain(engine.Resources.Limits)}
+	// The kubelet may pin whole CPUs, and the engine would inherit some that are far from its GPU.
+	if cpu := needs.Limits.Cpu().MilliValue(); cpu > 1000 && cpu%1000 == 0 && cpu == needs.Requests.Cpu().MilliValue() {
+		less := *resource.NewMilliQuantity(cpu-1, resource.DecimalSI)
+		needs.Requests[corev1.ResourceCPU], needs.Limits[corev1.ResourceCPU] = less, less
+	}
 	security := cmp.Or(engine.SecurityContext.DeepCopy(), &corev1.SecurityContext{})
 	security.Privileged, security.AllowPrivilegeEscalation, security.ReadOnlyRootFilesystem = nil, new(false), new(true)
 	security.Capabilities = &corev1.Capabilities{Drop: []corev1.Capability{"ALL"}}
 	return corev1.Container{
-		Name: name, SecurityContext: security,
-		Resources: corev1.ResourceRequirements{Requests: plain(engine.Resources.Requests), Limits: plain(engine.Resources.Limits)},
-		Env:       []corev1.EnvVar{{Name: "NVIDIA_VISIBLE_DEVICES", Value: "void"}}, // CUDA's images ask for all GPUs of the node
+		Name: name, SecurityContext: security, Resources: needs,
+		Env: []corev1.EnvVar{{Name: "NVIDIA_VISIBLE_DEVICES", Value: "void"}}, // CUDA's images ask for all GPUs of the node
 	}
 }
 

@@ -41,6 +41,7 @@ func TestMounts(t *testing.T) {
 		"same variable":    {"env: [{name: TRITON_CACHE_DIR, value: /c/a/}]", plain, "[/c/a]"},
 		"other variable":   {"env: [{name: TRITON_CACHE_DIR, value: /d}]", plain, "TRITON_CACHE_DIR /c/a, not /d"},
 		"little memory":    {"resources: {limits: {memory: 16Mi}}", plain, "memory limit"},
+		"little disk":      {"resources: {limits: {ephemeral-storage: 1Mi}}", "bytes: 600000, " + plain, "limit to 2Mi"},
 		"taken name":       {"name: shoal-cache", plain, "rename it"},
 		"edited folder":    {"", "folders: [{path: /c/../..}]", "no absolute path"},
 		"edited parent":    {other, "folders: [{path: /c, closedParent: /usr}]", "is not below"},
@@ -59,13 +60,13 @@ func TestMounts(t *testing.T) {
 }
 
 func TestCacheGivesNoRights(t *testing.T) {
-	spec, err := inject(t, `securityContext: {privileged: true}, resources: {limits: {cpu: 2, nvidia.com/gpu: 1}}`,
+	spec, err := inject(t, `securityContext: {privileged: true}, resources: {requests: {cpu: 2}, limits: {cpu: 2, nvidia.com/gpu: 1}}`,
 		`imageUser: 7, folders: [{path: /c}], variables: {LD_PRELOAD: /c/a.so, VLLM_CACHE_ROOT: /c}`)
 	if env := spec.Containers[0].Env; err != nil || len(env) != 1 || env[0].Name != "VLLM_CACHE_ROOT" {
 		t.Fatal(env, err)
 	}
 	for _, c := range spec.InitContainers {
-		if c.SecurityContext.Privileged != nil || len(c.Resources.Limits) != 1 || c.Resources.Limits.Cpu().Value() != 2 {
+		if c.SecurityContext.Privileged != nil || len(c.Resources.Limits) != 1 || c.Resources.Limits.Cpu().MilliValue() != 1999 {
 			t.Error(c.String())
 		}
 	}

@@ -5,6 +5,7 @@ package cacheuse
 import (
 	"cmp"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 
@@ -33,7 +34,8 @@ var gpuLabels = []string{
 func Hardware(node *corev1.Node) map[string]string {
 	kept := map[string]string{}
 	for key, value := range node.Labels {
-		if value != "" && (key == corev1.LabelArchStable || slices.Contains(gpuLabels, key)) {
+		isType := value != "" && value != "k3s" && value != "rke2" // these distributions give all nodes one instance type
+		if isType && (key == corev1.LabelArchStable || slices.Contains(gpuLabels, key)) {
 			kept[key] = value
 		}
 	}
@@ -87,23 +89,32 @@ func CheckImage(saved *v1alpha1.CompileCache, name, id string) error {
 // ClaimLookup says whether a claim is a model of Shoal. The digest may be "".
 type ClaimLookup func(claim string) (digest string, isModel bool)
 
+// kserveSource is where KServe says what it will put at /mnt/models.
+const kserveSource = "internal.serving.kserve.io/storage-initializer-sourceuri"
+
 // Models returns all that tells which model a container serves: read-only claims, Shoal's volumes without adapters,
-// image volumes, and the model in the arguments of vLLM or SGLang.
-func Models(spec *corev1.PodSpec, c *corev1.Container, lookUp ClaimLookup) (models []string) {
-	for _, v := range spec.Volumes {
+// image volumes, KServe's source, and the model in the arguments of vLLM or SGLang.
+func Models(pod *corev1.Pod, c *corev1.Container, lookUp ClaimLookup) (models []string) {
+	for _, m := range c.VolumeMounts {
+		v := volumeOf(&pod.Spec, m)
 		switch claim := v.PersistentVolumeClaim; {
-		case !slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == v.Name }):
 		case claim != nil:
-			if digest, isModel := lookUp(claim.ClaimName); isModel || claim.ReadOnly {
-				models = append(models, strings.TrimSuffix(claim.ClaimName+"@"+digest, "@"))
+			if digest, isModel := lookUp(claim.ClaimName); isModel || claim.ReadOnly || m.ReadOnly {
+				models = append(models, strings.TrimSuffix(path.Join(claim.ClaimName, m.SubPath)+"@"+digest, "@"))
 			}
 		case v.Image != nil:
-			models = append(models, v.Image.Reference)
+			models = append(models, path.Join(v.Image.Reference, m.SubPath))
 		case v.CSI != nil && v.CSI.Driver == driver && v.CSI.VolumeAttributes["image"] != "":
-			models = append(models, v.CSI.VolumeAttributes["image"])
+			models = append(models, path.Join(v.CSI.VolumeAttributes["image"], m.SubPath))
 		}
 	}
+	if source, _, _ := strings.Cut(pod.Annotations[kserveSource], "?"); source != "" { // a query may be a login
+		models = append(models, source)
+	}
 	line := strings.Join(slices.Concat(c.Command, c.Args), " ")
+	if first, _, _ := strings.Cut(line, " "); len(c.Command) == 0 && strings.ContainsAny(first, "/$") { // vLLM's image runs vllm serve
+		line = "serve " + line
+	}
 	words := strings.FieldsFunc(line, func(r rune) bool { return strings.ContainsRune(" \t\r\n=\\\"';", r) })
 	for i := 1; i < len(words); i++ {
 		if slices.Contains([]string{"serve", "--model", "--model-path"}, words[i-1]) && words[i][0] != '-' {

@@ -13,19 +13,23 @@ import (
 	"github.com/shoal-project/shoal/internal/compilecache"
 )
 
+// mountPoints are where a container has the Pod's copy. around are its own mounts that contain inVolumes.
+type mountPoints struct {
+	inImage, inVolumes []string
+	around             []corev1.VolumeMount
+}
+
 // mountFolders mounts the Pod's copy so that a user finds the folders. user is nil if only the image knows it.
-// It returns the paths of the new mounts, and the container's own mounts that contain them.
-func mountFolders(
-	spec *corev1.PodSpec, engine *corev1.Container, folders []v1alpha1.CacheFolder, user *int64,
-) (points []string, around []corev1.VolumeMount, err error) {
-	var inVolumes []string
+func mountFolders(spec *corev1.PodSpec, engine *corev1.Container, folders []v1alpha1.CacheFolder, user *int64) (*mountPoints, error) {
+	var points, inVolumes []string
+	var around []corev1.VolumeMount
 	for _, folder := range folders {
 		if err := cmp.Or(checkFolder(folder), freePath(spec, engine, folder.Path)); err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 		if _, isVolume := mountAround(engine, folder.ClosedParent); folder.ClosedParent != "" && !isVolume {
 			if user == nil {
-				return nil, nil, fmt.Errorf("not every user can enter %s: give the container a runAsUser", folder.ClosedParent)
+				return nil, fmt.Errorf("not every user can enter %s: give the container a runAsUser", folder.ClosedParent)
 			}
 			if *user != 0 && *user != folder.Owner {
 				points = append(points, folder.ClosedParent) // this hides only what the user cannot see anyway
@@ -33,7 +37,7 @@ func mountFolders(
 		}
 		switch m, inVolume := mountAround(engine, folder.Path); {
 		case inVolume && (m.ReadOnly || isReadOnly(volumeOf(spec, m))):
-			return nil, nil, fmt.Errorf("%s is in the read-only volume %s: remove that mount", folder.Path, m.Name)
+			return nil, fmt.Errorf("%s is in the read-only volume %s: remove that mount", folder.Path, m.Name)
 		case inVolume:
 			inVolumes = append(inVolumes, folder.Path)
 			plain := corev1.VolumeMount{Name: m.Name, MountPath: m.MountPath, SubPath: m.SubPath}
@@ -47,14 +51,15 @@ func mountFolders(
 			points = append(points, folder.Path)
 		}
 	}
-	points = append(compilecache.Outermost(points), compilecache.Outermost(inVolumes)...)
-	for _, at := range points {
+	points, inVolumes = compilecache.Outermost(points), compilecache.Outermost(inVolumes)
+	for _, at := range slices.Concat(points, inVolumes) {
 		engine.VolumeMounts = append(engine.VolumeMounts, corev1.VolumeMount{Name: CopyVolume, MountPath: at, SubPath: compilecache.FilesDir + at})
 	}
 	// The init container must not copy a volume that is below one of the new mounts: it may have whole models.
-	return points, slices.DeleteFunc(around, func(m corev1.VolumeMount) bool {
+	around = slices.DeleteFunc(around, func(m corev1.VolumeMount) bool {
 		return slices.ContainsFunc(points, func(at string) bool { return compilecache.Contains(at, m.MountPath) })
-	}), nil
+	})
+	return &mountPoints{points, inVolumes, around}, nil
 }
 
 // IsDotFolder reports whether a folder has a name such as .cache.

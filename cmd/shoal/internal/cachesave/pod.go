@@ -100,6 +100,15 @@ func (s *Source) Read(ctx context.Context, to io.Writer, folders []string, model
 	return record, nil
 }
 
+// Obstacle returns why a new Pod with the same spec would not get the cache, or nil.
+func (s *Source) Obstacle(record *v1alpha1.CompileCache) error {
+	spec := s.Pod.Spec.DeepCopy()
+	if engine, _ := cacheuse.Injected(spec); engine != nil {
+		return nil
+	}
+	return cacheuse.Restorer{}.Inject(spec, s.container.DeepCopy(), record, nil)
+}
+
 func (s *Source) hardware(ctx context.Context) (map[string]string, error) {
 	node, err := s.core.Nodes().Get(ctx, s.Pod.Spec.NodeName, metav1.GetOptions{})
 	if err == nil {
@@ -113,7 +122,7 @@ func (s *Source) hardware(ctx context.Context) (map[string]string, error) {
 }
 
 func (s *Source) models(ctx context.Context, own []*v1alpha1.ModelDistribution) (models []string, failed error) {
-	models = cacheuse.Models(&s.Pod.Spec, s.container, func(name string) (string, bool) {
+	models = cacheuse.Models(s.Pod, s.container, func(name string) (string, bool) {
 		if i := slices.IndexFunc(own, func(md *v1alpha1.ModelDistribution) bool { return md.Name == name }); i >= 0 {
 			return own[i].Status.Digest, true
 		}
