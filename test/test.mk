@@ -49,6 +49,7 @@ HUB_LIBRARY := bin/hub-library
 PROMETHEUS := bin/prometheus
 .PHONY: e2e-full
 e2e-full: bin/shoal tools $(LLAMA)/installed $(HUB_LIBRARY)/installed $(PROMETHEUS)/installed #: make e2e, with the long tests
+	@command -v ninja >/dev/null || { apt-get update -qq && apt-get install -qq -y --no-install-recommends ninja-build; }
 	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_LLAMA=$(CURDIR)/$(LLAMA) SHOAL_E2E=full SHOAL_PROMETHEUS=$(CURDIR)/$(PROMETHEUS)/usr/bin \
 	  SHOAL_HUB_LIBRARY=$(CURDIR)/$(HUB_LIBRARY) $(GOTEST) -timeout 180m -parallel 3 -count 1 ./test/e2e $(ARGS)
 
@@ -151,8 +152,8 @@ e2e-fluid: tools iptables $(FLUID)/installed $(patsubst %,$(PLATFORM_TOOLS)/%/in
 
 # Lets real clients use the models of the annotation shoal.dev/use, on the newest and the oldest Kubernetes.
 .PHONY: e2e-by-name
-e2e-by-name: iptables $(patsubst %,$(PLATFORM_TOOLS)/%/installed,kubernetes-1.25 helm-3.14 containerd-1.6) #: test the annotation shoal.dev/use
-	SHOAL_PLATFORMS=$(CURDIR)/$(PLATFORM_TOOLS) $(MAKE) --no-print-directory e2e-full ARGS="-run TestModelByName $(ARGS)"
+e2e-by-name: iptables $(patsubst %,$(PLATFORM_TOOLS)/%/installed,kubernetes-1.25 helm-3.14 containerd-1.6) #: test the annotations of Pods, also on an old cluster
+	SHOAL_PLATFORMS=$(CURDIR)/$(PLATFORM_TOOLS) $(MAKE) --no-print-directory e2e-full ARGS="-run 'TestModelByName|TestCompileCache' $(ARGS)"
 
 # Karpenter with its provider for tests, and its CRDs.
 KARPENTER := bin/karpenter
