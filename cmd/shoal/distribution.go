@@ -2,6 +2,9 @@ package main
 
 import (
 	"errors"
+	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -147,21 +150,42 @@ func explainCommand() *cobra.Command {
 		asJSON bool
 	)
 	cmd := &cobra.Command{
-		Use:   "explain NAME",
-		Short: "Say why a ModelDistribution is not Ready, and what to do",
+		Use:   "explain NAME | pod/NAME",
+		Short: "Say why a ModelDistribution is not Ready, or what delays a Pod",
 		Long: `Say why a ModelDistribution is not Ready, and what to do about it. The command also prints where it found the reason: a
-condition, and the registry, cluster or node behind it.`,
-		Example: "  shoal explain qwen3-8b-v1",
-		Args:    cobra.ExactArgs(1),
+condition, and the registry, cluster or node behind it.
+
+With pod/NAME, show the start of a Pod on one timeline: scheduling, model, images, cache, init containers, and the
+server's own time until it is ready. This needs the rights to get the Pod and to list the Events of its namespace.`,
+		Example: "  shoal explain qwen3-8b-v1\n  shoal explain pod/vllm-0",
+		Args:    cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			name, isPod, err := explainTarget(args)
+			if err != nil {
+				return err
+			}
 			client, err := kube.distributions(cmd.ErrOrStderr())
 			if err != nil {
 				return err
 			}
-			return client.Explain(cmd.Context(), args[0], asJSON, cmd.OutOrStdout())
+			if isPod {
+				return client.ExplainPod(cmd.Context(), name, asJSON, cmd.OutOrStdout())
+			}
+			return client.Explain(cmd.Context(), name, asJSON, cmd.OutOrStdout())
 		},
 	}
 	kube.register(cmd)
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object")
 	return cmd
+}
+
+// explainTarget accepts the name of a ModelDistribution, and kubectl's ways to name a Pod.
+func explainTarget(args []string) (name string, isPod bool, err error) {
+	switch parts := strings.Split(strings.Join(args, "/"), "/"); {
+	case len(parts) == 1:
+		return parts[0], false, nil
+	case len(parts) == 2 && parts[1] != "" && slices.Contains([]string{"pod", "pods", "po"}, strings.ToLower(parts[0])):
+		return parts[1], true, nil
+	}
+	return "", false, fmt.Errorf("cannot explain %q: give the NAME of a ModelDistribution, or pod/NAME", strings.Join(args, " "))
 }

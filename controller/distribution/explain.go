@@ -42,7 +42,7 @@ type evidence struct {
 func (c *Client) Explain(ctx context.Context, name string, asJSON bool, out io.Writer) error {
 	d, err := c.get(ctx, selection{c.namespace, name})
 	if err != nil {
-		return err
+		return c.suggestPod(ctx, name, err)
 	}
 	f := explain(d)
 	if !asJSON {
