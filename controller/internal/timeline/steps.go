@@ -8,10 +8,12 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shoal-project/shoal/internal/kube/cacheuse"
 )
 
 // The init containers that the annotation shoal.dev/cache adds.
-const cacheCheck, cacheRestore = "shoal-cache-check", "shoal-cache"
+const cacheCheck, cacheRestore = cacheuse.CheckContainer, cacheuse.RestoreContainer
 
 type container struct {
 	corev1.Container
@@ -237,7 +239,7 @@ func (b *builder) addServer(all []container) {
 		b.note("Only the last change of readiness is kept. If the Pod was ready before, the server took less.")
 	}
 	if len(b.events.with("CacheRestored")) > 0 {
-		s.advice = "The compile cache was restored. See in the server's log whether it was used (docs/cold-start.md)."
+		s.advice = "The compile cache was restored. See in the server's log whether it was used (docs/compile-caches.md)."
 	}
 	b.add(s)
 	if start := b.trueSince(corev1.ContainersReady); len(b.pod.Spec.ReadinessGates) > 0 && !start.IsZero() {

@@ -87,9 +87,9 @@ func (s step) remedy() string {
 		setup:         "Preload the model and the image with preloadConfig (docs/engine-images.md).",
 		prefetch:      preloadImages,
 		image:         preloadImages,
-		cache:         "Preload the cache, or save fewer folders in it (docs/cold-start.md).",
+		cache:         "Preload the cache, or save fewer folders in it (docs/compile-caches.md).",
 		initContainer: "Read this container's log. If it downloads a model, see shoal migrate.",
-		server:        "If the server compiles kernels, keep them with shoal cache save POD (docs/cold-start.md).",
+		server:        "If the server compiles kernels, run shoal cache save POD (docs/compile-caches.md).",
 		gates:         "Check the controllers behind the Pod's readinessGates, such as that of a load balancer.",
 	}[s.Kind]
 }
