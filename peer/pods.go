@@ -2,6 +2,7 @@ package peer
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -24,7 +25,7 @@ func (p *Peer) waitingVolumes() map[string]waitingVolume {
 	defer p.mu.Unlock()
 	all := map[string]waitingVolume{}
 	for target, v := range p.volumes {
-		if t := p.taskOf(v); v.manifest == "" && t != nil {
+		if t := p.taskOf(v); v.manifest == "" && v.partOf == "" && t != nil {
 			all[target] = waitingVolume{v.Volume, t}
 		}
 	}
@@ -75,14 +76,23 @@ func (p *Peer) NoteAnswer(v csi.Volume, refused error) {
 	}
 }
 
-// podProblems returns the Pods that wait in vain or have seen damaged files.
+// podProblems returns the Pods that wait in vain, lack selected models, or have seen damaged files.
 func (p *Peer) podProblems() []wire.Problem {
 	var waiters []obstacles.Waiter
 	for _, w := range p.waitingVolumes() {
 		progress, _ := w.task.progress()
 		waiters = append(waiters, obstacles.Waiter{Volume: w.Volume, Progress: progress})
 	}
-	return obstacles.Problems(&p.refusals, waiters, p.checker.RecentDamages(), p.now())
+	lacking := map[string][]string{}
+	p.mu.Lock()
+	for _, v := range p.volumes {
+		if s := v.selector; s != nil && s.problem != "" {
+			what := fmt.Sprintf("the volume with the selector %.100q lacks models: %s", s.Selection.Selector, s.problem)
+			lacking[what] = append(lacking[what], s.Pod)
+		}
+	}
+	p.mu.Unlock()
+	return append(obstacles.Problems(&p.refusals, waiters, p.checker.RecentDamages(), p.now()), obstacles.NotShown(lacking)...)
 }
 
 // countPods sets how many Pods have mounted each model, and how many wait for it.
@@ -91,10 +101,10 @@ func (p *Peer) countPods(models []wire.ModelProgress) {
 	mounted, waiting := map[image]int32{}, map[image]int32{}
 	p.mu.Lock()
 	for _, v := range p.volumes {
-		if v.manifest == "" {
-			waiting[image{v.Model, v.reference}]++
-		} else {
+		if v.manifest != "" {
 			mounted[image{v.Model, v.reference}]++
+		} else if v.partOf == "" {
+			waiting[image{v.Model, v.reference}]++
 		}
 	}
 	p.mu.Unlock()
@@ -109,7 +119,7 @@ func (p *Peer) longestWait() (longest time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, v := range p.volumes {
-		if v.manifest == "" {
+		if v.manifest == "" && v.partOf == "" {
 			longest = max(longest, time.Since(v.requested))
 		}
 	}

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,17 +38,22 @@ type volume struct {
 	// reference is the volume's image. It does not change after the first call of RequestVolume.
 	reference string
 	// manifest is the manifest digest of the image whose files the volume shows. It is "" until the files are
-	// available.
+	// available. A volume with a selector has the digest of its target, which names its folder.
 	manifest digest.Digest
 	// restored means that the volume is from an earlier run. The login of an inline volume is not restored: the
-	// volume's files stay, but cannot be fetched again.
+	// volume's files stay, but cannot be fetched again. Other volumes without a Model that need no task have it, too.
 	restored bool
+
+	selector *selector // of a volume that shows models by their labels
+	part               // of one of these models
 
 	requested time.Time        // when the first call began
 	waiting   int              // calls that wait for the model
 	lastCall  time.Time        // when the last call ended
 	notice    obstacles.Notice // see podWaits
 }
+
+func (v *volume) mountedAt() string { return cmp.Or(v.partOf, v.Target) }
 
 func (v *volume) demand() demand {
 	d := demand{DesiredModel: wire.DesiredModel{Name: v.Model, Reference: v.reference, Priority: room.AwaitedPriority}}
@@ -205,9 +211,9 @@ func (p *Peer) pinVolume(v *volume, t *task) (string, error) {
 	p.mu.Lock()
 	v.manifest = tree
 	p.mu.Unlock()
-	if before == "" {
+	if before == "" && v.partOf == "" {
 		p.metrics.Waits.Observe(time.Since(v.requested).Seconds())
-		p.reportSoon()
+		p.notifyTaskChanged() // adapters may wait for their base model
 	}
 	if before != tree {
 		if err := errors.Join(p.saveVolumes(), p.unpinUnused(before)); err != nil {
@@ -264,21 +270,37 @@ func (p *Peer) MakeCache(ctx context.Context, dir, target string, c hubcache.Cac
 
 // ReleaseVolume implements csi.Node.
 func (p *Peer) ReleaseVolume(target string) error {
-	if err := p.cfg.Store.RemoveCache(target); err != nil { // first, or evicting the model would free no space
+	p.stopSelection(target)
+	// The links go first, or evicting the model would free no space.
+	if err := errors.Join(p.cfg.Store.RemoveCache(target), p.cfg.Store.Selection(target).Remove()); err != nil {
 		p.log.Warn("the links of a volume stay until the peer restarts", "path", target, "error", err) // a Pod must end on a broken disk, too
 	}
+	return p.forgetVolumes(target)
+}
+
+// forgetVolumes removes volumes with their parts and pins.
+func (p *Peer) forgetVolumes(targets ...string) error {
 	p.pinning.Lock()
 	defer p.pinning.Unlock()
+	trees := map[digest.Digest]bool{}
 	p.mu.Lock()
-	v := p.volumes[target]
-	delete(p.volumes, target)
-	p.notifyVolumesChanged()
+	for target, v := range p.volumes {
+		if slices.Contains(targets, target) || slices.Contains(targets, v.mountedAt()) {
+			trees[v.manifest] = true
+			delete(p.volumes, target)
+			p.notifyVolumesChanged()
+		}
+	}
 	p.mu.Unlock()
-	if v == nil || v.manifest == "" {
+	if delete(trees, ""); len(trees) == 0 {
 		return nil
 	}
 	p.reportSoon()
-	return errors.Join(p.saveVolumes(), p.unpinUnused(v.manifest))
+	err := p.saveVolumes()
+	for tree := range trees {
+		err = errors.Join(err, p.unpinUnused(tree))
+	}
+	return err
 }
 
 // RestoreVolumes implements csi.Node.
@@ -287,9 +309,9 @@ func (p *Peer) RestoreVolumes(mounted map[string]string) error {
 	defer p.pinning.Unlock()
 	p.mu.Lock()
 	for target, v := range p.volumes {
-		if mounted[target] == "" {
+		if mounted[v.mountedAt()] == "" {
 			delete(p.volumes, target)
-		} else {
+		} else if v.partOf == "" {
 			v.manifest = image.ManifestOf(mounted[target])
 		}
 	}
@@ -298,11 +320,14 @@ func (p *Peer) RestoreVolumes(mounted map[string]string) error {
 		if p.volumes[target] == nil {
 			p.volumes[target] = &volume{Volume: csi.Volume{Target: target}, manifest: image.ManifestOf(dir), restored: true}
 		}
-		trees[image.ManifestOf(dir)] = true
+	}
+	for _, v := range p.volumes {
+		trees[v.manifest] = true
 	}
 	p.notifyVolumesChanged()
 	p.mu.Unlock()
-	errs := []error{p.cfg.Store.RemoveOtherCaches(slices.Collect(maps.Keys(mounted))), p.saveVolumes()}
+	targets := slices.Collect(maps.Keys(mounted))
+	errs := []error{p.cfg.Store.RemoveOtherCaches(targets), p.cfg.Store.RemoveOtherSelections(targets), p.saveVolumes()}
 	for tree := range trees {
 		errs = append(errs, p.cfg.Store.Pin(tree, store.Mounted))
 	}
@@ -323,7 +348,10 @@ func (p *Peer) saveVolumes() error {
 	saved := []state.Volume{}
 	for _, v := range p.volumes {
 		if v.manifest != "" {
-			saved = append(saved, state.Volume{Target: v.Target, Model: v.Model, Image: v.reference, Pod: v.Pod, Tree: v.manifest})
+			saved = append(saved, state.Volume{
+				Target: v.Target, Model: v.Model, Image: v.reference, Pod: v.Pod, Tree: v.manifest,
+				HuggingFaceName: v.HuggingFaceName, Commit: v.Commit, Selection: v.Selection, PartOf: v.partOf, Folder: v.folder,
+			})
 		}
 	}
 	p.mu.Unlock()
@@ -338,7 +366,11 @@ func (p *Peer) loadVolumes() {
 	}
 	for _, v := range saved {
 		p.volumes[v.Target] = &volume{
-			Volume: csi.Volume{Target: v.Target, Model: v.Model, Image: v.Image, Pod: v.Pod}, reference: v.Image, manifest: v.Tree, restored: true,
+			Volume: csi.Volume{
+				Target: v.Target, Model: v.Model, Image: v.Image, Pod: v.Pod,
+				HuggingFaceName: v.HuggingFaceName, Commit: v.Commit, Selection: v.Selection,
+			},
+			reference: v.Image, manifest: v.Tree, restored: true, part: part{partOf: v.PartOf, folder: v.Folder},
 		}
 	}
 }
@@ -365,10 +397,11 @@ func (p *Peer) followVolumes(ctx context.Context, group *errgroup.Group) error {
 		}
 		p.mu.Lock()
 		for target, v := range p.volumes {
-			if v.manifest == "" && v.waiting == 0 && time.Since(v.lastCall) > abandonedAfter {
+			if v.manifest == "" && v.partOf == "" && v.waiting == 0 && time.Since(v.lastCall) > abandonedAfter {
 				delete(p.volumes, target)
 			}
 		}
+		p.startSelections(ctx, group)
 		p.endLoans(time.Now())
 		p.updateTasks(ctx, group)
 		p.mu.Unlock()

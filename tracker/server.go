@@ -184,6 +184,7 @@ func (s *Server) Handler() http.Handler {
 	mux.Handle("PUT "+wire.HashesPath+"/{key}", s.handle(s.putHashes, certs.Node, certs.Mirror, certs.Controller))
 	mux.Handle("GET "+wire.DesiredPath, s.handle(s.getDesired, everyone...))
 	mux.Handle("GET "+wire.ModelPath, s.handle(s.getModel, everyone...))
+	mux.Handle("GET "+wire.SelectionPath, s.handle(s.getSelection, certs.Node))
 	mux.Handle("PUT "+wire.DesiredPath, s.handle(s.putDesired, certs.Controller))
 	// Nodes may not read the progress. In a large cluster, the reply is megabytes long, and a node could request it on
 	// all of its connections at the same time.

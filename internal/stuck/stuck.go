@@ -12,17 +12,18 @@ import (
 
 // The reasons. They are permanent, because they are in conditions, Events and metrics.
 const (
-	NoRoom       = "NoRoom"       // the node's disk is too full
-	DiskFails    = "DiskFails"    // the node's disk is broken or read-only
-	ImageDamaged = "ImageDamaged" // the registry has other bytes than the manifest names
-	ImageRefused = "ImageRefused" // the registry lacks the image, or does not give it to this login
-	Unreachable  = "Unreachable"  // mirror or registry do not answer, or fail
-	FilesDamaged = "FilesDamaged" // a file of the model has changed on the node
-	MountFailed  = "MountFailed"  // the volume is wrong, or the kernel does not mount it
-	PullFailed   = "PullFailed"   // the container runtime cannot pull an image volume
-	NoPeer       = "NoPeer"       // the node has no working peer
-	NoFluidPod   = "NoFluidPod"   // Fluid has not started its Pod on the node
-	NoProgress   = "NoProgress"   // nothing arrives, and there is no error
+	NoRoom       = "NoRoom"         // the node's disk is too full
+	DiskFails    = "DiskFails"      // the node's disk is broken or read-only
+	ImageDamaged = "ImageDamaged"   // the registry has other bytes than the manifest names
+	ImageRefused = "ImageRefused"   // the registry lacks the image, or does not give it to this login
+	Unreachable  = "Unreachable"    // mirror or registry do not answer, or fail
+	FilesDamaged = "FilesDamaged"   // a file of the model has changed on the node
+	MountFailed  = "MountFailed"    // the volume is wrong, or the kernel does not mount it
+	PullFailed   = "PullFailed"     // the container runtime cannot pull an image volume
+	NoPeer       = "NoPeer"         // the node has no working peer
+	NoFluidPod   = "NoFluidPod"     // Fluid has not started its Pod on the node
+	NoProgress   = "NoProgress"     // nothing arrives, and there is no error
+	NotShown     = "ModelsNotShown" // a volume lacks models that its selector matches; the Pod runs without them
 	Other        = "TransferFailed"
 )
 
@@ -52,6 +53,8 @@ func Remedy(reason string) string {
 		return "if the DaemonSet's events name a quota for the priority class, as on GKE, set Fluid's Helm value " +
 			"runtime.criticalFusePod=false and create the model again, or give the namespace a quota for system-node-critical. " +
 			"Without events, check Fluid's CSI plugin on the node"
+	case NotShown:
+		return "correct the cause in the Pod's events, or change the labels of the models or the volume's attributes"
 	case NoProgress:
 		return "check the node's disk, and its connections to tracker and mirror; shoal doctor helps"
 	}

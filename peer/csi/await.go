@@ -33,11 +33,7 @@ type told struct {
 // awaitModel makes the node fetch the volume's model, and returns its folder. If that takes too long, the error reports
 // the progress of the download, or why the volume is refused. id is the volume's ID, which Pods with one claim share.
 func (d *Driver) awaitModel(ctx context.Context, id string, v Volume) (string, error) {
-	wait := maxWait
-	if deadline, ok := ctx.Deadline(); ok {
-		wait = max(0, min(wait, time.Until(deadline)-answerTime))
-	}
-	waiting, cancel := context.WithTimeout(ctx, wait)
+	waiting, cancel := withinCall(ctx, maxWait)
 	defer cancel()
 	for {
 		dir, progress, refused := d.tryVolume(waiting, v)
@@ -62,6 +58,14 @@ func (d *Driver) awaitModel(ctx context.Context, id string, v Volume) (string, e
 			return "", status.Error(codes.FailedPrecondition, refused.Error())
 		}
 	}
+}
+
+// withinCall returns a context that ends after `wait`, or earlier if the call needs its answer.
+func withinCall(ctx context.Context, wait time.Duration) (context.Context, context.CancelFunc) {
+	if deadline, ok := ctx.Deadline(); ok {
+		wait = max(0, min(wait, time.Until(deadline)-answerTime))
+	}
+	return context.WithTimeout(ctx, wait)
 }
 
 // tryVolume requests a volume, and waits for its folder. If ctx ends first, it returns the progress instead.

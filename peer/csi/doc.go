@@ -11,6 +11,8 @@
 // driver answers with an error that says how far the download is (progress.go). The kubelet shows this error as an event
 // of the Pod, and calls again.
 //
+// A volume with a selector is different: its models come and go while the Pod runs (selection.go).
+//
 // The package guarantees that a Pod sees all files of its model or does not start, and that mounts outlast the process.
 // It mounts only below the kubelet's folder, and never changes the content of a model.
 package csi

@@ -149,6 +149,9 @@ func (d *Driver) Run(ctx context.Context) error {
 		return err
 	}
 	d.labelStore(slices.Collect(maps.Values(mounted)))
+	if node, ok := d.cfg.Node.(selector); ok {
+		node.ResumeSelections(d.labelModel)
+	}
 	listener, err := d.listen(ctx)
 	if err != nil {
 		return err

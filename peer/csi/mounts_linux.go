@@ -143,7 +143,8 @@ func Mounted(models string) (map[string]string, error) {
 }
 
 // modelFolder matches the folder of a model, or of its cache (store.CachesDir). Both have the sha256 of the image's manifest.
-var modelFolder = regexp.MustCompile(`/models/(([0-9a-f]{64})|by-name/\.caches/([0-9a-f]{64})-[0-9a-f]+/cache)$`)
+// It also matches a selection (store.SelectionsDir), which has the sha256 of its target instead.
+var modelFolder = regexp.MustCompile(`/models/(([0-9a-f]{64})|by-name/\.caches/([0-9a-f]{64})-[0-9a-f]+/cache|by-name/\.selections/([0-9a-f]{64})/shown)$`)
 
 // parseModelMount reads a line of /proc/self/mountinfo (proc_pid_mountinfo(5)). ok is false if it is not about a model.
 func parseModelMount(line string) (target, folder, manifest string, ok bool) {
@@ -155,7 +156,7 @@ func parseModelMount(line string) (target, folder, manifest string, ok bool) {
 	if found == nil {
 		return "", "", "", false
 	}
-	return unescape.Replace(fields[4]), found[1], found[2] + found[3], true
+	return unescape.Replace(fields[4]), found[1], found[2] + found[3] + found[4], true
 }
 
 // unescape replaces the octal codes that the kernel writes for some characters in mountinfo.

@@ -82,6 +82,9 @@ func (d *Driver) NodePublishVolume(ctx context.Context, req *csi.NodePublishVolu
 	if _, ok := mounted[v.Target]; ok { // the kubelet was restarted, or did not get the answer
 		return &csi.NodePublishVolumeResponse{}, nil
 	}
+	if v.Selection.Selector != "" {
+		return &csi.NodePublishVolumeResponse{}, d.publishSelection(ctx, v)
+	}
 	dir, err := d.awaitModel(ctx, req.GetVolumeId(), v)
 	if err != nil {
 		return nil, err

@@ -15,10 +15,11 @@ import (
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/hubcache"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/selection"
 )
 
 // Volume is a model that a Pod mounts. There are two kinds: a claim names a model of the cluster, and an inline volume
-// names an image.
+// names an image or a selector.
 type Volume struct {
 	// Target is the folder where the kubelet wants the volume.
 	Target string
@@ -35,6 +36,8 @@ type Volume struct {
 	HuggingFaceName, ModelScopeName string
 	// Commit and Revision are the commit, and the branch or tag, under which a cache shows the files of Image.
 	Commit, Revision string
+	// Selection is set instead of Image if an inline volume shows models by their labels.
+	Selection selection.Spec
 
 	isRegistry bool // it is no model, but the storage of the built-in registry
 }
@@ -114,11 +117,15 @@ func (v *Volume) parseCache(attributes map[string]string) error {
 
 // parseInline checks the image of an inline volume, and reads the Pod's login for it.
 func (v *Volume) parseInline(ctx context.Context, attributes, secrets map[string]string) error {
+	if _, selects := attributes[selection.AttributeSelector]; selects {
+		return v.parseSelection(attributes, secrets)
+	}
 	if attributes[attributeModel] != "" {
 		return errors.New("an inline volume names an image (volumeAttributes.image); for a model of the cluster, use its PersistentVolumeClaim")
 	}
 	if v.Image == "" {
-		return errors.New("the volume has no volumeAttributes.image, such as registry.example.com/models/qwen3:8b")
+		return errors.New("the volume has no volumeAttributes.image, such as registry.example.com/models/qwen3:8b, " +
+			"and no volumeAttributes.selector, such as adapter-for=qwen3-8b: add one, or correct its spelling")
 	}
 	ref, err := orasregistry.ParseReference(v.Image)
 	if err != nil {
@@ -144,6 +151,17 @@ func (v *Volume) parseInline(ctx context.Context, attributes, secrets map[string
 	}
 	v.Username, v.Password = login.Username, login.Password
 	return nil
+}
+
+func (v *Volume) parseSelection(attributes, secrets map[string]string) (err error) {
+	switch {
+	case attributes[attributeNamespace] == "":
+		return errors.New("the kubelet does not name the Pod's namespace: set podInfoOnMount in the CSIDriver " + Name)
+	case len(secrets) > 0:
+		return errors.New("a volume with a selector uses the logins of its ModelDistributions: remove nodePublishSecretRef")
+	}
+	v.Selection, err = selection.Parse(attributes)
+	return err
 }
 
 // resolveTarget returns a target path without symbolic links, as the kernel lists it. It refuses a path outside the

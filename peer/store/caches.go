@@ -96,7 +96,7 @@ func (s *Store) checkCaches(ctx context.Context, manifest digest.Digest, repair 
 				return err
 			}
 		}
-		err = from.compareCache(ctx, filepath.Join(at, cacheContent), c)
+		err = from.compare(ctx, filepath.Join(at, cacheContent), from.asCache(c))
 		if _, damaged := errors.AsType[*DamageError](err); damaged && repair {
 			return s.writeCache(at, c, from)
 		}
@@ -123,7 +123,7 @@ func (s *Store) writeCache(at string, c hubcache.Cache, from *modelFolder) (err 
 	defer func() { err = errors.Join(err, disk.RemoveTree(tmp)) }()
 	err = errors.Join(
 		os.Chmod(tmp, 0o755), os.MkdirAll(filepath.Dir(at), 0o755),
-		os.WriteFile(filepath.Join(tmp, cacheNames), names, 0o444), from.linkCache(filepath.Join(tmp, cacheContent), c),
+		os.WriteFile(filepath.Join(tmp, cacheNames), names, 0o444), from.link(filepath.Join(tmp, cacheContent), from.asCache(c)),
 	)
 	switch {
 	case err != nil:
@@ -154,9 +154,12 @@ func readModelFolder(ctx context.Context, dir string) (*modelFolder, error) {
 	})
 }
 
-// linkCache creates the content of a cache in the new folder dir. Everybody can read it, whatever the umask is.
-func (m *modelFolder) linkCache(dir string, c hubcache.Cache) error {
-	layout := c.Layout(filepath.Base(m.dir), m.files)
+func (m *modelFolder) asCache(c hubcache.Cache) hubcache.Layout {
+	return c.Layout(filepath.Base(m.dir), m.files)
+}
+
+// link creates a layout in the new folder dir. Everybody can read it, whatever the umask is.
+func (m *modelFolder) link(dir string, layout hubcache.Layout) error {
 	var folders []string
 	for _, name := range slices.Sorted(maps.Keys(layout)) { // parents first
 		var err error
@@ -182,10 +185,10 @@ func (m *modelFolder) linkCache(dir string, c hubcache.Cache) error {
 	return nil
 }
 
-// compareCache returns a *DamageError if dir is not what linkCache would create.
-func (m *modelFolder) compareCache(ctx context.Context, dir string, c hubcache.Cache) error {
+// compare returns a *DamageError if dir is not what link would create.
+func (m *modelFolder) compare(ctx context.Context, dir string, layout hubcache.Layout) error {
 	want := listing{}
-	for name, e := range c.Layout(filepath.Base(m.dir), m.files) {
+	for name, e := range layout {
 		switch e.Kind {
 		case hubcache.Folder:
 			want[name] = readOnlyDir

@@ -18,6 +18,7 @@
 //	models/<manifest sha256>/         the files of an available model
 //	models/by-name/<name>             a symbolic link to the model's folder
 //	models/by-name/.caches/           mounted models as caches of model hubs, one for each volume
+//	models/by-name/.selections/       the models that a volume selects by their labels
 //	pins.json                         which models and blobs must not be removed
 //
 // The name of a blob's folder includes the pieces root, because a manifest can name a wrong root for a digest. Data
@@ -38,6 +39,7 @@
 //	restore.go, repair.go             repair the files of blobs, and mounted folders
 //	available.go, unpacked.go         make models available
 //	caches.go                         show models as caches of model hubs
+//	selections.go                     show changing models in one folder
 //	limits.go, space.go, remove.go    disk space
 //	scratch.go                        temporary files within the limits
 //	pins.go                           what must not be removed

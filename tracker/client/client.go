@@ -42,6 +42,8 @@ type Client struct {
 	http    *http.Client
 	timeout time.Duration
 	epoch   atomic.Pointer[string]
+	// unlimited has no limit on connections. Each volume with a selector holds one, and must not block other calls.
+	unlimited *Client
 }
 
 // ErrNoDesired means that the tracker does not know the desired set: the cluster's controller has not written one since
@@ -96,7 +98,7 @@ func New(cfg Config) (*Client, error) {
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = 10 * time.Second
 	}
-	return &Client{
+	c := &Client{
 		base:    base,
 		timeout: cfg.Timeout,
 		http: &http.Client{Transport: &http.Transport{
@@ -111,11 +113,20 @@ func New(cfg Config) (*Client, error) {
 			IdleConnTimeout:     90 * time.Second,
 			DisableCompression:  true,
 		}},
-	}, nil
+	}
+	polls := c.http.Transport.(*http.Transport).Clone()
+	polls.MaxConnsPerHost = 0
+	c.unlimited = &Client{base: base, timeout: cfg.Timeout, http: &http.Client{Transport: polls}}
+	return c, nil
 }
 
 // Close closes idle connections.
-func (c *Client) Close() { c.http.CloseIdleConnections() }
+func (c *Client) Close() {
+	c.http.CloseIdleConnections()
+	if c.unlimited != nil {
+		c.unlimited.Close()
+	}
+}
 
 // Epoch returns the epoch of the tracker's last reply, or "" before the first reply. A new epoch means that the
 // tracker was restarted.
@@ -188,10 +199,20 @@ func (c *Client) SetDesired(ctx context.Context, d wire.Desired) error {
 // the given revision, Desired waits up to `wait` (limited to wire.MaxWait) for a change, and then returns the current
 // set. The error is ErrNoDesired if the tracker does not know the set.
 func (c *Client) Desired(ctx context.Context, node, revision string, wait time.Duration) (wire.DesiredReply, error) {
+	return c.pollModels(ctx, wire.DesiredPath, url.Values{"node": {node}, "revision": {revision}, "epoch": {c.Epoch()}}, wait)
+}
+
+// Selection is like Desired, but returns the models of a namespace whose labels match a selector.
+func (c *Client) Selection(ctx context.Context, namespace, selector, revision string, wait time.Duration) (wire.DesiredReply, error) {
+	q := url.Values{"namespace": {namespace}, "selector": {selector}, "revision": {revision}}
+	return c.unlimited.pollModels(ctx, wire.SelectionPath, q, wait)
+}
+
+func (c *Client) pollModels(ctx context.Context, path string, q url.Values, wait time.Duration) (wire.DesiredReply, error) {
 	wait = min(max(wait, 0), wire.MaxWait)
-	q := url.Values{"node": {node}, "revision": {revision}, "wait": {wait.String()}, "epoch": {c.Epoch()}}
+	q.Set("wait", wait.String())
 	var reply wire.DesiredReply
-	err := c.callJSON(ctx, http.MethodGet, wire.DesiredPath+"?"+q.Encode(), nil, &reply, wait)
+	err := c.callJSON(ctx, http.MethodGet, path+"?"+q.Encode(), nil, &reply, wait)
 	switch {
 	case errors.Is(err, errNoContent):
 		return wire.DesiredReply{}, ErrNoDesired

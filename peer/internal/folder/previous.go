@@ -218,14 +218,15 @@ func usedTrees(dir string) (map[string]bool, error) {
 	return used, nil
 }
 
-// removeAllButTrees keeps these folders in dir/models and their caches, which have links of their own to their files.
+// removeAllButTrees keeps these folders in dir/models, and such caches and selections. All have their own links to files.
 // It keeps the pins too, which protect the folders from a peer that returns to dir.
 func removeAllButTrees(dir string, used map[string]bool) error {
 	names := []string{"records", "blobs"}
-	caches := filepath.Join("models", store.CachesDir)
 	folders := []string{"models"}
-	if _, err := os.Lstat(filepath.Join(dir, caches)); !errors.Is(err, fs.ErrNotExist) {
-		folders = append(folders, filepath.Dir(caches), caches)
+	for _, links := range []string{filepath.Join("models", store.CachesDir), filepath.Join("models", store.SelectionsDir)} {
+		if _, err := os.Lstat(filepath.Join(dir, links)); !errors.Is(err, fs.ErrNotExist) {
+			folders = append(folders, filepath.Dir(links), links)
+		}
 	}
 	for _, folder := range folders {
 		entries, err := os.ReadDir(filepath.Join(dir, folder))

@@ -118,6 +118,15 @@ func Problems(refused *Refusals, waiters []Waiter, damages []repair.Damage, now 
 	return all[:min(len(all), maxPodProblems)]
 }
 
+// NotShown returns the problems of volumes with a selector. They name no model: it may be right for other Pods.
+func NotShown(podsByCause map[string][]string) (all []wire.Problem) {
+	for _, what := range slices.Sorted(maps.Keys(podsByCause)) {
+		cause, pods := stuck.Because(stuck.NotShown, what), slices.Sorted(slices.Values(podsByCause[what]))
+		all = append(all, wire.Problem{Reason: cause.Reason, Message: cause.Message, Pods: strings.Join(pods[:min(len(pods), maxNamedPods)], ",")})
+	}
+	return all[:min(len(all), maxPodProblems)]
+}
+
 func waitersText(pods []string) string {
 	if len(pods) == 1 {
 		return "the Pod " + pods[0] + " waits"

@@ -16,6 +16,7 @@ import (
 	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/disk/format"
 	"github.com/shoal-project/shoal/internal/oci/digests"
+	"github.com/shoal-project/shoal/internal/selection"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -77,6 +78,14 @@ type Volume struct {
 	Image  string        `json:"image"`
 	Pod    string        `json:"pod"`
 	Tree   digest.Digest `json:"tree"`
+	// HuggingFaceName and Commit say where a cache shows the model.
+	HuggingFaceName string `json:"huggingFaceName,omitempty"`
+	Commit          string `json:"commit,omitempty"`
+	// Selection is set for a volume with a selector. Each of its models is a Volume, too: PartOf is the target of the
+	// whole, and Folder the model's name in it.
+	Selection selection.Spec `json:"selection,omitzero"`
+	PartOf    string         `json:"partOf,omitempty"`
+	Folder    string         `json:"folder,omitempty"`
 }
 
 // SaveVolumes saves the mounted volumes.
