@@ -117,6 +117,9 @@ func testCompileCache(t *testing.T, cfg platformConfig) {
 	p.run("kubectl", "label", "namespace", "default", "pod-security.kubernetes.io/enforce=restricted")
 	start(engine("warm", image, two), "Restored the compile cache kernels-v1")
 	p.expect(in("warm", "id -u; "+engineScript), "1000\n"+nothingToDo)
+	timeline := p.run("bin/shoal", "explain", "pod/warm")
+	t.Log(timeline)
+	p.expect(timeline, "\ncache ", "kernels-v1")
 	const times = "cd /root/.cache/flashinfer && stat -c '%n %y' kernel.* build.ninja"
 	p.expect(in("warm", times), in("builder", times))
 	p.expect(in("warm", "echo changed > /root/.cache/flashinfer/kernel.h; "+engineScript), "[2/2]", "source\nchanged\n")
