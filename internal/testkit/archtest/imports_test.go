@@ -126,6 +126,7 @@ var libraries = []struct {
 	{"github.com/container-storage-interface/", []string{"peer/csi", "internal/testkit/testbed/podvolume"}, "only peer/csi speaks CSI"},
 	{module + "/internal/kube/", kubernetes, "it brings Kubernetes along, which only api, controller and cmd know"},
 	{module + "/internal/testkit/", []string{"internal/testkit/...", "internal/registryserver", "peer/peertest"}, "stand-ins and helpers are for tests"},
+	{"k8s.io/apimachinery/pkg/labels", append([]string{"internal/selection"}, kubernetes...), "selectors mean the same as in kubectl"},
 	{"k8s.io/", kubernetes, "only api, controller and cmd know Kubernetes: nodes and mirrors do not call its API server"},
 	{"sigs.k8s.io/controller-runtime", kubernetes, "only api, controller and cmd know Kubernetes: nodes and mirrors do not call its API server"},
 }

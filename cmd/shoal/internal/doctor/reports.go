@@ -62,6 +62,8 @@ func checkOf(p nodeview.Problem) (check string, level Level) {
 		return CheckDisks, Warning
 	case reason == stuck.NoRoom || reason == stuck.DiskFails:
 		return CheckDisks, Error
+	case reason == stuck.NotShown: // such Pods run
+		return checkModels, Warning
 	case p.StopsPods:
 		return checkModels, Error
 	}
