@@ -45,6 +45,7 @@ type desiredSet struct {
 	requested  map[string][]int        // models that list the node as requested
 	byImage    map[string][]int        // models by their wire.ImageID
 	chosen     map[int]map[string]bool // for models that need a choice: the nodes that preload them (preload.go)
+	podImages  map[string][]string     // see wire.Desired
 	renewed    time.Time               // when the controller last called
 }
 
@@ -63,10 +64,16 @@ func newDesiredSet(cluster string, msg wire.Desired) (*desiredSet, error) {
 			return nil, err
 		}
 	}
+	for _, references := range msg.PodImages {
+		if err := checkImages(references); err != nil {
+			return nil, err
+		}
+	}
 	slices.Sort(msg.Registries)
 	slices.SortFunc(models, func(a, b wire.DesiredModel) int { return cmp.Compare(a.Name, b.Name) })
 	d := &desiredSet{cluster: cluster, registries: slices.Compact(msg.Registries), models: models, byNode: map[string][]int{}}
 	d.requested, d.byImage = map[string][]int{}, map[string][]int{}
+	d.podImages = msg.PodImages
 	for i := range models {
 		m := &models[i]
 		if err := checkModel(m); err != nil {
@@ -122,7 +129,7 @@ func checkModel(m *wire.DesiredModel) error {
 			return err
 		}
 	}
-	return nil
+	return checkImages(m.Images)
 }
 
 // needsChoice reports whether the tracker chooses the nodes that preload a model.
@@ -229,7 +236,8 @@ func (d *desiredSets) replace(set *desiredSet, now time.Time) (changed bool, err
 	}
 	old := d.sets[set.cluster]
 	switch {
-	case old != nil && reflect.DeepEqual(old.models, set.models) && slices.Equal(old.registries, set.registries):
+	case old != nil && reflect.DeepEqual(old.models, set.models) && slices.Equal(old.registries, set.registries) &&
+		maps.EqualFunc(old.podImages, set.podImages, slices.Equal):
 		old.renewed = now
 		return false, nil
 	case old == nil && len(d.sets) >= maxClusters:

@@ -125,7 +125,7 @@ func newDesiredReply(sets []*desiredSet, node string, who caller) (wire.DesiredR
 		reply.Registries[set.cluster] = set.registries
 	}
 	if node != "" && len(sets) == 1 { // a node sees only its own cluster
-		reply.Images = sets[0].images
+		reply.Images, reply.PodImages = sets[0].images, sets[0].podImages[node]
 	}
 	raw, err := json.Marshal(reply)
 	if err != nil {
@@ -145,6 +145,7 @@ func (d *desiredSet) nodeView(node string) []wire.DesiredModel {
 	for i, m := range indexes {
 		models[i] = d.models[m]
 		models[i].Login, models[i].Awaited = nil, slices.Contains(d.requested[node], m)
+		models[i].ImageLogins = nil
 		removeNodes(&models[i])
 	}
 	return models
@@ -156,7 +157,7 @@ func (d *desiredSet) wholeView(who caller) []wire.DesiredModel {
 	models := slices.Clone(d.models)
 	for i := range models {
 		if !who.seesLogins() {
-			models[i].Login = nil
+			models[i].Login, models[i].ImageLogins = nil, nil
 		}
 		if who.id.Role == certs.Mirror {
 			removeNodes(&models[i])
@@ -184,7 +185,7 @@ func (s *Server) getModel(w http.ResponseWriter, r *http.Request, who caller) er
 	if err != nil {
 		return err
 	}
-	m.Login, m.Nodes, m.Requested = nil, nil, nil
+	m.Login, m.ImageLogins, m.Nodes, m.Requested = nil, nil, nil, nil
 	return writeJSON(w, http.StatusOK, m)
 }
 

@@ -93,7 +93,8 @@ func (r *report) follow(previous *report) (changed bool) {
 		r.rates[m.Name] = known.update(m, r.at)
 	}
 	return previous == nil || previous.isSilent(r.at) || r.Throttled != previous.Throttled ||
-		!slices.Equal(r.Waits, previous.Waits) ||
+		!slices.Equal(r.Waits, previous.Waits) || !slices.Equal(r.Images, previous.Images) ||
+		r.FetchesImages != previous.FetchesImages ||
 		!slices.Equal(r.Models, previous.Models) || !slices.Equal(r.Unused, previous.Unused) || !slices.Equal(r.Problems, previous.Problems)
 }
 
@@ -251,6 +252,12 @@ func limitTexts(p *wire.Progress) {
 	}
 	p.Throttled = p.Throttled[:min(len(p.Throttled), maxNote)]
 	p.Version = p.Version[:min(len(p.Version), maxLabel)]
+	p.Images = p.Images[:min(len(p.Images), wire.MaxImages)]
+	for i := range p.Images {
+		image := &p.Images[i]
+		image.State = image.State[:min(len(image.State), maxLabel)]
+		image.Message = image.Message[:min(len(image.Message), wire.MaxImageMessage)]
+	}
 	p.Waits = p.Waits[:min(len(p.Waits), wire.MaxWaits)]
 	for i := range p.Waits {
 		w := &p.Waits[i]

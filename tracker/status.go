@@ -162,14 +162,15 @@ func (c *clusterStatus) update(set *desiredSet, reports []*report, mirrorsDue, n
 	nodes := map[string]*item[wire.NodeProblems]{}
 	for _, r := range reports {
 		previous, problems, waits := c.nodes[r.Node], r.Problems, r.Waits
+		images := set.podImagesOf(r)
 		if r.isSilent(now) { // its Pods may be gone
 			problems = slices.DeleteFunc(slices.Clone(problems), func(p wire.Problem) bool { return p.Model+p.Pods != "" })
-			waits = nil
+			waits, images = nil, nil
 		}
-		if wire.IsMirror(r.Node) || previous == nil && len(problems)+len(waits) == 0 {
+		if wire.IsMirror(r.Node) || previous == nil && len(problems)+len(waits)+len(images) == 0 {
 			continue
 		}
-		node := wire.NodeProblems{Node: r.Node, Problems: problems, Waits: waits}
+		node := wire.NodeProblems{Node: r.Node, Problems: problems, Waits: waits, Images: images}
 		nodes[r.Node] = updateItem(previous, node, &c.revision)
 	}
 	c.models, c.nodes = models, nodes

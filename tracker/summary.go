@@ -45,6 +45,7 @@ func summarize(set *desiredSet, reports []*report, now time.Time) []wire.ModelSt
 	all := make([]modelSummary, len(set.models))
 	for i, m := range set.models {
 		all[i].Name, all[i].Reference = m.Name, m.Reference
+		all[i].Images.References = m.Images
 	}
 	progress := make([]*wire.ModelProgress, len(set.models)) // of one node, by model
 	for _, r := range reports {
@@ -86,6 +87,7 @@ func summarize(set *desiredSet, reports []*report, now time.Time) []wire.ModelSt
 		}
 		for _, k := range set.modelsFor(r.Node) {
 			all[k].addWanted(r, progress[k], set.models[k].Tier)
+			countImages(&all[k].Images, r)
 		}
 	}
 	out := make([]wire.ModelStatus, len(all))

@@ -90,7 +90,7 @@ func (f *desiredFlags) show(ctx context.Context, track *client.Client, w io.Writ
 		return err
 	}
 	for i := range set.Models {
-		set.Models[i].Login = nil // a tracker without certificates sends the credentials to every client
+		set.Models[i].Login, set.Models[i].ImageLogins = nil, nil // a tracker without certificates sends the credentials to every client
 	}
 	nodes, err := track.Progress(ctx)
 	if err != nil {

@@ -12,6 +12,8 @@ type Desired struct {
 	// Registries lists the host[:port] of every registry from which the cluster's replicas come. Mirrors may read these
 	// registries in addition to the configured ones. The list includes registries of models that no node preloads.
 	Registries []string `json:"registries,omitempty"`
+	// PodImages are the container images of the Pods that wait for a model, by node. They give no right to read anything.
+	PodImages map[string][]string `json:"podImages,omitempty"`
 }
 
 // DesiredModel is a model that nodes should have.
@@ -48,6 +50,10 @@ type DesiredModel struct {
 	// Login is how mirrors log in to the image's registry. nil means that they use their own configuration, or no
 	// credentials. The tracker sends it to mirrors only.
 	Login *Login `json:"login,omitempty"`
+	// Images are container images that nodes fetch with the model. All nodes of the cluster may read them.
+	Images []string `json:"images,omitempty"`
+	// ImageLogins are like Login, for each of Images that has one.
+	ImageLogins map[string]Login `json:"imageLogins,omitempty"`
 }
 
 // Tiers of a DesiredModel.
@@ -74,7 +80,7 @@ func (l Login) String() string { return "login of " + cmp.Or(l.Username, l.ACRIn
 // without their lists of nodes. A controller gets the set of its own cluster. Mirrors, and people whose certificate
 // names no cluster, get the sets of all clusters.
 type DesiredReply struct {
-	// Revision is a hash of Models, Registries and Images. It does not change when the tracker restarts.
+	// Revision is a hash of Models, Registries, Images and PodImages. It does not change when the tracker restarts.
 	Revision string         `json:"revision"`
 	Models   []DesiredModel `json:"models"`
 	// Registries are those of Desired, by cluster. There is an entry for each cluster in the reply. Nodes get none.
@@ -84,6 +90,8 @@ type DesiredReply struct {
 	// nodes get it. A change ends their long polls: a node that learns of a model only later cannot vouch for it if the
 	// tracker is lost meanwhile.
 	Images []string `json:"images,omitempty"`
+	// PodImages are a node's part of Desired.PodImages.
+	PodImages []string `json:"podImages,omitempty"`
 	// Partial means that clusters may be missing, because their controllers have not written since the tracker started.
 	Partial bool `json:"partial,omitempty"`
 }

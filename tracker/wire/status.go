@@ -20,6 +20,9 @@ type Progress struct {
 	Problems []Problem `json:"problems,omitempty"`
 	// Waits are the downloads for which Pods on the node wait.
 	Waits []Wait `json:"waits,omitempty"`
+	// Images are the container images that the node should have. FetchesImages is false for earlier releases.
+	Images        []ImageProgress `json:"images,omitempty"`
+	FetchesImages bool            `json:"fetchesImages,omitempty"`
 	// Throttled is why the node slows down its transfers, such as "Pods wait for the CPU". "" means that it does not.
 	Throttled string `json:"throttled,omitempty"`
 	// Version is the sender's release. Earlier releases send none.
@@ -178,6 +181,8 @@ type ModelStatus struct {
 	ThrottledNodes []NodeNote `json:"throttledNodes,omitempty"`
 	// SecondCopies are the wanted nodes that report ModelProgress.SecondCopy.
 	SecondCopies Reporters `json:"secondCopies,omitzero"`
+	// Images is zero if the model names none, or if the tracker is of an earlier release.
+	Images ImagesStatus `json:"images,omitzero"`
 	// FailedRequests names at most MaxNotes nodes of DesiredModel.Requested that cannot get the model now.
 	FailedRequests []NodeNote `json:"failedRequests,omitempty"`
 	// ReadyAt is when the last of the wanted nodes will probably have the model. It is zero if all nodes have it, or if
@@ -205,6 +210,8 @@ type NodeProblems struct {
 	Node     string    `json:"node"`
 	Problems []Problem `json:"problems,omitempty"`
 	Waits    []Wait    `json:"waits,omitempty"`
+	// Images is how far the node is with its Desired.PodImages.
+	Images []ImageProgress `json:"images,omitempty"`
 }
 
 // Holders lists all nodes that have a model and still report, whether or not they should preload it. Each node is in

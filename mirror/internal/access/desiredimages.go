@@ -58,7 +58,7 @@ func (c *Checker) SetDesiredImages(set wire.DesiredReply, now time.Time) error {
 	for cluster := range set.Registries {
 		byCluster[cluster] = map[registries.Repository][]desiredImage{}
 	}
-	for _, model := range set.Models {
+	for _, model := range withContainerImages(set.Models) {
 		ref, err := registry.ParseReference(model.Reference)
 		if err != nil {
 			continue // the report to the tracker names it
@@ -73,6 +73,24 @@ func (c *Checker) SetDesiredImages(set wire.DesiredReply, now time.Time) error {
 		return c.desired.save(c.cfg.Writer)
 	}
 	return nil
+}
+
+// withContainerImages appends an entry for each container image of the models. The first entry of a
+// repository gives its account, so models come first, and images without a login last.
+func withContainerImages(models []wire.DesiredModel) []wire.DesiredModel {
+	var withLogin, others []wire.DesiredModel
+	for _, m := range models {
+		for _, reference := range m.Images {
+			image := wire.DesiredModel{Cluster: m.Cluster, Reference: reference}
+			if login, ok := m.ImageLogins[reference]; ok {
+				image.Login = &login
+				withLogin = append(withLogin, image)
+			} else {
+				others = append(others, image)
+			}
+		}
+	}
+	return slices.Concat(models, withLogin, others)
 }
 
 // replace replaces the images, and reports whether they have changed. The caller must not change byCluster afterwards.
