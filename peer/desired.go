@@ -92,6 +92,7 @@ func (p *Peer) followDesired(ctx context.Context, group *errgroup.Group) error {
 					p.log.Warn("cannot save the desired set for a restart", "error", err)
 				}
 				p.setDesired(ctx, group, set.Models)
+				p.wantEngineImages(ctx, set.Models, set.PodImages)
 			}
 			return nil
 		},
@@ -123,6 +124,7 @@ func (p *Peer) resumeTasks(ctx context.Context, group *errgroup.Group) error {
 	p.resuming = true
 	p.updateTasks(ctx, group)
 	p.resuming = false
+	p.wantEngineImages(ctx, p.desired, nil)
 	p.mu.Unlock()
 	return p.room.UnpinUnwanted()
 }

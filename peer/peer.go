@@ -14,11 +14,13 @@ import (
 
 	"github.com/shoal-project/shoal/internal/nodespeed"
 	"github.com/shoal-project/shoal/peer/internal/advice"
+	"github.com/shoal-project/shoal/peer/internal/engineimages"
 	"github.com/shoal-project/shoal/peer/internal/imagevolume"
 	"github.com/shoal-project/shoal/peer/internal/metrics"
 	"github.com/shoal-project/shoal/peer/internal/obstacles"
 	"github.com/shoal-project/shoal/peer/internal/repair"
 	"github.com/shoal-project/shoal/peer/internal/room"
+	"github.com/shoal-project/shoal/peer/internal/snapshots"
 	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/internal/vouch"
 	"github.com/shoal-project/shoal/peer/memory"
@@ -77,6 +79,8 @@ type Config struct {
 	// ContainerdSocket is the socket of the node's containerd, which gets the models that Pods mount as image volumes. ""
 	// means none.
 	ContainerdSocket string
+	// PullsThrough reports whether containerd asks this node for the images of a registry. nil means never.
+	PullsThrough func(host string) bool
 	// KeepFree returns how many bytes stay free in the file system of a folder of containerd, if that is not the file
 	// system of the Store. nil means none.
 	KeepFree func(folder string) (int64, error)
@@ -121,6 +125,9 @@ func (c Config) withDefaults() Config {
 	if c.MaxRefetchWait <= 0 {
 		c.MaxRefetchWait = DefaultMaxRefetchWait
 	}
+	if c.PullsThrough == nil {
+		c.PullsThrough = func(string) bool { return false }
+	}
 	if c.KeepFree == nil {
 		c.KeepFree = func(string) (int64, error) { return 0, nil }
 	}
@@ -149,6 +156,9 @@ type Peer struct {
 	checker   *repair.Checker
 	now       func() time.Time // the clock of reports, priorities and removals
 	speeds    nodespeed.Meter
+
+	engineImages *engineimages.Keeper
+	containerd   *snapshots.Client // for engineImages; nil without a socket
 
 	// Wake-ups. Those with a buffer of one are sent without blocking.
 	reportNow      chan struct{}                 // a report is due
@@ -226,7 +236,11 @@ func (p *Peer) connectParts() (err error) {
 		Store: cfg.Store, Saved: p.saved, Pulled: p.images, Pinning: &p.pinning, Demands: p.roomDemands,
 		KeepPulled: cfg.KeepPulled, MaxRefetchWait: cfg.MaxRefetchWait, ContainerdSocket: cfg.ContainerdSocket,
 		KeepFree: cfg.KeepFree, Now: func() time.Time { return p.now() }, Log: p.log,
+		GiveUpImages: func(atLeast int64) { p.engineImages.GiveUp(atLeast) },
 	})
+	if err := p.connectEngineImages(); err != nil {
+		return err
+	}
 	p.checker = repair.NewChecker(repair.Config{
 		Store: cfg.Store, Transfers: p.transfers, Saved: p.saved, Pinning: &p.pinning,
 		Users: p.fileUsers, DamagesChanged: p.reportSoon, Log: p.log,
@@ -270,6 +284,7 @@ func (p *Peer) Run(ctx context.Context) error {
 		group.Go(func() error { return p.checker.Scrub(ctx, p.cfg.VerifyEvery) })
 	}
 	err := group.Wait()
+	p.closeEngineImages()
 	p.images.Close()
 	p.transfers.Wait()
 	p.cfg.Registries.Disconnect()

@@ -81,6 +81,7 @@ func (p *Peer) report(models []wire.ModelProgress) wire.Progress {
 	}
 	out.Problems = slices.Concat(out.Problems, p.podProblems())
 	out.Waits = p.podWaits()
+	out.Images, out.FetchesImages = p.engineImages.Progress(), true
 	if p.cfg.Throttled != nil {
 		out.Throttled = p.cfg.Throttled()
 	}

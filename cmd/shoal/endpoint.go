@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -66,6 +67,17 @@ func (f *endpointFlags) problems() []wire.Problem {
 		all = append(all, wire.Problem{Reason: p.Reason, Message: p.Message, ContainerdSince: p.Since, ContainerdBefore: p.Before})
 	}
 	return all
+}
+
+// serves reports whether containerd pulls from a registry through the peer. A problem that only
+// some versions of containerd have does not count, because the peer does not know the version.
+func (f *endpointFlags) serves(host string) bool {
+	all := len(f.registries) == 0 || slices.Contains(f.registries, endpoint.Default)
+	bypassed := slices.ContainsFunc(f.problems(), func(p wire.Problem) bool {
+		concerned := p.Reason != endpoint.ReasonRegistry || strings.Contains(p.Message, host)
+		return concerned && p.ContainerdSince+p.ContainerdBefore == ""
+	})
+	return f.certsDir != "" && (all || slices.Contains(f.registries, host)) && !bypassed
 }
 
 // ready returns an error until the peer has configured containerd, or knows why it cannot. Without --containerd-config,

@@ -142,6 +142,7 @@ func (f *peerFlags) newPeer(disk *store.Store, track *client.Client, bt *swarm.C
 		AllInMemory: f.allInMemory, UsedOnlyByMounts: f.kubeletDir != "", Layers: f.layers, VerifyEvery: f.scrub,
 		KeepPulled: f.endpoint.stay, ContentStore: filepath.Join(f.endpoint.root, "io.containerd.content.v1.content"),
 		ContainerdSocket: f.endpoint.socket, KeepFree: f.keepFree.bytesIn, MaxRefetchWait: f.maxRefetchWait,
+		PullsThrough: f.endpoint.serves,
 
 		Wait: governor.WaitDownload, Hurry: governor.Hurry, Throttled: func() string { return governor.Pressure().Reason() },
 		Problems: f.problems, Version: thisRelease().Version, Registerer: f.Metrics, Logger: f.Log,

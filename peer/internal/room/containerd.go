@@ -78,6 +78,19 @@ func (m *Manager) reserveOnDisk(ctx context.Context, d diskNeed) (missing int64,
 	if m.isOnStoreDisk(d.folder) {
 		return m.cfg.Store.ReserveOutside(ctx, d.bytes, d.later)
 	}
+	return m.missingOnOtherDisk(d)
+}
+
+// MissingForImage returns how many bytes the disk of containerd's folder lacks for a container image whose
+// download has this size. An image displaces no preloaded model.
+func (m *Manager) MissingForImage(folder string, size int64) (int64, error) {
+	if m.isOnStoreDisk(folder) {
+		return m.cfg.Store.MissingSpace(nil, (imageGrowth+1)*size, nil) // the store has a copy, too
+	}
+	return m.missingOnOtherDisk(diskNeed{folder: folder, bytes: imageGrowth * size})
+}
+
+func (m *Manager) missingOnOtherDisk(d diskNeed) (int64, error) {
 	free, err := disk.Free(d.folder)
 	if err != nil {
 		return 0, err

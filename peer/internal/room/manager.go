@@ -31,6 +31,8 @@ type Config struct {
 	Saved state.Folder
 	// Pulled has the blobs that containerd has pulled.
 	Pulled *pullthrough.Server
+	// GiveUpImages releases the container images that the node fetches ahead, if they have atLeast bytes. It may be nil.
+	GiveUpImages func(atLeast int64)
 	// Pinning is held while pins in the store change. The node holds it for the pins of volumes, too.
 	Pinning sync.Locker
 	// Demands returns what the node needs now. It may be called while Pinning is held.
@@ -141,7 +143,7 @@ func (m *Manager) Reserve(ctx context.Context, c *Claim, img *image.Image) (rele
 // missing. It removes, in this order:
 //
 //  1. models that the node need not have any more, and blobs that containerd has pulled
-//  2. preloaded models with a priority lower than `below`
+//  2. container images that are fetched ahead, and then preloaded models with a priority lower than `below`
 //
 // makeRoom skips step 2 if the layers would not fit even after that step. m.makingRoom is held.
 func (m *Manager) makeRoom(ctx context.Context, layers []store.Spec, below int) (missing int64, err error) {
@@ -151,6 +153,9 @@ func (m *Manager) makeRoom(ctx context.Context, layers []store.Spec, below int) 
 			return 0, err
 		}
 		missing, err = m.cfg.Store.MissingSpace(layers, 0, nil)
+	}
+	if err == nil && missing > 0 && m.cfg.GiveUpImages != nil {
+		missing, err = m.giveUpImages(layers, below)
 	}
 	if err != nil || missing <= 0 {
 		return missing, err
@@ -173,6 +178,19 @@ func (m *Manager) makeRoom(ctx context.Context, layers []store.Spec, below int) 
 		}
 	}
 	return missing, nil
+}
+
+// giveUpImages is the part of makeRoom for container images.
+func (m *Manager) giveUpImages(layers []store.Spec, below int) (missing int64, err error) {
+	if len(layers) > 0 {
+		displaceable := manifestsOf(m.cfg.Demands().preloaded(below))
+		if missing, err = m.cfg.Store.MissingSpace(layers, 0, displaceable); err != nil {
+			return 0, err
+		}
+	}
+	m.cfg.GiveUpImages(missing)
+	m.cfg.Pulled.RemoveIdle(layers)
+	return m.cfg.Store.MissingSpace(layers, 0, nil)
 }
 
 // dropUnneeded removes the blobs that containerd has pulled, except `keep`. Then it waits until the models that are not

@@ -4,7 +4,7 @@
 // containerd keeps each unpacked layer as a snapshot. The name of a snapshot is the chain ID: a hash of the digests of
 // the layer and of all layers below it (OCI image-spec, config.md). A pull skips the layers whose snapshots exist, and
 // never checks their files. So this package computes names only from verified layers, never from an image's config. It
-// creates no image in containerd: the first Pod still has to get the manifest from the registry.
+// creates no image for a model: the first Pod still has to get the manifest from the registry.
 //
 // A lease of containerd holds the snapshots of each model. The leases are the only state, and survive restarts.
 package snapshots
@@ -42,7 +42,7 @@ const (
 	callTimeout = 2 * time.Minute
 )
 
-// Client talks to one containerd. Its methods must not be called concurrently.
+// Client talks to one containerd. Its methods for models must not be called concurrently.
 type Client struct {
 	socket    string
 	conn      *grpc.ClientConn
@@ -76,7 +76,8 @@ func New(socket string) (*Client, error) {
 
 // limitCall is a grpc.UnaryClientInterceptor.
 func limitCall(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, call grpc.UnaryInvoker, options ...grpc.CallOption) error {
-	if !strings.HasSuffix(method, "/Apply") { // unpacking takes as long as the layer is large
+	// Unpacking and pulling take as long as the layers are large.
+	if !strings.HasSuffix(method, "/Apply") && !strings.HasSuffix(method, "/PullImage") {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, callTimeout)
 		defer cancel()
