@@ -218,6 +218,9 @@ type NodesStatus struct {
 	// Nodes that also have the complete model in memory, as measured in the page cache.
 	// +optional
 	InMemory int32 `json:"inMemory,omitempty"`
+	// Nodes that have all of preloadConfig.images: in containerd, or a private image in Shoal's store.
+	// +optional
+	WithImages int32 `json:"withImages,omitempty"`
 	// Nodes that throttle the transfer, because Pods there wait for CPU, disk or memory.
 	// +optional
 	Throttled int32 `json:"throttled,omitempty"`

@@ -194,6 +194,7 @@ const (
 // If it is empty, all nodes that run Shoal do.
 //
 // +kubebuilder:validation:XValidation:rule=`!has(self.nodeCount) || !has(self.nodes) || self.nodeCount == self.nodes`,message="nodes is an earlier name of nodeCount: remove it"
+// +kubebuilder:validation:XValidation:rule=`!has(self.imagePullSecret) || has(self.images)`,message="imagePullSecret is the login for images: give images, or remove it"
 type PreloadConfig struct {
 	// The labels of the nodes. Default: all nodes that run Shoal.
 	// +optional
@@ -221,7 +222,24 @@ type PreloadConfig struct {
 	// +kubebuilder:validation:Minimum=-1000
 	// +kubebuilder:validation:Maximum=1000
 	Priority int32 `json:"priority,omitempty"`
+	// Shoal: Container images that these nodes fetch with the model, such as vllm/vllm-openai:v0.11.0.
+	// +optional
+	// +listType=set
+	// +kubebuilder:validation:MinItems=1
+	// +kubebuilder:validation:MaxItems=8
+	Images []ContainerImage `json:"images,omitempty"`
+	// Shoal: The Secret (kubernetes.io/dockerconfigjson) with which mirrors read these images. Only its entries for them
+	// are copied to the clusters. Pods still need their own login. Default: the model's login in the model's registry,
+	// else the mirror's own credentials, or none.
+	// +optional
+	ImagePullSecret SecretName `json:"imagePullSecret,omitempty"`
 }
+
+// ContainerImage is the name of an image, as in a Pod.
+//
+// +kubebuilder:validation:MaxLength=400
+// +kubebuilder:validation:XValidation:rule=`self.matches('^(([A-Za-z0-9.-]+|[[][0-9A-Fa-f:]+[]])(:[0-9]{1,5})?/)?[a-z0-9]+(([./]|_|__|-+)[a-z0-9]+)*(:[A-Za-z0-9_][A-Za-z0-9_.-]{0,127})?(@sha256:[0-9a-f]{64})?$')`,message="give an image as a Pod names it, without https://, for example vllm/vllm-openai:v0.11.0"
+type ContainerImage string
 
 // LabelValue is the value of a label.
 //

@@ -136,7 +136,7 @@ func nodesStep(d *v1alpha1.ModelDistribution) Step {
 	}
 	if have, wanted := countPreloaded(d); wanted > 0 {
 		count := fmt.Sprintf("%d of %s have it %s", have, table.Count(wanted, "node", "nodes"), tierText(d))
-		step.Lines = slices.Insert(step.Lines, 0, count)
+		step.Lines = slices.Insert(step.Lines, 0, count+prefixed(", and ", imagesText(d)))
 	} else if step.State == StepDone {
 		step.Lines = []string{"no node has to preload it"}
 	}

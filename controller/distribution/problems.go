@@ -99,6 +99,7 @@ func findReady(d *v1alpha1.ModelDistribution) *finding {
 	if have, wanted := countPreloaded(d); wanted > 0 {
 		summary += fmt.Sprintf(", and %d of %s have it %s", have, table.Count(wanted, "node", "nodes"), tierText(d))
 	}
+	summary += prefixed(". ", imagesText(d))
 	f := &finding{State: stateReady, Summary: summary + "." + noPreference(d) + notDurable(d)}
 	if problems := problemsWhileReady(d); len(problems) > 0 {
 		f.State, f.Summary = stateHeld, "Pods can use it, but it needs your help."
@@ -284,6 +285,20 @@ func countPreloaded(d *v1alpha1.ModelDistribution) (have, wanted int) {
 		have, wanted = have+int(preloadedIn(d, c.Nodes)), wanted+int(c.Nodes.Wanted)
 	}
 	return have, wanted
+}
+
+// imagesText says how many nodes have preloadConfig.images. It is "" if there are none.
+func imagesText(d *v1alpha1.ModelDistribution) string {
+	c := d.Spec.Targets.Clusters
+	if c == nil || c.PreloadConfig == nil || len(c.PreloadConfig.Images) == 0 {
+		return ""
+	}
+	var have, wanted int
+	for _, in := range d.Status.Clusters {
+		have, wanted = have+int(in.Nodes.WithImages), wanted+int(in.Nodes.Wanted)
+	}
+	images := table.Count(len(c.PreloadConfig.Images), "container image", "container images")
+	return fmt.Sprintf("%d of %s have its %s", have, table.Count(wanted, "node", "nodes"), images)
 }
 
 // preloadedIn returns how many nodes of a cluster have the model at the wanted tier.

@@ -47,6 +47,9 @@ func statusHead(d *v1alpha1.ModelDistribution, now time.Time) string {
 	if d.Status.Digest != "" {
 		rows = append(rows, []string{"Image:", d.Status.Digest + ", " + table.Bytes(d.Status.Bytes)})
 	}
+	if text := imagesText(d); text != "" {
+		rows = append(rows, []string{"Engine:", text})
+	}
 	rows = append(rows, []string{"Phase:", string(phaseOf(d))}, []string{"Age:", ageText(d.CreationTimestamp, now)})
 	switch observed := d.Status.ObservedGeneration; {
 	case observed == 0:

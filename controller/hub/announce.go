@@ -63,6 +63,9 @@ func (o observed) arrivingIn(i, pack int) packing.Progress {
 func (h *reconciler) startAnnouncing(md *v1alpha1.ModelDistribution, o observed, task clusterTask, pack int) {
 	l, progress := o.locations[task.registry], o.arrivingIn(task.registry, pack)
 	spec := h.desiredReplica(md, o, l).Spec
+	if spec.PullSecretOnlyForImages {
+		spec.PullSecret = ""
+	}
 	a := clusters.Announcement{
 		Replica: replicaName(md), Repository: l.Host + "/" + l.Repository, Bytes: cmp.Or(progress.Total, md.Status.Bytes),
 		PullSecret: spec.PullSecret, ACRInstance: spec.ACRInstance, ECRRole: spec.ECRRole,

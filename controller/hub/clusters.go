@@ -66,6 +66,9 @@ func (h *reconciler) desiredReplica(md *v1alpha1.ModelDistribution, o observed, 
 	case roles.PermitACR(md.Namespace) == nil:
 		r.Spec.ACRInstance = l.PullACRInstance
 	}
+	if l.PullSecret == "" && hasImageSecret(&md.Spec) {
+		r.Spec.PullSecret, r.Spec.PullSecretOnlyForImages = pullSecretName(md), true
+	}
 	for _, n := range t.Namespaces {
 		if !slices.Contains(r.Spec.Namespaces, n) {
 			r.Spec.Namespaces = append(r.Spec.Namespaces, n)
@@ -163,6 +166,9 @@ func (h *reconciler) readPullLogins(ctx context.Context, md *v1alpha1.ModelDistr
 			return err // the API server does not answer, which must not change the status of the model
 		}
 		o.pullLogins[i] = pullLogin{clusters.Login{Config: config, Version: h.secrets.version(md.Namespace, l.PullSecret, config)}, err}
+	}
+	if hasImageSecret(&md.Spec) && len(chosen) > 0 && o.packed != "" {
+		return h.addImageLogins(ctx, md, o)
 	}
 	return nil
 }

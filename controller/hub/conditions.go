@@ -189,6 +189,9 @@ func (w conditionWriter) setPreloaded() {
 		w.set(kind, false, reason, conditions.FirstOf(problems, "; "))
 	case held < all.Wanted:
 		w.set(kind, false, conditions.ReasonInProgress, fmt.Sprintf("%d of %d nodes hold the model", held, all.Wanted)+conditions.PreloadOutlook(all)+secondCopies(all))
+	case len(targets.PreloadConfig.Images) > 0 && all.WithImages < all.Wanted:
+		w.set(kind, false, conditions.ReasonInProgress, fmt.Sprintf("%d of %d nodes have preloadConfig.images: "+
+			"if this does not change, check that all clusters and their trackers run this release", all.WithImages, all.Wanted))
 	case len(pending) > 0:
 		w.set(kind, false, conditions.ReasonWaiting, "not complete yet: see the condition Preloaded of the ModelReplica in "+conditions.FirstOf(pending, ", "))
 	default:
@@ -216,6 +219,7 @@ func sumNodes(all []v1alpha1.ClusterStatus, inMemory bool) (sum v1alpha1.NodesSt
 		held += has
 		sum.Wanted += c.Nodes.Wanted
 		sum.Failed += c.Nodes.Failed
+		sum.WithImages += c.Nodes.WithImages
 		sum.Throttled += c.Nodes.Throttled
 		sum.SecondCopies += c.Nodes.SecondCopies
 		if has < c.Nodes.Wanted {

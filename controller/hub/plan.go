@@ -156,7 +156,7 @@ func (todo *actions) planClusters(spec *v1alpha1.ModelDistributionSpec, o observ
 		case i < 0 || spec.Paused && !c.hasReplica:
 		case !c.upToDate || c.moved || c.reference != o.locations[i].PinnedReference(o.packed):
 			todo.applyReplicas = append(todo.applyReplicas, clusterTask{c.name, i})
-		case o.locations[i].PullSecret != "":
+		case o.locations[i].PullSecret != "" || hasImageSecret(spec):
 			todo.writeLogins = append(todo.writeLogins, clusterTask{c.name, i})
 		}
 	}

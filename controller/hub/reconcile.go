@@ -135,6 +135,9 @@ func (h *reconciler) requeueAfter(md *v1alpha1.ModelDistribution, o observed, st
 	if slices.ContainsFunc(o.clusters, func(c observedCluster) bool { return !unreadableSince(c.replica).IsZero() }) {
 		next = min(next, time.Minute) // the user may correct the pull Secret, which is not watched
 	}
+	if doubtsImageSecret(md) {
+		next = min(next, time.Minute)
+	}
 	for _, login := range o.pullLogins {
 		if login.err != nil {
 			next = min(next, time.Minute) // neither is the hub's right to read it

@@ -162,6 +162,9 @@ func describeCluster(c observedCluster, s *v1alpha1.ClusterStatus) {
 	case c.replica != nil:
 		s.Replica, s.Reference, s.Nodes = c.replica.Name, c.replica.Spec.Reference, *c.replica.Status.Nodes.DeepCopy()
 		s.Ready, s.Message = isReplicaReady(c.replica)
+		if !c.upToDate || c.replica.Status.ObservedGeneration < c.replica.Generation {
+			s.Nodes.WithImages = 0 // the cluster may have counted other images
+		}
 		if c.replica.DeletionTimestamp.IsZero() && !c.chosen {
 			s.Ready, s.Message = false, "the ModelReplica is being deleted"
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/controller/scheduling"
 	"github.com/shoal-project/shoal/internal/kube/imagevolumes"
+	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 // CacheObjects returns the options of the manager's cache. They limit it to what a member needs: its own volumes, the
@@ -72,6 +73,8 @@ type clusterObjects struct {
 	starting   []corev1.Pod                // see addStartingCache
 	volumes    map[types.UID]volumes       // by ModelReplica
 	fluid      map[types.UID]*fluidObjects // by ModelReplica
+	// imageProgress is how far each node is with the images of its starting Pods.
+	imageProgress map[string][]wire.ImageProgress
 	// noFluid is why no Fluid volumes can be made, or "".
 	noFluid string
 	// leftovers are volumes that were handed over to a ModelReplica that does not exist, by its name.

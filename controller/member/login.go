@@ -27,7 +27,7 @@ var errSecretNotWritten = errors.New("the hub has not written the Secret for pul
 // It returns two errors. secretErr means that the Secret is missing or wrong, and belongs in the status. err means that
 // the Secret could not be read: the caller must not send a desired set, because mirrors would lose their login.
 func mirrorLogin(ctx context.Context, cache client.Reader, namespace string, r *shoalv1alpha1.ModelReplica) (login *wire.Login, secretErr, err error) {
-	if r.Spec.PullSecret == "" {
+	if r.Spec.PullSecret == "" || r.Spec.PullSecretOnlyForImages {
 		if r.Spec.ACRInstance == "" && !r.Spec.ECRRole {
 			return nil, nil, nil // anonymous, or with the mirror's own configuration
 		}

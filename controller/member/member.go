@@ -71,6 +71,7 @@ type reconciler struct {
 	scheduling *scheduling.Controller // nil without Config.PreferNodes
 	webhook    *scheduling.Webhook    // nil without Config.Webhook
 	imageAPI   imageVolumeAPI
+	podImages  requestedImages
 	// driverMissingSince is when the CSI driver was first found missing from all nodes. It is zero if any node has the
 	// driver.
 	driverMissingSince time.Time

@@ -75,6 +75,8 @@ func desiredSet(states []*replicaState, announced ...prefetch.Request) wire.Desi
 			model.Namespace, model.ObjectName, _ = strings.Cut(r.Name, ".")
 			model.Labels, _ = labels.ConvertSelectorToLabelsMap(text) // the hub's API server has checked them
 		}
+		model.Images, model.ImageLogins = s.images.references, s.images.logins
+		set.Registries = append(set.Registries, s.images.hosts...)
 		if s.region != nil {
 			model.Requested = s.region.requested[r.Name]
 		}

@@ -33,6 +33,7 @@ func (m *reconciler) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 		return ctrl.Result{}, err
 	}
 	region := m.region.state()
+	objects.imageProgress = region.images
 	m.nodeEvents.record(objects.nodes, region.problems)
 	states, err := m.replicaStates(ctx, objects, &region)
 	if err != nil {
@@ -47,8 +48,11 @@ func (m *reconciler) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 		m.scheduling.RegionChanged()
 	}
 	var requeueAfter time.Duration // 0: until the next event
+	postponed := m.podImages.update(objects, time.Now())
 	if region.err == nil {
-		if region.err = m.region.sendDesiredSet(ctx, desiredSet(states, announced.layers...)); region.err != nil {
+		set := desiredSet(states, announced.layers...)
+		set.PodImages = m.podImages.byNode
+		if region.err = m.region.sendDesiredSet(ctx, set); region.err != nil {
 			requeueAfter = minRetryDelay
 		} else if m.prefetcher != nil { // now the mirrors may read the registries
 			m.prefetcher.setWanted(announced.layers)
@@ -80,7 +84,7 @@ func (m *reconciler) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 	if poll {
 		requeueAfter = min(cmp.Or(requeueAfter, maxRetryDelay), maxRetryDelay)
 	}
-	if m.cacheOutdated {
+	if m.cacheOutdated || postponed {
 		requeueAfter = time.Second
 	}
 	return ctrl.Result{RequeueAfter: requeueAfter}, failed
@@ -119,6 +123,9 @@ func (m *reconciler) replicaStates(ctx context.Context, objects *clusterObjects,
 			return nil, err
 		}
 		s.awaitsSecret = errors.Is(s.loginErr, errSecretNotWritten) && time.Since(r.CreationTimestamp.Time) < secretDelay
+		if err := s.readImages(ctx, m.client, m.cfg.Namespace); err != nil {
+			return nil, err
+		}
 		states[i] = s
 	}
 	return states, nil

@@ -31,6 +31,8 @@ type regionState struct {
 	problems map[string][]wire.Problem
 	// waits are the downloads for which Pods wait, by node. Peers and trackers of earlier releases send none.
 	waits map[string][]wire.Wait
+	// images are the container images of these Pods, by node.
+	images map[string][]wire.ImageProgress
 	// delivery is the state of mirrors and peers. It is nil if the tracker is of an earlier release.
 	delivery *wire.RegionStatus
 	// advice is about Pods that wait for a new node, or have missed the nodes with their model.
@@ -77,6 +79,7 @@ func newRegionWatcher(client *tracker.Client, log *slog.Logger) *regionWatcher {
 	w.current = regionState{
 		err: errors.New("it has not answered yet"), models: map[string]wire.ModelStatus{},
 		problems: map[string][]wire.Problem{}, waits: map[string][]wire.Wait{},
+		images: map[string][]wire.ImageProgress{},
 	}
 	return w
 }
@@ -87,6 +90,7 @@ func (w *regionWatcher) state() regionState {
 	defer w.mu.Unlock()
 	s := w.current
 	s.models, s.problems, s.waits = maps.Clone(s.models), maps.Clone(s.problems), maps.Clone(s.waits)
+	s.images = maps.Clone(s.images)
 	return s
 }
 
@@ -134,7 +138,8 @@ func (w *regionWatcher) RequestDownloads(byModel map[string][]string) {
 // sendDesiredSet sends the desired set to the tracker, unless the tracker has the same one.
 func (w *regionWatcher) sendDesiredSet(ctx context.Context, set wire.Desired) error {
 	w.mu.Lock()
-	same := w.sent != nil && slices.Equal(w.sent.Registries, set.Registries) && slices.EqualFunc(w.sent.Models, set.Models, equalModels)
+	same := w.sent != nil && slices.Equal(w.sent.Registries, set.Registries) && slices.EqualFunc(w.sent.Models, set.Models, equalModels) &&
+		maps.EqualFunc(w.sent.PodImages, set.PodImages, slices.Equal)
 	if !same {
 		w.sent = nil // if the request fails, the tracker may still have received it
 	}
@@ -246,6 +251,7 @@ func (w *regionWatcher) recordReply(reply wire.StatusReply) bool {
 		w.epoch, changed = reply.Epoch, true
 		clear(w.current.problems)
 		clear(w.current.waits)
+		clear(w.current.images)
 	}
 	for _, m := range reply.Models {
 		w.current.models[m.Name] = m
@@ -255,6 +261,11 @@ func (w *regionWatcher) recordReply(reply wire.StatusReply) bool {
 			w.current.problems[n.Node] = n.Problems
 		} else {
 			delete(w.current.problems, n.Node)
+		}
+		if len(n.Images) > 0 {
+			w.current.images[n.Node] = n.Images
+		} else {
+			delete(w.current.images, n.Node)
 		}
 		if len(n.Waits) > 0 {
 			w.current.waits[n.Node] = n.Waits
@@ -295,11 +306,14 @@ func (w *regionWatcher) forgetRemoved(revision int64) int64 {
 		return revision
 	}
 	w.removed = false
-	count := func() int { return len(w.current.models) + len(w.current.problems) + len(w.current.waits) }
+	count := func() int {
+		return len(w.current.models) + len(w.current.problems) + len(w.current.waits) + len(w.current.images)
+	}
 	before := count()
 	maps.DeleteFunc(w.current.models, func(name string, _ wire.ModelStatus) bool { return !w.expectedModels[name] })
 	maps.DeleteFunc(w.current.problems, func(name string, _ []wire.Problem) bool { return !w.expectedNodes[name] })
 	maps.DeleteFunc(w.current.waits, func(name string, _ []wire.Wait) bool { return !w.expectedNodes[name] })
+	maps.DeleteFunc(w.current.images, func(name string, _ []wire.ImageProgress) bool { return !w.expectedNodes[name] })
 	if count() == before {
 		return revision
 	}

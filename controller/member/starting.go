@@ -39,14 +39,17 @@ func addStartingCache(mgr ctrl.Manager) (cache.Cache, error) {
 	return pods, mgr.Add(pods)
 }
 
-// keepStartFields removes everything from a Pod except its node, its status, and the volumes that can be models.
+// keepStartFields removes everything from a Pod except its node, its status, its images, and the volumes that can be models.
 func keepStartFields(o any) (any, error) {
 	if p, ok := o.(*corev1.Pod); ok {
 		volumes := slices.DeleteFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
 			return v.PersistentVolumeClaim == nil && v.Image == nil && !isInline(v)
 		})
 		p.ManagedFields, p.Labels, p.Annotations, p.OwnerReferences = nil, nil, nil, nil
-		p.Spec = corev1.PodSpec{NodeName: p.Spec.NodeName, Volumes: volumes}
+		p.Spec = corev1.PodSpec{
+			NodeName: p.Spec.NodeName, Volumes: volumes, RuntimeClassName: p.Spec.RuntimeClassName,
+			InitContainers: keepImageFields(p.Spec.InitContainers), Containers: keepImageFields(p.Spec.Containers),
+		}
 	}
 	return o, nil
 }
@@ -159,11 +162,13 @@ func hasMounts(p *corev1.Pod) bool {
 	mounted := slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
 		return c.Type == corev1.PodReadyToStartContainers && c.Status == corev1.ConditionTrue
 	})
-	for _, c := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {
-		waiting := c.State.Waiting
-		mounted = mounted || waiting == nil || waiting.Reason != "ContainerCreating" && waiting.Reason != "PodInitializing"
-	}
-	return mounted
+	return mounted || slices.ContainsFunc(slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses), wasTried)
+}
+
+// wasTried reports whether the kubelet has started a container, or has failed to.
+func wasTried(c corev1.ContainerStatus) bool {
+	waiting := c.State.Waiting
+	return waiting == nil || waiting.Reason != "ContainerCreating" && waiting.Reason != "PodInitializing"
 }
 
 func scheduledAt(p *corev1.Pod) time.Time {

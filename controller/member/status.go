@@ -33,6 +33,7 @@ type replicaState struct {
 	// login is how mirrors log in to the registry. loginErr is why the pull Secret cannot be used.
 	login    *wire.Login
 	loginErr error
+	images   preloadImages
 	// awaitsSecret means that the ModelReplica is new, and that the hub is about to write its pull Secret. A mirror
 	// would try the image without a login, and the status would ask for the Secret that the user has given.
 	awaitsSecret bool
@@ -53,9 +54,13 @@ type replicaState struct {
 // the moment, for example because the tracker does not answer, stays as it was.
 func (s *replicaState) updateStatus() {
 	r := s.replica
+	if r.Status.ObservedGeneration != r.Generation {
+		r.Status.Nodes.WithImages = 0 // it may be about other images
+	}
 	r.Status.ObservedGeneration = r.Generation
 	if m, complete := s.countedNodes(); complete {
 		r.Status.Nodes = nodesStatus(&m)
+		r.Status.Nodes.WithImages, _ = s.countImages(&m)
 		r.Status.InMemory, r.Status.Downloading = "", m.Fetching > 0
 		setWarm(r)
 		if m.Wanted > 0 {
@@ -197,6 +202,7 @@ func (s *replicaState) setPreloaded() {
 	m, complete := s.countedNodes()
 	n := s.replica.Status.Nodes
 	held := conditions.NodesHolding(n, p.Tier == v1alpha1.TierMemory)
+	_, images := s.countImages(&m)
 	switch {
 	case !complete:
 		s.keepCondition(kind, conditions.ReasonWaiting, "the region's tracker waits for the reports of the nodes")
@@ -208,6 +214,8 @@ func (s *replicaState) setPreloaded() {
 		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonFailed, fmt.Sprintf("%d of %d nodes cannot get the model: %s: %s", n.Failed, n.Wanted, n.Failures[0].Node, n.Failures[0].Message))
 	case m.Silent > 0 && (s.peersLost || s.hasReason(kind, reasonPeersDown)):
 		s.setCondition(kind, metav1.ConditionFalse, reasonPeersDown, s.peersDownMessage(&m))
+	case images.reason == reasonImagesFailed, images.reason != "" && held >= n.Wanted:
+		s.setCondition(kind, metav1.ConditionFalse, images.reason, images.message)
 	case held < n.Wanted:
 		var throttled []string
 		for _, n := range m.ThrottledNodes {

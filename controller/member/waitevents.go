@@ -33,9 +33,9 @@ func (e *podEvents) recordWaiting(o *clusterObjects, byModel map[string][]obstac
 	e.told = map[waitEvent]bool{}
 	for i := range o.starting {
 		p := &o.starting[i]
-		for _, event := range o.waitEventsOf(p, byModel, waits[p.Spec.NodeName]) {
+		for _, event := range append(o.waitEventsOf(p, byModel, waits[p.Spec.NodeName]), o.imageEventsOf(p)...) {
 			key := event
-			if event.eventType == corev1.EventTypeWarning {
+			if event.eventType == corev1.EventTypeWarning || event.reason == reasonNotPrefetched {
 				key.message = "" // the text of an error can change with each try
 			}
 			done := before[key] || e.told[key]

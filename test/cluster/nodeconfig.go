@@ -13,7 +13,7 @@ func (n *Node) configure(ctx context.Context) error {
 	if c.containerd.before(2, 0) {
 		containerd = containerd1Config
 	}
-	if !c.kubernetes.before(1, 35) { // earlier kubelets refuse this setting, and never verify
+	if !c.options.VerifyPulls && !c.kubernetes.before(1, 35) { // earlier kubelets refuse this setting, and never verify
 		kubelet += "imagePullCredentialsVerificationPolicy: NeverVerify\n"
 	}
 	ranges, routes := fmt.Sprintf(`[{"subnet": %q}]`, n.podCIDR), `{"dst": "0.0.0.0/0"}`

@@ -25,6 +25,8 @@ type Options struct {
 	Taint string
 	// KeepSilentNodes lets nodes stay ready without a kubelet, for tests that create Node objects.
 	KeepSilentNodes bool
+	// VerifyPulls keeps the default of kubelets from 1.35: a Pod needs a login for an image that was pulled with one.
+	VerifyPulls bool
 	// IPv6 gives nodes, Pods and Services IPv6 addresses. Pods can still connect to IPv4 addresses, such as those of
 	// registries.
 	IPv6 bool

@@ -35,7 +35,7 @@ const tokenPort = 5001
 
 // prepare creates a key, and returns the section auth of the registry's configuration. The token server runs on the
 // registry's machine.
-func (s *tokens) prepare(t *testing.T) (auth string) {
+func (s *tokens) prepare(t testing.TB) (auth string) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -59,7 +59,7 @@ func (s *tokens) prepare(t *testing.T) (auth string) {
 }
 
 // start starts the token server on the registry's machine.
-func (s *tokens) start(t *testing.T, r *cluster.Registry) {
+func (s *tokens) start(t testing.TB, r *cluster.Registry) {
 	t.Helper()
 	s.Addr = fmt.Sprintf("%s:%d", r.Machine.IP, tokenPort)
 	s.file = filepath.Join(t.TempDir(), "tokens.json")
@@ -83,7 +83,7 @@ func (s *tokens) revoke(t *testing.T, user, repository string) {
 	}
 }
 
-func (s *tokens) write(t *testing.T) {
+func (s *tokens) write(t testing.TB) {
 	t.Helper()
 	raw, err := json.Marshal(s)
 	if err != nil {

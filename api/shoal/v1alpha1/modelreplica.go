@@ -87,6 +87,9 @@ type ModelReplicaSpec struct {
 	// +kubebuilder:validation:MaxLength=253
 	// +kubebuilder:validation:XValidation:rule=`self.matches('^shoal-pull-[a-z0-9]([-a-z0-9]*[a-z0-9])?$') || self.matches('^[-a-z0-9]+[.][-a-z0-9.]+[.]pull$')`,message="give the name of a Secret that begins with shoal-pull-"
 	PullSecret string `json:"pullSecret,omitempty"`
+	// Whether pullSecret has only the logins for preloadConfig.images. The model is then read as without it.
+	// +optional
+	PullSecretOnlyForImages bool `json:"pullSecretOnlyForImages,omitempty"`
 	// The ID of the ACR instance that has the image. If there is no pullSecret, the mirror gets temporary tokens for
 	// this instance.
 	// +optional

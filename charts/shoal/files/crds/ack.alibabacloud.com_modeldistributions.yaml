@@ -786,6 +786,34 @@ spec:
                           The nodes that preload the model. Default: none. The first Pod on a node then waits until the node has fetched
                           the model.
                         properties:
+                          imagePullSecret:
+                            description: |-
+                              Shoal: The Secret (kubernetes.io/dockerconfigjson) with which mirrors read these images. Only its entries for them
+                              are copied to the clusters. Pods still need their own login. Default: the model's login in the model's registry,
+                              else the mirror's own credentials, or none.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                            x-kubernetes-validations:
+                            - message: 'give the name of a Secret in this object''s
+                                namespace: lower-case letters, digits, ''-'' and ''.'''
+                              rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                          images:
+                            description: 'Shoal: Container images that these nodes
+                              fetch with the model, such as vllm/vllm-openai:v0.11.0.'
+                            items:
+                              description: ContainerImage is the name of an image,
+                                as in a Pod.
+                              maxLength: 400
+                              type: string
+                              x-kubernetes-validations:
+                              - message: give an image as a Pod names it, without
+                                  https://, for example vllm/vllm-openai:v0.11.0
+                                rule: self.matches('^(([A-Za-z0-9.-]+|[[][0-9A-Fa-f:]+[]])(:[0-9]{1,5})?/)?[a-z0-9]+(([./]|_|__|-+)[a-z0-9]+)*(:[A-Za-z0-9_][A-Za-z0-9_.-]{0,127})?(@sha256:[0-9a-f]{64})?$')
+                            maxItems: 8
+                            minItems: 1
+                            type: array
+                            x-kubernetes-list-type: set
                           nodeCount:
                             description: 'Shoal: How many of the matching nodes of
                               each cluster preload the model. Default: all.'
@@ -838,6 +866,9 @@ spec:
                             it'
                           rule: '!has(self.nodeCount) || !has(self.nodes) || self.nodeCount
                             == self.nodes'
+                        - message: 'imagePullSecret is the login for images: give
+                            images, or remove it'
+                          rule: '!has(self.imagePullSecret) || has(self.images)'
                       selector:
                         description: 'Shoal: All clusters with matching labels, including
                           clusters that are added or labeled later.'
@@ -1190,6 +1221,11 @@ spec:
                           type: integer
                         wanted:
                           description: All of these nodes.
+                          format: int32
+                          type: integer
+                        withImages:
+                          description: 'Nodes that have all of preloadConfig.images:
+                            in containerd, or a private image in Shoal''s store.'
                           format: int32
                           type: integer
                       type: object

@@ -251,6 +251,34 @@ spec:
               preloadConfig:
                 description: 'The nodes that preload the model. Default: none.'
                 properties:
+                  imagePullSecret:
+                    description: |-
+                      Shoal: The Secret (kubernetes.io/dockerconfigjson) with which mirrors read these images. Only its entries for them
+                      are copied to the clusters. Pods still need their own login. Default: the model's login in the model's registry,
+                      else the mirror's own credentials, or none.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                    x-kubernetes-validations:
+                    - message: 'give the name of a Secret in this object''s namespace:
+                        lower-case letters, digits, ''-'' and ''.'''
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  images:
+                    description: 'Shoal: Container images that these nodes fetch with
+                      the model, such as vllm/vllm-openai:v0.11.0.'
+                    items:
+                      description: ContainerImage is the name of an image, as in a
+                        Pod.
+                      maxLength: 400
+                      type: string
+                      x-kubernetes-validations:
+                      - message: give an image as a Pod names it, without https://,
+                          for example vllm/vllm-openai:v0.11.0
+                        rule: self.matches('^(([A-Za-z0-9.-]+|[[][0-9A-Fa-f:]+[]])(:[0-9]{1,5})?/)?[a-z0-9]+(([./]|_|__|-+)[a-z0-9]+)*(:[A-Za-z0-9_][A-Za-z0-9_.-]{0,127})?(@sha256:[0-9a-f]{64})?$')
+                    maxItems: 8
+                    minItems: 1
+                    type: array
+                    x-kubernetes-list-type: set
                   nodeCount:
                     description: 'Shoal: How many of the matching nodes of each cluster
                       preload the model. Default: all.'
@@ -301,6 +329,9 @@ spec:
                 - message: 'nodes is an earlier name of nodeCount: remove it'
                   rule: '!has(self.nodeCount) || !has(self.nodes) || self.nodeCount
                     == self.nodes'
+                - message: 'imagePullSecret is the login for images: give images,
+                    or remove it'
+                  rule: '!has(self.imagePullSecret) || has(self.images)'
               pullSecret:
                 description: |-
                   The Secret (kubernetes.io/dockerconfigjson) with which the region's mirror pulls the image. The hub writes it
@@ -311,6 +342,10 @@ spec:
                 - message: give the name of a Secret that begins with shoal-pull-
                   rule: self.matches('^shoal-pull-[a-z0-9]([-a-z0-9]*[a-z0-9])?$')
                     || self.matches('^[-a-z0-9]+[.][-a-z0-9.]+[.]pull$')
+              pullSecretOnlyForImages:
+                description: Whether pullSecret has only the logins for preloadConfig.images.
+                  The model is then read as without it.
+                type: boolean
               reference:
                 description: |-
                   The image that this cluster pulls, as host/repository@sha256:digest. The registry may change, the digest must
@@ -486,6 +521,11 @@ spec:
                     type: integer
                   wanted:
                     description: All of these nodes.
+                    format: int32
+                    type: integer
+                  withImages:
+                    description: 'Nodes that have all of preloadConfig.images: in
+                      containerd, or a private image in Shoal''s store.'
                     format: int32
                     type: integer
                 type: object

@@ -1,0 +1,38 @@
+// Package imagename completes the names of container images as containerd does. The hub and the
+// members call it, so that all components know an image under one name.
+package imagename
+
+import (
+	_ "crypto/sha256" // digests are valid only if their hash is linked
+	"fmt"
+
+	"github.com/distribution/reference"
+
+	"github.com/shoal-project/shoal/internal/builtin"
+)
+
+// maxLength is more than a name of 255 characters needs with its digest.
+const maxLength = 512
+
+// Name is the complete name of an image.
+type Name struct {
+	// Reference is HOST/REPOSITORY:TAG or HOST/REPOSITORY@DIGEST.
+	Reference        string
+	Host, Repository string
+}
+
+// Parse completes a name: vllm/vllm-openai becomes docker.io/vllm/vllm-openai:latest.
+func Parse(text string) (Name, error) {
+	ref, err := reference.ParseDockerRef(text)
+	if err != nil {
+		return Name{}, fmt.Errorf("image %.200q: %w: want [HOST/]REPOSITORY[:TAG]", text, err)
+	}
+	name := Name{ref.String(), reference.Domain(ref), reference.Path(ref)}
+	if name.Host == "" || len(name.Reference) > maxLength { // as with a_b.test/image
+		return Name{}, fmt.Errorf("image %.200q has an invalid host, or is too long: correct it", text)
+	}
+	if name.Host == builtin.Host { // mirrors can read the models of all namespaces there
+		return Name{}, fmt.Errorf("image %q: the built-in registry has only models: name another", text)
+	}
+	return name, nil
+}
