@@ -154,6 +154,14 @@ func testCompileCache(t *testing.T, cfg platformConfig) {
 	start(engine("too-large", image, two), "starts without", "larger than 8KiB")
 	in("too-large", noCache)
 
+	record := p.run("kubectl", "get", "mdist", "kernels-v2", "--output=jsonpath={.spec.compileCache}")
+	junk := &sample{files: map[string][]byte{"cache.tar.zst": []byte("no archive")}}
+	p.run("bin/shoal", "distribute", junk.folder(t, "kernels"), "--version=v3", "--label="+cacheuse.VersionLabel+"=kernels-v3")
+	p.run("kubectl", "patch", "mdist", "kernels-v3", "--type=merge", "-p", `{"spec":{"compileCache":`+record+"}}")
+	awaitVersion("kernels-v3")
+	start(engine("damaged", image, two), "starts without", "kernels-v3 cannot be unpacked")
+	in("damaged", noCache)
+
 	p.run("kubectl", "delete", "mdist", "--selector=shoal.dev/cache=kernels", "--timeout=2m")
 	p.expect(in("neighbour", engineScript), nothingToDo)
 
