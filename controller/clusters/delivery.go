@@ -116,7 +116,11 @@ func (d *delivery) isFinished(r report) bool { return d.isAnswered(r) && r.repli
 // direct connection until the cluster has seen a change.
 func (d *delivery) view(r report) *shoalv1alpha1.ModelReplica {
 	if d.isAnswered(r) {
-		return r.replica.DeepCopy()
+		view := r.replica.DeepCopy()
+		if text := d.wanted.Annotations[shoalv1alpha1.LabelsAnnotation]; view != nil && text != "" { // clusters do not report it
+			metav1.SetMetaDataAnnotation(&view.ObjectMeta, shoalv1alpha1.LabelsAnnotation, text)
+		}
+		return view
 	}
 	view, problem := r.replica.DeepCopy(), r.stuck
 	if r.Revision == d.spec.Revision {
@@ -130,7 +134,6 @@ func (d *delivery) view(r report) *shoalv1alpha1.ModelReplica {
 			view.Spec = *d.wanted.Spec.DeepCopy()
 			view.Generation++
 		}
-		delete(view.Annotations, shoalv1alpha1.LabelsAnnotation) // the model may have lost its last label
 		view.Annotations = labels.Merge(view.Annotations, d.wanted.Annotations)
 	}
 	if view.DeletionTimestamp.IsZero() {
@@ -149,6 +152,5 @@ func (d *delivery) asksFor(wanted *shoalv1alpha1.ModelReplica, r report) bool {
 		return false
 	}
 	return !d.isAnswered(r) || r.replica != nil && equality.Semantic.DeepEqual(r.replica.Spec, wanted.Spec) &&
-		r.replica.Annotations[HomeAnnotation] == wanted.Annotations[HomeAnnotation] &&
-		r.replica.Annotations[shoalv1alpha1.LabelsAnnotation] == wanted.Annotations[shoalv1alpha1.LabelsAnnotation]
+		r.replica.Annotations[HomeAnnotation] == wanted.Annotations[HomeAnnotation]
 }

@@ -53,6 +53,17 @@ func TestViewOfADelivery(t *testing.T) {
 	}
 }
 
+// The hub would repeat a request for ever if it missed the labels in the answer.
+func TestLabelsAreDeliveredOnce(t *testing.T) {
+	d := newDelivery(t, false)
+	d.wanted.Annotations = map[string]string{shoalv1alpha1.LabelsAnnotation: "a=b"}
+	replica, _ := reported(d.wanted)
+	raw, _ := json.Marshal(shoalv1alpha1.ModelDeliveryStatus{Revision: "new", Replica: replica})
+	if r := readReport(raw); !d.asksFor(d.wanted, r) || d.view(r).Annotations[shoalv1alpha1.LabelsAnnotation] != "a=b" {
+		t.Errorf("after %s, the hub asks again", raw)
+	}
+}
+
 // Whatever part of a report arrives, a replica counts as gone only if the cluster has said so about the latest request.
 func TestDamagedReportHidesNoReplica(t *testing.T) {
 	raw, _ := json.Marshal(shoalv1alpha1.ModelDeliveryStatus{Revision: "new", Replica: &runtime.RawExtension{Raw: []byte(`{"spec":{"paused":true}}`)}})
