@@ -202,7 +202,7 @@ peer:
     configPath: ""
     # Data folder of containerd. Empty: `/var/lib/containerd`
     root: ""
-    # Socket of containerd, for image volumes. Empty: `/run/containerd/containerd.sock`
+    # Socket of containerd, for image volumes and engines' images. Empty: `/run/containerd/containerd.sock`
     socket: ""
     # Registries that containerd pulls through Shoal, such as `[docker.io]`. Empty: all
     registries: []

@@ -72,6 +72,7 @@ var rules = []rule{
 	{"peer/internal/repair", []string{"peer/internal/image", "peer/internal/layers", "peer/internal/state", "peer/store", "peer/transfer", "internal/..."}, "checks get a list of owners and mounts, and decide neither access nor room"},
 	{"peer/internal/imagevolume", []string{"peer/internal/image", "peer/internal/repair", "peer/internal/room", "peer/internal/snapshots", "peer/store", "peer/transfer", "internal/..."}, "containerd gets only what is checked and has room"},
 	{"peer/internal/obstacles", []string{"peer/internal/repair", "peer/csi", "tracker/wire", "internal/..."}, "obstacles only describes what others have found"},
+	{"peer/internal/engineimages", []string{"peer/internal/image", "peer/pullthrough", "peer/store", "peer/transfer", "tracker/wire", "model/ordinary", "internal/..."}, "container images reach containerd and the disk's limits through interfaces"},
 	{"peer/internal/linkshare", nil, "the trial of the link is arithmetic"},
 	{"peer/internal/metrics", []string{"peer/transfer", "tracker/wire", "internal/..."}, "metrics only read"},
 	{"peer/internal/snapshots", []string{"model", "internal/..."}, "containerd's client knows neither the store nor the node"},
