@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"strings"
 
+	"github.com/opencontainers/go-digest"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/tools/events"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -16,7 +17,7 @@ import (
 // maxPodEvents is how many Pods one reconciliation tells. Each needs a request to the API server.
 const maxPodEvents = 20
 
-// podEvents tells running Pods that files of their model were damaged, and starting Pods what they wait for.
+// podEvents tells running Pods about damaged files and missing models, and starting Pods what they wait for.
 type podEvents struct {
 	events   events.EventRecorder
 	pods     client.Reader
@@ -25,7 +26,11 @@ type podEvents struct {
 	told     map[waitEvent]bool // see recordWaiting
 }
 
-type podEvent struct{ pod, node, message string }
+type podEvent struct{ pod, node, reason, message string }
+
+func concernsRunningPods(reason string) bool {
+	return reason == stuck.FilesDamaged || reason == stuck.NotShown
+}
 
 // record records the Events that are new. It reports whether some are left for the next call.
 func (e *podEvents) record(ctx context.Context, byModel map[string][]obstacle) (unfinished bool) {
@@ -33,11 +38,11 @@ func (e *podEvents) record(ctx context.Context, byModel map[string][]obstacle) (
 	e.recorded = map[podEvent]bool{}
 	for _, all := range byModel {
 		for _, o := range all {
-			if o.Reason != stuck.FilesDamaged {
+			if !concernsRunningPods(o.Reason) {
 				continue
 			}
 			for _, pod := range o.pods {
-				event := podEvent{pod, o.node, o.Message}
+				event := podEvent{pod, o.node, o.Reason, o.Message}
 				done := before[event] || e.recorded[event]
 				if !done && requests < maxPodEvents {
 					requests++
@@ -59,11 +64,12 @@ func (e *podEvents) send(ctx context.Context, event podEvent) (done bool) {
 	var found corev1.PodList
 	err := e.pods.List(ctx, &found, client.InNamespace(namespace), client.MatchingFields{"metadata.name": name, "spec.nodeName": event.node})
 	if err != nil {
-		e.log.Warn("cannot tell a Pod about damaged files", "pod", event.pod, "error", err)
+		e.log.Warn("cannot tell a Pod about its volume", "pod", event.pod, "error", err)
 		return false
 	}
+	action := "Check-" + digest.FromString(event.message).Encoded()[:8] // see recordWaiting
 	for i := range found.Items {
-		e.events.Eventf(&found.Items[i], nil, corev1.EventTypeWarning, stuck.FilesDamaged, "Check", "%s", conditions.Shorten(event.message))
+		e.events.Eventf(&found.Items[i], nil, corev1.EventTypeWarning, event.reason, action, "%s", conditions.Shorten(event.message))
 	}
 	return true
 }

@@ -8,7 +8,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shoal-project/shoal/controller/conditions"
-	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -64,7 +63,7 @@ func (o *clusterObjects) waitEventsOf(p *corev1.Pod, byModel map[string][]obstac
 		}
 		for _, in := range byModel[model] {
 			waitsToo := model != "" && len(in.pods) > 0 || slices.Contains(in.pods, name)
-			if in.node == p.Spec.NodeName && in.Reason != stuck.FilesDamaged && waitsToo {
+			if in.node == p.Spec.NodeName && !concernsRunningPods(in.Reason) && waitsToo {
 				all = append(all, waitEvent{p.UID, model, corev1.EventTypeWarning, in.Reason, in.Message})
 			}
 		}
