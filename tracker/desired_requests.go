@@ -168,6 +168,7 @@ func (d *desiredSet) wholeView(who caller) []wire.DesiredModel {
 
 func removeNodes(m *wire.DesiredModel) {
 	m.Nodes, m.Requested, m.AllNodes, m.NodeCount, m.Paused = nil, nil, false, 0, false
+	m.Namespace, m.ObjectName, m.Labels = "", "", nil // see getSelection
 }
 
 // getModel handles GET /v1/model?name=.
