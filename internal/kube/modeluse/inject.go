@@ -44,7 +44,9 @@ var clients = map[Kind]client{
 // Inject gives a Pod the volumes, mounts and variables of its models. A second call changes nothing. Variables that a
 // container has set stay, with a warning if that matters. After an error, the caller has to discard spec.
 func Inject(spec *corev1.PodSpec, models []Model) (warnings []string, err error) {
-	for i, m := range models {
+	models = slices.Clone(models)
+	for i := range models {
+		m := &models[i]
 		if m.Variable == "" {
 			m.Variable = strings.TrimSuffix(fmt.Sprint("SHOAL_MODEL_", i+1), "_1")
 		}
@@ -54,7 +56,7 @@ func Inject(spec *corev1.PodSpec, models []Model) (warnings []string, err error)
 		}
 		warnings = append(warnings, more...)
 	}
-	return warnings, nil
+	return append(warnings, connectAdapters(spec, models)...), nil
 }
 
 func (m Model) inject(spec *corev1.PodSpec) (warnings []string, err error) {
