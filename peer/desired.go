@@ -51,12 +51,17 @@ func (p *Peer) demands() []demand {
 	for _, m := range slices.Concat(p.cfg.Models, p.desired) {
 		all = append(all, demand{DesiredModel: m})
 	}
+	seen := map[string]bool{} // each of many Pods may select the same hundreds of models
 	for _, v := range p.volumes {
 		if v.restored && v.Inline() {
 			continue // its login is gone, so its image cannot be fetched again
 		}
 		d := v.demand()
-		if i := slices.IndexFunc(all, func(other demand) bool { return other.key() == d.key() }); i >= 0 {
+		if seen[d.key()] {
+			continue
+		}
+		seen[d.key()] = true
+		if i := slices.IndexFunc(all, func(other demand) bool { return other.Name == d.Name && other.key() == d.key() }); i >= 0 {
 			all[i].Priority = room.AwaitedPriority
 			continue
 		}

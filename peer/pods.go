@@ -95,6 +95,33 @@ func (p *Peer) podProblems() []wire.Problem {
 	return append(obstacles.Problems(&p.refusals, waiters, p.checker.RecentDamages(), p.now()), obstacles.NotShown(lacking)...)
 }
 
+// maxReportedParts keeps a report below the tracker's limit of 128 KiB, even if each has an error.
+const maxReportedParts = 64
+
+// limitSelected leaves out further models that only selectors want. Those that are there count as unused images.
+func (p *Peer) limitSelected(models []wire.ModelProgress) []wire.ModelProgress {
+	selected, needed, count := map[string]bool{}, map[string]bool{}, 0
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, m := range p.desired {
+		needed[m.Name] = true
+	}
+	for _, v := range p.volumes {
+		if v.partOf == "" {
+			needed[v.Model] = true
+		} else {
+			selected[v.Model] = true
+		}
+	}
+	return slices.DeleteFunc(models, func(m wire.ModelProgress) bool {
+		if !selected[m.Name] || needed[m.Name] {
+			return false
+		}
+		count++
+		return count > maxReportedParts
+	})
+}
+
 // countPods sets how many Pods have mounted each model, and how many wait for it.
 func (p *Peer) countPods(models []wire.ModelProgress) {
 	type image struct{ model, reference string }

@@ -74,6 +74,7 @@ func (p *Peer) sendReports(ctx context.Context) error {
 }
 
 func (p *Peer) report(models []wire.ModelProgress) wire.Progress {
+	models = p.limitSelected(models)
 	p.countPods(models)
 	out := wire.Progress{Node: p.cfg.Name, Version: p.cfg.Version, Models: models, Unused: p.unusedImages(models), Disk: p.disk()}
 	if p.cfg.Problems != nil {

@@ -25,7 +25,7 @@ import (
 // mounted model. A part is pinned and saved before it is shown, and released only after it was taken out.
 
 const (
-	// maxSelected limits the models of a volume. Each has a task, swarms and a line in the node's reports.
+	// maxSelected limits the models of a volume. Each has a task, swarms and open files.
 	maxSelected = 256
 	// readTime is how long a folder stays whole after it was taken out, for those who have opened it.
 	readTime = 5 * time.Minute
@@ -37,7 +37,8 @@ const (
 type part struct {
 	partOf, folder string // the selection's target, and the name in it
 
-	tried    view      // with which the folder was last shown, or refused
+	tried    view // with which the folder was last shown, or refused
+	wasShown bool
 	missing  error     // why it is not shown
 	outSince time.Time // zero until it is taken out
 }
@@ -63,8 +64,6 @@ func (p *Peer) partsOf(target string) (parts []*volume) {
 // want applies an answer of the tracker. Parts that are not wanted any more lose their Model, and with it their task.
 func (s *selector) want(models []wire.DesiredModel) {
 	p := s.peer
-	p.pinning.Lock()
-	defer p.pinning.Unlock()
 	p.mu.Lock()
 	had := map[string]int{}
 	for _, v := range p.partsOf(s.Target) {
@@ -88,9 +87,18 @@ func (s *selector) want(models []wire.DesiredModel) {
 	}
 	p.mu.Unlock()
 	p.notifyVolumesChanged()
-	if err := p.saveVolumes(); err != nil {
-		p.log.Warn("cannot save for a restart which models a volume shows", "error", err)
+	s.saved = false
+}
+
+// save writes only after a change or a failure.
+func (s *selector) save() (err error) {
+	if !s.saved {
+		s.peer.pinning.Lock()
+		defer s.peer.pinning.Unlock()
+		err = s.peer.saveVolumes()
+		s.saved = err == nil
 	}
+	return err
 }
 
 // update shows what has arrived, and takes out the rest. With recheck, it also compares the folders that are shown.
@@ -98,7 +106,7 @@ func (s *selector) update(ctx context.Context, recheck bool) {
 	p := s.peer
 	p.mu.Lock()
 	parts := p.partsOf(s.Target)
-	spec, hasBase := s.resolveBase()
+	spec := s.resolveBase()
 	p.mu.Unlock()
 	age := p.now().Sub(s.began)
 	waits := !s.answered && age < trackerPatience
@@ -106,10 +114,13 @@ func (s *selector) update(ctx context.Context, recheck bool) {
 	switch {
 	case !s.answered && !waits:
 		problems = append(problems, "the tracker does not say which models match: it is away, or of an earlier release")
-	case !hasBase && age > basePatience:
+	case spec.LacksCommit() && age > basePatience:
 		problems = append(problems, "the Pod has not mounted a volume with the huggingFaceName "+spec.BaseNames()[0])
 	case s.surplus > 0:
 		problems = append(problems, fmt.Sprintf("%d models match, and the limit is %d", maxSelected+s.surplus, maxSelected))
+	}
+	if err := s.save(); err != nil { // its text has a random name, and would make a new Event each time
+		problems = append(problems, "the node's disk is full or fails")
 	}
 	current := map[string]bool{}
 	for _, v := range parts {
@@ -117,7 +128,7 @@ func (s *selector) update(ctx context.Context, recheck bool) {
 			v.tried.dir = "" // it may be wanted again
 			continue
 		}
-		current[v.folder] = hasBase && s.showPart(ctx, v, spec, recheck)
+		current[v.folder] = s.showPart(ctx, v, spec, recheck)
 		if v.missing != nil {
 			problems = append(problems, v.folder+": "+v.missing.Error())
 		}
@@ -154,9 +165,14 @@ func (s *selector) showPart(ctx context.Context, v *volume, spec selection.Spec,
 		return v.missing == nil
 	}
 	dir, err := p.handOut(ctx, v, t)
-	if dir == "" && err == nil { // the task inspects the files
+	if err == nil && (dir == "" || spec.LacksCommit()) { // the task inspects the files, or the base model comes later
 		v.tried.dir = ""
 		return false
+	}
+	if err != nil {
+		s.saved = false
+	} else {
+		err = s.save()
 	}
 	var texts map[string]string
 	if err == nil && spec.BaseModel != "" {
@@ -164,6 +180,7 @@ func (s *selector) showPart(ctx context.Context, v *volume, spec selection.Spec,
 	}
 	if err == nil {
 		err = s.folder.Show(ctx, v.folder, dir, texts, s.label)
+		v.wasShown = v.wasShown || err == nil
 	}
 	if err == nil || v.missing == nil || now != v.tried {
 		v.tried, v.missing = now, err
@@ -190,7 +207,7 @@ func (s *selector) takeOut(parts []*volume, current map[string]bool) error {
 	unwanted := func(folder string) bool { return s.answered && !s.wanted[folder] }
 	damaged := map[string]bool{}
 	for _, v := range parts {
-		if v.manifest != "" && v.outSince.IsZero() && !current[v.folder] &&
+		if v.wasShown && v.outSince.IsZero() && !current[v.folder] &&
 			(p.checker.Withdrawals(v.manifest) != v.tried.withdrawals || p.checker.CauseOfDamage(v.manifest, "") != "") {
 			damaged[v.folder] = true
 		}
@@ -202,7 +219,7 @@ func (s *selector) takeOut(parts []*volume, current map[string]bool) error {
 	for _, v := range parts {
 		switch {
 		case v.Model != "":
-		case v.manifest == "" || !v.outSince.IsZero() && p.now().Sub(v.outSince) > readTime:
+		case !v.wasShown || !v.outSince.IsZero() && p.now().Sub(v.outSince) > readTime:
 			over = append(over, v.Target)
 		case v.outSince.IsZero() && (current[v.folder] || unwanted(v.folder)):
 			v.outSince = p.now()
@@ -212,11 +229,11 @@ func (s *selector) takeOut(parts []*volume, current map[string]bool) error {
 }
 
 // resolveBase fills in the commit of the base model. Admission cannot know it, because the model may not be packed yet.
-// ok is false until the kubelet has asked for the Pod's volume with that model. Peer.mu is held.
-func (s *selector) resolveBase() (spec selection.Spec, ok bool) {
-	spec = s.Selection
-	if !strings.Contains(spec.BaseModelPath, selection.CommitPlaceholder) {
-		return spec, true
+// The placeholder stays until the kubelet has asked for the Pod's volume with that model. Peer.mu is held.
+func (s *selector) resolveBase() selection.Spec {
+	spec := s.Selection
+	if !spec.LacksCommit() {
+		return spec
 	}
 	name := spec.BaseNames()[0]
 	ofPod := filepath.Dir(filepath.Dir(s.Target)) + "/" // a target is pods/UID/volumes/kubernetes.io~csi/NAME/mount
@@ -227,8 +244,10 @@ func (s *selector) resolveBase() (spec selection.Spec, ok bool) {
 			commit = max(commit, cmp.Or(v.Commit, fmt.Sprintf("%.40s", ofImage)))
 		}
 	}
-	spec.BaseModelPath = strings.ReplaceAll(spec.BaseModelPath, selection.CommitPlaceholder, commit)
-	return spec, commit != ""
+	if commit != "" {
+		spec.BaseModelPath = strings.ReplaceAll(spec.BaseModelPath, selection.CommitPlaceholder, commit)
+	}
+	return spec
 }
 
 // adapterConfig returns the file that a volume with a base model shows instead of the adapter's own.

@@ -2,7 +2,6 @@ package peer
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -38,6 +37,7 @@ type selector struct {
 	problem string             // what the volume does not show, and why
 
 	// Only follow uses these.
+	saved    bool            // the node's saved volumes are up to date
 	answered bool            // the tracker has answered in this run of the peer
 	wanted   map[string]bool // the names of the folders
 	surplus  int             // how many further models match
@@ -55,21 +55,16 @@ func (p *Peer) OpenSelection(ctx context.Context, v csi.Volume, label func(dir s
 	ctx, settle := context.WithCancel(ctx)
 	defer settle()
 	s := p.newSelector(v, label, settle)
-	own := &volume{Volume: v, manifest: digest.FromString(v.Target), restored: true}
+	own := &volume{Volume: v, manifest: digest.FromString(v.Target), restored: true, selector: s}
 	p.stopSelection(v.Target)
-	p.pinning.Lock()
-	p.mu.Lock()
-	p.volumes[v.Target] = own
-	p.mu.Unlock()
-	err := errors.Join(s.folder.Create(), p.saveVolumes())
-	p.pinning.Unlock()
+	err := s.folder.Create()
 	if err != nil {
 		s.report(fmt.Sprintf("it stays empty until the Pod is created again, because the node's disk fails: %v", err))
 		s.stop = func() {}
 		close(s.ended)
 	}
 	p.mu.Lock()
-	own.selector = s
+	p.volumes[v.Target] = own
 	p.mu.Unlock()
 	p.notifyVolumesChanged()
 	if err != nil {

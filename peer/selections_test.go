@@ -180,6 +180,7 @@ func TestSelectionNamesBaseModel(t *testing.T) {
 	opened := make(chan string, 1)
 	go func() { opened <- n.openSelection(selection.Spec{BaseModel: "o/m", BaseModelPath: "/at/{commit}"}) }()
 	n.reach("team.a", StateReady)
+	wait.For(t, "transfers that yield again", func() bool { return !n.Awaited() })
 	base := n.mount(csi.Volume{Target: "/pods/1/m/mount", Model: "m", HuggingFaceName: "o/m", Commit: "abc"})
 	dir := wait.Receive(t, "the mount", opened)
 	awaitFiles(t, dir+"/a", adapter("/at/abc"))
@@ -188,6 +189,9 @@ func TestSelectionNamesBaseModel(t *testing.T) {
 	if got := namesIn(dir); got != "a" {
 		t.Errorf("shown: %q", got)
 	}
+	pins := len(n.store.Pins()[store.Mounted])
+	r.DesireModels(r.labeled("a", "right"))
+	wait.For(t, "the release of what was never shown", func() bool { return len(n.store.Pins()[store.Mounted]) == pins-1 })
 	n.resumeSelection(map[string]string{"/pods/1/m/mount": base})
 	r.DesireModels(r.labeled("c", "right"))
 	awaitFiles(t, dir+"/c", adapter("/at/abc"))
@@ -211,6 +215,25 @@ func TestSelectionWithoutModels(t *testing.T) {
 	}
 }
 
+func TestSelectionAfterDiskFailure(t *testing.T) {
+	t.Parallel()
+	r := newRegion(t)
+	r.Push("v1", peertest.ModelFiles(1))
+	r.DesireModels(r.labeled("a", "v1"))
+	n := r.newNode(func(c *Config) { c.CheckEvery = priorityInterval })
+	blocked := filepath.Join(n.dir, "node/volumes.json")
+	if err := os.Mkdir(blocked, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	dir := n.openSelection(selection.Spec{})
+	n.awaitNotShown("disk is full or fails")
+	os.Remove(blocked)
+	awaitFiles(t, dir+"/a", peertest.ModelFiles(1))
+	if saved, err := n.saved.Volumes(); len(saved) != 2 {
+		t.Errorf("saved: %+v, %v", saved, err)
+	}
+}
+
 // TestSelectionLimit: a model that is shown stays, although its name is the last.
 func TestSelectionLimit(t *testing.T) {
 	t.Parallel()
@@ -226,6 +249,9 @@ func TestSelectionLimit(t *testing.T) {
 	r.DesireModels(models...)
 	wait.For(t, "a full folder", func() bool { return len(strings.Fields(namesIn(dir))) == maxSelected })
 	n.awaitNotShown("257 models match")
+	if got := len(n.Status().Models); got != maxReportedParts {
+		t.Errorf("the report has %d models", got)
+	}
 	if !strings.HasSuffix(namesIn(dir), " z") {
 		t.Error("the first model was displaced")
 	}

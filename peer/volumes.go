@@ -370,7 +370,7 @@ func (p *Peer) loadVolumes() {
 				Target: v.Target, Model: v.Model, Image: v.Image, Pod: v.Pod,
 				HuggingFaceName: v.HuggingFaceName, Commit: v.Commit, Selection: v.Selection,
 			},
-			reference: v.Image, manifest: v.Tree, restored: true, part: part{partOf: v.PartOf, folder: v.Folder},
+			reference: v.Image, manifest: v.Tree, restored: true, part: part{partOf: v.PartOf, folder: v.Folder, wasShown: true},
 		}
 	}
 }

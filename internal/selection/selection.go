@@ -58,6 +58,9 @@ func Parse(attributes map[string]string) (Spec, error) {
 	return s, nil
 }
 
+// LacksCommit reports whether BaseModelPath has the CommitPlaceholder.
+func (s Spec) LacksCommit() bool { return strings.Contains(s.BaseModelPath, CommitPlaceholder) }
+
 // BaseNames returns the names in BaseModel. There is at least one, which may be "".
 func (s Spec) BaseNames() []string {
 	names := strings.Split(s.BaseModel, ",")

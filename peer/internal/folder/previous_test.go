@@ -215,6 +215,7 @@ func TestRegistryOfPreviousFolders(t *testing.T) {
 func TestCachesInPreviousFolder(t *testing.T) {
 	dir := t.TempDir()
 	stays := map[string]bool{"a": true, "b": false, store.CachesDir + "/a-1": true, store.CachesDir + "/b-1": false}
+	stays[store.SelectionsDir+"/a"], stays[store.SelectionsDir+"/b"] = true, false
 	for name := range stays {
 		if err := os.MkdirAll(filepath.Join(dir, "models", name), 0o755); err != nil {
 			t.Fatal(err)
