@@ -77,10 +77,30 @@ func tinyLlama() []byte {
 		matrix(block+"ffn_up", llamaWidth, llamaHidden)
 		matrix(block+"ffn_down", llamaHidden, llamaWidth)
 	}
+	return ggufFile(llamaMetadata(), &tensors, &data)
+}
 
+// tinyLoRA returns an adapter for tinyLlama.
+func tinyLoRA() []byte {
+	const rank, float32Type = 8, uint32(0)
+	var meta, tensors, data ggufSection
+	meta.add("general.architecture", ggufString, "llama")
+	meta.add("general.type", ggufString, "adapter")
+	meta.add("adapter.type", ggufString, "lora")
+	meta.add("adapter.lora.alpha", ggufFloat32, float32(rank))
+	random := rand.New(rand.NewPCG(3, 4))
+	for i, shape := range [][]uint64{{llamaWidth, rank}, {rank, llamaWidth}} {
+		tensors.add(fmt.Sprintf("blk.0.attn_v.weight.lora_%c", 'a'+i), uint32(2), shape, float32Type, uint64(data.Len()))
+		for range rank * llamaWidth {
+			data.add(float32(0.2 * random.NormFloat64()))
+		}
+	}
+	return ggufFile(&meta, &tensors, &data)
+}
+
+func ggufFile(meta, tensors, data *ggufSection) []byte {
 	const version, alignment = uint32(3), 32
 	var file ggufSection
-	meta := llamaMetadata()
 	file.add([]byte("GGUF"), version, tensors.entries, meta.entries, meta.Bytes(), tensors.Bytes())
 	file.add(make([]byte, -file.Len()&(alignment-1)), data.Bytes())
 	return file.Bytes()

@@ -143,10 +143,10 @@ const llamaFlags = "-p hi -n 16 --temp 0 -t 1 -no-cnv --offline --device none"
 var sixteenWords = regexp.MustCompile(`( w[0-9]+){16}`)
 
 // generate runs llama.cpp on this machine.
-func generate(t *testing.T, llama, file string) string {
+func generate(t *testing.T, llama, file string, flags ...string) string {
 	t.Helper()
 	args := append(strings.Fields(llamaFlags), "-m", file)
-	cmd := exec.CommandContext(within(t), llama+"/bin/llama-completion", args...)
+	cmd := exec.CommandContext(within(t), llama+"/bin/llama-completion", append(args, flags...)...)
 	var log strings.Builder
 	cmd.Stderr = &log
 	out, err := cmd.Output()

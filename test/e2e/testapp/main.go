@@ -3,6 +3,7 @@
 //	testapp serve            answers HTTP at :8080 until it is told to end
 //	testapp digests DIR      prints the digest and the path of every file in DIR
 //	testapp reread DIR       the same, and then reads them again and again; it fails if a file changes or cannot be read
+//	testapp watch DIR        reads the adapters in DIR all the time; it fails if one is not whole
 //	testapp get URL...       prints the status and the body of each answer
 //	testapp fetch DIR URL... downloads files into DIR
 //	testapp times DIR        prints when it began, had the first byte of a file in DIR, and had read all of them
@@ -46,6 +47,8 @@ func run(args []string) error {
 		return digests(os.Stdout, args[1])
 	case len(args) == 2 && args[0] == "reread":
 		return reread(args[1])
+	case len(args) == 2 && args[0] == "watch":
+		return watch(args[1])
 	case len(args) > 1 && args[0] == "get":
 		return get(args[1:])
 	case len(args) > 2 && args[0] == "fetch":
@@ -59,7 +62,7 @@ func run(args []string) error {
 	case len(args) == 2 && args[0] == "take":
 		return take(args[1])
 	}
-	return errors.New("usage: testapp serve | digests DIR | reread DIR | get URL... | fetch DIR URL... | times DIR | speed DIR | spin | take BYTES")
+	return errors.New("usage: testapp serve | digests DIR | reread DIR | watch DIR | get URL... | fetch DIR URL... | times DIR | speed DIR | spin | take BYTES")
 }
 
 func spin() error {
