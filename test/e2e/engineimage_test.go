@@ -68,10 +68,10 @@ func (e *engines) push(r *cluster.Registry, size int) string {
 	return repo.Reference.String()
 }
 
-func (e *engines) preload(model, node string, images ...string) {
+func (e *engines) preload(model, node, secret string, images ...string) {
 	e.run("kubectl", "patch", "mdist", model, "--type=merge", "--patch", fmt.Sprintf(
-		`{"spec":{"targets":{"clusters":{"preloadConfig":{"nodeSelector":{%q:%q},"images":["%s"],"imagePullSecret":"alice"}}}}}`,
-		corev1.LabelHostname, node, strings.Join(images, `","`)))
+		`{"spec":{"targets":{"clusters":{"preloadConfig":{"nodeSelector":{%q:%q},"images":["%s"],"imagePullSecret":%q}}}}}`,
+		corev1.LabelHostname, node, strings.Join(images, `","`), secret))
 }
 
 func (e *engines) crictl(n *cluster.Node, args ...string) string {
@@ -111,13 +111,16 @@ func TestImageBesideModel(t *testing.T) {
 	const size = 6 << 20
 	w := newWorld(t)
 	s := newSample(t, 1<<20, nil)
-	s.reach["held.test"], s.reach["free.test"] = s.reach[hangzhouHost], s.reach[hangzhouHost]
+	for _, name := range []string{"held", "free", "expired"} {
+		s.reach[name+".test"] = s.reach[hangzhouHost]
+	}
 	e := newEngines(t, w, s, 2)
 	preloading, other := e.cluster.Nodes[0], e.cluster.Nodes[1]
 	public, ofInit := e.push(e.public, size), e.push(e.public, 1)
 	private, unnamed := e.push(e.private, size), e.push(e.private, 1)
 	model := applyLateModel(e.installation, "held", 0)
 	applyLateModel(e.installation, "free", 1)
+	applyLateModel(e.installation, "expired", 2)
 	gate := make(chan struct{})
 	release := sync.OnceFunc(func() { close(gate) })
 	defer release()
@@ -136,8 +139,11 @@ func TestImageBesideModel(t *testing.T) {
 	hears(t, e.client, first, public+" is in containerd")
 	hears(t, e.client, first, ofInit+" is in containerd")
 
-	t.Log("a model names images")
-	e.preload("free", preloading.Name, public, private)
+	t.Log("a model names images, and the wrong login of another one does no harm")
+	e.run("kubectl", "create", "secret", "docker-registry", "wrong", "--docker-server="+e.private.Host,
+		"--docker-username=alice", "--docker-password=earlier")
+	e.preload("expired", "no-node", "wrong", private)
+	e.preload("free", preloading.Name, "alice", public, private)
 	e.explains("free", "1 of 1 node have its 2 container images")
 	second := e.create(withEngine(timer("private", other.Name, inline(model, "held")), private))
 	third := e.create(withEngine(timer("unnamed", other.Name, claim("held")), unnamed))
@@ -235,7 +241,7 @@ func BenchmarkImageBesideModel(b *testing.B) {
 		}
 		pods = append(pods, withEngine(timer(fmt.Sprint(r.name, "-", k), n.Name, volume), image))
 	}
-	e.preload("m0", "no-node", private...)
+	e.preload("m0", "no-node", "alice", private...)
 	for _, r := range []*cluster.Registry{e.public, e.private} {
 		must(b, r.Shape(within(b), fmt.Sprint(8*perSecond, "bit")))
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -115,7 +116,7 @@ func (c *Checker) accountForDesired(ctx context.Context, who Caller, repo regist
 	}
 	d, isDigest := target.Digest()
 	var errs []error
-	for _, image := range desired {
+	for _, image := range c.refusedLast(ctx, repo, desired, target) {
 		found := target.Kind == pullapi.Manifests && target.Reference == image.reference
 		if !found && isDigest {
 			var err error
@@ -128,6 +129,40 @@ func (c *Checker) accountForDesired(ctx context.Context, who Caller, repo regist
 		}
 	}
 	return nil, errors.Join(errs...)
+}
+
+// refusedLast moves the images whose account may not read target to the end. Several namespaces can
+// name a repository, and the expired login of one must not hide that of another.
+func (c *Checker) refusedLast(ctx context.Context, repo registries.Repository, all []desiredImage, target pullapi.Target) []desiredImage {
+	several := slices.ContainsFunc(all, func(image desiredImage) bool { return image.account != all[0].account })
+	if !several || target.Kind == pullapi.Tags || target.Kind == pullapi.Referrers {
+		return all
+	}
+	var others, refused []desiredImage
+	isRefused := map[registries.Account]bool{}
+	for _, image := range all {
+		if _, asked := isRefused[image.account]; !asked {
+			isRefused[image.account] = c.isRefused(ctx, repo.As(image.account), target)
+		}
+		if isRefused[image.account] {
+			refused = append(refused, image)
+		} else {
+			others = append(others, image)
+		}
+	}
+	return append(others, refused...)
+}
+
+// isRefused asks by digest, because the accounts of a cluster share what the mirror knows about tags.
+func (c *Checker) isRefused(ctx context.Context, repo registries.Repository, target pullapi.Target) bool {
+	if _, isDigest := target.Digest(); !isDigest {
+		manifest, err := c.cfg.Manifests.Manifest(ctx, repo, target.Reference)
+		if err != nil {
+			return registries.Refused(err)
+		}
+		target.Reference = manifest.Digest.String()
+	}
+	return registries.Refused(c.checkReadable(ctx, repo, target))
 }
 
 // accountForPodRead returns the account with which a node may read target for one of its Pods.

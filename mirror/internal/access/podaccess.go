@@ -78,7 +78,7 @@ func (c *Checker) AuthorizePod(ctx context.Context, who Caller, pod PodCredentia
 	// containerd asks the registry.
 	as := repo
 	if desired, _ := c.desired.imagesOf(&who.Cluster, repo); len(desired) > 0 {
-		as = repo.As(desired[0].account)
+		as = repo.As(c.refusedLast(ctx, repo, desired, target)[0].account)
 	}
 	if d, ok := target.Digest(); ok {
 		c.podReads.Put(podRead{who.Identity, repo, d}, as.Account(), time.Now())
