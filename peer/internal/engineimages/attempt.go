@@ -5,12 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/docker/go-units"
+	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -20,6 +23,9 @@ const (
 	checkEvery = 10 * time.Second
 	// findEvery is how often the tag of a stored image is looked up again, as for models.
 	findEvery = 10 * time.Minute
+	// pullMargin is about a second of a fast pull. There is always room for so much more, so that
+	// a pull ends before the disk is too full for preloaded models.
+	pullMargin = 256 << 20
 
 	loginAdvice = "name it in preloadConfig.images, with a login in preloadConfig.imagePullSecret"
 )
@@ -81,7 +87,19 @@ func (k *Keeper) fetch(ctx context.Context, j *job) (pulled bool, err error) {
 	case private && !through:
 		return false, errBypassed
 	}
-	if err := k.checkRoom(ctx, image.size()); err != nil {
+	image.Layers = slices.DeleteFunc(image.Layers, func(l store.Spec) bool {
+		has := k.cfg.Runtime.HasBlob(ctx, l.Digest) // such as the base of an earlier version
+		if has {
+			image.shared = append(image.shared, l.Digest)
+		}
+		return has
+	})
+	var forContainerd int64
+	if !private {
+		forContainerd = k.pulling.Add(image.size()) + pullMargin
+		defer k.pulling.Add(-image.size())
+	}
+	if err := k.checkRoom(ctx, image.Layers, forContainerd); err != nil {
 		return false, err
 	}
 	ctx, stop := context.WithCancelCause(ctx)
@@ -117,8 +135,13 @@ func (k *Keeper) fetch(ctx context.Context, j *job) (pulled bool, err error) {
 func (k *Keeper) hold(ctx context.Context, j *job, image Found, held Held) error {
 	k.setState(j, wire.ImageStored, "")
 	for foundAt := time.Now(); j.sleep(ctx, checkEvery); {
-		if has, _ := k.cfg.Runtime.HasImage(ctx, j.reference); has { // the layers outlast its outage
+		has, err := k.cfg.Runtime.HasImage(ctx, j.reference)
+		if has {
 			return nil
+		}
+		isGone := func(d digest.Digest) bool { return !k.cfg.Runtime.HasBlob(ctx, d) }
+		if err == nil && slices.ContainsFunc(image.shared, isGone) {
+			return errors.New("containerd has removed a layer, which is fetched now")
 		}
 		if !held.Complete() {
 			return errors.New("a layer was damaged on the disk, and is fetched again")
@@ -147,7 +170,7 @@ func (k *Keeper) pull(ctx context.Context, image Found, stop context.CancelCause
 		case err := <-done:
 			return err == nil, explainPull(image, err)
 		case <-time.After(time.Second):
-			if errors.Is(k.checkRoom(ctx, 0), errNoRoom) {
+			if errors.Is(k.checkRoom(ctx, nil, pullMargin), errNoRoom) {
 				stop(errDiskFull)
 			}
 		}
@@ -167,12 +190,12 @@ func explainPull(image Found, err error) error {
 
 var errNoRoom = errors.New("the disk has no room for it")
 
-func (k *Keeper) checkRoom(ctx context.Context, size int64) error {
+func (k *Keeper) checkRoom(ctx context.Context, layers []store.Spec, pulled int64) error {
 	folder, err := k.cfg.Runtime.ImageFolder(ctx)
 	if err != nil {
 		return err
 	}
-	missing, err := k.cfg.Missing(folder, size)
+	missing, err := k.cfg.Missing(folder, layers, pulled)
 	if err == nil && missing > 0 {
 		return fmt.Errorf("%w: free %s more", errNoRoom, units.BytesSize(float64(missing)))
 	}

@@ -16,14 +16,18 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/opencontainers/go-digest"
+
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 // Runtime is the node's containerd. See snapshots.Client.
 type Runtime interface {
 	HasImage(ctx context.Context, reference string) (bool, error)
+	HasBlob(ctx context.Context, d digest.Digest) bool
 	PullAnonymously(ctx context.Context, reference string) error
 	ImageFolder(ctx context.Context) (string, error)
 }
@@ -41,8 +45,8 @@ type Config struct {
 	Source  Source
 	// PullsThrough reports whether containerd asks the peer for the images of a registry.
 	PullsThrough func(host string) bool
-	// Missing returns how many bytes the disk of a folder lacks for an image of this size.
-	Missing func(folder string, size int64) (int64, error)
+	// Missing is room.Manager.MissingForImage.
+	Missing func(folder string, layers []store.Spec, pulled int64) (int64, error)
 	// Changed is called when the result of Progress changes.
 	Changed func()
 	Log     *slog.Logger
@@ -54,6 +58,8 @@ type Keeper struct {
 	// Pods have slots of their own, so that they never wait for a preload.
 	podSlots, preloadSlots chan struct{}
 	running                sync.WaitGroup
+
+	pulling atomic.Int64 // the known bytes of all running pulls
 
 	mu   sync.Mutex
 	jobs []*job

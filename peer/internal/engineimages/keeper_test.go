@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/opencontainers/go-digest"
+
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -34,6 +36,11 @@ func (n *node) HasImage(_ context.Context, reference string) (bool, error) {
 	return has, nil
 }
 
+func (n *node) HasBlob(_ context.Context, d digest.Digest) bool {
+	_, has := n.images.Load(d.String())
+	return has
+}
+
 func download(ctx context.Context) error {
 	select {
 	case <-time.After(time.Minute):
@@ -54,7 +61,7 @@ func (n *node) PullAnonymously(ctx context.Context, reference string) error {
 func (n *node) ImageFolder(context.Context) (string, error) { return "", nil }
 
 func (n *node) Find(_ context.Context, reference string) Found {
-	return Found{Reference: reference, Access: n.found.Access, Err: n.found.Err, Layers: []store.Spec{{Size: 100}}}
+	return Found{Reference: reference, Access: n.found.Access, Err: n.found.Err, Layers: []store.Spec{{Digest: "base", Size: 100}}}
 }
 
 func (n *node) Fill(ctx context.Context, _ Found, _ func() bool) (Held, error) {
@@ -68,7 +75,7 @@ func scenario(t *testing.T, name string, access Access, test func(*testing.T, *n
 			n := &node{found: Found{Access: access}}
 			n.Keeper = New(Config{
 				Runtime: n, Source: n, PullsThrough: func(string) bool { return !n.bypassed },
-				Missing: func(string, int64) (int64, error) { return n.missing.Load(), nil },
+				Missing: func(string, []store.Spec, int64) (int64, error) { return n.missing.Load(), nil },
 				Changed: func() {}, Log: slog.New(slog.DiscardHandler),
 			})
 			t.Cleanup(n.Wait)
@@ -158,6 +165,16 @@ func TestChangesMeanwhile(t *testing.T) {
 		n.is(t, wire.ImageStored, "", 0, 1)
 		n.GiveUp(100)
 		n.is(t, wire.ImageFailed, "models come first", 0, 1)
+	})
+	scenario(t, "containerd loses a shared layer", ByToken, func(t *testing.T, n *node) {
+		n.images.Store("base", true)
+		n.Want(t.Context(), nil, one)
+		pass(time.Hour)
+		n.GiveUp(1) // it holds nothing
+		n.is(t, wire.ImageStored, "", 0, 1)
+		n.images.Clear()
+		pass(time.Hour)
+		n.is(t, wire.ImageStored, "", 0, 2)
 	})
 	scenario(t, "the pull fills the disk", Unknown, func(t *testing.T, n *node) {
 		n.Want(t.Context(), one, nil)

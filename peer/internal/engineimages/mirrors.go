@@ -39,6 +39,8 @@ type Found struct {
 	Digest digest.Digest
 	Layers []store.Spec
 	Err    error
+
+	shared []digest.Digest // layers that were left out, because containerd has them
 }
 
 func (f Found) size() (sum int64) {
@@ -60,7 +62,7 @@ const (
 	findTimeout = 15 * time.Second
 	// layersAtOnce is the same as in containerd.
 	layersAtOnce = 3
-	// patience is how long a layer may have errors and no progress.
+	// patience is how long a layer may have errors and no progress. Without errors, it gets five times as long.
 	patience = time.Minute
 )
 
@@ -116,7 +118,7 @@ func (m Mirrors) Fill(ctx context.Context, found Found, awaited func() bool) (He
 
 // awaitLayer gives a stuck layer up. Its transfer would try for ever, and keep the slot.
 func awaitLayer(ctx context.Context, layer *transfer.Layer) error {
-	for {
+	for progressed := time.Now(); time.Since(progressed) < 5*patience; {
 		news := layer.Blob().Changed()
 		round, cancel := context.WithTimeout(ctx, patience)
 		err := layer.Wait(round)
@@ -127,12 +129,14 @@ func awaitLayer(ctx context.Context, layer *transfer.Layer) error {
 		}
 		select {
 		case <-news:
+			progressed = time.Now()
 		default:
 			if err := layer.Trouble(); err != nil {
 				return err
 			}
 		}
 	}
+	return errors.New("nothing has arrived for minutes: read the logs of the peer and the mirror")
 }
 
 // Held are open layers. The store does not remove them, and other nodes can fetch them.

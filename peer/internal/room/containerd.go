@@ -13,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/snapshots"
+	"github.com/shoal-project/shoal/peer/store"
 )
 
 // This file is about the disk space that containerd takes: for second copies of models, and for unused images.
@@ -81,13 +82,16 @@ func (m *Manager) reserveOnDisk(ctx context.Context, d diskNeed) (missing int64,
 	return m.missingOnOtherDisk(d)
 }
 
-// MissingForImage returns how many bytes the disk of containerd's folder lacks for a container image whose
-// download has this size. An image displaces no preloaded model.
-func (m *Manager) MissingForImage(folder string, size int64) (int64, error) {
-	if m.isOnStoreDisk(folder) {
-		return m.cfg.Store.MissingSpace(nil, (imageGrowth+1)*size, nil) // the store has a copy, too
+// MissingForImage returns how many bytes are missing to store the layers of a container image, and for containerd to
+// pull `pulled` bytes into its folder. Preloaded models do not count as room.
+func (m *Manager) MissingForImage(folder string, layers []store.Spec, pulled int64) (int64, error) {
+	if missing, err := m.cfg.Store.MissingSpace(layers, 0, nil); err != nil || missing > 0 || pulled == 0 {
+		return missing, err
 	}
-	return m.missingOnOtherDisk(diskNeed{folder: folder, bytes: imageGrowth * size})
+	if m.isOnStoreDisk(folder) {
+		return m.cfg.Store.MissingBeside(layers, imageGrowth*pulled)
+	}
+	return m.missingOnOtherDisk(diskNeed{folder: folder, bytes: imageGrowth * pulled})
 }
 
 func (m *Manager) missingOnOtherDisk(d diskNeed) (int64, error) {

@@ -7,6 +7,7 @@ import (
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/snapshots"
 	"github.com/shoal-project/shoal/peer/peertest"
+	"github.com/shoal-project/shoal/peer/store"
 )
 
 // TestImageVolumeRoom in test/e2e has a real containerd, and a disk that fills.
@@ -53,5 +54,21 @@ func TestReserveCopy(t *testing.T) {
 				t.Errorf("got %v, want %v", err, c.want)
 			}
 		})
+	}
+}
+
+// TestMissingForImage: the quota counts for the store's copy, and not for containerd's.
+func TestMissingForImage(t *testing.T) {
+	s := peertest.OpenStore(t, t.TempDir(), 100)
+	defer s.Close()
+	m := NewManager(Config{Store: s})
+	for _, c := range []struct {
+		stored, pulled int64
+		fits           bool
+	}{{100, 1000, true}, {101, 0, false}, {1, 1 << 55, false}} {
+		missing, err := m.MissingForImage("", []store.Spec{{Size: c.stored}}, c.pulled)
+		if err != nil || c.fits != (missing <= 0) {
+			t.Errorf("%+v: %d bytes are missing, %v", c, missing, err)
+		}
 	}
 }

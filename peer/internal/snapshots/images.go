@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 
+	contentapi "github.com/containerd/containerd/api/services/content/v1"
+	"github.com/opencontainers/go-digest"
 	"google.golang.org/grpc/status"
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
@@ -38,4 +40,10 @@ func (c *Client) ImageFolder(ctx context.Context) (string, error) {
 	where, err := c.findLayout(inNamespace(ctx))
 	folder, _ := where.visibleFolders()
 	return folder, err
+}
+
+// HasBlob reports whether containerd certainly has a blob, so that no pull would fetch it.
+func (c *Client) HasBlob(ctx context.Context, d digest.Digest) bool {
+	_, err := c.content.Info(inNamespace(ctx), &contentapi.InfoRequest{Digest: d.String()})
+	return err == nil
 }
