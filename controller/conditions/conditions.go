@@ -52,6 +52,8 @@ const (
 	ReasonBuiltInRegistry = "BuiltInRegistry"
 	// ReasonPodsStuck: Pods wait for the model without progress.
 	ReasonPodsStuck = "PodsStuck"
+	// ReasonImagesFailed: nodes do not get preloadConfig.images.
+	ReasonImagesFailed = "ImagesFailed"
 	// ReasonUninstalled: Shoal was uninstalled, so no controller writes the status.
 	ReasonUninstalled = "Uninstalled"
 	// ReasonFailed: the message says what failed.

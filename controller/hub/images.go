@@ -20,17 +20,13 @@ func hasImageSecret(spec *v1alpha1.ModelDistributionSpec) bool {
 // doubtsImageSecret reports whether the user may be about to correct that Secret.
 func doubtsImageSecret(md *v1alpha1.ModelDistribution) bool {
 	c := apimeta.FindStatusCondition(md.Status.Conditions, v1alpha1.ConditionPreloaded)
-	return hasImageSecret(&md.Spec) && c != nil && conditions.NeedsAction(c.Reason) &&
-		c.Reason != conditions.ReasonDone
+	return hasImageSecret(&md.Spec) && c != nil && c.Reason == conditions.ReasonImagesFailed
 }
 
 // addImageLogins adds the logins for preloadConfig.images to the pull login of each registry.
 func (h *reconciler) addImageLogins(ctx context.Context, md *v1alpha1.ModelDistribution, o *observed) error {
-	if doubtsImageSecret(md) {
-		h.packer.Registries.RereadSecrets(md.Namespace)
-	}
 	p := md.Spec.Targets.Clusters.PreloadConfig
-	images, err := h.packer.Registries.ImageLogins(ctx, md.Namespace, p)
+	images, err := h.packer.Registries.ImageLogins(ctx, md.Namespace, p, doubtsImageSecret(md))
 	if err != nil {
 		return err
 	}

@@ -54,7 +54,7 @@ func TestStatusOfImages(t *testing.T) {
 	}{
 		"all":          {wire.ImagesStatus{References: one, Complete: 2}, 2, ""},
 		"some":         {wire.ImagesStatus{References: one, Complete: 1}, 1, "InProgress"},
-		"failed":       {wire.ImagesStatus{References: one, Failed: wire.Reporters{Count: 1}}, 0, reasonImagesFailed},
+		"failed":       {wire.ImagesStatus{References: one, Failed: wire.Reporters{Count: 1}}, 0, "ImagesFailed"},
 		"other images": {wire.ImagesStatus{References: []string{"earlier"}, Complete: 2}, 0, "Waiting"},
 		"old tracker":  {wire.ImagesStatus{}, 0, "Waiting"},
 	} {

@@ -65,9 +65,11 @@ func hasOwnRuntime(p *corev1.Pod) bool {
 		!slices.Contains([]string{"", "runc", "crun"}, *class)
 }
 
-// podImagesInterval is how often the images of Pods may change the desired set. Each change wakes
-// the long polls of all nodes.
-const podImagesInterval = time.Second
+// podImagesInterval returns how often the images of Pods may change the desired set. Each change
+// sends all of it, and wakes all nodes. For 50 models on 1,000 nodes, the interval is 2 s.
+func (o *clusterObjects) podImagesInterval() time.Duration {
+	return time.Second + time.Duration(len(o.nodes)*len(o.replicas))*20*time.Microsecond
+}
 
 // requestedImages is wire.Desired.PodImages.
 type requestedImages struct {
@@ -90,7 +92,7 @@ func (r *requestedImages) update(o *clusterObjects, now time.Time) (postponed bo
 	if maps.EqualFunc(byNode, r.byNode, slices.Equal) {
 		return false
 	}
-	if now.Sub(r.changed) < podImagesInterval {
+	if now.Sub(r.changed) < o.podImagesInterval() {
 		return true
 	}
 	r.byNode, r.changed = byNode, now

@@ -62,6 +62,7 @@ func desiredSet(states []*replicaState, announced ...prefetch.Request) wire.Desi
 	for _, layer := range announced {
 		set.Registries = append(set.Registries, layer.Registry)
 	}
+	imageHosts := map[string]bool{}
 	for _, s := range states {
 		if s.awaitsSecret {
 			continue
@@ -76,7 +77,11 @@ func desiredSet(states []*replicaState, announced ...prefetch.Request) wire.Desi
 			model.Labels, _ = labels.ConvertSelectorToLabelsMap(text) // the hub's API server has checked them
 		}
 		model.Images, model.ImageLogins = s.images.references, s.images.logins
-		set.Registries = append(set.Registries, s.images.hosts...)
+		for _, host := range s.images.hosts {
+			if len(imageHosts) < maxImageHosts {
+				imageHosts[host], set.Registries = true, append(set.Registries, host)
+			}
+		}
 		if s.region != nil {
 			model.Requested = s.region.requested[r.Name]
 		}

@@ -16,8 +16,9 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// reasonImagesFailed is the reason of Preloaded if nodes do not get preloadConfig.images.
-const reasonImagesFailed = "ImagesFailed"
+// maxImageHosts is how many registries the images of a cluster add to the mirrors. These serve 100,
+// and models need the rest.
+const maxImageHosts = 32
 
 // preloadImages are the container images that a ModelReplica names.
 type preloadImages struct {
@@ -74,14 +75,14 @@ func (s *replicaState) countImages(m *wire.ModelStatus) (complete int32, p probl
 	case !s.wantsImages():
 		return 0, problem{}
 	case s.images.problem != "":
-		return 0, problem{reasonImagesFailed, "preloadConfig.images: " + s.images.problem}
+		return 0, problem{conditions.ReasonImagesFailed, "preloadConfig.images: " + s.images.problem}
 	case len(s.images.references) == 0:
 		return 0, problem{conditions.ReasonWaiting, errSecretNotWritten.Error()}
 	case !slices.Equal(m.Images.References, s.images.references):
 		return 0, problem{conditions.ReasonWaiting, "the region's tracker has not counted " +
 			"preloadConfig.images yet: if this does not change, upgrade Shoal where the tracker runs"}
 	case failed.Count > 0:
-		return n, problem{reasonImagesFailed, fmt.Sprintf("%d of %d nodes lack an image: %s: %s",
+		return n, problem{conditions.ReasonImagesFailed, fmt.Sprintf("%d of %d nodes lack an image: %s: %s",
 			failed.Count, m.Wanted, failed.First.Node, failed.First.Message)}
 	case n < m.Wanted:
 		return n, problem{conditions.ReasonInProgress,

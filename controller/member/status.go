@@ -214,7 +214,7 @@ func (s *replicaState) setPreloaded() {
 		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonFailed, fmt.Sprintf("%d of %d nodes cannot get the model: %s: %s", n.Failed, n.Wanted, n.Failures[0].Node, n.Failures[0].Message))
 	case m.Silent > 0 && (s.peersLost || s.hasReason(kind, reasonPeersDown)):
 		s.setCondition(kind, metav1.ConditionFalse, reasonPeersDown, s.peersDownMessage(&m))
-	case images.reason == reasonImagesFailed, images.reason != "" && held >= n.Wanted:
+	case images.reason == conditions.ReasonImagesFailed, images.reason != "" && held >= n.Wanted:
 		s.setCondition(kind, metav1.ConditionFalse, images.reason, images.message)
 	case held < n.Wanted:
 		var throttled []string

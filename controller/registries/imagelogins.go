@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/oci/imagename"
@@ -25,8 +26,15 @@ type ImageLogin struct {
 }
 
 // ImageLogins reads the entries for p.Images from p.ImagePullSecret. The error is the API server's.
-func (c *Client) ImageLogins(ctx context.Context, namespace string, p *v1alpha1.PreloadConfig) (ImageLogins, error) {
-	data, err := c.cachedSecretData(ctx, namespace, string(p.ImagePullSecret))
+// A doubted Secret is cached only briefly.
+func (c *Client) ImageLogins(
+	ctx context.Context, namespace string, p *v1alpha1.PreloadConfig, doubted bool,
+) (ImageLogins, error) {
+	read := c.cachedSecretData
+	if s, _ := c.cached(namespace, string(p.ImagePullSecret)); doubted && time.Since(s.at) > secretRefreshTime {
+		read = c.freshSecretData
+	}
+	data, err := read(ctx, namespace, string(p.ImagePullSecret))
 	if wrong, ok := errors.AsType[*SecretError](err); ok {
 		return ImageLogins{Problem: wrong.Error()}, nil
 	}

@@ -12,7 +12,8 @@ import (
 )
 
 // maxLength is more than a name of 255 characters needs with its digest.
-const maxLength = 512
+// A longer host than maxHost would make the tracker refuse the whole desired set.
+const maxLength, maxHost = 512, 253
 
 // Name is the complete name of an image.
 type Name struct {
@@ -28,7 +29,7 @@ func Parse(text string) (Name, error) {
 		return Name{}, fmt.Errorf("image %.200q: %w: want [HOST/]REPOSITORY[:TAG]", text, err)
 	}
 	name := Name{ref.String(), reference.Domain(ref), reference.Path(ref)}
-	if name.Host == "" || len(name.Reference) > maxLength { // as with a_b.test/image
+	if name.Host == "" || len(name.Host) > maxHost || len(name.Reference) > maxLength {
 		return Name{}, fmt.Errorf("image %.200q has an invalid host, or is too long: correct it", text)
 	}
 	if name.Host == builtin.Host { // mirrors can read the models of all namespaces there

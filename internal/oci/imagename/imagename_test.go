@@ -9,13 +9,14 @@ import (
 func TestParse(t *testing.T) {
 	sum := "@sha256:" + strings.Repeat("a", 64)
 	for text, want := range map[string]string{
-		"vllm/vllm-openai":            "docker.io/vllm/vllm-openai:latest",
-		"python:3":                    "docker.io/library/python:3",
-		"localhost:5000/a":            "localhost:5000/a:latest",
-		"r.test/a/b:v1" + sum:         "r.test/a/b" + sum,
-		"https://r.test/a":            "",
-		"r.test/../a":                 "",
-		"registry.shoal.internal/a/b": "",
+		"vllm/vllm-openai":                   "docker.io/vllm/vllm-openai:latest",
+		"python:3":                           "docker.io/library/python:3",
+		"localhost:5000/a":                   "localhost:5000/a:latest",
+		"r.test/a/b:v1" + sum:                "r.test/a/b" + sum,
+		"https://r.test/a":                   "",
+		strings.Repeat("a.", 150) + "test/a": "",
+		"r.test/../a":                        "",
+		"registry.shoal.internal/a/b":        "",
 	} {
 		if got, err := Parse(text); got.Reference != want || (err != nil) != (want == "") {
 			t.Errorf("%s: got %q, %v, want %q", text, got.Reference, err, want)
