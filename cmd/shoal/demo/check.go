@@ -13,10 +13,12 @@ import (
 	"path/filepath"
 	"slices"
 	"syscall"
+	"time"
 
 	"github.com/docker/go-units"
 	"golang.org/x/sys/unix"
 
+	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/peer/memory"
 )
 
@@ -70,18 +72,21 @@ func checkNode(ctx context.Context, files, tree, nodeDir string) (nodeCheck, err
 // loadAgain removes the model from the page cache, as a restart of the machine would, and loads it again. It returns the share
 // of the model that is in the page cache afterwards.
 func loadAgain(ctx context.Context, tree string) (float64, error) {
-	if err := memory.Drop(ctx, tree); err != nil {
-		return 0, err
+	// The peer may still be hashing the files, which brings them back.
+	for range (retry.Policy{Tries: 8, Base: 200 * time.Millisecond, Max: 2 * time.Second}).Attempts(ctx) {
+		if err := memory.Drop(ctx, tree); err != nil {
+			return 0, err
+		}
+		files, err := memory.Measure(ctx, tree)
+		if err != nil {
+			return 0, err
+		}
+		if inMemory, total := memory.Sum(files); inMemory <= total/2 {
+			result, err := memory.Load(ctx, tree, memory.Config{})
+			return float64(result.InMemory) / float64(max(result.Total, 1)), err
+		}
 	}
-	files, err := memory.Measure(ctx, tree)
-	if err != nil {
-		return 0, err
-	}
-	if inMemory, total := memory.Sum(files); inMemory > total/2 {
-		return 0, fmt.Errorf("%s cannot be removed from the page cache, perhaps because it is on a tmpfs: give --dir on a disk", tree)
-	}
-	result, err := memory.Load(ctx, tree, memory.Config{})
-	return float64(result.InMemory) / float64(max(result.Total, 1)), err
+	return 0, fmt.Errorf("%s cannot be removed from the page cache, perhaps because it is on a tmpfs: give --dir on a disk", tree)
 }
 
 func listFiles(dir string) ([]string, error) {
