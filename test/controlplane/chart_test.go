@@ -46,7 +46,7 @@ func (s *server) chart(t *testing.T, values ...string) {
 var kinds = []struct{ name, values string }{
 	{"default", ""},
 	{"models by name", "byName.namespaces={*},byName.endpoints={minio:9000},steering.enabled=false"},
-	{"compile caches", "compileCaches.namespaces={*},byName.namespaces={default},steering.strong=true"},
+	{"compile caches", "compileCaches.namespaces={*},steering.strong=true"},
 	{"roles and a proxy", rolesAndProxy},
 	{"Karmada", "hub.engine.name=karmada,hub.engine.secret=engine,hub.engine.policyGroup=policy.one.alibabacloud.com,member.createNamespaces=true"},
 	{"hub only", "member.enabled=false,hub.id=old-hub,hub.packer=job,hub.secretNamespaces={default},hub.reach.oss=http://10.0.0.1:80"},
