@@ -92,8 +92,8 @@ type ClaimLookup func(claim string) (digest string, isModel bool)
 // kserveSource is where KServe says what it will put at /mnt/models.
 const kserveSource = "internal.serving.kserve.io/storage-initializer-sourceuri"
 
-// Models returns all that tells which model a container serves: read-only claims, Shoal's volumes without adapters,
-// image volumes, KServe's source, and the model in the arguments of vLLM or SGLang.
+// Models returns the names of the models that a container serves. They come from its volumes, from KServe's source, and
+// from the arguments of vLLM or SGLang. Adapters do not count.
 func Models(pod *corev1.Pod, c *corev1.Container, lookUp ClaimLookup) (models []string) {
 	for _, m := range c.VolumeMounts {
 		v := volumeOf(&pod.Spec, m)
