@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"syscall"
 
-	"github.com/gofrs/flock"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
@@ -24,7 +24,7 @@ const layoutFile = `{"imageLayoutVersion":"` + ocispec.ImageLayoutVersion + `"}`
 type Writer struct {
 	target target
 	work   string // the folder for unfinished files
-	lock   *flock.Flock
+	lock   *disk.WorkFolder
 }
 
 // Locked reports whether other Writers are kept out. Some file systems have no locks.
@@ -55,26 +55,27 @@ func Create(l Location, blobs, entries []ocispec.Descriptor) (w *Writer, err err
 		return nil, fmt.Errorf("%s: %w", l, err)
 	}
 	if l.Archive {
+		if err := checkReplaceable(l, entries); err != nil { // another Writer may have finished meanwhile
+			return nil, errors.Join(fmt.Errorf("%s: %w", l, err), w.lock.Remove())
+		}
 		w.target, err = newArchiveTarget(l.Path, w.work, blobs, entries)
 	} else {
 		w.target, err = newFolderTarget(l.Path, w.work, entries)
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("%s: %w", l, err), w.lock.Close())
+		return nil, errors.Join(fmt.Errorf("%s: %w", l, err), w.lock.Unlock())
 	}
 	return w, nil
 }
 
-func (w *Writer) lockWork() error {
-	if err := os.MkdirAll(w.work, 0o755); err != nil {
-		return err
-	}
-	w.lock = flock.New(filepath.Join(w.work, "lock"))
-	locked, err := w.lock.TryLock()
-	switch {
-	case disk.CannotLock(err):
-		return nil
-	case err == nil && !locked:
+func (w *Writer) lockWork() (err error) {
+	w.lock, err = disk.LockWorkFolder(w.work, func(dir string) error {
+		if err := os.MkdirAll(dir, 0o755); !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+		return os.MkdirAll(dir, 0o755) // another Writer has removed it in the middle of the call
+	})
+	if errors.Is(err, disk.ErrWorkLocked) {
 		return errors.New("another copy writes it: wait for it or stop it")
 	}
 	return err
@@ -113,14 +114,14 @@ func copyVerified(to io.Writer, from io.Reader, desc ocispec.Descriptor) error {
 
 // Commit makes the image visible. The layout must have all its blobs.
 func (w *Writer) Commit() error {
-	if err := errors.Join(w.target.commit(), w.lock.Close()); err != nil {
-		return err
+	if err := w.target.commit(); err != nil {
+		return errors.Join(err, w.lock.Unlock())
 	}
-	return os.RemoveAll(w.work)
+	return w.lock.Remove()
 }
 
 // Close ends the use of the layout. Without a Commit, the images in it stay as they were.
 func (w *Writer) Close() {
 	_ = w.target.Close() // commit has synced everything that counts
-	_ = w.lock.Close()
+	_ = w.lock.Unlock()
 }
