@@ -1,6 +1,7 @@
 package publish
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,7 +12,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/gofrs/flock"
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/disk"
@@ -30,7 +30,7 @@ type partialFolder struct {
 	target string // absolute, without links
 	dir    string
 	inside bool
-	lock   *flock.Flock
+	work   *disk.WorkFolder
 }
 
 const (
@@ -68,43 +68,37 @@ func listTarget(target string) ([]string, error) {
 	return names, err
 }
 
+// hasFinishedFiles reports whether target has files, and no Pull is adding to them. It looks in this order, because
+// a Pull may begin to fill an empty target at any time.
+func hasFinishedFiles(target string) bool {
+	if names, err := listTarget(target); err == nil && len(names) == 0 {
+		return false
+	}
+	_, err := os.Lstat(filepath.Join(target, partialInside))
+	return errors.Is(err, fs.ErrNotExist)
+}
+
 // openPartialFolder creates and locks the folder for target. It waits while another process uses
 // the folder.
 func openPartialFolder(ctx context.Context, target string, log *slog.Logger) (*partialFolder, error) {
 	for said := false; ; {
-		at, exists, err := findTarget(target) // again after each wait, because another Pull may have created it
+		p, err := choosePartialFolder(target)
 		if err != nil {
 			return nil, err
 		}
-		p := &partialFolder{target: at, inside: exists, dir: filepath.Join(filepath.Dir(at), "."+filepath.Base(at)+".partial")}
-		if exists {
-			p.dir = filepath.Join(at, partialInside)
-		}
-		if err := disk.MakePrivate(p.dir); err != nil {
+		switch err := p.lock(); {
+		case err == nil:
+			if !p.work.Locked() {
+				log.Warn("this file system does not support locks: make sure that no other pull writes to this directory", "dir", p.target)
+			}
+			return p, nil
+		case errors.Is(err, errTargetAppeared):
+			continue
+		case !errors.Is(err, disk.ErrWorkLocked):
 			return nil, err
 		}
-		p.lock = flock.New(filepath.Join(p.dir, "lock"))
-		locked, err := p.lock.TryLock()
-		switch {
-		case disk.CannotLock(err):
-			log.Warn("this file system does not support locks: make sure that no other pull writes to this directory", "dir", at)
-			return p.claim()
-		case locked && p.isCurrentLock():
-			return p.claim()
-		case locked:
-			// The last Pull has deleted the folder together with the lock file. Nobody else would
-			// see this lock.
-			if err := p.lock.Close(); err != nil {
-				return nil, err
-			}
-			continue
-		case errors.Is(err, fs.ErrNotExist):
-			continue // the last Pull has just deleted it
-		case err != nil:
-			return nil, fmt.Errorf("lock %s: %w", p.dir, err)
-		}
 		if !said {
-			log.Info("another pull writes to this directory: waiting for its end", "dir", at)
+			log.Info("another pull writes to this directory: waiting for its end", "dir", p.target)
 			said = true
 		}
 		if err := retry.Sleep(ctx, lockPoll); err != nil {
@@ -116,22 +110,33 @@ func openPartialFolder(ctx context.Context, target string, log *slog.Logger) (*p
 // partialFormat is the version of the files in a partialFolder.
 var partialFormat = format.Marker{Name: format.File, Version: 1}
 
-// claim returns p, unless a newer release has left the folder. Then it unlocks it.
-func (p *partialFolder) claim() (*partialFolder, error) {
-	if err := partialFormat.Claim(p.dir); err != nil {
-		return nil, errors.Join(fmt.Errorf("continue the pull: %w", err), p.lock.Close())
+// choosePartialFolder returns the folder for target, without creating it.
+func choosePartialFolder(target string) (*partialFolder, error) {
+	at, exists, err := findTarget(target)
+	if err != nil {
+		return nil, err
 	}
-	return p, nil
+	if exists {
+		return &partialFolder{target: at, inside: true, dir: filepath.Join(at, partialInside)}, nil
+	}
+	return &partialFolder{target: at, dir: filepath.Join(filepath.Dir(at), "."+filepath.Base(at)+".partial")}, nil
 }
 
-// isCurrentLock reports whether the locked file still exists under its name.
-func (p *partialFolder) isCurrentLock() bool {
-	mine, err := p.lock.Stat()
-	if err != nil {
-		return false
+// errTargetAppeared means that another Pull has created the target since the folder was chosen.
+var errTargetAppeared = errors.New("the target exists now")
+
+// lock creates and locks the folder. It refuses one that a newer release has left.
+func (p *partialFolder) lock() (err error) {
+	if p.work, err = disk.LockWorkFolder(p.dir, disk.MakePrivate); err != nil {
+		return err
 	}
-	theirs, err := os.Stat(p.lock.Path())
-	return err == nil && os.SameFile(mine, theirs)
+	if err := partialFormat.Claim(p.dir); err != nil {
+		return errors.Join(fmt.Errorf("continue the pull: %w", err), p.work.Unlock())
+	}
+	if _, err := os.Lstat(p.target); err == nil && !p.inside {
+		return cmp.Or(p.work.Remove(), errTargetAppeared)
+	}
+	return nil
 }
 
 // imageFolder returns the subfolder for one image, and deletes those of other images. If an earlier
@@ -143,7 +148,7 @@ func (p *partialFolder) imageFolder(image digest.Digest) (dir string, err error)
 		return "", err
 	}
 	for _, e := range entries {
-		if e.Name() != name && e.Name() != partialFormat.Name && e.Name() != filepath.Base(p.lock.Path()) {
+		if e.Name() != name && e.Name() != partialFormat.Name && e.Name() != disk.WorkLock {
 			if err := disk.RemoveTree(filepath.Join(p.dir, e.Name())); err != nil {
 				return "", err
 			}
@@ -217,22 +222,7 @@ func (p *partialFolder) moveToTarget(files string) error {
 // release unlocks the folder. It deletes the folder unless keep is true.
 func (p *partialFolder) release(keep bool) error {
 	if keep {
-		return p.lock.Close()
+		return p.work.Unlock()
 	}
-	entries, err := os.ReadDir(p.dir)
-	for _, e := range entries {
-		if e.Name() != filepath.Base(p.lock.Path()) {
-			err = errors.Join(err, disk.RemoveTree(filepath.Join(p.dir, e.Name())))
-		}
-	}
-	// The lock file is deleted before it is unlocked, so that a waiting process notices it (see isCurrentLock). On
-	// Windows, open files cannot be deleted, so the lock file is deleted after unlocking, unless another Pull has
-	// opened it.
-	early := os.Remove(p.lock.Path())
-	err = errors.Join(err, p.lock.Close())
-	if early != nil {
-		_ = os.Remove(p.lock.Path())
-	}
-	_ = os.Remove(p.dir) // fails if another Pull uses it already
-	return err
+	return p.work.Remove()
 }

@@ -78,12 +78,10 @@ func Pull(ctx context.Context, from ImageReader, reference, dir string, cfg Pull
 	if err != nil {
 		return nil, err
 	}
-	if exists {
-		if _, err := os.Lstat(filepath.Join(target, partialInside)); errors.Is(err, fs.ErrNotExist) {
-			// Do not even write a lock to a directory with other files.
-			if there, err := p.hasModel(ctx, target); err != nil || there {
-				return &p.result, err
-			}
+	if exists && hasFinishedFiles(target) {
+		// Do not even write a lock to a directory with other files.
+		if there, err := p.hasModel(ctx, target); err != nil || there {
+			return &p.result, err
 		}
 	}
 	part, err := openPartialFolder(ctx, target, p.log)

@@ -1,6 +1,7 @@
 package publish
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -36,7 +37,7 @@ func (d *destination) openState(stateDir, kind, tag string) (*stateFolder, error
 		return s, nil
 	}
 	dir := filepath.Join(stateDir, kind, digest.FromString(name).Encoded())
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
 		s.noteSaved(err)
 		return s, nil
 	}
@@ -51,7 +52,8 @@ func (d *destination) openState(stateDir, kind, tag string) (*stateFolder, error
 	case !locked:
 		return nil, fmt.Errorf("another %s writes %s: wait for it or stop it", kind, name)
 	}
-	switch err := checkStateVersions(dir); {
+	// The folder is made under the lock, because the last holder deletes it.
+	switch err := cmp.Or(os.MkdirAll(dir, 0o755), checkStateVersions(dir)); {
 	case errors.Is(err, format.ErrNewer):
 		return nil, errors.Join(fmt.Errorf("continue the %s: %w", kind, err), s.lock.Close())
 	case err != nil:
