@@ -71,11 +71,12 @@ func (w *WorkFolder) Locked() bool { return w.lock.Locked() }
 // Unlock leaves the folder to the next process. It does nothing after Remove.
 func (w *WorkFolder) Unlock() error { return w.lock.Close() }
 
-// Remove deletes the folder and unlocks it. It never deletes files of the next process.
+// Remove deletes the folder and unlocks it. It never deletes files of the next process. If the folder is a link, it
+// leaves the files behind it, which may be the user's.
 func (w *WorkFolder) Remove() error {
 	entries, err := os.ReadDir(w.dir)
 	for _, e := range entries {
-		if e.Name() != WorkLock {
+		if e.Name() != WorkLock && !isLink(w.dir) {
 			err = errors.Join(err, RemoveTree(filepath.Join(w.dir, e.Name())))
 		}
 	}

@@ -3,6 +3,7 @@ package ocilayout
 import (
 	"bytes"
 	"errors"
+	"os"
 	"path/filepath"
 	"runtime"
 	"strconv"
@@ -47,4 +48,16 @@ func TestWritersAtOnce(t *testing.T) {
 			t.Fatalf("%d writers have written the archive", n)
 		}
 	}
+}
+
+// TestWorkFolderIsALink keeps the user's files in a folder to which the work folder points.
+func TestWorkFolderIsALink(t *testing.T) {
+	l, other := Location{Path: filepath.Join(t.TempDir(), "m.tar"), Archive: true}, t.TempDir()
+	notes := filepath.Join(other, "notes")
+	must(t, os.WriteFile(notes, nil, 0o644))
+	must(t, os.Symlink(other, l.Path+".partial"))
+	m := newImage("a")
+	m.write(t, l, m.root)
+	_, err := os.Stat(notes)
+	must(t, err)
 }
