@@ -24,6 +24,8 @@ const (
 	NoFluidPod   = "NoFluidPod"     // Fluid has not started its Pod on the node
 	NoProgress   = "NoProgress"     // nothing arrives, and there is no error
 	NotShown     = "ModelsNotShown" // a volume lacks models that its selector matches; the Pod runs without them
+	NotSigned    = "NotSigned"      // the signature policy refuses the model
+	RunsUnsigned = "RunsUnsigned"   // a Pod runs with a model that the signature policy does not accept
 	Other        = "TransferFailed"
 )
 
@@ -55,6 +57,10 @@ func Remedy(reason string) string {
 			"Without events, check Fluid's CSI plugin on the node"
 	case NotShown:
 		return "correct the cause in the Pod's events, or change the labels of the models or the volume's attributes"
+	case NotSigned:
+		return "sign the model with the command in its status or the Pod's events, or correct the Helm value signatures.rules"
+	case RunsUnsigned:
+		return "sign the model for the Helm value signatures.rules, or stop the Pods if you do not trust it"
 	case NoProgress:
 		return "check the node's disk, and its connections to tracker and mirror; shoal doctor helps"
 	}

@@ -41,6 +41,9 @@ type DesiredModel struct {
 	Awaited bool `json:"awaited,omitempty"`
 	// ImageVolume means that Pods mount the model as an image volume. Nodes give its layers to their containerd.
 	ImageVolume bool `json:"imageVolume,omitempty"`
+	// SignedFor is the namespace whose signature rule a node applies before it preloads the model. It has no effect on
+	// mounts: there, the Pod's namespace counts.
+	SignedFor string `json:"signedFor,omitempty"`
 	// Paused means that no further node fetches the model. Nodes that have it keep it.
 	Paused bool `json:"paused,omitempty"`
 	// Priority orders the models of a node. Models with a higher priority come first.
