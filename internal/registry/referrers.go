@@ -3,6 +3,7 @@ package registry
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -21,6 +22,12 @@ import (
 
 // maxReferrerPages is the maximum number of pages in a list of referrers. A hostile registry could send pages for ever.
 const maxReferrerPages = 128
+
+// maxReferrerEntry limits the mean size of the entries in a full list, in bytes. Annotations could fill each page.
+const maxReferrerEntry = 64 << 10
+
+// ErrTooManyReferrers means that a list of referrers exceeds the caller's limit.
+var ErrTooManyReferrers = errors.New("the list is too long")
 
 // ListReferrers returns the manifests whose subject is desc. It is an error if there are more than limit. If the
 // registry does not have the referrers API, it reads the fallback tag (distribution-spec, "Referrers Tag Schema"). A
@@ -47,11 +54,16 @@ func (r *Repository) ListReferrers(ctx context.Context, desc ocispec.Descriptor,
 
 func (r *Repository) listReferrers(ctx context.Context, desc ocispec.Descriptor, limit int) ([]ocispec.Descriptor, error) {
 	var all []ocispec.Descriptor
+	size := 0
 	err := r.Referrers(ctx, desc, "", func(page []ocispec.Descriptor) error {
 		if all = append(all, page...); len(all) > limit {
-			return fmt.Errorf("there are more than %d", limit)
+			return fmt.Errorf("%w: there are more than %d", ErrTooManyReferrers, limit)
 		}
-		return nil
+		raw, err := json.Marshal(page)
+		if size += len(raw); size/maxReferrerEntry > limit {
+			return fmt.Errorf("%w: it has more than %d bytes", ErrTooManyReferrers, limit*maxReferrerEntry)
+		}
+		return err
 	})
 	return all, err
 }

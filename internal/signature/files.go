@@ -1,0 +1,230 @@
+package signature
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"sync"
+
+	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/stream"
+	"github.com/shoal-project/shoal/model"
+)
+
+const (
+	// maxHashers files are hashed at once, which is as fast as a good disk. Each takes hashBuffer bytes.
+	maxHashers = 8
+	hashBuffer = 1 << 20
+)
+
+// mayBeUnlisted are files that signing tools leave out, and that no engine loads.
+var mayBeUnlisted = []string{modelSigName, ".gitattributes", ".gitignore"}
+
+// FileList has the hashes of a model.sig whose signature is right.
+type FileList struct {
+	digest digest.Digest
+	files  map[string][]shard
+}
+
+// Digest returns the digest of model.sig.
+func (l *FileList) Digest() digest.Digest { return l.digest }
+
+// GatherFolder reads the model.sig of a folder. The error is a *Refusal if there is none.
+func GatherFolder(dir string) (Evidence, error) {
+	name := filepath.Join(dir, modelSigName)
+	switch info, err := os.Lstat(name); {
+	case errors.Is(err, fs.ErrNotExist):
+		return Evidence{}, refuse("the folder has no signature: %s is missing", modelSigName)
+	case err != nil:
+		return Evidence{}, err
+	case !info.Mode().IsRegular():
+		return Evidence{}, irregular(modelSigName)
+	case info.Size() > maxModelSig:
+		return Evidence{Oversized: true}, nil
+	}
+	raw, err := os.ReadFile(name)
+	return Evidence{ModelSig: raw}, err
+}
+
+func irregular(path string) error {
+	return refuse("%s covers only regular files, and %s is a link or a special file", modelSigName, quote(path, 200))
+}
+
+func changed(path string) error {
+	return refuse("the file %s has other content than %s has signed", quote(path, 200), modelSigName)
+}
+
+// checkNames compares the list with a model's files, whose sizes are given by path.
+func (l *FileList) checkNames(sizes map[string]int64) error {
+	for _, path := range slices.Sorted(maps.Keys(sizes)) {
+		if l.files[path] == nil && !slices.Contains(mayBeUnlisted, path) {
+			return refuse("%s does not list the file %s: remove it, or sign it too", modelSigName, quote(path, 200))
+		}
+	}
+	for _, path := range slices.Sorted(maps.Keys(l.files)) {
+		size, exists := sizes[path]
+		if !exists {
+			return refuse("%s lists the file %s, which is missing", modelSigName, quote(path, 200))
+		}
+		shards := l.files[path]
+		if end := shards[len(shards)-1].end; end != 0 && end != size {
+			return changed(path)
+		}
+	}
+	return nil
+}
+
+// CheckTable returns a *Refusal if the file table shows that img has other files. That saves a download. Success
+// proves nothing, because whoever pushes an image writes its table.
+func (l *FileList) CheckTable(img *model.Image) error {
+	sizes := map[string]int64{}
+	for _, layer := range img.Layers {
+		for _, f := range layer.Files {
+			sizes[f.Path] = f.Size
+			if shards := l.files[f.Path]; len(shards) == 1 && shards[0].sum != f.SHA256 {
+				return changed(f.Path)
+			}
+		}
+	}
+	return l.checkNames(sizes)
+}
+
+// CheckFolder hashes every file below dir. skip names subfolders that are the caller's own, and not the model's.
+// The error is a *Refusal, unless the files cannot be read.
+func (l *FileList) CheckFolder(ctx context.Context, dir string, skip ...string) error {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	sizes, err := listFolder(root.FS(), skip)
+	if err != nil {
+		return err
+	}
+	if err := l.checkNames(sizes); err != nil {
+		return err
+	}
+	// Large files come first, so that the hashers end at about the same time.
+	paths := slices.SortedFunc(maps.Keys(l.files), func(a, b string) int { return cmp.Compare(sizes[b], sizes[a]) })
+	var mu sync.Mutex
+	var wrong []string // all are collected, so that each try names the same file
+	err = inParallel(ctx, min(runtime.GOMAXPROCS(0), maxHashers), paths, func(ctx context.Context, path string) error {
+		f, err := root.Open(filepath.FromSlash(path))
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		same, err := matchesShards(stream.WithContext(ctx, f), sizes[path], l.files[path])
+		if !same {
+			mu.Lock()
+			defer mu.Unlock()
+			wrong = append(wrong, path)
+		}
+		return err
+	})
+	if err == nil && len(wrong) > 0 {
+		return changed(slices.Min(wrong))
+	}
+	return err
+}
+
+// listFolder returns the sizes of all files by path.
+func listFolder(folder fs.FS, skip []string) (map[string]int64, error) {
+	sizes := map[string]int64{}
+	err := fs.WalkDir(folder, ".", func(path string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir() && slices.Contains(skip, path):
+			return fs.SkipDir
+		case entry.IsDir():
+			return nil
+		case !entry.Type().IsRegular():
+			return irregular(path)
+		}
+		info, err := entry.Info()
+		if err == nil {
+			sizes[path] = info.Size()
+		}
+		return err
+	})
+	return sizes, err
+}
+
+// matchesShards hashes a file of about size bytes. The last shard takes all remaining bytes, so none can be added.
+func matchesShards(file io.Reader, size int64, shards []shard) (bool, error) {
+	buffer := make([]byte, min(size+1, hashBuffer))
+	for i, s := range shards {
+		content, sum := file, digest.SHA256.Digester()
+		if i < len(shards)-1 {
+			content = io.LimitReader(file, s.end-s.start)
+		}
+		if _, err := io.CopyBuffer(sum.Hash(), content, buffer); err != nil || sum.Digest() != s.sum {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// CheckImage is CheckFolder for an image in a registry. It reads all layers, and stores nothing.
+func (l *FileList) CheckImage(ctx context.Context, repo *registry.Repository, img *model.Image) error {
+	if err := l.CheckTable(img); err != nil {
+		return err
+	}
+	return inParallel(ctx, parallelReads, img.Layers, func(ctx context.Context, layer model.Layer) error {
+		body, err := repo.OpenRange(ctx, ocispec.Descriptor{Digest: layer.Digest, Size: layer.Size}, 0, layer.Size)
+		if err != nil {
+			return err
+		}
+		defer body.Close()
+		sum := layer.Digest.Verifier()
+		if err := l.checkLayer(io.TeeReader(body, sum), layer); err != nil {
+			return err
+		}
+		if !sum.Verified() {
+			return fmt.Errorf("layer %s is damaged: %s", layer.Digest, repo.RepairAdvice(layer.Digest))
+		}
+		return nil
+	})
+}
+
+func (l *FileList) checkLayer(tar io.Reader, layer model.Layer) error {
+	for i, f := range layer.Files {
+		if err := checkSkeleton(tar, layer, i); err != nil {
+			return err
+		}
+		shards := l.files[f.Path]
+		if shards == nil { // one of mayBeUnlisted
+			shards = []shard{{sum: f.SHA256}}
+		}
+		if same, err := matchesShards(io.LimitReader(tar, f.Size), f.Size, shards); !same {
+			return cmp.Or(err, changed(f.Path))
+		}
+	}
+	return checkSkeleton(tar, layer, len(layer.Files))
+}
+
+// checkSkeleton reads the headers before file i. Other headers could give other files to tools that unpack the tar.
+func checkSkeleton(tar io.Reader, layer model.Layer, i int) error {
+	_, want := layer.SkeletonBefore(i)
+	got := make([]byte, len(want))
+	if _, err := io.ReadFull(tar, got); err != nil {
+		return err
+	}
+	if !bytes.Equal(got, want) {
+		return refuse("layer %s has other tar headers than the files of %s", layer.Digest, modelSigName)
+	}
+	return nil
+}
