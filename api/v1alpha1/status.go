@@ -23,7 +23,13 @@ const (
 	// ConditionDurable: the image outlasts the loss of a node. It exists only while the built-in registry is the only
 	// one of the object. It is not a step either.
 	ConditionDurable = "Durable"
+	// ConditionSigned: all registries have a signature that the hub's policy accepts for the model's namespaces. It
+	// exists only if a rule applies, or if the hub has a key. ConditionReady waits for it if a rule is enforced.
+	ConditionSigned = "Signed"
 )
+
+// SignedAtAnnotation of a ModelDistribution makes the hub look for new signatures whenever its value changes.
+const SignedAtAnnotation = "shoal.dev/signed-at"
 
 // ModelDistributionStatus is the state of a ModelDistribution. It is empty until the controller has seen the
 // object.
@@ -66,6 +72,10 @@ type ModelDistributionStatus struct {
 	// +listType=map
 	// +listMapKey=reference
 	Registries []RegistryStatus `json:"registries,omitempty"`
+	// The image to sign, as host/repository@digest. Its signatures are copied to the other registries. It is in the
+	// registry that the model was packed into, for as long as the spec names that one.
+	// +optional
+	FirstImage string `json:"firstImage,omitempty"`
 	// The image in the built-in registry, as host/repository:tag, for as long as this object keeps one there.
 	// +optional
 	BuiltInImage string `json:"builtInImage,omitempty"`
@@ -80,7 +90,7 @@ type ModelDistributionStatus struct {
 	// The columns of kubectl get.
 	// +optional
 	Summary Summary `json:"summary,omitzero"`
-	// SourceResolved, Packaged, Synced, Distributed, Preloaded, Ready, Healthy and Durable.
+	// SourceResolved, Packaged, Synced, Distributed, Preloaded, Ready, Healthy, Durable and Signed.
 	// +optional
 	// +listType=map
 	// +listMapKey=type
@@ -249,7 +259,7 @@ type NodesStatus struct {
 type NodeFailure struct {
 	// The name of the node.
 	Node string `json:"node"`
-	// The reason in one CamelCase word: TransferFailed. The message says what happened.
+	// The reason in one CamelCase word: TransferFailed or NotSigned. The message says what happened.
 	Reason string `json:"reason"`
 	// What happened, and what to do.
 	// +optional

@@ -21,6 +21,8 @@ const (
 	// ConditionHealthy: mirrors, tracker and peers work, and no Pod waits for the model in vain. It can be false while
 	// ConditionReady is true. Its message lists all problems.
 	ConditionHealthy = "Healthy"
+	// ConditionSigned exists only while nodes miss a signature, and is then false. The hub looks for one meanwhile.
+	ConditionSigned = "Signed"
 )
 
 // SuccessorAnnotation is "true" on a deleted ModelReplica if the hub wants to create another one with its name. The
@@ -157,7 +159,7 @@ type ModelReplicaStatus struct {
 	// Whether a node is downloading the model. Meanwhile, copies to registries that no cluster needs have to wait.
 	// +optional
 	Downloading bool `json:"downloading,omitempty"`
-	// VolumesReady, ImageReadable, Preloaded, Ready and Healthy.
+	// VolumesReady, ImageReadable, Preloaded, Ready, Healthy and Signed.
 	// +optional
 	// +listType=map
 	// +listMapKey=type

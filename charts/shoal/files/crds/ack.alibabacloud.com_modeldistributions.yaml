@@ -1177,8 +1177,8 @@ spec:
                                 description: The name of the node.
                                 type: string
                               reason:
-                                description: 'The reason in one CamelCase word: TransferFailed.
-                                  The message says what happened.'
+                                description: 'The reason in one CamelCase word: TransferFailed
+                                  or NotSigned. The message says what happened.'
                                 type: string
                             required:
                             - node
@@ -1252,7 +1252,7 @@ spec:
                 x-kubernetes-list-type: map
               conditions:
                 description: SourceResolved, Packaged, Synced, Distributed, Preloaded,
-                  Ready, Healthy and Durable.
+                  Ready, Healthy, Durable and Signed.
                 items:
                   description: Condition contains details for one aspect of the current
                     state of this API Resource.
@@ -1317,6 +1317,11 @@ spec:
                   one registry has the complete image. From then on, the fields of the spec that determine the image are
                   immutable.
                 pattern: ^sha256:[0-9a-f]{64}$
+                type: string
+              firstImage:
+                description: |-
+                  The image to sign, as host/repository@digest. Its signatures are copied to the other registries. It is in the
+                  registry that the model was packed into, for as long as the spec names that one.
                 type: string
               neededBytes:
                 description: The size of the source in bytes, for as long as spec.maxBytes

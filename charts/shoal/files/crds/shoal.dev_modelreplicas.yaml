@@ -392,7 +392,8 @@ spec:
             description: The current state. The cluster writes it.
             properties:
               conditions:
-                description: VolumesReady, ImageReadable, Preloaded, Ready and Healthy.
+                description: VolumesReady, ImageReadable, Preloaded, Ready, Healthy
+                  and Signed.
                 items:
                   description: Condition contains details for one aspect of the current
                     state of this API Resource.
@@ -479,8 +480,8 @@ spec:
                           description: The name of the node.
                           type: string
                         reason:
-                          description: 'The reason in one CamelCase word: TransferFailed.
-                            The message says what happened.'
+                          description: 'The reason in one CamelCase word: TransferFailed
+                            or NotSigned. The message says what happened.'
                           type: string
                       required:
                       - node
