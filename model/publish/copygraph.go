@@ -16,6 +16,7 @@ import (
 	"oras.land/oras-go/v2/content"
 	"oras.land/oras-go/v2/errdef"
 
+	"github.com/shoal-project/shoal/internal/oci/sigformat"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
 	"github.com/shoal-project/shoal/model"
@@ -73,12 +74,17 @@ type graphReader struct {
 	bytes     int64 // total size of the manifests
 }
 
+func newGraphReader(from *registry.Repository, log *slog.Logger) *graphReader {
+	g := &graphReader{from: from, log: log, manifests: map[digest.Digest]bool{}, blobs: map[digest.Digest]int64{}}
+	g.graph.signatures = map[string]model.Document{}
+	return g
+}
+
 // readGraph reads the manifests of the image root, and those that refer to them. It adds the ModelPack manifest
 // modelPackTag only if that manifest has the same layers, because another version of the image may have been pushed
 // since root was resolved. reference is used in errors.
 func readGraph(ctx context.Context, from *registry.Repository, root ocispec.Descriptor, reference, modelPackTag string, log *slog.Logger) (*imageGraph, error) {
-	g := &graphReader{from: from, log: log, manifests: map[digest.Digest]bool{}, blobs: map[digest.Digest]int64{}}
-	g.graph.signatures = map[string]model.Document{}
+	g := newGraphReader(from, log)
 	if err := g.addRoot(ctx, root); err != nil {
 		return nil, fmt.Errorf("image %s of %s: %w", reference, from.Name(), err)
 	}
@@ -95,20 +101,30 @@ func readGraph(ctx context.Context, from *registry.Repository, root ocispec.Desc
 // and its attestations and SBOMs (.att, .sbom). Newer versions of cosign use referrers instead
 // (cosign, specs/SIGNATURE_SPEC.md).
 func (g *graphReader) addSignatures(ctx context.Context) error {
-	tags, err := g.from.ListTags(ctx)
+	listed, err := g.from.ListTags(ctx)
 	if err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		g.log.Info("the registry lists no tags: signatures that have only a tag are not copied", "error", err)
-		return nil
+		g.log.Info("the registry lists no tags: attestations and SBOMs that have only a tag are not copied", "error", err)
 	}
-	for _, tag := range tags {
+	// A list can also be cut off or out of date, so the signature that nodes need is always looked up.
+	tags := append(slices.Clone(listed), sigformat.Tag(g.graph.root.Desc.Digest))
+	if len(listed) == 0 {
+		for d := range g.manifests {
+			tags = append(tags, sigformat.Tag(d))
+		}
+	}
+	slices.Sort(tags)
+	for _, tag := range slices.Compact(tags) {
 		signed, _, ok := strings.Cut(tag, ".")
-		if !ok || !g.manifests[digest.Digest(strings.Replace(signed, "-", ":", 1))] {
+		if !ok || len(tag) > maxTag || !g.manifests[digest.Digest(strings.Replace(signed, "-", ":", 1))] {
 			continue
 		}
 		desc, err := g.from.Resolve(ctx, tag)
+		if registry.IsRefusal(registry.StatusOf(err)) && !slices.Contains(listed, tag) {
+			continue
+		}
 		if err != nil {
 			return err
 		}
@@ -220,27 +236,38 @@ func (g *graphReader) addReferrers(ctx context.Context, desc ocispec.Descriptor,
 		if g.manifests[r.Digest] {
 			continue
 		}
-		if !registry.IsManifest(r.MediaType) {
-			g.log.Info("a referrer is not a manifest and is not copied", "digest", r.Digest, "type", r.MediaType)
-			continue
-		}
-		manifest, err := g.readManifest(ctx, r)
-		if errors.Is(err, errdef.ErrNotFound) {
-			g.log.Info("a referrer is listed but does not exist", "digest", r.Digest)
-			continue
+		manifest, ok, err := g.readReferrer(ctx, desc, r)
+		if ok {
+			err = g.addManifest(ctx, manifest, depth)
 		}
 		if err != nil {
 			return err
 		}
-		if subject, err := subjectOf(manifest); err != nil || subject.Digest != desc.Digest {
-			g.log.Info("a manifest is listed as a referrer but has another subject, and is not copied", "digest", r.Digest, "listed", desc.Digest)
-			continue
-		}
-		if err := g.addManifest(ctx, manifest, depth); err != nil {
-			return err
-		}
 	}
 	return nil
+}
+
+// readReferrer reads r, which is listed as a referrer of desc. It returns false if r is none, and after an error.
+func (g *graphReader) readReferrer(ctx context.Context, desc, r ocispec.Descriptor) (model.Document, bool, error) {
+	if !registry.IsManifest(r.MediaType) {
+		g.log.Info("a referrer is not a manifest and is not copied", "digest", r.Digest, "type", r.MediaType)
+		return model.Document{}, false, nil
+	}
+	manifest, err := g.readManifest(ctx, r)
+	if errors.Is(err, errdef.ErrNotFound) {
+		g.log.Info("a referrer is listed but does not exist", "digest", r.Digest)
+		return manifest, false, nil
+	}
+	if err != nil {
+		return manifest, false, err
+	}
+	subject, err := subjectOf(manifest)
+	refers := err == nil && subject.Digest == desc.Digest
+	if !refers {
+		g.log.Info("a manifest is listed as a referrer but has another subject, and is not copied",
+			"digest", r.Digest, "listed", desc.Digest)
+	}
+	return manifest, refers, nil
 }
 
 // addModelPack adds the manifest that tag names, if the image has all of its layers.

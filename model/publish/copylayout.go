@@ -37,12 +37,16 @@ func CopyToLayout(ctx context.Context, cfg CopyConfig, to ocilayout.Location) (*
 	if err != nil {
 		return nil, err
 	}
+	kept, err := keepSignatures(ctx, graph, to)
+	if err != nil {
+		return nil, err
+	}
 	entries, err := layoutEntries(graph, cfg.ToTag)
 	if err != nil {
 		return nil, err
 	}
-	all := slices.Clone(graph.blobs)
-	for _, m := range graph.manifests {
+	all, documents := slices.Clone(graph.blobs), slices.Concat(graph.manifests, kept)
+	for _, m := range documents {
 		all = append(all, m.Desc)
 	}
 	w, err := ocilayout.Create(to, all, entries)
@@ -62,7 +66,7 @@ func CopyToLayout(ctx context.Context, cfg CopyConfig, to ocilayout.Location) (*
 	}); err != nil {
 		return nil, err
 	}
-	manifests, err := writeManifests(ctx, w, graph.manifests)
+	manifests, err := writeManifests(ctx, w, documents)
 	if err == nil {
 		err = w.Commit()
 	}

@@ -66,7 +66,7 @@ func (c *copier) pushManifests(ctx context.Context, graph *imageGraph, absent []
 		t.sent, t.present = t.sent+one.sent, t.present+one.present
 	}
 	for name, signature := range graph.signatures {
-		if err := c.dest.setTag(ctx, signature, c.dest.lookUpTag(ctx, name)); err != nil {
+		if err := c.tagSignature(ctx, name, signature); err != nil {
 			return t, err
 		}
 	}

@@ -1,0 +1,227 @@
+package publish_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+	"oras.land/oras-go/v2/content"
+
+	"github.com/shoal-project/shoal/internal/oci/sigformat"
+	"github.com/shoal-project/shoal/internal/ocilayout"
+	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/model/publish"
+)
+
+const signatureKey = "dev.cosignproject.cosign/signature"
+
+// signByTag sets the signatures under cosign's tag. Signers whose names begin alike sign the same payload.
+func signByTag(t *testing.T, repo *registry.Repository, image ocispec.Descriptor, signers ...string) {
+	t.Helper()
+	m := ociManifest(pushBlob(t, repo, ocispec.MediaTypeImageConfig, fmt.Appendf(nil, `{"by":"%s"}`, signers)), nil)
+	for _, name := range signers {
+		layer := pushBlob(t, repo, "application/vnd.dev.cosign.simplesigning.v1+json", []byte(name[:1]))
+		layer.Annotations = map[string]string{signatureKey: name}
+		m.Layers = append(m.Layers, layer)
+	}
+	if err := repo.Tag(wait.Context(t), pushManifest(t, repo, m.MediaType, m), sigformat.Tag(image.Digest)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// checkSigners reads all blobs of the signatures of signByTag and attach. want has their names, sorted.
+func checkSigners(t *testing.T, repo *registry.Repository, image ocispec.Descriptor, want string) {
+	t.Helper()
+	all, err := repo.ListReferrers(wait.Context(t), image, 10)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if tagged, err := repo.Resolve(wait.Context(t), sigformat.Tag(image.Digest)); err == nil {
+		all = append(all, tagged)
+	}
+	read := func(desc ocispec.Descriptor) []byte {
+		raw, err := content.FetchAll(wait.Context(t), repo, desc)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return raw
+	}
+	var names []string
+	for _, desc := range all {
+		var m ocispec.Manifest
+		json.Unmarshal(read(desc), &m)
+		read(m.Config)
+		for _, l := range m.Layers {
+			name := string(read(l))
+			if m.Subject == nil {
+				name = l.Annotations[signatureKey]
+			}
+			names = append(names, name)
+		}
+	}
+	if slices.Sort(names); strings.Join(names, " ") != want {
+		t.Errorf("%s has the signatures %q, want %q", repo.Name(), names, want)
+	}
+}
+
+// copiedModel returns two repositories with the same unsigned image v1.
+func copiedModel(t *testing.T, east, west *testRegistry) (from, to *registry.Repository, image ocispec.Descriptor) {
+	t.Helper()
+	from, to = east.open("models/m"), west.open("models/m")
+	packTree(t, from, "v1", map[string][]byte{"a.txt": []byte("a")})
+	return from, to, mustCopy(t, publish.CopyConfig{From: from, To: to, Tag: "v1"}).Root
+}
+
+func TestCopyLateSignatures(t *testing.T) {
+	t.Parallel()
+	for name, api := range map[string][2]bool{"the source has the API": {true, false}, "the target has": {false, true}} {
+		t.Run(name, func(t *testing.T) {
+			east, west := newRegistry(t), newRegistry(t)
+			var requests, writes atomic.Int64
+			for i, reg := range []*testRegistry{east, west} {
+				if api[i] {
+					referrersAPI(reg)
+				}
+				next := reg.fault
+				reg.setFault(func(w http.ResponseWriter, r *http.Request) bool {
+					if requests.Add(1); r.Method != http.MethodGet {
+						writes.Add(1)
+					}
+					return next != nil && next(w, r)
+				})
+			}
+			from, to, image := copiedModel(t, east, west)
+			arrive := func(count int, signers string) {
+				t.Helper()
+				for _, want := range []int{count, 0} {
+					requests.Store(0)
+					writes.Store(0)
+					got, err := publish.CopySignatures(wait.Context(t), east.open("models/m"), west.open("models/m"), image.Digest)
+					if got != want || err != nil {
+						t.Fatalf("copied %d, want %d: %v", got, want, err)
+					}
+				}
+				if requests.Load() > 5 || writes.Load() > 0 {
+					t.Errorf("%d requests and %d writes, although nothing is new", requests.Load(), writes.Load())
+				}
+				checkSigners(t, to, image, signers)
+			}
+			arrive(0, "")
+			attach(t, from, image, "bundle")
+			signByTag(t, from, image, "a1")
+			arrive(2, "a1 bundle")
+			signByTag(t, from, image, "a1", "a2")
+			arrive(1, "a1 a2 bundle")
+			signByTag(t, to, image, "a1", "a2", "theirs")
+			attach(t, to, image, "west")
+			arrive(0, "a1 a2 bundle theirs west")
+			signByTag(t, from, image, "a1", "a2", "c")
+			attach(t, from, image, "east")
+			arrive(2, "a1 a2 bundle c east theirs west")
+			if n, err := publish.CopySignatures(wait.Context(t), east.open("models/gone"), to, image.Digest); n != 0 || err != nil {
+				t.Errorf("from a repository that is gone: %d, %v", n, err)
+			}
+		})
+	}
+}
+
+func TestCopySignaturesRefuses(t *testing.T) {
+	t.Parallel()
+	east, west := newRegistry(t), newRegistry(t)
+	from, to, image := copiedModel(t, east, west)
+	fails := func(count int, want string) {
+		t.Helper()
+		got, err := publish.CopySignatures(wait.Context(t), east.open("models/m"), to, image.Digest)
+		if got != count || err == nil || !strings.Contains(err.Error(), want) || registry.Unavailable(err) {
+			t.Errorf("copied %d: %v; want %d and %q", got, err, count, want)
+		}
+	}
+	attach(t, from, image, "good")
+	west.setFault(func(w http.ResponseWriter, r *http.Request) bool {
+		lost := r.Method == http.MethodPut && strings.HasSuffix(r.URL.Path, sigformat.ListTag(image.Digest))
+		if lost {
+			w.WriteHeader(http.StatusCreated)
+		}
+		return lost
+	})
+	fails(0, "does not list them all")
+	west.setFault(nil)
+
+	huge := pushBlob(t, from, "application/vnd.dev.sigstore.bundle.v0.3+json", []byte("huge"))
+	huge.Size = 100e6
+	pushManifest(t, from, ocispec.MediaTypeImageManifest, ociManifest(ocispec.DescriptorEmptyJSON, &image, huge))
+	fails(1, "more than 16 MiB")
+	checkSigners(t, to, image, "good")
+
+	flood := ocispec.Index{MediaType: ocispec.MediaTypeImageIndex}
+	for i := range 10_000 {
+		flood.Manifests = append(flood.Manifests,
+			ocispec.Descriptor{MediaType: ocispec.MediaTypeImageManifest, Digest: digest.FromString(fmt.Sprint(i)), Size: 500})
+	}
+	var requests atomic.Int64
+	east.setFault(func(w http.ResponseWriter, r *http.Request) bool {
+		requests.Add(1)
+		return strings.Contains(r.URL.Path, "/referrers/") && json.NewEncoder(w).Encode(flood) == nil
+	})
+	if fails(0, "more than 1024"); requests.Load() > 2 {
+		t.Errorf("%d requests", requests.Load())
+	}
+}
+
+func TestCopyFindsSignaturesWithoutTagList(t *testing.T) {
+	t.Parallel()
+	east := newRegistry(t)
+	from, to, image := copiedModel(t, east, newRegistry(t))
+	var signers []string
+	for _, status := range []int{http.StatusForbidden, http.StatusNotFound} {
+		east.setFault(func(w http.ResponseWriter, r *http.Request) bool {
+			lists := strings.HasSuffix(r.URL.Path, "/tags/list")
+			if lists {
+				w.WriteHeader(status)
+			}
+			return lists
+		})
+		signers = append(signers, fmt.Sprint(status))
+		signByTag(t, from, image, signers...)
+		mustCopy(t, publish.CopyConfig{From: from, To: to, Tag: "v1"})
+		checkSigners(t, to, image, strings.Join(signers, " "))
+	}
+}
+
+// A repeated copy brings late signatures into a layout and out of it, and each side keeps its own.
+func TestCopyAgainAfterSigning(t *testing.T) {
+	t.Parallel()
+	for name, archive := range map[string]bool{"folder": false, "archive": true} {
+		t.Run(name, func(t *testing.T) {
+			from, to, image := copiedModel(t, newRegistry(t), newRegistry(t))
+			layout := ocilayout.Location{Path: filepath.Join(t.TempDir(), "m"), Archive: archive}
+			carry := func(from, to *registry.Repository, inLayout, atTarget string) {
+				t.Helper()
+				if _, err := publish.CopyToLayout(wait.Context(t), publish.CopyConfig{From: from, Tag: "v1"}, layout); err != nil {
+					t.Fatal(err)
+				}
+				checkSigners(t, openLayout(t, layout), image, inLayout)
+				mustCopy(t, publish.CopyConfig{From: openLayout(t, layout), To: to, Tag: "v1"})
+				checkSigners(t, to, image, atTarget)
+			}
+			carry(from, to, "", "")
+			attach(t, from, image, "bundle")
+			signByTag(t, from, image, "a1")
+			signByTag(t, to, image, "west")
+			carry(from, to, "a1 bundle", "a1 bundle west")
+			signByTag(t, from, image, "a1", "east")
+			carry(from, from, "a1 bundle east", "a1 bundle east")
+			for range 2 {
+				carry(to, from, "a1 bundle east west", "a1 bundle east west")
+			}
+		})
+	}
+}
