@@ -14,6 +14,7 @@ import (
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/prefetch"
 	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/mirror/internal/access"
 	"github.com/shoal-project/shoal/mirror/internal/fill"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
@@ -275,6 +276,7 @@ func statusOf(kind pullapi.Kind, err error) (status int, code string) {
 		{pullapi.ErrName, http.StatusBadRequest, "NAME_INVALID"},
 		{pullapi.ErrReference, http.StatusBadRequest, "DIGEST_INVALID"},
 		{pullapi.ErrRange, http.StatusRequestedRangeNotSatisfiable, "SIZE_INVALID"},
+		{registry.ErrTooManyReferrers, http.StatusUnprocessableEntity, "SIZE_INVALID"},
 		{ErrWrongBytes, http.StatusBadGateway, "DIGEST_INVALID"},
 		{ErrStopped, http.StatusServiceUnavailable, pullapi.CodeUpstream},
 		{registries.ErrSlow, http.StatusServiceUnavailable, pullapi.CodeUpstream},

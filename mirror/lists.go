@@ -2,7 +2,6 @@ package mirror
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -11,8 +10,6 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
-	"github.com/opencontainers/image-spec/specs-go"
-	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
@@ -21,37 +18,11 @@ import (
 // Tags asks upstream for the tags of a repository. query is sent along (n, last). It returns the answer's body and
 // header. The errors are those of Manifest.
 func (m *Mirror) Tags(ctx context.Context, repo Repository, query string) ([]byte, http.Header, error) {
-	return m.list(ctx, repo, "tags/list", query, "application/json")
-}
-
-// Referrers asks upstream for the referrers of a digest. query is sent along (artifactType, n, last). If the registry
-// does not have that API, it reads the fallback tag, so that clients do not have to (distribution-spec, "Referrers
-// Tag Schema"). It returns the answer's body and header.
-func (m *Mirror) Referrers(ctx context.Context, repo Repository, d digest.Digest, query string) ([]byte, http.Header, error) {
-	content, header, err := m.list(ctx, repo, "referrers/"+d.String(), query, ocispec.MediaTypeImageIndex)
-	if !registries.HasStatus(err, http.StatusNotFound) {
-		return content, header, err
-	}
-	header = http.Header{"Content-Type": {ocispec.MediaTypeImageIndex}}
-	fallback, err := m.Manifest(ctx, repo, d.Algorithm().String()+"-"+d.Encoded())
-	switch {
-	case err == nil && fallback.MediaType == ocispec.MediaTypeImageIndex:
-		return fallback.Content, header, nil
-	case err != nil && !registries.HasStatus(err, http.StatusNotFound):
-		return nil, nil, err
-	}
-	none, err := json.Marshal(ocispec.Index{
-		Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: ocispec.MediaTypeImageIndex, Manifests: []ocispec.Descriptor{},
-	})
-	return none, header, err
-}
-
-// list asks upstream for a list. Lists change, so they are not stored.
-func (m *Mirror) list(ctx context.Context, repo Repository, path, query, accept string) ([]byte, http.Header, error) {
 	up, err := m.upstreams.Find(repo.Upstream)
 	if err != nil {
 		return nil, nil, err
 	}
+	path := "tags/list"
 	key := registries.ObjectKey{Repo: repo, What: path}
 	if err := m.failures.Recent(key, time.Now()); err != nil {
 		return nil, nil, err
@@ -59,16 +30,28 @@ func (m *Mirror) list(ctx context.Context, repo Repository, path, query, accept 
 	if query != "" {
 		path += "?" + query
 	}
-	content, header, err := up.Quick.List(ctx, repo, path, accept)
+	content, header, err := up.Quick.List(ctx, repo, path, "application/json")
 	if err != nil {
 		return nil, nil, m.failures.Add(key, err, time.Now())
 	}
 	return content, header, nil
 }
 
+// Referrers returns the body and header of an answer with all referrers of a digest. If the registry does not have that
+// API, it reads the fallback tag, so that clients do not have to (distribution-spec, "Referrers Tag Schema"). All
+// clients share one list for a few seconds, and while upstream is down. So the query is ignored: without the header
+// OCI-Filters-Applied, clients filter the list themselves.
+func (m *Mirror) Referrers(ctx context.Context, repo Repository, d digest.Digest, _ string) ([]byte, http.Header, error) {
+	index, err := m.manifests.Referrers(ctx, repo, d)
+	if err != nil {
+		return nil, nil, err
+	}
+	return index.Content, http.Header{"Content-Type": {index.MediaType}}, nil
+}
+
 func (m *Mirror) serveReferrers(w http.ResponseWriter, r *http.Request, repo Repository, target pullapi.Target) error {
 	d, _ := target.Digest()
-	content, answer, err := m.Referrers(r.Context(), repo, d, listQuery(r))
+	content, answer, err := m.Referrers(r.Context(), repo, d, "")
 	if err != nil {
 		return err
 	}
@@ -94,10 +77,8 @@ func listQuery(r *http.Request) string {
 
 // serveList sends upstream's answer to the client.
 func serveList(w http.ResponseWriter, r *http.Request, content []byte, answer http.Header) {
-	for _, name := range []string{"Content-Type", "Oci-Filters-Applied"} {
-		if value := answer.Get(name); value != "" {
-			w.Header().Set(name, value)
-		}
+	if value := answer.Get("Content-Type"); value != "" {
+		w.Header().Set("Content-Type", value)
 	}
 	if next := nextPage(answer.Get("Link"), r.URL.Path, pullapi.Namespace(r)); next != "" {
 		w.Header().Set("Link", next)

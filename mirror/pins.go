@@ -87,7 +87,8 @@ func (m *Mirror) readImages(ctx context.Context, models []wire.DesiredModel) []i
 	return out
 }
 
-// blobsOf returns the blobs of a model's image. It returns nil if the mirror does not serve its registry.
+// blobsOf returns the blobs of a model's image, and of the signatures that nodes have asked for. It returns nil
+// if the mirror does not serve its registry.
 func (m *Mirror) blobsOf(ctx context.Context, model wire.DesiredModel) (map[digest.Digest]bool, error) {
 	ref, err := registry.ParseReference(model.Reference)
 	if err != nil {
@@ -104,6 +105,9 @@ func (m *Mirror) blobsOf(ctx context.Context, model wire.DesiredModel) (map[dige
 		return nil, err
 	}
 	blobs := map[digest.Digest]bool{}
+	for _, d := range m.manifests.StoredSignatures(repo, manifest.Digest).Blobs {
+		blobs[d] = true
+	}
 	return blobs, m.addBlobs(ctx, repo, manifest, blobs, manifests.MaxDepth)
 }
 

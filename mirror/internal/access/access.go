@@ -26,6 +26,7 @@ type decisionKey struct {
 	version int // of the desired images
 	cluster string
 	repo    registries.Repository
+	kind    pullapi.Kind
 	what    string
 }
 
@@ -55,7 +56,7 @@ func (e *DeniedError) Error() string {
 }
 
 // AuthorizeNode decides whether a node may read target, and returns repo with the account to use. A node may read:
-//  1. the images that its cluster's models need, with the credentials for these models;
+//  1. the images that its cluster's models need, and their signatures, with the credentials for these models;
 //  2. what a registry gives to one of the node's Pods;
 //  3. public images.
 //
@@ -67,15 +68,16 @@ func (c *Checker) AuthorizeNode(ctx context.Context, who Caller, repo registries
 		}
 		return repo, nil
 	}
+	target, isList := signedManifest(target) // a node may list the signatures of what it may read
 	version := c.Version()
 	allowed, desiredErr := c.accountForDesired(ctx, who, repo, target)
 	if allowed != nil {
 		return repo.As(*allowed), nil
 	}
-	if target.Kind == pullapi.Tags || target.Kind == pullapi.Referrers {
+	if target.Kind == pullapi.Tags {
 		return repo.As(registries.Anonymous), nil
 	}
-	if a, ok := c.accountForPodRead(who, repo, target); ok {
+	if a, ok := c.accountForPodRead(who, repo, target); ok && !isList {
 		return repo.As(a), nil
 	}
 	publicErr := c.checkReadable(ctx, repo.As(registries.Anonymous), target)
@@ -94,7 +96,12 @@ func (c *Checker) AuthorizeNode(ctx context.Context, who Caller, repo registries
 			}
 		}
 	}
+	allowed, signatureErr := c.accountForSignature(ctx, who, repo, target, true)
 	switch {
+	case allowed != nil:
+		return repo.As(*allowed), nil
+	case signatureErr != nil:
+		return repo, signatureErr
 	case desiredErr != nil:
 		return repo, desiredErr
 	case registries.Refused(publicErr):
@@ -110,7 +117,7 @@ func (c *Checker) accountForDesired(ctx context.Context, who Caller, repo regist
 	if len(desired) == 0 {
 		return nil, nil //nolint:nilnil // nil means that no model needs it
 	}
-	key := decisionKey{version, who.Cluster, repo, target.Reference}
+	key := decisionKey{version, who.Cluster, repo, target.Kind, target.Reference}
 	if a, _, fresh := c.decisions.Get(key, time.Now()); fresh && target.Kind != pullapi.Tags {
 		return &a, nil
 	}
@@ -128,6 +135,9 @@ func (c *Checker) accountForDesired(ctx context.Context, who Caller, repo regist
 			return &image.account, nil
 		}
 	}
+	if allowed, err := c.accountForSignature(ctx, who, repo, target, false); allowed != nil || err != nil {
+		return allowed, err
+	}
 	return nil, errors.Join(errs...)
 }
 
@@ -135,7 +145,7 @@ func (c *Checker) accountForDesired(ctx context.Context, who Caller, repo regist
 // name a repository, and the expired login of one must not hide that of another.
 func (c *Checker) refusedLast(ctx context.Context, repo registries.Repository, all []desiredImage, target pullapi.Target) []desiredImage {
 	several := slices.ContainsFunc(all, func(image desiredImage) bool { return image.account != all[0].account })
-	if !several || target.Kind == pullapi.Tags || target.Kind == pullapi.Referrers {
+	if !several || target.Kind == pullapi.Tags {
 		return all
 	}
 	var others, refused []desiredImage
@@ -186,6 +196,10 @@ func (c *Checker) checkReadable(ctx context.Context, repo registries.Repository,
 		return err
 	}
 	d, _ := target.Digest()
+	if target.Kind == pullapi.Referrers {
+		_, err := c.cfg.Manifests.Referrers(ctx, repo, d)
+		return err
+	}
 	_, err := c.cfg.Blobs.Stat(ctx, repo, d)
 	return err
 }

@@ -58,6 +58,13 @@ func (d *desiredImages) noteTagged(repo registries.Repository, tag string, now d
 	return roots
 }
 
+// recentDigests returns what noteTagged has last returned.
+func (d *desiredImages) recentDigests(repo registries.Repository, tag string) []digest.Digest {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	return d.taggedBefore[registries.Repository{Upstream: repo.Upstream, Name: repo.Name + ":" + tag}]
+}
+
 // contentOf returns the digests of all manifests and blobs of an image. Manifests that the repository does not have
 // are left out, because a repository may have the image for some platforms only.
 func (c *Checker) contentOf(ctx context.Context, repo registries.Repository, root digest.Digest) (map[digest.Digest]bool, error) {

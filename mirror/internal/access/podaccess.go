@@ -55,6 +55,9 @@ const bearer = "Bearer "
 // AuthorizePod decides whether a Pod may read target. Only the registry's answer to that Pod counts, not what the
 // mirror or the node's cluster may read.
 func (c *Checker) AuthorizePod(ctx context.Context, who Caller, pod PodCredentials, repo registries.Repository, target pullapi.Target) (Decision, error) {
+	if target.Kind == pullapi.Referrers && pod.Client != pullapi.ClientLogin {
+		return Decision{}, nil // containerd asks the registry
+	}
 	user, password, hasLogin := parseBasicAuth(pod.Authorization)
 	var loginErr error
 	if pod.Client == pullapi.ClientLogin && hasLogin {
@@ -68,6 +71,10 @@ func (c *Checker) AuthorizePod(ctx context.Context, who Caller, pod PodCredentia
 		return Decision{Repo: repo.As(registries.Anonymous), Access: pullapi.Public}, nil
 	}
 	if e, ok := errors.AsType[*registries.UpstreamError](publicErr); pod.Client == pullapi.ClientLogin || !ok || e.Down() {
+		if _, isList := signedManifest(target); isList && registries.Refused(loginErr) &&
+			registries.HasStatus(publicErr, http.StatusNotFound) {
+			return Decision{}, publicErr // a public image may lack cosign's tag, whatever the Pod's login is
+		}
 		return Decision{}, cmp.Or(loginErr, publicErr)
 	}
 	token, err := c.checkToken(ctx, repo, pathOf(target), pod.Authorization)

@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/opencontainers/go-digest"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/shoal-project/shoal/internal/recent"
@@ -29,10 +30,14 @@ type Config struct {
 type Cache struct {
 	cfg      Config
 	store    Store
-	readable *recent.Map[registries.ObjectKey, int64] // what upstream let an account read, with a blob's size
+	readable *recent.Map[registries.ObjectKey, int64]         // what upstream let an account read, with a blob's size
+	lists    *recent.Map[registries.ObjectKey, digest.Digest] // see signatures.go
 }
 
 // New returns a Cache.
 func New(cfg Config) *Cache {
-	return &Cache{cfg: cfg, store: cfg.Store, readable: recent.New[registries.ObjectKey, int64](readableFor, maxReadable)}
+	return &Cache{
+		cfg: cfg, store: cfg.Store, readable: recent.New[registries.ObjectKey, int64](readableFor, maxReadable),
+		lists: recent.New[registries.ObjectKey, digest.Digest](min(listFor, cfg.TagTTL), maxLists),
+	}
 }

@@ -17,6 +17,7 @@ type Content struct {
 	Manifests []ocispec.Descriptor `json:"manifests"` // of an index
 	Config    ocispec.Descriptor   `json:"config"`
 	Layers    []ocispec.Descriptor `json:"layers"`
+	Subject   ocispec.Descriptor   `json:"subject"` // of a referrer
 	// Annotations name the file table of a model image.
 	Annotations map[string]string `json:"annotations"`
 }

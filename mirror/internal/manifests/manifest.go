@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/oci/digests"
+	"github.com/shoal-project/shoal/internal/oci/sigformat"
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 )
@@ -26,6 +27,9 @@ func (c *Cache) Manifest(ctx context.Context, repo registries.Repository, refere
 	}
 	if d := digest.Digest(reference); digests.IsSHA256(d) {
 		return c.manifestByDigest(ctx, repo, d)
+	}
+	if _, ok := sigformat.SubjectOf(reference); ok {
+		return c.signatureTag(ctx, repo, reference)
 	}
 	known, err := c.store.ReadTag(repo, reference)
 	if err == nil && time.Since(known.Checked) < c.cfg.TagTTL {
@@ -81,6 +85,11 @@ func (c *Cache) manifestByDigest(ctx context.Context, repo registries.Repository
 			return Manifest{}, err
 		}
 		return manifest, nil
+	case err == nil:
+		// Pods have no notes. Those that wait for another signature must not all ask upstream for the present ones.
+		if _, _, fresh := c.readable.Get(key, time.Now()); fresh && contentOrNone(manifest, nil).Subject.Digest != "" {
+			return manifest, nil
+		}
 	}
 	// The mirror may have the manifest from another repository, or from another account. That gives this account no
 	// right to read it. Upstream has to send it, because a registry could claim to have any manifest.

@@ -77,4 +77,7 @@ func (c *Cache) LastAnswer(key registries.ObjectKey) (size int64, known, fresh b
 }
 
 // ExpireAnswers makes the mirror ask upstream again who may read what, as it does after readableFor.
-func (c *Cache) ExpireAnswers() { c.readable.Clear() }
+func (c *Cache) ExpireAnswers() {
+	c.readable.Clear()
+	c.lists.Clear()
+}

@@ -3,6 +3,7 @@ package registries
 import (
 	"context"
 	"crypto/tls"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -11,11 +12,15 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+	"github.com/opencontainers/image-spec/specs-go"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/time/rate"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/readahead"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/stream"
+	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
 	"github.com/shoal-project/shoal/peer/store"
 )
 
@@ -189,7 +194,7 @@ func (u *Client) ask(ctx context.Context, repo Repository, do func(context.Conte
 	return u.Explain(repo, registry.Cause(do(ctx, client)))
 }
 
-// List reads a list of tags or referrers from a path below a repository. It returns the answer's body and header.
+// List reads a list of tags from a path below a repository. It returns the answer's body and header.
 func (u *Client) List(ctx context.Context, repo Repository, path, accept string) (content []byte, header http.Header, err error) {
 	err = u.ask(ctx, repo, func(ctx context.Context, client *registry.Repository) error {
 		resp, err := client.Request(ctx, http.MethodGet, path, http.Header{"Accept": {accept}})
@@ -202,6 +207,32 @@ func (u *Client) List(ctx context.Context, repo Repository, path, accept string)
 		return err
 	})
 	return content, header, err
+}
+
+// Limits of a list of referrers. Copies have the same, and nodes lower ones.
+const (
+	MaxReferrers      = 1024
+	maxReferrersBytes = 4 << 20
+)
+
+// Referrers returns one index with all referrers of d, also if the registry lists them in pages or under a tag. The
+// error may be registry.ErrTooManyReferrers.
+func (u *Client) Referrers(ctx context.Context, repo Repository, d digest.Digest) (registry.Manifest, error) {
+	index := ocispec.Index{Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: ocispec.MediaTypeImageIndex}
+	err := u.ask(ctx, repo, func(ctx context.Context, client *registry.Repository) error {
+		listed, err := client.ListReferrers(ctx, ocispec.Descriptor{Digest: d}, MaxReferrers)
+		index.Manifests = append([]ocispec.Descriptor{}, listed...) // never null
+		return err
+	})
+	var raw []byte
+	if err == nil {
+		raw, err = json.Marshal(index)
+	}
+	_, tooLong := errors.AsType[*stream.TooLongError](err)
+	if tooLong || errors.Is(err, jsonlimit.ErrLimit) || len(raw) > maxReferrersBytes {
+		return registry.Manifest{}, registry.ErrTooManyReferrers
+	}
+	return registry.Manifest{MediaType: index.MediaType, Digest: digest.FromBytes(raw), Content: raw}, err
 }
 
 // ChangedManifest reads the manifest that a tag or digest names. It returns nil if upstream confirms that this is

@@ -1,0 +1,88 @@
+package manifests
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/internal/oci/digests"
+	"github.com/shoal-project/shoal/internal/oci/sigformat"
+	"github.com/shoal-project/shoal/mirror/internal/registries"
+)
+
+// These limits bound what the signatures of an image can pin on the disk. Those of nodes are lower.
+const (
+	maxSignatures     = 128 // in each form
+	MaxSignatureBytes = 128 << 10
+)
+
+// Signatures are the digests of what the lists of an image lead to.
+type Signatures struct {
+	// Referrers are only listed. See CheckReferrer.
+	Referrers []digest.Digest
+	// Blobs are the layers that have the media type of a signature.
+	Blobs []digest.Digest
+}
+
+// addLayers adds the signatures among the first layers of a manifest.
+func (s *Signatures) addLayers(c Content, first int) {
+	for _, l := range c.Layers[:min(len(c.Layers), first)] {
+		if sigformat.IsLayer(l) && digests.IsSHA256(l.Digest) && l.Size <= MaxSignatureBytes {
+			s.Blobs = append(s.Blobs, l.Digest)
+		}
+	}
+}
+
+// StoredSignatures returns the signatures of an image, as far as the mirror has read them. It asks no registry.
+func (c *Cache) StoredSignatures(repo registries.Repository, image digest.Digest) (s Signatures) {
+	s.addLayers(contentOrNone(c.storedList(repo, sigformat.Tag(image))), maxSignatures)
+	listed := contentOrNone(c.storedList(repo, referrersName(image))).Manifests
+	for _, desc := range listed[:min(len(listed), maxSignatures)] {
+		if !digests.IsSHA256(desc.Digest) {
+			continue
+		}
+		s.Referrers = append(s.Referrers, desc.Digest)
+		if referrer := contentOrNone(c.store.readManifest(desc.Digest)); referrer.Subject.Digest == image {
+			s.addLayers(referrer, 1)
+		}
+	}
+	return s
+}
+
+// contentOrNone returns no content for a manifest that is missing or malformed.
+func contentOrNone(m Manifest, err error) Content {
+	if err == nil {
+		if content, err := Parse(m); err == nil {
+			return content
+		}
+	}
+	return Content{}
+}
+
+// ReadSignatures brings StoredSignatures up to date. The errors are those of Manifest.
+func (c *Cache) ReadSignatures(ctx context.Context, repo registries.Repository, image digest.Digest) error {
+	failed := func(err error) bool { return err != nil && !registries.HasStatus(err, http.StatusNotFound) }
+	if _, err := c.signatureTag(ctx, repo, sigformat.Tag(image)); failed(err) {
+		return err
+	}
+	if _, err := c.referrersList(ctx, repo, image); err != nil {
+		return err
+	}
+	for _, d := range c.StoredSignatures(repo, image).Referrers {
+		if _, err := c.ListedManifest(ctx, repo, d); failed(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// CheckReferrer returns an error with status 404 unless the manifest d has the subject image. A list under a tag can
+// name any other image of the repository.
+func (c *Cache) CheckReferrer(ctx context.Context, repo registries.Repository, image, d digest.Digest) error {
+	m, err := c.ListedManifest(ctx, repo, d)
+	if err == nil && contentOrNone(m, nil).Subject.Digest != image {
+		return NotFound(repo, "the referrer "+d.String())
+	}
+	return err
+}
