@@ -11,6 +11,10 @@ import (
 	"regexp"
 	"strings"
 	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/internal/oci/sigformat"
 )
 
 // Host is the registry's name in image references. It is no address: ICANN has reserved .internal, and each client is
@@ -66,6 +70,22 @@ const UploadAnnotation = "shoal.dev/upload"
 // KeyOf returns the value of UploadAnnotation for a password. Passwords are random, so it does not reveal them.
 func KeyOf(password string) string { return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(password))) }
 
+// signingPrefix marks a value of UploadAnnotation whose password may only add signatures. A hub of an earlier release
+// accepts no password for such a value.
+const signingPrefix = "sign:"
+
+// SigningKeyOf is KeyOf for the password of `shoal sign`.
+func SigningKeyOf(password string) string { return signingPrefix + KeyOf(password) }
+
+// IsSigningKey reports whether a value of UploadAnnotation comes from SigningKeyOf.
+func IsSigningKey(key string) bool { return strings.HasPrefix(key, signingPrefix) }
+
+// SigningGrant returns the Grant of a login that adds signatures to the image d. Its Tag is that of no version, so a
+// registry of an earlier release, which ignores Signs, lets it replace none.
+func SigningGrant(repository string, d digest.Digest) Grant {
+	return Grant{Repository: repository, Tag: sigformat.Tag(d), Signs: d}
+}
+
 // Grant is the hub's answer about a valid login.
 type Grant struct {
 	// Repository is the only one that the login may read and write.
@@ -73,6 +93,8 @@ type Grant struct {
 	// Tag is the only version whose tags and reservation the login may change. Hubs of earlier releases send none.
 	// Such a login may add tags, and replace none.
 	Tag string `json:"tag,omitempty"`
+	// Signs is set if the login may only add signatures to this image.
+	Signs digest.Digest `json:"signs,omitempty"`
 }
 
 // UploadsPath is where the hub checks the password of an upload. NAMESPACE/NAME of the ModelDistribution follows.
