@@ -23,10 +23,10 @@ import (
 // maxReferrerPages is the maximum number of pages in a list of referrers. A hostile registry could send pages for ever.
 const maxReferrerPages = 128
 
-// maxReferrerEntry limits the mean size of the entries in a full list, in bytes. Annotations could fill each page.
-const maxReferrerEntry = 64 << 10
+// maxReferrerBytes limits the entries of all pages together. The annotations of one entry could fill a page.
+const maxReferrerBytes = 8 << 20
 
-// ErrTooManyReferrers means that a list of referrers exceeds the caller's limit.
+// ErrTooManyReferrers means that a list of referrers has too many entries or bytes.
 var ErrTooManyReferrers = errors.New("the list is too long")
 
 // ListReferrers returns the manifests whose subject is desc. It is an error if there are more than limit. If the
@@ -46,6 +46,8 @@ func (r *Repository) ListReferrers(ctx context.Context, desc ocispec.Descriptor,
 		return all, err
 	case ok && refused.StatusCode == http.StatusNotFound:
 		return nil, nil
+	case ok && r.IsMirror() && refused.StatusCode == http.StatusUnprocessableEntity: // it does not pass on a flood
+		return nil, r.wrongContent(op, ErrTooManyReferrers)
 	case isAnswer(err) || retry.Transient(err):
 		return nil, r.Explain(op, err)
 	}
@@ -60,8 +62,8 @@ func (r *Repository) listReferrers(ctx context.Context, desc ocispec.Descriptor,
 			return fmt.Errorf("%w: there are more than %d", ErrTooManyReferrers, limit)
 		}
 		raw, err := json.Marshal(page)
-		if size += len(raw); size/maxReferrerEntry > limit {
-			return fmt.Errorf("%w: it has more than %d bytes", ErrTooManyReferrers, limit*maxReferrerEntry)
+		if size += len(raw); size > maxReferrerBytes {
+			return fmt.Errorf("%w: it has more than %d bytes", ErrTooManyReferrers, maxReferrerBytes)
 		}
 		return err
 	})
