@@ -39,6 +39,10 @@ type PullConfig struct {
 	Progress func(Progress)
 	// Log may be nil.
 	Log *slog.Logger
+	// CheckFiles gets the complete files before they appear, and also a directory that already has the model. skip
+	// names subfolders of dir that are not the model's. After an error, Pull deletes what it has received, unless
+	// ctx has ended. CheckFiles may be nil.
+	CheckFiles func(ctx context.Context, dir string, skip []string) error
 }
 
 // PullResult is the result of Pull.
@@ -68,6 +72,7 @@ type PullResult struct {
 func Pull(ctx context.Context, from ImageReader, reference, dir string, cfg PullConfig) (_ *PullResult, err error) {
 	p := &puller{from: from, blobs: newBlobOpener(from, pullRanges), parallel: parallelOr(cfg.Parallel), onProgress: cfg.Progress, log: cfg.Log}
 	p.blobs.stretch = true
+	p.checkFiles = cfg.CheckFiles
 	if p.log == nil {
 		p.log = slog.New(slog.DiscardHandler)
 	}
@@ -99,6 +104,11 @@ func Pull(ctx context.Context, from ImageReader, reference, dir string, cfg Pull
 		return nil, err
 	}
 	files, err := p.fetchFiles(ctx, part.target)
+	if err == nil && p.checkFiles != nil {
+		if err = p.checkFiles(ctx, files, nil); err != nil && ctx.Err() == nil {
+			return nil, err
+		}
+	}
 	if err == nil {
 		err = p.checkChmod(os.Chmod(files, 0o755))
 	}
@@ -120,6 +130,7 @@ type puller struct {
 	parallel   int
 	onProgress func(Progress)
 	log        *slog.Logger
+	checkFiles func(ctx context.Context, dir string, skip []string) error // may be nil
 
 	// ordinary is the image if result.Image is nil.
 	ordinary *ordinary.Image
@@ -179,6 +190,9 @@ func (p *puller) hasModel(ctx context.Context, target string) (bool, error) {
 	other, err := p.compareFolder(ctx, target)
 	if err == nil && other != "" {
 		err = occupiedError(fmt.Sprintf("%s has other files than this model (%s): choose a new directory, or remove it first", target, other))
+	}
+	if err == nil && p.checkFiles != nil {
+		err = p.checkFiles(ctx, target, []string{partialInside, "lost+found"})
 	}
 	return err == nil, err
 }

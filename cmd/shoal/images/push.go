@@ -26,7 +26,7 @@ Credentials are those of "docker login". Without one for Amazon ECR, the profile
 
 // Commands returns the commands.
 func Commands() []*cobra.Command {
-	return []*cobra.Command{pushCommand(), pullCommand(), copyCommand(), inspectCommand()}
+	return []*cobra.Command{pushCommand(), pullCommand(), copyCommand(), inspectCommand(), verifyCommand()}
 }
 
 func pushCommand() *cobra.Command {
