@@ -96,7 +96,7 @@ type caller struct {
 var errNoLogin = &refusal{
 	http.StatusUnauthorized, "UNAUTHORIZED",
 	"there is no valid login. Pods get a model through its claim, and shoal distribute uploads one. " +
-		"A second shoal distribute for a model ends the login of the first",
+		"A second shoal distribute or shoal sign for a model ends the login of the first",
 }
 
 // identify returns who has sent a request.

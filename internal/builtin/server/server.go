@@ -5,6 +5,7 @@
 //
 //	access.go        who may read and write which repository
 //	version.go       a login changes only its own version
+//	signing.go       a login of `shoal sign` only adds signatures
 //	reservations.go  an image that does not fit is refused before its upload
 //	collect.go       what no tag leads to is deleted while the registry runs
 //
@@ -170,7 +171,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 		return nil
 	}
 	limitMount(r, who)
-	return s.serveWrite(w, r, to)
+	return s.serveWrite(w, r, who, to)
 }
 
 func (s *Server) sendImages(w http.ResponseWriter) error {
@@ -206,7 +207,7 @@ func (s *Server) sendBlob(w http.ResponseWriter, r *http.Request, to target) (se
 func isRead(method string) bool { return method == http.MethodGet || method == http.MethodHead }
 
 // serveWrite passes a request that changes a repository to distribution.
-func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, to target) error {
+func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, who caller, to target) error {
 	if r.Method != http.MethodDelete {
 		if err := s.reservations.checkRoom(max(r.ContentLength, 0)); err != nil {
 			return err
@@ -225,6 +226,11 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, to target) e
 	if r.Method != http.MethodPatch { // it only appends to its own upload, and may take hours
 		s.links.RLock()
 		defer s.links.RUnlock()
+	}
+	if who.grant.Signs != "" && to.tag != "" {
+		if err := s.layout.checkOnlyAdds(r, to); err != nil {
+			return err
+		}
 	}
 	s.app.ServeHTTP(w, r)
 	if r.Method == http.MethodDelete {

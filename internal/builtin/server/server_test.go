@@ -25,6 +25,7 @@ import (
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/disk/format"
+	"github.com/shoal-project/shoal/internal/oci/sigformat"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
@@ -32,7 +33,7 @@ import (
 )
 
 // fixture is a registry behind TLS, on a disk of a given capacity. The login "a@v1" may write a/model:v1, and so on.
-// The login "a" is one that a hub of an earlier release has checked.
+// The login "a" is one that a hub of an earlier release has checked, and "a@sha256-HEX.sig" one of shoal sign.
 type fixture struct {
 	t        *testing.T
 	dir, ca  string
@@ -77,6 +78,9 @@ func (f *fixture) config() Config {
 				return builtin.Grant{}, ErrRefused
 			}
 			namespace, tag, _ := strings.Cut(user, "@")
+			if d, ok := sigformat.SubjectOf(tag); ok {
+				return builtin.SigningGrant(namespace+"/model", d), nil
+			}
 			return builtin.Grant{Repository: namespace + "/model", Tag: tag}, nil
 		},
 	}

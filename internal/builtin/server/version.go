@@ -22,6 +22,9 @@ func (l layout) checkVersion(grant builtin.Grant, method string, to target) erro
 	if to.tag == "" || isRead(method) {
 		return nil
 	}
+	if grant.Signs != "" {
+		return checkSigningTag(grant, to.tag)
+	}
 	allowed, err := l.mayChange(grant, to)
 	if allowed || err != nil {
 		return err
