@@ -12,6 +12,7 @@
 //
 //	images/          push, pull, copy and inspect: images in registries
 //	distribute.go    from a model hub or a folder to a claim
+//	sign.go          runs cosign on the image of a model
 //	cache.go         saves and restores compile caches
 //	distribution.go  apply, plan, status and explain: ModelDistributions
 //	cluster.go       the clusters of a hub
@@ -68,7 +69,7 @@ func root() *cobra.Command {
 	}
 	cmd.SetVersionTemplate(thisRelease().String() + "\n")
 	cmd.AddCommand(images.Commands()...)
-	cmd.AddCommand(distributeCommand(), cacheCommand(), migrateCommand(), dashboardCommand(), doctorCommand())
+	cmd.AddCommand(distributeCommand(), signCommand(), cacheCommand(), migrateCommand(), dashboardCommand(), doctorCommand())
 	cmd.AddCommand(certsCommand(), desiredCommand(), planCommand(), applyCommand(), statusCommand(), explainCommand(), clusterCommand(), uninstallCommand(), versionCommand())
 	cmd.AddCommand(linuxCommands()...)
 	return cmd

@@ -62,7 +62,10 @@ func (r *distribution) upload(ctx context.Context) (key string, err error) {
 	case ctx.Err() != nil:
 		return key, ctx.Err()
 	case err == nil:
-		return key, r.endUpload(ctx, key)
+		if err = r.endUpload(ctx, key); err != nil {
+			err = fmt.Errorf("the files are uploaded, but the hub cannot be told: run the command again: %w", readable(err))
+		}
+		return key, err
 	case d != nil && d.Status.Digest != "":
 		_ = r.endUpload(ctx, key) // err says more, and the password is lost with this process
 	case r.created != "" && isRefusal(err):
@@ -114,7 +117,8 @@ func (r *distribution) awaitRegistry(ctx context.Context, key string) (d *v1alph
 		waitsFor := "the hub has not answered yet: if this does not change, check that Shoal's controller runs"
 		switch upload := d.Status.Upload; {
 		case d.Annotations[builtin.UploadAnnotation] != key:
-			return false, errors.New("another upload has replaced this one, or the annotation " + builtin.UploadAnnotation + " was removed")
+			return false, errors.New("another upload or shoal sign has replaced this login, or the annotation " +
+				builtin.UploadAnnotation + " was removed")
 		case upload == nil || upload.Key != key:
 		case upload.Refused:
 			return false, fmt.Errorf("%w: %s", errUploadRefused, upload.Message)
@@ -219,8 +223,5 @@ func (r *distribution) endUpload(ctx context.Context, key string) error {
 	path := "/metadata/annotations/" + strings.ReplaceAll(builtin.UploadAnnotation, "/", "~1")
 	patch := fmt.Appendf(nil, `[{"op":"test","path":%[1]q,"value":%[2]q},{"op":"remove","path":%[1]q}]`, path, key)
 	_, err := r.distributions.Namespace(r.is.namespace).Patch(ctx, r.is.name, types.JSONPatchType, patch, metav1.PatchOptions{FieldManager: distributeManager})
-	if err != nil {
-		return fmt.Errorf("the files are uploaded, but the hub cannot be told: run the command again: %w", readable(err))
-	}
-	return nil
+	return err
 }

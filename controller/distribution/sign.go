@@ -1,0 +1,171 @@
+package distribution
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"strings"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	orasregistry "oras.land/oras-go/v2/registry"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/registry"
+)
+
+// SignOptions are the options of Sign.
+type SignOptions struct {
+	// Name is that of the ModelDistribution.
+	Name string
+	// Verify runs `cosign verify` instead of `cosign sign`.
+	Verify bool
+	// Flags are passed to cosign.
+	Flags []string
+	// Open opens an image in any registry but the built-in one, with the user's login.
+	Open func(ctx context.Context, reference string) (*registry.Repository, error)
+	// In, Out and Progress are the standard streams of cosign. Progress also gets the text of Sign.
+	In            io.Reader
+	Out, Progress io.Writer
+}
+
+const (
+	// loginWait is how long Sign waits for the hub and the built-in registry.
+	loginWait = 2 * time.Minute
+	// cleanUpTime is how long Sign takes at most to end its login or its reservation, also after ^C.
+	cleanUpTime = 10 * time.Second
+)
+
+// Sign runs the cosign of PATH on the image from which the hub copies a model's signatures. It returns an error unless
+// the registry has a new signature afterwards.
+func (c *Client) Sign(ctx context.Context, opts SignOptions) error {
+	program, err := exec.LookPath("cosign")
+	if err != nil {
+		return fmt.Errorf("install cosign (github.com/sigstore/cosign): %w", err)
+	}
+	is := selection{c.namespace, opts.Name}
+	md, err := c.get(ctx, is)
+	if err != nil {
+		return err
+	}
+	s := &signing{SignOptions: opts, program: program, login: &distribution{
+		Client: c, DistributeOptions: DistributeOptions{Progress: opts.Progress}, is: is, password: rand.Text(),
+	}}
+	if err := s.run(ctx, md); err != nil {
+		return fmt.Errorf("modeldistribution %s/%s: %w", is.namespace, is.name, err)
+	}
+	return nil
+}
+
+// signing is one call of Sign.
+type signing struct {
+	SignOptions
+	program string
+	login   *distribution // reaches the built-in registry as an upload does
+	image   orasregistry.Reference
+}
+
+func (s *signing) digest() digest.Digest { return digest.Digest(s.image.Reference) }
+
+func (s *signing) run(ctx context.Context, md *v1alpha1.ModelDistribution) (err error) {
+	if s.image, err = imageToSign(md); err != nil {
+		return err
+	}
+	fmt.Fprintf(s.Progress, "model:    %s:%s\nsource:   %q\nrevision: %q\nimage:    %s\n",
+		md.Spec.ModelName, md.Spec.ModelVersion, sourceText(&md.Spec.ModelSource), md.Status.Revision, s.image)
+	if s.image.Registry == builtin.Host {
+		if err = s.runOnBuiltIn(ctx, md); errors.Is(err, errUploadRefused) { // there are no files
+			err = errors.New(strings.TrimPrefix(err.Error(), errUploadRefused.Error()+": "))
+		}
+	} else {
+		err = s.runDirectly(ctx)
+	}
+	if err != nil || s.Verify {
+		return err
+	}
+	fmt.Fprintf(s.Progress, "modeldistribution %s/%s signed\n", md.Namespace, md.Name)
+	if err := s.annotate(ctx, v1alpha1.SignedAtAnnotation, time.Now().UTC().Format(time.RFC3339Nano)); err != nil {
+		fmt.Fprintln(s.Progress, "note: the hub cannot be told, and finds the signature at its next check:", err)
+	}
+	return nil
+}
+
+func imageToSign(md *v1alpha1.ModelDistribution) (orasregistry.Reference, error) {
+	image, err := orasregistry.ParseReference(md.Status.FirstImage)
+	switch {
+	case md.DeletionTimestamp != nil:
+		return image, errors.New("it is being deleted")
+	case md.Status.Digest == "":
+		return image, fmt.Errorf("it is not packed yet: see shoal explain %s -n %s", md.Name, md.Namespace)
+	case md.Status.FirstImage == "":
+		return image, errors.New("the hub names no image to sign: upgrade Shoal in the cluster, with its CRDs")
+	case err != nil || image.ValidateReferenceAsDigest() != nil || image.Reference != md.Status.Digest:
+		return image, fmt.Errorf("status.firstImage is %.300q, which is not the image of status.digest", md.Status.FirstImage)
+	}
+	return image, nil
+}
+
+func (s *signing) runDirectly(ctx context.Context) error {
+	repo, err := s.Open(ctx, s.image.String())
+	if err != nil {
+		return err
+	}
+	defer repo.Close()
+	return s.runCosign(ctx, repo, s.image.Registry)
+}
+
+// runOnBuiltIn gets a login that only adds signatures, and ends it afterwards.
+func (s *signing) runOnBuiltIn(ctx context.Context, md *v1alpha1.ModelDistribution) error {
+	if other := md.Annotations[builtin.UploadAnnotation]; other != "" && !builtin.IsSigningKey(other) {
+		return errors.New("its files are being uploaded: let shoal distribute finish, or remove the annotation " +
+			builtin.UploadAnnotation)
+	}
+	key := builtin.SigningKeyOf(s.login.password)
+	if err := s.annotate(ctx, builtin.UploadAnnotation, key); err != nil {
+		return fmt.Errorf("ask for a login to the built-in registry: %w", err)
+	}
+	defer s.cleanUp(ctx, "remove the annotation "+builtin.UploadAnnotation, func(ctx context.Context) error {
+		return readable(s.login.endUpload(ctx, key))
+	})
+	waiting, cancel := context.WithTimeout(ctx, loginWait)
+	defer cancel()
+	md, err := s.login.awaitRegistry(waiting, key)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return fmt.Errorf("no login to the built-in registry after %s: run shoal doctor", loginWait)
+	}
+	if err != nil {
+		return err
+	}
+	client, err := s.login.connect(ctx, md.Status.Upload)
+	if err != nil {
+		return err
+	}
+	return s.runThroughProxy(ctx, client)
+}
+
+// cleanUp calls undo, also if ctx has ended. A failure is only a note.
+func (s *signing) cleanUp(ctx context.Context, what string, undo func(context.Context) error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanUpTime)
+	defer cancel()
+	if err := undo(ctx); err != nil {
+		fmt.Fprintf(s.Progress, "note: cannot %s: %v\n", what, err)
+	}
+}
+
+func (s *signing) annotate(ctx context.Context, key, value string) error {
+	added := metav1.ObjectMeta{Annotations: map[string]string{key: value}}
+	patch, err := json.Marshal(metav1.PartialObjectMetadata{ObjectMeta: added})
+	if err != nil {
+		return err
+	}
+	is, options := s.login.is, metav1.PatchOptions{FieldManager: "shoal-sign"}
+	_, err = s.login.distributions.Namespace(is.namespace).Patch(ctx, is.name, types.MergePatchType, patch, options)
+	return readable(err)
+}
