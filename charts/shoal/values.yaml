@@ -83,6 +83,19 @@ compileCaches:
   # Namespaces whose Pods may [name a compile cache in the annotation `shoal.dev/cache`](../../docs/compile-caches.md). They have to exist. `["*"]`: all. Empty: none, and Shoal gets no rights for it
   namespaces: []
 
+signatures:
+  # [Who must have signed](../../docs/signatures.md) the models that Pods of this cluster mount. A rule has `namespaces` (names, `PREFIX*` or `*`), and `keys` in PEM or `identities` (`issuer`, and `subject` or `subjectPattern`). Also possible are `mode: warn` and `allowImageVolumes: true`. Empty: nothing is checked
+  rules: []
+  # Sigstore's trusted root, which `identities` need. Set it with `--set-file signatures.trustedRoot=trusted_root.json`
+  trustedRoot: ""
+  signing:
+    # Secret in this namespace with `cosign.key`, and `cosign.password` if it is encrypted. The hub signs the models that match both lists below. Empty: it signs nothing
+    keySecret: ""
+    # Namespaces whose ModelDistributions it signs: names, `PREFIX*` or `*`
+    namespaces: []
+    # Patterns of the sources that it signs, such as `oss://models/released/*`, `hf://Qwen/*` or `upload`. A source with an endpoint of its own needs it here: `s3://models/* endpoint=https://minio.example.com`
+    sources: []
+
 steering:
   # Whether new Pods [prefer the nodes that have their model](../../docs/volumes.md#start-pods-where-the-model-is)
   enabled: true
@@ -146,7 +159,7 @@ registry:
     className: ""
   # How much of its volume it leaves free, as a share or in bytes. Empty: `peer.keepFree`. Use `1GiB` for a volume that nothing else uses
   keepFree: ""
-  # Groups that may connect to it through the API server, to upload a folder. An upload also needs the right to create ModelDistributions
+  # Groups that may connect to it through the API server, to upload a folder or sign a model. Both also need the right to create ModelDistributions
   uploadGroups: ["system:authenticated"]
 
 # The values of `controller`, for the tracker

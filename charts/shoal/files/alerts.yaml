@@ -8,7 +8,15 @@ groups:
     labels:
       severity: warning
     annotations:
-      summary: "The node {{ $labels.stuck_node }} has {{ $labels.reason }} with {{ or $labels.model \"an inline volume\" }}."
+      summary: >-
+        {{ $model := or $labels.model "an inline volume" -}}
+        {{ if eq $labels.reason "RunsUnsigned" -}}
+        Pods on {{ $labels.stuck_node }} run with {{ $model }}, which has no accepted signature.
+        {{- else if eq $labels.reason "NotSigned" -}}
+        The node {{ $labels.stuck_node }} refuses {{ $model }}, which has no accepted signature.
+        {{- else -}}
+        The node {{ $labels.stuck_node }} has {{ $labels.reason }} with {{ $model }}.
+        {{- end }}
       description: "To do: {{ $labels.remedy }}."
       runbook_url: https://github.com/shoal-project/shoal/blob/main/docs/monitoring.md#shoalmodelstuck
   - alert: ShoalModelHeld

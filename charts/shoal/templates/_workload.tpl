@@ -62,6 +62,11 @@ Cluster Autoscaler removes no node with an emptyDir that is not named in the ann
 {{- with include "shoal.extraCAs" $workload }}
 {{- $_ := set $annotations "shoal.dev/extra-cas" (sha256sum .) }}{{/* a program reads them only when it starts */}}
 {{- end }}
+{{- if has (last .) (list "peer" "controller") }}
+{{- with include "shoal.signaturePolicy" (first .) }}
+{{- $_ := set $annotations "shoal.dev/signature-policy" . }}{{/* see _signatures.tpl */}}
+{{- end }}
+{{- end }}
 {{- $labels := include "shoal.selector" $workload | fromYaml }}
 {{- if eq (last .) "peer" }}
 {{- $labels = merge $labels (include "shoal.gossipLabels" (first .) | fromYaml) }}

@@ -140,6 +140,18 @@ spec:
         - {{ printf "--reach=%s=%s" $host $url | quote }}
         {{- end }}
         {{- end }}
+        {{- if include "shoal.signaturePolicy" . }}
+        {{- include "shoal.signaturePolicyArg" . | nindent 8 }}
+        {{- end }}
+        {{- if include "shoal.signingSecret" . }}
+        - --signing-key-dir=/etc/shoal/signing-key
+        {{- range .Values.signatures.signing.namespaces }}
+        - {{ print "--signing-namespace=" . | quote }}
+        {{- end }}
+        {{- range .Values.signatures.signing.sources }}
+        - {{ print "--signing-source=" . | quote }}
+        {{- end }}
+        {{- end }}
         {{- include "shoal.extraArgs" (list . "controller") | nindent 8 }}
         {{- include "shoal.env" (list . list "controller") | nindent 8 }}
         {{- include "shoal.cloudKeys" . | nindent 8 }}
@@ -174,6 +186,14 @@ spec:
           readOnly: true
         {{- end }}
         {{- include "shoal.extraCAsMount" . | nindent 8 }}
+        {{- if include "shoal.signaturePolicy" . }}
+        {{- include "shoal.signaturePolicyMount" . | nindent 8 }}
+        {{- end }}
+        {{- if include "shoal.signingSecret" . }}
+        - name: signing-key
+          mountPath: /etc/shoal/signing-key
+          readOnly: true
+        {{- end }}
       volumes:
       {{- if include "shoal.engine" . }}
       - name: engine
@@ -181,6 +201,14 @@ spec:
           secretName: {{ .Values.hub.engine.secret | quote }}
       {{- end }}
       {{- include "shoal.extraCAsVolume" . | nindent 6 }}
+      {{- if include "shoal.signaturePolicy" . }}
+      {{- include "shoal.signaturePolicyVolume" . | nindent 6 }}
+      {{- end }}
+      {{- with include "shoal.signingSecret" . }}
+      - name: signing-key
+        secret:
+          secretName: {{ . | quote }}
+      {{- end }}
       {{- if include "shoal.packsInJobs" . }}
       - name: job-pod
         configMap:

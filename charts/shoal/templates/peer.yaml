@@ -100,6 +100,9 @@ spec:
         {{- include "shoal.issuerArgs" . | nindent 8 }}
         {{- include "shoal.gossipArgs" . | nindent 8 }}
         {{- include "shoal.containerdArgs" . | nindent 8 }}
+        {{- if include "shoal.signaturePolicy" . }}
+        {{- include "shoal.signaturePolicyArg" . | nindent 8 }}
+        {{- end }}
         {{- include "shoal.extraArgs" (list . "peer") | nindent 8 }}
         {{- include "shoal.env" (list . (include "shoal.peerEnv" . | fromYamlArray) "peer") | nindent 8 }}
         {{- with include "shoal.metricsPorts" . }}
@@ -130,6 +133,9 @@ spec:
         volumeMounts:
         {{- include "shoal.issuerMount" . | nindent 8 }}
         {{- include "shoal.extraCAsMount" . | nindent 8 }}
+        {{- if include "shoal.signaturePolicy" . }}
+        {{- include "shoal.signaturePolicyMount" . | nindent 8 }}
+        {{- end }}
         {{- if include "shoal.asksKubelet" . }}
         # Privilege: reads the configuration of the kubelet, see peer-kubelet.yaml.
         - name: kubelet-token
@@ -163,6 +169,9 @@ spec:
       volumes:
       {{- include "shoal.issuerVolume" . | nindent 6 }}
       {{- include "shoal.extraCAsVolume" . | nindent 6 }}
+      {{- if include "shoal.signaturePolicy" . }}
+      {{- include "shoal.signaturePolicyVolume" . | nindent 6 }}
+      {{- end }}
       {{- if include "shoal.asksKubelet" . }}
       - name: kubelet-token
         projected:

@@ -21,6 +21,25 @@ tests:
         description: "To do: log in."
         runbook_url: https://github.com/shoal-project/shoal/blob/main/docs/monitoring.md#shoalmodelstuck
   - {alertname: ShoalModelStuck, eval_time: 2m, exp_alerts: []}
+- interval: 15s
+  input_series:
+  - {series: 'shoal_model_stuck{model="a.m", stuck_node="gpu-1", reason="RunsUnsigned", remedy="sign"}', values: _ 1x3}
+  - {series: 'shoal_model_stuck{stuck_node="gpu-2", reason="NotSigned", remedy="sign"}', values: _ 1x3}
+  alert_rule_test:
+  - {alertname: ShoalModelStuck, eval_time: 0s, exp_alerts: []}
+  - alertname: ShoalModelStuck
+    eval_time: 1m
+    exp_alerts:
+    - exp_labels: {model: "a.m", stuck_node: "gpu-1", reason: "RunsUnsigned", remedy: "sign", severity: "warning"}
+      exp_annotations:
+        summary: Pods on gpu-1 run with a.m, which has no accepted signature.
+        description: "To do: sign."
+        runbook_url: https://github.com/shoal-project/shoal/blob/main/docs/monitoring.md#shoalmodelstuck
+    - exp_labels: {stuck_node: "gpu-2", reason: "NotSigned", remedy: "sign", severity: "warning"}
+      exp_annotations:
+        summary: The node gpu-2 refuses an inline volume, which has no accepted signature.
+        description: "To do: sign."
+        runbook_url: https://github.com/shoal-project/shoal/blob/main/docs/monitoring.md#shoalmodelstuck
 - interval: 1m
   input_series:
   - {series: 'shoal_model_state{model="a.held", state="Held"}', values: 1x20}
