@@ -101,6 +101,12 @@ bench-idle: BENCH = CheckModel|IdleNode
 bench-idle: bin/shoal #: measure idle peers
 	@$(GOBENCH) -p 1 ./peer/store ./bench/busy
 
+# Measures what signatures add to a mount (as root), and how fast hostile ones are refused, in a minute.
+.PHONY: bench-signatures
+bench-signatures: bin/shoal #: measure the check of signatures
+	@$(GOBENCH) ./bench/busy -bench SignedMounts
+	@$(GOBENCH) ./internal/signature -benchtime 20x
+
 # Simulates a thousand nodes and a model of 1 TB in virtual time. The tracker's code is real; links and the torrent library are simulated.
 # First, it repeats some measurements of bench-fanout for comparison. The last line of the output is a JSON object.
 # make bench-sim ARGS="--nodes 100 --rate 25gbit", or ARGS=--help

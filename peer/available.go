@@ -11,6 +11,7 @@ import (
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/layers"
+	"github.com/shoal-project/shoal/peer/internal/signed"
 	"github.com/shoal-project/shoal/peer/store"
 )
 
@@ -32,13 +33,16 @@ func (t *task) takeBaseline(img *image.Image) baseline {
 
 // keepAvailable makes the model's files available, and repairs them when they are damaged. It returns when ctx ends, or
 // with an error that a repair would not solve.
-func (t *task) keepAvailable(ctx context.Context, img *image.Image) error {
+func (t *task) keepAvailable(ctx context.Context, img *image.Image, unchecked *signed.Files) error {
 	for {
 		if err := t.layers.AwaitComplete(ctx); err != nil {
 			return err
 		}
 		before := t.takeBaseline(img) // first, so that damage found in the meantime is not missed
-		err := t.makeAvailable(ctx, img, before)
+		err := t.checkFiles(ctx, img, unchecked)
+		if err == nil {
+			err = t.makeAvailable(ctx, img, before)
+		}
 		if err == nil {
 			err = t.awaitDamage(ctx, img, before)
 		}
@@ -57,7 +61,7 @@ func (t *task) keepAvailable(ctx context.Context, img *image.Image) error {
 
 // makeAvailable makes the model's files visible in its folder.
 func (t *task) makeAvailable(ctx context.Context, img *image.Image, before baseline) error {
-	tree, err := img.MakeAvailable(ctx, t.peer.cfg.Store, t.model.Name)
+	tree, err := img.MakeAvailable(ctx, t.peer.cfg.Store, t.model.Name, t.peer.saved.MayUnpack)
 	if err != nil {
 		return err
 	}
@@ -112,7 +116,7 @@ func (t *task) inspect(ctx context.Context, img *image.Image, before baseline) e
 	err = t.verifySuspected(ctx, img, before, found)
 	stop()
 	if err == nil {
-		_, err = img.MakeAvailable(ctx, p.cfg.Store, t.model.Name) // the store notes the new modification times
+		_, err = img.MakeAvailable(ctx, p.cfg.Store, t.model.Name, p.saved.MayUnpack) // the store notes the new modification times
 	}
 	if err != nil {
 		return err

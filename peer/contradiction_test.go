@@ -50,7 +50,7 @@ func TestContradiction(t *testing.T) {
 // delivers the bytes of that root.
 func (r *region) pushContradiction(tag string, layer model.Layer) (otherRoot model.Hash) {
 	r.T.Helper()
-	ctx, repo := wait.Context(r.T), r.Open(tag)
+	ctx := wait.Context(r.T)
 	content := r.Read(tag, ocispec.Descriptor{MediaType: ocispec.MediaTypeImageLayer, Digest: layer.Digest, Size: layer.Size})
 	at := layer.Size / 2
 	content[at] ^= 0xff
@@ -58,6 +58,15 @@ func (r *region) pushContradiction(tag string, layer model.Layer) (otherRoot mod
 	if err := r.Control.PutHashes(ctx, wire.Key{Digest: layer.Digest, Root: otherRoot}, layer.Size, hashes); err != nil {
 		r.T.Fatal(err)
 	}
+	r.pushForgery(tag, layer.Root.String(), otherRoot.String())
+	r.SetFault(flipByte(r.T, layer, at))
+	return otherRoot
+}
+
+// pushForgery copies the image of tag to the tag "wrong", and replaces a hash in its metadata.
+func (r *region) pushForgery(tag, right, forged string) {
+	r.T.Helper()
+	ctx, repo := wait.Context(r.T), r.Open(tag)
 	var index ocispec.Index
 	top, err := repo.Resolve(ctx, tag)
 	if err != nil {
@@ -70,13 +79,13 @@ func (r *region) pushContradiction(tag string, layer model.Layer) (otherRoot mod
 	if err := json.Unmarshal(r.Read(tag, index.Manifests[0]), &m); err != nil {
 		r.T.Fatal(err)
 	}
-	// The root is in the file table, and in the manifest, which names the table.
+	// A root is in the file table, and in the manifest, which names the table.
 	old, table := m.Annotations[model.AnnotationFileTable], ocispec.Descriptor{MediaType: model.MediaTypeFileTable}
 	table.Digest = digest.Digest(old)
 	if _, err := fmt.Sscan(m.Annotations[model.AnnotationFileTableSize], &table.Size); err != nil {
 		r.T.Fatal(err)
 	}
-	files := strings.ReplaceAll(string(r.Read(tag, table)), layer.Root.String(), otherRoot.String())
+	files := strings.ReplaceAll(string(r.Read(tag, table)), right, forged)
 	table.Digest = digest.FromString(files)
 	if err := repo.Push(ctx, table, strings.NewReader(files)); err != nil {
 		r.T.Fatal(err)
@@ -85,13 +94,11 @@ func (r *region) pushContradiction(tag string, layer model.Layer) (otherRoot mod
 	if err != nil {
 		r.T.Fatal(err)
 	}
-	raw = []byte(strings.NewReplacer(layer.Root.String(), otherRoot.String(), old, table.Digest.String()).Replace(string(raw)))
+	raw = []byte(strings.NewReplacer(right, forged, old, table.Digest.String()).Replace(string(raw)))
 	desc := ocispec.Descriptor{MediaType: m.MediaType, Digest: digest.FromBytes(raw), Size: int64(len(raw))}
 	if err := repo.PushReference(ctx, desc, bytes.NewReader(raw), "wrong"); err != nil {
 		r.T.Fatal(err)
 	}
-	r.SetFault(flipByte(r.T, layer, at))
-	return otherRoot
 }
 
 // flipByte returns a fault: the byte at off of the layer is wrong in every answer.
@@ -152,7 +159,7 @@ func (n *node) storeContradiction(tag string, layer digest.Digest) {
 			n.t.Fatal(err)
 		}
 	}
-	if _, err := img.MakeAvailable(ctx, s, tag); err != nil {
+	if _, err := img.MakeAvailable(ctx, s, tag, n.saved.MayUnpack); err != nil {
 		n.t.Fatal(err)
 	}
 	if _, ok := errors.AsType[*store.CorruptError](wrong.VerifyDigest(ctx)); !ok {

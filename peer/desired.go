@@ -6,11 +6,13 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strconv"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/signature"
 	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/transfer"
 	"github.com/shoal-project/shoal/tracker/client"
@@ -33,11 +35,14 @@ type demand struct {
 	// volume is set together with login. Each inline volume has its own demand: it resolves its tag when it is created,
 	// and a Pod must not get an image that only an earlier Pod was allowed to read.
 	volume string
+	// rule says who must have signed the image. It may be nil. replica is the model's name in the command that signs it.
+	rule    *signature.Rule
+	replica string
 }
 
 // key is the same for demands that share a task.
 func (d demand) key() string {
-	key := d.Name + " " + d.Reference
+	key := strconv.Quote(d.rule.String()) + d.Name + " " + d.Reference // no name from the tracker can imitate a rule
 	if d.login != nil {
 		key += " " + d.login.Username + " " + d.login.Password + " " + d.volume
 	}
@@ -49,34 +54,49 @@ func (d demand) key() string {
 func (p *Peer) demands() []demand {
 	var all []demand
 	for _, m := range slices.Concat(p.cfg.Models, p.desired) {
-		all = append(all, demand{DesiredModel: m})
+		all = append(all, p.demandFor(m))
 	}
-	seen := map[string]bool{} // each of many Pods may select the same hundreds of models
-	for _, v := range p.volumes {
-		if v.restored && v.Inline() {
-			continue // its login is gone, so its image cannot be fetched again
-		}
-		d := v.demand()
-		if seen[d.key()] {
-			continue
-		}
-		seen[d.key()] = true
+	for _, d := range p.volumeDemands() {
 		if i := slices.IndexFunc(all, func(other demand) bool { return other.Name == d.Name && other.key() == d.key() }); i >= 0 {
 			all[i].Priority = room.AwaitedPriority
 			continue
 		}
 		if slices.ContainsFunc(all, func(other demand) bool { return d.Name != "" && other.Name == d.Name }) {
-			d.Name = "" // the name belongs to another image now
+			d.Name = "" // the name belongs to another image now, or to another rule
 		}
 		all = append(all, d)
 	}
 	for reference := range p.loans {
-		if !slices.ContainsFunc(all, func(d demand) bool { return d.login == nil && d.Reference == reference }) {
+		sends := func(d demand) bool { return d.login == nil && d.Reference == reference && !d.rule.Enforced() }
+		if !slices.ContainsFunc(all, sends) {
 			all = append(all, loanDemand(reference))
 		}
 	}
 	slices.SortStableFunc(all, func(a, b demand) int { return cmp.Compare(b.Priority, a.Priority) })
 	return all
+}
+
+// volumeDemands returns each demand of the volumes once. Those with a task come first, so that they keep their model's
+// name. Those that may be refused come last. p.mu is held.
+func (p *Peer) volumeDemands() []demand {
+	var running, others, strict []demand
+	seen := map[string]bool{} // each of many Pods may select the same hundreds of models
+	for _, v := range p.volumes {
+		if v.restored && v.Inline() {
+			continue // its login is gone, so its image cannot be fetched again
+		}
+		d := p.demandOf(v)
+		switch key := d.key(); {
+		case seen[key]:
+		case p.tasks[key] != nil:
+			running, seen[key] = append(running, d), true
+		case d.rule.Enforced():
+			strict, seen[key] = append(strict, d), true
+		default:
+			others, seen[key] = append(others, d), true
+		}
+	}
+	return slices.Concat(running, others, strict)
 }
 
 // followDesired asks the tracker for the desired set until ctx ends, and starts and stops tasks when it changes. While

@@ -12,6 +12,7 @@
 //	RequestVolume               records it, and wakes followVolumes (channel volumesChanged)
 //	updateTasks                 starts a task, which repeats fetchModel after each failure
 //	  access.Gate.Resolve       finds the image, if the node may have it            Resolving
+//	  checkSignature            applies the rule of the Pod's namespace, if it has one
 //	  room.Manager.Reserve      pins it, and reserves space for all of it
 //	  fetchLayers               runs while the repository confirms the layers       Fetching
 //	    transfer.Manager.Open   opens one layer, and calls joinSwarm
@@ -37,6 +38,7 @@
 //
 //	image        what a reference names
 //	access       whether the node may have an image
+//	signed       whether an image satisfies a signature rule
 //	vouch        asks and answers neighbours while no mirror answers
 //	room         pins, disk space, and which models leave
 //	layers       the open layers of one model

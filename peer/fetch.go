@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -14,6 +15,7 @@ import (
 	"github.com/shoal-project/shoal/peer/internal/access"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/layers"
+	"github.com/shoal-project/shoal/peer/internal/signed"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
 )
@@ -30,18 +32,37 @@ func (t *task) fetchModel(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("image %s: %w", t.model.Reference, err)
 	}
-	err = t.fetchImage(ctx, repos, img)
+	err = t.fetchSigned(ctx, repos, img)
 	if lost, ok := errors.AsType[*model.OrdinaryError](err); ok { // the registry has lost a hash layer
 		if img, err = access.ResolveAsOrdinary(ctx, repos, tag, lost); err == nil {
-			err = t.fetchImage(ctx, repos, img)
+			err = t.fetchSigned(ctx, repos, img)
 		}
 	}
 	t.gate.NoteRefusal(err)
 	return err
 }
 
+// fetchSigned is fetchImage under the task's signature rule.
+func (t *task) fetchSigned(ctx context.Context, repos transfer.Repositories, img *image.Image) error {
+	if t.model.rule.Enforced() {
+		unchecked, err := t.checkSignature(ctx, repos, img)
+		if err != nil {
+			return err
+		}
+		return t.fetchImage(ctx, repos, img, unchecked)
+	}
+	if t.model.rule != nil {
+		var warning sync.WaitGroup
+		defer warning.Wait()
+		ctx, stop := context.WithCancel(ctx)
+		defer stop()
+		warning.Go(func() { t.warnUntilSigned(ctx, repos, img) })
+	}
+	return t.fetchImage(ctx, repos, img, nil)
+}
+
 // fetchImage fetches the image, and keeps it available until ctx ends. It returns earlier only with an error.
-func (t *task) fetchImage(ctx context.Context, repos transfer.Repositories, img *image.Image) error {
+func (t *task) fetchImage(ctx context.Context, repos transfer.Repositories, img *image.Image, unchecked *signed.Files) error {
 	if err := t.gate.Begin(ctx, repos, img); err != nil {
 		return err
 	}
@@ -56,24 +77,24 @@ func (t *task) fetchImage(ctx context.Context, repos transfer.Repositories, img 
 	}
 	defer t.layers.Close()
 	if t.gate.IsVouched() {
-		return t.keepVouched(ctx, repos, img)
+		return t.keepVouched(ctx, repos, img, unchecked)
 	}
 	if err := t.gate.ConfirmDuring(ctx, repos, img, t.fetchLayers); err != nil {
 		return err
 	}
-	return t.keepAvailable(ctx, img)
+	return t.keepAvailable(ctx, img, unchecked)
 }
 
 // keepVouched fetches an image for which a neighbour has vouched, and keeps it available until ctx ends or a registry
 // refuses it. Pods that have it mounted by then keep their files.
-func (t *task) keepVouched(ctx context.Context, repos transfer.Repositories, img *image.Image) error {
+func (t *task) keepVouched(ctx context.Context, repos transfer.Repositories, img *image.Image, unchecked *signed.Files) error {
 	both, ctx := errgroup.WithContext(ctx)
 	both.Go(func() error { return t.gate.AwaitConfirmation(ctx, repos) })
 	both.Go(func() error {
 		if err := t.fetchLayers(ctx, img); err != nil {
 			return err
 		}
-		return t.keepAvailable(ctx, img)
+		return t.keepAvailable(ctx, img, unchecked)
 	})
 	return both.Wait()
 }

@@ -18,6 +18,7 @@ import (
 //
 //	GET /v1/images/ID                  index, manifest, config and file table, as JSON
 //	GET /v1/images/ID/hashes/DIGEST    the hash layer of one of the image's layers
+//	GET /v1/images/ID/signatures       the signatures that the node has verified, as JSON
 const NeighboursPath = vouch.Path
 
 // Neighbours says how a node reaches the other nodes of its cluster. While no mirror answers, they vouch for the models

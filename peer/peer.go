@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/internal/nodespeed"
+	"github.com/shoal-project/shoal/internal/signature"
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/engineimages"
 	"github.com/shoal-project/shoal/peer/internal/imagevolume"
@@ -20,6 +21,7 @@ import (
 	"github.com/shoal-project/shoal/peer/internal/obstacles"
 	"github.com/shoal-project/shoal/peer/internal/repair"
 	"github.com/shoal-project/shoal/peer/internal/room"
+	"github.com/shoal-project/shoal/peer/internal/signed"
 	"github.com/shoal-project/shoal/peer/internal/snapshots"
 	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/internal/vouch"
@@ -55,6 +57,8 @@ type Config struct {
 	Models []wire.DesiredModel
 	// Registries are the mirrors and registries from which the node reads images.
 	Registries transfer.Registries
+	// Signatures says who must have signed the models of which namespaces. nil means that nothing is checked.
+	Signatures *signature.Policy
 	// Adopt are folders with models, or OCI image layouts, that were on the node's disk before Shoal. The node takes
 	// over files that a model has in common with them, instead of fetching them.
 	Adopt []string
@@ -146,6 +150,7 @@ type Peer struct {
 	log       *slog.Logger
 	saved     state.Folder
 	verdicts  *state.Verdicts
+	verifier  *signed.Verifier
 	offers    *vouch.Offers
 	transfers *transfer.Manager
 	images    *pullthrough.Server
@@ -186,11 +191,13 @@ func New(cfg Config) (*Peer, error) {
 		return nil, errors.New("peer: the node has no name")
 	case cfg.Store == nil || cfg.Swarm == nil:
 		return nil, errors.New("peer: store and swarm are needed")
+	case cfg.Signatures != nil && cfg.Dir == "":
+		return nil, errors.New("peer: a signature policy needs a folder for the node's state")
 	case cfg.Tracker == nil && len(cfg.Models) == 0:
 		return nil, errors.New("peer: without a tracker, the node does not know which models it should have: give it models")
 	}
 	cfg = cfg.withDefaults()
-	saved := state.Folder{Dir: cfg.Dir, Write: cfg.Store.WriteFile}
+	saved := state.Folder{Dir: cfg.Dir, Write: cfg.Store.WriteFile, ChecksSignatures: cfg.Signatures != nil}
 	if err := saved.Claim(); err != nil && !advice.IsNodeFault(err) { // a peer must start on a full disk
 		return nil, fmt.Errorf("peer: %w", err)
 	}
@@ -219,6 +226,7 @@ func (p *Peer) connectParts() (err error) {
 		Neighbours: vouch.Neighbours(cfg.Neighbours), Store: cfg.Store, Saved: p.saved, Verdicts: p.verdicts,
 		Lend: p.lend, Log: p.log,
 	}
+	p.verifier = signed.NewVerifier(cfg.Store, p.saved, p.log)
 	registries := &p.cfg.Registries
 	registries.Connect()
 	p.transfers = transfer.New(transfer.Config{

@@ -76,7 +76,7 @@ func (p *Peer) NoteAnswer(v csi.Volume, refused error) {
 	}
 }
 
-// podProblems returns the Pods that wait in vain, lack selected models, or have seen damaged files.
+// podProblems returns the Pods that wait in vain, lack selected models, run unsigned ones, or have seen damaged files.
 func (p *Peer) podProblems() []wire.Problem {
 	var waiters []obstacles.Waiter
 	for _, w := range p.waitingVolumes() {
@@ -92,7 +92,8 @@ func (p *Peer) podProblems() []wire.Problem {
 		}
 	}
 	p.mu.Unlock()
-	return append(obstacles.Problems(&p.refusals, waiters, p.checker.RecentDamages(), p.now()), obstacles.NotShown(lacking)...)
+	return slices.Concat(obstacles.Problems(&p.refusals, waiters, p.checker.RecentDamages(), p.now()),
+		obstacles.NotShown(lacking), obstacles.RunsUnsigned(p.unsignedMounts()))
 }
 
 // maxReportedParts keeps a report below the tracker's limit of 128 KiB, even if each has an error.

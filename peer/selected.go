@@ -152,7 +152,7 @@ func (s *selector) showPart(ctx context.Context, v *volume, spec selection.Spec,
 	p.mu.Lock()
 	t := p.taskOf(v)
 	p.mu.Unlock()
-	if t == nil {
+	if t == nil || v.wasShown && t.isRefused() { // unsignedMounts reports a folder that stays
 		return false
 	}
 	now := view{dir: t.availableAt(), spec: spec}

@@ -44,6 +44,7 @@ type task struct {
 	claim       *room.Claim
 	layers      layers.Set
 	imageVolume imagevolume.Volume
+	signature   atomic.Pointer[signatureResult] // nil while there is none
 
 	unwanted atomic.Bool   // the node should not have the model any more
 	retryNow chan struct{} // ends the pause after a failed attempt

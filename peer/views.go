@@ -57,7 +57,7 @@ func (p *Peer) roomDemands() (all room.Demands) {
 
 // isConfigured reports whether d is for one of Config.Models.
 func (p *Peer) isConfigured(d demand) bool {
-	return slices.ContainsFunc(p.cfg.Models, func(m wire.DesiredModel) bool { return d.key() == demand{DesiredModel: m}.key() })
+	return slices.ContainsFunc(p.cfg.Models, func(m wire.DesiredModel) bool { return d.key() == p.demandFor(m).key() })
 }
 
 // fileUsers returns who is concerned if files are damaged.
@@ -65,6 +65,9 @@ func (p *Peer) fileUsers() (all repair.Users) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, t := range p.tasks {
+		if t.isRefused() { // it repairs nothing, but Pods may still read the files
+			continue
+		}
 		o := repair.Owner{Name: t.model.Name, Reference: t.model.Reference, Dir: t.availableAt(), Alarm: t.checkNow}
 		if img := t.currentImage(); img != nil {
 			o.Manifest = img.Manifest()

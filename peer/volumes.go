@@ -55,8 +55,10 @@ type volume struct {
 
 func (v *volume) mountedAt() string { return cmp.Or(v.partOf, v.Target) }
 
-func (v *volume) demand() demand {
-	d := demand{DesiredModel: wire.DesiredModel{Name: v.Model, Reference: v.reference, Priority: room.AwaitedPriority}}
+func (p *Peer) demandOf(v *volume) demand {
+	d := p.demandFor(wire.DesiredModel{
+		Name: v.Model, Reference: v.reference, Priority: room.AwaitedPriority, SignedFor: namespaceOf(v.Volume),
+	})
 	if v.Inline() {
 		d.login, d.volume = &transfer.Login{Username: v.Username, Password: v.Password}, v.Target
 	}
@@ -65,6 +67,9 @@ func (v *volume) demand() demand {
 
 // RequestVolume implements csi.Node.
 func (p *Peer) RequestVolume(ctx context.Context, v csi.Volume) (isNew bool, err error) {
+	if p.cfg.Signatures != nil && namespaceOf(v) == "" {
+		return true, errNoNamespace
+	}
 	p.mu.Lock()
 	known := p.volumes[v.Target]
 	p.mu.Unlock()
@@ -178,7 +183,7 @@ func (p *Peer) AwaitVolume(ctx context.Context, target string) (string, error) {
 
 // taskOf returns the task that fetches the volume's model, or nil if there is none yet. p.mu is held.
 func (p *Peer) taskOf(v *volume) *task {
-	d := v.demand()
+	d := p.demandOf(v)
 	if t := p.tasks[d.key()]; t != nil {
 		return t
 	}

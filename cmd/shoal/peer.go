@@ -34,6 +34,7 @@ type peerFlags struct {
 	layers           int
 	scrub            time.Duration
 	models, adopt    []string
+	signaturePolicy  string
 	allInMemory      bool
 	memory           size
 	reserve          reserveFlags
@@ -101,6 +102,7 @@ This needs root and CAP_SYS_ADMIN.`,
 	f.reserve.register(fl)
 	fl.IntVar(&f.layers, "layers", 0, "number of layers of a model that are downloaded in parallel (0: 3 to 16, depending on the rate)")
 	fl.StringArrayVar(&f.models, "model", nil, "NAME=REFERENCE of a model that the node should have, whatever the tracker says (repeatable)")
+	fl.StringVar(&f.signaturePolicy, "signature-policy", "", "file that says who must have signed the models of which namespaces; outside Kubernetes, the rule for \"*\" applies")
 	fl.StringArrayVar(&f.adopt, "adopt", nil, "folder on this node that already has models, or an OCI image layout: the peer makes hard links to its files instead of downloading them, and copies files that only some users can read (repeatable)")
 	f.gossip.register(fl)
 	f.yield.register(fl)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/signature"
 	"github.com/shoal-project/shoal/mirror/upstreams"
 	"github.com/shoal-project/shoal/peer"
 	"github.com/shoal-project/shoal/peer/csi"
@@ -129,6 +130,13 @@ func (f *peerFlags) newPeer(disk *store.Store, track *client.Client, bt *swarm.C
 	if err != nil {
 		return nil, err
 	}
+	policy, err := signature.LoadPolicy(f.signaturePolicy)
+	if err != nil {
+		return nil, err
+	}
+	if policy != nil && f.kubeletDir == "" && policy.RuleFor("") == nil {
+		return nil, errors.New(`--signature-policy: without --kubelet-dir, there are no namespaces: add a rule for "*"`)
+	}
 	if err := f.reserve.prepare(f); err != nil {
 		return nil, err
 	}
@@ -142,7 +150,7 @@ func (f *peerFlags) newPeer(disk *store.Store, track *client.Client, bt *swarm.C
 		AllInMemory: f.allInMemory, UsedOnlyByMounts: f.kubeletDir != "", Layers: f.layers, VerifyEvery: f.scrub,
 		KeepPulled: f.endpoint.stay, ContentStore: filepath.Join(f.endpoint.root, "io.containerd.content.v1.content"),
 		ContainerdSocket: f.endpoint.socket, KeepFree: f.keepFree.bytesIn, MaxRefetchWait: f.maxRefetchWait,
-		PullsThrough: f.endpoint.serves,
+		PullsThrough: f.endpoint.serves, Signatures: policy,
 
 		Wait: governor.WaitDownload, Hurry: governor.Hurry, Throttled: func() string { return governor.Pressure().Reason() },
 		Problems: f.problems, Version: thisRelease().Version, Registerer: f.Metrics, Logger: f.Log,

@@ -7,6 +7,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/signature"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/state"
@@ -121,6 +122,11 @@ func (g *Gate) HashesWithoutMirror(ctx context.Context, spec store.Spec) model.H
 		g.cfg.Log.Debug("no neighbour sends the piece hashes of a layer", "digest", spec.Digest, "error", err)
 	}
 	return hashes
+}
+
+// AskForSignatures calls accept with the signatures that neighbours have for the image, until it returns nil.
+func (g *Gate) AskForSignatures(ctx context.Context, accept func(signature.Evidence) error) error {
+	return g.asker.Signatures(ctx, accept)
 }
 
 // completeVerdict makes sure that a confirmed model image has its verdict. It reads the metadata again, which an image

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/signature"
 	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/store"
@@ -47,6 +48,8 @@ func reasonOf(err error) string {
 	_, suspected := errors.AsType[*store.DamageError](err)
 	_, ofRegistry := errors.AsType[*registry.Error](err)
 	switch {
+	case isUnsigned(err):
+		return stuck.NotSigned
 	case errors.Is(err, store.ErrNoSpace) || errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT):
 		return stuck.NoRoom
 	case wrongPiece || wrongLayer || registry.HasWrongBytes(err):
@@ -63,17 +66,25 @@ func reasonOf(err error) string {
 	return stuck.Other
 }
 
+func isUnsigned(err error) bool {
+	_, refused := errors.AsType[*signature.Refusal](err)
+	return refused
+}
+
 // WithReason returns an error of a model as the cluster's status shows it.
 func WithReason(err error) error {
 	_, noRoom := errors.AsType[NoRoomError](err)
 	_, noCopy := errors.AsType[NoCopyError](err)
-	hasAdvice := noRoom || noCopy || registry.HasWrongBytes(err)
+	hasAdvice := noRoom || noCopy || registry.HasWrongBytes(err) || isUnsigned(err)
 	return &stuck.Error{Reason: reasonOf(err), HasRemedy: hasAdvice, Err: errors.New(ReasonForUser(err))}
 }
 
 // ExplainToUser returns an error for the events of a Pod whose model cannot be fetched. It says what the user has to
 // do. reference is the volume's image.
 func ExplainToUser(v csi.Volume, reference string, err error) error {
+	if isUnsigned(err) {
+		return WithReason(err)
+	}
 	reason := reasonOf(err)
 	hasAdvice := errors.Is(err, store.ErrNoSpace) || reason == stuck.ImageRefused || registry.HasWrongBytes(err)
 	return &stuck.Error{Reason: reason, HasRemedy: hasAdvice, Err: describeRefusal(v, reference, err)}

@@ -126,8 +126,9 @@ func (i *Image) Validate() error {
 }
 
 // MakeAvailable makes the image's files visible in the folder of the model called name, and returns their folder. All
-// layers must be complete. The layers of an ordinary image are unpacked.
-func (i *Image) MakeAvailable(ctx context.Context, s *store.Store, name string) (string, error) {
+// layers must be complete. The layers of an ordinary image are unpacked, unless mayUnpack returns an error. Nothing
+// else changes the folder between these two steps.
+func (i *Image) MakeAvailable(ctx context.Context, s *store.Store, name string, mayUnpack func(digest.Digest) error) (string, error) {
 	if i.Model != nil {
 		return s.MakeAvailable(ctx, store.Model{Name: name, Digest: i.Manifest(), Layers: i.Model.Layers})
 	}
@@ -136,6 +137,9 @@ func (i *Image) MakeAvailable(ctx context.Context, s *store.Store, name string) 
 		tree.Layers = append(tree.Layers, spec.Key())
 	}
 	tree.Unpack = func(ctx context.Context, dir string, data func(store.Key) string) error {
+		if err := mayUnpack(i.Manifest()); err != nil {
+			return err
+		}
 		room, err := s.FreeSpace()
 		if err != nil {
 			return err

@@ -127,6 +127,35 @@ func NotShown(podsByCause map[string][]string) (all []wire.Problem) {
 	return all[:min(len(all), maxPodProblems)]
 }
 
+// Unsigned is a mounted volume that the signature policy does not accept.
+type Unsigned struct {
+	csi.Volume
+	Why error
+}
+
+// RunsUnsigned returns one problem for each model or image of such volumes.
+func RunsUnsigned(volumes []Unsigned) (all []wire.Problem) {
+	slices.SortFunc(volumes, func(a, b Unsigned) int { return cmp.Or(cmp.Compare(a.Pod, b.Pod), cmp.Compare(a.Target, b.Target)) })
+	first, pods := map[string]Unsigned{}, map[string][]string{}
+	for _, v := range volumes {
+		name := cmp.Or(v.Model, v.Image, "a model of a selector")
+		if pods[name] == nil {
+			first[name] = v
+		}
+		pods[name] = append(pods[name], v.Pod)
+	}
+	for _, name := range slices.Sorted(maps.Keys(pods)) {
+		users := slices.Compact(pods[name])
+		cause := stuck.Because(stuck.RunsUnsigned, name+" is mounted in "+table.Names(users)+
+			", but the signature policy does not accept it: "+first[name].Why.Error())
+		all = append(all, wire.Problem{
+			Model: first[name].Model, Reason: cause.Reason, Message: cause.Message,
+			Pods: strings.Join(users[:min(len(users), maxNamedPods)], ","),
+		})
+	}
+	return all[:min(len(all), maxPodProblems)]
+}
+
 func waitersText(pods []string) string {
 	if len(pods) == 1 {
 		return "the Pod " + pods[0] + " waits"

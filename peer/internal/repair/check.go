@@ -134,7 +134,7 @@ func (c *Checker) relink(ctx context.Context, manifest digest.Digest) error {
 			return err
 		}
 	}
-	if _, err := img.MakeAvailable(ctx, c.cfg.Store, first); err != nil {
+	if _, err := img.MakeAvailable(ctx, c.cfg.Store, first, c.cfg.Saved.MayUnpack); err != nil {
 		return err
 	}
 	for _, name := range names {

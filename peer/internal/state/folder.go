@@ -26,6 +26,8 @@ import (
 // input. If Dir is empty, nothing is saved.
 type Folder struct {
 	Dir string
+	// ChecksSignatures means that the node has a signature policy.
+	ChecksSignatures bool
 	// Write replaces a file. nil means disk.WriteFileNoSync, which can wait for a busy disk.
 	Write func(name string, content []byte, mode fs.FileMode) error
 }

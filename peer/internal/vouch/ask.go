@@ -11,6 +11,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/signature"
+	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/state"
@@ -93,4 +95,20 @@ func (a *Asker) Hashes(ctx context.Context, l model.Layer) (hashes model.HashLay
 		return err
 	})
 	return hashes, err
+}
+
+// Signatures calls accept with the signatures that neighbours have for the image, until it returns nil.
+func (a *Asker) Signatures(ctx context.Context, accept func(signature.Evidence) error) error {
+	return a.askNeighbour(ctx, "/signatures", 2*signature.MaxEvidence, func(raw []byte) error {
+		var answer state.Signatures
+		if err := jsonlimit.Unmarshal(raw, &answer, jsonlimit.InManifest); err != nil {
+			return err
+		}
+		for _, proof := range answer.Proofs[:min(len(answer.Proofs), state.MaxProofs)] {
+			if accept(proof.Evidence) == nil {
+				return nil
+			}
+		}
+		return errors.New("it has no signature that the rule accepts")
+	})
 }

@@ -32,6 +32,7 @@ func (o *Offers) IDs() []string { return slices.Sorted(maps.Keys(o.all())) }
 // offer is a model that the node hands on to its neighbours.
 type offer struct {
 	reference string
+	manifest  digest.Digest
 	layers    []store.Key
 }
 
@@ -44,7 +45,7 @@ func (o *Offers) all() map[string]offer {
 	all := map[string]offer{}
 	for id, one := range o.Verdicts.Allowed() {
 		if keys, available := layers[one.Manifest]; available {
-			all[id] = offer{one.Reference, keys}
+			all[id] = offer{one.Reference, one.Manifest, keys}
 		}
 	}
 	return all
@@ -58,6 +59,9 @@ func (o *Offers) Handler() http.Handler {
 		return o.Saved.OpenVoucher(r.PathValue("id"))
 	}))
 	mux.Handle("GET "+Path+"{id}/hashes/{digest}", o.serveOffer(o.openHashLayer))
+	mux.Handle("GET "+Path+"{id}/signatures", o.serveOffer(func(_ *http.Request, offered offer) (*os.File, error) {
+		return o.Saved.OpenSignatures(offered.manifest)
+	}))
 	return mux
 }
 

@@ -19,9 +19,10 @@ import (
 
 // Volume is a volume of a Pod.
 type Volume struct {
-	Kubelet string // the peer's --kubelet-dir, which has a folder "pods"
-	Name    string
-	Image   string // reference
+	Kubelet   string // the peer's --kubelet-dir, which has a folder "pods"
+	Name      string
+	Image     string // reference
+	Namespace string // of the Pod; may be ""
 }
 
 // Dir returns where the volume is mounted.
@@ -34,7 +35,9 @@ func (v Volume) Mount(ctx context.Context) error {
 		VolumeCapability: &spec.VolumeCapability{
 			AccessType: &spec.VolumeCapability_Mount{Mount: &spec.VolumeCapability_MountVolume{}},
 		},
-		VolumeContext: map[string]string{"csi.storage.k8s.io/ephemeral": "true", "image": v.Image},
+		VolumeContext: map[string]string{
+			"csi.storage.k8s.io/ephemeral": "true", "csi.storage.k8s.io/pod.namespace": v.Namespace, "image": v.Image,
+		},
 	}
 	return v.call(ctx, func(ctx context.Context, driver spec.NodeClient) error {
 		_, err := driver.NodePublishVolume(ctx, request)

@@ -1,0 +1,204 @@
+// Package signed decides for package peer whether an image satisfies a rule of the signature policy. It trusts only
+// the rule, the image's digest and the node's own disk.
+//
+// A signature that has passed is saved. So later mounts need no network, also after a restart, and the files of a
+// model.sig are hashed only once. See docs/adr/0032-nodes-verify-signatures.md.
+package signed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/internal/recent"
+	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/signature"
+	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/internal/state"
+	"github.com/shoal-project/shoal/peer/store"
+)
+
+const (
+	// rememberFor is how long a result stays in memory. Wrong files are then hashed again: they may have been damaged.
+	rememberFor = time.Hour
+	maxResults  = 4096
+)
+
+// Verifier checks the images of one node. It is safe for concurrent use.
+type Verifier struct {
+	store *store.Store
+	saved state.Folder
+	log   *slog.Logger
+
+	ofSaved    *recent.Map[question, error]
+	wrongFiles *recent.Map[listedFiles, error]
+
+	mu      sync.Mutex                      // also held while saved signatures are judged or changed
+	hashing map[digest.Digest]chan struct{} // by manifest; closed at the end
+}
+
+// question asks whether a rule accepts a saved signature of a manifest.
+type question struct {
+	rule     *signature.Rule
+	manifest digest.Digest
+	image    digest.Digest // "" for any image with this manifest
+	ordinary bool          // a model.sig does not count
+}
+
+// NewVerifier returns a Verifier for the models of a store.
+func NewVerifier(s *store.Store, saved state.Folder, log *slog.Logger) *Verifier {
+	return &Verifier{
+		store: s, saved: saved, log: log, hashing: map[digest.Digest]chan struct{}{},
+		ofSaved:    recent.New[question, error](rememberFor, maxResults),
+		wrongFiles: recent.New[listedFiles, error](rememberFor, maxResults),
+	}
+}
+
+// Request is an image that has to satisfy a rule.
+type Request struct {
+	Rule  *signature.Rule
+	Image *image.Image
+	// AskRegistry returns the image's signatures, and the model.sig of files if that is not nil.
+	AskRegistry func(ctx context.Context, files *model.Image) (signature.Evidence, error)
+	// AskNeighbours calls accept with their signatures, until it returns nil.
+	AskNeighbours func(ctx context.Context, accept func(signature.Evidence) error) error
+}
+
+func (r Request) question() question {
+	return question{r.Rule, r.Image.Manifest(), r.Image.Digest(), r.Image.Model == nil}
+}
+
+// gather reads model.sig only if it is needed, because the mirror may first have to fetch a large layer for it.
+func (r Request) gather(ctx context.Context) (signature.Evidence, error) {
+	evidence, err := r.AskRegistry(ctx, nil)
+	if err != nil || !hasModelSig(r.Image.Model) {
+		return evidence, err
+	}
+	if _, err := r.Rule.Check(r.Image.Digest(), evidence); err == nil {
+		return evidence, nil
+	}
+	return r.AskRegistry(ctx, r.Image.Model)
+}
+
+// errUnknown means that no signature is saved.
+var errUnknown = &signature.Refusal{Why: "it was mounted without a verified signature; a new Pod is checked again"}
+
+// Check is called before the download. If only a model.sig has passed, the caller has to call Files.Check after the
+// download. The error is a *signature.Refusal, unless ctx has ended or no registry answers.
+func (v *Verifier) Check(ctx context.Context, r Request) (*Files, error) {
+	ofSaved := v.checkSaved(r.question())
+	if ofSaved == nil {
+		return nil, nil //nolint:nilnil // nothing is left to check
+	}
+	var verdict signature.Verdict
+	accept := func(e signature.Evidence) (err error) {
+		if verdict, err = r.Rule.Check(r.Image.Digest(), e); err != nil || verdict.Files == nil {
+			return err
+		}
+		return v.checkTable(r.Image, verdict.Files)
+	}
+	evidence, err := r.gather(ctx)
+	switch refusal, refused := errors.AsType[*signature.Refusal](err); {
+	case err == nil:
+		err = accept(evidence)
+	case ctx.Err() != nil:
+		err = ctx.Err()
+	case refused:
+		err = refusal
+	case !registry.Unavailable(err): // not wrapped: the registry has not refused the image itself
+		err = &signature.Refusal{Why: fmt.Sprintf("its signatures cannot be read: %.300s", registry.Reason(err))}
+	case r.AskNeighbours(ctx, accept) == nil:
+		err = nil
+	case !errors.Is(ofSaved, errUnknown):
+		err = &signature.Refusal{Why: ofSaved.Error() + ", and its registry does not answer"}
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case verdict.Files != nil:
+		return &Files{v, r, verdict}, nil
+	}
+	v.keep(r, verdict)
+	return nil, nil //nolint:nilnil // nothing is left to check
+}
+
+// CheckMounted returns a *signature.Refusal unless the rule accepts a saved signature of a manifest. It is for volumes
+// whose registry cannot be asked any more.
+func (v *Verifier) CheckMounted(rule *signature.Rule, manifest digest.Digest) error {
+	return v.checkSaved(question{rule: rule, manifest: manifest})
+}
+
+func (v *Verifier) checkSaved(q question) error {
+	if result, _, fresh := v.ofSaved.Get(q, time.Now()); fresh {
+		return result
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	saved, err := v.saved.Signatures(q.manifest)
+	if err != nil {
+		v.log.Warn("cannot read the saved signatures of a model", "digest", q.manifest, "error", err)
+	}
+	result := q.answer(saved.Proofs)
+	v.ofSaved.Put(q, result, time.Now())
+	return result
+}
+
+func (q question) answer(proofs []state.Proof) error {
+	var refusal error = errUnknown
+	for _, proof := range proofs {
+		if q.image != "" && proof.Digest != q.image {
+			continue
+		}
+		switch verdict, err := q.rule.Check(proof.Digest, proof.Evidence); {
+		case err != nil:
+			refusal = err
+		case verdict.Files == nil || !q.ordinary:
+			return nil
+		}
+	}
+	return refusal
+}
+
+// keep saves a signature that has passed all checks.
+func (v *Verifier) keep(r Request, verdict signature.Verdict) {
+	v.log.Info("the signature of a model is verified", "digest", r.Image.Digest(), "signer", verdict.Signer)
+	proof := state.Proof{Digest: r.Image.Digest(), Evidence: verdict.Evidence}
+	err := v.update(r.Image.Manifest(), func(s *state.Signatures) {
+		s.ByFiles = s.ByFiles || verdict.Files != nil
+		others := slices.DeleteFunc(s.Proofs, func(other state.Proof) bool { return reflect.DeepEqual(other, proof) })
+		s.Proofs = append([]state.Proof{proof}, others[:min(len(others), state.MaxProofs-1)]...)
+	})
+	if err != nil {
+		v.log.Warn("cannot save the signature of a model: later mounts need its registry", "error", err)
+	}
+	v.ofSaved.Put(r.question(), nil, time.Now())
+}
+
+func (v *Verifier) update(manifest digest.Digest, change func(*state.Signatures)) error {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	defer v.ofSaved.Clear()
+	saved, _ := v.saved.Signatures(manifest) // a broken file is replaced
+	change(&saved)
+	return v.saved.SaveSignatures(manifest, saved, v.isInUse)
+}
+
+// isInUse reports whether the node has a model, or fetches it.
+func (v *Verifier) isInUse(manifest digest.Digest) bool {
+	for _, pinned := range v.store.Pins() {
+		if slices.Contains(pinned, manifest) {
+			return true
+		}
+	}
+	_, err := os.Stat(v.store.ModelDir(manifest))
+	return err == nil
+}
