@@ -2,50 +2,105 @@ package packing
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/internal/sourcescope"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/model/publish"
 )
+
+// ErrSourceDiffers means that a source does not give the image in the status.
+var ErrSourceDiffers = errors.New("the source has changed")
 
 // CheckSource returns an error unless the source of a packed model still has the revision from which it was packed. It
 // lists the files, and reads none of them.
 func (p *Packer) CheckSource(ctx context.Context, md *v1alpha1.ModelDistribution) error {
-	revision, err := p.readRevision(ctx, NewTask(md, registries.Location{}))
-	if err == nil && revision != md.Status.Revision {
-		return fmt.Errorf("the source has changed: its revision is %s, and was %s", revision, md.Status.Revision)
+	return p.check(ctx, sourceCheck{Task: NewTask(md, registries.Location{}), revision: md.Status.Revision})
+}
+
+// CheckContent returns nil only if the source that md's spec names gives the image status.digest. It computes the digest
+// from all files, so it believes neither the status, nor a Job, nor the model's registries.
+func (p *Packer) CheckContent(ctx context.Context, md *v1alpha1.ModelDistribution) error {
+	c := sourceCheck{Task: NewTask(md, registries.Location{}), revision: md.Status.Revision, content: true}
+	c.Source = &md.Spec.ModelSource // not pinned: a Job may have reported the commit of a pull request
+	if err := c.Rules.Check(); err != nil {
+		return err
+	}
+	return p.check(ctx, c)
+}
+
+// sourceCheck compares a source with a revision, and with content also with the image Task.Expect.
+type sourceCheck struct {
+	Task
+	revision string
+	content  bool
+}
+
+func (p *Packer) check(ctx context.Context, c sourceCheck) error {
+	if c.Source.Image != nil {
+		from, tagOrDigest, err := registries.ImageLocation(c.Source.Image)
+		if err != nil {
+			return err
+		}
+		repo, err := p.Registries.Open(ctx, c.Namespace, from)
+		if err != nil {
+			return err
+		}
+		defer repo.Close()
+		return c.checkImage(ctx, repo, tagOrDigest)
+	}
+	ctx = sourcescope.With(ctx, sourcescope.Scope{Namespace: c.Namespace, Roles: p.Registries.Roles, Rules: c.Rules})
+	source, err := p.OpenSource(ctx, c.Source, p.Registries.RefreshingSecret(c.Namespace, sources.SecretName(c.Source)))
+	if err != nil {
+		return err
+	}
+	return c.checkFiles(ctx, source)
+}
+
+func (c sourceCheck) checkImage(ctx context.Context, repo *registry.Repository, tagOrDigest string) error {
+	desc, err := repo.Resolve(ctx, tagOrDigest)
+	if err != nil {
+		return err
+	}
+	if err := c.checkRevision(desc.Digest.String()); err != nil || !c.content || desc.Digest == c.Expect {
+		return err
+	}
+	files, err := publish.OpenImageSourceByRules(ctx, repo, desc.Digest.String(), c.Rules)
+	if err != nil {
+		return err
+	}
+	if files == nil {
+		return fmt.Errorf("%w, or the copy differs from it: its digest is %s", ErrSourceDiffers, desc.Digest)
+	}
+	return c.checkFiles(ctx, files)
+}
+
+// checkFiles also closes the source.
+func (c sourceCheck) checkFiles(ctx context.Context, source publish.Source) error {
+	if closer, ok := source.(interface{ Close() }); ok {
+		defer closer.Close()
+	}
+	files, err := source.List(ctx)
+	if err != nil {
+		return err
+	}
+	if err := c.checkRevision(sources.Revision(source, files)); err != nil || !c.content {
+		return err
+	}
+	err = publish.CheckDigest(ctx, publish.PackConfig{Source: source, Files: files, Rules: c.Rules, Expect: c.Expect})
+	if _, differs := errors.AsType[*publish.DigestError](err); differs {
+		return fmt.Errorf("%w, or the image has parts from elsewhere: its files give another digest", ErrSourceDiffers)
 	}
 	return err
 }
 
-// readRevision returns the Result.Revision that a packing would have.
-func (p *Packer) readRevision(ctx context.Context, t Task) (string, error) {
-	if t.Source.Image != nil {
-		from, tagOrDigest, err := registries.ImageLocation(t.Source.Image)
-		if err != nil {
-			return "", err
-		}
-		repo, err := p.Registries.Open(ctx, t.Namespace, from)
-		if err != nil {
-			return "", err
-		}
-		defer repo.Close()
-		desc, err := repo.Resolve(ctx, tagOrDigest)
-		return desc.Digest.String(), err
+func (c sourceCheck) checkRevision(now string) error {
+	if now != c.revision {
+		return fmt.Errorf("%w: its revision is %s, and was %s", ErrSourceDiffers, now, c.revision)
 	}
-	ctx = sourcescope.With(ctx, sourcescope.Scope{Namespace: t.Namespace, Roles: p.Registries.Roles, Rules: t.Rules})
-	source, err := p.OpenSource(ctx, t.Source, p.Registries.RefreshingSecret(t.Namespace, sources.SecretName(t.Source)))
-	if err != nil {
-		return "", err
-	}
-	if c, ok := source.(interface{ Close() }); ok {
-		defer c.Close()
-	}
-	files, err := source.List(ctx)
-	if err != nil {
-		return "", err
-	}
-	return sources.Revision(source, files), nil
+	return nil
 }

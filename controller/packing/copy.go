@@ -46,7 +46,7 @@ type CopyResult struct {
 }
 
 // EnsureImage makes sure that a registry has an image under its tag. If the image is missing, EnsureImage copies it
-// from the first registry that works.
+// from the first registry that works. Signatures that are made later need CopySignatures.
 func (p *Packer) EnsureImage(ctx context.Context, t CopyTask, report func(Progress)) (CopyResult, error) {
 	target, err := p.Registries.Open(ctx, t.Namespace, t.To)
 	if err != nil {

@@ -102,7 +102,10 @@ var errJobDeleted = errors.New("the Job that packs the model was deleted")
 func jobOutcome(job *batchv1.Job, reported jobReport) (result Result, ended bool, err error) {
 	switch {
 	case reported.Digest != "":
-		return Result{digest.Digest(reported.Digest), reported.Revision, reported.ImageBytes, reported.Rules}, true, nil
+		return Result{
+			Digest: digest.Digest(reported.Digest), Revision: reported.Revision,
+			Bytes: reported.ImageBytes, Rules: reported.Rules,
+		}, true, nil
 	case reported.Error != nil:
 		return Result{}, true, reported.Error.err()
 	case job == nil:

@@ -55,6 +55,8 @@ type Result struct {
 	Revision string        // of the source
 	Bytes    int64         // size of the image: all blobs that a registry stores for it
 	Rules    model.Rules   // 0 from a Job that does not know them
+	// HashedAll means that this process has computed Digest from the source alone, as CheckContent does.
+	HashedAll bool
 }
 
 // Pack packs a model into a registry. If the source is an image that Pods can mount, it is copied instead.
@@ -122,7 +124,9 @@ func (p *Packer) packFiles(ctx context.Context, t Task, source publish.Source, t
 	if err != nil {
 		return Result{}, err
 	}
-	return Result{Digest: image, Revision: progress.sum.Revision, Bytes: copied.Bytes, Rules: packed.Rules}, nil
+	return Result{
+		Digest: image, Revision: progress.sum.Revision, Bytes: copied.Bytes, Rules: packed.Rules, HashedAll: packed.HashedAll,
+	}, nil
 }
 
 // packImage copies an image from another registry. If Pods cannot mount the image, as with the artifacts of some tools,

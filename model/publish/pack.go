@@ -93,6 +93,9 @@ type PackResult struct {
 	LayersReused int
 	// BytesRead is what was read from the source, BytesSent what was sent to the registry.
 	BytesRead, BytesSent int64
+	// HashedAll means that this call has computed the image's digest from the source alone. Otherwise it has believed
+	// the repository or its saved progress. See CheckDigest.
+	HashedAll bool
 }
 
 // packer is one call of Pack.
@@ -114,6 +117,7 @@ type packer struct {
 
 	reused      []bool       // by layer
 	read, sent  atomic.Int64 // bytes
+	believed    atomic.Bool  // the opposite of PackResult.HashedAll
 	checksumsMu sync.Mutex   // serializes calls to the source's KeepChecksums
 }
 
@@ -196,6 +200,7 @@ func (p *packer) packModel(ctx context.Context, cfg PackConfig) (*PackResult, er
 			result.LayersReused++
 		}
 	}
+	result.HashedAll = !p.believed.Load()
 	result.BytesRead, result.BytesSent = p.read.Load(), p.sent.Load()+p.dest.written.Load()
 	return result, nil
 }
@@ -222,6 +227,7 @@ func (p *packer) finishImage(ctx context.Context, cfg PackConfig) (*PackResult, 
 		}
 	}
 	if kept := result.Image; kept != nil && kept.Index.Digest != "" && cfg.Expect == "" {
+		p.believed.Store(true)
 		result.Rules = rulesOfKept(kept.Layers, p.layers, result.Rules)
 		p.dest.warn("the tag " + cfg.Tag + " has the same files already, and its image is kept; it was packed " +
 			"from another source or by other rules, so this source may not give it again if it is lost")

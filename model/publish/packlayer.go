@@ -28,6 +28,9 @@ func (p *packer) packLayer(ctx context.Context, i int) (model.Layer, error) {
 	if err != nil {
 		return model.Layer{}, err
 	}
+	if state.saved.Done != nil || state.saved.Position != nil {
+		p.believed.Store(true)
+	}
 	if done := state.saved.Done; done != nil {
 		ok, err := hasLayer(ctx, p.target, *done)
 		if err != nil {
@@ -71,6 +74,7 @@ func (p *packer) reuseLayer(i int, old model.Layer, err error) (model.Layer, err
 		return model.Layer{}, err
 	}
 	p.reused[i] = true
+	p.believed.Store(true)
 	p.reportProgress(i, old.Size, true)
 	return old, nil
 }
