@@ -60,7 +60,7 @@ func (c *Config) checkNamespace(name string) error {
 func (c *Config) checkModel(namespace string, m modeluse.Model) error {
 	isEndpoint := func(allowed string) bool { return modeluse.CleanEndpoint(allowed) == m.Endpoint }
 	switch {
-	case !slices.ContainsFunc(c.Models, func(pattern string) bool { return namesModel(pattern, m) }):
+	case !slices.ContainsFunc(c.Models, m.MatchedBy):
 		return fmt.Errorf("%s is not allowed: choose a model that matches %q, or add it to Shoal's chart value byName.models",
 			m.Address(), c.Models)
 	case m.Endpoint != "" && !isEndpoint(c.mirror(m)) && !slices.ContainsFunc(c.Endpoints, isEndpoint):
@@ -74,41 +74,6 @@ func (c *Config) checkModel(namespace string, m modeluse.Model) error {
 func triesRole(m modeluse.Model) bool {
 	host, _, _ := strings.Cut(m.Name, "/")
 	return m.Secret == "" && !m.Kind.IsModelHub() && (m.Kind != modeluse.Image || cloud.IsECR(host))
-}
-
-// namesModel reports whether a pattern allows m. Without "@", it allows all revisions of a model on a model hub.
-func namesModel(pattern string, m modeluse.Model) bool {
-	if !m.Kind.IsModelHub() {
-		at := m.Address()
-		return matches(origin(pattern), origin(at)) && (matches(pattern, at) || matches(pattern, at+"/"))
-	}
-	name, revision, pinned := strings.Cut(pattern, "@")
-	if pinned && !matches(revision, m.RevisionOrDefault()) {
-		return false
-	}
-	m.Revision = ""
-	return matches(strings.ToLower(name), strings.ToLower(m.Address())) // as the model hubs compare names
-}
-
-// origin returns an address without its path. It has to match by itself: *.example must not allow evil/a.example.
-func origin(address string) string {
-	parts := strings.SplitN(address, "/", 4)
-	return strings.Join(parts[:min(len(parts), 3)], "/")
-}
-
-// matches reports whether text is pattern, with any characters in place of each "*".
-func matches(pattern, text string) bool {
-	parts := strings.Split(pattern, "*")
-	text, ok := strings.CutPrefix(text, parts[0])
-	if !ok || len(parts) == 1 {
-		return ok && text == ""
-	}
-	for _, part := range parts[1 : len(parts)-1] {
-		if _, text, ok = strings.Cut(text, part); !ok {
-			return false
-		}
-	}
-	return strings.HasSuffix(text, parts[len(parts)-1])
 }
 
 // mirror returns the operator's endpoint for m, or "".
