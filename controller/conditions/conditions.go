@@ -41,6 +41,8 @@ const (
 	ReasonDeleting = "Deleting"
 	// ReasonInUse: the ModelReplica is deleted, and stays only because Pods use its volumes.
 	ReasonInUse = "InUse"
+	// ReasonNotRequired: the hub does not sign the model, and its policy asks for no signature.
+	ReasonNotRequired = "NotRequired"
 
 	// ReasonRefused: another ModelDistribution pushes other files to the same image.
 	ReasonRefused = "Refused"
@@ -54,6 +56,12 @@ const (
 	ReasonPodsStuck = "PodsStuck"
 	// ReasonImagesFailed: nodes do not get preloadConfig.images.
 	ReasonImagesFailed = "ImagesFailed"
+	// ReasonNotSigned: an enforced signature rule refuses the model.
+	ReasonNotSigned = "NotSigned"
+	// ReasonNotCopied: the model is signed, but a registry does not get the signature.
+	ReasonNotCopied = "NotCopied"
+	// ReasonNotEnforced: a signature is missing, and Pods start without it.
+	ReasonNotEnforced = "NotEnforced"
 	// ReasonUninstalled: Shoal was uninstalled, so no controller writes the status.
 	ReasonUninstalled = "Uninstalled"
 	// ReasonFailed: the message says what failed.
@@ -65,7 +73,7 @@ const (
 func NeedsAction(reason string) bool {
 	switch reason {
 	case ReasonTrackerUnreachable, ReasonWaiting, ReasonInProgress, ReasonPaused, ReasonIncomplete, ReasonNoClusters, ReasonClusterUnreachable,
-		ReasonDeleting, ReasonInUse:
+		ReasonDeleting, ReasonInUse, ReasonNotRequired:
 		return false
 	}
 	return true

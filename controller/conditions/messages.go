@@ -2,6 +2,7 @@ package conditions
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 
@@ -23,12 +24,21 @@ func Fit(condition, message string) string {
 // Shorten truncates a message to MaxMessageBytes.
 func Shorten(message string) string { return Truncate(message, MaxMessageBytes) }
 
+// signCommand matches the command of signature.Rule.SignCommand for a ModelDistribution.
+var signCommand = regexp.MustCompile(`shoal sign [a-z0-9.-]+ -n [a-z0-9-]+( -- --key cosign\.key)?`)
+
+// SignCommand returns the first command in a message that signs a model, or "".
+func SignCommand(message string) string { return signCommand.FindString(message) }
+
 // Truncate returns text if it has at most limit bytes, and otherwise its beginning with "…" at the end. It never splits a
-// character.
+// character. A SignCommand that would be cut follows the "…", because users copy it.
 func Truncate(text string, limit int) string {
-	const more = "…"
+	more := "…"
 	if len(text) <= limit {
 		return text
+	}
+	if at := signCommand.FindStringIndex(text); at != nil && at[1] > limit-len(more) && at[1]-at[0] < limit-len(more) {
+		more += " " + text[at[0]:at[1]]
 	}
 	return strings.ToValidUTF8(text[:limit-len(more)], "") + more
 }

@@ -23,6 +23,7 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/controller/scheduling"
 	"github.com/shoal-project/shoal/internal/prefetch"
+	"github.com/shoal-project/shoal/internal/signature"
 	tracker "github.com/shoal-project/shoal/tracker/client"
 )
 
@@ -47,6 +48,8 @@ type Config struct {
 	FluidProfile string
 	// CreateNamespaces lets the member create the namespaces that a ModelReplica names and the cluster lacks.
 	CreateNamespaces bool
+	// Signatures is the policy of this cluster's peers. It may be nil.
+	Signatures *signature.Policy
 	// Registerer gets the metric shoal_model_stuck. It may be nil.
 	Registerer prometheus.Registerer
 	// Log may be nil.

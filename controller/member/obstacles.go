@@ -77,7 +77,7 @@ func (s *replicaState) stuckProblems() (all []problem) {
 			byReason[o.Reason] = append(byReason[o.Reason], o)
 		}
 	}
-	var damage []problem
+	var running []problem
 	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
 		first, others := byReason[reason][0], byReason[reason][1:]
 		message := first.String()
@@ -88,13 +88,13 @@ func (s *replicaState) stuckProblems() (all []problem) {
 			}
 			message = fmt.Sprintf("node %s (also %s): %s", first.node, conditions.FirstOf(nodes, ", "), first.Message)
 		}
-		if reason == stuck.FilesDamaged {
-			damage = append(damage, problem{reason, message})
+		if reason == stuck.FilesDamaged || reason == stuck.RunsUnsigned {
+			running = append(running, problem{reason, message})
 		} else {
 			all = append(all, problem{conditions.ReasonPodsStuck, message})
 		}
 	}
-	return append(all, damage...)
+	return append(all, running...)
 }
 
 // obstacleMetric has one series for each obstacle, so that an alert can name the node and the remedy.
@@ -106,7 +106,8 @@ type obstacleMetric struct {
 func newObstacleMetric() *obstacleMetric {
 	// Prometheus attaches the controller's own node as the label node.
 	return &obstacleMetric{desc: prometheus.NewDesc("shoal_model_stuck",
-		"1 for each node on which Pods or a preload wait for a model without progress, or Pods have seen damaged files.",
+		"1 for each node on which Pods or a preload wait for a model without progress, "+
+			"or Pods have seen damaged or unsigned files.",
 		[]string{"model", "stuck_node", "reason", "remedy"}, nil)}
 }
 

@@ -17,7 +17,7 @@ import (
 // maxPodEvents is how many Pods one reconciliation tells. Each needs a request to the API server.
 const maxPodEvents = 20
 
-// podEvents tells running Pods about damaged files and missing models, and starting Pods what they wait for.
+// podEvents tells running Pods about damaged, missing and unsigned models, and starting Pods what they wait for.
 type podEvents struct {
 	events   events.EventRecorder
 	pods     client.Reader
@@ -29,28 +29,31 @@ type podEvents struct {
 type podEvent struct{ pod, node, reason, message string }
 
 func concernsRunningPods(reason string) bool {
-	return reason == stuck.FilesDamaged || reason == stuck.NotShown
+	return reason == stuck.FilesDamaged || reason == stuck.NotShown || reason == stuck.RunsUnsigned
 }
 
-// record records the Events that are new. It reports whether some are left for the next call.
-func (e *podEvents) record(ctx context.Context, byModel map[string][]obstacle) (unfinished bool) {
-	before, requests := e.recorded, 0
-	e.recorded = map[podEvent]bool{}
+// record records the Events of running Pods, and the given ones, if they are new. It reports whether some are left for
+// the next call.
+func (e *podEvents) record(ctx context.Context, byModel map[string][]obstacle, wanted ...podEvent) (unfinished bool) {
 	for _, all := range byModel {
 		for _, o := range all {
 			if !concernsRunningPods(o.Reason) {
 				continue
 			}
 			for _, pod := range o.pods {
-				event := podEvent{pod, o.node, o.Reason, o.Message}
-				done := before[event] || e.recorded[event]
-				if !done && requests < maxPodEvents {
-					requests++
-					done = e.send(ctx, event)
-				}
-				e.recorded[event], unfinished = done, unfinished || !done
+				wanted = append(wanted, podEvent{pod, o.node, o.Reason, o.Message})
 			}
 		}
+	}
+	before, requests := e.recorded, 0
+	e.recorded = map[podEvent]bool{}
+	for _, event := range wanted {
+		done := before[event] || e.recorded[event]
+		if !done && requests < maxPodEvents {
+			requests++
+			done = e.send(ctx, event)
+		}
+		e.recorded[event], unfinished = done, unfinished || !done
 	}
 	return unfinished
 }

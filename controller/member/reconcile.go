@@ -71,7 +71,7 @@ func (m *reconciler) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 	obstacles, isEarly := findObstacles(objects, states, &region, time.Now())
 	failed = errors.Join(failed, addFluidObstacles(ctx, obstacles, objects, users, time.Now()))
 	m.obstacles.set(obstacles)
-	poll = m.podEvents.record(ctx, obstacles) || poll || isEarly
+	poll = m.podEvents.record(ctx, obstacles, unsignedEvents(states)...) || poll || isEarly
 	poll = m.podEvents.recordWaiting(objects, obstacles, region.waits) || poll
 	for _, s := range states {
 		s.stuck = obstacles[s.replica.Name]
@@ -116,6 +116,7 @@ func (m *reconciler) replicaStates(ctx context.Context, objects *clusterObjects,
 			replica: r, region: region, candidates: nodes.forReplica(r),
 			preferred: m.scheduling != nil, hasDriver: hasDriver, driverRestarts: driverRestarts,
 			webhookProblem: webhookProblem, noImageVolumes: noImageVolumes,
+			policy: m.cfg.Signatures, signedFor: signedFor(m.cfg.Signatures, r, objects.namespaces),
 		}
 		s.peers = peers.among(r, s.candidates)
 		var err error
@@ -151,7 +152,8 @@ func (m *reconciler) reconcileReplica(ctx context.Context, s *replicaState, obje
 	if err != nil {
 		return err
 	}
-	s.plan = planVolumes(r, existing, objects.namespaces)
+	allowed, unchecked := withoutUnchecked(s.policy, r, existing)
+	s.plan, s.unchecked = planVolumes(allowed, existing, objects.namespaces), unchecked
 	s.plan.problems = append(refused, s.plan.problems...)
 	s.plan.planFluid(r, existing, objects, m.cfg.FluidProfile)
 	if err := m.applyVolumePlan(ctx, r, &s.plan); err != nil {

@@ -13,6 +13,7 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/internal/signature"
 	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -48,6 +49,10 @@ type replicaState struct {
 	webhookProblem string
 	// noImageVolumes is why Pods of this cluster cannot mount image volumes, or "".
 	noImageVolumes string
+	// policy may be nil. signedFor is the namespace whose rule applies to preloads. unchecked is why the policy forbids
+	// the kind of volume, or "".
+	policy               *signature.Policy
+	signedFor, unchecked string
 }
 
 // updateStatus writes what is known into the status of the ModelReplica. It is a pure function. What is not known at
@@ -71,6 +76,7 @@ func (s *replicaState) updateStatus() {
 	s.setVolumesReady()
 	s.setImageReadable()
 	s.setPreloaded()
+	s.setSigned()
 	s.setReady()
 	s.setHealthy()
 }
@@ -92,7 +98,11 @@ func nodesStatus(m *wire.ModelStatus) v1alpha1.NodesStatus {
 		n.ReadyAt = new(metav1.NewTime(m.ReadyAt))
 	}
 	for _, f := range m.Failures {
-		n.Failures = append(n.Failures, v1alpha1.NodeFailure{Node: f.Node, Reason: stuck.Other, Message: f.Message})
+		reason := stuck.Other
+		if f.Reason == stuck.NotSigned {
+			reason = f.Reason
+		}
+		n.Failures = append(n.Failures, v1alpha1.NodeFailure{Node: f.Node, Reason: reason, Message: f.Message})
 	}
 	return n
 }
@@ -130,6 +140,8 @@ func (s *replicaState) setVolumesReady() {
 	case !r.DeletionTimestamp.IsZero():
 		steps := slices.Concat([]string{"the model is being deleted"}, s.plan.fluidWaits, s.plan.problems)
 		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonDeleting, strings.Join(steps, ". "))
+	case s.unchecked != "":
+		s.setCondition(kind, metav1.ConditionFalse, reasonVolumeNotChecked, s.unchecked)
 	case r.Spec.Volume == v1alpha1.VolumeImage && s.noImageVolumes != "":
 		s.setCondition(kind, metav1.ConditionFalse, "NoImageVolumes", s.noImageVolumes)
 	case s.plan.noFluid != "":
@@ -241,6 +253,11 @@ func (s *replicaState) setReady() {
 		case metav1.ConditionUnknown:
 			unknown = c.Message
 		}
+	}
+	signed := apimeta.FindStatusCondition(s.replica.Status.Conditions, shoalv1alpha1.ConditionSigned)
+	if signed != nil && signed.Reason == conditions.ReasonNotSigned {
+		s.setCondition(shoalv1alpha1.ConditionReady, metav1.ConditionFalse, signed.Reason, signed.Message)
+		return
 	}
 	if unknown != "" {
 		s.setCondition(shoalv1alpha1.ConditionReady, metav1.ConditionUnknown, conditions.ReasonWaiting, unknown)

@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -63,6 +64,9 @@ func (o *clusterObjects) waitEventsOf(p *corev1.Pod, byModel map[string][]obstac
 		}
 		for _, in := range byModel[model] {
 			waitsToo := model != "" && len(in.pods) > 0 || slices.Contains(in.pods, name)
+			if in.Reason == stuck.NotSigned && waitsToo { // another namespace may have another rule
+				waitsToo = slices.ContainsFunc(in.pods, func(pod string) bool { return namespaceOf(pod) == p.Namespace })
+			}
 			if in.node == p.Spec.NodeName && !concernsRunningPods(in.Reason) && waitsToo {
 				all = append(all, waitEvent{p.UID, model, corev1.EventTypeWarning, in.Reason, in.Message})
 			}

@@ -224,7 +224,7 @@ func (need *downloadNeed) holdersOf(models []string, nodes []corev1.Node) (holde
 func isBeingPreloaded(m wire.ModelStatus) bool { return m.Wanted > m.OnDisk+m.Failed+m.Silent }
 
 // noteFailures remembers the nodes that cannot get a requested model. If no mirror can read the image, or no mirror sends
-// the right bytes, the nodes are not to blame, and keep trying.
+// the right bytes, or a signature is missing, the nodes are not to blame, and keep trying.
 func (r *requests) noteFailures(models map[string]wire.ModelStatus, now time.Time) {
 	if r.failed == nil {
 		r.failed = map[download]time.Time{}
@@ -232,7 +232,8 @@ func (r *requests) noteFailures(models map[string]wire.ModelStatus, now time.Tim
 	maps.DeleteFunc(r.failed, func(_ download, at time.Time) bool { return now.Sub(at) >= avoidFailed })
 	for name, m := range models {
 		for _, f := range m.FailedRequests {
-			isBlameless := m.MirrorState == "Failed" || f.Reason == stuck.ImageDamaged || f.Reason == stuck.Unreachable
+			isBlameless := m.MirrorState == "Failed" || f.Reason == stuck.ImageDamaged || f.Reason == stuck.Unreachable ||
+				f.Reason == stuck.NotSigned
 			if d := (download{name, f.Node}); r.current[d] && !isBlameless {
 				r.failed[d] = now
 			}
