@@ -50,6 +50,7 @@ type controllerFlags struct {
 	roles           cloud.Policy
 	steering        steeringFlags
 	byName          byNameFlags
+	signatures      signingFlags
 	caches          controller.CompileCaches
 	fluidProfile    string
 	engine          engineFlags
@@ -111,6 +112,7 @@ The controller uses the API server of --kubeconfig, or that of the cluster in wh
 	fl.StringSliceVar(&f.caches.Namespaces, "cache-namespaces", nil, "with --webhook: namespaces whose Pods may name a compile cache in the annotation shoal.dev/cache; *: all (default: none)")
 	fl.StringVar(&f.caches.Image, "cache-image", "", "Shoal's image, with which these Pods unpack their cache")
 	fl.StringSliceVar(&f.caches.PullSecrets, "cache-pull-secrets", nil, "Secrets in the Pods' namespaces with which nodes pull that image")
+	f.signatures.register(fl)
 	f.engine.register(fl)
 	f.packer.register(fl)
 	f.builtIn.register(fl)
@@ -127,7 +129,7 @@ func runController(ctx context.Context, f *controllerFlags) error {
 	case f.packer.packer == "job" && f.Listen == "":
 		return errors.New("--packer=job needs --listen, because packing Jobs report there")
 	}
-	if err := errors.Join(f.roles.Check(), f.engine.check()); err != nil {
+	if err := errors.Join(f.roles.Check(), f.engine.check(), f.signatures.load(f.hub)); err != nil {
 		return err
 	}
 	f.pullNamespace = cmp.Or(f.pullNamespace, f.namespace)
@@ -210,6 +212,7 @@ func (f *controllerFlags) hubConfig() (*controller.HubConfig, error) {
 		Models: hub.Config{
 			OpenSource: sources.Opener{Reach: reach}.Open, Reach: reach, Roles: f.roles,
 			Jobs: jobs, StateDir: filepath.Join(f.dir, "packs"),
+			Signatures: f.signatures.policy, Signing: f.signatures.signing,
 			ParallelPacks: f.packs, ParallelCopies: f.copies, RecheckInterval: f.recheck, Log: f.Log,
 		},
 	}, nil
@@ -222,7 +225,7 @@ func (f *controllerFlags) memberConfig(ctx context.Context, track *client.Client
 	}
 	cfg := &member.Config{
 		Tracker: track, Namespace: f.pullNamespace, PeerNamespace: f.namespace, FluidProfile: f.fluidProfile,
-		CreateNamespaces: f.makeNamespaces, Registerer: f.Metrics, Log: f.Log,
+		CreateNamespaces: f.makeNamespaces, Signatures: f.signatures.policy, Registerer: f.Metrics, Log: f.Log,
 	}
 	if len(mirrors) > 0 {
 		cfg.Mirrors = prefetch.NewClient(mirrors, f.ClientTLS(certs.Mirror))

@@ -94,6 +94,14 @@ func imageStep(d *v1alpha1.ModelDistribution, f finding) Step {
 		step.State = StepBlocked
 	case d.Status.Digest != "":
 		step.Lines = append(step.Lines, table.Digest(d.Status.Digest)+", "+table.Bytes(d.Status.Bytes))
+		if c := meta.FindStatusCondition(d.Status.Conditions, v1alpha1.ConditionSigned); c != nil {
+			step.Lines = append(step.Lines, c.Message)
+		}
+		if f.isHeldAt(v1alpha1.ConditionSigned) {
+			step.State = StepBlocked
+		} else if findUnsigned(d) != nil {
+			step.State = StepWaiting
+		}
 	case progress != "":
 		step.Lines = []string{progress}
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 )
 
@@ -62,7 +63,8 @@ func (c *Client) Explain(ctx context.Context, name string, asJSON bool, out io.W
 func explain(d *v1alpha1.ModelDistribution) finding {
 	for _, check := range []func(*v1alpha1.ModelDistribution) *finding{
 		findDeletion, findUninstalled, findPause, findStaleStatus, findReady,
-		findBuiltInWait, findFailedSource, findFailedRegistry, findFailedCluster, findFailedNodes, findOtherFailure,
+		findBuiltInWait, findFailedSource, findFailedRegistry, findUnsigned,
+		findFailedCluster, findFailedNodes, findOtherFailure,
 		findListing, findPacking, findSyncing, findDistributing, findPreloading,
 	} {
 		if f := check(d); f != nil {
@@ -98,9 +100,12 @@ func (f finding) page() string {
 // String returns the finding in one line, without its evidence.
 func (f finding) String() string { return table.OneLine(f.Summary + prefixed(" ", f.Advice)) }
 
-// sentence ends s with a full stop.
+// sentence ends s with a full stop, unless it ends with a command that users copy.
 func sentence(s string) string {
 	s = strings.TrimSpace(s)
+	if command := conditions.SignCommand(s); command != "" && strings.HasSuffix(s, command) {
+		return s
+	}
 	if s == "" || strings.ContainsAny(s[len(s)-1:], ".!?") {
 		return s
 	}

@@ -100,7 +100,7 @@ func findReady(d *v1alpha1.ModelDistribution) *finding {
 		summary += fmt.Sprintf(", and %d of %s have it %s", have, table.Count(wanted, "node", "nodes"), tierText(d))
 	}
 	summary += prefixed(". ", imagesText(d))
-	f := &finding{State: stateReady, Summary: summary + "." + noPreference(d) + notDurable(d)}
+	f := &finding{State: stateReady, Summary: summary + "." + noPreference(d) + notDurable(d) + signatureWarning(d)}
 	if problems := problemsWhileReady(d); len(problems) > 0 {
 		f.State, f.Summary = stateHeld, "Pods can use it, but it needs your help."
 		for _, c := range problems {
@@ -124,6 +124,32 @@ func notDurable(d *v1alpha1.ModelDistribution) string {
 		return " It is not durable: " + sentence(c.Message)
 	}
 	return ""
+}
+
+// signatureWarning returns a sentence if a signature is missing that no rule enforces, or "".
+func signatureWarning(d *v1alpha1.ModelDistribution) string {
+	c := meta.FindStatusCondition(d.Status.Conditions, v1alpha1.ConditionSigned)
+	if c != nil && c.Reason == conditions.ReasonNotEnforced {
+		return " It lacks a signature: " + sentence(c.Message)
+	}
+	return ""
+}
+
+// findUnsigned finds a model that waits for its signature. Clusters and nodes then only repeat that.
+func findUnsigned(d *v1alpha1.ModelDistribution) *finding {
+	c := meta.FindStatusCondition(d.Status.Conditions, v1alpha1.ConditionSigned)
+	ready := meta.FindStatusCondition(d.Status.Conditions, v1alpha1.ConditionReady)
+	if c == nil || ready == nil || c.Reason != conditions.ReasonNotSigned && c.Message != ready.Message {
+		return nil
+	}
+	f := &finding{
+		State: stateWaiting, Summary: "It waits for its signature: " + sentence(c.Message),
+		Evidence: []evidence{{Kind: "condition", Name: c.Type, State: string(c.Status) + " " + c.Reason}},
+	}
+	if conditions.NeedsAction(c.Reason) {
+		f.State = stateHeld
+	}
+	return f
 }
 
 // findBuiltInWait finds a model that waits for the built-in registry, or for its upload.

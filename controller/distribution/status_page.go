@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
@@ -46,6 +47,10 @@ func statusHead(d *v1alpha1.ModelDistribution, now time.Time) string {
 	}
 	if d.Status.Digest != "" {
 		rows = append(rows, []string{"Image:", d.Status.Digest + ", " + table.Bytes(d.Status.Bytes)})
+	}
+	signed := meta.FindStatusCondition(d.Status.Conditions, v1alpha1.ConditionSigned)
+	if signed != nil && signed.Status == metav1.ConditionTrue { // otherwise conditionTable has it
+		rows = append(rows, []string{"Signed:", signed.Message})
 	}
 	if text := imagesText(d); text != "" {
 		rows = append(rows, []string{"Engine:", text})

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/internal/terminal/progress"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 )
@@ -40,12 +41,17 @@ func (c *Client) waitForAll(ctx context.Context, all []*applied, timeout time.Du
 
 func (c *Client) waitFor(ctx context.Context, a *applied, timeout time.Duration, lines *waitLines) error {
 	var last *v1alpha1.ModelDistribution
+	askedToSign := false
 	err := c.follow(ctx, selection{a.Namespace, a.Name}, func(all []*v1alpha1.ModelDistribution) (bool, error) {
 		if len(all) == 0 {
 			return false, errors.New("it was deleted")
 		}
 		last = all[0]
 		a.Phase = phaseOf(last)
+		if f := explain(last); !askedToSign && needsSignature(last, f) {
+			askedToSign = true
+			lines.warn(last, f)
+		}
 		lines.print(last)
 		return isSettled(last)
 	})
@@ -58,10 +64,15 @@ func (c *Client) waitFor(ctx context.Context, a *applied, timeout time.Duration,
 	if err != nil {
 		return fmt.Errorf("modeldistribution %s/%s: %w", a.Namespace, a.Name, err)
 	}
-	if f := explain(last); f.State == stateHeld {
+	if f := explain(last); f.State == stateHeld || signatureWarning(last) != "" {
 		lines.warn(last, f)
 	}
 	return nil
+}
+
+// needsSignature reports whether the wait lasts until somebody signs d, or corrects the way of its signature.
+func needsSignature(d *v1alpha1.ModelDistribution, f finding) bool {
+	return f.isHeldAt(v1alpha1.ConditionSigned) || findReady(d) == nil && conditions.SignCommand(f.Summary) != ""
 }
 
 // isSettled reports whether there is nothing to wait for: d is Ready, or it cannot become Ready without user action. In
@@ -106,7 +117,7 @@ func (l *waitLines) print(d *v1alpha1.ModelDistribution) {
 	fmt.Fprintln(l.out, line)
 }
 
-// warn prints a problem of a ModelDistribution that is Ready.
+// warn prints a problem of a ModelDistribution that does not make the wait fail.
 func (l *waitLines) warn(d *v1alpha1.ModelDistribution, f finding) {
 	l.note(fmt.Sprintf("warning: modeldistribution %s/%s: %s", d.Namespace, d.Name, f))
 }

@@ -36,8 +36,8 @@ type observedBuiltIn struct {
 	isSource bool
 	// isLeftover means that the object has used location before, and names other registries now.
 	isLeftover bool
-	// uploadKey is the builtin.UploadAnnotation of an upload that has not ended.
-	uploadKey string
+	// uploadKey is the builtin.UploadAnnotation of an upload that has not ended, and signingKey that of shoal sign.
+	uploadKey, signingKey string
 	// retirement is the operation that deletes a leftover.
 	retirement operationState
 	// namespace and cluster are those of BuiltInRegistry.
@@ -58,8 +58,10 @@ func builtInUse(md *v1alpha1.ModelDistribution) observedBuiltIn {
 	b := observedBuiltIn{location: registries.BuiltInLocation(md), isUpload: registries.IsUpload(md), isSource: registries.HasBuiltInSource(&md.Spec)}
 	b.isTarget = slices.ContainsFunc(registries.Locations(&md.Spec), b.isOwn)
 	b.isLeftover = md.Status.BuiltInImage != "" && !b.isTarget && !b.isUpload
-	if b.isUpload {
-		b.uploadKey = md.Annotations[builtin.UploadAnnotation]
+	if key := md.Annotations[builtin.UploadAnnotation]; builtin.IsSigningKey(key) {
+		b.signingKey = key
+	} else if b.isUpload {
+		b.uploadKey = key
 	}
 	return b
 }
@@ -138,7 +140,7 @@ func canRetire(o observed) bool {
 	mayRead := func(c observedCluster) bool { return c.hasReplica && (c.replica == nil || c.readsBuiltIn()) }
 	// The status is no proof: a registry may have lost the image while the hub was down.
 	unconfirmed := func(r observedRegistry) bool { return !r.copy.Succeeded }
-	copied := o.packed == "" || !slices.ContainsFunc(o.registries, unconfirmed)
+	copied := o.packed == "" || !slices.ContainsFunc(o.registries, unconfirmed) && hasAllSignatures(o)
 	return copied && !slices.ContainsFunc(o.clusters, mayRead)
 }
 
@@ -184,10 +186,11 @@ func describeBuiltIn(o observed, status *v1alpha1.ModelDistributionStatus) {
 		status.BuiltInImage = ""
 	}
 	status.Upload = nil
-	if b.uploadKey == "" || !o.deleting.IsZero() {
+	key := cmp.Or(b.uploadKey, b.signingKey)
+	if key == "" || !o.deleting.IsZero() {
 		return
 	}
-	status.Upload = &v1alpha1.UploadStatus{Key: conditions.Shorten(b.uploadKey)}
+	status.Upload = &v1alpha1.UploadStatus{Key: conditions.Shorten(key)}
 	switch {
 	case !b.enabled:
 		status.Upload.Refused, status.Upload.Message = true, "the built-in registry is turned off: "+

@@ -252,6 +252,10 @@ func (w conditionWriter) setReady() {
 			return
 		}
 	}
+	if c := w.missingSignature(); c != nil {
+		w.setState(kind, c.Status, c.Reason, c.Message)
+		return
+	}
 	var notReady, unreachable []string
 	reason := conditions.ReasonIncomplete
 	for i, c := range w.o.clusters {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -26,6 +27,7 @@ import (
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/cloud"
+	"github.com/shoal-project/shoal/internal/signature"
 )
 
 // Config configures the hub.
@@ -44,6 +46,10 @@ type Config struct {
 	Jobs *packing.JobConfig
 	// BuiltIn is nil if there is no built-in registry.
 	BuiltIn *BuiltInRegistry
+	// Signatures is the policy for the condition Signed. It may be nil.
+	Signatures *signature.Policy
+	// Signing is nil if the hub signs nothing.
+	Signing *Signing
 	// ParallelPacks limits the number of concurrent packings. Default: 2, or 16 with Jobs, which often wait for a node.
 	ParallelPacks int
 	// ParallelCopies limits the number of concurrent copies between registries. Default: 8.
@@ -75,6 +81,11 @@ func (cfg *Config) setDefaults() {
 const (
 	// parallelClusters limits the number of concurrent writes to clusters.
 	parallelClusters = 64
+	// parallelSignatures is high, because these operations are small, and some may wait for a registry that is down.
+	parallelSignatures = 32
+	// parallelProofs limits the sources that are read before signing. Each try may read a whole model, so the delay after
+	// failures grows to maxProofDelay.
+	parallelProofs, maxProofDelay = 2, 30 * time.Minute
 	// replicaRecheckInterval is how soon a ModelReplica may be written again if it still differs from the spec.
 	replicaRecheckInterval = 5 * time.Second
 	// orphanInterval is how often the hub looks for ConfigMaps of deleted ModelDistributions. Such ConfigMaps exist
@@ -105,6 +116,11 @@ type reconciler struct {
 	replicas *operations // a prefix such as applyPrefix, and the cluster
 	logins   *operations // by cluster: writes the pull Secret, at first with an announcement
 
+	signatures *operations // by the reference of a registry
+	proofs     *operations // "prove"
+	// proven has the digest.Digest that the hub may sign for a types.UID. It is only in memory, where no user can write.
+	proven sync.Map
+
 	// secrets reads the Secrets of ModelDistributions.
 	secrets *secretReader
 	// queue is that of the controller, once it runs.
@@ -115,6 +131,9 @@ type reconciler struct {
 func Add(mgr ctrl.Manager, cfg Config) error {
 	if cfg.OpenSource == nil || cfg.StateDir == "" {
 		return errors.New("hub: Config needs OpenSource and StateDir")
+	}
+	if err := cfg.Signing.Check(); err != nil {
+		return err
 	}
 	cfg.setDefaults()
 	h := &reconciler{
@@ -152,6 +171,9 @@ func (h *reconciler) addOperations(mgr ctrl.Manager) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	h.packs = newOperations(ctx, h.cfg.ParallelPacks, h.cfg.RecheckInterval, h.requeuer(0))
 	h.copies = newOperations(ctx, h.cfg.ParallelCopies, h.cfg.RecheckInterval, h.requeuer(0))
+	h.signatures = newOperations(ctx, parallelSignatures, h.cfg.RecheckInterval, h.requeuer(0))
+	h.proofs = newOperations(ctx, parallelProofs, never, h.requeuer(0))
+	h.proofs.retries.Max = maxProofDelay
 	h.aheads = newOperations(ctx, h.cfg.ParallelCopies, never, h.requeuer(0))
 	h.replicas = newOperations(ctx, parallelClusters, replicaRecheckInterval, h.requeuer(clusters.BatchTime))
 	h.logins = newOperations(ctx, parallelClusters, never, h.requeuer(clusters.BatchTime)) // a cluster reports if it cannot read the image
@@ -171,7 +193,7 @@ func (h *reconciler) addOperations(mgr ctrl.Manager) error {
 }
 
 func (h *reconciler) allOperations() []*operations {
-	return []*operations{h.packs, h.copies, h.aheads, h.replicas, h.logins}
+	return []*operations{h.packs, h.copies, h.aheads, h.replicas, h.logins, h.signatures, h.proofs}
 }
 
 // deleteOrphans deletes what packing Jobs of deleted ModelDistributions have left behind, once a day until ctx ends.

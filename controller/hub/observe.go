@@ -56,6 +56,8 @@ type observed struct {
 	imageDeletion operationState
 	// home is the result of homeCluster.
 	home string
+	// signatures is what the policy and the hub's key mean for the object.
+	signatures observedSignatures
 }
 
 // observedRegistry is the state of one registry.
@@ -66,6 +68,9 @@ type observedRegistry struct {
 	copy operationState
 	// ahead is the operation that copies finished layers to it during the packing.
 	ahead operationState
+	// signatures is the last result of the operation for its signatures. signaturesRun means that it runs again.
+	signatures    signatureState
+	signaturesRun bool
 }
 
 // hasImage reports whether the registry had the image when it was last checked.
@@ -157,7 +162,11 @@ func (h *reconciler) observe(ctx context.Context, md *v1alpha1.ModelDistribution
 	if o.conflictsWith, err = h.conflictOf(ctx, md); err != nil {
 		return o, err
 	}
-	return o, h.observeClusters(ctx, md, &o)
+	if err := h.observeClusters(ctx, md, &o); err != nil {
+		return o, err
+	}
+	h.observeSignatures(md, &o)
+	return o, nil
 }
 
 // observeSize notes a source that is too large. With the limit 0, its packing has not failed, but waits.
@@ -178,10 +187,10 @@ func (o *observed) observeSize() {
 // API server does not have the digest of the packed image yet.
 func (h *reconciler) recordResults(md *v1alpha1.ModelDistribution) (resultUnsaved bool) {
 	pack := h.packs.state(operationKey{md.UID, packOperation})
-	if result, ok := pack.Result.(packing.Result); ok && md.Status.Digest == "" {
+	if result, ok := pack.Result.(packResult); ok && md.Status.Digest == "" {
 		describePacking(observed{packing: pack}, &md.Status)
 		md.Status.Digest, md.Status.Revision, md.Status.Bytes = result.Digest.String(), result.Revision, result.Bytes
-		md.Status.PackingRules = int32(result.Rules)
+		md.Status.PackingRules, md.Status.FirstImage = int32(result.Rules), result.into.PinnedReference(result.Digest)
 		resultUnsaved = true
 	}
 	for _, l := range registries.Locations(&md.Spec) {

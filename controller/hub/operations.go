@@ -19,6 +19,7 @@ import (
 type operations struct {
 	slots   chan struct{}       // limits the active runs
 	recheck time.Duration       // how long a success is valid
+	retries retry.Policy        // the delays after failures
 	changed func(uid types.UID) // is called when a run has ended
 
 	mu      sync.Mutex
@@ -80,7 +81,7 @@ const (
 func newOperations(ctx context.Context, parallel int, recheck time.Duration, changed func(types.UID)) *operations {
 	return &operations{
 		slots: make(chan struct{}, parallel), changed: changed, recheck: recheck, ctx: ctx,
-		byUID: map[types.UID]map[string]*operation{},
+		byUID: map[types.UID]map[string]*operation{}, retries: retry.Policy{Base: minRetryDelay, Max: maxRetryDelay},
 	}
 }
 
@@ -142,7 +143,7 @@ func (o *operations) run(ctx context.Context, key operationKey, op *operation, w
 		op.Next = time.Time{}
 	case err != nil:
 		op.Succeeded, op.Err = false, err
-		op.Next = time.Now().Add(retryDelay(op.Tries))
+		op.Next = time.Now().Add(o.retries.Pause(op.Tries))
 		op.Tries++
 	default:
 		op.Succeeded, op.Err, op.Tries, op.Result = true, nil, 0, result
@@ -151,11 +152,6 @@ func (o *operations) run(ctx context.Context, key operationKey, op *operation, w
 	}
 	o.mu.Unlock()
 	o.changed(key.uid)
-}
-
-// retryDelay returns the delay after a failure. tries is the number of failures in a row before it.
-func retryDelay(tries int) time.Duration {
-	return retry.Policy{Base: minRetryDelay, Max: maxRetryDelay}.Pause(tries)
 }
 
 // progressRecorder returns the function by which a run reports its progress. That function adds the rate, and keeps the

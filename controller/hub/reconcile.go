@@ -147,8 +147,11 @@ func (h *reconciler) requeueAfter(md *v1alpha1.ModelDistribution, o observed, st
 		atLatest(end.Add(time.Second))
 	}
 	atLatest(o.packing.Next)
-	for _, r := range o.registries {
+	for i, r := range o.registries {
 		atLatest(r.copy.Next)
+		if !r.signaturesRun {
+			atLatest(signaturesDue(o, i))
+		}
 	}
 	for _, kind := range h.allOperations() {
 		atLatest(kind.nextRetry(md.UID, started))
@@ -161,6 +164,7 @@ func (h *reconciler) release(ctx context.Context, md *v1alpha1.ModelDistribution
 	for _, o := range h.allOperations() {
 		o.cancelUnwanted(md.UID, func(name string) bool { return name == deleteOperation })
 	}
+	h.proven.Delete(md.UID)
 	var neighbours v1alpha1.ModelDistributionList
 	if err := h.client.List(ctx, &neighbours, client.InNamespace(md.Namespace)); err != nil {
 		return err

@@ -22,6 +22,7 @@ func updateStatus(md *v1alpha1.ModelDistribution, o observed, status *v1alpha1.M
 	status.ObservedGeneration = md.Generation
 	describePacking(o, status)
 	describeRegistries(o, status)
+	describeSignatures(o, status)
 	describeBuiltIn(o, status)
 	describeClusters(o, status)
 	w := conditionWriter{md: md, o: o, status: status}
@@ -31,6 +32,7 @@ func updateStatus(md *v1alpha1.ModelDistribution, o observed, status *v1alpha1.M
 		w.setSynced()
 		w.setDistributed()
 		w.setPreloaded()
+		w.setSigned()
 		w.setReady()
 		w.setHealthy()
 		w.setDurable()

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/opencontainers/go-digest"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
@@ -28,15 +29,28 @@ func NewUploadServer(cache client.Reader) http.Handler {
 			return
 		}
 		md.Spec.ResolveAliases()
-		key := builtin.KeyOf(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
-		if subtle.ConstantTimeCompare([]byte(key), []byte(md.Annotations[builtin.UploadAnnotation])) != 1 ||
-			!registries.IsUpload(&md) || !md.DeletionTimestamp.IsZero() {
+		grant, ok := grantOf(&md, strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
+		if !ok {
 			http.Error(w, "no ModelDistribution waits for an upload with this password", http.StatusForbidden)
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		own := registries.BuiltInLocation(&md)
-		_ = json.NewEncoder(w).Encode(builtin.Grant{Repository: own.Repository, Tag: own.Tag}) // the client is gone
+		_ = json.NewEncoder(w).Encode(grant) // the client is gone
 	})
 	return mux
+}
+
+// grantOf returns what a password may write: the model of an upload, or the signatures of a packed image.
+func grantOf(md *v1alpha1.ModelDistribution, password string) (grant builtin.Grant, ok bool) {
+	hasKey := func(key string) bool {
+		return subtle.ConstantTimeCompare([]byte(key), []byte(md.Annotations[builtin.UploadAnnotation])) == 1
+	}
+	switch own := registries.BuiltInLocation(md); {
+	case !md.DeletionTimestamp.IsZero():
+	case hasKey(builtin.KeyOf(password)) && registries.IsUpload(md):
+		return builtin.Grant{Repository: own.Repository, Tag: own.Tag}, true
+	case hasKey(builtin.SigningKeyOf(password)) && md.Status.Digest != "" && md.Status.BuiltInImage != "":
+		return builtin.SigningGrant(own.Repository, digest.Digest(md.Status.Digest)), true
+	}
+	return grant, false
 }

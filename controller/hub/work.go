@@ -33,6 +33,7 @@ func (h *reconciler) startWork(ctx context.Context, md *v1alpha1.ModelDistributi
 		h.startPacking(md, o, todo.pack) //nolint:contextcheck // as above
 	}
 	h.startCopyingAhead(md, o, todo) //nolint:contextcheck // as above
+	h.startSignatureWork(md, o)      //nolint:contextcheck // as above
 	for _, task := range todo.copy {
 		h.startCopy(md, o, task) //nolint:contextcheck // as above
 	}
@@ -56,17 +57,27 @@ func (todo actions) wantsCopyOperation(name string, locations []registries.Locat
 	return slices.ContainsFunc(todo.copy, func(c copyTask) bool { return locations[c.to].Reference() == name })
 }
 
+// packResult is the result of the operation that packs.
+type packResult struct {
+	packing.Result
+	into registries.Location
+}
+
 // startPacking packs the model into the registry o.locations[to].
 func (h *reconciler) startPacking(md *v1alpha1.ModelDistribution, o observed, to int) {
 	h.packs.ensureStarted(operationKey{md.UID, packOperation}, packInput(&md.Spec)+string(o.packed), h.rereadSecretsOnError(md.Namespace, func(ctx context.Context, report func(packing.Progress)) (any, error) {
 		if h.jobs != nil && !o.builtIn.isSource { // a Job may read only the repository that it writes
 			result, err := h.jobs.Pack(ctx, md, to, report)
-			return result, withJobAdvice(md.Namespace, err)
+			return packResult{result, o.locations[to]}, withJobAdvice(md.Namespace, err)
 		}
 		task := packing.NewTask(md, o.locations[to])
 		task.StateDir = h.stateDir(md)
 		result, err := h.packer.Pack(ctx, task, report)
-		return result, withUploadAdvice(md, err)
+		// This spares startProving. A lost image does not count: it is packed from the revision in the status.
+		if result.HashedAll && o.signatures.key != nil && o.packed == "" {
+			h.proven.Store(md.UID, result.Digest)
+		}
+		return packResult{result, task.To}, withUploadAdvice(md, err)
 	}))
 }
 
