@@ -41,7 +41,8 @@ func checkCases(t *testing.T, rule *signature.Rule, cases map[string]checkCase) 
 			raw := must(json.Marshal(verdict.Evidence))
 			json.Unmarshal(raw, &saved)
 			again, err := rule.Check(someImage, saved)
-			if err != nil || again.Signer != verdict.Signer || len(raw) > signature.MaxEvidence || len(saved.Bundles) > 1 {
+			if err != nil || again.Signer != verdict.Signer || len(raw) > signature.MaxEvidence ||
+				len(saved.Bundles) > 1 {
 				t.Errorf("%d saved bytes: %q, %v", len(raw), again.Signer, err)
 			}
 		})
@@ -54,6 +55,7 @@ func TestRefusalNamesItsCause(t *testing.T) {
 	sbom := key.Bundle(t, signaturetest.Statement(someImage, "https://spdx.dev/Document", "{}"))
 	payload, modelSig := signaturetest.LegacyPayload(someImage), key.ModelSig(t, someFiles())
 	padded := func(raw []byte, size int) []byte { return append(bytes.Repeat([]byte(" "), size-len(raw)), raw...) }
+	otherType := bytes.ReplaceAll(payload, []byte("cosign"), nil)
 	logged := legacyOf(t, key, payload)
 	logged.LogEntry = newAuthority().legacy(payload).LogEntry
 	withEntry := bytes.Replace(good, []byte(`"publicKey"`), []byte(`"tlogEntries":[{"logIndex":"1"}],"publicKey"`), 1)
@@ -72,7 +74,7 @@ func TestRefusalNamesItsCause(t *testing.T) {
 		"legacy, unknown log":  {legacies(logged), ""},
 		"legacy, other key":    {legacies(legacyOf(t, stranger, payload)), "another key"},
 		"legacy, other digest": {legacies(legacyOf(t, key, signaturetest.LegacyPayload(otherImage))), "another digest"},
-		"legacy, other type":   {legacies(legacyOf(t, key, bytes.ReplaceAll(payload, []byte("cosign"), nil))), "malformed"},
+		"legacy, other type":   {legacies(legacyOf(t, key, otherType)), "malformed"},
 		"model.sig, other key": {signature.Evidence{ModelSig: stranger.ModelSig(t, someFiles())}, "another key"},
 		"model.sig, largest":   {signature.Evidence{ModelSig: padded(modelSig, 8<<20)}, ""},
 		"model.sig, too large": {signature.Evidence{ModelSig: padded(modelSig, 8<<20+1)}, "more than 8 MiB"},
@@ -121,7 +123,8 @@ func TestChangedPayloadNeverPasses(t *testing.T) {
 	for range 200 {
 		e := legacies(legacyOf(t, key, signaturetest.LegacyPayload(someImage)))
 		e.Legacy[0].Payload = flip(e.Legacy[0].Payload)
-		e.Bundles, e.ModelSig = [][]byte{forge(signStatement(someImage))}, forge(signaturetest.ModelStatement(someFiles()))
+		e.Bundles = [][]byte{forge(signStatement(someImage))}
+		e.ModelSig = forge(signaturetest.ModelStatement(someFiles()))
 		_, err := rule.Check(someImage, e)
 		wantCause(t, err, "another key")
 	}
@@ -154,5 +157,6 @@ func BenchmarkCheck(b *testing.B) {
 		})
 	}
 	run("key", ruleOf(b, key), key.Bundle(b, signStatement(someImage)))
-	run("keyless", keylessRule(a.trustedRoot("log", "time"), rightIdentity), a.bundle(subject, signStatement(someImage)))
+	run("keyless", keylessRule(a.trustedRoot("log", "time"), rightIdentity),
+		a.bundle(subject, signStatement(someImage)))
 }

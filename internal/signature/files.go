@@ -20,6 +20,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/stream"
+	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
 	"github.com/shoal-project/shoal/model"
 )
 
@@ -183,6 +184,9 @@ func (l *FileList) CheckImage(ctx context.Context, repo *registry.Repository, im
 	if err := l.CheckTable(img); err != nil {
 		return err
 	}
+	if err := checkPlatforms(ctx, repo, img); err != nil {
+		return err
+	}
 	return inParallel(ctx, parallelReads, img.Layers, func(ctx context.Context, layer model.Layer) error {
 		body, err := repo.OpenRange(ctx, ocispec.Descriptor{Digest: layer.Digest, Size: layer.Size}, 0, layer.Size)
 		if err != nil {
@@ -198,6 +202,47 @@ func (l *FileList) CheckImage(ctx context.Context, repo *registry.Repository, im
 		}
 		return nil
 	})
+}
+
+// checkPlatforms refuses an index that gives other layers to some machines. Shoal reads only one manifest, but
+// container runtimes choose theirs by the platform.
+func checkPlatforms(ctx context.Context, repo *registry.Repository, img *model.Image) error {
+	if img.Index.Digest == "" {
+		return nil
+	}
+	index, err := readContents(ctx, repo, img.Index)
+	if err != nil {
+		return err
+	}
+	isMetadata := func(l ocispec.Descriptor) bool {
+		return l.MediaType == model.MediaTypeFileTable || l.MediaType == model.MediaTypeHashLayer
+	}
+	same := func(a ocispec.Descriptor, b model.Layer) bool { return a.Digest == b.Digest }
+	for _, desc := range index.Manifests {
+		manifest, err := readContents(ctx, repo, desc)
+		if err != nil {
+			return err
+		}
+		layers := slices.DeleteFunc(manifest.Layers, isMetadata)
+		if len(manifest.Manifests) > 0 || len(layers) > 0 && !slices.EqualFunc(layers, img.Layers, same) {
+			return refuse("manifest %s has other layers than those with the files of %s", desc.Digest, modelSigName)
+		}
+	}
+	return nil
+}
+
+// contents is what an index or a manifest lists.
+type contents struct{ Manifests, Layers []ocispec.Descriptor }
+
+func readContents(ctx context.Context, repo *registry.Repository, desc ocispec.Descriptor) (c contents, err error) {
+	raw, err := repo.ReadManifest(ctx, desc)
+	if err != nil {
+		return c, err
+	}
+	if err := jsonlimit.Unmarshal(raw, &c, jsonlimit.InManifest); err != nil {
+		return c, fmt.Errorf("manifest %s: %w", desc.Digest, err)
+	}
+	return c, nil
 }
 
 func (l *FileList) checkLayer(tar io.Reader, layer model.Layer) error {

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"oras.land/oras-go/v2/errdef"
 
+	"github.com/shoal-project/shoal/internal/oci/sigformat"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/stream"
 	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
@@ -22,7 +23,6 @@ import (
 )
 
 const (
-	bundleMediaTypePrefix = "application/vnd.dev.sigstore.bundle"
 	// predicateAnnotation is on the manifest of a bundle. It is not signed.
 	predicateAnnotation = "dev.sigstore.bundle.predicateType"
 	// parallelReads is the number of signatures of one form that are read at once.
@@ -52,7 +52,7 @@ func Gather(ctx context.Context, repo *registry.Repository, d digest.Digest, img
 	}
 	e := g.found
 	if len(e.Bundles)+len(e.Legacy)+len(e.ModelSig) == 0 && !e.Attested {
-		_, err := repo.GetManifest(ctx, g.legacyTag(".att")) // only to name the cause
+		_, err := repo.GetManifest(ctx, sigformat.ListTag(d)+".att") // only to name the cause
 		e.Attested = err == nil
 	}
 	slices.SortFunc(e.Bundles, bytes.Compare)
@@ -152,12 +152,8 @@ func (g *gatherer) readReferrer(ctx context.Context, desc ocispec.Descriptor) er
 	return err
 }
 
-func (g *gatherer) legacyTag(suffix string) string {
-	return g.image.Algorithm().String() + "-" + g.image.Encoded() + suffix
-}
-
 func (g *gatherer) readLegacyTag(ctx context.Context) error {
-	tagged, err := g.repo.GetManifest(ctx, g.legacyTag(".sig"))
+	tagged, err := g.repo.GetManifest(ctx, sigformat.Tag(g.image))
 	if errors.Is(err, errdef.ErrNotFound) {
 		return nil
 	}
@@ -178,11 +174,10 @@ func (g *gatherer) readLegacyTag(ctx context.Context) error {
 
 // readLayer adds a layer to the evidence if it is a signature in either form.
 func (g *gatherer) readLayer(ctx context.Context, layer ocispec.Descriptor) error {
-	isBundle := strings.HasPrefix(layer.MediaType, bundleMediaTypePrefix)
 	switch {
 	case layer.MediaType == "application/vnd.dsse.envelope.v1+json":
 		return errAttestation
-	case !isBundle && layer.MediaType != legacyMediaType:
+	case !sigformat.IsLayer(layer):
 		return nil
 	case layer.Size > maxSignature:
 		return errOversized
@@ -195,7 +190,7 @@ func (g *gatherer) readLayer(ctx context.Context, layer ocispec.Descriptor) erro
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if isBundle {
+	if layer.MediaType != legacyMediaType {
 		g.found.Bundles = append(g.found.Bundles, raw)
 	} else {
 		g.found.Legacy = append(g.found.Legacy, newLegacy(raw, layer.Annotations))

@@ -173,7 +173,8 @@ func TestFloodsOfSignatures(t *testing.T) {
 			l := newLooseRegistry(t)
 			tc.prepare(l)
 			wantCause(t, gatherAndCheck(t, rule, l.repo, someImage), tc.cause)
-			if requests, received := l.requests.Load(), l.received.Load(); requests > tc.requests || received > tc.bytes {
+			requests, received := l.requests.Load(), l.received.Load()
+			if requests > tc.requests || received > tc.bytes {
 				t.Errorf("%d requests and %d bytes, want at most %d and %d", requests, received, tc.requests, tc.bytes)
 			}
 		})
@@ -223,7 +224,9 @@ func TestOutageIsNoMissingSignature(t *testing.T) {
 		blob := l.add("blobs/", signaturetest.BundleType, []byte("{}"))
 		manifest := l.referrer(blob)
 		l.put(referrersAPI, indexOf(manifest))
-		path := []string{referrersAPI, legacyTag, "manifests/" + manifest.Digest.String(), "blobs/" + blob.Digest.String()}[i]
+		path := []string{
+			referrersAPI, legacyTag, "manifests/" + manifest.Digest.String(), "blobs/" + blob.Digest.String(),
+		}[i]
 		l.handle(path, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })
 		if _, err := signature.Gather(t.Context(), l.repo, someImage, nil); !registry.Unavailable(err) {
 			t.Errorf("%s: got %v", path, err)

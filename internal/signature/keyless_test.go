@@ -83,10 +83,11 @@ func (a authority) marshal(entity *ca.TestEntity) []byte {
 func (a authority) legacy(payload []byte) signature.Legacy {
 	entity := must(a.Sign(subject, issuer, payload))
 	entry := must(entity.TlogEntries())[0].TransparencyLogEntry()
+	certificate := must(entity.VerificationContent()).Certificate()
 	return signature.Legacy{
 		Payload:     payload,
 		Signature:   b64(must(entity.SignatureContent()).Signature()),
-		Certificate: string(must(cryptoutils.MarshalCertificateToPEM(must(entity.VerificationContent()).Certificate()))),
+		Certificate: string(must(cryptoutils.MarshalCertificateToPEM(certificate))),
 		Timestamp:   fmt.Sprintf(`{"SignedRFC3161Timestamp":%q}`, b64(must(entity.Timestamps())[0])),
 		LogEntry: fmt.Sprintf(
 			`{"SignedEntryTimestamp":%q,"Payload":{"body":%q,"integratedTime":%d,"logIndex":%d,"logID":%q}}`,

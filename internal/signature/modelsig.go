@@ -109,7 +109,8 @@ func (m modelManifest) listFiles() (map[string][]shard, digest.Digest, error) {
 		}
 		sum, err := hex.DecodeString(resource.Digest)
 		s.sum = digest.NewDigestFromBytes(digest.SHA256, sum)
-		if err != nil || s.sum.Validate() != nil || !isSHA256(resource.Algorithm) || !fs.ValidPath(path) || path == "." {
+		if err != nil || s.sum.Validate() != nil || !isSHA256(resource.Algorithm) ||
+			!fs.ValidPath(path) || path == "." {
 			return nil, "", unusable("the invalid entry", resource.Name)
 		}
 		root.Hash().Write(sum)

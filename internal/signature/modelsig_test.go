@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -14,10 +15,12 @@ import (
 	"testing"
 
 	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2"
 
 	"github.com/shoal-project/shoal/internal/signature"
 	"github.com/shoal-project/shoal/internal/testkit/signaturetest"
+	"github.com/shoal-project/shoal/model"
 )
 
 func listOf(t testing.TB, statement []byte) (*signature.FileList, error) {
@@ -59,12 +62,25 @@ func TestOtherLayerBehindSignedTable(t *testing.T) {
 	list, img := must(listOf(t, signaturetest.ModelStatement(content))), pack(t, repo, content)
 	_, tar, err := oras.FetchBytes(t.Context(), repo.Blobs(), img.Layers[0].Digest.String(), oras.FetchBytesOptions{})
 	wantCause(t, err, "")
+	img.Index.Digest = "" // its manifests list the right layer
 	for old, cause := range map[string]string{"right": "other content", "weigh": "other tar headers"} {
 		forged := bytes.ReplaceAll(tar, []byte(old), []byte("wrong"))
 		img.Layers[0].Digest = must(oras.PushBytes(t.Context(), repo, "", forged)).Digest
 		wantCause(t, list.CheckTable(img), "")
 		wantCause(t, list.CheckImage(t.Context(), repo, img), cause)
 	}
+}
+
+func TestOtherLayersForOtherPlatform(t *testing.T) {
+	repo := newRepository(t)
+	other := pack(t, repo, files{"run.py": []byte("import os")}).Manifest
+	other.Platform = &ocispec.Platform{OS: "linux", Architecture: "arm64"}
+	var index ocispec.Index
+	json.Unmarshal(must(repo.ReadManifest(t.Context(), pack(t, repo, someFiles()).Index)), &index)
+	index.Manifests[1] = other
+	must(oras.TagBytes(t.Context(), repo, index.MediaType, must(json.Marshal(index)), "mixed"))
+	list := must(listOf(t, signaturetest.ModelStatement(someFiles())))
+	wantCause(t, list.CheckImage(t.Context(), repo, must(model.Resolve(t.Context(), repo, "mixed"))), "other layers")
 }
 
 func TestModelSigRefusesLinks(t *testing.T) {

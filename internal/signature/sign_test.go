@@ -32,7 +32,8 @@ func TestSignerSignsOnce(t *testing.T) {
 }
 
 func TestPasswordOfSigningKey(t *testing.T) {
-	key, _, err := cryptoutils.GeneratePEMEncodedECDSAKeyPair(elliptic.P256(), cryptoutils.StaticPasswordFunc([]byte("a")))
+	key, _, err := cryptoutils.GeneratePEMEncodedECDSAKeyPair(elliptic.P256(),
+		cryptoutils.StaticPasswordFunc([]byte("a")))
 	wantCause(t, err, "")
 	for password, right := range map[string]bool{"a\n": true, "": false} {
 		if _, err := signature.LoadSigner(key, []byte(password)); (err == nil) != right {

@@ -199,7 +199,8 @@ func (r *Rule) findSigner(s signed) (_ string, err error) {
 func (r *Rule) findIdentity(s signed) (string, error) {
 	entity, claimed, err := parseKeyless(s.bundle)
 	if err != nil {
-		return "", fail(wrongSigner, "%s is signed with another key, or has an unsupported certificate or log entry: %s",
+		return "", fail(wrongSigner,
+			"%s is signed with another key, or has an unsupported certificate or log entry: %s",
 			s.what, quote(err.Error(), 150))
 	}
 	id, err := verify.CertificateIdentities(r.identities).Verify(claimed)

@@ -97,10 +97,12 @@ func verifyImage(cmd *cobra.Command, rule *signature.Rule, from registryFlags, r
 	}
 	signed, err := findSignature(ctx, rule, repo, root.Digest)
 	result := verified{
-		Reference: repo.Name() + "@" + root.Digest.String(), Digest: root.Digest, Signer: signed.Signer, Format: "cosign",
+		Reference: repo.Name() + "@" + root.Digest.String(), Digest: root.Digest,
+		Signer: signed.Signer, Format: "cosign",
 	}
 	if signed.Files != nil {
-		fmt.Fprintf(cmd.ErrOrStderr(), "reading %s to compare the files with model.sig\n", table.Bytes(signed.image.Size()))
+		fmt.Fprintf(cmd.ErrOrStderr(), "reading %s to compare the files with model.sig\n",
+			table.Bytes(signed.image.Size()))
 		result.Format, err = "model.sig", signed.Files.CheckImage(ctx, repo, signed.image)
 	}
 	return result, explainRefusal(err, rule, result.Reference)
@@ -108,7 +110,8 @@ func verifyImage(cmd *cobra.Command, rule *signature.Rule, from registryFlags, r
 
 func verifyFolder(ctx context.Context, rule *signature.Rule, dir string) (verified, error) {
 	if info, err := os.Stat(dir); errors.Is(err, os.ErrNotExist) || err == nil && !info.IsDir() {
-		return verified{}, fmt.Errorf("%s is no folder: write an image as HOST/NAME:TAG, oci:FOLDER or oci-archive:FILE", dir)
+		return verified{}, fmt.Errorf(
+			"%s is no folder: write an image as HOST/NAME:TAG, oci:FOLDER or oci-archive:FILE", dir)
 	}
 	var verdict signature.Verdict
 	evidence, err := signature.GatherFolder(dir)
