@@ -41,7 +41,9 @@ func (m *Mirror) Tags(ctx context.Context, repo Repository, query string) ([]byt
 // API, it reads the fallback tag, so that clients do not have to (distribution-spec, "Referrers Tag Schema"). All
 // clients share one list for a few seconds, and while upstream is down. So the query is ignored: without the header
 // OCI-Filters-Applied, clients filter the list themselves.
-func (m *Mirror) Referrers(ctx context.Context, repo Repository, d digest.Digest, _ string) ([]byte, http.Header, error) {
+func (m *Mirror) Referrers(
+	ctx context.Context, repo Repository, d digest.Digest, _ string,
+) ([]byte, http.Header, error) {
 	index, err := m.manifests.Referrers(ctx, repo, d)
 	if err != nil {
 		return nil, nil, err

@@ -3,6 +3,7 @@ package mirror
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"net/http"
 	"slices"
 	"strings"
@@ -78,7 +79,8 @@ func (s *signedRig) finds(image ocispec.Descriptor, pod *auth.Credential, bundle
 	s.t.Helper()
 	e, err := s.gather(image, pod)
 	if err != nil || len(e.Bundles) != bundles || len(e.Legacy) != legacy {
-		s.t.Errorf("%d bundles and %d other signatures, want %d and %d: %v", len(e.Bundles), len(e.Legacy), bundles, legacy, err)
+		s.t.Errorf("%d bundles and %d other signatures, want %d and %d: %v",
+			len(e.Bundles), len(e.Legacy), bundles, legacy, err)
 	}
 }
 
@@ -110,9 +112,11 @@ func (s *signedRig) referrers(image ocispec.Descriptor) []ocispec.Descriptor {
 
 // list replaces the referrers of v1.
 func (s *signedRig) list(referrers []ocispec.Descriptor) {
-	index := ocispec.Index{Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: ocispec.MediaTypeImageIndex, Manifests: referrers}
+	index := ocispec.Index{Versioned: specs.Versioned{SchemaVersion: 2},
+		MediaType: ocispec.MediaTypeImageIndex, Manifests: referrers}
 	raw, _ := json.Marshal(index)
-	if _, err := oras.TagBytes(wait.Context(s.t), s.repo, index.MediaType, raw, sigformat.ListTag(s.v1.Digest)); err != nil {
+	if _, err := oras.TagBytes(wait.Context(s.t), s.repo, index.MediaType, raw,
+		sigformat.ListTag(s.v1.Digest)); err != nil {
 		s.t.Fatal(err)
 	}
 	s.forgetAnswers()
@@ -142,7 +146,8 @@ func TestNodesReadOnlyTheirSignatures(t *testing.T) {
 	// Neither a list nor a referrer opens other content, and neither hides the good signatures.
 	sbom, _ := s.push(100)
 	weights, _ := s.push(mib)
-	for d, kind := range map[digest.Digest]string{sbom: "text/spdx", weights: "application/vnd.dev.sigstore.bundle.v0.3+json"} {
+	for d, kind := range map[digest.Digest]string{sbom: "text/spdx",
+		weights: "application/vnd.dev.sigstore.bundle.v0.3+json"} {
 		if _, err := oras.PackManifest(wait.Context(t), s.repo, oras.PackManifestVersion1_1, kind, oras.PackManifestOptions{
 			Subject: &s.v1, Layers: []ocispec.Descriptor{{MediaType: kind, Digest: d, Size: 100}},
 		}); err != nil {
@@ -252,7 +257,7 @@ func TestMirrorRefusesFloodOfReferrers(t *testing.T) {
 	if got.status != http.StatusUnprocessableEntity || !bytes.Contains(got.body, []byte("more than")) {
 		t.Errorf("%d %.300s", got.status, got.body)
 	}
-	if _, err := s.gather(s.v1, nil); err == nil || registry.Unavailable(err) {
+	if _, err := s.gather(s.v1, nil); !errors.As(err, new(*signature.Refusal)) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -41,7 +41,7 @@ func (c *Cache) Referrers(ctx context.Context, repo registries.Repository, d dig
 	return list, err
 }
 
-// noList is stored in place of a tag that is missing, and of referrers that are too many.
+// noList stands for a tag that is missing, and for referrers that are too many.
 func noList() Manifest { return Manifest{Digest: digest.FromBytes(nil)} }
 
 func (c *Cache) referrersList(ctx context.Context, repo registries.Repository, d digest.Digest) (Manifest, error) {
@@ -50,11 +50,7 @@ func (c *Cache) referrersList(ctx context.Context, repo registries.Repository, d
 		return Manifest{}, err
 	}
 	return c.currentList(ctx, repo, referrersName(d), func(ctx context.Context, _ Manifest) (Manifest, error) {
-		list, err := up.Quick.Referrers(ctx, repo, d)
-		if errors.Is(err, registry.ErrTooManyReferrers) {
-			return noList(), nil
-		}
-		return list, err
+		return up.Quick.Referrers(ctx, repo, d)
 	})
 }
 
@@ -88,9 +84,14 @@ func NotFound(repo registries.Repository, what string) error {
 type askList func(ctx context.Context, last Manifest) (Manifest, error)
 
 // currentList returns a list that is at most listFor old, or the stored one while upstream is down.
-func (c *Cache) currentList(ctx context.Context, repo registries.Repository, name string, ask askList) (Manifest, error) {
+func (c *Cache) currentList(
+	ctx context.Context, repo registries.Repository, name string, ask askList,
+) (Manifest, error) {
 	key := registries.ObjectKey{Repo: repo, What: name}
 	if d, _, fresh := c.lists.Get(key, time.Now()); fresh {
+		if none := noList(); d == none.Digest {
+			return none, nil
+		}
 		if list, err := c.store.readManifest(d); err == nil {
 			return list, nil
 		}
@@ -117,8 +118,14 @@ func isOutage(err error) bool {
 }
 
 // refreshList asks upstream for a list. It writes to the disk only if the list has changed.
-func (c *Cache) refreshList(ctx context.Context, key registries.ObjectKey, last Manifest, ask askList) (Manifest, error) {
+func (c *Cache) refreshList(
+	ctx context.Context, key registries.ObjectKey, last Manifest, ask askList,
+) (Manifest, error) {
 	list, err := ask(ctx, last)
+	if errors.Is(err, registry.ErrTooManyReferrers) { // a wrong answer must not replace what is on the disk
+		c.lists.Put(key, noList().Digest, time.Now())
+		return noList(), nil
+	}
 	if registries.Refused(err) {
 		return Manifest{}, errors.Join(err, c.store.deleteTag(key.Repo, key.What))
 	}
