@@ -69,7 +69,8 @@ func root() *cobra.Command {
 	}
 	cmd.SetVersionTemplate(thisRelease().String() + "\n")
 	cmd.AddCommand(images.Commands()...)
-	cmd.AddCommand(distributeCommand(), signCommand(), cacheCommand(), migrateCommand(), dashboardCommand(), doctorCommand())
+	cmd.AddCommand(distributeCommand(), signCommand(), cacheCommand(), migrateCommand())
+	cmd.AddCommand(dashboardCommand(), doctorCommand())
 	cmd.AddCommand(certsCommand(), desiredCommand(), planCommand(), applyCommand(), statusCommand(), explainCommand(), clusterCommand(), uninstallCommand(), versionCommand())
 	cmd.AddCommand(linuxCommands()...)
 	return cmd

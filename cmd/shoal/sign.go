@@ -9,8 +9,9 @@ import (
 	"github.com/shoal-project/shoal/controller/distribution"
 )
 
-const signHelp = `Sign the image of a ModelDistribution. The command shows the model and its digest, and runs "cosign sign" from your PATH
-with the flags after --. It fails unless a new signature has arrived. The hub then copies it to the other registries.
+const signHelp = `Sign the image of a ModelDistribution. The command shows the model and its digest, and runs "cosign sign"
+from your PATH with the flags after --. It fails unless a new signature has arrived. The hub then copies it to the
+other registries.
 
 For a registry of your own, you need a docker login that may push there. For the built-in registry, you need the same
 rights as for an upload with shoal distribute.

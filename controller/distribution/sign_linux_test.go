@@ -64,10 +64,12 @@ func newSignBed(t *testing.T) *signBed {
 	b.ordinary, err = openPlain(t.Context(), plain.Addr().String()+"/a/model")
 	b.must(err)
 	t.Cleanup(b.ordinary.Close)
-	image, err := oras.PackManifest(t.Context(), b.ordinary, oras.PackManifestVersion1_1, "a/b", oras.PackManifestOptions{})
+	image, err := oras.PackManifest(t.Context(), b.ordinary, oras.PackManifestVersion1_1,
+		"a/b", oras.PackManifestOptions{})
 	b.must(err)
 	b.image = image.Digest
-	_, err = publish.Copy(t.Context(), publish.CopyConfig{From: b.ordinary, To: b.builtIn, Tag: b.image.String(), ToTag: "v1"})
+	_, err = publish.Copy(t.Context(),
+		publish.CopyConfig{From: b.ordinary, To: b.builtIn, Tag: b.image.String(), ToTag: "v1"})
 	b.must(err)
 	api := httptest.NewServer(b)
 	t.Cleanup(api.Close)
@@ -77,7 +79,8 @@ func newSignBed(t *testing.T) *signBed {
 }
 
 func openPlain(_ context.Context, reference string) (*registry.Repository, error) {
-	return registry.Open(reference, registry.Config{PlainHTTP: true, Credential: auth.StaticCredential("", auth.EmptyCredential)})
+	return registry.Open(reference,
+		registry.Config{PlainHTTP: true, Credential: auth.StaticCredential("", auth.EmptyCredential)})
 }
 
 func (b *signBed) startBuiltIn() {
@@ -125,7 +128,8 @@ func (b *signBed) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusForbidden)
 		return
 	case strings.HasSuffix(r.URL.Path, "/modeldistributions"):
-		json.NewEncoder(w).Encode(v1alpha1.ModelDistributionList{TypeMeta: b.md.TypeMeta, Items: []v1alpha1.ModelDistribution{b.md}})
+		json.NewEncoder(w).Encode(
+			v1alpha1.ModelDistributionList{TypeMeta: b.md.TypeMeta, Items: []v1alpha1.ModelDistribution{b.md}})
 		return
 	case r.Header.Get("Content-Type") == string(types.JSONPatchType):
 		delete(b.md.Annotations, builtin.UploadAnnotation)
@@ -204,7 +208,8 @@ func TestSignFails(t *testing.T) {
 		{"not packed yet", "0", func() { b.md.Status.Digest = "" }},
 		{"upgrade Shoal", "0", func() { b.md.Status.FirstImage = "" }},
 		{"not the image of status.digest", "0", func() { b.md.Status.FirstImage = b.builtIn.Name() + ":v1" }},
-		{"being uploaded", "0", func() { b.md.Annotations = map[string]string{builtin.UploadAnnotation: builtin.KeyOf("p")} }},
+		{"being uploaded", "0",
+			func() { b.md.Annotations = map[string]string{builtin.UploadAnnotation: builtin.KeyOf("p")} }},
 		{"ask for a login", "0", func() { b.readOnly = true }},
 	} {
 		out, err := b.sign(b.builtIn, false, c.exit, c.change)
@@ -226,7 +231,8 @@ func TestSignWithCosign(t *testing.T) {
 	t.Setenv("TUF_MIRROR", "file://"+t.TempDir()) // some commands look for roots in spite of --trusted-root
 	t.Setenv("COSIGN_PASSWORD", "")
 	for _, args := range []string{
-		"generate-key-pair --output-key-prefix a", "generate-key-pair --output-key-prefix b", "trusted-root create --out root.json",
+		"generate-key-pair --output-key-prefix a", "generate-key-pair --output-key-prefix b",
+		"trusted-root create --out root.json",
 	} {
 		if out, err := exec.Command(program, strings.Fields(args)...).CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v\n%s", args, err, out)

@@ -126,7 +126,8 @@ func TestCopyLateSignatures(t *testing.T) {
 			signByTag(t, from, image, "a1", "a2", "c")
 			attach(t, from, image, "east")
 			arrive(2, "a1 a2 bundle c east theirs west")
-			if n, err := publish.CopySignatures(wait.Context(t), east.open("models/gone"), to, image.Digest); n != 0 || err != nil {
+			n, err := publish.CopySignatures(wait.Context(t), east.open("models/gone"), to, image.Digest)
+			if n != 0 || err != nil {
 				t.Errorf("from a repository that is gone: %d, %v", n, err)
 			}
 		})

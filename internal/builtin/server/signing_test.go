@@ -32,7 +32,8 @@ func TestSigningLoginOnlyAddsSignatures(t *testing.T) {
 		}
 	}
 	for _, path := range []string{
-		"manifests/v1", "manifests/" + own.Digest.String(), "manifests/" + sigformat.Tag(own.Digest), "_shoal/reservations/v1",
+		"manifests/v1", "manifests/" + own.Digest.String(), "manifests/" + sigformat.Tag(own.Digest),
+		"_shoal/reservations/v1",
 	} {
 		if got := f.send(who, "DELETE", "/v2/a/model/"+path, ""); got != http.StatusForbidden {
 			t.Errorf("DELETE %s: status %d", path, got)

@@ -10,7 +10,8 @@ import (
 // FuzzSubjectOf: each digest comes back from its tag, and only cosign's two tags name a digest.
 func FuzzSubjectOf(f *testing.F) {
 	d := digest.FromString("model")
-	for _, tag := range []string{"", "v1.sig", Tag(d), ListTag(d), ListTag(d) + ".att", Tag(d) + ".sig", d.String() + ".sig"} {
+	for _, tag := range []string{"", "v1.sig", Tag(d), ListTag(d), ListTag(d) + ".att",
+		Tag(d) + ".sig", d.String() + ".sig"} {
 		f.Add(tag)
 	}
 	f.Fuzz(func(t *testing.T, tag string) {
