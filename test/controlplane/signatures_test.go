@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/opencontainers/go-digest"
+	godigest "github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/registryserver"
@@ -24,15 +24,15 @@ func TestSignatures(t *testing.T) {
 	r := newIdleRegion(t)
 	early, user, own := signaturetest.NewKey(t), signaturetest.NewKey(t), signaturetest.NewKey(t)
 	first, second := r.open(hangzhou, "qwen/qwen3-8b"), r.open(beijing, "test/qwen3-8b")
-	create := func(name, path string, files map[string][]byte) digest.Digest {
+	create := func(name, path string, files map[string][]byte) godigest.Digest {
 		r.put(path, files)
 		r.server.create(t, theSample(t, name, func(md *v1alpha1.ModelDistribution) {
 			md.Spec.ModelVersion, md.Spec.ModelSource.OSS.Path = v1alpha1.ModelVersion(name), v1alpha1.Path(path)
 			md.Spec.Targets.Clusters.PreloadConfig.NodeSelector = nil
 		}))
-		return digest.Digest(r.server.until(t, name, "Synced", isTrue(v1alpha1.ConditionSynced)).Status.Digest)
+		return godigest.Digest(r.server.until(t, name, "Synced", isTrue(v1alpha1.ConditionSynced)).Status.Digest)
 	}
-	arrives := func(key *signaturetest.Key, d digest.Digest) {
+	arrives := func(key *signaturetest.Key, d godigest.Digest) {
 		t.Helper()
 		rule := signaturetest.Policy(t, signaturetest.Rule("enforce", "default", key)).RuleFor("default")
 		await(t, func() string {
@@ -91,7 +91,8 @@ func TestSignatures(t *testing.T) {
 	})
 	user.SignLegacy(t, first, one)
 	md = shows("one", v1alpha1.ConditionReady, "NotCopied", beijing)
-	if got := md.Status.Registries[1]; got.State != v1alpha1.RegistrySynced || !strings.Contains(got.Message, "signatures") {
+	got := md.Status.Registries[1]
+	if got.State != v1alpha1.RegistrySynced || !strings.Contains(got.Message, "signatures") {
 		t.Errorf("a registry that refuses signatures: %+v", got)
 	}
 	r.fail(beijing, nil)
