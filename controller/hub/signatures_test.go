@@ -301,7 +301,9 @@ func TestSignaturesDue(t *testing.T) {
 	dueAfter := func(waited time.Duration) time.Time {
 		h.observeSignatures(h.md, &o)
 		s := o.signatures
-		o.registries[1].signatures = signatureState{occasion: s.occasion, missed: s.missed, ended: now, since: now.Add(-waited)}
+		o.registries[1].signatures = signatureState{
+			occasion: s.occasion, missed: s.missed, ended: now, since: now.Add(-waited),
+		}
 		return signaturesDue(o, 1)
 	}
 	if due := dueAfter(0); !due.IsZero() {

@@ -89,7 +89,7 @@ func (h *reconciler) startProving(md *v1alpha1.ModelDistribution, o observed) {
 		}
 		return nil, err
 	}
-	input := packInput(&md.Spec) + o.packed.String() + md.Annotations[v1alpha1.SignedAtAnnotation]
+	input := packInput(&md.Spec) + o.packed.String()
 	h.proofs.ensureStarted(operationKey{md.UID, proveOperation}, input, h.rereadSecretsOnError(md.Namespace, prove))
 }
 

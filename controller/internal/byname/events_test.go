@@ -1,0 +1,23 @@
+package byname
+
+import (
+	"strings"
+	"testing"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/conditions"
+)
+
+func TestPodHearsOfMissingSignature(t *testing.T) {
+	const command = "shoal sign use-m-0123456789abcdef -n prod -- --key cosign.key"
+	var md v1alpha1.ModelDistribution
+	md.Status.Conditions = []metav1.Condition{{
+		Type: v1alpha1.ConditionReady, Status: metav1.ConditionFalse, Reason: conditions.ReasonNotSigned,
+		Message: strings.Repeat("long ", 180) + command,
+	}}
+	if got := new(request).describe(&md); got.reason != reasonFailed || !strings.Contains(got.message, command) {
+		t.Errorf("%+v", got)
+	}
+}
