@@ -208,6 +208,7 @@ spec:
       - name: signing-key
         secret:
           secretName: {{ . | quote }}
+          optional: true # a missing key must not stop the controller, which also renews all certificates
       {{- end }}
       {{- if include "shoal.packsInJobs" . }}
       - name: job-pod

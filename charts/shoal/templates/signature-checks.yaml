@@ -1,10 +1,8 @@
 {{- /* Wrong values of signatures. Peers do not start with a wrong policy, so Helm refuses as much as it can see. */ -}}
 {{- $signatures := .Values.signatures | default dict }}
 {{- $ruleOf := dict }}{{/* by pattern */}}
-{{- $enforces := false }}
 {{- range $i, $rule := $signatures.rules }}
 {{- $name := printf "signatures.rules[%d]" $i }}
-{{- $enforces = or $enforces (eq (.mode | default "enforce") "enforce") }}
 {{- if not .namespaces }}
 {{- fail (printf "\n\n%s has no namespaces. Give names, prefixes such as \"team-*\", or \"*\"." $name) }}
 {{- end }}
@@ -39,8 +37,9 @@
 {{- end }}
 {{- end }}
 {{- with $signatures.trustedRoot }}
-{{- if not (contains "sigstore.trustedroot" (toString (fromJson .).mediaType)) }}
-{{- fail "\n\nsignatures.trustedRoot is not the text of a trusted root of Sigstore. Use --set-file signatures.trustedRoot=trusted_root.json." }}
+{{- $root := fromJson . }}
+{{- if not (and $root.mediaType $root.certificateAuthorities (or $root.tlogs $root.timestampAuthorities)) }}
+{{- fail "\n\nsignatures.trustedRoot is not the text of a trusted root with a certificate authority, and a log or timestamp authority. Use --set-file signatures.trustedRoot=trusted_root.json." }}
 {{- end }}
 {{- end }}
 {{- /* All annotations of a Pod together can have 256 KiB. */}}
@@ -48,7 +47,6 @@
 {{- fail "\n\nsignatures.rules and signatures.trustedRoot are longer than 128 KiB. Let namespaces with the same signers share a rule." }}
 {{- end }}
 
-{{- /* Other values that would undo the rules. */}}
 {{- if $signatures.rules }}
 {{- range $component := list "peer" "controller" }}
 {{- range (get $.Values $component | default dict).extraArgs }}
@@ -56,14 +54,6 @@
 {{- fail (printf "\n\n%s.extraArgs has --signature-policy, which would replace signatures.rules. Remove the argument." $component) }}
 {{- end }}
 {{- end }}
-{{- end }}
-{{- end }}
-{{- if and $enforces (not (include "shoal.hasPolicies" .)) }}{{/* later, the policy shoal-pods prevents it */}}
-{{- if include "shoal.nominates" . }}
-{{- fail "\n\nBefore Kubernetes 1.30, steering.strong lets the controller change the peers' Pods, and so signatures.rules. Upgrade the cluster, or remove steering.strong." }}
-{{- end }}
-{{- if has "*" ((.Values.compileCaches).namespaces | default list) }}
-{{- fail "\n\nBefore Kubernetes 1.30, \"*\" in compileCaches.namespaces lets the controller change the peers' Pods, and so signatures.rules. Upgrade the cluster, or name the namespaces." }}
 {{- end }}
 {{- end }}
 
