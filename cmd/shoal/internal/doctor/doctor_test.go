@@ -80,6 +80,16 @@ func TestJudge(t *testing.T) {
 		"a Pod with an inline volume is stuck for a new reason": {
 			func(f *facts) { node(f).Problems = []wire.Problem{{Reason: "New", Message: "why", Pods: "default/p"}} }, "error models: n1: why",
 		},
+		"a Pod runs with an unsigned model": {
+			func(f *facts) {
+				node(f).Problems = []wire.Problem{{Reason: "RunsUnsigned", Message: "sign it", Pods: "default/p"}}
+			}, "warning models: n1: sign it",
+		},
+		"an unsigned model is not preloaded": {
+			func(f *facts) {
+				node(f).Problems = []wire.Problem{{Reason: "NotSigned", Message: "sign it"}}
+			}, "error models: n1: sign it",
+		},
 		"a peer without the tracker": {func(f *facts) { node(f).Silent = true }, "error ports: n1: the peer runs, but does not reach the tracker"},
 		"a model that fits nowhere":  {func(f *facts) { node(f).Places = "-" }, "warning disks: no node has room for default.m (2GiB)"},
 		"a full disk":                {func(f *facts) { node(f).Disk.Room = -1 }, "warning disks: n1: no room for another model"},

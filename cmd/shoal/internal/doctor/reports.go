@@ -62,9 +62,9 @@ func checkOf(p nodeview.Problem) (check string, level Level) {
 		return CheckDisks, Warning
 	case reason == stuck.NoRoom || reason == stuck.DiskFails:
 		return CheckDisks, Error
-	case reason == stuck.NotShown: // such Pods run
+	case reason == stuck.NotShown || reason == stuck.RunsUnsigned: // such Pods run
 		return checkModels, Warning
-	case p.StopsPods:
+	case p.StopsPods || reason == stuck.NotSigned:
 		return checkModels, Error
 	}
 	return checkComponents, Warning
