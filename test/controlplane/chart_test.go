@@ -48,6 +48,7 @@ var kinds = []struct{ name, values string }{
 	{"models by name", "byName.namespaces={*},byName.endpoints={minio:9000},steering.enabled=false"},
 	{"compile caches", "compileCaches.namespaces={*},steering.strong=true"},
 	{"roles and a proxy", rolesAndProxy},
+	{"signatures", signaturesAndSigning},
 	{"Karmada", "hub.engine.name=karmada,hub.engine.secret=engine,hub.engine.policyGroup=policy.one.alibabacloud.com,member.createNamespaces=true"},
 	{"hub only", "member.enabled=false,hub.id=old-hub,hub.packer=job,hub.secretNamespaces={default},hub.reach.oss=http://10.0.0.1:80"},
 	{"member only", "hub.enabled=false,cluster.name=beijing-1,cluster.region=cn-beijing,mirror.replicas=3,mirror.storage.size=500Gi," +
