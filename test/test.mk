@@ -4,7 +4,7 @@
 .PHONY: check-long
 check-long: #: run all checks that take too long for CI
 	@set -e; for target in platforms lint-workflows race-rest test-thirdparty test-karmada test-page test-disks e2e-full e2e-platforms \
-	  e2e-by-name e2e-karmada e2e-fluid e2e-karpenter test-release fuzz soak; do \
+	  e2e-by-name e2e-karmada e2e-fluid e2e-karpenter e2e-signatures test-release fuzz soak; do \
 	  $(MAKE) --no-print-directory $$target STRICT=1 FUZZTIME=20s; done
 
 # Causes faults in a region of real processes, and checks that it recovers (test/soak). Needs root and iproute2. Several runs are possible
@@ -154,6 +154,20 @@ e2e-fluid: tools iptables $(FLUID)/installed $(patsubst %,$(PLATFORM_TOOLS)/%/in
 .PHONY: e2e-by-name
 e2e-by-name: iptables $(patsubst %,$(PLATFORM_TOOLS)/%/installed,kubernetes-1.25 helm-3.14 containerd-1.6) #: test the annotations of Pods, also on an old cluster
 	SHOAL_PLATFORMS=$(CURDIR)/$(PLATFORM_TOOLS) $(MAKE) --no-print-directory e2e-full ARGS="-run 'TestModelByName|TestCompileCache' $(ARGS)"
+
+COSIGN := bin/cosign
+$(COSIGN)/installed:
+	rm -rf $(@D)
+	$(CONDA_CREATE) $(CURDIR)/$(@D) cosign=3.0.4
+	touch $@
+
+# Runs all tests that need the real cosign. Needs what make e2e needs, and micromamba.
+# make e2e-signatures ARGS="-run TestSignedModels/RemovedKey -v"
+COSIGN_PACKAGES = $(sort ./test/e2e/ $(dir $(shell grep -rlE --include='*_test.go' --exclude-dir=bin '^func Test\w*Cosign' .)))
+.PHONY: e2e-signatures
+e2e-signatures: bin/shoal tools $(COSIGN)/installed #: test signed models with cosign
+	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_COSIGN=$(CURDIR)/$(COSIGN)/bin/cosign \
+	  $(GOTEST) -timeout 30m -p 1 -count 1 $(COSIGN_PACKAGES) -run 'Cosign|^TestSignedModels$$' $(ARGS)
 
 # Karpenter with its provider for tests, and its CRDs.
 KARPENTER := bin/karpenter
