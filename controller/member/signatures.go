@@ -52,9 +52,11 @@ func withoutUnchecked(
 	for _, n := range r.Spec.Namespaces {
 		rule, pv := policy.RuleFor(string(n)), existing.pvs[volumeName(r, string(n))]
 		hasFluid := r.Spec.Volume == v1alpha1.VolumeFluid || pv != nil && isOfFluid(pv)
-		if hasFluid && rule.Enforced() || r.Spec.Volume == v1alpha1.VolumeImage && !rule.AllowsImageVolumes() {
+		forbidden := hasFluid && rule.Enforced() || r.Spec.Volume == v1alpha1.VolumeImage && !rule.AllowsImageVolumes()
+		if forbidden {
 			refused = append(refused, string(n))
-		} else {
+		}
+		if !forbidden || pv != nil && !isOfFluid(pv) { // planNamespace keeps an earlier, checked volume for its Pods
 			allowed.Spec.Namespaces = append(allowed.Spec.Namespaces, n)
 		}
 	}
@@ -82,11 +84,15 @@ func (s *replicaState) setSigned() {
 	mayStart := func(n v1alpha1.NamespaceName) bool {
 		return !slices.ContainsFunc(found, func(o obstacle) bool { return s.refuses(o, string(n)) })
 	}
+	refused := len(slices.DeleteFunc(slices.Clone(s.replica.Spec.Namespaces), mayStart))
+	enforced := refused > 0 || slices.ContainsFunc(found, func(o obstacle) bool { return o.Reason == stuck.NotSigned })
 	switch _, complete := s.countedNodes(); {
 	case !complete:
 	case len(found) == 0:
 		apimeta.RemoveStatusCondition(&s.replica.Status.Conditions, kind)
-	case slices.ContainsFunc(s.replica.Spec.Namespaces, mayStart):
+	case !enforced:
+		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonNotEnforced, found[0].String())
+	case refused < len(s.replica.Spec.Namespaces):
 		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonIncomplete, found[0].String())
 	default:
 		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonNotSigned, found[0].String())

@@ -71,6 +71,9 @@ func TestNodesMissSignature(t *testing.T) {
 			!strings.HasSuffix(get(shoalv1alpha1.ConditionSigned).Message, "… "+command) {
 			t.Errorf("%s: %+v", name, s.replica.Status.Conditions)
 		}
+		if s.hasReason(shoalv1alpha1.ConditionSigned, "NotEnforced") != (tc.namespaces == "test") {
+			t.Errorf("%s: %+v", name, get(shoalv1alpha1.ConditionSigned))
+		}
 		s.stuck = nil
 		for _, s.region.settled = range []bool{false, true} { // a new tracker knows no problems at first
 			if s.updateStatus(); (get(shoalv1alpha1.ConditionSigned) == nil) != s.region.settled {
@@ -106,5 +109,11 @@ func TestUncheckedVolumes(t *testing.T) {
 		if len(plan.create) > 0 || len(plan.delete) != 1 || plan.delete[0] != pvc {
 			t.Errorf("%s: %+v", c.replica.Spec.Volume, plan)
 		}
+	}
+	pv.Spec.CSI.Driver, c.replica.Spec.Volume = Driver, v1alpha1.VolumeFluid
+	allowed, refusal := withoutUnchecked(testPolicy(t), c.replica, c.existing)
+	plan := planVolumes(allowed, c.existing, c.objects.namespaces)
+	if refusal == "" || len(plan.delete)+len(plan.served) > 0 {
+		t.Errorf("from CSI to Fluid: %q, %+v", refusal, plan)
 	}
 }

@@ -21,7 +21,7 @@ const (
 	// ConditionHealthy: mirrors, tracker and peers work, and no Pod waits for the model in vain. It can be false while
 	// ConditionReady is true. Its message lists all problems.
 	ConditionHealthy = "Healthy"
-	// ConditionSigned exists only while nodes miss a signature, and is then false. The hub looks for one meanwhile.
+	// ConditionSigned exists only while nodes miss a signature, and is then false.
 	ConditionSigned = "Signed"
 )
 
