@@ -129,7 +129,7 @@ func runController(ctx context.Context, f *controllerFlags) error {
 	case f.packer.packer == "job" && f.Listen == "":
 		return errors.New("--packer=job needs --listen, because packing Jobs report there")
 	}
-	if err := errors.Join(f.roles.Check(), f.engine.check(), f.signatures.load(f.hub)); err != nil {
+	if err := errors.Join(f.roles.Check(), f.engine.check(), f.signatures.load(f.hub, f.Log)); err != nil {
 		return err
 	}
 	f.pullNamespace = cmp.Or(f.pullNamespace, f.namespace)

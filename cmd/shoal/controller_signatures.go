@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 
@@ -37,7 +38,7 @@ func (f *signingFlags) register(fl *pflag.FlagSet) {
 }
 
 // load checks the flags, and reads the policy and the key.
-func (f *signingFlags) load(isHub bool) (err error) {
+func (f *signingFlags) load(isHub bool, log *slog.Logger) (err error) {
 	if f.policy, err = signature.LoadPolicy(f.policyFile); err != nil {
 		return fmt.Errorf("--signature-policy: %w", err)
 	}
@@ -51,8 +52,9 @@ func (f *signingFlags) load(isHub bool) (err error) {
 			"without both lists, whoever may create a ModelDistribution would get anything signed")
 	}
 	f.signing = &hub.Signing{Namespaces: f.namespaces, Sources: f.sources}
-	if f.signing.Key, err = readSigningKey(f.keyDir); err != nil {
-		return fmt.Errorf("--signing-key-dir: %w", err)
+	// Certificates and the webhook must not depend on the key.
+	if f.signing.Key, f.signing.KeyErr = readSigningKey(f.keyDir); f.signing.KeyErr != nil {
+		log.Error("the hub signs nothing: correct --signing-key-dir, and restart", "error", f.signing.KeyErr)
 	}
 	return f.signing.Check()
 }

@@ -5,11 +5,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/opencontainers/go-digest"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/signature"
 )
@@ -36,8 +36,8 @@ type observedSignatures struct {
 	proof  operationState
 	// question changes when earlier answers are void, and occasion when they have to be renewed at once.
 	question, occasion string
-	// missed is what clusters say about signatures that their nodes miss.
-	missed string
+	// missed means that nodes of a cluster refuse the model.
+	missed bool
 }
 
 func (s observedSignatures) enforced() bool { return len(s.rules) > 0 && s.rules[0].Enforced() }
@@ -46,17 +46,21 @@ func (s observedSignatures) enforced() bool { return len(s.rules) > 0 && s.rules
 func (h *reconciler) observeSignatures(md *v1alpha1.ModelDistribution, o *observed) {
 	s := observedSignatures{
 		first: firstRegistry(*o, md.Status.FirstImage), rules: rulesOf(h.cfg.Signatures, md),
-		proof: h.proofs.state(operationKey{md.UID, proveOperation}),
+		proof: h.proofsFor(md).state(operationKey{md.UID, proveOperation}),
 	}
 	if signing := h.cfg.Signing; signing != nil {
-		if s.unlisted = signing.whyUnlisted(md); s.unlisted == "" {
+		if s.unlisted = signing.whyUnlisted(md); s.unlisted == "" && signing.KeyErr != nil {
+			s.unlisted = "correct the Secret of the Helm value signatures.signing.keySecret, and restart the controller (" +
+				conditions.OneLine(signing.KeyErr) + ")"
+		} else if s.unlisted == "" {
 			proven, _ := h.proven.Load(md.UID)
 			s.key, s.proven = signing.Key, proven == o.packed
 		}
 	}
 	for _, c := range o.clusters {
-		if signed := c.condition(shoalv1alpha1.ConditionSigned); c.chosen && signed.Status == metav1.ConditionFalse {
-			s.missed = digest.FromString(s.missed + signed.Message).Encoded()
+		signed := c.condition(shoalv1alpha1.ConditionSigned)
+		if c.chosen && signed.Status == metav1.ConditionFalse && signed.Reason != conditions.ReasonNotEnforced {
+			s.missed = true
 		}
 	}
 	s.question = fmt.Sprintf("%s %q %t", o.packed, s.rules, s.key != nil)
@@ -111,8 +115,8 @@ func signatureSources(md *v1alpha1.ModelDistribution, o observed, i int) (from [
 		}
 		return from
 	}
-	if image := md.Spec.ModelSource.Image; image != nil && md.Status.Revision == o.packed.String() {
-		l, _, err := registries.ImageLocation(image)
+	if isUnchangedCopy(md) {
+		l, _, err := registries.ImageLocation(md.Spec.ModelSource.Image)
 		if err == nil && l.PinnedReference(o.packed) != o.locations[i].PinnedReference(o.packed) {
 			from = append(from, l)
 		}
@@ -137,9 +141,9 @@ func signaturesDue(o observed, i int) time.Time {
 		return time.Time{}
 	case last.occasion != s.occasion, i != s.first && o.registries[s.first].signatures.changed.After(last.began):
 		return last.ended
-	case s.missed != "" && s.missed != last.missed:
+	case s.missed && !last.missed:
 		return last.ended.Add(minSignaturePause)
-	case s.missed != "" || last.answer.refusedBy.Enforced():
+	case s.missed || last.answer.refusedBy.Enforced():
 		return last.ended.Add(min(max(minSignaturePause, waited/waitPerPause), maxSignaturePause))
 	case last.failed():
 		return last.ended.Add(max(minSignaturePause, waited)) // which doubles the pause

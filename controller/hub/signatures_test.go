@@ -276,6 +276,32 @@ func TestSignedCondition(t *testing.T) {
 			h.signs("oci://" + h.host + "/source:* endpoint=http://" + h.host)
 			h.shows("Done", "", true)
 		},
+		"the key cannot be read": func(t *testing.T) {
+			h := newSigningHub(t, "enforce")
+			h.signs("hf://Qwen/*")
+			h.cfg.Signing.Key, h.cfg.Signing.KeyErr = nil, io.ErrUnexpectedEOF
+			must(t, h.cfg.Signing.Check())
+			h.shows("NotSigned", "keySecret", false)
+		},
+		"a source is retired": func(t *testing.T) {
+			h := newSigningHub(t, "")
+			d := h.push(h.main, "first", "v1").String()
+			h.md.Status.Digest, h.md.Status.Revision = d, d
+			h.md.Spec.ModelSource.Image = &v1alpha1.ImageSource{Reference: builtin.Host + "/prod/off:v1"}
+			if h.shows("", "", true); h.md.Status.Registries[0].Message != "" {
+				t.Errorf("%+v", h.md.Status.Registries)
+			}
+		},
+		"a target is a listed source": func(t *testing.T) {
+			for _, name := range []string{"first", "second"} {
+				h := newSigningHub(t, "")
+				h.signs("oci://" + h.host + "/" + name + ":*")
+				h.shows("NotRequired", "", false)
+				if _, err := h.repository(name).Resolve(t.Context(), "v1"); err == nil {
+					t.Errorf("the hub has written to %s", name)
+				}
+			}
+		},
 		"model.sig": func(t *testing.T) {
 			h := newSigningHub(t, "enforce")
 			h.main.files["model.sig"] = h.key.ModelSig(t, h.main.files)
@@ -314,6 +340,9 @@ func TestSignaturesDue(t *testing.T) {
 		if got := dueAfter(waited).Sub(now); got.Seconds() != want {
 			t.Errorf("after %s, the pause is %s", waited, got)
 		}
+	}
+	if r.Status.Conditions[0].Reason = "NotEnforced"; !dueAfter(0).IsZero() {
+		t.Error("the hub hurries because of a warning")
 	}
 }
 

@@ -24,7 +24,8 @@ const signatureTimeout = 5 * time.Minute
 // signatureState is the result of the operation that copies, makes and checks the signatures in one registry.
 type signatureState struct {
 	// question, occasion and missed are those of observedSignatures when the run began.
-	question, occasion, missed string
+	question, occasion string
+	missed             bool
 	// since is when the current wait or failure began, and changed when the registry was last seen to get a signature.
 	began, ended, since, changed time.Time
 	copyErr, signErr, checkErr   error
@@ -54,12 +55,15 @@ type signatureAnswer struct {
 // startSignatureWork starts and cancels the operations for signatures.
 func (h *reconciler) startSignatureWork(md *v1alpha1.ModelDistribution, o observed) {
 	s, wanted := o.signatures, o.packed != "" && o.deleting.IsZero()
+	needsProof := wanted && !md.Spec.Paused && s.key != nil && !s.proven
 	h.signatures.cancelUnwanted(md.UID, func(name string) bool {
+		if name == proveOperation {
+			return needsProof
+		}
 		return wanted && slices.ContainsFunc(o.locations, func(l registries.Location) bool { return l.Reference() == name })
 	})
-	needsProof := wanted && !md.Spec.Paused && s.key != nil && !s.proven
 	h.proofs.cancelUnwanted(md.UID, func(string) bool { return needsProof })
-	if needsProof && o.registries[s.first].signatures.lacksOwn {
+	if needsProof && o.registries[s.first].signatures.lacksOwn && !s.proof.Running { // a new input must not cancel it
 		h.startProving(md, o)
 	}
 	for i, l := range o.locations {
@@ -76,6 +80,18 @@ func (h *reconciler) startSignatureWork(md *v1alpha1.ModelDistribution, o observ
 	}
 }
 
+// proofsFor returns where startProving runs. An unchanged copy needs one request, and does not wait for long reads.
+func (h *reconciler) proofsFor(md *v1alpha1.ModelDistribution) *operations {
+	if isUnchangedCopy(md) {
+		return h.signatures
+	}
+	return h.proofs
+}
+
+func isUnchangedCopy(md *v1alpha1.ModelDistribution) bool {
+	return md.Spec.ModelSource.Image != nil && md.Status.Revision == md.Status.Digest
+}
+
 // startProving reads the source, to find out whether it gives the image. status.digest is no proof: users can change
 // the endpoint after the packing, put layers into their registry for reuse, or send the report of a Job.
 func (h *reconciler) startProving(md *v1alpha1.ModelDistribution, o observed) {
@@ -89,8 +105,9 @@ func (h *reconciler) startProving(md *v1alpha1.ModelDistribution, o observed) {
 		}
 		return nil, err
 	}
-	input := packInput(&md.Spec) + o.packed.String()
-	h.proofs.ensureStarted(operationKey{md.UID, proveOperation}, input, h.rereadSecretsOnError(md.Namespace, prove))
+	input := packInput(&md.Spec) + o.packed.String() + md.Annotations[v1alpha1.SignedAtAnnotation]
+	key := operationKey{md.UID, proveOperation}
+	h.proofsFor(md).ensureStarted(key, input, h.rereadSecretsOnError(md.Namespace, prove))
 }
 
 // updateSignatures is the operation of registry i. For a paused object, it only reads.
@@ -106,7 +123,15 @@ func (h *reconciler) updateSignatures(
 	task := packing.CopyTask{Namespace: md.Namespace, Digest: o.packed, To: o.locations[i]}
 	copied := 0
 	for _, from := range signatureSources(md, o, i) {
-		n, err := h.packer.CopySignatures(ctx, task, from)
+		n, err := 0, h.cfg.Signing.checkTarget(task.To)
+		if err == nil {
+			n, err = h.packer.CopySignatures(ctx, task, from)
+		}
+		isSource := i == s.first && !o.builtIn.isOwn(from)
+		if err != nil && isSource && len(s.rules) == 0 && s.key == nil && !s.missed { // users may retire a source
+			h.cfg.Log.DebugContext(ctx, "cannot copy the signatures of a source", "model", replicaName(md), "error", err)
+			err = nil
+		}
 		copied, now.copyErr = copied+n, errors.Join(now.copyErr, err)
 		now.needsLeftover = now.needsLeftover || err != nil && o.builtIn.isOwn(from)
 	}

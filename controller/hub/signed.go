@@ -105,7 +105,8 @@ func (w conditionWriter) signedMessage() string {
 func (w conditionWriter) setNotSigned(last signatureState) {
 	kind, s, rule, why := v1alpha1.ConditionSigned, w.o.signatures, last.answer.refusedBy, w.whyNotByHub()
 	if last.lacksOwn && why == "" {
-		w.set(kind, false, conditions.ReasonInProgress, "the hub compares the image with its source, and then signs it")
+		w.set(kind, false, conditions.ReasonInProgress, fmt.Sprintf(
+			"the hub signs it after it has compared the image with its source. It reads %d sources at a time", parallelProofs))
 		return
 	}
 	if len(s.rules) == 0 {

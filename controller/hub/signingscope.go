@@ -11,14 +11,17 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/signature"
 )
 
-// Signing says which models the hub signs. All fields are required: whoever may create a ModelDistribution could
+// Signing says which models the hub signs. Both lists are required: whoever may create a ModelDistribution could
 // otherwise get anything signed.
 type Signing struct {
-	Key *signature.Signer
+	// Key is nil if KeyErr says why it cannot be read. The hub then works without signing.
+	Key    *signature.Signer
+	KeyErr error
 	// Namespaces are those of the ModelDistributions: names, PREFIX* or *.
 	Namespaces []string
 	// Sources are patterns such as oss://bucket/prefix/* or hf://Qwen/*, which " endpoint=URL" may follow. The word
@@ -43,7 +46,7 @@ func (s *Signing) Check() error {
 	if s == nil {
 		return nil
 	}
-	if s.Key == nil || len(s.Namespaces) == 0 || len(s.Sources) == 0 {
+	if s.Key == nil && s.KeyErr == nil || len(s.Namespaces) == 0 || len(s.Sources) == 0 {
 		return errors.New("signing needs a key, at least one namespace and at least one source")
 	}
 	for _, n := range s.Namespaces {
@@ -86,6 +89,35 @@ func (s *Signing) whyUnlisted(md *v1alpha1.ModelDistribution) string {
 		return fmt.Sprintf(lacks, "sources", at.String())
 	}
 }
+
+// checkTarget returns an error for a repository whose images the hub signs. One object could otherwise put anything there
+// with the hub's login, and another one name it as its source. Listed objects are no exception: their images are
+// copied before they are proven, and with all referrers. s may be nil.
+func (s *Signing) checkTarget(l registries.Location) error {
+	if s == nil || l.Host == builtin.Host {
+		return nil
+	}
+	for _, entry := range s.Sources {
+		pattern, _, _ := strings.Cut(entry, endpointOption)
+		pattern, isImage := strings.CutPrefix(pattern, "oci://")
+		host, name, _ := strings.Cut(pattern, "/")
+		prefix, _, isOpen := strings.Cut(name, "*")
+		covers := strings.HasPrefix(prefix, l.Repository+":") ||
+			isOpen && (strings.HasPrefix(l.Repository, prefix) || strings.HasPrefix(prefix, l.Repository+"@"))
+		if isImage && covers && hostKey(host) == hostKey(l.Host) {
+			return fmt.Errorf("the hub writes no image to %s/%s, because it signs what is there: name another repository, "+
+				"or narrow %q in the Helm value signatures.signing.sources", l.Host, l.Repository, entry)
+		}
+	}
+	return nil
+}
+
+// hostKey is the same for the known spellings of a registry's host.
+func hostKey(host string) string {
+	return registries.Location{Host: usualPort.ReplaceAllString(strings.ToLower(host), "")}.ImageKey()
+}
+
+var usualPort = regexp.MustCompile(`\.?(:0*(443|80))?$`)
 
 // sourceAddress is everything that decides whose files a source has.
 type sourceAddress struct {

@@ -8,6 +8,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/signature"
 )
@@ -70,6 +71,21 @@ func TestSigningScope(t *testing.T) {
 			if md.Namespace = "prod2"; !strings.Contains(s.whyUnlisted(&md), `namespaces lacks "prod2"`) {
 				t.Errorf("%s, %s: another namespace gets %q", entry, source, s.whyUnlisted(&md))
 			}
+		}
+	}
+}
+
+func TestListedSourceIsNoTarget(t *testing.T) {
+	s := listing("oci://r.example/good/*", "oci://r.example/one:v1", "oci://r.example/pinned@"+image,
+		"oci://m-registry.cn-beijing.cr.aliyuncs.com/*")
+	for target, refused := range map[string]bool{
+		"r.example/good/m": true, "R.example.:443/good/m": true, "r.example/one": true,
+		"m-registry-vpc.cn-beijing.cr.aliyuncs.com/a/b": true,
+		"r.example/good": false, "r.example/one2": false, "r.example/pinned": false, "s.example/good/m": false,
+	} {
+		host, repository, _ := strings.Cut(target, "/")
+		if err := s.checkTarget(registries.Location{Host: host, Repository: repository}); (err != nil) != refused {
+			t.Errorf("%s: %v", target, err)
 		}
 	}
 }

@@ -66,6 +66,9 @@ type packResult struct {
 // startPacking packs the model into the registry o.locations[to].
 func (h *reconciler) startPacking(md *v1alpha1.ModelDistribution, o observed, to int) {
 	h.packs.ensureStarted(operationKey{md.UID, packOperation}, packInput(&md.Spec)+string(o.packed), h.rereadSecretsOnError(md.Namespace, func(ctx context.Context, report func(packing.Progress)) (any, error) {
+		if err := h.cfg.Signing.checkTarget(o.locations[to]); err != nil {
+			return nil, err
+		}
 		if h.jobs != nil && !o.builtIn.isSource { // a Job may read only the repository that it writes
 			result, err := h.jobs.Pack(ctx, md, to, report)
 			return packResult{result, o.locations[to]}, withJobAdvice(md.Namespace, err)
@@ -114,6 +117,9 @@ func (h *reconciler) startCopy(md *v1alpha1.ModelDistribution, o observed, task 
 		return // it holds the saved progress, and its end causes another reconciliation
 	}
 	h.copies.ensureStarted(key, input, h.rereadSecretsOnError(md.Namespace, func(ctx context.Context, report func(packing.Progress)) (any, error) {
+		if err := h.cfg.Signing.checkTarget(to); err != nil {
+			return nil, err
+		}
 		return h.packer.EnsureImage(ctx, packing.CopyTask{
 			Namespace: md.Namespace, Digest: o.packed, To: to, From: from,
 			StateDir: h.stateDir(md), KeepTag: !registries.MayMoveTag(md, to), Wait: h.copies.newYielder(key),
