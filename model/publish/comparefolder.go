@@ -81,7 +81,7 @@ func unknownFile(dir string, known map[string]bool) (other string, err error) {
 		switch {
 		case err != nil:
 			return err
-		case rel == "lost+found" || rel == partialInside:
+		case e.IsDir() && (rel == "lost+found" || rel == partialInside):
 			return filepath.SkipDir
 		case !e.IsDir() && !known[filepath.ToSlash(rel)]:
 			other = rel + " is not part of it"

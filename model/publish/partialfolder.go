@@ -61,7 +61,7 @@ func listTarget(target string) ([]string, error) {
 	entries, err := os.ReadDir(target)
 	var names []string
 	for _, e := range entries {
-		if e.Name() != partialInside && e.Name() != "lost+found" {
+		if !e.IsDir() || e.Name() != partialInside && e.Name() != "lost+found" {
 			names = append(names, e.Name())
 		}
 	}

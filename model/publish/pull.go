@@ -95,8 +95,15 @@ func Pull(ctx context.Context, from ImageReader, reference, dir string, cfg Pull
 	}
 	keep := false
 	defer func() { err = errors.Join(err, part.release(keep)) }()
-	if part.inside && !part.wasInterrupted(p.result.Digest) { // another Pull may have finished meanwhile
+	interrupted := part.wasInterrupted(p.result.Digest)
+	if interrupted { // take its files back, so that only foreign ones stay in the target
+		if _, err := part.imageFolder(p.result.Digest); err != nil {
+			return nil, err
+		}
+	}
+	if part.inside { // another Pull may have finished meanwhile
 		if there, err := p.hasModel(ctx, part.target); err != nil || there {
+			keep = interrupted && !there
 			return &p.result, err
 		}
 	}
@@ -214,6 +221,11 @@ func (p *puller) fetchFiles(ctx context.Context, target string) (files string, e
 	files = filepath.Join(p.dir, "files")
 	if err := os.MkdirAll(files, 0o755); err != nil {
 		return "", err
+	}
+	for _, dir := range []string{p.dir, files} { // strays are deleted there, so it must be Pull's own
+		if _, err := os.Readlink(dir); err == nil {
+			return "", fmt.Errorf("%s is a link: remove it, and pull again", dir)
+		}
 	}
 	if p.ordinary != nil {
 		err = p.pullOrdinary(ctx, files)

@@ -258,3 +258,31 @@ func TestPullResumesInRanges(t *testing.T) {
 		t.Error("other files than were packed")
 	}
 }
+
+func TestPullLeavesNoUncheckedFiles(t *testing.T) {
+	t.Parallel()
+	repo, tree := newRegistry(t).open("models/m"), map[string][]byte{"a.txt": []byte("a")}
+	parts := ".shoal.partial/" + packTree(t, repo, "v1", tree).Image.Index.Digest.Encoded()[:16]
+	for name, tc := range map[string]struct {
+		files map[string]string
+		want  error
+	}{
+		"behind lost+found": {map[string]string{"a.txt": "a", "lost+found": "", "z.py": "z"}, os.ErrExist},
+		"only lost+found":   {map[string]string{"lost+found": "z"}, os.ErrExist},
+		"while moving":      {map[string]string{parts + "/moving": "[]", "z.py": "z"}, os.ErrExist},
+		"stray":             {map[string]string{parts + "/files/z.py": "z"}, nil},
+		"longer":            {map[string]string{parts + "/files/a.txt": "az"}, nil},
+	} {
+		dir := t.TempDir()
+		for file, text := range tc.files {
+			file = filepath.Join(dir, file)
+			if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, []byte(text), 0o400)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		_, err := publish.Pull(wait.Context(t), repo, "v1", dir, publish.PullConfig{})
+		if !errors.Is(err, tc.want) || err == nil && !maps.EqualFunc(tree, readTree(t, dir), bytes.Equal) {
+			t.Errorf("%s: %v, with the files %q", name, err, readTree(t, dir))
+		}
+	}
+}

@@ -29,6 +29,9 @@ func (p *puller) pullLayers(ctx context.Context, dir string) error {
 	}
 	defer root.Close()
 	layers := p.result.Image.Layers
+	if err := removeStrays(root, layers); err != nil {
+		return err
+	}
 	dirs, err := makeDirs(root, layers)
 	if err != nil {
 		return err
@@ -58,6 +61,26 @@ func (p *puller) pullLayers(ctx context.Context, dir string) error {
 		}
 	}
 	return nil
+}
+
+// removeStrays deletes the files that no earlier Pull of these layers can have written. Nothing would verify them.
+func removeStrays(root *os.Root, layers []model.Layer) error {
+	sizes := map[string]int64{}
+	for _, l := range layers {
+		for _, m := range l.Files {
+			sizes[m.Path] = m.Size
+		}
+	}
+	return fs.WalkDir(root.FS(), ".", func(name string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() {
+			return err
+		}
+		info, err := e.Info()
+		if size, known := sizes[name]; err != nil || known && e.Type().IsRegular() && info.Size() <= size {
+			return err
+		}
+		return root.Remove(filepath.FromSlash(name))
+	})
 }
 
 // makeDirs creates the directories of all files. It returns them, with the root.
