@@ -123,3 +123,9 @@ func Unavailable(err error) bool {
 func Refused(err error) bool {
 	return slices.ContainsFunc(registryErrors(err), func(e *Error) bool { return IsRefusal(e.Status) })
 }
+
+// MayLackTag reports whether err can be the answer for a missing tag: some registries and proxies send 400, 401 or 403.
+// Another request has to show that the repository is readable.
+func MayLackTag(err error) bool {
+	return IsRefusal(StatusOf(err)) || StatusOf(err) == http.StatusBadRequest
+}

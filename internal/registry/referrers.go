@@ -36,10 +36,27 @@ var ErrTooManyReferrers = errors.New("the list is too long")
 // The registry may return wrong manifests, so the caller has to check their subjects. Errors are of type *Error, or
 // say what the registry sent instead.
 func (r *Repository) ListReferrers(ctx context.Context, desc ocispec.Descriptor, limit int) ([]ocispec.Descriptor, error) {
+	return r.listReferrersWith(ctx, r.Repository, desc, limit)
+}
+
+// ListReferrersAfresh is ListReferrers for a client that lives long. oras-go concludes from the first answer whether
+// the registry has the referrers API. So one stray answer of a proxy would hide all referrers for ever.
+func (r *Repository) ListReferrersAfresh(
+	ctx context.Context, desc ocispec.Descriptor, limit int,
+) ([]ocispec.Descriptor, error) {
+	return r.listReferrersWith(ctx, &remote.Repository{
+		Client: r.Client, Reference: r.Reference, PlainHTTP: r.PlainHTTP, ReferrerListMaxPages: maxReferrerPages,
+	}, desc, limit)
+}
+
+func (r *Repository) listReferrersWith(
+	ctx context.Context, client *remote.Repository, desc ocispec.Descriptor, limit int,
+) ([]ocispec.Descriptor, error) {
 	op := "list the referrers of " + desc.Digest.String()
-	all, err := r.listReferrers(ctx, desc, limit)
-	if refused, ok := errors.AsType[*errcode.ErrorResponse](err); ok && meansNoReferrersAPI(refused.StatusCode) && r.SetReferrersCapability(false) == nil {
-		all, err = r.listReferrers(ctx, desc, limit)
+	all, err := listReferrers(ctx, client, desc, limit)
+	if refused, ok := errors.AsType[*errcode.ErrorResponse](err); ok && meansNoReferrersAPI(refused.StatusCode) &&
+		client.SetReferrersCapability(false) == nil {
+		all, err = listReferrers(ctx, client, desc, limit)
 	}
 	switch refused, ok := errors.AsType[*errcode.ErrorResponse](err); {
 	case err == nil || ctx.Err() != nil:
@@ -54,10 +71,12 @@ func (r *Repository) ListReferrers(ctx context.Context, desc ocispec.Descriptor,
 	return nil, r.wrongContent(op, err)
 }
 
-func (r *Repository) listReferrers(ctx context.Context, desc ocispec.Descriptor, limit int) ([]ocispec.Descriptor, error) {
+func listReferrers(
+	ctx context.Context, client *remote.Repository, desc ocispec.Descriptor, limit int,
+) ([]ocispec.Descriptor, error) {
 	var all []ocispec.Descriptor
 	size := 0
-	err := r.Referrers(ctx, desc, "", func(page []ocispec.Descriptor) error {
+	err := client.Referrers(ctx, desc, "", func(page []ocispec.Descriptor) error {
 		if all = append(all, page...); len(all) > limit {
 			return fmt.Errorf("%w: there are more than %d", ErrTooManyReferrers, limit)
 		}

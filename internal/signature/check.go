@@ -9,12 +9,13 @@ import (
 	"github.com/sigstore/sigstore-go/pkg/bundle"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/shoal-project/shoal/internal/oci/sigformat"
 	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
 )
 
 const (
 	// maxSignatures limits the referrers of an image, and also its legacy signatures.
-	maxSignatures = 100
+	maxSignatures = sigformat.MaxListed
 	// maxSignature limits the bytes of a cosign signature and of its manifest. A keyless one has about 10 KiB.
 	maxSignature = 64 << 10
 	// maxModelSig limits the bytes of model.sig. It is enough for about 30,000 files.
@@ -28,7 +29,7 @@ const (
 
 const (
 	// signPredicate tells a signature from an attestation, such as an SBOM, which approves nothing.
-	signPredicate = "https://sigstore.dev/cosign/sign/v1"
+	signPredicate = sigformat.SignPredicate
 	theImage      = "the image"
 )
 

@@ -23,8 +23,6 @@ import (
 )
 
 const (
-	// predicateAnnotation is on the manifest of a bundle. It is not signed.
-	predicateAnnotation = "dev.sigstore.bundle.predicateType"
 	// parallelReads is the number of signatures of one form that are read at once.
 	parallelReads = 4
 	// maxWrongAnswers limits the answers that differ from their descriptors. Each can cost 4 MiB.
@@ -117,7 +115,7 @@ func isTooLarge(err error) bool {
 
 // readReferrers does not filter the list by artifactType, which may be wrong under the fallback tag.
 func (g *gatherer) readReferrers(ctx context.Context) error {
-	list, err := g.repo.ListReferrers(ctx, ocispec.Descriptor{Digest: g.image}, maxSignatures)
+	list, err := g.repo.ListReferrersAfresh(ctx, ocispec.Descriptor{Digest: g.image}, maxSignatures)
 	if isTooLarge(err) {
 		return errTooMany
 	}
@@ -145,8 +143,7 @@ func (g *gatherer) readReferrer(ctx context.Context, desc ocispec.Descriptor) er
 		return nil
 	}
 	err = g.readLayer(ctx, manifest.Layers[0])
-	predicate := manifest.Annotations[predicateAnnotation]
-	if errors.Is(err, errOversized) && predicate != "" && predicate != signPredicate {
+	if errors.Is(err, errOversized) && sigformat.IsAttestation(manifest.Annotations) {
 		return errAttestation
 	}
 	return err
@@ -154,7 +151,7 @@ func (g *gatherer) readReferrer(ctx context.Context, desc ocispec.Descriptor) er
 
 func (g *gatherer) readLegacyTag(ctx context.Context) error {
 	tagged, err := g.repo.GetManifest(ctx, sigformat.Tag(g.image))
-	if errors.Is(err, errdef.ErrNotFound) {
+	if registry.MayLackTag(err) { // if the login is refused, readReferrers fails
 		return nil
 	}
 	if err != nil {

@@ -234,6 +234,22 @@ func TestOutageIsNoMissingSignature(t *testing.T) {
 	}
 }
 
+func TestStrayAnswersHideNoBundle(t *testing.T) {
+	for _, status := range []int{400, 401, 403, 404} {
+		l := newLooseRegistry(t)
+		for _, path := range []string{referrersAPI, legacyTag} {
+			l.handle(path, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
+		}
+		if _, err := signature.Gather(t.Context(), l.repo, someImage, nil); (err != nil) != (status == 401 || status == 403) {
+			t.Errorf("%d for both lists: %v", status, err)
+		}
+		l.put(referrersAPI, indexOf(l.referrer(l.add("blobs/", signaturetest.BundleType, []byte("{}")))))
+		if e, err := signature.Gather(t.Context(), l.repo, someImage, nil); err != nil || len(e.Bundles) != 1 {
+			t.Errorf("%d for the tag: %d bundles, %v", status, len(e.Bundles), err)
+		}
+	}
+}
+
 func FuzzManifests(f *testing.F) {
 	l, rule := newLooseRegistry(f), ruleOf(f, signaturetest.NewKey(f))
 	f.Add(manifestOf(l.add("blobs/", signaturetest.BundleType, []byte("{}"))))

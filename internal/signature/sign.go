@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"oras.land/oras-go/v2"
 
+	"github.com/shoal-project/shoal/internal/oci/sigformat"
 	"github.com/shoal-project/shoal/internal/registry"
 )
 
@@ -118,7 +119,7 @@ func (s *Signer) pushBundle(ctx context.Context, repo *registry.Repository, d di
 		Subject: &image,
 		Layers:  []ocispec.Descriptor{layer},
 		ManifestAnnotations: map[string]string{
-			"dev.sigstore.bundle.content": "dsse-envelope", predicateAnnotation: signPredicate,
+			"dev.sigstore.bundle.content": "dsse-envelope", sigformat.PredicateAnnotation: signPredicate,
 		},
 	})
 	return err

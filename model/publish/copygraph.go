@@ -122,7 +122,7 @@ func (g *graphReader) addSignatures(ctx context.Context) error {
 			continue
 		}
 		desc, err := g.from.Resolve(ctx, tag)
-		if registry.IsRefusal(registry.StatusOf(err)) && !slices.Contains(listed, tag) {
+		if registry.MayLackTag(err) && !slices.Contains(listed, tag) {
 			continue
 		}
 		if err != nil {

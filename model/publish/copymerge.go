@@ -96,6 +96,9 @@ func newSignatureList(layers []ocispec.Descriptor) (manifest, config model.Docum
 // tagSignature writes one of cosign's tags. To has the blobs of doc.
 func (c *copier) tagSignature(ctx context.Context, tag string, doc model.Document) error {
 	before := c.dest.lookUpTag(ctx, tag)
+	if registry.MayLackTag(before.err) {
+		before.err = errdef.ErrNotFound
+	}
 	if before.err != nil || before.names == doc.Desc.Digest {
 		return c.dest.setTag(ctx, doc, before)
 	}

@@ -2,6 +2,7 @@ package publish
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -19,6 +20,13 @@ import (
 const (
 	// maxLateBytes limits the blobs of one call of CopySignatures.
 	maxLateBytes = 4 * sigformat.MaxBytes
+	// maxLateManifest limits the manifest of a referrer. Nodes read no larger one.
+	maxLateManifest = 64 << 10
+	// maxLateFailures is the number of failures after which CopySignatures gives up.
+	maxLateFailures = 10
+	// roomForOthers is the number of referrers from which on a target gets only signatures. Otherwise nightly scan
+	// reports would take it past the limit of nodes.
+	roomForOthers = sigformat.MaxListed / 2
 	// endReservationTime is how long a failed CopySignatures tries to end its reservation.
 	endReservationTime = 5 * time.Second
 )
@@ -27,8 +35,11 @@ const (
 // under cosign's tag. It returns their number, after it has read them back. It keeps what only to has, and writes
 // nothing if nothing is new. Both repositories should have the image.
 //
-// More than 1024 referrers are an error. So is a signature of more than 16 MiB, but the others are copied first.
-// Other referrers of that size, and referrers of referrers, are left to Copy. Further errors are those of Copy.
+// Referrers that are no signatures are copied only while to has fewer than 50 referrers. These are left to Copy: those
+// of more than 16 MiB, manifests of more than 64 KiB, and referrers of referrers.
+//
+// More than 1024 referrers are an error. So is a signature that is broken, has more than 16 MiB, or would be the 101st
+// entry of its list. The others are still copied, until 10 have failed. Further errors are those of Copy.
 func CopySignatures(ctx context.Context, from, to *registry.Repository, d digest.Digest) (copied int, err error) {
 	if err := digests.Check(d); err != nil {
 		return 0, fmt.Errorf("copy signatures: %w", err)
@@ -37,7 +48,7 @@ func CopySignatures(ctx context.Context, from, to *registry.Repository, d digest
 	if err != nil {
 		return 0, err
 	}
-	s := &lateSignatures{copier: c, reader: newGraphReader(from, c.log), subject: ocispec.Descriptor{Digest: d}}
+	s := &lateSignatures{copier: c, subject: ocispec.Descriptor{Digest: d}}
 	if copied, err = s.copyAll(ctx); err != nil {
 		err = fmt.Errorf("copy the signatures of %s from %s to %s: %w", d, from.Name(), to.Name(), err)
 	}
@@ -47,85 +58,112 @@ func CopySignatures(ctx context.Context, from, to *registry.Repository, d digest
 // lateSignatures is one call of CopySignatures.
 type lateSignatures struct {
 	*copier
-	reader  *graphReader
 	subject ocispec.Descriptor
 
-	referrers, layers []ocispec.Descriptor // what is sent; the layers are those under cosign's tag
-	bytes             int64                // of their blobs
-	tooLarge          error                // names a signature that is left out
+	referrers, layers []ocispec.Descriptor // what was sent; the layers are those under cosign's tag
+	bytes             int64                // of all blobs that were tried
+	blobCount         int
 }
+
+var errListFull = fmt.Errorf("the target would list more than %d signatures or referrers, which nodes refuse: "+
+	"delete those that nobody needs, in both registries", sigformat.MaxListed)
 
 func (s *lateSignatures) copyAll(ctx context.Context) (copied int, err error) {
-	if err := s.findTagged(ctx); err != nil {
-		return 0, err
-	}
-	if err := s.findReferrers(ctx); err != nil {
-		return 0, err
-	}
+	failed := errors.Join(s.copyTagged(ctx), s.copyReferrers(ctx))
 	if copied = len(s.referrers) + len(s.layers); copied == 0 {
-		return 0, s.tooLarge
-	}
-	if err := s.sendGraph(ctx); err != nil {
-		return 0, err
+		return 0, failed
 	}
 	if err := s.checkArrived(ctx); err != nil {
-		return 0, err
+		return 0, errors.Join(failed, err)
 	}
-	return copied, s.tooLarge
+	return copied, failed
 }
 
-// findTagged adds the manifest under cosign's tag to the graph, if it has signatures that the target lacks.
-func (s *lateSignatures) findTagged(ctx context.Context) error {
-	tag := sigformat.Tag(s.subject.Digest)
-	ours, err := readSignatureTag(ctx, s.from, tag)
+// readTagged returns what is under cosign's tag. If the login is refused, another request of the copy fails.
+func (s *lateSignatures) readTagged(ctx context.Context, repo *registry.Repository) (signatureList, error) {
+	list, err := readSignatureTag(ctx, repo, sigformat.Tag(s.subject.Digest))
+	if registry.MayLackTag(err) {
+		return signatureList{}, nil
+	}
+	return list, err
+}
+
+// copyTagged sends the manifest under cosign's tag, if it has signatures that the target lacks.
+func (s *lateSignatures) copyTagged(ctx context.Context) error {
+	ours, err := s.readTagged(ctx, s.from)
 	if err != nil || len(ours.layers) == 0 {
 		return err
 	}
-	theirs, err := readSignatureTag(ctx, s.to, tag)
+	theirs, err := s.readTagged(ctx, s.to)
 	missing := sigformat.Missing(theirs.layers, ours.layers)
 	if err != nil || len(missing) == 0 {
 		return err
 	}
-	added, err := s.addIfSmall(ctx, ours.Document)
-	if added {
-		s.layers, s.reader.graph.signatures[tag] = missing, ours.Document
+	if max(len(ours.layers), len(theirs.layers)+len(missing)) > sigformat.MaxListed {
+		return errListFull
+	}
+	reader := newGraphReader(s.from, s.log)
+	reader.graph.signatures[sigformat.Tag(s.subject.Digest)] = ours.Document
+	sent, err := s.sendIfSmall(ctx, reader, ours.Document)
+	if sent {
+		s.layers = missing
 	}
 	return err
 }
 
-// findReferrers adds the referrers to the graph that the target does not list.
-func (s *lateSignatures) findReferrers(ctx context.Context) error {
+// copyReferrers sends the referrers that the target does not list one by one, the likely signatures first.
+func (s *lateSignatures) copyReferrers(ctx context.Context) error {
 	ours, err := s.from.ListReferrers(ctx, s.subject, maxGraph)
 	if err != nil || len(ours) == 0 {
 		return err
 	}
-	missing, err := s.unlisted(ctx, ours)
+	theirs, err := s.to.ListReferrers(ctx, s.subject, maxGraph)
 	if err != nil {
 		return err
 	}
-	for _, desc := range missing {
-		m, ok, err := s.reader.readReferrer(ctx, s.subject, desc)
-		if ok {
-			ok, err = s.addIfSmall(ctx, m)
+	likely := slices.DeleteFunc(slices.Clone(ours), func(d ocispec.Descriptor) bool { return !sigformat.MaySign(d) })
+	var errs []error
+	for _, desc := range sigformat.Missing(theirs, slices.Concat(likely, ours)) { // it drops duplicates
+		err := s.copyReferrer(ctx, desc, len(theirs)+len(s.referrers))
+		if err == nil {
+			continue
 		}
-		if err != nil {
-			return err
-		}
-		if ok {
-			s.referrers = append(s.referrers, desc)
+		if errs = append(errs, err); len(errs) == maxLateFailures || errors.Is(err, errListFull) || ctx.Err() != nil {
+			break
 		}
 	}
-	return nil
+	return errors.Join(errs...)
 }
 
-// unlisted returns the referrers that the target does not list.
-func (s *lateSignatures) unlisted(ctx context.Context, referrers []ocispec.Descriptor) ([]ocispec.Descriptor, error) {
-	theirs, err := s.to.ListReferrers(ctx, s.subject, maxGraph)
-	return sigformat.Missing(theirs, referrers), err
+// copyReferrer sends a referrer if there is room for it. listed is the number of the target's referrers.
+func (s *lateSignatures) copyReferrer(ctx context.Context, desc ocispec.Descriptor, listed int) error {
+	crowded := listed >= roomForOthers
+	if desc.Size > maxLateManifest || crowded && !sigformat.MaySign(desc) {
+		return nil
+	}
+	reader := newGraphReader(s.from, s.log)
+	m, ok, err := reader.readReferrer(ctx, s.subject, desc)
+	if !ok || crowded && !isSignature(m) {
+		return err
+	}
+	if listed >= sigformat.MaxListed {
+		return errListFull
+	}
+	sent, err := s.sendIfSmall(ctx, reader, m)
+	if sent {
+		s.referrers = append(s.referrers, desc)
+	}
+	return err
 }
 
-// addIfSmall adds a manifest and its blobs to the graph, unless it is an index, or exceeds a limit.
-func (s *lateSignatures) addIfSmall(ctx context.Context, m model.Document) (added bool, err error) {
+func isSignature(doc model.Document) bool {
+	var m ocispec.Manifest
+	return json.Unmarshal(doc.Raw, &m) == nil && slices.ContainsFunc(m.Layers, sigformat.IsLayer) &&
+		!sigformat.IsAttestation(m.Annotations)
+}
+
+// sendIfSmall sends a manifest and its blobs, unless it is an index, or exceeds a limit.
+func (s *lateSignatures) sendIfSmall(ctx context.Context, reader *graphReader, m model.Document) (bool, error) {
 	blobs, err := successors(ctx, m)
 	if err != nil {
 		return false, fmt.Errorf("manifest %s: %w", m.Desc.Digest, err)
@@ -137,26 +175,26 @@ func (s *lateSignatures) addIfSmall(ctx context.Context, m model.Document) (adde
 		}
 		size += min(max(blob.Size, 0), maxLateBytes) // a manifest can claim any size
 	}
-	graph := &s.reader.graph
-	if size > sigformat.MaxBytes || s.bytes+size > maxLateBytes || len(graph.blobs)+len(blobs) > 2*maxGraph {
-		if slices.ContainsFunc(blobs, sigformat.IsLayer) {
-			s.tooLarge = fmt.Errorf("%s has more than %d MiB, or all have more than %d MiB or %d blobs: "+
+	if size > sigformat.MaxBytes || s.bytes+size > maxLateBytes || s.blobCount+len(blobs) > 2*maxGraph {
+		if isSignature(m) {
+			return false, fmt.Errorf("%s has more than %d MiB, or all have more than %d MiB or %d blobs: "+
 				"delete those that nobody needs", m.Desc.Digest, sigformat.MaxBytes>>20, maxLateBytes>>20, 2*maxGraph)
 		}
 		return false, nil
 	}
 	for _, blob := range blobs {
-		if err := s.reader.addBlob(blob); err != nil {
+		if err := reader.addBlob(blob); err != nil {
 			return false, err
 		}
 	}
-	s.bytes += size
-	graph.manifests = append(graph.manifests, m)
-	return true, nil
+	s.bytes, s.blobCount = s.bytes+size, s.blobCount+len(blobs)
+	reader.graph.manifests = []model.Document{m}
+	err = s.sendGraph(ctx, &reader.graph)
+	return err == nil, err
 }
 
-func (s *lateSignatures) sendGraph(ctx context.Context) error {
-	graph, reservation := &s.reader.graph, sigformat.ListTag(s.subject.Digest)+".copy"
+func (s *lateSignatures) sendGraph(ctx context.Context, graph *imageGraph) error {
+	reservation := sigformat.ListTag(s.subject.Digest) + ".copy"
 	s.planBlobs(graph.blobs)
 	err := s.dest.writeImage(ctx, imageParts{
 		tag: reservation, count: len(s.blobs), parallel: parallelOr(0), missingBytes: s.missingBytes,
@@ -178,12 +216,12 @@ func (s *lateSignatures) sendGraph(ctx context.Context) error {
 
 // checkArrived reads the target's lists again. Registries have no way to change a tag atomically.
 func (s *lateSignatures) checkArrived(ctx context.Context) error {
-	unlisted, err := s.unlisted(ctx, s.referrers)
+	theirs, err := s.to.ListReferrers(ctx, s.subject, maxGraph)
 	if err != nil {
 		return err
 	}
-	tagged, err := readSignatureTag(ctx, s.to, sigformat.Tag(s.subject.Digest))
-	if err == nil && len(unlisted)+len(sigformat.Missing(tagged.layers, s.layers)) > 0 {
+	tagged, err := s.readTagged(ctx, s.to)
+	if err == nil && len(sigformat.Missing(theirs, s.referrers))+len(sigformat.Missing(tagged.layers, s.layers)) > 0 {
 		return errors.New("the registry has taken them, but does not list them all: " +
 			"somebody may have signed at the same time, so try again")
 	}

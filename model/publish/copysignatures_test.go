@@ -226,3 +226,60 @@ func TestCopyAgainAfterSigning(t *testing.T) {
 		})
 	}
 }
+
+func TestCopySignaturesLeavesRoom(t *testing.T) {
+	t.Parallel()
+	const bundle = "application/vnd.dev.sigstore.bundle.v0.3+json"
+	for listed, want := range map[int]int{47: 3, 50: 2, 99: 1} {
+		east := newRegistry(t)
+		from, to, image := copiedModel(t, east, newRegistry(t))
+		index := ocispec.Index{MediaType: ocispec.MediaTypeImageIndex}
+		index.SchemaVersion = 2
+		index.Manifests = slices.Repeat([]ocispec.Descriptor{attach(t, to, image, "old")}, listed)
+		list := pushManifest(t, to, index.MediaType, index)
+		if err := to.Tag(wait.Context(t), list, sigformat.ListTag(image.Digest)); err != nil {
+			t.Fatal(err)
+		}
+		report := attach(t, from, image, "report")
+		for _, predicate := range []string{"https://spdx.dev/Document", sigformat.SignPredicate, ""} {
+			m := ociManifest(ocispec.DescriptorEmptyJSON, &image, pushBlob(t, from, bundle, []byte("b")))
+			m.Annotations = map[string]string{sigformat.PredicateAnnotation: predicate}
+			pushManifest(t, from, m.MediaType, m)
+		}
+		east.setFault(func(_ http.ResponseWriter, r *http.Request) bool {
+			if listed >= 50 && strings.HasSuffix(r.URL.Path, report.Digest.String()) {
+				t.Error("a report is read, although there is no room for it")
+			}
+			return false
+		})
+		got, err := publish.CopySignatures(wait.Context(t), from, to, image.Digest)
+		if got != want || (err != nil) != (listed == 99) {
+			t.Errorf("to %d referrers: copied %d, want %d: %v", listed, got, want, err)
+		}
+	}
+}
+
+func TestCopySignaturesPastFailures(t *testing.T) {
+	t.Parallel()
+	for _, status := range []int{http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden} {
+		east := newRegistry(t)
+		east.setFault(func(w http.ResponseWriter, r *http.Request) bool {
+			refused := strings.HasSuffix(r.URL.Path, ".sig") ||
+				r.Method == http.MethodGet && strings.HasSuffix(r.URL.Path, digest.FromString("broken").String())
+			if refused {
+				w.WriteHeader(status)
+			}
+			return refused
+		})
+		from, to, image := copiedModel(t, east, newRegistry(t))
+		if _, err := publish.CopySignatures(wait.Context(t), from, to, image.Digest); err != nil {
+			t.Errorf("%d for the missing tag: %v", status, err)
+		}
+		attach(t, from, image, "broken")
+		attach(t, from, image, "good")
+		if n, err := publish.CopySignatures(wait.Context(t), from, to, image.Digest); n != 1 || err == nil {
+			t.Errorf("%d for a blob: copied %d: %v", status, n, err)
+		}
+		checkSigners(t, to, image, "good")
+	}
+}

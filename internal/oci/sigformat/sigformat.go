@@ -15,6 +15,29 @@ import (
 // attestation has the same media type, and may contain an SBOM.
 const MaxBytes = 16 << 20
 
+const (
+	// MaxListed is how many referrers nodes accept for an image, and how many signatures under its Tag.
+	MaxListed = 100
+	// SignPredicate tells a signature from an attestation, such as an SBOM, which approves nothing.
+	SignPredicate = "https://sigstore.dev/cosign/sign/v1"
+	// PredicateAnnotation is on the manifest of a bundle. It is not signed.
+	PredicateAnnotation = "dev.sigstore.bundle.predicateType"
+)
+
+// IsAttestation reports whether the annotations of a referrer call it an attestation.
+func IsAttestation(annotations map[string]string) bool {
+	predicate := annotations[PredicateAnnotation]
+	return predicate != "" && predicate != SignPredicate
+}
+
+// MaySign reports whether an entry in a list of referrers can be a signature. Under a ListTag, the artifact type may be
+// missing, or be the generic type of the config.
+func MaySign(entry ocispec.Descriptor) bool {
+	kind := strings.TrimPrefix(entry.ArtifactType, "application/vnd.")
+	return !IsAttestation(entry.Annotations) && (kind == "" || strings.HasPrefix(kind, "oci.") ||
+		strings.HasPrefix(kind, "dev.sigstore.bundle") || strings.HasPrefix(kind, "dev.cosign.artifact.sig"))
+}
+
 // ListTag returns the tag under which a registry without the referrers API lists the referrers of d.
 func ListTag(d digest.Digest) string { return strings.Replace(d.String(), ":", "-", 1) }
 
