@@ -59,6 +59,8 @@ type Server struct {
 	// links is read-locked by requests that link blobs or manifests, and locked while garbage is collected. Otherwise a
 	// request could link a blob of another repository that is being deleted.
 	links sync.RWMutex
+	// signing is locked from the check of a list of signatures until it is written.
+	signing sync.Mutex
 	// hasGarbage means that a collection is due, and collectFailed that the last one has failed.
 	hasGarbage, collectFailed atomic.Bool
 	manifests                 chan struct{} // each manifest that is being written holds an element
@@ -227,8 +229,14 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, who caller, 
 		s.links.RLock()
 		defer s.links.RUnlock()
 	}
-	if who.grant.Signs != "" && to.tag != "" {
-		if err := s.layout.checkOnlyAdds(r, to); err != nil {
+	if r.Method == http.MethodPut && listsSignatures(to.tag) {
+		next, err := peekSignatureList(r) // before the lock, because a client may be slow
+		if err != nil {
+			return err
+		}
+		s.signing.Lock()
+		defer s.signing.Unlock()
+		if err := s.layout.checkOnlyAdds(who, to, next); err != nil {
 			return err
 		}
 	}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -33,20 +34,38 @@ func checkSigningTag(grant builtin.Grant, tag string) error {
 		"the login only adds signatures to %s, and cannot change %s", grant.Signs, tag)}
 }
 
-// checkOnlyAdds returns an error if the manifest in a request lacks an entry of the one that has the tag now.
-func (l layout) checkOnlyAdds(r *http.Request, to target) error {
+// listsSignatures reports whether tag is one of the two tags of any image.
+func listsSignatures(tag string) bool {
+	d := subjectOf(tag)
+	return d != "" && (tag == sigformat.Tag(d) || tag == sigformat.ListTag(d))
+}
+
+// peekSignatureList parses the body of a request, which can then be read again.
+func peekSignatureList(r *http.Request) (list signatureList, err error) {
 	raw, err := stream.ReadAll(r.Body, maxManifest)
-	var next signatureList
 	if err == nil {
-		err = jsonlimit.Unmarshal(raw, &next, jsonlimit.InManifest)
+		err = jsonlimit.Unmarshal(raw, &list, jsonlimit.InManifest)
 	}
 	if err != nil {
-		return &refusal{http.StatusBadRequest, "MANIFEST_INVALID", err.Error()}
+		return list, &refusal{http.StatusBadRequest, "MANIFEST_INVALID", err.Error()}
 	}
 	r.Body = io.NopCloser(bytes.NewReader(raw))
+	return list, nil
+}
+
+// checkOnlyAdds returns an error if next lacks an entry of the list that has the tag now. That also holds for the hub,
+// which may have read the list before somebody signed. A signing login may not change an entry either.
+func (l layout) checkOnlyAdds(who caller, to target, next signatureList) error {
+	signs := who.grant.Signs != ""
+	if who.role == "" && !signs {
+		return nil // an upload owns its version
+	}
 	now, err := l.readSignatureList(to)
 	if err != nil {
 		return unlessMissing(err)
+	}
+	if signs && (changesEntry(now.Layers, next.Layers) || changesEntry(now.Manifests, next.Manifests)) {
+		return &refusal{http.StatusForbidden, "DENIED", "the login only adds signatures, and would change one in " + to.tag}
 	}
 	lost := slices.Concat(sigformat.Missing(next.Layers, now.Layers), sigformat.Missing(next.Manifests, now.Manifests))
 	if len(lost) > 0 {
@@ -54,6 +73,20 @@ func (l layout) checkOnlyAdds(r *http.Request, to target) error {
 			"lose %d: if somebody has signed at the same time, sign again", to.tag, len(lost))}
 	}
 	return nil
+}
+
+// changesEntry reports whether next has a signature of now with another descriptor, even in addition to the right one.
+func changesEntry(now, next []ocispec.Descriptor) bool {
+	text := func(d ocispec.Descriptor) string {
+		raw, _ := json.Marshal(d) // it has come from JSON
+		return string(raw)
+	}
+	known := map[string]bool{}
+	for _, d := range now {
+		known[text(d)] = true
+	}
+	added := slices.DeleteFunc(slices.Clone(next), func(d ocispec.Descriptor) bool { return known[text(d)] })
+	return len(sigformat.Missing(now, added)) < len(added)
 }
 
 // signatureList is the manifest or index under one of the two tags.

@@ -2,6 +2,7 @@ package server
 
 import (
 	"net/http"
+	"strings"
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/oci/sigformat"
@@ -37,6 +38,21 @@ func TestSigningLoginOnlyAddsSignatures(t *testing.T) {
 	} {
 		if got := f.send(who, "DELETE", "/v2/a/model/"+path, ""); got != http.StatusForbidden {
 			t.Errorf("DELETE %s: status %d", path, got)
+		}
+	}
+	for _, tag := range []string{sigformat.Tag(own.Digest), sigformat.ListTag(own.Digest)} {
+		list, err := repo.GetManifest(wait.Context(t), tag)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, field := range []string{`"size":`, `"mediaType":"`, `"annotations":{"`} {
+			spoiled := strings.ReplaceAll(string(list.Content), field, field+"1")
+			if got := f.send(who, "PUT", "/v2/a/model/manifests/"+tag, spoiled); got != http.StatusForbidden {
+				t.Errorf("changing %s in %s: status %d", field, tag, got)
+			}
+		}
+		if got := f.send("hub", "PUT", "/v2/a/model/manifests/"+tag, "{}"); got != http.StatusForbidden {
+			t.Errorf("the hub writes an outdated %s: status %d", tag, got)
 		}
 	}
 	f.isComplete("a/model", "v1")
