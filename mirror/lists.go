@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
@@ -18,32 +19,20 @@ import (
 // Tags asks upstream for the tags of a repository. query is sent along (n, last). It returns the answer's body and
 // header. The errors are those of Manifest.
 func (m *Mirror) Tags(ctx context.Context, repo Repository, query string) ([]byte, http.Header, error) {
-	up, err := m.upstreams.Find(repo.Upstream)
-	if err != nil {
-		return nil, nil, err
-	}
-	path := "tags/list"
-	key := registries.ObjectKey{Repo: repo, What: path}
-	if err := m.failures.Recent(key, time.Now()); err != nil {
-		return nil, nil, err
-	}
-	if query != "" {
-		path += "?" + query
-	}
-	content, header, err := up.Quick.List(ctx, repo, path, "application/json")
-	if err != nil {
-		return nil, nil, m.failures.Add(key, err, time.Now())
-	}
-	return content, header, nil
+	return m.list(ctx, repo, "tags/list", query, "application/json")
 }
 
-// Referrers returns the body and header of an answer with all referrers of a digest. If the registry does not have that
-// API, it reads the fallback tag, so that clients do not have to (distribution-spec, "Referrers Tag Schema"). All
-// clients share one list for a few seconds, and while upstream is down. So the query is ignored: without the header
-// OCI-Filters-Applied, clients filter the list themselves.
-func (m *Mirror) Referrers(
-	ctx context.Context, repo Repository, d digest.Digest, _ string,
-) ([]byte, http.Header, error) {
+// Referrers asks upstream for the referrers of a digest. query is sent along (artifactType, n, last). If the registry
+// does not have that API, it reads the fallback tag, so that clients do not have to (distribution-spec, "Referrers
+// Tag Schema"). It returns the answer's body and header. Clients without a query share one list for a few seconds, and
+// while upstream is down.
+func (m *Mirror) Referrers(ctx context.Context, repo Repository, d digest.Digest, query string) ([]byte, http.Header, error) {
+	if query != "" {
+		content, header, err := m.list(ctx, repo, "referrers/"+d.String(), query, ocispec.MediaTypeImageIndex)
+		if !registries.HasStatus(err, http.StatusNotFound) {
+			return content, header, err
+		}
+	}
 	index, err := m.manifests.Referrers(ctx, repo, d)
 	if err != nil {
 		return nil, nil, err
@@ -51,9 +40,29 @@ func (m *Mirror) Referrers(
 	return index.Content, http.Header{"Content-Type": {index.MediaType}}, nil
 }
 
+// list asks upstream for a list. Lists change, so they are not stored.
+func (m *Mirror) list(ctx context.Context, repo Repository, path, query, accept string) ([]byte, http.Header, error) {
+	up, err := m.upstreams.Find(repo.Upstream)
+	if err != nil {
+		return nil, nil, err
+	}
+	key := registries.ObjectKey{Repo: repo, What: path}
+	if err := m.failures.Recent(key, time.Now()); err != nil {
+		return nil, nil, err
+	}
+	if query != "" {
+		path += "?" + query
+	}
+	content, header, err := up.Quick.List(ctx, repo, path, accept)
+	if err != nil {
+		return nil, nil, m.failures.Add(key, err, time.Now())
+	}
+	return content, header, nil
+}
+
 func (m *Mirror) serveReferrers(w http.ResponseWriter, r *http.Request, repo Repository, target pullapi.Target) error {
 	d, _ := target.Digest()
-	content, answer, err := m.Referrers(r.Context(), repo, d, "")
+	content, answer, err := m.Referrers(r.Context(), repo, d, listQuery(r))
 	if err != nil {
 		return err
 	}
@@ -79,8 +88,10 @@ func listQuery(r *http.Request) string {
 
 // serveList sends upstream's answer to the client.
 func serveList(w http.ResponseWriter, r *http.Request, content []byte, answer http.Header) {
-	if value := answer.Get("Content-Type"); value != "" {
-		w.Header().Set("Content-Type", value)
+	for _, name := range []string{"Content-Type", "Oci-Filters-Applied"} {
+		if value := answer.Get(name); value != "" {
+			w.Header().Set(name, value)
+		}
 	}
 	if next := nextPage(answer.Get("Link"), r.URL.Path, pullapi.Namespace(r)); next != "" {
 		w.Header().Set("Link", next)

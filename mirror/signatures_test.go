@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -259,6 +260,72 @@ func TestMirrorRefusesFloodOfReferrers(t *testing.T) {
 	}
 	if _, err := s.gather(s.v1, nil); !errors.As(err, new(*signature.Refusal)) {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestSignaturesDespiteRefusedTag(t *testing.T) {
+	t.Parallel()
+	s := newSignedRig(t)
+	s.key.Sign(t, s.repo, s.v1.Digest)
+	for _, status := range []int{http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden} {
+		var askedAPI atomic.Bool
+		s.setFault(func(r *http.Request) (f registryserver.Fault) {
+			askedAPI.CompareAndSwap(false, strings.Contains(r.URL.Path, "/referrers/"))
+			if strings.HasSuffix(r.URL.Path, ".sig") {
+				f.Status = status
+			}
+			return f
+		})
+		s.forgetAnswers()
+		if s.finds(s.v1, nil, 1, 0); !askedAPI.Load() {
+			t.Error("the mirror has given up on the referrers API")
+		}
+	}
+}
+
+func TestPublicSignaturesWithoutImage(t *testing.T) {
+	t.Parallel()
+	s, absent := newSignedRig(t), digest.FromString("absent")
+	s.pushTag(sigformat.Tag(absent), "signature")
+	var passed atomic.Bool
+	s.setFault(func(r *http.Request) registryserver.Fault {
+		passed.CompareAndSwap(false, r.URL.RawQuery == "artifactType=a&last=b&n=1")
+		return registryserver.Fault{}
+	})
+	referrers := "/v2/" + repoName + "/referrers/" + absent.String()
+	s.answers(http.StatusOK, manifestPath(sigformat.Tag(absent)))
+	s.answers(http.StatusOK, referrers)
+	if s.answers(http.StatusOK, referrers+"?artifactType=a&last=b&n=1"); !passed.Load() {
+		t.Error("upstream has not got the query")
+	}
+}
+
+func TestMirrorSkipsLargeReferrers(t *testing.T) {
+	t.Parallel()
+	s := newSignedRig(t)
+	var large []ocispec.Descriptor
+	for i := range 8 {
+		desc, err := oras.PackManifest(wait.Context(t), s.repo, oras.PackManifestVersion1_1, "text/spdx",
+			oras.PackManifestOptions{ManifestAnnotations: map[string]string{"a": strings.Repeat("a", 128<<10+i)}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if desc.Annotations = nil; i > 0 {
+			desc.Size = 500
+		}
+		large = append(large, desc)
+	}
+	s.list(large)
+	s.setFault(func(r *http.Request) registryserver.Fault {
+		for _, i := range []int{0, 6, 7} {
+			if strings.HasSuffix(r.URL.Path, large[i].Digest.String()) {
+				t.Errorf("referrer %d is read", i)
+			}
+		}
+		return registryserver.Fault{}
+	})
+	for range 2 {
+		s.answers(http.StatusForbidden, blobPath(digest.FromString("absent")))
 	}
 }
 

@@ -68,6 +68,7 @@ func (c *Checker) AuthorizeNode(ctx context.Context, who Caller, repo registries
 		}
 		return repo, nil
 	}
+	asked := target
 	target, isList := signedManifest(target) // a node may list the signatures of what it may read
 	version := c.Version()
 	allowed, desiredErr := c.accountForDesired(ctx, who, repo, target)
@@ -104,6 +105,8 @@ func (c *Checker) AuthorizeNode(ctx context.Context, who Caller, repo registries
 		return repo, signatureErr
 	case desiredErr != nil:
 		return repo, desiredErr
+	case isList && registries.Refused(publicErr) && c.checkReadable(ctx, repo.As(registries.Anonymous), asked) == nil:
+		return repo.As(registries.Anonymous), nil // a public repository may have signatures without their image
 	case registries.Refused(publicErr):
 		return repo, &DeniedError{repo}
 	}

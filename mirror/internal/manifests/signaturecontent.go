@@ -15,6 +15,9 @@ import (
 const (
 	maxSignatures     = 128 // in each form
 	MaxSignatureBytes = 128 << 10
+	// maxOversized is how many referrers may be listed as small, and be too large. Each can cost 4 MiB. Nodes
+	// tolerate as many.
+	maxOversized = 4
 )
 
 // Signatures are the digests of what the lists of an image lead to.
@@ -38,12 +41,18 @@ func (s *Signatures) addLayers(c Content, first int) {
 func (c *Cache) StoredSignatures(repo registries.Repository, image digest.Digest) (s Signatures) {
 	s.addLayers(contentOrNone(c.storedList(repo, sigformat.Tag(image))), maxSignatures)
 	listed := contentOrNone(c.storedList(repo, referrersName(image))).Manifests
+	oversized := 0
 	for _, desc := range listed[:min(len(listed), maxSignatures)] {
-		if !digests.IsSHA256(desc.Digest) {
+		if !digests.IsSHA256(desc.Digest) || desc.Size > MaxSignatureBytes {
 			continue
 		}
 		s.Referrers = append(s.Referrers, desc.Digest)
-		if referrer := contentOrNone(c.store.readManifest(desc.Digest)); referrer.Subject.Digest == image {
+		m, err := c.store.readManifest(desc.Digest)
+		if len(m.Content) > MaxSignatureBytes {
+			if oversized++; oversized > maxOversized {
+				break
+			}
+		} else if referrer := contentOrNone(m, err); referrer.Subject.Digest == image {
 			s.addLayers(referrer, 1)
 		}
 	}
@@ -69,9 +78,16 @@ func (c *Cache) ReadSignatures(ctx context.Context, repo registries.Repository, 
 	if _, err := c.referrersList(ctx, repo, image); err != nil {
 		return err
 	}
+	oversized := 0
 	for _, d := range c.StoredSignatures(repo, image).Referrers {
-		if _, err := c.ListedManifest(ctx, repo, d); failed(err) {
+		m, err := c.ListedManifest(ctx, repo, d)
+		if failed(err) {
 			return err
+		}
+		if len(m.Content) > MaxSignatureBytes {
+			if oversized++; oversized > maxOversized {
+				break
+			}
 		}
 	}
 	return nil

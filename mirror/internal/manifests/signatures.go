@@ -11,6 +11,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/oci/sigformat"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 )
@@ -63,6 +64,12 @@ func (c *Cache) signatureTag(ctx context.Context, repo registries.Repository, ta
 		list, err := c.fetchManifest(ctx, repo, tag, last)
 		if registries.HasStatus(err, http.StatusNotFound) {
 			return noList(), nil
+		}
+		if registries.Refused(err) || registries.HasStatus(err, http.StatusBadRequest) { // see registry.MayLackTag
+			image, _ := sigformat.SubjectOf(tag)
+			if _, err := c.referrersList(ctx, repo, image); err == nil {
+				return noList(), nil
+			}
 		}
 		return list, err
 	})

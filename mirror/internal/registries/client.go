@@ -194,7 +194,7 @@ func (u *Client) ask(ctx context.Context, repo Repository, do func(context.Conte
 	return u.Explain(repo, registry.Cause(do(ctx, client)))
 }
 
-// List reads a list of tags from a path below a repository. It returns the answer's body and header.
+// List reads a list of tags or referrers from a path below a repository. It returns the answer's body and header.
 func (u *Client) List(ctx context.Context, repo Repository, path, accept string) (content []byte, header http.Header, err error) {
 	err = u.ask(ctx, repo, func(ctx context.Context, client *registry.Repository) error {
 		resp, err := client.Request(ctx, http.MethodGet, path, http.Header{"Accept": {accept}})
@@ -220,7 +220,7 @@ const (
 func (u *Client) Referrers(ctx context.Context, repo Repository, d digest.Digest) (registry.Manifest, error) {
 	index := ocispec.Index{Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: ocispec.MediaTypeImageIndex}
 	err := u.ask(ctx, repo, func(ctx context.Context, client *registry.Repository) error {
-		listed, err := client.ListReferrers(ctx, ocispec.Descriptor{Digest: d}, MaxReferrers)
+		listed, err := client.ListReferrersAfresh(ctx, ocispec.Descriptor{Digest: d}, MaxReferrers)
 		index.Manifests = append([]ocispec.Descriptor{}, listed...) // never null
 		return err
 	})
