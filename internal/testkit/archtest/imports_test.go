@@ -64,7 +64,7 @@ var rules = []rule{
 	{"peer/csi", []string{"model", "internal/..."}, "endpoint and csi declare interfaces for what they need of a node"},
 	{"peer/internal/image", []string{"peer/store", "peer/transfer", "model", "model/ordinary", "internal/..."}, "an image describes itself to the store, and knows no other part"},
 	{"peer/internal/state", []string{"peer/internal/image", "tracker/wire", "internal/..."}, "saved state is data: it asks nobody"},
-	{"peer/internal/signed", []string{"peer/internal/image", "peer/internal/state", "model", "internal/..."}, "a node trusts neither tracker nor mirror for signatures"},
+	{"peer/internal/signed", []string{"peer/internal/image", "peer/internal/state", "peer/store", "model", "internal/..."}, "a node trusts neither tracker nor mirror for signatures"},
 	{"peer/internal/folder", []string{"peer/internal/state", "peer/csi", "peer/store", "tracker/wire", "internal/..."}, "folders are claimed and removed without a running peer"},
 	{"peer/internal/advice", []string{"peer/csi", "peer/store", "swarm", "internal/..."}, "advice only reads the errors of others"},
 	{"peer/internal/vouch", []string{"peer/internal/image", "peer/internal/state", "peer/store", "tracker/wire", "model", "internal/..."}, "neighbours hand on what is saved, and ask no registry"},
