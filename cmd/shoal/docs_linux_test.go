@@ -39,7 +39,8 @@ func TestDocumentedFlags(t *testing.T) {
 					t.Errorf("%s: there is no command shoal %s (%v)", file, m[1], err)
 					continue
 				}
-				for word := range strings.FieldsSeq(m[1]) {
+				own, _, _ := strings.Cut(m[1], " -- ") // the rest is for another program
+				for word := range strings.FieldsSeq(own) {
 					name, _, _ := strings.Cut(word, "=")
 					if flag, ok := strings.CutPrefix(name, "--"); ok && cmd.Flag(flag) == nil && flag != "help" {
 						t.Errorf("%s: %s has no flag %s", file, cmd.CommandPath(), name)
