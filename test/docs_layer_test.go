@@ -5,10 +5,12 @@ import (
 	"math/rand/v2"
 	"net/http/httptest"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -46,6 +48,8 @@ func layerStage(t *testing.T) *stage {
 			for _, n := range r.Nodes {
 				r.awaitReady(n, "qwen3-8b")
 			}
+			complete := regexp.MustCompile(`"blob is complete".*"bytes":\d{8}`) // only the weights are that large
+			wait.For(t, "the mirror's check of the layer", func() bool { return complete.MatchString(r.Mirror.Log()) })
 			for _, d := range append([]*daemon{r.Mirror, r.Tracker}, r.Nodes...) {
 				if err := os.WriteFile(r.Path(d.Name+".log"), []byte(d.Log()), 0o600); err != nil {
 					t.Fatal(err)
