@@ -105,7 +105,7 @@ bench-idle: bin/shoal #: measure idle peers
 .PHONY: bench-signatures
 bench-signatures: bin/shoal #: measure the check of signatures
 	@$(GOBENCH) ./bench/busy -bench SignedMounts
-	@$(GOBENCH) ./internal/signature -benchtime 20x
+	@$(GOBENCH) ./internal/signature -benchtime 20x -benchmem
 
 # Simulates a thousand nodes and a model of 1 TB in virtual time. The tracker's code is real; links and the torrent library are simulated.
 # First, it repeats some measurements of bench-fanout for comparison. The last line of the output is a JSON object.

@@ -12,6 +12,8 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/signaturetest"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/podvolume"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/peer"
+	"github.com/shoal-project/shoal/peer/csi"
 )
 
 // BenchmarkSignedMounts measures the driver's answer for an inline volume. Each first mount has a model that neither node
@@ -25,6 +27,7 @@ func BenchmarkSignedMounts(b *testing.B) {
 	check(b, os.Mkdir(filepath.Join(kubelet, "pods"), 0o755))
 	r.addNode("node", "--no-yield", "--kubelet-dir", kubelet,
 		"--signature-policy", signaturetest.PolicyFile(b, signaturetest.Rule("enforce", "signed-*", key)))
+	b.Cleanup(func() { check(b, csi.CloseView(filepath.Join(r.node("node").Dir, peer.MountedDir))) }) // the peer is killed
 	first, later := map[string][]float64{}, map[string][]float64{}
 	for round := range rounds {
 		for i := range formats {
