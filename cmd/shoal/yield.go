@@ -26,8 +26,8 @@ func (f *yieldFlags) register(fl *pflag.FlagSet) {
 func (f *peerFlags) newGovernor() (*yield.Governor, error) {
 	return yield.New(yield.Config{
 		MaxDownload: int64(f.yield.download), MaxUpload: int64(f.yield.upload),
-		Disable: f.yield.off, YieldTo: f.yield.to, HasPods: f.kubeletDir != "", LowerPriority: true,
-		Registerer: f.Metrics, Logger: f.Log,
+		Disable: f.yield.off, YieldTo: f.yield.to, KubeletDir: f.kubeletDir, HasPods: f.kubeletDir != "",
+		LowerPriority: true, Registerer: f.Metrics, Logger: f.Log,
 		Moved: func() (int64, int64) {
 			if bt := f.running.swarm.Load(); bt != nil {
 				return bt.Moved()

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Meter measures how much the Pods stall. The Governor calls it once in each interval, from one goroutine.
+// Meter measures how much the Pods stall. The Governor calls it once for each sample, from one goroutine.
 type Meter interface {
 	// Stalls returns the stalls since the last call. `elapsed` is the time since that call. The error is ErrNoPressure
 	// if there is nothing to measure.
@@ -23,16 +23,18 @@ var ErrNoPressure = errors.New("no pressure to read")
 const (
 	// scanInterval is how often the Governor looks for Pods that were created or deleted.
 	scanInterval = 5 * time.Second
-	// maxCgroups limits the files that are read in an interval. The kubelet itself allows 110 Pods.
+	// maxCgroups limits the files that are read for a sample. The kubelet itself allows 110 Pods.
 	maxCgroups = 512
 )
 
-// cgroups is a Meter. It reads the pressure files of all cgroups except for those that contain this process.
+// cgroups reads the pressure files of all cgroups, except for those that contain this process or a Pod of Shoal.
 type cgroups struct {
-	roots []string
-	self  process
+	roots      []string
+	self       process
+	kubeletDir string // may be ""
 
 	includesSelf bool // the search for this process's cgroup has given up, so its own stalls may count
+	hasShoalPods bool // with pressure files, so other Pods would have them, too
 
 	own       map[string]string // this process's cgroup, by root; "" if it is not below that root
 	readers   map[string]*cgroupReader
@@ -41,12 +43,13 @@ type cgroups struct {
 
 // cgroupReader reads the pressure files of one cgroup.
 type cgroupReader struct {
+	pod    pod
 	files  [resources]*os.File
 	totals [resources]time.Duration
 	buf    [256]byte // a pressure file has about 130 bytes
 }
 
-// newCgroups returns a Meter for the cgroups in pods, which need not exist, and for those in named, which must.
+// newCgroups returns a reader for the cgroups in pods, which need not exist, and for those in named, which must.
 func newCgroups(pods, named []string) (*cgroups, error) {
 	for _, dir := range named {
 		if _, err := os.Stat(filepath.Join(dir, CPU.String()+".pressure")); err != nil {
@@ -59,32 +62,28 @@ func newCgroups(pods, named []string) (*cgroups, error) {
 	}, nil
 }
 
-// Stalls implements Meter. For each resource, it returns the stalls of the cgroup that stalls most.
-func (c *cgroups) Stalls(elapsed time.Duration) (worst Stalls, err error) {
+// read returns the cgroups with their stalls since the last call. ok is false if Pods cannot be measured.
+func (c *cgroups) read(elapsed time.Duration) (pods []*pod, ok bool) {
 	if c.sinceScan += elapsed; c.sinceScan >= scanInterval {
 		c.sinceScan = 0
 		c.scan()
 	}
-	if len(c.readers) == 0 {
-		return worst, ErrNoPressure
-	}
 	for dir, r := range c.readers {
-		stalls, err := r.readStalls(elapsed)
-		if err != nil { // the Pod was deleted
+		var err error
+		if r.pod.stalls, err = r.readStalls(elapsed); err != nil { // the Pod was deleted
 			r.close()
 			delete(c.readers, dir)
 			continue
 		}
-		for i := range worst {
-			worst[i] = max(worst[i], stalls[i])
-		}
+		pods = append(pods, &r.pod)
 	}
-	return worst, nil
+	return pods, len(pods) > 0 || c.hasShoalPods
 }
 
 // scan opens new cgroups, and closes those that were removed.
 func (c *cgroups) scan() {
 	found := map[string]bool{}
+	c.hasShoalPods = false
 	for _, root := range c.roots {
 		if _, err := os.Stat(root); err != nil {
 			continue
@@ -94,7 +93,12 @@ func (c *cgroups) scan() {
 			own, ok = c.self.findCgroup(root, maxWalk)
 			c.own[root], c.includesSelf = own, c.includesSelf || !ok
 		}
-		for _, dir := range cgroupsBeside(root, own) {
+		shoal := shoalPods(root, c.kubeletDir)
+		if len(shoal) > 0 {
+			_, err := os.ReadFile(filepath.Join(shoal[0], CPU.String()+".pressure"))
+			c.hasShoalPods = c.hasShoalPods || err == nil
+		}
+		for _, dir := range cgroupsBeside(root, append(shoal, own)) {
 			if len(found) < maxCgroups {
 				found[dir] = true
 			}
@@ -169,30 +173,30 @@ func (r *cgroupReader) close() {
 	}
 }
 
-// cgroupsBeside returns the smallest set of cgroups that covers everything below root except the cgroup `own`. Example:
-// for the root kubepods and own kubepods/burstable/shoal, it returns kubepods/besteffort and all others in
-// kubepods/burstable. If own is not below root, it returns root.
-func cgroupsBeside(root, own string) []string {
-	rel, err := filepath.Rel(root, own)
-	if own == "" || err != nil || !filepath.IsLocal(rel) {
+// cgroupsBeside returns the smallest set of cgroups that covers everything below root except the cgroups in `own`.
+// Example: for the root kubepods and own kubepods/burstable/shoal, it returns kubepods/besteffort and all others in
+// kubepods/burstable. If none of own is below root, it returns root.
+func cgroupsBeside(root string, own []string) (dirs []string) {
+	root = filepath.Clean(root)
+	if slices.Contains(own, root) {
+		return nil
+	}
+	if !slices.ContainsFunc(own, func(dir string) bool { return strings.HasPrefix(dir, root+string(filepath.Separator)) }) {
 		return []string{root}
 	}
-	var dirs []string
-	at := root
-	for name := range strings.SplitSeq(rel, string(filepath.Separator)) {
-		if name == "." {
-			break
+	for _, child := range children(root) {
+		dirs = append(dirs, cgroupsBeside(child, own)...)
+	}
+	return dirs
+}
+
+// children returns the cgroups in a cgroup. One that was removed has none.
+func children(dir string) (dirs []string) {
+	entries, _ := os.ReadDir(dir)
+	for _, e := range entries {
+		if e.IsDir() {
+			dirs = append(dirs, filepath.Join(dir, e.Name()))
 		}
-		entries, err := os.ReadDir(at)
-		if err != nil {
-			break
-		}
-		for _, e := range entries {
-			if e.IsDir() && e.Name() != name {
-				dirs = append(dirs, filepath.Join(at, e.Name()))
-			}
-		}
-		at = filepath.Join(at, name)
 	}
 	return dirs
 }

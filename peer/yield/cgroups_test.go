@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 )
@@ -52,16 +53,23 @@ func (g fakeCgroup) setProcesses(t *testing.T, pids ...int) {
 	}
 }
 
+// expectStalls checks the highest stalls of each resource.
 func expectStalls(t *testing.T, g *cgroups, elapsed time.Duration, want Stalls) {
 	t.Helper()
-	got, err := g.Stalls(elapsed)
-	if err != nil || got != want {
-		t.Fatalf("stalls %v, %v; want %v", got, err, want)
+	pods, ok := g.read(elapsed)
+	var got Stalls
+	for _, p := range pods {
+		for i := range got {
+			got[i] = max(got[i], p.stalls[i])
+		}
+	}
+	if !ok || got != want {
+		t.Fatalf("stalls %v, %t; want %v", got, ok, want)
 	}
 }
 
-// TestWorstCgroupCounts: for each resource, the stalls are those of the cgroup that stalls most.
-func TestWorstCgroupCounts(t *testing.T) {
+// TestEachCgroupCounts: the stalls of each cgroup are those since the last call.
+func TestEachCgroupCounts(t *testing.T) {
 	dir := t.TempDir()
 	a, b := newFakeCgroup(t, filepath.Join(dir, "a")), newFakeCgroup(t, filepath.Join(dir, "b"))
 	a.setStalled(t, CPU, time.Hour) // before the first call
@@ -88,12 +96,12 @@ func TestCgroupsChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer g.Close()
-	if _, err := g.Stalls(time.Second); !errors.Is(err, ErrNoPressure) {
-		t.Fatalf("no pods: %v", err)
+	if pods, ok := g.read(time.Second); ok {
+		t.Fatalf("no pods: %v", pods)
 	}
 	group := newFakeCgroup(t, pods)
-	if _, err := g.Stalls(time.Second); !errors.Is(err, ErrNoPressure) {
-		t.Fatalf("before the next scan: %v", err)
+	if pods, ok := g.read(time.Second); ok {
+		t.Fatalf("before the next scan: %v", pods)
 	}
 	expectStalls(t, g, scanInterval, Stalls{})
 	group.setStalled(t, IO, time.Second)
@@ -101,8 +109,8 @@ func TestCgroupsChange(t *testing.T) {
 	if err := os.RemoveAll(pods); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := g.Stalls(scanInterval); !errors.Is(err, ErrNoPressure) {
-		t.Fatalf("after the Pods were deleted: %v", err)
+	if pods, ok := g.read(scanInterval); ok {
+		t.Fatalf("after the Pods were deleted: %v", pods)
 	}
 }
 
@@ -131,6 +139,45 @@ func TestOwnCgroupIsIgnored(t *testing.T) {
 	expectStalls(t, g, time.Second, Stalls{CPU: 0.02})
 }
 
+// TestShoalPodsAreIgnored: the stalls of Shoal's own Pods do not count, with either driver of the kubelet, and in any class.
+func TestShoalPodsAreIgnored(t *testing.T) {
+	const mirror, serving = "0a1b2c3d-0000-4000-8000-00000000000a", "0a1b2c3d-0000-4000-8000-00000000000b"
+	systemd := func(uid string) string { return strings.ReplaceAll(uid, "-", "_") + ".slice" }
+	for name, c := range map[string]struct{ class, mirror, serving string }{
+		"cgroupfs":   {"burstable", "pod" + mirror, "pod" + serving},
+		"guaranteed": {"", "pod" + mirror, "pod" + serving},
+		"systemd": {
+			"kubepods-besteffort.slice", "kubepods-besteffort-pod" + systemd(mirror), "kubepods-besteffort-pod" + systemd(serving),
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			root, kubelet := t.TempDir(), t.TempDir()
+			for _, dir := range []string{filepath.Join(mirror, markerVolume), filepath.Join(serving, "volumes")} {
+				if err := os.MkdirAll(filepath.Join(kubelet, "pods", dir), 0o755); err != nil {
+					t.Fatal(err)
+				}
+			}
+			class := filepath.Join(root, c.class)
+			ours := []fakeCgroup{newFakeCgroup(t, root), newFakeCgroup(t, class), newFakeCgroup(t, filepath.Join(class, c.mirror))}
+			g, err := newCgroups([]string{root}, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer g.Close()
+			g.kubeletDir = kubelet
+			expectStalls(t, g, time.Second, Stalls{}) // a node with only Shoal's Pods needs no probe
+
+			other := newFakeCgroup(t, filepath.Join(class, c.serving))
+			expectStalls(t, g, scanInterval, Stalls{})
+			for _, group := range ours {
+				group.setStalled(t, CPU, time.Second)
+			}
+			other.setStalled(t, CPU, 20*time.Millisecond)
+			expectStalls(t, g, time.Second, Stalls{CPU: 0.02})
+		})
+	}
+}
+
 func TestCgroupsBeside(t *testing.T) {
 	root := t.TempDir()
 	for _, dir := range []string{"a/x", "a/y", "b"} {
@@ -144,11 +191,11 @@ func TestCgroupsBeside(t *testing.T) {
 		root:                     nil,   // this process is in root itself
 		filepath.Join(root, "b"): {"a"},
 		filepath.Join(root, "a"): {"b"},
-		root + "/a/x":            {"b", "a/y"},
-		root + "/a/gone/deeper":  {"b", "a/x", "a/y"},
+		root + "/a/x":            {"a/y", "b"},
+		root + "/a/gone/deeper":  {"a/x", "a/y", "b"},
 	} {
 		var got []string
-		for _, dir := range cgroupsBeside(root, own) {
+		for _, dir := range cgroupsBeside(root, []string{own}) {
 			rel, err := filepath.Rel(root, dir)
 			if err != nil {
 				t.Fatal(err)
@@ -178,7 +225,7 @@ func TestInvalidPressureFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer g.Close()
-	if _, err := g.Stalls(time.Second); !errors.Is(err, ErrNoPressure) {
-		t.Errorf("%v", err)
+	if pods, ok := g.read(time.Second); ok {
+		t.Errorf("%v", pods)
 	}
 }

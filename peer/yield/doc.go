@@ -1,12 +1,24 @@
 // Package yield slows down transfers while the node's Pods need the CPU, the disk or memory. cmd/shoal creates one
 // Governor. It gives the Governor's limiters to package swarm, to the reads from registries, and to package memory.
 //
-//	every 250 ms:  how long did the Pods wait?  -->  regulator  -->  limits for download, upload and background work
-//	               (pressure stall information)                -->  priority of this process
+//	each slice:  how long did each Pod wait?  -->  regulator  -->  transfers run or pause in the next slice
+//	             (pressure stall information)
+//
+// # Slices
+//
+// The Governor limits the share of time in which transfers run, and not their rate. That share is at least a third. So
+// a transfer keeps a part of its speed, although the Governor does not know that speed, and no wrong guess can hold it
+// back for longer (regulator.go, and ADR 33).
+//
+// # Who causes the stalls
+//
+// Pods also stall without a transfer: they reach their CPU limit, or read from a slow disk. So while a Pod stalls and
+// something is transferred, the Governor makes trials: transfers run in one slice, and pause in the one beside it. Only
+// a difference that many trials have shown slows transfers down (effect.go).
 //
 // # Priority of the process
 //
-// Limits alone are not enough. If a serving thread wakes up while a thread of ours has the CPU, it waits until our time
+// Pauses alone are not enough. If a serving thread wakes up while a thread of ours has the CPU, it waits until our time
 // slice ends, even if we rarely run. So while this process works, its threads have the lowest priority (SCHED_IDLE), as
 // long as the others leave them some time. On a machine whose CPUs are never idle, the process would hardly run, and
 // other peers would consider it dead. On such a machine, it gets a small share of the CPU instead (priority.go).
@@ -14,7 +26,7 @@
 // # Transfers that a Pod waits for
 //
 // Transfers slow down so that Pods need not wait. If a Pod or a person waits for the transfer itself, slowing it down
-// would do the opposite. In that case, there is no limit, and the process has normal priority. It also has normal
+// would do the opposite. In that case, it does not pause, and the process has normal priority. It also has normal
 // priority while it does nothing. Otherwise it would notice a new request too late.
 //
 // # Which stalls count
@@ -27,25 +39,14 @@
 // On Kubernetes, this process is in a Pod, too. Its stalls cannot be subtracted, because they overlap in time with
 // those of other Pods. So the Governor reads only cgroups that do not contain this process. Example: if the process
 // runs in kubepods/burstable/shoal, the Governor reads kubepods/besteffort and all other Pods in kubepods/burstable.
-// This needs the host's cgroup v2 hierarchy, which a container has to mount.
+// Shoal's other Pods are left out in the same way (own.go). This needs the host's cgroup v2 hierarchy, which a
+// container has to mount.
 //
 // A node without such cgroups has no Pods to measure. Instead, a thread with normal priority measures how long it waits
 // for a CPU after it wakes up (probe_linux.go). There is no such probe for disk and memory. The same
 // applies to a node with cgroup v1 only. The log and a metric say what is measured (mode.go).
 //
-// # Who causes the stalls
-//
-// Pods also stall without a transfer: they reach their CPU quota, or read from a slow disk. So when the stalls first
-// exceed the target, the Governor reduces the transfer to an eighth for a second, and compares the stalls. Stalls that
-// remain are the Pods' own, and do not count later. The other stalls were caused by the transfer, which then continues
-// at a lower rate. The measurement is repeated while the Pods stall a lot by themselves (measure.go).
-//
-// # Limits
-//
-// The more the Pods stall, the more the limits fall. They rise in steps that become small near the rate that last
-// caused stalls. A limit that jumped between everything and nothing would show in the tail latency of the Pods. A
-// transfer always keeps a quarter of the rate that it has without a limit, so that a large model arrives in reasonable
-// time even on a node that is always busy.
+// # Limiters
 //
 // A limiter without a limit is set to Unlimited, never to rate.Inf. The BitTorrent library does not check the length of
 // a request while the limit is rate.Inf. It panics if that request is served after the limit has become finite, which a

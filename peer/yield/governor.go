@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,17 +19,13 @@ import (
 const (
 	// Unlimited is the limit in bytes per second that means no limit. The package comment says why it is not rate.Inf.
 	Unlimited = 1 << 40
-	// floorRate is the lowest limit: 1 MiB/s. A slower transfer takes less than 1 % of a CPU, and is not slowed down.
-	floorRate = 1 << 20
-	// DefaultInterval is a quarter of a second. A Pod with 200 requests per second serves 50 of them before the
-	// Governor first reacts. The kernel's counters have microsecond resolution, which is precise enough for this
-	// interval.
+	// DefaultInterval is a quarter of a second. The kernel's counters have microsecond resolution, which is precise
+	// enough for a third of it.
 	DefaultInterval = 250 * time.Millisecond
 	// Burst is how many bytes a limiter lets through at once. It is the longest BitTorrent request that the library
 	// serves (1 MiB), because the library asks the limiter for a whole request.
 	Burst = 1 << 20
-	// waitBytes is how many bytes the Wait functions take at once. It is small, so that waits at a low limit are short,
-	// and a rising limit soon has an effect.
+	// waitBytes is how many bytes the Wait functions take at once. It is small, so that waits at a low limit are short.
 	waitBytes = 128 << 10
 )
 
@@ -47,6 +44,8 @@ type Config struct {
 	Disable bool
 	// YieldTo are further cgroup directories (v2) whose stalls count, in addition to those of the Pods.
 	YieldTo []string
+	// KubeletDir is the kubelet's folder. It shows which Pods are Shoal's own, whose stalls do not count. It may be "".
+	KubeletDir string
 	// HasPods means that Pods run on this machine. It is worth a warning if their stalls cannot be measured.
 	HasPods bool
 	// Awaited reports whether a Pod or a person waits for a transfer. While it returns true, only background work is
@@ -57,12 +56,13 @@ type Config struct {
 	LowerPriority bool
 	// Meter replaces the real measurements. It is for tests.
 	Meter Meter
-	// Interval is the time between two samples. 0 means DefaultInterval.
+	// Interval is the time between two samples while transfers do not pause. A pause lasts a third of it. 0 means
+	// DefaultInterval.
 	Interval time.Duration
 	// Targets are the shares of time that Pods may stall because of transfers. A 0 means the value in DefaultTargets.
 	Targets Stalls
 	// Moved returns how many bytes were downloaded and uploaded without the Wait functions, such as by the BitTorrent
-	// library, which uses the limiters. It is called once in each interval. nil means none.
+	// library, which uses the limiters. It is called once for each sample. nil means none.
 	Moved func() (downloaded, uploaded int64)
 	// Registerer gets the metrics. nil means none.
 	Registerer prometheus.Registerer
@@ -79,6 +79,7 @@ type Governor struct {
 	passed   [directions]atomic.Int64 // bytes that have passed the Wait functions
 	cgroups  *cgroups
 	probe    *cpuProbe
+	metered  pod // what Config.Meter or the probe measures
 	hurry    chan struct{}
 	mode     atomic.Pointer[string] // nil before the first sample
 
@@ -98,11 +99,12 @@ func New(cfg Config) (*Governor, error) {
 	for d := range g.limiters {
 		g.limiters[d] = rate.NewLimiter(rate.Limit(g.max[d]), Burst)
 	}
-	g.last = Pressure{Disabled: cfg.Disable, Limits: g.max.limits()}
+	g.last = Pressure{Disabled: cfg.Disable, Share: 1, Limits: g.max.limits()}
 	if cfg.Meter == nil && !cfg.Disable {
 		if g.cgroups, err = newCgroups(thisProcess().podCgroups(cgroupMount), cfg.YieldTo); err != nil {
 			return nil, err
 		}
+		g.cgroups.kubeletDir = cfg.KubeletDir
 		g.probe = newCPUProbe()
 	}
 	if cfg.Registerer != nil {
@@ -144,7 +146,7 @@ func maxRate(n int64) float64 {
 	return float64(n)
 }
 
-// Run adapts the limits to the Pods until ctx ends. It is called once.
+// Run pauses transfers for the Pods until ctx ends. It is called once.
 func (g *Governor) Run(ctx context.Context) error {
 	if g.cfg.Disable {
 		<-ctx.Done()
@@ -168,62 +170,69 @@ func (g *Governor) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// takeSamples takes a sample in each interval, and sets the limits and the priority after it.
+// takeSamples takes a sample at the end of each slice, and begins the next slice.
 func (g *Governor) takeSamples(ctx context.Context, chooser *priorityChooser) {
 	if g.cgroups != nil {
 		defer g.cgroups.Close()
 	}
-	r := newRegulator(g.cfg.Targets, g.max, floorRate)
-	defer g.apply(g.max) // otherwise a transfer that continues after Run would keep the last limit
-	ticker := time.NewTicker(g.cfg.Interval)
-	defer ticker.Stop()
+	defer g.begin(slice{}, false) // otherwise a transfer that continues after Run could keep the limit of a pause
+	r := newRegulator(g.cfg.Targets, g.cfg.Interval, rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())))
+	timer := time.NewTimer(r.current.length)
+	defer timer.Stop()
 	before, last := g.moved(), time.Now()
-	cpu := newUsageMeter()
-	announced, limits := "", g.max
+	cpu, chosenAt := newUsageMeter(), last
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-ticker.C:
+		case <-timer.C:
 		case <-g.hurry:
 			if chooser != nil && chooser.current != priorityNormal { // containerd may send hundreds of requests per second
 				g.choosePriority(chooser, cpu.read(), true)
 			}
-			g.apply(g.withoutWait(limits))
+			g.resume(download)
+			g.resume(upload)
 			continue
 		}
 		now, total := time.Now(), g.moved()
-		elapsed := now.Sub(last)
-		if elapsed <= 0 {
-			continue
+		awaited := g.cfg.Awaited != nil && g.cfg.Awaited()
+		if chooser != nil && now.Sub(chosenAt) >= g.cfg.Interval {
+			g.choosePriority(chooser, cpu.read(), awaited)
+			chosenAt = now
 		}
-		s := sample{elapsed: elapsed, awaited: g.cfg.Awaited != nil && g.cfg.Awaited()}
-		if chooser != nil {
-			g.choosePriority(chooser, cpu.read(), s.awaited)
-		}
-		for d := range s.moved {
-			s.moved[d] = float64(max(0, total[d]-before[d])) / elapsed.Seconds()
+		s := sample{elapsed: max(now.Sub(last), 1)}
+		for d := range directions {
+			if d.mayPause(awaited) {
+				s.moved[d] = float64(max(0, total[d]-before[d])) / s.elapsed.Seconds()
+			}
 		}
 		last, before = now, total
-		stalls, witness, err := g.readStalls(elapsed)
-		if mode := g.modeOf(witness, err); mode != announced {
-			announced = mode
-			g.announce(ctx, mode, err)
-		}
-		s.stalls = stalls // zero after an error, so that the limits rise
-		limits = r.step(s)
-		if s.awaited {
-			limits = g.withoutWait(limits)
-		}
-		g.apply(limits)
-		g.savePressure(r, limits, r.isSlowing() && !s.awaited, witness, err != nil)
+		pods, witness, err := g.readStalls(s.elapsed)
+		g.announce(ctx, g.modeOf(witness, err), err)
+		s.pods = pods
+		next := r.step(s)
+		timer.Reset(next.length)
+		g.begin(next, awaited)
+		g.savePressure(r, pods, awaited, witness, err != nil)
 	}
 }
 
-// withoutWait returns limits that do not slow down a transfer for which a Pod or a person waits.
-func (g *Governor) withoutWait(limits rates) rates {
-	return rates{download: g.max[download], upload: g.max[upload], background: limits[background]}
+// mayPause reports whether transfers in this direction yield. awaited means that a Pod or a person waits for a transfer.
+func (d direction) mayPause(awaited bool) bool { return d == background || !awaited }
+
+// begin pauses or resumes the transfers for a slice.
+func (g *Governor) begin(s slice, awaited bool) {
+	for d := range directions {
+		if s.paused && d.mayPause(awaited) {
+			pause(g.limiters[d], s.length)
+		} else {
+			g.resume(d)
+		}
+	}
 }
+
+// resume gives a limiter its configured limit again.
+func (g *Governor) resume(d direction) { g.limiters[d].SetLimit(rate.Limit(g.max[d])) }
 
 // Hurry tells the Governor that Config.Awaited returns true from now on. Without this call, the Governor notices it at
 // the next sample, or later if the process hardly gets a CPU.
@@ -234,20 +243,21 @@ func (g *Governor) Hurry() {
 	}
 }
 
-// readStalls returns the stalls of the Pods. If there are no cgroups to read, it returns the stalls of the probe.
-// witness says which of the two was measured.
-func (g *Governor) readStalls(elapsed time.Duration) (stalls Stalls, witness string, err error) {
-	if g.cfg.Meter != nil {
-		stalls, err = g.cfg.Meter.Stalls(elapsed)
-		return stalls, witnessPods, err
+// readStalls returns the Pods with their stalls, or none after an error. If there are no cgroups to read, the probe
+// stands in for them. witness says which of the two was measured.
+func (g *Governor) readStalls(elapsed time.Duration) (pods []*pod, witness string, err error) {
+	meter, witness := g.cfg.Meter, witnessPods
+	if meter == nil {
+		if pods, ok := g.cgroups.read(elapsed); ok {
+			g.probe.pause()
+			return pods, witness, nil
+		}
+		meter, witness = g.probe, witnessProbe
 	}
-	stalls, err = g.cgroups.Stalls(elapsed)
-	if !errors.Is(err, ErrNoPressure) {
-		g.probe.pause()
-		return stalls, witnessPods, err
+	if g.metered.stalls, err = meter.Stalls(elapsed); err != nil {
+		return nil, witness, err
 	}
-	stalls, err = g.probe.Stalls(elapsed)
-	return stalls, witnessProbe, err
+	return []*pod{&g.metered}, witness, nil
 }
 
 // moved returns how many bytes were transferred since the start.
@@ -263,14 +273,6 @@ func (g *Governor) moved() (n [directions]int64) {
 	return n
 }
 
-func (g *Governor) apply(limits rates) {
-	for d, l := range limits {
-		if g.limiters[d].Limit() != rate.Limit(l) {
-			g.limiters[d].SetLimit(rate.Limit(l))
-		}
-	}
-}
-
 // Download returns the limiter for bytes from peers and mirrors. It is valid for the lifetime of the Governor.
 func (g *Governor) Download() *rate.Limiter { return g.limiters[download] }
 
@@ -284,8 +286,8 @@ func (g *Governor) WaitDownload(ctx context.Context, n int) error { return g.wai
 // WaitUpload is WaitDownload for bytes that are sent.
 func (g *Governor) WaitUpload(ctx context.Context, n int) error { return g.wait(ctx, upload, n) }
 
-// WaitBackground waits until n bytes may be read or written for work that nobody waits for, such as loading models
-// into the page cache. This work is slowed down most.
+// WaitBackground waits until n bytes may be read or written for work that nobody waits for, such as hashing files, or
+// loading them into the page cache. This work pauses also while a Pod waits for a transfer.
 func (g *Governor) WaitBackground(ctx context.Context, n int) error {
 	return g.wait(ctx, background, n)
 }

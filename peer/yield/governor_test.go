@@ -16,167 +16,226 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// fakePods is a Meter with stalls that the test sets.
-type fakePods struct {
-	mu     sync.Mutex
-	stalls Stalls
-	err    error
+const (
+	mib = 1 << 20
+	// A transfer of these tests takes chunkTime for each chunk, which is 125 MiB/s.
+	chunk, chunkTime = 128 << 10, time.Millisecond
+)
+
+// node runs a Governor and a transfer in each direction. It is also the Meter: its Pod stalls `own` of the time, and
+// `caused` more of the time in which the transfer `culprit` works.
+type node struct {
+	*Governor
+	stop   func()
+	worked [directions]atomic.Int64 // in chunks
+
+	culprit direction
+	counted int64
+
+	mu          sync.Mutex
+	own, caused float64
+	err         error
 }
 
-func (p *fakePods) set(s Stalls, err error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.stalls, p.err = s, err
+func (n *node) set(own, caused float64, err error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.own, n.caused, n.err = own, caused, err
 }
 
-func (p *fakePods) Stalls(time.Duration) (Stalls, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.stalls, p.err
+func (n *node) Stalls(elapsed time.Duration) (Stalls, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	before := n.counted
+	n.counted = n.worked[n.culprit].Load()
+	busy := float64(n.counted-before) * float64(chunkTime) / float64(elapsed)
+	return Stalls{CPU: n.own + n.caused*busy}, n.err
 }
 
-// runGovernor runs a Governor together with a transfer of 100 MiB/s that ignores its limit.
-func runGovernor(t *testing.T, cfg Config) (*Governor, context.CancelFunc) {
+// runNode starts a node. Its upload uses the limiter, as the BitTorrent library does, and the others the Wait functions.
+func runNode(t *testing.T, culprit direction, cfg Config) *node {
 	t.Helper()
-	var moved atomic.Int64
-	cfg.Moved = func() (int64, int64) { return moved.Add(25 * mib), 0 } // one call in each interval
-	g, err := New(cfg)
-	if err != nil {
+	n := &node{culprit: culprit}
+	cfg.Meter = n
+	cfg.Moved = func() (int64, int64) { return 0, chunk * n.worked[upload].Load() }
+	var err error
+	if n.Governor, err = New(cfg); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func() { done <- g.Run(ctx) }()
-	return g, func() {
-		cancel()
-		if err := <-done; err != nil {
+	var running sync.WaitGroup
+	running.Go(func() {
+		if err := n.Run(ctx); err != nil {
 			t.Errorf("run: %v", err)
+		}
+	})
+	for d, wait := range [directions]func(context.Context, int) error{n.WaitDownload, n.Upload().WaitN, n.WaitBackground} {
+		running.Go(func() {
+			for wait(ctx, chunk) == nil {
+				time.Sleep(chunkTime)
+				n.worked[d].Add(1)
+			}
+		})
+	}
+	n.stop = func() {
+		cancel()
+		running.Wait()
+	}
+	t.Cleanup(n.stop)
+	return n
+}
+
+// expectShares lets 20 seconds pass, and checks which share of its free speed each transfer has got.
+func (n *node) expectShares(t *testing.T, when string, want rates) {
+	t.Helper()
+	const span = 20 * time.Second
+	var got rates
+	for d := range got {
+		got[d] = -float64(n.worked[d].Load())
+	}
+	time.Sleep(span)
+	for d := range got {
+		got[d] = (got[d] + float64(n.worked[d].Load())) / float64(span/chunkTime)
+		if math.Abs(got[d]-want[d]) > 0.03 {
+			t.Errorf("%s: direction %d has %.2f of its speed, want %.2f: %s", when, d, got[d], want[d], n.Pressure())
 		}
 	}
 }
 
-// TestGovernor: the Governor slows down transfers while the Pods stall because of them.
+// TestGovernor: the Governor slows down transfers while the Pods stall because of them, and only then.
 func TestGovernor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		pods := &fakePods{}
-		g, stop := runGovernor(t, Config{Meter: pods, MaxUpload: 10 * mib})
-		time.Sleep(5*time.Second + DefaultInterval/2) // from now on, the test acts between two samples
-		if p := g.Pressure(); p.Slowed || p.Reason() != "" || p.String() != "not slowed" {
-			t.Errorf("without stalls: %+v", p)
+		n := runNode(t, download, Config{})
+		n.expectShares(t, "without stalls", rates{1, 1, 1})
+		n.set(0.3, 0, nil)
+		n.expectShares(t, "with stalls of the Pod's own", rates{trialShare, trialShare, trialShare})
+		if p := n.Pressure(); p.Slowed || p.Reason() != "" || p.String() != "not slowed" || p.Limits.Download != Unlimited {
+			t.Errorf("with stalls of the Pod's own: %+v", p)
 		}
-		pods.set(Stalls{CPU: 0.4}, nil)
-		time.Sleep(DefaultInterval)
-		pods.set(Stalls{}, nil) // during the measurement, so the transfer caused the stalls
-		time.Sleep(5 * DefaultInterval)
-		p := g.Pressure()
-		if !p.Slowed || p.Cause != CPU || p.Reason() != "Pods wait for the CPU" || !strings.HasPrefix(p.String(), "slowed to ") || !strings.HasSuffix(p.String(), " of the time on cpu") {
+
+		n.set(0.1, 0.4, nil)
+		time.Sleep(20 * time.Second)
+		n.expectShares(t, "with stalls that the download causes", rates{leastShare, leastShare, leastShare})
+		p := n.Pressure()
+		if !p.Slowed || p.Cause != CPU || p.Reason() != "Pods wait for the CPU" || p.Share != leastShare ||
+			!strings.HasPrefix(p.String(), "slowed to ") || !strings.Contains(p.String(), " of the time on cpu (up to ") {
 			t.Errorf("%+v: %s", p, p)
 		}
-		if l := g.Download().Limit(); l >= 100*mib || l < floorRate {
-			t.Errorf("the download is limited to %.0f bytes/s", l)
+		if l := p.Limits.Download; l < 125*mib/4 || l > 125*mib/2 {
+			t.Errorf("the download is said to have %d bytes/s", l)
 		}
-		if l := g.Upload().Limit(); l > 10*mib {
-			t.Errorf("the upload is limited to %.0f bytes/s, not to the configured 10 MiB/s", l)
-		}
-		pods.set(Stalls{}, ErrNoPressure) // the Pods were deleted
-		time.Sleep(time.Second)
-		if p := g.Pressure(); !p.Blind || !strings.Contains(p.String(), "nothing tells") {
+
+		n.set(0.1, 0, nil)
+		time.Sleep(time.Minute)
+		n.expectShares(t, "when the download no longer causes stalls", rates{trialShare, trialShare, trialShare})
+		n.set(0, 0, ErrNoPressure) // the Pods were deleted
+		n.expectShares(t, "blind", rates{1, 1, 1})
+		if p := n.Pressure(); !p.Blind || !strings.Contains(p.String(), "nothing tells") {
 			t.Errorf("blind: %+v: %s", p, p)
 		}
-		stop()
-		if l := g.Download().Limit(); l != Unlimited {
-			t.Errorf("after Run the download is limited to %.0f bytes/s", l)
+	})
+}
+
+// TestConfiguredLimit: a configured limit holds in all slices, and the pauses take their share of it.
+func TestConfiguredLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := runNode(t, download, Config{MaxUpload: 125 * mib / 2})
+		n.expectShares(t, "without stalls", rates{1, 0.5, 1})
+		n.set(0, 0.4, nil)
+		time.Sleep(20 * time.Second)
+		n.expectShares(t, "with stalls", rates{leastShare, leastShare / 2, leastShare})
+		n.stop()
+		if down, up := n.Download().Limit(), n.Upload().Limit(); down != Unlimited || up != 125*mib/2 {
+			t.Errorf("after Run, the limits are %v and %v bytes/s", down, up)
 		}
 	})
 }
 
-// TestAwaited: a transfer for which a Pod waits is not slowed down, however much the Pods stall.
+// TestAwaited: a transfer for which a Pod waits is not slowed down, however much the Pods stall. Background work is.
 func TestAwaited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		pods := &fakePods{}
 		var awaited atomic.Bool
 		awaited.Store(true)
-		g, stop := runGovernor(t, Config{Meter: pods, MaxUpload: 10 * mib, Awaited: awaited.Load})
-		defer stop()
-		time.Sleep(5*time.Second + DefaultInterval/2)
-		pods.set(Stalls{CPU: 0.4}, nil)
-		time.Sleep(DefaultInterval)
-		pods.set(Stalls{}, nil) // during the measurement, so the transfer caused the stalls
-		time.Sleep(5 * DefaultInterval)
-		if down, up := g.Download().Limit(), g.Upload().Limit(); down != Unlimited || up != 10*mib || g.Pressure().Slowed {
-			t.Errorf("while a Pod waits: %v and %v bytes/s, %s", down, up, g.Pressure())
+		n := runNode(t, background, Config{Awaited: awaited.Load})
+		n.set(0, 0.4, nil)
+		time.Sleep(20 * time.Second)
+		n.expectShares(t, "while a Pod waits", rates{1, 1, leastShare})
+		if p := n.Pressure(); p.Slowed || p.Limits.Download != Unlimited || p.Limits.Background == Unlimited {
+			t.Errorf("while a Pod waits: %+v", p)
 		}
 		awaited.Store(false)
-		time.Sleep(DefaultInterval)
-		if down := g.Download().Limit(); down >= 100*mib || !g.Pressure().Slowed {
-			t.Errorf("when no Pod waits: %v bytes/s, %s", down, g.Pressure())
+		n.expectShares(t, "when no Pod waits", rates{leastShare, leastShare, leastShare})
+
+		for n.Download().Limit() == Unlimited { // until the next pause
+			time.Sleep(time.Millisecond)
+			synctest.Wait()
 		}
 		awaited.Store(true)
-		g.Hurry()
+		n.Hurry()
 		synctest.Wait()
-		if down := g.Download().Limit(); down != Unlimited {
-			t.Errorf("as soon as a Pod waits: %v bytes/s", down)
+		if delay := n.Download().ReserveN(time.Now(), Burst).Delay(); delay > 2*time.Millisecond {
+			t.Errorf("as soon as a Pod waits, a download waits for %v", delay)
 		}
 	})
 }
 
-// meterFunc is a Meter that is a function.
-type meterFunc func() Stalls
-
-func (f meterFunc) Stalls(time.Duration) (Stalls, error) { return f(), nil }
-
-// TestReasonIsSteady: the reason does not change with each sample, measurement and pulled image, because each change is
+// TestReasonIsSteady: the reason does not change with each sample, trial and pulled image, because each change is
 // written to the cluster's API server.
 func TestReasonIsSteady(t *testing.T) {
 	for name, c := range map[string]struct {
-		stalls func(limit rate.Limit) float64
-		want   int
+		own, caused float64
+		want        int
 	}{
-		"the Pods stall by themselves":         {func(rate.Limit) float64 { return 0.2 }, 0},
-		"the Pods stall because of a transfer": {func(l rate.Limit) float64 { return min(0.4, float64(l)/(250*mib)) }, 1},
+		"the Pods stall by themselves":         {0.2, 0, 0},
+		"the Pods stall because of a transfer": {0, 0.4, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var limit atomic.Pointer[rate.Limiter]
 				var awaited atomic.Bool
-				g, stop := runGovernor(t, Config{Awaited: awaited.Load, Meter: meterFunc(func() (s Stalls) {
-					if l := limit.Load(); l != nil {
-						s[CPU] = c.stalls(l.Limit())
-					}
-					return s
-				})})
-				defer stop()
-				limit.Store(g.Download())
-				time.Sleep(DefaultInterval / 2)
+				n := runNode(t, download, Config{Awaited: awaited.Load})
+				n.set(c.own, c.caused, nil)
 				changes, last := 0, ""
-				for i := range 20 * 60 {
+				for i := range 5 * 60 {
 					awaited.Store(i%40 == 39)
 					time.Sleep(time.Second)
-					if now := g.Pressure().Reason(); now != last {
+					if now := n.Pressure().Reason(); now != last {
 						changes, last = changes+1, now
 					}
 				}
 				if changes != c.want {
-					t.Errorf("the reason has changed %d times in 20 minutes, and is %q", changes, last)
+					t.Errorf("the reason has changed %d times in 5 minutes, and is %q", changes, last)
 				}
 			})
 		})
 	}
 }
 
+// TestPauseEndsByItself: transfers continue even if the Governor gets no CPU to end a pause.
+func TestPauseEndsByItself(t *testing.T) {
+	for _, limit := range []rate.Limit{1 << 10, 100 * mib, Unlimited} {
+		synctest.Test(t, func(t *testing.T) {
+			l := rate.NewLimiter(limit, Burst)
+			const length = 80 * time.Millisecond
+			pause(l, length)
+			pause(l, length) // pauses do not add up
+			if got := l.Reserve().Delay(); (got - length - pauseGrace).Abs() > time.Millisecond {
+				t.Errorf("at %v bytes/s, a pause of %v takes %v", limit, length, got)
+			}
+		})
+	}
+}
+
 func TestDisabled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		pods := &fakePods{}
-		pods.set(Stalls{CPU: 1}, nil)
-		g, stop := runGovernor(t, Config{Meter: pods, Disable: true, MaxDownload: 3 * mib})
-		time.Sleep(time.Minute)
+		g := runNode(t, upload, Config{Disable: true, MaxDownload: 3 * mib})
+		g.set(0, 1, nil)
+		g.expectShares(t, "disabled", rates{3. / 125, 1, 1})
 		if l := g.Download().Limit(); l != 3*mib {
 			t.Errorf("limit %v", l)
 		}
 		if p := g.Pressure(); !p.Disabled || p.String() != "not yielding: switched off" {
 			t.Errorf("%+v: %s", p, p)
 		}
-		stop()
 	})
 }
 
@@ -250,13 +309,17 @@ func TestMetrics(t *testing.T) {
 	got := map[string]float64{}
 	for _, f := range families {
 		for _, m := range f.GetMetric() {
-			got[f.GetName()+" "+m.GetLabel()[0].GetValue()] = m.GetGauge().GetValue()
+			name := f.GetName()
+			for _, label := range m.GetLabel() {
+				name += " " + label.GetValue()
+			}
+			got[name] = m.GetGauge().GetValue()
 		}
 	}
 	if got["shoal_yield_limit_bytes_per_second upload"] != 5 || !math.IsInf(got["shoal_yield_limit_bytes_per_second download"], 1) {
 		t.Errorf("%v", got)
 	}
-	if _, ok := got["shoal_yield_pressure_ratio io"]; !ok {
+	if _, ok := got["shoal_yield_pressure_ratio io"]; !ok || got["shoal_yield_running_ratio"] != 1 {
 		t.Errorf("%v", got)
 	}
 }

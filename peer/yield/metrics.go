@@ -8,8 +8,8 @@ import (
 
 // collector reads the Governor's state when Prometheus asks for it.
 type collector struct {
-	governor               *Governor
-	limit, pressures, mode *prometheus.Desc
+	governor                      *Governor
+	limit, share, pressures, mode *prometheus.Desc
 }
 
 func newCollector(g *Governor) *collector {
@@ -17,6 +17,8 @@ func newCollector(g *Governor) *collector {
 		governor: g,
 		limit: prometheus.NewDesc("shoal_yield_limit_bytes_per_second",
 			"What transfers are limited to, +Inf where there is no limit.", []string{"direction"}, nil),
+		share: prometheus.NewDesc("shoal_yield_running_ratio",
+			"Share of the time in which transfers run. They pause in the rest.", nil, nil),
 		pressures: prometheus.NewDesc("shoal_yield_pressure_ratio",
 			"Share of the time in which the serving pods stalled, as last measured.", []string{"resource"}, nil),
 		mode: prometheus.NewDesc("shoal_yield_mode",
@@ -27,6 +29,7 @@ func newCollector(g *Governor) *collector {
 // Describe implements prometheus.Collector.
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- c.limit
+	ch <- c.share
 	ch <- c.pressures
 	ch <- c.mode
 }
@@ -43,6 +46,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 		}
 		ch <- prometheus.MustNewConstMetric(c.limit, prometheus.GaugeValue, v, name)
 	}
+	ch <- prometheus.MustNewConstMetric(c.share, prometheus.GaugeValue, p.Share)
 	if mode := c.governor.mode.Load(); mode != nil {
 		ch <- prometheus.MustNewConstMetric(c.mode, prometheus.GaugeValue, 1, *mode)
 	}

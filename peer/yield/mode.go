@@ -26,9 +26,11 @@ func (g *Governor) modeOf(witness string, err error) string {
 	return modePods
 }
 
-// announce publishes a new mode in the log and in the metrics.
+// announce publishes the mode in the log and in the metrics, if it is new.
 func (g *Governor) announce(ctx context.Context, mode string, err error) {
-	g.mode.Store(&mode)
+	if before := g.mode.Swap(&mode); before != nil && *before == mode {
+		return
+	}
 	level := slog.LevelInfo
 	if g.cfg.HasPods && mode != modePods {
 		level = slog.LevelWarn

@@ -4,6 +4,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,7 +14,33 @@ const (
 	cgroupMount = "/sys/fs/cgroup"
 	// maxWalk limits how many cgroups are searched for this process. A node with 110 Pods has about 400.
 	maxWalk = 8192
+	// markerVolume is the kubelet's folder for an empty volume that all Pods of Shoal have.
+	markerVolume = "volumes/kubernetes.io~downward-api/shoal-component"
 )
+
+// podCgroupName finds the UID in the name of a Pod's cgroup: podUID with the kubelet's driver cgroupfs, and
+// kubepods-burstable-podUID.slice with systemd, where the UID has underscores in place of dashes.
+var podCgroupName = regexp.MustCompile(`(?:^|-)pod([0-9a-f_-]{32,36})(?:\.slice)?$`)
+
+// shoalPods returns the cgroups of Shoal's Pods below root. A mirror on this node stalls with each transfer from it, so
+// the peer would yield to its own download.
+func shoalPods(root, kubeletDir string) (dirs []string) {
+	if kubeletDir == "" {
+		return nil
+	}
+	for _, dir := range children(root) {
+		match := podCgroupName.FindStringSubmatch(filepath.Base(dir))
+		if match == nil { // a class of Pods, such as burstable
+			dirs = append(dirs, shoalPods(dir, kubeletDir)...)
+			continue
+		}
+		uid := strings.ReplaceAll(match[1], "_", "-")
+		if _, err := os.Stat(filepath.Join(kubeletDir, "pods", uid, markerVolume)); err == nil {
+			dirs = append(dirs, dir)
+		}
+	}
+	return dirs
+}
 
 // process is what a process knows about its cgroup.
 type process struct {

@@ -24,16 +24,20 @@ func (r rates) limits() Limits {
 type Pressure struct {
 	// Disabled means that Config.Disable is set. Blind means that nothing can be measured.
 	Disabled, Blind bool
-	// Slowed means that Limits are below the configured ones because of the Pods. Cause is what the Pods last waited
-	// for.
+	// Slowed means that transfers pause because they make Pods stall. Cause is what the Pods last waited for.
 	Slowed bool
 	Cause  Resource
-	// SlowedLately means that Slowed was true within the last minute. Limits often come and go, for example with each
+	// SlowedLately means that Slowed was true within the last minute. Slowdowns often come and go, for example with each
 	// image that is pulled.
 	SlowedLately bool
-	// Stalls are the smoothed stalls of the Pods. Own is the part of them that does not depend on transfers.
+	// Share is the share of time in which transfers run. It is below 1 also while Pods stall for other reasons, because
+	// only pauses can show that.
+	Share float64
+	// Stalls are the smoothed stalls of the Pods that stall most, while transfers run. Own is the part of them that is
+	// not known to depend on transfers.
 	Stalls, Own Stalls
-	Limits      Limits
+	// Limits are the configured limits, or the rates that the pauses leave to transfers that are slowed down.
+	Limits Limits
 	// Witness says in words what was measured.
 	Witness string
 }
@@ -54,7 +58,7 @@ func (p Pressure) String() string {
 	s := fmt.Sprintf("slowed to %s down, %s up: %s %.0f %% of the time on %s",
 		formatRate(p.Limits.Download), formatRate(p.Limits.Upload), p.Witness, 100*p.Stalls[p.Cause], p.Cause)
 	if own := p.Own[p.Cause]; own >= 0.01 {
-		s += fmt.Sprintf(" (%.0f %% without a transfer)", 100*own)
+		s += fmt.Sprintf(" (up to %.0f %% without a transfer)", 100*own)
 	}
 	return s
 }
@@ -83,14 +87,28 @@ func (g *Governor) Pressure() Pressure {
 }
 
 // savePressure saves the state for Pressure. It logs when throttling starts and stops.
-func (g *Governor) savePressure(r *regulator, limits rates, slowed bool, witness string, blind bool) {
-	p := Pressure{
-		Slowed: slowed, Blind: blind, Stalls: r.smoothed, Own: r.own,
-		Limits: limits.limits(), Cause: r.cause, Witness: witness,
+func (g *Governor) savePressure(r *regulator, pods []*pod, awaited bool, witness string, blind bool) {
+	p := Pressure{Slowed: r.isSlowing() && !awaited, Blind: blind, Share: r.share, Cause: r.cause, Witness: witness}
+	if awaited {
+		p.Share = 1
 	}
+	for _, pod := range pods {
+		for i, stalled := range pod.running {
+			if stalled > p.Stalls[i] {
+				p.Stalls[i], p.Own[i] = stalled, max(0, stalled-pod.effects[i].atLeast())
+			}
+		}
+	}
+	limits := g.max
+	for d := range directions {
+		if r.isSlowing() && d.mayPause(awaited) && r.speeds[d] > quietRate {
+			limits[d] = min(limits[d], r.share*r.speeds[d])
+		}
+	}
+	p.Limits = limits.limits()
 	g.mu.Lock()
 	before := g.last.SlowedLately
-	if slowed {
+	if p.Slowed {
 		g.slowedAt = time.Now()
 	}
 	p.SlowedLately = time.Since(g.slowedAt) < slowedLately

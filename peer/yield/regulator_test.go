@@ -1,254 +1,266 @@
 package yield
 
 import (
+	"fmt"
 	"math"
+	"math/rand/v2"
 	"testing"
 	"time"
 )
 
-const mib = 1 << 20
+// pattern returns for how many of the seconds from `from` to `to` a Pod stalls by itself.
+type pattern func(from, to float64) float64
 
-// machine simulates a node for a regulator. It has a transfer that uses all of its limit, and Pods. The Pods stall by
-// themselves, and more if the transfer exceeds a rate.
-type machine struct {
+func steady(share float64) pattern {
+	return func(from, to float64) float64 { return share * (to - from) }
+}
+
+// bursts stalls for `length` seconds of each period. With a period of 0.1, that is a Pod that hits its CPU limit.
+func bursts(period, length float64) pattern {
+	total := func(t float64) float64 {
+		periods := math.Floor(t / period)
+		return periods*length + min(t-periods*period, length)
+	}
+	return func(from, to float64) float64 { return total(to) - total(from) }
+}
+
+// uneven stalls for a share of the time that is drawn anew after `hold` seconds.
+func uneven(random *rand.Rand, mean, deviation, hold float64) pattern {
+	var share, until float64
+	return func(from, to float64) float64 {
+		if from >= until {
+			share, until = min(max(mean+deviation*random.NormFloat64(), 0), 1), from+hold
+		}
+		return share * (to - from)
+	}
+}
+
+func between(random *rand.Rand, low, high float64) float64 { return low + random.Float64()*(high-low) }
+
+func randomPattern(random *rand.Rand) pattern {
+	switch random.IntN(5) {
+	case 0:
+		return steady(between(random, 0, 0.9))
+	case 1:
+		period := between(random, 0.05, 5)
+		return bursts(period, period*between(random, 0.02, 0.6))
+	case 2: // in step with the slices, the trials, or the CPU limit
+		period := []float64{1. / 12, 1. / 6, 1. / 4, 2. / 3, 0.1, 1}[random.IntN(6)]
+		return bursts(period, period*between(random, 0.05, 0.6))
+	case 3:
+		return uneven(random, between(random, 0, 0.5), between(random, 0.02, 0.2), 0)
+	}
+	return uneven(random, between(random, 0, 0.5), between(random, 0.02, 0.3), between(random, 0.1, 30))
+}
+
+// simulatedPod stalls by its pattern, and `caused` more of the time in which a transfer runs.
+type simulatedPod struct {
+	pod
+	resource Resource
+	own      pattern
+	caused   float64
+}
+
+// transfer wants to run for some seconds. Its free speed is in bytes per second, and a tenth of that during slowStart.
+type transfer struct {
+	direction                 direction
+	seconds, speed, slowStart float64
+}
+
+// outcome is what a transfer has got, as shares of its free speed.
+type outcome struct {
+	share, worstMinute float64
+	slowed             float64 // the share of time in which the regulator has reported a slowdown
+	longestPause       time.Duration
+}
+
+// simulation runs the real regulator in virtual time.
+type simulation struct {
 	*regulator
-	demand float64 // rate of the download without a limit
-	own    float64 // share of the time in which the Pods stall without a transfer
-	free   float64 // rate that does not disturb the Pods
-	full   float64 // rate above free at which the Pods stall all the time
-
-	awaited bool // a Pod waits for the transfer, so it has no limit
+	pods []*simulatedPod
+	late func() time.Duration // by how much a sample is late
+	now  float64              // in seconds
 }
 
-func newMachine(limit rates) *machine {
-	return &machine{
-		regulator: newRegulator(DefaultTargets(), limit, floorRate),
-		demand:    500 * mib, free: 100 * mib, full: 500 * mib,
-	}
+func newSimulation(seed uint64, pods ...*simulatedPod) *simulation {
+	r := newRegulator(DefaultTargets(), DefaultInterval, rand.New(rand.NewPCG(seed, 1)))
+	return &simulation{regulator: r, pods: pods, late: func() time.Duration { return 0 }}
 }
 
-func unlimited() rates { return rates{Unlimited, Unlimited, Unlimited} }
-
-// rate returns the current rate of the download.
-func (m *machine) rate() float64 {
-	if m.awaited {
-		return m.demand
+// run lets the time of a transfer pass. One without a speed is an idle time.
+func (s *simulation) run(t transfer) outcome {
+	type totals struct{ at, got, free float64 }
+	var sum totals
+	history, minuteAgo := []totals{sum}, 0
+	out := outcome{worstMinute: 1}
+	var paused time.Duration
+	var pods []*pod
+	for _, p := range s.pods {
+		pods = append(pods, &p.pod)
 	}
-	return min(m.demand, m.limits[download])
-}
-
-func (m *machine) stalls() float64 {
-	ours := max(0, m.rate()-m.free) / m.full
-	return min(1, m.own+(1-m.own)*ours)
-}
-
-// run simulates the time d.
-func (m *machine) run(d time.Duration) {
-	for range int(d / DefaultInterval) {
-		m.step(sample{elapsed: DefaultInterval, stalls: Stalls{CPU: m.stalls()}, moved: rates{download: m.rate()}, awaited: m.awaited})
-	}
-}
-
-// mean simulates the time d, and returns the mean rate and the mean stalls.
-func (m *machine) mean(d time.Duration) (speed, stalls float64) {
-	n := int(d / DefaultInterval)
-	for range n {
-		speed += m.rate() / float64(n)
-		stalls += m.stalls() / float64(n)
-		m.run(DefaultInterval)
-	}
-	return speed, stalls
-}
-
-func TestNoStalls(t *testing.T) {
-	m := newMachine(rates{200 * mib, Unlimited, Unlimited})
-	m.free = 1000 * mib
-	m.run(time.Minute)
-	if m.phase != phaseFree || m.limits != m.max {
-		t.Errorf("limits %v in phase %d without a stall", m.limits, m.phase)
-	}
-}
-
-// TestFindsTheRate: the limit settles near the rate that does not disturb the Pods.
-func TestFindsTheRate(t *testing.T) {
-	m := newMachine(unlimited())
-	m.demand = 300 * mib
-	m.run(15 * time.Second)
-	speed, stalls := m.mean(time.Minute)
-	target := DefaultTargets()[CPU]
-	if stalls > 1.2*target {
-		t.Errorf("the pods stall %.3f of the time, the target is %.3f", stalls, target)
-	}
-	if speed < 0.75*m.free {
-		t.Errorf("the rate is %.0f MiB/s, and %.0f would not disturb the Pods", speed/mib, m.free/mib)
-	}
-	if m.phase == phaseFree || m.cause != CPU {
-		t.Errorf("phase %d, cause %s", m.phase, m.cause)
-	}
-}
-
-// TestFirstReaction: a transfer that disturbs the Pods has at most half of its rate after a second and a half.
-func TestFirstReaction(t *testing.T) {
-	m := newMachine(unlimited())
-	m.run(1500 * time.Millisecond)
-	if m.rate() > m.demand/2 {
-		t.Errorf("%.0f MiB/s after 1.5 s", m.rate()/mib)
-	}
-}
-
-// TestReactionAfterAwaited: stalls while a Pod waited for the transfer do not count as the Pods' own.
-func TestReactionAfterAwaited(t *testing.T) {
-	m := newMachine(unlimited())
-	m.awaited = true
-	m.run(20 * time.Second)
-	m.awaited = false
-	m.run(1500 * time.Millisecond)
-	if m.rate() > m.demand/2 {
-		t.Errorf("%.0f MiB/s after 1.5 s", m.rate()/mib)
-	}
-
-	m = newMachine(unlimited())
-	m.own, m.free, m.awaited = 0.3, 1000*mib, true
-	m.run(20 * time.Second)
-	m.awaited = false
-	m.run(10 * time.Second)
-	if speed, _ := m.mean(time.Minute); speed < 0.8*m.demand {
-		t.Errorf("%.0f MiB/s beside pods that stall on their own", speed/mib)
-	}
-}
-
-// TestOwnStallsDoNotSlow: Pods that stall in any case do not slow down the transfer.
-func TestOwnStallsDoNotSlow(t *testing.T) {
-	m := newMachine(unlimited())
-	m.own, m.free = 0.3, 1000*mib
-	m.run(10 * time.Second)
-	speed, _ := m.mean(2 * time.Minute)
-	// A measurement every half minute costs about 3 %.
-	if speed < 0.93*m.demand {
-		t.Errorf("%.0f MiB/s beside pods that stall on their own, %.0f could be", speed/mib, m.demand/mib)
-	}
-	if m.regulator.own[CPU] < 0.2 {
-		t.Errorf("the Pods' own stalls are measured as %.2f", m.regulator.own[CPU])
-	}
-}
-
-// TestOwnAndCausedStalls: the Pods stall by themselves, and more because of the transfer.
-func TestOwnAndCausedStalls(t *testing.T) {
-	m := newMachine(unlimited())
-	m.own = 0.2
-	m.run(15 * time.Second)
-	speed, stalls := m.mean(time.Minute)
-	if stalls > m.own+0.1 || speed < 0.6*m.free || speed > 2*m.free {
-		t.Errorf("%.0f MiB/s, the Pods stall %.2f of the time, and %.2f without the transfer; %.0f MiB/s would not disturb them",
-			speed/mib, stalls, m.own, m.free/mib)
-	}
-}
-
-// TestKeepsAShare: a transfer keeps a share of its rate although the Pods stall all the time because of it.
-func TestKeepsAShare(t *testing.T) {
-	m := newMachine(unlimited())
-	m.free, m.full = 0, mib
-	m.demand = 20 * mib // the transfer starts slowly
-	m.run(2 * time.Second)
-	m.demand = 400 * mib
-	m.run(2 * freeAgain)
-	speed, _ := m.mean(freeAgain)
-	if speed < 0.95*leastShare*m.demand || speed > 1.2*leastShare*m.demand {
-		t.Errorf("%.0f MiB/s are left of %.0f", speed/mib, m.demand/mib)
-	}
-}
-
-func TestNeverBelowTheFloor(t *testing.T) {
-	m := newMachine(rates{Unlimited, 100 << 10, Unlimited})
-	m.free, m.full = 0, mib
-	m.run(time.Minute)
-	want := rates{floorRate, 100 << 10, floorRate}
-	for d, limit := range m.limits {
-		if limit < want[d] {
-			t.Errorf("direction %d is limited to %.0f bytes/s, its floor is %.0f", d, limit, want[d])
+	for sum.at < t.seconds {
+		now := sample{elapsed: s.current.length + s.late(), pods: pods}
+		seconds := now.elapsed.Seconds()
+		ran := seconds
+		switch {
+		case s.current.paused:
+			ran = max(0, seconds-(s.current.length+pauseGrace).Seconds())
+			paused += s.current.length
+		case paused > 0: // the grace, and a connection needs a moment to start again
+			ran -= (pauseGrace + 5*time.Millisecond).Seconds()
+			out.longestPause, paused = max(out.longestPause, paused), 0
+		}
+		speed := t.speed
+		if sum.at < t.slowStart {
+			speed /= 10
+		}
+		now.moved[t.direction] = speed * ran / seconds
+		for _, p := range s.pods {
+			stalled := p.own(s.now, s.now+seconds)
+			if speed > 0 {
+				stalled += p.caused * ran
+			}
+			p.stalls[p.resource] = min(stalled/seconds, 1)
+		}
+		s.now += seconds
+		sum = totals{sum.at + seconds, sum.got + speed*ran, sum.free + speed*seconds}
+		history = append(history, sum)
+		for ; sum.at-history[minuteAgo].at >= 60; minuteAgo++ {
+			out.worstMinute = min(out.worstMinute, (sum.got-history[minuteAgo].got)/(sum.free-history[minuteAgo].free))
+		}
+		if s.step(now); s.isSlowing() {
+			out.slowed += seconds / t.seconds
 		}
 	}
+	out.share = sum.got / sum.free
+	return out
 }
 
-func TestNeverAboveTheConfiguredLimit(t *testing.T) {
-	m := newMachine(rates{150 * mib, 20 * mib, Unlimited})
-	for range 240 {
-		m.run(DefaultInterval)
-		if m.limits[download] > m.max[download] || m.limits[upload] > m.max[upload] {
-			t.Fatalf("limits %v above %v", m.limits, m.max)
+// TestHistories: whatever has happened before, a transfer gets a quarter of its free speed, and in no minute less than
+// a fifth. If the stalls do not depend on it, it gets at least 80 % in the hour.
+func TestHistories(t *testing.T) {
+	t.Parallel()
+	histories := 1000
+	if testing.Short() {
+		histories = 50
+	}
+	worst := outcome{share: 1, worstMinute: 1}
+	worstIndependent, sumIndependent := 1., 0.
+	for seed := range uint64(histories) {
+		independent := seed%2 == 0
+		random := rand.New(rand.NewPCG(seed, 2))
+		s := randomNode(random, seed, independent)
+		var got, wanted float64
+		for n := 0; s.now < 3600; n++ {
+			s.run(transfer{seconds: between(random, 0, 200) * float64(random.IntN(2))})
+			next := transfer{
+				direction: direction(random.IntN(int(directions))), seconds: between(random, 5, 600),
+				speed: mib * math.Pow(10, between(random, 0, 4)), slowStart: between(random, 0, 10) * float64(random.IntN(2)),
+			}
+			if n < 2 && seed%4 < 2 {
+				next.direction = []direction{upload, download}[n]
+			}
+			out := s.run(next)
+			if out.share < 1./4 || out.worstMinute < 1./5 || out.longestPause > DefaultInterval {
+				t.Errorf("seed %d, transfer %d (%+v): %+v", seed, n, next, out)
+			}
+			got, wanted = got+out.share*next.seconds, wanted+next.seconds
+			worst.share, worst.worstMinute = min(worst.share, out.share), min(worst.worstMinute, out.worstMinute)
+		}
+		if !independent {
+			continue
+		}
+		if got/wanted < 0.8 {
+			t.Errorf("seed %d: transfers get %.2f of their speed, although they cause no stalls", seed, got/wanted)
+		}
+		worstIndependent, sumIndependent = min(worstIndependent, got/wanted), sumIndependent+got/wanted
+	}
+	t.Logf("%d histories: worst transfer %.3f, worst minute %.3f. With independent stalls: mean %.3f, worst hour %.3f",
+		histories, worst.share, worst.worstMinute, sumIndependent/float64(histories/2), worstIndependent)
+}
+
+// randomNode returns a node with up to four Pods. On some nodes, the peer is sometimes short of CPU.
+func randomNode(random *rand.Rand, seed uint64, independent bool) *simulation {
+	s := newSimulation(seed)
+	for range 1 + random.IntN(4) {
+		p := &simulatedPod{resource: Resource(random.IntN(int(resources))), own: randomPattern(random)}
+		if !independent {
+			p.caused = between(random, 0, 0.6)
+		}
+		s.pods = append(s.pods, p)
+	}
+	if random.IntN(3) == 0 {
+		s.late = func() time.Duration {
+			if random.IntN(100) == 0 {
+				return time.Duration(random.Int64N(int64(2 * time.Second)))
+			}
+			return time.Duration(random.Int64N(int64(10 * time.Millisecond)))
 		}
 	}
+	return s
 }
 
-// TestBackgroundIsSlowedMost: background work gets a lower limit than a download.
-func TestBackgroundIsSlowedMost(t *testing.T) {
-	c := newRegulator(DefaultTargets(), unlimited(), floorRate)
-	moved := rates{100 * mib, 100 * mib, 100 * mib}
-	for range 40 {
-		for d := range moved {
-			moved[d] = min(100*mib, c.limits[d])
-		}
-		stalls := Stalls{}
-		if moved.sum() > 150*mib {
-			stalls[IO] = 0.3
-		}
-		c.step(sample{elapsed: DefaultInterval, stalls: stalls, moved: moved})
+// TestShares: the share of its speed that a download settles at, after an upload and an idle time.
+func TestShares(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 3))
+	noisy := func(mean, deviation float64) *simulatedPod {
+		return &simulatedPod{own: uneven(random, mean, deviation, 0)}
 	}
-	if c.limits[background] >= c.limits[download] || c.cause != IO {
-		t.Errorf("limits %v, cause %s", c.limits, c.cause)
+	var crowd []*simulatedPod
+	for range 110 {
+		crowd = append(crowd, noisy(0.3, 0.1))
 	}
-}
-
-// TestLimitsAreRemoved: when the Pods do not stall any more, the limits rise step by step, and are then removed.
-func TestLimitsAreRemoved(t *testing.T) {
-	m := newMachine(unlimited())
-	m.run(20 * time.Second)
-	limited := m.rate()
-	m.free = 1000 * mib
-	m.run(time.Second)
-	if m.rate() > 2*limited {
-		t.Errorf("from %.0f to %.0f MiB/s in a second", limited/mib, m.rate()/mib)
-	}
-	m.run(2 * time.Minute)
-	if m.phase != phaseFree || m.limits != m.max {
-		t.Errorf("phase %d, limits %v two minutes after the last stall", m.phase, m.limits)
-	}
-}
-
-// TestNoTransfer: Pods stall while there is no transfer.
-func TestNoTransfer(t *testing.T) {
-	m := newMachine(unlimited())
-	m.demand, m.own = 0, 0.5
-	m.run(time.Minute)
-	if m.phase != phaseFree {
-		t.Errorf("phase %d on a node that transfers nothing", m.phase)
-	}
-	if m.regulator.own[CPU] < 0.45 {
-		t.Errorf("the Pods' own stalls are measured as %.2f, and are 0.5", m.regulator.own[CPU])
-	}
-}
-
-// TestLongSample: a sample that took long, because this process got no CPU, does not make the limit jump.
-func TestLongSample(t *testing.T) {
-	m := newMachine(unlimited())
-	m.run(20 * time.Second)
-	before := m.limits[download]
-	m.step(sample{elapsed: time.Hour, moved: rates{download: m.rate()}})
-	if m.limits[download] > 1.5*before {
-		t.Errorf("from %.0f to %.0f MiB/s in one sample", before/mib, m.limits[download]/mib)
-	}
-}
-
-func TestOwnStalls(t *testing.T) {
-	for _, c := range []struct{ before, during, want float64 }{
-		{0.40, 0.12, 0.08}, // the example in the comment
-		{0.40, 0.40, 0.40}, // the transfer causes nothing
-		{0.40, 0.05, 0},    // the transfer causes everything
-		{0.20, 0.30, 0.30}, // the Pods began to stall more
-		{1, 1, maxOwn},
+	for name, c := range map[string]struct {
+		pods        []*simulatedPod
+		least, most float64
+	}{
+		"no Pods":                       {nil, 1, 1},
+		"stalls below the target":       {[]*simulatedPod{{own: steady(0.01), caused: 0.01}}, 1, 1},
+		"60 ms once a second":           {[]*simulatedPod{{own: bursts(1, 0.06)}}, 0.85, 0.9},
+		"a CPU limit":                   {[]*simulatedPod{{own: bursts(0.1, 0.05)}}, 0.85, 0.9},
+		"10 % ± 5":                      {[]*simulatedPod{noisy(0.1, 0.05)}, 0.85, 0.9},
+		"30 % ± 10":                     {[]*simulatedPod{noisy(0.3, 0.1)}, 0.85, 0.9},
+		"110 Pods with 30 % ± 10":       {crowd, 0.85, 0.9},
+		"the download causes 8 %":       {[]*simulatedPod{{own: steady(0), caused: 0.08}}, 0.4, 0.6},
+		"the download causes 40 %":      {[]*simulatedPod{{own: steady(0), caused: 0.4}}, 0.25, 0.35},
+		"it causes waits for the disk":  {[]*simulatedPod{{resource: IO, own: steady(0.2), caused: 0.3}}, 0.25, 0.35},
+		"it adds 30 % to uneven stalls": {[]*simulatedPod{{own: uneven(random, 0.3, 0.1, 0), caused: 0.3}}, 0.25, 0.35},
+		"another Pod stalls much more":  {[]*simulatedPod{noisy(0.7, 0.1), {own: steady(0), caused: 0.2}}, 0.25, 0.35},
 	} {
-		if got := ownStalls(c.before, c.during); math.Abs(got-c.want) > 1e-9 {
-			t.Errorf("%.2f before and %.2f during the measurement: %.3f, want %.2f", c.before, c.during, got, c.want)
+		s := newSimulation(1, c.pods...)
+		s.run(transfer{direction: upload, seconds: 10, speed: 16 * mib})
+		s.run(transfer{seconds: 15})
+		s.run(transfer{seconds: 30, speed: 5000 * mib, slowStart: 3})
+		out := s.run(transfer{seconds: 300, speed: 5000 * mib})
+		if out.share < c.least || out.share > c.most || c.least > 0.8 && out.slowed > 0 {
+			t.Errorf("%s: %+v, want %v to %v", name, out, c.least, c.most)
 		}
+	}
+}
+
+// TestReaction: a transfer that harms a Pod is slowed down within seconds, and the pauses end with their reason.
+func TestReaction(t *testing.T) {
+	for seed := range uint64(20) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			p := &simulatedPod{resource: Memory, own: steady(0.1), caused: 0.4}
+			s := newSimulation(seed, p)
+			expect := func(when string, next transfer, want float64) {
+				t.Helper()
+				if s.run(next); s.share != want {
+					t.Errorf("%v s %s, the share is %.2f, want %.2f", next.seconds, when, s.share, want)
+				}
+			}
+			expect("after the start of a slow transfer", transfer{seconds: 600, speed: quietRate / 2}, 1)
+			expect("after the start of a fast one", transfer{seconds: 10, speed: 100 * mib}, leastShare)
+			if s.cause != Memory {
+				t.Errorf("the cause is %v", s.cause)
+			}
+			expect("after its end", transfer{seconds: 4}, 1)
+			expect("after the start of the next one", transfer{seconds: 600, speed: 100 * mib}, leastShare)
+			p.caused = 0
+			expect("after it has stopped causing stalls", transfer{seconds: 45, speed: 100 * mib}, trialShare)
+			p.own = steady(0)
+			expect("after the last stall", transfer{seconds: 6, speed: 100 * mib}, 1)
+		})
 	}
 }
