@@ -174,6 +174,17 @@ https://shoal-registry.{{ include "shoal.namespace" . }}.svc:7077
           path: ca/ca.crt
 {{- end }}
 
+{{/* An empty volume by which the node's peer knows Shoal's own Pods. It does not slow transfers down for them. */}}
+{{- define "shoal.markerMount" -}}
+- name: shoal-component
+  mountPath: /var/run/shoal-component
+  readOnly: true
+{{- end }}
+{{- define "shoal.markerVolume" -}}
+- name: shoal-component
+  downwardAPI: {}
+{{- end }}
+
 {{/* Probes of a Pod with a network of its own. */}}
 {{- define "shoal.probes" -}}
 startupProbe: # it answers once it has a certificate

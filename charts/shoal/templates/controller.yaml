@@ -185,6 +185,7 @@ spec:
           mountPath: /etc/shoal/engine
           readOnly: true
         {{- end }}
+        {{- include "shoal.markerMount" . | nindent 8 }}
         {{- include "shoal.extraCAsMount" . | nindent 8 }}
         {{- if include "shoal.signaturePolicy" . }}
         {{- include "shoal.signaturePolicyMount" . | nindent 8 }}
@@ -200,6 +201,7 @@ spec:
         secret:
           secretName: {{ .Values.hub.engine.secret | quote }}
       {{- end }}
+      {{- include "shoal.markerVolume" . | nindent 6 }}
       {{- include "shoal.extraCAsVolume" . | nindent 6 }}
       {{- if include "shoal.signaturePolicy" . }}
       {{- include "shoal.signaturePolicyVolume" . | nindent 6 }}

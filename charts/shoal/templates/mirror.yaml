@@ -147,6 +147,7 @@ spec:
         - name: models
           mountPath: /var/lib/shoal
         {{- include "shoal.issuerMount" . | nindent 8 }}
+        {{- include "shoal.markerMount" . | nindent 8 }}
         {{- include "shoal.extraCAsMount" . | nindent 8 }}
         {{- if .Values.mirror.upstreams }}
         - name: upstreams
@@ -158,6 +159,7 @@ spec:
         {{- end }}
       volumes:
       {{- include "shoal.issuerVolume" . | nindent 6 }}
+      {{- include "shoal.markerVolume" . | nindent 6 }}
       {{- include "shoal.extraCAsVolume" . | nindent 6 }}
       {{- if .Values.mirror.upstreams }}
       - name: upstreams

@@ -132,6 +132,7 @@ spec:
         {{- include "shoal.resources" (list . .Values.peer.cpu "128Mi" "peer") | nindent 8 }}
         volumeMounts:
         {{- include "shoal.issuerMount" . | nindent 8 }}
+        {{- include "shoal.markerMount" . | nindent 8 }}
         {{- include "shoal.extraCAsMount" . | nindent 8 }}
         {{- if include "shoal.signaturePolicy" . }}
         {{- include "shoal.signaturePolicyMount" . | nindent 8 }}
@@ -168,6 +169,7 @@ spec:
       {{- include "shoal.containerdInit" . | nindent 6 }}
       volumes:
       {{- include "shoal.issuerVolume" . | nindent 6 }}
+      {{- include "shoal.markerVolume" . | nindent 6 }}
       {{- include "shoal.extraCAsVolume" . | nindent 6 }}
       {{- if include "shoal.signaturePolicy" . }}
       {{- include "shoal.signaturePolicyVolume" . | nindent 6 }}

@@ -120,6 +120,7 @@ spec:
         - name: certs
           mountPath: /var/run/certs
         {{- include "shoal.issuerMount" . | nindent 8 }}
+        {{- include "shoal.markerMount" . | nindent 8 }}
       volumes:
       - name: images
         persistentVolumeClaim:
@@ -129,4 +130,5 @@ spec:
           medium: Memory
           sizeLimit: 1Mi
       {{- include "shoal.issuerVolume" . | nindent 6 }}
+      {{- include "shoal.markerVolume" . | nindent 6 }}
 {{- end }}

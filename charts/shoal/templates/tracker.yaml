@@ -73,10 +73,12 @@ spec:
         - name: state
           mountPath: /var/lib/shoal
         {{- include "shoal.issuerMount" . | nindent 8 }}
+        {{- include "shoal.markerMount" . | nindent 8 }}
       volumes:
       - name: state # its certificate
         emptyDir:
           medium: Memory
           sizeLimit: 1Mi
       {{- include "shoal.issuerVolume" . | nindent 6 }}
+      {{- include "shoal.markerVolume" . | nindent 6 }}
 {{- end }}
