@@ -95,8 +95,8 @@ func New(cfg Config) (*Client, error) {
 		listener = c.batches.Listener(listener, cfg.ServerTLS)
 	}
 	shared := newSharedListener(listener, firstByteTime)
-	bt.AddListener(protocolListener{shared, shared.bitTorrent})
-	bt.AddDialer(c.newDialer(cfg))
+	bt.AddListener(limitedListener{protocolListener{shared, shared.bitTorrent}, c})
+	bt.AddDialer(limitedDialer{c.newDialer(cfg), c})
 	c.ranges = newRangeTransfer(c, protocolListener{shared, shared.http}, cfg)
 	return c, nil
 }

@@ -47,10 +47,7 @@ func (c *Client) libraryConfig(cfg Config) *torrent.ClientConfig {
 	s.DialRateLimiter = rate.NewLimiter(100, 100)
 	// Connections already use TLS, or are configured as plain text. A second layer of encryption would only waste CPU.
 	s.HeaderObfuscationPolicy = torrent.HeaderObfuscationPolicy{RequirePreferred: true}
-	if cfg.Download != nil {
-		s.DownloadRateLimiter = cfg.Download
-	}
-	if cfg.Upload != nil {
+	if cfg.Upload != nil { // for cfg.Download, see limitedConn
 		s.UploadRateLimiter = cfg.Upload
 	}
 	s.ExtendedHandshakeClientVersion = rangesVersion
