@@ -3,7 +3,7 @@ package yield
 import "math"
 
 const (
-	// kept is the weight that earlier trials keep with each new one. So about 64 trials count, which take 16 seconds
+	// kept is the weight that earlier trials keep with each new one. So about 64 trials count, which take 32 seconds
 	// while transfers are slowed down most.
 	kept = 1 - 1./64
 	// doubt is how much of a sum of differences may be chance, in units of the root of their squares. With 2.5, it takes

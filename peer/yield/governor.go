@@ -56,8 +56,8 @@ type Config struct {
 	LowerPriority bool
 	// Meter replaces the real measurements. It is for tests.
 	Meter Meter
-	// Interval is the time between two samples while transfers do not pause. A pause lasts a third of it. 0 means
-	// DefaultInterval.
+	// Interval is the time between two samples while transfers do not pause. Other slices last one or two
+	// thirds of it. 0 means DefaultInterval.
 	Interval time.Duration
 	// Targets are the shares of time that Pods may stall because of transfers. A 0 means the value in DefaultTargets.
 	Targets Stalls

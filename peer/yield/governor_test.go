@@ -126,7 +126,7 @@ func TestGovernor(t *testing.T) {
 		}
 
 		n.set(0.1, 0, nil)
-		time.Sleep(time.Minute)
+		time.Sleep(75 * time.Second)
 		n.expectShares(t, "when the download no longer causes stalls", rates{trialShare, trialShare, trialShare})
 		n.set(0, 0, ErrNoPressure) // the Pods were deleted
 		n.expectShares(t, "blind", rates{1, 1, 1})

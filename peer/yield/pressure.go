@@ -102,7 +102,7 @@ func (g *Governor) savePressure(r *regulator, pods []*pod, awaited bool, witness
 	limits := g.max
 	for d := range directions {
 		if r.isSlowing() && d.mayPause(awaited) && r.speeds[d] > quietRate {
-			limits[d] = min(limits[d], r.share*r.speeds[d])
+			limits[d] = min(limits[d], r.speeds[d])
 		}
 	}
 	p.Limits = limits.limits()

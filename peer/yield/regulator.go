@@ -12,9 +12,10 @@ const (
 	// trialShare is the share of time in which transfers run while Pods stall, and no trial has shown that transfers
 	// are the cause. The trials take the rest.
 	trialShare = 7. / 8
-	// slicesPerInterval gives slices of 83 ms. That is long enough for a disk to finish what it was given before a pause,
-	// and too short for a neighbour to mistake a pause for a failure.
-	slicesPerInterval = 3
+	// shortSlice is a part of the interval: 83 ms. That is long enough for a disk to finish what it was given before a
+	// pause. Transfers that are slowed down get slices of twice that length, because the network fills the sockets'
+	// buffers for the first 0.1 s of a pause. With still longer ones, a neighbour could mistake a pause for a failure.
+	shortSlice, longSlice = 1. / 3, 2. / 3
 	// quietRate is 1 MiB/s. Slower transfers take less than 1 % of a CPU. If they are that slow for quietTime, in which
 	// they were not paused, there is nothing to slow down.
 	quietRate, quietTime = 1 << 20, time.Second
@@ -70,7 +71,7 @@ type regulator struct {
 	quiet   time.Duration // for how long transfers have run below quietRate
 
 	// These are only reported.
-	speeds rates    // of transfers while they run
+	speeds rates    // smoothed, with their pauses
 	cause  Resource // of the last slowdown
 }
 
@@ -83,11 +84,15 @@ func newRegulator(targets Stalls, interval time.Duration, random *rand.Rand) *re
 
 // step takes the sample of the current slice, and returns the next slice.
 func (r *regulator) step(s sample) slice {
+	weight := min(float64(s.elapsed)/float64(smoothTime), 1)
+	for d, rate := range s.moved {
+		r.speeds[d] += weight * (rate - r.speeds[d])
+	}
 	ran := s.elapsed
 	if r.current.paused {
 		ran = max(0, s.elapsed-r.current.length) // a pause ends in time, even if its sample is late
 	} else {
-		r.addRunning(s)
+		r.addRunning(s, weight)
 	}
 	for _, p := range s.pods {
 		switch {
@@ -105,17 +110,12 @@ func (r *regulator) step(s sample) slice {
 }
 
 // addRunning adds the sample of a slice without a pause.
-func (r *regulator) addRunning(s sample) {
-	weight := min(float64(s.elapsed)/float64(smoothTime), 1)
+func (r *regulator) addRunning(s sample, weight float64) {
 	for _, p := range s.pods {
 		p.addRunning(weight)
 	}
-	var sum float64
-	for d, rate := range s.moved {
-		r.speeds[d] += weight * (rate - r.speeds[d])
-		sum += rate
-	}
-	if r.quiet += s.elapsed; sum > quietRate {
+	r.quiet += s.elapsed
+	if s.moved[download]+s.moved[upload]+s.moved[background] > quietRate {
 		r.quiet = 0
 	}
 }
@@ -144,10 +144,13 @@ func (r *regulator) chooseShare(pods []*pod) {
 // nextSlice returns the slice after the current one. Transfers run in half of a trial. The slices between two trials
 // make up the difference to the share.
 func (r *regulator) nextSlice() slice {
-	length := r.interval / slicesPerInterval
+	length := scale(r.interval, shortSlice)
+	if r.isSlowing() {
+		length = scale(r.interval, longSlice)
+	}
 	switch {
 	case r.current.trial == firstHalf:
-		return slice{length: length, paused: !r.current.paused, trial: secondHalf}
+		return slice{length: r.current.length, paused: !r.current.paused, trial: secondHalf}
 	case r.share == 1:
 		r.owed = 0
 		return slice{length: r.interval}

@@ -161,7 +161,7 @@ func TestHistories(t *testing.T) {
 				next.direction = []direction{upload, download}[n]
 			}
 			out := s.run(next)
-			if out.share < 1./4 || out.worstMinute < 1./5 || out.longestPause > DefaultInterval {
+			if out.share < 1./4 || out.worstMinute < 1./5 || out.longestPause > 2*DefaultInterval {
 				t.Errorf("seed %d, transfer %d (%+v): %+v", seed, n, next, out)
 			}
 			got, wanted = got+out.share*next.seconds, wanted+next.seconds
@@ -258,7 +258,7 @@ func TestReaction(t *testing.T) {
 			expect("after its end", transfer{seconds: 4}, 1)
 			expect("after the start of the next one", transfer{seconds: 600, speed: 100 * mib}, leastShare)
 			p.caused = 0
-			expect("after it has stopped causing stalls", transfer{seconds: 45, speed: 100 * mib}, trialShare)
+			expect("after it has stopped causing stalls", transfer{seconds: 75, speed: 100 * mib}, trialShare)
 			p.own = steady(0)
 			expect("after the last stall", transfer{seconds: 6, speed: 100 * mib}, 1)
 		})
