@@ -14,6 +14,9 @@ export GOLANGCI_LINT_CACHE := $(CACHE)/lint/$(subst /,-,$(CURDIR))
 # With STRICT=1, a test that skips itself fails its target, unless it names another target that runs it. See test/noskip.
 # make lint runs vet.
 GOTEST = $(if $(STRICT),go run ./test/noskip $@,go test) -vet=off
+# Makes each of the targets that follow --, also after a failure, and ends with a table. See test/runall. The + tells make that
+# the line runs make.
+RUN_ALL = +go run ./test/runall $(MAKE) --no-print-directory
 # Tests run this program instead of linking it again.
 WITH_SHOAL := SHOAL=$(CURDIR)/bin/shoal
 CONDA_CREATE := micromamba create --quiet --yes --override-channels --channel conda-forge --prefix
@@ -113,9 +116,9 @@ generated: #: check that make generate changes nothing
 # Fails if the command does not build on the platforms of model engineers.
 PLATFORMS := darwin/arm64 windows/amd64
 platforms: #: check that shoal compiles for macOS and Windows
-	@set -e; for p in $(PLATFORMS); do echo "go vet for $$p"; \
-	  GOOS=$${p%/*} GOARCH=$${p#*/} go vet ./cmd/shoal ./model/source ./internal/disk; \
-	done
+	@$(RUN_ALL) -- $(PLATFORMS:%=platforms/%)
+platforms/%:
+	GOOS=$(*D) GOARCH=$(*F) go vet ./cmd/shoal ./model/source ./internal/disk
 
 # The race detector needs cgo and much time, so it checks only the packages with the most concurrency.
 RACE := ./internal/retry/pace/... ./internal/terminal/progress/... ./tracker/... ./peer/... ./mirror/... ./swarm/... ./internal/ranges/... ./internal/readahead/... ./internal/registry/... ./model/internal/upload/... ./internal/cloud/acr/...

@@ -1,11 +1,12 @@
 # Tests that need root, other programs or much time. The Makefile includes this file.
 
-# All checks that take too long for .ci/run, one after the other. Needs root, micromamba, npm and about four hours.
+# All checks that take too long for .ci/run, one after the other. It goes on after a failure, and ends with a table.
+# Needs root, micromamba, npm and about four hours.
+LONG_CHECKS := platforms lint-workflows race-rest test-thirdparty test-karmada test-page test-disks e2e-full e2e-platforms \
+  e2e-by-name e2e-karmada e2e-fluid e2e-karpenter e2e-signatures test-release fuzz soak
 .PHONY: check-long
 check-long: #: run all checks that take too long for CI
-	@set -e; for target in platforms lint-workflows race-rest test-thirdparty test-karmada test-page test-disks e2e-full e2e-platforms \
-	  e2e-by-name e2e-karmada e2e-fluid e2e-karpenter e2e-signatures test-release fuzz soak; do \
-	  $(MAKE) --no-print-directory $$target STRICT=1 FUZZTIME=20s; done
+	@$(RUN_ALL) STRICT=1 FUZZTIME=20s -- $(LONG_CHECKS)
 
 # Causes faults in a region of real processes, and checks that it recovers (test/soak). Needs root and iproute2. Several runs are possible
 # at the same time.
@@ -65,10 +66,14 @@ $(PROMETHEUS)/installed:
 # Needs what make e2e needs.
 BROWSER_ENV = SHOAL_BROWSER=1 $(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS)
 PAGE_TEST = $(BROWSER_ENV) $(if $(STRICT),go run ./test/noskip test-page,go test) -timeout 20m -count 1
-.PHONY: test-page screenshots bench-dashboard browser
+.PHONY: test-page test-page/types test-page/simulated test-page/clusters screenshots bench-dashboard browser
 test-page: bin/shoal tools browser #: test the web page in Chromium
+	@$(RUN_ALL) -- test-page/types test-page/simulated test-page/clusters
+test-page/types:
 	tsc --noEmit --allowJs --checkJs --strict --target es2022 --module es2022 cmd/shoal/internal/page/files/page.js
+test-page/simulated:
 	$(PAGE_TEST) ./test/page $(ARGS)
+test-page/clusters:
 	$(PAGE_TEST) -run TestPage ./test/e2e $(ARGS)
 
 # The same. It also writes pictures of the page to bin/screenshots, and renews that of the README.
@@ -138,7 +143,7 @@ PLATFORM_TOOLS := bin/platforms
 PLATFORM_PROGRAMS := kubernetes-1.25 kubernetes-1.30 kubernetes-1.34 helm-3.14 helm-3.19 containerd-1.6
 .PHONY: e2e-platforms test-platforms test-pulls test-kernel
 e2e-platforms: #: make test-platforms, test-pulls and test-kernel
-	@set -e; for target in test-platforms $(if $(ARGS),,test-pulls test-kernel); do $(MAKE) --no-print-directory $$target; done
+	@$(RUN_ALL) -- test-platforms $(if $(ARGS),,test-pulls test-kernel)
 
 test-platforms: tools iptables $(PLATFORM_PROGRAMS:%=$(PLATFORM_TOOLS)/%/installed) #: test other versions of Kubernetes, containerd and Helm
 	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_PLATFORMS=$(CURDIR)/$(PLATFORM_TOOLS) \
@@ -287,10 +292,13 @@ cluster-down: bin/cluster ## remove the test clusters
 cluster-status: bin/cluster #: show how to reach the test clusters
 	@bin/cluster status --tools $(TOOLS)
 
+# Each fuzz test is a target fuzz/PACKAGE/NAME. They are found in the source, so a package that does not compile fails its targets.
+# make fuzz/internal/compilecache/FuzzRestore FUZZTIME=10m
 FUZZTIME ?= 1m
+FUZZ_TARGETS = $(sort $(shell grep -roE --include='*_test.go' --exclude-dir=bin --exclude-dir=testdata '^func Fuzz\w*' * | \
+  sed 's|^|fuzz/|; s|[^/]*:func ||'))
 .PHONY: fuzz
 fuzz: #: run every fuzz target for FUZZTIME
-	@set -e; for p in $$(go list ./...); do \
-	  for f in $$(go test -list '^Fuzz' $$p | grep '^Fuzz' || true); do \
-	    echo "== $$p $$f"; go test -run '^$$' -fuzz "^$$f$$" -fuzztime $(FUZZTIME) $$p; \
-	  done; done
+	@$(RUN_ALL) -- $(FUZZ_TARGETS)
+fuzz/%:
+	@go test -run '^$$' -fuzz '^$(*F)$$' -fuzztime $(FUZZTIME) ./$(*D)
