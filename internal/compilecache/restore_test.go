@@ -116,6 +116,25 @@ func TestRestore(t *testing.T) {
 	}
 }
 
+// TestCacheOfRelease: saved caches outlast an upgrade. Pack of release d6e26513 wrote this one, and stated its size.
+func TestCacheOfRelease(t *testing.T) {
+	archive, err := os.ReadFile("testdata/d6e26513.tar.zst")
+	must(t, err)
+	root := newPod(t, Choice{Use: "v1", Bytes: 16384, Folders: folders}, archive)
+	must(t, os.Rename(root+"/saved/v1/"+File, root+"/saved/v1/cache.tar.zst")) // its name in the release's images
+	if got := Restore(t.Context(), root, folders); !strings.HasPrefix(got, Restored) {
+		t.Fatal(got)
+	}
+	dir := root + "/copy/files/home/cache/"
+	info, err := os.Stat(dir + "kernels/a.so")
+	must(t, err)
+	content, _ := os.ReadFile(dir + "kernels/a.so")
+	link, _ := os.Readlink(dir + "include")
+	if string(content) != "code" || !info.ModTime().Equal(built) || link != "/usr/include" {
+		t.Errorf("the file has %q from %v, and the link leads to %q", content, info.ModTime(), link)
+	}
+}
+
 func TestHostileCache(t *testing.T) {
 	outside := t.TempDir()
 	for name, tc := range map[string]struct{ entries, want string }{
