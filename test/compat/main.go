@@ -6,11 +6,13 @@
 //
 // Each release has a folder below releases. Its program and source are needed only to record it.
 //
-//	names.txt       commands, flags, chart values, CRD fields, routes, JSON keys and metrics
-//	api.txt         the exported Go API, as declarations; apidiff compares it with the tree
-//	data.tar.zst    what its program wrote: images, node store, mirror folder, push state, certificates
-//	addresses.txt   the pages of the manual that it names; see addresses.sh
-//	exceptions.txt  differences that are accepted, each below a comment with the reason
+//	names.txt           commands, flags, chart values, CRD fields, routes, JSON keys and metrics
+//	api.txt             the exported Go API, as declarations; apidiff compares it with the tree
+//	data.tar.zst        what its program wrote: images, node store, mirror folder, push state, certificates
+//	registry.tar.zst    the folder of its built-in registry, if it has one
+//	signatures.tar.zst  a node with the signatures that it has accepted, if it checks them
+//	addresses.txt       the pages of the manual that it names; see addresses.sh
+//	exceptions.txt      differences that are accepted, each below a comment with the reason
 package main
 
 import (
@@ -83,7 +85,10 @@ func check(ctx context.Context, work string) error {
 	})
 	for i, dir := range recorded {
 		group.Go(func() error {
-			failures[i] = openData(ctx, t.program, filepath.Join(dir, dataFile), filepath.Join(work, filepath.Base(dir)))
+			failures[i] = errors.Join(
+				openData(ctx, t.program, filepath.Join(dir, dataFile), filepath.Join(work, filepath.Base(dir))),
+				openParts(ctx, t.program, dir, work),
+			)
 			return nil
 		})
 	}
@@ -165,12 +170,16 @@ func record(ctx context.Context, work, name, revision, apiBelow string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(
+	err = errors.Join(
 		exceptions.Close(),
 		os.WriteFile(filepath.Join(dir, "names.txt"), []byte(offered.String()), 0o644),
 		os.WriteFile(filepath.Join(dir, "api.txt"), declarations(t.public(apiBelow)), 0o644),
 		writeArchive(filepath.Join(dir, dataFile), data),
 	)
+	if err != nil {
+		return err
+	}
+	return recordParts(ctx, t.program, dir, work)
 }
 
 // lines returns the lines of a text, without comments and empty ones.

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -101,14 +102,19 @@ func (r *region) startServices(ctx context.Context) error {
 }
 
 // startPeer starts a node, and returns when it has the right files of all desired models.
-func (r *region) startPeer(ctx context.Context, name string) (*program.Program, error) {
+func (r *region) startPeer(ctx context.Context, name string, flags ...string) (*program.Program, error) {
 	node := r.NewNode(name, "--keep-free", "0", regiontest.NoYield)
-	if err := node.Start(ctx); err != nil {
+	if err := node.Start(ctx, flags...); err != nil {
 		return nil, err
 	}
 	isLate := func(m wire.ModelProgress) bool { return m.State != "Ready" }
+	// Nobody signs a model while a node runs here, so waiting would not help.
+	isUnsigned := func(m wire.ModelProgress) bool { return strings.Contains(m.Error, "waits for its signature") }
 	err := wait.Poll(ctx, func(ctx context.Context) error {
 		status, err := node.Status(ctx)
+		if slices.ContainsFunc(status.Models, isUnsigned) {
+			return wait.Final(fmt.Errorf("the node %s refuses a model: %+v", name, status))
+		}
 		if err == nil && (len(status.Models) != len(desiredOn[name]) || slices.ContainsFunc(status.Models, isLate)) {
 			return fmt.Errorf("the node %s is not ready: %+v\n%s", name, status, node.LastLines())
 		}
