@@ -34,6 +34,7 @@ var helpers = map[string]func(ctx context.Context, args []string) error{
 	"service": runService,
 	"load":    runLoad,
 	"busy":    runBusy,
+	"bursts":  runBursts,
 	"hog":     runHog,
 	"pull":    runPull,
 }
@@ -206,10 +207,12 @@ func ownThreads() (tids []int, err error) {
 }
 
 // service is a running runService.
-type service struct{ url string }
+type service struct {
+	url string
+	pid int
+}
 
-// startService starts a service. change can change its command.
-func startService(b *testing.B, change func(*exec.Cmd)) *service {
+func startService(b *testing.B) *service {
 	b.Helper()
 	at := filepath.Join(b.TempDir(), "data")
 	check(b, os.WriteFile(at, make([]byte, 64<<20), 0o644))
@@ -218,7 +221,6 @@ func startService(b *testing.B, change func(*exec.Cmd)) *service {
 	if err != nil {
 		b.Fatal(err)
 	}
-	change(cmd)
 	if err := cmd.Start(); err != nil {
 		b.Fatal(err)
 	}
@@ -230,7 +232,7 @@ func startService(b *testing.B, change func(*exec.Cmd)) *service {
 	if err != nil {
 		b.Fatalf("the service prints no address: %v", err)
 	}
-	return &service{"http://" + strings.TrimSpace(addr)}
+	return &service{"http://" + strings.TrimSpace(addr), cmd.Process.Pid}
 }
 
 // latencies are sorted response times.

@@ -6,11 +6,9 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"runtime"
 	"strconv"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -52,11 +50,8 @@ func servingComesFirst(b *testing.B, mode string, mib int64) {
 	onOtherCPUs(b)
 	group := newCgroup(b)
 	var serving *service
-	onNodeCPU(b, func() {
-		serving = startService(b, func(cmd *exec.Cmd) {
-			cmd.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: int(group.Fd())}
-		})
-	})
+	onNodeCPU(b, func() { serving = startService(b) })
+	group.add(serving.pid)
 
 	r := newRegion(b)
 	dir := b.TempDir()
@@ -67,7 +62,7 @@ func servingComesFirst(b *testing.B, mode string, mib int64) {
 	r.addNode("sender", "--no-yield", "--max-upload", limit)
 	r.addNode("second", "--no-yield", "--max-upload", limit)
 	r.addNode("third", "--no-yield", "--max-upload", "1KiB")
-	flags := map[string][]string{"pods": {"--yield-to", group.Name()}, "off": {"--no-yield"}}[mode]
+	flags := map[string][]string{"pods": {"--yield-to", group.pressure}, "off": {"--no-yield"}}[mode]
 	onNodeCPU(b, func() { r.addNode("measured", flags...) })
 	r.deliver("v1", "sender")
 
@@ -87,33 +82,6 @@ func servingComesFirst(b *testing.B, mode string, mib int64) {
 	b.Logf("%s: p99 %s idle, %s (%.2f x) while %d MiB came at %.0f MiB/s, %s control; p50 %s, %s, %s",
 		mode, idle.quantile(.99), busy.quantile(.99), float64(busy.quantile(.99))/float64(idle.quantile(.99)),
 		mib, float64(mib)/took.Seconds(), control.quantile(.99), idle.quantile(.5), busy.quantile(.5), control.quantile(.5))
-}
-
-// newCgroup creates a cgroup of version 2. On a machine with both versions, these are in their own mount.
-func newCgroup(b *testing.B) *os.File {
-	b.Helper()
-	root := "/sys/fs/cgroup"
-	if _, err := os.Stat(filepath.Join(root, "unified")); err == nil {
-		root = filepath.Join(root, "unified")
-	}
-	at, err := os.MkdirTemp(root, "shoal-test-*") //nolint:usetesting // in another file system
-	if err != nil {
-		b.Fatalf("needs the permission to create cgroups: %v", err)
-	}
-	b.Cleanup(func() {
-		if err := os.Remove(at); err != nil { // its processes have ended, because cleanups run in reverse order
-			b.Error(err)
-		}
-	})
-	if _, err := os.Stat(filepath.Join(at, "cpu.pressure")); err != nil {
-		b.Fatalf("needs cgroups with pressure accounting: %v", err)
-	}
-	f, err := os.Open(at)
-	if err != nil {
-		b.Fatal(err)
-	}
-	b.Cleanup(func() { f.Close() })
-	return f
 }
 
 // onNodeCPU runs f. Processes that f starts use only the first CPU.
