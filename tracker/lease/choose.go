@@ -100,10 +100,13 @@ func (t *Table) chooseHolder(n *node, p int) *node {
 	return best
 }
 
-// isBetterHolder reports whether a sends fewer pieces to other zones than b. If the numbers are equal, the node that was
-// chosen less recently is better.
+// isBetterHolder reports whether a sends fewer pieces to other zones than b. If the numbers are equal, the faster node is
+// better, and then the one that was chosen less recently.
 func isBetterHolder(a, b *node) bool {
-	return cmp.Or(cmp.Compare(a.exports, b.exports), cmp.Compare(a.lastExport, b.lastExport), cmp.Compare(a.name, b.name)) < 0
+	return cmp.Or(
+		cmp.Compare(a.exports, b.exports), cmp.Compare(a.exportTime, b.exportTime),
+		cmp.Compare(a.lastExport, b.lastExport), cmp.Compare(a.name, b.name),
+	) < 0
 }
 
 // choosePiece returns the next piece for n and the reason for the lease, or how long n has to wait. LeasePieces explains

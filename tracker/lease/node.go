@@ -33,8 +33,9 @@ type node struct {
 	aheadSince   time.Time // when it began to wait for being ahead of the average; zero if it is not waiting
 	tooLateSince time.Time // when it was first refused a piece that would come too late; zero if it gets leases
 
-	exports    int    // open leases of other zones for which this node is the holder
-	lastExport uint64 // sequence number of the last of those leases
+	exports    int           // open leases of other zones for which this node is the holder
+	lastExport uint64        // sequence number of the last of those leases
+	exportTime time.Duration // for each piece of the last completed one; 0 before the first
 }
 
 // fetched is a piece that a node fetched on a lease.
@@ -68,6 +69,7 @@ const (
 type lease struct {
 	node     *node
 	piece    int
+	length   int // pieces in its run
 	kind     kind
 	holder   *node         // sends the piece: a node in another zone; nil means the mirror
 	number   uint64        // sequence number within the Table

@@ -1,6 +1,12 @@
 package lease
 
+import "time"
+
 // This file decides how many pieces a lease has.
+
+// maxImportTime is how long an import may take at the last rate of its holder. A node asks for runs that suit its fast
+// holders, and a slow one would occupy its connections for minutes.
+const maxImportTime = 2 * time.Second
 
 // maxOpen returns how many pieces n may have leased at the same time: two runs of each kind, and some single pieces.
 func (n *node) maxOpen() int {
@@ -29,6 +35,9 @@ func (z *zone) extendRun(n *node, p int, holder *node) int {
 		asked, nodes, fits = n.importRun, z.nodes-z.complete, holder.have.has
 	}
 	length := longestRun(asked, t.pieces-z.held-z.fetching, nodes)
+	if holder != nil && holder.exportTime > 0 {
+		length = min(length, int(maxImportTime/holder.exportTime))
+	}
 	return z.countFollowing(n, p, length, func(q int) bool { return z.free.has(q) && fits(q) })
 }
 

@@ -73,3 +73,45 @@ func TestRunOfALostNode(t *testing.T) {
 		t.Errorf("the next node gets %+v", got)
 	}
 }
+
+// A node imports over two connections from three holders. Two of them need 500 ms for a piece, and one needs 1 ms.
+func TestSlowHoldersGetFewImports(t *testing.T) {
+	const pieces = 5000
+	type running struct {
+		wire.Lease
+		ends time.Time
+	}
+	perPiece := map[string]time.Duration{"a": 500 * time.Millisecond, "b": 500 * time.Millisecond, "fast": time.Millisecond}
+	now := time.Unix(1_700_000_000, 0)
+	table, have := New(pieces, Config{}, time.Time{}), bitmap.New(pieces)
+	for name := range perPiece {
+		table.Update(name, Report{Zone: "far", Have: bitmap.Full(pieces), Run: 1}, now)
+	}
+	var open []running
+	sent := map[string]int{}
+	for run := 1; !table.IsComplete("n"); run = min(2*run, 100) {
+		report := Report{Have: have, ImportRun: run}
+		for _, l := range open {
+			for i := range l.More + 1 {
+				report.Open = append(report.Open, l.Piece+i)
+			}
+		}
+		table.Update("n", report, now)
+		leases, _ := table.LeasePieces("n", Want{Imports: 2 - len(open)}, now)
+		for _, l := range leases {
+			open = append(open, running{l, now.Add(time.Duration(l.More+1) * perPiece[l.From])})
+			sent[l.From] += l.More + 1
+		}
+		if len(open) == 0 {
+			break
+		}
+		slices.SortFunc(open, func(a, b running) int { return a.ends.Compare(b.ends) })
+		for i := range open[0].More + 1 {
+			have.Set(open[0].Piece + i)
+		}
+		now, open = open[0].ends, open[1:]
+	}
+	if sent["fast"] < pieces*99/100 {
+		t.Errorf("pieces by holder: %v", sent)
+	}
+}

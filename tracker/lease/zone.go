@@ -57,7 +57,10 @@ func (z *zone) openLease(n *node, p, more int, k kind, holder *node, now time.Ti
 	t := z.table
 	for i := range more + 1 {
 		t.leaseCount++
-		l := &lease{node: n, piece: p + i, leads: i < more, kind: k, holder: holder, number: t.leaseCount, given: now, reported: now}
+		l := &lease{
+			node: n, piece: p + i, length: more + 1, leads: i < more, kind: k, holder: holder,
+			number: t.leaseCount, given: now, reported: now,
+		}
 		l.elem = z.open.PushBack(l)
 		n.open[l.piece] = l
 		if holder != nil {
@@ -132,6 +135,7 @@ func (z *zone) measure(l *lease, took time.Duration) {
 		z.table.mirrorTimes.add(took)
 	} else {
 		z.importTimes.add(took)
+		l.holder.exportTime = took / time.Duration(l.length)
 	}
 	n := l.node
 	slowness := took.Seconds() / max(time.Millisecond, z.usualTime(l)).Seconds()
