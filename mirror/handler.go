@@ -192,9 +192,13 @@ func (m *Mirror) serveBlobHeader(w http.ResponseWriter, r *http.Request, who acc
 		return err
 	}
 	w.Header().Set(pullapi.ConfirmHeader, map[bool]string{true: pullapi.Confirmed, false: "0"}[confirmed])
-	if r.Header.Get(pullapi.SpareHeader) != "" && m.blobs.Stores(repo, d) {
+	if purpose := r.Header.Get(pullapi.SpareHeader); purpose != "" && m.blobs.Stores(repo, d) {
 		w.Header().Set(pullapi.SpareHeader, pullapi.Busy)
-		if m.readers.admit(readerName(r, who), time.Now()) {
+		admit := m.readers.admit
+		if purpose == pullapi.ForPreload {
+			admit = m.readers.admitPreload
+		}
+		if admit(readerName(r, who), time.Now()) {
 			w.Header().Set(pullapi.SpareHeader, pullapi.Idle)
 		}
 	}

@@ -19,8 +19,8 @@ const (
 	readerLingers = time.Second
 )
 
-// readers knows which nodes read blobs. It decides whether a node whose Pod waits may read what its neighbours also
-// have. The zero value is usable.
+// readers knows which nodes read blobs. It decides whether a node may read what other nodes also have.
+// The zero value is usable.
 type readers struct {
 	mu      sync.Mutex
 	byNode  map[string]reader
@@ -63,9 +63,19 @@ func (r *readers) sweep(now time.Time) {
 	r.sweptAt = now
 }
 
-// admit reports whether the mirror is idle for a node. If so, the node counts as a reader at once: a thousand nodes that
-// ask together must not all be admitted.
+// admit reports whether the mirror is idle for a node whose Pod waits.
 func (r *readers) admit(node string, now time.Time) bool {
+	return r.admitBeside(idleReaders, node, now)
+}
+
+// admitPreload is admit for a preload. It leaves a place free, and preloads lose theirs when a Pod takes that one.
+func (r *readers) admitPreload(node string, now time.Time) bool {
+	return r.admitBeside(idleReaders-1, node, now)
+}
+
+// admitBeside admits a node if at most `limit` others read. The node then counts as a reader at once: a thousand nodes
+// that ask together must not all be admitted.
+func (r *readers) admitBeside(limit int, node string, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.sweep(now)
@@ -73,7 +83,7 @@ func (r *readers) admit(node string, now time.Time) bool {
 	if _, reads := r.byNode[node]; reads {
 		others--
 	}
-	if others > idleReaders {
+	if others > limit {
 		return false
 	}
 	r.countLocked(node, 0, now)

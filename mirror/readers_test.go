@@ -52,3 +52,40 @@ func TestSpareOnlyWhatIsStored(t *testing.T) {
 		t.Errorf("a busy mirror answers %q", got)
 	}
 }
+
+func TestPreloadsLeaveTheMirrorToWaitingPods(t *testing.T) {
+	var r readers
+	now := time.Unix(1_700_000_000, 0)
+	admitted := func() (n int) {
+		for i := range 1000 {
+			if r.admitPreload(fmt.Sprint("node", i), now) {
+				n++
+			}
+		}
+		return n
+	}
+	if n := admitted(); n != idleReaders {
+		t.Errorf("%d preloads were admitted, want %d", n, idleReaders)
+	}
+	if !r.admit("waiting", now) {
+		t.Error("preloads keep a waiting Pod from the mirror")
+	}
+	if n := admitted(); n > 0 {
+		t.Errorf("%d preloads stay although the mirror is full", n)
+	}
+}
+
+func TestMirrorIsBusyForPreloadsFirst(t *testing.T) {
+	r := newRig(t)
+	d, _ := r.push(5000)
+	r.get(blobPath(d))
+	for i := range idleReaders {
+		r.mirror.readers.count(fmt.Sprint("node", i), 1, time.Now())
+	}
+	for purpose, want := range map[string]string{pullapi.ForPod: pullapi.Idle, pullapi.ForPreload: pullapi.Busy} {
+		answer := r.do(wait.Context(t), http.MethodHead, blobPath(d), pullapi.SpareHeader, purpose)
+		if got := answer.header.Get(pullapi.SpareHeader); got != want {
+			t.Errorf("the mirror answers %q to %q, want %q", got, purpose, want)
+		}
+	}
+}
