@@ -53,9 +53,9 @@ type Client struct {
 	fromNeighbours atomic.Int64   // bytes of ranges
 	neighbours     holderFailures // by address; only BitTorrent is used with those that are avoided
 
-	mu       sync.Mutex
-	trial    ranges.Trial
-	sessions map[metainfo.Hash]*Session
+	mu                     sync.Mutex
+	podTrial, preloadTrial ranges.Trial
+	sessions               map[metainfo.Hash]*Session
 }
 
 // New returns a Client. It accepts connections at once.
@@ -83,6 +83,7 @@ func New(cfg Config) (*Client, error) {
 	c := &Client{
 		log: cfg.Logger, listener: cfg.Listener, wait: cfg.Wait, download: cfg.Download,
 		sessions: map[metainfo.Hash]*Session{}, batches: tlsbatch.NewDuplex(),
+		preloadTrial: ranges.Trial{Preload: true},
 	}
 	bt, err := torrent.NewClient(c.libraryConfig(cfg))
 	if err != nil {

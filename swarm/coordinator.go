@@ -218,6 +218,7 @@ func (c *coordinator) beginLease(ctx context.Context, l *openLease, now time.Tim
 	l.pieces = slices.DeleteFunc(l.pieces, func(i int) bool { return !c.s.offers.mayLease(i) })
 	if len(l.pieces) > 0 && queue.free() > 0 {
 		c.s.offers.setLeased(l.pieces, true)
+		c.s.importing.Store(l.IsImport())
 		queue.add(ctx, l, c.windowOf(queue, now))
 	}
 }

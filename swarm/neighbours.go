@@ -52,7 +52,7 @@ func (s *Session) fetchOffered(ctx context.Context) error {
 		case <-tick.C:
 		}
 		now, spare := time.Now(), s.spare.Load()
-		w := s.currentWays(spare != nil, now)
+		w := s.currentWays(spare, now)
 		p := s.offers.nextPlan(w, now)
 		switch {
 		case w.fast:
@@ -76,7 +76,7 @@ func (s *Session) fetchOffered(ctx context.Context) error {
 	}
 }
 
-func (s *Session) currentWays(hasSpare bool, now time.Time) ways {
+func (s *Session) currentWays(spare *spareMirror, now time.Time) ways {
 	c, length := s.client, s.verifier.length
 	w := ways{
 		pieceLength: length, fast: c.budget.IsFast(now), neighbours: c.budget.Neighbours(length, now),
@@ -84,8 +84,8 @@ func (s *Session) currentWays(hasSpare bool, now time.Time) ways {
 		insist:      now.Sub(s.lastProgress()) > SilentAfter,
 		sendsRanges: func(addr string) bool { return !c.neighbours.isAvoided(addr, now) },
 	}
-	if hasSpare && c.prefersMirror(now) {
-		w.mirror = c.budget.Leases(ranges.Mirror, length, now)
+	if spare != nil && c.prefersMirror(spare.trial, now) {
+		w.mirror, w.importing = c.budget.Leases(ranges.Mirror, length, now), s.importing.Load()
 	}
 	return w
 }

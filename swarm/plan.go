@@ -48,7 +48,8 @@ type ways struct {
 	// insist means that neighbours may not decline, because nothing has arrived for a while.
 	insist bool
 	// mirror is the zero Window unless the node fetches from the mirror without a lease.
-	mirror ranges.Window
+	mirror    ranges.Window
+	importing bool // the leases are from other zones, so the mirror may repeat them
 }
 
 func (w ways) prefersRanges() bool { return w.fast || w.crowded }
@@ -81,7 +82,7 @@ func (o *offers) nextPlan(w ways, now time.Time) (p plan) {
 	for _, c := range o.claims {
 		clearRun(open, c.run)
 	}
-	o.claimFromMirror(&p, open, w.mirror, now)
+	o.claimFromMirror(&p, open, w, now)
 	o.claimFromNeighbours(&p, open, holders, w, now)
 	p.hasRanges = len(o.claims) > 0
 	open.InPlaceIntersection(o.offered)
@@ -201,19 +202,24 @@ func (o *offers) inFlight(since time.Time) (all ranges.Flight) {
 	return all
 }
 
-// claimFromMirror requests pieces that the zone has already. When no others are left, it repeats what neighbours have not
-// sent yet.
-func (o *offers) claimFromMirror(p *plan, open *bitset.BitSet, w ranges.Window, now time.Time) {
-	for o.mirror.open.Requests < w.Streams {
+// claimFromMirror requests pieces that other nodes have already. When no others are left, it repeats what these nodes have
+// not sent yet. Rare pieces come first, so that nodes behind the same slow holder have something to pass on.
+func (o *offers) claimFromMirror(p *plan, open *bitset.BitSet, w ways, now time.Time) {
+	for o.mirror.open.Requests < w.mirror.Streams {
 		from := open.Difference(o.requested)
 		if from.None() {
 			from = o.overdue(now, true)
 		}
-		first, ok := from.NextSet(0)
-		if !ok {
+		if from.None() && w.importing {
+			from = o.leased.Intersection(o.missing)
+			for _, c := range o.claims {
+				clearRun(from, c.run)
+			}
+		}
+		if from.None() {
 			return
 		}
-		o.addClaim(p, open, &o.mirror, runAround(from, int(first), w.Request), now)
+		o.addClaim(p, open, &o.mirror, runAround(from, o.chooseRare(from), w.mirror.Request), now)
 	}
 }
 
@@ -327,10 +333,21 @@ func (o *offers) neededFrom(n int) map[string]int {
 	return needed
 }
 
-// zoneHasRest reports whether peers of the zone have all pieces that the node lacks. Until then, the mirror is needed
-// for leases.
+// zoneHasRest reports whether peers of the zone have all pieces that the node lacks.
 func (o *offers) zoneHasRest() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.zoneComplete || o.offered.IsSuperSet(o.missing)
+}
+
+// lacksScarcePiece reports whether a missing piece has fewer than commonHolders.
+func (o *offers) lacksScarcePiece() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for i := range each(o.missing) {
+		if o.holders[i] < commonHolders {
+			return true
+		}
+	}
+	return false
 }

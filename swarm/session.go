@@ -53,6 +53,7 @@ type Session struct {
 	zoneFailures holderFailures
 	unannounced  pieceList
 	spare        atomic.Pointer[spareMirror] // nil while the node fetches from the mirror only on leases
+	importing    atomic.Bool                 // the last lease was from another zone
 	failed       chan error                  // the first fatal error
 
 	heldAtStart  int64        // bytes
@@ -135,7 +136,7 @@ func (s *Session) Run(ctx context.Context) error {
 	co := newCoordinator(s)
 	group.Go(func() error { return s.fetchOffered(work) })
 	group.Go(func() error { return s.announcePieces(work) })
-	group.Go(func() error { return s.followAwaited(work) })
+	group.Go(func() error { return s.followSpare(work) })
 	group.Go(func() error { return s.closeCompletePeers(work) })
 	group.Go(func() error { return co.run(work) })
 	group.Go(func() error {

@@ -7,7 +7,7 @@
 //	on a lease, from a node in another zone      HTTP ranges    fetch.go
 //	from peers in the zone                       BitTorrent     neighbours.go
 //	the same, if the node is fast or crowded     HTTP ranges    neighbours.go
-//	from an idle mirror, if a Pod waits          HTTP ranges    awaited.go
+//	from an idle mirror, if nodes are slower     HTTP ranges    spare.go
 //
 // Package internal/ranges reads the ranges, and derives their number and length from the measured rate.
 //
@@ -83,6 +83,12 @@ type SpareRegistry interface {
 	// Spare reports whether the registry has the blob without reading it again from elsewhere, and whether it has little
 	// else to send.
 	Spare(ctx context.Context) (has, idle bool)
+}
+
+// PreloadRegistry is a SpareRegistry that keeps room for nodes whose Pods wait.
+type PreloadRegistry interface {
+	// SpareForPreload is Spare for a download that no Pod waits for.
+	SpareForPreload(ctx context.Context) (has, idle bool)
 }
 
 // Storage stores the bytes of a blob on a node. It is safe for concurrent use.

@@ -10,12 +10,12 @@ import (
 )
 
 // Spare reports whether a mirror has a blob on its disk, and whether it has little else to send. Both are false for
-// other registries, for mirrors of release c1191a0, and after an error.
-func (r *Repository) Spare(ctx context.Context, d digest.Digest) (has, idle bool) {
+// other registries, for mirrors of release c1191a0, and after an error. purpose is pullapi.ForPod or ForPreload.
+func (r *Repository) Spare(ctx context.Context, d digest.Digest, purpose string) (has, idle bool) {
 	if !r.IsMirror() {
 		return false, false
 	}
-	resp, err := r.Request(ctx, http.MethodHead, "blobs/"+d.String(), http.Header{pullapi.SpareHeader: {"1"}})
+	resp, err := r.Request(ctx, http.MethodHead, "blobs/"+d.String(), http.Header{pullapi.SpareHeader: {purpose}})
 	if err != nil {
 		return false, false
 	}

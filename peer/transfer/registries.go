@@ -13,6 +13,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/rendezvous"
@@ -213,10 +214,16 @@ func (b blobReader) ReportWrongBytes(ctx context.Context) error {
 
 // Spare implements swarm.SpareRegistry.
 func (b blobReader) Spare(ctx context.Context) (has, idle bool) {
-	return b.repo.Spare(ctx, b.desc.Digest)
+	return b.repo.Spare(ctx, b.desc.Digest, pullapi.ForPod)
+}
+
+// SpareForPreload implements swarm.PreloadRegistry.
+func (b blobReader) SpareForPreload(ctx context.Context) (has, idle bool) {
+	return b.repo.Spare(ctx, b.desc.Digest, pullapi.ForPreload)
 }
 
 var (
 	_ swarm.CheckingRegistry = blobReader{}
+	_ swarm.PreloadRegistry  = blobReader{}
 	_ swarm.SpareRegistry    = blobReader{}
 )
