@@ -59,8 +59,8 @@ distributed. A new node without any layer replaces every second one. "replacemen
 the slowest of these nodes, from when it started.
 
 Not simulated: the time in which the library holds its lock, the limits of one connection and of one file,
-Pods that wait, slow start and packet loss of TCP, disks,
-machines that disappear without closing their connections, requests that move to another
+Pods that wait, reads from an idle mirror and their tries, slow start and packet loss of TCP,
+disks, machines that disappear without closing their connections, requests that move to another
 peer, connections between complete nodes, and a tracker that is too busy to answer at once.`
 
 func command(out, progress io.Writer) *cobra.Command {
