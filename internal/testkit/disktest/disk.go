@@ -119,6 +119,9 @@ func (d *Disk) Fail(w Writes) error { return d.behave(behaviour.Fail, w) }
 // IgnoreFlushes lets CutPower drop all that is written from now on. Unlike Hold, it lets nothing wait.
 func (d *Disk) IgnoreFlushes() error { return d.behave(behaviour.IgnoreFlushes, All) }
 
+// FailReads ends reads that contain the text with an I/O error until it is written again, like a bad sector.
+func (d *Disk) FailReads(w Writes) error { return d.behave(behaviour.BadSector, w) }
+
 // Work ends Hold, Fail and IgnoreFlushes.
 func (d *Disk) Work() error { return d.behave(behaviour.None, All) }
 
@@ -126,7 +129,11 @@ func (d *Disk) Work() error { return d.behave(behaviour.None, All) }
 func (d *Disk) CutPower() error { return d.behave(behaviour.PowerOff, All) }
 
 func (d *Disk) behave(fault behaviour.Fault, w Writes) error {
-	err := json.NewEncoder(d.commands).Encode(behaviour.Behaviour{Fault: fault, Marker: string(w), Rate: d.cfg.Rate})
+	return d.send(behaviour.Behaviour{Fault: fault, Marker: string(w), Rate: d.cfg.Rate})
+}
+
+func (d *Disk) send(b behaviour.Behaviour) error {
+	err := json.NewEncoder(d.commands).Encode(b)
 	if err == nil {
 		_, err = io.ReadFull(d.confirmed, make([]byte, 1))
 	}

@@ -48,6 +48,13 @@ func (b *blocks) write(p []byte, off int64) {
 	}
 }
 
+func (b *blocks) flip(off int64) {
+	var one [1]byte
+	b.read(one[:], off)
+	b.write([]byte{^one[0]}, off)
+	b.flush()
+}
+
 func (b *blocks) flush() {
 	maps.Copy(b.flushed, b.cached)
 	clear(b.cached)

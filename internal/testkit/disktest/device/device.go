@@ -34,6 +34,9 @@ func (d *device) behave(b behaviour.Behaviour) {
 	if b.Fault == behaviour.PowerOff {
 		d.blocks.dropCache()
 	}
+	if b.Flip > 0 {
+		d.blocks.flip(b.Flip)
+	}
 	d.mu.Unlock()
 	for _, w := range held {
 		d.write(w)
@@ -47,6 +50,9 @@ func (d *device) read(p []byte, off int64) unix.Errno {
 		return unix.EIO
 	}
 	d.blocks.read(p, off)
+	if d.behaviour.Fault == behaviour.BadSector && bytes.Contains(p, []byte(d.behaviour.Marker)) {
+		return unix.EIO
+	}
 	return 0
 }
 
@@ -56,6 +62,9 @@ func (d *device) write(w write) {
 	defer d.mu.Unlock()
 	switch b := d.behaviour; {
 	case b.Fault == behaviour.None, b.Fault == behaviour.IgnoreFlushes, !bytes.Contains(w.data, []byte(b.Marker)):
+		d.carryOut(w)
+	case b.Fault == behaviour.BadSector:
+		d.behaviour.Fault = behaviour.None
 		d.carryOut(w)
 	case b.Fault == behaviour.Hold:
 		w.data = bytes.Clone(w.data)

@@ -11,6 +11,7 @@ const (
 	Fail                // writes end with an I/O error
 	IgnoreFlushes       // writes stay in the cache
 	PowerOff            // what was not flushed is lost, and all requests fail
+	BadSector           // reads that contain the marker fail, until it is written again
 )
 
 // Behaviour says how a device treats writes.
@@ -20,4 +21,6 @@ type Behaviour struct {
 	Marker string
 	// Rate is in bytes per second. 0 means no limit.
 	Rate float64
+	// Flip is the offset of a byte that the device inverts once. 0 means none.
+	Flip int64
 }
