@@ -84,9 +84,10 @@ func (f *peerFlags) openStore(ctx context.Context, governor *yield.Governor) (*s
 	if f.previous, err = peer.TakeOverFolders(f.dir, f.previousDirs, f.Log); err != nil {
 		return nil, err
 	}
-	isUrgent := f.isDownloadUrgent
+	isUrgent, isAwaited := f.isDownloadUrgent, f.isAwaited
 	return store.Open(ctx, store.Config{
-		Dir: f.dir, Quota: int64(f.quota), KeepFree: free, PostponeDigests: &isUrgent, Pacer: governor, Logger: f.Log,
+		Dir: f.dir, Quota: int64(f.quota), KeepFree: free, PostponeDigests: &isUrgent, Logger: f.Log,
+		Pacer: governor, Awaited: &isAwaited,
 	})
 }
 

@@ -34,9 +34,12 @@ func (f *peerFlags) newGovernor() (*yield.Governor, error) {
 			}
 			return 0, 0
 		},
-		Awaited: func() bool {
-			node := f.running.peer.Load()
-			return node != nil && (node.Awaited() || f.running.swarm.Load().IsAwaited())
-		},
+		Awaited: f.isAwaited,
 	})
+}
+
+// isAwaited reports whether a Pod or a person waits for this node.
+func (f *peerFlags) isAwaited() bool {
+	node := f.running.peer.Load()
+	return node != nil && (node.Awaited() || f.running.swarm.Load().IsAwaited())
 }

@@ -106,6 +106,7 @@ func (b *Blob) takeFile(from *os.File, info os.FileInfo, path string, file int) 
 		if linked, err = os.Lstat(tmp); err == nil && !os.SameFile(linked, info) {
 			err = errors.New("the file was replaced meanwhile")
 		}
+		b.markVisible()
 		if marker := filepath.Join(b.dir, adoptedFile); err == nil && !exists(marker) {
 			err = disk.WriteFileInMemory(marker, nil, 0o644)
 		}
@@ -148,7 +149,7 @@ func (b *Blob) MarkAdopted(ctx context.Context) error {
 	}
 	if b.layer != nil {
 		if err := b.layer.Skeleton(func(off int64, p []byte) error {
-			_, err := b.WriteAt(p, off)
+			_, err := b.writeUnmarked(p, off, b.writeFiles)
 			return err
 		}); err != nil {
 			return err

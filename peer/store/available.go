@@ -126,6 +126,7 @@ func (b *Blob) checkAvailable(ctx context.Context) error {
 	if err := b.checkSkeleton(ctx); err != nil {
 		return err
 	}
+	b.markVisible()
 	if err := errors.Join(b.fillCutFiles(ctx), b.setModes()); err != nil {
 		return err
 	}

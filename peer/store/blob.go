@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -20,7 +21,7 @@ import (
 // of them calls Close once. It is safe for concurrent use. Offsets are bytes of the blob.
 //
 // A piece is written, then verified by the caller, and then marked. The content of a marked piece
-// does not change: later writes to it are ignored.
+// does not change: later writes to it are ignored. Files that were ever visible get its bytes only when it is marked.
 type Blob struct {
 	store       *Store
 	entry       *blobEntry
@@ -37,13 +38,15 @@ type Blob struct {
 	repairLock  semaphore     // held while files are restored and verified
 	wakeup      chan struct{} // wakes the worker
 	stop        func()        // ends the worker and waits for it
-	hashLock    semaphore     // guards hash
+	hashLock    semaphore     // guards hash and hashedPart
 	shared      atomic.Bool   // the file may also belong to another program; see ShareFile
-	shareLock   sync.Mutex    // held while shared changes, or a program is opened for writing
+	visible     atomic.Bool   // other programs may have the files open; see visible.go
+	shareLock   sync.Mutex    // held while a raw blob gets another file, or a program is opened for writing
 
 	postponed atomic.Pointer[func() bool] // see PostponeDigest
 
-	hash hash.Hash // sha256 of the first `hashed` pieces
+	hash       hash.Hash // sha256 of the first `hashed` pieces, and of hashedPart more bytes
+	hashedPart int64
 
 	syncLock    sync.Mutex  // guards the state file
 	namesSynced atomic.Bool // the description and the names of the files are durable
@@ -95,14 +98,29 @@ func (b *Blob) pieceSpan(i int) (off, n int64) {
 
 func (b *Blob) filePath(file int) string { return filepath.Join(b.dir, b.layout.files[file].name) }
 
-// ReadAt implements io.ReaderAt. The bytes of a piece that is not marked are undefined.
-func (b *Blob) ReadAt(p []byte, off int64) (int, error) {
+// ReadAt implements io.ReaderAt. The bytes of a piece that is not marked are undefined, unless they were just written.
+func (b *Blob) ReadAt(p []byte, off int64) (n int, err error) {
+	if i := off / b.pieceLength; off < 0 || int64(len(p)) > min(b.size, (i+1)*b.pieceLength)-off || !b.isStaged(int(i)) {
+		return b.readInPlace(p, off)
+	}
+	err = b.withStage(func(stage *os.File) error {
+		n, err = stage.ReadAt(p, off)
+		return err
+	})
+	return n, err
+}
+
+func (b *Blob) readInPlace(p []byte, off int64) (int, error) {
+	return b.readFiles(p, off, b.readFileAt)
+}
+
+func (b *Blob) readFiles(p []byte, off int64, read func(file int, p []byte, at int64) (int, error)) (int, error) {
 	if off < 0 {
 		return 0, fmt.Errorf("blob %s: read at %d", b.key.Digest, off)
 	}
 	done := 0
 	err := b.layout.forEachExtent(off, int64(len(p)), func(file int, at, n int64) (bool, error) {
-		got, err := b.readFileAt(file, p[done:done+int(n)], at)
+		got, err := read(file, p[done:done+int(n)], at)
 		done += got
 		return true, err
 	})
@@ -130,6 +148,10 @@ func (b *Blob) readFileAt(file int, p []byte, at int64) (int, error) {
 
 // WriteAt implements io.WriterAt. Writes to marked pieces are ignored.
 func (b *Blob) WriteAt(p []byte, off int64) (int, error) {
+	return b.writeUnmarked(p, off, b.writeUnverified)
+}
+
+func (b *Blob) writeUnmarked(p []byte, off int64, write func(p []byte, off int64) error) (int, error) {
 	if off < 0 || off > b.size-int64(len(p)) {
 		return 0, fmt.Errorf("blob %s: write of %d bytes at %d passes its end at %d", b.key.Digest, len(p), off, b.size)
 	}
@@ -143,8 +165,8 @@ func (b *Blob) WriteAt(p []byte, off int64) (int, error) {
 		start, length := b.pieceSpan(i)
 		n := int(min(int64(len(p)-done), start+length-at))
 		if !b.Have(i) {
-			if err := b.writeFiles(p[done:done+n], at); err != nil {
-				return done, fmt.Errorf("blob %s: write at %d: %w", b.key.Digest, at, err)
+			if err := write(p[done:done+n], at); err != nil {
+				return done, fmt.Errorf("blob %s: write at %d: %w", b.key.Digest, at, asNoSpace(err))
 			}
 		}
 		done += n
@@ -152,10 +174,14 @@ func (b *Blob) WriteAt(p []byte, off int64) (int, error) {
 	return done, nil
 }
 
-func (b *Blob) writeFiles(p []byte, off int64) error {
-	if err := b.unshareFile(); err != nil {
-		return err
+func asNoSpace(err error) error {
+	if errors.Is(err, unix.ENOSPC) { // another program has filled the disk
+		return fmt.Errorf("%w: %w", ErrNoSpace, err)
 	}
+	return err
+}
+
+func (b *Blob) writeFiles(p []byte, off int64) error {
 	return b.layout.forEachExtent(off, int64(len(p)), func(file int, at, n int64) (bool, error) {
 		f, err := b.openFile(file, true)
 		if err != nil {
@@ -166,9 +192,6 @@ func (b *Blob) writeFiles(p []byte, off int64) error {
 			_, err := f.WriteAt(p[:n], at)
 			return err
 		})
-		if errors.Is(err, unix.ENOSPC) { // another program has filled the disk
-			err = fmt.Errorf("%w: %w", ErrNoSpace, err)
-		}
 		p = p[n:]
 		// The dirty flag is set after the write. If it were set before, a Sync between the two would clear it, and
 		// these bytes would not be synced.
@@ -185,10 +208,15 @@ func (b *Blob) Have(i int) bool {
 }
 
 // MarkPiece records that the bytes of piece i were written and verified. They are synced in the background. If
-// MarkPiece returns an error for a valid i, an earlier sync has failed, and the caller must close the blob.
+// MarkPiece returns an error for a valid i, a write or an earlier sync has failed, and the caller must close the blob.
 func (b *Blob) MarkPiece(i int) error {
 	if i < 0 || i >= b.pieces {
 		return fmt.Errorf("blob %s: piece %d of %d", b.key.Digest, i, b.pieces)
+	}
+	if b.isStaged(i) && b.Err() == nil {
+		if err := b.withStage(func(stage *os.File) error { return b.commitPiece(i, stage) }); err != nil {
+			return fmt.Errorf("blob %s: write piece %d: %w", b.key.Digest, i, asNoSpace(err))
+		}
 	}
 	b.mu.Lock()
 	b.setPiece(i, true)

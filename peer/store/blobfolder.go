@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 
 	"github.com/shoal-project/shoal/internal/bitmap"
@@ -149,6 +150,9 @@ func (s *Store) loadBlob(ctx context.Context, e *blobEntry, brought *Spec) (*Blo
 	}
 	if _, err := os.Lstat(filepath.Join(dir, sharedFile)); err == nil {
 		b.shared.Store(true)
+	}
+	if exists(filepath.Join(dir, stageFile)) || slices.ContainsFunc(layout.files, b.looksVisible) {
+		b.markVisible() // this also drops what an interrupted repair has staged
 	}
 	saved := s.readState(b)
 	if !layout.isUnchanged(dir, saved.Stamps) {

@@ -117,7 +117,7 @@ func (s *Store) checkFolder(ctx context.Context, r *modelRecord) error {
 	if r.files != nil {
 		return r.files.compare(ctx, s.ModelDir(r.Digest))
 	}
-	now, err := s.surveyFiles(ctx, s.ModelDir(r.Digest), r.Layers, false)
+	now, err := s.surveyFiles(ctx, s.ModelDir(r.Digest), r.Layers, nil)
 	if isDamaged(err) || err == nil && now.stamp != r.Stamp {
 		return &DamageError{Problem: "a file that was unpacked from the image has changed", Suspected: true}
 	}

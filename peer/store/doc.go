@@ -13,7 +13,8 @@
 //	    skeleton  files/<n>           the content (a raw blob: data)
 //	    shared                        exists if data may be a link to another program's file
 //	    adopted                       exists if files were taken over by hard links
-//	    cut/<n>                       a file that was cut short, during its repair
+//	    stage                         exists if the files were visible; has pieces of a repair until they are verified
+//	    cut/<n>                       a file that was cut short, or that of a raw blob, during its repair
 //	records/<manifest sha256>.json    the blobs of a model
 //	models/<manifest sha256>/         the files of an available model
 //	models/by-name/<name>             a symbolic link to the model's folder
@@ -36,6 +37,8 @@
 //	recover.go, lostwrites.go         survive crashes, power failures and failed writes
 //	verifypieces.go, verifydigest.go  verify pieces and whole blobs
 //	check.go, watch.go                notice that something else has changed files
+//	scrub.go, diskreader.go           the full check, which reads the disk
+//	visible.go                        keep unverified bytes out of files that were visible
 //	restore.go, repair.go             repair the files of blobs, and mounted folders
 //	available.go, unpacked.go         make models available
 //	caches.go                         show models as caches of model hubs

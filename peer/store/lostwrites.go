@@ -87,9 +87,9 @@ func (b *Blob) Err() error {
 }
 
 // giveUp removes a file that has lost a write. It does so at once, because a restart would not learn of the error.
-func (b *Blob) giveUp(file int, cause error) {
-	b.entry.lost.add(b.filePath(file), cause)
-	_ = errors.Join(b.removeRawState(), os.Remove(b.filePath(file))) // loadBlob tries again
+func (b *Blob) giveUp(path string, cause error) {
+	b.entry.lost.add(path, cause)
+	_ = errors.Join(b.removeRawState(), os.Remove(path)) // loadBlob tries again
 }
 
 // removeRawState is called before a raw blob gets a new file. Its old marks would be trusted in that file.

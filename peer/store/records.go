@@ -165,7 +165,7 @@ func (s *Store) readRecord(ctx context.Context, at string) (*modelRecord, error)
 
 // listUnpacked returns the listing of an unpacked model whose files have not changed.
 func (s *Store) listUnpacked(ctx context.Context, r *modelRecord) (listing, error) {
-	now, err := s.surveyFiles(ctx, s.ModelDir(r.Digest), r.Layers, false)
+	now, err := s.surveyFiles(ctx, s.ModelDir(r.Digest), r.Layers, nil)
 	if r.Stamp == "" && r.Sum == "" { // an earlier version of Shoal wrote neither: accept the files as they are
 		r.Stamp = now.stamp
 	}

@@ -20,7 +20,8 @@ import (
 
 // This file gives the files of a blob their places and sizes back, so that pieces can be verified and written.
 
-// cutDir is the folder in a blob's folder that keeps files that were cut short, until fillCutFiles.
+// cutDir is the folder in a blob's folder that keeps visible files until fillCutFiles: those that were cut short, and
+// those of raw blobs.
 const cutDir = "cut"
 
 // restoreChanged restores the files that have changed while the blob was open, and returns them. The caller hashes them.
@@ -118,7 +119,7 @@ func (b *Blob) restoreFile(file int) (now fileStat, lost bool, err error) {
 		return now, false, err
 	case !isFile || b.shared.Load():
 		err = errors.Join(disk.RemoveTree(path), makeFile(path, size))
-	case countLinks(path) == 1:
+	case countLinks(path) == 1 && !b.visible.Load():
 		err = resize(path, size)
 	case exists(filepath.Join(b.dir, adoptedFile)): // its first owner may have saved something else in it
 		err = copyResized(path, size)
@@ -165,7 +166,7 @@ func (b *Blob) fillCutFiles(ctx context.Context) error {
 		if err := b.fillCutFile(ctx, file); ctx.Err() != nil {
 			return ctx.Err()
 		} else if err != nil { // the model's folder gets a link to the repaired copy
-			b.store.log.Warn("processes that have a shortened file open must open it again",
+			b.store.log.Warn("processes that have a damaged file open must open it again",
 				"digest", b.key.Digest, "file", b.pathInModel(file), "error", err)
 		}
 	}

@@ -95,21 +95,8 @@ func (b *Blob) unshareFile() error {
 	if !b.shared.Load() {
 		return nil
 	}
-	at := b.filePath(0)
-	from, err := os.Open(at)
-	if err != nil {
+	if err := b.replaceFile(0, func() error { return copyResized(b.filePath(0), b.size) }); err != nil {
 		return err
-	}
-	defer from.Close()
-	tmp := at + ".own"
-	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if err := copyFile(tmp, from); err != nil {
-		return errors.Join(err, os.Remove(tmp))
-	}
-	if err := b.replaceFile(0, func() error { return os.Rename(tmp, at) }); err != nil {
-		return errors.Join(err, os.Remove(tmp))
 	}
 	if err := disk.SyncDir(b.dir); err != nil {
 		return err

@@ -36,13 +36,16 @@ type Config struct {
 	PostponeDigests *func() bool
 	// Logger may be nil.
 	Logger *slog.Logger
-	// Pacer limits the writing in the background. nil means no limit.
+	// Pacer limits the writing and hashing in the background. nil means no limit.
 	Pacer Pacer
+	// Awaited reports whether a Pod or a person waits. Hashing is paced only while it returns false, and never
+	// if it is nil. It is called without locks, for each MiB.
+	Awaited *func() bool
 }
 
 // Pacer slows down work that nobody waits for.
 type Pacer interface {
-	// WaitBackground waits until n bytes may be written.
+	// WaitBackground waits until n bytes may be written or hashed.
 	WaitBackground(ctx context.Context, n int) error
 }
 
@@ -73,10 +76,12 @@ type Store struct {
 	modelsDir  string
 	openFiles  *fileCache
 	buffers    bufferPool
-	hashers    semaphore // half the CPUs hash pieces; the Pods on this node need the others
+	hashers    semaphore // half the CPUs, or of the container's limit, hash pieces; Pods need the others
 	syncer     *syncer
 	fsync      func(*os.File) error      // for the content of blobs and models; tests replace it
 	lostWrite  atomic.Pointer[time.Time] // when the disk last lost one
+
+	warnedOfCache atomic.Bool // see diskReader.readAt
 
 	spaceLock  semaphore  // held while space is reserved or freed
 	modelsLock sync.Mutex // guards the folder of models, pinsFile and pinsUnsaved
@@ -117,7 +122,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		recordsDir: filepath.Join(cfg.Dir, "records"),
 		modelsDir:  filepath.Join(cfg.Dir, "models"),
 		openFiles:  newFileCache(cfg.OpenFiles),
-		hashers:    make(semaphore, max(1, runtime.NumCPU()/2)),
+		hashers:    make(semaphore, max(1, runtime.GOMAXPROCS(0)/2)),
 		syncer:     newSyncer(cfg),
 		fsync:      (*os.File).Sync,
 		closing:    map[Key]*Blob{},

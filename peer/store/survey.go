@@ -61,9 +61,9 @@ func (s *Store) layerFiles(layers []Key) map[inode]int {
 	return files
 }
 
-// surveyFiles describes the files below dir. If read is set, it also reads them. It does not read
+// surveyFiles describes the files below dir. If read is not nil, it also reads them. It does not read
 // files that are links to a layer, because layers are verified separately.
-func (s *Store) surveyFiles(ctx context.Context, dir string, layers []Key, read bool) (surveyResult, error) {
+func (s *Store) surveyFiles(ctx context.Context, dir string, layers []Key, read fileHasher) (surveyResult, error) {
 	ofLayer := s.layerFiles(layers)
 	sums := map[inode]uint32{} // checksums of files with several hard links, so that each file is read once
 	stamp, sum := sha256.New(), sha256.New()
@@ -96,8 +96,8 @@ func (s *Store) surveyFiles(ctx context.Context, dir string, layers []Key, read 
 		crc, seen := sums[file]
 		if !seen {
 			found.ownBytes += st.Blocks * 512
-			if read {
-				if crc, err = s.checksumFile(ctx, at); err != nil {
+			if read != nil {
+				if crc, err = checksumFile(ctx, read, at, st.Size); err != nil {
 					return err
 				}
 			}
@@ -109,7 +109,7 @@ func (s *Store) surveyFiles(ctx context.Context, dir string, layers []Key, read 
 		return nil
 	})
 	found.stamp = hex.EncodeToString(stamp.Sum(nil))
-	if read {
+	if read != nil {
 		found.sum = hex.EncodeToString(sum.Sum(nil))
 	}
 	return found, err
@@ -117,15 +117,24 @@ func (s *Store) surveyFiles(ctx context.Context, dir string, layers []Key, read 
 
 // checksumFile returns the CRC32C of a file. That is enough to notice disk corruption, and needs less CPU than a
 // sha256.
-func (s *Store) checksumFile(ctx context.Context, path string) (uint32, error) {
+func checksumFile(ctx context.Context, read fileHasher, path string, size int64) (uint32, error) {
+	crc := crc32.New(crc32.MakeTable(crc32.Castagnoli))
+	err := read(ctx, crc, path, size)
+	return crc.Sum32(), err
+}
+
+// fileHasher writes the content of a file to a hash.
+type fileHasher func(ctx context.Context, hash io.Writer, path string, size int64) error
+
+// hashFile is the fileHasher that reads through the page cache.
+func (s *Store) hashFile(ctx context.Context, hash io.Writer, path string, _ int64) error {
 	f, err := os.Open(path)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	defer f.Close()
 	buf := s.buffers.get()
 	defer s.buffers.put(buf)
-	crc := crc32.New(crc32.MakeTable(crc32.Castagnoli))
-	_, err = io.CopyBuffer(onlyWriter{crc}, stream.WithContext(ctx, f), buf)
-	return crc.Sum32(), err
+	_, err = io.CopyBuffer(onlyWriter{hash}, stream.WithContext(ctx, f), buf)
+	return err
 }

@@ -115,7 +115,7 @@ func (b *Blob) flush(file int, write func(*os.File) error) error {
 	}
 	defer b.store.openFiles.release(f)
 	if err = write(f.File); err != nil {
-		b.giveUp(file, err)
+		b.giveUp(f.path, err)
 	}
 	return err
 }

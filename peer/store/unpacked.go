@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/opencontainers/go-digest"
+	"golang.org/x/sys/unix"
 
 	"github.com/shoal-project/shoal/internal/disk"
 )
@@ -50,6 +52,7 @@ func (s *Store) MakeUnpackedAvailable(ctx context.Context, m UnpackedModel) (_ s
 		if err := errors.Join(b.fillCutFiles(ctx), b.unshareFile(), b.syncForModel()); err != nil {
 			return "", fmt.Errorf("model %s: %w", m.Digest, err)
 		}
+		b.markVisible()
 		if err := os.Chmod(paths[key], 0o444); err != nil {
 			return "", fmt.Errorf("model %s: %w", m.Digest, err)
 		}
@@ -119,7 +122,7 @@ func (s *Store) isUnpackedCurrent(ctx context.Context, m UnpackedModel) (bool, e
 			return false, ctx.Err()
 		}
 	}
-	now, err := s.surveyFiles(ctx, dir, m.Layers, false)
+	now, err := s.surveyFiles(ctx, dir, m.Layers, nil)
 	if err != nil || now.stamp != known.Stamp {
 		return false, ignoreMissing(err)
 	}
@@ -158,7 +161,7 @@ func (s *Store) unpackModel(ctx context.Context, m UnpackedModel, paths map[Key]
 	if err != nil {
 		return err
 	}
-	unpacked, err := s.surveyFiles(ctx, tmp, m.Layers, true)
+	unpacked, err := s.surveyFiles(ctx, tmp, m.Layers, s.hashFile)
 	if err == nil {
 		err = os.Chmod(tmp, 0o555)
 	}
@@ -177,6 +180,16 @@ func (s *Store) unpackModel(ctx context.Context, m UnpackedModel, paths map[Key]
 // the next MakeUnpackedAvailable unpacks them again. It does not read links to layers, because
 // layers are verified separately. Files that are right and were only touched count as unchanged again.
 func (s *Store) VerifyUnpacked(ctx context.Context, manifest digest.Digest) (bool, error) {
+	return s.verifyUnpacked(ctx, manifest, s.hashFile, &diskReader{})
+}
+
+// ScrubUnpacked is VerifyUnpacked for the full check. It reads and repairs like Blob.Scrub.
+func (s *Store) ScrubUnpacked(ctx context.Context, manifest digest.Digest) (bool, error) {
+	r := s.newDiskReader()
+	return s.verifyUnpacked(ctx, manifest, r.hashFile, r)
+}
+
+func (s *Store) verifyUnpacked(ctx context.Context, manifest digest.Digest, read fileHasher, r *diskReader) (bool, error) {
 	s.mu.Lock()
 	known := s.models[manifest]
 	s.mu.Unlock()
@@ -186,7 +199,10 @@ func (s *Store) VerifyUnpacked(ctx context.Context, manifest digest.Digest) (boo
 	if known.Stamp == stampOfLostWrite {
 		return false, nil
 	}
-	now, err := s.surveyFiles(ctx, s.ModelDir(manifest), known.Layers, true)
+	now, err := s.surveyFiles(ctx, s.ModelDir(manifest), known.Layers, read)
+	if len(r.stale) > 0 && (isDamaged(err) || err == nil && (now.sum != known.Sum || r.rewriteStale() != nil)) {
+		err = cmp.Or[error](s.markLostFiles(*known), unix.EIO) // the repair must not keep files that are right only in memory
+	}
 	if err != nil && !isDamaged(err) || err == nil && now.sum == known.Sum && now.stamp == known.Stamp {
 		return err == nil, err
 	}

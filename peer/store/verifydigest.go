@@ -11,9 +11,17 @@ import (
 	"github.com/shoal-project/shoal/internal/stream"
 )
 
-// hashNextPiece adds the next piece to the sha256 of the whole blob, if that piece is marked. This happens soon after
-// the piece was written, while it is still in memory. It reports whether there was such a piece.
-func (b *Blob) hashNextPiece(ctx context.Context) (bool, error) {
+// hashNextStep adds up to hashStep bytes to the sha256 of the whole blob, if their piece is marked. This happens soon
+// after the piece was written, while it is still in memory. It reports whether there was such a piece.
+func (b *Blob) hashNextStep(ctx context.Context) (bool, error) {
+	b.mu.RLock()
+	mayYield := b.hashes != nil && b.hashed < b.pieces && b.marked.Has(b.hashed) // a raw blob is of no use before
+	b.mu.RUnlock()
+	if mayYield {
+		if err := b.store.paceHashing(ctx, int(min(hashStep, b.pieceLength))); err != nil {
+			return false, err
+		}
+	}
 	if err := b.hashLock.acquire(ctx); err != nil {
 		return false, err
 	}
@@ -25,14 +33,19 @@ func (b *Blob) hashNextPiece(ctx context.Context) (bool, error) {
 	if !ready {
 		return false, nil
 	}
-	off, n := b.pieceSpan(i)
+	off, length := b.pieceSpan(i)
+	part := io.NewSectionReader(b, off+b.hashedPart, min(hashStep, length-b.hashedPart))
 	err := b.store.hashers.acquire(ctx)
 	if err == nil {
 		buf := b.store.buffers.get()
-		_, err = io.CopyBuffer(onlyWriter{b.hash}, stream.WithContext(ctx, io.NewSectionReader(b, off, n)), buf)
+		_, err = io.CopyBuffer(onlyWriter{b.hash}, stream.WithContext(ctx, part), buf)
 		b.store.buffers.put(buf)
 		b.store.hashers.release()
 	}
+	if b.hashedPart += hashStep; err == nil && b.hashedPart < length {
+		return true, nil
+	}
+	b.hashedPart = 0
 	if err == nil {
 		sum, err = saveHash(b.hash)
 	}
@@ -65,7 +78,7 @@ func (b *Blob) runWorker(ctx context.Context) {
 		if b.awaitHashing(ctx) != nil {
 			return
 		}
-		more, err := b.hashNextPiece(ctx)
+		more, err := b.hashNextStep(ctx)
 		if err != nil && ctx.Err() == nil {
 			b.store.log.WarnContext(ctx, "cannot hash a blob", "digest", b.key.Digest, "error", err)
 		}
@@ -98,7 +111,7 @@ func (b *Blob) restartHash(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	b.hash = sha
+	b.hash, b.hashedPart = sha, 0
 	b.mu.Lock()
 	b.hashed, b.hashState, b.changed = 0, nil, true
 	b.mu.Unlock()
@@ -123,7 +136,7 @@ func (b *Blob) verifyDigest(ctx context.Context, again bool) error {
 		if err != nil {
 			return err
 		}
-		if more, err = b.hashNextPiece(ctx); err == nil {
+		if more, err = b.hashNextStep(ctx); err == nil {
 			continue
 		}
 		if isDamaged(err) && b.hashes != nil {

@@ -15,16 +15,14 @@ import (
 	"github.com/shoal-project/shoal/model"
 )
 
-// isPieceRight reads piece i from the disk and compares its hash. If the bytes cannot be read, the
+// isPieceRight reads piece i and compares its hash. If the bytes cannot be read, the
 // piece counts as wrong, because writing it again repairs it.
-func (b *Blob) isPieceRight(i int) (bool, error) {
+func (b *Blob) isPieceRight(i int, readAt func([]byte, int64) (int, error), buf []byte) (bool, error) {
 	off, left := b.pieceSpan(i)
-	buf := b.store.buffers.get()
-	defer b.store.buffers.put(buf)
 	leaves := make([]model.Hash, 0, (left+model.LeafSize-1)/model.LeafSize)
 	for left > 0 {
-		chunk := buf[:min(left, chunkSize)]
-		if _, err := b.ReadAt(chunk, off); isDamaged(err) {
+		chunk := buf[:min(left, int64(len(buf)))]
+		if _, err := readAt(chunk, off); isDamaged(err) {
 			return false, nil
 		} else if err != nil {
 			return false, err
@@ -42,10 +40,12 @@ func isDamaged(err error) bool {
 	return errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.EIO)
 }
 
-// checkPiece hashes piece i from the disk and reports whether it is right. It sets or removes the
+// checkPiece hashes piece i in the files and reports whether it is right. It sets or removes the
 // mark accordingly.
 func (b *Blob) checkPiece(i int) (bool, error) {
-	right, err := b.isPieceRight(i)
+	buf := b.store.buffers.get()
+	defer b.store.buffers.put(buf)
+	right, err := b.isPieceRight(i, b.readInPlace, buf)
 	if err != nil {
 		return false, err
 	}
@@ -55,7 +55,7 @@ func (b *Blob) checkPiece(i int) (bool, error) {
 	return right, nil
 }
 
-// VerifyPieces hashes all marked pieces from the disk, removes the marks of those that are wrong, and returns their
+// VerifyPieces hashes all marked pieces as Pods read them, removes the marks of those that are wrong, and returns their
 // indexes. It verifies a raw blob as a whole. If it finds wrong pieces, it writes the state file before it returns.
 // Otherwise, a piece that was damaged without a change of the modification time would be trusted after a restart.
 func (b *Blob) VerifyPieces(ctx context.Context) ([]int, error) { return b.verify(ctx, true) }
@@ -213,9 +213,13 @@ func (b *Blob) verifyWholeBlob(ctx context.Context) ([]int, error) {
 	if err != nil || b.Complete() {
 		return nil, err
 	}
-	bad := make([]int, b.pieces)
-	for i := range bad {
-		bad[i] = i
+	return b.allPieces(), nil
+}
+
+func (b *Blob) allPieces() []int {
+	all := make([]int, b.pieces)
+	for i := range all {
+		all[i] = i
 	}
-	return bad, nil
+	return all
 }

@@ -10,7 +10,8 @@ import (
 
 // verification asks the run method of a transfer to hash its layer.
 type verification struct {
-	onlyChanged bool // see store.Blob.VerifyChanged
+	onlyChanged bool  // see store.Blob.VerifyChanged
+	wrong       []int // pieces that another verification has unmarked
 	answer      chan verified
 }
 
@@ -20,16 +21,16 @@ type verified struct {
 	err   error // why the layer could not be hashed
 }
 
-func verifyBlob(ctx context.Context, blob *store.Blob, onlyChanged bool) (wrong []int, err error) {
-	if onlyChanged {
-		return blob.VerifyChanged(ctx)
-	}
-	return blob.VerifyPieces(ctx)
-}
-
 // verifyPieces answers a verification. It reports whether the layer is still complete.
 func (t *transfer) verifyPieces(ctx context.Context, v verification) bool {
-	wrong, err := verifyBlob(ctx, t.blob, v.onlyChanged)
+	verify := t.blob.VerifyPieces
+	if v.onlyChanged {
+		verify = t.blob.VerifyChanged
+	}
+	wrong, err := verify(ctx)
+	if !t.blob.Complete() {
+		wrong = append(wrong, v.wrong...)
+	}
 	if ctx.Err() != nil || len(wrong) == 0 && (t.blob.Complete() || v.onlyChanged && !t.isReady()) {
 		if err != nil && ctx.Err() == nil && !t.blob.ModifiedOnDisk() { // nothing speaks against the layer
 			t.manager.log.Warn("cannot verify a layer on the disk", "digest", t.key.Digest, "error", err)
@@ -39,7 +40,7 @@ func (t *transfer) verifyPieces(ctx context.Context, v verification) bool {
 		return true
 	}
 	// Wrong pieces are fetched again whatever err is. On a full disk, for example, the state file cannot be written, but
-	// the pieces can: they replace the wrong bytes in place.
+	// the model has to be withdrawn.
 	t.manager.log.Error("pieces on the disk are wrong, and are fetched again", "digest", t.key.Digest, "pieces", len(wrong), "error", err)
 	t.markDamaged() // before the answer, so that the caller waits for the repair
 	v.answer <- verified{}
@@ -48,8 +49,8 @@ func (t *transfer) verifyPieces(ctx context.Context, v verification) bool {
 
 // verify asks run to hash the layer again, and reports whether it is right. If it is not, the wrong pieces are being
 // fetched again.
-func (t *transfer) verify(ctx context.Context, onlyChanged bool) (bool, error) {
-	v := verification{onlyChanged, make(chan verified, 1)}
+func (t *transfer) verify(ctx context.Context, onlyChanged bool, wrong ...int) (bool, error) {
+	v := verification{onlyChanged, wrong, make(chan verified, 1)}
 	select {
 	case t.verifies <- v:
 		answer := <-v.answer
@@ -82,8 +83,8 @@ func (m *Manager) VerifyAll(ctx context.Context) error {
 	return nil
 }
 
-// VerifyLayer hashes a layer again. Wrong pieces are fetched again: at once if the layer has a transfer, or else when a
-// model needs it next. It logs why a layer cannot be hashed, and returns an error only if ctx has ended.
+// VerifyLayer hashes a layer with store.Blob.Scrub. Wrong pieces are fetched again: at once if the layer has a transfer, or
+// else when a model needs it next. It logs why a layer cannot be hashed, and returns an error only if ctx has ended.
 func (m *Manager) VerifyLayer(ctx context.Context, key store.Key) error {
 	if err := m.verifyStored(ctx, key, false); err != nil && ctx.Err() == nil {
 		m.log.Warn("cannot verify a layer on the disk", "digest", key.Digest, "error", err)
@@ -98,11 +99,12 @@ func (m *Manager) VerifyChanged(ctx context.Context, key store.Key) error {
 
 // verifyStored hashes a layer of the store, unless it is being fetched.
 func (m *Manager) verifyStored(ctx context.Context, key store.Key, onlyChanged bool) error {
-	if t := m.transferOf(key); t != nil {
-		if !t.blob.Complete() {
-			return nil
-		}
-		_, err := t.verify(ctx, onlyChanged)
+	t := m.transferOf(key)
+	if t != nil && !t.blob.Complete() {
+		return nil
+	}
+	if t != nil && onlyChanged { // the full check stays out of the transfer, where a mount would wait for its pauses
+		_, err := t.verify(ctx, true)
 		return err
 	}
 	blob, err := m.cfg.Store.OpenBlob(ctx, key)
@@ -112,28 +114,32 @@ func (m *Manager) verifyStored(ctx context.Context, key store.Key, onlyChanged b
 	if err != nil {
 		return err
 	}
-	wrong, err := verifyBlob(ctx, blob, onlyChanged)
-	if err == nil && key.Root.IsZero() && blob.Complete() { // a raw blob that was touched while it was closed
+	verify := blob.Scrub
+	if onlyChanged {
+		verify = blob.VerifyChanged
+	}
+	wrong, err := verify(ctx)
+	if err == nil && t == nil && key.Root.IsZero() && blob.Complete() { // a raw blob that was touched while it was closed
 		err = blob.VerifyDigest(ctx)
 	}
 	if len(wrong) > 0 {
-		m.log.Warn("pieces of an unused layer are wrong on the disk, and are fetched again when a model needs them", "digest", key.Digest, "pieces", len(wrong))
-		err = errors.Join(err, m.alertNewTransfer(ctx, key))
+		err = errors.Join(err, m.alertTransfer(ctx, key, wrong))
 	}
 	return errors.Join(err, blob.Close())
 }
 
-// alertNewTransfer makes a transfer that has started during a verification notice that pieces are missing.
-func (m *Manager) alertNewTransfer(ctx context.Context, key store.Key) error {
+// alertTransfer makes the transfer of a layer notice that pieces are missing. It may have started during their verification.
+func (m *Manager) alertTransfer(ctx context.Context, key store.Key, wrong []int) error {
 	if err := m.lockUnchanging(ctx, key); err != nil {
 		return err
 	}
 	t := m.transfers[key]
 	m.mu.Unlock()
 	if t == nil {
+		m.log.Warn("pieces of an unused layer are wrong on the disk, and are fetched again when a model needs them", "digest", key.Digest, "pieces", len(wrong))
 		return nil
 	}
-	_, err := t.verify(ctx, false)
+	_, err := t.verify(ctx, true, wrong...)
 	return err
 }
 

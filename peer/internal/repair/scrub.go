@@ -96,7 +96,7 @@ func (c *Checker) ScrubSteps() map[string]func(context.Context) error {
 // verifyUnpacked hashes the files that were unpacked from the layers of an ordinary image. The store keeps them in
 // addition to the layers.
 func (c *Checker) verifyUnpacked(ctx context.Context, manifest digest.Digest) error {
-	right, err := c.cfg.Store.VerifyUnpacked(ctx, manifest)
+	right, err := c.cfg.Store.ScrubUnpacked(ctx, manifest)
 	switch {
 	case ctx.Err() != nil:
 	case err != nil:

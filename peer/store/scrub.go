@@ -1,0 +1,95 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+
+	"github.com/opencontainers/go-digest"
+	"golang.org/x/sys/unix"
+)
+
+// Scrub is VerifyPieces for the full check, for which nobody waits. It also reads the disk's copy, leaves the
+// page cache as it was, and yields to Pods without holding a lock. If only the disk's copy of a piece is wrong,
+// it writes the cached one again, and the piece counts as right.
+func (b *Blob) Scrub(ctx context.Context) ([]int, error) {
+	scrub := b.scrubPieces
+	if b.hashes == nil {
+		scrub = b.scrubRaw
+	}
+	wrong, err := scrub(ctx, b.store.newDiskReader())
+	switch {
+	case b.entry.lost.cause() == nil && b.ModifiedOnDisk(): // the files have to be restored first
+		return b.VerifyPieces(ctx)
+	case len(wrong) == 0:
+		return nil, err
+	}
+	b.noteDamage(wrong[0], func(int) bool { return false })
+	b.mu.Lock()
+	for _, i := range wrong {
+		b.setPiece(i, false)
+	}
+	verified := b.verified
+	b.mu.Unlock()
+	if !verified { // the unfinished sha256 may include wrong bytes
+		err = errors.Join(err, b.restartHash(context.WithoutCancel(ctx)))
+	}
+	return wrong, errors.Join(err, b.Sync())
+}
+
+func (b *Blob) scrubPieces(ctx context.Context, r *diskReader) (wrong []int, err error) {
+	read := func(p []byte, off int64) (int, error) {
+		return b.readFiles(p, off, func(file int, p []byte, at int64) (int, error) {
+			return len(p), r.readAt(ctx, b.filePath(file), p, at)
+		})
+	}
+	for i := 0; i < b.pieces && b.Err() == nil; i++ {
+		if !b.Have(i) {
+			continue
+		}
+		r.stale = nil
+		right, err := b.isPieceRight(i, read, r.chunk)
+		if err != nil {
+			return wrong, err
+		}
+		if !right || !b.rewriteStale(r) {
+			wrong = append(wrong, i)
+		}
+	}
+	return wrong, nil
+}
+
+func (b *Blob) scrubRaw(ctx context.Context, r *diskReader) ([]int, error) {
+	if !b.Verified() {
+		return nil, nil // VerifyDigest is still to come
+	}
+	sum := digest.SHA256.Digester()
+	if err := r.hashFile(ctx, sum.Hash(), b.filePath(0), b.size); err != nil && !isDamaged(err) {
+		return nil, err
+	}
+	if sum.Digest() == b.key.Digest && b.rewriteStale(r) {
+		return nil, nil
+	}
+	return b.allPieces(), nil
+}
+
+// rewriteStale reports whether the disk has the bytes that r has read. A file that does not keep them is given up.
+func (b *Blob) rewriteStale(r *diskReader) bool {
+	if b.shared.Load() { // the store does not write to the file of another program
+		return len(r.stale) == 0
+	}
+	err := r.rewriteStale()
+	if failed, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(err, unix.EIO) {
+		b.giveUp(failed.Path, err)
+	}
+	return err == nil
+}
+
+// paceHashing is called without locks before n bytes are hashed in the background.
+func (s *Store) paceHashing(ctx context.Context, n int) (err error) {
+	if s.cfg.Pacer != nil && s.cfg.Awaited != nil && !(*s.cfg.Awaited)() {
+		err = s.cfg.Pacer.WaitBackground(ctx, n)
+	}
+	return cmp.Or(ctx.Err(), err)
+}
