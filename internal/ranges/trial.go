@@ -33,7 +33,7 @@ type Trial struct {
 // choice is kept for firstHold, and twice as long each time that it was the better one.
 func (t *Trial) rules() (interval time.Duration, gain float64, firstHold time.Duration) {
 	if t.Preload {
-		// A node that yields to its Pods pauses for up to 200 ms, so a shorter interval would measure chance.
+		// A node that yields to its Pods pauses for up to 500 ms, so a shorter interval would measure chance.
 		return time.Second, 2, 4 * time.Second
 	}
 	return 200 * time.Millisecond, 1.25, time.Second

@@ -22,6 +22,7 @@ type node struct {
 	reportedAll time.Time // the last report that contained all pieces of have
 
 	fetchTime time.Duration // moving average, 0 before the first fetch
+	pieceTime time.Duration // the same for each piece of a run
 	slowness  float64       // moving average of fetch time / median fetch time: 2 means twice as long as others
 	missed    int           // pieces that the zone had and the node lacked when it joined
 	unspread  []fetched     // pieces that the node fetched, and that most others still lack

@@ -257,7 +257,7 @@ func (t *Table) Expire(now time.Time) (lost []string) {
 	}
 	t.nextExpiry = now.Add(t.cfg.Interval / 5)
 	for _, z := range t.zones {
-		z.mostHeld = 0
+		z.mostHeld, z.leader, z.laggards = 0, nil, 0
 	}
 	for name, n := range t.nodes {
 		if n.competing {
@@ -273,6 +273,7 @@ func (t *Table) Expire(now time.Time) (lost []string) {
 	for _, name := range lost {
 		t.Remove(name)
 	}
+	t.countLaggards()
 	for _, z := range t.zones {
 		z.lapseOvertaken(now)
 	}

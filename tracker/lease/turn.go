@@ -24,9 +24,12 @@ func (z *zone) waitForTurn(n *node, p int, now time.Time) time.Duration {
 }
 
 // waitForSpread returns how long n has to wait because too many pieces that it fetched have not spread to other nodes. A
-// node never waits if no other one is downloading.
+// node never waits if no other one is downloading, and only a laggard waits for laggards.
 func (z *zone) waitForSpread(n *node, now time.Time) time.Duration {
 	others := z.incompleteOthers(n)
+	if !z.isLaggard(n) {
+		others -= z.laggards
+	}
 	if others <= 0 {
 		n.unspread = n.unspread[:0]
 		return 0
@@ -48,6 +51,28 @@ func (z *zone) waitForSpread(n *node, now time.Time) time.Duration {
 		wait = min(wait, f.until.Sub(now))
 	}
 	return wait
+}
+
+// isLaggard reports whether n is far behind the leader, and slow also on its own leases. Then its own link or throttle
+// holds it back, and not the uplinks of others. If they waited for it to take their pieces, it would set their pace.
+func (z *zone) isLaggard(n *node) bool {
+	l := z.leader
+	return l != nil && n.held+maxBehind(z.table.pieces) < l.held && n.pieceTime > slowFactor*l.pieceTime
+}
+
+// countLaggards finds the leader of each zone, and counts its laggards.
+func (t *Table) countLaggards() {
+	for _, n := range t.nodes {
+		l := n.zone.leader
+		if n.held < t.pieces && n.pieceTime > 0 && (l == nil || n.held > l.held || n.held == l.held && n.name < l.name) {
+			n.zone.leader = n
+		}
+	}
+	for _, n := range t.nodes {
+		if n.zone.isLaggard(n) {
+			n.zone.laggards++
+		}
+	}
 }
 
 // maxUnspread returns how many unspread pieces n may have. For a slow node, the limit is divided by its slowness: with a

@@ -30,6 +30,38 @@ func TestUnspreadPiecesDelayANode(t *testing.T) {
 	a.wants(1, 6)
 }
 
+// A fast node does not wait until slow nodes have taken its pieces. It does wait for nodes that are behind only because
+// its own uplink is slow.
+func TestLaggardsDelayNobody(t *testing.T) {
+	for name, c := range map[string]struct {
+		othersTake time.Duration // for a lease
+		waits      bool
+	}{
+		"the others have slow downlinks": {time.Second, false},
+		"the others have fast downlinks": {100 * time.Millisecond, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newScene(t, 100)
+			s.table.cfg.MaxUnspread, s.table.cfg.BusyLeases = 12, 1
+			a, b, other := s.node("a"), s.node("b"), s.node("c")
+			b.wants(1, 0)
+			other.wants(1, 1)
+			s.pass(c.othersTake, a, b, other)
+			b.has(0)
+			other.has(1)
+			b.wants(1, 2) // keeps the mirror busy
+			for range 40 {
+				got := a.lease(1)
+				s.pass(100*time.Millisecond, a, b, other)
+				a.has(got...)
+			}
+			if held := s.table.nodes["a"].held; (held <= 12) != c.waits {
+				t.Errorf("the fast node has fetched %d pieces that nobody has taken", held)
+			}
+		})
+	}
+}
+
 // While the mirror is not busy, a node need not wait for its pieces to spread, and may fetch several pieces. Then it may
 // fetch one.
 func TestIdleMirror(t *testing.T) {

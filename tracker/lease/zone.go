@@ -32,6 +32,10 @@ type zone struct {
 	competing int // nodes that compete for leases from the mirror
 	shares    int // the sum of their shares
 	mostHeld  int // the most pieces that one of them had when Expire last ran
+
+	// These are set by Expire, too.
+	leader   *node // has the most pieces among the nodes that lack some; may be nil
+	laggards int   // see isLaggard
 }
 
 func newZone(t *Table, name string) *zone {
@@ -130,20 +134,22 @@ func (z *zone) completeLease(l *lease, now time.Time) {
 
 // measure records how long a fetch took, for the zone and for the node.
 func (z *zone) measure(l *lease, took time.Duration) {
+	perPiece := took / time.Duration(l.length)
 	z.times.add(took)
 	if l.holder == nil {
 		z.table.mirrorTimes.add(took)
 	} else {
 		z.importTimes.add(took)
-		l.holder.exportTime = took / time.Duration(l.length)
+		l.holder.exportTime = perPiece
 	}
 	n := l.node
 	slowness := took.Seconds() / max(time.Millisecond, z.usualTime(l)).Seconds()
 	if n.fetchTime == 0 {
-		n.fetchTime, n.slowness = took, slowness
+		n.fetchTime, n.pieceTime, n.slowness = took, perPiece, slowness
 	}
 	n.slowness += (slowness - n.slowness) / 4
 	n.fetchTime += (took - n.fetchTime) / 4
+	n.pieceTime += (perPiece - n.pieceTime) / 4
 }
 
 // dropLease ends a lease whose piece the node does not have.
