@@ -37,6 +37,15 @@ func (s *Store) newDiskReader() *diskReader {
 	return &diskReader{store: s, chunk: make([]byte, hashStep)}
 }
 
+// paceHashing is called without locks before n bytes are hashed in the background.
+func (s *Store) paceHashing(ctx context.Context, n int) error {
+	if s.cfg.Pacer == nil {
+		return ctx.Err()
+	}
+	err := s.cfg.Pacer.WaitBackground(ctx, n)
+	return cmp.Or(ctx.Err(), err)
+}
+
 func (r *diskReader) readAt(ctx context.Context, path string, p []byte, at int64) error {
 	if err := r.store.paceHashing(ctx, len(p)); err != nil {
 		return err

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -84,12 +83,4 @@ func (b *Blob) rewriteStale(r *diskReader) bool {
 		b.giveUp(failed.Path, err)
 	}
 	return err == nil
-}
-
-// paceHashing is called without locks before n bytes are hashed in the background.
-func (s *Store) paceHashing(ctx context.Context, n int) (err error) {
-	if s.cfg.Pacer != nil && s.cfg.Awaited != nil && !(*s.cfg.Awaited)() {
-		err = s.cfg.Pacer.WaitBackground(ctx, n)
-	}
-	return cmp.Or(ctx.Err(), err)
 }

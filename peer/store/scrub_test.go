@@ -97,10 +97,13 @@ func TestPausedHashingDelaysNoMount(t *testing.T) {
 
 	pacer.awaited.Store(true)
 	noError(t, b.VerifyDigest(wait.Context(t)))
+	if calls := pacer.calls.Load(); calls != 2 {
+		t.Errorf("the sha256 was paced %d times while a Pod waited", calls-2)
+	}
 	close(pacer.resume)
 	noError(t, wait.Receive(t, "the end of the full check", scrubbed))
-	if calls := pacer.calls.Load(); calls != 2 {
-		t.Errorf("hashing was paced %d times while a Pod waited", calls-2)
+	if pacer.calls.Load() == 2 {
+		t.Error("the full check, for which nobody waits, has stopped yielding")
 	}
 }
 

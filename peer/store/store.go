@@ -38,8 +38,8 @@ type Config struct {
 	Logger *slog.Logger
 	// Pacer limits the writing and hashing in the background. nil means no limit.
 	Pacer Pacer
-	// Awaited reports whether a Pod or a person waits. Hashing is paced only while it returns false, and never
-	// if it is nil. It is called without locks, for each MiB.
+	// Awaited reports whether a Pod or a person waits. The sha256 of layers is paced only while it returns false,
+	// and never if it is nil. It is called without locks, for each MiB.
 	Awaited *func() bool
 }
 
