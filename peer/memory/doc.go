@@ -10,7 +10,8 @@
 // The page cache belongs to the inode of a file, so that hard links and bind mounts share it.
 //
 // The package guarantees that models do not cause memory pressure. It reads only into memory that nobody else needs. If
-// little memory is left, the Keeper makes sure that the kubelet does not count the pages of models as used memory.
+// little memory is left, the Keeper makes sure that the kubelet does not count the pages of models as used memory. It reacts
+// within seconds, also with hundreds of gigabytes in memory, and neither measuring nor loading delays it.
 //
 // The kernel charges a page to the cgroup that reads it first. So the peer must run without a memory limit. Otherwise
 // it would evict its own models.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"os"
 	"path/filepath"
 	"sync"
 	"time"
@@ -69,9 +70,10 @@ type State struct {
 
 // Keeper measures models, and loads those that should be in memory. It also relieves memory pressure (pressure.go).
 type Keeper struct {
-	cfg    KeeperConfig
-	log    *slog.Logger
-	limits func() (limits, error) // readLimits, except in tests
+	cfg        KeeperConfig
+	log        *slog.Logger
+	limits     func() (limits, error)               // readLimits, except in tests
+	deactivate func(f *os.File, off, n int64) error // deactivate, except in tests
 
 	mu     sync.Mutex
 	states map[string]State  // by Tree.Dir
@@ -104,7 +106,8 @@ func NewKeeper(cfg KeeperConfig) (*Keeper, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	k := &Keeper{cfg: cfg, log: cfg.Logger, limits: readLimits, states: map[string]State{}, names: map[string]string{}}
+	k := &Keeper{cfg: cfg, log: cfg.Logger, states: map[string]State{}, names: map[string]string{}}
+	k.limits, k.deactivate = readLimits, deactivate
 	if cfg.Registerer != nil {
 		if err := cfg.Registerer.Register(collector{k}); err != nil {
 			return nil, err
@@ -125,7 +128,7 @@ func (k *Keeper) State(dir string) (s State, ok bool) {
 func (k *Keeper) Run(ctx context.Context) error {
 	var both errgroup.Group
 	both.Go(func() error { repeat(ctx, k.cfg.Interval, 3*k.cfg.Interval, k.loadModels); return nil })
-	both.Go(func() error { repeat(ctx, pressureInterval, pressureInterval, k.relievePressure); return nil })
+	both.Go(func() error { k.guard(ctx); return nil }) // loading can wait for minutes
 	return both.Wait()
 }
 

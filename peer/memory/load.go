@@ -33,7 +33,7 @@ type Config struct {
 
 const (
 	// DefaultReserve is the Keeper's distance from the kubelet's thresholds. Processes can allocate a few hundred MiB in
-	// the second that the Keeper needs to react.
+	// the second that the Keeper needs to react. On large nodes, it reacts earlier (marginShare).
 	DefaultReserve = 1 << 30
 	// spanSize is how many bytes of a file are checked at once. With 16 MiB, the system calls cost almost nothing, and
 	// disk reads are long and sequential.

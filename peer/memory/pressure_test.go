@@ -145,7 +145,7 @@ func TestRelievePressure(t *testing.T) {
 	// Enough memory is available when the less important model is deactivated.
 	calls := 0
 	k.limits = func() (limits, error) {
-		if calls++; calls%4 != 0 { // the first call, and one for each file
+		if calls++; calls%4 != 0 { // two calls at the start, and one after each file
 			return limits{{free: DefaultReserve - 1}}, nil
 		}
 		return limits{{free: 2 * DefaultReserve}}, nil
