@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
@@ -352,6 +353,29 @@ func (n *Node) PodMemory() (int64, error) {
 		return 0, err
 	}
 	return strconv.ParseInt(strings.TrimSpace(string(raw)), 10, 64)
+}
+
+// CPUStall returns how long threads of a running Pod have waited for a CPU, or because of the Pod's CPU limit.
+func (n *Node) CPUStall(pod *corev1.Pod) (time.Duration, error) {
+	root := cgroups
+	if !unified() {
+		root = filepath.Join(cgroups, "unified")
+	}
+	class := strings.ToLower(string(pod.Status.QOSClass))
+	if pod.Status.QOSClass == corev1.PodQOSGuaranteed {
+		class = "" // these Pods are directly below kubepods
+	}
+	name := filepath.Join(root, n.podsGroup(), "kubepods", class, "pod"+string(pod.UID), "cpu.pressure")
+	raw, err := os.ReadFile(name)
+	if err != nil {
+		return 0, err
+	}
+	_, total, _ := strings.Cut(string(raw), "total=") // of the first line, "some"
+	var microseconds int64
+	if _, err := fmt.Sscan(total, &microseconds); err != nil {
+		return 0, fmt.Errorf("%s: %w", name, err)
+	}
+	return time.Duration(microseconds) * time.Microsecond, nil
 }
 
 // Trust writes a hosts.toml, so that containerd on the node can pull from the registry.

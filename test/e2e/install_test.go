@@ -323,11 +323,17 @@ func (i *installation) apply(objects string) {
 func (i *installation) holds(s *sample, model string) {
 	i.t.Helper()
 	for _, n := range i.cluster.Nodes {
-		for name, content := range s.files {
-			got, err := n.Run(within(i.t), "sha256sum", "/var/lib/shoal/models/by-name/default."+model+"/"+name)
-			if want := fmt.Sprintf("%x", sha256.Sum256(content)); err != nil || !strings.HasPrefix(got, want) {
-				i.t.Errorf("%s on %s: %s, %v", name, n.Name, got, err)
-			}
+		i.holdsOn(n, s, model)
+	}
+}
+
+// holdsOn checks every file of a model on one node.
+func (i *installation) holdsOn(n *cluster.Node, s *sample, model string) {
+	i.t.Helper()
+	for name, content := range s.files {
+		got, err := n.Run(within(i.t), "sha256sum", "/var/lib/shoal/models/by-name/default."+model+"/"+name)
+		if want := fmt.Sprintf("%x", sha256.Sum256(content)); err != nil || !strings.HasPrefix(got, want) {
+			i.t.Errorf("%s on %s: %s, %v", name, n.Name, got, err)
 		}
 	}
 }

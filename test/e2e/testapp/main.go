@@ -9,6 +9,7 @@
 //	testapp times DIR        prints when it began, had the first byte of a file in DIR, and had read all of them
 //	testapp speed DIR        reads the files in DIR, and prints how many bytes they have, how many came from the disk, and the seconds
 //	testapp spin             keeps two CPUs busy until it is told to end
+//	testapp burst            wants twice as many CPUs as there are, for 60 ms of each second, until it is told to end
 //	testapp take BYTES       takes so much memory, prints "taken", and keeps it until it is told to end
 package main
 
@@ -28,6 +29,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 )
@@ -59,10 +61,12 @@ func run(args []string) error {
 		return speed(args[1])
 	case len(args) == 1 && args[0] == "spin":
 		return spin()
+	case len(args) == 1 && args[0] == "burst":
+		return burst()
 	case len(args) == 2 && args[0] == "take":
 		return take(args[1])
 	}
-	return errors.New("usage: testapp serve | digests DIR | reread DIR | watch DIR | get URL... | fetch DIR URL... | times DIR | speed DIR | spin | take BYTES")
+	return errors.New("usage: testapp serve | digests DIR | reread DIR | watch DIR | get URL... | fetch DIR URL... | times DIR | speed DIR | spin | burst | take BYTES")
 }
 
 func spin() error {
@@ -76,6 +80,25 @@ func spin() error {
 		}()
 	}
 	<-ctx.Done()
+	return nil
+}
+
+func burst() error {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer stop()
+	threads := 2 * runtime.NumCPU() // so that some of them wait, even on an idle machine
+	runtime.GOMAXPROCS(threads)
+	for tick := time.Tick(time.Second); ctx.Err() == nil; <-tick {
+		end := time.Now().Add(60 * time.Millisecond)
+		var all sync.WaitGroup
+		for range threads {
+			all.Go(func() {
+				for time.Now().Before(end) {
+				}
+			})
+		}
+		all.Wait()
+	}
 	return nil
 }
 
