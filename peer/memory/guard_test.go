@@ -16,7 +16,8 @@ import (
 const (
 	gib = 1 << 30
 	// spanTime is how long the simulated kernel needs to deactivate deactivateSize bytes, whether they are active or not.
-	spanTime = 5 * time.Millisecond
+	// This is the time on a busy virtual machine.
+	spanTime = 16 * time.Millisecond
 )
 
 // largeNode simulates the memory of a node with 1 TiB, for a Keeper in a synctest bubble. Its files are sparse, and count
@@ -151,7 +152,7 @@ func TestGuardKeepsAhead(t *testing.T) {
 }
 
 // TestGuardFindsActivePages: only a small part of a model is active, and each time another. The guard finds it within
-// three simulated seconds, and walks less than a fifth of the model for that.
+// five simulated seconds, and walks less than a fifth of the model for that.
 func TestGuardFindsActivePages(t *testing.T) {
 	eachLargeModel(t, 100*gib, func(t *testing.T, n *largeNode, model Tree) {
 		n.run(t, KeeperConfig{}, model)
@@ -160,7 +161,7 @@ func TestGuardFindsActivePages(t *testing.T) {
 		for _, first := range []int{last, last, 0, last / 2, last/2 - spans} {
 			n.activate(n.spans[first : first+spans])
 			n.take(n.read(&n.spare) + gib)
-			before, deadline := n.read(&n.walked), time.Now().Add(3*time.Second)
+			before, deadline := n.read(&n.walked), time.Now().Add(5*time.Second)
 			for n.read(&n.spare) < DefaultReserve {
 				if time.Now().After(deadline) {
 					t.Fatalf("span %d: no relief after the guard has walked %d GiB", first, (n.read(&n.walked)-before)/gib)
@@ -170,7 +171,7 @@ func TestGuardFindsActivePages(t *testing.T) {
 			if walked := n.read(&n.walked) - before; walked > int64(len(n.spans))*n.spans[0].n/5 {
 				t.Errorf("span %d: the guard has walked %d GiB", first, walked/gib)
 			}
-			time.Sleep(20 * time.Second) // the guard finds nothing more, and rests
+			time.Sleep(time.Minute) // the guard finds nothing more, and rests
 		}
 	})
 }
@@ -185,7 +186,7 @@ func TestGuardMissesNothing(t *testing.T) {
 		}
 		n.take(want)
 		n.run(t, KeeperConfig{}, model)
-		time.Sleep(20 * time.Second)
+		time.Sleep(time.Minute)
 		if spare := n.read(&n.spare); spare != 0 {
 			t.Errorf("%d MiB are still active", -spare/mib)
 		}
@@ -202,7 +203,7 @@ func TestGuardCost(t *testing.T) {
 			t.Errorf("the guard has walked %d bytes without pressure", walked)
 		}
 		n.take(99*gib + 100*mib)
-		const period = 20 * time.Minute
+		const period = time.Hour
 		for range period / (6 * time.Second) {
 			for _, change := range []int64{50 * mib, -50 * mib} {
 				n.take(change)

@@ -12,12 +12,12 @@ import (
 const (
 	// pressureInterval is how often the Keeper checks how much memory is available. The kubelet checks every 10 s.
 	pressureInterval = time.Second
-	// deactivateSize is how many bytes are deactivated between two checks. That takes about 5 ms, active or not.
+	// deactivateSize is how many bytes are deactivated between two checks. That takes 5 to 16 ms, active or not.
 	deactivateSize = 256 << 20
 	// marginShare adds a 32nd of the memory to the Reserve. On a node with 1 TiB, that lasts 6 s if Pods take 5 GiB/s.
 	marginShare = 32
-	// A round tries one of every sampleEvery spans. For 700 GB, that takes 0.8 s instead of 13 s. The next round tries
-	// the spans that are sampleStep further, in the gaps. The two have no common factor, so 16 rounds try all spans.
+	// A round tries one of every sampleEvery spans. For 700 GB, that takes 1 to 3 s instead of 13 to 42 s. The next round
+	// is sampleStep spans further. The two numbers have no common factor, so 16 rounds try all spans.
 	sampleEvery, sampleStep = 16, 7
 	// A rest ends early if spare memory falls by an eighth, and by at least leastFall. Smaller changes are normal.
 	fallShare, leastFall = 8, 64 << 20
