@@ -68,6 +68,7 @@ func TestBusyPreload(t *testing.T) {
 		for _, direction := range []string{"download", "upload", "background"} {
 			n.awaitMetric(fmt.Sprintf("shoal_yield_limit_bytes_per_second{direction=%q}", direction), math.Inf(1))
 		}
+		n.awaitMetric("shoal_yield_running_ratio", 1)
 		i.holdsOn(n.Node, first, "first")
 		i.holdsOn(n.Node, tiny, "tiny")
 	}
@@ -179,7 +180,8 @@ func (n *busyNode) stalls() (all []time.Duration) {
 	return all
 }
 
-// awaitBusyPreload waits until the nodes have a model. Their Pods have to stall meanwhile, and their peers have to yield to them.
+// awaitBusyPreload waits until the nodes have a model. Their Pods have to stall meanwhile, and their peers have to
+// measure the Pods.
 func awaitBusyPreload(t *testing.T, model string, nodes ...*busyNode) {
 	t.Helper()
 	began, before := time.Now(), map[*busyNode][]time.Duration{}
