@@ -7,6 +7,8 @@ import (
 	"runtime/debug"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shoal-project/shoal/internal/disk"
 )
 
 // deactivate marks the pages of the n bytes at off as the first ones to drop. The kernel drops them only when a process
@@ -27,7 +29,7 @@ func deactivate(f *os.File, off, n int64) (err error) {
 		return fmt.Errorf("madvise %s: %w", f.Name(), err)
 	}
 	pages := make([]byte, (n+pageSize()-1)/pageSize())
-	if err := mincore(m, pages); err != nil {
+	if err := disk.Mincore(m, pages); err != nil {
 		return fmt.Errorf("mincore %s: %w", f.Name(), err)
 	}
 	for first := 0; first < len(pages); first++ {

@@ -4,9 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shoal-project/shoal/internal/disk"
 )
 
 // span is a part of a file: n bytes at off.
@@ -82,18 +83,8 @@ func mapAndMincore(f *os.File, off, n int64) ([]byte, error) {
 		return nil, fmt.Errorf("map %s: %w", f.Name(), err)
 	}
 	pages := make([]byte, (n+pageSize()-1)/pageSize())
-	err = mincore(m, pages)
+	err = disk.Mincore(m, pages)
 	return pages, errors.Join(err, unix.Munmap(m))
-}
-
-// mincore is mincore(2), which x/sys/unix does not have. m is not empty, and pages has a byte for each page of m.
-func mincore(m, pages []byte) error {
-	_, _, errno := unix.Syscall(unix.SYS_MINCORE,
-		uintptr(unsafe.Pointer(unsafe.SliceData(m))), uintptr(len(m)), uintptr(unsafe.Pointer(unsafe.SliceData(pages))))
-	if errno != 0 {
-		return errno
-	}
-	return nil
 }
 
 // dropPages drops the file from the page cache, except for pages that a process has mapped or that are not on the disk
