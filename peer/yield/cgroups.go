@@ -39,6 +39,9 @@ type cgroups struct {
 	own       map[string]string // this process's cgroup, by root; "" if it is not below that root
 	readers   map[string]*cgroupReader
 	sinceScan time.Duration
+
+	ownFile  string        // the CPU pressure of this process's cgroup; "" if that is not known
+	ownTotal time.Duration // in that file, at the last call of readStarved
 }
 
 // cgroupReader reads the pressure files of one cgroup.
@@ -80,6 +83,15 @@ func (c *cgroups) read(elapsed time.Duration) (pods []*pod, ok bool) {
 	return pods, len(pods) > 0 || c.hasShoalPods
 }
 
+// readStarved returns the share of the time since the last call in which this process wanted a CPU and had none. That is
+// 0 if it is not known, as before Linux 5.13.
+func (c *cgroups) readStarved(elapsed time.Duration) float64 {
+	text, _ := os.ReadFile(c.ownFile)
+	before := c.ownTotal
+	c.ownTotal, _ = parseTotal(text, "full")
+	return min(max(0, float64(c.ownTotal-before)/float64(elapsed)), 1)
+}
+
 // scan opens new cgroups, and closes those that were removed.
 func (c *cgroups) scan() {
 	found := map[string]bool{}
@@ -92,6 +104,9 @@ func (c *cgroups) scan() {
 		if !ok {
 			own, ok = c.self.findCgroup(root, maxWalk)
 			c.own[root], c.includesSelf = own, c.includesSelf || !ok
+		}
+		if own != "" {
+			c.ownFile = filepath.Join(own, CPU.String()+".pressure")
 		}
 		shoal := shoalPods(root, c.kubeletDir)
 		if len(shoal) > 0 {
@@ -153,7 +168,7 @@ func (r *cgroupReader) readStalls(elapsed time.Duration) (s Stalls, err error) {
 		if n == 0 && err != nil {
 			return s, err
 		}
-		total, err := parseTotal(r.buf[:n])
+		total, err := parseTotal(r.buf[:n], "some")
 		if err != nil {
 			return s, err
 		}

@@ -139,6 +139,29 @@ func TestOwnCgroupIsIgnored(t *testing.T) {
 	expectStalls(t, g, time.Second, Stalls{CPU: 0.02})
 }
 
+// TestStarved: the line "full" of its own cgroup says how long this process has waited for a CPU.
+func TestStarved(t *testing.T) {
+	root := t.TempDir()
+	own := newFakeCgroup(t, filepath.Join(root, "own"))
+	own.setProcesses(t, os.Getpid())
+	g, err := newCgroups([]string{root}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer g.Close()
+	g.read(time.Second)
+	if got := g.readStarved(time.Second); got != 0 {
+		t.Errorf("without that line: %v", got)
+	}
+	text := "some avg10=0.00 total=900000\nfull avg10=0.00 total=400000\n"
+	if err := os.WriteFile(filepath.Join(string(own), "cpu.pressure"), []byte(text), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if first, second := g.readStarved(time.Second), g.readStarved(time.Second); first != 0.4 || second != 0 {
+		t.Errorf("%v, and then %v", first, second)
+	}
+}
+
 // TestShoalPodsAreIgnored: the stalls of Shoal's own Pods do not count, with either driver of the kubelet, and in any class.
 func TestShoalPodsAreIgnored(t *testing.T) {
 	const mirror, serving = "0a1b2c3d-0000-4000-8000-00000000000a", "0a1b2c3d-0000-4000-8000-00000000000b"

@@ -4,17 +4,12 @@
 //	each slice:  how long did each Pod wait?  -->  regulator  -->  transfers run or pause in the next slice
 //	             (pressure stall information)
 //
-// # Slices
+// The Governor limits the share of time in which transfers run, and not their rate. That share is at least a third, so a
+// transfer keeps a part of its speed, although nobody knows that speed (regulator.go, and ADR 33).
 //
-// The Governor limits the share of time in which transfers run, and not their rate. That share is at least a third. So
-// a transfer keeps a part of its speed, although the Governor does not know that speed, and no wrong guess can hold it
-// back for longer (regulator.go, and ADR 33).
-//
-// # Who causes the stalls
-//
-// Pods also stall without a transfer: they reach their CPU limit, or read from a slow disk. So while a Pod stalls and
-// something is transferred, the Governor makes trials: transfers run in one slice, and pause in the one beside it. Only
-// a difference that many trials have shown slows transfers down (effect.go).
+// Pods also stall without a transfer: they reach their CPU limit, or read from a slow disk. So the Governor makes trials:
+// transfers run in one slice, and pause in the one beside it. Only a difference that many trials have shown slows
+// transfers down (effect.go).
 //
 // # Priority of the process
 //
@@ -45,8 +40,6 @@
 // A node without such cgroups has no Pods to measure. Instead, a thread with normal priority measures how long it waits
 // for a CPU after it wakes up (probe_linux.go). There is no such probe for disk and memory. The same
 // applies to a node with cgroup v1 only. The log and a metric say what is measured (mode.go).
-//
-// # Limiters
 //
 // A limiter without a limit is set to Unlimited, never to rate.Inf. The BitTorrent library does not check the length of
 // a request while the limit is rate.Inf. It panics if that request is served after the limit has become finite, which a

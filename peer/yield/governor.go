@@ -209,7 +209,9 @@ func (g *Governor) takeSamples(ctx context.Context, chooser *priorityChooser) {
 		last, before = now, total
 		pods, witness, err := g.readStalls(s.elapsed)
 		g.announce(ctx, g.modeOf(witness, err), err)
-		s.pods = pods
+		if s.pods = pods; g.cgroups != nil {
+			s.starved = g.cgroups.readStarved(s.elapsed)
+		}
 		next := r.step(s)
 		timer.Reset(next.length)
 		g.begin(next, awaited)

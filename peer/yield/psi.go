@@ -2,7 +2,6 @@ package yield
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"strconv"
 	"time"
@@ -35,13 +34,13 @@ func (r Resource) String() string {
 // Stalls holds, for each Resource, the fraction of time (0 to 1) in which at least one task was waiting.
 type Stalls [resources]float64
 
-// parseTotal returns the total in the line "some" of a pressure file. That is the time since boot in which at least one
-// task was stalled, in microseconds. The averages in the same line are not useful: the shortest one covers ten seconds,
-// and the slowest requests of a Pod occur in the first second.
-func parseTotal(b []byte) (time.Duration, error) {
+// parseTotal returns the total in a line of a pressure file. That is the time since boot in which at least one task was
+// stalled for the line "some", and in which all were for "full". The averages in the same line are not useful: the
+// shortest one covers ten seconds.
+func parseTotal(b []byte, kind string) (time.Duration, error) {
 	for line := range bytes.Lines(b) {
 		fields := bytes.Fields(line)
-		if len(fields) == 0 || string(fields[0]) != "some" {
+		if len(fields) == 0 || string(fields[0]) != kind {
 			continue
 		}
 		for _, f := range fields[1:] {
@@ -55,9 +54,9 @@ func parseTotal(b []byte) (time.Duration, error) {
 			}
 			return time.Duration(us) * time.Microsecond, nil
 		}
-		return 0, errors.New("pressure file: the line \"some\" has no total")
+		return 0, fmt.Errorf("pressure file: the line %q has no total", kind)
 	}
-	return 0, errors.New("pressure file: there is no line \"some\"")
+	return 0, fmt.Errorf("pressure file: there is no line %q", kind)
 }
 
 // parseRunDelay returns the second field of a schedstat file: how long the thread was ready to run and had no CPU, in

@@ -26,7 +26,7 @@ func TestParseTotal(t *testing.T) {
 		{in: "some total=9223372036854775807\n", err: "no time"},
 		{in: "some total=many\n", err: "no time"},
 	} {
-		got, err := parseTotal([]byte(c.in))
+		got, err := parseTotal([]byte(c.in), "some")
 		if c.err == "" && (err != nil || got != c.want) {
 			t.Errorf("parseTotal(%q) = %v, %v; want %v", c.in, got, err, c.want)
 		}
@@ -60,7 +60,7 @@ func FuzzPressure(f *testing.F) {
 	f.Add([]byte("some total=1"))
 	f.Add([]byte("some avg10= total=\x00\n"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if d, err := parseTotal(b); d < 0 || err != nil && d != 0 {
+		if d, err := parseTotal(b, "some"); d < 0 || err != nil && d != 0 {
 			t.Errorf("%v, %v", d, err)
 		}
 	})

@@ -56,7 +56,8 @@ const (
 type sample struct {
 	elapsed time.Duration // can be longer than the slice
 	pods    []*pod
-	moved   rates // by the transfers that may be paused
+	moved   rates   // by the transfers that may be paused
+	starved float64 // the share of the time in which this process has waited for a CPU
 }
 
 // regulator decides in which slices transfers pause. It uses no clock and no files. It is not safe for concurrent use.
@@ -69,6 +70,7 @@ type regulator struct {
 	share   float64       // of the time in which transfers should run
 	owed    time.Duration // how much longer they should have run so far; negative if they have run too long
 	quiet   time.Duration // for how long transfers have run below quietRate
+	starved float64       // the average of sample.starved while transfers run
 
 	// These are only reported.
 	speeds rates    // smoothed, with their pauses
@@ -114,6 +116,7 @@ func (r *regulator) addRunning(s sample, weight float64) {
 	for _, p := range s.pods {
 		p.addRunning(weight)
 	}
+	r.starved += weight * (s.starved - r.starved)
 	r.quiet += s.elapsed
 	if s.moved[download]+s.moved[upload]+s.moved[background] > quietRate {
 		r.quiet = 0
@@ -138,7 +141,8 @@ func (r *regulator) chooseShare(pods []*pod) {
 			}
 		}
 	}
-	r.share = max(r.share, leastShare)
+	// Waiting for a CPU is not running. Otherwise, Pods that take half of the CPU would leave a sixth of the speed.
+	r.share = max(r.share, min(leastShare/(1-r.starved), trialShare))
 }
 
 // nextSlice returns the slice after the current one. Transfers run in half of a trial. The slices between two trials

@@ -79,6 +79,7 @@ type simulation struct {
 	*regulator
 	pods []*simulatedPod
 	late func() time.Duration // by how much a sample is late
+	busy float64              // the share of its time that the peer waits for a CPU
 	now  float64              // in seconds
 }
 
@@ -114,7 +115,8 @@ func (s *simulation) run(t transfer) outcome {
 		if sum.at < t.slowStart {
 			speed /= 10
 		}
-		now.moved[t.direction] = speed * ran / seconds
+		now.starved = s.busy * ran / seconds
+		now.moved[t.direction] = speed * ran * (1 - s.busy) / seconds
 		for _, p := range s.pods {
 			stalled := p.own(s.now, s.now+seconds)
 			if speed > 0 {
@@ -123,7 +125,7 @@ func (s *simulation) run(t transfer) outcome {
 			p.stalls[p.resource] = min(stalled/seconds, 1)
 		}
 		s.now += seconds
-		sum = totals{sum.at + seconds, sum.got + speed*ran, sum.free + speed*seconds}
+		sum = totals{sum.at + seconds, sum.got + now.moved[t.direction]*seconds, sum.free + speed*seconds}
 		history = append(history, sum)
 		for ; sum.at-history[minuteAgo].at >= 60; minuteAgo++ {
 			out.worstMinute = min(out.worstMinute, (sum.got-history[minuteAgo].got)/(sum.free-history[minuteAgo].free))
@@ -157,6 +159,7 @@ func TestHistories(t *testing.T) {
 				direction: direction(random.IntN(int(directions))), seconds: between(random, 5, 600),
 				speed: mib * math.Pow(10, between(random, 0, 4)), slowStart: between(random, 0, 10) * float64(random.IntN(2)),
 			}
+			next.seconds += next.slowStart // otherwise, a single slice could have most of its bytes
 			if n < 2 && seed%4 < 2 {
 				next.direction = []direction{upload, download}[n]
 			}
@@ -234,6 +237,18 @@ func TestShares(t *testing.T) {
 		out := s.run(transfer{seconds: 300, speed: 5000 * mib})
 		if out.share < c.least || out.share > c.most || c.least > 0.8 && out.slowed > 0 {
 			t.Errorf("%s: %+v, want %v to %v", name, out, c.least, c.most)
+		}
+	}
+}
+
+// TestStarvedPeer: pauses do not take the rest of a transfer's quarter if Pods take its CPU, too.
+func TestStarvedPeer(t *testing.T) {
+	for _, busy := range []float64{0, 0.2, 0.4, 0.6, 0.7} {
+		s := newSimulation(1, &simulatedPod{own: steady(0), caused: 0.4})
+		s.busy = busy
+		s.run(transfer{seconds: 30, speed: 500 * mib})
+		if out := s.run(transfer{seconds: 300, speed: 500 * mib}); out.share < 1./4 || out.share > 0.35 {
+			t.Errorf("a peer that waits %.1f of the time for a CPU: %+v", busy, out)
 		}
 	}
 }
