@@ -2,6 +2,7 @@ package busy
 
 import (
 	"context"
+	"crypto/sha256"
 	"os"
 	"runtime"
 	"slices"
@@ -25,15 +26,31 @@ func runBursts(ctx context.Context, _ []string) error {
 	}
 }
 
-// busyPod is a Pod that stalls by itself, because it runs into its CPU limit.
+// runSteps computes in steps of some milliseconds, with pauses of the same length, until ctx ends. Each step is a fixed
+// amount of work, so it takes longer if the CPU is shared.
+func runSteps(ctx context.Context, _ []string) error {
+	input := make([]byte, 8<<20)
+	pause := time.Hour
+	for {
+		began := time.Now()
+		sha256.Sum256(input)
+		pause = min(pause, time.Since(began))
+		if retry.Sleep(ctx, pause) != nil {
+			return nil
+		}
+	}
+}
+
+// busyPod is a helper with a CPU limit.
 type busyPod struct {
 	helper string
-	limit  int // millicores
+	limit  int // millicores; 0 means none
 }
 
 var (
 	burstyPod  = busyPod{"bursts", 500} // waits for about 60 ms once a second
 	limitedPod = busyPod{"hog", 300}    // waits for 70 ms of each 100
+	harmedPod  = busyPod{"steps", 0}    // waits only for the peer
 )
 
 // BenchmarkPreload measures how much longer a preload takes beside Pods that stall than on an idle node. The result is
@@ -42,7 +59,7 @@ var (
 // The node is one CPU, and the links have no limit, so the Pods take their CPU time directly from the preload. They
 // request one CPU each, and the peer 400m, as in the chart. The mirror and the rest use the other CPUs.
 func BenchmarkPreload(b *testing.B) {
-	mib := int64(3072) // a shorter preload would end before the peer has slowed it down
+	mib := int64(3072) // the peer needs 5 to 10 seconds to slow a preload down
 	if s := os.Getenv("SHOAL_BENCH_PRELOAD_MIB"); s != "" {
 		var err error
 		mib, err = strconv.ParseInt(s, 10, 64)
@@ -69,6 +86,7 @@ func BenchmarkPreload(b *testing.B) {
 		{"bursts", []busyPod{burstyPod}},
 		{"limit", []busyPod{limitedPod}},
 		{"both", []busyPod{burstyPod, limitedPod}},
+		{"harmed", []busyPod{harmedPod}},
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			r := &region{r.Region, b, r.registry}

@@ -35,6 +35,7 @@ var helpers = map[string]func(ctx context.Context, args []string) error{
 	"load":    runLoad,
 	"busy":    runBusy,
 	"bursts":  runBursts,
+	"steps":   runSteps,
 	"hog":     runHog,
 	"pull":    runPull,
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	units "github.com/docker/go-units"
 	"golang.org/x/sys/unix"
 
 	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
@@ -59,12 +60,16 @@ func servingComesFirst(b *testing.B, mode string, mib int64) {
 	check(b, err)
 	r.run("push", dir, r.reference("v1"), "--allow-incomplete", "--state", b.TempDir())
 	limit := cmp.Or(os.Getenv("SHOAL_BENCH_YIELD_RATE"), "50MiB")
+	perSender, err := units.RAMInBytes(limit)
+	check(b, err)
+	fromBoth := strconv.FormatInt(2*perSender, 10) // without a limit of their own, receivers would turn to the mirror
 	r.addNode("sender", "--no-yield", "--max-upload", limit)
-	r.addNode("second", "--no-yield", "--max-upload", limit)
-	r.addNode("third", "--no-yield", "--max-upload", "1KiB")
+	r.addNode("second", "--no-yield", "--max-upload", limit, "--max-download", limit)
+	r.addNode("third", "--no-yield", "--max-upload", "1KiB", "--max-download", fromBoth)
 	flags := map[string][]string{"pods": {"--yield-to", group.pressure}, "off": {"--no-yield"}}[mode]
-	onNodeCPU(b, func() { r.addNode("measured", flags...) })
+	onNodeCPU(b, func() { r.addNode("measured", append(flags, "--max-download", fromBoth)...) })
 	r.deliver("v1", "sender")
+	unix.Sync() // otherwise, the push would still be written during the first measurement
 
 	during := func(nodes ...string) latencies {
 		finish := serving.load(b)
