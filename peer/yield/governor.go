@@ -79,7 +79,8 @@ type Governor struct {
 	passed   [directions]atomic.Int64 // bytes that have passed the Wait functions
 	cgroups  *cgroups
 	probe    *cpuProbe
-	metered  pod // what Config.Meter or the probe measures
+	metered  pod    // what Config.Meter or the probe measures
+	seed     uint64 // for the order of the slices in a trial
 	hurry    chan struct{}
 	mode     atomic.Pointer[string] // nil before the first sample
 
@@ -96,6 +97,7 @@ func New(cfg Config) (*Governor, error) {
 		return nil, err
 	}
 	g := &Governor{cfg: cfg, log: cfg.Logger, hurry: make(chan struct{}, 1), max: rates{maxRate(cfg.MaxDownload), maxRate(cfg.MaxUpload), Unlimited}}
+	g.seed = rand.Uint64()
 	for d := range g.limiters {
 		g.limiters[d] = rate.NewLimiter(rate.Limit(g.max[d]), Burst)
 	}
@@ -176,7 +178,7 @@ func (g *Governor) takeSamples(ctx context.Context, chooser *priorityChooser) {
 		defer g.cgroups.Close()
 	}
 	defer g.begin(slice{}, false) // otherwise a transfer that continues after Run could keep the limit of a pause
-	r := newRegulator(g.cfg.Targets, g.cfg.Interval, rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())))
+	r := newRegulator(g.cfg.Targets, g.cfg.Interval, rand.New(rand.NewPCG(g.seed, 0)))
 	timer := time.NewTimer(r.current.length)
 	defer timer.Stop()
 	before, last := g.moved(), time.Now()
@@ -209,7 +211,8 @@ func (g *Governor) takeSamples(ctx context.Context, chooser *priorityChooser) {
 		last, before = now, total
 		pods, witness, err := g.readStalls(s.elapsed)
 		g.announce(ctx, g.modeOf(witness, err), err)
-		if s.pods = pods; g.cgroups != nil {
+		s.pods = pods
+		if g.cgroups != nil {
 			s.starved = g.cgroups.readStarved(s.elapsed)
 		}
 		next := r.step(s)

@@ -62,6 +62,7 @@ func runNode(t *testing.T, culprit direction, cfg Config) *node {
 	if n.Governor, err = New(cfg); err != nil {
 		t.Fatal(err)
 	}
+	n.seed = 1
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -173,7 +174,8 @@ func TestAwaited(t *testing.T) {
 		awaited.Store(true)
 		n.Hurry()
 		synctest.Wait()
-		if delay := n.Download().ReserveN(time.Now(), Burst).Delay(); delay > 2*time.Millisecond {
+		const rest = DefaultInterval / (Unlimited / pauseRate) // the bytes that a pause has reserved take that long now
+		if delay := n.Download().ReserveN(time.Now(), Burst).Delay(); delay > rest {
 			t.Errorf("as soon as a Pod waits, a download waits for %v", delay)
 		}
 	})
