@@ -83,6 +83,9 @@ spec:
           readOnly: true
         - mountPath: /state
           name: state
+        - mountPath: /var/run/shoal-component
+          name: shoal-component
+          readOnly: true
         - mountPath: /secrets/access
           name: secret-a
           readOnly: true
@@ -117,6 +120,8 @@ spec:
               path: token
       - emptyDir: {}
         name: state
+      - downwardAPI: {}
+        name: shoal-component
       - name: secret-a
         secret:
           defaultMode: 288
