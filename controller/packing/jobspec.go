@@ -234,8 +234,10 @@ func newPodSpec(serviceAccount string, task jobTask, cfg JobConfig) corev1.PodSp
 		{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Audience: podtoken.Audience, Path: "token"}},
 	}}})
 	mount("state", stateMount, corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}})
-	// By this empty volume, the node's peer knows Shoal's own Pods. It does not slow transfers down for them.
-	mount("shoal-component", "/var/run/shoal-component", corev1.VolumeSource{DownwardAPI: &corev1.DownwardAPIVolumeSource{}})
+	// By the name of this volume, the node's peer knows Shoal's own Pods. It does not slow transfers down for them.
+	mount("shoal-component", "/var/run/shoal-component", corev1.VolumeSource{DownwardAPI: &corev1.DownwardAPIVolumeSource{
+		Items: []corev1.DownwardAPIVolumeFile{{Path: "pod", FieldRef: &corev1.ObjectFieldSelector{APIVersion: "v1", FieldPath: "metadata.name"}}},
+	}})
 	if claim := task.Spec.ModelSource.PVC; claim != nil {
 		// The volume has to be read-only, and not just the mount: otherwise the kubelet may change the group of its files.
 		mount("volume", volumeMount, corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim.ClaimName, ReadOnly: true}})

@@ -14,7 +14,7 @@ const (
 	cgroupMount = "/sys/fs/cgroup"
 	// maxWalk limits how many cgroups are searched for this process. A node with 110 Pods has about 400.
 	maxWalk = 8192
-	// markerVolume is the kubelet's folder for an empty volume that all Pods of Shoal have.
+	// markerVolume is the kubelet's folder for a volume that all Pods of Shoal have.
 	markerVolume = "volumes/kubernetes.io~downward-api/shoal-component"
 )
 

@@ -174,7 +174,7 @@ https://shoal-registry.{{ include "shoal.namespace" . }}.svc:7077
           path: ca/ca.crt
 {{- end }}
 
-{{/* An empty volume by which the node's peer knows Shoal's own Pods. It does not slow transfers down for them. */}}
+{{/* A volume by whose name the node's peer knows Shoal's own Pods. It does not slow transfers down for them. */}}
 {{- define "shoal.markerMount" -}}
 - name: shoal-component
   mountPath: /var/run/shoal-component
@@ -182,7 +182,11 @@ https://shoal-registry.{{ include "shoal.namespace" . }}.svc:7077
 {{- end }}
 {{- define "shoal.markerVolume" -}}
 - name: shoal-component
-  downwardAPI: {}
+  downwardAPI:
+    items:
+    - path: pod
+      fieldRef:
+        fieldPath: metadata.name
 {{- end }}
 
 {{/* Probes of a Pod with a network of its own. */}}

@@ -120,7 +120,12 @@ spec:
               path: token
       - emptyDir: {}
         name: state
-      - downwardAPI: {}
+      - downwardAPI:
+          items:
+          - fieldRef:
+              apiVersion: v1
+              fieldPath: metadata.name
+            path: pod
         name: shoal-component
       - name: secret-a
         secret:
