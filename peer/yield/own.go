@@ -18,8 +18,8 @@ const (
 	markerVolume = "volumes/kubernetes.io~downward-api/shoal-component"
 )
 
-// podCgroupName finds the UID in the name of a Pod's cgroup: podUID with the kubelet's driver cgroupfs, and
-// kubepods-burstable-podUID.slice with systemd, where the UID has underscores in place of dashes.
+// podCgroupName finds the UID in the name of a Pod's cgroup. The kubelet's driver cgroupfs names it podUID. The driver
+// systemd names it kubepods-burstable-podUID.slice, with underscores for the UID's dashes.
 var podCgroupName = regexp.MustCompile(`(?:^|-)pod([0-9a-f_-]{32,36})(?:\.slice)?$`)
 
 // shoalPods returns the cgroups of Shoal's Pods below root. A mirror on this node stalls with each transfer from it, so

@@ -8,7 +8,7 @@ import (
 
 const (
 	// pauseRate is the highest limit during a pause: 16 GiB/s. The bytes of a pause can be reserved only a Burst at a
-	// time, which takes about 0.1 ms at this rate, and 64 times as long at Unlimited.
+	// time. That takes about 0.1 ms at this rate, and 64 times as long at Unlimited.
 	pauseRate = 16 << 30
 	// pauseGrace is how much longer than its slice a pause lasts. If the next slice is paused too, the Governor has this
 	// time to say so before the transfers wake up.
