@@ -4,6 +4,7 @@ package v1alpha1
 //
 // +kubebuilder:validation:XValidation:rule=`[has(self.oss), has(self.modelScope), has(self.huggingFace), has(self.s3), has(self.gcs), has(self.azureBlob), has(self.image) || has(self.registry), has(self.pvc)].filter(given, given).size() == 1`,message="give exactly one source: oss, modelScope, huggingFace, s3, gcs, azureBlob, image or pvc"
 // +kubebuilder:validation:XValidation:rule=`!has(self.image) && !has(self.registry) || !has(self.include) && !has(self.exclude)`,message="an image is copied as it is: remove include and exclude, or take the files from another source"
+// +kubebuilder:validation:XValidation:rule=`!has(self.image) && !has(self.registry) || !has(self.weights) && !has(self.quantization)`,message="an image is copied as it is: remove weights and quantization, or take the files from another source"
 // +kubebuilder:validation:XValidation:rule=`!has(self.image) || !has(self.registry) || self.image.reference == self.registry.reference`,message="registry is an earlier name of image: remove it"
 type ModelSource struct {
 	// A folder in a bucket of Alibaba Cloud OSS.
@@ -52,11 +53,31 @@ type ModelSource struct {
 	// +kubebuilder:validation:MinItems=1
 	// +kubebuilder:validation:MaxItems=32
 	Exclude []Glob `json:"exclude,omitempty"`
+	// Shoal: Which copies of the weights belong to the model, among the files that the patterns choose. One leaves out
+	// second copies, such as original/, or .bin beside complete safetensors. Default: All.
+	// +optional
+	Weights Weights `json:"weights,omitempty"`
+	// Shoal: Of the GGUF files, only those with this quantization belong to the model, for example Q4_K_M.
+	// +optional
+	// +kubebuilder:validation:MaxLength=64
+	// +kubebuilder:validation:Pattern=`^[A-Za-z0-9]([A-Za-z0-9_.-]*[A-Za-z0-9])?$`
+	Quantization string `json:"quantization,omitempty"`
 	// Shoal: Whether to pack the files even if the model looks incomplete, for example because a shard is missing or cut
 	// off. It is the same as --allow-incomplete of shoal push.
 	// +optional
 	AllowIncomplete bool `json:"allowIncomplete,omitempty"`
 }
+
+// Weights says which copies of a model's weights are packed.
+//
+// +kubebuilder:validation:Enum=All;One
+type Weights string
+
+// The values of Weights.
+const (
+	WeightsAll Weights = "All"
+	WeightsOne Weights = "One"
+)
 
 // OSSSource is a folder in an OSS bucket.
 //

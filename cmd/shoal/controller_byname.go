@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/shoal-project/shoal/controller"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/userinput"
 )
 
@@ -27,6 +28,8 @@ func (f *byNameFlags) register(fl *pflag.FlagSet) {
 	fl.StringVar(&p.HuggingFace, "by-name-hugging-face", "", "endpoint for their hf:// sources (default: Hugging Face itself)")
 	fl.StringVar(&p.ModelScope, "by-name-modelscope", "", "endpoint for their modelscope:// sources (default: ModelScope itself)")
 	fl.BoolVar(&p.Roles, "by-name-roles", false, "let these Pods use the cloud roles of --role-namespaces")
+	fl.StringVar(&p.Weights, "by-name-weights", modeluse.AllCopies, "default of the option weights for new Pods: one or all")
+	fl.BoolVar(&p.Enforce, "by-name-enforce", false, "evict such a Pod if it missed admission, has an owner other than a Job, and never became Ready")
 	fl.IntVar(&p.MaxModels, "by-name-max-models", 10, "number of models that the Pods of one namespace may name")
 	fl.StringVar(&f.maxSize, "by-name-max-size", "100Gi", "size of these models together")
 	fl.DurationVar(&p.IdleTime, "by-name-idle-time", 24*time.Hour, "how long such a model stays without a Pod")
@@ -40,6 +43,9 @@ func (f *byNameFlags) policy() (p controller.ByNamePolicy, err error) {
 	}
 	if p.MaxBytes < 1 || p.MaxModels < 1 || p.IdleTime < time.Second {
 		return p, errors.New("--by-name-max-size and --by-name-max-models have to be at least 1, and --by-name-idle-time 1s")
+	}
+	if p.Weights != modeluse.OneCopy && p.Weights != modeluse.AllCopies {
+		return p, fmt.Errorf("--by-name-weights is %q: write one or all", p.Weights)
 	}
 	return p, nil
 }

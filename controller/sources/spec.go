@@ -62,6 +62,12 @@ func SecretName(s *v1alpha1.ModelSource) string {
 // part of it, except the endpoints of S3, GCS and Azure, which identify the object store.
 func Identity(s *v1alpha1.ModelSource) string {
 	files := fmt.Sprint(s.Include, s.Exclude)
+	if s.Weights == v1alpha1.WeightsOne {
+		files += " weights=one"
+	}
+	if s.Quantization != "" {
+		files += " quantization=" + strings.ToUpper(s.Quantization)
+	}
 	switch {
 	case s.OSS != nil:
 		return fmt.Sprintf("oss %s %s %s %s", s.OSS.Region, s.OSS.Bucket, trimSlashes(s.OSS.Path), files)

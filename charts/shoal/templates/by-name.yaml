@@ -55,6 +55,7 @@ spec:
 {{- /* The controller's flags. Values are missing after helm upgrade --reuse-values; the flags have the same defaults. */ -}}
 {{- define "shoal.byNameArgs" -}}
 {{- $flags := dict "namespaces" "namespaces" "models" "models" "endpoints" "endpoints" "roles" "roles" "idleTime" "idle-time"
+  "weights" "weights" "enforce" "enforce"
   "maxModels" "max-models" "maxSize" "max-size" "huggingFaceEndpoint" "hugging-face" "modelScopeEndpoint" "modelscope" }}
 {{- range $name, $value := .Values.byName }}
 - {{ printf "--by-name-%s=%s" (get $flags $name) (join "," $value) | quote }}

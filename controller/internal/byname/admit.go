@@ -25,7 +25,8 @@ func (c *Controller) AdmitPod(ctx context.Context, pod *corev1.Pod, namespace st
 	if off := c.cfg.checkNamespace(namespace); off != nil {
 		return []string{off.Error()}, nil
 	}
-	models, err := modeluse.Parse(text)
+	modeluse.RecordWeights(pod, c.cfg.Weights)
+	models, err := modeluse.OfPod(pod.Annotations)
 	if err != nil {
 		return nil, err
 	}

@@ -102,7 +102,11 @@ func keepFields(o any) (any, error) {
 	case *corev1.Pod:
 		kept := &corev1.Pod{ObjectMeta: identity(o.ObjectMeta), Status: corev1.PodStatus{Phase: o.Status.Phase}}
 		if matters(o) {
-			kept.Annotations, kept.Spec.Volumes = map[string]string{modeluse.Annotation: o.Annotations[modeluse.Annotation]}, o.Spec.Volumes
+			kept.Spec.Volumes, kept.Status.Conditions = o.Spec.Volumes, o.Status.Conditions
+			kept.Annotations = map[string]string{
+				modeluse.Annotation:        o.Annotations[modeluse.Annotation],
+				modeluse.WeightsAnnotation: o.Annotations[modeluse.WeightsAnnotation],
+			}
 		}
 		return kept, nil
 	case *corev1.PersistentVolumeClaim:

@@ -186,7 +186,7 @@ func (p *planner) modelsOf(pod *corev1.Pod) (provided []modeluse.Model) {
 	if text == "" || !pod.DeletionTimestamp.IsZero() {
 		return nil
 	}
-	models, err := modeluse.Parse(text)
+	models, err := modeluse.OfPod(pod.Annotations)
 	if err = cmp.Or(p.checkNamespace(p.in.name), err); err != nil {
 		p.notes = append(p.notes, note{pod, reasonRefused, err.Error()})
 		return nil

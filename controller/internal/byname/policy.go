@@ -27,6 +27,10 @@ type Policy struct {
 	HuggingFace, ModelScope string
 	// Roles lets Pods use the cloud roles that the ModelDistributions of their namespace may use.
 	Roles bool
+	// Weights is the default of the option weights for new Pods: "one", or else all.
+	Weights string
+	// Enforce makes sure that no Pod of these namespaces stays without the models that it names.
+	Enforce bool
 	// MaxModels and MaxBytes limit the models of each namespace.
 	MaxModels int
 	MaxBytes  int64

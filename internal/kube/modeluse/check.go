@@ -44,6 +44,8 @@ var (
 	endpointRule  = rule{"endpoint", 255, whole(`https?://` + hostPort + `(/[\w.~/-]*)?`), "give an address without login or query"}
 	variableRule  = rule{"variable", 128, whole(`[A-Za-z_]\w*`), "use letters, digits and '_'"}
 	containerRule = rule{"container", 63, whole(dnsLabel), "give the name of one of the Pod's containers"}
+	weightsRule   = rule{"option weights", 64, whole(OneCopy + `|` + AllCopies), "write weights=one or weights=all"}
+	quantRule     = rule{"quantization", 64, whole(`[A-Z0-9]([A-Z0-9_.-]*[A-Z0-9])?`), "give one such as Q4_K_M"}
 	patternRule   = rule{
 		"pattern", 256, whole(`[^][{}\\=/#\-` + notInWord + `][^][{}\\=` + notInWord + `]*`),
 		"give one such as *.safetensors or original/, with ? for a space or another special character",
@@ -94,6 +96,7 @@ func (m Model) check() error {
 	return cmp.Or(
 		m.checkName(), revisionRule.checkOptional(m.Revision), regionRule.checkOptional(m.Region),
 		endpointRule.checkOptional(m.Endpoint), secretRule.checkOptional(m.Secret), variableRule.checkOptional(m.Variable),
+		weightsRule.checkOptional(m.Weights), quantRule.checkOptional(m.Quantization),
 		patternRule.check(m.Include...), patternRule.check(m.Exclude...), containerRule.check(m.Containers...),
 	)
 }
@@ -115,7 +118,7 @@ func (m Model) checkName() error {
 	}
 	switch {
 	case strings.ContainsAny(m.Name, ":?"):
-		return errors.New("the name has ':' or '?': a revision follows '@', and the option include chooses files")
+		return errors.New("the name has ':' or '?': write OWNER/NAME@REVISION, or OWNER/NAME:QUANTIZATION for a GGUF file")
 	case !hubcache.ValidName(m.Name) || len(m.Name) > longest || m.Kind == ModelScope && !hasSlash:
 		return fmt.Errorf("%.100q is not OWNER/NAME", m.Name)
 	}

@@ -46,6 +46,12 @@ type Model struct {
 	Account                  string
 	Region, Endpoint, Secret string
 	Include, Exclude         []string
+	// Weights is OneCopy, AllCopies, or "" for the Pod's default.
+	Weights string
+	// Quantization chooses among GGUF files. It is in upper case.
+	Quantization string
+	// Online lets the client of a model hub send requests.
+	Online bool
 	// Variable gets the path of the files. "" means SHOAL_MODEL, or SHOAL_MODEL_2 for the second model, and so on.
 	Variable string
 	// Containers get the model. None means all.
@@ -77,6 +83,11 @@ func (m Model) String() string {
 	add("endpoint", m.Endpoint)
 	add("include", m.Include...)
 	add("exclude", m.Exclude...)
+	add("weights", m.Weights)
+	add("quantization", m.Quantization)
+	if m.Online {
+		add("online", "true")
+	}
 	add("secret", m.Secret)
 	add("env", m.Variable)
 	add("container", m.Containers...)
@@ -85,7 +96,10 @@ func (m Model) String() string {
 
 // id is the same for entries that name the same files. Running Pods have it in their volumes, so it must never change.
 func (m Model) id() string {
-	m.Secret, m.Variable, m.Containers = "", "", nil
+	m.Secret, m.Variable, m.Containers, m.Online = "", "", nil, false
+	if m.Weights == AllCopies {
+		m.Weights = ""
+	}
 	return fmt.Sprintf("%.8x", sha256.Sum256([]byte(m.String())))
 }
 
@@ -114,7 +128,10 @@ func IsClaimName(name string) bool { return claimName.MatchString(name) }
 // if m names none. It may be "".
 func (m Model) Spec(cluster, mirror string) v1alpha1.ModelDistributionSpec {
 	clusters := &v1alpha1.ClusterTargets{Names: []v1alpha1.ClusterName{v1alpha1.ClusterName(cluster)}}
-	s := v1alpha1.ModelSource{Include: globs(m.Include), Exclude: globs(m.Exclude)}
+	s := v1alpha1.ModelSource{Include: globs(m.Include), Exclude: globs(m.Exclude), Quantization: m.Quantization}
+	if m.Weights == OneCopy {
+		s.Weights = v1alpha1.WeightsOne
+	}
 	endpoint, secret := v1alpha1.Endpoint(cmp.Or(m.Endpoint, mirror)), v1alpha1.SecretName(m.Secret)
 	onHub := v1alpha1.HuggingFaceSource{
 		Model: v1alpha1.ModelHubName(m.Name), Revision: v1alpha1.Revision(m.RevisionOrDefault()),

@@ -17,7 +17,7 @@ import (
 const maxBytes, maxModels = 8 << 10, 16
 
 const form = `Write a source and then its options, such as "hf://Qwen/Qwen3-8B" or ` +
-	`"hf://OWNER/NAME@REVISION secret=NAME include=*.json,*.safetensors"`
+	`"hf://OWNER/NAME@REVISION secret=NAME weights=one"`
 
 // Parse returns the models of an annotation, each in one spelling. An empty text names none.
 func Parse(text string) ([]Model, error) {
@@ -97,7 +97,8 @@ func parseEntry(words []string) (Model, error) {
 	if m.Revision == defaultBranch[m.Kind] {
 		m.Revision = ""
 	}
-	m.Endpoint = CleanEndpoint(m.Endpoint)
+	m.Endpoint, m.Quantization = CleanEndpoint(m.Endpoint), strings.ToUpper(m.Quantization)
+	m.Weights = strings.ToLower(m.Weights)
 	for _, list := range []*[]string{&m.Include, &m.Exclude, &m.Containers} {
 		slices.Sort(*list)
 		*list = slices.Compact(*list)
@@ -120,7 +121,7 @@ func parseSource(word string) (Model, error) {
 		word = scheme + "://" + rest
 	}
 	if at, onHub, err := modelhub.ParseURL(word); onHub {
-		m := Model{Kind: HuggingFace, Name: at.Model, Revision: at.Revision, Endpoint: at.Endpoint}
+		m := Model{Kind: HuggingFace, Name: at.Model, Revision: at.Revision, Endpoint: at.Endpoint, Quantization: at.Quantization}
 		if at.OnModelScope {
 			m.Kind = ModelScope
 		}
@@ -149,6 +150,10 @@ func (m *Model) options() (single map[string]*string, lists map[string]*[]string
 	lists = map[string]*[]string{"container": &m.Containers}
 	if m.Kind != Image {
 		single["endpoint"], lists["include"], lists["exclude"] = &m.Endpoint, &m.Include, &m.Exclude
+		single["weights"], single["quantization"] = &m.Weights, &m.Quantization
+	}
+	if m.Kind.IsModelHub() {
+		single["online"] = new(string) // see setOption
 	}
 	switch m.Kind {
 	case OSS, S3:
@@ -167,6 +172,10 @@ func (m *Model) setOption(name, value string) error {
 		return fmt.Errorf("%s:// has no option %.40q, only %s", m.Kind, name, strings.Join(known, ", "))
 	case value == "":
 		return fmt.Errorf("the option %s has no value", name)
+	case name == "online":
+		if m.Online = strings.EqualFold(value, "true"); !m.Online && !strings.EqualFold(value, "false") {
+			return errors.New("the option online is neither true nor false")
+		}
 	case lists[name] != nil:
 		*lists[name] = append(*lists[name], value)
 	case *single[name] != "" && *single[name] != value:

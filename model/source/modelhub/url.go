@@ -62,6 +62,9 @@ func ParseURL(name string) (l Location, ok bool, err error) {
 func (h hub) locate(name, rest string) (l Location, err error) {
 	l = h.at(h.endpoint)
 	if strings.HasPrefix(name, h.scheme) {
+		if m := quantized.FindStringSubmatch(rest); m != nil {
+			rest, l.Quantization = m[1]+m[3], m[2]
+		}
 		l.Model, l.Revision, _ = strings.Cut(rest, "@")
 		l.Model = strings.TrimSuffix(l.Model, "/")
 	} else if l.Model, l.Revision, l.Part, err = parsePage(rest); err != nil {
@@ -104,6 +107,8 @@ func withoutWebScheme(address string) string {
 }
 
 var (
+	// quantized matches OWNER/NAME:QUANT, as llama.cpp and vLLM write it. @REVISION may stand before or after :QUANT.
+	quantized = regexp.MustCompile(`^([^:@]+/[^:]+):([\w.-]+)(@[^:]*)?$`)
 	// modelPage matches the paths of both hubs' pages. Its groups are model, revision and path.
 	modelPage = regexp.MustCompile(`^/(?:models/)?([^/]+(?:/[^/]+)?)` +
 		`(?:/(?:tree|blob|resolve|raw|commit|file/view)/((?:refs/[^/]+/)?[^/]+)(?:/(.*))?|/files|/summary)?$`)
@@ -138,6 +143,8 @@ type Location struct {
 	Endpoint string
 	// Part is the folder or file that a web address has named, "" for the whole model.
 	Part string
+	// Quantization chooses among GGUF files, such as Q4_K_M. It may be "".
+	Quantization string
 }
 
 // Location returns which model s reads, without its token.

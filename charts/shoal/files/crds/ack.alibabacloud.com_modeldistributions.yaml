@@ -561,6 +561,12 @@ spec:
                     required:
                     - claimName
                     type: object
+                  quantization:
+                    description: 'Shoal: Of the GGUF files, only those with this quantization
+                      belong to the model, for example Q4_K_M.'
+                    maxLength: 64
+                    pattern: ^[A-Za-z0-9]([A-Za-z0-9_.-]*[A-Za-z0-9])?$
+                    type: string
                   registry:
                     description: |-
                       Shoal: An earlier name of image.
@@ -678,6 +684,14 @@ spec:
                     - message: 'prefix is an earlier name of path: remove it'
                       rule: '!has(self.path) || !has(self.prefix) || self.path ==
                         self.prefix'
+                  weights:
+                    description: |-
+                      Shoal: Which copies of the weights belong to the model, among the files that the patterns choose. One leaves out
+                      second copies, such as original/, or .bin beside complete safetensors. Default: All.
+                    enum:
+                    - All
+                    - One
+                    type: string
                 type: object
                 x-kubernetes-validations:
                 - message: 'give exactly one source: oss, modelScope, huggingFace,
@@ -690,6 +704,10 @@ spec:
                     or take the files from another source'
                   rule: '!has(self.image) && !has(self.registry) || !has(self.include)
                     && !has(self.exclude)'
+                - message: 'an image is copied as it is: remove weights and quantization,
+                    or take the files from another source'
+                  rule: '!has(self.image) && !has(self.registry) || !has(self.weights)
+                    && !has(self.quantization)'
                 - message: 'registry is an earlier name of image: remove it'
                   rule: '!has(self.image) || !has(self.registry) || self.image.reference
                     == self.registry.reference'
