@@ -27,11 +27,11 @@ func (*cpuProbe) thread() int { return 0 }
 
 func (*cpuProbe) pause() {}
 
-func setPriority(priority, int) error {
+func (*threads) set(priority, int) error {
 	return errors.New("only on Linux can the priority of all threads be lowered")
 }
 
-func canLeaveIdle() error { return setPriority(priorityIdle, 0) }
+func canLeaveIdle() error { return new(threads).set(priorityIdle, 0) }
 
 type usageMeter struct{}
 

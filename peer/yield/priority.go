@@ -36,10 +36,14 @@ type usage struct {
 	idle    time.Duration // by nobody
 }
 
+// threads has the priority that each thread of this process was given, by its ID.
+type threads map[int]priority
+
 // priorityChooser chooses the priority of this process.
 type priorityChooser struct {
 	current priority
 	quiet   int // steps in a row in which the process did almost nothing
+	threads threads
 }
 
 // step returns the priority for the next step. awaited means that a Pod or a person waits for a transfer.
@@ -75,7 +79,7 @@ func (g *Governor) newPriorityChooser() *priorityChooser {
 		return new(priorityChooser)
 	}
 	g.log.Info("the process does not use the lowest CPU priority, because it could not leave it again (this needs CAP_SYS_NICE)", "error", err)
-	if err := setPriority(priorityLow, 0); err != nil {
+	if err := new(threads).set(priorityLow, 0); err != nil {
 		g.log.Info("cannot lower the priority of the process", "error", err)
 	}
 	return nil
@@ -85,14 +89,11 @@ func (g *Governor) newPriorityChooser() *priorityChooser {
 func (g *Governor) choosePriority(chooser *priorityChooser, u usage, awaited bool) {
 	before := chooser.current
 	now := chooser.step(u, awaited)
-	if now == before {
-		return
-	}
 	var probe int
 	if g.probe != nil {
 		probe = g.probe.thread()
 	}
-	if err := setPriority(now, probe); err != nil {
+	if err := chooser.threads.set(now, probe); err != nil && now != before {
 		g.log.Warn("cannot change the priority of the process", "error", err)
 	}
 }

@@ -23,29 +23,33 @@ const (
 	maxPasses = 10
 )
 
-// setPriority sets the CPU priority of all threads of this process other than `except`. Unless p is priorityNormal, the
+// set sets the CPU priority of all threads of this process other than `except`. Unless p is priorityNormal, the
 // threads also get the lowest disk priority of the best-effort class. New threads inherit both. On Linux, both are
 // properties of a thread (setpriority(2), "C library/kernel differences").
+//
+// clone(2) copies the priority before it lists the new thread. A thread can therefore appear with the earlier priority
+// after set has returned. The next call corrects it.
 //
 // The CPU priority has an effect only among the threads of a cgroup. On Kubernetes, each Pod has its own cgroup, and
 // CPU time is divided between cgroups by their weights. The disk priority has an effect with the bfq I/O scheduler
 // (mq-deadline considers only the class). It does not affect data that the kernel writes back from the page cache.
-func setPriority(p priority, except int) error {
-	done := map[int]bool{except: true}
+func (t *threads) set(p priority, except int) error {
 	for range maxPasses {
 		tids, err := listThreads()
 		if err != nil {
 			return err
 		}
-		added := false
+		before, added := *t, false
+		*t = threads{}
 		for _, tid := range tids {
-			if done[tid] {
+			(*t)[tid] = p
+			if has, known := before[tid]; known && has == p || tid == except {
 				continue
 			}
 			if err := setThreadPriority(tid, p); err != nil {
 				return err
 			}
-			done[tid], added = true, true
+			added = true
 		}
 		if !added {
 			return nil

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"runtime"
 	"testing"
 	"time"
 
@@ -51,24 +52,44 @@ func changeAndCheck() error {
 	if err := canLeaveIdle(); err == nil {
 		priorities = []priority{priorityIdle, priorityNormal, priorityLow, priorityIdle}
 	}
-	for _, p := range priorities {
-		if err := setPriority(p, 0); err != nil {
+	var all threads
+	step := func(p priority) error {
+		tids, err := listThreads() // a thread that appears later is for the next step
+		return errors.Join(err, all.set(p, 0), checkThreads(tids, p))
+	}
+	for i, p := range priorities {
+		if err := step(p); err != nil {
 			return err
 		}
 		startThreads()
-		if err := checkThreads(p); err != nil {
+		if err := startLateThread(all, priorities[max(i-1, 0)], block); err != nil {
+			return err
+		}
+		if err := step(p); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// checkThreads returns an error if a thread of this process does not have the priority.
-func checkThreads(p priority) error {
-	tids, err := listThreads()
-	if err != nil {
-		return err
+// startLateThread leaves a thread that known lacks with the earlier priority, as a slow clone(2) does.
+func startLateThread(known threads, earlier priority, block <-chan struct{}) error {
+	for {
+		started := make(chan int)
+		go func() {
+			runtime.LockOSThread()
+			started <- unix.Gettid()
+			<-block
+		}()
+		tid := <-started
+		if _, ok := known[tid]; !ok {
+			return setThreadPriority(tid, earlier)
+		}
 	}
+}
+
+// checkThreads returns an error if one of the threads does not have the priority.
+func checkThreads(tids []int, p priority) error {
 	nice, disk := int32(lowNice), uintptr(ioprioBestEffort<<ioprioClassShift|ioprioLowest)
 	if p == priorityNormal {
 		nice, disk = 0, ioprioBestEffort<<ioprioClassShift|ioprioNormal
@@ -85,6 +106,9 @@ func checkThreads(p priority) error {
 			return fmt.Errorf("thread %d of %d, priority %d: %+v", tid, len(tids), p, *got)
 		}
 		class, _, errno := unix.Syscall(unix.SYS_IOPRIO_GET, ioprioWhoProcess, uintptr(tid), 0)
+		if errno == unix.ESRCH { // that of canLeaveIdle ends
+			continue
+		}
 		if errno != 0 || class != disk {
 			return fmt.Errorf("thread %d: disk priority %#x, %w", tid, class, errno)
 		}
