@@ -47,6 +47,8 @@ type BuiltInConfig struct {
 	// Size and Class are those of its volume. Without a size, the controller leaves its Pod alone.
 	Size  resource.Quantity
 	Class string
+	// AutoSize lets a new volume be larger than Size if the models of annotations need that. It never changes a volume.
+	AutoSize bool
 	// Patience is how long it waits for the node with its disk. Default: 10 minutes.
 	Patience time.Duration
 }
@@ -118,7 +120,8 @@ func addBuiltIn(mgr ctrl.Manager, cfg Config) (*hub.BuiltInRegistry, error) {
 		return registry, nil
 	}
 	pod, err := registrypod.Add(mgr, registrypod.Config{
-		Namespace: cfg.Namespace, Size: b.Size, Class: b.Class, Patience: b.Patience, HasPeers: cfg.Member != nil,
+		Namespace: cfg.Namespace, Size: volumeSize(cfg), KeepSize: b.AutoSize,
+		Class: b.Class, Patience: b.Patience, HasPeers: cfg.Member != nil,
 		Images: registry.Client.Images, CheckSource: sourceChecker(mgr, cfg), Log: cfg.Log,
 	})
 	if err != nil {
@@ -138,4 +141,13 @@ func sourceChecker(mgr ctrl.Manager, cfg Config) func(context.Context, *v1alpha1
 		packer := packing.Packer{Registries: clients, OpenSource: models.OpenSource, Log: cfg.Log}
 		return packer.CheckSource(ctx, md)
 	}
+}
+
+// volumeSize returns the size of the built-in registry's volume. During a rollout, a namespace can have its limit twice.
+func volumeSize(cfg Config) resource.Quantity {
+	b := cfg.Hub.BuiltIn
+	if !b.AutoSize || len(cfg.ByName.Namespaces) == 0 {
+		return b.Size
+	}
+	return *resource.NewQuantity(max(b.Size.Value(), cfg.ByName.VolumeFor(2*cfg.ByName.MaxBytes)), resource.BinarySI)
 }

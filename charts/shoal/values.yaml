@@ -70,7 +70,7 @@ byName:
   enforce: false
   # How many such models each namespace may have
   maxModels: 10
-  # Size of these models together, in each namespace
+  # Size of these models together, in each namespace. Of two versions of a model, only the larger counts
   maxSize: 100Gi
   # How long such a model stays without a Pod
   idleTime: 24h
@@ -157,8 +157,8 @@ registry:
   # Whether the hub runs the [built-in registry](../../docs/registries.md#use-the-built-in-registry), for models that name no other one. It runs on the nodes of `controller.nodeSelector` and `controller.tolerations`, unless it has its own
   enabled: true
   storage:
-    # Size of its volume. You can raise it later if the StorageClass allows that. It does not limit the disk of a node
-    size: 100Gi
+    # Size of its volume. You can raise it later if the StorageClass allows that. It does not limit the disk of a node. Empty: a new volume gets 100Gi, or with `byName.namespaces` [room for twice `byName.maxSize`](../../docs/by-name.md#large-models)
+    size: ""
     # StorageClass of its volume. Empty: the default class of the cluster, else the disk of a node
     className: ""
   # How much of its volume it leaves free, as a share or in bytes. Empty: `peer.keepFree`. Use `1GiB` for a volume that nothing else uses

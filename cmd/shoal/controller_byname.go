@@ -16,8 +16,9 @@ import (
 
 // byNameFlags say which models Pods may name in the annotation shoal.dev/use.
 type byNameFlags struct {
-	allowed controller.ByNamePolicy
-	maxSize string
+	allowed  controller.ByNamePolicy
+	maxSize  string
+	keepFree keepFree
 }
 
 func (f *byNameFlags) register(fl *pflag.FlagSet) {
@@ -33,11 +34,17 @@ func (f *byNameFlags) register(fl *pflag.FlagSet) {
 	fl.IntVar(&p.MaxModels, "by-name-max-models", 10, "number of models that the Pods of one namespace may name")
 	fl.StringVar(&f.maxSize, "by-name-max-size", "100Gi", "size of these models together")
 	fl.DurationVar(&p.IdleTime, "by-name-idle-time", 24*time.Hour, "how long such a model stays without a Pod")
+	fl.Var(&f.keepFree, "by-name-registry-keep-free", "--keep-free of the built-in registry, to compute the volume that these models need")
+	fl.StringVar(&p.Release, "by-name-release", "shoal", "name of Helm's release, for the command that raises a limit")
+	fl.StringVar(&p.ReleaseNamespace, "by-name-release-namespace", "", "namespace of that release (default: --namespace)")
 }
 
 // policy checks the flags.
 func (f *byNameFlags) policy() (p controller.ByNamePolicy, err error) {
 	p = f.allowed
+	if p.RegistryKeepsPercent = f.keepFree.percent; f.keepFree.percent == 0 {
+		p.RegistryKeepsBytes = int64(f.keepFree.bytes)
+	}
 	if p.MaxBytes, err = userinput.ParseSize(f.maxSize); err != nil {
 		return p, fmt.Errorf("--by-name-max-size: %w", err)
 	}

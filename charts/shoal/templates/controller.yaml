@@ -127,7 +127,12 @@ spec:
         {{- end }}
         {{- if include "shoal.hasRegistry" . }}
         - --built-in-registry={{ include "shoal.registry" . }}
-        - --built-in-registry-size={{ ((.Values.registry).storage).size | default "100Gi" }}
+        - --built-in-registry-size={{ ((.Values.registry).storage).size | default "auto" }}
+        {{- if include "shoal.byName" . }}
+        - --by-name-registry-keep-free={{ (.Values.registry).keepFree | default .Values.peer.keepFree }}
+        - --by-name-release={{ .Release.Name }}
+        - --by-name-release-namespace={{ .Release.Namespace }}
+        {{- end }}
         {{- with ((.Values.registry).storage).className }}
         - --built-in-registry-class={{ . }}
         {{- end }}

@@ -27,6 +27,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/source"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
@@ -110,7 +111,7 @@ func keepFields(o any) (any, error) {
 		}
 		return kept, nil
 	case *corev1.PersistentVolumeClaim:
-		spec := corev1.PersistentVolumeClaimSpec{VolumeName: o.Spec.VolumeName}
+		spec := corev1.PersistentVolumeClaimSpec{VolumeName: o.Spec.VolumeName, Resources: o.Spec.Resources}
 		return &corev1.PersistentVolumeClaim{ObjectMeta: identity(o.ObjectMeta), Spec: spec}, nil
 	}
 	return o, nil
@@ -176,7 +177,27 @@ func (c *Controller) read(ctx context.Context, name string, modelsFrom client.Re
 	slices.SortFunc(in.pods, func(a, b corev1.Pod) int {
 		return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(a.Name, b.Name))
 	})
+	needsRoom := func(md v1alpha1.ModelDistribution) bool { return md.Status.NeededBytes > 0 || failure(&md) != nil }
+	if err == nil && slices.ContainsFunc(in.models, needsRoom) {
+		in.registry, err = c.readRegistry(ctx)
+	}
 	return in, err
+}
+
+func (c *Controller) readRegistry(ctx context.Context) (r registry, err error) {
+	key := client.ObjectKey{Namespace: c.cfg.Namespace, Name: builtin.Name}
+	claim, err := find(ctx, c.cache, key, &corev1.PersistentVolumeClaim{})
+	if claim != nil && claim.Spec.VolumeName != builtin.Name { // that volume is the disk of a node
+		r.volume = claim.Spec.Resources.Requests.Storage().Value()
+	}
+	var models v1alpha1.ModelDistributionList
+	err = errors.Join(err, c.client.List(ctx, &models, client.UnsafeDisableDeepCopy))
+	for i := range models.Items {
+		if status := &models.Items[i].Status; status.BuiltInImage != "" {
+			r.stored += status.Bytes
+		}
+	}
+	return r, err
 }
 
 // write carries out a plan, and returns the errors by ModelDistribution. It leaves an object alone that has changed

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/internal/builtin"
 )
 
 // Reasons of the Events of Pods. All but the first are warnings.
@@ -25,6 +26,7 @@ const (
 	reasonNameTaken = "ModelNameTaken"
 	reasonLimit     = "ModelOverLimit"
 	reasonFailed    = "ModelFailed"
+	reasonWarning   = "ModelWarning"
 )
 
 const missedAdvice = " is not mounted: Shoal did not see the annotation when the Pod was created. Create the Pod again. " +
@@ -50,8 +52,9 @@ func failure(md *v1alpha1.ModelDistribution) *metav1.Condition {
 	return nil
 }
 
-// describe returns what the Pods of r wait for. Once md is Ready, the member tells them.
-func (r *request) describe(md *v1alpha1.ModelDistribution) note {
+// describe returns what the Pods of r wait for. Once md is Ready, the member tells them. enlarge is the command
+// that enlarges the built-in registry, if that may be too small.
+func (r *request) describe(md *v1alpha1.ModelDistribution, enlarge string) note {
 	if apimeta.IsStatusConditionTrue(md.Status.Conditions, v1alpha1.ConditionReady) {
 		return note{}
 	}
@@ -66,6 +69,8 @@ func (r *request) describe(md *v1alpha1.ModelDistribution) note {
 	}
 	message := conditions.Truncate(failed.Message, conditions.MaxMessageBytes*2/3)
 	switch {
+	case enlarge != "" && strings.Contains(failed.Message, builtin.SizeValue):
+		message += ". To make room, run `" + enlarge + "`"
 	case failed.Type != v1alpha1.ConditionSourceResolved:
 	case r.Secret == "":
 		message += ". For a login, add secret=NAME to the annotation"
@@ -105,7 +110,10 @@ func (t *teller) tell(notes []note, now time.Time) (unfinished bool) {
 	for _, n := range notes {
 		// The ID of a request follows in brackets, and changes with each try. The recorder takes Events with the same
 		// action for repetitions, and drops their message.
-		gist, _, _ := strings.Cut(n.message, " (")
+		gist := n.message
+		if n.reason == reasonFailed {
+			gist, _, _ = strings.Cut(gist, " (")
+		}
 		key := toldNote{n.pod.UID, "Use-" + digest.FromString(gist).Encoded()[:8]}
 		if _, ok := t.told[key]; ok {
 			continue

@@ -17,7 +17,7 @@ func TestPodHearsOfMissingSignature(t *testing.T) {
 		Type: v1alpha1.ConditionReady, Status: metav1.ConditionFalse, Reason: conditions.ReasonNotSigned,
 		Message: strings.Repeat("long ", 180) + command,
 	}}
-	if got := new(request).describe(&md); got.reason != reasonFailed || !strings.Contains(got.message, command) {
+	if got := new(request).describe(&md, ""); got.reason != reasonFailed || !strings.Contains(got.message, command) {
 		t.Errorf("%+v", got)
 	}
 }

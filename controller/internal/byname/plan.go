@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/docker/go-units"
 	"github.com/opencontainers/go-digest"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
@@ -42,6 +41,8 @@ type namespace struct {
 	pods   []corev1.Pod // that have not ended, the oldest first
 	models []v1alpha1.ModelDistribution
 	claims []corev1.PersistentVolumeClaim
+	// registry is known only while a model waits for room, or has failed.
+	registry registry
 }
 
 // actions is what to do in a namespace.
@@ -72,11 +73,10 @@ type planner struct {
 
 	in     namespace
 	models map[string]*v1alpha1.ModelDistribution // copies, with the planned changes
-	// count and bytes are what counts against the limits. unused are the models among them that have no Pod.
-	count  int
-	bytes  int64
-	unused []unusedModel
-	now    time.Time
+	// counted are the models that count against the limits. unused are those among them that have no Pod.
+	counted versions
+	unused  []unusedModel
+	now     time.Time
 }
 
 type unusedModel struct {
@@ -86,7 +86,7 @@ type unusedModel struct {
 
 // plan decides what to do in a namespace. It is a pure function.
 func plan(cfg *Config, in namespace, now time.Time) actions {
-	p := planner{Config: cfg, in: in, now: now, models: map[string]*v1alpha1.ModelDistribution{}}
+	p := planner{Config: cfg, in: in, now: now, models: map[string]*v1alpha1.ModelDistribution{}, counted: versions{}}
 	used := map[string]bool{}
 	for i := range in.pods {
 		for _, name := range claimsOf(&in.pods[i]) {
@@ -99,7 +99,8 @@ func plan(cfg *Config, in namespace, now time.Time) actions {
 			p.age(md, used[md.Name])
 		}
 	}
-	for _, r := range p.requests() {
+	requests := p.requests()
+	for _, r := range requests {
 		if n := p.serve(r); n.reason != "" {
 			for _, n.pod = range r.pods {
 				if n.pod.Status.Phase == corev1.PodPending || n.reason == reasonNameTaken {
@@ -108,6 +109,7 @@ func plan(cfg *Config, in namespace, now time.Time) actions {
 			}
 		}
 	}
+	p.warn(requests)
 	for i := range in.models {
 		if from := &in.models[i]; !equality.Semantic.DeepEqual(from, p.models[from.Name]) {
 			p.change = append(p.change, change{from, p.models[from.Name]})
@@ -125,14 +127,9 @@ func claimsOf(pod *corev1.Pod) (names []string) {
 	return names
 }
 
-// reserved returns the bytes with which md counts. The hub packs no more than spec.maxBytes.
-func reserved(md *v1alpha1.ModelDistribution) int64 {
-	return max(*cmp.Or(md.Spec.MaxBytes, new(int64)), md.Status.Bytes)
-}
-
 // age counts a model, notes since when it is unused, and removes it when that was long enough.
 func (p *planner) age(md *v1alpha1.ModelDistribution, used bool) {
-	p.count, p.bytes = p.count+1, p.bytes+reserved(md) // until its removal has succeeded
+	p.counted[md.Name] = versionOf(md) // until its removal has succeeded
 	if used {
 		delete(md.Annotations, unusedAnnotation)
 		return
@@ -218,32 +215,12 @@ func (p *planner) serve(r *request) note {
 	switch err := p.checkName(r.Model, md, claim); {
 	case err != nil:
 		return note{reason: reasonNameTaken, message: err.Error() + ", and create the Pod again"}
-	case md == nil && p.count >= p.MaxModels:
-		return p.makeRoom(p.count+1-p.MaxModels, 0, "maxModels", fmt.Sprintf("%s has to wait: this namespace may have only %s",
-			r.Address(), conditions.Count(p.MaxModels, "model", "models")))
 	case md == nil:
-		md = &v1alpha1.ModelDistribution{
-			ObjectMeta: metav1.ObjectMeta{Namespace: p.in.name, Name: name, Labels: map[string]string{ownLabel: ownMark(p.in.name, name)}},
-			Spec:       p.specOf(r.Model),
-		}
-		md.Spec.MaxBytes = new(int64)
-		p.create, p.count = append(p.create, md), p.count+1
-		return note{}
+		return p.add(r)
 	case !isOwn(md):
-		return r.describe(md)
-	}
-	if needed := md.Status.NeededBytes; needed > reserved(md) {
-		if needed > p.MaxBytes {
-			return note{reason: reasonLimit, message: fmt.Sprintf("%s has %s, and this namespace may have only %s: choose fewer files "+
-				"with the option include, or raise Shoal's chart value byName.maxSize", r.Address(), size(needed), size(p.MaxBytes))}
-		}
-		if free := p.MaxBytes - p.bytes + reserved(md); needed > free {
-			return p.makeRoom(0, needed-free, "maxSize", fmt.Sprintf("%s has %s, and only %s of this namespace's %s are free",
-				r.Address(), size(needed), size(max(free, 0)), size(p.MaxBytes)))
-		}
-		p.bytes += needed - reserved(md)
-		md.Spec.MaxBytes = &needed
-		return note{}
+		return r.describe(md, "")
+	case md.Status.NeededBytes > reserved(md):
+		return p.grant(r, md)
 	}
 	// A Secret that works is replaced only when no Pod names it any more.
 	fails := md.Status.Digest == "" && failure(md) != nil
@@ -254,24 +231,51 @@ func (p *planner) serve(r *request) note {
 			return note{}
 		}
 	}
-	return r.describe(md)
+	if !fails {
+		return r.describe(md, "")
+	}
+	return r.describe(md, p.helmCommand(nil, reserved(md)))
 }
 
-func size(bytes int64) string { return units.BytesSize(float64(bytes)) }
+// add creates the ModelDistribution of a request, without room.
+func (p *planner) add(r *request) note {
+	name := r.ClaimName()
+	md := &v1alpha1.ModelDistribution{
+		ObjectMeta: metav1.ObjectMeta{Namespace: p.in.name, Name: name, Labels: map[string]string{ownLabel: ownMark(p.in.name, name)}},
+		Spec:       p.specOf(r.Model),
+	}
+	md.Spec.MaxBytes = new(int64)
+	wanted := p.counted.with(name, versionOf(md))
+	if p.countFits(wanted) {
+		p.create, p.counted = append(p.create, md), wanted
+		return note{}
+	}
+	problem := fmt.Sprintf("%s has to wait: this namespace may have only %s. ", r.Address(), conditions.Count(p.MaxModels, "model", "models"))
+	if p.makeRoom(wanted, p.countFits) {
+		return note{reason: reasonLimit, message: problem + removesUnused}
+	}
+	return note{reason: reasonLimit, message: problem + "End Pods with other models, or run `" + p.helmCommand(wanted, 0) + "`"}
+}
 
-// makeRoom removes the model that is unused the longest, if the unused ones have the count and bytes that are missing.
-// The next plan continues. value is the limit's name in the chart.
-func (p *planner) makeRoom(count int, bytes int64, value, problem string) note {
-	for _, u := range p.unused {
-		count, bytes = count-1, bytes-reserved(u.md)
+const removesUnused = "Shoal removes unused models within a minute"
+
+// grant gives md the room that it needs.
+func (p *planner) grant(r *request, md *v1alpha1.ModelDistribution) note {
+	grown := versionOf(md)
+	grown.bytes = min(md.Status.NeededBytes, maxBytes)
+	wanted := p.counted.with(md.Name, grown)
+	if p.bytesFit(wanted) {
+		md.Spec.MaxBytes, p.counted = new(grown.bytes), wanted
+		return note{}
 	}
-	if count > 0 || bytes > 0 {
-		return note{reason: reasonLimit, message: problem + ". Raise Shoal's chart value byName." + value +
-			", or end Pods with other models. A rollout needs room for the old model and the new one"}
+	problem := fmt.Sprintf("%s has %s, and this namespace may have only %s. ", r.Address(), size(grown.bytes), size(p.MaxBytes))
+	if _, total := wanted.usage(); grown.bytes <= p.MaxBytes {
+		problem = fmt.Sprintf("%s has %s, and only %s of this namespace's %s are free. ",
+			r.Address(), size(grown.bytes), size(max(p.MaxBytes-total+grown.bytes, 0)), size(p.MaxBytes))
 	}
-	first := slices.MinFunc(p.unused, func(a, b unusedModel) int {
-		return cmp.Or(a.since.Compare(b.since), cmp.Compare(a.md.Name, b.md.Name))
-	})
-	p.removeAt(first.md, first.since.Add(shortIdleTime))
-	return note{reason: reasonLimit, message: problem + ". Shoal removes unused models within a minute"}
+	if p.makeRoom(wanted, p.bytesFit) {
+		return note{reason: reasonLimit, message: problem + removesUnused}
+	}
+	return note{reason: reasonLimit, message: fmt.Sprintf("%sTo make room, run `%s`. %s. %s",
+		problem, p.helmCommand(wanted, grown.bytes), p.diskAdvice(grown.bytes), smallerChoice(md.Status.Warnings))}
 }

@@ -36,6 +36,10 @@ type Policy struct {
 	MaxBytes  int64
 	// IdleTime is how long a model stays without a Pod.
 	IdleTime time.Duration
+	// RegistryKeepsBytes and RegistryKeepsPercent are what the built-in registry leaves free on its volume.
+	RegistryKeepsBytes, RegistryKeepsPercent int64
+	// Release and ReleaseNamespace name Helm's release in advice. The defaults are shoal and Shoal's namespace.
+	Release, ReleaseNamespace string
 }
 
 // Config configures the admission and the loop.
@@ -64,7 +68,7 @@ func (c *Config) checkNamespace(name string) error {
 func (c *Config) checkModel(namespace string, m modeluse.Model) error {
 	isEndpoint := func(allowed string) bool { return modeluse.CleanEndpoint(allowed) == m.Endpoint }
 	switch {
-	case !slices.ContainsFunc(c.Models, m.MatchedBy):
+	case !c.allows(m):
 		return fmt.Errorf("%s is not allowed: choose a model that matches %q, or add it to Shoal's chart value byName.models",
 			m.Address(), c.Models)
 	case m.Endpoint != "" && !isEndpoint(c.mirror(m)) && !slices.ContainsFunc(c.Endpoints, isEndpoint):
@@ -74,6 +78,8 @@ func (c *Config) checkModel(namespace string, m modeluse.Model) error {
 	}
 	return nil
 }
+
+func (c *Config) allows(m modeluse.Model) bool { return slices.ContainsFunc(c.Models, m.MatchedBy) }
 
 func triesRole(m modeluse.Model) bool {
 	host, _, _ := strings.Cut(m.Name, "/")

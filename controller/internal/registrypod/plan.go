@@ -190,7 +190,10 @@ func (o objects) hasWaited(cfg Config) bool {
 func (cfg Config) patience() time.Duration { return cmp.Or(cfg.Patience, builtin.DefaultPatience) }
 
 func growClaim(cfg Config, o objects) *step {
-	if o.onNodeDisk() || o.claim.Status.Phase != corev1.ClaimBound || o.claim.Spec.Resources.Requests.Storage().Cmp(cfg.Size) >= 0 {
+	if cfg.KeepSize || o.onNodeDisk() || o.claim.Status.Phase != corev1.ClaimBound {
+		return nil
+	}
+	if o.claim.Spec.Resources.Requests.Storage().Cmp(cfg.Size) >= 0 {
 		return nil
 	}
 	grown := o.claim.DeepCopy()

@@ -105,6 +105,7 @@ func TestPlan(t *testing.T) {
 			changes: []change{ofClass, inCloud, unscheduled, nodeGone, anHourLater}, problem: "If that volume is lost",
 		},
 		"a larger size":           {changes: []change{ofClass, inCloud, larger}, step: "raise the size"},
+		"a larger default size":   {changes: []change{ofClass, inCloud, larger, func(c *Config, _ *objects) { c.KeepSize = true }}},
 		"a larger size on a node": {changes: []change{larger}, notDurable: "one node"},
 	} {
 		t.Run(name, func(t *testing.T) {

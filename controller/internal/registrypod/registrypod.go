@@ -39,6 +39,8 @@ const (
 type Config struct {
 	Namespace string
 	Size      resource.Quantity
+	// KeepSize applies Size only to a new volume.
+	KeepSize bool
 	// Class is a StorageClass. "" means the default one, or the disk of a node if that gives no volume.
 	Class string
 	// HasPeers means that peers run in this cluster. Their CSI driver provides the disk of a node.

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 )
@@ -87,8 +88,8 @@ func (r *reservations) fileOf(key reservationKey) string {
 
 // noRoom returns the refusal for something that does not fit.
 func noRoom(what string) error {
-	return &refusal{http.StatusInsufficientStorage, "DENIED", what + ": delete models, raise the Helm value registry.storage.size " +
-		"(on the disk of a node, set registry.storage.className), lower registry.keepFree, or name a registry in spec.targets.registries"}
+	return &refusal{http.StatusInsufficientStorage, "DENIED", what + ": delete models, raise the Helm value " + builtin.SizeValue +
+		" (on the disk of a node, set registry.storage.className), lower registry.keepFree, or name a registry in spec.targets.registries"}
 }
 
 // checkRoom returns a refusal if size more bytes may not be stored.

@@ -32,6 +32,8 @@ var spellings = map[string][]string{
 	"oss://models/模型/v1 region=cn-hangzhou env=DIR container=a,b": {"oss://models/模型/v1/ container=b,a env=DIR region=cn-hangzhou"},
 	"s3://models\ngs://my_models/$(HOME)\noci://r.example/a:v1":   {"s3://models/,gs://my_models/$(HOME) oci://r.example/a:v1"},
 	"https://acme.blob.core.windows.net/models/a":                 {"az://models/a account=acme"},
+
+	"hf://a/b@v1 weights=one quantization=Q4_K_M online=true": {"hf://a/b:q4_k_m@v1 online=True weights=One"},
 }
 
 func text(models []Model) string {

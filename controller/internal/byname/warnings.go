@@ -1,0 +1,118 @@
+package byname
+
+import (
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
+)
+
+// warn passes the warnings of the packing on to the Pods that are not Ready.
+func (p *planner) warn(requests []*request) {
+	told := map[*corev1.Pod]bool{}
+	messages := map[[2]string][]string{} // replicas have the same ones
+	for _, r := range requests {
+		if md := p.models[r.ClaimName()]; md == nil || len(md.Status.Warnings) == 0 {
+			continue
+		}
+		for _, pod := range r.pods {
+			if told[pod] || isReady(pod) {
+				continue
+			}
+			key := [2]string{pod.Annotations[modeluse.Annotation], pod.Annotations[modeluse.WeightsAnnotation]}
+			if _, known := messages[key]; !known {
+				messages[key] = p.warningsFor(pod)
+			}
+			for _, message := range messages[key] {
+				p.notes = append(p.notes, note{pod, reasonWarning, message})
+			}
+			told[pod] = true
+		}
+	}
+}
+
+func isReady(pod *corev1.Pod) bool {
+	return slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+	})
+}
+
+// warningsFor returns the messages for a Pod with a valid annotation. The annotation in each of them has everything that
+// the Pod's models lack, so that following one message is enough.
+func (p *planner) warningsFor(pod *corev1.Pod) (messages []string) {
+	packed, _ := modeluse.OfPod(pod.Annotations)
+	written, _ := modeluse.Parse(pod.Annotations[modeluse.Annotation])
+	advice := make([][]modeluse.Advice, len(packed))
+	corrected := written
+	for i, m := range packed {
+		if md := p.models[m.ClaimName()]; md != nil {
+			advice[i] = openAdvice(md.Status.Warnings, written, i)
+		}
+		for _, a := range advice[i] {
+			if a.Needed {
+				corrected = apply(a, corrected, i)
+			}
+		}
+	}
+	for i, m := range packed {
+		for _, a := range advice[i] {
+			remedy := ""
+			switch {
+			case a.Needed:
+				remedy = p.remedy("Change the annotation to", a, corrected)
+			case a.Words != "":
+				remedy = p.remedy("To save space, change the annotation to", a, apply(a, corrected, i))
+			}
+			problem := m.Address() + ": " + a.Problem
+			messages = append(messages, conditions.Truncate(problem, conditions.MaxMessageBytes-len(remedy))+remedy)
+		}
+	}
+	return messages
+}
+
+// openAdvice returns the warnings about the entry at index i, without those that the annotation has followed.
+func openAdvice(warnings []string, models []modeluse.Model, i int) (open []modeluse.Advice) {
+	for _, text := range warnings {
+		a := modeluse.ReadWarning(text)
+		switch after, err := a.Apply(models, i); {
+		case err != nil: // the annotation cannot express it
+			open = append(open, modeluse.Advice{Problem: text})
+		case a.Words == "" || modeluse.Text(after) != modeluse.Text(models):
+			open = append(open, a)
+		}
+	}
+	return open
+}
+
+// apply ignores advice that exceeds a limit of the annotation together with other advice.
+func apply(a modeluse.Advice, models []modeluse.Model, i int) []modeluse.Model {
+	if after, err := a.Apply(models, i); err == nil {
+		return after
+	}
+	return models
+}
+
+// remedy returns the end of a message. An Event has no room for a long annotation.
+func (p *planner) remedy(advice string, a modeluse.Advice, models []modeluse.Model) (text string) {
+	const longest = conditions.MaxMessageBytes * 3 / 4
+	if i := slices.IndexFunc(models, func(m modeluse.Model) bool { return !p.allows(m) }); i >= 0 {
+		text = fmt.Sprintf(". Shoal's chart value byName.models has to allow %s", models[i].Address())
+	}
+	if whole := fmt.Sprintf("%s. %s: %s", text, advice, modeluse.Text(models)); len(whole) <= longest {
+		return whole
+	}
+	return conditions.Truncate(text+". Add to its entry in the annotation: "+a.Words, longest)
+}
+
+// smallerChoice returns advice for a model that is too large.
+func smallerChoice(warnings []string) string {
+	for _, text := range warnings {
+		if a := modeluse.ReadWarning(text); a.Words != "" && !a.Needed {
+			return "To pack less, add to its entry in the annotation: " + a.Words
+		}
+	}
+	return "The options include and exclude choose fewer files"
+}

@@ -1,0 +1,67 @@
+package modeluse
+
+import (
+	"slices"
+	"strings"
+)
+
+// A warning of the packing may end with one of these, and then with words for the annotation.
+const (
+	addNeeded  = ". Add: "
+	addSmaller = ". To save space, add: "
+)
+
+// Advice is a warning of the packing, applied to an entry of the annotation.
+type Advice struct {
+	Problem string
+	// Words are the remedy: options of the entry, or further entries. They may be "".
+	Words string
+	// Needed means that the program fails without them. Otherwise, they only save space.
+	Needed bool
+}
+
+// ReadWarning splits a warning in the status of a ModelDistribution.
+func ReadWarning(text string) Advice {
+	needed, smaller := strings.LastIndex(text, addNeeded), strings.LastIndex(text, addSmaller)
+	switch {
+	case needed > smaller:
+		return Advice{Problem: text[:needed], Words: text[needed+len(addNeeded):], Needed: true}
+	case smaller > needed:
+		return Advice{Problem: text[:smaller], Words: text[smaller+len(addSmaller):]}
+	}
+	return Advice{Problem: text}
+}
+
+// Apply returns the entries after the advice for the one at index i. New entries come last, so that the others keep
+// their variables. A repository that the Pod lists already is not added again.
+func (a Advice) Apply(models []Model, i int) ([]Model, error) {
+	m := models[i]
+	if strings.Contains(a.Words, "weights=") {
+		m.Weights = ""
+	}
+	entries, err := parse(m.String() + " " + a.Words)
+	if err != nil {
+		return nil, err
+	}
+	models = slices.Clone(models)
+	models[i] = entries[0]
+	for _, added := range entries[1:] {
+		if slices.ContainsFunc(models, func(o Model) bool { return o.Kind == added.Kind && o.Name == added.Name }) {
+			continue
+		}
+		if added.Containers = m.Containers; added.Kind == m.Kind {
+			added.Endpoint, added.Secret, added.Online = m.Endpoint, m.Secret, m.Online
+		}
+		models = append(models, added)
+	}
+	return models, nil
+}
+
+// Text returns the annotation that names models.
+func Text(models []Model) string {
+	entries := make([]string, len(models))
+	for i, m := range models {
+		entries[i] = m.String()
+	}
+	return strings.Join(entries, " ")
+}
