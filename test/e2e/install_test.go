@@ -101,7 +101,10 @@ func (i *installation) state() string {
 }
 
 // The README's installation ends with allowByName, and applyByName follows it. readmeLines leaves both out.
-const allowByName, applyByName = "--set 'byName.namespaces={default}'", "kubectl apply --filename examples/by-name.yaml"
+const (
+	allowByName = "--set 'byName.namespaces={default},byName.weights=one,byName.enforce=true'"
+	applyByName = "kubectl apply --filename examples/by-name.yaml"
+)
 
 // readmeLines returns the commands in the README's section about Kubernetes: those that build Shoal, and the three that
 // bring a model into a Pod.
