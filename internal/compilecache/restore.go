@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/stuck"
 )
 
 // The init containers of a Pod have three volumes below Root.
@@ -86,8 +87,9 @@ func restore(ctx context.Context, root string, folders []string) (string, error)
 		return "", fmt.Errorf("%s was replaced after the Pod was created", choice.Use)
 	}
 	archive, err := os.Open(filepath.Join(root, SavedDir, filepath.Base(choice.Use), File))
-	if errors.Is(err, fs.ErrNotExist) {
-		return "", fmt.Errorf("%[1]s has not reached this node, or is damaged. See: shoal explain %[1]s", choice.Use)
+	if errors.Is(err, fs.ErrNotExist) { // only the peer knows why
+		return "", fmt.Errorf("this node does not show %[1]s. The Pod's Event %[2]s names the cause, "+
+			"such as a missing signature. If there is no such Event, run: shoal explain %[1]s", choice.Use, stuck.NotShown)
 	}
 	if err != nil {
 		return "", err

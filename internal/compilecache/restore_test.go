@@ -187,7 +187,8 @@ func FuzzRestore(f *testing.F) {
 
 func TestStartWithoutCache(t *testing.T) {
 	for want, choice := range map[string]Choice{
-		"another GPU": {Skip: "another GPU"}, "v2 has not reached": {Use: "v2", Bytes: 1}, "within 30s, Shoal's controller": {},
+		"another GPU": {Skip: "another GPU"}, "within 30s, Shoal's controller": {},
+		"this node does not show v2. The Pod's Event ModelsNotShown names the cause": {Use: "v2", Bytes: 1},
 		"v1 was replaced": {Use: "v1", Folders: []string{"/other"}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
