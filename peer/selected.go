@@ -79,9 +79,10 @@ func (s *selector) want(models []wire.DesiredModel) {
 		target := s.Target + "#" + m.ObjectName + "#" + wire.ImageID(m.Reference)
 		v := p.volumes[target]
 		if v == nil {
-			v = &volume{Volume: csi.Volume{Target: target, Pod: s.Pod}, reference: m.Reference, requested: time.Now()}
+			v = &volume{Volume: csi.Volume{Target: target, Pod: s.Pod, Model: m.Name}, reference: m.Reference, requested: time.Now()}
 			v.partOf, v.folder, p.volumes[target] = s.Target, m.ObjectName, v
 			p.cfg.Hurry()
+			p.checkSignatureAgain(v)
 		}
 		v.Model, v.outSince, s.wanted[v.folder] = m.Name, time.Time{}, true
 	}

@@ -92,6 +92,14 @@ func (t *task) isRefused() bool {
 	return t.model.rule.Enforced() && last != nil && last.err != nil
 }
 
+// checkSignatureAgain keeps a new part of a selection from getting an old refusal: the model may have been signed since.
+// Parts that come during the check share it. p.mu is held.
+func (p *Peer) checkSignatureAgain(v *volume) {
+	if t := p.taskOf(v); t != nil && t.isRefused() {
+		t.retry()
+	}
+}
+
 // warnUntilSigned checks the image for a rule that only warns. No Pod waits for that, so it begins after the download.
 func (t *task) warnUntilSigned(ctx context.Context, repos transfer.Repositories, img *image.Image) {
 	pauses := retry.Policy{Base: retryPolicy.Base, Max: t.peer.cfg.ResolveEvery}

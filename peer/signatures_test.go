@@ -154,6 +154,29 @@ func TestPodsNamespaceDecides(t *testing.T) {
 	n.mount(claimIn("team/a"))
 }
 
+// TestNewVolumeChecksAgain: a Pod that starts after the signing does not get the refusal of an earlier check.
+func TestNewVolumeChecksAgain(t *testing.T) {
+	t.Parallel()
+	r, key := newRegion(t), signaturetest.NewKey(t)
+	img := r.Push("v1", peertest.ModelFiles(1))
+	m := r.labeled("m", "v1")
+	m.AllNodes, m.SignedFor = true, "team"
+	r.DesireModels(m)
+	n := r.newNode(trusting(t, "enforce", key))
+	n.reach(m.Name, StateFailed)
+	if shown := namesIn(n.openSelection(selection.Spec{})); shown != "" {
+		t.Fatalf("the unsigned model is shown as %q", shown)
+	}
+	n.awaitNotShown("shoal sign m -n team")
+	if err := n.ReleaseVolume(selectionTarget); err != nil {
+		t.Fatal(err)
+	}
+	key.Sign(t, r.Open("v1"), img.Digest())
+	if shown := namesIn(n.openSelection(selection.Spec{})); shown != "m" {
+		t.Errorf("the first mount after the signing shows %q", shown)
+	}
+}
+
 // TestTwoRulesKeepTheirTasks: only one task can have the model's name. If that changed, both would start again.
 func TestTwoRulesKeepTheirTasks(t *testing.T) {
 	t.Parallel()
