@@ -12,6 +12,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/oci/sigformat"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/signature"
 )
@@ -20,6 +21,9 @@ const proveOperation = "prove"
 
 // signatureTimeout keeps a registry that trickles from holding a slot for ever.
 const signatureTimeout = 5 * time.Minute
+
+// endReservationTime is how long the hub tries to end the reservation for its signature, even after a cancellation.
+const endReservationTime = 5 * time.Second
 
 // signatureState is the result of the operation that copies, makes and checks the signatures in one registry.
 type signatureState struct {
@@ -163,7 +167,7 @@ func (h *reconciler) signAndCheck(
 	defer repo.Close()
 	if signs && s.proven {
 		var added bool
-		if added, state.signErr = s.key.Sign(ctx, repo, t.Digest); added {
+		if added, state.signErr = sign(ctx, s.key, repo, t.Digest); added {
 			state.changed = time.Now()
 			h.cfg.Log.InfoContext(ctx, "image signed", "namespace", t.Namespace, "image", t.To.PinnedReference(t.Digest))
 		}
@@ -184,6 +188,31 @@ func (h *reconciler) signAndCheck(
 		state.answer, err = signatureAnswer{known: true, refusedBy: rules[0], why: tooMuch.Why}, nil
 	}
 	return err
+}
+
+// sign is key.Sign. In the built-in registry it holds a reservation. Otherwise a collection of garbage, such as the one
+// after the packing, would delete the signature before a tag leads to it.
+func sign(ctx context.Context, key *signature.Signer, repo *registry.Repository, d digest.Digest) (bool, error) {
+	if !repo.Reserves() {
+		return key.Sign(ctx, repo, d)
+	}
+	evidence, err := signature.Gather(ctx, repo, d, nil)
+	if err != nil {
+		return false, err
+	}
+	if _, refusal := key.Rule().Check(d, evidence); refusal == nil { // the end of each reservation costs a collection
+		return false, nil
+	}
+	reservation := sigformat.ListTag(d) + ".hub"
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endReservationTime)
+		defer cancel()
+		_ = repo.EndReservation(ctx, reservation) // otherwise it expires
+	}()
+	if err := repo.Reserve(ctx, reservation, 0); err != nil { // a signature has a few KiB
+		return false, err
+	}
+	return key.Sign(ctx, repo, d)
 }
 
 // check sets s.answer. It looks for a model.sig only if the signatures of the image do not meet a rule.
