@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 )
 
 // This file changes a new Pod as the policies in charts/shoal/templates/scheduling.yaml do. Change both together:
@@ -189,6 +190,11 @@ func require(pod *corev1.Pod, namespace string) {
 		affinity.RequiredDuringSchedulingIgnoredDuringExecution = &corev1.NodeSelector{
 			NodeSelectorTerms: []corev1.NodeSelectorTerm{{MatchExpressions: []corev1.NodeSelectorRequirement{hasModels}}},
 		}
+		return
+	}
+	// A Pod without an owner may be applied again. That would restore its own terms, and the API server refuses the change.
+	if len(pod.OwnerReferences) == 0 {
+		pod.Spec.NodeSelector = labels.Merge(pod.Spec.NodeSelector, labels.Set{label: labelValue})
 		return
 	}
 	// A node has to match one of the Pod's own terms, so each of them gets the expression. An empty term matches no node.

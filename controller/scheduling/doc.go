@@ -7,8 +7,8 @@
 //   - New Pods prefer the nodes with their models (prefer.go). The annotations shoal.dev/in-memory and shoal.dev/on-disk
 //     list the nodes: those of a PVC, or of the ModelReplica of an image volume. They are copied into the node affinity
 //     of each new Pod.
-//   - A Pod with the label shoal.dev/schedule=required runs only on nodes with its models (require.go). It gets a node
-//     affinity to a label such as a.default.models.shoal.dev/available, and this package gives the label to the nodes.
+//   - A Pod with the label shoal.dev/schedule=required runs only on nodes with its models (require.go). Its node
+//     affinity or selector gets a label such as a.default.models.shoal.dev/available, which this package gives to nodes.
 //     If the Pod fits on none of them, another node is asked to fetch the models (request.go). If it fits on no node
 //     at all, a placeholder Pod asks the cluster's autoscaler for one (placeholder.go).
 //   - In the strong mode, each new Pod is also nominated for one of its preferred nodes (nominate.go). Without it,

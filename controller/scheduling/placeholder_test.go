@@ -212,3 +212,31 @@ preferredDuringSchedulingIgnoredDuringExecution: [{weight: 1, preference: {match
 		t.Error("it cannot replace the placeholder that has asked for the node")
 	}
 }
+
+// A placeholder has the Pod's own rules and not the label, wherever admission has put that.
+func TestPlaceholderLacksTheLabel(t *testing.T) {
+	const own = `nodeSelector: {zone: a}, affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [
+{matchExpressions: [{key: kubernetes.io/hostname, operator: NotIn, values: [a2]}%s]}]}}}`
+	const label = "m.default" + labelSuffix
+	inSelector := waitingPod(t, "a", fmt.Sprintf(own, ""))
+	inBoth := waitingPod(t, "a", fmt.Sprintf(own, ", {key: "+label+", operator: Exists}"))
+	inTerms := inBoth.DeepCopy()
+	delete(inTerms.Spec.NodeSelector, label)
+	for name, pod := range map[string]*corev1.Pod{"selector": inSelector, "terms": inTerms, "a copy has both": inBoth} {
+		if got := requiredLabel(pod); got != label {
+			t.Fatalf("%s: the Pod requires %q", name, got)
+		}
+		wants := needsOf(placeholderFor(withoutRequirement(pod)))
+		for node, want := range map[string]bool{"a1": true, "a2": false, "b1": false} {
+			if got := (usage{}).fits(wants, new(gpuNode(node))); got != want {
+				t.Errorf("%s: the placeholder fits on %s: %t", name, node, got)
+			}
+		}
+		holder := gpuNode("a1")
+		before := (usage{}).fits(needsOf(pod), &holder)
+		holder.Labels[label] = labelValue
+		if after := (usage{}).fits(needsOf(pod), &holder); before || !after {
+			t.Errorf("%s: the Pod fits without the label: %t, and with it: %t", name, before, after)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -20,6 +21,8 @@ const (
 	// shoal-require-nodes create their names. For example, a Pod in the namespace default with the PVCs a and b requires
 	// a.b.default.models.shoal.dev/available.
 	labelSuffix = ".models.shoal.dev/available"
+	// labelValue is the value of these labels. A node selector has to name it.
+	labelValue = "true"
 	// maxRequiredLabels limits how many of these labels are created for the Pods of one namespace. Otherwise, every
 	// user who can create Pods could add any number of labels to nodes.
 	maxRequiredLabels = 100
@@ -151,17 +154,23 @@ func waitingPods(pods []corev1.Pod, volumes *modelVolumes) map[string][]string {
 func isUnscheduled(p *corev1.Pod) bool { return p.Spec.NodeName == "" && p.DeletionTimestamp.IsZero() }
 
 // requiredLabel returns the label that a Pod requires, "" if it requires none. The label contains the Pod's namespace,
-// so that Pods cannot affect other namespaces.
+// so that Pods cannot affect other namespaces. A Pod that requires one always has a required node affinity.
 func requiredLabel(pod *corev1.Pod) string {
 	a := pod.Spec.Affinity
 	if a == nil || a.NodeAffinity == nil || a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution == nil {
 		return ""
 	}
+	suffix := "." + pod.Namespace + labelSuffix
 	for _, term := range a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms {
 		for _, e := range term.MatchExpressions {
-			if strings.HasSuffix(e.Key, "."+pod.Namespace+labelSuffix) {
+			if strings.HasSuffix(e.Key, suffix) {
 				return e.Key
 			}
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(pod.Spec.NodeSelector)) {
+		if strings.HasSuffix(key, suffix) {
+			return key
 		}
 	}
 	return ""
@@ -180,8 +189,8 @@ func labelChanges(n *corev1.Node, required map[string][]string, inUse map[string
 		}
 	}
 	for label, models := range required {
-		if n.Labels[label] == "" && !slices.ContainsFunc(models, lacks) {
-			changes[label] = new("true")
+		if n.Labels[label] != labelValue && !slices.ContainsFunc(models, lacks) {
+			changes[label] = new(labelValue)
 		}
 	}
 	return changes

@@ -18,6 +18,7 @@ import (
 // withoutRequirement returns a copy of a Pod that neither requires nor prefers its models.
 func withoutRequirement(pod *corev1.Pod) *corev1.Pod {
 	label, free := requiredLabel(pod), pod.DeepCopy()
+	delete(free.Spec.NodeSelector, label)
 	affinity := free.Spec.Affinity.NodeAffinity
 	for _, term := range affinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms {
 		for i, e := range term.MatchExpressions {

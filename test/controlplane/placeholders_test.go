@@ -91,7 +91,10 @@ resources: {requests: {storage: 1Gi}}}}`)
 			terms = append(terms, fmt.Sprint(e.Key, " ", e.Operator, " ", e.Values))
 		}
 	}
-	const rest = ", shoal.dev/unused DoesNotExist [], zone In [a]"
+	if len(placeholder.Spec.NodeSelector) > 0 {
+		t.Errorf("the placeholder has the node selector %v", placeholder.Spec.NodeSelector)
+	}
+	const rest = ", zone In [a]"
 	if got, want := strings.Join(terms, ", "), "capacity In [spot]"+rest+", capacity In [on-demand]"+rest; got != want {
 		t.Errorf("the placeholder requires\n%s\nwant\n%s", got, want)
 	}

@@ -62,7 +62,7 @@ spec: {automountServiceAccountToken: false, containers: [{name: c, image: vllm}]
 }
 
 // admitted returns the node affinity of a Pod after its admission, with one sorted line for each term: the weight of a
-// preference, and the expressions. Spread constraints and scheduling gates have a line each.
+// preference, and the expressions. Node selectors, spread constraints and scheduling gates have a line each.
 func (s *server) admitted(t *testing.T, pod string, flags ...string) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "pod.yaml")
@@ -92,6 +92,9 @@ func (s *server) admitted(t *testing.T, pod string, flags ...string) string {
 	}
 	for _, term := range p.Spec.Affinity.NodeAffinity.PreferredDuringSchedulingIgnoredDuringExecution {
 		add(fmt.Sprint(term.Weight), term.Preference)
+	}
+	for key, value := range p.Spec.NodeSelector {
+		lines = append(lines, "selector "+key+"="+value)
 	}
 	for _, c := range p.Spec.TopologySpreadConstraints {
 		lines = append(lines, "spread "+strings.TrimPrefix(c.TopologyKey, "kubernetes.io/"))
@@ -160,6 +163,9 @@ func (r *region) checkAdmission(t *testing.T) {
 	const shielded = "100\n50 " + in + "host0,host1\n25 " + in + "host2" + neutral // with an empty preference
 	const near = "affinity: {%s: {preferredDuringSchedulingIgnoredDuringExecution: [{weight: 1, podAffinityTerm: {topologyKey: zone, labelSelector: {}}}]}}"
 	const inGroup = "labels: {kueue.x-k8s.io/pod-group-name: a}"
+	const owned = required + ", ownerReferences: [{apiVersion: apps/v1, kind: ReplicaSet, name: a, uid: a}]"
+	const selected = "required zone=a\nrequired metadata.name=n3\nrequired\nselector one" + available + "=true\n"
+	const selects = "nodeSelector: {gpu: a}"
 	long := strings.Repeat("a", 120)
 	for _, c := range []struct{ name, pod, want string }{
 		{"a model", vllm("", "", "one"), preferred},
@@ -199,7 +205,10 @@ func (r *region) checkAdmission(t *testing.T) {
 		{"required, and a claim that is no model", vllm(required, "", "one", "data-0"), "required one" + available + "\n" + preferred},
 		{"required, only writable claims", vllm(required, "", "data-0", "data-1"), "required data-0.data-1" + available},
 		{"required, no volumes", vllm(required, ""), ""},
-		{"required, own terms", vllm(required, affinity(terms), "one"), ownTerms + shielded},
+		{"required, own terms and an owner", vllm(owned, affinity(terms), "one"), ownTerms + shielded},
+		{"required, own terms", vllm(required, affinity(terms), "one"), selected + shielded},
+		{"required, own selector", vllm(required, selects, "one"), "selector gpu=a\nrequired one" + available + "\n" + preferred},
+		{"required, own terms and selector", vllm(required, selects+", "+affinity(terms), "one"), "selector gpu=a\n" + selected + shielded},
 		{"required, long names", vllm(required, "", long+"-a", long+"-b"), "required x" + (long + "-a." + long + "-b")[18:] + available},
 		{"required, before the model", vllm(required, "", "late"), "required late" + available},
 		{"required, an image", vllm(required, "", "data-0", "[::1]:5000/Qwen_3:V1."), "required image-1-5000-qwen-3-v1" + available},
@@ -207,6 +216,23 @@ func (r *region) checkAdmission(t *testing.T) {
 		if got, want := s.admitted(t, c.pod, "--dry-run=server"), inOrder(c.want); got != want {
 			t.Errorf("%s:\n%s\nwant\n%s", c.name, got, want)
 		}
+	}
+	for _, c := range []struct{ name, spec, flag string }{
+		{"own terms", affinity(terms), "--server-side=false"},
+		{"own terms", affinity(terms), "--server-side"},
+		{"own selector", selects, "--server-side=false"},
+		{"own selector", selects, "--server-side"},
+		{"both", selects + ", " + affinity(terms), "--server-side=false"}, // the server replaces a whole node selector
+	} {
+		file := filepath.Join(t.TempDir(), "pod.yaml")
+		writeFile(t, file, vllm(required, c.spec, "one"))
+		for range 2 {
+			out, err := s.try(t, "apply", c.flag, "--output=jsonpath={.spec}", "--filename", file)
+			if err != nil || !strings.Contains(out, available) {
+				t.Errorf("apply %s, %s: %.300s", c.flag, c.name, out)
+			}
+		}
+		s.kubectl(t, "delete", "pod", "vllm")
 	}
 	// Cluster Autoscaler must add no node for a required Pod itself. The Pod's own delay is kept for its placeholder.
 	const delay = "cluster-autoscaler.kubernetes.io/pod-scale-up-delay"

@@ -141,11 +141,13 @@ spec:
       "." + request.namespace + ".models.shoal.dev"
   # Such as qwen3-8b-v1.default.models.shoal.dev/available. The part before the slash may have 253 characters. If the names are longer,
   # only their end is used: the API server would refuse the Pod.
+  - name: label
+    expression: >-
+      (variables.names.size() + variables.domain.size() <= 253 ? variables.names :
+        "x" + variables.names.substring(variables.names.size() + variables.domain.size() - 252)) + variables.domain + "/available"
   - name: hasModels
     expression: >-
-      {"key": (variables.names.size() + variables.domain.size() <= 253 ? variables.names :
-        "x" + variables.names.substring(variables.names.size() + variables.domain.size() - 252)) + variables.domain + "/available",
-        "operator": "Exists"}
+      {"key": string(variables.label), "operator": "Exists"}
   - name: terms
     expression: object.spec.?affinity.?nodeAffinity.?requiredDuringSchedulingIgnoredDuringExecution.?nodeSelectorTerms.orValue([])
   - name: delay
@@ -160,12 +162,16 @@ spec:
           {"{{ $delay }}": "876000h", "shoal.dev/scale-up-delay": string(variables.delay)}}}
   - patchType: JSONPatch
     jsonPatch:
-      # A node has to match one of the Pod's own terms, so each of them gets the expression. An empty term matches no node.
+      # A Pod without an owner may be applied again. That would restore its own terms, and the API server refuses the change.
+      # Other Pods get the expression in each of their terms, because a node has to match only one. An empty term matches no node.
       expression: >-
         variables.terms.size() == 0 ?
         {{- include "shoal.nodeAffinity" . | nindent 8 }} +
         [JSONPatch{op: "add", path: "/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution",
           value: {"nodeSelectorTerms": [{"matchExpressions": [variables.hasModels]}]}}] :
+        object.metadata.?ownerReferences.orValue([]).size() == 0 ?
+        (has(object.spec.nodeSelector) ? [] : [JSONPatch{op: "add", path: "/spec/nodeSelector", value: {}}]) +
+        [JSONPatch{op: "add", path: "/spec/nodeSelector/" + jsonpatch.escapeKey(variables.label), value: "true"}] :
         variables.terms.transformList(i, t, has(t.matchExpressions) || has(t.matchFields),
           JSONPatch{
             op: "add", path: "/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms/" + string(i) +
