@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
@@ -135,28 +136,29 @@ var nameParts = regexp.MustCompile(`[a-z0-9]+`)
 
 // requiredLabelFor returns the label of the nodes that have all models of a Pod, or "" if it can have none.
 //
-// Models are read-only. If the Pod has read-only volumes, its other claims do not count. Otherwise, each Pod of a
-// StatefulSet would need its own label, because it has its own claims.
+// Any claim may be a model, or become one. The claims that a StatefulSet has made for the Pod count only if it has no
+// others. Otherwise, each of its Pods would need its own label.
 func requiredLabelFor(pod *corev1.Pod, namespace string) string {
-	var readOnly, writable []string
+	var shared, own []string
+	ownSuffix := "-" + pod.Labels[appsv1.StatefulSetPodNameLabel]
 	for _, v := range pod.Spec.Volumes {
 		switch c := v.PersistentVolumeClaim; {
 		case v.Image != nil:
-			readOnly = append(readOnly, strings.Join(append([]string{"image"}, nameParts.FindAllString(strings.ToLower(v.Image.Reference), -1)...), "-"))
-		case c != nil && c.ReadOnly:
-			readOnly = append(readOnly, c.ClaimName)
+			shared = append(shared, strings.Join(append([]string{"image"}, nameParts.FindAllString(strings.ToLower(v.Image.Reference), -1)...), "-"))
+		case c != nil && c.ClaimName == v.Name+ownSuffix:
+			own = append(own, c.ClaimName)
 		case c != nil:
-			writable = append(writable, c.ClaimName)
+			shared = append(shared, c.ClaimName)
 		}
 	}
-	if len(readOnly) == 0 {
-		readOnly = writable
+	if len(shared) == 0 {
+		shared = own
 	}
-	if len(readOnly) == 0 {
+	if len(shared) == 0 {
 		return ""
 	}
 	const longest = 253 // before the slash
-	domain, name, _ := strings.Cut(strings.Join(readOnly, ".")+"."+namespace+labelSuffix, "/")
+	domain, name, _ := strings.Cut(strings.Join(shared, ".")+"."+namespace+labelSuffix, "/")
 	if len(domain) > longest {
 		domain = "x" + domain[len(domain)-longest+1:]
 	}

@@ -166,6 +166,10 @@ func (r *region) checkAdmission(t *testing.T) {
 	const owned = required + ", ownerReferences: [{apiVersion: apps/v1, kind: ReplicaSet, name: a, uid: a}]"
 	const selected = "required zone=a\nrequired metadata.name=n3\nrequired\nselector one" + available + "=true\n"
 	const selects = "nodeSelector: {gpu: a}"
+	ofSet := func(claims ...string) string { // the Pod db-0 of a StatefulSet with the claim template data
+		pod := vllm("labels: {shoal.dev/schedule: required, statefulset.kubernetes.io/pod-name: db-0}", "", claims...)
+		return strings.Replace(pod, fmt.Sprintf("name: v%d,", slices.Index(claims, "data-db-0")), "name: data,", 1)
+	}
 	long := strings.Repeat("a", 120)
 	for _, c := range []struct{ name, pod, want string }{
 		{"a model", vllm("", "", "one"), preferred},
@@ -202,7 +206,10 @@ func (r *region) checkAdmission(t *testing.T) {
 		{"required", vllm(required, "", "one"), "required one" + available + "\n" + preferred},
 		{"required by an annotation", vllm("annotations: {shoal.dev/schedule: required}", "", "one"), "required one" + available + "\n" + preferred},
 		{"required, two models", vllm(required, "", "one", "two"), "required one.two" + available + "\n" + preferred + two},
-		{"required, and a claim that is no model", vllm(required, "", "one", "data-0"), "required one" + available + "\n" + preferred},
+		{"required, and a claim of a StatefulSet", ofSet("one", "data-db-0"), "required one" + available + "\n" + preferred},
+		{"required, and a writable claim", vllm(required, "", "one", "data-0"), "required one.data-0" + available + "\n" + preferred},
+		{"required, and both", ofSet("data-0", "data-db-0", "one"), "required data-0.one" + available + "\n" + preferred},
+		{"required, only a claim of a StatefulSet", ofSet("data-db-0"), "required data-db-0" + available},
 		{"required, only writable claims", vllm(required, "", "data-0", "data-1"), "required data-0.data-1" + available},
 		{"required, no volumes", vllm(required, ""), ""},
 		{"required, own terms and an owner", vllm(owned, affinity(terms), "one"), ownTerms + shielded},
@@ -211,7 +218,7 @@ func (r *region) checkAdmission(t *testing.T) {
 		{"required, own terms and selector", vllm(required, selects+", "+affinity(terms), "one"), "selector gpu=a\n" + selected + shielded},
 		{"required, long names", vllm(required, "", long+"-a", long+"-b"), "required x" + (long + "-a." + long + "-b")[18:] + available},
 		{"required, before the model", vllm(required, "", "late"), "required late" + available},
-		{"required, an image", vllm(required, "", "data-0", "[::1]:5000/Qwen_3:V1."), "required image-1-5000-qwen-3-v1" + available},
+		{"required, an image", ofSet("data-db-0", "[::1]:5000/Qwen_3:V1."), "required image-1-5000-qwen-3-v1" + available},
 	} {
 		if got, want := s.admitted(t, c.pod, "--dry-run=server"), inOrder(c.want); got != want {
 			t.Errorf("%s:\n%s\nwant\n%s", c.name, got, want)

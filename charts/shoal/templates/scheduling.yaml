@@ -126,15 +126,19 @@ spec:
   - name: may-mount-a-model
     expression: object.spec.?volumes.orValue([]).exists(v, has(v.persistentVolumeClaim) || has(v.image))
   variables:
-  - name: readOnly
+  - name: ownSuffix
     expression: >-
-      object.spec.volumes.filter(v, has(v.image) || v.?persistentVolumeClaim.?readOnly.orValue(false)).map(v, has(v.image) ?
+      "-" + object.metadata.?labels[?"statefulset.kubernetes.io/pod-name"].orValue("")
+  - name: shared
+    expression: >-
+      object.spec.volumes.filter(v, has(v.image) ||
+        has(v.persistentVolumeClaim) && v.persistentVolumeClaim.claimName != v.name + variables.ownSuffix).map(v, has(v.image) ?
         (["image"] + v.image.reference.lowerAscii().findAll("[a-z0-9]+")).join("-") : v.persistentVolumeClaim.claimName)
-  # Models are read-only. Other claims are left out because each Pod of a StatefulSet has claims of its own, and would need a label of
-  # its own.
+  # Any claim may be a model, or become one. The claims that a StatefulSet has made for the Pod count only if it has no others.
+  # Otherwise, each of its Pods would need its own label.
   - name: names
     expression: >-
-      (variables.readOnly.size() > 0 ? variables.readOnly :
+      (variables.shared.size() > 0 ? variables.shared :
       object.spec.volumes.filter(v, has(v.persistentVolumeClaim)).map(v, v.persistentVolumeClaim.claimName)).join(".")
   - name: domain
     expression: >-
