@@ -17,7 +17,7 @@ import (
 var ErrSourceDiffers = errors.New("the source has changed")
 
 // CheckSource returns an error unless the source of a packed model still has the revision from which it was packed. It
-// lists the files, and reads none of them.
+// lists the files, and reads no weights.
 func (p *Packer) CheckSource(ctx context.Context, md *v1alpha1.ModelDistribution) error {
 	return p.check(ctx, sourceCheck{Task: NewTask(md, registries.Location{}), revision: md.Status.Revision})
 }

@@ -93,14 +93,19 @@ func (p *Packer) packFiles(ctx context.Context, t Task, source publish.Source, t
 		return Result{}, &sources.Error{Err: err}
 	}
 	progress := newLayerProgress(report, p.Log)
+	var size int64
 	for _, f := range files {
-		progress.sum.Total += min(f.Size, math.MaxInt64-progress.sum.Total)
+		size += min(f.Size, math.MaxInt64-size)
 	}
 	progress.sum.Revision = sources.Revision(source, files)
-	if err := t.checkSize(progress.sum.Total); err != nil {
-		report(Progress{Revision: progress.sum.Revision})
+	if err := t.checkSize(size); err != nil {
+		report(progress.sum)
+		for _, text := range publish.ListingWarnings(ctx, source) { // they may say how the model fits
+			progress.warn(text)
+		}
 		return Result{}, err
 	}
+	progress.sum.Total = size
 	report(progress.sum)
 	packed, err := publish.Pack(ctx, publish.PackConfig{
 		Source: source, Files: files, Target: target, Tag: t.To.Tag,

@@ -14,7 +14,7 @@ import (
 
 // checkFiles checks the files of the source as a packing does. The error is one of the source.
 func (s *surveyor) checkFiles(ctx context.Context, source publish.Source, files []model.File) error {
-	s.files, s.Warnings = files, publish.SourceWarnings(source)
+	s.files, s.Warnings = files, publish.ListingWarnings(ctx, source)
 	switch {
 	case s.md.Status.Digest != "":
 		return nil

@@ -133,9 +133,11 @@ func bucketConfig(ctx context.Context, s *v1alpha1.ModelSource, name v1alpha1.Bu
 	}
 }
 
-// chosenFiles returns the patterns of a source, with the rules of its packing.
+// chosenFiles returns what chooses the files of a source, with the rules of its packing.
 func chosenFiles(ctx context.Context, s *v1alpha1.ModelSource) source.Globs {
-	files := source.Globs{Rules: sourcescope.From(ctx).Rules}
+	files := source.Globs{
+		Rules: sourcescope.From(ctx).Rules, OneCopy: s.Weights == v1alpha1.WeightsOne, Quantization: s.Quantization,
+	}
 	for _, g := range s.Include {
 		files.Include = append(files.Include, string(g))
 	}

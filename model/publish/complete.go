@@ -149,6 +149,9 @@ func (c *checker) checkNames(files []model.File) (err error) {
 // checkShards reads the indexes one after another, because they can be large.
 func (c *checker) checkShards(ctx context.Context, files []model.File) error {
 	shards := newShardCheck(&c.findings, files)
+	if s, ok := c.source.(narrowedSource); ok {
+		shards.leftOut = s.LeftOut()
+	}
 	indexes := slices.DeleteFunc(slices.Clone(files), func(f model.File) bool { return !isIndex(f.Path) })
 	slices.SortFunc(indexes, func(a, b model.File) int { return strings.Compare(a.Path, b.Path) })
 	var total int64

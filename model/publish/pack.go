@@ -16,6 +16,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/choice"
 )
 
 // Uploader uploads a blob in chunks. The digest is needed only at the end. An upload is identified by
@@ -248,6 +249,9 @@ func (p *packer) planLayers(ctx context.Context, cfg PackConfig) (err error) {
 			return fmt.Errorf("list the source: %w", err)
 		}
 	}
+	if s, ok := p.source.(narrowedSource); ok && len(s.LeftOut()) > 0 {
+		p.log.Info("other copies of the weights are left out", "names", choice.Names(s.LeftOut()))
+	}
 	err = CheckLogins(ctx, p.source, files)
 	if found, ok := errors.AsType[*LoginError](err); ok && cfg.Expect != "" {
 		p.logins, err = found, nil
@@ -256,7 +260,7 @@ func (p *packer) planLayers(ctx context.Context, cfg PackConfig) (err error) {
 	if err == nil && !cfg.AllowIncomplete {
 		doubts, err = checkComplete(ctx, p.source, files)
 	}
-	for _, text := range slices.Concat(SourceWarnings(p.source), doubts) {
+	for _, text := range slices.Concat(ListingWarnings(ctx, p.source), doubts) {
 		p.dest.warn(text)
 	}
 	if err != nil {

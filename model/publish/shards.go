@@ -67,6 +67,7 @@ type shardCheck struct {
 	needed, indexed map[string]bool
 	// weightsIn are the folders with weights, and weightsBelow also their parents.
 	weightsIn, weightsBelow map[string]bool
+	leftOut                 []string // second copies of the weights, whose indexes stay
 }
 
 func newShardCheck(found *findings, files []model.File) *shardCheck {
@@ -116,6 +117,7 @@ func (c *shardCheck) checkIndex(index string, text []byte) {
 		for _, name := range names {
 			c.needed[path.Join(dir, name)] = true
 		}
+	case len(absent) == len(names) && slices.Contains(c.leftOut, absent[0]):
 	case len(absent) == len(names) && (c.weightsBelow[dir] || c.weightsIn[path.Dir(dir)] || c.weightsIn["."]):
 		// Many models have two sets of weights, and the user has left one out. Weights in a sibling
 		// folder do not count: they are another component, as in a pipeline of diffusers.

@@ -100,3 +100,18 @@ func SourceWarnings(source Source) []string {
 	}
 	return nil
 }
+
+// narrowedSource is a Source that knows the formats of weights. See choice.Outcome.
+type narrowedSource interface {
+	Advice(ctx context.Context) []string
+	LeftOut() []string
+}
+
+// ListingWarnings returns what a program will miss in the listed files, or will not read, and then
+// SourceWarnings. It reads only a few small files, such as config.json.
+func ListingWarnings(ctx context.Context, source Source) []string {
+	if s, ok := source.(narrowedSource); ok {
+		return append(s.Advice(ctx), SourceWarnings(source)...)
+	}
+	return SourceWarnings(source)
+}

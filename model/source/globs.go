@@ -30,6 +30,10 @@ type Globs struct {
 	Exclude []string
 	// Rules are the packing rules by which the files are chosen.
 	Rules model.Rules
+	// OneCopy leaves out second copies of the weights, among the files that the patterns choose.
+	OneCopy bool
+	// Quantization, such as Q4_K_M, leaves out the GGUF files of all others. It may be "".
+	Quantization string
 }
 
 // Check returns an error that names the first invalid pattern.
@@ -44,7 +48,7 @@ func (g Globs) Check() error {
 	return g.Rules.Check()
 }
 
-// Match reports whether the file is chosen. Check must have accepted the patterns.
+// Match reports whether the patterns choose the file. Check must have accepted the patterns.
 func (g Globs) Match(file string) bool {
 	included := func(pattern string) bool { return g.includes(pattern, file) }
 	excluded := func(pattern string) bool { return g.matchFileOrFolder(pattern, file) }

@@ -1,5 +1,6 @@
 // Package choice decides which files of a source belong to the model. Folders, buckets and model
 // hubs all ask it, so the same files and patterns give the same model from each of them.
+// It also says what a program will miss in that model, and what it will not read.
 package choice
 
 import (
@@ -36,7 +37,8 @@ type Choice struct {
 	hasFiles  map[string]bool   // by folder
 	downloads map[string]string // the final path of each unfinished file, or "" if it proves nothing
 	tools     []string
-	snapshot  string // the first snapshot of Hugging Face's cache that lies inside the model
+	dropped   []string // companions of weights that the patterns leave out
+	snapshot  string   // the first snapshot of Hugging Face's cache that lies inside the model
 	listing
 }
 
@@ -115,6 +117,9 @@ func (c *Choice) AddFile(file string) bool {
 			c.snapshot = inSnapshot.FindString(file)
 		}
 		return true
+	}
+	if len(c.dropped) < maxAdvised && companion.MatchString(path.Base(file)) {
+		c.dropped = append(c.dropped, file)
 	}
 	// "*.gguf" does not choose a.gguf.part, but the user expects a.gguf.
 	if final, ok := weights.Unfinished(file); ok && c.globs.Match(final) && !c.excludes(file) {

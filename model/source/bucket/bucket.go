@@ -20,6 +20,7 @@ import (
 	"sync"
 
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/choice"
 	"github.com/shoal-project/shoal/model/source"
 	"github.com/shoal-project/shoal/model/source/remote"
 )
@@ -79,8 +80,12 @@ type Object struct {
 	Unfit string
 }
 
+// outcome gives a Source the methods Advice and LeftOut.
+type outcome = choice.Outcome
+
 // Source is a folder in a bucket. It implements publish.Source.
 type Source struct {
+	outcome
 	cfg    Config
 	store  Store
 	prefix string // of all keys: empty, or with a slash at the end

@@ -45,7 +45,6 @@ func (s *Source) List(ctx context.Context) ([]model.File, error) {
 	}
 	files := make([]model.File, len(objects))
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	clear(s.listed)
 	for i, o := range objects {
 		path, _ := s.pathOf(o)
@@ -58,7 +57,8 @@ func (s *Source) List(ctx context.Context) ([]model.File, error) {
 	}
 	chosen.LogTools(s.cfg.Log)
 	s.warnings, s.unfinished = chosen.Warnings(), choice.Unfinished(chosen, s.listed)
-	return files, nil
+	s.mu.Unlock()
+	return chosen.Narrow(ctx, choice.Listed{Files: files, Open: s.OpenHead}, &s.outcome)
 }
 
 // Warnings returns what List has left out although the user may expect it.

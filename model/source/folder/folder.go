@@ -38,10 +38,14 @@ type Config struct {
 	Log *slog.Logger
 }
 
+// outcome gives a Source the methods Advice and LeftOut.
+type outcome = choice.Outcome
+
 // Source is a folder, or one file. Files that tools keep there for themselves are left out. Symbolic
 // links are followed if they stay in the folder, or lead from a snapshot in Hugging Face's cache to
 // a file of that cache.
 type Source struct {
+	outcome
 	root  string // absolute, without links
 	named string // what the user has named: absolute, with its links
 	// single is set if the model is one file: its name in the model, and its absolute path in root.

@@ -52,7 +52,6 @@ func (s *Source) List(ctx context.Context) ([]model.File, error) {
 	}
 	w.choice.LogTools(s.log)
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	s.listed, s.lastChoice, s.downloadRoots = w.found, w.choice, w.withTools
 	s.warnings = slices.Concat(
 		w.choice.Warnings(),
@@ -60,7 +59,8 @@ func (s *Source) List(ctx context.Context) ([]model.File, error) {
 		// The cache holds the files of all revisions, so this revision may still be complete.
 		choice.Warning("the cache holds unfinished downloads: %s (check that the model is complete)", s.hubCache.unfinished()),
 	)
-	return w.files, nil
+	s.mu.Unlock()
+	return w.choice.Narrow(ctx, choice.Listed{Files: w.files, Open: s.OpenHead}, &s.outcome)
 }
 
 func (w *walk) addEntries(ctx context.Context, dir, absDir string) error {

@@ -88,8 +88,12 @@ type file struct {
 	*location
 }
 
+// outcome gives a Source the methods Advice and LeftOut.
+type outcome = choice.Outcome
+
 // Source is a revision of a model. It implements publish.Source.
 type Source struct {
+	outcome
 	hub       hub
 	cfg       Config
 	root      *url.URL // of Endpoint
@@ -181,12 +185,13 @@ func (s *Source) List(ctx context.Context) ([]model.File, error) {
 	}
 	s.cfg.Log.Info("the model is read from one commit", "model", s.cfg.Model, "commit", commit)
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	s.commit, s.listed = commit, l.files
 	s.keptBytes.Store(0)
 	l.choice.LogTools(s.cfg.Log)
 	s.warnings, s.unfinished = l.choice.Warnings(), choice.Unfinished(l.choice, l.files)
-	return files, nil
+	s.mu.Unlock()
+	listed := choice.Listed{Files: files, Open: s.OpenHead, Scheme: s.hub.scheme, Name: s.cfg.Model}
+	return l.choice.Narrow(ctx, listed, &s.outcome)
 }
 
 // maxPageItems limits the entries of one answer. A mirror may send all files at once.

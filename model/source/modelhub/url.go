@@ -16,8 +16,8 @@ func IsURL(name string) bool {
 	return ok
 }
 
-// FromURL returns the source for hf://OWNER/NAME or modelscope://OWNER/NAME. "@REVISION" may
-// follow. It also accepts the web address of a model, or of a folder or file in it.
+// FromURL returns the source for hf://OWNER/NAME or modelscope://OWNER/NAME. ":QUANTIZATION"
+// and "@REVISION" may follow. It also accepts the web address of a model, or of a folder or file in it.
 //
 // If cfg has no token or endpoint, they come from the environment variables of the hub's own tools:
 // HF_TOKEN and HF_ENDPOINT, or MODELSCOPE_API_TOKEN and MODELSCOPE_ENDPOINT. The last choice is the
@@ -32,6 +32,10 @@ func FromURL(name string, cfg Config) (*Source, error) {
 		return nil, err
 	}
 	cfg.Model, cfg.Revision = l.Model, l.Revision
+	cfg.Files.Quantization = cmp.Or(cfg.Files.Quantization, l.Quantization)
+	if l.Quantization != "" && !strings.EqualFold(l.Quantization, cfg.Files.Quantization) {
+		return nil, fmt.Errorf("%s and %s are two quantizations: name one", l.Quantization, cfg.Files.Quantization)
+	}
 	cfg.Endpoint = cmp.Or(cfg.Endpoint, os.Getenv(h.endpointEnv))
 	cfg.Token = cmp.Or(cfg.Token, strings.TrimSpace(os.Getenv(h.tokenEnv)))
 	if cfg.Token == "" && h.storedToken != nil {
@@ -151,5 +155,6 @@ type Location struct {
 func (s *Source) Location() Location {
 	l := s.hub.at(s.cfg.Endpoint)
 	l.Model, l.Revision, l.Part = s.cfg.Model, s.cfg.Revision, s.part
+	l.Quantization = s.cfg.Files.Quantization
 	return l
 }
