@@ -46,7 +46,7 @@ const sourceHelp = `SOURCE is a folder, a single file, or one of:
 
 The environment variables have the same names as in the official tools. To read another revision than the default branch of
 a model, append @REVISION: a branch, a tag or a commit. Without a key, a bucket is read with the profile or role that the
-cloud's SDK finds, or anonymously.
+cloud's SDK finds, or anonymously. hf://owner/name:Q4_K_M is short for --quantization Q4_K_M.
 
 A folder can be a download, a git clone, or a model in the cache of Hugging Face's client. Files that tools need only for
 themselves, such as .git and .cache, are left out. The command refuses incomplete models: with missing or cut-off weights,
@@ -69,6 +69,13 @@ func (f *sourceFlags) register(cmd *cobra.Command) {
 	flags.BoolVar(&f.pathStyle, "s3-path-style", false, "always put the bucket's name into the path, also if the endpoint's host begins with it")
 	flags.Var((*patternsFlag)(&f.files.Include), "include", `pack only files and folders that match a glob: by name ("*.{json,gguf}", "Q4_K_M"), or by path ("onnx/*.onnx")`)
 	flags.Var((*patternsFlag)(&f.files.Exclude), "exclude", "do not pack files and folders that match a glob")
+	flags.StringVar(&f.files.Quantization, "quantization", "", "of the GGUF files, pack only this quantization, such as Q4_K_M")
+	flags.Func("weights", "`one|all`: one leaves out second copies of the weights, such as original/ (default all)", func(value string) error {
+		if f.files.OneCopy = strings.EqualFold(value, "one"); !f.files.OneCopy && !strings.EqualFold(value, "all") {
+			return errors.New("write one or all")
+		}
+		return nil
+	})
 }
 
 // patternsFlag is a flag with patterns. Commas separate them, except in {a,b}, in [a,b], in double
@@ -179,8 +186,8 @@ func withClose[S interface {
 
 // openImage opens an image. If Pods cannot mount it, the result has its files instead.
 func (f *sourceFlags) openImage(ctx context.Context, reference string, t *transferDisplay) (openSource, error) {
-	if len(f.files.Include)+len(f.files.Exclude) > 0 {
-		return openSource{}, errors.New("--include and --exclude do not work for an image: remove them")
+	if len(f.files.Include)+len(f.files.Exclude) > 0 || f.files.OneCopy || f.files.Quantization != "" {
+		return openSource{}, errors.New("--weights, --quantization, --include and --exclude do not work for an image: remove them")
 	}
 	repo, err := new(registryFlags).openImage(ctx, reference, t)
 	if err != nil {

@@ -39,13 +39,13 @@ type Options struct {
 // New returns the object for a source of shoal push. If the cluster cannot read that source, the object's source is
 // an upload (registries.IsUpload).
 func New(name string, opts Options) (*v1alpha1.ModelDistribution, error) {
-	hub, err := findHub(name)
+	hub, err := findHub(name, opts.Files)
 	if err != nil {
 		return nil, err
 	}
 	suggested := nameOf(name)
 	if hub != nil {
-		suggested = path.Base(hub.Model)
+		suggested = path.Base(hub.Model) + "-" + hub.Quantization
 	}
 	md := named(suggested, opts)
 	switch {
@@ -81,11 +81,11 @@ func named(suggested string, opts Options) *v1alpha1.ModelDistribution {
 }
 
 // findHub returns the model that name has on a model hub, or nil. A folder can be called hf.co.
-func findHub(name string) (*modelhub.Location, error) {
+func findHub(name string, files source.Globs) (*modelhub.Location, error) {
 	if _, err := os.Lstat(name); err == nil || !modelhub.IsURL(name) {
 		return nil, nil //nolint:nilnil // it is another kind of source
 	}
-	hub, err := modelhub.FromURL(name, modelhub.Config{})
+	hub, err := modelhub.FromURL(name, modelhub.Config{Files: files})
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +100,10 @@ func hubSource(hub *modelhub.Location, opts Options) v1alpha1.ModelSource {
 	}
 	s := v1alpha1.ModelSource{
 		Include: convert[v1alpha1.Glob](opts.Files.Include), Exclude: convert[v1alpha1.Glob](opts.Files.Exclude),
-		AllowIncomplete: opts.AllowIncomplete,
+		Quantization: hub.Quantization, AllowIncomplete: opts.AllowIncomplete,
+	}
+	if opts.Files.OneCopy {
+		s.Weights = v1alpha1.WeightsOne
 	}
 	if hub.OnModelScope {
 		s.ModelScope = new(v1alpha1.ModelScopeSource(at))

@@ -143,3 +143,18 @@ func TestRandomFolderNames(t *testing.T) {
 		checkFolderName(t, string(name))
 	}
 }
+
+func TestChoiceOfWeights(t *testing.T) {
+	for name, flag := range map[string]string{"hf://a/B-GGUF:Q4_K_M@v2": "", "hf://a/B-GGUF": "Q4_K_M"} {
+		opts := defaults(t)
+		opts.Files = source.Globs{OneCopy: true, Quantization: flag}
+		md, err := New(name, opts)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s := md.Spec.ModelSource
+		if md.Name != "b-gguf-q4-k-m-v1" || s.HuggingFace.Model != "a/B-GGUF" || s.Weights != "One" || s.Quantization != "Q4_K_M" {
+			t.Errorf("%s: %s has %+v", name, md.Name, s)
+		}
+	}
+}
