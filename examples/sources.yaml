@@ -36,8 +36,7 @@ spec:
       model: meta-llama/Llama-3.1-8B
       endpoint: https://hf-mirror.example.com
       secret: hf               # kubectl create secret generic hf --from-literal=token=hf_...
-    include: ["*.safetensors", "*.json"]
-    exclude: [original/**]
+    weights: One               # leaves out the second copy in original/
   targets:
     registries:
     - host: harbor.example.com
