@@ -70,7 +70,7 @@ func (f *sourceFlags) register(cmd *cobra.Command) {
 	flags.Var((*patternsFlag)(&f.files.Include), "include", `pack only files and folders that match a glob: by name ("*.{json,gguf}", "Q4_K_M"), or by path ("onnx/*.onnx")`)
 	flags.Var((*patternsFlag)(&f.files.Exclude), "exclude", "do not pack files and folders that match a glob")
 	flags.StringVar(&f.files.Quantization, "quantization", "", "of the GGUF files, pack only this quantization, such as Q4_K_M")
-	flags.Func("weights", "`one|all`: one leaves out second copies of the weights, such as original/ (default all)", func(value string) error {
+	flags.Func("weights", "pack `one|all` of the copies of the weights, such as original/ and safetensors (default all)", func(value string) error {
 		if f.files.OneCopy = strings.EqualFold(value, "one"); !f.files.OneCopy && !strings.EqualFold(value, "all") {
 			return errors.New("write one or all")
 		}
