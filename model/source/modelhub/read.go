@@ -198,7 +198,7 @@ func (d *download) requestRange(ctx context.Context, offset int64, n int) (io.Re
 	}
 	if offset > 0 && isWhole(answer) {
 		answer.Body.Close()
-		return nil, errNoRanges
+		return nil, cmp.Or(checkRange(answer, offset, d.size), errNoRanges) // an empty answer says nothing about ranges
 	}
 	return d.bodyOf(ctx, answer, offset)
 }
