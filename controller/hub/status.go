@@ -49,7 +49,8 @@ func describePacking(o observed, status *v1alpha1.ModelDistributionStatus) {
 	if p.Revision != "" && (o.packed == "" || status.Revision == "") { // a lost image is packed from the same revision
 		status.Revision = p.Revision
 	}
-	if o.packed == "" && p.Total > 0 {
+	listed := p.Total > 0 || o.neededBytes > 0 && !o.packing.Running
+	if o.packed == "" && listed {
 		status.Warnings = nil // of an earlier attempt, perhaps with other patterns
 	}
 	addWarnings(status, p)

@@ -276,3 +276,15 @@ func TestSumNodes(t *testing.T) {
 		}
 	}
 }
+
+// TestWarningsOfAListing: a listing replaces the warnings of earlier patterns, and they stay while it is repeated.
+func TestWarningsOfAListing(t *testing.T) {
+	status := v1alpha1.ModelDistributionStatus{Warnings: []string{"earlier"}}
+	listed, again := observed{neededBytes: 1}, observed{neededBytes: 1}
+	listed.packing.Progress.Warnings, again.packing.Running = "present\n", true
+	for _, o := range []observed{listed, again} {
+		if describePacking(o, &status); len(status.Warnings) != 1 || status.Warnings[0] != "present" {
+			t.Errorf("the warnings are %q", status.Warnings)
+		}
+	}
+}
