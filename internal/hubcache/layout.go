@@ -18,6 +18,8 @@ type Cache struct {
 	Commit string `json:"commit,omitempty"`
 	// Revision is a branch, a tag or a short commit. The hub's default branch always shows the files, too.
 	Revision string `json:"revision,omitempty"`
+	// CommitRefs adds the commit to the refs. The caches of earlier releases lack them, and must not count as damaged.
+	CommitRefs bool `json:"commitRefs,omitempty"`
 }
 
 var (
@@ -118,6 +120,10 @@ func (l Layout) addHuggingFace(c Cache, ofImage string, files []File) {
 	l.add(top+"/refs/main", Text, commit)
 	if c.Revision != "" && !IsCommit(c.Revision) {
 		l.add(top+"/refs/"+c.Revision, Text, commit)
+	}
+	if c.CommitRefs {
+		l.add(top+"/refs/"+commit, Text, commit)     // the Rust client of TEI and TGI looks up every revision there
+		l.add(top+"/refs/"+commit[:7], Text, commit) // as the hub's pages show it
 	}
 }
 

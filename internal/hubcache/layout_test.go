@@ -1,6 +1,7 @@
 package hubcache
 
 import (
+	"encoding/json"
 	"io/fs"
 	"math/rand/v2"
 	"path"
@@ -39,14 +40,30 @@ func TestLayout(t *testing.T) {
 		"the path of 0.2.0":   {commit, "", hf + "snapshots/" + ofImage + "/a/b", "a/b"},
 		"pull request":        {commit, "refs/pr/1", hf + "refs/refs/pr/1", commit},
 		"short commit":        {commit, "c0ffee", hf + "refs/c0ffee", commit},
+		"a commit as a ref":   {commit, commit, hf + "refs/" + commit, commit},
+		"seven digits":        {commit, "", hf + "refs/c0ffeec", commit},
+		"below seven digits":  {commit, "c0ffeec/x", hf + "refs/c0ffeec/x", commit},
 		"below main":          {commit, "main/x", hf + "refs/main", commit},
 		"ModelScope's commit": {commit, "", ms + commit + "/a/b", "a/b"},
 		"ModelScope's branch": {commit, "a//b/c", ms + "a/b/c/a/b", "a/b"},
 		"below master":        {commit, "master/x", ms + "master/x/a/b", ""},
 		"the earlier folder":  {"", "", "models/o/m___1/a/b", "a/b"},
 	} {
-		if got := read(layoutOf(Cache{"o/m.1", "o/m.1", c.commit, c.revision}), c.path); got != c.want {
+		if got := read(layoutOf(Cache{"o/m.1", "o/m.1", c.commit, c.revision, true}), c.path); got != c.want {
 			t.Errorf("%s: %s has %q, want %q", name, c.path, got, c.want)
+		}
+	}
+}
+
+// A node compares the caches of running Pods with their layout, also after an upgrade.
+func TestStoredCacheKeepsItsRefs(t *testing.T) {
+	var c Cache
+	if err := json.Unmarshal([]byte(`{"huggingFaceName":"o/m","commit":"`+commit+`"}`), &c); err != nil {
+		t.Fatal(err)
+	}
+	for name := range layoutOf(c) {
+		if strings.Contains(name, "/refs/") && path.Base(name) != "main" {
+			t.Errorf("%s is new", name)
 		}
 	}
 }
@@ -66,7 +83,7 @@ func FuzzLayout(f *testing.F) {
 		f.Add("o/m", text())
 	}
 	f.Fuzz(func(t *testing.T, name, revision string) {
-		c := Cache{name, name, commit, revision}
+		c := Cache{name, name, commit, revision, true}
 		if name == "" || c.Validate() != nil {
 			return
 		}
