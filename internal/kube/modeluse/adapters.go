@@ -15,8 +15,8 @@ import (
 // resolverVariable names the folder in which vLLM looks for adapters.
 const resolverVariable = "VLLM_LORA_RESOLVER_CACHE_DIR"
 
-// connectAdapters tells volumes with a selector what the server calls their base model. That is a path, because
-// Inject has made the server offline. Each model has its Variable.
+// connectAdapters tells volumes with a selector what the server calls their base model. That is a path if
+// the server is offline. Each model has its Variable.
 func connectAdapters(spec *corev1.PodSpec, models []Model) (warnings []string) {
 	for _, v := range spec.Volumes {
 		if v.CSI == nil || v.CSI.Driver != "csi.shoal.dev" || v.CSI.VolumeAttributes[selection.AttributeSelector] == "" {
@@ -54,7 +54,7 @@ func (c *container) setBase(attributes map[string]string, models []Model, resolv
 	var bases []Model
 	for _, m := range models {
 		switch {
-		case len(m.Containers) > 0 && !slices.Contains(m.Containers, c.Name):
+		case !m.isFor(c.Name):
 		case given == "$("+m.Variable+")":
 			attributes[selection.AttributeBaseModelPath] = c.value(m.Variable)
 		case name == "" || strings.EqualFold(name, m.Name) || len(models) == 1 && !m.Kind.IsModelHub():
@@ -87,7 +87,7 @@ func (c *container) servedAs(m Model) string {
 		return c.value(m.Variable)
 	case m.Kind != HuggingFace: // the path of ModelScope depends on the version of its client
 		return ""
-	case !slices.Contains([]string{"1", "ON", "YES", "TRUE"}, strings.ToUpper(c.value("HF_HUB_OFFLINE"))):
+	case !isTrue(c.value(offlineVariable)):
 		return m.Name
 	}
 	cache := c.value(clients[HuggingFace].variable)

@@ -3,6 +3,7 @@ package modeluse
 import (
 	"fmt"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -19,7 +20,8 @@ type client struct {
 	hub hubcache.Hub
 	// variable names the cache. Its value is folder, unless the container has set it.
 	variable, folder string
-	// overrides are variables that some programs prefer. The models appear in their folders, too.
+	// overrides are variables that some programs prefer. Admission cannot see whether an image sets them, so each gets
+	// the value of variable. If the container has set one, the models appear in that folder, too.
 	overrides []string
 	// settings keep programs from asking the model hub, which may have a newer commit, and from writing to the cache.
 	settings []corev1.EnvVar
@@ -28,16 +30,17 @@ type client struct {
 var clients = map[Kind]client{
 	HuggingFace: {
 		hub: hubcache.HuggingFace, variable: "HF_HUB_CACHE", folder: "/shoal/huggingface",
+		// HF_HOME is not among them: programs write their tokens and the code of models there.
 		overrides: []string{"HUGGINGFACE_HUB_CACHE", "TRANSFORMERS_CACHE", "SENTENCE_TRANSFORMERS_HOME", "LLAMA_CACHE"},
 		settings: []corev1.EnvVar{
-			{Name: "HF_HUB_OFFLINE", Value: "1"},
+			{Name: offlineVariable, Value: "1"},
 			{Name: "LLAMA_OFFLINE", Value: "1"}, {Name: "LLAMA_ARG_OFFLINE", Value: "1"}, // builds of llama.cpp differ
 		},
 	},
 	ModelScope: {
 		hub: hubcache.ModelScope, variable: "MODELSCOPE_CACHE", folder: "/shoal/modelscope",
 		// This client has no variable that makes it offline. vLLM passes HF_HUB_OFFLINE on to it.
-		settings: []corev1.EnvVar{{Name: "HF_HUB_OFFLINE", Value: "1"}, {Name: "MODELSCOPE_HUB_FILE_LOCK", Value: "false"}},
+		settings: []corev1.EnvVar{{Name: offlineVariable, Value: "1"}, {Name: "MODELSCOPE_HUB_FILE_LOCK", Value: "false"}},
 	},
 }
 
@@ -50,7 +53,7 @@ func Inject(spec *corev1.PodSpec, models []Model) (warnings []string, err error)
 		if m.Variable == "" {
 			m.Variable = strings.TrimSuffix(fmt.Sprint("SHOAL_MODEL_", i+1), "_1")
 		}
-		more, err := m.inject(spec)
+		more, err := m.inject(spec, models)
 		if err != nil {
 			return nil, fmt.Errorf("the annotation %s: %s: %w", Annotation, m.Address(), err)
 		}
@@ -59,7 +62,12 @@ func Inject(spec *corev1.PodSpec, models []Model) (warnings []string, err error)
 	return append(warnings, connectAdapters(spec, models)...), nil
 }
 
-func (m Model) inject(spec *corev1.PodSpec) (warnings []string, err error) {
+// isFor reports whether a container gets the model.
+func (m Model) isFor(container string) bool {
+	return len(m.Containers) == 0 || slices.Contains(m.Containers, container)
+}
+
+func (m Model) inject(spec *corev1.PodSpec, all []Model) (warnings []string, err error) {
 	name := m.ClaimName()
 	switch i := slices.IndexFunc(spec.Volumes, func(v corev1.Volume) bool { return v.Name == name }); {
 	case i < 0:
@@ -72,9 +80,11 @@ func (m Model) inject(spec *corev1.PodSpec) (warnings []string, err error) {
 	for _, containers := range [][]corev1.Container{spec.InitContainers, spec.Containers} {
 		for i := range containers {
 			c := container{Container: &containers[i], pod: spec, volume: name}
-			if len(m.Containers) > 0 && !slices.Contains(m.Containers, c.Name) {
+			if !m.isFor(c.Name) {
 				continue
 			}
+			asksOnline := func(other Model) bool { return other.Online && other.isFor(c.Name) }
+			c.online = c.setsOnline() || slices.ContainsFunc(all, asksOnline)
 			if err := c.add(m); err != nil {
 				return nil, fmt.Errorf("container %s: %w", c.Name, err)
 			}
@@ -94,6 +104,7 @@ type container struct {
 
 	pod      *corev1.PodSpec
 	volume   string
+	online   bool // for the clients of all its models
 	warnings []string
 }
 
@@ -106,27 +117,39 @@ func (c *container) add(m Model) error {
 	if c.variable(client.variable) == nil {
 		c.set(client.variable, client.folder)
 	}
-	if m.Kind == HuggingFace && c.variable("LLAMA_CACHE") == nil { // without it, llama.cpp needs a writable home
-		c.set("LLAMA_CACHE", c.variable(client.variable).Value)
-	}
 	for _, name := range append([]string{client.variable}, client.overrides...) {
-		cache := c.variable(name)
-		if cache == nil {
-			continue
+		if c.variable(name) == nil {
+			c.set(name, c.value(client.variable))
 		}
-		if !path.IsAbs(cache.Value) || strings.Contains(cache.Value, "$") {
+		cache := c.value(name)
+		if !path.IsAbs(cache) || strings.Contains(cache, "$") {
 			return fmt.Errorf("the folder of the variable %s is not known: remove it, or give it an absolute path as its value", name)
 		}
-		for _, folder := range client.hub.Folders(m.Name) {
-			if err := c.mount(path.Join(cache.Value, folder), folder); err != nil {
-				return err
-			}
+		if err := c.mountInCache(path.Clean(cache), client.hub.Folders(m.Name)); err != nil {
+			return err
 		}
 	}
-	for _, v := range client.settings {
-		c.set(v.Name, v.Value)
+	if m.Kind == HuggingFace && strings.Contains(c.Image, "text-generation-inference") {
+		// TGI's launcher looks for config.json only below the image's HF_HOME. It also starts without the file.
+		folder := client.hub.Folders(m.Name)[0]
+		_ = c.mount(path.Join("/data/hub", folder), folder)
 	}
-	c.set(m.Variable, path.Join(c.variable(client.variable).Value, client.hub.Files(m.Name)))
+	c.configure(client)
+	c.set(m.Variable, path.Join(c.value(client.variable), client.hub.Files(m.Name)))
+	c.checkSpelling(m)
+	return nil
+}
+
+func (c *container) mountInCache(cache string, folders []string) error {
+	for _, folder := range folders {
+		at := path.Join(cache, folder)
+		if c.online {
+			c.openCache(cache, path.Dir(at))
+		}
+		if err := c.mount(at, folder); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
@@ -145,30 +168,63 @@ func (c *container) set(name, value string) {
 	if own := c.variable(name); own == nil {
 		c.Env = slices.Insert(c.Env, 0, corev1.EnvVar{Name: name, Value: value})
 	} else if own.Value != value {
-		c.warnings = append(c.warnings, fmt.Sprintf("%s: container %s keeps its own %s instead of %s", Annotation, c.Name, name, value))
+		c.warn("keeps its own %s instead of %s", name, value)
 	}
 }
 
+func (c *container) warn(format string, args ...any) {
+	c.warnings = append(c.warnings, Annotation+": container "+c.Name+" "+fmt.Sprintf(format, args...))
+}
+
 func (c *container) mount(at, subPath string) error {
-	var around corev1.VolumeMount
-	for _, other := range c.VolumeMounts {
-		switch otherAt := path.Clean(other.MountPath); {
-		case otherAt == at && other.Name == c.volume:
-			return nil
-		case otherAt == at && IsClaimName(other.Name):
-			return fmt.Errorf("%s can show the model only once: join the two entries, or give each its own container", at)
-		case otherAt == at:
-			return fmt.Errorf("the volume %s is mounted at %s: remove that mount", other.Name, at)
-		case strings.HasPrefix(at, otherAt+"/") && len(other.MountPath) > len(around.MountPath):
-			around = other
-		}
-	}
-	isReadOnly := func(v corev1.Volume) bool {
-		return v.Name == around.Name && (v.Image != nil || v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly)
-	}
-	if around.ReadOnly || slices.ContainsFunc(c.pod.Volumes, isReadOnly) { // the runtime could not create the folder
+	around := c.mountAround(at)
+	switch taken := around.MountPath == at; {
+	case taken && around.Name == c.volume:
+		return nil
+	case taken && IsClaimName(around.Name):
+		return fmt.Errorf("%s can show the model only once: join the two entries, or give each its own container", at)
+	case taken:
+		return fmt.Errorf("the volume %s is mounted at %s: remove that mount", around.Name, at)
+	case c.isReadOnly(around): // the runtime could not create the folder
 		return fmt.Errorf("%s would be in the read-only volume %s: remove that mount, or the variable that names it", at, around.Name)
 	}
 	c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: c.volume, MountPath: at, SubPath: subPath, ReadOnly: true})
 	return nil
+}
+
+// mountAround returns the innermost mount at or above a clean path. Its name is "" if there is none.
+func (c *container) mountAround(at string) (around corev1.VolumeMount) {
+	for _, m := range c.VolumeMounts {
+		m.MountPath = path.Clean(m.MountPath)
+		if strings.HasPrefix(at+"/", m.MountPath+"/") && len(m.MountPath) > len(around.MountPath) {
+			around = m
+		}
+	}
+	return around
+}
+
+func (c *container) isReadOnly(m corev1.VolumeMount) bool {
+	return m.ReadOnly || slices.ContainsFunc(c.pod.Volumes, func(v corev1.Volume) bool {
+		return v.Name == m.Name && (v.Image != nil || v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly)
+	})
+}
+
+var nameInText = regexp.MustCompile(`[\w./-]+`)
+
+// checkSpelling warns if a container names a model in a way that its client does not find in the cache.
+func (c *container) checkSpelling(m Model) {
+	parts := slices.Concat(c.Command, c.Args)
+	for _, v := range c.Env {
+		parts = append(parts, v.Value)
+	}
+	text := strings.Join(parts, " ")
+	words := nameInText.FindAllString(text, -1)
+	i := slices.IndexFunc(words, func(word string) bool { return strings.EqualFold(word, m.Name) })
+	if i >= 0 && !slices.Contains(words, m.Name) && !slices.Contains(words, m.Variable) {
+		c.warn("names %s, but only %s is in its cache: use the same letter case", words[i], m.Name)
+	}
+	// Offline, vLLM takes the whole word for the name of a repository. llama.cpp does not.
+	if !c.online && strings.Contains(text, m.Name+":") && strings.Contains(c.Image+text, "vllm") {
+		c.warn("names %s with a quantization, which vLLM finds only online: add online=true", m.Name)
+	}
 }

@@ -13,6 +13,7 @@ import (
 func TestInject(t *testing.T) {
 	const pod = `{initContainers: [{name: init}], containers: [{name: server, %s}],
 volumes: [{name: fixed, persistentVolumeClaim: {claimName: a, readOnly: true}}]}`
+	const tgi = "image: 'ghcr.io/huggingface/text-generation-inference:3'"
 	for _, c := range []struct {
 		name, annotation, server string
 		want, not                []string
@@ -27,9 +28,72 @@ volumes: [{name: fixed, persistentVolumeClaim: {claimName: a, readOnly: true}}]}
 		}, []string{"HF_", "SHOAL_MODEL"}},
 		{
 			"own variables", "hf://a/b", "env: [{name: HF_HUB_CACHE, value: /c/}, {name: LLAMA_CACHE, value: /l}, {name: HF_HUB_OFFLINE, value: '0'}]",
-			[]string{"server /c/models--a--b<-", "server /l/models--a--b<-", "keeps its own HF_HUB_OFFLINE"},
+			[]string{"server /c/models--a--b<-", "server /l/models--a--b<-", "server HUGGINGFACE_HUB_CACHE=/c/\n", "server LLAMA_CACHE=/l\n"},
 			[]string{"server /shoal", "server HF_HUB_OFFLINE=1"},
 		},
+		{"variables that an image may set", "hf://a/b", "", []string{
+			"server HUGGINGFACE_HUB_CACHE=/shoal/huggingface\n", "server TRANSFORMERS_CACHE=/shoal/huggingface\n",
+			"server SENTENCE_TRANSFORMERS_HOME=/shoal/huggingface\n", "server LLAMA_CACHE=/shoal/huggingface\n",
+		}, []string{"emptyDir", "/data"}},
+		{"TGI", "hf://a/b", tgi, []string{"server /data/hub/models--a--b<-models--a--b"}, []string{"init /data", "HF_HOME"}},
+		{"TGI with a read-only home", "hf://a/b", tgi + ", volumeMounts: [{name: fixed, mountPath: /data}]", []string{"SHOAL_MODEL="}, []string{"/hub/"}},
+		{"online", "hf://a/b hf://c/d online=true", "", []string{
+			"server HF_HUB_OFFLINE=0", "emptyDir shoal-hub-downloads", "init /shoal/huggingface<-init/shoal/huggingface in shoal-hub-downloads\n",
+			"server /shoal/huggingface<-server/shoal/huggingface in shoal-hub-downloads\nserver /shoal/huggingface/models--a--b<-models--a--b\n",
+		}, []string{"OFFLINE=1", "keeps", "HF_HOME"}},
+		{
+			"online in one container", "hf://a/b hf://c/d online=true container=init", "",
+			[]string{"init HF_HUB_OFFLINE=0", "server HF_HUB_OFFLINE=1"},
+			[]string{"server /shoal/huggingface<-", "keeps"},
+		},
+		{
+			"online by its own variable", "hf://a/b", "env: [{name: HF_HUB_OFFLINE, value: 'false'}]",
+			[]string{"server /shoal/huggingface<-", "init HF_HUB_OFFLINE=1"},
+			[]string{"server LLAMA_OFFLINE", "init /shoal/huggingface<-", "keeps"},
+		},
+		{"offline by its own variable", "hf://a/b online=true", "env: [{name: HF_HUB_OFFLINE, value: '1'}]", []string{"keeps its own HF_HUB_OFFLINE"}, nil},
+		{
+			"a variable that admission cannot read", "hf://a/b", "env: [{name: HF_HUB_OFFLINE, valueFrom: {configMapKeyRef: {key: k}}}]",
+			[]string{"keeps its own HF_HUB_OFFLINE"},
+			[]string{"emptyDir"},
+		},
+		{
+			"online with a volume as the cache", "hf://a/b online=true container=server",
+			"env: [{name: HF_HUB_CACHE, value: /c}], volumeMounts: [{name: own, mountPath: /c/}]",
+			[]string{"server /c/models--a--b<-"},
+			[]string{"emptyDir", "server /c<-"},
+		},
+		{
+			"online with the cache inside a volume", "hf://a/b online=true container=server",
+			"env: [{name: HF_HUB_CACHE, value: /c/x/y}], volumeMounts: [{name: own, mountPath: /c, subPath: s}]",
+			[]string{"server /c/x<-s/x in own\nserver /c/x/y<-s/x/y in own\n"},
+			[]string{"emptyDir"},
+		},
+		{
+			"online with an expression", "hf://a/b online=true",
+			"env: [{name: HF_HUB_CACHE, value: /c/x}], volumeMounts: [{name: own, mountPath: /c, subPathExpr: $(POD)}]",
+			[]string{"server /c/x<-$(POD)/x in own\n"},
+			nil,
+		},
+		{
+			"online with the cache in HF_HOME", "hf://a/b online=true", "env: [{name: HF_HOME, value: /h}, {name: HF_HUB_CACHE, value: /h/hub}]",
+			[]string{"server /h<-server/h in shoal-hub-downloads\nserver /h/hub<-server/h/hub in shoal-hub-downloads\n"},
+			nil,
+		},
+		{"online in a read-only claim", "hf://a/b online=true", "volumeMounts: [{name: fixed, mountPath: /shoal}]", []string{"read-only volume fixed"}, nil},
+		{"ModelScope online", "modelscope://a/b online=true", "", []string{
+			"server /shoal/modelscope/models/a<-server/shoal/modelscope/models/a in", "server /shoal/modelscope/models/._____temp<-",
+			"server MODELSCOPE_HUB_FILE_LOCK=false",
+		}, []string{"OFFLINE=1"}},
+		{"another case in an argument", "hf://Acme/Tiny", "args: [--model=acme/tiny]", []string{"server names acme/tiny, but only Acme/Tiny"}, []string{"init names"}},
+		{"another case in a script", "hf://Acme/Tiny", `command: [sh, -c, "run 'ACME/Tiny:Q8_0'"]`, []string{"names ACME/Tiny,"}, nil},
+		{"another case in a variable", "hf://Acme/Tiny", "env: [{name: MODEL_ID, value: acme/Tiny}]", []string{"names acme/Tiny,"}, nil},
+		{"another case as an alias", "hf://Acme/Tiny", "args: [--served-model-name=acme/tiny, Acme/Tiny]", nil, []string{"names"}},
+		{"an alias for a path", "hf://Acme/Tiny", "args: [--served-model-name=acme/tiny, $(SHOAL_MODEL)]", nil, []string{"names"}},
+		{"a longer name", "hf://Acme/Tiny", "args: [acme/tiny-2, /acme/tiny]", nil, []string{"names"}},
+		{"a quantization for vLLM", "hf://a/b:Q8_0", "command: [vllm, serve, 'a/b:Q8_0']", []string{"add online=true"}, nil},
+		{"a quantization for vLLM online", "hf://a/b:Q8_0 online=true", "command: [vllm, serve, 'a/b:Q8_0']", nil, []string{"names"}},
+		{"a quantization for llama.cpp", "hf://a/b:Q8_0", "command: [llama-server, -hf, 'a/b:Q8_0']", nil, []string{"names"}},
 		{"ModelScope", "modelscope://a/b.c", "", []string{"MODELSCOPE_CACHE=/shoal/modelscope\n", "/models/a/b___c<-", "/models/a--b.c<-"}, nil},
 		{"an unknown cache", "hf://a/b", "env: [{name: HF_HUB_CACHE, value: /$(USER)}]", []string{"absolute path"}, nil},
 		{
@@ -71,7 +135,16 @@ func describe(spec *corev1.PodSpec) string {
 			fmt.Fprintf(&text, "%s %s=%s\n", c.Name, v.Name, v.Value)
 		}
 		for _, m := range c.VolumeMounts {
-			fmt.Fprintf(&text, "%s %s<-%s\n", c.Name, m.MountPath, m.SubPath)
+			fmt.Fprintf(&text, "%s %s<-%s", c.Name, m.MountPath, m.SubPath+m.SubPathExpr)
+			if !IsClaimName(m.Name) {
+				fmt.Fprint(&text, " in ", m.Name)
+			}
+			fmt.Fprintln(&text)
+		}
+	}
+	for _, v := range spec.Volumes {
+		if v.EmptyDir != nil {
+			fmt.Fprintln(&text, "emptyDir", v.Name)
 		}
 	}
 	return text.String()
