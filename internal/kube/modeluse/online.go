@@ -55,7 +55,10 @@ func (c *container) makeWritable(folder string) {
 	case below == "" || c.isReadOnly(m):
 		return
 	case m.Name == "":
-		c.addDownloadsVolume()
+		if !slices.ContainsFunc(c.pod.Volumes, func(v corev1.Volume) bool { return v.Name == downloadsVolume }) {
+			empty := corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}
+			c.pod.Volumes = append(c.pod.Volumes, corev1.Volume{Name: downloadsVolume, VolumeSource: empty})
+		}
 		m = corev1.VolumeMount{Name: downloadsVolume, SubPath: c.Name} // containers may run as different users
 	default:
 		c.makeWritable(path.Dir(folder))
@@ -67,11 +70,4 @@ func (c *container) makeWritable(folder string) {
 	}
 	m.MountPath = folder
 	c.VolumeMounts = append(c.VolumeMounts, m)
-}
-
-func (c *container) addDownloadsVolume() {
-	if !slices.ContainsFunc(c.pod.Volumes, func(v corev1.Volume) bool { return v.Name == downloadsVolume }) {
-		empty := corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}
-		c.pod.Volumes = append(c.pod.Volumes, corev1.Volume{Name: downloadsVolume, VolumeSource: empty})
-	}
 }

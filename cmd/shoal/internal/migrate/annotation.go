@@ -90,6 +90,8 @@ func (c *container) hasKnownClient(from origin) bool {
 			return false
 		case movesFiles(name) && !slices.Contains(c.Env, corev1.EnvVar{Name: name, Value: value}):
 			return false
+		case name == "HF_HUB_OFFLINE" && value != "1": // it would fail when the branch moves
+			return false
 		case tokenVariable.MatchString(strings.TrimSuffix(name, "_PATH")) && from.secret == "":
 			return false
 		}
