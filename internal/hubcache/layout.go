@@ -18,8 +18,8 @@ type Cache struct {
 	Commit string `json:"commit,omitempty"`
 	// Revision is a branch, a tag or a short commit. The hub's default branch always shows the files, too.
 	Revision string `json:"revision,omitempty"`
-	// CommitRefs adds the commit to the refs. The caches of earlier releases lack them, and must not count as damaged.
-	CommitRefs bool `json:"commitRefs,omitempty"`
+	// Hints adds files that some clients need. The caches of earlier releases lack them, and must not count as damaged.
+	Hints bool `json:"hints,omitempty"`
 }
 
 var (
@@ -121,9 +121,14 @@ func (l Layout) addHuggingFace(c Cache, ofImage string, files []File) {
 	if c.Revision != "" && !IsCommit(c.Revision) {
 		l.add(top+"/refs/"+c.Revision, Text, commit)
 	}
-	if c.CommitRefs {
-		l.add(top+"/refs/"+commit, Text, commit)     // the Rust client of TEI and TGI looks up every revision there
-		l.add(top+"/refs/"+commit[:7], Text, commit) // as the hub's pages show it
+	if !c.Hints {
+		return
+	}
+	l.add(top+"/refs/"+commit, Text, commit)     // the Rust client of TEI and TGI looks up every revision there
+	l.add(top+"/refs/"+commit[:7], Text, commit) // as the hub's pages show it
+	// Online, transformers would ask main for this file even if it loads another revision, and then write refs/main.
+	if _, has := l[top+"/snapshots/"+commit+"/adapter_config.json"]; !has {
+		l.add(top+"/.no_exist/"+commit+"/adapter_config.json", Text, "")
 	}
 }
 

@@ -55,14 +55,23 @@ func TestLayout(t *testing.T) {
 	}
 }
 
+func TestOnlyAMissingAdapterIsMarked(t *testing.T) {
+	c := Cache{HuggingFaceName: "o/m", Commit: commit, Hints: true}
+	for file, want := range map[string]bool{"config.json": true, "a/adapter_config.json": true, "adapter_config.json": false} {
+		if _, got := c.Layout(ofImage, []File{{Path: file}})["models--o--m/.no_exist/"+commit+"/adapter_config.json"]; got != want {
+			t.Errorf("a model with %s has the mark: %t", file, got)
+		}
+	}
+}
+
 // A node compares the caches of running Pods with their layout, also after an upgrade.
-func TestStoredCacheKeepsItsRefs(t *testing.T) {
+func TestStoredCacheGetsNoHints(t *testing.T) {
 	var c Cache
 	if err := json.Unmarshal([]byte(`{"huggingFaceName":"o/m","commit":"`+commit+`"}`), &c); err != nil {
 		t.Fatal(err)
 	}
 	for name := range layoutOf(c) {
-		if strings.Contains(name, "/refs/") && path.Base(name) != "main" {
+		if strings.Contains(name, "/refs/") && path.Base(name) != "main" || strings.Contains(name, ".no_exist") {
 			t.Errorf("%s is new", name)
 		}
 	}
