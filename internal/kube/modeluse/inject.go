@@ -125,8 +125,14 @@ func (c *container) add(m Model) error {
 		if !path.IsAbs(cache) || strings.Contains(cache, "$") {
 			return fmt.Errorf("the folder of the variable %s is not known: remove it, or give it an absolute path as its value", name)
 		}
-		if err := c.mountInCache(path.Clean(cache), client.hub.Folders(m.Name)); err != nil {
-			return err
+		for _, folder := range client.hub.Folders(m.Name) {
+			at := path.Join(cache, folder)
+			if c.online {
+				c.openCache(path.Clean(cache), path.Dir(at))
+			}
+			if err := c.mount(at, folder); err != nil {
+				return err
+			}
 		}
 	}
 	if m.Kind == HuggingFace && strings.Contains(c.Image, "text-generation-inference") {
@@ -137,19 +143,6 @@ func (c *container) add(m Model) error {
 	c.configure(client)
 	c.set(m.Variable, path.Join(c.value(client.variable), client.hub.Files(m.Name)))
 	c.checkSpelling(m)
-	return nil
-}
-
-func (c *container) mountInCache(cache string, folders []string) error {
-	for _, folder := range folders {
-		at := path.Join(cache, folder)
-		if c.online {
-			c.openCache(cache, path.Dir(at))
-		}
-		if err := c.mount(at, folder); err != nil {
-			return err
-		}
-	}
 	return nil
 }
 
