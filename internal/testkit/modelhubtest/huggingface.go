@@ -16,10 +16,13 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 )
 
-// serveHuggingFace answers the requests with which huggingface_hub and @huggingface/hub download a model:
+// serveHuggingFace answers the requests with which huggingface_hub, @huggingface/hub and llama.cpp download a model:
 //
+//	/api/whoami-v2
+//	/api/models/OWNER/NAME
+//	/api/models/OWNER/NAME/refs
 //	/api/models/MODEL/revision/REVISION
-//	/api/models/MODEL/tree/REVISION
+//	/api/models/MODEL/tree/REVISION[/FOLDER]
 //	/MODEL/resolve/REVISION/FILE
 func (s *Server) serveHuggingFace(w *faults.Writer, r *http.Request) {
 	at := strings.TrimPrefix(r.URL.EscapedPath(), "/")
@@ -27,14 +30,24 @@ func (s *Server) serveHuggingFace(w *faults.Writer, r *http.Request) {
 		s.resolveCache(w, r, cached)
 		return
 	}
+	if at == "api/whoami-v2" {
+		whoAmI(w, r)
+		return
+	}
 	verbs := map[string]func(*faults.Writer, *http.Request, request){"resolve": s.resolve}
 	at, ok := strings.CutPrefix(at, "api/models/")
 	if ok {
-		verbs = map[string]func(*faults.Writer, *http.Request, request){"revision": s.modelInfo, "tree": s.modelTree}
+		verbs = map[string]func(*faults.Writer, *http.Request, request){"revision": s.modelInfo, "tree": s.modelTree, "refs": modelRefs}
+		switch slashes := strings.Count(at, "/"); {
+		case slashes == 1:
+			at += "/revision/main"
+		case slashes == 2 && strings.HasSuffix(at, "/refs"):
+			at += "/main"
+		}
 	}
 	for verb, handler := range verbs {
 		model, rest, ok := strings.Cut(at, "/"+verb+"/")
-		if !ok {
+		if !ok || strings.Count(model, "/") > 1 {
 			continue
 		}
 		revision, file, _ := strings.Cut(rest, "/")
@@ -91,6 +104,21 @@ func answerJSON(w http.ResponseWriter, status int, answer any) {
 	_ = json.NewEncoder(w).Encode(answer) // it fails only if the client has hung up
 }
 
+func whoAmI(w http.ResponseWriter, r *http.Request) {
+	if !authorized(r) {
+		refuseHF(w, http.StatusUnauthorized, "", "Invalid credentials in Authorization header")
+		return
+	}
+	token := map[string]string{"displayName": "test", "role": "read"}
+	answerJSON(w, http.StatusOK, map[string]any{"type": "user", "name": "test", "orgs": []any{}, "auth": map[string]any{"accessToken": token}})
+}
+
+// modelRefs lists only the default branch.
+func modelRefs(w *faults.Writer, _ *http.Request, req request) {
+	branch := map[string]string{"name": "main", "ref": "refs/heads/main", "targetCommit": req.commit}
+	answerJSON(w, http.StatusOK, map[string]any{"branches": []any{branch}, "tags": []any{}, "converts": []any{}})
+}
+
 func (s *Server) modelInfo(w *faults.Writer, r *http.Request, req request) {
 	answer := map[string]any{"_id": "621ffdc036468d709f17434d", "id": req.model, "sha": req.commit}
 	if !r.URL.Query().Has("expand") {
@@ -106,6 +134,9 @@ func (s *Server) modelInfo(w *faults.Writer, r *http.Request, req request) {
 func (s *Server) modelTree(w *faults.Writer, r *http.Request, req request) {
 	var entries []map[string]any
 	for _, p := range withFolders(req.files) {
+		if req.file != "" && !strings.HasPrefix(p, req.file+"/") {
+			continue
+		}
 		e, isFile := req.files[p]
 		if !isFile {
 			entries = append(entries, map[string]any{"type": "directory", "oid": gitHash("tree", []byte(p)), "size": 0, "path": p})
@@ -116,6 +147,10 @@ func (s *Server) modelTree(w *faults.Writer, r *http.Request, req request) {
 			item["lfs"] = map[string]any{"oid": hexSHA256(e.content), "size": len(e.content), "pointerSize": 135}
 		}
 		entries = append(entries, item)
+	}
+	if req.file != "" && entries == nil {
+		refuseHF(w, http.StatusNotFound, "EntryNotFound", "Entry not found")
+		return
 	}
 	q := r.URL.Query()
 	from, _ := strconv.Atoi(q.Get("cursor"))
@@ -177,6 +212,7 @@ func (s *Server) resolveCache(w *faults.Writer, r *http.Request, at string) {
 		if files := m.commits[commit]; ok && files != nil {
 			name = unescape(file)
 			e = files[name]
+			w.Header().Set("X-Repo-Commit", commit)
 		}
 	}
 	s.mu.Unlock()

@@ -14,6 +14,8 @@ const maxEntries = 3000
 
 // serveModelScope answers the requests with which ModelScope's tools download a model:
 //
+//	/api/v1/models/MODEL
+//	/api/v1/models/MODEL/revisions
 //	/api/v1/models/MODEL/repo/files?Revision=&Root=&Recursive=
 //	/api/v1/models/MODEL/repo?Revision=&FilePath=
 func (s *Server) serveModelScope(w *faults.Writer, r *http.Request) {
@@ -24,11 +26,12 @@ func (s *Server) serveModelScope(w *faults.Writer, r *http.Request) {
 	}
 	at := strings.TrimPrefix(r.URL.Path, "/api/v1/models/")
 	model, isList := strings.CutSuffix(at, "/repo/files")
-	model = strings.TrimSuffix(model, "/repo")
+	model, isFile := strings.CutSuffix(model, "/repo")
+	model = strings.TrimSuffix(model, "/revisions")
 	files, commit, access, known, found := s.find(r, model, revision)
 	token, _ := r.Cookie("m_session_id")
 	switch {
-	case model == at:
+	case model == at && !known:
 		http.NotFound(w, r)
 	case r.Header.Get("Authorization") != "" && (!authorized(r) || token == nil || token.Value != Token):
 		refuseMS(w, http.StatusUnauthorized, 10010101001, "用户未登录")
@@ -40,8 +43,11 @@ func (s *Server) serveModelScope(w *faults.Writer, r *http.Request) {
 		refuseMS(w, http.StatusNotFound, 10010205013, "revision not found")
 	case isList:
 		s.list(w, commit, files, strings.Trim(q.Get("Root"), "/"), strings.EqualFold(q.Get("Recursive"), "true"))
-	default:
+	case isFile:
 		s.download(w, r, model, commit, files, q.Get("FilePath"))
+	default: // it lists only the default branch
+		revisions := map[string]any{"Branches": []any{map[string]any{"Revision": "master", "CreatedAt": 1}}, "Tags": []any{}}
+		answerJSON(w, http.StatusOK, map[string]any{"Code": 200, "Success": true, "Data": map[string]any{"RevisionMap": revisions}})
 	}
 }
 
