@@ -3,7 +3,7 @@
 # All checks that take too long for .ci/run, one after the other. It goes on after a failure, and ends with a table.
 # Needs root, micromamba, npm and about four hours.
 LONG_CHECKS := platforms lint-workflows race-rest test-thirdparty test-karmada test-page test-disks e2e-full e2e-platforms \
-  e2e-by-name e2e-karmada e2e-fluid e2e-karpenter e2e-signatures test-release fuzz soak
+  e2e-by-name e2e-libraries e2e-karmada e2e-fluid e2e-karpenter e2e-signatures test-release fuzz soak
 .PHONY: check-long
 check-long: #: run all checks that take too long for CI
 	@$(RUN_ALL) STRICT=1 FUZZTIME=20s -- $(LONG_CHECKS)
@@ -158,7 +158,22 @@ e2e-fluid: tools iptables $(FLUID)/installed $(patsubst %,$(PLATFORM_TOOLS)/%/in
 # Lets real clients use the models of the annotation shoal.dev/use, on the newest and the oldest Kubernetes.
 .PHONY: e2e-by-name
 e2e-by-name: iptables $(patsubst %,$(PLATFORM_TOOLS)/%/installed,kubernetes-1.25 helm-3.14 containerd-1.6) #: test the annotations of Pods, also on an old cluster
-	SHOAL_PLATFORMS=$(CURDIR)/$(PLATFORM_TOOLS) $(MAKE) --no-print-directory e2e-full ARGS="-run 'TestModelByName|TestCompileCache' $(ARGS)"
+	SHOAL_PLATFORMS=$(CURDIR)/$(PLATFORM_TOOLS) $(MAKE) --no-print-directory e2e-full ARGS="-run 'TestModelByName|TestCompileCache|TestAdmissionOutage|TestMovedBranch' $(ARGS)"
+
+# sentence-transformers comes without its dependencies: the first command installs those that it needs to load a model.
+LIBRARIES := bin/libraries
+$(LIBRARIES)/installed:
+	rm -rf $(@D)
+	$(CONDA_CREATE) $(CURDIR)/$(@D) python=3.12 pytorch-cpu=2.13.0 transformers=5.17.0 huggingface_hub=1.32.0 diffusers=0.35.2 \
+	  peft=0.18.1 accelerate=1.13.0 scikit-learn=1.9.1 scipy=1.18.1 pillow=12.3.0
+	$(subst create,install,$(CONDA_CREATE)) $(CURDIR)/$(@D) --no-deps sentence-transformers=5.3.0
+	touch $@
+
+# Lets transformers, sentence-transformers and diffusers load models in annotated Pods. Needs what make e2e needs, micromamba and 3 GB.
+.PHONY: e2e-libraries
+e2e-libraries: bin/shoal tools $(LIBRARIES)/installed $(LLAMA)/installed $(HUB_LIBRARY)/installed #: test the annotation with real Python libraries
+	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_LIBRARIES=$(CURDIR)/$(LIBRARIES) SHOAL_LLAMA=$(CURDIR)/$(LLAMA) \
+	  SHOAL_HUB_LIBRARY=$(CURDIR)/$(HUB_LIBRARY) $(GOTEST) -timeout 30m -count 1 ./test/e2e -run '^TestRealLibraries$$' $(ARGS)
 
 COSIGN := bin/cosign
 $(COSIGN)/installed:
