@@ -40,6 +40,8 @@ func (s *Server) serveStorage(w *faults.Writer, r *http.Request) {
 	case q.Get("Signature") != signature, q.Get("range") != "" && q.Get("range") != r.Header.Get("Range"):
 		refuse(http.StatusForbidden, "AccessDenied")
 	default:
+		// huggingface_hub follows redirects within a host, and expects this header in the last answer.
+		w.Header().Set("X-Repo-Commit", q.Get("revision"))
 		s.sendFile(w, r, q.Get("filename"), e.content, `"`+hexSHA256(e.content)+`"`)
 	}
 }
