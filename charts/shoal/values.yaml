@@ -64,7 +64,7 @@ byName:
   namespaces: []
   # Patterns of the sources that these Pods may name, such as `hf://Qwen/*` or `s3://models/*`. `*` matches any characters
   models: ["hf://*", "modelscope://*"]
-  # Default of the option `weights` for new Pods. `one` [leaves out second copies of the weights](../../docs/modeldistribution.md#choose-the-files), `all` keeps them
+  # Default of the option `weights` for new Pods. `one` [leaves out second copies of the weights](../../docs/modeldistribution.md#one-copy-of-the-weights), `all` keeps them
   weights: all
   # Whether an annotated Pod is refused while admission is down, so that [it never runs without its model](../../docs/by-name.md#while-shoal-is-down)
   enforce: false

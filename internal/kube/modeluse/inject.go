@@ -114,6 +114,9 @@ func (c *container) add(m Model) error {
 		c.set(m.Variable, path.Join(plainFolder, c.volume))
 		return c.mount(path.Join(plainFolder, c.volume), "")
 	}
+	if m.Kind == HuggingFace && strings.HasPrefix(m.Name, "pyannote/") { // other images may have such models built in
+		client.overrides = slices.Concat(client.overrides, []string{"PYANNOTE_CACHE"})
+	}
 	if c.variable(client.variable) == nil {
 		c.set(client.variable, client.folder)
 	}

@@ -34,7 +34,8 @@ volumes: [{name: fixed, persistentVolumeClaim: {claimName: a, readOnly: true}}]}
 		{"variables that an image may set", "hf://a/b", "", []string{
 			"server HUGGINGFACE_HUB_CACHE=/shoal/huggingface\n", "server TRANSFORMERS_CACHE=/shoal/huggingface\n",
 			"server SENTENCE_TRANSFORMERS_HOME=/shoal/huggingface\n", "server LLAMA_CACHE=/shoal/huggingface\n",
-		}, []string{"emptyDir", "/data"}},
+		}, []string{"emptyDir", "/data", "PYANNOTE"}},
+		{"pyannote", "hf://pyannote/segmentation-3.0", "", []string{"server PYANNOTE_CACHE=/shoal/huggingface\n"}, nil},
 		{"TGI", "hf://a/b", tgi, []string{"server /data/hub/models--a--b<-models--a--b"}, []string{"init /data", "HF_HOME"}},
 		{"TGI with a read-only home", "hf://a/b", tgi + ", volumeMounts: [{name: fixed, mountPath: /data}]", []string{"SHOAL_MODEL="}, []string{"/hub/"}},
 		{"online", "hf://a/b hf://c/d online=true", "", []string{
