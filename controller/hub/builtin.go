@@ -21,6 +21,7 @@ import (
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
 // This file has what is special about the built-in registry. Otherwise it is a registry like all others.
@@ -68,6 +69,12 @@ func builtInUse(md *v1alpha1.ModelDistribution) observedBuiltIn {
 
 func (b observedBuiltIn) isOwn(l registries.Location) bool {
 	return l.Reference() == b.location.Reference()
+}
+
+// followsSource reports whether md is a model that Pods have named, and is only in the built-in registry. Its tag may
+// always be moved: whatever it names was packed from the same source.
+func followsSource(md *v1alpha1.ModelDistribution) bool {
+	return modeluse.IsGenerated(md) && len(md.Spec.Targets.Registries) == 1 && builtInUse(md).isTarget
 }
 
 // keepsImage reports whether the registry may have something at location that belongs to the object.
@@ -148,16 +155,18 @@ func canRetire(o observed) bool {
 // image. Both stay if another ModelDistribution uses the same place.
 func (h *reconciler) freeBuiltIn(md *v1alpha1.ModelDistribution, all []v1alpha1.ModelDistribution, untag bool) func(context.Context) error {
 	own := registries.BuiltInLocation(md)
-	shared := slices.ContainsFunc(otherUsers(md, all), func(other *v1alpha1.ModelDistribution) bool {
-		b := builtInUse(other)
-		return b.isOwn(own) && (b.isTarget || b.isUpload)
-	})
+	shared := len(sharersOf(md, all)) > 0
+	image := digest.Digest(md.Status.Digest)
+	untag = untag && (image != "" || followsSource(md))
+	if followsSource(md) {
+		image = "" // the tag may name an earlier or a later commit than the status
+	}
 	return func(ctx context.Context) error {
 		if shared {
 			return nil
 		}
-		if untag && md.Status.Digest != "" {
-			if err := h.packer.DeleteTagsOf(ctx, md.Namespace, digest.Digest(md.Status.Digest), []registries.Location{own}); err != nil {
+		if untag {
+			if err := h.packer.DeleteTagsOf(ctx, md.Namespace, image, []registries.Location{own}); err != nil {
 				return err
 			}
 		}
@@ -168,6 +177,14 @@ func (h *reconciler) freeBuiltIn(md *v1alpha1.ModelDistribution, all []v1alpha1.
 		defer repo.Close()
 		return repo.EndReservation(ctx, own.Tag)
 	}
+}
+
+// sharersOf returns the other ModelDistributions that use md's place in the built-in registry.
+func sharersOf(md *v1alpha1.ModelDistribution, all []v1alpha1.ModelDistribution) []*v1alpha1.ModelDistribution {
+	return slices.DeleteFunc(otherUsers(md, all), func(other *v1alpha1.ModelDistribution) bool {
+		b := builtInUse(other)
+		return !b.isOwn(registries.BuiltInLocation(md)) || !b.isTarget && !b.isUpload
+	})
 }
 
 // retainsUpload reports whether the deletion of an object leaves its image in the built-in registry. An image that can

@@ -11,15 +11,18 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"oras.land/oras-go/v2/errdef"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
+	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
 // A deleted ModelDistribution goes at once, but its claims stay while Pods use them, and new Pods can mount them. So its
 // image has to stay in the built-in registry until then. A ConfigMap in the hub's namespace remembers it.
+// It also allows a new object to move the image's tag.
 
 const (
 	laterLabel, laterKey = "shoal.dev/delete-later", "image.json"
@@ -86,22 +89,61 @@ func (h *reconciler) freeIfUnused(ctx context.Context, note *corev1.ConfigMap) e
 	if err := json.Unmarshal([]byte(note.Data[laterKey]), &image); err != nil {
 		return fmt.Errorf("the ConfigMap %s/%s is damaged, so delete it: %w", note.Namespace, note.Name, err)
 	}
-	mayBeUsed := func(cluster string) bool {
-		replica, err := h.cfg.Clusters.Replica(ctx, cluster, replicaName(&image.Object))
-		if err != nil {
-			return !apierrors.IsNotFound(err) && clusters.ReasonOf(err) != clusters.Unknown
-		}
-		return !replica.DeletionTimestamp.IsZero() // otherwise it is that of a new object
-	}
-	if slices.ContainsFunc(image.Clusters, mayBeUsed) {
+	if h.mayBeUsed(ctx, &image) {
 		return nil
 	}
 	all, err := h.listDistributions(ctx)
 	if err != nil {
 		return err
 	}
+	if hasHeir(&image.Object, all) {
+		return nil
+	}
 	if err := h.freeBuiltIn(&image.Object, all, true)(ctx); err != nil {
 		return err
 	}
 	return client.IgnoreNotFound(h.client.Delete(ctx, note))
+}
+
+// hasHeir reports whether another object waits to be packed into md's place. It may keep md's image, replace it, or be
+// deleted first.
+func hasHeir(md *v1alpha1.ModelDistribution, all []v1alpha1.ModelDistribution) bool {
+	isUnpacked := func(other *v1alpha1.ModelDistribution) bool { return other.Status.Digest == "" }
+	return slices.ContainsFunc(sharersOf(md, all), isUnpacked)
+}
+
+func (h *reconciler) mayBeUsed(ctx context.Context, image *imageInUse) bool {
+	return h.cfg.Clusters != nil && slices.ContainsFunc(image.Clusters, func(cluster string) bool {
+		replica, err := h.cfg.Clusters.Replica(ctx, cluster, replicaName(&image.Object))
+		if err != nil {
+			return !apierrors.IsNotFound(err) && clusters.ReasonOf(err) != clusters.Unknown
+		}
+		return !replica.DeletionTimestamp.IsZero() // otherwise it is that of a new object
+	})
+}
+
+// inheritsTag reports whether md's tag in the built-in registry names an image of freeLater that md may replace. That is
+// so if md takes the claims over, or if their Pods have ended.
+func (h *reconciler) inheritsTag(ctx context.Context, md *v1alpha1.ModelDistribution) (bool, error) {
+	own := registries.BuiltInLocation(md)
+	repo, err := h.packer.Registries.Open(ctx, md.Namespace, own)
+	if err != nil {
+		return false, err
+	}
+	defer repo.Close()
+	tagged, err := repo.Resolve(ctx, own.Tag)
+	if errors.Is(err, errdef.ErrNotFound) {
+		return false, nil
+	} else if err != nil {
+		return false, err
+	}
+	var notes corev1.ConfigMapList
+	err = h.apiServer.List(ctx, &notes, client.InNamespace(h.cfg.BuiltIn.Namespace), client.HasLabels{laterLabel})
+	return slices.ContainsFunc(notes.Items, func(note corev1.ConfigMap) bool {
+		var image imageInUse
+		_ = json.Unmarshal([]byte(note.Data[laterKey]), &image) // freeIfUnused reports a damaged one
+		deleted := &image.Object
+		isTagged := builtInUse(deleted).isOwn(own) && deleted.Status.Digest == tagged.Digest.String()
+		return isTagged && (deleted.Name == md.Name || !h.mayBeUsed(ctx, &image))
+	}), err
 }

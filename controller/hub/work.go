@@ -65,9 +65,16 @@ type packResult struct {
 
 // startPacking packs the model into the registry o.locations[to].
 func (h *reconciler) startPacking(md *v1alpha1.ModelDistribution, o observed, to int) {
+	md = md.DeepCopy() // other operations read the original
 	h.packs.ensureStarted(operationKey{md.UID, packOperation}, packInput(&md.Spec)+string(o.packed), h.rereadSecretsOnError(md.Namespace, func(ctx context.Context, report func(packing.Progress)) (any, error) {
 		if err := h.cfg.Signing.checkTarget(o.locations[to]); err != nil {
 			return nil, err
+		}
+		if !md.Spec.ReplaceTag && o.builtIn.enabled && o.builtIn.isOwn(o.locations[to]) {
+			var err error
+			if md.Spec.ReplaceTag, err = h.inheritsTag(ctx, md); err != nil {
+				return nil, err
+			}
 		}
 		if h.jobs != nil && !o.builtIn.isSource { // a Job may read only the repository that it writes
 			result, err := h.jobs.Pack(ctx, md, to, report)
@@ -139,7 +146,7 @@ func (h *reconciler) startDeletingImages(ctx context.Context, md *v1alpha1.Model
 		unshared = slices.DeleteFunc(unsharedLocations(md, o.locations, all), o.builtIn.isOwn)
 	}
 	freeBuiltIn := h.freeBuiltIn(md, all, !retainsUpload(&md.Spec, o))
-	if len(inUse) > 0 && !retainsUpload(&md.Spec, o) {
+	if (len(inUse) > 0 || hasHeir(md, all)) && !retainsUpload(&md.Spec, o) {
 		freeBuiltIn = func(ctx context.Context) error { return h.freeLater(ctx, md, inUse) }
 	}
 	h.copies.ensureStarted(operationKey{md.UID, deleteOperation}, string(md.Spec.DeletionPolicy), h.rereadSecretsOnError(md.Namespace, func(ctx context.Context, _ func(packing.Progress)) (any, error) { //nolint:contextcheck // as above

@@ -124,6 +124,13 @@ var claimName = regexp.MustCompile(`^use-[a-z0-9-]+-[0-9a-f]{16}$`)
 // IsClaimName reports whether a name has the form of Model.ClaimName.
 func IsClaimName(name string) bool { return claimName.MatchString(name) }
 
+// IsGenerated reports whether md has the names of Model.ClaimName and Model.Spec. Its tag then stands for a source,
+// whose files may change.
+func IsGenerated(md *v1alpha1.ModelDistribution) bool {
+	id, ok := strings.CutPrefix(string(md.Spec.ModelVersion), "use-")
+	return ok && IsClaimName(md.Name) && md.Name == "use-"+string(md.Spec.ModelName)+"-"+id
+}
+
 // Spec returns the ModelDistribution that brings m to a cluster through the built-in registry. mirror is the endpoint
 // if m names none. It may be "".
 func (m Model) Spec(cluster, mirror string) v1alpha1.ModelDistributionSpec {
