@@ -31,6 +31,10 @@ const (
 // SignedAtAnnotation of a ModelDistribution makes the hub look for new signatures whenever its value changes.
 const SignedAtAnnotation = "shoal.dev/signed-at"
 
+// RefreshAnnotation makes the hub read the source again whenever it gets a new value, and move the ModelDistribution to
+// the present files. That works only for the objects of the Pod annotation shoal.dev/use.
+const RefreshAnnotation = "shoal.dev/refresh"
+
 // ModelDistributionStatus is the state of a ModelDistribution. It is empty until the controller has seen the
 // object.
 type ModelDistributionStatus struct {
@@ -82,6 +86,12 @@ type ModelDistributionStatus struct {
 	// Where shoal distribute sends the model's files. It is set only during an upload.
 	// +optional
 	Upload *UploadStatus `json:"upload,omitempty"`
+	// The value of the annotation shoal.dev/refresh for which the last refresh has ended.
+	// +optional
+	Refreshed string `json:"refreshed,omitempty"`
+	// Why that refresh has left the model as it was. Empty after a success.
+	// +optional
+	RefreshError string `json:"refreshError,omitempty"`
 	// The clusters, by name. They include clusters that are no longer chosen but still have the model.
 	// +optional
 	// +listType=map

@@ -162,6 +162,11 @@ func (h *reconciler) freeBuiltIn(md *v1alpha1.ModelDistribution, all []v1alpha1.
 		image = "" // the tag may name an earlier or a later commit than the status
 	}
 	return func(ctx context.Context) error {
+		if followsSource(md) {
+			if err := h.setHold(ctx, md, false); err != nil {
+				return err
+			}
+		}
 		if shared {
 			return nil
 		}

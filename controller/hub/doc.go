@@ -12,7 +12,7 @@
 //  4. updateStatus (status.go, conditions.go), a pure function, describes the result.
 //
 // An object without registries gets the built-in one. builtin.go has what is special about it.
-// signatures.go describes the way of signatures.
+// signatures.go describes the way of signatures, and refresh.go how a model moves to a new commit.
 //
 // Packing and copying take minutes to hours, so they run as background operations (operations.go). Everything that must
 // survive the process is in the registries and in the object's status: after a restart, the hub observes the same state

@@ -110,7 +110,8 @@ type reconciler struct {
 	// hasImagesInUse means that there may be a ConfigMap of freeLater.
 	hasImagesInUse atomic.Bool
 
-	packs    *operations // "pack"
+	packs    *operations // by packKey
+	holds    *operations // "hold"
 	copies   *operations // by the reference of the registry that gets the image, "delete" and "retire"
 	aheads   *operations // by the reference of a registry that gets layers while the model is packed
 	replicas *operations // a prefix such as applyPrefix, and the cluster
@@ -171,6 +172,7 @@ func (h *reconciler) addOperations(mgr ctrl.Manager) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	h.packs = newOperations(ctx, h.cfg.ParallelPacks, h.cfg.RecheckInterval, h.requeuer(0))
 	h.copies = newOperations(ctx, h.cfg.ParallelCopies, h.cfg.RecheckInterval, h.requeuer(0))
+	h.holds = newOperations(ctx, h.cfg.ParallelCopies, h.cfg.RecheckInterval, h.requeuer(0))
 	h.signatures = newOperations(ctx, parallelSignatures, h.cfg.RecheckInterval, h.requeuer(0))
 	h.proofs = newOperations(ctx, parallelProofs, never, h.requeuer(0))
 	h.proofs.retries.Max = maxProofDelay
@@ -193,7 +195,7 @@ func (h *reconciler) addOperations(mgr ctrl.Manager) error {
 }
 
 func (h *reconciler) allOperations() []*operations {
-	return []*operations{h.packs, h.copies, h.aheads, h.replicas, h.logins, h.signatures, h.proofs}
+	return []*operations{h.packs, h.holds, h.copies, h.aheads, h.replicas, h.logins, h.signatures, h.proofs}
 }
 
 // deleteOrphans deletes what packing Jobs of deleted ModelDistributions have left behind, once a day until ctx ends.

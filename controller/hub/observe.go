@@ -30,6 +30,8 @@ type observed struct {
 	packed digest.Digest
 	// packing is the operation that packs the model, or copies it if the source is an image.
 	packing operationState
+	// refresh is the result of pendingRefresh. If it is not "", packing makes the next image.
+	refresh string
 	// neededBytes is the size of a source that spec.maxBytes holds back, or 0.
 	neededBytes int64
 	// sourceRegion may be "".
@@ -101,8 +103,9 @@ type observedCluster struct {
 	hasReplica bool
 	// upToDate means that the ModelReplica matches the spec.
 	upToDate bool
-	// otherImage means that the ModelReplica is of an earlier object with the same name, and cannot be changed to fit.
-	otherImage bool
+	// otherImage means that the ModelReplica is of an earlier object or commit, and cannot be changed to fit.
+	// keepsOldImage is set instead while nodes would refuse the image of a refresh.
+	otherImage, keepsOldImage bool
 	// moved means that the ModelReplica names another cluster as the home of its ModelDistribution.
 	moved bool
 	// secretErr is why a pull Secret that the ModelReplica has used could not be deleted.
@@ -137,7 +140,7 @@ type pullLogin struct {
 func (h *reconciler) observe(ctx context.Context, md *v1alpha1.ModelDistribution) (observed, error) {
 	o := observed{
 		now: time.Now(), packed: digest.Digest(md.Status.Digest), locations: registries.Locations(&md.Spec), sourceRegion: sources.Region(&md.Spec.ModelSource),
-		packing: h.packs.state(operationKey{md.UID, packOperation}), wantsMemory: wantsMemory(&md.Spec),
+		packing: h.packs.state(packKey(md)), wantsMemory: wantsMemory(&md.Spec),
 		imageDeletion: h.copies.state(operationKey{md.UID, deleteOperation}),
 	}
 	o.imagesDeleted = o.imageDeletion.Succeeded
@@ -166,6 +169,7 @@ func (h *reconciler) observe(ctx context.Context, md *v1alpha1.ModelDistribution
 		return o, err
 	}
 	h.observeSignatures(md, &o)
+	o.observeRefresh(md, h.holds.state(operationKey{md.UID, holdOperation}))
 	return o, nil
 }
 
@@ -184,14 +188,15 @@ func (o *observed) observeSize() {
 }
 
 // recordResults copies the results of packing and copying into the status of md. resultUnsaved means that the status in the
-// API server does not have the digest of the packed image yet.
+// API server does not have the digest of the packed image, or the answer to a refresh, yet.
 func (h *reconciler) recordResults(md *v1alpha1.ModelDistribution) (resultUnsaved bool) {
-	pack := h.packs.state(operationKey{md.UID, packOperation})
+	pack := h.packs.state(packKey(md))
+	resultUnsaved = answerRefresh(md, pack, h.holds.state(operationKey{md.UID, holdOperation}))
 	if result, ok := pack.Result.(packResult); ok && md.Status.Digest == "" {
 		describePacking(observed{packing: pack}, &md.Status)
 		md.Status.Digest, md.Status.Revision, md.Status.Bytes = result.Digest.String(), result.Revision, result.Bytes
 		md.Status.PackingRules, md.Status.FirstImage = int32(result.Rules), result.into.PinnedReference(result.Digest)
-		resultUnsaved = true
+		return true // the copies are still those of an earlier image
 	}
 	for _, l := range registries.Locations(&md.Spec) {
 		if result, ok := h.copies.state(operationKey{md.UID, l.Reference()}).Result.(packing.CopyResult); ok && result.Bytes > 0 {

@@ -89,8 +89,8 @@ func plan(spec *v1alpha1.ModelDistributionSpec, o observed) actions {
 	if spec.Paused {
 		return todo
 	}
-	if imageLost(o) {
-		todo.pack = choosePackRegistry(o) // the same files result in the same digest
+	if imageLost(o) || o.refresh != "" { // without a refresh, the same files result in the same digest
+		todo.pack = choosePackRegistry(o)
 	}
 	with := registriesWithImage(o)
 	for i := range o.registries {
@@ -148,7 +148,7 @@ func (todo *actions) planRemovals(spec *v1alpha1.ModelDistributionSpec, c observ
 func (todo *actions) planClusters(spec *v1alpha1.ModelDistributionSpec, o observed) {
 	pullable := registriesToPullFrom(o)
 	for _, c := range o.clusters {
-		if !c.chosen || c.unreachable != nil || c.hasPredecessor() {
+		if !c.chosen || c.unreachable != nil || c.hasPredecessor() || c.keepsOldImage {
 			continue
 		}
 		i := choosePullRegistry(o, c.region, pullable)

@@ -73,7 +73,7 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 	if h.jobs != nil && todo.pack < 0 {
 		// The Job must not be deleted before the status was written: until then, only the Job has the result. A model
 		// that is paused continues later from the Job's state.
-		if err := h.jobs.DeleteJob(ctx, &md, o.packed == "" && o.conflictsWith == ""); err != nil {
+		if err := h.jobs.DeleteJob(ctx, &md, o.packed == "" && o.conflictsWith == "" || o.refresh != ""); err != nil {
 			return ctrl.Result{}, err
 		}
 	}

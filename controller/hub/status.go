@@ -230,7 +230,7 @@ func summarize(o observed, status *v1alpha1.ModelDistributionStatus) v1alpha1.Su
 	var s v1alpha1.Summary
 	p := status.Packing
 	switch {
-	case o.packed != "":
+	case o.packed != "" && o.refresh == "":
 		s.Packed = "100%"
 	case p != nil && p.TotalBytes > 0:
 		s.Packed = fmt.Sprintf("%d%%", 100*(p.DoneBytes+p.ReusedBytes)/p.TotalBytes)

@@ -25,7 +25,7 @@ const packOperation, deleteOperation, retireOperation = "pack", "delete", "retir
 // but the stored status does not show it yet. The finished operation is then kept. Otherwise the model would be packed
 // again if the status could not be written, or if the next reconciliation still sees the old status.
 func (h *reconciler) startWork(ctx context.Context, md *v1alpha1.ModelDistribution, o observed, todo actions, resultUnsaved bool) error {
-	h.packs.cancelUnwanted(md.UID, func(string) bool { return todo.pack >= 0 || resultUnsaved })
+	h.packs.cancelUnwanted(md.UID, func(name string) bool { return todo.pack >= 0 && name == packKey(md).name || resultUnsaved })
 	h.copies.cancelUnwanted(md.UID, func(name string) bool { return todo.wantsCopyOperation(name, o.locations) })
 	md = md.DeepCopy()              // the operations read it while the caller changes its status
 	h.startClusterWork(md, o, todo) //nolint:contextcheck // operations outlive the reconciliation
@@ -33,6 +33,7 @@ func (h *reconciler) startWork(ctx context.Context, md *v1alpha1.ModelDistributi
 		h.startPacking(md, o, todo.pack) //nolint:contextcheck // as above
 	}
 	h.startCopyingAhead(md, o, todo) //nolint:contextcheck // as above
+	h.startHolding(md, o)            //nolint:contextcheck // as above
 	h.startSignatureWork(md, o)      //nolint:contextcheck // as above
 	for _, task := range todo.copy {
 		h.startCopy(md, o, task) //nolint:contextcheck // as above
@@ -65,8 +66,11 @@ type packResult struct {
 
 // startPacking packs the model into the registry o.locations[to].
 func (h *reconciler) startPacking(md *v1alpha1.ModelDistribution, o observed, to int) {
-	md = md.DeepCopy() // other operations read the original
-	h.packs.ensureStarted(operationKey{md.UID, packOperation}, packInput(&md.Spec)+string(o.packed), h.rereadSecretsOnError(md.Namespace, func(ctx context.Context, report func(packing.Progress)) (any, error) {
+	key, md := packKey(md), md.DeepCopy() // other operations read the original
+	if o.refresh != "" {
+		md.Status = v1alpha1.ModelDistributionStatus{} // or the recorded revision would be packed
+	}
+	h.packs.ensureStarted(key, packInput(&md.Spec)+string(o.packed), h.rereadSecretsOnError(md.Namespace, func(ctx context.Context, report func(packing.Progress)) (any, error) {
 		if err := h.cfg.Signing.checkTarget(o.locations[to]); err != nil {
 			return nil, err
 		}
@@ -84,7 +88,7 @@ func (h *reconciler) startPacking(md *v1alpha1.ModelDistribution, o observed, to
 		task.StateDir = h.stateDir(md)
 		result, err := h.packer.Pack(ctx, task, report)
 		// This spares startProving. A lost image does not count: it is packed from the revision in the status.
-		if result.HashedAll && o.signatures.key != nil && o.packed == "" {
+		if result.HashedAll && o.signatures.key != nil && md.Status.Digest == "" {
 			h.proven.Store(md.UID, result.Digest)
 		}
 		return packResult{result, task.To}, withUploadAdvice(md, err)

@@ -1391,6 +1391,14 @@ spec:
                 - Paused
                 - Deleting
                 type: string
+              refreshError:
+                description: Why that refresh has left the model as it was. Empty
+                  after a success.
+                type: string
+              refreshed:
+                description: The value of the annotation shoal.dev/refresh for which
+                  the last refresh has ended.
+                type: string
               registries:
                 description: The registries, in the order of the spec.
                 items:
