@@ -12,6 +12,7 @@
 //
 //	images/          push, pull, copy and inspect: images in registries
 //	distribute.go    from a model hub or a folder to a claim
+//	refresh.go       moves a model that Pods name to a new commit
 //	sign.go          runs cosign on the image of a model
 //	cache.go         saves and restores compile caches
 //	distribution.go  apply, plan, status and explain: ModelDistributions
@@ -69,7 +70,7 @@ func root() *cobra.Command {
 	}
 	cmd.SetVersionTemplate(thisRelease().String() + "\n")
 	cmd.AddCommand(images.Commands()...)
-	cmd.AddCommand(distributeCommand(), signCommand(), cacheCommand(), migrateCommand())
+	cmd.AddCommand(distributeCommand(), refreshCommand(), signCommand(), cacheCommand(), migrateCommand())
 	cmd.AddCommand(dashboardCommand(), doctorCommand())
 	cmd.AddCommand(certsCommand(), desiredCommand(), planCommand(), applyCommand(), statusCommand(), explainCommand(), clusterCommand(), uninstallCommand(), versionCommand())
 	cmd.AddCommand(linuxCommands()...)

@@ -12,7 +12,7 @@
 //	Apply    writes the spec; with Wait, it follows the status until Explain finds no reason to wait any longer
 //
 // Distribute also uploads files to the built-in registry, through a tunnel of the API server.
-// Sign runs cosign on the image of a model, also there.
+// Sign runs cosign on the image of a model, also there. Refresh moves a model that Pods name to a new commit.
 // ExplainPod reads a Pod and its Events, in a hub or a member.
 package distribution
 

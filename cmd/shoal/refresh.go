@@ -1,0 +1,36 @@
+package main
+
+import (
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+const refreshHelp = `Move a model that Pods name in the annotation shoal.dev/use to the new commit of its branch. A folder in a bucket and
+the tag of an image work, too. Running Pods keep their files, and new ones get the new commit.
+
+SOURCE is written as in the annotation. It stands for all models of the namespace with that name and revision, whatever
+files they choose. NAME is one of their ModelDistributions.
+
+The command waits until new Pods get the new commit. Until then, and if it fails, they get the old one. The refresh
+continues after ^C. You need the rights to list, watch and patch ModelDistributions.`
+
+func refreshCommand() *cobra.Command {
+	var kube kubeFlags
+	cmd := &cobra.Command{
+		Use:     "refresh SOURCE | NAME",
+		Short:   "Move a model that Pods name to the new commit of its branch",
+		Long:    refreshHelp,
+		Example: "  shoal refresh hf://Qwen/Qwen3-8B -n team-a",
+		Args:    cobra.MinimumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			client, err := kube.distributions(cmd.ErrOrStderr())
+			if err != nil {
+				return err
+			}
+			return client.Refresh(cmd.Context(), strings.Join(args, " "), cmd.OutOrStdout(), cmd.ErrOrStderr())
+		},
+	}
+	kube.register(cmd)
+	return cmd
+}

@@ -1,0 +1,103 @@
+package distribution
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/hubcache"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
+)
+
+// Refresh moves models that Pods have named to the present files of their source, and waits until new Pods get these.
+// what is an entry of the annotation shoal.dev/use, or the name of a ModelDistribution.
+func (c *Client) Refresh(ctx context.Context, what string, out, progress io.Writer) error {
+	all, _, err := c.list(ctx, selection{namespace: c.namespace})
+	if err == nil {
+		all, err = chooseToRefresh(all, what)
+	}
+	if err != nil {
+		return err
+	}
+	patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%q}}}`, v1alpha1.RefreshAnnotation, rand.Text())
+	for _, d := range all {
+		_, err := c.distributions.Namespace(d.Namespace).Patch(ctx, d.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+		if err != nil {
+			return readable(err)
+		}
+	}
+	for _, d := range all {
+		err = errors.Join(err, c.awaitRefresh(ctx, d, out, &waitLines{out: progress}))
+	}
+	return err
+}
+
+func chooseToRefresh(all []*v1alpha1.ModelDistribution, what string) ([]*v1alpha1.ModelDistribution, error) {
+	models, err := modeluse.Parse(what)
+	if err != nil && strings.Contains(what, "/") {
+		return nil, err
+	}
+	all = slices.DeleteFunc(all, func(d *v1alpha1.ModelDistribution) bool {
+		isSource := func(m modeluse.Model) bool { return origin(m.Spec("", "")) == origin(d.Spec) }
+		return !modeluse.IsGenerated(d) || d.Name != what && !slices.ContainsFunc(models, isSource)
+	})
+	if len(all) == 0 {
+		return nil, fmt.Errorf("no Pod has named %s in this namespace: check --namespace, and see the models with shoal status", what)
+	}
+	if slices.ContainsFunc(all, isPinned) {
+		return nil, fmt.Errorf("%s names a commit or digest, which cannot move: change the annotation of its Pods", what)
+	}
+	return all, nil
+}
+
+// origin returns the words of a source, without the choice of its files.
+func origin(spec v1alpha1.ModelDistributionSpec) string {
+	s := spec.ModelSource
+	s.Include, s.Exclude, s.Weights, s.Quantization = nil, nil, "", ""
+	return sources.Identity(&s)
+}
+
+// isPinned reports whether d names the digest of an image, or at least 7 digits of its commit.
+func isPinned(d *v1alpha1.ModelDistribution) bool {
+	source, commit := origin(d.Spec), d.Status.Revision
+	return strings.Contains(source, "@sha256:") || hubcache.IsCommit(commit) && strings.Contains(source, " "+commit[:7])
+}
+
+func (c *Client) awaitRefresh(ctx context.Context, before *v1alpha1.ModelDistribution, out io.Writer, lines *waitLines) error {
+	now := before
+	err := c.follow(ctx, selection{before.Namespace, before.Name}, func(all []*v1alpha1.ModelDistribution) (bool, error) {
+		if len(all) == 0 {
+			return false, errors.New("it was deleted")
+		}
+		now = all[0]
+		lines.print(now)
+		if now.Status.Digest == "" { // its first packing may fail
+			return isSettled(now)
+		}
+		return now.Status.Refreshed == now.Annotations[v1alpha1.RefreshAnnotation], nil
+	})
+	if err != nil {
+		return fmt.Errorf("modeldistribution %s/%s: %w", now.Namespace, now.Name, err)
+	}
+	if problem := now.Status.RefreshError; problem != "" {
+		return fmt.Errorf("%s stays at %s: %s", now.Name, now.Status.Revision, problem)
+	}
+	if err := c.waitFor(ctx, &applied{Namespace: now.Namespace, Name: now.Name}, 0, lines); err != nil {
+		return err
+	}
+	if from := before.Status.Revision; from != "" && from != now.Status.Revision {
+		fmt.Fprintf(out, "%s has moved from %s to %s. New Pods get these files\n", now.Name, from, now.Status.Revision)
+	} else {
+		fmt.Fprintf(out, "%s has not moved: it is at %s\n", now.Name, now.Status.Revision)
+	}
+	return nil
+}
