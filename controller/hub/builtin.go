@@ -71,8 +71,8 @@ func (b observedBuiltIn) isOwn(l registries.Location) bool {
 	return l.Reference() == b.location.Reference()
 }
 
-// followsSource reports whether md is a model that Pods have named, and is only in the built-in registry. Its tag may
-// always be moved: whatever it names was packed from the same source.
+// followsSource reports whether md is a model that Pods have named, and is only in the built-in registry. Whatever
+// its tag names was packed from the same source.
 func followsSource(md *v1alpha1.ModelDistribution) bool {
 	return modeluse.IsGenerated(md) && len(md.Spec.Targets.Registries) == 1 && builtInUse(md).isTarget
 }

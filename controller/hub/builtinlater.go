@@ -105,12 +105,14 @@ func (h *reconciler) freeIfUnused(ctx context.Context, note *corev1.ConfigMap) e
 	return client.IgnoreNotFound(h.client.Delete(ctx, note))
 }
 
-// hasHeir reports whether another object waits to be packed into md's place. It may keep md's image, replace it, or be
-// deleted first.
+// hasHeir reports whether only objects that are not packed yet share md's place. They may keep md's image, replace it,
+// or be deleted first.
 func hasHeir(md *v1alpha1.ModelDistribution, all []v1alpha1.ModelDistribution) bool {
-	isUnpacked := func(other *v1alpha1.ModelDistribution) bool { return other.Status.Digest == "" }
-	return slices.ContainsFunc(sharersOf(md, all), isUnpacked)
+	sharers := sharersOf(md, all)
+	return len(sharers) > 0 && !slices.ContainsFunc(sharers, isPacked)
 }
+
+func isPacked(md *v1alpha1.ModelDistribution) bool { return md.Status.Digest != "" }
 
 func (h *reconciler) mayBeUsed(ctx context.Context, image *imageInUse) bool {
 	return h.cfg.Clusters != nil && slices.ContainsFunc(image.Clusters, func(cluster string) bool {
@@ -122,9 +124,14 @@ func (h *reconciler) mayBeUsed(ctx context.Context, image *imageInUse) bool {
 	})
 }
 
-// inheritsTag reports whether md's tag in the built-in registry names an image of freeLater that md may replace. That is
-// so if md takes the claims over, or if their Pods have ended.
+// inheritsTag reports whether a packing may move md's tag in the built-in registry. An object that follows its source
+// may, unless a person's copy needs the image. Others may replace an image of freeLater, if they take its claims over or
+// if its Pods have ended.
 func (h *reconciler) inheritsTag(ctx context.Context, md *v1alpha1.ModelDistribution) (bool, error) {
+	if followsSource(md) {
+		all, err := h.listDistributions(ctx)
+		return err == nil && !slices.ContainsFunc(sharersOf(md, all), isPacked), err
+	}
 	own := registries.BuiltInLocation(md)
 	repo, err := h.packer.Registries.Open(ctx, md.Namespace, own)
 	if err != nil {

@@ -33,7 +33,6 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 	}
 	deprecated := md.Spec.ResolveAliases()
 	registries.SetDefaultRegistry(&md)
-	md.Spec.ReplaceTag = md.Spec.ReplaceTag || followsSource(&md)
 	before := md.Status.DeepCopy()
 	if md.Generation != before.ObservedGeneration && md.DeletionTimestamp.IsZero() {
 		if len(deprecated) > 0 {

@@ -133,7 +133,7 @@ func (h *reconciler) startCopy(md *v1alpha1.ModelDistribution, o observed, task 
 		}
 		return h.packer.EnsureImage(ctx, packing.CopyTask{
 			Namespace: md.Namespace, Digest: o.packed, To: to, From: from,
-			StateDir: h.stateDir(md), KeepTag: !registries.MayMoveTag(md, to), Wait: h.copies.newYielder(key),
+			StateDir: h.stateDir(md), KeepTag: !registries.MayMoveTag(md, to) && !followsSource(md), Wait: h.copies.newYielder(key),
 		}, report)
 	}))
 }
