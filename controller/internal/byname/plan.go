@@ -111,6 +111,7 @@ func plan(cfg *Config, in namespace, now time.Time) actions {
 	}
 	p.warn(requests)
 	for i := range in.models {
+		p.fitToRefresh(p.models[in.models[i].Name])
 		if from := &in.models[i]; !equality.Semantic.DeepEqual(from, p.models[from.Name]) {
 			p.change = append(p.change, change{from, p.models[from.Name]})
 		}
