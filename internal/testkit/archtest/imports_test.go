@@ -30,6 +30,7 @@ var rules = []rule{
 	{"api/...", []string{"api", "api/...", "internal/..."}, "api, model and internal import nothing of the components"},
 	{"internal/kube/nodeview", []string{"api/...", "controller/clusters", "controller/podtoken", "tracker/client", "tracker/wire", "internal/..."}, "the controller serves it and commands read it, so it cannot be internal to either"},
 	{"internal/kube/modeluse", []string{"api/...", "model/source/modelhub", "internal/..."}, "admission, the hub and commands read the annotation in the same way"},
+	{"internal/kube/podmodels", []string{"api/...", "internal/..."}, "the controller and commands name the same Pods"},
 	{"internal/kube/cacheuse", []string{"api/...", "internal/..."}, "admission and commands describe a container in the same way"},
 	{"internal/buckets", []string{"model/source/bucket", "model/source/remote", "internal/..."}, "sources know the model and nothing else"},
 	{"internal/buckets/...", []string{"model/source", "model/source/bucket", "internal/..."}, "sources know the model and nothing else"},
