@@ -46,6 +46,9 @@ func (c *Client) Explain(ctx context.Context, name string, asJSON bool, out io.W
 		return c.suggestPod(ctx, name, err)
 	}
 	f := explain(d)
+	if limit := c.limitOfPods(ctx, d); limit != "" {
+		f = finding{State: stateHeld, Summary: "Pods have asked for this model, and it is over a limit.", Advice: limit}
+	}
 	if !asJSON {
 		_, err := io.WriteString(out, f.page())
 		return err

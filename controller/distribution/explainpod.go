@@ -13,7 +13,10 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/internal/timeline"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/kube/podmodels"
 )
 
 // ExplainPod prints the start of a Pod as a timeline. It reads only the Pod and its Events, so it works in any cluster.
@@ -44,6 +47,26 @@ func (c *Client) ExplainPod(ctx context.Context, name string, asJSON bool, out i
 	}
 	_, err = io.WriteString(out, t.Text())
 	return err
+}
+
+// limitOfPods returns the latest Event ModelOverLimit of a Pod that waits for d, or "" if it cannot find one.
+// Shoal sets spec.maxBytes of such an object itself, so only the Event names the values to change.
+func (c *Client) limitOfPods(ctx context.Context, d *v1alpha1.ModelDistribution) string {
+	core, err := typedcorev1.NewForConfig(c.config)
+	if err != nil || !modeluse.IsClaimName(d.Name) || !podmodels.WaitsForRoom(d) {
+		return ""
+	}
+	messages, _ := podmodels.LimitMessages(ctx, core, d.Namespace) // the status then has to do
+	pods, err := core.Pods(d.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "status.phase=Pending"})
+	if err != nil {
+		return ""
+	}
+	for _, pod := range pods.Items {
+		if messages[pod.UID] != "" && podmodels.Mounts(&pod, d.Name) {
+			return messages[pod.UID]
+		}
+	}
+	return ""
 }
 
 // suggestPod adds a hint to the error about a ModelDistribution, if a Pod has its name.

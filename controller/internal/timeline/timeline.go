@@ -3,11 +3,15 @@
 package timeline
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/kube/podmodels"
 )
 
 // Timeline is the start of a Pod.
@@ -105,8 +109,25 @@ func New(pod *corev1.Pod, all []corev1.Event, listErr error, now time.Time) Time
 	if i := slices.IndexFunc(b.Steps, func(s step) bool { return s.Open && s.Message != "" && s.Kind != setup }); i >= 0 {
 		b.Advice = fmt.Sprintf("The step %s continues. If its message names a problem, correct that first. %s", b.Steps[i].Kind, b.Advice)
 	}
+	b.Advice = cmp.Or(b.adviseOnModels(), b.Advice)
 	b.note("Kubernetes records whole seconds, so each step can be off by one.")
 	return b.Timeline
+}
+
+// adviseOnModels returns what to do if the Pod lacks the models of its annotation, or "".
+func (b *builder) adviseOnModels() string {
+	if podmodels.Missed(b.pod) {
+		b.Summary += " It lacks the models of its annotation: it missed admission, or byName.namespaces lacks its namespace."
+		return cmp.Or(b.events.with("ModelRefused").lastMessage(), podmodels.MissedAdvice)
+	}
+	// With several models, a later Event can be about another one.
+	models, _ := modeluse.OfPod(b.pod.Annotations) // Missed has checked it
+	limit := b.events.with("ModelOverLimit").lastMessage()
+	isLatest := limit == b.events.with("ModelOverLimit", "ModelPreparing", "ModelFailed").lastMessage()
+	if b.pod.Spec.NodeName == "" && (isLatest || len(models) > 1) {
+		return limit
+	}
+	return ""
 }
 
 func (b *builder) setState(containers []container) {

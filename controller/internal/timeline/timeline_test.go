@@ -96,6 +96,21 @@ func TestSteps(t *testing.T) {
 	}{
 		{"ready", 99, func(*scene) {}, pulled + "server 40s", "shoal cache save"},
 		{"packing", 3, func(s *scene) { s.event(1, "", "ModelPreparing", "40% packed") }, "scheduling >= 3s", "40% packed"},
+		{"over a limit", 3, func(s *scene) {
+			s.event(1, "", "ModelOverLimit", "an earlier limit")
+			s.event(2, "", "ModelOverLimit", "run helm upgrade")
+		}, "scheduling >= 3s", "To do: run helm upgrade"},
+		{"limit raised", 3, func(s *scene) {
+			s.event(1, "", "ModelOverLimit", "run helm upgrade")
+			s.event(2, "", "ModelPreparing", "40% packed")
+		}, "scheduling >= 3s", "To do: The step scheduling"},
+		{"missed admission", 99, func(s *scene) {
+			s.Annotations = map[string]string{"shoal.dev/use": "hf://o/a"}
+		}, pulled + "server 40s", "To do: Delete the Pod"},
+		{"other namespace", 99, func(s *scene) {
+			s.Annotations = map[string]string{"shoal.dev/use": "hf://o/a"}
+			s.event(1, "", "ModelRefused", "add the namespace")
+		}, pulled + "server 40s", "To do: add the namespace"},
 		{"downloading", 15, func(s *scene) {
 			s.event(12, "", "ModelDownloading", "60%")
 			s.event(8, "", "ModelDownloading", "20%")

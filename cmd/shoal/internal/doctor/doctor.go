@@ -101,8 +101,8 @@ func judge(cfg *Config, f *facts) Report {
 	checks := []func(*Report, *Config, *facts){judgeCluster, judgeAdmission, judgeOwnAuthority, judgeProbes}
 	if r.Installed {
 		checks = []func(*Report, *Config, *facts){
-			judgeCluster, judgeComponents, judgeVersions, judgeAuthorities, judgeReports, judgeDisks, judgeModels,
-			judgeMisses, judgeRights,
+			judgeCluster, judgeComponents, judgeVersions, judgeAuthorities, judgeReports, judgeDisks, judgeByName,
+			judgeModels, judgeMisses, judgeRights,
 		}
 	}
 	for _, check := range append(checks, judgeVolumes, judgeSteering) {

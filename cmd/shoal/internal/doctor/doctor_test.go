@@ -10,9 +10,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -47,6 +49,19 @@ func healthy(t *testing.T) *facts {
 		Nodes: []wire.NodeState{{Name: "n1", Version: "v2", Places: "D", Disk: wire.Disk{Size: 8 << 30, Room: 1 << 30}}},
 	}}}}
 	return f
+}
+
+// addAnnotated adds an admitted Pod that is Pending. limit is the message of its Event ModelOverLimit.
+func addAnnotated(t *testing.T, f *facts, limit string) *corev1.Pod {
+	t.Helper()
+	pods := []corev1.Pod{{Status: corev1.PodStatus{Phase: corev1.PodPending}}}
+	pod := &pods[0]
+	pod.ObjectMeta = metav1.ObjectMeta{Namespace: "default", Name: "p", UID: "p", Annotations: map[string]string{modeluse.Annotation: "hf://o/a"}}
+	if _, err := modeluse.Inject(&pod.Spec, []modeluse.Model{{Kind: modeluse.HuggingFace, Name: "o/a"}}); err != nil {
+		t.Fatal(err)
+	}
+	f.allowed = []allowedNamespace{{pods: known(pods, nil), limits: known(map[types.UID]string{"p": limit}, nil)}}
+	return pod
 }
 
 // TestJudge has the faults that TestDoctor of package e2e does not inject.
@@ -99,6 +114,26 @@ func TestJudge(t *testing.T) {
 		"refused Pods": {
 			func(f *facts) { f.workloads[1].ready, f.workloads[1].refusal, f.pods.value = 0, "no quota", nil },
 			"error components: shoal-peer has 0 of 1 Pods ready: no quota",
+		},
+		"admission is down":    {func(f *facts) { f.admissionDown.value = true }, "error models: admission is down"},
+		"a Pod with its model": {func(f *facts) { addAnnotated(t, f, "") }, ""},
+		"a Pod that missed admission": {
+			func(f *facts) { addAnnotated(t, f, "").Spec.Volumes = nil }, "error models: default/p: the Pod lacks the models",
+		},
+		"such a Pod that is ready": {
+			func(f *facts) {
+				pod := addAnnotated(t, f, "")
+				pod.Spec.Volumes, pod.Status = nil, f.pods.value[0].Status
+			}, "warning models: default/p: the Pod lacks the models",
+		},
+		"a Pod over a limit": {func(f *facts) { addAnnotated(t, f, "run helm") }, "error models: default/p: run helm"},
+		"a limit that was raised": {
+			func(f *facts) {
+				d := &v1alpha1.ModelDistribution{}
+				d.Namespace, d.Name = "default", addAnnotated(t, f, "run helm").Spec.Volumes[0].Name
+				d.Spec.MaxBytes, d.Status.NeededBytes = new(int64(9)), 9
+				f.distributions.value = append(f.distributions.value, d)
+			}, "",
 		},
 		"no peers":   {func(f *facts) { f.workloads = f.workloads[:1] }, "error components: shoal-peer is missing"},
 		"an old CRD": {func(f *facts) { delete(f.kinds.value, "modeldeliveries") }, "error components: the cluster lacks the CustomResourceDefinition of modeldeliveries"},

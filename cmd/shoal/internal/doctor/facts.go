@@ -49,6 +49,8 @@ type facts struct {
 	onlyNamespace string // of distributions; "" if they are of all namespaces
 	replicas      fact[[]shoalv1alpha1.ModelReplica]
 	fleet         fact[nodeview.Fleet]
+	allowed       []allowedNamespace
+	admissionDown fact[bool]
 
 	// For the check of rights.
 	grants          fact[hubGrants]
@@ -138,6 +140,7 @@ func (f *facts) gatherInstalled(ctx context.Context, cfg *Config) {
 	if f.hasPeers(cfg) {
 		f.replicas = known(listReplicas(ctx, cfg))
 	}
+	f.gatherByName(ctx, cfg)
 	f.gatherRights(ctx, cfg)
 }
 
