@@ -33,9 +33,11 @@ import (
 	"github.com/shoal-project/shoal/controller/internal/podcache"
 	"github.com/shoal-project/shoal/controller/member"
 	"github.com/shoal-project/shoal/controller/packing"
+	"github.com/shoal-project/shoal/controller/scheduling"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/certs/nodesettings"
+	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
 )
 
@@ -135,10 +137,42 @@ func Run(ctx context.Context, cfg Config) error {
 	return group.Wait()
 }
 
-func newManager(cfg Config) (ctrl.Manager, error) {
+// StandbyConfig configures RunStandby. The first four fields are the same as the controller's.
+type StandbyConfig struct {
+	REST    *rest.Config
+	Cluster string
+	ByName  ByNamePolicy
+	Roles   cloud.Policy
+	// Webhook gets its Admitter from RunStandby.
+	Webhook scheduling.WebhookConfig
+	// Registered is called when the API server can use the webhook. Required.
+	Registered func()
+}
+
+// RunStandby admits Pods with the annotation shoal.dev/use while the controller does not answer. It runs no loop.
+func RunStandby(ctx context.Context, cfg StandbyConfig) error {
+	scheme, err := newScheme()
+	if err != nil {
+		return err
+	}
+	apiServer, err := client.New(cfg.REST, client.Options{Scheme: scheme})
+	if err != nil {
+		return err
+	}
+	allowed := byname.Config{Policy: cfg.ByName, Namespace: cfg.Webhook.Namespace, Cluster: cfg.Cluster, HubRoles: cfg.Roles}
+	cfg.Webhook.Admitter = byname.NewStandby(apiServer, allowed)
+	return scheduling.RunStandby(ctx, apiServer, cfg.Webhook, cfg.Registered)
+}
+
+func newScheme() (*runtime.Scheme, error) {
 	scheme := runtime.NewScheme()
 	kinds := runtime.NewSchemeBuilder(clientgoscheme.AddToScheme, v1alpha1.AddToScheme, shoalv1alpha1.AddToScheme)
-	if err := kinds.AddToScheme(scheme); err != nil {
+	return scheme, kinds.AddToScheme(scheme)
+}
+
+func newManager(cfg Config) (ctrl.Manager, error) {
+	scheme, err := newScheme()
+	if err != nil {
 		return nil, err
 	}
 	packingJobs, err := labels.Parse(packing.JobLabel) // other Jobs would only cost memory

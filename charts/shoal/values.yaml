@@ -66,7 +66,7 @@ byName:
   models: ["hf://*", "modelscope://*"]
   # Default of the option `weights` for new Pods. `one` [leaves out second copies of the weights](../../docs/modeldistribution.md#one-copy-of-the-weights), `all` keeps them
   weights: all
-  # Whether an annotated Pod is refused while admission is down, so that [it never runs without its model](../../docs/by-name.md#while-shoal-is-down)
+  # Whether an annotated Pod is refused while admission is down, so that [it never runs without its model](../../docs/by-name.md#while-shoal-is-down). Before Kubernetes 1.30, Shoal evicts such Pods instead
   enforce: false
   # How many such models each namespace may have
   maxModels: 10
@@ -168,6 +168,9 @@ registry:
 
 # The values of `controller`, for the tracker
 tracker: {}
+
+# The values of `controller`, for the Pod that [admits annotated Pods while the controller is down](../../docs/by-name.md#while-shoal-is-down). By default, it has the controller's nodes, priority and Pod metadata. It always has the controller's ServiceAccount
+standby: {}
 
 jobs:
   # Names of Secrets with which the nodes pull Shoal's image for packing Jobs (`hub.packer=job`). They have to be in the namespace of each ModelDistribution

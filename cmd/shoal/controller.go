@@ -34,7 +34,7 @@ import (
 
 type controllerFlags struct {
 	daemon.Daemon
-	hub             bool
+	hub, standby    bool
 	tracker         string
 	dir, kubeconfig string
 	namespace       string
@@ -109,6 +109,7 @@ The controller uses the API server of --kubeconfig, or that of the cluster in wh
 	fl.StringSliceVar(&f.roles.Endpoints, "role-endpoints", nil, "endpoints of buckets that get a role's credentials besides the cloud's own, as http(s)://HOST[:PORT] or https://*.DOMAIN")
 	fl.BoolVar(&f.makeNamespaces, "create-namespaces", false, "with --tracker: create the namespaces that models name and this cluster lacks")
 	f.byName.register(fl)
+	fl.BoolVar(&f.standby, "standby", false, "with --webhook: run neither role, and only admit the Pods with the annotation shoal.dev/use that the controller has missed")
 	fl.StringSliceVar(&f.caches.Namespaces, "cache-namespaces", nil, "with --webhook: namespaces whose Pods may name a compile cache in the annotation shoal.dev/cache; *: all (default: none)")
 	fl.StringVar(&f.caches.Image, "cache-image", "", "Shoal's image, with which these Pods unpack their cache")
 	fl.StringSliceVar(&f.caches.PullSecrets, "cache-pull-secrets", nil, "Secrets in the Pods' namespaces with which nodes pull that image")
@@ -122,6 +123,9 @@ The controller uses the API server of --kubeconfig, or that of the cluster in wh
 
 func runController(ctx context.Context, f *controllerFlags) error {
 	switch {
+	case f.standby && f.steering.listen == "":
+		return errors.New("--standby needs --webhook")
+	case f.standby:
 	case !f.hub && f.tracker == "":
 		return errors.New("there is nothing to run: give --tracker for a member, or remove --hub=false")
 	case f.hub && f.dir == "":
@@ -139,6 +143,9 @@ func runController(ctx context.Context, f *controllerFlags) error {
 	}
 	config.QPS = -1 // the API server limits its clients itself; the limit of client-go, 5 per second, would slow down a large fleet
 	ctrl.SetLogger(logr.FromSlogHandler(f.Log.Handler()))
+	if f.standby {
+		return f.runStandby(ctx, config)
+	}
 	if f.Listen == "" {
 		return f.run(ctx, config, nil)
 	}

@@ -30,7 +30,7 @@ func (f *byNameFlags) register(fl *pflag.FlagSet) {
 	fl.StringVar(&p.ModelScope, "by-name-modelscope", "", "endpoint for their modelscope:// sources (default: ModelScope itself)")
 	fl.BoolVar(&p.Roles, "by-name-roles", false, "let these Pods use the cloud roles of --role-namespaces")
 	fl.StringVar(&p.Weights, "by-name-weights", modeluse.AllCopies, "default of the option weights for new Pods: one or all")
-	fl.BoolVar(&p.Enforce, "by-name-enforce", false, "evict such a Pod if it missed admission, has an owner other than a Job, and never became Ready")
+	fl.BoolVar(&p.Enforce, "by-name-enforce", false, "before Kubernetes 1.30: evict such a Pod if it missed admission, has an owner other than a Job, and never became Ready")
 	fl.IntVar(&p.MaxModels, "by-name-max-models", 10, "number of models that the Pods of one namespace may name")
 	fl.StringVar(&f.maxSize, "by-name-max-size", "100Gi", "size of these models together")
 	fl.DurationVar(&p.IdleTime, "by-name-idle-time", 24*time.Hour, "how long such a model stays without a Pod")

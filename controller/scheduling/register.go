@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -110,22 +111,38 @@ func (w *Webhook) register(ctx context.Context, apiServer client.Reader) error {
 	if err := apiServer.Get(ctx, client.ObjectKey{Name: webhookName}, &config); err != nil {
 		return fmt.Errorf("its configuration cannot be read: run helm upgrade (%w)", err)
 	}
+	isOwn := func(entry admissionv1.MutatingWebhook) bool { return (entry.Name == standbyEntry) == w.standby }
+	first := slices.IndexFunc(config.Webhooks, isOwn)
+	if first < 0 {
+		return errors.New("its configuration has no entry for it: run helm upgrade")
+	}
+	own, err := w.identity.bundleFor(config.Webhooks[first].ClientConfig)
+	if err != nil {
+		return err
+	}
 	before, outdated := config.DeepCopy(), false
-	for i := range config.Webhooks {
-		bundle, err := w.identity.bundleFor(config.Webhooks[0].ClientConfig)
-		if err != nil {
-			return err
+	for i, entry := range config.Webhooks {
+		if trusted := entry.ClientConfig.CABundle; isOwn(entry) && !bytes.Contains(trusted, own) {
+			config.Webhooks[i].ClientConfig.CABundle, outdated = slices.Concat(own, w.othersIn(trusted)), true
 		}
-		outdated = outdated || !bytes.Equal(bundle, config.Webhooks[i].ClientConfig.CABundle)
-		config.Webhooks[i].ClientConfig.CABundle = bundle
 	}
 	if !outdated {
 		return nil
 	}
-	if err := w.client.Patch(ctx, &config, client.StrategicMergeFrom(before)); err != nil {
+	if err := w.client.Patch(ctx, &config, client.StrategicMergeFrom(before, client.MergeFromWithOptimisticLock{})); err != nil {
 		return fmt.Errorf("its certificate cannot be written into its configuration: %w", err)
 	}
 	return nil
+}
+
+// othersIn returns the certificates of a bundle that stay beside a new one. Several standbys answer during a rollout,
+// so those of the latest three stay, two each. The keys of the standbys that have ended no longer exist.
+func (w *Webhook) othersIn(bundle []byte) []byte {
+	if !w.standby {
+		return nil
+	}
+	certificates := bytes.SplitAfter(bundle, []byte("-----END CERTIFICATE-----\n"))
+	return bytes.Join(certificates[:min(len(certificates), 3*2)], nil)
 }
 
 // probe asks the API server to try out a ConfigMap that is sent to the webhook. Nothing is stored.

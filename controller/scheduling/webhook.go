@@ -7,17 +7,20 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"reflect"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/manager"
 	"sigs.k8s.io/controller-runtime/pkg/webhook/admission"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
 // WebhookConfig configures a Webhook.
@@ -50,6 +53,7 @@ type Admitter interface {
 type Webhook struct {
 	cfg      WebhookConfig
 	client   client.Client
+	standby  bool // see RunStandby
 	identity identity
 	probes   atomic.Int64           // how often the API server has sent the probe
 	problem  atomic.Pointer[string] // see Problem
@@ -59,7 +63,7 @@ type Webhook struct {
 func AddWebhook(mgr ctrl.Manager, cfg WebhookConfig, changed func()) (*Webhook, error) {
 	w := &Webhook{cfg: cfg, client: mgr.GetClient()}
 	w.problem.Store(new(""))
-	handler, err := admission.StandaloneWebhook(&admission.Webhook{Handler: admission.HandlerFunc(w.handle)}, admission.StandaloneOptions{})
+	server, err := w.newServer()
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +72,7 @@ func AddWebhook(mgr ctrl.Manager, cfg WebhookConfig, changed func()) (*Webhook, 
 	err = errors.Join(
 		mgr.Add(&manager.Server{
 			Name: "webhook", Listener: w.identity.listen(cfg.Listener), ShutdownTimeout: new(time.Second),
-			Server: &http.Server{Handler: handler, ReadTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, ErrorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug)},
+			Server: server,
 		}),
 		mgr.Add(manager.RunnableFunc(func(ctx context.Context) error {
 			w.stayRegistered(ctx, mgr.GetAPIReader(), changed)
@@ -79,6 +83,14 @@ func AddWebhook(mgr ctrl.Manager, cfg WebhookConfig, changed func()) (*Webhook, 
 		err = addNominator(mgr)
 	}
 	return w, err
+}
+
+func (w *Webhook) newServer() (*http.Server, error) {
+	handler, err := admission.StandaloneWebhook(&admission.Webhook{Handler: admission.HandlerFunc(w.handle)}, admission.StandaloneOptions{})
+	return &http.Server{
+		Handler: handler, ReadTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute,
+		ErrorLog: slog.NewLogLogger(w.cfg.Log.Handler(), slog.LevelDebug),
+	}, err
 }
 
 // Problem returns why the API server does not call the webhook, or "".
@@ -99,10 +111,18 @@ func (w *Webhook) handle(ctx context.Context, request admission.Request) admissi
 	}
 	response, err := w.patchPod(ctx, request)
 	if err != nil {
+		if w.standby && namesModels(request) { // nobody else would add them
+			return admission.Errored(http.StatusInternalServerError, err)
+		}
 		w.cfg.Log.Warn("a new Pod cannot be changed for its models", "namespace", request.Namespace, "error", err)
 		return admission.Allowed("")
 	}
 	return response
+}
+
+func namesModels(request admission.Request) bool {
+	var pod metav1.PartialObjectMetadata
+	return json.Unmarshal(request.Object.Raw, &pod) == nil && pod.Annotations[modeluse.Annotation] != ""
 }
 
 // patchPod returns the changes of a new Pod. They are the difference of two encodings by this program, so fields that it
@@ -117,14 +137,18 @@ func (w *Webhook) patchPod(ctx context.Context, request admission.Request) (admi
 		return admission.Response{}, err
 	}
 	var warnings []string
+	unchanged := pod.DeepCopy()
 	if w.cfg.Admitter != nil {
 		var refusal error
 		if warnings, refusal = w.cfg.Admitter.AdmitPod(ctx, &pod, request.Namespace); refusal != nil {
 			return admission.Denied(refusal.Error()), nil
 		}
 	}
-	if err := w.steer(ctx, &pod, request.Namespace); err != nil {
-		return admission.Response{}, err
+	if w.standby && reflect.DeepEqual(unchanged, &pod) { // it is for the controller or the policies to steer
+		return admission.Allowed(""), nil
+	}
+	if err := w.steer(ctx, &pod, request.Namespace); err != nil { // the Pod keeps its models
+		w.cfg.Log.Warn("a new Pod cannot prefer the nodes with its models", "namespace", request.Namespace, "error", err)
 	}
 	after, err := json.Marshal(&pod)
 	if err != nil {

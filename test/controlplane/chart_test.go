@@ -45,7 +45,7 @@ func (s *server) chart(t *testing.T, values ...string) {
 // Mirrors cannot gain or lose volumes, so the neighbours of a kind with volumes have no mirrors.
 var kinds = []struct{ name, values string }{
 	{"default", ""},
-	{"models by name", "byName.namespaces={*},byName.endpoints={minio:9000},steering.enabled=false"},
+	{"models by name", "byName.namespaces={*},byName.endpoints={minio:9000},steering.enabled=false,byName.enforce=true"},
 	{"compile caches", "compileCaches.namespaces={*},steering.strong=true"},
 	{"roles and a proxy", rolesAndProxy},
 	{"signatures", signaturesAndSigning},

@@ -11,6 +11,13 @@ The values that every workload has: placement, resources, environment, labels an
 {{- if eq (last .) "registry" }}{{/* it belongs to the hub, so it runs on the controller's nodes unless it has its own */}}
 {{- $values = merge $values (pick ((first .).Values.controller | default dict) "nodeSelector" "tolerations") }}
 {{- end }}
+{{- if eq (last .) "standby" }}{{/* it runs where the controller may run, but prefers another node */}}
+{{- $controller := include "shoal.workload" (list (first .) "controller") | fromJson }}
+{{- $values = pick $controller "nodeSelector" "tolerations" "priorityClassName" "podLabels" "podAnnotations" }}
+{{- $beside := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "shoal.selector" (list "controller") | fromYaml)) }}
+{{- $apart := dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $beside)) }}
+{{- $_ := set $values "affinity" (set (pick ($controller.affinity | default dict) "nodeAffinity") "podAntiAffinity" $apart) }}
+{{- end }}
 {{- range $name, $value := $given }}
 {{- $_ := set $values $name $value }}
 {{- end }}
@@ -82,7 +89,7 @@ labels: {{- merge $labels (include "shoal.extraPodLabels" $workload | fromJson) 
 {{- $spec := pick $w "affinity" "topologySpreadConstraints" "priorityClassName" }}
 {{- $_ := set $spec "nodeSelector" (merge ($w.nodeSelector | default dict) (dict "kubernetes.io/os" "linux")) }}
 {{- $_ := set $spec "tolerations" ($w.tolerations | default list) }}
-{{- if has (last .) (list "controller" "tracker" "mirror" "registry") }}
+{{- if has (last .) (list "controller" "standby" "tracker" "mirror" "registry") }}
 {{- $_ := set $spec "tolerations" (concat (include "shoal.leavesLostNodes" . | fromYamlArray) $spec.tolerations) }}
 {{- end }}
 {{- range $name, $value := $spec }}

@@ -13,6 +13,11 @@ rules:
 - apiGroups: [ack.alibabacloud.com]
   resources: [modeldistributions]
   verbs: [create, delete]
+{{- if include "shoal.evicts" . }}
+- apiGroups: [""]
+  resources: [pods/eviction]
+  verbs: [create]
+{{- end }}
 {{- include "shoal.bindForPods" (list . "shoal-by-name" "byName") }}
 {{- if include "shoal.hasPolicies" . }}
 ---
@@ -52,12 +57,17 @@ spec:
 {{- if (.Values.byName).namespaces }}true{{ end }}
 {{- end }}
 
-{{- /* The controller's flags. Values are missing after helm upgrade --reuse-values; the flags have the same defaults. */ -}}
+{{- /* Whether the controller evicts Pods that have missed admission: "true" or "". From 1.30, they are refused. */ -}}
+{{- define "shoal.evicts" -}}
+{{- if and (include "shoal.byName" .) (.Values.byName).enforce (not (include "shoal.hasPolicies" .)) }}true{{ end }}
+{{- end }}
+
+{{- /* The flags of controller and standby. Values are missing after helm upgrade --reuse-values; the flags have the same defaults. */ -}}
 {{- define "shoal.byNameArgs" -}}
 {{- $flags := dict "namespaces" "namespaces" "models" "models" "endpoints" "endpoints" "roles" "roles" "idleTime" "idle-time"
-  "weights" "weights" "enforce" "enforce"
+  "weights" "weights"
   "maxModels" "max-models" "maxSize" "max-size" "huggingFaceEndpoint" "hugging-face" "modelScopeEndpoint" "modelscope" }}
-{{- range $name, $value := .Values.byName }}
+{{- range $name, $value := omit .Values.byName "enforce" }}
 - {{ printf "--by-name-%s=%s" (get $flags $name) (join "," $value) | quote }}
 {{- end }}
 {{- end }}

@@ -87,6 +87,9 @@ spec:
         {{- if include "shoal.byName" . }}
         {{- include "shoal.byNameArgs" . | trim | nindent 8 }}
         {{- end }}
+        {{- if include "shoal.evicts" . }}
+        - --by-name-enforce
+        {{- end }}
         {{- with (.Values.compileCaches).namespaces }}
         - {{ print "--cache-namespaces=" (join "," .) | quote }}
         - {{ print "--cache-image=" (include "shoal.image" $) | quote }}

@@ -11,6 +11,9 @@ can admit them.
 {{- if include "shoal.hasRegistry" . }}
 {{- $_ := set $ports "registry" 7077 }}
 {{- end }}
+{{- if include "shoal.byName" . }}
+{{- $_ := set $ports "standby" 10250 }}{{/* open to all, like the controller's webhook */}}
+{{- end }}
 {{- range $component, $port := $ports }}
 ---
 apiVersion: networking.k8s.io/v1
@@ -27,7 +30,7 @@ spec:
   ingress:
   - ports:
     - {protocol: TCP, port: {{ $port }}}
-    {{- if or $policy.nodeCIDRs (eq $component "registry") }}
+    {{- if and (ne $component "standby") (or $policy.nodeCIDRs (eq $component "registry")) }}
     from:
     - podSelector:
         matchLabels:

@@ -43,6 +43,29 @@ webhooks:
     expression: {{ list (include "shoal.hasAnnotation" .) (and $steers $mayMount) | compact | join " || " | quote }}
   {{- end }}
 {{- if $byName }}
+# Entries are called in this order, so the standby gets the Pods that the controller has not admitted. See standby.yaml.
+- name: standby.shoal.dev
+  admissionReviewVersions: [v1]
+  clientConfig:
+    service: {namespace: {{ $namespace | quote }}, name: shoal-standby}
+  sideEffects: None
+  rules:
+  - {apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [CREATE], scope: Namespaced}
+  {{- include "shoal.webhookNamespaces" (list . .Values.byName.namespaces) | nindent 2 }}
+  {{- if include "shoal.hasPolicies" . }}
+  failurePolicy: {{ if .Values.byName.enforce }}Fail{{ else }}Ignore{{ end }}
+  timeoutSeconds: 5 # it has no cache, and asks the API server about each model
+  matchConditions:
+  - name: names-a-model # a line has more than separators and a comment
+    expression: object.metadata.?annotations[?"shoal.dev/use"].orValue("").matches(r'(?m)^[][\s,"\x27-]*[^][\s,"\x27#-]')
+  - name: not-admitted # a copy of an admitted Pod may have another annotation, or lack the volumes
+    expression: >-
+      object.metadata.?annotations[?"shoal.dev/admitted"] != object.metadata.?annotations[?"shoal.dev/use"] ||
+      !object.spec.?volumes.orValue([]).exists(v, v.?name.orValue("").matches("^use-.*-[0-9a-f]{16}$"))
+  {{- else }}
+  failurePolicy: Ignore # it hears of all Pods here
+  timeoutSeconds: 2
+  {{- end }}
 # These objects are only checked: workloads for mistakes in the annotation, and claims for the names of its models.
 - name: use.shoal.dev
   {{- include "shoal.webhookCall" . | nindent 2 }}
@@ -74,7 +97,7 @@ webhooks:
 admissionReviewVersions: [v1]
 clientConfig:
   service: {namespace: {{ include "shoal.namespace" . | quote }}, name: shoal-webhook}
-failurePolicy: Ignore # while the controller is down, Pods are created as they are
+failurePolicy: Ignore # the controller never holds an object up
 timeoutSeconds: 2
 sideEffects: None
 {{- end }}

@@ -16,7 +16,7 @@ import (
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
-// AdmitPod implements scheduling.Admitter. It answers from caches, and creates nothing.
+// AdmitPod implements scheduling.Admitter. It creates nothing.
 func (c *Controller) AdmitPod(ctx context.Context, pod *corev1.Pod, namespace string) (warnings []string, err error) {
 	text := pod.Annotations[modeluse.Annotation]
 	if text == "" {
@@ -35,6 +35,7 @@ func (c *Controller) AdmitPod(ctx context.Context, pod *corev1.Pod, namespace st
 			return nil, fmt.Errorf("the annotation %s: %w", modeluse.Annotation, err)
 		}
 	}
+	pod.Annotations[admittedAnnotation] = text
 	return modeluse.Inject(&pod.Spec, models)
 }
 

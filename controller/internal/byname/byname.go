@@ -4,6 +4,8 @@
 // Admission gives a Pod a claim that may not exist yet (admit.go). A loop creates an ordinary ModelDistribution for that
 // claim, within the operator's limits, and deletes it when it has been unused for some time (plan.go). It changes no
 // other ModelDistribution, and keeps all of its state in these objects.
+//
+// A second process admits Pods while the controller is down (standby.go). Pods that miss both can be evicted (evict.go).
 package byname
 
 import (
@@ -24,6 +26,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/event"
 	"sigs.k8s.io/controller-runtime/pkg/handler"
+	"sigs.k8s.io/controller-runtime/pkg/manager"
 	"sigs.k8s.io/controller-runtime/pkg/source"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
@@ -69,7 +72,15 @@ func Add(mgr ctrl.Manager, cfg Config) (*Controller, error) {
 		build = build.Watches(&v1alpha1.ModelDistribution{}, changes).
 			WatchesRawSource(source.Kind[client.Object](objects, &corev1.PersistentVolumeClaim{}, changes))
 	}
-	return c, errors.Join(mgr.Add(objects), build.Complete(c))
+	if cfg.Enforce {
+		err = mgr.Add(manager.RunnableFunc(func(ctx context.Context) error {
+			if err := objects.IndexField(ctx, &corev1.Pod{}, missedIndex, indexMissed); err != nil {
+				return err
+			}
+			return c.evictMissed(ctx)
+		}))
+	}
+	return c, errors.Join(err, mgr.Add(objects), build.Complete(c))
 }
 
 type queue = workqueue.TypedRateLimitingInterface[ctrl.Request]
@@ -101,6 +112,9 @@ func keepFields(o any) (any, error) {
 	}
 	switch o := o.(type) {
 	case *corev1.Pod:
+		if o.ManagedFields = nil; missedAdmission(o) { // such Pods are rare, and evict.go reads much of them
+			return o, nil
+		}
 		kept := &corev1.Pod{ObjectMeta: identity(o.ObjectMeta), Status: corev1.PodStatus{Phase: o.Status.Phase}}
 		if matters(o) {
 			kept.Spec.Volumes, kept.Status.Conditions = o.Spec.Volumes, o.Status.Conditions
