@@ -137,20 +137,9 @@ func Run(ctx context.Context, cfg Config) error {
 	return group.Wait()
 }
 
-// StandbyConfig configures RunStandby. The first four fields are the same as the controller's.
-type StandbyConfig struct {
-	REST    *rest.Config
-	Cluster string
-	ByName  ByNamePolicy
-	Roles   cloud.Policy
-	// Webhook gets its Admitter from RunStandby.
-	Webhook scheduling.WebhookConfig
-	// Registered is called when the API server can use the webhook. Required.
-	Registered func()
-}
-
-// RunStandby admits Pods with the annotation shoal.dev/use while the controller does not answer. It runs no loop.
-func RunStandby(ctx context.Context, cfg StandbyConfig) error {
+// RunStandby admits Pods with the annotation shoal.dev/use while the controller does not answer. It runs no loop, and
+// uses only REST, Namespace, Cluster, ByName and Serve of cfg. roles are those of the hub.
+func RunStandby(ctx context.Context, cfg Config, roles cloud.Policy, webhook scheduling.WebhookConfig) error {
 	scheme, err := newScheme()
 	if err != nil {
 		return err
@@ -159,9 +148,9 @@ func RunStandby(ctx context.Context, cfg StandbyConfig) error {
 	if err != nil {
 		return err
 	}
-	allowed := byname.Config{Policy: cfg.ByName, Namespace: cfg.Webhook.Namespace, Cluster: cfg.Cluster, HubRoles: cfg.Roles}
-	cfg.Webhook.Admitter = byname.NewStandby(apiServer, allowed)
-	return scheduling.RunStandby(ctx, apiServer, cfg.Webhook, cfg.Registered)
+	allowed := byname.Config{Policy: cfg.ByName, Namespace: cfg.Namespace, Cluster: cfg.Cluster, HubRoles: roles}
+	webhook.Admitter = byname.NewStandby(apiServer, allowed)
+	return scheduling.RunStandby(ctx, apiServer, webhook, func(ctx context.Context) error { return cfg.Serve(ctx, nil) })
 }
 
 func newScheme() (*runtime.Scheme, error) {

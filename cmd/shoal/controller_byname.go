@@ -3,13 +3,16 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/spf13/pflag"
+	"k8s.io/client-go/rest"
 
 	"github.com/shoal-project/shoal/controller"
+	"github.com/shoal-project/shoal/controller/scheduling"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/userinput"
 )
@@ -55,4 +58,17 @@ func (f *byNameFlags) policy() (p controller.ByNamePolicy, err error) {
 		return p, fmt.Errorf("--by-name-weights is %q: write one or all", p.Weights)
 	}
 	return p, nil
+}
+
+// runStandby runs only the admission of the annotation.
+func (f *controllerFlags) runStandby(ctx context.Context, config *rest.Config) (err error) {
+	cfg := controller.Config{REST: config, Namespace: f.namespace, Cluster: f.cluster, Serve: f.serve}
+	if cfg.ByName, err = f.byName.policy(); err != nil {
+		return err
+	}
+	webhook := scheduling.WebhookConfig{NoSteering: !f.steering.enabled, KeepSpreading: f.steering.keepSpreading, Log: f.Log}
+	if webhook.Listener, err = f.Bind(ctx, "webhook", f.steering.listen); err != nil {
+		return err
+	}
+	return controller.RunStandby(ctx, cfg, f.roles, webhook)
 }

@@ -24,6 +24,10 @@ import (
 const (
 	// webhookName is the name of the chart's MutatingWebhookConfiguration.
 	webhookName = "shoal-steering"
+	// standbyEntry is its entry that calls the standby. All others call the controller.
+	standbyEntry = "standby.shoal.dev"
+	// leaveTime is how long a standby answers after it was told to end. Its Service still sends requests for a moment.
+	leaveTime = 5 * time.Second
 	// probeLabel is on the ConfigMap with which the webhook checks that the API server calls it.
 	probeLabel = "shoal.dev/probe"
 	// probeInterval is the time between two checks while the webhook works, and probeRetry while it does not.

@@ -1,6 +1,7 @@
 package scheduling
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,8 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/manager"
@@ -21,6 +22,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/retry"
 )
 
 // WebhookConfig configures a Webhook.
@@ -85,6 +87,37 @@ func AddWebhook(mgr ctrl.Manager, cfg WebhookConfig, changed func()) (*Webhook, 
 	return w, err
 }
 
+// RunStandby serves the webhook for the Pods that the controller has not admitted, until ctx ends. It steers only the
+// Pods that cfg.Admitter changes, and ignores cfg.Strong: no controller would remove a scheduling gate. It has no cache.
+//
+// serveProbes starts once the API server trusts its certificate, so that its Pod does not become Ready earlier.
+func RunStandby(ctx context.Context, apiServer client.Client, cfg WebhookConfig, serveProbes func(context.Context) error) error {
+	cfg.Strong = false
+	w := &Webhook{cfg: cfg, client: apiServer, standby: true}
+	server, err := w.newServer()
+	if err != nil {
+		return err
+	}
+	server.SetKeepAlivesEnabled(false) // the API server would keep using a connection to a Pod that has left its Service
+	serving, stop := context.WithCancel(context.WithoutCancel(ctx))
+	defer stop()
+	group, ctx := errgroup.WithContext(ctx)
+	listener := w.identity.listen(cfg.Listener)
+	group.Go(func() error {
+		return (&manager.Server{Name: "webhook", Server: server, Listener: listener}).Start(serving)
+	})
+	for started := false; ctx.Err() == nil; _ = retry.Sleep(ctx, probeRetry) {
+		if err := w.register(ctx, apiServer); err != nil {
+			cfg.Log.Warn("the webhook is not registered", "error", err)
+		} else if !started {
+			started = true
+			group.Go(func() error { return serveProbes(ctx) })
+		}
+	}
+	time.AfterFunc(leaveTime, stop)
+	return group.Wait()
+}
+
 func (w *Webhook) newServer() (*http.Server, error) {
 	handler, err := admission.StandaloneWebhook(&admission.Webhook{Handler: admission.HandlerFunc(w.handle)}, admission.StandaloneOptions{})
 	return &http.Server{
@@ -111,18 +144,13 @@ func (w *Webhook) handle(ctx context.Context, request admission.Request) admissi
 	}
 	response, err := w.patchPod(ctx, request)
 	if err != nil {
-		if w.standby && namesModels(request) { // nobody else would add them
+		if w.standby && bytes.Contains(request.Object.Raw, []byte(`"`+modeluse.Annotation+`"`)) { // nobody else adds its models
 			return admission.Errored(http.StatusInternalServerError, err)
 		}
 		w.cfg.Log.Warn("a new Pod cannot be changed for its models", "namespace", request.Namespace, "error", err)
 		return admission.Allowed("")
 	}
 	return response
-}
-
-func namesModels(request admission.Request) bool {
-	var pod metav1.PartialObjectMetadata
-	return json.Unmarshal(request.Object.Raw, &pod) == nil && pod.Annotations[modeluse.Annotation] != ""
 }
 
 // patchPod returns the changes of a new Pod. They are the difference of two encodings by this program, so fields that it

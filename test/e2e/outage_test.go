@@ -52,13 +52,19 @@ func testAdmissionOutage(t *testing.T, cfg platformConfig) {
 		return map[string]any{"nodeSelector": map[string]string{corev1.LabelHostname: n.Name}}
 	}
 	o.install(map[string]any{
-		"byName":     map[string]any{"namespaces": []string{"default"}, "weights": "one", "enforce": true, "huggingFaceEndpoint": hub.HuggingFace},
+		"byName": map[string]any{
+			"namespaces": []string{"default"}, "weights": "one", "enforce": true,
+			"huggingFaceEndpoint": hub.HuggingFace, "maxSize": "8Mi",
+		},
 		"controller": on(control), "standby": on(workers), "registry": on(workers), "tracker": on(workers), "mirror": on(workers),
 	})
 	o.checkAdmits("right after the installation")
 	o.createServer(workers)
 	o.scaleUp()
 	o.awaitModels()
+
+	hub.Commit("Acme/Large", map[string][]byte{"large.txt": make([]byte, 9<<20)})
+	o.checkLimitIsNamed("Acme/Large")
 
 	t.Log("an upgrade replaces controller and standby")
 	upgrade := o.command(within(t), "helm", "upgrade", "shoal", "charts/shoal", "--namespace", shoalNS, "--reuse-values",
@@ -133,6 +139,20 @@ func (o *outage) createServer(n *cluster.Node) {
 	}}
 	_, err := o.client.AppsV1().Deployments("default").Create(within(o.t), server, metav1.CreateOptions{})
 	must(o.t, err)
+}
+
+// checkLimitIsNamed: doctor and explain pass on the Event of a Pod whose model is too large.
+func (o *outage) checkLimitIsNamed(model string) {
+	o.t.Helper()
+	create(o.t, o.client, annotated("default", "large", "hf://"+model))
+	o.awaitText("default/large: ", o.doctor)
+	claim := o.run("kubectl", "get", "pod/large", "--output=jsonpath={..persistentVolumeClaim.claimName}")
+	for _, says := range []string{o.doctor(), o.run("bin/shoal", "explain", "pod/large"), o.run("bin/shoal", "explain", claim)} {
+		if !strings.Contains(says, "byName.maxSize") || strings.Contains(says, "spec.maxBytes") {
+			o.t.Errorf("want the chart's value as the advice:\n%s", says)
+		}
+	}
+	o.run("kubectl", "delete", "pod/large", "mdist/"+claim)
 }
 
 func (o *outage) scaleUp() {

@@ -14,12 +14,24 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/kube/podmodels"
 )
+
+// admittedAnnotation repeats the annotation for which a Pod got its volumes. The chart's webhook.yaml compares the two,
+// so that a Pod does not need the standby if the controller has answered.
+const admittedAnnotation = "shoal.dev/admitted"
+
+// NewStandby returns the admission without the loop. It leaves the Pods alone that the controller has admitted.
+func NewStandby(apiServer client.Client, cfg Config) *Controller {
+	// The API server calls it only for allowed namespaces. During an upgrade, its own list could be out of date.
+	cfg.Namespaces = []string{"*"}
+	return &Controller{cfg: cfg, client: apiServer, cache: apiServer, standby: true}
+}
 
 // AdmitPod implements scheduling.Admitter. It creates nothing.
 func (c *Controller) AdmitPod(ctx context.Context, pod *corev1.Pod, namespace string) (warnings []string, err error) {
 	text := pod.Annotations[modeluse.Annotation]
-	if text == "" {
+	if text == "" || c.standby && pod.Annotations[admittedAnnotation] == text && !podmodels.Missed(pod) {
 		return nil, nil
 	}
 	if off := c.cfg.checkNamespace(namespace); off != nil {

@@ -4,8 +4,7 @@
 // Admission gives a Pod a claim that may not exist yet (admit.go). A loop creates an ordinary ModelDistribution for that
 // claim, within the operator's limits, and deletes it when it has been unused for some time (plan.go). It changes no
 // other ModelDistribution, and keeps all of its state in these objects.
-//
-// A second process admits Pods while the controller is down (standby.go). Pods that miss both can be evicted (evict.go).
+// Pods that have missed their admission can be evicted (evict.go).
 package byname
 
 import (
@@ -26,7 +25,6 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/event"
 	"sigs.k8s.io/controller-runtime/pkg/handler"
-	"sigs.k8s.io/controller-runtime/pkg/manager"
 	"sigs.k8s.io/controller-runtime/pkg/source"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
@@ -41,6 +39,8 @@ type Controller struct {
 	apiServer client.Reader
 	cache     client.Reader // of Pods and claims, see keepFields
 	teller    teller
+	evictor   evictor
+	standby   bool // see NewStandby
 }
 
 // Add adds the loop to a manager. If cfg allows no namespace, it only tells new Pods that their annotation has no
@@ -59,7 +59,7 @@ func Add(mgr ctrl.Manager, cfg Config) (*Controller, error) {
 		return nil, err
 	}
 	c := &Controller{
-		cfg: cfg, client: mgr.GetClient(), apiServer: mgr.GetAPIReader(), cache: objects,
+		cfg: cfg, client: mgr.GetClient(), apiServer: mgr.GetAPIReader(), cache: objects, evictor: newEvictor(),
 		teller: teller{events: mgr.GetEventRecorder("shoal-member"), told: map[toldNote]time.Time{}},
 	}
 	changes := handler.Funcs{
@@ -72,15 +72,7 @@ func Add(mgr ctrl.Manager, cfg Config) (*Controller, error) {
 		build = build.Watches(&v1alpha1.ModelDistribution{}, changes).
 			WatchesRawSource(source.Kind[client.Object](objects, &corev1.PersistentVolumeClaim{}, changes))
 	}
-	if cfg.Enforce {
-		err = mgr.Add(manager.RunnableFunc(func(ctx context.Context) error {
-			if err := objects.IndexField(ctx, &corev1.Pod{}, missedIndex, indexMissed); err != nil {
-				return err
-			}
-			return c.evictMissed(ctx)
-		}))
-	}
-	return c, errors.Join(err, mgr.Add(objects), build.Complete(c))
+	return c, errors.Join(mgr.Add(objects), build.Complete(c))
 }
 
 type queue = workqueue.TypedRateLimitingInterface[ctrl.Request]
@@ -160,6 +152,9 @@ func (c *Controller) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.
 	}
 	if c.teller.tell(todo.notes, time.Now()) {
 		pauses = append(pauses, time.Second)
+	}
+	if c.cfg.Enforce && c.evictMissed(ctx, in.pods) {
+		pauses = append(pauses, firstRoundPause)
 	}
 	if len(todo.notes) > 0 {
 		pauses = append(pauses, repeatAfter)

@@ -11,20 +11,16 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/util/flowcontrol"
 	ctrl "sigs.k8s.io/controller-runtime"
-	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/internal/kube/podmodels"
-	"github.com/shoal-project/shoal/internal/retry"
 )
 
 // Before Kubernetes 1.30, a webhook cannot fail closed for annotated Pods alone. So Policy.Enforce evicts the Pods that
 // have missed their admission, and their owners create them again.
 
 const (
-	// missedIndex finds the cached Pods for which missedAdmission is true.
-	missedIndex = "missed"
-	// evictionPause allows five evictions in a second.
-	evictionPause = 200 * time.Millisecond
+	// evictionRate limits the evictions in a second, after the first evictionBurst.
+	evictionRate, evictionBurst = 5, 100
 	// An owner's new Pods may miss their admission too. The pause between two rounds for one owner therefore doubles.
 	firstRoundPause, longestRoundPause = 5 * time.Second, 10 * time.Minute
 	// shortRun is how long a container without a probe has to run before its Pod counts as having been Ready.
@@ -33,58 +29,44 @@ const (
 	longestRestartDelay = 5 * time.Minute
 )
 
+type evictor struct {
+	limit  flowcontrol.RateLimiter
+	rounds *flowcontrol.Backoff // by the UID of the owner
+}
+
+func newEvictor() evictor {
+	return evictor{flowcontrol.NewTokenBucketRateLimiter(evictionRate, evictionBurst), flowcontrol.NewBackOff(firstRoundPause, longestRoundPause)}
+}
+
+// evictMissed evicts the Pods that are due. It reports whether to look at them again.
+func (c *Controller) evictMissed(ctx context.Context, pods []corev1.Pod) (again bool) {
+	c.evictor.rounds.GC()
+	now, inRound := time.Now(), map[string]bool{}
+	for _, pod := range pods {
+		if !c.cfg.mayEvict(&pod) {
+			continue
+		}
+		again = true
+		owner := string(metav1.GetControllerOf(&pod).UID)
+		if c.evictor.rounds.IsInBackOffSinceUpdate(owner, now) || !c.evictor.limit.TryAccept() {
+			continue
+		}
+		inRound[owner] = true
+		eviction := &policyv1.Eviction{DeleteOptions: metav1.NewPreconditionDeleteOptions(string(pod.UID))}
+		if err := c.client.SubResource("eviction").Create(ctx, &pod, eviction); err != nil {
+			ctrl.LoggerFrom(ctx).Error(err, "cannot evict a Pod that has missed its admission", "pod", pod.Name)
+			continue
+		}
+		c.teller.events.Eventf(&pod, nil, corev1.EventTypeWarning, "EvictedWithoutModel", "Evict", podmodels.MissedText)
+	}
+	for owner := range inRound {
+		c.evictor.rounds.Next(owner, now)
+	}
+	return again
+}
+
 // missedAdmission is false for a Pod whose annotation was only changed later.
 func missedAdmission(pod *corev1.Pod) bool { return len(claimsOf(pod)) == 0 && podmodels.Missed(pod) }
-
-func indexMissed(o client.Object) []string {
-	if pod, ok := o.(*corev1.Pod); ok && missedAdmission(pod) {
-		return []string{"true"}
-	}
-	return nil
-}
-
-// evictMissed evicts Pods until ctx ends. The cache needs missedIndex.
-func (c *Controller) evictMissed(ctx context.Context) error {
-	rounds := flowcontrol.NewBackOff(firstRoundPause, longestRoundPause)
-	for retry.Sleep(ctx, time.Second) == nil {
-		var pods corev1.PodList
-		if err := c.cache.List(ctx, &pods, client.MatchingFields{missedIndex: "true"}); err != nil {
-			return err
-		}
-		now, due := time.Now(), map[string]bool{}
-		for i := range pods.Items {
-			pod := &pods.Items[i]
-			if !c.cfg.mayEvict(pod) {
-				continue
-			}
-			owner := string(metav1.GetControllerOf(pod).UID)
-			if !rounds.IsInBackOffSinceUpdate(owner, now) {
-				rounds.Next(owner, now)
-				due[owner] = true
-			}
-			if due[owner] && retry.Sleep(ctx, evictionPause) == nil {
-				c.evict(ctx, client.ObjectKeyFromObject(pod))
-			}
-		}
-		rounds.GC()
-	}
-	return nil
-}
-
-// evict reads the Pod again, because it may have become Ready while others were evicted.
-func (c *Controller) evict(ctx context.Context, key client.ObjectKey) {
-	var pod corev1.Pod
-	if c.cache.Get(ctx, key, &pod) != nil || !c.cfg.mayEvict(&pod) {
-		return
-	}
-	eviction := &policyv1.Eviction{DeleteOptions: &metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &pod.UID}}}
-	if err := c.client.SubResource("eviction").Create(ctx, &pod, eviction); err != nil {
-		ctrl.LoggerFrom(ctx).Error(err, "cannot evict a Pod that has missed its admission", "pod", key)
-		return
-	}
-	c.teller.events.Eventf(&pod, nil, corev1.EventTypeWarning, "EvictedWithoutModel", "Evict",
-		"Shoal did not see the annotation when the Pod was created, so its owner has to create it again")
-}
 
 func (c *Config) mayEvict(pod *corev1.Pod) bool {
 	// A Job would count the Pod as failed. A Node owns static Pods, which never pass admission.

@@ -82,31 +82,7 @@ func TestMayEvict(t *testing.T) {
 	}
 }
 
-// stubbornPods is a cluster in which each evicted Pod is replaced at once, and misses its admission again.
-type stubbornPods struct {
-	client.Client
-
-	pods    map[string]*corev1.Pod
-	evicted map[types.UID]int
-}
-
-func (s *stubbornPods) List(_ context.Context, into client.ObjectList, _ ...client.ListOption) error {
-	list := into.(*corev1.PodList)
-	for _, pod := range s.pods {
-		list.Items = append(list.Items, *pod)
-	}
-	return nil
-}
-
-func (s *stubbornPods) Get(_ context.Context, key client.ObjectKey, into client.Object, _ ...client.GetOption) error {
-	s.pods[key.Name].DeepCopyInto(into.(*corev1.Pod))
-	return nil
-}
-
-func (s *stubbornPods) SubResource(string) client.SubResourceClient {
-	return evictions{counts: s.evicted}
-}
-
+// evictions counts the evictions of each UID.
 type evictions struct {
 	client.SubResourceClient
 
@@ -118,33 +94,44 @@ func (e evictions) Create(_ context.Context, _, eviction client.Object, _ ...cli
 	return nil
 }
 
+type evictingClient struct {
+	client.Client
+
+	evictions evictions
+}
+
+func (c evictingClient) SubResource(string) client.SubResourceClient { return c.evictions }
+
+// TestEvictionsAreBounded: each evicted Pod is replaced at once, and misses its admission again.
 func TestEvictionsAreBounded(t *testing.T) {
 	for name, c := range map[string]struct {
-		pods       int
-		during     time.Duration
-		want, each int
+		pods, owners, seconds, want int
 	}{
-		"five in a second":        {pods: 100, during: 11*time.Second + time.Millisecond, want: 50, each: 1},
-		"rounds become more rare": {pods: 3, during: time.Hour, want: 3 * 12, each: 12},
+		"many owners":           {pods: 1000, owners: 1000, seconds: 3, want: 100 + 2*5},
+		"one owner for an hour": {pods: 3, owners: 1, seconds: 3600, want: 3 * 12},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				cluster := &stubbornPods{pods: map[string]*corev1.Pod{}, evicted: map[types.UID]int{}}
+				var pods []corev1.Pod
 				for i := range c.pods {
-					cluster.pods[fmt.Sprint(i)] = missedPod(fmt.Sprint(i), "set")
+					pods = append(pods, *missedPod(fmt.Sprint(i), fmt.Sprint(i%c.owners)))
 				}
-				loop := Controller{client: cluster, cache: cluster, teller: teller{events: &events.FakeRecorder{}}}
-				loop.cfg.Namespaces = []string{"team"}
-				ctx, cancel := context.WithTimeout(t.Context(), c.during)
-				defer cancel()
-				if err := loop.evictMissed(ctx); err != nil {
-					t.Fatal(err)
+				counts := map[types.UID]int{}
+				loop := Controller{
+					cfg:    Config{Policy: Policy{Namespaces: []string{"team"}}},
+					client: evictingClient{evictions: evictions{counts: counts}}, evictor: newEvictor(),
+					teller: teller{events: &events.FakeRecorder{}},
+				}
+				tick := time.Tick(time.Second)
+				for range c.seconds {
+					if !loop.evictMissed(t.Context(), pods) {
+						t.Fatal("it would not look again")
+					}
+					<-tick
 				}
 				var sum int
-				for uid, n := range cluster.evicted {
-					if sum += n; n != c.each {
-						t.Errorf("%s was evicted %d times, want %d", uid, n, c.each)
-					}
+				for _, pod := range pods {
+					sum += counts[pod.UID]
 				}
 				if sum != c.want {
 					t.Errorf("%d evictions, want %d", sum, c.want)

@@ -4,54 +4,50 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/tools/pager"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/kube/podmodels"
 )
 
-// allowedNamespace has the facts of a namespace whose Pods may name models.
-type allowedNamespace struct {
-	pods   fact[[]corev1.Pod] // those with the annotation
-	limits fact[map[types.UID]string]
-}
-
+// gatherByName reads the namespaces whose Pods may name models.
 func (f *facts) gatherByName(ctx context.Context, cfg *Config) {
-	if f.controllerFlag("by-name-namespaces") == "" {
+	allowed := f.controllerFlag("by-name-namespaces")
+	if allowed == "" {
 		return
 	}
-	namespaces := strings.Split(f.controllerFlag("by-name-namespaces"), ",")
+	namespaces := strings.Split(allowed, ",")
 	if slices.Contains(namespaces, "*") {
 		namespaces = []string{metav1.NamespaceAll}
 	}
+	f.limits = map[types.UID]string{}
 	for _, name := range namespaces {
-		f.allowed = append(f.allowed, allowedNamespace{
-			pods:   known(listAnnotated(ctx, cfg, name)),
-			limits: known(podmodels.LimitMessages(ctx, cfg.Kube.CoreV1(), name)),
-		})
+		limits, err := podmodels.LimitMessages(ctx, cfg.Kube.CoreV1(), name)
+		maps.Copy(f.limits, limits)
+		f.annotated.err = cmp.Or(f.annotated.err, f.addAnnotated(ctx, cfg, name), err)
 	}
 	f.admissionDown = known(tryAdmission(ctx, cfg, cmp.Or(namespaces[0], metav1.NamespaceDefault)))
 }
 
-func listAnnotated(ctx context.Context, cfg *Config, namespace string) (pods []corev1.Pod, err error) {
-	page := metav1.ListOptions{FieldSelector: "status.phase!=Succeeded", Limit: 500}
-	for {
-		list, err := cfg.Kube.CoreV1().Pods(namespace).List(ctx, page)
-		if err != nil {
-			return nil, err
+func (f *facts) addAnnotated(ctx context.Context, cfg *Config, namespace string) error {
+	pages := pager.New(func(ctx context.Context, page metav1.ListOptions) (runtime.Object, error) {
+		return cfg.Kube.CoreV1().Pods(namespace).List(ctx, page)
+	})
+	return pages.EachListItem(ctx, metav1.ListOptions{FieldSelector: "status.phase!=Succeeded"}, func(o runtime.Object) error {
+		if pod, ok := o.(*corev1.Pod); ok && pod.Annotations[modeluse.Annotation] != "" && pod.DeletionTimestamp == nil {
+			f.annotated.value = append(f.annotated.value, *pod)
 		}
-		isOther := func(p corev1.Pod) bool { return p.Annotations[modeluse.Annotation] == "" || p.DeletionTimestamp != nil }
-		pods = append(pods, slices.DeleteFunc(list.Items, isOther)...)
-		if page.Continue = list.Continue; page.Continue == "" {
-			return pods, nil
-		}
-	}
+		return nil
+	})
 }
 
 // tryAdmission makes a dry run of a Pod with a malformed annotation, which a webhook that answers refuses.
@@ -77,23 +73,20 @@ func judgeByName(r *Report, _ *Config, f *facts) {
 		r.add(checkModels, Error, "admission is down, so new Pods with "+modeluse.Annotation+" are refused or get no model",
 			"start shoal-controller or shoal-standby, and let the control plane reach port 10250 of their Pods")
 	}
-	missed, overLimit := map[Level]groups{Error: {}, Warning: {}}, groups{}
-	for _, namespace := range f.allowed {
-		r.skips(cmp.Or(namespace.pods.err, namespace.limits.err), checkModels)
-		for _, pod := range namespace.pods.value {
-			name, limit := pod.Namespace+"/"+pod.Name, namespace.limits.value[pod.UID]
-			switch isMissed := podmodels.Missed(&pod); {
-			case isMissed && (readySince(&pod) != nil || pod.Status.Phase == corev1.PodFailed):
-				missed[Warning].add(podmodels.MissedText, name)
-			case isMissed:
-				missed[Error].add(podmodels.MissedText, name)
-			case limit != "" && pod.Status.Phase == corev1.PodPending && f.lacksRoom(&pod):
-				overLimit.add(limit, name)
-			}
+	r.skips(f.annotated.err, checkModels)
+	stuck, others, overLimit := groups{}, groups{}, groups{}
+	for _, pod := range f.annotated.value {
+		switch name, missed := pod.Namespace+"/"+pod.Name, podmodels.Missed(&pod); {
+		case missed && readySince(&pod) == nil && pod.Status.Phase != corev1.PodFailed:
+			stuck.add(podmodels.MissedText, name)
+		case missed:
+			others.add(podmodels.MissedText, name)
+		case f.limits[pod.UID] != "" && pod.Status.Phase == corev1.PodPending && f.lacksRoom(&pod):
+			overLimit.add(f.limits[pod.UID], name)
 		}
 	}
-	r.addEach(checkModels, Error, missed[Error], podmodels.MissedAdvice)
-	r.addEach(checkModels, Warning, missed[Warning], podmodels.MissedAdvice)
+	r.addEach(checkModels, Error, stuck, podmodels.MissedAdvice)
+	r.addEach(checkModels, Warning, others, podmodels.MissedAdvice)
 	r.addEach(checkModels, Error, overLimit, "")
 }
 

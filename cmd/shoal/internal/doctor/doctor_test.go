@@ -60,7 +60,7 @@ func addAnnotated(t *testing.T, f *facts, limit string) *corev1.Pod {
 	if _, err := modeluse.Inject(&pod.Spec, []modeluse.Model{{Kind: modeluse.HuggingFace, Name: "o/a"}}); err != nil {
 		t.Fatal(err)
 	}
-	f.allowed = []allowedNamespace{{pods: known(pods, nil), limits: known(map[types.UID]string{"p": limit}, nil)}}
+	f.annotated.value, f.limits = pods, map[types.UID]string{"p": limit}
 	return pod
 }
 

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/wait"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
@@ -49,7 +50,8 @@ type facts struct {
 	onlyNamespace string // of distributions; "" if they are of all namespaces
 	replicas      fact[[]shoalv1alpha1.ModelReplica]
 	fleet         fact[nodeview.Fleet]
-	allowed       []allowedNamespace
+	annotated     fact[[]corev1.Pod]   // with shoal.dev/use, in the allowed namespaces
+	limits        map[types.UID]string // see podmodels.LimitMessages
 	admissionDown fact[bool]
 
 	// For the check of rights.
