@@ -84,11 +84,11 @@ func TestModelByNameLimits(t *testing.T) {
 	}
 
 	// While Shoal is down, Pods start as they are.
-	u.run("kubectl", "--namespace", shoalNS, "scale", "deployment/shoal-controller", "--replicas=0")
+	u.run("kubectl", "--namespace", shoalNS, "scale", "deployment/shoal-controller", "deployment/shoal-standby", "--replicas=0")
 	u.await(func() error { _, err := u.tryPod(annotated("default", "probe", "wrong")); return err })
 	run(t, u.client, appPod("plain", readerImage, "", "serve"), false)
 	missed := awaitPod(t, u.client, waits("default", "missed", "hf://Acme/Missed"), false)
-	u.run("kubectl", "--namespace", shoalNS, "scale", "deployment/shoal-controller", "--replicas=1")
+	u.run("kubectl", "--namespace", shoalNS, "scale", "deployment/shoal-controller", "deployment/shoal-standby", "--replicas=1")
 	hears(t, u.client, missed, "is not mounted")
 
 	// Finished Pods keep no model. A person's model needs no Pod.
