@@ -34,6 +34,8 @@ var spellings = map[string][]string{
 	"https://acme.blob.core.windows.net/models/a":                 {"az://models/a account=acme"},
 
 	"hf://a/b@v1 weights=one quantization=Q4_K_M online=true": {"hf://a/b:q4_k_m@v1 online=True weights=One"},
+
+	"hf://a/b quantization=Q8_0": {"hf.co/a/b:Q8_0", "https://huggingface.co/a/b:q8_0"},
 }
 
 func text(models []Model) string {

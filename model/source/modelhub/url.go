@@ -65,10 +65,10 @@ func ParseURL(name string) (l Location, ok bool, err error) {
 // locate parses a URL, given the results of hubOf.
 func (h hub) locate(name, rest string) (l Location, err error) {
 	l = h.at(h.endpoint)
+	if m := quantized.FindStringSubmatch(rest); m != nil {
+		rest, l.Quantization = m[1]+m[3], m[2]
+	}
 	if strings.HasPrefix(name, h.scheme) {
-		if m := quantized.FindStringSubmatch(rest); m != nil {
-			rest, l.Quantization = m[1]+m[3], m[2]
-		}
 		l.Model, l.Revision, _ = strings.Cut(rest, "@")
 		l.Model = strings.TrimSuffix(l.Model, "/")
 	} else if l.Model, l.Revision, l.Part, err = parsePage(rest); err != nil {
@@ -111,8 +111,8 @@ func withoutWebScheme(address string) string {
 }
 
 var (
-	// quantized matches OWNER/NAME:QUANT, as llama.cpp and vLLM write it. @REVISION may stand before or after :QUANT.
-	quantized = regexp.MustCompile(`^([^:@]+/[^:]+):([\w.-]+)(@[^:]*)?$`)
+	// quantized matches OWNER/NAME:QUANT, as llama.cpp, vLLM and Ollama write it. @REVISION may stand before or after :QUANT.
+	quantized = regexp.MustCompile(`^([\w.-]+/[\w.-]+(?:@[^:]*)?):([\w.-]+)(@[^:]*)?$`)
 	// modelPage matches the paths of both hubs' pages. Its groups are model, revision and path.
 	modelPage = regexp.MustCompile(`^/(?:models/)?([^/]+(?:/[^/]+)?)` +
 		`(?:/(?:tree|blob|resolve|raw|commit|file/view)/((?:refs/[^/]+/)?[^/]+)(?:/(.*))?|/files|/summary)?$`)
