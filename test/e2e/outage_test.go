@@ -25,6 +25,7 @@ func TestAdmissionOutage(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-by-name")
 	}
+	t.Parallel() // its subtests queue behind other tests, which start only when no sequential test runs
 	t.Run("Newest", func(t *testing.T) { testAdmissionOutage(t, platformConfig{nodes: 2}) })
 	t.Run("Oldest", func(t *testing.T) {
 		if os.Getenv("SHOAL_PLATFORMS") == "" {
