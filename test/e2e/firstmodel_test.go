@@ -144,7 +144,10 @@ func TestFirstModel(t *testing.T) {
 			u.run("kubectl", "delete", "mdist", firstModel) // Retain does not keep what can be packed again
 			u.awaitStored(0, 1<<20)
 		}},
-		{"ByName", func(u firstUser, _ *testing.T) {
+		{"ByName", func(u firstUser, t *testing.T) {
+			// The registry has room for two versions of a model at the default limit, and for what it keeps free.
+			volume := map[bool]string{false: "270Gi", true: "220Gi"}[strings.Contains(install, room)]
+			u.in(t).expect(u.run("kubectl", "get", "pvc", "shoal-registry", "--namespace", shoalNS, "--output=jsonpath={.spec.resources}"), volume)
 			u.awaitAdmission()
 			u.follow([]string{applyByName})
 			u.run("kubectl", "wait", "--for=jsonpath={.status.phase}=Succeeded", "pod/by-name", "--timeout=3m")
