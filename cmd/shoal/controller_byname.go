@@ -37,7 +37,7 @@ func (f *byNameFlags) register(fl *pflag.FlagSet) {
 	fl.IntVar(&p.MaxModels, "by-name-max-models", 10, "number of models that the Pods of one namespace may name")
 	fl.StringVar(&f.maxSize, "by-name-max-size", "100Gi", "size of these models together")
 	fl.DurationVar(&p.IdleTime, "by-name-idle-time", 24*time.Hour, "how long such a model stays without a Pod")
-	fl.Var(&f.keepFree, "by-name-registry-keep-free", "--keep-free of the built-in registry, to compute the volume that these models need")
+	fl.Var(&f.keepFree, "by-name-registry-keep-free", "how much the built-in registry leaves free. It is used to compute the size of its volume")
 	fl.StringVar(&p.Release, "by-name-release", "shoal", "name of Helm's release, for the command that raises a limit")
 	fl.StringVar(&p.ReleaseNamespace, "by-name-release-namespace", "", "namespace of that release (default: --namespace)")
 }

@@ -25,7 +25,7 @@ type builtInFlags struct {
 
 func (f *builtInFlags) register(fl *pflag.FlagSet) {
 	fl.StringVar(&f.address, "built-in-registry", "", "with --listen: address of shoal registry, https://HOST:PORT, for ModelDistributions that name no registry (default: there is none)")
-	fl.StringVar(&f.size, "built-in-registry-size", "", "with --built-in-registry: give the StatefulSet "+builtin.Name+" a volume of this size, such as 100Gi, and replace its Pod when necessary; auto: a new volume gets 100Gi, or room for twice --by-name-max-size")
+	fl.StringVar(&f.size, "built-in-registry-size", "", "with --built-in-registry: manage the Pod and the volume of the StatefulSet "+builtin.Name+". Give a size such as 100Gi, or auto. With auto, a new volume has 100Gi, or room for twice --by-name-max-size")
 	fl.StringVar(&f.class, "built-in-registry-class", "", "StorageClass of that volume (default: that of the cluster, else the disk of a node)")
 	fl.DurationVar(&f.patience, "built-in-registry-patience", builtin.DefaultPatience, "how long the registry waits for the node with its disk, if that is down or cordoned and all its models can be packed again")
 }
