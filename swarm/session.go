@@ -31,6 +31,7 @@ type JoinConfig struct {
 // Stats counts the bytes that a Session has transferred, without protocol headers.
 type Stats struct {
 	FromRegistry int64 // received from registries and mirrors
+	Spare        int64 // part of FromRegistry: received from an idle mirror although other nodes had it
 	FromPeers    int64 // received from other nodes
 	Imported     int64 // part of FromPeers: received on leases from other zones
 	ByRanges     int64 // part of FromPeers: received from the same zone by HTTP instead of BitTorrent
@@ -58,6 +59,7 @@ type Session struct {
 
 	heldAtStart  int64        // bytes
 	fromRegistry atomic.Int64 // bytes
+	fromSpare    atomic.Int64 // part of fromRegistry
 	imported     atomic.Int64 // bytes from other zones
 	byRanges     atomic.Int64 // bytes of ranges from neighbours
 	exported     atomic.Int64 // bytes of ranges to other nodes
@@ -193,6 +195,7 @@ func (s *Session) Stats() Stats {
 	counts := s.bt.Stats()
 	out := Stats{
 		FromRegistry: s.fromRegistry.Load(),
+		Spare:        s.fromSpare.Load(),
 		FromPeers:    counts.BytesReadData.Int64() + s.imported.Load() + s.byRanges.Load(),
 		Imported:     s.imported.Load(),
 		ByRanges:     s.byRanges.Load(),

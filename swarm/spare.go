@@ -137,6 +137,7 @@ func (s *Session) fetchSpare(ctx context.Context, from *spareMirror, run ranges.
 	defer silent.Stop()
 	_, err := s.readRun(limited, from, run, ranges.Mirror, func(n int64, _ time.Time) {
 		s.fromRegistry.Add(n)
+		s.fromSpare.Add(n)
 		silent.Reset(SilentAfter)
 	})
 	if err == nil || ctx.Err() != nil {

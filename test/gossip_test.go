@@ -41,7 +41,7 @@ func TestNoTracker(t *testing.T) {
 	total := imageSize(image)
 	sent := r.metric(r.Mirror, "shoal_mirror_sent_bytes_total")
 	t.Logf("the mirror sent %.3f copies to 8 nodes", float64(sent)/float64(total))
-	if sent > total*120/100 {
+	if sent-r.hurriedBytes(0, 0, r.Nodes...) > total*120/100 {
 		t.Errorf("the mirror sent %d bytes of %d", sent, total)
 	}
 	for _, l := range image.Layers {
@@ -143,7 +143,8 @@ func TestGossipBlocked(t *testing.T) {
 	}
 	r.setDesired("v1")
 	r.awaitFiles(image, files, r.Nodes...)
-	if sent, total := r.metric(r.Mirror, "shoal_mirror_sent_bytes_total"), imageSize(image); sent > total*102/100 {
+	hurried := r.hurriedBytes(largestSize(image), 0, r.Nodes...)
+	if sent, total := r.metric(r.Mirror, "shoal_mirror_sent_bytes_total"), imageSize(image); sent-hurried > total*102/100 {
 		t.Errorf("the mirror sent %d bytes of %d", sent, total)
 	}
 	for _, n := range r.Nodes {
@@ -185,7 +186,8 @@ func TestTrackerComesAndGoes(t *testing.T) {
 	r.kill(r.Tracker)
 	h.release()
 	r.awaitFiles(image, files, r.Nodes...)
-	if sent, total := r.metric(r.Mirror, "shoal_mirror_sent_bytes_total"), imageSize(image); sent > total*120/100 {
+	hurried := r.hurriedBytes(0, 0, r.Nodes...)
+	if sent, total := r.metric(r.Mirror, "shoal_mirror_sent_bytes_total"), imageSize(image); sent-hurried > total*120/100 {
 		t.Errorf("the mirror sent %d bytes of %d", sent, total)
 	}
 }

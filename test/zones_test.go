@@ -2,6 +2,8 @@ package test
 
 import (
 	"testing"
+
+	"github.com/shoal-project/shoal/model"
 )
 
 // The nodes of two zones together read the registry once, and each byte enters a zone once. If a node is killed during the transfer,
@@ -18,14 +20,14 @@ func TestZones(t *testing.T) {
 			}
 			image, files := r.addModel()
 			total := imageSize(image)
-			allowed := total + total/20
+			allowed, lost := total+total/20, 0
 			if kill {
 				h := r.holdLargestLayer(image)
 				r.setDesired("v1")
 				r.awaitHeldPart(image, h, "v1", r.Nodes...)
 				victim := zones["a"][0]
 				zones["a"] = zones["a"][1:]
-				allowed += total / 4
+				allowed, lost = allowed+total/4, len(image.Layers)
 				r.kill(victim)
 				h.release()
 			} else {
@@ -40,8 +42,8 @@ func TestZones(t *testing.T) {
 					imported += r.metric(n, "shoal_peer_imported_bytes_total")
 				}
 				t.Logf("zone %s: %.3f copies entered the zone, %.3f of them from the other zone", z, float64(into+imported)/float64(total), float64(imported)/float64(total))
-				if imported == 0 || into+imported > allowed {
-					t.Errorf("zone %s: %d bytes from the registry and %d from the other zone, of %d", z, into, imported, total)
+				if hurried := r.hurriedBytes(largestSize(image), lost, nodes...); imported == 0 || into+imported-hurried > allowed {
+					t.Errorf("zone %s: %d bytes from the mirror (%d beside slow nodes) and %d from the other zone, of %d", z, into, hurried, imported, total)
 				}
 			}
 			var sent int64
@@ -53,4 +55,11 @@ func TestZones(t *testing.T) {
 			}
 		})
 	}
+}
+
+func largestSize(image *model.Image) (size int64) {
+	for _, l := range image.Layers {
+		size = max(size, l.Size)
+	}
+	return size
 }

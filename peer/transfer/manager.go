@@ -323,6 +323,7 @@ func add(a, b swarm.Stats) swarm.Stats {
 	return swarm.Stats{
 		FromRegistry: a.FromRegistry + b.FromRegistry, FromPeers: a.FromPeers + b.FromPeers, Imported: a.Imported + b.Imported,
 		ByRanges: a.ByRanges + b.ByRanges, Sent: a.Sent + b.Sent, Wasted: a.Wasted + b.Wasted,
+		Spare: a.Spare + b.Spare,
 	}
 }
 
@@ -331,5 +332,6 @@ func subtract(a, b swarm.Stats) swarm.Stats {
 	return swarm.Stats{
 		FromRegistry: a.FromRegistry - b.FromRegistry, FromPeers: a.FromPeers - b.FromPeers, Imported: a.Imported - b.Imported,
 		ByRanges: a.ByRanges - b.ByRanges, Sent: a.Sent - b.Sent, Wasted: a.Wasted - b.Wasted,
+		Spare: a.Spare - b.Spare,
 	}
 }

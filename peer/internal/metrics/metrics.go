@@ -34,6 +34,7 @@ type Collector struct {
 	received, imported, byRanges, sent, wasted *prometheus.Desc
 	models, unchecked, problems                *prometheus.Desc
 	diskSize, diskRoom, longestWait, unsynced  *prometheus.Desc
+	spare                                      *prometheus.Desc
 }
 
 // New returns a Collector that is not registered yet.
@@ -47,6 +48,7 @@ func New(transfers *transfer.Manager, sample func() Sample) *Collector {
 			"Bytes of layers that were received, from: registry (the mirror, or an upstream registry itself) or peers.", "from"),
 		imported:    desc("shoal_peer_imported_bytes_total", "Bytes of layers that were received from peers in other zones; shoal_peer_received_bytes_total has them too."),
 		byRanges:    desc("shoal_peer_range_bytes_total", "Bytes of layers that peers in the same zone sent by HTTP ranges, because the node was fast; shoal_peer_received_bytes_total has them too."),
+		spare:       desc("shoal_peer_idle_mirror_bytes_total", "Bytes of layers that an idle mirror sent although other nodes had them; shoal_peer_received_bytes_total has them too."),
 		sent:        desc("shoal_peer_sent_bytes_total", "Bytes of layers that were sent to peers."),
 		wasted:      desc("shoal_peer_wasted_bytes_total", "Bytes of layers that were received twice or with wrong content."),
 		models:      desc("shoal_peer_models", "Desired models by state.", "state"),
@@ -75,7 +77,7 @@ func (c *Collector) Register(r prometheus.Registerer) error {
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		c.received, c.imported, c.byRanges, c.sent, c.wasted, c.models, c.unchecked, c.problems, c.diskSize, c.diskRoom, c.longestWait,
-		c.unsynced,
+		c.unsynced, c.spare,
 	} {
 		ch <- d
 	}
@@ -93,6 +95,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	count(c.received, sum.FromPeers, "peers")
 	count(c.imported, sum.Imported)
 	count(c.byRanges, sum.ByRanges)
+	count(c.spare, sum.Spare)
 	count(c.sent, sum.Sent)
 	count(c.wasted, sum.Wasted)
 	gauge := func(desc *prometheus.Desc, value float64, labels ...string) {
