@@ -20,6 +20,8 @@ type comparison struct {
 var comparisons = []comparison{
 	{name: "cold", what: "one node through an empty mirror, and the same with 20 ms to the tracker", measure: (*region).compareCold},
 	{name: "capped", what: "the same from a registry that limits each connection", measure: (*region).compareCapped},
+	{name: "connections", what: "one file from a mirror or neighbour whose connections carry a sixteenth each: share of the speed", measure: (*region).compareConnections},
+	{name: "proof", what: "a registry that nobody configured: the first node, and a later one beside an empty mirror", measure: (*region).compareProof},
 	{name: "busy", what: "a Pod waits beside a busy node that has the model (needs root and two CPUs)", measure: (*region).compareBusy},
 	{name: "disk", what: "the disk of a node, its mirror or its neighbour writes 125 MB/s (needs root)", measure: (*region).compareDisk},
 	{name: "dirty", what: "such a node, and a model of twice the machine's limit for dirty pages (only with --only)", measure: (*region).compareDirty, onlyByName: true},
@@ -96,11 +98,7 @@ func (r *region) compareCapped(ctx context.Context) (figures, error) {
 
 // deliverOnward starts another node, which gets a model from what the region has.
 func (r *region) deliverOnward(ctx context.Context, m *modelImage) (delivery, error) {
-	n, err := r.startNode(ctx, nodeOptions{})
-	if err != nil {
-		return delivery{}, err
-	}
-	d, err := r.deliver(ctx, m, n)
+	d, err := r.deliverToNewNode(ctx, m)
 	if err == nil && d.mirrorCopies > 0.01 {
 		err = fmt.Errorf("%.2f copies came from the mirror instead of the other node", d.mirrorCopies)
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,6 +26,7 @@ type region struct {
 	leasesAt time.Time // a new tracker delays leases until then
 
 	upstream string // the registry's address as the mirror knows it
+	named    string // replaces upstream for delivered models, and is in the desired set; usually ""
 	proxies  []*proxy
 	disk     *disktest.Disk // nil unless the run has a slow disk
 }
@@ -63,7 +65,7 @@ func (r *region) reset(ctx context.Context) (err error) {
 	for _, p := range r.proxies {
 		p.close()
 	}
-	r.Nodes, r.Mirror, r.proxies, r.disk = nil, nil, nil, nil
+	r.Nodes, r.Mirror, r.proxies, r.disk, r.named = nil, nil, nil, nil, ""
 	return errors.Join(err, r.Control.SetDesired(ctx, wire.Desired{}),
 		sample.Remove(r.path("run")), sample.Remove(r.path("cache")))
 }
@@ -150,7 +152,7 @@ type delivery struct {
 
 // deliver puts a model into the desired set of nodes, waits until they have it, and checks their files.
 func (r *region) deliver(ctx context.Context, m *modelImage, to ...*node) (d delivery, err error) {
-	wanted := wire.DesiredModel{Name: m.name, Reference: m.reference(r.upstream)}
+	wanted := wire.DesiredModel{Name: m.name, Reference: m.reference(cmp.Or(r.named, r.upstream))}
 	for _, n := range r.Nodes { // earlier holders keep the model
 		if _, has := n.ReadyAfter([]string{m.name}); has || slices.Contains(to, n) {
 			wanted.Nodes = append(wanted.Nodes, n.Name)
@@ -164,8 +166,12 @@ func (r *region) deliver(ctx context.Context, m *modelImage, to ...*node) (d del
 	if err != nil {
 		return d, err
 	}
+	desired := wire.Desired{Models: []wire.DesiredModel{wanted}}
+	if r.named != "" {
+		desired.Registries = []string{r.named}
+	}
 	began := time.Now()
-	if err := r.Control.SetDesired(ctx, wire.Desired{Models: []wire.DesiredModel{wanted}}); err != nil {
+	if err := r.Control.SetDesired(ctx, desired); err != nil {
 		return d, err
 	}
 	for _, n := range to {
