@@ -16,6 +16,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/shoal-project/shoal/internal/ranges"
+	"github.com/shoal-project/shoal/internal/readahead"
 	"github.com/shoal-project/shoal/internal/tlsbatch"
 )
 
@@ -50,8 +51,9 @@ type Client struct {
 	download *rate.Limiter // can be nil
 
 	budget         ranges.Budget
-	fromNeighbours atomic.Int64   // bytes of ranges
-	neighbours     holderFailures // by address; only BitTorrent is used with those that are avoided
+	tuner          *readahead.Tuner // see streams.go
+	fromNeighbours atomic.Int64     // bytes of ranges
+	neighbours     holderFailures   // by address; only BitTorrent is used with those that are avoided
 
 	mu                     sync.Mutex
 	podTrial, preloadTrial ranges.Trial
@@ -83,7 +85,7 @@ func New(cfg Config) (*Client, error) {
 	c := &Client{
 		log: cfg.Logger, listener: cfg.Listener, wait: cfg.Wait, download: cfg.Download,
 		sessions: map[metainfo.Hash]*Session{}, batches: tlsbatch.NewDuplex(),
-		preloadTrial: ranges.Trial{Preload: true},
+		preloadTrial: ranges.Trial{Preload: true}, tuner: ranges.NewTuner(),
 	}
 	bt, err := torrent.NewClient(c.libraryConfig(cfg))
 	if err != nil {

@@ -59,7 +59,7 @@ func newCoordinator(s *Session) *coordinator {
 
 // windowOf returns how the node fetches leases of one kind at its current rate.
 func (c *coordinator) windowOf(q *leaseQueue, now time.Time) ranges.Window {
-	w := c.s.client.budget.Leases(q.way, c.s.verifier.length, now)
+	w := c.s.leaseWindow(q.way, now)
 	w.Run = min(w.Run, wire.MaxRun)
 	return w
 }
@@ -93,6 +93,10 @@ func (c *coordinator) run(ctx context.Context) error {
 		case <-done:
 			done = nil
 			c.s.log.Debug("all pieces are complete")
+		case <-c.s.retuned:
+			c.mirror.setStreams(ctx, c.windowOf(&c.mirror, time.Now()).Streams)
+			c.imports.setStreams(ctx, c.windowOf(&c.imports, time.Now()).Streams)
+			continue
 		case <-timer.C:
 		}
 		timer.Reset(c.report(ctx))
@@ -134,6 +138,7 @@ func (c *coordinator) report(ctx context.Context) time.Duration {
 	if len(reply.Peers) > 0 {
 		c.near = reply.Peers
 		c.s.near.Store(int64(len(reply.Peers)))
+		c.s.nearDownloading.Store(countDownloading(reply.Peers))
 		c.s.offers.setZoneComplete(slices.ContainsFunc(reply.Peers, func(p wire.Peer) bool { return p.Complete }))
 	}
 	c.connectPeers(now, len(reply.Peers) > 0)
@@ -143,6 +148,7 @@ func (c *coordinator) report(ctx context.Context) time.Duration {
 	}
 	c.shares = nil
 	c.s.client.budget.NoteRoundTrip(now.Sub(asked))
+	c.s.client.tuner.NoteAnswer(now.Sub(asked)) // the mirror is about as far away
 	for _, l := range reply.Leases {
 		var pieces []int
 		for i := range min(max(l.More, 0), wire.MaxRun-1) + 1 {

@@ -45,13 +45,15 @@ func (s *Session) readRun(ctx context.Context, from ranges.Holder, run ranges.Ru
 		To: &rangePieces{verifier: s.verifier, finished: s.queueAnnouncement},
 		Received: func(n int) {
 			now := time.Now()
-			s.client.budget.Received(way, int64(n), now)
+			s.countReceived(way, int64(n), now)
 			received(int64(n), now)
 		},
 	}
 	if way == ranges.Neighbours {
 		reader.Wait = s.client.waitForPeers
 	}
+	s.client.tuner.CountRunning(1, time.Now())
+	defer func() { s.client.tuner.CountRunning(-1, time.Now()) }()
 	return reader.Read(ctx, from, run)
 }
 

@@ -61,11 +61,19 @@ func (q *leaseQueue) add(ctx context.Context, l *openLease, w ranges.Window) {
 		runs = ranges.Append(runs, i, w.Request)
 	}
 	q.mu.Lock()
-	defer q.mu.Unlock()
-	l.unfinished, q.limit = len(runs), w.Streams
+	l.unfinished = len(runs)
 	for _, run := range runs {
 		q.waiting = append(q.waiting, leaseRequest{l, run})
 	}
+	q.mu.Unlock()
+	q.setStreams(ctx, w.Streams)
+}
+
+// setStreams sets how many requests run at the same time. Surplus streams end with their requests.
+func (q *leaseQueue) setStreams(ctx context.Context, limit int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.limit = limit
 	for range min(len(q.waiting), q.limit-q.streams) {
 		q.streams++
 		q.fetching.Go(func() { q.fetchWaiting(ctx) })

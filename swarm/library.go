@@ -122,7 +122,9 @@ func (c *Client) onBlock(e torrent.ReceivedUsefulDataEvent) {
 		now := time.Now()
 		s.lastBlock.Store(now.UnixNano())
 		s.suppliers.addBlock(e.Peer, e.Peer.RemoteAddr, now)
-		c.budget.Received(ranges.Neighbours, int64(len(e.Message.Piece)), now)
+		c.tuner.CountRunning(1, now) // a block counts as a short range, or the tuner would take the node for idle
+		s.countReceived(ranges.Neighbours, int64(len(e.Message.Piece)), now)
+		c.tuner.CountRunning(-1, now)
 		if c.budget.IsFast(now) {
 			s.offers.planSoon()
 		}

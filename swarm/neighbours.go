@@ -25,14 +25,16 @@ const (
 //
 // The library finds the peers, and says who has which piece. It also carries the pieces while the node is slow, and
 // always from peers of earlier releases. A fast node requests ranges instead, because all bytes of the library pass one
-// lock and one goroutine for each peer. So does a crowded node (crowd.go). A neighbour whose range fails is left to the
-// library, which bans liars and reports stuck pieces.
+// lock and one goroutine for each peer. So does a crowded node (crowd.go), and one that needs more connections
+// (streams.go). A neighbour whose range fails is left to the library, which bans liars and reports stuck pieces.
 func (s *Session) fetchOffered(ctx context.Context) error {
 	if s.verifier.isComplete() {
 		return nil
 	}
 	s.client.budget.CountLayers(1)
 	defer s.client.budget.CountLayers(-1)
+	s.client.tuner.CountBlobs(1)
+	defer s.client.tuner.CountBlobs(-1)
 	var fetching sync.WaitGroup
 	defer fetching.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -80,12 +82,12 @@ func (s *Session) currentWays(spare *spareMirror, now time.Time) ways {
 	c, length := s.client, s.verifier.length
 	w := ways{
 		pieceLength: length, fast: c.budget.IsFast(now), neighbours: c.budget.Neighbours(length, now),
-		crowd: c.budget.Crowd(length, now), crowded: s.isCrowded(now),
+		crowd: c.budget.Crowd(length, now), crowded: s.isCrowded(now), streams: s.streams(now),
 		insist:      now.Sub(s.lastProgress()) > SilentAfter,
 		sendsRanges: func(addr string) bool { return !c.neighbours.isAvoided(addr, now) },
 	}
 	if spare != nil && c.prefersMirror(spare.trial, now) {
-		w.mirror, w.importing = c.budget.Leases(ranges.Mirror, length, now), s.importing.Load()
+		w.mirror, w.importing = s.leaseWindow(ranges.Mirror, now), s.importing.Load()
 	}
 	return w
 }

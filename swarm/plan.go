@@ -42,6 +42,8 @@ type ways struct {
 	sendsRanges func(addr string) bool
 	neighbours  ranges.Flight
 	fast        bool
+	// streams is the result of ranges.Budget.Streams.
+	streams int
 	// crowd replaces the limit neighbours if the node is crowded (crowd.go).
 	crowd   ranges.Flight
 	crowded bool
@@ -52,7 +54,7 @@ type ways struct {
 	importing bool // the leases are from other zones, so the mirror may repeat them
 }
 
-func (w ways) prefersRanges() bool { return w.fast || w.crowded }
+func (w ways) prefersRanges() bool { return w.fast || w.crowded || ranges.AddsStreams(w.streams) }
 
 // plan is what the node has to do now.
 type plan struct {
@@ -156,7 +158,7 @@ func (o *offers) claimFromNeighbours(p *plan, open *bitset.BitSet, holders []*of
 	var overdue *bitset.BitSet
 	for len(holders) > 0 {
 		holders = slices.DeleteFunc(holders, func(h *offer) bool {
-			length := ranges.NextRequest(h.rate, h.open, all, limit, w.pieceLength, now)
+			length := ranges.NextTunedRequest(h.rate, h.open, all, limit, w.streams, w.pieceLength, now)
 			if length == 0 || w.crowded && (h.open.Requests > 0 || now.Before(h.busyUntil)) {
 				return true
 			}

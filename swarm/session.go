@@ -68,6 +68,11 @@ type Session struct {
 	near         atomic.Int64 // how many peers the Leaser has named
 	final        atomic.Pointer[Stats]
 
+	// See streams.go.
+	nearDownloading atomic.Int64  // how many of near lack pieces
+	tuned           atomic.Int64  // the connections that the Client's tuner last proposed
+	retuned         chan struct{} // receives a signal when tuned changes
+
 	mu          sync.Mutex
 	wrongCopies map[int]int // from registries, by piece
 	peers       map[*torrent.Peer]*connectedPeer
@@ -97,6 +102,7 @@ func (c *Client) Join(t Torrent, storage Storage, cfg JoinConfig) (*Session, err
 		client: c, log: c.log.With("digest", t.Digest), torrent: t, cfg: cfg,
 		hash: metainfo.HashBytes(info), offers: newOffers(len(t.Pieces)), suppliers: newSuppliers(),
 		failed: make(chan error, 1), wrongCopies: map[int]int{}, peers: map[*torrent.Peer]*connectedPeer{},
+		retuned:     make(chan struct{}, 1),
 		unannounced: pieceList{added: make(chan struct{}, 1), urgent: make(chan struct{}, 1)},
 	}
 	s.verifier = newVerifier(t, storage, s.onPiece, s.fail)

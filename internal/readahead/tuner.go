@@ -2,7 +2,7 @@
 //
 // Many object stores limit the rate of a connection, and so does the TCP window over a long distance. If the link is the
 // limit, further connections only cost requests and memory. A Tuner finds out which case it is. The mirror uses it for
-// its registries, and Open uses it for push, pull and copy.
+// its registries, a node for its holders, and Open for push, pull and copy.
 package readahead
 
 import (
@@ -37,6 +37,7 @@ type Limits struct {
 // better (see trialPays). While that is so, the next trial follows at once: it gets from 1 to 64 streams in two seconds.
 type Tuner struct {
 	limits Limits
+	growth int // the factor of a trial with more streams
 
 	mu        sync.Mutex
 	count     int       // streams of all blobs
@@ -58,7 +59,17 @@ type Tuner struct {
 }
 
 // NewTuner returns a Tuner that begins with the least streams.
-func NewTuner(limits Limits) *Tuner { return &Tuner{limits: limits, count: 1, pause: firstPause} }
+func NewTuner(limits Limits) *Tuner {
+	return &Tuner{limits: limits, growth: 2, count: 1, pause: firstPause}
+}
+
+// NewQuickTuner is NewTuner for downloads of a few seconds, beside other work. It tries four times as many streams, and
+// not twice as many: that takes half as long, and a moment without CPU hardly hides the gain.
+func NewQuickTuner(limits Limits) *Tuner {
+	t := NewTuner(limits)
+	t.growth = 4
+	return t
+}
 
 // PerBlob returns how many streams a blob should have now.
 func (t *Tuner) PerBlob() int {
@@ -148,7 +159,7 @@ func (t *Tuner) CountBytes(n int64, now time.Time) {
 func (t *Tuner) startTrial(rate float64) {
 	each := t.perBlob(t.count)
 	now := each * max(t.blobs, 1)
-	more, fewer := min(2*now, t.limits.Total), now/2
+	more, fewer := min(t.growth*now, t.limits.Total), now/2
 	canGrow, canShrink := t.perBlob(more) > each, t.perBlob(fewer) < each
 	switch {
 	case canGrow && (!t.tryFewer || !canShrink):
@@ -180,7 +191,7 @@ func (t *Tuner) endTrial(rate float64, now time.Time) {
 		return
 	}
 	t.tryFewer, t.pause, t.next = fewer, firstPause, now.Add(firstPause)
-	further := min(2*t.count, t.limits.Total)
+	further := min(t.growth*t.count, t.limits.Total)
 	if fewer {
 		further = t.count / 2
 	}

@@ -1,0 +1,58 @@
+package swarm
+
+import (
+	"time"
+
+	"github.com/shoal-project/shoal/internal/ranges"
+	"github.com/shoal-project/shoal/tracker/wire"
+)
+
+// This file gives a layer more connections if each one is limited, by a cloud or by the TCP window. The Client's tuner
+// tries whether they are faster, and ranges.Budget says where it may.
+
+// countReceived records that n bytes have arrived. If the tuner has changed its mind, the Session follows at once: the
+// tuner measures the effect only 150 ms later.
+func (s *Session) countReceived(way ranges.Way, n int64, now time.Time) {
+	c := s.client
+	c.budget.Received(way, n, now)
+	c.tuner.CountBytes(n, now)
+	if tuned := int64(c.tuner.PerBlob()); s.tuned.Swap(tuned) != tuned {
+		s.log.Debug("the tuner proposes another number of connections", "connections", tuned)
+		signal(s.retuned)
+		signal(s.offers.changed)
+	}
+}
+
+// streams returns the result of ranges.Budget.Streams for the layer. It is 0 before the layer's first byte, when the node
+// does not know yet who else downloads.
+func (s *Session) streams(now time.Time) int {
+	company := s.offers.company()
+	company.Downloading = max(company.Downloading, int(s.nearDownloading.Load())) // they may not be connected yet
+	return s.client.budget.Streams(int(s.tuned.Load()), company, now)
+}
+
+// leaseWindow returns how the node fetches from a mirror or another zone at its current rate.
+func (s *Session) leaseWindow(way ranges.Way, now time.Time) ranges.Window {
+	return s.client.budget.Leases(way, s.verifier.length, now).Widen(s.streams(now))
+}
+
+func countDownloading(peers []wire.Peer) (n int64) {
+	for _, p := range peers {
+		if !p.Complete {
+			n++
+		}
+	}
+	return n
+}
+
+func (o *offers) company() ranges.Company {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	c := ranges.Company{Peers: len(o.byPeer)}
+	for _, peer := range o.byPeer {
+		if peer.count < len(o.holders) {
+			c.Downloading++
+		}
+	}
+	return c
+}
