@@ -19,6 +19,10 @@ import (
 // millisecond. All nodes ask at the same time, so a higher number would only open more connections to the mirror.
 const confirmAtOnce = 2
 
+// proveAtOnce replaces it while a registry has to send the layers. One CPU of the mirror hashes a layer at about 1.5 GB/s,
+// so six layers allow 9 GB/s. A mirror with a full disk passes on only eight at a time, and other models need some.
+const proveAtOnce = 6
+
 // ErrClaimed means that a registry only claims to have a layer, and has not sent all of it to a mirror.
 var ErrClaimed = errors.New("the registry has not sent all of it yet")
 
@@ -65,6 +69,9 @@ func (g *Gate) confirmLayers(ctx context.Context, repos transfer.Repositories, l
 	var mu sync.Mutex
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(confirmAtOnce)
+	if read {
+		group.SetLimit(proveAtOnce)
+	}
 	for _, spec := range layers {
 		group.Go(func() error {
 			ok, err := g.confirmLayer(ctx, repos, spec, read)

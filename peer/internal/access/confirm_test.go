@@ -1,0 +1,71 @@
+package access
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/transfer"
+)
+
+// TestEachLayerIsProven: the node has all layers, and the mirror none. The registry sends proveAtOnce of them at a time.
+// A single layer that it only claims keeps the model from the node.
+func TestEachLayerIsProven(t *testing.T) {
+	img := &image.Image{Model: &model.Image{}}
+	for i := range 2 * proveAtOnce {
+		img.Model.Layers = append(img.Model.Layers, model.Layer{Digest: digest.FromString(strconv.Itoa(i)), Size: 1})
+	}
+	for name, onlyClaimed := range map[string]string{"all are sent": "none", "one is not": img.Model.Layers[7].Digest.String()} {
+		t.Run(name, func(t *testing.T) {
+			ctx, giveUp := context.WithCancel(wait.Context(t))
+			defer giveUp()
+			var reading, askedAgain atomic.Int64
+			together := make(chan struct{})
+			mirror := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				w.Header().Set("Content-Length", "1")
+				w.Header().Set(pullapi.ConfirmHeader, "0")
+				if r.Header.Get(pullapi.ConfirmHeader) == "" {
+					return
+				}
+				if reading.Add(1) == proveAtOnce {
+					close(together)
+				}
+				select {
+				case <-together:
+				case <-r.Context().Done():
+				}
+				if !strings.HasSuffix(r.URL.Path, onlyClaimed) {
+					w.Header().Set(pullapi.ConfirmHeader, pullapi.Confirmed)
+				} else if askedAgain.Add(1) == 2 {
+					giveUp()
+				}
+			}))
+			defer mirror.Close()
+			registries := &transfer.Registries{Mirrors: []string{mirror.Listener.Addr().String()}}
+			registries.Connect()
+			defer registries.Disconnect()
+			repos, _, err := registries.Open("registry.invalid/model:v1", nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer repos.Close()
+			gate := NewGate(Config{Registries: registries, Login: &transfer.Login{}, Log: slog.New(slog.DiscardHandler)})
+			err = gate.ConfirmDuring(ctx, repos, img, func(context.Context, *image.Image) error { return nil })
+			if isProven := onlyClaimed == "none"; isProven && err != nil || !isProven && !errors.Is(err, context.Canceled) {
+				t.Errorf("after %d requests for a proof: %v", reading.Load(), err)
+			}
+		})
+	}
+}
