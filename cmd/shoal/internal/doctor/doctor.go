@@ -50,6 +50,7 @@ const (
 	CheckContainerd   = "containerd"
 	checkPorts        = "ports"
 	CheckDisks        = "disks"
+	checkCPU          = "cpu"
 	checkRegistries   = "registries"
 	CheckVolumes      = "volumes"
 	checkSteering     = "steering"
@@ -102,7 +103,7 @@ func judge(cfg *Config, f *facts) Report {
 	if r.Installed {
 		checks = []func(*Report, *Config, *facts){
 			judgeCluster, judgeComponents, judgeVersions, judgeAuthorities, judgeReports, judgeDisks, judgeByName,
-			judgeModels, judgeMisses, judgeRights,
+			judgeCPU, judgeModels, judgeMisses, judgeRights,
 		}
 	}
 	for _, check := range append(checks, judgeVolumes, judgeSteering) {
@@ -110,7 +111,7 @@ func judge(cfg *Config, f *facts) Report {
 	}
 	order := []string{
 		checkCluster, checkComponents, checkVersions, checkCertificates, CheckContainerd, checkPorts, CheckDisks,
-		checkRegistries, CheckVolumes, checkSteering, checkModels, checkRights,
+		checkCPU, checkRegistries, CheckVolumes, checkSteering, checkModels, checkRights,
 	}
 	slices.SortStableFunc(r.Findings, func(a, b Finding) int {
 		return cmp.Compare(slices.Index(order, a.Check), slices.Index(order, b.Check))
