@@ -98,7 +98,7 @@ func limitSockets(ctx context.Context, pid, rate int) error {
 	if err != nil {
 		return fmt.Errorf("open process %d: %w", pid, err)
 	}
-	defer unix.Close(process)
+	defer func() { _ = unix.Close(process) }()
 	dir, limited := fmt.Sprintf("/proc/%d/fd/", pid), map[string]bool{}
 	for retry.Sleep(ctx, 10*time.Millisecond) == nil {
 		entries, err := os.ReadDir(dir)
@@ -123,7 +123,7 @@ func limitSockets(ctx context.Context, pid, rate int) error {
 func limitSocket(process, number, rate int) error {
 	socket, err := unix.PidfdGetfd(process, number, 0)
 	if err == nil {
-		defer unix.Close(socket)
+		defer func() { _ = unix.Close(socket) }()
 		err = unix.SetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_MAX_PACING_RATE, rate)
 	}
 	if errors.Is(err, unix.EBADF) || errors.Is(err, unix.ENOTSOCK) {
