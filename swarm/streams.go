@@ -10,6 +10,10 @@ import (
 // This file gives a layer more connections if each one is limited, by a cloud or by the TCP window. The Client's tuner
 // tries whether they are faster, and ranges.Budget says where it may.
 
+// minTunedSize is the size of the smallest layer that gets more connections. A try costs handshakes and memory, and two
+// connections of 50 MB/s bring a smaller layer within about five seconds.
+const minTunedSize = 512 << 20
+
 // countReceived records that n bytes have arrived. If the tuner has changed its mind, the Session follows at once: the
 // tuner measures the effect only 150 ms later.
 func (s *Session) countReceived(way ranges.Way, n int64, now time.Time) {
@@ -26,6 +30,9 @@ func (s *Session) countReceived(way ranges.Way, n int64, now time.Time) {
 // streams returns the result of ranges.Budget.Streams for the layer. It is 0 before the layer's first byte, when the node
 // does not know yet who else downloads.
 func (s *Session) streams(now time.Time) int {
+	if s.torrent.Size < minTunedSize {
+		return 0
+	}
 	company := s.offers.company()
 	company.Downloading = max(company.Downloading, int(s.nearDownloading.Load())) // they may not be connected yet
 	return s.client.budget.Streams(int(s.tuned.Load()), company, now)

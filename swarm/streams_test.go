@@ -40,7 +40,7 @@ func TestOpenLeaseGetsMoreStreams(t *testing.T) {
 
 // A slow node must not take itself for alone while its connections to the others are still being made.
 func TestStreamsWaitForCompany(t *testing.T) {
-	s := &Session{client: &Client{}, offers: newOffers(1)}
+	s := &Session{client: &Client{}, offers: newOffers(1), torrent: Torrent{Size: minTunedSize}}
 	now := time.Now()
 	s.client.budget.Received(ranges.Mirror, 5<<20, now) // 20 MiB/s
 	if got := s.streams(now); got != 0 {
@@ -50,6 +50,11 @@ func TestStreamsWaitForCompany(t *testing.T) {
 	if got := s.streams(now); got != 8 {
 		t.Errorf("%d streams for the only node, want 8", got)
 	}
+	s.torrent.Size--
+	if got := s.streams(now); got != 0 {
+		t.Errorf("%d streams for a small layer", got)
+	}
+	s.torrent.Size++
 	s.nearDownloading.Store(1)
 	if got := s.streams(now); got != 0 {
 		t.Errorf("%d streams although the tracker names a node that downloads", got)

@@ -18,6 +18,8 @@ const (
 	// gainOfMore and keepOfFewer decide a trial. A higher number of streams is kept if it reaches 1.2 times the
 	// previous rate, and a lower number if it reaches 0.95 times that rate.
 	gainOfMore, keepOfFewer = 1.2, 0.95
+	// gainOfFirstStep replaces gainOfMore when a quick Tuner leaves the least streams for four times as many.
+	gainOfFirstStep = 2
 	// firstPause is the time to the next trial after one that changed nothing. It doubles each time, up to maxPause.
 	firstPause, maxPause = 2 * time.Second, 5 * time.Minute
 	// idleAfter is after how long without a range the measurement starts again.
@@ -185,7 +187,12 @@ func (t *Tuner) setCount(count int) {
 func (t *Tuner) endTrial(rate float64, now time.Time) {
 	before, fewer := t.before, t.count < t.before
 	t.before = 0
-	if !trialPays(t.rateBefore, rate, fewer) {
+	// A download that is still gathering speed often gains a fifth by itself.
+	isFirstStep := t.growth > 2 && t.perBlob(before) == t.limits.Least
+	if !trialPays(t.rateBefore, rate, fewer) || isFirstStep && rate < gainOfFirstStep*t.rateBefore {
+		if isFirstStep {
+			before = 1 // or the last blob would inherit the streams of the others
+		}
 		t.setCount(before)
 		t.tryFewer, t.next, t.pause = !fewer, now.Add(t.pause), min(2*t.pause, maxPause)
 		return

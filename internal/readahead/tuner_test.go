@@ -155,3 +155,20 @@ func TestTrialPays(t *testing.T) {
 		}
 	}
 }
+
+func TestQuickTuner(t *testing.T) {
+	const mb = 1e6
+	for name, tt := range map[string]struct {
+		each, all float64
+		want      int
+	}{
+		"each connection is limited":  {10 * mb, 1000 * mb, 32},
+		"more would gain only a half": {10 * mb, 30 * mb, 2},
+	} {
+		p := simulateUpstream(32)
+		p.Tuner = NewQuickTuner(Limits{Least: 2, Most: 32, Total: 64})
+		if p.run(1200*time.Millisecond, tt.each, tt.all); p.PerBlob() != tt.want {
+			t.Errorf("%s: %d streams, want %d", name, p.PerBlob(), tt.want)
+		}
+	}
+}
