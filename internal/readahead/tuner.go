@@ -202,6 +202,13 @@ func (t *Tuner) endTrial(rate float64, now time.Time) {
 	if fewer {
 		further = t.count / 2
 	}
+	// Each connection is limited. The second step may gain less, which a busy machine would hide. So it needs no trial,
+	// and later trials take away what is too much.
+	if isFirstStep {
+		t.setCount(further)
+		t.tryFewer = true
+		return
+	}
 	if t.perBlob(further) != t.perBlob(t.count) {
 		t.startTrial(rate)
 	}
