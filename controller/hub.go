@@ -26,8 +26,8 @@ import (
 
 // HubConfig configures the loops of a hub.
 type HubConfig struct {
-	// Models says how models are packed and copied. Run sets its Clusters and BuiltIn, and the
-	// Authority and BuiltIn of its Jobs.
+	// Models says how models are packed and copied. Run sets its Namespace, Clusters and BuiltIn,
+	// and the Authority and BuiltIn of its Jobs.
 	Models hub.Config
 	// ID identifies the hub in its clusters. Default: the UID of the namespace kube-system.
 	ID string
@@ -56,6 +56,7 @@ type BuiltInConfig struct {
 // addHub adds the loops of a hub, and lets people see the nodes of its clusters.
 func addHub(ctx context.Context, mgr ctrl.Manager, cfg Config, nodes *nodeview.Server) (err error) {
 	models := cfg.Hub.Models
+	models.Namespace = cfg.Namespace
 	if cfg.Hub.BuiltIn != nil {
 		if models.BuiltIn, err = addBuiltIn(mgr, cfg); err != nil {
 			return err

@@ -27,6 +27,7 @@ import (
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/cloud"
+	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/signature"
 )
 
@@ -36,6 +37,8 @@ type Config struct {
 	OpenSource sources.OpenFunc
 	// StateDir stores what a packing or copy of this process needs to continue after a restart. Required.
 	StateDir string
+	// Namespace gets ConfigMaps with the content of StateDir, for the hub's next Pod. "": there are none.
+	Namespace string
 	// Clusters are the clusters that the hub knows. The caller runs the inventory. nil: there are none.
 	Clusters *clusters.Inventory
 	// Reach maps hosts of registries and of ACR's API to other addresses, as http(s)://HOST[:PORT].
@@ -91,7 +94,9 @@ const (
 	// orphanInterval is how often the hub looks for ConfigMaps of deleted ModelDistributions. Such ConfigMaps exist
 	// only if a person or an uninstallation has removed a finalizer.
 	orphanInterval = 24 * time.Hour
-	never          = 100 * 365 * 24 * time.Hour
+	// saveInterval is about how much work a lost node costs. Each save may write 900 KiB for a model.
+	saveInterval = 15 * time.Second
+	never        = 100 * 365 * 24 * time.Hour
 )
 
 // reconciler reconciles ModelDistributions.
@@ -105,6 +110,7 @@ type reconciler struct {
 	home   atomic.Pointer[string]
 	packer *packing.Packer
 	jobs   *packing.Jobs // nil if models are packed in this process
+	states packing.StateKeeper
 
 	builtIn builtInWatch
 	// hasImagesInUse means that there may be a ConfigMap of freeLater.
@@ -141,6 +147,7 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 		cfg: cfg, client: mgr.GetClient(), apiServer: mgr.GetAPIReader(), events: mgr.GetEventRecorder("shoal-hub"),
 		secrets: &secretReader{Reader: mgr.GetAPIReader()},
 	}
+	h.states = packing.StateKeeper{Client: h.client, APIServer: h.apiServer, Namespace: cfg.Namespace, Dir: cfg.StateDir}
 	readSecret := withSecretAdvice(registries.SecretsOf(h.secrets))
 	h.packer = &packing.Packer{Registries: registries.NewClient(readSecret, cfg.Reach), OpenSource: cfg.OpenSource, Log: cfg.Log}
 	h.packer.Registries.Roles = cfg.Roles
@@ -180,11 +187,14 @@ func (h *reconciler) addOperations(mgr ctrl.Manager) error {
 	h.replicas = newOperations(ctx, parallelClusters, replicaRecheckInterval, h.requeuer(clusters.BatchTime))
 	h.logins = newOperations(ctx, parallelClusters, never, h.requeuer(clusters.BatchTime)) // a cluster reports if it cannot read the image
 	err := mgr.Add(manager.RunnableFunc(func(ctx context.Context) error {
-		<-ctx.Done()
+		for retry.Sleep(ctx, saveInterval) == nil {
+			h.warnOfStates(h.states.Save(ctx, false))
+		}
 		cancel()
 		for _, o := range h.allOperations() {
 			o.wait()
 		}
+		h.warnOfStates(h.states.Save(context.WithoutCancel(ctx), true))
 		h.packer.Registries.Close()
 		return nil
 	}))
@@ -192,6 +202,13 @@ func (h *reconciler) addOperations(mgr ctrl.Manager) error {
 		cancel()
 	}
 	return err
+}
+
+// warnOfStates logs an error of h.states, on which no work depends.
+func (h *reconciler) warnOfStates(err error) {
+	if err != nil {
+		h.cfg.Log.Warn("cannot keep progress in ConfigMaps, so a new Pod may repeat work", "error", err)
+	}
 }
 
 func (h *reconciler) allOperations() []*operations {

@@ -25,6 +25,7 @@ const packOperation, deleteOperation, retireOperation = "pack", "delete", "retir
 // but the stored status does not show it yet. The finished operation is then kept. Otherwise the model would be packed
 // again if the status could not be written, or if the next reconciliation still sees the old status.
 func (h *reconciler) startWork(ctx context.Context, md *v1alpha1.ModelDistribution, o observed, todo actions, resultUnsaved bool) error {
+	h.warnOfStates(h.states.Restore(ctx))
 	h.packs.cancelUnwanted(md.UID, func(name string) bool { return todo.pack >= 0 && name == packKey(md).name || resultUnsaved })
 	h.copies.cancelUnwanted(md.UID, func(name string) bool { return todo.wantsCopyOperation(name, o.locations) })
 	md = md.DeepCopy()              // the operations read it while the caller changes its status

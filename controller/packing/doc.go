@@ -10,5 +10,5 @@
 //
 // The Pod reports its progress and its state to the hub (hubclient.go, reportserver.go). The hub stores both in one
 // ConfigMap for each packing, so that the next Pod continues where this one ended. The Pod itself has no access to the
-// Kubernetes API.
+// Kubernetes API. A StateKeeper stores the state of the hub's own packings and copies in the same way.
 package packing

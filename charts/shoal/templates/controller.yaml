@@ -230,6 +230,6 @@ spec:
           medium: Memory
           sizeLimit: 1Mi
       {{- if .Values.hub.enabled }}
-      - name: state # which parts of a model are uploaded already: a few kB that a restarted container continues from
+      - name: state # which parts of a model are uploaded already: a restarted container continues from it, and a new Pod from its copy in ConfigMaps
         emptyDir: {}
       {{- end }}

@@ -221,7 +221,7 @@ rules:
   resources: [secrets]
   verbs: [get, list, watch, update]
 {{- end }}
-# The state of each packing is a ConfigMap.
+# The state of each packing is a ConfigMap, with or without Jobs. RBAC cannot limit this to a prefix of names.
 - apiGroups: [""]
   resources: [configmaps]
   verbs: [get, list, watch, update, patch, delete]
