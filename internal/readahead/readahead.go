@@ -19,6 +19,13 @@ type File struct {
 	Fetch func(ctx context.Context, offset int64, buf []byte, arrived func(n int)) error
 }
 
+type arrivalsKey struct{}
+
+// WithArrivals returns a context for Open that reports bytes as they arrive. A reader gets them only with their range.
+func WithArrivals(ctx context.Context, arrived func(n int)) context.Context {
+	return context.WithValue(ctx, arrivalsKey{}, arrived)
+}
+
 // Open returns the bytes of a file from offset on, in order. It requests as many ranges ahead as the tuner says. ctx and
 // Close end the requests that are under way.
 func Open(ctx context.Context, tuner *Tuner, f File, offset int64) io.ReadCloser {
@@ -77,7 +84,11 @@ func (r *readAhead) fetchRange(offset int64, part *fileRange) error {
 		part.took = time.Since(asked)
 		r.tuner.CountRunning(-1, time.Now())
 	}()
+	arrived, _ := r.ctx.Value(arrivalsKey{}).(func(n int))
 	return r.file.Fetch(r.ctx, offset, part.buf, func(n int) {
+		if arrived != nil {
+			arrived(n)
+		}
 		if !answered {
 			answered = true
 			r.tuner.NoteAnswer(time.Since(asked))

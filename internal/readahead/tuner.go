@@ -30,6 +30,11 @@ const (
 type Limits struct {
 	Least, Most int // for one blob
 	Total       int // for all blobs
+	// Window and Patience are for streams that change slowly. Window is the shortest time over which a rate is measured.
+	// Patience is the time to the first trial, and is added to the pause after each one that changes nothing.
+	Window, Patience time.Duration
+	// NeverFewer keeps streams that have paid. A trial without them would cost much if their ranges are long.
+	NeverFewer bool
 }
 
 // Tuner determines how many streams to use for one server. A stream is a chain of ranges. The blobs that are being read
@@ -92,6 +97,13 @@ func (t *Tuner) TriesWithin(d time.Duration, now time.Time) bool {
 	return t.limits.Most > t.limits.Least && !now.Add(d).Before(t.next)
 }
 
+// IsTrying reports whether a trial is running.
+func (t *Tuner) IsTrying() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.before > 0
+}
+
 // CountBlobs records that n more blobs are being read, or fewer if n is negative.
 func (t *Tuner) CountBlobs(n int) {
 	t.mu.Lock()
@@ -133,7 +145,7 @@ func (t *Tuner) restart(now time.Time) {
 		t.count, t.before = t.before, 0
 	}
 	t.start, t.bytes, t.ignore, t.ending, t.roundTrip = now, 0, true, 0, 0
-	t.next, t.pause, t.tryFewer = now, firstPause, false
+	t.next, t.pause, t.tryFewer = now.Add(t.limits.Patience), firstPause, false
 }
 
 // CountBytes records that n bytes have arrived.
@@ -142,7 +154,7 @@ func (t *Tuner) CountBytes(n int64, now time.Time) {
 	defer t.mu.Unlock()
 	t.bytes += n
 	took := now.Sub(t.start)
-	if took < min(max(minWindow, windowRoundTrips*t.roundTrip), maxWindow) {
+	if took < min(max(minWindow, t.limits.Window, windowRoundTrips*t.roundTrip), maxWindow) {
 		return
 	}
 	rate := float64(t.bytes) / took.Seconds()
@@ -162,7 +174,7 @@ func (t *Tuner) startTrial(rate float64) {
 	each := t.perBlob(t.count)
 	now := each * max(t.blobs, 1)
 	more, fewer := min(t.growth*now, t.limits.Total), now/2
-	canGrow, canShrink := t.perBlob(more) > each, t.perBlob(fewer) < each
+	canGrow, canShrink := t.perBlob(more) > each, t.perBlob(fewer) < each && !t.limits.NeverFewer
 	switch {
 	case canGrow && (!t.tryFewer || !canShrink):
 		t.setCount(more)
@@ -194,7 +206,7 @@ func (t *Tuner) endTrial(rate float64, now time.Time) {
 			before = 1 // or the last blob would inherit the streams of the others
 		}
 		t.setCount(before)
-		t.tryFewer, t.next, t.pause = !fewer, now.Add(t.pause), min(2*t.pause, maxPause)
+		t.tryFewer, t.next, t.pause = !fewer, now.Add(t.pause+t.limits.Patience), min(2*(t.pause+t.limits.Patience), maxPause)
 		return
 	}
 	t.tryFewer, t.pause, t.next = fewer, firstPause, now.Add(firstPause)

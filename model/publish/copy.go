@@ -16,6 +16,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/upload"
 )
 
 // CopyConfig says which image is copied, and where to.
@@ -44,6 +45,8 @@ type CopyConfig struct {
 	// Parallel is the number of blobs that are copied at once. Each one takes 16 MiB of memory, and all of them
 	// together up to 56 MiB more if further connections to From are faster. 0 means 4.
 	Parallel int
+	// InTurns is as in PackConfig.
+	InTurns bool
 	// Wait is called before each chunk of a blob, and may delay it. It may be nil.
 	Wait func(ctx context.Context) error
 	// Finished is called with each blob as soon as To has it, from several goroutines. It may be nil.
@@ -148,6 +151,9 @@ func newCopier(cfg CopyConfig) (c *copier, err error) {
 		c.log = slog.New(slog.DiscardHandler)
 	}
 	c.dest = newDestination(cfg.To, c.log, cfg.Warn)
+	if cfg.InTurns {
+		c.dest.uploader.Turns = upload.NewTurns(parallelOr(cfg.Parallel))
+	}
 	c.state, err = c.dest.openState(cfg.StateDir, "copy", cfg.ToTag)
 	return c, err
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/internal/choice"
+	"github.com/shoal-project/shoal/model/internal/upload"
 )
 
 // Uploader uploads a blob in chunks. The digest is needed only at the end. An upload is identified by
@@ -72,8 +73,12 @@ type PackConfig struct {
 	// Parallel is the number of layers that are packed at once. Each one takes 8 MiB of memory. 0
 	// means 4.
 	Parallel int
+	// InTurns packs only as many large layers at once as make the packing faster, so that the first ones finish early.
+	InTurns bool
 	// Finished is called with each layer as soon as the registry has it, from several goroutines. It may be nil.
 	Finished func(ocispec.Descriptor)
+	// Described is like Finished, and is called before it. The registry also has the layer's hash layer.
+	Described func(model.Layer)
 	// Progress is called from several goroutines and must not block. It may be nil.
 	Progress func(Progress)
 	// Warn gets what the user should know although the work goes on. If it is nil, Log does.
@@ -142,6 +147,9 @@ func Pack(ctx context.Context, cfg PackConfig) (*PackResult, error) {
 		p.log = slog.New(slog.DiscardHandler)
 	}
 	p.dest = newDestination(cfg.Target, p.log, cfg.Warn)
+	if cfg.InTurns {
+		p.dest.uploader.Turns = upload.NewTurns(parallelOr(cfg.Parallel))
+	}
 	folder, err := p.dest.openState(cfg.StateDir, "pack", cfg.Tag)
 	if err != nil {
 		return nil, err
@@ -183,6 +191,9 @@ func (p *packer) packModel(ctx context.Context, cfg PackConfig) (*PackResult, er
 				return nil, err
 			}
 			p.layers[i] = layer
+			if cfg.Described != nil {
+				cfg.Described(layer)
+			}
 			if cfg.Finished != nil {
 				cfg.Finished(blobsOf(layer)[0])
 			}

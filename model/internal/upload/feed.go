@@ -35,15 +35,15 @@ type feed struct {
 // streamError is a failure to read a blob or to save its progress. The target is not the cause.
 type streamError struct{ error }
 
-// startFeed begins to read a blob at a mark. size may be -1. The caller closes the feed.
-func startFeed(ctx context.Context, from *Mark, size int64) *feed {
+// startFeed begins to read a blob at a mark. size may be -1, and turn nil. The caller closes the feed.
+func startFeed(ctx context.Context, from *Mark, size int64, turn *turn) *feed {
 	f := &feed{full: make(chan block, readAhead+1), free: make(chan []byte, readAhead), at: from.At}
 	for range readAhead {
 		f.free <- nil // allocated when it is needed
 	}
 	ctx, f.stop = context.WithCancel(ctx)
 	f.reading.Go(func() {
-		if err := f.readBlocks(ctx, from, size); err != nil {
+		if err := f.readBlocks(ctx, from, size, turn); err != nil {
 			f.full <- block{err: streamError{err}}
 		}
 	})
@@ -51,7 +51,8 @@ func startFeed(ctx context.Context, from *Mark, size int64) *feed {
 }
 
 // readBlocks passes the last block on together with the result of the verification.
-func (f *feed) readBlocks(ctx context.Context, from *Mark, size int64) error {
+func (f *feed) readBlocks(ctx context.Context, from *Mark, size int64, turn *turn) error {
+	ctx, filled := turn.measure(ctx, from.At)
 	stream, err := from.Open(ctx)
 	if err != nil {
 		return err
@@ -71,6 +72,7 @@ func (f *feed) readBlocks(ctx context.Context, from *Mark, size int64) error {
 		if err != nil {
 			return err
 		}
+		filled(n)
 		b.data, at = b.data[:n], at+int64(n)
 		if b.mark, err = stream.Mark(); err != nil {
 			return err

@@ -24,6 +24,7 @@ type transfer struct {
 	method method
 	seen   evidence
 	pace   pace.Transfer
+	turn   *turn
 	log    *slog.Logger
 
 	last      request // the last one with bytes
@@ -85,7 +86,7 @@ func (t *transfer) sendRest(ctx context.Context) error {
 	if err := t.wait(ctx); err != nil {
 		return err
 	}
-	feed := startFeed(ctx, cmp.Or(t.mark, &Mark{Open: t.blob.Open}), t.blob.Size)
+	feed := startFeed(ctx, cmp.Or(t.mark, &Mark{Open: t.blob.Open}), t.blob.Size, t.turn)
 	defer feed.close()
 	// Bytes that the registry has beyond the mark are hashed, but not sent.
 	if err := feed.skipTo(t.has); err != nil {
@@ -114,6 +115,9 @@ func (t *transfer) sendRest(ctx context.Context) error {
 }
 
 func (t *transfer) wait(ctx context.Context) error {
+	if err := t.turn.wait(ctx); err != nil {
+		return streamError{err}
+	}
 	if t.blob.Wait == nil {
 		return nil
 	}
@@ -135,7 +139,7 @@ func (t *transfer) chooseForm() form {
 
 // Measure reads a blob to its end without sending it, and returns its size and digest.
 func Measure(ctx context.Context, blob Blob) (int64, digest.Digest, error) {
-	feed := startFeed(ctx, &Mark{Open: blob.Open}, blob.Size)
+	feed := startFeed(ctx, &Mark{Open: blob.Open}, blob.Size, nil)
 	defer feed.close()
 	if failed, ok := errors.AsType[streamError](feed.skipTo(math.MaxInt64)); ok {
 		return 0, "", failed.error
@@ -152,7 +156,7 @@ func (t *transfer) sendChunks(ctx context.Context, feed *feed) error {
 		if err := feed.skipTo(t.has); err != nil { // an open request should not wait for the source
 			return err
 		}
-		end := chunkEnd(t.has, min(length, t.method.limit), t.seen.minChunk, t.blob.Size)
+		end := chunkEnd(t.has, min(t.turn.shorten(length), t.method.limit), t.seen.minChunk, t.blob.Size)
 		r, began := request{inChunks, t.has, end - t.has}, time.Now()
 		answer, err := t.sendPart(ctx, feed, r)
 		if err != nil {

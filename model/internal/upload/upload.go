@@ -84,6 +84,9 @@ func (e *DamagedError) Unwrap() error { return e.Err }
 
 // Uploader sends blobs to one repository. Several goroutines may use it.
 type Uploader struct {
+	// Turns makes blobs finish one after another. It may be nil.
+	Turns *Turns
+
 	target Target
 	log    *slog.Logger
 
@@ -103,6 +106,8 @@ func (u *Uploader) Send(ctx context.Context, blob Blob) (resumed int64, err erro
 	first := u.learned
 	u.mu.Unlock()
 	t := newTransfer(u.target, blob, first, u.log)
+	t.turn = u.Turns.join(blob.Size)
+	defer t.turn.end()
 	if err := t.sendWithRetries(ctx); err != nil {
 		return 0, err
 	}
