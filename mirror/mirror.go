@@ -119,6 +119,8 @@ type Mirror struct {
 	reports reports
 	readers readers
 
+	prefetched prefetched
+
 	logins        *registries.Logins
 	upstreams     *registries.Set
 	failures      registries.Failures // what upstream refused, or failed to send

@@ -63,5 +63,8 @@ func (m *Mirror) prefetchLayer(r *http.Request, who access.Caller, req prefetch.
 	if !m.blobs.Stores(repo, req.Digest) { // it would pass through to nobody
 		return fill.ErrNoSpareRoom
 	}
+	if m.cfg.Tracker != nil {
+		m.prefetched.add(upstream+"/"+req.Repository, req.Digest, time.Now())
+	}
 	return blob.Wait(r.Context(), blob.Size())
 }

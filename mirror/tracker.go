@@ -34,7 +34,11 @@ func (m *Mirror) followTracker(ctx context.Context) {
 		// The tracker sends the same set again after a while. By then, tags may point to other images.
 		Apply: func(set wire.DesiredReply, _ bool) error {
 			// Nodes can read the images at once. Pinning their blobs takes longer, because it reads all manifests.
-			return errors.Join(m.serveDesired(set), m.pinDesired(ctx, set))
+			err := errors.Join(m.serveDesired(set), m.pinDesired(ctx, set))
+			if ended := m.prefetched.takeEnded(set.Unfinished, time.Now()); len(ended) > 0 {
+				err = errors.Join(err, m.blobs.Drop(ctx, ended)) // those of a finished model are pinned
+			}
+			return err
 		},
 		Failed: func(err error, _ int) time.Duration {
 			m.log.WarnContext(ctx, "not all desired models can be read", slog.Any("error", err))

@@ -46,12 +46,23 @@ type desiredSet struct {
 	byImage    map[string][]int        // models by their wire.ImageID
 	chosen     map[int]map[string]bool // for models that need a choice: the nodes that preload them (preload.go)
 	podImages  map[string][]string     // see wire.Desired
+	unfinished *desiredSet             // has wire.Desired.Unfinished as its models; nil in that set itself
 	renewed    time.Time               // when the controller last called
 }
 
 // newDesiredSet validates and sorts a desired set, so that its revision does not depend on the order in which the controller
 // lists the models. It modifies msg.
 func newDesiredSet(cluster string, msg wire.Desired) (*desiredSet, error) {
+	d, err := indexDesired(cluster, msg)
+	if err != nil {
+		return nil, err
+	}
+	d.unfinished, err = indexDesired(cluster, wire.Desired{Models: msg.Unfinished})
+	return d, err
+}
+
+// indexDesired is newDesiredSet without the unfinished models.
+func indexDesired(cluster string, msg wire.Desired) (*desiredSet, error) {
 	models := msg.Models
 	if len(models) > maxModels {
 		return nil, refuse(http.StatusBadRequest, "desired set has %d models: send at most %d", len(models), maxModels)
@@ -237,7 +248,8 @@ func (d *desiredSets) replace(set *desiredSet, now time.Time) (changed bool, err
 	old := d.sets[set.cluster]
 	switch {
 	case old != nil && reflect.DeepEqual(old.models, set.models) && slices.Equal(old.registries, set.registries) &&
-		maps.EqualFunc(old.podImages, set.podImages, slices.Equal):
+		maps.EqualFunc(old.podImages, set.podImages, slices.Equal) &&
+		reflect.DeepEqual(old.unfinished.models, set.unfinished.models):
 		old.renewed = now
 		return false, nil
 	case old == nil && len(d.sets) >= maxClusters:
@@ -252,9 +264,18 @@ func (d *desiredSets) replace(set *desiredSet, now time.Time) (changed bool, err
 	return true, nil
 }
 
-// keepChosen takes the chosen nodes from the old set, for all models whose reference has not changed.
+// keepChosen takes the chosen nodes from the old set, for all models whose reference has not changed. A model that was
+// unfinished begins with the nodes that have its first layers.
 func (d *desiredSet) keepChosen(old *desiredSet) {
 	d.chosen = map[int]map[string]bool{}
+	for _, m := range old.unfinished.models {
+		if k, ok := d.find(m.Name); ok && d.models[k].NodeCount > 0 && len(m.Nodes) > 0 {
+			d.chosen[k] = map[string]bool{}
+			for _, node := range m.Nodes {
+				d.chosen[k][node] = true
+			}
+		}
+	}
 	for i, nodes := range old.chosen {
 		k, ok := d.find(old.models[i].Name)
 		if ok && d.models[k].Reference == old.models[i].Reference && needsChoice(d.models[k]) {

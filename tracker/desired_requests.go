@@ -119,9 +119,11 @@ func newDesiredReply(sets []*desiredSet, node string, who caller) (wire.DesiredR
 	for _, set := range sets {
 		if node != "" {
 			reply.Models = append(reply.Models, set.nodeView(node)...)
+			reply.Unfinished = append(reply.Unfinished, set.unfinished.nodeView(node)...)
 			continue
 		}
 		reply.Models = append(reply.Models, set.wholeView(who)...)
+		reply.Unfinished = append(reply.Unfinished, set.unfinished.wholeView(who)...)
 		reply.Registries[set.cluster] = set.registries
 	}
 	if node != "" && len(sets) == 1 { // a node sees only its own cluster

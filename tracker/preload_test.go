@@ -168,3 +168,32 @@ func TestPaused(t *testing.T) {
 		t.Errorf("nodes %v preload it, want a", got)
 	}
 }
+
+// An unfinished model is no model: nodes of earlier releases see nothing of it. Its nodes keep the finished one.
+func TestUnfinishedModel(t *testing.T) {
+	r := newRegion(t, Config{})
+	nodes := rendezvous.Rank("r.example/m:1", []string{"n1", "n2", "n3"})
+	begun := nodes[2]
+	m := wire.DesiredModel{Name: "m", Reference: "r.example/m@sha256:1", Nodes: []string{begun}, Login: &wire.Login{Username: "u"}}
+	if err := r.client().SetDesired(wait.Context(t), wire.Desired{Models: []wire.DesiredModel{}, Unfinished: []wire.DesiredModel{m}}); err != nil {
+		t.Fatal(err)
+	}
+	r.clock.advance(allReportedAfter)
+	for _, n := range nodes {
+		r.report(n, wire.ModelProgress{State: "Resolving"})
+		set := r.desired(n, "", 0)
+		if len(set.Models)+len(set.Images) > 0 || (len(set.Unfinished) == 1) != (n == begun) {
+			t.Errorf("%s gets %+v", n, set)
+		}
+	}
+	if got := r.desired(begun, "", 0).Unfinished[0]; got.Login != nil || got.Nodes != nil {
+		t.Errorf("a node gets %+v", got)
+	}
+	if _, err := r.client().Model(wait.Context(t), "m"); !client.IsNoModel(err) {
+		t.Errorf("a volume that names it gets %v", err)
+	}
+	r.desire(wire.DesiredModel{Name: "m", Reference: "r.example/m:1", Nodes: nodes, NodeCount: 1})
+	if got := r.preloading(nodes...); !slices.Equal(got, []string{begun}) {
+		t.Errorf("%v preload the model, and %s has begun with it", got, begun)
+	}
+}

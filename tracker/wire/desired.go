@@ -14,6 +14,10 @@ type Desired struct {
 	Registries []string `json:"registries,omitempty"`
 	// PodImages are the container images of the Pods that wait for a model, by node. They give no right to read anything.
 	PodImages map[string][]string `json:"podImages,omitempty"`
+	// Unfinished are models that are still being packed or copied. Nodes fetch their finished layers, and show them to
+	// nobody. The digest in a Reference is that of a file table with these layers, which no manifest lists. Besides it,
+	// only Name, Nodes, Requested, SignedFor, Priority and Login count.
+	Unfinished []DesiredModel `json:"unfinished,omitempty"`
 }
 
 // DesiredModel is a model that nodes should have.
@@ -83,9 +87,11 @@ func (l Login) String() string { return "login of " + cmp.Or(l.Username, l.ACRIn
 // without their lists of nodes. A controller gets the set of its own cluster. Mirrors, and people whose certificate
 // names no cluster, get the sets of all clusters.
 type DesiredReply struct {
-	// Revision is a hash of Models, Registries, Images and PodImages. It does not change when the tracker restarts.
+	// Revision is a hash of the other fields, except Epoch and Partial. It does not change when the tracker restarts.
 	Revision string         `json:"revision"`
 	Models   []DesiredModel `json:"models"`
+	// Unfinished is the caller's part of Desired.Unfinished.
+	Unfinished []DesiredModel `json:"unfinished,omitempty"`
 	// Registries are those of Desired, by cluster. There is an entry for each cluster in the reply. Nodes get none.
 	Registries map[string][]string `json:"registries,omitempty"`
 	Epoch      string              `json:"epoch"`

@@ -56,7 +56,8 @@ func (e *DeniedError) Error() string {
 }
 
 // AuthorizeNode decides whether a node may read target, and returns repo with the account to use. A node may read:
-//  1. the images that its cluster's models need, and their signatures, with the credentials for these models;
+//  1. the images that its cluster's models need, their signatures, and the finished layers of its unfinished models,
+//     with the credentials for these models;
 //  2. what a registry gives to one of the node's Pods;
 //  3. public images.
 //
@@ -71,7 +72,7 @@ func (c *Checker) AuthorizeNode(ctx context.Context, who Caller, repo registries
 	asked := target
 	target, isList := signedManifest(target) // a node may list the signatures of what it may read
 	version := c.Version()
-	allowed, desiredErr := c.accountForDesired(ctx, who, repo, target)
+	allowed, desiredErr := c.accountForModel(ctx, who, repo, target)
 	if allowed != nil {
 		return repo.As(*allowed), nil
 	}
@@ -92,7 +93,7 @@ func (c *Checker) AuthorizeNode(ctx context.Context, who Caller, repo registries
 			return repo, err
 		}
 		if changed {
-			if allowed, desiredErr = c.accountForDesired(ctx, who, repo, target); allowed != nil {
+			if allowed, desiredErr = c.accountForModel(ctx, who, repo, target); allowed != nil {
 				return repo.As(*allowed), nil
 			}
 		}

@@ -26,6 +26,8 @@ type desiredImages struct {
 	version   int                                                 // changes when the images change
 	byCluster map[string]map[registries.Repository][]desiredImage // the repositories have no account
 
+	unfinished map[unfinishedModel]*tableBlobs // replaced, never changed
+
 	// See imagecontent.go.
 	taggedBefore map[registries.Repository][]digest.Digest
 	contents     map[registries.Repository]map[digest.Digest]bool
@@ -54,6 +56,7 @@ func (c *Checker) AccountOf(model wire.DesiredModel, now time.Time) registries.A
 
 // SetDesiredImages replaces the desired images. If the set is partial, clusters that are missing from it keep theirs.
 func (c *Checker) SetDesiredImages(set wire.DesiredReply, now time.Time) error {
+	defer c.setUnfinished(set.Unfinished, now) // last, so that the layers of a model that was just finished stay readable
 	byCluster := map[string]map[registries.Repository][]desiredImage{}
 	for cluster := range set.Registries {
 		byCluster[cluster] = map[registries.Repository][]desiredImage{}
@@ -117,6 +120,11 @@ func (c *Checker) UsesAccount(a registries.Account) bool {
 	d := &c.desired
 	d.mu.RLock()
 	defer d.mu.RUnlock()
+	for m := range d.unfinished {
+		if m.account == a {
+			return true
+		}
+	}
 	for _, images := range d.byCluster {
 		for _, desired := range images {
 			if slices.ContainsFunc(desired, func(image desiredImage) bool { return image.account == a }) {

@@ -210,6 +210,18 @@ func (c *Cache) evict(ctx context.Context, o occupant) error {
 	return nil
 }
 
+// Drop evicts those of the blobs that are neither desired nor in use.
+func (c *Cache) Drop(ctx context.Context, blobs map[digest.Digest]bool) (err error) {
+	c.makingRoom.Lock()
+	defer c.makingRoom.Unlock()
+	for _, o := range c.occupants() {
+		if blobs[o.key.Digest] && o.rank == idleOther {
+			err = errors.Join(err, c.evict(ctx, o))
+		}
+	}
+	return err
+}
+
 // noteUnstored keeps a blob off the disk for unstoredFor. It does not extend that time, or a popular blob would never be
 // stored again.
 func (c *Cache) noteUnstored(key store.Key) {
