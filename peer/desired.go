@@ -118,6 +118,7 @@ func (p *Peer) followDesired(ctx context.Context, group *errgroup.Group) error {
 				}
 				p.setDesired(ctx, group, set.Models)
 				p.wantEngineImages(ctx, set.Models, set.PodImages)
+				p.unfinished.Want(ctx, slices.DeleteFunc(set.Unfinished, p.needsSignature))
 			}
 			return nil
 		},

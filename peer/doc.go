@@ -42,6 +42,7 @@
 //	vouch        asks and answers neighbours while no mirror answers
 //	room         pins, disk space, and which models leave
 //	layers       the open layers of one model
+//	unfinished   the finished layers of models that are still being packed
 //	linkshare    when less important downloads may use the link
 //	repair       finds damaged files, and withdraws them
 //	imagevolume  when containerd gets a model; snapshots makes the calls

@@ -101,8 +101,7 @@ func (t *task) keepVouched(ctx context.Context, repos transfer.Repositories, img
 
 // fetchLayers fetches the layers into the store, several at once.
 func (t *task) fetchLayers(ctx context.Context, img *image.Image) error {
-	limit := func() int { return cmp.Or(t.peer.cfg.Layers, t.peer.cfg.Swarm.LayersAtOnce()) }
-	return layers.Each(ctx, img.Specs(), limit, func(ctx context.Context, spec store.Spec) error {
+	return layers.Each(ctx, img.Specs(), t.peer.layersAtOnce, func(ctx context.Context, spec store.Spec) error {
 		if err := t.peer.awaitPriority(ctx, t); err != nil {
 			return err
 		}
@@ -119,6 +118,8 @@ func (t *task) fetchLayers(ctx context.Context, img *image.Image) error {
 		return layer.Wait(ctx)
 	})
 }
+
+func (p *Peer) layersAtOnce() int { return cmp.Or(p.cfg.Layers, p.cfg.Swarm.LayersAtOnce()) }
 
 // isAwaited reports whether a Pod waits for the model.
 func (t *task) isAwaited() bool {

@@ -24,6 +24,7 @@ import (
 	"github.com/shoal-project/shoal/peer/internal/signed"
 	"github.com/shoal-project/shoal/peer/internal/snapshots"
 	"github.com/shoal-project/shoal/peer/internal/state"
+	"github.com/shoal-project/shoal/peer/internal/unfinished"
 	"github.com/shoal-project/shoal/peer/internal/vouch"
 	"github.com/shoal-project/shoal/peer/memory"
 	"github.com/shoal-project/shoal/peer/pullthrough"
@@ -162,6 +163,7 @@ type Peer struct {
 	now       func() time.Time // the clock of reports, priorities and removals
 	speeds    nodespeed.Meter
 
+	unfinished   *unfinished.Fetcher
 	engineImages *engineimages.Keeper
 	containerd   *snapshots.Client // for engineImages; nil without a socket
 
@@ -240,11 +242,14 @@ func (p *Peer) connectParts() (err error) {
 	}); err != nil {
 		return err
 	}
+	p.unfinished = &unfinished.Fetcher{
+		Registries: registries, Transfers: p.transfers, LayersAtOnce: p.layersAtOnce, Held: p.holdsPriority, Log: p.log,
+	}
 	p.room = room.NewManager(room.Config{
 		Store: cfg.Store, Saved: p.saved, Pulled: p.images, Pinning: &p.pinning, Demands: p.roomDemands,
 		KeepPulled: cfg.KeepPulled, MaxRefetchWait: cfg.MaxRefetchWait, ContainerdSocket: cfg.ContainerdSocket,
 		KeepFree: cfg.KeepFree, Now: func() time.Time { return p.now() }, Log: p.log,
-		GiveUpImages: func(atLeast int64) { p.engineImages.GiveUp(atLeast) },
+		GiveUpImages: func(atLeast int64) { p.engineImages.GiveUp(atLeast) }, GiveUpUnfinished: p.unfinished.GiveUp,
 	})
 	if err := p.connectEngineImages(); err != nil {
 		return err
@@ -292,6 +297,7 @@ func (p *Peer) Run(ctx context.Context) error {
 		group.Go(func() error { return p.checker.Scrub(ctx, p.cfg.VerifyEvery) })
 	}
 	err := group.Wait()
+	p.unfinished.GiveUp()
 	p.closeEngineImages()
 	p.images.Close()
 	p.transfers.Wait()

@@ -35,8 +35,16 @@ func (p *Peer) awaitPriority(ctx context.Context, t *task) error {
 // before one that is preloaded. A model that makes no progress, or leaves room on the link, holds no others.
 func (p *Peer) isHeld(t *task) bool {
 	p.mu.Lock()
+	priority := t.model.Priority
+	p.mu.Unlock()
+	return p.holdsPriority(priority)
+}
+
+// holdsPriority is isHeld for all downloads with a priority.
+func (p *Peer) holdsPriority(priority int) bool {
+	p.mu.Lock()
 	defer p.mu.Unlock()
-	leaders := p.leadersAbove(t.model.Priority)
+	leaders := p.leadersAbove(priority)
 	if len(leaders) == 0 {
 		return false
 	}

@@ -41,6 +41,9 @@ func (p *Peer) demandFor(m wire.DesiredModel) demand {
 	return d
 }
 
+// needsSignature reports whether the node fetches nothing of a model before it has verified its signature.
+func (p *Peer) needsSignature(m wire.DesiredModel) bool { return p.demandFor(m).rule.Enforced() }
+
 // checkSignature does what is possible before the download. checkFiles does the rest.
 func (t *task) checkSignature(ctx context.Context, repos transfer.Repositories, img *image.Image) (*signed.Files, error) {
 	files, err := t.peer.verifier.Check(ctx, signed.Request{

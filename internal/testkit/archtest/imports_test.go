@@ -72,6 +72,7 @@ var rules = []rule{
 	{"peer/internal/access", []string{"peer/internal/image", "peer/internal/state", "peer/internal/vouch", "peer/store", "peer/transfer", "model", "internal/..."}, "whether a node may have an image depends on registries, neighbours and saved verdicts only"},
 	{"peer/internal/room", []string{"peer/internal/advice", "peer/internal/image", "peer/internal/snapshots", "peer/internal/state", "peer/pullthrough", "peer/store", "tracker/client", "internal/..."}, "room gets a list of demands, and fetches nothing"},
 	{"peer/internal/layers", []string{"peer/internal/image", "peer/store", "peer/transfer", "internal/..."}, "the layers of a model do not know why it is fetched"},
+	{"peer/internal/unfinished", []string{"peer/internal/layers", "peer/store", "peer/transfer", "tracker/wire", "model", "internal/..."}, "unfinished work is neither made available nor pinned"},
 	{"peer/internal/repair", []string{"peer/internal/image", "peer/internal/layers", "peer/internal/state", "peer/store", "peer/transfer", "internal/..."}, "checks get a list of owners and mounts, and decide neither access nor room"},
 	{"peer/internal/imagevolume", []string{"peer/internal/image", "peer/internal/repair", "peer/internal/room", "peer/internal/snapshots", "peer/store", "peer/transfer", "internal/..."}, "containerd gets only what is checked and has room"},
 	{"peer/internal/obstacles", []string{"peer/internal/repair", "peer/csi", "tracker/wire", "internal/..."}, "obstacles only describes what others have found"},

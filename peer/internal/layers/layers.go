@@ -72,6 +72,16 @@ func (s *Set) Bytes() (held, size int64) {
 	return held, size
 }
 
+// Running returns how many of the layers are neither complete nor have failed.
+func (s *Set) Running() (n int) {
+	for _, layer := range s.all() {
+		if !layer.Blob().Complete() && layer.Err() == nil {
+			n++
+		}
+	}
+	return n
+}
+
 // Trouble returns the trouble of the first layer that has any.
 func (s *Set) Trouble() error {
 	for _, layer := range s.all() {

@@ -33,6 +33,8 @@ type Config struct {
 	Pulled *pullthrough.Server
 	// GiveUpImages releases the container images that the node fetches ahead, if they have atLeast bytes. It may be nil.
 	GiveUpImages func(atLeast int64)
+	// GiveUpUnfinished releases the layers of models that are still being packed. It may be nil.
+	GiveUpUnfinished func()
 	// Pinning is held while pins in the store change. The node holds it for the pins of volumes, too.
 	Pinning sync.Locker
 	// Demands returns what the node needs now. It may be called while Pinning is held.
@@ -142,7 +144,7 @@ func (m *Manager) Reserve(ctx context.Context, c *Claim, img *image.Image) (rele
 // makeRoom removes what no Pod uses until there is room for `layers`. It returns how many bytes are still
 // missing. It removes, in this order:
 //
-//  1. models that the node need not have any more, and blobs that containerd has pulled
+//  1. models that the node need not have any more or that are unfinished, and blobs that containerd has pulled
 //  2. container images that are fetched ahead, and then preloaded models with a priority lower than `below`
 //
 // makeRoom skips step 2 if the layers would not fit even after that step. m.makingRoom is held.
@@ -193,9 +195,12 @@ func (m *Manager) giveUpImages(layers []store.Spec, below int) (missing int64, e
 	return m.cfg.Store.MissingSpace(layers, 0, nil)
 }
 
-// dropUnneeded removes the blobs that containerd has pulled, except `keep`. Then it waits until the models that are not
-// wanted any more are released. Each leaves its swarms first, and then unpins its image.
+// dropUnneeded releases unfinished models, and removes the blobs that containerd has pulled, except `keep`. Then it waits
+// until the models that are not wanted any more are released. Each leaves its swarms first, and then unpins its image.
 func (m *Manager) dropUnneeded(ctx context.Context, keep []store.Spec) error {
+	if m.cfg.GiveUpUnfinished != nil {
+		m.cfg.GiveUpUnfinished()
+	}
 	m.cfg.Pulled.RemoveIdle(keep)
 	for _, d := range m.cfg.Demands().Leaving {
 		select {
