@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/opencontainers/go-digest"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"oras.land/oras-go/v2/registry"
 
+	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/prefetch"
 )
 
@@ -23,11 +25,17 @@ type Announcement struct {
 	// Repository is host/repository.
 	Repository string           `json:"repository"`
 	Layers     []prefetch.Layer `json:"layers"`
+	// Table is a file table in the repository that describes large ones of Layers, or "". Nodes need it.
+	Table digest.Digest `json:"table,omitempty"`
+	// ClaimName is set if Pods wait for the model. They are in the first of Namespaces.
+	ClaimName string `json:"claimName,omitempty"`
 	// These are the fields of ModelReplicaSpec.
-	Bytes       int64  `json:"bytes"`
-	PullSecret  string `json:"pullSecret,omitempty"`
-	ACRInstance string `json:"acrInstance,omitempty"`
-	ECRRole     bool   `json:"ecrRole,omitempty"`
+	Namespaces  []v1alpha1.NamespaceName `json:"namespaces,omitempty"`
+	Preload     *v1alpha1.PreloadConfig  `json:"preloadConfig,omitempty"`
+	Bytes       int64                    `json:"bytes"`
+	PullSecret  string                   `json:"pullSecret,omitempty"`
+	ACRInstance string                   `json:"acrInstance,omitempty"`
+	ECRRole     bool                     `json:"ecrRole,omitempty"`
 	// Expires is when the cluster deletes the Secret.
 	Expires time.Time `json:"expires"`
 }
@@ -48,6 +56,9 @@ func ParseAnnouncement(raw []byte) (a Announcement, err error) {
 	}
 	if len(a.Layers) > maxAnnouncedLayers {
 		return a, fmt.Errorf("%s has %d layers: the limit is %d", AnnouncementKey, len(a.Layers), maxAnnouncedLayers)
+	}
+	if a.Table != "" && (a.Table.Validate() != nil || len(validation.IsDNS1123Subdomain(a.Replica)) > 0) {
+		return a, fmt.Errorf("%s: want a digest and the name of a ModelReplica, not %.100q and %.100q", AnnouncementKey, a.Table, a.Replica)
 	}
 	return a, nil
 }

@@ -49,6 +49,8 @@ type observed struct {
 	wantsMemory bool
 	// wantsImageVolume means that containerd pulls the image.
 	wantsImageVolume bool
+	// isForPods means that the object stands for the annotation of Pods.
+	isForPods bool
 	// builtIn is the object's use of the built-in registry. packingWaitsFor is why that delays the packing, or "".
 	builtIn         observedBuiltIn
 	packingWaitsFor string
@@ -145,7 +147,7 @@ func (h *reconciler) observe(ctx context.Context, md *v1alpha1.ModelDistribution
 	}
 	o.imagesDeleted = o.imageDeletion.Succeeded
 	o.wantsImageVolume = md.Spec.Targets.Clusters != nil && md.Spec.Targets.Clusters.Volume == v1alpha1.VolumeImage
-	o.builtIn = h.observeBuiltIn(md)
+	o.builtIn, o.isForPods = h.observeBuiltIn(md), followsSource(md)
 	if o.packingWaitsFor = o.builtIn.packingWaitsFor(md); o.packingWaitsFor != "" && !o.packing.Succeeded {
 		o.packing = operationState{Progress: packing.Progress{WaitsFor: o.packingWaitsFor}} // an earlier error is outdated
 	}

@@ -20,7 +20,7 @@ type operations struct {
 	slots   chan struct{}       // limits the active runs
 	recheck time.Duration       // how long a success is valid
 	retries retry.Policy        // the delays after failures
-	changed func(uid types.UID) // is called when a run has ended
+	changed func(uid types.UID) // is called when a run has ended, or has news for clusters
 
 	mu      sync.Mutex
 	ctx     context.Context                     // of all runs
@@ -131,7 +131,7 @@ func (o *operations) run(ctx context.Context, key operationKey, op *operation, w
 		o.mu.Lock()
 		op.Active = true
 		o.mu.Unlock()
-		result, err = work(ctx, o.progressRecorder(op))
+		result, err = work(ctx, o.progressRecorder(key.uid, op))
 		<-o.slots
 	case <-ctx.Done():
 		err = ctx.Err()
@@ -156,14 +156,13 @@ func (o *operations) run(ctx context.Context, key operationKey, op *operation, w
 
 // progressRecorder returns the function by which a run reports its progress. That function adds the rate, and keeps the
 // previous revision if a report has none.
-func (o *operations) progressRecorder(op *operation) func(packing.Progress) {
+func (o *operations) progressRecorder(uid types.UID, op *operation) func(packing.Progress) {
 	var since time.Time
 	var from, rate int64
 	var measured bool // over a whole rateInterval
 	return func(p packing.Progress) {
 		now := time.Now()
 		o.mu.Lock()
-		defer o.mu.Unlock()
 		switch {
 		case since.IsZero():
 			since, from = now, p.Done
@@ -177,7 +176,12 @@ func (o *operations) progressRecorder(op *operation) func(packing.Progress) {
 			p.Revision = op.Progress.Revision
 		}
 		p.PerSecond = rate
+		isNews := p.Table != op.Progress.Table || p.Total > 0 && op.Progress.Total == 0
 		op.Progress = p
+		o.mu.Unlock()
+		if isNews {
+			o.changed(uid)
+		}
 	}
 }
 

@@ -80,7 +80,7 @@ func plan(spec *v1alpha1.ModelDistributionSpec, o observed) actions {
 	if o.packed == "" {
 		if !spec.Paused {
 			todo.pack = choosePackRegistry(o)
-			todo.copyAhead = registriesToCopyAhead(o, todo.pack)
+			todo.copyAhead = registriesToCopyAhead(spec, o, todo.pack)
 			todo.announce = planAnnouncements(spec, o, todo)
 		}
 		return todo
@@ -103,9 +103,17 @@ func plan(spec *v1alpha1.ModelDistributionSpec, o observed) actions {
 
 // registriesToCopyAhead returns the registries that get layers while the model is packed into another one. The built-in
 // registry does not: it takes an image only after it has reserved the space for all of it.
-func registriesToCopyAhead(o observed, pack int) (indexes []int) {
+//
+// While nodes fetch finished layers, the link belongs to them and to the registries of their clusters.
+func registriesToCopyAhead(spec *v1alpha1.ModelDistributionSpec, o observed, pack int) (indexes []int) {
+	awaited := map[int]bool{}
+	for _, c := range o.clusters {
+		if c.chosen && c.unreachable == nil && wantsEarlyLayers(spec, o) {
+			awaited[o.registryFor(c, pack)] = true
+		}
+	}
 	for i, l := range o.locations {
-		if pack >= 0 && i != pack && l.Host != builtin.Host {
+		if pack >= 0 && i != pack && l.Host != builtin.Host && (awaited[i] || len(awaited) == 0) {
 			indexes = append(indexes, i)
 		}
 	}

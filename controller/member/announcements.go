@@ -8,17 +8,21 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/internal/prefetch"
+	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 // announced is what the hubs' announcements (clusters.Announcement) ask of the cluster.
 type announced struct {
 	// layers are for the mirrors. Their Room is the size of the whole model.
 	layers []prefetch.Request
+	// models are the announcements that have not ended, for nodes and Pods.
+	models []announcedModel
 	// ended are Secrets that nothing needs any more.
 	ended []*corev1.Secret
 	// pending means that an announcement will end without an event.
@@ -46,32 +50,45 @@ func (m *reconciler) readAnnouncements(ctx context.Context, replicas []shoalv1al
 			continue
 		}
 		all.pending = true
-		layers, err := m.requestsFor(ctx, a)
-		if err != nil {
+		model := announcedModel{Announcement: a, replica: announcedReplica(a)}
+		var secretErr error
+		if model.login, secretErr, err = mirrorLogin(ctx, m.client, m.cfg.Namespace, model.replica); err != nil {
 			return all, err
 		}
-		all.layers = append(all.layers, layers...)
+		if secretErr == nil { // the ModelReplica will report a wrong login
+			all.models, all.layers = append(all.models, model), append(all.layers, model.requests()...)
+		}
 	}
 	return all, nil
 }
 
-// requestsFor returns nothing if the login is wrong. The ModelReplica will report that.
-func (m *reconciler) requestsFor(ctx context.Context, a clusters.Announcement) (requests []prefetch.Request, err error) {
-	login, secretErr, err := mirrorLogin(ctx, m.client, m.cfg.Namespace, &shoalv1alpha1.ModelReplica{
-		Spec: shoalv1alpha1.ModelReplicaSpec{Reference: a.Repository, PullSecret: a.PullSecret, ACRInstance: a.ACRInstance, ECRRole: a.ECRRole},
-	})
-	if err != nil || secretErr != nil {
-		return nil, err
+// announcedModel is a model that has no ModelReplica yet.
+type announcedModel struct {
+	clusters.Announcement
+	replica *shoalv1alpha1.ModelReplica // what is known of it
+	login   *wire.Login
+}
+
+func announcedReplica(a clusters.Announcement) *shoalv1alpha1.ModelReplica {
+	return &shoalv1alpha1.ModelReplica{
+		ObjectMeta: metav1.ObjectMeta{Name: a.Replica},
+		Spec: shoalv1alpha1.ModelReplicaSpec{
+			Reference: a.Repository, PullSecret: a.PullSecret, ACRInstance: a.ACRInstance, ECRRole: a.ECRRole,
+			Namespaces: a.Namespaces, PreloadConfig: a.Preload,
+		},
 	}
+}
+
+func (a announcedModel) requests() (requests []prefetch.Request) {
 	r := prefetch.Request{Room: a.Bytes}
 	r.Registry, r.Repository, _ = strings.Cut(a.Repository, "/")
-	if login != nil {
-		r.Login = prefetch.Login(*login)
+	if a.login != nil {
+		r.Login = prefetch.Login(*a.login)
 	}
 	for _, r.Layer = range a.Layers {
 		requests = append(requests, r)
 	}
-	return requests, nil
+	return requests
 }
 
 // deleteEnded deletes Secrets, unless the hub has written them again meanwhile.

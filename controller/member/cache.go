@@ -69,6 +69,7 @@ type clusterObjects struct {
 	nodes      []corev1.Node
 	drivers    []storagev1.CSINode // which CSI drivers each node has
 	namespaces map[string]*metav1.PartialObjectMetadata
+	expected   []corev1.Pod                // see regionState
 	peers      map[string]bool             // the nodes that have a peer's Pod, and whether it is ready
 	starting   []corev1.Pod                // see addStartingCache
 	volumes    map[types.UID]volumes       // by ModelReplica

@@ -75,6 +75,7 @@ type reconciler struct {
 	webhook    *scheduling.Webhook    // nil without Config.Webhook
 	imageAPI   imageVolumeAPI
 	podImages  requestedImages
+	tables     unfinishedTables
 	// driverMissingSince is when the CSI driver was first found missing from all nodes. It is zero if any node has the
 	// driver.
 	driverMissingSince time.Time

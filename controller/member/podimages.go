@@ -44,6 +44,11 @@ func (o *clusterObjects) podImages(p *corev1.Pod) (all []podImage) {
 	if !usesShoal || !p.DeletionTimestamp.IsZero() {
 		return nil
 	}
+	return untriedImages(p)
+}
+
+// untriedImages returns the images of the containers that the kubelet has not tried to start.
+func untriedImages(p *corev1.Pod) (all []podImage) {
 	tried := map[string]bool{}
 	for _, c := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {
 		tried[c.Name] = wasTried(c)
@@ -77,17 +82,22 @@ type requestedImages struct {
 	changed time.Time
 }
 
-// update follows the starting Pods. It reports whether a change has to wait for the next call.
+// update follows the starting and the expected Pods. It reports whether a change has to wait for the next call.
 func (r *requestedImages) update(o *clusterObjects, now time.Time) (postponed bool) {
 	byNode := map[string][]string{}
-	for i := range o.starting {
-		p := &o.starting[i]
-		for _, image := range o.podImages(p) {
+	request := func(p *corev1.Pod, images []podImage) {
+		for _, image := range images {
 			has := byNode[p.Spec.NodeName]
 			if !hasOwnRuntime(p) && len(has) < wire.MaxPodImages && !slices.Contains(has, image.reference) {
 				byNode[p.Spec.NodeName] = append(has, image.reference)
 			}
 		}
+	}
+	for i := range o.starting {
+		request(&o.starting[i], o.podImages(&o.starting[i]))
+	}
+	for i := range o.expected {
+		request(&o.expected[i], untriedImages(&o.expected[i]))
 	}
 	if maps.EqualFunc(byNode, r.byNode, slices.Equal) {
 		return false

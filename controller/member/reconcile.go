@@ -33,7 +33,7 @@ func (m *reconciler) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 		return ctrl.Result{}, err
 	}
 	region := m.region.state()
-	objects.imageProgress = region.images
+	objects.imageProgress, objects.expected = region.images, region.expected
 	m.nodeEvents.record(objects.nodes, region.problems)
 	states, err := m.replicaStates(ctx, objects, &region)
 	if err != nil {
@@ -44,14 +44,17 @@ func (m *reconciler) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 		return ctrl.Result{}, err
 	}
 	m.region.setExpected(objects.replicaNames(), objects.nodeNames())
+	m.region.setUnfinished(announced.models)
 	if m.scheduling != nil {
 		m.scheduling.RegionChanged()
 	}
 	var requeueAfter time.Duration // 0: until the next event
 	postponed := m.podImages.update(objects, time.Now())
+	postponed = m.tables.update(objects, announced.models, time.Now()) || postponed
 	if region.err == nil {
 		set := desiredSet(states, announced.layers...)
 		set.PodImages = m.podImages.byNode
+		set.Unfinished = m.tables.desired(objects, announced.models, region.requested, m.cfg.Signatures)
 		if region.err = m.region.sendDesiredSet(ctx, set); region.err != nil {
 			requeueAfter = minRetryDelay
 		} else if m.prefetcher != nil { // now the mirrors may read the registries

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/event"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
@@ -43,6 +45,8 @@ type regionState struct {
 	waitingPods map[string][]string
 	// requested are the nodes that should fetch a model for these Pods.
 	requested map[string][]string
+	// expected are Pods that wait for such a download. Each has the name of its node, although it is not scheduled.
+	expected []corev1.Pod
 }
 
 // modelStatus returns the state of a ModelReplica's image. ok is false if the tracker has reported nothing about this
@@ -72,6 +76,8 @@ type regionWatcher struct {
 	// has disappeared.
 	expectedModels, expectedNodes map[string]bool
 	removed                       bool
+	// unfinished is the result of UnfinishedClaims.
+	unfinished map[client.ObjectKey]string
 }
 
 func newRegionWatcher(client *tracker.Client, log *slog.Logger) *regionWatcher {
@@ -139,7 +145,7 @@ func (w *regionWatcher) RequestDownloads(byModel map[string][]string) {
 func (w *regionWatcher) sendDesiredSet(ctx context.Context, set wire.Desired) error {
 	w.mu.Lock()
 	same := w.sent != nil && slices.Equal(w.sent.Registries, set.Registries) && slices.EqualFunc(w.sent.Models, set.Models, equalModels) &&
-		maps.EqualFunc(w.sent.PodImages, set.PodImages, slices.Equal)
+		maps.EqualFunc(w.sent.PodImages, set.PodImages, slices.Equal) && slices.EqualFunc(w.sent.Unfinished, set.Unfinished, equalModels)
 	if !same {
 		w.sent = nil // if the request fails, the tracker may still have received it
 	}

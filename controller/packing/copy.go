@@ -103,7 +103,7 @@ const aheadInterval = 100 * time.Millisecond
 
 // CopyAhead copies the finished layers of a packing from t.From[0] to t.To. packing returns its progress, and whether it
 // still runs. When the packing has ended, CopyAhead finishes the layers that it has begun, and leaves the rest to
-// EnsureImage. It reports only Progress.Layers.
+// EnsureImage. It reports only Progress.Layers and Progress.Table.
 func (p *Packer) CopyAhead(ctx context.Context, t CopyTask, packing func() (Progress, bool), report func(Progress)) error {
 	target, err := p.Registries.Open(ctx, t.Namespace, t.To)
 	if err != nil {
@@ -132,7 +132,16 @@ func (p *Packer) CopyAhead(ctx context.Context, t CopyTask, packing func() (Prog
 		}
 	}
 	cfg := publish.CopyConfig{From: source, To: target, ToTag: t.To.Tag, StateDir: t.StateDir, Wait: t.Wait, Log: p.Log}
-	cfg.Finished = newLayerProgress(report, p.Log).finish
+	progress := newLayerProgress(report, p.Log)
+	cfg.Finished, cfg.InTurns = progress.finish, true
+	tables := tableWriter{to: target, from: source, progress: progress}
+	tables.describe = func(ctx context.Context) ([]model.Layer, error) {
+		if packed, _ := packing(); packed.Table != "" {
+			return model.FetchUnfinishedTable(ctx, source, packed.Table)
+		}
+		return nil, nil
+	}
+	defer tables.start(ctx)()
 	return publish.CopyAhead(ctx, cfg, finished)
 }
 
@@ -164,6 +173,17 @@ func sameRegistryFirst(locations []registries.Location, target registries.Locati
 func (p *Packer) copyImage(ctx context.Context, cfg publish.CopyConfig, report func(Progress)) (CopyResult, error) {
 	progress := newLayerProgress(report, p.Log)
 	cfg.Progress, cfg.Finished, cfg.Warn, cfg.Log = progress.update, progress.finish, progress.warn, p.Log
+	if cfg.InTurns = true; cfg.From != cfg.To {
+		tables := tableWriter{to: cfg.To, from: cfg.From, progress: progress}
+		tables.describe = func(ctx context.Context) ([]model.Layer, error) {
+			image, err := model.Resolve(ctx, cfg.From, cfg.Tag)
+			if err != nil {
+				return nil, err
+			}
+			return image.Layers, nil
+		}
+		defer tables.start(ctx)()
+	}
 	result, err := publish.Copy(ctx, cfg)
 	if err != nil {
 		return CopyResult{}, registries.WithAdvice(err)

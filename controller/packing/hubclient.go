@@ -46,6 +46,8 @@ type hubClient struct {
 
 	mu     sync.Mutex
 	report jobReport
+	// hurry ends the pause before the next report. It may be nil.
+	hurry context.CancelFunc
 }
 
 func newHubClient(task jobTask, cfg PodConfig) *hubClient {
@@ -76,7 +78,10 @@ func (c *hubClient) setProgress(p Progress) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.report.DoneBytes, c.report.ReusedBytes, c.report.TotalBytes = p.Done, p.Reused, p.Total
-	c.report.Warnings, c.report.Layers = p.Warnings, p.Layers
+	if c.report.Table != p.Table.String() && c.hurry != nil { // nodes wait for it
+		c.hurry()
+	}
+	c.report.Warnings, c.report.Layers, c.report.Table = p.Warnings, p.Layers, p.Table.String()
 	if p.Revision != "" {
 		c.report.Revision = p.Revision
 	}
@@ -98,7 +103,7 @@ func (c *hubClient) setResult(result Result, err error, terminated bool) {
 
 // sendReports sends reports until ctx ends. It calls stop if another attempt has replaced this one.
 func (c *hubClient) sendReports(ctx context.Context, stop context.CancelCauseFunc) {
-	for failures := 0; retry.Sleep(ctx, reportIntervals.Pause(failures)) == nil; {
+	for failures := 0; c.pause(ctx, reportIntervals.Pause(failures)); {
 		err := c.sendReport(ctx)
 		if errors.Is(err, errSuperseded) {
 			stop(err)
@@ -112,6 +117,17 @@ func (c *hubClient) sendReports(ctx context.Context, stop context.CancelCauseFun
 			c.log.Warn("cannot report the progress to the hub: the packing continues", "error", err)
 		}
 	}
+}
+
+// pause waits for d, or until there is a new file table. It reports whether ctx is still valid.
+func (c *hubClient) pause(ctx context.Context, d time.Duration) bool {
+	waiting, hurry := context.WithTimeout(ctx, d)
+	defer hurry()
+	c.mu.Lock()
+	c.hurry = hurry
+	c.mu.Unlock()
+	<-waiting.Done()
+	return ctx.Err() == nil
 }
 
 // sendReport sends the report and the state.

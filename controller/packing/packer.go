@@ -107,8 +107,11 @@ func (p *Packer) packFiles(ctx context.Context, t Task, source publish.Source, t
 	}
 	progress.sum.Total = size
 	report(progress.sum)
+	var layers packedLayers
+	tables := tableWriter{to: target, describe: layers.describe, progress: progress}
+	defer tables.start(ctx)()
 	packed, err := publish.Pack(ctx, publish.PackConfig{
-		Source: source, Files: files, Target: target, Tag: t.To.Tag,
+		Source: source, Files: files, Target: target, Tag: t.To.Tag, InTurns: true, Described: layers.add,
 		StateDir: t.StateDir, Progress: progress.update, Finished: progress.finish, Warn: progress.warn, Log: p.Log,
 		Rules: t.Rules, Repeatable: t.Rules != model.Rules1, Expect: t.Expect, KeepTag: t.KeepTag,
 		AllowIncomplete: t.Source.AllowIncomplete || t.Expect != "", // newer checks must not refuse an older image

@@ -29,6 +29,8 @@ type Progress struct {
 	Warnings string
 	// Layers has a line for each of the first large layers that the registry has: its digest and its size.
 	Layers string
+	// Table is a file table in the registry that describes large ones of them, or "". See table.go.
+	Table digest.Digest
 }
 
 const (
@@ -81,6 +83,7 @@ func newLayerProgress(report func(Progress), log *slog.Logger) *layerProgress {
 // update takes the progress of one layer, and reports the sum.
 func (l *layerProgress) update(p publish.Progress) {
 	l.mu.Lock()
+	defer l.mu.Unlock() // a report must not overtake a later one, which may have more layers
 	before := l.layers[p.Layer]
 	l.layers[p.Layer] = p
 	l.add(before, -1)
@@ -88,10 +91,7 @@ func (l *layerProgress) update(p publish.Progress) {
 	if before.Size == 0 {
 		l.size += p.Size
 	}
-	sum := l.sum
-	sum.Total = max(sum.Total, l.size) // layers are larger than their files: they have headers
-	l.mu.Unlock()
-	l.report(sum)
+	l.report(l.currentLocked())
 }
 
 func (l *layerProgress) add(p publish.Progress, sign int64) {
@@ -106,13 +106,31 @@ func (l *layerProgress) add(p publish.Progress, sign int64) {
 func (l *layerProgress) finish(layer ocispec.Descriptor) {
 	line := fmt.Sprintf("%s %d\n", layer.Digest, layer.Size)
 	l.mu.Lock()
-	defer l.mu.Unlock() // a report of an earlier list must not overtake this one
+	defer l.mu.Unlock()
 	if layer.Size >= minListedLayer && len(l.sum.Layers)+len(line) <= maxLayersBytes {
 		l.sum.Layers += line
-		sum := l.sum
-		sum.Total = max(sum.Total, l.size)
-		l.report(sum)
+		l.report(l.currentLocked())
 	}
+}
+
+// setTable reports a file table of finished layers.
+func (l *layerProgress) setTable(table digest.Digest) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.sum.Table = table
+	l.report(l.currentLocked())
+}
+
+func (l *layerProgress) current() Progress {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.currentLocked()
+}
+
+func (l *layerProgress) currentLocked() Progress {
+	sum := l.sum
+	sum.Total = max(sum.Total, l.size) // layers are larger than their files: they have headers
+	return sum
 }
 
 // warn logs a warning, and reports it.
@@ -122,11 +140,9 @@ func (l *layerProgress) warn(text string) {
 	}
 	line := conditions.Shorten(strings.ToValidUTF8(strings.ReplaceAll(text, "\n", " "), "")) + "\n"
 	l.mu.Lock()
+	defer l.mu.Unlock()
 	if len(l.sum.Warnings)+len(line) <= maxWarningBytes {
 		l.sum.Warnings += line
 	}
-	sum := l.sum
-	sum.Total = max(sum.Total, l.size)
-	l.mu.Unlock()
-	l.report(sum)
+	l.report(l.currentLocked())
 }

@@ -20,6 +20,7 @@ type jobReport struct {
 	TotalBytes  int64  `json:"totalBytes"`
 	Warnings    string `json:"warnings,omitempty"`
 	Layers      string `json:"layers,omitempty"` // see Progress
+	Table       string `json:"table,omitempty"`  // the same
 	// Digest, ImageBytes and Rules describe the image. They are set when the packing has succeeded.
 	Digest     string      `json:"digest,omitempty"`
 	ImageBytes int64       `json:"imageBytes,omitempty"`
@@ -63,7 +64,7 @@ func (r jobReport) validate() error {
 	if err := r.Rules.Check(); err != nil {
 		return err
 	}
-	digests := []string{r.Digest}
+	digests := []string{r.Digest, r.Table}
 	if !commitPattern.MatchString(r.Revision) {
 		digests = append(digests, r.Revision)
 	}
@@ -84,5 +85,6 @@ func (r jobReport) validate() error {
 func (r jobReport) progress() Progress {
 	return Progress{
 		Done: r.DoneBytes, Reused: r.ReusedBytes, Total: r.TotalBytes, Revision: r.Revision, Warnings: r.Warnings, Layers: r.Layers,
+		Table: digest.Digest(r.Table),
 	}
 }

@@ -42,7 +42,9 @@ func preferences(pod *corev1.Pod) []corev1.PreferredSchedulingTerm {
 
 // isOwn reports whether a preference is the Pod's own, and not one of Shoal.
 func isOwn(term corev1.PreferredSchedulingTerm) bool {
-	return !slices.ContainsFunc(term.Preference.MatchExpressions, func(e corev1.NodeSelectorRequirement) bool { return e.Key == nodeLabel })
+	return !slices.ContainsFunc(term.Preference.MatchExpressions, func(e corev1.NodeSelectorRequirement) bool {
+		return e.Key == nodeLabel || strings.HasSuffix(e.Key, expectedSuffix)
+	})
 }
 
 // mayPrefer reports whether Shoal may add preferences to a Pod.

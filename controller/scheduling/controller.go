@@ -58,13 +58,15 @@ type Controller struct {
 	client       client.Client
 	apiServer    client.Reader
 	pods         client.Reader // the Pods with shoal.dev/schedule=required
+	early        client.Reader // the Pods with earlyLabel
 	starting     client.Reader // see startingPods; nil in the strong mode
 	placeholders *placeholders // nil without Config.PlaceholderNamespace
 	region       Region
 	changes      chan event.GenericEvent // causes a reconciliation
 
 	nextUpdate time.Time
-	holders    map[string]modelHolders // by model
+	unfinished map[client.ObjectKey]string // see Forecaster
+	holders    map[string]modelHolders     // by model
 	requests   requests
 	prospects  map[string]Prospect // by model
 	misses     misses
@@ -138,6 +140,7 @@ func AddWith(mgr ctrl.Manager, region Region, cfg Config) (*Controller, error) {
 		return pods
 	}
 	c.pods = watchPods(cache.Options{DefaultLabelSelector: labels.Set{scheduleLabel: "required"}.AsSelector(), DefaultFieldSelector: livePods})
+	c.early = watchPods(cache.Options{DefaultLabelSelector: labels.Set{earlyLabel: labelValue}.AsSelector(), DefaultFieldSelector: livePods})
 	if !cfg.Strong {
 		c.starting = watchPods(cache.Options{DefaultFieldSelector: startingPods, DefaultTransform: keepSteered},
 			predicate.NewPredicateFuncs(func(o client.Object) bool {
@@ -167,16 +170,21 @@ func (c *Controller) RegionChanged() {
 
 // Reconcile implements reconcile.Reconciler.
 func (c *Controller) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result, error) {
-	if wait := time.Until(c.nextUpdate); wait > 0 {
+	var unfinished map[client.ObjectKey]string // before the ModelReplicas, which take their place
+	if f, ok := c.region.(Forecaster); ok {
+		unfinished = f.UnfinishedClaims()
+	}
+	// At the end of a packing, placeholders have to go before their Pods are scheduled.
+	if wait := time.Until(c.nextUpdate); wait > 0 && maps.Equal(unfinished, c.unfinished) {
 		return ctrl.Result{RequeueAfter: wait}, nil
 	}
 	models, complete := c.region.CountedModels()
 	if !complete { // nothing is changed until RegionChanged is called again
 		return ctrl.Result{}, nil
 	}
-	c.nextUpdate = time.Now().Add(minUpdateInterval)
+	c.nextUpdate, c.unfinished = time.Now().Add(minUpdateInterval), unfinished
 	var nodes corev1.NodeList
-	volumes, err := listVolumes(ctx, c.client)
+	volumes, err := listVolumes(ctx, c.client, unfinished)
 	if err := errors.Join(err, c.client.List(ctx, &nodes)); err != nil {
 		return ctrl.Result{}, err
 	}

@@ -11,6 +11,7 @@
 //     affinity or selector gets a label such as a.default.models.shoal.dev/available, which this package gives to nodes.
 //     If the Pod fits on none of them, another node is asked to fetch the models (request.go). If it fits on no node
 //     at all, a placeholder Pod asks the cluster's autoscaler for one (placeholder.go).
+//   - A Pod whose model is still being packed gets such a node, too, and prefers it (expect.go).
 //   - In the strong mode, each new Pod is also nominated for one of its preferred nodes (nominate.go). Without it,
 //     the status says when Pods miss them (misses.go).
 //

@@ -33,6 +33,7 @@ type download struct{ model, node string }
 type requests struct {
 	current map[download]bool
 	failed  map[download]time.Time
+	placed  []placement // the last result of update
 }
 
 // byModel returns the nodes of the current requests, sorted.
@@ -49,13 +50,14 @@ func (r *requests) byModel() map[string][]string {
 
 // downloadNeed is what requests depend on, besides Pods and nodes.
 type downloadNeed struct {
-	required  map[string][]string        // the result of requiredLabels
-	has       map[string]map[string]bool // by model and node
-	models    map[string]wire.ModelStatus
-	fetchable map[string]bool // by model
-	hasPeer   map[string]bool // by node
-	kept      map[string]bool // the nodes with a keeper
-	running   []neighbour
+	required   map[string][]string        // the result of requiredLabels
+	has        map[string]map[string]bool // by model and node
+	models     map[string]wire.ModelStatus
+	fetchable  map[string]bool // by model
+	unfinished map[string]bool // the same
+	hasPeer    map[string]bool // by node
+	kept       map[string]bool // the nodes with a keeper
+	running    []neighbour
 }
 
 // placement is where a waiting Pod is expected.
@@ -66,6 +68,7 @@ type placement struct {
 	node      *corev1.Node // nil if the Pod fits nowhere
 	lacks     bool         // whether the node lacks any of the models
 	keep      bool         // whether the node has to stay for the Pod
+	free      bool         // whether the scheduler may give the Pod any node now
 }
 
 // updateRequests replaces the current requests, and the placeholders. pods are those that require their models, the
@@ -75,7 +78,8 @@ func (c *Controller) updateRequests(ctx context.Context, need downloadNeed, volu
 	for i := range pods {
 		// A Pod with a gate may wait in a queue for days.
 		p := &pods[i]
-		if isUnscheduled(p) && len(p.Spec.SchedulingGates) == 0 && need.required[requiredLabel(p)] != nil && len(waiting) < maxServed {
+		isDue := isUnscheduled(p) && len(p.Spec.SchedulingGates) == 0 && volumes.knowsAll(p)
+		if isDue && need.required[requiredLabel(p)] != nil && len(waiting) < maxServed {
 			if err := restrictToVolumes(ctx, c.apiServer, p, volumes); err != nil {
 				return nil, err
 			}
@@ -138,6 +142,7 @@ func (r *requests) update(need downloadNeed, waiting []*corev1.Pod, nodes []core
 	for _, pod := range waiting {
 		place := placement{pod: withoutRequirement(pod), models: need.required[requiredLabel(pod)]}
 		place.fetchable = !slices.ContainsFunc(place.models, func(model string) bool { return !need.fetchable[model] })
+		place.free = isEarly(pod) && !slices.ContainsFunc(place.models, func(model string) bool { return need.unfinished[model] })
 		wants := avoid(place.pod, forbiddenDomains(pod, neighbours, need.holdersOf(place.models, nodes)))
 		rank := func(n *corev1.Node) int { return r.rank(&need, before, place.models, n, now) }
 		node := used.bestNode(wants, nodes, rank)
@@ -155,6 +160,14 @@ func (r *requests) update(need downloadNeed, waiting []*corev1.Pod, nodes []core
 		}
 		placed = append(placed, place)
 	}
+	for _, n := range need.running { // the download must not end before the kubelet asks for it
+		if isEarly(n.pod) && n.pod.Status.Phase == corev1.PodPending {
+			for _, model := range need.required[requiredLabel(n.pod)] {
+				r.current[download{model, n.node.Name}] = true
+			}
+		}
+	}
+	r.placed = placed
 	return placed
 }
 

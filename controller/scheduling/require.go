@@ -31,13 +31,15 @@ const (
 // serveRequiringPods labels nodes, and requests downloads and nodes, for the Pods that require their models. It reports
 // whether any of these Pods has no node.
 func (c *Controller) serveRequiringPods(ctx context.Context, volumes *modelVolumes, nodes []corev1.Node, models map[string]wire.ModelStatus) (waiting bool, err error) {
-	var pods corev1.PodList
-	if err := c.pods.List(ctx, &pods); err != nil {
+	var pods, marked corev1.PodList
+	if err := errors.Join(c.pods.List(ctx, &pods), c.early.List(ctx, &marked)); err != nil {
 		return false, err
 	}
-	required := requiredLabels(pods.Items, volumes)
+	early := asRequiring(marked.Items, volumes)
+	served := slices.Concat(pods.Items, early)
+	required, needed := requiredLabels(pods.Items, volumes), requiredLabels(served, volumes)
 	has := map[string]map[string]bool{} // by model and node
-	for _, needs := range required {
+	for _, needs := range needed {
 		for _, model := range needs {
 			has[model] = map[string]bool{}
 			for _, node := range slices.Concat(c.holders[model].InMemory, c.holders[model].OnDisk) {
@@ -46,9 +48,12 @@ func (c *Controller) serveRequiringPods(ctx context.Context, volumes *modelVolum
 		}
 	}
 	if r, ok := c.region.(DownloadRequester); ok {
-		need := downloadNeed{required: required, has: has, models: models, fetchable: volumes.fetchable}
-		c.prospects, err = c.updateRequests(ctx, need, volumes, pods.Items, nodes)
+		need := downloadNeed{required: needed, has: has, models: models, fetchable: volumes.fetchable, unfinished: volumes.unfinished}
+		c.prospects, err = c.updateRequests(ctx, need, volumes, served, nodes)
 		r.RequestDownloads(c.requests.byModel())
+	}
+	if f, ok := c.region.(Forecaster); ok {
+		f.ExpectPods(expectedPods(c.requests.placed))
 	}
 	// Labels come second. A placeholder whose room its Pod has just taken would get another node.
 	failed := errors.Join(err, c.labelNodes(ctx, pods.Items, nodes, required, has))
@@ -60,7 +65,7 @@ func (c *Controller) serveRequiringPods(ctx context.Context, volumes *modelVolum
 	if r, ok := c.region.(WaitingPodsRecorder); ok {
 		r.SetWaitingPods(byModel)
 	}
-	return len(byModel) > 0, failed
+	return len(byModel)+len(early) > 0, failed
 }
 
 // labelNodes adds the labels that Pods require to nodes with the models, and removes labels that are no longer right or
@@ -76,8 +81,10 @@ func (c *Controller) labelNodes(ctx context.Context, pods []corev1.Pod, nodes []
 		}
 	}
 	var failed error
+	expected := expectedLabels(c.requests.placed)
 	for i := range nodes {
 		changes := labelChanges(&nodes[i], required, inUse[nodes[i].Name], func(model string) bool { return has[model][nodes[i].Name] })
+		changeExpected(changes, &nodes[i], expected[nodes[i].Name])
 		failed = errors.Join(failed, c.patchMetadata(ctx, &nodes[i], "labels", changes))
 	}
 	return failed

@@ -23,7 +23,7 @@ func standIns(place *placement, now time.Time) (pods []*corev1.Pod, prospect Pro
 	}
 	pod := place.pod
 	switch {
-	case !place.fetchable || place.node != nil && !place.lacks:
+	case place.free || !place.fetchable || place.node != nil && !place.lacks:
 		return pods, prospect
 	case len(pod.Spec.ResourceClaims) > 0:
 		if place.node == nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -13,6 +14,7 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/kube/imagevolumes"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
 // modelVolumes says which volumes of Pods are models.
@@ -23,20 +25,32 @@ type modelVolumes struct {
 	images  []*shoalv1alpha1.ModelReplica
 	// fetchable are the models that a further node may fetch.
 	fetchable map[string]bool
+	// unfinished are the models that are being packed for Pods. fresh are those with a ModelReplica younger than expectFor.
+	unfinished, fresh map[string]bool
 }
 
-func listVolumes(ctx context.Context, from client.Reader) (*modelVolumes, error) {
+// listVolumes also counts the claims of the annotation shoal.dev/use that will soon exist. unfinished is the result of
+// Forecaster.UnfinishedClaims.
+func listVolumes(ctx context.Context, from client.Reader, unfinished map[client.ObjectKey]string) (*modelVolumes, error) {
 	var claims corev1.PersistentVolumeClaimList
 	var replicas shoalv1alpha1.ModelReplicaList
 	if err := errors.Join(from.List(ctx, &claims), from.List(ctx, &replicas)); err != nil {
 		return nil, err
 	}
 	v := &modelVolumes{byModel: map[string][]client.Object{}, claims: map[client.ObjectKey]string{}, fetchable: map[string]bool{}}
+	v.unfinished, v.fresh = map[string]bool{}, map[string]bool{}
+	for claim, model := range unfinished {
+		v.claims[claim], v.fetchable[model], v.unfinished[model] = model, true, true
+	}
 	slices.SortFunc(replicas.Items, func(a, b shoalv1alpha1.ModelReplica) int { return strings.Compare(a.Name, b.Name) })
 	claimNames := map[string]string{}
 	for i := range replicas.Items {
 		r := &replicas.Items[i]
 		claimNames[r.Name], v.fetchable[r.Name] = r.Spec.ClaimName, !r.Spec.Paused && r.DeletionTimestamp.IsZero()
+		v.unfinished[r.Name], v.fresh[r.Name] = false, time.Since(r.CreationTimestamp.Time) < expectFor
+		if v.fresh[r.Name] && modeluse.IsClaimName(r.Spec.ClaimName) && len(r.Spec.Namespaces) > 0 {
+			v.claims[client.ObjectKey{Namespace: string(r.Spec.Namespaces[0]), Name: r.Spec.ClaimName}] = r.Name
+		}
 		if r.Spec.Volume == v1alpha1.VolumeImage {
 			v.byModel[r.Name], v.images = append(v.byModel[r.Name], r), append(v.images, r)
 		}
@@ -67,6 +81,11 @@ func (v *modelVolumes) modelsOf(pod *corev1.Pod) (mounted []string) {
 		}
 	}
 	return mounted
+}
+
+// knowsAll reports whether each model of a Pod's annotation has a claim, or is being packed.
+func (v *modelVolumes) knowsAll(pod *corev1.Pod) bool {
+	return !lacksClaim(pod, func(name string) bool { return v.claims[client.ObjectKey{Namespace: pod.Namespace, Name: name}] != "" })
 }
 
 // namesImage reports whether a volume is the image of r.

@@ -199,12 +199,19 @@ func (w *Webhook) steer(ctx context.Context, pod *corev1.Pod, namespace string) 
 	case "required":
 		require(pod, namespace)
 	}
-	if !mayPrefer(pod) {
-		return nil
-	}
-	models, err := w.annotationsFor(ctx, pod, namespace)
+	models, missing, err := w.annotationsFor(ctx, pod, namespace)
 	if err != nil {
 		return err
+	}
+	isOpen := pod.Spec.NodeName == "" && scheduleOf(pod) != "required" && !isEarly(pod)
+	if isOpen && lacksClaim(pod, func(claim string) bool { return !missing[claim] }) {
+		if markEarly(pod, namespace) && !w.cfg.KeepSpreading {
+			stopDefaultSpreading(pod)
+		}
+		return nil // request.go also knows the nodes with its other models
+	}
+	if !mayPrefer(pod) {
+		return nil
 	}
 	nominate, prefers := w.cfg.Strong && canBeNominated(pod), false
 	for _, annotations := range models {
@@ -219,29 +226,30 @@ func (w *Webhook) steer(ctx context.Context, pod *corev1.Pod, namespace string) 
 	return nil
 }
 
-// annotationsFor returns the annotations of the PVCs and ModelReplicas that a Pod mounts.
-func (w *Webhook) annotationsFor(ctx context.Context, pod *corev1.Pod, namespace string) (all []map[string]string, err error) {
-	seen := map[string]bool{}
+// annotationsFor returns the annotations of the PVCs and ModelReplicas that a Pod mounts. missing says for
+// each claim that no model has it.
+func (w *Webhook) annotationsFor(ctx context.Context, pod *corev1.Pod, namespace string) (all []map[string]string, missing map[string]bool, err error) {
+	seen, missing := map[string]bool{}, map[string]bool{}
 	for _, v := range pod.Spec.Volumes {
 		if c := v.PersistentVolumeClaim; c != nil && !seen[c.ClaimName] {
 			var claim corev1.PersistentVolumeClaim // the cache has only those of models
 			if err := w.client.Get(ctx, client.ObjectKey{Namespace: namespace, Name: c.ClaimName}, &claim); client.IgnoreNotFound(err) != nil {
-				return nil, err
+				return nil, nil, err
 			}
-			all, seen[c.ClaimName] = append(all, claim.Annotations), true
+			all, seen[c.ClaimName], missing[c.ClaimName] = append(all, claim.Annotations), true, claim.Name == ""
 		}
 	}
 	if !slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Image != nil }) {
-		return all, nil
+		return all, missing, nil
 	}
 	var replicas shoalv1alpha1.ModelReplicaList
 	if err := w.client.List(ctx, &replicas, client.HasLabels{replicaLabel}); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	for i := range replicas.Items {
 		if r := &replicas.Items[i]; slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return namesImage(v, r) }) {
 			all = append(all, r.Annotations)
 		}
 	}
-	return all, nil
+	return all, missing, nil
 }

@@ -14,9 +14,9 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
 )
 
-// TestMirrorReadsWhileModelIsPacked: the bucket holds back the end of one shard. The other three reach the mirror, with the
-// cluster's login, before there is a tag. The registry sends each of them once.
-func TestMirrorReadsWhileModelIsPacked(t *testing.T) {
+// TestNodeReadsWhileModelIsPacked: the bucket holds back the end of one shard. The other three reach mirror and node, with
+// the cluster's login, before there is a tag. The registry sends each of them once.
+func TestNodeReadsWhileModelIsPacked(t *testing.T) {
 	const shard = 17 << 20
 	s := newSurroundings(t)
 	s.put(folder, modelFiles(1, shard))
@@ -64,6 +64,9 @@ func TestMirrorReadsWhileModelIsPacked(t *testing.T) {
 	await(t, func() string {
 		if sent := registry.SentTotal(); sent < 3*shard {
 			return fmt.Sprintf("the registry has sent %d bytes", sent)
+		}
+		if layers, _ := filepath.Glob(filepath.Join(dir, "n1", "blobs", "*")); len(layers) < 3 {
+			return fmt.Sprintf("the node has the layers %q", layers)
 		}
 		return ""
 	})

@@ -230,9 +230,9 @@ spec:
       object.metadata.?finalizers == oldObject.metadata.?finalizers &&
       object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences &&
       [variables.now, variables.before].all(labels, labels.all(k,
-      k == "shoal.dev/node" || k.endsWith(".models.shoal.dev/available") ||
+      k == "shoal.dev/node" || k.endsWith(".models.shoal.dev/available") || k.endsWith(".models.shoal.dev/expected") ||
       k in variables.now && k in variables.before && variables.now[k] == variables.before[k]))
-    message: the controller changes only labels of nodes that end with .models.shoal.dev/available, and shoal.dev/node
+    message: the controller changes only labels of nodes that end with .models.shoal.dev/available or /expected, and shoal.dev/node
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
