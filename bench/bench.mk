@@ -86,14 +86,16 @@ bench-fleet: bin/shoal tools #: measure a hub with 50 clusters
 # Measure a push from a bucket; a server and a pull on a busy node (as root); and Pods on a test cluster (as make e2e).
 # make bench-cluster BENCH=StartTimes
 BENCH ?= .
-GOBENCH = go test -run '^$$' -bench '$(BENCH)' -benchtime 1x -timeout 60m -v
+GOBENCH = go test -run '^$$' -bench '$(BENCH)' -benchtime 1x -timeout 150m -v
 .PHONY: bench-source bench-busy bench-cluster
 bench-source: #: measure a push from a bucket
 bench-busy: #: measure a server and a pull on a busy node
 bench-source bench-busy: bench-%: bin/shoal
 	@$(GOBENCH) ./bench/$*
-bench-cluster: tools #: measure Pods on a test cluster
-	@SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOBENCH) ./test/e2e
+# FirstPod takes 40 minutes. BEFORE names a release that it measures, too.
+bench-cluster: tools $(if $(findstring FirstPod,$(BENCH))$(filter .,$(BENCH)),$(HUB_LIBRARY)/installed) #: measure Pods on a test cluster
+	@command -v aria2c >/dev/null || { apt-get update -qq && apt-get install -qq -y --no-install-recommends aria2; }
+	@SHOAL_RUNS=$(RUNS) SHOAL_BEFORE=$(BEFORE) SHOAL_HUB_LIBRARY=$(CURDIR)/$(HUB_LIBRARY) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOBENCH) ./test/e2e
 
 # Measures what the check of a model's files adds to a mount, and the CPU time of idle peers with 50 models, in five minutes.
 .PHONY: bench-idle

@@ -1,14 +1,19 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
 // host is a machine of the world: a network namespace with one address. A process that does nothing else keeps the
@@ -45,6 +50,48 @@ func (h *Host) Start(ctx context.Context, name string, ready func(context.Contex
 		command: func() []string { return h.host.inside(argv...) },
 	}
 	return p, p.Start(ctx)
+}
+
+// Listen listens at a free TCP port of the machine.
+func (h *Host) Listen(ctx context.Context) (net.Listener, error) {
+	return h.host.listen(ctx, h.IP+":0")
+}
+
+// Shape is like Node.Shape.
+func (h *Host) Shape(ctx context.Context, rate string) error { return h.host.shape(ctx, rate) }
+
+func (h *host) listen(ctx context.Context, address string) (l net.Listener, err error) {
+	err = h.inNetwork(func() (err error) {
+		l, err = (&net.ListenConfig{}).Listen(ctx, "tcp", address)
+		return err
+	})
+	return l, err
+}
+
+// inNetwork calls do on a thread in the host's network namespace. The thread has to come back: it may be the main thread,
+// which never ends, and whose namespace counts as that of the process. It would keep the host's network alive.
+func (h *host) inNetwork(do func() error) error {
+	enter := func(namespace *os.File) error { return unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNET) }
+	there, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", h.hold.Pid()))
+	if err != nil {
+		return err
+	}
+	defer there.Close()
+	runtime.LockOSThread()
+	home, err := os.Open("/proc/thread-self/ns/net")
+	if err != nil {
+		runtime.UnlockOSThread()
+		return err
+	}
+	defer home.Close()
+	if err = enter(there); err == nil {
+		err = do()
+	}
+	if back := enter(home); back != nil {
+		return errors.Join(err, back) // the thread stays locked, so that no other goroutine uses it
+	}
+	runtime.UnlockOSThread()
+	return err
 }
 
 // newHost creates a host that is not connected yet. Its processes are in a cgroup with its name. own are additional
@@ -176,7 +223,7 @@ func (h *host) shape(ctx context.Context, rate string) error {
 		if rate == "" {
 			continue
 		}
-		if err := end.of.run(ctx, "tc qdisc add dev "+end.dev+" root tbf rate "+rate+" burst 128k latency 50ms"); err != nil {
+		if err := end.of.run(ctx, "tc qdisc add dev "+end.dev+" root tbf rate "+rate+" burst 128k latency "+cmp.Or(h.world.LinkQueue, "50ms")); err != nil {
 			return err
 		}
 	}

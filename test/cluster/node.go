@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
-	"runtime"
 	"strconv"
 	"strings"
 	"time"
@@ -164,7 +163,7 @@ func (n *Node) Start(ctx context.Context, name string, ready func(context.Contex
 
 // Dial connects to an IP address and port from the node's network, in which 127.0.0.1 is the node.
 func (n *Node) Dial(ctx context.Context, network, address string) (conn net.Conn, err error) {
-	err = n.inNetwork(func() (err error) {
+	err = n.host.inNetwork(func() (err error) {
 		conn, err = (&net.Dialer{}).DialContext(ctx, network, address)
 		return err
 	})
@@ -172,38 +171,8 @@ func (n *Node) Dial(ctx context.Context, network, address string) (conn net.Conn
 }
 
 // Listen listens at a TCP address of the node's network.
-func (n *Node) Listen(ctx context.Context, address string) (l net.Listener, err error) {
-	err = n.inNetwork(func() (err error) {
-		l, err = (&net.ListenConfig{}).Listen(ctx, "tcp", address)
-		return err
-	})
-	return l, err
-}
-
-// inNetwork calls do on a thread in the node's network namespace. The thread has to come back: it may be the main thread,
-// which never ends, and whose namespace counts as that of the process. It would keep the node's network alive.
-func (n *Node) inNetwork(do func() error) error {
-	enter := func(namespace *os.File) error { return unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNET) }
-	there, err := os.Open(n.Proc("ns/net"))
-	if err != nil {
-		return err
-	}
-	defer there.Close()
-	runtime.LockOSThread()
-	home, err := os.Open("/proc/thread-self/ns/net")
-	if err != nil {
-		runtime.UnlockOSThread()
-		return err
-	}
-	defer home.Close()
-	if err = enter(there); err == nil {
-		err = do()
-	}
-	if back := enter(home); back != nil {
-		return errors.Join(err, back) // the thread stays locked, so that no other goroutine uses it
-	}
-	runtime.UnlockOSThread()
-	return err
+func (n *Node) Listen(ctx context.Context, address string) (net.Listener, error) {
+	return n.host.listen(ctx, address)
 }
 
 // Run runs a command on the node and returns its output.

@@ -23,6 +23,9 @@ type Config struct {
 
 // World is a network with clusters and registries. A machine can have one in each Slot.
 type World struct {
+	// LinkQueue is how long a packet waits at most for a link that is shaped from now on, such as "10ms". "" means 50 ms.
+	LinkQueue string
+
 	cfg        Config
 	release    func() // unlocks the slot
 	net        *host  // the switch and router in the middle

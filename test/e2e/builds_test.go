@@ -66,7 +66,7 @@ func makeOnce(t testing.TB, targets ...string) {
 }
 
 // buildRelease returns a folder with the source of a release, and its image in bin.
-func buildRelease(t *testing.T, release string) string {
+func buildRelease(t testing.TB, release string) string {
 	t.Helper()
 	return buildOnce(t, "release "+release, func(dir string) (string, error) {
 		outputIn(t, root, "git", "archive", "--output", filepath.Join(dir, "source.tar"), release)

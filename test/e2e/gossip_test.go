@@ -187,7 +187,9 @@ func (s *sample) hasRead(t *testing.T, i *installation, pod *corev1.Pod) {
 }
 
 // sentByMirror returns how many bytes of blobs the mirror has sent.
-func (i *installation) sentByMirror() float64 {
+func (i *installation) sentByMirror() float64 { return i.mirrorMetric("shoal_mirror_sent_bytes_total") }
+
+func (i *installation) mirrorMetric(name string) float64 {
 	i.t.Helper()
 	pod, err := i.client.CoreV1().Pods(shoalNS).Get(within(i.t), "shoal-mirror-0", metav1.GetOptions{})
 	must(i.t, err)
@@ -195,9 +197,9 @@ func (i *installation) sentByMirror() float64 {
 		if n.Name == pod.Spec.NodeName {
 			page, err := pageOnNode(within(i.t), n, pod.Status.PodIP, "/metrics")
 			must(i.t, err)
-			sent, err := probe.Metric(page, "shoal_mirror_sent_bytes_total")
+			value, err := probe.Metric(page, name)
 			must(i.t, err)
-			return sent
+			return value
 		}
 	}
 	i.t.Fatalf("the mirror is on the node %q", pod.Spec.NodeName)

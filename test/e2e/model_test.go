@@ -43,7 +43,7 @@ func importReader(t testing.TB, nodes ...*cluster.Node) {
 }
 
 // importPrograms imports an image with programs of this machine, and with the libraries that they and others need.
-func importPrograms(t *testing.T, reference string, programs cluster.Files, others []string, nodes ...*cluster.Node) {
+func importPrograms(t testing.TB, reference string, programs cluster.Files, others []string, nodes ...*cluster.Node) {
 	t.Helper()
 	libraries, err := exec.CommandContext(within(t), "ldd", slices.AppendSeq(slices.Clone(others), maps.Values(programs))...).Output()
 	must(t, err)

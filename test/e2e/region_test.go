@@ -136,7 +136,7 @@ clusters: {names: [two], preloadConfig: {nodeSelector: {nodegroup: dev}, tier: D
 }
 
 // joinContexts writes one kubeconfig with a context for each cluster. The context has the cluster's name.
-func joinContexts(t *testing.T, clusters map[string]*cluster.Cluster) (file string) {
+func joinContexts(t testing.TB, clusters map[string]*cluster.Cluster) (file string) {
 	t.Helper()
 	files := map[string]string{}
 	for name, c := range clusters {
@@ -146,7 +146,7 @@ func joinContexts(t *testing.T, clusters map[string]*cluster.Cluster) (file stri
 }
 
 // joinKubeconfigs is joinContexts for the files of the clusters.
-func joinKubeconfigs(t *testing.T, files map[string]string) (file string) {
+func joinKubeconfigs(t testing.TB, files map[string]string) (file string) {
 	t.Helper()
 	all := clientcmdapi.NewConfig()
 	for name, from := range files {

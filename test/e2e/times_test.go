@@ -39,6 +39,9 @@ func timesOf(b *testing.B, client kubernetes.Interface, pod *corev1.Pod) (at map
 		if err != nil {
 			return err
 		}
+		if now.Status.Phase == corev1.PodFailed {
+			return wait.Final(fmt.Errorf("the Pod %s has failed", pod.Name))
+		}
 		if now.Status.Phase != corev1.PodSucceeded {
 			return fmt.Errorf("the Pod %s is %s", pod.Name, now.Status.Phase)
 		}

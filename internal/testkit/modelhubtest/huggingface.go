@@ -142,9 +142,13 @@ func (s *Server) modelTree(w *faults.Writer, r *http.Request, req request) {
 			entries = append(entries, map[string]any{"type": "directory", "oid": gitHash("tree", []byte(p)), "size": 0, "path": p})
 			continue
 		}
-		item := map[string]any{"type": "file", "oid": gitHash("blob", e.content), "size": len(e.content), "path": p}
+		inGit := e.content
+		if isLarge(p) { // git has only a pointer to it
+			inGit = []byte(e.sha256)
+		}
+		item := map[string]any{"type": "file", "oid": gitHash("blob", inGit), "size": len(e.content), "path": p}
 		if isLarge(p) {
-			item["lfs"] = map[string]any{"oid": hexSHA256(e.content), "size": len(e.content), "pointerSize": 135}
+			item["lfs"] = map[string]any{"oid": e.sha256, "size": len(e.content), "pointerSize": 135}
 		}
 		entries = append(entries, item)
 	}
@@ -187,7 +191,7 @@ func (s *Server) resolve(w *faults.Writer, r *http.Request, req request) {
 		refuseHF(w, http.StatusNotFound, "EntryNotFound", "Entry not found")
 	case isLarge(req.file):
 		w.Header().Set("X-Linked-Size", strconv.Itoa(len(e.content)))
-		w.Header().Set("X-Linked-Etag", `"`+hexSHA256(e.content)+`"`)
+		w.Header().Set("X-Linked-Etag", `"`+e.sha256+`"`)
 		// As for Xet files, a URL that was requested with a range is signed for that range.
 		only := "&range=" + url.QueryEscape(r.Header.Get("Range"))
 		http.Redirect(w, r, s.storageURL(req.model, req.commit, req.file)+only, http.StatusFound)

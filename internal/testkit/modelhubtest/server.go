@@ -80,6 +80,7 @@ type snapshot map[string]entry
 type entry struct {
 	content []byte
 	changed string // the last commit that changed it
+	sha256  string // in hexadecimal
 }
 
 // Start starts the hubs without models.
@@ -127,7 +128,7 @@ func (s *Server) Commit(model string, files map[string][]byte) string {
 	for path, content := range files {
 		old, ok := before[path]
 		if !ok || string(old.content) != string(content) {
-			old = entry{content, commit}
+			old = entry{content, commit, hexSHA256(content)}
 		}
 		now[path] = old
 	}

@@ -42,7 +42,7 @@ func (s *Server) serveStorage(w *faults.Writer, r *http.Request) {
 	default:
 		// huggingface_hub follows redirects within a host, and expects this header in the last answer.
 		w.Header().Set("X-Repo-Commit", q.Get("revision"))
-		s.sendFile(w, r, q.Get("filename"), e.content, `"`+hexSHA256(e.content)+`"`)
+		s.sendFile(w, r, q.Get("filename"), e.content, `"`+e.sha256+`"`)
 	}
 }
 
