@@ -123,7 +123,7 @@ const progressInterval = 2 * time.Second
 
 // requeueAfter returns when to reconcile again if no event comes first. `started` is when startWork was called.
 func (h *reconciler) requeueAfter(md *v1alpha1.ModelDistribution, o observed, started time.Time) time.Duration {
-	if h.packs.isRunning(md.UID) || h.copies.isRunning(md.UID) {
+	if h.packs.isRunning(md.UID) || h.copies.isRunning(md.UID) || h.aheads.isRunning(md.UID) {
 		return progressInterval
 	}
 	next := h.cfg.RecheckInterval

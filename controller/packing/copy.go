@@ -136,7 +136,10 @@ func (p *Packer) CopyAhead(ctx context.Context, t CopyTask, packing func() (Prog
 	cfg.Finished, cfg.InTurns = progress.finish, true
 	tables := tableWriter{to: target, from: source, progress: progress}
 	tables.describe = func(ctx context.Context) ([]model.Layer, error) {
-		if packed, _ := packing(); packed.Table != "" {
+		switch packed, running := packing(); {
+		case !running: // the copy is behind, and the image describes all layers
+			return layersOf(ctx, source, t.From[0].Tag)
+		case packed.Table != "":
 			return model.FetchUnfinishedTable(ctx, source, packed.Table)
 		}
 		return nil, nil
@@ -175,13 +178,7 @@ func (p *Packer) copyImage(ctx context.Context, cfg publish.CopyConfig, report f
 	cfg.Progress, cfg.Finished, cfg.Warn, cfg.Log = progress.update, progress.finish, progress.warn, p.Log
 	if cfg.InTurns = true; cfg.From != cfg.To {
 		tables := tableWriter{to: cfg.To, from: cfg.From, progress: progress}
-		tables.describe = func(ctx context.Context) ([]model.Layer, error) {
-			image, err := model.Resolve(ctx, cfg.From, cfg.Tag)
-			if err != nil {
-				return nil, err
-			}
-			return image.Layers, nil
-		}
+		tables.describe = func(ctx context.Context) ([]model.Layer, error) { return layersOf(ctx, cfg.From, cfg.Tag) }
 		defer tables.start(ctx)()
 	}
 	result, err := publish.Copy(ctx, cfg)

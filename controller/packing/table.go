@@ -113,6 +113,14 @@ func (w *tableWriter) writeTable(ctx context.Context, added []model.Layer) error
 	return nil
 }
 
+func layersOf(ctx context.Context, repo *registry.Repository, tag string) ([]model.Layer, error) {
+	image, err := model.Resolve(ctx, repo, tag)
+	if err != nil {
+		return nil, err
+	}
+	return image.Layers, nil
+}
+
 // packedLayers collects the layers of a packing for a tableWriter.
 type packedLayers struct {
 	mu  sync.Mutex

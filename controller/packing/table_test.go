@@ -2,15 +2,20 @@ package packing
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/registries"
@@ -46,6 +51,7 @@ type watchedRegistry struct {
 	registries.Location
 	manifests atomic.Int64
 	held      atomic.Pointer[string]
+	asked     atomic.Int64 // for that blob
 	release   chan struct{}
 }
 
@@ -56,6 +62,7 @@ func newWatchedRegistry(t *testing.T) *watchedRegistry {
 			r.manifests.Add(1)
 		}
 		if held := r.held.Load(); held != nil && strings.HasSuffix(req.URL.Path, *held) {
+			r.asked.Add(1)
 			return faults.Fault{Wait: r.release}
 		}
 		return faults.Fault{}
@@ -139,29 +146,38 @@ func TestTablesOfAPacking(t *testing.T) {
 	}
 }
 
+// TestTablesOfACopy: the second registry lists the first shard while the second one is copied. A copy that has begun
+// during the packing goes on with that after the packing's end.
 func TestTablesOfACopy(t *testing.T) {
 	last := make(chan error)
 	close(last)
-	p, first, second := packerOf(t, twoShards{last}), newWatchedRegistry(t), newWatchedRegistry(t)
-	var packed, copied lastProgress
+	p, first := packerOf(t, twoShards{last}), newWatchedRegistry(t)
+	var packed lastProgress
 	image, err := p.Pack(t.Context(), Task{Source: &v1alpha1.ModelSource{AllowIncomplete: true}, To: first.Location}, packed.report)
 	if err != nil {
 		t.Fatal(err)
 	}
-	layers := packed.Load().FinishedLayers()
-	if layers[0].Size > layers[1].Size {
-		layers[1] = layers[0]
-	}
-	first.held.Store(new(layers[1].Digest.String()))
-	done := make(chan error, 1)
-	go func() {
+	finished := Progress{Layers: packed.Load().Layers}
+	larger := slices.MaxFunc(finished.FinishedLayers(), func(a, b ocispec.Descriptor) int { return cmp.Compare(a.Size, b.Size) })
+	first.held.Store(new(larger.Digest.String()))
+	ending := func() (Progress, bool) { return finished, first.asked.Load() < 2 } // until both copies have begun both layers
+	var copying errgroup.Group
+	for _, copyImage := range []func(CopyTask, func(Progress)) error{
+		func(task CopyTask, report func(Progress)) error {
+			_, err := p.EnsureImage(t.Context(), task, report)
+			return err
+		},
+		func(task CopyTask, report func(Progress)) error {
+			return p.CopyAhead(t.Context(), task, ending, report)
+		},
+	} {
+		second, copied := newWatchedRegistry(t), new(lastProgress)
 		task := CopyTask{Digest: image.Digest, To: second.Location, From: []registries.Location{first.Location}}
-		_, err := p.EnsureImage(t.Context(), task, copied.report)
-		done <- err
-	}()
-	copied.awaitFirstShard(t, p, second)
+		copying.Go(func() error { return copyImage(task, copied.report) })
+		copied.awaitFirstShard(t, p, second)
+	}
 	close(first.release)
-	if err := wait.Receive(t, "the end of the copy", done); err != nil {
+	if err := copying.Wait(); err != nil {
 		t.Error(err)
 	}
 }
