@@ -19,6 +19,8 @@ const (
 	minTurn = readAhead*Block + 16<<20
 	// lastBytes is how much of a blob has still to arrive when the next one begins, so that the link does not pause.
 	lastBytes = 2 << 20
+	// stalledAfter is how long a blob may get no byte before later ones pass it.
+	stalledAfter = 5 * time.Second
 	// turnInterval is how often a waiting blob checks whether it may go on.
 	turnInterval = 20 * time.Millisecond
 )
@@ -43,7 +45,8 @@ func NewTurns(most int) *Turns {
 type turn struct {
 	*Turns
 	size    int64
-	sending bool // it counts as a running range of the tuner
+	sending bool         // it counts as a running range of the tuner
+	alive   atomic.Int64 // when it last got bytes or waited, in Unix nanoseconds
 }
 
 // join returns the turn of a new blob. t may be nil.
@@ -52,6 +55,7 @@ func (t *Turns) join(size int64) *turn {
 		return nil
 	}
 	own := &turn{Turns: t, size: size}
+	own.alive.Store(time.Now().UnixNano())
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.queue = append(t.queue, own)
@@ -65,6 +69,7 @@ func (t *turn) wait(ctx context.Context) error {
 	}
 	t.setSending(false)
 	for t.place() >= t.tuner.PerBlob() {
+		t.alive.Store(time.Now().UnixNano())
 		if err := retry.Sleep(ctx, turnInterval); err != nil {
 			return err
 		}
@@ -81,11 +86,16 @@ func (t *turn) shorten(length int64) int64 {
 	return length
 }
 
-// place returns how many blobs are before this one, or -1 if it has left the queue.
-func (t *turn) place() int {
+// place returns how many blobs are before this one and have not stalled. It is 0 if the blob has left the queue.
+func (t *turn) place() (before int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return slices.Index(t.queue, t)
+	for _, other := range t.queue[:max(slices.Index(t.queue, t), 0)] {
+		if time.Since(time.Unix(0, other.alive.Load())) < stalledAfter {
+			before++
+		}
+	}
+	return before
 }
 
 func (t *turn) setSending(sending bool) {
@@ -106,6 +116,7 @@ func (t *turn) measure(ctx context.Context, offset int64) (_ context.Context, fi
 	}
 	var arrived, read atomic.Int64
 	count := func(sum *atomic.Int64, n int) {
+		t.alive.Store(time.Now().UnixNano())
 		t.tuner.CountBytes(int64(n), time.Now())
 		if t.size-offset-sum.Add(int64(n)) <= lastBytes {
 			t.leaveQueue()

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -151,6 +152,22 @@ func TestTurnsWithASlowSource(t *testing.T) {
 			if s > float64(i+1)*80+15 || s > 321 {
 				t.Errorf("shard %d is complete after %.0f s", i, s)
 			}
+		}
+	})
+}
+
+// The source of the first shard is silent for an hour.
+func TestTurnsPassAStalledBlob(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var opened atomic.Int64
+		seconds := sendShards(t, limitedTarget{link: rate.NewLimiter(25*mib, Block), perConnection: 1000 * mib}, func(ctx context.Context) (Stream, error) {
+			if opened.Add(1) == 1 {
+				<-time.After(time.Hour) // virtual time
+			}
+			return openZeros(ctx)
+		})
+		if seconds[2] > 130 {
+			t.Errorf("the other shards are complete after %.0f s", seconds[2])
 		}
 	})
 }
