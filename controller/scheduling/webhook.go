@@ -204,16 +204,14 @@ func (w *Webhook) steer(ctx context.Context, pod *corev1.Pod, namespace string) 
 		return err
 	}
 	isOpen := pod.Spec.NodeName == "" && scheduleOf(pod) != "required" && !isEarly(pod)
+	prefers := false
 	if isOpen && lacksClaim(pod, func(claim string) bool { return !missing[claim] }) {
-		if markEarly(pod, namespace) && !w.cfg.KeepSpreading {
-			stopDefaultSpreading(pod)
-		}
-		return nil // request.go also knows the nodes with its other models
+		prefers = markEarly(pod, namespace)
 	}
 	if !mayPrefer(pod) {
 		return nil
 	}
-	nominate, prefers := w.cfg.Strong && canBeNominated(pod), false
+	nominate := w.cfg.Strong && canBeNominated(pod) && !isEarly(pod) // that Pod cannot be scheduled yet
 	for _, annotations := range models {
 		prefers = prefer(pod, annotations) || prefers
 	}
