@@ -94,7 +94,7 @@ const (
 	// orphanInterval is how often the hub looks for ConfigMaps of deleted ModelDistributions. Such ConfigMaps exist
 	// only if a person or an uninstallation has removed a finalizer.
 	orphanInterval = 24 * time.Hour
-	// saveInterval is about how much work a lost node costs. Each save may write 900 KiB for a model.
+	// saveInterval is about how much work a lost node costs. Each save may write 2 MiB for a model.
 	saveInterval = 15 * time.Second
 	never        = 100 * 365 * 24 * time.Hour
 )

@@ -1,10 +1,14 @@
 package packing
 
 import (
+	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strconv"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -16,6 +20,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client/interceptor"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/model"
 )
 
 const keptKey = "pack_" + hexA + "_" + hexB + ".json"
@@ -27,6 +32,7 @@ type keptCluster struct {
 	md      *v1alpha1.ModelDistribution
 	updates int   // each write begins with one
 	refusal error // of updates
+	failAt  int   // the number of one update that fails
 }
 
 func newKeptCluster(t *testing.T) *keptCluster {
@@ -38,6 +44,12 @@ func newKeptCluster(t *testing.T) *keptCluster {
 		c.updates++
 		if c.refusal != nil {
 			return c.refusal
+		}
+		if c.failAt == c.updates {
+			return errors.New("the Pod is killed")
+		}
+		if err := checkState(o.(*corev1.ConfigMap).BinaryData); err != nil { // an API server refuses more than 1 MiB
+			return err
 		}
 		return inner.Update(ctx, o)
 	}
@@ -69,7 +81,7 @@ func (c *keptCluster) work(k *StateKeeper, progress string) {
 func (c *keptCluster) expect(k *StateKeeper, want string) {
 	c.t.Helper()
 	c.check(k.Restore(c.t.Context()))
-	state, err := readState(filepath.Join(k.Dir, "uid"), maxStateBytes)
+	state, err := readState(filepath.Join(k.Dir, "uid"), maxKeptBytes)
 	c.check(err)
 	if diff := cmp.Diff(want, string(state[keptKey])); diff != "" {
 		c.t.Errorf("progress (-want +got):\n%s", diff)
@@ -94,6 +106,57 @@ func TestStateKeeperWritesRarely(t *testing.T) {
 		if c.updates != step.updates {
 			t.Errorf("%s: %d writes, want %d", step.name, c.updates, step.updates)
 		}
+	}
+}
+
+// TestStateKeeperLargeFile: the piece hashes of 140 GB in one file are nine times as large as a ConfigMap.
+func TestStateKeeperLargeFile(t *testing.T) {
+	const hashesKey = "pack_" + hexA + "_" + hexB + ".hashes"
+	hashes := make([]byte, 140_000_000_000/model.HashLayerPiece*sha256.Size)
+	_, _ = rand.NewChaCha8([32]byte{1}).Read(hashes) // never fails
+	c := newKeptCluster(t)
+	k := c.newPod()
+	packUpTo := func(length int) {
+		c.work(k, strconv.Itoa(length))
+		c.check(writeState(filepath.Join(k.Dir, "uid"), map[string][]byte{hashesKey: hashes[:length]}))
+	}
+	expectHashes := func(length int) {
+		t.Helper()
+		next := c.newPod()
+		c.expect(next, strconv.Itoa(length))
+		state, err := readState(filepath.Join(next.Dir, "uid"), maxKeptBytes)
+		c.check(err)
+		if !bytes.HasPrefix(state[hashesKey], hashes[:length]) {
+			t.Errorf("the next Pod has %d bytes of hashes, which do not begin with the %d that it needs", len(state[hashesKey]), length)
+		}
+	}
+	saved := len(hashes) - 2*pageBytes
+	packUpTo(saved)
+	c.check(k.Save(t.Context(), true))
+	expectHashes(saved)
+
+	// Three ConfigMaps with hashes change. Until the last write, the earlier position stays usable.
+	packUpTo(len(hashes))
+	c.updates, c.failAt = 0, 2
+	for range 3 {
+		if err := k.Save(t.Context(), false); err == nil {
+			t.Fatal("Save hides a failed write")
+		}
+		expectHashes(saved)
+		c.updates = 0
+	}
+	c.check(k.Save(t.Context(), false))
+	if c.updates != 1 {
+		t.Errorf("%d writes, want only that of the position", c.updates)
+	}
+	expectHashes(len(hashes))
+
+	c.check(os.RemoveAll(filepath.Join(k.Dir, "uid", "pack")))
+	c.check(k.Save(t.Context(), false))
+	var left corev1.ConfigMapList
+	c.check(c.List(t.Context(), &left))
+	if len(left.Items) > 0 {
+		t.Errorf("%d ConfigMaps are left after the packing", len(left.Items))
 	}
 }
 
