@@ -176,7 +176,8 @@ func sameRegistryFirst(locations []registries.Location, target registries.Locati
 func (p *Packer) copyImage(ctx context.Context, cfg publish.CopyConfig, report func(Progress)) (CopyResult, error) {
 	progress := newLayerProgress(report, p.Log)
 	cfg.Progress, cfg.Finished, cfg.Warn, cfg.Log = progress.update, progress.finish, progress.warn, p.Log
-	if cfg.InTurns = true; cfg.From != cfg.To {
+	cfg.InTurns = true
+	if cfg.From != cfg.To {
 		tables := tableWriter{to: cfg.To, from: cfg.From, progress: progress}
 		tables.describe = func(ctx context.Context) ([]model.Layer, error) { return layersOf(ctx, cfg.From, cfg.Tag) }
 		defer tables.start(ctx)()

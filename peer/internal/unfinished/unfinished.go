@@ -81,7 +81,8 @@ func (f *Fetcher) Want(ctx context.Context, models []wire.DesiredModel) {
 		if f.downloads[name] != nil || d.hasEnded() {
 			continue
 		}
-		if f.downloads[name] = d; d.leave == nil {
+		f.downloads[name] = d
+		if d.leave == nil {
 			d.model.Store(nil)
 			d.leave = time.AfterFunc(linger, d.stop)
 		}
@@ -132,7 +133,8 @@ func (f *Fetcher) follow(ctx context.Context, d *download) {
 	done, failures := "", 0
 	for pause := time.Duration(0); retry.Sleep(ctx, pause) == nil; {
 		m := d.model.Load()
-		if pause = checkInterval; m == nil || m.Reference == done {
+		pause = checkInterval
+		if m == nil || m.Reference == done {
 			continue
 		}
 		err := f.openLayers(ctx, d, m)
