@@ -189,8 +189,7 @@ func (l libraries) succeeds(t *testing.T, pod *corev1.Pod) string {
 
 func (l libraries) llamaAnswers(t *testing.T, name, annotation string) {
 	t.Helper()
-	// It generates more words than the check needs: on a busy machine, it can exit before it has printed the last one.
-	flags := strings.NewReplacer("--offline", "-hf Acme/Tiny:Q4_K_M", "-n 16", "-n 64").Replace(llamaFlags)
+	flags := strings.Replace(llamaFlags, "--offline", "-hf Acme/Tiny:Q4_K_M", 1)
 	// Its log comes last, so that it cannot get between the tokens.
 	script := "log=$(llama-completion " + flags + ` 2>&1 >&3); echo "$log"`
 	pod := l.pod(name, annotation, os.Getenv("SHOAL_LLAMA"), "", "-c", "exec 3>&1; "+script)

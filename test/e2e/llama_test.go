@@ -137,8 +137,9 @@ func llamaFolder(t *testing.T) string {
 	return dir
 }
 
-// llamaFlags make llama-completion choose the most likely token sixteen times.
-const llamaFlags = "-p hi -n 16 --temp 0 -t 1 -no-cnv --offline --device none"
+// llamaFlags make llama-completion choose the most likely tokens. They ask for more than sixteenWords
+// needs, because on a busy machine it can exit before it has printed the last one.
+const llamaFlags = "-p hi -n 64 --temp 0 -t 1 -no-cnv --offline --device none"
 
 var sixteenWords = regexp.MustCompile(`( w[0-9]+){16}`)
 
