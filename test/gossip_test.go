@@ -41,9 +41,7 @@ func TestNoTracker(t *testing.T) {
 	total := imageSize(image)
 	sent := r.metric(r.Mirror, "shoal_mirror_sent_bytes_total")
 	t.Logf("the mirror sent %.3f copies to 8 nodes", float64(sent)/float64(total))
-	if sent-r.hurriedBytes(0, 0, r.Nodes...) > total*120/100 {
-		t.Errorf("the mirror sent %d bytes of %d", sent, total)
-	}
+	r.checkShared(r.traffic(r.Nodes...), total*120/100)
 	for _, l := range image.Layers {
 		if sent := r.upstream.Sent(l.Digest); sent != l.Size {
 			t.Errorf("the registry sent %d bytes of layer %s, it has %d", sent, l.Digest, l.Size)
@@ -143,10 +141,7 @@ func TestGossipBlocked(t *testing.T) {
 	}
 	r.setDesired("v1")
 	r.awaitFiles(image, files, r.Nodes...)
-	hurried := r.hurriedBytes(largestSize(image), 0, r.Nodes...)
-	if sent, total := r.metric(r.Mirror, "shoal_mirror_sent_bytes_total"), imageSize(image); sent-hurried > total*102/100 {
-		t.Errorf("the mirror sent %d bytes of %d", sent, total)
-	}
+	r.checkShared(r.traffic(r.Nodes...), imageSize(image)*102/100+r.leasedAgain(largestSize(image), 0))
 	for _, n := range r.Nodes {
 		if members := r.metric(n, "shoal_gossip_peers"); members != 1 {
 			t.Errorf("%s has found %d peers: the test shows nothing", n.Name, members)
@@ -186,8 +181,5 @@ func TestTrackerComesAndGoes(t *testing.T) {
 	r.kill(r.Tracker)
 	h.release()
 	r.awaitFiles(image, files, r.Nodes...)
-	hurried := r.hurriedBytes(0, 0, r.Nodes...)
-	if sent, total := r.metric(r.Mirror, "shoal_mirror_sent_bytes_total"), imageSize(image); sent-hurried > total*120/100 {
-		t.Errorf("the mirror sent %d bytes of %d", sent, total)
-	}
+	r.checkShared(r.traffic(r.Nodes...), imageSize(image)*120/100)
 }

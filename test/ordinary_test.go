@@ -140,9 +140,7 @@ func TestOrdinaryLayerOverASlowUplink(t *testing.T) {
 	sent := r.metric(r.Mirror, "shoal_mirror_sent_bytes_total")
 	t.Logf("%d bytes over %d MiB/s, size/uplink is %.1f s: the last of 3 nodes has the layer after %.1f s (%.2f), and the unpacked tree after %.1f s; the mirror sent %.3f copies",
 		info.Size(), uplink, bound.Seconds(), moved.Seconds(), moved.Seconds()/bound.Seconds(), took.Seconds(), float64(sent)/float64(info.Size()))
-	if sent-r.hurriedBytes(info.Size(), 0, r.Nodes...) > info.Size()*105/100 {
-		t.Errorf("the mirror sent %d bytes of %d", sent, info.Size())
-	}
+	r.checkShared(r.traffic(r.Nodes...), info.Size()*105/100+r.leasedAgain(info.Size(), 0))
 	for _, n := range r.Nodes {
 		f, err := os.Open(filepath.Join(n.Dir, "models", desc.Digest.Encoded(), "weights", "model.bin"))
 		if err != nil {

@@ -142,23 +142,6 @@ func (r *region) metric(d *daemon, name string) int64 {
 	return v
 }
 
-// hurriedBytes returns how many bytes the nodes may have read again from the mirror, because other nodes were slow. That
-// is by design, and depends on the load of the machine. Tests that count copies leave these bytes out.
-//
-// A node reads from an idle mirror beside slow holders. The tracker leases a layer again if its holder has been silent
-// for two seconds. killed is how many such losses the test has caused.
-func (r *region) hurriedBytes(largestLayer int64, killed int, nodes ...*daemon) (sum int64) {
-	r.t.Helper()
-	for _, n := range nodes {
-		sum += r.metric(n, "shoal_peer_idle_mirror_bytes_total")
-	}
-	if r.Tracker == nil {
-		return sum
-	}
-	lost, _ := r.Tracker.Metric(r.t.Context(), "shoal_tracker_lost_peers_total") // 0 if it was killed
-	return sum + max(0, lost-int64(killed))*largestLayer
-}
-
 // push pushes the files of dir as a tag, and returns the image.
 func (r *region) push(dir, tag string, flags ...string) *model.Image {
 	r.t.Helper()

@@ -66,21 +66,17 @@ func TestTwoVersions(t *testing.T) {
 	changed := maps.Clone(files)
 	changed["b.safetensors"] = append(bytes.Clone(files["b.safetensors"]), 1)
 	writeFile(t, filepath.Join(dir, "b.safetensors"), changed["b.safetensors"])
-	fromUpstream, fromMirror := r.metric(r.Mirror, "shoal_mirror_upstream_bytes_total"), r.metric(r.Mirror, "shoal_mirror_sent_bytes_total")
 	size := int64(len(changed["b.safetensors"]))
-	hurried := r.hurriedBytes(size, 0, r.Nodes...)
+	fromUpstream := r.metric(r.Mirror, "shoal_mirror_upstream_bytes_total")
+	before, againBefore := r.traffic(r.Nodes...), r.leasedAgain(size, 0)
 	v2 := r.push(dir, "v2")
 	r.setDesired("v2")
 	r.awaitFiles(v2, changed, r.Nodes...)
-	again := map[string]int64{"mirror": r.hurriedBytes(size, 0, r.Nodes...) - hurried}
-	for what, moved := range map[string]int64{
-		"registry": r.metric(r.Mirror, "shoal_mirror_upstream_bytes_total") - fromUpstream,
-		"mirror":   r.metric(r.Mirror, "shoal_mirror_sent_bytes_total") - fromMirror,
-	} {
-		if moved < size || moved-again[what] > size*102/100 {
-			t.Errorf("version 2 moved %d bytes from the %s, the changed file has %d", moved, what, size)
-		}
+	moved := r.metric(r.Mirror, "shoal_mirror_upstream_bytes_total") - fromUpstream
+	if moved < size || moved > size*102/100 {
+		t.Errorf("version 2 moved %d bytes from the registry, the changed file has %d", moved, size)
 	}
+	r.checkShared(r.traffic(r.Nodes...).since(before), size*102/100+r.leasedAgain(size, 0)-againBefore)
 	checkTree(t, tree(r.Nodes[0], v1), files) // version 1 is still available and correct
 }
 

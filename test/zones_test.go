@@ -2,8 +2,6 @@ package test
 
 import (
 	"testing"
-
-	"github.com/shoal-project/shoal/model"
 )
 
 // The nodes of two zones together read the registry once, and each byte enters a zone once. If a node is killed during the transfer,
@@ -35,15 +33,14 @@ func TestZones(t *testing.T) {
 			}
 			for z, nodes := range zones {
 				r.awaitFiles(image, files, nodes...)
-				var into, imported int64
 				for _, n := range nodes {
 					r.awaitReady(n, "v1")
-					into += r.metric(n, `shoal_peer_received_bytes_total{from="registry"}`)
-					imported += r.metric(n, "shoal_peer_imported_bytes_total")
 				}
-				t.Logf("zone %s: %.3f copies entered the zone, %.3f of them from the other zone", z, float64(into+imported)/float64(total), float64(imported)/float64(total))
-				if hurried := r.hurriedBytes(largestSize(image), lost, nodes...); imported == 0 || into+imported-hurried > allowed {
-					t.Errorf("zone %s: %d bytes from the mirror (%d beside slow nodes) and %d from the other zone, of %d", z, into, hurried, imported, total)
+				got := r.traffic(nodes...)
+				t.Logf("zone %s: %+v of %d bytes", z, got, total)
+				r.checkShared(got, allowed+r.leasedAgain(largestSize(image), lost))
+				if got.imported == 0 {
+					t.Errorf("zone %s got nothing from the other zone", z)
 				}
 			}
 			var sent int64
@@ -55,11 +52,4 @@ func TestZones(t *testing.T) {
 			}
 		})
 	}
-}
-
-func largestSize(image *model.Image) (size int64) {
-	for _, l := range image.Layers {
-		size = max(size, l.Size)
-	}
-	return size
 }
