@@ -71,7 +71,7 @@ type clusterObjects struct {
 	namespaces map[string]*metav1.PartialObjectMetadata
 	expected   []corev1.Pod                // see regionState
 	peers      map[string]bool             // the nodes that have a peer's Pod, and whether it is ready
-	starting   []corev1.Pod                // see addStartingCache
+	starting   []corev1.Pod                // see startsWithVolume
 	volumes    map[types.UID]volumes       // by ModelReplica
 	fluid      map[types.UID]*fluidObjects // by ModelReplica
 	// imageProgress is how far each node is with the images of its starting Pods.
@@ -107,7 +107,7 @@ func (m *reconciler) listObjects(ctx context.Context) (*clusterObjects, error) {
 	if o.peers, err = m.listPeers(ctx); err != nil {
 		return nil, err
 	}
-	if o.starting, err = m.listStarting(ctx); err != nil {
+	if o.starting, err = listPods(ctx, m.starting); err != nil {
 		return nil, err
 	}
 	for i := range namespaces.Items {

@@ -8,77 +8,50 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/controller/controllerutil"
+
+	"github.com/shoal-project/shoal/controller/internal/podview"
 )
 
 // pvcProtection is the finalizer with which Kubernetes keeps a deleted PVC while Pods on nodes name it.
 const pvcProtection = "kubernetes.io/pvc-protection"
 
-// claimUsers finds the Pods that use PVCs. It lists the Pods of each namespace at most once.
-type claimUsers struct {
-	apiServer client.Reader
-	found     map[string]map[string][]claimPod // by namespace and PVC
-}
+// claimIndex finds Pods by the results of claimsOf.
+const claimIndex = "claims"
 
-// claimPod is a Pod that names a PVC.
-type claimPod struct {
-	name, node string
-	finished   bool
-}
-
-// of returns the Pods that name a PVC.
-func (u claimUsers) of(ctx context.Context, namespace, claim string) ([]claimPod, error) {
-	if u.found[namespace] == nil {
-		byClaim, err := u.list(ctx, namespace)
-		if err != nil {
-			return nil, fmt.Errorf("find the Pods that use the PVC %s/%s: %w", namespace, claim, err)
-		}
-		u.found[namespace] = byClaim
-	}
-	return u.found[namespace][claim], nil
-}
-
-func (u claimUsers) list(ctx context.Context, namespace string) (map[string][]claimPod, error) {
-	byClaim := map[string][]claimPod{}
-	for page := ""; ; {
-		var pods corev1.PodList
-		if err := u.apiServer.List(ctx, &pods, client.InNamespace(namespace), client.Limit(500), client.Continue(page)); err != nil {
-			return nil, err
-		}
-		for i := range pods.Items {
-			p := &pods.Items[i]
-			finished := p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed
-			for _, v := range p.Spec.Volumes {
-				if c := v.PersistentVolumeClaim; c != nil {
-					byClaim[c.ClaimName] = append(byClaim[c.ClaimName], claimPod{p.Name, p.Spec.NodeName, finished})
-				}
-			}
-		}
-		if page = pods.Continue; page == "" {
-			return byClaim, nil
+func claimsOf(p *corev1.Pod) (names []string) {
+	for _, v := range p.Spec.Volumes {
+		if c := v.PersistentVolumeClaim; c != nil {
+			names = append(names, c.ClaimName)
 		}
 	}
+	return names
+}
+
+// claimUsers returns the Pods that name a PVC, sorted. The caller must not modify them.
+func claimUsers(ctx context.Context, cache client.Reader, namespace, claim string) ([]corev1.Pod, error) {
+	return listPods(ctx, cache, client.InNamespace(namespace), client.MatchingFields{claimIndex: claim})
 }
 
 // updateUsers sets v.users for the deleted PVCs, or for all PVCs. It releases the deleted PVCs that only finished Pods
 // hold.
-func (m *reconciler) updateUsers(ctx context.Context, v volumes, users claimUsers, all bool) error {
+func (m *reconciler) updateUsers(ctx context.Context, v volumes, all bool) error {
 	for namespace, pvc := range v.pvcs {
 		deleted := !pvc.DeletionTimestamp.IsZero()
 		if !all && !deleted {
 			continue
 		}
-		pods, err := users.of(ctx, namespace, pvc.Name)
+		pods, err := claimUsers(ctx, m.client, namespace, pvc.Name)
 		if err != nil {
 			return err
 		}
 		var active, finished []string
 		for _, p := range pods {
 			switch {
-			case deleted && p.node == "": // it waits for the next PVC of this name
-			case p.finished:
-				finished = append(finished, p.name)
+			case deleted && p.Spec.NodeName == "": // it waits for the next PVC of this name
+			case podview.HasEnded(&p):
+				finished = append(finished, p.Name)
 			default:
-				active = append(active, namespace+"/"+p.name)
+				active = append(active, namespace+"/"+p.Name)
 			}
 		}
 		v.users[namespace] = active

@@ -8,27 +8,29 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/podview"
 	"github.com/shoal-project/shoal/internal/stuck"
 )
 
 // addFluidObstacles adds the Pods that wait on a node without Fluid's Pod. No peer hears of them, because it is Fluid's
 // Pod that asks for the model. GKE refuses that Pod for its priority class, which no field of a ThinRuntime can change.
-func addFluidObstacles(ctx context.Context, byModel map[string][]obstacle, o *clusterObjects, users claimUsers, now time.Time) error {
+func addFluidObstacles(ctx context.Context, byModel map[string][]obstacle, o *clusterObjects, pods client.Reader, now time.Time) error {
 	for i := range o.replicas {
 		r := &o.replicas[i]
 		if r.Spec.Volume != v1alpha1.VolumeFluid {
 			continue
 		}
 		for _, p := range o.awaitingFluid(r, now) {
-			ofFluid, err := users.of(ctx, p.Namespace, storeName(r))
+			ofFluid, err := claimUsers(ctx, pods, p.Namespace, storeName(r))
 			if err != nil {
 				return err
 			}
 			node, name := p.Spec.NodeName, p.Namespace+"/"+p.Name
-			if slices.ContainsFunc(ofFluid, func(f claimPod) bool { return f.node == node && !f.finished }) ||
+			if slices.ContainsFunc(ofFluid, func(f corev1.Pod) bool { return f.Spec.NodeName == node && !podview.HasEnded(&f) }) ||
 				slices.ContainsFunc(byModel[r.Name], func(known obstacle) bool { return known.node == node }) {
 				continue
 			}
@@ -61,8 +63,4 @@ func (o *clusterObjects) awaitingFluid(r *shoalv1alpha1.ModelReplica, now time.T
 	return slices.DeleteFunc(waiting, func(p *corev1.Pod) bool { return isStarting[place{p.Namespace, p.Spec.NodeName}] })
 }
 
-func namesClaim(p *corev1.Pod, claim string) bool {
-	return slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
-		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim
-	})
-}
+func namesClaim(p *corev1.Pod, claim string) bool { return slices.Contains(claimsOf(p), claim) }

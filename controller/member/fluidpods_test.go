@@ -8,6 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/client/fake"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/internal/stuck"
@@ -29,7 +31,10 @@ func TestFluidObstacles(t *testing.T) {
 		pod("bare", "m", time.Minute), pod("bare", "m", time.Hour), pod("early", "m", time.Second), pod("other", "x", time.Minute),
 		pod("served", "m", time.Minute), pod("downloading", "m", time.Hour), pod("downloading", store, time.Hour),
 	}
-	users := claimUsers{found: map[string]map[string][]claimPod{"default": {store: {{node: "served"}, {node: "bare", finished: true}}}}}
+	served, ended := pod("served", store, time.Hour), pod("bare", store, time.Hour)
+	ended.Status.Phase = corev1.PodFailed
+	users := fake.NewClientBuilder().WithObjects(&served, &ended).
+		WithIndex(&corev1.Pod{}, claimIndex, func(o client.Object) []string { return claimsOf(o.(*corev1.Pod)) }).Build()
 	byModel := map[string][]obstacle{}
 	if err := addFluidObstacles(t.Context(), byModel, c.objects, users, now); err != nil {
 		t.Fatal(err)

@@ -118,9 +118,9 @@ func (m *reconciler) applyHandover(ctx context.Context, r *shoalv1alpha1.ModelRe
 }
 
 // deleteLeftovers deletes the volumes that no ModelReplica has adopted, and that no Pod uses.
-func (m *reconciler) deleteLeftovers(ctx context.Context, leftovers map[string]volumes, users claimUsers) (failed error) {
+func (m *reconciler) deleteLeftovers(ctx context.Context, leftovers map[string]volumes) (failed error) {
 	for _, v := range leftovers {
-		if err := m.updateUsers(ctx, v, users, true); err != nil {
+		if err := m.updateUsers(ctx, v, true); err != nil {
 			return errors.Join(failed, err)
 		}
 		var plan volumePlan

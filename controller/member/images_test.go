@@ -9,6 +9,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/podview"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -33,7 +34,8 @@ func TestImagesOfPods(t *testing.T) {
 			Volumes: []corev1.Volume{{VolumeSource: corev1.VolumeSource{CSI: &corev1.CSIVolumeSource{Driver: Driver}}}},
 		}}
 		c.change(&p)
-		keepStartFields(&p)
+		p.Status.Phase = corev1.PodPending
+		_, _ = podview.Trim(&p)
 		o := &clusterObjects{starting: []corev1.Pod{p}}
 		o.imageProgress = map[string][]wire.ImageProgress{"a": {{Reference: vllm, State: wire.ImageFetching}}}
 		var r requestedImages

@@ -21,6 +21,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/source"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/podview"
 	"github.com/shoal-project/shoal/controller/scheduling"
 	"github.com/shoal-project/shoal/internal/prefetch"
 	"github.com/shoal-project/shoal/internal/signature"
@@ -64,8 +65,8 @@ type reconciler struct {
 	cfg        Config
 	client     client.Client // reads from the cache of CacheObjects
 	apiServer  client.Reader
-	peerPods   client.Reader // nil without Config.PeerNamespace
-	starting   client.Reader // see addStartingCache
+	peerPods   podview.Lister
+	starting   podview.Lister // see startsWithVolume
 	region     *regionWatcher
 	prefetcher *prefetcher // nil without Config.Mirrors
 	nodeEvents nodeEvents
@@ -98,18 +99,20 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 	}
 	m := &reconciler{cfg: cfg, client: mgr.GetClient(), apiServer: mgr.GetAPIReader(), region: newRegionWatcher(cfg.Tracker, cfg.Log), driverMissingSince: time.Now()}
 	m.nodeEvents = nodeEvents{events: mgr.GetEventRecorder("shoal-member"), recorded: map[string]map[string]string{}}
-	m.podEvents = podEvents{events: m.nodeEvents.events, pods: m.apiServer, log: cfg.Log}
+	m.podEvents = podEvents{events: m.nodeEvents.events, pods: m.client, log: cfg.Log}
 	m.obstacles = newObstacleMetric()
 	if cfg.Registerer != nil {
 		if err := cfg.Registerer.Register(m.obstacles); err != nil {
 			return err
 		}
 	}
-	starting, err := addStartingCache(mgr)
+	starting, errStarting := podview.New(mgr, "starting", startsWithVolume)
+	peers, errPeers := podview.New(mgr, "peers", isPeerIn(cfg.PeerNamespace))
+	err := errors.Join(errStarting, errPeers, podview.Index(mgr, claimIndex, claimsOf))
 	if err != nil {
 		return err
 	}
-	m.starting = starting
+	m.starting, m.peerPods = starting, peers
 	if err := mgr.Add(m.region); err != nil {
 		return err
 	}
@@ -137,17 +140,8 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 	}
 	// Every event leads to the same empty request: reconcile all ModelReplicas.
 	all := handler.EnqueueRequestsFromMapFunc(func(context.Context, client.Object) []reconcile.Request { return []reconcile.Request{{}} })
-	build := ctrl.NewControllerManagedBy(mgr).Named("modelreplica")
-	if cfg.PeerNamespace != "" {
-		pods, err := addPeerCache(mgr, cfg.PeerNamespace)
-		if err != nil {
-			return err
-		}
-		m.peerPods = pods
-		build = build.WatchesRawSource(source.Kind(pods, client.Object(&corev1.Pod{}), all))
-	}
 	changed := predicate.Or[client.Object](predicate.GenerationChangedPredicate{}, predicate.AnnotationChangedPredicate{})
-	return build.
+	return ctrl.NewControllerManagedBy(mgr).Named("modelreplica").
 		// Changes of the status are ignored: the member itself makes them.
 		Watches(&shoalv1alpha1.ModelReplica{}, all, builder.WithPredicates(changed)).
 		Watches(&corev1.PersistentVolume{}, all).
@@ -156,7 +150,8 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 		Watches(&corev1.Node{}, all, builder.WithPredicates(predicate.Funcs{UpdateFunc: nodeChanged})).
 		Watches(&storagev1.CSINode{}, all).
 		Watches(&corev1.Namespace{}, all, builder.OnlyMetadata, builder.WithPredicates(predicate.LabelChangedPredicate{})).
-		WatchesRawSource(source.Kind(starting, client.Object(&corev1.Pod{}), all, predicate.NewPredicateFuncs(m.mayMountModel))).
+		WatchesRawSource(peers.Changes(all)).
+		WatchesRawSource(starting.Changes(all, predicate.NewPredicateFuncs(m.mayMountModel))).
 		WatchesRawSource(source.Channel(m.region.changes, all)).
 		// One reconciliation at the start, even without any ModelReplica: a new tracker waits for its first desired set.
 		WatchesRawSource(source.Func(func(_ context.Context, queue workqueue.TypedRateLimitingInterface[reconcile.Request]) error {

@@ -14,7 +14,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/events"
-	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/client/fake"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
@@ -134,9 +133,7 @@ func seriesOf(t *testing.T, found map[string][]obstacle) string {
 
 // Each running Pod hears once of damaged files, however many there are. A node cannot name the Pods of another one.
 func TestPodEvents(t *testing.T) {
-	pods := fake.NewClientBuilder().
-		WithIndex(&corev1.Pod{}, "metadata.name", func(o client.Object) []string { return []string{o.GetName()} }).
-		WithIndex(&corev1.Pod{}, "spec.nodeName", func(o client.Object) []string { return []string{o.(*corev1.Pod).Spec.NodeName} })
+	pods := fake.NewClientBuilder()
 	damage := obstacle{Cause: stuck.Cause{Reason: stuck.FilesDamaged, Message: "cut"}, node: "a"}
 	for k := range maxPodEvents + 2 {
 		p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: fmt.Sprint("p", k)}, Spec: corev1.PodSpec{NodeName: "a"}}

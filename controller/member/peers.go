@@ -3,13 +3,11 @@ package member
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	ctrl "sigs.k8s.io/controller-runtime"
-	"sigs.k8s.io/controller-runtime/pkg/cache"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 )
@@ -22,30 +20,10 @@ func podLabels(component string) labels.Set {
 	return labels.Set{"app.kubernetes.io/name": "shoal", "app.kubernetes.io/component": component}
 }
 
-// addPeerCache adds a cache of the peers' Pods to a manager.
-func addPeerCache(mgr ctrl.Manager, namespace string) (cache.Cache, error) {
-	pods, err := cache.New(mgr.GetConfig(), cache.Options{
-		HTTPClient: mgr.GetHTTPClient(), Scheme: mgr.GetScheme(), Mapper: mgr.GetRESTMapper(),
-		DefaultNamespaces:    map[string]cache.Config{namespace: {}},
-		DefaultLabelSelector: podLabels("peer").AsSelector(),
-		DefaultTransform:     keepPeerFields,
-	})
-	if err != nil {
-		return nil, err
-	}
-	return pods, mgr.Add(pods)
-}
-
-// keepPeerFields removes everything from a Pod except its node, and its condition Ready if that is true.
-func keepPeerFields(o any) (any, error) {
-	if p, ok := o.(*corev1.Pod); ok {
-		ready := slices.DeleteFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
-			return c.Type != corev1.PodReady || c.Status != corev1.ConditionTrue
-		})
-		p.ManagedFields, p.Annotations, p.OwnerReferences = nil, nil, nil
-		p.Spec, p.Status = corev1.PodSpec{NodeName: NodeOfPeer(p)}, corev1.PodStatus{Conditions: ready}
-	}
-	return o, nil
+// isPeerIn selects the peers' Pods in a namespace. With "", it selects none.
+func isPeerIn(namespace string) func(*corev1.Pod) bool {
+	selector := podLabels("peer").AsSelector()
+	return func(p *corev1.Pod) bool { return p.Namespace == namespace && selector.Matches(labels.Set(p.Labels)) }
 }
 
 // NodeOfPeer returns the node of a Pod of the peers' DaemonSet. If the Pod is not scheduled yet, its node affinity has
@@ -68,15 +46,14 @@ func NodeOfPeer(p *corev1.Pod) string {
 // listPeers returns the nodes that have a peer's Pod, and whether it is ready.
 func (m *reconciler) listPeers(ctx context.Context) (map[string]bool, error) {
 	var pods corev1.PodList
-	if m.peerPods != nil {
-		if err := m.peerPods.List(ctx, &pods); err != nil {
-			return nil, err
-		}
+	if err := m.peerPods.List(ctx, &pods, client.UnsafeDisableDeepCopy); err != nil {
+		return nil, err
 	}
 	ready := make(map[string]bool, len(pods.Items))
 	for i := range pods.Items {
 		p := &pods.Items[i]
-		ready[p.Spec.NodeName] = ready[p.Spec.NodeName] || len(p.Status.Conditions) > 0
+		node := NodeOfPeer(p)
+		ready[node] = ready[node] || hasCondition(p, corev1.PodReady)
 	}
 	return ready, nil
 }

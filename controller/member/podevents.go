@@ -64,15 +64,15 @@ func (e *podEvents) send(ctx context.Context, event podEvent) (done bool) {
 	if namespace == "" || name == "" {
 		return true
 	}
-	var found corev1.PodList
-	err := e.pods.List(ctx, &found, client.InNamespace(namespace), client.MatchingFields{"metadata.name": name, "spec.nodeName": event.node})
-	if err != nil {
+	var pod corev1.Pod
+	err := e.pods.Get(ctx, client.ObjectKey{Namespace: namespace, Name: name}, &pod)
+	if client.IgnoreNotFound(err) != nil {
 		e.log.Warn("cannot tell a Pod about its volume", "pod", event.pod, "error", err)
 		return false
 	}
 	action := "Check-" + digest.FromString(event.message).Encoded()[:8] // see recordWaiting
-	for i := range found.Items {
-		e.events.Eventf(&found.Items[i], nil, corev1.EventTypeWarning, event.reason, action, "%s", conditions.Shorten(event.message))
+	if err == nil && pod.Spec.NodeName == event.node {
+		e.events.Eventf(&pod, nil, corev1.EventTypeWarning, event.reason, action, "%s", conditions.Shorten(event.message))
 	}
 	return true
 }

@@ -23,14 +23,6 @@ const (
 	reasonNotPrefetched = "ImageNotPrefetched"
 )
 
-// keepImageFields returns the containers with only what podImages needs.
-func keepImageFields(all []corev1.Container) []corev1.Container {
-	for i, c := range all {
-		all[i] = corev1.Container{Name: c.Name, Image: c.Image, ImagePullPolicy: c.ImagePullPolicy}
-	}
-	return all
-}
-
 // podImage is an image as a Pod names it, and as nodes do.
 type podImage struct{ named, reference string }
 

@@ -67,18 +67,17 @@ func (m *reconciler) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 		}
 	}
 	m.cacheOutdated = false
-	users := claimUsers{m.apiServer, map[string]map[string][]claimPod{}}
-	failed := errors.Join(m.deleteLeftovers(ctx, objects.leftovers, users), m.deleteEnded(ctx, announced.ended))
+	failed := errors.Join(m.deleteLeftovers(ctx, objects.leftovers), m.deleteEnded(ctx, announced.ended))
 	// Pods, quotas, policies and volumes of others are not watched, and an outage gets older without any event.
 	poll := m.outages.update(states, region.err != nil, time.Now()) || len(objects.leftovers) > 0 || announced.pending
 	obstacles, isEarly := findObstacles(objects, states, &region, time.Now())
-	failed = errors.Join(failed, addFluidObstacles(ctx, obstacles, objects, users, time.Now()))
+	failed = errors.Join(failed, addFluidObstacles(ctx, obstacles, objects, m.client, time.Now()))
 	m.obstacles.set(obstacles)
 	poll = m.podEvents.record(ctx, obstacles, unsignedEvents(states)...) || poll || isEarly
 	poll = m.podEvents.recordWaiting(objects, obstacles, region.waits) || poll
 	for _, s := range states {
 		s.stuck = obstacles[s.replica.Name]
-		failed = errors.Join(failed, m.reconcileReplica(ctx, s, objects, users))
+		failed = errors.Join(failed, m.reconcileReplica(ctx, s, objects))
 		poll = poll || s.awaitsSecret || len(s.users)+len(s.plan.problems) > 0 || s.noImageVolumes != "" || s.replica.Spec.Volume == v1alpha1.VolumeFluid
 		if len(s.plan.fluidWaits) > 0 { // Fluid's objects are not watched either
 			requeueAfter = minRetryDelay
@@ -136,14 +135,14 @@ func (m *reconciler) replicaStates(ctx context.Context, objects *clusterObjects,
 }
 
 // reconcileReplica creates and deletes the volumes of a ModelReplica, and writes its status.
-func (m *reconciler) reconcileReplica(ctx context.Context, s *replicaState, objects *clusterObjects, users claimUsers) error {
+func (m *reconciler) reconcileReplica(ctx context.Context, s *replicaState, objects *clusterObjects) error {
 	r := s.replica
 	if err := finalizer.Add(ctx, m.client, r, finalizer.Member); err != nil {
 		return m.retryConflict(client.IgnoreNotFound(err))
 	}
 	existing := objects.volumes[r.UID]
 	deleted := !r.DeletionTimestamp.IsZero()
-	if err := m.updateUsers(ctx, existing, users, deleted || existing.hasOtherKind(r)); err != nil {
+	if err := m.updateUsers(ctx, existing, deleted || existing.hasOtherKind(r)); err != nil {
 		return err
 	}
 	s.users = slices.Concat(slices.Collect(maps.Values(existing.users))...)

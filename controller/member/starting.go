@@ -8,13 +8,11 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/fields"
-	ctrl "sigs.k8s.io/controller-runtime"
-	"sigs.k8s.io/controller-runtime/pkg/cache"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/podview"
 	"github.com/shoal-project/shoal/controller/scheduling"
 	"github.com/shoal-project/shoal/internal/kube/imagevolumes"
 	"github.com/shoal-project/shoal/internal/stuck"
@@ -23,35 +21,9 @@ import (
 // A peer reports the Pods that it cannot serve. This file finds the Pods that no peer hears of: those on a node without
 // a working peer, and those whose image volume the runtime cannot pull.
 
-// addStartingCache adds a cache of the Pods that have a node and do not run yet.
-func addStartingCache(mgr ctrl.Manager) (cache.Cache, error) {
-	pods, err := cache.New(mgr.GetConfig(), cache.Options{
-		HTTPClient: mgr.GetHTTPClient(), Scheme: mgr.GetScheme(), Mapper: mgr.GetRESTMapper(),
-		DefaultFieldSelector: fields.AndSelectors(
-			fields.OneTermEqualSelector("status.phase", string(corev1.PodPending)),
-			fields.OneTermNotEqualSelector("spec.nodeName", ""),
-		),
-		DefaultTransform: keepStartFields,
-	})
-	if err != nil {
-		return nil, err
-	}
-	return pods, mgr.Add(pods)
-}
-
-// keepStartFields removes everything from a Pod except its node, its status, its images, and the volumes that can be models.
-func keepStartFields(o any) (any, error) {
-	if p, ok := o.(*corev1.Pod); ok {
-		volumes := slices.DeleteFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
-			return v.PersistentVolumeClaim == nil && v.Image == nil && !isInline(v)
-		})
-		p.ManagedFields, p.Labels, p.Annotations, p.OwnerReferences = nil, nil, nil, nil
-		p.Spec = corev1.PodSpec{
-			NodeName: p.Spec.NodeName, Volumes: volumes, RuntimeClassName: p.Spec.RuntimeClassName,
-			InitContainers: keepImageFields(p.Spec.InitContainers), Containers: keepImageFields(p.Spec.Containers),
-		}
-	}
-	return o, nil
+// startsWithVolume reports whether a Pod is starting, and has a volume that can be a model.
+func startsWithVolume(p *corev1.Pod) bool {
+	return podview.IsStarting(p) && slices.ContainsFunc(p.Spec.Volumes, podview.MayBeModel)
 }
 
 func isInline(v corev1.Volume) bool { return v.CSI != nil && v.CSI.Driver == Driver }
@@ -61,7 +33,7 @@ func (m *reconciler) mayMountModel(o client.Object) bool {
 	p, ok := o.(*corev1.Pod)
 	return ok && slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
 		if v.PersistentVolumeClaim == nil {
-			return true
+			return podview.MayBeModel(v)
 		}
 		// The cache has only Shoal's claims. It may not be filled yet, and an event handler must not wait for that.
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
@@ -71,9 +43,10 @@ func (m *reconciler) mayMountModel(o client.Object) bool {
 	})
 }
 
-func (m *reconciler) listStarting(ctx context.Context) ([]corev1.Pod, error) {
+// listPods returns cached Pods, sorted. The caller must not modify them.
+func listPods(ctx context.Context, from podview.Lister, options ...client.ListOption) ([]corev1.Pod, error) {
 	var pods corev1.PodList
-	if err := m.starting.List(ctx, &pods); err != nil {
+	if err := from.List(ctx, &pods, append(options, client.UnsafeDisableDeepCopy)...); err != nil {
 		return nil, err
 	}
 	slices.SortFunc(pods.Items, func(a, b corev1.Pod) int {
@@ -159,10 +132,14 @@ func startProblem(p *corev1.Pod, v corev1.Volume, lacksPeer bool) (reason, what 
 
 // hasMounts reports whether a Pod has its volumes. The kubelet mounts them before it creates the sandbox or pulls an image.
 func hasMounts(p *corev1.Pod) bool {
-	mounted := slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReadyToStartContainers && c.Status == corev1.ConditionTrue
+	return hasCondition(p, corev1.PodReadyToStartContainers) ||
+		slices.ContainsFunc(slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses), wasTried)
+}
+
+func hasCondition(p *corev1.Pod, kind corev1.PodConditionType) bool {
+	return slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == kind && c.Status == corev1.ConditionTrue
 	})
-	return mounted || slices.ContainsFunc(slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses), wasTried)
 }
 
 // wasTried reports whether the kubelet has started a container, or has failed to.

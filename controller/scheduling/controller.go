@@ -10,11 +10,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/builder"
-	"sigs.k8s.io/controller-runtime/pkg/cache"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/event"
 	"sigs.k8s.io/controller-runtime/pkg/handler"
@@ -23,6 +21,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/source"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/podview"
 	tracker "github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -57,10 +56,10 @@ const (
 type Controller struct {
 	client       client.Client
 	apiServer    client.Reader
-	pods         client.Reader // the Pods with shoal.dev/schedule=required
-	early        client.Reader // the Pods with earlyLabel
-	starting     client.Reader // see startingPods; nil in the strong mode
-	placeholders *placeholders // nil without Config.PlaceholderNamespace
+	pods         podview.Lister // the Pods with shoal.dev/schedule=required
+	early        podview.Lister // the Pods with earlyLabel
+	starting     podview.Lister // the steered Pods that start; nil in the strong mode
+	placeholders *placeholders  // nil without Config.PlaceholderNamespace
 	region       Region
 	changes      chan event.GenericEvent // causes a reconciliation
 
@@ -132,27 +131,26 @@ func AddWith(mgr ctrl.Manager, region Region, cfg Config) (*Controller, error) {
 		Watches(&shoalv1alpha1.ModelReplica{}, all, builder.WithPredicates(predicate.GenerationChangedPredicate{})).
 		Watches(&corev1.Node{}, all, builder.WithPredicates(predicate.LabelChangedPredicate{}))
 	var failed error
-	watchPods := func(options cache.Options, only ...predicate.Predicate) client.Reader {
-		pods, err := addPodCache(mgr, options)
-		if failed = errors.Join(failed, err); err == nil {
-			build = build.WatchesRawSource(source.Kind(pods, client.Object(&corev1.Pod{}), all, only...))
-		}
+	watchPods := func(name string, matches func(*corev1.Pod) bool, only ...predicate.Predicate) *podview.View {
+		pods, err := podview.New(mgr, name, matches)
+		failed, build = errors.Join(failed, err), build.WatchesRawSource(pods.Changes(all, only...))
 		return pods
 	}
-	c.pods = watchPods(cache.Options{DefaultLabelSelector: labels.Set{scheduleLabel: "required"}.AsSelector(), DefaultFieldSelector: livePods})
-	c.early = watchPods(cache.Options{DefaultLabelSelector: labels.Set{earlyLabel: labelValue}.AsSelector(), DefaultFieldSelector: livePods})
+	c.pods = watchPods("requiring", liveWith(scheduleLabel, "required"))
+	c.early = watchPods("early", liveWith(earlyLabel, labelValue))
 	if !cfg.Strong {
-		c.starting = watchPods(cache.Options{DefaultFieldSelector: startingPods, DefaultTransform: keepSteered},
+		// A Pod that has missed its model is starting for the time of a download.
+		c.starting = watchPods("steered", func(p *corev1.Pod) bool { return podview.IsStarting(p) && isSteered(p) },
 			predicate.NewPredicateFuncs(func(o client.Object) bool {
 				pod, ok := o.(*corev1.Pod)
 				return ok && mayHaveMissed(pod, time.Now())
 			}))
 	}
 	if namespace := cfg.PlaceholderNamespace; namespace != "" {
-		c.placeholders = &placeholders{namespace: namespace, client: c.client, apiServer: c.apiServer, pods: watchPods(cache.Options{
-			DefaultNamespaces:    map[string]cache.Config{namespace: {}},
-			DefaultLabelSelector: labels.Set{"app.kubernetes.io/component": "placeholder"}.AsSelector(),
-		})}
+		pods := watchPods("placeholders", func(p *corev1.Pod) bool {
+			return p.Namespace == namespace && p.Labels["app.kubernetes.io/component"] == "placeholder"
+		})
+		c.placeholders = &placeholders{namespace: namespace, client: c.client, apiServer: c.apiServer, pods: pods}
 	}
 	if failed != nil {
 		return nil, failed
@@ -276,11 +274,11 @@ func (c *Controller) nodesByName(ctx context.Context, nodes []corev1.Node) (byNa
 	}
 	var free map[string]float64
 	if recheckAfter > 0 {
-		var pods corev1.PodList // the first call starts to cache the Pods of all nodes
-		if err := c.client.List(ctx, &pods); err != nil {
+		pods, err := listRunning(ctx, c.client)
+		if err != nil {
 			return nil, 0, err
 		}
-		free = freeResources(nodes, pods.Items)
+		free = freeResources(nodes, pods)
 	}
 	byName = map[string]holder{}
 	for i := range nodes {

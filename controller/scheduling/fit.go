@@ -7,6 +7,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/component-helpers/resource"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+
+	"github.com/shoal-project/shoal/controller/internal/podview"
 )
 
 // amounts are quantities of resources, in thousandths of their unit.
@@ -28,11 +30,20 @@ type usage map[string]amounts
 func usageOf(pods []corev1.Pod) usage {
 	u := usage{}
 	for i := range pods {
-		if node := pods[i].Spec.NodeName; node != "" {
-			u.add(node, requestsOf(&pods[i]))
+		if pods[i].Spec.NodeName != "" {
+			u.addRunning(&pods[i])
 		}
 	}
 	return u
+}
+
+func (u usage) addRunning(pod *corev1.Pod) {
+	u.add(pod.Spec.NodeName, amounts{corev1.ResourcePods: 1000})
+	for _, requests := range podview.Requests(pod) {
+		for name, quantity := range requests {
+			u[pod.Spec.NodeName][name] += quantity.MilliValue()
+		}
+	}
 }
 
 func (u usage) add(node string, requests amounts) {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/types"
 )
 
@@ -26,22 +25,6 @@ const (
 	// maxVerdicts limits the memory for the Pods of one hour.
 	maxVerdicts = 10_000
 )
-
-// startingPods selects the Pods that have a node and do not run yet. A Pod that has missed its model stays there for
-// the time of a download.
-var startingPods = fields.AndSelectors(
-	fields.OneTermEqualSelector("status.phase", string(corev1.PodPending)), fields.OneTermNotEqualSelector("spec.nodeName", ""),
-)
-
-// keepSteered empties the Pods that prefer no nodes with a model.
-func keepSteered(o any) (any, error) {
-	if p, ok := o.(*corev1.Pod); ok {
-		if p.ManagedFields, p.Annotations = nil, nil; !isSteered(p) {
-			p.Labels, p.Spec, p.Status = nil, corev1.PodSpec{}, corev1.PodStatus{}
-		}
-	}
-	return o, nil
-}
 
 func isSteered(p *corev1.Pod) bool {
 	return slices.ContainsFunc(preferences(p), func(term corev1.PreferredSchedulingTerm) bool { return !isOwn(term) })
@@ -80,11 +63,11 @@ func (c *Controller) findMisses(ctx context.Context, volumes *modelVolumes, node
 			continue
 		}
 		if used == nil {
-			var running corev1.PodList // the first call starts to cache the Pods of all nodes
-			if err := c.client.List(ctx, &running); err != nil {
+			running, err := listRunning(ctx, c.client)
+			if err != nil {
 				return err
 			}
-			used = usageOf(running.Items)
+			used = usageOf(running)
 		}
 		if !hasMissed(pod, nodes, used) {
 			lacking = nil

@@ -9,14 +9,13 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	ctrl "sigs.k8s.io/controller-runtime"
-	"sigs.k8s.io/controller-runtime/pkg/cache"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/handler"
 	"sigs.k8s.io/controller-runtime/pkg/reconcile"
-	"sigs.k8s.io/controller-runtime/pkg/source"
+
+	"github.com/shoal-project/shoal/controller/internal/podview"
 )
 
 // If more than 100 nodes fit a Pod, the scheduler scores only a sample of them, and no weight helps a node outside of it.
@@ -54,15 +53,13 @@ func isShoalsGate(g corev1.PodSchedulingGate) bool { return g.Name == gate }
 // nominator does steps 2 and 3. It needs neither tracker nor models: each Pod lists its preferred nodes.
 type nominator struct {
 	client client.Client
-	pods   client.Reader // those with the label gate
+	pods   podview.Lister // those with the label gate
 	// recent has the nodes of the Pods that were nominated, while the cache does not show that yet.
 	recent map[types.UID]string
 }
 
 func addNominator(mgr ctrl.Manager) error {
-	pods, err := addPodCache(mgr, cache.Options{
-		DefaultLabelSelector: labels.SelectorFromSet(labels.Set{gate: "true"}), DefaultFieldSelector: livePods,
-	})
+	pods, err := podview.New(mgr, "gated", liveWith(gate, "true"))
 	if err != nil {
 		return err
 	}
@@ -73,19 +70,20 @@ func addNominator(mgr ctrl.Manager) error {
 		return nil
 	})
 	return ctrl.NewControllerManagedBy(mgr).Named("nomination").
-		WatchesRawSource(source.Kind(pods, client.Object(&corev1.Pod{}), unscheduled)).
+		WatchesRawSource(pods.Changes(unscheduled)).
 		Complete(&nominator{client: mgr.GetClient(), pods: pods})
 }
 
 // Reconcile implements reconcile.Reconciler. It handles all Pods, whatever the request is.
 func (n *nominator) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result, error) {
-	var pods, running corev1.PodList
+	var pods corev1.PodList
 	var nodes corev1.NodeList
-	if err := errors.Join(n.pods.List(ctx, &pods), n.client.List(ctx, &running), n.client.List(ctx, &nodes)); err != nil {
+	running, err := listRunning(ctx, n.client)
+	if err := errors.Join(err, n.pods.List(ctx, &pods), n.client.List(ctx, &nodes)); err != nil {
 		return ctrl.Result{}, err
 	}
 	slices.SortFunc(pods.Items, func(a, b corev1.Pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
-	used := n.countUsage(pods.Items, running.Items)
+	used := n.countUsage(pods.Items, running)
 	var failed error
 	for i := range pods.Items {
 		var err error

@@ -10,6 +10,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/shoal-project/shoal/controller/internal/podview"
 )
 
 // No new node has the label that a Pod requires, so no autoscaler adds a node for that Pod. Two kinds of Pods in Shoal's
@@ -45,7 +47,7 @@ type placeholders struct {
 	namespace string
 	client    client.Client
 	apiServer client.Reader
-	pods      client.Reader // those that exist
+	pods      podview.Lister // those that exist
 }
 
 func (p *placeholders) list(ctx context.Context) ([]corev1.Pod, error) {
@@ -101,7 +103,7 @@ func (p *placeholders) update(ctx context.Context, placed []placement, existing 
 func (p *placeholders) ensure(ctx context.Context, pod, found *corev1.Pod, template *corev1.PodTemplate, now time.Time) error {
 	switch {
 	case found == nil:
-	case found.Status.Phase == corev1.PodFailed || found.Status.Phase == corev1.PodSucceeded:
+	case podview.HasEnded(found):
 		if err := p.deleteEnded(ctx, found, now); err != nil {
 			return err
 		}

@@ -9,6 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shoal-project/shoal/controller/internal/podview"
 )
 
 // holders returns the nodes n000, n001, ... with the given free shares.
@@ -74,7 +76,7 @@ func TestFreeResources(t *testing.T) {
 				{Resources: asks(list("8", "0")), RestartPolicy: &always},
 			},
 		}}
-		if _, err := keepRequests(p); err != nil {
+		if _, err := podview.Trim(p); err != nil {
 			t.Fatal(err)
 		}
 		return *p

@@ -86,10 +86,12 @@ func (c *Controller) updateRequests(ctx context.Context, need downloadNeed, volu
 			waiting = append(waiting, p)
 		}
 	}
-	var running corev1.PodList
+	var running []corev1.Pod
 	var drivers storagev1.CSINodeList
-	if len(waiting) > 0 { // the first call starts to cache the Pods of all nodes
-		if err := errors.Join(c.client.List(ctx, &running), c.client.List(ctx, &drivers)); err != nil {
+	if len(waiting) > 0 {
+		var err error
+		running, err = listRunning(ctx, c.client)
+		if err := errors.Join(err, c.client.List(ctx, &drivers)); err != nil {
 			return nil, err
 		}
 	}
@@ -97,14 +99,14 @@ func (c *Controller) updateRequests(ctx context.Context, need downloadNeed, volu
 	for _, n := range drivers.Items {
 		need.hasPeer[n.Name] = slices.ContainsFunc(n.Spec.Drivers, func(d storagev1.CSINodeDriver) bool { return d.Name == driver })
 	}
-	// The two caches may differ for a moment. A Pod that counted twice would seem to need a new node.
+	// A Pod may have got its node between the two lists. If it counted twice, it would seem to need a new node.
 	hasNode := map[types.UID]bool{}
-	for i := range running.Items {
-		hasNode[running.Items[i].UID] = true
+	for i := range running {
+		hasNode[running[i].UID] = true
 	}
 	waiting = slices.DeleteFunc(waiting, func(p *corev1.Pod) bool { return hasNode[p.UID] })
 	if c.placeholders == nil {
-		c.requests.update(need, waiting, nodes, usageOf(running.Items), time.Now())
+		c.requests.update(need, waiting, nodes, usageOf(running), time.Now())
 		return nil, nil
 	}
 	existing, err := c.placeholders.list(ctx)
@@ -114,7 +116,7 @@ func (c *Controller) updateRequests(ctx context.Context, need downloadNeed, volu
 	for i := range existing {
 		need.kept[existing[i].Spec.NodeName] = true
 	}
-	others := slices.DeleteFunc(running.Items, func(p corev1.Pod) bool { return c.placeholders.owns(&p) })
+	others := slices.DeleteFunc(running, func(p corev1.Pod) bool { return c.placeholders.owns(&p) })
 	now := time.Now()
 	return c.placeholders.update(ctx, c.requests.update(need, waiting, nodes, usageOf(others), now), existing, now)
 }

@@ -18,7 +18,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/client-go/util/workqueue"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/cache"
@@ -28,6 +27,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/source"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/podview"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
@@ -37,7 +37,8 @@ type Controller struct {
 	cfg       Config
 	client    client.Client
 	apiServer client.Reader
-	cache     client.Reader // of Pods and claims, see keepFields
+	cache     client.Reader  // of all claims, see keepFields
+	pods      podview.Lister // those that matter
 	teller    teller
 	evictor   evictor
 	standby   bool // see NewStandby
@@ -46,20 +47,21 @@ type Controller struct {
 // Add adds the loop to a manager. If cfg allows no namespace, it only tells new Pods that their annotation has no
 // effect. That needs no rights besides those of a member.
 func Add(mgr ctrl.Manager, cfg Config) (*Controller, error) {
-	pods := "status.phase=Pending"
-	if len(cfg.Namespaces) > 0 {
-		pods = "status.phase!=Succeeded,status.phase!=Failed"
+	pods, err := podview.New(mgr, "byname", func(p *corev1.Pod) bool {
+		return matters(p) && !podview.HasEnded(p) && (len(cfg.Namespaces) > 0 || p.Status.Phase == corev1.PodPending)
+	})
+	if err != nil {
+		return nil, err
 	}
-	objects, err := cache.New(mgr.GetConfig(), cache.Options{
+	objects, err := cache.New(mgr.GetConfig(), cache.Options{ // it watches nothing until it is used
 		HTTPClient: mgr.GetHTTPClient(), Scheme: mgr.GetScheme(), Mapper: mgr.GetRESTMapper(),
 		DefaultTransform: keepFields, DefaultUnsafeDisableDeepCopy: new(true),
-		ByObject: map[client.Object]cache.ByObject{&corev1.Pod{}: {Field: fields.ParseSelectorOrDie(pods)}},
 	})
 	if err != nil {
 		return nil, err
 	}
 	c := &Controller{
-		cfg: cfg, client: mgr.GetClient(), apiServer: mgr.GetAPIReader(), cache: objects, evictor: newEvictor(),
+		cfg: cfg, client: mgr.GetClient(), apiServer: mgr.GetAPIReader(), cache: objects, pods: pods, evictor: newEvictor(),
 		teller: teller{events: mgr.GetEventRecorder("shoal-member"), told: map[toldNote]time.Time{}},
 	}
 	changes := handler.Funcs{
@@ -67,7 +69,7 @@ func Add(mgr ctrl.Manager, cfg Config) (*Controller, error) {
 		UpdateFunc: func(_ context.Context, e event.UpdateEvent, q queue) { enqueue(q, e.ObjectNew) },
 		DeleteFunc: func(_ context.Context, e event.DeleteEvent, q queue) { enqueue(q, e.Object) },
 	}
-	build := ctrl.NewControllerManagedBy(mgr).Named("byname").WatchesRawSource(source.Kind[client.Object](objects, &corev1.Pod{}, changes))
+	build := ctrl.NewControllerManagedBy(mgr).Named("byname").WatchesRawSource(pods.Changes(changes))
 	if len(cfg.Namespaces) > 0 {
 		build = build.Watches(&v1alpha1.ModelDistribution{}, changes).
 			WatchesRawSource(source.Kind[client.Object](objects, &corev1.PersistentVolumeClaim{}, changes))
@@ -94,31 +96,15 @@ func matters(o client.Object) bool {
 	return modeluse.IsClaimName(o.GetName())
 }
 
-// keepFields removes what this package does not read from Pods and claims.
+// keepFields removes what this package does not read from claims.
 func keepFields(o any) (any, error) {
-	identity := func(m metav1.ObjectMeta) metav1.ObjectMeta {
-		return metav1.ObjectMeta{
-			Namespace: m.Namespace, Name: m.Name, UID: m.UID, ResourceVersion: m.ResourceVersion,
-			CreationTimestamp: m.CreationTimestamp, DeletionTimestamp: m.DeletionTimestamp,
+	if c, ok := o.(*corev1.PersistentVolumeClaim); ok {
+		identity := metav1.ObjectMeta{
+			Namespace: c.Namespace, Name: c.Name, UID: c.UID, ResourceVersion: c.ResourceVersion,
+			CreationTimestamp: c.CreationTimestamp, DeletionTimestamp: c.DeletionTimestamp,
 		}
-	}
-	switch o := o.(type) {
-	case *corev1.Pod:
-		if o.ManagedFields = nil; missedAdmission(o) { // such Pods are rare, and evict.go reads much of them
-			return o, nil
-		}
-		kept := &corev1.Pod{ObjectMeta: identity(o.ObjectMeta), Status: corev1.PodStatus{Phase: o.Status.Phase}}
-		if matters(o) {
-			kept.Spec.Volumes, kept.Status.Conditions = o.Spec.Volumes, o.Status.Conditions
-			kept.Annotations = map[string]string{
-				modeluse.Annotation:        o.Annotations[modeluse.Annotation],
-				modeluse.WeightsAnnotation: o.Annotations[modeluse.WeightsAnnotation],
-			}
-		}
-		return kept, nil
-	case *corev1.PersistentVolumeClaim:
-		spec := corev1.PersistentVolumeClaimSpec{VolumeName: o.Spec.VolumeName, Resources: o.Spec.Resources}
-		return &corev1.PersistentVolumeClaim{ObjectMeta: identity(o.ObjectMeta), Spec: spec}, nil
+		spec := corev1.PersistentVolumeClaimSpec{VolumeName: c.Spec.VolumeName, Resources: c.Spec.Resources}
+		return &corev1.PersistentVolumeClaim{ObjectMeta: identity, Spec: spec}, nil
 	}
 	return o, nil
 }
@@ -177,10 +163,9 @@ func (c *Controller) read(ctx context.Context, name string, modelsFrom client.Re
 	if c.cfg.checkNamespace(name) == nil {
 		err = errors.Join(modelsFrom.List(ctx, &models, client.InNamespace(name)), c.cache.List(ctx, &claims, client.InNamespace(name)))
 	}
-	err = errors.Join(err, c.cache.List(ctx, &pods, client.InNamespace(name)))
+	err = errors.Join(err, c.pods.List(ctx, &pods, client.InNamespace(name), client.UnsafeDisableDeepCopy))
 	in := namespace{
-		name: name, claims: claims.Items,
-		pods:   slices.DeleteFunc(pods.Items, func(p corev1.Pod) bool { return !matters(&p) }),
+		name: name, claims: claims.Items, pods: pods.Items,
 		models: slices.DeleteFunc(models.Items, func(md v1alpha1.ModelDistribution) bool { return !matters(&md) }),
 	}
 	slices.SortFunc(in.pods, func(a, b corev1.Pod) int {

@@ -14,6 +14,7 @@ import (
 	"k8s.io/client-go/tools/events"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/shoal-project/shoal/controller/internal/podview"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
@@ -73,7 +74,7 @@ func TestMayEvict(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			pod := missedPod("p", "set")
 			c.change(pod)
-			cached, _ := keepFields(pod)
+			cached, _ := podview.Trim(pod)
 			cfg := Config{Policy: Policy{Namespaces: []string{"team"}}}
 			if got := cfg.mayEvict(cached.(*corev1.Pod)); got != c.want {
 				t.Errorf("got %t", got)

@@ -8,25 +8,20 @@ package podcache
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/events"
 	ctrl "sigs.k8s.io/controller-runtime"
-	"sigs.k8s.io/controller-runtime/pkg/cache"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/handler"
-	"sigs.k8s.io/controller-runtime/pkg/predicate"
-	"sigs.k8s.io/controller-runtime/pkg/source"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/controller/internal/podview"
 	"github.com/shoal-project/shoal/controller/scheduling"
 	"github.com/shoal-project/shoal/internal/compilecache"
 	"github.com/shoal-project/shoal/internal/kube/cacheuse"
@@ -55,7 +50,6 @@ type Controller struct {
 
 	cfg     Config
 	client  client.Client
-	pods    client.Reader
 	events  events.EventRecorder
 	told    map[client.ObjectKey]types.UID
 	started time.Time
@@ -63,37 +57,23 @@ type Controller struct {
 
 // Add adds the loop to a manager. If cfg allows no namespace, it only tells new Pods that their annotation has no effect.
 func Add(mgr ctrl.Manager, cfg Config, models scheduling.Admitter) (*Controller, error) {
-	selector := "spec.nodeName!="
-	if len(cfg.Namespaces) == 0 {
-		selector += ",status.phase=Pending"
-	}
-	pods, err := cache.New(mgr.GetConfig(), cache.Options{
-		HTTPClient: mgr.GetHTTPClient(), Scheme: mgr.GetScheme(), Mapper: mgr.GetRESTMapper(),
-		DefaultTransform: keepAnnotated, DefaultFieldSelector: fields.ParseSelectorOrDie(selector),
-	})
+	pods, err := podview.New(mgr, "podcache", cfg.follows)
 	if err != nil {
 		return nil, err
 	}
 	c := &Controller{
-		Admitter: models, cfg: cfg, client: mgr.GetClient(), pods: pods,
+		Admitter: models, cfg: cfg, client: mgr.GetClient(),
 		events: mgr.GetEventRecorder("shoal-member"), told: map[client.ObjectKey]types.UID{}, started: time.Now(),
 	}
-	changes := source.Kind[client.Object](pods, &corev1.Pod{}, &handler.EnqueueRequestForObject{}, predicate.NewPredicateFuncs(namesCache))
-	return c, errors.Join(mgr.Add(pods), ctrl.NewControllerManagedBy(mgr).Named("podcache").WatchesRawSource(changes).Complete(c))
+	changes := pods.Changes(&handler.EnqueueRequestForObject{})
+	return c, ctrl.NewControllerManagedBy(mgr).Named("podcache").WatchesRawSource(changes).Complete(c)
 }
 
 func namesCache(pod client.Object) bool { return pod.GetAnnotations()[cacheuse.Annotation] != "" }
 
-// keepAnnotated reduces all other Pods to their names.
-func keepAnnotated(o any) (any, error) {
-	pod, ok := o.(*corev1.Pod)
-	if !ok {
-		return o, nil
-	}
-	if pod.ManagedFields = nil; namesCache(pod) {
-		return pod, nil
-	}
-	return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name, ResourceVersion: pod.ResourceVersion}}, nil
+// follows reports whether the loop looks at a Pod.
+func (cfg Config) follows(pod *corev1.Pod) bool {
+	return namesCache(pod) && pod.Spec.NodeName != "" && (len(cfg.Namespaces) > 0 || podview.IsStarting(pod))
 }
 
 // AdmitPod implements scheduling.Admitter.
@@ -127,7 +107,7 @@ func (c *Controller) offerFor(ctx context.Context, pod *corev1.Pod, namespace st
 // Reconcile implements reconcile.Reconciler. The request names a Pod that has a node.
 func (c *Controller) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.Result, error) {
 	var pod corev1.Pod
-	if err := c.pods.Get(ctx, request.NamespacedName, &pod); err != nil || !namesCache(&pod) {
+	if err := c.client.Get(ctx, request.NamespacedName, &pod); err != nil || !c.cfg.follows(&pod) {
 		delete(c.told, request.NamespacedName)
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}

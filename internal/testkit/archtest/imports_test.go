@@ -90,9 +90,9 @@ var rules = []rule{
 	{"controller/conditions", []string{"api", "api/..."}, "the hub and the members describe their objects in the same words"},
 	{"controller/registries", []string{"controller/conditions", "controller/internal/...", "controller/sources", "api", "api/...", "model", "model/publish", "internal/..."}, "registries are used by packings and by the hub, and know neither"},
 	{"controller/packing", []string{"controller/conditions", "controller/internal/...", "controller/podtoken", "controller/registries", "controller/sources", "api", "api/...", "model", "model/publish", "internal/..."}, "a packing Job runs this without the hub"},
-	{"controller/scheduling", []string{"api", "api/...", "tracker/client", "tracker/wire", "internal/..."}, "it learns from the member which nodes have a model"},
+	{"controller/scheduling", []string{"controller/internal/podview", "api", "api/...", "tracker/client", "tracker/wire", "internal/..."}, "it learns from the member which nodes have a model"},
 	{"controller/hub", []string{"controller/clusters", "controller/conditions", "controller/finalizer", "controller/packing", "controller/registries", "controller/sources", "api", "api/...", "internal/..."}, "the hub and the members meet in the API server only"},
-	{"controller/member", []string{"controller/clusters", "controller/conditions", "controller/finalizer", "controller/registries", "controller/scheduling", "api", "api/...", "tracker/client", "tracker/wire", "internal/..."}, "the hub and the members meet in the API server only"},
+	{"controller/member", []string{"controller/clusters", "controller/conditions", "controller/finalizer", "controller/internal/podview", "controller/registries", "controller/scheduling", "api", "api/...", "tracker/client", "tracker/wire", "internal/..."}, "the hub and the members meet in the API server only"},
 	{"controller/sources", []string{"controller/internal/...", "api", "api/...", "model", "model/publish", "model/source", "model/source/...", "internal/..."}, "it opens every kind of source that a ModelDistribution can name"},
 	{"controller/...", []string{"controller/...", "api", "api/...", "model", "model/publish", "tracker/client", "tracker/wire", "internal/..."}, "the controller writes intent: it sees api, model and the tracker's client"},
 
