@@ -53,7 +53,7 @@ type Images struct {
 
 // Storage describes the volume of the registry.
 type Storage struct {
-	// Bound means that the registry has a volume.
+	// Bound means that the registry has a volume or a bucket.
 	Bound bool
 	// NotDurable says why the volume can be lost with a node, and how to change that. It is "" if it cannot.
 	NotDurable string

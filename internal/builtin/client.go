@@ -44,7 +44,7 @@ func (c *Client) Open(repository string, cfg registry.Config) (*registry.Reposit
 }
 
 const (
-	// statusTimeout is short, because the registry reads no file for its answers.
+	// statusTimeout is short, because the registry reads little for its answers.
 	statusTimeout = 5 * time.Second
 	// maxAnswer is enough for the names of 100,000 images.
 	maxAnswer = 16 << 20

@@ -6,8 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
-	"path/filepath"
+	"path"
 	"regexp"
 	"slices"
 	"time"
@@ -15,7 +14,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/internal/builtin/bucket"
 )
 
 // distribution has a garbage collector, but it needs a stopped registry, and deletes the layers of interrupted uploads.
@@ -25,29 +24,40 @@ const (
 	collectInterval = time.Second
 	// tidyInterval is how often old reservations are removed, and a failed collection is repeated.
 	tidyInterval = 10 * time.Minute
+	// ownerInterval is how soon a registry ends after another one has taken its bucket.
+	ownerInterval = 10 * time.Second
+	// recheckStep is how many repositories of earlier runs a collection checks. Thousands at once
+	// would stop the uploads to a bucket for minutes.
+	recheckStep = 2
 )
 
-// Run collects garbage until ctx ends.
+// Run collects garbage until ctx ends, or until it returns bucket.ErrReplaced.
 func (s *Server) Run(ctx context.Context) error {
 	tick := time.NewTicker(collectInterval)
 	defer tick.Stop()
 	tidy := time.NewTicker(tidyInterval)
 	defer tidy.Stop()
+	owner := time.NewTicker(ownerInterval)
+	defer owner.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
-			s.collectIfDue()
+			s.collectIfDue(ctx)
 		case now := <-tidy.C:
-			s.tidy(now)
+			s.tidy(ctx, now)
+		case <-owner.C:
+			if err := s.layout.checkOwner(ctx); errors.Is(err, bucket.ErrReplaced) {
+				return err
+			}
 		}
 	}
 }
 
 // tidy ends old reservations, and requests a collection if there were any, or if the last one has failed.
-func (s *Server) tidy(now time.Time) {
-	expired, err := s.reservations.expire(now)
+func (s *Server) tidy(ctx context.Context, now time.Time) {
+	expired, err := s.reservations.expire(ctx, now)
 	if err != nil {
 		s.cfg.Log.Error("cannot remove an old reservation", "error", err)
 	}
@@ -59,17 +69,23 @@ func (s *Server) tidy(now time.Time) {
 // noteGarbage requests a collection.
 func (s *Server) noteGarbage() { s.hasGarbage.Store(true) }
 
+// noteChange lets the next collection look at a repository.
+func (s *Server) noteChange(repository string) { s.changed.Store(repository, nil) }
+
 // collectIfDue collects garbage if there may be some. It does nothing while a request links something: waiting for the
 // lock would let one slow client stop all others.
-func (s *Server) collectIfDue() {
-	if !s.hasGarbage.Load() || !s.links.TryLock() {
+func (s *Server) collectIfDue(ctx context.Context) {
+	if !s.links.TryLock() {
 		return
 	}
 	defer s.links.Unlock()
-	s.hasGarbage.Store(false)
-	freed, err := s.layout.collect(s.reservations.repositories())
-	s.collectFailed.Store(err != nil)
+	names := s.takeDueRepositories()
+	if len(names) == 0 && (!s.hasLooseBlobs || s.collectFailed.Load()) {
+		return
+	}
+	freed, err := s.collect(ctx, names)
 	if err != nil {
+		s.collectFailed.Store(true)
 		s.cfg.Log.Error("cannot free all space of deleted images", "error", err)
 	}
 	if freed > 0 {
@@ -77,55 +93,54 @@ func (s *Server) collectIfDue() {
 	}
 }
 
-// collect deletes what no tag leads to, except in the spared repositories. It returns the size of the deleted blobs.
-// Links go before their blobs, so a repository never has a blob without its content, even after a crash.
-func (l layout) collect(spared map[string]bool) (freed int64, err error) {
-	names, err := l.repositories()
-	if err != nil {
-		return 0, err
+// takeDueRepositories returns the repositories that may have garbage; s.links is locked.
+func (s *Server) takeDueRepositories() []string {
+	names := slices.Clone(s.unchecked[:min(recheckStep, len(s.unchecked))])
+	s.unchecked = s.unchecked[len(names):]
+	if s.hasGarbage.Swap(false) {
+		s.collectFailed.Store(false)
+		for name := range s.changed.Range {
+			s.changed.Delete(name)
+			names = append(names, name.(string))
+		}
 	}
-	var failed error
-	linked := map[digest.Digest]bool{}
+	return names
+}
+
+// collect deletes what no tag leads to in the named repositories, unless they have a reservation. It
+// returns the size of the deleted blobs. Links go before their blobs, so a repository never has a
+// blob without its content, even after a crash.
+func (s *Server) collect(ctx context.Context, names []string) (freed int64, failed error) {
+	spared := s.reservations.repositories()
 	for _, name := range names {
-		if !spared[name] {
-			if err := l.unlinkGarbage(name); err != nil { // this repository keeps its blobs
-				failed = errors.Join(failed, fmt.Errorf("repository %s: %w", name, err))
-			}
-		}
-		links, err := l.linksOf(name)
-		if err != nil {
-			return 0, errors.Join(failed, err)
-		}
-		for _, d := range links {
-			linked[d] = true
+		if spared[name] {
+			s.noteChange(name)
+		} else if err := s.unlinkGarbage(ctx, name); err != nil { // this repository keeps its blobs
+			s.noteChange(name)
+			failed = errors.Join(failed, fmt.Errorf("repository %s: %w", name, err))
 		}
 	}
-	freed, err = l.deleteBlobs(linked)
+	if !s.hasLooseBlobs {
+		return 0, failed
+	}
+	freed, err := s.layout.deleteBlobs(ctx)
+	s.hasLooseBlobs = err != nil
 	return freed, errors.Join(failed, err)
 }
 
-// linksOf returns the manifests and blobs of a repository, by the folders of their links.
-func (l layout) linksOf(repository string) (map[string]digest.Digest, error) {
-	links, err := readLinks(l.in(repository, layersDir), 2, "link")
-	if err != nil {
-		return nil, err
-	}
-	revisions, err := readLinks(l.in(repository, revisionsDir), 2, "link")
-	maps.Copy(links, revisions)
-	return links, err
-}
-
 // unlinkGarbage removes from a repository its unfinished uploads, and the links that no tag leads to.
-func (l layout) unlinkGarbage(repository string) error {
-	wanted, staleTags, err := l.mark(repository)
+func (s *Server) unlinkGarbage(ctx context.Context, repository string) error {
+	l := s.layout
+	wanted, staleTags, err := l.mark(ctx, repository)
 	if err != nil {
 		return err
 	}
-	links, err := l.linksOf(repository)
+	links, err := l.links(ctx, l.in(repository, layersDir), l.in(repository, revisionsDir))
 	if err != nil {
 		return err
 	}
 	maps.DeleteFunc(links, func(_ string, d digest.Digest) bool { return wanted[d] })
+	s.hasLooseBlobs = s.hasLooseBlobs || len(links) > 0 || len(wanted) == 0
 	// In reverse order, _manifests comes before _layers: a manifest must not outlast its layers.
 	unwanted := slices.Sorted(maps.Keys(links))
 	slices.Reverse(unwanted)
@@ -134,11 +149,13 @@ func (l layout) unlinkGarbage(repository string) error {
 		garbage = append(garbage, l.in(repository, manifestsDir), l.in(repository, layersDir))
 	}
 	for _, folder := range garbage {
-		if err := os.RemoveAll(folder); err != nil {
+		if err := l.files.Delete(ctx, folder); unlessMissing(err) != nil {
 			return err
 		}
 	}
-	disk.RemoveMade(l.in(repository, ""), 1) // if it is empty
+	if left, err := l.files.List(ctx, l.in(repository, "")); err == nil && len(left) == 0 {
+		return l.files.Delete(ctx, l.in(repository, ""))
+	}
 	return nil
 }
 
@@ -147,23 +164,23 @@ var referrersTag = regexp.MustCompile(`^sha256-([0-9a-f]{64})(\.[a-z]+)?$`)
 
 // mark returns everything that the tags of a repository lead to, apart from the tags in without. staleTags are the
 // folders of broken tags, and of tags that refer to an image that is gone.
-func (l layout) mark(repository string, without ...string) (wanted map[digest.Digest]bool, staleTags []string, err error) {
-	tags, err := readLinks(l.in(repository, tagsDir), 1, currentLink)
+func (l layout) mark(ctx context.Context, repository string, without ...string) (wanted map[digest.Digest]bool, staleTags []string, err error) {
+	tags, err := l.tags(ctx, repository)
 	if err != nil {
 		return nil, nil, err
 	}
 	for _, tag := range without {
-		delete(tags, filepath.Join(l.in(repository, tagsDir), tag))
+		delete(tags, path.Join(l.in(repository, tagsDir), tag))
 	}
 	m := &marking{layout: l, repository: repository, wanted: map[digest.Digest]bool{}, read: map[digest.Digest]bool{}}
 	for more := true; more; { // a referrer can have referrers
 		more = false
 		for folder, d := range tags {
-			subject := subjectOf(filepath.Base(folder))
+			subject := subjectOf(path.Base(folder))
 			if d == "" || subject != "" && !m.wanted[subject] {
 				continue
 			}
-			if err := m.addManifest(d); err != nil {
+			if err := m.addManifest(ctx, d); err != nil {
 				return nil, nil, err
 			}
 			delete(tags, folder)
@@ -182,21 +199,21 @@ type marking struct {
 }
 
 // addManifest marks a manifest or index, and all that it lists.
-func (m *marking) addManifest(root digest.Digest) error {
+func (m *marking) addManifest(ctx context.Context, root digest.Digest) error {
 	for todo := []digest.Digest{root}; len(todo) > 0; todo = todo[1:] {
 		d := todo[0]
 		if m.read[d] || d.Validate() != nil {
 			continue
 		}
 		m.read[d], m.wanted[d] = true, true
-		link := filepath.Join(m.layout.in(m.repository, revisionsDir), string(d.Algorithm()), d.Encoded(), "link")
-		if _, err := os.Stat(link); errors.Is(err, os.ErrNotExist) {
-			if d == root { // its layers must not look like garbage
+		link := path.Join(m.layout.in(m.repository, revisionsDir), string(d.Algorithm()), d.Encoded(), "link")
+		if _, err := m.layout.files.GetContent(ctx, link); err != nil {
+			if d == root || !isMissing(err) { // its layers must not look like garbage
 				return fmt.Errorf("manifest %s has a tag: %w", d, err)
 			}
 			continue // not a manifest of this repository, so it may have any size
 		}
-		raw, err := os.ReadFile(m.layout.blob(d))
+		raw, err := m.layout.files.GetContent(ctx, m.layout.blob(d))
 		if err != nil {
 			return err
 		}
@@ -219,24 +236,30 @@ func (m *marking) addManifest(root digest.Digest) error {
 	return nil
 }
 
-// deleteBlobs deletes the blobs that are not linked, and returns their size.
-func (l layout) deleteBlobs(linked map[digest.Digest]bool) (freed int64, err error) {
-	folders, err := below(l.blobs(), 3)
+// deleteBlobs deletes the blobs that are not linked, and returns their size. It lists all files.
+func (l layout) deleteBlobs(ctx context.Context) (freed int64, err error) {
+	links, err := l.links(ctx, repositoriesDir)
+	if err != nil {
+		return 0, err
+	}
+	linked := map[digest.Digest]bool{}
+	for _, d := range links {
+		linked[d] = true
+	}
+	folders, err := l.below(ctx, blobsDir, 3)
 	if err != nil {
 		return 0, err
 	}
 	for _, folder := range folders {
-		algorithm := digest.Algorithm(filepath.Base(filepath.Dir(filepath.Dir(folder))))
-		if linked[digest.NewDigestFromEncoded(algorithm, filepath.Base(folder))] {
+		algorithm := digest.Algorithm(path.Base(path.Dir(path.Dir(folder))))
+		if linked[digest.NewDigestFromEncoded(algorithm, path.Base(folder))] {
 			continue
 		}
-		info, statErr := os.Stat(filepath.Join(folder, "data"))
-		if err := os.RemoveAll(folder); err != nil {
+		size, _ := l.sizeOf(ctx, folder) // only for the log
+		if err := l.files.Delete(ctx, folder); unlessMissing(err) != nil {
 			return freed, err
 		}
-		if statErr == nil {
-			freed += info.Size()
-		}
+		freed += size
 	}
 	return freed, nil
 }

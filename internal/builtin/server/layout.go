@@ -1,16 +1,22 @@
 package server
 
 import (
+	"context"
 	"errors"
-	"io/fs"
-	"os"
-	"path/filepath"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
 	"strings"
 
+	"github.com/distribution/distribution/v3/registry/storage/driver"
 	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/internal/builtin/bucket"
 )
 
-// layout is the registry's folder. distribution describes its part in registry/storage/paths.go:
+// layout is the registry's folder in a volume or a bucket. distribution describes its part in
+// registry/storage/paths.go:
 //
 //	reservations/
 //	docker/registry/v2/blobs/ALGORITHM/HE/HEX/data     the content of all repositories, once
@@ -21,9 +27,16 @@ import (
 //	    _uploads/ID/data
 //
 // A link is a file with a digest.
-type layout string
+type layout struct {
+	files  driver.StorageDriver
+	bucket *bucket.Bucket // the same as files, or nil for a volume
+}
 
 const (
+	reservationsDir = "/reservations"
+	blobsDir        = "/docker/registry/v2/blobs"
+	repositoriesDir = "/docker/registry/v2/repositories"
+
 	layersDir    = "_layers"
 	manifestsDir = "_manifests"
 	revisionsDir = manifestsDir + "/revisions"
@@ -33,98 +46,103 @@ const (
 	currentLink = "current/link"
 )
 
-func (l layout) reservations() string { return filepath.Join(string(l), "reservations") }
-
-func (l layout) blobs() string { return filepath.Join(string(l), "docker/registry/v2/blobs") }
-
 func (l layout) blob(d digest.Digest) string {
-	return filepath.Join(l.blobs(), string(d.Algorithm()), d.Encoded()[:2], d.Encoded(), "data")
+	return path.Join(blobsDir, string(d.Algorithm()), d.Encoded()[:2], d.Encoded(), "data")
 }
 
 // in returns a folder of a repository.
 func (l layout) in(repository, dir string) string {
-	return filepath.Join(string(l), "docker/registry/v2/repositories", repository, dir)
+	return path.Join(repositoriesDir, repository, dir)
 }
 
 // hasLayer reports whether a repository may send a blob.
-func (l layout) hasLayer(repository string, d digest.Digest) bool {
-	link, err := os.ReadFile(filepath.Join(l.in(repository, layersDir), string(d.Algorithm()), d.Encoded(), "link"))
+func (l layout) hasLayer(ctx context.Context, repository string, d digest.Digest) bool {
+	link, err := l.files.GetContent(ctx, path.Join(l.in(repository, layersDir), string(d.Algorithm()), d.Encoded(), "link"))
 	return err == nil && string(link) == d.String()
 }
 
+// walk visits the folders below dir. In a bucket, that takes one request for 1000 files. A missing
+// dir is empty, but a folder that cannot be read must not look so.
+func (l layout) walk(ctx context.Context, dir string, visit func(folder string) (enter bool)) error {
+	err := l.files.Walk(ctx, dir, func(found driver.FileInfo) error {
+		if found.IsDir() && !visit(found.Path()) {
+			return driver.ErrSkipDir
+		}
+		return nil
+	})
+	if missing, ok := errors.AsType[driver.PathNotFoundError](err); ok && missing.Path == dir {
+		return nil
+	}
+	return err
+}
+
 // repositories returns the names of all repositories. Names may be nested, such as a/b and a/b/c.
-func (l layout) repositories() (names []string, err error) {
-	root := l.in("", "")
-	err = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
-		if err != nil || !e.IsDir() || !strings.HasPrefix(e.Name(), "_") {
-			return unlessMissing(err)
-		}
-		name, err := filepath.Rel(root, filepath.Dir(path))
-		if err != nil {
-			return err
-		}
-		if name = filepath.ToSlash(name); len(names) == 0 || names[len(names)-1] != name {
+func (l layout) repositories(ctx context.Context) (names []string, err error) {
+	err = l.walk(ctx, repositoriesDir, func(folder string) bool {
+		name, _, found := strings.Cut(strings.TrimPrefix(folder, repositoriesDir+"/"), "/_")
+		if found {
 			names = append(names, name)
 		}
-		return filepath.SkipDir
+		return !found
+	})
+	return slices.Compact(names), err
+}
+
+// images returns builtin.Images.Names.
+func (l layout) images(ctx context.Context) (names []string, err error) {
+	err = l.walk(ctx, repositoriesDir, func(folder string) bool {
+		name, tag, found := strings.Cut(strings.TrimPrefix(folder, repositoriesDir+"/"), "/"+tagsDir+"/")
+		if found && subjectOf(tag) == "" && !strings.HasSuffix(tag, modelPackSuffix) {
+			names = append(names, name+":"+tag)
+		}
+		_, inside, _ := strings.Cut(folder, "/_")
+		return strings.HasPrefix(tagsDir, "_"+inside)
 	})
 	return names, err
 }
 
-// images returns builtin.Images.Names.
-func (l layout) images() (names []string, err error) {
-	repositories, err := l.repositories()
-	if err != nil {
-		return nil, err
-	}
-	for _, repository := range repositories {
-		folders, err := below(l.in(repository, tagsDir), 1)
-		if err != nil {
-			return nil, err
+// below returns the folders that are depth levels below dir.
+func (l layout) below(ctx context.Context, dir string, depth int) (folders []string, err error) {
+	err = l.walk(ctx, dir, func(folder string) bool {
+		if strings.Count(strings.TrimPrefix(folder, dir), "/") < depth {
+			return true
 		}
-		for _, folder := range folders {
-			if tag := filepath.Base(folder); subjectOf(tag) == "" && !strings.HasSuffix(tag, modelPackSuffix) {
-				names = append(names, repository+":"+tag)
-			}
-		}
-	}
-	return names, nil
+		folders = append(folders, folder)
+		return false
+	})
+	return folders, err
 }
 
-// below returns the paths that are depth levels below dir. Unlike filepath.Glob, it reports errors: a folder that
-// cannot be read must not look empty.
-func below(dir string, depth int) (paths []string, err error) {
-	if depth == 0 {
-		return []string{dir}, nil
-	}
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return nil, unlessMissing(err)
-	}
-	for _, e := range entries {
-		if !e.IsDir() {
-			continue
+var linkFolder = regexp.MustCompile(`/(?:` + layersDir + `|` + revisionsDir + `)/(sha\d+)/([0-9a-f]{64,})$`)
+
+// links returns the blobs and manifests that are linked below dirs, by the folders of their links.
+// It takes each digest from the folder's name, which saves a request.
+func (l layout) links(ctx context.Context, dirs ...string) (links map[string]digest.Digest, err error) {
+	links = map[string]digest.Digest{}
+	visit := func(folder string) bool {
+		parts := linkFolder.FindStringSubmatch(folder)
+		if parts != nil {
+			links[folder] = digest.Digest(parts[1] + ":" + parts[2])
 		}
-		more, err := below(filepath.Join(dir, e.Name()), depth-1)
-		if err != nil {
-			return nil, err
-		}
-		paths = append(paths, more...)
+		return parts == nil && path.Base(folder) != uploadsDir && !strings.HasSuffix(folder, "/"+tagsDir)
 	}
-	return paths, nil
+	for _, dir := range dirs {
+		err = errors.Join(err, l.walk(ctx, dir, visit))
+	}
+	return links, err
 }
 
-// readLinks returns the digests of the links that are depth folders below dir, by these folders. linkName is the link's
-// path in such a folder. The digest is "" if a crash has left a folder without its link.
-func readLinks(dir string, depth int, linkName string) (map[string]digest.Digest, error) {
-	folders, err := below(dir, depth)
+// tags returns what the tags of a repository name, by their folders. The digest is "" if a crash has
+// left a folder without its link.
+func (l layout) tags(ctx context.Context, repository string) (map[string]digest.Digest, error) {
+	folders, err := l.below(ctx, l.in(repository, tagsDir), 1)
 	if err != nil {
 		return nil, err
 	}
 	links := make(map[string]digest.Digest, len(folders))
 	for _, folder := range folders {
-		raw, err := os.ReadFile(filepath.Join(folder, linkName))
-		if errors.Is(err, fs.ErrNotExist) {
+		raw, err := l.files.GetContent(ctx, path.Join(folder, currentLink))
+		if isMissing(err) {
 			links[folder] = ""
 			continue
 		}
@@ -132,42 +150,59 @@ func readLinks(dir string, depth int, linkName string) (map[string]digest.Digest
 			links[folder], err = digest.Parse(string(raw))
 		}
 		if err != nil {
-			return nil, &fs.PathError{Op: "read the link in", Path: folder, Err: err}
+			return nil, fmt.Errorf("read the link in %s: %w", folder, err)
 		}
 	}
 	return links, nil
 }
 
 // bytesOf returns the size of the blobs and unfinished uploads of a repository.
-func (l layout) bytesOf(repository string) (size int64, err error) {
-	links, err := readLinks(l.in(repository, layersDir), 2, "link")
+func (l layout) bytesOf(ctx context.Context, repository string) (sum int64, err error) {
+	links, err := l.links(ctx, l.in(repository, layersDir))
 	if err != nil {
 		return 0, err
 	}
-	files, err := below(l.in(repository, uploadsDir), 1)
+	folders, err := l.below(ctx, l.in(repository, uploadsDir), 1)
 	if err != nil {
 		return 0, err
-	}
-	for i := range files {
-		files[i] = filepath.Join(files[i], "data")
 	}
 	for _, d := range links {
-		if d != "" {
-			files = append(files, l.blob(d))
-		}
+		folders = append(folders, path.Dir(l.blob(d)))
 	}
-	for _, name := range files {
-		if info, err := os.Stat(name); err == nil {
-			size += info.Size()
-		} else if !errors.Is(err, fs.ErrNotExist) { // an upload may just have ended
+	for _, folder := range folders {
+		size, err := l.sizeOf(ctx, folder)
+		if err != nil {
 			return 0, err
 		}
+		sum += size
 	}
-	return size, nil
+	return sum, nil
 }
 
+// sizeOf returns the size of the blob or upload in a folder, or 0: an upload may just have ended.
+func (l layout) sizeOf(ctx context.Context, folder string) (int64, error) {
+	if l.bucket != nil {
+		return l.bucket.Size(folder + "/data"), nil
+	}
+	info, err := l.files.Stat(ctx, folder+"/data")
+	if err != nil {
+		return 0, unlessMissing(err)
+	}
+	return info.Size(), nil
+}
+
+// checkOwner is bucket.Bucket.CheckOwner. A volume attaches to one node at a time.
+func (l layout) checkOwner(ctx context.Context) error {
+	if l.bucket == nil {
+		return nil
+	}
+	return l.bucket.CheckOwner(ctx)
+}
+
+func isMissing(err error) bool { return errors.As(err, new(driver.PathNotFoundError)) }
+
 func unlessMissing(err error) error {
-	if errors.Is(err, fs.ErrNotExist) {
+	if isMissing(err) {
 		return nil
 	}
 	return err

@@ -1,21 +1,18 @@
 package server
 
 import (
+	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net/http"
-	"os"
-	"path/filepath"
+	"path"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 )
 
@@ -46,34 +43,27 @@ type reservationKey struct{ repository, tag string }
 // reservations decides which uploads fit. Each reservation is a file, so that it outlasts a restart.
 type reservations struct {
 	layout layout
-	room   func() (int64, error)
+	space
 
 	mu  sync.Mutex
 	all map[reservationKey]*reservation
 }
 
-func loadReservations(l layout, room func() (int64, error), now time.Time) (*reservations, error) {
-	r := &reservations{layout: l, room: room, all: map[reservationKey]*reservation{}}
-	if err := os.MkdirAll(l.reservations(), 0o755); err != nil {
+func loadReservations(ctx context.Context, l layout, free space, now time.Time) (*reservations, error) {
+	r := &reservations{layout: l, space: free, all: map[reservationKey]*reservation{}}
+	names, err := l.files.List(ctx, reservationsDir)
+	if unlessMissing(err) != nil {
 		return nil, err
 	}
-	if err := disk.RemoveUnfinished(l.reservations()); err != nil {
-		return nil, err
-	}
-	entries, err := os.ReadDir(l.reservations())
-	if err != nil {
-		return nil, err
-	}
-	for _, e := range entries {
-		name := filepath.Join(l.reservations(), e.Name())
-		raw, err := os.ReadFile(name)
+	for _, name := range names {
+		raw, err := l.files.GetContent(ctx, name)
 		if err != nil {
 			return nil, err
 		}
 		found := &reservation{used: now}
 		if json.Unmarshal(raw, found) == nil && name == r.fileOf(found.key()) {
 			r.all[found.key()] = found
-		} else if err := os.Remove(name); err != nil { // its upload starts again
+		} else if err := l.files.Delete(ctx, name); err != nil { // its upload starts again
 			return nil, err
 		}
 	}
@@ -83,29 +73,29 @@ func loadReservations(l layout, room func() (int64, error), now time.Time) (*res
 func (r *reservation) key() reservationKey { return reservationKey{r.Repository, r.Tag} }
 
 func (r *reservations) fileOf(key reservationKey) string {
-	return filepath.Join(r.layout.reservations(), fmt.Sprintf("%x.json", sha256.Sum256([]byte(key.repository+":"+key.tag))))
+	return path.Join(reservationsDir, fmt.Sprintf("%x.json", sha256.Sum256([]byte(key.repository+":"+key.tag))))
 }
 
 // noRoom returns the refusal for something that does not fit.
-func noRoom(what string) error {
-	return &refusal{http.StatusInsufficientStorage, "DENIED", what + ": delete models, raise the Helm value " + builtin.SizeValue +
-		" (on the disk of a node, set registry.storage.className), lower registry.keepFree, or name a registry in spec.targets.registries"}
+func (s space) noRoom(what string) error {
+	return &refusal{http.StatusInsufficientStorage, "DENIED", what + ": delete models, " + s.advice +
+		", or name a registry in spec.targets.registries"}
 }
 
 // checkRoom returns a refusal if size more bytes may not be stored.
 func (r *reservations) checkRoom(size int64) error {
 	room, err := r.room()
 	if err == nil && size > room {
-		return noRoom("its disk is full")
+		return r.noRoom(r.full)
 	}
 	return err
 }
 
 // reserve adds or renews a reservation for size bytes, including those that it has received already.
-func (r *reservations) reserve(key reservationKey, size int64, now time.Time) error {
+func (r *reservations) reserve(ctx context.Context, key reservationKey, size int64, now time.Time) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	stored, err := r.layout.bytesOf(key.repository)
+	stored, err := r.layout.bytesOf(ctx, key.repository)
 	if err != nil {
 		return err
 	}
@@ -117,18 +107,18 @@ func (r *reservations) reserve(key reservationKey, size int64, now time.Time) er
 			"the namespace has %d unfinished uploads: finish them, or delete their ModelDistributions", maxReservations)}
 	}
 	next.Until = next.Start + size + size/metadataShare
-	room, err := r.roomBesides(key)
+	room, err := r.roomBesides(ctx, key)
 	if err != nil {
 		return err
 	}
 	if missing := next.Until - stored; missing > max(room, 0) {
-		return noRoom(fmt.Sprintf("the model needs %s, and there is room for %s", table.Bytes(missing), table.Bytes(max(room, 0))))
+		return r.noRoom(fmt.Sprintf("the model needs %s, and there is room for %s", table.Bytes(missing), table.Bytes(max(room, 0))))
 	}
 	raw, err := json.Marshal(next)
 	if err != nil {
 		return err
 	}
-	if err := disk.WriteFile(r.fileOf(key), raw, 0o644); err != nil {
+	if err := r.layout.files.PutContent(ctx, r.fileOf(key), raw); err != nil {
 		return err
 	}
 	r.all[key] = next
@@ -147,13 +137,13 @@ func (r *reservations) countNeighbours(repository string) (n int) {
 }
 
 // roomBesides returns the room that the other reservations leave; r.mu is held.
-func (r *reservations) roomBesides(key reservationKey) (int64, error) {
+func (r *reservations) roomBesides(ctx context.Context, key reservationKey) (int64, error) {
 	var awaited int64
 	for other, reserved := range r.all {
 		if other == key {
 			continue
 		}
-		stored, err := r.layout.bytesOf(other.repository)
+		stored, err := r.layout.bytesOf(ctx, other.repository)
 		if err != nil {
 			return 0, err
 		}
@@ -164,14 +154,14 @@ func (r *reservations) roomBesides(key reservationKey) (int64, error) {
 }
 
 // end removes a reservation, if it exists.
-func (r *reservations) end(key reservationKey) error {
+func (r *reservations) end(ctx context.Context, key reservationKey) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.remove(key)
+	return r.remove(ctx, key)
 }
 
-func (r *reservations) remove(key reservationKey) error {
-	if err := os.Remove(r.fileOf(key)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+func (r *reservations) remove(ctx context.Context, key reservationKey) error {
+	if err := r.layout.files.Delete(ctx, r.fileOf(key)); unlessMissing(err) != nil {
 		return err
 	}
 	delete(r.all, key)
@@ -190,12 +180,12 @@ func (r *reservations) noteUse(repository string, now time.Time) {
 }
 
 // expire removes the reservations that were not used for reservationTime, and reports whether there were any.
-func (r *reservations) expire(now time.Time) (removed bool, err error) {
+func (r *reservations) expire(ctx context.Context, now time.Time) (removed bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for key, reserved := range r.all {
 		if now.Sub(reserved.used) > reservationTime {
-			removed, err = true, errors.Join(err, r.remove(key))
+			removed, err = true, errors.Join(err, r.remove(ctx, key))
 		}
 	}
 	return removed, err
@@ -214,19 +204,20 @@ func (r *reservations) repositories() map[string]bool {
 
 // serveReservation answers registry.Repository.Reserve and EndReservation.
 func (s *Server) serveReservation(w http.ResponseWriter, r *http.Request, to target) (err error) {
+	ctx := context.WithoutCancel(r.Context()) // a client that leaves must not end a collection
 	key := reservationKey{to.repository, to.tag}
 	switch r.Method {
 	case http.MethodDelete:
-		err = s.reservations.end(key)
+		err = s.reservations.end(ctx, key)
 		s.noteGarbage()
 	case http.MethodPut:
 		size, parseErr := strconv.ParseInt(r.URL.Query().Get("bytes"), 10, 64)
 		if parseErr != nil || size < 0 || size > maxReservedBytes {
 			return &refusal{http.StatusBadRequest, "SIZE_INVALID", "give the size of the image as ?bytes=NUMBER, up to 1 PiB"}
 		}
-		s.collectIfDue() // a model that was just deleted must not count
+		s.collectIfDue(ctx) // a model that was just deleted must not count
 		s.links.RLock()
-		err = s.reservations.reserve(key, size, time.Now())
+		err = s.reservations.reserve(ctx, key, size, time.Now())
 		s.links.RUnlock()
 	default:
 		return &refusal{http.StatusMethodNotAllowed, "UNSUPPORTED", "a reservation takes PUT and DELETE"}

@@ -8,6 +8,7 @@
 //	signing.go       a login of `shoal sign` only adds signatures
 //	reservations.go  an image that does not fit is refused before its upload
 //	collect.go       what no tag leads to is deleted while the registry runs
+//	storage.go       the images are in a volume or in a bucket
 //
 // It has no credentials for Kubernetes: it asks the hub about each login.
 package server
@@ -21,17 +22,17 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/distribution/distribution/v3/registry/handlers"
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/singleflight"
 
 	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/builtin/bucket"
 	"github.com/shoal-project/shoal/internal/builtin/distributionapp"
-	"github.com/shoal-project/shoal/internal/disk/format"
 	"github.com/shoal-project/shoal/internal/pullapi"
 )
 
@@ -41,6 +42,8 @@ type Config struct {
 	Dir string
 	// Room returns how many more bytes may be stored in Dir. It is called often.
 	Room func() (int64, error)
+	// Bucket has the images instead, unless it is nil. New copies those of Dir there, if that is set.
+	Bucket *bucket.Config
 	// Logins checks user names and passwords.
 	Logins Logins
 	// Registerer and Log may be nil.
@@ -63,39 +66,51 @@ type Server struct {
 	signing sync.Mutex
 	// hasGarbage means that a collection is due, and collectFailed that the last one has failed.
 	hasGarbage, collectFailed atomic.Bool
-	manifests                 chan struct{} // each manifest that is being written holds an element
+	// changed has the names of the repositories that were written since their last collection.
+	changed sync.Map
+	// unchecked are repositories in which an earlier run may have left garbage. hasLooseBlobs means
+	// that a blob may have lost its last link. links guards both.
+	unchecked     []string
+	hasLooseBlobs bool
+	// Each manifest that is being written holds an element, and so does each chunk for a bucket.
+	manifests, chunks chan struct{}
+	commits           singleflight.Group // by the path of the upload
 }
 
-var marker = format.Marker{Name: format.File, Version: 1}
+// maxChunkWrites bounds the memory for uploads to a bucket. Each holds a part of 30 MiB.
+const maxChunkWrites = 8
 
 // maxManifestWrites bounds the memory for manifests, which distribution holds whole. Each has up to 4 MiB.
 const maxManifestWrites = 4
 
-// New opens the registry's folder. The error wraps format.ErrNewer if a newer release has written it.
+// New opens the registry's storage. The error wraps format.ErrNewer if a newer release has written it.
 func New(ctx context.Context, cfg Config) (*Server, error) {
-	if cfg.Dir == "" || cfg.Room == nil || cfg.Logins == nil {
-		return nil, errors.New("registry: Config needs Dir, Room and Logins")
+	if cfg.Bucket == nil && (cfg.Dir == "" || cfg.Room == nil) || cfg.Logins == nil {
+		return nil, errors.New("registry: Config needs Logins, and Bucket or Dir and Room")
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 	s := &Server{
-		cfg: cfg, run: rand.Text(), layout: layout(cfg.Dir), logins: newLoginCache(cfg.Logins),
-		manifests: make(chan struct{}, maxManifestWrites),
+		cfg: cfg, run: rand.Text(), logins: newLoginCache(cfg.Logins),
+		manifests: make(chan struct{}, maxManifestWrites), chunks: make(chan struct{}, maxChunkWrites),
+		hasLooseBlobs: true, // a collection may have been interrupted
 	}
-	err := marker.Check(cfg.Dir)
+	open := s.openVolume
+	if cfg.Bucket != nil {
+		open = s.openBucket
+	}
+	free, err := open(distributionapp.WithLogger(ctx, cfg.Log))
 	if err != nil {
 		return nil, err
 	}
-	if s.reservations, err = loadReservations(s.layout, cfg.Room, time.Now()); err != nil {
+	if s.reservations, err = loadReservations(ctx, s.layout, free, time.Now()); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(marker.Claim(cfg.Dir), s.registerMetrics()); err != nil {
-		return nil, err
+	if s.unchecked, err = s.layout.repositories(ctx); err != nil { // the others can still be served
+		cfg.Log.ErrorContext(ctx, "cannot look for garbage in all repositories", "error", err)
 	}
-	s.noteGarbage() // a collection may have been interrupted
-	s.app, err = distributionapp.New(distributionapp.WithLogger(ctx, cfg.Log), cfg.Dir)
-	return s, err
+	return s, s.registerMetrics()
 }
 
 func (s *Server) registerMetrics() error {
@@ -105,7 +120,7 @@ func (s *Server) registerMetrics() error {
 	return s.cfg.Registerer.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "shoal_registry_room_bytes", Help: "How much more the built-in registry may store.",
 	}, func() float64 {
-		room, _ := s.cfg.Room() // 0 if the disk fails
+		room, _ := s.reservations.room() // 0 if the disk fails
 		return float64(max(room, 0))
 	}))
 }
@@ -141,6 +156,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // serve answers a request. If it returns an error, nothing was sent yet.
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
+	ctx := r.Context()
 	who, err := s.identify(r)
 	if err != nil {
 		return err
@@ -150,17 +166,20 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if who.role == "" {
-		if err := s.layout.checkVersion(who.grant, r.Method, to); err != nil {
+		if err := s.layout.checkVersion(ctx, who.grant, r.Method, to); err != nil {
 			return err
 		}
 	}
 	switch to.kind {
 	case kindStatus:
+		if err := s.layout.checkOwner(ctx); err != nil {
+			return err
+		}
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(builtin.Status{Run: s.run}) // an error means that the client is gone
 		return nil
 	case kindImages:
-		return s.sendImages(w)
+		return s.sendImages(ctx, w)
 	case kindReservation:
 		return s.serveReservation(w, r, to)
 	}
@@ -176,8 +195,8 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 	return s.serveWrite(w, r, who, to)
 }
 
-func (s *Server) sendImages(w http.ResponseWriter) error {
-	names, err := s.layout.images()
+func (s *Server) sendImages(ctx context.Context, w http.ResponseWriter) error {
+	names, err := s.layout.images(ctx)
 	if err != nil {
 		return err
 	}
@@ -186,44 +205,32 @@ func (s *Server) sendImages(w http.ResponseWriter) error {
 	return nil
 }
 
-// sendBlob sends a blob from its file. If it cannot, it writes nothing, and distribution says why. distribution itself
-// takes 4 MiB of memory for each request, and mirrors and copies read many ranges at once.
-func (s *Server) sendBlob(w http.ResponseWriter, r *http.Request, to target) (sent bool) {
-	if !s.layout.hasLayer(to.repository, to.blob) {
-		return false
-	}
-	file, err := os.Open(s.layout.blob(to.blob))
-	if err != nil {
-		return false
-	}
-	defer file.Close()
-	info, err := file.Stat()
-	if err != nil {
-		return false
-	}
-	pullapi.HeadBlob(w, to.blob, info.Size()) // only sets headers; ServeContent corrects the length of a range
-	http.ServeContent(w, r, "", time.Time{}, file)
-	return true
-}
-
 func isRead(method string) bool { return method == http.MethodGet || method == http.MethodHead }
 
 // serveWrite passes a request that changes a repository to distribution.
 func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, who caller, to target) error {
+	// A bucket may copy a large layer for longer than a client waits. So only a broken body cancels.
+	clientLeft := r.Context().Done()
+	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
+	defer cancel()
+	r = r.WithContext(ctx)
 	if r.Method != http.MethodDelete {
 		if err := s.reservations.checkRoom(max(r.ContentLength, 0)); err != nil {
 			return err
 		}
-		r.Body = &guardedBody{ReadCloser: r.Body, connection: http.NewResponseController(w), checkRoom: s.reservations.checkRoom}
+		r.Body = &guardedBody{
+			ReadCloser: r.Body, connection: http.NewResponseController(w),
+			checkRoom: s.reservations.checkRoom, cancel: cancel,
+		}
 		s.reservations.noteUse(to.repository, time.Now())
 	}
-	if to.kind == kindManifest {
+	if slots := s.slotsFor(r, to); slots != nil {
 		select {
-		case s.manifests <- struct{}{}:
-		case <-r.Context().Done():
-			return &refusal{http.StatusServiceUnavailable, "UNAVAILABLE", "too many manifests are being written: try again"}
+		case slots <- struct{}{}:
+		case <-clientLeft:
+			return &refusal{http.StatusServiceUnavailable, "UNAVAILABLE", "too much is being written: try again"}
 		}
-		defer func() { <-s.manifests }()
+		defer func() { <-slots }()
 	}
 	if r.Method != http.MethodPatch { // it only appends to its own upload, and may take hours
 		s.links.RLock()
@@ -236,15 +243,42 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, who caller, 
 		}
 		s.signing.Lock()
 		defer s.signing.Unlock()
-		if err := s.layout.checkOnlyAdds(who, to, next); err != nil {
+		if err := s.layout.checkOnlyAdds(ctx, who, to, next); err != nil {
 			return err
 		}
 	}
-	s.app.ServeHTTP(w, r)
+	if r.Method == http.MethodPut && to.kind == kindUpload {
+		s.commitUpload(w, r)
+	} else {
+		s.app.ServeHTTP(w, r)
+	}
+	s.noteChange(to.repository)
 	if r.Method == http.MethodDelete {
 		s.noteGarbage()
 	}
 	return nil
+}
+
+// slotsFor returns what limits such requests, or nil if they need little memory.
+func (s *Server) slotsFor(r *http.Request, to target) chan struct{} {
+	switch {
+	case to.kind == kindManifest:
+		return s.manifests
+	case s.cfg.Bucket != nil && r.ContentLength != 0:
+		return s.chunks
+	}
+	return nil
+}
+
+// commitUpload lets a repeated commit wait for the first one. Its client then finds the blob.
+func (s *Server) commitUpload(w http.ResponseWriter, r *http.Request) {
+	for served := false; !served; {
+		_, _, _ = s.commits.Do(r.URL.Path, func() (any, error) {
+			s.app.ServeHTTP(w, r)
+			served = true
+			return nil, nil
+		})
+	}
 }
 
 const (
@@ -260,6 +294,8 @@ type guardedBody struct {
 	connection *http.ResponseController
 	checkRoom  func(size int64) error
 	left       int // until the next check
+	// cancel keeps a bucket from storing the rest of a broken body: no part can follow a short one.
+	cancel func()
 }
 
 // Read implements io.Reader.
@@ -277,6 +313,8 @@ func (b *guardedBody) Read(p []byte) (int, error) {
 	b.left -= n
 	if errors.Is(err, io.EOF) { // after a restart, distribution hashes the whole upload before it answers
 		_ = b.connection.SetReadDeadline(time.Time{}) // it has worked above
+	} else if err != nil {
+		b.cancel()
 	}
 	return n, err
 }

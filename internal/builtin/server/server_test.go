@@ -23,10 +23,12 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/builtin/bucket"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/disk/format"
 	"github.com/shoal-project/shoal/internal/oci/sigformat"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/s3store"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source/folder"
@@ -40,6 +42,9 @@ type fixture struct {
 	capacity atomic.Int64
 	server   atomic.Pointer[Server]
 	addr     string
+	// store and bucket are nil for a registry on a volume.
+	store  *s3store.Server
+	bucket *bucket.Config
 	// before is called before each request, unless it is nil.
 	before atomic.Pointer[func(*http.Request)]
 }
@@ -72,7 +77,7 @@ func must(t testing.TB, err error) {
 
 func (f *fixture) config() Config {
 	return Config{
-		Dir: f.dir, Room: func() (int64, error) { return f.capacity.Load() - f.stored(), nil },
+		Bucket: f.bucket, Dir: f.dir, Room: func() (int64, error) { return f.capacity.Load() - f.stored(), nil },
 		Logins: func(_ context.Context, user, password string) (builtin.Grant, error) {
 			if password != "right" {
 				return builtin.Grant{}, ErrRefused
@@ -96,6 +101,9 @@ func (f *fixture) restart() {
 
 // stored returns the size of all blobs and uploads.
 func (f *fixture) stored() (size int64) {
+	if f.store != nil {
+		return f.store.Bytes("/data")
+	}
 	_ = filepath.WalkDir(f.dir, func(_ string, e fs.DirEntry, err error) error { // files come and go
 		if err == nil && e.Name() == "data" {
 			if info, err := e.Info(); err == nil {
@@ -112,7 +120,7 @@ func (f *fixture) collect() {
 	s := f.server.Load()
 	s.links.Lock()
 	s.links.Unlock() //nolint:staticcheck // it only waits
-	s.collectIfDue()
+	s.collectIfDue(f.t.Context())
 }
 
 func (f *fixture) issue(id certs.Identity) *certs.Bundle {
@@ -269,7 +277,7 @@ func TestWhoUsesTheRegistry(t *testing.T) {
 func TestRangesNeedLittleMemory(t *testing.T) {
 	f := newFixture(t)
 	layer := f.push("a", "v1", 1).Image.Layers[0].Digest
-	content, err := os.ReadFile(f.server.Load().layout.blob(layer))
+	content, err := os.ReadFile(f.dir + f.server.Load().layout.blob(layer))
 	must(t, err)
 	const requests, length = 50, 1000
 	var before, after runtime.MemStats

@@ -2,12 +2,12 @@ package server
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
-	"os"
-	"path/filepath"
+	"path"
 	"slices"
 
 	"github.com/opencontainers/go-digest"
@@ -55,12 +55,12 @@ func peekSignatureList(r *http.Request) (list signatureList, err error) {
 
 // checkOnlyAdds returns an error if next lacks an entry of the list that has the tag now. That also holds for the hub,
 // which may have read the list before somebody signed. A signing login may not change an entry either.
-func (l layout) checkOnlyAdds(who caller, to target, next signatureList) error {
+func (l layout) checkOnlyAdds(ctx context.Context, who caller, to target, next signatureList) error {
 	signs := who.grant.Signs != ""
 	if who.role == "" && !signs {
 		return nil // an upload owns its version
 	}
-	now, err := l.readSignatureList(to)
+	now, err := l.readSignatureList(ctx, to)
 	if err != nil {
 		return unlessMissing(err)
 	}
@@ -92,8 +92,8 @@ func changesEntry(now, next []ocispec.Descriptor) bool {
 // signatureList is the manifest or index under one of the two tags.
 type signatureList struct{ Layers, Manifests []ocispec.Descriptor }
 
-func (l layout) readSignatureList(to target) (list signatureList, err error) {
-	link, err := os.ReadFile(filepath.Join(l.in(to.repository, tagsDir), to.tag, currentLink))
+func (l layout) readSignatureList(ctx context.Context, to target) (list signatureList, err error) {
+	link, err := l.files.GetContent(ctx, path.Join(l.in(to.repository, tagsDir), to.tag, currentLink))
 	if err != nil {
 		return list, err
 	}
@@ -101,7 +101,7 @@ func (l layout) readSignatureList(to target) (list signatureList, err error) {
 	if err != nil {
 		return list, fmt.Errorf("tag %s: %w", to.tag, err)
 	}
-	raw, err := os.ReadFile(l.blob(d))
+	raw, err := l.files.GetContent(ctx, l.blob(d))
 	if err == nil {
 		err = jsonlimit.Unmarshal(raw, &list, jsonlimit.InManifest)
 	}

@@ -68,7 +68,7 @@ func TestSignaturesLiveAsLongAsTheirImage(t *testing.T) {
 	key.SignLegacy(t, from, d)
 	f.before.Store(new(func(*http.Request) {
 		f.server.Load().noteGarbage()
-		f.server.Load().collectIfDue()
+		f.server.Load().collectIfDue(t.Context())
 	}))
 	if n, err := publish.CopySignatures(wait.Context(t), from, f.open("hub", "a/model"), d); n != 2 || err != nil {
 		t.Fatalf("copied %d: %v", n, err)

@@ -29,9 +29,9 @@ func (f *fixture) wantShards(n int64) {
 }
 
 // TestDeletionFreesSpace: layers go with the last image that has them, in any repository.
-func TestDeletionFreesSpace(t *testing.T) {
-	t.Parallel()
-	f := newFixture(t)
+func TestDeletionFreesSpace(t *testing.T) { inBothStorages(t, testDeletionFreesSpace) }
+
+func testDeletionFreesSpace(t *testing.T, f *fixture) {
 	first := f.push("a", "v1", 1, 2)
 	signature, err := oras.PackManifest(wait.Context(t), f.open("hub", "a/model"), oras.PackManifestVersion1_1, "application/vnd.example.signature",
 		oras.PackManifestOptions{Subject: &first.Image.Index})
@@ -53,7 +53,7 @@ func TestDeletionFreesSpace(t *testing.T) {
 	f.isComplete("b/model", "v1")
 	f.untag("b/model", "v1")
 	f.wantShards(0)
-	if names, err := layout(f.dir).repositories(); err != nil || len(names) > 0 {
+	if names, err := f.server.Load().layout.repositories(t.Context()); err != nil || len(names) > 0 {
 		t.Errorf("repositories are left: %v, %v", names, err)
 	}
 }
@@ -77,8 +77,9 @@ func TestCollectionDuringUpload(t *testing.T) {
 		if reserved.Load() {
 			for _, name := range []string{"a/model", "b/model"} {
 				for _, tag := range []string{"v1", "v1-modelpack"} {
-					_ = os.RemoveAll(filepath.Join(layout(f.dir).in(name, tagsDir), tag))
+					_ = os.RemoveAll(filepath.Join(f.dir, layout{}.in(name, tagsDir), tag))
 				}
+				f.server.Load().noteChange(name)
 			}
 			f.server.Load().noteGarbage()
 			f.collect()
@@ -130,9 +131,9 @@ func TestInterruptedUpload(t *testing.T) {
 	f.isComplete("a/model", "v1")
 }
 
-func TestAbandonedUpload(t *testing.T) {
-	t.Parallel()
-	f := newFixture(t)
+func TestAbandonedUpload(t *testing.T) { inBothStorages(t, testAbandonedUpload) }
+
+func testAbandonedUpload(t *testing.T, f *fixture) {
 	f.interrupt(newModel(t, 1, 2), "")
 	must(t, f.open("hub", "a/model").EndReservation(wait.Context(t), "v1"))
 	f.wantShards(0)
@@ -142,7 +143,7 @@ func TestAbandonedUpload(t *testing.T) {
 		after  time.Duration
 		shards int64
 	}{{reservationTime - time.Hour, 1}, {reservationTime + time.Hour, 0}} {
-		f.server.Load().tidy(time.Now().Add(c.after))
+		f.server.Load().tidy(t.Context(), time.Now().Add(c.after))
 		f.wantShards(c.shards)
 	}
 }
@@ -207,7 +208,7 @@ func TestManifestWithoutLink(t *testing.T) {
 	index := f.push("a", "v1", 1).Image.Index.Digest
 	must(t, f.open("hub", "a/model").Untag(wait.Context(t), "v1"+modelPackSuffix))
 	f.collect()
-	must(t, os.RemoveAll(filepath.Join(layout(f.dir).in("a/model", revisionsDir), "sha256", index.Encoded())))
+	must(t, os.RemoveAll(filepath.Join(f.dir, layout{}.in("a/model", revisionsDir), "sha256", index.Encoded())))
 	f.restart()
 	f.wantShards(1)
 }
@@ -218,7 +219,8 @@ func TestDamagedRepository(t *testing.T) {
 	f := newFixture(t)
 	image := f.push("a", "v1", 1).Image
 	f.push("b", "v1", 2)
-	must(t, os.WriteFile(layout(f.dir).blob(image.Index.Digest), []byte("{"), 0o600))
+	must(t, os.WriteFile(f.dir+layout{}.blob(image.Index.Digest), []byte("{"), 0o600))
+	f.server.Load().noteChange("a/model")
 	f.untag("b/model", "v1")
 	f.wantShards(1)
 	if !f.server.Load().collectFailed.Load() {

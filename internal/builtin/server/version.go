@@ -1,10 +1,10 @@
 package server
 
 import (
+	"context"
 	"fmt"
 	"net/http"
-	"os"
-	"path/filepath"
+	"path"
 
 	"github.com/opencontainers/go-digest"
 
@@ -18,14 +18,14 @@ import (
 const modelPackSuffix = "-modelpack"
 
 // checkVersion returns an error if a login would change a tag or a reservation of another version than its own.
-func (l layout) checkVersion(grant builtin.Grant, method string, to target) error {
+func (l layout) checkVersion(ctx context.Context, grant builtin.Grant, method string, to target) error {
 	if to.tag == "" || isRead(method) {
 		return nil
 	}
 	if grant.Signs != "" {
 		return checkSigningTag(grant, to.tag)
 	}
-	allowed, err := l.mayChange(grant, to)
+	allowed, err := l.mayChange(ctx, grant, to)
 	if allowed || err != nil {
 		return err
 	}
@@ -38,13 +38,13 @@ func (l layout) checkVersion(grant builtin.Grant, method string, to target) erro
 		"the login is for the version %s, and %s belongs to another one", grant.Tag, to.tag)}
 }
 
-func (l layout) mayChange(grant builtin.Grant, to target) (bool, error) {
+func (l layout) mayChange(ctx context.Context, grant builtin.Grant, to target) (bool, error) {
 	switch {
 	case to.kind == kindReservation:
 		return grant.Tag == "" || grant.Tag == to.tag, nil
 	case grant.Tag == "": // its version is not known, so it only adds tags
-		_, err := os.Stat(filepath.Join(l.in(to.repository, tagsDir), to.tag, currentLink))
-		return os.IsNotExist(err), unlessMissing(err)
+		_, err := l.files.GetContent(ctx, path.Join(l.in(to.repository, tagsDir), to.tag, currentLink))
+		return isMissing(err), unlessMissing(err)
 	case to.tag == grant.Tag || to.tag == grant.Tag+modelPackSuffix:
 		return true, nil
 	}
@@ -53,7 +53,7 @@ func (l layout) mayChange(grant builtin.Grant, to target) (bool, error) {
 		return false, nil
 	}
 	// A signature arrives before the tag of its image. So it may refer to anything that no other version has.
-	ofOthers, _, err := l.mark(to.repository, grant.Tag, grant.Tag+modelPackSuffix)
+	ofOthers, _, err := l.mark(ctx, to.repository, grant.Tag, grant.Tag+modelPackSuffix)
 	return err == nil && !ofOthers[subject], err
 }
 

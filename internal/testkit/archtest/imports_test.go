@@ -118,9 +118,10 @@ var libraries = []struct {
 	why       string
 }{
 	{"github.com/anacrolix/", []string{"swarm"}, "only swarm speaks BitTorrent"},
-	{"github.com/distribution/distribution/", []string{"internal/builtin/distributionapp", "internal/builtin/server", "internal/registryserver"}, "only the built-in registry, and that of demo and tests, run distribution"},
+	{"github.com/distribution/distribution/", []string{"internal/builtin/bucket", "internal/builtin/distributionapp", "internal/builtin/server", "internal/registryserver"}, "only the built-in registry, and that of demo and tests, run distribution"},
 	{"github.com/aliyun/credentials-go/", []string{"internal/cloud/acr"}, "its chain of credentials has problems that internal/cloud/acr works around"},
 	{"github.com/aliyun/aliyun-oss-go-sdk", []string{"model/source/oss"}, "only the source of OSS knows its SDK"},
+	{"github.com/aws/aws-sdk-go/", []string{"internal/builtin/bucket"}, "version 1 is there only for distribution's S3 driver"},
 	{"github.com/aws/", []string{"model/source/s3", "internal/cloud"}, "only the source of S3 signs as Amazon wants it, with the credentials of package cloud"},
 	{"github.com/Azure/", []string{"internal/cloud"}, "the libraries of Azure and Google only get tokens"},
 	{"cloud.google.com/", []string{"internal/cloud"}, "the libraries of Azure and Google only get tokens"},
