@@ -48,11 +48,12 @@ e2e: bin/shoal tools ## test on real clusters on this machine (as root)
 LLAMA := bin/llama
 HUB_LIBRARY := bin/hub-library
 PROMETHEUS := bin/prometheus
+THIRDPARTY := bin/thirdparty
 .PHONY: e2e-full
-e2e-full: bin/shoal tools $(LLAMA)/installed $(HUB_LIBRARY)/installed $(PROMETHEUS)/installed #: make e2e, with the long tests
+e2e-full: bin/shoal tools $(LLAMA)/installed $(HUB_LIBRARY)/installed $(PROMETHEUS)/installed $(THIRDPARTY)/installed #: make e2e, with the long tests
 	@command -v ninja >/dev/null || { apt-get update -qq && apt-get install -qq -y --no-install-recommends ninja-build; }
 	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_LLAMA=$(CURDIR)/$(LLAMA) SHOAL_E2E=full SHOAL_PROMETHEUS=$(CURDIR)/$(PROMETHEUS)/usr/bin \
-	  SHOAL_HUB_LIBRARY=$(CURDIR)/$(HUB_LIBRARY) $(GOTEST) -timeout 180m -parallel 3 -count 1 ./test/e2e $(ARGS)
+	  SHOAL_HUB_LIBRARY=$(CURDIR)/$(HUB_LIBRARY) SHOAL_THIRDPARTY=$(CURDIR)/$(THIRDPARTY) $(GOTEST) -timeout 180m -parallel 3 -count 1 ./test/e2e $(ARGS)
 
 # The package is only unpacked, because installing it would start a system service.
 $(PROMETHEUS)/installed:
@@ -250,7 +251,6 @@ $(KERNEL)/installed:
 # Tests push, copy and pull with real servers of other projects, and our imitation of Hugging Face with its own client.
 # Needs Debian, micromamba and npm. It needs root only if skopeo or the package lists are missing.
 # make test-thirdparty ARGS="-run TestProxy -v"
-THIRDPARTY := bin/thirdparty
 HUB_CLIENT := bin/hub-client
 AZURITE := bin/azurite
 FAKE_GCS := bin/fakegcs/fake-gcs-server

@@ -161,6 +161,19 @@ registry:
     size: ""
     # StorageClass of its volume. Empty: the default class of the cluster, else the disk of a node
     className: ""
+  bucket:
+    # Folder [in a bucket](../../docs/built-in-registry.md) that it uses instead of a volume, such as `s3://my-bucket/shoal`
+    url: ""
+    # Region of the bucket. Amazon S3 needs it
+    region: ""
+    # Address of a store other than Amazon S3, such as `https://s3.example.com`
+    endpoint: ""
+    # Secret in this namespace with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Empty: the role of the ServiceAccount `shoal-registry`
+    secret: ""
+    # How much it may store in the bucket. Empty: 10Ti
+    limit: ""
+    # Whether it first [copies the images of its volume](../../docs/built-in-registry.md#move-from-a-volume-to-a-bucket) to the bucket
+    copyVolume: false
   # How much of its volume it leaves free, as a share or in bytes. Empty: `peer.keepFree`. Use `1GiB` for a volume that nothing else uses
   keepFree: ""
   # Groups that may connect to it through the API server, to upload a folder or sign a model. Both also need the right to create ModelDistributions

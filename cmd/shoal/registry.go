@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoal-project/shoal/cmd/shoal/internal/daemon"
 	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/builtin/bucket"
 	"github.com/shoal-project/shoal/internal/builtin/server"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/disk"
@@ -22,6 +23,7 @@ type registryFlags struct {
 	daemon.Daemon
 	dir, hub string
 	keepFree keepFree
+	bucket   bucket.Config
 }
 
 func registryCommand() *cobra.Command {
@@ -38,9 +40,15 @@ The hub reads and writes with its certificate, and mirrors read with theirs. All
 		RunE:    func(cmd *cobra.Command, _ []string) error { return runRegistry(cmd.Context(), &f) },
 	}
 	fl := cmd.Flags()
-	fl.StringVar(&f.dir, "dir", "", "folder for the images (required)")
+	fl.StringVar(&f.dir, "dir", "", "folder for the images. With --bucket: a folder whose images are copied there first")
 	fl.StringVar(&f.hub, "hub", "", "address of the controller's --listen, https://HOST:PORT (required)")
 	fl.Var(&f.keepFree, "keep-free", keepFreeHelp)
+	fl.StringVar(&f.bucket.URL, "bucket", "", "store the images in s3://BUCKET/FOLDER, with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or a role")
+	fl.StringVar(&f.bucket.Endpoint, "bucket-endpoint", "", "address of the bucket's store, https://HOST[:PORT] (default: Amazon S3)")
+	fl.StringVar(&f.bucket.Region, "bucket-region", "", "region of the bucket (default: us-east-1)")
+	f.bucket.Limit = 10 << 40 // hundreds of usual models, and a bound for the bill
+	fl.Var((*size)(&f.bucket.Limit), "bucket-limit", "how much the registry may store in the bucket")
+	fl.StringVar(&f.bucket.Pod, "pod-uid", "", "UID of this Pod. A Pod never takes the bucket back from a later one")
 	f.Register(cmd, fmt.Sprintf("127.0.0.1:%d", builtin.Port))
 	return cmd
 }
@@ -48,18 +56,22 @@ The hub reads and writes with its certificate, and mirrors read with theirs. All
 func runRegistry(ctx context.Context, f *registryFlags) (err error) {
 	hub, hubErr := builtin.ParseAddress(f.hub)
 	switch {
-	case f.dir == "" || hubErr != nil:
-		return errors.New("--dir is needed, and --hub as https://HOST:PORT")
+	case f.dir == "" && f.bucket.URL == "" || hubErr != nil:
+		return errors.New("--bucket or --dir is needed, and --hub as https://HOST:PORT")
 	case f.Plaintext:
 		return errors.New("the registry knows the hub and the mirrors by their certificates: replace --plaintext by --certs")
 	}
 	if err := f.LoadIdentity(ctx, certs.Identity{Role: certs.Registry}); err != nil {
 		return err
 	}
-	registry, err := server.New(ctx, server.Config{
+	cfg := server.Config{
 		Dir: f.dir, Room: f.room, Logins: server.AskHub("https://"+hub, f.ClientTLS(certs.Controller)),
 		Registerer: f.Metrics, Log: f.Log,
-	})
+	}
+	if f.bucket.URL != "" {
+		cfg.Bucket = &f.bucket
+	}
+	registry, err := server.New(ctx, cfg)
 	if err != nil {
 		return err
 	}

@@ -44,6 +44,7 @@ annotations: {{- toYaml . | nindent 2 }}
 {{/* Whether a workload talks to registries, buckets and clouds: "true" or "". */}}
 {{- define "shoal.reachesOutside" -}}
 {{- if has (last .) (list "controller" "mirror" "jobs") }}true{{ end }}
+{{- if and (eq (last .) "registry") (((first .).Values.registry).bucket).url }}true{{ end }}
 {{- end }}
 
 {{/* The labels that the user adds to a Pod, as JSON. */}}

@@ -62,7 +62,7 @@ spec:
   {{- end }}
   {{- end }}
   egress:
-  {{- if has $component (list "tracker" "registry") }}
+  {{- if and (has $component (list "tracker" "registry")) (not (include "shoal.reachesOutside" (list $ $component))) }}
   - ports: # DNS, which listens on 5353 in OpenShift, and the controller
     - {protocol: UDP, port: 53}
     - {protocol: TCP, port: 53}

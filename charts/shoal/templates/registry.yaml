@@ -1,6 +1,24 @@
 {{- if include "shoal.hasRegistry" . }}
 {{- $labels := include "shoal.labels" (list . "registry") }}
 {{- $values := include "shoal.workload" (list . "registry") | fromJson }}
+{{- $bucket := $values.bucket | default dict }}
+{{- $hasVolume := or (not $bucket.url) $bucket.copyVolume }}
+{{- $annotations := dict "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" "certs" }}
+{{- $env := list }}
+{{- if $bucket.url }}
+{{- if not (or $bucket.region $bucket.endpoint) }}
+{{- fail "\n\nregistry.bucket.url needs registry.bucket.region for Amazon S3, or registry.bucket.endpoint for another store." }}
+{{- end }}
+{{- $_ := set $annotations "shoal.dev/storage" (empty $hasVolume | ternary "bucket" "volume-to-bucket") }}{{/* for the controller */}}
+{{- $env = list (dict "name" "POD_UID" "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.uid"))) }}
+{{- if $bucket.secret }}
+{{- range list "AWS_ACCESS_KEY_ID" "AWS_SECRET_ACCESS_KEY" }}
+{{- $env = append $env (dict "name" . "valueFrom" (dict "secretKeyRef" (dict "name" $bucket.secret "key" .))) }}
+{{- end }}
+{{- end }}
+{{- else if or $bucket.region $bucket.endpoint $bucket.secret $bucket.copyVolume }}
+{{- fail "\n\nThe values of registry.bucket need registry.bucket.url, such as s3://my-bucket/shoal." }}
+{{- end }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -73,11 +91,11 @@ spec:
     matchLabels: {{- include "shoal.selector" (list . "registry") | nindent 6 }}
   template:
     metadata:
-      {{- include "shoal.podMetadata" (list . (dict "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" "certs") "registry") | nindent 6 }}
+      {{- include "shoal.podMetadata" (list . $annotations "registry") | nindent 6 }}
     spec:
       serviceAccountName: shoal-registry
       {{- include "shoal.placement" (list . "registry") | nindent 6 }}
-      {{- if and .Values.member.enabled (not $values.affinity) }}
+      {{- if and $hasVolume .Values.member.enabled (not $values.affinity) }}
       affinity:
         podAffinity: # without a StorageClass, the peer of its node gives it a disk
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -95,8 +113,19 @@ spec:
         {{- include "shoal.restrictedContainer" . | nindent 8 }}
         args:
         - registry
+        {{- if $hasVolume }}
         - --dir=/var/lib/shoal/registry
         - --keep-free={{ $values.keepFree | default .Values.peer.keepFree }}
+        {{- end }}
+        {{- if $bucket.url }}
+        - --bucket={{ $bucket.url }}
+        - --pod-uid=$(POD_UID)
+        {{- range $name := list "endpoint" "region" "limit" }}
+        {{- with get $bucket $name }}
+        - --bucket-{{ $name }}={{ . }}
+        {{- end }}
+        {{- end }}
+        {{- end }}
         - --listen=:7077
         - --admin=:7079
         {{- include "shoal.metricsArgs" (list . "") | nindent 8 }}
@@ -104,27 +133,41 @@ spec:
         - --certs=/var/run/certs
         {{- include "shoal.issuerArgs" . | nindent 8 }}
         {{- include "shoal.extraArgs" (list . "registry") | nindent 8 }}
-        {{- include "shoal.env" (list . list "registry") | nindent 8 }}
+        {{- include "shoal.env" (list . $env "registry") | nindent 8 }}
         ports:
         - name: https
           containerPort: 7077
         - name: admin
           containerPort: 7079
         {{- include "shoal.metricsPorts" . | nindent 8 }}
+        {{- if $bucket.copyVolume }}{{/* it answers only after the copy, which may take hours */}}
+        {{- pick (include "shoal.probes" . | fromYaml) "readinessProbe" | toYaml | nindent 8 }}
+        {{- else }}
         {{- include "shoal.probes" . | nindent 8 }}
-        {{- /* It streams, and takes more CPU if the node has it. */}}
-        {{- include "shoal.resources" (list . "50m" "64Mi" "registry") | nindent 8 }}
+        {{- end }}
+        {{- /* It streams, and takes more CPU if the node has it. Uploads to a bucket need memory for their parts. */}}
+        {{- include "shoal.resources" (list . "50m" (empty $bucket.url | ternary "64Mi" "512Mi") "registry") | nindent 8 }}
         volumeMounts:
+        {{- if $hasVolume }}
         - name: images
           mountPath: /var/lib/shoal
+        {{- end }}
+        {{- if $bucket.url }}
+        {{- include "shoal.extraCAsMount" . | nindent 8 }}
+        {{- end }}
         - name: certs
           mountPath: /var/run/certs
         {{- include "shoal.issuerMount" . | nindent 8 }}
         {{- include "shoal.markerMount" . | nindent 8 }}
       volumes:
+      {{- if $hasVolume }}
       - name: images
         persistentVolumeClaim:
           claimName: shoal-registry # the controller creates it
+      {{- end }}
+      {{- if $bucket.url }}
+      {{- include "shoal.extraCAsVolume" . | nindent 6 }}
+      {{- end }}
       - name: certs # its own certificate, which must not be in backups of the volume
         emptyDir:
           medium: Memory

@@ -21,6 +21,9 @@ const (
 
 // describe returns what the statuses of ModelDistributions say about the volume.
 func describe(cfg Config, o objects) builtin.Storage {
+	if o.wantsStorage(inBucket) {
+		return builtin.Storage{Bound: true, Problem: describeMove(cfg, o)}
+	}
 	s := builtin.Storage{Bound: o.claim != nil && o.claim.Spec.VolumeName != "" && o.volume != nil, Problem: findProblem(cfg, o)}
 	if o.nodeTrouble() != "" && o.now.Sub(o.pod.CreationTimestamp.Time) > awayTime {
 		s.Problem, s.NodeAway = describeWait(cfg, o), true
@@ -93,7 +96,7 @@ func findProblem(cfg Config, o objects) string {
 		return fmt.Sprintf("its node %s runs no peer, which would give it a disk: set the Helm values registry.nodeSelector and "+
 			"registry.tolerations to nodes with peers, or set registry.storage.className", o.pod.Spec.NodeName)
 	}
-	return ""
+	return describeMove(cfg, o)
 }
 
 func hasDriver(node *storagev1.CSINode) bool {

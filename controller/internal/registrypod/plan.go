@@ -26,6 +26,8 @@ type objects struct {
 	claim *corev1.PersistentVolumeClaim
 	// volume is that of the claim. Without one, it is the volume on a node's disk.
 	volume *corev1.PersistentVolume
+	// hasUnusedClaim means that a registry in a bucket still has a claim. claim and volume are nil.
+	hasUnusedClaim bool
 	// node is the node of nodeName. drivers are its CSI drivers, while the Pod waits for the node's disk.
 	node    *corev1.Node
 	drivers *storagev1.CSINode
@@ -91,6 +93,9 @@ func plan(cfg Config, o objects) *step {
 	if o.set == nil {
 		return nil
 	}
+	if o.wantsStorage(inBucket) {
+		return replacePod(cfg, o)
+	}
 	for _, rule := range []func(Config, objects) *step{
 		replacePod, provideClaim, provideNodeDisk, keepRecord, keepNodeDisk, growClaim,
 	} {
@@ -107,7 +112,8 @@ func replacePod(_ Config, o objects) *step {
 	case o.pod == nil:
 		return nil
 	case o.pod.DeletionTimestamp != nil || o.pod.Spec.NodeName != "" && o.node == nil:
-		// Kubernetes would wait for ever for the kubelet of a lost node. The volume attaches to one node at a time.
+		// Kubernetes would wait for ever for the kubelet of a lost node. The volume attaches to one node at a time,
+		// and a bucket has one owner.
 		if o.pod.Spec.NodeName != "" && !kubeobjects.NodeIsReady(o.node) {
 			return &step{what: "delete the Pod from its lost node", remove: o.pod, force: true}
 		}

@@ -52,11 +52,27 @@ func TestPlan(t *testing.T) {
 		noPeers     change = func(c *Config, _ *objects) { c.HasPeers = false }
 		wantsFast   change = func(c *Config, _ *objects) { c.Class = "fast" }
 		larger      change = func(c *Config, _ *objects) { c.Size = resource.MustParse("1Ti") }
+		bucket      change = func(_ *Config, o *objects) {
+			o.set.Spec.Template.Annotations, o.claim, o.volume = map[string]string{storageAnnotation: inBucket}, nil, nil
+		}
+		copies change = func(_ *Config, o *objects) {
+			o.set.Spec.Template.Annotations = map[string]string{storageAnnotation: toBucket}
+		}
+		newPod change = func(_ *Config, o *objects) { o.pod.Annotations = o.set.Spec.Template.Annotations }
+		ready  change = func(_ *Config, o *objects) {
+			o.pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
+		}
 	)
 	for name, c := range map[string]struct {
 		changes                   []change
 		step, notDurable, problem string
 	}{
+		"in a bucket":        {changes: []change{bucket}},
+		"a bucket, no node":  {changes: []change{bucket, nodeGone}, step: "from its lost node"},
+		"an unused claim":    {changes: []change{bucket, func(_ *Config, o *objects) { o.hasUnusedClaim = true }}, problem: "only copy"},
+		"before the copy":    {changes: []change{inCloud, copies, ready}, problem: "is copying"},
+		"during the copy":    {changes: []change{inCloud, copies, newPod}, problem: "is copying"},
+		"after the copy":     {changes: []change{inCloud, copies, newPod, ready}, problem: "is complete"},
 		"on a node":          {notDurable: "no default StorageClass"},
 		"in a cloud":         {changes: []change{ofClass, inCloud}},
 		"a local class":      {changes: []change{ofClass, inCloud, local}, notDurable: "makes such volumes"},

@@ -5,6 +5,7 @@
 // succeeds even if the registry gets no volume.
 //
 // Only a volume on a node's disk is ever given up, and only if all its images can be had again. plan.go has the rules.
+// A registry in a bucket gets no volume, and one that it had stays untouched.
 package registrypod
 
 import (
@@ -138,6 +139,9 @@ func (k *Keeper) observe(ctx context.Context) (o objects, err error) {
 		volume = o.claim.Spec.VolumeName
 	}
 	o.volume, errs[3] = kubeobjects.Get[corev1.PersistentVolume](ctx, k.reader, "", volume)
+	if o.wantsStorage(inBucket) {
+		o.hasUnusedClaim, o.claim, o.volume = o.claim != nil, nil, nil
+	}
 	if node := o.nodeName(); node != "" {
 		o.node, errs[4] = kubeobjects.Get[corev1.Node](ctx, k.reader, "", node)
 		if o.onNodeDisk() && !o.isRunning() {
