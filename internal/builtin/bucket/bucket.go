@@ -20,6 +20,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/aws/aws-sdk-go/aws"
 	"github.com/aws/aws-sdk-go/aws/request"
 	"github.com/aws/aws-sdk-go/service/s3"
 	"github.com/distribution/distribution/v3/registry/storage/driver"
@@ -118,9 +119,19 @@ func connect(ctx context.Context, cfg Config) (*Bucket, error) {
 	}
 	// The driver always sends an ACL, which needs a further right. Objects are private without one.
 	client.Handlers.Build.PushBack(func(r *request.Request) { r.HTTPRequest.Header.Del("X-Amz-Acl") })
+	client.Handlers.Build.PushFront(dropEarlyStart)
 	return &Bucket{
 		Driver: d, cfg: cfg, client: client, name: parts[1], run: rand.Text(), sizes: map[string]int64{},
 	}, nil
+}
+
+// dropEarlyStart removes a start that lies before all keys of a list. The driver's Walk sends one,
+// and SeaweedFS 4.18 then lists nothing.
+func dropEarlyStart(r *request.Request) {
+	list, ok := r.Params.(*s3.ListObjectsV2Input)
+	if ok && aws.StringValue(list.StartAfter) < aws.StringValue(list.Prefix) {
+		list.StartAfter = nil
+	}
 }
 
 // claimFormat checks or writes the version. It refuses a folder with the objects of somebody else,

@@ -47,10 +47,13 @@ func (b *Bucket) setSize(name string, size int64) {
 
 // measure counts what earlier registries have stored, and drops the copies that they have begun.
 func (b *Bucket) measure(ctx context.Context) error {
-	err := b.Walk(ctx, imagesDir, func(found driver.FileInfo) error {
+	complete := false
+	err := b.Walk(ctx, "/", func(found driver.FileInfo) error {
 		folder, name := path.Split(found.Path())
 		switch {
 		case found.IsDir():
+		case found.Path() == ownerFile: // it comes after all images
+			complete = true
 		case name == startFile:
 			w, err := b.Writer(ctx, folder+dataFile, true) // no listing of objects shows its parts
 			if err == nil {
@@ -64,6 +67,9 @@ func (b *Bucket) measure(ctx context.Context) error {
 		}
 		return nil
 	})
+	if err == nil && !complete {
+		return errors.New("the list lacks objects, so images would look like garbage: use another store")
+	}
 	return errors.Join(err, b.abortUploads(ctx, blobsDir))
 }
 

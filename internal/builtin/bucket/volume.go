@@ -26,13 +26,13 @@ func (b *Bucket) CopyVolume(ctx context.Context, dir string) error {
 	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, e fs.DirEntry, err error) error {
 		name = "/" + name
 		switch {
-		case err != nil, e.IsDir(), !strings.HasPrefix(name, imagesDir), strings.Contains(name, inUploads):
+		case err != nil, e.IsDir(), !strings.HasPrefix(name, imagesDir):
 		case strings.HasSuffix(name, "/current/link"):
 			var link []byte
 			link, err = os.ReadFile(dir + name)
 			fmt.Fprintln(state, name, string(link))
 			tags = append(tags, name)
-		default:
+		case !strings.Contains(name, inUploads):
 			contents = append(contents, name)
 		}
 		return err

@@ -336,6 +336,23 @@ func TestUnusableBucket(t *testing.T) {
 	}
 }
 
+// TestEmptyLists: a store that begins to list nothing loses no image, and is refused at the next start.
+func TestEmptyLists(t *testing.T) {
+	t.Parallel()
+	f := newBucketFixture(t)
+	f.push("a", "v1", 1)
+	f.refuse(func(r *http.Request) bool {
+		if r.URL.Query().Has("max-keys") { // a deletion still finds its objects
+			r.URL.RawQuery += "&start-after=z"
+		}
+		return false
+	})
+	f.collect()
+	f.isComplete("a/model", "v1")
+	_, err := New(t.Context(), f.config())
+	wantError(t, err, "the list lacks objects")
+}
+
 // TestBucketWithRole gets credentials as a Pod does with EKS Pod Identity, for a whole bucket.
 func TestBucketWithRole(t *testing.T) {
 	agent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

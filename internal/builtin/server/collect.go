@@ -145,7 +145,7 @@ func (s *Server) unlinkGarbage(ctx context.Context, repository string) error {
 	unwanted := slices.Sorted(maps.Keys(links))
 	slices.Reverse(unwanted)
 	garbage := slices.Concat(staleTags, unwanted, []string{l.in(repository, uploadsDir)})
-	if len(wanted) == 0 {
+	if len(wanted) == 0 && l.bucket == nil { // only a volume has empty folders
 		garbage = append(garbage, l.in(repository, manifestsDir), l.in(repository, layersDir))
 	}
 	for _, folder := range garbage {

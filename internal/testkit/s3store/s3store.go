@@ -175,6 +175,9 @@ func (s *Server) continueUpload(out io.Writer, r *http.Request, body []byte) str
 
 func (s *Server) list(out io.Writer, query url.Values) {
 	prefix, after := query.Get("prefix"), max(query.Get("start-after"), query.Get("continuation-token"))
+	if after != "" && after < prefix {
+		return // as SeaweedFS 4.18 does, unlike S3
+	}
 	found := map[string]bool{}
 	for key := range s.objects {
 		rest, ok := strings.CutPrefix(key, prefix)
