@@ -146,7 +146,7 @@ spec:
         {{- include "shoal.probes" . | nindent 8 }}
         {{- end }}
         {{- /* It streams, and takes more CPU if the node has it. Uploads to a bucket need memory for their parts. */}}
-        {{- include "shoal.resources" (list . "50m" (empty $bucket.url | ternary "64Mi" "512Mi") "registry") | nindent 8 }}
+        {{- include "shoal.resources" (list . "50m" (empty $bucket.url | ternary "64Mi" "768Mi") "registry") | nindent 8 }}
         volumeMounts:
         {{- if $hasVolume }}
         - name: images
