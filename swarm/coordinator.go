@@ -17,6 +17,9 @@ import (
 const (
 	// firstInterval is the time between two reports until the tracker has named one.
 	firstInterval = 500 * time.Millisecond
+	// forgetNear is when a complete node stops dialling peers that the Leaser no longer names. The
+	// tracker repeats a list every 10 s, but only while a peer in it lacks pieces.
+	forgetNear = time.Minute
 	// maxPause limits the pause after pieces that no registry sends.
 	maxPause = 5 * time.Second
 	// minRegistryPause is the first pause after a piece that no registry sends. It doubles each time, up to maxPause.
@@ -33,6 +36,7 @@ type coordinator struct {
 
 	known       map[string]string // addresses of all known peers, by name
 	near        []wire.Peer       // the last non-empty list from the Leaser
+	nearAt      time.Time         // when it came
 	reconnectAt time.Time
 	dialLimit   int      // when peers were last dialled
 	dialled     []string // peers that the library was asked to connect to since the last reconnect, and those that are connected
@@ -136,10 +140,13 @@ func (c *coordinator) report(ctx context.Context) time.Duration {
 		c.known[p.Node] = p.Addr
 	}
 	if len(reply.Peers) > 0 {
-		c.near = reply.Peers
+		c.near, c.nearAt = reply.Peers, now
 		c.s.near.Store(int64(len(reply.Peers)))
 		c.s.nearDownloading.Store(countDownloading(reply.Peers))
 		c.s.offers.setZoneComplete(slices.ContainsFunc(reply.Peers, func(p wire.Peer) bool { return p.Complete }))
+	}
+	if c.s.verifier.isComplete() && now.Sub(c.nearAt) > forgetNear {
+		c.near = nil
 	}
 	c.connectPeers(now, len(reply.Peers) > 0)
 	if reply.Share {

@@ -63,15 +63,28 @@ func (s *Server) applyAnnounce(key wire.Key, msg wire.Announce, who caller) (non
 	a.peer.Node = who.id.Qualify(msg.Node) // other nodes see this name, and use it in their Doubts
 	a.isNew = msg.Epoch != s.epoch
 	s.noteContact(true, msg.Epoch)
+	return s.inSwarm(a.id, a.peer.Node, a.leaves, func(sw *swarm) (wire.AnnounceReply, bool, error) {
+		return sw.announce(a)
+	})
+}
+
+// announceFunc passes an announce to a swarm. ok is false if the swarm has ended.
+type announceFunc func(*swarm) (reply wire.AnnounceReply, ok bool, err error)
+
+// inSwarm calls announce with the result of findSwarm.
+func (s *Server) inSwarm(id swarmID, node string, leaves bool, announce announceFunc) (none wire.AnnounceReply, err error) {
+	if err := checkSize(id.size); err != nil {
+		return none, err
+	}
 	for {
-		sw, err := s.findSwarm(a.id, a.peer.Node, a.leaves)
+		sw, err := s.findSwarm(id, node, leaves)
 		if err != nil {
 			return none, err
 		}
 		if sw == nil {
 			return s.newReply(), nil
 		}
-		reply, ok, err := sw.announce(a)
+		reply, ok, err := announce(sw)
 		if err != nil {
 			return none, err
 		}

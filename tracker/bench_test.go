@@ -63,7 +63,7 @@ func largeRegion(b *testing.B, count int) *Server {
 		}
 		msg.Models = append(msg.Models, m)
 	}
-	set, err := newDesiredSet("", msg)
+	set, err := setOf("", msg)
 	if err != nil {
 		b.Fatal(err)
 	}

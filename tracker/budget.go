@@ -11,6 +11,7 @@ const (
 	swarmBytes, swarmPieceBytes = 6 << 10, 20
 	nodeBytes, nodePieceBytes   = 3 << 10, 0.25
 	leasedPieceBytes            = 200
+	holderBytes                 = 128 // a node in an idle swarm
 )
 
 // runCost returns the memory for two runs of each kind, beyond that for single pieces.
@@ -25,6 +26,8 @@ const (
 	// nodeShareBytes is how much memory one node may use for the swarms that it created or joined, once the total
 	// exceeds unsharedBytes. A node that creates the swarms of 1,000 layers of 5 GB needs 50 MiB.
 	nodeShareBytes = 64 << 20
+	// nodeShares lets that share grow with a limit above the default.
+	nodeShares = 64
 )
 
 // budget limits the memory for swarms, and the share of each node. Without a per-node limit, one hostile node could
@@ -43,9 +46,12 @@ func (b *budget) reserve(node string, n int64) error {
 	defer b.mu.Unlock()
 	switch {
 	case b.total+n > b.limit:
-		return refuse(http.StatusServiceUnavailable, "the swarms need %d MiB of memory, the tracker's limit: run a second tracker", b.limit>>20)
-	case b.total+n > unsharedBytes && b.used[node]+n > nodeShareBytes:
-		return refuse(http.StatusServiceUnavailable, "the swarms of node %q need %d MiB of the tracker's memory, the limit for one node: fetch from the registry", node, b.used[node]>>20)
+		return refuse(http.StatusServiceUnavailable,
+			"the swarms need %d MiB of memory, the tracker's limit: %s", b.limit>>20, raiseMemory)
+	case b.total+n > unsharedBytes && b.used[node]+n > max(nodeShareBytes, b.limit/nodeShares):
+		return refuse(http.StatusServiceUnavailable,
+			"the swarms of node %q need %d MiB of the tracker's memory, the limit for one node: %s",
+			node, b.used[node]>>20, raiseMemory)
 	}
 	b.total += n
 	b.used[node] += n

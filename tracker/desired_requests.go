@@ -2,15 +2,13 @@ package tracker
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
 	"time"
 
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/tracker/internal/delta"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -23,7 +21,33 @@ func (s *Server) putDesired(w http.ResponseWriter, r *http.Request, who caller) 
 	if msg.Models == nil {
 		return refuse(http.StatusBadRequest, `desired set has no "models": send an empty list if nothing is desired`)
 	}
-	set, err := newDesiredSet(who.id.Cluster, msg)
+	return s.replaceDesired(w, r, who.id.Cluster, delta.NewSet(msg))
+}
+
+// patchDesired handles PATCH /v1/desired.
+func (s *Server) patchDesired(w http.ResponseWriter, r *http.Request, who caller) error {
+	var msg delta.Desired
+	if err := decode(w, r, maxDesired, &msg); err != nil {
+		return err
+	}
+	id := nodeID{cluster: who.id.Cluster}
+	old, err := s.setBases.take(id, msg.Step)
+	if err != nil {
+		return err
+	}
+	set, err := msg.Apply(old)
+	if err != nil {
+		return refuse(http.StatusBadRequest, "%v", err)
+	}
+	if set.Len() > maxDesiredItems {
+		return refuse(http.StatusRequestEntityTooLarge, "desired set has %d entries: send at most %d", set.Len(), maxDesiredItems)
+	}
+	s.setBases.put(id, base[delta.Set]{set, msg.Version, s.cfg.Now()}, maxClusters)
+	return s.replaceDesired(w, r, id.cluster, set)
+}
+
+func (s *Server) replaceDesired(w http.ResponseWriter, r *http.Request, cluster string, msg delta.Set) error {
+	set, err := newDesiredSet(cluster, msg, s.cfg.MaxModels, s.desired.get(cluster))
 	if err != nil {
 		return err
 	}
@@ -36,11 +60,15 @@ func (s *Server) putDesired(w http.ResponseWriter, r *http.Request, who caller) 
 	if changed {
 		s.log.InfoContext(r.Context(), "desired set replaced", "cluster", set.cluster, "models", len(set.models))
 	}
+	if n := len(set.excess); n > 0 {
+		text := fmt.Sprintf("%d of the models are left out, such as %q: %s", n, set.excess[0].Name, set.whyExcess())
+		return &refusal{status: http.StatusInsufficientStorage, text: text, reason: wire.ReasonOverLimit}
+	}
 	w.WriteHeader(http.StatusNoContent)
 	return nil
 }
 
-// getDesired handles GET /v1/desired?node=&revision=&wait=&epoch=.
+// getDesired handles GET /v1/desired?node=&revision=&wait=&epoch=&base=.
 func (s *Server) getDesired(w http.ResponseWriter, r *http.Request, who caller) error {
 	q := r.URL.Query()
 	node := q.Get("node")
@@ -57,17 +85,34 @@ func (s *Server) getDesired(w http.ResponseWriter, r *http.Request, who caller) 
 	s.noteContact(false, q.Get("epoch"))
 	ctx, cancel := context.WithTimeout(r.Context(), wait)
 	defer cancel()
-	reply, err := s.awaitDesired(ctx, who, node, q.Get("revision"))
+	v := s.awaitDesired(ctx, who, node, q.Get("revision"))
 	switch {
 	case r.Context().Err() != nil:
 		return r.Context().Err()
-	case err != nil:
-		return err
-	case reply == nil:
+	case v == nil:
 		w.WriteHeader(http.StatusNoContent)
 		return nil
 	}
-	return writeJSON(w, http.StatusOK, reply)
+	var known []viewHashes
+	if q.Has("base") {
+		known = s.rememberView(who, node, v.viewHashes)
+	}
+	return writeJSON(w, http.StatusOK, v.reply(q.Get("base"), known...))
+}
+
+// rememberView notes that a caller gets a view, and returns those that it got before.
+func (s *Server) rememberView(who caller, node string, sent viewHashes) []viewHashes {
+	id, keep := nodeID{who.id.String(), node}, 1
+	if node == "" {
+		keep = 16 // mirrors share an identity, and some are behind the others
+	}
+	known := s.viewBases.peek(id)
+	next := known
+	if len(known) == 0 || known[0].revision != sent.revision {
+		next = append([]viewHashes{sent}, known[:min(len(known), keep-1)]...)
+	}
+	s.viewBases.put(id, base[[]viewHashes]{value: next, at: s.cfg.Now()}, s.cfg.maxCallers())
+	return known
 }
 
 // parseWait parses the wait parameter of a long poll, and limits it to wire.MaxWait.
@@ -85,92 +130,40 @@ func parseWait(text string) (time.Duration, error) {
 // awaitDesired waits until the desired models of a node no longer have the given revision, and returns them. When ctx
 // or the Server ends, it returns the current models. It returns nil if no controller has written yet, or if the tracker
 // has not chosen the nodes yet.
-func (s *Server) awaitDesired(ctx context.Context, who caller, node, revision string) (*wire.DesiredReply, error) {
-	for {
-		sets, partial, changed := s.desired.visibleTo(who, s.cfg.Now())
-		var reply *wire.DesiredReply
+func (s *Server) awaitDesired(ctx context.Context, who caller, node, revision string) *view {
+	return s.awaitView(ctx, who, revision, func(sets []*desiredSet, partial bool) *view {
 		// If the tracker answered before choosing, a node would conclude that it should not have the model, and would
 		// stop fetching it.
-		undecided := node != "" && slices.ContainsFunc(sets, (*desiredSet).isUndecided)
-		if len(sets) > 0 && !undecided {
-			next, err := newDesiredReply(sets, node, who)
-			if err != nil {
-				return nil, err
-			}
-			next.Epoch, next.Partial = s.epoch, partial
-			reply = &next
-			if next.Revision != revision {
-				return reply, nil
-			}
+		if len(sets) == 0 || node != "" && slices.ContainsFunc(sets, (*desiredSet).isUndecided) {
+			return nil
+		}
+		v := newView(sets, node, who)
+		v.rest.Epoch, v.rest.Partial = s.epoch, partial
+		return v
+	})
+}
+
+// awaitView calls look after each change, until it returns a view with another revision, or ctx or
+// the Server ends. It returns the last result.
+func (s *Server) awaitView(ctx context.Context, who caller, revision string, look func([]*desiredSet, bool) *view) *view {
+	var v *view
+	var seen []*desiredSet
+	for {
+		sets, partial, changed := s.desired.visibleTo(who, s.cfg.Now())
+		if !slices.Equal(sets, seen) { // otherwise, only another cluster has changed
+			v, seen = look(sets, partial), sets
+		}
+		if v != nil && v.revision != revision {
+			return v
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return reply, nil
+			return v
 		case <-s.stopped:
-			return reply, nil
+			return v
 		}
 	}
-}
-
-// newDesiredReply returns what a caller may see of the sets: the models of one node, or everything if node is "".
-func newDesiredReply(sets []*desiredSet, node string, who caller) (wire.DesiredReply, error) {
-	reply := wire.DesiredReply{Models: []wire.DesiredModel{}, Registries: map[string][]string{}}
-	for _, set := range sets {
-		if node != "" {
-			reply.Models = append(reply.Models, set.nodeView(node)...)
-			reply.Unfinished = append(reply.Unfinished, set.unfinished.nodeView(node)...)
-			continue
-		}
-		reply.Models = append(reply.Models, set.wholeView(who)...)
-		reply.Unfinished = append(reply.Unfinished, set.unfinished.wholeView(who)...)
-		reply.Registries[set.cluster] = set.registries
-	}
-	if node != "" && len(sets) == 1 { // a node sees only its own cluster
-		reply.Images, reply.PodImages = sets[0].images, sets[0].podImages[node]
-	}
-	raw, err := json.Marshal(reply)
-	if err != nil {
-		return wire.DesiredReply{}, err
-	}
-	sum := sha256.Sum256(raw)
-	reply.Revision = hex.EncodeToString(sum[:16])
-	return reply, nil
-}
-
-// nodeView returns the models that a node should have, without logins and lists of nodes.
-func (d *desiredSet) nodeView(node string) []wire.DesiredModel {
-	indexes := append(d.modelsFor(node), d.requested[node]...)
-	slices.Sort(indexes)
-	indexes = slices.Compact(indexes)
-	models := make([]wire.DesiredModel, len(indexes))
-	for i, m := range indexes {
-		models[i] = d.models[m]
-		models[i].Login, models[i].Awaited = nil, slices.Contains(d.requested[node], m)
-		models[i].ImageLogins = nil
-		removeNodes(&models[i])
-	}
-	return models
-}
-
-// wholeView returns all models. Only mirrors see logins. Mirrors do not see lists of nodes, which can be long and
-// change often.
-func (d *desiredSet) wholeView(who caller) []wire.DesiredModel {
-	models := slices.Clone(d.models)
-	for i := range models {
-		if !who.seesLogins() {
-			models[i].Login, models[i].ImageLogins = nil, nil
-		}
-		if who.id.Role == certs.Mirror {
-			removeNodes(&models[i])
-		}
-	}
-	return models
-}
-
-func removeNodes(m *wire.DesiredModel) {
-	m.Nodes, m.Requested, m.AllNodes, m.NodeCount, m.Paused = nil, nil, false, 0, false
-	m.Namespace, m.ObjectName, m.Labels = "", "", nil // see getSelection
 }
 
 // getModel handles GET /v1/model?name=.
@@ -199,6 +192,9 @@ func (d *desiredSet) modelNamed(name string) (wire.DesiredModel, error) {
 	}
 	if i, ok := d.find(name); ok {
 		return d.models[i], nil
+	}
+	if slices.ContainsFunc(d.excess, func(m wire.DesiredModel) bool { return m.Name == name }) {
+		return wire.DesiredModel{}, refuse(http.StatusServiceUnavailable, "%s", d.whyExcess())
 	}
 	text := fmt.Sprintf("this cluster has no model %q", name)
 	return wire.DesiredModel{}, &refusal{status: http.StatusNotFound, text: text, reason: wire.ReasonNoModel}

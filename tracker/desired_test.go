@@ -121,14 +121,11 @@ func TestLongPollWaits(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		set, err := newDesiredSet("", wire.Desired{Models: []wire.DesiredModel{{Name: "m", Reference: "r", AllNodes: true}}})
+		set, err := setOf("", wire.Desired{Models: []wire.DesiredModel{{Name: "m", Reference: "r", AllNodes: true}}})
 		if err != nil {
 			t.Fatal(err)
 		}
-		view, err := newDesiredReply([]*desiredSet{set}, "a", caller{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		view := newView([]*desiredSet{set}, "a", caller{}).reply("")
 		poll := func(ctx context.Context, query string) (int, int, time.Duration) {
 			begun := time.Now()
 			w := httptest.NewRecorder()

@@ -113,3 +113,39 @@ func FuzzDesired(f *testing.F) {
 		}
 	})
 }
+
+// FuzzChanges sends two arbitrary bodies to each route that takes changes. The tracker must go on
+// answering, and release all memory of swarms in the end.
+func FuzzChanges(f *testing.F) {
+	const rest = `"rest":{"node":"a","addr":"127.0.0.1:1"}`
+	f.Add(`{"to":"1",`+rest+`,"models":[{"add":[{"name":"m","reference":"r","list":"l"}]}],`+
+		`"lists":{"l":[{"add":["a"]}]},"blobs":[{"add":[{"key":"`+numberedKey(0).String()+`","size":1}]}]}`,
+		`{"base":"1","to":"2",`+rest+`,"models":[{"keep":1}],"unused":[{"add":["x"]}],"blobs":[{"drop":1}]}`)
+	f.Fuzz(func(t *testing.T, first, second string) {
+		clock := newClock()
+		s, err := New(Config{MaxModels: 2, Now: clock.Now, Logger: slog.New(slog.DiscardHandler)})
+		must(t, err)
+		h := s.Handler()
+		ask := func(method, path, body string) int {
+			w := httptest.NewRecorder()
+			h.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), method, path, bytes.NewBufferString(body)))
+			return w.Code
+		}
+		for _, path := range []string{wire.DesiredPath, wire.ProgressPath, wire.SwarmsPath} {
+			ask(http.MethodPatch, path, first)
+			ask(http.MethodPatch, path, second)
+		}
+		for _, path := range []string{wire.DesiredPath + "?node=a", wire.StatusPath + "?after=0", wire.NodesPath} {
+			if code := ask(http.MethodGet, path, ""); code/100 != 2 {
+				t.Errorf("%s: %d", path, code)
+			}
+		}
+		for range 2 {
+			clock.advance(keepEmptySwarm)
+			s.expire()
+		}
+		if s.budget.total != 0 {
+			t.Errorf("%d bytes stay reserved", s.budget.total)
+		}
+	})
+}

@@ -22,7 +22,8 @@ type grace struct {
 	mu            sync.Mutex
 	firstContact  time.Time
 	firstAnnounce time.Time
-	restarted     bool // some caller knew an earlier tracker
+	restarted     bool      // some caller knew an earlier tracker
+	lastNewNode   time.Time // the last first report of a node before allReported
 }
 
 const (
@@ -30,6 +31,10 @@ const (
 	allReportedAfter = 12 * time.Second
 	// After a restart, some node that knew the earlier tracker has called within restartKnownAfter. Nodes retry every 5 s.
 	restartKnownAfter = 6 * time.Second
+	// Thousands of nodes may need longer than allReportedAfter. The wait goes on until no new node has
+	// reported for newNodesPause, but at most for maxReportWait. Otherwise, late nodes would lose
+	// their preloads to others.
+	newNodesPause, maxReportWait = 4 * time.Second, 45 * time.Second
 )
 
 // noteContact records a call. knewEarlierTracker means that the caller sent the epoch of another tracker.
@@ -49,8 +54,23 @@ func (g *grace) noteContact(now time.Time, isAnnounce, knewEarlierTracker bool) 
 func (g *grace) allReported(now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	return g.allReportedLocked(now)
+}
+
+// noteNewNode records the first report of a node.
+func (g *grace) noteNewNode(now time.Time) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !g.allReportedLocked(now) {
+		g.lastNewNode = now
+	}
+}
+
+func (g *grace) allReportedLocked(now time.Time) bool {
 	if g.restarted {
-		return !now.Before(g.firstContact.Add(allReportedAfter))
+		waited := now.Sub(g.firstContact)
+		paused := now.Sub(g.lastNewNode) >= newNodesPause
+		return waited >= maxReportWait || waited >= allReportedAfter && paused
 	}
 	return !g.firstContact.IsZero() && !now.Before(g.firstContact.Add(restartKnownAfter))
 }

@@ -12,7 +12,7 @@ import (
 
 func setWithImages(t *testing.T) *desiredSet {
 	t.Helper()
-	set, err := newDesiredSet("one", wire.Desired{
+	set, err := setOf("one", wire.Desired{
 		PodImages: map[string][]string{"a": {"of-a-pod"}},
 		Models: []wire.DesiredModel{{
 			Name: "m", Reference: "r.test/m:1", AllNodes: true, Images: []string{"x", "y"},
@@ -31,8 +31,8 @@ func TestWhoSeesImages(t *testing.T) {
 	for _, id := range []certs.Identity{
 		{Role: certs.Node, Name: "a"}, {Role: certs.Node, Name: "b"}, {Role: certs.Client}, {Role: certs.Mirror},
 	} {
-		reply, err := newDesiredReply(sets, id.Name, caller{id: id, known: true})
-		raw, _ := json.Marshal(reply)
+		reply := newView(sets, id.Name, caller{id: id, known: true}).reply("")
+		raw, err := json.Marshal(reply)
 		login, ofPod := strings.Contains(string(raw), "hidden"), strings.Contains(string(raw), "of-a-pod")
 		if err != nil || login != (id.Role == certs.Mirror) || ofPod != (id.Name == "a") {
 			t.Errorf("%v gets %s, %v", id, raw, err)

@@ -17,6 +17,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/client"
+	"github.com/shoal-project/shoal/tracker/internal/delta"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -207,4 +208,8 @@ func names(peers []wire.Peer) []string {
 		all = append(all, p.Node)
 	}
 	return all
+}
+
+func setOf(cluster string, msg wire.Desired) (*desiredSet, error) {
+	return newDesiredSet(cluster, delta.NewSet(msg), DefaultConfig().MaxModels, nil)
 }

@@ -77,7 +77,7 @@ func TestNodesAreBounded(t *testing.T) {
 		desired.Models = append(desired.Models, wire.DesiredModel{Name: name, Reference: name, AllNodes: true})
 		fetching = append(fetching, wire.ModelProgress{Name: name, Reference: name, State: "Fetching"})
 	}
-	set, err := newDesiredSet("", desired)
+	set, err := setOf("", desired)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,28 +18,37 @@ const (
 
 // sentPeers is the list of peers that a participant received last.
 type sentPeers struct {
-	at      time.Time
-	version int      // of the swarm at that time
-	hashes  []uint64 // of the names and addresses in the list
+	at         time.Time
+	version    int      // of the swarm at that time
+	hashes     []uint64 // of the names and addresses in the list
+	incomplete bool     // a peer in the list lacked pieces
 }
 
 // changedPeers returns the peers of p, or nil if p already received this list. isNew means that p has received nothing from
-// this tracker.
+// this tracker. Complete nodes need not know each other.
 func (sw *swarm) changedPeers(p *participant, isNew bool, now time.Time) []wire.Peer {
 	due := isNew || p.sent.at.IsZero() || now.Sub(p.sent.at) >= resendPeers
-	if !due && p.sent.version == sw.version {
+	needsNobody := p.peer.Complete && !p.sent.incomplete
+	if (!due || needsNobody) && p.sent.version == sw.version {
+		return nil
+	}
+	p.sent.version = sw.version
+	if needsNobody && sw.counts.Complete == sw.counts.Nodes {
 		return nil
 	}
 	near := choosePeers(p, sw.participants)
+	incomplete := slices.ContainsFunc(near, func(n *participant) bool { return !n.peer.Complete })
+	if needsNobody && !incomplete {
+		return nil
+	}
 	hashes := make([]uint64, len(near))
 	for i, n := range near {
 		hashes[i] = n.hash ^ stringHash(n.peer.Addr)
 	}
-	p.sent.version = sw.version
-	if !due && slices.Equal(hashes, p.sent.hashes) {
+	if !due && !needsNobody && slices.Equal(hashes, p.sent.hashes) {
 		return nil
 	}
-	p.sent.at, p.sent.hashes = now, hashes
+	p.sent.at, p.sent.hashes, p.sent.incomplete = now, hashes, incomplete
 	peers := make([]wire.Peer, len(near))
 	for i, n := range near {
 		peers[i] = n.peer

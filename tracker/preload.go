@@ -126,12 +126,11 @@ func (s *Server) updatePreloadNodes() {
 	}
 	for _, set := range s.desired.withChoices() {
 		next := make(map[int]map[string]bool, len(set.chosen))
-		for i := range set.models {
-			if m := &set.models[i]; needsChoice(*m) {
-				next[i] = choosePreloadNodes(m, set.chosen[i], func(node string) candidate {
-					return s.progress.candidate(nodeID{set.cluster, node}, m, now)
-				})
-			}
+		for _, i := range set.choices {
+			m := &set.models[i]
+			next[i] = choosePreloadNodes(m, set.chosen[i], func(node string) candidate {
+				return s.progress.candidate(nodeID{set.cluster, node}, m, now)
+			})
 		}
 		if !maps.EqualFunc(next, set.chosen, maps.Equal) {
 			s.desired.setChosen(set, next)

@@ -3,22 +3,24 @@ package tracker
 import (
 	"cmp"
 	"maps"
-	"net/http"
 	"slices"
-	"strings"
+	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 const (
-	// maxProgress is the maximum size of a node's report in bytes, which is enough for a few hundred models. The report
-	// of a mirror contains the models of all clusters: maxMirrorProgress is enough for 100 models in each of 1,000
-	// clusters.
-	maxProgress, maxMirrorProgress = 128 << 10, 64 << 20
+	// maxProgress is the maximum size of a node's request in bytes. A longer report comes in several.
+	// The report of a mirror contains the models of all clusters.
+	maxProgress, maxMirrorProgress = 1 << 20, 64 << 20
+	// maxMirrorModels is enough for 1,000 models in each of 1,000 clusters.
+	maxMirrorModels = 1_000_000
+	// maxOtherModels is how many models a node may report beyond Config.MaxModels: its own, and
+	// deleted ones that Pods still use.
+	maxOtherModels = 10_000
 	// maxError is the maximum length of an error text in a report. The rest is cut off.
 	maxError = 1024
 	// maxProblems is the maximum number of problems in a report. The rest is cut off.
@@ -27,6 +29,8 @@ const (
 	maxPodNames = 2048
 	// maxFaults is how many faults the tracker remembers per node. A fault is a model that the node could not store.
 	maxFaults = 256
+	// maxRefused is how many nodes beyond the limit are counted.
+	maxRefused = 50_000
 	// mirrorSilentAfter is when a mirror counts as missing. Mirrors report every 30 s, so a restart may take 45 s.
 	mirrorSilentAfter = 75 * time.Second
 )
@@ -38,6 +42,10 @@ type progressReports struct {
 	mu     sync.Mutex
 	nodes  map[nodeID]*report              // the reports themselves never change
 	faults map[nodeID]map[string]time.Time // when a node last could not store a model, by the model's name
+	// mirrors is how many of nodes are mirrors.
+	mirrors int
+	// refused has the nodes beyond the limit, and when they last tried to report.
+	refused map[nodeID]time.Time
 }
 
 // nodeID identifies a node in the region. Node names are unique only in their cluster.
@@ -65,7 +73,12 @@ func (r *report) find(m *wire.DesiredModel) *wire.ModelProgress {
 	if r == nil {
 		return nil
 	}
-	i, ok := slices.BinarySearchFunc(r.Models, wire.ModelProgress{Name: m.Name, Reference: m.Reference}, compareModels)
+	i, ok := sort.Find(len(r.Models), func(i int) int {
+		if order := cmp.Compare(m.Name, r.Models[i].Name); order != 0 {
+			return order
+		}
+		return cmp.Compare(m.Reference, r.Models[i].Reference)
+	})
 	if !ok {
 		return nil
 	}
@@ -80,12 +93,17 @@ func compareModels(a, b wire.ModelProgress) int {
 // follow completes a report with what is known from the previous one, which can be nil. It returns false if the two reports
 // are equal, and the sender was not silent in between.
 func (r *report) follow(previous *report) (changed bool) {
-	slices.SortFunc(r.Models, compareModels) // peers send them in this order already
-	slices.Sort(r.Unused)
-	r.Unused = slices.Compact(r.Unused)
-	r.rates = make(map[string]rate, len(r.Models))
+	// Peers send the lists in order. They are shared with earlier reports, and must not be modified.
+	if !slices.IsSortedFunc(r.Models, compareModels) {
+		r.Models = slices.SortedStableFunc(slices.Values(r.Models), compareModels)
+	}
+	r.Unused = sortedSet(r.Unused)
+	r.rates = map[string]rate{}
 	for i := range r.Models {
 		m := &r.Models[i]
+		if isInMemory(m) || m.State == stateReady && m.InMemoryBytes < 0 {
+			continue // there is nothing to measure
+		}
 		var known rate
 		if previous != nil {
 			known = previous.rates[m.Name]
@@ -98,21 +116,78 @@ func (r *report) follow(previous *report) (changed bool) {
 		!slices.Equal(r.Models, previous.Models) || !slices.Equal(r.Unused, previous.Unused) || !slices.Equal(r.Problems, previous.Problems)
 }
 
-// add stores a report. It returns the number of nodes, and false if a new node would exceed the limit.
-func (p *progressReports) add(r *report, limit int) (nodes int, ok bool) {
+// add stores a report. isNew means that the sender had none. ok is false if a new node would exceed
+// the limit. Mirrors have a limit of their own, because no model is Ready without their reports.
+func (p *progressReports) add(r *report, limit int) (isNew, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	id := nodeID{r.Cluster, r.Node}
 	previous := p.nodes[id]
-	if previous == nil && len(p.nodes) >= limit {
-		return len(p.nodes), false
+	if previous == nil && !p.admit(id, r.at, limit) {
+		return true, false
 	}
 	if r.follow(previous) {
 		p.changes.Add(1)
 	}
 	p.rememberFaults(id, r)
 	p.nodes[id] = r
-	return len(p.nodes), true
+	return previous == nil, true
+}
+
+// admit reports whether there is room for a new node or mirror. p.mu is held.
+func (p *progressReports) admit(id nodeID, now time.Time, limit int) bool {
+	_, wasRefused := p.refused[id]
+	switch {
+	case wire.IsMirror(id.name) && p.mirrors < maxMirrors:
+		p.mirrors++
+		return true
+	case wire.IsMirror(id.name):
+	case len(p.nodes)-p.mirrors < limit:
+		delete(p.refused, id)
+		return true
+	case wasRefused:
+		p.refused[id] = now
+	case len(p.refused) < maxRefused:
+		p.refused[id] = now
+		p.changes.Add(1)
+	}
+	return false
+}
+
+// count returns the number of reports.
+func (p *progressReports) count() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.nodes)
+}
+
+// refusedIn returns the nodes of a cluster that exceed the limit.
+func (p *progressReports) refusedIn(cluster string, limit int) (all wire.Reporters) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for id := range p.refused {
+		if id.cluster != cluster {
+			continue
+		}
+		all.Count++
+		if all.Count == 1 || id.name < all.First.Node {
+			all.First = wire.NodeNote{Node: id.name, Message: tooManyNodes(limit)}
+		}
+	}
+	return all
+}
+
+// liveNodes returns the reports of a cluster's nodes that are not silent, in any order.
+func (p *progressReports) liveNodes(cluster string, now time.Time) []*report {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	reports := make([]*report, 0, len(p.nodes))
+	for id, r := range p.nodes {
+		if id.cluster == cluster && !wire.IsMirror(id.name) && !r.isSilent(now) {
+			reports = append(reports, r)
+		}
+	}
+	return reports
 }
 
 // rememberFaults remembers which models the node cannot store.
@@ -159,6 +234,15 @@ func (p *progressReports) expire(before time.Time) int {
 	for id, r := range p.nodes {
 		if r.at.Before(before) {
 			delete(p.nodes, id)
+			p.changes.Add(1)
+			if wire.IsMirror(id.name) {
+				p.mirrors--
+			}
+		}
+	}
+	for id, at := range p.refused {
+		if at.Before(before) {
+			delete(p.refused, id)
 			p.changes.Add(1)
 		}
 	}
@@ -208,76 +292,4 @@ func modelsOfCluster(all []wire.ModelProgress, cluster string) []wire.ModelProgr
 		}
 	}
 	return own
-}
-
-// postProgress handles POST /v1/progress.
-func (s *Server) postProgress(w http.ResponseWriter, r *http.Request, who caller) error {
-	var msg wire.Progress
-	limit := int64(maxProgress)
-	if who.id.Role == certs.Mirror {
-		limit = maxMirrorProgress
-	}
-	if err := decode(w, r, limit, &msg); err != nil {
-		return err
-	}
-	if err := checkName("node", msg.Node); err != nil {
-		return err
-	}
-	if err := who.speakFor(msg.Node); err != nil {
-		return err
-	}
-	msg.Cluster = who.id.Cluster
-	limitTexts(&msg)
-	s.noteContact(false, "")
-	n, ok := s.progress.add(&report{Progress: msg, at: s.cfg.Now()}, s.cfg.MaxNodes)
-	if !ok {
-		return refuse(http.StatusServiceUnavailable, "%d nodes report progress already, the tracker's limit: raise it", n)
-	}
-	s.metrics.progressNodes.Set(float64(n))
-	w.WriteHeader(http.StatusNoContent)
-	return nil
-}
-
-// limitTexts truncates long strings and lists in a report. Only mirrors may name the cluster of a model.
-func limitTexts(p *wire.Progress) {
-	for i := range p.Models {
-		m := &p.Models[i]
-		if !wire.IsMirror(p.Node) {
-			m.Cluster = ""
-		}
-		m.Error = m.Error[:min(len(m.Error), maxError)]
-		m.Stuck = m.Stuck[:min(len(m.Stuck), maxLabel)]
-		m.Note = m.Note[:min(len(m.Note), maxError)]
-		m.SecondCopy = m.SecondCopy[:min(len(m.SecondCopy), maxNote)]
-	}
-	p.Throttled = p.Throttled[:min(len(p.Throttled), maxNote)]
-	p.Version = p.Version[:min(len(p.Version), maxLabel)]
-	p.Images = p.Images[:min(len(p.Images), wire.MaxImages)]
-	for i := range p.Images {
-		image := &p.Images[i]
-		image.State = image.State[:min(len(image.State), maxLabel)]
-		image.Message = image.Message[:min(len(image.Message), wire.MaxImageMessage)]
-	}
-	p.Waits = p.Waits[:min(len(p.Waits), wire.MaxWaits)]
-	for i := range p.Waits {
-		w := &p.Waits[i]
-		w.Model = w.Model[:min(len(w.Model), maxError)]
-		w.Pod = w.Pod[:min(len(w.Pod), maxError)]
-		w.Message = w.Message[:min(len(w.Message), maxError)]
-	}
-	p.Problems = p.Problems[:min(len(p.Problems), maxProblems)]
-	for i := range p.Problems {
-		problem := &p.Problems[i]
-		problem.Reason = problem.Reason[:min(len(problem.Reason), maxLabel)]
-		problem.Message = problem.Message[:min(len(problem.Message), maxError)]
-		problem.Model = problem.Model[:min(len(problem.Model), maxError)]
-		if len(problem.Pods) > maxPodNames {
-			problem.Pods = problem.Pods[:max(0, strings.LastIndexByte(problem.Pods[:maxPodNames], ','))]
-		}
-	}
-}
-
-// getProgress handles GET /v1/progress.
-func (s *Server) getProgress(w http.ResponseWriter, _ *http.Request, who caller) error {
-	return writeJSON(w, http.StatusOK, s.progress.visibleTo(who, s.cfg.Now()))
 }

@@ -90,7 +90,9 @@ func (s *Server) handle(fn func(http.ResponseWriter, *http.Request, caller) erro
 			s.log.DebugContext(r.Context(), "answer not sent", "path", r.URL.Path, "error", err)
 			return
 		}
-		s.metrics.refused.WithLabelValues(strconv.Itoa(no.status)).Inc()
+		if no.status != http.StatusConflict { // every caller gets that once after a restart
+			s.metrics.refused.WithLabelValues(strconv.Itoa(no.status)).Inc()
+		}
 		s.log.DebugContext(r.Context(), "request refused", "path", r.URL.Path, keyPeer, r.RemoteAddr, "status", no.status, "error", no)
 		if err := writeJSON(w, no.status, wire.ErrorReply{Error: no.text, Reason: no.reason}); err != nil {
 			s.log.DebugContext(r.Context(), "answer not sent", "path", r.URL.Path, "error", err)

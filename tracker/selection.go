@@ -2,12 +2,11 @@ package tracker
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
-	"fmt"
 	"net/http"
+	"sync"
 
 	"github.com/shoal-project/shoal/internal/selection"
+	"github.com/shoal-project/shoal/tracker/internal/delta"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -27,32 +26,57 @@ func (s *Server) getSelection(w http.ResponseWriter, r *http.Request, who caller
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), wait)
 	defer cancel()
-	for {
-		_, _, changed := s.desired.visibleTo(who, s.cfg.Now())
-		if set := s.desired.get(who.id.Cluster); set != nil {
-			if reply := set.selected(q.Get("namespace"), selector); reply.Revision != q.Get("revision") || ctx.Err() != nil {
-				return writeJSON(w, http.StatusOK, reply)
-			}
-		} else if ctx.Err() != nil {
-			w.WriteHeader(http.StatusNoContent)
+	var known viewHashes // what the caller has is usually current when its poll begins
+	v := s.awaitView(ctx, who, q.Get("revision"), func([]*desiredSet, bool) *view {
+		set := s.desired.get(who.id.Cluster)
+		if set == nil {
 			return nil
 		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-		case <-s.stopped:
-			cancel()
+		v := set.selected(selectionID{q.Get("namespace"), q.Get("selector")}, selector)
+		if v.revision == q.Get("base") {
+			known = v.viewHashes
 		}
+		return v
+	})
+	if v == nil {
+		w.WriteHeader(http.StatusNoContent)
+		return nil
 	}
+	return writeJSON(w, http.StatusOK, v.reply(q.Get("base"), known))
 }
 
-func (d *desiredSet) selected(namespace string, selector selection.Selector) wire.DesiredReply {
-	models, sum := []wire.DesiredModel{}, sha256.New()
+type selectionID struct{ namespace, selector string }
+
+// selections caches the results for a set, because the Pods of a workload have the same selector.
+type selections struct {
+	mu    sync.Mutex
+	views map[selectionID]*view
+	size  int // the number of views and of their models
+}
+
+// maxSelections limits selections.size, and so the cache to about 20 MB.
+const maxSelections = 50_000
+
+func (d *desiredSet) selected(id selectionID, selector selection.Selector) *view {
+	cache := d.selections
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+	if v := cache.views[id]; v != nil {
+		return v
+	}
+	var models []*shownModel
 	for i := range d.models {
-		if m := &d.models[i]; m.Namespace == namespace && selector.Matches(m.Labels) {
-			models = append(models, wire.DesiredModel{Name: m.Name, ObjectName: m.ObjectName, Reference: m.Reference})
-			fmt.Fprintln(sum, m.Name, m.ObjectName, m.Reference)
+		if m := &d.models[i]; m.Namespace == id.namespace && selector.Matches(m.Labels) {
+			short := wire.DesiredModel{Name: m.Name, ObjectName: m.ObjectName, Reference: m.Reference}
+			models = append(models, show(short))
 		}
 	}
-	return wire.DesiredReply{Revision: hex.EncodeToString(sum.Sum(nil)[:16]), Models: models}
+	v := &view{}
+	v.add(models, nil)
+	v.setRevision(delta.Hash{})
+	cache.size += 1 + len(models)
+	if cache.size <= maxSelections {
+		cache.views[id] = v
+	}
+	return v
 }

@@ -31,6 +31,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/tracker/internal/delta"
 	"github.com/shoal-project/shoal/tracker/lease"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -48,8 +49,11 @@ type Config struct {
 	// its nodes. The default is 4 GiB, which is enough for 200 such layers on 5,000 nodes.
 	SwarmBytes int64
 	// MaxNodes limits the number of live nodes in a swarm, and the number of nodes that report their progress. The default
-	// is 5,000, the size of the largest Kubernetes clusters.
+	// is 5,000, the size of the largest Kubernetes clusters. The reports of mirrors do not count.
 	MaxNodes int
+	// MaxModels limits the models in the desired set of each cluster. The default is 10,000. Each node
+	// gets 35 bytes for each of them when it starts.
+	MaxModels int
 	// HashCacheBytes limits the memory for hash layers. The default is 64 MiB, which is enough for 1 TiB of models.
 	HashCacheBytes int64
 	// Registerer receives the metrics. nil means that they are not published.
@@ -64,6 +68,9 @@ type Config struct {
 	// deterministic reader.
 	Rand io.Reader
 }
+
+// DefaultConfig returns the Config that the zero value stands for.
+func DefaultConfig() Config { return Config{}.withDefaults() }
 
 func (c Config) withDefaults() Config {
 	d := lease.DefaultConfig()
@@ -81,6 +88,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.MaxNodes <= 0 {
 		c.MaxNodes = 5000
+	}
+	if c.MaxModels <= 0 {
+		c.MaxModels = 10_000
 	}
 	if c.HashCacheBytes <= 0 {
 		c.HashCacheBytes = 64 << 20
@@ -134,6 +144,11 @@ type Server struct {
 	progress progressReports
 	statuses statuses
 
+	setBases    bases[delta.Set]
+	reportBases bases[wire.Progress]
+	batchBases  bases[batch]
+	viewBases   bases[[]viewHashes]
+
 	stopOnce sync.Once
 	stopped  chan struct{} // closed when Run ends, to end all long polls
 }
@@ -159,6 +174,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	s.desired.sets, s.desired.changed = map[string]*desiredSet{}, make(chan struct{})
 	s.progress.nodes, s.progress.faults = map[nodeID]*report{}, map[nodeID]map[string]time.Time{}
+	s.progress.refused = map[nodeID]time.Time{}
 	s.statuses.clusters = map[string]*clusterStatus{}
 	if cfg.Registerer != nil {
 		if err := s.metrics.register(cfg.Registerer); err != nil {
@@ -177,6 +193,7 @@ func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("POST "+wire.SwarmsPath+"/{key}/announce", s.handle(s.announce, downloaders...))
 	mux.Handle("POST "+wire.SwarmsPath, s.handle(s.announceBatch, downloaders...))
+	mux.Handle("PATCH "+wire.SwarmsPath, s.handle(s.patchBatch, downloaders...))
 	// Nodes may not list the swarms. A key contains the pieces root, and whoever knows it can join the swarm and read the
 	// blob. Nodes get it only from the manifest.
 	mux.Handle("GET "+wire.SwarmsPath, s.handle(s.listSwarms, certs.Controller, certs.Client))
@@ -186,6 +203,7 @@ func (s *Server) Handler() http.Handler {
 	mux.Handle("GET "+wire.ModelPath, s.handle(s.getModel, everyone...))
 	mux.Handle("GET "+wire.SelectionPath, s.handle(s.getSelection, certs.Node))
 	mux.Handle("PUT "+wire.DesiredPath, s.handle(s.putDesired, certs.Controller))
+	mux.Handle("PATCH "+wire.DesiredPath, s.handle(s.patchDesired, certs.Controller))
 	// Nodes may not read the progress. In a large cluster, the reply is megabytes long, and a node could request it on
 	// all of its connections at the same time.
 	mux.Handle("GET "+wire.ProgressPath, s.handle(s.getProgress, certs.Controller, certs.Client))
@@ -193,6 +211,7 @@ func (s *Server) Handler() http.Handler {
 	mux.Handle("GET "+wire.HoldersPath, s.handle(s.getHolders, certs.Controller, certs.Client))
 	mux.Handle("GET "+wire.NodesPath, s.handle(s.getNodes, certs.Controller, certs.Client))
 	mux.Handle("POST "+wire.ProgressPath, s.handle(s.postProgress, downloaders...))
+	mux.Handle("PATCH "+wire.ProgressPath, s.handle(s.patchProgress, downloaders...))
 	return mux
 }
 
@@ -222,6 +241,10 @@ func (s *Server) expire() {
 	}
 	s.metrics.progressNodes.Set(float64(s.progress.expire(now.Add(-keepProgress))))
 	s.metrics.desiredModels.Set(float64(s.desired.expire(now.Add(-keepDesired))))
+	s.setBases.expire(now.Add(-keepDesired))
+	s.reportBases.expire(now.Add(-keepProgress))
+	s.batchBases.expire(now.Add(-keepProgress))
+	s.viewBases.expire(now.Add(-keepProgress))
 	s.statuses.keepOnly(func(cluster string) bool { return s.desired.get(cluster) != nil })
 	s.updatePreloadNodes()
 }

@@ -2,6 +2,7 @@ package tracker
 
 import (
 	"encoding/json"
+	"maps"
 	"net/http"
 	"reflect"
 	"slices"
@@ -128,7 +129,8 @@ func (s *Server) statusSince(set *desiredSet, after int64) (wire.StatusReply, er
 	expired := !c.validUntil.IsZero() && now.After(c.validUntil)
 	begin := time.Now()
 	if (settled != c.settled || set != c.set || changes != c.changes || expired) && !begin.Before(c.notBefore) {
-		c.update(set, s.progress.inCluster(set.cluster), s.grace.mirrorsDue(), now)
+		refused := s.progress.refusedIn(set.cluster, s.cfg.MaxNodes)
+		c.update(set, s.progress.inCluster(set.cluster), refused, s.grace.mirrorsDue(), now)
 		// With 200 models on 5,000 nodes, this takes about 100 ms. A slow calculation is repeated less often, so that
 		// it uses about a tenth of a CPU.
 		c.notBefore = begin.Add(10*time.Since(begin) - statusInterval)
@@ -143,9 +145,11 @@ func (s *Server) statusSince(set *desiredSet, after int64) (wire.StatusReply, er
 
 // update calculates the status from the reports, and gives a new revision to each item that has changed. The caller holds
 // c.mu.
-func (c *clusterStatus) update(set *desiredSet, reports []*report, mirrorsDue, now time.Time) {
+func (c *clusterStatus) update(set *desiredSet, reports []*report, refused wire.Reporters, mirrorsDue, now time.Time) {
 	before := c.region
-	if c.region, c.validUntil = summarizeRegion(reports, mirrorsDue, now); c.region != before {
+	c.region, c.validUntil = summarizeRegion(reports, mirrorsDue, now)
+	c.region.RefusedNodes = refused
+	if c.region != before {
 		c.revision++
 	}
 	models := map[string]*item[wire.ModelStatus]{}
@@ -208,12 +212,15 @@ func (c *clusterStatus) addChanges(reply *wire.StatusReply, after int64) error {
 	}
 	var changes []change
 	for _, m := range c.models {
-		changes = append(changes, change{m.revision, m.value, func() { reply.Models = append(reply.Models, m.value) }})
+		if m.revision > after {
+			changes = append(changes, change{m.revision, m.value, func() { reply.Models = append(reply.Models, m.value) }})
+		}
 	}
 	for _, n := range c.nodes {
-		changes = append(changes, change{n.revision, n.value, func() { reply.Nodes = append(reply.Nodes, n.value) }})
+		if n.revision > after {
+			changes = append(changes, change{n.revision, n.value, func() { reply.Nodes = append(reply.Nodes, n.value) }})
+		}
 	}
-	changes = slices.DeleteFunc(changes, func(n change) bool { return n.revision <= after })
 	slices.SortFunc(changes, func(a, b change) int { return int(a.revision - b.revision) })
 	region, err := json.Marshal(reply.Region)
 	if err != nil {
@@ -247,22 +254,24 @@ func (s *Server) getHolders(w http.ResponseWriter, r *http.Request, who caller) 
 	if err != nil {
 		return err
 	}
+	inMemory, image := map[string]bool{}, wire.ImageID(m.Reference)
+	for _, node := range s.progress.liveNodes(who.id.Cluster, s.cfg.Now()) {
+		has := node.find(&m)
+		_, isUnused := slices.BinarySearch(node.Unused, image)
+		if has == nil && isUnused || has != nil && has.State == stateReady {
+			inMemory[node.Node] = has != nil && isInMemory(has)
+		}
+	}
 	var found wire.Holders
 	left := wire.MaxAnswer - replyOverhead
-	image, now := wire.ImageID(m.Reference), s.cfg.Now()
-	for _, node := range s.progress.inCluster(who.id.Cluster) {
-		has := node.find(&m)
-		isUnused := has == nil && slices.Contains(node.Unused, image)
-		if wire.IsMirror(node.Node) || node.isSilent(now) || !isUnused && (has == nil || has.State != stateReady) {
-			continue
-		}
-		if left -= len(node.Node) + len(`"",`); left < 0 { // the list already has thousands of nodes, which is enough
-			break
-		}
-		if !isUnused && isInMemory(has) {
-			found.InMemory = append(found.InMemory, node.Node)
-		} else {
-			found.OnDisk = append(found.OnDisk, node.Node)
+	for _, node := range slices.Sorted(maps.Keys(inMemory)) {
+		left -= len(node) + len(`"",`)
+		switch {
+		case left < 0: // the list already has thousands of nodes, which is enough
+		case inMemory[node]:
+			found.InMemory = append(found.InMemory, node)
+		default:
+			found.OnDisk = append(found.OnDisk, node)
 		}
 	}
 	return writeJSON(w, http.StatusOK, found)

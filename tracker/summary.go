@@ -68,8 +68,11 @@ func summarize(set *desiredSet, reports []*report, now time.Time) []wire.ModelSt
 		_, _ = hash.Write([]byte(r.Node)) // never fails
 		node := hash.Sum64()
 		for k, m := range progress {
+			if m == nil {
+				continue
+			}
 			all[k].addHolder(node, m)
-			if m != nil && m.State != stateReady && !hasFailed(m) {
+			if m.State != stateReady && !hasFailed(m) {
 				all[k].Fetching++
 			}
 		}
@@ -93,6 +96,11 @@ func summarize(set *desiredSet, reports []*report, now time.Time) []wire.ModelSt
 	out := make([]wire.ModelStatus, len(all))
 	for i := range all {
 		out[i] = all[i].status(now)
+	}
+	for _, m := range set.excess { // controllers of all releases show a MirrorError
+		out = append(out, wire.ModelStatus{
+			Name: m.Name, Reference: m.Reference, MirrorState: stateFailed, MirrorError: set.whyExcess(),
+		})
 	}
 	return out
 }
@@ -183,7 +191,7 @@ func (s *modelSummary) addMirror(m *wire.ModelProgress) {
 // addHolder adds a node that has the model, whether or not it should preload it. node is the hash of its name.
 func (s *modelSummary) addHolder(node uint64, m *wire.ModelProgress) {
 	switch {
-	case m == nil || m.State != stateReady:
+	case m.State != stateReady:
 	case isInMemory(m):
 		s.inMemory += node
 	default:

@@ -1,8 +1,10 @@
 package tracker
 
 import (
+	"cmp"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoal-project/shoal/tracker/lease"
@@ -26,6 +28,12 @@ type swarm struct {
 	lastAnnounce time.Time           // when a participant last announced itself
 	joinedEarly  map[string]struct{} // participants that joined during the grace period; nil after it
 	isOld        bool                // a participant joined with pieces or leases of an earlier tracker
+
+	// See idle.go. A node is a holder or a participant, never both.
+	holders      map[string]*holder
+	removals     atomic.Int64 // of holders; read without the lock
+	allHeard     time.Time    // each holder was heard since then
+	lastDownload time.Time    // when a participant last lacked pieces
 }
 
 // participant is a live node in a swarm.
@@ -41,6 +49,10 @@ type participant struct {
 func (sw *swarm) announce(a announcement) (reply wire.AnnounceReply, ok bool, err error) {
 	sw.mu.Lock()
 	defer sw.mu.Unlock()
+	return sw.announceLocked(a)
+}
+
+func (sw *swarm) announceLocked(a announcement) (reply wire.AnnounceReply, ok bool, err error) {
 	if sw.ended {
 		return reply, false, nil
 	}
@@ -49,12 +61,17 @@ func (sw *swarm) announce(a announcement) (reply wire.AnnounceReply, ok bool, er
 	sw.removeLost(now)
 	reply = sw.server.newReply()
 	name := a.peer.Node
+	sw.removeHolder(name)
 	if a.leaves {
 		if _, joined := sw.participants[name]; joined {
 			sw.removeParticipant(name)
 			sw.table.Remove(name)
 		}
 		return reply, true, nil
+	}
+	if !a.peer.Complete {
+		sw.lastDownload = now
+		sw.activateHolders(now)
 	}
 	p, err := sw.join(a, now)
 	if err != nil {
@@ -64,7 +81,7 @@ func (sw *swarm) announce(a announcement) (reply wire.AnnounceReply, ok bool, er
 	sw.reserveRuns(p, &a.report)
 	sw.table.Update(name, a.report, now)
 	reply.Leases, reply.RetryMS = sw.leasePieces(name, a.want, now)
-	reply.Holders = sw.table.Counts().Complete
+	reply.Holders = sw.table.Counts().Complete + len(sw.holders)
 	if sw.table.IsComplete(name) {
 		reply.Holders--
 	}
@@ -116,11 +133,7 @@ func (sw *swarm) leasePieces(name string, want lease.Want, now time.Time) (lease
 func (sw *swarm) join(a announcement, now time.Time) (*participant, error) {
 	p := sw.participants[a.peer.Node]
 	if p == nil {
-		if len(sw.participants) >= sw.server.cfg.MaxNodes {
-			return nil, refuse(http.StatusServiceUnavailable,
-				"swarm has %d nodes, the tracker's limit: raise it, or fetch from the registry", len(sw.participants))
-		}
-		if err := sw.server.budget.reserve(a.peer.Node, nodeCost(sw.pieces)); err != nil {
+		if err := sw.admit(a.peer.Node, nodeCost(sw.pieces)); err != nil {
 			return nil, err
 		}
 		p = &participant{hash: stringHash(sw.server.secret + a.peer.Node)}
@@ -129,10 +142,26 @@ func (sw *swarm) join(a announcement, now time.Time) (*participant, error) {
 	} else if p.peer.Addr != a.peer.Addr || p.peer.Zone != a.peer.Zone || p.peer.Rack != a.peer.Rack {
 		sw.version++
 	}
+	if p.peer.Complete && !a.peer.Complete { // it needs peers again
+		p.sent = sentPeers{}
+		sw.version++
+	}
 	p.peer = a.peer
 	sw.updateLeaseStart(a, now)
 	return p, nil
 }
+
+// admit checks the limits for a new node, and reserves its memory.
+func (sw *swarm) admit(name string, bytes int64) error {
+	if sw.size() >= sw.server.cfg.MaxNodes {
+		return refuse(http.StatusServiceUnavailable,
+			"swarm has %d nodes, the tracker's limit: %s", sw.size(), raiseNodes)
+	}
+	return sw.server.budget.reserve(name, bytes)
+}
+
+// size returns the number of live nodes.
+func (sw *swarm) size() int { return len(sw.participants) + len(sw.holders) }
 
 // updateLeaseStart delays the swarm's first leases if the node joins with pieces or leases: an earlier tracker gave them,
 // and other nodes may have some too. This does not apply to a node that rejoins the swarm, because it got them from
@@ -163,7 +192,7 @@ func (sw *swarm) expire(before time.Time) bool {
 // endIfEmpty ends the swarm if it has been empty since `before`. It reports whether the swarm has ended. The caller holds
 // the lock.
 func (sw *swarm) endIfEmpty(before time.Time) bool {
-	if !sw.ended && len(sw.participants) == 0 && !sw.lastAnnounce.After(before) {
+	if !sw.ended && sw.size() == 0 && !sw.lastAnnounce.After(before) {
 		sw.ended = true
 	}
 	return sw.ended
@@ -171,7 +200,8 @@ func (sw *swarm) endIfEmpty(before time.Time) bool {
 
 // removeLost removes nodes that no longer announce themselves.
 func (sw *swarm) removeLost(now time.Time) {
-	for _, name := range sw.table.Expire(now) {
+	for _, name := range append(sw.table.Expire(now), sw.lostHolders(now)...) {
+		sw.removeHolder(name)
 		sw.removeParticipant(name)
 		sw.server.metrics.lostNodes.Inc()
 		sw.server.log.Info("node lost", keyPeer, name, keyDigest, sw.id.key.Digest)
@@ -189,6 +219,10 @@ func (sw *swarm) removeParticipant(name string) {
 // updateMetrics adds to the metrics what has happened since the last call.
 func (sw *swarm) updateMetrics() {
 	now := sw.table.Counts()
+	if n := len(sw.holders); n > 0 {
+		now.Nodes, now.Complete, now.Held = now.Nodes+n, now.Complete+n, sw.pieces
+		now.FetchMS = cmp.Or(now.FetchMS, sw.counts.FetchMS)
+	}
 	sw.server.metrics.addChange(sw.counts, now)
 	sw.counts = now
 }

@@ -33,7 +33,7 @@ func (s *Server) findSwarm(id swarmID, node string, leaves bool) (*swarm, error)
 	if len(s.swarms) >= s.cfg.MaxSwarms && !s.evictEmptySwarm() {
 		s.budget.release(node, swarmCost(pieces))
 		return nil, refuse(http.StatusServiceUnavailable,
-			"tracker has %d live swarms, its limit: raise it, or run a second tracker", len(s.swarms))
+			"tracker has %d live swarms, its limit: %s", len(s.swarms), raiseSwarms)
 	}
 	now := s.cfg.Now()
 	sw := &swarm{
@@ -44,6 +44,7 @@ func (s *Server) findSwarm(id swarmID, node string, leaves bool) (*swarm, error)
 		created:      now,
 		table:        lease.New(pieces, s.cfg.Lease, s.grace.leaseStart(now, false)),
 		participants: map[string]*participant{},
+		holders:      map[string]*holder{},
 		lastAnnounce: now,
 		joinedEarly:  map[string]struct{}{},
 	}
@@ -61,7 +62,7 @@ func (s *Server) evictEmptySwarm() bool {
 	var oldestSince time.Time
 	for _, sw := range s.swarms {
 		sw.mu.Lock()
-		since, isEmpty := sw.lastAnnounce, len(sw.participants) == 0
+		since, isEmpty := sw.lastAnnounce, sw.size() == 0
 		sw.mu.Unlock()
 		if isEmpty && (oldest == nil || since.Before(oldestSince)) {
 			oldest, oldestSince = sw, since

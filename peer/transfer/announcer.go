@@ -36,6 +36,7 @@ type announcer struct {
 	key     wire.Key
 	keyText string
 	size    int64
+	blob    *batchedBlob
 
 	created time.Time
 	found   []wire.Peer // the last answer of PeerFinder
@@ -46,7 +47,11 @@ type announcer struct {
 }
 
 func newAnnouncer(b *batcher, key wire.Key, size int64) *announcer {
-	return &announcer{cfg: b.cfg, contact: b.contact, batcher: b, key: key, keyText: key.String(), size: size, created: time.Now()}
+	return &announcer{
+		cfg: b.cfg, contact: b.contact, batcher: b, key: key, keyText: key.String(), size: size,
+		blob:    &batchedBlob{CompleteBlob: wire.CompleteBlob{Key: key.String(), Size: size}},
+		created: time.Now(),
+	}
 }
 
 // Announce implements swarm.Leaser.
@@ -88,7 +93,8 @@ func (a *announcer) announceToTracker(ctx context.Context, r swarm.Report) (swar
 		return swarm.Reply{}, fmt.Errorf("tracker: %w", err)
 	}
 	interval := reply.Interval()
-	if a.idleInterval = 0; r.Complete && interval > 0 && a.batcher.isUsable() {
+	a.idleInterval = 0
+	if r.Complete && interval > 0 && a.batcher.isUsable() {
 		a.idleInterval, interval = interval, a.batcher.untilNext(interval)
 	}
 	return swarm.Reply{Leases: reply.Leases, Retry: reply.Retry(), Interval: interval, Peers: reply.Peers}, nil
@@ -96,8 +102,10 @@ func (a *announcer) announceToTracker(ctx context.Context, r swarm.Report) (swar
 
 // send sends a report at once if it has news, and otherwise with those of the node's other blobs.
 func (a *announcer) send(ctx context.Context, r swarm.Report) (reply wire.AnnounceReply, err error) {
-	if a.idleInterval > 0 && r.Complete && !r.Left && len(r.Open) == 0 && a.batcher.isUsable() {
-		batched, err := a.batcher.announce(ctx, wire.CompleteBlob{Key: a.keyText, Size: a.size}, a.idleInterval)
+	isIdle := r.Complete && !r.Left && len(r.Open) == 0
+	a.batcher.setListed(a.blob, isIdle)
+	if a.idleInterval > 0 && isIdle && a.batcher.isUsable() {
+		batched, err := a.batcher.announce(ctx, a.blob, a.idleInterval)
 		if err != nil {
 			return reply, err
 		}

@@ -3,41 +3,45 @@ package transfer
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-const (
-	// batchWindow is the part of the interval for which a batch waits for further blobs: 50 ms of 5 s.
-	batchWindow = 100
-	// batchRetry is how long a node announces each blob separately after the tracker has refused a batch. It may be of an
-	// earlier release.
-	batchRetry = 10 * time.Minute
-)
+// batchRetry is how long a node announces each blob separately after the tracker has refused a batch. It may be of an
+// earlier release.
+const batchRetry = 10 * time.Minute
 
-// batcher collects the announces of complete blobs, so that an idle node sends one request in each interval.
+// batcher announces all complete blobs together, so that an idle node sends one short request in
+// each interval. The first session that needs an answer sends it, and the others find theirs waiting.
 type batcher struct {
 	cfg     Config
 	contact *trackerContact
-	phase   time.Time // batches are due at multiples of the interval after it. It is random, so that nodes differ
+	phase   time.Time     // batches are due at multiples of the interval after it. It is random, so that nodes differ
+	sending chan struct{} // a lock for which a session can stop waiting
 
 	mu        sync.Mutex
-	open      *batch
+	blobs     []*batchedBlob
 	refusedAt time.Time
 }
 
-// batch is one request. The session that has opened it sends it.
-type batch struct {
-	blobs   []wire.CompleteBlob
-	done    chan struct{} // closed when replies and err are set
-	replies []*wire.AnnounceReply
-	err     error
+// batchedBlob is the blob of one session.
+type batchedBlob struct {
+	wire.CompleteBlob
+	listed bool // guarded by batcher.mu
+
+	// batcher.sending guards the answer.
+	reply *wire.AnnounceReply
+	err   error
+	// answeredAt is when reply and err were set. It is zero once the session has taken them.
+	answeredAt time.Time
 }
 
 func newBatcher(cfg Config, contact *trackerContact) *batcher {
-	return &batcher{cfg: cfg, contact: contact, phase: time.Now().Add(-rand.N(time.Hour))}
+	phase := time.Now().Add(-rand.N(time.Hour))
+	return &batcher{cfg: cfg, contact: contact, phase: phase, sending: make(chan struct{}, 1)}
 }
 
 // isUsable reports whether the tracker takes batches, as far as the node knows.
@@ -52,55 +56,60 @@ func (b *batcher) untilNext(interval time.Duration) time.Duration {
 	return interval - time.Since(b.phase)%interval
 }
 
-// announce adds a blob to a batch, and waits for the answer. If the tracker refuses the blob or the batch, it returns
-// neither a reply nor an error: the caller announces the blob separately.
-func (b *batcher) announce(ctx context.Context, blob wire.CompleteBlob, interval time.Duration) (*wire.AnnounceReply, error) {
+// setListed says whether later batches have a blob.
+func (b *batcher) setListed(blob *batchedBlob, listed bool) {
 	b.mu.Lock()
-	if b.open == nil || len(b.open.blobs) == wire.MaxBatch {
-		b.open = &batch{done: make(chan struct{})}
+	defer b.mu.Unlock()
+	switch {
+	case listed && !blob.listed:
+		b.blobs = append(b.blobs, blob)
+	case !listed && blob.listed:
+		b.blobs = slices.DeleteFunc(b.blobs, func(other *batchedBlob) bool { return other == blob })
 	}
-	mine := b.open
-	i := len(mine.blobs)
-	mine.blobs = append(mine.blobs, blob)
-	b.mu.Unlock()
-	if i == 0 {
-		b.send(ctx, mine, interval/batchWindow)
-	}
+	blob.listed = listed
+}
+
+// announce returns a new answer for a listed blob. If the tracker refuses the blob or the batch, it returns
+// neither a reply nor an error: the caller announces the blob separately.
+func (b *batcher) announce(ctx context.Context, blob *batchedBlob, interval time.Duration) (*wire.AnnounceReply, error) {
 	select {
-	case <-mine.done:
+	case b.sending <- struct{}{}:
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	switch {
-	case isRefusal(mine.err):
-		return nil, nil
-	case mine.err != nil:
-		return nil, mine.err
+	defer func() { <-b.sending }()
+	if time.Since(blob.answeredAt) > interval/2 {
+		b.send(ctx)
 	}
-	return mine.replies[i], nil
+	blob.answeredAt = time.Time{}
+	return blob.reply, blob.err
 }
 
-// send sends a batch after the window. If ctx ends, the batch fails, and the other sessions try again.
-func (b *batcher) send(ctx context.Context, mine *batch, window time.Duration) {
-	defer close(mine.done)
-	select {
-	case <-time.After(window):
-	case <-ctx.Done():
-	}
+// send announces all listed blobs. If ctx ends, the batch fails, and the other sessions try again.
+func (b *batcher) send(ctx context.Context) {
 	b.mu.Lock()
-	if b.open == mine {
-		b.open = nil
-	}
+	blobs := slices.Clone(b.blobs)
 	b.mu.Unlock()
-	mine.err = b.contact.call(ctx, func(ctx context.Context) (err error) {
-		mine.replies, err = b.cfg.Tracker.AnnounceBatch(ctx, wire.BatchAnnounce{
-			Node: b.cfg.Name, Addr: b.cfg.Swarm.Addr(), Zone: b.cfg.zone(), Rack: b.cfg.Rack, Blobs: mine.blobs,
-		})
+	batch := wire.BatchAnnounce{Node: b.cfg.Name, Addr: b.cfg.Swarm.Addr(), Zone: b.cfg.zone(), Rack: b.cfg.Rack}
+	for _, blob := range blobs {
+		batch.Blobs = append(batch.Blobs, blob.CompleteBlob)
+	}
+	var replies []*wire.AnnounceReply
+	err := b.contact.call(ctx, func(ctx context.Context) (err error) {
+		replies, err = b.cfg.Tracker.AnnounceAll(ctx, batch)
 		return err
 	})
-	if isRefusal(mine.err) {
+	now := time.Now()
+	if isRefusal(err) {
 		b.mu.Lock()
-		b.refusedAt = time.Now()
+		b.refusedAt = now
 		b.mu.Unlock()
+		err = nil
+	}
+	for i, blob := range blobs {
+		blob.reply, blob.err, blob.answeredAt = nil, err, now
+		if replies != nil {
+			blob.reply = replies[i]
+		}
 	}
 }

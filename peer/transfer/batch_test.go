@@ -43,7 +43,7 @@ func TestBatches(t *testing.T) {
 					return
 				}
 				var batch wire.BatchAnnounce
-				if c.isOld || json.NewDecoder(r.Body).Decode(&batch) != nil {
+				if c.isOld || r.Method != http.MethodPost || json.NewDecoder(r.Body).Decode(&batch) != nil {
 					http.Error(w, "Method Not Allowed", http.StatusMethodNotAllowed)
 					return
 				}

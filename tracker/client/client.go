@@ -16,12 +16,14 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/tracker/internal/delta"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -44,6 +46,15 @@ type Client struct {
 	epoch   atomic.Pointer[string]
 	// unlimited has no limit on connections. Each volume with a selector holds one, and must not block other calls.
 	unlimited *Client
+	sent      *sentMessages
+	polled    *polled
+}
+
+// sentMessages are the messages of which only changes are sent.
+type sentMessages struct {
+	desired sender[delta.Sent]
+	report  sender[wire.Progress]
+	blobs   sender[blobList]
 }
 
 // ErrNoDesired means that the tracker does not know the desired set: the cluster's controller has not written one since
@@ -63,9 +74,18 @@ func (e *Error) Error() string {
 }
 
 // IsNotFound reports whether err means that the tracker does not have what the caller asked for.
-func IsNotFound(err error) bool {
+func IsNotFound(err error) bool { return hasStatus(err, http.StatusNotFound) }
+
+func hasStatus(err error, status int) bool {
 	e, ok := errors.AsType[*Error](err)
-	return ok && e.Status == http.StatusNotFound
+	return ok && e.Status == status
+}
+
+// IsOverLimit reports whether SetDesired has succeeded, except for the models beyond the tracker's
+// limit. The status of each of them says so.
+func IsOverLimit(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Reason == wire.ReasonOverLimit
 }
 
 // IsNoModel reports whether the tracker has answered explicitly that the cluster has no such model. Unlike IsNotFound,
@@ -101,6 +121,8 @@ func New(cfg Config) (*Client, error) {
 	c := &Client{
 		base:    base,
 		timeout: cfg.Timeout,
+		sent:    &sentMessages{},
+		polled:  &polled{},
 		http: &http.Client{Transport: &http.Transport{
 			TLSClientConfig: cfg.TLS,
 			// A dial outlives its request. Without a timeout, dials to a lost node would use up MaxConnsPerHost for minutes.
@@ -116,7 +138,7 @@ func New(cfg Config) (*Client, error) {
 	}
 	polls := c.http.Transport.(*http.Transport).Clone()
 	polls.MaxConnsPerHost = 0
-	c.unlimited = &Client{base: base, timeout: cfg.Timeout, http: &http.Client{Transport: polls}}
+	c.unlimited = &Client{base: base, timeout: cfg.Timeout, polled: c.polled, http: &http.Client{Transport: polls}}
 	return c, nil
 }
 
@@ -184,12 +206,20 @@ func hashesPath(key wire.Key, size int64) string {
 }
 
 // SetDesired replaces the desired set of the caller's cluster. If d contains no models, the new set is empty. Only a
-// controller may call it.
+// controller may call it. Only the changes since the last call are sent. See also IsOverLimit.
 func (c *Client) SetDesired(ctx context.Context, d wire.Desired) error {
 	if d.Models == nil {
 		d.Models = []wire.DesiredModel{} // the tracker refuses null as a mistake
 	}
-	if err := c.callJSON(ctx, http.MethodPut, wire.DesiredPath, d, nil, 0); err != nil {
+	err := c.sent.desired.send(c.Epoch(), func(base delta.Sent, step stepper) (delta.Sent, error) {
+		msg, next := delta.NewSet(d).Diff(base)
+		msg.Step = step(false)
+		return next, c.callJSON(ctx, http.MethodPatch, wire.DesiredPath, msg, nil, 0)
+	})
+	if errors.Is(err, errOnlyWhole) {
+		err = c.callJSON(ctx, http.MethodPut, wire.DesiredPath, d, nil, 0)
+	}
+	if err != nil {
 		return fmt.Errorf("write the desired set: %w", err)
 	}
 	return nil
@@ -211,8 +241,14 @@ func (c *Client) Selection(ctx context.Context, namespace, selector, revision st
 func (c *Client) pollModels(ctx context.Context, path string, q url.Values, wait time.Duration) (wire.DesiredReply, error) {
 	wait = min(max(wait, 0), wire.MaxWait)
 	q.Set("wait", wait.String())
-	var reply wire.DesiredReply
-	err := c.callJSON(ctx, http.MethodGet, path+"?"+q.Encode(), nil, &reply, wait)
+	question := strings.Join([]string{q.Get("node"), q.Get("namespace"), q.Get("selector")}, "\n")
+	reply := c.polled.get(question)
+	q.Set("base", reply.Revision)
+	var answer delta.Reply
+	err := c.callJSON(ctx, http.MethodGet, path+"?"+q.Encode(), nil, &answer, wait)
+	if err == nil {
+		reply, err = answer.Apply(reply)
+	}
 	switch {
 	case errors.Is(err, errNoContent):
 		return wire.DesiredReply{}, ErrNoDesired
@@ -222,6 +258,9 @@ func (c *Client) pollModels(ctx context.Context, path string, q url.Values, wait
 		return wire.DesiredReply{}, fmt.Errorf("read the desired set: %w", errOtherAnswer)
 	}
 	c.setEpoch(reply.Epoch)
+	c.polled.put(question, reply)
+	reply.Models, reply.Unfinished = cloneModels(reply.Models), cloneModels(reply.Unfinished)
+	reply.Images = slices.Clone(reply.Images)
 	return reply, nil
 }
 
@@ -281,14 +320,6 @@ func (c *Client) Nodes(ctx context.Context) (wire.NodesReply, error) {
 		return wire.NodesReply{}, fmt.Errorf("read the nodes: %w", err)
 	}
 	return reply, nil
-}
-
-// Report sends the progress of a node or mirror. Nodes repeat it at least every 10 seconds, and mirrors every 30 seconds.
-func (c *Client) Report(ctx context.Context, p wire.Progress) error {
-	if err := c.callJSON(ctx, http.MethodPost, wire.ProgressPath, p, nil, 0); err != nil {
-		return fmt.Errorf("report progress: %w", err)
-	}
-	return nil
 }
 
 // Progress returns the last report of every node in the caller's cluster, sorted by name. A client whose certificate

@@ -133,6 +133,9 @@ func check(t *testing.T, table *Table) {
 			t.Errorf("%d pieces are leased from %s, counted as %d", serves[n], n.name, n.exports)
 		}
 	}
+	if len(table.nodes) == 0 {
+		holders, leases = nil, nil
+	}
 	if !slices.Equal(holders, table.holders) || !slices.Equal(leases, table.mirrorLeases) {
 		t.Errorf("holders %v and leases %v, counted as %v and %v", holders, leases, table.holders, table.mirrorLeases)
 	}

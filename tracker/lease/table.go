@@ -59,14 +59,12 @@ type Table struct {
 // may have given leases that are still open.
 func New(pieces int, cfg Config, pausedUntil time.Time) *Table {
 	return &Table{
-		cfg:          cfg.withDefaults(),
-		pieces:       pieces,
-		pausedUntil:  pausedUntil,
-		nodes:        map[string]*node{},
-		holders:      make([]int32, pieces),
-		held:         newSet(pieces),
-		mirrorLeases: make([]int32, pieces),
-		scratch:      newSet(pieces),
+		cfg:         cfg.withDefaults(),
+		pieces:      pieces,
+		pausedUntil: pausedUntil,
+		nodes:       map[string]*node{},
+		held:        newSet(pieces),
+		scratch:     newSet(pieces),
 	}
 }
 
@@ -108,7 +106,7 @@ type Report struct {
 }
 
 // Update replaces what the Table knows about a node. A lease ends when its piece is in r.Have. A node that appears in
-// another zone joins that zone as a new node.
+// another zone joins that zone as a new node. For a complete node that joins, now may be in the past.
 func (t *Table) Update(name string, r Report, now time.Time) {
 	n := t.nodes[name]
 	if n != nil && n.zone.name != r.Zone {
@@ -143,6 +141,9 @@ func (t *Table) findZone(name string) *zone {
 		if z.name == name {
 			return z
 		}
+	}
+	if len(t.zones) == 0 { // thousands of Tables may have no node, and need no counts
+		t.holders, t.mirrorLeases = make([]int32, t.pieces), make([]int32, t.pieces)
 	}
 	z := newZone(t, name)
 	t.zones = append(t.zones, z)
@@ -246,6 +247,9 @@ func (t *Table) Remove(name string) {
 	}
 	if z.nodes == 0 {
 		t.zones = slices.DeleteFunc(t.zones, func(o *zone) bool { return o == z })
+	}
+	if len(t.zones) == 0 {
+		t.nodes, t.holders, t.mirrorLeases = map[string]*node{}, nil, nil
 	}
 }
 

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
+	"reflect"
+	"slices"
 )
 
-// Desired is the desired set of one cluster. The cluster's controller always writes the whole set.
+// Desired is the desired set of one cluster.
 type Desired struct {
 	Models []DesiredModel `json:"models"`
 	// Registries lists the host[:port] of every registry from which the cluster's replicas come. Mirrors may read these
@@ -28,6 +30,9 @@ type DesiredModel struct {
 	Namespace  string            `json:"namespace,omitempty"`
 	ObjectName string            `json:"objectName,omitempty"`
 	Labels     map[string]string `json:"labels,omitempty"`
+	// Created is when the model was created, in Unix seconds. Beyond its limit, the tracker refuses
+	// the newest models.
+	Created int64 `json:"created,omitempty"`
 	// Cluster is the cluster that wants the model, or "" outside of Kubernetes. The tracker sets it in its answers.
 	Cluster string `json:"cluster,omitempty"`
 	// Reference is registry/repository:tag or registry/repository@digest.
@@ -61,6 +66,15 @@ type DesiredModel struct {
 	Images []string `json:"images,omitempty"`
 	// ImageLogins are like Login, for each of Images that has one.
 	ImageLogins map[string]Login `json:"imageLogins,omitempty"`
+}
+
+// Equal is a faster reflect.DeepEqual, which would need 100 ms for 200 models with 5,000 nodes each.
+func (m DesiredModel) Equal(other DesiredModel) bool {
+	if !slices.Equal(m.Nodes, other.Nodes) {
+		return false
+	}
+	m.Nodes, other.Nodes = nil, nil
+	return reflect.DeepEqual(m, other)
 }
 
 // Tiers of a DesiredModel.

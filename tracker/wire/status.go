@@ -151,6 +151,8 @@ type RegionStatus struct {
 	IsolatedNodes Reporters `json:"isolatedNodes,omitzero"`
 	// RefusingMirrors report ProblemMirrorRefuses.
 	RefusingMirrors Reporters `json:"refusingMirrors,omitzero"`
+	// RefusedNodes are the cluster's nodes whose reports exceed the tracker's limit of nodes.
+	RefusedNodes Reporters `json:"refusedNodes,omitzero"`
 }
 
 // Reporters are the nodes or mirrors that report a problem: how many, and the first one by name.

@@ -55,7 +55,9 @@ type AnnounceReply struct {
 	// should ask again.
 	RetryMS int64 `json:"retryMS,omitempty"`
 	// Peers are at most MaxPeers other nodes in the zone, the nearest ones first. The list is empty if it has not
-	// changed since the last reply, but it is repeated every 10 seconds, because a reply can be lost. The node adds the peers to those it knows, and removes none.
+	// changed since the last reply, but it is repeated every 10 seconds, because a reply can be lost.
+	// The node adds the peers to those it knows, and removes none. A complete node gets lists only
+	// while one of its peers lacks pieces, and once after that.
 	Peers []Peer `json:"peers,omitempty"`
 	// Holders is the number of other live nodes that have all pieces.
 	Holders int `json:"holders"`

@@ -12,6 +12,8 @@
 //	tracker      -> controller   StatusReply     how far the cluster is with each model
 //	tracker      -> controller   NodesReply      which node has which model, for people
 //
+// Package tracker/client sends and gets only the changes of long messages: see tracker/internal/delta.
+//
 // The JSON names are permanent. During an upgrade, components of two versions talk to each other.
 package wire
 
@@ -27,11 +29,11 @@ import (
 
 // Paths of the tracker's HTTP API. {key} is a Key in its text form.
 const (
-	SwarmsPath   = "/v1/swarms"   // GET, POST; POST {key}/announce below it
+	SwarmsPath   = "/v1/swarms"   // GET, POST, PATCH; POST {key}/announce below it
 	HashesPath   = "/v1/hashes"   // GET and PUT {key}?size=BYTES
-	DesiredPath  = "/v1/desired"  // GET ?node=&revision=&wait=&epoch=, PUT
+	DesiredPath  = "/v1/desired"  // GET ?node=&revision=&wait=&epoch=&base=, PUT, PATCH
 	ModelPath    = "/v1/model"    // GET ?name=
-	ProgressPath = "/v1/progress" // GET, POST
+	ProgressPath = "/v1/progress" // GET, POST, PATCH
 	StatusPath   = "/v1/status"   // GET ?after=&wait=&epoch=
 	HoldersPath  = "/v1/holders"  // GET ?name=
 	NodesPath    = "/v1/nodes"    // GET
@@ -106,3 +108,6 @@ type ErrorReply struct {
 
 // ReasonNoModel means that the tracker has the desired set of the caller's cluster, and that the model is not in it.
 const ReasonNoModel = "NoModel"
+
+// ReasonOverLimit means that the tracker has taken a desired set without its newest models.
+const ReasonOverLimit = "OverLimit"

@@ -1,0 +1,104 @@
+package client
+
+import (
+	"crypto/rand"
+	"errors"
+	"maps"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/shoal-project/shoal/tracker/internal/delta"
+	"github.com/shoal-project/shoal/tracker/wire"
+)
+
+// errOnlyWhole means that the tracker is of a release that takes no changes.
+var errOnlyWhole = errors.New("the tracker takes only whole messages")
+
+// sender remembers the last message of one kind that the tracker has accepted.
+type sender[T any] struct {
+	mu      sync.Mutex // held during requests, because each builds on the one before
+	base    T
+	version string
+	// onlyWhole is the epoch of a tracker that takes no changes.
+	onlyWhole string
+}
+
+// send calls patch with what the tracker has, and again with the zero value if the tracker has lost
+// that. patch calls step for each of its requests, and returns what the tracker has afterwards.
+func (s *sender[T]) send(epoch string, patch func(base T, step stepper) (T, error)) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if epoch != "" && epoch == s.onlyWhole {
+		return errOnlyWhole
+	}
+	version := s.version
+	step := func(more bool) delta.Step {
+		next := delta.Step{Base: version, Version: rand.Text(), More: more}
+		version = next.Version
+		return next
+	}
+	next, err := patch(s.base, step)
+	if hasStatus(err, http.StatusConflict) {
+		var empty T
+		version = ""
+		next, err = patch(empty, step)
+	}
+	switch {
+	case IsNotFound(err) || hasStatus(err, http.StatusMethodNotAllowed):
+		s.onlyWhole = epoch
+		return errOnlyWhole
+	case err == nil || IsOverLimit(err):
+		s.base, s.version = next, version
+	}
+	return err
+}
+
+// stepper returns the Step of the next request.
+type stepper func(more bool) delta.Step
+
+// polled has the last reply to each long poll, so that the tracker can answer with changes.
+type polled struct {
+	mu      sync.Mutex
+	replies map[string]polledReply
+}
+
+type polledReply struct {
+	wire.DesiredReply
+	at time.Time
+}
+
+func (p *polled) get(question string) wire.DesiredReply {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.replies[question].DesiredReply
+}
+
+// put also forgets the questions that nobody asks any more.
+func (p *polled) put(question string, reply wire.DesiredReply) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.replies == nil {
+		p.replies = map[string]polledReply{}
+	}
+	maps.DeleteFunc(p.replies, func(_ string, r polledReply) bool {
+		return time.Since(r.at) > 2*wire.MaxWait
+	})
+	p.replies[question] = polledReply{reply, time.Now()}
+}
+
+// cloneModels returns a deep copy, which callers may modify without changing later replies.
+func cloneModels(models []wire.DesiredModel) []wire.DesiredModel {
+	models = slices.Clone(models)
+	for i := range models {
+		m := &models[i]
+		m.Nodes, m.Requested = slices.Clone(m.Nodes), slices.Clone(m.Requested)
+		m.Images, m.ImageLogins = slices.Clone(m.Images), maps.Clone(m.ImageLogins)
+		m.Labels = maps.Clone(m.Labels)
+		if m.Login != nil {
+			m.Login = new(*m.Login)
+		}
+	}
+	return models
+}

@@ -1,0 +1,51 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/shoal-project/shoal/tracker/internal/delta"
+	"github.com/shoal-project/shoal/tracker/wire"
+)
+
+// A request has at most so many items of a report. It then fits the tracker's limit for a node
+// (1 MiB) or a mirror (64 MiB), even if each model has a long error.
+const modelsPerRequest, mirrorModelsPerRequest, unusedPerRequest = 128, 8192, 4096
+
+// Report sends the progress of a node or mirror. Nodes repeat it at least every 10 seconds, and
+// mirrors every 30 seconds. Only the models that have changed since the last call are sent.
+func (c *Client) Report(ctx context.Context, p wire.Progress) error {
+	p.Models, p.Unused = slices.Clone(p.Models), slices.Sorted(slices.Values(p.Unused))
+	err := c.sent.report.send(c.Epoch(), func(base wire.Progress, step stepper) (wire.Progress, error) {
+		return p, c.reportChanges(ctx, base, p, step)
+	})
+	if errors.Is(err, errOnlyWhole) {
+		err = c.callJSON(ctx, http.MethodPost, wire.ProgressPath, p, nil, 0)
+	}
+	if err != nil {
+		return fmt.Errorf("report progress: %w", err)
+	}
+	return nil
+}
+
+func (c *Client) reportChanges(ctx context.Context, base, p wire.Progress, step stepper) error {
+	models, unused := delta.Diff(base.Models, p.Models), delta.Diff(base.Unused, p.Unused)
+	p.Models, p.Unused = nil, nil
+	perRequest := modelsPerRequest
+	if wire.IsMirror(p.Node) && c.base.Scheme == "https" { // only its certificate proves a mirror
+		perRequest = mirrorModelsPerRequest
+	}
+	for {
+		msg := delta.Progress{Rest: p}
+		msg.Models, models = models.Cut(perRequest)
+		msg.Unused, unused = unused.Cut(unusedPerRequest)
+		msg.Step = step(len(models)+len(unused) > 0)
+		err := c.callJSON(ctx, http.MethodPatch, wire.ProgressPath, msg, nil, 0)
+		if err != nil || !msg.More {
+			return err
+		}
+	}
+}

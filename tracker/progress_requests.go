@@ -1,0 +1,162 @@
+package tracker
+
+import (
+	"cmp"
+	"net/http"
+	"strings"
+	"unique"
+
+	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/tracker/internal/delta"
+	"github.com/shoal-project/shoal/tracker/wire"
+)
+
+// postProgress handles POST /v1/progress.
+func (s *Server) postProgress(w http.ResponseWriter, r *http.Request, who caller) error {
+	var msg wire.Progress
+	if err := decode(w, r, who.maxProgress(), &msg); err != nil {
+		return err
+	}
+	if err := cmp.Or(checkName("node", msg.Node), who.speakFor(msg.Node)); err != nil {
+		return err
+	}
+	limitModelTexts(msg.Models, msg.Node)
+	return s.addReport(w, msg, who)
+}
+
+func (c caller) maxProgress() int64 {
+	if c.id.Role == certs.Mirror {
+		return maxMirrorProgress
+	}
+	return maxProgress
+}
+
+// patchProgress handles PATCH /v1/progress.
+func (s *Server) patchProgress(w http.ResponseWriter, r *http.Request, who caller) error {
+	var msg delta.Progress
+	if err := decode(w, r, who.maxProgress(), &msg); err != nil {
+		return err
+	}
+	id := nodeID{who.id.Cluster, msg.Rest.Node}
+	if err := cmp.Or(checkName("node", id.name), who.speakFor(id.name)); err != nil {
+		return err
+	}
+	old, err := s.reportBases.take(id, msg.Step)
+	if err != nil {
+		return err
+	}
+	next, err := applyProgress(old, msg)
+	if err != nil {
+		return refuse(http.StatusBadRequest, "%v", err)
+	}
+	limit, callers := s.cfg.MaxModels+maxOtherModels, s.cfg.maxCallers()
+	if wire.IsMirror(id.name) {
+		limit, callers = maxMirrorModels, callers+maxMirrors
+	}
+	if max(len(next.Models), len(next.Unused)) > limit {
+		return refuse(http.StatusRequestEntityTooLarge, "the report has over %d models: %s", limit, raiseModels)
+	}
+	lists := wire.Progress{Models: next.Models, Unused: next.Unused}
+	s.reportBases.put(id, base[wire.Progress]{lists, msg.Version, s.cfg.Now()}, callers)
+	if msg.More {
+		w.WriteHeader(http.StatusNoContent)
+		return nil
+	}
+	return s.addReport(w, next, who)
+}
+
+func applyProgress(old wire.Progress, msg delta.Progress) (next wire.Progress, err error) {
+	next = msg.Rest
+	for _, e := range msg.Models {
+		limitModelTexts(e.Add, next.Node)
+	}
+	for _, e := range msg.Unused {
+		for i, id := range e.Add {
+			e.Add[i] = sharedText(id, maxLabel)
+		}
+	}
+	next.Models, err = msg.Models.Apply(old.Models)
+	if err == nil {
+		next.Unused, err = msg.Unused.Apply(old.Unused)
+	}
+	return next, err
+}
+
+func (s *Server) addReport(w http.ResponseWriter, msg wire.Progress, who caller) error {
+	msg.Cluster = who.id.Cluster
+	if msg.Models == nil {
+		msg.Models = []wire.ModelProgress{}
+	}
+	limitTexts(&msg)
+	s.noteContact(false, "")
+	isNew, ok := s.progress.add(&report{Progress: msg, at: s.cfg.Now()}, s.cfg.MaxNodes)
+	switch {
+	case !ok && wire.IsMirror(msg.Node):
+		return refuse(http.StatusServiceUnavailable, "%d mirrors report already: run fewer", maxMirrors)
+	case !ok:
+		return refuse(http.StatusServiceUnavailable, "%s", tooManyNodes(s.cfg.MaxNodes))
+	case isNew:
+		s.grace.noteNewNode(s.cfg.Now())
+		s.metrics.progressNodes.Set(float64(s.progress.count()))
+	}
+	w.WriteHeader(http.StatusNoContent)
+	return nil
+}
+
+// limitModelTexts truncates long strings. Only mirrors may name the cluster of a model.
+func limitModelTexts(models []wire.ModelProgress, sender string) {
+	for i := range models {
+		m := &models[i]
+		if !wire.IsMirror(sender) {
+			m.Cluster = ""
+		}
+		m.Name, m.Cluster = sharedText(m.Name, maxName), sharedText(m.Cluster, maxName)
+		m.Reference, m.Digest = sharedText(m.Reference, maxReference), sharedText(m.Digest, maxName)
+		m.State, m.Stuck = sharedText(m.State, maxLabel), sharedText(m.Stuck, maxLabel)
+		m.Error, m.Note = sharedText(m.Error, maxError), sharedText(m.Note, maxError)
+		m.SecondCopy = sharedText(m.SecondCopy, maxNote)
+	}
+}
+
+// sharedText returns a copy of the beginning of a text. Many nodes report the same texts, and those
+// that do so at about the same time share the copy.
+func sharedText(text string, longest int) string {
+	if text == "" {
+		return ""
+	}
+	return unique.Make(text[:min(len(text), longest)]).Value()
+}
+
+// limitTexts truncates the other strings and lists of a report.
+func limitTexts(p *wire.Progress) {
+	p.Throttled = p.Throttled[:min(len(p.Throttled), maxNote)]
+	p.Version = p.Version[:min(len(p.Version), maxLabel)]
+	p.Images = p.Images[:min(len(p.Images), wire.MaxImages)]
+	for i := range p.Images {
+		image := &p.Images[i]
+		image.State = image.State[:min(len(image.State), maxLabel)]
+		image.Message = image.Message[:min(len(image.Message), wire.MaxImageMessage)]
+	}
+	p.Waits = p.Waits[:min(len(p.Waits), wire.MaxWaits)]
+	for i := range p.Waits {
+		w := &p.Waits[i]
+		w.Model = w.Model[:min(len(w.Model), maxError)]
+		w.Pod = w.Pod[:min(len(w.Pod), maxError)]
+		w.Message = w.Message[:min(len(w.Message), maxError)]
+	}
+	p.Problems = p.Problems[:min(len(p.Problems), maxProblems)]
+	for i := range p.Problems {
+		problem := &p.Problems[i]
+		problem.Reason = problem.Reason[:min(len(problem.Reason), maxLabel)]
+		problem.Message = problem.Message[:min(len(problem.Message), maxError)]
+		problem.Model = problem.Model[:min(len(problem.Model), maxError)]
+		if len(problem.Pods) > maxPodNames {
+			problem.Pods = problem.Pods[:max(0, strings.LastIndexByte(problem.Pods[:maxPodNames], ','))]
+		}
+	}
+}
+
+// getProgress handles GET /v1/progress.
+func (s *Server) getProgress(w http.ResponseWriter, _ *http.Request, who caller) error {
+	return writeJSON(w, http.StatusOK, s.progress.visibleTo(who, s.cfg.Now()))
+}
