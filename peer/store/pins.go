@@ -1,6 +1,7 @@
 package store
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"io/fs"
@@ -15,6 +16,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/oci/digests"
+	"github.com/shoal-project/shoal/internal/retry"
 )
 
 // pinsFile has the pins as JSON.
@@ -26,7 +28,8 @@ const pinsFile = "pins.json"
 const Mounted = "in use"
 
 // Pin protects a model or blob from removal until Unpin. owner says who needs it. d is the digest
-// of the model's manifest or of the blob, which need not exist yet.
+// of the model's manifest or of the blob, which need not exist yet. If there are many pins, only
+// those of Mounted are saved before Pin returns. Other owners pin again after a restart.
 func (s *Store) Pin(d digest.Digest, owner string) error {
 	if err := digests.Check(d); err != nil {
 		return err
@@ -43,7 +46,7 @@ func (s *Store) Pin(d digest.Digest, owner string) error {
 	if before && !s.pinsUnsaved {
 		return nil
 	}
-	return s.savePins()
+	return s.pinsChanged(owner)
 }
 
 // Unpin removes a pin, and counts as a use of the model. It does nothing if there is no such pin.
@@ -75,7 +78,7 @@ func (s *Store) Unpin(d digest.Digest, owner string) error {
 			return err
 		}
 	}
-	return s.savePins()
+	return s.pinsChanged(owner)
 }
 
 // isMounted reports whether a Pod has the model mounted.
@@ -98,6 +101,36 @@ func (s *Store) Pins() map[string][]digest.Digest {
 	return all
 }
 
+// A file of more than smallPinsFile bytes is saved once in pinsPause, not for each change.
+// Otherwise, a new mirror with 2,000 models would write 6 GB.
+const smallPinsFile, pinsPause = 4096, time.Second
+
+// pinsChanged saves the pins, now or soon. After a failure, callers get the error of a new attempt.
+// s.modelsLock is held.
+func (s *Store) pinsChanged(owner string) error {
+	if s.pinsSize <= smallPinsFile || owner == Mounted || s.pinsUnsaved {
+		return s.savePins()
+	}
+	s.pinsPostponed = true
+	wake(s.pinsDue)
+	return nil
+}
+
+// savePostponedPins runs until ctx ends, and then saves a last time.
+func (s *Store) savePostponedPins(ctx context.Context) {
+	for last := false; !last; {
+		awaitWakeup(ctx, s.pinsDue, false)
+		last = retry.Sleep(ctx, pinsPause) != nil
+		s.modelsLock.Lock()
+		if s.pinsPostponed {
+			if err := s.savePins(); err != nil {
+				s.log.Warn("cannot save the list of pins", slog.Any("error", err))
+			}
+		}
+		s.modelsLock.Unlock()
+	}
+}
+
 // savePins writes pinsFile. s.modelsLock is held.
 func (s *Store) savePins() error {
 	s.mu.Lock()
@@ -110,7 +143,8 @@ func (s *Store) savePins() error {
 	if err == nil {
 		err = s.WriteFile(filepath.Join(s.cfg.Dir, pinsFile), raw, 0o644)
 	}
-	s.pinsUnsaved = err != nil
+	s.pinsUnsaved, s.pinsPostponed = err != nil, err != nil
+	s.pinsSize = len(raw)
 	return err
 }
 

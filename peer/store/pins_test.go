@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/shoal-project/shoal/peer/store"
 )
@@ -143,4 +145,41 @@ func blobFolder(t *testing.T, dir string) string {
 		t.Fatalf("%v, %v", found, err)
 	}
 	return found[0].Name()
+}
+
+func TestManyPinsAreSavedTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg := store.Config{Dir: t.TempDir()}
+		s, count := open(t, cfg), 0
+		pin := func(owner string) {
+			count++
+			if err := s.Pin(manifest(strconv.Itoa(count)), owner); err != nil {
+				t.Fatal(err)
+			}
+		}
+		saved := func() int {
+			raw, _ := os.ReadFile(filepath.Join(cfg.Dir, "pins.json"))
+			return bytes.Count(raw, []byte("sha256:"))
+		}
+		for range 2000 {
+			pin("desired")
+		}
+		if saved() > 100 {
+			t.Errorf("the file was written for each of %d pins", saved())
+		}
+		for _, c := range []struct {
+			name string
+			then func()
+		}{
+			{"a pause", func() { time.Sleep(2 * time.Second) }},
+			{"a mount", func() { pin(store.Mounted) }},
+			{"Close", func() { _ = s.Close() }},
+		} {
+			pin("desired")
+			c.then()
+			if saved() != count {
+				t.Errorf("after %s, %d of %d pins are saved", c.name, saved(), count)
+			}
+		}
+	})
 }

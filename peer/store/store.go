@@ -84,9 +84,13 @@ type Store struct {
 	warnedOfCache atomic.Bool // see diskReader.readAt
 
 	spaceLock  semaphore  // held while space is reserved or freed
-	modelsLock sync.Mutex // guards the folder of models, pinsFile and pinsUnsaved
+	modelsLock sync.Mutex // guards the folder of models, pinsFile and the next three fields
 	// pinsUnsaved is true if the last change of the pins could not be written.
-	pinsUnsaved bool
+	pinsUnsaved    bool
+	pinsPostponed  bool // a change waits for savePostponedPins
+	pinsSize       int  // of pinsFile, as last written
+	pinsDue        chan struct{}
+	stopSavingPins func()
 
 	cachesLock sync.Mutex // held while a cache is written, compared or removed
 
@@ -144,6 +148,8 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("store %s: %w", cfg.Dir, err)
 	}
 	s.syncer.stop = startLoop(ctx, s.syncer.run)
+	s.pinsDue = make(chan struct{}, 1)
+	s.stopSavingPins = startLoop(ctx, s.savePostponedPins)
 	return s, nil
 }
 
@@ -179,6 +185,7 @@ func (s *Store) Close() error {
 		errs = append(errs, s.closeBlob(e))
 		e.loadLock.release()
 	}
+	s.stopSavingPins()
 	s.syncer.stop()
 	if err := s.syncToEnd(); err != nil { // the next Open hashes what is not synced
 		s.log.Warn("cannot write to the disk", "error", err)
