@@ -71,6 +71,7 @@ func desiredSet(states []*replicaState, announced ...prefetch.Request) wire.Desi
 		host, _, _ := strings.Cut(r.Spec.Reference, "/")
 		set.Registries = append(set.Registries, host)
 		model := wire.DesiredModel{Name: r.Name, Reference: r.Spec.Reference, Nodes: s.candidates, Paused: r.Spec.Paused, Login: s.login}
+		model.Created = max(0, r.CreationTimestamp.Unix())
 		model.ImageVolume, model.SignedFor = r.Spec.Volume == v1alpha1.VolumeImage, s.signedFor
 		if text := r.Annotations[shoalv1alpha1.LabelsAnnotation]; text != "" && r.DeletionTimestamp.IsZero() {
 			model.Namespace, model.ObjectName, _ = strings.Cut(r.Name, ".")

@@ -144,8 +144,7 @@ func (w *regionWatcher) RequestDownloads(byModel map[string][]string) {
 // sendDesiredSet sends the desired set to the tracker, unless the tracker has the same one.
 func (w *regionWatcher) sendDesiredSet(ctx context.Context, set wire.Desired) error {
 	w.mu.Lock()
-	same := w.sent != nil && slices.Equal(w.sent.Registries, set.Registries) && slices.EqualFunc(w.sent.Models, set.Models, equalModels) &&
-		maps.EqualFunc(w.sent.PodImages, set.PodImages, slices.Equal) && slices.EqualFunc(w.sent.Unfinished, set.Unfinished, equalModels)
+	same := w.sent != nil && equalSets(*w.sent, set)
 	if !same {
 		w.sent = nil // if the request fails, the tracker may still have received it
 	}
@@ -153,7 +152,7 @@ func (w *regionWatcher) sendDesiredSet(ctx context.Context, set wire.Desired) er
 	if same {
 		return nil
 	}
-	if err := w.tracker.SetDesired(ctx, set); err != nil {
+	if err := w.tracker.SetDesired(ctx, set); err != nil && !tracker.IsOverLimit(err) {
 		return err
 	}
 	w.mu.Lock()
@@ -166,19 +165,30 @@ func (w *regionWatcher) sendDesiredSet(ctx context.Context, set wire.Desired) er
 	return nil
 }
 
-// equalModels is a faster reflect.DeepEqual, which would need 100 ms for 200 models with 5,000 nodes each.
-func equalModels(a, b wire.DesiredModel) bool {
-	if !slices.Equal(a.Nodes, b.Nodes) {
-		return false
-	}
-	a.Nodes, b.Nodes = nil, nil
-	return reflect.DeepEqual(a, b)
+func equalSets(a, b wire.Desired) bool {
+	return maps.EqualFunc(a.PodImages, b.PodImages, slices.Equal) &&
+		slices.Equal(a.Registries, b.Registries) &&
+		slices.EqualFunc(a.Unfinished, b.Unfinished, wire.DesiredModel.Equal) &&
+		slices.EqualFunc(a.Models, b.Models, wire.DesiredModel.Equal)
 }
 
 // pausePerModel is how long the watcher waits, per changed model, before it asks the tracker again. Each change leads
 // to a write to the API server. While 200 models are being distributed, there would be 400 writes per second without
-// the pause, and 20 with it.
-const pausePerModel = 50 * time.Millisecond
+// the pause, and 70 with it. maxPause keeps other models from waiting long.
+const pausePerModel, maxPause = 50 * time.Millisecond, 3 * time.Second
+
+// pauseAfter returns the pause after a reply that is not recorded yet. A reply with everything
+// repeats most models, and those cause no write.
+func (w *regionWatcher) pauseAfter(reply wire.StatusReply) (pause time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, m := range reply.Models {
+		if !reflect.DeepEqual(w.current.models[m.Name], m) {
+			pause += pausePerModel
+		}
+	}
+	return min(pause, maxPause)
+}
 
 // Start implements manager.Runnable.
 func (w *regionWatcher) Start(ctx context.Context) error {
@@ -192,10 +202,11 @@ func (w *regionWatcher) Start(ctx context.Context) error {
 		}
 		if err == nil {
 			revision, try = reply.Revision, 0
+			pause := w.pauseAfter(reply)
 			if w.recordReply(reply) {
 				w.notify()
 			}
-			sleep(ctx, time.Duration(len(reply.Models))*pausePerModel, nil)
+			sleep(ctx, pause, nil)
 			continue
 		}
 		revision = 0 // the tracker may forget a node meanwhile, and would not say that its problems have ended
