@@ -216,3 +216,10 @@ func (p *Peer) allTasks() []*task {
 	defer p.mu.Unlock()
 	return slices.Collect(maps.Values(p.tasks))
 }
+
+func (p *Peer) wantedReferences() (references []string) {
+	for _, t := range p.allTasks() {
+		references = append(references, t.model.Reference)
+	}
+	return references
+}

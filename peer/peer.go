@@ -94,6 +94,9 @@ type Config struct {
 	MaxRefetchWait time.Duration
 	// Layers is how many layers of a model are fetched at once. 0 means 3 to 16, depending on the rate.
 	Layers int
+	// MaxSelected limits the models of a volume with a selector. Each has a task, swarms and open
+	// files. 0 means DefaultMaxSelected.
+	MaxSelected int
 	// ResolveEvery is how often the node looks up the tags of its models again. 0 means every 10 minutes.
 	ResolveEvery time.Duration
 	// CheckEvery is how often the names, sizes and modification times of all models' files are checked. 0 means every 20
@@ -120,6 +123,9 @@ func (c Config) withDefaults() Config {
 	c.Layers = max(c.Layers, 0)
 	if c.ResolveEvery <= 0 {
 		c.ResolveEvery = resolveEvery
+	}
+	if c.MaxSelected <= 0 {
+		c.MaxSelected = DefaultMaxSelected
 	}
 	if c.CheckEvery <= 0 {
 		c.CheckEvery = repair.DefaultInterval
@@ -212,6 +218,7 @@ func New(cfg Config) (*Peer, error) {
 		volumes: map[string]*volume{}, tasks: map[string]*task{}, ending: map[*task]bool{},
 		loans: map[string]loan{},
 	}
+	p.saved.Wanted = p.wantedReferences
 	p.taskChanged.Store(new(make(chan struct{})))
 	p.loadVolumes()
 	p.loadVerdicts()

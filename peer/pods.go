@@ -96,7 +96,8 @@ func (p *Peer) podProblems() []wire.Problem {
 		obstacles.NotShown(lacking), obstacles.RunsUnsigned(p.unsignedMounts()))
 }
 
-// maxReportedParts keeps a report below the tracker's limit of 128 KiB, even if each has an error.
+// maxReportedParts saves the tracker's memory, and keeps a report below the 128 KiB that trackers of
+// earlier releases take, even if each has an error.
 const maxReportedParts = 64
 
 // limitSelected leaves out further models that only selectors want. Those that are there count as unused images.

@@ -25,8 +25,8 @@ import (
 // mounted model. A part is pinned and saved before it is shown, and released only after it was taken out.
 
 const (
-	// maxSelected limits the models of a volume. Each has a task, swarms and open files.
-	maxSelected = 256
+	// DefaultMaxSelected is the default of Config.MaxSelected.
+	DefaultMaxSelected = 256
 	// readTime is how long a folder stays whole after it was taken out, for those who have opened it.
 	readTime = 5 * time.Minute
 	// basePatience is when a Pod is told that its base model is missing. The kubelet may pause for two minutes.
@@ -74,7 +74,7 @@ func (s *selector) want(models []wire.DesiredModel) {
 	}
 	// Beyond the limit, a new model must not displace one that is in use.
 	slices.SortStableFunc(models, func(a, b wire.DesiredModel) int { return had[b.ObjectName] - had[a.ObjectName] })
-	s.answered, s.wanted, s.surplus = true, map[string]bool{}, max(0, len(models)-maxSelected)
+	s.answered, s.wanted, s.surplus = true, map[string]bool{}, max(0, len(models)-p.cfg.MaxSelected)
 	for _, m := range models[:len(models)-s.surplus] {
 		target := s.Target + "#" + m.ObjectName + "#" + wire.ImageID(m.Reference)
 		v := p.volumes[target]
@@ -118,8 +118,11 @@ func (s *selector) update(ctx context.Context, recheck bool) {
 	case spec.LacksCommit() && age > basePatience:
 		problems = append(problems, "the Pod has not mounted a volume with the huggingFaceName "+spec.BaseNames()[0])
 	case s.surplus > 0:
-		problems = append(problems, fmt.Sprintf("%d models match, and the limit is %d", maxSelected+s.surplus, maxSelected))
+		problems = append(problems, fmt.Sprintf(
+			"%d models match, and the limit is %d (the chart's value peer.maxSelectedModels, --max-selected-models)",
+			p.cfg.MaxSelected+s.surplus, p.cfg.MaxSelected))
 	}
+	s.pinNewParts(ctx, parts)
 	if err := s.save(); err != nil { // its text has a random name, and would make a new Event each time
 		problems = append(problems, "the node's disk is full or fails")
 	}
@@ -147,6 +150,31 @@ func (s *selector) update(ctx context.Context, recheck bool) {
 	}
 }
 
+// pinNewParts lets one write save all parts that have arrived. showPart would save each of them.
+func (s *selector) pinNewParts(ctx context.Context, parts []*volume) {
+	for _, v := range parts {
+		if v.Model == "" || v.manifest != "" || v.missing != nil {
+			continue
+		}
+		s.peer.mu.Lock()
+		t := s.peer.taskOf(v)
+		s.peer.mu.Unlock()
+		if t != nil && t.availableAt() != "" {
+			_, _ = s.handOut(ctx, v, t) // showPart tries again, and reports the error
+		}
+	}
+}
+
+// handOut is Peer.handOut for a part, which is saved by the next call of save.
+func (s *selector) handOut(ctx context.Context, v *volume, t *task) (string, error) {
+	before := v.manifest
+	dir, err := s.peer.handOut(ctx, v, t)
+	if err != nil || v.manifest != before {
+		s.saved = false
+	}
+	return dir, err
+}
+
 // showPart reports whether the part's folder is up to date. If that has failed, v.missing says why.
 func (s *selector) showPart(ctx context.Context, v *volume, spec selection.Spec, recheck bool) bool {
 	p := s.peer
@@ -165,14 +193,12 @@ func (s *selector) showPart(ctx context.Context, v *volume, spec selection.Spec,
 	if now.withdrawals = p.checker.Withdrawals(image.ManifestOf(now.dir)); now == v.tried && !recheck {
 		return v.missing == nil
 	}
-	dir, err := p.handOut(ctx, v, t)
+	dir, err := s.handOut(ctx, v, t)
 	if err == nil && (dir == "" || spec.LacksCommit()) { // the task inspects the files, or the base model comes later
 		v.tried.dir = ""
 		return false
 	}
-	if err != nil {
-		s.saved = false
-	} else {
+	if err == nil {
 		err = s.save()
 	}
 	var texts map[string]string

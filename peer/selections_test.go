@@ -243,11 +243,11 @@ func TestSelectionLimit(t *testing.T) {
 	r.DesireModels(models...)
 	n := r.newNode()
 	dir := n.openSelection(selection.Spec{})
-	for i := range maxSelected {
+	for i := range DefaultMaxSelected {
 		models = append(models, r.labeled(fmt.Sprint("a", i), "v1"))
 	}
 	r.DesireModels(models...)
-	wait.For(t, "a full folder", func() bool { return len(strings.Fields(namesIn(dir))) == maxSelected })
+	wait.For(t, "a full folder", func() bool { return len(strings.Fields(namesIn(dir))) == DefaultMaxSelected })
 	n.awaitNotShown("257 models match")
 	if got := len(n.Status().Models); got != maxReportedParts {
 		t.Errorf("the report has %d models", got)

@@ -220,7 +220,7 @@ func (p *Peer) pinVolume(v *volume, t *task) (string, error) {
 		p.metrics.Waits.Observe(time.Since(v.requested).Seconds())
 		p.notifyTaskChanged() // adapters may wait for their base model
 	}
-	if before != tree {
+	if before != tree && (before != "" || v.partOf == "") { // a selection saves its new parts together
 		if err := errors.Join(p.saveVolumes(), p.unpinUnused(before)); err != nil {
 			return "", err
 		}

@@ -32,6 +32,7 @@ type peerFlags struct {
 	keepFree         keepFree
 	maxRefetchWait   time.Duration
 	layers           int
+	maxSelected      int
 	scrub            time.Duration
 	models, adopt    []string
 	signaturePolicy  string
@@ -100,6 +101,8 @@ This needs root and CAP_SYS_ADMIN.`,
 	fl.BoolVar(&f.allInMemory, "all-in-memory", false, "keep all models in memory (the page cache), and not only those of the tier Memory")
 	fl.Var(&f.memory, "memory", "limit of the models in memory together, such as 200GiB (default: as much as fits)")
 	f.reserve.register(fl)
+	fl.IntVar(&f.maxSelected, "max-selected-models", peer.DefaultMaxSelected,
+		"how many models a volume with a selector may show")
 	fl.IntVar(&f.layers, "layers", 0, "number of layers of a model that are downloaded in parallel (0: 3 to 16, depending on the rate)")
 	fl.StringArrayVar(&f.models, "model", nil, "NAME=REFERENCE of a model that the node should have, whatever the tracker says (repeatable)")
 	fl.StringVar(&f.signaturePolicy, "signature-policy", "", "file that says who must have signed the models of which namespaces; outside Kubernetes, the rule for \"*\" applies")

@@ -149,7 +149,8 @@ func (f *peerFlags) newPeer(disk *store.Store, track *client.Client, bt *swarm.C
 			OtherFiles: filepath.Join(f.dir, "blobs"), // has models that are still being downloaded, too
 		},
 		AllInMemory: f.allInMemory, UsedOnlyByMounts: f.kubeletDir != "", Layers: f.layers, VerifyEvery: f.scrub,
-		KeepPulled: f.endpoint.stay, ContentStore: filepath.Join(f.endpoint.root, "io.containerd.content.v1.content"),
+		MaxSelected: f.maxSelected,
+		KeepPulled:  f.endpoint.stay, ContentStore: filepath.Join(f.endpoint.root, "io.containerd.content.v1.content"),
 		ContainerdSocket: f.endpoint.socket, KeepFree: f.keepFree.bytesIn, MaxRefetchWait: f.maxRefetchWait,
 		PullsThrough: f.endpoint.serves, Signatures: policy,
 

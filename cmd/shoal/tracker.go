@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"errors"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
@@ -15,6 +16,7 @@ import (
 
 func trackerCommand() *cobra.Command {
 	d := daemon.Daemon{Name: "tracker"}
+	cfg := tracker.DefaultConfig()
 	cmd := &cobra.Command{
 		Use:   "tracker",
 		Short: "Run the tracker of a region, which coordinates the transfers of its nodes",
@@ -24,17 +26,27 @@ tells the nodes which models they should have.
 The tracker stores nothing on disk and can be restarted at any time: nodes and the controller send everything again.`,
 		Example: "  shoal tracker --listen 10.0.0.1:7070 --certs certs/tracker",
 		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return runTracker(cmd.Context(), &d) },
+		RunE:    func(cmd *cobra.Command, _ []string) error { return runTracker(cmd.Context(), &d, cfg) },
 	}
 	d.Register(cmd, "127.0.0.1:7070")
+	fl := cmd.Flags()
+	fl.IntVar(&cfg.MaxNodes, "max-nodes", cfg.MaxNodes, "how many nodes all clusters of the region may have")
+	fl.IntVar(&cfg.MaxModels, "max-models", cfg.MaxModels, "how many models each cluster may have")
+	fl.IntVar(&cfg.MaxSwarms, "max-swarms", cfg.MaxSwarms, "how many different layers the nodes may share")
+	fl.Var((*size)(&cfg.SwarmBytes), "swarm-memory", "limit of the memory that records which node has which piece")
 	return cmd
 }
 
-func runTracker(ctx context.Context, d *daemon.Daemon) error {
+func runTracker(ctx context.Context, d *daemon.Daemon, cfg tracker.Config) error {
+	if min(cfg.MaxNodes, cfg.MaxModels, cfg.MaxSwarms) < 1 || cfg.SwarmBytes < 1 {
+		return errors.New("--max-nodes, --max-models, --max-swarms and --swarm-memory have to be above 0")
+	}
 	if err := d.LoadIdentity(ctx, certs.Identity{Role: certs.Tracker}); err != nil {
 		return err
 	}
-	server, err := tracker.New(tracker.Config{Identify: d.Identify(), Version: thisRelease().Version, Registerer: d.Metrics, Logger: d.Log})
+	cfg.Identify, cfg.Version = d.Identify(), thisRelease().Version
+	cfg.Registerer, cfg.Logger = d.Metrics, d.Log
+	server, err := tracker.New(cfg)
 	if err != nil {
 		return err
 	}

@@ -58,6 +58,14 @@ spec:
         {{- include "shoal.metricsArgs" (list . "") | nindent 8 }}
         - --certs=/var/lib/shoal/certs
         {{- include "shoal.issuerArgs" . | nindent 8 }}
+        {{- range $value, $flag := dict "maxNodes" "max-nodes" "maxModels" "max-models" "maxSwarms" "max-swarms" }}
+        {{- with get ($.Values.tracker | default dict) $value }}
+        - --{{ $flag }}={{ int . }}
+        {{- end }}
+        {{- end }}
+        {{- with (.Values.tracker).swarmMemory }}
+        - --swarm-memory={{ . }}
+        {{- end }}
         {{- include "shoal.extraArgs" (list . "tracker") | nindent 8 }}
         {{- include "shoal.env" (list . list "tracker") | nindent 8 }}
         ports:

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/opencontainers/go-digest"
@@ -30,6 +31,8 @@ type Folder struct {
 	ChecksSignatures bool
 	// Write replaces a file. nil means disk.WriteFileNoSync, which can wait for a busy disk.
 	Write func(name string, content []byte, mode fs.FileMode) error
+	// Wanted returns the references of the models that the node should have. It may be nil.
+	Wanted func() []string
 }
 
 // Names in the folder. imageFolder and verdictFolder have a file for each reference.
@@ -109,8 +112,8 @@ func (s Folder) Volumes() ([]Volume, error) {
 	return volumes, nil
 }
 
-// maxImages is how many references are saved. Nodes usually have far fewer models. A node with more forgets the oldest
-// references, and needs the registry for them after a restart.
+// maxImages is how many references are saved besides the wanted ones. A node with more forgets the
+// oldest, and needs the registry for them after a restart.
 const maxImages = 1000
 
 // SaveImage saves the image that `reference` names. If there are too many references, it removes the one that was saved
@@ -121,6 +124,13 @@ func (s Folder) SaveImage(reference string, img *image.Image) error {
 	}
 	dir := filepath.Join(s.Dir, imageFolder)
 	files, err := os.ReadDir(dir)
+	if len(files) > maxImages && s.Wanted != nil {
+		wanted := map[string]bool{}
+		for _, reference := range s.Wanted() {
+			wanted[filepath.Base(imageFile(reference))] = true
+		}
+		files = slices.DeleteFunc(files, func(file fs.DirEntry) bool { return wanted[file.Name()] })
+	}
 	if err != nil || len(files) <= maxImages {
 		return err
 	}

@@ -94,6 +94,13 @@ func TestSavedImagesAreLimited(t *testing.T) {
 	if _, first := os.Stat(filepath.Join(dir, "0.json")); err != nil || len(left) != maxImages || !errors.Is(first, fs.ErrNotExist) {
 		t.Errorf("%d references are left, want %d; the oldest one: %v; %v", len(left), maxImages, first, err)
 	}
+	m.Wanted = func() []string { return []string{"r/m:2"} }
+	if err := m.SaveImage("r/m:2", testImages(t)["model"]); err != nil {
+		t.Fatal(err)
+	}
+	if left, _ := os.ReadDir(dir); len(left) != maxImages+1 {
+		t.Errorf("%d references are left: a wanted one counts towards the limit", len(left))
+	}
 }
 
 // TestNoFolder: without a folder, nothing is saved.
