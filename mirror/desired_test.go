@@ -191,3 +191,35 @@ func TestDesiredStays(t *testing.T) {
 		t.Error("blobs that are no longer desired are still pinned")
 	}
 }
+
+// A new image is read at once. Known ones are read in turns, each once a minute.
+func TestManyImagesAreReadInTurns(t *testing.T) {
+	m := newRig(t, func(c *Config) { c.Tracker = make(fakeTracker) }).mirror
+	var models []wire.DesiredModel
+	pass := func(added int) []imageBlobs {
+		for range added {
+			name := fmt.Sprint("m", len(models))
+			models = append(models, wire.DesiredModel{Name: name, Reference: "elsewhere.example.com/m:" + name})
+		}
+		return m.readImages(wait.Context(t), models)
+	}
+	first := pass(1000)
+	unread := func(images []imageBlobs) (n int) {
+		for i := range first {
+			if images[i].at.Equal(first[i].at) {
+				n++
+			}
+		}
+		return n
+	}
+	last := pass(1)
+	if last[1000].at.IsZero() || unread(last) != 1000-readAgain {
+		t.Errorf("%d images were left alone; the new one was read at %v", unread(last), last[1000].at)
+	}
+	for range wire.MaxWait/m.passInterval() - 1 {
+		last = pass(0)
+	}
+	if unread(last) > 0 {
+		t.Errorf("%d images were not read for a minute", unread(last))
+	}
+}

@@ -117,6 +117,7 @@ type Mirror struct {
 	paths   pullapi.Parser
 	runner  *runner.Runner
 	reports reports
+	images  atomic.Pointer[map[desiredImage]imageBlobs] // see knownImages
 	readers readers
 
 	prefetched prefetched

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -23,6 +24,9 @@ const (
 	// readAtOnce is how many images are read at the same time, so that a registry that does not answer does not delay
 	// the others.
 	readAtOnce = 16
+	// readAgain is how many known images one pass reads again. Reading thousands from a distant
+	// registry would delay a new model by many seconds.
+	readAgain = 256
 )
 
 // pinDesired pins the blobs of the desired models in the store, and unpins all others. Pinned blobs are evicted
@@ -30,13 +34,15 @@ const (
 // partial set.
 func (m *Mirror) pinDesired(ctx context.Context, set wire.DesiredReply) error {
 	pinned := m.store.Pins() // by owner
+	began := time.Now()
 	images := m.readImages(ctx, set.Models)
 	wanted := map[string]map[digest.Digest]bool{} // by owner
 	var errs []error
 	for i, model := range set.Models {
 		owner := pinOwner(model)
 		if err := images[i].err; err != nil {
-			if !registries.Refused(err) { // otherwise nodes read it from elsewhere, with other credentials
+			// Nodes read a refused image from elsewhere, with other credentials.
+			if !registries.Refused(err) && !images[i].at.Before(began) {
 				errs = append(errs, fmt.Errorf("model %s: %w", model.Name, err))
 			}
 			delete(pinned, owner)
@@ -71,19 +77,62 @@ func pinOwner(m wire.DesiredModel) string { return m.Cluster + "/" + m.Name }
 type imageBlobs struct {
 	blobs map[digest.Digest]bool // nil if the mirror does not serve the image's registry
 	err   error
+	at    time.Time // zero if it was not read yet
 }
 
+// desiredImage has the fields of a model on which its imageBlobs depend.
+type desiredImage struct {
+	owner, reference string
+	login            wire.Login
+}
+
+func desiredImageOf(m wire.DesiredModel) desiredImage {
+	image := desiredImage{owner: pinOwner(m), reference: m.Reference}
+	if m.Login != nil {
+		image.login = *m.Login
+	}
+	return image
+}
+
+// knownImages has the results of the last pass.
+func (m *Mirror) knownImages() map[desiredImage]imageBlobs {
+	if known := m.images.Load(); known != nil {
+		return *known
+	}
+	return nil
+}
+
+// passInterval returns how often pinDesired has to run, so that each image is read once a minute.
+func (m *Mirror) passInterval() time.Duration {
+	return max(time.Second, wire.MaxWait/time.Duration(1+len(m.knownImages())/readAgain))
+}
+
+// readImages reads the new images, and those that were read longest ago.
 func (m *Mirror) readImages(ctx context.Context, models []wire.DesiredModel) []imageBlobs {
-	out := make([]imageBlobs, len(models))
+	out, order := make([]imageBlobs, len(models)), make([]int, len(models))
+	known, count := m.knownImages(), readAgain
+	for i, model := range models {
+		out[i], order[i] = known[desiredImageOf(model)], i
+		if out[i].at.IsZero() {
+			count++
+		}
+	}
+	slices.SortStableFunc(order, func(a, b int) int { return out[a].at.Compare(out[b].at) })
 	var group errgroup.Group
 	group.SetLimit(readAtOnce)
-	for i, model := range models {
+	for _, i := range order[:min(count, len(order))] {
 		group.Go(func() error {
-			out[i].blobs, out[i].err = m.blobsOf(ctx, model)
+			out[i].blobs, out[i].err = m.blobsOf(ctx, models[i])
+			out[i].at = time.Now()
 			return nil
 		})
 	}
 	_ = group.Wait() // the errors are in out
+	known = make(map[desiredImage]imageBlobs, len(models))
+	for i, model := range models {
+		known[desiredImageOf(model)] = out[i]
+	}
+	m.images.Store(&known)
 	return out
 }
 

@@ -29,7 +29,7 @@ const trackerPause = 5 * time.Second
 func (m *Mirror) followTracker(ctx context.Context) {
 	client.Follower{
 		Ask: func(ctx context.Context, revision string) (wire.DesiredReply, error) {
-			return m.cfg.Tracker.Desired(ctx, "", revision, wire.MaxWait)
+			return m.cfg.Tracker.Desired(ctx, "", revision, m.passInterval())
 		},
 		// The tracker sends the same set again after a while. By then, tags may point to other images.
 		Apply: func(set wire.DesiredReply, _ bool) error {
