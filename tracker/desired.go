@@ -109,7 +109,7 @@ func indexModels(cluster string, models []delta.Model, nodes map[string][]string
 		cluster: cluster, models: make([]wire.DesiredModel, len(models)),
 		byName: map[string]int{}, byImage: map[string][]int{},
 		byNode: map[string][]*nodeList{}, requested: map[string][]int{},
-		selections: &selections{views: map[selectionID]*view{}},
+		selections: &selections{views: map[delta.Hash]*view{}},
 	}
 	lists := map[string]*nodeList{}
 	for i, m := range models {

@@ -22,6 +22,7 @@ func (s *Server) getNodes(w http.ResponseWriter, _ *http.Request, who caller) er
 	set := cmp.Or(s.desired.get(who.id.Cluster), &desiredSet{})
 	reply := describeNodes(set, s.progress.inCluster(who.id.Cluster), now)
 	reply.Version, reply.Settled = s.cfg.Version, s.grace.allReported(now)
+	reply.RegionNodes = s.progress.count()
 	return writeJSON(w, http.StatusOK, reply)
 }
 

@@ -32,7 +32,7 @@ func (s *Server) getSelection(w http.ResponseWriter, r *http.Request, who caller
 		if set == nil {
 			return nil
 		}
-		v := set.selected(selectionID{q.Get("namespace"), q.Get("selector")}, selector)
+		v := set.selected(q.Get("namespace"), q.Get("selector"), selector)
 		if v.revision == q.Get("base") {
 			known = v.viewHashes
 		}
@@ -45,20 +45,19 @@ func (s *Server) getSelection(w http.ResponseWriter, r *http.Request, who caller
 	return writeJSON(w, http.StatusOK, v.reply(q.Get("base"), known))
 }
 
-type selectionID struct{ namespace, selector string }
-
 // selections caches the results for a set, because the Pods of a workload have the same selector.
 type selections struct {
 	mu    sync.Mutex
-	views map[selectionID]*view
+	views map[delta.Hash]*view
 	size  int // the number of views and of their models
 }
 
 // maxSelections limits selections.size, and so the cache to about 20 MB.
 const maxSelections = 50_000
 
-func (d *desiredSet) selected(id selectionID, selector selection.Selector) *view {
-	cache := d.selections
+// selected returns the models that match. text is what the selector was parsed from.
+func (d *desiredSet) selected(namespace, text string, selector selection.Selector) *view {
+	cache, id := d.selections, delta.HashOf([]string{namespace, text})
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
 	if v := cache.views[id]; v != nil {
@@ -66,7 +65,7 @@ func (d *desiredSet) selected(id selectionID, selector selection.Selector) *view
 	}
 	var models []*shownModel
 	for i := range d.models {
-		if m := &d.models[i]; m.Namespace == id.namespace && selector.Matches(m.Labels) {
+		if m := &d.models[i]; m.Namespace == namespace && selector.Matches(m.Labels) {
 			short := wire.DesiredModel{Name: m.Name, ObjectName: m.ObjectName, Reference: m.Reference}
 			models = append(models, show(short))
 		}

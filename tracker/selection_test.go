@@ -18,7 +18,7 @@ func TestLabelsStayInTheTracker(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		selected := set.selected(selectionID{"team", "for=m"}, selector).reply("")
+		selected := set.selected("team", "for=m", selector).reply("")
 		if m := selected.Models; len(m) != 1 || m[0].Login != nil || m[0].Labels != nil {
 			t.Errorf("selected: %+v", m)
 		}

@@ -179,8 +179,15 @@ registry:
   # Groups that may connect to it through the API server, to upload a folder or sign a model. Both also need the right to create ModelDistributions
   uploadGroups: ["system:authenticated"]
 
-# The values of `controller`, for the tracker
-tracker: {}
+tracker:
+  # How many nodes all clusters of the region may have. See [limits](../../docs/operations.md#limits-of-a-region)
+  maxNodes: 5000
+  # How many models each cluster may have, with adapters
+  maxModels: 10000
+  # How many different layers the nodes of the region may share
+  maxSwarms: 65536
+  # Limit of the memory that records which node has which piece. It is not reserved
+  swarmMemory: 4Gi
 
 # The values of `controller`, for the Pod that [admits annotated Pods while the controller is down](../../docs/by-name.md#while-shoal-is-down). By default, it has the controller's nodes, priority and Pod metadata. It always has the controller's ServiceAccount
 standby: {}
@@ -246,6 +253,8 @@ peer:
     port: 7076
     # Port on each node at which peers ask each other about their models
     apiPort: 7075
+  # How many models a [volume with a selector](../../docs/adapters.md) may show
+  maxSelectedModels: 256
   # Whether `helm uninstall` leaves the models on the nodes' disks
   keepModels: false
 

@@ -1,6 +1,7 @@
 package member
 
 import (
+	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -91,5 +92,21 @@ func TestTrackerHasMoved(t *testing.T) {
 	w.recordError(err)
 	if err := w.sendDesiredSet(t.Context(), wire.Desired{}); err != nil || len(callers) != 2 || callers[0] == callers[1] {
 		t.Errorf("the calls came from %v, %v", callers, err)
+	}
+}
+
+// After a deletion, the tracker repeats all models. That must not hold up the next status.
+func TestPauseCountsOnlyChanges(t *testing.T) {
+	w, reply := newRegionWatcher(nil, nil), wire.StatusReply{}
+	for i := range 2200 {
+		reply.Models = append(reply.Models, wire.ModelStatus{Name: fmt.Sprint(i)})
+	}
+	if got := w.pauseAfter(reply); got != maxPause {
+		t.Errorf("all are new: %v", got)
+	}
+	w.recordReply(reply)
+	reply.Models[7].OnDisk++
+	if got := w.pauseAfter(reply); got != pausePerModel {
+		t.Errorf("one has changed: %v", got)
 	}
 }

@@ -92,6 +92,9 @@ spec:
         - --registry-pod={{ include "shoal.namespace" . }}/shoal-registry-0
         {{- end }}
         - --keep-free={{ .Values.peer.keepFree }}
+        {{- with .Values.peer.maxSelectedModels }}
+        - --max-selected-models={{ int . }}
+        {{- end }}
         - --tracker={{ include "shoal.tracker" . }}
         {{- range include "shoal.mirrors" . | fromJsonArray }}
         - --mirror={{ . }}

@@ -51,7 +51,8 @@ var rules = []rule{
 	{"mirror/...", []string{"mirror", "mirror/...", "model", "swarm", "tracker/client", "tracker/wire", "peer/store", "internal/..."}, "the mirror sees model, swarm, the tracker's client and the store in which it keeps blobs"},
 
 	{"tracker/wire", []string{"model", "internal/..."}, "messages are data that every component imports"},
-	{"tracker/client", []string{"tracker/wire", "model", "internal/..."}, "the tracker's client is what others import: it must not bring the tracker along"},
+	{"tracker/internal/delta", []string{"tracker/wire"}, "changes are data that the tracker and its client share"},
+	{"tracker/client", []string{"tracker/internal/delta", "tracker/wire", "model", "internal/..."}, "the tracker's client is what others import: it must not bring the tracker along"},
 	{"tracker/lease", []string{"tracker/wire", "model", "internal/..."}, "leases are a plain data structure"},
 	{"tracker", []string{"tracker/...", "model", "internal/..."}, "the tracker sees model and its own parts"},
 	{"swarm", []string{"tracker/wire", "model", "internal/..."}, "the swarm sees model and messages; leases and storage come through its interfaces"},
