@@ -32,7 +32,7 @@ type announced struct {
 // readAnnouncements reads the announcements in pull Secrets.
 func (m *reconciler) readAnnouncements(ctx context.Context, replicas []shoalv1alpha1.ModelReplica, now time.Time) (all announced, err error) {
 	var secrets corev1.SecretList
-	if err := m.client.List(ctx, &secrets, client.InNamespace(m.cfg.Namespace)); err != nil {
+	if err := m.client.List(ctx, &secrets, client.InNamespace(m.cfg.Namespace), client.UnsafeDisableDeepCopy); err != nil {
 		return all, err
 	}
 	for i := range secrets.Items {

@@ -63,7 +63,8 @@ func nodeChanged(e event.UpdateEvent) bool {
 		!maps.Equal(before.Labels, now.Labels) || imagevolumes.OnNode(before) != imagevolumes.OnNode(now)
 }
 
-// clusterObjects are the objects of the cluster that a reconciliation uses.
+// clusterObjects are the objects of the cluster that a reconciliation uses. They share their maps and slices with
+// the cache: copy an object before you change it.
 type clusterObjects struct {
 	replicas   []shoalv1alpha1.ModelReplica
 	nodes      []corev1.Node
@@ -80,6 +81,9 @@ type clusterObjects struct {
 	noFluid string
 	// leftovers are volumes that were handed over to a ModelReplica that does not exist, by its name.
 	leftovers map[string]volumes
+	// byVolume and lacksPeer keep the results of modelOf and nodesWithoutPeer.
+	byVolume  map[client.ObjectKey]string
+	lacksPeer map[string]bool
 }
 
 // listObjects reads the objects from the cache.
@@ -93,7 +97,7 @@ func (m *reconciler) listObjects(ctx context.Context) (*clusterObjects, error) {
 	namespaces.SetGroupVersionKind(corev1.SchemeGroupVersion.WithKind("NamespaceList"))
 	var failed error
 	for _, list := range []client.ObjectList{&replicas, &nodes, &drivers, &pvs, &pvcs, &namespaces} {
-		failed = errors.Join(failed, m.client.List(ctx, list))
+		failed = errors.Join(failed, m.client.List(ctx, list, client.UnsafeDisableDeepCopy))
 	}
 	if failed != nil {
 		return nil, failed
@@ -114,7 +118,9 @@ func (m *reconciler) listObjects(ctx context.Context) (*clusterObjects, error) {
 		o.namespaces[namespaces.Items[i].Name] = &namespaces.Items[i]
 	}
 	byName := map[string]volumes{}
-	for _, r := range o.replicas {
+	for i := range o.replicas {
+		r := &o.replicas[i]
+		r.Spec.PreloadConfig = r.Spec.PreloadConfig.DeepCopy()
 		r.Spec.PreloadConfig.ResolveAliases()
 		o.volumes[r.UID], o.fluid[r.UID] = newVolumes(), newFluidObjects()
 		byName[r.Name] = o.volumes[r.UID]

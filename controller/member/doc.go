@@ -15,6 +15,7 @@
 // Nodes to preload: preload.go selects the nodes with the labels of preloadConfig.nodeSelector. If
 // preloadConfig.nodeCount limits them, the tracker chooses among these nodes (tracker/preload.go).
 //
-// All ModelReplicas are reconciled together, because the tracker receives the desired set as a whole. Package
-// scheduling, which tells the Kubernetes scheduler which nodes have which models, runs alongside this controller.
+// One pass computes the desired set from all ModelReplicas, and reconciles those whose inputs have changed (changes.go).
+// A starting Pod causes only a pass over the starting Pods (passes.go). Package scheduling, which tells the Kubernetes
+// scheduler which nodes have which models, runs alongside this controller.
 package member

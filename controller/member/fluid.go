@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 	corev1 "k8s.io/api/core/v1"
@@ -88,7 +89,14 @@ func datasetName(r *shoalv1alpha1.ModelReplica) string {
 // storeName returns the name of the PVC that Fluid's Pods mount.
 func storeName(r *shoalv1alpha1.ModelReplica) string { return datasetName(r) + "-store" }
 
-// listFluid reads Fluid's objects if any ModelReplica needs that. They are not cached: Fluid may come and go.
+// fluidList is an answer of the API server. It counts for maxRetryDelay.
+type fluidList struct {
+	unstructured.UnstructuredList
+	err error
+	at  time.Time
+}
+
+// listFluid reads Fluid's objects if any ModelReplica needs that. They are not watched: Fluid may come and go.
 func (m *reconciler) listFluid(ctx context.Context, o *clusterObjects) error {
 	if !slices.ContainsFunc(o.replicas, func(r shoalv1alpha1.ModelReplica) bool {
 		return r.Spec.Volume == v1alpha1.VolumeFluid || !o.fluid[r.UID].isEmpty()
@@ -100,9 +108,13 @@ func (m *reconciler) listFluid(ctx context.Context, o *clusterObjects) error {
 		return nil
 	}
 	for _, kind := range []schema.GroupVersionKind{datasetKind, runtimeKind} {
-		var list unstructured.UnstructuredList
-		list.SetGroupVersionKind(kind)
-		switch err := m.apiServer.List(ctx, &list, client.HasLabels{ReplicaLabel}); {
+		list := m.fluidLists[kind.Kind]
+		if time.Since(list.at) >= maxRetryDelay {
+			list = fluidList{at: time.Now()}
+			list.SetGroupVersionKind(kind)
+			list.err = m.apiServer.List(ctx, &list.UnstructuredList, client.HasLabels{ReplicaLabel})
+		}
+		switch err := list.err; {
 		case apimeta.IsNoMatchError(err) || apierrors.IsNotFound(err):
 			o.noFluid = noFluidMessage
 		case apierrors.IsForbidden(err):
@@ -110,6 +122,7 @@ func (m *reconciler) listFluid(ctx context.Context, o *clusterObjects) error {
 		case err != nil:
 			return err
 		}
+		m.fluidLists[kind.Kind] = list
 		for i := range list.Items {
 			item := &list.Items[i]
 			switch owner := metav1.GetControllerOf(item); {

@@ -83,9 +83,9 @@ func (p *volumePlan) replace(pv *corev1.PersistentVolume) {
 
 // applyHandover makes the changes of the plan that concern owners and finalizers.
 func (m *reconciler) applyHandover(ctx context.Context, r *shoalv1alpha1.ModelReplica, plan *volumePlan) (failed error) {
-	patch := func(o client.Object, change func() error) {
-		before, _ := o.DeepCopyObject().(client.Object) // a copy has the same type
-		err := change()
+	patch := func(before client.Object, change func(client.Object) error) {
+		o, _ := before.DeepCopyObject().(client.Object) // a copy has the same type
+		err := change(o)
 		if err == nil {
 			err = m.client.Patch(ctx, o, client.MergeFromWithOptions(before, client.MergeFromWithOptimisticLock{}))
 		}
@@ -97,20 +97,20 @@ func (m *reconciler) applyHandover(ctx context.Context, r *shoalv1alpha1.ModelRe
 		failed = errors.Join(failed, m.retryConflict(client.IgnoreNotFound(err)))
 	}
 	for _, o := range plan.handOver {
-		patch(o, func() error {
+		patch(o, func(o client.Object) error {
 			o.SetAnnotations(labels.Merge(o.GetAnnotations(), labels.Set{handedOverAnnotation: r.Name}))
 			return controllerutil.RemoveControllerReference(r, o, m.client.Scheme())
 		})
 	}
 	for _, o := range plan.adopt {
-		patch(o, func() error {
+		patch(o, func(o client.Object) error {
 			delete(o.GetAnnotations(), handedOverAnnotation)
 			return controllerutil.SetControllerReference(r, o, m.client.Scheme())
 		})
 	}
 	for _, pv := range plan.unprotect {
-		patch(pv, func() error {
-			controllerutil.RemoveFinalizer(pv, pvProtection)
+		patch(pv, func(o client.Object) error {
+			controllerutil.RemoveFinalizer(o, pvProtection)
 			return nil
 		})
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/util/workqueue"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/builder"
@@ -77,6 +78,10 @@ type reconciler struct {
 	imageAPI   imageVolumeAPI
 	podImages  requestedImages
 	tables     unfinishedTables
+	last       lastPass
+	nextPass   map[ctrl.Request]time.Time
+	reconciled map[types.UID]reconciled // by ModelReplica
+	fluidLists map[string]fluidList     // by kind
 	// driverMissingSince is when the CSI driver was first found missing from all nodes. It is zero if any node has the
 	// driver.
 	driverMissingSince time.Time
@@ -100,6 +105,7 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 	m := &reconciler{cfg: cfg, client: mgr.GetClient(), apiServer: mgr.GetAPIReader(), region: newRegionWatcher(cfg.Tracker, cfg.Log), driverMissingSince: time.Now()}
 	m.nodeEvents = nodeEvents{events: mgr.GetEventRecorder("shoal-member"), recorded: map[string]map[string]string{}}
 	m.podEvents = podEvents{events: m.nodeEvents.events, pods: m.client, log: cfg.Log}
+	m.nextPass, m.fluidLists = map[ctrl.Request]time.Time{}, map[string]fluidList{}
 	m.obstacles = newObstacleMetric()
 	if cfg.Registerer != nil {
 		if err := cfg.Registerer.Register(m.obstacles); err != nil {
@@ -138,7 +144,10 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 			return err
 		}
 	}
-	// Every event leads to the same empty request: reconcile all ModelReplicas.
+	pods := handler.EnqueueRequestsFromMapFunc(func(context.Context, client.Object) []reconcile.Request {
+		return []reconcile.Request{{NamespacedName: client.ObjectKey{Name: podsChanged}}}
+	})
+	// Every other event leads to the same empty request: reconcile all ModelReplicas.
 	all := handler.EnqueueRequestsFromMapFunc(func(context.Context, client.Object) []reconcile.Request { return []reconcile.Request{{}} })
 	changed := predicate.Or[client.Object](predicate.GenerationChangedPredicate{}, predicate.AnnotationChangedPredicate{})
 	return ctrl.NewControllerManagedBy(mgr).Named("modelreplica").
@@ -151,7 +160,7 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 		Watches(&storagev1.CSINode{}, all).
 		Watches(&corev1.Namespace{}, all, builder.OnlyMetadata, builder.WithPredicates(predicate.LabelChangedPredicate{})).
 		WatchesRawSource(peers.Changes(all)).
-		WatchesRawSource(starting.Changes(all, predicate.NewPredicateFuncs(m.mayMountModel))).
+		WatchesRawSource(starting.Changes(pods, predicate.NewPredicateFuncs(m.mayMountModel))).
 		WatchesRawSource(source.Channel(m.region.changes, all)).
 		// One reconciliation at the start, even without any ModelReplica: a new tracker waits for its first desired set.
 		WatchesRawSource(source.Func(func(_ context.Context, queue workqueue.TypedRateLimitingInterface[reconcile.Request]) error {

@@ -62,10 +62,10 @@ func hasOwnRuntime(p *corev1.Pod) bool {
 		!slices.Contains([]string{"", "runc", "crun"}, *class)
 }
 
-// podImagesInterval returns how often the images of Pods may change the desired set. Each change
-// sends all of it, and wakes all nodes. For 50 models on 1,000 nodes, the interval is 2 s.
+// podImagesInterval returns how often the images of Pods may change the desired set. The tracker
+// checks all of it after each change. For 2,000 models and 2,000 nodes, the interval is 1.8 s.
 func (o *clusterObjects) podImagesInterval() time.Duration {
-	return time.Second + time.Duration(len(o.nodes)*len(o.replicas))*20*time.Microsecond
+	return time.Second + time.Duration(len(o.nodes)+len(o.replicas))*200*time.Microsecond
 }
 
 // requestedImages is wire.Desired.PodImages.

@@ -26,8 +26,8 @@ const driverRestartTime = 2 * time.Minute
 // ModelReplica owns the Secret.
 const secretDelay = 30 * time.Second
 
-// Reconcile implements reconcile.Reconciler. It reconciles all ModelReplicas, whatever the request is.
-func (m *reconciler) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result, error) {
+// reconcileAll reads the cluster from the cache, sends the desired set, and reconciles what has changed.
+func (m *reconciler) reconcileAll(ctx context.Context) (ctrl.Result, error) {
 	objects, err := m.listObjects(ctx)
 	if err != nil {
 		return ctrl.Result{}, err
@@ -55,6 +55,7 @@ func (m *reconciler) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 		set := desiredSet(states, announced.layers...)
 		set.PodImages = m.podImages.byNode
 		set.Unfinished = m.tables.desired(objects, announced.models, region.requested, m.cfg.Signatures)
+		m.last.set = set
 		if region.err = m.region.sendDesiredSet(ctx, set); region.err != nil {
 			requeueAfter = minRetryDelay
 		} else if m.prefetcher != nil { // now the mirrors may read the registries
@@ -68,28 +69,28 @@ func (m *reconciler) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 	}
 	m.cacheOutdated = false
 	failed := errors.Join(m.deleteLeftovers(ctx, objects.leftovers), m.deleteEnded(ctx, announced.ended))
-	// Pods, quotas, policies and volumes of others are not watched, and an outage gets older without any event.
+	// Running Pods cause no pass, and an outage gets older without any event.
 	poll := m.outages.update(states, region.err != nil, time.Now()) || len(objects.leftovers) > 0 || announced.pending
-	obstacles, isEarly := findObstacles(objects, states, &region, time.Now())
-	failed = errors.Join(failed, addFluidObstacles(ctx, obstacles, objects, m.client, time.Now()))
+	now := time.Now()
+	obstacles, isEarly := findObstacles(objects, states, &region, now)
+	unserved, _ := unservedByPeers(objects, now)
+	m.last = lastPass{objects, &region, m.last.set, obstacles, unserved}
+	failed = errors.Join(failed, addFluidObstacles(ctx, obstacles, objects, m.client, now))
 	m.obstacles.set(obstacles)
 	poll = m.podEvents.record(ctx, obstacles, unsignedEvents(states)...) || poll || isEarly
 	poll = m.podEvents.recordWaiting(objects, obstacles, region.waits) || poll
 	for _, s := range states {
 		s.stuck = obstacles[s.replica.Name]
-		failed = errors.Join(failed, m.reconcileReplica(ctx, s, objects))
-		poll = poll || s.awaitsSecret || len(s.users)+len(s.plan.problems) > 0 || s.noImageVolumes != "" || s.replica.Spec.Volume == v1alpha1.VolumeFluid
-		if len(s.plan.fluidWaits) > 0 { // Fluid's objects are not watched either
-			requeueAfter = minRetryDelay
-		}
+		poll = poll || s.awaitsSecret || s.noImageVolumes != ""
 	}
+	recheck, err := m.reconcileChanged(ctx, states, objects)
 	if poll {
-		requeueAfter = min(cmp.Or(requeueAfter, maxRetryDelay), maxRetryDelay)
+		requeueAfter = sooner(requeueAfter, maxRetryDelay)
 	}
 	if m.cacheOutdated || postponed {
 		requeueAfter = time.Second
 	}
-	return ctrl.Result{RequeueAfter: requeueAfter}, failed
+	return ctrl.Result{RequeueAfter: sooner(requeueAfter, recheck)}, errors.Join(failed, err)
 }
 
 // replicaStates returns what is known about each ModelReplica before its volumes are planned.
@@ -136,7 +137,8 @@ func (m *reconciler) replicaStates(ctx context.Context, objects *clusterObjects,
 
 // reconcileReplica creates and deletes the volumes of a ModelReplica, and writes its status.
 func (m *reconciler) reconcileReplica(ctx context.Context, s *replicaState, objects *clusterObjects) error {
-	r := s.replica
+	r := s.replica.DeepCopy()
+	s.replica = r
 	if err := finalizer.Add(ctx, m.client, r, finalizer.Member); err != nil {
 		return m.retryConflict(client.IgnoreNotFound(err))
 	}
@@ -158,6 +160,9 @@ func (m *reconciler) reconcileReplica(ctx context.Context, s *replicaState, obje
 	s.plan, s.unchecked = planVolumes(allowed, existing, objects.namespaces), unchecked
 	s.plan.problems = append(refused, s.plan.problems...)
 	s.plan.planFluid(r, existing, objects, m.cfg.FluidProfile)
+	if len(s.plan.fluidWaits) > 0 {
+		clear(m.fluidLists) // Shoal or Fluid is about to change an object
+	}
 	if err := m.applyVolumePlan(ctx, r, &s.plan); err != nil {
 		return err
 	}

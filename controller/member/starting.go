@@ -10,11 +10,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
-	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/internal/podview"
 	"github.com/shoal-project/shoal/controller/scheduling"
-	"github.com/shoal-project/shoal/internal/kube/imagevolumes"
 	"github.com/shoal-project/shoal/internal/stuck"
 )
 
@@ -89,7 +87,10 @@ func unservedByPeers(o *clusterObjects, now time.Time) (byModel map[string][]obs
 
 // nodesWithoutPeer returns the nodes that are up, and whose peer is not ready or not known to their kubelet.
 func (o *clusterObjects) nodesWithoutPeer() map[string]bool {
-	lacks := map[string]bool{}
+	if o.lacksPeer != nil {
+		return o.lacksPeer
+	}
+	lacks := make(map[string]bool, len(o.nodes))
 	for i := range o.nodes {
 		lacks[o.nodes[i].Name] = scheduling.NodeIsUp(&o.nodes[i])
 	}
@@ -98,22 +99,40 @@ func (o *clusterObjects) nodesWithoutPeer() map[string]bool {
 			delete(lacks, n.Name)
 		}
 	}
+	o.lacksPeer = lacks
 	return lacks
 }
 
 // modelOf returns the name of the ModelReplica that a volume shows. It is "" for an inline volume.
 func (o *clusterObjects) modelOf(namespace string, v corev1.Volume) (name string, isModel bool) {
-	i := slices.IndexFunc(o.replicas, func(r shoalv1alpha1.ModelReplica) bool {
-		if v.Image != nil {
-			return r.Spec.Volume == v1alpha1.VolumeImage && imagevolumes.Shows(v, r.Spec.Reference, string(r.Spec.ModelVersion))
-		}
-		c := v.PersistentVolumeClaim
-		return c != nil && c.ClaimName == r.Spec.ClaimName && o.volumes[r.UID].pvcs[namespace] != nil
-	})
-	if i < 0 {
-		return "", isInline(v)
+	if o.byVolume == nil {
+		o.indexVolumes()
 	}
-	return o.replicas[i].Name, true
+	if c := v.PersistentVolumeClaim; c != nil {
+		name = o.byVolume[client.ObjectKey{Namespace: namespace, Name: c.ClaimName}]
+	} else if v.Image != nil {
+		_, digest, _ := strings.Cut(v.Image.Reference, "@")
+		name = o.byVolume[client.ObjectKey{Name: cmp.Or(digest, v.Image.Reference)}]
+	}
+	return name, name != "" || isInline(v)
+}
+
+// indexVolumes fills o.byVolume with claims, and with the two names that imagevolumes.Shows accepts.
+// If models share an image, the last name wins, whatever the order of the cache is.
+func (o *clusterObjects) indexVolumes() {
+	o.byVolume = make(map[client.ObjectKey]string, len(o.replicas))
+	for i := range o.replicas {
+		r := &o.replicas[i]
+		for namespace := range o.volumes[r.UID].pvcs {
+			o.byVolume[client.ObjectKey{Namespace: namespace, Name: r.Spec.ClaimName}] = r.Name
+		}
+		if r.Spec.Volume == v1alpha1.VolumeImage {
+			repository, digest, _ := strings.Cut(r.Spec.Reference, "@")
+			for _, key := range []client.ObjectKey{{Name: digest}, {Name: repository + ":" + string(r.Spec.ModelVersion)}} {
+				o.byVolume[key] = max(o.byVolume[key], r.Name)
+			}
+		}
+	}
 }
 
 // startProblem returns why a Pod does not get a volume, or no reason.

@@ -56,7 +56,8 @@ type replicaState struct {
 }
 
 // updateStatus writes what is known into the status of the ModelReplica. It is a pure function. What is not known at
-// the moment, for example because the tracker does not answer, stays as it was.
+// the moment, for example because the tracker does not answer, stays as it was. Whatever it reads of s.region has to be
+// among s.inputs.
 func (s *replicaState) updateStatus() {
 	r := s.replica
 	if r.Status.ObservedGeneration != r.Generation {
