@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -67,6 +68,8 @@ type Controller struct {
 	unfinished map[client.ObjectKey]string // see Forecaster
 	holders    map[string]modelHolders     // by model
 	requests   requests
+	free       map[string]float64 // the last result of freeResources
+	freeUntil  time.Time
 	prospects  map[string]Prospect // by model
 	misses     misses
 	refusals   map[string]string      // by model: why the API server refuses the annotations
@@ -102,8 +105,9 @@ type DownloadRequester interface {
 
 // modelHolders are the nodes that have a model.
 type modelHolders struct {
-	version string // wire.ModelStatus.HoldersRevision, which changes with the nodes
-	wire.Holders
+	version      string          // wire.ModelStatus.HoldersRevision, which changes with the nodes
+	wire.Holders                 // sorted
+	has          map[string]bool // the nodes of both lists
 }
 
 // Config configures a Controller.
@@ -124,27 +128,24 @@ func AddWith(mgr ctrl.Manager, region Region, cfg Config) (*Controller, error) {
 		client: mgr.GetClient(), apiServer: mgr.GetAPIReader(), region: region,
 		changes: make(chan event.GenericEvent, 1), holders: map[string]modelHolders{}, misses: misses{},
 	}
-	all := handler.EnqueueRequestsFromMapFunc(func(context.Context, client.Object) []reconcile.Request { return []reconcile.Request{{}} })
+	all := enqueueAll()
 	build := ctrl.NewControllerManagedBy(mgr).Named("steering").
 		WatchesRawSource(source.Channel(c.changes, all)).
 		Watches(&corev1.PersistentVolumeClaim{}, all).
 		Watches(&shoalv1alpha1.ModelReplica{}, all, builder.WithPredicates(predicate.GenerationChangedPredicate{})).
 		Watches(&corev1.Node{}, all, builder.WithPredicates(predicate.LabelChangedPredicate{}))
 	var failed error
-	watchPods := func(name string, matches func(*corev1.Pod) bool, only ...predicate.Predicate) *podview.View {
+	watchPods := func(name string, matches func(*corev1.Pod) bool) *podview.View {
 		pods, err := podview.New(mgr, name, matches)
-		failed, build = errors.Join(failed, err), build.WatchesRawSource(pods.Changes(all, only...))
+		failed, build = errors.Join(failed, err), build.WatchesRawSource(pods.Changes(all))
 		return pods
 	}
 	c.pods = watchPods("requiring", liveWith(scheduleLabel, "required"))
 	c.early = watchPods("early", liveWith(earlyLabel, labelValue))
+	// These Pods fill the listed nodes. One that has missed its model is starting for the time of a download.
+	steered := watchPods("steered", func(p *corev1.Pod) bool { return podview.IsStarting(p) && isSteered(p) })
 	if !cfg.Strong {
-		// A Pod that has missed its model is starting for the time of a download.
-		c.starting = watchPods("steered", func(p *corev1.Pod) bool { return podview.IsStarting(p) && isSteered(p) },
-			predicate.NewPredicateFuncs(func(o client.Object) bool {
-				pod, ok := o.(*corev1.Pod)
-				return ok && mayHaveMissed(pod, time.Now())
-			}))
+		c.starting, failed = steered, errors.Join(failed, indexRoom(mgr, "misses"))
 	}
 	if namespace := cfg.PlaceholderNamespace; namespace != "" {
 		pods := watchPods("placeholders", func(p *corev1.Pod) bool {
@@ -156,6 +157,10 @@ func AddWith(mgr ctrl.Manager, region Region, cfg Config) (*Controller, error) {
 		return nil, failed
 	}
 	return c, build.Complete(c)
+}
+
+func enqueueAll() handler.EventHandler {
+	return handler.EnqueueRequestsFromMapFunc(func(context.Context, client.Object) []reconcile.Request { return []reconcile.Request{{}} })
 }
 
 // RegionChanged causes a reconciliation. Call it when the tracker has reported something new.
@@ -183,7 +188,7 @@ func (c *Controller) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 	c.nextUpdate, c.unfinished = time.Now().Add(minUpdateInterval), unfinished
 	var nodes corev1.NodeList
 	volumes, err := listVolumes(ctx, c.client, unfinished)
-	if err := errors.Join(err, c.client.List(ctx, &nodes)); err != nil {
+	if err := errors.Join(err, c.client.List(ctx, &nodes, client.UnsafeDisableDeepCopy)); err != nil {
 		return ctrl.Result{}, err
 	}
 	maps.DeleteFunc(c.holders, func(model string, _ modelHolders) bool { return volumes.byModel[model] == nil })
@@ -193,11 +198,11 @@ func (c *Controller) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 			failed = errors.Join(failed, c.updateHolders(ctx, &status))
 		}
 	}
-	byName, recheckAfter, err := c.nodesByName(ctx, nodes.Items)
+	ranked, recheckAfter, err := c.rankByRoom(ctx, nodes.Items)
 	if err != nil {
 		return ctrl.Result{}, err
 	}
-	failed = errors.Join(failed, c.listHolders(ctx, volumes, nodes.Items, byName), c.findMisses(ctx, volumes, nodes.Items, time.Now()))
+	failed = errors.Join(failed, c.listHolders(ctx, volumes, nodes.Items, ranked), c.findMisses(ctx, volumes, nodes.Items, time.Now()))
 	if len(c.misses)+len(c.refusals) > 0 {
 		recheckAfter = resourceCheckInterval
 	}
@@ -209,12 +214,12 @@ func (c *Controller) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result
 }
 
 // listHolders writes the annotations, and gives the listed nodes their label.
-func (c *Controller) listHolders(ctx context.Context, volumes *modelVolumes, nodes []corev1.Node, byName map[string]holder) (failed error) {
+func (c *Controller) listHolders(ctx context.Context, volumes *modelVolumes, nodes []corev1.Node, ranked rankedNodes) (failed error) {
 	listed, changes, modelOf := map[string]bool{}, map[client.Object]map[string]*string{}, map[client.Object]string{}
 	for model, held := range c.holders {
 		for _, o := range volumes.byModel[model] {
 			modelOf[o] = model
-			changes[o] = annotationChanges(o, held.Holders, byName)
+			changes[o] = annotationChanges(o, held.Holders, ranked)
 			for _, key := range []string{inMemoryAnnotation, onDiskAnnotation} {
 				list := o.GetAnnotations()[key]
 				if changed := changes[o][key]; changed != nil {
@@ -253,54 +258,47 @@ func (c *Controller) updateHolders(ctx context.Context, m *wire.ModelStatus) err
 	if known && held.version == m.HoldersRevision {
 		return nil
 	}
-	held = modelHolders{version: m.HoldersRevision}
+	held = modelHolders{version: m.HoldersRevision, has: map[string]bool{}}
 	if m.HoldersRevision != "" {
 		var err error
 		if held.Holders, err = c.region.Holders(ctx, m.Name); err != nil && !tracker.IsNotFound(err) {
 			return err
 		}
 	}
+	held.InMemory, held.OnDisk = slices.Sorted(slices.Values(held.InMemory)), slices.Sorted(slices.Values(held.OnDisk))
+	for _, node := range slices.Concat(held.InMemory, held.OnDisk) {
+		held.has[node] = true
+	}
 	c.holders[m.Name] = held
 	return nil
 }
 
-// nodesByName returns all nodes by name. If a model is on more nodes than an annotation can list, the result includes
+// rankByRoom ranks all nodes. If a model is on more nodes than an annotation can list, the result includes
 // each node's free resources, which should be checked again after recheckAfter.
-func (c *Controller) nodesByName(ctx context.Context, nodes []corev1.Node) (byName map[string]holder, recheckAfter time.Duration, err error) {
+func (c *Controller) rankByRoom(ctx context.Context, nodes []corev1.Node) (ranked rankedNodes, recheckAfter time.Duration, err error) {
 	for _, held := range c.holders {
 		if max(len(held.InMemory), len(held.OnDisk)) > maxPreferred {
 			recheckAfter = resourceCheckInterval
 		}
 	}
-	var free map[string]float64
-	if recheckAfter > 0 {
+	if recheckAfter > 0 && time.Now().After(c.freeUntil) {
 		pods, err := listRunning(ctx, c.client)
 		if err != nil {
-			return nil, 0, err
+			return ranked, 0, err
 		}
-		free = freeResources(nodes, pods)
+		// 20,000 Pods are added up at most every 20 s.
+		c.free = freeResources(nodes, pods)
+		c.freeUntil = time.Now().Add(min(time.Duration(len(pods))*time.Millisecond, resourceCheckInterval))
 	}
-	byName = map[string]holder{}
-	for i := range nodes {
-		if host := nodes[i].Labels[corev1.LabelHostname]; host != "" {
-			byName[nodes[i].Name] = holder{host, free[nodes[i].Name]}
-		}
-	}
-	return byName, recheckAfter, nil
+	return rankNodes(nodes, c.free), recheckAfter, nil
 }
 
 // annotationChanges returns the changes of an object's annotations. A nil value removes the annotation.
-func annotationChanges(o client.Object, held wire.Holders, byName map[string]holder) map[string]*string {
+func annotationChanges(o client.Object, held wire.Holders, ranked rankedNodes) map[string]*string {
 	changes := map[string]*string{}
 	for key, names := range map[string][]string{inMemoryAnnotation: held.InMemory, onDiskAnnotation: held.OnDisk} {
-		var nodes []holder
-		for _, name := range names {
-			if n, ok := byName[name]; ok {
-				nodes = append(nodes, n)
-			}
-		}
 		before := o.GetAnnotations()[key]
-		switch now := preferredNodes(nodes, before); now {
+		switch now := preferredNodes(ranked.shortlist(names, before), before); now {
 		case before:
 		case "":
 			changes[key] = nil
@@ -320,5 +318,6 @@ func (c *Controller) patchMetadata(ctx context.Context, o client.Object, field s
 	if err != nil {
 		return err
 	}
+	o, _ = o.DeepCopyObject().(client.Object) // the answer would change the cache
 	return client.IgnoreNotFound(c.client.Patch(ctx, o, client.RawPatch(types.MergePatchType, patch)))
 }

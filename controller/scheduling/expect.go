@@ -72,6 +72,7 @@ func asRequiring(marked []corev1.Pod, volumes *modelVolumes) (all []corev1.Pod) 
 		pod := &marked[i]
 		isArriving := func(model string) bool { return volumes.unfinished[model] || volumes.fresh[model] }
 		if requiredLabel(pod) == "" && slices.ContainsFunc(volumes.modelsOf(pod), isArriving) {
+			pod = pod.DeepCopy()
 			require(pod, pod.Namespace)
 			all = append(all, *pod)
 		}

@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
 // In a large cluster, the scheduler may not look at the nodes that a Pod prefers. Only a nomination cures that, and it
@@ -46,30 +47,26 @@ func (c *Controller) findMisses(ctx context.Context, volumes *modelVolumes, node
 		return nil
 	}
 	var starting corev1.PodList
-	if err := c.starting.List(ctx, &starting); err != nil {
+	if err := c.starting.List(ctx, &starting, client.UnsafeDisableDeepCopy); err != nil {
 		return err
 	}
-	var used usage
+	free := newRoom(c.client, "misses")
 	for i := range starting.Items {
 		pod := &starting.Items[i]
 		if _, judged := c.misses[pod.UID]; judged || len(c.misses) >= maxVerdicts || !mayHaveMissed(pod, now) {
 			continue
 		}
 		lacking := slices.DeleteFunc(volumes.modelsOf(pod), func(model string) bool {
-			held := c.holders[model]
-			return slices.Contains(held.InMemory, pod.Spec.NodeName) || slices.Contains(held.OnDisk, pod.Spec.NodeName)
+			return c.holders[model].has[pod.Spec.NodeName]
 		})
 		if len(lacking) == 0 {
 			continue
 		}
-		if used == nil {
-			running, err := listRunning(ctx, c.client)
-			if err != nil {
-				return err
-			}
-			used = usageOf(running)
+		preferred, err := free.preferredBy(ctx, pod)
+		if err != nil {
+			return err
 		}
-		if !hasMissed(pod, nodes, used) {
+		if !hasMissed(pod, preferred, free.used) {
 			lacking = nil
 		}
 		c.misses[pod.UID] = verdict{pod.Namespace + "/" + pod.Name, now, lacking}
@@ -95,12 +92,12 @@ func hasEffect(term corev1.PreferredSchedulingTerm) bool {
 	return isOwn(term) && len(term.Preference.MatchExpressions)+len(term.Preference.MatchFields) > 0
 }
 
-// hasMissed reports whether a node has room that the Pod prefers to its own.
+// hasMissed reports whether a node has room that the Pod prefers to its own. nodes are those that it prefers.
 func hasMissed(pod *corev1.Pod, nodes []corev1.Node, used usage) bool {
 	score := preferenceOf(pod)
 	own := slices.IndexFunc(nodes, func(n corev1.Node) bool { return n.Name == pod.Spec.NodeName })
 	better := used.bestNode(needsOf(pod), nodes, score)
-	return own >= 0 && better != nil && score(better) > score(&nodes[own])
+	return better != nil && (own < 0 || score(better) > score(&nodes[own]))
 }
 
 // advise adds the misses to the advice, by model.

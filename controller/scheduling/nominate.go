@@ -12,8 +12,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/client"
-	"sigs.k8s.io/controller-runtime/pkg/handler"
-	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 
 	"github.com/shoal-project/shoal/controller/internal/podview"
 )
@@ -53,46 +51,39 @@ func isShoalsGate(g corev1.PodSchedulingGate) bool { return g.Name == gate }
 // nominator does steps 2 and 3. It needs neither tracker nor models: each Pod lists its preferred nodes.
 type nominator struct {
 	client client.Client
-	pods   podview.Lister // those with the label gate
+	pods   podview.Lister // those with the label gate and without a node
 	// recent has the nodes of the Pods that were nominated, while the cache does not show that yet.
 	recent map[types.UID]string
 }
 
 func addNominator(mgr ctrl.Manager) error {
-	pods, err := podview.New(mgr, "gated", liveWith(gate, "true"))
-	if err != nil {
+	isGated := liveWith(gate, "true")
+	pods, err := podview.New(mgr, "gated", func(p *corev1.Pod) bool { return isGated(p) && p.Spec.NodeName == "" })
+	if err := errors.Join(err, indexRoom(mgr, "nomination")); err != nil {
 		return err
 	}
-	unscheduled := handler.EnqueueRequestsFromMapFunc(func(_ context.Context, o client.Object) []reconcile.Request {
-		if pod, ok := o.(*corev1.Pod); ok && pod.Spec.NodeName == "" {
-			return []reconcile.Request{{}}
-		}
-		return nil
-	})
 	return ctrl.NewControllerManagedBy(mgr).Named("nomination").
-		WatchesRawSource(pods.Changes(unscheduled)).
+		WatchesRawSource(pods.Changes(enqueueAll())).
 		Complete(&nominator{client: mgr.GetClient(), pods: pods})
 }
 
 // Reconcile implements reconcile.Reconciler. It handles all Pods, whatever the request is.
 func (n *nominator) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result, error) {
 	var pods corev1.PodList
-	var nodes corev1.NodeList
-	running, err := listRunning(ctx, n.client)
-	if err := errors.Join(err, n.pods.List(ctx, &pods), n.client.List(ctx, &nodes)); err != nil {
+	if err := n.pods.List(ctx, &pods, client.UnsafeDisableDeepCopy); err != nil {
 		return ctrl.Result{}, err
 	}
 	slices.SortFunc(pods.Items, func(a, b corev1.Pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
-	used := n.countUsage(pods.Items, running)
+	free := n.countNominated(pods.Items)
 	var failed error
 	for i := range pods.Items {
 		var err error
 		switch pod := &pods.Items[i]; {
 		case !isUnscheduled(pod):
 		case slices.ContainsFunc(pod.Spec.SchedulingGates, isShoalsGate):
-			err = n.nominate(ctx, pod, nodes.Items, used)
+			err = n.nominate(ctx, pod.DeepCopy(), free)
 		case pod.Annotations[nominatedAnnotation] != "" && isUnschedulable(pod):
-			err = n.withdraw(ctx, pod)
+			err = n.withdraw(ctx, pod.DeepCopy())
 		}
 		if !apierrors.IsConflict(err) { // the newer Pod causes another call
 			failed = errors.Join(failed, client.IgnoreNotFound(err))
@@ -101,37 +92,36 @@ func (n *nominator) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result,
 	return ctrl.Result{}, failed
 }
 
-// countUsage adds up the running Pods, and those that are on their way to a node. It also updates n.recent.
-func (n *nominator) countUsage(steered, running []corev1.Pod) usage {
-	used, counted := usageOf(running), map[types.UID]bool{}
-	for i := range running {
-		counted[running[i].UID] = true
-	}
-	recent := map[types.UID]string{}
+// countNominated adds up the Pods that are on their way to a node. It also updates n.recent.
+func (n *nominator) countNominated(steered []corev1.Pod) *room {
+	free, recent := newRoom(n.client, "nomination"), map[types.UID]string{}
 	for i := range steered {
 		pod := &steered[i]
-		node := cmp.Or(pod.Spec.NodeName, pod.Status.NominatedNodeName)
+		node := pod.Status.NominatedNodeName
 		if slices.ContainsFunc(pod.Spec.SchedulingGates, isShoalsGate) {
 			node = cmp.Or(node, n.recent[pod.UID])
 			recent[pod.UID] = node
 		}
-		if node != "" && !counted[pod.UID] {
-			used.add(node, requestsOf(pod))
+		if node != "" {
+			free.counted[pod.UID] = true // it may get its node during this pass
+			free.used.add(node, requestsOf(pod))
 		}
 	}
 	n.recent = recent
-	return used
+	return free
 }
 
 // nominate nominates a node for a Pod unless that was done, and removes the gate. The gate goes even if the nomination
 // fails.
-func (n *nominator) nominate(ctx context.Context, pod *corev1.Pod, nodes []corev1.Node, used usage) (failed error) {
+func (n *nominator) nominate(ctx context.Context, pod *corev1.Pod, free *room) (failed error) {
 	if n.recent[pod.UID] == "" {
+		var nodes []corev1.Node
+		nodes, failed = free.preferredBy(ctx, pod)
 		wants := needsOf(pod)
-		if node := used.bestNode(wants, nodes, preferenceOf(pod)); node != nil {
+		if node := free.used.bestNode(wants, nodes, preferenceOf(pod)); node != nil && failed == nil {
 			if failed = n.setNominated(ctx, pod, node.Name); failed == nil {
-				n.recent[pod.UID] = node.Name
-				used.add(node.Name, wants.requests)
+				n.recent[pod.UID], free.counted[pod.UID] = node.Name, true
+				free.used.add(node.Name, wants.requests)
 			}
 		}
 	}
@@ -177,6 +167,11 @@ func isUnschedulable(pod *corev1.Pod) bool {
 
 // preferenceOf returns a function that adds up the weights of Shoal's preferences for a node.
 func preferenceOf(pod *corev1.Pod) func(*corev1.Node) int {
+	weights := weightsOf(pod)
+	return func(n *corev1.Node) int { return weights[n.Labels[nodeLabel]] }
+}
+
+func weightsOf(pod *corev1.Pod) (byHost map[string]int) {
 	weights := map[string]int{}
 	for _, term := range preferences(pod) {
 		if !isOwn(term) {
@@ -185,5 +180,5 @@ func preferenceOf(pod *corev1.Pod) func(*corev1.Node) int {
 			}
 		}
 	}
-	return func(n *corev1.Node) int { return weights[n.Labels[nodeLabel]] }
+	return weights
 }

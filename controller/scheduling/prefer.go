@@ -2,6 +2,7 @@ package scheduling
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 
@@ -18,6 +19,54 @@ type holder struct {
 	free float64 // freeResources; only set if a model has more than maxPreferred holders
 }
 
+func byRoom(a, b holder) int {
+	return cmp.Or(cmp.Compare(b.free, a.free), strings.Compare(a.host, b.host))
+}
+
+// rankedNodes are all nodes. They are sorted once for all models.
+type rankedNodes struct {
+	sorted []holder // byRoom
+	byName map[string]holder
+	names  map[string]string // by host
+}
+
+func rankNodes(nodes []corev1.Node, free map[string]float64) rankedNodes {
+	r := rankedNodes{byName: make(map[string]holder, len(nodes)), names: make(map[string]string, len(nodes))}
+	for i := range nodes {
+		if name, host := nodes[i].Name, nodes[i].Labels[corev1.LabelHostname]; host != "" {
+			r.byName[name], r.names[host] = holder{host, free[name]}, name
+		}
+	}
+	r.sorted = slices.SortedFunc(maps.Values(r.byName), byRoom)
+	return r
+}
+
+// shortlist returns the nodes among the sorted names that preferredNodes has to see. Of many, these
+// are the best ones and those in the list before.
+func (r rankedNodes) shortlist(names []string, before string) (nodes []holder) {
+	if len(names) > 4*maxPreferred {
+		few := map[string]bool{}
+		add := func(host string) {
+			if _, holds := slices.BinarySearch(names, r.names[host]); holds {
+				few[r.names[host]] = true
+			}
+		}
+		for i := 0; i < len(r.sorted) && len(few) <= maxPreferred; i++ {
+			add(r.sorted[i].host)
+		}
+		for host := range strings.SplitSeq(before, ",") {
+			add(host)
+		}
+		names = slices.Collect(maps.Keys(few))
+	}
+	for _, name := range names {
+		if n, ok := r.byName[name]; ok {
+			nodes = append(nodes, n)
+		}
+	}
+	return nodes
+}
+
 // preferredNodes returns the value of the annotation: the hosts that new Pods should prefer, separated by commas. If
 // there are more than maxPreferred, it lists those with the most free resources.
 //
@@ -27,9 +76,7 @@ type holder struct {
 // %: the others are listed instead. If the listed nodes had 50 % free, they would stay.
 func preferredNodes(nodes []holder, before string) string {
 	if len(nodes) > maxPreferred {
-		nodes = slices.SortedFunc(slices.Values(nodes), func(a, b holder) int {
-			return cmp.Or(cmp.Compare(b.free, a.free), strings.Compare(a.host, b.host))
-		})
+		nodes = slices.SortedFunc(slices.Values(nodes), byRoom)
 		best, listed := nodes[:maxPreferred], nodesInList(nodes, before)
 		if len(listed) == maxPreferred && sumFree(listed) >= sumFree(best)/2 {
 			return before

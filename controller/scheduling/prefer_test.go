@@ -2,6 +2,7 @@ package scheduling
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -93,4 +94,46 @@ func TestFreeResources(t *testing.T) {
 			t.Errorf("%s has %v free, want %v", name, got[name], want)
 		}
 	}
+}
+
+// manyHolders returns 2,000 nodes, and the names and holders of a share of them.
+func manyHolders(random *rand.Rand, share float64) (ranked rankedNodes, names []string, all []holder) {
+	nodes, free := make([]corev1.Node, 2000), map[string]float64{}
+	for i := range nodes {
+		name, host := fmt.Sprintf("n%04d", i), fmt.Sprint("h", i)
+		nodes[i].Name, nodes[i].Labels = name, map[string]string{corev1.LabelHostname: host}
+		free[name] = float64(random.IntN(9)) / 8
+		if random.Float64() < share {
+			names, all = append(names, name), append(all, holder{host, free[name]})
+		}
+	}
+	return rankNodes(nodes, free), names, all
+}
+
+func TestShortlistChangesNoChoice(t *testing.T) {
+	random, list := rand.New(rand.NewPCG(1, 2)), ""
+	for round := range 100 {
+		ranked, names, all := manyHolders(random, []float64{0.02, 0.15, 0.99, 1, 1}[round%5])
+		got := preferredNodes(ranked.shortlist(names, list), list)
+		list = preferredNodes(all, list)
+		if got != list {
+			t.Fatalf("round %d: got %s, want %s", round, got, list)
+		}
+	}
+}
+
+// BenchmarkPreferredNodes measures the list of one model that 2,000 nodes have.
+func BenchmarkPreferredNodes(b *testing.B) {
+	ranked, names, all := manyHolders(rand.New(rand.NewPCG(1, 2)), 1)
+	list := preferredNodes(all, "")
+	b.Run("all", func(b *testing.B) {
+		for b.Loop() {
+			preferredNodes(all, list)
+		}
+	})
+	b.Run("shortlist", func(b *testing.B) {
+		for b.Loop() {
+			preferredNodes(ranked.shortlist(names, list), list)
+		}
+	})
 }

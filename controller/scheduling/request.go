@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -80,6 +81,7 @@ func (c *Controller) updateRequests(ctx context.Context, need downloadNeed, volu
 		p := &pods[i]
 		isDue := isUnscheduled(p) && len(p.Spec.SchedulingGates) == 0 && volumes.knowsAll(p)
 		if isDue && need.required[requiredLabel(p)] != nil && len(waiting) < maxServed {
+			p = p.DeepCopy()
 			if err := restrictToVolumes(ctx, c.apiServer, p, volumes); err != nil {
 				return nil, err
 			}
@@ -91,7 +93,7 @@ func (c *Controller) updateRequests(ctx context.Context, need downloadNeed, volu
 	if len(waiting) > 0 {
 		var err error
 		running, err = listRunning(ctx, c.client)
-		if err := errors.Join(err, c.client.List(ctx, &drivers)); err != nil {
+		if err := errors.Join(err, c.client.List(ctx, &drivers, client.UnsafeDisableDeepCopy)); err != nil {
 			return nil, err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -32,20 +33,16 @@ const (
 // whether any of these Pods has no node.
 func (c *Controller) serveRequiringPods(ctx context.Context, volumes *modelVolumes, nodes []corev1.Node, models map[string]wire.ModelStatus) (waiting bool, err error) {
 	var pods, marked corev1.PodList
-	if err := errors.Join(c.pods.List(ctx, &pods), c.early.List(ctx, &marked)); err != nil {
+	shared := client.UnsafeDisableDeepCopy
+	if err := errors.Join(c.pods.List(ctx, &pods, shared), c.early.List(ctx, &marked, shared)); err != nil {
 		return false, err
 	}
 	early := asRequiring(marked.Items, volumes)
 	served := slices.Concat(pods.Items, early)
 	required, needed := requiredLabels(pods.Items, volumes), requiredLabels(served, volumes)
 	has := map[string]map[string]bool{} // by model and node
-	for _, needs := range needed {
-		for _, model := range needs {
-			has[model] = map[string]bool{}
-			for _, node := range slices.Concat(c.holders[model].InMemory, c.holders[model].OnDisk) {
-				has[model][node] = true
-			}
-		}
+	for model, held := range c.holders {
+		has[model] = held.has
 	}
 	if r, ok := c.region.(DownloadRequester); ok {
 		need := downloadNeed{required: needed, has: has, models: models, fetchable: volumes.fetchable, unfinished: volumes.unfinished}

@@ -34,7 +34,8 @@ type modelVolumes struct {
 func listVolumes(ctx context.Context, from client.Reader, unfinished map[client.ObjectKey]string) (*modelVolumes, error) {
 	var claims corev1.PersistentVolumeClaimList
 	var replicas shoalv1alpha1.ModelReplicaList
-	if err := errors.Join(from.List(ctx, &claims), from.List(ctx, &replicas)); err != nil {
+	shared := client.UnsafeDisableDeepCopy
+	if err := errors.Join(from.List(ctx, &claims, shared), from.List(ctx, &replicas, shared)); err != nil {
 		return nil, err
 	}
 	v := &modelVolumes{byModel: map[string][]client.Object{}, claims: map[client.ObjectKey]string{}, fetchable: map[string]bool{}}
@@ -42,7 +43,6 @@ func listVolumes(ctx context.Context, from client.Reader, unfinished map[client.
 	for claim, model := range unfinished {
 		v.claims[claim], v.fetchable[model], v.unfinished[model] = model, true, true
 	}
-	slices.SortFunc(replicas.Items, func(a, b shoalv1alpha1.ModelReplica) int { return strings.Compare(a.Name, b.Name) })
 	claimNames := map[string]string{}
 	for i := range replicas.Items {
 		r := &replicas.Items[i]
@@ -55,6 +55,7 @@ func listVolumes(ctx context.Context, from client.Reader, unfinished map[client.
 			v.byModel[r.Name], v.images = append(v.byModel[r.Name], r), append(v.images, r)
 		}
 	}
+	slices.SortFunc(v.images, func(a, b *shoalv1alpha1.ModelReplica) int { return strings.Compare(a.Name, b.Name) })
 	for i := range claims.Items {
 		// A model has further PVCs, which only Fluid's Pods mount.
 		claim := &claims.Items[i]

@@ -241,7 +241,7 @@ func (w *Webhook) annotationsFor(ctx context.Context, pod *corev1.Pod, namespace
 		return all, missing, nil
 	}
 	var replicas shoalv1alpha1.ModelReplicaList
-	if err := w.client.List(ctx, &replicas, client.HasLabels{replicaLabel}); err != nil {
+	if err := w.client.List(ctx, &replicas, client.HasLabels{replicaLabel}, client.UnsafeDisableDeepCopy); err != nil {
 		return nil, nil, err
 	}
 	for i := range replicas.Items {

@@ -38,6 +38,8 @@ func New(mgr ctrl.Manager, name string, matches func(*corev1.Pod) bool) (*View, 
 }
 
 // Index lets client.MatchingFields find the Pods of a manager by their keys.
+//
+//nolint:contextcheck,nolintlint // nothing waits before the manager starts
 func Index(mgr ctrl.Manager, name string, keys func(*corev1.Pod) []string) error {
 	return mgr.GetCache().IndexField(context.Background(), &corev1.Pod{}, name, func(o client.Object) []string {
 		return keys(o.(*corev1.Pod)) //nolint:forcetypeassert // the index has only Pods
