@@ -183,7 +183,7 @@ func (p *packer) hashLayer(ctx context.Context, i int) (model.Layer, error) {
 			return old, err
 		}
 	}
-	u := &layerUpload{packer: p, index: i}
+	u := &layerUpload{packer: p, from: p.source, index: i}
 	open := func(context.Context) (upload.Stream, error) { return u.openStream(), nil }
 	if _, _, err := upload.Measure(ctx, upload.Blob{Size: p.layers[i].Size, Open: open}); err != nil {
 		return model.Layer{}, err

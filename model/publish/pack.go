@@ -54,6 +54,8 @@ type PackConfig struct {
 	Tag string
 	// Previous are tags whose layers are reused even if they are not among the newest of the repository.
 	Previous []string
+	// Lender is read instead of Source, as far as it has the same files. It may be nil.
+	Lender *Lender
 	// AllowIncomplete packs the model even if parts of it seem to be missing. See IncompleteError.
 	AllowIncomplete bool
 	// Rules are the packing rules. The source has to choose its files by the same ones.
@@ -117,6 +119,7 @@ type packer struct {
 	groups       [][]model.File // the files of each layer
 	size         int64          // of all layers, in bytes
 	previous     []string       // see PackConfig
+	lender       *Lender        // may be nil
 	inRepository *repositoryLayers
 	tagLooksSame bool        // the tag is kept, and its files have the same paths and sizes
 	logins       *LoginError // those of the source, if the expected image may hold them already
@@ -142,7 +145,10 @@ func Pack(ctx context.Context, cfg PackConfig) (*PackResult, error) {
 	if err := checkModelTag(cfg.Tag); err != nil {
 		return nil, err
 	}
-	p := &packer{source: cfg.Source, target: cfg.Target, log: cfg.Log, onProgress: cfg.Progress, previous: cfg.Previous}
+	p := &packer{
+		source: cfg.Source, target: cfg.Target, log: cfg.Log, onProgress: cfg.Progress,
+		previous: cfg.Previous, lender: cfg.Lender,
+	}
 	if p.log == nil {
 		p.log = slog.New(slog.DiscardHandler)
 	}

@@ -18,8 +18,9 @@ import (
 //
 //  1. The repository has a layer with the same checksums: nothing is read or sent.
 //  2. An interrupted Pack has uploaded it: nothing is read or sent.
-//  3. The repository has a layer with the same paths and sizes: the files are read and compared.
-//  4. The layer is read and sent.
+//  3. The Lender has the layer: it is read there, checked and mounted.
+//  4. The repository has a layer with the same paths and sizes: the files are read and compared.
+//  5. The layer is read and sent.
 func (p *packer) packLayer(ctx context.Context, i int) (model.Layer, error) {
 	if old, ok, err := p.inRepository.findSame(ctx, p.groups[i]); err != nil || ok {
 		return p.reuseLayer(i, old, err)
@@ -43,12 +44,22 @@ func (p *packer) packLayer(ctx context.Context, i int) (model.Layer, error) {
 		}
 		state.clear()
 	}
+	if lent, ok := p.lender.layerWith(p.groups[i]); ok {
+		layer, err := p.borrowLayer(ctx, i, lent, state)
+		if err == nil || ctx.Err() != nil {
+			return layer, err
+		}
+		// The error names another user's repository, so only the log gets it.
+		p.log.Warn("a layer cannot be borrowed", "repository", lent.repo.Name(), "error", err)
+		p.dest.warn(layerName(p.layers[i]) + " is read from the source: its copy in the registry is wrong or unreadable")
+		state.clear()
+	}
 	if similar := p.inRepository.findSimilar(p.groups[i]); len(similar) > 0 && state.saved.Position == nil {
 		if old, ok, err := p.findByPieces(ctx, i, similar); err != nil || ok {
 			return p.reuseLayer(i, old, err)
 		}
 	}
-	return p.uploadLayer(ctx, i, state)
+	return p.uploadLayer(ctx, i, p.source, state)
 }
 
 // missingBytes returns the size of the layers that the repository is not known to have.
@@ -80,8 +91,8 @@ func (p *packer) reuseLayer(i int, old model.Layer, err error) (model.Layer, err
 }
 
 // uploadLayer uploads layer i and its hash layer, from the position that is saved in state.
-func (p *packer) uploadLayer(ctx context.Context, i int, state *layerState) (model.Layer, error) {
-	u := &layerUpload{packer: p, index: i, state: state}
+func (p *packer) uploadLayer(ctx context.Context, i int, from Source, state *layerState) (model.Layer, error) {
+	u := &layerUpload{packer: p, from: from, index: i, state: state}
 	blob := upload.Blob{
 		Size: p.layers[i].Size, Forget: state.forgetUpload,
 		Open:     func(context.Context) (upload.Stream, error) { return u.openStream(), nil },
@@ -98,10 +109,16 @@ func (p *packer) uploadLayer(ctx context.Context, i int, state *layerState) (mod
 		return model.Layer{}, err
 	}
 	p.sent.Add(blob.Size - resumed)
+	return p.finishLayer(ctx, i, u.finished, u.hashes, state)
+}
+
+// finishLayer uploads the hash layer of layer i, which the registry has.
+func (p *packer) finishLayer(
+	ctx context.Context, i int, layer model.Layer, hashes model.HashLayer, state *layerState,
+) (model.Layer, error) {
 	p.reused[i] = false
-	layer := u.finished
 	setSourceChecksums(layer, p.groups[i])
-	raw, _ := u.hashes.MarshalBinary() // never fails
+	raw, _ := hashes.MarshalBinary() // never fails
 	if err := p.dest.pushDocument(ctx, model.Document{Desc: layer.HashesDescriptor(), Raw: raw}); err != nil {
 		return model.Layer{}, err
 	}
@@ -125,6 +142,7 @@ func setSourceChecksums(l model.Layer, files []model.File) {
 // layerUpload implements upload.Stream for a layer. The uploader has one stream open at a time.
 type layerUpload struct {
 	*packer
+	from   Source
 	index  int
 	state  *layerState
 	stream *layerStream
@@ -134,7 +152,7 @@ type layerUpload struct {
 }
 
 func (u *layerUpload) openStream() upload.Stream {
-	u.stream = newLayerStream(u.source, u.layers[u.index], u.groups[u.index], &u.read)
+	u.stream = newLayerStream(u.from, u.layers[u.index], u.groups[u.index], &u.read)
 	return u
 }
 
