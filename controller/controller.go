@@ -62,7 +62,7 @@ type Config struct {
 	// Deliveries lets the member carry out the ModelDeliveries that an engine brings.
 	Deliveries bool
 	// ByName says which models Pods may name in their annotation. A namespace in it needs a Hub with
-	// the built-in registry, and a Member with a webhook.
+	// the built-in registry or ByName.Registry, and a Member with a webhook.
 	ByName ByNamePolicy
 	// CompileCaches says which Pods may name a compile cache. A namespace in it needs a Member with a webhook.
 	CompileCaches CompileCaches
@@ -95,8 +95,10 @@ func (cfg Config) check() error {
 	case len(cfg.CompileCaches.Namespaces) > 0 && (cfg.CompileCaches.Image == "" || cfg.Member == nil || cfg.Member.Webhook == nil):
 		return errors.New("controller: compile caches need Shoal's image, and a member with a webhook")
 	case len(cfg.ByName.Namespaces) == 0:
-	case cfg.Hub == nil || cfg.Hub.BuiltIn == nil || cfg.Member == nil || cfg.Member.Webhook == nil || cfg.Cluster == "":
-		return errors.New("controller: models by name need a hub with the built-in registry, and a named member with a webhook")
+	case cfg.Hub == nil || cfg.Hub.BuiltIn == nil && !cfg.ByName.Registry.Enabled():
+		return errors.New("controller: models by name need a hub with the built-in registry, or a registry of their own")
+	case cfg.Member == nil || cfg.Member.Webhook == nil || cfg.Cluster == "":
+		return errors.New("controller: models by name need a named member with a webhook")
 	}
 	return nil
 }
@@ -108,6 +110,9 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	mgr, err := newManager(cfg)
 	if err != nil {
+		return err
+	}
+	if cfg.ByName.Registry, err = fleetRegistry(ctx, mgr, cfg); err != nil {
 		return err
 	}
 	mirrors := lostmirror.Config{Namespace: cfg.Namespace, Pods: cfg.MirrorPods, Log: cfg.Log}

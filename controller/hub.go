@@ -21,12 +21,13 @@ import (
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/fleetregistry"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
 )
 
 // HubConfig configures the loops of a hub.
 type HubConfig struct {
-	// Models says how models are packed and copied. Run sets its Namespace, Clusters and BuiltIn,
+	// Models says how models are packed and copied. Run sets its Namespace, Clusters, Fleet and BuiltIn,
 	// and the Authority and BuiltIn of its Jobs.
 	Models hub.Config
 	// ID identifies the hub in its clusters. Default: the UID of the namespace kube-system.
@@ -56,7 +57,7 @@ type BuiltInConfig struct {
 // addHub adds the loops of a hub, and lets people see the nodes of its clusters.
 func addHub(ctx context.Context, mgr ctrl.Manager, cfg Config, nodes *nodeview.Server) (err error) {
 	models := cfg.Hub.Models
-	models.Namespace = cfg.Namespace
+	models.Namespace, models.Fleet = cfg.Namespace, cfg.ByName.Registry
 	if cfg.Hub.BuiltIn != nil {
 		if models.BuiltIn, err = addBuiltIn(mgr, cfg); err != nil {
 			return err
@@ -86,13 +87,13 @@ func addHub(ctx context.Context, mgr ctrl.Manager, cfg Config, nodes *nodeview.S
 func addInventory(ctx context.Context, mgr ctrl.Manager, cfg Config) (*clusters.Inventory, error) {
 	fleet := clusters.Config{
 		REST: mgr.GetConfig(), ID: cfg.Hub.ID, Namespace: cfg.Namespace, Karmada: cfg.Hub.Karmada, Log: cfg.Log,
+		OnlyOwn: cfg.Hub.Models.OnlyByName,
 	}
 	if fleet.ID == "" {
-		var system corev1.Namespace
-		if err := mgr.GetAPIReader().Get(ctx, client.ObjectKey{Name: metav1.NamespaceSystem}, &system); err != nil {
-			return nil, fmt.Errorf("read the identity of the hub's cluster: %w", err)
+		var err error
+		if fleet.ID, err = clusterID(ctx, mgr); err != nil {
+			return nil, err
 		}
-		fleet.ID = string(system.UID)
 	}
 	if cfg.Cluster != "" && cfg.Member != nil { // without a member, nobody would process ModelReplicas here
 		fleet.Hub = &clusters.Cluster{Name: cfg.Cluster, Region: cfg.Hub.Region}
@@ -102,6 +103,25 @@ func addInventory(ctx context.Context, mgr ctrl.Manager, cfg Config) (*clusters.
 		return nil, err
 	}
 	return inventory, mgr.Add(manager.RunnableFunc(inventory.Run))
+}
+
+func clusterID(ctx context.Context, mgr ctrl.Manager) (string, error) {
+	var system corev1.Namespace
+	if err := mgr.GetAPIReader().Get(ctx, client.ObjectKey{Name: metav1.NamespaceSystem}, &system); err != nil {
+		return "", fmt.Errorf("read the identity of the hub's cluster: %w", err)
+	}
+	return string(system.UID), nil
+}
+
+// fleetRegistry completes the address and the Secrets in cfg.ByName.Registry.
+func fleetRegistry(ctx context.Context, mgr ctrl.Manager, cfg Config) (r fleetregistry.Registry, err error) {
+	r = cfg.ByName.Registry
+	if r.Enabled() {
+		r.SecretNamespace, r.Namespaces = cfg.Namespace, cfg.ByName.Namespaces
+		r.HuggingFace, r.ModelScope = cfg.ByName.HuggingFace, cfg.ByName.ModelScope
+		r.Cluster, err = clusterID(ctx, mgr)
+	}
+	return r, err
 }
 
 // addBuiltIn returns the built-in registry, and adds the loop that gives its Pod a volume.
@@ -147,7 +167,7 @@ func sourceChecker(mgr ctrl.Manager, cfg Config) func(context.Context, *v1alpha1
 // volumeSize returns the size of the built-in registry's volume. During a rollout, a namespace can have its limit twice.
 func volumeSize(cfg Config) resource.Quantity {
 	b := cfg.Hub.BuiltIn
-	if !b.AutoSize || len(cfg.ByName.Namespaces) == 0 {
+	if !b.AutoSize || len(cfg.ByName.Namespaces) == 0 || cfg.ByName.Registry.Enabled() {
 		return b.Size
 	}
 	return *resource.NewQuantity(max(b.Size.Value(), cfg.ByName.VolumeFor(2*cfg.ByName.MaxBytes)), resource.BinarySI)

@@ -92,7 +92,7 @@ The controller uses the API server of --kubeconfig, or that of the cluster in wh
 	fl.StringVar(&f.Certs, "certs", "", "folder with ca.crt, tls.crt and tls.key of the role controller, for the tracker; with --listen, the controller creates them")
 	fl.BoolVar(&f.Plaintext, "plaintext", false, "use no TLS for the tracker: only for tests")
 	cmd.MarkFlagsMutuallyExclusive("certs", "plaintext")
-	fl.StringVar(&f.dir, "dir", "", "folder for the state from which an interrupted packing continues (required for the hub)")
+	fl.StringVar(&f.dir, "dir", "", "folder for the state from which an interrupted packing continues (required for the hub, and with --by-name-registry)")
 	fl.StringVar(&f.kubeconfig, "kubeconfig", "", "kubeconfig of the API server (default: the cluster in which the controller runs)")
 	fl.StringVar(&f.namespace, "namespace", "shoal-system", "namespace of the controller, with its lease and the Secrets that describe clusters")
 	fl.StringVar(&f.pullNamespace, "pull-secret-namespace", "", "with --tracker: namespace into which hubs write pull Secrets. They use NAMESPACE-pull if they may not write to --namespace (default: --namespace)")
@@ -128,12 +128,12 @@ func runController(ctx context.Context, f *controllerFlags) error {
 	case f.standby:
 	case !f.hub && f.tracker == "":
 		return errors.New("there is nothing to run: give --tracker for a member, or remove --hub=false")
-	case f.hub && f.dir == "":
+	case f.runsHub() && f.dir == "":
 		return errors.New("--dir is needed: the hub saves its progress there, so that it can resume packing after an interruption")
 	case f.packer.packer == "job" && f.Listen == "":
 		return errors.New("--packer=job needs --listen, because packing Jobs report there")
 	}
-	if err := errors.Join(f.roles.Check(), f.engine.check(), f.signatures.load(f.hub, f.Log)); err != nil {
+	if err := errors.Join(f.roles.Check(), f.engine.check(), f.signatures.load(f.runsHub(), f.Log)); err != nil {
 		return err
 	}
 	f.pullNamespace = cmp.Or(f.pullNamespace, f.namespace)
@@ -179,7 +179,7 @@ func (f *controllerFlags) run(ctx context.Context, config *rest.Config, issuer *
 	if cfg.ByName, err = f.byName.policy(); err != nil {
 		return err
 	}
-	if f.hub {
+	if f.runsHub() {
 		if cfg.Hub, err = f.hubConfig(); err != nil {
 			return err
 		}
@@ -218,7 +218,7 @@ func (f *controllerFlags) hubConfig() (*controller.HubConfig, error) {
 		ID: f.hubID, Region: f.region, Karmada: karmada, BuiltIn: builtIn,
 		Models: hub.Config{
 			OpenSource: sources.Opener{Reach: reach}.Open, Reach: reach, Roles: f.roles,
-			Jobs: jobs, StateDir: filepath.Join(f.dir, "packs"),
+			Jobs: jobs, StateDir: filepath.Join(f.dir, "packs"), OnlyByName: !f.hub,
 			Signatures: f.signatures.policy, Signing: f.signatures.signing,
 			ParallelPacks: f.packs, ParallelCopies: f.copies, RecheckInterval: f.recheck, Log: f.Log,
 		},

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoal-project/shoal/controller"
 	"github.com/shoal-project/shoal/controller/scheduling"
+	"github.com/shoal-project/shoal/internal/fleetregistry"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/userinput"
 )
@@ -20,13 +21,14 @@ import (
 // byNameFlags say which models Pods may name in the annotation shoal.dev/use.
 type byNameFlags struct {
 	allowed  controller.ByNamePolicy
+	registry string
 	maxSize  string
 	keepFree keepFree
 }
 
 func (f *byNameFlags) register(fl *pflag.FlagSet) {
 	p := &f.allowed
-	fl.StringSliceVar(&p.Namespaces, "by-name-namespaces", nil, "with --webhook and --built-in-registry: namespaces whose Pods may name models in the annotation shoal.dev/use; *: all (default: none)")
+	fl.StringSliceVar(&p.Namespaces, "by-name-namespaces", nil, "with --webhook, and --built-in-registry or --by-name-registry: namespaces whose Pods may name models in the annotation shoal.dev/use; *: all (default: none)")
 	fl.StringSliceVar(&p.Models, "by-name-models", []string{"hf://*", "modelscope://*"}, "patterns of the sources that these Pods may name; * matches any characters")
 	fl.StringSliceVar(&p.Endpoints, "by-name-endpoints", nil, "endpoints that these Pods may name (default: none)")
 	fl.StringVar(&p.HuggingFace, "by-name-hugging-face", "", "endpoint for their hf:// sources (default: Hugging Face itself)")
@@ -37,6 +39,9 @@ func (f *byNameFlags) register(fl *pflag.FlagSet) {
 	fl.IntVar(&p.MaxModels, "by-name-max-models", 10, "number of models that the Pods of one namespace may name")
 	fl.StringVar(&f.maxSize, "by-name-max-size", "100Gi", "size of these models together")
 	fl.DurationVar(&p.IdleTime, "by-name-idle-time", 24*time.Hour, "how long such a model stays without a Pod")
+	fl.StringVar(&f.registry, "by-name-registry", "", "HOST[:PORT][/PATH] of a registry for these models, which clusters can share. It also works with --hub=false (default: the built-in registry)")
+	fl.StringVar(&p.Registry.Secret, "by-name-registry-secret", "", "Secret in --namespace with which the controller reads, writes and deletes there")
+	fl.StringVar(&p.Registry.PullSecret, "by-name-registry-pull-secret", "", "Secret in --namespace with which mirrors read there")
 	fl.Var(&f.keepFree, "by-name-registry-keep-free", "how much the built-in registry leaves free. It is used to compute the size of its volume")
 	fl.StringVar(&p.Release, "by-name-release", "shoal", "name of Helm's release, for the command that raises a limit")
 	fl.StringVar(&p.ReleaseNamespace, "by-name-release-namespace", "", "namespace of that release (default: --namespace)")
@@ -57,8 +62,24 @@ func (f *byNameFlags) policy() (p controller.ByNamePolicy, err error) {
 	if p.Weights != modeluse.OneCopy && p.Weights != modeluse.AllCopies {
 		return p, fmt.Errorf("--by-name-weights is %q: write one or all", p.Weights)
 	}
-	return p, nil
+	return p, f.parseRegistry(&p.Registry)
 }
+
+func (f *byNameFlags) parseRegistry(r *fleetregistry.Registry) (err error) {
+	switch {
+	case f.registry == "" && r.Secret == "" && r.PullSecret == "":
+		return nil
+	case f.registry == "" || r.Secret == "" || r.PullSecret == "":
+		return errors.New("give --by-name-registry, --by-name-registry-secret and --by-name-registry-pull-secret together")
+	}
+	if r.Host, r.Path, err = fleetregistry.ParsePrefix(f.registry); err != nil {
+		return fmt.Errorf("--by-name-registry: %w", err)
+	}
+	return nil
+}
+
+// runsHub reports whether the hub's loops run, if only for the annotations of a member.
+func (f *controllerFlags) runsHub() bool { return f.hub || f.byName.registry != "" }
 
 // runStandby runs only the admission of the annotation.
 func (f *controllerFlags) runStandby(ctx context.Context, config *rest.Config) (err error) {

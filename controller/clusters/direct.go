@@ -55,6 +55,10 @@ func (d *direct) run(ctx context.Context, listed func()) error {
 	if d.hubClient, err = client.New(d.cfg.REST, d.kinds.clientOptions(hub.roundTripper)); err != nil {
 		return fmt.Errorf("hub: %w", err)
 	}
+	if d.cfg.OnlyOwn {
+		group.Go(func() error { return d.followSecrets(ctx, nil, listed) })
+		return group.Wait()
+	}
 	for _, c := range conventions() { // a label selector cannot express "or"
 		store, err := d.kinds.newCache(d.cfg.REST, hub.roundTripper, map[client.Object]cache.ByObject{&corev1.Secret{}: {
 			Namespaces: map[string]cache.Config{d.cfg.Namespace: {LabelSelector: labels.SelectorFromSet(labels.Set{c.label: c.value})}},

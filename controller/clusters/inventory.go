@@ -68,6 +68,8 @@ type Config struct {
 	Namespace string
 	// Hub has the name, region and labels of the hub's own cluster. If Hub is nil, that cluster gets no models.
 	Hub *Cluster
+	// OnlyOwn means that the fleet consists of Hub. No Secrets are read.
+	OnlyOwn bool
 	// Karmada makes the hub reach its clusters through Karmada. The Secrets in Namespace and Hub are not used then. It may
 	// be nil.
 	Karmada *KarmadaConfig

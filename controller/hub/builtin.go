@@ -71,10 +71,10 @@ func (b observedBuiltIn) isOwn(l registries.Location) bool {
 	return l.Reference() == b.location.Reference()
 }
 
-// followsSource reports whether md is a model that Pods have named, and is only in the built-in registry. Whatever
-// its tag names was packed from the same source.
+// followsSource reports whether md is a model that Pods have named, and is only in the built-in or the fleet's
+// registry. Whatever its tag names was packed from the same source.
 func followsSource(md *v1alpha1.ModelDistribution) bool {
-	return modeluse.IsGenerated(md) && len(md.Spec.Targets.Registries) == 1 && builtInUse(md).isTarget
+	return isInFleet(md) || modeluse.IsGenerated(md) && len(md.Spec.Targets.Registries) == 1 && builtInUse(md).isTarget
 }
 
 // keepsImage reports whether the registry may have something at location that belongs to the object.
@@ -113,12 +113,15 @@ func withUploadAdvice(md *v1alpha1.ModelDistribution, err error) error {
 }
 
 // errNoImageVolume: containerd gives an image to every Pod of a node once it has it, and Pods have no login here.
-var errNoImageVolume = errors.New("containerd cannot read the built-in registry, so it gives no image volumes: " +
+var errNoImageVolume = errors.New("containerd cannot read the built-in registry or that of annotations, so they give no image volumes: " +
 	"name a registry in spec.targets.registries, or set spec.targets.clusters.volume to CSI")
 
 // canPullFrom reports whether clusters may pull from a location that has the image. Mirrors read the whole built-in
 // registry, so the namespace is checked here, too: otherwise a forged status could name the image of another one.
 func (o observed) canPullFrom(l registries.Location) bool {
+	if l.InFleetRegistry() {
+		return o.ownsInFleet && !o.wantsImageVolume
+	}
 	namespace, _, _ := strings.Cut(o.builtIn.location.Repository, "/")
 	return l.Host != builtin.Host || !o.wantsImageVolume && builtin.InNamespace(l.Repository, namespace)
 }

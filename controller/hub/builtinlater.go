@@ -22,7 +22,7 @@ import (
 
 // A deleted ModelDistribution goes at once, but its claims stay while Pods use them, and new Pods can mount them. So its
 // image has to stay in the built-in registry until then. A ConfigMap in the hub's namespace remembers it.
-// It also allows a new object to move the image's tag.
+// It also allows a new object to move the image's tag. All images in the fleet's registry are freed this way.
 
 const (
 	laterLabel, laterKey = "shoal.dev/delete-later", "image.json"
@@ -38,7 +38,14 @@ type imageInUse struct {
 	Clusters []string `json:"clusters"`
 }
 
-// freeLater remembers to delete md's image from the built-in registry when its ModelReplicas have left the clusters.
+func (h *reconciler) laterNamespace() string {
+	if h.cfg.BuiltIn != nil {
+		return h.cfg.BuiltIn.Namespace
+	}
+	return h.cfg.Namespace
+}
+
+// freeLater remembers to delete md's image when its ModelReplicas have left the clusters.
 func (h *reconciler) freeLater(ctx context.Context, md *v1alpha1.ModelDistribution, inUse []string) error {
 	raw, err := json.Marshal(imageInUse{Clusters: inUse, Object: v1alpha1.ModelDistribution{
 		ObjectMeta: metav1.ObjectMeta{Namespace: md.Namespace, Name: md.Name, UID: md.UID, CreationTimestamp: md.CreationTimestamp},
@@ -50,7 +57,7 @@ func (h *reconciler) freeLater(ctx context.Context, md *v1alpha1.ModelDistributi
 	defer h.hasImagesInUse.Store(true)
 	return client.IgnoreAlreadyExists(h.client.Create(ctx, &corev1.ConfigMap{
 		ObjectMeta: metav1.ObjectMeta{
-			Namespace: h.cfg.BuiltIn.Namespace, Name: "shoal-image-" + string(md.UID), Labels: map[string]string{laterLabel: "true"},
+			Namespace: h.laterNamespace(), Name: "shoal-image-" + string(md.UID), Labels: map[string]string{laterLabel: "true"},
 		},
 		Data: map[string]string{laterKey: string(raw)},
 	}))
@@ -65,11 +72,11 @@ func (h *reconciler) freeUnusedImages(ctx context.Context) error {
 	h.hasImagesInUse.Store(true) // perhaps, from before a restart
 	var failing bool
 	for retry.SleepAbout(ctx, laterInterval) {
-		if !h.builtIn.state().answers || !h.hasImagesInUse.Swap(false) {
+		if !h.hasImagesInUse.Swap(false) {
 			continue
 		}
 		var list corev1.ConfigMapList
-		err := h.apiServer.List(ctx, &list, client.InNamespace(h.cfg.BuiltIn.Namespace), client.HasLabels{laterLabel})
+		err := h.apiServer.List(ctx, &list, client.InNamespace(h.laterNamespace()), client.HasLabels{laterLabel})
 		for i := range list.Items {
 			err = errors.Join(err, h.freeIfUnused(ctx, &list.Items[i]))
 		}
@@ -96,10 +103,15 @@ func (h *reconciler) freeIfUnused(ctx context.Context, note *corev1.ConfigMap) e
 	if err != nil {
 		return err
 	}
-	if hasHeir(&image.Object, all) {
+	switch {
+	case isInFleet(&image.Object):
+		err = h.freeInFleet(ctx, &image.Object, all)
+	case !h.builtIn.state().answers || hasHeir(&image.Object, all):
 		return nil
+	default:
+		err = h.freeBuiltIn(&image.Object, all, true)(ctx)
 	}
-	if err := h.freeBuiltIn(&image.Object, all, true)(ctx); err != nil {
+	if err != nil {
 		return err
 	}
 	return client.IgnoreNotFound(h.client.Delete(ctx, note))
@@ -145,7 +157,7 @@ func (h *reconciler) inheritsTag(ctx context.Context, md *v1alpha1.ModelDistribu
 		return false, err
 	}
 	var notes corev1.ConfigMapList
-	err = h.apiServer.List(ctx, &notes, client.InNamespace(h.cfg.BuiltIn.Namespace), client.HasLabels{laterLabel})
+	err = h.apiServer.List(ctx, &notes, client.InNamespace(h.laterNamespace()), client.HasLabels{laterLabel})
 	return slices.ContainsFunc(notes.Items, func(note corev1.ConfigMap) bool {
 		var image imageInUse
 		_ = json.Unmarshal([]byte(note.Data[laterKey]), &image) // freeIfUnused reports a damaged one

@@ -165,7 +165,9 @@ func (h *reconciler) readPullLogins(ctx context.Context, md *v1alpha1.ModelDistr
 		if _, secretWrong := errors.AsType[*registries.SecretError](err); err != nil && !secretWrong {
 			return err // the API server does not answer, which must not change the status of the model
 		}
-		o.pullLogins[i] = pullLogin{clusters.Login{Config: config, Version: h.secrets.version(md.Namespace, l.PullSecret, config)}, err}
+		namespace, logins, _ := h.packer.Registries.WithLogins(md.Namespace, l) // err has that error
+		version := h.secrets.version(namespace, logins.PullSecret, config)
+		o.pullLogins[i] = pullLogin{clusters.Login{Config: config, Version: version}, err}
 	}
 	if hasImageSecret(&md.Spec) && len(chosen) > 0 && o.packed != "" {
 		return h.addImageLogins(ctx, md, o)

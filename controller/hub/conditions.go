@@ -82,6 +82,8 @@ func (w conditionWriter) setPackaged() {
 		w.set(kind, true, conditions.ReasonDone, "the image is "+w.o.packed.String())
 	case w.md.Spec.Paused:
 		w.set(kind, false, conditions.ReasonPaused, pausedMessage)
+	case p.Running && p.Progress.WaitsFor != "" && w.o.ownsInFleet:
+		w.set(kind, false, conditions.ReasonInProgress, p.Progress.WaitsFor)
 	case p.Running && p.Progress.Total > 0:
 		done, total := float64(p.Progress.Done+p.Progress.Reused), float64(p.Progress.Total)
 		w.set(kind, false, conditions.ReasonInProgress, fmt.Sprintf("the model is being packed: %s of %s", units.BytesSize(done), units.BytesSize(total)))

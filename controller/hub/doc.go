@@ -11,7 +11,8 @@
 //  3. startWork (work.go, clusters.go) starts the operations that are planned and cancels the ones that are not.
 //  4. updateStatus (status.go, conditions.go), a pure function, describes the result.
 //
-// An object without registries gets the built-in one. builtin.go has what is special about it.
+// An object without registries gets the built-in one. builtin.go has what is special about it,
+// and fleet.go about the operator's registry for annotations.
 // signatures.go describes the way of signatures, and refresh.go how a model moves to a new commit.
 //
 // Packing and copying take minutes to hours, so they run as background operations (operations.go). Everything that must

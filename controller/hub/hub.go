@@ -27,6 +27,7 @@ import (
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/cloud"
+	"github.com/shoal-project/shoal/internal/fleetregistry"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/signature"
 )
@@ -49,6 +50,10 @@ type Config struct {
 	Jobs *packing.JobConfig
 	// BuiltIn is nil if there is no built-in registry.
 	BuiltIn *BuiltInRegistry
+	// Fleet is the operator's registry for the models of annotations, if there is one.
+	Fleet fleetregistry.Registry
+	// OnlyByName leaves all other ModelDistributions alone, because the cluster has another hub.
+	OnlyByName bool
 	// Signatures is the policy for the condition Signed. It may be nil.
 	Signatures *signature.Policy
 	// Signing is nil if the hub signs nothing.
@@ -150,10 +155,15 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 	h.states = packing.StateKeeper{Client: h.client, APIServer: h.apiServer, Namespace: cfg.Namespace, Dir: cfg.StateDir}
 	readSecret := withSecretAdvice(registries.SecretsOf(h.secrets))
 	h.packer = &packing.Packer{Registries: registries.NewClient(readSecret, cfg.Reach), OpenSource: cfg.OpenSource, Log: cfg.Log}
-	h.packer.Registries.Roles = cfg.Roles
+	h.packer.Registries.Roles, h.packer.Registries.Fleet = cfg.Roles, cfg.Fleet
 	if cfg.BuiltIn != nil {
 		h.packer.Registries.BuiltIn, h.builtIn.cfg, h.builtIn.changed = cfg.BuiltIn.Client, cfg.BuiltIn, h.requeueBuiltInUsers
-		if err := errors.Join(mgr.Add(&h.builtIn), mgr.Add(manager.RunnableFunc(h.freeUnusedImages))); err != nil {
+		if err := mgr.Add(&h.builtIn); err != nil {
+			return err
+		}
+	}
+	if cfg.BuiltIn != nil || cfg.Fleet.Enabled() {
+		if err := mgr.Add(manager.RunnableFunc(h.freeUnusedImages)); err != nil {
 			return err
 		}
 	}

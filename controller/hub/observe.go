@@ -51,6 +51,8 @@ type observed struct {
 	wantsImageVolume bool
 	// isForPods means that the object stands for the annotation of Pods.
 	isForPods bool
+	// ownsInFleet means that its only registry is the fleet's, with a repository of its own.
+	ownsInFleet bool
 	// builtIn is the object's use of the built-in registry. packingWaitsFor is why that delays the packing, or "".
 	builtIn         observedBuiltIn
 	packingWaitsFor string
@@ -147,7 +149,7 @@ func (h *reconciler) observe(ctx context.Context, md *v1alpha1.ModelDistribution
 	}
 	o.imagesDeleted = o.imageDeletion.Succeeded
 	o.wantsImageVolume = md.Spec.Targets.Clusters != nil && md.Spec.Targets.Clusters.Volume == v1alpha1.VolumeImage
-	o.builtIn, o.isForPods = h.observeBuiltIn(md), followsSource(md)
+	o.builtIn, o.isForPods, o.ownsInFleet = h.observeBuiltIn(md), followsSource(md), h.ownsInFleet(md)
 	if o.packingWaitsFor = o.builtIn.packingWaitsFor(md); o.packingWaitsFor != "" && !o.packing.Succeeded {
 		o.packing = operationState{Progress: packing.Progress{WaitsFor: o.packingWaitsFor}} // an earlier error is outdated
 	}

@@ -113,7 +113,7 @@ func registriesToCopyAhead(spec *v1alpha1.ModelDistributionSpec, o observed, pac
 		}
 	}
 	for i, l := range o.locations {
-		if pack >= 0 && i != pack && l.Host != builtin.Host && (awaited[i] || len(awaited) == 0) {
+		if pack >= 0 && i != pack && l.Host != builtin.Host && !l.InFleetRegistry() && (awaited[i] || len(awaited) == 0) {
 			indexes = append(indexes, i)
 		}
 	}
@@ -283,7 +283,7 @@ func planDeletion(spec *v1alpha1.ModelDistributionSpec, o observed) actions {
 	if waits {
 		return todo
 	}
-	if (deletesTags(spec, o) || o.builtIn.keepsImage()) && !o.imagesDeleted {
+	if (deletesTags(spec, o) || o.builtIn.keepsImage() || o.ownsInFleet) && !o.imagesDeleted {
 		todo.keepImages = overdue && o.imageDeletion.Tries >= minDeleteTries
 		todo.deleteImages = !todo.keepImages
 	}

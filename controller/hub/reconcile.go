@@ -18,6 +18,7 @@ import (
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/finalizer"
 	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
 // Reconcile implements reconcile.Reconciler.
@@ -27,6 +28,11 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 		return ctrl.Result{}, h.removeOrphans(ctx, req.NamespacedName)
 	} else if err != nil {
 		return ctrl.Result{}, err
+	}
+	if h.cfg.OnlyByName && !modeluse.IsGenerated(&md) {
+		h.warn(&md, "NoHub", "Reconcile", "this cluster packs only the models of the annotation "+
+			modeluse.Annotation+": create the ModelDistribution in the cluster of its hub")
+		return ctrl.Result{}, nil
 	}
 	if err := finalizer.Add(ctx, h.client, &md, finalizer.Hub); err != nil {
 		return ctrl.Result{}, ignoreConflict(err)

@@ -17,6 +17,7 @@ import (
 // A refresh moves a model that Pods have named to the present files of its source (ADR 36):
 //
 //  1. The hub takes a hold: a reservation, during which the built-in registry deletes nothing in the repository.
+//     In the fleet's registry, it is a second tag.
 //  2. It packs the source as for a new object, which moves the tag. Status and clusters still have the old image.
 //  3. One write of the status records the new image, and answers the request.
 //  4. When nodes would accept the new image, the ModelReplica is replaced (member/handover.go).
@@ -55,7 +56,7 @@ func answerRefresh(md *v1alpha1.ModelDistribution, pack, hold operationState) bo
 		md.Status.Digest = ""
 		apimeta.RemoveStatusCondition(&md.Status.Conditions, v1alpha1.ConditionSigned)
 	case !followsSource(md):
-		problem = "only a model that Pods have named can move, and only in the built-in registry: " +
+		problem = "only a model that Pods have named can move, and only in the registry that Shoal has chosen: " +
 			"create a ModelDistribution with another modelVersion"
 	case md.Spec.Paused:
 		problem = pausedMessage
@@ -75,7 +76,7 @@ func answerRefresh(md *v1alpha1.ModelDistribution, pack, hold operationState) bo
 func (o *observed) observeRefresh(md *v1alpha1.ModelDistribution, hold operationState) {
 	o.refresh = pendingRefresh(md)
 	if o.refresh != "" && hold.Result != o.refresh {
-		o.packingWaitsFor = cmp.Or(o.packingWaitsFor, "the built-in registry has not secured the present image yet")
+		o.packingWaitsFor = cmp.Or(o.packingWaitsFor, "the registry has not secured the present image yet")
 	}
 	if md.Status.Refreshed == "" || !followsSource(md) || !o.signatures.enforced() {
 		return
@@ -100,7 +101,7 @@ func needsHold(o observed) (needed bool) {
 // startHolding takes, renews or ends the hold of an object that has been refreshed.
 func (h *reconciler) startHolding(md *v1alpha1.ModelDistribution, o observed) {
 	request := cmp.Or(o.refresh, md.Status.Refreshed)
-	wanted := request != "" && followsSource(md) && o.builtIn.answers && o.deleting.IsZero()
+	wanted := request != "" && followsSource(md) && (o.builtIn.answers || isInFleet(md)) && o.deleting.IsZero()
 	if h.holds.cancelUnwanted(md.UID, func(string) bool { return wanted }); !wanted {
 		return
 	}
@@ -110,14 +111,22 @@ func (h *reconciler) startHolding(md *v1alpha1.ModelDistribution, o observed) {
 	key := operationKey{md.UID, holdOperation}
 	h.holds.ensureStarted(key, request, func(ctx context.Context, report func(packing.Progress)) (any, error) {
 		if request == "" { // a packing that has failed may have moved the tag
-			task := packing.CopyTask{Namespace: md.Namespace, Digest: o.packed, To: o.builtIn.location}
+			task := packing.CopyTask{Namespace: md.Namespace, Digest: o.packed, To: onlyLocation(md)}
 			if _, err := h.packer.EnsureImage(ctx, task, report); err != nil && !errors.Is(err, packing.ErrImageLost) {
 				return nil, err
 			}
 		}
-		return request, h.setHold(ctx, md, request != "")
+		switch {
+		case !isInFleet(md):
+			return request, h.setHold(ctx, md, request != "")
+		case request == "":
+			return request, h.endHoldInFleet(ctx, md)
+		}
+		return request, h.holdInFleet(ctx, md, imageToHold(o))
 	})
 }
+
+func holdName(md *v1alpha1.ModelDistribution) string { return "refresh-" + string(md.UID) }
 
 func (h *reconciler) setHold(ctx context.Context, md *v1alpha1.ModelDistribution, hold bool) error {
 	repo, err := h.packer.Registries.Open(ctx, md.Namespace, registries.BuiltInLocation(md))
@@ -125,7 +134,7 @@ func (h *reconciler) setHold(ctx context.Context, md *v1alpha1.ModelDistribution
 		return err
 	}
 	defer repo.Close()
-	name := "refresh-" + string(md.UID)
+	name := holdName(md)
 	if hold {
 		return repo.Reserve(ctx, name, 0)
 	}

@@ -127,7 +127,7 @@ func (h *reconciler) updateSignatures(
 	task := packing.CopyTask{Namespace: md.Namespace, Digest: o.packed, To: o.locations[i]}
 	copied := 0
 	for _, from := range signatureSources(md, o, i) {
-		n, err := 0, h.cfg.Signing.checkTarget(task.To)
+		n, err := 0, h.checkTarget(md, task.To)
 		if err == nil {
 			n, err = h.packer.CopySignatures(ctx, task, from)
 		}

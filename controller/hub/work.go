@@ -72,16 +72,18 @@ func (h *reconciler) startPacking(md *v1alpha1.ModelDistribution, o observed, to
 		md.Status = v1alpha1.ModelDistributionStatus{} // or the recorded revision would be packed
 	}
 	h.packs.ensureStarted(key, packInput(&md.Spec)+string(o.packed), h.rereadSecretsOnError(md.Namespace, func(ctx context.Context, report func(packing.Progress)) (any, error) {
-		if err := h.cfg.Signing.checkTarget(o.locations[to]); err != nil {
+		if err := h.checkPacking(md, o.locations[to]); err != nil {
 			return nil, err
 		}
+		md.Spec.ReplaceTag = md.Spec.ReplaceTag || o.ownsInFleet
 		if !md.Spec.ReplaceTag && o.builtIn.enabled && o.builtIn.isOwn(o.locations[to]) {
 			var err error
 			if md.Spec.ReplaceTag, err = h.inheritsTag(ctx, md); err != nil {
 				return nil, err
 			}
 		}
-		if h.jobs != nil && !o.builtIn.isSource { // a Job may read only the repository that it writes
+		// A Job may read only the repository that it writes, and its namespace can read its logins.
+		if h.jobs != nil && !o.builtIn.isSource && !o.ownsInFleet {
 			result, err := h.jobs.Pack(ctx, md, to, report)
 			return packResult{result, o.locations[to]}, withJobAdvice(md.Namespace, err)
 		}
@@ -116,7 +118,7 @@ func (h *reconciler) startCopy(md *v1alpha1.ModelDistribution, o observed, task 
 	for _, k := range task.from {
 		from = append(from, o.locations[k])
 	}
-	if o.builtIn.keepsImage() && !o.builtIn.isTarget {
+	if o.builtIn.keepsImage() && !o.builtIn.isTarget && !o.ownsInFleet { // see checkPacking
 		from = append(from, o.builtIn.location)
 	}
 	input := fmt.Sprint(to, o.packed, md.Spec.ReplaceTag)
@@ -129,7 +131,7 @@ func (h *reconciler) startCopy(md *v1alpha1.ModelDistribution, o observed, task 
 		return // it holds the saved progress, and its end causes another reconciliation
 	}
 	h.copies.ensureStarted(key, input, h.rereadSecretsOnError(md.Namespace, func(ctx context.Context, report func(packing.Progress)) (any, error) {
-		if err := h.cfg.Signing.checkTarget(to); err != nil {
+		if err := h.checkTarget(md, to); err != nil {
 			return nil, err
 		}
 		return h.packer.EnsureImage(ctx, packing.CopyTask{
@@ -149,9 +151,10 @@ func (h *reconciler) startDeletingImages(ctx context.Context, md *v1alpha1.Model
 	var unshared []registries.Location
 	if deletesTags(&md.Spec, o) {
 		unshared = slices.DeleteFunc(unsharedLocations(md, o.locations, all), o.builtIn.isOwn)
+		unshared = slices.DeleteFunc(unshared, registries.Location.InFleetRegistry)
 	}
 	freeBuiltIn := h.freeBuiltIn(md, all, !retainsUpload(&md.Spec, o))
-	if (len(inUse) > 0 || hasHeir(md, all)) && !retainsUpload(&md.Spec, o) {
+	if (len(inUse) > 0 || hasHeir(md, all)) && !retainsUpload(&md.Spec, o) && !isInFleet(md) {
 		freeBuiltIn = func(ctx context.Context) error { return h.freeLater(ctx, md, inUse) }
 	}
 	h.copies.ensureStarted(operationKey{md.UID, deleteOperation}, string(md.Spec.DeletionPolicy), h.rereadSecretsOnError(md.Namespace, func(ctx context.Context, _ func(packing.Progress)) (any, error) { //nolint:contextcheck // as above
@@ -164,6 +167,11 @@ func (h *reconciler) startDeletingImages(ctx context.Context, md *v1alpha1.Model
 		if o.builtIn.keepsImage() {
 			if err := freeBuiltIn(ctx); err != nil {
 				failed[o.builtIn.location.Reference()] = err
+			}
+		}
+		if o.ownsInFleet { // always later, so that no outage of the registry leaves an image behind
+			if err := h.freeLater(ctx, md, inUse); err != nil {
+				failed[o.locations[0].Reference()] = err
 			}
 		}
 		if len(failed) > 0 {

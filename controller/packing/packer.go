@@ -13,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/controller/internal/sourcescope"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/fleetregistry"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
@@ -72,6 +73,11 @@ func (p *Packer) Pack(ctx context.Context, t Task, report func(Progress)) (Resul
 		return Result{}, err
 	}
 	defer target.Close()
+	if t.To.InFleetRegistry() && p.boardOf(t) == "" { // packOnce checks the others
+		if err := p.checkPrivate(ctx, t); err != nil {
+			return Result{}, err
+		}
+	}
 	if t.Source.Image != nil {
 		return p.packImage(ctx, t, target, report)
 	}
@@ -110,16 +116,17 @@ func (p *Packer) packFiles(ctx context.Context, t Task, source publish.Source, t
 	var layers packedLayers
 	tables := tableWriter{to: target, describe: layers.describe, progress: progress}
 	defer tables.start(ctx)()
-	packed, err := publish.Pack(ctx, publish.PackConfig{
+	packed, err := p.packOnce(ctx, t, publish.PackConfig{
 		Source: source, Files: files, Target: target, Tag: t.To.Tag, InTurns: true, Described: layers.add,
 		StateDir: t.StateDir, Progress: progress.update, Finished: progress.finish, Warn: progress.warn, Log: p.Log,
 		Rules: t.Rules, Repeatable: t.Rules != model.Rules1, Expect: t.Expect, KeepTag: t.KeepTag,
 		AllowIncomplete: t.Source.AllowIncomplete || t.Expect != "", // newer checks must not refuse an older image
-	})
+	}, progress)
 	if err = registries.WithAdvice(err); err != nil {
 		_, tagTaken := errors.AsType[*publish.TagError](err)
 		registryErr, ok := errors.AsType[*registry.Error](err)
-		if (!ok || !registryErr.IsOf(target)) && !tagTaken && ctx.Err() == nil {
+		ofTarget := ok && (registryErr.IsOf(target) || fleetregistry.IsReserved(registryErr.Repository))
+		if !ofTarget && !tagTaken && ctx.Err() == nil {
 			err = &sources.Error{Err: err}
 		}
 		return Result{}, err

@@ -113,6 +113,14 @@ func (l *layerProgress) finish(layer ocispec.Descriptor) {
 	}
 }
 
+// waitFor reports what the packing waits for, or "" when it goes on.
+func (l *layerProgress) waitFor(what string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.sum.WaitsFor = what
+	l.report(l.currentLocked())
+}
+
 // setTable reports a file table of finished layers.
 func (l *layerProgress) setTable(table digest.Digest) {
 	l.mu.Lock()

@@ -19,6 +19,7 @@ import (
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/cloud/acr"
+	"github.com/shoal-project/shoal/internal/fleetregistry"
 	"github.com/shoal-project/shoal/internal/registry"
 )
 
@@ -29,6 +30,8 @@ type Client struct {
 	Roles cloud.Policy
 	// BuiltIn is nil if there is no built-in registry. Set it before the first use.
 	BuiltIn *builtin.Client
+	// Fleet is the registry for the models of annotations. Set it before the first use.
+	Fleet fleetregistry.Registry
 
 	aws      cloud.AWS
 	reach    map[string]string
@@ -67,6 +70,15 @@ func (c *Client) OpenForDeletion(ctx context.Context, namespace string, l Locati
 }
 
 func (c *Client) open(ctx context.Context, read SecretReader, namespace string, l Location) (*registry.Repository, error) {
+	namespace, l, err := c.WithLogins(namespace, l)
+	if err != nil {
+		return nil, err
+	}
+	return c.connect(ctx, read, namespace, l)
+}
+
+// connect opens a location whose Secret is in namespace. If read is nil, it uses no login.
+func (c *Client) connect(ctx context.Context, read SecretReader, namespace string, l Location) (*registry.Repository, error) {
 	if l.Host == "" { // the CRD of release c1191a0 has dropped the earlier name of the field
 		return nil, errors.New("a registry has no address: give it as spec.targets.registries[].host")
 	}
@@ -133,6 +145,7 @@ func (c *Client) Credentials(ctx context.Context, namespace string, l Location) 
 
 func (c *Client) credentials(ctx context.Context, read SecretReader, namespace string, l Location) (auth.CredentialFunc, error) {
 	switch {
+	case read == nil:
 	case l.Secret != "":
 		return c.secretCredentials(ctx, read, namespace, l)
 	case cloud.IsECR(l.Host):
@@ -194,6 +207,10 @@ func (c *Client) acrLogin(l Location) (*acr.Login, error) {
 // PullConfig returns the docker configuration with which a cluster pulls from a location. It contains the entry of this
 // registry only, whatever else the user's Secret has.
 func (c *Client) PullConfig(ctx context.Context, namespace string, l Location) ([]byte, error) {
+	namespace, l, err := c.WithLogins(namespace, l)
+	if err != nil {
+		return nil, err
+	}
 	data, err := c.cachedSecretData(ctx, namespace, l.PullSecret)
 	if err != nil {
 		return nil, err

@@ -46,7 +46,7 @@ func sameFiles(a, b *v1alpha1.ModelDistribution) bool {
 // SameImage reports whether a and b push to the same image in at least one registry.
 func SameImage(a, b *v1alpha1.ModelDistribution) bool {
 	for _, l := range Locations(&a.Spec) {
-		if l.Host == builtin.Host && a.Namespace != b.Namespace {
+		if (l.Host == builtin.Host || l.InFleetRegistry()) && a.Namespace != b.Namespace {
 			continue // only one of them may push there, and the other one must not be able to block it
 		}
 		if slices.ContainsFunc(Locations(&b.Spec), func(other Location) bool { return l.ImageKey() == other.ImageKey() }) {

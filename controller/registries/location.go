@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/cloud/acr"
+	"github.com/shoal-project/shoal/internal/fleetregistry"
 )
 
 // Location is an image in one registry, and how to log in there.
@@ -71,6 +72,9 @@ func Locations(spec *v1alpha1.ModelDistributionSpec) []Location {
 				l.ACRInstance = r.Options.InstanceID
 			}
 		}
+		if l.InFleetRegistry() {
+			l = Location{Host: l.Host, Repository: l.Repository, Tag: l.Tag, PullSecret: operatorsSecret}
+		}
 		out = append(out, l)
 	}
 	return out
@@ -86,6 +90,9 @@ func joinRepository(namespace, name string) string {
 // ImageLocation returns the registry of a source that is an image, and the image's tag or digest.
 func ImageLocation(s *v1alpha1.ImageSource) (l Location, tagOrDigest string, err error) {
 	ref, err := registry.ParseReference(s.Reference)
+	if err == nil && (Location{Host: ref.Registry, Repository: ref.Repository}).InFleetRegistry() {
+		err = fleetregistry.ErrReserved
+	}
 	if err != nil {
 		return Location{}, "", fmt.Errorf("image %s: %w", s.Reference, err)
 	}

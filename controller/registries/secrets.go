@@ -105,12 +105,13 @@ func (c *Client) freshSecretData(ctx context.Context, namespace, name string) (m
 }
 
 // RereadSecrets makes the next use of each Secret of a namespace read it again. Call it after a failure:
-// the user may have corrected a Secret. OpenForDeletion still has the last known data.
+// the user may have corrected a Secret, or the operator one for the fleet's registry.
+// OpenForDeletion still has the last known data.
 func (c *Client) RereadSecrets(namespace string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for key, s := range c.secrets {
-		if key.Namespace == namespace {
+		if key.Namespace == namespace || key.Namespace == c.Fleet.SecretNamespace {
 			s.doubted = true
 			c.secrets[key] = s
 		}

@@ -72,12 +72,12 @@ func Run(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return fmt.Errorf("stop the controller: %w", err)
 	}
-	if stopped == nil || !slices.Contains(stopped.Args, "--hub=false") {
+	if stopped == nil || !slices.Contains(stopped.Args, "--hub=false") || hasFlag(stopped, "--by-name-registry=") {
 		if err := cfg.release(ctx, cfg.Distributions, distributions()); err != nil {
 			return err
 		}
 	}
-	if stopped == nil || slices.ContainsFunc(stopped.Args, func(a string) bool { return strings.HasPrefix(a, "--tracker=") }) {
+	if stopped == nil || hasFlag(stopped, "--tracker=") {
 		if err := cfg.release(ctx, cfg.Replicas, replicas()); err != nil {
 			return err
 		}
@@ -95,6 +95,10 @@ func Run(ctx context.Context, cfg Config) error {
 		cfg.printf("Shoal's CustomResourceDefinitions stay, and with them all ModelDistributions, ModelReplicas and volumes.")
 	}
 	return nil
+}
+
+func hasFlag(c *corev1.Container, prefix string) bool {
+	return slices.ContainsFunc(c.Args, func(a string) bool { return strings.HasPrefix(a, prefix) })
 }
 
 func (cfg *Config) printf(format string, args ...any) { fmt.Fprintf(cfg.Out, format+"\n", args...) }

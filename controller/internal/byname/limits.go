@@ -86,7 +86,7 @@ func (p *planner) helmCommand(wanted versions, bytes int64) string {
 		values = append(values, "byName.maxSize="+quantity(total))
 	}
 	r := p.in.registry
-	if volume := p.VolumeFor(r.stored + 2*bytes); r.volume > 0 && volume > r.volume {
+	if volume := p.VolumeFor(r.stored + 2*bytes); r.volume > 0 && volume > r.volume && !p.Registry.Enabled() {
 		values = append(values, "registry.storage.size="+quantity(volume))
 	}
 	if len(values) == 0 {
@@ -99,7 +99,7 @@ func (p *planner) helmCommand(wanted versions, bytes int64) string {
 // diskAdvice says which disks a model needs that no value of the chart enlarges.
 func (p *planner) diskAdvice(bytes int64) string {
 	text := fmt.Sprintf("Each node that uses it needs that room, too: shoal doctor --model-size %sB checks that", quantity(bytes))
-	if p.in.registry.volume == 0 {
+	if p.in.registry.volume == 0 && !p.Registry.Enabled() {
 		text += ". So does the node with the built-in registry"
 	}
 	return text

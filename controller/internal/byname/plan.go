@@ -97,6 +97,7 @@ func plan(cfg *Config, in namespace, now time.Time) actions {
 		md := in.models[i].DeepCopy()
 		if p.models[md.Name] = md; isOwn(md) {
 			p.age(md, used[md.Name])
+			p.followRegistry(md)
 		}
 	}
 	requests := p.requests()
@@ -245,7 +246,7 @@ func (p *planner) add(r *request) note {
 		ObjectMeta: metav1.ObjectMeta{Namespace: p.in.name, Name: name, Labels: map[string]string{ownLabel: ownMark(p.in.name, name)}},
 		Spec:       p.specOf(r.Model),
 	}
-	md.Spec.MaxBytes = new(int64)
+	md.Spec.MaxBytes, md.Spec.Targets.Registries = new(int64), p.registriesOf(p.in.name)
 	wanted := p.counted.with(name, versionOf(md))
 	if p.countFits(wanted) {
 		p.create, p.counted = append(p.create, md), wanted

@@ -233,3 +233,27 @@ func TestEachPodHearsOnce(t *testing.T) {
 		}
 	}
 }
+
+// TestRegistryChanges: models in the built-in registry stay there, and the others follow the value.
+func TestRegistryChanges(t *testing.T) {
+	n := newTeam(t)
+	n.admit("hf://o/earlier")
+	n.settle(0, 1)
+	n.admit("hf://o/later")
+	for _, host := range []string{"one.test", "two.test", ""} {
+		n.cfg.Registry.Host, n.cfg.Registry.Cluster = host, "id"
+		n.settle(0, 2)
+		var got, want string
+		for _, md := range n.models {
+			for _, r := range md.Spec.Targets.Registries {
+				got += fmt.Sprintf("%s/%s/%s", r.Host, r.Namespace, md.Spec.ModelName)
+			}
+		}
+		if host != "" {
+			want = host + "/shoal-by-name/id/team/later"
+		}
+		if got != want {
+			t.Errorf("the models name %q, want %q", got, want)
+		}
+	}
+}

@@ -10,8 +10,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/cloud"
+	"github.com/shoal-project/shoal/internal/fleetregistry"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
@@ -36,6 +38,8 @@ type Policy struct {
 	MaxBytes  int64
 	// IdleTime is how long a model stays without a Pod.
 	IdleTime time.Duration
+	// Registry takes new models instead of the built-in registry, if it is enabled.
+	Registry fleetregistry.Registry
 	// RegistryKeepsBytes and RegistryKeepsPercent are what the built-in registry leaves free on its volume.
 	RegistryKeepsBytes, RegistryKeepsPercent int64
 	// Release and ReleaseNamespace name Helm's release in advice. The defaults are shoal and Shoal's namespace.
@@ -68,6 +72,8 @@ func (c *Config) checkNamespace(name string) error {
 func (c *Config) checkModel(namespace string, m modeluse.Model) error {
 	isEndpoint := func(allowed string) bool { return modeluse.CleanEndpoint(allowed) == m.Endpoint }
 	switch {
+	case m.Kind == modeluse.Image && fleetregistry.IsReserved(m.Name):
+		return fmt.Errorf("%s: %w", m.Address(), fleetregistry.ErrReserved)
 	case !c.allows(m):
 		return fmt.Errorf("%s is not allowed: choose a model that matches %q, or add it to Shoal's chart value byName.models",
 			m.Address(), c.Models)
@@ -93,6 +99,25 @@ func (c *Config) mirror(m modeluse.Model) string {
 
 func (c *Config) specOf(m modeluse.Model) v1alpha1.ModelDistributionSpec {
 	return m.Spec(c.Cluster, c.mirror(m))
+}
+
+// registriesOf returns the targets of a namespace's new models. None means the built-in registry.
+func (c *Config) registriesOf(namespace string) []v1alpha1.RegistryTarget {
+	if !c.Registry.Enabled() {
+		return nil
+	}
+	return []v1alpha1.RegistryTarget{{
+		Host: c.Registry.Host, Namespace: v1alpha1.RepositoryName(c.Registry.FolderOf(namespace)),
+		Options: v1alpha1.RegistryOptions{Type: v1alpha1.RegistryGeneric},
+	}}
+}
+
+// followRegistry moves a model whose repository the hub cannot use any more: the operator has named
+// another registry, or has restored the object in another cluster. The hub packs its commit again.
+func (c *Config) followRegistry(md *v1alpha1.ModelDistribution) {
+	if slices.ContainsFunc(registries.Locations(&md.Spec), registries.Location.InFleetRegistry) {
+		md.Spec.Targets.Registries = c.registriesOf(md.Namespace)
+	}
 }
 
 // checkName returns an error if the objects with the name of m's claim would show other files. Both may be nil.

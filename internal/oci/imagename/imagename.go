@@ -9,6 +9,7 @@ import (
 	"github.com/distribution/reference"
 
 	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/fleetregistry"
 )
 
 // maxLength is more than a name of 255 characters needs with its digest.
@@ -34,6 +35,9 @@ func Parse(text string) (Name, error) {
 	}
 	if name.Host == builtin.Host { // mirrors can read the models of all namespaces there
 		return Name{}, fmt.Errorf("image %q: the built-in registry has only models: name another", text)
+	}
+	if fleetregistry.IsReserved(name.Repository) { // the same, if they have a login for its host
+		return Name{}, fmt.Errorf("image %q: %w", text, fleetregistry.ErrReserved)
 	}
 	return name, nil
 }

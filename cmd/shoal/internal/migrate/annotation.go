@@ -53,7 +53,7 @@ func (m *migration) proposeAnnotation() {
 		needs += ", and byName.endpoints the endpoint"
 	}
 	m.note("instead of applying this output, you can add one line to %s of the unchanged %s:\n    %s: %s\n"+
-		"  The cluster has to be its own hub. The chart's value %s. See docs/by-name.md",
+		"  A member of a hub needs byName.registry. The chart's value %s. See docs/by-name.md",
 		templateAnnotations, m.kind, modeluse.Annotation, models[0], needs)
 }
 

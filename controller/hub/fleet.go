@@ -1,0 +1,113 @@
+package hub
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"oras.land/oras-go/v2/errdef"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/packing"
+	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/fleetregistry"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
+)
+
+// This file has what is special about the fleet's registry, which takes the place of the built-in
+// one for the models of annotations (ADR 40).
+
+// isInFleet reports whether md is a model that Pods have named, and is only in the fleet's registry.
+func isInFleet(md *v1alpha1.ModelDistribution) bool {
+	return modeluse.IsGenerated(md) && len(md.Spec.Targets.Registries) == 1 && onlyLocation(md).InFleetRegistry()
+}
+
+// onlyLocation returns the place of an object that has one registry.
+func onlyLocation(md *v1alpha1.ModelDistribution) registries.Location {
+	return registries.Locations(&md.Spec)[0]
+}
+
+// ownsInFleet is isInFleet, if the repository also belongs to md's namespace in this cluster.
+func (h *reconciler) ownsInFleet(md *v1alpha1.ModelDistribution) bool {
+	if !isInFleet(md) {
+		return false
+	}
+	l := onlyLocation(md)
+	return h.cfg.Fleet.BelongsTo(md.Namespace, l.Host, l.Repository)
+}
+
+// checkTarget returns an error if the hub must not write md's image to l.
+func (h *reconciler) checkTarget(md *v1alpha1.ModelDistribution, l registries.Location) error {
+	if l.InFleetRegistry() && !h.ownsInFleet(md) {
+		return fmt.Errorf("%s: %w", l.Reference(), fleetregistry.ErrReserved)
+	}
+	return h.cfg.Signing.checkTarget(l)
+}
+
+// checkPacking is checkTarget for new content. A namespace that is taken off the operator's list
+// keeps its images, and adds none.
+func (h *reconciler) checkPacking(md *v1alpha1.ModelDistribution, l registries.Location) error {
+	if h.ownsInFleet(md) && !h.cfg.Fleet.Allows(md.Namespace) {
+		return fmt.Errorf("the namespace %s may not store models in %s: "+
+			"add it to Shoal's chart value byName.namespaces", md.Namespace, l.Host)
+	}
+	return h.checkTarget(md, l)
+}
+
+// imageToHold returns the digest that a cluster has, or "" while that is not known.
+func imageToHold(o observed) string {
+	for _, c := range o.clusters {
+		if c.hasReplica {
+			_, d, _ := strings.Cut(c.reference, "@")
+			return d
+		}
+	}
+	return o.packed.String()
+}
+
+// holdInFleet gives an image a second tag, because this registry has no reservations.
+func (h *reconciler) holdInFleet(ctx context.Context, md *v1alpha1.ModelDistribution, image string) error {
+	if image == "" {
+		return errors.New("the cluster does not say which image it needs")
+	}
+	repo, err := h.packer.Registries.Open(ctx, md.Namespace, onlyLocation(md))
+	if err != nil {
+		return err
+	}
+	defer repo.Close()
+	desc, err := repo.Resolve(ctx, image)
+	if errors.Is(err, errdef.ErrNotFound) {
+		return nil // it is lost already
+	} else if err != nil {
+		return err
+	}
+	return repo.Tag(ctx, desc, holdName(md))
+}
+
+func (h *reconciler) endHoldInFleet(ctx context.Context, md *v1alpha1.ModelDistribution) error {
+	repo, err := h.packer.Registries.Open(ctx, md.Namespace, onlyLocation(md))
+	if err != nil {
+		return err
+	}
+	defer repo.Close()
+	return fleetregistry.RemoveTag(ctx, repo, holdName(md))
+}
+
+// freeInFleet deletes what a deleted object has in the fleet's registry. A new object with its name
+// inherits the tag, and frees it in its turn.
+func (h *reconciler) freeInFleet(ctx context.Context, md *v1alpha1.ModelDistribution, all []v1alpha1.ModelDistribution) error {
+	own := onlyLocation(md)
+	if !h.ownsInFleet(md) {
+		h.cfg.Log.Warn("byName.registry has changed, so delete an unused image yourself", "image", own.Reference())
+		return nil
+	}
+	isHeir := func(other v1alpha1.ModelDistribution) bool {
+		return other.UID != md.UID && h.ownsInFleet(&other) && onlyLocation(&other) == own
+	}
+	if err := h.endHoldInFleet(ctx, md); err != nil || slices.ContainsFunc(all, isHeir) {
+		return err
+	}
+	return h.packer.FreeInFleet(ctx, packing.NewTask(md, own))
+}

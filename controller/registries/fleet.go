@@ -1,0 +1,49 @@
+package registries
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/fleetregistry"
+	"github.com/shoal-project/shoal/internal/registry"
+)
+
+// This file has the access to the fleet's registry. The operator's logins are valid for all of it,
+// so these checks keep a namespace from the models of the others.
+
+// operatorsSecret is the PullSecret of a location in the fleet's registry. No Secret has this name.
+const operatorsSecret = "(operator)"
+
+// InFleetRegistry reports whether l is in a repository for annotations, whoever that belongs to.
+func (l Location) InFleetRegistry() bool {
+	return l.Host != builtin.Host && fleetregistry.IsReserved(l.Repository)
+}
+
+// WithLogins returns the namespace that has the Secrets of a location, and the location with their
+// names. Only a location in the fleet's registry changes. The error is a *SecretError.
+func (c *Client) WithLogins(namespace string, l Location) (string, Location, error) {
+	switch {
+	case !l.InFleetRegistry():
+		return namespace, l, nil
+	case !c.Fleet.BelongsTo(namespace, l.Host, l.Repository):
+		return namespace, l, &SecretError{fmt.Errorf("%s: %w", l.Reference(), fleetregistry.ErrReserved)}
+	}
+	return c.Fleet.SecretNamespace, c.inFleet(l.Repository), nil
+}
+
+// inFleet takes nothing else from a user's location: insecure would show the login to the network.
+func (c *Client) inFleet(repository string) Location {
+	f := c.Fleet
+	return Location{Host: f.Host, Repository: repository, Secret: f.Secret, PullSecret: f.PullSecret}
+}
+
+// OpenInFleet opens any repository of the fleet's registry. Its name must not come from a user.
+func (c *Client) OpenInFleet(ctx context.Context, repository string) (*registry.Repository, error) {
+	return c.connect(ctx, c.cachedSecretData, c.Fleet.SecretNamespace, c.inFleet(repository))
+}
+
+// OpenInFleetAnonymously is OpenInFleet without a login.
+func (c *Client) OpenInFleetAnonymously(ctx context.Context, repository string) (*registry.Repository, error) {
+	return c.connect(ctx, nil, "", c.inFleet(repository))
+}
