@@ -82,6 +82,13 @@ byName:
   endpoints: []
   # Whether annotations may use the cloud roles that `hub.roles.namespaces` allows in their namespace
   roles: false
+  registry:
+    # `HOST[:PORT][/PATH]` of [your own registry for these models](../../docs/by-name.md#in-a-fleet), which clusters can share. Empty: the built-in registry
+    prefix: ""
+    # Name of a Secret in this namespace with which the controller reads, writes and deletes there
+    secret: ""
+    # Name of a Secret in this namespace with which mirrors read there
+    pullSecret: ""
 
 compileCaches:
   # Namespaces whose Pods may [name a compile cache in the annotation `shoal.dev/cache`](../../docs/compile-caches.md). They have to exist. `["*"]`: all. Empty: none, and Shoal gets no rights for it

@@ -1,8 +1,21 @@
 {{- /* The rights that the annotation shoal.dev/use needs. webhook.yaml has its admission. */ -}}
+{{- with (.Values.byName).registry }}
+{{- if and (or .prefix .secret .pullSecret) (not (and .prefix .secret .pullSecret)) }}
+{{- fail "\n\nbyName.registry needs prefix, secret and pullSecret together (docs/by-name.md#in-a-fleet)." }}
+{{- end }}
+{{- range compact (list .secret .pullSecret) }}
+{{- if hasPrefix "shoal-pull-" . }}
+{{- fail (printf "\n\nbyName.registry names the Secret %s, but hubs can read and delete those that begin with shoal-pull-. Use another name." .) }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- if include "shoal.byName" . }}
 {{- $labels := include "shoal.labels" (list . "controller") }}
-{{- if not (and .Values.member.enabled (include "shoal.hasRegistry" .) (not (include "shoal.engine" .)) (include "shoal.ownRegion" .)) }}
-{{- fail "\n\nbyName.namespaces needs a cluster that is its own hub, with the built-in registry and its own region, and without hub.engine. Remove the value, and write ModelDistributions." }}
+{{- if not .Values.member.enabled }}
+{{- fail "\n\nbyName.namespaces is set, but member.enabled is false, so no Pod of this cluster gets models. Set the value in the members instead." }}
+{{- end }}
+{{- if not (or (include "shoal.fleetRegistry" .) (and (include "shoal.hasRegistry" .) (not (include "shoal.engine" .)) (include "shoal.ownRegion" .))) }}
+{{- fail "\n\nbyName.namespaces needs byName.registry here (docs/by-name.md#in-a-fleet). The built-in registry serves only a cluster that is its own hub, with its own region, and without hub.engine." }}
 {{- end }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -57,6 +70,16 @@ spec:
 {{- if (.Values.byName).namespaces }}true{{ end }}
 {{- end }}
 
+{{- /* The operator's registry for these models, or "". */ -}}
+{{- define "shoal.fleetRegistry" -}}
+{{- ((.Values.byName).registry).prefix | default "" }}
+{{- end }}
+
+{{- /* Whether the hub's loops run, if only for the annotations of a member: "true" or "". */ -}}
+{{- define "shoal.runsHub" -}}
+{{- if or .Values.hub.enabled (include "shoal.fleetRegistry" .) }}true{{ end }}
+{{- end }}
+
 {{- /* Whether the controller evicts Pods that have missed admission: "true" or "". From 1.30, they are refused. */ -}}
 {{- define "shoal.evicts" -}}
 {{- if and (include "shoal.byName" .) (.Values.byName).enforce (not (include "shoal.hasPolicies" .)) }}true{{ end }}
@@ -67,7 +90,7 @@ spec:
 {{- $flags := dict "namespaces" "namespaces" "models" "models" "endpoints" "endpoints" "roles" "roles" "idleTime" "idle-time"
   "weights" "weights"
   "maxModels" "max-models" "maxSize" "max-size" "huggingFaceEndpoint" "hugging-face" "modelScopeEndpoint" "modelscope" }}
-{{- range $name, $value := omit .Values.byName "enforce" }}
+{{- range $name, $value := omit .Values.byName "enforce" "registry" }}
 - {{ printf "--by-name-%s=%s" (get $flags $name) (join "," $value) | quote }}
 {{- end }}
 {{- end }}

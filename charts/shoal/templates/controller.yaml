@@ -86,6 +86,8 @@ spec:
         {{- end }}
         {{- if include "shoal.byName" . }}
         {{- include "shoal.byNameArgs" . | trim | nindent 8 }}
+        - --by-name-release={{ .Release.Name }}
+        - --by-name-release-namespace={{ .Release.Namespace }}
         {{- end }}
         {{- if include "shoal.evicts" . }}
         - --by-name-enforce
@@ -108,7 +110,7 @@ spec:
         {{- end }}
         {{- end }}
         - --hub={{ .Values.hub.enabled }}
-        {{- if .Values.hub.enabled }}
+        {{- if include "shoal.runsHub" . }}
         - --dir=/var/lib/shoal
         {{- with .Values.hub.id }}
         - --hub-id={{ . }}
@@ -120,8 +122,8 @@ spec:
         - --engine-policy-group={{ . }}
         {{- end }}
         {{- end }}
-        - --packer={{ .Values.hub.packer }}
-        {{- if eq .Values.hub.packer "job" }}
+        - --packer={{ ternary .Values.hub.packer "inprocess" .Values.hub.enabled }}
+        {{- if include "shoal.packsInJobs" . }}
         - --packer-image={{ include "shoal.image" . }}
         {{- if include "shoal.proxyEnv" . }}
         - --packer-env=HTTPS_PROXY,HTTP_PROXY,NO_PROXY
@@ -133,12 +135,15 @@ spec:
         - --built-in-registry-size={{ ((.Values.registry).storage).size | default "auto" }}
         {{- if include "shoal.byName" . }}
         - --by-name-registry-keep-free={{ (.Values.registry).keepFree | default .Values.peer.keepFree }}
-        - --by-name-release={{ .Release.Name }}
-        - --by-name-release-namespace={{ .Release.Namespace }}
         {{- end }}
         {{- with ((.Values.registry).storage).className }}
         - --built-in-registry-class={{ . }}
         {{- end }}
+        {{- end }}
+        {{- with include "shoal.fleetRegistry" . }}
+        - {{ print "--by-name-registry=" . | quote }}
+        - --by-name-registry-secret={{ $.Values.byName.registry.secret }}
+        - --by-name-registry-pull-secret={{ $.Values.byName.registry.pullSecret }}
         {{- end }}
         {{- $roles := .Values.hub.roles | default dict }}
         - {{ printf "--role-namespaces=%s" (join "," $roles.namespaces) | quote }}
@@ -179,7 +184,7 @@ spec:
         volumeMounts:
         - name: certs
           mountPath: /var/run/shoal
-        {{- if .Values.hub.enabled }}
+        {{- if include "shoal.runsHub" . }}
         - name: state
           mountPath: /var/lib/shoal
         {{- end }}
@@ -229,7 +234,7 @@ spec:
         emptyDir:
           medium: Memory
           sizeLimit: 1Mi
-      {{- if .Values.hub.enabled }}
+      {{- if include "shoal.runsHub" . }}
       - name: state # which parts of a model are uploaded already: a restarted container continues from it, and a new Pod from its copy in ConfigMaps
         emptyDir: {}
       {{- end }}

@@ -5,10 +5,10 @@ ModelDistribution, a member ModelReplica and ModelDelivery.
 {{- if .Values.crds.enabled }}
 {{- range $path, $text := .Files.Glob "files/crds/*.yaml" }}
 {{- $crd := fromYaml (toString $text) }}
-{{- if or (and $.Values.hub.enabled (eq $crd.spec.names.kind "ModelDistribution")) (and $.Values.member.enabled (eq $crd.spec.group "shoal.dev")) }}
+{{- if or (and (include "shoal.runsHub" $) (eq $crd.spec.names.kind "ModelDistribution")) (and $.Values.member.enabled (eq $crd.spec.group "shoal.dev")) }}
 {{- with lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" $crd.metadata.name }}
 {{- if not (or (eq (dig "labels" "app.kubernetes.io/part-of" "" .metadata) "shoal") (include "shoal.isFirstCRD" .)) }}
-{{- fail (printf "\n\nThe cluster already has a CustomResourceDefinition %s, which belongs to another product. Shoal does not replace it. Install the hub in another cluster, and make this one a member with --set hub.enabled=false." .metadata.name) }}
+{{- fail (printf "\n\nThe cluster already has a CustomResourceDefinition %s, which belongs to another product. Shoal does not replace it. Install the hub in another cluster, and make this one a member with --set hub.enabled=false. It cannot use byName.registry." .metadata.name) }}
 {{- end }}
 {{- end }}
 {{- $_ := set $crd.metadata "labels" (merge (fromYaml (include "shoal.labels" (list $ "api"))) ($crd.metadata.labels | default dict)) }}

@@ -23,7 +23,7 @@ rules:
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create, patch]
-{{- if .Values.hub.enabled }}
+{{- if include "shoal.runsHub" . }}
 # Hub: read ModelDistributions, and write their finalizers and status.
 - apiGroups: [ack.alibabacloud.com]
   resources: [modeldistributions]
@@ -42,7 +42,7 @@ rules:
   resources: [persistentvolumes, nodes]
   verbs: [get]
 {{- end }}
-{{- if eq .Values.hub.packer "job" }}
+{{- if include "shoal.packsInJobs" . }}
 # Packing Jobs. The permission to create them is per namespace, see below.
 - apiGroups: [batch]
   resources: [jobs]
@@ -214,8 +214,14 @@ rules:
   resourceNames: [{{ . }}]
   verbs: [get, list, watch]
 {{- end }}
-{{- if .Values.hub.enabled }}
-{{- if not (include "shoal.engine" .) }}
+{{- if include "shoal.runsHub" . }}
+{{- if include "shoal.fleetRegistry" . }}
+- apiGroups: [""]
+  resources: [secrets]
+  resourceNames: {{ list .Values.byName.registry.secret .Values.byName.registry.pullSecret | toJson }}
+  verbs: [get]
+{{- end }}
+{{- if and .Values.hub.enabled (not (include "shoal.engine" .)) }}
 # The clusters of the fleet are Secrets, in which the hub renews its tokens.
 - apiGroups: [""]
   resources: [secrets]
@@ -245,7 +251,7 @@ roleRef:
   kind: Role
   name: shoal-controller
 subjects: {{- include "shoal.controllerSubject" . | nindent 0 }}
-{{- if .Values.hub.enabled }}
+{{- if include "shoal.runsHub" . }}
 ---
 # Permissions in the namespaces of ModelDistributions. The hub can read the Secrets that they name, but cannot list Secrets.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -257,7 +263,7 @@ rules:
 - apiGroups: [""]
   resources: [secrets]
   verbs: [get]
-{{- if eq .Values.hub.packer "job" }}
+{{- if include "shoal.packsInJobs" . }}
 - apiGroups: [batch]
   resources: [jobs]
   verbs: [create, delete]
@@ -288,7 +294,10 @@ roleRef:
   name: shoal-hub-namespaces
 subjects: {{- include "shoal.controllerSubject" $ | nindent 0 }}
 {{- else }}
-{{- if dig "clusterWide" true .Values.hub }}
+{{- if and (dig "clusterWide" true .Values.hub) (not .Values.hub.enabled) }}
+{{- /* A member has models only where Pods may name them. */}}
+{{- include "shoal.bindForPods" (list . "shoal-hub-namespaces" "byName") }}
+{{- else if dig "clusterWide" true .Values.hub }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

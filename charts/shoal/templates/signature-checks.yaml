@@ -61,7 +61,7 @@
 {{- if and (or .namespaces .sources) (not .keySecret) }}
 {{- fail "\n\nsignatures.signing has namespaces or sources, but no keySecret. Name a Secret of this namespace with cosign.key, or remove them." }}
 {{- end }}
-{{- if and .keySecret (not $.Values.hub.enabled) }}
+{{- if and .keySecret (not (include "shoal.runsHub" $)) }}
 {{- fail "\n\nsignatures.signing is set, but hub.enabled is false. Only the hub signs: remove the value here, and keep the private key out of this cluster." }}
 {{- end }}
 {{- if and .keySecret (not (and .namespaces .sources)) }}
