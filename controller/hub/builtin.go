@@ -240,7 +240,7 @@ func (w conditionWriter) setDurable() {
 	case b.storage.NotDurable != "":
 		w.set(kind, false, "NodeDisk", b.storage.NotDurable+". "+then)
 	case b.storage.Bound:
-		w.set(kind, true, conditions.ReasonDone, "the built-in registry has a volume that does not depend on one node")
+		w.set(kind, true, conditions.ReasonDone, "the built-in registry has storage that does not depend on one node")
 	case apimeta.FindStatusCondition(w.status.Conditions, kind) == nil:
 		w.setState(kind, metav1.ConditionUnknown, conditions.ReasonWaiting, "the volume of the built-in registry is not known yet")
 	}
