@@ -3,8 +3,10 @@ package uninstall
 import (
 	"context"
 	"path"
+	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -30,6 +32,11 @@ func (cfg *Config) stopRegistry(ctx context.Context) error {
 	}
 	if left > 0 {
 		cfg.printf("The Pod of the built-in registry has not ended, probably because its node is down: delete it with --force.")
+	}
+	isClaim := func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil }
+	if !slices.ContainsFunc(set.Spec.Template.Spec.Volumes, isClaim) {
+		cfg.printf("The images of the built-in registry stay in its bucket for a later installation.")
+		return nil
 	}
 	cfg.printf("The claim %s/%s of the built-in registry stays for a later installation. It may have the only copy of uploaded "+
 		"models. To give them up, run kubectl delete pvc %[2]s -n %[1]s, or delete the namespace.", cfg.Namespace, builtin.Name)
