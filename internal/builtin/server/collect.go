@@ -26,8 +26,8 @@ const (
 	tidyInterval = 10 * time.Minute
 	// ownerInterval is how soon a registry ends after another one has taken its bucket.
 	ownerInterval = 10 * time.Second
-	// recheckStep is how many repositories of earlier runs a collection checks. Thousands at once
-	// would stop the uploads to a bucket for minutes.
+	// recheckStep is how many repositories of earlier runs a collection checks in a bucket.
+	// Thousands at once would stop the uploads for minutes.
 	recheckStep = 2
 )
 
@@ -95,7 +95,10 @@ func (s *Server) collectIfDue(ctx context.Context) {
 
 // takeDueRepositories returns the repositories that may have garbage; s.links is locked.
 func (s *Server) takeDueRepositories() []string {
-	names := slices.Clone(s.unchecked[:min(recheckStep, len(s.unchecked))])
+	names := slices.Clone(s.unchecked)
+	if s.layout.bucket != nil {
+		names = names[:min(recheckStep, len(names))]
+	}
 	s.unchecked = s.unchecked[len(names):]
 	if s.hasGarbage.Swap(false) {
 		s.collectFailed.Store(false)
