@@ -4,7 +4,10 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"net/http"
+	"net/http/httputil"
+	"net/url"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -15,6 +18,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shoal-project/shoal/internal/builtin/distributionapp"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
@@ -32,7 +36,7 @@ type namedFleet struct {
 	t           *testing.T
 	hub, member *installation
 	source      *modelhubtest.Server
-	// host and alias are two spellings of the registry's address, and dir has its content.
+	// host and alias are two addresses of the registry, and dir has its content.
 	host, alias, dir string
 }
 
@@ -90,6 +94,28 @@ func TestModelByNameInFleet(t *testing.T) {
 	t.Log("the model from before the registry is still in the built-in one")
 	newModel("earlier", 1<<10).reads(t, f.hub.client, annotated("default", "earlier", "hf://"+fleetEarlier))
 	f.hub.expect(modelsIn(f.hub, "default"), "builtInImage")
+
+	f.testMember()
+}
+
+// testMember: the member follows a new prefix, and still gets the models of its hub.
+func (f namedFleet) testMember() {
+	model := newModel("earlier", 1<<10)
+	f.deploy(f.member, "moving", "hf://"+fleetEarlier)
+	f.serves(f.member, "moving", model)
+	f.member.upgrade(map[string]any{"byName": map[string]any{"registry": map[string]string{"prefix": f.host + "/moved"}}})
+	f.member.await(func() error {
+		return hasWords(f.member.run("kubectl", "get", "mrep", "--output=jsonpath={..spec.reference}"), "/moved/")
+	})
+	model.reads(f.t, f.member.client, onNodeOf(f.member, 1, annotated("default", "moved", "hf://"+fleetEarlier)))
+
+	f.hub.run("kubectl", "create", "secret", "docker-registry", "login",
+		"--docker-server", f.host, "--docker-username", pushUser, "--docker-password", pushPassword)
+	f.hub.apply(fmt.Sprintf(`{apiVersion: ack.alibabacloud.com/v1alpha1, kind: ModelDistribution, metadata: {name: sent},
+spec: {modelName: sent, modelVersion: v1, modelSource: {huggingFace: {model: %s, endpoint: %q}},
+  targets: {clusters: {names: [two]}, registries: [{host: %q, secret: login, pullSecret: login, options: {type: Generic}}]}}}`,
+		fleetEarlier, f.source.HuggingFace, f.host))
+	model.reads(f.t, f.member.client, reader("sent", "", claim("sent")))
 }
 
 // newNamedFleet returns the fleet. The registry takes no layer until uploads is closed.
@@ -110,7 +136,8 @@ func newNamedFleet(t *testing.T, uploads <-chan struct{}) namedFleet {
 			return fault
 		},
 	}).Addr().String()
-	f.alias = strings.Replace(f.host, ":", ":0", 1)
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: f.host})
+	f.alias = strings.TrimPrefix((&sample{reach: map[string]string{}}).serve(t, f.host, proxy), "http://")
 	for _, i := range []*installation{f.hub, f.member} {
 		i.prepare()
 		importReader(t, i.cluster.Nodes...)
@@ -172,7 +199,7 @@ func (f namedFleet) testGated() {
 		for refusal, volume := range map[string]corev1.VolumeSource{
 			"login": inline(image, ""), "pull": {Image: &corev1.ImageVolumeSource{Reference: image}},
 		} {
-			pod := reader(fmt.Sprint("volume-", k, "-", len(refusal)), "", volume)
+			pod := reader(fmt.Sprint(refusal, "-", k), "", volume)
 			pod.Namespace = "other"
 			never(t, hub.client, pod, "failed", refusal)
 		}
@@ -180,7 +207,7 @@ func (f namedFleet) testGated() {
 	source := fmt.Sprintf("modelSource: {huggingFace: {model: %s, endpoint: %q}}", fleetEarlier, f.source.HuggingFace)
 	for name, spec := range map[string]string{
 		"source": fmt.Sprintf("modelSource: {image: {reference: %q}}, targets: {}", image),
-		"target": fmt.Sprintf("%s, targets: {registries: [{host: %q, repository: %s, options: {type: Generic}}]}", source, f.host, repository),
+		"target": fmt.Sprintf("%s, targets: {registries: [{host: %q, repository: %s, options: {type: Generic}}]}", source, f.alias, repository),
 		"engine": fmt.Sprintf("%s, targets: {clusters: {names: [hub], preloadConfig: {images: [%q]}}}", source, image),
 	} {
 		hub.apply(fmt.Sprintf(`{apiVersion: ack.alibabacloud.com/v1alpha1, kind: ModelDistribution,
@@ -275,7 +302,8 @@ func (f namedFleet) collect(commits int64) {
 	driver := filesystem.New(filesystem.DriverParameters{RootDirectory: f.dir, MaxThreads: 25})
 	registry, err := storage.NewRegistry(within(f.t), driver)
 	must(f.t, err)
-	must(f.t, storage.MarkAndSweep(within(f.t), driver, registry, storage.GCOpts{RemoveUntagged: true, Quiet: true}))
+	quiet := distributionapp.WithLogger(within(f.t), slog.New(slog.DiscardHandler))
+	must(f.t, storage.MarkAndSweep(quiet, driver, registry, storage.GCOpts{RemoveUntagged: true, Quiet: true}))
 	var stored int64
 	must(f.t, filepath.Walk(f.dir+"/docker/registry/v2/blobs", func(_ string, file fs.FileInfo, err error) error {
 		if err == nil && !file.IsDir() {
