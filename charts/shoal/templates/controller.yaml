@@ -112,7 +112,7 @@ spec:
         - --hub={{ .Values.hub.enabled }}
         {{- if include "shoal.runsHub" . }}
         - --dir=/var/lib/shoal
-        {{- with .Values.hub.id }}
+        {{- with and .Values.hub.enabled .Values.hub.id }}
         - --hub-id={{ . }}
         {{- end }}
         {{- with include "shoal.engine" . }}
