@@ -127,6 +127,7 @@ func (s *Server) applyBatch(b *batch, peer wire.Peer, epoch string, answer func(
 		b.holder = &holder{peer: peer}
 	}
 	b.holder.heard.Store(new(s.cfg.Now()))
+	b.holder.logged.Store(false)
 	var skipped int
 	for i := range b.blobs {
 		blob := &b.blobs[i]

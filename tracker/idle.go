@@ -20,8 +20,9 @@ const idleAfter = 3 * resendPeers
 
 // holder is a node as all of its idle swarms see it. One write keeps it alive in all of them.
 type holder struct {
-	peer  wire.Peer
-	heard atomic.Pointer[time.Time]
+	peer   wire.Peer
+	heard  atomic.Pointer[time.Time]
+	logged atomic.Bool // one of its hundreds of swarms has logged that it is lost
 }
 
 // announcement returns what the holder would say in an Announce.

@@ -49,7 +49,7 @@ func TestNodes(t *testing.T) {
 	report(wire.Progress{Node: "other-image", Models: []wire.ModelProgress{{Name: "m", Reference: "r.example/m:0", State: stateReady}}})
 
 	want := wire.NodesReply{
-		Version: "v9", Settled: true, ReuseMS: 500, Mirrors: []wire.NodeState{{Name: "mirror"}},
+		Version: "v9", Settled: true, ReuseMS: 500, RegionNodes: 10, Mirrors: []wire.NodeState{{Name: "mirror"}},
 		Models: []wire.ModelUse{{Name: "m", Reference: reference, Bytes: 100, Pods: 2, WaitingPods: 1, MirrorError: "login refused"}},
 		Nodes: []wire.NodeState{
 			{Name: "arriving", Places: "A", Transfers: []wire.Transfer{{Bytes: 50, Total: 100, PeerBytes: 30, BytesPerSecond: 4, SecondsLeft: 13}}},

@@ -53,8 +53,11 @@ func choosePreloadNodes(m *wire.DesiredModel, chosen map[string]bool, state func
 		}
 	}
 	if m.NodeCount > 0 && len(options) > m.NodeCount {
-		rank := map[string]int{}
-		for i, name := range rendezvous.Rank(m.Reference, m.Nodes) {
+		rank, names := make(map[string]int, len(options)), make([]string, len(options))
+		for i := range options {
+			names[i] = options[i].name
+		}
+		for i, name := range rendezvous.Rank(m.Reference, names) {
 			rank[name] = i
 		}
 		for i := range options {
@@ -120,6 +123,8 @@ func allCanStay(m *wire.DesiredModel, chosen map[string]bool, state func(node st
 // updatePreloadNodes chooses the nodes for each model where that is necessary. If the choice has changed, it answers the
 // long polls of the nodes. It is called every second, and after each change of a desired set.
 func (s *Server) updatePreloadNodes() {
+	s.choosing.Lock()
+	defer s.choosing.Unlock()
 	now := s.cfg.Now()
 	if !s.grace.allReported(now) {
 		return // nodes that have the model may not have reported yet

@@ -143,6 +143,7 @@ type Server struct {
 	desired  desiredSets
 	progress progressReports
 	statuses statuses
+	choosing sync.Mutex // the first choice for hundreds of models takes a second, and is made once
 
 	setBases    bases[delta.Set]
 	reportBases bases[wire.Progress]

@@ -201,10 +201,14 @@ func (sw *swarm) endIfEmpty(before time.Time) bool {
 // removeLost removes nodes that no longer announce themselves.
 func (sw *swarm) removeLost(now time.Time) {
 	for _, name := range append(sw.table.Expire(now), sw.lostHolders(now)...) {
+		h := sw.holders[name]
+		logged := h != nil && h.logged.Swap(true)
+		if !logged {
+			sw.server.log.Info("node lost", keyPeer, name, keyDigest, sw.id.key.Digest)
+		}
 		sw.removeHolder(name)
 		sw.removeParticipant(name)
 		sw.server.metrics.lostNodes.Inc()
-		sw.server.log.Info("node lost", keyPeer, name, keyDigest, sw.id.key.Digest)
 	}
 }
 

@@ -14,6 +14,10 @@ import (
 // earlier release.
 const batchRetry = 10 * time.Minute
 
+// batchTimeout is long, because no download waits for a batch. A restarted tracker is busy, and a
+// batch that is given up costs it another connection and the whole list.
+const batchTimeout = 10 * time.Second
+
 // batcher announces all complete blobs together, so that an idle node sends one short request in
 // each interval. The first session that needs an answer sends it, and the others find theirs waiting.
 type batcher struct {
@@ -95,7 +99,7 @@ func (b *batcher) send(ctx context.Context) {
 		batch.Blobs = append(batch.Blobs, blob.CompleteBlob)
 	}
 	var replies []*wire.AnnounceReply
-	err := b.contact.call(ctx, func(ctx context.Context) (err error) {
+	err := b.contact.callWithin(ctx, batchTimeout, func(ctx context.Context) (err error) {
 		replies, err = b.cfg.Tracker.AnnounceAll(ctx, batch)
 		return err
 	})

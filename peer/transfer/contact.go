@@ -34,11 +34,16 @@ type trackerContact struct {
 // call calls the tracker, and notes whether it answers. While the tracker is lost, call returns errTrackerLost at once,
 // except for one try in each trackerRetry.
 func (c *trackerContact) call(ctx context.Context, request func(context.Context) error) error {
+	return c.callWithin(ctx, trackerLost, request)
+}
+
+// callWithin is call with another timeout.
+func (c *trackerContact) callWithin(ctx context.Context, timeout time.Duration, request func(context.Context) error) error {
 	began := time.Now()
 	if !c.mayTry(began) {
 		return errTrackerLost
 	}
-	limited, cancel := context.WithTimeout(ctx, trackerLost)
+	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err := request(limited)
 	switch {

@@ -124,10 +124,9 @@ func New(cfg Config) (*Client, error) {
 		sent:    &sentMessages{},
 		polled:  &polled{},
 		http: &http.Client{Transport: &http.Transport{
-			TLSClientConfig: cfg.TLS,
 			// A dial outlives its request. Without a timeout, dials to a lost node would use up MaxConnsPerHost for minutes.
-			DialContext:         (&net.Dialer{Timeout: cfg.Timeout}).DialContext,
-			TLSHandshakeTimeout: cfg.Timeout,
+			DialContext:    (&net.Dialer{Timeout: cfg.Timeout}).DialContext,
+			DialTLSContext: tlsDialer{cfg, base.Hostname(), make(chan struct{}, 1)}.dial,
 			// A node announces all of its layers at the same time. With the default of 2, most of these connections
 			// would be closed after each call.
 			MaxIdleConnsPerHost: 32,
