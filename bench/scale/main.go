@@ -19,6 +19,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"runtime/debug"
 	"strconv"
 	"strings"
 	"syscall"
@@ -89,6 +90,7 @@ func run(ctx context.Context) error {
 	flag.StringVar(&cfg.tools, "tools", "bin/tools", "the folder of make tools")
 	flag.Parse()
 	ctrllog.SetLogger(logr.Discard())
+	debug.SetGCPercent(400) // the nodes should take little CPU from the components
 	var all []result
 	for size := range strings.SplitSeq(*sizes, ",") {
 		n, err := strconv.Atoi(size)

@@ -20,7 +20,7 @@ import (
 // These are as in package peer.
 const (
 	announceEvery, reportEvery, pollTime = 5 * time.Second, 10 * time.Second, 30 * time.Second
-	announceTimeout                      = 3 * time.Second
+	announceTimeout                      = 10 * time.Second
 	reportedAdapters                     = 64
 )
 
@@ -119,7 +119,11 @@ func (n *node) follow(ctx context.Context, last *atomic.Pointer[wire.DesiredRepl
 			if !changed {
 				return nil
 			}
-			for _, had := range last.Swap(&set).Models {
+			before := last.Swap(&set)
+			if !slices.Equal(before.PodImages, set.PodImages) {
+				_ = n.report(ctx) // the next report says the same
+			}
+			for _, had := range before.Models {
 				if !slices.ContainsFunc(set.Models, func(m wire.DesiredModel) bool { return m.Name == had.Name }) {
 					n.fleet.dropped.Add(1)
 				}
@@ -182,6 +186,9 @@ func (n *node) report(ctx context.Context) error {
 	}
 	for _, m := range n.desired.Load().Models {
 		add(m, n.fleet.inMemory.Load())
+	}
+	for _, image := range n.desired.Load().PodImages {
+		p.Images = append(p.Images, wire.ImageProgress{Reference: image, State: wire.ImagePulled})
 	}
 	return n.tracker.Report(ctx, p)
 }

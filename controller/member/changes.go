@@ -13,6 +13,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/scheduling"
+	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 // writeTime is how long one pass reconciles ModelReplicas. The next pass continues, so that a new
@@ -21,7 +23,7 @@ const writeTime = time.Second
 
 // reconciled describes the last reconciliation of a ModelReplica.
 type reconciled struct {
-	inputs []any
+	inputs *replicaInputs
 	at     time.Time
 	// recheck is when to repeat it even with the same inputs. 0 means never.
 	recheck time.Duration
@@ -61,8 +63,22 @@ func (m *reconciler) reconcileChanged(ctx context.Context, states []*replicaStat
 // sooner returns the shorter of two delays. 0 stands for never.
 func sooner(a, b time.Duration) time.Duration { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 
-// inputs returns everything that reconcileReplica reads, except for what recheckAfter covers.
-func (s *replicaState) inputs(o *clusterObjects) []any {
+// replicaInputs is everything that reconcileReplica reads, except for what recheckAfter covers.
+type replicaInputs struct {
+	versions      []string // of the objects
+	state         replicaState
+	hasCandidates bool
+
+	// These are from the regionState.
+	trackerError                        string
+	settled, knowsWaiting               bool
+	delivery                            *wire.RegionStatus
+	counts                              wire.ModelStatus
+	advice                              scheduling.Advice
+	staleLabels, requested, waitingPods []string
+}
+
+func (s *replicaState) inputs(o *clusterObjects) *replicaInputs {
 	r, region, fluid := s.replica, s.region, o.fluid[s.replica.UID]
 	versions := slices.Concat([]string{r.ResourceVersion},
 		versionsOf(o.volumes[r.UID].pvs), versionsOf(o.volumes[r.UID].pvcs), versionsOf(fluid.stores.pvs),
@@ -75,10 +91,12 @@ func (s *replicaState) inputs(o *clusterObjects) []any {
 	slices.Sort(versions)
 	own := *s
 	own.replica, own.region, own.candidates = nil, nil, nil
-	return []any{
-		versions, own, len(s.candidates) == 0, fmt.Sprint(region.err), region.settled, region.delivery,
-		region.models[r.Name], region.advice[r.Name], region.staleLabels[r.Name], region.requested[r.Name],
-		region.waitingPods[r.Name], region.waitingPods == nil,
+	return &replicaInputs{
+		versions: versions, state: own, hasCandidates: len(s.candidates) > 0,
+		trackerError: fmt.Sprint(region.err), settled: region.settled, delivery: region.delivery,
+		counts: region.models[r.Name], advice: region.advice[r.Name],
+		staleLabels: region.staleLabels[r.Name], requested: region.requested[r.Name],
+		waitingPods: region.waitingPods[r.Name], knowsWaiting: region.waitingPods != nil,
 	}
 }
 

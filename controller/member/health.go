@@ -18,12 +18,13 @@ import (
 
 // Reasons that only a member finds.
 const (
-	reasonNoTracker   = "NoTracker"
-	reasonPeersDown   = "PeersDown"
-	reasonPodUnserved = "PodUnserved"
-	reasonNoSteering  = "NoSteering"
-	reasonStaleLabel  = "StaleLabel"
-	reasonMissedNodes = "MissedNodes"
+	reasonNoTracker    = "NoTracker"
+	reasonPeersDown    = "PeersDown"
+	reasonPodUnserved  = "PodUnserved"
+	reasonNoSteering   = "NoSteering"
+	reasonStaleLabel   = "StaleLabel"
+	reasonMissedNodes  = "MissedNodes"
+	reasonTooManyNodes = "TooManyNodes"
 )
 
 // outageGrace is how long an outage of the tracker or of a peer counts as a restart. It includes the time to pull
@@ -91,7 +92,7 @@ func (s *replicaState) setHealthy() {
 	var reason string
 	var messages []string
 	for _, p := range slices.Concat(
-		[]problem{mirror}, s.stuckProblems(),
+		[]problem{mirror, refusedNodes(region)}, s.stuckProblems(),
 		[]problem{s.unservedPods(&m), s.staleLabels(), isolatedPeers(region), s.brokenWebhook(), s.refusedList(), s.missedNodes()},
 	) {
 		if p.reason != "" {
@@ -131,6 +132,16 @@ func isolatedPeers(region *wire.RegionStatus) problem {
 	}
 	nodes := region.IsolatedNodes
 	return problem{wire.ProblemPeersUnreachable, fmt.Sprintf("%s cannot reach other peers: %s: %s",
+		conditions.Count(int(nodes.Count), "node", "nodes"), nodes.First.Node, nodes.First.Message)}
+}
+
+// refusedNodes returns the problem of nodes beyond the tracker's limit.
+func refusedNodes(region *wire.RegionStatus) problem {
+	if region == nil || region.RefusedNodes.Count == 0 {
+		return problem{}
+	}
+	nodes := region.RefusedNodes
+	return problem{reasonTooManyNodes, fmt.Sprintf("the status leaves out %s, such as %s: %s",
 		conditions.Count(int(nodes.Count), "node", "nodes"), nodes.First.Node, nodes.First.Message)}
 }
 

@@ -43,6 +43,7 @@ func TestHealthOverTime(t *testing.T) {
 		{name: "the only mirror refuses", region: &wire.RegionStatus{Mirrors: 1, FullMirrors: full, RefusingMirrors: full}, model: has, want: "MirrorFull MirrorFull Done"},
 		{name: "a new tracker waits for it", region: &wire.RegionStatus{}, model: wire.ModelStatus{Wanted: 2, OnDisk: 2}, want: "MirrorFull MirrorFull Done"},
 		{name: "the mirror is lost", region: &wire.RegionStatus{NoMirror: true}, model: has, want: "NoMirror NoMirror Done"},
+		{name: "the tracker refuses a node", region: &wire.RegionStatus{Mirrors: 1, RefusedNodes: full}, model: has, want: "Done TooManyNodes Done"},
 		{name: "a peer is silent", region: &works, model: silent, want: "Done Done InProgress"},
 		{name: "it stays silent", after: outageGrace - silenceNoticed, region: &works, model: silent, want: "Done Done PeersDown"},
 		{name: "the tracker forgets it", restart: true, region: &works, model: forgotten, want: "Done Done PeersDown"},

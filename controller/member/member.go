@@ -162,6 +162,7 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 		WatchesRawSource(peers.Changes(all)).
 		WatchesRawSource(starting.Changes(pods, predicate.NewPredicateFuncs(m.mayMountModel))).
 		WatchesRawSource(source.Channel(m.region.changes, all)).
+		WatchesRawSource(source.Channel(m.region.podChanges, pods)).
 		// One reconciliation at the start, even without any ModelReplica: a new tracker waits for its first desired set.
 		WatchesRawSource(source.Func(func(_ context.Context, queue workqueue.TypedRateLimitingInterface[reconcile.Request]) error {
 			queue.Add(reconcile.Request{})

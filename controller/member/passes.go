@@ -62,6 +62,7 @@ func (m *reconciler) followPods(ctx context.Context) (result ctrl.Result, err er
 	if unsent != nil || !reflect.DeepEqual(unserved, last.unserved) {
 		m.region.notify()
 	}
+	last.region.waits, o.imageProgress = m.region.podProgress()
 	untold := m.podEvents.recordWaiting(o, last.obstacles, last.region.waits)
 	if postponed || untold || isEarly {
 		result.RequeueAfter = time.Second

@@ -60,9 +60,10 @@ func (r *regionState) modelStatus(replica *shoalv1alpha1.ModelReplica) (status w
 
 // regionWatcher follows the region's tracker by long polling, and sends it the desired set.
 type regionWatcher struct {
-	tracker *tracker.Client
-	log     *slog.Logger
-	changes chan event.GenericEvent // causes a reconciliation
+	tracker    *tracker.Client
+	log        *slog.Logger
+	changes    chan event.GenericEvent // causes a reconciliation
+	podChanges chan event.GenericEvent // causes only followPods
 
 	mu      sync.Mutex
 	current regionState
@@ -82,6 +83,7 @@ type regionWatcher struct {
 
 func newRegionWatcher(client *tracker.Client, log *slog.Logger) *regionWatcher {
 	w := &regionWatcher{tracker: client, log: log, changes: make(chan event.GenericEvent, 1), sentDesiredSet: make(chan struct{}, 1)}
+	w.podChanges = make(chan event.GenericEvent, 1)
 	w.current = regionState{
 		err: errors.New("it has not answered yet"), models: map[string]wire.ModelStatus{},
 		problems: map[string][]wire.Problem{}, waits: map[string][]wire.Wait{},
@@ -98,6 +100,13 @@ func (w *regionWatcher) state() regionState {
 	s.models, s.problems, s.waits = maps.Clone(s.models), maps.Clone(s.problems), maps.Clone(s.waits)
 	s.images = maps.Clone(s.images)
 	return s
+}
+
+// podProgress returns the part of the state that concerns only the Events of starting Pods.
+func (w *regionWatcher) podProgress() (map[string][]wire.Wait, map[string][]wire.ImageProgress) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return maps.Clone(w.current.waits), maps.Clone(w.current.images)
 }
 
 // CountedModels implements scheduling.Region.
@@ -205,6 +214,8 @@ func (w *regionWatcher) Start(ctx context.Context) error {
 			pause := w.pauseAfter(reply)
 			if w.recordReply(reply) {
 				w.notify()
+			} else if len(reply.Nodes) > 0 {
+				sendEvent(w.podChanges)
 			}
 			sleep(ctx, pause, nil)
 			continue
@@ -230,9 +241,11 @@ func sleep(ctx context.Context, pause time.Duration, wake <-chan struct{}) {
 }
 
 // notify causes a reconciliation.
-func (w *regionWatcher) notify() {
+func (w *regionWatcher) notify() { sendEvent(w.changes) }
+
+func sendEvent(to chan<- event.GenericEvent) {
 	select {
-	case w.changes <- event.GenericEvent{Object: &shoalv1alpha1.ModelReplica{}}:
+	case to <- event.GenericEvent{Object: &shoalv1alpha1.ModelReplica{}}:
 	default: // an earlier event is still waiting, and has the same effect
 	}
 }
@@ -257,11 +270,12 @@ func (w *regionWatcher) recordError(err error) {
 	w.current.err = err
 }
 
-// recordReply adds a reply of the tracker to the current state. It reports whether the state has changed.
+// recordReply adds a reply of the tracker to the current state. It reports whether more has changed
+// than the result of podProgress.
 func (w *regionWatcher) recordReply(reply wire.StatusReply) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	changed := w.current.err != nil || w.current.settled != reply.Settled || len(reply.Models)+len(reply.Nodes) > 0 ||
+	changed := w.current.err != nil || w.current.settled != reply.Settled || len(reply.Models) > 0 ||
 		!reflect.DeepEqual(w.current.delivery, reply.Region)
 	w.current.err, w.current.settled, w.current.delivery = nil, reply.Settled, reply.Region
 	if w.epoch != reply.Epoch { // the reply begins with revision 0, and leaves out nodes without problems
@@ -274,6 +288,7 @@ func (w *regionWatcher) recordReply(reply wire.StatusReply) bool {
 		w.current.models[m.Name] = m
 	}
 	for _, n := range reply.Nodes {
+		changed = changed || !slices.Equal(n.Problems, w.current.problems[n.Node])
 		if len(n.Problems) > 0 {
 			w.current.problems[n.Node] = n.Problems
 		} else {

@@ -110,3 +110,18 @@ func TestPauseCountsOnlyChanges(t *testing.T) {
 		t.Errorf("one has changed: %v", got)
 	}
 }
+
+func TestProgressOfPodsCausesNoWholePass(t *testing.T) {
+	w := newRegionWatcher(nil, nil)
+	reply := wire.StatusReply{Nodes: []wire.NodeProblems{{Node: "a"}}}
+	w.recordReply(reply)
+	reply.Nodes[0].Waits = []wire.Wait{{Model: "m"}}
+	whole := w.recordReply(reply)
+	if waits, _ := w.podProgress(); whole || len(waits["a"]) != 1 {
+		t.Errorf("a wait: whole pass %v, waits %v", whole, waits)
+	}
+	reply.Nodes[0].Problems = []wire.Problem{{Reason: "NoRoom"}}
+	if !w.recordReply(reply) {
+		t.Error("a problem causes no pass")
+	}
+}
