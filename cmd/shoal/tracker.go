@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/cmd/shoal/internal/daemon"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/httpserver"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/tracker"
 )
@@ -54,14 +55,16 @@ func runTracker(ctx context.Context, d *daemon.Daemon, cfg tracker.Config) error
 	if err != nil {
 		return err
 	}
+	config := d.ServerTLS(certs.Node, certs.Mirror, certs.Controller, certs.Client)
+	if config != nil {
+		l = httpserver.QueueHandshakes(l)
+	}
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return d.ServeAdmin(ctx, nil) })
 	group.Go(func() error { return d.RenewIdentity(ctx) })
 	// When ctx ends, Run answers the waiting long polls. Without that, Serve would wait for them until the drain
 	// timeout.
 	group.Go(func() error { return server.Run(ctx) })
-	group.Go(func() error {
-		return d.Serve(ctx, l, d.ServerTLS(certs.Node, certs.Mirror, certs.Controller, certs.Client), server.Handler())
-	})
+	group.Go(func() error { return d.Serve(ctx, l, config, server.Handler()) })
 	return group.Wait()
 }

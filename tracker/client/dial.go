@@ -6,10 +6,15 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
+	"sync"
+	"time"
 )
 
-// tlsDialer makes one TLS handshake at a time. After a restart of the tracker, each of thousands of
-// nodes wants several connections. If all handshakes shared its CPU, none might finish in time.
+// connectTime limits how long a dial to a lost node delays those to its successor.
+const connectTime = 200 * time.Millisecond
+
+// tlsDialer opens one connection at a time. After a restart of the tracker, each of thousands of
+// nodes wants several, and all should get their first one soon.
 type tlsDialer struct {
 	cfg  Config
 	host string
@@ -17,24 +22,27 @@ type tlsDialer struct {
 }
 
 func (d tlsDialer) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	select {
+	case d.turn <- struct{}{}:
+	case <-time.After(d.cfg.Timeout):
+		return nil, fmt.Errorf("wait for another connection: %w", context.DeadlineExceeded)
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	endTurn := sync.OnceFunc(func() { <-d.turn })
+	defer endTurn()
 	ctx, cancel := context.WithTimeout(ctx, d.cfg.Timeout)
 	defer cancel()
-	// Connecting needs no turn, so that a dial to a lost node delays none to its successor.
+	slow := time.AfterFunc(connectTime, endTurn)
 	raw, err := new(net.Dialer).DialContext(ctx, network, address)
+	slow.Stop()
 	if err != nil {
 		return nil, err
 	}
 	config := d.cfg.TLS.Clone()
 	config.ServerName = cmp.Or(config.ServerName, d.host)
 	conn := tls.Client(raw, config)
-	select {
-	case d.turn <- struct{}{}:
-		err = conn.HandshakeContext(ctx)
-		<-d.turn
-	case <-ctx.Done():
-		err = fmt.Errorf("wait for another TLS handshake: %w", ctx.Err())
-	}
-	if err != nil {
+	if err := conn.HandshakeContext(ctx); err != nil {
 		raw.Close()
 		return nil, err
 	}

@@ -8,7 +8,9 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptrace"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoal-project/shoal/internal/stream"
@@ -74,6 +76,10 @@ func (c *Client) get(ctx context.Context, req request) ([]byte, error) {
 func (c *Client) send(ctx context.Context, req request) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout+req.wait)
 	defer cancel()
+	var connected atomic.Bool // if not, a timeout says nothing about the connections that exist
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
+	})
 	target := strings.TrimSuffix(c.base.String(), "/") + req.path
 	r, err := http.NewRequestWithContext(ctx, req.method, target, bytes.NewReader(req.body))
 	if err != nil {
@@ -83,7 +89,7 @@ func (c *Client) send(ctx context.Context, req request) ([]byte, error) {
 		r.Header.Set("Content-Type", req.contentType)
 	}
 	resp, err := c.http.Do(r)
-	if errors.Is(err, context.DeadlineExceeded) {
+	if errors.Is(err, context.DeadlineExceeded) && connected.Load() {
 		c.Close() // if the tracker's node is lost, each of the other connections would cost one more timeout
 	}
 	if err != nil {
