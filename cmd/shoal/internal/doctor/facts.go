@@ -72,6 +72,11 @@ const (
 
 func (f *facts) isInstalled() bool { return len(f.workloads) > 0 }
 
+// hasDistributions is true for a hub, and for a member that serves its own annotations.
+func (f *facts) hasDistributions() bool {
+	return f.controllerFlag("hub") != "false" || f.controllerFlag("by-name-registry") != ""
+}
+
 func gather(ctx context.Context, cfg *Config) (*facts, error) {
 	version, err := cfg.Kube.Discovery().ServerVersion()
 	if err != nil {
@@ -136,7 +141,7 @@ func (f *facts) gatherInstalled(ctx context.Context, cfg *Config) {
 			f.objects.err = err
 		}
 	}
-	if f.controllerFlag("hub") != "false" {
+	if f.hasDistributions() {
 		f.distributions.value, f.onlyNamespace, f.distributions.err = cfg.Distributions.Visible(ctx)
 	}
 	if f.hasPeers(cfg) {

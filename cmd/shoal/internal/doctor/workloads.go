@@ -148,7 +148,7 @@ func judgeComponents(r *Report, cfg *Config, f *facts) {
 	for _, kind := range []string{"modeldistributions", "modelreplicas", "modeldeliveries"} {
 		needed := f.hasPeers(cfg)
 		if kind == "modeldistributions" {
-			needed = f.controllerFlag("hub") != "false"
+			needed = f.hasDistributions()
 		}
 		if f.kinds.err == nil && needed && !f.kinds.value[kind] {
 			r.add(checkComponents, Error, "the cluster lacks the CustomResourceDefinition of "+kind, helmAgain+", with crds.enabled=true")
