@@ -5,6 +5,8 @@ package main
 import (
 	"context"
 	"errors"
+	"os"
+	"runtime/debug"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
@@ -44,6 +46,9 @@ func runTracker(ctx context.Context, d *daemon.Daemon, cfg tracker.Config) error
 	}
 	if err := d.LoadIdentity(ctx, certs.Identity{Role: certs.Tracker}); err != nil {
 		return err
+	}
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(40) // most of its memory stays in use, and the default would double it
 	}
 	cfg.Identify, cfg.Version = d.Identify(), thisRelease().Version
 	cfg.Registerer, cfg.Logger = d.Metrics, d.Log

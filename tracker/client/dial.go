@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"time"
 )
@@ -46,5 +47,20 @@ func (d tlsDialer) dial(ctx context.Context, network, address string) (net.Conn,
 		raw.Close()
 		return nil, err
 	}
-	return conn, nil
+	return shortRecords{conn}, nil
+}
+
+// shortRecords writes TLS records of at most 2 KiB. After a single one of 16 KiB, the tracker would
+// keep a buffer of 40 KiB for as long as the connection lasts.
+type shortRecords struct{ net.Conn }
+
+func (c shortRecords) Write(p []byte) (written int, err error) {
+	for record := range slices.Chunk(p, 2<<10) {
+		n, err := c.Conn.Write(record)
+		written += n
+		if err != nil {
+			return written, err
+		}
+	}
+	return written, nil
 }
