@@ -44,6 +44,8 @@ type result struct {
 	config
 	// Idle is by component.
 	Idle map[string]load `json:"idle"`
+	// IdleFailures counts failed calls of nodes. With many, the machine cannot carry this size.
+	IdleFailures int64 `json:"idle_failures"`
 	// These are all bytes that the tracker reads and writes, with headers and TLS.
 	PodBytes     int64 `json:"pod_bytes,omitempty"`
 	AdapterBytes int64 `json:"adapter_bytes,omitempty"`

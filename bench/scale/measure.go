@@ -147,8 +147,9 @@ func (r *region) measureIdle(ctx context.Context, out *result) error {
 		out.Idle[name] = l
 		fmt.Printf("  idle %s: %.3f CPUs, %.0f MiB (at most %.0f), %.2f MB/s\n", name, l.CPUs, l.MiB, l.PeakMiB, l.MBPerSecond)
 	}
-	if n := r.nodes.failedCalls.Load() - failed; n > 0 {
-		return fmt.Errorf("%d calls of idle nodes have failed: this machine cannot carry this size", n)
+	out.IdleFailures = r.nodes.failedCalls.Load() - failed
+	if out.IdleFailures > 0 {
+		fmt.Printf("  %d calls of idle nodes have failed: %v\n", out.IdleFailures, *r.nodes.lastFailure.Load())
 	}
 	return nil
 }

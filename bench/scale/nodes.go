@@ -36,7 +36,13 @@ type nodes struct {
 	quietFrom atomic.Pointer[time.Time]
 
 	dropped, failedCalls atomic.Int64
+	lastFailure          atomic.Pointer[error]
 	blobs                sync.Map // by the name of a model
+}
+
+func (all *nodes) noteFailure(err error) {
+	all.lastFailure.Store(&err)
+	all.failedCalls.Add(1)
 }
 
 // postpone extends a pause that would end in the quiet time.
@@ -130,8 +136,8 @@ func (n *node) follow(ctx context.Context, last *atomic.Pointer[wire.DesiredRepl
 			}
 			return nil
 		},
-		Failed: func(_ error, before int) time.Duration {
-			n.fleet.failedCalls.Add(1)
+		Failed: func(err error, before int) time.Duration {
+			n.fleet.noteFailure(err)
 			return retry.Jitter(pauses.Backoff(before))
 		},
 	}.Run(ctx)
@@ -141,7 +147,7 @@ func (n *node) repeat(ctx context.Context, every, afterError time.Duration, call
 	for pause := rand.N(every); retry.Sleep(ctx, n.fleet.postpone(pause)) == nil; {
 		pause = every
 		if err := call(ctx); err != nil {
-			n.fleet.failedCalls.Add(1)
+			n.fleet.noteFailure(err)
 			pause = retry.Jitter(afterError)
 		}
 	}
