@@ -115,8 +115,10 @@ func (m *Mirror) reportLoop(ctx context.Context) {
 		if !known {
 			continue
 		}
+		tick.Reset(reportEvery)
 		if err := m.cfg.Tracker.Report(ctx, report); err != nil && ctx.Err() == nil {
 			m.log.WarnContext(ctx, "cannot send a report to the tracker", slog.Any("error", err))
+			tick.Reset(trackerPause) // after two more intervals, the mirror would count as missing
 		}
 	}
 }

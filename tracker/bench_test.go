@@ -103,6 +103,7 @@ func BenchmarkPreloadNodes(b *testing.B) {
 	s.updatePreloadNodes()
 	b.ReportAllocs()
 	for b.Loop() {
+		s.progress.changes.Add(1)
 		s.updatePreloadNodes()
 	}
 }

@@ -56,7 +56,7 @@ func (d *desiredSets) visibleTo(who caller, now time.Time) (sets []*desiredSet, 
 }
 
 // withChoices returns the sets that contain models whose nodes the tracker chooses.
-func (d *desiredSets) withChoices() (sets []*desiredSet) {
+func (d *desiredSets) withChoices() (sets []*desiredSet, changed <-chan struct{}) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, set := range d.sets {
@@ -64,7 +64,17 @@ func (d *desiredSets) withChoices() (sets []*desiredSet) {
 			sets = append(sets, set)
 		}
 	}
-	return sets
+	return sets, d.changed
+}
+
+// listedNodes returns how many nodes may preload a model.
+func (d *desiredSets) listedNodes() (nodes int) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, set := range d.sets {
+		nodes += len(set.byNode)
+	}
+	return nodes
 }
 
 // setChosen changes the chosen nodes of a set, unless the set was replaced in the meantime.

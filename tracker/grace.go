@@ -24,6 +24,7 @@ type grace struct {
 	firstAnnounce time.Time
 	restarted     bool      // some caller knew an earlier tracker
 	lastNewNode   time.Time // the last first report of a node before allReported
+	missing       int       // nodes that desired sets list, beyond those that report
 }
 
 const (
@@ -32,9 +33,11 @@ const (
 	// After a restart, some node that knew the earlier tracker has called within restartKnownAfter. Nodes retry every 5 s.
 	restartKnownAfter = 6 * time.Second
 	// Thousands of nodes may need longer than allReportedAfter. The wait goes on until no new node has
-	// reported for newNodesPause, but at most for maxReportWait. Otherwise, late nodes would lose
-	// their preloads to others.
-	newNodesPause, maxReportWait = 4 * time.Second, 45 * time.Second
+	// reported for newNodesPause, plus pausePerMissing for each node that is missing, but at most for
+	// maxReportWait. Otherwise, late nodes would lose their preloads to others. Example: with
+	// 1,000 nodes that are late or have no peer, the pause has 14 s.
+	newNodesPause, pausePerMissing = 4 * time.Second, 10 * time.Millisecond
+	maxReportWait                  = 3 * time.Minute
 )
 
 // noteContact records a call. knewEarlierTracker means that the caller sent the epoch of another tracker.
@@ -66,10 +69,20 @@ func (g *grace) noteNewNode(now time.Time) {
 	}
 }
 
+// noteMissing records how many nodes may still come.
+func (g *grace) noteMissing(now time.Time, nodes int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !g.allReportedLocked(now) {
+		g.missing = max(nodes, 0)
+	}
+}
+
 func (g *grace) allReportedLocked(now time.Time) bool {
 	if g.restarted {
 		waited := now.Sub(g.firstContact)
-		paused := now.Sub(g.lastNewNode) >= newNodesPause
+		pause := newNodesPause + time.Duration(g.missing)*pausePerMissing
+		paused := min(waited, now.Sub(g.lastNewNode)) >= pause
 		return waited >= maxReportWait || waited >= allReportedAfter && paused
 	}
 	return !g.firstContact.IsZero() && !now.Before(g.firstContact.Add(restartKnownAfter))

@@ -102,3 +102,21 @@ func TestRestartedTrackerWaitsForLateNodes(t *testing.T) {
 		}
 	}
 }
+
+// A node that is late after a restart keeps its preload while many others are missing, too.
+func TestLateNodeKeepsItsPreload(t *testing.T) {
+	r, ctx, m := newRegion(t, Config{}), wait.Context(t), numberedModel(0)
+	m.NodeCount = 1
+	for i := range 2000 {
+		m.Nodes = append(m.Nodes, nodeName(i))
+	}
+	r.server.noteContact(false, "an earlier epoch")
+	r.desire(m)
+	must(t, r.client().Report(ctx, readyReport(nodeName(0), nil)))
+	r.pass(20 * time.Second)
+	must(t, r.client().Report(ctx, readyReport(nodeName(1), []wire.DesiredModel{m})))
+	r.pass(25 * time.Second)
+	if got, err := r.client().Desired(ctx, nodeName(1), "", 0); err != nil || len(got.Models) != 1 {
+		t.Errorf("the node that has the model gets %+v, %v", got.Models, err)
+	}
+}

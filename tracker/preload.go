@@ -120,16 +120,30 @@ func allCanStay(m *wire.DesiredModel, chosen map[string]bool, state func(node st
 	return true
 }
 
+// choiceInputs say whether a choice can differ from the last one.
+type choiceInputs struct {
+	sets    <-chan struct{} // desiredSets.changed
+	reports int64           // progressReports.changes
+	period  time.Time       // faults end without any report
+}
+
 // updatePreloadNodes chooses the nodes for each model where that is necessary. If the choice has changed, it answers the
 // long polls of the nodes. It is called every second, and after each change of a desired set.
 func (s *Server) updatePreloadNodes() {
 	s.choosing.Lock()
 	defer s.choosing.Unlock()
 	now := s.cfg.Now()
+	s.grace.noteMissing(now, s.desired.listedNodes()-s.progress.count())
 	if !s.grace.allReported(now) {
 		return // nodes that have the model may not have reported yet
 	}
-	for _, set := range s.desired.withChoices() {
+	sets, changed := s.desired.withChoices()
+	inputs := choiceInputs{changed, s.progress.changes.Load(), now.Truncate(10 * time.Second)}
+	if inputs == s.lastChoice {
+		return
+	}
+	s.lastChoice = inputs
+	for _, set := range sets {
 		next := make(map[int]map[string]bool, len(set.chosen))
 		for _, i := range set.choices {
 			m := &set.models[i]

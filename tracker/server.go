@@ -139,11 +139,12 @@ type Server struct {
 	swarms map[swarmID]*swarm
 	budget budget
 
-	hashes   *hashCache
-	desired  desiredSets
-	progress progressReports
-	statuses statuses
-	choosing sync.Mutex // the first choice for hundreds of models takes a second, and is made once
+	hashes     *hashCache
+	desired    desiredSets
+	progress   progressReports
+	statuses   statuses
+	choosing   sync.Mutex // the first choice for hundreds of models takes a second, and is made once
+	lastChoice choiceInputs
 
 	setBases    bases[delta.Set]
 	reportBases bases[wire.Progress]

@@ -16,6 +16,8 @@ import (
 const (
 	// statusInterval is how often the status of a cluster is calculated while its controller waits and nodes report changes.
 	statusInterval = 500 * time.Millisecond
+	// maxStatusPause limits the pause after a slow calculation, which may only have waited for a CPU.
+	maxStatusPause = time.Second
 	// replyOverhead is the size in bytes of a reply without its lists.
 	replyOverhead = 512
 )
@@ -133,7 +135,7 @@ func (s *Server) statusSince(set *desiredSet, after int64) (wire.StatusReply, er
 		c.update(set, s.progress.inCluster(set.cluster), refused, s.grace.mirrorsDue(), now)
 		// With 200 models on 5,000 nodes, this takes about 100 ms. A slow calculation is repeated less often, so that
 		// it uses about a tenth of a CPU.
-		c.notBefore = begin.Add(10*time.Since(begin) - statusInterval)
+		c.notBefore = time.Now().Add(min(9*time.Since(begin)-statusInterval, maxStatusPause))
 		if settled != c.settled {
 			c.revision++ // so that the controller gets an answer, even if no count has changed
 		}

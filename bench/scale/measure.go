@@ -185,7 +185,7 @@ func (r *region) bytesFor(ctx context.Context, o client.Object, at []*node, arri
 			err = fmt.Errorf("%s has not heard of %s", nodeName(n.index), o.GetName())
 		}
 	}
-	return bytes, errors.Join(err, retry.Sleep(ctx, time.Second))
+	return bytes, errors.Join(err, retry.Sleep(ctx, quietTime+time.Second)) // the nodes catch up
 }
 
 func (r *region) measureDeletion(ctx context.Context, out *result) error {

@@ -131,7 +131,8 @@ func (r *region) start(ctx context.Context, name string) error {
 	}
 	defer log.Close()
 	ctx, cancel := context.WithCancel(ctx)
-	cmd := exec.CommandContext(ctx, r.shoal, append([]string{name}, r.flags[name]...)...)
+	// Real nodes have their own CPUs, so the simulated ones come first.
+	cmd := exec.CommandContext(ctx, "nice", append([]string{"-n", "5", r.shoal, name}, r.flags[name]...)...)
 	cmd.Stderr = log
 	if err := cmd.Start(); err != nil {
 		cancel()

@@ -48,7 +48,7 @@ func runTracker(ctx context.Context, d *daemon.Daemon, cfg tracker.Config) error
 		return err
 	}
 	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(40) // most of its memory stays in use, and the default would double it
+		debug.SetGCPercent(20) // most of its memory stays in use, and the default would double it
 	}
 	cfg.Identify, cfg.Version = d.Identify(), thisRelease().Version
 	cfg.Registerer, cfg.Logger = d.Metrics, d.Log

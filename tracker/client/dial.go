@@ -12,7 +12,7 @@ import (
 )
 
 // connectTime limits how long a dial to a lost node delays those to its successor.
-const connectTime = 200 * time.Millisecond
+const connectTime = 2 * time.Second
 
 // tlsDialer opens one connection at a time. After a restart of the tracker, each of thousands of
 // nodes wants several, and all should get their first one soon.
