@@ -51,6 +51,7 @@ const (
 	checkPorts        = "ports"
 	CheckDisks        = "disks"
 	checkCPU          = "cpu"
+	checkSizes        = "sizes"
 	checkRegistries   = "registries"
 	CheckVolumes      = "volumes"
 	checkSteering     = "steering"
@@ -103,7 +104,7 @@ func judge(cfg *Config, f *facts) Report {
 	if r.Installed {
 		checks = []func(*Report, *Config, *facts){
 			judgeCluster, judgeComponents, judgeVersions, judgeAuthorities, judgeReports, judgeDisks, judgeByName,
-			judgeCPU, judgeModels, judgeMisses, judgeRights,
+			judgeCPU, judgeSizes, judgeModels, judgeMisses, judgeRights,
 		}
 	}
 	for _, check := range append(checks, judgeVolumes, judgeSteering) {
@@ -111,7 +112,7 @@ func judge(cfg *Config, f *facts) Report {
 	}
 	order := []string{
 		checkCluster, checkComponents, checkVersions, checkCertificates, CheckContainerd, checkPorts, CheckDisks,
-		checkCPU, checkRegistries, CheckVolumes, checkSteering, checkModels, checkRights,
+		checkCPU, checkSizes, checkRegistries, CheckVolumes, checkSteering, checkModels, checkRights,
 	}
 	slices.SortStableFunc(r.Findings, func(a, b Finding) int {
 		return cmp.Compare(slices.Index(order, a.Check), slices.Index(order, b.Check))
