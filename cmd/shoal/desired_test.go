@@ -38,9 +38,9 @@ func TestDesiredNeedsModels(t *testing.T) {
 	} {
 		var written bool
 		_, err := runDesired(t, func(w http.ResponseWriter, r *http.Request) {
-			written = written || r.Method == http.MethodPut
+			written = written || r.Method == http.MethodPatch
 			switch {
-			case r.Method == http.MethodPut:
+			case r.Method == http.MethodPatch:
 				w.WriteHeader(http.StatusNoContent)
 			case r.URL.Path == wire.ProgressPath:
 				_, _ = w.Write([]byte("[]"))
