@@ -20,6 +20,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime/debug"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -107,6 +108,7 @@ func run(ctx context.Context) error {
 		}
 		all = append(all, r)
 	}
+	slices.SortFunc(all, func(a, b result) int { return a.Nodes - b.Nodes })
 	if len(all) > 1 && !cfg.onlyIdle {
 		small, large := all[0], all[len(all)-1]
 		fmt.Printf("the controller needs %.1f times the memory, and %.1f times the CPU for new Pods\n",

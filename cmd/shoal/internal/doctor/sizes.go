@@ -19,8 +19,8 @@ func (g growth) at(nodes, models int) int64 {
 type need struct{ milliCPUs, mib growth }
 
 var needs = map[string]need{
-	"tracker":    {growth{base: 20, perNode: 0.12}, growth{base: 70, perNode: 0.28}},
-	"mirror":     {growth{base: 5, perModel: 0.02}, growth{base: 80, perModel: 0.02}},
+	"tracker":    {growth{base: 15, perNode: 0.13}, growth{base: 70, perNode: 0.28}},
+	"mirror":     {growth{base: 5, perModel: 0.02}, growth{base: 90, perModel: 0.02}},
 	"controller": {growth{base: 5, perNode: 0.01}, growth{base: 90, perNode: 0.15, perModel: 0.05}},
 }
 
