@@ -113,6 +113,7 @@ func (t *task) fetchLayers(ctx context.Context, img *image.Image) error {
 		if err != nil {
 			return err
 		}
+		t.peer.unfinished.PassTraffic(t.model.Name, layer)
 		t.layers.Add(layer)
 		t.noteEarlierDamage(img, layer.Blob())
 		return layer.Wait(ctx)

@@ -71,6 +71,12 @@ func TestUnfinishedModel(t *testing.T) {
 	n.reach("v1", StateReady)
 	n.checkTree("v1", peertest.ModelFiles(1))
 	r.checkSent(img)
+	peertest.Until(t, func() string {
+		if got := n.Status().Models[0].RegistryBytes; got != img.Size() {
+			return fmt.Sprintf("the node reports %d received bytes, want %d", got, img.Size())
+		}
+		return ""
+	})
 }
 
 // TestUnfinishedLayersThatAreNotFetched: signatures come first, and a table is not believed.

@@ -79,6 +79,14 @@ func (l *Layer) Blob() *store.Blob { return l.transfer.blob }
 // Stats counts the bytes that the transfer has moved since this user opened the layer.
 func (l *Layer) Stats() swarm.Stats { return subtract(l.transfer.stats(), l.before) }
 
+// CountSince makes Stats count from when an earlier user opened the layer. It has no effect if that
+// is another layer. Call it before other goroutines use l.
+func (l *Layer) CountSince(earlier *Layer) {
+	if earlier.transfer == l.transfer {
+		l.before = earlier.before
+	}
+}
+
 // Wait returns when every piece of the layer is in the store and verified. For a raw blob, it also waits until the
 // sha256 is verified.
 func (l *Layer) Wait(ctx context.Context) error {

@@ -63,6 +63,13 @@ func (s *Set) Traffic() (sum Traffic) {
 	return sum
 }
 
+// PassTraffic lets a newly opened layer count what s has already transferred of it.
+func (s *Set) PassTraffic(to *transfer.Layer) {
+	for _, layer := range s.all() {
+		to.CountSince(layer)
+	}
+}
+
 // Bytes returns how many bytes of the layers the store holds, and their size.
 func (s *Set) Bytes() (held, size int64) {
 	for _, layer := range s.all() {

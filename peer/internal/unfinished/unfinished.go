@@ -114,6 +114,15 @@ func (d *download) hasEnded() bool {
 	}
 }
 
+// PassTraffic lets a newly opened layer of a finished model count the bytes that came early.
+func (f *Fetcher) PassTraffic(name string, to *transfer.Layer) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if d := f.downloads[name]; d != nil {
+		d.layers.PassTraffic(to)
+	}
+}
+
 // GiveUp ends all downloads, and returns when the store may remove their layers. They do not begin again while their
 // models stay in the list.
 func (f *Fetcher) GiveUp() {
