@@ -92,9 +92,7 @@ spec:
         - --registry-pod={{ include "shoal.namespace" . }}/shoal-registry-0
         {{- end }}
         - --keep-free={{ .Values.peer.keepFree }}
-        {{- with .Values.peer.maxSelectedModels }}
-        - --max-selected-models={{ int . }}
-        {{- end }}
+        - --max-selected-models={{ .Values.peer.maxSelectedModels | default 256 | int }}
         - --tracker={{ include "shoal.tracker" . }}
         {{- range include "shoal.mirrors" . | fromJsonArray }}
         - --mirror={{ . }}

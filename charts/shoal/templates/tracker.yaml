@@ -58,14 +58,10 @@ spec:
         {{- include "shoal.metricsArgs" (list . "") | nindent 8 }}
         - --certs=/var/lib/shoal/certs
         {{- include "shoal.issuerArgs" . | nindent 8 }}
-        {{- range $value, $flag := dict "maxNodes" "max-nodes" "maxModels" "max-models" "maxSwarms" "max-swarms" }}
-        {{- with get ($.Values.tracker | default dict) $value }}
-        - --{{ $flag }}={{ int . }}
-        {{- end }}
-        {{- end }}
-        {{- with (.Values.tracker).swarmMemory }}
-        - --swarm-memory={{ . }}
-        {{- end }}
+        - --max-nodes={{ (.Values.tracker).maxNodes | default 5000 | int }}
+        - --max-models={{ (.Values.tracker).maxModels | default 10000 | int }}
+        - --max-swarms={{ (.Values.tracker).maxSwarms | default 65536 | int }}
+        - --swarm-memory={{ (.Values.tracker).swarmMemory | default "4Gi" }}
         {{- include "shoal.extraArgs" (list . "tracker") | nindent 8 }}
         {{- include "shoal.env" (list . list "tracker") | nindent 8 }}
         ports:
