@@ -87,15 +87,15 @@ func ParseKey(s string) (Key, error) {
 	if !ok {
 		return Key{}, fmt.Errorf("swarm key %.140q: want <sha256 hex>-<root hex>", s)
 	}
-	d := digest.NewDigestFromEncoded(digest.SHA256, blob)
-	if err := d.Validate(); err != nil {
+	// A restarted tracker gets half a million keys, and Digest.Validate is a regular expression.
+	if _, err := model.ParseHash(blob); err != nil {
 		return Key{}, fmt.Errorf("swarm key %.140q: %w", s, err)
 	}
 	h, err := model.ParseHash(root)
 	if err != nil {
 		return Key{}, fmt.Errorf("swarm key %.140q: %w", s, err)
 	}
-	return Key{Digest: d, Root: h}, nil
+	return Key{Digest: digest.NewDigestFromEncoded(digest.SHA256, blob), Root: h}, nil
 }
 
 // ErrorReply is the answer to a request that the tracker refuses.
