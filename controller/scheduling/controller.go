@@ -68,6 +68,7 @@ type Controller struct {
 	unfinished map[client.ObjectKey]string // see Forecaster
 	holders    map[string]modelHolders     // by model
 	requests   requests
+	bound      boundClaims
 	free       map[string]float64 // the last result of freeResources
 	freeUntil  time.Time
 	prospects  map[string]Prospect // by model

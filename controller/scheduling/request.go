@@ -82,7 +82,7 @@ func (c *Controller) updateRequests(ctx context.Context, need downloadNeed, volu
 		isDue := isUnscheduled(p) && len(p.Spec.SchedulingGates) == 0 && volumes.knowsAll(p)
 		if isDue && need.required[requiredLabel(p)] != nil && len(waiting) < maxServed {
 			p = p.DeepCopy()
-			if err := restrictToVolumes(ctx, c.apiServer, p, volumes); err != nil {
+			if err := c.bound.restrictToVolumes(ctx, c.apiServer, p, volumes); err != nil {
 				return nil, err
 			}
 			waiting = append(waiting, p)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -73,8 +74,19 @@ func avoid(pod *corev1.Pod, forbidden map[string][]string) needs {
 	return needsOf(withHosts)
 }
 
+// boundClaims remembers where the volumes of claims are, for resourceCheckInterval. The cache has
+// only Shoal's claims, and each pass would otherwise send two requests for each waiting Pod.
+type boundClaims struct {
+	terms map[client.ObjectKey][]corev1.NodeSelectorTerm
+	since time.Time
+}
+
 // restrictToVolumes lets a Pod run only where its other volumes are, such as a disk in one zone.
-func restrictToVolumes(ctx context.Context, from client.Reader, pod *corev1.Pod, models *modelVolumes) error {
+func (b *boundClaims) restrictToVolumes(ctx context.Context, from client.Reader, pod *corev1.Pod, models *modelVolumes) error {
+	// A new Pod may have a new claim with a known name.
+	if time.Since(b.since) > resourceCheckInterval || !pod.CreationTimestamp.Add(time.Second).Before(b.since) {
+		*b = boundClaims{map[client.ObjectKey][]corev1.NodeSelectorTerm{}, time.Now()}
+	}
 	for _, v := range pod.Spec.Volumes {
 		if v.PersistentVolumeClaim == nil {
 			continue
@@ -83,18 +95,32 @@ func restrictToVolumes(ctx context.Context, from client.Reader, pod *corev1.Pod,
 		if _, isModel := models.claims[key]; isModel {
 			continue
 		}
-		var claim corev1.PersistentVolumeClaim
-		var volume corev1.PersistentVolume
-		err := from.Get(ctx, key, &claim)
-		if err == nil && claim.Spec.VolumeName != "" {
-			err = from.Get(ctx, client.ObjectKey{Name: claim.Spec.VolumeName}, &volume)
-		}
-		if client.IgnoreNotFound(err) != nil {
+		if err := b.read(ctx, from, key); client.IgnoreNotFound(err) != nil {
 			return fmt.Errorf("reading the volume of the claim %s: %w", key, err)
 		}
-		if a := volume.Spec.NodeAffinity; a != nil && a.Required != nil {
-			restrict(pod, a.Required.NodeSelectorTerms...)
+		if terms := b.terms[key]; len(terms) > 0 {
+			restrict(pod, terms...)
 		}
+	}
+	return nil
+}
+
+// read adds a claim to b.terms, unless it is known or not bound.
+func (b *boundClaims) read(ctx context.Context, from client.Reader, key client.ObjectKey) error {
+	if _, known := b.terms[key]; known {
+		return nil
+	}
+	var claim corev1.PersistentVolumeClaim
+	if err := from.Get(ctx, key, &claim); err != nil || claim.Spec.VolumeName == "" {
+		return err
+	}
+	var volume corev1.PersistentVolume
+	if err := from.Get(ctx, client.ObjectKey{Name: claim.Spec.VolumeName}, &volume); err != nil {
+		return err
+	}
+	b.terms[key] = nil
+	if a := volume.Spec.NodeAffinity; a != nil && a.Required != nil {
+		b.terms[key] = a.Required.NodeSelectorTerms
 	}
 	return nil
 }
