@@ -20,7 +20,7 @@ import (
 // These are as in package peer.
 const (
 	announceEvery, reportEvery, pollTime = 5 * time.Second, 10 * time.Second, 30 * time.Second
-	announceTimeout                      = 10 * time.Second
+	announceTimeout                      = 30 * time.Second
 	reportedAdapters                     = 64
 )
 

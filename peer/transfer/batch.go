@@ -15,8 +15,9 @@ import (
 const batchRetry = 10 * time.Minute
 
 // batchTimeout is long, because no download waits for a batch. A restarted tracker is busy, and a
-// batch that is given up costs it another connection and the whole list.
-const batchTimeout = 10 * time.Second
+// batch that is given up costs it another connection and the whole list. The batch may also have
+// to wait for a report. The client has a shorter timeout for each request.
+const batchTimeout = 30 * time.Second
 
 // batcher announces all complete blobs together, so that an idle node sends one short request in
 // each interval. The first session that needs an answer sends it, and the others find theirs waiting.

@@ -38,7 +38,7 @@ func (c *Client) AnnounceAll(ctx context.Context, batch wire.BatchAnnounce) ([]*
 	blobs := slices.Clone(batch.Blobs)
 	batch.Epoch, batch.Blobs = cmp.Or(batch.Epoch, c.Epoch()), nil
 	var answer delta.BatchReply
-	err := c.sent.blobs.send(c.Epoch(), func(base blobList, step stepper) (blobList, error) {
+	err := c.sent.blobs.send(ctx, c.Epoch(), func(base blobList, step stepper) (blobList, error) {
 		for edits := delta.Diff(base, blobs); ; {
 			msg := delta.Batch{Rest: batch}
 			msg.Blobs, edits = edits.Cut(wire.MaxBatch)

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"crypto/rand"
 	"errors"
 	"maps"
@@ -16,9 +17,27 @@ import (
 // errOnlyWhole means that the tracker is of a release that takes no changes.
 var errOnlyWhole = errors.New("the tracker takes only whole messages")
 
+// sentMessages are the messages of which only changes are sent.
+type sentMessages struct {
+	desired sender[delta.Sent]
+	report  sender[wire.Progress]
+	blobs   sender[blobList]
+}
+
+// newSentMessages lets all kinds take turns. Otherwise a busy tracker would get one more
+// connection from each node, and keep it.
+func newSentMessages() *sentMessages {
+	turn := make(chan struct{}, 1)
+	return &sentMessages{
+		desired: sender[delta.Sent]{turn: turn},
+		report:  sender[wire.Progress]{turn: turn},
+		blobs:   sender[blobList]{turn: turn},
+	}
+}
+
 // sender remembers the last message of one kind that the tracker has accepted.
 type sender[T any] struct {
-	mu      sync.Mutex // held during requests, because each builds on the one before
+	turn    chan struct{} // a lock that is held during requests, because each builds on the one before
 	base    T
 	version string
 	// onlyWhole is the epoch of a tracker that takes no changes.
@@ -27,9 +46,13 @@ type sender[T any] struct {
 
 // send calls patch with what the tracker has, and again with the zero value if the tracker has lost
 // that. patch calls step for each of its requests, and returns what the tracker has afterwards.
-func (s *sender[T]) send(epoch string, patch func(base T, step stepper) (T, error)) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (s *sender[T]) send(ctx context.Context, epoch string, patch func(T, stepper) (T, error)) error {
+	select {
+	case s.turn <- struct{}{}:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	defer func() { <-s.turn }()
 	if epoch != "" && epoch == s.onlyWhole {
 		return errOnlyWhole
 	}

@@ -33,8 +33,9 @@ type Config struct {
 	URL string
 	// TLS is the caller's configuration for mutual TLS (certs.Bundle.Client). nil means plain text.
 	TLS *tls.Config
-	// Timeout limits each call. For a long poll, the wait time is added to it. The default is 10 s: much longer than a
-	// call needs, but short enough that a node soon continues on its own if the tracker hangs.
+	// Timeout limits the wait for a connection, and then the request. For a long poll, the wait time
+	// is added to it. The default is 10 s: much longer than a call needs, but short enough that a node
+	// soon continues on its own if the tracker hangs.
 	Timeout time.Duration
 }
 
@@ -48,13 +49,6 @@ type Client struct {
 	unlimited *Client
 	sent      *sentMessages
 	polled    *polled
-}
-
-// sentMessages are the messages of which only changes are sent.
-type sentMessages struct {
-	desired sender[delta.Sent]
-	report  sender[wire.Progress]
-	blobs   sender[blobList]
 }
 
 // ErrNoDesired means that the tracker does not know the desired set: the cluster's controller has not written one since
@@ -121,7 +115,7 @@ func New(cfg Config) (*Client, error) {
 	c := &Client{
 		base:    base,
 		timeout: cfg.Timeout,
-		sent:    &sentMessages{},
+		sent:    newSentMessages(),
 		polled:  &polled{},
 		http: &http.Client{Transport: &http.Transport{
 			// A dial outlives its request. Without a timeout, dials to a lost node would use up MaxConnsPerHost for minutes.
@@ -210,7 +204,7 @@ func (c *Client) SetDesired(ctx context.Context, d wire.Desired) error {
 	if d.Models == nil {
 		d.Models = []wire.DesiredModel{} // the tracker refuses null as a mistake
 	}
-	err := c.sent.desired.send(c.Epoch(), func(base delta.Sent, step stepper) (delta.Sent, error) {
+	err := c.sent.desired.send(ctx, c.Epoch(), func(base delta.Sent, step stepper) (delta.Sent, error) {
 		msg, next := delta.NewSet(d).Diff(base)
 		msg.Step = step(false)
 		return next, c.callJSON(ctx, http.MethodPatch, wire.DesiredPath, msg, nil, 0)

@@ -74,11 +74,17 @@ func (c *Client) get(ctx context.Context, req request) ([]byte, error) {
 
 // send sends a request and returns the body of the answer, or nil for status 204.
 func (c *Client) send(ctx context.Context, req request) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.timeout+req.wait)
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	timeout := time.AfterFunc(c.timeout+req.wait, func() { cancel(context.DeadlineExceeded) })
+	defer timeout.Stop()
 	var connected atomic.Bool // if not, a timeout says nothing about the connections that exist
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
+		GotConn: func(httptrace.GotConnInfo) {
+			// A timeout closes the connection. Right after a slow handshake, that would waste it.
+			connected.Store(true)
+			timeout.Reset(c.timeout + req.wait)
+		},
 	})
 	target := strings.TrimSuffix(c.base.String(), "/") + req.path
 	r, err := http.NewRequestWithContext(ctx, req.method, target, bytes.NewReader(req.body))

@@ -19,7 +19,7 @@ const modelsPerRequest, mirrorModelsPerRequest, unusedPerRequest = 128, 8192, 40
 // mirrors every 30 seconds. Only the models that have changed since the last call are sent.
 func (c *Client) Report(ctx context.Context, p wire.Progress) error {
 	p.Models, p.Unused = slices.Clone(p.Models), slices.Sorted(slices.Values(p.Unused))
-	err := c.sent.report.send(c.Epoch(), func(base wire.Progress, step stepper) (wire.Progress, error) {
+	err := c.sent.report.send(ctx, c.Epoch(), func(base wire.Progress, step stepper) (wire.Progress, error) {
 		return p, c.reportChanges(ctx, base, p, step)
 	})
 	if errors.Is(err, errOnlyWhole) {
