@@ -81,11 +81,20 @@ func (g *grace) noteMissing(now time.Time, nodes int) {
 func (g *grace) allReportedLocked(now time.Time) bool {
 	if g.restarted {
 		waited := now.Sub(g.firstContact)
-		pause := newNodesPause + time.Duration(g.missing)*pausePerMissing
-		paused := min(waited, now.Sub(g.lastNewNode)) >= pause
+		paused := min(waited, now.Sub(g.lastNewNode)) >= g.pause()
 		return waited >= maxReportWait || waited >= allReportedAfter && paused
 	}
 	return !g.firstContact.IsZero() && !now.Before(g.firstContact.Add(restartKnownAfter))
+}
+
+// pause returns how long a restarted tracker waits for the next new node. g.mu is held.
+func (g *grace) pause() time.Duration {
+	extra := time.Duration(g.missing) * pausePerMissing
+	wasOverloaded := g.lastNewNode.After(g.firstContact.Add(allReportedAfter))
+	if g.missing > 0 && wasOverloaded { // the last few nodes come only after a timeout
+		extra = max(extra, allReportedAfter)
+	}
+	return newNodesPause + extra
 }
 
 // isOver reports whether all nodes have had time to announce themselves in their swarms.

@@ -120,3 +120,21 @@ func TestLateNodeKeepsItsPreload(t *testing.T) {
 		t.Errorf("the node that has the model gets %+v, %v", got.Models, err)
 	}
 }
+
+// After an overload, the last node may need a whole timeout for its next try.
+func TestLastNodeAfterAnOverload(t *testing.T) {
+	for missing, wantWait := range []bool{false, true} {
+		var g grace
+		now := time.Now()
+		g.noteContact(now, false, true)
+		for range 30 {
+			now = now.Add(time.Second)
+			g.noteNewNode(now)
+		}
+		g.noteMissing(now, missing)
+		waits := !g.allReported(now.Add(13 * time.Second))
+		if waits != wantWait || !g.allReported(now.Add(20*time.Second)) {
+			t.Errorf("with %d missing nodes, the pause has %s", missing, g.pause())
+		}
+	}
+}
