@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/shoal-project/shoal/model/internal/sha256lanes"
 )
@@ -50,12 +51,11 @@ func (h *Hash) UnmarshalText(text []byte) error {
 // ParseHash reads 64 lower-case hexadecimal digits.
 func ParseHash(s string) (Hash, error) {
 	var h Hash
-	raw, err := hex.DecodeString(s)
-	if err != nil || len(raw) != len(h) || hex.EncodeToString(raw) != s {
+	raw, err := hex.AppendDecode(h[:0], []byte(s))
+	if err != nil || len(raw) != len(h) || s != strings.ToLower(s) {
 		return Hash{}, fmt.Errorf("%q is not a hash of 64 lower-case hexadecimal digits", s)
 	}
-	copy(h[:], raw)
-	return h, nil
+	return Hash(raw), nil
 }
 
 // PieceLength returns the length of a swarm's pieces in bytes, for a blob of size bytes. Examples:

@@ -34,8 +34,10 @@ func (s *Server) announceBatch(w http.ResponseWriter, r *http.Request, who calle
 		return err
 	}
 	replies := make([]*wire.AnnounceReply, len(blobs))
-	s.applyBatch(&batch{blobs: blobs}, peer, msg.Epoch, func(i int, reply *wire.AnnounceReply) {
-		replies[i] = reply
+	s.applyBatch(&batch{blobs: blobs}, peer, msg.Epoch, func(i int, reply wire.AnnounceReply, ok bool) {
+		if ok {
+			replies[i] = &reply
+		}
 	})
 	return writeJSON(w, http.StatusOK, wire.BatchReply{Replies: replies})
 }
@@ -63,9 +65,11 @@ func (s *Server) patchBatch(w http.ResponseWriter, r *http.Request, who caller) 
 	}
 	answer := delta.BatchReply{Usual: s.idleReply(), Others: map[int]*wire.AnnounceReply{}}
 	if !msg.More {
-		s.applyBatch(&b, peer, msg.Rest.Epoch, func(i int, reply *wire.AnnounceReply) {
-			if reply == nil || len(reply.Peers) > 0 {
-				answer.Others[i] = reply
+		s.applyBatch(&b, peer, msg.Rest.Epoch, func(i int, reply wire.AnnounceReply, ok bool) {
+			if !ok {
+				answer.Others[i] = nil
+			} else if len(reply.Peers) > 0 {
+				answer.Others[i] = new(reply)
 			}
 		})
 	}
@@ -119,8 +123,8 @@ func (b *batch) edit(edits delta.Edits[wire.CompleteBlob]) error {
 }
 
 // applyBatch keeps the node in the swarms of all blobs. It calls answer for each blob whose swarm
-// it had to visit, with nil for a refusal.
-func (s *Server) applyBatch(b *batch, peer wire.Peer, epoch string, answer func(int, *wire.AnnounceReply)) {
+// it had to visit, with false for a refusal.
+func (s *Server) applyBatch(b *batch, peer wire.Peer, epoch string, answer func(int, wire.AnnounceReply, bool)) {
 	s.noteContact(true, epoch)
 	changed := b.holder == nil || b.holder.peer != peer
 	if changed {
@@ -139,11 +143,7 @@ func (s *Server) applyBatch(b *batch, peer wire.Peer, epoch string, answer func(
 		reply, err := s.inSwarm(*blob.id, peer.Node, false, func(sw *swarm) (wire.AnnounceReply, bool, error) {
 			return sw.hold(b.holder, blob, epoch != s.epoch)
 		})
-		if err != nil {
-			answer(i, nil)
-		} else {
-			answer(i, &reply)
-		}
+		answer(i, reply, err == nil)
 	}
 	s.metrics.announces.Add(float64(skipped))
 }

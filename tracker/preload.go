@@ -46,11 +46,20 @@ func choosePreloadNodes(m *wire.DesiredModel, chosen map[string]bool, state func
 	if m.NodeCount > 0 && len(chosen) == m.NodeCount && allCanStay(m, chosen, state) {
 		return chosen
 	}
-	var options []option
+	options := make([]option, 0, len(m.Nodes))
 	for _, name := range m.Nodes {
 		if c := state(name); !c.lost && (!c.silent || chosen[name]) && (!m.Paused || c.complete) {
 			options = append(options, option{candidate: c, name: name, chosen: chosen[name]})
 		}
+	}
+	var ahead []option
+	for _, o := range options {
+		if !o.faulty && (o.chosen || o.bytes > 0) {
+			ahead = append(ahead, o)
+		}
+	}
+	if m.NodeCount > 0 && len(ahead) >= m.NodeCount {
+		options = ahead // as after a restart. The others cannot win, and ranking them takes seconds
 	}
 	if m.NodeCount > 0 && len(options) > m.NodeCount {
 		rank, names := make(map[string]int, len(options)), make([]string, len(options))

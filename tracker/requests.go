@@ -1,10 +1,10 @@
 package tracker
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"slices"
 	"strconv"
@@ -125,17 +125,24 @@ func limitBodyTime(w http.ResponseWriter) error {
 	return err
 }
 
+// usualBody is how many bytes are allocated for a body before it arrives.
+const usualBody = 128 << 10
+
 // decode reads a body that consists of one JSON value of at most limit bytes.
 func decode(w http.ResponseWriter, r *http.Request, limit int64, into any) error {
 	if err := limitBodyTime(w); err != nil {
 		return err
 	}
-	d := json.NewDecoder(http.MaxBytesReader(w, r.Body, limit))
-	if err := d.Decode(into); err != nil {
-		return refuseBody(err, refuse(http.StatusBadRequest, "body is not the JSON that is wanted here: %v", err))
+	// A buffer that grows would leave three times the body as garbage.
+	var body bytes.Buffer
+	body.Grow(int(min(r.ContentLength, usualBody)) + bytes.MinRead)
+	_, err := body.ReadFrom(http.MaxBytesReader(w, r.Body, limit))
+	if err == nil {
+		err = json.Unmarshal(body.Bytes(), into)
 	}
-	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return refuseBody(err, refuse(http.StatusBadRequest, "body goes on after its JSON value: send one value"))
+	if err != nil {
+		return refuseBody(err, refuse(http.StatusBadRequest,
+			"body is not the JSON that is wanted here (%v): send one value of the right form", err))
 	}
 	return nil
 }
