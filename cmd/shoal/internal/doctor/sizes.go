@@ -19,9 +19,9 @@ func (g growth) at(nodes, models int) int64 {
 type need struct{ milliCPUs, mib growth }
 
 var needs = map[string]need{
-	"tracker":    {growth{base: 15, perNode: 0.13}, growth{base: 70, perNode: 0.28}},
-	"mirror":     {growth{base: 5, perModel: 0.02}, growth{base: 90, perModel: 0.02}},
-	"controller": {growth{base: 5, perNode: 0.01}, growth{base: 90, perNode: 0.15, perModel: 0.05}},
+	"tracker":    {growth{base: 15, perNode: 0.12}, growth{base: 85, perNode: 0.25}},
+	"mirror":     {growth{base: 5, perModel: 0.02}, growth{base: 105, perModel: 0.01}},
+	"controller": {growth{base: 5, perNode: 0.01}, growth{base: 110, perNode: 0.14, perModel: 0.05}},
 }
 
 // judgeSizes names the components whose requests are too small for the numbers of nodes and models.
