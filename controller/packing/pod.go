@@ -3,7 +3,6 @@ package packing
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -21,6 +20,7 @@ import (
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/model"
 )
 
@@ -101,12 +101,8 @@ func builtInClient(task jobTask, tokenFile string) *builtin.Client {
 
 // readTask returns the task in a file, and the registry that it names.
 func readTask(file string) (task jobTask, to registries.Location, err error) {
-	raw, err := os.ReadFile(file)
-	if err != nil {
+	if err := disk.ReadJSON(file, &task); err != nil {
 		return task, to, fmt.Errorf("read the task: %w", err)
-	}
-	if err := json.Unmarshal(raw, &task); err != nil {
-		return task, to, fmt.Errorf("parse the task: %w", err)
 	}
 	if task.URL == "" { // release 4ace467 let the Pod write to the API server instead
 		return task, to, errors.New("the task does not say where the hub is: run the same release in the controller and in its Jobs")

@@ -10,6 +10,17 @@ import (
 	"path/filepath"
 )
 
+// IgnoreMissing returns err, or nil if err means that a file does not exist.
+func IgnoreMissing(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+// Remove removes a file or an empty folder, if it exists.
+func Remove(name string) error { return IgnoreMissing(os.Remove(name)) }
+
 // RemoveTree removes dir and everything in it. os.RemoveAll fails if a folder is read-only.
 func RemoveTree(dir string) error {
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {

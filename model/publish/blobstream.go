@@ -2,7 +2,6 @@ package publish
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"hash"
@@ -90,8 +89,7 @@ func openBlobState(folder *stateFolder, d digest.Digest) *blobState {
 		return &blobState{}
 	}
 	s := &blobState{folder: folder, file: filepath.Join(folder.dir, d.Algorithm().String()+"-"+d.Encoded()+".json")}
-	raw, err := os.ReadFile(s.file)
-	if err != nil || json.Unmarshal(raw, &s.saved) != nil {
+	if err := disk.ReadJSON(s.file, &s.saved); err != nil {
 		s.saved = savedBlob{}
 	}
 	return s
@@ -103,11 +101,8 @@ func (s *blobState) saver(at int64, sum []byte) func(location string) error {
 		return nil
 	}
 	return func(location string) error {
-		raw, err := json.Marshal(savedBlob{Version: stateVersion, Location: location, At: at, Sum: sum})
-		if err != nil {
-			return err
-		}
-		s.folder.noteSaved(disk.WriteFileNoSync(s.file, raw, 0o644))
+		saved := savedBlob{Version: stateVersion, Location: location, At: at, Sum: sum}
+		s.folder.noteSaved(disk.WriteJSONNoSync(s.file, saved, 0o644))
 		return nil
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"hash"
-	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -96,8 +95,7 @@ func (p *packState) findFile(key []fileIdentity) (string, error) {
 
 // readSaved reads the saved progress and reports whether it is usable.
 func (s *layerState) readSaved() bool {
-	raw, err := os.ReadFile(s.file + ".json")
-	if err != nil || json.Unmarshal(raw, &s.saved) != nil {
+	if err := disk.ReadJSON(s.file+".json", &s.saved); err != nil {
 		return false
 	}
 	if s.saved.Done != nil {
@@ -164,7 +162,7 @@ func (s *layerState) saveDone(l model.Layer) error {
 	if s.file == "" {
 		return nil
 	}
-	if err := os.Remove(s.file + ".hashes"); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := disk.Remove(s.file + ".hashes"); err != nil {
 		return err
 	}
 	return s.writeSaved(savedLayer{Done: &l})
@@ -172,11 +170,7 @@ func (s *layerState) saveDone(l model.Layer) error {
 
 func (s *layerState) writeSaved(saved savedLayer) error {
 	saved.Version = stateVersion
-	raw, err := json.Marshal(saved)
-	if err != nil {
-		return err
-	}
-	if err := disk.WriteFileNoSync(s.file+".json", raw, 0o644); err != nil {
+	if err := disk.WriteJSONNoSync(s.file+".json", saved, 0o644); err != nil {
 		return err
 	}
 	s.saved = saved

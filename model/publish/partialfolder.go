@@ -3,7 +3,6 @@ package publish
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -175,11 +174,8 @@ func (p *partialFolder) imageFolder(image digest.Digest) (dir string, err error)
 const movingFile = "moving"
 
 func readMoving(dir string) (names []string, err error) {
-	raw, err := os.ReadFile(filepath.Join(dir, movingFile))
-	if err != nil {
-		return nil, err
-	}
-	return names, json.Unmarshal(raw, &names)
+	err = disk.ReadJSON(filepath.Join(dir, movingFile), &names)
+	return names, err
 }
 
 // wasInterrupted reports whether a Pull was killed while it moved files to the target.
@@ -204,11 +200,8 @@ func (p *partialFolder) moveToTarget(files string) error {
 	for i, e := range entries {
 		names[i] = e.Name()
 	}
-	raw, err := json.Marshal(names)
-	if err != nil {
-		return err
-	}
-	if err := disk.WriteFileNoSync(filepath.Join(filepath.Dir(files), movingFile), raw, 0o644); err != nil {
+	moving := filepath.Join(filepath.Dir(files), movingFile)
+	if err := disk.WriteJSONNoSync(moving, names, 0o644); err != nil {
 		return err
 	}
 	for _, name := range names {

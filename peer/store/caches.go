@@ -106,9 +106,8 @@ func (s *Store) checkCaches(ctx context.Context, manifest digest.Digest, repair 
 }
 
 func readCacheNames(at string) (c hubcache.Cache, ok bool) {
-	raw, err := os.ReadFile(filepath.Join(at, cacheNames))
-	ok = err == nil && json.Unmarshal(raw, &c) == nil && c.Validate() == nil
-	return c, ok
+	err := disk.ReadJSON(filepath.Join(at, cacheNames), &c)
+	return c, err == nil && c.Validate() == nil
 }
 
 // writeCache creates a cache. It repairs an existing one in place, because a Pod would not see a new folder.

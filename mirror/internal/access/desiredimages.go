@@ -10,7 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"oras.land/oras-go/v2/registry"
 
-	"github.com/shoal-project/shoal/mirror/internal/jsonfile"
+	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/mirror/internal/writebehind"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -180,7 +180,7 @@ func (d *desiredImages) save(writer *writebehind.Files) error {
 			}
 		}
 	}
-	return jsonfile.Save(writer, d.file, out)
+	return writer.WriteJSON(d.file, out)
 }
 
 // Load reads the images that were desired when the mirror last ran. Their credentials come with the tracker's first
@@ -189,7 +189,7 @@ func (c *Checker) Load() error {
 	d := &c.desired
 	d.byCluster = map[string]map[registries.Repository][]desiredImage{}
 	var saved map[string][]savedImage
-	if err := jsonfile.Load(d.file, &saved); err != nil {
+	if err := disk.IgnoreMissing(disk.ReadJSON(d.file, &saved)); err != nil {
 		return fmt.Errorf("images that were desired: %w", err)
 	}
 	for cluster, desired := range saved {

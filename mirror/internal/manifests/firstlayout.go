@@ -1,7 +1,6 @@
 package manifests
 
 import (
-	"encoding/json"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -9,6 +8,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 )
 
@@ -24,7 +24,7 @@ func (s Store) convertTag(repo registries.Repository, tag, name string) {
 	}
 	first := filepath.Join(s.tagsDir, hashOf(repo.Upstream+"/"+repo.Name+":"+tag))
 	var known KnownTag
-	if raw, err := os.ReadFile(first); err == nil && json.Unmarshal(raw, &known) == nil {
+	if err := disk.ReadJSON(first, &known); err == nil {
 		s.convertNotes(manifestKey(repo, known.Digest), 0)
 		_ = os.Rename(first, name)
 	}

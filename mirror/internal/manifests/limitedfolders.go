@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/disk"
 )
 
 const (
@@ -65,7 +67,7 @@ func (l *limitedFolders) removeOldest() (sum int64, err error) {
 		if sum <= l.limit/10*9 {
 			break
 		}
-		if err := removeFile(f.name); err != nil {
+		if err := disk.Remove(f.name); err != nil {
 			return sum, err
 		}
 		sum -= f.size

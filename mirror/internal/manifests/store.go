@@ -16,6 +16,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/mirror/internal/writebehind"
 )
@@ -156,7 +157,7 @@ func (s Store) forgetReadable(key registries.ObjectKey) error {
 		return nil
 	}
 	s.convertNotes(key, 0) // otherwise a note of the first layout would bring the permission back
-	return removeFile(name)
+	return disk.Remove(name)
 }
 
 // readableFile returns the path of the note for an object. ok is false for Pods, about which nothing is written to
@@ -198,11 +199,4 @@ func hasNote(name, content string) bool {
 func hashOf(name string) string {
 	sum := sha256.Sum256([]byte(name))
 	return hex.EncodeToString(sum[:])
-}
-
-func removeFile(name string) error {
-	if err := os.Remove(name); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
 }

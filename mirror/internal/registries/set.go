@@ -10,9 +10,9 @@ import (
 
 	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/readahead"
 	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/mirror/internal/jsonfile"
 	"github.com/shoal-project/shoal/mirror/internal/writebehind"
 )
 
@@ -98,7 +98,7 @@ func (u *Set) add(cfg Upstream) error {
 // Load opens the registries that replicas named when the mirror last ran.
 func (u *Set) Load() error {
 	var named map[string][]string
-	if err := jsonfile.Load(u.cfg.File, &named); err != nil {
+	if err := disk.IgnoreMissing(disk.ReadJSON(u.cfg.File, &named)); err != nil {
 		return fmt.Errorf("registries that replicas name: %w", err)
 	}
 	_, err := u.update(named, false)
@@ -114,7 +114,7 @@ func (u *Set) SetNamed(named map[string][]string, partial bool) error {
 	}
 	u.mu.RLock()
 	defer u.mu.RUnlock() // otherwise an older set could be saved last
-	return errors.Join(err, jsonfile.Save(u.cfg.Writer, u.cfg.File, u.named))
+	return errors.Join(err, u.cfg.Writer.WriteJSON(u.cfg.File, u.named))
 }
 
 func (u *Set) update(named map[string][]string, partial bool) (changed bool, err error) {

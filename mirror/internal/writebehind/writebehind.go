@@ -2,11 +2,12 @@
 // that is busy with blobs, that takes seconds.
 //
 // Readers get the new content at once. After a crash or a power failure, a file has the new content or an earlier one,
-// never a part.
+// never a part. Store.WriteFile of peer/store makes the opposite trade: its content survives a
+// crash at once, but a power failure may damage the file, and its sync queues behind blobs.
 package writebehind
 
 import (
-	"errors"
+	"encoding/json"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -56,6 +57,16 @@ func (f *Files) Write(name string, content []byte, written func() error) {
 	f.setLocked(name, &change{content: content, written: written})
 }
 
+// WriteJSON is Write for the JSON of v.
+func (f *Files) WriteJSON(name string, v any) error {
+	raw, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	f.Write(name, raw, nil)
+	return nil
+}
+
 // Read is os.ReadFile, but knows the changes that are not on the disk yet.
 func (f *Files) Read(name string) ([]byte, error) {
 	f.mu.Lock()
@@ -77,7 +88,7 @@ func (f *Files) Remove(name string) error {
 		f.setLocked(name, &change{removed: true})
 	}
 	f.mu.Unlock()
-	return f.apply(name, &change{removed: true})
+	return disk.Remove(name)
 }
 
 // Wait returns when nothing is left to write.
@@ -129,10 +140,7 @@ func (f *Files) writeQueue() {
 
 func (f *Files) apply(name string, c *change) error {
 	if c.removed {
-		if err := os.Remove(name); !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		return nil
+		return disk.Remove(name)
 	}
 	if err := f.write(name, c.content, 0o600); err != nil || c.written == nil {
 		return err

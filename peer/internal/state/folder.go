@@ -5,7 +5,6 @@ package state
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -70,10 +69,7 @@ func (s Folder) SaveDesired(models []wire.DesiredModel) error { return s.Save(de
 func (s Folder) Desired() ([]wire.DesiredModel, error) {
 	var models []wire.DesiredModel
 	err := s.Load(desiredFile, &models)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	return models, err
+	return models, disk.IgnoreMissing(err)
 }
 
 // Volume is a model that a Pod has mounted.
@@ -140,10 +136,7 @@ func (s Folder) SaveImage(reference string, img *image.Image) error {
 			oldest = info
 		}
 	}
-	if err := os.Remove(filepath.Join(dir, oldest.Name())); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil // another task has removed it
+	return disk.Remove(filepath.Join(dir, oldest.Name())) // another task may have removed it
 }
 
 // Image returns the image that reference named when it was last resolved.
@@ -197,10 +190,7 @@ func (s Folder) remove(name string) error {
 	if s.Dir == "" {
 		return nil
 	}
-	if err := os.Remove(filepath.Join(s.Dir, name)); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
+	return disk.Remove(filepath.Join(s.Dir, name))
 }
 
 // Load reads a JSON file. The error is fs.ErrNotExist if there is none.
@@ -208,14 +198,7 @@ func (s Folder) Load(name string, into any) error {
 	if s.Dir == "" {
 		return fs.ErrNotExist
 	}
-	raw, err := os.ReadFile(filepath.Join(s.Dir, name))
-	if err != nil {
-		return err
-	}
-	if err := json.Unmarshal(raw, into); err != nil {
-		return fmt.Errorf("%s: %w", filepath.Join(s.Dir, name), err)
-	}
-	return nil
+	return disk.ReadJSON(filepath.Join(s.Dir, name), into)
 }
 
 // Save replaces the file. It does not wait for the disk: after a power failure, the node asks the tracker and the
