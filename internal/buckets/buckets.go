@@ -71,8 +71,6 @@ func (c Client) Send(ctx context.Context, method, address string, header map[str
 	if err != nil {
 		return nil, err
 	}
-	r.Header.Set("Accept-Encoding", "identity") // a compressed answer would have another length
-	r.Header.Set("User-Agent", "shoal")
 	for name, value := range header {
 		r.Header.Set(name, value)
 	}
@@ -92,6 +90,9 @@ func (c Client) signAndSend(r *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 	}
+	// These headers are set after signing, because some proxies change them.
+	r.Header.Set("Accept-Encoding", "identity") // a compressed answer would have another length
+	r.Header.Set("User-Agent", "shoal")
 	answer, err := c.http.Do(r)
 	if failed, ok := errors.AsType[*url.Error](err); ok {
 		failed.URL = address // Sign may have added a signature

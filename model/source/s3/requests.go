@@ -19,13 +19,14 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 
+	"github.com/shoal-project/shoal/internal/buckets"
 	"github.com/shoal-project/shoal/internal/buckets/notfile"
 	"github.com/shoal-project/shoal/model/source/bucket"
 )
 
 // requests sends requests to one bucket. It implements bucket.Requests.
 type requests struct {
-	client      *http.Client
+	client      buckets.Client
 	signer      *v4.Signer
 	credentials func(context.Context, *url.URL) (bucket.Credentials, error) // nil: requests are not signed
 	bucket      string
@@ -54,7 +55,7 @@ type place struct {
 var isRegion = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?$`)
 
 // Close implements bucket.Requests.
-func (r *requests) Close() { r.client.CloseIdleConnections() }
+func (r *requests) Close() { r.client.Close() }
 
 // List implements bucket.Requests.
 func (r *requests) List(ctx context.Context, prefix, token string) ([]bucket.Object, string, error) {
@@ -144,7 +145,9 @@ func (r *requests) sendRequest(ctx context.Context, method, key string, query ur
 		at := r.at
 		r.mu.Unlock()
 		answer, err := r.sendTo(ctx, at, method, key, query, header)
-		if refused, ok := errors.AsType[*bucket.Refusal](err); !ok || !r.correctPlace(at, refused) {
+		refused, ok := errors.AsType[*bucket.Refusal](err)
+		again := ok && r.correctPlace(at, refused)
+		if !again {
 			return answer, err
 		}
 	}
@@ -194,7 +197,7 @@ func (r *requests) url(at place, key string) *url.URL {
 	u.Path += "/" + key
 	// All characters that could have a meaning for a server are escaped, because the path is signed
 	// in this form.
-	u.RawPath = strings.NewReplacer("+", "%20", "%2F", "/").Replace(url.QueryEscape(u.Path))
+	u.RawPath = strings.ReplaceAll(buckets.Escape(u.Path), "%2F", "/")
 	return u
 }
 
@@ -203,31 +206,23 @@ const noBody = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855
 
 func (r *requests) sendTo(ctx context.Context, at place, method, key string, query url.Values, header map[string]string) (*http.Response, error) {
 	u := r.url(at, key)
-	u.RawQuery = strings.ReplaceAll(query.Encode(), "+", "%20")
-	req, err := http.NewRequestWithContext(ctx, method, u.String(), nil)
-	if err != nil {
-		return nil, err
-	}
-	for name, value := range header {
-		req.Header.Set(name, value)
-	}
+	u.RawQuery = buckets.Query(query)
+	client := r.client
 	if r.credentials != nil {
-		c, err := r.credentials(ctx, u)
-		if err == nil {
-			err = c.Check(time.Now())
-		}
-		if err != nil {
-			return nil, err
-		}
-		req.Header.Set("X-Amz-Content-Sha256", noBody)
-		key := aws.Credentials{AccessKeyID: c.AccessKeyID, SecretAccessKey: c.AccessKeySecret, SessionToken: c.SecurityToken}
-		if err := r.signer.SignHTTP(ctx, key, req, noBody, "s3", at.region, time.Now()); err != nil {
-			return nil, err
-		}
+		client.Sign = func(req *http.Request) error { return r.sign(ctx, req, at.region) }
 	}
-	// These headers are set after signing, because some proxies change them. Without "identity",
-	// the answer could be compressed and have another length.
-	req.Header.Set("Accept-Encoding", "identity")
-	req.Header.Set("User-Agent", "shoal")
-	return r.client.Do(req)
+	return client.Send(ctx, method, u.String(), header)
+}
+
+func (r *requests) sign(ctx context.Context, req *http.Request, region string) error {
+	c, err := r.credentials(ctx, req.URL)
+	if err == nil {
+		err = c.Check(time.Now())
+	}
+	if err != nil {
+		return err
+	}
+	req.Header.Set("X-Amz-Content-Sha256", noBody)
+	key := aws.Credentials{AccessKeyID: c.AccessKeyID, SecretAccessKey: c.AccessKeySecret, SessionToken: c.SecurityToken}
+	return r.signer.SignHTTP(ctx, key, req, noBody, "s3", region, time.Now())
 }

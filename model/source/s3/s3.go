@@ -22,7 +22,6 @@ import (
 	"github.com/shoal-project/shoal/internal/buckets/optionalrole"
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/model/source/bucket"
-	"github.com/shoal-project/shoal/model/source/remote"
 )
 
 // Config says which objects are the model. Bucket is required.
@@ -69,10 +68,7 @@ func New(cfg Config) (*bucket.Source, error) {
 		}
 		r.credentials = func(context.Context, *url.URL) (bucket.Credentials, error) { return cfg.Credentials() }
 	}
-	if cfg.Transport == nil {
-		cfg.Transport = remote.Transport()
-	}
-	r.client = &http.Client{Transport: bucket.Transport{Base: cfg.Transport}}
+	r.client = buckets.NewClient(cfg.Transport)
 	at := r.url(r.at, "")
 	s, err := bucket.New(cfg.Config, bucket.Store{
 		Scheme: "s3", Endpoint: at.Scheme + "://" + at.Host, ListRight: "s3:ListBucket", GetRight: "s3:GetObject",
