@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"strings"
 )
 
 // folder holds the subfolders that have been created in a folder, by name.
@@ -31,7 +32,7 @@ func (u *unpacker) makeFolder(above folder, name string) (folder, error) {
 		return nil, err
 	}
 	made := folder{}
-	above[path.Base(name)] = made
+	above[strings.Clone(path.Base(name))] = made // name would keep its whole tar header in memory
 	return made, u.root.Mkdir(name, 0o755)
 }
 

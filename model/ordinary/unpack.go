@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/stream"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/tarscan"
 )
 
 // Options limit what Unpack does. Zero values mean the defaults.
@@ -48,8 +49,6 @@ const (
 	// meanNameBytes limits the average length of the names of files and folders, because names are
 	// kept in memory.
 	meanNameBytes = 32
-	// meanHeaderBytes limits the average length of a file's tar headers.
-	meanHeaderBytes = 4096
 )
 
 // Unpack writes the files of an image into dir, which must be empty. Files get mode 0444 or 0555,
@@ -76,7 +75,8 @@ func Unpack(ctx context.Context, dir string, image *Image, open func(Layer) (io.
 	}
 	u := &unpacker{
 		root: root, image: image, opts: opts, buf: make([]byte, 1<<20), folders: folder{}, seed: maphash.MakeSeed(),
-		spareBytes: int64(opts.MaxFiles) * meanHeaderBytes, ofThisLayer: map[uint64]bool{},
+		budget:      tarscan.NewBudget(MaxUnpacked(image.Size()), int64(opts.MaxFiles)),
+		ofThisLayer: map[uint64]bool{},
 	}
 	for _, l := range image.Layers {
 		if err := u.unpackLayer(ctx, l, open); err != nil {
@@ -98,31 +98,13 @@ type unpacker struct {
 	count     int
 	nameBytes int    // total length of the names so far
 	folders   folder // the target folder
-	// spareBytes is the remaining budget for tar bytes that are not file content: headers, padding, and files that are
-	// left out.
-	spareBytes int64
+	budget    *tarscan.Budget
 
 	// ofThisLayer holds the paths that the current layer has added, which its whiteouts do not delete. cleared
 	// holds the folders that have nothing left from earlier layers. Both are keyed by hashPath.
 	ofThisLayer map[uint64]bool
 	cleared     map[uint64]bool
 	seed        maphash.Seed
-}
-
-// meter reads a tar and counts its bytes. See unpacker.spareBytes.
-type meter struct {
-	io.Reader
-	u *unpacker
-}
-
-// Read implements io.Reader.
-func (m meter) Read(p []byte) (int, error) {
-	if m.u.spareBytes < 0 {
-		return 0, errors.New("has too many bytes that belong to no file")
-	}
-	n, err := m.Reader.Read(p)
-	m.u.spareBytes -= int64(n)
-	return n, err
 }
 
 func (u *unpacker) unpackLayer(ctx context.Context, l Layer, open func(Layer) (io.ReadCloser, error)) error {
@@ -140,14 +122,14 @@ func (u *unpacker) unpackLayer(ctx context.Context, l Layer, open func(Layer) (i
 	}
 	defer closer()
 	u.ofThisLayer, u.cleared = map[uint64]bool{}, map[uint64]bool{}
-	archive := tar.NewReader(meter{plain, u})
+	archive := tarscan.NewReader(plain, u.budget)
 	for {
 		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
 		if err != nil {
-			return fmt.Errorf("tar: %w", err)
+			return err
 		}
 		h.Name = l.PathInImage(h.Name)
 		if h.Typeflag == tar.TypeLink {
@@ -165,10 +147,12 @@ func (u *unpacker) unpackLayer(ctx context.Context, l Layer, open func(Layer) (i
 
 // countName counts a file or folder, and returns an error if there are too many.
 func (u *unpacker) countName(name string) error {
-	if u.count++; u.count > u.opts.MaxFiles {
+	u.count++
+	u.nameBytes += len(name)
+	if u.count > u.opts.MaxFiles {
 		return fmt.Errorf("the image has more than %d files and folders", u.opts.MaxFiles)
 	}
-	if u.nameBytes += len(name); u.nameBytes > meanNameBytes*u.opts.MaxFiles {
+	if u.nameBytes > meanNameBytes*u.opts.MaxFiles {
 		return fmt.Errorf("the names in the image have more than %d bytes together", meanNameBytes*u.opts.MaxFiles)
 	}
 	return nil
@@ -287,7 +271,6 @@ func (u *unpacker) writeFile(name string, mode fs.FileMode, size int64, from io.
 	if size < 0 || size > u.opts.MaxBytes-u.written {
 		return fmt.Errorf("has %d bytes; the files may have %d in all, and %d are written", size, u.opts.MaxBytes, u.written)
 	}
-	u.spareBytes += size
 	f, err := u.root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode|0o200)
 	if err != nil {
 		return err

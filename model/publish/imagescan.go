@@ -4,7 +4,6 @@ import (
 	"archive/tar"
 	"bufio"
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -17,6 +16,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/tarscan"
 	"github.com/shoal-project/shoal/model/internal/weights"
 	"github.com/shoal-project/shoal/model/ordinary"
 )
@@ -109,16 +109,11 @@ func (a *ImageSource) scanLayer(ctx context.Context, l *imageLayer) error {
 		return err
 	}
 	defer closePlain()
-	plain = a.growth.meter(plain)
-	counted := &countingReader{r: plain}
-	buf := make([]byte, copyBuffer)
-	if err := a.scanTar(l, counted, buf); err != nil {
+	if err := a.scanTar(l, tarscan.NewReader(plain, a.budget)); err != nil {
 		return err
 	}
-	for _, rest := range []io.Reader{plain, body} { // the digest includes what follows the tar
-		if _, err := io.CopyBuffer(struct{ io.Writer }{io.Discard}, struct{ io.Reader }{rest}, buf); err != nil {
-			return err
-		}
+	if _, err := io.Copy(io.Discard, body); err != nil { // the digest includes what follows the tar
+		return err
 	}
 	if got := digest.NewDigest(digest.SHA256, whole); got != l.Digest {
 		return fmt.Errorf("the bytes that arrived are %s", got)
@@ -126,19 +121,18 @@ func (a *ImageSource) scanLayer(ctx context.Context, l *imageLayer) error {
 	return nil
 }
 
-func (a *ImageSource) scanTar(l *imageLayer, r *countingReader, buf []byte) error {
-	archive := tar.NewReader(r)
+func (a *ImageSource) scanTar(l *imageLayer, archive *tarscan.Reader) error {
+	buf := make([]byte, copyBuffer)
 	for {
 		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
-			return nil
+			return archive.SkipRest()
 		}
 		if err != nil {
-			return fmt.Errorf("tar: %w", err)
+			return err
 		}
-		// The name can be a part of a header of 1 MiB, which it would keep in memory.
 		name := strings.Clone(path.Clean(l.PathInImage(h.Name)))
-		if err := cmp.Or(a.admit(name), a.growth.addFile(h)); err != nil {
+		if err := a.admit(name); err != nil {
 			return err
 		}
 		switch h.Typeflag {
@@ -146,7 +140,7 @@ func (a *ImageSource) scanTar(l *imageLayer, r *countingReader, buf []byte) erro
 		case tar.TypeDir:
 			a.addFolder(name)
 		case tar.TypeReg:
-			f := imageFile{layer: l, offset: r.n, size: h.Size}
+			f := imageFile{layer: l, offset: archive.Offset(), size: h.Size}
 			if err := a.scanFile(&f, h, archive, buf); err != nil {
 				return fmt.Errorf("%q: %w", name, err)
 			}
@@ -184,7 +178,8 @@ func (a *ImageSource) scanFile(f *imageFile, h *tar.Header, r io.Reader, buf []b
 	if err := copyExactly(into, r, h.Size-body.n, buf); err != nil {
 		return err
 	}
-	if f.sum = sum.Digest(); content != nil {
+	f.sum = sum.Digest()
+	if content != nil {
 		f.content = content.Bytes()
 	}
 	return nil

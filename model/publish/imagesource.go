@@ -16,6 +16,7 @@ import (
 
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/internal/choice"
+	"github.com/shoal-project/shoal/model/internal/tarscan"
 	"github.com/shoal-project/shoal/model/internal/weights"
 	"github.com/shoal-project/shoal/model/ordinary"
 )
@@ -29,7 +30,7 @@ type ImageSource struct {
 	image     *ordinary.Image
 	rules     model.Rules
 	windows   *semaphore.Weighted // memory of the decompressors of List
-	growth    *growth             // of the tars of List
+	budget    *tarscan.Budget     // of the tars of List
 	wasPacked bool
 
 	mu          sync.Mutex
@@ -178,9 +179,10 @@ func (a *ImageSource) tarBytes() (sum int64) {
 // List implements Source.
 func (a *ImageSource) List(ctx context.Context) ([]model.File, error) {
 	a.files, a.memoryUsed = map[string]imageFile{}, 0
-	a.choice, a.toolFiles, a.growth = choice.ForImage(a.rules), nil, newGrowth(a.tarBytes())
+	a.choice, a.toolFiles = choice.ForImage(a.rules), nil
+	a.budget = newTarBudget(a.tarBytes())
 	if a.wasPacked {
-		a.growth.limit = math.MaxInt64
+		a.budget = tarscan.NewBudget(math.MaxInt64, math.MaxInt64)
 	}
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(parallelOr(0))

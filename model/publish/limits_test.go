@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/internal/choice"
+	"github.com/shoal-project/shoal/model/internal/tarscan"
 	"github.com/shoal-project/shoal/model/ordinary"
 )
 
@@ -29,9 +31,9 @@ func headersOf(t testing.TB, headers ...tar.Header) []byte {
 
 // scanBytes lists a tar as the layer of an image that may expand to limit bytes.
 func scanBytes(content []byte, limit int64) (*ImageSource, error) {
-	a := &ImageSource{files: map[string]imageFile{}, choice: choice.ForImage(0), growth: &growth{limit: limit}}
-	r := &countingReader{r: a.growth.meter(bytes.NewReader(content))}
-	return a, a.scanTar(&imageLayer{Layer: ordinary.Layer{Encoding: ordinary.Tar}}, r, make([]byte, 4096))
+	a := &ImageSource{files: map[string]imageFile{}, choice: choice.ForImage(0)}
+	r := tarscan.NewReader(bytes.NewReader(content), tarscan.NewBudget(limit, maxFiles))
+	return a, a.scanTar(&imageLayer{Layer: ordinary.Layer{Encoding: ordinary.Tar}}, r)
 }
 
 func TestTarsPastTheirLimits(t *testing.T) {
@@ -46,7 +48,8 @@ func TestTarsPastTheirLimits(t *testing.T) {
 		}
 	}
 	huge := bytes.NewReader(headersOf(t, tar.Header{Name: "zeros", Size: 2 << 30}))
-	if _, err := parseLayerTar(huge, newGrowth(1<<20)); err == nil || !strings.Contains(err.Error(), "expands") {
+	_, err := parseLayerTar(huge, newTarBudget(1<<20))
+	if err == nil || errors.Is(err, errOtherTar) || !strings.Contains(err.Error(), "expands") {
 		t.Errorf("restoring a layer: %v", err)
 	}
 }
@@ -62,7 +65,7 @@ func FuzzScanTar(f *testing.F) {
 				t.Errorf("%q of %d bytes is listed", name, file.size)
 			}
 		}
-		if l, err := parseLayerTar(bytes.NewReader(content), &growth{limit: limit}); err == nil && l.Size != int64(len(content)) {
+		if l, err := parseLayerTar(bytes.NewReader(content), tarscan.NewBudget(limit, maxFiles)); err == nil && l.Size != int64(len(content)) {
 			t.Errorf("a layer of %d bytes from %d", l.Size, len(content))
 		}
 	})

@@ -1,17 +1,17 @@
 package publish
 
 import (
-	"archive/tar"
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"hash"
 	"io"
 	"strings"
 
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/tarscan"
+	"github.com/shoal-project/shoal/model/ordinary"
 )
 
 // errOtherTar means that Shoal did not pack a layer.
@@ -20,19 +20,27 @@ var errOtherTar = errors.New("it is not a tar as Shoal packs it")
 // maxFiles is the highest number of files of a layer. The file table has no room for more.
 const maxFiles = model.MaxTable / 128
 
+// newTarBudget returns the budget for layers of this size.
+func newTarBudget(layerBytes int64) *tarscan.Budget {
+	return tarscan.NewBudget(ordinary.MaxUnpacked(layerBytes), maxFiles)
+}
+
 // parseLayerTar reads the tar of a layer and returns its files with their digests. The error is
 // errOtherTar if a header or the padding differs from what Shoal writes.
-func parseLayerTar(r io.Reader, limit *growth) (model.Layer, error) {
-	skeleton := &skeletonHash{r: limit.meter(r), sum: sha256.New()}
-	archive := tar.NewReader(skeleton)
+func parseLayerTar(r io.Reader, budget *tarscan.Budget) (model.Layer, error) {
+	skeleton := sha256.New()
+	archive := tarscan.NewReader(r, budget)
+	archive.Skipped = skeleton
 	var files []model.File
 	var sums []digest.Digest
 	buf := make([]byte, copyBuffer)
 	for {
-		skeleton.on = true
 		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
 			break
+		}
+		if errors.Is(err, tarscan.ErrExpands) {
+			return model.Layer{}, err
 		}
 		if err != nil {
 			return model.Layer{}, fmt.Errorf("%w (%w)", errOtherTar, err)
@@ -43,10 +51,6 @@ func parseLayerTar(r io.Reader, limit *growth) (model.Layer, error) {
 		if err := model.CheckPath(h.Name); err != nil {
 			return model.Layer{}, fmt.Errorf("%w (%w)", errOtherTar, err)
 		}
-		if err := limit.addFile(h); err != nil {
-			return model.Layer{}, err
-		}
-		skeleton.on = false
 		sum := digest.SHA256.Digester()
 		if err := copyExactly(sum.Hash(), archive, h.Size, buf); err != nil {
 			return model.Layer{}, err
@@ -54,7 +58,7 @@ func parseLayerTar(r io.Reader, limit *growth) (model.Layer, error) {
 		files = append(files, model.File{Path: strings.Clone(h.Name), Size: h.Size, Executable: h.Mode&0o111 != 0})
 		sums = append(sums, sum.Digest())
 	}
-	if _, err := io.CopyBuffer(io.Discard, struct{ io.Reader }{skeleton}, buf); err != nil {
+	if err := archive.SkipRest(); err != nil {
 		return model.Layer{}, err
 	}
 	layer, err := model.NewLayer(files)
@@ -63,27 +67,11 @@ func parseLayerTar(r io.Reader, limit *growth) (model.Layer, error) {
 	}
 	want := sha256.New()
 	_ = layer.Skeleton(func(_ int64, b []byte) error { want.Write(b); return nil })
-	if [32]byte(want.Sum(nil)) != [32]byte(skeleton.sum.Sum(nil)) {
+	if [32]byte(want.Sum(nil)) != [32]byte(skeleton.Sum(nil)) {
 		return model.Layer{}, errOtherTar
 	}
 	for i := range layer.Files {
 		layer.Files[i].SHA256 = sums[i]
 	}
 	return layer, nil
-}
-
-// skeletonHash hashes what is read while the field `on` is true.
-type skeletonHash struct {
-	r   io.Reader
-	sum hash.Hash
-	on  bool
-}
-
-// Read implements io.Reader.
-func (s *skeletonHash) Read(b []byte) (int, error) {
-	n, err := s.r.Read(b)
-	if s.on {
-		s.sum.Write(b[:n])
-	}
-	return n, err
 }

@@ -176,7 +176,7 @@ func (s *restoredStream) openLayer(ctx context.Context, encoding ordinary.Encodi
 	var tar *io.PipeReader
 	tar, s.toParser = io.Pipe()
 	s.parsing.Go(func() (err error) {
-		s.layer, err = parseLayerTar(tar, newGrowth(desc.Size))
+		s.layer, err = parseLayerTar(tar, newTarBudget(desc.Size))
 		tar.CloseWithError(err)
 		return err
 	})
