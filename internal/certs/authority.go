@@ -14,7 +14,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math/big"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -41,11 +40,11 @@ type Authority struct {
 
 // NewAuthority creates an authority.
 func NewAuthority() (*Authority, error) {
+	return newAuthority(newTemplate("Shoal certificate authority", skew, caLife))
+}
+
+func newAuthority(template *x509.Certificate) (*Authority, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return nil, err
-	}
-	template, err := newTemplate(pkix.Name{CommonName: "Shoal certificate authority"}, caLife)
 	if err != nil {
 		return nil, err
 	}
@@ -102,12 +101,8 @@ func (a *Authority) Expiry() time.Time { return a.cert.NotAfter }
 
 // Sign returns a certificate in PEM for identity id and a public key. life is the certificate's lifetime.
 func (a *Authority) Sign(id Identity, key crypto.PublicKey, life time.Duration) ([]byte, error) {
-	template, err := newTemplate(pkix.Name{CommonName: string(id.Role)}, life)
-	if err != nil {
-		return nil, err
-	}
+	template := newTemplate(string(id.Role), skew, life)
 	template.URIs = []*url.URL{id.uri()}
-	template.KeyUsage = x509.KeyUsageDigitalSignature
 	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
 	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, key, a.key)
 	if err != nil {
@@ -184,16 +179,16 @@ func writeBundle(dir string, authorities, cert []byte, key crypto.Signer) error 
 	)
 }
 
-func newTemplate(name pkix.Name, life time.Duration) (*x509.Certificate, error) {
-	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
-	if err != nil {
-		return nil, err
-	}
+// newTemplate leaves out the serial number, so that package x509 chooses a random one.
+func newTemplate(name string, backdated, life time.Duration) *x509.Certificate {
 	now := time.Now()
-	return &x509.Certificate{SerialNumber: serial, Subject: name, NotBefore: now.Add(-skew), NotAfter: now.Add(life)}, nil
+	return &x509.Certificate{
+		Subject: pkix.Name{CommonName: name}, KeyUsage: x509.KeyUsageDigitalSignature,
+		NotBefore: now.Add(-backdated), NotAfter: now.Add(life),
+	}
 }
 
-func keyPEM(key crypto.Signer) ([]byte, error) {
+func keyPEM(key crypto.PrivateKey) ([]byte, error) {
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	return pemBlock("PRIVATE KEY", der), err
 }
