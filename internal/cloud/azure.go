@@ -7,12 +7,14 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore/policy"
 	"github.com/Azure/azure-sdk-for-go/sdk/azidentity"
 	"golang.org/x/oauth2"
+
+	"github.com/shoal-project/shoal/internal/cloud/tokencache"
 )
 
 // Azure is the credential chain of Azure: a service principal in the environment, workload identity,
 // the machine's managed identity, and the login of az. Its Keys have only a Token. The zero value is
 // ready, and safe for concurrent use.
-type Azure struct{ tokenCache }
+type Azure struct{ tokencache.Cache }
 
 func (*Azure) configured(context.Context) bool {
 	// Without all of these, the chain would go on to the machine's identity.
@@ -20,7 +22,9 @@ func (*Azure) configured(context.Context) bool {
 	return isSet("TENANT_ID") && isSet("CLIENT_ID") && (isSet("FEDERATED_TOKEN_FILE") || isSet("CLIENT_SECRET"))
 }
 
-func (a *Azure) keys(ctx context.Context) (Keys, error) { return a.get(ctx, azureToken) }
+func (a *Azure) keys(ctx context.Context) (Keys, error) {
+	return bearerKeys(ctx, &a.Cache, azureToken)
+}
 
 func azureToken(ctx context.Context) (*oauth2.Token, error) {
 	chain, err := azidentity.NewDefaultAzureCredential(&azidentity.DefaultAzureCredentialOptions{

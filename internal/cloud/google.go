@@ -18,6 +18,7 @@ import (
 	"golang.org/x/oauth2/google"
 	"golang.org/x/oauth2/jwt"
 
+	"github.com/shoal-project/shoal/internal/cloud/tokencache"
 	"github.com/shoal-project/shoal/internal/userinput"
 )
 
@@ -33,7 +34,7 @@ const (
 // and the metadata service, which also serves Workload Identity. Its Keys have only a Token. The zero
 // value is ready, and safe for concurrent use.
 type Google struct {
-	tokenCache
+	tokencache.Cache
 	readKey func() (GoogleKey, error) // replaces the chain, unless it is nil
 }
 
@@ -42,11 +43,11 @@ func (g *Google) configured(context.Context) bool { return g.readKey != nil || g
 func (g *Google) keys(ctx context.Context) (Keys, error) {
 	switch {
 	case g.readKey != nil:
-		return g.get(ctx, g.keyToken)
+		return bearerKeys(ctx, &g.Cache, g.keyToken)
 	case g.configured(ctx):
-		return g.get(ctx, googleFileToken)
+		return bearerKeys(ctx, &g.Cache, googleFileToken)
 	}
-	return g.get(ctx, googleMachineToken)
+	return bearerKeys(ctx, &g.Cache, googleMachineToken)
 }
 
 func (*Google) ownsBucketHost(host string) bool { return gcsHost.MatchString(host) }

@@ -72,8 +72,8 @@ func (r *Role) Keys(ctx context.Context, u *url.URL) (Keys, error) {
 
 // Forget drops a bearer token that a store has refused.
 func (r *Role) Forget(token string) {
-	if cache, ok := r.chain.(interface{ forget(token string) }); ok {
-		cache.forget(token)
+	if cache, ok := r.chain.(interface{ Forget(token string) }); ok {
+		cache.Forget(token)
 	}
 }
 

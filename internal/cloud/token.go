@@ -6,11 +6,11 @@ import (
 	"net/http"
 	"regexp"
 	"strings"
-	"sync"
 	"time"
 
 	"golang.org/x/oauth2"
 
+	"github.com/shoal-project/shoal/internal/cloud/tokencache"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
@@ -20,44 +20,30 @@ const (
 	renewTokenBefore = 3 * time.Minute
 	// renewPause follows a renewal that has failed while the old token is valid.
 	renewPause = 20 * time.Second
+	// tokenMargin keeps a token from expiring on its way.
+	tokenMargin = 20 * time.Second
 )
 
-// tokenCache shares one bearer token among concurrent requests.
-type tokenCache struct {
-	mu      sync.Mutex
-	token   oauth2.Token
-	renewAt time.Time
+// bearerKeys returns the token in a cache. It calls fetch shortly before the token expires.
+func bearerKeys(ctx context.Context, cache *tokencache.Cache, fetch fetchBearer) (Keys, error) {
+	token, err := cache.Get(ctx, tokencache.Issuer{
+		Fetch: fetch.token,
+		// Without a token, the requests to the bucket fail, and have pauses of their own.
+		Pause: func(_ int, left time.Duration) time.Duration { return min(renewPause, left) },
+	})
+	return Keys{Token: token.Secret}, err
 }
 
-// get returns the token. It calls fetch shortly before the token expires.
-func (c *tokenCache) get(ctx context.Context, fetch func(context.Context) (*oauth2.Token, error)) (Keys, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if err := ctx.Err(); err != nil {
-		return Keys{}, err
-	}
-	if !time.Now().Before(c.renewAt) {
-		ctx, cancel := context.WithTimeout(ctx, 2*requestTime) // a token can take several requests
-		defer cancel()
-		switch token, err := fetch(context.WithValue(ctx, oauth2.HTTPClient, tokenClient())); {
-		case err == nil:
-			c.token, c.renewAt = *token, token.Expiry.Add(-renewTokenBefore)
-		case time.Until(c.token.Expiry) > renewPause:
-			c.renewAt = time.Now().Add(renewPause)
-		default: // the libraries quote whole answers
-			return Keys{}, fmt.Errorf("%.800s", strings.Join(strings.Fields(err.Error()), " "))
-		}
-	}
-	return Keys{Token: c.token.AccessToken}, nil
-}
+type fetchBearer func(context.Context) (*oauth2.Token, error)
 
-// forget makes get fetch another token, unless it has done so already.
-func (c *tokenCache) forget(token string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.token.AccessToken == token {
-		c.token, c.renewAt = oauth2.Token{}, time.Time{}
+func (fetch fetchBearer) token(ctx context.Context) (tokencache.Token, error) {
+	t, err := fetch(context.WithValue(ctx, oauth2.HTTPClient, tokenClient()))
+	if err != nil { // the libraries quote whole answers
+		return tokencache.Token{}, fmt.Errorf("%.800s", strings.Join(strings.Fields(err.Error()), " "))
 	}
+	return tokencache.Token{
+		Secret: t.AccessToken, Renew: t.Expiry.Add(-renewTokenBefore), Ends: t.Expiry.Add(-tokenMargin),
+	}, nil
 }
 
 // outage matches the errors of a service that is busy or away. Most libraries of the clouds keep

@@ -1,14 +1,10 @@
 package acr
 
 import (
-	"errors"
 	"fmt"
 	"net/http"
 	"strings"
 )
-
-// ErrClosed means that the Login was closed.
-var ErrClosed = errors.New("the login is closed")
 
 // Error says why there are no temporary credentials, and what to do.
 type Error struct {

@@ -19,12 +19,12 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/internal/cloud/tokencache"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
@@ -78,8 +78,6 @@ func (c *Config) check() error {
 const (
 	// tries is the maximum number of attempts before callers get an error. Only temporary failures are retried.
 	tries = 3
-	// requestTime limits all these tries together.
-	requestTime = 20 * time.Second
 	// maxPause is the longest pause after failures. It is short, because somebody may have corrected the permissions.
 	maxPause = time.Minute
 )
@@ -89,31 +87,7 @@ type Login struct {
 	cfg      Config
 	renewals *prometheus.CounterVec // by result
 	expires  prometheus.Gauge       // Unix time
-
-	mu       sync.Mutex
-	token    token     // the latest one
-	renewal  *renewal  // nil if none is running
-	lastErr  error     // of the last renewal; nil after a success
-	failures int       // in a row
-	next     time.Time // no renewal starts before this time
-	closed   bool
-	running  sync.WaitGroup // the renewal
-}
-
-// token has temporary credentials. Using the token after token.renew starts a renewal. The token is not used after
-// token.ends.
-type token struct {
-	user, password string
-	renew, ends    time.Time
-}
-
-// renewal is a running request for new credentials. All callers wait for the same one. token and err are set when
-// done is closed.
-type renewal struct {
-	done   chan struct{}
-	cancel context.CancelFunc
-	token  token
-	err    error
+	cache    tokencache.Cache
 }
 
 // New returns a Login. It sends no request before credentials are needed. Call Close at the end.
@@ -146,113 +120,58 @@ func New(cfg Config) (*Login, error) {
 }
 
 // Close cancels a running renewal, and waits until it has ended.
-func (l *Login) Close() {
-	l.mu.Lock()
-	l.closed = true
-	if l.renewal != nil {
-		l.renewal.cancel()
-	}
-	l.mu.Unlock()
-	l.running.Wait()
-}
+func (l *Login) Close() { l.cache.Close() }
 
 // For returns a function that finds the credentials for the registry at host[:port], and none for other hosts. Its
-// errors are *Error, ErrClosed, or the error of the caller's context.
+// errors are *Error, tokencache.ErrClosed, or the error of the caller's context.
 func (l *Login) For(host string) auth.CredentialFunc {
 	return func(ctx context.Context, asked string) (auth.Credential, error) {
 		if !strings.EqualFold(asked, host) {
 			return auth.EmptyCredential, nil
 		}
-		t, err := l.validToken(ctx)
+		t, err := l.cache.Get(ctx, tokencache.Issuer{
+			Fetch: l.renew,
+			Pause: func(failures int, _ time.Duration) time.Duration { return pauseAfter(failures) },
+		})
 		if err != nil {
 			return auth.EmptyCredential, err
 		}
-		return auth.Credential{Username: t.user, Password: t.password}, nil
+		return auth.Credential{Username: t.User, Password: t.Secret}, nil
 	}
 }
 
-// validToken returns a valid token. If the latest one is still valid, it does not wait for a renewal.
-func (l *Login) validToken(ctx context.Context) (token, error) {
-	l.mu.Lock()
-	now := time.Now()
-	valid := now.Before(l.token.ends)
-	pausing := now.Before(l.next) // after a failure
-	switch {
-	case valid && (now.Before(l.token.renew) || pausing || l.closed):
-		defer l.mu.Unlock()
-		return l.token, nil
-	case l.closed:
-		defer l.mu.Unlock()
-		return token{}, ErrClosed
-	case pausing:
-		defer l.mu.Unlock()
-		return token{}, l.lastErr
+// renew is requestToken with metrics.
+func (l *Login) renew(ctx context.Context) (tokencache.Token, error) {
+	t, err := l.requestToken(ctx)
+	if err != nil {
+		l.renewals.WithLabelValues("error").Inc()
+		return t, err
 	}
-	if l.renewal == nil {
-		l.startRenewal(ctx)
-	}
-	t, r := l.token, l.renewal
-	l.mu.Unlock()
-	if valid {
-		return t, nil
-	}
-	select {
-	case <-r.done:
-		return r.token, r.err
-	case <-ctx.Done():
-		return token{}, context.Cause(ctx)
-	}
-}
-
-// startRenewal starts a renewal. The renewal continues even if the caller's context ends, because other callers may be
-// waiting for it. l.mu is held.
-func (l *Login) startRenewal(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTime)
-	r := &renewal{done: make(chan struct{}), cancel: cancel}
-	l.renewal = r
-	l.running.Go(func() {
-		defer cancel()
-		t, err := l.requestToken(ctx)
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		if err != nil && l.closed {
-			err = ErrClosed
-		}
-		r.token, r.err = t, err
-		l.renewal, l.lastErr = nil, err
-		if err != nil {
-			l.next = time.Now().Add(pauseAfter(l.failures))
-			l.failures++
-			l.renewals.WithLabelValues("error").Inc()
-		} else {
-			l.token, l.failures, l.next = t, 0, time.Time{}
-			l.renewals.WithLabelValues("ok").Inc()
-			l.expires.Set(float64(t.ends.Unix()))
-		}
-		close(r.done)
-	})
+	l.renewals.WithLabelValues("ok").Inc()
+	l.expires.Set(float64(t.Ends.Unix()))
+	return t, nil
 }
 
 // requestToken requests new credentials. It retries temporary failures.
-func (l *Login) requestToken(ctx context.Context) (token, error) {
+func (l *Login) requestToken(ctx context.Context) (tokencache.Token, error) {
 	for try := 0; ; try++ {
 		keys, err := l.cfg.Keys(ctx)
 		if err != nil {
-			return token{}, &Error{Instance: l.cfg.InstanceID, Region: l.cfg.Region, Err: err}
+			return tokencache.Token{}, &Error{Instance: l.cfg.InstanceID, Region: l.cfg.Region, Err: err}
 		}
 		if keys.From == "" {
 			keys.From = "the configuration"
 		}
 		t, life, err := l.callOpenAPI(ctx, keys)
 		if err == nil {
-			t.renew, t.ends = schedule(time.Now(), life, rand.Float64())
+			t.Renew, t.Ends = schedule(time.Now(), life, rand.Float64())
 			return t, nil
 		}
 		if e, ok := errors.AsType[*Error](err); !ok || !e.transient() || try+1 == tries {
-			return token{}, err
+			return tokencache.Token{}, err
 		}
 		if retry.Sleep(ctx, pauseAfter(try)/2) != nil {
-			return token{}, err
+			return tokencache.Token{}, err
 		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/cloud/acr"
+	"github.com/shoal-project/shoal/internal/cloud/tokencache"
 	"github.com/shoal-project/shoal/internal/testkit/acrtest"
 )
 
@@ -214,10 +215,10 @@ func TestClose(t *testing.T) {
 		}()
 		synctest.Wait()
 		go login.Close()
-		if err := <-failed; !errors.Is(err, acr.ErrClosed) {
+		if err := <-failed; !errors.Is(err, tokencache.ErrClosed) {
 			t.Errorf("error %v", err)
 		}
-		if _, err := login.For(host)(t.Context(), host); !errors.Is(err, acr.ErrClosed) {
+		if _, err := login.For(host)(t.Context(), host); !errors.Is(err, tokencache.ErrClosed) {
 			t.Errorf("afterwards: %v", err)
 		}
 	})

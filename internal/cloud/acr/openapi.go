@@ -11,6 +11,8 @@ import (
 	"net/http"
 	"net/url"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/cloud/tokencache"
 )
 
 // maxAnswer is the length limit of answers in bytes. Normal ones have about 2 KiB.
@@ -42,19 +44,19 @@ type answer struct {
 }
 
 // callOpenAPI requests credentials once. It returns for how long they are valid. Errors are of type *Error.
-func (l *Login) callOpenAPI(ctx context.Context, keys Keys) (token, time.Duration, error) {
+func (l *Login) callOpenAPI(ctx context.Context, keys Keys) (tokencache.Token, time.Duration, error) {
 	failed := &Error{Instance: l.cfg.InstanceID, Region: l.cfg.Region, Identity: keys.From}
 	begin := time.Now()
 	resp, err := l.sendTokenRequest(ctx, keys, begin)
 	if err != nil {
 		failed.Err = err
-		return token{}, 0, failed
+		return tokencache.Token{}, 0, failed
 	}
 	defer resp.Body.Close()
 	raw, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
 	if err != nil {
 		failed.Err = err
-		return token{}, 0, failed
+		return tokencache.Token{}, 0, failed
 	}
 	var a answer
 	notJSON := json.Unmarshal(raw, &a)
@@ -64,10 +66,10 @@ func (l *Login) callOpenAPI(ctx context.Context, keys Keys) (token, time.Duratio
 		if notJSON != nil || a.Code == "" {
 			failed.Code = http.StatusText(resp.StatusCode)
 		}
-		return token{}, 0, failed
+		return tokencache.Token{}, 0, failed
 	case notJSON != nil || a.User == "" || a.Password == "":
 		failed.Err = fmt.Errorf("request %q was answered without a user name and a password", a.RequestID)
-		return token{}, 0, failed
+		return tokencache.Token{}, 0, failed
 	}
 	// This machine's clock may be wrong. So the current time comes from the answer's Date header, if there is one. That
 	// header is truncated to whole seconds, so a second is added.
@@ -75,7 +77,7 @@ func (l *Login) callOpenAPI(ctx context.Context, keys Keys) (token, time.Duratio
 	if at, err := http.ParseTime(resp.Header.Get("Date")); err == nil {
 		now = at.Add(time.Second)
 	}
-	return token{user: a.User, password: a.Password}, time.UnixMilli(a.Expires).Sub(now), nil
+	return tokencache.Token{User: a.User, Secret: a.Password}, time.UnixMilli(a.Expires).Sub(now), nil
 }
 
 // sendTokenRequest sends a request for credentials that is signed with keys.
