@@ -30,6 +30,7 @@ import (
 	"github.com/shoal-project/shoal/controller/hub"
 	"github.com/shoal-project/shoal/controller/internal/byname"
 	"github.com/shoal-project/shoal/controller/internal/lostmirror"
+	"github.com/shoal-project/shoal/controller/internal/nodeserver"
 	"github.com/shoal-project/shoal/controller/internal/podcache"
 	"github.com/shoal-project/shoal/controller/member"
 	"github.com/shoal-project/shoal/controller/packing"
@@ -119,7 +120,7 @@ func Run(ctx context.Context, cfg Config) error {
 	if err := lostmirror.Add(mgr, mirrors); err != nil {
 		return err
 	}
-	nodes := &nodeview.Server{Namespace: cfg.Namespace, Cluster: cfg.Cluster, Version: cfg.Version}
+	nodes := &nodeserver.Server{Namespace: cfg.Namespace, Cluster: cfg.Cluster, Version: cfg.Version}
 	if cfg.Hub != nil {
 		if err := addHub(ctx, mgr, cfg, nodes); err != nil {
 			return err
@@ -192,7 +193,7 @@ func newManager(cfg Config) (ctrl.Manager, error) {
 }
 
 // addMember adds the loops of a member, and lets people see the nodes of this cluster.
-func addMember(ctx context.Context, mgr ctrl.Manager, cfg Config, nodes *nodeview.Server) error {
+func addMember(ctx context.Context, mgr ctrl.Manager, cfg Config, nodes *nodeserver.Server) error {
 	nodes.Own = nodeview.FromTracker(cfg.Member.Tracker)
 	nodes.Runtime = func(ctx context.Context, name string) string {
 		var node corev1.Node
@@ -226,7 +227,7 @@ func addMember(ctx context.Context, mgr ctrl.Manager, cfg Config, nodes *nodevie
 
 // podRoutes issue certificates to the Pods of this cluster, receive the reports of packing Jobs,
 // check the logins of the built-in registry, and list the nodes for viewers.
-func podRoutes(mgr ctrl.Manager, cfg Config, nodes *nodeview.Server) (http.Handler, error) {
+func podRoutes(mgr ctrl.Manager, cfg Config, nodes *nodeserver.Server) (http.Handler, error) {
 	api, err := kubernetes.NewForConfig(mgr.GetConfig())
 	if err != nil {
 		return nil, err

@@ -17,12 +17,12 @@ import (
 	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/controller/hub"
 	"github.com/shoal-project/shoal/controller/internal/modelmetrics"
+	"github.com/shoal-project/shoal/controller/internal/nodeserver"
 	"github.com/shoal-project/shoal/controller/internal/registrypod"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/fleetregistry"
-	"github.com/shoal-project/shoal/internal/kube/nodeview"
 )
 
 // HubConfig configures the loops of a hub.
@@ -55,7 +55,7 @@ type BuiltInConfig struct {
 }
 
 // addHub adds the loops of a hub, and lets people see the nodes of its clusters.
-func addHub(ctx context.Context, mgr ctrl.Manager, cfg Config, nodes *nodeview.Server) (err error) {
+func addHub(ctx context.Context, mgr ctrl.Manager, cfg Config, nodes *nodeserver.Server) (err error) {
 	models := cfg.Hub.Models
 	models.Namespace, models.Fleet = cfg.Namespace, cfg.ByName.Registry
 	if cfg.Hub.BuiltIn != nil {

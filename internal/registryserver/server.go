@@ -1,26 +1,20 @@
-// Package registryserver runs a real OCI registry (distribution v3) inside this process. The demo, benchmarks and
-// tests use it.
+// Package registryserver is localregistry for tests and benchmarks. It counts the bytes that it
+// sends, to show that each byte is read only once. Tests can inject faults.
 //
-// Its uplink can be limited, to simulate a registry in another region. It counts the bytes that it sends, to show
-// that each byte is read only once. Tests can inject faults.
+// It is not below internal/testkit, because the released API of peer/peertest names it.
 package registryserver
 
 import (
-	"context"
 	"crypto/subtle"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
 	"net"
 	"net/http"
 	"sync/atomic"
-	"time"
 
-	"github.com/distribution/distribution/v3/registry/handlers"
-
-	"github.com/shoal-project/shoal/internal/builtin/distributionapp"
+	"github.com/shoal-project/shoal/internal/builtin/localregistry"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 )
 
@@ -45,81 +39,27 @@ type Config struct {
 
 // Server is a registry. Its counters may be read at any time.
 type Server struct {
+	*localregistry.Server
 	cfg      Config
-	log      *slog.Logger
-	listener net.Listener
-	app      *handlers.App
-	server   *http.Server
-	stop     context.CancelFunc // ends waiting in the limiter and in faults
 	counters counters
 	requests atomic.Int64
 }
 
 // New creates a registry. Connections wait until Run runs.
-func New(cfg Config) (*Server, error) {
-	s := &Server{cfg: cfg, log: cfg.Logger, listener: cfg.Listener}
-	if s.log == nil {
-		s.log = slog.New(slog.DiscardHandler)
-	}
-	if cfg.UplinkBytesPerSecond < 0 {
-		return nil, fmt.Errorf("registry: an uplink of %d bytes a second; use 0 for no limit", cfg.UplinkBytesPerSecond)
-	}
-	ctx, stop := context.WithCancel(context.Background())
-	ctx = distributionapp.WithLogger(ctx, s.log)
-	s.stop = stop
-	var err error
-	if s.app, err = distributionapp.New(ctx, cfg.Dir); err != nil {
-		stop()
+func New(cfg Config) (s *Server, err error) {
+	s = &Server{cfg: cfg}
+	s.Server, err = localregistry.New(localregistry.Config{
+		Dir: cfg.Dir, Listener: cfg.Listener, TLS: cfg.TLS,
+		UplinkBytesPerSecond: cfg.UplinkBytesPerSecond, Logger: cfg.Logger,
+	}, s.serve)
+	if err != nil {
 		return nil, err
-	}
-	if s.listener == nil {
-		if s.listener, err = (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0"); err != nil {
-			stop()
-			return nil, errors.Join(fmt.Errorf("registry: %w", err), s.app.Shutdown())
-		}
-	}
-	s.server = &http.Server{
-		Handler:           http.HandlerFunc(s.serve),
-		ReadHeaderTimeout: 10 * time.Second,
-		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
-		BaseContext:       func(net.Listener) context.Context { return ctx },
 	}
 	return s, nil
 }
 
-// Addr returns the address of the listener.
-func (s *Server) Addr() net.Addr { return s.listener.Addr() }
-
-// Run serves until ctx ends. Then running requests have five seconds to finish. Call it only once.
-func (s *Server) Run(ctx context.Context) error {
-	listener := s.listener
-	if rateLimit := s.cfg.UplinkBytesPerSecond; rateLimit > 0 {
-		listener = &limitedListener{listener, s.server.BaseContext(nil), newLimiter(rateLimit)}
-	}
-	if s.cfg.TLS != nil {
-		listener = tls.NewListener(listener, s.cfg.TLS)
-	}
-	failed := make(chan error, 1)
-	go func() { failed <- s.server.Serve(listener) }()
-	var err error
-	select {
-	case err = <-failed:
-		s.stop()
-		err = errors.Join(err, s.server.Close())
-	case <-ctx.Done():
-		grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
-		defer cancel()
-		if s.server.Shutdown(grace) != nil {
-			err = s.server.Close()
-		}
-		s.stop()
-		<-failed // http.ErrServerClosed
-	}
-	return errors.Join(err, s.app.Shutdown())
-}
-
 // serve answers a request, with its fault.
-func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
+func (s *Server) serve(w http.ResponseWriter, r *http.Request, registry http.Handler) {
 	s.requests.Add(1)
 	var fault Fault
 	if s.cfg.Faults != nil {
@@ -138,10 +78,10 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("WWW-Authenticate", `Basic realm="registry"`)
 		refuse(out, http.StatusUnauthorized, "UNAUTHORIZED", "authentication required")
 	default:
-		s.app.ServeHTTP(out, r)
+		registry.ServeHTTP(out, r)
 	}
-	if out.Status >= 500 && fault.Status == 0 {
-		s.log.WarnContext(r.Context(), "registry request failed", slog.String("path", r.URL.Path), slog.Int("status", out.Status))
+	if out.Status >= 500 && fault.Status == 0 && s.cfg.Logger != nil {
+		s.cfg.Logger.WarnContext(r.Context(), "registry request failed", slog.String("path", r.URL.Path), slog.Int("status", out.Status))
 	}
 }
 

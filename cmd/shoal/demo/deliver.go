@@ -36,7 +36,7 @@ func (d *demo) deliver(ctx context.Context, files, tag string, held []model.Laye
 		return nil, err
 	}
 	v := &version{pushed: pushed, image: pushed.Image}
-	before := d.registry.SentBlobs()
+	d.sent.reset()
 	reference := d.host + "/models/demo:" + tag
 	fmt.Fprintf(d.out, "delivering %s to %d nodes\n", tag, d.cfg.Nodes)
 	begin := time.Now()
@@ -53,9 +53,8 @@ func (d *demo) deliver(ctx context.Context, files, tag string, held []model.Laye
 		v.seconds = max(v.seconds, p.Models[0].Seconds)
 	}
 	v.seconds = min(v.seconds, time.Since(begin).Seconds())
-	after := d.registry.SentBlobs()
 	for _, l := range v.image.Layers {
-		v.moved += after[l.Digest] - before[l.Digest]
+		v.moved += d.sent.of(l.Digest.String()).Load()
 		if !slices.ContainsFunc(held, func(h model.Layer) bool { return h.Digest == l.Digest }) {
 			v.changed += l.Size
 		}

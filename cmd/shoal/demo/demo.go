@@ -22,7 +22,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/tracker/client"
 )
 
@@ -41,15 +40,15 @@ type Config struct {
 
 // demo is one run.
 type demo struct {
-	cfg      Config
-	out      io.Writer // for the progress and the tables
-	dir      string
-	registry *registryserver.Server
-	host     string // address of the registry
-	repo     *registry.Repository
-	tracker  *client.Client
-	names    []string // of the nodes
-	procs    []*process
+	cfg     Config
+	out     io.Writer // for the progress and the tables
+	dir     string
+	sent    sentBytes
+	host    string // address of the registry
+	repo    *registry.Repository
+	tracker *client.Client
+	names   []string // of the nodes
+	procs   []*process
 }
 
 // Run runs the demo. It returns an error if a file on a node differs from the original.

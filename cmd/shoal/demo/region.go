@@ -6,34 +6,27 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
-	"log/slog"
-	"net"
 	"path/filepath"
 	"slices"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shoal-project/shoal/internal/builtin/localregistry"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/tracker/client"
 )
 
 // startRegistry starts the registry in this process.
 func (d *demo) startRegistry(ctx context.Context, group *errgroup.Group) error {
-	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
+	server, err := localregistry.New(localregistry.Config{ //nolint:contextcheck // Run gets the context
+		Dir: filepath.Join(d.dir, "registry"), UplinkBytesPerSecond: d.cfg.Uplink,
+	}, d.sent.serve)
 	if err != nil {
 		return err
 	}
-	d.host = l.Addr().String()
-	d.registry, err = registryserver.New(registryserver.Config{ //nolint:contextcheck // Run gets the context
-		Dir: filepath.Join(d.dir, "registry"), Listener: l, UplinkBytesPerSecond: d.cfg.Uplink,
-		Logger: slog.New(slog.DiscardHandler),
-	})
-	if err != nil {
-		return err
-	}
-	group.Go(func() error { return d.registry.Run(ctx) })
+	d.host = server.Addr().String()
+	group.Go(func() error { return server.Run(ctx) })
 	d.repo, err = registry.Open(d.host+"/models/demo:v1", registry.Config{PlainHTTP: true})
 	return err
 }

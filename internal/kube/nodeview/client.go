@@ -24,10 +24,10 @@ const (
 	Path = "/v1/nodes"
 	// service is the controller's Service, as the proxy of the API server names it.
 	service = "https:shoal-controller:7074"
-	// account is the ServiceAccount whose tokens a Server accepts, if they have this audience.
-	account, audience = "shoal-viewer", "shoal.dev/nodes"
-	// tokenHeader carries the token, because the API server removes the header Authorization.
-	tokenHeader = "Shoal-Token"
+	// Account is the ServiceAccount whose tokens a Server accepts, if they have this Audience.
+	Account, Audience = "shoal-viewer", "shoal.dev/nodes"
+	// TokenHeader carries the token, because the API server removes the header Authorization.
+	TokenHeader = "Shoal-Token"
 	// tokenLife is the shortest that Kubernetes allows. A Client asks for a new token after half of it.
 	tokenLife = 10 * time.Minute
 	// maxFleet and maxMember limit answers in bytes. A cluster with 200 models on 5,000 nodes has about 2 MB, and up to
@@ -61,7 +61,7 @@ func (c *Client) get(ctx context.Context, own bool, limit int64) (Fleet, error) 
 		return Fleet{}, c.explain(err)
 	}
 	request := c.core.RESTClient().Get().Namespace(c.namespace).Resource("services").Name(service).SubResource("proxy").
-		Suffix(Path).SetHeader(tokenHeader, token).Param("own", strconv.FormatBool(own)).MaxRetries(0)
+		Suffix(Path).SetHeader(TokenHeader, token).Param("own", strconv.FormatBool(own)).MaxRetries(0)
 	body, err := request.Stream(ctx)
 	if err != nil {
 		if apierrors.IsUnauthorized(err) {
@@ -83,8 +83,8 @@ func (c *Client) currentToken(ctx context.Context) (string, error) {
 	if time.Now().Before(c.renewAt) {
 		return c.token, nil
 	}
-	answer, err := c.core.ServiceAccounts(c.namespace).CreateToken(ctx, account, &authenticationv1.TokenRequest{
-		Spec: authenticationv1.TokenRequestSpec{Audiences: []string{audience}, ExpirationSeconds: new(int64(tokenLife.Seconds()))},
+	answer, err := c.core.ServiceAccounts(c.namespace).CreateToken(ctx, Account, &authenticationv1.TokenRequest{
+		Spec: authenticationv1.TokenRequestSpec{Audiences: []string{Audience}, ExpirationSeconds: new(int64(tokenLife.Seconds()))},
 	}, metav1.CreateOptions{})
 	if err != nil {
 		return "", err

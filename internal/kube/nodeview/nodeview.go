@@ -1,5 +1,5 @@
 // Package nodeview brings the tracker's list of nodes and their models to people. shoal dashboard, shoal status --nodes
-// and shoal doctor read it with a Client, and the controller runs the Server:
+// and shoal doctor read it with a Client, and the controller runs the Server of its package nodeserver:
 //
 //	Client ──▶ API server (proxy) ──▶ Server ──▶ tracker
 //	                                    └──▶ Client ──▶ API server of a member ──▶ Server ──▶ tracker

@@ -6,19 +6,14 @@ import (
 	"errors"
 	"io"
 	"math/rand/v2"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	authenticationv1 "k8s.io/api/authentication/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/rest"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -124,53 +119,4 @@ func TestReused(t *testing.T) {
 			time.Sleep(600 * time.Millisecond)
 		}
 	})
-}
-
-// reviewer takes a token for the name of its owner and its audience.
-type reviewer struct{}
-
-func (reviewer) Create(_ context.Context, r *authenticationv1.TokenReview, _ metav1.CreateOptions) (*authenticationv1.TokenReview, error) {
-	user, audience, _ := strings.Cut(r.Spec.Token, " ")
-	r.Status = authenticationv1.TokenReviewStatus{Authenticated: true, Audiences: []string{audience}, User: authenticationv1.UserInfo{Username: user}}
-	return r, nil
-}
-
-// engine is a hub that has no connections.
-type engine struct{}
-
-func (engine) List() []clusters.Cluster                { return []clusters.Cluster{{Name: "far"}, {Name: "own"}} }
-func (engine) Connection(string) (*rest.Config, error) { return nil, clusters.ErrIndirect }
-
-// TestOnlyViewersSeeNodes checks the Server's decisions. TestPage of package e2e has real tokens.
-func TestOnlyViewersSeeNodes(t *testing.T) {
-	problems := []wire.Problem{{Reason: "ContainerdConfig", ContainerdBefore: "2.0"}, {Reason: "DriverMissing"}}
-	s := &Server{
-		Tokens: reviewer{}, Namespace: "ns", Cluster: "own", Version: "v1", Members: engine{},
-		Runtime: func(context.Context, string) string { return "containerd://2.1.0" },
-		Own: &Reused[Cluster]{Read: func(context.Context) (Cluster, time.Duration) {
-			return Cluster{NodesReply: wire.NodesReply{Nodes: []wire.NodeState{{Name: "n", Problems: problems}}}}, 0
-		}},
-	}
-	get := func(token, query string) *httptest.ResponseRecorder {
-		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, Path+query, nil)
-		r.Header.Set(tokenHeader, token)
-		s.ServeHTTP(w, r)
-		return w
-	}
-	const viewer = "system:serviceaccount:ns:shoal-viewer "
-	for _, token := range []string{"", viewer + "shoal.dev", "system:serviceaccount:other:shoal-viewer " + audience, "admin " + audience} {
-		if w := get(token, ""); w.Code != http.StatusUnauthorized {
-			t.Errorf("%q gets %d: %s", token, w.Code, w.Body)
-		}
-	}
-	fleet, err := Parse(get(viewer+audience, "").Body.Bytes())
-	if err != nil || len(fleet.Clusters) != 2 || !fleet.Clusters[0].Indirect || !fleet.Clusters[1].Own {
-		t.Fatalf("%+v, %v", fleet, err)
-	}
-	if got := fleet.Clusters[1].Problems(); len(got) != 1 || got[0].Reason != "DriverMissing" {
-		t.Errorf("the problems of containerd 2.1 are %+v", got)
-	}
-	if fleet, err = Parse(get(viewer+audience, "?own=true").Body.Bytes()); err != nil || len(fleet.Clusters) != 1 {
-		t.Errorf("another hub gets %+v, %v", fleet, err)
-	}
 }

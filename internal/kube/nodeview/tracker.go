@@ -31,3 +31,22 @@ func FromTracker(tracker *client.Client) *Reused[Cluster] {
 		return Cluster{NodesReply: reply}, time.Duration(reply.ReuseMS) * time.Millisecond
 	}}
 }
+
+// FromMember returns the nodes of the client's own cluster, for its hub.
+func FromMember(c *Client) *Reused[Cluster] {
+	return &Reused[Cluster]{Timeout: memberTimeout, Read: c.readMember}
+}
+
+func (c *Client) readMember(ctx context.Context) (Cluster, time.Duration) {
+	fleet, err := c.get(ctx, true, maxMember)
+	switch {
+	case errors.Is(err, DeniedError{}):
+		return Cluster{Error: "the hub may not see its nodes: upgrade Shoal there, " +
+			"or give the hub's account the ClusterRole shoal-viewer"}, minKeep
+	case err != nil:
+		return Cluster{Error: err.Error()}, minKeep
+	case len(fleet.Clusters) != 1:
+		return Cluster{Error: "it has no peers: set the Helm value member.enabled there"}, minKeep
+	}
+	return fleet.Clusters[0], minKeep
+}

@@ -28,7 +28,7 @@ type rule struct {
 var rules = []rule{
 	{"api", []string{"internal/..."}, "api, model and internal import nothing of the components"},
 	{"api/...", []string{"api", "api/...", "internal/..."}, "api, model and internal import nothing of the components"},
-	{"internal/kube/nodeview", []string{"api/...", "controller/clusters", "controller/podtoken", "tracker/client", "tracker/wire", "internal/..."}, "the controller serves it and commands read it, so it cannot be internal to either"},
+	{"internal/kube/nodeview", []string{"api/...", "tracker/client", "tracker/wire", "internal/..."}, "the controller serves it and commands read it, so it cannot be internal to either"},
 	{"internal/kube/modeluse", []string{"api/...", "model/source/modelhub", "internal/..."}, "admission, the hub and commands read the annotation in the same way"},
 	{"internal/kube/podmodels", []string{"api/...", "internal/..."}, "the controller and commands name the same Pods"},
 	{"internal/kube/cacheuse", []string{"api/...", "internal/..."}, "admission and commands describe a container in the same way"},
@@ -42,7 +42,7 @@ var rules = []rule{
 	{"internal/...", []string{"internal/..."}, "api, model and internal import nothing of the components"},
 	{"charts", nil, "the chart is data"},
 	{"model", []string{"model/internal/sha256lanes", "internal/..."}, "api, model and internal import nothing of the components"},
-	{"model/ordinary", []string{"model", "internal/..."}, "ordinary images are described with the checks of model"},
+	{"model/ordinary", []string{"model", "model/internal/tarscan", "internal/..."}, "ordinary images are described with the checks of model"},
 	{"model/publish", []string{"model", "model/ordinary", "model/internal/...", "internal/..."}, "what moves images knows their format and calls sources by its own interface"},
 	{"model/internal/...", []string{"model", "model/source", "model/internal/...", "internal/..."}, "what sources and publish share knows neither"},
 	{"model/source", []string{"model", "internal/..."}, "sources know the model and nothing else"},
@@ -120,7 +120,7 @@ var libraries = []struct {
 	why       string
 }{
 	{"github.com/anacrolix/", []string{"swarm"}, "only swarm speaks BitTorrent"},
-	{"github.com/distribution/distribution/", []string{"internal/builtin/bucket", "internal/builtin/distributionapp", "internal/builtin/server", "internal/registryserver"}, "only the built-in registry, and that of demo and tests, run distribution"},
+	{"github.com/distribution/distribution/", []string{"internal/builtin/bucket", "internal/builtin/distributionapp", "internal/builtin/server", "internal/builtin/localregistry"}, "only the built-in registry, and that of demo and tests, run distribution"},
 	{"github.com/aliyun/credentials-go/", []string{"internal/cloud/acr"}, "its chain of credentials has problems that internal/cloud/acr works around"},
 	{"github.com/aliyun/aliyun-oss-go-sdk", []string{"model/source/oss"}, "only the source of OSS knows its SDK"},
 	{"github.com/aws/aws-sdk-go/", []string{"internal/builtin/bucket"}, "version 1 is there only for distribution's S3 driver"},
@@ -293,7 +293,7 @@ func TestJudge(t *testing.T) {
 		{"swarm", torrent, ""},
 		{"peer", torrent, "only swarm"},
 		{"internal/builtin/server", registry, ""},
-		{"internal/registryserver", registry, ""},
+		{"internal/builtin/localregistry", registry, ""},
 		{"peer/endpoint", registry, "run distribution"},
 		{"model/source/oss", "github.com/aliyun/aliyun-oss-go-sdk/oss", ""},
 		{"cmd/shoal", "github.com/aliyun/aliyun-oss-go-sdk/oss", "knows its SDK"},

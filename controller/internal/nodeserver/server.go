@@ -1,4 +1,6 @@
-package nodeview
+// Package nodeserver answers the clients of internal/kube/nodeview. The controller runs it. Only
+// callers with a token of the ServiceAccount shoal-viewer see the nodes.
+package nodeserver
 
 import (
 	"cmp"
@@ -12,7 +14,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 	typedauthenticationv1 "k8s.io/client-go/kubernetes/typed/authentication/v1"
@@ -20,6 +21,7 @@ import (
 
 	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/controller/podtoken"
+	"github.com/shoal-project/shoal/internal/kube/nodeview"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -30,13 +32,13 @@ type Members interface {
 	Connection(name string) (*rest.Config, error)
 }
 
-// Server answers Clients. Its fields must not change after the first request.
+// Server answers nodeview.Clients. Its fields must not change after the first request.
 type Server struct {
 	Tokens typedauthenticationv1.TokenReviewInterface
 	// Namespace is that of Shoal, Cluster the name of this cluster, and Version the release of this program.
 	Namespace, Cluster, Version string
 	// Own has the nodes of this cluster. It is nil if the cluster gets no models.
-	Own *Reused[Cluster]
+	Own *nodeview.Reused[nodeview.Cluster]
 	// Runtime returns the container runtime of one of them, or "" if it is not known.
 	Runtime func(ctx context.Context, node string) string
 	// Members is nil unless this cluster is a hub.
@@ -49,7 +51,7 @@ type Server struct {
 // member is another cluster of the hub.
 type member struct {
 	transport http.RoundTripper // changes with the credentials
-	nodes     *Reused[Cluster]
+	nodes     *nodeview.Reused[nodeview.Cluster]
 }
 
 // parallelMembers limits how many members one request asks at the same time.
@@ -57,25 +59,26 @@ const parallelMembers = 64
 
 // ServeHTTP implements http.Handler.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	user, err := podtoken.Reviewer{Tokens: s.Tokens}.User(r.Context(), r.Header.Get(tokenHeader), audience)
+	token := r.Header.Get(nodeview.TokenHeader)
+	user, err := podtoken.Reviewer{Tokens: s.Tokens}.User(r.Context(), token, nodeview.Audience)
 	switch {
 	case err != nil && !errors.Is(err, podtoken.ErrRefused):
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
-	case err != nil || user.Username != "system:serviceaccount:"+s.Namespace+":"+account:
-		http.Error(w, "no valid token of the ServiceAccount "+account+": use shoal dashboard", http.StatusUnauthorized)
+	case err != nil || user.Username != "system:serviceaccount:"+s.Namespace+":"+nodeview.Account:
+		http.Error(w, "no valid token of the ServiceAccount "+nodeview.Account+": use shoal dashboard", http.StatusUnauthorized)
 		return
 	}
-	fleet := Fleet{Version: s.Version}
+	fleet := nodeview.Fleet{Version: s.Version}
 	if s.Members != nil && r.URL.Query().Get("own") != "true" {
 		fleet.Clusters = s.askMembers(r.Context())
 	}
 	if s.Own != nil {
 		// With an engine, the hub's own cluster can be among the members.
-		fleet.Clusters = slices.DeleteFunc(fleet.Clusters, func(c Cluster) bool { return c.Name == s.Cluster })
+		fleet.Clusters = slices.DeleteFunc(fleet.Clusters, func(c nodeview.Cluster) bool { return c.Name == s.Cluster })
 		fleet.Clusters = append(fleet.Clusters, s.ownCluster(r.Context()))
 	}
-	slices.SortFunc(fleet.Clusters, func(a, b Cluster) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(fleet.Clusters, func(a, b nodeview.Cluster) int { return cmp.Compare(a.Name, b.Name) })
 	w.Header().Set("Content-Type", "application/json")
 	var out io.Writer = w
 	if strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
@@ -88,7 +91,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // ownCluster returns the nodes of this cluster, with the problems that their container runtimes have.
-func (s *Server) ownCluster(ctx context.Context) Cluster {
+func (s *Server) ownCluster(ctx context.Context) nodeview.Cluster {
 	c := s.Own.Get(ctx)
 	c.Name, c.Own, c.ControllerVersion, c.Nodes = s.Cluster, true, s.Version, slices.Clone(c.Nodes)
 	for i := range c.Nodes {
@@ -109,14 +112,14 @@ func (s *Server) ownCluster(ctx context.Context) Cluster {
 }
 
 // askMembers returns the hub's other clusters.
-func (s *Server) askMembers(ctx context.Context) []Cluster {
+func (s *Server) askMembers(ctx context.Context) []nodeview.Cluster {
 	others := slices.DeleteFunc(s.Members.List(), func(c clusters.Cluster) bool { return c.Hub })
 	s.mu.Lock()
 	maps.DeleteFunc(s.byName, func(name string, _ *member) bool {
 		return !slices.ContainsFunc(others, func(c clusters.Cluster) bool { return c.Name == name })
 	})
 	s.mu.Unlock()
-	all := make([]Cluster, len(others))
+	all := make([]nodeview.Cluster, len(others))
 	var group errgroup.Group
 	group.SetLimit(parallelMembers)
 	for i, other := range others {
@@ -148,36 +151,21 @@ func (s *Server) member(c clusters.Cluster) (*member, error) {
 	if m := s.byName[c.Name]; m != nil && m.transport == config.Transport {
 		return m, nil
 	}
-	client, err := NewClient(config, c.Namespace)
+	client, err := nodeview.NewClient(config, c.Namespace)
 	if err != nil {
 		return nil, err
 	}
 	if s.byName == nil {
 		s.byName = map[string]*member{}
 	}
-	s.byName[c.Name] = &member{config.Transport, &Reused[Cluster]{Timeout: memberTimeout, Read: client.readMember}}
+	s.byName[c.Name] = &member{config.Transport, nodeview.FromMember(client)}
 	return s.byName[c.Name], nil
 }
 
-// readMember returns the nodes of the client's own cluster.
-func (c *Client) readMember(ctx context.Context) (Cluster, time.Duration) {
-	fleet, err := c.get(ctx, true, maxMember)
-	switch {
-	case err != nil:
-		return unknown(err), minKeep
-	case len(fleet.Clusters) != 1:
-		return Cluster{Error: "it has no peers: set the Helm value member.enabled there"}, minKeep
+// unknown returns a member that the hub cannot ask.
+func unknown(err error) nodeview.Cluster {
+	if errors.Is(err, clusters.ErrIndirect) {
+		return nodeview.Cluster{Indirect: true, Error: "the hub's engine carries only counts: for the nodes, give --context of this cluster"}
 	}
-	return fleet.Clusters[0], minKeep
-}
-
-// unknown returns a member whose nodes are not known.
-func unknown(err error) Cluster {
-	switch {
-	case errors.Is(err, clusters.ErrIndirect):
-		return Cluster{Indirect: true, Error: "the hub's engine carries only counts: for the nodes, give --context of this cluster"}
-	case errors.Is(err, DeniedError{}):
-		return Cluster{Error: "the hub may not see its nodes: upgrade Shoal there, or give the hub's account the ClusterRole shoal-viewer"}
-	}
-	return Cluster{Error: err.Error()}
+	return nodeview.Cluster{Error: err.Error()}
 }
