@@ -96,8 +96,12 @@ func (r *region) compareCapped(ctx context.Context) (figures, error) {
 	return got, nil
 }
 
-// deliverOnward starts another node, which gets a model from what the region has.
+// deliverOnward starts another node, which gets a model from the earlier ones. The mirror is
+// emptied first, or the node would try whether it is faster.
 func (r *region) deliverOnward(ctx context.Context, m *modelImage) (delivery, error) {
+	if err := r.emptyMirror(ctx); err != nil {
+		return delivery{}, err
+	}
 	d, err := r.deliverToNewNode(ctx, m)
 	if err == nil && d.mirrorCopies > 0.01 {
 		err = fmt.Errorf("%.2f copies came from the mirror instead of the other node", d.mirrorCopies)
