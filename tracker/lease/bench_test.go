@@ -63,6 +63,6 @@ func BenchmarkDoubts(b *testing.B) {
 	table.Update("other", Report{Have: have}, now) // it has the same pieces, and is not doubted
 	table.Update("asks", Report{Have: bitmap.New(pieces), Doubts: names}, now)
 	for b.Loop() {
-		table.zones[0].findDoubted(table.nodes["asks"])
+		table.zones[0].findAtSilent(table.nodes["asks"])
 	}
 }

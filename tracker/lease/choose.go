@@ -30,11 +30,11 @@ func (w *Want) count(imports bool) *int {
 //     in limits.go, only node.maxOpen applies, because the node can get the piece in no other way.
 //  2. The lowest pieces that no node of its zone has or leases. If another zone is fetching a piece from the mirror, the
 //     node imports it later instead. Config limits how many of these pieces a node gets.
-//  3. Pieces whose only holders in its zone are nodes that it doubts.
+//  3. Pieces whose only holders in its zone are silent: they send this node nothing.
 //  4. At the end, pieces that a slow node has leased. Up to 1 % of the pieces (at least one) are leased a second time
 //     early, all others only after half a minute or more. So a node that hangs does not stop the others forever.
 //
-// A piece comes from a node in another zone if one has it and the asking node does not doubt it, else from the mirror.
+// A piece comes from a node in another zone if one has it and is not silent, else from the mirror.
 // An unknown node gets nothing, and should report itself and ask again at once.
 func (t *Table) LeasePieces(name string, want Want, now time.Time) (leases []wire.Lease, retry time.Duration) {
 	n := t.nodes[name]
@@ -48,9 +48,6 @@ func (t *Table) LeasePieces(name string, want Want, now time.Time) (leases []wir
 		return nil, t.pausedUntil.Sub(now)
 	}
 	z := n.zone
-	if want.Mirror > 0 {
-		z.compete(n, now)
-	}
 	for want.Mirror > 0 || want.Imports > 0 {
 		p, k, wait := z.choosePiece(n, want, now)
 		if wait > 0 {
@@ -92,7 +89,7 @@ func (t *Table) chooseHolder(n *node, p int) *node {
 	}
 	var best *node
 	for _, o := range t.nodes {
-		if o.zone == n.zone || !o.have.has(p) || best != nil && !isBetterHolder(o, best) || slices.Contains(n.doubts, o.name) {
+		if o.zone == n.zone || !o.have.has(p) || best != nil && !isBetterHolder(o, best) || slices.Contains(n.silent, o.name) {
 			continue
 		}
 		best = o
@@ -126,10 +123,11 @@ func (z *zone) choosePiece(n *node, want Want, now time.Time) (p int, k kind, wa
 	if want.Mirror <= 0 {
 		return 0, 0, z.table.cfg.Interval // n asks again when one of its fetches ends
 	}
-	if p := z.findDoubted(n); p >= 0 {
+	if p := z.findAtSilent(n); p >= 0 {
 		return p, rescue, 0
 	}
-	if p, wait = z.findSlow(n, fetchedElsewhere, now); wait == 0 {
+	p, wait = z.findSlow(n, fetchedElsewhere, now)
+	if wait == 0 {
 		return p, repeat, 0
 	}
 	// At the end, all nodes wait for the same lease. None of them is told to ask sooner than after retryTime.
@@ -184,7 +182,7 @@ func (z *zone) chooseFree(n *node, p int, want Want, now time.Time) (int, time.D
 	return p, wait
 }
 
-// recordLease counts a new lease, and adds it to the share of n.
+// recordLease counts a new lease.
 func (z *zone) recordLease(n *node, p int, k kind, holder *node, now time.Time) {
 	counts := &z.table.counts
 	switch {
@@ -200,11 +198,7 @@ func (z *zone) recordLease(n *node, p int, k kind, holder *node, now time.Time) 
 	default:
 		counts.First++
 	}
-	n.aheadSince, n.tooLateSince = time.Time{}, time.Time{}
-	n.share++
-	if n.competing {
-		z.shares++
-	}
+	n.tooLateSince = time.Time{}
 }
 
 // retryTime returns how soon a node that waits for other nodes should ask again: after half of the usual fetch time, later

@@ -94,33 +94,15 @@ func (c Config) maxUnspread(fetchTime time.Duration) int {
 	return max(c.MaxUnspread, int(c.Interval/fetchTime))
 }
 
-// maxAhead returns how many pieces more than the average a node may lease: 3, or 3 % of an equal share if that is more.
-// The node with the largest share decides when the last node finishes. With 16 nodes and 128 pieces, a limit of 2 to 3
-// was fastest. Example: 10,000 pieces and 10 nodes allow 30 pieces more than the average.
-func maxAhead(pieces, nodes int) int {
+// maxMissed returns how many pieces a zone may have before a node joins, so that the node still
+// counts as one of the first: 3, or 3 % of an equal share if that is more.
+func maxMissed(pieces, nodes int) int {
 	return max(3, pieces*3/(100*max(nodes, 1)))
 }
 
-// maxBehind excludes slow nodes from the average share. It returns how many pieces a node may be behind the leader: 8,
-// or 3 % of all pieces if that is more. With many small pieces, nodes of equal speed differ by dozens of pieces.
+// maxBehind returns how many pieces a node may be behind the leader without being a laggard: 8, or
+// 3 % of all pieces if that is more. With many small pieces, nodes of equal speed differ by dozens.
 func maxBehind(pieces int) int { return max(8, pieces*3/100) }
-
-// isAhead reports whether a node has leased at least maxAhead pieces more than the average of all competing nodes,
-// including itself. total is the sum of their shares. Example: three nodes have leased 10, 4 and 4 pieces. The average
-// is 6, so the first node is 4 pieces ahead.
-func isAhead(share, total, nodes, maxAhead int) bool {
-	return nodes > 1 && share*nodes >= total+maxAhead*nodes
-}
-
-// initialShare returns the share with which a node begins to compete for leases: its own, but at least the average minus
-// twice maxAhead. Without this minimum, all other nodes would have to wait until a late node has leased as much as they
-// have. Example: if the average is 60 and maxAhead is 3, a new node begins with a share of 54.
-func initialShare(own, total, nodes, maxAhead int) int {
-	if nodes == 0 {
-		return own
-	}
-	return max(own, total/nodes-2*maxAhead)
-}
 
 // hasSpread reports whether at least half of the other nodes have a piece. Only nodes that lack pieces count, because
 // complete nodes have every piece.

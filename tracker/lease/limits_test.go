@@ -19,8 +19,8 @@ func TestLimits(t *testing.T) {
 		{"unspread pieces before the first fetch", c.maxUnspread(0), 6},
 		{"unspread pieces on a slow link", c.maxUnspread(time.Second), 6},
 		{"unspread pieces on a fast link", c.maxUnspread(50 * time.Millisecond), 10},
-		{"pieces ahead in a small swarm", maxAhead(128, 16), 3},
-		{"pieces ahead in a large swarm", maxAhead(10_000, 10), 30},
+		{"missed pieces in a small swarm", maxMissed(128, 16), 3},
+		{"missed pieces in a large swarm", maxMissed(10_000, 10), 30},
 		{"pieces behind in a small swarm", maxBehind(128), 8},
 		{"pieces behind in a large swarm", maxBehind(10_000), 300},
 		{"repeated pieces in a small swarm", maxRepeats(8), 1},
@@ -28,38 +28,6 @@ func TestLimits(t *testing.T) {
 	} {
 		if tt.got != tt.want {
 			t.Errorf("%s: %v, want %v", tt.name, tt.got, tt.want)
-		}
-	}
-}
-
-func TestIsAhead(t *testing.T) {
-	for _, tt := range []struct {
-		name                string
-		share, total, nodes int
-		want                bool
-	}{
-		{"4 more than the average of 6", 10, 18, 3, true},
-		{"3 more than the average of 6", 9, 18, 3, true},
-		{"2 more than the average of 6", 8, 18, 3, false},
-		{"alone", 100, 100, 1, false},
-	} {
-		if got := isAhead(tt.share, tt.total, tt.nodes, 3); got != tt.want {
-			t.Errorf("%s: %v", tt.name, got)
-		}
-	}
-}
-
-func TestInitialShare(t *testing.T) {
-	for _, tt := range []struct {
-		name                    string
-		own, total, nodes, want int
-	}{
-		{"the first node", 7, 0, 0, 7},
-		{"a new node", 0, 120, 2, 54},
-		{"a node that returns with more", 58, 120, 2, 58},
-	} {
-		if got := initialShare(tt.own, tt.total, tt.nodes, 3); got != tt.want {
-			t.Errorf("%s: %d, want %d", tt.name, got, tt.want)
 		}
 	}
 }

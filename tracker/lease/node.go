@@ -13,7 +13,7 @@ type node struct {
 	held        int // number of pieces in have
 	open        map[int]*lease
 	stuck       []int    // pieces that the node does not get from the peers that claim to have them
-	doubts      []string // nodes that send this node nothing, whatever they claim to have
+	silent      []string // nodes that send this node nothing, whatever they claim to have
 	onlyOwnZone bool     // the node cannot reach other zones
 
 	run, importRun int // see wire.Announce
@@ -27,11 +27,6 @@ type node struct {
 	missed    int           // pieces that the zone had and the node lacked when it joined
 	unspread  []fetched     // pieces that the node fetched, and that most others still lack
 
-	// A node competes while it asks for leases from the mirror. Only competing nodes count in the average share.
-	competing    bool
-	asked        time.Time // when it last asked for leases from the mirror
-	share        int       // number of leased pieces; see initialShare
-	aheadSince   time.Time // when it began to wait for being ahead of the average; zero if it is not waiting
 	tooLateSince time.Time // when it was first refused a piece that would come too late; zero if it gets leases
 
 	exports    int           // open leases of other zones for which this node is the holder

@@ -29,21 +29,21 @@ func (z *zone) findStuck(n *node, now time.Time) int {
 	return -1
 }
 
-// findDoubted returns the lowest piece that n lacks and that only doubted nodes have, or -1. It skips pieces that a node is
+// findAtSilent returns the lowest piece that n lacks and that only silent nodes have, or -1. It skips pieces that a node is
 // fetching or has just fetched: n may not be connected to that node yet.
-func (z *zone) findDoubted(n *node) int {
-	doubted := z.doubtedBy(n)
-	if len(doubted) == 0 || z.isBehind(n, doubted) {
+func (z *zone) findAtSilent(n *node) int {
+	silent := z.silentFor(n)
+	if len(silent) == 0 || z.isBehind(n, silent) {
 		return -1
 	}
 	for w := range n.have {
 		var candidates uint64
-		for _, d := range doubted {
+		for _, d := range silent {
 			candidates |= d.have[w]
 		}
 		for candidates &^= n.have[w]; candidates != 0; {
 			p := w*64 + takeFirst(&candidates)
-			if z.leases[p] == 0 && z.onlyAmong(p, doubted) && !z.justFetched(p) {
+			if z.leases[p] == 0 && z.onlyAmong(p, silent) && !z.justFetched(p) {
 				return p
 			}
 		}
@@ -51,13 +51,13 @@ func (z *zone) findDoubted(n *node) int {
 	return -1
 }
 
-// isBehind reports whether n still lacks many pieces that it can get from nodes that it does not doubt. Such a node has
-// joined late or has a full link. It doubts healthy nodes only because it has not asked them for anything yet.
-func (z *zone) isBehind(n *node, doubted []*node) bool {
+// isBehind reports whether n still lacks many pieces that it can get from nodes that are not silent. Such a node has
+// joined late or has a full link. Healthy nodes are silent only because it has not asked them yet.
+func (z *zone) isBehind(n *node, silent []*node) bool {
 	left := behindRuns * max(n.run, 1)
 	for w := range n.have {
 		for lacks := ^n.have[w]; lacks != 0 && left > 0; {
-			if p := w*64 + takeFirst(&lacks); p < z.table.pieces && !z.onlyAmong(p, doubted) {
+			if p := w*64 + takeFirst(&lacks); p < z.table.pieces && !z.onlyAmong(p, silent) {
 				left--
 			}
 		}
@@ -65,14 +65,14 @@ func (z *zone) isBehind(n *node, doubted []*node) bool {
 	return left == 0
 }
 
-// doubtedBy returns the other nodes of the zone that n doubts.
-func (z *zone) doubtedBy(n *node) (doubted []*node) {
-	for _, name := range n.doubts {
+// silentFor returns the other nodes of the zone that send n nothing.
+func (z *zone) silentFor(n *node) (silent []*node) {
+	for _, name := range n.silent {
 		if d := z.table.nodes[name]; d != nil && d != n && d.zone == z {
-			doubted = append(doubted, d)
+			silent = append(silent, d)
 		}
 	}
-	return doubted
+	return silent
 }
 
 // onlyAmong reports whether all nodes of the zone that have piece p are among nodes.

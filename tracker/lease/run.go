@@ -42,15 +42,15 @@ func (z *zone) extendRun(n *node, p int, holder *node) int {
 }
 
 // extendRescue is extendRun for a piece that n does not get from its peers. The following pieces join the lease if only
-// doubted nodes have them.
+// silent nodes have them.
 func (z *zone) extendRescue(n *node, p int) int {
 	if n.run <= 1 {
 		return 0
 	}
-	doubted := z.doubtedBy(n)
+	silent := z.silentFor(n)
 	return z.countFollowing(n, p, n.run, func(q int) bool {
 		return z.holders[q] > 0 && z.leases[q] == 0 && !n.have.has(q) && !z.table.canImport(n, q) &&
-			z.onlyAmong(q, doubted) && !z.justFetched(q)
+			z.onlyAmong(q, silent) && !z.justFetched(q)
 	})
 }
 

@@ -153,7 +153,7 @@ func checkZone(t *testing.T, z *zone) {
 	t.Helper()
 	pieces := z.table.pieces
 	holders, leases := make([]int32, pieces), make([]int32, pieces)
-	var nodes, complete, open, active, shares int
+	var nodes, complete, open int
 	for _, n := range z.table.nodes {
 		if n.zone != z {
 			continue
@@ -181,10 +181,6 @@ func checkZone(t *testing.T, z *zone) {
 				leases[p]++
 			}
 		}
-		if n.competing {
-			active++
-			shares += n.share
-		}
 	}
 	for p := range pieces {
 		free := holders[p] == 0 && leases[p] == 0
@@ -196,8 +192,8 @@ func checkZone(t *testing.T, z *zone) {
 			t.Errorf("free piece %d is below the cursor %d", p, z.cursor)
 		}
 	}
-	if nodes == 0 || nodes != z.nodes || complete != z.complete || open != z.open.Len() || active != z.competing || shares != z.shares {
-		t.Errorf("nodes %d, complete %d, open %d, competing %d, shares %d; counted as %d, %d, %d, %d, %d", nodes, complete, open, active, shares,
-			z.nodes, z.complete, z.open.Len(), z.competing, z.shares)
+	if nodes == 0 || nodes != z.nodes || complete != z.complete || open != z.open.Len() {
+		t.Errorf("nodes %d, complete %d, open %d; counted as %d, %d, %d", nodes, complete, open,
+			z.nodes, z.complete, z.open.Len())
 	}
 }

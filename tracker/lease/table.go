@@ -16,8 +16,8 @@
 //
 //   - The mirror sends each piece once, and each piece enters a zone once. Exceptions are counted and limited: see
 //     LeasePieces.
-//   - Nodes of a zone lease about the same number of pieces. A node that leases more than it can upload delays all
-//     others. A slow zone does not delay other zones.
+//   - A node leases no more than it can pass on while the mirror is busy, because it would delay
+//     all others. A slow zone does not delay other zones.
 //   - A piece is leased again if its node drops the lease, dies, hangs or lies, as long as a live node asks for pieces.
 //
 // A Table has no goroutines, locks or clock. The caller serializes the calls, and passes times that never decrease.
@@ -97,8 +97,9 @@ type Report struct {
 	Have  bitmap.Bitmap
 	Open  []int
 	Stuck []int
-	// Doubts are nodes that send this node nothing. This node may lease a piece if it doubts all of the piece's holders.
-	// It is never told to fetch from a node that it doubts. Other nodes are not affected, so a liar can exclude nobody.
+	// Doubts are the silent holders: nodes that send this node nothing. It may lease a piece that
+	// only they have, and never imports from them. Other nodes are not affected, so a liar can
+	// exclude nobody.
 	Doubts      []string
 	OnlyOwnZone bool
 
@@ -131,7 +132,7 @@ func (t *Table) Update(name string, r Report, now time.Time) {
 			n.stuck = append(n.stuck, p)
 		}
 	}
-	n.doubts = append(n.doubts[:0], r.Doubts...)
+	n.silent = append(n.silent[:0], r.Doubts...)
 	n.onlyOwnZone = r.OnlyOwnZone
 }
 
@@ -184,7 +185,6 @@ func (t *Table) updatePieces(n *node, have bitmap.Bitmap, now time.Time) {
 	case isComplete && !wasComplete:
 		t.complete++
 		n.zone.complete++
-		n.zone.stopCompeting(n)
 	case wasComplete && !isComplete:
 		t.complete--
 		n.zone.complete--
@@ -233,7 +233,6 @@ func (t *Table) Remove(name string) {
 	z := n.zone
 	delete(t.nodes, name)
 	z.nodes--
-	z.stopCompeting(n)
 	if n.held == t.pieces {
 		t.complete--
 		z.complete--
@@ -260,17 +259,9 @@ func (t *Table) Expire(now time.Time) (lost []string) {
 		return nil
 	}
 	t.nextExpiry = now.Add(t.cfg.Interval / 5)
-	for _, z := range t.zones {
-		z.mostHeld, z.leader, z.laggards = 0, nil, 0
-	}
 	for name, n := range t.nodes {
-		if n.competing {
-			n.zone.mostHeld = max(n.zone.mostHeld, n.held)
-		}
 		if now.Sub(n.reported) > t.cfg.lostAfter(n.held == t.pieces) {
 			lost = append(lost, name)
-		} else if n.competing && now.Sub(n.asked) > max(2*time.Second, 4*n.zone.times.get()) {
-			n.zone.stopCompeting(n) // a slow node must not hold back the others
 		}
 	}
 	slices.Sort(lost)

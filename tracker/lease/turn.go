@@ -11,16 +11,13 @@ func (z *zone) waitForTurn(n *node, p int, now time.Time) time.Duration {
 	if imports {
 		open = z.importLeases
 	}
-	if open >= z.table.cfg.BusyLeases || z.isSlow(n) {
-		if n.openLeases(imports) > 0 {
-			return z.table.cfg.Interval // n asks again when its fetch ends
-		}
-		if wait := z.waitForSpread(n, now); wait > 0 {
-			z.stopCompeting(n) // its uplink is the bottleneck, so the others need not wait for it
-			return wait
-		}
+	if open < z.table.cfg.BusyLeases && !z.isSlow(n) {
+		return 0
 	}
-	return z.waitForOthers(n, now)
+	if n.openLeases(imports) > 0 {
+		return z.table.cfg.Interval // n asks again when its fetch ends
+	}
+	return z.waitForSpread(n, now)
 }
 
 // waitForSpread returns how long n has to wait because too many pieces that it fetched have not spread to other nodes. A
@@ -62,6 +59,9 @@ func (z *zone) isLaggard(n *node) bool {
 
 // countLaggards finds the leader of each zone, and counts its laggards.
 func (t *Table) countLaggards() {
+	for _, z := range t.zones {
+		z.leader, z.laggards = nil, 0
+	}
 	for _, n := range t.nodes {
 		l := n.zone.leader
 		if n.held < t.pieces && n.pieceTime > 0 && (l == nil || n.held > l.held || n.held == l.held && n.name < l.name) {
@@ -92,7 +92,7 @@ func (z *zone) maxUnspread(n *node, now time.Time) int {
 // isSlow reports whether n takes much longer for a piece than the others. A node that lacked many pieces when it joined is
 // not slow: its link is busy with what it gets from peers at the same time.
 func (z *zone) isSlow(n *node) bool {
-	return n.slowness > slowFactor && n.missed <= maxAhead(z.table.pieces, z.nodes)
+	return n.slowness > slowFactor && n.missed <= maxMissed(z.table.pieces, z.nodes)
 }
 
 // isTooLate reports whether all other nodes would have to wait for a piece that the slow node n leases now. It returns true
@@ -106,51 +106,4 @@ func (z *zone) isTooLate(n *node, now time.Time) bool {
 		n.tooLateSince = now
 	}
 	return now.Sub(n.tooLateSince) <= patience(n.fetchTime)
-}
-
-// waitForOthers returns how long n has to wait because it has leased more pieces than the average. The wait lasts at
-// most as long as one fetch, because the other nodes may stay slow, and the mirror must not be idle.
-func (z *zone) waitForOthers(n *node, now time.Time) time.Duration {
-	if !isAhead(n.share, z.shares, z.competing, max(maxAhead(z.table.pieces, z.competing), n.run/2)) {
-		n.aheadSince = time.Time{}
-		return 0
-	}
-	if n.aheadSince.IsZero() {
-		n.aheadSince = now
-	}
-	limit := z.times.get()
-	if limit == 0 {
-		limit = z.table.cfg.Interval
-	}
-	left := limit - now.Sub(n.aheadSince)
-	if left <= 0 {
-		return 0
-	}
-	return min(left, z.retryTime())
-}
-
-// compete notes that n asks for leases from the mirror. From then on, nodes that have leased more than the average wait
-// for n. A node that is far behind the leader can lease pieces too, but nobody waits for it. Such a node gets enough
-// pieces from its peers, while the leader can continue only with new pieces from the mirror.
-func (z *zone) compete(n *node, now time.Time) {
-	n.asked = now
-	if n.held+maxBehind(z.table.pieces) < z.mostHeld {
-		z.stopCompeting(n)
-		return
-	}
-	if n.competing {
-		return
-	}
-	n.share = initialShare(n.share, z.shares, z.competing, maxAhead(z.table.pieces, z.competing+1))
-	n.competing = true
-	z.competing++
-	z.shares += n.share
-}
-
-func (z *zone) stopCompeting(n *node) {
-	if n.competing {
-		n.competing = false
-		z.competing--
-		z.shares -= n.share
-	}
 }

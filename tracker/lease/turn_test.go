@@ -78,10 +78,6 @@ func TestIdleMirror(t *testing.T) {
 	a.has(1, 3)
 	for unspread := 3; unspread < 20; unspread++ {
 		got := a.lease(1)
-		for tries := 0; len(got) == 0 && tries < 5; tries++ { // a is ahead of b, and waits for it
-			s.pass(100*time.Millisecond, a, b)
-			got = a.lease(1)
-		}
 		if len(got) != 1 {
 			t.Fatalf("a has to wait with %d unspread pieces, although the mirror is idle", unspread)
 		}
@@ -90,61 +86,7 @@ func TestIdleMirror(t *testing.T) {
 	}
 }
 
-func TestSharesAreEqual(t *testing.T) {
-	s := newScene(t, 300)
-	quick, other := s.node("quick"), s.node("other")
-	other.wants(1, 0)
-	s.pass(100*time.Millisecond, quick, other)
-	other.has(0)
-	quick.has(0)
-	got := 0
-	for range 20 { // the pieces of quick spread at once
-		for _, p := range quick.lease(1) {
-			got++
-			other.has(p)
-			quick.has(p)
-		}
-		other.lease(0)
-	}
-	if ahead := maxAhead(300, 2); got == 0 || got > 2*ahead+1 {
-		t.Fatalf("quick got %d pieces at once, other 1; want about %d more than the average", got, ahead)
-	}
-	// The other node does not ask. quick must not wait for it for long.
-	s.pass(3*time.Second, quick, other)
-	if len(quick.lease(1)) != 1 {
-		t.Fatal("quick still waits for the other node")
-	}
-}
-
-// A node that is ahead of the average waits, but not longer than a fetch takes.
-func TestWaitForOthersIsLimited(t *testing.T) {
-	s := newScene(t, 100)
-	quick, slow := s.node("quick"), s.node("slow")
-	slow.wants(1, 0)
-	for p := 1; ; p++ { // until quick is ahead of the average
-		got := quick.lease(1)
-		if len(got) == 0 {
-			break
-		}
-		s.pass(100*time.Millisecond, quick, slow)
-		quick.has(got...)
-		slow.has(got...)
-		if p > 10 {
-			t.Fatal("quick never has to wait")
-		}
-	}
-	s.pass(99*time.Millisecond, quick, slow)
-	slow.wants(0)
-	if got := quick.lease(1); len(got) > 0 {
-		t.Fatalf("quick gets %v before the time of one fetch has passed", got)
-	}
-	s.pass(time.Millisecond, quick, slow)
-	if got := quick.lease(1); len(got) != 1 {
-		t.Fatalf("quick gets %v after the time of one fetch", got)
-	}
-}
-
-// A node that waits for its pieces to spread does not compete for leases, so no other node waits for it.
+// Other nodes go on while one waits for its pieces to spread.
 func TestSlowUplinkDelaysNobody(t *testing.T) {
 	s := newScene(t, 100)
 	s.table.cfg.MaxUnspread, s.table.cfg.BusyLeases = 3, 1
@@ -159,54 +101,6 @@ func TestSlowUplinkDelaysNobody(t *testing.T) {
 		slow.wants(1)
 		quick.has(p)
 		slow.has(p)
-	}
-}
-
-// Nodes do not wait until a node that joins late has leased as many pieces as they have.
-func TestLateNode(t *testing.T) {
-	s := newScene(t, 200)
-	a, b := s.node("a"), s.node("b")
-	for p := 0; p < 60; p += 2 {
-		a.wants(1, p)
-		b.wants(1, p+1)
-		a.has(p, p+1)
-		b.has(p, p+1)
-	}
-	late := s.node("late")
-	late.wants(1, 60)
-	a.wants(1, 61)
-	b.wants(1, 62)
-}
-
-// A node does not wait for another one that is far behind it. It does so once the other node has caught up.
-func TestNodeFarBehindTheLeader(t *testing.T) {
-	s := newScene(t, 200)
-	front := s.node("front")
-	for p := range 20 {
-		front.wants(1, p)
-		s.pass(100*time.Millisecond, front)
-		front.has(p)
-	}
-	behind := s.node("behind")
-	behind.wants(1, 20)
-	for p := 21; p < 40; p++ {
-		front.wants(1, p)
-		front.has(p)
-	}
-	for p := range 40 {
-		behind.has(p)
-	}
-	behind.wants(1, 40)
-	for p := 41; ; p++ { // behind starts below the average, so front is soon ahead of it
-		got := front.lease(1)
-		if len(got) == 0 {
-			break
-		}
-		if p > 50 {
-			t.Fatal("front does not wait for a node that has as many pieces")
-		}
-		front.has(got...)
-		behind.has(got...)
 	}
 }
 
@@ -241,10 +135,6 @@ func TestSlowNode(t *testing.T) {
 	lease := func(n *actor, count int) {
 		t.Helper()
 		got := n.lease(count)
-		for tries := 0; len(got) == 0 && tries < 5; tries++ { // it may have to wait for nodes that do not ask
-			s.pass(100*time.Millisecond, alive...)
-			got = n.lease(count)
-		}
 		if !slices.Equal(got, []int{next}) {
 			t.Fatalf("%s is leased %v, want %d", n.name, got, next)
 		}

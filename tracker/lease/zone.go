@@ -29,11 +29,7 @@ type zone struct {
 	rescues     map[int]time.Time // pieces that were leased as a rescue, and when another node may rescue them
 	repeats     map[int]time.Time // pieces that were leased a second time, and when that last happened
 
-	competing int // nodes that compete for leases from the mirror
-	shares    int // the sum of their shares
-	mostHeld  int // the most pieces that one of them had when Expire last ran
-
-	// These are set by Expire, too.
+	// These are set by Expire.
 	leader   *node // has the most pieces among the nodes that lack some; may be nil
 	laggards int   // see isLaggard
 }
