@@ -11,7 +11,6 @@ import (
 // pieceList collects pieces for another goroutine.
 type pieceList struct {
 	added  chan struct{}
-	urgent chan struct{} // receives a signal for a piece that peers may be waiting for
 	mu     sync.Mutex
 	pieces []int
 }
@@ -45,17 +44,6 @@ const (
 	announceBytes    = 4 << 20
 )
 
-// commonDelay is how long a crowded node collects common pieces. Each announcement wakes all of its peers.
-const commonDelay = 500 * time.Millisecond
-
-// queueAnnouncement passes a piece that a range has brought to announcePieces.
-func (s *Session) queueAnnouncement(i int) {
-	s.unannounced.add(i)
-	if !s.offers.mayAnnounceLater(i) {
-		signal(s.unannounced.urgent)
-	}
-}
-
 // announcePieces tells the library, and so the peers, about the pieces that ranges have brought. No range waits for the
 // library's lock.
 func (s *Session) announcePieces(ctx context.Context) error {
@@ -64,12 +52,6 @@ func (s *Session) announcePieces(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-s.unannounced.added:
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-s.unannounced.urgent:
-		case <-time.After(commonDelay):
 		}
 		for round := 0; round < announceRounds && s.client.budget.IsFast(time.Now()); round++ {
 			if err := retry.Sleep(ctx, announceInterval); err != nil {

@@ -120,6 +120,18 @@ func (c *Client) Rate() int64 { return c.budget.Rate(time.Now()) }
 // LayersAtOnce returns how many blobs the node should fetch at the same time. It follows the rate.
 func (c *Client) LayersAtOnce() int { return c.budget.Layers(time.Now()) }
 
+// countLayers records that the node fetches n more layers, or fewer if n is negative.
+func (c *Client) countLayers(n int) {
+	c.budget.CountLayers(n)
+	c.tuner.CountBlobs(n)
+}
+
+// noteRoundTrip records how long a call to the tracker took. The mirror is about as far away.
+func (c *Client) noteRoundTrip(took time.Duration) {
+	c.budget.NoteRoundTrip(took)
+	c.tuner.NoteAnswer(took)
+}
+
 // IsAwaited reports whether a Pod on another node waits for pieces of this node, which no mirror has.
 func (c *Client) IsAwaited() bool {
 	return time.Since(time.Unix(0, c.ranges.awaitedAt.Load())) < 3*askInterval

@@ -2,6 +2,7 @@ package swarm
 
 import (
 	"context"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -29,7 +30,13 @@ const (
 // coordinator reports to the Leaser, passes leases to the goroutines that fetch them, and connects to peers. All its methods
 // run in one goroutine.
 type coordinator struct {
-	s       *Session
+	s        *Session
+	client   *Client
+	offers   *offers
+	verifier *verifier
+	cfg      JoinConfig
+	log      *slog.Logger
+
 	mirror  leaseQueue
 	imports leaseQueue
 	ended   chan *openLease
@@ -38,10 +45,8 @@ type coordinator struct {
 	near        []wire.Peer       // the last non-empty list from the Leaser
 	nearAt      time.Time         // when it came
 	reconnectAt time.Time
-	dialLimit   int      // when peers were last dialled
 	dialled     []string // peers that the library was asked to connect to since the last reconnect, and those that are connected
 
-	link     sharedLink
 	interval time.Duration
 	shares   *shares // nil while the Leaser gives leases
 
@@ -55,7 +60,8 @@ type coordinator struct {
 func newCoordinator(s *Session) *coordinator {
 	ended := make(chan *openLease, 2*MaxLeases)
 	return &coordinator{
-		s: s, ended: ended, known: map[string]string{}, interval: firstInterval,
+		s: s, client: s.client, offers: s.offers, verifier: s.verifier, cfg: s.cfg, log: s.log,
+		ended: ended, known: map[string]string{}, interval: firstInterval,
 		mirror:  leaseQueue{s: s, way: ranges.Mirror, ended: ended},
 		imports: leaseQueue{s: s, way: ranges.Zones, ended: ended},
 	}
@@ -96,7 +102,7 @@ func (c *coordinator) run(ctx context.Context) error {
 			}
 		case <-done:
 			done = nil
-			c.s.log.Debug("all pieces are complete")
+			c.log.Debug("all pieces are complete")
 		case <-c.s.retuned:
 			c.mirror.setStreams(ctx, c.windowOf(&c.mirror, time.Now()).Streams)
 			c.imports.setStreams(ctx, c.windowOf(&c.imports, time.Now()).Streams)
@@ -110,7 +116,7 @@ func (c *coordinator) run(ctx context.Context) error {
 // endLease handles the end of a lease. If no registry sent the piece, the node pauses before it asks for further leases.
 func (c *coordinator) endLease(l *openLease) {
 	c.queueOf(l.Lease).remove(l)
-	c.s.offers.setLeased(l.pieces, false)
+	c.offers.setLeased(l.pieces, false)
 	// Peers must know the pieces before the tracker does. If the node is lost in between, nobody would report them as stuck.
 	c.s.announceNow()
 	if l.err == nil {
@@ -121,13 +127,13 @@ func (c *coordinator) endLease(l *openLease) {
 	c.failedLeases++
 	c.pausedUntil = time.Now().Add(retry.Jitter(pause))
 	c.s.setTrouble(l.err)
-	c.s.log.Warn("no registry sends a leased piece", "piece", l.pieces[0], "error", l.err)
+	c.log.Warn("no registry sends a leased piece", "piece", l.pieces[0], "error", l.err)
 }
 
 // report reports to the Leaser once, and handles the reply. It returns the time until the next report.
 func (c *coordinator) report(ctx context.Context) time.Duration {
 	asked := time.Now()
-	reply, err := c.s.cfg.Leaser.Announce(ctx, c.newReport(asked))
+	reply, err := c.cfg.Leaser.Announce(ctx, c.newReport(asked))
 	now := time.Now()
 	if err != nil {
 		c.connectPeers(now, false)
@@ -141,11 +147,9 @@ func (c *coordinator) report(ctx context.Context) time.Duration {
 	}
 	if len(reply.Peers) > 0 {
 		c.near, c.nearAt = reply.Peers, now
-		c.s.near.Store(int64(len(reply.Peers)))
-		c.s.nearDownloading.Store(countDownloading(reply.Peers))
-		c.s.offers.setZoneComplete(slices.ContainsFunc(reply.Peers, func(p wire.Peer) bool { return p.Complete }))
+		c.s.setNeighbours(reply.Peers)
 	}
-	if c.s.verifier.isComplete() && now.Sub(c.nearAt) > forgetNear {
+	if c.verifier.isComplete() && now.Sub(c.nearAt) > forgetNear {
 		c.near = nil
 	}
 	c.connectPeers(now, len(reply.Peers) > 0)
@@ -154,8 +158,7 @@ func (c *coordinator) report(ctx context.Context) time.Duration {
 		return c.interval
 	}
 	c.shares = nil
-	c.s.client.budget.NoteRoundTrip(now.Sub(asked))
-	c.s.client.tuner.NoteAnswer(now.Sub(asked)) // the mirror is about as far away
+	c.client.noteRoundTrip(now.Sub(asked))
 	for _, l := range reply.Leases {
 		var pieces []int
 		for i := range min(max(l.More, 0), wire.MaxRun-1) + 1 {
@@ -181,10 +184,10 @@ func (c *coordinator) nextReport(reply Reply, now time.Time) time.Duration {
 
 // wantedLeases returns how many leases of each kind the node can begin now.
 func (c *coordinator) wantedLeases(now time.Time) (mirror, imports int) {
-	if c.s.verifier.isComplete() {
+	if c.verifier.isComplete() {
 		return 0, 0
 	}
-	if !now.Before(c.pausedUntil) && len(c.s.cfg.Registries()) > 0 {
+	if !now.Before(c.pausedUntil) && len(c.cfg.Registries()) > 0 {
 		mirror = c.mirror.free()
 	}
 	return mirror, c.imports.free()
@@ -193,22 +196,29 @@ func (c *coordinator) wantedLeases(now time.Time) (mirror, imports int) {
 func (c *coordinator) newReport(now time.Time) Report {
 	r := Report{Open: append(c.mirror.pieces(), c.imports.pieces()...), Run: 1, ImportRun: 1}
 	r.Want, r.WantImports = c.wantedLeases(now)
-	if r.Complete = c.s.verifier.isComplete(); r.Complete {
+	r.Complete = c.verifier.isComplete()
+	if r.Complete {
 		return r
 	}
 	r.Run, r.ImportRun = c.windowOf(&c.mirror, now).Run, c.windowOf(&c.imports, now).Run
-	r.Have = c.s.verifier.store.Bitmap()
-	if c.link.isDue(now) {
-		stats := c.s.bt.Stats()
-		c.link.update(stats.BytesRead.Int64(), stats.ActivePeers, now)
-	}
-	lastProgress := c.s.lastProgress().Add(c.link.delay)
-	stuck := c.s.offers.stuck(lastProgress, c.s.client.budget.Patience(OrphanAfter, now), now)
+	stuck := c.s.stuckPieces(now)
 	c.repeatRequests(stuck, now)
-	r.Stuck = c.s.offers.askOtherPeers(stuck, now)
-	r.Doubts = append(c.s.zoneFailures.avoided(now), c.s.suppliers.doubted(c.near, c.s.client.bt.BadPeerIPs(), c.link.delay, now)...)
-	r.OnlyOwnZone = c.s.zoneFailures.reachesOnlyOwnZone(now)
+	r.Stuck = c.offers.askOtherPeers(stuck, now)
+	c.s.describeHolders(&r, c.near, now)
 	return r
+}
+
+// stuckPieces returns the pieces that peers have offered, but do not send.
+func (s *Session) stuckPieces(now time.Time) []int {
+	return s.offers.stuck(s.lastProgress(), s.client.budget.Patience(OrphanAfter, now), now)
+}
+
+// describeHolders adds to a report which pieces the node has, and who sends it nothing.
+func (s *Session) describeHolders(r *Report, near []wire.Peer, now time.Time) {
+	silent := s.activity.silentPeers(near, s.client.bt.BadPeerIPs(), now)
+	r.Have = s.verifier.store.Bitmap()
+	r.Doubts = append(s.zoneFailures.avoided(now), silent...)
+	r.OnlyOwnZone = s.zoneFailures.reachesOnlyOwnZone(now)
 }
 
 // repeatRequests lets the library request stuck pieces again. The pause doubles each time.
@@ -228,9 +238,9 @@ func (c *coordinator) repeatRequests(stuck []int, now time.Time) {
 // beginLease passes a lease on to be fetched. It ignores pieces that are invalid or no longer needed.
 func (c *coordinator) beginLease(ctx context.Context, l *openLease, now time.Time) {
 	queue := c.queueOf(l.Lease)
-	l.pieces = slices.DeleteFunc(l.pieces, func(i int) bool { return !c.s.offers.mayLease(i) })
+	l.pieces = slices.DeleteFunc(l.pieces, func(i int) bool { return !c.offers.mayLease(i) })
 	if len(l.pieces) > 0 && queue.free() > 0 {
-		c.s.offers.setLeased(l.pieces, true)
+		c.offers.setLeased(l.pieces, true)
 		c.s.importing.Store(l.IsImport())
 		queue.add(ctx, l, c.windowOf(queue, now))
 	}
@@ -243,14 +253,9 @@ func (c *coordinator) beginLease(ctx context.Context, l *openLease, now time.Tim
 // IDs. But then a hostile node could copy the ID of another node, and cut that node off.
 func (c *coordinator) connectPeers(now time.Time, hasNew bool) {
 	reconnect := !now.Before(c.reconnectAt)
-	limit := MaxDialled
-	if len(c.near) > ranges.LargeCrowd && c.s.isCrowded(now) {
-		limit = ranges.CrowdDialled
-	}
-	if !reconnect && !hasNew && limit <= c.dialLimit {
+	if !reconnect && !hasNew {
 		return
 	}
-	c.dialLimit = limit
 	connected := c.s.connectedAddrs()
 	if reconnect {
 		c.reconnectAt = now.Add(ReconnectInterval)
@@ -260,7 +265,7 @@ func (c *coordinator) connectPeers(now time.Time, hasNew bool) {
 	rand.Shuffle(len(addrs), func(i, j int) { addrs[i], addrs[j] = addrs[j], addrs[i] })
 	var infos []torrent.PeerInfo
 	for _, addr := range addrs {
-		if len(c.dialled) < limit && !slices.Contains(connected, addr) && !slices.Contains(c.dialled, addr) {
+		if len(c.dialled) < MaxDialled && !slices.Contains(connected, addr) && !slices.Contains(c.dialled, addr) {
 			c.dialled = append(c.dialled, addr)
 			infos = append(infos, torrent.PeerInfo{Addr: torrent.StringAddr(addr)})
 		}
@@ -273,7 +278,7 @@ func (c *coordinator) connectPeers(now time.Time, hasNew bool) {
 // usefulAddrs returns the addresses that are worth dialling. closeCompletePeers closes connections between nodes that have
 // all pieces. Idle nodes would otherwise repeat a TLS handshake for each blob and neighbour in every ReconnectInterval.
 func (c *coordinator) usefulAddrs() (addrs []string) {
-	if !c.s.verifier.isComplete() {
+	if !c.verifier.isComplete() {
 		return slices.Collect(maps.Values(c.known))
 	}
 	for _, p := range c.near {
@@ -288,7 +293,7 @@ func (c *coordinator) usefulAddrs() (addrs []string) {
 func (c *coordinator) reportLeft(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
-	if _, err := c.s.cfg.Leaser.Announce(ctx, Report{Left: true}); err != nil {
-		c.s.log.Debug("tracker did not receive that the node left", "error", err)
+	if _, err := c.cfg.Leaser.Announce(ctx, Report{Left: true}); err != nil {
+		c.log.Debug("tracker did not receive that the node left", "error", err)
 	}
 }

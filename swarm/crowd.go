@@ -2,7 +2,6 @@ package swarm
 
 import (
 	"cmp"
-	"slices"
 	"time"
 )
 
@@ -42,14 +41,6 @@ func (o *offers) noteBusy(c *claim, now time.Time) (pause time.Duration) {
 	return usual / 16
 }
 
-// sortByProgress puts the neighbours first that have about as many pieces as the node. Nodes that start one by one then
-// form a chain, in which each uplink has the same load. The caller holds o.mu.
-func (o *offers) sortByProgress(holders []*offer) {
-	own := o.heldCount()
-	distance := func(h *offer) int { return max(h.count-own, own-h.count) }
-	slices.SortStableFunc(holders, func(a, b *offer) int { return cmp.Compare(distance(a), distance(b)) })
-}
-
 // crowdPatience returns the age at which a request of a crowded node is late: twice the usual time. The caller holds
 // o.mu.
 func (o *offers) crowdPatience(pieceLength int64) time.Duration {
@@ -64,11 +55,4 @@ func (o *offers) noteClaimTime(took time.Duration) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.claimTime = (7*cmp.Or(o.claimTime, took) + took) / 8
-}
-
-// mayAnnounceLater reports whether the node is crowded, and piece i is common.
-func (o *offers) mayAnnounceLater(i int) bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.crowded && o.holders[i] >= commonHolders && o.missing.Any()
 }

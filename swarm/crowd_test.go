@@ -28,7 +28,7 @@ func TestCrowdedNodeChoosesNeighbours(t *testing.T) {
 	for i := range 19 {
 		o.received(99 - i)
 	}
-	for count := 10; count <= 80; count += 10 {
+	connect := func(count int) {
 		o.setAddr(count, fmt.Sprint(count))
 		for i := range count {
 			o.add(count, i)
@@ -46,16 +46,17 @@ func TestCrowdedNodeChoosesNeighbours(t *testing.T) {
 		}
 		return p
 	}
-	declined := expect("at first", "20/3", "10/4").claims[0]
+	connect(20)
+	declined := expect("from a neighbour that is ahead", "20/3").claims[0]
+	connect(10)
+	expect("from one that is behind", "10/4")
+	connect(30)
 	expect("with a full link")
 	o.noteBusy(declined, now)
 	o.endClaim(declined)
 	expect("after one has declined", "30/3")
 	now, w.insist = now.Add(SilentAfter), true
-	expect("when nothing arrives", "20/0", "40/0")
-	if !o.mayAnnounceLater(0) || o.mayAnnounceLater(79) {
-		t.Error("only the announcement of a common piece may wait")
-	}
+	expect("when nothing arrives", "20/0")
 }
 
 // makeCrowded lets the next nodes hear of many peers. All have the address of one node.

@@ -42,7 +42,7 @@ func (e *RootError) Error() string {
 func (s *Session) readRun(ctx context.Context, from ranges.Holder, run ranges.Run, way ranges.Way, received func(n int64, now time.Time)) (rest ranges.Run, err error) {
 	reader := ranges.Reader{
 		Size: s.torrent.Size, PieceLength: s.verifier.length, Wait: s.client.wait,
-		To: &rangePieces{verifier: s.verifier, finished: s.queueAnnouncement},
+		To: &rangePieces{verifier: s.verifier, finished: s.unannounced.add},
 		Received: func(n int) {
 			now := time.Now()
 			s.countReceived(way, int64(n), now)
@@ -88,13 +88,15 @@ func (s *Session) fetchFromRegistries(ctx context.Context, run ranges.Run) (err 
 	for round := 0; ; round++ {
 		var verifying []CheckingRegistry // registries that are still verifying their copy
 		for k := range s.failover.Order(len(registries)) {
-			if run, err = s.readFromRegistry(ctx, registries[k], run); err == nil || ctx.Err() != nil {
+			run, err = s.readFromRegistry(ctx, registries[k], run)
+			if err == nil || ctx.Err() != nil {
 				return ctx.Err()
 			}
 			if !errors.Is(err, errWrongPiece) {
 				continue
 			}
-			if s.addWrongCopy(run.First) >= maxWrongCopies*len(registries) {
+			copies := s.addWrongCopy(run.First)
+			if copies >= maxWrongCopies*len(registries) {
 				return &RootError{Digest: s.torrent.Digest, Piece: run.First}
 			}
 			if registry, ok := registries[k].(CheckingRegistry); ok && !s.verifyCopyBriefly(ctx, registry) {

@@ -110,7 +110,6 @@ func (c *Client) onHandshake(conn *torrent.PeerConn, m *pp.ExtendedHandshakeMess
 func (c *Client) onClosed(conn *torrent.PeerConn) {
 	if s := c.sessionOf(conn.Torrent()); s != nil {
 		s.offers.removePeer(conn, time.Now())
-		s.suppliers.removeConn(&conn.Peer)
 		s.removePeer(&conn.Peer)
 	}
 }
@@ -120,8 +119,7 @@ func (c *Client) onClosed(conn *torrent.PeerConn) {
 func (c *Client) onBlock(e torrent.ReceivedUsefulDataEvent) {
 	if s := c.sessionOf(e.Peer.Torrent()); s != nil {
 		now := time.Now()
-		s.lastBlock.Store(now.UnixNano())
-		s.suppliers.addBlock(e.Peer, e.Peer.RemoteAddr, now)
+		s.noteBlock(hostOf(e.Peer.RemoteAddr.String()), now)
 		c.tuner.CountRunning(1, now) // a block counts as a short range, or the tuner would take the node for idle
 		s.countReceived(ranges.Neighbours, int64(len(e.Message.Piece)), now)
 		c.tuner.CountRunning(-1, now)

@@ -132,6 +132,9 @@ type board struct {
 	down  atomic.Bool
 	// noLeases means that the board returns peers, but no leases.
 	noLeases bool
+	// stoppedAt stops the board's clock, unless it is zero. Then nothing is ever late, however busy
+	// the machine is.
+	stoppedAt time.Time
 }
 
 func newBoard(t Torrent) *board {
@@ -158,6 +161,10 @@ func (l *leaser) Announce(_ context.Context, r Report) (Reply, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
+	if !l.stoppedAt.IsZero() {
+		now = l.stoppedAt
+		r.Stuck, r.Doubts = nil, nil
+	}
 	l.table.Expire(now)
 	if r.Left {
 		l.table.Remove(l.name)

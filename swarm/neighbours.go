@@ -31,10 +31,8 @@ func (s *Session) fetchOffered(ctx context.Context) error {
 	if s.verifier.isComplete() {
 		return nil
 	}
-	s.client.budget.CountLayers(1)
-	defer s.client.budget.CountLayers(-1)
-	s.client.tuner.CountBlobs(1)
-	defer s.client.tuner.CountBlobs(-1)
+	s.client.countLayers(1)
+	defer s.client.countLayers(-1)
 	var fetching sync.WaitGroup
 	defer fetching.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -99,13 +97,13 @@ func (s *Session) fetchClaim(ctx context.Context, c *claim, spare *spareMirror) 
 		return
 	}
 	host := hostOf(c.addr)
-	_, err := s.readFromNode(ctx, otherNode{addr: c.addr, busy: c.busy, crowded: c.crowded}, c.run, ranges.Neighbours, func(n int64, now time.Time) {
+	from := otherNode{addr: c.addr, busy: c.busy, crowded: c.crowded}
+	_, err := s.readFromNode(ctx, from, c.run, ranges.Neighbours, func(n int64, now time.Time) {
 		s.byRanges.Add(n)
 		s.client.fromNeighbours.Add(n)
 		s.offers.countClaimed(c, n, now)
 		if n > 0 {
-			s.lastBlock.Store(now.UnixNano())
-			s.suppliers.addRangeBlock(host, now)
+			s.noteBlock(host, now)
 		}
 	})
 	if errors.Is(err, errBusy) {

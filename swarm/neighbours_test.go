@@ -44,13 +44,14 @@ func TestFastNodeFetchesRanges(t *testing.T) {
 
 func TestFastSwarmReadsEachPieceOnce(t *testing.T) {
 	s := newSwarm(t, 4*testSize)
+	s.board.stoppedAt, s.stall = time.Now(), time.Hour
 	s.prepare = func(c *Client) { c.budget.Received(ranges.Mirror, 1<<30, time.Now().Add(time.Hour)) }
 	for _, s.zone = range []string{"a", "a", "a", "b", "b"} {
 		s.start(none)
 	}
 	s.wait(s.nodes...)
 	s.close()
-	if sent, size := s.registry.sent.Load(), int64(len(s.blob.bytes)); sent > size+size/50 {
+	if sent, size := s.registry.sent.Load(), int64(len(s.blob.bytes)); sent != size {
 		t.Errorf("the registry sent %d bytes of %d", sent, size)
 	}
 	if c := s.board.table.Counts(); int64(c.First) <= s.registry.requests.Load() {

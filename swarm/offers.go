@@ -34,7 +34,6 @@ type offers struct {
 	claims []*claim // open ranges without a lease
 	mirror offer    // the mirror, as far as it sends such ranges
 
-	crowded   bool          // at the last plan (crowd.go)
 	claimTime time.Duration // how long neighbours usually take for a range; 0 before the first one
 
 	// orphans are missing pieces whose last holder has disconnected. The value is the time when this first
@@ -157,7 +156,8 @@ func (o *offers) addLocked(peer any, i int) {
 		return
 	}
 	p.has.Set(uint(i))
-	if p.count++; p.count == len(o.holders) {
+	p.count++
+	if p.count == len(o.holders) {
 		signal(o.completed)
 	}
 	o.holders[i]++
@@ -173,7 +173,8 @@ func (o *offers) removePeer(peer any, now time.Time) {
 		return
 	}
 	for i := range each(p.has) {
-		if o.holders[i]--; o.holders[i] > 0 {
+		o.holders[i]--
+		if o.holders[i] > 0 {
 			continue
 		}
 		o.offered.Clear(uint(i))

@@ -72,7 +72,6 @@ func (o *offers) nextPlan(w ways, now time.Time) (p plan) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.polled.Store(w.fast)
-	o.crowded = w.crowded
 	holders, byRanges := o.rangeHolders(w)
 	if !w.prefersRanges() {
 		byRanges.ClearAll()
@@ -149,7 +148,6 @@ func (o *offers) claimFromNeighbours(p *plan, open *bitset.BitSet, holders []*of
 	if w.crowded {
 		patience := o.crowdPatience(w.pieceLength)
 		limit, late, repeat = w.crowd, patience, patience
-		o.sortByProgress(holders)
 	}
 	// The link of a crowded node is full while it has other pieces to request.
 	hasChoice := w.crowded && int(open.IntersectionCardinality(o.offered)) > limit.Pieces
@@ -178,7 +176,8 @@ func (o *offers) claimFromNeighbours(p *plan, open *bitset.BitSet, holders []*of
 			}
 			run := runAround(from, o.chooseRare(from), length)
 			c := o.addClaim(p, open, h, run, now)
-			if c.crowded = w.crowded; w.crowded && !w.insist {
+			c.crowded = w.crowded
+			if w.crowded && !w.insist {
 				c.busy = o.busyLimit(h, hasChoice)
 			}
 			if overdue != nil {

@@ -49,7 +49,7 @@ type Session struct {
 	bt           *torrent.Torrent
 	verifier     *verifier
 	offers       *offers
-	suppliers    *suppliers
+	activity     peerActivity
 	failover     ranges.Failover // among the registries
 	zoneFailures holderFailures
 	unannounced  pieceList
@@ -100,10 +100,10 @@ func (c *Client) Join(t Torrent, storage Storage, cfg JoinConfig) (*Session, err
 	}
 	s := &Session{
 		client: c, log: c.log.With("digest", t.Digest), torrent: t, cfg: cfg,
-		hash: metainfo.HashBytes(info), offers: newOffers(len(t.Pieces)), suppliers: newSuppliers(),
+		hash: metainfo.HashBytes(info), offers: newOffers(len(t.Pieces)),
 		failed: make(chan error, 1), wrongCopies: map[int]int{}, peers: map[*torrent.Peer]*connectedPeer{},
 		retuned:     make(chan struct{}, 1),
-		unannounced: pieceList{added: make(chan struct{}, 1), urgent: make(chan struct{}, 1)},
+		unannounced: pieceList{added: make(chan struct{}, 1)},
 	}
 	s.verifier = newVerifier(t, storage, s.onPiece, s.fail)
 	s.lastPiece.Store(time.Now().UnixNano())
@@ -218,6 +218,12 @@ func (s *Session) onPiece(i int) {
 	s.lastPiece.Store(time.Now().UnixNano())
 	s.offers.received(i)
 	s.setTrouble(nil)
+}
+
+// noteBlock records that a neighbour has sent a block.
+func (s *Session) noteBlock(host string, now time.Time) {
+	s.lastBlock.Store(now.UnixNano())
+	s.activity.addBlock(host, now)
 }
 
 // lastProgress returns when the last block or piece arrived, or when the Session began.

@@ -31,14 +31,14 @@ type shares struct {
 
 // fetchOwnShare fetches the node's share of the pieces that no peer offers.
 func (c *coordinator) fetchOwnShare(ctx context.Context, now time.Time, peers []wire.Peer) {
-	if c.s.verifier.isComplete() {
+	if c.verifier.isComplete() {
 		return
 	}
 	if c.shares == nil {
 		c.shares = &shares{began: now, busyAt: now, silent: map[string]bool{}}
 	}
-	own, others := c.s.client.Addr(), c.sharers(peers)
-	if now.Sub(c.shares.began) < connectTime && len(c.s.connectedAddrs()) < min(len(others), c.dialLimit) {
+	own, others := c.client.Addr(), c.sharers(peers)
+	if now.Sub(c.shares.began) < connectTime && len(c.s.connectedAddrs()) < min(len(others), MaxDialled) {
 		return
 	}
 	if len(c.mirror.open) > 0 || now.Before(c.pausedUntil) {
@@ -55,7 +55,7 @@ func (c *coordinator) fetchOwnShare(ctx context.Context, now time.Time, peers []
 	run := c.windowOf(&c.mirror, now).Run
 	var pieces []int
 	for i := 0; i < len(c.s.torrent.Pieces) && len(pieces) < free*run; i++ {
-		if c.s.offers.mayLease(i) && (!trustOffers || !c.s.offers.isOffered(i)) && c.ownerOf(i, all) == own {
+		if c.offers.mayLease(i) && (!trustOffers || !c.offers.isOffered(i)) && c.ownerOf(i, all) == own {
 			pieces = append(pieces, i)
 		}
 	}
@@ -84,14 +84,14 @@ func (c *coordinator) sharers(peers []wire.Peer) (addrs []string) {
 func (c *coordinator) dropSilentOwners(now time.Time, own string, others []string) {
 	all := append(others, own)
 	for i := range c.s.torrent.Pieces {
-		if !c.s.verifier.store.Have(i) {
+		if !c.verifier.store.Have(i) {
 			c.shares.silent[c.ownerOf(i, all)] = true
 		}
 	}
 	delete(c.shares.silent, own)
 	c.shares.stalledAt, c.shares.busyAt = now, now
 	if len(others) > 0 {
-		c.s.log.Warn("peers do not deliver their shares: the node takes them over", "peers", len(c.shares.silent))
+		c.log.Warn("peers do not deliver their shares: the node takes them over", "peers", len(c.shares.silent))
 	}
 }
 

@@ -20,7 +20,9 @@ func (s *Session) countReceived(way ranges.Way, n int64, now time.Time) {
 	c := s.client
 	c.budget.Received(way, n, now)
 	c.tuner.CountBytes(n, now)
-	if tuned := int64(c.tuner.PerBlob()); s.tuned.Swap(tuned) != tuned {
+	tuned := int64(c.tuner.PerBlob())
+	before := s.tuned.Swap(tuned)
+	if tuned != before {
 		s.log.Debug("the tuner proposes another number of connections", "connections", tuned)
 		signal(s.retuned)
 		signal(s.offers.changed)
@@ -43,13 +45,17 @@ func (s *Session) leaseWindow(way ranges.Way, now time.Time) ranges.Window {
 	return s.client.budget.Leases(way, s.verifier.length, now).Widen(s.streams(now))
 }
 
-func countDownloading(peers []wire.Peer) (n int64) {
+// setNeighbours records the peers that the Leaser has named.
+func (s *Session) setNeighbours(peers []wire.Peer) {
+	downloading := 0
 	for _, p := range peers {
 		if !p.Complete {
-			n++
+			downloading++
 		}
 	}
-	return n
+	s.near.Store(int64(len(peers)))
+	s.nearDownloading.Store(int64(downloading))
+	s.offers.setZoneComplete(downloading < len(peers))
 }
 
 func (o *offers) company() ranges.Company {

@@ -24,7 +24,6 @@ type coordinator struct {
 	activity    map[int32]swarm.Activity // of the peers in near
 	known       []int32                  // all known peers
 	reconnectAt moment                   // when to connect to known peers again
-	dialLimit   int                      // when peers were last dialled
 	dialled     []int32                  // peers that the session tried to connect to since the last reconnect, and those that are connected
 }
 
@@ -54,7 +53,7 @@ func (sim *simulation) announce(s *session) {
 		a.ImportRun = s.node.budget.Leases(ranges.Zones, s.layer.length, sim.clock()).Run
 		a.Have = s.have.bitfield(s.layer.pieces)
 		a.Stuck = sim.stuck(s)
-		a.Doubts = sim.doubts(s)
+		a.Doubts = sim.silentPeers(s)
 		sim.requestInCrowd(s) // neighbours may no longer be busy
 	}
 	co.body = a
@@ -132,14 +131,9 @@ func (sim *simulation) connectPeers(s *session, peers []wire.Peer) {
 		co.near, co.activity = near, activity
 	}
 	again := sim.now >= co.reconnectAt
-	limit := swarm.MaxDialled
-	if len(co.near) > ranges.LargeCrowd && sim.isCrowded(s) {
-		limit = ranges.CrowdDialled
-	}
-	if !again && len(peers) == 0 && limit <= co.dialLimit {
+	if !again && len(peers) == 0 {
 		return
 	}
-	co.dialLimit = limit
 	linked := map[int32]bool{}
 	for _, l := range s.links {
 		linked[l.peer.node.id] = true
@@ -154,7 +148,7 @@ func (sim *simulation) connectPeers(s *session, peers []wire.Peer) {
 	known := slices.Clone(co.known)
 	sim.random.Shuffle(len(known), func(i, j int) { known[i], known[j] = known[j], known[i] })
 	for _, id := range known {
-		if len(co.dialled) >= limit || linked[id] || slices.Contains(co.dialled, id) {
+		if len(co.dialled) >= swarm.MaxDialled || linked[id] || slices.Contains(co.dialled, id) {
 			continue
 		}
 		co.dialled = append(co.dialled, id)
@@ -193,8 +187,8 @@ func (sim *simulation) stuck(s *session) []int {
 	return out
 }
 
-// doubts returns what suppliers.doubted in package swarm would return.
-func (sim *simulation) doubts(s *session) []string {
+// silentPeers returns what the method of that name in package swarm would return.
+func (sim *simulation) silentPeers(s *session) []string {
 	co := &s.coordinator
 	for _, l := range s.links {
 		who := l.peer.node.id

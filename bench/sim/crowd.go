@@ -1,15 +1,12 @@
 package main
 
-import (
-	"cmp"
-	"slices"
-)
+import "slices"
 
 // busyRanges is how many ranges a neighbour sends before it declines further ones.
 const busyRanges = 4
 
 // requestInCrowd requests ranges if s is crowded, like crowd.go in package swarm. It reports whether s is
-// crowded. Late requests and delayed announcements are not simulated.
+// crowded. Late requests are not simulated.
 func (sim *simulation) requestInCrowd(s *session) bool {
 	limit := s.node.budget.Crowd(s.layer.length, sim.clock())
 	wasCrowded := s.crowded
@@ -26,8 +23,6 @@ func (sim *simulation) requestInCrowd(s *session) bool {
 		return l.out.pending() > 0 || len(l.peer.node.host.ring) >= busyRanges || !s.needsFrom(l.peer)
 	})
 	sim.random.Shuffle(len(idle), func(i, j int) { idle[i], idle[j] = idle[j], idle[i] })
-	distance := func(l peerLink) int { return max(l.peer.missing-s.missing, s.missing-l.peer.missing) }
-	slices.SortStableFunc(idle, func(a, b peerLink) int { return cmp.Compare(distance(a), distance(b)) })
 	for _, l := range idle {
 		sim.requestRange(l.out)
 	}

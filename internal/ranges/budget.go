@@ -38,8 +38,8 @@ const (
 	// crowdTime is neighbourTime for a crowded node. Its rate is measured over steadyTime: at 20 Mbit/s, a few blocks that
 	// arrive together would double the rate of an ordinary Meter.
 	crowdTime, steadyTime = time.Second, 2 * time.Second
-	// fewNeighbours are never a crowd.
-	fewNeighbours = 8
+	// fewNeighbours are never a crowd. More than largeCrowd are one before the rate is known.
+	fewNeighbours, largeCrowd = 8, 16
 	// sharedRuns is the number by which the tracker divides the length of a run if several nodes are downloading.
 	sharedRuns = 4
 	// leaseStreams and neighbourStreams limit the requests of a node in one way. Each needs 0.3 MiB of memory.
@@ -51,10 +51,6 @@ const (
 	minLayers, maxLayers = 3, 16
 	layerRate            = 256 << 20
 )
-
-// A crowded node with more than LargeCrowd neighbours connects to CrowdDialled of them. It uses only a few at a time, and
-// each connection costs a handshake and announcements.
-const LargeCrowd, CrowdDialled = 16, 10
 
 // Budget decides how many bytes a node has in flight: as many as arrive in a fixed time. The layers that the node is
 // fetching get equal parts. The zero value is usable, also by several goroutines.
@@ -194,13 +190,13 @@ func (b *Budget) Crowd(pieceLength int64, now time.Time) Flight {
 }
 
 // IsCrowded reports whether the node is slow, and has too many neighbours to request a piece from each: these pieces
-// would take more than 1.5 s. A node whose rate is not known yet counts as slow only in a LargeCrowd, because ranges
+// would take more than 1.5 s. A node whose rate is not known yet counts as slow only in a largeCrowd, because ranges
 // need further connections.
 func (b *Budget) IsCrowded(neighbours int, pieceLength int64, now time.Time) bool {
 	b.mu.Lock()
 	isKnown := now.Sub(b.began) >= steadyTime && now.Sub(b.last) <= steadyTime
 	b.mu.Unlock()
-	many := neighbours > LargeCrowd || neighbours > fewNeighbours && isKnown
+	many := neighbours > largeCrowd || neighbours > fewNeighbours && isKnown
 	return many && !b.IsFast(now) && 2*neighbours > 3*b.Crowd(pieceLength, now).Pieces
 }
 

@@ -89,7 +89,7 @@ func TestIsCrowded(t *testing.T) {
 		"a fast node":            {0, 8 * mib, 50, false},
 	} {
 		var b Budget
-		if got := b.IsCrowded(tt.neighbours, mib/2, start); got != (tt.neighbours > LargeCrowd) {
+		if got := b.IsCrowded(tt.neighbours, mib/2, start); got != (tt.neighbours > largeCrowd) {
 			t.Errorf("%s: before the first byte, crowded is %t", name, got)
 		}
 		now := receive(&b, Neighbours, tt.perSecond, receive(&b, Neighbours, tt.perSecond, start))
