@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -30,15 +31,9 @@ func manifestQuota(quota int64) int64 {
 // enforceLimitsLoop evicts blobs when the disk gets too full, and reports a mirror without room, until ctx ends. Other
 // programs may fill the disk, too.
 func (m *Mirror) enforceLimitsLoop(ctx context.Context) {
-	tick := time.NewTicker(limitsEvery)
-	defer tick.Stop()
-	for {
-		m.watchDisk(ctx, time.Now())
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	m.watchDisk(ctx, time.Now())
+	for now := range concurrent.Ticks(ctx, limitsEvery, nil) {
+		m.watchDisk(ctx, now)
 	}
 }
 

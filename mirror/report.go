@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -70,12 +71,7 @@ func (r *reports) setProblems(problems []wire.Problem) (changed bool) {
 	return changed
 }
 
-func (r *reports) notify() {
-	select {
-	case r.changes() <- struct{}{}:
-	default:
-	}
-}
+func (r *reports) notify() { concurrent.Wake(r.changes()) }
 
 // adviceFor tells the users of a cluster why an image cannot be read, and what to do.
 func adviceFor(err error) string {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/peer/internal/access"
@@ -37,40 +38,28 @@ func (p *Peer) notifyTaskChanged() {
 }
 
 // reportSoon sends the next report at once.
-func (p *Peer) reportSoon() {
-	select {
-	case p.reportNow <- struct{}{}:
-	default:
-	}
-}
+func (p *Peer) reportSoon() { concurrent.Wake(p.reportNow) }
 
 // sendReports reports to the tracker until ctx ends.
 func (p *Peer) sendReports(ctx context.Context) error {
-	timer := time.NewTimer(0)
-	defer timer.Stop()
 	var failed bool
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-p.reportNow:
-		case <-timer.C:
-		}
+	for ctx.Err() == nil {
 		models, busy := p.progress()
 		err := p.cfg.Tracker.Report(ctx, p.report(models))
 		if err != nil && !failed && ctx.Err() == nil {
 			p.log.Warn("cannot report to the tracker", "error", err)
 		}
 		failed = err != nil
+		pause := reportIdle
 		switch {
 		case failed:
-			timer.Reset(retry.Jitter(trackerRetry.Max / 2))
+			pause = retry.Jitter(trackerRetry.Max / 2)
 		case busy:
-			timer.Reset(reportBusy)
-		default:
-			timer.Reset(reportIdle)
+			pause = reportBusy
 		}
+		concurrent.Sleep(ctx, pause, p.reportNow)
 	}
+	return ctx.Err()
 }
 
 func (p *Peer) report(models []wire.ModelProgress) wire.Progress {

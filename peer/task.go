@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/peer/internal/access"
@@ -105,7 +106,8 @@ func (t *task) run(ctx context.Context) {
 		if mirrorclient.IsAway(err) {
 			pause, failures = min(pause, mirrorclient.AwayPause()), min(failures, 1)
 		}
-		if !t.pauseOrRetry(ctx, pause) {
+		alive := concurrent.Sleep(ctx, pause, t.retryNow)
+		if !alive {
 			break
 		}
 		t.setState(StateResolving, err)
@@ -139,18 +141,6 @@ func (t *task) attempt(ctx context.Context) error {
 	return t.peer.room.HandleFault(ctx, t.claim, err)
 }
 
-// pauseOrRetry waits for d, or until retry is called. It reports whether ctx is still valid.
-func (t *task) pauseOrRetry(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-t.retryNow:
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
-}
-
 // retry makes a failed task try again at once. It clears the old error, because the cause may have been fixed.
 func (t *task) retry() {
 	t.mu.Lock()
@@ -159,10 +149,7 @@ func (t *task) retry() {
 		return
 	}
 	t.state, t.err = StateResolving, nil
-	select {
-	case t.retryNow <- struct{}{}:
-	default:
-	}
+	concurrent.Wake(t.retryNow)
 }
 
 // retryWithRoom makes the task of a claim try again at once, if it has failed for lack of room.

@@ -13,6 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/hubcache"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/peer/csi"
@@ -381,25 +382,12 @@ func (p *Peer) loadVolumes() {
 }
 
 // notifyVolumesChanged makes followVolumes update the tasks.
-func (p *Peer) notifyVolumesChanged() {
-	select {
-	case p.volumesChanged <- struct{}{}:
-	default:
-	}
-}
+func (p *Peer) notifyVolumesChanged() { concurrent.Wake(p.volumesChanged) }
 
 // followVolumes updates the tasks when volumes or loans change, until ctx ends. It removes volumes that were requested
 // and never mounted.
 func (p *Peer) followVolumes(ctx context.Context, group *errgroup.Group) error {
-	tick := time.NewTicker(time.Minute)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-p.volumesChanged:
-		case <-tick.C:
-		}
+	for range concurrent.Ticks(ctx, time.Minute, p.volumesChanged) {
 		p.mu.Lock()
 		for target, v := range p.volumes {
 			if v.manifest == "" && v.partOf == "" && v.waiting == 0 && time.Since(v.lastCall) > abandonedAfter {
@@ -412,4 +400,5 @@ func (p *Peer) followVolumes(ctx context.Context, group *errgroup.Group) error {
 		p.mu.Unlock()
 		p.verifier.SaveAgain()
 	}
+	return ctx.Err()
 }

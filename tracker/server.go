@@ -31,6 +31,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/tracker/internal/delta"
 	"github.com/shoal-project/shoal/tracker/lease"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -220,16 +221,10 @@ func (s *Server) Handler() http.Handler {
 // Run removes expired state until ctx ends. It then answers all long polls, so that the HTTP server can shut down.
 func (s *Server) Run(ctx context.Context) error {
 	defer s.stopOnce.Do(func() { close(s.stopped) })
-	tick := time.NewTicker(expiryInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-			s.expire()
-		}
+	for range concurrent.Ticks(ctx, expiryInterval, nil) {
+		s.expire()
 	}
+	return nil
 }
 
 // expire removes lost nodes, empty swarms, and old reports and desired sets. It then updates the choice of nodes to

@@ -28,6 +28,7 @@ import (
 
 	"github.com/shoal-project/shoal/controller/podtoken"
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
@@ -118,12 +119,7 @@ type watchedObject struct {
 // Run manages the Secret and the ConfigMap until ctx ends. Several controllers may run it at the same time.
 func (a *Authority) Run(ctx context.Context) error {
 	changed := make(chan struct{}, 1)
-	notify := func() {
-		select {
-		case changed <- struct{}{}:
-		default:
-		}
-	}
+	notify := func() { concurrent.Wake(changed) }
 	secret, config := a.watchObject("secrets", Name, &corev1.Secret{}, notify), a.watchObject("configmaps", Name, &corev1.ConfigMap{}, notify)
 	all := []watchedObject{secret, config}
 	var shared *watchedObject
@@ -156,14 +152,9 @@ func (a *Authority) Run(ctx context.Context) error {
 		} else {
 			try = 0
 		}
-		timer := time.NewTimer(pause)
-		select {
-		case <-ctx.Done():
-			timer.Stop()
+		alive := concurrent.Sleep(ctx, pause, changed)
+		if !alive {
 			return nil
-		case <-changed:
-			timer.Stop()
-		case <-timer.C:
 		}
 	}
 }

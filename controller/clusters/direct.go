@@ -15,6 +15,8 @@ import (
 	toolscache "k8s.io/client-go/tools/cache"
 	"sigs.k8s.io/controller-runtime/pkg/cache"
 	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/shoal-project/shoal/internal/concurrent"
 )
 
 // direct is the engine that connects to the API server of each cluster, with the credentials in the hub's Secrets.
@@ -83,12 +85,7 @@ func (d *direct) run(ctx context.Context, listed func()) error {
 }
 
 // secretsChanged causes followSecrets to read the Secrets again.
-func (d *direct) secretsChanged() {
-	select {
-	case d.changedSecrets <- struct{}{}:
-	default:
-	}
-}
+func (d *direct) secretsChanged() { concurrent.Wake(d.changedSecrets) }
 
 // followSecrets keeps the entries up to date with the Secrets.
 func (d *direct) followSecrets(ctx context.Context, stores []cache.Cache, listed func()) error {

@@ -24,6 +24,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/kube/karmada"
 )
 
@@ -108,10 +109,7 @@ func (k *karmadaEngine) run(ctx context.Context, listed func()) error {
 	running.Go(func() {
 		k.members.run(ctx, func(old, now *karmadaMember) bool { return !equalClusters(old.Cluster, now.Cluster) }, func(name string) {
 			k.notify(Change{Cluster: name})
-			select {
-			case membersChanged <- struct{}{}:
-			default:
-			}
+			concurrent.Wake(membersChanged)
 		})
 	})
 	running.Go(func() { k.policies.run(ctx, nil, func(string) {}) })

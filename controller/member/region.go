@@ -15,6 +15,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/event"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/retry"
 	tracker "github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -167,10 +168,7 @@ func (w *regionWatcher) sendDesiredSet(ctx context.Context, set wire.Desired) er
 	w.mu.Lock()
 	w.sent = &set
 	w.mu.Unlock()
-	select {
-	case w.sentDesiredSet <- struct{}{}:
-	default:
-	}
+	concurrent.Wake(w.sentDesiredSet)
 	return nil
 }
 
@@ -217,27 +215,16 @@ func (w *regionWatcher) Start(ctx context.Context) error {
 			} else if len(reply.Nodes) > 0 {
 				sendEvent(w.podChanges)
 			}
-			sleep(ctx, pause, nil)
+			concurrent.Sleep(ctx, pause, nil)
 			continue
 		}
 		revision = 0 // the tracker may forget a node meanwhile, and would not say that its problems have ended
 		w.recordError(err)
 		w.notify()
-		sleep(ctx, pauses.Pause(try), w.sentDesiredSet)
+		concurrent.Sleep(ctx, pauses.Pause(try), w.sentDesiredSet)
 		try++
 	}
 	return nil
-}
-
-// sleep returns after a pause, or as soon as ctx ends or wake receives something.
-func sleep(ctx context.Context, pause time.Duration, wake <-chan struct{}) {
-	timer := time.NewTimer(pause)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-wake:
-	case <-ctx.Done():
-	}
 }
 
 // notify causes a reconciliation.

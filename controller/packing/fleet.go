@@ -8,10 +8,9 @@ import (
 	"io"
 	"strings"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/fleetregistry"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/model"
@@ -146,12 +145,8 @@ func (p *Packer) checkPublic(ctx context.Context, t Task, cfg publish.PackConfig
 			return err
 		}
 	}
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(parallelProbes)
-	for _, f := range cfg.Files {
-		group.Go(func() error { return readFirstByte(ctx, source, f) })
-	}
-	return group.Wait()
+	read := func(ctx context.Context, f model.File) error { return readFirstByte(ctx, source, f) }
+	return concurrent.Each(ctx, cfg.Files, parallelProbes, read)
 }
 
 func readFirstByte(ctx context.Context, source publish.Source, f model.File) error {

@@ -12,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"oras.land/oras-go/v2/content"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/model"
@@ -41,9 +42,7 @@ type tableWriter struct {
 
 // start writes tables until stop is called. After an error, nodes get the other layers with the image.
 func (w *tableWriter) start(ctx context.Context) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	var writing sync.WaitGroup
-	writing.Go(func() {
+	return concurrent.Start(ctx, func(ctx context.Context) {
 		for retry.Sleep(ctx, aheadInterval) == nil {
 			if err := w.listFinished(ctx); err != nil {
 				if ctx.Err() == nil && w.progress.log != nil {
@@ -53,10 +52,6 @@ func (w *tableWriter) start(ctx context.Context) (stop func()) {
 			}
 		}
 	})
-	return func() {
-		cancel()
-		writing.Wait()
-	}
 }
 
 // listFinished writes a table if further layers are finished, and pauses after it.

@@ -17,6 +17,7 @@ import (
 	"github.com/shoal-project/shoal/controller/internal/sourcescope"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/cloud"
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
@@ -342,17 +343,12 @@ func layersToLookUp(layers []SurveyLayer, has []bool, packedInto bool) []int {
 
 // findBlobs asks a registry for layers by digest, and sets has for those that it has.
 func (s *surveyor) findBlobs(ctx context.Context, i int, has []bool, indexes []int) error {
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(8)
-	for _, k := range indexes {
-		group.Go(func() error {
-			_, err := s.repositories[i].BlobSize(ctx, s.Layers[k].digest)
-			if errors.Is(err, errdef.ErrNotFound) {
-				return nil
-			}
-			has[k] = err == nil
-			return err
-		})
-	}
-	return group.Wait()
+	return concurrent.Each(ctx, indexes, 8, func(ctx context.Context, k int) error {
+		_, err := s.repositories[i].BlobSize(ctx, s.Layers[k].digest)
+		if errors.Is(err, errdef.ErrNotFound) {
+			return nil
+		}
+		has[k] = err == nil
+		return err
+	})
 }

@@ -6,9 +6,9 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/retry"
 )
@@ -122,17 +122,11 @@ func (b Board) writeTurn(ctx context.Context) error {
 
 // KeepTurn renews the caller's turn until stop is called.
 func (b Board) KeepTurn(ctx context.Context) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	var renewing sync.WaitGroup
-	renewing.Go(func() {
+	return concurrent.Start(ctx, func(ctx context.Context) {
 		for retry.Sleep(ctx, turnRenewal) == nil {
 			_ = b.writeTurn(ctx) // the packing writes to the same registry, and reports its outage
 		}
 	})
-	return func() {
-		cancel()
-		renewing.Wait()
-	}
 }
 
 // EndTurn lets somebody else read the source.

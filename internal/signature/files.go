@@ -19,6 +19,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/modelsig"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/stream"
@@ -128,7 +129,7 @@ func (l *FileList) checkFolder(ctx context.Context, dir string, skip skipFunc) e
 	paths := slices.SortedFunc(maps.Keys(l.files), func(a, b string) int { return cmp.Compare(sizes[b], sizes[a]) })
 	var mu sync.Mutex
 	var wrong []string // all are collected, so that each try names the same file
-	err = inParallel(ctx, min(runtime.GOMAXPROCS(0), maxHashers), paths, func(ctx context.Context, path string) error {
+	err = concurrent.Each(ctx, paths, min(runtime.GOMAXPROCS(0), maxHashers), func(ctx context.Context, path string) error {
 		f, err := root.Open(filepath.FromSlash(path))
 		if err != nil {
 			return err
@@ -194,7 +195,7 @@ func (l *FileList) CheckImage(ctx context.Context, repo *registry.Repository, im
 	if err := checkPlatforms(ctx, repo, img); err != nil {
 		return err
 	}
-	return inParallel(ctx, parallelReads, img.Layers, func(ctx context.Context, layer model.Layer) error {
+	return concurrent.Each(ctx, img.Layers, parallelReads, func(ctx context.Context, layer model.Layer) error {
 		body, err := repo.OpenRange(ctx, ocispec.Descriptor{Digest: layer.Digest, Size: layer.Size}, 0, layer.Size)
 		if err != nil {
 			return err

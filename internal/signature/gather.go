@@ -13,9 +13,9 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
-	"golang.org/x/sync/errgroup"
 	"oras.land/oras-go/v2/errdef"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/oci/sigformat"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
@@ -76,21 +76,6 @@ func (r *Rule) accepts(d digest.Digest, img *model.Image, e Evidence) bool {
 	return err == nil && (verdict.Files == nil || verdict.Files.CheckTable(img) == nil)
 }
 
-// inParallel calls do for each item, at most limit at once, until a call fails.
-func inParallel[T any](ctx context.Context, limit int, items []T, do func(context.Context, T) error) error {
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(limit)
-	for _, item := range items {
-		group.Go(func() error {
-			if err := ctx.Err(); err != nil {
-				return err
-			}
-			return do(ctx, item)
-		})
-	}
-	return group.Wait()
-}
-
 // gathered is what one call of Gather has found.
 type gathered struct {
 	mu    sync.Mutex // also for its gatherers
@@ -148,7 +133,7 @@ func (g *gatherer) readReferrers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return inParallel(ctx, parallelReads, list, func(ctx context.Context, desc ocispec.Descriptor) error {
+	return concurrent.Each(ctx, list, parallelReads, func(ctx context.Context, desc ocispec.Descriptor) error {
 		return g.tolerate(g.readReferrer(ctx, desc))
 	})
 }
@@ -192,7 +177,7 @@ func (g *gatherer) readLegacyTag(ctx context.Context) error {
 	case err != nil:
 		return errJunk
 	}
-	return inParallel(ctx, parallelReads, manifest.Layers, func(ctx context.Context, layer ocispec.Descriptor) error {
+	return concurrent.Each(ctx, manifest.Layers, parallelReads, func(ctx context.Context, layer ocispec.Descriptor) error {
 		return g.tolerate(g.readLayer(ctx, layer))
 	})
 }

@@ -1,6 +1,10 @@
 package publish
 
-import "context"
+import (
+	"context"
+
+	"github.com/shoal-project/shoal/internal/concurrent"
+)
 
 // CheckDigest reads all files of a source, and returns a *DigestError unless they give the image cfg.Expect. Unlike
 // Pack, it believes neither a registry nor saved progress, and writes nothing.
@@ -14,7 +18,7 @@ func CheckDigest(ctx context.Context, cfg PackConfig) (err error) {
 	if p.layers, p.groups, err = cfg.Rules.PlanLayers(cfg.Files); err != nil {
 		return err
 	}
-	err = inParallel(ctx, len(p.layers), p.parallel(cfg), func(ctx context.Context, i int) (err error) {
+	err = concurrent.Times(ctx, len(p.layers), p.parallel(cfg), func(ctx context.Context, i int) (err error) {
 		p.layers[i], err = p.hashLayer(ctx, i)
 		return err
 	})

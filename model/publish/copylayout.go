@@ -13,6 +13,7 @@ import (
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/ocilayout"
 	"github.com/shoal-project/shoal/model"
 )
@@ -58,7 +59,7 @@ func CopyToLayout(ctx context.Context, cfg CopyConfig, to ocilayout.Location) (*
 		c.log.Warn("this file system does not support locks: make sure that no other copy writes there", "to", to.Path)
 	}
 	c.planBlobs(graph.blobs)
-	if err := inParallel(ctx, len(c.blobs), parallelOr(cfg.Parallel), func(ctx context.Context, i int) error {
+	if err := concurrent.Times(ctx, len(c.blobs), parallelOr(cfg.Parallel), func(ctx context.Context, i int) error {
 		if err := c.writeBlob(ctx, w, i); err != nil {
 			return fmt.Errorf("copy blob %s from %s to %s: %w", c.blobs[i].Digest, c.from.Name(), to, err)
 		}

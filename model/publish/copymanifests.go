@@ -11,6 +11,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model"
 )
@@ -22,7 +23,7 @@ const parallelManifests = 8
 // findAbsent returns for each manifest whether To has said that it lacks it.
 func (c *copier) findAbsent(ctx context.Context, manifests []model.Document) []bool {
 	absent := make([]bool, len(manifests))
-	_ = inParallel(ctx, len(manifests), parallelManifests, func(ctx context.Context, i int) error { // pushManifests asks again
+	_ = concurrent.Times(ctx, len(manifests), parallelManifests, func(ctx context.Context, i int) error { // pushManifests asks again
 		there, err := c.to.Exists(ctx, manifests[i].Desc)
 		absent[i] = !there && err == nil
 		return err
@@ -37,7 +38,7 @@ func (c *copier) findAbsent(ctx context.Context, manifests []model.Document) []b
 func (c *copier) pushManifests(ctx context.Context, graph *imageGraph, absent []bool, tag string) (t tally, err error) {
 	all, modelPack := graph.manifests, graph.modelPack.Desc.Digest
 	there, tallies := make([]bool, len(all)), make([]tally, len(all))
-	if err := inParallel(ctx, len(all), parallelManifests, func(ctx context.Context, i int) (err error) {
+	if err := concurrent.Times(ctx, len(all), parallelManifests, func(ctx context.Context, i int) (err error) {
 		if !absent[i] {
 			there[i], err = c.dest.Exists(ctx, all[i].Desc)
 		}
@@ -65,7 +66,7 @@ func (c *copier) pushManifests(ctx context.Context, graph *imageGraph, absent []
 		return err
 	}
 	for _, wave := range inWaves(ctx, all) {
-		if err := inParallel(ctx, len(wave), parallelManifests, func(ctx context.Context, k int) error { return push(ctx, wave[k]) }); err != nil {
+		if err := concurrent.Times(ctx, len(wave), parallelManifests, func(ctx context.Context, k int) error { return push(ctx, wave[k]) }); err != nil {
 			return t, err
 		}
 	}

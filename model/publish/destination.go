@@ -14,8 +14,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
-	"golang.org/x/sync/errgroup"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/model"
@@ -113,7 +113,7 @@ func (d *destination) sendParts(ctx context.Context, parts imageParts) error {
 
 	blobs := make([][]ocispec.Descriptor, parts.count) // nil for a part that has to be sent
 	for round := 1; ; round++ {
-		err := inParallel(ctx, parts.count, parts.parallel, func(ctx context.Context, i int) (err error) {
+		err := concurrent.Times(ctx, parts.count, parts.parallel, func(ctx context.Context, i int) (err error) {
 			if blobs[i] == nil {
 				blobs[i], err = parts.send(ctx, i)
 				d.holdBlobs(blobs[i])
@@ -147,7 +147,7 @@ var errExpired = errors.New("the registry deletes layers before the image is com
 // that is damaged although its part was sent is an error.
 func (d *destination) findExpired(ctx context.Context, blobs [][]ocispec.Descriptor) error {
 	var expired atomic.Bool
-	err := inParallel(ctx, len(blobs), 8, func(ctx context.Context, i int) error {
+	err := concurrent.Times(ctx, len(blobs), 8, func(ctx context.Context, i int) error {
 		for _, desc := range blobs[i] {
 			if there, err := d.checkSent(ctx, desc); !there {
 				blobs[i] = nil
@@ -189,21 +189,6 @@ func (d *destination) renewBlobs(ctx context.Context) {
 			}
 		}
 	}
-}
-
-// inParallel calls do for 0 to count-1, with at most limit calls at once. It stops at the first error.
-func inParallel(ctx context.Context, count, limit int, do func(ctx context.Context, i int) error) error {
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(limit)
-	for i := range count {
-		group.Go(func() error {
-			if err := ctx.Err(); err != nil {
-				return err
-			}
-			return do(ctx, i)
-		})
-	}
-	return group.Wait()
 }
 
 // blobsOf returns the descriptors of a layer and of its hash layer.

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"unicode"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/internal/logins"
 	"github.com/shoal-project/shoal/model/internal/upload"
@@ -149,7 +150,7 @@ func excludePattern(login string, files []model.File, found []Login) string {
 // must not reach the registry, not even without a tag.
 func (p *packer) checkExpected(ctx context.Context, cfg PackConfig) error {
 	planned, hashed := p.layers, make([]model.Layer, len(p.layers))
-	err := inParallel(ctx, len(planned), p.parallel(cfg), func(ctx context.Context, i int) (err error) {
+	err := concurrent.Times(ctx, len(planned), p.parallel(cfg), func(ctx context.Context, i int) (err error) {
 		hashed[i], err = p.hashLayer(ctx, i)
 		return err
 	})

@@ -14,9 +14,9 @@ import (
 	"github.com/docker/go-units"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
-	"golang.org/x/sync/errgroup"
 	"oras.land/oras-go/v2"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model"
@@ -288,24 +288,19 @@ func (p *puller) layerError(layer digest.Digest, saved int64, err error) error {
 // it took from an earlier Pull. If the result is damaged, these bytes may be the reason: pullEach
 // then calls forget, which deletes them, and calls pull again.
 func (p *puller) pullEach(ctx context.Context, n int, pull func(ctx context.Context, i int) (saved int64, err error), forget func(i int) error) error {
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(p.parallel)
-	for i := range n {
-		group.Go(func() error {
-			for {
-				if err := ctx.Err(); err != nil {
-					return err // another call failed
-				}
-				saved, err := pull(ctx, i)
-				if !errors.Is(err, errDamaged) {
-					return err
-				}
-				if forgotten := forget(i); forgotten != nil || saved == 0 {
-					return errors.Join(err, forgotten)
-				}
-				p.log.Info("what an earlier pull has left is damaged, and is received again", "error", err)
+	return concurrent.Times(ctx, n, p.parallel, func(ctx context.Context, i int) error {
+		for {
+			if err := ctx.Err(); err != nil {
+				return err // another call failed
 			}
-		})
-	}
-	return group.Wait()
+			saved, err := pull(ctx, i)
+			if !errors.Is(err, errDamaged) {
+				return err
+			}
+			if forgotten := forget(i); forgotten != nil || saved == 0 {
+				return errors.Join(err, forgotten)
+			}
+			p.log.Info("what an earlier pull has left is damaged, and is received again", "error", err)
+		}
+	})
 }

@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/opencontainers/go-digest"
-	"golang.org/x/sync/errgroup"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/internal/weights"
 )
@@ -72,19 +72,13 @@ func isSequential(source Source) bool {
 
 // checkEach calls check for the files, several at once if the source allows it.
 func checkEach(ctx context.Context, source Source, files []model.File, check func(context.Context, model.File) error) error {
-	group, groupCtx := errgroup.WithContext(ctx)
-	group.SetLimit(parallelChecks)
+	limit := parallelChecks
 	if isSequential(source) {
-		group.SetLimit(1)
+		limit = 1
 		files = slices.Clone(files)
 		slices.SortFunc(files, func(a, b model.File) int { return cmp.Compare(a.Path, b.Path) })
 	}
-	for _, f := range files {
-		if groupCtx.Err() == nil {
-			group.Go(func() error { return check(groupCtx, f) })
-		}
-	}
-	return cmp.Or(group.Wait(), ctx.Err())
+	return cmp.Or(concurrent.Each(ctx, files, limit, check), ctx.Err())
 }
 
 // readWhole reads a file for a check. The caller limits its size.

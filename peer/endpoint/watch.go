@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/shoal-project/shoal/internal/concurrent"
 )
 
 // Watch keeps containerd pulling through the endpoint. It follows containerd's configuration and the folders of
@@ -70,16 +72,10 @@ func (w *Watch) Run(ctx context.Context) error {
 			return err
 		}
 	}
-	tick := time.NewTicker(watchInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-			w.check()
-		}
+	for range concurrent.Ticks(ctx, watchInterval, nil) {
+		w.check()
 	}
+	return nil
 }
 
 // Checked reports whether Run has configured containerd once, or has found out why it cannot.

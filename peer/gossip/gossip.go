@@ -19,6 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/concurrent"
 )
 
 // Config says who the node is, and how it finds the first peers.
@@ -235,10 +236,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 // SwarmsChanged is called when Config.SwarmKeys starts to return different keys.
 func (g *Gossip) SwarmsChanged() {
 	g.version.Add(1)
-	select {
-	case g.changed <- struct{}{}:
-	default:
-	}
+	concurrent.Wake(g.changed)
 }
 
 // Peers returns the live peers, including this node.

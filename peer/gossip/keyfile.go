@@ -6,6 +6,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/userinput"
 )
 
@@ -28,18 +29,11 @@ func ReadKeyFile(path string) ([][]byte, error) {
 // FollowKeyFile reloads the keys when their file changes, until ctx ends. If the new file is invalid, the old keys stay
 // in use.
 func (g *Gossip) FollowKeyFile(ctx context.Context, path string) error {
-	tick := time.NewTicker(keyFileEvery)
-	defer tick.Stop()
 	var last time.Time
 	if info, err := os.Stat(path); err == nil {
 		last = info.ModTime()
 	}
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
+	for range concurrent.Ticks(ctx, keyFileEvery, nil) {
 		info, err := os.Stat(path)
 		if err != nil || info.ModTime().Equal(last) {
 			continue // the file does not exist for a moment while it is replaced
@@ -55,4 +49,5 @@ func (g *Gossip) FollowKeyFile(ctx context.Context, path string) error {
 		}
 		g.log.InfoContext(ctx, "the gossip keys are replaced", "keys", len(keys))
 	}
+	return nil
 }

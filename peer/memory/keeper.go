@@ -11,6 +11,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/shoal-project/shoal/internal/concurrent"
 )
 
 // Tree is the folder of a model.
@@ -135,16 +137,9 @@ func (k *Keeper) Run(ctx context.Context) error {
 // repeat calls work until ctx ends. The time between two calls is at least interval. work returns how long it kept a
 // CPU busy. The time grows up to relaxed if that keeps work below a thousandth of a CPU, as on a node with many files.
 func repeat(ctx context.Context, interval, relaxed time.Duration, work func(context.Context) time.Duration) {
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-timer.C:
-		}
+	for ctx.Err() == nil {
 		busy := work(ctx)
-		timer.Reset(max(interval, min(relaxed, 1000*busy), restFactor*busy))
+		concurrent.Sleep(ctx, max(interval, min(relaxed, 1000*busy), restFactor*busy), nil)
 	}
 }
 

@@ -87,7 +87,7 @@ func (s *Store) MakeAvailable(ctx context.Context, m Model) (_ string, err error
 		}
 		r.Layers = append(r.Layers, b.key)
 	}
-	end, err := s.lockModel(ctx, m.Digest)
+	end, err := s.busyModels.Lock(ctx, m.Digest)
 	if err != nil {
 		return "", err
 	}

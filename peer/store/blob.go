@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shoal-project/shoal/internal/bitmap"
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/model"
 )
 
@@ -271,7 +272,7 @@ func (b *Blob) setPiece(i int, have bool) {
 
 // wakeWorker lets a change be hashed and synced.
 func (b *Blob) wakeWorker() {
-	wake(b.wakeup)
+	concurrent.Wake(b.wakeup)
 	b.syncLater()
 }
 

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"sync/atomic"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/concurrent"
 )
 
 // blobEntry is what the store knows about a blob. A blob is open while somebody uses it, and closed
@@ -117,7 +119,7 @@ func (s *Store) loadForUse(ctx context.Context, e *blobEntry, spec *Spec) (*Blob
 	if err != nil {
 		return nil, fmt.Errorf("blob %s: %w", e.key, err)
 	}
-	blob.stop = startLoop(ctx, blob.runWorker)
+	blob.stop = concurrent.Start(context.WithoutCancel(ctx), blob.runWorker)
 	blob.wakeWorker()
 	s.mu.Lock()
 	e.blob = blob

@@ -15,6 +15,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/oci/digests"
 	"github.com/shoal-project/shoal/internal/retry"
 )
@@ -112,7 +113,7 @@ func (s *Store) pinsChanged(owner string) error {
 		return s.savePins()
 	}
 	s.pinsPostponed = true
-	wake(s.pinsDue)
+	concurrent.Wake(s.pinsDue)
 	return nil
 }
 

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/internal/concurrent"
 )
 
 // Config says where a store is and how much space it may take. Only Dir is required.
@@ -105,7 +107,7 @@ type Store struct {
 	closing      map[Key]*Blob // see closing.go
 	reservations map[*reservation]bool
 	scratches    map[*Scratch]bool
-	busyModels   map[digest.Digest]chan struct{} // see lockModel
+	busyModels   concurrent.Locks[digest.Digest] // held while a model is made available
 	// unpackLock is held during UnpackedModel.Unpack, which may take 100 MiB of memory.
 	unpackLock semaphore
 }
@@ -134,7 +136,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		models:     map[digest.Digest]*modelRecord{},
 		pins:       map[digest.Digest]map[string]bool{},
 		scratches:  map[*Scratch]bool{},
-		spaceLock:  newMutex(), reservations: map[*reservation]bool{}, busyModels: map[digest.Digest]chan struct{}{}, unpackLock: newMutex(),
+		spaceLock:  newMutex(), reservations: map[*reservation]bool{}, unpackLock: newMutex(),
 	}
 	if err := s.makeFolders(); err != nil {
 		return nil, err
@@ -147,9 +149,9 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		s.dirLock.Close()
 		return nil, fmt.Errorf("store %s: %w", cfg.Dir, err)
 	}
-	s.syncer.stop = startLoop(ctx, s.syncer.run)
+	s.syncer.stop = concurrent.Start(context.WithoutCancel(ctx), s.syncer.run)
 	s.pinsDue = make(chan struct{}, 1)
-	s.stopSavingPins = startLoop(ctx, s.savePostponedPins)
+	s.stopSavingPins = concurrent.Start(context.WithoutCancel(ctx), s.savePostponedPins)
 	return s, nil
 }
 

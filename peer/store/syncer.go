@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/disk"
 )
 
@@ -65,7 +66,7 @@ func (s *syncer) add(job syncJob, soon bool) {
 	}
 	queued.soon = soon
 	s.jobs[job] = queued
-	wake(s.wakeup)
+	concurrent.Wake(s.wakeup)
 }
 
 // takeDue removes the oldest job that is due. It returns nil if there is none.
@@ -179,24 +180,6 @@ func syncPaths(paths ...string) (err error) {
 func (s *Store) WriteFile(name string, content []byte, mode fs.FileMode) error {
 	defer s.syncer.add(pathJob(name), false)
 	return disk.WriteFileInMemory(name, content, mode)
-}
-
-// startLoop calls run in a goroutine. stop ends its context, and waits for it.
-func startLoop(ctx context.Context, run func(context.Context)) (stop func()) {
-	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	var group sync.WaitGroup
-	group.Go(func() { run(ctx) })
-	return func() {
-		cancel()
-		group.Wait()
-	}
-}
-
-func wake(wakeup chan<- struct{}) {
-	select {
-	case wakeup <- struct{}{}:
-	default:
-	}
 }
 
 // awaitWakeup uses a timer only if work is postponed. An idle node has hundreds of open blobs.

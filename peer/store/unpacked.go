@@ -57,7 +57,7 @@ func (s *Store) MakeUnpackedAvailable(ctx context.Context, m UnpackedModel) (_ s
 			return "", fmt.Errorf("model %s: %w", m.Digest, err)
 		}
 	}
-	end, err := s.lockModel(ctx, m.Digest)
+	end, err := s.busyModels.Lock(ctx, m.Digest)
 	if err != nil {
 		return "", err
 	}
@@ -76,31 +76,6 @@ func (s *Store) MakeUnpackedAvailable(ctx context.Context, m UnpackedModel) (_ s
 		return "", fmt.Errorf("model %s: make it available: %w", m.Digest, err)
 	}
 	return s.ModelDir(m.Digest), nil
-}
-
-// lockModel waits until no other goroutine is making the same model available. The caller must call end.
-func (s *Store) lockModel(ctx context.Context, d digest.Digest) (end func(), err error) {
-	for {
-		s.mu.Lock()
-		other := s.busyModels[d]
-		if other == nil {
-			done := make(chan struct{})
-			s.busyModels[d] = done
-			s.mu.Unlock()
-			return func() {
-				s.mu.Lock()
-				delete(s.busyModels, d)
-				s.mu.Unlock()
-				close(done)
-			}, nil
-		}
-		s.mu.Unlock()
-		select {
-		case <-other:
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		}
-	}
 }
 
 // isUnpackedCurrent reports whether the model is available with these layers, and its files have

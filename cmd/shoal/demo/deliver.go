@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/terminal/progress"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
@@ -95,16 +96,9 @@ const stallTime = 2 * time.Minute
 func (d *demo) awaitNodes(ctx context.Context, reference string) ([]wire.Progress, error) {
 	display := progress.New(d.out, progress.Config{Verb: "delivering", What: "nodes", Parts: len(d.names)})
 	defer display.Close()
-	tick := time.NewTicker(200 * time.Millisecond)
-	defer tick.Stop()
 	var last int64
 	changed := time.Now()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-tick.C:
-		}
+	for range concurrent.Ticks(ctx, 200*time.Millisecond, nil) {
 		for _, p := range d.procs {
 			if err := p.ended(); err != nil {
 				return nil, err
@@ -139,6 +133,7 @@ func (d *demo) awaitNodes(ctx context.Context, reference string) ([]wire.Progres
 			return nil, fmt.Errorf("no progress for %s; the last lines in the log of %s:\n%s", stallTime, node.name, node.lastLines())
 		}
 	}
+	return nil, ctx.Err()
 }
 
 // reportsOn returns what the nodes report about one image. Each result has this image as its only model.

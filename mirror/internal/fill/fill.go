@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/mirror/internal/runner"
 	"github.com/shoal-project/shoal/peer/store"
@@ -51,12 +52,7 @@ type waiter struct {
 	wake chan struct{} // capacity 1
 }
 
-func (w *waiter) notify() {
-	select {
-	case w.wake <- struct{}{}:
-	default:
-	}
-}
+func (w *waiter) notify() { concurrent.Wake(w.wake) }
 
 func newFill(key store.Key, repo registries.Repository) *fill {
 	return &fill{key: key, repo: repo, opened: make(chan struct{}), shared: make(chan struct{}), lastUsed: time.Now()}

@@ -12,6 +12,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 )
 
@@ -88,14 +89,7 @@ func (c *Cache) verifyPassing(ctx context.Context, f *fill, h *partialHash) erro
 
 // tickWindow is the clock of a window. It returns ErrWindowUnused when the window can be closed.
 func (c *Cache) tickWindow(ctx context.Context, f *fill) error {
-	tick := time.NewTicker(windowTick)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-tick.C:
-		}
+	for range concurrent.Ticks(ctx, windowTick, nil) {
 		finished := f.window.tick()
 		c.mu.Lock()
 		unused := f.users == 1 && (finished || time.Since(f.lastUsed) > windowIdleTime)
@@ -108,6 +102,7 @@ func (c *Cache) tickWindow(ctx context.Context, f *fill) error {
 			return ErrWindowUnused
 		}
 	}
+	return context.Cause(ctx)
 }
 
 // waitPassing is Wait for a passing blob.

@@ -12,6 +12,7 @@ import (
 
 	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -111,15 +112,8 @@ func (l *Logins) forgetUnused(now time.Time, keep func(Account) bool) {
 
 // Run removes unused logins until ctx ends, except those of accounts for which keep returns true.
 func (l *Logins) Run(ctx context.Context, keep func(Account) bool) {
-	tick := time.NewTicker(time.Minute)
-	defer tick.Stop()
-	for {
-		select {
-		case now := <-tick.C:
-			l.forgetUnused(now, keep)
-		case <-ctx.Done():
-			return
-		}
+	for now := range concurrent.Ticks(ctx, time.Minute, nil) {
+		l.forgetUnused(now, keep)
 	}
 }
 

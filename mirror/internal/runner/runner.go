@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"sync"
+
+	"github.com/shoal-project/shoal/internal/concurrent"
 )
 
 // ErrStopped means that the mirror is shutting down.
@@ -37,10 +39,7 @@ func (r *Runner) Start(fn func(context.Context)) bool {
 		return false
 	}
 	r.queue = append(r.queue, fn)
-	select {
-	case r.queued <- struct{}{}:
-	default:
-	}
+	concurrent.Wake(r.queued)
 	return true
 }
 

@@ -10,9 +10,8 @@ import (
 	"strconv"
 	"strings"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/shoal-project/shoal/internal/buckets/notfile"
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/internal/choice"
 	"github.com/shoal-project/shoal/model/source"
@@ -31,17 +30,8 @@ func (s *Source) List(ctx context.Context) ([]model.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	group, headCtx := errgroup.WithContext(ctx)
-	group.SetLimit(parallelHeads)
-	for i := range objects {
-		group.Go(func() error {
-			if err := headCtx.Err(); err != nil {
-				return err // another request failed
-			}
-			return s.checkObject(headCtx, &objects[i])
-		})
-	}
-	if err := group.Wait(); err != nil {
+	check := func(ctx context.Context, i int) error { return s.checkObject(ctx, &objects[i]) }
+	if err := concurrent.Times(ctx, len(objects), parallelHeads, check); err != nil {
 		return nil, err
 	}
 	files := make([]model.File, len(objects))

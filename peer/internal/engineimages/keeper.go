@@ -18,6 +18,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/peer/store"
@@ -188,12 +189,7 @@ func (k *Keeper) keep(ctx context.Context, j *job) {
 
 // sleep returns early if a Pod begins to wait. It reports whether ctx is still alive.
 func (j *job) sleep(ctx context.Context, pause time.Duration) bool {
-	select {
-	case <-time.After(pause):
-	case <-j.wake:
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
+	return concurrent.Sleep(ctx, pause, j.wake)
 }
 
 func (k *Keeper) setState(j *job, state wire.ImageState, message string) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
@@ -71,12 +72,7 @@ func (u Users) ownersOf(manifest digest.Digest) (owners []Owner) {
 // Alarm tells an Owner to inspect its files. It needs a buffer of one.
 type Alarm chan<- struct{}
 
-func (a Alarm) raise() {
-	select {
-	case a <- struct{}{}:
-	default:
-	}
-}
+func (a Alarm) raise() { concurrent.Wake(a) }
 
 // Checker looks for damage in the models of a node, and remembers what was found.
 type Checker struct {

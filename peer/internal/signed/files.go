@@ -47,7 +47,7 @@ func (v *Verifier) checkTable(img *image.Image, list *signature.FileList) error 
 // the manifest determines every piece, and the store guards the pieces.
 func (f *Files) Check(ctx context.Context) error {
 	v, img, list := f.verifier, f.request.Image, f.verdict.Files
-	end, err := v.beginHashing(ctx, img.Manifest())
+	end, err := v.hashing.Lock(ctx, img.Manifest())
 	if err != nil {
 		return err
 	}
@@ -74,27 +74,4 @@ func (f *Files) Check(ctx context.Context) error {
 		v.wrongFiles.Put(listedFiles{img.Manifest(), list.Digest()}, err, time.Now())
 	}
 	return err
-}
-
-// beginHashing waits until no other task hashes the same files.
-func (v *Verifier) beginHashing(ctx context.Context, manifest digest.Digest) (end func(), err error) {
-	v.mu.Lock()
-	for v.hashing[manifest] != nil {
-		other := v.hashing[manifest]
-		v.mu.Unlock()
-		select {
-		case <-other:
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		}
-		v.mu.Lock()
-	}
-	defer v.mu.Unlock()
-	v.hashing[manifest] = make(chan struct{})
-	return func() {
-		v.mu.Lock()
-		defer v.mu.Unlock()
-		close(v.hashing[manifest])
-		delete(v.hashing, manifest)
-	}, nil
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/recent"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/signature"
@@ -44,7 +45,7 @@ type Verifier struct {
 	wrongFiles *recent.Map[listedFiles, error]
 
 	mu      sync.Mutex                         // also held while saved signatures are judged or changed
-	hashing map[digest.Digest]chan struct{}    // by manifest; closed at the end
+	hashing concurrent.Locks[digest.Digest]    // by manifest, so that files are hashed once
 	unsaved map[digest.Digest]state.Signatures // by manifest; what the disk has refused
 }
 
@@ -59,7 +60,7 @@ type question struct {
 // NewVerifier returns a Verifier for the models of a store.
 func NewVerifier(s *store.Store, saved state.Folder, log *slog.Logger) *Verifier {
 	return &Verifier{
-		store: s, saved: saved, log: log, hashing: map[digest.Digest]chan struct{}{},
+		store: s, saved: saved, log: log,
 		unsaved:    map[digest.Digest]state.Signatures{},
 		ofSaved:    recent.New[question, error](rememberFor, maxResults),
 		wrongFiles: recent.New[listedFiles, error](rememberFor, maxResults),
