@@ -1,11 +1,13 @@
 package tracker
 
 import (
-	"container/list"
 	"io"
+	"math"
 	"net/http"
 	"strconv"
 	"sync"
+
+	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -20,11 +22,10 @@ const maxHashUploads = 2
 type hashCache struct {
 	limit   int64
 	uploads chan struct{} // limits concurrent uploads
+	layers  *lru.Cache[hashID, []byte]
 
-	mu    sync.Mutex
-	size  int64
-	byID  map[hashID]*list.Element
-	order *list.List // of *hashEntry, the most recently used first
+	mu   sync.Mutex // held while layers are added or removed
+	size int64
 }
 
 // hashID identifies a hash layer: the layer depends only on the pieces root and the size of the blob.
@@ -33,44 +34,28 @@ type hashID struct {
 	size int64
 }
 
-type hashEntry struct {
-	id  hashID
-	raw []byte
-}
-
 func newHashCache(limit int64) *hashCache {
-	return &hashCache{
-		limit:   limit,
-		uploads: make(chan struct{}, maxHashUploads),
-		byID:    map[hashID]*list.Element{},
-		order:   list.New(),
-	}
+	layers, _ := lru.New[hashID, []byte](math.MaxInt) // add limits the bytes instead of the number
+	return &hashCache{limit: limit, uploads: make(chan struct{}, maxHashUploads), layers: layers}
 }
 
 // get returns a hash layer in its binary form, or nil.
 func (c *hashCache) get(id hashID) []byte {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	e := c.byID[id]
-	if e == nil {
-		return nil
-	}
-	c.order.MoveToFront(e)
-	return e.Value.(*hashEntry).raw
+	raw, _ := c.layers.Get(id)
+	return raw
 }
 
 // add adds a verified hash layer, and removes the least recently used ones beyond the limit. It returns the total size.
 func (c *hashCache) add(id hashID, raw []byte) int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.byID[id] == nil && int64(len(raw)) <= c.limit {
-		c.byID[id] = c.order.PushFront(&hashEntry{id, raw})
+	if !c.layers.Contains(id) && int64(len(raw)) <= c.limit {
+		c.layers.Add(id, raw)
 		c.size += int64(len(raw))
 	}
 	for c.size > c.limit {
-		last := c.order.Remove(c.order.Back()).(*hashEntry)
-		delete(c.byID, last.id)
-		c.size -= int64(len(last.raw))
+		_, oldest, _ := c.layers.RemoveOldest()
+		c.size -= int64(len(oldest))
 	}
 	return c.size
 }

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/semaphore"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/mirror/internal/manifests"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/mirror/internal/runner"
+	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/store"
 )
 
@@ -52,7 +54,7 @@ type Cache struct {
 	metrics  Metrics
 	store    *store.Store
 	buffers  buffers
-	segments segmentCache
+	segments *lru.Cache[segmentKey, model.Segment]
 	rechecks *rechecks
 	load     load
 
@@ -71,11 +73,13 @@ type Cache struct {
 
 // New returns a Cache.
 func New(cfg Config) *Cache {
+	segments, _ := lru.New[segmentKey, model.Segment](cachedSegments) // fails only without a size
 	return &Cache{
 		cfg: cfg, log: cfg.Logger, metrics: cfg.Metrics, store: cfg.Store, rechecks: newRechecks(), fills: map[store.Key]*fill{},
 		unstored:      recent.New[store.Key, struct{}](unstoredFor, 1<<14),
 		partialHashes: recent.New[store.Key, *partialHash](partialHashFor, maxPartialHashes),
 		sentBlobs:     recent.New[store.Key, struct{}](24*time.Hour, 1<<14),
+		segments:      segments,
 		windowMemory:  semaphore.NewWeighted(windowMemory),
 	}
 }

@@ -101,9 +101,9 @@ func (c *Cache) distrustPassing(key store.Key) {
 	c.mu.Unlock()
 	if f != nil && f.openedWindow() != nil {
 		f.window.distrust()
-		c.segments.forgetBlob(key)
+		c.forgetSegments(key)
 	} else if c.isUnstored(key) {
-		c.segments.forgetBlob(key)
+		c.forgetSegments(key)
 	}
 }
 
@@ -139,7 +139,7 @@ func (c *Cache) checkCopy(ctx context.Context, repo registries.Repository, key s
 
 // dropDamaged discards a damaged copy. Its readers get an error, and the next request starts a new fill.
 func (c *Cache) dropDamaged(f *fill) {
-	c.segments.forgetBlob(f.key)
+	c.forgetSegments(f.key)
 	c.mu.Lock()
 	c.forgetFillLocked(f)
 	c.mu.Unlock()

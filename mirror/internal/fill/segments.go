@@ -1,10 +1,8 @@
 package fill
 
 import (
-	"container/list"
 	"context"
 	"fmt"
-	"sync"
 
 	"github.com/opencontainers/go-digest"
 
@@ -26,58 +24,16 @@ const (
 	cachedSegments = 1024
 )
 
-// segmentCache keeps the hashes of the most recently used segments.
-type segmentCache struct {
-	mu     sync.Mutex
-	byKey  map[segmentKey]*list.Element
-	recent list.List // of cachedSegment, the most recently used first
-}
-
 type segmentKey struct {
 	blob store.Key
 	i    int
 }
 
-type cachedSegment struct {
-	key segmentKey
-	model.Segment
-}
-
-func (c *segmentCache) get(key segmentKey) (model.Segment, bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	e := c.byKey[key]
-	if e == nil {
-		return model.Segment{}, false
-	}
-	c.recent.MoveToFront(e)
-	return e.Value.(cachedSegment).Segment, true
-}
-
-func (c *segmentCache) put(key segmentKey, segment model.Segment) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.byKey == nil {
-		c.byKey = map[segmentKey]*list.Element{}
-	}
-	if c.byKey[key] != nil {
-		return
-	}
-	c.byKey[key] = c.recent.PushFront(cachedSegment{key, segment})
-	for c.recent.Len() > cachedSegments {
-		last := c.recent.Back()
-		delete(c.byKey, c.recent.Remove(last).(cachedSegment).key)
-	}
-}
-
-// forgetBlob removes hashes that were computed from a damaged copy.
-func (c *segmentCache) forgetBlob(blob store.Key) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for key, e := range c.byKey {
+// forgetSegments removes hashes that were computed from a damaged copy.
+func (c *Cache) forgetSegments(blob store.Key) {
+	for _, key := range c.segments.Keys() {
 		if key.blob == blob {
-			c.recent.Remove(e)
-			delete(c.byKey, key)
+			c.segments.Remove(key)
 		}
 	}
 }
@@ -116,7 +72,7 @@ func (c *Cache) Segments(ctx context.Context, repo registries.Repository, d dige
 // segment returns the hashes of a segment. It computes them as the bytes arrive. Concurrent callers share the work.
 func (c *Cache) segment(ctx context.Context, blob *Blob, i int) (model.Segment, error) {
 	key := segmentKey{blob.fill.key, i}
-	if s, ok := c.segments.get(key); ok {
+	if s, ok := c.segments.Get(key); ok {
 		return s, nil
 	}
 	off, n := model.SegmentSpan(i, blob.Size())
@@ -137,7 +93,7 @@ func (c *Cache) segment(ctx context.Context, blob *Blob, i int) (model.Segment, 
 		}
 		hashes, root := hasher.Sum()
 		s := model.Segment{Root: root, Hashes: hashes}
-		c.segments.put(key, s)
+		c.segments.ContainsOrAdd(key, s)
 		return s, nil
 	})
 	if err != nil {
