@@ -10,6 +10,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+	"github.com/shoal-project/shoal/internal/kube/podstatus"
 )
 
 // The tracker cannot tell a node whose peer is down from a node that is not meant to run Shoal. The Pods of the peers'
@@ -53,7 +54,7 @@ func (m *reconciler) listPeers(ctx context.Context) (map[string]bool, error) {
 	for i := range pods.Items {
 		p := &pods.Items[i]
 		node := NodeOfPeer(p)
-		ready[node] = ready[node] || hasCondition(p, corev1.PodReady)
+		ready[node] = ready[node] || podstatus.Is(p, corev1.PodReady)
 	}
 	return ready, nil
 }

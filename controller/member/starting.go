@@ -13,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/internal/podview"
 	"github.com/shoal-project/shoal/controller/scheduling"
+	"github.com/shoal-project/shoal/internal/kube/podstatus"
 	"github.com/shoal-project/shoal/internal/stuck"
 )
 
@@ -151,14 +152,8 @@ func startProblem(p *corev1.Pod, v corev1.Volume, lacksPeer bool) (reason, what 
 
 // hasMounts reports whether a Pod has its volumes. The kubelet mounts them before it creates the sandbox or pulls an image.
 func hasMounts(p *corev1.Pod) bool {
-	return hasCondition(p, corev1.PodReadyToStartContainers) ||
+	return podstatus.Is(p, corev1.PodReadyToStartContainers) ||
 		slices.ContainsFunc(slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses), wasTried)
-}
-
-func hasCondition(p *corev1.Pod, kind corev1.PodConditionType) bool {
-	return slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == kind && c.Status == corev1.ConditionTrue
-	})
 }
 
 // wasTried reports whether the kubelet has started a container, or has failed to.
@@ -168,10 +163,8 @@ func wasTried(c corev1.ContainerStatus) bool {
 }
 
 func scheduledAt(p *corev1.Pod) time.Time {
-	for _, c := range p.Status.Conditions {
-		if c.Type == corev1.PodScheduled && !c.LastTransitionTime.IsZero() {
-			return c.LastTransitionTime.Time
-		}
+	if at := podstatus.Condition(p, corev1.PodScheduled).LastTransitionTime; !at.IsZero() {
+		return at.Time
 	}
 	return p.CreationTimestamp.Time
 }

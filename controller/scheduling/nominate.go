@@ -14,6 +14,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/controller/internal/podview"
+	"github.com/shoal-project/shoal/internal/kube/podstatus"
 )
 
 // If more than 100 nodes fit a Pod, the scheduler scores only a sample of them, and no weight helps a node outside of it.
@@ -82,7 +83,7 @@ func (n *nominator) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result,
 		case !isUnscheduled(pod):
 		case slices.ContainsFunc(pod.Spec.SchedulingGates, isShoalsGate):
 			err = n.nominate(ctx, pod.DeepCopy(), free)
-		case pod.Annotations[nominatedAnnotation] != "" && isUnschedulable(pod):
+		case pod.Annotations[nominatedAnnotation] != "" && podstatus.IsUnschedulable(pod):
 			err = n.withdraw(ctx, pod.DeepCopy())
 		}
 		if !apierrors.IsConflict(err) { // the newer Pod causes another call
@@ -157,12 +158,6 @@ func (n *nominator) withdraw(ctx context.Context, pod *corev1.Pod) error {
 	before := pod.DeepCopy()
 	delete(pod.Annotations, nominatedAnnotation)
 	return n.client.Patch(ctx, pod, client.MergeFrom(before))
-}
-
-func isUnschedulable(pod *corev1.Pod) bool {
-	return slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodScheduled && c.Reason == corev1.PodReasonUnschedulable
-	})
 }
 
 // preferenceOf returns a function that adds up the weights of Shoal's preferences for a node.

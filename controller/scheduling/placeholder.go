@@ -12,6 +12,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/controller/internal/podview"
+	"github.com/shoal-project/shoal/internal/kube/podstatus"
 )
 
 // No new node has the label that a Pod requires, so no autoscaler adds a node for that Pod. Two kinds of Pods in Shoal's
@@ -154,7 +155,7 @@ func (p *placeholders) deleteEnded(ctx context.Context, keeper *corev1.Pod, now 
 
 // markUnschedulable tells autoscalers that a placeholder needs a node. No scheduler looks at it.
 func (p *placeholders) markUnschedulable(ctx context.Context, pod *corev1.Pod) error {
-	if pod.Spec.NodeName != "" || isUnschedulable(pod) {
+	if pod.Spec.NodeName != "" || podstatus.IsUnschedulable(pod) {
 		return nil
 	}
 	before := pod.DeepCopy()

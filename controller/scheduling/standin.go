@@ -14,6 +14,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/component-helpers/resource"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+
+	"github.com/shoal-project/shoal/internal/kube/podstatus"
 )
 
 // standIns returns the keeper and the placeholder that a placement needs, if any, without the fields of the template.
@@ -30,7 +32,7 @@ func standIns(place *placement, now time.Time) (pods []*corev1.Pod, prospect Pro
 			prospect.Obstacle = "a placeholder cannot ask for its resourceClaims"
 		}
 		return pods, prospect
-	case !isUnschedulable(pod) || pod.Status.NominatedNodeName != "": // a scheduler has it in a queue, or makes room for it
+	case !podstatus.IsUnschedulable(pod) || pod.Status.NominatedNodeName != "": // a scheduler has it in a queue, or makes room for it
 		return pods, prospect
 	}
 	delay, _ := time.ParseDuration(pod.Annotations[ownDelayAnnotation]) // Cluster Autoscaler ignores a wrong value, too

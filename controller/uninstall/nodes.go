@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shoal-project/shoal/controller/member"
+	"github.com/shoal-project/shoal/internal/kube/podstatus"
 )
 
 // restoreNodes uses the peers' DaemonSet to undo Shoal's changes to the nodes. It changes the DaemonSet so that each
@@ -134,7 +135,7 @@ func (n *nodes) updateStates(states map[string]string, pods []corev1.Pod) {
 		switch {
 		case !slices.Equal(c.Args, n.podArgs()):
 			states[node] = "its old Pod has not ended"
-		case isReady(p):
+		case p.DeletionTimestamp == nil && podstatus.Is(p, corev1.PodReady):
 			states[node] = ""
 		default:
 			states[node] = notReadyReason(p)
@@ -196,12 +197,6 @@ func flagValues(args []string, name string) (values []string) {
 		}
 	}
 	return values
-}
-
-func isReady(p *corev1.Pod) bool {
-	return p.DeletionTimestamp == nil && slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
-	})
 }
 
 // notReadyReason returns why a Pod is not ready.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/kube/podstatus"
 )
 
 // warn passes the warnings of the packing on to the Pods that are not Ready.
@@ -19,7 +20,7 @@ func (p *planner) warn(requests []*request) {
 			continue
 		}
 		for _, pod := range r.pods {
-			if told[pod] || isReady(pod) {
+			if told[pod] || podstatus.Is(pod, corev1.PodReady) {
 				continue
 			}
 			key := [2]string{pod.Annotations[modeluse.Annotation], pod.Annotations[modeluse.WeightsAnnotation]}
@@ -32,12 +33,6 @@ func (p *planner) warn(requests []*request) {
 			told[pod] = true
 		}
 	}
-}
-
-func isReady(pod *corev1.Pod) bool {
-	return slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
-	})
 }
 
 // warningsFor returns the messages for a Pod with a valid annotation. The annotation in each of them has everything that

@@ -1,12 +1,12 @@
 package lostmirror
 
 import (
-	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shoal-project/shoal/controller/internal/kubeobjects"
+	"github.com/shoal-project/shoal/internal/kube/podstatus"
 )
 
 const (
@@ -60,7 +60,7 @@ func planUnscheduled(m mirror, now time.Time) replacement {
 		return replacement{why: "its claim is gone"}
 	case created.Sub(m.claim.CreationTimestamp.Time) <= createdTogether:
 		// The volume was made for this Pod. Another one would not help, and each attempt would create one more.
-	case isReplaceable(m.claim) && isUnschedulable(m.pod) && now.Sub(created) > stuckAfter:
+	case isReplaceable(m.claim) && podstatus.IsUnschedulable(m.pod) && now.Sub(created) > stuckAfter:
 		// The volume may be on a node, or in a zone, that was removed while no controller ran.
 		return replacement{why: "no node can run it with its volume", deleteClaim: true}
 	}
@@ -81,10 +81,4 @@ func claimName(pod *corev1.Pod) string {
 // after its claim was deleted, so the mirror would stay away even if its node came back.
 func isReplaceable(claim *corev1.PersistentVolumeClaim) bool {
 	return claim != nil && claim.Annotations[provisionerAnnotation] != ""
-}
-
-func isUnschedulable(pod *corev1.Pod) bool {
-	return slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodScheduled && c.Reason == corev1.PodReasonUnschedulable
-	})
 }

@@ -1,11 +1,10 @@
 package registrypod
 
 import (
-	"slices"
-
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/kube/podstatus"
 )
 
 // storageAnnotation of the Pod is inBucket, or toBucket while it also mounts the volume to copy it.
@@ -18,9 +17,6 @@ func (o objects) wantsStorage(kind string) bool {
 
 // describeMove returns the next step from a volume to a bucket, or "".
 func describeMove(cfg Config, o objects) string {
-	isReady := func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
-	}
 	switch {
 	case o.hasUnusedClaim:
 		return "it uses a bucket, and its earlier volume may have the only copy of uploaded models. " +
@@ -28,7 +24,7 @@ func describeMove(cfg Config, o objects) string {
 	case !o.wantsStorage(toBucket):
 		return ""
 	case o.isRunning() && o.pod.Annotations[storageAnnotation] == toBucket &&
-		slices.ContainsFunc(o.pod.Status.Conditions, isReady):
+		podstatus.Is(o.pod, corev1.PodReady):
 		return "the copy of its volume is complete: set the Helm value registry.bucket.copyVolume to false"
 	}
 	return "it is copying its volume to the bucket. For errors, run " + builtin.Describe

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shoal-project/shoal/internal/kube/cacheuse"
+	"github.com/shoal-project/shoal/internal/kube/podstatus"
 )
 
 // The init containers that the annotation shoal.dev/cache adds.
@@ -60,7 +61,7 @@ func (b *builder) firstStart(c container) time.Time {
 func (b *builder) addScheduling() {
 	s := step{Kind: scheduling, Start: b.Created, End: b.trueSince(corev1.PodScheduled), Open: b.pod.Spec.NodeName == ""}
 	packing := b.events.with("ModelPreparing", "ModelFailed", "ModelRefused", "ModelOverLimit", "ModelNameTaken")
-	s.Message = cmp.Or(b.condition(corev1.PodScheduled).Message, b.events.with("FailedScheduling").lastMessage())
+	s.Message = cmp.Or(podstatus.Condition(b.pod, corev1.PodScheduled).Message, b.events.with("FailedScheduling").lastMessage())
 	switch {
 	case len(packing) == 0:
 	case s.End.IsZero(): // no Event marks the end of packing, so either cause can be the current one
@@ -245,7 +246,7 @@ func (b *builder) addServer(all []container) {
 	if start := b.trueSince(corev1.ContainersReady); len(b.pod.Spec.ReadinessGates) > 0 && !start.IsZero() {
 		b.add(step{
 			Kind: gates, Start: start, End: b.trueSince(corev1.PodReady), Open: true,
-			Message: b.condition(corev1.PodReady).Message,
+			Message: podstatus.Condition(b.pod, corev1.PodReady).Message,
 		})
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/kube/podmodels"
+	"github.com/shoal-project/shoal/internal/kube/podstatus"
 )
 
 // Timeline is the start of a Pod.
@@ -136,7 +137,7 @@ func (b *builder) setState(containers []container) {
 		firstRun = earliest(firstRun, b.firstStart(c))
 	}
 	age := func(t time.Time) string { return max(0, t.Sub(b.Created)).String() }
-	switch c, status := b.condition(corev1.PodReady), b.pod.Status; {
+	switch c, status := podstatus.Condition(b.pod, corev1.PodReady), b.pod.Status; {
 	case status.Phase == corev1.PodSucceeded || status.Phase == corev1.PodFailed:
 		b.State, b.Summary = ended, fmt.Sprintf("The Pod has ended as %s.", status.Phase)
 		b.note(status.Message)
@@ -178,18 +179,9 @@ func (b *builder) note(text string) {
 	}
 }
 
-func (b *builder) condition(name corev1.PodConditionType) corev1.PodCondition {
-	for _, c := range b.pod.Status.Conditions {
-		if c.Type == name {
-			return c
-		}
-	}
-	return corev1.PodCondition{}
-}
-
 // trueSince returns the zero time unless a condition is true.
 func (b *builder) trueSince(name corev1.PodConditionType) time.Time {
-	if c := b.condition(name); c.Status == corev1.ConditionTrue {
+	if c := podstatus.Condition(b.pod, name); c.Status == corev1.ConditionTrue {
 		return c.LastTransitionTime.Time
 	}
 	return time.Time{}

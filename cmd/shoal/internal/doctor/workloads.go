@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shoal-project/shoal/internal/kube/podstatus"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 )
 
@@ -173,19 +174,15 @@ func firstNotReady(pods []corev1.Pod, component string) string {
 
 // readySince returns nil if a Pod is not ready.
 func readySince(p *corev1.Pod) *metav1.Time {
-	for _, c := range p.Status.Conditions {
-		if c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue {
-			return &c.LastTransitionTime
-		}
+	if c := podstatus.Condition(p, corev1.PodReady); c.Status == corev1.ConditionTrue {
+		return &c.LastTransitionTime
 	}
 	return nil
 }
 
 func whyNotReady(p *corev1.Pod) string {
-	for _, c := range p.Status.Conditions {
-		if c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {
-			return c.Message
-		}
+	if c := podstatus.Condition(p, corev1.PodScheduled); c.Status == corev1.ConditionFalse {
+		return c.Message
 	}
 	for _, c := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {
 		if ended := cmp.Or(c.State.Terminated, c.LastTerminationState.Terminated); ended != nil && ended.ExitCode != 0 && !c.Ready {
