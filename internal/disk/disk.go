@@ -78,3 +78,18 @@ func RemoveMade(dir string, made int) {
 		made--
 	}
 }
+
+// BytesBelow returns the total size of the files below dir.
+func BytesBelow(dir string) (sum int64, err error) {
+	err = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
+		if err != nil || !e.Type().IsRegular() {
+			return err
+		}
+		info, err := e.Info()
+		if err == nil {
+			sum += info.Size()
+		}
+		return err
+	})
+	return sum, err
+}

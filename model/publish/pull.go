@@ -123,7 +123,7 @@ func Pull(ctx context.Context, from ImageReader, reference, dir string, cfg Pull
 		err = part.moveToTarget(files)
 	}
 	if err != nil {
-		have, sizeErr := bytesBelow(p.dir)
+		have, sizeErr := disk.BytesBelow(p.dir)
 		keep = sizeErr == nil && have > 0
 		return nil, err
 	}
@@ -238,7 +238,7 @@ func (p *puller) fetchFiles(ctx context.Context, target string) (files string, e
 
 // checkRoom returns an error if the disk has too little space for the rest of the image.
 func (p *puller) checkRoom(target string) error {
-	have, err := bytesBelow(p.dir)
+	have, err := disk.BytesBelow(p.dir)
 	if err != nil {
 		return err
 	}
@@ -255,21 +255,6 @@ func (p *puller) checkRoom(target string) error {
 			target, units.BytesSize(float64(need)), units.BytesSize(float64(free)))
 	}
 	return nil
-}
-
-// bytesBelow returns the total size of the files below dir.
-func bytesBelow(dir string) (sum int64, err error) {
-	err = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
-		if err != nil || !e.Type().IsRegular() {
-			return err
-		}
-		info, err := e.Info()
-		if err == nil {
-			sum += info.Size()
-		}
-		return err
-	})
-	return sum, err
 }
 
 // errDamaged means that bytes do not have the expected digest.

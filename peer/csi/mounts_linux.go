@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shoal-project/shoal/internal/disk"
 )
 
 // BindMounts mounts models from the folder in which the store makes them available.
@@ -77,10 +79,7 @@ func Unbind(target string) error {
 	if err := unmount(target); err != nil {
 		return err
 	}
-	if err := os.Remove(target); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
+	return disk.Remove(target)
 }
 
 // Mount implements Mounts.

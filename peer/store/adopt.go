@@ -92,7 +92,7 @@ func (b *Blob) hasMarkedPiece(file int) bool {
 func (b *Blob) takeFile(from *os.File, info os.FileInfo, path string, file int) error {
 	at := b.filePath(file)
 	tmp := at + ".adopt"
-	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := disk.Remove(tmp); err != nil {
 		return err
 	}
 	err := error(unix.EPERM)

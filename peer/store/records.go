@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -88,10 +87,7 @@ func (s *Store) dropRecord(d digest.Digest) error {
 	delete(s.models, d)
 	s.mu.Unlock()
 	err := os.Remove(filepath.Join(s.recordsDir, recordName(d)))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	return err
+	return disk.IgnoreMissing(err)
 }
 
 func recordName(d digest.Digest) string { return d.Encoded() + ".json" }

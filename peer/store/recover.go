@@ -3,9 +3,10 @@ package store
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/shoal-project/shoal/internal/disk"
 )
 
 // This file verifies blobs after a crash or a power failure. Whenever a blob is opened, this code decides which of the
@@ -78,7 +79,7 @@ func copyResized(path string, size int64) error {
 	}
 	defer from.Close()
 	tmp := path + ".copy"
-	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := disk.Remove(tmp); err != nil {
 		return err
 	}
 	err = copyFile(tmp, from)

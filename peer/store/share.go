@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -58,7 +57,7 @@ func (b *Blob) ShareFile(ctx context.Context, path string) (bool, error) {
 func (b *Blob) linkSharedFile(path string, info os.FileInfo) error {
 	at := b.filePath(0)
 	tmp := at + ".share"
-	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := disk.Remove(tmp); err != nil {
 		return err
 	}
 	if err := os.Link(path, tmp); err != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/docker/go-units"
 	"golang.org/x/sys/unix"
 
+	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/peer/memory"
 )
@@ -133,15 +134,7 @@ func diskUsage(dir string) (int64, error) {
 }
 
 func dirSize(dir string) (int64, error) {
-	var sum int64
-	names, err := listFiles(dir)
-	for _, name := range names {
-		info, statErr := os.Stat(filepath.Join(dir, name))
-		if statErr != nil {
-			return 0, statErr
-		}
-		sum += info.Size()
-	}
+	sum, err := disk.BytesBelow(dir)
 	if err == nil && sum == 0 {
 		err = fmt.Errorf("--model: the files of %s are empty", dir)
 	}
@@ -162,15 +155,4 @@ func checkSpace(dir string, need int64) error {
 			dir, units.BytesSize(float64(free)), units.BytesSize(float64(need)))
 	}
 	return nil
-}
-
-// removeAll removes dir, including read-only folders.
-func removeAll(dir string) error {
-	err := filepath.WalkDir(dir, func(p string, entry fs.DirEntry, err error) error {
-		if err == nil && entry.IsDir() {
-			err = os.Chmod(p, 0o700)
-		}
-		return err
-	})
-	return errors.Join(err, os.RemoveAll(dir))
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/docker/go-units"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/tracker/client"
 )
@@ -64,7 +65,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 		if d.dir, err = os.MkdirTemp("", "shoal-demo-"); err != nil {
 			return err
 		}
-		defer func() { err = errors.Join(err, removeAll(d.dir)) }()
+		defer func() { err = errors.Join(err, disk.RemoveTree(d.dir)) }()
 	}
 	files, err := d.prepareModel(ctx)
 	if err != nil {

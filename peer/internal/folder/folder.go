@@ -173,7 +173,7 @@ func readClaim(dir string) (created int, claimed bool, err error) {
 
 func removeCertificates(dir string) error {
 	for _, name := range certificates {
-		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := disk.Remove(filepath.Join(dir, name)); err != nil {
 			return err
 		}
 	}

@@ -2,7 +2,6 @@ package snapshots
 
 import (
 	"errors"
-	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -38,7 +37,7 @@ func replaceByLink(dir, snapshot string, f model.TarFile) error {
 	}
 	// Pods do not see the folder above the files, and containerd removes it with the snapshot.
 	link := filepath.Join(filepath.Dir(snapshot), "shoal-link")
-	if err := os.Remove(link); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := disk.Remove(link); err != nil {
 		return err
 	}
 	if err := os.Link(source, link); err != nil {

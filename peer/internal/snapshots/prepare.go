@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/model"
 )
 
@@ -202,7 +203,7 @@ func (ch *chain) addLayer(ctx context.Context, l Layer) error {
 // reserve asks the caller for the space of all remaining layers.
 func (ch *chain) reserve(ctx context.Context, why string) (err error) {
 	if ch.fileBytes == 0 {
-		if ch.fileBytes, err = sizeOfFiles(ch.image.Dir); err != nil {
+		if ch.fileBytes, err = disk.BytesBelow(ch.image.Dir); err != nil {
 			return err
 		}
 	}

@@ -3,8 +3,6 @@ package snapshots
 import (
 	"context"
 	"fmt"
-	"io/fs"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -60,21 +58,6 @@ func (l layout) need(layers []Layer, done int, fileBytes int64) Need {
 	}
 	n.SnapshotFolder, n.ContentFolder = l.visibleFolders()
 	return n
-}
-
-// sizeOfFiles returns the size of the files below dir.
-func sizeOfFiles(dir string) (sum int64, err error) {
-	err = filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
-		if err != nil || !entry.Type().IsRegular() {
-			return err
-		}
-		info, err := entry.Info()
-		if err == nil {
-			sum += info.Size()
-		}
-		return err
-	})
-	return sum, err
 }
 
 // UnusedImages returns the size of the images that the kubelet may remove: no container runs or mounts them, and they
