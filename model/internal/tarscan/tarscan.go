@@ -34,6 +34,18 @@ func NewBudget(maxBytes, maxFiles int64) *Budget {
 	return &Budget{maxBytes: maxBytes, maxFiles: maxFiles}
 }
 
+func (b *Budget) addFile(size int64) error { return b.spend(&b.stated, max(size, 0)) }
+
+func (b *Budget) addRead(bytes int64, skipped bool) error {
+	if skipped {
+		b.skipped.Add(bytes)
+	}
+	if b.skipped.Load()/meanHeaderBytes > b.maxFiles {
+		return errors.New("has too many bytes that belong to no file")
+	}
+	return b.spend(&b.read, bytes)
+}
+
 // spend adds bytes to one of the budget's sums.
 func (b *Budget) spend(sum *atomic.Int64, bytes int64) error {
 	total := sum.Add(bytes)
@@ -79,7 +91,10 @@ func (r *Reader) Next() (*tar.Header, error) {
 	case h.Typeflag == tar.TypeLink: // it has no content, whatever size it states
 		return h, nil
 	}
-	return h, r.budget.spend(&r.budget.stated, max(h.Size, 0))
+	if err := r.budget.addFile(h.Size); err != nil {
+		return nil, fmt.Errorf("file %.200q has %d bytes: %w", h.Name, h.Size, err)
+	}
+	return h, nil
 }
 
 // Read reads the content of the current file.
@@ -98,15 +113,11 @@ func (r *Reader) SkipRest() error {
 func (r *Reader) readCounted(p []byte) (int, error) {
 	n, err := r.from.Read(p)
 	r.offset += int64(n)
-	if err := r.budget.spend(&r.budget.read, int64(n)); err != nil {
+	if err := r.budget.addRead(int64(n), r.skipping); err != nil {
 		return 0, err
 	}
 	if !r.skipping {
 		return n, err
-	}
-	skipped := r.budget.skipped.Add(int64(n))
-	if skipped/meanHeaderBytes > r.budget.maxFiles {
-		return 0, errors.New("has too many bytes that belong to no file")
 	}
 	if _, err := r.Skipped.Write(p[:n]); err != nil {
 		return 0, err
