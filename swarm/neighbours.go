@@ -86,6 +86,7 @@ func (s *Session) currentWays(spare *spareMirror, now time.Time) ways {
 	}
 	if spare != nil && c.prefersMirror(spare.trial, now) {
 		w.mirror, w.importing = s.leaseWindow(ranges.Mirror, now), s.importing.Load()
+		w.preload = spare.trial.Preload
 	}
 	return w
 }

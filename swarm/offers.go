@@ -29,6 +29,7 @@ type offers struct {
 	wanted    map[int]*wantedPiece // pieces that the library should fetch from peers
 	inLibrary *bitset.BitSet       // the same
 	requested *bitset.BitSet       // those of them that the library has begun
+	lastBegun time.Time            // when it last began one
 	kept      int                  // the library always wants this piece (Session.wantLastPiece); -1 if there is none
 
 	claims []*claim // open ranges without a lease
@@ -257,6 +258,9 @@ func (o *offers) forgetWanted(i int) {
 func (o *offers) addRequest(i int, now time.Time) {
 	o.mu.Lock()
 	if w := o.wanted[i]; w != nil {
+		if w.requested.IsZero() {
+			o.lastBegun = now
+		}
 		w.requested = now
 		o.requested.Set(uint(i))
 	}

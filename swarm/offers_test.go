@@ -24,3 +24,21 @@ func TestOvertakenPieceIsStuck(t *testing.T) {
 		t.Errorf("stuck pieces: %v, want piece 0", got)
 	}
 }
+
+// The library gets time to finish its pieces after it has begun the last one. A holder that
+// trickles does not extend that time.
+func TestHalfDonePieceIsNotOverdue(t *testing.T) {
+	o := newOffers(2)
+	first := time.Unix(1_700_000_000, 0)
+	second := first.Add(time.Minute)
+	o.want(0, first)
+	o.want(1, first)
+	o.addRequest(0, first)
+	o.addRequest(1, second)
+	o.addRequest(1, second.Add(time.Second))
+	for before, want := range map[time.Time]uint{second.Add(-1): 0, second: 2} {
+		if got := o.overdue(before, true).Count(); got != want {
+			t.Errorf("%d pieces are overdue at %v, want %d", got, before.Sub(first), want)
+		}
+	}
+}

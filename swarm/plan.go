@@ -52,6 +52,7 @@ type ways struct {
 	// mirror is the zero Window unless the node fetches from the mirror without a lease.
 	mirror    ranges.Window
 	importing bool // the leases are from other zones, so the mirror may repeat them
+	preload   bool // no Pod waits for the mirror
 }
 
 func (w ways) prefersRanges() bool { return w.fast || w.crowded || ranges.AddsStreams(w.streams) }
@@ -203,19 +204,23 @@ func (o *offers) inFlight(since time.Time) (all ranges.Flight) {
 	return all
 }
 
-// claimFromMirror requests pieces that other nodes have already. When no others are left, it repeats what these nodes have
-// not sent yet. Rare pieces come first, so that nodes behind the same slow holder have something to pass on.
+// claimFromMirror requests pieces that other nodes have already. Rare pieces come first, so that
+// nodes behind the same slow holder have something to pass on.
 func (o *offers) claimFromMirror(p *plan, open *bitset.BitSet, w ways, now time.Time) {
 	for o.mirror.open.Requests < w.mirror.Streams {
-		from := open.Difference(o.requested)
-		if from.None() {
-			from = o.overdue(now, true)
+		unrequested := open.Difference(o.requested)
+		if o.kept >= 0 && o.holders[o.kept] > 0 {
+			o.withoutKept(unrequested)
 		}
-		if from.None() && w.importing {
-			from = o.leased.Intersection(o.missing)
-			for _, c := range o.claims {
-				clearRun(from, c.run)
-			}
+		from := unrequested.Difference(o.inLibrary)
+		if from.None() && unrequested.Any() {
+			// The library may request these at any moment, so it has to give them up first.
+			run := runAround(unrequested, o.chooseRare(unrequested), w.mirror.Request)
+			p.withdraw = append(p.withdraw, run)
+			return
+		}
+		if from.None() {
+			from = o.repeatableAtMirror(w, now)
 		}
 		if from.None() {
 			return
@@ -224,14 +229,30 @@ func (o *offers) claimFromMirror(p *plan, open *bitset.BitSet, w ways, now time.
 	}
 }
 
+// repeatableAtMirror returns pieces that other nodes have not sent yet. Only a waiting Pod is worth
+// a second copy of what a neighbour sends in time.
+func (o *offers) repeatableAtMirror(w ways, now time.Time) *bitset.BitSet {
+	before := now
+	if w.preload {
+		before = now.Add(-overdueAfter)
+	}
+	pieces := o.overdue(before, true)
+	if pieces.None() && w.importing {
+		pieces = o.leased.Intersection(o.missing)
+		for _, c := range o.claims {
+			clearRun(pieces, c.run)
+		}
+	}
+	return pieces
+}
+
 // overdue returns the missing pieces that were requested from one neighbour until `before`: by a range, or also by the
 // library. Stuck pieces always count.
 func (o *offers) overdue(before time.Time, library bool) *bitset.BitSet {
 	late := o.elsewhere.Clone()
-	if library {
-		for i := range each(o.requested) {
-			late.SetTo(uint(i), late.Test(uint(i)) || !o.wanted[i].requested.After(before))
-		}
+	// The library leaves pieces half done while it begins others. No neighbour is late with those.
+	if library && !o.lastBegun.After(before) {
+		late.InPlaceUnion(o.requested)
 		if w := o.wanted[o.kept]; w != nil && !w.since.After(before) && w.requested.IsZero() {
 			late.Set(uint(o.kept))
 		}

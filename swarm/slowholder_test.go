@@ -2,6 +2,7 @@ package swarm
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -161,5 +162,39 @@ func TestWhenPreloadAsksTheMirror(t *testing.T) {
 		if got := s.preloadWantsMirror(tt.depended, time.Now()); got != tt.want {
 			t.Errorf("%s: %t, want %t", name, got, tt.want)
 		}
+	}
+}
+
+// The library has three pieces to fetch from a neighbour. It has requested the first one, and
+// always keeps the last one.
+func TestIdleMirrorRepeatsNoPunctualPiece(t *testing.T) {
+	for _, preload := range []bool{true, false} {
+		now, o := time.Unix(1_700_000_000, 0), newOffers(3)
+		o.keepWanted(2)
+		o.addAll("neighbour")
+		w := ways{pieceLength: 1 << 19, preload: preload}
+		o.nextPlan(w, now)
+		o.addRequest(0, now)
+		w.mirror = ranges.Window{Request: 1, Streams: 3}
+		expect := func(when string, want ...int) {
+			t.Helper()
+			p := o.nextPlan(w, now)
+			o.confirmWithdrawn(p.withdraw)
+			var got []int
+			for _, c := range p.claims {
+				got = append(got, c.run.First)
+			}
+			if !slices.Equal(got, want) {
+				t.Errorf("preload %t, %s: the mirror sends %v, want %v", preload, when, got, want)
+			}
+		}
+		expect("before the library gives a piece up")
+		if !preload {
+			expect("afterwards", 1, 0, 2)
+			continue
+		}
+		expect("afterwards", 1)
+		now = now.Add(overdueAfter)
+		expect("when the neighbour is late", 0, 2)
 	}
 }

@@ -54,8 +54,7 @@ func TestTwoVersions(t *testing.T) {
 	total := imageSize(v1)
 	for _, n := range r.Nodes {
 		m := r.awaitReady(n, "v1")
-		// On a busy machine, a node repeats the ranges that a neighbour is late with. make bench-fanout measures how many.
-		if m.WastedBytes > total/10 {
+		if m.WastedBytes > total/100 {
 			t.Errorf("%s: %+v", n.Name, m)
 		}
 		if got := diskUse(t, n.Dir); got > total*101/100 {
