@@ -43,9 +43,9 @@ type Verifier struct {
 
 	ofSaved    *recent.Map[question, error]
 	wrongFiles *recent.Map[listedFiles, error]
+	hashing    concurrent.Locks[digest.Digest] // by manifest, so that files are hashed once
 
 	mu      sync.Mutex                         // also held while saved signatures are judged or changed
-	hashing concurrent.Locks[digest.Digest]    // by manifest, so that files are hashed once
 	unsaved map[digest.Digest]state.Signatures // by manifest; what the disk has refused
 }
 
