@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"maps"
 	"net/http/httptest"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -283,13 +284,27 @@ func TestLongMirrorReport(t *testing.T) {
 	}
 	s := newShared(t)
 	report := wire.Progress{Node: "mirror"}
-	for range 30_000 {
+	for i := range 30_000 {
 		report.Models = append(report.Models, wire.ModelProgress{
-			Name: "default.qwen3-8b", Cluster: "beijing-1", State: "Failed", Reference: "registry.example.com/models/qwen3-8b@sha256:" + strings.Repeat("0", 64),
-			Error: "registry registry.example.com wants a login for models/qwen3-8b (401 Unauthorized); set pullSecret for this registry",
+			Name: fmt.Sprintf("default.qwen3-%05d", i), Cluster: "beijing-1", State: "Failed",
+			Reference: "registry.example.com/models/qwen3-8b@sha256:" + strings.Repeat("0", 64),
+			Error:     "registry registry.example.com wants a login for models/qwen3-8b (401 Unauthorized); set pullSecret for this registry",
 		})
 	}
 	if err := s.as("mirror").Report(wait.Context(t), report); err != nil {
-		t.Error(err)
+		t.Fatal(err)
+	}
+	all, err := s.as("cluster/beijing-1/controller").Progress(wait.Context(t))
+	if err != nil || len(all) != 1 {
+		t.Fatalf("the controller reads %d reports: %v", len(all), err)
+	}
+	got := all[0].Models
+	if len(got) != len(report.Models) {
+		t.Fatalf("the controller reads of %d models, want %d", len(got), len(report.Models))
+	}
+	for i, want := range report.Models {
+		if !reflect.DeepEqual(got[i], want) {
+			t.Fatalf("the controller reads %+v, want %+v", got[i], want)
+		}
 	}
 }

@@ -112,7 +112,7 @@ func TestUploadErrors(t *testing.T) {
 // TestUploadOneByte: a registry answers "Range: 0-0" both for an empty upload and for one with a single byte.
 func TestUploadOneByte(t *testing.T) {
 	blob, desc := blobOf(1)
-	repo := serve(t, newApp(t))
+	repo := serve(t, newApp(t), patient)
 	location, err := repo.StartUpload(wait.Context(t))
 	if err == nil {
 		location, err = repo.UploadChunk(wait.Context(t), location, 0, blob)
@@ -121,7 +121,16 @@ func TestUploadOneByte(t *testing.T) {
 		err = repo.CommitUpload(wait.Context(t), location, desc.Digest, desc.Size)
 	}
 	if err != nil {
-		t.Error(err)
+		t.Fatal(err)
+	}
+	body, err := repo.OpenRange(wait.Context(t), desc, 0, desc.Size)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer body.Close()
+	got, err := io.ReadAll(body)
+	if err != nil || !bytes.Equal(got, blob) {
+		t.Errorf("the registry has %q, want %q: %v", got, blob, err)
 	}
 }
 
