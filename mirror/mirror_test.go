@@ -25,6 +25,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/mirror/internal/fill"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
@@ -73,7 +74,7 @@ func newRig(t testing.TB, change ...func(*Config)) *rig {
 	t.Helper()
 	r := &rig{t: t, client: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}}}
 	var err error
-	if r.upstream, err = registryserver.New(registryserver.Config{Dir: t.TempDir(), Faults: r.faults}); err != nil {
+	if r.upstream, err = registryserver.New(registryserver.Config{Dir: scratch.Dir(t), Faults: r.faults}); err != nil {
 		t.Fatal(err)
 	}
 	run(t, r.upstream.Run)

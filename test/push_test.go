@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
@@ -42,7 +43,7 @@ type upstream struct {
 func newUpstream(t *testing.T, users map[string]string, change ...func(*registryserver.Config)) *upstream {
 	t.Helper()
 	u := &upstream{}
-	cfg := registryserver.Config{Dir: t.TempDir(), Users: users, Faults: u.ask}
+	cfg := registryserver.Config{Dir: scratch.Dir(t), Users: users, Faults: u.ask}
 	for _, c := range change {
 		c(&cfg)
 	}

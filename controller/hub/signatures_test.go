@@ -28,6 +28,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/signature"
 	"github.com/shoal-project/shoal/internal/testkit/registrytest"
+	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/internal/testkit/signaturetest"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
@@ -79,7 +80,7 @@ func newSigningHub(t *testing.T, mode string) *signingHub {
 		main:  commit{"a", map[string][]byte{"weights": []byte("good")}},
 		other: commit{"a", map[string][]byte{"weights": []byte("evil")}},
 	}
-	server, err := registryserver.New(registryserver.Config{Dir: t.TempDir(), Faults: h.fault})
+	server, err := registryserver.New(registryserver.Config{Dir: scratch.Dir(t), Faults: h.fault})
 	must(t, err)
 	var serving sync.WaitGroup
 	serving.Go(func() { server.Run(t.Context()) })

@@ -11,11 +11,12 @@ import (
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
+	"github.com/shoal-project/shoal/internal/testkit/scratch"
 )
 
 // TestChoiceOfWeights: a listing gives the size after the choice and the same warnings as the packing.
 func TestChoiceOfWeights(t *testing.T) {
-	server, err := registryserver.New(registryserver.Config{Dir: t.TempDir()})
+	server, err := registryserver.New(registryserver.Config{Dir: scratch.Dir(t)})
 	if err != nil {
 		t.Fatal(err)
 	}

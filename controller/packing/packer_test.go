@@ -18,6 +18,7 @@ import (
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/model/publish"
 )
 
@@ -25,7 +26,7 @@ import (
 func TestMaxBytes(t *testing.T) {
 	ctx, file := t.Context(), oneFile(strings.Repeat(" ", 1<<16))
 	var writes atomic.Int64
-	server, err := registryserver.New(registryserver.Config{Dir: t.TempDir(), Faults: func(r *http.Request) registryserver.Fault {
+	server, err := registryserver.New(registryserver.Config{Dir: scratch.Dir(t), Faults: func(r *http.Request) registryserver.Fault {
 		if r.Method != http.MethodGet && r.Method != http.MethodHead {
 			writes.Add(1)
 		}

@@ -24,6 +24,7 @@ import (
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
@@ -66,7 +67,7 @@ func TestRunPod(t *testing.T) {
 	hub.Listener = tls.NewListener(hub.Listener, bundle.OpenServer()) // StartTLS would use another certificate
 	hub.Start()
 	defer hub.Close()
-	registry, err := registryserver.New(registryserver.Config{Dir: t.TempDir()})
+	registry, err := registryserver.New(registryserver.Config{Dir: scratch.Dir(t)})
 	if err != nil {
 		t.Fatal(err)
 	}

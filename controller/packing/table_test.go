@@ -22,6 +22,7 @@ import (
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
+	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
@@ -57,7 +58,7 @@ type watchedRegistry struct {
 
 func newWatchedRegistry(t *testing.T) *watchedRegistry {
 	r := &watchedRegistry{release: make(chan struct{})}
-	server, err := registryserver.New(registryserver.Config{Dir: t.TempDir(), Faults: func(req *http.Request) registryserver.Fault {
+	server, err := registryserver.New(registryserver.Config{Dir: scratch.Dir(t), Faults: func(req *http.Request) registryserver.Fault {
 		if req.Method == http.MethodPut && strings.Contains(req.URL.Path, "/manifests/") {
 			r.manifests.Add(1)
 		}

@@ -21,6 +21,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distribution/distribution/v3/configuration"
 	"github.com/google/go-cmp/cmp"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/errdef"
@@ -384,7 +385,9 @@ func TestPackMemory(t *testing.T) {
 		}
 		size = n << 30
 	}
-	reg := newRegistry(t)
+	reg := newRegistry(t, func(storage configuration.Storage) {
+		storage["filesystem"]["rootdirectory"] = t.TempDir() // 20 GiB may not fit in memory
+	})
 	var before runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&before)

@@ -21,6 +21,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/builtin/distributionapp"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/scratch"
 )
 
 func TestMain(m *testing.M) {
@@ -32,6 +33,7 @@ func TestMain(m *testing.M) {
 type testRegistry struct {
 	t    *testing.T
 	host string
+	dir  string
 	app  http.Handler
 
 	mu    sync.Mutex
@@ -40,10 +42,11 @@ type testRegistry struct {
 
 func newRegistry(t *testing.T, change ...func(configuration.Storage)) *testRegistry {
 	t.Helper()
+	dir := scratch.Dir(t)
 	config := &configuration.Configuration{
 		Version: "0.1",
 		Storage: configuration.Storage{
-			"filesystem":  {"rootdirectory": t.TempDir()},
+			"filesystem":  {"rootdirectory": dir},
 			"delete":      {"enabled": true},
 			"maintenance": {"uploadpurging": map[any]any{"enabled": false}},
 		},
@@ -56,7 +59,7 @@ func newRegistry(t *testing.T, change ...func(configuration.Storage)) *testRegis
 	// distribution would log each request to stderr, and bury the message of a test that fails.
 	quiet := distributionapp.WithLogger(context.WithoutCancel(t.Context()), slog.New(slog.DiscardHandler))
 	app := handlers.NewApp(quiet, config)
-	reg := &testRegistry{t: t, app: app}
+	reg := &testRegistry{t: t, app: app, dir: dir}
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		reg.mu.Lock()
 		fault := reg.fault

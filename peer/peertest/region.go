@@ -22,6 +22,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/swarm"
@@ -48,7 +49,9 @@ func NewRegion(t *testing.T) *Region {
 	t.Helper()
 	r := &Region{T: t}
 	var err error
-	if r.Registry, err = registryserver.New(registryserver.Config{Faults: r.faults}); err != nil {
+	// Without a folder, distribution copies all of an upload again for each 32 KiB that arrive.
+	r.Registry, err = registryserver.New(registryserver.Config{Dir: scratch.Dir(t), Faults: r.faults})
+	if err != nil {
 		t.Fatal(err)
 	}
 	run(t, r.Registry.Run)

@@ -16,6 +16,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
+	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source/folder"
@@ -24,7 +25,7 @@ import (
 // newRepository returns a repository of a registry on loopback.
 func newRepository(t *testing.T) *registry.Repository {
 	t.Helper()
-	server, err := registryserver.New(registryserver.Config{Dir: t.TempDir()})
+	server, err := registryserver.New(registryserver.Config{Dir: scratch.Dir(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
