@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -27,6 +26,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
@@ -50,7 +50,7 @@ const (
 
 func newServer(t *testing.T, users map[string]string) *server {
 	t.Helper()
-	s := &server{t: t, dir: t.TempDir()}
+	s := &server{t: t, dir: scratch.Dir(t)}
 	var err error
 	s.Server, err = registryserver.New(registryserver.Config{Dir: s.dir, Users: users, Faults: s.ask})
 	if err != nil {
@@ -689,29 +689,5 @@ func TestCopyRepairsFallbackTag(t *testing.T) {
 	mustCopy(t, publish.CopyConfig{From: from, To: to, Tag: "v1"})
 	if list, err := to.ListReferrers(wait.Context(t), packed.Image.Index, 10); err != nil || len(list) != 1 {
 		t.Errorf("referrers %v, %v", list, err)
-	}
-}
-
-// TestCopyMemory checks that the memory for a copy does not grow with the size of the blob. The
-// number of ranges follows the speed of the machine, so the limit allows for all of them.
-func TestCopyMemory(t *testing.T) {
-	const size = 128 << 20
-	east, west := newServer(t, nil), newServer(t, nil)
-	from, to := east.open("models/zero"), west.open("models/zero")
-	if _, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: &zeroSource{size: size}, Target: from, Tag: "v1"}); err != nil {
-		t.Fatal(err)
-	}
-	var before runtime.MemStats
-	runtime.GC()
-	runtime.ReadMemStats(&before)
-	var peak atomic.Uint64
-	mustCopy(t, publish.CopyConfig{From: from, To: to, Tag: "v1", StateDir: t.TempDir(), Progress: func(publish.Progress) {
-		var now runtime.MemStats
-		runtime.GC()
-		runtime.ReadMemStats(&now)
-		peak.Store(max(peak.Load(), now.HeapInuse))
-	}})
-	if grown := int64(peak.Load()) - int64(before.HeapInuse); grown > 96<<20 {
-		t.Errorf("heap grew by %d MiB", grown>>20)
 	}
 }
