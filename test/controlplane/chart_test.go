@@ -15,6 +15,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"sigs.k8s.io/yaml"
+
+	"github.com/shoal-project/shoal/internal/testkit/scratch"
 )
 
 const chart = "../../charts/shoal"
@@ -22,13 +24,19 @@ const chart = "../../charts/shoal"
 // helm runs helm and returns its output.
 func helm(t *testing.T, kubeconfig string, args ...string) (string, error) {
 	t.Helper()
+	out, err := helmCommand(t, kubeconfig, args...).CombinedOutput()
+	return string(out), err
+}
+
+func helmCommand(t *testing.T, kubeconfig string, args ...string) *exec.Cmd {
+	t.Helper()
 	if tools == "" {
 		t.Skip("SHOAL_TOOLS is not set: run make test-controlplane")
 	}
 	cmd := toolCommand(t, "helm", args...)
-	cmd.Env = append(cmd.Env, "KUBECONFIG="+kubeconfig, "HELM_CACHE_HOME="+t.TempDir())
-	out, err := cmd.CombinedOutput()
-	return string(out), err
+	cache := scratch.Dir(t)
+	cmd.Env = append(cmd.Env, "KUBECONFIG="+kubeconfig, "HELM_CACHE_HOME="+cache, "KUBECACHEDIR="+cache)
+	return cmd
 }
 
 // chart installs or upgrades the chart, as a user would. Values are as in --set. No Pod runs, because there are no

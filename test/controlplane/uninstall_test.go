@@ -122,9 +122,7 @@ func TestRefusedUninstall(t *testing.T) {
 	s.apply(t, map[string]any{"apiVersion": "v1", "kind": "ServiceAccount", "metadata": map[string]any{"name": "default", "namespace": "default"}})
 	s.applyText(t, `{apiVersion: v1, kind: Pod, metadata: {name: vllm, namespace: default},
 spec: {nodeName: n1, containers: [{name: c, image: vllm}], volumes: [{name: v, csi: {driver: csi.shoal.dev}}]}}`)
-	if out, err := helm(t, s.kubeconfig, "uninstall", "shoal", "--namespace", shoalNS, "--timeout", "1s"); err == nil { // no Job runs here
-		t.Fatalf("the hook has not failed: %s", out)
-	}
+	s.failUninstall(t)
 	env := s.kubectl(t, "get", "job", "shoal-uninstall", "-n", shoalNS, "-o", "jsonpath={range .spec.template.spec.containers[0].env[*]}{.name}={.value} {end}")
 	hook := exec.CommandContext(within(t), shoalProgram(t), "uninstall", "--kubeconfig", s.kubeconfig, "--namespace", shoalNS)
 	hook.Env = append(os.Environ(), strings.Fields(env)...)
@@ -139,6 +137,24 @@ spec: {nodeName: n1, containers: [{name: c, image: vllm}], volumes: [{name: v, c
 		t.Fatalf("helm %s: %v, %s", advice, err, out)
 	}
 	s.chart(t, "")
+}
+
+// failUninstall runs helm uninstall, and lets the Job of its hook fail. No Job runs here.
+func (s *server) failUninstall(t *testing.T) {
+	t.Helper()
+	var out strings.Builder
+	uninstall := helmCommand(t, s.kubeconfig, "uninstall", "shoal", "--namespace", shoalNS)
+	uninstall.Stdout, uninstall.Stderr = &out, &out
+	succeed(t, uninstall.Start())
+	s.kubectl(t, "wait", "--for=create", "job/shoal-uninstall", "-n", shoalNS, "--timeout=2m")
+	s.kubectl(t, "patch", "job/shoal-uninstall", "-n", shoalNS, "--subresource=status", "--type=merge",
+		"-p", `{"status":{"startTime":"2026-11-26T12:00:00Z","failed":1,"conditions":[
+{"type":"FailureTarget","status":"True","reason":"BackoffLimitExceeded"},
+{"type":"Failed","status":"True","reason":"BackoffLimitExceeded"}]}}`)
+	err := uninstall.Wait()
+	if err == nil || !strings.Contains(out.String(), "Job Failed") {
+		t.Fatalf("the hook has not failed: %v, %s", err, &out)
+	}
 }
 
 // refuses checks that nothing is changed while Pods have mounted models.
