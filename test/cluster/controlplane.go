@@ -74,6 +74,7 @@ type plan struct {
 	group          string
 	inside         func(argv ...string) []string
 	flags          []string // further ones of the API server
+	objects        Snapshot // that the API server has from its start
 }
 
 func newControlPlane(p plan) (*ControlPlane, error) {
@@ -81,10 +82,15 @@ func newControlPlane(p plan) (*ControlPlane, error) {
 	if err := c.identities(p); err != nil {
 		return nil, err
 	}
+	env := lessGC
+	if p.objects != nil {
+		// Many copies run at the same time. With one thread, each starts with a quarter less CPU time.
+		env = append([]string{"GOMAXPROCS=1"}, lessGC...)
+	}
 	part := func(program string, ready func(context.Context) error, args ...string) *Process {
 		name, argv := filepath.Base(program), append([]string{program}, args...)
 		return &Process{
-			Name: name, Log: filepath.Join(p.dir, name+".log"), group: p.group, ready: ready, env: lessGC,
+			Name: name, Log: filepath.Join(p.dir, name+".log"), group: p.group, ready: ready, env: env,
 			command: func() []string { return p.inside(argv...) },
 		}
 	}
@@ -328,13 +334,18 @@ func (c *ControlPlane) Stop() error {
 // StartControlPlane starts etcd and an API server for tests of controllers. They listen on free ports of loopback, and
 // need no root. There are no nodes and no controllers. The files are in dir, which is not removed.
 func StartControlPlane(ctx context.Context, tools, dir string) (*ControlPlane, error) {
+	return RestoreControlPlane(ctx, tools, dir, nil)
+}
+
+// RestoreControlPlane is StartControlPlane for a new cluster with the objects of another one.
+func RestoreControlPlane(ctx context.Context, tools, dir string, objects Snapshot) (*ControlPlane, error) {
 	for _, name := range []string{"kube-apiserver", "etcd"} {
 		if _, err := os.Stat(filepath.Join(tools, name)); err != nil {
 			return nil, fmt.Errorf("no %s in %s: run make tools", name, tools)
 		}
 	}
 	return startOnFreePorts(ctx, plan{
-		tools: tools, dir: dir, ip: "127.0.0.1",
+		tools: tools, dir: dir, ip: "127.0.0.1", objects: objects,
 		only: "persistentvolume-binder-controller,persistentvolume-protection-controller,persistentvolumeclaim-protection-controller,garbage-collector-controller,namespace-controller,serviceaccount-controller",
 	})
 }
@@ -354,7 +365,7 @@ func startOnFreePorts(ctx context.Context, p plan) (*ControlPlane, error) {
 	c.Controllers, c.volumes = nil, c.Controllers
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	if err := c.start(ctx); err != nil {
+	if err := c.startWith(ctx, p.objects); err != nil {
 		return nil, errors.Join(err, c.Stop())
 	}
 	return c, nil

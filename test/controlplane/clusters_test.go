@@ -54,10 +54,8 @@ type fleet struct {
 // looks for leaked goroutines.
 func TestClusters(t *testing.T) {
 	ctrllog.SetLogger(logr.Discard())
-	f := &fleet{hub: newServer(t), a: newServer(t), b: newBareServer(t), log: &strings.Builder{}}
-	for _, s := range []*server{f.hub, f.a, f.b} {
-		s.chart(t, asMember)
-	}
+	f := &fleet{hub: newMemberServer(t), a: newMemberServer(t), b: newBareServer(t), log: &strings.Builder{}}
+	f.b.chart(t, asMember)
 	f.b.kubectl(t, "create", "clusterrolebinding", certUser, "--clusterrole=shoal-hub", "--user="+certUser)
 	defer verifyNoLeak(t, f.hub, f.a, f.b)()
 	client, err := kubernetes.NewForConfig(f.hub.control.Config())

@@ -34,8 +34,7 @@ func TestEngines(t *testing.T) {
 	for _, kind := range append([]string{"Direct"}, slices.Sorted(maps.Keys(karmadas))...) {
 		t.Run(kind, func(t *testing.T) {
 			skipWithoutKarmada(t, kind)
-			e := engineSuite{fleet: &fleet{a: newServer(t), log: &strings.Builder{}}}
-			e.a.chart(t, asMember)
+			e := engineSuite{fleet: &fleet{a: newMemberServer(t), log: &strings.Builder{}}}
 			succeed(t, e.a.control.StartVolumeControllers(within(t))) // with the garbage collector
 			var config *clusters.KarmadaConfig
 			if start := karmadas[kind]; start != nil {
@@ -300,7 +299,7 @@ func TestMoveToEngine(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			skipWithoutKarmada(t, kind)
 			s := newSurroundings(t)
-			a, k := newServer(t), karmadas[kind](t)
+			a, k := newMemberServer(t), karmadas[kind](t)
 			s.put(folder, modelFiles(1, 1<<10))
 			s.join("a", "cn-hangzhou", a)
 			succeed(t, a.control.StartVolumeControllers(within(t)))

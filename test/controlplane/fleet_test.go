@@ -18,7 +18,7 @@ import (
 // TestFleet: shoal cluster add, list and remove with a hub and two clusters.
 func TestFleet(t *testing.T) {
 	s := newSurroundings(t)
-	a, b := newServer(t), newServer(t)
+	a, b := newServer(t), newMemberServer(t)
 	c := &commands{server: &server{kubeconfig: contexts(t, map[string]*server{"hub": s.server, "beijing-1": a, "b": b})}, binary: s.binary}
 	run := func(want string, args ...string) {
 		t.Helper()
@@ -51,7 +51,6 @@ func TestFleet(t *testing.T) {
 	refuse("may not watch ModelReplicas", addA...)
 	a.kubectl(t, "delete", "serviceaccount", "shoal-hub", "-n", shoalNS)
 	a.chart(t, asMember)
-	b.chart(t, asMember)
 	refuse("has to be https://", append(addA, "--server", "10.0.0.5:6443")...)
 	refuse("cannot be a cluster's name", "add", "Beijing", "--context", "beijing-1", "--hub-context", "hub")
 	refuse("both contexts lead to the same cluster", "add", "beijing-1", "--context", "hub", "--hub-context", "hub")

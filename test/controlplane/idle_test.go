@@ -104,7 +104,7 @@ func TestIdle(t *testing.T) {
 // TestRestartRepeatsNothing: a hub that is started again writes neither a replica nor its pull Secret again.
 func TestRestartRepeatsNothing(t *testing.T) {
 	s := newSurroundings(t)
-	a := newServer(t)
+	a := newMemberServer(t)
 	s.join("a", "cn-hangzhou", a)
 	s.put(folder, modelFiles(1, 1<<10))
 	s.server.pushSecret(t, "pull", pushUser, pushPass)

@@ -13,7 +13,7 @@ import (
 func TestImagePullSecret(t *testing.T) {
 	const engine = "private.test/team/engine:latest"
 	r := newRegion(t)
-	member := newServer(t)
+	member := newMemberServer(t)
 	r.put(folder, modelFiles(1, 1<<20))
 	r.join("member-1", "", member)
 	md := theSample(t, "one")

@@ -15,6 +15,7 @@ import (
 
 	"k8s.io/client-go/dynamic"
 
+	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/test/cluster"
 )
@@ -32,14 +33,6 @@ type server struct {
 	dynamic.Interface
 	control    *cluster.ControlPlane
 	kubeconfig string
-}
-
-// newServer starts an API server with the CRDs of Shoal. It stops at the end of the test.
-func newServer(t *testing.T) *server {
-	t.Helper()
-	s := newBareServer(t)
-	s.install(t)
-	return s
 }
 
 // install installs the CRDs, as a user would.
@@ -64,13 +57,13 @@ func (s *server) deleteCRDs(t *testing.T, names ...string) {
 	s.kubectl(t, append([]string{"delete", "crd"}, names...)...)
 }
 
-// newBareServer starts an API server without the CRDs of Shoal. It stops at the end of the test.
-func newBareServer(t *testing.T) *server {
+// startServer starts an API server that has these objects. It stops at the end of the test.
+func startServer(t *testing.T, objects cluster.Snapshot) *server {
 	t.Helper()
 	if tools == "" {
 		t.Skip("SHOAL_TOOLS is not set: run make test-controlplane")
 	}
-	c, err := cluster.StartControlPlane(within(t), tools, t.TempDir())
+	c, err := cluster.RestoreControlPlane(within(t), tools, t.TempDir(), objects)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -99,7 +92,7 @@ func (s *server) kubectl(t *testing.T, args ...string) string {
 // try returns the output of kubectl, and whether it failed.
 func (s *server) try(t *testing.T, args ...string) (string, error) {
 	t.Helper()
-	args = append([]string{"--kubeconfig", s.kubeconfig, "--cache-dir", t.TempDir()}, args...)
+	args = append([]string{"--kubeconfig", s.kubeconfig, "--cache-dir", scratch.Dir(t)}, args...)
 	out, err := toolCommand(t, "kubectl", args...).CombinedOutput()
 	return string(out), err
 }

@@ -16,10 +16,9 @@ import (
 // asMember are the chart's values for a cluster that has the CRDs already, and gets an account for a hub.
 const asMember = "crds.enabled=false,hub.enabled=false"
 
-// join adds member to the fleet of the hub, with a token of the account for hubs.
+// join adds a newMemberServer to the fleet of the hub, with a token of the account for hubs.
 func (s *surroundings) join(name, region string, member *server) {
 	s.t.Helper()
-	member.chart(s.t, asMember)
 	config, err := os.ReadFile(member.account(s.t, "shoal-hub"))
 	if err != nil {
 		s.t.Fatal(err)
@@ -68,7 +67,7 @@ func clusterOf(md *v1alpha1.ModelDistribution, name string) v1alpha1.ClusterStat
 // down.
 func TestMembers(t *testing.T) {
 	s := newSurroundings(t)
-	a, b := newServer(t), newServer(t)
+	a, b := newMemberServer(t), newMemberServer(t)
 	files := modelFiles(1, 5<<20)
 	s.put(folder, files)
 	tracker := s.daemon("tracker", "tracker", "--listen", "127.0.0.1:0", "--plaintext")
@@ -171,7 +170,7 @@ func TestMembers(t *testing.T) {
 // ID, it takes over the existing ModelReplicas.
 func TestHubMoves(t *testing.T) {
 	s := newSurroundings(t)
-	member := newServer(t)
+	member := newMemberServer(t)
 	s.put(folder, modelFiles(1, 1<<20))
 	distribute := func(flags ...string) *hub {
 		t.Helper()
@@ -188,7 +187,7 @@ func TestHubMoves(t *testing.T) {
 	before := member.replica(t)
 	old.end(syscall.SIGKILL)
 
-	s.server = newServer(t) // its kube-system has another UID
+	s.server = newHubServer(t) // its kube-system has another UID
 	s.install()
 	distribute("--hub-id", "fleet-1")
 	if after := member.replica(t); after.UID != before.UID || after.Labels["shoal.dev/hub"] != "fleet-1" {

@@ -32,6 +32,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/acrtest"
 	"github.com/shoal-project/shoal/internal/testkit/cloudtest"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
@@ -72,8 +73,7 @@ type surroundings struct {
 
 func newSurroundings(t *testing.T) *surroundings {
 	t.Helper()
-	s := newBareSurroundings(t)
-	s.server.install(t)
+	s := surround(t, newHubServer)
 	s.install()
 	return s
 }
@@ -81,9 +81,14 @@ func newSurroundings(t *testing.T) *surroundings {
 // newBareSurroundings is like newSurroundings, but the API server has nothing of Shoal.
 func newBareSurroundings(t *testing.T) *surroundings {
 	t.Helper()
+	return surround(t, newBareServer)
+}
+
+func surround(t *testing.T, start func(*testing.T) *server) *surroundings {
+	t.Helper()
 	t.Parallel() // most of the time they wait
 	s := &surroundings{
-		t: t, server: newBareServer(t), binary: shoalProgram(t), dir: t.TempDir(),
+		t: t, server: start(t), binary: shoalProgram(t), dir: t.TempDir(),
 		members: map[string]*registryserver.Server{}, faults: map[string]func(*http.Request) registryserver.Fault{},
 	}
 	s.oss = osstest.New(osstest.Config{Keys: map[string]osstest.Key{accessKey: {Secret: accessPass}}, Faults: func(r *http.Request) osstest.Fault {
@@ -108,10 +113,9 @@ func newBareSurroundings(t *testing.T) *surroundings {
 	return s
 }
 
-// install prepares s.server for a hub.
+// install creates the token and the Secrets that a hub needs in s.server.
 func (s *surroundings) install() {
 	s.t.Helper()
-	s.server.chart(s.t, "crds.enabled=false")
 	s.account = s.server.account(s.t, "shoal-controller")
 	s.server.secret(s.t, "access", "Opaque", map[string]string{"akId": accessKey, "akSecret": accessPass})
 	s.server.pushSecret(s.t, "push-secret", pushUser, pushPass)
@@ -127,7 +131,7 @@ func (s *surroundings) serve(host string, handler http.Handler) (url string) {
 
 func (s *surroundings) addRegistry(host string, users map[string]string, gate func(*http.Request) registryserver.Fault) {
 	s.t.Helper()
-	r, err := registryserver.New(registryserver.Config{Dir: s.t.TempDir(), Users: users, Faults: func(req *http.Request) registryserver.Fault {
+	r, err := registryserver.New(registryserver.Config{Dir: scratch.Dir(s.t), Users: users, Faults: func(req *http.Request) registryserver.Fault {
 		s.mu.Lock()
 		fault := s.faults[host]
 		s.mu.Unlock()

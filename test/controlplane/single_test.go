@@ -106,7 +106,7 @@ func TestSingleCluster(t *testing.T) {
 
 	before := s.server.replica(t)
 	sent := s.members[hangzhou].Received()
-	member := newServer(t)
+	member := newMemberServer(t)
 	s.join("beijing-1", "cn-beijing", member)
 	s.server.until(t, "one", "a second cluster", func(md *v1alpha1.ModelDistribution) bool {
 		return isTrue(v1alpha1.ConditionDistributed)(md) && len(md.Status.Clusters) == 2

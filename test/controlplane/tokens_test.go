@@ -31,8 +31,7 @@ func (s *server) storedToken(t *testing.T) (kubeconfig, token string, claims map
 // No token leads to one that outlives shoal cluster remove. A hub of an earlier release gets a token that lasts.
 func TestTokensRenewThemselves(t *testing.T) {
 	s := newSurroundings(t)
-	a := newServer(t)
-	a.chart(t, asMember)
+	a := newMemberServer(t)
 	a.issueTokens(t)
 	c := &commands{server: &server{kubeconfig: contexts(t, map[string]*server{"hub": s.server, "a": a})}, binary: s.binary}
 	run := func(command string, flags ...string) string {

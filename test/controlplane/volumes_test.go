@@ -290,7 +290,7 @@ func TestRefusedReplica(t *testing.T) {
 // TestPullSecret: the hub's credentials for pulling reach the mirror. Credentials for pushing reach no cluster.
 func TestPullSecret(t *testing.T) {
 	r := newRegion(t)
-	member := newServer(t)
+	member := newMemberServer(t)
 	r.put(folder, modelFiles(1, 1<<20))
 	raw, err := json.Marshal(map[string]any{"auths": map[string]any{
 		hangzhou:              map[string]string{"username": "puller", "password": "pull-pass"},
