@@ -67,8 +67,9 @@ demo: bin/shoal ## bring a model to four nodes on this machine
 	bin/shoal demo $(ARGS)
 
 # All tests that need neither root nor the programs of make tools. They wait more than they compute, so several run at the same time.
+# Packages start in the order of the arguments, and ./test takes too long to start last.
 test: bin/shoal ## run the tests that need only Go
-	$(WITH_SHOAL) $(GOTEST) -timeout 15m -p 4 -parallel 6 ./...
+	$(WITH_SHOAL) $(GOTEST) -timeout 15m -p 4 -parallel 6 ./test ./...
 
 # The name of make test in release 4ace467.
 .PHONY: unit
@@ -84,13 +85,15 @@ compat: ## check that the names and the data of releases still work
 
 check: lint race ## run the linters and the race detector
 
+# Analyzers collect less garbage with this, unless they need much memory.
+LESS_GC := GOGC=300 GOMEMLIMIT=6GiB
 lint: $(LINT) generated #: run gofmt, vet and golangci-lint
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); echo "run: make fmt"; exit 1; }
-	go vet ./...
-	$(LINT) run ./...
+	$(LESS_GC) go vet ./...
+	$(LESS_GC) $(LINT) run ./...
 
 $(LINT): tools/go.mod
-	cd tools && CGO_ENABLED=0 go build -o ../$@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
+	cd tools && CGO_ENABLED=0 go build -ldflags='-s -w' -o ../$@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
 # Generates deep copies and CRDs from the Go types of the API, the chart's README from the comments of its values, and the command
 # reference, which make test checks. Each API group is a package. OUT is the folder for the results.
@@ -121,7 +124,10 @@ platforms/%:
 	GOOS=$(*D) GOARCH=$(*F) go vet ./cmd/shoal ./model/source ./internal/disk
 
 # The race detector needs cgo and much time, so it checks only the packages with the most concurrency.
-RACE := ./internal/retry/pace/... ./internal/terminal/progress/... ./tracker/... ./peer/... ./mirror/... ./swarm/... ./internal/ranges/... ./internal/readahead/... ./internal/registry/... ./model/internal/upload/... ./internal/cloud/acr/...
+# The longest one starts first.
+RACE := ./peer ./internal/retry/pace/... ./internal/terminal/progress/... ./tracker/... ./peer/... ./mirror/... ./swarm/... ./internal/ranges/... ./internal/readahead/... ./internal/registry/... ./model/internal/upload/... ./internal/cloud/acr/...
+# By default, the detector maps new memory for each large buffer, and takes a fault for each of its pages.
+race: export GORACE ?= clear_shadow_mmap_threshold=67108864
 race: #: run the race detector on the data path
 	@if command -v $${CC:-cc} >/dev/null; then CGO_ENABLED=1 $(GOTEST) -race -short -timeout 30m -parallel 4 $(RACE); \
 	else echo "no C compiler: the race detector is skipped (apt-get install gcc)"; test -z "$(STRICT)"; fi

@@ -47,7 +47,8 @@ func openTree(ctx context.Context, dir, work string) (*tree, error) {
 	if err := errors.Join(os.WriteFile(added, listCommands, 0o600), os.WriteFile(overlayFile, overlay, 0o600)); err != nil {
 		return nil, err
 	}
-	if _, err := output(ctx, dir, "go", "build", "-overlay", overlayFile, "-o", t.program, "./cmd/shoal"); err != nil {
+	build := []string{"go", "build", "-ldflags=-s -w", "-overlay", overlayFile, "-o", t.program}
+	if _, err := output(ctx, dir, append(build, "./cmd/shoal")...); err != nil {
 		return nil, err
 	}
 	t.packages, err = loadPackages(ctx, dir)

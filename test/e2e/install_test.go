@@ -62,6 +62,9 @@ func (i *installation) command(ctx context.Context, argv ...string) *exec.Cmd {
 	cmd.Dir = root
 	cmd.Env = append(os.Environ(), "PATH="+strings.Join(folders, ":")+":"+os.Getenv("PATH"), "KUBECONFIG="+i.cluster.Kubeconfig(cluster.Admin),
 		"HELM_CACHE_HOME="+i.home, "HELM_CONFIG_HOME="+i.home, "HELM_DATA_HOME="+i.home, "KUBECACHEDIR="+i.home)
+	if name := filepath.Base(argv[0]); name == "kubectl" || name == "helm" {
+		cmd.Env = append(cmd.Env, "GOMAXPROCS=1", "GOGC=400") // a short run takes less CPU time
+	}
 	cmd.Env = append(cmd.Env, i.env...)
 	return cmd
 }
