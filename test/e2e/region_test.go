@@ -78,7 +78,7 @@ modelName: only-two, modelVersion: v1,
 modelSource: {oss: {region: cn-hangzhou, bucket: %s, endpoint: %s, path: /%s, secret: access}, include: [config.json]},
 targets: {registries: [{namespace: qwen, secret: push-secret, options: {type: ACR, instanceId: cri-xxxxx, instanceName: model-distribution, region: cn-hangzhou}}],
 clusters: {names: [two], preloadConfig: {nodeSelector: {nodegroup: dev}, tier: Disk}}}}}`, sampleBucket, ossHost, sampleFolder))
-	// Not Synced: the copy to the second registry waits for the download.
+	// Synced comes later: the copy to the second registry waits for the download.
 	one.run("kubectl", "wait", "--for=condition=Packaged", "modeldistribution/"+sampleName, "--timeout=3m")
 	started := time.Now()
 
@@ -121,6 +121,7 @@ clusters: {names: [two], preloadConfig: {nodeSelector: {nodegroup: dev}, tier: D
 		t.Error("the transfer ended before the authority was replaced")
 	}
 	await("all nodes have the model", complete)
+	one.run("kubectl", "wait", "--for=condition=Synced", "modeldistribution/"+sampleName, "--timeout=3m")
 	for _, i := range []*installation{one, two} {
 		i.holds(s, sampleName)
 		if restarts := i.run("kubectl", "--namespace", shoalNS, "get", "pods", "--output=jsonpath={.items[*].status.containerStatuses[*].restartCount}"); strings.Trim(restarts, "0 ") != "" {
