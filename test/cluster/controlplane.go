@@ -82,15 +82,10 @@ func newControlPlane(p plan) (*ControlPlane, error) {
 	if err := c.identities(p); err != nil {
 		return nil, err
 	}
-	env := lessGC
-	if p.objects != nil {
-		// Many copies run at the same time. With one thread, each starts with a quarter less CPU time.
-		env = append([]string{"GOMAXPROCS=1"}, lessGC...)
-	}
 	part := func(program string, ready func(context.Context) error, args ...string) *Process {
 		name, argv := filepath.Base(program), append([]string{program}, args...)
 		return &Process{
-			Name: name, Log: filepath.Join(p.dir, name+".log"), group: p.group, ready: ready, env: env,
+			Name: name, Log: filepath.Join(p.dir, name+".log"), group: p.group, ready: ready, env: lessGC,
 			command: func() []string { return p.inside(argv...) },
 		}
 	}
