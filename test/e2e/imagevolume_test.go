@@ -141,8 +141,7 @@ func (p *imageVolumes) reader(name string, n *cluster.Node, image string) *corev
 	return pod
 }
 
-// readsFromMemory checks that the first Pod of a node reads pages that Shoal has loaded. Some machines evict unused pages
-// while the Pod starts, so there are three tries. Each removes the image and drops the pages, and gains nothing from the last.
+// readsFromMemory checks that the first Pod of a node reads pages that Shoal has loaded.
 func (p *imageVolumes) readsFromMemory(n *cluster.Node, image string) {
 	t := p.t
 	t.Helper()
@@ -157,25 +156,10 @@ func (p *imageVolumes) readsFromMemory(n *cluster.Node, image string) {
 			must(t, errors.Join(fn(f), f.Close()))
 		}
 	}
-	for try := 1; ; try++ {
-		p.removeImages(n)
-		eachFile(dropPages)
-		p.eventually(func(context.Context) error {
-			if share := cachedShare(eachFile); share < 0.999 {
-				return fmt.Errorf("%s has %.1f %% of the model in memory", n.Name, 100*share)
-			}
-			return nil
-		})
-		pod := p.reader(fmt.Sprint("first-", try), n, image)
-		share := readsFast(t, p.client, pod)
-		p.run("kubectl", "delete", "pod", pod.Name)
-		if share <= 0.01 {
-			return
-		}
-		if try == 3 {
-			t.Fatalf("%s: the first read takes %.1f %% from the disk", n.Name, 100*share)
-		}
-	}
+	p.removeImages(n)
+	pod := p.reader("first", n, image)
+	readsReloaded(t, p.client, pod, eachFile)
+	p.run("kubectl", "delete", "pod", pod.Name)
 }
 
 // repairsLinks cuts one file of containerd's snapshots and removes another one, while a Pod uses the image.

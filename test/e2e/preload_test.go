@@ -111,23 +111,8 @@ func readsFast(t *testing.T, client kubernetes.Interface, pod *corev1.Pod) float
 func (s *sample) staysInMemory(t *testing.T, client kubernetes.Interface, preloaded, onDisk *cluster.Node) {
 	t.Helper()
 	getsCached(t, preloaded, sampleName)
-	// A try can fail although Shoal is right: the peer may load pages before the test has seen them dropped.
-	// Each try drops the pages, so it gains nothing from the last one.
-	for try := 1; ; try++ {
-		uncache(t, preloaded, sampleName)
-		left, dropped := cached(t, preloaded, sampleName), time.Now()
-		getsCached(t, preloaded, sampleName)
-		t.Logf("%s has the model in memory again after %.1f s", preloaded.Name, time.Since(dropped).Seconds())
-		unlock := lockInMemory(t, preloaded, sampleName)
-		disk := readsFast(t, client, reader(fmt.Sprint("preloaded-speed-", try), preloaded.Name, claim(sampleName)))
-		unlock()
-		if left < 0.05 && disk <= 0.01 {
-			break
-		}
-		if try == 3 {
-			t.Fatalf("%.1f %% of the model stayed in memory when it was dropped, and the Pod read %.1f %% from the disk", 100*left, 100*disk)
-		}
-	}
+	eachFile := func(fn func(*os.File) error) { modelFiles(t, preloaded, sampleName, fn) }
+	readsReloaded(t, client, reader("preloaded-speed", preloaded.Name, claim(sampleName)), eachFile)
 	if onDisk != nil {
 		uncache(t, onDisk, sampleName)
 		readsFast(t, client, reader("on-disk-speed", onDisk.Name, claim(sampleName)))
