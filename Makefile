@@ -71,7 +71,7 @@ demo: bin/shoal ## bring a model to four nodes on this machine
 test: bin/shoal ## run the tests that need only Go
 	$(WITH_SHOAL) $(GOTEST) -timeout 15m -p 4 -parallel 6 ./test ./...
 
-# The name of make test in release 4ace467.
+# The name of make test in release 0.0.1.
 .PHONY: unit
 unit:
 	@echo "make unit is now make test" >&2

@@ -37,7 +37,7 @@ func distributeCommand() *cobra.Command {
 	var f distributeFlags
 	cmd := &cobra.Command{
 		Use:   "distribute SOURCE",
-		Short: "Bring a model from a model hub or a folder to a claim that Pods can mount",
+		Short: "Bring a model from Hugging Face, ModelScope or a folder to a claim that Pods can mount",
 		Long:  distributeHelp,
 		Example: `  shoal distribute hf://Qwen/Qwen3-0.6B
   shoal distribute ./my-model --version v2 --preload
@@ -54,8 +54,8 @@ func distributeCommand() *cobra.Command {
 	fl.StringSliceVar(&f.object.Clusters, "clusters", nil, "clusters that get the model (default: all of the hub)")
 	fl.StringToStringVarP(&f.object.Labels, "label", "l", nil, "KEY=VALUE: a label of the ModelDistribution, by which volumes select adapters")
 	fl.BoolVar(&f.object.Preload, "preload", false, "bring the model to all nodes, before a Pod asks for it")
-	fl.StringVar(&f.object.Secret, "secret", "", "Secret in the namespace whose key token lets the cluster read the model hub")
-	fl.BoolVar(&f.object.Upload, "upload", false, "read a model hub on this machine, with its token, and upload the files")
+	fl.StringVar(&f.object.Secret, "secret", "", "Secret in the namespace whose key token lets the cluster read the source")
+	fl.BoolVar(&f.object.Upload, "upload", false, "read the source on this machine, with its token, and upload the files")
 	fl.StringVar(&f.object.DeletionPolicy, "deletion-policy", "", "whether uploaded files are deleted with the ModelDistribution: Delete, or Retain (the default)")
 	fl.BoolVar(&f.object.Replace, "replace", false, "overwrite other files that a deleted ModelDistribution has left under this version")
 	fl.BoolVar(&f.print, "print", false, "print the ModelDistribution instead of creating it")

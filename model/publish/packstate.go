@@ -85,7 +85,7 @@ func (p *packState) findFile(key []fileIdentity) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// In release 4ace467, the revision of an object in OSS did not name the kind of its checksum.
+	// In release 0.0.1, the revision of an object in OSS did not name the kind of its checksum.
 	first := filepath.Join(p.dir, digest.FromBytes(bytes.ReplaceAll(raw, []byte("/crc64-ecma:"), []byte("/"))).Encoded())
 	if _, err := os.Stat(first + ".json"); err == nil {
 		return first, nil

@@ -28,8 +28,8 @@ type Identity struct {
 }
 
 const (
-	// identityPrefix begins the names of the folders of identities. It differs from that of releases 4ace467 and
-	// c1191a0: after a rollback, they would delete files that blocks of other registries name, and so stop their pulls.
+	// identityPrefix begins the names of the folders of identities. It differs from that of releases 0.0.1 and
+	// 0.1.0: after a rollback, they would delete files that blocks of other registries name, and so stop their pulls.
 	identityPrefix    = "keys-"
 	oldIdentityPrefix = "tls-"
 )

@@ -84,7 +84,7 @@ type ModelReplicaSpec struct {
 	// +kubebuilder:validation:XValidation:rule=`self.matches('^([A-Za-z0-9.-]+|[[][0-9A-Fa-f:]+[]])(:[0-9]{1,5})?(/[a-z0-9]+(([.]|_|__|-+)[a-z0-9]+)*)+@sha256:[0-9a-f]{64}$')`,message="give the image by its digest, and without a tag: host/repository@sha256:digest"
 	Reference string `json:"reference"`
 	// The Secret (kubernetes.io/dockerconfigjson) with which the region's mirror pulls the image. The hub writes it
-	// into the namespace of Shoal in this cluster. The names of release 4ace467, NAMESPACE.NAME.pull, are accepted too.
+	// into the namespace of Shoal in this cluster. The names of release 0.0.1, NAMESPACE.NAME.pull, are accepted too.
 	// +optional
 	// +kubebuilder:validation:MaxLength=253
 	// +kubebuilder:validation:XValidation:rule=`self.matches('^shoal-pull-[a-z0-9]([-a-z0-9]*[a-z0-9])?$') || self.matches('^[-a-z0-9]+[.][-a-z0-9.]+[.]pull$')`,message="give the name of a Secret that begins with shoal-pull-"

@@ -31,7 +31,7 @@ const sourceHelp = `SOURCE is a folder, a single file, or one of:
 
   hf://owner/name           a model on Hugging Face; HF_TOKEN or "hf auth login", HF_ENDPOINT
   modelscope://owner/name   a model on ModelScope; MODELSCOPE_API_TOKEN, MODELSCOPE_ENDPOINT
-  https://...               the web address of a model, folder or file on one of these hubs
+  https://...               the web address of a model, folder or file on one of these sites
   oss://bucket/path         a folder or an object in an Alibaba Cloud OSS bucket; OSS_ACCESS_KEY_ID,
                             OSS_ACCESS_KEY_SECRET and, for STS, OSS_SESSION_TOKEN
   s3://bucket/path          the same for Amazon S3 and compatible stores; AWS_ACCESS_KEY_ID,
@@ -51,7 +51,7 @@ cloud's SDK finds, or anonymously. hf://owner/name:Q4_K_M is short for --quantiz
 A folder can be a download, a git clone, or a model in the cache of Hugging Face's client. Files that tools need only for
 themselves, such as .git and .cache, are left out. The command refuses incomplete models: with missing or cut-off weights,
 with git-lfs pointers instead of files, or with a download that is still running. It also refuses a source with
-logins, such as the token of a hub, a private key, or the credentials of Docker or a cloud.`
+logins, such as a token of Hugging Face, a private key, or the credentials of Docker or a cloud.`
 
 // sourceFlags say how a source is read, and which of its files are packed.
 type sourceFlags struct {

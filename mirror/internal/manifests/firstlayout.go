@@ -12,7 +12,7 @@ import (
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 )
 
-// Release 4ace467 had no accounts: it read everything with the mirror's own credentials. Its tags and
+// Release 0.0.1 had no accounts: it read everything with the mirror's own credentials. Its tags and
 // notes have other names, and it wrote no notes for manifests. The names are hashes, so a file can
 // only be converted when somebody asks for it. A converted file is gone, and cannot bring back a
 // permission that the registry has withdrawn since. If a conversion fails, the registry is asked.
