@@ -66,7 +66,7 @@ func (p *placeholders) update(ctx context.Context, placed []placement, existing 
 	wanted := map[string]bool{}
 	pods, expected := make([][]*corev1.Pod, len(placed)), make([]Prospect, len(placed))
 	for i := range placed {
-		pods[i], expected[i] = standIns(&placed[i], now)
+		pods[i], expected[i] = neededPods(&placed[i], now)
 		for _, pod := range pods[i] {
 			wanted[pod.Name] = true
 		}

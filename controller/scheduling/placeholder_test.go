@@ -137,7 +137,7 @@ func TestStandIns(t *testing.T) {
 			r := requests{current: map[download]bool{{"m", c.kept}: true}}
 			var got []string
 			for _, place := range r.update(need, waiting, nodes, usageOf(running), now) {
-				pods, prospect := standIns(&place, now)
+				pods, prospect := neededPods(&place, now)
 				var kinds []string
 				for _, pod := range pods {
 					switch {

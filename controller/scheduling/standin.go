@@ -18,8 +18,8 @@ import (
 	"github.com/shoal-project/shoal/internal/kube/podstatus"
 )
 
-// standIns returns the keeper and the placeholder that a placement needs, if any, without the fields of the template.
-func standIns(place *placement, now time.Time) (pods []*corev1.Pod, prospect Prospect) {
+// neededPods returns the keeper and the placeholder that a placement needs, if any, without the fields of the template.
+func neededPods(place *placement, now time.Time) (pods []*corev1.Pod, prospect Prospect) {
 	if place.keep {
 		pods, prospect.Expected = append(pods, keeperOn(place.node.Name)), true
 	}

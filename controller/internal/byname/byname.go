@@ -39,7 +39,7 @@ type Controller struct {
 	apiServer client.Reader
 	cache     client.Reader  // of all claims, see keepFields
 	pods      podview.Lister // those that matter
-	teller    teller
+	podEvents podEvents
 	evictor   evictor
 	standby   bool // see NewStandby
 }
@@ -62,7 +62,7 @@ func Add(mgr ctrl.Manager, cfg Config) (*Controller, error) {
 	}
 	c := &Controller{
 		cfg: cfg, client: mgr.GetClient(), apiServer: mgr.GetAPIReader(), cache: objects, pods: pods, evictor: newEvictor(),
-		teller: teller{events: mgr.GetEventRecorder("shoal-member"), told: map[toldNote]time.Time{}},
+		podEvents: podEvents{recorder: mgr.GetEventRecorder("shoal-member"), told: map[toldNote]time.Time{}},
 	}
 	changes := handler.Funcs{
 		CreateFunc: func(_ context.Context, e event.CreateEvent, q queue) { enqueue(q, e.Object) },
@@ -136,7 +136,7 @@ func (c *Controller) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.
 			}
 		}
 	}
-	if c.teller.tell(todo.notes, time.Now()) {
+	if c.podEvents.record(todo.notes, time.Now()) {
 		pauses = append(pauses, time.Second)
 	}
 	if c.cfg.Enforce && c.evictMissed(ctx, in.pods) {

@@ -87,10 +87,10 @@ const (
 	maxEvents = 50
 )
 
-// teller records the Events of Pods, each once.
-type teller struct {
-	events events.EventRecorder
-	told   map[toldNote]time.Time
+// podEvents records the Events of Pods, each once.
+type podEvents struct {
+	recorder events.EventRecorder
+	told     map[toldNote]time.Time
 	// sent counts the Events of the second that began at since.
 	since time.Time
 	sent  int
@@ -101,11 +101,11 @@ type toldNote struct {
 	action string
 }
 
-// tell records the notes that are new. It reports whether some are left for a later call.
-func (t *teller) tell(notes []note, now time.Time) (unfinished bool) {
-	if now.Sub(t.since) >= time.Second {
-		t.since, t.sent = now, 0
-		maps.DeleteFunc(t.told, func(_ toldNote, at time.Time) bool { return now.Sub(at) >= repeatAfter })
+// record records the notes that are new. It reports whether some are left for a later call.
+func (e *podEvents) record(notes []note, now time.Time) (unfinished bool) {
+	if now.Sub(e.since) >= time.Second {
+		e.since, e.sent = now, 0
+		maps.DeleteFunc(e.told, func(_ toldNote, at time.Time) bool { return now.Sub(at) >= repeatAfter })
 	}
 	for _, n := range notes {
 		// The ID of a request follows in brackets, and changes with each try. The recorder takes Events with the same
@@ -115,18 +115,18 @@ func (t *teller) tell(notes []note, now time.Time) (unfinished bool) {
 			gist, _, _ = strings.Cut(gist, " (")
 		}
 		key := toldNote{n.pod.UID, "Use-" + digest.FromString(gist).Encoded()[:8]}
-		if _, ok := t.told[key]; ok {
+		if _, ok := e.told[key]; ok {
 			continue
 		}
-		if t.sent == maxEvents {
+		if e.sent == maxEvents {
 			return true
 		}
 		kind := corev1.EventTypeWarning
 		if n.reason == reasonPreparing {
 			kind = corev1.EventTypeNormal
 		}
-		t.events.Eventf(n.pod, nil, kind, n.reason, key.action, "%s", conditions.Shorten(n.message))
-		t.told[key], t.sent = now, t.sent+1
+		e.recorder.Eventf(n.pod, nil, kind, n.reason, key.action, "%s", conditions.Shorten(n.message))
+		e.told[key], e.sent = now, e.sent+1
 	}
 	return false
 }

@@ -57,7 +57,7 @@ func (c *Controller) evictMissed(ctx context.Context, pods []corev1.Pod) (again 
 			ctrl.LoggerFrom(ctx).Error(err, "cannot evict a Pod that has missed its admission", "pod", pod.Name)
 			continue
 		}
-		c.teller.events.Eventf(&pod, nil, corev1.EventTypeWarning, "EvictedWithoutModel", "Evict", podmodels.MissedText)
+		c.podEvents.recorder.Eventf(&pod, nil, corev1.EventTypeWarning, "EvictedWithoutModel", "Evict", podmodels.MissedText)
 	}
 	for owner := range inRound {
 		c.evictor.rounds.Next(owner, now)

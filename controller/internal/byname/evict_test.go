@@ -121,7 +121,7 @@ func TestEvictionsAreBounded(t *testing.T) {
 				loop := Controller{
 					cfg:    Config{Policy: Policy{Namespaces: []string{"team"}}},
 					client: evictingClient{evictions: evictions{counts: counts}}, evictor: newEvictor(),
-					teller: teller{events: &events.FakeRecorder{}},
+					podEvents: podEvents{recorder: &events.FakeRecorder{}},
 				}
 				tick := time.Tick(time.Second)
 				for range c.seconds {

@@ -217,7 +217,7 @@ func TestPolicy(t *testing.T) {
 
 func TestEachPodHearsOnce(t *testing.T) {
 	recorder := events.NewFakeRecorder(1000)
-	teller, began := teller{events: recorder, told: map[toldNote]time.Time{}}, time.Unix(1e9, 0)
+	podEvents, began := podEvents{recorder: recorder, told: map[toldNote]time.Time{}}, time.Unix(1e9, 0)
 	for i, c := range []struct {
 		after      time.Duration
 		events     int
@@ -228,7 +228,7 @@ func TestEachPodHearsOnce(t *testing.T) {
 			pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{UID: types.UID(fmt.Sprint(k))}}
 			notes = append(notes, note{pod, reasonFailed, fmt.Sprintf("it is gated (request %d)", i)})
 		}
-		if unfinished := teller.tell(notes, began.Add(c.after)); unfinished != c.unfinished || len(recorder.Events) != c.events {
+		if unfinished := podEvents.record(notes, began.Add(c.after)); unfinished != c.unfinished || len(recorder.Events) != c.events {
 			t.Errorf("%d Events, unfinished: %t; want %+v", len(recorder.Events), unfinished, c)
 		}
 	}
