@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
@@ -19,7 +20,7 @@ func (l *pieceList) add(i int) {
 	l.mu.Lock()
 	l.pieces = append(l.pieces, i)
 	l.mu.Unlock()
-	signal(l.added)
+	concurrent.Wake(l.added)
 }
 
 func (l *pieceList) count() int {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/bits-and-blooms/bitset"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/ranges"
 )
 
@@ -91,14 +92,14 @@ func (o *offers) setAddr(peer any, addr string) {
 	o.mu.Lock()
 	o.offerOf(peer).addr = addr
 	o.mu.Unlock()
-	signal(o.changed)
+	concurrent.Wake(o.changed)
 }
 
 func (o *offers) setZoneComplete(complete bool) {
 	o.mu.Lock()
 	o.zoneComplete = complete
 	o.mu.Unlock()
-	signal(o.changed)
+	concurrent.Wake(o.changed)
 }
 
 func (o *offers) keepWanted(i int) {
@@ -122,7 +123,7 @@ func (o *offers) add(peer any, i int) {
 // planSoon causes a plan, unless the next one is only milliseconds away.
 func (o *offers) planSoon() {
 	if !o.polled.Load() {
-		signal(o.changed)
+		concurrent.Wake(o.changed)
 	}
 }
 
@@ -135,7 +136,7 @@ func (o *offers) addBitfield(peer any, bits []bool) {
 		}
 	}
 	o.mu.Unlock()
-	signal(o.changed)
+	concurrent.Wake(o.changed)
 }
 
 // addAll records that a peer has all pieces.
@@ -145,7 +146,7 @@ func (o *offers) addAll(peer any) {
 		o.addLocked(peer, i)
 	}
 	o.mu.Unlock()
-	signal(o.changed)
+	concurrent.Wake(o.changed)
 }
 
 func (o *offers) addLocked(peer any, i int) {
@@ -159,7 +160,7 @@ func (o *offers) addLocked(peer any, i int) {
 	p.has.Set(uint(i))
 	p.count++
 	if p.count == len(o.holders) {
-		signal(o.completed)
+		concurrent.Wake(o.completed)
 	}
 	o.holders[i]++
 	o.offered.Set(uint(i))
@@ -185,7 +186,7 @@ func (o *offers) removePeer(peer any, now time.Time) {
 		}
 	}
 	delete(o.byPeer, peer)
-	signal(o.changed)
+	concurrent.Wake(o.changed)
 }
 
 // each yields the pieces of a set.
@@ -210,7 +211,7 @@ func (o *offers) setLeased(pieces []int, leased bool) {
 		o.leased.SetTo(uint(i), leased)
 	}
 	o.mu.Unlock()
-	signal(o.changed)
+	concurrent.Wake(o.changed)
 }
 
 // completePeers returns the connected peers that have all pieces.
@@ -224,14 +225,6 @@ func (o *offers) completePeers() []any {
 		}
 	}
 	return peers
-}
-
-// signal does a non-blocking send on a channel of capacity 1.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // isOffered reports whether a connected peer has piece i.
@@ -310,7 +303,7 @@ func (o *offers) askOtherPeers(stuck []int, now time.Time) (report []int) {
 	for _, i := range stuck {
 		if o.holders[i] > 1 && o.missing.Test(uint(i)) {
 			o.elsewhere.Set(uint(i))
-			signal(o.changed)
+			concurrent.Wake(o.changed)
 			if o.firstStuck[i].IsZero() {
 				o.firstStuck[i] = now
 			}

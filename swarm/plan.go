@@ -8,6 +8,7 @@ import (
 
 	"github.com/bits-and-blooms/bitset"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/ranges"
 )
 
@@ -108,7 +109,7 @@ func (o *offers) confirmWithdrawn(runs []ranges.Run) (begun []ranges.Run) {
 				o.forgetWanted(i)
 			}
 		}
-		signal(o.changed)
+		concurrent.Wake(o.changed)
 	}
 	return begun
 }
@@ -338,7 +339,7 @@ func (o *offers) endClaim(c *claim) {
 	o.claims = slices.DeleteFunc(o.claims, func(other *claim) bool { return other == c })
 	c.from.open.Pieces, c.from.open.Requests = c.from.open.Pieces-c.run.Count, c.from.open.Requests-1
 	o.mu.Unlock()
-	signal(o.changed)
+	concurrent.Wake(o.changed)
 }
 
 // neededFrom returns up to n neighbours that send ranges, each with a missing piece that it has. Those with the most

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
@@ -20,7 +21,7 @@ func TestNeighbourCannotWrite(t *testing.T) {
 	m := newMemory(s.blob.torrent)
 	m.fill(s.blob, func(i int) bool { return i%2 == 0 })
 	m.beforeWrite = func() {
-		signal(hangs)
+		concurrent.Wake(hangs)
 		<-release
 	}
 	s.startWith(m)
@@ -46,7 +47,7 @@ func TestNeighbourCannotRead(t *testing.T) {
 			m := newMemory(s.blob.torrent)
 			m.fill(s.blob, all)
 			m.beforeRead = func() {
-				signal(hangs)
+				concurrent.Wake(hangs)
 				<-release
 			}
 			s.startWith(m)

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/internal/retry"
 )
@@ -103,7 +104,7 @@ func (s *Session) askMirror(ctx context.Context, trial *ranges.Trial) (has bool)
 		}
 	}
 	s.spare.Store(spare)
-	signal(s.offers.changed)
+	concurrent.Wake(s.offers.changed)
 	return has
 }
 

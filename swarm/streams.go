@@ -3,6 +3,7 @@ package swarm
 import (
 	"time"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -24,8 +25,8 @@ func (s *Session) countReceived(way ranges.Way, n int64, now time.Time) {
 	before := s.tuned.Swap(tuned)
 	if tuned != before {
 		s.log.Debug("the tuner proposes another number of connections", "connections", tuned)
-		signal(s.retuned)
-		signal(s.offers.changed)
+		concurrent.Wake(s.retuned)
+		concurrent.Wake(s.offers.changed)
 	}
 }
 
