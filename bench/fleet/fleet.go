@@ -86,7 +86,6 @@ func (f *fleet) start(ctx context.Context) (err error) {
 	}
 	web := httptest.NewServer(oss)
 	f.atEnd(web.Close)
-	//nolint:contextcheck // Run gets the context
 	registry, err := registryserver.New(registryserver.Config{Dir: filepath.Join(f.dir, "registry"), Faults: func(r *http.Request) registryserver.Fault {
 		if r.Method != http.MethodGet && r.Method != http.MethodHead {
 			f.registryWrites.Add(1)

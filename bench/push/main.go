@@ -92,7 +92,7 @@ func (s *sample) writeFiles() error {
 // pushTwice pushes the model to a new registry.
 func (s *sample) pushTwice(ctx context.Context, program, work string) (err error) {
 	defer os.RemoveAll(work)
-	server, err := registryserver.New(registryserver.Config{Dir: filepath.Join(work, "registry")}) //nolint:contextcheck // Run gets it
+	server, err := registryserver.New(registryserver.Config{Dir: filepath.Join(work, "registry")})
 	if err != nil {
 		return err
 	}

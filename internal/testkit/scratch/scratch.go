@@ -23,7 +23,7 @@ func Dir(t testing.TB) string {
 	if err != nil || free < leastFree {
 		return t.TempDir()
 	}
-	dir, err := os.MkdirTemp(memory, "shoal-test-")
+	dir, err := os.MkdirTemp(memory, "shoal-test-") //nolint:usetesting // t.TempDir is on a disk
 	if err != nil {
 		return t.TempDir()
 	}

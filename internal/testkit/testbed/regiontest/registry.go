@@ -16,7 +16,7 @@ import (
 func StartRegistry(
 	ctx context.Context, cfg registryserver.Config,
 ) (server *registryserver.Server, stop func() error, err error) {
-	if server, err = registryserver.New(cfg); err != nil { //nolint:contextcheck // Run gets it
+	if server, err = registryserver.New(cfg); err != nil {
 		return nil, nil, err
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
@@ -51,7 +51,7 @@ func serveRegistry(ctx context.Context, dir, addr string) error {
 	if err != nil {
 		return err
 	}
-	s, err := registryserver.New(registryserver.Config{Dir: dir, Listener: l}) //nolint:contextcheck // Run gets it
+	s, err := registryserver.New(registryserver.Config{Dir: dir, Listener: l})
 	if err != nil {
 		return err
 	}
