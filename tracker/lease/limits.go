@@ -94,8 +94,8 @@ func (c Config) maxUnspread(fetchTime time.Duration) int {
 	return max(c.MaxUnspread, int(c.Interval/fetchTime))
 }
 
-// maxMissed returns how many pieces a zone may have before a node joins, so that the node still
-// counts as one of the first: 3, or 3 % of an equal share if that is more.
+// maxMissed returns how many pieces a node may have missed without counting as a late one. That is
+// 3, or 3 % of an equal share if that is more.
 func maxMissed(pieces, nodes int) int {
 	return max(3, pieces*3/(100*max(nodes, 1)))
 }
