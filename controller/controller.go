@@ -113,7 +113,8 @@ func Run(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return err
 	}
-	if cfg.ByName.Registry, err = fleetRegistry(ctx, mgr, cfg); err != nil {
+	cfg.ByName.Registry, err = fleetRegistry(ctx, mgr, cfg)
+	if err != nil {
 		return err
 	}
 	mirrors := lostmirror.Config{Namespace: cfg.Namespace, Pods: cfg.MirrorPods, Log: cfg.Log}
@@ -133,7 +134,8 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	var pods http.Handler
 	if cfg.Authority != nil {
-		if pods, err = podRoutes(mgr, cfg, nodes); err != nil {
+		pods, err = podRoutes(mgr, cfg, nodes)
+		if err != nil {
 			return err
 		}
 	}

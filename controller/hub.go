@@ -59,7 +59,8 @@ func addHub(ctx context.Context, mgr ctrl.Manager, cfg Config, nodes *nodeserver
 	models := cfg.Hub.Models
 	models.Namespace, models.Fleet = cfg.Namespace, cfg.ByName.Registry
 	if cfg.Hub.BuiltIn != nil {
-		if models.BuiltIn, err = addBuiltIn(mgr, cfg); err != nil {
+		models.BuiltIn, err = addBuiltIn(mgr, cfg)
+		if err != nil {
 			return err
 		}
 	}
@@ -69,7 +70,8 @@ func addHub(ctx context.Context, mgr ctrl.Manager, cfg Config, nodes *nodeserver
 			models.Jobs.BuiltIn = models.BuiltIn.Address
 		}
 	}
-	if models.Clusters, err = addInventory(ctx, mgr, cfg); err != nil {
+	models.Clusters, err = addInventory(ctx, mgr, cfg)
+	if err != nil {
 		return err
 	}
 	nodes.Members = models.Clusters
@@ -91,7 +93,8 @@ func addInventory(ctx context.Context, mgr ctrl.Manager, cfg Config) (*clusters.
 	}
 	if fleet.ID == "" {
 		var err error
-		if fleet.ID, err = clusterID(ctx, mgr); err != nil {
+		fleet.ID, err = clusterID(ctx, mgr)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -77,7 +77,8 @@ func (p *Peer) RequestVolume(ctx context.Context, v csi.Volume) (isNew bool, err
 	if known == nil {
 		known = &volume{Volume: v, reference: v.Image, requested: time.Now()}
 		if !v.Inline() {
-			if known.reference, err = p.lookUpImage(ctx, v); err != nil {
+			known.reference, err = p.lookUpImage(ctx, v)
+			if err != nil {
 				p.metrics.Refusals.Inc()
 				return true, err
 			}
@@ -123,7 +124,8 @@ func (p *Peer) lookUpImage(ctx context.Context, v csi.Volume) (string, error) {
 		var m wire.DesiredModel
 		var noSet error
 		err := p.transfers.CallTracker(ctx, func(ctx context.Context) (err error) {
-			if m, err = p.cfg.Tracker.Model(ctx, v.Model); errors.Is(err, client.ErrNoDesired) {
+			m, err = p.cfg.Tracker.Model(ctx, v.Model)
+			if errors.Is(err, client.ErrNoDesired) {
 				noSet, err = err, nil // the tracker has answered, so it is not lost
 			}
 			return err
@@ -298,7 +300,8 @@ func (p *Peer) forgetVolumes(targets ...string) error {
 		}
 	}
 	p.mu.Unlock()
-	if delete(trees, ""); len(trees) == 0 {
+	delete(trees, "")
+	if len(trees) == 0 {
 		return nil
 	}
 	p.reportSoon()

@@ -73,7 +73,8 @@ func (c *connections) forget(conn net.Conn) {
 	}
 	c.conns = slices.Delete(c.conns, i, i+1)
 	address := remoteHost(conn)
-	if c.counts[address]--; c.counts[address] == 0 {
+	c.counts[address]--
+	if c.counts[address] == 0 {
 		delete(c.counts, address)
 	}
 }

@@ -44,7 +44,8 @@ func (f *holderFailures) add(node string, wrongBytes bool, now time.Time) {
 		return // the other zone is reachable
 	}
 	f.avoidUntil[node] = now.Add(avoidSilent)
-	if f.inARow++; f.inARow >= maxZoneFailures {
+	f.inARow++
+	if f.inARow >= maxZoneFailures {
 		f.inARow = 0
 		f.aloneUntil = now.Add(avoidSilent)
 	}

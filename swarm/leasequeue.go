@@ -100,7 +100,8 @@ func (q *leaseQueue) fetchWaiting(ctx context.Context) {
 			q.mu.Lock()
 			r.lease.err = cmp.Or(r.lease.err, err)
 		}
-		if r.lease.unfinished--; r.lease.unfinished == 0 {
+		r.lease.unfinished--
+		if r.lease.unfinished == 0 {
 			q.ended <- r.lease
 		}
 	}

@@ -287,7 +287,8 @@ func (o *offers) chooseRare(from *bitset.BitSet) int {
 	best := at
 	for range min(rareChoices, count) - 1 {
 		var ok bool
-		if at, ok = from.NextSet(at + 1); !ok {
+		at, ok = from.NextSet(at + 1)
+		if !ok {
 			at = first
 		}
 		if o.holders[at] < o.holders[best] {

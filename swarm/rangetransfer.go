@@ -224,7 +224,8 @@ func (s *Session) readFromNode(ctx context.Context, from otherNode, run ranges.R
 		}
 	}
 	ctx = pace.WithTransfer(ctx, new(pace.Transfer))
-	if rest, err = s.readRun(ctx, from, run, way, received); errors.Is(err, pace.ErrSlow) {
+	rest, err = s.readRun(ctx, from, run, way, received)
+	if errors.Is(err, pace.ErrSlow) {
 		return s.readRun(ctx, from, rest, way, received)
 	}
 	return rest, err

@@ -98,7 +98,8 @@ func (s *Session) askMirror(ctx context.Context, trial *ranges.Trial) (has bool)
 			}
 			asking, cancel := context.WithTimeout(ctx, askInterval)
 			defer cancel()
-			if has, idle = ask(asking); has && idle {
+			has, idle = ask(asking)
+			if has && idle {
 				spare = &spareMirror{mirror, trial}
 			}
 		}

@@ -157,7 +157,8 @@ func (v *verifier) finishPiece(i int) error {
 	}
 	err := errStopped
 	if !v.stopped.Load() {
-		if err = v.verify(i, v.leavesOf(lock, i)); err == nil {
+		err = v.verify(i, v.leavesOf(lock, i))
+		if err == nil {
 			err = v.store.MarkPiece(i)
 			delete(lock.mixed, i)
 		}

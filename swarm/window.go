@@ -47,7 +47,8 @@ func (w *Window) EndRequest(now time.Time) {
 	if w.open == 0 {
 		return // the request is older than the Window
 	}
-	if w.open--; w.open > 0 {
+	w.open--
+	if w.open > 0 {
 		return
 	}
 	took := max(now.Sub(w.since), time.Millisecond)

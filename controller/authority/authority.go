@@ -171,7 +171,8 @@ func (a *Authority) watchObject(resource, name string, kind runtime.Object, noti
 func (a *Authority) update(ctx context.Context, secret, config watchedObject, shared *watchedObject) (next time.Time, err error) {
 	var given *certs.Authority
 	if shared != nil {
-		if given, err = readSharedCA(*shared, a.cfg); err != nil {
+		given, err = readSharedCA(*shared, a.cfg)
+		if err != nil {
 			return next, err
 		}
 	}
@@ -187,7 +188,8 @@ func (a *Authority) update(ctx context.Context, secret, config watchedObject, sh
 	_, replace := kept.Annotations[ReplaceAnnotation]
 	what, next := s.dueStep(now, a.cfg.Life, given, replace)
 	if what == announce && given == nil {
-		if given, err = certs.NewAuthority(); err != nil {
+		given, err = certs.NewAuthority()
+		if err != nil {
 			return next, err
 		}
 	}
@@ -198,7 +200,8 @@ func (a *Authority) update(ctx context.Context, secret, config watchedObject, sh
 	}
 	if what != stay {
 		kept = kept.DeepCopy()
-		if kept.Data, err = s.data(); err != nil {
+		kept.Data, err = s.data()
+		if err != nil {
 			return next, err
 		}
 		if what == announce { // a request during a replacement waits until that one has ended
@@ -219,7 +222,8 @@ func (a *Authority) update(ctx context.Context, secret, config watchedObject, sh
 func (a *Authority) createSecret(ctx context.Context, signer *certs.Authority) error {
 	var err error
 	if signer == nil {
-		if signer, err = certs.NewAuthority(); err != nil {
+		signer, err = certs.NewAuthority()
+		if err != nil {
 			return err
 		}
 	}

@@ -54,7 +54,8 @@ func (d *direct) run(ctx context.Context, listed func()) error {
 		return fmt.Errorf("hub: %w", err)
 	}
 	defer hub.close()
-	if d.hubClient, err = client.New(d.cfg.REST, d.kinds.clientOptions(hub.roundTripper)); err != nil {
+	d.hubClient, err = client.New(d.cfg.REST, d.kinds.clientOptions(hub.roundTripper))
+	if err != nil {
 		return fmt.Errorf("hub: %w", err)
 	}
 	if d.cfg.OnlyOwn {
@@ -129,7 +130,8 @@ func (d *direct) setEntries(ctx context.Context, entries []entry) {
 		w := d.watched[e.Secret]
 		if w == nil || w.fingerprint != e.fingerprint {
 			var err error
-			if w, err = d.newWatchedCluster(e); err != nil {
+			w, err = d.newWatchedCluster(e)
+			if err != nil {
 				e.Err = newError(e.Name, Invalid, "Secret %s cannot be used: %v", e.Secret, err)
 				continue
 			}
@@ -173,7 +175,8 @@ func (d *direct) keepErrorTimes(entries []entry) {
 	}
 	for n := range entries {
 		e := &entries[n]
-		if e.Since = time.Now(); equalErrors(e.Err, old[e.Secret].Err) {
+		e.Since = time.Now()
+		if equalErrors(e.Err, old[e.Secret].Err) {
 			e.Since = old[e.Secret].Since
 		}
 	}

@@ -72,16 +72,20 @@ func newKarmadaEngine(cfg Config, notify func(Change)) (*karmadaEngine, error) {
 		return nil, errors.New("the server has to be https://: credentials go over nothing else")
 	}
 	var err error
-	if k.policyAPI, err = karmada.PolicyVersion(cfg.Karmada.PolicyGroup); err != nil {
+	k.policyAPI, err = karmada.PolicyVersion(cfg.Karmada.PolicyGroup)
+	if err != nil {
 		return nil, err
 	}
-	if k.transport, err = newTransport(config, true); err != nil {
+	k.transport, err = newTransport(config, true)
+	if err != nil {
 		return nil, err
 	}
-	if k.client, err = client.New(config, newKnownKinds().clientOptions(k.transport.roundTripper)); err != nil {
+	k.client, err = client.New(config, newKnownKinds().clientOptions(k.transport.roundTripper))
+	if err != nil {
 		return nil, err
 	}
-	if k.dynamic, err = dynamic.NewForConfigAndClient(config, &http.Client{Transport: k}); err != nil {
+	k.dynamic, err = dynamic.NewForConfigAndClient(config, &http.Client{Transport: k})
+	if err != nil {
 		return nil, err
 	}
 	ours := HubLabel + "=" + k.id
@@ -165,7 +169,8 @@ func (k *karmadaEngine) RoundTrip(r *http.Request) (*http.Response, error) {
 		problem = fmt.Sprintf("answers %s for %s: check the health of its API servers", answer.Status, resource)
 	}
 	k.update(func() {
-		if k.problems[resource] = problem; problem == "" {
+		k.problems[resource] = problem
+		if problem == "" {
 			delete(k.problems, resource)
 		}
 	})
@@ -307,7 +312,8 @@ func readBinding(b *karmada.Binding) *bindingReport {
 		if c.Cluster != cluster {
 			continue
 		}
-		if r.report = readReport(c.Status.Raw); !c.Applied && c.Message != "" {
+		r.report = readReport(c.Status.Raw)
+		if !c.Applied && c.Message != "" {
 			r.stuck = "Karmada cannot write its ModelDelivery: " + c.Message
 		}
 	}

@@ -53,7 +53,8 @@ type regionState struct {
 // modelStatus returns the state of a ModelReplica's image. ok is false if the tracker has reported nothing about this
 // image.
 func (r *regionState) modelStatus(replica *shoalv1alpha1.ModelReplica) (status wire.ModelStatus, ok bool) {
-	if status = r.models[replica.Name]; status.Reference != replica.Spec.Reference {
+	status = r.models[replica.Name]
+	if status.Reference != replica.Spec.Reference {
 		return wire.ModelStatus{}, false
 	}
 	return status, true

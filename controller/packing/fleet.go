@@ -135,7 +135,8 @@ func (p *Packer) checkPublic(ctx context.Context, t Task, cfg publish.PackConfig
 		anonymous := t.Source.DeepCopy()
 		onModelHub(anonymous).Secret = ""
 		pinRevision(anonymous, sources.Revision(cfg.Source, cfg.Files))
-		if source, err = p.OpenSource(ctx, anonymous, nil); err != nil {
+		source, err = p.OpenSource(ctx, anonymous, nil)
+		if err != nil {
 			return err
 		}
 		if c, ok := source.(interface{ Close() }); ok {

@@ -239,7 +239,8 @@ func (s *surveyor) listSourceFiles(ctx context.Context) error {
 	if err := s.checkFiles(ctx, source, files); err != nil {
 		return err
 	}
-	if s.plan, err = publish.PlanLayers(files); err != nil {
+	s.plan, err = publish.PlanLayers(files)
+	if err != nil {
 		return err
 	}
 	s.Revision = sources.Revision(source, files)

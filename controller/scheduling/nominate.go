@@ -120,7 +120,8 @@ func (n *nominator) nominate(ctx context.Context, pod *corev1.Pod, free *room) (
 		nodes, failed = free.preferredBy(ctx, pod)
 		wants := needsOf(pod)
 		if node := free.used.bestNode(wants, nodes, preferenceOf(pod)); node != nil && failed == nil {
-			if failed = n.setNominated(ctx, pod, node.Name); failed == nil {
+			failed = n.setNominated(ctx, pod, node.Name)
+			if failed == nil {
 				n.recent[pod.UID], free.counted[pod.UID] = node.Name, true
 				free.used.add(node.Name, wants.requests)
 			}

@@ -75,7 +75,8 @@ func (p *placeholders) update(ctx context.Context, placed []placement, existing 
 	current := map[string]*corev1.Pod{}
 	for i := range existing {
 		pod := &existing[i]
-		if current[pod.Name] = pod; !wanted[pod.Name] && pod.DeletionTimestamp.IsZero() {
+		current[pod.Name] = pod
+		if !wanted[pod.Name] && pod.DeletionTimestamp.IsZero() {
 			if err := p.client.Delete(ctx, pod); client.IgnoreNotFound(err) != nil {
 				return nil, err
 			}

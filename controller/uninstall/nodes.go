@@ -44,7 +44,8 @@ func (cfg *Config) restoreNodes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if set, err = sets.Patch(ctx, peerName, types.StrategicMergePatchType, patch, metav1.PatchOptions{}); err != nil {
+	set, err = sets.Patch(ctx, peerName, types.StrategicMergePatchType, patch, metav1.PatchOptions{})
+	if err != nil {
 		return err
 	}
 	states := map[string]string{} // why a node is not restored yet, or ""; entries outlive the node's Pod

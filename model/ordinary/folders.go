@@ -56,7 +56,8 @@ func (u *unpacker) makeParents(name string) (folder, error) {
 			if !errors.Is(err, fs.ErrNotExist) {
 				return nil, err
 			}
-			if next, err = u.makeFolder(at, dir); err != nil {
+			next, err = u.makeFolder(at, dir)
+			if err != nil {
 				return nil, err
 			}
 		}

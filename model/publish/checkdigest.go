@@ -15,7 +15,8 @@ func CheckDigest(ctx context.Context, cfg PackConfig) (err error) {
 		return err
 	}
 	p := &packer{source: cfg.Source, inRepository: &repositoryLayers{}}
-	if p.layers, p.groups, err = cfg.Rules.PlanLayers(cfg.Files); err != nil {
+	p.layers, p.groups, err = cfg.Rules.PlanLayers(cfg.Files)
+	if err != nil {
 		return err
 	}
 	err = concurrent.Times(ctx, len(p.layers), p.parallel(cfg), func(ctx context.Context, i int) (err error) {

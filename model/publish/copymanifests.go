@@ -106,7 +106,8 @@ func inWaves(ctx context.Context, manifests []model.Document) (waves [][]int) {
 			wave = max(wave, afterReferrer)
 			afterReferrer = wave + 1
 		}
-		if after[m.Desc.Digest] = wave + 1; wave == len(waves) {
+		after[m.Desc.Digest] = wave + 1
+		if wave == len(waves) {
 			waves = append(waves, nil)
 		}
 		waves[wave] = append(waves[wave], i)

@@ -126,8 +126,10 @@ func (d *destination) sendParts(ctx context.Context, parts imageParts) error {
 		if round == 1 {
 			d.warnOfUnread()
 		}
-		if err = d.findExpired(ctx, blobs); err == nil {
-			if err = parts.finish(ctx); err == nil {
+		err = d.findExpired(ctx, blobs)
+		if err == nil {
+			err = parts.finish(ctx)
+			if err == nil {
 				return d.checkRepairs(ctx)
 			} else if registry.Classify(err) != registry.Missing {
 				return err

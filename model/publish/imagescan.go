@@ -96,7 +96,8 @@ func (a *ImageSource) scanLayer(ctx context.Context, l *imageLayer) error {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	if l.Encoding, l.window, err = ordinary.DetectEncoding(head, l.Encoding); err != nil {
+	l.Encoding, l.window, err = ordinary.DetectEncoding(head, l.Encoding)
+	if err != nil {
 		return err
 	}
 	l.window = min(max(l.window, minWindow), maxWindows)

@@ -71,7 +71,8 @@ func CheckLogins(ctx context.Context, source Source, files []model.File) error {
 	err := checkEach(ctx, source, suspects, func(ctx context.Context, f model.File) (err error) {
 		var content []byte
 		if suspicions[f.Path].NeedsContent() {
-			if content, err = readWhole(ctx, source, f); err != nil {
+			content, err = readWhole(ctx, source, f)
+			if err != nil {
 				return err
 			}
 		}

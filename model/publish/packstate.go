@@ -60,7 +60,8 @@ func (p *packState) openLayerState(files []model.File) (*layerState, error) {
 		key = append(key, fileIdentity{f.Path, f.Size, revision, f.Executable})
 	}
 	var err error
-	if s.file, err = p.findFile(key); err != nil {
+	s.file, err = p.findFile(key)
+	if err != nil {
 		return nil, err
 	}
 	if !s.readSaved() {

@@ -40,7 +40,8 @@ const (
 
 // findTarget returns the absolute path of target, and whether it exists.
 func findTarget(target string) (at string, exists bool, err error) {
-	if at, err = filepath.Abs(target); err != nil {
+	at, err = filepath.Abs(target)
+	if err != nil {
 		return "", false, err
 	}
 	if _, err := os.Lstat(at); errors.Is(err, fs.ErrNotExist) {
@@ -126,7 +127,8 @@ var errTargetAppeared = errors.New("the target exists now")
 
 // lock creates and locks the folder. It refuses one that a newer release has left.
 func (p *partialFolder) lock() (err error) {
-	if p.work, err = disk.LockWorkFolder(p.dir, disk.MakePrivate); err != nil {
+	p.work, err = disk.LockWorkFolder(p.dir, disk.MakePrivate)
+	if err != nil {
 		return err
 	}
 	if err := partialFormat.Claim(p.dir); err != nil {

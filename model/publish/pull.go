@@ -107,12 +107,14 @@ func Pull(ctx context.Context, from ImageReader, reference, dir string, cfg Pull
 			return &p.result, err
 		}
 	}
-	if p.dir, err = part.imageFolder(p.result.Digest); err != nil {
+	p.dir, err = part.imageFolder(p.result.Digest)
+	if err != nil {
 		return nil, err
 	}
 	files, err := p.fetchFiles(ctx, part.target)
 	if err == nil && p.checkFiles != nil {
-		if err = p.checkFiles(ctx, files, nil); err != nil && ctx.Err() == nil {
+		err = p.checkFiles(ctx, files, nil)
+		if err != nil && ctx.Err() == nil {
 			return nil, err
 		}
 	}
@@ -250,7 +252,8 @@ func (p *puller) checkRoom(target string) error {
 	if p.ordinary != nil {
 		need = 2 * p.ordinary.Size() // the layers, and the files that are unpacked from them
 	}
-	if need -= have; need > free {
+	need -= have
+	if need > free {
 		return fmt.Errorf("%s needs %s more, and its disk has %s free: free space, or choose a directory on another disk",
 			target, units.BytesSize(float64(need)), units.BytesSize(float64(free)))
 	}

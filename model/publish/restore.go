@@ -54,7 +54,8 @@ func (c *copier) restoreImage(ctx context.Context, cfg CopyConfig, root ocispec.
 	err = c.dest.writeImage(ctx, imageParts{
 		tag: cfg.ToTag, count: len(blobs), parallel: parallelOr(cfg.Parallel), missingBytes: c.missingBytes,
 		send: func(ctx context.Context, i int) (_ []ocispec.Descriptor, err error) {
-			if layers[i], err = c.restoreLayer(ctx, i, image.Layers[i].Encoding, originals[i]); err != nil {
+			layers[i], err = c.restoreLayer(ctx, i, image.Layers[i].Encoding, originals[i])
+			if err != nil {
 				return nil, fmt.Errorf("restore layer %s of %s: %w", blobs[i].Digest, c.from.Name(), err)
 			}
 			return blobsOf(layers[i]), nil
@@ -165,11 +166,13 @@ type restoredStream struct {
 
 func (s *restoredStream) openLayer(ctx context.Context, encoding ordinary.Encoding) (err error) {
 	desc := s.blobs[s.index]
-	if s.body, err = s.from.OpenRange(ctx, desc, 0, desc.Size); err != nil {
+	s.body, err = s.from.OpenRange(ctx, desc, 0, desc.Size)
+	if err != nil {
 		return err
 	}
 	s.compressed, s.sum = sha256.New(), sha256.New()
-	if s.plain, s.closePlain, err = ordinary.Decompress(s, encoding); err != nil {
+	s.plain, s.closePlain, err = ordinary.Decompress(s, encoding)
+	if err != nil {
 		s.body.Close()
 		return err
 	}
@@ -220,7 +223,8 @@ func (s *restoredStream) Finish() (digest.Digest, error) {
 		return "", fmt.Errorf("the bytes that arrived are %s", got)
 	}
 	l := &s.layer
-	if l.Digest = digest.NewDigest(digest.SHA256, s.sum); l.Digest != s.original {
+	l.Digest = digest.NewDigest(digest.SHA256, s.sum)
+	if l.Digest != s.original {
 		return "", fmt.Errorf("it holds %s, and the image's config says %s", l.Digest, s.original)
 	}
 	hashes, root := s.pieces.Sum()

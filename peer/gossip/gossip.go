@@ -112,7 +112,8 @@ func New(cfg Config) (*Gossip, error) {
 	if err != nil {
 		return nil, fmt.Errorf("gossip: %w", err)
 	}
-	if g.transport, err = newTransport(settings.BindAddr, settings.BindPort, settings.Logger); err != nil {
+	g.transport, err = newTransport(settings.BindAddr, settings.BindPort, settings.Logger)
+	if err != nil {
 		return nil, fmt.Errorf("gossip at %s: %w", cfg.Bind, err)
 	}
 	if settings.BindPort == 0 {
@@ -123,7 +124,8 @@ func New(cfg Config) (*Gossip, error) {
 	if err := g.registerMetrics(); err != nil {
 		return nil, errors.Join(fmt.Errorf("gossip: %w", err), g.transport.Shutdown())
 	}
-	if g.list, err = memberlist.Create(settings); err != nil {
+	g.list, err = memberlist.Create(settings)
+	if err != nil {
 		return nil, errors.Join(fmt.Errorf("gossip at %s: %w", cfg.Bind, err), g.transport.Shutdown())
 	}
 	g.addr = g.list.LocalNode().Address() // read now: memberlist later changes the node under its private lock
@@ -166,7 +168,8 @@ func (g *Gossip) settings() (*memberlist.Config, error) {
 	s.Logger = newLogger(g.log)
 	if len(g.cfg.Keys) > 0 {
 		var err error
-		if g.keyring, err = memberlist.NewKeyring(g.cfg.Keys, g.cfg.Keys[0]); err != nil {
+		g.keyring, err = memberlist.NewKeyring(g.cfg.Keys, g.cfg.Keys[0])
+		if err != nil {
 			return nil, err
 		}
 		s.Keyring = g.keyring

@@ -103,7 +103,8 @@ func (b *Blob) takeFile(from *os.File, info os.FileInfo, path string, file int) 
 	}
 	if err == nil {
 		var linked os.FileInfo
-		if linked, err = os.Lstat(tmp); err == nil && !os.SameFile(linked, info) {
+		linked, err = os.Lstat(tmp)
+		if err == nil && !os.SameFile(linked, info) {
 			err = errors.New("the file was replaced meanwhile")
 		}
 		b.markVisible()

@@ -93,7 +93,8 @@ func (s *Store) MakeAvailable(ctx context.Context, m Model) (_ string, err error
 	}
 	defer end()
 	dir := s.ModelDir(m.Digest)
-	if r.files, err = s.listLayers(m.Layers); err == nil {
+	r.files, err = s.listLayers(m.Layers)
+	if err == nil {
 		err = s.updateLinks(ctx, dir, r, m.Layers)
 	}
 	if err == nil {
@@ -173,7 +174,8 @@ func (s *Store) updateLinks(ctx context.Context, dir string, r *modelRecord, lay
 	if err != nil {
 		return err
 	}
-	if err = s.linkFiles(ctx, tmp, layers); err == nil {
+	err = s.linkFiles(ctx, tmp, layers)
+	if err == nil {
 		err = s.installModelDir(tmp, dir, r)
 	}
 	return errors.Join(err, disk.RemoveTree(tmp))

@@ -110,7 +110,8 @@ func (s *Store) loadForUse(ctx context.Context, e *blobEntry, spec *Spec) (*Blob
 		return nil, err
 	}
 	var err error
-	if blob = s.reopen(e); blob == nil && !onDisk {
+	blob = s.reopen(e)
+	if blob == nil && !onDisk {
 		err = s.makeBlobFolder(e, *spec)
 	}
 	if blob == nil && err == nil {

@@ -93,7 +93,8 @@ func (s *Store) checkCaches(ctx context.Context, manifest digest.Digest, repair 
 			return nil
 		}
 		if from == nil {
-			if from, err = readModelFolder(ctx, s.ModelDir(manifest)); err != nil {
+			from, err = readModelFolder(ctx, s.ModelDir(manifest))
+			if err != nil {
 				return err
 			}
 		}
@@ -144,7 +145,8 @@ type modelFolder struct {
 func readModelFolder(ctx context.Context, dir string) (*modelFolder, error) {
 	m := &modelFolder{dir: dir, stats: listing{}}
 	return m, filepath.WalkDir(dir, func(at string, e fs.DirEntry, err error) error {
-		if err = errors.Join(err, ctx.Err()); err != nil || at == dir {
+		err = errors.Join(err, ctx.Err())
+		if err != nil || at == dir {
 			return err
 		}
 		name := at[len(dir)+1:]

@@ -137,7 +137,8 @@ func (b *Blob) recoverPieces(ctx context.Context, saved blobState, files []fileC
 		b.verified, b.hashed, b.hashState = false, 0, nil
 	}
 	var err error
-	if b.hash, err = restoreHash(b.hashState); err != nil {
+	b.hash, err = restoreHash(b.hashState)
+	if err != nil {
 		return err
 	}
 	b.unsyncedBytes, b.changed = 0, worst != fileUnchanged

@@ -142,7 +142,8 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		return nil, err
 	}
 	var err error
-	if s.dirLock, err = lockDir(cfg.Dir); err != nil {
+	s.dirLock, err = lockDir(cfg.Dir)
+	if err != nil {
 		return nil, err
 	}
 	if err := s.scanAll(ctx); err != nil {

@@ -41,7 +41,8 @@ func (s *Store) MakeUnpackedAvailable(ctx context.Context, m UnpackedModel) (_ s
 	paths := map[Key]string{}
 	for _, key := range m.Layers {
 		var b *Blob
-		if b, err = s.OpenBlob(ctx, key); err != nil {
+		b, err = s.OpenBlob(ctx, key)
+		if err != nil {
 			return "", fmt.Errorf("model %s: %w", m.Digest, err)
 		}
 		defer func() { err = errors.Join(err, b.Close()) }()

@@ -63,7 +63,8 @@ func checkNode(ctx context.Context, files, tree, nodeDir string) (nodeCheck, err
 			c.correct++
 		}
 	}
-	if c.diskBytes, err = diskUsage(nodeDir); err != nil {
+	c.diskBytes, err = diskUsage(nodeDir)
+	if err != nil {
 		return c, err
 	}
 	c.inMemory, err = loadAgain(ctx, tree)

@@ -45,7 +45,8 @@ func (d *demo) deliver(ctx context.Context, files, tag string, held []model.Laye
 	if err != nil {
 		return nil, err
 	}
-	if v.progress, err = d.awaitNodes(ctx, reference); err != nil {
+	v.progress, err = d.awaitNodes(ctx, reference)
+	if err != nil {
 		return nil, err
 	}
 	// The tracker sorts by name, so node-10 would come before node-2.

@@ -62,7 +62,8 @@ func Run(ctx context.Context, cfg Config) (err error) {
 		d.out = cfg.Err
 	}
 	if d.dir == "" {
-		if d.dir, err = os.MkdirTemp("", "shoal-demo-"); err != nil {
+		d.dir, err = os.MkdirTemp("", "shoal-demo-")
+		if err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, disk.RemoveTree(d.dir)) }()
@@ -112,7 +113,8 @@ func Run(ctx context.Context, cfg Config) (err error) {
 func (d *demo) prepareModel(ctx context.Context) (files string, err error) {
 	size := d.cfg.Size
 	if d.cfg.Model != "" {
-		if size, err = dirSize(d.cfg.Model); err != nil {
+		size, err = dirSize(d.cfg.Model)
+		if err != nil {
 			return "", err
 		}
 	}

@@ -71,7 +71,8 @@ func (f *sourceFlags) register(cmd *cobra.Command) {
 	flags.Var((*patternsFlag)(&f.files.Exclude), "exclude", "do not pack files and folders that match a glob")
 	flags.StringVar(&f.files.Quantization, "quantization", "", "of the GGUF files, pack only this quantization, such as Q4_K_M")
 	flags.Func("weights", "pack `one|all` of the copies of the weights, such as original/ and safetensors (default all)", func(value string) error {
-		if f.files.OneCopy = strings.EqualFold(value, "one"); !f.files.OneCopy && !strings.EqualFold(value, "all") {
+		f.files.OneCopy = strings.EqualFold(value, "one")
+		if !f.files.OneCopy && !strings.EqualFold(value, "all") {
 			return errors.New("write one or all")
 		}
 		return nil

@@ -121,7 +121,8 @@ func (c *Controller) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.
 	todo := plan(&c.cfg, in, time.Now())
 	if len(todo.create)+len(todo.change)+len(todo.remove) > 0 {
 		// The cache may lack the last writes, and the limits would not hold.
-		if in, err = c.read(ctx, request.Name, c.apiServer); err != nil {
+		in, err = c.read(ctx, request.Name, c.apiServer)
+		if err != nil {
 			return ctrl.Result{}, err
 		}
 		todo = plan(&c.cfg, in, time.Now())

@@ -221,7 +221,8 @@ func (b *builder) addServer(all []container) {
 	if probed {
 		first = firstProbed
 	}
-	if s.Start = latest(first, restart); s.Start.IsZero() && s.Message == "" {
+	s.Start = latest(first, restart)
+	if s.Start.IsZero() && s.Message == "" {
 		return
 	}
 	failures := b.events.with("Unhealthy")

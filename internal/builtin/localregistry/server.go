@@ -58,12 +58,14 @@ func New(cfg Config, serve Middleware) (*Server, error) {
 	ctx = distributionapp.WithLogger(ctx, s.log)
 	s.stop = stop
 	var err error
-	if s.app, err = distributionapp.New(ctx, cfg.Dir); err != nil {
+	s.app, err = distributionapp.New(ctx, cfg.Dir)
+	if err != nil {
 		stop()
 		return nil, err
 	}
 	if s.listener == nil {
-		if s.listener, err = (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0"); err != nil {
+		s.listener, err = (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
+		if err != nil {
 			stop()
 			return nil, errors.Join(fmt.Errorf("registry: %w", err), s.app.Shutdown())
 		}

@@ -132,7 +132,8 @@ func (b *Blob) readPassing(ctx context.Context, off, n int64, use func(chunk []b
 	var err error
 	for r.at < r.end && err == nil {
 		var got int
-		if got, err = w.read(ctx, r, buf); err == nil {
+		got, err = w.read(ctx, r, buf)
+		if err == nil {
 			err = use(buf[:got])
 		}
 	}
@@ -153,7 +154,8 @@ func (b *Blob) verifying(use func(chunk []byte) error) func(chunk []byte) error 
 	sum := digest.SHA256.Digester()
 	return func(chunk []byte) error {
 		sum.Hash().Write(chunk)
-		if left -= int64(len(chunk)); left == 0 && sum.Digest() != want {
+		left -= int64(len(chunk))
+		if left == 0 && sum.Digest() != want {
 			err := registries.WrongDigestError(b.repo, want, sum.Digest())
 			b.cache.cancelFill(b.fill, err)
 			return err

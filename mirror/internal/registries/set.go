@@ -83,7 +83,8 @@ func (u *Set) addConfigured(cfg Upstream) error {
 func (u *Set) add(cfg Upstream) error {
 	if cfg.Credential == nil {
 		var err error
-		if cfg.Credential, err = registry.DockerLogins(); err != nil {
+		cfg.Credential, err = registry.DockerLogins()
+		if err != nil {
 			return fmt.Errorf("upstream %s: %w", cfg.Name, err)
 		}
 	}

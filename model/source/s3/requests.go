@@ -89,7 +89,8 @@ func (r *requests) List(ctx context.Context, prefix, token string) ([]bucket.Obj
 	var objects []bucket.Object
 	for _, o := range page.Contents {
 		if page.EncodingType == "url" {
-			if o.Key, err = url.QueryUnescape(o.Key); err != nil {
+			o.Key, err = url.QueryUnescape(o.Key)
+			if err != nil {
 				return nil, "", fmt.Errorf("the listing has a key that is not well encoded: %w", err)
 			}
 		}

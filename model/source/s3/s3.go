@@ -112,7 +112,8 @@ func (r *requests) isIP() bool { return r.endpoint != nil && net.ParseIP(r.endpo
 // FromURL returns the source for s3://bucket/path, as NewFromEnv does.
 func FromURL(name string, objects bucket.Config) (*bucket.Source, error) {
 	var err error
-	if objects.Bucket, objects.Path, err = bucket.ParseURL("s3", name); err != nil {
+	objects.Bucket, objects.Path, err = bucket.ParseURL("s3", name)
+	if err != nil {
 		return nil, err
 	}
 	return NewFromEnv(context.Background(), Config{Config: objects})

@@ -135,7 +135,8 @@ func Remove(ctx context.Context, dir string, keepModels bool) (bytes int64, err 
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	if bytes, err = bytesOnDisk(filepath.Join(dir, "blobs")); err != nil {
+	bytes, err = bytesOnDisk(filepath.Join(dir, "blobs"))
+	if err != nil {
 		return 0, err
 	}
 	if err := removeCertificates(dir); err != nil || keepModels {
@@ -165,7 +166,8 @@ func readClaim(dir string) (created int, claimed bool, err error) {
 	if err != nil || len(claim) == 0 {
 		return 0, err == nil, err
 	}
-	if created, err = strconv.Atoi(strings.TrimSpace(string(claim))); err != nil {
+	created, err = strconv.Atoi(strings.TrimSpace(string(claim)))
+	if err != nil {
 		return 0, false, fmt.Errorf("%s: %w", name, err)
 	}
 	return created, true, nil
@@ -232,7 +234,8 @@ func awaitUnmounts(ctx context.Context, dir string) error {
 		break // a node has one kubelet
 	}
 	for len(mounted) > 0 && retry.SleepAbout(ctx, lockRetry) {
-		if mounted, err = csi.Mounted(models); err != nil {
+		mounted, err = csi.Mounted(models)
+		if err != nil {
 			break
 		}
 	}

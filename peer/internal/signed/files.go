@@ -68,7 +68,8 @@ func (f *Files) Check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err = list.CheckFolder(ctx, dir); err == nil {
+	err = list.CheckFolder(ctx, dir)
+	if err == nil {
 		v.keep(f.request, f.verdict)
 	} else if _, refused := errors.AsType[*signature.Refusal](err); refused && v.store.CheckModel(ctx, img.Manifest()) == nil {
 		v.wrongFiles.Put(listedFiles{img.Manifest(), list.Digest()}, err, time.Now())

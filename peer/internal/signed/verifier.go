@@ -105,7 +105,8 @@ func (v *Verifier) Check(ctx context.Context, r Request) (*Files, error) {
 	}
 	var verdict signature.Verdict
 	accept := func(e signature.Evidence) (err error) {
-		if verdict, err = r.Rule.Check(r.Image.Digest(), e); err != nil || verdict.Files == nil {
+		verdict, err = r.Rule.Check(r.Image.Digest(), e)
+		if err != nil || verdict.Files == nil {
 			return err
 		}
 		return v.checkTable(r.Image, verdict.Files)

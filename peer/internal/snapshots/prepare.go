@@ -76,7 +76,8 @@ type chain struct {
 func (c *Client) Prepare(ctx context.Context, image Image) (_ Prepared, err error) {
 	ctx = inNamespace(ctx)
 	ch := &chain{Client: c, image: image, lease: modelLease + image.Manifest.Encoded()}
-	if ch.layout, err = c.findLayout(ctx); err != nil {
+	ch.layout, err = c.findLayout(ctx)
+	if err != nil {
 		return Prepared{}, err
 	}
 	if err := ch.resume(ctx); err != nil {
@@ -174,7 +175,8 @@ func (ch *chain) addLayer(ctx context.Context, l Layer) error {
 		if err != nil {
 			return err
 		}
-		if whyNot = linkFiles(ch.image.Dir, writableFolder(mounts), l.Files); whyNot == nil {
+		whyNot = linkFiles(ch.image.Dir, writableFolder(mounts), l.Files)
+		if whyNot == nil {
 			return ch.commit(ctx, key, ch.nextName(l.Digest), nil)
 		}
 		if _, err := ch.snapshots.Remove(ctx, &snapshotsapi.RemoveSnapshotRequest{Snapshotter: ch.snapshotter, Key: key}); err != nil {
@@ -203,7 +205,8 @@ func (ch *chain) addLayer(ctx context.Context, l Layer) error {
 // reserve asks the caller for the space of all remaining layers.
 func (ch *chain) reserve(ctx context.Context, why string) (err error) {
 	if ch.fileBytes == 0 {
-		if ch.fileBytes, err = disk.BytesBelow(ch.image.Dir); err != nil {
+		ch.fileBytes, err = disk.BytesBelow(ch.image.Dir)
+		if err != nil {
 			return err
 		}
 	}
@@ -264,7 +267,8 @@ func (ch *chain) describe(ctx context.Context) (Prepared, error) {
 	if n := len(ch.done); n > maxMountable {
 		p.SecondCopy += fmt.Sprintf(". It has %d layers, and containerd may fail to mount more than %d", n, maxMountable)
 	}
-	if p.Folders = folders; !slices.ContainsFunc(folders, isFolder) {
+	p.Folders = folders
+	if !slices.ContainsFunc(folders, isFolder) {
 		p.Folders, p.SecondCopy = nil, p.SecondCopy+". The peer cannot keep that copy in memory"
 	}
 	return p, nil
