@@ -28,7 +28,7 @@ type baseline struct {
 }
 
 func (t *task) takeBaseline(img *image.Image) baseline {
-	return baseline{t.peer.checker.Withdrawals(img.Manifest()), t.layers.Baseline()}
+	return baseline{t.checker.Withdrawals(img.Manifest()), t.layers.Baseline()}
 }
 
 // keepAvailable makes the model's files available, and repairs them when they are damaged. It returns when ctx ends, or
@@ -61,7 +61,7 @@ func (t *task) keepAvailable(ctx context.Context, img *image.Image, unchecked *s
 
 // makeAvailable makes the model's files visible in its folder.
 func (t *task) makeAvailable(ctx context.Context, img *image.Image, before baseline) error {
-	tree, err := img.MakeAvailable(ctx, t.peer.cfg.Store, t.model.Name, t.peer.saved.MayUnpack)
+	tree, err := img.MakeAvailable(ctx, t.store, t.model.Name, t.peer.saved.MayUnpack)
 	if err != nil {
 		return err
 	}
@@ -69,8 +69,8 @@ func (t *task) makeAvailable(ctx context.Context, img *image.Image, before basel
 	t.readyAfter, t.tree = time.Since(t.started), tree
 	t.mu.Unlock()
 	t.gate.SetHadModel(true)
-	if t.peer.checker.Withdrawals(img.Manifest()) == before.withdrawals {
-		t.peer.checker.NoteRepair(img.Manifest())
+	if t.checker.Withdrawals(img.Manifest()) == before.withdrawals {
+		t.checker.NoteRepair(img.Manifest())
 	}
 	t.setState(StateReady, nil)
 	t.peer.offersChanged()
@@ -82,7 +82,7 @@ func (t *task) makeAvailable(ctx context.Context, img *image.Image, before basel
 // layer fails or ctx ends.
 func (t *task) awaitDamage(ctx context.Context, img *image.Image, before baseline) error {
 	for {
-		changed := t.peer.transfers.Changed()
+		changed := t.transfers.Changed()
 		if err := before.layers.Damage(img); err != nil {
 			return err
 		}
@@ -145,7 +145,7 @@ func (t *task) verifySuspected(ctx context.Context, img *image.Image, before bas
 	if err := cmp.Or(t.layers.VerifyChanged(ctx), before.layers.Damage(img)); err != nil {
 		return err
 	}
-	right, err := t.peer.cfg.Store.VerifyUnpacked(ctx, img.Manifest())
+	right, err := t.store.VerifyUnpacked(ctx, img.Manifest())
 	if err != nil || right {
 		return err
 	}
@@ -164,7 +164,7 @@ func (t *task) withdraw(img *image.Image, withdrawals int, why error) error {
 	t.mu.Lock()
 	t.tree = ""
 	t.mu.Unlock()
-	if err := t.peer.checker.Withdraw(img.Manifest(), withdrawals, why); err != nil {
+	if err := t.checker.Withdraw(img.Manifest(), withdrawals, why); err != nil {
 		return errors.Join(err, why)
 	}
 	if _, damaged := errors.AsType[*store.DamageError](why); damaged {
@@ -175,13 +175,13 @@ func (t *task) withdraw(img *image.Image, withdrawals int, why error) error {
 
 // setRepairing reports the model as not ready. Another task with the same image may know the cause better than `why`.
 func (t *task) setRepairing(img *image.Image, why error) {
-	t.setState(StateFetching, fmt.Errorf("%w: %s", advice.ErrDamaged, t.peer.checker.CauseOfDamage(img.Manifest(), why.Error())))
+	t.setState(StateFetching, fmt.Errorf("%w: %s", advice.ErrDamaged, t.checker.CauseOfDamage(img.Manifest(), why.Error())))
 }
 
 // withdrawIfDamaged withdraws an image that was damaged before this attempt began, for example while the peer was down.
 func (t *task) withdrawIfDamaged(ctx context.Context, img *image.Image) error {
-	withdrawals := t.peer.checker.Withdrawals(img.Manifest())
-	found, damaged := errors.AsType[*store.DamageError](t.peer.cfg.Store.CheckModel(ctx, img.Manifest()))
+	withdrawals := t.checker.Withdrawals(img.Manifest())
+	found, damaged := errors.AsType[*store.DamageError](t.store.CheckModel(ctx, img.Manifest()))
 	if !damaged || found.Suspected { // keepAvailable hashes what is suspected
 		return nil
 	}
@@ -191,9 +191,9 @@ func (t *task) withdrawIfDamaged(ctx context.Context, img *image.Image) error {
 // noteEarlierDamage records the wrong pieces that the store has found when it opened a layer, if Pods may
 // have read them.
 func (t *task) noteEarlierDamage(img *image.Image, blob *store.Blob) {
-	if blob.Complete() || blob.LastDamage() == nil || !slices.Contains(t.peer.cfg.Store.Pins()[store.Mounted], img.Manifest()) {
+	if blob.Complete() || blob.LastDamage() == nil || !slices.Contains(t.store.Pins()[store.Mounted], img.Manifest()) {
 		return
 	}
-	t.peer.checker.NoteDamage(img.Manifest(), img.DamageOf(blob).Error())
+	t.checker.NoteDamage(img.Manifest(), img.DamageOf(blob).Error())
 	t.setRepairing(img, img.DamageOf(blob))
 }

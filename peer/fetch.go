@@ -66,7 +66,7 @@ func (t *task) fetchImage(ctx context.Context, repos transfer.Repositories, img 
 	if err := t.gate.Begin(ctx, repos, img); err != nil {
 		return err
 	}
-	release, err := t.peer.room.Reserve(ctx, t.claim, img)
+	release, err := t.room.Reserve(ctx, t.claim, img)
 	if err != nil {
 		return err
 	}
@@ -106,7 +106,7 @@ func (t *task) fetchLayers(ctx context.Context, img *image.Image) error {
 			return err
 		}
 		spec.Hashes = t.gate.HashesWithoutMirror(ctx, spec)
-		layer, err := t.peer.transfers.Open(ctx, transfer.Request{
+		layer, err := t.transfers.Open(ctx, transfer.Request{
 			Spec: spec, Reference: t.model.Reference, Login: t.model.login, Awaited: t.isAwaited,
 			Held: func() bool { return t.peer.isHeld(t) },
 		})

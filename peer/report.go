@@ -134,7 +134,7 @@ func (t *task) progress() (out wire.ModelProgress, err error) {
 		Name: t.model.Name, Reference: t.model.Reference, State: t.state,
 		Seconds: time.Since(t.started).Seconds(), InMemoryBytes: -1,
 	}
-	if s, ok := t.peer.keeper.State(t.tree); ok && t.tree != "" {
+	if s, ok := t.keeper.State(t.tree); ok && t.tree != "" {
 		out.InMemoryBytes, out.FileBytes = s.InMemory, s.Total
 	}
 	if t.state == StateReady {

@@ -16,9 +16,12 @@ import (
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/imagevolume"
 	"github.com/shoal-project/shoal/peer/internal/layers"
+	"github.com/shoal-project/shoal/peer/internal/repair"
 	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/internal/vouch"
+	"github.com/shoal-project/shoal/peer/memory"
 	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/peer/transfer"
 )
 
 // States of a model on a node, as they are reported.
@@ -41,6 +44,13 @@ type task struct {
 	cancel  context.CancelFunc // ends run
 	ended   chan struct{}      // closed after run
 
+	// All tasks of the Peer share these.
+	store     *store.Store
+	room      *room.Manager
+	transfers *transfer.Manager
+	checker   *repair.Checker
+	keeper    *memory.Keeper
+
 	gate        *access.Gate
 	claim       *room.Claim
 	layers      layers.Set
@@ -62,6 +72,8 @@ type task struct {
 func newTask(p *Peer, d demand) *task {
 	t := &task{
 		peer: p, model: d, started: time.Now(), state: StateResolving, ended: make(chan struct{}),
+		store: p.cfg.Store, room: p.room, transfers: p.transfers,
+		checker: p.checker, keeper: p.keeper,
 		retryNow: make(chan struct{}, 1), checkNow: make(chan struct{}, 1),
 		log: p.log.With("model", d.Name, "reference", d.Reference),
 	}
@@ -113,7 +125,7 @@ func (t *task) run(ctx context.Context) {
 		t.setState(StateResolving, err)
 	}
 	if t.unwanted.Load() {
-		t.peer.room.Release(t.claim, t.imageVolume.State().Err)
+		t.room.Release(t.claim, t.imageVolume.State().Err)
 	}
 }
 
@@ -138,7 +150,7 @@ func (t *task) attempt(ctx context.Context) error {
 		t.setState(StateFailed, advice.ErrGivenUp) // before end: from then on, the store may remove the files
 		return advice.ErrGivenUp
 	}
-	return t.peer.room.HandleFault(ctx, t.claim, err)
+	return t.room.HandleFault(ctx, t.claim, err)
 }
 
 // retry makes a failed task try again at once. It clears the old error, because the cause may have been fixed.

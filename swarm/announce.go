@@ -54,11 +54,11 @@ func (s *Session) announcePieces(ctx context.Context) error {
 			return ctx.Err()
 		case <-s.unannounced.added:
 		}
-		for round := 0; round < announceRounds && s.client.budget.IsFast(time.Now()); round++ {
+		for round := 0; round < announceRounds && s.budget.IsFast(time.Now()); round++ {
 			if err := retry.Sleep(ctx, announceInterval); err != nil {
 				return err
 			}
-			if int64(s.unannounced.count())*s.verifier.length >= announceBytes || s.verifier.isComplete() {
+			if int64(s.unannounced.count())*s.pieceLength >= announceBytes || s.verifier.isComplete() {
 				break
 			}
 		}

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"net"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/anacrolix/torrent"
@@ -50,10 +49,9 @@ type Client struct {
 	wait     func(ctx context.Context, n int) error
 	download *rate.Limiter // can be nil
 
-	budget         ranges.Budget
-	tuner          *readahead.Tuner // see streams.go
-	fromNeighbours atomic.Int64     // bytes of ranges
-	neighbours     holderFailures   // by address; only BitTorrent is used with those that are avoided
+	budget     ranges.Budget
+	tuner      *readahead.Tuner // see streams.go
+	neighbours holderFailures   // by address; only BitTorrent is used with those that are avoided
 
 	mu                     sync.Mutex
 	podTrial, preloadTrial ranges.Trial
@@ -111,7 +109,9 @@ func (c *Client) Addr() string { return c.listener.Addr().String() }
 // which Config.Wait was called.
 func (c *Client) Moved() (received, sent int64) {
 	stats := c.bt.ConnStats()
-	return stats.BytesReadData.Int64() + c.fromNeighbours.Load(), stats.BytesWrittenData.Int64() + c.ranges.sent.Load()
+	received = stats.BytesReadData.Int64() + c.ranges.received.Load()
+	sent = stats.BytesWrittenData.Int64() + c.ranges.sent.Load()
+	return received, sent
 }
 
 // Rate returns how many bytes per second the node receives for all blobs.
@@ -148,11 +148,24 @@ func (c *Client) sessionOf(t *torrent.Torrent) *Session {
 	if t == nil {
 		return nil
 	}
-	hash := t.InfoHash()
+	return c.findSession(t.InfoHash())
+}
+
+// findSession returns nil if the node is not in the swarm.
+func (c *Client) findSession(hash metainfo.Hash) *Session {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.sessions[hash]
 }
+
+func (c *Client) removeSession(hash metainfo.Hash) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.sessions, hash)
+}
+
+// bannedHosts returns the IP addresses from which the library has received wrong bytes.
+func (c *Client) bannedHosts() []string { return c.bt.BadPeerIPs() }
 
 // dialer connects to other nodes, by TLS if configured, from the node's own address.
 type dialer struct {

@@ -34,6 +34,8 @@ type coordinator struct {
 	client   *Client
 	offers   *offers
 	verifier *verifier
+	torrent  Torrent
+	storage  Storage
 	cfg      JoinConfig
 	log      *slog.Logger
 
@@ -61,6 +63,7 @@ func newCoordinator(s *Session) *coordinator {
 	ended := make(chan *openLease, 2*MaxLeases)
 	return &coordinator{
 		s: s, client: s.client, offers: s.offers, verifier: s.verifier, cfg: s.cfg, log: s.log,
+		torrent: s.torrent, storage: s.storage,
 		ended: ended, known: map[string]string{}, interval: firstInterval,
 		mirror:  leaseQueue{s: s, way: ranges.Mirror, ended: ended},
 		imports: leaseQueue{s: s, way: ranges.Zones, ended: ended},
@@ -210,13 +213,13 @@ func (c *coordinator) newReport(now time.Time) Report {
 
 // stuckPieces returns the pieces that peers have offered, but do not send.
 func (s *Session) stuckPieces(now time.Time) []int {
-	return s.offers.stuck(s.lastProgress(), s.client.budget.Patience(OrphanAfter, now), now)
+	return s.offers.stuck(s.lastProgress(), s.budget.Patience(OrphanAfter, now), now)
 }
 
 // describeHolders adds to a report which pieces the node has, and who sends it nothing.
 func (s *Session) describeHolders(r *Report, near []wire.Peer, now time.Time) {
-	silent := s.activity.silentPeers(near, s.client.bt.BadPeerIPs(), now)
-	r.Have = s.verifier.store.Bitmap()
+	silent := s.activity.silentPeers(near, s.client.bannedHosts(), now)
+	r.Have = s.storage.Bitmap()
 	r.Doubts = append(s.zoneFailures.avoided(now), silent...)
 	r.OnlyOwnZone = s.zoneFailures.reachesOnlyOwnZone(now)
 }
@@ -240,10 +243,15 @@ func (c *coordinator) beginLease(ctx context.Context, l *openLease, now time.Tim
 	queue := c.queueOf(l.Lease)
 	l.pieces = slices.DeleteFunc(l.pieces, func(i int) bool { return !c.offers.mayLease(i) })
 	if len(l.pieces) > 0 && queue.free() > 0 {
-		c.offers.setLeased(l.pieces, true)
-		c.s.importing.Store(l.IsImport())
+		c.s.noteLease(l)
 		queue.add(ctx, l, c.windowOf(queue, now))
 	}
+}
+
+// noteLease records that a lease begins.
+func (s *Session) noteLease(l *openLease) {
+	s.offers.setLeased(l.pieces, true)
+	s.importing.Store(l.IsImport())
 }
 
 // connectPeers asks the library to connect to known peers, in random order, up to MaxDialled of them. It does so at
@@ -270,8 +278,12 @@ func (c *coordinator) connectPeers(now time.Time, hasNew bool) {
 			infos = append(infos, torrent.PeerInfo{Addr: torrent.StringAddr(addr)})
 		}
 	}
-	if len(infos) > 0 {
-		c.s.bt.AddPeers(infos)
+	c.s.dial(infos)
+}
+
+func (s *Session) dial(peers []torrent.PeerInfo) {
+	if len(peers) > 0 {
+		s.bt.AddPeers(peers)
 	}
 }
 

@@ -17,7 +17,7 @@ const busyRanges, urgentBusyRanges = 3, 4
 
 // isCrowded reports whether the node is crowded.
 func (s *Session) isCrowded(now time.Time) bool {
-	return s.client.budget.IsCrowded(int(s.near.Load()), s.verifier.length, now)
+	return s.budget.IsCrowded(int(s.near.Load()), s.pieceLength, now)
 }
 
 // busyLimit returns claim.busy. A node goes first if it has little else to request, or is ahead of the neighbour and so

@@ -101,7 +101,8 @@ func TestBusyNodeDeclinesOnlyIfAllowed(t *testing.T) {
 		z, length := n.client.ranges, n.session.verifier.length
 		z.uplink.admit(1, length, time.Now().Add(time.Hour))
 		for _, busy := range []int{0, 1, 2} {
-			from := otherNode{n.session, n.client.Addr(), time.Minute, &z.neighbours, true, busy}
+			from := n.session.neighbour(n.client.Addr(), true)
+			from.stallTime, from.busy = time.Minute, busy
 			body, err := from.Range(wait.Context(t), 0, length)
 			if err == nil {
 				body.Close()

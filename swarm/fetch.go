@@ -41,7 +41,7 @@ func (e *RootError) Error() string {
 // readRun fetches a run from a holder, verifies its pieces, and announces them. received is called after each read.
 func (s *Session) readRun(ctx context.Context, from ranges.Holder, run ranges.Run, way ranges.Way, received func(n int64, now time.Time)) (rest ranges.Run, err error) {
 	reader := ranges.Reader{
-		Size: s.torrent.Size, PieceLength: s.verifier.length, Wait: s.client.wait,
+		Size: s.torrent.Size, PieceLength: s.pieceLength, Wait: s.client.wait,
 		To: &rangePieces{verifier: s.verifier, finished: s.unannounced.add},
 		Received: func(n int) {
 			now := time.Now()
@@ -52,15 +52,15 @@ func (s *Session) readRun(ctx context.Context, from ranges.Holder, run ranges.Ru
 	if way == ranges.Neighbours {
 		reader.Wait = s.client.waitForPeers
 	}
-	s.client.tuner.CountRunning(1, time.Now())
-	defer func() { s.client.tuner.CountRunning(-1, time.Now()) }()
+	s.tuner.CountRunning(1, time.Now())
+	defer func() { s.tuner.CountRunning(-1, time.Now()) }()
 	return reader.Read(ctx, from, run)
 }
 
 // fetchLeased fetches a part of a lease. If a node in another zone does not send it, the registries are asked.
 func (s *Session) fetchLeased(ctx context.Context, l wire.Lease, run ranges.Run) (err error) {
 	if l.IsImport() {
-		run, err = s.readFromNode(ctx, otherNode{addr: l.Addr}, run, ranges.Zones, func(n int64, _ time.Time) { s.imported.Add(n) })
+		run, err = s.readFromNode(ctx, s.nodeInOtherZone(l.Addr), run, ranges.Zones, func(n int64, _ time.Time) { s.imported.Add(n) })
 		switch {
 		case err == nil:
 			s.zoneFailures.addSuccess()

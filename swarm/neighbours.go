@@ -77,14 +77,17 @@ func (s *Session) fetchOffered(ctx context.Context) error {
 }
 
 func (s *Session) currentWays(spare *spareMirror, now time.Time) ways {
-	c, length := s.client, s.verifier.length
 	w := ways{
-		pieceLength: length, fast: c.budget.IsFast(now), neighbours: c.budget.Neighbours(length, now),
-		crowd: c.budget.Crowd(length, now), crowded: s.isCrowded(now), streams: s.streams(now),
+		pieceLength: s.pieceLength,
+		fast:        s.budget.IsFast(now),
+		neighbours:  s.budget.Neighbours(s.pieceLength, now),
+		crowd:       s.budget.Crowd(s.pieceLength, now),
+		crowded:     s.isCrowded(now),
+		streams:     s.streams(now),
 		insist:      now.Sub(s.lastProgress()) > SilentAfter,
-		sendsRanges: func(addr string) bool { return !c.neighbours.isAvoided(addr, now) },
+		sendsRanges: func(addr string) bool { return !s.neighbourFailures.isAvoided(addr, now) },
 	}
-	if spare != nil && c.prefersMirror(spare.trial, now) {
+	if spare != nil && s.client.prefersMirror(spare.trial, now) {
 		w.mirror, w.importing = s.leaseWindow(ranges.Mirror, now), s.importing.Load()
 		w.preload = spare.trial.Preload
 	}
@@ -98,10 +101,11 @@ func (s *Session) fetchClaim(ctx context.Context, c *claim, spare *spareMirror) 
 		return
 	}
 	host := hostOf(c.addr)
-	from := otherNode{addr: c.addr, busy: c.busy, crowded: c.crowded}
+	from := s.neighbour(c.addr, c.crowded)
+	from.busy = c.busy
 	_, err := s.readFromNode(ctx, from, c.run, ranges.Neighbours, func(n int64, now time.Time) {
 		s.byRanges.Add(n)
-		s.client.fromNeighbours.Add(n)
+		s.transfer.received.Add(n)
 		s.offers.countClaimed(c, n, now)
 		if n > 0 {
 			s.noteBlock(host, now)
@@ -115,7 +119,7 @@ func (s *Session) fetchClaim(ctx context.Context, c *claim, spare *spareMirror) 
 		s.offers.noteClaimTime(time.Since(c.began))
 	}
 	if err != nil && ctx.Err() == nil && !errors.Is(err, errOverwritten) {
-		s.client.neighbours.add(c.addr, errors.Is(err, errWrongPiece), time.Now())
+		s.neighbourFailures.add(c.addr, errors.Is(err, errWrongPiece), time.Now())
 		s.log.Info("a neighbour does not send a range: only BitTorrent is used with it", "peer", c.addr, "error", err)
 	}
 }

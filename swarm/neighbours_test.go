@@ -275,7 +275,9 @@ func TestRunIsSentWhole(t *testing.T) {
 	n := s.start(all)
 	defer s.close()
 	off := int64(len(s.blob.torrent.Pieces)-3) * n.session.verifier.length
-	body, err := otherNode{n.session, n.client.Addr(), time.Minute, &n.client.ranges.neighbours, false, 0}.Range(wait.Context(t), off, testSize-off)
+	from := n.session.neighbour(n.client.Addr(), false)
+	from.stallTime = time.Minute
+	body, err := from.Range(wait.Context(t), off, testSize-off)
 	if err != nil {
 		t.Fatal(err)
 	}

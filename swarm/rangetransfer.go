@@ -47,17 +47,18 @@ const (
 // Nodes of different zones use it for leased pieces, because BitTorrent would send each piece many times over a link that
 // can be slow. Neighbours use it if their link is fast or crowded (neighbours.go).
 type rangeTransfer struct {
-	client    *Client
-	server    *http.Server
-	http      *http.Client
-	upload    *rate.Limiter // can be nil
-	hurry     func()
-	uplink    uplink
-	slots     chan struct{}
-	ended     chan struct{}
-	sent      atomic.Int64  // bytes
-	awaitedAt atomic.Int64  // when the last request with waitingHeader arrived (UnixNano)
-	stallTime time.Duration // zoneStallTime, except in tests
+	findSession func(metainfo.Hash) *Session
+	server      *http.Server
+	http        *http.Client
+	upload      *rate.Limiter // can be nil
+	hurry       func()
+	uplink      uplink
+	slots       chan struct{}
+	ended       chan struct{}
+	sent        atomic.Int64  // bytes
+	received    atomic.Int64  // bytes from neighbours
+	awaitedAt   atomic.Int64  // when the last request with waitingHeader arrived (UnixNano)
+	stallTime   time.Duration // zoneStallTime, except in tests
 
 	// A node's rate is compared with that of the others that it reaches in the same way.
 	zones, neighbours pace.Link
@@ -66,7 +67,7 @@ type rangeTransfer struct {
 func newRangeTransfer(c *Client, l net.Listener, cfg Config) *rangeTransfer {
 	dialer := c.newDialer(cfg)
 	z := &rangeTransfer{
-		client: c, upload: cfg.Upload, hurry: cfg.Hurry, stallTime: zoneStallTime,
+		findSession: c.findSession, upload: cfg.Upload, hurry: cfg.Hurry, stallTime: zoneStallTime,
 		slots: make(chan struct{}, maxExports), ended: make(chan struct{}),
 		zones: pace.Link{Floor: zoneFloor}, neighbours: pace.Link{Floor: neighbourFloor},
 	}
@@ -109,8 +110,8 @@ func (z *rangeTransfer) close() error {
 // findRun returns the Session and the pieces that a request names. If the node lacks them, it answers the request, and
 // returns nil.
 func (z *rangeTransfer) findRun(w http.ResponseWriter, r *http.Request) (*Session, ranges.Run) {
-	var hash metainfo.Hash
-	if raw, err := hex.DecodeString(r.PathValue("hash")); err != nil || copy(hash[:], raw) != len(hash) || len(raw) != len(hash) {
+	hash, err := hex.DecodeString(r.PathValue("hash"))
+	if err != nil || len(hash) != metainfo.HashSize {
 		http.Error(w, "the path must contain the info hash of the swarm: 40 hex digits", http.StatusBadRequest)
 		return nil, ranges.Run{}
 	}
@@ -119,13 +120,11 @@ func (z *rangeTransfer) findRun(w http.ResponseWriter, r *http.Request) (*Sessio
 		http.Error(w, "count must be a number of pieces, at least 1", http.StatusBadRequest)
 		return nil, ranges.Run{}
 	}
-	z.client.mu.Lock()
-	s := z.client.sessions[hash]
-	z.client.mu.Unlock()
+	s := z.findSession(metainfo.Hash(hash))
 	first, err := strconv.Atoi(r.PathValue("piece"))
 	held := s != nil && err == nil && first >= 0 && count <= len(s.torrent.Pieces)-first
 	for i := 0; held && i < count; i++ {
-		held = s.verifier.store.Have(first + i)
+		held = s.storage.Have(first + i)
 	}
 	if !held {
 		http.Error(w, "the node does not hold these pieces", http.StatusNotFound)
@@ -173,7 +172,7 @@ func (z *rangeTransfer) sendRun(w http.ResponseWriter, r *http.Request) {
 	defer ranges.PutBuffer(buf)
 	for ; off < end; off += ranges.BufferSize {
 		if err := z.sendPart(w, r, s, buf[:min(ranges.BufferSize, end-off)], off); err != nil {
-			z.client.log.Debug("pieces not sent to another node", "digest", s.torrent.Digest, "piece", run.First, "error", err)
+			s.log.Debug("pieces not sent to another node", "piece", run.First, "error", err)
 			panic(http.ErrAbortHandler) // so that the receiver does not take this for the end of the body
 		}
 	}
@@ -186,7 +185,7 @@ func (z *rangeTransfer) sendPart(w http.ResponseWriter, r *http.Request, s *Sess
 			return err
 		}
 	}
-	if _, err := s.verifier.store.ReadAt(part, off); err != nil && !errors.Is(err, io.EOF) {
+	if _, err := s.storage.ReadAt(part, off); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
 	// Without a deadline, a client that reads nothing would occupy its slot forever.
@@ -202,27 +201,38 @@ func (z *rangeTransfer) sendPart(w http.ResponseWriter, r *http.Request, s *Sess
 
 // otherNode is a node that sends ranges of whole pieces. It implements ranges.Holder.
 type otherNode struct {
-	session   *Session
-	addr      string
-	stallTime time.Duration
-	link      *pace.Link
-	crowded   bool // the asking node is
-	busy      int  // 0 if the node may not decline
+	http        *http.Client
+	hash        metainfo.Hash
+	pieceLength int64
+	addr        string
+	stallTime   time.Duration
+	link        *pace.Link
+	busy        int // 0 if the node may not decline
 }
 
-// readFromNode is readRun for the node at from.addr. A slow connection is replaced once. If the new one is slow, too, the
+// nodeInOtherZone returns the holder of an import.
+func (s *Session) nodeInOtherZone(addr string) otherNode {
+	return otherNode{
+		http: s.transfer.http, hash: s.hash, pieceLength: s.pieceLength,
+		addr: addr, stallTime: s.transfer.stallTime, link: &s.transfer.zones,
+	}
+}
+
+// neighbour returns a holder in the node's own zone.
+func (s *Session) neighbour(addr string, crowded bool) otherNode {
+	n := s.nodeInOtherZone(addr)
+	n.link = &s.transfer.neighbours
+	if !crowded { // on crowded links, one lost packet can cause such a pause
+		n.stallTime = SilentAfter
+	}
+	return n
+}
+
+// readFromNode is readRun for another node. A slow connection is replaced once. If the new one is slow, too, the
 // error is pace.ErrSlow: another holder is the better replacement.
 func (s *Session) readFromNode(ctx context.Context, from otherNode, run ranges.Run, way ranges.Way,
 	received func(n int64, now time.Time),
 ) (rest ranges.Run, err error) {
-	z := s.client.ranges
-	from.session, from.stallTime, from.link = s, z.stallTime, &z.zones
-	if way == ranges.Neighbours {
-		from.link = &z.neighbours
-		if !from.crowded { // on crowded links, one lost packet can cause such a pause
-			from.stallTime = SilentAfter
-		}
-	}
 	ctx = pace.WithTransfer(ctx, new(pace.Transfer))
 	rest, err = s.readRun(ctx, from, run, way, received)
 	if errors.Is(err, pace.ErrSlow) {
@@ -232,7 +242,7 @@ func (s *Session) readFromNode(ctx context.Context, from otherNode, run ranges.R
 }
 
 func (n otherNode) newRequest(ctx context.Context, method string, run ranges.Run) (*http.Request, error) {
-	url := fmt.Sprintf("http://%s/v1/swarms/%s/pieces/%d?count=%d", n.addr, n.session.hash.HexString(), run.First, run.Count)
+	url := fmt.Sprintf("http://%s/v1/swarms/%s/pieces/%d?count=%d", n.addr, n.hash.HexString(), run.First, run.Count)
 	if n.busy > 0 {
 		url += "&busy=" + strconv.Itoa(n.busy)
 	}
@@ -248,16 +258,16 @@ func (n otherNode) Range(ctx context.Context, off, length int64) (io.ReadCloser,
 		watch.Stop()
 		return nil, watch.Explain(err)
 	}
-	return pace.Answer(ctx, resp, n.session.client.ranges.http), nil
+	return pace.Answer(ctx, resp, n.http), nil
 }
 
 func (n otherNode) requestRange(ctx context.Context, off, length int64) (*http.Response, error) {
-	piece := n.session.verifier.length
+	piece := n.pieceLength
 	req, err := n.newRequest(ctx, http.MethodGet, ranges.Run{First: int(off / piece), Count: int((length + piece - 1) / piece)})
 	if err != nil {
 		return nil, err
 	}
-	resp, err := n.session.client.ranges.http.Do(req)
+	resp, err := n.http.Do(req)
 	if err != nil {
 		return nil, err
 	}
@@ -279,7 +289,7 @@ func (n otherNode) tellWaiting(ctx context.Context, i int) error {
 		return err
 	}
 	req.Header.Set(waitingHeader, waitingValue)
-	resp, err := n.session.client.ranges.http.Do(req)
+	resp, err := n.http.Do(req)
 	if err != nil {
 		return err
 	}

@@ -46,7 +46,11 @@ func TestSlowConnectionToANode(t *testing.T) {
 					w.Write(piece)
 				}))
 				client.ranges.http = &http.Client{Transport: network.Transport()}
-				_, err := session.readFromNode(t.Context(), otherNode{addr: "node"}, ranges.Run{Count: 1}, tc.way, func(int64, time.Time) {})
+				from := session.nodeInOtherZone("node")
+				if tc.way == ranges.Neighbours {
+					from = session.neighbour("node", false)
+				}
+				_, err := session.readFromNode(t.Context(), from, ranges.Run{Count: 1}, tc.way, func(int64, time.Time) {})
 				if !errors.Is(err, tc.want) || storage.Have(0) != (err == nil) || network.Connections() != tc.wantConnected {
 					t.Errorf("%d connections: %v", network.Connections(), err)
 				}

@@ -16,6 +16,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/internal/ranges"
+	"github.com/shoal-project/shoal/internal/readahead"
+	"github.com/shoal-project/shoal/model"
 )
 
 // JoinConfig configures a Session.
@@ -41,9 +43,17 @@ type Stats struct {
 
 // Session is the participation of one node in one swarm.
 type Session struct {
-	client       *Client
+	client *Client
+	// All Sessions of the Client share these.
+	budget            *ranges.Budget
+	tuner             *readahead.Tuner
+	transfer          *rangeTransfer
+	neighbourFailures *holderFailures
+
 	log          *slog.Logger
 	torrent      Torrent
+	pieceLength  int64
+	storage      Storage
 	cfg          JoinConfig
 	hash         metainfo.Hash
 	bt           *torrent.Torrent
@@ -99,7 +109,9 @@ func (c *Client) Join(t Torrent, storage Storage, cfg JoinConfig) (*Session, err
 		cfg.Registries = func() []Registry { return nil }
 	}
 	s := &Session{
-		client: c, log: c.log.With("digest", t.Digest), torrent: t, cfg: cfg,
+		client: c, budget: &c.budget, tuner: c.tuner, transfer: c.ranges,
+		neighbourFailures: &c.neighbours, log: c.log.With("digest", t.Digest),
+		torrent: t, pieceLength: model.PieceLength(t.Size), storage: storage, cfg: cfg,
 		hash: metainfo.HashBytes(info), offers: newOffers(len(t.Pieces)),
 		failed: make(chan error, 1), wrongCopies: map[int]int{}, peers: map[*torrent.Peer]*connectedPeer{},
 		retuned:     make(chan struct{}, 1),
@@ -169,9 +181,7 @@ func (s *Session) Run(ctx context.Context) error {
 func (s *Session) leave() {
 	s.bt.Drop()
 	s.verifier.stop()
-	s.client.mu.Lock()
-	delete(s.client.sessions, s.hash)
-	s.client.mu.Unlock()
+	s.client.removeSession(s.hash)
 }
 
 // Done returns a channel that is closed when the Storage has all pieces.
@@ -226,6 +236,8 @@ func (s *Session) noteBlock(host string, now time.Time) {
 	s.activity.addBlock(host, now)
 }
 
+func (s *Session) lastBlockAt() time.Time { return time.Unix(0, s.lastBlock.Load()) }
+
 // lastProgress returns when the last block or piece arrived, or when the Session began.
 func (s *Session) lastProgress() time.Time {
 	return time.Unix(0, max(s.lastPiece.Load(), s.lastBlock.Load()))
@@ -243,7 +255,7 @@ func (s *Session) fail(err error) {
 // node neither has nor wants a piece.
 func (s *Session) wantLastPiece() {
 	for i := range slices.Backward(s.torrent.Pieces) {
-		if !s.verifier.store.Have(i) {
+		if !s.storage.Have(i) {
 			s.offers.keepWanted(i)
 			s.bt.DownloadPieces(i, i+1)
 			return

@@ -44,7 +44,7 @@ func (c *coordinator) fetchOwnShare(ctx context.Context, now time.Time, peers []
 	if len(c.mirror.open) > 0 || now.Before(c.pausedUntil) {
 		c.shares.busyAt = now
 	}
-	lastBlock := time.Unix(0, c.s.lastBlock.Load())
+	lastBlock := c.s.lastBlockAt()
 	if now.Sub(c.shares.busyAt) > takeOverAfter && now.Sub(lastBlock) > takeOverAfter {
 		c.dropSilentOwners(now, own, others)
 		others = c.sharers(peers)
@@ -54,7 +54,7 @@ func (c *coordinator) fetchOwnShare(ctx context.Context, now time.Time, peers []
 	free, _ := c.wantedLeases(now)
 	run := c.windowOf(&c.mirror, now).Run
 	var pieces []int
-	for i := 0; i < len(c.s.torrent.Pieces) && len(pieces) < free*run; i++ {
+	for i := 0; i < len(c.torrent.Pieces) && len(pieces) < free*run; i++ {
 		if c.offers.mayLease(i) && (!trustOffers || !c.offers.isOffered(i)) && c.ownerOf(i, all) == own {
 			pieces = append(pieces, i)
 		}
@@ -83,8 +83,8 @@ func (c *coordinator) sharers(peers []wire.Peer) (addrs []string) {
 // shares stay, so that they divide the rest among themselves.
 func (c *coordinator) dropSilentOwners(now time.Time, own string, others []string) {
 	all := append(others, own)
-	for i := range c.s.torrent.Pieces {
-		if !c.verifier.store.Have(i) {
+	for i := range c.torrent.Pieces {
+		if !c.storage.Have(i) {
 			c.shares.silent[c.ownerOf(i, all)] = true
 		}
 	}
@@ -96,5 +96,5 @@ func (c *coordinator) dropSilentOwners(now time.Time, own string, others []strin
 }
 
 func (c *coordinator) ownerOf(piece int, addrs []string) string {
-	return rendezvous.Owner(strconv.Itoa(piece)+"/"+c.s.torrent.Digest.Encoded(), addrs)
+	return rendezvous.Owner(strconv.Itoa(piece)+"/"+c.torrent.Digest.Encoded(), addrs)
 }

@@ -148,7 +148,7 @@ func TestWhenPreloadAsksTheMirror(t *testing.T) {
 		"many holders":             {holders: commonHolders, missing: pieces, depended: scarcePatience},
 		"many holders, much later": {holders: commonHolders, missing: pieces, depended: commonPatience, want: true},
 	} {
-		s := &Session{client: &Client{}, offers: newOffers(pieces), verifier: &verifier{length: length}}
+		s := &Session{client: &Client{}, offers: newOffers(pieces), verifier: &verifier{}, pieceLength: length}
 		for range tt.missing {
 			s.verifier.missing.Add(1)
 		}

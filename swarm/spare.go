@@ -44,7 +44,8 @@ func (s *Session) followSpare(ctx context.Context) error {
 		now, zoneHasRest := time.Now(), s.offers.zoneHasRest()
 		switch {
 		case zoneHasRest && s.cfg.Awaited != nil && s.cfg.Awaited():
-			if has := s.askMirror(ctx, &s.client.podTrial); !has {
+			has := s.askMirror(ctx, &s.client.podTrial)
+			if !has {
 				s.hurryNeighbours(ctx)
 			}
 			pause = askInterval
@@ -71,18 +72,22 @@ func (s *Session) followSpare(ctx context.Context) error {
 
 // preloadWantsMirror reports whether a preload that has depended on other nodes for some time should ask the mirror.
 func (s *Session) preloadWantsMirror(depended time.Duration, now time.Time) bool {
-	c := s.client
-	c.mu.Lock()
-	isUsing, isDue := c.preloadTrial.Needs(now)
-	c.mu.Unlock()
+	isUsing, isDue := s.client.preloadNeedsMirror(now)
 	if isUsing || !isDue {
 		return isUsing
 	}
-	if c.download != nil && float64(c.download.Limit()) < 2*float64(c.Rate()) {
-		return false // the node's own limit allows no gain
-	}
 	isLate := depended >= commonPatience || depended >= scarcePatience && s.offers.lacksScarcePiece()
-	return isLate && int64(s.Missing())*s.verifier.length >= minSpareBytes
+	return isLate && int64(s.Missing())*s.pieceLength >= minSpareBytes
+}
+
+// preloadNeedsMirror is ranges.Trial.Needs for preloads. No try is due if the node's own limit
+// allows no gain.
+func (c *Client) preloadNeedsMirror(now time.Time) (isUsing, isDue bool) {
+	isLimited := c.download != nil && float64(c.download.Limit()) < 2*float64(c.Rate())
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	isUsing, isDue = c.preloadTrial.Needs(now)
+	return isUsing, isDue && !isLimited
 }
 
 // askMirror sets s.spare, and reports whether the mirror has the blob.
@@ -115,7 +120,7 @@ func (s *Session) hurryNeighbours(ctx context.Context) {
 	var telling sync.WaitGroup
 	for addr, piece := range s.offers.neededFrom(hurriedNeighbours) {
 		telling.Go(func() {
-			if err := (otherNode{session: s, addr: addr}).tellWaiting(ctx, piece); err != nil {
+			if err := s.neighbour(addr, false).tellWaiting(ctx, piece); err != nil {
 				s.log.Debug("a neighbour does not hear that a Pod waits", "peer", addr, "error", err)
 			}
 		})

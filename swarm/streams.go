@@ -18,10 +18,9 @@ const minTunedSize = 512 << 20
 // countReceived records that n bytes have arrived. If the tuner has changed its mind, the Session follows at once: the
 // tuner measures the effect only 150 ms later.
 func (s *Session) countReceived(way ranges.Way, n int64, now time.Time) {
-	c := s.client
-	c.budget.Received(way, n, now)
-	c.tuner.CountBytes(n, now)
-	tuned := int64(c.tuner.PerBlob())
+	s.budget.Received(way, n, now)
+	s.tuner.CountBytes(n, now)
+	tuned := int64(s.tuner.PerBlob())
 	before := s.tuned.Swap(tuned)
 	if tuned != before {
 		s.log.Debug("the tuner proposes another number of connections", "connections", tuned)
@@ -38,12 +37,12 @@ func (s *Session) streams(now time.Time) int {
 	}
 	company := s.offers.company()
 	company.Downloading = max(company.Downloading, int(s.nearDownloading.Load())) // they may not be connected yet
-	return s.client.budget.Streams(int(s.tuned.Load()), company, now)
+	return s.budget.Streams(int(s.tuned.Load()), company, now)
 }
 
 // leaseWindow returns how the node fetches from a mirror or another zone at its current rate.
 func (s *Session) leaseWindow(way ranges.Way, now time.Time) ranges.Window {
-	return s.client.budget.Leases(way, s.verifier.length, now).Widen(s.streams(now))
+	return s.budget.Leases(way, s.pieceLength, now).Widen(s.streams(now))
 }
 
 // setNeighbours records the peers that the Leaser has named.

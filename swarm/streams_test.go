@@ -40,9 +40,9 @@ func TestOpenLeaseGetsMoreStreams(t *testing.T) {
 
 // A slow node must not take itself for alone while its connections to the others are still being made.
 func TestStreamsWaitForCompany(t *testing.T) {
-	s := &Session{client: &Client{}, offers: newOffers(1), torrent: Torrent{Size: minTunedSize}}
+	s := &Session{budget: &ranges.Budget{}, offers: newOffers(1), torrent: Torrent{Size: minTunedSize}}
 	now := time.Now()
-	s.client.budget.Received(ranges.Mirror, 5<<20, now) // 20 MiB/s
+	s.budget.Received(ranges.Mirror, 5<<20, now) // 20 MiB/s
 	if got := s.streams(now); got != 0 {
 		t.Errorf("%d streams before the layer's first byte", got)
 	}

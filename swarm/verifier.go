@@ -277,7 +277,8 @@ func (p libraryPiece) WriteAt(b []byte, off int64) (int, error) { return p.verif
 // the library expects, else zeros. It also marks the piece. MarkComplete would be too late for this: a late block could
 // change the piece between the verification and the mark.
 func (p libraryPiece) SelfHash() (sum metainfo.Hash, err error) {
-	switch err := p.verifier.finishPiece(p.i); {
+	err = p.verifier.finishPiece(p.i)
+	switch {
 	case errors.Is(err, errWrongPiece):
 		lock := p.verifier.lockPiece(p.i)
 		defer lock.Unlock()

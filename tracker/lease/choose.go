@@ -121,7 +121,7 @@ func (z *zone) choosePiece(n *node, want Want, now time.Time) (p int, k kind, wa
 		return p, first, wait
 	}
 	if want.Mirror <= 0 {
-		return 0, 0, z.table.cfg.Interval // n asks again when one of its fetches ends
+		return 0, 0, z.cfg.Interval // n asks again when one of its fetches ends
 	}
 	if p := z.findAtSilent(n); p >= 0 {
 		return p, rescue, 0
@@ -184,7 +184,7 @@ func (z *zone) chooseFree(n *node, p int, want Want, now time.Time) (int, time.D
 
 // recordLease counts a new lease.
 func (z *zone) recordLease(n *node, p int, k kind, holder *node, now time.Time) {
-	counts := &z.table.counts
+	counts := z.counts
 	switch {
 	case k == rescue:
 		counts.Rescues++
@@ -205,5 +205,5 @@ func (z *zone) recordLease(n *node, p int, k kind, holder *node, now time.Time) 
 // in large swarms, but at the latest after one interval.
 func (z *zone) retryTime() time.Duration {
 	wait := max(minRetry, z.times.get()/2) + time.Duration(len(z.table.nodes))*perNode
-	return min(wait, z.table.cfg.Interval)
+	return min(wait, z.cfg.Interval)
 }

@@ -102,7 +102,7 @@ func (z *zone) justFetched(p int) bool {
 // case, this zone will soon have new pieces to lease, and n does not repeat the leases of its own zone yet. A large
 // swarm does not wait for that: two zones that have each lost a node would wait for each other.
 func (z *zone) findSlow(n *node, fetchedElsewhere bool, now time.Time) (p int, wait time.Duration) {
-	wait = z.table.cfg.Interval
+	wait = z.cfg.Interval
 	if fetchedElsewhere {
 		wait = z.retryTime()
 	}
@@ -121,7 +121,7 @@ func (z *zone) findSlow(n *node, fetchedElsewhere bool, now time.Time) (p int, w
 
 // findSlowIn is findSlow for the leases of zone o.
 func (z *zone) findSlowIn(o *zone, n *node, now time.Time) (p int, wait time.Duration) {
-	wait = z.table.cfg.Interval
+	wait = z.cfg.Interval
 	least := minRepeatAge
 	if len(z.table.nodes) >= largeSwarm {
 		least /= 4

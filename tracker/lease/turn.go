@@ -11,11 +11,11 @@ func (z *zone) waitForTurn(n *node, p int, now time.Time) time.Duration {
 	if imports {
 		open = z.importLeases
 	}
-	if open < z.table.cfg.BusyLeases && !z.isSlow(n) {
+	if open < z.cfg.BusyLeases && !z.isSlow(n) {
 		return 0
 	}
 	if n.openLeases(imports) > 0 {
-		return z.table.cfg.Interval // n asks again when its fetch ends
+		return z.cfg.Interval // n asks again when its fetch ends
 	}
 	return z.waitForSpread(n, now)
 }
@@ -79,7 +79,7 @@ func (t *Table) countLaggards() {
 // limit of 6, a node that needs three times the usual time may have 2. The limit is 0 if another piece would come too
 // late.
 func (z *zone) maxUnspread(n *node, now time.Time) int {
-	limit := z.table.cfg.maxUnspread(n.fetchTime)
+	limit := z.cfg.maxUnspread(n.fetchTime)
 	switch {
 	case !z.isSlow(n):
 		return limit

@@ -4,11 +4,15 @@ import (
 	"container/list"
 	"slices"
 	"time"
+
+	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 // zone is the part of a Table whose nodes exchange pieces by themselves.
 type zone struct {
 	table    *Table
+	cfg      *Config           // of the table
+	counts   *wire.SwarmCounts // of the table
 	name     string
 	nodes    int
 	complete int     // nodes that have all pieces
@@ -37,6 +41,8 @@ type zone struct {
 func newZone(t *Table, name string) *zone {
 	z := &zone{
 		table:   t,
+		cfg:     &t.cfg,
+		counts:  &t.counts,
 		name:    name,
 		holders: make([]int32, t.pieces),
 		leases:  make([]int32, t.pieces),
@@ -166,17 +172,17 @@ func (z *zone) updateLeases(n *node, reported []int, now time.Time) {
 			n.open[p].reported = now
 		case len(n.open) < n.maxOpen():
 			z.openLease(n, p, 0, adopted, nil, now)
-			z.table.counts.Adopted++
+			z.counts.Adopted++
 		}
 	}
 	var dropped []*lease
 	for _, l := range n.open {
-		if now.Sub(l.reported) > z.table.cfg.crossingTime() {
+		if now.Sub(l.reported) > z.cfg.crossingTime() {
 			dropped = append(dropped, l)
 		}
 	}
 	for _, l := range dropped {
-		z.table.counts.Dropped++
+		z.counts.Dropped++
 		z.dropLease(l)
 	}
 }
@@ -198,7 +204,7 @@ func (z *zone) lapseOvertaken(now time.Time) {
 		if !l.lapsed && l.holder == nil && z.frontier.overtakes(l.piece, l.number) {
 			l.lapsed = true
 			z.countLease(l, -1)
-			z.table.counts.Lapsed++
+			z.counts.Lapsed++
 		}
 	}
 }

@@ -105,8 +105,8 @@ func TestImportsWhileTheMirrorStalls(t *testing.T) {
 	for _, n := range alive[1:] {
 		n.take(Want{Mirror: 2, Imports: 2})
 	}
-	if z := s.table.zones[1]; z.mirrorLeases < z.table.cfg.BusyLeases {
-		t.Fatalf("zone b has %d open leases, the test needs %d", z.mirrorLeases, z.table.cfg.BusyLeases)
+	if z := s.table.zones[1]; z.mirrorLeases < z.cfg.BusyLeases {
+		t.Fatalf("zone b has %d open leases, the test needs %d", z.mirrorLeases, z.cfg.BusyLeases)
 	}
 	s.pass(400*time.Millisecond, alive...)
 	a[0].has(0, 1, 39)               // a0 now also has the last piece
