@@ -113,7 +113,7 @@ func (i *Image) readMetadata(ctx context.Context, target content.Fetcher) error 
 	config, err := fetchConfig(ctx, target, manifest.Config)
 	_, noTable := tableDescriptor(manifest.Annotations)
 	if noTable != nil && registry.MirrorLacks(err) {
-		// The config would only tell why. Mirrors of release 4ace467 never stored it.
+		// The config would only tell why. Mirrors of release 0.0.1 never stored it.
 		return &OrdinaryError{Reason: noTable}
 	}
 	if err != nil {

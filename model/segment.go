@@ -59,7 +59,7 @@ type SegmentList struct {
 // wireSegments is the JSON form of SegmentList. Hash layers are in base64.
 type wireSegments struct {
 	Size int64 `json:"size"`
-	// Length is the sender's SegmentLength. Releases 4ace467 and c1191a0 do not send it.
+	// Length is the sender's SegmentLength. Releases 0.0.1 and 0.1.0 do not send it.
 	Length   int64         `json:"length,omitempty"`
 	From     int           `json:"from"`
 	Segments []wireSegment `json:"segments"`

@@ -12,7 +12,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
-// TestFirstReleaseCommands: the commands of release 4ace467 work, and print their new names.
+// TestFirstReleaseCommands: the commands of release 0.0.1 work, and print their new names.
 func TestFirstReleaseCommands(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -56,7 +56,7 @@ func TestPrevious(t *testing.T) {
 	}
 }
 
-// TestFirstReleaseSettings: a region runs with the settings of release 4ace467, as flags, in a file,
+// TestFirstReleaseSettings: a region runs with the settings of release 0.0.1, as flags, in a file,
 // and as variables. It serves the metrics of that release.
 func TestFirstReleaseSettings(t *testing.T) {
 	t.Parallel()

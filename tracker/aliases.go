@@ -6,7 +6,7 @@ import (
 	"github.com/shoal-project/shoal/internal/metricalias"
 )
 
-// aliases returns the metrics under their names in release 4ace467.
+// aliases returns the metrics under their names in release 0.0.1.
 func (m *metrics) aliases() []prometheus.Collector {
 	return []prometheus.Collector{
 		metricalias.Of(m.peers, "shoal_tracker_members", "Deprecated: use shoal_tracker_peers."),

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// This file has the names of release 4ace467. The fields with such names stand beside today's.
+// This file has the names of release 0.0.1. The fields with such names stand beside today's.
 
 // RegistrySource is an earlier name of ImageSource.
 //

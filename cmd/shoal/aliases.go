@@ -17,7 +17,7 @@ import (
 	"github.com/shoal-project/shoal/peer/memory"
 )
 
-// This file has the commands, flags and JSON keys of release 4ace467 that have other names today.
+// This file has the commands, flags and JSON keys of release 0.0.1 that have other names today.
 
 func warmCommand() *cobra.Command {
 	cmd := memoryLoadCommand()

@@ -6,7 +6,7 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 )
 
-// removeFirstLogin deletes the Secret that release 4ace467 wrote for a ModelReplica. It contains the
+// removeFirstLogin deletes the Secret that release 0.0.1 wrote for a ModelReplica. It contains the
 // credentials for pushing, which must stay in the hub. No owner deletes it, so it has to go before the
 // ModelReplica forgets its name.
 func (w *writer) removeFirstLogin(ctx context.Context, r *shoalv1alpha1.ModelReplica) error {

@@ -15,7 +15,7 @@ func deprecatedFields(o *unstructured.Unstructured) []string {
 	return d.Spec.ResolveAliases()
 }
 
-// MarshalJSON implements json.Marshaler. It adds the key that the problems had in release 4ace467.
+// MarshalJSON implements json.Marshaler. It adds the key that the problems had in release 0.0.1.
 func (e estimate) MarshalJSON() ([]byte, error) {
 	type current estimate // without this method
 	return json.Marshal(struct {

@@ -23,7 +23,7 @@ func (h *reconciler) listDistributions(ctx context.Context, which ...client.List
 	return list.Items, nil
 }
 
-// withoutAliases returns a copy of p for a ModelReplica. A member of release c1191a0 refuses the
+// withoutAliases returns a copy of p for a ModelReplica. A member of release 0.1.0 refuses the
 // earlier name of nodeCount. p may be nil.
 func withoutAliases(p *v1alpha1.PreloadConfig) *v1alpha1.PreloadConfig {
 	if p = p.DeepCopy(); p.ResolveAliases() {
@@ -32,7 +32,7 @@ func withoutAliases(p *v1alpha1.PreloadConfig) *v1alpha1.PreloadConfig {
 	return p
 }
 
-// setWarm repeats the preloaded nodes under their name in release 4ace467.
+// setWarm repeats the preloaded nodes under their name in release 0.0.1.
 func setWarm(s *v1alpha1.Summary) {
 	s.Warm = s.Preloaded //nolint:staticcheck // for programs that read the earlier name
 }

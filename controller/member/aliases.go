@@ -8,7 +8,7 @@ import (
 	"github.com/shoal-project/shoal/controller/conditions"
 )
 
-// setWarm derives status.warm of release 4ace467 from status.nodes.
+// setWarm derives status.warm of release 0.0.1 from status.nodes.
 func setWarm(r *shoalv1alpha1.ModelReplica) {
 	warm := ""
 	if n, p := r.Status.Nodes, r.Spec.PreloadConfig; n.Wanted > 0 && p != nil {

@@ -64,7 +64,7 @@ func (v volumes) filter(matches func(client.Object) bool) (found []client.Object
 }
 
 // namesOtherImage reports whether a mountable PV names other files than r. While the tracker does not answer, a new Pod
-// would get these. Release 4ace467 wrote the attribute "digest".
+// would get these. Release 0.0.1 wrote the attribute "digest".
 func namesOtherImage(pv *corev1.PersistentVolume, r *shoalv1alpha1.ModelReplica) bool {
 	_, has, _ := strings.Cut(pv.Spec.CSI.VolumeAttributes["image"], "@")
 	has = cmp.Or(has, pv.Spec.CSI.VolumeAttributes["digest"])

@@ -168,7 +168,7 @@ func isKnownKind(kind v1alpha1.VolumeKind) bool {
 	return kind == v1alpha1.VolumeCSI || kind == v1alpha1.VolumeImage || kind == v1alpha1.VolumeFluid
 }
 
-// isMountable reports whether the CSI driver can mount a PV. Release 4ace467 called the attribute "replica".
+// isMountable reports whether the CSI driver can mount a PV. Release 0.0.1 called the attribute "replica".
 func isMountable(r *shoalv1alpha1.ModelReplica, pv *corev1.PersistentVolume) bool {
 	return pv.Spec.CSI != nil && cmp.Or(pv.Spec.CSI.VolumeAttributes["model"], pv.Spec.CSI.VolumeAttributes["replica"]) == r.Name
 }

@@ -116,7 +116,7 @@ func TestRestore(t *testing.T) {
 	}
 }
 
-// TestCacheOfRelease: saved caches outlast an upgrade. Pack of release d6e26513 wrote this one, and stated its size.
+// TestCacheOfRelease: saved caches outlast an upgrade. Pack of release 0.3.0 wrote this one, and stated its size.
 func TestCacheOfRelease(t *testing.T) {
 	archive, err := os.ReadFile("testdata/d6e26513.tar.zst")
 	must(t, err)

@@ -25,7 +25,7 @@ type stateFolder struct {
 	failed atomic.Bool // something could not be saved
 }
 
-// stateVersion is the version of the JSON files in a stateFolder. Those of 4ace467 and c1191a0 have
+// stateVersion is the version of the JSON files in a stateFolder. Those of 0.0.1 and 0.1.0 have
 // none, and are otherwise the same.
 const stateVersion = 1
 

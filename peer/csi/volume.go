@@ -62,7 +62,7 @@ func (v Volume) displayName() string {
 // Attributes of volumes. The kubelet sets those that begin with csi.storage.k8s.io, whatever a user writes there.
 const (
 	attributeModel     = "model"
-	attributeReplica   = "replica" // the model, in the volumes of release 4ace467
+	attributeReplica   = "replica" // the model, in the volumes of release 0.0.1
 	attributeImage     = "image"
 	attributeEphemeral = "csi.storage.k8s.io/ephemeral"
 	attributePod       = "csi.storage.k8s.io/pod.name"

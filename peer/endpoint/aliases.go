@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 )
 
-// sourceLabel returns the label "source" of shoal_endpoint_sent_bytes_total, by which release 4ace467
+// sourceLabel returns the label "source" of shoal_endpoint_sent_bytes_total, by which release 0.0.1
 // said what the label "from" says today.
 func sourceLabel(from string) string {
 	if from == "disk" {

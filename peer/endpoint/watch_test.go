@@ -265,7 +265,7 @@ func TestWatch(t *testing.T) {
 	})
 }
 
-// TestWatchAfterEarlierRelease: the files that releases 4ace467 and c1191a0 wrote are replaced or removed.
+// TestWatchAfterEarlierRelease: the files that releases 0.0.1 and 0.1.0 wrote are replaced or removed.
 func TestWatchAfterEarlierRelease(t *testing.T) {
 	const keys = certsDir + "/.shoal/tls-1234"
 	const host = "[host.\"https://127.0.0.1:7073\"]\n  capabilities = [\"pull\", \"resolve\"]\n  ca = \"" + keys + "/ca.crt\"\n" +

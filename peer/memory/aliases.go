@@ -2,7 +2,7 @@ package memory
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// The metrics under their names in release 4ace467.
+// The metrics under their names in release 0.0.1.
 var (
 	inMemoryAlias = prometheus.NewDesc("shoal_pagecache_resident_bytes",
 		"Deprecated: use shoal_peer_model_in_memory_bytes.", []string{"model"}, nil)

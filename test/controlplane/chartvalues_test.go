@@ -52,7 +52,7 @@ func valuesFile(t *testing.T, values string) string {
 }
 
 // chartWithOldValues returns the chart as helm upgrade --reuse-values renders it: only with the defaults that
-// release c1191a0 had.
+// release 0.1.0 had.
 func chartWithOldValues(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()

@@ -13,7 +13,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/s3test"
 )
 
-// firstRelease has files of release 4ace467, unchanged: its CRDs, and the accounts of its hub.
+// firstRelease has files of release 0.0.1, unchanged: its CRDs, and the accounts of its hub.
 const firstRelease = "testdata/4ace467"
 
 // adopt are the flags with which docs/upgrade.md lets Helm take over what kubectl has created.
@@ -50,7 +50,7 @@ func (s *server) applyText(t *testing.T, objects string) {
 	s.kubectl(t, "apply", "--validate=strict", "-f", file)
 }
 
-// TestObjectsOfFirstRelease: objects that were stored under the CRDs of release 4ace467 mean the same
+// TestObjectsOfFirstRelease: objects that were stored under the CRDs of release 0.0.1 mean the same
 // after Helm has adopted and upgraded these CRDs.
 func TestObjectsOfFirstRelease(t *testing.T) {
 	s := newBareSurroundings(t)
@@ -150,7 +150,7 @@ func (s *surroundings) startNodes(nodes ...string) []string {
 	return []string{"--tracker", tracker, "--certs", issue("controller")}
 }
 
-// TestChartAdoptsOnlyItsOwn: a CRD that differs from that of release 4ace467 is another product's.
+// TestChartAdoptsOnlyItsOwn: a CRD that differs from that of release 0.0.1 is another product's.
 func TestChartAdoptsOnlyItsOwn(t *testing.T) {
 	t.Parallel()
 	s := newBareServer(t)

@@ -54,7 +54,7 @@ func TestVersionKeepsItsBytes(t *testing.T) {
 // TestLostImageOfOldRules: an image without recorded rules is packed again as it was, with files that
 // today's rules leave out or refuse.
 func TestLostImageOfOldRules(t *testing.T) {
-	const released = "sha256:c3953853fe19a73d4ad492512e6f884bb16c797b4ec3a93ee8704e80fc65b35b" // what release c1191a0 packs from these files
+	const released = "sha256:c3953853fe19a73d4ad492512e6f884bb16c797b4ec3a93ee8704e80fc65b35b" // what release 0.1.0 packs from these files
 	files := map[string][]byte{".git/config": []byte("x"), "config.json": []byte("{}"), "model-00001-of-000002.bin": []byte("half")}
 	s := newSurroundings(t)
 	s.put(folder, files)

@@ -188,7 +188,7 @@ func (b movedBranch) testDeleted() {
 	b.kubectl("scale", "statefulset/server", "--replicas=1")
 	b.has("server-0", third)
 
-	// Release d6e26513 has left tags of which no object and no ConfigMap knows.
+	// Release 0.3.0 has left tags of which no object and no ConfigMap knows.
 	fourth := b.commit("fourth", commitSize)
 	b.scaleController("0")
 	b.kubectl("patch", "mdist", name, "--type=merge", `--patch={"metadata":{"finalizers":null}}`)

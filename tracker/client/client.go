@@ -89,7 +89,7 @@ func IsNoModel(err error) bool {
 	if !ok || e.Status != http.StatusNotFound {
 		return false
 	}
-	// The tracker of release c1191a0 gives no reason, and always this sentence.
+	// The tracker of release 0.1.0 gives no reason, and always this sentence.
 	return e.Reason == wire.ReasonNoModel || e.Reason == "" && strings.HasPrefix(e.Message, `this cluster has no model "`)
 }
 

@@ -5,7 +5,7 @@ import "encoding/json"
 // currentProgress is a ModelProgress without its methods.
 type currentProgress ModelProgress
 
-// progressWithAliases adds the keys of release 4ace467.
+// progressWithAliases adds the keys of release 0.0.1.
 type progressWithAliases struct {
 	currentProgress
 	OriginBytes   *int64 `json:"originBytes"`   // now registryBytes

@@ -1,5 +1,5 @@
 {{/*
-Whether a CustomResourceDefinition is one of release 4ace467: "true" or "". Those have no label, so they are recognized by
+Whether a CustomResourceDefinition is one of release 0.0.1: "true" or "". Those have no label, so they are recognized by
 the sha256 of their whole schema. Another product's definition of the same name has another one.
 */}}
 {{- define "shoal.isFirstCRD" -}}
@@ -13,7 +13,7 @@ the sha256 of their whole schema. Another product's definition of the same name 
 
 {{/*
 Whether the cluster has Cluster API: "true" or "". Its MachineDeployments have the short name md, which was also that of
-ModelDistributions in release 4ace467. "kubectl delete md" must not change its meaning there.
+ModelDistributions in release 0.0.1. "kubectl delete md" must not change its meaning there.
 */}}
 {{- define "shoal.hasClusterAPI" -}}
 {{- if or (.Capabilities.APIVersions.Has "cluster.x-k8s.io/v1beta1") (.Capabilities.APIVersions.Has "cluster.x-k8s.io/v1beta2") }}true{{ end }}

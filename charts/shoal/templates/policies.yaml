@@ -7,7 +7,7 @@ Restrictions that RBAC cannot express. docs/security.md says what takes their pl
 # Shoal's accounts write Secrets for pulling images, and the controller also its certificate authority and the tokens of
 # shoal cluster add. Other Secrets of this namespace have credentials of other clusters. Whoever can patch a Secret can also
 # read it, because the answer to a patch is the whole object; whoever can create any Secret can have a token of every account
-# here. They may also delete the Secrets NAMESPACE.NAME.pull, which the hub of release 4ace467 has written.
+# here. They may also delete the Secrets NAMESPACE.NAME.pull, which the hub of release 0.0.1 has written.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

@@ -2,7 +2,7 @@
 
 package demo
 
-// resultWithAliases adds the keys of release 4ace467.
+// resultWithAliases adds the keys of release 0.0.1.
 type resultWithAliases struct {
 	result
 	OriginCopies float64           `json:"origin_copies"` // now registry_copies

@@ -2,7 +2,7 @@ package images
 
 import "github.com/spf13/cobra"
 
-// registerPrevious adds the flag with which release 4ace467 named the versions whose layers to reuse.
+// registerPrevious adds the flag with which release 0.0.1 named the versions whose layers to reuse.
 func registerPrevious(push *cobra.Command, tags *[]string) {
 	push.Flags().StringSliceVar(tags, "previous", nil, "")
 	// MarkDeprecated fails only for a flag that does not exist.

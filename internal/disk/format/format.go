@@ -44,7 +44,7 @@ func versionOf(object []byte) int {
 const File = "format"
 
 // Marker is a file that states the version of everything in its folder. A folder without it is
-// from release 4ace467 or c1191a0.
+// from release 0.0.1 or 0.1.0.
 type Marker struct {
 	// Name is the name of the file.
 	Name string

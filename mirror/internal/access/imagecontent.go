@@ -127,7 +127,7 @@ func (c *Checker) addContent(ctx context.Context, repo registries.Repository, ma
 	return nil
 }
 
-// addMetadata adds a file table and the hash layers that it names. Images of release 4ace467 list
+// addMetadata adds a file table and the hash layers that it names. Images of release 0.0.1 list
 // neither in a manifest. If the table is lost or wrong, nodes read the image as an ordinary one.
 func (c *Checker) addMetadata(ctx context.Context, repo registries.Repository, table digest.Digest, content map[digest.Digest]bool) error {
 	content[table] = true

@@ -11,7 +11,7 @@ import (
 	"github.com/shoal-project/shoal/mirror/internal/writebehind"
 )
 
-// TestFirstLayoutGrantsNoMore: a note of release 4ace467 counts for the mirror's own account and its
+// TestFirstLayoutGrantsNoMore: a note of release 0.0.1 counts for the mirror's own account and its
 // own repository, until the registry withdraws the permission. make compat opens a real folder.
 func TestFirstLayoutGrantsNoMore(t *testing.T) {
 	own := registries.Repository{Upstream: "reg.example.com", Name: "m"}

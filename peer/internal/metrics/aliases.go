@@ -2,7 +2,7 @@ package metrics
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// originAlias returns the bytes from mirrors and registries under their name in release 4ace467.
+// originAlias returns the bytes from mirrors and registries under their name in release 0.0.1.
 func (c *Collector) originAlias() prometheus.Collector {
 	return prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "shoal_peer_origin_bytes_total",
