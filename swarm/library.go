@@ -15,6 +15,7 @@ import (
 	"github.com/anacrolix/torrent/storage"
 	"golang.org/x/time/rate"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/ranges"
 )
 
@@ -124,7 +125,7 @@ func (c *Client) onBlock(e torrent.ReceivedUsefulDataEvent) {
 		s.countReceived(ranges.Neighbours, int64(len(e.Message.Piece)), now)
 		c.tuner.CountRunning(-1, now)
 		if c.budget.IsFast(now) {
-			s.offers.planSoon()
+			concurrent.Wake(s.offers.changed)
 		}
 	}
 }

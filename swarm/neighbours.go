@@ -11,12 +11,12 @@ import (
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
-// planInterval is how often the plan is made without an event, because rates change and requests get overdue. A fast
-// node makes it every fastPlanInterval, and a crowded one every crowdPlanInterval. While only the library fetches,
-// idlePlanInterval is enough: each timer wakes a thread, and on a slow link that is a noticeable part of the node's work.
+// planInterval is how often the plan is made without an event, because rates change and requests
+// get overdue. A crowded node makes it every crowdPlanInterval. While only the library fetches,
+// idlePlanInterval is enough: each timer wakes a thread, and on a slow link that is a noticeable
+// part of the node's work.
 const (
 	planInterval      = 50 * time.Millisecond
-	fastPlanInterval  = 10 * time.Millisecond
 	crowdPlanInterval = 100 * time.Millisecond
 	idlePlanInterval  = time.Second
 )
@@ -55,11 +55,9 @@ func (s *Session) fetchOffered(ctx context.Context) error {
 		w := s.currentWays(spare, now)
 		p := s.offers.nextPlan(w, now)
 		switch {
-		case w.fast:
-			tick.Reset(fastPlanInterval)
 		case w.crowded && spare == nil:
 			tick.Reset(crowdPlanInterval)
-		case p.hasRanges || spare != nil:
+		case w.fast || p.hasRanges || spare != nil:
 			tick.Reset(planInterval)
 		default:
 			tick.Reset(idlePlanInterval)

@@ -3,7 +3,6 @@ package swarm
 import (
 	"iter"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/bits-and-blooms/bitset"
@@ -20,9 +19,6 @@ type offers struct {
 	holders []int // for each piece, how many connected peers have it
 	byPeer  map[any]*offer
 	changed chan struct{} // receives a signal when the node may have something new to request
-	// polled means that a single piece causes no signal, because the next plan is only milliseconds away. Waking a
-	// thread is the most expensive thing that happens under the library's lock.
-	polled atomic.Bool
 
 	missing, offered, leased *bitset.BitSet
 	zoneComplete             bool // the tracker has named a peer that has all pieces
@@ -116,13 +112,6 @@ func (o *offers) add(peer any, i int) {
 	matters := o.missing.Test(uint(i)) && !o.inLibrary.Test(uint(i)) && o.holders[i] <= commonHolders
 	o.mu.Unlock()
 	if matters {
-		o.planSoon()
-	}
-}
-
-// planSoon causes a plan, unless the next one is only milliseconds away.
-func (o *offers) planSoon() {
-	if !o.polled.Load() {
 		concurrent.Wake(o.changed)
 	}
 }

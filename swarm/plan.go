@@ -73,7 +73,6 @@ type plan struct {
 func (o *offers) nextPlan(w ways, now time.Time) (p plan) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.polled.Store(w.fast)
 	holders, byRanges := o.rangeHolders(w)
 	if !w.prefersRanges() {
 		byRanges.ClearAll()

@@ -12,7 +12,7 @@ import (
 const (
 	// rareChoices is among how many pieces the rarest one is chosen.
 	rareChoices = 32
-	// announceDelay is how long a piece of a fast node waits for its announcement and the next plan, on average.
+	// announceDelay is how long a piece of a fast node waits for its announcement, on average.
 	announceDelay = 18 * time.Millisecond
 )
 
