@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"strconv"
 	"testing"
 	"time"
 )
@@ -104,6 +105,22 @@ func TestSlowLeasesAreRepeatedAtTheEnd(t *testing.T) {
 	a.has(2)
 	if st := s.table.Counts(); st.Held != 8 {
 		t.Fatalf("stats %+v, want all held", st)
+	}
+}
+
+func TestLargeSwarmRepeatsSooner(t *testing.T) {
+	for nodes, want := range map[int][]int{largeSwarm - 1: nil, largeSwarm: {0}} {
+		s := newScene(t, 2)
+		for i := range nodes {
+			s.node(strconv.Itoa(i))
+		}
+		lost, a := s.nodes[0], s.nodes[1]
+		lost.wants(1, 0)
+		a.wants(1, 1)
+		s.pass(100*time.Millisecond, a)
+		a.has(1)
+		s.pass(minRepeatAge/2, a)
+		a.wants(1, want...)
 	}
 }
 
