@@ -36,6 +36,7 @@ bench-all: bench bin/sim #: renew all raw results of that page
 	$(MAKE) --no-print-directory bench-fast SIZE=512MiB ARGS="--only disk,dirty --out $(RESULTS)/fast.jsonl"
 	$(MAKE) --no-print-directory bench-cluster BENCH='StartTimes|BusyNode' | grep '^Benchmark.*ns/op' >$(RESULTS)/cluster.txt
 	$(MAKE) --no-print-directory bench-dashboard | grep '^Benchmark.*ns/op' >$(RESULTS)/dashboard.txt
+	$(MAKE) --no-print-directory bench-scale | grep '^\[' >$(RESULTS)/scale.json
 	$(MAKE) --no-print-directory bench-sim-page bench-page
 
 .PHONY: bench-sim-page

@@ -32,7 +32,8 @@ func render(root string) (map[string][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	page, err := template.New("page").Option("missingkey=error").Parse(pageTemplate)
+	funcs := template.FuncMap{"kilobytes": kilobytes}
+	page, err := template.New("page").Funcs(funcs).Option("missingkey=error").Parse(pageTemplate)
 	if err != nil {
 		return nil, err
 	}

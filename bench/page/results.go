@@ -18,6 +18,7 @@ type measured struct {
 	fast      []results.Line
 	Fanout    []fanoutRun
 	sims      []simulation
+	Scale     []scaleRun
 	Cluster   map[string]float64 // metrics of make bench-cluster, by unit
 	Dashboard map[string]float64 // the same for make bench-dashboard
 }
@@ -45,12 +46,13 @@ type simulation struct {
 }
 
 func readResults(dir string) (m measured, err error) {
-	var errs [5]error
+	var errs [6]error
 	m.fast, errs[0] = results.Read[results.Line](filepath.Join(dir, "fast.jsonl"))
 	m.Fanout, errs[1] = results.Read[fanoutRun](filepath.Join(dir, "fanout.jsonl"))
 	m.sims, errs[2] = results.Read[simulation](filepath.Join(dir, "sim.jsonl"))
 	m.Cluster, errs[3] = readMetrics(filepath.Join(dir, "cluster.txt"))
 	m.Dashboard, errs[4] = readMetrics(filepath.Join(dir, "dashboard.txt"))
+	m.Scale, errs[5] = readScale(filepath.Join(dir, "scale.json"))
 	return m, errors.Join(errs[:]...)
 }
 
