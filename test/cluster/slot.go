@@ -54,6 +54,9 @@ func (s Slot) group() string {
 // lockFile is locked while a process uses the slot. Leave writes the folder of the world into it.
 func (s Slot) lockFile() string { return "/run/lock/" + s.group() }
 
+// ErrBusy means that another world has the slot, in this process or in another one.
+var ErrBusy = errors.New("a test or a command is at work with a cluster on this machine: wait for its end")
+
 // acquire locks the slot until release is called, or until this process ends.
 func (s Slot) acquire() (release func(), err error) {
 	if err := os.MkdirAll(filepath.Dir(s.lockFile()), 0o755); err != nil {
@@ -65,7 +68,7 @@ func (s Slot) acquire() (release func(), err error) {
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		f.Close()
-		return nil, errors.New("a test or a command is at work with a cluster on this machine: wait for its end")
+		return nil, ErrBusy
 	}
 	return func() {
 		// Closing is not enough: a child that is being started has the file open for a moment.

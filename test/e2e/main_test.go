@@ -73,8 +73,8 @@ func newWorld(t testing.TB) *cluster.World {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, err := cluster.New(within(t), cluster.Config{
-		Tools: tools, Dir: filepath.Join(dir, "world"), Slot: turns.takeSlot(t), Log: t.Logf,
+	w, err := startInFreeSlot(within(t), cluster.Config{
+		Tools: tools, Dir: filepath.Join(dir, "world"), Log: t.Logf,
 	})
 	if err != nil {
 		t.Fatal(err)

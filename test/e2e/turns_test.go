@@ -1,6 +1,9 @@
 package e2e
 
 import (
+	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"testing"
@@ -24,7 +27,6 @@ type queue struct {
 	mu      sync.Mutex
 	free    int
 	waiting []chan struct{}
-	taken   [cluster.Slots]bool
 }
 
 // await returns when it is the test's turn. It needs no deadline, because the tests before it have theirs.
@@ -57,20 +59,15 @@ func (q *queue) admit(more int) {
 	}
 }
 
-// takeSlot returns a slot for a world. It is free again when the test has ended.
-func (q *queue) takeSlot(t testing.TB) cluster.Slot {
-	t.Helper()
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	slot := slices.Index(q.taken[:], false)
-	if slot < 0 {
-		t.Fatal("no slot is free for a world: call overlap instead of t.Parallel")
+// startInFreeSlot starts a world in the first slot that no other world has. The slots' locks decide,
+// so the tests of several checkouts can run at the same time.
+func startInFreeSlot(ctx context.Context, cfg cluster.Config) (*cluster.World, error) {
+	for slot := range cluster.Slot(cluster.Slots) {
+		cfg.Slot = slot
+		w, err := cluster.New(ctx, cfg)
+		if !errors.Is(err, cluster.ErrBusy) {
+			return w, err
+		}
 	}
-	q.taken[slot] = true
-	t.Cleanup(func() {
-		q.mu.Lock()
-		defer q.mu.Unlock()
-		q.taken[slot] = false
-	})
-	return cluster.Slot(slot)
+	return nil, fmt.Errorf("all %d slots are in use: %w", cluster.Slots, cluster.ErrBusy)
 }
