@@ -174,8 +174,9 @@ func (s *suite) medianOfRuns(ctx context.Context, c scenario) (result, error) {
 		suites = append(suites, &earlier)
 	}
 	runs := make([][]result, len(suites))
-	for range s.flags.runs {
-		for i, of := range suites {
+	for run := range s.flags.runs {
+		for _, i := range results.Order(run, len(suites)) {
+			of := suites[i]
 			r, err := of.runOnce(ctx, c)
 			if err != nil {
 				return r, err

@@ -180,20 +180,23 @@ func (s *suite) compare(ctx context.Context, c comparison) (lines []results.Line
 		regions = append(regions, r)
 	}
 	runs := make([]map[string][]float64, len(regions))
+	for i := range runs {
+		runs[i] = map[string][]float64{}
+	}
 	for run := range s.flags.runs + 1 {
 		s.isWarmUp = run == 0
-		for i, r := range regions {
-			if run == 0 {
-				if runs[i] = map[string][]float64{}; i > 0 {
-					continue
-				}
-			}
+		order := results.Order(run, len(regions))
+		if s.isWarmUp {
+			order = order[:1]
+		}
+		for _, i := range order {
+			r := regions[i]
 			got, err := c.measure(r, ctx)
 			if err = errors.Join(err, r.reset(ctx)); err != nil {
 				return nil, err
 			}
 			fmt.Fprintf(os.Stderr, "%s, run %d, %s: %v\n", c.name, run, r.name, got)
-			if run == 0 {
+			if s.isWarmUp {
 				continue
 			}
 			for name, value := range got {

@@ -36,6 +36,16 @@ func (l Line) Median() float64 {
 	return (all[(len(all)-1)/2] + all[len(all)/2]) / 2
 }
 
+// Order returns in which order a run measures its programs. Each run begins with another one, so
+// that a machine that is getting slower or faster favours none of them.
+func Order(run, programs int) []int {
+	order := make([]int, programs)
+	for i := range order {
+		order[i] = (run + i) % programs
+	}
+	return order
+}
+
 // Read returns the JSON objects of a file. A missing file has none.
 func Read[T any](file string) (all []T, err error) {
 	raw, err := os.ReadFile(file)
