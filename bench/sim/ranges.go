@@ -12,8 +12,9 @@ import (
 const (
 	// rareChoices is among how many pieces the rarest one is chosen.
 	rareChoices = 32
-	// announceDelay is how long a piece of a fast node waits for its announcement, on average.
-	announceDelay = 18 * time.Millisecond
+	// announceDelay is how long a piece of a fast node waits for its announcement, on average:
+	// half of the interval in package swarm.
+	announceDelay = 13 * time.Millisecond
 )
 
 // requestRanges requests runs of pieces from the sender of c, as long as the limits allow that.
