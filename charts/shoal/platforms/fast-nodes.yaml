@@ -2,7 +2,7 @@
 # docs/operations.md#cpu-and-memory.
 #
 # - Shoal uses idle CPU without any setting. These requests count on nodes whose Pods keep all CPUs busy.
-# - They are calculated for 25 Gbit/s (2.9 GiB/s) from the CPU times in docs/performance.md, and were not measured on such a
+# - They are calculated for 25 Gbit/s (2.9 GiB/s) from the CPU times on that page, and were not measured on such a
 #   link. For a faster one, shoal doctor names the requests.
 # - Each node with a peer reserves peer.cpu, and Shoal's Pods displace others to get their requests. If the cluster also has
 #   small nodes, keep peers off them with peer.nodeSelector.

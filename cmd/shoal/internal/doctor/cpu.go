@@ -12,7 +12,7 @@ import (
 type transferCost struct {
 	component string
 	value     string  // of Helm, for its request
-	cpus      float64 // for 1 GiB/s, from docs/performance.md
+	cpus      float64 // for 1 GiB/s, from make bench-fast on an AMD EPYC with SHA instructions
 }
 
 var transferCosts = []transferCost{
