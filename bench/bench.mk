@@ -30,7 +30,8 @@ bench: bin/shoal bin/fanout $(BEFORE:%=bin/releases/%/shoal) #: renew these figu
 	$(FANOUT) --nodes 60 --rate 20mbit --size 64MiB --runs 1 --scenario staggered
 	$(MAKE) --no-print-directory bench-page
 
-# Renews all raw results of docs/performance.md, in about three hours. Needs what make bench-fast and make e2e need.
+# Renews all raw results of docs/performance.md, except the first Pod, in about four hours. Needs what make
+# bench-fast and make e2e need.
 bench-all: bench bin/sim #: renew all raw results of that page
 	$(MAKE) --no-print-directory bench-fast ARGS="--out $(RESULTS)/fast.jsonl"
 	$(MAKE) --no-print-directory bench-fast SIZE=512MiB ARGS="--only disk,dirty --out $(RESULTS)/fast.jsonl"
@@ -91,7 +92,8 @@ bench-scale: bin/shoal tools #: measure thousands of nodes and models
 	@go run ./bench/scale $(ARGS)
 
 # Measure a push from a bucket; a server and a pull on a busy node (as root); and Pods on a test cluster (as make e2e).
-# make bench-cluster BENCH=StartTimes
+# make bench-busy BENCH=Serving, or Preload
+# make bench-cluster BENCH=StartTimes, or BusyNode, FirstPod, Admission, LateModel, ImageBesideModel, Adapter
 BENCH ?= .
 GOBENCH = go test -run '^$$' -bench '$(BENCH)' -benchtime 1x -timeout 150m -v
 .PHONY: bench-source bench-busy bench-cluster

@@ -115,6 +115,12 @@ func (m measured) Figure(figure string) (string, error) {
 	return withRange(l.Runs), nil
 }
 
+// Size returns the size of the model with which a figure of bench/fast was measured.
+func (m measured) Size(figure string) (string, error) {
+	l, err := m.line(figure)
+	return fmt.Sprintf("%d MiB", l.Size>>20), err
+}
+
 // Conditions returns a line of bench/fast that stands for the conditions of all.
 func (m measured) Conditions() (results.Line, error) { return m.line("cold.plain") }
 
