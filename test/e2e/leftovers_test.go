@@ -3,6 +3,7 @@ package e2e
 import (
 	"bufio"
 	"bytes"
+	"errors"
 	"io/fs"
 	"net/http"
 	"os"
@@ -101,7 +102,7 @@ func TestOneWorldAtATime(t *testing.T) {
 }
 
 // The hosts of worlds in different slots reach this machine at one address, also after the first world
-// has ended.
+// has ended. A world without a free slot is refused.
 func TestWorldsSideBySide(t *testing.T) {
 	if tools == "" {
 		t.Skip("SHOAL_TOOLS is not set: run make e2e")
@@ -109,14 +110,18 @@ func TestWorldsSideBySide(t *testing.T) {
 	before := machineState(t)
 	var hosts []*cluster.Host
 	var ends []func() error
-	for slot := range cluster.Slot(cluster.Slots) {
-		w, err := cluster.New(within(t), cluster.Config{Tools: tools, Dir: t.TempDir(), Slot: slot})
+	for range cluster.Slots {
+		w, err := startInFreeSlot(within(t), cluster.Config{Tools: tools, Dir: t.TempDir()})
 		must(t, err)
 		end := sync.OnceValue(w.Close)
 		t.Cleanup(func() { must(t, end()) })
 		h, err := w.AddHost(within(t), "client")
 		must(t, err)
 		hosts, ends = append(hosts, h), append(ends, end)
+	}
+	_, err := startInFreeSlot(within(t), cluster.Config{Tools: tools, Dir: t.TempDir()})
+	if !errors.Is(err, cluster.ErrBusy) {
+		t.Fatalf("a world beyond the last slot: %v", err)
 	}
 	clients := make(chan string, len(hosts))
 	services := &sample{reach: map[string]string{}}
