@@ -174,6 +174,9 @@ func packagedIsImmutable(t *testing.T, s *server) {
 			{"a pattern more", `spec: {modelSource: {exclude: ["*.bin", "*.pt"]}}`, bytes},
 			{"no pattern", `spec: {modelSource: {exclude: null}}`, bytes},
 			{"included patterns", `spec: {modelSource: {include: ["*"]}}`, bytes},
+			{"one copy of the weights", `spec: {modelSource: {weights: One}}`, bytes},
+			{"a quantization", `spec: {modelSource: {quantization: Q8_0}}`, bytes},
+			{"the default of weights", `spec: {modelSource: {weights: All}}`, ""},
 			{"another secret", `spec: {modelSource: {oss: {secret: rotated}}}`, ""},
 			{"another endpoint", `spec: {modelSource: {oss: {endpoint: oss-cn-hangzhou-internal.aliyuncs.com}}}`, ""},
 			{"other targets", `spec: {targets: {registries: [{host: a, options: {type: Generic}}], clusters: {allClusters: null, names: [a], volume: Fluid}}}`, ""},
@@ -185,7 +188,12 @@ func packagedIsImmutable(t *testing.T, s *server) {
 			{"another revision", `spec: {modelSource: {modelScope: {revision: v2}}}`, bytes},
 			{"another secret and endpoint", `spec: {modelSource: {modelScope: {secret: s, endpoint: "https://www.modelscope.ai"}}}`, ""},
 		}},
-		{`huggingFace: {model: a/b}`, []change{
+		{`huggingFace: {model: a/b}, weights: One, quantization: Q4_K_M`, []change{
+			{"all weights", `spec: {modelSource: {weights: All}}`, bytes},
+			{"the default of weights", `spec: {modelSource: {weights: null}}`, bytes},
+			{"another quantization", `spec: {modelSource: {quantization: Q8_0}}`, bytes},
+			{"no quantization", `spec: {modelSource: {quantization: null}}`, bytes},
+			{"the quantization in lower case", `spec: {modelSource: {quantization: q4_k_m}}`, ""},
 			{"another model", `spec: {modelSource: {huggingFace: {model: a/c}}}`, bytes},
 			{"another revision", `spec: {modelSource: {huggingFace: {revision: v2}}}`, bytes},
 			{"another secret and endpoint", `spec: {modelSource: {huggingFace: {secret: s, endpoint: "https://mirror.example.com"}}}`, ""},

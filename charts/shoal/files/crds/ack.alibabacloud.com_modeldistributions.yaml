@@ -1519,6 +1519,14 @@ spec:
             && has(self.spec.modelSource.exclude) == has(oldSelf.spec.modelSource.exclude)
             && (!has(self.spec.modelSource.exclude) || self.spec.modelSource.exclude
             == oldSelf.spec.modelSource.exclude)'
+        - message: 'the model is packaged, and what it was read from cannot change,
+            including weights and quantization: create another ModelDistribution with
+            another modelVersion'
+          rule: '!has(oldSelf.status) || !has(oldSelf.status.digest) || (has(self.spec.modelSource.weights)
+            && self.spec.modelSource.weights == ''One'') == (has(oldSelf.spec.modelSource.weights)
+            && oldSelf.spec.modelSource.weights == ''One'') && (has(self.spec.modelSource.quantization)
+            ? self.spec.modelSource.quantization.upperAscii() : '''') == (has(oldSelf.spec.modelSource.quantization)
+            ? oldSelf.spec.modelSource.quantization.upperAscii() : '''')'
         - message: 'the model is packaged, and what it was read from cannot change
             (secret and endpoint may): create another ModelDistribution with another
             modelVersion'
