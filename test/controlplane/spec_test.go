@@ -193,7 +193,6 @@ func packagedIsImmutable(t *testing.T, s *server) {
 			{"the default of weights", `spec: {modelSource: {weights: null}}`, bytes},
 			{"another quantization", `spec: {modelSource: {quantization: Q8_0}}`, bytes},
 			{"no quantization", `spec: {modelSource: {quantization: null}}`, bytes},
-			{"the quantization in lower case", `spec: {modelSource: {quantization: q4_k_m}}`, ""},
 			{"another model", `spec: {modelSource: {huggingFace: {model: a/c}}}`, bytes},
 			{"another revision", `spec: {modelSource: {huggingFace: {revision: v2}}}`, bytes},
 			{"another secret and endpoint", `spec: {modelSource: {huggingFace: {secret: s, endpoint: "https://mirror.example.com"}}}`, ""},

@@ -1525,8 +1525,8 @@ spec:
           rule: '!has(oldSelf.status) || !has(oldSelf.status.digest) || (has(self.spec.modelSource.weights)
             && self.spec.modelSource.weights == ''One'') == (has(oldSelf.spec.modelSource.weights)
             && oldSelf.spec.modelSource.weights == ''One'') && (has(self.spec.modelSource.quantization)
-            ? self.spec.modelSource.quantization.upperAscii() : '''') == (has(oldSelf.spec.modelSource.quantization)
-            ? oldSelf.spec.modelSource.quantization.upperAscii() : '''')'
+            ? self.spec.modelSource.quantization : '''') == (has(oldSelf.spec.modelSource.quantization)
+            ? oldSelf.spec.modelSource.quantization : '''')'
         - message: 'the model is packaged, and what it was read from cannot change
             (secret and endpoint may): create another ModelDistribution with another
             modelVersion'
