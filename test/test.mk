@@ -315,5 +315,6 @@ FUZZ_TARGETS = $(sort $(shell grep -roE --include='*_test.go' --exclude-dir=bin 
 .PHONY: fuzz
 fuzz: #: run every fuzz target for FUZZTIME
 	@$(RUN_ALL) -- $(FUZZ_TARGETS)
+# By default, Go shortens each input with new coverage for up to a minute. A short run would then try only a few inputs.
 fuzz/%:
-	@go test -run '^$$' -fuzz '^$(*F)$$' -fuzztime $(FUZZTIME) ./$(*D)
+	@go test -run '^$$' -fuzz '^$(*F)$$' -fuzztime $(FUZZTIME) -fuzzminimizetime 50x ./$(*D)
