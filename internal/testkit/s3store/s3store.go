@@ -5,6 +5,7 @@ package s3store
 import (
 	"bytes"
 	"crypto/rand"
+	"encoding/json"
 	"encoding/xml"
 	"fmt"
 	"io"
@@ -26,6 +27,8 @@ type Server struct {
 	// Before is called before each request, unless it is nil. A result other than 0 is the status
 	// with which the request fails.
 	Before atomic.Pointer[func(*http.Request) int]
+	// Lists gets the sorted keys that a list should show, and returns those that it shows, unless it is nil.
+	Lists atomic.Pointer[func(keys []string) []string]
 
 	mu      sync.Mutex
 	objects map[string][]byte
@@ -33,12 +36,48 @@ type Server struct {
 }
 
 type upload struct {
-	key   string
-	parts map[int][]byte
+	Key   string
+	Parts map[int][]byte
 }
 
 // New returns an empty bucket.
 func New() *Server { return &Server{objects: map[string][]byte{}, uploads: map[string]*upload{}} }
+
+// saved is the JSON of a bucket.
+type saved struct {
+	Objects map[string][]byte
+	Uploads map[string]*upload
+}
+
+// Save returns the objects and multipart uploads, for Load.
+func (s *Server) Save() ([]byte, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return json.Marshal(saved{s.objects, s.uploads})
+}
+
+// Load returns the bucket that Save has written.
+func Load(raw []byte) (*Server, error) {
+	s := New()
+	return s, json.Unmarshal(raw, &saved{s.objects, s.uploads})
+}
+
+// Keys returns the sorted keys of the objects that begin with prefix.
+func (s *Server) Keys(prefix string) []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.keys(prefix)
+}
+
+func (s *Server) keys(prefix string) (keys []string) {
+	for key := range s.objects {
+		if strings.HasPrefix(key, prefix) {
+			keys = append(keys, key)
+		}
+	}
+	slices.Sort(keys)
+	return keys
+}
 
 // Put stores an object.
 func (s *Server) Put(key, content string) {
@@ -60,8 +99,8 @@ func (s *Server) Bytes(suffix string) (size int64) {
 		add(key, content)
 	}
 	for _, u := range s.uploads {
-		for _, part := range u.parts {
-			add(u.key, part)
+		for _, part := range u.Parts {
+			add(u.Key, part)
 		}
 	}
 	return size
@@ -123,8 +162,8 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, key string, body
 		fmt.Fprintf(&out, "<UploadId>%s</UploadId>", id)
 	case query.Has("uploads"):
 		for id, u := range s.uploads {
-			if strings.HasPrefix(u.key, query.Get("prefix")) {
-				fmt.Fprintf(&out, "<Upload><Key>%s</Key><UploadId>%s</UploadId></Upload>", u.key, id)
+			if strings.HasPrefix(u.Key, query.Get("prefix")) {
+				fmt.Fprintf(&out, "<Upload><Key>%s</Key><UploadId>%s</UploadId></Upload>", u.Key, id)
 			}
 		}
 	case query.Has("delete"):
@@ -151,21 +190,21 @@ func (s *Server) continueUpload(out io.Writer, r *http.Request, body []byte) str
 	switch r.Method {
 	case http.MethodPut:
 		n, _ := strconv.Atoi(r.URL.Query().Get("partNumber"))
-		u.parts[n] = body
+		u.Parts[n] = body
 	case http.MethodGet:
 		fmt.Fprint(out, "<IsTruncated>false</IsTruncated>")
-		for n := 1; n <= len(u.parts); n++ {
-			fmt.Fprintf(out, "<Part><PartNumber>%d</PartNumber><Size>%d</Size></Part>", n, len(u.parts[n]))
+		for n := 1; n <= len(u.Parts); n++ {
+			fmt.Fprintf(out, "<Part><PartNumber>%d</PartNumber><Size>%d</Size></Part>", n, len(u.Parts[n]))
 		}
 	case http.MethodPost:
 		var content []byte
-		for n := 1; n <= len(u.parts); n++ {
-			if n < len(u.parts) && len(u.parts[n]) < minPart {
+		for n := 1; n <= len(u.Parts); n++ {
+			if n < len(u.Parts) && len(u.Parts[n]) < minPart {
 				return "EntityTooSmall"
 			}
-			content = append(content, u.parts[n]...)
+			content = append(content, u.Parts[n]...)
 		}
-		s.objects[u.key] = content
+		s.objects[u.Key] = content
 		delete(s.uploads, id)
 	case http.MethodDelete:
 		delete(s.uploads, id)
@@ -178,13 +217,17 @@ func (s *Server) list(out io.Writer, query url.Values) {
 	if after != "" && after < prefix {
 		return // as SeaweedFS 4.18 does, unlike S3
 	}
+	shown := s.keys(prefix)
+	if lists := s.Lists.Load(); lists != nil {
+		shown = (*lists)(shown)
+	}
 	found := map[string]bool{}
-	for key := range s.objects {
-		rest, ok := strings.CutPrefix(key, prefix)
+	for _, key := range shown {
+		rest := strings.TrimPrefix(key, prefix)
 		if folder, _, deeper := strings.Cut(rest, "/"); deeper && query.Has("delimiter") {
 			key = prefix + folder + "/"
 		}
-		if ok && key > after {
+		if key > after {
 			found[key] = true
 		}
 	}
