@@ -2,8 +2,8 @@
 
 # All checks that take too long for .ci/run, one after the other. It goes on after a failure, and ends with a table.
 # Needs root, micromamba, npm and about four hours.
-LONG_CHECKS := platforms lint-workflows race-rest test-thirdparty test-karmada test-page test-disks e2e-full e2e-platforms \
-  e2e-by-name e2e-libraries e2e-karmada e2e-fluid e2e-karpenter e2e-signatures test-release fuzz soak
+LONG_CHECKS := platforms lint-workflows race-rest test-histories test-thirdparty test-karmada test-page test-disks e2e-full \
+  e2e-platforms e2e-by-name e2e-libraries e2e-karmada e2e-fluid e2e-karpenter e2e-signatures test-release fuzz soak
 .PHONY: check-long
 check-long: #: run all checks that take too long for CI
 	@$(RUN_ALL) STRICT=1 FUZZTIME=20s -- $(LONG_CHECKS)
@@ -18,6 +18,14 @@ bin/soak:
 	go build -o $@ ./test/soak
 soak: bin/shoal bin/soak #: cause faults in a region for TIME
 	@bin/soak --time $(TIME) --seed $(SEED) $(ARGS)
+
+# Runs the built-in registry's collector through random histories, on a store with short lists and failing requests. make test runs
+# the first ten. Needs only Go.
+# make test-histories ARGS="-run TestHistories/137 -v"
+HISTORIES ?= 500
+.PHONY: test-histories
+test-histories: #: test the registry's collector with 500 random histories
+	GOGC=800 $(GOTEST) -timeout 60m -count 1 ./internal/builtin/server -run '^TestHistories$$' -histories $(HISTORIES) $(ARGS)
 
 # Tests peers and mirrors on ext4 and XFS, with disks that hold writes, fail them or lose power. Needs root, Debian, FUSE and
 # loop devices. SYNCING_RELEASE is the last release that syncs a model before it makes it available: the tests roll back to it.
@@ -260,6 +268,7 @@ test-thirdparty: bin/shoal $(THIRDPARTY)/installed $(HUB_CLIENT)/installed $(AZU
 	$(WITH_SHOAL) SHOAL_THIRDPARTY=$(CURDIR)/$(THIRDPARTY) SHOAL_HUB_CLIENT=$(CURDIR)/$(HUB_CLIENT) \
 	  SHOAL_AZURITE=$(CURDIR)/$(AZURITE) SHOAL_FAKE_GCS=$(CURDIR)/$(FAKE_GCS) \
 	  $(GOTEST) -timeout 20m -count 1 ./test/thirdparty ./internal/testkit/modelhubtest $(ARGS)
+	SHOAL_THIRDPARTY=$(CURDIR)/$(THIRDPARTY) $(GOTEST) -timeout 20m -count 1 ./internal/builtin/server -run SeaweedFS $(ARGS)
 
 $(HUB_CLIENT)/installed:
 	npm install --prefix $(@D) --ignore-scripts --no-audit --no-fund @huggingface/hub@2.17.11

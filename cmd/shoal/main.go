@@ -3,7 +3,7 @@
 // This package parses flags and connects components. These files run the long-running components:
 //
 //	controller.go    the controller; packjob.go runs its packing Jobs
-//	registry.go      the built-in registry of a hub
+//	registry.go      the built-in registry of a hub; registrycheck.go checks it
 //	tracker.go       the tracker of a region
 //	mirror.go        the mirror of a region
 //	peer.go          the peer of a node; its parts are in peer_parts.go, endpoint.go, gossip.go and yield.go

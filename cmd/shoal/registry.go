@@ -50,6 +50,7 @@ The hub reads and writes with its certificate, and mirrors read with theirs. All
 	fl.Var((*size)(&f.bucket.Limit), "bucket-limit", "how much the registry may store in the bucket")
 	fl.StringVar(&f.bucket.Pod, "pod-uid", "", "UID of this Pod. A Pod never takes the bucket back from a later one")
 	f.Register(cmd, fmt.Sprintf("127.0.0.1:%d", builtin.Port))
+	cmd.AddCommand(registryCheckCommand(), registryFreeCommand())
 	return cmd
 }
 

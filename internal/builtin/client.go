@@ -64,11 +64,17 @@ func (c *Client) Images(ctx context.Context) ([]string, error) {
 }
 
 func (c *Client) getJSON(ctx context.Context, path string, answer any) error {
-	client := http.Client{Timeout: statusTimeout, Transport: &http.Transport{
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	return c.ask(ctx, http.MethodGet, path, answer)
+}
+
+func (c *Client) ask(ctx context.Context, method, path string, answer any) error {
+	client := http.Client{Transport: &http.Transport{
 		DialContext:     func(ctx context.Context, _, _ string) (net.Conn, error) { return c.Dial(ctx) },
 		TLSClientConfig: c.TLS, DisableKeepAlives: true,
 	}}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+Host+path, http.NoBody)
+	req, err := http.NewRequestWithContext(ctx, method, "https://"+Host+path, http.NoBody)
 	if err != nil {
 		return err
 	}

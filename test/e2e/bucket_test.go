@@ -26,7 +26,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/testkit/ports"
+	"github.com/shoal-project/shoal/internal/testkit/seaweedtest"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
@@ -39,24 +39,9 @@ type realBucket struct {
 
 func (u firstUser) startBucket(t *testing.T, programs string) *realBucket {
 	t.Helper()
-	port, dir := ports.Port(t), t.TempDir()
-	login := json.RawMessage(`{"identities": [{"name": "test", "actions": ["Admin"],
-		"credentials": [{"accessKey": "key", "secretKey": "secret"}]}]}`)
-	args := []string{
-		"-logtostderr", "server", "-ip=127.0.0.1", "-master.telemetry=false", "-dir=" + dir,
-		"-master.volumeSizeLimitMB=1024", "-volume.max=32", "-filer.localSocket=filer.sock",
-		"-s3", "-s3.port=" + port, "-s3.config=" + u.file(login), "-s3.localSocket=s3.sock", "-s3.port.iceberg=0",
-	}
-	for _, part := range []string{"-master", "-volume", "-filer", "-s3"} {
-		grpc := ports.Port(t)
-		args = append(args, part+".port.grpc="+grpc)
-		if part != "-s3" {
-			args = append(args, part+".port="+ports.Port(t))
-		}
-		t.Cleanup(func() { os.Remove("/tmp/seaweedfs" + part + "-grpc-" + grpc + ".sock") })
-	}
+	args, port := seaweedtest.Args(t, "key", "secret")
 	weed := exec.CommandContext(t.Context(), programs+"/bin/weed", args...)
-	weed.Dir = dir
+	weed.Dir = t.TempDir()
 	must(t, weed.Start())
 	t.Cleanup(func() { _ = weed.Wait() }) // it is killed
 
@@ -119,8 +104,8 @@ func (u firstUser) awaitRegistryOn(nodes ...*cluster.Node) (index int) {
 	return index
 }
 
-// TestRegistryInBucket: the registry moves from a volume to a bucket, as docs/built-in-registry.md says. Then
-// its node freezes and is deleted, and later returns.
+// TestRegistryInBucket: the registry moves from a volume to a bucket, as docs/built-in-registry.md says. A damaged
+// model is found and repaired. Then the registry's node freezes and is deleted, and later returns.
 func TestRegistryInBucket(t *testing.T) {
 	programs := os.Getenv("SHOAL_THIRDPARTY")
 	if !full || programs == "" {
@@ -160,6 +145,12 @@ func TestRegistryInBucket(t *testing.T) {
 	for _, kind := range []string{"Ready", "Healthy", "Durable"} {
 		u.awaitCondition("earlier-v1", kind, "True")
 	}
+
+	u.run(append(b.rclone, "delete", "--min-size=1M", ":s3:models")...)
+	check := strings.Fields(builtin.CheckCommand)
+	u.expect(u.fails(check...), "default/earlier:v1", "damaged: it lacks", "repair-a-damaged-model")
+	u.run("bin/shoal", "distribute", earlier.folder(t, "earlier"), "--deletion-policy=Delete")
+	u.expect(u.run(check...), "default/earlier:v1", "complete")
 
 	u.run("bin/shoal", "distribute", model.folder(t, "model"), "--deletion-policy=Delete")
 	u.awaitInBucket(b, small+large)

@@ -2,9 +2,12 @@
 //
 // distribution's S3 driver does the work. This package adds what that lacks (ADR 39):
 //
-//	owner.go   only the registry that has started last changes the bucket
-//	space.go   stored bytes are counted, and deleted uploads leave no parts behind
-//	volume.go  the images of a volume are copied into the bucket
+//	owner.go     only the registry that has started last changes the bucket
+//	records.go   each write leaves evidence, without which nothing is deleted (ADR 41)
+//	contents.go  that evidence for the tags and manifests of a repository
+//	objects.go   files are found and deleted by their names, and not through lists
+//	space.go     stored bytes are counted, and deleted uploads leave no parts behind
+//	volume.go    the images of a volume are copied into the bucket
 package bucket
 
 import (
@@ -25,7 +28,9 @@ import (
 	"github.com/aws/aws-sdk-go/service/s3"
 	"github.com/distribution/distribution/v3/registry/storage/driver"
 	s3driver "github.com/distribution/distribution/v3/registry/storage/driver/s3-aws"
+	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/disk/format"
 )
 
@@ -59,6 +64,11 @@ type Bucket struct {
 	cfg       Config
 	client    *s3.S3 // that of the driver
 	name, run string // of the bucket, and of this process
+	// epoch changes whenever a writer without records may have changed the bucket.
+	epoch string
+	// These guard the records.
+	blobLocks       concurrent.Locks[digest.Digest]
+	repositoryLocks concurrent.Locks[string]
 
 	mu    sync.Mutex
 	sizes map[string]int64 // of blobs and uploads, by path
@@ -135,7 +145,7 @@ func dropEarlyStart(r *request.Request) {
 }
 
 // claimFormat checks or writes the version. It refuses a folder with the objects of somebody else,
-// which the collector might delete.
+// which would look like garbage.
 func (b *Bucket) claimFormat(ctx context.Context, version int) error {
 	raw, err := b.GetContent(ctx, "/"+format.File)
 	if !isMissing(err) {
@@ -152,8 +162,6 @@ func (b *Bucket) claimFormat(ctx context.Context, version int) error {
 	}
 	return b.PutContent(ctx, "/"+format.File, fmt.Appendf(nil, `{"version":%d}`, version))
 }
-
-func isMissing(err error) bool { return errors.As(err, new(driver.PathNotFoundError)) }
 
 func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	conn, err := (&net.Dialer{Timeout: changeTime}).DialContext(ctx, network, address)

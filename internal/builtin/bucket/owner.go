@@ -3,6 +3,7 @@ package bucket
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"net/http"
 	"slices"
@@ -31,18 +32,7 @@ var ErrReplaced = errors.New("another registry has taken over the bucket. If thi
 
 // takeOver makes this process the owner. It does not ask the previous one, which may be frozen.
 func (b *Bucket) takeOver(ctx context.Context) error {
-	raw, err := b.GetContent(ctx, ownerFile)
-	if err != nil && !isMissing(err) {
-		return err
-	}
-	own, pods := cmp.Or(b.cfg.Pod, b.run), strings.Split(string(raw), "\n")[1:]
-	if slices.Index(pods, own) > 0 {
-		return ErrReplaced // a kubelet that is cut off restarts the containers of deleted Pods
-	}
-	pods = slices.Compact(slices.Insert(pods, 0, own))
-	lines := slices.Insert(pods, 0, b.run)
-	lines = lines[:min(len(lines), maxOwnerLines)]
-	if err := b.PutContent(ctx, ownerFile, []byte(strings.Join(lines, "\n"))); err != nil {
+	if err := b.writeOwner(ctx); err != nil {
 		return err
 	}
 	b.client.Handlers.Sign.PushBack(b.fence)
@@ -52,15 +42,47 @@ func (b *Bucket) takeOver(ctx context.Context) error {
 	return b.CheckOwner(ctx)
 }
 
+// writeOwner continues the epoch of the previous owner, or begins one.
+func (b *Bucket) writeOwner(ctx context.Context) error {
+	inTime, cancel := context.WithTimeout(ctx, changeTime)
+	defer cancel()
+	raw, err := b.GetContent(ctx, ownerFile)
+	if unlessMissing(err) != nil {
+		return err
+	}
+	lines := strings.Split(string(raw), "\n")
+	own, pods := cmp.Or(b.cfg.Pod, b.run), lines[1:]
+	if slices.Index(pods, own) > 0 {
+		return ErrReplaced // a kubelet that is cut off restarts the containers of deleted Pods
+	}
+	_, epoch, _ := strings.Cut(lines[0], " ")
+	b.epoch = cmp.Or(epoch, rand.Text())
+	pods = slices.Compact(slices.Insert(pods, 0, own))
+	lines = slices.Insert(pods, 0, b.ownerLine())
+	lines = lines[:min(len(lines), maxOwnerLines)]
+	raw = []byte(strings.Join(lines, "\n"))
+	if epoch != "" { // no other registry may have worked since the read
+		return b.PutContent(inTime, ownerFile, raw)
+	}
+	return b.PutContent(ctx, ownerFile, raw)
+}
+
+// ownerLine is the first line of ownerFile. Release 0.4.0 keeps no records, and replaces this line
+// by one without an epoch.
+func (b *Bucket) ownerLine() string { return b.run + " " + b.epoch }
+
 // CheckOwner returns nil if this process owns the bucket, ErrReplaced, or why that is not known.
 func (b *Bucket) CheckOwner(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTime)
 	defer cancel()
 	raw, err := b.GetContent(ctx, ownerFile)
-	if isMissing(err) || err == nil && !strings.HasPrefix(string(raw), b.run+"\n") {
+	if unlessMissing(err) != nil {
+		return err
+	}
+	if !strings.HasPrefix(string(raw), b.ownerLine()+"\n") {
 		return ErrReplaced
 	}
-	return err
+	return nil
 }
 
 // fence runs before each attempt of each request. It lets only the owner change something.

@@ -7,14 +7,8 @@ import (
 	"strings"
 
 	"github.com/aws/aws-sdk-go/service/s3"
+	"github.com/distribution/distribution/v3"
 	"github.com/distribution/distribution/v3/registry/storage/driver"
-)
-
-// Names in distribution's layout. An upload exists as long as its startFile.
-const (
-	imagesDir, blobsDir = "/docker", "/docker/registry/v2/blobs/"
-	inUploads           = "/_uploads/"
-	dataFile, startFile = "data", "startedat"
 )
 
 // Room returns how many more bytes may be stored. Like Size, it sends no request and never fails.
@@ -29,6 +23,19 @@ func (b *Bucket) Size(name string) int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.sizes[name]
+}
+
+// Counted returns the folders of the blobs and uploads below dir that take room.
+func (b *Bucket) Counted(dir string) (folders []string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	prefix := dir + "/"
+	for name := range b.sizes {
+		if strings.HasPrefix(name, prefix) {
+			folders = append(folders, path.Dir(name))
+		}
+	}
+	return folders
 }
 
 // gone is the size of something that is deleted.
@@ -59,7 +66,7 @@ func (b *Bucket) measure(ctx context.Context) error {
 			if err == nil {
 				return w.Close()
 			}
-			if !errors.Is(err, errLostUpload) {
+			if !errors.Is(err, distribution.ErrBlobUploadUnknown) {
 				return err
 			}
 		default:
@@ -68,7 +75,7 @@ func (b *Bucket) measure(ctx context.Context) error {
 		return nil
 	})
 	if err == nil && !complete {
-		return errors.New("the list lacks objects, so images would look like garbage: use another store")
+		return errors.New("the list lacks objects, so they cannot be counted: if this lasts, use another store")
 	}
 	return errors.Join(err, b.abortUploads(ctx, blobsDir))
 }
@@ -91,6 +98,9 @@ func (b *Bucket) abortUploads(ctx context.Context, prefix string) error {
 
 // PutContent implements driver.StorageDriver.
 func (b *Bucket) PutContent(ctx context.Context, name string, content []byte) error {
+	if err := b.record(ctx, name); err != nil {
+		return err
+	}
 	err := b.Driver.PutContent(ctx, name, content)
 	if err == nil {
 		b.setSize(name, int64(len(content)))
@@ -98,19 +108,23 @@ func (b *Bucket) PutContent(ctx context.Context, name string, content []byte) er
 	return err
 }
 
-var errLostUpload = errors.New("the bucket cannot continue the upload")
-
 // Writer implements driver.StorageDriver.
 func (b *Bucket) Writer(ctx context.Context, name string, resume bool) (driver.FileWriter, error) {
+	if err := b.record(ctx, name); err != nil {
+		return nil, err
+	}
 	w, err := b.Driver.Writer(ctx, name, resume)
 	if err == nil {
 		b.setSize(name, w.Size())
 		return countedWriter{w, b, name}, nil
 	}
-	// A commit was interrupted, or a rule of the bucket has deleted the parts. distribution would
-	// answer 500 for ever. Without startFile it answers 404, and the client begins again.
-	if _, statErr := b.Stat(ctx, name); resume && (statErr == nil || isMissing(err)) {
-		return nil, errors.Join(errLostUpload, b.Delete(ctx, path.Join(path.Dir(name), startFile)))
+	if !resume {
+		return nil, err
+	}
+	// A commit was interrupted, or the store lists no parts. distribution would answer 500 for ever.
+	// For this error it answers 404, and the client begins again.
+	if _, statErr := b.Stat(ctx, name); statErr == nil || isMissing(err) {
+		return nil, distribution.ErrBlobUploadUnknown
 	}
 	return nil, err
 }
@@ -140,6 +154,9 @@ func (w countedWriter) Close() error {
 
 // Move implements driver.StorageDriver.
 func (b *Bucket) Move(ctx context.Context, from, to string) error {
+	if err := b.record(ctx, to); err != nil {
+		return err
+	}
 	if err := b.Driver.Move(ctx, from, to); err != nil {
 		return errors.Join(err, b.abortUploads(ctx, to))
 	}
@@ -147,34 +164,4 @@ func (b *Bucket) Move(ctx context.Context, from, to string) error {
 	b.setSize(from, gone)
 	b.setSize(to, size)
 	return nil
-}
-
-// Delete implements driver.StorageDriver.
-func (b *Bucket) Delete(ctx context.Context, folder string) error {
-	names := b.countedIn(folder + "/")
-	for _, name := range names {
-		if strings.Contains(name, inUploads) {
-			if err := b.abortUploads(ctx, name); err != nil {
-				return err
-			}
-		}
-	}
-	err := b.Driver.Delete(ctx, folder)
-	if err == nil || isMissing(err) {
-		for _, name := range names {
-			b.setSize(name, gone)
-		}
-	}
-	return err
-}
-
-func (b *Bucket) countedIn(prefix string) (names []string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for name := range b.sizes {
-		if strings.HasPrefix(name, prefix) {
-			names = append(names, name)
-		}
-	}
-	return names
 }

@@ -40,6 +40,7 @@ const (
 	kindBase                    // /v2/
 	kindStatus                  // builtin.StatusPath
 	kindImages                  // builtin.ImagesPath
+	kindCheck                   // builtin.CheckPath
 	kindReservation             // registry.ReservationsPath
 	kindManifest
 	kindUpload
@@ -55,6 +56,8 @@ func parseTarget(r *http.Request) target {
 		return target{kind: kindStatus}
 	case builtin.ImagesPath:
 		return target{kind: kindImages}
+	case builtin.CheckPath:
+		return target{kind: kindCheck}
 	}
 	if parts := reservationPath.FindStringSubmatch(r.URL.Path); parts != nil {
 		ref := orasregistry.Reference{Repository: parts[1], Reference: parts[2]}
@@ -87,7 +90,7 @@ func parseTarget(r *http.Request) target {
 	return to
 }
 
-// caller is the sender of a request: the hub or a mirror with its certificate, or a login.
+// caller is the sender of a request: a component with its certificate, or a login.
 type caller struct {
 	role  certs.Role // "" for a login
 	grant builtin.Grant
@@ -101,8 +104,11 @@ var errNoLogin = &refusal{
 
 // identify returns who has sent a request.
 func (s *Server) identify(r *http.Request) (caller, error) {
-	if id, ok := certs.From(r); ok && (id.Role == certs.Controller || id.Role == certs.Mirror) {
-		return caller{role: id.Role}, nil
+	if id, ok := certs.From(r); ok {
+		switch id.Role {
+		case certs.Controller, certs.Mirror, certs.Registry:
+			return caller{role: id.Role}, nil
+		}
 	}
 	user, password, ok := r.BasicAuth()
 	if !ok {
@@ -123,6 +129,8 @@ func (c caller) check(method string, to target) error {
 		return &refusal{http.StatusNotFound, "UNSUPPORTED", "the built-in registry has no such path"}
 	case c.role == certs.Controller:
 		allowed = true
+	case c.role == certs.Registry: // a command in the registry's own Pod
+		allowed = to.kind == kindCheck
 	case to.kind == kindBase:
 		allowed = isRead(method)
 	case c.role == certs.Mirror:

@@ -199,7 +199,7 @@ func TestOldRegistryReturns(t *testing.T) {
 	f.untag("a/model", "v1")
 	frozen, thaw := make(chan struct{}), make(chan struct{})
 	f.store.Before.Store(new(func(r *http.Request) int {
-		if strings.HasSuffix(r.URL.Query().Get("prefix"), layer.Encoded()[:2]+"/"+layer.Encoded()) {
+		if strings.HasSuffix(r.URL.Path, layer.Encoded()+"/link") { // the last read before the deletion
 			f.store.Before.Store(nil)
 			close(frozen)
 			<-thaw

@@ -2,17 +2,10 @@ package server
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
-	"path"
-	"regexp"
 	"slices"
 	"time"
-
-	"github.com/opencontainers/go-digest"
-	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/builtin/bucket"
 )
@@ -80,7 +73,8 @@ func (s *Server) collectIfDue(ctx context.Context) {
 	}
 	defer s.links.Unlock()
 	names := s.takeDueRepositories()
-	if len(names) == 0 && (!s.hasLooseBlobs || s.collectFailed.Load()) {
+	areBlobsDue := s.hasLooseBlobs && !s.collectFailed.Load()
+	if len(names) == 0 && !areBlobsDue {
 		return
 	}
 	freed, err := s.collect(ctx, names)
@@ -110,159 +104,66 @@ func (s *Server) takeDueRepositories() []string {
 	return names
 }
 
-// collect deletes what no tag leads to in the named repositories, unless they have a reservation. It
-// returns the size of the deleted blobs. Links go before their blobs, so a repository never has a
-// blob without its content, even after a crash.
+// collect deletes the garbage of the named repositories, and returns the size of the deleted blobs.
+// Links go before their blobs, so a repository never has a blob without its content, even after a
+// crash.
 func (s *Server) collect(ctx context.Context, names []string) (freed int64, failed error) {
-	spared := s.reservations.repositories()
 	for _, name := range names {
-		if spared[name] {
-			s.noteChange(name)
-		} else if err := s.unlinkGarbage(ctx, name); err != nil { // this repository keeps its blobs
-			s.noteChange(name)
+		err := s.collectRepository(ctx, name)
+		if err == nil {
+			continue
+		}
+		s.noteChange(name) // this repository keeps its blobs
+		if !errors.Is(err, errReserved) {
 			failed = errors.Join(failed, fmt.Errorf("repository %s: %w", name, err))
 		}
 	}
-	if !s.hasLooseBlobs {
+	isCountDue := s.kept.changed && len(s.unchecked) == 0
+	if !s.hasLooseBlobs && !isCountDue {
 		return 0, failed
 	}
-	freed, err := s.layout.deleteBlobs(ctx)
+	freed, err := s.collectBlobs(ctx)
 	s.hasLooseBlobs = err != nil
 	return freed, errors.Join(failed, err)
 }
 
-// unlinkGarbage removes from a repository its unfinished uploads, and the links that no tag leads to.
-func (s *Server) unlinkGarbage(ctx context.Context, repository string) error {
-	l := s.layout
-	wanted, staleTags, err := l.mark(ctx, repository)
+// collectRepository deletes the garbage of a repository for which there is evidence.
+func (s *Server) collectRepository(ctx context.Context, name string) error {
+	found, err := s.findGarbage(ctx, name)
 	if err != nil {
 		return err
 	}
-	links, err := l.links(ctx, l.in(repository, layersDir), l.in(repository, revisionsDir))
-	if err != nil {
+	s.kept.set(name, found.unproven)
+	// A failed upload can leave a blob that never had a link.
+	isAbandoned := len(found.wanted) == 0 && found.unproven.isEmpty()
+	if len(found.proven.links) > 0 || isAbandoned {
+		s.hasLooseBlobs = true
+	}
+	if err := s.layout.deleteGarbage(ctx, name, found.proven); err != nil {
 		return err
 	}
-	maps.DeleteFunc(links, func(_ string, d digest.Digest) bool { return wanted[d] })
-	s.hasLooseBlobs = s.hasLooseBlobs || len(links) > 0 || len(wanted) == 0
-	// In reverse order, _manifests comes before _layers: a manifest must not outlast its layers.
-	unwanted := slices.Sorted(maps.Keys(links))
-	slices.Reverse(unwanted)
-	garbage := slices.Concat(staleTags, unwanted, []string{l.in(repository, uploadsDir)})
-	if len(wanted) == 0 && l.bucket == nil { // only a volume has empty folders
-		garbage = append(garbage, l.in(repository, manifestsDir), l.in(repository, layersDir))
-	}
-	for _, folder := range garbage {
-		if err := l.files.Delete(ctx, folder); unlessMissing(err) != nil {
-			return err
-		}
-	}
-	if left, err := l.files.List(ctx, l.in(repository, "")); err == nil && len(left) == 0 {
-		return l.files.Delete(ctx, l.in(repository, ""))
+	s.seen.remove(name, found.proven.tags)
+	if isAbandoned {
+		return s.layout.deleteEmptyFolders(ctx, name)
 	}
 	return nil
 }
 
-// referrersTag matches the tags of signatures and other referrers. They name the digest of their subject.
-var referrersTag = regexp.MustCompile(`^sha256-([0-9a-f]{64})(\.[a-z]+)?$`)
-
-// mark returns everything that the tags of a repository lead to, apart from the tags in without. staleTags are the
-// folders of broken tags, and of tags that refer to an image that is gone.
-func (l layout) mark(ctx context.Context, repository string, without ...string) (wanted map[digest.Digest]bool, staleTags []string, err error) {
-	tags, err := l.tags(ctx, repository)
-	if err != nil {
-		return nil, nil, err
-	}
-	for _, tag := range without {
-		delete(tags, path.Join(l.in(repository, tagsDir), tag))
-	}
-	m := &marking{layout: l, repository: repository, wanted: map[digest.Digest]bool{}, read: map[digest.Digest]bool{}}
-	for more := true; more; { // a referrer can have referrers
-		more = false
-		for folder, d := range tags {
-			subject := subjectOf(path.Base(folder))
-			if d == "" || subject != "" && !m.wanted[subject] {
-				continue
-			}
-			if err := m.addManifest(ctx, d); err != nil {
-				return nil, nil, err
-			}
-			delete(tags, folder)
-			more = true
-		}
-	}
-	return m.wanted, slices.Collect(maps.Keys(tags)), nil
-}
-
-// marking is one call of mark.
-type marking struct {
-	layout     layout
-	repository string
-	wanted     map[digest.Digest]bool
-	read       map[digest.Digest]bool // manifests; another one may list the same content as a blob
-}
-
-// addManifest marks a manifest or index, and all that it lists.
-func (m *marking) addManifest(ctx context.Context, root digest.Digest) error {
-	for todo := []digest.Digest{root}; len(todo) > 0; todo = todo[1:] {
-		d := todo[0]
-		if m.read[d] || d.Validate() != nil {
-			continue
-		}
-		m.read[d], m.wanted[d] = true, true
-		link := path.Join(m.layout.in(m.repository, revisionsDir), string(d.Algorithm()), d.Encoded(), "link")
-		if _, err := m.layout.files.GetContent(ctx, link); err != nil {
-			if d == root || !isMissing(err) { // its layers must not look like garbage
-				return fmt.Errorf("manifest %s has a tag: %w", d, err)
-			}
-			continue // not a manifest of this repository, so it may have any size
-		}
-		raw, err := m.layout.files.GetContent(ctx, m.layout.blob(d))
-		if err != nil {
-			return err
-		}
-		var listed struct {
-			Config            ocispec.Descriptor
-			Layers, Manifests []ocispec.Descriptor
-		}
-		if err := json.Unmarshal(raw, &listed); err != nil {
-			return fmt.Errorf("manifest %s: %w", d, err)
-		}
-		for _, blob := range append(listed.Layers, listed.Config) {
-			if blob.Digest != "" {
-				m.wanted[blob.Digest] = true
-			}
-		}
-		for _, child := range listed.Manifests {
-			todo = append(todo, child.Digest)
-		}
-	}
-	return nil
-}
-
-// deleteBlobs deletes the blobs that are not linked, and returns their size. It lists all files.
-func (l layout) deleteBlobs(ctx context.Context) (freed int64, err error) {
-	links, err := l.links(ctx, repositoriesDir)
+// collectBlobs deletes the blobs that have no link, and returns their size. It also counts what
+// stays for lack of evidence. It lists all files.
+func (s *Server) collectBlobs(ctx context.Context) (freed int64, err error) {
+	proven, unproven, err := s.layout.findLooseBlobs(ctx, linksOf(s.kept.in))
 	if err != nil {
 		return 0, err
 	}
-	linked := map[digest.Digest]bool{}
-	for _, d := range links {
-		linked[d] = true
-	}
-	folders, err := l.below(ctx, blobsDir, 3)
-	if err != nil {
-		return 0, err
-	}
-	for _, folder := range folders {
-		algorithm := digest.Algorithm(path.Base(path.Dir(path.Dir(folder))))
-		if linked[digest.NewDigestFromEncoded(algorithm, path.Base(folder))] {
-			continue
-		}
-		size, _ := l.sizeOf(ctx, folder) // only for the log
-		if err := l.files.Delete(ctx, folder); unlessMissing(err) != nil {
+	for _, d := range proven {
+		folder := s.layout.blobFolder(d)
+		size, _ := s.layout.sizeOf(ctx, folder) // only for the log
+		if err := s.layout.files.Delete(ctx, folder); unlessMissing(err) != nil {
 			return freed, err
 		}
 		freed += size
 	}
+	s.countKept(ctx, unproven)
 	return freed, nil
 }

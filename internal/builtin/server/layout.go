@@ -26,7 +26,7 @@ import (
 //	    _manifests/tags/TAG/current/link
 //	    _uploads/ID/data
 //
-// A link is a file with a digest.
+// A link is a file with a digest. A bucket also has records, because its lists may lack anything.
 type layout struct {
 	files  driver.StorageDriver
 	bucket *bucket.Bucket // the same as files, or nil for a volume
@@ -46,8 +46,21 @@ const (
 	currentLink = "current/link"
 )
 
-func (l layout) blob(d digest.Digest) string {
-	return path.Join(blobsDir, string(d.Algorithm()), d.Encoded()[:2], d.Encoded(), "data")
+func (l layout) blob(d digest.Digest) string { return l.blobFolder(d) + "/data" }
+
+func (l layout) blobFolder(d digest.Digest) string {
+	return path.Join(blobsDir, string(d.Algorithm()), d.Encoded()[:2], d.Encoded())
+}
+
+// link returns the folder of a link. dir is layersDir or revisionsDir.
+func (l layout) link(repository, dir string, d digest.Digest) string {
+	return path.Join(l.in(repository, dir), string(d.Algorithm()), d.Encoded())
+}
+
+// hasLink reports whether the link in a folder exists.
+func (l layout) hasLink(ctx context.Context, folder string) (bool, error) {
+	_, err := l.files.GetContent(ctx, folder+"/link")
+	return err == nil, unlessMissing(err)
 }
 
 // in returns a folder of a repository.
@@ -57,15 +70,22 @@ func (l layout) in(repository, dir string) string {
 
 // hasLayer reports whether a repository may send a blob.
 func (l layout) hasLayer(ctx context.Context, repository string, d digest.Digest) bool {
-	link, err := l.files.GetContent(ctx, path.Join(l.in(repository, layersDir), string(d.Algorithm()), d.Encoded(), "link"))
+	link, err := l.files.GetContent(ctx, l.link(repository, layersDir, d)+"/link")
 	return err == nil && string(link) == d.String()
 }
 
 // walk visits the folders below dir. In a bucket, that takes one request for 1000 files. A missing
 // dir is empty, but a folder that cannot be read must not look so.
 func (l layout) walk(ctx context.Context, dir string, visit func(folder string) (enter bool)) error {
+	return l.walkFiles(ctx, dir, visit, func(string) {})
+}
+
+// walkFiles is walk, and also reports the files of the folders that it enters.
+func (l layout) walkFiles(ctx context.Context, dir string, visit func(string) bool, file func(string)) error {
 	err := l.files.Walk(ctx, dir, func(found driver.FileInfo) error {
-		if found.IsDir() && !visit(found.Path()) {
+		if !found.IsDir() {
+			file(found.Path())
+		} else if !visit(found.Path()) {
 			return driver.ErrSkipDir
 		}
 		return nil
@@ -113,47 +133,85 @@ func (l layout) below(ctx context.Context, dir string, depth int) (folders []str
 	return folders, err
 }
 
+// dataFolders is below for blobs or uploads. It adds those that a bucket counts, listed or not.
+func (l layout) dataFolders(ctx context.Context, dir string, depth int) ([]string, error) {
+	folders, err := l.below(ctx, dir, depth)
+	if l.bucket != nil {
+		folders = append(folders, l.bucket.Counted(dir)...)
+	}
+	slices.Sort(folders)
+	return slices.Compact(folders), err
+}
+
 var linkFolder = regexp.MustCompile(`/(?:` + layersDir + `|` + revisionsDir + `)/(sha\d+)/([0-9a-f]{64,})$`)
 
 // links returns the blobs and manifests that are linked below dirs, by the folders of their links.
 // It takes each digest from the folder's name, which saves a request.
 func (l layout) links(ctx context.Context, dirs ...string) (links map[string]digest.Digest, err error) {
 	links = map[string]digest.Digest{}
-	visit := func(folder string) bool {
+	add := func(folder string) (isLink bool) {
 		parts := linkFolder.FindStringSubmatch(folder)
 		if parts != nil {
 			links[folder] = digest.Digest(parts[1] + ":" + parts[2])
 		}
-		return parts == nil && path.Base(folder) != uploadsDir && !strings.HasSuffix(folder, "/"+tagsDir)
+		return parts != nil
+	}
+	visit := func(folder string) bool {
+		if l.bucket == nil && add(folder) {
+			return false
+		}
+		return path.Base(folder) != uploadsDir && !strings.HasSuffix(folder, "/"+tagsDir)
+	}
+	file := func(name string) { // in a bucket, another object can keep the folder of a deleted link
+		if folder, isLink := strings.CutSuffix(name, "/link"); isLink {
+			add(folder)
+		}
 	}
 	for _, dir := range dirs {
-		err = errors.Join(err, l.walk(ctx, dir, visit))
+		err = errors.Join(err, l.walkFiles(ctx, dir, visit, file))
 	}
 	return links, err
 }
 
-// tags returns what the tags of a repository name, by their folders. The digest is "" if a crash has
-// left a folder without its link.
-func (l layout) tags(ctx context.Context, repository string) (map[string]digest.Digest, error) {
-	folders, err := l.below(ctx, l.in(repository, tagsDir), 1)
+// listTags returns the tags that a list of the repository shows.
+func (l layout) listTags(ctx context.Context, repository string) ([]string, error) {
+	tags, err := l.below(ctx, l.in(repository, tagsDir), 1)
+	for i, folder := range tags {
+		tags[i] = path.Base(folder)
+	}
+	return tags, err
+}
+
+// tags returns what the listed and recorded tags of a repository name, and those in more. The
+// digest is "" for a tag that does not exist.
+func (l layout) tags(ctx context.Context, repository string, more ...string) (map[string]digest.Digest, error) {
+	listed, err := l.listTags(ctx, repository)
 	if err != nil {
 		return nil, err
 	}
-	links := make(map[string]digest.Digest, len(folders))
-	for _, folder := range folders {
-		raw, err := l.files.GetContent(ctx, path.Join(folder, currentLink))
-		if isMissing(err) {
-			links[folder] = ""
+	recorded, err := l.contents(ctx, repository)
+	if err != nil {
+		return nil, err
+	}
+	tags := map[string]digest.Digest{}
+	for _, tag := range slices.Concat(listed, recorded.Tags, more) {
+		if _, isRead := tags[tag]; isRead {
 			continue
 		}
-		if err == nil {
-			links[folder], err = digest.Parse(string(raw))
-		}
-		if err != nil {
-			return nil, fmt.Errorf("read the link in %s: %w", folder, err)
+		if tags[tag], err = l.readTag(ctx, repository, tag); err != nil {
+			return nil, fmt.Errorf("read the tag %s: %w", tag, err)
 		}
 	}
-	return links, nil
+	return tags, nil
+}
+
+// readTag returns "" if the tag does not exist.
+func (l layout) readTag(ctx context.Context, repository, tag string) (digest.Digest, error) {
+	raw, err := l.files.GetContent(ctx, path.Join(l.in(repository, tagsDir), tag, currentLink))
+	if err != nil {
+		return "", unlessMissing(err)
+	}
+	return digest.Parse(string(raw))
 }
 
 // bytesOf returns the size of the blobs and unfinished uploads of a repository.
@@ -167,7 +225,7 @@ func (l layout) bytesOf(ctx context.Context, repository string) (sum int64, err 
 		return 0, err
 	}
 	for _, d := range links {
-		folders = append(folders, path.Dir(l.blob(d)))
+		folders = append(folders, l.blobFolder(d))
 	}
 	for _, folder := range folders {
 		size, err := l.sizeOf(ctx, folder)

@@ -56,18 +56,27 @@ func loadReservations(ctx context.Context, l layout, free space, now time.Time) 
 		return nil, err
 	}
 	for _, name := range names {
-		raw, err := l.files.GetContent(ctx, name)
-		if err != nil {
-			return nil, err
-		}
-		found := &reservation{used: now}
-		if json.Unmarshal(raw, found) == nil && name == r.fileOf(found.key()) {
-			r.all[found.key()] = found
-		} else if err := l.files.Delete(ctx, name); err != nil { // its upload starts again
+		if err := r.load(ctx, name, now); err != nil {
 			return nil, err
 		}
 	}
 	return r, nil
+}
+
+// load reads the file of a reservation, if it exists.
+func (r *reservations) load(ctx context.Context, name string, now time.Time) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	raw, err := r.layout.files.GetContent(ctx, name)
+	if err != nil {
+		return unlessMissing(err)
+	}
+	found := &reservation{used: now}
+	if json.Unmarshal(raw, found) != nil || name != r.fileOf(found.key()) {
+		return r.layout.deleteFile(ctx, name) // its upload starts again
+	}
+	r.all[found.key()] = found
+	return r.layout.rememberTag(ctx, found.Repository, found.Tag) // release 0.4.0 has not
 }
 
 func (r *reservation) key() reservationKey { return reservationKey{r.Repository, r.Tag} }
@@ -78,7 +87,7 @@ func (r *reservations) fileOf(key reservationKey) string {
 
 // noRoom returns the refusal for something that does not fit.
 func (s space) noRoom(what string) error {
-	return &refusal{http.StatusInsufficientStorage, "DENIED", what + ": delete models, " + s.advice +
+	return &refusal{http.StatusInsufficientStorage, "DENIED", what + ": delete models, " + s.advice() +
 		", or name a registry in spec.targets.registries"}
 }
 
@@ -116,6 +125,9 @@ func (r *reservations) reserve(ctx context.Context, key reservationKey, size int
 	}
 	raw, err := json.Marshal(next)
 	if err != nil {
+		return err
+	}
+	if err := r.layout.rememberTag(ctx, key.repository, key.tag); err != nil {
 		return err
 	}
 	if err := r.layout.files.PutContent(ctx, r.fileOf(key), raw); err != nil {
@@ -161,7 +173,7 @@ func (r *reservations) end(ctx context.Context, key reservationKey) error {
 }
 
 func (r *reservations) remove(ctx context.Context, key reservationKey) error {
-	if err := r.layout.files.Delete(ctx, r.fileOf(key)); unlessMissing(err) != nil {
+	if err := r.layout.deleteFile(ctx, r.fileOf(key)); err != nil {
 		return err
 	}
 	delete(r.all, key)
@@ -191,15 +203,26 @@ func (r *reservations) expire(ctx context.Context, now time.Time) (removed bool,
 	return removed, err
 }
 
-// repositories returns the repositories that have a reservation.
-func (r *reservations) repositories() map[string]bool {
+// has reports whether a repository has a known reservation.
+func (r *reservations) has(repository string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	names := map[string]bool{}
 	for key := range r.all {
-		names[key.repository] = true
+		if key.repository == repository {
+			return true
+		}
 	}
-	return names
+	return false
+}
+
+// lookUp reads the reservations of some tags by their names. The list at the start may have lacked them.
+func (r *reservations) lookUp(ctx context.Context, repository string, tags []string, now time.Time) error {
+	for _, tag := range tags {
+		if err := r.load(ctx, r.fileOf(reservationKey{repository, tag}), now); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // serveReservation answers registry.Repository.Reserve and EndReservation.
@@ -218,6 +241,7 @@ func (s *Server) serveReservation(w http.ResponseWriter, r *http.Request, to tar
 		s.collectIfDue(ctx) // a model that was just deleted must not count
 		s.links.RLock()
 		err = s.reservations.reserve(ctx, key, size, time.Now())
+		s.noteChange(to.repository)
 		s.links.RUnlock()
 	default:
 		return &refusal{http.StatusMethodNotAllowed, "UNSUPPORTED", "a reservation takes PUT and DELETE"}

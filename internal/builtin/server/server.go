@@ -8,6 +8,9 @@
 //	signing.go       a login of `shoal sign` only adds signatures
 //	reservations.go  an image that does not fit is refused before its upload
 //	collect.go       what no tag leads to is deleted while the registry runs
+//	garbage.go       that needs evidence, and a list that lacks something is none
+//	kept.go          what stays for lack of evidence is reported
+//	check.go         a person finds damaged images, and frees what was kept (free.go)
 //	storage.go       the images are in a volume or in a bucket
 //
 // It has no credentials for Kubernetes: it asks the hub about each login.
@@ -72,6 +75,9 @@ type Server struct {
 	// that a blob may have lost its last link. links guards both.
 	unchecked     []string
 	hasLooseBlobs bool
+	kept          kept
+	// seen are the tags that clients have read.
+	seen tagSet
 	// Each manifest that is being written holds an element, and so does each chunk for a bucket.
 	manifests, chunks chan struct{}
 	commits           singleflight.Group // by the path of the upload
@@ -94,6 +100,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s := &Server{
 		cfg: cfg, run: rand.Text(), logins: newLoginCache(cfg.Logins),
 		manifests: make(chan struct{}, maxManifestWrites), chunks: make(chan struct{}, maxChunkWrites),
+		kept:          kept{in: map[string]garbage{}},
 		hasLooseBlobs: true, // a collection may have been interrupted
 	}
 	open := s.openVolume
@@ -117,12 +124,16 @@ func (s *Server) registerMetrics() error {
 	if s.cfg.Registerer == nil {
 		return nil
 	}
-	return s.cfg.Registerer.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	room := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "shoal_registry_room_bytes", Help: "How much more the built-in registry may store.",
 	}, func() float64 {
 		room, _ := s.reservations.room() // 0 if the disk fails
 		return float64(max(room, 0))
-	}))
+	})
+	kept := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "shoal_registry_kept_bytes", Help: "What seems unused, and stays until a person frees it.",
+	}, func() float64 { return float64(s.kept.bytes.Load()) })
+	return errors.Join(s.cfg.Registerer.Register(room), s.cfg.Registerer.Register(kept))
 }
 
 // Close releases what New has started.
@@ -180,6 +191,8 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 		return nil
 	case kindImages:
 		return s.sendImages(ctx, w)
+	case kindCheck:
+		return s.serveCheck(w, r)
 	case kindReservation:
 		return s.serveReservation(w, r, to)
 	}
@@ -189,6 +202,9 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 	r = r.Clone(distributionapp.WithLogger(r.Context(), s.cfg.Log))
 	if isRead(r.Method) {
 		s.app.ServeHTTP(w, r)
+		if wasFound := w.Header().Get("Docker-Content-Digest") != ""; wasFound && to.tag != "" {
+			s.noteTag(ctx, to.repository, to.tag)
+		}
 		return nil
 	}
 	limitMount(r, who)

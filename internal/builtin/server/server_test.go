@@ -131,10 +131,13 @@ func (f *fixture) issue(id certs.Identity) *certs.Bundle {
 	return bundle
 }
 
-// as returns a client: "hub", "mirror" and "node" have certificates, "" has nothing, and others have a login.
+// as returns a client: "hub", "mirror", "registry" and "node" have certificates, "" has nothing, and others have a login.
 func (f *fixture) as(who string) *builtin.Client {
 	c := &builtin.Client{Dial: builtin.DialTo(f.addr)}
-	ids := map[string]certs.Identity{"hub": {Role: certs.Controller}, "mirror": {Role: certs.Mirror}, "node": {Role: certs.Node, Name: "n"}}
+	ids := map[string]certs.Identity{
+		"hub": {Role: certs.Controller}, "mirror": {Role: certs.Mirror}, "registry": {Role: certs.Registry},
+		"node": {Role: certs.Node, Name: "n"},
+	}
 	if id, ok := ids[who]; ok {
 		c.TLS = f.issue(id).Client(certs.Registry)
 		return c
@@ -241,6 +244,13 @@ func TestWhoUsesTheRegistry(t *testing.T) {
 		{"a", "GET", builtin.StatusPath, "", 403},
 		{"a", "GET", builtin.ImagesPath, "", 403},
 		{"mirror", "GET", builtin.ImagesPath, "", 403},
+		{"", "GET", builtin.CheckPath, "", 401},
+		{"node", "GET", builtin.CheckPath, "", 401},
+		{"a", "GET", builtin.CheckPath, "", 403},
+		{"a", "POST", builtin.CheckPath, "", 403},
+		{"mirror", "GET", builtin.CheckPath, "", 403},
+		{"registry", "GET", builtin.CheckPath, "", 200},
+		{"registry", "GET", "/v2/a/model/manifests/v1", "", 403},
 		{"a", "POST", "/v2/a/model/blobs/uploads/?" + mount, "", 201},
 		{"b", "GET", "/v2/a/model/manifests/v1", "", 403},
 		{"b", "GET", "/v2/a/model/tags/list", "", 403},

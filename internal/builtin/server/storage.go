@@ -23,8 +23,9 @@ var marker = format.Marker{Name: format.File, Version: 1}
 
 // space is the room in a volume or a bucket. full and advice are parts of a refusal.
 type space struct {
-	room         func() (int64, error)
-	full, advice string
+	room   func() (int64, error)
+	full   string
+	advice func() string
 }
 
 // openVolume sets s.layout and s.app.
@@ -37,8 +38,10 @@ func (s *Server) openVolume(ctx context.Context) (_ space, err error) {
 		return space{}, err
 	}
 	s.app, err = distributionapp.New(ctx, dir)
-	return space{s.cfg.Room, "its disk is full", "raise the Helm value " + builtin.SizeValue +
-		" (on the disk of a node, set registry.storage.className), lower registry.keepFree"}, err
+	return space{s.cfg.Room, "its disk is full", func() string {
+		return "raise the Helm value " + builtin.SizeValue +
+			" (on the disk of a node, set registry.storage.className), lower registry.keepFree"
+	}}, err
 }
 
 // openBucket is openVolume for a bucket.
@@ -58,7 +61,9 @@ func (s *Server) openBucket(ctx context.Context) (space, error) {
 	}
 	s.layout = layout{files: b, bucket: b}
 	s.app, err = distributionapp.NewWithDriver(ctx, b)
-	return space{b.Room, "its bucket is full", "raise the Helm value registry.bucket.limit (--bucket-limit)"}, err
+	return space{b.Room, "its bucket is full", func() string {
+		return s.kept.advice() + "raise the Helm value registry.bucket.limit (--bucket-limit)"
+	}}, err
 }
 
 // sendBlob sends a blob from its file. If it cannot, it writes nothing, and distribution says why. distribution itself

@@ -53,8 +53,15 @@ func (l layout) mayChange(ctx context.Context, grant builtin.Grant, to target) (
 		return false, nil
 	}
 	// A signature arrives before the tag of its image. So it may refer to anything that no other version has.
-	ofOthers, _, err := l.mark(ctx, to.repository, grant.Tag, grant.Tag+modelPackSuffix)
-	return err == nil && !ofOthers[subject], err
+	others, err := l.tags(ctx, to.repository)
+	if err != nil {
+		return false, err
+	}
+	delete(others, grant.Tag)
+	delete(others, grant.Tag+modelPackSuffix)
+	m := l.newMarking(to.repository)
+	_, err = m.addTags(ctx, others)
+	return err == nil && !m.wanted[subject], err
 }
 
 // subjectOf returns the manifest to which a tag attaches signatures or other referrers, or "" for other tags.
