@@ -46,7 +46,16 @@ type builtIn struct {
 	builtin.Client
 }
 
-func (r *region) startBuiltIn(ctx context.Context) (*builtIn, error) {
+func (r *region) volumeFlags() []string {
+	return []string{"--dir", r.Path(builtInDir), "--keep-free", "0"}
+}
+
+func (r *region) writeVolume(ctx context.Context) error { return r.writeBuiltIn(ctx, r.volumeFlags()) }
+
+func (r *region) openVolume(ctx context.Context) error { return r.openBuiltIn(ctx, r.volumeFlags()) }
+
+// startBuiltIn starts a registry with the flags of its storage.
+func (r *region) startBuiltIn(ctx context.Context, storage []string) (*builtIn, error) {
 	own, err := r.Certs(ctx, "registry")
 	if err != nil {
 		return nil, err
@@ -56,8 +65,8 @@ func (r *region) startBuiltIn(ctx context.Context) (*builtIn, error) {
 		return nil, err
 	}
 	noHub := "https://" + r.bucket.Listener.Addr().String() // it is asked only about passwords
-	p, err := r.Place.Start(ctx, "registry", r.Shoal, "registry", "--dir", r.Path(builtInDir),
-		"--keep-free", "0", "--listen", "127.0.0.1:0", "--certs", own, "--hub", noHub)
+	args := []string{r.Shoal, "registry", "--listen", "127.0.0.1:0", "--certs", own, "--hub", noHub}
+	p, err := r.Place.Start(ctx, "registry", append(args, storage...)...)
 	if err != nil {
 		return nil, err
 	}
@@ -75,8 +84,8 @@ func (b *builtIn) inRepository(name string, use func(*registry.Repository) error
 }
 
 // writeBuiltIn fills a built-in registry with signed models and an unfinished upload.
-func (r *region) writeBuiltIn(ctx context.Context) error {
-	b, err := r.startBuiltIn(ctx)
+func (r *region) writeBuiltIn(ctx context.Context, storage []string) error {
+	b, err := r.startBuiltIn(ctx, storage)
 	if err != nil {
 		return err
 	}
@@ -143,22 +152,25 @@ func (r *region) beginUpload(ctx context.Context, b *builtIn) error {
 	})
 }
 
-// openBuiltIn checks that the registry serves all that the release has served, and continues its upload.
-func (r *region) openBuiltIn(ctx context.Context) error {
+// openBuiltIn checks that the registry serves all that the release has served, continues its upload,
+// and frees its models.
+func (r *region) openBuiltIn(ctx context.Context, storage []string) error {
 	recorded, err := os.ReadFile(r.Path(servedFile))
 	if err != nil {
 		return err
 	}
-	b, err := r.startBuiltIn(ctx)
+	b, err := r.startBuiltIn(ctx, storage)
 	if err != nil {
 		return err
 	}
 	defer b.Kill()
 	// A registry collects garbage soon after its start, and at the latest before a reservation. What
-	// it takes for garbage must be gone before the comparison.
-	err = b.inRepository("team/new", func(repo *registry.Repository) error { return repo.Reserve(ctx, "v1", 1) })
-	if err != nil {
-		return err
+	// it takes for garbage must be gone before the comparison. In a bucket, it takes several steps.
+	for range builtInImages() {
+		err = b.inRepository("team/new", func(repo *registry.Repository) error { return repo.Reserve(ctx, "v1", 1) })
+		if err != nil {
+			return err
+		}
 	}
 	served, err := b.readAll(ctx)
 	if err != nil {
@@ -173,7 +185,7 @@ func (r *region) openBuiltIn(ctx context.Context) error {
 	if err := r.finishUpload(ctx, b); err != nil {
 		return fmt.Errorf("continue the upload: %w", err)
 	}
-	return nil
+	return r.deleteModel(ctx, b)
 }
 
 // checkImages checks the list by which the hub knows what the registry has.

@@ -10,6 +10,7 @@
 //	api.txt             the exported Go API, as declarations; apidiff compares it with the tree
 //	data.tar.zst        what its program wrote: images, node store, mirror folder, push state, certificates
 //	registry.tar.zst    the folder of its built-in registry, if it has one
+//	bucket.tar.zst      the same in a bucket, if it can use one
 //	signatures.tar.zst  a node with the signatures that it has accepted, if it checks them
 //	addresses.txt       the pages of the manual that it names; see addresses.sh
 //	exceptions.txt      differences that are accepted, each below a comment with the reason

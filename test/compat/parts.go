@@ -20,7 +20,10 @@ type part struct {
 
 var (
 	builtInPart = part{
-		"registry.tar.zst", "command shoal registry", (*region).writeBuiltIn, (*region).openBuiltIn,
+		"registry.tar.zst", "command shoal registry", (*region).writeVolume, (*region).openVolume,
+	}
+	bucketPart = part{
+		"bucket.tar.zst", "flag shoal registry --bucket", (*region).writeBucket, (*region).openBucket,
 	}
 	signedPart = part{
 		"signatures.tar.zst", "flag shoal peer --signature-policy", (*region).writeSigned, (*region).openSigned,
@@ -31,7 +34,7 @@ var (
 // missing archive is an error.
 func partsOf(release string) (parts []part, err error) {
 	listed, err := os.ReadFile(filepath.Join(release, "names.txt"))
-	for _, p := range []part{builtInPart, signedPart} {
+	for _, p := range []part{builtInPart, bucketPart, signedPart} {
 		if strings.Contains("\n"+string(listed), "\n"+p.needs) {
 			parts = append(parts, p)
 		}

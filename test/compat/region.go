@@ -75,6 +75,7 @@ func (r *region) command(args ...string) *exec.Cmd {
 	cmd.Env = []string{
 		"HOME=" + r.Dir + ".home", "HTTP_PROXY=http://" + r.registry.Addr().String(),
 		"OSS_ACCESS_KEY_ID=id", "OSS_ACCESS_KEY_SECRET=secret",
+		"AWS_ACCESS_KEY_ID=id", "AWS_SECRET_ACCESS_KEY=secret", "AWS_EC2_METADATA_DISABLED=true",
 	}
 	return cmd
 }
