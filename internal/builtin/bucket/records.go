@@ -151,6 +151,13 @@ func (b *Bucket) Evidence(ctx context.Context, folder string) (Evidence, error) 
 	return Recorded, nil // nothing can need what a deletion has left in the folder
 }
 
+// RecordedLinks returns the folders of the links to a blob that were created in this epoch. They
+// need not exist any more.
+func (b *Bucket) RecordedLinks(ctx context.Context, d digest.Digest) ([]string, error) {
+	r, err := b.readBlobRecord(ctx, d)
+	return r.Links, err
+}
+
 // Unlink deletes links, in any order, and removes them from the records of their blobs. links has
 // the digests by the links' folders. The caller keeps all writers out.
 func (b *Bucket) Unlink(ctx context.Context, links map[string]digest.Digest) error {

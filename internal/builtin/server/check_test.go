@@ -99,6 +99,20 @@ func TestKeptUntilFreed(t *testing.T) {
 	u.wantEmptyBucket()
 }
 
+// TestFreeLaterSignature: it goes with its image, although its links are recorded and its blobs are not.
+func TestFreeLaterSignature(t *testing.T) {
+	t.Parallel()
+	f := newBucketFixture(t)
+	earlier := f.rollBack()
+	tag, signature := signatureOf(earlier.push("a/model", "v1", imageOf("one")))
+	must(t, earlier.sendChildren("b/model", "", signature))
+	f.restart()
+	f.hub().push("a/model", tag, signature)
+	must(t, f.hub().untag("a/model", "v1"))
+	f.freeKept()
+	f.wantEmptyBucket()
+}
+
 // TestFreeWithShortLists: the command takes nothing from an image that the report has shown.
 func TestFreeWithShortLists(t *testing.T) {
 	t.Parallel()

@@ -20,7 +20,7 @@ const lockInterval, lockPatience = 20 * time.Millisecond, time.Minute
 
 // code returns builtin.Report.Code. Without it, a shorter list could add to what a person has approved.
 func (s *survey) code() string {
-	all := slices.Collect(maps.Keys(linksOf(s.unproven)))
+	all := slices.Collect(maps.Keys(s.links))
 	for _, g := range s.unproven {
 		all = append(all, g.uploads...)
 	}

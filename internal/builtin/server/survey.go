@@ -12,7 +12,6 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/builtin/bucket"
 	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/oci/sigformat"
 )
@@ -21,7 +20,8 @@ import (
 // on it, so it searches harder for tags than the collector does.
 type survey struct {
 	images   []taggedImage
-	unproven map[string]garbage // by repository
+	unproven map[string]garbage       // by repository
+	links    map[string]digest.Digest // those in unproven
 	blobs    []digest.Digest
 
 	wanted map[digest.Digest]bool
@@ -82,6 +82,7 @@ func (s *Server) survey(ctx context.Context) (*survey, error) {
 		return nil, err
 	}
 	slices.SortFunc(all.images, func(a, b taggedImage) int { return strings.Compare(a.String(), b.String()) })
+	all.links = linksOf(all.unproven)
 	return all, all.addBlobs(ctx, s.layout)
 }
 
@@ -162,7 +163,7 @@ func (s *survey) addBlobs(ctx context.Context, l layout) error {
 	if l.bucket == nil {
 		return nil
 	}
-	_, unproven, err := l.findLooseBlobs(ctx, linksOf(s.unproven))
+	_, unproven, err := l.findLooseBlobs(ctx, s.links)
 	if err != nil {
 		return err
 	}
@@ -178,18 +179,24 @@ func (s *survey) addBlobs(ctx context.Context, l layout) error {
 	return nil
 }
 
+// needs reports whether a blob has a user that outlasts the deletion of s.links.
 func (s *survey) needs(ctx context.Context, l layout, d digest.Digest) (bool, error) {
 	if s.wanted[d] {
 		return true, nil
 	}
-	if evidence, err := l.evidence(ctx, l.blobFolder(d)); err != nil || evidence == bucket.Linked {
+	links, err := l.bucket.RecordedLinks(ctx, d)
+	if err != nil {
 		return true, err
 	}
 	for _, repository := range s.spared {
-		for _, dir := range []string{layersDir, revisionsDir} {
-			if isLinked, err := l.hasLink(ctx, l.link(repository, dir, d)); isLinked || err != nil {
-				return true, err
-			}
+		links = append(links, l.link(repository, layersDir, d), l.link(repository, revisionsDir, d))
+	}
+	for _, folder := range links {
+		if _, goesToo := s.links[folder]; goesToo {
+			continue
+		}
+		if exists, err := l.hasLink(ctx, folder); exists || err != nil {
+			return true, err
 		}
 	}
 	return false, nil
