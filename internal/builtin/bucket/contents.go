@@ -104,6 +104,9 @@ func (b *Bucket) changeContents(ctx context.Context, repository string, change f
 	if err != nil {
 		return err
 	}
+	if _, err := parseContents(raw); err != nil { // such a record would block the repository
+		return err
+	}
 	return b.Driver.PutContent(ctx, contentsFile(repository), raw)
 }
 

@@ -42,6 +42,17 @@ func TestDamagedRecords(t *testing.T) {
 	}
 }
 
+// TestBadRecordStaysLocal: none is written, and one repository's does not keep the registry from starting.
+func TestBadRecordStaysLocal(t *testing.T) {
+	t.Parallel()
+	f := newBucketFixture(t)
+	wantError(t, f.server.Load().layout.rememberTag(t.Context(), "a/model", "a:b"), "is no tag")
+	must(t, f.hub().reserve("a/model", "v1"))
+	f.store.Put("shoal"+layout{}.in("a/model", "_shoal/record"), "{")
+	f.restart()
+	must(t, f.hub().read("b/model", f.hub().push("b/model", "v1", imageOf("one"))))
+}
+
 // TestUnlistedParts: an upload outlasts a start during which the store does not list its parts.
 func TestUnlistedParts(t *testing.T) {
 	t.Parallel()

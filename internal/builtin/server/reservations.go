@@ -76,7 +76,7 @@ func (r *reservations) load(ctx context.Context, name string, now time.Time) err
 		return r.layout.deleteFile(ctx, name) // its upload starts again
 	}
 	r.all[found.key()] = found
-	return r.layout.rememberTag(ctx, found.Repository, found.Tag) // release 0.4.0 has not
+	return nil
 }
 
 func (r *reservation) key() reservationKey { return reservationKey{r.Repository, r.Tag} }

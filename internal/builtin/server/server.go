@@ -114,6 +114,9 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	if s.reservations, err = loadReservations(ctx, s.layout, free, time.Now()); err != nil {
 		return nil, err
 	}
+	for key := range s.reservations.all { // release 0.4.0 has not recorded its own
+		s.noteTag(ctx, key.repository, key.tag)
+	}
 	if s.unchecked, err = s.layout.repositories(ctx); err != nil { // the others can still be served
 		cfg.Log.ErrorContext(ctx, "cannot look for garbage in all repositories", "error", err)
 	}

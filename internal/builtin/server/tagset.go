@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// noteTag is called for a tag that was found by its name. It may be unlisted and unrecorded: the
+// noteTag is called for a tag that was read or reserved. It may be unlisted and unrecorded: the
 // hub reads the tags of all its models, also those that an earlier release has written.
 func (s *Server) noteTag(ctx context.Context, repository, tag string) {
 	if !s.seen.add(repository, tag) {
