@@ -36,7 +36,7 @@ const abandonedAfter = 5 * time.Minute
 // volume is a model that a Pod has mounted, or waits for.
 type volume struct {
 	csi.Volume
-	// reference is the volume's image. It does not change after the first call of RequestVolume.
+	// reference is the volume's image. It follows the cluster until the volume has got its files.
 	reference string
 	// manifest is the manifest digest of the image whose files the volume shows. It is "" until the files are
 	// available. A volume with a selector has the digest of its target, which names its folder.
@@ -84,6 +84,8 @@ func (p *Peer) RequestVolume(ctx context.Context, v csi.Volume) (isNew bool, err
 			}
 		}
 		isNew = true
+	} else if !v.Inline() {
+		p.followModel(ctx, known, v)
 	}
 	if err := checkVersion(v, known.reference); err != nil {
 		p.metrics.Refusals.Inc()
@@ -104,6 +106,30 @@ func (p *Peer) RequestVolume(ctx context.Context, v csi.Volume) (isNew bool, err
 	}
 	p.notifyVolumesChanged()
 	return isNew, nil
+}
+
+// followModel gives a waiting volume the image that its model has now. After a refresh, the mirror may
+// refuse the rest of the earlier one. v is the kubelet's latest request.
+func (p *Peer) followModel(ctx context.Context, known *volume, v csi.Volume) {
+	p.mu.Lock()
+	hasFiles, asked := known.manifest != "", v
+	if v.Image == known.Image { // without a tracker, an unchanged PersistentVolume must not undo its last answer
+		asked.Image = known.reference
+	}
+	p.mu.Unlock()
+	if hasFiles {
+		return
+	}
+	reference, err := p.lookUpImage(ctx, asked)
+	if mayMount := err == nil && checkVersion(v, reference) == nil; !mayMount {
+		return // the cluster is between two versions, and the download may still succeed
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if reference != known.reference {
+		known.notice = obstacles.Notice{}
+	}
+	known.Volume, known.reference = v, reference
 }
 
 // checkVersion prevents that a cache shows the files of one version under the commit of another. When a model is
@@ -164,7 +190,7 @@ func (p *Peer) AwaitVolume(ctx context.Context, target string) (string, error) {
 	for {
 		changed := *p.taskChanged.Load()
 		p.mu.Lock()
-		t, asked := p.taskOf(v), v.Volume
+		t, asked, reference := p.taskOf(v), v.Volume, v.reference
 		p.mu.Unlock()
 		if t != nil {
 			dir, err := p.handOut(ctx, v, t)
@@ -173,7 +199,7 @@ func (p *Peer) AwaitVolume(ctx context.Context, target string) (string, error) {
 			}
 			if err := t.failure(); err != nil && !registry.Unavailable(err) {
 				p.metrics.Refusals.Inc()
-				return "", advice.ExplainToUser(asked, v.reference, err)
+				return "", advice.ExplainToUser(asked, reference, err)
 			}
 		}
 		select {
