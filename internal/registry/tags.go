@@ -38,10 +38,17 @@ func (r *Repository) hidesMissingTag(ctx context.Context, reference string, stat
 	if !isOdd || strings.Contains(reference, ":") || r.IsMirror() {
 		return false
 	}
+	return r.ListLacksTag(ctx, reference)
+}
+
+// ListLacksTag reports whether the list of tags can be read to its end, and lacks a tag. This is the
+// only evidence that a registry gives if it refuses to read missing tags. It is wrong if a registry
+// refuses to read a tag that exists, and also omits it from the list. So never delete because of it.
+func (r *Repository) ListLacksTag(ctx context.Context, tag string) bool {
 	count := 0
 	err := r.Tags(ctx, "", func(page []string) error {
 		count += max(len(page), 1)
-		if count >= maxTags || slices.Contains(page, reference) {
+		if count >= maxTags || slices.Contains(page, tag) {
 			return errors.New("it may exist")
 		}
 		return nil

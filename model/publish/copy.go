@@ -36,6 +36,9 @@ type CopyConfig struct {
 	// Verbatim copies the image exactly as it is. If a part of it is missing, Copy returns an error
 	// instead of restoring it.
 	Verbatim bool
+	// AllSignatures is for an original that is deleted afterwards. Copy then relies on no list of tags,
+	// and fails instead of warning if the copy may lack a signature or another referrer.
+	AllSignatures bool
 	// Expect is the digest that the copy must have, or "". Any other one is a *DigestError.
 	Expect digest.Digest
 	// KeepTag returns a *TagError if ToTag names other content than the files of the image.
@@ -105,6 +108,8 @@ type copier struct {
 	onProgress func(Progress)
 	onFinished func(ocispec.Descriptor)
 	state      *stateFolder
+	// allSignatures is that of CopyConfig.
+	allSignatures bool
 
 	blobs   []ocispec.Descriptor
 	size    int64   // of all blobs, in bytes
@@ -146,6 +151,7 @@ func newCopier(cfg CopyConfig) (c *copier, err error) {
 	c = &copier{
 		from: cfg.From, to: cfg.To, opener: newBlobOpener(cfg.From, copyRanges), wait: cfg.Wait,
 		mountFrom: mountCandidates(cfg), log: cfg.Log, onProgress: cfg.Progress, onFinished: cfg.Finished,
+		allSignatures: cfg.AllSignatures,
 	}
 	if c.log == nil {
 		c.log = slog.New(slog.DiscardHandler)
@@ -260,9 +266,14 @@ func (c *copier) readImage(ctx context.Context, cfg CopyConfig, root ocispec.Des
 	if isDigest(name) {
 		name = cfg.ToTag // the tag of the ModelPack manifest is derived from the tag of the image
 	}
-	graph, err := readGraph(ctx, c.from, root, cfg.Tag, name+model.ModelPackSuffix, c.log)
+	reader := newGraphReader(c.from, c.log)
+	reader.allSignatures = cfg.AllSignatures
+	graph, err := reader.readGraph(ctx, root, cfg.Tag, name+model.ModelPackSuffix)
 	if err != nil {
 		return nil, nil, err
+	}
+	if graph.unread != nil && cfg.AllSignatures {
+		return nil, nil, fmt.Errorf("%s%w", mayLackSignatures, graph.unread)
 	}
 	if graph.unread != nil && cfg.From != cfg.To {
 		warnOrLog(cfg.Warn, c.log)(mayLackSignatures + graph.unread.Error())

@@ -75,7 +75,9 @@ type graphReader struct {
 	blobs     map[digest.Digest]int64
 	read      int   // number of manifests
 	bytes     int64 // total size of the manifests
-	listsDown bool  // each further list of referrers would cost all retries
+
+	skipsReferrers bool // they are not wanted, or each further list of them would cost all retries
+	allSignatures  bool // see CopyConfig
 }
 
 func newGraphReader(from *registry.Repository, log *slog.Logger) *graphReader {
@@ -87,16 +89,17 @@ func newGraphReader(from *registry.Repository, log *slog.Logger) *graphReader {
 // readGraph reads the manifests of the image root, and those that refer to them. It adds the ModelPack manifest
 // modelPackTag only if that manifest has the same layers, because another version of the image may have been pushed
 // since root was resolved. reference is used in errors.
-func readGraph(ctx context.Context, from *registry.Repository, root ocispec.Descriptor, reference, modelPackTag string, log *slog.Logger) (*imageGraph, error) {
-	g := newGraphReader(from, log)
+func (g *graphReader) readGraph(
+	ctx context.Context, root ocispec.Descriptor, reference, modelPackTag string,
+) (*imageGraph, error) {
 	if err := g.addRoot(ctx, root); err != nil {
-		return nil, fmt.Errorf("image %s of %s: %w", reference, from.Name(), err)
+		return nil, fmt.Errorf("image %s of %s: %w", reference, g.from.Name(), err)
 	}
 	if err := g.addModelPack(ctx, modelPackTag); err != nil {
-		return nil, fmt.Errorf("image %s of %s: %w", modelPackTag, from.Name(), err)
+		return nil, fmt.Errorf("image %s of %s: %w", modelPackTag, g.from.Name(), err)
 	}
 	if err := g.addSignatures(ctx); err != nil {
-		return nil, fmt.Errorf("signatures of %s in %s: %w", reference, from.Name(), err)
+		return nil, fmt.Errorf("signatures of %s in %s: %w", reference, g.from.Name(), err)
 	}
 	return &g.graph, nil
 }
@@ -112,10 +115,10 @@ func (g *graphReader) addSignatures(ctx context.Context) error {
 		}
 		g.log.Debug("the registry lists no tags", "error", err)
 	}
-	// A list can also be cut off or out of date, so the signature that nodes need is always looked up.
-	tags := append(slices.Clone(listed), sigformat.Tag(g.graph.root.Desc.Digest))
-	if len(listed) == 0 {
-		for d := range g.manifests {
+	// A list can also be cut off or out of date, so the tags of the image itself are always looked up.
+	tags, distrustsList := slices.Clone(listed), len(listed) == 0 || g.allSignatures
+	for d := range g.manifests {
+		if distrustsList || d == g.graph.root.Desc.Digest {
 			tags = append(tags, sigformat.Tag(d), sigformat.ListTag(d)+".att", sigformat.ListTag(d)+".sbom")
 		}
 	}
@@ -127,7 +130,8 @@ func (g *graphReader) addSignatures(ctx context.Context) error {
 		}
 		desc, err := g.from.Resolve(ctx, tag)
 		if registry.MayLackTag(err) {
-			if slices.Contains(listed, tag) || len(listed) == 0 && !errors.Is(err, errdef.ErrNotFound) {
+			mayBeHidden := distrustsList && !errors.Is(err, errdef.ErrNotFound)
+			if mayBeHidden || slices.Contains(listed, tag) {
 				g.graph.unread = cmp.Or(g.graph.unread, err)
 			}
 			continue
@@ -244,14 +248,14 @@ func (g *graphReader) addBlob(desc ocispec.Descriptor) error {
 
 // addReferrers adds the manifests that refer to desc as their subject.
 func (g *graphReader) addReferrers(ctx context.Context, desc ocispec.Descriptor, depth int) error {
-	if g.listsDown {
+	if g.skipsReferrers {
 		return nil
 	}
 	referrers, err := g.from.ListReferrers(ctx, desc, maxGraph)
 	if ctx.Err() != nil || registry.IsTooLarge(err) {
 		return cmp.Or(ctx.Err(), err)
 	}
-	g.graph.unread, g.listsDown = cmp.Or(g.graph.unread, err), registry.Unavailable(err)
+	g.graph.unread, g.skipsReferrers = cmp.Or(g.graph.unread, err), registry.Unavailable(err)
 	for _, r := range referrers {
 		if g.manifests[r.Digest] {
 			continue

@@ -47,6 +47,7 @@ func (c *copier) pushManifests(ctx context.Context, graph *imageGraph, absent []
 		return t, err
 	}
 	listed := make(map[digest.Digest][]ocispec.Descriptor) // the referrers that To has, by subject
+	maySkipSignatures := tag != "" && !c.allSignatures
 	push := func(ctx context.Context, i int) (err error) {
 		m := all[i]
 		if there[i] && c.isListed(ctx, m, listed) {
@@ -59,7 +60,7 @@ func (c *copier) pushManifests(ctx context.Context, graph *imageGraph, absent []
 			tallies[i].sent = m.Desc.Size
 		case m.Desc.Digest == modelPack && c.dest.doWithoutModelPack(err, tag):
 			graph.modelPack, err = model.Document{}, nil
-		case tag != "" && m.Desc.Digest != graph.root.Desc.Digest && refusesReferrer(err, m):
+		case maySkipSignatures && m.Desc.Digest != graph.root.Desc.Digest && refusesReferrer(err, m):
 			c.dest.warn(mayLackSignatures + err.Error())
 			return nil
 		}
@@ -74,7 +75,10 @@ func (c *copier) pushManifests(ctx context.Context, graph *imageGraph, absent []
 		t.sent, t.present = t.sent+one.sent, t.present+one.present
 	}
 	for name, signature := range graph.signatures {
-		if err := c.tagSignature(ctx, name, signature); err != nil {
+		err := c.tagSignature(ctx, name, signature)
+		if maySkipSignatures && errors.Is(err, errUnreadTag) {
+			c.dest.warn(mayLackSignatures + err.Error())
+		} else if err != nil {
 			return t, err
 		}
 	}

@@ -93,10 +93,16 @@ func newSignatureList(layers []ocispec.Descriptor) (manifest, config model.Docum
 	return documentOf(ocispec.MediaTypeImageManifest, raw), config, err
 }
 
+var errUnreadTag = errors.New("a tag of the target cannot be read, and may have other signatures")
+
 // tagSignature writes one of cosign's tags. To has the blobs of doc.
 func (c *copier) tagSignature(ctx context.Context, tag string, doc model.Document) error {
 	before := c.dest.lookUpTag(ctx, tag)
-	if registry.MayLackTag(before.err) {
+	isRefused := registry.MayLackTag(before.err) && !errors.Is(before.err, errdef.ErrNotFound)
+	if isRefused {
+		if !c.to.ListLacksTag(ctx, tag) {
+			return fmt.Errorf("%w: %w", errUnreadTag, before.err)
+		}
 		before.err = errdef.ErrNotFound
 	}
 	if before.err != nil || before.names == doc.Desc.Digest {

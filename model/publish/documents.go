@@ -90,7 +90,7 @@ func (d *destination) writeTags(ctx context.Context, image, modelPack model.Docu
 		}
 		first.names = image.Desc.Digest
 	}
-	if modelPack.Raw != nil {
+	if modelPack.Raw != nil && second.names != modelPack.Desc.Digest {
 		if tagged, isKept, err := d.keptModelPack(ctx, modelPack, second); err != nil {
 			return modelPack.Desc, err
 		} else if isKept {
@@ -133,10 +133,12 @@ func (d *destination) lookUpTag(ctx context.Context, tag string) tagState {
 }
 
 // setTag tags a manifest. It does not write a tag that is right already, because registries with
-// immutable tags refuse even that.
+// immutable tags refuse even that. It does write a tag that this login may not read: callers that
+// must keep the tag's content check that first (CheckTag, tagSignature).
 func (d *destination) setTag(ctx context.Context, doc model.Document, before tagState) error {
 	tag, manifest, err := before.tag, doc.Desc, before.err
-	if err != nil && !registry.IsRefusal(registry.StatusOf(err)) || before.names == manifest.Digest {
+	lookUpFailed := err != nil && !registry.IsRefusal(registry.StatusOf(err))
+	if isRight := before.names == manifest.Digest; isRight || lookUpFailed {
 		return err
 	}
 	if repo, ok := d.Registry.(*registry.Repository); ok { // Tag would first read the manifest back

@@ -52,7 +52,8 @@ func ListImage(ctx context.Context, from *registry.Repository, reference, toTag 
 	if err != nil {
 		return "", nil, fmt.Errorf("image %s of %s: %w", reference, from.Name(), err)
 	}
-	graph, err := readGraph(ctx, from, root, reference, toTag+model.ModelPackSuffix, slog.New(slog.DiscardHandler))
+	reader := newGraphReader(from, slog.New(slog.DiscardHandler))
+	graph, err := reader.readGraph(ctx, root, reference, toTag+model.ModelPackSuffix)
 	if err != nil {
 		return "", nil, err
 	}
