@@ -100,16 +100,18 @@ func (d *destination) addMetadata(ctx context.Context, docs *model.Documents, la
 
 // keptModelPack returns the ModelPack manifest that the tag names, if it has the same layers as modelPack. Such a tag
 // stays as it is, although another release may have written other metadata: it may be immutable or signed.
+// A manifest whose config is lost is not kept.
 func (d *destination) keptModelPack(ctx context.Context, modelPack model.Document, tag tagState) (kept model.Document, ok bool, err error) {
 	switch {
 	case tag.err != nil || tag.size > model.MaxManifest:
 		return kept, false, nil
 	case tag.names == modelPack.Desc.Digest:
-		return modelPack, true, nil
-	}
-	kept.Desc = ocispec.Descriptor{MediaType: tag.mediaType, Digest: tag.names, Size: tag.size}
-	if kept.Raw, err = content.FetchAll(ctx, d, kept.Desc); err != nil {
-		return kept, false, fmt.Errorf("read the tag %s: %w", tag.tag, err)
+		kept = modelPack
+	default:
+		kept.Desc = ocispec.Descriptor{MediaType: tag.mediaType, Digest: tag.names, Size: tag.size}
+		if kept.Raw, err = content.FetchAll(ctx, d, kept.Desc); err != nil {
+			return kept, false, fmt.Errorf("read the tag %s: %w", tag.tag, err)
+		}
 	}
 	var tagged, wanted ocispec.Manifest
 	if jsonlimit.Unmarshal(kept.Raw, &tagged, jsonlimit.InManifest) != nil ||
@@ -117,5 +119,9 @@ func (d *destination) keptModelPack(ctx context.Context, modelPack model.Documen
 		return kept, false, nil
 	}
 	sameLayer := func(a, b ocispec.Descriptor) bool { return a.Digest == b.Digest }
-	return kept, tagged.Config.MediaType == wanted.Config.MediaType && slices.EqualFunc(tagged.Layers, wanted.Layers, sameLayer), nil
+	if tagged.Config.MediaType != wanted.Config.MediaType || !slices.EqualFunc(tagged.Layers, wanted.Layers, sameLayer) {
+		return kept, false, nil
+	}
+	config, err := findContent(ctx, d.Registry, tagged.Config)
+	return kept, config == contentIntact, err
 }

@@ -121,8 +121,9 @@ type packer struct {
 	previous     []string       // see PackConfig
 	lender       *Lender        // may be nil
 	inRepository *repositoryLayers
-	tagLooksSame bool        // the tag is kept, and its files have the same paths and sizes
-	logins       *LoginError // those of the source, if the expected image may hold them already
+	expected     []ocispec.Descriptor // see findExpectedLayers
+	tagLooksSame bool                 // the tag is kept, and its files have the same paths and sizes
+	logins       *LoginError          // those of the source, if the expected image may hold them already
 
 	reused      []bool       // by layer
 	read, sent  atomic.Int64 // bytes
@@ -180,7 +181,8 @@ func (p *packer) packModel(ctx context.Context, cfg PackConfig) (*PackResult, er
 			return nil, err
 		}
 	}
-	if cfg.KeepTag { // most other content shows before anything is sent
+	p.expected = p.findExpectedLayers(ctx, cfg)
+	if cfg.KeepTag && !p.repairsMetadata(ctx, cfg) { // most other content shows before anything is sent
 		// Some registries deny reading a repository until the first upload has created it.
 		same, err := CheckTag(ctx, p.target, cfg.Tag, "", slices.Concat(p.groups...))
 		if err != nil && !registry.Refused(err) {

@@ -20,7 +20,8 @@ import (
 //  2. An interrupted Pack has uploaded it: nothing is read or sent.
 //  3. The Lender has the layer: it is read there, checked and mounted.
 //  4. The repository has a layer with the same paths and sizes: the files are read and compared.
-//  5. The layer is read and sent.
+//  5. The expected image has lost only metadata: the files are read and hashed.
+//  6. The layer is read and sent.
 func (p *packer) packLayer(ctx context.Context, i int) (model.Layer, error) {
 	if old, ok, err := p.inRepository.findSame(ctx, p.groups[i]); err != nil || ok {
 		return p.reuseLayer(i, old, err)
@@ -59,6 +60,11 @@ func (p *packer) packLayer(ctx context.Context, i int) (model.Layer, error) {
 			return p.reuseLayer(i, old, err)
 		}
 	}
+	if state.saved.Position == nil && p.hasExpectedLayer(ctx, i) {
+		if layer, ok, err := p.describeExpectedLayer(ctx, i, state); err != nil || ok {
+			return layer, err
+		}
+	}
 	return p.uploadLayer(ctx, i, p.source, state)
 }
 
@@ -72,7 +78,7 @@ func (p *packer) missingBytes(ctx context.Context) (size int64, err error) {
 		if err != nil {
 			return 0, err
 		}
-		if !there {
+		if !there && !p.hasExpectedLayer(ctx, i) {
 			size += p.layers[i].Size
 		}
 	}

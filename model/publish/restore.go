@@ -49,6 +49,11 @@ func (c *copier) restoreImage(ctx context.Context, cfg CopyConfig, root ocispec.
 	if err := cfg.checkSize(blobs); err != nil {
 		return nil, err
 	}
+	for _, desc := range blobs { // otherwise each try would read all layers up to a lost one
+		if err := c.from.Check(ctx, desc); errors.Is(err, errdef.ErrNotFound) {
+			return nil, err
+		}
+	}
 	c.planBlobs(blobs)
 	layers, result := make([]model.Layer, len(blobs)), &CopyResult{Restored: lost}
 	err = c.dest.writeImage(ctx, imageParts{
@@ -97,7 +102,7 @@ func readDiffIDs(ctx context.Context, from ImageReader, desc ocispec.Descriptor)
 	return config.RootFS.DiffIDs, err
 }
 
-func fetchJSON(ctx context.Context, from ImageReader, desc ocispec.Descriptor, into any) error {
+func fetchJSON(ctx context.Context, from content.Fetcher, desc ocispec.Descriptor, into any) error {
 	if desc.Size < 0 || desc.Size > model.MaxManifest {
 		return fmt.Errorf("%s has %d bytes, the limit is %d", desc.Digest, desc.Size, model.MaxManifest)
 	}
