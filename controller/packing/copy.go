@@ -207,15 +207,3 @@ func (p *Packer) DeleteTagsOf(ctx context.Context, namespace string, d digest.Di
 	}
 	return errors.Join(failed...)
 }
-
-func untagImage(ctx context.Context, repo *registry.Repository, tag string, d digest.Digest) (err error) {
-	if desc, err := repo.Resolve(ctx, tag); d != "" && desc.Digest != d && !errors.Is(err, errdef.ErrNotFound) {
-		return err
-	}
-	for _, name := range []string{tag, tag + model.ModelPackSuffix} {
-		if untagErr := repo.Untag(ctx, name); !errors.Is(untagErr, errdef.ErrNotFound) {
-			err = errors.Join(err, untagErr)
-		}
-	}
-	return err
-}
