@@ -18,7 +18,8 @@ import (
 	"github.com/shoal-project/shoal/model/publish"
 )
 
-// ErrImageLost means that a registry lacks the image, and that there is no other registry to copy it from.
+// ErrImageLost means that a registry lacks the image or a part of it, and that no other registry has
+// supplied it.
 var ErrImageLost = errors.New("the registry lacks the image, and no other registry of this object has it")
 
 // CopyTask is an image that a registry should have.
@@ -29,6 +30,10 @@ type CopyTask struct {
 	To        registries.Location
 	// From are the registries that have the image, in the order in which they are tried.
 	From []registries.Location
+	// Others may have the image, or some of it. They are tried after From if To has lost a part.
+	Others []registries.Location
+	// Parts makes EnsureImage check each manifest and blob. If it is nil, the right tag is enough.
+	Parts *Parts
 	// StateDir is the folder from which the copy continues if it was interrupted.
 	StateDir string
 	// KeepTag and Wait are those of publish.CopyConfig.
@@ -45,7 +50,7 @@ type CopyResult struct {
 	Digest digest.Digest
 }
 
-// EnsureImage makes sure that a registry has an image under its tag. If the image is missing, EnsureImage copies it
+// EnsureImage makes sure that a registry has an image under its tag. It copies what is missing
 // from the first registry that works. Signatures that are made later need CopySignatures.
 func (p *Packer) EnsureImage(ctx context.Context, t CopyTask, report func(Progress)) (CopyResult, error) {
 	target, err := p.Registries.Open(ctx, t.Namespace, t.To)
@@ -54,21 +59,59 @@ func (p *Packer) EnsureImage(ctx context.Context, t CopyTask, report func(Progre
 	}
 	defer target.Close()
 	named, err := target.CurrentDigest(ctx, t.To.Tag, t.Digest)
-	switch {
-	case err == nil && named == t.Digest:
-		return CopyResult{}, nil
-	case err != nil && !errors.Is(err, errdef.ErrNotFound):
+	if err != nil && !errors.Is(err, errdef.ErrNotFound) {
 		return CopyResult{}, err
 	}
 	cfg := publish.CopyConfig{
 		From: target, To: target, Tag: t.Digest.String(), ToTag: t.To.Tag,
 		StateDir: t.StateDir, Verbatim: true, KeepTag: t.KeepTag, Wait: t.Wait,
 	}
-	if _, err := target.Resolve(ctx, t.Digest.String()); err == nil { // only the tag is missing, or names another image
-		if result, err := p.copyImage(ctx, cfg, report); !errors.Is(err, errdef.ErrNotFound) && !isBrokenOff(err) {
-			return result, err
-		} // otherwise the registry has lost a part of the image, too
+	if named != t.Digest {
+		return p.restoreTag(ctx, t, cfg, report)
 	}
+	if t.Parts == nil {
+		return CopyResult{}, nil
+	}
+	err = t.Parts.check(ctx, target, t.Digest.String())
+	if damage, ok := errors.AsType[*DamageError](err); ok {
+		return p.restoreParts(ctx, t, cfg, damage, report)
+	}
+	return CopyResult{}, err
+}
+
+// restoreTag is EnsureImage for a tag that is missing, or names another image.
+func (p *Packer) restoreTag(
+	ctx context.Context, t CopyTask, cfg publish.CopyConfig, report func(Progress),
+) (CopyResult, error) {
+	if _, err := cfg.To.Resolve(ctx, t.Digest.String()); err == nil {
+		result, err := p.copyImage(ctx, cfg, report)
+		if lacksPart := errors.Is(err, errdef.ErrNotFound) || isBrokenOff(err); !lacksPart {
+			return result, err
+		}
+	}
+	return p.copyFromFirst(ctx, t, cfg, report)
+}
+
+// restoreParts is EnsureImage for a damaged image. Each failure returns damage, so that the registry
+// does not count as one that has the image.
+func (p *Packer) restoreParts(
+	ctx context.Context, t CopyTask, cfg publish.CopyConfig, damage *DamageError, report func(Progress),
+) (CopyResult, error) {
+	t.From = slices.Concat(t.From, t.Others) // a copy reads only the blobs that the target lacks
+	result, err := p.copyFromFirst(ctx, t, cfg, warnOfLoss(t.To.Reference(), report))
+	if err == nil {
+		return result, nil
+	}
+	if !errors.Is(err, ErrImageLost) {
+		damage.copyErr = err
+	}
+	return CopyResult{}, damage
+}
+
+// copyFromFirst copies the image from the first registry of t.From that works.
+func (p *Packer) copyFromFirst(
+	ctx context.Context, t CopyTask, cfg publish.CopyConfig, report func(Progress),
+) (CopyResult, error) {
 	var failed []error
 	for _, from := range sameRegistryFirst(t.From, t.To) {
 		source, err := p.Registries.Open(ctx, t.Namespace, from)
@@ -148,14 +191,22 @@ func (p *Packer) CopyAhead(ctx context.Context, t CopyTask, packing func() (Prog
 	return publish.CopyAhead(ctx, cfg, finished)
 }
 
-// copyFromRegistry is copyImage, but returns ErrImageLost if cfg.From lacks the image.
+// copyFromRegistry is copyImage, but returns ErrImageLost if cfg.From lacks the image, or a
+// part that the copy needs.
 func (p *Packer) copyFromRegistry(ctx context.Context, cfg publish.CopyConfig, report func(Progress)) (CopyResult, error) {
-	if _, err := cfg.From.Resolve(ctx, cfg.Tag); errors.Is(err, errdef.ErrNotFound) {
+	root, err := cfg.From.Resolve(ctx, cfg.Tag)
+	if errors.Is(err, errdef.ErrNotFound) {
 		return CopyResult{}, ErrImageLost
 	} else if err != nil {
 		return CopyResult{}, err
 	}
-	return p.copyImage(ctx, cfg, report)
+	result, err := p.copyImage(ctx, cfg, report)
+	_, tagTaken := errors.AsType[*publish.TagError](err)
+	targetAtFault := tagTaken || errors.Is(err, registry.ErrDamaged)
+	if err != nil && !targetAtFault && errors.Is(checkWhole(ctx, cfg.From, root), ErrImageLost) {
+		return CopyResult{}, ErrImageLost
+	}
+	return result, err
 }
 
 // sameRegistryFirst sorts the locations from which an image can be copied. Those in the target's registry come first,

@@ -6,10 +6,12 @@ import (
 	"strings"
 
 	"github.com/docker/go-units"
+	"oras.land/oras-go/v2/errdef"
 
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/model/publish"
 )
 
 // SizeError means that a source is larger than spec.maxBytes allows.
@@ -34,6 +36,13 @@ func RegistryAtFault(err error) bool {
 	return isRegistry || isSecret
 }
 
+// SourceLacksImage reports whether a packing failed because its source, an image, is missing or has
+// lost a part. Lost metadata is computed again, which can give another digest.
+func SourceLacksImage(err error) bool {
+	_, otherDigest := errors.AsType[*publish.DigestError](err)
+	return otherDigest || errors.Is(err, errdef.ErrNotFound)
+}
+
 // reportedError is the serialized form in which a Job sends an error to the hub. The err method converts it back.
 type reportedError struct {
 	Class   errorClass `json:"class"`
@@ -49,6 +58,7 @@ const (
 	classSourceSecret   errorClass = "source-secret"
 	classRegistry       errorClass = "registry"
 	classRegistrySecret errorClass = "registry-secret"
+	classDamaged        errorClass = "damaged"
 	classOther          errorClass = "other"
 )
 
@@ -63,6 +73,8 @@ func reportError(err error) *reportedError {
 	_, isSecret := errors.AsType[*registries.SecretError](err)
 	_, isRegistry := errors.AsType[*registry.Error](err)
 	switch {
+	case errors.Is(err, registry.ErrDamaged):
+		r.Class = classDamaged
 	case isSource && isSecret:
 		r.Class = classSourceSecret
 	case isSource:
@@ -88,6 +100,8 @@ func (r *reportedError) err() error {
 		return &sources.Error{Err: &registries.SecretError{Err: err}}
 	case classRegistrySecret:
 		return &registries.SecretError{Err: err}
+	case classDamaged:
+		return &reportedRegistryError{r.Message, &registry.Error{Err: registry.ErrDamaged}}
 	case classRegistry:
 		return &reportedRegistryError{r.Message, &registry.Error{Err: err}}
 	}
