@@ -2,12 +2,14 @@ package hub
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shoal-project/shoal/controller/packing"
+	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
@@ -73,6 +75,9 @@ const (
 	// s, 2 s, 4 s, ..., 1 min. Each delay is shortened by a random jitter of up to 50 %, so that operations do not
 	// retry in lockstep.
 	minRetryDelay, maxRetryDelay = time.Second, time.Minute
+	// maxResendDelay replaces maxRetryDelay if a registry keeps a damaged blob although it was sent
+	// again. Each try sends gigabytes, and none helps until a person has deleted the blob.
+	maxResendDelay = 30 * time.Minute
 	// rateInterval is the interval over which Progress.PerSecond is measured.
 	rateInterval = 5 * time.Second
 )
@@ -143,7 +148,7 @@ func (o *operations) run(ctx context.Context, key operationKey, op *operation, w
 		op.Next = time.Time{}
 	case err != nil:
 		op.Succeeded, op.Err = false, err
-		op.Next = time.Now().Add(o.retries.Pause(op.Tries))
+		op.Next = time.Now().Add(o.pauseAfter(err, op.Tries))
 		op.Tries++
 	default:
 		op.Succeeded, op.Err, op.Tries, op.Result = true, nil, 0, result
@@ -152,6 +157,14 @@ func (o *operations) run(ctx context.Context, key operationKey, op *operation, w
 	}
 	o.mu.Unlock()
 	o.changed(key.uid)
+}
+
+func (o *operations) pauseAfter(err error, tries int) time.Duration {
+	policy := o.retries
+	if errors.Is(err, registry.ErrDamaged) {
+		policy.Max = maxResendDelay
+	}
+	return policy.Pause(tries)
 }
 
 // progressRecorder returns the function by which a run reports its progress. That function adds the rate, and keeps the
@@ -191,6 +204,15 @@ func (o *operations) expire(key operationKey, t time.Time) {
 	defer o.mu.Unlock()
 	if op := o.byUID[key.uid][key.name]; op != nil && op.Succeeded && op.endedAt.Before(t) {
 		op.Next = time.Time{}
+	}
+}
+
+// hurry lets a successful operation run again at most pause after its end.
+func (o *operations) hurry(key operationKey, pause time.Duration) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if op := o.byUID[key.uid][key.name]; op != nil && op.Succeeded && op.Next.Sub(op.endedAt) > pause {
+		op.Next = op.endedAt.Add(pause)
 	}
 }
 

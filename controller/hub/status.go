@@ -109,10 +109,11 @@ func describeRegistries(o observed, status *v1alpha1.ModelDistributionStatus) {
 		case c.Err != nil && r.State == v1alpha1.RegistrySynced && !errors.Is(c.Err, packing.ErrImageLost) && !errors.Is(c.Err, registries.ErrBuiltInOff):
 			r.Message = conditions.Shorten("the registry had the image, and cannot be checked now: " + conditions.OneLine(c.Err))
 		case errors.Is(c.Err, packing.ErrImageLost) && o.packingWaitsFor != "":
-			r.State, r.Message = v1alpha1.RegistryFailed, conditions.Shorten("the image is lost, and "+o.packingWaitsFor)
+			r.State, r.Message = v1alpha1.RegistryFailed, conditions.Shorten(describeLoss(c.Err, "the image is lost")+", and "+o.packingWaitsFor)
 		case errors.Is(c.Err, packing.ErrImageLost) && o.packing.Err != nil:
 			r.State = v1alpha1.RegistryFailed
-			r.Message = conditions.Shorten("all registries have lost the image, and packing it again fails: " + conditions.OneLine(o.packing.Err))
+			loss := describeLoss(c.Err, "all registries have lost the image")
+			r.Message = conditions.Shorten(loss + ", and packing it again fails: " + conditions.OneLine(o.packing.Err))
 		case c.Err != nil:
 			r.State, r.Message = v1alpha1.RegistryFailed, conditions.Shorten(conditions.OneLine(c.Err))
 		}
