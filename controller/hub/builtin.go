@@ -11,13 +11,13 @@ import (
 	"github.com/opencontainers/go-digest"
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"oras.land/oras-go/v2/errdef"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/builtin"
@@ -100,9 +100,9 @@ func uploadCommand(md *v1alpha1.ModelDistribution) string {
 		md.Namespace, md.Name, md.Spec.ModelName, md.Spec.ModelVersion)
 }
 
-// withUploadAdvice replaces the error of a packing that has not found the uploaded image.
+// withUploadAdvice replaces the error of a packing that has not found all of the uploaded image.
 func withUploadAdvice(md *v1alpha1.ModelDistribution, err error) error {
-	if !registries.IsUpload(md) || !errors.Is(err, errdef.ErrNotFound) {
+	if !registries.IsUpload(md) || !packing.SourceLacksImage(err) {
 		return err
 	}
 	files := "the model's files"

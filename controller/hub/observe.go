@@ -203,7 +203,7 @@ func (h *reconciler) recordResults(md *v1alpha1.ModelDistribution) (resultUnsave
 		return true // the copies are still those of an earlier image
 	}
 	for _, l := range registries.Locations(&md.Spec) {
-		if result, ok := h.copies.state(operationKey{md.UID, l.Reference()}).Result.(packing.CopyResult); ok && result.Bytes > 0 {
+		if result, ok := h.copies.state(operationKey{md.UID, l.Reference()}).Result.(copyResult); ok && result.Bytes > 0 {
 			md.Status.Bytes = result.Bytes
 		}
 	}

@@ -20,7 +20,7 @@ import (
 )
 
 // startBuiltIn returns the hub's client of a real built-in registry, which calls before ahead of each request.
-func startBuiltIn(t *testing.T, before func(*http.Request)) *builtin.Client {
+func startBuiltIn(t *testing.T, before func(*http.Request), change ...func(*server.Config)) *builtin.Client {
 	ca := filepath.Join(t.TempDir(), "ca")
 	must(t, certs.CreateCA(ca))
 	issue := func(role certs.Role) *certs.Bundle {
@@ -30,12 +30,16 @@ func startBuiltIn(t *testing.T, before func(*http.Request)) *builtin.Client {
 		must(t, err)
 		return bundle
 	}
-	s, err := server.New(t.Context(), server.Config{
+	cfg := server.Config{
 		Dir: t.TempDir(), Room: func() (int64, error) { return 1 << 30, nil },
 		Logins: func(context.Context, string, string) (builtin.Grant, error) {
 			return builtin.Grant{}, server.ErrRefused
 		},
-	})
+	}
+	for _, c := range change {
+		c(&cfg)
+	}
+	s, err := server.New(t.Context(), cfg)
 	must(t, err)
 	front := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		before(r)

@@ -127,6 +127,7 @@ func (h *reconciler) startCopy(md *v1alpha1.ModelDistribution, o observed, task 
 	}
 	key := operationKey{md.UID, to.Reference()}
 	h.copies.setYields(key, task.yields)
+	h.checkSoonIfDoubted(key, o)
 	if h.aheads.state(key).Running {
 		return // it holds the saved progress, and its end causes another reconciliation
 	}
@@ -134,7 +135,7 @@ func (h *reconciler) startCopy(md *v1alpha1.ModelDistribution, o observed, task 
 		if err := h.checkTarget(md, to); err != nil {
 			return nil, err
 		}
-		return h.packer.EnsureImage(ctx, packing.CopyTask{
+		return h.ensureImage(ctx, key, o, packing.CopyTask{
 			Namespace: md.Namespace, Digest: o.packed, To: to, From: from,
 			StateDir: h.stateDir(md), KeepTag: !registries.MayMoveTag(md, to) && !followsSource(md), Wait: h.copies.newYielder(key),
 		}, report)
