@@ -22,6 +22,8 @@ type BuiltInRegistry struct {
 	Storage func() builtin.Storage
 	// Cluster is the cluster whose mirrors read the registry, or "". Clusters that share its region use them, too.
 	Cluster string
+	// Bucket is its folder as s3://BUCKET/FOLDER, or "". No source may overlap it.
+	Bucket string
 }
 
 const (

@@ -12,6 +12,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/fleetregistry"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
@@ -47,11 +48,16 @@ func (h *reconciler) checkTarget(md *v1alpha1.ModelDistribution, l registries.Lo
 }
 
 // checkPacking is checkTarget for new content. A namespace that is taken off the operator's list
-// keeps its images, and adds none.
+// keeps its images, and adds none. So does a source in the built-in registry's folder.
 func (h *reconciler) checkPacking(md *v1alpha1.ModelDistribution, l registries.Location) error {
 	if h.ownsInFleet(md) && !h.cfg.Fleet.Allows(md.Namespace) {
 		return fmt.Errorf("the namespace %s may not store models in %s: "+
 			"add it to Shoal's chart value byName.namespaces", md.Namespace, l.Host)
+	}
+	if h.cfg.BuiltIn != nil {
+		if err := sources.CheckOutsideRegistry(&md.Spec.ModelSource, h.cfg.BuiltIn.Bucket); err != nil {
+			return err
+		}
 	}
 	return h.checkTarget(md, l)
 }

@@ -1,6 +1,7 @@
 package hub
 
 import (
+	"strings"
 	"testing"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -38,4 +39,17 @@ func TestWhoUsesTheFleetsRegistry(t *testing.T) {
 			t.Errorf("%s: it gets an image volume, or chooses the connection: %+v", name, l)
 		}
 	}
+}
+
+// TestRegistryFolderIsNotPacked: such a source is not opened, and an image of it stays Synced.
+func TestRegistryFolderIsNotPacked(t *testing.T) {
+	h := newSigningHub(t, "")
+	h.cfg.BuiltIn = &BuiltInRegistry{Bucket: "s3://models/shoal"}
+	h.md.Spec.ModelSource = v1alpha1.ModelSource{S3: &v1alpha1.S3Source{Bucket: "models"}}
+	h.shows("", "", false)
+	if said := h.md.Status.Conditions[0].Message; !strings.Contains(said, "registry.bucket.url") {
+		t.Errorf("the status says %q", said)
+	}
+	h.md.Status.Digest, h.md.Status.Revision = h.push(h.main, "first", "v1").String(), "earlier"
+	h.shows("", "", true)
 }

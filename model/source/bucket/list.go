@@ -166,6 +166,11 @@ var ErrNoEnd = errors.New("the listing does not go on: is this endpoint an objec
 
 const excludeAdvice = "if the model does not need it, exclude it"
 
+// registryStorage is in the keys under which distribution, and so the built-in registry, stores images.
+// Packing them would bypass the registry's access rules. The names of endpoint and bucket cannot show
+// that, because custom domains and access points give a bucket further names.
+const registryStorage = "/docker/registry/v2/"
+
 // isModelFile reports whether an object is a file of the model.
 func (s *Source) isModelFile(o Object, chosen *choice.Choice) (take bool, err error) {
 	wrong := func(reason string) error {
@@ -184,6 +189,10 @@ func (s *Source) isModelFile(o Object, chosen *choice.Choice) (take bool, err er
 	}
 	if !chosen.AddFile(path) {
 		return false, nil
+	}
+	if strings.Contains("/"+strings.ToLower(o.Key), registryStorage) {
+		return false, fmt.Errorf("%s overlaps the storage of a registry (%s): name the model's own folder",
+			s, strings.Trim(registryStorage, "/"))
 	}
 	if bad, ok := errors.AsType[*model.PathError](model.CheckPath(path)); ok {
 		return false, wrong("as a file's path the key " + bad.Reason)
