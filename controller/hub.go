@@ -21,6 +21,7 @@ import (
 	"github.com/shoal-project/shoal/controller/internal/registrypod"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/fleetregistry"
 )
@@ -52,6 +53,8 @@ type BuiltInConfig struct {
 	AutoSize bool
 	// Patience is how long it waits for the node with its disk. Default: 10 minutes.
 	Patience time.Duration
+	// Bucket is its folder as s3://BUCKET/FOLDER, or "".
+	Bucket string
 }
 
 // addHub adds the loops of a hub, and lets people see the nodes of its clusters.
@@ -133,6 +136,7 @@ func addBuiltIn(mgr ctrl.Manager, cfg Config) (*hub.BuiltInRegistry, error) {
 	registry := &hub.BuiltInRegistry{
 		Client:      &builtin.Client{Dial: builtin.DialTo(b.Address), TLS: b.TLS},
 		Address:     b.Address,
+		Bucket:      b.Bucket,
 		Namespace:   cfg.Namespace,
 		Authorities: cfg.Authority.Trusted,
 		Storage:     func() builtin.Storage { return builtin.Storage{} },
@@ -159,6 +163,9 @@ func addBuiltIn(mgr ctrl.Manager, cfg Config) (*hub.BuiltInRegistry, error) {
 func sourceChecker(mgr ctrl.Manager, cfg Config) func(context.Context, *v1alpha1.ModelDistribution) error {
 	models := cfg.Hub.Models
 	return func(ctx context.Context, md *v1alpha1.ModelDistribution) error {
+		if err := sources.CheckOutsideRegistry(&md.Spec.ModelSource, cfg.Hub.BuiltIn.Bucket); err != nil {
+			return err
+		}
 		clients := registries.NewClient(registries.SecretsOf(mgr.GetAPIReader()), models.Reach)
 		defer clients.Close()
 		clients.Roles = models.Roles

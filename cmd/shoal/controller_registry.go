@@ -14,17 +14,20 @@ import (
 	"github.com/shoal-project/shoal/controller"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/model/source/bucket"
 )
 
 // builtInFlags tell the controller about the built-in registry.
 type builtInFlags struct {
 	address     string
+	bucket      string
 	size, class string
 	patience    time.Duration
 }
 
 func (f *builtInFlags) register(fl *pflag.FlagSet) {
 	fl.StringVar(&f.address, "built-in-registry", "", "with --listen: address of shoal registry, https://HOST:PORT, for ModelDistributions that name no registry (default: there is none)")
+	fl.StringVar(&f.bucket, "built-in-registry-bucket", "", "with --built-in-registry: its --bucket, s3://BUCKET/FOLDER. Sources that overlap this folder are refused")
 	fl.StringVar(&f.size, "built-in-registry-size", "", "with --built-in-registry: manage the Pod and the volume of the StatefulSet "+builtin.Name+". Give a size such as 100Gi, or auto. With auto, a new volume has 100Gi, or room for twice --by-name-max-size")
 	fl.StringVar(&f.class, "built-in-registry-class", "", "StorageClass of that volume (default: that of the cluster, else the disk of a node)")
 	fl.DurationVar(&f.patience, "built-in-registry-patience", builtin.DefaultPatience, "how long the registry waits for the node with its disk, if that is down or cordoned and all its models can be packed again")
@@ -42,7 +45,12 @@ func (f *builtInFlags) config(d *daemon.Daemon) (*controller.BuiltInConfig, erro
 	if d.Listen == "" {
 		return nil, errors.New("--built-in-registry needs --listen, because the registry checks logins there")
 	}
-	cfg := &controller.BuiltInConfig{Address: address, TLS: d.ClientTLS(certs.Registry), Class: f.class, Patience: f.patience}
+	if _, _, err := bucket.ParseURL("s3", f.bucket); f.bucket != "" && err != nil {
+		return nil, fmt.Errorf("--built-in-registry-bucket: %w", err)
+	}
+	cfg := &controller.BuiltInConfig{
+		Address: address, TLS: d.ClientTLS(certs.Registry), Class: f.class, Patience: f.patience, Bucket: f.bucket,
+	}
 	if f.size == "" {
 		return cfg, nil
 	}

@@ -32,6 +32,9 @@ func TestChartBucket(t *testing.T) {
 					}
 				}
 			}
+			if strings.Contains(out, "--built-in-registry-bucket=s3://models/shoal") != (c.values != "") {
+				t.Errorf("%s: the controller is wrong about the registry's folder", name)
+			}
 			_, policy, _ := strings.Cut(out, "kind: NetworkPolicy\nmetadata:\n  name: shoal-registry")
 			policy, _, _ = strings.Cut(policy, "---")
 			if strings.Contains(policy, "- {}") != (c.values != "") {

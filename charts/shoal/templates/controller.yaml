@@ -136,6 +136,9 @@ spec:
         {{- if include "shoal.byName" . }}
         - --by-name-registry-keep-free={{ (.Values.registry).keepFree | default .Values.peer.keepFree }}
         {{- end }}
+        {{- with ((.Values.registry).bucket).url }}
+        - --built-in-registry-bucket={{ . }}
+        {{- end }}
         {{- with ((.Values.registry).storage).className }}
         - --built-in-registry-class={{ . }}
         {{- end }}
