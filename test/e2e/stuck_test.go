@@ -18,7 +18,7 @@ import (
 
 // TestStuckPodIsReported keeps Pods from their models in four ways. Each time, explain, doctor and the metric of the alert
 // name the cause, the node and the remedy. After the repair, the Pod starts by itself, and the messages end.
-// The causes are wrong bytes in the registry, a full disk, a file cut short, and a node without a peer.
+// The causes are wrong or lost bytes in the registry, a full disk, a file cut short, and a node without a peer.
 func TestStuckPodIsReported(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-full")
@@ -65,6 +65,16 @@ func TestStuckPodIsReported(t *testing.T) {
 		flip()
 		i.finishes(model, pod)
 		i.isQuiet("wrong")
+	})
+	step("LostLayer", func(t *testing.T, i *installation) { // the hub repairs it long before its hourly check
+		const size = 6 << 20 // larger than all earlier layers
+		model := distribute(i, "lost", size)
+		name, _ := largeBlob(t, s.registryDir[hangzhouHost], size)
+		must(t, os.Remove(name))
+		i.evictFromMirror()
+		i.finishes(model, i.create(reader("lost", first.Name, claim("lost"))))
+		i.expect(i.run("kubectl", "get", "mdist/lost", "--output=jsonpath={.status.warnings}"), "was lost")
+		i.isQuiet("lost")
 	})
 	step("FullDisk", func(t *testing.T, i *installation) {
 		model := distribute(i, "large", 32<<20)
@@ -114,22 +124,29 @@ func TestStuckPodIsReported(t *testing.T) {
 // flipInBlob changes a byte in the middle of a registry's only blob of at least this size. The result changes it back.
 func flipInBlob(t *testing.T, storage string, size int) (flip func()) {
 	t.Helper()
+	name, content := largeBlob(t, storage, size)
+	flip = func() {
+		content[len(content)/4] ^= 1
+		must(t, os.WriteFile(name, content, 0o644))
+	}
+	flip()
+	return flip
+}
+
+// largeBlob returns the file and the content of a registry's only blob of at least this size.
+func largeBlob(t *testing.T, storage string, size int) (string, []byte) {
+	t.Helper()
 	blobs, err := filepath.Glob(filepath.Join(storage, "docker/registry/v2/blobs/sha256/*/*/data"))
 	must(t, err)
 	for _, name := range blobs {
 		content, err := os.ReadFile(name)
 		must(t, err)
 		if len(content) >= size {
-			flip = func() {
-				content[len(content)/4] ^= 1
-				must(t, os.WriteFile(name, content, 0o644))
-			}
-			flip()
-			return flip
+			return name, content
 		}
 	}
 	t.Fatalf("%s has no blob of %d bytes", storage, size)
-	return nil
+	return "", nil
 }
 
 // evictFromMirror empties the mirror, which may have read a model while it was packed.
