@@ -64,7 +64,7 @@ func (h *reconciler) observeSignatures(md *v1alpha1.ModelDistribution, o *observ
 		}
 	}
 	s.question = fmt.Sprintf("%s %q %t", o.packed, s.rules, s.key != nil)
-	s.occasion = fmt.Sprint(md.Generation, s.proven, md.Annotations[v1alpha1.SignedAtAnnotation])
+	s.occasion = fmt.Sprint(md.Generation, s.proven, md.Annotations[v1alpha1.SignedAtAnnotation], o.builtIn.signingKey)
 	for i, l := range o.locations {
 		op := h.signatures.state(operationKey{md.UID, l.Reference()})
 		o.registries[i].signaturesRun = op.Running
@@ -154,5 +154,6 @@ func signaturesDue(o observed, i int) time.Time {
 // hasAllSignatures reports whether the first registry has got those of the leftover since the spec has changed.
 func hasAllSignatures(o observed) bool {
 	last := o.registries[o.signatures.first].signatures
-	return last.occasion == o.signatures.occasion && !last.needsLeftover
+	isBeingSigned := o.builtIn.signingKey != ""
+	return last.occasion == o.signatures.occasion && !last.needsLeftover && !isBeingSigned
 }

@@ -131,6 +131,9 @@ func (h *reconciler) updateSignatures(
 		if err == nil {
 			n, err = h.packer.CopySignatures(ctx, task, from)
 		}
+		if isLeftover := o.builtIn.isLeftover && o.builtIn.isOwn(from); isLeftover && err == nil {
+			err = h.packer.CopyAttached(ctx, task, from)
+		}
 		isSource := i == s.first && !o.builtIn.isOwn(from)
 		if err != nil && isSource && len(s.rules) == 0 && s.key == nil && !s.missed { // users may retire a source
 			h.cfg.Log.DebugContext(ctx, "cannot copy the signatures of a source", "model", replicaName(md), "error", err)
