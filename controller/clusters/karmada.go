@@ -44,6 +44,7 @@ type karmadaEngine struct {
 	transport *transport
 	client    client.Client
 	dynamic   dynamic.Interface
+	lookup    dynamic.Interface // like dynamic, but its errors do not count as problems of Karmada
 	policyAPI schema.GroupVersion
 	log       *slog.Logger
 	notify    func(Change)
@@ -85,6 +86,10 @@ func newKarmadaEngine(cfg Config, notify func(Change)) (*karmadaEngine, error) {
 		return nil, err
 	}
 	k.dynamic, err = dynamic.NewForConfigAndClient(config, &http.Client{Transport: k})
+	if err != nil {
+		return nil, err
+	}
+	k.lookup, err = dynamic.NewForConfigAndClient(config, &http.Client{Transport: k.transport.roundTripper})
 	if err != nil {
 		return nil, err
 	}

@@ -23,7 +23,7 @@ import (
 // their Secrets.
 
 const (
-	// maintenanceInterval is how often the hub compares its objects in Karmada with the clusters. That needs no requests.
+	// maintenanceInterval is how often the hub compares its objects in Karmada with the clusters. That rarely needs requests.
 	maintenanceInterval = 10 * time.Second
 	// policyPriority wins over a policy that sends all Secrets to all clusters, unless that has a high priority, too.
 	policyPriority = 1_000_000
@@ -91,8 +91,12 @@ func (k *karmadaEngine) maintainOnce(ctx context.Context) (failed error) {
 	for _, m := range k.members.list() {
 		failed = errors.Join(failed, karmadaLink{k, m.Name}.ensurePolicy(ctx))
 	}
+	hasLeft, err := k.departedClusters(ctx)
+	failed = errors.Join(failed, err)
 	for _, d := range k.deliveries.list() {
-		if _, cluster := splitDeliveryName(d.Name); ctx.Err() != nil || k.members.has(cluster) && !d.isFinished(k.reportOf(d.Name)) {
+		_, cluster := splitDeliveryName(d.Name)
+		isObsolete := hasLeft[cluster] || k.confirmsRemoval(cluster, d)
+		if !isObsolete || ctx.Err() != nil {
 			continue
 		}
 		stored := &shoalv1alpha1.ModelDelivery{ObjectMeta: metav1.ObjectMeta{Name: d.Name}}
@@ -102,9 +106,52 @@ func (k *karmadaEngine) maintainOnce(ctx context.Context) (failed error) {
 		}
 	}
 	for _, p := range k.policies.list() {
-		if !k.members.has(p.Labels[clusterLabel]) && p.DeletionTimestamp.IsZero() {
+		if hasLeft[p.Labels[clusterLabel]] && p.DeletionTimestamp.IsZero() {
 			failed = errors.Join(failed, client.IgnoreNotFound(k.policyResource().Delete(ctx, p.Name, metav1.DeleteOptions{})))
 		}
 	}
 	return failed
+}
+
+// confirmsRemoval reports whether a cluster says that it has no ModelReplica for d. The last report
+// of a silent cluster may be outdated.
+func (k *karmadaEngine) confirmsRemoval(cluster string, d *delivery) bool {
+	m, isListed := k.members.get(cluster)
+	answers := isListed && m.Err == nil
+	return answers && d.isFinished(k.reportOf(d.Name))
+}
+
+// departedClusters returns the clusters that the hub's objects name, and that have left Karmada.
+// A list that lacks a cluster does not prove that, so it asks for each of these by name.
+func (k *karmadaEngine) departedClusters(ctx context.Context) (map[string]bool, error) {
+	hasLeft := map[string]bool{}
+	for _, d := range k.deliveries.list() {
+		_, cluster := splitDeliveryName(d.Name)
+		hasLeft[cluster] = false
+	}
+	for _, p := range k.policies.list() {
+		hasLeft[p.Labels[clusterLabel]] = false
+	}
+	var failed error
+	for cluster := range hasLeft {
+		if k.members.has(cluster) {
+			continue
+		}
+		_, err := k.lookup.Resource(karmada.Clusters()).Get(ctx, cluster, metav1.GetOptions{})
+		hasLeft[cluster] = saysNoSuchObject(err, cluster)
+		if !hasLeft[cluster] {
+			failed = errors.Join(failed, karmadaLink{k, cluster}.requestError("read its Cluster", err))
+		}
+	}
+	return hasLeft, failed
+}
+
+// saysNoSuchObject reports whether an API server has answered that an object does not exist. The
+// 404 of a missing route or of a proxy does not name the object.
+func saysNoSuchObject(err error, name string) bool {
+	answer, ok := errors.AsType[*apierrors.StatusError](err)
+	if !ok || !apierrors.IsNotFound(err) || apierrors.IsUnexpectedServerError(err) {
+		return false
+	}
+	return answer.ErrStatus.Details != nil && answer.ErrStatus.Details.Name == name
 }

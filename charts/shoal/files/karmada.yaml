@@ -30,7 +30,7 @@ metadata:
 rules:
 - apiGroups: [cluster.karmada.io]
   resources: [clusters]
-  verbs: [list, watch]
+  verbs: [get, list, watch]
 - apiGroups: [work.karmada.io]
   resources: [clusterresourcebindings]
   verbs: [list, watch]
