@@ -150,7 +150,8 @@ func addBuiltIn(mgr ctrl.Manager, cfg Config) (*hub.BuiltInRegistry, error) {
 	pod, err := registrypod.Add(mgr, registrypod.Config{
 		Namespace: cfg.Namespace, Size: volumeSize(cfg), KeepSize: b.AutoSize,
 		Class: b.Class, Patience: b.Patience, HasPeers: cfg.Member != nil,
-		Images: registry.Client.Images, CheckSource: sourceChecker(mgr, cfg), Log: cfg.Log,
+		Images: registry.Client.Images, IsGone: registrypod.GoneFrom(registry.Client),
+		CheckSource: sourceChecker(mgr, cfg), Log: cfg.Log,
 	})
 	if err != nil {
 		return nil, err

@@ -2,15 +2,18 @@ package registrypod
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
 
+	"oras.land/oras-go/v2/errdef"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/registry"
 )
 
 // This file finds out whether all images on the disk of a node can be had again. The ModelDistributions do not tell that
@@ -25,6 +28,8 @@ const (
 	maxRecorded = 100
 	// reviewInterval is how long the result of a review counts, and sourceTimeout limits its check of one source.
 	reviewInterval, sourceTimeout = time.Minute, 30 * time.Second
+	// lookupTimeout limits the questions about recorded images, so that a check has time for its step.
+	lookupTimeout = 5 * time.Second
 )
 
 // Reasons why the disk of a node is not given up. Users of all namespaces read them, so they name no model.
@@ -39,27 +44,37 @@ const (
 type holding struct {
 	// images are the object's complete images there, as REPOSITORY:TAG.
 	images []string
-	// elsewhere means that another registry has the image, too.
+	// elsewhere means that another registry had the image at its last check.
 	elsewhere bool
 	// uploaded means that the source is in the built-in registry itself.
 	uploaded bool
 }
 
+// isOnlyCopy reports whether the built-in registry has an image that no other one is known to have.
+func (h holding) isOnlyCopy() bool { return len(h.images) > 0 && !h.elsewhere }
+
 func holdingOf(md *v1alpha1.ModelDistribution) holding {
 	spec := md.Spec.DeepCopy()
 	spec.ResolveAliases()
 	h := holding{uploaded: registries.HasBuiltInSource(spec)}
+	wasCopied := false
 	for _, r := range md.Status.Registries {
-		switch image, isBuiltIn := strings.CutPrefix(r.Reference, builtin.Host+"/"); {
-		case r.State != v1alpha1.RegistrySynced:
-		case isBuiltIn:
-			h.images = append(h.images, image)
-		default:
-			h.elsewhere = true
+		if r.State != v1alpha1.RegistrySynced {
+			continue
 		}
+		if image, isBuiltIn := strings.CutPrefix(r.Reference, builtin.Host+"/"); isBuiltIn {
+			h.images = append(h.images, image)
+			continue
+		}
+		// A registry stays Synced, with a message, while it cannot be checked or lacks signatures.
+		isConfirmed := r.Message == ""
+		wasCopied, h.elsewhere = true, h.elsewhere || isConfirmed
 	}
-	if image, ok := strings.CutPrefix(md.Status.BuiltInImage, builtin.Host+"/"); ok && h.elsewhere {
-		h.images = append(h.images, image) // it stays there as the object's source, or until clusters have moved
+	// An image also stays there as the object's source, or until clusters have moved.
+	isCompleteUpload := h.uploaded && md.Status.Digest != ""
+	staysThere := isCompleteUpload || wasCopied
+	if image, ok := strings.CutPrefix(md.Status.BuiltInImage, builtin.Host+"/"); ok && staysThere {
+		h.images = append(h.images, image)
 	}
 	return h
 }
@@ -71,7 +86,7 @@ func findOnlyCopies(images []string, all []v1alpha1.ModelDistribution) []string 
 	accounted := map[string]bool{}
 	for i := range all {
 		h := holdingOf(&all[i])
-		if h.uploaded && !h.elsewhere && all[i].Spec.DeletionPolicy != v1alpha1.DeletionDelete {
+		if h.uploaded && h.isOnlyCopy() && all[i].Spec.DeletionPolicy != v1alpha1.DeletionDelete {
 			retained = append(retained, h.images...)
 			continue
 		}
@@ -94,13 +109,39 @@ func (k *Keeper) nextRecord(ctx context.Context, o objects) *string {
 	images := strings.Fields(record)
 	if o.isRunning() && o.nodeTrouble() == "" {
 		if listed, err := k.cfg.Images(ctx); err == nil { // the hub reports a registry that does not answer
-			images, known = listed, true
+			images, known = slices.Concat(listed, k.omittedImages(ctx, images, listed)), true
 		}
 	}
 	if !known {
 		return nil
 	}
 	return new(strings.Join(findOnlyCopies(images, list.Items), " "))
+}
+
+// omittedImages returns the recorded images that a list lacks, and that the registry may still have.
+func (k *Keeper) omittedImages(ctx context.Context, recorded, listed []string) (omitted []string) {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	for _, image := range recorded {
+		if !slices.Contains(listed, image) && !k.cfg.IsGone(ctx, image) {
+			omitted = append(omitted, image)
+		}
+	}
+	return omitted
+}
+
+// GoneFrom returns the Config.IsGone of a registry.
+func GoneFrom(builtIn *builtin.Client) func(ctx context.Context, image string) bool {
+	return func(ctx context.Context, image string) bool {
+		name, tag, _ := strings.Cut(image, ":")
+		repo, err := builtIn.Open(name, registry.Config{})
+		if err != nil {
+			return false
+		}
+		defer repo.Close()
+		_, err = repo.Resolve(ctx, tag)
+		return errors.Is(err, errdef.ErrNotFound)
+	}
 }
 
 // review is the last check before a disk is given up. It reads the ModelDistributions from the API server, because a
@@ -139,11 +180,14 @@ func (k *Keeper) findObjection(ctx context.Context, askSources bool) string {
 	}
 	var packed []*v1alpha1.ModelDistribution
 	for i := range all {
-		switch h := holdingOf(&all[i]); {
-		case len(h.images) == 0 || h.elsewhere:
-		case h.uploaded:
+		h := holdingOf(&all[i])
+		if !h.isOnlyCopy() {
+			continue
+		}
+		if h.uploaded {
 			return hasUploads
-		case all[i].DeletionTimestamp.IsZero():
+		}
+		if all[i].DeletionTimestamp.IsZero() {
 			packed = append(packed, &all[i])
 		}
 	}

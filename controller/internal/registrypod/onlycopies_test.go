@@ -26,6 +26,8 @@ type world struct {
 	objects
 	models []v1alpha1.ModelDistribution
 	images []string
+	// unlisted is an image that the registry has, and omits from its list.
+	unlisted string
 	// These errors are the answers of the registry, of the list of models, and of all sources.
 	imagesErr, listErr, sourceErr error
 	// duringSourceCheck may be nil.
@@ -74,6 +76,7 @@ func (w *world) run(t *testing.T, d time.Duration) builtin.Storage {
 	k := &Keeper{reader: w, cache: w, writer: w, cfg: Config{
 		Namespace: "shoal-system", HasPeers: true, Log: slog.New(slog.DiscardHandler),
 		Images: func(context.Context) ([]string, error) { return w.images, w.imagesErr },
+		IsGone: func(_ context.Context, image string) bool { return image != w.unlisted },
 		CheckSource: func(context.Context, *v1alpha1.ModelDistribution) error {
 			if w.duringSourceCheck != nil {
 				w.duringSourceCheck()
@@ -139,6 +142,21 @@ func TestOnlyCopyStays(t *testing.T) {
 		"an upload that is not copied yet": {before: func(w *world) {
 			w.upload().Status.Registries = []v1alpha1.RegistryStatus{{Reference: own.Reference, State: v1alpha1.RegistryCopying}}
 		}, stays: hasUploads},
+		"an upload whose other registry cannot be checked": {before: func(w *world) {
+			status := &w.upload().Status
+			status.Registries = []v1alpha1.RegistryStatus{own}
+			status.Registries[0].Message = "the registry had the image, and cannot be checked now"
+		}, stays: hasUploads},
+		"an upload at the last moment that is not copied yet": {after: func(w *world) {
+			status := &w.upload().Status
+			status.Digest, status.Registries = "sha256:1", nil
+		}, stays: hasUploads},
+		"a recorded upload that the list omits": {before: func(w *world) {
+			w.claim.Annotations[recordAnnotation], w.unlisted = "a/old:v1", "a/old:v1"
+		}, stays: hasUploads},
+		"a recorded upload that was deleted": {
+			before: func(w *world) { w.claim.Annotations[recordAnnotation] = "a/old:v1" },
+		},
 		"an object that waits for its upload": {after: func(w *world) { w.upload().Status.Registries = nil }},
 		"a claim of an earlier release":       {before: func(w *world) { w.claim.Annotations = nil }},
 		"a registry of an earlier release": {

@@ -50,6 +50,8 @@ type Config struct {
 	Patience time.Duration
 	// Images returns the images that the registry has, as REPOSITORY:TAG.
 	Images func(context.Context) ([]string, error)
+	// IsGone reports whether the registry answers a request for such an image with "not found".
+	IsGone func(ctx context.Context, image string) bool
 	// CheckSource returns an error unless the source of a model still has the files that were packed.
 	CheckSource func(context.Context, *v1alpha1.ModelDistribution) error
 	Log         *slog.Logger
