@@ -46,15 +46,22 @@ func (o objects) hasNodeDisk() bool {
 	return o.onNodeDisk() && o.claim != nil && o.claim.Spec.VolumeName != "" && o.claim.DeletionTimestamp == nil
 }
 
+// isTiedToNode reports whether the claim has the disk of a known node.
+func (o objects) isTiedToNode() bool { return o.hasNodeDisk() && o.diskNode() != "" }
+
+func (o objects) isScheduled() bool { return o.pod != nil && o.pod.Spec.NodeName != "" }
+
 // nodeTrouble says why the registry cannot run on the node with its disk, such as "is cordoned", or returns "".
 func (o objects) nodeTrouble() string {
+	if !o.isTiedToNode() || o.pod == nil {
+		return ""
+	}
 	switch {
-	case !o.hasNodeDisk() || o.diskNode() == "" || o.pod == nil:
 	case o.node == nil:
 		return "is deleted"
 	case !kubeobjects.NodeIsReady(o.node):
 		return "is not ready"
-	case o.node.Spec.Unschedulable && o.pod.Spec.NodeName == "":
+	case o.node.Spec.Unschedulable && !o.isScheduled():
 		return "is cordoned"
 	}
 	return ""
@@ -74,7 +81,7 @@ func (o objects) diskNode() string {
 
 // nodeName returns the node of the Pod, or the one for which it waits.
 func (o objects) nodeName() string {
-	if o.pod != nil && o.pod.Spec.NodeName != "" {
+	if o.isScheduled() {
 		return o.pod.Spec.NodeName
 	}
 	return o.diskNode()
@@ -97,7 +104,8 @@ func plan(cfg Config, o objects) *step {
 		return replacePod(cfg, o)
 	}
 	for _, rule := range []func(Config, objects) *step{
-		replacePod, provideClaim, provideNodeDisk, keepRecord, keepNodeDisk, growClaim,
+		replacePod, provideClaim, provideNodeDisk, rebindDisk, noteInstallation,
+		keepRecord, tieDisk, giveUpDisk, growClaim,
 	} {
 		if todo := rule(cfg, o); todo != nil {
 			return todo
@@ -107,19 +115,26 @@ func plan(cfg Config, o objects) *step {
 }
 
 func replacePod(_ Config, o objects) *step {
-	status := o.set.Status
-	switch {
-	case o.pod == nil:
+	if o.pod == nil {
 		return nil
-	case o.pod.DeletionTimestamp != nil || o.pod.Spec.NodeName != "" && o.node == nil:
+	}
+	status := o.set.Status
+	isEnding := o.pod.DeletionTimestamp != nil
+	nodeIsDeleted := o.isScheduled() && o.node == nil
+	cannotEnd := isEnding && o.isScheduled() && !kubeobjects.NodeIsReady(o.node)
+	isOutdated := status.ObservedGeneration == o.set.Generation &&
+		o.pod.Labels[appsv1.StatefulSetRevisionLabel] != status.UpdateRevision
+	holdsDeletedClaim := o.isScheduled() && o.claim != nil && o.claim.DeletionTimestamp != nil
+	switch {
+	case nodeIsDeleted || cannotEnd:
 		// Kubernetes would wait for ever for the kubelet of a lost node. The volume attaches to one node at a time,
 		// and a bucket has one owner.
-		if o.pod.Spec.NodeName != "" && !kubeobjects.NodeIsReady(o.node) {
-			return &step{what: "delete the Pod from its lost node", remove: o.pod, force: true}
-		}
-	case status.ObservedGeneration == o.set.Generation && o.pod.Labels[appsv1.StatefulSetRevisionLabel] != status.UpdateRevision:
+		return &step{what: "delete the Pod from its lost node", remove: o.pod, force: true}
+	case isEnding:
+		return nil
+	case isOutdated:
 		return &step{what: "replace the Pod after an upgrade", remove: o.pod}
-	case o.claim != nil && o.claim.DeletionTimestamp != nil && o.pod.Spec.NodeName != "":
+	case holdsDeletedClaim:
 		return &step{what: "delete the Pod, which keeps its deleted claim", remove: o.pod}
 	}
 	return nil
@@ -127,6 +142,8 @@ func replacePod(_ Config, o objects) *step {
 
 func provideClaim(cfg Config, o objects) *step {
 	switch {
+	case o.claim == nil && o.hasEarlierDisk(cfg):
+		return &step{what: "claim the earlier disk of the node " + o.diskNode(), create: claimFor(cfg, o.volume)}
 	case o.claim == nil:
 		return &step{what: "create the claim " + builtin.Name, create: newClaim(cfg)}
 	case o.isUnbound() && cfg.Class != "" && cfg.Class != classOf(o.claim):
@@ -153,20 +170,29 @@ func provideNodeDisk(cfg Config, o objects) *step {
 		return nil
 	}
 	if o.volume != nil {
-		if ref := o.volume.Spec.ClaimRef; o.volume.DeletionTimestamp == nil && (ref == nil || ref.UID != o.claim.UID) {
+		if o.volume.DeletionTimestamp == nil && !o.volumeNamesClaim() {
 			return &step{what: "delete the volume of an earlier claim", remove: o.volume}
 		}
 		return nil
 	}
-	if cfg.Class == "" && (classOf(o.claim) == "" || o.now.Sub(o.claim.CreationTimestamp.Time) > classPatience) {
+	classGivesNone := classOf(o.claim) == "" || o.now.Sub(o.claim.CreationTimestamp.Time) > classPatience
+	if cfg.Class == "" && classGivesNone {
 		return &step{what: "create a volume on the disk of a node", create: newNodeVolume(o.claim)}
 	}
 	return nil
 }
 
+// volumeNamesClaim reports whether the volume is reserved for the present claim. Both must exist.
+func (o objects) volumeNamesClaim() bool {
+	return o.volume.Spec.ClaimRef != nil && o.volume.Spec.ClaimRef.UID == o.claim.UID
+}
+
 // keepRecord notes on the claim which images cannot be had again.
 func keepRecord(_ Config, o objects) *step {
-	if record, known := o.claim.Annotations[recordAnnotation]; o.record == nil || known && record == *o.record {
+	if o.record == nil {
+		return nil
+	}
+	if record, known := o.claim.Annotations[recordAnnotation]; known && record == *o.record {
 		return nil
 	}
 	noted := o.claim.DeepCopy()
@@ -174,15 +200,24 @@ func keepRecord(_ Config, o objects) *step {
 	return &step{what: "note the only copies on the claim " + builtin.Name, change: noted, before: o.claim}
 }
 
-// keepNodeDisk ties the volume to the node that the scheduler has chosen. It gives the volume up if that node stays
-// away, and everything on it can be had again.
-func keepNodeDisk(cfg Config, o objects) *step {
-	switch {
-	case !o.hasNodeDisk() || o.pod == nil:
-	case o.diskNode() == "" && o.isRunning() && o.node != nil:
+// tieDisk ties the volume to the node that the scheduler has chosen.
+func tieDisk(_ Config, o objects) *step {
+	isUntied := o.hasNodeDisk() && o.diskNode() == ""
+	if isUntied && o.isRunning() && o.node != nil {
 		return &step{what: "keep the registry on the node " + o.node.Name, change: tiedTo(o.volume, o.node), before: o.volume}
-	case o.nodeTrouble() == "" || o.pod.Spec.NodeName != "" || o.diskStays != "" || o.needsReview:
-	case o.node == nil || o.hasWaited(cfg):
+	}
+	return nil
+}
+
+// giveUpDisk deletes the claim if its node stays away, and everything on the disk can be had again.
+func giveUpDisk(cfg Config, o objects) *step {
+	waitsForNode := o.nodeTrouble() != "" && !o.isScheduled()
+	if !waitsForNode {
+		return nil
+	}
+	nodeStaysAway := o.node == nil || o.hasWaited(cfg)
+	losesNothing := o.diskStays == "" && !o.needsReview
+	if nodeStaysAway && losesNothing {
 		return &step{what: "give up the disk of the lost node " + o.diskNode(), remove: o.claim}
 	}
 	return nil

@@ -1,6 +1,7 @@
 package registrypod
 
 import (
+	"cmp"
 	"strings"
 	"testing"
 	"time"
@@ -141,5 +142,62 @@ func TestPlan(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// TestEarlierDisk: a new installation returns to the node with the images. A claim that is deleted
+// within an installation gives the disk up.
+func TestEarlierDisk(t *testing.T) {
+	cfg := Config{Namespace: "shoal-system", Size: resource.MustParse("100Gi"), HasPeers: true}
+	reinstall := func(o *objects) { o.set.UID, o.claim = "second", nil }
+	for name, c := range map[string]struct {
+		change func(*objects)
+		class  string
+		stays  bool
+	}{
+		"a new installation": {change: reinstall, stays: true},
+		"a restored claim":   {change: func(o *objects) { o.claim.UID = "new" }, stays: true},
+		"a deleted claim":    {change: func(o *objects) { o.claim = nil }},
+		"a named class":      {change: reinstall, class: "fast"},
+		"a deleted node":     {change: func(o *objects) { reinstall(o); o.node = nil }},
+		"a claim in another namespace": {change: func(o *objects) {
+			reinstall(o)
+			o.volume.Spec.ClaimRef.Namespace, o.volume.Status.Phase = "other", corev1.VolumeBound
+		}},
+		"a node that is down for long": {stays: true, change: func(o *objects) {
+			reinstall(o)
+			o.node.Status.Conditions, o.now = nil, o.now.Add(time.Hour)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg, o := cfg, onNode(cfg)
+			o.set.UID = "first"
+			o.settle(cfg)
+			o.pod.Spec.NodeName, o.pod.Status.Phase = "", corev1.PodPending
+			o.volume.Status.Phase, cfg.Class = corev1.VolumeReleased, c.class
+			c.change(&o)
+			deletes := o.settle(cfg)
+			isBound := o.hasNodeDisk() && o.volume.Spec.ClaimRef.UID == o.claim.UID
+			if deletes == c.stays || isBound != c.stays {
+				t.Errorf("something is deleted: %t; the claim has the disk: %t", deletes, isBound)
+			}
+		})
+	}
+}
+
+// settle follows the plan until it ends, or deletes something.
+func (o *objects) settle(cfg Config) (deletes bool) {
+	for {
+		o.diskStays, _ = whyDiskStays(cfg, *o, review{})
+		todo := plan(cfg, *o)
+		if todo == nil || todo.remove != nil {
+			return todo != nil
+		}
+		switch written := cmp.Or(todo.create, todo.change).(type) {
+		case *corev1.PersistentVolume:
+			o.volume = written
+		case *corev1.PersistentVolumeClaim:
+			o.claim, written.UID = written, "new"
+		}
 	}
 }
