@@ -96,6 +96,9 @@ func planVolumes(r *shoalv1alpha1.ModelReplica, existing volumes, namespaces map
 			}
 			if problem := namespaceProblem(r, namespace, namespaces[namespace]); problem != "" {
 				plan.problems = append(plan.problems, problem)
+				// A namespace with a claim exists, even if the cache lacks it.
+				isUnlisted := namespaces[namespace] == nil
+				wanted[namespace] = isUnlisted && existing.hasClaim(r, namespace)
 				continue
 			}
 			wanted[namespace] = plan.planNamespace(r, namespace, existing)
@@ -142,6 +145,13 @@ func isOtherKind(r *shoalv1alpha1.ModelReplica, pv *corev1.PersistentVolume) boo
 
 func (v volumes) hasOtherKind(r *shoalv1alpha1.ModelReplica) bool {
 	return slices.ContainsFunc(slices.Collect(maps.Values(v.pvs)), func(pv *corev1.PersistentVolume) bool { return isOtherKind(r, pv) })
+}
+
+// hasClaim reports whether a namespace has its PVC, or the PV says so.
+func (v volumes) hasClaim(r *shoalv1alpha1.ModelReplica, namespace string) bool {
+	pv := v.pvs[volumeName(r, namespace)]
+	isBound := pv != nil && pv.Status.Phase == corev1.VolumeBound
+	return isBound || v.pvcs[namespace] != nil
 }
 
 // inUse reports whether Pods use the PVC of a namespace, and nobody has deleted it.

@@ -98,3 +98,22 @@ func TestReservedClaimName(t *testing.T) {
 		t.Errorf("its own namespace: %q, another: %q", own, other)
 	}
 }
+
+// TestNamespaceNotInCache: a namespace that has a claim exists, whatever the cache says.
+func TestNamespaceNotInCache(t *testing.T) {
+	r, have := replicaOf(nil), newVolumes()
+	pv, pvc := volumePair(r, "default")
+	have.pvs[pv.Name], have.pvcs["default"] = pv, pvc
+	if p := planVolumes(r, have, nil); len(p.delete) > 0 {
+		t.Error("the claim is deleted")
+	}
+	clear(have.pvcs)
+	pv.Status.Phase = corev1.VolumeBound
+	if p := planVolumes(r, have, nil); len(p.delete) > 0 {
+		t.Error("a bound volume is deleted")
+	}
+	pv.Status.Phase = corev1.VolumeReleased
+	if p := planVolumes(r, have, nil); len(p.delete) != 1 {
+		t.Error("a released volume stays")
+	}
+}
