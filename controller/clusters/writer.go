@@ -62,7 +62,9 @@ func (w *writer) applyReplica(ctx context.Context, replica *shoalv1alpha1.ModelR
 
 func (w *writer) removeReplica(ctx context.Context, replica string) error {
 	existing, err := w.readOwnReplica(ctx, replica)
-	if ReasonOf(err) == Foreign || err == nil && existing.UID == "" {
+	isOfOthers := ReasonOf(err) == Foreign
+	isGone := err == nil && existing.UID == ""
+	if isOfOthers || isGone {
 		return nil
 	}
 	if err != nil {

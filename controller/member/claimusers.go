@@ -46,8 +46,10 @@ func (m *reconciler) updateUsers(ctx context.Context, v volumes, all bool) error
 		}
 		var active, finished []string
 		for _, p := range pods {
+			waitsForNextClaim := deleted && p.Spec.NodeName == ""
 			switch {
-			case deleted && p.Spec.NodeName == "": // it waits for the next PVC of this name
+			case waitsForNextClaim:
+				continue
 			case podview.HasEnded(&p):
 				finished = append(finished, p.Name)
 			default:
@@ -55,7 +57,8 @@ func (m *reconciler) updateUsers(ctx context.Context, v volumes, all bool) error
 			}
 		}
 		v.users[namespace] = active
-		if !deleted || len(active) > 0 || len(finished) == 0 {
+		onlyFinishedPodsHoldIt := deleted && len(active) == 0 && len(finished) > 0
+		if !onlyFinishedPodsHoldIt {
 			continue
 		}
 		switch err := m.releaseClaim(ctx, pvc); {

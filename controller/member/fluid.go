@@ -215,7 +215,8 @@ func (p *volumePlan) planFluid(r *shoalv1alpha1.ModelReplica, existing volumes, 
 	}
 	isNeeded := func(namespace string) bool {
 		pv := existing.pvs[volumeName(r, namespace)]
-		return slices.Contains(p.served, namespace) || pv != nil && isOfFluid(pv)
+		isBehindVolume := pv != nil && isOfFluid(pv)
+		return isBehindVolume || slices.Contains(p.served, namespace)
 	}
 	for _, objects := range []map[string]*unstructured.Unstructured{fluid.datasets, fluid.runtimes} {
 		for _, namespace := range slices.Sorted(maps.Keys(objects)) {

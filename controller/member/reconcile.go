@@ -166,7 +166,9 @@ func (m *reconciler) reconcileReplica(ctx context.Context, s *replicaState, obje
 	if err := m.applyVolumePlan(ctx, r, &s.plan); err != nil {
 		return err
 	}
-	isGone := deleted && len(existing.pvs)+len(existing.pvcs) == 0 || handsOver(r, existing) && len(s.plan.handOver) == 0
+	allAreDeleted := deleted && len(existing.pvs)+len(existing.pvcs) == 0
+	allAreHandedOver := handsOver(r, existing) && len(s.plan.handOver) == 0
+	isGone := allAreDeleted || allAreHandedOver
 	if isGone && fluid.isEmpty() {
 		return m.retryConflict(client.IgnoreNotFound(finalizer.Remove(ctx, m.client, r, finalizer.Member)))
 	}

@@ -15,6 +15,9 @@ const (
 )
 
 // HasImages reports whether a registry has stored a tag anywhere below dir. A missing folder has none.
+//
+// Blobs alone do not count: the tag is written last, so they belong to a deleted image or to an
+// upload that has not succeeded. A folder that cannot be read is an error, and never "no images".
 func HasImages(dir string) (found bool, err error) {
 	err = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 		if errors.Is(err, fs.ErrNotExist) {

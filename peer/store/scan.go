@@ -87,8 +87,9 @@ func (s *Store) scanBlobs(ctx context.Context) error {
 // mustKeep reports whether files must not be removed after this error: the disk could not read
 // them, or they belong to a newer version of Shoal. It returns false for damaged files.
 func mustKeep(err error) bool {
-	_, failed := errors.AsType[*fs.PathError](err)
-	return failed && !errors.Is(err, fs.ErrNotExist) || errors.Is(err, format.ErrNewer)
+	_, isOfDisk := errors.AsType[*fs.PathError](err)
+	isUnreadable := isOfDisk && !errors.Is(err, fs.ErrNotExist)
+	return isUnreadable || errors.Is(err, format.ErrNewer)
 }
 
 func (s *Store) scanBlob(dir string) (*blobEntry, error) {

@@ -39,8 +39,9 @@ func plan(m mirror, now time.Time) replacement {
 		return planUnscheduled(m, now)
 	}
 	// Kubernetes decides when a node is lost: it follows the Pod's tolerations, and evicts nothing if all nodes seem lost.
-	evicted := m.pod.DeletionTimestamp != nil
-	if m.node != nil && (kubeobjects.NodeIsReady(m.node) || !evicted) {
+	nodeIsDeleted := m.node == nil
+	evictedFromSilentNode := m.pod.DeletionTimestamp != nil && !kubeobjects.NodeIsReady(m.node)
+	if !nodeIsDeleted && !evictedFromSilentNode {
 		return replacement{}
 	}
 	todo := replacement{why: "its node " + m.pod.Spec.NodeName + " is lost", deleteClaim: isReplaceable(m.claim)}
@@ -53,14 +54,17 @@ func plan(m mirror, now time.Time) replacement {
 
 // planUnscheduled is plan for a Pod without a node.
 func planUnscheduled(m mirror, now time.Time) replacement {
-	created := m.pod.CreationTimestamp.Time
-	switch {
-	case claimName(m.pod) == "":
-	case m.claim == nil: // before Kubernetes 1.27, a StatefulSet creates a claim only together with a Pod
+	if claimName(m.pod) == "" {
+		return replacement{}
+	}
+	if m.claim == nil { // before Kubernetes 1.27, a StatefulSet creates a claim only together with a Pod
 		return replacement{why: "its claim is gone"}
-	case created.Sub(m.claim.CreationTimestamp.Time) <= createdTogether:
-		// The volume was made for this Pod. Another one would not help, and each attempt would create one more.
-	case isReplaceable(m.claim) && podstatus.IsUnschedulable(m.pod) && now.Sub(created) > stuckAfter:
+	}
+	created := m.pod.CreationTimestamp.Time
+	// If the volume was made for this Pod, another one would not help, and each attempt would create one more.
+	claimIsOfEarlierPod := created.Sub(m.claim.CreationTimestamp.Time) > createdTogether
+	isStuck := podstatus.IsUnschedulable(m.pod) && now.Sub(created) > stuckAfter
+	if isStuck && claimIsOfEarlierPod && isReplaceable(m.claim) {
 		// The volume may be on a node, or in a zone, that was removed while no controller ran.
 		return replacement{why: "no node can run it with its volume", deleteClaim: true}
 	}

@@ -96,11 +96,13 @@ func (u *UnusedModels) clusterHas(ctx context.Context, manifest digest.Digest) (
 	}
 	for _, name := range names {
 		m, err := u.Tracker.Model(ctx, name)
-		switch {
-		case client.IsNoModel(err):
-		case err != nil:
+		if client.IsNoModel(err) { // the tracker says explicitly that this name is deleted
+			continue
+		}
+		if err != nil {
 			return false, err
-		case !u.Saved.NamesOther(m.Reference, manifest):
+		}
+		if hasOtherImage := u.Saved.NamesOther(m.Reference, manifest); !hasOtherImage {
 			return true, nil
 		}
 	}
