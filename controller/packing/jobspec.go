@@ -17,6 +17,7 @@ import (
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/cloud"
+	"github.com/shoal-project/shoal/internal/kube/velero"
 	"github.com/shoal-project/shoal/model"
 )
 
@@ -174,7 +175,9 @@ func objectMeta(md *v1alpha1.ModelDistribution) metav1.ObjectMeta {
 	owner := metav1.NewControllerRef(md, v1alpha1.GroupVersion().WithKind("ModelDistribution"))
 	owner.BlockOwnerDeletion = nil // needs an additional permission in some clusters
 	return metav1.ObjectMeta{
-		Name: objectName(md), Namespace: md.Namespace, Labels: map[string]string{JobLabel: string(md.UID)},
+		Name: objectName(md), Namespace: md.Namespace,
+		// A restored ModelDistribution has another UID, so it could not use these objects or their Pod.
+		Labels:          map[string]string{JobLabel: string(md.UID), velero.ExcludeLabel: "true"},
 		OwnerReferences: []metav1.OwnerReference{*owner},
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoal-project/shoal/controller/internal/podview"
 	"github.com/shoal-project/shoal/internal/kube/podstatus"
+	"github.com/shoal-project/shoal/internal/kube/velero"
 )
 
 // No new node has the label that a Pod requires, so no autoscaler adds a node for that Pod. Two kinds of Pods in Shoal's
@@ -123,6 +124,7 @@ func (p *placeholders) ensure(ctx context.Context, pod, found *corev1.Pod, templ
 	complete.OwnerReferences = []metav1.OwnerReference{
 		{APIVersion: "v1", Kind: "PodTemplate", Name: template.Name, UID: template.UID, Controller: new(true)},
 	}
+	metav1.SetMetaDataLabel(&complete.ObjectMeta, velero.ExcludeLabel, "true")
 	for key, value := range pod.Labels {
 		metav1.SetMetaDataLabel(&complete.ObjectMeta, key, value)
 	}

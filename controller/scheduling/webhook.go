@@ -178,6 +178,9 @@ func (w *Webhook) patchPod(ctx context.Context, request admission.Request) (admi
 	if err := w.steer(ctx, &pod, request.Namespace); err != nil { // the Pod keeps its models
 		w.cfg.Log.Warn("a new Pod cannot prefer the nodes with its models", "namespace", request.Namespace, "error", err)
 	}
+	if err := w.excludeFromBackups(ctx, &pod, request.Namespace, unchanged.Spec.Volumes); err != nil {
+		w.cfg.Log.Warn("backups may copy the models of a new Pod", "namespace", request.Namespace, "error", err)
+	}
 	after, err := json.Marshal(&pod)
 	if err != nil {
 		return admission.Response{}, err

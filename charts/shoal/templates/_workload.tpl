@@ -79,7 +79,12 @@ Cluster Autoscaler removes no node with an emptyDir that is not named in the ann
 {{- if eq (last .) "peer" }}
 {{- $labels = merge $labels (include "shoal.gossipLabels" (first .) | fromYaml) }}
 {{- end }}
-{{- $given := (include "shoal.workload" $workload | fromJson).podAnnotations | default dict -}}
+{{- $given := (include "shoal.workload" $workload | fromJson).podAnnotations | default dict }}
+{{- /* Velero copies neither caches nor keys. Peers have only folders of their nodes, which it never copies. */}}
+{{- with get (dict "controller" "certs,state" "tracker" "state" "mirror" "models" "registry" "certs") (last .) }}
+{{- $key := "backup.velero.io/backup-volumes-excludes" }}
+{{- $_ := set $annotations $key (print (get $given $key) "," . | splitList "," | compact | uniq | join ",") }}
+{{- end -}}
 labels: {{- merge $labels (include "shoal.extraPodLabels" $workload | fromJson) | toYaml | nindent 2 }}
 {{ include "shoal.annotations" (merge $annotations $given) }}
 {{- end }}

@@ -6,10 +6,8 @@
 How new Pods get to the nodes that have their model. The API server evaluates these policies itself, so there is nothing that
 could be down. An error in them leaves the Pod as it is. The webhook does the same: change controller/scheduling/admit.go, too.
 */}}
-{{- $claim := `v.?persistentVolumeClaim.?claimName.orValue("") == params.metadata.name` }}
-{{- $image := `params.spec.volume == "ImageVolume" && has(v.image) && (
-        v.image.reference.endsWith("@" + params.spec.reference.split("@")[1]) ||
-        v.image.reference == params.spec.reference.split("@")[0] + ":" + params.spec.modelVersion)` }}
+{{- $claim := include "shoal.isThisClaim" . }}
+{{- $image := include "shoal.isThisImage" . }}
 {{- range list (list "shoal-prefer-nodes" "v1" "PersistentVolumeClaim" $claim) (list "shoal-prefer-image-nodes" "shoal.dev/v1alpha1" "ModelReplica" $image) }}
 # A new Pod that mounts a model prefers the nodes that have the model in memory, and then those that have it on disk. The
 # controller writes the names of these nodes on each {{ index . 2 }}. This is evaluated for each of them.
@@ -190,6 +188,15 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 spec:
   policyName: shoal-require-nodes
+{{- end }}
+{{- /* Whether the volume v of a Pod is the claim in params, or the image of the ModelReplica in params. */ -}}
+{{- define "shoal.isThisClaim" -}}
+v.?persistentVolumeClaim.?claimName.orValue("") == params.metadata.name
+{{- end }}
+{{- define "shoal.isThisImage" -}}
+params.spec.volume == "ImageVolume" && has(v.image) && (
+        v.image.reference.endsWith("@" + params.spec.reference.split("@")[1]) ||
+        v.image.reference == params.spec.reference.split("@")[0] + ":" + params.spec.modelVersion)
 {{- end }}
 {{- define "shoal.newPods" -}}
 resourceRules:

@@ -2,7 +2,8 @@
 {{- $namespace := include "shoal.namespace" . }}
 {{- $steers := eq (include "shoal.steers" .) "webhook" }}
 {{- $byName := include "shoal.byName" . }}
-{{- $mayMount := "has(object.spec.volumes) && object.spec.volumes.exists(v, has(v.persistentVolumeClaim) || has(v.image))" }}
+{{- $mayMount := print "has(object.spec.volumes) && object.spec.volumes.exists(v, has(v.persistentVolumeClaim) || has(v.image)"
+  ` || v.?csi.?driver.orValue("") == "csi.shoal.dev")` }}
 {{- $use := `?annotations[?"shoal.dev/use"].hasValue()` }}
 {{- /*
 The controller changes new Pods where the policies of scheduling.yaml cannot, and those with Shoal's annotations.
