@@ -78,13 +78,16 @@ func kindAndName(o client.Object) string {
 
 // checkOwner returns a problem if the existing object with the name of o does not belong to r.
 func (m *reconciler) checkOwner(ctx context.Context, r *shoalv1alpha1.ModelReplica, o client.Object) (problem string, err error) {
-	existing := &metav1.PartialObjectMetadata{}
-	existing.SetGroupVersionKind(kindOf(o))
+	var existing client.Object = &metav1.PartialObjectMetadata{}
+	if _, isClaim := o.(*corev1.PersistentVolumeClaim); isClaim {
+		existing = &corev1.PersistentVolumeClaim{} // handedOverTo reads its spec
+	}
+	existing.GetObjectKind().SetGroupVersionKind(kindOf(o))
 	// Not from the cache, which contains only objects with Shoal's label.
 	if err := m.apiServer.Get(ctx, client.ObjectKeyFromObject(o), existing); err != nil {
 		return "", client.IgnoreNotFound(err)
 	}
-	if !metav1.IsControlledBy(existing, r) && existing.Annotations[handedOverAnnotation] != r.Name {
+	if !metav1.IsControlledBy(existing, r) && handedOverTo(existing) != r.Name {
 		return fmt.Sprintf("there is already a %s that does not belong to this model: delete it, or give the ModelDistribution another name", kindAndName(o)), nil
 	}
 	return "", nil

@@ -137,6 +137,9 @@ func (m *reconciler) listObjects(ctx context.Context) (*clusterObjects, error) {
 			group.pvcs[pvc.Namespace] = pvc
 		}
 	}
+	if err := o.addRestored(ctx, m.apiServer, findOwnerless(pvs.Items, pvcs.Items)); err != nil {
+		return nil, err
+	}
 	return o, m.listFluid(ctx, o)
 }
 
@@ -148,7 +151,7 @@ func (o *clusterObjects) groupOf(volume client.Object, byName map[string]volumes
 		}
 		return group, ok
 	}
-	name := volume.GetAnnotations()[handedOverAnnotation]
+	name := handedOverTo(volume)
 	if group, ok = byName[name]; ok || name == "" {
 		return group, ok
 	}

@@ -10,7 +10,7 @@
 //	                    └── counts, errors and problems ──▶ status of the ModelReplica (status.go), Events of nodes (nodeevents.go)
 //
 // health.go words the problems of mirrors, peers and Pods. handover.go passes volumes that are in use from a deleted
-// ModelReplica to the next one with its name.
+// ModelReplica to the next one with its name. restored.go takes back those from a backup.
 //
 // Nodes to preload: preload.go selects the nodes with the labels of preloadConfig.nodeSelector. If
 // preloadConfig.nodeCount limits them, the tracker chooses among these nodes (tracker/preload.go).

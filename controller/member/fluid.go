@@ -257,7 +257,7 @@ func (p *volumePlan) planDataset(r *shoalv1alpha1.ModelReplica, in *metav1.Parti
 		o.SetGroupVersionKind(kind)
 		o.SetNamespace(namespace)
 		o.SetName(name)
-		o.SetLabels(map[string]string{ReplicaLabel: labelValue(r.Name)})
+		o.SetLabels(labelsFor(r))
 		if kind == datasetKind {
 			size := resource.NewQuantity(fluid.stores.claimSize(namespace), resource.BinarySI)
 			o.SetAnnotations(map[string]string{fluidSizeAnnotation: size.String()})

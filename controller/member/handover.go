@@ -46,6 +46,17 @@ func handsOver(r *shoalv1alpha1.ModelReplica, existing volumes) bool {
 	return hasSuccessor(r) && !slices.ContainsFunc(slices.Collect(maps.Values(existing.pvs)), isOfFluid)
 }
 
+// handedOverTo returns the name of the ModelReplica that may adopt a PV or a PVC, or "". A tenant can
+// annotate any PVC, so a PVC also has to name the PV of that ModelReplica.
+func handedOverTo(volume client.Object) string {
+	replica := volume.GetAnnotations()[handedOverAnnotation]
+	pvc, isClaim := volume.(*corev1.PersistentVolumeClaim)
+	if isClaim && pvc.Spec.VolumeName != replica+"."+pvc.Namespace {
+		return ""
+	}
+	return replica
+}
+
 func isOwned(volume client.Object) bool { return metav1.GetControllerOf(volume) != nil }
 
 // filter returns the PVs and PVCs that match.

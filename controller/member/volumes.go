@@ -17,6 +17,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/kube/velero"
 )
 
 const (
@@ -267,7 +268,7 @@ func volumePair(r *shoalv1alpha1.ModelReplica, namespace string) (*corev1.Persis
 func namedPair(r *shoalv1alpha1.ModelReplica, name, namespace, claim string) (*corev1.PersistentVolume, *corev1.PersistentVolumeClaim) {
 	access := []corev1.PersistentVolumeAccessMode{corev1.ReadOnlyMany}
 	noClass := "" // prevents a provisioner from creating a volume for the PVC
-	label := map[string]string{ReplicaLabel: labelValue(r.Name)}
+	label := labelsFor(r)
 	pv := &corev1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: label},
 		Spec: corev1.PersistentVolumeSpec{
@@ -295,6 +296,16 @@ func namedPair(r *shoalv1alpha1.ModelReplica, name, namespace, claim string) (*c
 		},
 	}
 	return pv, pvc
+}
+
+// labelsFor returns the labels of the objects that r creates. Those for Fluid stay out of backups:
+// they depend on r's UID, which a restore changes.
+func labelsFor(r *shoalv1alpha1.ModelReplica) map[string]string {
+	labels := map[string]string{ReplicaLabel: labelValue(r.Name)}
+	if r.Spec.Volume == v1alpha1.VolumeFluid {
+		labels[velero.ExcludeLabel] = "true"
+	}
+	return labels
 }
 
 // labelValue returns name if it has at most 63 bytes, as label values must. The end of a longer name is replaced by a hash.
