@@ -66,6 +66,8 @@ type Config struct {
 	ID string
 	// Namespace has the Secrets that describe clusters. Required.
 	Namespace string
+	// Release and ReleaseNamespace name Helm's release in advice. Default: shoal, in Namespace.
+	Release, ReleaseNamespace string
 	// Hub has the name, region and labels of the hub's own cluster. If Hub is nil, that cluster gets no models.
 	Hub *Cluster
 	// OnlyOwn means that the fleet consists of Hub. No Secrets are read.

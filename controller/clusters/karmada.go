@@ -41,6 +41,7 @@ type KarmadaConfig struct {
 type karmadaEngine struct {
 	id        string // of the hub
 	host      string // of Karmada's API server, for messages
+	takeover  takeover
 	transport *transport
 	client    client.Client
 	dynamic   dynamic.Interface
@@ -69,6 +70,7 @@ func newKarmadaEngine(cfg Config, notify func(Change)) (*karmadaEngine, error) {
 	// would have to serve all clusters.
 	config.QPS, config.UserAgent = -1, "shoal-hub"
 	k := &karmadaEngine{id: cfg.ID, host: host(config.Host), log: cfg.Log, notify: notify, problems: map[string]string{}, since: time.Now()}
+	k.takeover = newTakeover(cfg)
 	if !strings.HasPrefix(config.Host, "https://") {
 		return nil, errors.New("the server has to be https://: credentials go over nothing else")
 	}

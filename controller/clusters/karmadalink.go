@@ -122,8 +122,12 @@ func (l karmadaLink) request(ctx context.Context, replica string, next func(*del
 		case apierrors.IsNotFound(err):
 		case err != nil:
 			return err
+		case stored.Labels[HubLabel] == "":
+			return newError(l.cluster, Foreign, "ModelDelivery %s in Karmada was not made by a hub: delete it", name)
 		case stored.Labels[HubLabel] != l.id:
-			return newError(l.cluster, Foreign, "ModelDelivery %s in Karmada belongs to the hub %q: delete it there, or give the ModelDistribution another name or namespace", name, stored.Labels[HubLabel])
+			owner := stored.Labels[HubLabel]
+			return newError(l.cluster, Foreign, "ModelDelivery %s in Karmada belongs to the hub %q: %s",
+				name, owner, l.takeover.advice(owner))
 		default:
 			if existing, err = readDelivery(&stored); err != nil {
 				return err

@@ -47,7 +47,7 @@ func (w *writer) removeObsoleteSecrets(ctx context.Context, r *shoalv1alpha1.Mod
 	}
 	gone := map[string]*string{obsoleteAnnotation: nil}
 	if r.Spec.PullSecret == "" {
-		gone[loginAnnotation] = nil
+		gone[loginAnnotation], gone[loginOwnerAnnotation] = nil, nil
 	}
 	return w.annotate(ctx, r, gone)
 }

@@ -29,15 +29,27 @@ type Login struct {
 // it would otherwise write all of them again after a restart.
 const loginAnnotation = "shoal.dev/login"
 
+// loginOwnerAnnotation is the UID that the ModelReplica had at that time. After a restore it has
+// another one, and its pull Secret is missing or has no owner. Earlier releases wrote none.
+const loginOwnerAnnotation = "shoal.dev/login-owner"
+
 // LoginVersion returns the Version of the Login that WriteLogin has last written for r, or "".
-func LoginVersion(r *shoalv1alpha1.ModelReplica) string { return r.Annotations[loginAnnotation] }
+func LoginVersion(r *shoalv1alpha1.ModelReplica) string {
+	owner := r.Annotations[loginOwnerAnnotation]
+	if isRestored := owner != "" && owner != string(r.UID); isRestored {
+		return ""
+	}
+	return r.Annotations[loginAnnotation]
+}
 
 func (w *writer) writeLogin(ctx context.Context, replica *shoalv1alpha1.ModelReplica, login Login) error {
 	owner := metav1.OwnerReference{APIVersion: shoalv1alpha1.GroupVersion().String(), Kind: "ModelReplica", Name: replica.Name, UID: replica.UID}
 	if err := w.applySecret(ctx, replica.Spec.PullSecret, login.Config, nil, owner); err != nil || LoginVersion(replica) == login.Version {
 		return err
 	}
-	return w.annotate(ctx, replica, map[string]*string{loginAnnotation: &login.Version})
+	return w.annotate(ctx, replica, map[string]*string{
+		loginAnnotation: &login.Version, loginOwnerAnnotation: new(string(replica.UID)),
+	})
 }
 
 // applySecret writes a pull Secret. announcement may be nil. What the hub has written earlier is replaced.

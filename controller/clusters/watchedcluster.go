@@ -65,9 +65,12 @@ func (d *direct) newWatchedCluster(e *entry) (*watchedCluster, error) {
 	cfg.QPS, cfg.Burst, cfg.UserAgent = qps, burst, "shoal-hub"
 	w := &watchedCluster{
 		Cluster: e.Cluster, server: cfg.Host, fingerprint: e.fingerprint, notify: d.notify, storeToken: d.storeToken,
-		writer: writer{id: d.cfg.ID, namespace: e.Namespace, cluster: e.Name, host: host(cfg.Host), source: "the hub's own configuration"},
-		log:    d.cfg.Log.With(slog.String("cluster", e.Name)),
-		err:    connecting(e.Name), since: time.Now(),
+		writer: writer{
+			id: d.cfg.ID, namespace: e.Namespace, cluster: e.Name, host: host(cfg.Host),
+			source: "the hub's own configuration", takeover: newTakeover(d.cfg),
+		},
+		log: d.cfg.Log.With(slog.String("cluster", e.Name)),
+		err: connecting(e.Name), since: time.Now(),
 	}
 	if !e.Hub {
 		w.source = "Secret " + e.Secret

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"slices"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -33,10 +34,12 @@ type writer struct {
 	namespace string        // of Shoal in the cluster
 	// These are for messages: the name of the cluster, its API server, and where the credentials come from.
 	cluster, host, source string
+	takeover              takeover
 }
 
 func (w *writer) applyReplica(ctx context.Context, replica *shoalv1alpha1.ModelReplica) error {
-	existing, err := w.readOwnReplica(ctx, replica.Name)
+	// The hub's default ID is that of its cluster. What it wrote before it got another ID stays its own.
+	existing, err := w.readOwnReplica(ctx, replica.Name, replica.Annotations[HomeAnnotation])
 	if err != nil {
 		return err
 	}
@@ -104,7 +107,7 @@ func (w *writer) annotate(ctx context.Context, r *shoalv1alpha1.ModelReplica, an
 // readOwnReplica reads a ModelReplica that this hub is about to write. If there is none, the result is empty. If it
 // belongs to somebody else, the error has the reason Foreign. If two hubs create the same ModelReplica at the same
 // moment, both succeed and the second one owns it: the API offers no way to prevent that.
-func (w *writer) readOwnReplica(ctx context.Context, name string) (*shoalv1alpha1.ModelReplica, error) {
+func (w *writer) readOwnReplica(ctx context.Context, name string, earlierIDs ...string) (*shoalv1alpha1.ModelReplica, error) {
 	var r shoalv1alpha1.ModelReplica
 	err := w.client.Get(ctx, client.ObjectKey{Name: name}, &r)
 	if apierrors.IsNotFound(err) {
@@ -113,12 +116,14 @@ func (w *writer) readOwnReplica(ctx context.Context, name string) (*shoalv1alpha
 	if err != nil {
 		return nil, w.requestError("read ModelReplica "+name, err)
 	}
-	switch owner := r.Labels[HubLabel]; owner {
-	case w.id:
+	switch owner := r.Labels[HubLabel]; {
+	case owner == w.id:
 		return &r, nil
-	case "":
+	case owner == "":
 		return nil, newError(w.cluster, Foreign, "ModelReplica %s exists and was not made by a hub: delete it, or give it to this hub with the label %s=%s", name, HubLabel, w.id)
+	case slices.Contains(earlierIDs, owner):
+		return &r, nil
 	default:
-		return nil, newError(w.cluster, Foreign, "ModelReplica %s belongs to the hub %s: delete it there, or give the ModelDistribution another name or namespace", name, owner)
+		return nil, newError(w.cluster, Foreign, "ModelReplica %s belongs to the hub %s: %s", name, owner, w.takeover.advice(owner))
 	}
 }

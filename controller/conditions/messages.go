@@ -30,14 +30,21 @@ var signCommand = regexp.MustCompile(`shoal sign [a-z0-9.-]+ -n [a-z0-9-]+( -- -
 // SignCommand returns the first command in a message that signs a model, or "".
 func SignCommand(message string) string { return signCommand.FindString(message) }
 
+// takeoverAdvice matches the sentence of package clusters about the objects of a lost hub.
+const takeoverAdvice = `If that hub is gone, run [\w ./=-]+ (hub\.id|shoal\.dev/hub)=[\w.-]*\w`
+
+// keptCommand matches what Truncate does not cut.
+var keptCommand = regexp.MustCompile(signCommand.String() + "|" + takeoverAdvice)
+
 // Truncate returns text if it has at most limit bytes, and otherwise its beginning with "…" at the end. It never splits a
-// character. A SignCommand that would be cut follows the "…", because users copy it.
+// character. A command to sign, or to take over from a lost hub, that would be cut
+// follows the "…", because users copy it.
 func Truncate(text string, limit int) string {
 	more := "…"
 	if len(text) <= limit {
 		return text
 	}
-	if at := signCommand.FindStringIndex(text); at != nil && at[1] > limit-len(more) && at[1]-at[0] < limit-len(more) {
+	if at := keptCommand.FindStringIndex(text); at != nil && at[1] > limit-len(more) && at[1]-at[0] < limit-len(more) {
 		more += " " + text[at[0]:at[1]]
 	}
 	return strings.ToValidUTF8(text[:limit-len(more)], "") + more
