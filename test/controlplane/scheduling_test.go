@@ -241,12 +241,14 @@ func (r *region) checkAdmission(t *testing.T) {
 		}
 		s.kubectl(t, "delete", "pod", "vllm")
 	}
+	s.checkBackupExclusions(t, repository+":image")
 	// Cluster Autoscaler must add no node for a required Pod itself. The Pod's own delay is kept for its placeholder.
 	const delay = "cluster-autoscaler.kubernetes.io/pod-scale-up-delay"
+	const excludes = `"backup.velero.io/backup-volumes-excludes":"v0",`
 	for own, want := range map[string]string{
-		"team: a":           `{"` + delay + `":"876000h","team":"a"}`,
-		delay + ": 10m":     `{"` + delay + `":"876000h","shoal.dev/scale-up-delay":"10m"}`,
-		delay + ": 876000h": `{"` + delay + `":"876000h"}`,
+		"team: a":           `{` + excludes + `"` + delay + `":"876000h","team":"a"}`,
+		delay + ": 10m":     `{` + excludes + `"` + delay + `":"876000h","shoal.dev/scale-up-delay":"10m"}`,
+		delay + ": 876000h": `{` + excludes + `"` + delay + `":"876000h"}`,
 	} {
 		file := filepath.Join(t.TempDir(), "pod.yaml")
 		writeFile(t, file, vllm(required+", annotations: {"+own+"}", "", "one"))
