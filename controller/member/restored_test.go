@@ -105,3 +105,10 @@ func TestFluidStaysOutOfBackups(t *testing.T) {
 		}
 	}
 }
+
+func TestBackupsHaveOnlyTheClaim(t *testing.T) {
+	pv, pvc := volumePair(replicaOf(nil), "default")
+	if pv.Labels[velero.ExcludeLabel] != "true" || pvc.Labels[velero.ExcludeLabel] != "" {
+		t.Errorf("the volume has the labels %v, and the claim %v", pv.Labels, pvc.Labels)
+	}
+}

@@ -268,9 +268,8 @@ func volumePair(r *shoalv1alpha1.ModelReplica, namespace string) (*corev1.Persis
 func namedPair(r *shoalv1alpha1.ModelReplica, name, namespace, claim string) (*corev1.PersistentVolume, *corev1.PersistentVolumeClaim) {
 	access := []corev1.PersistentVolumeAccessMode{corev1.ReadOnlyMany}
 	noClass := "" // prevents a provisioner from creating a volume for the PVC
-	label := labelsFor(r)
 	pv := &corev1.PersistentVolume{
-		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: label},
+		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: labelsFor(r)},
 		Spec: corev1.PersistentVolumeSpec{
 			Capacity: storage(max(r.Spec.Bytes, smallClaim)), AccessModes: access,
 			PersistentVolumeReclaimPolicy: corev1.PersistentVolumeReclaimRetain, StorageClassName: noClass,
@@ -283,13 +282,16 @@ func namedPair(r *shoalv1alpha1.ModelReplica, name, namespace, claim string) (*c
 			}},
 		},
 	}
+	// A restored PV may name an image that is gone, and the kubelet notices its replacement only
+	// after minutes. Without a PV, a restored Pod gets no node until the model is back.
+	pv.Labels[velero.ExcludeLabel] = "true"
 	for key, value := range cacheAttributes(r) {
 		if value != "" {
 			pv.Spec.CSI.VolumeAttributes[key] = value
 		}
 	}
 	pvc := &corev1.PersistentVolumeClaim{
-		ObjectMeta: metav1.ObjectMeta{Name: claim, Namespace: namespace, Labels: label},
+		ObjectMeta: metav1.ObjectMeta{Name: claim, Namespace: namespace, Labels: labelsFor(r)},
 		Spec: corev1.PersistentVolumeClaimSpec{
 			AccessModes: access, StorageClassName: &noClass, VolumeName: name,
 			Resources: corev1.VolumeResourceRequirements{Requests: storage(smallClaim)},

@@ -17,7 +17,7 @@ import (
 )
 
 // backUp returns objects as Velero restores them: without status, UIDs, owners and bindings. change
-// then sees each of them.
+// then sees each of them. It ignores velero.ExcludeLabel, which earlier releases did not set.
 func (s *server) backUp(t *testing.T, kinds string, change func(*unstructured.Unstructured)) string {
 	t.Helper()
 	var list unstructured.UnstructuredList
