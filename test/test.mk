@@ -57,11 +57,23 @@ LLAMA := bin/llama
 HUB_LIBRARY := bin/hub-library
 PROMETHEUS := bin/prometheus
 THIRDPARTY := bin/thirdparty
+VELERO := bin/velero
 .PHONY: e2e-full
+e2e-full: export SHOAL_VELERO := $(CURDIR)/$(VELERO)
+e2e-full: $(VELERO)/installed
 e2e-full: bin/shoal tools $(LLAMA)/installed $(HUB_LIBRARY)/installed $(PROMETHEUS)/installed $(THIRDPARTY)/installed #: make e2e, with the long tests
 	@command -v ninja >/dev/null || { apt-get update -qq && apt-get install -qq -y --no-install-recommends ninja-build; }
 	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_LLAMA=$(CURDIR)/$(LLAMA) SHOAL_E2E=full SHOAL_PROMETHEUS=$(CURDIR)/$(PROMETHEUS)/usr/bin \
 	  SHOAL_HUB_LIBRARY=$(CURDIR)/$(HUB_LIBRARY) SHOAL_THIRDPARTY=$(CURDIR)/$(THIRDPARTY) $(GOTEST) -timeout 180m -parallel 3 -count 1 ./test/e2e $(ARGS)
+
+# Velero's server, a plugin that keeps backups in a folder, and the CRDs. They compile faster without optimization.
+$(VELERO)/installed: test/tools/velero/go.mod $(wildcard test/tools/velero/*.go test/tools/velero/*/*.go)
+	rm -rf $(@D) && mkdir -p $(@D)/crds $(@D)/plugins
+	cd $(<D) && go build -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' -o $(CURDIR)/$(@D)/ ./...
+	mv $(@D)/velero-folder $(@D)/plugins
+	from=$$(cd $(<D) && go list -m -f '{{.Dir}}' github.com/vmware-tanzu/velero) && \
+	  cp --no-preserve=mode $$from/config/crd/*/bases/* $(@D)/crds
+	touch $@
 
 # The package is only unpacked, because installing it would start a system service.
 $(PROMETHEUS)/installed:
