@@ -3,6 +3,7 @@ automountServiceAccountToken: false
 metadata:
   labels:
     shoal.dev/pack: 11111111-2222-3333-4444-555555555555
+    velero.io/exclude-from-backup: "true"
   name: shoal-pack-11111111-2222-3333-4444-555555555555
   namespace: models
   ownerReferences:
@@ -18,6 +19,7 @@ metadata:
     shoal.dev/pack-input: sha256:547854d6992096a23c074ef065ea933c38894fce3c71fb9b7316eb3a08980981
   labels:
     shoal.dev/pack: 11111111-2222-3333-4444-555555555555
+    velero.io/exclude-from-backup: "true"
   name: shoal-pack-11111111-2222-3333-4444-555555555555
   namespace: models
   ownerReferences:
@@ -47,6 +49,7 @@ spec:
           CERTIFICATE-----","attempt":"one","spec":{"modelName":"qwen3-8b","modelVersion":"v1","modelSource":{"oss":{"region":"cn-hangzhou","bucket":"models-poc","path":"/qwen3-8b/v1","secret":"access"}},"targets":{"registries":[{"namespace":"ns","secret":"push-secret","host":"a.example.com","options":{"type":""}}]}},"rules":2,"keepTag":true,"reach":{"a.example.com":"http://127.0.0.1:5000"}}'
       labels:
         shoal.dev/pack: 11111111-2222-3333-4444-555555555555
+        velero.io/exclude-from-backup: "true"
     spec:
       automountServiceAccountToken: false
       containers:
