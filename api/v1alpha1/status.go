@@ -92,6 +92,17 @@ type ModelDistributionStatus struct {
 	// Why that refresh has left the model as it was. Empty after a success.
 	// +optional
 	RefreshError string `json:"refreshError,omitempty"`
+	// The images that refreshes have replaced. The first is the one to which shoal refresh --undo goes back. The
+	// others are listed while Pods use them.
+	// +optional
+	// +listType=atomic
+	Earlier []EarlierImage `json:"earlier,omitempty"`
+	// The image that a model which Pods have named gets back. It replaces status.digest while the model is idle.
+	// +optional
+	Recorded *PackedImage `json:"recorded,omitempty"`
+	// Why such a model keeps its room, although no Pod uses it.
+	// +optional
+	NotFreed string `json:"notFreed,omitempty"`
 	// The clusters, by name. They include clusters that are no longer chosen but still have the model.
 	// +optional
 	// +listType=map
@@ -109,7 +120,7 @@ type ModelDistributionStatus struct {
 
 // Phase summarizes the conditions. It contains no additional information.
 //
-// +kubebuilder:validation:Enum=Pending;Packing;Syncing;Distributing;Preloading;Ready;Failed;Paused;Deleting
+// +kubebuilder:validation:Enum=Pending;Packing;Syncing;Distributing;Preloading;Ready;Failed;Paused;Deleting;Idle
 type Phase string
 
 const (
@@ -130,6 +141,8 @@ const (
 	PhasePaused Phase = "Paused"
 	// PhaseDeleting: the replicas, and the images if the spec says so, are being deleted.
 	PhaseDeleting Phase = "Deleting"
+	// PhaseIdle: no Pod uses a model that Pods have named, and its image is freed. The next Pod brings it back.
+	PhaseIdle Phase = "Idle"
 )
 
 // PackingStatus is the progress of a packing in bytes of the model's files. DoneBytes and ReusedBytes add up to

@@ -33,6 +33,8 @@ const (
 	ReasonIncomplete = "Incomplete"
 	// ReasonPaused: spec.paused is true.
 	ReasonPaused = "Paused"
+	// ReasonIdle: the model was freed, because no Pod uses it.
+	ReasonIdle = "Idle"
 	// ReasonClusterUnreachable: a cluster that the condition depends on does not answer.
 	ReasonClusterUnreachable = "ClusterUnreachable"
 	// ReasonTrackerUnreachable: the region's tracker does not answer.
@@ -73,7 +75,7 @@ const (
 func NeedsAction(reason string) bool {
 	switch reason {
 	case ReasonTrackerUnreachable, ReasonWaiting, ReasonInProgress, ReasonPaused, ReasonIncomplete, ReasonNoClusters, ReasonClusterUnreachable,
-		ReasonDeleting, ReasonInUse, ReasonNotRequired:
+		ReasonDeleting, ReasonInUse, ReasonNotRequired, ReasonIdle:
 		return false
 	}
 	return true

@@ -83,6 +83,13 @@ type ModelReplicaSpec struct {
 	// +kubebuilder:validation:MaxLength=512
 	// +kubebuilder:validation:XValidation:rule=`self.matches('^([A-Za-z0-9.-]+|[[][0-9A-Fa-f:]+[]])(:[0-9]{1,5})?(/[a-z0-9]+(([.]|_|__|-+)[a-z0-9]+)*)+@sha256:[0-9a-f]{64}$')`,message="give the image by its digest, and without a tag: host/repository@sha256:digest"
 	Reference string `json:"reference"`
+	// The digests of images in the same repository that a refresh has replaced. Nodes may still read them, for the
+	// Pods that have mounted them.
+	// +optional
+	// +listType=set
+	// +kubebuilder:validation:MaxItems=16
+	// +kubebuilder:validation:items:Pattern=`^sha256:[0-9a-f]{64}$`
+	EarlierImages []string `json:"earlierImages,omitempty"`
 	// The Secret (kubernetes.io/dockerconfigjson) with which the region's mirror pulls the image. The hub writes it
 	// into the namespace of Shoal in this cluster. The names of release 0.0.1, NAMESPACE.NAME.pull, are accepted too.
 	// +optional
@@ -159,6 +166,9 @@ type ModelReplicaStatus struct {
 	// Whether a node is downloading the model. Meanwhile, copies to registries that no cluster needs have to wait.
 	// +optional
 	Downloading bool `json:"downloading,omitempty"`
+	// The Pods that use each of spec.earlierImages. An image is missing until they are counted.
+	// +optional
+	EarlierImages map[string]v1alpha1.ImageUsers `json:"earlierImages,omitempty"`
 	// VolumesReady, ImageReadable, Preloaded, Ready, Healthy and Signed.
 	// +optional
 	// +listType=map

@@ -732,6 +732,7 @@ spec:
               replaceTag:
                 description: |-
                   Shoal: If true, the tag modelVersion is moved to this model even if a registry has other content under it.
+                  The source is then packed as it is now, whatever this version has been before.
                   Default: such a tag stays, and the status names it.
                 type: boolean
               targets:
@@ -1336,6 +1337,48 @@ spec:
                   immutable.
                 pattern: ^sha256:[0-9a-f]{64}$
                 type: string
+              earlier:
+                description: |-
+                  The images that refreshes have replaced. The first is the one to which shoal refresh --undo goes back. The
+                  others are listed while Pods use them.
+                items:
+                  description: EarlierImage is an image that a refresh has replaced.
+                  properties:
+                    digest:
+                      description: The digest of the image. It is empty if this revision
+                        has never been packed.
+                      pattern: ^sha256:[0-9a-f]{64}$
+                      type: string
+                    freed:
+                      description: Whether the registry no longer keeps it.
+                      type: boolean
+                    packingRules:
+                      description: The version of the packing rules, as in status.packingRules.
+                      format: int32
+                      type: integer
+                    podCount:
+                      description: The number of Pods that use the image.
+                      format: int32
+                      type: integer
+                    pods:
+                      description: Up to 16 of these Pods, as NAMESPACE/NAME.
+                      items:
+                        type: string
+                      type: array
+                      x-kubernetes-list-type: atomic
+                    replacedAt:
+                      description: When it was replaced.
+                      format: date-time
+                      type: string
+                    revision:
+                      description: The revision of the source, as in status.revision.
+                      type: string
+                  required:
+                  - replacedAt
+                  - revision
+                  type: object
+                type: array
+                x-kubernetes-list-type: atomic
               firstImage:
                 description: |-
                   The image to sign, as host/repository@digest. Its signatures are copied to the other registries. It is in the
@@ -1346,6 +1389,10 @@ spec:
                   is less.
                 format: int64
                 type: integer
+              notFreed:
+                description: Why such a model keeps its room, although no Pod uses
+                  it.
+                type: string
               observedGeneration:
                 description: The generation of the spec that this status describes.
                 format: int64
@@ -1390,7 +1437,27 @@ spec:
                 - Failed
                 - Paused
                 - Deleting
+                - Idle
                 type: string
+              recorded:
+                description: The image that a model which Pods have named gets back.
+                  It replaces status.digest while the model is idle.
+                properties:
+                  digest:
+                    description: The digest of the image. It is empty if this revision
+                      has never been packed.
+                    pattern: ^sha256:[0-9a-f]{64}$
+                    type: string
+                  packingRules:
+                    description: The version of the packing rules, as in status.packingRules.
+                    format: int32
+                    type: integer
+                  revision:
+                    description: The revision of the source, as in status.revision.
+                    type: string
+                required:
+                - revision
+                type: object
               refreshError:
                 description: Why that refresh has left the model as it was. Empty
                   after a success.
@@ -1538,22 +1605,24 @@ spec:
             == oldSelf.spec.modelSource.oss.path))'
         - message: 'the model is packaged, and what it was read from cannot change
             (secret and endpoint may): create another ModelDistribution with another
-            modelVersion'
+            modelVersion, or set revision to status.revision'
           rule: '!has(oldSelf.status) || !has(oldSelf.status.digest) || has(self.spec.modelSource.modelScope)
             == has(oldSelf.spec.modelSource.modelScope) && (!has(self.spec.modelSource.modelScope)
             || self.spec.modelSource.modelScope.model == oldSelf.spec.modelSource.modelScope.model
             && has(self.spec.modelSource.modelScope.revision) == has(oldSelf.spec.modelSource.modelScope.revision)
             && (!has(self.spec.modelSource.modelScope.revision) || self.spec.modelSource.modelScope.revision
-            == oldSelf.spec.modelSource.modelScope.revision))'
+            == oldSelf.spec.modelSource.modelScope.revision || has(oldSelf.status.revision)
+            && self.spec.modelSource.modelScope.revision == oldSelf.status.revision))'
         - message: 'the model is packaged, and what it was read from cannot change
             (secret and endpoint may): create another ModelDistribution with another
-            modelVersion'
+            modelVersion, or set revision to status.revision'
           rule: '!has(oldSelf.status) || !has(oldSelf.status.digest) || has(self.spec.modelSource.huggingFace)
             == has(oldSelf.spec.modelSource.huggingFace) && (!has(self.spec.modelSource.huggingFace)
             || self.spec.modelSource.huggingFace.model == oldSelf.spec.modelSource.huggingFace.model
             && has(self.spec.modelSource.huggingFace.revision) == has(oldSelf.spec.modelSource.huggingFace.revision)
             && (!has(self.spec.modelSource.huggingFace.revision) || self.spec.modelSource.huggingFace.revision
-            == oldSelf.spec.modelSource.huggingFace.revision))'
+            == oldSelf.spec.modelSource.huggingFace.revision || has(oldSelf.status.revision)
+            && self.spec.modelSource.huggingFace.revision == oldSelf.status.revision))'
         - message: 'the model is packaged, and what it was read from cannot change
             (secret may): create another ModelDistribution with another modelVersion'
           rule: '!has(oldSelf.status) || !has(oldSelf.status.digest) || has(self.spec.modelSource.s3)
@@ -1572,7 +1641,10 @@ spec:
             ? self.spec.modelSource.image.reference : has(self.spec.modelSource.registry)
             ? self.spec.modelSource.registry.reference : '''') == (has(oldSelf.spec.modelSource.image)
             ? oldSelf.spec.modelSource.image.reference : has(oldSelf.spec.modelSource.registry)
-            ? oldSelf.spec.modelSource.registry.reference : '''')'
+            ? oldSelf.spec.modelSource.registry.reference : '''') || has(self.spec.modelSource.image)
+            && has(oldSelf.spec.modelSource.image) && has(oldSelf.status.revision)
+            && self.spec.modelSource.image.reference.split(''@'', 2)[0] == oldSelf.spec.modelSource.image.reference
+            && self.spec.modelSource.image.reference.split(''@'', 2)[1] == oldSelf.status.revision'
         - message: 'the model is packaged, and what it was read from cannot change:
             create another ModelDistribution with another modelVersion'
           rule: '!has(oldSelf.status) || !has(oldSelf.status.digest) || has(self.spec.modelSource.pvc)

@@ -183,6 +183,16 @@ spec:
                 - imageDigest
                 - savedAt
                 type: object
+              earlierImages:
+                description: |-
+                  The digests of images in the same repository that a refresh has replaced. Nodes may still read them, for the
+                  Pods that have mounted them.
+                items:
+                  pattern: ^sha256:[0-9a-f]{64}$
+                  type: string
+                maxItems: 16
+                type: array
+                x-kubernetes-list-type: set
               ecrRole:
                 description: Whether the mirror may get temporary tokens for Amazon
                   ECR with its own role, if there is no pullSecret.
@@ -456,6 +466,25 @@ spec:
                 description: Whether a node is downloading the model. Meanwhile, copies
                   to registries that no cluster needs have to wait.
                 type: boolean
+              earlierImages:
+                additionalProperties:
+                  description: ImageUsers are the Pods that have mounted an image
+                    or wait for it, as their nodes report.
+                  properties:
+                    podCount:
+                      description: The number of Pods that use the image.
+                      format: int32
+                      type: integer
+                    pods:
+                      description: Up to 16 of these Pods, as NAMESPACE/NAME.
+                      items:
+                        type: string
+                      type: array
+                      x-kubernetes-list-type: atomic
+                  type: object
+                description: The Pods that use each of spec.earlierImages. An image
+                  is missing until they are counted.
+                type: object
               inMemory:
                 description: Nodes that have the complete model in memory, of all
                   nodes that should preload it, for example 11/12.
