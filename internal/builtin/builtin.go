@@ -137,3 +137,6 @@ func ParseAddress(address string) (string, error) {
 
 // SizeValue is the chart's value for the size of the registry's volume. A refusal for lack of room names it.
 const SizeValue = "registry.storage.size"
+
+// NoRoomAdvice is in every refusal for lack of room, also in those of a bucket.
+const NoRoomAdvice = ": delete models, "

@@ -14,7 +14,7 @@ const (
 	Folder = "built-in-registry"
 )
 
-// HasImages reports whether a registry has stored a tag anywhere below dir. A missing folder has none.
+// HasImages reports whether a registry has stored a tag other than a RecordTag anywhere below dir. A missing folder has none.
 //
 // Blobs alone do not count: the tag is written last, so they belong to a deleted image or to an
 // upload that has not succeeded. A folder that cannot be read is an error, and never "no images".
@@ -24,7 +24,7 @@ func HasImages(dir string) (found bool, err error) {
 			return nil
 		}
 		tags := filepath.Dir(path) // distribution has a folder REPOSITORY/_manifests/tags/TAG for each tag
-		if filepath.Base(tags) == "tags" && filepath.Base(filepath.Dir(tags)) == "_manifests" {
+		if filepath.Base(tags) == "tags" && filepath.Base(filepath.Dir(tags)) == "_manifests" && !IsRecordTag(filepath.Base(path)) {
 			found = true
 			return filepath.SkipAll
 		}

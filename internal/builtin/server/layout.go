@@ -112,7 +112,7 @@ func (l layout) repositories(ctx context.Context) (names []string, err error) {
 func (l layout) images(ctx context.Context) (names []string, err error) {
 	err = l.walk(ctx, repositoriesDir, func(folder string) bool {
 		name, tag, found := strings.Cut(strings.TrimPrefix(folder, repositoriesDir+"/"), "/"+tagsDir+"/")
-		if found && subjectOf(tag) == "" && !strings.HasSuffix(tag, modelPackSuffix) {
+		if found && !referrersTag.MatchString(tag) && !strings.HasSuffix(tag, modelPackSuffix) {
 			names = append(names, name+":"+tag)
 		}
 		_, inside, _ := strings.Cut(folder, "/_")

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 )
 
@@ -87,7 +88,7 @@ func (r *reservations) fileOf(key reservationKey) string {
 
 // noRoom returns the refusal for something that does not fit.
 func (s space) noRoom(what string) error {
-	return &refusal{http.StatusInsufficientStorage, "DENIED", what + ": delete models, " + s.advice() +
+	return &refusal{http.StatusInsufficientStorage, "DENIED", what + builtin.NoRoomAdvice + s.advice() +
 		", or name a registry in spec.targets.registries"}
 }
 
@@ -196,7 +197,11 @@ func (r *reservations) expire(ctx context.Context, now time.Time) (removed bool,
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for key, reserved := range r.all {
-		if now.Sub(reserved.used) > reservationTime {
+		limit := reservationTime
+		if builtin.IsRecordTag(key.tag) { // the hub writes a record in seconds, and may not come back to it
+			limit = time.Minute
+		}
+		if now.Sub(reserved.used) > limit {
 			removed, err = true, errors.Join(err, r.remove(ctx, key))
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2"
 
+	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
@@ -146,6 +147,19 @@ func testAbandonedUpload(t *testing.T, f *fixture) {
 		f.server.Load().tidy(t.Context(), time.Now().Add(c.after))
 		f.wantShards(c.shards)
 	}
+}
+
+// TestAbandonedRecord: a hub that dies while it writes a record does not keep garbage for a day.
+func TestAbandonedRecord(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.interrupt(newModel(t, 1, 2), "")
+	repo := f.open("hub", "a/model")
+	must(t, repo.Reserve(wait.Context(t), builtin.RecordTag("a"), 0))
+	must(t, repo.EndReservation(wait.Context(t), "v1"))
+	f.wantShards(1)
+	f.server.Load().tidy(t.Context(), time.Now().Add(tidyInterval))
+	f.wantShards(0)
 }
 
 func TestModelThatDoesNotFit(t *testing.T) {

@@ -42,6 +42,8 @@ func (l layout) mayChange(ctx context.Context, grant builtin.Grant, to target) (
 	switch {
 	case to.kind == kindReservation:
 		return grant.Tag == "" || grant.Tag == to.tag, nil
+	case builtin.IsRecordTag(to.tag):
+		return false, nil
 	case grant.Tag == "": // its version is not known, so it only adds tags
 		_, err := l.files.GetContent(ctx, path.Join(l.in(to.repository, tagsDir), to.tag, currentLink))
 		return isMissing(err), unlessMissing(err)
@@ -66,7 +68,7 @@ func (l layout) mayChange(ctx context.Context, grant builtin.Grant, to target) (
 
 // subjectOf returns the manifest to which a tag attaches signatures or other referrers, or "" for other tags.
 func subjectOf(tag string) digest.Digest {
-	if parts := referrersTag.FindStringSubmatch(tag); parts != nil {
+	if parts := referrersTag.FindStringSubmatch(tag); parts != nil && !builtin.IsRecordTag(tag) {
 		return digest.NewDigestFromEncoded(digest.SHA256, parts[1])
 	}
 	return ""

@@ -10,6 +10,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2"
 
+	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
@@ -50,6 +51,8 @@ func TestLoginReachesOnlyItsVersion(t *testing.T) {
 		{"a@v2", "sha256-" + first.Digest.Encoded() + ".sig", false},
 		{"a@v2", "sha256-" + first.Digest.Encoded() + ".att", false},
 		{"a@v2", "sha256-" + signature.Digest.Encoded() + ".sig", false},
+		{"a@v2", builtin.RecordTag("a/v2/record"), false},
+		{"a", builtin.RecordTag("a/v2/record"), false},
 		{"a", "v1", false},
 		{"a", "sha256-" + first.Digest.Encoded() + ".sig", false},
 		{"a", "v3", true},
