@@ -143,6 +143,20 @@ func (p *Peer) countPods(models []wire.ModelProgress) {
 	}
 }
 
+// mounts returns wire.Progress.Mounts.
+func (p *Peer) mounts() (all []wire.Mount) {
+	p.mu.Lock()
+	for _, v := range p.volumes {
+		if v.Model != "" && v.partOf == "" {
+			all = append(all, wire.Mount{Image: wire.EarlierName(v.Model, v.reference), Pod: v.Pod})
+		}
+	}
+	p.mu.Unlock()
+	slices.SortFunc(all, func(a, b wire.Mount) int { return cmp.Or(cmp.Compare(a.Image, b.Image), cmp.Compare(a.Pod, b.Pod)) })
+	all = slices.Compact(all)
+	return all[:min(len(all), wire.MaxMounts)]
+}
+
 // longestWait returns for how long the oldest volume without files has waited, or 0 if there is none.
 func (p *Peer) longestWait() (longest time.Duration) {
 	p.mu.Lock()

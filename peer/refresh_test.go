@@ -9,6 +9,7 @@ import (
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/peertest"
+	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 // TestRefreshDuringDownload: a Pod that waits for its model follows the cluster to another image.
@@ -79,5 +80,30 @@ func TestRefreshDuringDownload(t *testing.T) {
 				t.Errorf("the Pod has the %s image", got)
 			}
 		})
+	}
+}
+
+// TestFirstCallAfterRefresh: a cache whose volume still names the old commit gets that one, if the
+// cluster keeps it.
+func TestFirstCallAfterRefresh(t *testing.T) {
+	t.Parallel()
+	r := newRegion(t)
+	old := r.Push("old", map[string][]byte{"a.txt": []byte("old")})
+	next := r.Push("new", map[string][]byte{"a.txt": []byte("new")})
+	at := r.Host() + "/" + peertest.Repository + "@"
+	current := wire.DesiredModel{Name: "m", Reference: at + next.Digest().String()}
+	v := csi.Volume{Target: "/pods/1", Model: "m", Image: at + old.Digest().String(), Commit: "old"}
+	r.DesireModels(current)
+	n := r.newNode()
+	if _, err := n.RequestVolume(wait.Context(t), v); err == nil {
+		t.Fatal("the Pod gets an image that the cluster has given up")
+	}
+	earlier := wire.DesiredModel{Name: wire.EarlierName("m", v.Image), Reference: v.Image}
+	r.DesireModels(current, earlier)
+	if got := image.ManifestOf(n.mount(v)); got != old.Manifest.Digest {
+		t.Errorf("the Pod has %s", got)
+	}
+	if mounts := n.Status().Mounts; len(mounts) != 1 || mounts[0].Image != earlier.Name {
+		t.Errorf("the node reports %v", mounts)
 	}
 }

@@ -70,7 +70,7 @@ func (p *Peer) report(models []wire.ModelProgress) wire.Progress {
 		out.Problems = p.cfg.Problems()
 	}
 	out.Problems = slices.Concat(out.Problems, p.podProblems())
-	out.Waits = p.podWaits()
+	out.Waits, out.Mounts = p.podWaits(), p.mounts()
 	out.Images, out.FetchesImages = p.engineImages.Progress(), true
 	if p.cfg.Throttled != nil {
 		out.Throttled = p.cfg.Throttled()

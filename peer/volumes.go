@@ -82,6 +82,9 @@ func (p *Peer) RequestVolume(ctx context.Context, v csi.Volume) (isNew bool, err
 				p.metrics.Refusals.Inc()
 				return true, err
 			}
+			if checkVersion(v, known.reference) != nil {
+				known.reference = cmp.Or(p.lookUpEarlierImage(ctx, v), known.reference)
+			}
 		}
 		isNew = true
 	} else if !v.Inline() {
@@ -169,6 +172,13 @@ func (p *Peer) lookUpImage(ctx context.Context, v csi.Volume) (string, error) {
 		return "", fmt.Errorf("the image of the model %s is not known: its PersistentVolume has no volumeAttributes.image, and the region's tracker does not answer", v.Model)
 	}
 	return v.Image, nil
+}
+
+// lookUpEarlierImage returns the image that v names if the cluster keeps it after a refresh, or "".
+// The kubelet repeats the attributes of a replaced PersistentVolume for minutes.
+func (p *Peer) lookUpEarlierImage(ctx context.Context, v csi.Volume) string {
+	reference, _ := p.lookUpImage(ctx, csi.Volume{Model: wire.EarlierName(v.Model, v.Image)}) // checkVersion says more
+	return reference
 }
 
 // AwaitVolume implements csi.Node.

@@ -137,6 +137,10 @@ func limitTexts(p *wire.Progress) {
 		image.State = image.State[:min(len(image.State), maxLabel)]
 		image.Message = image.Message[:min(len(image.Message), wire.MaxImageMessage)]
 	}
+	p.Mounts = p.Mounts[:min(len(p.Mounts), wire.MaxMounts)]
+	for i, m := range p.Mounts {
+		p.Mounts[i] = wire.Mount{Image: sharedText(m.Image, maxName), Pod: m.Pod[:min(len(m.Pod), maxNote)]}
+	}
 	p.Waits = p.Waits[:min(len(p.Waits), wire.MaxWaits)]
 	for i := range p.Waits {
 		w := &p.Waits[i]

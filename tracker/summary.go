@@ -57,6 +57,11 @@ func summarize(set *desiredSet, reports []*report, now time.Time) []wire.ModelSt
 			}
 			continue
 		}
+		for _, m := range r.Mounts { // the Pods of a silent node may still run
+			if k, ok := set.find(m.Image); ok {
+				all[k].addPod(m.Pod)
+			}
+		}
 		if silent { // what it said last may not be true any more
 			for _, k := range set.modelsFor(r.Node) {
 				all[k].Silent++
@@ -176,6 +181,12 @@ func (s *modelSummary) status(now time.Time) wire.ModelStatus {
 		s.ReadyAt = now.Add(s.timeLeft).Truncate(time.Second)
 	}
 	return s.ModelStatus
+}
+
+func (s *modelSummary) addPod(name string) {
+	if s.PodCount++; len(s.Pods) < wire.MaxNotes {
+		s.Pods = append(s.Pods, name)
+	}
 }
 
 // addMirror adds what a mirror says about the image. If one mirror can read it, the others do not matter.

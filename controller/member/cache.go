@@ -164,7 +164,11 @@ func (o *clusterObjects) groupOf(volume client.Object, byName map[string]volumes
 func (o *clusterObjects) replicaNames() map[string]bool {
 	names := map[string]bool{}
 	for i := range o.replicas {
-		names[o.replicas[i].Name] = true
+		r := &o.replicas[i]
+		names[r.Name] = true
+		for _, image := range r.Spec.EarlierImages {
+			names[wire.EarlierName(r.Name, image)] = true
+		}
 	}
 	return names
 }

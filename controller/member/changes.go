@@ -74,6 +74,7 @@ type replicaInputs struct {
 	settled, knowsWaiting               bool
 	delivery                            *wire.RegionStatus
 	counts                              wire.ModelStatus
+	earlier                             map[string]v1alpha1.ImageUsers
 	advice                              scheduling.Advice
 	staleLabels, requested, waitingPods []string
 }
@@ -94,7 +95,7 @@ func (s *replicaState) inputs(o *clusterObjects) *replicaInputs {
 	return &replicaInputs{
 		versions: versions, state: own, hasCandidates: len(s.candidates) > 0,
 		trackerError: fmt.Sprint(region.err), settled: region.settled, delivery: region.delivery,
-		counts: region.models[r.Name], advice: region.advice[r.Name],
+		counts: region.models[r.Name], advice: region.advice[r.Name], earlier: region.earlierUsers(r),
 		staleLabels: region.staleLabels[r.Name], requested: region.requested[r.Name],
 		waitingPods: region.waitingPods[r.Name], knowsWaiting: region.waitingPods != nil,
 	}

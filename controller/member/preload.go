@@ -93,6 +93,7 @@ func desiredSet(states []*replicaState, announced ...prefetch.Request) wire.Desi
 			}
 		}
 		set.Models = append(set.Models, model)
+		set.Models = append(set.Models, s.earlierModels(model.Created)...)
 	}
 	slices.SortFunc(set.Models, func(a, b wire.DesiredModel) int { return strings.Compare(a.Name, b.Name) })
 	slices.Sort(set.Registries)

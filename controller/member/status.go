@@ -73,6 +73,7 @@ func (s *replicaState) updateStatus() {
 			r.Status.InMemory = fmt.Sprintf("%d/%d", m.InMemory, m.Wanted)
 		}
 	}
+	r.Status.EarlierImages = s.region.earlierUsers(r)
 	r.Status.Nodes.Preferred = s.preferred && s.webhookProblem == ""
 	s.setVolumesReady()
 	s.setImageReadable()

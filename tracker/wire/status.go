@@ -20,6 +20,8 @@ type Progress struct {
 	Problems []Problem `json:"problems,omitempty"`
 	// Waits are the downloads for which Pods on the node wait.
 	Waits []Wait `json:"waits,omitempty"`
+	// Mounts are the volumes of the cluster's models on the node, sorted, and at most MaxMounts.
+	Mounts []Mount `json:"mounts,omitempty"`
 	// Images are the container images that the node should have. FetchesImages is false for earlier releases.
 	Images        []ImageProgress `json:"images,omitempty"`
 	FetchesImages bool            `json:"fetchesImages,omitempty"`
@@ -185,6 +187,9 @@ type ModelStatus struct {
 	SecondCopies Reporters `json:"secondCopies,omitzero"`
 	// Images is zero if the model names none, or if the tracker is of an earlier release.
 	Images ImagesStatus `json:"images,omitzero"`
+	// PodCount is how many Pods use the image, if Name is an EarlierName. Pods names at most MaxNotes of them.
+	PodCount int32    `json:"podCount,omitempty"`
+	Pods     []string `json:"pods,omitempty"`
 	// FailedRequests names at most MaxNotes nodes of DesiredModel.Requested that cannot get the model now.
 	FailedRequests []NodeNote `json:"failedRequests,omitempty"`
 	// ReadyAt is when the last of the wanted nodes will probably have the model. It is zero if all nodes have it, or if
