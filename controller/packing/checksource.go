@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/internal/sourcescope"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/registry"
@@ -53,8 +52,7 @@ func (p *Packer) check(ctx context.Context, c sourceCheck) error {
 		defer repo.Close()
 		return c.checkImage(ctx, repo, tagOrDigest)
 	}
-	ctx = sourcescope.With(ctx, sourcescope.Scope{Namespace: c.Namespace, Roles: p.Registries.Roles, Rules: c.Rules})
-	source, err := p.OpenSource(ctx, c.Source, p.Registries.RefreshingSecret(c.Namespace, sources.SecretName(c.Source)))
+	source, err := p.openSource(ctx, c.Task)
 	if err != nil {
 		return err
 	}

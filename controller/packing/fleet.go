@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/fleetregistry"
@@ -134,7 +135,7 @@ func (p *Packer) checkPublic(ctx context.Context, t Task, cfg publish.PackConfig
 	if sources.SecretName(t.Source) != "" {
 		anonymous := t.Source.DeepCopy()
 		onModelHub(anonymous).Secret = ""
-		pinRevision(anonymous, sources.Revision(cfg.Source, cfg.Files))
+		record.Pin(anonymous, sources.Revision(cfg.Source, cfg.Files))
 		source, err = p.OpenSource(ctx, anonymous, nil)
 		if err != nil {
 			return err

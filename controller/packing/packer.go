@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"math"
 
 	"github.com/opencontainers/go-digest"
 
@@ -99,10 +98,7 @@ func (p *Packer) packFiles(ctx context.Context, t Task, source publish.Source, t
 		return Result{}, &sources.Error{Err: err}
 	}
 	progress := newLayerProgress(report, p.Log)
-	var size int64
-	for _, f := range files {
-		size += min(f.Size, math.MaxInt64-size)
-	}
+	size := sizeOf(files)
 	progress.sum.Revision = sources.Revision(source, files)
 	if err := t.checkSize(size); err != nil {
 		report(progress.sum)

@@ -4,10 +4,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/model"
 )
 
@@ -47,9 +47,6 @@ func parseReport(raw string) (r jobReport, err error) {
 	return r, r.validate()
 }
 
-// commitPattern matches a commit of a model hub.
-var commitPattern = regexp.MustCompile(`^([0-9a-f]{40}|[0-9a-f]{64})$`)
-
 // validate returns an error for values that no packing reports. Pods are not trusted: a valid report has a limited length.
 func (r jobReport) validate() error {
 	if r.DoneBytes < 0 || r.ReusedBytes < 0 || r.TotalBytes < 0 || r.ImageBytes < 0 {
@@ -65,7 +62,7 @@ func (r jobReport) validate() error {
 		return err
 	}
 	digests := []string{r.Digest, r.Table}
-	if !commitPattern.MatchString(r.Revision) {
+	if !record.IsCommit(r.Revision) {
 		digests = append(digests, r.Revision)
 	}
 	for _, d := range digests {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
@@ -59,7 +60,15 @@ func (s *surveyor) checkTargets(ctx context.Context) {
 		if !known || s.Registries[i].Err != nil || s.repositories[i] == nil || MayMoveTag(s.md, l) {
 			continue
 		}
-		if _, err := publish.CheckTag(ctx, s.repositories[i], l.Tag, s.image, s.files); err != nil {
+		_, err := publish.CheckTag(ctx, s.repositories[i], l.Tag, s.image, s.files)
+		if err == nil {
+			continue
+		}
+		store := record.Store{Repo: s.repositories[i], Namespace: s.md.Namespace, Version: l.Tag}
+		if r, _ := store.Current(ctx, &s.md.Spec); r != nil { // otherwise err says enough
+			s.Warnings = append(s.Warnings, l.Reference()+" keeps its image from the revision "+r.Image.Revision+
+				", although the source differs now: for the present files, use another modelVersion")
+		} else {
 			s.Refusals = append(s.Refusals, WithAdvice(err))
 		}
 	}

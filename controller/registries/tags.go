@@ -21,7 +21,8 @@ func MayMoveTag(md *v1alpha1.ModelDistribution, l Location) bool {
 // WithAdvice adds to an error of package publish what the author of a ModelDistribution can do.
 func WithAdvice(err error) error {
 	if _, ok := errors.AsType[*publish.TagError](err); ok {
-		return fmt.Errorf("%w: use another modelVersion, or set spec.replaceTag to true", err)
+		return fmt.Errorf("%w: use another modelVersion, or set spec.replaceTag to true. "+
+			"To deliver that image instead, name it in spec.modelSource.image", err)
 	}
 	if _, ok := errors.AsType[*publish.DigestError](err); ok {
 		return fmt.Errorf("%w: restore its files, or create another ModelDistribution with another modelVersion", err)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -80,7 +81,7 @@ func (s *Source) fileName(path string) string {
 // failure is an error whose text tells the user what to do.
 type failure struct {
 	text  string
-	cause error // source.ErrChanged, or the error of the connection
+	cause error // that of advice, or the error of the connection
 }
 
 // Error implements error.
@@ -121,7 +122,7 @@ func (s hubErrors) Explain(path string, tries int, err error) error {
 }
 
 // advice tells the user in one sentence what to do. The cause is source.ErrChanged if a listed file
-// does not exist any more.
+// does not exist any more, and fs.ErrNotExist for a missing model or revision.
 func (s *Source) advice(path string, r *refusal) (text string, cause error) {
 	token := fmt.Sprintf("give a token of an account that may read it (%s, or the source's secret)", s.hub.tokenEnv)
 	if s.cfg.Token != "" {
@@ -142,12 +143,12 @@ func (s *Source) advice(path string, r *refusal) (text string, cause error) {
 	case missing && path != "" && r.code != "RepoNotFound":
 		return "the hub no longer has the commit that was listed: pack the model again", source.ErrChanged
 	case r.code == "RevisionNotFound":
-		return fmt.Sprintf("the model has no branch, tag or commit %q: choose another revision", s.cfg.Revision), nil
+		return fmt.Sprintf("the model has no branch, tag or commit %q: choose another revision", s.cfg.Revision), fs.ErrNotExist
 	case missing:
 		if s.cfg.Endpoint == modelScope.endpoint { // not tried unasked: the token is for this site
 			token += "; for a model of the international site, use the endpoint https://modelscope.ai"
 		}
-		return fmt.Sprintf("there is no such model or revision, or it is private: check both names, and %s", token), nil
+		return fmt.Sprintf("there is no such model or revision, or it is private: check both names, and %s", token), fs.ErrNotExist
 	case r.status == http.StatusUnauthorized, r.status == http.StatusForbidden:
 		return fmt.Sprintf("access is refused (%s): %s", r.message, token), nil
 	}

@@ -1,0 +1,145 @@
+package packing
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+	"oras.land/oras-go/v2/errdef"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/record"
+	"github.com/shoal-project/shoal/internal/fleetregistry"
+	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/publish"
+	"github.com/shoal-project/shoal/model/source"
+)
+
+// ErrWrongRecord means that a task cannot have given the image that a record names.
+var ErrWrongRecord = errors.New("the record of this version is wrong")
+
+// compareTime is how long an adoption waits for a source, which may be gone.
+const compareTime = 20 * time.Second
+
+// Adopt takes an image that t.To has for the result of t, and gives it the tag. It reads no weights,
+// and works without the source. The result is never HashedAll.
+//
+// The error wraps ErrImageLost if a part of the image is missing, or ErrWrongRecord. Other errors
+// are those of Pack.
+func (p *Packer) Adopt(ctx context.Context, t Task, image v1alpha1.PackedImage) (Result, error) {
+	// Only packing it again can show that one image comes from another.
+	isOtherImage := t.Source.Image != nil && record.PinOf(t.Source) != "" && image.Digest != image.Revision
+	if image.Digest == "" || isOtherImage {
+		return Result{}, ErrImageLost
+	}
+	repo, err := p.Registries.Open(ctx, t.Namespace, t.To)
+	if err != nil {
+		return Result{}, err
+	}
+	defer repo.Close()
+	desc, err := repo.Resolve(ctx, image.Digest)
+	if errors.Is(err, errdef.ErrNotFound) {
+		return Result{}, ErrImageLost
+	} else if err != nil {
+		return Result{}, err
+	}
+	result, err := p.checkAndTag(ctx, t, repo, image)
+	if err != nil && errors.Is(checkWhole(ctx, repo, desc), ErrImageLost) {
+		return Result{}, ErrImageLost
+	}
+	return result, err
+}
+
+// checkAndTag copies the image onto itself, which sends nothing, and fails if a part is missing.
+func (p *Packer) checkAndTag(ctx context.Context, t Task, repo *registry.Repository, image v1alpha1.PackedImage) (Result, error) {
+	d := digest.Digest(image.Digest)
+	t.Rules = rulesOf(image)
+	cfg := publish.CopyConfig{
+		From: repo, To: repo, Tag: image.Digest, ToTag: t.To.Tag, Verbatim: true, KeepTag: t.KeepTag,
+	}
+	if t.Source.Image != nil {
+		cfg.CheckSize = t.checkSize
+	} else if err := p.checkAdopted(ctx, t, repo, image); err != nil {
+		return Result{}, err
+	}
+	if err := removeOtherModelPack(ctx, t, repo, d); err != nil {
+		return Result{}, err
+	}
+	copied, err := p.copyImage(ctx, cfg, func(Progress) {})
+	return Result{Digest: d, Revision: image.Revision, Bytes: copied.Bytes, Rules: t.Rules}, err
+}
+
+func rulesOf(image v1alpha1.PackedImage) model.Rules {
+	return cmp.Or(model.Rules(image.PackingRules), model.Rules1)
+}
+
+// checkAdopted compares the files of an image with the patterns and the limit of t, and with the
+// source if that still lists the revision.
+func (p *Packer) checkAdopted(ctx context.Context, t Task, repo *registry.Repository, image v1alpha1.PackedImage) error {
+	found, err := model.Resolve(ctx, repo, image.Digest)
+	if _, isOrdinary := errors.AsType[*model.OrdinaryError](err); isOrdinary {
+		return fmt.Errorf("%w: %s is no model image", ErrWrongRecord, image.Digest)
+	} else if err != nil {
+		return err
+	}
+	patterns := source.Globs{Include: texts(t.Source.Include), Exclude: texts(t.Source.Exclude), Rules: t.Rules}
+	inImage := publish.FilesOf(found.Layers)
+	for _, f := range inImage {
+		if !patterns.Match(f.Path) {
+			return fmt.Errorf("%w: its image has the file %.200q, which the patterns leave out", ErrWrongRecord, f.Path)
+		}
+	}
+	if err := t.checkSize(sizeOf(inImage)); err != nil {
+		return err
+	}
+	files := p.filesOf(ctx, t, image)
+	if files == nil {
+		return nil
+	}
+	_, err = publish.CheckTag(ctx, repo, image.Digest, "", files)
+	if _, differs := errors.AsType[*publish.TagError](err); differs {
+		return fmt.Errorf("%w: its image has other files than the revision %s", ErrWrongRecord, image.Revision)
+	}
+	return err
+}
+
+// filesOf returns what the source lists for the revision of an image, or nil if it does not.
+func (p *Packer) filesOf(ctx context.Context, t Task, image v1alpha1.PackedImage) []model.File {
+	ctx, cancel := context.WithTimeout(ctx, compareTime)
+	defer cancel()
+	l, err := p.list(ctx, t.pinnedTo(image))
+	if err != nil {
+		return nil
+	}
+	defer l.close()
+	if l.revision != image.Revision || t.isBranch(l.revision) {
+		return nil
+	}
+	return l.files
+}
+
+// removeOtherModelPack removes the ModelPack tag if the version's tag is about to move to d. It would
+// describe the other image, and keep its layers.
+func removeOtherModelPack(ctx context.Context, t Task, repo *registry.Repository, d digest.Digest) error {
+	if t.KeepTag {
+		return nil
+	}
+	switch tagged, err := repo.Resolve(ctx, t.To.Tag); {
+	case errors.Is(err, errdef.ErrNotFound):
+		return nil
+	case err != nil || tagged.Digest == d:
+		return err
+	}
+	return fleetregistry.RemoveTag(ctx, repo, t.To.Tag+model.ModelPackSuffix)
+}
+
+func texts(patterns []v1alpha1.Glob) (all []string) {
+	for _, p := range patterns {
+		all = append(all, string(p))
+	}
+	return all
+}

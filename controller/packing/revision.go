@@ -1,0 +1,138 @@
+package packing
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"slices"
+
+	"github.com/opencontainers/go-digest"
+	"oras.land/oras-go/v2/errdef"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/record"
+	"github.com/shoal-project/shoal/controller/internal/sourcescope"
+	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/concurrent"
+	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/publish"
+	"github.com/shoal-project/shoal/model/source"
+)
+
+// This file asks a source which revisions it has.
+
+// maxProbes is how many of the largest files CheckRevision opens.
+const maxProbes = 256
+
+// listing is an open source. That of an image has only a revision.
+type listing struct {
+	revision string
+	source   publish.Source
+	files    []model.File
+}
+
+func (l listing) close() {
+	if closer, ok := l.source.(interface{ Close() }); ok {
+		closer.Close()
+	}
+}
+
+// list lists the source of t. The caller closes the result.
+func (p *Packer) list(ctx context.Context, t Task) (l listing, err error) {
+	if t.Source.Image != nil {
+		return p.resolveSource(ctx, t)
+	}
+	if l.source, err = p.openSource(ctx, t); err != nil {
+		return listing{}, err
+	}
+	if l.files, err = publish.ListFor(ctx, l.source, t.Expect); err != nil {
+		l.close()
+		return listing{}, err
+	}
+	l.revision = sources.Revision(l.source, l.files)
+	return l, nil
+}
+
+func (p *Packer) openSource(ctx context.Context, t Task) (publish.Source, error) {
+	ctx = sourcescope.With(ctx, sourcescope.Scope{Namespace: t.Namespace, Roles: p.Registries.Roles, Rules: t.Rules})
+	return p.OpenSource(ctx, t.Source, p.Registries.RefreshingSecret(t.Namespace, sources.SecretName(t.Source)))
+}
+
+func (p *Packer) resolveSource(ctx context.Context, t Task) (listing, error) {
+	from, tagOrDigest, err := registries.ImageLocation(t.Source.Image)
+	if err != nil {
+		return listing{}, err
+	}
+	repo, err := p.Registries.Open(ctx, t.Namespace, from)
+	if err != nil {
+		return listing{}, err
+	}
+	defer repo.Close()
+	desc, err := repo.Resolve(ctx, tagOrDigest)
+	return listing{revision: desc.Digest.String()}, err
+}
+
+// pinnedTo returns the task of making an image again.
+func (t Task) pinnedTo(image v1alpha1.PackedImage) Task {
+	t.Source, t.Expect, t.Rules = t.Source.DeepCopy(), digest.Digest(image.Digest), rulesOf(image)
+	record.Pin(t.Source, image.Revision)
+	return t
+}
+
+// isBranch reports whether a revision only repeats the branch of t, as that of ModelScope can.
+func (t Task) isBranch(revision string) bool {
+	hub := onModelHub(t.Source)
+	return hub != nil && string(hub.Revision) == revision && !record.IsCommit(revision)
+}
+
+// Revision returns the revision that packing t would give now.
+func (p *Packer) Revision(ctx context.Context, t Task) (string, error) {
+	l, err := p.list(ctx, t)
+	l.close()
+	return l.revision, err
+}
+
+// CheckRevision returns nil if the source of t can give an image again. The error wraps
+// ErrSourceDiffers if the source says that it cannot, and is a *SizeError if t has no room for it.
+//
+// A model hub also lists files that were deleted or have become gated. So it has to send their
+// first bytes.
+func (p *Packer) CheckRevision(ctx context.Context, t Task, image v1alpha1.PackedImage) error {
+	if t.isBranch(image.Revision) {
+		return errors.New("the source has not told its commit")
+	}
+	l, err := p.list(ctx, t.pinnedTo(image))
+	if err != nil {
+		return markGone(err)
+	}
+	defer l.close()
+	if err := (sourceCheck{revision: image.Revision}).checkRevision(l.revision); err != nil {
+		return err
+	}
+	if err := t.checkSize(sizeOf(l.files)); err != nil || onModelHub(t.Source) == nil {
+		return err
+	}
+	largest := slices.SortedFunc(slices.Values(l.files), func(a, b model.File) int { return cmp.Compare(b.Size, a.Size) })
+	read := func(ctx context.Context, f model.File) error { return readFirstByte(ctx, l.source, f) }
+	return markGone(concurrent.Each(ctx, largest[:min(len(largest), maxProbes)], parallelProbes, read))
+}
+
+// markGone adds ErrSourceDiffers to the answer that something does not exist. An outage or a
+// refused login proves nothing.
+func markGone(err error) error {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, errdef.ErrNotFound) || errors.Is(err, source.ErrChanged) {
+		return fmt.Errorf("%w: %w", ErrSourceDiffers, err)
+	}
+	return err
+}
+
+func sizeOf(files []model.File) (size int64) {
+	for _, f := range files {
+		size += min(f.Size, math.MaxInt64-size)
+	}
+	return size
+}
