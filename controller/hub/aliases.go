@@ -12,8 +12,12 @@ import (
 // listDistributions returns ModelDistributions, with the earlier names of their fields resolved, and with the
 // default registry.
 func (h *reconciler) listDistributions(ctx context.Context, which ...client.ListOption) ([]v1alpha1.ModelDistribution, error) {
+	return listFrom(ctx, h.client, which...)
+}
+
+func listFrom(ctx context.Context, from client.Reader, which ...client.ListOption) ([]v1alpha1.ModelDistribution, error) {
 	var list v1alpha1.ModelDistributionList
-	if err := h.client.List(ctx, &list, which...); err != nil {
+	if err := from.List(ctx, &list, which...); err != nil {
 		return nil, err
 	}
 	for i := range list.Items {

@@ -74,7 +74,10 @@ func (b observedBuiltIn) isOwn(l registries.Location) bool {
 // followsSource reports whether md is a model that Pods have named, and is only in the built-in or the fleet's
 // registry. Whatever its tag names was packed from the same source.
 func followsSource(md *v1alpha1.ModelDistribution) bool {
-	return isInFleet(md) || modeluse.IsGenerated(md) && len(md.Spec.Targets.Registries) == 1 && builtInUse(md).isTarget
+	if !modeluse.IsGenerated(md) || len(md.Spec.Targets.Registries) != 1 {
+		return false
+	}
+	return isInFleet(md) || builtInUse(md).isTarget
 }
 
 // keepsImage reports whether the registry may have something at location that belongs to the object.
@@ -147,51 +150,71 @@ func canRetire(o observed) bool {
 	if !o.builtIn.isLeftover || !o.builtIn.enabled {
 		return false
 	}
-	mayRead := func(c observedCluster) bool { return c.hasReplica && (c.replica == nil || c.readsBuiltIn()) }
+	mayRead := func(c observedCluster) bool {
+		isSilent := c.hasReplica && c.replica == nil
+		return isSilent || c.readsBuiltIn()
+	}
 	// The status is no proof: a registry may have lost the image while the hub was down.
 	unconfirmed := func(r observedRegistry) bool { return !r.copy.Succeeded }
-	copied := o.packed == "" || !slices.ContainsFunc(o.registries, unconfirmed) && hasAllSignatures(o)
-	return copied && !slices.ContainsFunc(o.clusters, mayRead)
+	isCopied := !slices.ContainsFunc(o.registries, unconfirmed) && hasAllSignatures(o)
+	losesNothing := o.packed == "" || isCopied
+	return losesNothing && !slices.ContainsFunc(o.clusters, mayRead)
 }
 
-// freeBuiltIn returns the work that deletes md's unfinished upload from the built-in registry, and with untag its
-// image. Both stay if another ModelDistribution uses the same place.
-func (h *reconciler) freeBuiltIn(md *v1alpha1.ModelDistribution, all []v1alpha1.ModelDistribution, untag bool) func(context.Context) error {
-	own := registries.BuiltInLocation(md)
-	shared := len(sharersOf(md, all)) > 0
-	image := digest.Digest(md.Status.Digest)
-	untag = untag && (image != "" || followsSource(md))
-	if followsSource(md) {
-		image = "" // the tag may name an earlier or a later commit than the status
+// freeBuiltIn deletes md's unfinished upload from the built-in registry, and with untag its image. Both stay if another
+// ModelDistribution uses the same place.
+func (h *reconciler) freeBuiltIn(ctx context.Context, md *v1alpha1.ModelDistribution, all []v1alpha1.ModelDistribution, untag bool) error {
+	own, image := registries.BuiltInLocation(md), digest.Digest(md.Status.Digest)
+	if modeluse.IsGenerated(md) {
+		if err := h.forgetImages(ctx, md, own); err != nil {
+			return err
+		}
 	}
-	return func(ctx context.Context) error {
-		if followsSource(md) {
-			if err := h.setHold(ctx, md, false); err != nil {
-				return err
-			}
-		}
-		if shared {
-			return nil
-		}
-		if untag {
-			if err := h.packer.DeleteTagsOf(ctx, md.Namespace, image, []registries.Location{own}); err != nil {
-				return err
-			}
-		}
-		repo, err := h.packer.Registries.Open(ctx, md.Namespace, own)
+	if len(sharersOf(md, all)) > 0 {
+		return nil
+	}
+	ownsTag := isPacked(md)
+	if followsSource(md) {
+		unadopted, err := h.hasUnadoptedImage(ctx, md)
 		if err != nil {
 			return err
 		}
-		defer repo.Close()
-		return repo.EndReservation(ctx, own.Tag)
+		ownsTag, image = !unadopted, "" // the tag may name an earlier or a later commit than the status
 	}
+	if untag && ownsTag {
+		if err := h.packer.DeleteTagsOf(ctx, md.Namespace, image, []registries.Location{own}); err != nil {
+			return err
+		}
+	}
+	repo, err := h.packer.Registries.Open(ctx, md.Namespace, own)
+	if err != nil {
+		return err
+	}
+	defer repo.Close()
+	return repo.EndReservation(ctx, own.Tag)
 }
 
 // sharersOf returns the other ModelDistributions that use md's place in the built-in registry.
 func sharersOf(md *v1alpha1.ModelDistribution, all []v1alpha1.ModelDistribution) []*v1alpha1.ModelDistribution {
 	return slices.DeleteFunc(otherUsers(md, all), func(other *v1alpha1.ModelDistribution) bool {
 		b := builtInUse(other)
-		return !b.isOwn(registries.BuiltInLocation(md)) || !b.isTarget && !b.isUpload
+		isSynced := other.Status.ObservedGeneration == other.Generation &&
+			apimeta.IsStatusConditionTrue(other.Status.Conditions, v1alpha1.ConditionSynced)
+		isMovingOut := b.isLeftover && !isSynced
+		needsImage := b.isTarget || b.isUpload || isMovingOut
+		isIdle := other.Status.Phase == v1alpha1.PhaseIdle
+		return !b.isOwn(registries.BuiltInLocation(md)) || !needsImage || isIdle
+	})
+}
+
+// isBeingCopied reports whether md's image in the built-in registry is the source of an object that is not packed yet.
+func isBeingCopied(md *v1alpha1.ModelDistribution, all []v1alpha1.ModelDistribution) bool {
+	own := registries.BuiltInLocation(md)
+	names := []string{own.Reference(), own.Reference() + "@" + md.Status.Digest, own.PinnedReference(digest.Digest(md.Status.Digest))}
+	return slices.ContainsFunc(otherUsers(md, all), func(other *v1alpha1.ModelDistribution) bool {
+		source := other.Spec.ModelSource.Image
+		mayRead := other.Namespace == md.Namespace && source != nil
+		return mayRead && !isPacked(other) && slices.Contains(names, source.Reference)
 	})
 }
 

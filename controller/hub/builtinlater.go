@@ -49,7 +49,8 @@ func (h *reconciler) laterNamespace() string {
 func (h *reconciler) freeLater(ctx context.Context, md *v1alpha1.ModelDistribution, inUse []string) error {
 	raw, err := json.Marshal(imageInUse{Clusters: inUse, Object: v1alpha1.ModelDistribution{
 		ObjectMeta: metav1.ObjectMeta{Namespace: md.Namespace, Name: md.Name, UID: md.UID, CreationTimestamp: md.CreationTimestamp},
-		Spec:       md.Spec, Status: v1alpha1.ModelDistributionStatus{Digest: md.Status.Digest},
+		Spec:       md.Spec,
+		Status:     v1alpha1.ModelDistributionStatus{Digest: md.Status.Digest, Recorded: md.Status.Recorded, Earlier: md.Status.Earlier},
 	}})
 	if err != nil {
 		return err
@@ -99,22 +100,28 @@ func (h *reconciler) freeIfUnused(ctx context.Context, note *corev1.ConfigMap) e
 	if h.mayBeUsed(ctx, &image) {
 		return nil
 	}
-	all, err := h.listDistributions(ctx)
+	// The cache may lack a new object that has taken the image over.
+	all, err := listFrom(ctx, h.apiServer, client.InNamespace(image.Object.Namespace))
 	if err != nil {
 		return err
 	}
 	switch {
 	case isInFleet(&image.Object):
 		err = h.freeInFleet(ctx, &image.Object, all)
-	case !h.builtIn.state().answers || hasHeir(&image.Object, all):
+	case !h.builtIn.state().answers || isAwaited(&image.Object, all):
 		return nil
 	default:
-		err = h.freeBuiltIn(&image.Object, all, true)(ctx)
+		err = h.freeBuiltIn(ctx, &image.Object, all, true)
 	}
 	if err != nil {
 		return err
 	}
 	return client.IgnoreNotFound(h.client.Delete(ctx, note))
+}
+
+// isAwaited reports whether an object that is not packed yet may need md's image.
+func isAwaited(md *v1alpha1.ModelDistribution, all []v1alpha1.ModelDistribution) bool {
+	return hasHeir(md, all) || isBeingCopied(md, all)
 }
 
 // hasHeir reports whether only objects that are not packed yet share md's place. They may keep md's image, replace it,
@@ -130,7 +137,8 @@ func (h *reconciler) mayBeUsed(ctx context.Context, image *imageInUse) bool {
 	return h.cfg.Clusters != nil && slices.ContainsFunc(image.Clusters, func(cluster string) bool {
 		replica, err := h.cfg.Clusters.Replica(ctx, cluster, replicaName(&image.Object))
 		if err != nil {
-			return !apierrors.IsNotFound(err) && clusters.ReasonOf(err) != clusters.Unknown
+			hasLeftFleet := clusters.ReasonOf(err) == clusters.Unknown
+			return !apierrors.IsNotFound(err) && !hasLeftFleet
 		}
 		return !replica.DeletionTimestamp.IsZero() // otherwise it is that of a new object
 	})
@@ -163,6 +171,10 @@ func (h *reconciler) inheritsTag(ctx context.Context, md *v1alpha1.ModelDistribu
 		_ = json.Unmarshal([]byte(note.Data[laterKey]), &image) // freeIfUnused reports a damaged one
 		deleted := &image.Object
 		isTagged := builtInUse(deleted).isOwn(own) && deleted.Status.Digest == tagged.Digest.String()
-		return isTagged && (deleted.Name == md.Name || !h.mayBeUsed(ctx, &image))
+		if !isTagged {
+			return false
+		}
+		takesClaimsOver := deleted.Name == md.Name
+		return takesClaimsOver || !h.mayBeUsed(ctx, &image)
 	}), err
 }

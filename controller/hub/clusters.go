@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -46,6 +47,7 @@ func (h *reconciler) desiredReplica(md *v1alpha1.ModelDistribution, o observed, 
 			Volume: cmp.Or(t.Volume, v1alpha1.VolumeCSI), ClaimName: md.Name, PreloadConfig: withoutAliases(t.PreloadConfig), Paused: md.Spec.Paused,
 			Namespaces:      []v1alpha1.NamespaceName{v1alpha1.NamespaceName(md.Namespace)},
 			HuggingFaceName: t.HuggingFaceName, ModelScopeName: t.ModelScopeName, CompileCache: md.Spec.CompileCache,
+			EarlierImages: earlierDigests(md),
 		},
 	}
 	if t.HuggingFaceName != "" || t.ModelScopeName != "" { // members of 0.2.0 refuse these fields, so only caches get them
@@ -114,6 +116,21 @@ func (h *reconciler) observeClusters(ctx context.Context, md *v1alpha1.ModelDist
 		}
 	}
 	h.observeOtherClusters(ctx, md, o, chosen)
+	if !o.deleting.IsZero() || !slices.ContainsFunc(o.clusters, func(c observedCluster) bool { return !c.chosen }) {
+		return nil
+	}
+	chosen, err = h.cfg.Clusters.Match(md.Spec.Targets.Clusters)
+	return cmp.Or(err, checkUnchosen(o.clusters, chosen))
+}
+
+// checkUnchosen returns an error if a cluster would lose its ModelReplica only because it was missing
+// from an earlier list of the fleet.
+func checkUnchosen(seen []observedCluster, chosenNow []clusters.Cluster) error {
+	for _, c := range seen {
+		if !c.chosen && slices.ContainsFunc(chosenNow, func(now clusters.Cluster) bool { return now.Name == c.name }) {
+			return fmt.Errorf("the cluster %s has just joined the fleet", c.name)
+		}
+	}
 	return nil
 }
 
@@ -182,8 +199,9 @@ func (h *reconciler) observeChosenCluster(ctx context.Context, md *v1alpha1.Mode
 	}
 	h.observeReplica(ctx, md, &c)
 	if r := c.replica; r != nil {
-		c.otherImage = r.Spec.ModelName != md.Spec.ModelName || r.Spec.ModelVersion != md.Spec.ModelVersion ||
-			o.packed != "" && !strings.HasSuffix(r.Spec.Reference, "@"+o.packed.String())
+		hasOtherName := r.Spec.ModelName != md.Spec.ModelName || r.Spec.ModelVersion != md.Spec.ModelVersion
+		hasOtherDigest := o.packed != "" && !strings.HasSuffix(r.Spec.Reference, "@"+o.packed.String())
+		c.otherImage = hasOtherName || hasOtherDigest
 		c.moved = o.home != "" && homeOf(r) != o.home
 		c.secretErr = h.replicas.state(operationKey{md.UID, cleanPrefix + c.name}).Err
 	}

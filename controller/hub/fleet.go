@@ -2,14 +2,11 @@ package hub
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
-	"strings"
-
-	"oras.land/oras-go/v2/errdef"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
@@ -62,45 +59,6 @@ func (h *reconciler) checkPacking(md *v1alpha1.ModelDistribution, l registries.L
 	return h.checkTarget(md, l)
 }
 
-// imageToHold returns the digest that a cluster has, or "" while that is not known.
-func imageToHold(o observed) string {
-	for _, c := range o.clusters {
-		if c.hasReplica {
-			_, d, _ := strings.Cut(c.reference, "@")
-			return d
-		}
-	}
-	return o.packed.String()
-}
-
-// holdInFleet gives an image a second tag, because this registry has no reservations.
-func (h *reconciler) holdInFleet(ctx context.Context, md *v1alpha1.ModelDistribution, image string) error {
-	if image == "" {
-		return errors.New("the cluster does not say which image it needs")
-	}
-	repo, err := h.packer.Registries.Open(ctx, md.Namespace, onlyLocation(md))
-	if err != nil {
-		return err
-	}
-	defer repo.Close()
-	desc, err := repo.Resolve(ctx, image)
-	if errors.Is(err, errdef.ErrNotFound) {
-		return nil // it is lost already
-	} else if err != nil {
-		return err
-	}
-	return repo.Tag(ctx, desc, holdName(md))
-}
-
-func (h *reconciler) endHoldInFleet(ctx context.Context, md *v1alpha1.ModelDistribution) error {
-	repo, err := h.packer.Registries.Open(ctx, md.Namespace, onlyLocation(md))
-	if err != nil {
-		return err
-	}
-	defer repo.Close()
-	return fleetregistry.RemoveTag(ctx, repo, holdName(md))
-}
-
 // freeInFleet deletes what a deleted object has in the fleet's registry. A new object with its name
 // inherits the tag, and frees it in its turn.
 func (h *reconciler) freeInFleet(ctx context.Context, md *v1alpha1.ModelDistribution, all []v1alpha1.ModelDistribution) error {
@@ -112,7 +70,13 @@ func (h *reconciler) freeInFleet(ctx context.Context, md *v1alpha1.ModelDistribu
 	isHeir := func(other v1alpha1.ModelDistribution) bool {
 		return other.UID != md.UID && h.ownsInFleet(&other) && onlyLocation(&other) == own
 	}
-	if err := h.endHoldInFleet(ctx, md); err != nil || slices.ContainsFunc(all, isHeir) {
+	if err := h.forgetImages(ctx, md, own); err != nil || slices.ContainsFunc(all, isHeir) {
+		return err
+	}
+	if unadopted, err := h.hasUnadoptedImage(ctx, md); err != nil || unadopted {
+		return err
+	}
+	if err := h.withStore(ctx, md, own, func(s record.Store) error { return s.Remove(ctx) }); err != nil {
 		return err
 	}
 	return h.packer.FreeInFleet(ctx, packing.NewTask(md, own))

@@ -54,6 +54,8 @@ type Config struct {
 	Fleet fleetregistry.Registry
 	// OnlyByName leaves all other ModelDistributions alone, because the cluster has another hub.
 	OnlyByName bool
+	// UndoTime is how long the image that a refresh has replaced stays without a Pod, if there is room.
+	UndoTime time.Duration
 	// Signatures is the policy for the condition Signed. It may be nil.
 	Signatures *signature.Policy
 	// Signing is nil if the hub signs nothing.
@@ -120,9 +122,11 @@ type reconciler struct {
 	builtIn builtInWatch
 	// hasImagesInUse means that there may be a ConfigMap of freeLater.
 	hasImagesInUse atomic.Bool
+	// fullAt is when the built-in registry was last seen to lack room.
+	fullAt atomic.Pointer[time.Time]
 
 	packs    *operations // by packKey
-	holds    *operations // "hold"
+	holds    *operations // "hold", "tidy" and "idle"
 	copies   *operations // by the reference of the registry that gets the image, "delete" and "retire"
 	aheads   *operations // by the reference of a registry that gets layers while the model is packed
 	replicas *operations // a prefix such as applyPrefix, and the cluster

@@ -14,6 +14,7 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
+	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
@@ -32,6 +33,8 @@ type observed struct {
 	packing operationState
 	// refresh is the result of pendingRefresh. If it is not "", packing makes the next image.
 	refresh string
+	// idle is about freeing a model that no Pod uses.
+	idle observedIdle
 	// neededBytes is the size of a source that spec.maxBytes holds back, or 0.
 	neededBytes int64
 	// sourceRegion may be "".
@@ -174,6 +177,7 @@ func (h *reconciler) observe(ctx context.Context, md *v1alpha1.ModelDistribution
 	}
 	h.observeSignatures(md, &o)
 	o.observeRefresh(md, h.holds.state(operationKey{md.UID, holdOperation}))
+	o.observeIdle(md, h.holds.state(operationKey{md.UID, idleOperation}), h.isFull(o.now))
 	return o, nil
 }
 
@@ -194,19 +198,19 @@ func (o *observed) observeSize() {
 // recordResults copies the results of packing and copying into the status of md. resultUnsaved means that the status in the
 // API server does not have the digest of the packed image, or the answer to a refresh, yet.
 func (h *reconciler) recordResults(md *v1alpha1.ModelDistribution) (resultUnsaved bool) {
-	pack := h.packs.state(packKey(md))
+	recordTidying(&md.Status, h.holds.state(operationKey{md.UID, tidyOperation}))
+	pack, before := h.packs.state(packKey(md)), record.ImageOf(md)
 	resultUnsaved = answerRefresh(md, pack, h.holds.state(operationKey{md.UID, holdOperation}))
-	if result, ok := pack.Result.(packResult); ok && md.Status.Digest == "" {
-		describePacking(observed{packing: pack}, &md.Status)
-		md.Status.Digest, md.Status.Revision, md.Status.Bytes = result.Digest.String(), result.Revision, result.Bytes
-		md.Status.PackingRules, md.Status.FirstImage = int32(result.Rules), result.into.PinnedReference(result.Digest)
+	if !isPacked(md) && recordPacking(md, pack) {
+		rememberEarlier(md, before, time.Now())
 		return true // the copies are still those of an earlier image
 	}
 	for _, l := range registries.Locations(&md.Spec) {
-		if result, ok := h.copies.state(operationKey{md.UID, l.Reference()}).Result.(copyResult); ok && result.Bytes > 0 {
+		if result, ok := h.copies.state(operationKey{md.UID, l.Reference()}).Result.(copyResult); ok && result.Bytes > 0 && isPacked(md) {
 			md.Status.Bytes = result.Bytes
 		}
 	}
+	recordIdling(md, h.holds.state(operationKey{md.UID, idleOperation}))
 	return resultUnsaved
 }
 

@@ -78,7 +78,8 @@ func plan(spec *v1alpha1.ModelDistributionSpec, o observed) actions {
 	}
 	todo.retire = !spec.Paused && canRetire(o)
 	if o.packed == "" {
-		if !spec.Paused {
+		sleeps := o.idle.begun && o.refresh == ""
+		if !spec.Paused && !sleeps {
 			todo.pack = choosePackRegistry(o)
 			todo.copyAhead = registriesToCopyAhead(spec, o, todo.pack)
 			todo.announce = planAnnouncements(spec, o, todo)
@@ -91,6 +92,9 @@ func plan(spec *v1alpha1.ModelDistributionSpec, o observed) actions {
 	}
 	if imageLost(o) || o.refresh != "" { // without a refresh, the same files result in the same digest
 		todo.pack = choosePackRegistry(o)
+	}
+	if o.refresh != "" {
+		return todo // a copy would move the tag back. It does that later if the refresh fails
 	}
 	with := registriesWithImage(o)
 	for i := range o.registries {
@@ -274,11 +278,13 @@ func planDeletion(spec *v1alpha1.ModelDistributionSpec, o observed) actions {
 		if c.hasReplica && c.unreachable == nil {
 			todo.removeReplicas = append(todo.removeReplicas, c.name)
 		}
+		waitsForPods := c.condition(shoalv1alpha1.ConditionVolumesReady).Reason == conditions.ReasonInUse
+		isOutOfReach := c.unreachable != nil || c.err != nil || c.replicaEnds()
 		switch {
 		case !c.hasReplica:
-		case c.replicaEnds() && c.condition(shoalv1alpha1.ConditionVolumesReady).Reason == conditions.ReasonInUse:
+		case c.replicaEnds() && waitsForPods:
 			todo.inUse = append(todo.inUse, c.name)
-		case overdue && (c.unreachable != nil || c.err != nil || c.replicaEnds()):
+		case overdue && isOutOfReach:
 			todo.giveUp = append(todo.giveUp, c.name)
 		default:
 			waits = true
@@ -287,7 +293,8 @@ func planDeletion(spec *v1alpha1.ModelDistributionSpec, o observed) actions {
 	if waits {
 		return todo
 	}
-	if (deletesTags(spec, o) || o.builtIn.keepsImage() || o.ownsInFleet) && !o.imagesDeleted {
+	hasImagesToDelete := deletesTags(spec, o) || o.builtIn.keepsImage() || o.ownsInFleet
+	if hasImagesToDelete && !o.imagesDeleted {
 		todo.keepImages = overdue && o.imageDeletion.Tries >= minDeleteTries
 		todo.deleteImages = !todo.keepImages
 	}

@@ -37,6 +37,7 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 	if err := finalizer.Add(ctx, h.client, &md, finalizer.Hub); err != nil {
 		return ctrl.Result{}, ignoreConflict(err)
 	}
+	h.annotateRecord(ctx, &md)
 	deprecated := md.Spec.ResolveAliases()
 	registries.SetDefaultRegistry(&md)
 	before := md.Status.DeepCopy()
@@ -51,15 +52,14 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 	if err != nil {
 		return ctrl.Result{}, err
 	}
+	h.noteFullRegistry(ctx, o)
 	todo := plan(&md.Spec, o)
 	if todo.release {
 		h.reportLeftovers(ctx, &md, o, todo)
 		return ctrl.Result{}, h.release(ctx, &md)
 	}
 	started := time.Now()
-	if err := h.startWork(ctx, &md, o, todo, resultUnsaved); err != nil {
-		return ctrl.Result{}, err
-	}
+	h.startWork(ctx, &md, o, todo, resultUnsaved)
 	if o, err = h.observe(ctx, &md); err != nil { // again, so that the status shows newly started operations
 		return ctrl.Result{}, err
 	}
@@ -78,7 +78,8 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 	if h.jobs != nil && todo.pack < 0 {
 		// The Job must not be deleted before the status was written: until then, only the Job has the result. A model
 		// that is paused continues later from the Job's state.
-		if err := h.jobs.DeleteJob(ctx, &md, o.packed == "" && o.conflictsWith == "" || o.refresh != ""); err != nil {
+		awaitsPacking := o.packed == "" && o.conflictsWith == "" && !o.idle.begun
+		if err := h.jobs.DeleteJob(ctx, &md, awaitsPacking || o.refresh != ""); err != nil {
 			return ctrl.Result{}, err
 		}
 	}
@@ -151,6 +152,11 @@ func (h *reconciler) requeueAfter(md *v1alpha1.ModelDistribution, o observed, st
 	}
 	if end := o.deleting.Add(giveUpAfter); !o.deleting.IsZero() && end.After(o.now) {
 		atLatest(end.Add(time.Second))
+	}
+	for _, e := range md.Status.Earlier {
+		if end := e.ReplacedAt.Add(h.cfg.UndoTime); end.After(o.now) {
+			atLatest(end)
+		}
 	}
 	atLatest(o.packing.Next)
 	for i, r := range o.registries {

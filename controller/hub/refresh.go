@@ -4,24 +4,29 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 
 	"github.com/docker/go-units"
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/controller/packing"
-	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/fleetregistry"
+	"github.com/shoal-project/shoal/internal/registry"
 )
 
 // A refresh moves a model that Pods have named to the present files of its source (ADR 36):
 //
-//  1. The hub takes a hold: a reservation, during which the built-in registry deletes nothing in the repository.
-//     In the fleet's registry, it is a second tag.
+//  1. The hub takes a hold: a second tag for the present image.
 //  2. It packs the source as for a new object, which moves the tag. Status and clusters still have the old image.
 //  3. One write of the status records the new image, and answers the request.
 //  4. When nodes would accept the new image, the ModelReplica is replaced (member/handover.go).
-//  5. When no cluster has the old image, the hold ends.
+//  5. The old image stays for its Pods, and for an undo (earlier.go).
+//
+// An undo is a refresh to an earlier image. For an idle model, step 2 only names the revision.
 
 const (
 	holdOperation = "hold"
@@ -33,10 +38,47 @@ const (
 // pendingRefresh returns the request that the hub has to answer, or "".
 func pendingRefresh(md *v1alpha1.ModelDistribution) string {
 	request := md.Annotations[v1alpha1.RefreshAnnotation]
-	if request == md.Status.Refreshed || md.Status.Digest == "" || !md.DeletionTimestamp.IsZero() {
+	hasImage := isPacked(md) || md.Status.Recorded != nil
+	if request == md.Status.Refreshed || !hasImage || !md.DeletionTimestamp.IsZero() {
 		return ""
 	}
 	return request
+}
+
+func isUndo(request string) bool { return strings.HasPrefix(request, v1alpha1.UndoPrefix) }
+
+// refresh is step 2. status is that of the object.
+func (r packRun) refresh(ctx context.Context, status *v1alpha1.ModelDistributionStatus) (packResult, error) {
+	switch {
+	case isUndo(r.o.refresh): // answerRefresh has checked that there is an earlier image
+		return r.undo(ctx, status.Earlier[0])
+	case r.o.packed != "":
+		return r.packPresent(ctx)
+	}
+	revision, err := r.packer.Revision(ctx, r.task())
+	next := v1alpha1.PackedImage{Revision: revision, PackingRules: int32(r.task().Rules)}
+	if revision == status.Recorded.Revision {
+		next = *status.Recorded
+	}
+	return packResult{next: &next}, err
+}
+
+func (r packRun) undo(ctx context.Context, to v1alpha1.EarlierImage) (result packResult, err error) {
+	if isIdle := r.o.packed == ""; isIdle {
+		if to.Freed {
+			r.md.Spec.MaxBytes = nil // it needs no room yet
+			err = r.checkRevision(ctx, to.PackedImage)
+		}
+		return packResult{next: &to.PackedImage}, err
+	}
+	result, _, err = r.bringBack(ctx, to.PackedImage)
+	if err == nil && !result.is(to.PackedImage) {
+		err = packing.ErrSourceDiffers
+	}
+	if err != nil {
+		return result, fmt.Errorf("go back to %s: %w", to.Revision, err)
+	}
+	return r.withSignatures(ctx, result)
 }
 
 // packKey names md's packing. Each refresh has its own, so that it never gets the result of an earlier one.
@@ -60,6 +102,12 @@ func answerRefresh(md *v1alpha1.ModelDistribution, pack, hold operationState) bo
 			"create a ModelDistribution with another modelVersion"
 	case md.Spec.Paused:
 		problem = pausedMessage
+	case isUndo(request) && len(md.Status.Earlier) == 0:
+		problem = "it has had no other revision"
+	case !isUndo(request) && len(md.Status.Earlier) >= record.MaxEarlier:
+		problem = fmt.Sprintf("it has %d earlier revisions: restart the Pods that status.earlier names", record.MaxEarlier)
+	case lacksRoom(pack.Err) && pack.Tries < maxTriesForRoom:
+		return false
 	case needsRoom && pack.Tries >= maxTriesForRoom:
 		problem = "the source now has " + units.BytesSize(float64(size.Bytes)) + ", which exceeds spec.maxBytes: " +
 			"raise Shoal's chart value byName.maxSize, or end Pods with other models"
@@ -82,8 +130,9 @@ func (o *observed) observeRefresh(md *v1alpha1.ModelDistribution, hold operation
 		return
 	}
 	answer := o.registries[0].signatures.answer
+	mayBeRefused := !answer.known || answer.refusedBy.Enforced()
 	for i, c := range o.clusters {
-		if c.otherImage && !c.replicaEnds() && (!answer.known || answer.refusedBy.Enforced()) {
+		if c.otherImage && !c.replicaEnds() && mayBeRefused {
 			c.otherImage, c.upToDate, c.keepsOldImage = false, true, true
 			o.clusters[i] = c
 		}
@@ -93,50 +142,49 @@ func (o *observed) observeRefresh(md *v1alpha1.ModelDistribution, hold operation
 // needsHold reports whether a cluster may need an image that loses or has lost its tag.
 func needsHold(o observed) (needed bool) {
 	for _, c := range o.clusters {
-		needed = needed || c.otherImage || c.keepsOldImage || c.hasReplica && c.replica == nil
+		isSilent := c.hasReplica && c.replica == nil
+		needed = needed || c.otherImage || c.keepsOldImage || isSilent
 	}
 	return needed || o.refresh != ""
 }
 
-// startHolding takes, renews or ends the hold of an object that has been refreshed.
+// startHolding starts and cancels the operations that keep and free the images of a model that Pods have named.
 func (h *reconciler) startHolding(md *v1alpha1.ModelDistribution, o observed) {
-	request := cmp.Or(o.refresh, md.Status.Refreshed)
-	wanted := request != "" && followsSource(md) && (o.builtIn.answers || isInFleet(md)) && o.deleting.IsZero()
-	if h.holds.cancelUnwanted(md.UID, func(string) bool { return wanted }); !wanted {
-		return
+	wanted := map[string]bool{}
+	if canWrite := o.builtIn.answers || isInFleet(md); canWrite && followsSource(md) && o.deleting.IsZero() {
+		isPastRefresh := md.Status.Refreshed != "" && !needsHold(o)
+		wanted[holdOperation] = o.refresh != "" || isPastRefresh
+		wanted[tidyOperation], wanted[idleOperation] = len(md.Status.Earlier) > 0, o.idle.wanted
 	}
-	if !needsHold(o) {
-		request = ""
+	h.holds.cancelUnwanted(md.UID, func(name string) bool { return wanted[name] })
+	if wanted[holdOperation] {
+		h.startHold(md, o.refresh)
 	}
-	key := operationKey{md.UID, holdOperation}
-	h.holds.ensureStarted(key, request, func(ctx context.Context, report func(packing.Progress)) (any, error) {
-		if request == "" { // a packing that has failed may have moved the tag
-			task := packing.CopyTask{Namespace: md.Namespace, Digest: o.packed, To: onlyLocation(md)}
-			if _, err := h.packer.EnsureImage(ctx, task, report); err != nil && !errors.Is(err, packing.ErrImageLost) {
-				return nil, err
+	if wanted[tidyOperation] {
+		h.startTidying(md, o)
+	}
+	if wanted[idleOperation] {
+		h.startIdling(md, o)
+	}
+}
+
+// startHold takes the hold for a request, which is also its result. Without a request, it calls endOldHold.
+func (h *reconciler) startHold(md *v1alpha1.ModelDistribution, request string) {
+	h.holds.ensureStarted(operationKey{md.UID, holdOperation}, request, func(ctx context.Context, _ func(packing.Progress)) (any, error) {
+		return request, h.withStore(ctx, md, onlyLocation(md), func(s record.Store) error {
+			if request == "" {
+				return endOldHold(ctx, s.Repo, md)
 			}
-		}
-		switch {
-		case !isInFleet(md):
-			return request, h.setHold(ctx, md, request != "")
-		case request == "":
-			return request, h.endHoldInFleet(ctx, md)
-		}
-		return request, h.holdInFleet(ctx, md, imageToHold(o))
+			return s.Keep(ctx, record.ImageOf(md).Digest)
+		})
 	})
 }
 
-func holdName(md *v1alpha1.ModelDistribution) string { return "refresh-" + string(md.UID) }
-
-func (h *reconciler) setHold(ctx context.Context, md *v1alpha1.ModelDistribution, hold bool) error {
-	repo, err := h.packer.Registries.Open(ctx, md.Namespace, registries.BuiltInLocation(md))
-	if err != nil {
-		return err
+// endOldHold removes the reservation or tag with which release 0.4.0 kept an image during a refresh.
+func endOldHold(ctx context.Context, repo *registry.Repository, md *v1alpha1.ModelDistribution) error {
+	name := "refresh-" + string(md.UID)
+	if repo.Reserves() {
+		return repo.EndReservation(ctx, name)
 	}
-	defer repo.Close()
-	name := holdName(md)
-	if hold {
-		return repo.Reserve(ctx, name, 0)
-	}
-	return repo.EndReservation(ctx, name)
+	return fleetregistry.RemoveTag(ctx, repo, name)
 }

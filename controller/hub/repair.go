@@ -56,6 +56,8 @@ type copyResult struct {
 	wholeAt time.Time
 	// doubts are those at the beginning of the run.
 	doubts doubts
+	// recordErr is from writeRecord. It does not fail the operation, because Pods need no record.
+	recordErr error
 }
 
 // checkSoonIfDoubted moves the next run of a copy forward if the doubts have changed since the last.

@@ -144,7 +144,7 @@ func (h *signingHub) shows(reason, text string, ready bool) {
 		o, err := h.observe(h.t.Context(), h.md)
 		must(h.t, err)
 		updateStatus(h.md, o, &h.md.Status)
-		must(h.t, h.startWork(h.t.Context(), h.md, o, plan(&h.md.Spec, o), false))
+		h.startWork(h.t.Context(), h.md, o, plan(&h.md.Spec, o), false)
 		for _, kind := range h.allOperations() {
 			kind.wait()
 		}

@@ -23,6 +23,8 @@ func updateStatus(md *v1alpha1.ModelDistribution, o observed, status *v1alpha1.M
 	describePacking(o, status)
 	describeRegistries(o, status)
 	describeSignatures(o, status)
+	describeRecords(o, status)
+	describeEarlier(o, status)
 	describeBuiltIn(o, status)
 	describeClusters(o, status)
 	w := conditionWriter{md: md, o: o, status: status}
@@ -40,6 +42,7 @@ func updateStatus(md *v1alpha1.ModelDistribution, o observed, status *v1alpha1.M
 		w.setDeleting()
 	}
 	status.Phase = phase(md, o, status)
+	w.describeIdle()
 	status.Summary = summarize(o, status)
 }
 

@@ -1,0 +1,233 @@
+package hub
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"oras.land/oras-go/v2/errdef"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/controller/internal/record"
+	"github.com/shoal-project/shoal/controller/packing"
+	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/registry"
+)
+
+// This file gives an object without a digest the image that its version has had before (ADR 42).
+// The hub takes that image if a registry has it, and otherwise packs the recorded revision.
+
+const (
+	// otherRegistryTime is how long a new model waits for a registry that it is not packed into.
+	otherRegistryTime = 5 * time.Second
+	// sourceTime is how long an adopted image waits for the present revision of its source.
+	sourceTime = 20 * time.Second
+
+	replaceAdvice = "use another modelVersion, or create the object with spec.replaceTag"
+)
+
+// beginVersion makes the first image of a person's object. It fails rather than change a version.
+func (r packRun) beginVersion(ctx context.Context) (packResult, error) {
+	if r.o.builtIn.isUpload {
+		if _, err := r.packer.Revision(ctx, r.task()); !errors.Is(err, errdef.ErrNotFound) {
+			return r.packPresent(ctx) // a record must not hide the files that a person has just sent
+		}
+	}
+	stored, err := r.readRecords(ctx)
+	if err != nil {
+		return packResult{}, err
+	}
+	known := slices.Concat([]*record.Record{annotatedRecord(r.md), stored[r.to]}, stored)
+	i := slices.IndexFunc(known, func(k *record.Record) bool { return k != nil && k.Image.Digest != "" })
+	if i < 0 {
+		return r.packPresent(ctx)
+	}
+	result, err := r.adoptAnywhere(ctx, known[i].Image, stored)
+	switch {
+	case errors.Is(err, packing.ErrWrongRecord):
+		return r.packInstead(ctx, err)
+	case errors.Is(err, packing.ErrImageLost):
+		result, err = r.packExactly(ctx, known[i].Image)
+	}
+	if err == nil {
+		result.warnings = r.compareWithSource(ctx, result.Result, replaceAdvice)
+	}
+	return result, err
+}
+
+// readRecords returns the record of md's version in each registry, or nil. Only the registry of
+// the packing has to answer.
+func (r packRun) readRecords(ctx context.Context) (found []*record.Record, err error) {
+	found = make([]*record.Record, len(r.o.locations))
+	limited, cancel := context.WithTimeout(ctx, otherRegistryTime)
+	defer cancel()
+	var others sync.WaitGroup
+	for i, l := range r.o.locations {
+		if i != r.to && r.checkTarget(r.md, l) == nil {
+			others.Go(func() { found[i], _ = r.readCurrentRecord(limited, l) }) // its copy reports the error
+		}
+	}
+	found[r.to], err = r.readCurrentRecord(ctx, r.location())
+	others.Wait()
+	return found, err
+}
+
+func (r packRun) readCurrentRecord(ctx context.Context, l registries.Location) (current *record.Record, err error) {
+	err = r.withStore(ctx, r.md, l, func(s record.Store) (err error) {
+		current, err = s.Current(ctx, &r.md.Spec)
+		return err
+	})
+	return current, err
+}
+
+// adoptAnywhere takes an image from a registry whose own record names it. The annotation is not
+// enough: its author may be unable to read a repository that the hub's role can.
+func (r packRun) adoptAnywhere(ctx context.Context, image v1alpha1.PackedImage, stored []*record.Record) (packResult, error) {
+	for _, i := range registries.PackOrder(r.o.locations, r.o.sourceRegion) {
+		if stored[i] == nil || stored[i].Image.Digest != image.Digest {
+			continue
+		}
+		result, err := r.packer.Adopt(ctx, packing.NewTask(r.md, r.o.locations[i]), image)
+		if !errors.Is(err, packing.ErrImageLost) {
+			return packResult{Result: result, into: r.o.locations[i]}, err
+		}
+	}
+	return packResult{}, packing.ErrImageLost
+}
+
+// packExactly packs a lost image again, or fails.
+func (r packRun) packExactly(ctx context.Context, image v1alpha1.PackedImage) (result packResult, err error) {
+	if err = r.checkRevision(ctx, image); err == nil {
+		r.md = r.md.DeepCopy()
+		r.md.Status.Digest, r.md.Status.Revision, r.md.Status.PackingRules = image.Digest, image.Revision, image.PackingRules
+		result, err = r.pack(ctx)
+	}
+	if _, ofSource := errors.AsType[*sources.Error](err); ofSource {
+		err = &sources.Error{Err: fmt.Errorf("this version was the image %s, which no registry has any more "+
+			"(for other files, %s): %w", image.Digest, replaceAdvice, err)}
+	}
+	return result, err
+}
+
+// checkRevision returns an error if packing the revision of an image is sure to fail. Other errors
+// are left to the packing: a Job may reach a source that the hub does not.
+func (r packRun) checkRevision(ctx context.Context, image v1alpha1.PackedImage) error {
+	err := r.packer.CheckRevision(ctx, r.task(), image)
+	if errors.Is(err, packing.ErrSourceDiffers) {
+		return &sources.Error{Err: err}
+	}
+	if _, isTooLarge := errors.AsType[*packing.SizeError](err); isTooLarge {
+		return err
+	}
+	return nil
+}
+
+// packInstead packs the present files, and says why.
+func (r packRun) packInstead(ctx context.Context, why error) (packResult, error) {
+	result, err := r.packPresent(ctx)
+	if err != nil {
+		return result, fmt.Errorf("%w. Also, %s", err, conditions.OneLine(why))
+	}
+	result.warnings = []string{"the source was packed as it is now, because " + conditions.OneLine(why)}
+	return result, nil
+}
+
+// compareWithSource returns a warning unless the source still has the revision of an image.
+func (r packRun) compareWithSource(ctx context.Context, image packing.Result, advice string) []string {
+	const keeps = "this version keeps the image that it had before"
+	if r.md.Spec.ModelSource.PVC != nil {
+		return []string{keeps + ", and the volume may differ now. For its present files, " + advice}
+	}
+	ctx, cancel := context.WithTimeout(ctx, sourceTime)
+	defer cancel()
+	task := r.task()
+	task.Rules, task.Expect = image.Rules, image.Digest
+	switch now, err := r.packer.Revision(ctx, task); {
+	case err != nil:
+		return []string{keeps + ", but its source cannot be read: " + conditions.OneLine(err)}
+	case now != image.Revision:
+		return []string{fmt.Sprintf("%s, but the source differs now: its revision was %s, and is %s. "+
+			"For the present files, %s", keeps, image.Revision, now, advice)}
+	}
+	return nil
+}
+
+// beginName makes the first image of a model that Pods have named, unless it finds a record. The
+// status has to show that first, so that the object is not deleted as one that was never packed.
+func (r packRun) beginName(ctx context.Context) (_ packResult, err error) {
+	found := annotatedRecord(r.md)
+	if found == nil {
+		found, err = r.recordOfLostCluster(ctx, r.md)
+	}
+	if found != nil || err != nil {
+		return packResult{found: found}, err
+	}
+	return r.packPresent(ctx)
+}
+
+// wake brings back the image of a model that Pods have named. If that is gone for good, they get
+// the present files.
+func (r packRun) wake(ctx context.Context, image v1alpha1.PackedImage) (packResult, error) {
+	result, adopted, err := r.bringBack(ctx, image)
+	switch {
+	case errors.Is(err, packing.ErrWrongRecord):
+		return r.packInstead(ctx, err)
+	case errors.Is(err, packing.ErrSourceDiffers):
+		result, err = r.packPresent(ctx)
+	}
+	if err != nil {
+		return result, err
+	}
+	if adopted {
+		result.warnings = r.compareWithSource(ctx, result.Result, "run shoal refresh")
+	}
+	if !result.is(image) {
+		result.warnings = []string{fmt.Sprintf("the files have changed: the source no longer has those of the "+
+			"revision %s, so Pods get those of %s", image.Revision, result.Revision)}
+	}
+	return r.withSignatures(ctx, result)
+}
+
+// is reports whether the result has the files of an image, which may never have been packed.
+func (r packResult) is(image v1alpha1.PackedImage) bool {
+	if image.Digest == "" {
+		return r.Revision == image.Revision
+	}
+	return r.Digest.String() == image.Digest
+}
+
+// bringBack adopts an image of a model that Pods have named, or packs its revision with all checks
+// of a new model. The repository belongs to their namespace, so it needs no record of the image.
+func (r packRun) bringBack(ctx context.Context, image v1alpha1.PackedImage) (_ packResult, adopted bool, _ error) {
+	if followsSource(r.md) {
+		result, err := r.packer.Adopt(ctx, r.task(), image)
+		if !errors.Is(err, packing.ErrImageLost) {
+			return packResult{Result: result, into: r.location()}, err == nil, err
+		}
+	}
+	if err := r.checkRevision(ctx, image); err != nil {
+		return packResult{}, false, err
+	}
+	r.md = r.md.DeepCopy()
+	r.md.Status.PackingRules = image.PackingRules
+	record.Pin(&r.md.Spec.ModelSource, image.Revision)
+	result, err := r.pack(ctx)
+	return result, false, err
+}
+
+// withSignatures gives an image its saved signatures.
+func (r packRun) withSignatures(ctx context.Context, result packResult) (packResult, error) {
+	err := r.withStore(ctx, r.md, result.into, func(s record.Store) error {
+		return s.RestoreSignatures(ctx, result.Digest.String())
+	})
+	if err == nil || registry.Unavailable(err) {
+		return result, err
+	}
+	result.warnings = append(result.warnings, "sign the model again: "+conditions.OneLine(err))
+	return result, nil
+}

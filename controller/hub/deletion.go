@@ -1,0 +1,156 @@
+package hub
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/opencontainers/go-digest"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/controller/internal/record"
+	"github.com/shoal-project/shoal/controller/packing"
+	"github.com/shoal-project/shoal/controller/registries"
+)
+
+// This file deletes an object's images. An operation can wait behind copies for hours, so it looks
+// for the other users of an image only when it runs.
+
+// startDeletingImages deletes the tags of a ModelDistribution from its registries. inUse are the clusters in which Pods
+// may still use it.
+func (h *reconciler) startDeletingImages(md *v1alpha1.ModelDistribution, o observed, inUse []string) {
+	work := func(ctx context.Context, _ func(packing.Progress)) (any, error) {
+		return nil, h.deleteImages(ctx, md, o, inUse)
+	}
+	key := operationKey{md.UID, deleteOperation}
+	h.copies.ensureStarted(key, string(md.Spec.DeletionPolicy), h.rereadSecretsOnError(md.Namespace, work))
+}
+
+func (h *reconciler) deleteImages(ctx context.Context, md *v1alpha1.ModelDistribution, o observed, inUse []string) error {
+	all, err := h.listDistributions(ctx) // the cache has seen md's deletion, and so all earlier objects
+	if err != nil {
+		return err
+	}
+	failed := tagErrors{}
+	for _, l := range o.locations {
+		isUsersRegistry := !o.builtIn.isOwn(l) && !l.InFleetRegistry()
+		if isUsersRegistry && deletesTags(&md.Spec, o) {
+			failed.add(l, h.deleteVersion(ctx, md, l, all))
+		}
+	}
+	if o.builtIn.keepsImage() {
+		failed.add(o.builtIn.location, h.deleteFromBuiltIn(ctx, md, o, inUse, all))
+	}
+	if o.ownsInFleet { // always later, so that no outage of the registry leaves an image behind
+		failed.add(o.locations[0], h.freeLater(ctx, md, inUse))
+	}
+	if o.ownsInFleet && md.Status.Recorded != nil { // it may still be that of a lost cluster
+		failed.add(o.locations[0], h.removeRecord(ctx, md, o.locations[0]))
+	}
+	if len(failed) > 0 {
+		return failed
+	}
+	return nil
+}
+
+// deleteVersion deletes the tags and the record in a user's registry, unless other objects need them.
+func (h *reconciler) deleteVersion(
+	ctx context.Context, md *v1alpha1.ModelDistribution, l registries.Location, all []v1alpha1.ModelDistribution,
+) error {
+	unshared := unsharedLocations(md, []registries.Location{l}, all)
+	if err := h.packer.DeleteTagsOf(ctx, md.Namespace, digest.Digest(md.Status.Digest), unshared); err != nil {
+		return err
+	}
+	isElsewhere := func(other v1alpha1.ModelDistribution) bool { return other.Namespace != md.Namespace }
+	neighbours := slices.DeleteFunc(slices.Clone(all), isElsewhere)
+	if sharesRecord := len(unsharedLocations(md, []registries.Location{l}, neighbours)) == 0; sharesRecord {
+		return nil
+	}
+	return h.removeRecord(ctx, md, l)
+}
+
+// deleteFromBuiltIn frees the image now or later. Under deletionPolicy Retain, the record stays, so
+// that the version gets the same files if it is applied again.
+func (h *reconciler) deleteFromBuiltIn(
+	ctx context.Context, md *v1alpha1.ModelDistribution, o observed, inUse []string, all []v1alpha1.ModelDistribution,
+) error {
+	if retainsUpload(&md.Spec, o) {
+		return h.freeBuiltIn(ctx, md, all, false)
+	}
+	endsVersion := md.Spec.DeletionPolicy == v1alpha1.DeletionDelete || followsSource(md)
+	if endsVersion && record.Of(md) != nil && !slices.ContainsFunc(sharersOf(md, all), isPacked) {
+		if err := h.removeRecord(ctx, md, o.builtIn.location); err != nil {
+			return err
+		}
+	}
+	isStillNeeded := len(inUse) > 0 || isAwaited(md, all)
+	if isStillNeeded && !isInFleet(md) {
+		return h.freeLater(ctx, md, inUse)
+	}
+	return h.freeBuiltIn(ctx, md, all, true)
+}
+
+// startRetiring deletes the image in the built-in registry, which other registries have replaced.
+func (h *reconciler) startRetiring(md *v1alpha1.ModelDistribution) {
+	h.copies.ensureStarted(operationKey{md.UID, retireOperation}, "", func(ctx context.Context, _ func(packing.Progress)) (any, error) {
+		all, err := h.listDistributions(ctx, client.InNamespace(md.Namespace))
+		if err != nil {
+			return nil, err
+		}
+		if isBeingCopied(md, all) {
+			return nil, errors.New("another ModelDistribution still copies the image")
+		}
+		if err := h.freeBuiltIn(ctx, md, all, true); err != nil || len(sharersOf(md, all)) > 0 {
+			return nil, err
+		}
+		return nil, h.removeRecord(ctx, md, registries.BuiltInLocation(md))
+	})
+}
+
+// tagErrors are the reasons why tags could not be deleted, by their references.
+type tagErrors map[string]error
+
+func (e tagErrors) add(l registries.Location, err error) {
+	if err != nil {
+		e[l.Reference()] = err
+	}
+}
+
+// Error implements error.
+func (e tagErrors) Error() string {
+	var parts []string
+	for _, reference := range slices.Sorted(maps.Keys(e)) {
+		parts = append(parts, reference+": "+conditions.OneLine(e[reference]))
+	}
+	return conditions.FirstOf(parts, "; ")
+}
+
+// unsharedLocations returns the locations of md whose image no other ModelDistribution names. For example, md pushes m:v1 to
+// the registries A and B, and another object pushes m:v1 to A: when md is deleted, only the tag in B is deleted.
+func unsharedLocations(md *v1alpha1.ModelDistribution, locations []registries.Location, all []v1alpha1.ModelDistribution) []registries.Location {
+	used := map[string]bool{}
+	for _, other := range otherUsers(md, all) {
+		for _, l := range registries.Locations(&other.Spec) {
+			used[l.ImageKey()] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(locations), func(l registries.Location) bool { return used[l.ImageKey()] })
+}
+
+// otherUsers returns the ModelDistributions for which an image of md may have to stay.
+//
+// Objects that are deleted, too, do not count: each would leave the tag to the other one. Nor do objects that are refused
+// because they have other files.
+func otherUsers(md *v1alpha1.ModelDistribution, all []v1alpha1.ModelDistribution) (others []*v1alpha1.ModelDistribution) {
+	alive := []v1alpha1.ModelDistribution{*md}
+	alive[0].DeletionTimestamp = nil
+	for i := range all {
+		if all[i].UID != md.UID && all[i].DeletionTimestamp.IsZero() && registries.ConflictingDistribution(&all[i], alive) == "" {
+			others = append(others, &all[i])
+		}
+	}
+	return others
+}

@@ -1,0 +1,97 @@
+package hub
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
+)
+
+// TestUndo: the overwritten files of a bucket come back, also in a new cluster, until their time is over.
+func TestUndo(t *testing.T) {
+	s := newSite(t)
+	s.commit("a")
+	md := s.apply(s.named(modeluse.S3))
+	first := md.Status
+	s.commit("b")
+	s.annotate(md, v1alpha1.RefreshAnnotation, "1")
+	second := md.Status
+	s.stores(md, first.Digest, true)
+	s.loseCluster()
+	md = s.apply(s.named(modeluse.S3))
+	s.annotate(md, v1alpha1.RefreshAnnotation, "undo-2")
+	s.has(md, first.Revision, "")
+
+	s.commit("c")
+	s.annotate(md, v1alpha1.RefreshAnnotation, "3")
+	s.stores(md, second.Digest, false)
+	s.stores(md, first.Digest, true)
+	s.cfg.UndoTime = 0
+	s.settle(md)
+	s.stores(md, first.Digest, false)
+	s.annotate(md, v1alpha1.RefreshAnnotation, "undo-4")
+	if s.has(md, s.bucket.Revision(), ""); !strings.Contains(md.Status.RefreshError, "the source has changed") || len(md.Status.Earlier) != 1 {
+		t.Errorf("%+v", md.Status)
+	}
+	s.leavesNothing(md)
+}
+
+// TestLateUndo: a commit is packed again, and gets its signatures back.
+func TestLateUndo(t *testing.T) {
+	s := newSite(t)
+	s.cfg.UndoTime = 0
+	first := s.commit("a")
+	md := s.signedName()
+	before := md.Status.Digest
+	s.commit("b")
+	s.annotate(md, v1alpha1.RefreshAnnotation, "1")
+	s.stores(md, before, false)
+	s.annotate(md, v1alpha1.RefreshAnnotation, "undo-2")
+	s.hasSignatures(md, first, 2)
+}
+
+// TestEarlierImageStays: only a count of no Pods frees an image.
+func TestEarlierImageStays(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	earlier := []v1alpha1.EarlierImage{{PackedImage: v1alpha1.PackedImage{Digest: "old"}, ReplacedAt: metav1.NewTime(now)}}
+	counts := func(image string, pods int32) observedCluster {
+		status := shoalv1alpha1.ModelReplicaStatus{EarlierImages: map[string]v1alpha1.ImageUsers{image: {PodCount: pods}}}
+		return observedCluster{replica: &shoalv1alpha1.ModelReplica{Status: status}}
+	}
+	for name, c := range map[string]struct {
+		cluster           observedCluster
+		roomNeeded, stays bool
+	}{
+		"mounted":        {counts("old", 1), true, true},
+		"not counted":    {counts("other", 0), true, true},
+		"silent cluster": {observedCluster{hasReplica: true, unreachable: errUnreachable}, true, true},
+		"in a handover":  {observedCluster{chosen: true}, true, true},
+		"for an undo":    {counts("old", 0), false, true},
+		"in the way":     {counts("old", 0), true, false},
+	} {
+		o := observed{now: now, packed: image, clusters: []observedCluster{c.cluster}, idle: observedIdle{roomNeeded: c.roomNeeded}}
+		if todo := planTidying(earlier, o, time.Hour); (len(todo.free) == 0) != c.stays {
+			t.Errorf("%s: %+v", name, todo)
+		}
+	}
+}
+
+// TestOutdatedTidying: a plan that is older than the freeing of an image does not keep it for ever.
+func TestOutdatedTidying(t *testing.T) {
+	s := newSite(t)
+	s.commit("a")
+	md := s.apply(s.named(modeluse.S3))
+	s.commit("b")
+	s.annotate(md, v1alpha1.RefreshAnnotation, "1")
+	old := []v1alpha1.PackedImage{md.Status.Earlier[0].PackedImage}
+	for _, todo := range []tidying{{free: old}, {keep: old}} {
+		_, err := tidy(t.Context(), s.store(md), md, todo)
+		must(t, err)
+	}
+	s.stores(md, old[0].Digest, false)
+}

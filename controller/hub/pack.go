@@ -1,0 +1,150 @@
+package hub
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/record"
+	"github.com/shoal-project/shoal/controller/packing"
+	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/builtin"
+)
+
+// packResult is the result of the operation that packs.
+type packResult struct {
+	packing.Result
+	into registries.Location
+	// warnings come before those of the packing.
+	warnings []string
+
+	// One of these is set instead if the operation has only found out which image the object is to
+	// get: from the record of an earlier object, or by the refresh of an idle model.
+	found *record.Record
+	next  *v1alpha1.PackedImage
+}
+
+// packRun is one run of that operation.
+type packRun struct {
+	*reconciler
+	// md is a copy that the run may change. Its status is empty unless it has lost its image.
+	md *v1alpha1.ModelDistribution
+	o  observed
+	// to is the index of the registry.
+	to     int
+	report func(packing.Progress)
+}
+
+// startPacking brings the model into the registry o.locations[to].
+func (h *reconciler) startPacking(md *v1alpha1.ModelDistribution, o observed, to int) {
+	work := func(ctx context.Context, report func(packing.Progress)) (any, error) {
+		return packRun{h, md.DeepCopy(), o, to, report}.run(ctx)
+	}
+	input := fmt.Sprint(packInput(&md.Spec), o.packed, md.Status.Recorded)
+	h.packs.ensureStarted(packKey(md), input, h.rereadSecretsOnError(md.Namespace, work))
+}
+
+// packInput returns the part of the spec that determines the result of a packing. A packing restarts when this part
+// changes. The registries are not included.
+func packInput(spec *v1alpha1.ModelDistributionSpec) string {
+	raw, err := json.Marshal(v1alpha1.ModelDistributionSpec{
+		ModelName: spec.ModelName, ModelVersion: spec.ModelVersion, ModelSource: spec.ModelSource, ReplaceTag: spec.ReplaceTag,
+		MaxBytes: spec.MaxBytes,
+	})
+	if err != nil { // impossible: a spec consists of strings, numbers and lists
+		panic(err)
+	}
+	return string(raw)
+}
+
+func (r packRun) run(ctx context.Context) (packResult, error) {
+	status, wantsPresentFiles := r.md.Status, r.md.Spec.ReplaceTag
+	isLost := r.o.packed != "" && r.o.refresh == ""
+	if !isLost {
+		r.md.Status = v1alpha1.ModelDistributionStatus{} // or its revision would be packed
+	}
+	if err := r.claimTag(ctx); err != nil {
+		return packResult{}, err
+	}
+	switch {
+	case isLost:
+		return r.pack(ctx)
+	case r.o.refresh != "":
+		return r.refresh(ctx, &status)
+	case status.Recorded != nil:
+		return r.wake(ctx, *status.Recorded)
+	case wantsPresentFiles:
+		return r.packPresent(ctx)
+	case followsSource(r.md):
+		return r.beginName(ctx)
+	}
+	return r.beginVersion(ctx)
+}
+
+// claimTag checks that the hub may write the tag, and sets spec.replaceTag if it may also move it.
+func (r packRun) claimTag(ctx context.Context) (err error) {
+	if builtin.IsRecordTag(r.location().Tag) {
+		return fmt.Errorf("tags such as %s are written beside images: use another modelVersion", r.location().Tag)
+	}
+	if err := r.checkPacking(r.md, r.location()); err != nil {
+		return err
+	}
+	spec := &r.md.Spec
+	spec.ReplaceTag = spec.ReplaceTag || r.o.ownsInFleet
+	if !spec.ReplaceTag && r.o.builtIn.enabled && r.o.builtIn.isOwn(r.location()) {
+		spec.ReplaceTag, err = r.inheritsTag(ctx, r.md)
+	}
+	return err
+}
+
+func (r packRun) location() registries.Location { return r.o.locations[r.to] }
+
+func (r packRun) task() packing.Task { return packing.NewTask(r.md, r.location()) }
+
+// packPresent packs what the spec's source has now. Only this spares startProving: the hub must not
+// sign a revision that only a status or a record names.
+func (r packRun) packPresent(ctx context.Context) (packResult, error) {
+	result, err := r.pack(ctx)
+	if result.HashedAll && r.o.signatures.key != nil {
+		r.proven.Store(r.md.UID, result.Digest)
+	}
+	return result, err
+}
+
+func (r packRun) pack(ctx context.Context) (packResult, error) {
+	// A Job may read only the repository that it writes, and its namespace can read its logins.
+	if r.jobs != nil && !r.o.builtIn.isSource && !r.o.ownsInFleet {
+		result, err := r.jobs.Pack(ctx, r.md, r.to, r.report)
+		return packResult{Result: result, into: r.location()}, withJobAdvice(r.md.Namespace, err)
+	}
+	task := r.task()
+	task.StateDir = r.stateDir(r.md)
+	result, err := r.packer.Pack(ctx, task, r.report)
+	return packResult{Result: result, into: task.To}, withUploadAdvice(r.md, err)
+}
+
+// recordPacking copies the result of a packing into the status of md, which has no digest. It
+// reports whether that was news.
+func recordPacking(md *v1alpha1.ModelDistribution, pack operationState) bool {
+	result, ok := pack.Result.(packResult)
+	switch s := &md.Status; {
+	case !ok, result.found != nil && s.Recorded != nil:
+		return false
+	case result.found != nil:
+		s.Recorded, s.Revision = new(result.found.Image), result.found.Image.Revision
+		s.Earlier = append(s.Earlier[:0], result.found.Earlier...)
+		s.Refreshed = md.Annotations[v1alpha1.RefreshAnnotation] // a restored object has had that refresh
+	case result.next != nil:
+		s.Recorded, s.Revision = new(*result.next), result.next.Revision
+	default:
+		s.Recorded, s.Warnings = nil, nil
+		for _, text := range result.warnings {
+			pack.Progress.Warnings = text + "\n" + pack.Progress.Warnings
+		}
+		describePacking(observed{packing: pack}, s)
+		s.Digest, s.Revision, s.Bytes = result.Digest.String(), result.Revision, result.Bytes
+		s.PackingRules, s.FirstImage = int32(result.Rules), result.into.PinnedReference(result.Digest)
+	}
+	return true
+}

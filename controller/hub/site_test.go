@@ -1,0 +1,203 @@
+package hub
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apimeta "k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/tools/events"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/client/fake"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/record"
+	"github.com/shoal-project/shoal/controller/packing"
+	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/builtin/server"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
+	"github.com/shoal-project/shoal/model/publish"
+)
+
+// site runs whole reconciliations, with a real built-in registry and a model hub that outlast its clusters.
+type site struct {
+	*reconciler
+	t      *testing.T
+	source *modelhubtest.Server
+	// bucket is the content of every S3 source. Its revision is no commit.
+	bucket commit
+	// room and dir are those of the registry.
+	room atomic.Int64
+	dir  string
+}
+
+const siteModel, siteWeights, weightsSize = "Acme/M", "weights.bin", 64 << 10
+
+func newSite(t *testing.T) *site {
+	t.Parallel()
+	s := &site{t: t, source: modelhubtest.Start(modelhubtest.Config{}), reconciler: &reconciler{}}
+	t.Cleanup(s.source.Close)
+	s.room.Store(1 << 30)
+	s.packer = &packing.Packer{Registries: registries.NewClient(nil, nil), OpenSource: s.open}
+	s.packer.Registries.BuiltIn = startBuiltIn(t, func(*http.Request) {}, func(cfg *server.Config) {
+		s.dir, cfg.Room = cfg.Dir, func() (int64, error) { return s.room.Load(), nil }
+	})
+	s.cfg = Config{StateDir: t.TempDir(), BuiltIn: &BuiltInRegistry{Namespace: "shoal"}, UndoTime: time.Hour}
+	s.cfg.setDefaults()
+	s.loseCluster()
+	return s
+}
+
+func (s *site) open(ctx context.Context, from *v1alpha1.ModelSource, secret sources.ReadSecret) (publish.Source, error) {
+	if from.S3 != nil {
+		return s.bucket, nil
+	}
+	return sources.Opener{}.Open(ctx, from, secret)
+}
+
+// loseCluster continues with an empty one.
+func (s *site) loseCluster() {
+	scheme, kind := runtime.NewScheme(), &v1alpha1.ModelDistribution{}
+	must(s.t, errors.Join(v1alpha1.AddToScheme(scheme), corev1.AddToScheme(scheme)))
+	system := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceSystem, UID: types.UID(rand.Text())}}
+	s.client = fake.NewClientBuilder().WithScheme(scheme).WithObjects(system).
+		WithIndex(kind, imageIndex, imageKeys).WithStatusSubresource(kind).Build()
+	s.restart()
+}
+
+func (s *site) restart() {
+	s.reconciler = &reconciler{cfg: s.cfg, packer: s.packer, client: s.client, apiServer: s.client, events: &events.FakeRecorder{}}
+	s.builtIn.current.Store(&builtInState{enabled: true, answers: true})
+	for _, o := range []**operations{&s.packs, &s.holds, &s.copies, &s.aheads, &s.replicas, &s.logins, &s.signatures, &s.proofs} {
+		*o = newOperations(s.t.Context(), 2, time.Hour, func(types.UID) {})
+		(*o).retries = retry.Policy{Base: 2, Max: 2} // the next reconciliation tries again
+	}
+}
+
+// commit changes the weights on the model hub and in the bucket.
+func (s *site) commit(letter string) string {
+	files := map[string][]byte{siteWeights: bytes.Repeat([]byte(letter), weightsSize), "notes.txt": []byte("notes")}
+	s.bucket = commit{"z" + letter, map[string][]byte{letter + siteWeights: files[siteWeights]}}
+	return s.source.Commit(siteModel, files)
+}
+
+// named returns the object of an annotation.
+func (s *site) named(kind modeluse.Kind) *v1alpha1.ModelDistribution {
+	m := modeluse.Model{Kind: kind, Name: siteModel}
+	return &v1alpha1.ModelDistribution{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "prod", Name: m.ClaimName()}, Spec: m.Spec("hub", s.source.HuggingFace),
+	}
+}
+
+// version returns a person's object.
+func (s *site) version(kind modeluse.Kind) *v1alpha1.ModelDistribution {
+	md := s.named(kind)
+	md.Name, md.Spec.ModelVersion, md.Spec.DeletionPolicy = "m-v1", "v1", v1alpha1.DeletionRetain
+	return md
+}
+
+// apply creates an object as Git or a backup has it, and returns it when it has settled.
+func (s *site) apply(from *v1alpha1.ModelDistribution) *v1alpha1.ModelDistribution {
+	md := s.create(from)
+	s.settle(md)
+	return md
+}
+
+func (s *site) create(from *v1alpha1.ModelDistribution) *v1alpha1.ModelDistribution {
+	md := from.DeepCopy()
+	md.UID, md.ResourceVersion, md.Status = types.UID(rand.Text()), "", v1alpha1.ModelDistributionStatus{}
+	must(s.t, s.client.Create(s.t.Context(), md))
+	return md
+}
+
+func (s *site) delete(md *v1alpha1.ModelDistribution) {
+	must(s.t, s.client.Delete(s.t.Context(), md))
+	s.settle(md.DeepCopy())
+}
+
+func (s *site) annotate(md *v1alpha1.ModelDistribution, key, value string) {
+	metav1.SetMetaDataAnnotation(&md.ObjectMeta, key, value)
+	must(s.t, s.client.Update(s.t.Context(), md))
+	s.settle(md)
+}
+
+// settle takes more steps than any change needs.
+func (s *site) settle(md *v1alpha1.ModelDistribution) {
+	for range 10 {
+		s.step(md)
+	}
+}
+
+// step reconciles md, waits for its operations, and reads it again.
+func (s *site) step(md *v1alpha1.ModelDistribution) {
+	key := client.ObjectKeyFromObject(md)
+	_, err := s.Reconcile(s.t.Context(), ctrl.Request{NamespacedName: key})
+	must(s.t, err)
+	for _, kind := range s.allOperations() {
+		kind.wait()
+	}
+	must(s.t, client.IgnoreNotFound(s.client.Get(s.t.Context(), key, md)))
+}
+
+// has checks that the registry has an image for md. With the warning "", there must be none.
+func (s *site) has(md *v1alpha1.ModelDistribution, revision, warning string) {
+	s.t.Helper()
+	warnings := strings.Join(md.Status.Warnings, "\n")
+	if md.Status.Revision != revision || !apimeta.IsStatusConditionTrue(md.Status.Conditions, v1alpha1.ConditionSynced) ||
+		!strings.Contains(warnings, warning) || (warning == "") != (warnings == "") {
+		s.t.Fatalf("want %s with the warning %q: %+v", revision, warning, md.Status)
+	}
+	if tagged, err := s.store(md).Repo.Resolve(s.t.Context(), string(md.Spec.ModelVersion)); tagged.Digest.String() != md.Status.Digest {
+		s.t.Fatalf("the tag names %s instead of %s: %v", tagged.Digest, md.Status.Digest, err)
+	}
+}
+
+func (s *site) refuses(md *v1alpha1.ModelDistribution, text string) {
+	s.t.Helper()
+	if c := apimeta.FindStatusCondition(md.Status.Conditions, v1alpha1.ConditionPackaged); isPacked(md) || !strings.Contains(c.Message, text) {
+		s.t.Fatalf("want a refusal with %q: %+v", text, md.Status)
+	}
+}
+
+func (s *site) store(md *v1alpha1.ModelDistribution) record.Store {
+	at := registries.BuiltInLocation(md)
+	repo, err := s.packer.Registries.BuiltIn.Open(at.Repository, registry.Config{})
+	must(s.t, err)
+	s.t.Cleanup(repo.Close)
+	return record.Store{Repo: repo, Namespace: md.Namespace, Version: at.Tag}
+}
+
+// stores lets the registry collect its garbage, and checks whether an image is left.
+func (s *site) stores(md *v1alpha1.ModelDistribution, image string, want bool) {
+	s.t.Helper()
+	ctx, repo := s.t.Context(), s.store(md).Repo
+	must(s.t, errors.Join(repo.EndReservation(ctx, "collect"), repo.Reserve(ctx, "collect", 0), repo.EndReservation(ctx, "collect")))
+	if _, err := repo.Resolve(ctx, image); (err == nil) != want {
+		s.t.Fatalf("%s should be stored: %t: %v\n%+v", image, want, err, md.Status)
+	}
+}
+
+// leavesNothing deletes md, and checks that its repository has no tag.
+func (s *site) leavesNothing(md *v1alpha1.ModelDistribution) {
+	s.t.Helper()
+	s.delete(md)
+	s.stores(md, record.ImageOf(md).Digest, false)
+	if tags, err := s.store(md).Repo.ListTags(s.t.Context()); len(tags) > 0 || err != nil {
+		s.t.Fatalf("the repository has %q: %v", tags, err)
+	}
+}
