@@ -28,7 +28,7 @@ import (
 
 // HubConfig configures the loops of a hub.
 type HubConfig struct {
-	// Models says how models are packed and copied. Run sets its Namespace, Clusters, Fleet and BuiltIn,
+	// Models says how models are packed and copied. Run sets its Namespace, Clusters, Fleet, UndoTime and BuiltIn,
 	// and the Authority and BuiltIn of its Jobs.
 	Models hub.Config
 	// ID identifies the hub in its clusters. Default: the UID of the namespace kube-system.
@@ -60,7 +60,7 @@ type BuiltInConfig struct {
 // addHub adds the loops of a hub, and lets people see the nodes of its clusters.
 func addHub(ctx context.Context, mgr ctrl.Manager, cfg Config, nodes *nodeserver.Server) (err error) {
 	models := cfg.Hub.Models
-	models.Namespace, models.Fleet = cfg.Namespace, cfg.ByName.Registry
+	models.Namespace, models.Fleet, models.UndoTime = cfg.Namespace, cfg.ByName.Registry, cfg.ByName.UndoTime
 	if cfg.Hub.BuiltIn != nil {
 		models.BuiltIn, err = addBuiltIn(mgr, cfg)
 		if err != nil {
@@ -126,7 +126,9 @@ func fleetRegistry(ctx context.Context, mgr ctrl.Manager, cfg Config) (r fleetre
 	if r.Enabled() {
 		r.SecretNamespace, r.Namespaces = cfg.Namespace, cfg.ByName.Namespaces
 		r.HuggingFace, r.ModelScope = cfg.ByName.HuggingFace, cfg.ByName.ModelScope
-		r.Cluster, err = clusterID(ctx, mgr)
+		if r.Cluster == "" {
+			r.Cluster, err = clusterID(ctx, mgr)
+		}
 	}
 	return r, err
 }

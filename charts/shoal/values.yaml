@@ -72,8 +72,12 @@ byName:
   maxModels: 10
   # Size of these models together, in each namespace. Of two versions of a model, only the larger counts
   maxSize: 100Gi
-  # How long such a model stays without a Pod
+  # How long such a model keeps its room without a Pod
   idleTime: 24h
+  # How many [freed models](../../docs/by-name.md#unused-models) of each namespace keep their commit. 0: unused models are deleted, and their next Pod gets the newest commit
+  maxIdleModels: 100
+  # How long the image that `shoal refresh` has replaced stays without a Pod, if there is room
+  undoTime: 24h
   # Endpoint for `hf://`, such as a mirror. Empty: Hugging Face itself
   huggingFaceEndpoint: ""
   # Endpoint for `modelscope://`. Empty: ModelScope itself
@@ -89,6 +93,8 @@ byName:
     secret: ""
     # Name of a Secret in this namespace with which mirrors read there
     pullSecret: ""
+    # UID that names this cluster's folder there. Set it to [take over the models of a lost cluster](../../docs/recovery.md#models-in-a-fleets-registry). Empty: that of the namespace kube-system
+    cluster: ""
 
 compileCaches:
   # Namespaces whose Pods may [name a compile cache in the annotation `shoal.dev/cache`](../../docs/compile-caches.md). They have to exist. `["*"]`: all. Empty: none, and Shoal gets no rights for it

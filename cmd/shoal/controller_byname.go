@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -39,11 +40,14 @@ func (f *byNameFlags) register(fl *pflag.FlagSet) {
 	fl.IntVar(&p.MaxModels, "by-name-max-models", 10, "number of models that the Pods of one namespace may name")
 	fl.StringVar(&f.maxSize, "by-name-max-size", "100Gi", "size of these models together")
 	fl.DurationVar(&p.IdleTime, "by-name-idle-time", 24*time.Hour, "how long such a model stays without a Pod")
+	fl.IntVar(&p.MaxIdle, "by-name-max-idle-models", 100, "number of freed models in one namespace that keep their commit; 0: unused models are deleted")
+	fl.DurationVar(&p.UndoTime, "by-name-undo-time", 24*time.Hour, "how long the image that a refresh has replaced stays without a Pod, if there is room")
 	fl.StringVar(&f.registry, "by-name-registry", "", "HOST[:PORT][/PATH] of a registry for these models, which clusters can share. It also works with --hub=false (default: the built-in registry)")
 	fl.StringVar(&p.Registry.Secret, "by-name-registry-secret", "", "Secret in --namespace with which the controller reads, writes and deletes there")
 	fl.StringVar(&p.Registry.PullSecret, "by-name-registry-pull-secret", "", "Secret in --namespace with which mirrors read there")
+	fl.StringVar(&p.Registry.Cluster, "by-name-registry-cluster", "", "folder of this cluster there (default: the UID of the namespace kube-system)")
 	fl.Var(&f.keepFree, "by-name-registry-keep-free", "how much the built-in registry leaves free. It is used to compute the size of its volume")
-	fl.StringVar(&p.Release, "by-name-release", "shoal", "name of Helm's release, for the command that raises a limit")
+	fl.StringVar(&p.Release, "by-name-release", "shoal", "name of Helm's release, for the commands in messages")
 	fl.StringVar(&p.ReleaseNamespace, "by-name-release-namespace", "", "namespace of that release (default: --namespace)")
 }
 
@@ -59,11 +63,16 @@ func (f *byNameFlags) policy() (p controller.ByNamePolicy, err error) {
 	if p.MaxBytes < 1 || p.MaxModels < 1 || p.IdleTime < time.Second {
 		return p, errors.New("--by-name-max-size and --by-name-max-models have to be at least 1, and --by-name-idle-time 1s")
 	}
+	if p.MaxIdle < 0 || p.UndoTime < 0 {
+		return p, errors.New("--by-name-max-idle-models and --by-name-undo-time must not be negative")
+	}
 	if p.Weights != modeluse.OneCopy && p.Weights != modeluse.AllCopies {
 		return p, fmt.Errorf("--by-name-weights is %q: write one or all", p.Weights)
 	}
 	return p, f.parseRegistry(&p.Registry)
 }
+
+var clusterFolder = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
 func (f *byNameFlags) parseRegistry(r *fleetregistry.Registry) (err error) {
 	switch {
@@ -71,6 +80,8 @@ func (f *byNameFlags) parseRegistry(r *fleetregistry.Registry) (err error) {
 		return nil
 	case f.registry == "" || r.Secret == "" || r.PullSecret == "":
 		return errors.New("give --by-name-registry, --by-name-registry-secret and --by-name-registry-pull-secret together")
+	case r.Cluster != "" && !clusterFolder.MatchString(r.Cluster):
+		return fmt.Errorf("--by-name-registry-cluster is %q: write a UID, as the registry has it after shoal-by-name/", r.Cluster)
 	}
 	if r.Host, r.Path, err = fleetregistry.ParsePrefix(f.registry); err != nil {
 		return fmt.Errorf("--by-name-registry: %w", err)

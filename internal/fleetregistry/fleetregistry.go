@@ -35,7 +35,8 @@ func IsReserved(repository string) bool { return strings.Contains("/"+repository
 type Registry struct {
 	// Host and Path are the parts of PREFIX. Path may be "".
 	Host, Path string
-	// Cluster is the UID of the namespace kube-system. Names of clusters are not unique.
+	// Cluster is the UID of the namespace kube-system, here or in the lost cluster that this one
+	// replaces. Names of clusters are not unique.
 	Cluster string
 	// Secret is the controller's login, and PullSecret that of mirrors. Both are in SecretNamespace.
 	SecretNamespace, Secret, PullSecret string

@@ -88,7 +88,7 @@ spec:
 {{- /* The flags of controller and standby. Values are missing after helm upgrade --reuse-values; the flags have the same defaults. */ -}}
 {{- define "shoal.byNameArgs" -}}
 {{- $flags := dict "namespaces" "namespaces" "models" "models" "endpoints" "endpoints" "roles" "roles" "idleTime" "idle-time"
-  "weights" "weights"
+  "weights" "weights" "maxIdleModels" "max-idle-models" "undoTime" "undo-time"
   "maxModels" "max-models" "maxSize" "max-size" "huggingFaceEndpoint" "hugging-face" "modelScopeEndpoint" "modelscope" }}
 {{- range $name, $value := omit .Values.byName "enforce" "registry" }}
 - {{ printf "--by-name-%s=%s" (get $flags $name) (join "," $value) | quote }}

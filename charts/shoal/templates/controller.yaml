@@ -86,9 +86,9 @@ spec:
         {{- end }}
         {{- if include "shoal.byName" . }}
         {{- include "shoal.byNameArgs" . | trim | nindent 8 }}
+        {{- end }}
         - --by-name-release={{ .Release.Name }}
         - --by-name-release-namespace={{ .Release.Namespace }}
-        {{- end }}
         {{- if include "shoal.evicts" . }}
         - --by-name-enforce
         {{- end }}
@@ -147,6 +147,9 @@ spec:
         - {{ print "--by-name-registry=" . | quote }}
         - --by-name-registry-secret={{ $.Values.byName.registry.secret }}
         - --by-name-registry-pull-secret={{ $.Values.byName.registry.pullSecret }}
+        {{- with $.Values.byName.registry.cluster }}
+        - --by-name-registry-cluster={{ . }}
+        {{- end }}
         {{- end }}
         {{- $roles := .Values.hub.roles | default dict }}
         - {{ printf "--role-namespaces=%s" (join "," $roles.namespaces) | quote }}

@@ -115,23 +115,6 @@ func quantity(bytes int64) string {
 
 func size(bytes int64) string { return units.BytesSize(float64(bytes)) }
 
-// makeRoom removes the model that is unused the longest, if the wanted versions fit without the unused ones. The next
-// plan continues. It reports false if that would not be enough.
-func (p *planner) makeRoom(wanted versions, fit func(versions) bool) bool {
-	wanted = maps.Clone(wanted)
-	for _, u := range p.unused {
-		delete(wanted, u.md.Name)
-	}
-	if len(p.unused) == 0 || !fit(wanted) {
-		return false
-	}
-	first := slices.MinFunc(p.unused, func(a, b unusedModel) int {
-		return cmp.Or(a.since.Compare(b.since), cmp.Compare(a.md.Name, b.md.Name))
-	})
-	p.removeAt(first.md, first.since.Add(shortIdleTime))
-	return true
-}
-
 func (p *planner) countFits(v versions) bool {
 	count, _ := v.usage()
 	return count <= p.MaxModels

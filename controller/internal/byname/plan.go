@@ -17,14 +17,8 @@ import (
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
-const (
-	// ownLabel marks the ModelDistributions that Pods have asked for. See ownMark.
-	ownLabel = "shoal.dev/for-pods"
-	// unusedAnnotation is when such an object was first found without a Pod.
-	unusedAnnotation = "shoal.dev/unused-since"
-	// shortIdleTime replaces Policy.IdleTime for a model that cannot be packed, or whose room a Pod needs.
-	shortIdleTime = time.Minute
-)
+// ownLabel marks the ModelDistributions that Pods have asked for. See ownMark.
+const ownLabel = "shoal.dev/for-pods"
 
 // ownMark returns the value of ownLabel. It does not fit a person's copy with another name or namespace.
 func ownMark(namespace, name string) string {
@@ -50,7 +44,7 @@ type actions struct {
 	create, remove []*v1alpha1.ModelDistribution
 	change         []change
 	notes          []note
-	// next is when the first unused model is due, or zero.
+	// next is when the plan changes by itself, or zero.
 	next time.Time
 }
 
@@ -76,12 +70,9 @@ type planner struct {
 	// counted are the models that count against the limits. unused are those among them that have no Pod.
 	counted versions
 	unused  []unusedModel
-	now     time.Time
-}
-
-type unusedModel struct {
-	md    *v1alpha1.ModelDistribution
-	since time.Time
+	// freed have no Pod either, and count against no limit.
+	freed []unusedModel
+	now   time.Time
 }
 
 // plan decides what to do in a namespace. It is a pure function.
@@ -98,8 +89,11 @@ func plan(cfg *Config, in namespace, now time.Time) actions {
 		if p.models[md.Name] = md; isOwn(md) {
 			p.age(md, used[md.Name])
 			p.followRegistry(md)
+		} else {
+			release(md)
 		}
 	}
+	p.forgetOldest()
 	requests := p.requests()
 	for _, r := range requests {
 		if n := p.serve(r); n.reason != "" {
@@ -127,36 +121,6 @@ func claimsOf(pod *corev1.Pod) (names []string) {
 		}
 	}
 	return names
-}
-
-// age counts a model, notes since when it is unused, and removes it when that was long enough.
-func (p *planner) age(md *v1alpha1.ModelDistribution, used bool) {
-	p.counted[md.Name] = versionOf(md) // until its removal has succeeded
-	if used {
-		delete(md.Annotations, unusedAnnotation)
-		return
-	}
-	since, err := time.Parse(time.RFC3339, md.Annotations[unusedAnnotation])
-	if err != nil {
-		since = p.now
-		metav1.SetMetaDataAnnotation(&md.ObjectMeta, unusedAnnotation, since.UTC().Format(time.RFC3339))
-	}
-	idle := p.IdleTime
-	if md.Status.Digest == "" && (md.Status.NeededBytes > 0 || failure(md) != nil) {
-		idle = min(idle, shortIdleTime)
-	}
-	p.unused = append(p.unused, unusedModel{md, since})
-	p.removeAt(md, since.Add(idle))
-}
-
-func (p *planner) removeAt(md *v1alpha1.ModelDistribution, due time.Time) {
-	switch {
-	case slices.Contains(p.remove, md):
-	case !p.now.Before(due):
-		p.remove = append(p.remove, md)
-	case p.next.IsZero() || due.Before(p.next):
-		p.next = due
-	}
 }
 
 // requests returns the allowed models that Pods wait for or use, in the order of their oldest Pods. It checks each
@@ -221,6 +185,8 @@ func (p *planner) serve(r *request) note {
 		return p.add(r)
 	case !isOwn(md):
 		return r.describe(md, "")
+	case isFreed(md):
+		return p.wake(r, md)
 	case md.Status.NeededBytes > reserved(md):
 		return p.grant(r, md)
 	}
@@ -241,22 +207,54 @@ func (p *planner) serve(r *request) note {
 
 // add creates the ModelDistribution of a request, without room.
 func (p *planner) add(r *request) note {
+	if end := r.restoreEnds(); p.now.Before(end) {
+		p.planAgainAt(end)
+		return note{reason: reasonPreparing, message: r.Address() + " waits up to two minutes for the restore of its ModelDistribution"}
+	}
 	name := r.ClaimName()
 	md := &v1alpha1.ModelDistribution{
 		ObjectMeta: metav1.ObjectMeta{Namespace: p.in.name, Name: name, Labels: map[string]string{ownLabel: ownMark(p.in.name, name)}},
 		Spec:       p.specOf(r.Model),
 	}
 	md.Spec.MaxBytes, md.Spec.Targets.Registries = new(int64), p.registriesOf(p.in.name)
-	wanted := p.counted.with(name, versionOf(md))
+	refusal, ok := p.count(r, md)
+	if ok {
+		p.create = append(p.create, md)
+	}
+	return refusal
+}
+
+// restoreEnds returns until when a restore may bring the model's object, or the zero time. Velero
+// restores Pods first, and would then skip the object that knows their commit.
+func (r *request) restoreEnds() time.Time {
+	const restoreTime = 2 * time.Minute
+	for _, pod := range r.pods {
+		if pod.Labels["velero.io/restore-name"] != "" {
+			return pod.CreationTimestamp.Add(restoreTime)
+		}
+	}
+	return time.Time{}
+}
+
+func (p *planner) planAgainAt(t time.Time) {
+	if p.next.IsZero() || t.Before(p.next) {
+		p.next = t
+	}
+}
+
+// count adds md to the models that count, if the namespace may have one more.
+func (p *planner) count(r *request, md *v1alpha1.ModelDistribution) (refusal note, ok bool) {
+	wanted := p.counted.with(md.Name, versionOf(md))
 	if p.countFits(wanted) {
-		p.create, p.counted = append(p.create, md), wanted
-		return note{}
+		p.counted = wanted
+		return note{}, true
 	}
 	problem := fmt.Sprintf("%s has to wait: this namespace may have only %s. ", r.Address(), conditions.Count(p.MaxModels, "model", "models"))
-	if p.makeRoom(wanted, p.countFits) {
-		return note{reason: reasonLimit, message: problem + removesUnused}
+	advice := removesUnused
+	if !p.makeRoom(wanted, p.countFits) {
+		advice = p.keptModels() + "End Pods with other models, or run `" + p.helmCommand(wanted, 0) + "`"
 	}
-	return note{reason: reasonLimit, message: problem + "End Pods with other models, or run `" + p.helmCommand(wanted, 0) + "`"}
+	return note{reason: reasonLimit, message: problem + advice}, false
 }
 
 const removesUnused = "Shoal removes unused models within a minute"
@@ -279,5 +277,5 @@ func (p *planner) grant(r *request, md *v1alpha1.ModelDistribution) note {
 		return note{reason: reasonLimit, message: problem + removesUnused}
 	}
 	return note{reason: reasonLimit, message: fmt.Sprintf("%sTo make room, run `%s`. %s. %s",
-		problem, p.helmCommand(wanted, grown.bytes), p.diskAdvice(grown.bytes), smallerChoice(md.Status.Warnings))}
+		problem+p.keptModels(), p.helmCommand(wanted, grown.bytes), p.diskAdvice(grown.bytes), smallerChoice(md.Status.Warnings))}
 }

@@ -38,6 +38,10 @@ type Policy struct {
 	MaxBytes  int64
 	// IdleTime is how long a model stays without a Pod.
 	IdleTime time.Duration
+	// MaxIdle is how many freed models of each namespace keep their revision. With 0, they are deleted instead.
+	MaxIdle int
+	// UndoTime is how long the image that a refresh has replaced stays without a Pod.
+	UndoTime time.Duration
 	// Registry takes new models instead of the built-in registry, if it is enabled.
 	Registry fleetregistry.Registry
 	// RegistryKeepsBytes and RegistryKeepsPercent are what the built-in registry leaves free on its volume.
