@@ -70,7 +70,7 @@ func root() *cobra.Command {
 	}
 	cmd.SetVersionTemplate(thisRelease().String() + "\n")
 	cmd.AddCommand(images.Commands()...)
-	cmd.AddCommand(distributeCommand(), refreshCommand(), signCommand(), cacheCommand(), migrateCommand())
+	cmd.AddCommand(distributeCommand(), refreshCommand(), pinCommand(), signCommand(), cacheCommand(), migrateCommand())
 	cmd.AddCommand(dashboardCommand(), doctorCommand())
 	cmd.AddCommand(certsCommand(), desiredCommand(), planCommand(), applyCommand(), statusCommand(), explainCommand(), clusterCommand(), uninstallCommand(), versionCommand())
 	cmd.AddCommand(linuxCommands()...)

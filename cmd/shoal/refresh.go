@@ -13,10 +13,13 @@ SOURCE is written as in the annotation. It stands for all models of the namespac
 files they choose. NAME is one of their ModelDistributions.
 
 The command waits until new Pods get the new commit. Until then, and if it fails, they get the old one. The refresh
-continues after ^C. You need the rights to list, watch and patch ModelDistributions.`
+continues after ^C. You need the rights to list, watch and patch ModelDistributions.
+
+It then names the Pods that still have an old commit. --undo goes back to the commit before the last move.`
 
 func refreshCommand() *cobra.Command {
 	var kube kubeFlags
+	var undo bool
 	cmd := &cobra.Command{
 		Use:     "refresh SOURCE | NAME",
 		Short:   "Move a model that Pods name to the new commit of its branch",
@@ -28,9 +31,14 @@ func refreshCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return client.Refresh(cmd.Context(), strings.Join(args, " "), cmd.OutOrStdout(), cmd.ErrOrStderr())
+			move := client.Refresh
+			if undo {
+				move = client.UndoRefresh
+			}
+			return move(cmd.Context(), strings.Join(args, " "), cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
 	kube.register(cmd)
+	cmd.Flags().BoolVar(&undo, "undo", false, "go back to the previous commit")
 	return cmd
 }

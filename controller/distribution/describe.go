@@ -24,7 +24,7 @@ type Description struct {
 
 // States returns the values of Description.State.
 func States() []string {
-	return []string{string(stateReady), string(stateWaiting), string(stateHeld), string(statePaused), string(stateDeleting)}
+	return []string{string(stateReady), string(stateWaiting), string(stateHeld), string(statePaused), string(stateDeleting), string(stateIdle)}
 }
 
 // Step is one station on the way of a model.

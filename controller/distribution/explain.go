@@ -29,6 +29,7 @@ const (
 	stateHeld     state = "Held"     // a person has to fix a problem
 	statePaused   state = "Paused"   // spec.paused is true
 	stateDeleting state = "Deleting" // it is being deleted
+	stateIdle     state = "Idle"     // it was freed, because no Pod uses it
 )
 
 // evidence is a part of the status from which a finding follows.
@@ -65,7 +66,7 @@ func (c *Client) Explain(ctx context.Context, name string, asJSON bool, out io.W
 // time. Within both groups, earlier steps come first, because the later steps wait for them.
 func explain(d *v1alpha1.ModelDistribution) finding {
 	for _, check := range []func(*v1alpha1.ModelDistribution) *finding{
-		findDeletion, findUninstalled, findPause, findStaleStatus, findReady,
+		findDeletion, findUninstalled, findPause, findIdle, findStaleStatus, findReady,
 		findBuiltInWait, findFailedSource, findFailedRegistry, findUnsigned,
 		findFailedCluster, findFailedNodes, findOtherFailure,
 		findListing, findPacking, findSyncing, findDistributing, findPreloading,

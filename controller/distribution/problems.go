@@ -61,6 +61,14 @@ func findPause(d *v1alpha1.ModelDistribution) *finding {
 	}
 }
 
+func findIdle(d *v1alpha1.ModelDistribution) *finding {
+	if d.Status.Recorded == nil || d.Annotations[v1alpha1.IdleAnnotation] == "" {
+		return nil
+	}
+	summary := "No Pod uses it. The next one gets the revision " + d.Status.Recorded.Revision + "."
+	return &finding{State: stateIdle, Summary: summary + prefixed(" It keeps its room, because ", sentence(d.Status.NotFreed))}
+}
+
 // findStaleStatus finds a status that is older than the spec.
 func findStaleStatus(d *v1alpha1.ModelDistribution) *finding {
 	const advice = "If this does not change, check whether the controller runs, and whether it watches this namespace."

@@ -16,11 +16,22 @@ import (
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/hubcache"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/kube/podmodels"
+	"github.com/shoal-project/shoal/internal/terminal/table"
 )
 
 // Refresh moves models that Pods have named to the present files of their source, and waits until new Pods get these.
 // what is an entry of the annotation shoal.dev/use, or the name of a ModelDistribution.
 func (c *Client) Refresh(ctx context.Context, what string, out, progress io.Writer) error {
+	return c.requestRefresh(ctx, what, false, out, progress)
+}
+
+// UndoRefresh is like Refresh, but moves the models to the revisions that they have had before.
+func (c *Client) UndoRefresh(ctx context.Context, what string, out, progress io.Writer) error {
+	return c.requestRefresh(ctx, what, true, out, progress)
+}
+
+func (c *Client) requestRefresh(ctx context.Context, what string, undo bool, out, progress io.Writer) error {
 	all, _, err := c.list(ctx, selection{namespace: c.namespace})
 	if err == nil {
 		all, err = chooseToRefresh(all, what)
@@ -28,7 +39,15 @@ func (c *Client) Refresh(ctx context.Context, what string, out, progress io.Writ
 	if err != nil {
 		return err
 	}
-	patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%q}}}`, v1alpha1.RefreshAnnotation, rand.Text())
+	request := rand.Text()
+	if undo { // a hub of release 0.4.0 lists no earlier image, and would take this request for a refresh
+		request = v1alpha1.UndoPrefix + request
+		all = slices.DeleteFunc(all, func(d *v1alpha1.ModelDistribution) bool { return len(d.Status.Earlier) == 0 })
+		if len(all) == 0 {
+			return fmt.Errorf("no earlier revision of %s is known: name a commit in the annotation of its Pods", what)
+		}
+	}
+	patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%q}}}`, v1alpha1.RefreshAnnotation, request)
 	for _, d := range all {
 		_, err := c.distributions.Namespace(d.Namespace).Patch(ctx, d.Name, types.MergePatchType, patch, metav1.PatchOptions{})
 		if err != nil {
@@ -80,7 +99,7 @@ func (c *Client) awaitRefresh(ctx context.Context, before *v1alpha1.ModelDistrib
 		}
 		now = all[0]
 		lines.print(now)
-		if now.Status.Digest == "" { // its first packing may fail
+		if now.Status.Digest == "" && now.Status.Recorded == nil { // its first packing may fail
 			return isSettled(now)
 		}
 		return now.Status.Refreshed == now.Annotations[v1alpha1.RefreshAnnotation], nil
@@ -94,10 +113,20 @@ func (c *Client) awaitRefresh(ctx context.Context, before *v1alpha1.ModelDistrib
 	if err := c.waitFor(ctx, &applied{Namespace: now.Namespace, Name: now.Name}, 0, lines); err != nil {
 		return err
 	}
+	settled, _, err := c.list(ctx, selection{now.Namespace, now.Name}) // the user may lack the right to get
+	if err != nil {
+		return err
+	}
 	if from := before.Status.Revision; from != "" && from != now.Status.Revision {
 		fmt.Fprintf(out, "%s has moved from %s to %s. New Pods get these files\n", now.Name, from, now.Status.Revision)
+		fmt.Fprintf(out, "To go back, run: shoal refresh --undo --namespace %s %s\n", now.Namespace, now.Name)
 	} else {
 		fmt.Fprintf(out, "%s has not moved: it is at %s\n", now.Name, now.Status.Revision)
+	}
+	for _, d := range settled {
+		for _, text := range podmodels.OnEarlierRevisions(d) {
+			fmt.Fprintln(out, table.OneLine(text))
+		}
 	}
 	return nil
 }

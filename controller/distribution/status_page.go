@@ -2,6 +2,7 @@ package distribution
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/kube/podmodels"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 )
 
@@ -33,7 +35,7 @@ func statusTable(all []*v1alpha1.ModelDistribution, namespaces bool, now time.Ti
 // statusPage returns everything that the status of d says.
 func statusPage(d *v1alpha1.ModelDistribution, now time.Time) string {
 	return joinParts(statusHead(d, now), packingLine(d), registryTable(d), clusterTable(d), failureTable(d), conditionTable(d),
-		list("Warnings:", d.Status.Warnings))
+		list("Warnings:", slices.Concat(d.Status.Warnings, podmodels.OnEarlierRevisions(d))))
 }
 
 func statusHead(d *v1alpha1.ModelDistribution, now time.Time) string {

@@ -79,7 +79,7 @@ func needsSignature(d *v1alpha1.ModelDistribution, f finding) bool {
 // the second case, isSettled also returns an error.
 func isSettled(d *v1alpha1.ModelDistribution) (bool, error) {
 	switch f := explain(d); {
-	case f.State == stateReady, f.State == stateHeld && findReady(d) != nil:
+	case f.State == stateReady, f.State == stateIdle, f.State == stateHeld && findReady(d) != nil:
 		return true, nil
 	case f.State == statePaused, f.State == stateDeleting, f.State == stateHeld && d.Status.Phase == v1alpha1.PhaseFailed:
 		return true, errors.New(f.String())

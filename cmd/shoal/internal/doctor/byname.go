@@ -88,6 +88,12 @@ func judgeByName(r *Report, _ *Config, f *facts) {
 	r.addEach(checkModels, Error, stuck, podmodels.MissedAdvice)
 	r.addEach(checkModels, Warning, others, podmodels.MissedAdvice)
 	r.addEach(checkModels, Error, overLimit, "")
+	for _, d := range f.distributions.value {
+		for _, text := range podmodels.OnEarlierRevisions(d) {
+			r.add(checkModels, Warning, fmt.Sprintf("%s/%s has moved to %s. %s", d.Namespace, d.Name, d.Status.Revision, text),
+				"restart these Pods, or go back with shoal refresh --undo")
+		}
+	}
 }
 
 // lacksRoom reports whether one of a Pod's models still waits for a limit. An Event stays after the limit was raised.

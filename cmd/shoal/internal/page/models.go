@@ -152,7 +152,7 @@ func (m *model) describeDistribution(fleet nodeview.Fleet) {
 	}
 	waits := slices.ContainsFunc(m.Steps, func(s distribution.Step) bool { return s.State == distribution.StepWaiting })
 	switch {
-	case d.Phase == v1alpha1.PhasePaused || d.Phase == v1alpha1.PhaseDeleting:
+	case d.Phase == v1alpha1.PhasePaused || d.Phase == v1alpha1.PhaseDeleting || d.Phase == v1alpha1.PhaseIdle:
 		m.Tone = tonePlain
 	case d.NeedsHelp() || m.Counts[wire.PlaceFailed] > 0:
 		m.Tone = toneBad

@@ -1,0 +1,29 @@
+package main
+
+import "github.com/spf13/cobra"
+
+const pinHelp = `Print a ModelDistribution with the commit that was packed in place of its branch, or with the digest of its source
+image. Keep that file in Git: it gives the same files even if the cluster and all registries are lost.
+
+The command changes nothing, and the cluster accepts the file as an update. A bucket or a volume has no commits, so it
+cannot be pinned.`
+
+func pinCommand() *cobra.Command {
+	var kube kubeFlags
+	cmd := &cobra.Command{
+		Use:     "pin NAME",
+		Short:   "Print a ModelDistribution that names the packed commit",
+		Long:    pinHelp,
+		Example: "  shoal pin qwen3-8b-v1 > qwen3-8b-v1.yaml",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			client, err := kube.distributions(cmd.ErrOrStderr())
+			if err != nil {
+				return err
+			}
+			return client.Pin(cmd.Context(), args[0], cmd.OutOrStdout())
+		},
+	}
+	kube.register(cmd)
+	return cmd
+}
