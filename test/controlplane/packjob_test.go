@@ -324,9 +324,10 @@ func TestPackJobFaults(t *testing.T) {
 	})
 
 	t.Run("FirstRegistryDown", func(t *testing.T) { // the registry near the source is down: the model is packed into the other one
-		s.fail(hangzhou, down)
 		s.server.create(t, theSample(t, "two", func(md *v1alpha1.ModelDistribution) { md.Spec.ModelName = "two" }))
-		k.run(k.job()).awaitEnd()
+		first := k.job() // the hub would start none for a registry that is down already
+		s.fail(hangzhou, down)
+		k.run(first).awaitEnd()
 		k.run(k.job())
 		s.server.until(t, "two", "packed into the other registry", isTrue(v1alpha1.ConditionPackaged))
 		s.fail(hangzhou, nil)

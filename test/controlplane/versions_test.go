@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/builtin"
 )
 
 func says(kind, text string) func(*v1alpha1.ModelDistribution) bool {
@@ -30,6 +31,22 @@ func TestVersionKeepsItsBytes(t *testing.T) {
 	}
 	recreate(folder)
 	first := s.server.until(t, "a", "Synced", isTrue(v1alpha1.ConditionSynced))
+
+	// The same object is applied again after its source has changed.
+	s.put(folder, map[string][]byte{"README.md": []byte("a typo less")})
+	s.server.kubectl(t, "delete", "mdist", "--all")
+	if out, _, _ := newPlanner(s).run(t, theSample(t, "a")); !strings.Contains(out, "keeps its image") {
+		t.Errorf("shoal plan prints:\n%s", out)
+	}
+	recreate(folder)
+	again := s.server.until(t, "a", "Synced", isTrue(v1alpha1.ConditionSynced)).Status
+	if again.Digest != first.Status.Digest || !strings.Contains(strings.Join(again.Warnings, " "), "the source differs now") {
+		t.Errorf("the image was %s: %+v", first.Status.Digest, again)
+	}
+	if out := s.pin("a"); !strings.Contains(out, "cannot be pinned") {
+		t.Errorf("shoal pin prints for a bucket: %s", out)
+	}
+
 	recreate("copy")
 	if same := s.server.until(t, "a", "Synced", isTrue(v1alpha1.ConditionSynced)); same.Status.Digest != first.Status.Digest {
 		t.Errorf("the same files are %s, and were %s", same.Status.Digest, first.Status.Digest)
@@ -70,6 +87,9 @@ func TestLostImageOfOldRules(t *testing.T) {
 	s.server.until(t, "old", "Synced", isTrue(v1alpha1.ConditionSynced))
 	s.holds(beijing, "test/qwen3-8b", "v1", files)
 
+	// Without its record, a new object would not recognize the image.
+	succeed(t, s.open(beijing, "test/qwen3-8b").Untag(within(t), builtin.RecordTag("default/v1/record")))
+	succeed(t, s.open(hangzhou, "qwen/qwen3-8b").Untag(within(t), builtin.RecordTag("default/v1/record")))
 	got := newPlanner(s).plan(t, 1, theSample(t, "planned"))
 	for _, want := range []string{"model-00002-of-000002.bin", "spec.replaceTag"} {
 		if !strings.Contains(strings.Join(got.Problems, "\n"), want) {

@@ -71,12 +71,13 @@ func TestModelByNameInFleet(t *testing.T) {
 	public.reads(t, f.member.client, onNodeOf(f.member, 0, annotated("default", "stays", "hf://"+fleetPublic)))
 	f.member.run("bin/shoal", "refresh", "hf://"+fleetPublic)
 	f.sentWeights(2)
-	f.awaitTags(4, 2)
-	f.collect(1)
+	f.awaitTags(8, 2) // the servers still have the first commit
+	f.collect(2)
+	f.member.run("kubectl", "rollout", "restart", "deployment/server")
 
 	t.Log("the cluster that has read the source removes the model")
 	f.hub.run("kubectl", "delete", "deployment", "server")
-	f.awaitTags(2, 1)
+	f.awaitTags(4, 1)
 	f.collect(1)
 	f.member.run("kubectl", "--namespace", shoalNS, "delete", "pod", "shoal-mirror-0")
 	next.reads(t, f.member.client, onNodeOf(f.member, 1, annotated("default", "new-node", "hf://"+fleetPublic)))
@@ -88,8 +89,14 @@ func TestModelByNameInFleet(t *testing.T) {
 	t.Log("no cluster uses the models")
 	f.member.run("kubectl", "delete", "deployment", "server")
 	f.hub.run("kubectl", "delete", "deployment", "gated")
-	f.awaitTags(0, 0)
+	f.awaitTags(4, 0) // only records
 	f.collect(0)
+	f.commit("later")
+	next.reads(t, f.member.client, annotated("default", "woken", "hf://"+fleetPublic))
+	for _, i := range []*installation{f.hub, f.member} {
+		i.run("kubectl", "delete", "mdist", name, claimOfHubModel(fleetGated))
+	}
+	f.awaitTags(0, 0)
 
 	t.Log("the model from before the registry is still in the built-in one")
 	newModel("earlier", 1<<10).reads(t, f.hub.client, annotated("default", "earlier", "hf://"+fleetEarlier))
@@ -148,7 +155,7 @@ func newNamedFleet(t *testing.T, uploads <-chan struct{}) namedFleet {
 	reach := map[string]string{f.host: "http://" + f.host, f.alias: "http://" + f.host}
 	byName := map[string]any{
 		"namespaces": []string{"default", "other"}, "models": []string{"hf://Acme/*", "oci://*"},
-		"huggingFaceEndpoint": f.source.HuggingFace, "idleTime": "5s",
+		"huggingFaceEndpoint": f.source.HuggingFace, "idleTime": "5s", "undoTime": "0s",
 	}
 	// The hub's mirror has a login of its own for the registry, under both names.
 	f.hub.install(map[string]any{
@@ -282,7 +289,8 @@ func (f namedFleet) sentWeights(commits int64) {
 	}
 }
 
-// awaitTags waits until the registry has so many tags of images and of notes. An image has two.
+// awaitTags waits until the registry has so many tags of images and of notes. An image has two, and its
+// record and each earlier image one.
 func (f namedFleet) awaitTags(images, notes int) {
 	f.t.Helper()
 	f.hub.await(func() error {

@@ -47,7 +47,8 @@ func TestModelByNameLimits(t *testing.T) {
 	early := waits("default", "early", "hf://Acme/Early", "no effect", "byName.namespaces")
 	u.upgrade(map[string]any{"byName": map[string]any{
 		"namespaces": []string{"default", "other"}, "models": []string{"hf://Acme/*", "modelscope://Acme/*", "oss://" + sampleBucket + "/*"},
-		"maxSize": "8Mi", "maxModels": 3, "idleTime": "5s", "huggingFaceEndpoint": u.hub.HuggingFace, "modelScopeEndpoint": u.hub.ModelScope,
+		"maxSize": "8Mi", "maxModels": 3, "idleTime": "5s", "maxIdleModels": 0,
+		"huggingFaceEndpoint": u.hub.HuggingFace, "modelScopeEndpoint": u.hub.ModelScope,
 	}})
 	u.awaitAdmission()
 	hears(t, u.client, early, "is not mounted", "Create the Pod again")

@@ -2,8 +2,10 @@ package e2e
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -49,9 +51,7 @@ func TestMovedBranch(t *testing.T) {
 	u, publisher := newFirstUser(t, 1), signaturetest.NewKey(t)
 	u.prepare()
 	importReader(t, u.cluster.Nodes...)
-	importPrograms(t, shellImage, cluster.Files{
-		"/bin/sh": "/usr/bin/dash", "/bin/sleep": "/bin/sleep", "/bin/cat": "/bin/cat", "/bin/sha256sum": "/usr/bin/sha256sum",
-	}, nil, u.cluster.Nodes...)
+	u.importShell()
 	u.run("kubectl", "create", "namespace", "signed")
 	u.install(map[string]any{
 		"byName": map[string]any{
@@ -83,6 +83,12 @@ func TestMovedBranch(t *testing.T) {
 			return // each step needs an empty registry
 		}
 	}
+}
+
+func (u firstUser) importShell() {
+	importPrograms(u.t, shellImage, cluster.Files{
+		"/bin/sh": "/usr/bin/dash", "/bin/sleep": "/bin/sleep", "/bin/cat": "/bin/cat", "/bin/sha256sum": "/usr/bin/sha256sum",
+	}, nil, u.cluster.Nodes...)
 }
 
 func (b movedBranch) kubectl(args ...string) string {
@@ -147,7 +153,15 @@ func (b movedBranch) awaitRevision(name string, want hubCommit) {
 // awaitCommits waits until the registry has the weights of so many commits. One more file would exceed the bound.
 func (b movedBranch) awaitCommits(count int64) {
 	b.t.Helper()
-	b.awaitStored(count*commitSize, count*commitSize+commitSize/2)
+	node := b.registryNode()
+	b.await(func() error { // du would also count hundreds of folders
+		out, err := node.Run(within(b.t), "sh", "-c", "find "+registryDir+" -type f -exec cat {} + | wc -c")
+		size, parseErr := strconv.ParseInt(strings.TrimSpace(out), 10, 64)
+		if extra := size - count*commitSize; extra < 0 || extra > commitSize/4 {
+			return fmt.Errorf("the registry should have %d commits, and has %s bytes", count, out)
+		}
+		return errors.Join(err, parseErr)
+	})
 }
 
 func (b movedBranch) scaleController(replicas string) {
@@ -198,7 +212,8 @@ func (b movedBranch) testDeleted() {
 	b.starts("after-orphan", fourth)
 }
 
-// testOrdinary: a person deletes an object that a Pod uses, and applies it again.
+// testOrdinary: a person deletes an object that a Pod uses, and applies it again. The version keeps
+// its files, unless it is replaced or had deletionPolicy Delete.
 func (b movedBranch) testOrdinary() {
 	const name = "c-v1"
 	first := b.commit("first", commitSize)
@@ -209,7 +224,10 @@ func (b movedBranch) testOrdinary() {
 
 	second := b.commit("second", commitSize)
 	b.kubectl("delete", "mdist", name)
-	b.run("bin/shoal", "distribute", movedSource)
+	b.expect(b.run("bin/shoal", "distribute", movedSource), "the source differs now")
+	first.reads(b.t, b.client, reader("same", "", claim(name)))
+	b.kubectl("delete", "mdist", name)
+	b.run("bin/shoal", "distribute", movedSource, "--replace", "--deletion-policy=Delete")
 	second.reads(b.t, b.client, reader("new", "", claim(name)))
 	b.expect(b.kubectl("exec", "server", "--", "/testapp", "digests", "/model"),
 		fmt.Sprintf("%x", sha256.Sum256(first.files["weights-0.bin"])))
@@ -280,9 +298,10 @@ func (b movedBranch) testRefresh() {
 	b.starts("newer", third)
 	b.has("old", first)
 	b.has("new", second)
-	b.awaitCommits(1)
+	b.awaitCommits(3)
 
 	b.kubectl("delete", "pods", "old", "after-failure", "meanwhile")
+	b.awaitCommits(2)
 	b.await(func() error {
 		const script = "find /var/lib/shoal/models -name weights-0.bin -exec sha256sum {} +"
 		sums, err := b.cluster.Nodes[0].Run(within(b.t), "sh", "-c", script)
@@ -354,7 +373,7 @@ func (b movedBranch) testSignatures() {
 	b.run("bin/shoal", "refresh", "--namespace", b.namespace, movedSource)
 	b.starts("new", third)
 	b.has("old", first)
-	b.awaitCommits(1)
+	b.awaitCommits(2) // no Pod has had the unsigned one
 }
 
 // testRestarts: a Pod keeps its commit when its container or the peer restarts. A reboot starts it like a new one.

@@ -10,8 +10,6 @@ import (
 	"github.com/shoal-project/shoal/internal/kube/velero"
 )
 
-func TestRestoreNamespace(t *testing.T) { restoreNamespace(t) }
-
 // restoreNamespace: Velero saves a namespace with a ModelDistribution, an annotated Pod and a Pod with
 // a claim. After the namespace was deleted and restored, both Pods read the same files.
 func restoreNamespace(t *testing.T) {
@@ -31,7 +29,7 @@ func restoreNamespace(t *testing.T) {
 
 	claimed, named := newModel("claimed", 1<<20), newModel("named", 1<<20)
 	u.hub.Commit("Acme/Claimed", claimed.files)
-	first := u.hub.Commit("Acme/Named", named.files)
+	u.hub.Commit("Acme/Named", named.files)
 	u.run("bin/shoal", "distribute", "--namespace", team, "hf://Acme/Claimed")
 	withClaim, withName := reader("claimed", "", claim("claimed-v1")), annotated(team, "named", "hf://Acme/Named")
 	withClaim.Namespace, withClaim.Labels["shoal.dev/schedule"] = team, "required"
@@ -56,13 +54,12 @@ func restoreNamespace(t *testing.T) {
 	loseAndRestore("volumes-too")
 	u.servesFiles(withName, namedFiles, named)
 
-	// The image went with the namespace, and its branch has moved. The Pod gets the commit of the status.
-	moved := newModel("moved", 1<<20)
-	commits := map[string]*sample{first: named, u.hub.Commit("Acme/Named", moved.files): moved}
+	// The images go with the namespace, and both branches move.
+	for _, name := range []string{"Acme/Claimed", "Acme/Named"} {
+		u.hub.Commit(name, newModel("moved", 1<<20).files)
+	}
 	loseAndRestore("claims")
-	commit := u.field(team+"/"+claimOfHubModel("Acme/Named"), "revision")
-	t.Logf("the first commit is %s, and the restored model has %s", first, commit)
-	u.servesFiles(withName, namedFiles, commits[commit])
+	u.servesFiles(withName, namedFiles, named)
 
 	// Pods that are older than their claim, or than this release, lack the annotation.
 	u.run("kubectl", "annotate", "pods", "--all", "--namespace", team, velero.VolumesAnnotation+"-")
