@@ -19,10 +19,10 @@ type packResult struct {
 	// warnings come before those of the packing.
 	warnings []string
 
-	// One of these is set instead if the operation has only found out which image the object is to
-	// get: from the record of an earlier object, or by the refresh of an idle model.
+	// found is the record of an earlier object. If it is set, nothing was packed.
 	found *record.Record
-	next  *v1alpha1.PackedImage
+	// next is the revision to which an idle model has moved. If it is set, nothing was packed.
+	next *v1alpha1.PackedImage
 }
 
 // packRun is one run of that operation.
