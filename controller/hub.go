@@ -94,6 +94,7 @@ func addInventory(ctx context.Context, mgr ctrl.Manager, cfg Config) (*clusters.
 		REST: mgr.GetConfig(), ID: cfg.Hub.ID, Namespace: cfg.Namespace, Karmada: cfg.Hub.Karmada, Log: cfg.Log,
 		OnlyOwn: cfg.Hub.Models.OnlyByName,
 		Release: cfg.ByName.Release, ReleaseNamespace: cfg.ByName.ReleaseNamespace,
+		Subchart: cfg.ByName.Subchart,
 	}
 	if fleet.ID == "" {
 		var err error

@@ -49,6 +49,7 @@ func (f *byNameFlags) register(fl *pflag.FlagSet) {
 	fl.Var(&f.keepFree, "by-name-registry-keep-free", "how much the built-in registry leaves free. It is used to compute the size of its volume")
 	fl.StringVar(&p.Release, "by-name-release", "shoal", "name of Helm's release, for the commands in messages")
 	fl.StringVar(&p.ReleaseNamespace, "by-name-release-namespace", "", "namespace of that release (default: --namespace)")
+	fl.StringVar(&p.Subchart, "subchart", "", "key of Shoal's values in a parent chart, for the commands in messages")
 }
 
 // policy checks the flags.

@@ -68,6 +68,8 @@ type Config struct {
 	Namespace string
 	// Release and ReleaseNamespace name Helm's release in advice. Default: shoal, in Namespace.
 	Release, ReleaseNamespace string
+	// Subchart is the key under which a parent chart has Shoal's values, or "".
+	Subchart string
 	// Hub has the name, region and labels of the hub's own cluster. If Hub is nil, that cluster gets no models.
 	Hub *Cluster
 	// OnlyOwn means that the fleet consists of Hub. No Secrets are read.

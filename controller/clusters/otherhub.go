@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"strconv"
+
+	"github.com/shoal-project/shoal/internal/kube/helmrelease"
 )
 
 // An object with the ID of another hub may come from the backup of a lost cluster, or from a hub
@@ -12,7 +14,7 @@ import (
 // takeover is what a hub needs to word the command that gives it the objects of a lost hub. The
 // zero value has the names of the manual, for a relay, which does not know the hub's installation.
 type takeover struct {
-	release, namespace string // of Helm
+	release helmrelease.Release
 	// relabelTo is the ID of a hub that serves only its own cluster. The value hub.id has no effect there.
 	relabelTo string
 }
@@ -21,7 +23,9 @@ func newTakeover(cfg Config) takeover {
 	if cfg.OnlyOwn {
 		return takeover{relabelTo: cfg.ID}
 	}
-	return takeover{release: cfg.Release, namespace: cmp.Or(cfg.ReleaseNamespace, cfg.Namespace)}
+	return takeover{release: helmrelease.Release{
+		Name: cfg.Release, Namespace: cmp.Or(cfg.ReleaseNamespace, cfg.Namespace), Subchart: cfg.Subchart,
+	}}
 }
 
 // advice says what to do about an object of the hub owner. conditions.Truncate keeps its last sentence.
@@ -38,6 +42,5 @@ func (t takeover) command(owner string) string {
 	if _, err := strconv.Atoi(owner); err == nil { // Helm would make it a number
 		set = "--set-string"
 	}
-	return fmt.Sprintf("helm upgrade %s charts/shoal --namespace %s --reuse-values %s hub.id=%s",
-		cmp.Or(t.release, "shoal"), cmp.Or(t.namespace, "shoal-system"), set, owner)
+	return t.release.Upgrade(set, "hub.id="+owner)
 }

@@ -21,6 +21,10 @@ func TestTakeoverCommand(t *testing.T) {
 			Config{Namespace: "ml", Release: "models"}, lost,
 			"helm upgrade models charts/shoal --namespace ml --reuse-values --set hub.id=" + lost,
 		},
+		"a subchart": {
+			Config{Release: "platform", Subchart: "models"}, lost,
+			"helm upgrade RELEASE PARENT-CHART --reuse-values --set models.hub.id=" + lost,
+		},
 		"a number": {
 			Config{}, "7",
 			"helm upgrade shoal charts/shoal --namespace shoal-system --reuse-values --set-string hub.id=7",

@@ -31,7 +31,7 @@ var signCommand = regexp.MustCompile(`shoal sign [a-z0-9.-]+ -n [a-z0-9-]+( -- -
 func SignCommand(message string) string { return signCommand.FindString(message) }
 
 // takeoverAdvice matches the sentence of package clusters about the objects of a lost hub.
-const takeoverAdvice = `If that hub is gone, run [\w ./=-]+ (hub\.id|shoal\.dev/hub)=[\w.-]*\w`
+const takeoverAdvice = `If that hub is gone, run [\w ./=-]+[ .](hub\.id|shoal\.dev/hub)=[\w.-]*\w`
 
 // keptCommand matches what Truncate does not cut.
 var keptCommand = regexp.MustCompile(signCommand.String() + "|" + takeoverAdvice)

@@ -296,6 +296,9 @@ func TestSubchart(t *testing.T) {
 		if objects["DaemonSet/shoal-peer"].Metadata.Namespace != "own" {
 			t.Errorf("%s: the peers are not in the namespace own", version)
 		}
+		if !strings.Contains(out, "- --subchart=models\n") {
+			t.Errorf("%s: the controller would advise to replace the parent with Shoal's chart", version)
+		}
 		for line := range strings.Lines(out) {
 			if strings.Contains(line, shoalNS) {
 				t.Errorf("%s: the namespace of the release remains in %q", version, line)

@@ -87,8 +87,13 @@ spec:
         {{- if include "shoal.byName" . }}
         {{- include "shoal.byNameArgs" . | trim | nindent 8 }}
         {{- end }}
+        {{- /* In a subchart, the path is PARENT/charts/ALIAS/templates, with further steps if the parent is a subchart. */}}
+        {{- with .Template.BasePath | dir | splitList "/charts/" | rest | join "." }}
+        - --subchart={{ . }}
+        {{- else }}
         - --by-name-release={{ .Release.Name }}
         - --by-name-release-namespace={{ .Release.Namespace }}
+        {{- end }}
         {{- if include "shoal.evicts" . }}
         - --by-name-enforce
         {{- end }}

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/docker/go-units"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/kube/helmrelease"
 )
 
 // maxBytes is more than any disk has. It keeps sums from overflowing.
@@ -92,8 +92,10 @@ func (p *planner) helmCommand(wanted versions, bytes int64) string {
 	if len(values) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("helm upgrade %s charts/shoal --namespace %s --reuse-values --set %s",
-		cmp.Or(p.Release, "shoal"), cmp.Or(p.ReleaseNamespace, p.Namespace), strings.Join(values, ","))
+	release := helmrelease.Release{
+		Name: p.Release, Namespace: cmp.Or(p.ReleaseNamespace, p.Namespace), Subchart: p.Subchart,
+	}
+	return release.Upgrade("--set", values...)
 }
 
 // diskAdvice says which disks a model needs that no value of the chart enlarges.

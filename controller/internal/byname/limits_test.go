@@ -26,6 +26,11 @@ func TestOneMessageNamesAllValues(t *testing.T) {
 	n.settle(0, 1, "`helm upgrade shoal charts/shoal --namespace shoal-system --reuse-values "+
 		"--set byName.maxSize=132Gi,registry.storage.size=350Gi`", "shoal doctor --model-size 132GiB", "include and exclude")
 
+	n.cfg.Subchart = "ml"
+	n.settle(0, 1, "`helm upgrade RELEASE PARENT-CHART --reuse-values "+
+		"--set ml.byName.maxSize=132Gi,ml.registry.storage.size=350Gi`")
+	n.cfg.Subchart = ""
+
 	n.models[0].Status.Warnings = []string{"original/ is a second copy. To save space, add: weights=one"}
 	n.cfg.Release, n.cfg.ReleaseNamespace, n.registry.volume = "models", "platform", 0
 	n.settle(0, 1, "`helm upgrade models charts/shoal --namespace platform --reuse-values --set byName.maxSize=132Gi`",

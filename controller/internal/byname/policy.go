@@ -48,6 +48,8 @@ type Policy struct {
 	RegistryKeepsBytes, RegistryKeepsPercent int64
 	// Release and ReleaseNamespace name Helm's release in advice. The defaults are shoal and Shoal's namespace.
 	Release, ReleaseNamespace string
+	// Subchart is the key under which a parent chart has Shoal's values, or "".
+	Subchart string
 }
 
 // Config configures the admission and the loop.
