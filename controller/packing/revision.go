@@ -98,10 +98,21 @@ func (p *Packer) Revision(ctx context.Context, t Task) (string, error) {
 
 // CheckRevision returns nil if the source of t can give an image again. The error wraps
 // ErrSourceDiffers if the source says that it cannot, and is a *SizeError if t has no room for it.
-//
-// A model hub also lists files that were deleted or have become gated. So it has to send their
-// first bytes.
 func (p *Packer) CheckRevision(ctx context.Context, t Task, image v1alpha1.PackedImage) error {
+	if err := p.probeRevision(ctx, t, image); !errors.Is(err, ErrSourceDiffers) {
+		return err
+	}
+	// Sources also answer "not found" to a login that may not read a model. So that answer counts only
+	// if it comes again after the present files were listed.
+	if _, err := p.Revision(ctx, t); err != nil {
+		return err
+	}
+	return p.probeRevision(ctx, t, image)
+}
+
+// probeRevision asks once. A model hub also lists files that were deleted or have become gated, so
+// it has to send their first bytes.
+func (p *Packer) probeRevision(ctx context.Context, t Task, image v1alpha1.PackedImage) error {
 	if t.isBranch(image.Revision) {
 		return errors.New("the source has not told its commit")
 	}
