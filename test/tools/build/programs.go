@@ -29,13 +29,15 @@ type program struct {
 
 const kubernetes = "k8s.io/kubernetes"
 
+var gitVersion = []string{"k8s.io/component-base/version.gitVersion", "k8s.io/client-go/pkg/version.gitVersion"}
+
 var programs = []program{
 	{
-		name: "kubernetes", what: "API server, controller manager, scheduler, kubelet, kube-proxy and kubectl in one",
-		pkg: "./kubernetes", module: kubernetes,
-		version: []string{"k8s.io/component-base/version.gitVersion", "k8s.io/client-go/pkg/version.gitVersion"},
-		links:   []string{"kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy", "kubectl"},
+		name: "kubernetes", what: "API server, controller manager, scheduler, kubelet and kube-proxy in one",
+		pkg: "./kubernetes", module: kubernetes, version: gitVersion,
+		links: []string{"kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy"},
 	},
+	{name: "kubectl", what: "its command", pkg: "./kubectl", module: kubernetes, version: gitVersion},
 	{name: "coredns", what: "the cluster's DNS", pkg: "./coredns"},
 	{name: "etcd", what: "the API server's store", pkg: "go.etcd.io/etcd/server/v3"},
 	{
@@ -48,7 +50,7 @@ var programs = []program{
 	{name: "cni/bridge", what: "CNI: a pod's interface", pkg: "github.com/containernetworking/plugins/plugins/main/bridge"},
 	{name: "cni/loopback", what: "CNI: a pod's loopback", pkg: "github.com/containernetworking/plugins/plugins/main/loopback"},
 	{name: "cni/host-local", what: "CNI: a pod's address", pkg: "github.com/containernetworking/plugins/plugins/ipam/host-local"},
-	{name: "registry", what: "the distribution registry", pkg: "github.com/distribution/distribution/v3/cmd/registry"},
+	{name: "registry", what: "the distribution registry", pkg: "./registry"},
 	{name: "crane", what: "copies images", pkg: "github.com/google/go-containerregistry/cmd/crane"},
 	{name: "oras", what: "copies images and artifacts", pkg: "oras.land/oras/cmd/oras"},
 	{name: "helm", what: "installs charts", pkg: "helm.sh/helm/v4/cmd/helm"},
@@ -77,8 +79,10 @@ func (p program) build(ctx context.Context, out, label string) (bool, error) {
 			return false, nil
 		}
 	}
-	if err := os.Remove(keyFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return false, err
+	for _, old := range []string{keyFile, file} { // another checkout may have made file a link
+		if err := os.Remove(old); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return false, err
+		}
 	}
 	args = slices.Insert(args, len(args)-1, "-o", file)
 	if err := goBuild(ctx, label, args); err != nil {
