@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/internal/nodespeed"
+	"github.com/shoal-project/shoal/internal/patience"
 	"github.com/shoal-project/shoal/internal/signature"
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/engineimages"
@@ -117,6 +118,8 @@ type Config struct {
 	Registerer prometheus.Registerer
 	// Logger may be nil.
 	Logger *slog.Logger
+	// Slack is for tests.
+	Slack patience.Slack
 }
 
 func (c Config) withDefaults() Config {
@@ -241,7 +244,7 @@ func (p *Peer) connectParts() (err error) {
 	p.transfers = transfer.New(transfer.Config{
 		Name: cfg.Name, Zone: cfg.Zone, Rack: cfg.Rack, Store: cfg.Store, Swarm: cfg.Swarm, Registries: registries,
 		Tracker: cfg.Tracker, Finder: cfg.Finder, Adopt: cfg.Adopt, Wait: cfg.Wait, Logger: cfg.Logger,
-		DefaultZone: cfg.DefaultZone,
+		DefaultZone: cfg.DefaultZone, Slack: cfg.Slack,
 	})
 	if p.images, err = pullthrough.New(pullthrough.Config{
 		Store: cfg.Store, Registries: registries, Transfers: p.transfers, KeepFor: cfg.KeepPulled, ContentStore: cfg.ContentStore,

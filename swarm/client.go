@@ -14,6 +14,7 @@ import (
 	"github.com/anacrolix/torrent/metainfo"
 	"golang.org/x/time/rate"
 
+	"github.com/shoal-project/shoal/internal/patience"
 	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/internal/readahead"
 	"github.com/shoal-project/shoal/internal/tlsbatch"
@@ -36,6 +37,8 @@ type Config struct {
 	Hurry func()
 	// Logger receives warnings. nil means slog.Default.
 	Logger *slog.Logger
+	// Slack is for tests.
+	Slack patience.Slack
 }
 
 // Client manages the connections of one node for all blobs.
@@ -48,6 +51,7 @@ type Client struct {
 	batches  tlsbatch.Duplex
 	wait     func(ctx context.Context, n int) error
 	download *rate.Limiter // can be nil
+	slack    time.Duration // patience.Slack.Nodes
 
 	budget     ranges.Budget
 	tuner      *readahead.Tuner // see streams.go
@@ -81,7 +85,7 @@ func New(cfg Config) (*Client, error) {
 		cfg.Hurry = func() {}
 	}
 	c := &Client{
-		log: cfg.Logger, listener: cfg.Listener, wait: cfg.Wait, download: cfg.Download,
+		log: cfg.Logger, listener: cfg.Listener, wait: cfg.Wait, download: cfg.Download, slack: cfg.Slack.Nodes,
 		sessions: map[metainfo.Hash]*Session{}, batches: tlsbatch.NewDuplex(),
 		preloadTrial: ranges.Trial{Preload: true}, tuner: ranges.NewTuner(),
 	}
@@ -95,7 +99,7 @@ func New(cfg Config) (*Client, error) {
 		// The handshake happens at the first read: in sharedListener.dispatch.
 		listener = c.batches.Listener(listener, cfg.ServerTLS)
 	}
-	shared := newSharedListener(listener, firstByteTime)
+	shared := newSharedListener(listener, firstByteTime+c.slack)
 	bt.AddListener(limitedListener{protocolListener{shared, shared.bitTorrent}, c})
 	bt.AddDialer(limitedDialer{c.newDialer(cfg), c})
 	c.ranges = newRangeTransfer(c, protocolListener{shared, shared.http}, cfg)

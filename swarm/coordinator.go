@@ -206,7 +206,9 @@ func (c *coordinator) newReport(now time.Time) Report {
 	r.Run, r.ImportRun = c.windowOf(&c.mirror, now).Run, c.windowOf(&c.imports, now).Run
 	stuck := c.s.stuckPieces(now)
 	c.repeatRequests(stuck, now)
-	r.Stuck = c.offers.askOtherPeers(stuck, now)
+	if c.s.mayBlame(now) {
+		r.Stuck = c.offers.askOtherPeers(stuck, now)
+	}
 	c.s.describeHolders(&r, c.near, now)
 	return r
 }
@@ -220,7 +222,10 @@ func (s *Session) stuckPieces(now time.Time) []int {
 func (s *Session) describeHolders(r *Report, near []wire.Peer, now time.Time) {
 	silent := s.activity.silentPeers(near, s.client.bannedHosts(), now)
 	r.Have = s.storage.Bitmap()
-	r.Doubts = append(s.zoneFailures.avoided(now), silent...)
+	r.Doubts = s.zoneFailures.avoided(now)
+	if s.mayBlame(now) {
+		r.Doubts = append(r.Doubts, silent...)
+	}
 	r.OnlyOwnZone = s.zoneFailures.reachesOnlyOwnZone(now)
 }
 

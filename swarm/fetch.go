@@ -60,7 +60,7 @@ func (s *Session) readRun(ctx context.Context, from ranges.Holder, run ranges.Ru
 // fetchLeased fetches a part of a lease. If a node in another zone does not send it, the registries are asked.
 func (s *Session) fetchLeased(ctx context.Context, l wire.Lease, run ranges.Run) (err error) {
 	if l.IsImport() {
-		run, err = s.readFromNode(ctx, s.nodeInOtherZone(l.Addr), run, ranges.Zones, func(n int64, _ time.Time) { s.imported.Add(n) })
+		run, err = s.importRun(ctx, l.Addr, run)
 		switch {
 		case err == nil:
 			s.zoneFailures.addSuccess()
@@ -73,6 +73,17 @@ func (s *Session) fetchLeased(ctx context.Context, l wire.Lease, run ranges.Run)
 		s.log.Info("node in another zone does not send a leased piece", "piece", run.First, "peer", l.From, "error", err)
 	}
 	return s.fetchFromRegistries(ctx, run)
+}
+
+// importRun fetches a run from a node in another zone. That node gets a second try if this process has
+// stood still, because every timeout may have passed meanwhile.
+func (s *Session) importRun(ctx context.Context, addr string, run ranges.Run) (rest ranges.Run, err error) {
+	from, count := s.nodeInOtherZone(addr), func(n int64, _ time.Time) { s.imported.Add(n) }
+	rest, err = s.readFromNode(ctx, from, run, ranges.Zones, count)
+	if err != nil && !errors.Is(err, errWrongPiece) && s.pauses.ExcuseOthers(time.Now()) {
+		return s.readFromNode(ctx, from, rest, ranges.Zones, count)
+	}
+	return rest, err
 }
 
 func (s *Session) readFromRegistry(ctx context.Context, from Registry, run ranges.Run) (rest ranges.Run, err error) {

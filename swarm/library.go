@@ -41,7 +41,7 @@ func (c *Client) libraryConfig(cfg Config) *torrent.ClientConfig {
 	s.DropMutuallyCompletePeers = false
 	// With a shorter time, slow blocks are requested twice. With 5 s, a fifth of the blocks arrived twice when sixty
 	// nodes shared links of 20 Mbit/s. Pieces that are really stuck are reported to the tracker (offers.stuck).
-	s.StealRequestGrace = 30 * time.Second
+	s.StealRequestGrace = 30*time.Second + c.slack
 	// With any limit, the link is idle while hashing is behind. With 32 MiB, a transfer took 1.60 times the ideal duration.
 	s.MaxUnverifiedBytes = 0
 	s.MaxAllocPeerRequestDataPerConn = 4 * BlockSize

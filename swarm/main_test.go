@@ -20,6 +20,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/bitmap"
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/patience"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/lease"
@@ -132,9 +133,6 @@ type board struct {
 	down  atomic.Bool
 	// noLeases means that the board returns peers, but no leases.
 	noLeases bool
-	// stoppedAt stops the board's clock, unless it is zero. Then nothing is ever late, however busy
-	// the machine is.
-	stoppedAt time.Time
 }
 
 func newBoard(t Torrent) *board {
@@ -161,10 +159,6 @@ func (l *leaser) Announce(_ context.Context, r Report) (Reply, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
-	if !l.stoppedAt.IsZero() {
-		now = l.stoppedAt
-		r.Stuck, r.Doubts = nil, nil
-	}
 	l.table.Expire(now)
 	if r.Left {
 		l.table.Remove(l.name)
@@ -235,10 +229,10 @@ type swarmUnderTest struct {
 	blob     blob
 	board    *board
 	registry *registry
-	first    []Registry    // tried before registry
-	zone     string        // of the next nodes
-	stall    time.Duration // rangeTransfer.stallTime; 0 means the default
-	ca       string        // folder of a CA; "" means plain text
+	first    []Registry // tried before registry
+	zone     string     // of the next nodes
+	slack    patience.Slack
+	ca       string // folder of a CA; "" means plain text
 	nodes    []*node
 
 	// These are for the next nodes, and may be nil.
@@ -252,13 +246,20 @@ func newSwarm(t *testing.T, size int) *swarmUnderTest {
 	return &swarmUnderTest{t: t, blob: b, board: newBoard(b.torrent), registry: &registry{bytes: b.bytes}}
 }
 
+// bePatient lets neither the board nor the nodes take anybody for slow or dead, however busy the
+// machine is. Tests that count copies call it first.
+func (s *swarmUnderTest) bePatient() {
+	s.slack = patience.Endless()
+	s.board.table = lease.New(len(s.blob.torrent.Pieces), lease.Config{Slack: s.slack.Nodes}, time.Time{})
+}
+
 func (s *swarmUnderTest) client(name string) *Client {
 	s.t.Helper()
 	listener, err := net.Listen("tcp", fmt.Sprintf("127.0.0.%d:0", 10+len(s.nodes)))
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	cfg := Config{Listener: listener, Logger: slog.New(slog.DiscardHandler)}
+	cfg := Config{Listener: listener, Logger: slog.New(slog.DiscardHandler), Slack: s.slack}
 	if s.ca != "" {
 		cfg.ServerTLS, cfg.ClientTLS = s.certificates(name)
 	}
@@ -271,9 +272,6 @@ func (s *swarmUnderTest) client(name string) *Client {
 	}
 	if s.prepare != nil {
 		s.prepare(c)
-	}
-	if s.stall > 0 {
-		c.ranges.stallTime = s.stall
 	}
 	return c
 }

@@ -33,6 +33,8 @@ func (s *Session) fetchOffered(ctx context.Context) error {
 	}
 	s.client.countLayers(1)
 	defer s.client.countLayers(-1)
+	s.pauses.Watch()
+	defer s.pauses.Stop()
 	var fetching sync.WaitGroup
 	defer fetching.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -83,6 +85,7 @@ func (s *Session) currentWays(spare *spareMirror, now time.Time) ways {
 		crowded:     s.isCrowded(now),
 		streams:     s.streams(now),
 		insist:      now.Sub(s.lastProgress()) > SilentAfter,
+		patient:     !s.mayBlame(now),
 		sendsRanges: func(addr string) bool { return !s.neighbourFailures.isAvoided(addr, now) },
 	}
 	if spare != nil && s.client.prefersMirror(spare.trial, now) {

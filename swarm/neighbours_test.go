@@ -30,6 +30,7 @@ func makeFast(c *Client) { c.budget.Received(ranges.Zones, 1<<40, time.Now().Add
 func TestFastNodeFetchesRanges(t *testing.T) {
 	withAndWithoutTLS(t, func(t *testing.T, s *swarmUnderTest) {
 		s.registry.err.Store(new(errors.New("connection refused")))
+		s.bePatient()
 		s.prepare = makeFast
 		s.start(all)
 		n := s.start(none)
@@ -44,7 +45,7 @@ func TestFastNodeFetchesRanges(t *testing.T) {
 
 func TestFastSwarmReadsEachPieceOnce(t *testing.T) {
 	s := newSwarm(t, 4*testSize)
-	s.board.stoppedAt, s.stall = time.Now(), time.Hour
+	s.bePatient()
 	s.prepare = func(c *Client) { c.budget.Received(ranges.Mirror, 1<<30, time.Now().Add(time.Hour)) }
 	for _, s.zone = range []string{"a", "a", "a", "b", "b"} {
 		s.start(none)

@@ -50,6 +50,8 @@ type ways struct {
 	crowded bool
 	// insist means that neighbours may not decline, because nothing has arrived for a while.
 	insist bool
+	// patient means that no overdue request is repeated with another neighbour (Session.mayBlame).
+	patient bool
 	// mirror is the zero Window unless the node fetches from the mirror without a lease.
 	mirror    ranges.Window
 	importing bool // the leases are from other zones, so the mirror may repeat them
@@ -166,7 +168,7 @@ func (o *offers) claimFromNeighbours(p *plan, open *bitset.BitSet, holders []*of
 			if !w.prefersRanges() {
 				from.ClearAll()
 			}
-			if from.None() && h.open.Requests == 0 && mayRepeat {
+			if from.None() && h.open.Requests == 0 && mayRepeat && !w.patient {
 				if overdue == nil {
 					overdue = o.overdue(now.Add(-repeat), w.prefersRanges())
 				}

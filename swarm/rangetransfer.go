@@ -67,14 +67,14 @@ type rangeTransfer struct {
 func newRangeTransfer(c *Client, l net.Listener, cfg Config) *rangeTransfer {
 	dialer := c.newDialer(cfg)
 	z := &rangeTransfer{
-		findSession: c.findSession, upload: cfg.Upload, hurry: cfg.Hurry, stallTime: zoneStallTime,
+		findSession: c.findSession, upload: cfg.Upload, hurry: cfg.Hurry, stallTime: zoneStallTime + c.slack,
 		slots: make(chan struct{}, maxExports), ended: make(chan struct{}),
 		zones: pace.Link{Floor: zoneFloor}, neighbours: pace.Link{Floor: neighbourFloor},
 	}
 	z.http = &http.Client{
 		Transport: &http.Transport{
 			DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
-				ctx, cancel := context.WithTimeout(ctx, dialTime)
+				ctx, cancel := context.WithTimeout(ctx, dialTime+c.slack)
 				defer cancel()
 				return dialer.Dial(ctx, addr)
 			},
@@ -86,7 +86,7 @@ func newRangeTransfer(c *Client, l net.Listener, cfg Config) *rangeTransfer {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /v1/swarms/{hash}/pieces/{piece}", z.sendRun)
 	z.server = &http.Server{
-		Handler: mux, ReadHeaderTimeout: firstByteTime, IdleTimeout: 2 * idleTime, MaxHeaderBytes: 8 << 10,
+		Handler: mux, ReadHeaderTimeout: firstByteTime + c.slack, IdleTimeout: 2 * idleTime, MaxHeaderBytes: 8 << 10,
 		ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelDebug), ConnContext: withSocket,
 	}
 	go func() {
@@ -189,7 +189,7 @@ func (z *rangeTransfer) sendPart(w http.ResponseWriter, r *http.Request, s *Sess
 		return err
 	}
 	// Without a deadline, a client that reads nothing would occupy its slot forever.
-	if err := http.NewResponseController(w).SetWriteDeadline(time.Now().Add(3 * zoneStallTime)); err != nil {
+	if err := http.NewResponseController(w).SetWriteDeadline(time.Now().Add(3*zoneStallTime + s.client.slack)); err != nil {
 		return err
 	}
 	// The bytes count before the write, so that no receiver has more than its sender has counted.
@@ -223,7 +223,7 @@ func (s *Session) neighbour(addr string, crowded bool) otherNode {
 	n := s.nodeInOtherZone(addr)
 	n.link = &s.transfer.neighbours
 	if !crowded { // on crowded links, one lost packet can cause such a pause
-		n.stallTime = SilentAfter
+		n.stallTime = SilentAfter + s.client.slack
 	}
 	return n
 }

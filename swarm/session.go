@@ -15,6 +15,7 @@ import (
 	"github.com/anacrolix/torrent/metainfo"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shoal-project/shoal/internal/patience"
 	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/internal/readahead"
 	"github.com/shoal-project/shoal/model"
@@ -60,6 +61,8 @@ type Session struct {
 	verifier     *verifier
 	offers       *offers
 	activity     peerActivity
+	pauses       patience.Pauses // of this process, while it lacks pieces
+	slackEnds    time.Time
 	failover     ranges.Failover // among the registries
 	zoneFailures holderFailures
 	unannounced  pieceList
@@ -114,6 +117,7 @@ func (c *Client) Join(t Torrent, storage Storage, cfg JoinConfig) (*Session, err
 		torrent: t, pieceLength: model.PieceLength(t.Size), storage: storage, cfg: cfg,
 		hash: metainfo.HashBytes(info), offers: newOffers(len(t.Pieces)),
 		failed: make(chan error, 1), wrongCopies: map[int]int{}, peers: map[*torrent.Peer]*connectedPeer{},
+		slackEnds:   time.Now().Add(c.slack),
 		retuned:     make(chan struct{}, 1),
 		unannounced: pieceList{added: make(chan struct{}, 1)},
 	}
@@ -241,6 +245,12 @@ func (s *Session) lastBlockAt() time.Time { return time.Unix(0, s.lastBlock.Load
 // lastProgress returns when the last block or piece arrived, or when the Session began.
 func (s *Session) lastProgress() time.Time {
 	return time.Unix(0, max(s.lastPiece.Load(), s.lastBlock.Load()))
+}
+
+// mayBlame reports whether other nodes are at fault if their pieces are late. Only then is a piece
+// worth a second copy.
+func (s *Session) mayBlame(now time.Time) bool {
+	return !now.Before(s.slackEnds) && !s.pauses.ExcuseOthers(time.Now())
 }
 
 // fail ends the Session. Only the first error counts.

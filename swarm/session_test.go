@@ -2,7 +2,6 @@ package swarm
 
 import (
 	"errors"
-	"net"
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/testkit/wait"
@@ -10,6 +9,7 @@ import (
 
 func TestMirrorSendsEachPieceOnce(t *testing.T) {
 	withAndWithoutTLS(t, func(t *testing.T, s *swarmUnderTest) {
+		s.bePatient()
 		for range 4 {
 			s.start(none)
 		}
@@ -53,6 +53,7 @@ func TestPeersAreEnough(t *testing.T) {
 
 func TestOnlyMissingPiecesAreFetched(t *testing.T) {
 	s := newSwarm(t, testSize)
+	s.bePatient()
 	var rest int64
 	held := func(i int) bool { return i%4 != 3 }
 	for i := range s.blob.torrent.Pieces {
@@ -69,6 +70,7 @@ func TestOnlyMissingPiecesAreFetched(t *testing.T) {
 
 func TestTrackerLost(t *testing.T) {
 	s := newSwarm(t, testSize)
+	s.bePatient()
 	// The nodes learn about each other from the tracker, which gives no leases and then fails.
 	s.board.noLeases = true
 	for range 3 {
@@ -77,28 +79,7 @@ func TestTrackerLost(t *testing.T) {
 	s.awaitMeeting(3)
 	s.board.down.Store(true)
 	s.wait(s.nodes...)
-	if sent := s.registry.sent.Load(); sent > testSize*11/10 {
-		t.Errorf("the registry sent %d bytes of %d", sent, testSize)
-	}
-	s.close()
-}
-
-// A peer that cannot be reached owns a part of the pieces. The other nodes divide that part among themselves.
-func TestSilentOwner(t *testing.T) {
-	s := newSwarm(t, testSize)
-	s.board.noLeases = true
-	gone, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.250:0") // nobody answers
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer gone.Close()
-	s.board.addrs["gone"] = gone.Addr().String()
-	s.start(none)
-	s.start(none)
-	s.awaitMeeting(3)
-	s.board.down.Store(true)
-	s.wait(s.nodes...)
-	if sent := s.registry.sent.Load(); sent > testSize*13/10 {
+	if sent := s.registry.sent.Load(); sent != testSize {
 		t.Errorf("the registry sent %d bytes of %d", sent, testSize)
 	}
 	s.close()

@@ -45,7 +45,8 @@ func (c *coordinator) fetchOwnShare(ctx context.Context, now time.Time, peers []
 		c.shares.busyAt = now
 	}
 	lastBlock := c.s.lastBlockAt()
-	if now.Sub(c.shares.busyAt) > takeOverAfter && now.Sub(lastBlock) > takeOverAfter {
+	isStalled := now.Sub(c.shares.busyAt) > takeOverAfter && now.Sub(lastBlock) > takeOverAfter
+	if isStalled && c.s.mayBlame(now) {
 		c.dropSilentOwners(now, own, others)
 		others = c.sharers(peers)
 	}

@@ -77,7 +77,7 @@ func (s *Session) preloadWantsMirror(depended time.Duration, now time.Time) bool
 		return isUsing
 	}
 	isLate := depended >= commonPatience || depended >= scarcePatience && s.offers.lacksScarcePiece()
-	return isLate && int64(s.Missing())*s.pieceLength >= minSpareBytes
+	return isLate && s.mayBlame(now) && int64(s.Missing())*s.pieceLength >= minSpareBytes
 }
 
 // preloadNeedsMirror is ranges.Trial.Needs for preloads. No try is due if the node's own limit

@@ -21,6 +21,7 @@ import (
 // other one what it did not lease itself.
 func TestEachPieceEntersAZoneOnce(t *testing.T) {
 	withAndWithoutTLS(t, func(t *testing.T, s *swarmUnderTest) {
+		s.bePatient()
 		for _, s.zone = range []string{"a", "a", "b", "b", "b"} {
 			s.start(none)
 		}
@@ -92,16 +93,20 @@ func TestZoneNodeFails(t *testing.T) {
 	for name, handler := range tests {
 		t.Run(name, func(t *testing.T) {
 			s := newSwarm(t, 3<<20)
+			s.bePatient()
 			server := httptest.NewServer(handler)
 			defer server.Close()
 			s.board.addrs["bad"] = strings.TrimPrefix(server.URL, "http://")
 			s.board.table.Update("bad", lease.Report{Zone: "far", Have: bitmap.Full(len(s.blob.torrent.Pieces))}, time.Now())
 			s.zone = "near"
-			s.stall = 50 * time.Millisecond
+			if name == "never answers" || name == "stops" { // only time reveals these
+				s.prepare = func(c *Client) { c.ranges.stallTime = 50 * time.Millisecond }
+			}
+			began := time.Now()
 			n := s.start(none)
 			s.wait(n)
 			defer s.close()
-			if doubts := n.session.zoneFailures.avoided(time.Now()); !slices.Equal(doubts, []string{"bad"}) {
+			if doubts := n.session.zoneFailures.avoided(began); !slices.Equal(doubts, []string{"bad"}) {
 				t.Errorf("doubts %v", doubts)
 			}
 			if sent := s.registry.sent.Load(); sent != int64(len(s.blob.bytes)) {

@@ -91,7 +91,7 @@ func (sw *swarm) activateHolders(now time.Time) {
 
 // lostHolders returns those that have missed three batches. It looks only when one can be due.
 func (sw *swarm) lostHolders(now time.Time) (lost []string) {
-	since := now.Add(-4 * sw.server.cfg.Lease.IdleInterval)
+	since := now.Add(-4*sw.server.cfg.Lease.IdleInterval - sw.server.cfg.Lease.Slack)
 	if !sw.allHeard.Before(since) {
 		return nil
 	}

@@ -91,6 +91,19 @@ func TestIdleNodes(t *testing.T) {
 	}
 }
 
+// A tracker that has not run for a minute has heard from nobody. It would lease everything again.
+func TestPausedTrackerLosesNobody(t *testing.T) {
+	r := newRegion(t, Config{})
+	r.pass(time.Minute, newIdleNode(r, "a", 1))
+	r.server.pauses.Watch()
+	r.server.pauses.ExcuseOthers(time.Now().Add(time.Hour)) // it has not run until then
+	r.pass(time.Minute)
+	r.wantPlaces("after a pause", 1)
+	r.server.pauses.Stop()
+	r.pass(5 * time.Second)
+	r.wantPlaces("without a pause", 0)
+}
+
 func TestDownloadInIdleSwarm(t *testing.T) {
 	r := newRegion(t, Config{})
 	a, lost := newIdleNode(r, "a", 2), newIdleNode(r, "lost", 2)

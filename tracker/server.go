@@ -32,6 +32,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/concurrent"
+	"github.com/shoal-project/shoal/internal/patience"
 	"github.com/shoal-project/shoal/tracker/internal/delta"
 	"github.com/shoal-project/shoal/tracker/lease"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -135,6 +136,7 @@ type Server struct {
 	secret  string // determines the order of equally near peers
 	metrics *metrics
 	grace   grace
+	pauses  patience.Pauses
 
 	mu     sync.Mutex
 	swarms map[swarmID]*swarm
@@ -221,6 +223,8 @@ func (s *Server) Handler() http.Handler {
 // Run removes expired state until ctx ends. It then answers all long polls, so that the HTTP server can shut down.
 func (s *Server) Run(ctx context.Context) error {
 	defer s.stopOnce.Do(func() { close(s.stopped) })
+	s.pauses.Watch()
+	defer s.pauses.Stop()
 	for range concurrent.Ticks(ctx, expiryInterval, nil) {
 		s.expire()
 	}

@@ -200,6 +200,9 @@ func (sw *swarm) endIfEmpty(before time.Time) bool {
 
 // removeLost removes nodes that no longer announce themselves.
 func (sw *swarm) removeLost(now time.Time) {
+	if sw.server.pauses.ExcuseOthers(time.Now()) {
+		return // their announces may still be in the sockets
+	}
 	for _, name := range append(sw.table.Expire(now), sw.lostHolders(now)...) {
 		h := sw.holders[name]
 		logged := h != nil && h.logged.Swap(true)

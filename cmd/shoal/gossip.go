@@ -62,7 +62,7 @@ func (f *peerFlags) newGossip(ctx context.Context, bt *swarm.Client) (*gossipFin
 	n.starter.ListenAPI = func(ctx context.Context) (net.Listener, error) { return f.Bind(ctx, "api", gf.api) }
 	n.starter.Name = f.gossipName
 	n.starter.Config = gossip.Config{
-		Zone: f.zone, DefaultZone: f.defaultZone, Rack: f.rack,
+		Zone: f.zone, DefaultZone: f.defaultZone, Rack: f.rack, Slack: f.Slack,
 		Bind: net.JoinHostPort(host, port), Advertise: gf.advertise, Swarm: bt.Addr(),
 		Join: gf.join, ContactsFile: filepath.Join(f.dir, "node", "contacts"),
 		TLS: f.ClientTLS(certs.Node), Identify: f.Identify(), Registerer: f.Metrics, Logger: f.Log,

@@ -114,6 +114,7 @@ func (f *peerFlags) startSwarm(ctx context.Context, governor *yield.Governor) (*
 	bt, err := swarm.New(swarm.Config{
 		Listener: l, ServerTLS: f.ServerTLS(certs.Node, certs.Mirror), ClientTLS: f.ClientTLS(certs.Node, certs.Mirror), Logger: f.Log,
 		Download: governor.Download(), Upload: governor.Upload(), Wait: governor.WaitDownload, Hurry: governor.Hurry,
+		Slack: f.Slack,
 	})
 	if err != nil {
 		return nil, err
@@ -152,7 +153,7 @@ func (f *peerFlags) newPeer(disk *store.Store, track *client.Client, bt *swarm.C
 		MaxSelected: f.maxSelected,
 		KeepPulled:  f.endpoint.stay, ContentStore: filepath.Join(f.endpoint.root, "io.containerd.content.v1.content"),
 		ContainerdSocket: f.endpoint.socket, KeepFree: f.keepFree.bytesIn, MaxRefetchWait: f.maxRefetchWait,
-		PullsThrough: f.endpoint.serves, Signatures: policy,
+		PullsThrough: f.endpoint.serves, Signatures: policy, Slack: f.Slack,
 
 		Wait: governor.WaitDownload, Hurry: governor.Hurry, Throttled: func() string { return governor.Pressure().Reason() },
 		Problems: f.problems, Version: thisRelease().Version, Registerer: f.Metrics, Logger: f.Log,

@@ -51,7 +51,7 @@ func runTracker(ctx context.Context, d *daemon.Daemon, cfg tracker.Config) error
 		debug.SetGCPercent(20) // most of its memory stays in use, and the default would double it
 	}
 	cfg.Identify, cfg.Version = d.Identify(), thisRelease().Version
-	cfg.Registerer, cfg.Logger = d.Metrics, d.Log
+	cfg.Registerer, cfg.Logger, cfg.Lease.Slack = d.Metrics, d.Log, d.Slack.Nodes
 	server, err := tracker.New(cfg)
 	if err != nil {
 		return err

@@ -136,7 +136,7 @@ func (g *Gossip) requestInventory(ctx context.Context, p Peer) (inventory, error
 	if g.cfg.TLS == nil {
 		scheme = "http"
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, g.client.Timeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, scheme+"://"+p.API+inventoryPath, nil)
 	if err != nil {

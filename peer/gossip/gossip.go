@@ -20,6 +20,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/concurrent"
+	"github.com/shoal-project/shoal/internal/patience"
 )
 
 // Config says who the node is, and how it finds the first peers.
@@ -55,6 +56,8 @@ type Config struct {
 	Registerer prometheus.Registerer
 	// Logger may be nil.
 	Logger *slog.Logger
+	// Slack is for tests.
+	Slack patience.Slack
 }
 
 // Peer is a live peer.
@@ -102,7 +105,7 @@ func New(cfg Config) (*Gossip, error) {
 	}
 	g := &Gossip{
 		cfg: cfg, log: cfg.Logger, changed: make(chan struct{}, 1), asked: map[string]time.Time{},
-		client: &http.Client{Timeout: askTimeout, Transport: &http.Transport{
+		client: &http.Client{Timeout: askTimeout + cfg.Slack.Nodes, Transport: &http.Transport{
 			TLSClientConfig: cfg.TLS, MaxIdleConnsPerHost: 1, MaxIdleConns: askAtOnce, IdleConnTimeout: 30 * time.Second,
 		}},
 	}
@@ -155,10 +158,11 @@ func (g *Gossip) settings() (*memberlist.Config, error) {
 		return nil, err
 	}
 	// A dead address in Join must not hold up the other addresses, or shutdown, for long.
-	s.TCPTimeout = 2 * time.Second
+	s.TCPTimeout = 2*time.Second + g.cfg.Slack.Nodes
 	// Other peers take over the share of a dead one when they know that it is dead. That takes at most 2 x 4 s with up to
 	// 10 nodes, and 30 s with 5,000. The default multiplier is 6.
 	s.SuspicionMaxTimeoutMult = 2
+	s.SuspicionMult += int(g.cfg.Slack.Nodes / s.ProbeInterval)
 	// A Pod that was moved returns with the same name and a different address.
 	s.DeadNodeReclaimTime = 5 * time.Second
 	s.Delegate = delegate{g}

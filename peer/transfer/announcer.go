@@ -67,8 +67,9 @@ func (a *announcer) Announce(ctx context.Context, r swarm.Report) (swarm.Reply, 
 		reply.Interval = findPeersIdle
 	}
 	if a.cfg.Finder != nil && !r.Left {
-		reply.Share = time.Since(a.created) > shareDelay
+		isKnown := time.Since(a.created) > shareDelay
 		reply.Peers = a.findPeers(ctx)
+		reply.Share = isKnown && len(reply.Peers) >= a.cfg.Slack.Sharers
 	}
 	return reply, ctx.Err()
 }

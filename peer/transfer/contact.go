@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/patience"
 	"github.com/shoal-project/shoal/tracker/client"
 )
 
@@ -23,7 +24,8 @@ var errTrackerLost = errors.New("the tracker does not answer")
 // trackerContact decides for the whole node whether the tracker is lost. All transfers call the tracker through it, so
 // a tracker on a dead node delays the node once, and not for each layer.
 type trackerContact struct {
-	log *slog.Logger
+	log   *slog.Logger
+	slack time.Duration // patience.Slack.Tracker
 
 	mu           sync.Mutex
 	failingSince time.Time // when the first of the unanswered calls began; zero if the last call was answered
@@ -43,13 +45,19 @@ func (c *trackerContact) callWithin(ctx context.Context, timeout time.Duration, 
 	if !c.mayTry(began) {
 		return errTrackerLost
 	}
-	limited, cancel := context.WithTimeout(ctx, timeout)
+	limited, cancel := context.WithTimeout(ctx, timeout+c.slack)
 	defer cancel()
+	var pauses patience.Pauses
+	pauses.Watch()
+	defer pauses.Stop()
 	err := request(limited)
 	switch {
 	case err == nil || isRefusal(err):
 		c.answered()
-	case ctx.Err() == nil:
+	case ctx.Err() != nil:
+	case pauses.ExcuseOthers(time.Now()): // the answer may have come while this process stood still
+		c.failed(time.Now(), err)
+	default:
 		c.failed(began, err)
 	}
 	return err
@@ -100,5 +108,5 @@ func (c *trackerContact) isLost() bool {
 
 // isLostLocked is isLost at a given time. c.mu is held.
 func (c *trackerContact) isLostLocked(now time.Time) bool {
-	return !c.failingSince.IsZero() && now.Sub(c.failingSince) >= trackerLost
+	return !c.failingSince.IsZero() && now.Sub(c.failingSince) >= trackerLost+c.slack
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/patience"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/store"
@@ -41,6 +42,8 @@ type Config struct {
 	Wait func(ctx context.Context, n int) error
 	// Logger may be nil.
 	Logger *slog.Logger
+	// Slack is for tests.
+	Slack patience.Slack
 }
 
 func (c Config) zone() string {
@@ -76,7 +79,8 @@ func New(cfg Config) *Manager {
 	}
 	m := &Manager{
 		cfg: cfg, log: cfg.Logger, transfers: map[store.Key]*transfer{}, changing: map[store.Key]chan struct{}{},
-		open: map[*transfer]bool{}, changed: make(chan struct{}), contact: trackerContact{log: cfg.Logger},
+		open: map[*transfer]bool{}, changed: make(chan struct{}),
+		contact: trackerContact{log: cfg.Logger, slack: cfg.Slack.Tracker},
 	}
 	m.batcher = newBatcher(cfg, &m.contact)
 	return m

@@ -18,6 +18,8 @@ type Config struct {
 	Interval time.Duration
 	// IdleInterval is how often a node that has all pieces reports.
 	IdleInterval time.Duration
+	// Slack is added to the time after which a node is lost, or its lease is repeated. It is for tests.
+	Slack time.Duration
 }
 
 // DefaultConfig returns the limits that the tracker uses.
@@ -75,9 +77,9 @@ func hangTime(usual time.Duration) time.Duration { return 6 * patience(usual) }
 // lostAfter returns how long a node may be silent. The node has certainly missed three reports when the fourth is due.
 func (c Config) lostAfter(complete bool) time.Duration {
 	if complete {
-		return 4 * c.IdleInterval
+		return 4*c.IdleInterval + c.Slack
 	}
-	return 4 * c.Interval
+	return 4*c.Interval + c.Slack
 }
 
 // crossingTime returns how long a piece or lease has to be missing in a node's reports before the Table believes that it

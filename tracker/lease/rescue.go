@@ -122,7 +122,7 @@ func (z *zone) findSlow(n *node, fetchedElsewhere bool, now time.Time) (p int, w
 // findSlowIn is findSlow for the leases of zone o.
 func (z *zone) findSlowIn(o *zone, n *node, now time.Time) (p int, wait time.Duration) {
 	wait = z.cfg.Interval
-	least := minRepeatAge
+	least := minRepeatAge + z.cfg.Slack
 	if len(z.table.nodes) >= largeSwarm {
 		least /= 4
 	}

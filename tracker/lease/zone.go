@@ -191,7 +191,7 @@ func (z *zone) updateLeases(n *node, reported []int, now time.Time) {
 // the mirror stalls, it sends nothing, and no lease lapses. Only leases from the mirror lapse here: imports come from
 // different nodes, so they can arrive out of order.
 func (z *zone) lapseOvertaken(now time.Time) {
-	stuckAfter := patience(z.table.mirrorTimes.get())
+	stuckAfter := patience(z.table.mirrorTimes.get()) + z.cfg.Slack
 	old := 0
 	for ; old < len(z.completions) && now.Sub(z.completions[old].at) > stuckAfter; old++ {
 		if !z.completions[old].imported {

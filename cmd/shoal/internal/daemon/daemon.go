@@ -26,6 +26,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/certs/nodesettings"
+	"github.com/shoal-project/shoal/internal/patience"
 	"github.com/shoal-project/shoal/internal/userinput"
 )
 
@@ -44,9 +45,10 @@ type Daemon struct {
 	pprof     bool
 	issuer    issuerFlags
 
-	// Log and Metrics are set before the command runs.
+	// Log, Metrics and Slack are set before the command runs.
 	Log     *slog.Logger
 	Metrics *prometheus.Registry
+	Slack   patience.Slack
 	// Gatherer has the metrics of /metrics; nil means Metrics.
 	Gatherer prometheus.Gatherer
 	// Status returns what /status answers, as JSON; nil means that there is no /status.
@@ -113,7 +115,15 @@ func (d *Daemon) Prepare(cmd *cobra.Command) error {
 	logAliases(d.Log, cmd.Flags())
 	d.Metrics = prometheus.NewRegistry()
 	d.Metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	return nil
+	return d.readSlack()
+}
+
+func (d *Daemon) readSlack() (err error) {
+	d.Slack, err = patience.ParseSlack(os.Getenv(patience.Variable))
+	if d.Slack != (patience.Slack{}) {
+		d.Log.Warn("lost nodes are noticed late: a variable for tests is set", "name", patience.Variable)
+	}
+	return err
 }
 
 // LoadIdentity loads the certificate. With --issuer, it first gets one for self.
