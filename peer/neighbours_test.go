@@ -460,5 +460,6 @@ func TestLoanEnds(t *testing.T) {
 			t.Fatalf("%d loans in round %d, want %d", got, round, want)
 		}
 	}
+	holder.notifyVolumesChanged() // the loop that calls endLoans would wait for its minute
 	holder.release(claimOf(m))
 }

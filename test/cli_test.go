@@ -27,6 +27,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
@@ -79,6 +80,7 @@ func checkFrames(t *testing.T, shown string) {
 
 // TestManyLayersOnATerminal pushes and pulls a model with 256 layers. SHOAL_TEST_TERMINAL_RUNS sets the number of runs.
 func TestManyLayersOnATerminal(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	runs := 2
 	if s := os.Getenv("SHOAL_TEST_TERMINAL_RUNS"); s != "" {
@@ -114,7 +116,7 @@ func TestStoppedTerminal(t *testing.T) {
 	}
 	defer terminal.Close()
 	repo := openRepository(t, ref)
-	must(t, wait.Poll(wait.Within(t, patience), func(ctx context.Context) error {
+	must(t, wait.Poll(wait.Within(t, hangTime), func(ctx context.Context) error {
 		_, err := repo.Resolve(ctx, "v1")
 		return err
 	}))
@@ -129,7 +131,7 @@ func TestStoppedTerminal(t *testing.T) {
 func TestKindsOfFolders(t *testing.T) {
 	t.Parallel()
 	reg := newUpstream(t, nil)
-	download, files := writeModel(t, 17<<20)
+	download, files := writeModel(t, tier.Pick(1<<20, 17<<20))
 	writeFile(t, filepath.Join(download, ".gitattributes"), []byte("*.bin filter=lfs\n"))
 	files[".gitattributes"] = []byte("*.bin filter=lfs\n")
 	writeFile(t, filepath.Join(download, ".cache/huggingface/download/config.json.metadata"), []byte("abc"))

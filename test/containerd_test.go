@@ -21,6 +21,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/probe"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 )
 
 // pullPath connects to the endpoint of a node like containerd does.
@@ -37,7 +38,7 @@ func (r *region) containerdPath(config string) pullPath {
 	url, transport, err := regiontest.ReadHosts(file)
 	must(r.t, err)
 	r.t.Cleanup(transport.CloseIdleConnections)
-	return pullPath{&http.Client{Transport: transport, Timeout: patience}, url}
+	return pullPath{&http.Client{Transport: transport, Timeout: hangTime}, url}
 }
 
 // read copies n bytes of a blob, starting at off, to w.
@@ -96,7 +97,7 @@ func (r *region) pushBlob(tag string, size int64, seed ...byte) digest.Digest {
 func TestManyReadersOfOneBlob(t *testing.T) {
 	t.Parallel()
 	const readers = 200
-	mib := int64(100)
+	mib := tier.Pick[int64](25, 100)
 	if s := os.Getenv("SHOAL_TEST_READERS_MIB"); s != "" {
 		var err error
 		if mib, err = strconv.ParseInt(s, 10, 64); err != nil {

@@ -1,87 +1,73 @@
 package test
 
 import (
-	"errors"
+	"os"
+	"os/exec"
+	"testing"
 
-	"github.com/shoal-project/shoal/internal/testkit/probe"
+	"github.com/shoal-project/shoal/internal/patience"
+	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// This file counts the copies that enter a zone. Beside a slow node, others fetch pieces again by
-// design, so the mirror's total depends on the load of the machine. These tests therefore require
-// a counted reason for each further byte. The simulations in tracker/lease and bench/sim limit how
-// often the tracker repeats a lease, and make bench measures the total.
+// This file is for tests that count copies. Beside a slow node, others fetch pieces again by design.
+// So that a busy machine does not change the count, the daemons of these tests get a patience.Slack.
 
-// traffic is what some nodes have received, in bytes.
-type traffic struct {
-	// leased came from the mirror or another zone, on a lease or as a node's share. It is counted by
-	// the nodes: the mirror also counts the rest of a range that a node has stopped reading.
-	leased     int64
-	imported   int64 // part of leased: from another zone
-	idleMirror int64 // from an idle mirror, although other nodes had it
-	neighbours int64 // from the same zone
-}
-
-func (t traffic) since(before traffic) traffic {
-	t.leased -= before.leased
-	t.imported -= before.imported
-	t.idleMirror -= before.idleMirror
-	t.neighbours -= before.neighbours
-	return t
-}
-
-func (r *region) traffic(nodes ...*daemon) (sum traffic) {
-	r.t.Helper()
-	for _, n := range nodes {
-		page := r.get(n, "/metrics")
-		received := func(name string) int64 {
-			v, err := probe.Metric(page, name)
-			must(r.t, err)
-			return int64(v)
-		}
-		imported := received("shoal_peer_imported_bytes_total")
-		idleMirror := received("shoal_peer_idle_mirror_bytes_total")
-		sum.imported += imported
-		sum.idleMirror += idleMirror
-		sum.leased += received(`shoal_peer_received_bytes_total{from="registry"}`) - idleMirror + imported
-		sum.neighbours += received(`shoal_peer_received_bytes_total{from="peers"}`) - imported
+// setSlack applies to the daemons that are created from now on.
+func (r *region) setSlack(slack patience.Slack) {
+	r.Place.Command = func(args ...string) *exec.Cmd {
+		cmd := place(r.t).Command(args...)
+		cmd.Env = append(cmd.Env, patience.Variable+"="+slack.String())
+		return cmd
 	}
-	return sum
 }
 
-// leasedAgain returns how many bytes the tracker may have leased again because of slow nodes. A node
-// that was silent for two seconds is lost to a swarm, with up to a layer. killed is how many such
-// losses the test has caused.
-func (r *region) leasedAgain(largestLayer int64, killed int) int64 {
+// newPatientRegion is like newRegion, but nobody is ever taken for slow or dead.
+func newPatientRegion(t *testing.T, nodes int, change ...func(*registryserver.Config)) *region {
+	t.Helper()
+	r := newBareRegion(t, change...)
+	r.setSlack(patience.Endless())
+	r.startTracker()
+	for range nodes {
+		r.addNode()
+	}
+	return r
+}
+
+// finishWithout tells a patient tracker that a killed node has left, until the others have the image.
+// Once is not enough: the node's last announce may arrive later.
+func (r *region) finishWithout(killed *daemon, image *model.Image) {
 	r.t.Helper()
-	page := r.get(r.Tracker, "/metrics")
-	count := func(name string) int64 {
-		v, err := probe.Metric(page, name)
-		if !errors.Is(err, probe.ErrNoMetric) { // a series begins with its first event
+	node, err := r.Client(r.t.Context(), "node/"+killed.Name)
+	must(r.t, err)
+	defer node.Close()
+	r.until("the other nodes have the model", func() bool {
+		for _, l := range image.Layers {
+			left := wire.Announce{Node: killed.Name, Addr: killed.Listen, Size: l.Size, Left: true}
+			_, err := node.Announce(wait.Context(r.t), wire.Key{Digest: l.Digest, Root: l.Root}, left)
 			must(r.t, err)
 		}
-		return int64(v)
-	}
-	pieces := count(`shoal_tracker_leases_total{kind="second"}`) +
-		count(`shoal_tracker_leases_total{kind="rescue"}`) +
-		count(`shoal_tracker_leases_ended_total{reason="lapsed"}`) +
-		count(`shoal_tracker_leases_ended_total{reason="dropped"}`)
-	layers := max(0, count("shoal_tracker_lost_peers_total")-int64(killed))
-	return pieces*model.PieceLength(largestLayer) + layers*largestLayer
+		for _, n := range r.Nodes {
+			if _, err := os.Stat(tree(n, image)); err != nil && n != killed {
+				return false
+			}
+		}
+		return true
+	})
 }
 
-// checkShared checks that the nodes of a zone have leased at most `allowed` bytes, and have passed
-// pieces on. Nodes that cannot reach each other would have a reason for every byte.
-func (r *region) checkShared(got traffic, allowed int64) {
+func (r *region) mirrorSent() int64 {
 	r.t.Helper()
-	if got.leased > allowed || got.neighbours == 0 {
-		r.t.Errorf("the nodes received %+v, want at most %d leased, and some from neighbours", got, allowed)
-	}
+	return r.metric(r.Mirror, "shoal_mirror_sent_bytes_total")
 }
 
-func largestSize(image *model.Image) (size int64) {
-	for _, l := range image.Layers {
-		size = max(size, l.Size)
+// checkCopies checks that sent is at most percent of size. Both are in bytes.
+func checkCopies(t *testing.T, what string, sent, size, percent int64) {
+	t.Helper()
+	t.Logf("%s %.3f copies", what, float64(sent)/float64(size))
+	if sent > size*percent/100 {
+		t.Errorf("%s %d bytes, which is more than %d %% of %d", what, sent, percent, size)
 	}
-	return size
 }

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
@@ -25,6 +26,7 @@ type copied struct {
 
 // A copy to a private registry that was killed continues where it was. Until then, the image is not visible.
 func TestKilledCopyContinues(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	const (
 		size  = 96 << 20

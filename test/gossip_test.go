@@ -7,7 +7,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/shoal-project/shoal/internal/patience"
 	"github.com/shoal-project/shoal/internal/registryserver"
 )
 
@@ -29,19 +31,20 @@ func (r *region) gossipFlags(tag string) []string {
 	return flags
 }
 
-// Without a tracker, eight nodes find each other by gossip, and the mirror sends little more than one copy.
+// allLayersAtOnce keeps nodes with Slack.Sharers from waiting for each other in different swarms.
+const allLayersAtOnce = "--layers=8"
+
+// Without a tracker, eight nodes find each other by gossip, and the mirror sends one copy.
 func TestNoTracker(t *testing.T) {
 	t.Parallel()
 	r := newBareRegion(t)
+	r.setSlack(patience.Slack{Nodes: time.Hour, Sharers: 7})
 	image, files := r.addModel()
 	for range 8 {
-		r.addNode(r.gossipFlags("v1")...)
+		r.addNode(append(r.gossipFlags("v1"), allLayersAtOnce)...)
 	}
 	r.awaitFiles(image, files, r.Nodes...)
-	total := imageSize(image)
-	sent := r.metric(r.Mirror, "shoal_mirror_sent_bytes_total")
-	t.Logf("the mirror sent %.3f copies to 8 nodes", float64(sent)/float64(total))
-	r.checkShared(r.traffic(r.Nodes...), total*120/100)
+	checkCopies(t, "the mirror sent", r.mirrorSent(), imageSize(image), 102)
 	for _, l := range image.Layers {
 		if sent := r.upstream.Sent(l.Digest); sent != l.Size {
 			t.Errorf("the registry sent %d bytes of layer %s, it has %d", sent, l.Digest, l.Size)
@@ -54,9 +57,7 @@ func TestNoTracker(t *testing.T) {
 func TestOnlyPeersLeft(t *testing.T) {
 	t.Parallel()
 	r := newBareRegion(t)
-	dir, files := makeModel(t, 0)
-	files["d.safetensors"] = append([]byte("d"), files["a.safetensors"]...)
-	writeFile(t, filepath.Join(dir, "d.safetensors"), files["d.safetensors"])
+	dir, files := makeShards(t, 0, 16, 16, 16, 16)
 	image := r.push(dir, "v1")
 	var small int64 // layers that every node may fetch
 	large := map[string]bool{}
@@ -129,7 +130,7 @@ func confirmed(t *testing.T, n *daemon) bool {
 // If gossip reaches no peer, the tracker is still used.
 func TestGossipBlocked(t *testing.T) {
 	t.Parallel()
-	r := newRegion(t, 0)
+	r := newPatientRegion(t, 0)
 	image, files := r.addModel()
 	for range 3 {
 		// Nothing listens at the address to join, as behind a firewall.
@@ -141,7 +142,7 @@ func TestGossipBlocked(t *testing.T) {
 	}
 	r.setDesired("v1")
 	r.awaitFiles(image, files, r.Nodes...)
-	r.checkShared(r.traffic(r.Nodes...), imageSize(image)*102/100+r.leasedAgain(largestSize(image), 0))
+	checkCopies(t, "the mirror sent", r.mirrorSent(), imageSize(image), 102)
 	for _, n := range r.Nodes {
 		if members := r.metric(n, "shoal_gossip_peers"); members != 1 {
 			t.Errorf("%s has found %d peers: the test shows nothing", n.Name, members)
@@ -152,17 +153,18 @@ func TestGossipBlocked(t *testing.T) {
 // Nodes use a tracker that starts later, and gossip when it is killed.
 func TestTrackerComesAndGoes(t *testing.T) {
 	t.Parallel()
-	r := newRegion(t, 0)
+	r := newPatientRegion(t, 0)
+	r.setSlack(patience.Slack{Nodes: time.Hour, Sharers: 2})
 	image, files := r.addModel()
 	h := r.holdLargestLayer(image)
 	r.kill(r.Tracker)
 	for range 3 {
-		r.addNode(r.gossipFlags("v1")...)
+		r.addNode(append(r.gossipFlags("v1"), allLayersAtOnce)...)
 	}
 	for _, n := range r.Nodes {
 		r.until(n.Name+" continues without the tracker", func() bool {
 			models := r.status(n).Models
-			return len(models) == 1 && models[0].Bytes > 0
+			return len(models) == 1 && models[0].Bytes >= h.before(image)
 		})
 	}
 	r.start(r.Tracker)
@@ -181,5 +183,5 @@ func TestTrackerComesAndGoes(t *testing.T) {
 	r.kill(r.Tracker)
 	h.release()
 	r.awaitFiles(image, files, r.Nodes...)
-	r.checkShared(r.traffic(r.Nodes...), imageSize(image)*120/100)
+	checkCopies(t, "the mirror sent", r.mirrorSent(), imageSize(image), 120)
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/probe"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 )
 
 // maxAnonymous limits the memory of a node without the page cache, even if a hostile peer attacks it.
@@ -28,7 +29,7 @@ func TestHostilePeers(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			r := newRegion(t, 3, func(c *registryserver.Config) { c.UplinkBytesPerSecond = 12 << 20 })
+			r := newRegion(t, 3, func(c *registryserver.Config) { c.UplinkBytesPerSecond = tier.Pick[int64](6<<20, 12<<20) })
 			image, files := r.addModel()
 			e := r.evil(i+1, image, "v1", "", c.dial, c.attack)
 			defer e.stop()

@@ -66,9 +66,9 @@ var watchTree = sync.OnceValue(func() error {
 	})
 })
 
-// patience ends a command or a transfer that hangs. On an overloaded machine, a push of 256 layers
+// hangTime ends a command or a transfer that hangs. On an overloaded machine, a push of 256 layers
 // takes longer than wait.Patience.
-const patience = 5 * time.Minute
+const hangTime = 5 * time.Minute
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -77,10 +77,10 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// shoal returns a command that runs the program with args. It is killed after patience.
+// shoal returns a command that runs the program with args. It is killed after hangTime.
 func shoal(t *testing.T, args ...string) *exec.Cmd {
 	t.Helper()
-	return isolated(wait.Within(t, patience), t, binary, args...)
+	return isolated(wait.Within(t, hangTime), t, binary, args...)
 }
 
 // place returns where daemons run until the end of the test.
@@ -99,6 +99,7 @@ func isolated(ctx context.Context, t *testing.T, name string, args ...string) *e
 	home := t.TempDir()
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Env = append(os.Environ(), "HOME="+home, "XDG_CACHE_HOME="+filepath.Join(home, "cache"), "DOCKER_CONFIG="+home)
+	cmd.Env = append(cmd.Env, "GOGC=", "GOMEMLIMIT=") // make sets them, and tests limit the program's memory
 	// Without WaitDelay, Wait would not return while a child of a killed program still has its pipes open.
 	cmd.WaitDelay = 10 * time.Second
 	return cmd

@@ -93,7 +93,7 @@ func TestFlippedByteOnMirror(t *testing.T) {
 	}
 }
 
-// Each layer is larger than the mirror's quota. The model arrives although the mirror is killed in the middle of a layer,
+// A layer is larger than the mirror's quota. The model arrives although the mirror is killed in the middle of a layer,
 // and a later node gets it when the first ones are gone.
 func TestMirrorSmallerThanALayer(t *testing.T) {
 	t.Parallel()

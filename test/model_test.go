@@ -13,23 +13,27 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/model"
 )
 
-// modelFiles returns three files of 20 to 22 MiB, and some small ones. Each seed gives other content.
-func modelFiles(seed byte) map[string][]byte {
-	files := map[string][]byte{"config.json": []byte("{}"), "empty": nil, "子/读 我.md": []byte("hello")}
-	for i, name := range []string{"a.safetensors", "b.safetensors", "c.safetensors"} {
-		files[name] = make([]byte, 20<<20+i<<20)
-		_, _ = rand.NewChaCha8([32]byte{byte(i), seed}).Read(files[name]) // never fails
-	}
-	return files
-}
-
-// makeModel writes modelFiles to a folder. The test may change both.
+// makeModel writes a model of 22 MiB to a folder, or of 63 MiB in make test-long. b.safetensors has
+// its own layer. Each seed gives other content. The test may change both results.
 func makeModel(t *testing.T, seed byte) (dir string, files map[string][]byte) {
 	t.Helper()
-	dir, files = t.TempDir(), modelFiles(seed)
+	return makeShards(t, seed, tier.Pick([]int{2, 17, 3}, []int{20, 21, 22})...)
+}
+
+// makeShards is makeModel for a.safetensors, b.safetensors and so on with these sizes in MiB.
+func makeShards(t *testing.T, seed byte, sizes ...int) (dir string, files map[string][]byte) {
+	t.Helper()
+	files = map[string][]byte{"config.json": []byte("{}"), "empty": nil, "子/读 我.md": []byte("hello")}
+	for i, size := range sizes {
+		content := make([]byte, size<<20)
+		_, _ = rand.NewChaCha8([32]byte{byte(i), seed}).Read(content) // never fails
+		files[fmt.Sprintf("%c.safetensors", 'a'+i)] = content
+	}
+	dir = t.TempDir()
 	for name, content := range files {
 		writeFile(t, filepath.Join(dir, name), content)
 	}

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"io"
 	"math/rand/v2"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -17,7 +18,11 @@ import (
 	"github.com/opencontainers/image-spec/specs-go"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
@@ -100,11 +105,31 @@ func gzipLayer(t *testing.T, at string, size int64) digest.Digest {
 	return sum.Digest()
 }
 
+// wantFirst asks the mirror for the layer in a file, like a further node. The first node to ask reads
+// without a swarm until it hears of others, and how much it reads until then depends on the machine.
+func (r *region) wantFirst(file string) {
+	r.t.Helper()
+	layer, err := os.Open(file)
+	must(r.t, err)
+	defer layer.Close()
+	sum, err := digest.FromReader(layer)
+	must(r.t, err)
+	bundle, err := r.Bundle(r.t.Context(), "node/first")
+	must(r.t, err)
+	cfg := registry.Config{TLS: bundle.Client(certs.Mirror), Namespace: r.upstream.host}
+	repo, err := registry.Open(r.Mirror.Listen+"/models/m", cfg)
+	must(r.t, err)
+	defer repo.Close()
+	query := url.Values{"from": {"0"}, pullapi.AloneParameter: {pullapi.AloneAsk}}
+	_, err = repo.Extension(wait.Context(r.t), "_shoal/segments/"+sum.String(), query, 1<<10)
+	must(r.t, err)
+}
+
 // Three nodes get an image with a gzip layer, as docker pushes it, from a registry with a slow uplink. The mirror sends it once.
 // SHOAL_TEST_LAYER_MIB and SHOAL_TEST_UPLINK_MIB set the size of the layer, and the rate of the uplink per second.
 func TestOrdinaryLayerOverASlowUplink(t *testing.T) {
 	t.Parallel()
-	mib, uplink := int64(320), int64(64)
+	mib, uplink := tier.Pick[int64](40, 320), tier.Pick[int64](16, 64)
 	for name, v := range map[string]*int64{"SHOAL_TEST_LAYER_MIB": &mib, "SHOAL_TEST_UPLINK_MIB": &uplink} {
 		if s := os.Getenv(name); s != "" {
 			n, err := strconv.ParseInt(s, 10, 64)
@@ -114,7 +139,7 @@ func TestOrdinaryLayerOverASlowUplink(t *testing.T) {
 			*v = n
 		}
 	}
-	r := newRegion(t, 3, func(c *registryserver.Config) { c.UplinkBytesPerSecond = uplink << 20 })
+	r := newPatientRegion(t, 3, func(c *registryserver.Config) { c.UplinkBytesPerSecond = uplink << 20 })
 	layer := filepath.Join(t.TempDir(), "layer")
 	want := gzipLayer(t, layer, mib<<20)
 	info, err := os.Stat(layer)
@@ -124,6 +149,7 @@ func TestOrdinaryLayerOverASlowUplink(t *testing.T) {
 	desc := r.pushOrdinaryImage("docker", "application/vnd.docker.container.image.v1+json",
 		ordinaryLayer{mediaType: "application/vnd.docker.image.rootfs.diff.tar.gzip", file: layer})
 	began := time.Now()
+	r.wantFirst(layer)
 	r.setDesired("docker")
 	for _, n := range r.Nodes {
 		r.until(n.Name+" has the layer", func() bool { return r.report(n, "docker").Bytes >= info.Size() })
@@ -137,10 +163,9 @@ func TestOrdinaryLayerOverASlowUplink(t *testing.T) {
 	}
 	took := time.Since(began)
 	bound := time.Duration(float64(info.Size()) / float64(uplink<<20) * float64(time.Second))
-	sent := r.metric(r.Mirror, "shoal_mirror_sent_bytes_total")
-	t.Logf("%d bytes over %d MiB/s, size/uplink is %.1f s: the last of 3 nodes has the layer after %.1f s (%.2f), and the unpacked tree after %.1f s; the mirror sent %.3f copies",
-		info.Size(), uplink, bound.Seconds(), moved.Seconds(), moved.Seconds()/bound.Seconds(), took.Seconds(), float64(sent)/float64(info.Size()))
-	r.checkShared(r.traffic(r.Nodes...), info.Size()*105/100+r.leasedAgain(info.Size(), 0))
+	t.Logf("%d bytes over %d MiB/s, size/uplink is %.1f s: the last of 3 nodes has the layer after %.1f s (%.2f), and the unpacked tree after %.1f s",
+		info.Size(), uplink, bound.Seconds(), moved.Seconds(), moved.Seconds()/bound.Seconds(), took.Seconds())
+	checkCopies(t, "the mirror sent", r.mirrorSent(), info.Size(), 105)
 	for _, n := range r.Nodes {
 		f, err := os.Open(filepath.Join(n.Dir, "models", desc.Digest.Encoded(), "weights", "model.bin"))
 		if err != nil {

@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 )
 
 // memoryGroup is a cgroup with a memory limit, like that of all Pods of a node.
@@ -75,6 +77,7 @@ func (g *memoryGroup) available(t *testing.T) int64 {
 // A model that fills most of the memory of a node's Pods does not count as used memory, even after it was read twice. Otherwise the
 // kubelet would evict Pods.
 func TestModelsCauseNoMemoryPressure(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	const size, other = 320 << 20, 150 << 20 // bytes of the model, and of memory for everything else
 	group := newMemoryGroup(t, size+other)

@@ -23,6 +23,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 )
@@ -320,6 +321,7 @@ func TestKilledPushContinues(t *testing.T) {
 
 // A push succeeds in spite of temporary faults of the registry, and names permanent ones.
 func TestPushOverFaults(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	dir, files := writeModel(t, 17<<20)
 	for name, tc := range map[string]struct {
@@ -363,6 +365,7 @@ func TestPushOverFaults(t *testing.T) {
 
 // A pull succeeds in spite of temporary faults of the registry, and names permanent ones.
 func TestPullOverFaults(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	dir, files := writeModel(t, 17<<20)
 	first := newUpstream(t, nil)

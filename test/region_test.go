@@ -175,7 +175,7 @@ func (r *region) setDesired(tags ...string) {
 func (r *region) until(what string, ok func() bool) {
 	r.t.Helper()
 	// Most checks are requests, which take CPU time from the daemons.
-	must(r.t, wait.PollEvery(wait.Within(r.t, patience), 50*time.Millisecond, func(context.Context) error {
+	must(r.t, wait.PollEvery(wait.Within(r.t, hangTime), 50*time.Millisecond, func(context.Context) error {
 		if ok() {
 			return nil
 		}
@@ -264,15 +264,16 @@ func (r *region) holdLargestLayer(image *model.Image) held {
 	return h
 }
 
+// before returns how many bytes of the image nodes can have before release.
+func (h held) before(image *model.Image) int64 {
+	piece := model.PieceLength(h.layer.Size)
+	return imageSize(image) - h.layer.Size + heldFrom/piece*piece
+}
+
 // awaitHeldPart waits until the nodes have everything that the registry sends before release, and returns the number of bytes.
 func (r *region) awaitHeldPart(image *model.Image, h held, tag string, nodes ...*daemon) int64 {
 	r.t.Helper()
-	piece := model.PieceLength(h.layer.Size)
-	var want int64
-	for _, l := range image.Layers {
-		want += l.Size
-	}
-	want -= h.layer.Size - heldFrom/piece*piece
+	want := h.before(image)
 	for _, n := range nodes {
 		r.until(fmt.Sprintf("%s has %d bytes", n.Name, want), func() bool { return r.report(n, tag).Bytes >= want })
 	}

@@ -41,8 +41,8 @@ func openRepository(t *testing.T, ref string) *remote.Repository {
 // The registry sends each byte once to four nodes. For a second version, it sends only the file that has changed.
 func TestTwoVersions(t *testing.T) {
 	t.Parallel()
-	r := newRegion(t, 4)
-	dir, files := makeModel(t, 0)
+	r := newPatientRegion(t, 4)
+	dir, files := makeShards(t, 0, 20, 21)
 	v1 := r.push(dir, "v1")
 	r.setDesired("v1")
 	r.awaitFiles(v1, files, r.Nodes...)
@@ -67,7 +67,8 @@ func TestTwoVersions(t *testing.T) {
 	writeFile(t, filepath.Join(dir, "b.safetensors"), changed["b.safetensors"])
 	size := int64(len(changed["b.safetensors"]))
 	fromUpstream := r.metric(r.Mirror, "shoal_mirror_upstream_bytes_total")
-	before, againBefore := r.traffic(r.Nodes...), r.leasedAgain(size, 0)
+	before := r.mirrorSent()
+	checkCopies(t, "of version 1, the mirror sent", before, total, 102)
 	v2 := r.push(dir, "v2")
 	r.setDesired("v2")
 	r.awaitFiles(v2, changed, r.Nodes...)
@@ -75,7 +76,7 @@ func TestTwoVersions(t *testing.T) {
 	if moved < size || moved > size*102/100 {
 		t.Errorf("version 2 moved %d bytes from the registry, the changed file has %d", moved, size)
 	}
-	r.checkShared(r.traffic(r.Nodes...).since(before), size*102/100+r.leasedAgain(size, 0)-againBefore)
+	checkCopies(t, "of the changed file, the mirror sent", r.mirrorSent()-before, size, 102)
 	checkTree(t, tree(r.Nodes[0], v1), files) // version 1 is still available and correct
 }
 

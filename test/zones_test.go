@@ -11,38 +11,38 @@ func TestZones(t *testing.T) {
 	for name, kill := range map[string]bool{"no failure": false, "one node is killed": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := newRegion(t, 0)
+			r := newPatientRegion(t, 0)
 			zones := map[string][]*daemon{}
 			for _, z := range []string{"a", "a", "b", "b", "b"} {
 				zones[z] = append(zones[z], r.addNode("--zone", z))
 			}
 			image, files := r.addModel()
 			total := imageSize(image)
-			allowed, lost := total+total/20, 0
+			percent := int64(105)
 			if kill {
 				h := r.holdLargestLayer(image)
 				r.setDesired("v1")
 				r.awaitHeldPart(image, h, "v1", r.Nodes...)
 				victim := zones["a"][0]
 				zones["a"] = zones["a"][1:]
-				allowed, lost = allowed+total/4, len(image.Layers)
+				percent += 25
 				r.kill(victim)
 				h.release()
+				r.finishWithout(victim, image)
 			} else {
 				r.setDesired("v1")
 			}
 			for z, nodes := range zones {
 				r.awaitFiles(image, files, nodes...)
+				var entered int64
 				for _, n := range nodes {
 					r.awaitReady(n, "v1")
+					entered += r.metric(n, `shoal_peer_received_bytes_total{from="registry"}`)
+					entered += r.metric(n, "shoal_peer_imported_bytes_total")
 				}
-				got := r.traffic(nodes...)
-				t.Logf("zone %s: %+v of %d bytes", z, got, total)
-				r.checkShared(got, allowed+r.leasedAgain(largestSize(image), lost))
-				if got.imported == 0 {
-					t.Errorf("zone %s got nothing from the other zone", z)
-				}
+				checkCopies(t, "zone "+z+" received", entered, total, percent)
 			}
+			checkCopies(t, "the mirror sent", r.mirrorSent(), total, percent)
 			var sent int64
 			for _, l := range image.Layers {
 				sent += r.upstream.Sent(l.Digest)

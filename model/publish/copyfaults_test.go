@@ -60,8 +60,8 @@ func status(code int) registryserver.Fault {
 
 func TestCopyOverFaults(t *testing.T) {
 	t.Parallel()
-	const big = 20 << 20
-	tree := map[string][]byte{"big.bin": bytesOf(11, big), "small.json": []byte("{}")}
+	const big = 10 << 20 // more than one chunk
+	tree := map[string][]byte{"weights/big.bin": bytesOf(11, big), "small.json": []byte("{}")}
 	east := newServer(t, nil)
 	from := east.open("models/faults")
 	packed := packTree(t, from, "v1", tree)

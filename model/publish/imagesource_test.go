@@ -18,6 +18,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -101,9 +102,10 @@ const (
 // files in a folder.
 func TestImageSource(t *testing.T) {
 	t.Parallel()
+	further := tier.Pick(1<<10, 17<<20)
 	tree := map[string][]byte{
 		"config.json": []byte("{}"), "sub dir/模型 1.txt": []byte("x"), "empty": nil,
-		"model-1.safetensors": bytesOf(1, 17<<20+5), "model-2.safetensors": bytesOf(2, 18<<20), "model-3.safetensors": bytesOf(3, 17<<20),
+		"model-1.safetensors": bytesOf(1, 17<<20+5), "model-2.safetensors": bytesOf(2, further), "model-3.safetensors": bytesOf(3, further),
 	}
 	archive := tarOf(t, tree)
 	gzipped := gzipOf(t, archive)
@@ -168,7 +170,7 @@ func TestImageSource(t *testing.T) {
 			if diff := cmp.Diff(expected, got); diff != "" {
 				t.Error(diff)
 			}
-			if sent := s.blobBytes() - before; sent > 2*53<<20 {
+			if sent := s.blobBytes() - before; sent > 2*int64(18<<20+2*further) {
 				t.Errorf("%d bytes were read: more than twice the model", sent)
 			}
 		})

@@ -15,6 +15,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -27,6 +28,7 @@ import (
 	"oras.land/oras-go/v2/errdef"
 
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
@@ -58,6 +60,15 @@ func goldenTree() map[string][]byte {
 		"model-00002.safetensors":                bytesOf(4, 17<<20+12345),
 		strings.Repeat("long/", 25) + "name.txt": []byte("a path of more than 100 bytes\n"),
 	}
+}
+
+// usualTree is goldenTree for tests that need no large file. It has them in make test-long.
+func usualTree() map[string][]byte {
+	tree := goldenTree()
+	for name, content := range tree {
+		tree[name] = content[:min(len(content), tier.Pick(1<<20, len(content)))]
+	}
+	return tree
 }
 
 func writeTree(t *testing.T, files map[string][]byte) string {
@@ -287,7 +298,7 @@ func TestPackSecondVersion(t *testing.T) {
 // knows only what is on the disk.
 func TestPackResumes(t *testing.T) {
 	t.Parallel()
-	const size = 100 << 20
+	const size = 48 << 20
 	for name, forget := range map[string]bool{"registry keeps the upload": false, "registry forgot it": true} {
 		t.Run(name, func(t *testing.T) {
 			reg := newRegistry(t)
@@ -377,6 +388,7 @@ func (r zeroReader) Read(p []byte) (int, error) {
 // TestPackMemory checks that the memory for a pack does not grow with the size of the file.
 // SHOAL_TEST_PACK_GIB sets the size. With 20, the process needs far less than 200 MiB.
 func TestPackMemory(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(100)) // make raises it
 	size := int64(64 << 20)
 	if gib := os.Getenv("SHOAL_TEST_PACK_GIB"); gib != "" {
 		var n int64

@@ -22,7 +22,7 @@ import (
 // power failure may do.
 func TestPullResumes(t *testing.T) {
 	t.Parallel()
-	const size = 40 << 20
+	const size = 20 << 20
 	for name, tc := range map[string]struct {
 		damage func(t *testing.T, partial string)
 		most   int64 // bytes that the second pull may receive

@@ -77,7 +77,7 @@ func tagAs(t *testing.T, repo *registry.Repository, desc ocispec.Descriptor) {
 // layers as the original image.
 func TestCopyRestores(t *testing.T) {
 	t.Parallel()
-	tree := goldenTree()
+	tree := usualTree()
 	for name, spoil := range spoilers {
 		t.Run(name, func(t *testing.T) {
 			reg := newServer(t, nil)
@@ -116,7 +116,7 @@ func TestCopyRestores(t *testing.T) {
 func TestCopyRestoresHashLayers(t *testing.T) {
 	t.Parallel()
 	from, to := newServer(t, nil).open("models/torn"), newServer(t, nil).open("models/torn")
-	tree := goldenTree()
+	tree := usualTree()
 	packed := packTree(t, from, "v1", tree)
 	if err := from.Blobs().Delete(wait.Context(t), packed.Image.Layers[0].HashesDescriptor()); err != nil {
 		t.Fatal(err)

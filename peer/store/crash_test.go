@@ -17,6 +17,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/store"
@@ -148,10 +149,7 @@ func crash(t *testing.T, dir, role string, steps int) []string {
 }
 
 func rounds() int {
-	if testing.Short() {
-		return 3
-	}
-	return 10
+	return tier.Pick(3, 10)
 }
 
 // TestKilledWhileFetching kills a process that fetches a layer. All marked pieces must be there

@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 )
 
 // pattern returns for how many of the seconds from `from` to `to` a Pod stalls by itself.
@@ -142,7 +144,7 @@ func (s *simulation) run(t transfer) outcome {
 // a fifth. If the stalls do not depend on it, it gets at least 80 % in the hour.
 func TestHistories(t *testing.T) {
 	t.Parallel()
-	histories := 1000
+	histories := tier.Pick(100, 1000)
 	if testing.Short() {
 		histories = 50
 	}

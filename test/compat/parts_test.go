@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 )
 
 func flipLastByte(file string) error {
@@ -29,6 +30,7 @@ func flipWeights(file string) error {
 
 // TestDamageIsFound: the check of a release's data must not pass on other data.
 func TestDamageIsFound(t *testing.T) {
+	tier.Long(t)
 	shoal, err := program.Shoal(t.Context(), t.TempDir())
 	if err != nil {
 		t.Fatal(err)

@@ -64,7 +64,8 @@ func newBucket() *osstest.Server {
 
 func (r *region) faultOf(req *http.Request) registryserver.Fault {
 	if fails := r.fault.Load(); fails != nil && (*fails)(req) {
-		return registryserver.Fault{Status: http.StatusServiceUnavailable}
+		// Without the header, the mirror pauses between its tries before it uses what it has.
+		return registryserver.Fault{Status: http.StatusServiceUnavailable, Header: http.Header{"Retry-After": {"0"}}}
 	}
 	return registryserver.Fault{}
 }

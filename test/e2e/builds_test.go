@@ -41,6 +41,9 @@ func buildOnce(t testing.TB, name string, build func(dir string) (string, error)
 // shoalProgram returns the path of the program under test.
 func shoalProgram(t testing.TB) string {
 	t.Helper()
+	if os.Getenv("SHOAL") == "" {
+		return buildProgram(t, root+"/cmd/shoal") // it also runs in containers
+	}
 	return buildOnce(t, "shoal", func(dir string) (string, error) {
 		return program.Shoal(wait.Within(t, buildPatience), dir)
 	})

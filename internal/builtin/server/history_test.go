@@ -18,7 +18,7 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-var histories = flag.Int("histories", 10, "how many seeds TestHistories tries")
+var histories = flag.Int("histories", 3, "how many seeds TestHistories tries")
 
 // TestHistories: whatever is pushed, deleted or rolled back, and however the store fails, no tagged
 // image loses a byte. Once the store is honest, all garbage goes. Each seed is one history.

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -279,6 +280,7 @@ func (zeros) ReadAt(p []byte, _ int64) (int, error) {
 // TestPackMemory checks that the memory does not grow with the size of the object. It fixes the number of ranges, which
 // otherwise follows the speed of the machine.
 func TestPackMemory(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(100)) // make raises it
 	if testing.Short() {
 		t.Skip("the race detector has a heap of its own: run make test")
 	}

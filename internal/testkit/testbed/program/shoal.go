@@ -17,7 +17,7 @@ func Shoal(ctx context.Context, dir string) (string, error) {
 		}
 		return path, nil
 	}
-	return Build(ctx, dir, "github.com/shoal-project/shoal/cmd/shoal")
+	return build(ctx, dir, "github.com/shoal-project/shoal/cmd/shoal") // from the packages of go test
 }
 
 // Find returns the absolute path of the program that a flag --shoal names.
@@ -28,12 +28,17 @@ func Find(path string) (string, error) {
 	return filepath.Abs(path)
 }
 
-// Build builds a package into dir, and returns the path of the program.
+// Build builds a package into dir, and returns the path of the program. It is static, because a
+// container image has no libraries.
 func Build(ctx context.Context, dir, pkg string) (string, error) {
+	return build(ctx, dir, pkg, "CGO_ENABLED=0")
+}
+
+func build(ctx context.Context, dir, pkg string, env ...string) (string, error) {
 	path := filepath.Join(dir, filepath.Base(pkg))
-	build := exec.CommandContext(ctx, "go", "build", "-o", path, pkg)
-	build.Env = append(os.Environ(), "CGO_ENABLED=0") // a container image has no libraries
-	if out, err := build.CombinedOutput(); err != nil {
+	cmd := exec.CommandContext(ctx, "go", "build", "-o", path, pkg)
+	cmd.Env = append(os.Environ(), env...)
+	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("go build %s: %w\n%s", pkg, err, out)
 	}
 	return path, nil
