@@ -41,6 +41,7 @@ type ControlPlane struct {
 
 	// volumes are the controllers that StartVolumeControllers starts.
 	volumes *Process
+	resetAt time.Time
 }
 
 // users are the users of a control plane, with the group of each. Every node is a user, too.
@@ -268,7 +269,7 @@ type Request struct {
 	Since                       time.Time `json:"requestReceivedTimestamp"`
 }
 
-// Requests returns all such requests so far.
+// Requests returns all such requests since the start or the last Reset.
 func (c *ControlPlane) Requests() ([]Request, error) {
 	raw, err := os.ReadFile(c.auditLog())
 	if err != nil {
@@ -283,7 +284,9 @@ func (c *ControlPlane) Requests() ([]Request, error) {
 		if err := json.Unmarshal([]byte(line), &r); err != nil {
 			return nil, err
 		}
-		all = append(all, r)
+		if r.Since.After(c.resetAt) {
+			all = append(all, r)
+		}
 	}
 	return all, nil
 }
@@ -356,6 +359,9 @@ func startOnFreePorts(ctx context.Context, p plan) (*ControlPlane, error) {
 	c, err := newControlPlane(p)
 	if err != nil {
 		return nil, err
+	}
+	for _, part := range c.parts() { // many run side by side, and idle threads spin
+		part.env = append(slices.Clone(part.env), "GOMAXPROCS=1")
 	}
 	c.Controllers, c.volumes = nil, c.Controllers
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)

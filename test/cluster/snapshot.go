@@ -22,17 +22,16 @@ type Snapshot []record
 // record is a key and its value in the JSON API of etcd.
 type record struct {
 	Key   []byte `json:"key"`
-	Value []byte `json:"value"`
+	Value []byte `json:"value,omitempty"`
 }
 
 // ownKeys are the prefixes of the objects that each control plane has to create for itself.
 var ownKeys = []string{
 	"/registry/namespaces/kube-system",  // its UID identifies the cluster
 	"/registry/configmaps/kube-system/", // one has the certificate authority
-	"/registry/leases/",
+	"/registry/leases/kube-system/",
 	"/registry/masterleases/",
 	"/registry/peerserverleases/",
-	"/registry/events/",
 }
 
 // Snapshot returns the objects that the API server has now, without the identity of the cluster.
@@ -54,13 +53,11 @@ func (c *ControlPlane) startWith(ctx context.Context, objects Snapshot) error {
 	if err := c.Etcd.Start(ctx); err != nil {
 		return err
 	}
-	for batch := range slices.Chunk(objects, 100) { // etcd takes up to 128 in a transaction
-		err := poll(ctx, "etcd to take the snapshot", func(ctx context.Context) error {
-			return c.putRecords(ctx, batch)
-		})
-		if err != nil {
-			return err
-		}
+	err := poll(ctx, "etcd to take the snapshot", func(ctx context.Context) error {
+		return c.writeRecords(ctx, objects)
+	})
+	if err != nil {
+		return err
 	}
 	if err := c.APIServer.Start(ctx); err != nil {
 		return err
@@ -68,12 +65,22 @@ func (c *ControlPlane) startWith(ctx context.Context, objects Snapshot) error {
 	return poll(ctx, "the namespace kube-system", c.createSystemNamespace)
 }
 
-func (c *ControlPlane) putRecords(ctx context.Context, records []record) error {
-	var puts []map[string]record
-	for _, r := range records {
-		puts = append(puts, map[string]record{"request_put": r})
+// writeRecords deletes the records without a value, and puts the others.
+func (c *ControlPlane) writeRecords(ctx context.Context, records []record) error {
+	for batch := range slices.Chunk(records, 100) { // etcd takes up to 128 in a transaction
+		var requests []map[string]record
+		for _, r := range batch {
+			method := "request_put"
+			if r.Value == nil {
+				method = "request_delete_range"
+			}
+			requests = append(requests, map[string]record{method: r})
+		}
+		if err := c.callEtcd(ctx, "txn", map[string]any{"success": requests}, new(struct{})); err != nil {
+			return err
+		}
 	}
-	return c.callEtcd(ctx, "txn", map[string]any{"success": puts}, new(struct{}))
+	return nil
 }
 
 // createSystemNamespace fails until the API server admits writes. With a snapshot, the server can

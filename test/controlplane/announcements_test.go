@@ -70,7 +70,7 @@ func TestNodeReadsWhileModelIsPacked(t *testing.T) {
 		}
 		return ""
 	})
-	if replicas := s.server.kubectl(t, "get", "mrep", "-o", "name"); replicas != "" || s.tagged(hangzhou, "qwen/qwen3-8b", "v1") {
+	if replicas := s.server.get(t, "mrep", "-o", "name"); replicas != "" || s.tagged(hangzhou, "qwen/qwen3-8b", "v1") {
 		t.Errorf("an incomplete image has a tag, or the replica %q", replicas)
 	}
 	close(gate)

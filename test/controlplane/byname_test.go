@@ -103,7 +103,7 @@ func TestByName(t *testing.T) {
 
 	s.createTogether(t, 200, "hf://o/many", " https://huggingface.co/o/many\n", "hf://o/many@main")
 	await(t, func() string {
-		told := s.kubectl(t, "get", "events", "--field-selector=involvedObject.kind=Pod", "--output=jsonpath={.items[*].involvedObject.name} ")
+		told := s.get(t, "events", "--field-selector=involvedObject.kind=Pod", "--output=jsonpath={.items[*].involvedObject.name} ")
 		for i := range 200 {
 			if wrong := lacks(told, fmt.Sprintf("many-%03d", i)); wrong != "" {
 				return wrong
@@ -111,7 +111,7 @@ func TestByName(t *testing.T) {
 		}
 		return ""
 	})
-	if models := strings.Fields(s.kubectl(t, "get", "modeldistributions", "--output=name")); len(models) != 1 {
+	if models := strings.Fields(s.get(t, "modeldistributions", "--output=name")); len(models) != 1 {
 		t.Errorf("200 Pods and some dry runs have made %q", models)
 	}
 	s.acceptsWhatParseDoes(t)

@@ -17,6 +17,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/shoal-project/shoal/internal/testkit/scratch"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 )
 
 const chart = "../../charts/shoal"
@@ -44,6 +45,9 @@ func helmCommand(t *testing.T, kubeconfig string, args ...string) *exec.Cmd {
 func (s *server) chart(t *testing.T, values ...string) {
 	t.Helper()
 	args := []string{"upgrade", "--install", "--reset-values", "shoal", chart, "--namespace", shoalNS, "--create-namespace", "--set", strings.Join(values, ",")}
+	if !tier.IsLong() { // the API server checks the objects, too
+		args = append(args, "--disable-openapi-validation")
+	}
 	if out, err := helm(t, s.kubeconfig, args...); err != nil {
 		t.Fatalf("helm %v: %v\n%s", args, err, out)
 	}
@@ -210,6 +214,7 @@ func TestChartContainerd(t *testing.T) {
 // TestChartInstalls: an API server accepts every kind of installation, and upgrades between them. Only the peer
 // needs privileges. An upgrade that would add volumes to the mirrors is refused with the command that helps.
 func TestChartInstalls(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	s := newBareServer(t)
 	s.kubectl(t, "create", "namespace", shoalNS)
@@ -349,16 +354,9 @@ func TestChartPermissions(t *testing.T) {
 		{"jobs", "member.enabled=false,hub.packer=job"},
 		{"team", "member.enabled=false,hub.packer=job,hub.secretNamespaces={team}"},
 	} {
-		s.chart(t, install.values)
-		found := wrong(install.name)
-		for range 100 { // the API server uses changed roles only after a moment
-			if len(found) == 0 {
-				break
-			}
-			found = wrong(install.name)
-		}
-		for _, w := range found {
-			t.Errorf("%s: %s", install.name, w)
-		}
+		s.chart(t, "crds.enabled=false", install.values)
+		t.Log(install.name)
+		// The API server uses changed roles only after a moment.
+		await(t, func() string { return strings.Join(wrong(install.name), "\n") })
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/shoal-project/shoal/controller/packing"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 )
 
 // chartObject is an object of the chart. Only workloads have a template, and only ConfigMaps have data.
@@ -246,6 +247,7 @@ func jobPod(t *testing.T, objects map[string]chartObject) (pod corev1.PodTemplat
 
 // TestChartPlatforms: an API server accepts the output of helm template for each platform, and with all usual values.
 func TestChartPlatforms(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	s := newBareServer(t)
 	s.kubectl(t, "create", "namespace", shoalNS)

@@ -56,11 +56,11 @@ func TestSwitchToClaimsOnly(t *testing.T) {
 			`{"status": {"observedGeneration": %s, "desiredNumberScheduled": 3, "updatedNumberScheduled": 3, "numberReady": %d}}`,
 			peers("get", "--output=jsonpath={.metadata.generation}"), n))
 	}
-	s.chart(t)
+	s.chart(t, "crds.enabled=false")
 	refused(claimsOnly, "--set peer.containerd.restore=true")
 	refused("peer.containerd.restore=true", "peer.containerd.enabled is not false")
 
-	s.chart(t, claimsOnly, "peer.containerd.restore=true")
+	s.chart(t, "crds.enabled=false", claimsOnly, "peer.containerd.restore=true")
 	args := peers("get", "--output=jsonpath={.spec.template.spec.initContainers[*].args}")
 	for _, want := range []string{"uninstall", "--containerd-config=auto", "--containerd-socket=/run/containerd/containerd.sock"} {
 		if !strings.Contains(args, want) {
@@ -71,6 +71,6 @@ func TestSwitchToClaimsOnly(t *testing.T) {
 	restoredNodes(2)
 	refused(claimsOnly, "rollout status daemonset shoal-peer")
 	restoredNodes(3)
-	s.chart(t, claimsOnly)
-	s.chart(t, claimsOnly) // later upgrades do not wait for nodes
+	s.chart(t, "crds.enabled=false", claimsOnly)
+	s.chart(t, "crds.enabled=false", claimsOnly) // later upgrades do not wait for nodes
 }

@@ -17,7 +17,7 @@ import (
 
 // TestGCSAndAzure: the hub and its Jobs read GCS with a workload identity, and Azure with a Secret.
 func TestGCSAndAzure(t *testing.T) {
-	s := newSurroundings(t)
+	s := newJobSurroundings(t)
 	files := modelFiles(1, 1<<20)
 	inGCS, inAzure := new(gcstest.Server), new(azuretest.Server)
 	for name, content := range files {

@@ -319,7 +319,7 @@ func fleetReplica() *shoalv1alpha1.ModelReplica {
 // version returns the resource version of the ModelReplica, "" if there is none.
 func version(t *testing.T, s *server) string {
 	t.Helper()
-	return s.kubectl(t, "get", "--ignore-not-found", "-o", "jsonpath={.metadata.resourceVersion}", "modelreplica", fleetName)
+	return s.get(t, "--ignore-not-found", "-o", "jsonpath={.metadata.resourceVersion}", "modelreplica", fleetName)
 }
 
 func (f *fleet) brokenSecretsSayWhy(t *testing.T) {

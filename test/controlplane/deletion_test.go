@@ -42,17 +42,6 @@ func (s *server) runPod(t *testing.T, name, claim string) {
 	})
 }
 
-// prints waits until the output of kubectl contains a text.
-func (s *server) prints(t *testing.T, want string, args ...string) {
-	t.Helper()
-	await(t, func() string {
-		if out, err := s.try(t, args...); err != nil || !strings.Contains(out, want) {
-			return fmt.Sprintf("kubectl %v prints %q, want %q", args, out, want)
-		}
-		return ""
-	})
-}
-
 // explains waits until the output of shoal explain contains a text.
 func (s *surroundings) explains(t *testing.T, name, want string) {
 	t.Helper()
@@ -69,9 +58,9 @@ func (s *surroundings) explains(t *testing.T, name, want string) {
 func (r *region) serves(t *testing.T, md *v1alpha1.ModelDistribution) {
 	t.Helper()
 	image, replica := hangzhou+"/qwen/qwen3-8b@"+md.Status.Digest, "default."+md.Name
-	r.server.prints(t, "Bound "+image+".", "get", "pv", replica+".default", "-o",
+	r.server.shows(t, "Bound "+image+".", "pv", replica+".default", "-o",
 		"jsonpath={.status.phase} {.spec.csi.volumeAttributes.image}.{.metadata.deletionTimestamp}")
-	r.server.prints(t, "Bound.", "get", "pvc", md.Name, "-o", "jsonpath={.status.phase}{.metadata.deletionTimestamp}.")
+	r.server.shows(t, "Bound.", "pvc", md.Name, "-o", "jsonpath={.status.phase}{.metadata.deletionTimestamp}.")
 	await(t, func() string {
 		if m, err := r.tracker.Model(within(t), replica); err != nil || m.Reference != image {
 			return fmt.Sprintf("nodes get %q, want %s: %v", m.Reference, image, err)
@@ -94,7 +83,7 @@ func TestDeleteInUse(t *testing.T) {
 		r.until(t, "one", shoalv1alpha1.ConditionVolumesReady, metav1.ConditionTrue, "")
 		return md
 	}
-	claimID := func() string { return r.server.kubectl(t, "get", "pvc", "one", "-o", "jsonpath={.metadata.uid}") }
+	claimID := func() string { return r.server.get(t, "pvc", "one", "-o", "jsonpath={.metadata.uid}") }
 	second := func(md *v1alpha1.ModelDistribution) { md.Spec.ModelVersion, md.Spec.ModelSource.OSS.Path = "v2", "v2" }
 
 	v1 := distribute()
@@ -123,7 +112,7 @@ func TestDeleteInUse(t *testing.T) {
 	r.server.create(t, small(t, "one", func(md *v1alpha1.ModelDistribution) { md.Spec.ModelSource.OSS.Path = "nothing" }))
 	r.gone(t, "modelreplica", "default.one")
 	r.server.kubectl(t, "delete", "mdist", "one")
-	r.server.prints(t, "Bound.", "get", "pvc", "one", "-o", "jsonpath={.status.phase}{.metadata.deletionTimestamp}.")
+	r.server.shows(t, "Bound.", "pvc", "one", "-o", "jsonpath={.status.phase}{.metadata.deletionTimestamp}.")
 	r.server.kubectl(t, "delete", "pod", "new", "--force")
 	r.gone(t, "pvc,pv")
 }
@@ -149,7 +138,7 @@ func TestDeleteImages(t *testing.T) {
 		defer r.fail(hangzhou, nil)
 		r.server.kubectl(t, "delete", "mdist", "refused", "--wait=false")
 		r.explains(t, "refused", "qwen3-8b:refused could not be deleted: ")
-		r.server.prints(t, "Shoal tries again until ", "get", "mdist", "refused", "-o", "jsonpath={.status.conditions[?(@.type=='Ready')].message}")
+		r.server.shows(t, "Shoal tries again until ", "mdist", "refused", "-o", "jsonpath={.status.conditions[?(@.type=='Ready')].message}")
 		r.fail(hangzhou, nil)
 		r.gone(t, "mdist", "refused")
 	})
@@ -242,7 +231,7 @@ func TestDeletedWithoutHub(t *testing.T) {
 		r.bound(t, "default", name)
 	}
 	replicaID := func() string {
-		return r.server.kubectl(t, "get", "mrep", "default.stays", "-o", "jsonpath={.metadata.uid}")
+		return r.server.get(t, "mrep", "default.stays", "-o", "jsonpath={.metadata.uid}")
 	}
 	kept := replicaID()
 	r.controller.end(syscall.SIGKILL)
@@ -292,11 +281,11 @@ func TestPullSecretRemoval(t *testing.T) {
 	})
 
 	r.server.create(t, small(t, "one"))
-	r.server.prints(t, "<>", "get", "mrep", "default.one", "-o", "jsonpath=<{.spec.pullSecret}>")
-	r.server.prints(t, "Secrets stay here", "get", "mdist", "one", "-o", "jsonpath={.status.conditions[?(@.type=='Healthy')].message}")
+	r.server.shows(t, "<>", "mrep", "default.one", "-o", "jsonpath=<{.spec.pullSecret}>")
+	r.server.shows(t, "Secrets stay here", "mdist", "one", "-o", "jsonpath={.status.conditions[?(@.type=='Healthy')].message}")
 	r.controller.end(syscall.SIGKILL)
 	r.server.kubectl(t, "delete", "validatingadmissionpolicybinding", "keep")
 	r.startController()
 	r.gone(t, secrets...)
-	r.server.prints(t, "<>", "get", "mrep", "default.one", "-o", `jsonpath=<{.metadata.annotations.shoal\.dev/obsolete-secrets}>`)
+	r.server.shows(t, "<>", "mrep", "default.one", "-o", `jsonpath=<{.metadata.annotations.shoal\.dev/obsolete-secrets}>`)
 }

@@ -30,7 +30,7 @@ func TestNamespaceNotAllowed(t *testing.T) {
 	}))
 	for _, secret := range []string{"pull", "push-secret"} {
 		want := "may not read the Secret " + secret + " in namespace default: " + allowDefault
-		r.server.prints(t, want, "get", "mdist", "one", "-o", "jsonpath={.status}")
+		r.server.shows(t, want, "mdist", "one", "-o", "jsonpath={.status}")
 	}
 	r.server.kubectl(t, "delete", "mdist", "one")
 }

@@ -47,7 +47,7 @@ func TestNodeDuringPacking(t *testing.T) {
 		t.Helper()
 		await(t, func() string {
 			set, err := r.tracker.Desired(within(t), "new", "", 0)
-			isLabelled := strings.Contains(s.kubectl(t, "get", "node", "new", "--show-labels"), label)
+			isLabelled := strings.Contains(s.get(t, "node", "new", "--output=jsonpath={.metadata.labels}"), label)
 			count := func(models []wire.DesiredModel) int {
 				return len(slices.DeleteFunc(models, func(m wire.DesiredModel) bool { return !m.Awaited }))
 			}

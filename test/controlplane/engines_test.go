@@ -206,7 +206,7 @@ func (e *engineSuite) foreignIsLeftAlone(t *testing.T) {
 		theirs.APIVersion, theirs.Kind, theirs.Name, theirs.Labels[clusters.HubLabel] = "shoal.dev/v1alpha1", "ModelReplica", name, tc.hub
 		e.a.apply(t, theirs)
 		state := func() string {
-			return e.a.kubectl(t, "get", "modelreplica", name, "-o", "jsonpath={.metadata.resourceVersion}")
+			return e.a.get(t, "modelreplica", name, "-o", "jsonpath={.metadata.resourceVersion}")
 		}
 		before, ours := state(), fleetReplica()
 		ours.Name, ours.Spec.Paused = name, true
@@ -228,7 +228,7 @@ func (e *engineSuite) loginIsWritten(t *testing.T) {
 		login := clusters.Login{Config: []byte(dockerConfig("u", password)), Version: password[len(password)-1:]}
 		succeed(t, e.WriteLogin(within(t), "a", r, login))
 		r = e.seen(t, func(r *shoalv1alpha1.ModelReplica) bool { return clusters.LoginVersion(r) == login.Version })
-		got := e.a.kubectl(t, "get", "secret", "shoal-pull-test", "-n", shoalNS, "-o", `jsonpath={.metadata.ownerReferences[0].uid} {.data.\.dockerconfigjson}`)
+		got := e.a.get(t, "secret", "shoal-pull-test", "-n", shoalNS, "-o", `jsonpath={.metadata.ownerReferences[0].uid} {.data.\.dockerconfigjson}`)
 		if want := string(r.UID) + " " + base64.StdEncoding.EncodeToString(login.Config); got != want {
 			t.Errorf("the owner and the content of the Secret are %s, want %s", got, want)
 		}
@@ -236,7 +236,7 @@ func (e *engineSuite) loginIsWritten(t *testing.T) {
 	succeed(t, e.RemoveObsoleteSecrets(within(t), "a", e.apply(t, fleetReplica())))
 	e.seen(t, func(r *shoalv1alpha1.ModelReplica) bool { return clusters.LoginVersion(r) == "" })
 	await(t, func() string {
-		return e.a.kubectl(t, "get", "secrets", "-n", shoalNS, "--field-selector=type=kubernetes.io/dockerconfigjson", "-o", "name")
+		return e.a.get(t, "secrets", "-n", shoalNS, "--field-selector=type=kubernetes.io/dockerconfigjson", "-o", "name")
 	})
 }
 
@@ -277,7 +277,7 @@ func (e *engineSuite) replicaIsRemoved(t *testing.T) {
 			t.Error("the cluster still has its replica")
 		}
 	}
-	await(t, func() string { return e.a.kubectl(t, "get", "modeldeliveries", "-o", "name") })
+	await(t, func() string { return e.a.get(t, "modeldeliveries", "-o", "name") })
 }
 
 // clusterLeaves: a cluster keeps its models when it leaves the fleet.
@@ -285,7 +285,7 @@ func (e *engineSuite) clusterLeaves(t *testing.T) {
 	r := e.apply(t, fleetReplica())
 	e.leave(t)
 	e.await(t, "a", "", func() bool { _, found := e.find("a"); return !found })
-	await(t, func() string { return e.a.kubectl(t, "get", "modeldeliveries", "-o", "name") })
+	await(t, func() string { return e.a.get(t, "modeldeliveries", "-o", "name") })
 	if there := e.a.replica(t); there.UID != r.UID || there.DeletionTimestamp != nil {
 		t.Errorf("the cluster is left with %+v", there.ObjectMeta)
 	}
@@ -334,7 +334,7 @@ func TestMoveToEngine(t *testing.T) {
 			shows("an empty engine", isAway("lists no clusters"))
 			k.join(t, "a", "cn-hangzhou", a)
 			await(t, func() string {
-				if a.kubectl(t, "get", "modeldeliveries", "-o", "jsonpath={.items[*].status.replica.metadata.name}") != "default.one" {
+				if a.get(t, "modeldeliveries", "-o", "jsonpath={.items[*].status.replica.metadata.name}") != "default.one" {
 					return "the cluster has not answered a ModelDelivery"
 				}
 				return ""

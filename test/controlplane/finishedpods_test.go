@@ -44,7 +44,7 @@ func TestFinishedPods(t *testing.T) {
 	s.applyText(t, `{apiVersion: v1, kind: Pod, metadata: {name: new}, spec: {automountServiceAccountToken: false,
 containers: [{name: c, image: vllm}], volumes: [{name: m, persistentVolumeClaim: {claimName: one}}]}}`)
 	s.create(t, small(t, "one"))
-	s.prints(t, "pvc-protection", "get", "pvc", "one", "-o", "jsonpath={.metadata.finalizers}")
+	s.shows(t, "pvc-protection", "pvc", "one", "-o", "jsonpath={.metadata.finalizers}")
 	r.startController()
 	distribute()
 	s.kubectl(t, "delete", "pod", "new")
@@ -53,7 +53,7 @@ containers: [{name: c, image: vllm}], volumes: [{name: m, persistentVolumeClaim:
 	s.runPod(t, "running", "one")
 	s.kubectl(t, "delete", "pvc", "one", "--wait=false")
 	r.until(t, "one", ready, metav1.ConditionFalse, "which use it: default/running")
-	s.prints(t, "pvc-protection", "get", "pvc", "one", "-o", "jsonpath={.metadata.finalizers}")
+	s.shows(t, "pvc-protection", "pvc", "one", "-o", "jsonpath={.metadata.finalizers}")
 
 	s.policy(t, "protect", "persistentvolumeclaims", `!request.userInfo.username.contains("shoal")`, "hands off")
 	s.finishPod(t, "running", "Succeeded")

@@ -36,7 +36,7 @@ func TestFleet(t *testing.T) {
 	}
 	tokens := func(s *server) []string {
 		t.Helper()
-		return strings.Fields(s.kubectl(t, "get", "secret", "-n", shoalNS, "--selector=shoal.dev/hub", "--field-selector=type!=kubernetes.io/dockerconfigjson", "-o", "name"))
+		return strings.Fields(s.get(t, "secret", "-n", shoalNS, "--selector=shoal.dev/hub", "--field-selector=type!=kubernetes.io/dockerconfigjson", "-o", "name"))
 	}
 	addA := []string{"add", "beijing-1", "--context", "beijing-1", "--hub-context", "hub"}
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -110,6 +111,9 @@ func TestReadyNeverLies(t *testing.T) {
 	all.set("n1", model)
 	isOver("1/1")
 
+	if !tier.IsLong() {
+		return
+	}
 	// Both take over a minute: the peer of n2 never starts, and the mirror is lost.
 	for _, node := range []string{"n1", "n2"} {
 		r.server.applyText(t, fmt.Sprintf(`{apiVersion: v1, kind: Pod, metadata: {name: peer-%[1]s, namespace: shoal-system,

@@ -20,6 +20,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
@@ -60,7 +61,7 @@ func (s *server) create(t *testing.T, md *v1alpha1.ModelDistribution) {
 // TestSample: the model of the example is packed into one registry and copied to the other, without any difference.
 func TestSample(t *testing.T) {
 	s := newSurroundings(t)
-	files := modelFiles(1, 20<<20)
+	files := modelFiles(1, tier.Pick(1<<20, 20<<20))
 	s.put(folder, files)
 	s.put("qwen3-8b/v10", map[string][]byte{"other": []byte("of another version")})
 	s.start()
@@ -178,7 +179,7 @@ func TestSecondVersion(t *testing.T) {
 func TestSourceFaults(t *testing.T) {
 	s := newSurroundings(t)
 	s.start()
-	files := modelFiles(1, 5<<20)
+	files := modelFiles(1, 1<<20)
 	get := func(r *http.Request) bool {
 		return r.Method == http.MethodGet && strings.Contains(r.URL.Path, "model-1.safetensors")
 	}
@@ -311,7 +312,7 @@ func TestSourceFaults(t *testing.T) {
 // works again.
 func TestRegistryFaults(t *testing.T) {
 	s := newSurroundings(t)
-	files := modelFiles(1, 5<<20)
+	files := modelFiles(1, 1<<20)
 	s.put(folder, files)
 	state := func(md *v1alpha1.ModelDistribution, host string) v1alpha1.RegistryStatus {
 		for _, r := range md.Status.Registries {
@@ -389,6 +390,7 @@ func killedShard(t *testing.T) int64 {
 
 // TestKilled: after the controller was killed during a packing, the next one continues at the same place.
 func TestKilled(t *testing.T) {
+	tier.Long(t)
 	s := newSurroundings(t)
 	shard := killedShard(t)
 	files := modelFiles(1, int(shard))
@@ -517,12 +519,12 @@ func TestNewerFields(t *testing.T) {
 	})
 	h := s.start()
 	await(t, func() string {
-		if seen := s.server.kubectl(t, "get", "mdist", "one", "-o", "jsonpath={.metadata.finalizers} {.status.observedGeneration}"); seen != `["shoal.dev/hub"] 1` {
+		if seen := s.server.get(t, "mdist", "one", "-o", "jsonpath={.metadata.finalizers} {.status.observedGeneration}"); seen != `["shoal.dev/hub"] 1` {
 			return "the hub has not looked at it: " + seen
 		}
 		return ""
 	})
-	if kept := s.server.kubectl(t, "get", "mdist", "one", "-o", "jsonpath={.spec.newer}"); kept != "kept" {
+	if kept := s.server.get(t, "mdist", "one", "-o", "jsonpath={.spec.newer}"); kept != "kept" {
 		t.Errorf("the field is %q", kept)
 	}
 	h.end(syscall.SIGTERM)

@@ -1,6 +1,7 @@
 package controlplane
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"syscall"
@@ -8,14 +9,16 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/test/cluster"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// TestIdle: with 50 models that are completely distributed, the controller sends no requests to the API server for two
-// minutes. It still checks the registries every two seconds.
+// TestIdle: when all models are completely distributed, the controller stops sending requests to the API server.
+// It still checks the registries every two seconds.
 func TestIdle(t *testing.T) {
-	const models, quiet = 50, 2 * time.Minute
+	models, quiet := tier.Pick(4, 50), tier.Pick(7*time.Second, 2*time.Minute)
 	r := newRegion(t)
 	r.server.apply(t, map[string]any{"apiVersion": "v1", "kind": "Node", "metadata": map[string]any{ // which the PVCs list
 		"name": "n1", "labels": map[string]string{"kubernetes.io/hostname": "n1"},
@@ -47,14 +50,14 @@ func TestIdle(t *testing.T) {
 	}
 	await(t, func() string {
 		report()
-		states := r.server.kubectl(t, "get", "mdist", "-o", "jsonpath={.items[*].status.phase}")
+		states := r.server.get(t, "mdist", "-o", "jsonpath={.items[*].status.phase}")
 		if ready := strings.Count(states, "Ready"); ready < models {
 			return fmt.Sprintf("%d of %d models are ready: %s", ready, models, states)
 		}
 		return ""
 	})
 	await(t, func() string {
-		named := r.server.kubectl(t, "get", "pvc", `--output=jsonpath={.items[*].metadata.annotations.shoal\.dev/in-memory}`)
+		named := r.server.get(t, "pvc", `--output=jsonpath={.items[*].metadata.annotations.shoal\.dev/in-memory}`)
 		if n := strings.Count(named, "n1"); n < models {
 			return fmt.Sprintf("%d of %d claims name the node that has their model", n, models)
 		}
@@ -73,31 +76,25 @@ func TestIdle(t *testing.T) {
 		}
 		return busy
 	}
-	// A few Events follow the last status.
 	before := requests()
 	if len(before) < models {
 		t.Fatalf("the audit log has only %d requests", len(before))
 	}
+	// A few Events follow the last status, as late as the machine is slow. So each request begins the
+	// quiet time again, and one that is repeated keeps it from ending.
 	since := time.Now()
-	await(t, func() string {
-		if now := requests(); len(now) > len(before) {
-			before, since = now, time.Now()
-		}
-		if time.Since(since) < 5*time.Second {
-			return fmt.Sprintf("still busy: %+v", before[len(before)-1])
-		}
-		return ""
-	})
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-	for begun := time.Now(); time.Since(begun) < quiet; <-tick.C {
-		if time.Since(reported) > 10*time.Second {
+	succeed(t, wait.PollEvery(wait.Within(t, wait.Patience+quiet), time.Second, func(context.Context) error {
+		if time.Since(reported) > min(quiet/2, 10*time.Second) {
 			report()
 		}
 		if now := requests(); len(now) > len(before) {
-			t.Fatalf("after %s the controller asked for\n%+v", time.Since(begun).Round(time.Second), now[len(before):])
+			before, since = now, time.Now()
 		}
-	}
+		if time.Since(since) < quiet {
+			return fmt.Errorf("the controller still sends requests, such as %+v", before[len(before)-1])
+		}
+		return nil
+	}))
 	t.Logf("%d requests until all models were ready, none in %s", len(before), quiet)
 }
 

@@ -69,7 +69,7 @@ func newKarmada(t *testing.T, join func(*cluster.Karmada, context.Context, strin
 	original, err := cluster.StartKarmada(within(t), cluster.KarmadaConfig{Tools: tools, Programs: os.Getenv("SHOAL_KARMADA"), Dir: t.TempDir(), IP: "127.0.0.1"})
 	succeed(t, err)
 	t.Cleanup(func() { succeed(t, original.Stop()) })
-	k := &karmada{server: &server{Interface: dynamic.NewForConfigOrDie(original.Config()), control: original.ControlPlane, kubeconfig: original.Kubeconfig(cluster.Admin)}}
+	k := &karmada{server: connect(original.ControlPlane)}
 	k.join = func(t *testing.T, name, region string, member *server) {
 		member.issueTokens(t)
 		succeed(t, join(original, within(t), name, region, member.control))

@@ -34,18 +34,18 @@ nodeName: %s, serviceAccountName: shoal-mirror, containers: [{name: mirror, imag
 	}
 	s.start(flags...)
 	await(t, func() string {
-		if pods := s.server.kubectl(t, "-n", shoalNS, "get", "pods", "--output=name"); pods != "pod/shoal-mirror-0\n" {
+		if pods := s.server.get(t, "-n", shoalNS, "pods", "--output=name"); pods != "pod/shoal-mirror-0\n" {
 			return "the Pods are\n" + pods
 		}
 		return ""
 	})
 	// No controller removes the finalizer of a claim here.
-	deleted := s.server.kubectl(t, "-n", shoalNS, "get", "pvc", "--output=jsonpath={.items[?(@.metadata.deletionTimestamp)].metadata.name}")
+	deleted := s.server.get(t, "-n", shoalNS, "pvc", "--output=jsonpath={.items[?(@.metadata.deletionTimestamp)].metadata.name}")
 	if deleted != "models-shoal-mirror-1" {
 		t.Errorf("the deleted claims are %q", deleted)
 	}
 	await(t, func() string {
-		if events := s.server.kubectl(t, "-n", shoalNS, "get", "events"); !strings.Contains(events, "its node lost is lost") {
+		if events := s.server.get(t, "-n", shoalNS, "events", "--output=jsonpath={..message}"); !strings.Contains(events, "its node lost is lost") {
 			return "the events are\n" + events
 		}
 		return ""

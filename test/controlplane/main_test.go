@@ -6,6 +6,7 @@ package controlplane
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,7 +14,11 @@ import (
 	"testing"
 	"time"
 
+	"k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/client-go/discovery"
+	"k8s.io/client-go/discovery/cached/memory"
 	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/restmapper"
 
 	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
@@ -33,6 +38,18 @@ type server struct {
 	dynamic.Interface
 	control    *cluster.ControlPlane
 	kubeconfig string
+	kinds      meta.RESTMapper
+	dir        string       // has the files of control
+	state      *preparation // in which the test has got it
+}
+
+// connect returns the server of a control plane.
+func connect(c *cluster.ControlPlane) *server {
+	known := memory.NewMemCacheClient(discovery.NewDiscoveryClientForConfigOrDie(c.Config()))
+	return &server{
+		Interface: dynamic.NewForConfigOrDie(c.Config()), control: c, kubeconfig: c.Kubeconfig(cluster.Admin),
+		kinds: restmapper.NewShortcutExpander(restmapper.NewDeferredDiscoveryRESTMapper(known), known, nil),
+	}
 }
 
 // install installs the CRDs, as a user would.
@@ -50,34 +67,32 @@ func (s *server) install(t *testing.T) {
 func (s *server) deleteCRDs(t *testing.T, names ...string) {
 	t.Helper()
 	if len(names) == 0 {
-		names = strings.Fields(s.kubectl(t, "get", "crd", "--output=jsonpath={.items[*].metadata.name}"))
+		names = strings.Fields(s.get(t, "crd", "--output=jsonpath={.items[*].metadata.name}"))
 	}
 	// A list in chunks would be answered without the cache.
 	s.kubectl(t, "get", strings.Join(names, ","), "--all-namespaces", "--chunk-size=0")
 	s.kubectl(t, append([]string{"delete", "crd"}, names...)...)
 }
 
-// startServer starts an API server that has these objects. It stops at the end of the test.
+// startServer starts an API server that has these objects. It is released at the end of the test.
 func startServer(t *testing.T, objects cluster.Snapshot) *server {
 	t.Helper()
 	if tools == "" {
 		t.Skip("SHOAL_TOOLS is not set: run make test-controlplane")
 	}
-	c, err := cluster.RestoreControlPlane(within(t), tools, t.TempDir(), objects)
+	dir, err := os.MkdirTemp("", "shoal-server-") //nolint:usetesting // later tests may use it, too
+	succeed(t, err)
+	c, err := cluster.RestoreControlPlane(within(t), tools, dir, objects)
 	if err != nil {
-		t.Fatal(err)
+		t.Fatal(errors.Join(err, os.RemoveAll(dir)))
 	}
-	t.Cleanup(func() {
-		if err := c.Stop(); err != nil {
-			t.Error(err)
-		}
-	})
-	client, err := dynamic.NewForConfig(c.Config())
-	if err != nil {
-		t.Fatal(err)
-	}
-	return &server{Interface: client, control: c, kubeconfig: c.Kubeconfig(cluster.Admin)}
+	s := connect(c)
+	s.dir = dir
+	releaseLast(t, s)
+	return s
 }
+
+func (s *server) stop() error { return errors.Join(s.control.Stop(), os.RemoveAll(s.dir)) }
 
 // kubectl runs kubectl and returns its output. An error fails the test.
 func (s *server) kubectl(t *testing.T, args ...string) string {
@@ -92,27 +107,42 @@ func (s *server) kubectl(t *testing.T, args ...string) string {
 // try returns the output of kubectl, and whether it failed.
 func (s *server) try(t *testing.T, args ...string) (string, error) {
 	t.Helper()
-	args = append([]string{"--kubeconfig", s.kubeconfig, "--cache-dir", scratch.Dir(t)}, args...)
+	cache := filepath.Join(filepath.Dir(s.kubeconfig), "kubectl")
+	if s.state == &bare { // its tests install and replace CRDs
+		cache = scratch.Dir(t)
+	}
+	args = append([]string{"--kubeconfig", s.kubeconfig, "--cache-dir", cache}, args...)
 	out, err := toolCommand(t, "kubectl", args...).CombinedOutput()
 	return string(out), err
+}
+
+// prints waits until the output of kubectl contains a text.
+func (s *server) prints(t *testing.T, want string, args ...string) {
+	t.Helper()
+	await(t, func() string {
+		if out, err := s.try(t, args...); err != nil || !strings.Contains(out, want) {
+			return fmt.Sprintf("kubectl %v prints %q, want %q", args, out, want)
+		}
+		return ""
+	})
 }
 
 // toolCommand returns a command for a short run of a program of make tools. With one thread and less
 // garbage collection, a start of kubectl takes 30 % less CPU time.
 func toolCommand(t *testing.T, name string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(within(t), filepath.Join(tools, name), args...)
-	cmd.Env = append(os.Environ(), "GOMAXPROCS=1", "GOGC=400")
+	cmd.Env = append(os.Environ(), "GOMAXPROCS=1", "GOGC=off", "GOMEMLIMIT=512MiB")
 	return cmd
 }
 
 // within returns a context that ends after wait.Patience.
 func within(t *testing.T) context.Context { return wait.Context(t) }
 
-// await repeats a check until it returns "". Most checks start kubectl, so a shorter pause would keep a
-// CPU busy.
+// await repeats a check until it returns "". Many tests wait at the same time, so a shorter pause would
+// keep a CPU busy.
 func await(t *testing.T, wrong func() string) {
 	t.Helper()
-	succeed(t, wait.PollEvery(within(t), 500*time.Millisecond, func(context.Context) error {
+	succeed(t, wait.PollEvery(within(t), 250*time.Millisecond, func(context.Context) error {
 		if why := wrong(); why != "" {
 			return errors.New(why)
 		}

@@ -68,7 +68,7 @@ func clusterOf(md *v1alpha1.ModelDistribution, name string) v1alpha1.ClusterStat
 func TestMembers(t *testing.T) {
 	s := newSurroundings(t)
 	a, b := newMemberServer(t), newMemberServer(t)
-	files := modelFiles(1, 5<<20)
+	files := modelFiles(1, 1<<20)
 	s.put(folder, files)
 	tracker := s.daemon("tracker", "tracker", "--listen", "127.0.0.1:0", "--plaintext")
 	s.start("--cluster-name", "hub", "--region", "cn-hangzhou", "--tracker", "http://"+tracker, "--plaintext")

@@ -21,7 +21,7 @@ func TestCreateNamespaces(t *testing.T) {
 	}))
 	r.server.prints(t, "Bound", "get", "pvc", "one", "-n", "team")
 	for _, problem := range []string{"no namespace kube-new", "theirs does not accept models"} {
-		r.server.prints(t, problem, "get", "modelreplica", "default.one", "-o", "jsonpath={.status.conditions}")
+		r.server.shows(t, problem, "modelreplica", "default.one", "-o", "jsonpath={.status.conditions}")
 	}
 	r.server.kubectl(t, "delete", "mdist", "one")
 	r.server.prints(t, "No resources found", "get", "modelreplicas")

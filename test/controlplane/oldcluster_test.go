@@ -74,7 +74,7 @@ func TestWithoutPolicies(t *testing.T) {
 		}
 		return ""
 	})
-	if out := old.kubectl(t, "get", "secrets", "-A", "-l", "shoal.dev/hub", "-o", "jsonpath={.items[*].metadata.namespace}"); out != pullNS {
+	if out := old.get(t, "secrets", "-A", "-l", "shoal.dev/hub", "-o", "jsonpath={.items[*].metadata.namespace}"); out != pullNS {
 		t.Errorf("the pull Secrets are in %q, want %s", out, pullNS)
 	}
 }

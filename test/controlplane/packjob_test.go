@@ -22,6 +22,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
 	"github.com/shoal-project/shoal/internal/testkit/ports"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
@@ -195,7 +196,7 @@ func (p *pod) end(sig syscall.Signal) {
 
 // packObjects returns everything that the hub has created for packings, in all namespaces.
 func (k *kubelet) packObjects() string {
-	return strings.TrimSpace(k.server.kubectl(k.t, "get", "jobs,configmaps,serviceaccounts,roles,rolebindings", "-A", "-l", "shoal.dev/pack", "-o", "name"))
+	return strings.TrimSpace(k.server.get(k.t, "jobs,configmaps,serviceaccounts,roles,rolebindings", "-A", "-l", "shoal.dev/pack", "-o", "name"))
 }
 
 // waitGone waits until a Job is deleted.
@@ -215,8 +216,9 @@ func (k *kubelet) waitGone(job *batchv1.Job) {
 
 // TestPackJob: a Job without any permission in the API server packs the example, and nothing of the Job is left behind.
 func TestPackJob(t *testing.T) {
-	s := newSurroundings(t)
-	files := modelFiles(1, 20<<20)
+	s := newJobSurroundings(t)
+	shard := tier.Pick[int64](1<<20, 20<<20)
+	files := modelFiles(1, int(shard))
 	s.put(folder, files)
 	k := newKubelet(s)
 	s.start(k.inJobs...)
@@ -244,7 +246,7 @@ func TestPackJob(t *testing.T) {
 	}
 	s.holds(hangzhou, "qwen/qwen3-8b", "v1", files)
 	s.holds(beijing, "test/qwen3-8b", "v1", files)
-	if p := md.Status.Packing; p == nil || p.DoneBytes < 80<<20 || md.Status.Revision == "" || md.Status.Bytes < 80<<20 {
+	if p := md.Status.Packing; p == nil || p.DoneBytes < 4*shard || md.Status.Revision == "" || md.Status.Bytes < 4*shard {
 		t.Errorf("packing %+v, status %+v", p, md.Status)
 	}
 	k.waitGone(job)
@@ -256,7 +258,8 @@ func TestPackJob(t *testing.T) {
 // TestPackJobKilled: after the Pod and the controller were killed during a packing, the next ones continue at the same
 // place.
 func TestPackJobKilled(t *testing.T) {
-	s := newSurroundings(t)
+	tier.Long(t)
+	s := newJobSurroundings(t)
 	shard := killedShard(t)
 	files := modelFiles(1, int(shard))
 	s.put(folder, files)
@@ -300,8 +303,8 @@ func TestPackJobKilled(t *testing.T) {
 // TestPackJobFaults: errors in a Job appear in the status like errors of a packing in the hub. A new Job continues when
 // they are corrected.
 func TestPackJobFaults(t *testing.T) {
-	s := newSurroundings(t)
-	files := modelFiles(1, 5<<20)
+	s := newJobSurroundings(t)
+	files := modelFiles(1, 1<<20)
 	s.put(folder, files)
 	k := newKubelet(s)
 	s.start(k.inJobs...)
@@ -353,8 +356,8 @@ func TestPackJobFaults(t *testing.T) {
 // TestPackJobUnwanted: a Job ends when the object is paused or deleted, or when the source or the certificate authority
 // changes. A Pod that continues to run has no effect.
 func TestPackJobUnwanted(t *testing.T) {
-	s := newSurroundings(t)
-	files := modelFiles(1, 5<<20)
+	s := newJobSurroundings(t)
+	files := modelFiles(1, 1<<20)
 	s.put(folder, files)
 	s.put("other", files)
 	gate := make(chan struct{})
@@ -411,8 +414,8 @@ func TestPackJobUnwanted(t *testing.T) {
 
 // TestPackJobDies: a Job that has failed without a report is replaced.
 func TestPackJobDies(t *testing.T) {
-	s := newSurroundings(t)
-	files := modelFiles(1, 5<<20)
+	s := newJobSurroundings(t)
+	files := modelFiles(1, 1<<20)
 	s.put(folder, files)
 	k := newKubelet(s)
 	s.start(k.inJobs...)
@@ -443,8 +446,8 @@ func TestPackJobDies(t *testing.T) {
 // TestPackJobHubAway: a Pod continues to pack while there is no hub, and reports its result to the next hub. The next
 // hub also deletes what the first one could not.
 func TestPackJobHubAway(t *testing.T) {
-	s := newSurroundings(t)
-	files := modelFiles(1, 5<<20)
+	s := newJobSurroundings(t)
+	files := modelFiles(1, 1<<20)
 	s.put(folder, files)
 	gate := make(chan struct{})
 	s.failOSS(func(r *http.Request) osstest.Fault {

@@ -47,7 +47,7 @@ func (s *server) placeholdersOn(t *testing.T, nodes ...string) (live []corev1.Po
 	t.Helper()
 	await(t, func() string {
 		var pods corev1.PodList
-		out := s.kubectl(t, "get", "pods", "--namespace", shoalNS, "--selector=app.kubernetes.io/component=placeholder", "--output=json")
+		out := s.get(t, "pods", "--namespace", shoalNS, "--selector=app.kubernetes.io/component=placeholder", "--output=json")
 		if err := json.Unmarshal([]byte(out), &pods); err != nil {
 			t.Fatal(err)
 		}
@@ -218,7 +218,7 @@ func TestMissedNodes(t *testing.T) {
 	// A Pod counts only shortly after it was scheduled, so new Pods come until the controller has seen two in time.
 	pods := 0
 	healthy := func(model string) string {
-		return s.kubectl(t, "get", "modelreplica", "default."+model, `--output=jsonpath={.status.conditions[?(@.type=="Healthy")].message}`)
+		return s.get(t, "modelreplica", "default."+model, `--output=jsonpath={.status.conditions[?(@.type=="Healthy")].message}`)
 	}
 	await(t, func() string {
 		for _, model := range []string{"full", "room"} {

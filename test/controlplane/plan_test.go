@@ -150,7 +150,7 @@ func TestPlan(t *testing.T) {
 		if after := s.sums(folders); after != before {
 			t.Errorf("the servers counted %s, and %s before", after, before)
 		}
-		if left := s.server.kubectl(t, "get", "mdist", "-o", "name"); left != "" {
+		if left := s.server.get(t, "mdist", "-o", "name"); left != "" {
 			t.Errorf("it made %s", left)
 		}
 		page, _, _ := p.run(t, theSample(t, "one"))

@@ -77,7 +77,7 @@ func TestChartRemembersFolders(t *testing.T) {
 		{"/b/shoal", true, []string{"/a/shoal", "/var/lib/shoal"}},
 		{"/a/shoal", true, []string{"/b/shoal", "/var/lib/shoal"}},
 	} {
-		s.chart(t, "peer.dir="+step.dir)
+		s.chart(t, "crds.enabled=false", "peer.dir="+step.dir)
 		var set appsv1.DaemonSet
 		if err := json.Unmarshal([]byte(kubectl("get", "daemonset", "shoal-peer", "--output=json")), &set); err != nil {
 			t.Fatal(err)

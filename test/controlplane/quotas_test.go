@@ -53,7 +53,7 @@ func (s *server) namespaceForModels(t *testing.T, name string) {
 // hasSizes waits until a claim is bound, with its request and its capacity.
 func (r *region) hasSizes(t *testing.T, namespace, claim, want string) {
 	t.Helper()
-	r.server.prints(t, "Bound "+want+".", "get", "pvc", "-n", namespace, claim, "-o",
+	r.server.shows(t, "Bound "+want+".", "pvc", "-n", namespace, claim, "-o",
 		"jsonpath={.status.phase} {.spec.resources.requests.storage} {.status.capacity.storage}.")
 }
 
@@ -96,7 +96,7 @@ func TestClaimSizes(t *testing.T) {
 	})
 	t.Run("OfRelease", func(t *testing.T) { // its claims ask for the size of the model
 		r.controller.end(syscall.SIGKILL)
-		claim := s.kubectl(t, "get", "pvc", "one", "-o", "json")
+		claim := s.get(t, "pvc", "one", "-o", "json")
 		s.kubectl(t, "delete", "pvc", "one")
 		s.kubectl(t, "patch", "pv", "default.one.default", "--patch", `{"spec":{"claimRef":{"uid":null}}}`)
 		file := t.TempDir() + "/claim.json"
@@ -106,10 +106,10 @@ func TestClaimSizes(t *testing.T) {
 
 		r.startController()
 		s.kubectl(t, "patch", "modelreplica", "default.one", "--type=merge", "--patch", "spec: {huggingFaceName: a/b, bytes: 5}")
-		s.prints(t, "Bound a/b 1Gi", "get", "pv", "default.one.default", "-o",
+		s.shows(t, "Bound a/b 1Gi", "pv", "default.one.default", "-o",
 			"jsonpath={.status.phase} {.spec.csi.volumeAttributes.huggingFaceName} {.spec.capacity.storage}")
 		r.hasSizes(t, "default", "one", "1Gi 1Gi")
-		s.prints(t, uid, "get", "pvc", "one", "-o", "jsonpath={.metadata.uid}")
+		s.shows(t, uid, "pvc", "one", "-o", "jsonpath={.metadata.uid}")
 
 		s.kubectl(t, "delete", "pvc", "one")
 		r.hasSizes(t, "default", "one", "1Mi 1Gi")

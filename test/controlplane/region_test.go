@@ -15,15 +15,16 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
 
+	authenticationv1 "k8s.io/api/authentication/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/kubernetes"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
@@ -74,6 +75,14 @@ type surroundings struct {
 func newSurroundings(t *testing.T) *surroundings {
 	t.Helper()
 	s := surround(t, newHubServer)
+	s.install()
+	return s
+}
+
+// newJobSurroundings is like newSurroundings, for a hub that may pack in Jobs.
+func newJobSurroundings(t *testing.T) *surroundings {
+	t.Helper()
+	s := surround(t, newJobServer)
 	s.install()
 	return s
 }
@@ -218,8 +227,8 @@ type hub struct {
 // start starts the controller. It stops at the end of the test.
 func (s *surroundings) start(flags ...string) *hub {
 	s.t.Helper()
-	if slices.Contains(flags, "--packer=job") {
-		s.server.chart(s.t, "crds.enabled=false", "hub.packer=job")
+	if slices.Contains(flags, "--packer=job") && s.server.state != &withJobs {
+		s.server.chart(s.t, inJobs)
 	}
 	if slices.Contains(flags, "--tracker") && s.server.control.Controllers == nil { // binds the volumes of the member
 		if err := s.server.control.StartVolumeControllers(within(s.t)); err != nil {
@@ -282,6 +291,10 @@ func shoalProgram(t *testing.T) string {
 func TestMain(m *testing.M) {
 	cloudtest.Isolate(func(name, value string) { _ = os.Setenv(name, value) }) // the names are valid
 	code := m.Run()
+	if err := stopIdleServers(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		code = 1
+	}
 	if built.dir != "" {
 		os.RemoveAll(built.dir)
 	}
@@ -312,11 +325,13 @@ func (s *server) account(t *testing.T, name string) string {
 
 func (s *server) accountIn(t *testing.T, namespace, name string) string {
 	t.Helper()
-	token := strings.TrimSpace(s.kubectl(t, "create", "token", name, "-n", namespace, "--duration=1h"))
+	accounts := kubernetes.NewForConfigOrDie(s.control.Config()).CoreV1().ServiceAccounts(namespace)
+	issued, err := accounts.CreateToken(within(t), name, &authenticationv1.TokenRequest{}, metav1.CreateOptions{})
+	succeed(t, err)
 	file := filepath.Join(t.TempDir(), "kubeconfig")
 	writeFile(t, file, fmt.Sprintf(`{apiVersion: v1, kind: Config, current-context: c, contexts: [{name: c, context: {cluster: c, user: u}}],
 clusters: [{name: c, cluster: {server: %q, certificate-authority-data: %s}}], users: [{name: u, user: {token: %s}}]}`,
-		s.control.Config().Host, serverCA(t, s), token))
+		s.control.Config().Host, serverCA(t, s), issued.Status.Token))
 	return file
 }
 
@@ -328,20 +343,6 @@ func (s *server) pushSecret(t *testing.T, name, user, password string) {
 // dockerConfig returns a docker configuration for the first registry.
 func dockerConfig(user, password string) string {
 	return fmt.Sprintf(`{"auths":{%q:{"auth":%q}}}`, hangzhou, base64.StdEncoding.EncodeToString([]byte(user+":"+password)))
-}
-
-// apply applies an object with kubectl.
-func (s *server) apply(t *testing.T, object any) {
-	t.Helper()
-	raw, err := json.Marshal(object)
-	if err != nil {
-		t.Fatal(err)
-	}
-	file := filepath.Join(t.TempDir(), "object.json")
-	if err := os.WriteFile(file, raw, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	s.kubectl(t, "apply", "--server-side", "--force-conflicts", "-f", file)
 }
 
 // until waits until ok returns true for a ModelDistribution, and returns the object.

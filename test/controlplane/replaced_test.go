@@ -67,7 +67,7 @@ func TestReplaced(t *testing.T) {
 		}
 	}
 	second.end(syscall.SIGTERM)
-	if left := s.server.kubectl(t, "get", "configmaps", "-A", "-l", "shoal.dev/progress", "-o", "name"); left != "" {
+	if left := s.server.get(t, "configmaps", "-A", "-l", "shoal.dev/progress", "-o", "name"); left != "" {
 		t.Errorf("the progress of packed models is still there:\n%s", left)
 	}
 }

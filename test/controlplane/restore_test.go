@@ -21,7 +21,7 @@ import (
 func (s *server) backUp(t *testing.T, kinds string, change func(*unstructured.Unstructured)) string {
 	t.Helper()
 	var list unstructured.UnstructuredList
-	succeed(t, list.UnmarshalJSON([]byte(s.kubectl(t, "get", kinds, "--all-namespaces", "--output=json"))))
+	succeed(t, list.UnmarshalJSON([]byte(s.get(t, kinds, "--all-namespaces", "--output=json"))))
 	for i := range list.Items {
 		for _, path := range []string{
 			"status", "metadata uid", "metadata resourceVersion", "metadata ownerReferences",
@@ -80,7 +80,7 @@ func (r *region) restoreClaims(t *testing.T) {
 	s.kubectl(t, "delete", "modelreplica", "default.m")
 	s.applyText(t, backup)
 	claims := func() string {
-		return s.kubectl(t, "get", "pvc", "--all-namespaces", "--output=jsonpath={.items[*].metadata.uid}")
+		return s.get(t, "pvc", "--all-namespaces", "--output=jsonpath={.items[*].metadata.uid}")
 	}
 	restored := strings.Fields(claims())
 
@@ -88,14 +88,14 @@ func (r *region) restoreClaims(t *testing.T) {
 	r.until(t, "m", shoalv1alpha1.ConditionVolumesReady, metav1.ConditionFalse, "forged/m that does not belong")
 	r.create(t, "m", namespaces[:6]...)
 	r.until(t, "m", shoalv1alpha1.ConditionVolumesReady, metav1.ConditionTrue, "6 namespaces")
-	s.prints(t, digest, "get", "pv", "default.m.old-digest", "--output=jsonpath={.spec.csi}")
+	s.shows(t, digest, "pv", "default.m.old-digest", "--output=jsonpath={.spec.csi}")
 	if wrong := lacks(claims(), restored...); wrong != "" {
 		t.Errorf("a claim was replaced: %s", wrong)
 	}
 
 	s.kubectl(t, "delete", "modelreplica", "default.m")
 	const others = "other.default.m.no-volume other.default.m.unbound m other"
-	if left := s.kubectl(t, "get", "pv,pvc", "-A", "--output=jsonpath={.items[*].metadata.name}"); left != others {
+	if left := s.get(t, "pv,pvc", "-A", "--output=jsonpath={.items[*].metadata.name}"); left != others {
 		t.Errorf("these are left: %q, want %q", left, others)
 	}
 }
@@ -117,20 +117,20 @@ func (r *region) restoreOfOtherCluster(t *testing.T) {
 	}
 	create("old")
 	backup := s.backUp(t, "mrep,mdist", func(*unstructured.Unstructured) {})
-	id := s.kubectl(t, "get", "namespace", "kube-system", "--output=jsonpath={.metadata.uid}")
+	id := s.get(t, "namespace", "kube-system", "--output=jsonpath={.metadata.uid}")
 	s.kubectl(t, "delete", "mdist", "old")
 	r.gone(t, "modelreplica", "default.old")
 	s.applyText(t, strings.ReplaceAll(backup, id, "lost"))
-	s.prints(t, "If that hub is gone, run helm upgrade shoal charts/shoal --namespace "+shoalNS+" --reuse-values --set hub.id=lost",
-		"get", "mdist", "old", `--output=jsonpath={.status.conditions[?(@.type=="Ready")].message}`)
-	uid := s.kubectl(t, "get", "modelreplica", "default.old", "--output=jsonpath={.metadata.uid}")
+	s.shows(t, "If that hub is gone, run helm upgrade shoal charts/shoal --namespace "+shoalNS+" --reuse-values --set hub.id=lost",
+		"mdist", "old", `--output=jsonpath={.status.conditions[?(@.type=="Ready")].message}`)
+	uid := s.get(t, "modelreplica", "default.old", "--output=jsonpath={.metadata.uid}")
 	create("new")
 
 	r.controller.end(syscall.SIGTERM)
 	r.start("--tracker", r.trackerURL, "--plaintext", "--region", "cn-hangzhou", "--hub-id", "lost")
 	s.until(t, "old", "Distributed", isTrue(v1alpha1.ConditionDistributed))
-	s.prints(t, "lost lost", "get", "modelreplicas", `--output=jsonpath={..labels.shoal\.dev/hub}`)
-	s.prints(t, uid, "get", "secrets", "--namespace", shoalNS, "--output=jsonpath={..ownerReferences}")
+	s.shows(t, "lost lost", "modelreplicas", `--output=jsonpath={..labels.shoal\.dev/hub}`)
+	s.shows(t, uid, "secrets", "--namespace", shoalNS, "--output=jsonpath={..ownerReferences}")
 }
 
 // checkBackupExclusions is the part of checkAdmission about Velero's annotation.

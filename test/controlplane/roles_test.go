@@ -12,7 +12,7 @@ import (
 // TestRolesOfTheHub: a bucket without a Secret is read only when the operator has allowed both the
 // namespace and the endpoint. A Job then runs with the namespace's ServiceAccount for roles.
 func TestRolesOfTheHub(t *testing.T) {
-	s := newSurroundings(t)
+	s := newJobSurroundings(t)
 	files := modelFiles(1, 1<<10)
 	s.put(folder, files)
 	create := func(name string) {

@@ -1,6 +1,7 @@
 package controlplane
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -11,6 +12,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -65,16 +68,15 @@ spec: {automountServiceAccountToken: false, containers: [{name: c, image: vllm}]
 // preference, and the expressions. Node selectors, spread constraints and scheduling gates have a line each.
 func (s *server) admitted(t *testing.T, pod string, flags ...string) string {
 	t.Helper()
-	file := filepath.Join(t.TempDir(), "pod.yaml")
-	writeFile(t, file, pod)
-	out, err := s.try(t, append([]string{"create", "--output=json", "--filename", file}, flags...)...)
-	if err != nil {
-		t.Fatalf("%s: %s", pod, out)
+	options := metav1.CreateOptions{FieldValidation: metav1.FieldValidationStrict}
+	if slices.Contains(flags, "--dry-run=server") {
+		options.DryRun = []string{metav1.DryRunAll}
 	}
+	sent := &unstructured.Unstructured{Object: object(t, pod)}
+	pods, err := s.resource("pods", cmp.Or(sent.GetNamespace(), "default"))
+	succeed(t, err)
 	var p corev1.Pod
-	if err := json.Unmarshal([]byte(out), &p); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
+	decode(t, must(pods.Create(within(t), sent, options))(t), &p)
 	if p.Spec.Affinity == nil || p.Spec.Affinity.NodeAffinity == nil {
 		return ""
 	}
@@ -107,6 +109,12 @@ func (s *server) admitted(t *testing.T, pod string, flags ...string) string {
 
 func inOrder(lines string) string {
 	return strings.Join(slices.Sorted(strings.SplitSeq(lines, "\n")), "\n")
+}
+
+// awaitHostLabels waits for the labels that preferences select. Claims may name their nodes earlier.
+func (s *server) awaitHostLabels(t *testing.T, want string, nodes ...string) {
+	t.Helper()
+	s.shows(t, "<"+want+">", append([]string{"nodes", `--output=jsonpath=<{..labels.shoal\.dev/node}>`}, nodes...)...)
 }
 
 // checkAdmission is the table of cases for the policies and for the webhook.
@@ -148,12 +156,8 @@ func (r *region) checkAdmission(t *testing.T) {
 		}
 		return ""
 	})
-	if got := s.kubectl(t, "get", "nodes", `--output=jsonpath={..labels.shoal\.dev/node}`); got != "host0 host1 host2 host3" {
-		t.Errorf("the nodes have the labels %q", got)
-	}
-	if got := s.kubectl(t, "get", "modelreplica", "default.one", "--output=jsonpath={.status.nodes.preferred}"); got != "true" {
-		t.Errorf("the status says that Pods prefer the nodes: %q", got)
-	}
+	s.awaitHostLabels(t, "host0 host1 host2 host3")
+	s.shows(t, "true", "modelreplica", "default.one", "--output=jsonpath={.status.nodes.preferred}")
 	affinity := func(text string) string { return "affinity: {nodeAffinity: {" + text + "}}" }
 	const weighs = "preferredDuringSchedulingIgnoredDuringExecution: [{weight: %d, preference: {matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [host3]}]}}]"
 	const terms = `requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{matchExpressions: [{key: zone, operator: In, values: [a]}]},
@@ -298,7 +302,7 @@ func TestScheduling(t *testing.T) {
 		}
 		r.create(t, "many", "default")
 		await(t, func() string {
-			got := s.kubectl(t, "get", "pvc", "many", `--output=jsonpath={.metadata.annotations.shoal\.dev/in-memory}`)
+			got := s.get(t, "pvc", "many", "--ignore-not-found", `--output=jsonpath={.metadata.annotations.shoal\.dev/in-memory}`)
 			if got != strings.Join(want, ",") {
 				return "the claim names " + got
 			}
@@ -312,7 +316,7 @@ func TestScheduling(t *testing.T) {
 			inMemory = !inMemory
 			r.has(t, "n2", inMemory, "one")
 			r.mirrorReads(t, "")
-			got := s.kubectl(t, "get", "modelreplica", "default.one", `--output=jsonpath={.status.conditions[?(@.type=="Healthy")].message}`)
+			got := s.get(t, "modelreplica", "default.one", `--output=jsonpath={.status.conditions[?(@.type=="Healthy")].message}`)
 			if !strings.Contains(got, "namespace accepts: ") || !strings.Contains(got, "minimum storage") {
 				return got
 			}
@@ -324,7 +328,7 @@ func TestScheduling(t *testing.T) {
 		labelled := func(want string) {
 			t.Helper()
 			await(t, func() string {
-				got := s.kubectl(t, "get", "nodes", "--selector=late"+available, "--output=jsonpath={.items[*].metadata.name}")
+				got := s.get(t, "nodes", "--selector=late"+available, "--output=jsonpath={.items[*].metadata.name}")
 				if got != want {
 					return fmt.Sprintf("the nodes %q have the label, want %q", got, want)
 				}
@@ -378,7 +382,7 @@ func TestScheduling(t *testing.T) {
 		r.has(t, "gpu-c", false, "nowhere")
 		fetching("")
 		await(t, func() string {
-			if got := s.kubectl(t, "get", "node", "gpu-c", "--output=jsonpath={.metadata.labels}"); !strings.Contains(got, "nowhere"+available) {
+			if got := s.get(t, "node", "gpu-c", "--output=jsonpath={.metadata.labels}"); !strings.Contains(got, "nowhere"+available) {
 				return "the node has the labels " + got
 			}
 			return ""
@@ -389,8 +393,7 @@ func TestScheduling(t *testing.T) {
 // TestNodeLabels: the controller's account can change no labels of nodes except those that steer Pods.
 func TestNodeLabels(t *testing.T) {
 	t.Parallel()
-	s := newBareServer(t)
-	s.chart(t, "")
+	s := newHubServer(t)
 	s.apply(t, map[string]any{
 		"apiVersion": "v1", "kind": "Node",
 		"metadata": map[string]any{

@@ -80,7 +80,7 @@ func TestSignatures(t *testing.T) {
 	refuses.State, refuses.Stuck, refuses.Error = "Failed", stuck.NotSigned, command
 	all.set("mirror", []wire.ModelProgress{has})
 	all.set("n1", []wire.ModelProgress{refuses})
-	r.server.prints(t, command, "get", "events", "--field-selector=involvedObject.name=vllm,reason=NotSigned",
+	r.server.shows(t, command, "events", "--field-selector=involvedObject.name=vllm,reason=NotSigned",
 		"-o", "jsonpath={.items[*].message}")
 
 	r.fail(beijing, func(req *http.Request) (f registryserver.Fault) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 )
 
 // daemon starts a component of Shoal and returns its address. It stops at the end of the test.
@@ -43,7 +44,7 @@ func (s *surroundings) shoal(args ...string) {
 // reaches the disks of the chosen nodes, and Pods get a PVC. Another cluster that is added later changes nothing here.
 func TestSingleCluster(t *testing.T) {
 	s := newSurroundings(t)
-	files := modelFiles(1, 20<<20)
+	files := modelFiles(1, tier.Pick(2<<20, 20<<20))
 	s.put(folder, files)
 	dir := t.TempDir()
 	s.shoal("certs", "init", filepath.Join(dir, "ca"))
@@ -98,8 +99,8 @@ func TestSingleCluster(t *testing.T) {
 			}
 		}
 	}
-	pvc := s.server.kubectl(t, "get", "pvc", "one", "-o", "jsonpath={.spec.volumeName} {.spec.accessModes[0]}")
-	pv := s.server.kubectl(t, "get", "pv", "default.one.default", "-o", "jsonpath={.spec.csi.driver} {.spec.csi.volumeAttributes.image} {.spec.claimRef.name}")
+	pvc := s.server.get(t, "pvc", "one", "-o", "jsonpath={.spec.volumeName} {.spec.accessModes[0]}")
+	pv := s.server.get(t, "pv", "default.one.default", "-o", "jsonpath={.spec.csi.driver} {.spec.csi.volumeAttributes.image} {.spec.claimRef.name}")
 	if pvc != "default.one.default ReadOnlyMany" || pv != "csi.shoal.dev "+hangzhou+"/qwen/qwen3-8b@"+md.Status.Digest+" one" {
 		t.Errorf("PVC %q, PV %q", pvc, pv)
 	}

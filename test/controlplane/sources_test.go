@@ -20,7 +20,7 @@ import (
 
 // TestSources: the same model from an S3 store, from an artifact of oras, and from a PVC that is created later.
 func TestSources(t *testing.T) {
-	s := newSurroundings(t)
+	s := newJobSurroundings(t)
 	files := modelFiles(1, 1<<20)
 	store := s3test.New(s3test.Config{Keys: map[string]buckettest.Key{"minio": {Secret: "minio123"}}})
 	server := httptest.NewServer(store)

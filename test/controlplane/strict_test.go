@@ -131,7 +131,7 @@ func TestStrictSecrets(t *testing.T) {
 	s.strictChart(t, "--set=hub.secretNamespaces={named}")
 	s.prints(t, "login", "get", "secret", "login", "-n", "named", as("shoal-controller"))
 	refused("shoal-controller", "get", "secrets", "-n", "named")
-	accounts := s.kubectl(t, "get", "serviceaccounts", "-n", shoalNS, "-o", "jsonpath={.items[*].metadata.name}")
+	accounts := s.get(t, "serviceaccounts", "-n", shoalNS, "-o", "jsonpath={.items[*].metadata.name}")
 	if !strings.Contains(accounts, "shoal-peer") {
 		t.Fatalf("the accounts are %s", accounts)
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/finalizer"
 	"github.com/shoal-project/shoal/controller/member"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // installation has the objects of the chart on an API server. There are no controllers or kubelets: the test creates
@@ -123,7 +124,7 @@ func TestRefusedUninstall(t *testing.T) {
 	s.applyText(t, `{apiVersion: v1, kind: Pod, metadata: {name: vllm, namespace: default},
 spec: {nodeName: n1, containers: [{name: c, image: vllm}], volumes: [{name: v, csi: {driver: csi.shoal.dev}}]}}`)
 	s.failUninstall(t)
-	env := s.kubectl(t, "get", "job", "shoal-uninstall", "-n", shoalNS, "-o", "jsonpath={range .spec.template.spec.containers[0].env[*]}{.name}={.value} {end}")
+	env := s.get(t, "job", "shoal-uninstall", "-n", shoalNS, "-o", "jsonpath={range .spec.template.spec.containers[0].env[*]}{.name}={.value} {end}")
 	hook := exec.CommandContext(within(t), shoalProgram(t), "uninstall", "--kubeconfig", s.kubeconfig, "--namespace", shoalNS)
 	hook.Env = append(os.Environ(), strings.Fields(env)...)
 	refusal, err := hook.CombinedOutput()
@@ -143,15 +144,19 @@ spec: {nodeName: n1, containers: [{name: c, image: vllm}], volumes: [{name: v, c
 func (s *server) failUninstall(t *testing.T) {
 	t.Helper()
 	var out strings.Builder
-	uninstall := helmCommand(t, s.kubeconfig, "uninstall", "shoal", "--namespace", shoalNS)
-	uninstall.Stdout, uninstall.Stderr = &out, &out
+	short := helmCommand(t, s.kubeconfig, "uninstall", "shoal", "--namespace", shoalNS, "--timeout=1h")
+	// It runs during three steps, and each of them has its own deadline.
+	uninstall := exec.CommandContext(t.Context(), short.Path, short.Args[1:]...)
+	uninstall.Env, uninstall.Stdout, uninstall.Stderr = short.Env, &out, &out
 	succeed(t, uninstall.Start())
-	s.kubectl(t, "wait", "--for=create", "job/shoal-uninstall", "-n", shoalNS, "--timeout=2m")
+	ended := make(chan error, 1)
+	go func() { ended <- uninstall.Wait() }()
+	s.awaitObjects(t, "job/shoal-uninstall", "-n", shoalNS)
 	s.kubectl(t, "patch", "job/shoal-uninstall", "-n", shoalNS, "--subresource=status", "--type=merge",
 		"-p", `{"status":{"startTime":"2026-11-26T12:00:00Z","failed":1,"conditions":[
 {"type":"FailureTarget","status":"True","reason":"BackoffLimitExceeded"},
 {"type":"Failed","status":"True","reason":"BackoffLimitExceeded"}]}}`)
-	err := uninstall.Wait()
+	err := wait.Receive(t, "the end of helm uninstall", ended)
 	if err == nil || !strings.Contains(out.String(), "Job Failed") {
 		t.Fatalf("the hook has not failed: %v, %s", err, &out)
 	}

@@ -34,7 +34,7 @@ func TestVolumeKinds(t *testing.T) {
 	r.bound(t, "default", "one")
 	s.kubectl(t, "patch", "modelreplica", "default.one", "--type=merge", "--patch", "spec: {huggingFaceName: Qwen/Qwen3-8B}")
 	await(t, func() string {
-		if got, _ := s.try(t, "get", "pv", "default.one.default", "--output=jsonpath={.spec.csi.volumeAttributes.huggingFaceName}"); got != "Qwen/Qwen3-8B" {
+		if got, _ := s.tryGet(t, "pv", "default.one.default", "--output=jsonpath={.spec.csi.volumeAttributes.huggingFaceName}"); got != "Qwen/Qwen3-8B" {
 			return "the volume has the name " + got
 		}
 		return ""

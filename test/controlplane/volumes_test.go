@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -73,10 +74,11 @@ func (s *server) driver(t *testing.T, node string) {
 // mirrorReads reports, like a mirror, that all desired images can be read, or why not.
 func (r *region) mirrorReads(t *testing.T, why string) {
 	t.Helper()
-	all, err := r.tracker.Desired(within(t), "", "", 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	var all wire.DesiredReply
+	wait.Until(t, func() (err error) { // the controller may not have called the tracker yet
+		all, err = r.tracker.Desired(within(t), "", "", 0)
+		return err
+	})
 	report := wire.Progress{Node: "mirror"}
 	for _, m := range all.Models {
 		p := wire.ModelProgress{Name: m.Name, Cluster: m.Cluster, Reference: m.Reference, State: "Ready", Error: why}
@@ -131,7 +133,7 @@ func (r *region) until(t *testing.T, name, kind string, status metav1.ConditionS
 func (r *region) bound(t *testing.T, namespace, claim string) {
 	t.Helper()
 	await(t, func() string {
-		phase, err := r.server.try(t, "get", "pvc", "-n", namespace, claim, "-o", "jsonpath={.status.phase}")
+		phase, err := r.server.tryGet(t, "pvc", "-n", namespace, claim, "-o", "jsonpath={.status.phase}")
 		if err != nil || phase != "Bound" {
 			return fmt.Sprintf("PVC %s/%s is %s", namespace, claim, phase)
 		}
@@ -142,7 +144,7 @@ func (r *region) bound(t *testing.T, namespace, claim string) {
 func (r *region) gone(t *testing.T, args ...string) {
 	t.Helper()
 	await(t, func() string {
-		return r.server.kubectl(t, append([]string{"get", "--ignore-not-found", "-o", "name"}, args...)...)
+		return r.server.get(t, append([]string{"--ignore-not-found"}, args...)...)
 	})
 }
 
@@ -191,7 +193,7 @@ func TestVolumes(t *testing.T) {
 		r.mirrorReads(t, "registry.example.com refuses the login: correct the pullSecret")
 		r.until(t, "one", shoalv1alpha1.ConditionReady, metav1.ConditionFalse, "correct the pullSecret")
 		await(t, func() string {
-			if events := r.server.kubectl(t, "get", "events.events.k8s.io", "-A", "-o", "jsonpath={.items[*].note}"); !strings.Contains(events, "correct the pullSecret") {
+			if events := r.server.get(t, "events.events.k8s.io", "-A", "-o", "jsonpath={.items[*].note}"); !strings.Contains(events, "correct the pullSecret") {
 				return "no Event says it: " + events
 			}
 			return ""
@@ -203,7 +205,7 @@ func TestVolumes(t *testing.T) {
 		// The last change of the status comes when the tracker has waited for the reports of all nodes.
 		r.until(t, "one", shoalv1alpha1.ConditionHealthy, metav1.ConditionTrue, "")
 		versions := func() string {
-			return r.server.kubectl(t, "get", "pv,pvc,modelreplica", "-A", "-o", "jsonpath={range .items[*]}{.metadata.name} {.metadata.resourceVersion}\n{end}")
+			return r.server.get(t, "pv,pvc,modelreplica", "-A", "-o", "jsonpath={range .items[*]}{.metadata.name} {.metadata.resourceVersion}\n{end}")
 		}
 		before := versions()
 		r.server.kubectl(t, "create", "namespace", "unrelated") // causes a reconciliation
@@ -243,7 +245,7 @@ func TestVolumes(t *testing.T) {
 		r.server.kubectl(t, "delete", "modelreplica", "default.one", "--wait=false")
 		r.until(t, "one", shoalv1alpha1.ConditionReady, metav1.ConditionFalse, "these Pods, which use it: default/vllm")
 		r.gone(t, "pvc", "one", "-n", "accepts")
-		if pv := r.server.kubectl(t, "get", "pv", "default.one.default", "-o", "jsonpath={.status.phase}{.metadata.deletionTimestamp}"); pv != "Bound" {
+		if pv := r.server.get(t, "pv", "default.one.default", "-o", "jsonpath={.status.phase}{.metadata.deletionTimestamp}"); pv != "Bound" {
 			t.Errorf("the volume of a Pod is %s", pv)
 		}
 		if set, err := r.tracker.Desired(within(t), "", "", 0); err != nil || len(set.Models) != 1 {
@@ -266,7 +268,7 @@ func TestRefusedReplica(t *testing.T) {
 	distributed := func(want string) {
 		t.Helper()
 		await(t, func() string {
-			out := r.server.kubectl(t, "get", "mdist", "one", "-o", "jsonpath={.status.observedGeneration}={.metadata.generation} {.status.conditions[?(@.type=='Distributed')]}")
+			out := r.server.get(t, "mdist", "one", "-o", "jsonpath={.status.observedGeneration}={.metadata.generation} {.status.conditions[?(@.type=='Distributed')]}")
 			if generations, _, _ := strings.Cut(out, " "); !strings.Contains(out, want) || generations[:len(generations)/2] != generations[len(generations)/2+1:] {
 				return out
 			}
@@ -305,7 +307,7 @@ func TestPullSecret(t *testing.T) {
 	md.Spec.Targets.Registries[0].PullSecret = "pull"
 	r.server.create(t, md)
 	await(t, func() string { // a message for users who forgot the Secret
-		if out := r.server.kubectl(t, "get", "mdist", "one", "-o", "jsonpath={.status.conditions[?(@.type=='Distributed')].message}"); !strings.Contains(out, "there is no Secret pull in namespace default: create it") {
+		if out := r.server.get(t, "mdist", "one", "-o", "jsonpath={.status.conditions[?(@.type=='Distributed')].message}"); !strings.Contains(out, "there is no Secret pull in namespace default: create it") {
 			return out
 		}
 		return ""
@@ -328,7 +330,7 @@ func TestPullSecret(t *testing.T) {
 	for _, cluster := range []*server{r.server, member} {
 		var text string
 		await(t, func() string {
-			text = cluster.kubectl(t, "get", "secret", "-n", shoalNS, "-l", "shoal.dev/hub", "-o", "jsonpath={range .items[*]}{.type} {.metadata.ownerReferences[0].name} {.data.\\.dockerconfigjson}{end}")
+			text = cluster.get(t, "secret", "-n", shoalNS, "-l", "shoal.dev/hub", "-o", "jsonpath={range .items[*]}{.type} {.metadata.ownerReferences[0].name} {.data.\\.dockerconfigjson}{end}")
 			if len(strings.Fields(text)) != 3 { // an announcement has no owner
 				return "no Secret for pulling"
 			}
@@ -349,8 +351,7 @@ func TestPullSecret(t *testing.T) {
 // cannot read or change other Secrets. The controller can create no volumes except those of models.
 func TestAccounts(t *testing.T) {
 	t.Parallel()
-	s := newBareServer(t)
-	s.chart(t, "")
+	s := newHubServer(t)
 	s.kubectl(t, "create", "secret", "generic", "shoal-ca", "-n", shoalNS, "--from-literal=tls.key=hush-hush")
 	s.kubectl(t, "create", "secret", "generic", "cluster-b", "-n", shoalNS, "--from-literal=tls.key=hush-hush")
 	hub := &server{kubeconfig: s.account(t, "shoal-hub")}

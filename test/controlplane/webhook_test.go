@@ -11,13 +11,14 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 )
 
 // startWebhook installs the chart with a value that asks for the webhook, and starts a member with it.
 func (r *region) startWebhook(t *testing.T, value string, flags ...string) (pointTo func(address string)) {
 	t.Helper()
 	r.server.chart(t, "crds.enabled=false", value)
-	if policies := r.server.kubectl(t, "get", "mutatingadmissionpolicies", "--output=name"); policies != "" {
+	if policies := r.server.get(t, "mutatingadmissionpolicies", "--output=name"); policies != "" {
 		t.Fatalf("the policies are there, too: %s", policies)
 	}
 	return r.runWebhook(t, append(flags, "--hub=false", "--tracker", r.trackerURL, "--plaintext")...)
@@ -35,7 +36,7 @@ func (r *region) runWebhook(t *testing.T, flags ...string) (pointTo func(address
 		config := fmt.Sprintf(`"clientConfig":{"service":null,"url":"https://%s/"},"timeoutSeconds":30`, address) // this machine may be busy
 		const object = "mutatingwebhookconfiguration/shoal-steering"
 		var hooks []string
-		for name := range strings.FieldsSeq(r.server.kubectl(t, "get", object, "--output=jsonpath={.webhooks[*].name}")) {
+		for name := range strings.FieldsSeq(r.server.get(t, object, "--output=jsonpath={.webhooks[*].name}")) {
 			hooks = append(hooks, fmt.Sprintf(`{"name":%q,%s}`, name, config))
 		}
 		r.server.kubectl(t, "patch", object, "--patch", `{"webhooks":[`+strings.Join(hooks, ",")+`]}`)
@@ -54,9 +55,12 @@ func TestWebhook(t *testing.T) {
 
 	pointTo("127.0.0.1:0")
 	await(t, func() string { return r.server.admitted(t, vllm(required, "", "one"), "--dry-run=server") })
+	if !tier.IsLong() { // the member notices it only after a minute
+		return
+	}
 	await(t, func() string {
 		r.mirrorReads(t, "") // a silent mirror would be the first problem
-		status := r.server.kubectl(t, "get", "modelreplica", "default.one", "--output=jsonpath={.status}")
+		status := r.server.get(t, "modelreplica", "default.one", "--output=jsonpath={.status}")
 		if !strings.Contains(status, "the API server cannot reach it") || strings.Contains(status, `"preferred"`) {
 			return status
 		}
@@ -79,6 +83,7 @@ func TestNomination(t *testing.T) {
 	r.create(t, "one", "default")
 	r.has(t, "n0", false, "one")
 	r.has(t, "n1", true, "one")
+	s.awaitHostLabels(t, "n0 n1", "n0", "n1")
 	const preferred = "100 shoal.dev/node=n1\n50 shoal.dev/node=n0"
 	await(t, func() string {
 		if got := s.admitted(t, vllm("", "", "one"), "--dry-run=server"); got != inOrder(preferred+"\ngate shoal.dev/nominate") {
@@ -100,7 +105,7 @@ func TestNomination(t *testing.T) {
 	nominated := func(pod, want string) {
 		t.Helper()
 		await(t, func() string {
-			if got := s.kubectl(t, "get", "pod", pod, "--output=jsonpath={.spec.schedulingGates}{.status.nominatedNodeName}"); got != want {
+			if got := s.get(t, "pod", pod, "--output=jsonpath={.spec.schedulingGates}{.status.nominatedNodeName}"); got != want {
 				return fmt.Sprintf("%s has the gates and the node %q, want %q", pod, got, want)
 			}
 			return ""
