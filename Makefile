@@ -1,7 +1,13 @@
 # Run make help. A fresh machine needs Go, and for test clusters the Debian packages named in CONTRIBUTING.md.
 # These targets build everything else. make help lists the targets with a ## comment, and make help-all those with #: too.
+
+# Go compiles everything again for other settings. The targets for every day keep Go's own, so that they share their packages
+# with a plain go test and with editors. All others have those of a release: its program is static, as containers need it.
+EVERY_DAY := all build bin/shoal demo test unit check lint race generate generated compat
+ifneq ($(filter-out $(EVERY_DAY),$(MAKECMDGOALS)),)
 export CGO_ENABLED ?= 0
 export GOFLAGS ?= -trimpath
+endif
 
 # What takes long to make is kept outside of the checkout, so that a fresh clone does not make it again.
 CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/shoal-build
@@ -9,7 +15,7 @@ TOOLS := bin/tools
 LINT := bin/golangci-lint
 # Each place of a checkout has its own cache. With a shared one, the linter reports files of other checkouts, and ignores their
 # nolint comments after such a checkout is deleted.
-export GOLANGCI_LINT_CACHE := $(CACHE)/lint/$(subst /,-,$(CURDIR))
+export GOLANGCI_LINT_CACHE ?= $(CACHE)/lint/$(subst /,-,$(CURDIR))
 
 # With STRICT=1, a test that skips itself fails its target, unless it names another target that runs it. See test/noskip.
 # make lint runs vet.
@@ -19,6 +25,9 @@ GOTEST = $(if $(STRICT),go run ./test/noskip $@,go test) -vet=off
 RUN_ALL = +go run ./test/runall $(MAKE) --no-print-directory
 # Tests run this program instead of linking it again.
 WITH_SHOAL := SHOAL=$(CURDIR)/bin/shoal
+# Compiler, linker, analyzers and tests collect less garbage with this, unless they need much memory.
+LESS_GC := GOGC=300 GOMEMLIMIT=6GiB
+FIRST_TIME := The first time, Go downloads and compiles the libraries for several minutes.
 CONDA_CREATE := micromamba create --quiet --yes --override-channels --channel conda-forge --prefix
 
 .PHONY: all build demo test check lint generated generate race platforms fmt clean
@@ -63,13 +72,20 @@ image-push: #: push the image to REF
 
 # Brings a model from a registry to several nodes, all of them processes on this machine.
 # make demo ARGS="--nodes 8 --size 1GiB"
-demo: bin/shoal ## bring a model to four nodes on this machine
+demo: ## bring a model to four nodes on this machine
+	@echo "Building bin/shoal, then starting the demo. $(FIRST_TIME)"
+	@$(MAKE) --no-print-directory build
 	bin/shoal demo $(ARGS)
 
-# All tests that need neither root nor the programs of make tools. They wait more than they compute, so several run at the same time.
-# Packages start in the order of the arguments, and ./test takes too long to start last.
-test: bin/shoal ## run the tests that need only Go
-	$(WITH_SHOAL) $(GOTEST) -timeout 15m -p 4 -parallel 6 ./test ./...
+# The tests that need neither root nor the programs of make tools. Many of them wait, so several run at the same time.
+# Packages start in the order of the arguments, and the slow ones must not end alone. ./cmd/shoal prints a first result.
+SLOW_PACKAGES := ./test ./model/publish ./peer ./swarm ./mirror ./peer/store
+# Without those that have targets of their own: linking each takes seconds, and its tests would only skip themselves.
+OTHER_PACKAGES = $$(go list -e -find ./... | grep -vE '/test/(controlplane|e2e|kernel|page|pulls|thirdparty)$$')
+test: ## run the tests that need only Go
+	@echo "Building bin/shoal, then testing all packages, the slow ones first. $(FIRST_TIME)"
+	@$(MAKE) --no-print-directory build
+	$(LESS_GC) $(WITH_SHOAL) $(GOTEST) -timeout 30m -p 4 -parallel 6 $(ARGS) ./cmd/shoal $(SLOW_PACKAGES) $(OTHER_PACKAGES)
 
 # The name of make test in release 0.0.1.
 .PHONY: unit
@@ -85,15 +101,28 @@ compat: ## check that the names and the data of releases still work
 
 check: lint race ## run the linters and the race detector
 
-# Analyzers collect less garbage with this, unless they need much memory.
-LESS_GC := GOGC=300 GOMEMLIMIT=6GiB
 lint: $(LINT) generated #: run gofmt, vet and golangci-lint
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); echo "run: make fmt"; exit 1; }
 	$(LESS_GC) go vet ./...
 	$(LESS_GC) $(LINT) run ./...
 
+# The linter has 900 packages, so it comes from conda-forge where that is possible. It cannot read code for a newer Go than
+# the one that has built it. In that case: rm bin/golangci-lint && make lint LINT_FROM=source
+LINT_FROM ?= $(if $(shell command -v micromamba),conda-forge,source)
+LINT_VERSION = $(shell sed -n 's|.*/golangci-lint/v2 v\([0-9.]*\).*|\1|p' tools/go.mod)
 $(LINT): tools/go.mod
-	cd tools && CGO_ENABLED=0 go build -ldflags='-s -w' -o ../$@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
+ifeq ($(LINT_FROM),source)
+	cd tools && go build -ldflags='-s -w' -o ../$@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
+else
+	rm -rf $@ $@.d
+	$(CONDA_CREATE) $(CURDIR)/$@.d golangci-lint=$(LINT_VERSION) || { echo "to build it instead: make lint LINT_FROM=source"; exit 1; }
+	cp $@.d/bin/golangci-lint $@ && rm -r $@.d
+endif
+
+# Fails if the program calls code with a known vulnerability. It asks Go's database, or that of ARGS="-db file:///FOLDER".
+.PHONY: vulnerabilities
+vulnerabilities: #: look for known vulnerabilities with govulncheck
+	go run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(ARGS) ./cmd/shoal
 
 # Generates deep copies and CRDs from the Go types of the API, the chart's README from the comments of its values, and the command
 # reference, which make test checks. Each API group is a package. OUT is the folder for the results.
@@ -125,16 +154,20 @@ platforms/%:
 
 # The race detector needs cgo and much time, so it checks only the packages with the most concurrency.
 # The longest one starts first.
-RACE := ./peer ./internal/retry/pace/... ./internal/terminal/progress/... ./tracker/... ./peer/... ./mirror/... ./swarm/... ./internal/ranges/... ./internal/readahead/... ./internal/registry/... ./model/internal/upload/... ./internal/cloud/acr/...
+RACE := ./peer ./swarm ./mirror ./peer/transfer ./peer/store ./tracker ./tracker/client ./peer/gossip ./peer/pullthrough ./mirror/internal/fill ./internal/registry
+RACE_REST := ./controller/... ./model/... ./peer/... ./mirror/... ./tracker/... ./internal/ranges/... ./internal/readahead/... \
+  ./internal/retry/pace/... ./internal/terminal/progress/... ./internal/cloud/acr/... ./internal/patience
+# Without the tag, the torrent library compiles and links SQLite, which Shoal does not use.
+RACE_TEST = $(LESS_GC) CGO_ENABLED=1 $(GOTEST) -race -tags nosqlite -short -timeout 30m -p 3 -parallel 4
 # By default, the detector maps new memory for each large buffer, and takes a fault for each of its pages.
-race: export GORACE ?= clear_shadow_mmap_threshold=67108864
+race race-rest: export GORACE ?= clear_shadow_mmap_threshold=67108864 atexit_sleep_ms=0
 race: #: run the race detector on the data path
-	@if command -v $${CC:-cc} >/dev/null; then CGO_ENABLED=1 $(GOTEST) -race -short -timeout 30m -parallel 4 $(RACE); \
+	@if command -v $${CC:-cc} >/dev/null; then $(RACE_TEST) $(RACE); \
 	else echo "no C compiler: the race detector is skipped (apt-get install gcc)"; test -z "$(STRICT)"; fi
 
 .PHONY: race-rest
-race-rest: #: run the race detector on controller and model
-	CGO_ENABLED=1 $(GOTEST) -race -short -timeout 30m ./controller/... ./model/...
+race-rest: #: run the race detector on the other packages with goroutines
+	$(RACE_TEST) $(RACE_REST)
 
 fmt: ## format the Go files
 	gofmt -w $$(git ls-files '*.go')

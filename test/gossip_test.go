@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/patience"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 )
 
 // gossipFlags returns the flags of a node that uses gossip on its own address, and should have tag.
@@ -55,6 +56,7 @@ func TestNoTracker(t *testing.T) {
 // Each of four nodes has another large file of a model. They complete the model from each other when the mirror and the registry are
 // down.
 func TestOnlyPeersLeft(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	r := newBareRegion(t)
 	dir, files := makeShards(t, 0, 16, 16, 16, 16)

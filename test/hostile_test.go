@@ -18,16 +18,20 @@ func TestHostilePeers(t *testing.T) {
 		name   string
 		dial   bool
 		attack func(*evil, *evilConn)
+		long   bool
 	}{
-		{"garbage", false, garbage},
-		{"never sends", false, silent},
-		{"a byte a second", false, trickle},
-		{"hangs up", false, func(*evil, *evilConn) {}},
-		{"floods with requests", true, flood},
-		{"malformed messages", true, malformed},
-		{"blocks nobody asked for", true, unasked},
+		{"garbage", false, garbage, false},
+		{"never sends", false, silent, false},
+		{"a byte a second", false, trickle, true},
+		{"hangs up", false, func(*evil, *evilConn) {}, true},
+		{"floods with requests", true, flood, true},
+		{"malformed messages", true, malformed, false},
+		{"blocks nobody asked for", true, unasked, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
+			if c.long {
+				tier.Long(t)
+			}
 			t.Parallel()
 			r := newRegion(t, 3, func(c *registryserver.Config) { c.UplinkBytesPerSecond = tier.Pick[int64](6<<20, 12<<20) })
 			image, files := r.addModel()

@@ -12,6 +12,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/registrytest"
 	"github.com/shoal-project/shoal/internal/testkit/signaturetest"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -25,6 +26,9 @@ func TestReferrerHabits(t *testing.T) {
 	}
 	for name, habit := range registrytest.ReferrerHabits() {
 		t.Run(name, func(t *testing.T) {
+			if name != "403" { // TestHubWithReferrerHabits has all of them
+				tier.Long(t)
+			}
 			t.Parallel()
 			r := newEmptyRegion(t)
 			front := registrytest.Front(t, r.upstream.host, habit)

@@ -2,11 +2,17 @@
 
 # All checks that take too long for .ci/run, one after the other. It goes on after a failure, and ends with a table.
 # Needs root, micromamba, npm and about four hours.
-LONG_CHECKS := platforms lint-workflows race-rest test-histories test-thirdparty test-karmada test-page test-disks e2e-full \
+LONG_CHECKS := platforms lint-workflows race-rest test-long test-histories test-thirdparty test-karmada test-page test-disks e2e-full \
   e2e-platforms e2e-by-name e2e-libraries e2e-karmada e2e-fluid e2e-karpenter e2e-signatures test-release fuzz soak
 .PHONY: check-long
 check-long: #: run all checks that take too long for CI
 	@$(RUN_ALL) STRICT=1 FUZZTIME=20s -- $(LONG_CHECKS)
+
+# Runs make test and make test-controlplane with their slow tests and large inputs (internal/testkit/tier).
+.PHONY: test-long
+test-long: export SHOAL_LONG := 1
+test-long: #: make test and test-controlplane, with the slow tests
+	@$(RUN_ALL) -- test test-controlplane
 
 # Causes faults in a region of real processes, and checks that it recovers (test/soak). Needs root and iproute2. Several runs are possible
 # at the same time.
@@ -20,7 +26,7 @@ soak: bin/shoal bin/soak #: cause faults in a region for TIME
 	@bin/soak --time $(TIME) --seed $(SEED) $(ARGS)
 
 # Runs the built-in registry's collector through random histories, on a store with short lists and failing requests. make test runs
-# the first ten. Needs only Go.
+# the first three. Needs only Go.
 # make test-histories ARGS="-run TestHistories/137 -v"
 HISTORIES ?= 500
 .PHONY: test-histories
@@ -46,13 +52,13 @@ tools: #: build the programs of a test cluster
 	cd test/tools && go run ./build --out $(abspath $(CACHE))/tools
 	@mkdir -p $(TOOLS) && flock $(CACHE)/tools/.lock cp --archive --update --remove-destination $(CACHE)/tools/* $(TOOLS)
 
-# Tests Shoal on real clusters. Needs root, and Debian's packages runc, iproute2, nftables, skopeo and curl.
-# make e2e ARGS="-run TestCluster -v -keep"
+# Tests the main path, access and deletion on real clusters. Needs root, and Debian's packages runc, iproute2, nftables, skopeo and curl.
+# make e2e ARGS="-run TestFirstModel -v -keep"
 .PHONY: e2e
 e2e: bin/shoal tools ## test on real clusters on this machine (as root)
 	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOTEST) -timeout 30m -parallel 3 -count 1 ./test/e2e $(ARGS)
 
-# The same, with tests that take too long for CI. Also needs Debian, and micromamba for llama.cpp, huggingface_hub and Helm 3.
+# The same, with all other tests on clusters. Also needs Debian, and micromamba for llama.cpp, huggingface_hub and Helm 3.
 LLAMA := bin/llama
 HUB_LIBRARY := bin/hub-library
 PROMETHEUS := bin/prometheus
@@ -129,7 +135,7 @@ test-karmada: tools karmada #: test the controller with Karmada's programs
 
 # Tests fleets of real clusters with Karmada's programs. Needs what make e2e needs.
 e2e-karmada: tools karmada #: test fleets of real clusters with Karmada
-	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_KARMADA=$(CURDIR)/$(KARMADA) \
+	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_KARMADA=$(CURDIR)/$(KARMADA) SHOAL_E2E=full \
 	  $(GOTEST) -timeout 40m -parallel 1 -count 1 ./test/e2e -run '^(TestKarmada|TestMigrate)$$' $(ARGS)
 
 $(HUB_LIBRARY)/installed:
@@ -308,7 +314,7 @@ $(THIRDPARTY)/installed:
 # make test-controlplane ARGS="-run TestAPI/Specs -v"
 .PHONY: test-controlplane
 test-controlplane: bin/shoal tools #: test API and controller on real API servers
-	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOTEST) -timeout 30m -parallel 6 -count 1 ./test/controlplane $(ARGS)
+	$(LESS_GC) $(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOTEST) -timeout 30m -parallel 10 -count 1 ./test/controlplane $(ARGS)
 
 # Runs the read tests of the OCI distribution conformance suite against a mirror and the endpoint of a node. Needs no root.
 .PHONY: conformance

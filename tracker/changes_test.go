@@ -149,6 +149,9 @@ func TestReportOfManyModels(t *testing.T) {
 
 // Whatever happens in between, changes give the same result as whole messages to a new tracker.
 func TestChangesEqualWholeMessages(t *testing.T) {
+	if testing.Short() {
+		t.Skip("its JSON is slow with the race detector: run make test")
+	}
 	type result struct {
 		Node, Whole, Selected wire.DesiredReply
 		Reports               []wire.Progress

@@ -128,6 +128,9 @@ func TestProblemsOfNodes(t *testing.T) {
 
 // With 5,000 nodes, no answer to a controller exceeds 1 MiB, and the answers together contain everything.
 func TestLargeCluster(t *testing.T) {
+	if testing.Short() {
+		t.Skip("its JSON is slow with the race detector: run make test")
+	}
 	const nodes, models = 5000, 100
 	r := newRegion(t, Config{})
 	set := wire.Desired{}

@@ -19,6 +19,7 @@ import (
 	"oras.land/oras-go/v2/errdef"
 
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
@@ -132,7 +133,7 @@ func flip(at int) func([]byte) []byte {
 
 func TestPackOverFaults(t *testing.T) {
 	t.Parallel()
-	tree := map[string][]byte{"big.bin": bytesOf(8, 40<<20)}
+	tree := map[string][]byte{"big.bin": bytesOf(8, tier.Pick(9<<20, 40<<20))}
 	method := func(m string, n int64, status int) func(http.ResponseWriter, *http.Request) bool {
 		var times atomic.Int64
 		return func(w http.ResponseWriter, r *http.Request) bool {

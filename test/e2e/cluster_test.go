@@ -27,6 +27,9 @@ import (
 
 // TestCluster checks that the clusters of the other tests work like real ones.
 func TestCluster(t *testing.T) {
+	if !full {
+		t.Skip("run make e2e-full")
+	}
 	overlap(t)
 	w := newWorld(t)
 	registry, err := w.AddRegistry(t.Context(), "registry", cluster.RegistryOptions{})
@@ -244,6 +247,9 @@ func TestRegistry(t *testing.T) {
 
 // Tests of controllers use only the control plane, without root.
 func TestControlPlaneAlone(t *testing.T) {
+	if !full {
+		t.Skip("run make e2e-full")
+	}
 	if tools == "" {
 		t.Skip("SHOAL_TOOLS is not set: run make e2e")
 	}

@@ -163,6 +163,9 @@ func (r *region) sent() int64 {
 
 // TestContainerd pulls images with real containerds. They know Shoal only from hosts.toml.
 func TestContainerd(t *testing.T) {
+	if !full {
+		t.Skip("run make e2e-full")
+	}
 	overlap(t)
 	w := newWorld(t)
 	registry, err := w.AddRegistry(t.Context(), "registry", cluster.RegistryOptions{})

@@ -108,6 +108,9 @@ func (i *installation) start(happened <-chan struct{}, argv ...string) (wait, ki
 
 // testFaults: the command and the registry are killed during uploads, and the registry loses its disk.
 func (u firstUser) testFaults(t *testing.T, forFolder string) {
+	if !full {
+		t.Skip("run make e2e-full")
+	}
 	server := reader("server", "", claim(firstModel))
 	server.Spec.Containers[0].Args = []string{"reread", "/model"}
 	server = run(t, u.client, server, false)

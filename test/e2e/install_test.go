@@ -166,6 +166,9 @@ grep -v -e /kubelet/ -e /run/ /proc/self/mountinfo | cut -d' ' -f4-5 | sort`)
 // TestInstall installs Shoal as the README says, and delivers the model of the example to the nodes. It upgrades Shoal
 // during a transfer, and then uninstalls it.
 func TestInstall(t *testing.T) {
+	if !full { // beside other tests, the transfer may end before the upgrade
+		overlapFirst(t)
+	}
 	w := newWorld(t)
 	s := newSample(t, 16<<20, nil)
 	c, client := addCluster(t, w, "one", 2)
@@ -211,6 +214,11 @@ func TestInstall(t *testing.T) {
 			t.Errorf("%s fetched again what it had", node)
 		}
 	}
+
+	importReader(t, c.Nodes[0])
+	s.reads(t, client, reader("claims", c.Nodes[0].Name, claim(sampleName)))
+	s.needsLogin(t, client, c.Nodes[0])
+	i.run("kubectl", "delete", "pods", "--all")
 
 	t.Logf("$ helm uninstall shoal\n%s", i.run("helm", "uninstall", "shoal", "--namespace", shoalNS, "--wait"))
 	for _, n := range c.Nodes {

@@ -18,6 +18,9 @@ import (
 // TestLayouts: Shoal exchanges OCI layouts with skopeo, crane, oras and tar. The model keeps its digest and its files. An
 // archive that is cut off writes no tag.
 func TestLayouts(t *testing.T) {
+	if !full {
+		t.Skip("run make e2e-full")
+	}
 	w := newWorld(t)
 	from, err := w.AddRegistry(t.Context(), "from", cluster.RegistryOptions{})
 	if err != nil {

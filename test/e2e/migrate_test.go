@@ -64,6 +64,9 @@ spec:
 // TestMigrate: a running Deployment that downloads its model gets it from Shoal, by the unchanged output of shoal migrate.
 // Then it moves to two clusters of Karmada. It has a ready Pod all the time.
 func TestMigrate(t *testing.T) {
+	if !full {
+		t.Skip("run make e2e-full")
+	}
 	overlap(t)
 	u := newFirstUser(t, 1)
 	files := map[string][]byte{"config.json": []byte("{}"), "weights.bin": []byte(strings.Repeat("weights ", 1<<18))}

@@ -175,6 +175,9 @@ func taken(t *testing.T, n *cluster.Node, folder string) (bytes int64) {
 // own region, and Pods read it. One node has the model before its Pod. Another one gets it because of its Pod, and the
 // disk of a third one is too small.
 func TestModel(t *testing.T) {
+	if !full {
+		t.Skip("run make e2e-full")
+	}
 	overlapFirst(t)
 	w := newWorld(t)
 	const shard = 16 << 20
@@ -248,9 +251,7 @@ func TestModel(t *testing.T) {
 	})
 	s.stays(t, two, client2, empty)
 
-	private := hangzhouHost + "/qwen/qwen3-8b:v1"
-	never(t, client1, reader("stranger", preloaded.Name, inline(private, "")), hangzhouHost, "nodePublishSecretRef")
-	s.reads(t, client1, reader("acquainted", preloaded.Name, inline(private, "push-secret")))
+	s.needsLogin(t, client1, preloaded)
 	never(t, client1, reader("small", small.Name, claim(sampleName)), "disk")
 
 	one.apply(`
@@ -264,6 +265,14 @@ func TestModel(t *testing.T) {
 
 	t.Run("WrongLogin", func(t *testing.T) { wrongLogin(t, one) })
 	t.Run("Namespace", func(t *testing.T) { s.recreates(t, one, client1, preloaded) })
+}
+
+// needsLogin: a Pod without a claim gets the private model only with a login, although its node has it.
+func (s *sample) needsLogin(t *testing.T, client kubernetes.Interface, n *cluster.Node) {
+	t.Helper()
+	private := hangzhouHost + "/qwen/qwen3-8b:v1"
+	never(t, client, reader("stranger", n.Name, inline(private, "")), hangzhouHost, "nodePublishSecretRef")
+	s.reads(t, client, reader("acquainted", n.Name, inline(private, "push-secret")))
 }
 
 // stays: the model of a Pod is read-only. It stays mounted while the peer restarts, and is unmounted when the Pod is

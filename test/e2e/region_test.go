@@ -17,7 +17,7 @@ import (
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
-// full enables tests that take too long for CI, where all tests together may take ten minutes.
+// full enables all tests. Without it, those of the main path, of access and of deletion run.
 var full = os.Getenv("SHOAL_E2E") == "full"
 
 // TestSharedRegion: two clusters share a tracker, a mirror and a certificate authority. Certificates are valid for two minutes.

@@ -25,6 +25,9 @@ type landing struct{ memory, disk, without, pending int }
 
 // TestScheduling prints where the Pods of Deployments start while the scheduler also spreads them.
 func TestScheduling(t *testing.T) {
+	if !full {
+		t.Skip("run make e2e-full")
+	}
 	overlap(t)
 	const pods = 20
 	w := newWorld(t)

@@ -89,6 +89,7 @@ func wantError(t *testing.T, err error, words ...string) {
 func (f *fixture) beginUpload() (repo *registry.Repository, location string) {
 	ctx := wait.Context(f.t)
 	repo = f.open("a", "a/model")
+	f.inChunks = true
 	must(f.t, repo.Reserve(ctx, "v1", shard))
 	location, err := repo.StartUpload(ctx)
 	must(f.t, err)

@@ -37,6 +37,8 @@ import (
 // fixture is a registry behind TLS, on a disk of a given capacity. The login "a@v1" may write a/model:v1, and so on.
 // The login "a" is one that a hub of an earlier release has checked, and "a@sha256-HEX.sig" one of shoal sign.
 type fixture struct {
+	inChunks bool // the test needs large shards
+
 	t        *testing.T
 	dir, ca  string
 	capacity atomic.Int64
@@ -159,17 +161,25 @@ func (f *fixture) open(who, repository string) *registry.Repository {
 	return repo
 }
 
-// shard is the size of a file that gets a layer of its own.
+// shard is the size of a file that is uploaded in chunks.
 const shard = 16 << 20
 
 // newModel returns a folder with a shard for each seed.
 func newModel(t *testing.T, seeds ...byte) string {
 	t.Helper()
+	return newModelOf(t, shard, seeds)
+}
+
+// newModelOf is newModel for another size. Each shard has its own folder, and so its own layer.
+func newModelOf(t *testing.T, size int64, seeds []byte) string {
+	t.Helper()
 	dir := t.TempDir()
 	for _, seed := range seeds {
-		content := make([]byte, shard)
+		content := make([]byte, size)
 		_, _ = rand.NewChaCha8([32]byte{seed}).Read(content) // never fails
-		must(t, os.WriteFile(filepath.Join(dir, fmt.Sprintf("%d.bin", seed)), content, 0o600))
+		own := filepath.Join(dir, fmt.Sprint(seed))
+		must(t, os.Mkdir(own, 0o700))
+		must(t, os.WriteFile(filepath.Join(own, "weights.bin"), content, 0o600))
 	}
 	return dir
 }
@@ -182,9 +192,17 @@ func pack(ctx context.Context, dir string, to *registry.Repository, tag, state s
 	return publish.Pack(ctx, publish.PackConfig{Source: source, Target: to, Tag: tag, StateDir: state, Parallel: 1})
 }
 
+// shardSize returns the size of the files that push uploads, and that wantShards counts.
+func (f *fixture) shardSize() int64 {
+	if f.inChunks {
+		return shard
+	}
+	return 2 << 20
+}
+
 func (f *fixture) push(who, tag string, seeds ...byte) *publish.PackResult {
 	f.t.Helper()
-	result, err := pack(f.t.Context(), newModel(f.t, seeds...), f.open(who+"@"+tag, who+"/model"), tag, "")
+	result, err := pack(f.t.Context(), newModelOf(f.t, f.shardSize(), seeds), f.open(who+"@"+tag, who+"/model"), tag, "")
 	must(f.t, err)
 	return result
 }

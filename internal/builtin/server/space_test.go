@@ -24,7 +24,7 @@ import (
 func (f *fixture) wantShards(n int64) {
 	f.t.Helper()
 	f.collect()
-	if size := f.stored(); size < n*shard || size > n*shard+n<<18 {
+	if size := f.stored(); size < n*f.shardSize() || size > n*(f.shardSize()+1<<18) {
 		f.t.Fatalf("the registry stores %d bytes, want %d shards", size, n)
 	}
 }
@@ -71,6 +71,7 @@ func (f *fixture) wantManifest(desc ocispec.Descriptor, want bool) {
 func TestCollectionDuringUpload(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
+	f.inChunks = true
 	f.push("a", "v1", 1)
 	f.push("b", "v1", 2, 4)
 	var reserved atomic.Bool
@@ -99,6 +100,7 @@ func TestCollectionDuringUpload(t *testing.T) {
 // interrupt starts an upload of two shards, and ends it after the first one.
 func (f *fixture) interrupt(dir, state string) {
 	f.t.Helper()
+	f.inChunks = true
 	ctx, stop := context.WithCancel(f.t.Context())
 	defer stop()
 	f.before.Store(new(func(r *http.Request) {
@@ -165,6 +167,7 @@ func TestAbandonedRecord(t *testing.T) {
 func TestModelThatDoesNotFit(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
+	f.inChunks = true
 	f.capacity.Store(shard + shard/2)
 	_, err := pack(wait.Context(t), newModel(t, 1, 2), f.open("a", "a/model"), "v1", "")
 	for _, want := range []string{"the built-in registry: the model needs 32", "room for 24MiB", "registry.storage.size", "registry.keepFree"} {

@@ -25,6 +25,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/buckettest"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/internal/weights"
 	"github.com/shoal-project/shoal/model/publish"
@@ -280,6 +281,7 @@ func (zeros) ReadAt(p []byte, _ int64) (int, error) {
 // TestPackMemory checks that the memory does not grow with the size of the object. It fixes the number of ranges, which
 // otherwise follows the speed of the machine.
 func TestPackMemory(t *testing.T) {
+	tier.Long(t)
 	defer debug.SetGCPercent(debug.SetGCPercent(100)) // make raises it
 	if testing.Short() {
 		t.Skip("the race detector has a heap of its own: run make test")
