@@ -27,7 +27,6 @@ import (
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/scratch"
-	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
@@ -336,11 +335,10 @@ func TestCopyResumes(t *testing.T) {
 	t.Parallel()
 	// If the commit of an upload is interrupted, the registry forgets the upload, and the blob is
 	// sent again. So the other blob must be smaller than a chunk.
-	const chunk, other = 8 << 20, 1 << 20
-	size := tier.Pick[int64](40<<20, 64<<20)
+	const size, chunk, other = 64 << 20, 8 << 20, 7 << 20
 	east := newServer(t, nil)
 	from := east.open("models/resume")
-	tree := map[string][]byte{"big.safetensors": bytesOf(5, int(size)), "other.safetensors": bytesOf(6, other)}
+	tree := map[string][]byte{"big.safetensors": bytesOf(5, size), "other.safetensors": bytesOf(6, other)}
 	packTree(t, from, "v1", tree)
 	for name, tc := range map[string]struct {
 		keep   bool                                     // keep the state folder

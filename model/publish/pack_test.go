@@ -298,7 +298,7 @@ func TestPackSecondVersion(t *testing.T) {
 // knows only what is on the disk.
 func TestPackResumes(t *testing.T) {
 	t.Parallel()
-	const size = 48 << 20
+	const size = 100 << 20
 	for name, forget := range map[string]bool{"registry keeps the upload": false, "registry forgot it": true} {
 		t.Run(name, func(t *testing.T) {
 			reg := newRegistry(t)
