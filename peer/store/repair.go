@@ -103,13 +103,13 @@ func repairFolder(tmp, at string) error {
 		case err == nil && old.IsDir() && e.IsDir():
 			return nil
 		case err == nil && (old.IsDir() || e.IsDir()):
-			err = withWritableDir(filepath.Dir(to), func() error { return os.RemoveAll(to) })
+			err = withWritableDir(filepath.Dir(to), func() error { return disk.RemoveTree(to) })
 		case errors.Is(err, fs.ErrNotExist):
 			err = nil
 		}
 		if err == nil {
 			err = withWritableDir(filepath.Dir(from), func() error {
-				return withWritableDir(filepath.Dir(to), func() error { return os.Rename(from, to) })
+				return withWritableDir(filepath.Dir(to), func() error { return moveReadOnly(from, to) })
 			})
 		}
 		if err == nil && e.IsDir() {
@@ -117,6 +117,21 @@ func repairFolder(tmp, at string) error {
 		}
 		return err
 	})
+}
+
+// moveReadOnly moves a file or folder of a model. Only root can move a folder while it is read-only, because its
+// entry ".." changes.
+func moveReadOnly(from, to string) error {
+	if !isFolder(from) {
+		return os.Rename(from, to)
+	}
+	if err := os.Chmod(from, 0o755); err != nil {
+		return err
+	}
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+	return os.Chmod(to, 0o555)
 }
 
 // withWritableDir makes the folder dir writable, calls change, and makes dir read-only again. Folders of models are

@@ -380,7 +380,7 @@ func TestShortenedFile(t *testing.T) {
 				t.Fatal(err)
 			}
 			file := filepath.Join(tree, "model.safetensors")
-			if err := os.Truncate(file, 600_000); err != nil {
+			if err := cutReadOnly(file, 600_000); err != nil {
 				t.Fatal(err)
 			}
 			s = open(t, cfg)
@@ -458,4 +458,9 @@ func TestTwoVersionsShare(t *testing.T) {
 	if got, err := os.ReadFile(filepath.Join(v2, "a/tiny")); err != nil || !bytes.Equal(got, shared.File(1)) {
 		t.Errorf("a/tiny: %q, %v", got, err)
 	}
+}
+
+// cutReadOnly truncates a file of a model, which only root can do without changing its mode.
+func cutReadOnly(file string, size int64) error {
+	return errors.Join(os.Chmod(file, 0o644), os.Truncate(file, size), os.Chmod(file, 0o444))
 }

@@ -54,7 +54,7 @@ func built(t *testing.T, s *store.Store, during func()) store.UnpackedModel {
 func TestVerifyUnpacked(t *testing.T) {
 	for name, damage := range map[string]func(t *testing.T, s *store.Store, cfg store.Config, large string) *store.Store{
 		"cut while the node is down": func(t *testing.T, s *store.Store, cfg store.Config, large string) *store.Store {
-			if err := errors.Join(s.Close(), os.Truncate(large, 100)); err != nil {
+			if err := errors.Join(s.Close(), cutReadOnly(large, 100)); err != nil {
 				t.Fatal(err)
 			}
 			s = open(t, cfg)
