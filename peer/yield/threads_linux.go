@@ -78,17 +78,19 @@ func setThreadPriority(tid int, p priority) error {
 }
 
 // canLeaveIdle returns an error if a thread with priorityIdle cannot get a higher priority again. That needs
-// CAP_SYS_NICE.
+// CAP_SYS_NICE, as does the way from priorityLow to priorityNormal, which it tries first: a thread that is stuck in
+// priorityIdle would make threads.set fail.
 func canLeaveIdle() error {
 	answer := make(chan error)
 	go func() {
 		runtime.LockOSThread() // and never unlocked, so that the runtime ends the thread together with the goroutine
-		tid := unix.Gettid()
-		err := setThreadPriority(tid, priorityIdle)
-		if err == nil {
-			err = setThreadPriority(tid, priorityLow)
+		for _, p := range []priority{priorityLow, priorityNormal, priorityIdle, priorityLow} {
+			if err := setThreadPriority(unix.Gettid(), p); err != nil {
+				answer <- err
+				return
+			}
 		}
-		answer <- err
+		answer <- nil
 	}()
 	return <-answer
 }
