@@ -12,6 +12,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/patience"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/peertest"
@@ -159,6 +160,24 @@ func TestContact(t *testing.T) {
 		}
 		if err := c.call(t.Context(), answer); err != nil || c.isLost() {
 			t.Errorf("after the tracker is back: %v; lost: %t", err, c.isLost())
+		}
+	})
+}
+
+func TestPausedNodeKeepsItsTracker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := trackerContact{log: slog.New(slog.DiscardHandler)}
+		var pauses patience.Pauses
+		began := time.Now()
+		pauses.Watch()
+		defer pauses.Stop()
+		pauses.ExcuseOthers(began.Add(time.Minute)) // it does not run until then
+		time.Sleep(time.Minute)
+		if c.record(t.Context(), began, &pauses, context.DeadlineExceeded); c.isLost() {
+			t.Error("the node's own pause counts against the tracker")
+		}
+		if time.Sleep(trackerLost); !c.isLost() {
+			t.Error("the silence after the pause does not count")
 		}
 	})
 }

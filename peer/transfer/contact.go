@@ -51,6 +51,12 @@ func (c *trackerContact) callWithin(ctx context.Context, timeout time.Duration, 
 	pauses.Watch()
 	defer pauses.Stop()
 	err := request(limited)
+	c.record(ctx, began, &pauses, err)
+	return err
+}
+
+// record notes how a call has ended.
+func (c *trackerContact) record(ctx context.Context, began time.Time, pauses *patience.Pauses, err error) {
 	switch {
 	case err == nil || isRefusal(err):
 		c.answered()
@@ -60,7 +66,6 @@ func (c *trackerContact) callWithin(ctx context.Context, timeout time.Duration, 
 	default:
 		c.failed(began, err)
 	}
-	return err
 }
 
 // isRefusal reports whether the tracker has answered with an error, for example because it has no room for a swarm.
