@@ -46,7 +46,7 @@ func TestSizeWarning(t *testing.T) {
 
 // A registry that takes no more bytes does not hold an upload for ever.
 func TestStalledUpload(t *testing.T) {
-	repo := serve(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-t.Context().Done() }))
+	repo := serve(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-t.Context().Done() }), impatient)
 	_, err := repo.SendPart(wait.Context(t), repo.URL("blobs/uploads/1"), Part{Body: rand.Reader, Length: 1 << 40})
 	if !errors.Is(err, errStalled) || Classify(err) != Temporary {
 		t.Error(err)

@@ -25,9 +25,6 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
-// patient keeps a busy machine from ending a request.
-func patient(cfg *Config) { cfg.Stall = time.Minute }
-
 // TestQuirks: each question gets the same answer, whatever the registry does to its headers.
 func TestQuirks(t *testing.T) {
 	blob, desc := blobOf(smallBlob + 1)
@@ -37,7 +34,7 @@ func TestQuirks(t *testing.T) {
 	manifest := content.NewDescriptorFromBytes(ocispec.MediaTypeImageManifest, raw)
 	for name, quirk := range registrytest.Quirks() {
 		t.Run(name, func(t *testing.T) {
-			ctx, repo := wait.Context(t), serve(t, quirk(newApp(t)), patient)
+			ctx, repo := wait.Context(t), serve(t, quirk(newApp(t)))
 			for _, d := range []ocispec.Descriptor{desc, manifest} {
 				if there, err := repo.Exists(ctx, d); there || err != nil {
 					t.Errorf("%s before the push: %v, %v", d.MediaType, there, err)
@@ -87,7 +84,7 @@ func TestManifestIsOnePull(t *testing.T) {
 		}
 		w.Header().Set(digestHeader, digest.FromBytes(raw).String())
 		w.Write(raw)
-	}), patient)
+	}))
 	desc, err := repo.Resolve(wait.Context(t), "v1")
 	_, again := repo.Resolve(wait.Context(t), desc.Digest.String())
 	_, fetched := content.FetchAll(wait.Context(t), repo, desc)
@@ -165,7 +162,7 @@ func TestRefusalStands(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			isHead := func(r *http.Request) bool { return r.Method == http.MethodHead }
-			repo := serve(t, registrytest.RefuseIf(http.StatusForbidden, "DENIED", "", isHead)(get), patient)
+			repo := serve(t, registrytest.RefuseIf(http.StatusForbidden, "DENIED", "", isHead)(get))
 			d := digest.FromString("private")
 			_, blobErr := repo.StatBlob(wait.Context(t), d, nil)
 			_, manifestErr := repo.CurrentDigest(wait.Context(t), d.String(), d)
@@ -240,7 +237,7 @@ func TestCheck(t *testing.T) {
 		"storage out of reach":      {onGet(http.RedirectHandler(storage.URL, http.StatusFound).ServeHTTP, large), largeDesc, ErrUnread},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if err := serve(t, c.registry, patient).Check(wait.Context(t), c.desc); !errors.Is(err, c.want) {
+			if err := serve(t, c.registry).Check(wait.Context(t), c.desc); !errors.Is(err, c.want) {
 				t.Errorf("error %v, want %v", err, c.want)
 			}
 		})
@@ -312,7 +309,7 @@ func TestAnswerIsNotSilence(t *testing.T) {
 		}, resolve, "its answer cannot be used"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			err := c.ask(serve(t, c.answer, patient))
+			err := c.ask(serve(t, c.answer))
 			if text := fmt.Sprint(err); !strings.Contains(text, c.want) || strings.Contains(text, "no answer") || strings.Contains(text, "secret") {
 				t.Errorf("error %v, want %q", err, c.want)
 			}

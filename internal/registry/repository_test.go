@@ -55,6 +55,9 @@ func newApp(t *testing.T) http.Handler {
 	return app
 }
 
+// impatient is for a registry that stalls. A busy machine may look like that, too, which costs tries.
+func impatient(c *Config) { c.Stall, c.Retry.Tries = 50*time.Millisecond, 1000 }
+
 // serve runs handler as a registry, and opens a repository in it.
 func serve(t *testing.T, handler http.Handler, change ...func(*Config)) *Repository {
 	t.Helper()
@@ -64,7 +67,7 @@ func serve(t *testing.T, handler http.Handler, change ...func(*Config)) *Reposit
 		PlainHTTP:  true,
 		Credential: auth.StaticCredential("", auth.EmptyCredential),
 		Retry:      Retry{Tries: 4, Base: time.Millisecond, Max: 5 * time.Millisecond},
-		Stall:      50 * time.Millisecond,
+		Stall:      wait.Patience,
 	}
 	for _, c := range change {
 		c(&cfg)
@@ -112,7 +115,7 @@ func TestUploadErrors(t *testing.T) {
 // TestUploadOneByte: a registry answers "Range: 0-0" both for an empty upload and for one with a single byte.
 func TestUploadOneByte(t *testing.T) {
 	blob, desc := blobOf(1)
-	repo := serve(t, newApp(t), patient)
+	repo := serve(t, newApp(t))
 	location, err := repo.StartUpload(wait.Context(t))
 	if err == nil {
 		location, err = repo.UploadChunk(wait.Context(t), location, 0, blob)
@@ -172,7 +175,12 @@ func TestOpenRange(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var requests atomic.Int64
-			repo := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { tc.handler(requests.Add(1), w, r) }))
+			handler := func(w http.ResponseWriter, r *http.Request) { tc.handler(requests.Add(1), w, r) }
+			repo := serve(t, http.HandlerFunc(handler), func(c *Config) {
+				if name == "stalls" {
+					impatient(c)
+				}
+			})
 			rc, err := repo.OpenRange(wait.Context(t), desc, 1000, 90_000)
 			var got []byte
 			if err == nil {
