@@ -81,7 +81,7 @@ demo: ## bring a model to four nodes on this machine
 # Packages start in the order of the arguments, and the slow ones must not end alone. ./cmd/shoal prints a first result.
 SLOW_PACKAGES := ./test ./model/publish ./peer ./swarm ./mirror ./peer/store
 # Without those that have targets of their own: linking each takes seconds, and its tests would only skip themselves.
-OTHER_PACKAGES = $$(go list -e -find ./... | grep -vE '/test/(controlplane|e2e|kernel|page|pulls|thirdparty)$$')
+OTHER_PACKAGES = $$(go list -e -find ./... | grep -vE '/(test/(controlplane|disks|e2e|kernel|page|pulls|thirdparty)|bench/(busy|source))$$')
 test: ## run the tests that need only Go
 	@echo "Building bin/shoal, then testing all packages, the slow ones first. $(FIRST_TIME)"
 	@$(MAKE) --no-print-directory build
@@ -157,8 +157,7 @@ platforms/%:
 RACE := ./peer ./swarm ./mirror ./peer/transfer ./peer/store ./tracker ./tracker/client ./peer/gossip ./peer/pullthrough ./mirror/internal/fill ./internal/registry
 RACE_REST := ./controller/... ./model/... ./peer/... ./mirror/... ./tracker/... ./internal/ranges/... ./internal/readahead/... \
   ./internal/retry/pace/... ./internal/terminal/progress/... ./internal/cloud/acr/... ./internal/patience
-# Without the tag, the torrent library compiles and links SQLite, which Shoal does not use.
-RACE_TEST = $(LESS_GC) CGO_ENABLED=1 $(GOTEST) -race -tags nosqlite -short -timeout 30m -p 3 -parallel 4
+RACE_TEST = $(LESS_GC) CGO_ENABLED=1 $(GOTEST) -race -short -timeout 30m -p 3 -parallel 4
 # By default, the detector maps new memory for each large buffer, and takes a fault for each of its pages.
 race race-rest: export GORACE ?= clear_shadow_mmap_threshold=67108864 atexit_sleep_ms=0
 race: #: run the race detector on the data path
