@@ -44,7 +44,7 @@ func TestPrivateModel(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 0)
 	r.Mirror = r.startMirror("mirror-2", "--tracker", r.Tracker.URL())
-	image, files := r.addModel()
+	image, files := r.addAnyModel()
 	r.upstream.set(func(req *http.Request) registryserver.Fault {
 		if user, password, _ := req.BasicAuth(); user == "alice" && password == "right" {
 			return registryserver.Fault{}

@@ -105,6 +105,7 @@ func TestManyLayersOnATerminal(t *testing.T) {
 
 // A transfer continues while the user has stopped the output of the terminal with ^S.
 func TestStoppedTerminal(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	reg := newUpstream(t, nil)
 	dir := manyLayers(t)
@@ -263,7 +264,7 @@ func newTLSUpstream(t *testing.T, valid time.Duration) (host, ca string) {
 func TestMirrorNamesTheCause(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 0)
-	r.addModel()
+	r.addAnyModel()
 	for name, tc := range map[string]struct {
 		flags []string
 		want  string

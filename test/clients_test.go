@@ -32,7 +32,7 @@ import (
 func TestClients(t *testing.T) {
 	t.Parallel()
 	r := newBareRegion(t)
-	r.addModel()
+	r.addAnyModel()
 	index, err := random.Index(1<<20, 3, 2)
 	if err != nil {
 		t.Fatal(err)

@@ -49,7 +49,7 @@ func TestPeerWithoutContainerd(t *testing.T) {
 		n := r.addNode("--containerd-config=auto", "--host-root", nodeWithFiles(t, c.files), "--containerd-listen", c.listen)
 		reasons[n] = c.reason
 	}
-	image, files := r.addModel()
+	image, files := r.addAnyModel()
 	r.setDesired("v1")
 	r.awaitFiles(image, files, r.Nodes...)
 	for n, reason := range reasons {

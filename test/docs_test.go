@@ -176,7 +176,7 @@ func diskFolder(t *testing.T) string {
 		t.Fatal(err)
 	}
 	if st.Type != unix.TMPFS_MAGIC {
-		return dir
+		return removeAtEnd(t, dir)
 	}
 	here, err := filepath.Abs(".")
 	if err != nil {
@@ -185,6 +185,5 @@ func diskFolder(t *testing.T) string {
 	if dir, err = os.MkdirTemp(here, "testdata-*"); err != nil { //nolint:usetesting // t.TempDir is in memory
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	return dir
+	return removeAtEnd(t, dir)
 }

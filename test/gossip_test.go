@@ -40,7 +40,7 @@ func TestNoTracker(t *testing.T) {
 	t.Parallel()
 	r := newBareRegion(t)
 	r.setSlack(patience.Slack{Nodes: time.Hour, Sharers: 7})
-	image, files := r.addModel()
+	image, files := r.addAnyModel()
 	for range 8 {
 		r.addNode(append(r.gossipFlags("v1"), allLayersAtOnce)...)
 	}
@@ -133,7 +133,7 @@ func confirmed(t *testing.T, n *daemon) bool {
 func TestGossipBlocked(t *testing.T) {
 	t.Parallel()
 	r := newPatientRegion(t, 0)
-	image, files := r.addModel()
+	image, files := r.addAnyModel()
 	for range 3 {
 		// Nothing listens at the address to join, as behind a firewall.
 		flags := r.gossipFlags("v1")

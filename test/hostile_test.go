@@ -63,7 +63,7 @@ func TestHostilePeers(t *testing.T) {
 func TestWrongRole(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 2)
-	image, files := r.addModel()
+	image, files := r.addAnyModel()
 	e := r.evil(1, image, "v1", "tracker", true, silent)
 	r.setDesired("v1")
 	r.awaitFiles(image, files, r.Nodes...)

@@ -28,7 +28,7 @@ func TestRootOfOtherBytes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := newRegion(t, 2)
-			honest, files := r.addModel()
+			honest, files := r.addAnyModel()
 			pushLie(t, openRepository(t, r.upstream.host+"/models/m"), honest, "evil")
 			r.setDesired(tags[0])
 			for _, n := range r.Nodes {

@@ -30,7 +30,7 @@ func TestTwoMirrors(t *testing.T) {
 			for range 3 {
 				r.addNode("--mirror", other.URL())
 			}
-			image, files := r.addModel()
+			image, files := r.addAnyModel()
 			r.setDesired("v1")
 			r.awaitFiles(image, files, r.Nodes...)
 			const read = "shoal_mirror_upstream_bytes_total"
@@ -71,7 +71,7 @@ func TestFlippedByteOnMirror(t *testing.T) {
 		t.Run(fmt.Sprintf("restart=%v", restart), func(t *testing.T) {
 			t.Parallel()
 			r := newRegion(t, 1)
-			image, files := r.addModel()
+			image, files := r.addAnyModel()
 			r.setDesired("v1")
 			r.awaitFiles(image, files, r.Nodes...)
 			r.kill(r.Nodes[0]) // the next node gets everything from the mirror

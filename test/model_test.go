@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 
@@ -17,11 +18,11 @@ import (
 	"github.com/shoal-project/shoal/model"
 )
 
-// makeModel writes a model of 22 MiB to a folder, or of 63 MiB in make test-long. b.safetensors has
+// makeModel writes a model of 18 MiB to a folder, or of 63 MiB in make test-long. b.safetensors has
 // its own layer. Each seed gives other content. The test may change both results.
 func makeModel(t *testing.T, seed byte) (dir string, files map[string][]byte) {
 	t.Helper()
-	return makeShards(t, seed, tier.Pick([]int{2, 17, 3}, []int{20, 21, 22})...)
+	return makeShards(t, seed, usualModel.shards...)
 }
 
 // makeShards is makeModel for a.safetensors, b.safetensors and so on with these sizes in MiB.
@@ -40,34 +41,54 @@ func makeShards(t *testing.T, seed byte, sizes ...int) (dir string, files map[st
 	return dir, files
 }
 
-// usualModel is pushed by the first test that needs it. A push costs as much CPU time as the
+// sharedModel is pushed by the first test that needs it. A push costs as much CPU time as the
 // transfer that most tests are about.
-var usualModel struct {
-	sync.Mutex
+type sharedModel struct {
+	shards []int // see makeShards
+
+	mu       sync.Mutex
 	files    map[string][]byte
 	registry string // folder of a registry that has only this model
 }
 
-func pushUsualModel(t *testing.T) {
+var (
+	usualModel = sharedModel{shards: tier.Pick([]int{1, 17}, []int{20, 21, 22})}
+	smallModel = sharedModel{shards: []int{1, 6}}
+)
+
+func (m *sharedModel) pushOnce(t *testing.T) {
 	t.Helper()
-	usualModel.Lock()
-	defer usualModel.Unlock()
-	if usualModel.files != nil {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.files != nil {
 		return
 	}
-	dir, files := makeModel(t, 0)
-	r := newEmptyRegion(t, func(c *registryserver.Config) { c.Dir = filepath.Join(sharedDir, "registry") })
+	dir, files := makeShards(t, 0, m.shards...)
+	storage := filepath.Join(sharedDir, fmt.Sprint("registry-", slices.Max(m.shards)))
+	r := newEmptyRegion(t, func(c *registryserver.Config) { c.Dir = storage })
 	r.push(dir, "v1")
-	usualModel.files, usualModel.registry = files, r.upstream.dir
+	m.files, m.registry = files, r.upstream.dir
+}
+
+func (m *sharedModel) addTo(r *region) (*model.Image, map[string][]byte) {
+	r.t.Helper()
+	m.pushOnce(r.t)
+	r.upstream.copyFrom(r.t, m.registry)
+	return r.resolve("v1"), m.files
 }
 
 // addModel gives the registry the usual model as the tag v1. Tests share the files, and must not
 // change them.
 func (r *region) addModel() (*model.Image, map[string][]byte) {
 	r.t.Helper()
-	pushUsualModel(r.t)
-	r.upstream.copyFrom(r.t, usualModel.registry)
-	return r.resolve("v1"), usualModel.files
+	return usualModel.addTo(r)
+}
+
+// addAnyModel is addModel for tests that neither hold a layer nor fill a disk. Except in
+// make test-long, they get a smaller one.
+func (r *region) addAnyModel() (*model.Image, map[string][]byte) {
+	r.t.Helper()
+	return tier.Pick(&smallModel, &usualModel).addTo(r)
 }
 
 // copyFrom adds the images in the folder of another registry. Blobs never change, so they are linked.

@@ -14,7 +14,7 @@ import (
 func TestModelFromNeighbour(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 0)
-	image, files := r.addModel()
+	image, files := r.addAnyModel()
 	reference := r.upstream.host + "/models/m@" + image.Digest().String()
 	desired := wire.Desired{Models: []wire.DesiredModel{{Name: "v1", Reference: reference, AllNodes: true}}}
 	if err := r.Control.SetDesired(t.Context(), desired); err != nil {

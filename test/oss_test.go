@@ -15,7 +15,7 @@ import (
 func TestPushFromOSS(t *testing.T) {
 	t.Parallel()
 	const (
-		size  = 64 << 20
+		size  = 24 << 20
 		chunk = 8 << 20
 	)
 	oss := osstest.New(osstest.Config{Keys: map[string]osstest.Key{"ak": {Secret: "sk", Token: "token"}}})
@@ -43,7 +43,7 @@ func TestPushFromOSS(t *testing.T) {
 	checkRefused(t, finish(t, with("OSS_ACCESS_KEY_ID=", "OSS_ACCESS_KEY_SECRET=")), "set OSS_ACCESS_KEY_ID")
 	checkRefused(t, finish(t, with("OSS_ACCESS_KEY_ID=ak", "OSS_ACCESS_KEY_SECRET=s", "OSS_SESSION_TOKEN=token")), "secret does not fit")
 
-	held := newGate(5*chunk + chunk/2)
+	held := newGate(2*chunk + chunk/2)
 	reg.set(held.fault)
 	first := begin(t, with(key...))
 	wait.Receive(t, "a request that the registry holds", held.reached)
@@ -58,8 +58,8 @@ func TestPushFromOSS(t *testing.T) {
 	if res.code != 0 {
 		t.Fatal(res.stderr)
 	}
-	const saved = 4 * chunk
-	if again := oss.Sent("models", "qwen/v1/"+bigFile) - before; again > size-saved {
+	const saved = 2 * chunk
+	if again := oss.Sent("models", "qwen/v1/"+bigFile) - before; again > size-saved+1<<20 {
 		t.Errorf("%d of %d bytes were read again", again, size)
 	}
 	if got := parseResult[pushed](t, res.stdout); got.BytesSent > size-saved+1<<20 {

@@ -274,7 +274,7 @@ func parseResult[T any](t *testing.T, stdout string) (result T) {
 func TestKilledPushContinues(t *testing.T) {
 	t.Parallel()
 	const (
-		size  = 64 << 20
+		size  = 24 << 20
 		chunk = 8 << 20 // a push sends, and can lose, this much at a time
 	)
 	reg := newUpstream(t, nil)
@@ -282,7 +282,7 @@ func TestKilledPushContinues(t *testing.T) {
 	ref := reg.host + "/models/killed:v1"
 	push := []string{"push", dir, ref, "--plain-http", "--json", "--parallel", "1", "--state", t.TempDir()}
 
-	held := newGate(5*chunk + chunk/2)
+	held := newGate(2*chunk + chunk/2)
 	reg.set(held.fault)
 	first := begin(t, shoal(t, push...))
 	wait.Receive(t, "a request that the registry holds", held.reached)
@@ -298,7 +298,7 @@ func TestKilledPushContinues(t *testing.T) {
 	}
 
 	got := parseResult[pushed](t, succeed(t, push...))
-	const before = 4 * chunk // the registry had accepted this much, and the state file said so
+	const before = 2 * chunk // the registry had accepted this much, and the state file said so
 	if got.BytesSent > size-before+1<<20 {
 		t.Errorf("the second push sent %d of %d bytes", got.BytesSent, size)
 	}

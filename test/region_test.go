@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
@@ -34,9 +35,20 @@ type daemon = regiontest.Daemon
 func newEmptyRegion(t *testing.T, change ...func(*registryserver.Config)) *region {
 	t.Helper()
 	r := &region{t: t, upstream: newUpstream(t, nil, change...)}
-	r.Region = &regiontest.Region{Shoal: binary, Dir: t.TempDir(), Place: *place(t)}
+	r.Region = &regiontest.Region{Shoal: binary, Dir: removeAtEnd(t, t.TempDir()), Place: *place(t)}
 	t.Cleanup(r.Close)
 	return r
+}
+
+// removeAtEnd returns dir, and removes it after the test. The folders of models are read-only, so t.TempDir can do
+// that only for root.
+func removeAtEnd(t *testing.T, dir string) string {
+	t.Cleanup(func() {
+		if err := disk.RemoveTree(dir); err != nil {
+			t.Error(err)
+		}
+	})
+	return dir
 }
 
 // newBareRegion also starts a mirror.
@@ -175,7 +187,7 @@ func (r *region) setDesired(tags ...string) {
 func (r *region) until(what string, ok func() bool) {
 	r.t.Helper()
 	// Most checks are requests, which take CPU time from the daemons.
-	must(r.t, wait.PollEvery(wait.Within(r.t, hangTime), 50*time.Millisecond, func(context.Context) error {
+	must(r.t, wait.PollEvery(wait.Within(r.t, hangTime), 100*time.Millisecond, func(context.Context) error {
 		if ok() {
 			return nil
 		}

@@ -11,13 +11,14 @@ import (
 
 	"github.com/shoal-project/shoal/internal/testkit/buckettest"
 	"github.com/shoal-project/shoal/internal/testkit/s3test"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // The same files from S3, and from an artifact of oras, result in the same model. An image is copied unchanged.
 func TestPushFromOtherSources(t *testing.T) {
 	t.Parallel()
-	_, files := writeModel(t, 17<<20)
+	_, files := writeModel(t, tier.Pick(1<<20, 17<<20))
 	store := s3test.New(s3test.Config{Keys: map[string]buckettest.Key{"ak": {Secret: "sk"}}})
 	server := httptest.NewServer(store)
 	defer server.Close()

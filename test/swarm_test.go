@@ -42,7 +42,7 @@ func openRepository(t *testing.T, ref string) *remote.Repository {
 func TestTwoVersions(t *testing.T) {
 	t.Parallel()
 	r := newPatientRegion(t, 4)
-	dir, files := makeShards(t, 0, 20, 21)
+	dir, files := makeModel(t, 0)
 	v1 := r.push(dir, "v1")
 	r.setDesired("v1")
 	r.awaitFiles(v1, files, r.Nodes...)
@@ -187,7 +187,7 @@ func TestFlippedByte(t *testing.T) {
 			t.Parallel()
 			r := newRegion(t, 0)
 			n := r.addNode("--scrub", "300ms")
-			image, files := r.addModel()
+			image, files := r.addAnyModel()
 			r.setDesired("v1")
 			r.awaitFiles(image, files, n)
 			r.awaitReady(n, "v1")
@@ -263,7 +263,7 @@ func TestFaultyRegistryBehindTheMirror(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := newRegion(t, 1)
-			image, files := r.addModel()
+			image, files := r.addAnyModel()
 			r.upstream.set(f)
 			r.setDesired("v1")
 			r.awaitFiles(image, files, r.Nodes...)
@@ -273,7 +273,7 @@ func TestFaultyRegistryBehindTheMirror(t *testing.T) {
 		t.Run(name+" permanently", func(t *testing.T) {
 			t.Parallel()
 			r := newRegion(t, 1)
-			r.addModel()
+			r.addAnyModel()
 			r.upstream.set(fails(every, 1<<40, status(code)))
 			r.setDesired("v1")
 			var said string

@@ -14,7 +14,7 @@ import (
 func TestUninstallPeer(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t, 0)
-	image, files := r.addModel()
+	image, files := r.addAnyModel()
 	node := filepath.Join(t.TempDir(), "etc")
 	config := filepath.Join(node, "containerd", "certs.d")
 	n := r.addNode(append(r.containerdFlags(config), "--containerd-toml", filepath.Join(node, "config.toml"))...)
