@@ -96,7 +96,7 @@ func (s *server) open(name string) *registry.Repository {
 		PlainHTTP:  true,
 		Credential: auth.StaticCredential(host, auth.Credential{Username: user, Password: password}),
 		Retry:      registry.Retry{Tries: 4, Base: time.Millisecond, Max: 10 * time.Millisecond},
-		Stall:      5 * time.Second,
+		Stall:      wait.Patience,
 	})
 	if err != nil {
 		s.t.Fatal(err)
@@ -335,10 +335,10 @@ func TestCopyResumes(t *testing.T) {
 	t.Parallel()
 	// If the commit of an upload is interrupted, the registry forgets the upload, and the blob is
 	// sent again. So the other blob must be smaller than a chunk.
-	const size, chunk, other = 64 << 20, 8 << 20, 7 << 20
+	const size, other = 2 * resumedAt, 1 << 20
 	east := newServer(t, nil)
 	from := east.open("models/resume")
-	tree := map[string][]byte{"big.safetensors": bytesOf(5, size), "other.safetensors": bytesOf(6, other)}
+	tree := map[string][]byte{"big.safetensors": bytesOf(5, size), "other/a.safetensors": bytesOf(6, other)}
 	packTree(t, from, "v1", tree)
 	for name, tc := range map[string]struct {
 		keep   bool                                     // keep the state folder
@@ -346,7 +346,7 @@ func TestCopyResumes(t *testing.T) {
 		damage func(t *testing.T, state string)
 		most   int64 // bytes of blobs that the second call may read
 	}{
-		"goes on": {keep: true, most: size/2 + 2*chunk + other},
+		"goes on": {keep: true, most: size/2 + other + 1<<20},
 		"the registry forgot": {keep: true, most: size + other + 1<<20, faults: func(r *http.Request) registryserver.Fault {
 			if r.Method == http.MethodGet && strings.Contains(r.URL.Path, "/uploads/") {
 				return registryserver.Fault{Status: http.StatusNotFound}
@@ -389,7 +389,7 @@ func TestCopyResumes(t *testing.T) {
 			if resumed := result.BytesPresent >= size/2; resumed != (tc.keep && tc.faults == nil && tc.damage == nil) {
 				t.Errorf("%d bytes were there", result.BytesPresent)
 			}
-			if tc.keep && tc.faults == nil && tc.damage == nil && west.Received() > result.Bytes+2*chunk+64<<10 {
+			if tc.keep && tc.faults == nil && tc.damage == nil && west.Received() > result.Bytes+other+64<<10 {
 				t.Errorf("%d bytes received for %d", west.Received(), result.Bytes)
 			}
 			checkPulled(t, to, "v1", tree)

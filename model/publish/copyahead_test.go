@@ -21,7 +21,7 @@ import (
 func TestCopyAhead(t *testing.T) {
 	t.Parallel()
 	from, to := newServer(t, nil).open("models/golden"), newServer(t, nil).open("eu/golden")
-	tree := goldenTree()
+	tree := usualTree()
 	var mu sync.Mutex
 	var finished []ocispec.Descriptor
 	packed, err := publish.Pack(wait.Context(t), publish.PackConfig{

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"path/filepath"
 	"strings"
@@ -60,54 +61,60 @@ func status(code int) registryserver.Fault {
 
 func TestCopyOverFaults(t *testing.T) {
 	t.Parallel()
-	const big = 10 << 20 // more than one chunk
-	tree := map[string][]byte{"weights/big.bin": bytesOf(11, big), "small.json": []byte("{}")}
+	// Cases with "large" in their name copy a further layer, which needs more than one chunk.
+	usual := map[string][]byte{"weights/a.bin": bytesOf(11, 1<<20), "small.json": []byte("{}")}
+	withLarge := maps.Clone(usual)
+	withLarge["large/b.bin"] = bytesOf(12, 9<<20)
 	east := newServer(t, nil)
-	from := east.open("models/faults")
-	packed := packTree(t, from, "v1", tree)
-	layer, small := "/blobs/"+packed.Image.Layers[0].Digest.String(), "/blobs/"+packed.Image.Layers[1].Digest.String()
-	if packed.Image.Layers[0].Size < big {
-		layer, small = small, layer
+	packTree(t, east.open("models/usual"), "v1", usual)
+	blobOf := map[string]string{}
+	for _, l := range packTree(t, east.open("models/large"), "v1", withLarge).Image.Layers {
+		blobOf[l.Files[0].Path] = "/blobs/" + l.Digest.String()
 	}
+	small, layer, large := blobOf["small.json"], blobOf["weights/a.bin"], blobOf["large/b.bin"]
 	const get, put, post, patch, head = http.MethodGet, http.MethodPut, http.MethodPost, http.MethodPatch, http.MethodHead
 	for name, tc := range map[string]struct {
 		east, west func(*http.Request) registryserver.Fault
 		want       string // "" if the copy succeeds
 		later      bool   // trying again may help
 	}{
-		"source: 401":                   {fails(get, "/manifests/", forever, status(401)), nil, "docker login", false},
-		"source: 403":                   {fails(get, "/blobs/", forever, status(403)), nil, "ask for the right", false},
-		"source: a blob is gone":        {fails(get, layer, forever, status(404)), nil, "not found", false},
-		"source: 429 for a while":       {fails(get, "", 3, status(429)), nil, "", false},
-		"source: 429 for ever":          {fails(get, layer, forever, status(429)), nil, "limits the rate", true},
-		"source: 503 for a while":       {fails(get, "/manifests/", 3, status(503)), nil, "", false},
-		"source: 500 for ever":          {fails(get, layer, forever, status(500)), nil, "look at its health", true},
-		"source: cut for a while":       {fails(get, layer, 5, registryserver.Fault{At: 3 << 20, Cut: true}), nil, "", false},
-		"source: cut for ever":          {fails(get, layer, forever, registryserver.Fault{Cut: true}), nil, "begins to answer", true},
-		"source: cut manifests":         {fails(get, "/manifests/", 3, registryserver.Fault{At: 99, Cut: true}), nil, "", false},
-		"source: manifests for ever":    {fails(get, "/manifests/", forever, registryserver.Fault{At: 99, Cut: true}), nil, "begins to answer", true},
-		"source: a wrong byte":          {fails(get, layer, forever, registryserver.Fault{At: 9 << 20, Flip: true}), nil, "it is damaged there", false},
-		"source: a wrong byte at first": {fails(get, layer, forever, registryserver.Fault{Flip: true}), nil, "it is damaged there", false},
-		"source: a wrong small blob":    {fails(get, small, forever, registryserver.Fault{At: 9, Flip: true}), nil, "it is damaged there", false},
-		"source: a wrong manifest":      {fails(get, "/manifests/", forever, registryserver.Fault{At: 99, Flip: true}), nil, "mismatched digest", false},
-		"target: 401":                   {nil, fails(post, "/blobs/", forever, status(401)), "docker login", false},
-		"target: 401 only to HEAD":      {nil, fails(head, "/blobs/", forever, status(401)), "", false},
-		"target: 403":                   {nil, fails(post, "", forever, status(403)), "ask for the right", false},
-		"target: no such repository":    {nil, fails(post, "", forever, status(404)), "want the repository to be created", false},
-		"target: full":                  {nil, fails(patch, "", forever, status(507)), "is full", false},
-		"target: too large":             {nil, refusesBodies, "no body of this size", false},
-		"target: takes only PUT":        {nil, fails(patch, "", forever, status(413)), "", false},
-		"target: 429 for a while":       {nil, fails(patch, "", 3, status(429)), "", false},
-		"target: 429 for ever":          {nil, fails(put, "", forever, status(429)), "limits the rate", true},
-		"target: 500 once":              {nil, fails(patch, "", 1, status(500)), "", false},
-		"target: 502 for ever":          {nil, fails(patch, "", forever, status(502)), "look at its health", true},
-		"target: hangs up":              {nil, hangsUp(patch, "", 3), "", false},
-		"target: hangs up for ever":     {nil, hangsUp(post, "", forever), "check the address", true},
-		"target: uploads are lost":      {nil, fails(patch, "", 2, status(404)), "", false},
-		"target: no manifests":          {nil, fails(put, "/manifests/", forever, status(403)), "ask for the right", false},
-		"target: the tag is immutable":  {nil, fails(put, "/manifests/v1", forever, status(409)), "refused with status 409", false},
+		"source: 401":                     {fails(get, "/manifests/", forever, status(401)), nil, "docker login", false},
+		"source: 403":                     {fails(get, "/blobs/", forever, status(403)), nil, "ask for the right", false},
+		"source: a blob is gone":          {fails(get, layer, forever, status(404)), nil, "not found", false},
+		"source: 429 for a while":         {fails(get, "", 3, status(429)), nil, "", false},
+		"source: 429 for ever":            {fails(get, layer, forever, status(429)), nil, "limits the rate", true},
+		"source: 503 for a while":         {fails(get, "/manifests/", 3, status(503)), nil, "", false},
+		"source: 500 for ever":            {fails(get, layer, forever, status(500)), nil, "look at its health", true},
+		"source: large, cut for a while":  {fails(get, large, 5, registryserver.Fault{At: 3 << 20, Cut: true}), nil, "", false},
+		"source: cut for ever":            {fails(get, layer, forever, registryserver.Fault{Cut: true}), nil, "begins to answer", true},
+		"source: cut manifests":           {fails(get, "/manifests/", 3, registryserver.Fault{At: 99, Cut: true}), nil, "", false},
+		"source: manifests for ever":      {fails(get, "/manifests/", forever, registryserver.Fault{At: 99, Cut: true}), nil, "begins to answer", true},
+		"source: large, a wrong byte":     {fails(get, large, forever, registryserver.Fault{At: 8<<20 + 1, Flip: true}), nil, "it is damaged there", false},
+		"source: a wrong byte at first":   {fails(get, layer, forever, registryserver.Fault{Flip: true}), nil, "it is damaged there", false},
+		"source: a wrong small blob":      {fails(get, small, forever, registryserver.Fault{At: 9, Flip: true}), nil, "it is damaged there", false},
+		"source: a wrong manifest":        {fails(get, "/manifests/", forever, registryserver.Fault{At: 99, Flip: true}), nil, "mismatched digest", false},
+		"target: 401":                     {nil, fails(post, "/blobs/", forever, status(401)), "docker login", false},
+		"target: 401 only to HEAD":        {nil, fails(head, "/blobs/", forever, status(401)), "", false},
+		"target: 403":                     {nil, fails(post, "", forever, status(403)), "ask for the right", false},
+		"target: no such repository":      {nil, fails(post, "", forever, status(404)), "want the repository to be created", false},
+		"target: large, full":             {nil, fails(patch, "", forever, status(507)), "is full", false},
+		"target: too large":               {nil, refusesBodies, "no body of this size", false},
+		"target: large, takes only PUT":   {nil, fails(patch, "", forever, status(413)), "", false},
+		"target: large, 429 for a while":  {nil, fails(patch, "", 3, status(429)), "", false},
+		"target: 429 for ever":            {nil, fails(put, "", forever, status(429)), "limits the rate", true},
+		"target: large, 500 once":         {nil, fails(patch, "", 1, status(500)), "", false},
+		"target: large, 502 for ever":     {nil, fails(patch, "", forever, status(502)), "look at its health", true},
+		"target: large, hangs up":         {nil, hangsUp(patch, "", 3), "", false},
+		"target: hangs up for ever":       {nil, hangsUp(post, "", forever), "check the address", true},
+		"target: large, uploads are lost": {nil, fails(patch, "", 2, status(404)), "", false},
+		"target: no manifests":            {nil, fails(put, "/manifests/", forever, status(403)), "ask for the right", false},
+		"target: the tag is immutable":    {nil, fails(put, "/manifests/v1", forever, status(409)), "refused with status 409", false},
 	} {
 		t.Run(name, func(t *testing.T) {
+			from, tree := east.open("models/usual"), usual
+			if strings.Contains(name, "large") {
+				from, tree = east.open("models/large"), withLarge
+			}
 			west := newPrivateServer(t)
 			to := west.open("eu/faults")
 			cfg := publish.CopyConfig{From: from, To: to, Tag: "v1", StateDir: t.TempDir()}

@@ -14,6 +14,7 @@ import (
 	"github.com/shoal-project/shoal/internal/builtin/distributionapp"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -22,6 +23,7 @@ import (
 // counts all allocations, so the garbage collector has no influence. The clock stands still, so
 // the load of the machine does not change the number of ranges.
 func TestCopyMemory(t *testing.T) {
+	tier.Long(t)
 	const size, limit = 128 << 20, 64 << 20
 	east, west := newRegistry(t), newRegistry(t)
 	pack := publish.PackConfig{Source: &zeroSource{size: size}, Target: east.open("zero"), Tag: "v1"}

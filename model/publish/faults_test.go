@@ -56,7 +56,7 @@ func body(reg *testRegistry, change func(b []byte) []byte) func(http.ResponseWri
 
 func TestPullOverFaults(t *testing.T) {
 	t.Parallel()
-	tree := map[string][]byte{"big.bin": bytesOf(7, 17<<20), "small.json": []byte("{}")}
+	tree := map[string][]byte{"big.bin": bytesOf(7, tier.Pick(2<<20, 17<<20)), "other/small.json": []byte("{}")}
 	reg := newRegistry(t)
 	repo := reg.open("models/faults")
 	packed, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: newDir(t, writeTree(t, tree), ""), Target: repo, Tag: "v1"})

@@ -102,10 +102,10 @@ const (
 // files in a folder.
 func TestImageSource(t *testing.T) {
 	t.Parallel()
-	further := tier.Pick(1<<10, 17<<20)
+	size := tier.Pick(1<<20, 17<<20)
 	tree := map[string][]byte{
 		"config.json": []byte("{}"), "sub dir/模型 1.txt": []byte("x"), "empty": nil,
-		"model-1.safetensors": bytesOf(1, 17<<20+5), "model-2.safetensors": bytesOf(2, further), "model-3.safetensors": bytesOf(3, further),
+		"model-1.safetensors": bytesOf(1, size+5), "model-2.safetensors": bytesOf(2, size), "model-3.safetensors": bytesOf(3, size),
 	}
 	archive := tarOf(t, tree)
 	gzipped := gzipOf(t, archive)
@@ -170,7 +170,7 @@ func TestImageSource(t *testing.T) {
 			if diff := cmp.Diff(expected, got); diff != "" {
 				t.Error(diff)
 			}
-			if sent := s.blobBytes() - before; sent > 2*int64(18<<20+2*further) {
+			if sent := s.blobBytes() - before; sent > 2*int64(3*size+1<<18) {
 				t.Errorf("%d bytes were read: more than twice the model", sent)
 			}
 		})

@@ -294,11 +294,15 @@ func TestPackSecondVersion(t *testing.T) {
 	}
 }
 
+// resumedAt is the end of the second chunk, whatever the machine's speed. Tests stop an upload exactly
+// there. In the middle of a request, the registry would still be writing when the next call asks it.
+const resumedAt = 16 << 20
+
 // TestPackResumes interrupts a pack in the middle of a layer. As after a kill, the second call
 // knows only what is on the disk.
 func TestPackResumes(t *testing.T) {
 	t.Parallel()
-	const size = 100 << 20
+	const size = 2 * resumedAt
 	for name, forget := range map[string]bool{"registry keeps the upload": false, "registry forgot it": true} {
 		t.Run(name, func(t *testing.T) {
 			reg := newRegistry(t)
@@ -309,7 +313,7 @@ func TestPackResumes(t *testing.T) {
 			ctx, cancel := context.WithCancel(wait.Context(t))
 			_, err := publish.Pack(ctx, publish.PackConfig{Source: newDir(t, root, ""), Target: repo, Tag: "v1", StateDir: state, Parallel: 2,
 				Progress: func(p publish.Progress) {
-					if p.Name == "big.safetensors" && p.Done > size/2 && savedBeyond(state, size/2) {
+					if p.Name == "big.safetensors" && savedBeyond(state, resumedAt) {
 						cancel()
 					}
 				}})

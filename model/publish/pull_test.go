@@ -108,7 +108,7 @@ func truncate(t *testing.T, partial, name string, size int64) {
 func TestPullIntoAVolume(t *testing.T) {
 	t.Parallel()
 	repo := newRegistry(t).open("models/volume")
-	tree := goldenTree()
+	tree := usualTree()
 	packTree(t, repo, "v1", tree)
 	volume, link := t.TempDir(), filepath.Join(t.TempDir(), "link")
 	if err := errors.Join(os.Mkdir(filepath.Join(volume, "lost+found"), 0o700), os.Symlink(volume, link)); err != nil {
@@ -154,7 +154,7 @@ func TestPullIntoAVolume(t *testing.T) {
 		t.Fatal(err)
 	}
 	again, err := publish.Pull(wait.Context(t), repo, "v1", link, publish.PullConfig{})
-	if err != nil || again.BytesReceived > 1<<20 {
+	if err != nil || again.BytesReceived > 1<<19 {
 		t.Errorf("%+v, %v", again, err)
 	}
 	check()
@@ -165,7 +165,7 @@ func TestPullIntoAVolume(t *testing.T) {
 func TestPullTwiceAtOnce(t *testing.T) {
 	t.Parallel()
 	repo := newRegistry(t).open("models/twice")
-	tree := goldenTree()
+	tree := usualTree()
 	packTree(t, repo, "v1", tree)
 	out := filepath.Join(t.TempDir(), "out")
 	var group sync.WaitGroup

@@ -22,6 +22,7 @@ import (
 	"github.com/shoal-project/shoal/internal/builtin/distributionapp"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/testkit/scratch"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 func TestMain(m *testing.M) {
@@ -93,7 +94,7 @@ func (r *testRegistry) open(name string) *registry.Repository {
 		PlainHTTP:  true,
 		Credential: auth.StaticCredential("", auth.EmptyCredential),
 		Retry:      registry.Retry{Tries: 4, Base: time.Millisecond, Max: 10 * time.Millisecond},
-		Stall:      5 * time.Second,
+		Stall:      wait.Patience,
 	})
 	if err != nil {
 		r.t.Fatal(err)

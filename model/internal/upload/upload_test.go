@@ -27,6 +27,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/registrytest"
+	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
@@ -49,7 +50,7 @@ func newBench(t *testing.T, rules ...registrytest.Rule) *bench {
 		r.Body = io.NopCloser(all)
 		return registryserver.Fault{}
 	}
-	server, err := registryserver.New(registryserver.Config{Dir: t.TempDir(), Faults: readFirst})
+	server, err := registryserver.New(registryserver.Config{Dir: scratch.Dir(t), Faults: readFirst})
 	if err != nil {
 		t.Fatal(err)
 	}

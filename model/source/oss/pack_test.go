@@ -59,11 +59,13 @@ func newRepository(t *testing.T) *registry.Repository {
 	return repo
 }
 
+var shardSize = tier.Pick(3<<20, 17<<20)
+
 // shards returns a model with small files and four shards, each of which becomes its own layer.
 func shards() map[string][]byte {
 	files := map[string][]byte{"config.json": []byte("{}"), "sub/tokenizer.json": buckettest.Noise(9, 5000), "empty": {}}
 	for i := range byte(4) {
-		files[fmt.Sprintf("model-%d.safetensors", i)] = buckettest.Noise(i, 17<<20+int(i))
+		files[fmt.Sprintf("%d/model.safetensors", i)] = buckettest.Noise(i, shardSize+int(i))
 	}
 	return files
 }
@@ -128,7 +130,7 @@ func TestPackVersions(t *testing.T) {
 	checkPulled(t, repo, "v1", first)
 
 	second := maps.Clone(first)
-	second["model-2.safetensors"] = buckettest.Noise(102, 17<<20+2)
+	second["2/model.safetensors"] = buckettest.Noise(102, shardSize+2)
 	b.upload("m/v2", second)
 	v2 := func(c *Config) { c.Path = "m/v2" }
 	result, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: b.open(t, large, v2), Target: repo, Tag: "v2"})
@@ -136,10 +138,10 @@ func TestPackVersions(t *testing.T) {
 		t.Fatal(err)
 	}
 	sent := b.sentOf("m/v2", second)
-	if len(sent) != 1 || sent["model-2.safetensors"] != int64(len(second["model-2.safetensors"])) {
+	if len(sent) != 1 || sent["2/model.safetensors"] != int64(len(second["2/model.safetensors"])) {
 		t.Errorf("sent for the second version: %v", sent)
 	}
-	if changed := int64(len(second["model-2.safetensors"])); result.BytesRead != changed || result.BytesSent > changed+100<<10 {
+	if changed := int64(len(second["2/model.safetensors"])); result.BytesRead != changed || result.BytesSent > changed+100<<10 {
 		t.Errorf("%d bytes read and %d sent for a shard of %d", result.BytesRead, result.BytesSent, changed)
 	}
 	checkPulled(t, repo, "v2", second)
@@ -153,6 +155,7 @@ func TestPackVersions(t *testing.T) {
 // TestPackResumes interrupts a pack in the middle of an object. As after a kill, the next call
 // knows only what is on the disk.
 func TestPackResumes(t *testing.T) {
+	tier.Long(t)
 	const size = 64 << 20
 	b := newBed(t)
 	repo := newRepository(t)
@@ -284,7 +287,7 @@ func TestPackMemory(t *testing.T) {
 	tier.Long(t)
 	defer debug.SetGCPercent(debug.SetGCPercent(100)) // make raises it
 	if testing.Short() {
-		t.Skip("the race detector has a heap of its own: run make test")
+		t.Skip("the race detector has a heap of its own: run make test-long")
 	}
 	const size = 192 << 20
 	b := newBed(t)
