@@ -137,7 +137,7 @@ func (n *neighbour) reboot() {
 
 // pushModel pushes a model, and returns it as a controller desires it: by digest, and without nodes that preload it.
 func (r *region) pushModel(name string, seed uint64) wire.DesiredModel {
-	image := r.Push(name, peertest.ModelFiles(seed))
+	image := r.Push(name, peertest.SmallFiles(seed))
 	return wire.DesiredModel{Name: name, Reference: r.Host() + "/" + peertest.Repository + "@" + image.Digest().String()}
 }
 
@@ -221,7 +221,7 @@ func TestNeighbourVouches(t *testing.T) {
 			prepare(h, holder, claimOf(m))
 			cold := h.join()
 			cold.mount(claimOf(m))
-			cold.checkTree("m", peertest.ModelFiles(1))
+			cold.checkTree("m", peertest.SmallFiles(1))
 			if got := cold.model("m"); got.Error != "" || got.RegistryBytes != 0 {
 				t.Errorf("the node reports %+v", got)
 			}
@@ -248,7 +248,7 @@ func TestMirrorIsLostBeforeItConfirms(t *testing.T) {
 	})
 	cold := h.join()
 	cold.mount(claimOf(m))
-	cold.checkTree("m", peertest.ModelFiles(1))
+	cold.checkTree("m", peertest.SmallFiles(1))
 }
 
 // TestMirrorHasTheLastWord: a mirror that is back confirms or refuses what a neighbour has vouched for. Its refusal
@@ -307,7 +307,7 @@ func TestClaimNeedsNoNetwork(t *testing.T) {
 	for _, n := range []*neighbour{confirmed, vouched} {
 		n.restart(0)
 		n.mount(claimOf(m))
-		n.checkTree("m", peertest.ModelFiles(1))
+		n.checkTree("m", peertest.SmallFiles(1))
 	}
 	h.SetFault(nil)
 	vouched.awaitVerdict(m, state.Confirmed)
@@ -437,7 +437,7 @@ func TestFailingNeighboursAreSkipped(t *testing.T) {
 		}
 	})
 	cold.mount(claimOf(m))
-	cold.checkTree("m", peertest.ModelFiles(1))
+	cold.checkTree("m", peertest.SmallFiles(1))
 }
 
 // TestLoanEnds: a node leaves the swarms of an unused model when no neighbour needs it any more.

@@ -37,8 +37,8 @@ func (n *node) awaitPins(want ...digest.Digest) {
 func TestPinsFollowTheDesiredSet(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t)
-	v1, v2 := r.Push("v1", peertest.ModelFiles(1)).Manifest.Digest, r.Push("v2", peertest.ModelFiles(2)).Manifest.Digest
-	if same := r.Push("same", peertest.ModelFiles(2)).Manifest.Digest; same != v2 {
+	v1, v2 := r.Push("v1", peertest.SmallFiles(1)).Manifest.Digest, r.Push("v2", peertest.SmallFiles(2)).Manifest.Digest
+	if same := r.Push("same", peertest.SmallFiles(2)).Manifest.Digest; same != v2 {
 		t.Fatal("the same files make two images: the test shows nothing")
 	}
 	r.Desire("v1", "v2", "same")
@@ -67,7 +67,7 @@ func TestPinsFollowTheDesiredSet(t *testing.T) {
 func TestNotDesiredAfterRestart(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t)
-	v1 := r.Push("v1", peertest.ModelFiles(1)).Manifest.Digest
+	v1 := r.Push("v1", peertest.SmallFiles(1)).Manifest.Digest
 	r.Desire("v1")
 	n := r.newNode()
 	n.reach("v1", StateReady)
@@ -83,28 +83,28 @@ func TestNotDesiredAfterRestart(t *testing.T) {
 func TestTagMovedDuringRestart(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t)
-	before := r.Push("v1", peertest.ModelFiles(1)).Manifest.Digest
+	before := r.Push("v1", peertest.SmallFiles(1)).Manifest.Digest
 	r.Desire("v1")
 	n := r.newNode()
 	n.reach("v1", StateReady)
 	n.awaitPins(before)
 	n.stop()
-	after := r.Push("v1", peertest.ModelFiles(2)).Manifest.Digest
+	after := r.Push("v1", peertest.SmallFiles(2)).Manifest.Digest
 	n.start()
 	n.reach("v1", StateReady)
 	n.awaitPins(after)
-	n.checkTree("v1", peertest.ModelFiles(2))
+	n.checkTree("v1", peertest.SmallFiles(2))
 }
 
 // TestFollowTag: a running node fetches the new image after a tag was moved.
 func TestFollowTag(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t)
-	r.Push("v1", peertest.ModelFiles(1))
+	r.Push("v1", peertest.SmallFiles(1))
 	r.Desire("v1")
 	n := r.newNode(func(c *Config) { c.ResolveEvery = time.Millisecond })
 	n.reach("v1", StateReady)
-	after := r.Push("v1", peertest.ModelFiles(2))
+	after := r.Push("v1", peertest.SmallFiles(2))
 	wait.Until(t, func() error {
 		if m := n.model("v1"); m.State != StateReady || m.Digest != after.Digest().String() {
 			return fmt.Errorf("the node has %+v, want %s", m, after.Digest())
@@ -112,7 +112,7 @@ func TestFollowTag(t *testing.T) {
 		return nil
 	})
 	n.awaitPins(after.Manifest.Digest)
-	n.checkTree("v1", peertest.ModelFiles(2))
+	n.checkTree("v1", peertest.SmallFiles(2))
 }
 
 // TestUnwantedBeforeCancel: a task is marked as unwanted before it is cancelled. Otherwise it would not unpin its

@@ -17,7 +17,7 @@ import (
 func TestRefusedAfterRestart(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t)
-	r.Push("v1", peertest.ModelFiles(1))
+	r.Push("v1", peertest.SmallFiles(1))
 	r.Desire("v1")
 	n := r.newNode()
 	n.reach("v1", StateReady)
@@ -56,17 +56,17 @@ func TestRefusedAfterRestart(t *testing.T) {
 func TestTagOfInlineVolume(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t)
-	r.Push("v1", peertest.ModelFiles(1))
+	r.Push("v1", peertest.SmallFiles(1))
 	r.Desire("v1")
 	n := r.newNode()
 	n.reach("v1", StateReady)
-	r.Push("v1", peertest.ModelFiles(2))
+	r.Push("v1", peertest.SmallFiles(2))
 	n.mount(csi.Volume{Target: "/pods/1", Image: r.Reference("v1")})
 	n.stop()
 	r.SetFault(peertest.RegistryDown)
 	n.start()
 	n.reach("v1", StateReady)
-	n.checkTree("v1", peertest.ModelFiles(1))
+	n.checkTree("v1", peertest.SmallFiles(1))
 }
 
 // TestPinsOfInlineVolume: the image of an inline volume is not pinned after its Pod has ended, even if the node was
@@ -74,7 +74,7 @@ func TestTagOfInlineVolume(t *testing.T) {
 func TestPinsOfInlineVolume(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t)
-	r.Push("v1", peertest.ModelFiles(1))
+	r.Push("v1", peertest.SmallFiles(1))
 	n := r.newNode()
 	dir := n.mount(csi.Volume{Target: "/pods/1", Image: r.Reference("v1")})
 	n.stop()

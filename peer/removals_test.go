@@ -23,7 +23,7 @@ func TestDisplacedTwice(t *testing.T) {
 			n.region.DesireModels(m)
 		},
 		"another version": func(n *node, m wire.DesiredModel) {
-			n.region.Push("v2", peertest.ModelFiles(3))
+			n.region.Push("v2", peertest.SmallFiles(3))
 			m.Reference = n.region.Reference("v2")
 			n.region.DesireModels(m)
 		},
@@ -32,8 +32,8 @@ func TestDisplacedTwice(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := newRegion(t)
-			image := r.Push("v1", peertest.ModelFiles(1))
-			r.Push("other", peertest.ModelFiles(2))
+			image := r.Push("v1", peertest.SmallFiles(1))
+			r.Push("other", peertest.SmallFiles(2))
 			r.Desire("v1")
 			n := r.newNode(usedOnlyByMounts)
 			n.reach("v1", StateReady)
@@ -63,7 +63,7 @@ func TestDisplacedTwice(t *testing.T) {
 func TestChosenAgain(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t)
-	pushed := r.Push("v1", peertest.ModelFiles(1))
+	pushed := r.Push("v1", peertest.SmallFiles(1))
 	v1 := r.Desired("v1")
 	v1.ImageVolume = true
 	n := r.newNode(usedOnlyByMounts)

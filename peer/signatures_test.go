@@ -82,7 +82,7 @@ func (n *node) awaitUnsigned(cause string, pods ...string) {
 }
 
 func withModelSig(t *testing.T, key *signaturetest.Key) map[string][]byte {
-	files := peertest.ModelFiles(1)
+	files := peertest.SmallFiles(1)
 	files["model.sig"] = key.ModelSig(t, files)
 	return files
 }
@@ -92,7 +92,7 @@ func eachFormat(t *testing.T, test func(t *testing.T, h *neighbourhood, key *sig
 	for _, format := range []string{"bundle", "tag", "model.sig"} {
 		t.Run(format, func(t *testing.T) {
 			t.Parallel()
-			h, key, files := newNeighbourhood(t), signaturetest.NewKey(t), peertest.ModelFiles(1)
+			h, key, files := newNeighbourhood(t), signaturetest.NewKey(t), peertest.SmallFiles(1)
 			if format == "model.sig" {
 				files = withModelSig(t, key)
 			}
@@ -111,7 +111,7 @@ func eachFormat(t *testing.T, test func(t *testing.T, h *neighbourhood, key *sig
 func TestNothingIsFetchedBeforeItIsSigned(t *testing.T) {
 	t.Parallel()
 	r, key := newRegion(t), signaturetest.NewKey(t)
-	img := r.Push("v1", peertest.ModelFiles(1))
+	img := r.Push("v1", peertest.SmallFiles(1))
 	m := r.offer(img)
 	m.AllNodes, m.SignedFor = true, "team"
 	r.DesireModels(m)
@@ -127,14 +127,14 @@ func TestNothingIsFetchedBeforeItIsSigned(t *testing.T) {
 	r.SetFault(nil)
 	key.Sign(t, r.Open("v1"), img.Digest())
 	n.reach(m.Name, StateReady)
-	awaitFiles(t, n.mount(claimIn("team/a")), peertest.ModelFiles(1))
+	awaitFiles(t, n.mount(claimIn("team/a")), peertest.SmallFiles(1))
 }
 
 // TestPodsNamespaceDecides: a model on the disk, and whatever the tracker says about it, give a Pod nothing.
 func TestPodsNamespaceDecides(t *testing.T) {
 	t.Parallel()
 	r, key, other := newRegion(t), signaturetest.NewKey(t), signaturetest.NewKey(t)
-	img := r.Push("v1", peertest.ModelFiles(1))
+	img := r.Push("v1", peertest.SmallFiles(1))
 	other.Sign(t, r.Open("v1"), img.Digest())
 	m := r.labeled("m", "v1")
 	m.AllNodes, m.SignedFor = true, "free"
@@ -151,7 +151,7 @@ func TestPodsNamespaceDecides(t *testing.T) {
 		t.Fatal("a selector shows the model")
 	}
 	key.Sign(t, r.Open("v1"), img.Digest())
-	awaitFiles(t, selected+"/m", peertest.ModelFiles(1))
+	awaitFiles(t, selected+"/m", peertest.SmallFiles(1))
 	n.mount(claimIn("team/a"))
 }
 
@@ -159,7 +159,7 @@ func TestPodsNamespaceDecides(t *testing.T) {
 func TestNewVolumeChecksAgain(t *testing.T) {
 	t.Parallel()
 	r, key := newRegion(t), signaturetest.NewKey(t)
-	img := r.Push("v1", peertest.ModelFiles(1))
+	img := r.Push("v1", peertest.SmallFiles(1))
 	m := r.labeled("m", "v1")
 	m.AllNodes, m.SignedFor = true, "team"
 	r.DesireModels(m)
@@ -182,7 +182,7 @@ func TestNewVolumeChecksAgain(t *testing.T) {
 func TestTwoRulesKeepTheirTasks(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t)
-	r.offer(r.Push("v1", peertest.ModelFiles(1)))
+	r.offer(r.Push("v1", peertest.SmallFiles(1)))
 	n := r.newNode(trusting(t, "warn", signaturetest.NewKey(t)))
 	n.mount(claimIn("free/a"))
 	n.mount(claimIn("team/a"))
@@ -246,7 +246,7 @@ func TestKeyIsRemoved(t *testing.T) {
 func TestRuleThatWarns(t *testing.T) {
 	t.Parallel()
 	r, key := newRegion(t), signaturetest.NewKey(t)
-	img := r.Push("v1", peertest.ModelFiles(1))
+	img := r.Push("v1", peertest.SmallFiles(1))
 	r.offer(img)
 	n := r.newNode(trusting(t, "warn", key))
 	n.mount(claimIn("team/a"))
@@ -275,7 +275,7 @@ func TestModelSigCoversEveryFile(t *testing.T) {
 	const weights = "weights/a.safetensors"
 	r, key := newRegion(t), signaturetest.NewKey(t)
 	n := r.newNode(trusting(t, "enforce", key))
-	right, otherWeights := withModelSig(t, key), peertest.ModelFiles(2)[weights]
+	right, otherWeights := withModelSig(t, key), peertest.SmallFiles(2)[weights]
 	for _, c := range []struct {
 		tag, file string
 		content   []byte
@@ -323,9 +323,9 @@ func TestHashedFilesAreNotUnpackedAgain(t *testing.T) {
 func TestSignatureThatCannotBeSaved(t *testing.T) {
 	t.Parallel()
 	h, key := newNeighbourhood(t), signaturetest.NewKey(t)
-	img := h.Push("v1", peertest.ModelFiles(1))
+	img := h.Push("v1", peertest.SmallFiles(1))
 	key.Sign(t, h.Open("v1"), img.Digest())
-	key.Sign(t, h.Open("v2"), h.Push("v2", peertest.ModelFiles(2)).Digest())
+	key.Sign(t, h.Open("v2"), h.Push("v2", peertest.SmallFiles(2)).Digest())
 	h.offer(img)
 	n := h.join(trusting(t, "enforce", key))
 	blocked := filepath.Join(n.dir, "node/signatures")

@@ -35,7 +35,7 @@ func TestOnlyExplicitAnswersDelete(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
 			r := newRegion(t)
-			r.setModels(map[string]*model.Image{"v1": r.Push("v1", peertest.ModelFiles(1))})
+			r.setModels(map[string]*model.Image{"v1": r.Push("v1", peertest.SmallFiles(1))})
 			web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				w.WriteHeader(tc.status)
 				io.WriteString(w, tc.body)

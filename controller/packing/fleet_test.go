@@ -25,7 +25,7 @@ import (
 	"github.com/shoal-project/shoal/model"
 )
 
-const fleetModel, fleetWeights, fleetBytes = "Acme/Model", "weights.bin", 12 << 20
+const fleetModel, fleetWeights, fleetBytes = "Acme/Model", "weights.bin", 2 << 20
 
 // testFleet is a model hub and a registry that clusters share.
 type testFleet struct {

@@ -15,6 +15,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
@@ -30,6 +31,15 @@ func ModelFiles(seed uint64) map[string][]byte {
 		"config.json": []byte(`{"layers": 2}`), "empty": {}, "weights/a.safetensors": weights,
 		"weights/b.safetensors": bytes.Repeat([]byte{byte(seed)}, 700_001),
 	}
+}
+
+// SmallFiles is ModelFiles for tests that need only one piece. In make test-long, they are the same.
+func SmallFiles(seed uint64) map[string][]byte {
+	files := ModelFiles(seed)
+	for name, content := range files {
+		files[name] = content[:min(len(content), tier.Pick(100_000, len(content)))]
+	}
+	return files
 }
 
 // RawFiles returns one file that is too small for a swarm (see package transfer), and one that is not.
