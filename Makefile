@@ -82,10 +82,12 @@ demo: ## bring a model to four nodes on this machine
 SLOW_PACKAGES := ./test ./model/publish ./peer ./swarm ./mirror ./peer/store
 # Without those that have targets of their own: linking each takes seconds, and its tests would only skip themselves.
 OTHER_PACKAGES = $$(go list -e -find ./... | grep -vE '/(test/(controlplane|disks|e2e|kernel|page|pulls|thirdparty)|bench/(busy|source))$$')
+# make test QUICK= also runs the tests that call tier.Slow.
+QUICK ?= 1
 test: ## run the tests that need only Go
 	@echo "Building bin/shoal, then testing all packages, the slow ones first. $(FIRST_TIME)"
 	@$(MAKE) --no-print-directory build
-	$(LESS_GC) $(WITH_SHOAL) $(GOTEST) -timeout 30m -p 4 -parallel 6 $(ARGS) ./cmd/shoal $(SLOW_PACKAGES) $(OTHER_PACKAGES)
+	$(LESS_GC) $(WITH_SHOAL) SHOAL_QUICK=$(QUICK) $(GOTEST) -timeout 30m -p 4 -parallel 6 $(ARGS) ./cmd/shoal $(SLOW_PACKAGES) $(OTHER_PACKAGES)
 
 # The name of make test in release 0.0.1.
 .PHONY: unit

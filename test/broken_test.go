@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -103,6 +104,7 @@ func TestDiskFull(t *testing.T) {
 // Another program fills the disk after a download. If only Pods use the models, the peer removes the model before the kubelet evicts
 // Pods, and downloads it again when there is space.
 func TestDiskFullLater(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	r := newRegion(t, 0)
 	n := r.startOnSmallDisk(r.newNode("--keep-free", "10MiB", "--kubelet-dir", t.TempDir()))

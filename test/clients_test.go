@@ -24,12 +24,14 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // The libraries of crane, oras and regctl pull through the mirror: a model image, and an index of two ordinary images, by tag and by
 // digest.
 func TestClients(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	r := newBareRegion(t)
 	r.addAnyModel()

@@ -161,6 +161,7 @@ func TestManyReadersOfOneBlob(t *testing.T) {
 
 // A node that was killed while it served a blob serves the complete blob after a restart.
 func TestNodeKilledInMidBlob(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	r := newRegion(t, 0, func(c *registryserver.Config) { c.UplinkBytesPerSecond = 16 << 20 })
 	config := r.Path("certs.d")

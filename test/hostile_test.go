@@ -13,6 +13,7 @@ const maxAnonymous = 150 << 20
 
 // Three nodes get a model although a hostile peer claims to have all of it.
 func TestHostilePeers(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for i, c := range []struct {
 		name   string

@@ -13,6 +13,7 @@ import (
 	"oras.land/oras-go/v2/content"
 	"oras.land/oras-go/v2/registry/remote"
 
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 )
@@ -20,6 +21,7 @@ import (
 // TestRootOfOtherBytes pushes an image that names the layers of another image, but with the hashes of other bytes. The author of such
 // an image must not be able to damage the other image.
 func TestRootOfOtherBytes(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for name, tags := range map[string][]string{
 		"the wrong image comes first": {"evil", "v1"},

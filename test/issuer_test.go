@@ -20,6 +20,7 @@ import (
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/certs/nodesettings"
 	"github.com/shoal-project/shoal/internal/testkit/ports"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -151,6 +152,7 @@ func TestExpiredCertificate(t *testing.T) {
 // Peers work with a controller that sends no keys, and gossip when it does. They follow a change of the keys. After a
 // restart with everything down, they find each other again.
 func TestKeysFromIssuer(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	r := newRegion(t, 0)
 	i := r.newIssuer()

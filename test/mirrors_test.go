@@ -9,12 +9,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 // Two mirrors share the work, and the registry still sends each byte once. When one of them is killed or frozen in the middle of a
 // layer, the other one continues.
 func TestTwoMirrors(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for _, c := range []struct {
 		name string
@@ -66,6 +68,7 @@ func TestTwoMirrors(t *testing.T) {
 
 // A node gets a model although the disk of the mirror has changed a byte, without a new modification time of the file.
 func TestFlippedByteOnMirror(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for _, restart := range []bool{false, true} {
 		t.Run(fmt.Sprintf("restart=%v", restart), func(t *testing.T) {
@@ -96,6 +99,7 @@ func TestFlippedByteOnMirror(t *testing.T) {
 // A layer is larger than the mirror's quota. The model arrives although the mirror is killed in the middle of a layer,
 // and a later node gets it when the first ones are gone.
 func TestMirrorSmallerThanALayer(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	r := newRegion(t, 0)
 	r.kill(r.Mirror)
@@ -124,6 +128,7 @@ func TestMirrorSmallerThanALayer(t *testing.T) {
 // Another program fills the mirror's disk during a download. The model still arrives, although the mirror cannot even
 // note that the registry has sent its layers. The mirror says what to do.
 func TestMirrorDiskFills(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	r := newRegion(t, 0)
 	r.Mirror = r.startOnSmallDisk(r.NewMirror("mirror-2", "--keep-free", "1MiB",

@@ -18,6 +18,7 @@ import (
 
 // TestReferrerHabits reads each form of signature with the commands, and with a node behind a mirror.
 func TestReferrerHabits(t *testing.T) {
+	tier.Slow(t)
 	key := signaturetest.NewKey(t)
 	policy := "--signature-policy=" + signaturetest.PolicyFile(t, signaturetest.Rule("enforce", "*", key))
 	forms := map[string]func(testing.TB, *registry.Repository, digest.Digest){

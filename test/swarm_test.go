@@ -15,6 +15,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/model"
 )
 
@@ -106,6 +107,7 @@ func diskUse(t *testing.T, dir string) int64 {
 
 // Nodes finish a transfer without the tracker, and still read each piece only once.
 func TestTrackerKilled(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for name, back := range map[string]bool{"and started again": true, "not started again": false} {
 		t.Run(name, func(t *testing.T) {
@@ -134,6 +136,7 @@ func TestTrackerKilled(t *testing.T) {
 
 // When the mirror and the registry are down, a node gets the missing pieces from another node.
 func TestMirrorKilledAfterThePiecesAreOut(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	r := newRegion(t, 2)
 	image, files := r.addModel()
@@ -250,6 +253,7 @@ func flip(t *testing.T, name string, at int64, keepTime bool) {
 
 // Nodes get a model in spite of temporary faults of the registry, and report permanent ones.
 func TestFaultyRegistryBehindTheMirror(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	throttled := registryserver.Fault{Status: http.StatusTooManyRequests, Header: http.Header{"Retry-After": {"1"}}}
 	passing := map[string]fault{

@@ -30,6 +30,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/registrytest"
 	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/internal/testkit/signaturetest"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -395,6 +396,7 @@ func (h *signingHub) behind(rule registrytest.Rule) *signingHub {
 }
 
 func TestHubWithReferrerHabits(t *testing.T) {
+	tier.Slow(t)
 	habits := registrytest.ReferrerHabits()
 	habits["cached"] = registrytest.ReferrersAPI(2)
 	for name, habit := range habits {

@@ -19,6 +19,7 @@ import (
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -222,6 +223,7 @@ func TestLoginError(t *testing.T) {
 
 // TestLargeFleet: the status of a model in 1,000 clusters fits into etcd, however long the messages are.
 func TestLargeFleet(t *testing.T) {
+	tier.Slow(t)
 	long := strings.Repeat("é ", 20_000)
 	o := observe("yes", succeeded, operationState{Err: errors.New(long), Tries: 1})
 	for i := range 1000 {

@@ -27,6 +27,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/scratch"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
@@ -332,6 +333,7 @@ func TestCopyMounts(t *testing.T) {
 // TestCopyResumes interrupts a copy in the middle of a blob. As after a kill, the second call knows
 // only what is on the disk.
 func TestCopyResumes(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	// If the commit of an upload is interrupted, the registry forgets the upload, and the blob is
 	// sent again. So the other blob must be smaller than a chunk.

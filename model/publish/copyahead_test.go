@@ -13,6 +13,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -52,6 +53,7 @@ func TestCopyAhead(t *testing.T) {
 
 // A large file is read in ranges, unless the registry would send all of it for each of them.
 func TestLargeFileIsPulledInRanges(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	content := make([]byte, 70<<20)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(content)

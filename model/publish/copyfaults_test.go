@@ -19,6 +19,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -60,6 +61,7 @@ func status(code int) registryserver.Fault {
 }
 
 func TestCopyOverFaults(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	// Cases with "large" in their name copy a further layer, which needs more than one chunk.
 	usual := map[string][]byte{"weights/a.bin": bytesOf(11, 1<<20), "small.json": []byte("{}")}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/testkit/registrytest"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
@@ -54,6 +55,7 @@ func always(*http.Request) bool { return true }
 
 // Push, copy and restore give the same image under the rules of each registry, also a second time.
 func TestRulesOfRegistries(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	bare := registrytest.Rewrite(func(r *http.Request, answer *httptest.ResponseRecorder) {
 		answer.Header().Del("Docker-Content-Digest")

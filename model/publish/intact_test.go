@@ -14,6 +14,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/testkit/registrytest"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -24,6 +25,7 @@ func smallTree() map[string][]byte {
 
 // Push, pull and copy cope with all quirks, in both directions. A second push or copy sends nothing.
 func TestQuirksOfRegistries(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	tree := smallTree()
 	for name, quirk := range registrytest.Quirks() {
@@ -85,6 +87,7 @@ func followAdvice(t *testing.T, dir string, err error) {
 
 // A push or copy over damaged content repairs it, or fails with advice that works.
 func TestPushOverDamage(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	tree := smallTree()
 	original := newRegistry(t).open("models/m")

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -237,6 +238,7 @@ func TestPullIntoADirectory(t *testing.T) {
 // TestPullResumesInRanges continues a file in the middle of a block of sha256. The rest is large enough to be read in
 // ranges.
 func TestPullResumesInRanges(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	repo := newRegistry(t).open("models/ranges")
 	tree := map[string][]byte{"big.bin": bytesOf(5, 66<<20+3)}

@@ -23,6 +23,7 @@ import (
 	"github.com/shoal-project/shoal/internal/builtin/bucket"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/testkit/s3store"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
@@ -261,6 +262,7 @@ func TestBucketFailsDuringCollection(t *testing.T) {
 
 // TestRequestsForManyModels: a collection sends no request for each model.
 func TestRequestsForManyModels(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	f := newBucketFixture(t)
 	f.push("a", "v1", 1)

@@ -16,6 +16,8 @@ import (
 
 	"github.com/distribution/distribution/v3/registry/storage/driver"
 	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 )
 
 var histories = flag.Int("histories", 3, "how many seeds TestHistories tries")
@@ -23,6 +25,7 @@ var histories = flag.Int("histories", 3, "how many seeds TestHistories tries")
 // TestHistories: whatever is pushed, deleted or rolled back, and however the store fails, no tagged
 // image loses a byte. Once the store is honest, all garbage goes. Each seed is one history.
 func TestHistories(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for seed := range uint64(*histories) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -1,5 +1,5 @@
-// Package tier leaves slow tests, and the large inputs of others, to make test-long. Tests of access,
-// deletion and old data are never left to it: every change has to pass them.
+// Package tier leaves slow tests to .ci/run, and the slowest ones and large inputs to make test-long.
+// Tests of access, deletion and old data are never left to the latter: every change has to pass them.
 package tier
 
 import (
@@ -9,6 +9,14 @@ import (
 
 // IsLong reports whether make test-long runs the test.
 func IsLong() bool { return os.Getenv("SHOAL_LONG") != "" }
+
+// Slow skips the test in make test. A plain go test runs it, and so does .ci/run.
+func Slow(t testing.TB) {
+	t.Helper()
+	if os.Getenv("SHOAL_QUICK") != "" && !IsLong() {
+		t.Skip("add QUICK= as .ci/run does, or run make test-long")
+	}
+}
 
 // Long skips the test, except in make test-long.
 func Long(t testing.TB) {

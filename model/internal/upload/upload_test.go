@@ -28,6 +28,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/registrytest"
 	"github.com/shoal-project/shoal/internal/testkit/scratch"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
@@ -168,6 +169,7 @@ func isPatch(r *http.Request) bool { return r.Method == http.MethodPatch }
 type rules = []registrytest.Rule
 
 func TestSend(t *testing.T) {
+	tier.Slow(t)
 	const size = 18 * mib
 	minChunk := registrytest.Rewrite(func(_ *http.Request, a *httptest.ResponseRecorder) {
 		a.Header().Set("OCI-Chunk-Min-Length", "10000001")
