@@ -76,6 +76,9 @@ func report(w io.Writer, events io.Reader, target string, verbose bool) error {
 			delete(running, e.Package)
 		default:
 			text := strings.Join(output, "")
+			if e.Action == "fail" {
+				text = strings.Join(withMessagesLast(output), "")
+			}
 			if e.Action == "fail" || verbose {
 				fmt.Fprint(w, text)
 			}
@@ -86,6 +89,25 @@ func report(w io.Writer, events io.Reader, target string, verbose bool) error {
 		}
 	}
 }
+
+// withMessagesLast repeats the first line of a test's last messages before its result, if its output
+// is long. The logs of its programs follow the reason of a failure, and would hide it.
+func withMessagesLast(output []string) []string {
+	const screen, repeated = 20, 8
+	if len(output) <= screen {
+		return output
+	}
+	again := slices.DeleteFunc(slices.Clone(output), func(line string) bool {
+		return !message.MatchString(line)
+	})
+	again = again[max(0, len(again)-repeated):]
+	for i, line := range again {
+		again[i] = fmt.Sprintf("    again: %.500s\n", strings.TrimSpace(line))
+	}
+	return slices.Insert(output, len(output)-1, again...)
+}
+
+var message = regexp.MustCompile(`^    \w+\.go:\d+: `)
 
 // printPackage prints the result of a package. After a timeout or a crash, tests are still running.
 func printPackage(w io.Writer, tests map[string][]string, failed bool) {

@@ -9,12 +9,13 @@ import (
 )
 
 const sample = `package sample
-import "testing"
+import ("strings"; "testing")
 func TestPasses(t *testing.T)   { t.Log("quiet") }
 func TestLong(t *testing.T)     { t.Skip("run make e2e-full") }
 func TestThisOne(t *testing.T)  { t.Skip("no tools: run make e2e") }
 func TestNeedsRoot(t *testing.T) { t.Run("inner", func(t *testing.T) { t.Skip("needs root") }) }
 func TestFails(t *testing.T)    { t.Error("the reason") }
+func TestLogs(t *testing.T)     { t.Error("why"); t.Log("log:" + strings.Repeat("\nline", 30)) }
 func TestCrashes(t *testing.T)  { go func() { panic("the crash") }(); select {} }
 `
 
@@ -30,6 +31,7 @@ func TestReport(t *testing.T) {
 		{"ThisOne", "ok  \tsample", "TestThisOne"},
 		{"NeedsRoot", "ok  \tsample", "needs root"},
 		{"Passes|Fails", "the reason", ""},
+		{"Logs", "why\n    again: sample_test.go:8: log:\n--- FAIL: TestLogs", ""},
 		{"Crashes", "the crash", ""},
 	} {
 		cmd := exec.CommandContext(t.Context(), "go", "test", "-json", "-vet=off", "-run", tc.tests)
