@@ -342,10 +342,15 @@ func RestoreControlPlane(ctx context.Context, tools, dir string, objects Snapsho
 			return nil, fmt.Errorf("no %s in %s: run make tools", name, tools)
 		}
 	}
-	return startOnFreePorts(ctx, plan{
+	c, err := startOnFreePorts(ctx, plan{
 		tools: tools, dir: dir, ip: "127.0.0.1", objects: objects,
 		only: "persistentvolume-binder-controller,persistentvolume-protection-controller,persistentvolumeclaim-protection-controller,garbage-collector-controller,namespace-controller,serviceaccount-controller",
 	})
+	if err != nil {
+		return nil, err
+	}
+	c.volumes.ready = c.hasDefaultAccount
+	return c, nil
 }
 
 // startOnFreePorts starts etcd and an API server on this machine, without their controllers.
@@ -370,6 +375,15 @@ func startOnFreePorts(ctx context.Context, p plan) (*ControlPlane, error) {
 		return nil, errors.Join(err, c.Stop())
 	}
 	return c, nil
+}
+
+// hasDefaultAccount shows that the controllers work. Until then, the API server refuses Pods.
+func (c *ControlPlane) hasDefaultAccount(ctx context.Context) error {
+	client, err := kubernetes.NewForConfig(c.Config())
+	if err != nil {
+		return err
+	}
+	return client.RESTClient().Get().AbsPath("/api/v1/namespaces/default/serviceaccounts/default").Do(ctx).Error()
 }
 
 // StartVolumeControllers starts the controllers that bind claims to volumes, protect both while Pods use them, and
