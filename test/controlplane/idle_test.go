@@ -48,14 +48,17 @@ func TestIdle(t *testing.T) {
 		}
 		reported = time.Now()
 	}
-	await(t, func() string {
-		report()
-		states := r.server.get(t, "mdist", "-o", "jsonpath={.items[*].status.phase}")
-		if ready := strings.Count(states, "Ready"); ready < models {
-			return fmt.Sprintf("%d of %d models are ready: %s", ready, models, states)
-		}
-		return ""
-	})
+	for ready := 0; ready < models; { // each step has its own deadline, however many models there are
+		before := ready
+		await(t, func() string {
+			report()
+			states := r.server.get(t, "mdist", "-o", "jsonpath={.items[*].status.phase}")
+			if ready = strings.Count(states, "Ready"); ready <= before {
+				return fmt.Sprintf("%d of %d models are ready: %s", ready, models, states)
+			}
+			return ""
+		})
+	}
 	await(t, func() string {
 		named := r.server.get(t, "pvc", `--output=jsonpath={.items[*].metadata.annotations.shoal\.dev/in-memory}`)
 		if n := strings.Count(named, "n1"); n < models {
