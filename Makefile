@@ -124,7 +124,7 @@ endif
 # Fails if the program calls code with a known vulnerability. It asks Go's database, or that of ARGS="-db file:///FOLDER".
 .PHONY: vulnerabilities
 vulnerabilities: #: look for known vulnerabilities with govulncheck
-	go run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(ARGS) ./cmd/shoal
+	go run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(ARGS) ./cmd/shoal | awk -f test/vulnerabilities.awk
 
 # Generates deep copies and CRDs from the Go types of the API, the chart's README from the comments of its values, and the command
 # reference, which make test checks. Each API group is a package. OUT is the folder for the results.
