@@ -10,12 +10,14 @@ import (
 
 	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 // TestNodeDuringPacking follows a Pod whose model is being packed, with the chart's rights. The test acts as the hub, the
 // scheduler and the autoscaler.
 func TestNodeDuringPacking(t *testing.T) {
+	tier.Long(t)
 	r := newIdleRegion(t)
 	s := r.server
 	s.chart(t, "crds.enabled=false", "steering.webhook=true")

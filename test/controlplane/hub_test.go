@@ -142,6 +142,7 @@ func TestBusyObjects(t *testing.T) {
 
 // TestSecondVersion: if one of four shards has changed, only this shard is read and sent.
 func TestSecondVersion(t *testing.T) {
+	tier.Long(t)
 	s := newSurroundings(t)
 	files := modelFiles(1, 20<<20)
 	s.put(folder, files)
@@ -177,6 +178,7 @@ func TestSecondVersion(t *testing.T) {
 // TestSourceFaults: the status names each fault and its place, no tag is left behind, and the packing continues when
 // the fault is corrected.
 func TestSourceFaults(t *testing.T) {
+	tier.Long(t)
 	s := newSurroundings(t)
 	s.start()
 	files := modelFiles(1, 1<<20)
@@ -311,6 +313,7 @@ func TestSourceFaults(t *testing.T) {
 // TestRegistryFaults: a registry that is down or rejects requests delays no other registry, and gets the image when it
 // works again.
 func TestRegistryFaults(t *testing.T) {
+	tier.Long(t)
 	s := newSurroundings(t)
 	files := modelFiles(1, 1<<20)
 	s.put(folder, files)
@@ -485,6 +488,7 @@ func rangeOf(r *http.Request, off, end *int64) bool {
 
 // TestMount: with two repositories in one registry, the model is sent only once.
 func TestMount(t *testing.T) {
+	tier.Long(t)
 	s := newSurroundings(t)
 	const shard = 5 << 20
 	files := modelFiles(1, shard)

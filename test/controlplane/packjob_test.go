@@ -303,6 +303,7 @@ func TestPackJobKilled(t *testing.T) {
 // TestPackJobFaults: errors in a Job appear in the status like errors of a packing in the hub. A new Job continues when
 // they are corrected.
 func TestPackJobFaults(t *testing.T) {
+	tier.Long(t)
 	s := newJobSurroundings(t)
 	files := modelFiles(1, 1<<20)
 	s.put(folder, files)

@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 )
 
 // gpuServer returns a Pod that mounts PVCs, and needs one GPU.
@@ -190,6 +191,7 @@ resources: {requests: {storage: 1Gi}}}}`)
 
 // TestMissedNodes: the status recommends the strong mode when Pods miss a node that has their model and room for them.
 func TestMissedNodes(t *testing.T) {
+	tier.Long(t)
 	r := newRegion(t)
 	s := r.server
 	var nodes []any

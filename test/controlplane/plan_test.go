@@ -14,6 +14,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 )
 
 // planned is the output of shoal plan --json for one object.
@@ -112,6 +113,7 @@ func (s *server) node(t *testing.T, name, group, disk, memory string) {
 
 // TestPlan: the plan for a version agrees with what the servers count when the version is applied.
 func TestPlan(t *testing.T) {
+	tier.Long(t)
 	s := newSurroundings(t)
 	p := newPlanner(s)
 	const shard, folder2 = 20 << 20, "qwen3-8b/v2"

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 )
 
 // limitClaims creates a LimitRange for each rule, such as "min: {storage: 1Gi}", and waits until the last one refuses a size.
@@ -59,6 +60,7 @@ func (r *region) hasSizes(t *testing.T, namespace, claim, want string) {
 
 // TestClaimSizes: a model of 1 GiB in namespaces with quotas and LimitRanges.
 func TestClaimSizes(t *testing.T) {
+	tier.Long(t)
 	r := newRegion(t)
 	s := r.server
 	const ready = shoalv1alpha1.ConditionVolumesReady

@@ -13,11 +13,13 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 )
 
 // TestReplaced: the controller's Pod is deleted when about 70 % of two models are packed. The next
 // one has an empty folder, and still reads little from the source a second time.
 func TestReplaced(t *testing.T) {
+	tier.Long(t)
 	s := newSurroundings(t)
 	// The first three chunks of an upload have 8 MiB each, however slow the machine is.
 	const heldAt = 24 << 20

@@ -16,10 +16,12 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/testkit/buckettest"
 	"github.com/shoal-project/shoal/internal/testkit/s3test"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 )
 
 // TestSources: the same model from an S3 store, from an artifact of oras, and from a PVC that is created later.
 func TestSources(t *testing.T) {
+	tier.Long(t)
 	s := newJobSurroundings(t)
 	files := modelFiles(1, 1<<20)
 	store := s3test.New(s3test.Config{Keys: map[string]buckettest.Key{"minio": {Secret: "minio123"}}})
