@@ -194,6 +194,8 @@ func TestFlippedByte(t *testing.T) {
 			r.setDesired("v1")
 			r.awaitFiles(image, files, n)
 			r.awaitReady(n, "v1")
+			// If two checks find the byte, the second interrupts the repair, and a part of the piece comes twice.
+			r.until("the sha256 is checked", func() bool { return r.metric(n, "shoal_peer_unchecked_layers") == 0 })
 			path := filepath.Join(tree(n, image), "b.safetensors")
 			running := name == "while it runs"
 			if !running {

@@ -57,6 +57,7 @@ type Blob struct {
 	mu            sync.RWMutex // guards the fields below
 	marked        bitmap.Bitmap
 	unwritten     bitmap.Bitmap // marked pieces that the syncer has not given to the disk yet
+	unscrubbed    bitmap.Bitmap // pieces that were marked after Scrub last began to read them
 	missing       int           // number of pieces that are not marked
 	heldBytes     int64         // size of the marked pieces
 	unsyncedBytes int64         // size of the pieces that were marked since the last sync
@@ -256,6 +257,7 @@ func (b *Blob) setPiece(i int, have bool) {
 	if have {
 		b.marked.Set(i)
 		b.unwritten.Set(i)
+		b.unscrubbed.Set(i)
 		b.notifyChange()
 		b.missing--
 		b.heldBytes += n

@@ -143,7 +143,8 @@ func (s *Store) loadBlob(ctx context.Context, e *blobEntry, brought *Spec) (*Blo
 		dirty: make([]atomic.Bool, len(layout.files)), watches: make([]fileWatch, len(layout.files)),
 		wakeup: make(chan struct{}, 1), hashLock: newMutex(), repairLock: newMutex(),
 		marked: bitmap.New(spec.countPieces()), unwritten: bitmap.New(spec.countPieces()), missing: spec.countPieces(),
-		failed: make(chan struct{}),
+		unscrubbed: bitmap.New(spec.countPieces()),
+		failed:     make(chan struct{}),
 	}
 	if err := e.lost.remove(); err != nil {
 		return nil, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"slices"
 
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sys/unix"
@@ -18,14 +19,16 @@ func (b *Blob) Scrub(ctx context.Context) ([]int, error) {
 		scrub = b.scrubRaw
 	}
 	wrong, err := scrub(ctx, b.store.newDiskReader())
-	switch {
-	case b.entry.lost.cause() == nil && b.ModifiedOnDisk(): // the files have to be restored first
+	if b.entry.lost.cause() == nil && b.ModifiedOnDisk() { // the files have to be restored first
 		return b.VerifyPieces(ctx)
-	case len(wrong) == 0:
+	}
+	b.mu.Lock()
+	wrong = slices.DeleteFunc(wrong, b.unscrubbed.Has) // another check has had them repaired meanwhile
+	if len(wrong) == 0 {
+		b.mu.Unlock()
 		return nil, err
 	}
 	b.noteDamage(wrong[0], func(int) bool { return false })
-	b.mu.Lock()
 	for _, i := range wrong {
 		b.setPiece(i, false)
 	}
@@ -37,6 +40,14 @@ func (b *Blob) Scrub(ctx context.Context) ([]int, error) {
 	return wrong, errors.Join(err, b.Sync())
 }
 
+func (b *Blob) beginScrub(pieces ...int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, i := range pieces {
+		b.unscrubbed.Clear(i)
+	}
+}
+
 func (b *Blob) scrubPieces(ctx context.Context, r *diskReader) (wrong []int, err error) {
 	read := func(p []byte, off int64) (int, error) {
 		return b.readFiles(p, off, func(file int, p []byte, at int64) (int, error) {
@@ -44,6 +55,7 @@ func (b *Blob) scrubPieces(ctx context.Context, r *diskReader) (wrong []int, err
 		})
 	}
 	for i := 0; i < b.pieces && b.Err() == nil; i++ {
+		b.beginScrub(i)
 		if !b.Have(i) {
 			continue
 		}
@@ -60,6 +72,7 @@ func (b *Blob) scrubPieces(ctx context.Context, r *diskReader) (wrong []int, err
 }
 
 func (b *Blob) scrubRaw(ctx context.Context, r *diskReader) ([]int, error) {
+	b.beginScrub(b.allPieces()...)
 	if !b.Verified() {
 		return nil, nil // VerifyDigest is still to come
 	}

@@ -107,6 +107,54 @@ func TestPausedHashingDelaysNoMount(t *testing.T) {
 	}
 }
 
+// The full check is slow. A piece that is repaired before it ends must not withdraw the model again.
+func TestRepairDuringScrub(t *testing.T) {
+	s, pacer := openPaced(t)
+	pacer.awaited.Store(true) // only the full check pauses
+	l := small(t, 1)
+	b := create(t, s, spec(l))
+	defer closeBlob(t, b)
+	put(t, b, l)
+	noError(t, b.VerifyDigest(wait.Context(t)))
+	file := filepath.Join(makeAvailable(t, s, "m", l), "model.safetensors")
+	scrub := func(beforeRead func(n int)) (reads int, wrong []int) {
+		ended := make(chan error, 1)
+		go func() {
+			var err error
+			wrong, err = b.Scrub(t.Context())
+			ended <- err
+		}()
+		for {
+			select {
+			case err := <-ended:
+				noError(t, err)
+				return reads, wrong
+			case <-pacer.paused:
+				reads++
+				beforeRead(reads)
+				pacer.resume <- struct{}{}
+			}
+		}
+	}
+	last, _ := scrub(func(int) {})
+	flip(t, file, 600_000)
+	var repaired []int
+	_, wrong := scrub(func(n int) {
+		if n == last {
+			_, err := b.VerifyPieces(wait.Context(t))
+			noError(t, err)
+			repaired = put(t, b, l)
+		}
+	})
+	if len(repaired) != 1 || len(wrong) > 0 || !b.Complete() {
+		t.Errorf("after the repair of %v, the full check reports %v", repaired, wrong)
+	}
+	flip(t, file, 600_000)
+	if _, wrong := scrub(func(int) {}); !slices.Equal(wrong, repaired) {
+		t.Errorf("after new damage, the full check reports %v, want %v", wrong, repaired)
+	}
+}
+
 func TestRawDigestIsNotPaced(t *testing.T) {
 	s, pacer := openPaced(t)
 	close(pacer.resume)
