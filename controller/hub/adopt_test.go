@@ -13,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/internal/signature"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
 	"github.com/shoal-project/shoal/internal/testkit/signaturetest"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/model"
 )
 
@@ -159,6 +160,7 @@ func (s *site) forge(victim, other *v1alpha1.ModelDistribution, revision string)
 
 // TestForgedRecord: an image is not adopted if the patterns or the source contradict its record.
 func TestForgedRecord(t *testing.T) {
+	tier.Slow(t)
 	forBothKinds(t, func(s *site, inGit *v1alpha1.ModelDistribution) {
 		s.commit("e")
 		other := s.version(modeluse.HuggingFace)
@@ -179,6 +181,7 @@ func TestForgedRecord(t *testing.T) {
 // TestHubSignsNoRecordedCommit: the commit may be that of a pull request. That holds for an adopted
 // image, and for one that the hub has packed from it.
 func TestHubSignsNoRecordedCommit(t *testing.T) {
+	tier.Slow(t)
 	forBothKinds(t, func(s *site, inGit *v1alpha1.ModelDistribution) {
 		evil := s.commit("e")
 		s.apply(inGit)

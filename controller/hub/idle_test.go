@@ -11,6 +11,7 @@ import (
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
 	"github.com/shoal-project/shoal/internal/testkit/signaturetest"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 )
 
 // signedName returns a packed name with a signature of each form.
@@ -63,6 +64,7 @@ func TestIdleModel(t *testing.T) {
 
 // TestPodAtEachIdleStep: a Pod arrives, and the hub restarts, while the model is being freed.
 func TestPodAtEachIdleStep(t *testing.T) {
+	tier.Slow(t)
 	for steps := range 4 {
 		t.Run(fmt.Sprint(steps), func(t *testing.T) {
 			s := newSite(t)

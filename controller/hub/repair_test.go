@@ -30,6 +30,7 @@ import (
 	"github.com/shoal-project/shoal/internal/builtin/server"
 	"github.com/shoal-project/shoal/internal/testkit/s3store"
 	"github.com/shoal-project/shoal/internal/testkit/scratch"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -192,6 +193,7 @@ func TestLostPartsComeFromTheSource(t *testing.T) {
 }
 
 func TestLossBehindACache(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	r := newLosingRegistry(t, true)
 	h := newRepairingHub(t, r)
@@ -288,6 +290,7 @@ func TestCostOfChecks(t *testing.T) {
 
 // TestLossInBucket: the built-in registry gets parts back from the source, or by another upload.
 func TestLossInBucket(t *testing.T) {
+	tier.Slow(t)
 	for name, value := range map[string]string{
 		"AWS_ACCESS_KEY_ID": "key", "AWS_SECRET_ACCESS_KEY": "secret", "AWS_EC2_METADATA_DISABLED": "true",
 		"AWS_SHARED_CREDENTIALS_FILE": os.DevNull, "AWS_CONFIG_FILE": os.DevNull, "AWS_PROFILE": "", "AWS_CA_BUNDLE": "",

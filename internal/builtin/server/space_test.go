@@ -18,6 +18,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
@@ -69,6 +70,7 @@ func (f *fixture) wantManifest(desc ocispec.Descriptor, want bool) {
 // TestCollectionDuringUpload: a collection before each request of an upload takes nothing from it, even if the image
 // whose layer it reuses is deleted.
 func TestCollectionDuringUpload(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	f := newFixture(t)
 	f.inChunks = true
