@@ -79,17 +79,26 @@ func (p *Packer) EnsureImage(ctx context.Context, t CopyTask, report func(Progre
 	return CopyResult{}, err
 }
 
-// restoreTag is EnsureImage for a tag that is missing, or names another image.
+// restoreTag is EnsureImage for a tag that is missing, or names another image. Other registries come
+// first even if the target has the image: after an interrupted copy, it lacks the tags that lead to
+// the ModelPack manifest and to signatures.
 func (p *Packer) restoreTag(
 	ctx context.Context, t CopyTask, cfg publish.CopyConfig, report func(Progress),
 ) (CopyResult, error) {
+	result, copyErr := p.copyFromFirst(ctx, t, cfg, report)
+	_, tagTaken := errors.AsType[*publish.TagError](copyErr)
+	failed, isOfRegistry := errors.AsType[*registry.Error](copyErr)
+	targetFails := isOfRegistry && failed.IsOf(cfg.To)
+	if copyErr == nil || tagTaken || targetFails {
+		return result, copyErr
+	}
 	if _, err := cfg.To.Resolve(ctx, t.Digest.String()); err == nil {
 		result, err := p.copyImage(ctx, cfg, report)
 		if lacksPart := errors.Is(err, errdef.ErrNotFound) || isBrokenOff(err); !lacksPart {
 			return result, err
 		}
 	}
-	return p.copyFromFirst(ctx, t, cfg, report)
+	return CopyResult{}, copyErr
 }
 
 // restoreParts is EnsureImage for a damaged image. Each failure returns damage, so that the registry
