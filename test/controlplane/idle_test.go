@@ -119,20 +119,20 @@ func TestRestartRepeatsNothing(t *testing.T) {
 	deliver("first")
 	hub.end(syscall.SIGTERM)
 	first := a.replica(t)
-	writes := func() (count int) {
+	writes := func() (found []string) {
 		all, err := a.control.Requests()
 		succeed(t, err)
 		for _, q := range all {
 			if name := q.ObjectRef.Name; q.Verb != "get" && (name == first.Name || name == first.Spec.PullSecret) {
-				count++
+				found = append(found, q.Verb+" "+q.RequestURI)
 			}
 		}
-		return count
+		return found
 	}
 	before := writes()
 	s.start("--cluster-name", "")
 	deliver("second") // by then, the hub has looked at the first model
-	if after := writes(); before == 0 || after != before {
-		t.Errorf("%d writes before the restart, and %d after it", before, after-before)
+	if after := writes(); len(before) == 0 || len(after) != len(before) {
+		t.Errorf("%d writes before the restart, and after it %q", len(before), after[len(before):])
 	}
 }
