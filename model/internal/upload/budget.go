@@ -18,7 +18,7 @@ const rangeBytes, leastRanges = 4 << 20, 32
 // Budget limits how many blobs several transfers work on together, and so their memory.
 type Budget struct {
 	most   int
-	ranges readahead.Memory
+	ranges *readahead.Memory
 
 	mu     sync.Mutex
 	shares map[*share]bool // of the transfers that work on blobs
@@ -26,7 +26,17 @@ type Budget struct {
 
 // NewBudget returns a budget for `most` blobs. Beyond that, each transfer may always have one.
 func NewBudget(most int) *Budget {
-	return &Budget{most: most, ranges: readahead.Memory{Bytes: max(most, leastRanges) * rangeBytes}, shares: map[*share]bool{}}
+	return &Budget{most: most, ranges: &readahead.Memory{Bytes: max(most, leastRanges) * rangeBytes}, shares: map[*share]bool{}}
+}
+
+// fixedTo returns the budget of a transfer with a fixed number of blobs, which waits for no other
+// transfer. Its ranges stay in the memory of b, if that is large enough.
+func (b *Budget) fixedTo(blobs int) *Budget {
+	own := NewBudget(blobs)
+	if own.ranges.Bytes <= b.ranges.Bytes {
+		own.ranges = b.ranges
+	}
+	return own
 }
 
 // A process needs processBytes, and blobBytes for each blob of its budget, with garbage and socket.

@@ -141,6 +141,16 @@ func TestRefusalsReduceTheUploads(t *testing.T) {
 	}
 }
 
+// The hub packs a sequential source with one blob at a time, beside other models.
+func TestFixedTransfersShareTheRanges(t *testing.T) {
+	budget := NewBudget(32)
+	for fixed, shares := range map[int]bool{1: true, 32: true, 33: false} {
+		if own := NewTurns(budget, fixed, true).share.budget; own.most != fixed || (own.ranges == budget.ranges) != shares {
+			t.Errorf("fixed to %d: %d blobs, and the ranges are shared: %t", fixed, own.most, own.ranges == budget.ranges)
+		}
+	}
+}
+
 func TestMostInMemory(t *testing.T) {
 	for _, tc := range []struct {
 		file, limit string

@@ -40,14 +40,14 @@ type Turns struct {
 }
 
 // NewTurns returns Turns that send as many blobs as make the transfer faster, within a budget. With
-// inOrder, they begin with one large blob at a time. If fixed is positive, it replaces the budget,
-// and without inOrder the trials, too.
+// inOrder, they begin with one large blob at a time. If fixed is positive, it replaces the budget's
+// number, and without inOrder the trials, too.
 func NewTurns(budget *Budget, fixed int, inOrder bool) *Turns {
 	// The source needs some seconds to add its connections, and a trial would take that gain for its own.
 	limits := readahead.Limits{Least: 1, Window: time.Second, WindowBytes: 3 * Block, Patience: 5 * time.Second, Sluggish: true}
 	t := &Turns{usual: Usual, inOrder: inOrder}
 	if fixed > 0 {
-		budget, t.usual = NewBudget(fixed), fixed
+		budget, t.usual = budget.fixedTo(fixed), fixed
 		if !inOrder {
 			limits.Least = fixed
 		}
@@ -63,7 +63,7 @@ func (t *Turns) Enter(ctx context.Context, waiting int) (_ context.Context, leav
 	if err := t.share.enter(ctx, t.wanted, waiting); err != nil {
 		return nil, nil, err
 	}
-	ctx = readahead.WithMemory(ctx, &t.share.budget.ranges)
+	ctx = readahead.WithMemory(ctx, t.share.budget.ranges)
 	return retry.OnThrottle(ctx, func() { t.tuner.Throttle(time.Now()) }), t.share.leave, nil
 }
 
