@@ -58,7 +58,7 @@ func (l *Login) callEndpoints(ctx context.Context, keys Keys, try int) (tokencac
 	}
 	token, life, err := l.callOpenAPI(ctx, l.cfg.fallback, keys)
 	if failed, ok := errors.AsType[*Error](err); ok && failed.Status == 0 {
-		return token, life, firstErr // it is no news that a private network has no internet
+		return token, life, firstErr // a private network usually has no internet, so that error says less
 	}
 	return token, life, err
 }

@@ -56,7 +56,7 @@ func (e *Error) advice() string {
 	starts := func(prefix string) bool { return strings.HasPrefix(code, prefix) }
 	switch {
 	case e.Identity == "":
-		return fmt.Sprintf("no Alibaba Cloud keys: set ALIBABA_CLOUD_ACCESS_KEY_ID and ALIBABA_CLOUD_ACCESS_KEY_SECRET, or give the pod a role (RRSA) or the ECS instance a RAM role: %v", e.Err)
+		return fmt.Sprintf("no Alibaba Cloud keys: set ALIBABA_CLOUD_ACCESS_KEY_ID and ALIBABA_CLOUD_ACCESS_KEY_SECRET (the chart reads them from the Secret shoal-alibaba-cloud), or give the pod a role (RRSA) or the ECS instance a RAM role: %v", e.Err)
 	case e.Status == 0:
 		return fmt.Sprintf("the OpenAPI does not answer; check the endpoint (cr-vpc.%s.aliyuncs.com inside a VPC) and the network: %v", e.Region, e.Err)
 	case starts("forbidden"), starts("nopermission"), starts("notauthorized"):
