@@ -2,8 +2,10 @@
 package uploads
 
 import (
+	"errors"
 	"os"
 	"runtime/debug"
+	"strconv"
 
 	"github.com/spf13/pflag"
 
@@ -12,10 +14,26 @@ import (
 
 // RegisterFlags adds the flags that set cfg.
 func RegisterFlags(fl *pflag.FlagSet, cfg *publish.UploadConfig) {
-	fl.IntVar(&cfg.Most, "max-uploads", publish.DefaultUploads,
+	cfg.Most = publish.DefaultUploads
+	fl.Var((*positive)(&cfg.Most), "max-uploads",
 		"most layers that are uploaded at once, if that is faster; each needs 12 MiB of memory")
 	fl.BoolVar(&cfg.NoBBR, "no-bbr", false,
-		"upload with the host's congestion control instead of BBR, which is faster on links that lose packets, but can slow other traffic")
+		"keep the host's congestion control; BBR is faster with lost packets, but can slow other traffic")
+}
+
+// positive is a flag with a number from 1.
+type positive int
+
+func (p *positive) String() string { return strconv.Itoa(int(*p)) }
+func (*positive) Type() string     { return "int" }
+
+func (p *positive) Set(text string) error {
+	n, err := strconv.Atoi(text)
+	if err != nil || n < 1 {
+		return errors.New("use a whole number of at least 1")
+	}
+	*p = positive(n)
+	return nil
 }
 
 // LimitGarbage lets the heap grow by a quarter instead of doubling. It consists mostly of buffers,
