@@ -99,16 +99,13 @@ func (s *site) aria2(ctx context.Context) (time.Duration, error) {
 	return s.timed(ctx, "aria2c", "--input-file="+s.path("run", "urls"), "--dir="+s.path("run", "got"),
 		"--ca-certificate="+s.path("ca.pem"), "--file-allocation=none", "--stderr",
 		"--min-split-size=1M", "--max-connection-per-server=16", "--max-concurrent-downloads=16",
-		fmt.Sprint("--split=", (15+s.row.files)/s.row.files))
+		fmt.Sprint("--split=", (15+len(urls))/len(urls))) // small files share a layer
 }
 
 // downloads returns the addresses of the model's files, or of their layers.
 func (s *site) downloads() (urls []string, err error) {
 	if s.row.fromModelHub {
-		for name := range s.sums {
-			urls = append(urls, s.modelHub+"/"+hubModel+"/resolve/main/"+name)
-		}
-		return urls, nil
+		return s.hubFiles, nil
 	}
 	blobs, err := filepath.Glob(s.source.dir + "/*/*")
 	for _, dir := range blobs {
@@ -116,7 +113,10 @@ func (s *site) downloads() (urls []string, err error) {
 			urls = append(urls, "https://"+s.source.host+"/v2/model/blobs/sha256:"+filepath.Base(dir))
 		}
 	}
-	return urls, err
+	if len(urls) == 0 {
+		return nil, errors.Join(err, fmt.Errorf("no layers in %s", s.source.dir))
+	}
+	return urls, nil
 }
 
 // trackerStart is how long a new tracker delays its leases.

@@ -132,6 +132,7 @@ func (s *site) startModelHub(ctx context.Context) (err error) {
 	hub := modelhubtest.Start(modelhubtest.Config{})
 	context.AfterFunc(ctx, hub.Close)
 	hub.Commit(hubModel, files)
+	direct := hub.HuggingFace
 	for _, address := range []*string{&hub.HuggingFace, &hub.Storage} {
 		host, err := s.serve(ctx, far, proxyTo(strings.TrimPrefix(*address, "http://")))
 		if err != nil {
@@ -140,5 +141,30 @@ func (s *site) startModelHub(ctx context.Context) (err error) {
 		*address = "https://" + host
 	}
 	s.modelHub = hub.HuggingFace
+	for name := range files {
+		address, err := signedAddress(ctx, direct+"/"+hubModel+"/resolve/main/"+name)
+		if err != nil {
+			return err
+		}
+		s.hubFiles = append(s.hubFiles, address)
+	}
 	return nil
+}
+
+// signedAddress returns an address that is valid for all ranges of a file. aria2 would use the address of one range
+// for the next one too, and lose a connection with each refusal.
+func signedAddress(ctx context.Context, file string) (string, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, file, http.NoBody)
+	if err != nil {
+		return "", err
+	}
+	resp, err := new(http.Transport).RoundTrip(req)
+	if err != nil {
+		return "", err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusFound {
+		return "", fmt.Errorf("%s is not redirected to the storage: %s", file, resp.Status)
+	}
+	return resp.Header.Get("Location"), nil
 }

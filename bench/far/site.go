@@ -28,6 +28,7 @@ type site struct {
 	sums           map[string]string // of the model's files
 	digest         string            // of its image
 	modelHub       string
+	hubFiles       []string       // signed addresses of its storage
 	limit          time.Duration  // for a program, or 0
 	source, target hostedRegistry // each run has an empty target
 }
