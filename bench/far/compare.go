@@ -14,7 +14,6 @@ import (
 	"github.com/shoal-project/shoal/bench/internal/results"
 	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/testkit/testbed"
-	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
 )
 
 func measureAll(ctx context.Context, f flags) error {
@@ -32,7 +31,7 @@ func measureAll(ctx context.Context, f flags) error {
 	lines := make([][]results.Line, len(sites))
 	err = concurrent.Times(ctx, len(sites), f.parallel, func(ctx context.Context, i int) (err error) {
 		lines[i], err = sites[i].compare(ctx)
-		return errors.Join(err, sample.Remove(sites[i].path()))
+		return err
 	})
 	if err == nil && f.out != "" {
 		err = results.Save(f.out, slices.Concat(lines...))

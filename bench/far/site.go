@@ -77,16 +77,21 @@ func (s *site) measure(ctx context.Context, w way) (took time.Duration, err erro
 	if err := errors.Join(sample.Remove(s.path("run")), os.Mkdir(s.path("run"), 0o755)); err != nil {
 		return 0, err
 	}
+	// A registry may still write after a rival was stopped, so its folder then stays until the benchmark ends.
+	dir, err := os.MkdirTemp(s.path(), "target")
+	if err != nil {
+		return 0, err
+	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	if s.target, err = s.startRegistry(ctx, s.row.target, s.path("run", "target")); err != nil {
+	if s.target, err = s.startRegistry(ctx, s.row.target, dir); err != nil {
 		return 0, err
 	}
 	if took, err = w.run(s, ctx); err != nil {
 		return 0, fmt.Errorf("%s, %s: %w", s.row.name, w.name, err)
 	}
 	fmt.Fprintf(os.Stderr, "%s, %s: %.1f s\n", s.row.name, w.name, took.Seconds())
-	return took, nil
+	return took, sample.Remove(dir)
 }
 
 // timed runs a program.
