@@ -30,8 +30,8 @@ bench: bin/shoal bin/fanout $(BEFORE:%=bin/releases/%/shoal) #: renew these figu
 	$(FANOUT) --nodes 60 --rate 20mbit --size 64MiB --runs 1 --scenario staggered
 	$(MAKE) --no-print-directory bench-page
 
-# Renews all raw results of docs/performance.md, except the first Pod, in about five hours. Needs what make
-# bench-fast and make e2e need.
+# Renews all raw results of docs/performance.md, except the first Pod and the hub's memory, in about five hours.
+# Needs what make bench-fast and make e2e need.
 bench-all: bench bin/sim #: renew all raw results of that page
 	$(MAKE) --no-print-directory bench-fast ARGS="--out $(RESULTS)/fast.jsonl"
 	$(MAKE) --no-print-directory bench-fast SIZE=512MiB ARGS="--only disk,dirty --out $(RESULTS)/fast.jsonl"

@@ -15,7 +15,7 @@ import (
 
 // measured are all raw results. The template calls its methods.
 type measured struct {
-	fast      []results.Line
+	fast, far []results.Line
 	Fanout    []fanoutRun
 	sims      []simulation
 	Scale     []scaleRun
@@ -46,13 +46,14 @@ type simulation struct {
 }
 
 func readResults(dir string) (m measured, err error) {
-	var errs [6]error
+	var errs [7]error
 	m.fast, errs[0] = results.Read[results.Line](filepath.Join(dir, "fast.jsonl"))
 	m.Fanout, errs[1] = results.Read[fanoutRun](filepath.Join(dir, "fanout.jsonl"))
 	m.sims, errs[2] = results.Read[simulation](filepath.Join(dir, "sim.jsonl"))
 	m.Cluster, errs[3] = readMetrics(filepath.Join(dir, "cluster.txt"))
 	m.Dashboard, errs[4] = readMetrics(filepath.Join(dir, "dashboard.txt"))
 	m.Scale, errs[5] = readScale(filepath.Join(dir, "scale.json"))
+	m.far, errs[6] = results.Read[results.Line](filepath.Join(dir, "far.jsonl"))
 	return m, errors.Join(errs[:]...)
 }
 
@@ -74,11 +75,12 @@ func readMetrics(file string) (map[string]float64, error) {
 }
 
 func (m measured) line(figure string) (results.Line, error) {
-	i := slices.IndexFunc(m.fast, func(l results.Line) bool { return l.Figure == figure && l.Program == results.Now })
+	lines := slices.Concat(m.fast, m.far)
+	i := slices.IndexFunc(lines, func(l results.Line) bool { return l.Figure == figure && l.Program == results.Now })
 	if i < 0 {
-		return results.Line{}, fmt.Errorf("fast.jsonl has no figure %s: run make bench-all", figure)
+		return results.Line{}, fmt.Errorf("fast.jsonl and far.jsonl have no figure %s: run make bench-all", figure)
 	}
-	return m.fast[i], nil
+	return lines[i], nil
 }
 
 // number shows two decimals of a small number, and none of a large one.
@@ -97,7 +99,7 @@ func withRange(runs []float64) string {
 	return fmt.Sprintf("%s (%s to %s)", median, least, most)
 }
 
-// Median returns the median of a figure of bench/fast.
+// Median returns the median of a figure of bench/fast or bench/far.
 func (m measured) Median(figure string) (string, error) {
 	l, err := m.line(figure)
 	if err != nil {
@@ -106,7 +108,7 @@ func (m measured) Median(figure string) (string, error) {
 	return number(l.Median()), nil
 }
 
-// Figure returns the median of a figure of bench/fast, with its range.
+// Figure returns the median of such a figure, with its range.
 func (m measured) Figure(figure string) (string, error) {
 	l, err := m.line(figure)
 	if err != nil {
@@ -115,7 +117,7 @@ func (m measured) Figure(figure string) (string, error) {
 	return withRange(l.Runs), nil
 }
 
-// Size returns the size of the model with which a figure of bench/fast was measured.
+// Size returns the size of the model with which such a figure was measured.
 func (m measured) Size(figure string) (string, error) {
 	l, err := m.line(figure)
 	return fmt.Sprintf("%d MiB", l.Size>>20), err
