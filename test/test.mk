@@ -61,12 +61,14 @@ e2e: bin/shoal tools ## test on real clusters on this machine (as root)
 # The same, with all other tests on clusters. Also needs Debian, and micromamba for llama.cpp, huggingface_hub and Helm 3.
 LLAMA := bin/llama
 HUB_LIBRARY := bin/hub-library
+EARLIER_HUB_LIBRARY := bin/earlier-hub-library
 PROMETHEUS := bin/prometheus
 THIRDPARTY := bin/thirdparty
 VELERO := bin/velero
 .PHONY: e2e-full
 e2e-full: export SHOAL_VELERO := $(CURDIR)/$(VELERO)
-e2e-full: $(VELERO)/installed
+e2e-full: export SHOAL_EARLIER_HUB_LIBRARY := $(CURDIR)/$(EARLIER_HUB_LIBRARY)
+e2e-full: $(VELERO)/installed $(EARLIER_HUB_LIBRARY)/installed
 e2e-full: bin/shoal tools $(LLAMA)/installed $(HUB_LIBRARY)/installed $(PROMETHEUS)/installed $(THIRDPARTY)/installed #: make e2e, with the long tests
 	@command -v ninja >/dev/null || { apt-get update -qq && apt-get install -qq -y --no-install-recommends ninja-build; }
 	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_LLAMA=$(CURDIR)/$(LLAMA) SHOAL_E2E=full SHOAL_PROMETHEUS=$(CURDIR)/$(PROMETHEUS)/usr/bin \
@@ -141,6 +143,12 @@ e2e-karmada: tools karmada #: test fleets of real clusters with Karmada
 $(HUB_LIBRARY)/installed:
 	rm -rf $(@D)
 	$(CONDA_CREATE) $(CURDIR)/$(@D) huggingface_hub=1 modelscope=1.35
+	touch $@
+
+# Images with transformers 4 have this client.
+$(EARLIER_HUB_LIBRARY)/installed:
+	rm -rf $(@D)
+	$(CONDA_CREATE) $(CURDIR)/$(@D) huggingface_hub=0.36
 	touch $@
 
 # Fluid's controllers and CSI plugin, with the charts and scripts of its images. Its Go module lacks the symbolic link to
