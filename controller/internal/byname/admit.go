@@ -48,7 +48,7 @@ func (c *Controller) AdmitPod(ctx context.Context, pod *corev1.Pod, namespace st
 		}
 	}
 	pod.Annotations[admittedAnnotation] = text
-	return modeluse.Inject(&pod.Spec, models)
+	return c.cfg.inject(pod, models)
 }
 
 func (c *Controller) checkName(ctx context.Context, namespace string, m modeluse.Model) error {
