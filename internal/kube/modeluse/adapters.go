@@ -82,6 +82,13 @@ func (c *container) servedAs(m Model) string {
 		return strings.ContainsRune(" \t\n\"'=;", r)
 	})
 	has := func(word string) bool { return slices.Contains(words, word) }
+	for _, mount := range c.VolumeMounts {
+		for _, folder := range []string{mount.MountPath, mount.MountPath + "/"} {
+			if mount.Name == m.ClaimName() && has(folder) {
+				return folder
+			}
+		}
+	}
 	switch {
 	case has("$("+m.Variable+")") || has("${"+m.Variable+"}") || has("$"+m.Variable):
 		return c.value(m.Variable)

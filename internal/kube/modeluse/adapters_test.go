@@ -19,6 +19,7 @@ func TestAdaptersGetTheirBaseModel(t *testing.T) {
 		{"nothing typed", "hf://o/m", "o/m", "", "", "o/m", inCache + "snapshots/{commit}"},
 		{"served from the variable", "hf://o/m", "--model=$(SHOAL_MODEL)", "", "", "o/m", inCache + "files"},
 		{"a file of the model", "hf://o/m", "$(SHOAL_MODEL)/chat.jinja", "", "", "o/m", inCache + "snapshots/{commit}"},
+		{"served from its path", "hf://o/m path=/model", "/model/", "", "", "o/m", "/model/"},
 		{"online", "hf://o/m online=true", "o/m", "", "", "o/m", "o/m"},
 		{"one of two", "hf://o/draft hf://o/m", "o/m", "o/m, u/m", "", "o/m, u/m", inCache + "snapshots/{commit}"},
 		{"which of two?", "hf://o/draft hf://o/m", "o/m", "", "", "", ""},

@@ -44,6 +44,7 @@ var (
 	endpointRule  = rule{"endpoint", 255, whole(`https?://` + hostPort + `(/[\w.~/-]*)?`), "give an address without login or query"}
 	variableRule  = rule{"variable", 128, whole(`[A-Za-z_]\w*`), "use letters, digits and '_'"}
 	containerRule = rule{"container", 63, whole(dnsLabel), "give the name of one of the Pod's containers"}
+	folderRule    = rule{"option path", 512, whole(`(/[\pL\pN_.@+-]+)+`), "give an absolute folder such as /mnt/models"}
 	weightsRule   = rule{"option weights", 64, whole(OneCopy + `|` + AllCopies), "write weights=one or weights=all"}
 	quantRule     = rule{"quantization", 64, whole(`[A-Z0-9]([A-Z0-9_.-]*[A-Z0-9])?`), "give one such as Q4_K_M"}
 	patternRule   = rule{
@@ -55,6 +56,8 @@ var (
 		"give HOST/REPOSITORY:TAG or HOST/REPOSITORY@DIGEST",
 	}
 	dotFolder = regexp.MustCompile(`(^|/)\.\.?(/|$)`)
+	// reservedFolder matches where the runtime or Shoal mount something, or what a program needs to start.
+	reservedFolder = whole(`/(proc|sys|dev|shoal)(/.*)?|/(etc|bin|lib|lib64|usr|run|var|var/run)`)
 )
 
 // check returns an error unless all values meet the rule.
@@ -93,10 +96,13 @@ func (m Model) check() error {
 	if max(len(m.Include), len(m.Exclude)) > maxPatterns {
 		return fmt.Errorf("an option has more than %d patterns", maxPatterns)
 	}
+	if reservedFolder.MatchString(m.Path) {
+		return fmt.Errorf("the path %.100q is reserved: give another folder, such as /mnt/models", m.Path)
+	}
 	return cmp.Or(
 		m.checkName(), revisionRule.checkOptional(m.Revision), regionRule.checkOptional(m.Region),
 		endpointRule.checkOptional(m.Endpoint), secretRule.checkOptional(m.Secret), variableRule.checkOptional(m.Variable),
-		weightsRule.checkOptional(m.Weights), quantRule.checkOptional(m.Quantization),
+		weightsRule.checkOptional(m.Weights), quantRule.checkOptional(m.Quantization), folderRule.checkOptional(m.Path),
 		patternRule.check(m.Include...), patternRule.check(m.Exclude...), containerRule.check(m.Containers...),
 	)
 }

@@ -3,7 +3,6 @@ package modeluse
 import (
 	"fmt"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -14,6 +13,9 @@ import (
 
 // plainFolder has a folder for each model that no client looks up by its name.
 const plainFolder = "/shoal/models"
+
+// SidecarPrefix begins the names of the containers that answer for Hugging Face in a Pod.
+const SidecarPrefix = "shoal-huggingface"
 
 // client is how the programs of a container find the models of a model hub.
 type client struct {
@@ -47,7 +49,11 @@ var clients = map[Kind]client{
 // Inject gives a Pod the volumes, mounts and variables of its models. A second call changes nothing. Variables that a
 // container has set stay, with a warning if that matters. After an error, the caller has to discard spec.
 func Inject(spec *corev1.PodSpec, models []Model) (warnings []string, err error) {
+	if len(models) == 0 {
+		return nil, nil
+	}
 	models = slices.Clone(models)
+	warnings = replaceDownloads(spec, models)
 	for i := range models {
 		m := &models[i]
 		if m.Variable == "" {
@@ -59,7 +65,23 @@ func Inject(spec *corev1.PodSpec, models []Model) (warnings []string, err error)
 		}
 		warnings = append(warnings, more...)
 	}
-	return append(warnings, connectAdapters(spec, models)...), nil
+	return slices.Concat(warnings, checkPrograms(spec, models), connectAdapters(spec, models)), nil
+}
+
+// containersOf returns the init containers of a Pod, and then the others.
+func containersOf(spec *corev1.PodSpec) (all []*container) {
+	for _, list := range [][]corev1.Container{spec.InitContainers, spec.Containers} {
+		for i := range list {
+			all = append(all, &container{Container: &list[i], pod: spec})
+		}
+	}
+	return all
+}
+
+// isExempt reports whether a container gets no cache and no variables. KServe's downloader has to
+// stay online for sources that are not listed.
+func (c *container) isExempt() bool {
+	return strings.HasPrefix(c.Name, SidecarPrefix) || len(downloadsOf(c.Container)) > 0
 }
 
 // isFor reports whether a container gets the model.
@@ -77,20 +99,17 @@ func (m Model) inject(spec *corev1.PodSpec, all []Model) (warnings []string, err
 		return nil, fmt.Errorf("the Pod has another volume called %s: rename it", name)
 	}
 	missing := slices.Clone(m.Containers)
-	for _, containers := range [][]corev1.Container{spec.InitContainers, spec.Containers} {
-		for i := range containers {
-			c := container{Container: &containers[i], pod: spec, volume: name}
-			if !m.isFor(c.Name) {
-				continue
-			}
-			asksOnline := func(other Model) bool { return other.Online && other.isFor(c.Name) }
-			c.online = c.setsOnline() || slices.ContainsFunc(all, asksOnline)
-			if err := c.add(m); err != nil {
-				return nil, fmt.Errorf("container %s: %w", c.Name, err)
-			}
-			missing = slices.DeleteFunc(missing, func(other string) bool { return other == c.Name })
-			warnings = append(warnings, c.warnings...)
+	for _, c := range containersOf(spec) {
+		missing = slices.DeleteFunc(missing, func(other string) bool { return other == c.Name })
+		if !m.isFor(c.Name) || c.isExempt() {
+			continue
 		}
+		asksOnline := func(other Model) bool { return other.Online && other.isFor(c.Name) }
+		c.volume, c.online = name, c.setsOnline() || slices.ContainsFunc(all, asksOnline)
+		if err := c.add(m, all); err != nil {
+			return nil, fmt.Errorf("container %s: %w", c.Name, err)
+		}
+		warnings = append(warnings, c.warnings...)
 	}
 	if len(missing) > 0 {
 		return nil, fmt.Errorf("the Pod has no container %s: correct the option container", missing[0])
@@ -108,12 +127,36 @@ type container struct {
 	warnings []string
 }
 
-func (c *container) add(m Model) error {
-	client, ok := clients[m.Kind]
-	if !ok {
-		c.set(m.Variable, path.Join(plainFolder, c.volume))
-		return c.mount(path.Join(plainFolder, c.volume), "")
+func (c *container) add(m Model, all []Model) error {
+	client, hasClient := clients[m.Kind]
+	if hasClient && !c.leavesNameToOther(m, all) {
+		if err := c.addToCaches(m, client); err != nil {
+			return err
+		}
 	}
+	switch {
+	case m.Path != "":
+		c.set(m.Variable, m.Path)
+		return c.mountAtPath(m)
+	case hasClient:
+		c.set(m.Variable, path.Join(c.value(client.variable), m.files()))
+		return nil
+	}
+	c.set(m.Variable, path.Join(plainFolder, c.volume))
+	return c.mount(path.Join(plainFolder, c.volume), "")
+}
+
+// leavesNameToOther reports whether m appears only at its path. A cache can show one entry of a
+// repository: that without a path, or else the first.
+func (c *container) leavesNameToOther(m Model, all []Model) bool {
+	rivals := slices.DeleteFunc(slices.Clone(all), func(o Model) bool {
+		return o.Kind != m.Kind || o.Name != m.Name || !o.isFor(c.Name)
+	})
+	shown := max(0, slices.IndexFunc(rivals, func(o Model) bool { return o.Path == "" }))
+	return m.Path != "" && rivals[shown].id() != m.id()
+}
+
+func (c *container) addToCaches(m Model, client client) error {
 	if m.Kind == HuggingFace && strings.HasPrefix(m.Name, "pyannote/") { // other images may have such models built in
 		client.overrides = slices.Concat(client.overrides, []string{"PYANNOTE_CACHE"})
 	}
@@ -144,8 +187,6 @@ func (c *container) add(m Model) error {
 		_ = c.mount(path.Join("/data/hub", folder), folder)
 	}
 	c.configure(client)
-	c.set(m.Variable, path.Join(c.value(client.variable), client.hub.Files(m.Name)))
-	c.checkSpelling(m)
 	return nil
 }
 
@@ -170,57 +211,4 @@ func (c *container) set(name, value string) {
 
 func (c *container) warn(format string, args ...any) {
 	c.warnings = append(c.warnings, Annotation+": container "+c.Name+" "+fmt.Sprintf(format, args...))
-}
-
-func (c *container) mount(at, subPath string) error {
-	around := c.mountAround(at)
-	switch taken := around.MountPath == at; {
-	case taken && around.Name == c.volume:
-		return nil
-	case taken && IsClaimName(around.Name):
-		return fmt.Errorf("%s can show the model only once: join the two entries, or give each its own container", at)
-	case taken:
-		return fmt.Errorf("the volume %s is mounted at %s: remove that mount", around.Name, at)
-	case c.isReadOnly(around): // the runtime could not create the folder
-		return fmt.Errorf("%s would be in the read-only volume %s: remove that mount, or the variable that names it", at, around.Name)
-	}
-	c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: c.volume, MountPath: at, SubPath: subPath, ReadOnly: true})
-	return nil
-}
-
-// mountAround returns the innermost mount at or above a clean path. Its name is "" if there is none.
-func (c *container) mountAround(at string) (around corev1.VolumeMount) {
-	for _, m := range c.VolumeMounts {
-		m.MountPath = path.Clean(m.MountPath)
-		if strings.HasPrefix(at+"/", m.MountPath+"/") && len(m.MountPath) > len(around.MountPath) {
-			around = m
-		}
-	}
-	return around
-}
-
-func (c *container) isReadOnly(m corev1.VolumeMount) bool {
-	return m.ReadOnly || slices.ContainsFunc(c.pod.Volumes, func(v corev1.Volume) bool {
-		return v.Name == m.Name && (v.Image != nil || v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly)
-	})
-}
-
-var nameInText = regexp.MustCompile(`[\w./-]+`)
-
-// checkSpelling warns if a container names a model in a way that its client does not find in the cache.
-func (c *container) checkSpelling(m Model) {
-	parts := slices.Concat(c.Command, c.Args)
-	for _, v := range c.Env {
-		parts = append(parts, v.Value)
-	}
-	text := strings.Join(parts, " ")
-	words := nameInText.FindAllString(text, -1)
-	i := slices.IndexFunc(words, func(word string) bool { return strings.EqualFold(word, m.Name) })
-	if i >= 0 && !slices.Contains(words, m.Name) && !slices.Contains(words, m.Variable) {
-		c.warn("names %s, but only %s is in its cache: use the same letter case", words[i], m.Name)
-	}
-	// Offline, vLLM takes the whole word for the name of a repository. llama.cpp does not.
-	if !c.online && strings.Contains(text, m.Name+":") && strings.Contains(c.Image+text, "vllm") {
-		c.warn("names %s with a quantization, which vLLM finds only online: add online=true", m.Name)
-	}
 }

@@ -3,6 +3,7 @@ package modeluse
 import (
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -22,7 +23,7 @@ volumes: [{name: fixed, persistentVolumeClaim: {claimName: a, readOnly: true}}]}
 			"server HF_HUB_CACHE=/shoal/huggingface\n", "init HF_HUB_OFFLINE=1", "server SHOAL_MODEL_2=/shoal/huggingface/models--c--d/",
 			"server /shoal/huggingface/models--a--b<-models--a--b", "server /shoal/huggingface/models--c--d<-models--c--d",
 		}, []string{"HF_HOME", "keeps"}},
-		{"one container", "hf://a/b container=server", "", []string{"server HF_HUB_OFFLINE=1"}, []string{"init"}},
+		{"one container", "hf://a/b container=server", "", []string{"server HF_HUB_OFFLINE=1"}, []string{"init HF_", "init SHOAL_", "init /"}},
 		{"a path before the variable that uses it", "s3://models/a env=DIR", "env: [{name: FILE, value: $(DIR)/x}]", []string{
 			"server DIR=/shoal/models/use-a-9e2504e03daf81bf\nserver FILE=", "server /shoal/models/use-a-9e2504e03daf81bf<-\n",
 		}, []string{"HF_", "SHOAL_MODEL"}},
@@ -107,31 +108,38 @@ volumes: [{name: fixed, persistentVolumeClaim: {claimName: a, readOnly: true}}]}
 		{"no such container", "hf://a/b container=vllm", "", []string{"no container vllm"}, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			var spec corev1.PodSpec
-			if err := yaml.UnmarshalStrict(fmt.Appendf(nil, pod, c.server), &spec); err != nil {
-				t.Fatal(err)
-			}
-			warnings, err := Inject(&spec, mustParse(t, c.annotation))
-			got := fmt.Sprint(err)
-			if err == nil {
-				got = describe(&spec) + strings.Join(warnings, "\n")
-				again := spec.DeepCopy() // as with kubectl debug --copy-to, or a restored backup
-				if _, err := Inject(again, mustParse(t, c.annotation)); err != nil || !reflect.DeepEqual(again, &spec) {
-					t.Errorf("the second call: %v\n%s", err, describe(again))
-				}
-			}
-			for i, words := range append(c.want, c.not...) {
-				if want := i < len(c.want); strings.Contains(got, words) != want {
-					t.Errorf("%q should be there: %t, in:\n%s", words, want, got)
-				}
-			}
+			checkInject(t, c.annotation, fmt.Sprintf(pod, c.server), c.want, c.not)
 		})
+	}
+}
+
+// checkInject looks for words in the error, or in the changed Pod and its warnings.
+func checkInject(t *testing.T, annotation, pod string, wanted, not []string) {
+	t.Helper()
+	var spec corev1.PodSpec
+	if err := yaml.UnmarshalStrict([]byte(pod), &spec); err != nil {
+		t.Fatal(err)
+	}
+	warnings, err := Inject(&spec, mustParse(t, annotation))
+	got := fmt.Sprint(err)
+	if err == nil {
+		got = describe(&spec) + strings.Join(warnings, "\n")
+		again := spec.DeepCopy() // as with kubectl debug --copy-to, or a restored backup
+		if _, err := Inject(again, mustParse(t, annotation)); err != nil || !reflect.DeepEqual(again, &spec) {
+			t.Errorf("the second call: %v\n%s", err, describe(again))
+		}
+	}
+	for i, words := range slices.Concat(wanted, not) {
+		if want := i < len(wanted); strings.Contains(got, words) != want {
+			t.Errorf("%q should be there: %t, in:\n%s", words, want, got)
+		}
 	}
 }
 
 func describe(spec *corev1.PodSpec) string {
 	var text strings.Builder
 	for _, c := range append(spec.InitContainers, spec.Containers...) {
+		fmt.Fprintf(&text, "%s runs %v\n", c.Name, slices.Concat(c.Command, c.Args))
 		for _, v := range c.Env {
 			fmt.Fprintf(&text, "%s %s=%s\n", c.Name, v.Name, v.Value)
 		}

@@ -54,6 +54,8 @@ type Model struct {
 	Online bool
 	// Variable gets the path of the files. "" means SHOAL_MODEL, or SHOAL_MODEL_2 for the second model, and so on.
 	Variable string
+	// Path is the folder in which a program expects the files, or "".
+	Path string
 	// Containers get the model. None means all.
 	Containers []string
 }
@@ -90,13 +92,14 @@ func (m Model) String() string {
 	}
 	add("secret", m.Secret)
 	add("env", m.Variable)
+	add("path", m.Path)
 	add("container", m.Containers...)
 	return strings.Join(words, " ")
 }
 
 // id is the same for entries that name the same files. Running Pods have it in their volumes, so it must never change.
 func (m Model) id() string {
-	m.Secret, m.Variable, m.Containers, m.Online = "", "", nil, false
+	m.Secret, m.Variable, m.Path, m.Containers, m.Online = "", "", "", nil, false
 	if m.Weights == AllCopies {
 		m.Weights = ""
 	}

@@ -50,9 +50,9 @@ func (c *container) openCache(cache, parent string) {
 // a subPath with the mode of its volume. The runtime would create the parents of a mount for root alone.
 func (c *container) makeWritable(folder string) {
 	m := c.mountAround(folder)
-	below := strings.TrimPrefix(folder, m.MountPath)
+	rest := strings.TrimPrefix(folder, m.MountPath)
 	switch {
-	case below == "" || c.isReadOnly(m):
+	case rest == "" || c.isReadOnly(m):
 		return
 	case m.Name == "":
 		if !slices.ContainsFunc(c.pod.Volumes, func(v corev1.Volume) bool { return v.Name == downloadsVolume }) {
@@ -64,9 +64,9 @@ func (c *container) makeWritable(folder string) {
 		c.makeWritable(path.Dir(folder))
 	}
 	if m.SubPathExpr != "" {
-		m.SubPathExpr = path.Join(m.SubPathExpr, below)
+		m.SubPathExpr = path.Join(m.SubPathExpr, rest)
 	} else {
-		m.SubPath = path.Join(".", m.SubPath, below)
+		m.SubPath = path.Join(".", m.SubPath, rest)
 	}
 	m.MountPath = folder
 	c.VolumeMounts = append(c.VolumeMounts, m)

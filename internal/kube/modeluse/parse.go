@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -99,6 +100,9 @@ func parseEntry(words []string) (Model, error) {
 	}
 	m.Endpoint, m.Quantization = CleanEndpoint(m.Endpoint), strings.ToUpper(m.Quantization)
 	m.Weights = strings.ToLower(m.Weights)
+	if m.Path != "" && !dotFolder.MatchString(m.Path) {
+		m.Path = path.Clean(m.Path)
+	}
 	for _, list := range []*[]string{&m.Include, &m.Exclude, &m.Containers} {
 		slices.Sort(*list)
 		*list = slices.Compact(*list)
@@ -146,7 +150,7 @@ func parseSource(word string) (Model, error) {
 
 // options returns the options that a kind of source takes: those with one value, and those with a list.
 func (m *Model) options() (single map[string]*string, lists map[string]*[]string) {
-	single = map[string]*string{"secret": &m.Secret, "env": &m.Variable}
+	single = map[string]*string{"secret": &m.Secret, "env": &m.Variable, "path": &m.Path}
 	lists = map[string]*[]string{"container": &m.Containers}
 	if m.Kind != Image {
 		single["endpoint"], lists["include"], lists["exclude"] = &m.Endpoint, &m.Include, &m.Exclude

@@ -35,6 +35,8 @@ var spellings = map[string][]string{
 
 	"hf://a/b@v1 weights=one quantization=Q4_K_M online=true": {"hf://a/b:q4_k_m@v1 online=True weights=One"},
 
+	"hf://a/b path=/mnt/models": {"hf://a/b path = '/mnt/models/'", "hf://a/b,path=/mnt//models\r\n"},
+
 	"hf://a/b quantization=Q8_0": {"hf.co/a/b:Q8_0", "https://huggingface.co/a/b:q8_0"},
 }
 
@@ -70,12 +72,18 @@ func TestMistakes(t *testing.T) {
 		"hf://a/b:Q4:K":                          "OWNER/NAME:QUANTIZATION",
 		"hf://a/b@x/../y":                        "revision",
 		"https://huggingface.co/datasets/a/b":    "not that of a model",
-		"hf://a/b token=PASSWORD":                `no option "token", only container, endpoint, env, exclude, include, online, quantization, secret, weights`,
+		"hf://a/b token=PASSWORD":                `no option "token", only container, endpoint, env, exclude, include, online, path, quantization, secret, weights`,
 		"hf://a/b secret=hf_PASSWORD":            "name of a Secret",
 		"hf://a/b secret=a secret=b":             "two values",
 		"hf://a/b secret=":                       "no value",
 		"hf://a/b include= hf://c/d":             "pattern",
 		"hf://a/b include=*.{json,bin}":          "pattern",
+		"hf://a/b path=models":                   "absolute folder",
+		"hf://a/b path=/":                        "absolute folder",
+		"hf://a/b path=/$(HOME)":                 "absolute folder",
+		"hf://a/b path=/mnt/../etc":              "'..'",
+		"hf://a/b path=/shoal/huggingface":       "reserved",
+		"hf://a/b path=//usr/":                   "reserved",
 		"hf://a/b env=A-B":                       "variable",
 		"hf://a/b endpoint=https://a:PASSWORD@b": "without login",
 		"hf://a:PASSWORD@b/c":                    "':'",
@@ -110,6 +118,7 @@ func TestClaimNames(t *testing.T) {
 	for annotation, want := range map[string]string{
 		"hf://Qwen/Qwen3-0.6B":                                   "use-qwen3-0-6b-fe62ee7991c9d146",
 		"hf://Qwen/Qwen3-0.6B@main secret=a env=B container=c":   "use-qwen3-0-6b-fe62ee7991c9d146",
+		"hf://Qwen/Qwen3-0.6B path=/mnt/models":                  "use-qwen3-0-6b-fe62ee7991c9d146",
 		"hf://Qwen/Qwen3-0.6B@v1":                                "use-qwen3-0-6b-9ab999b57d058e32",
 		"s3://models/模型 exclude=d include=c endpoint=b region=a": "use-model-431dd95f7ca9ed41",
 	} {
@@ -136,7 +145,9 @@ func checkAccepted(t *testing.T, annotation string) {
 			t.Fatalf("%q: %v", annotation, err)
 		}
 		for _, v := range spec.Containers[0].VolumeMounts {
-			if !strings.HasPrefix(path.Clean(v.MountPath), "/shoal/") || strings.Contains(v.SubPath, "..") {
+			isAsked := v.MountPath == m.Path && path.Join("/", m.Path) == m.Path
+			isExpected := isAsked || strings.HasPrefix(path.Clean(v.MountPath), "/shoal/")
+			if !isExpected || strings.Contains(v.SubPath, "..") {
 				t.Fatalf("%q has the mount %+v", annotation, v)
 			}
 		}

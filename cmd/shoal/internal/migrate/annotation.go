@@ -45,12 +45,17 @@ func (m *migration) proposeAnnotation() {
 	if err != nil || len(models) != 1 {
 		return
 	}
-	if warnings, err := modeluse.Inject(m.template.Spec.DeepCopy(), models); err != nil || len(warnings) > 0 {
+	warnings, err := modeluse.Inject(m.template.Spec.DeepCopy(), models)
+	mayFail := func(warning string) bool { return !strings.Contains(warning, modeluse.ServedNameFlag) }
+	if err != nil || slices.ContainsFunc(warnings, mayFail) {
 		return
 	}
 	needs := "byName.namespaces has to allow " + m.Object.Namespace
 	if use.Endpoint != "" {
 		needs += ", and byName.endpoints the endpoint"
+	}
+	if len(warnings) > 0 {
+		needs += ". To keep the model's name in its metrics, vLLM then needs " + modeluse.ServedNameFlag
 	}
 	m.note("instead of applying this output, you can add one line to %s of the unchanged %s:\n    %s: %s\n"+
 		"  A member of a hub needs byName.registry. The chart's value %s. See docs/by-name.md",
