@@ -48,7 +48,9 @@ func (c *Controller) AdmitPod(ctx context.Context, pod *corev1.Pod, namespace st
 		}
 	}
 	pod.Annotations[admittedAnnotation] = text
-	return c.cfg.inject(pod, models)
+	warnings, err = c.cfg.inject(pod, models)
+	modeluse.RecordWarnings(pod, warnings)
+	return warnings, err
 }
 
 func (c *Controller) checkName(ctx context.Context, namespace string, m modeluse.Model) error {

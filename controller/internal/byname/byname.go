@@ -91,7 +91,7 @@ func enqueue(q queue, o client.Object) {
 
 func matters(o client.Object) bool {
 	if pod, ok := o.(*corev1.Pod); ok {
-		return pod.Annotations[modeluse.Annotation] != "" || len(claimsOf(pod)) > 0
+		return pod.Annotations[modeluse.Annotation] != "" || len(claimsOf(pod)) > 0 || isInGroup(pod)
 	}
 	return modeluse.IsClaimName(o.GetName())
 }

@@ -105,6 +105,10 @@ func plan(cfg *Config, in namespace, now time.Time) actions {
 		}
 	}
 	p.warn(requests)
+	if cfg.checkNamespace(in.name) == nil {
+		p.repeatAdmission()
+		p.checkGroups()
+	}
 	for i := range in.models {
 		p.fitToRefresh(p.models[in.models[i].Name])
 		if from := &in.models[i]; !equality.Semantic.DeepEqual(from, p.models[from.Name]) {

@@ -53,7 +53,7 @@ func MayBeModel(v corev1.Volume) bool {
 	return v.PersistentVolumeClaim != nil || v.Image != nil || v.CSI != nil && v.CSI.Driver == "csi.shoal.dev"
 }
 
-// outline returns a Pod's identity, node, phase, resource requests and models.
+// outline returns a Pod's identity, node, phase, resource requests, models and group.
 func outline(p *corev1.Pod) corev1.Pod {
 	kept := corev1.Pod{ObjectMeta: metav1.ObjectMeta{
 		Namespace: p.Namespace, Name: p.Name, UID: p.UID, ResourceVersion: p.ResourceVersion,
@@ -69,10 +69,14 @@ func outline(p *corev1.Pod) corev1.Pod {
 		only := corev1.Container{Resources: corev1.ResourceRequirements{Requests: requests}}
 		kept.Spec.Containers = append(kept.Spec.Containers, only)
 	}
+	if kept.Labels = groupLabels(p); kept.Labels != nil {
+		kept.Status.Conditions = p.Status.Conditions
+	}
 	if text := p.Annotations[modeluse.Annotation]; text != "" {
 		kept.Status.Conditions = p.Status.Conditions
 		kept.Annotations = map[string]string{
 			modeluse.Annotation: text, modeluse.WeightsAnnotation: p.Annotations[modeluse.WeightsAnnotation],
+			modeluse.WarningsAnnotation: p.Annotations[modeluse.WarningsAnnotation],
 		}
 	}
 	return kept

@@ -1,0 +1,57 @@
+package podview
+
+import (
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// The labels that operators give to Pods which serve one model together.
+const (
+	lwsName     = "leaderworkerset.sigs.k8s.io/name"
+	lwsGroup    = "leaderworkerset.sigs.k8s.io/group-index"
+	rayCluster  = "ray.io/cluster"
+	rayRole     = "ray.io/node-type"
+	dynamoGraph = "nvidia.com/dynamo-graph-deployment-name"
+	dynamoRole  = "nvidia.com/dynamo-component-type"
+)
+
+// Group names the Pods of p's namespace that load a model together with p, or returns "".
+// needsModel is false for a Pod that usually only coordinates the others.
+func Group(p *corev1.Pod) (name string, needsModel bool) {
+	switch labels := p.Labels; {
+	case labels[dynamoGraph] != "": // it may consist of LeaderWorkerSets
+		return "the DynamoGraphDeployment " + labels[dynamoGraph], labels[dynamoRole] != "planner"
+	case labels[lwsName] != "":
+		return "group " + labels[lwsGroup] + " of the LeaderWorkerSet " + labels[lwsName], true
+	case labels[rayCluster] != "":
+		return "the RayCluster " + labels[rayCluster], labels[rayRole] == "worker" || hasDevice(p)
+	}
+	return "", false
+}
+
+// hasDevice reports whether a Pod requests an extended resource, such as a GPU.
+func hasDevice(p *corev1.Pod) bool {
+	for _, requests := range Requests(p) {
+		for name, amount := range requests {
+			if strings.Contains(string(name), "/") && !amount.IsZero() {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// groupLabels returns the labels that Group reads, or nil.
+func groupLabels(p *corev1.Pod) map[string]string {
+	if name, _ := Group(p); name == "" {
+		return nil
+	}
+	kept := map[string]string{}
+	for _, key := range []string{lwsName, lwsGroup, rayCluster, rayRole, dynamoGraph, dynamoRole} {
+		if value, ok := p.Labels[key]; ok {
+			kept[key] = value
+		}
+	}
+	return kept
+}
