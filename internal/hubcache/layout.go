@@ -20,6 +20,8 @@ type Cache struct {
 	Revision string `json:"revision,omitempty"`
 	// Hints adds files that some clients need. The caches of earlier releases lack them, and must not count as damaged.
 	Hints bool `json:"hints,omitempty"`
+	// Blobs adds an empty folder, in the same way. Online, huggingface_hub before 1.25 creates it before it looks for a file.
+	Blobs bool `json:"blobs,omitempty"`
 }
 
 var (
@@ -120,6 +122,9 @@ func (l Layout) addHuggingFace(c Cache, ofImage string, files []File) {
 	l.add(top+"/refs/main", Text, commit)
 	if c.Revision != "" && !IsCommit(c.Revision) {
 		l.add(top+"/refs/"+c.Revision, Text, commit)
+	}
+	if c.Blobs {
+		l.add(top+"/blobs", Folder, "")
 	}
 	if !c.Hints {
 		return

@@ -49,7 +49,7 @@ func TestLayout(t *testing.T) {
 		"below master":        {commit, "master/x", ms + "master/x/a/b", ""},
 		"the earlier folder":  {"", "", "models/o/m___1/a/b", "a/b"},
 	} {
-		if got := read(layoutOf(Cache{"o/m.1", "o/m.1", c.commit, c.revision, true}), c.path); got != c.want {
+		if got := read(layoutOf(Cache{"o/m.1", "o/m.1", c.commit, c.revision, true, true}), c.path); got != c.want {
 			t.Errorf("%s: %s has %q, want %q", name, c.path, got, c.want)
 		}
 	}
@@ -71,8 +71,20 @@ func TestStoredCacheGetsNoHints(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name := range layoutOf(c) {
-		if strings.Contains(name, "/refs/") && path.Base(name) != "main" || strings.Contains(name, ".no_exist") {
+		if strings.Contains(name, "/refs/") && path.Base(name) != "main" || strings.Contains(name, ".no_exist") || path.Base(name) == "blobs" {
 			t.Errorf("%s is new", name)
+		}
+	}
+}
+
+func TestBlobsAreOnlyInNewCaches(t *testing.T) {
+	for stored, want := range map[string]bool{`"hints":true`: false, `"hints":true,"blobs":true`: true} {
+		var c Cache
+		if err := json.Unmarshal([]byte(`{"huggingFaceName":"o/m",`+stored+`}`), &c); err != nil {
+			t.Fatal(err)
+		}
+		if entry, got := layoutOf(c)["models--o--m/blobs"]; got != want || entry.Kind != Folder {
+			t.Errorf("%s: %v, %t", stored, entry, got)
 		}
 	}
 }
@@ -92,7 +104,7 @@ func FuzzLayout(f *testing.F) {
 		f.Add("o/m", text())
 	}
 	f.Fuzz(func(t *testing.T, name, revision string) {
-		c := Cache{name, name, commit, revision, true}
+		c := Cache{name, name, commit, revision, true, true}
 		if name == "" || c.Validate() != nil {
 			return
 		}
