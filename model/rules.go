@@ -18,8 +18,11 @@ const (
 	// Rules2 leave out the files of tools in every source, let patterns name folders, keep programs
 	// executable, and group large files only as much as needed.
 	Rules2 Rules = 2
+	// Rules3 leave out a file for a quantization, or for one copy of the weights, only if names and
+	// sizes show that it is a copy. They also know the cache of ModelScope's present client.
+	Rules3 Rules = 3
 	// CurrentRules are the rules for new images.
-	CurrentRules = Rules2
+	CurrentRules = Rules3
 )
 
 // Check returns an error if this version of Shoal does not know the rules.

@@ -85,19 +85,13 @@ func isRefusal(err error) bool {
 	_, hasLogin := errors.AsType[*publish.LoginError](err)
 	refused, _ := errors.AsType[*registry.Error](err)
 	noRoom := refused != nil && refused.Status == http.StatusInsufficientStorage && strings.HasPrefix(refused.Op, registry.OpReserve)
-	return incomplete || hasLogin || noRoom || hasOtherContent(err) || errors.Is(err, errUploadRefused)
-}
-
-func hasOtherContent(err error) bool {
-	_, tagTaken := errors.AsType[*publish.TagError](err)
-	_, otherImage := errors.AsType[*publish.DigestError](err)
-	return tagTaken || otherImage
+	return incomplete || hasLogin || noRoom || publish.HasOtherContent(err) || errors.Is(err, errUploadRefused)
 }
 
 // adviseOnContent says what to do if the version has other files.
 func adviseOnContent(d *v1alpha1.ModelDistribution, err error) error {
 	switch {
-	case !hasOtherContent(err):
+	case !publish.HasOtherContent(err):
 		return err
 	case d.Status.Digest != "":
 		return fmt.Errorf("version %s has other files, and a version never changes: give another --version (%w)", d.Spec.ModelVersion, err)
@@ -150,7 +144,7 @@ func (r *distribution) sendFiles(ctx context.Context, d *v1alpha1.ModelDistribut
 		}
 		task.KeepTag = false
 	}
-	if err = r.Upload(ctx, task); hasOtherContent(err) { // what was sent must not wait for another attempt
+	if err = r.Upload(ctx, task); publish.HasOtherContent(err) { // what was sent must not wait for another attempt
 		if repo, openErr := task.Open(registry.Config{}); openErr == nil {
 			_ = repo.EndReservation(ctx, at.Tag) // otherwise it expires
 			repo.Close()

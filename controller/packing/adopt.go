@@ -61,16 +61,20 @@ func (p *Packer) checkAndTag(ctx context.Context, t Task, repo *registry.Reposit
 	cfg := publish.CopyConfig{
 		From: repo, To: repo, Tag: image.Digest, ToTag: t.To.Tag, Verbatim: true, KeepTag: t.KeepTag,
 	}
+	var listed listing
 	if t.Source.Image != nil {
 		cfg.CheckSize = t.checkSize
-	} else if err := p.checkAdopted(ctx, t, repo, image); err != nil {
-		return Result{}, err
+	} else {
+		listed = p.listRevision(ctx, t, image)
+		if err := checkAdopted(ctx, t, repo, image, listed.files); err != nil {
+			return Result{}, err
+		}
 	}
 	if err := removeOtherModelPack(ctx, t, repo, d); err != nil {
 		return Result{}, err
 	}
 	copied, err := p.copyImage(ctx, cfg, func(Progress) {})
-	return Result{Digest: d, Revision: image.Revision, Bytes: copied.Bytes, Rules: t.Rules}, err
+	return Result{Digest: d, Revision: image.Revision, Bytes: copied.Bytes, Rules: t.Rules, LeftOut: describeLeftOut(listed.source)}, err
 }
 
 func rulesOf(image v1alpha1.PackedImage) model.Rules {
@@ -78,8 +82,8 @@ func rulesOf(image v1alpha1.PackedImage) model.Rules {
 }
 
 // checkAdopted compares the files of an image with the patterns and the limit of t, and with the
-// source if that still lists the revision.
-func (p *Packer) checkAdopted(ctx context.Context, t Task, repo *registry.Repository, image v1alpha1.PackedImage) error {
+// files of the source unless these are nil.
+func checkAdopted(ctx context.Context, t Task, repo *registry.Repository, image v1alpha1.PackedImage, files []model.File) error {
 	found, err := model.Resolve(ctx, repo, image.Digest)
 	if _, isOrdinary := errors.AsType[*model.OrdinaryError](err); isOrdinary {
 		return fmt.Errorf("%w: %s is no model image", ErrWrongRecord, image.Digest)
@@ -96,7 +100,6 @@ func (p *Packer) checkAdopted(ctx context.Context, t Task, repo *registry.Reposi
 	if err := t.checkSize(sizeOf(inImage)); err != nil {
 		return err
 	}
-	files := p.filesOf(ctx, t, image)
 	if files == nil {
 		return nil
 	}
@@ -107,19 +110,19 @@ func (p *Packer) checkAdopted(ctx context.Context, t Task, repo *registry.Reposi
 	return err
 }
 
-// filesOf returns what the source lists for the revision of an image, or nil if it does not.
-func (p *Packer) filesOf(ctx context.Context, t Task, image v1alpha1.PackedImage) []model.File {
+// listRevision returns the closed listing of an image's revision. It is zero if the source has none.
+func (p *Packer) listRevision(ctx context.Context, t Task, image v1alpha1.PackedImage) listing {
 	ctx, cancel := context.WithTimeout(ctx, compareTime)
 	defer cancel()
 	l, err := p.list(ctx, t.pinnedTo(image))
 	if err != nil {
-		return nil
+		return listing{}
 	}
 	defer l.close()
 	if l.revision != image.Revision || t.isBranch(l.revision) {
-		return nil
+		return listing{}
 	}
-	return l.files
+	return l
 }
 
 // removeOtherModelPack removes the ModelPack tag if the version's tag is about to move to d. It would

@@ -54,7 +54,8 @@ func (p *Packer) packOnce(
 		return nil, err
 	}
 	defer repo.Close()
-	content := fmt.Sprint(t.Rules, " ", progress.current().Revision, " ", sources.Revision(nil, cfg.Files))
+	rules := publish.RulesToRecord(cfg.Source, t.Rules) // clusters with an earlier release share too
+	content := fmt.Sprint(rules, " ", progress.current().Revision, " ", sources.Revision(nil, cfg.Files))
 	board := fleetregistry.Board{Repo: repo, Author: t.To.Reference(), Content: content}
 	packed, err := p.packPublic(ctx, board, cfg, progress)
 	if err != nil {

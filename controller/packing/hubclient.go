@@ -97,7 +97,7 @@ func (c *hubClient) setResult(result Result, err error, terminated bool) {
 	switch {
 	case err == nil:
 		c.report.Digest, c.report.Revision, c.report.ImageBytes = result.Digest.String(), result.Revision, result.Bytes
-		c.report.Rules = result.Rules
+		c.report.Rules, c.report.LeftOut = result.Rules, result.LeftOut
 	case !terminated:
 		c.report.Error = reportError(err)
 	}

@@ -105,7 +105,7 @@ func jobOutcome(job *batchv1.Job, reported jobReport) (result Result, ended bool
 	case reported.Digest != "":
 		return Result{
 			Digest: digest.Digest(reported.Digest), Revision: reported.Revision,
-			Bytes: reported.ImageBytes, Rules: reported.Rules,
+			Bytes: reported.ImageBytes, Rules: reported.Rules, LeftOut: reported.LeftOut,
 		}, true, nil
 	case reported.Error != nil:
 		return Result{}, true, reported.Error.err()

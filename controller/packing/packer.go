@@ -1,7 +1,6 @@
 package packing
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -9,7 +8,6 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/internal/sourcescope"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/fleetregistry"
@@ -63,6 +61,7 @@ type Result struct {
 	Revision string        // of the source
 	Bytes    int64         // size of the image: all blobs that a registry stores for it
 	Rules    model.Rules   // 0 from a Job that does not know them
+	LeftOut  string        // as in the status
 	// HashedAll means that this process has computed Digest from the source alone, as CheckContent does.
 	HashedAll bool
 }
@@ -88,12 +87,27 @@ func (p *Packer) Pack(ctx context.Context, t Task, report func(Progress)) (Resul
 	if t.Source.Image != nil {
 		return p.packImage(ctx, t, target, report)
 	}
-	ctx = sourcescope.With(ctx, sourcescope.Scope{Namespace: t.Namespace, Roles: p.Registries.Roles, Rules: t.Rules})
-	source, err := p.OpenSource(ctx, t.Source, p.Registries.RefreshingSecret(t.Namespace, sources.SecretName(t.Source)))
+	source, err := p.openSource(ctx, t)
 	if err != nil {
 		return Result{}, &sources.Error{Err: err}
 	}
-	return p.packFiles(ctx, t, source, target, report)
+	result, err := p.packFiles(ctx, t, source, target, report)
+	_, tagTaken := errors.AsType[*publish.TagError](err)
+	if tagTaken && t.Expect == "" && publish.ChangedByRules(source) != "" {
+		return p.keepEarlierFiles(ctx, t, err, report)
+	}
+	return result, err
+}
+
+// keepEarlierFiles packs a version without a record whose tag may have the files of model.Rules2.
+// If it has not, the error is taken.
+func (p *Packer) keepEarlierFiles(ctx context.Context, t Task, taken error, report func(Progress)) (Result, error) {
+	t.Rules = model.Rules2
+	result, err := p.Pack(ctx, t, report)
+	if err != nil && !registry.Unavailable(err) && ctx.Err() == nil {
+		err = taken
+	}
+	return result, err
 }
 
 // packFiles packs the files of a source, and closes the source.
@@ -145,6 +159,7 @@ func (p *Packer) packFiles(ctx context.Context, t Task, source publish.Source, t
 	}
 	return Result{
 		Digest: image, Revision: progress.sum.Revision, Bytes: copied.Bytes, Rules: packed.Rules, HashedAll: packed.HashedAll,
+		LeftOut: describeLeftOut(source),
 	}, nil
 }
 
@@ -185,5 +200,10 @@ func (p *Packer) packImage(ctx context.Context, t Task, target *registry.Reposit
 	if err != nil {
 		return Result{}, err
 	}
-	return Result{Digest: copied.Digest, Revision: desc.Digest.String(), Bytes: copied.Bytes, Rules: cmp.Or(t.Rules, model.CurrentRules)}, nil
+	return Result{Digest: copied.Digest, Revision: desc.Digest.String(), Bytes: copied.Bytes, Rules: publish.RulesToRecord(nil, t.Rules)}, nil
+}
+
+func describeLeftOut(source publish.Source) string {
+	const maxNames = 400 // an Event has 1024 bytes, and begins with the model's address
+	return publish.DescribeLeftOut(source, maxNames)
 }

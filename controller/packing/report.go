@@ -7,6 +7,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/internal/flowmeter"
 	"github.com/shoal-project/shoal/model"
@@ -24,10 +25,11 @@ type jobReport struct {
 	Table       string `json:"table,omitempty"`  // the same
 	// Flow is zero in the reports of earlier releases.
 	Flow flowmeter.Flow `json:"flow,omitzero"`
-	// Digest, ImageBytes and Rules describe the image. They are set when the packing has succeeded.
+	// Digest, ImageBytes, Rules and LeftOut describe the image. They are set when the packing has succeeded.
 	Digest     string      `json:"digest,omitempty"`
 	ImageBytes int64       `json:"imageBytes,omitempty"`
 	Rules      model.Rules `json:"rules,omitempty"`
+	LeftOut    string      `json:"leftOut,omitempty"`
 	// Error is set when the packing has failed.
 	Error *reportedError `json:"fault,omitempty"`
 }
@@ -60,6 +62,9 @@ func (r jobReport) validate() error {
 	}
 	if len(r.Warnings) > maxWarningBytes {
 		return fmt.Errorf("the report of the packing has warnings of more than %d bytes", maxWarningBytes)
+	}
+	if len(r.LeftOut) > conditions.MaxMessageBytes {
+		return fmt.Errorf("the report of the packing describes what is left out in more than %d bytes", conditions.MaxMessageBytes)
 	}
 	if _, err := parseLayers(r.Layers); err != nil {
 		return fmt.Errorf("the report of the packing: %w", err)

@@ -91,9 +91,15 @@ func (t Task) isBranch(revision string) bool {
 
 // Revision returns the revision that packing t would give now.
 func (p *Packer) Revision(ctx context.Context, t Task) (string, error) {
+	next, err := p.NextImage(ctx, t)
+	return next.Revision, err
+}
+
+// NextImage returns the revision and the rules that packing t would give now.
+func (p *Packer) NextImage(ctx context.Context, t Task) (v1alpha1.PackedImage, error) {
 	l, err := p.list(ctx, t)
 	l.close()
-	return l.revision, err
+	return v1alpha1.PackedImage{Revision: l.revision, PackingRules: int32(publish.RulesToRecord(l.source, t.Rules))}, err
 }
 
 // CheckRevision returns nil if the source of t can give an image again. The error wraps

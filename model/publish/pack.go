@@ -16,7 +16,6 @@ import (
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/model/internal/choice"
 	"github.com/shoal-project/shoal/model/internal/upload"
 )
 
@@ -97,7 +96,7 @@ type PackResult struct {
 	// ModelPack is the ModelPack manifest. Its tag is Tag + model.ModelPackSuffix. It is empty if
 	// the registry refuses it, or if KeepTag has kept another image.
 	ModelPack ocispec.Descriptor
-	// Rules are the packing rules that give the layers of Image.
+	// Rules are packing rules that give the layers of Image. See RulesToRecord.
 	Rules model.Rules
 	// LayersReused is the number of layers that the repository had already.
 	LayersReused int
@@ -243,7 +242,7 @@ func (p *packer) finishImage(ctx context.Context, cfg PackConfig) (*PackResult, 
 		return nil, err
 	}
 	index := docs.Index.Desc
-	result := &PackResult{Rules: cmp.Or(cfg.Rules, model.CurrentRules)}
+	result := &PackResult{Rules: RulesToRecord(p.source, cfg.Rules)}
 	if cfg.KeepTag {
 		if result.Image, err = CheckTag(ctx, p.target, cfg.Tag, index.Digest, FilesOf(p.layers)); err != nil {
 			return nil, err
@@ -271,8 +270,9 @@ func (p *packer) planLayers(ctx context.Context, cfg PackConfig) (err error) {
 			return fmt.Errorf("list the source: %w", err)
 		}
 	}
-	if s, ok := p.source.(narrowedSource); ok && len(s.LeftOut()) > 0 {
-		p.log.Info("other copies of the weights are left out", "names", choice.Names(s.LeftOut()))
+	const maxLoggedNames = 4 << 10
+	if text := DescribeLeftOut(p.source, maxLoggedNames); text != "" {
+		p.log.Info(text)
 	}
 	err = CheckLogins(ctx, p.source, files)
 	if found, ok := errors.AsType[*LoginError](err); ok && cfg.Expect != "" {

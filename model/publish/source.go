@@ -108,6 +108,37 @@ func SourceWarnings(source Source) []string {
 type narrowedSource interface {
 	Advice(ctx context.Context) []string
 	LeftOut() []string
+	DescribeLeftOut(maxNames int) string
+	ChangedByRules() string
+}
+
+// DescribeLeftOut says which other copies of the weights the last List of source has left out, and
+// how to get them. It is "" if there are none. The text has less than maxNames + 400 bytes.
+func DescribeLeftOut(source Source, maxNames int) string {
+	if s, ok := source.(narrowedSource); ok {
+		return s.DescribeLeftOut(maxNames)
+	}
+	return ""
+}
+
+// ChangedByRules says what the last List of source has done differently from model.Rules2, such as
+// "keep model.bin". It is "" if those rules give the same files.
+func ChangedByRules(source Source) string {
+	if s, ok := source.(narrowedSource); ok {
+		return s.ChangedByRules()
+	}
+	return ""
+}
+
+// RulesToRecord returns the rules by which the image of a listed source can be packed again. They
+// are model.Rules2 where later ones change nothing, because earlier releases know only those. source
+// is nil for an image that is copied.
+func RulesToRecord(source Source, listedBy model.Rules) model.Rules {
+	listedBy = cmp.Or(listedBy, model.CurrentRules)
+	if ChangedByRules(source) == "" {
+		return min(listedBy, model.Rules2)
+	}
+	return listedBy
 }
 
 // ListingWarnings returns what a program will miss in the listed files, or will not read, and then

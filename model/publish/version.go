@@ -35,6 +35,13 @@ func (e *DigestError) Error() string {
 	return fmt.Sprintf("the source now gives the image %s instead of %s", e.Got, e.Want)
 }
 
+// HasOtherContent reports whether err is a *TagError or a *DigestError.
+func HasOtherContent(err error) bool {
+	_, tagTaken := errors.AsType[*TagError](err)
+	_, otherImage := errors.AsType[*DigestError](err)
+	return tagTaken || otherImage
+}
+
 // CheckTag returns a *TagError if tag names anything but the image d or a model with these files.
 // Either may be missing. Of files without a sha256, it compares only paths and sizes. same is the
 // model that the tag names, if it is another image than d.

@@ -32,7 +32,7 @@ type Globs struct {
 	Rules model.Rules
 	// OneCopy leaves out second copies of the weights, among the files that the patterns choose.
 	OneCopy bool
-	// Quantization, such as Q4_K_M, leaves out the GGUF files of all others. It may be "".
+	// Quantization, such as Q4_K_M, leaves out the same GGUF models in all others. It may be "".
 	Quantization string
 }
 

@@ -24,6 +24,9 @@ REF-modelpack, for tools that read the CNCF ModelPack format.
 
 Credentials are those of "docker login". Without one for Amazon ECR, the profiles and roles of AWS are used.`
 
+const rulesWarning = "the packing rules 3 %s, so the digest differs from that of a push by rules 2. " +
+	"To repeat such a push, add --packing-rules 2. To end this warning, add --packing-rules 3"
+
 // Commands returns the commands.
 func Commands() []*cobra.Command {
 	return []*cobra.Command{pushCommand(), pullCommand(), copyCommand(), inspectCommand(), verifyCommand()}
@@ -55,6 +58,9 @@ func pushCommand() *cobra.Command {
 			if info, err := os.Stat(args[1]); err == nil && info.IsDir() {
 				return fmt.Errorf("%s is a folder, but the second argument is the image: %s", args[1], cmd.UseLine())
 			}
+			if err := from.files.Rules.Check(); err != nil {
+				return fmt.Errorf("--packing-rules: %w", err)
+			}
 			uploads.LimitGarbage()
 			t, end := startDisplay(cmd, "pushing")
 			defer end()
@@ -75,8 +81,16 @@ func pushCommand() *cobra.Command {
 					Progress: t.progress, Log: t.log,
 				}, end, asJSON)
 			}
+			files, err := src.files.List(cmd.Context())
+			if err != nil {
+				return fmt.Errorf("list the source: %w", err)
+			}
+			if change := publish.ChangedByRules(src.files); change != "" && from.files.Rules == 0 {
+				t.log.Warn(fmt.Sprintf(rulesWarning, change))
+			}
 			res, err := publish.Pack(cmd.Context(), publish.PackConfig{
-				Source: src.files, Target: repo, Tag: repo.Reference.Reference, AllowIncomplete: incomplete, Previous: previous,
+				Source: src.files, Files: files, Rules: from.files.Rules,
+				Target: repo, Tag: repo.Reference.Reference, AllowIncomplete: incomplete, Previous: previous,
 				StateDir: filepath.Join(state, "pack"), Parallel: parallel, Uploads: publish.NewUploads(sending),
 				Progress: t.progress, Log: t.log,
 			})
@@ -96,6 +110,8 @@ func pushCommand() *cobra.Command {
 	cmd.Flags().StringVar(&state, "state", defaultState(), "folder for the state of unfinished pushes, and for checksums")
 	cmd.Flags().BoolVar(&incomplete, "allow-incomplete", false, "push a model even if parts of it seem to be missing")
 	cmd.Flags().IntVar(&parallel, "parallel", 0, "number of layers that are packed in parallel (0: four, and up to --max-uploads if that is faster)")
+	cmd.Flags().IntVar((*int)(&from.files.Rules), "packing-rules", 0,
+		"version of the rules that choose files and layers, to get the digest of an earlier release (0: the newest)")
 	uploads.RegisterFlags(cmd.Flags(), &sending)
 	registerPrevious(cmd, &previous)
 	return cmd

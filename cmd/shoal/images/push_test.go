@@ -1,12 +1,17 @@
 package images
 
 import (
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/spf13/cobra"
+
+	"github.com/shoal-project/shoal/controller/distribution"
+	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/testkit/buckettest"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
 	"github.com/shoal-project/shoal/internal/testkit/s3test"
@@ -39,7 +44,7 @@ func TestPushChoosesWeights(t *testing.T) {
 		r.run(succeeds, want, slices.Concat([]string{"push"}, args, []string{r.ref, "--state", t.TempDir(), "--allow-incomplete"})...)
 	}
 	for _, args := range [][]string{{r.dir, "--quantization=q8_0"}, {"hf://acme/model:Q8_0"}, {"s3://models/m", "--quantization=Q8_0"}} {
-		push(true, "a-Q4_K_M.gguf, pytorch_model.bin", append(args, "--weights=one")...)
+		push(true, "pytorch_model.bin, a-Q4_K_M.gguf", append(args, "--weights=one")...)
 		var got []string
 		for _, f := range publish.FilesOf(orPanic(model.Resolve(t.Context(), r.repo, "v1")).Layers) {
 			got = append(got, f.Path)
@@ -57,4 +62,43 @@ func TestPushChoosesWeights(t *testing.T) {
 	os.WriteFile(filepath.Join(r.dir, "model.sig"), r.key.ModelSig(t, files), 0o644)
 	push(true, "", r.dir, "--weights=one")
 	r.run(true, "(model.sig)", "verify", r.ref, r.keyFlag)
+}
+
+// TestRepeatedByNewerRules: a push says that it gives another digest, and an upload keeps its version.
+func TestRepeatedByNewerRules(t *testing.T) {
+	r := newSigningRig(t)
+	for _, name := range []string{"model.safetensors", "model.bin"} {
+		os.WriteFile(filepath.Join(r.dir, name), make([]byte, 1000), 0o644)
+	}
+	image := func() *model.Image { return orPanic(model.Resolve(t.Context(), r.repo, "v1")) }
+	push := func(succeeds bool, want string, flags ...string) {
+		t.Helper()
+		r.run(succeeds, want, append([]string{"push", r.dir, r.ref, "--state", t.TempDir(), "--allow-incomplete", "--weights=one"}, flags...)...)
+	}
+	upload := func(wantFiles int) {
+		t.Helper()
+		cmd, before := &cobra.Command{}, image().Digest()
+		cmd.SetContext(t.Context())
+		cmd.SetErr(io.Discard)
+		u := Uploader{state: t.TempDir(), incomplete: true}
+		u.from.files.OneCopy = true
+		err := u.Upload(cmd, r.dir)(t.Context(), distribution.UploadTask{
+			Tag: "v1", Rules: model.Rules2, Expect: before, KeepTag: true,
+			Open: func(registry.Config) (*registry.Repository, error) {
+				return registry.Open(r.ref, registry.Config{PlainHTTP: true})
+			},
+		})
+		if now := image(); err != nil || now.Digest() != before || len(publish.FilesOf(now.Layers)) != wantFiles {
+			t.Errorf("an upload of the version with %d files: %v", wantFiles, err)
+		}
+	}
+	push(true, "", "--packing-rules=2")
+	earlier := image().Digest()
+	upload(1)
+	push(true, "warning: the packing rules 3 keep model.bin")
+	upload(2)
+	if push(true, "", "--packing-rules=2"); image().Digest() != earlier {
+		t.Error("the rules 2 give another digest")
+	}
+	push(false, "--packing-rules: the packing rules 99 are unknown", "--packing-rules=99")
 }

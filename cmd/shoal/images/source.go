@@ -194,7 +194,7 @@ func (f *sourceFlags) openImage(ctx context.Context, reference string, t *transf
 	if err != nil {
 		return openSource{}, err
 	}
-	files, err := publish.OpenImageSource(ctx, repo, repo.Reference.Reference)
+	files, err := publish.OpenImageSourceByRules(ctx, repo, repo.Reference.Reference, f.files.Rules)
 	switch {
 	case err != nil:
 		repo.Close()

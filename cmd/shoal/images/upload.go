@@ -1,7 +1,6 @@
 package images
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +11,7 @@ import (
 	"github.com/shoal-project/shoal/cmd/shoal/internal/uploads"
 	"github.com/shoal-project/shoal/controller/distribution"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source"
 )
@@ -77,25 +77,48 @@ func (u *Uploader) Upload(cmd *cobra.Command, name string) distribution.UploadFu
 			return err
 		}
 		defer repo.Close()
-		from := u.from
-		from.files.Rules = cmp.Or(task.Rules, from.files.Rules)
-		src, err := from.open(ctx, name, u.state, t)
-		if err != nil {
+		// The hub records only how it has copied the upload. So the version may be from either rules.
+		if task.Rules != model.Rules1 {
+			task.Rules = model.CurrentRules
+		}
+		change, err := u.send(ctx, name, repo, task, t)
+		if change == "" || !publish.HasOtherContent(err) {
 			return err
 		}
-		defer src.close()
-		if src.image != nil {
-			_, err = publish.Copy(ctx, publish.CopyConfig{
-				From: src.image, To: repo, Tag: src.image.Reference.Reference, ToTag: task.Tag, Expect: task.Expect, KeepTag: task.KeepTag,
-				StateDir: u.state, Progress: t.progress, Log: t.log,
-			})
+		task.Rules = model.Rules2
+		if _, errBefore := u.send(ctx, name, repo, task, t); errBefore != nil {
+			if registry.Unavailable(errBefore) {
+				return errBefore
+			}
 			return err
 		}
-		_, err = publish.Pack(ctx, publish.PackConfig{
-			Source: src.files, Target: repo, Tag: task.Tag, AllowIncomplete: u.incomplete,
-			Rules: task.Rules, Repeatable: true, Expect: task.Expect, KeepTag: task.KeepTag,
-			StateDir: filepath.Join(u.state, "pack"), Progress: t.progress, Log: t.log,
-		})
-		return err
+		t.log.Warn("this version keeps the files of the packing rules 2. For another version, the rules 3 " + change)
+		return nil
 	}
+}
+
+// send is one upload. change is the result of publish.ChangedByRules.
+func (u *Uploader) send(
+	ctx context.Context, name string, repo *registry.Repository, task distribution.UploadTask, t *transferDisplay,
+) (change string, err error) {
+	from := u.from
+	from.files.Rules = task.Rules
+	src, err := from.open(ctx, name, u.state, t)
+	if err != nil {
+		return "", err
+	}
+	defer src.close()
+	if src.image != nil {
+		_, err = publish.Copy(ctx, publish.CopyConfig{
+			From: src.image, To: repo, Tag: src.image.Reference.Reference, ToTag: task.Tag, Expect: task.Expect, KeepTag: task.KeepTag,
+			StateDir: u.state, Progress: t.progress, Log: t.log,
+		})
+		return "", err
+	}
+	_, err = publish.Pack(ctx, publish.PackConfig{
+		Source: src.files, Target: repo, Tag: task.Tag, AllowIncomplete: u.incomplete,
+		Rules: task.Rules, Repeatable: true, Expect: task.Expect, KeepTag: task.KeepTag,
+		StateDir: filepath.Join(u.state, "pack"), Progress: t.progress, Log: t.log,
+	})
+	return publish.ChangedByRules(src.files), err
 }

@@ -16,7 +16,7 @@ metadata:
 metadata:
   annotations:
     shoal.dev/pack-attempt: one
-    shoal.dev/pack-input: sha256:547854d6992096a23c074ef065ea933c38894fce3c71fb9b7316eb3a08980981
+    shoal.dev/pack-input: sha256:8b68d7b3f9b5ab3f5b6010a0ce87b130a2ead249c50294372d50fc5e81d0a307
   labels:
     shoal.dev/pack: 11111111-2222-3333-4444-555555555555
     velero.io/exclude-from-backup: "true"
@@ -46,7 +46,7 @@ spec:
     metadata:
       annotations:
         shoal.dev/pack-task: '{"namespace":"models","url":"https://shoal-controller.shoal-system.svc:7074/v1/packings/11111111-2222-3333-4444-555555555555","authority":"-----BEGIN
-          CERTIFICATE-----","attempt":"one","spec":{"modelName":"qwen3-8b","modelVersion":"v1","modelSource":{"oss":{"region":"cn-hangzhou","bucket":"models-poc","path":"/qwen3-8b/v1","secret":"access"}},"targets":{"registries":[{"namespace":"ns","secret":"push-secret","host":"a.example.com","options":{"type":""}}]}},"rules":2,"keepTag":true,"reach":{"a.example.com":"http://127.0.0.1:5000"}}'
+          CERTIFICATE-----","attempt":"one","spec":{"modelName":"qwen3-8b","modelVersion":"v1","modelSource":{"oss":{"region":"cn-hangzhou","bucket":"models-poc","path":"/qwen3-8b/v1","secret":"access"}},"targets":{"registries":[{"namespace":"ns","secret":"push-secret","host":"a.example.com","options":{"type":""}}]}},"rules":3,"keepTag":true,"reach":{"a.example.com":"http://127.0.0.1:5000"}}'
       labels:
         shoal.dev/pack: 11111111-2222-3333-4444-555555555555
         velero.io/exclude-from-backup: "true"

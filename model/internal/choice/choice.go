@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shoal-project/shoal/internal/hubcache"
 	"github.com/shoal-project/shoal/internal/modelsig"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/internal/weights"
@@ -27,8 +28,9 @@ const (
 // maxNamed is the most files or folders that one message names.
 const maxNamed = 10
 
-// inSnapshot matches a path up to the end of a snapshot's folder, whose name is a commit.
-var inSnapshot = regexp.MustCompile(`^(.*/)?snapshots/[0-9a-f]{40}/`)
+// inSnapshot matches a path up to the end of a snapshot's folder. Its name is a commit, or the
+// default branch of ModelScope.
+var inSnapshot = regexp.MustCompile(`^(.*/)?snapshots/([0-9a-f]{40}|master)/`)
 
 // Choice is one listing of a source. All paths are relative to the model, with slashes.
 type Choice struct {
@@ -39,7 +41,7 @@ type Choice struct {
 	downloads map[string]string // the final path of each unfinished file, or "" if it proves nothing
 	tools     []string
 	dropped   []string // companions of weights that the patterns leave out
-	snapshot  string   // the first snapshot of Hugging Face's cache that lies inside the model
+	snapshot  string   // the first snapshot of a client's cache that lies inside the model
 	unsigned  bool     // the include patterns leave out model.sig
 	listing
 }
@@ -209,8 +211,12 @@ func (c *Choice) Warnings() []string {
 		warnings = append(warnings, modelsig.LeftOut)
 	}
 	if c.snapshot != "" {
-		warnings = append(warnings, fmt.Sprintf("the source contains a cache of Hugging Face's client, "+
-			"which is packed as it is: for only the model, name its folder %.200q", c.snapshot))
+		hub := hubcache.HuggingFace
+		if path.Base(c.snapshot) == "master" {
+			hub = hubcache.ModelScope
+		}
+		warnings = append(warnings, fmt.Sprintf("the source contains a cache of %s's client, "+
+			"which is packed as it is: for only the model, name its folder %.200q", hub, c.snapshot))
 	}
 	return warnings
 }

@@ -3,5 +3,5 @@ package choice
 // For tests that use the annotation's parser, which imports this package.
 var (
 	MissingIn, GroupSets, IsWeights = missingIn, groupSets, isWeights
-	BytesOf, KeepSigned             = bytesOf, keepSigned
+	BytesOf, KeepSigned, SeriesName = bytesOf, keepSigned, seriesName
 )

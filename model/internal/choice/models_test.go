@@ -21,6 +21,7 @@ import (
 // repository is a model on a hub.
 type repository struct {
 	name, needs string
+	rules       model.Rules
 	files       []model.File
 	content     map[string]string
 	read        map[string]bool // by its quick start
@@ -69,6 +70,8 @@ type packed struct {
 	advice []string
 	others string // the further entries of the annotation
 	err    error
+
+	leftOut, change string
 }
 
 func (p packed) paths() []string { return choice.MissingIn(nil, p.files) }
@@ -86,6 +89,7 @@ func (r *repository) pack(t testing.TB, words string) (p packed) {
 	}
 	c := choice.ForRemote(source.Globs{
 		Include: m.Include, Exclude: m.Exclude, OneCopy: m.Weights == modeluse.OneCopy, Quantization: m.Quantization,
+		Rules: r.rules,
 	})
 	listed := choice.Listed{Name: r.name, Open: func(_ context.Context, file string) (io.ReadCloser, error) {
 		return io.NopCloser(strings.NewReader(r.content[file])), nil
@@ -97,7 +101,7 @@ func (r *repository) pack(t testing.TB, words string) (p packed) {
 	}
 	var outcome choice.Outcome
 	p.files, p.err = c.Narrow(t.Context(), listed, &outcome)
-	p.advice = outcome.Advice(t.Context())
+	p.advice, p.leftOut, p.change = outcome.Advice(t.Context()), outcome.DescribeLeftOut(400), outcome.ChangedByRules()
 	return p
 }
 

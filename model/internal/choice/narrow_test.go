@@ -35,14 +35,18 @@ func listOf(files string) (r *repository, leftOut []string) {
 	return r, leftOut
 }
 
-func checkLeftOut(t *testing.T, files, words string) {
+func checkLeftOut(t *testing.T, rules model.Rules, files, words string) {
 	t.Helper()
 	r, want := listOf(files)
+	r.rules = rules
 	p := r.pack(t, words)
 	if got := choice.MissingIn(p.files, r.files); !slices.Equal(got, want) || p.err != nil {
-		t.Errorf("%s leaves out %q of %s: %v", words, got, files, p.err)
+		t.Errorf("%s by the rules %d leaves out %q of %s: %v", words, rules, got, files, p.err)
 	}
 }
+
+// byRules3 keeps the files of the tables below that only the rules 2 leave out.
+var byRules3 = strings.NewReplacer(" -model.pt", " model.pt", " -Q2_K/", " Q2_K/", " -ba-", " ba-")
 
 func TestOneCopy(t *testing.T) {
 	const shards = "model-{1..2}-of-00002.safetensors "
@@ -69,11 +73,12 @@ func TestOneCopy(t *testing.T) {
 		"the program decides":  "model.safetensors consolidated.safetensors model.onnx openvino_model.bin a-Q4_0.gguf a-Q8_0.gguf original/a.gguf",
 	} {
 		t.Run(name, func(t *testing.T) {
-			checkLeftOut(t, files, "weights=one")
-			checkLeftOut(t, strings.ReplaceAll(files, " -", " "), "weights=all")
+			checkLeftOut(t, model.Rules2, files, "weights=one")
+			checkLeftOut(t, model.Rules3, byRules3.Replace(files), "weights=one")
+			checkLeftOut(t, model.CurrentRules, strings.ReplaceAll(files, " -", " "), "weights=all")
 		})
 	}
-	checkLeftOut(t, "-model.safetensors pytorch_model.bin", "weights=one exclude=*.safetensors")
+	checkLeftOut(t, model.CurrentRules, "-model.safetensors pytorch_model.bin", "weights=one exclude=*.safetensors")
 }
 
 func TestSignedCopiesStay(t *testing.T) {
@@ -116,8 +121,10 @@ func TestQuantization(t *testing.T) {
 		{"Balanced", "a-APEX-Balanced.gguf -a-APEX-Quality.gguf"},
 		{"a-Q8_0.gguf", "a-Q8_0.gguf -ba-Q8_0.gguf"},
 	} {
-		checkLeftOut(t, tc.files, "quantization="+tc.want)
-		checkLeftOut(t, tc.files, "weights=one quantization="+tc.want)
+		for rules, files := range map[model.Rules]string{model.Rules2: tc.files, model.Rules3: byRules3.Replace(tc.files)} {
+			checkLeftOut(t, rules, files, "quantization="+tc.want)
+			checkLeftOut(t, rules, files, "weights=one quantization="+tc.want)
+		}
 	}
 	for files, want := range map[string]string{
 		"a-BF16.gguf a-UD-Q2_K_XL.gguf mmproj-F16.gguf": `"F16": the chosen files have BF16, UD-Q2_K_XL`,

@@ -55,7 +55,7 @@ func (o *Outcome) Advice(ctx context.Context) []string {
 		}
 		n.parse(text)
 	}
-	return slices.Concat(v.warnOfDropped(n.ownCode), n.warnings(), v.warnOfSpace())
+	return slices.Concat(v.warnOfDropped(n.ownCode), n.warnings(), v.warnOfGGUF(), v.warnOfSpace())
 }
 
 // warnOfDropped warns of the companions that the patterns leave out although their weights are packed.
@@ -159,9 +159,12 @@ func (n *needs) warnings() (warnings []string) {
 func asPattern(name string) string { return special.ReplaceAllString(name, "?") }
 
 // Names returns the first names for a message, in about 300 bytes.
-func Names(names []string) (text string) {
+func Names(names []string) string { return namesWithin(names, 250) }
+
+// namesWithin adds no further name once the text has more than limit bytes.
+func namesWithin(names []string, limit int) (text string) {
 	for i, name := range names {
-		if len(text) > 250 {
+		if len(text) > limit {
 			return fmt.Sprintf("%s and %d more", text, len(names)-i)
 		}
 		text = strings.TrimPrefix(fmt.Sprintf("%s, %.100s", text, asPattern(name)), ", ")

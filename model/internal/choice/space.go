@@ -14,6 +14,9 @@ import (
 	"github.com/shoal-project/shoal/model/source"
 )
 
+// toSaveSpace comes before the words of a remedy that is optional.
+const toSaveSpace = ". To save space, add: "
+
 // format is a form of the weights among which a program chooses.
 type format struct {
 	name  string // for a warning; "" if no advice keeps the format
@@ -70,8 +73,12 @@ func (v *inventory) layout(pipeline bool) (inFolder map[string][]*format, whole 
 		if !slices.Contains(inFolder[dir], f) {
 			inFolder[dir] = append(inFolder[dir], f)
 		}
-		found[f] = found[f] || (!pipeline || denoiser.MatchString(name)) && (f != gguf || isGGUFModel(name))
+		found[f] = found[f] || !pipeline || denoiser.MatchString(name)
 	}
+	isModel := func(f model.File) bool { return !ggufHelper.MatchString(path.Base(f.Path)) }
+	hasOnlyGGUF := !slices.ContainsFunc(v.Files, func(f model.File) bool { return isWeights(f.Path) && !isGGUF(f.Path) })
+	hasGGUFModel := hasOnlyGGUF || slices.ContainsFunc(ggufModels(v.Files), isModel)
+	found[gguf] = found[gguf] && hasGGUFModel
 	whole = slices.Clone(formats)
 	if pipeline { // their quick starts ask for fp16 if it exists
 		whole[0], whole[1] = fp16, standard
@@ -81,9 +88,8 @@ func (v *inventory) layout(pipeline bool) (inFolder map[string][]*format, whole 
 	})
 }
 
-// excludesFor returns patterns for the files that a program does not read. It returns none if they
-// would match another file, because a pattern cannot name only the top folder.
-func (v *inventory) excludesFor(isUnread func(set string) bool) (g source.Globs) {
+// excludesFor returns patterns for the sets that a program does not read.
+func (v *inventory) excludesFor(isUnread func(set string) bool) source.Globs {
 	var unread, needed []string
 	for _, file := range slices.Sorted(maps.Keys(v.sizes)) {
 		if name := setName(file); v.sets[name].bytes > 0 && isUnread(cmp.Or(v.copies[name], name)) {
@@ -92,12 +98,20 @@ func (v *inventory) excludesFor(isUnread func(set string) bool) (g source.Globs)
 			needed = append(needed, file)
 		}
 	}
+	return findExcludes(unread, needed, func(file string) []string {
+		shards := shardNumber.ReplaceAllString(asPattern(file), "?????-of-")
+		return []string{exportFolder.FindString(file), "*" + ownExtension.FindString(file), path.Base(shards), shards}
+	})
+}
+
+// findExcludes takes for each unread file the first of its patterns that matches no needed file. It
+// returns none if that fails for one file, because a pattern cannot name only the top folder.
+func findExcludes(unread, needed []string, patternsOf func(file string) []string) (g source.Globs) {
 	for _, file := range unread {
 		if !g.Match(file) {
 			continue
 		}
-		shards := shardNumber.ReplaceAllString(asPattern(file), "?????-of-")
-		widestFirst := []string{exportFolder.FindString(file), "*" + ownExtension.FindString(file), path.Base(shards), shards}
+		widestFirst := patternsOf(file)
 		i := slices.IndexFunc(widestFirst, func(pattern string) bool {
 			one := source.Globs{Exclude: []string{pattern}}
 			return !one.Match(file) && !slices.ContainsFunc(needed, func(name string) bool { return !one.Match(name) })
@@ -112,14 +126,13 @@ func (v *inventory) excludesFor(isUnread func(set string) bool) (g source.Globs)
 
 // warnOfSpace returns a warning for each format that would save space, or else one for weights=one.
 func (v *inventory) warnOfSpace() (warnings []string) {
-	packed, oneCopy := v.Files, v.withoutCopies()
+	packed, oneCopy := v.Files, withoutCopies(v.Files, v.copies)
 	if v.globs.OneCopy {
 		packed = oneCopy
 	}
 	// Less than a twentieth is not worth another download.
 	saves := func(rest, of []model.File) bool { return bytesOf(of)-bytesOf(rest) > bytesOf(of)/20 }
 	saved := func(rest []model.File) string { return units.BytesSize(float64(bytesOf(packed) - bytesOf(rest))) }
-	const lead = ". To save space, add: "
 	pipeline := v.sizes["model_index.json"] > 0 && slices.ContainsFunc(slices.Collect(maps.Keys(v.sets)), denoiser.MatchString)
 	inFolder, whole := v.layout(pipeline)
 	for _, want := range whole {
@@ -135,20 +148,20 @@ func (v *inventory) warnOfSpace() (warnings []string) {
 		if len(packed) > len(oneCopy) {
 			text, words = "weights=one alone saves "+saved(oneCopy)+"; "+text, []string{"weights=one"}
 		}
-		if all := quantizations(rest); len(all) > 1 && v.globs.Quantization == "" && want == gguf {
+		if all := quantizations(ggufModels(rest)); len(all) > 1 && v.globs.Quantization == "" && want == gguf {
 			usual := all[max(0, slices.IndexFunc(all, func(q string) bool { return q == "Q4_K_M" || q == "Q8_0" }))] // as llama.cpp
-			rest, _ = chooseGGUF(rest, usual)
+			rest, _ = v.chooseGGUF(rest, usual)
 			text, words = text+" in one of the quantizations "+Names(all), append(words, "quantization="+usual)
 		}
 		if len(excludes.Exclude) > 0 {
 			words = append(words, listOption("exclude", v.globs.Exclude, excludes.Exclude))
 		}
 		if saves(rest, oneCopy) {
-			warnings = append(warnings, withRemedy(text+" does not read "+saved(rest), lead, words...))
+			warnings = append(warnings, withRemedy(text+" does not read "+saved(rest), toSaveSpace, words...))
 		}
 	}
 	if len(warnings) == 0 && saves(oneCopy, packed) {
-		return []string{"weights=one saves " + saved(oneCopy) + ": " + Names(missingIn(oneCopy, packed)) + lead + "weights=one"}
+		return []string{"weights=one saves " + saved(oneCopy) + ": " + Names(missingIn(oneCopy, packed)) + toSaveSpace + "weights=one"}
 	}
 	return warnings
 }

@@ -20,6 +20,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/internal/choice"
 	"github.com/shoal-project/shoal/model/source"
 )
@@ -48,6 +49,8 @@ type Source struct {
 	outcome
 	root  string // absolute, without links
 	named string // what the user has named: absolute, with its links
+	// rootIsNew means that model.Rules2 have another root.
+	rootIsNew bool
 	// single is set if the model is one file: its name in the model, and its absolute path in root.
 	single    struct{ name, abs string }
 	within    string
@@ -107,6 +110,8 @@ func (s *Source) findRoot(name string) error {
 	}
 	if isDir(target) {
 		s.root, err = snapshotOf(target, s.globs.Rules)
+		byRules2, _ := snapshotOf(target, model.Rules2)
+		s.rootIsNew = s.globs.Rules != model.Rules1 && s.root != byRules2
 		return err
 	}
 	dir, err := filepath.EvalSymlinks(filepath.Dir(abs))
@@ -119,6 +124,14 @@ func (s *Source) findRoot(name string) error {
 	}
 	s.root = filepath.Dir(s.single.abs)
 	return nil
+}
+
+// ChangedByRules says how the listed files differ from those of model.Rules2. It is "" if they do not.
+func (s *Source) ChangedByRules() string {
+	if s.rootIsNew {
+		return "take only the snapshot in ModelScope's cache"
+	}
+	return s.outcome.ChangedByRules()
 }
 
 // allows reports whether an absolute path without links lies in Config.Within.

@@ -1,6 +1,7 @@
 package folder
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -34,10 +35,18 @@ func snapshotOf(dir string, rules model.Rules) (string, error) {
 	if rules != model.Rules1 && filepath.Base(dir) == "snapshots" {
 		cache = filepath.Dir(dir)
 	}
-	if !isModelCache(cache, rules) {
+	knowsModelScope := cmp.Or(rules, model.CurrentRules) >= model.Rules3
+	var newest string
+	switch {
+	case isModelCache(cache, rules):
+		main, _ := userinput.ReadFile(filepath.Join(cache, "refs", "main"), userinput.MaxSettings)
+		newest = strings.TrimSpace(string(main))
+	case knowsModelScope && isModelScopeCache(cache):
+		newest = "master"
+	default:
 		return dir, nil
 	}
-	snapshot, err := newestSnapshot(cache)
+	snapshot, err := findSnapshot(cache, newest)
 	if err != nil {
 		return "", err
 	}
@@ -53,6 +62,17 @@ func snapshotOf(dir string, rules model.Rules) (string, error) {
 func isModelCache(dir string, rules model.Rules) bool {
 	return strings.HasPrefix(filepath.Base(dir), "models--") && isDir(dir, "snapshots") &&
 		(rules != model.Rules1 || isDir(dir, "blobs"))
+}
+
+// isModelScopeCache reports whether dir is OWNER--NAME in the cache of ModelScope's present client.
+// Such a folder shows nothing but its snapshots.
+func isModelScopeCache(dir string) bool {
+	if !strings.Contains(filepath.Base(dir), "--") || !isDir(dir, "snapshots") {
+		return false
+	}
+	entries, err := os.ReadDir(dir)
+	isOther := func(e os.DirEntry) bool { return e.Name() != "snapshots" && !strings.HasPrefix(e.Name(), ".") }
+	return err == nil && !slices.ContainsFunc(entries, isOther)
 }
 
 // findHubCache returns the cache in one of whose snapshots dir lies, without folders that are not
@@ -74,8 +94,8 @@ func findHubCache(dir string, allowed func(abs string) bool) hubCache {
 	return hubCache{}
 }
 
-// newestSnapshot returns the snapshot that refs/main names, or the only one.
-func newestSnapshot(cache string) (string, error) {
+// findSnapshot returns the snapshot with this name, or the only one.
+func findSnapshot(cache, name string) (string, error) {
 	all, err := os.ReadDir(filepath.Join(cache, "snapshots"))
 	if err != nil {
 		return "", err
@@ -84,10 +104,8 @@ func newestSnapshot(cache string) (string, error) {
 	for _, e := range all {
 		names = append(names, e.Name())
 	}
-	main, err := userinput.ReadFile(filepath.Join(cache, "refs", "main"), userinput.MaxSettings)
-	name := strings.TrimSpace(string(main))
 	switch {
-	case err == nil && slices.Contains(names, name):
+	case slices.Contains(names, name):
 	case len(names) == 1:
 		name = names[0]
 	default:
@@ -127,12 +145,12 @@ func blobChecksum(blob string) string {
 	return "sha256:" + blob
 }
 
-// unfinished returns the blobs that Hugging Face's client has not completed.
+// unfinished returns the blobs that Hugging Face's client or llama.cpp has not completed.
 func (h hubCache) unfinished() []string {
 	var names []string
 	entries, _ := os.ReadDir(h.blobs) // the model itself may still be readable
 	for _, e := range entries {
-		if filepath.Ext(e.Name()) == ".incomplete" {
+		if ext := filepath.Ext(e.Name()); ext == ".incomplete" || ext == ".downloadInProgress" {
 			names = append(names, e.Name())
 		}
 	}

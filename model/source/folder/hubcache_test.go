@@ -158,6 +158,7 @@ func TestWeightsStillDownloading(t *testing.T) {
 		"no weights yet":             {"BLOBS/SUM.incomplete", "models--m", nil, true},
 		"a name for each process":    {"BLOBS/SUM.1a2b3c4d.incomplete", "REV", nil, true},
 		"a later download has ended": {"BLOBS/SUM.1a2b3c4d.incomplete BLOBS/SUM", "REV", nil, false},
+		"only a projector":           {"BLOBS/SUM.downloadInProgress REV/mmproj-F16.gguf", "REV", nil, true},
 		"other weights":              {"BLOBS/SUM.incomplete REV/w.gguf", "REV", nil, false},
 		"only some files":            {"BLOBS/SUM.incomplete", "REV", []string{"*.json"}, false},
 		"only a folder":              {"BLOBS/SUM.incomplete", "REV/tokenizer", nil, false},
@@ -173,6 +174,29 @@ func TestWeightsStillDownloading(t *testing.T) {
 		if left, err := s.Unfinished(); err != nil || (len(left) == 1) != tc.refused {
 			t.Errorf("%s: %q, %v", name, left, err)
 		}
+	}
+}
+
+func TestCacheOfModelScope(t *testing.T) {
+	for _, tc := range []struct{ entries, open, want, rules2 string }{
+		{"o--m/snapshots/master/w o--m/snapshots/v1/x", "o--m", "w", "snapshots/master/w snapshots/v1/x"},
+		{"o--m/snapshots/v1/x", "o--m/snapshots", "x", "v1/x"},
+		{"run--1/snapshots/master/w run--1/config.json", "run--1", "config.json snapshots/master/w", "config.json snapshots/master/w"},
+	} {
+		dir := filepath.Join(tree(t, tc.entries), tc.open)
+		for rules, want := range map[model.Rules]string{model.Rules2: tc.rules2, model.Rules3: tc.want} {
+			cfg := Config{Files: source.Globs{Rules: rules}}
+			if got, err := describe(t, dir, cfg); got != want {
+				t.Errorf("%s by rules %d: %q, %v", tc.open, rules, got, err)
+			}
+			if s, err := Open(dir, cfg); err != nil || (s.ChangedByRules() != "") != (want != tc.rules2) {
+				t.Errorf("%s by rules %d does not report its change: %v", tc.open, rules, err)
+			}
+		}
+	}
+	_, err := Open(filepath.Join(tree(t, "o--m/snapshots/v1/w o--m/snapshots/v2/w"), "o--m"), Config{})
+	if err == nil || !strings.Contains(err.Error(), "holds 2 snapshots") {
+		t.Errorf("two snapshots: %v", err)
 	}
 }
 

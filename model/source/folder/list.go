@@ -243,13 +243,14 @@ func (s *Source) Unfinished() ([]string, error) {
 }
 
 // isSnapshotWithoutWeights reports whether the model is a whole snapshot of Hugging Face's cache, and
-// has no weights. A large download in that cache is then no remnant of another revision.
+// has no weights but a projector. A large download in that cache is then no remnant of another revision.
 func (s *Source) isSnapshotWithoutWeights() bool {
 	if filepath.Base(filepath.Dir(s.root)) != "snapshots" || len(s.globs.Include)+len(s.globs.Exclude) > 0 {
 		return false
 	}
 	for name, file := range s.listed {
-		if weights.Likely(name, file.Size) {
+		isProjector := strings.Contains(strings.ToLower(name), "mmproj")
+		if weights.Likely(name, file.Size) && !isProjector {
 			return false
 		}
 	}
