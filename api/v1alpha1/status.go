@@ -58,6 +58,9 @@ type ModelDistributionStatus struct {
 	// by the same rules. An image without this field was packed by version 1.
 	// +optional
 	PackingRules int32 `json:"packingRules,omitempty"`
+	// The files of the source that modelSource.weights and modelSource.quantization have left out, and how to get them.
+	// +optional
+	LeftOut string `json:"leftOut,omitempty"`
 	// What the packing has noticed without failing, for example a pattern that matches no file.
 	// +optional
 	// +listType=atomic

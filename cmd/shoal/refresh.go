@@ -15,6 +15,8 @@ files they choose. NAME is one of their ModelDistributions.
 The command waits until new Pods get the new commit. Until then, and if it fails, they get the old one. The refresh
 continues after ^C. You need the rights to list, watch and patch ModelDistributions.
 
+It also applies newer packing rules, which may choose other files of the same commit.
+
 It then names the Pods that still have an old commit. --undo goes back to the commit before the last move.`
 
 func refreshCommand() *cobra.Command {

@@ -238,6 +238,9 @@ func (r *distribution) printVolume(d *v1alpha1.ModelDistribution) error {
 	for _, text := range d.Status.Warnings {
 		fmt.Fprintln(r.Progress, "warning:", text)
 	}
+	if d.Status.LeftOut != "" {
+		fmt.Fprintln(r.Progress, "note:", d.Status.LeftOut)
+	}
 	if text := notDurable(d); text != "" {
 		fmt.Fprintln(r.Progress, "note:"+text)
 	}

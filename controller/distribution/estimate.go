@@ -31,6 +31,8 @@ type estimate struct {
 	// Problems would keep the ModelDistribution from becoming Ready. Notes say what is unknown, and why.
 	Problems []string `json:"problems"`
 	Notes    []string `json:"notes"`
+	// LeftOut is what status.leftOut would say.
+	LeftOut string `json:"left_out,omitempty"`
 	// Warnings are what status.warnings would say, and endpoints that may be out of reach.
 	Warnings []string `json:"warnings,omitempty"`
 }
@@ -119,7 +121,7 @@ func newEstimate(md *v1alpha1.ModelDistribution, s *registries.Survey, found mat
 	for _, err := range s.Refusals {
 		e.problem("%v", err)
 	}
-	e.Warnings = s.Warnings
+	e.Warnings, e.LeftOut = s.Warnings, s.LeftOut
 	push := pushTarget(s)
 	e.Source = estimateSource(md, s, push)
 	if limit := md.Spec.MaxBytes; limit != nil && *limit > 0 && !s.Packed && e.Source.Bytes > *limit {

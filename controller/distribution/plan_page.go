@@ -3,6 +3,7 @@ package distribution
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
@@ -13,7 +14,7 @@ import (
 // page returns the estimate as human-readable text.
 func (e *estimate) page() string {
 	return joinParts(e.head(), e.registryTable(), e.Traffic.text(), e.clusterLines(), e.nodeTable(),
-		list("Problems:", e.Problems), list("Warnings:", e.Warnings), list("Unknown:", e.Notes))
+		leftOutText(e.LeftOut), list("Problems:", e.Problems), list("Warnings:", e.Warnings), list("Unknown:", e.Notes))
 }
 
 func (e *estimate) head() string {
@@ -123,6 +124,10 @@ func (e *estimate) nodeTable() string {
 		rows = append(rows, []string{n.Name, partText(n.DiskBytes, 0), partText(n.MemoryBytes, 0), fits, n.Message})
 	}
 	return tableOrNothing(rows)
+}
+
+func leftOutText(text string) string {
+	return list("Left out:", slices.Collect(strings.Lines(text)))
 }
 
 // list returns a title with indented lines, or "" if there are no lines.

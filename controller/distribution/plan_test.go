@@ -236,3 +236,10 @@ func TestPlanWithLimit(t *testing.T) {
 		}
 	}
 }
+
+func TestPlanSaysWhatIsLeftOut(t *testing.T) {
+	survey := newSurvey(func(s *registries.Survey) { s.LeftOut = "weights=one left out a.bin" })
+	if page := newEstimate(secondVersion(), survey, matchingNodes{}).page(); !strings.Contains(page, "Left out:\n  weights=one left out a.bin\n") {
+		t.Error(page)
+	}
+}

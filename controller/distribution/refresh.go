@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/hubcache"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
@@ -72,7 +73,7 @@ func chooseToRefresh(all []*v1alpha1.ModelDistribution, what string) ([]*v1alpha
 	if len(all) == 0 {
 		return nil, fmt.Errorf("no Pod has named %s in this namespace: check --namespace, and see the models with shoal status", what)
 	}
-	if slices.ContainsFunc(all, isPinned) {
+	if slices.ContainsFunc(all, cannotMove) {
 		return nil, fmt.Errorf("%s names a commit or digest, which cannot move: change the annotation of its Pods", what)
 	}
 	return all, nil
@@ -85,10 +86,31 @@ func origin(spec v1alpha1.ModelDistributionSpec) string {
 	return sources.Identity(&s)
 }
 
+// cannotMove reports whether neither the source nor newer packing rules can give d other files.
+func cannotMove(d *v1alpha1.ModelDistribution) bool {
+	s := d.Spec.ModelSource
+	choosesCopies := s.Weights == v1alpha1.WeightsOne || s.Quantization != ""
+	return isPinned(d) && !choosesCopies
+}
+
 // isPinned reports whether d names the digest of an image, or at least 7 digits of its commit.
 func isPinned(d *v1alpha1.ModelDistribution) bool {
 	source, commit := origin(d.Spec), d.Status.Revision
 	return strings.Contains(source, "@sha256:") || hubcache.IsCommit(commit) && strings.Contains(source, " "+commit[:7])
+}
+
+func describeMove(before, now *v1alpha1.ModelDistribution) string {
+	from, to := record.ImageOf(before), record.ImageOf(now)
+	// An idle model has no digest yet for the files of newer rules.
+	hasOtherFiles := from.PackingRules != to.PackingRules && from.Digest != to.Digest
+	undo := fmt.Sprintf("New Pods get these files\nTo go back, run: shoal refresh --undo --namespace %s %s\n", now.Namespace, now.Name)
+	switch was := before.Status.Revision; {
+	case was != "" && was != now.Status.Revision:
+		return fmt.Sprintf("%s has moved from %s to %s. %s", now.Name, was, now.Status.Revision, undo)
+	case from.Revision != "" && hasOtherFiles:
+		return fmt.Sprintf("%s stays at %s, but the packing rules %d choose other files. %s", now.Name, was, max(to.PackingRules, 1), undo)
+	}
+	return fmt.Sprintf("%s has not moved: it is at %s\n", now.Name, now.Status.Revision)
 }
 
 func (c *Client) awaitRefresh(ctx context.Context, before *v1alpha1.ModelDistribution, out io.Writer, lines *waitLines) error {
@@ -117,12 +139,7 @@ func (c *Client) awaitRefresh(ctx context.Context, before *v1alpha1.ModelDistrib
 	if err != nil {
 		return err
 	}
-	if from := before.Status.Revision; from != "" && from != now.Status.Revision {
-		fmt.Fprintf(out, "%s has moved from %s to %s. New Pods get these files\n", now.Name, from, now.Status.Revision)
-		fmt.Fprintf(out, "To go back, run: shoal refresh --undo --namespace %s %s\n", now.Namespace, now.Name)
-	} else {
-		fmt.Fprintf(out, "%s has not moved: it is at %s\n", now.Name, now.Status.Revision)
-	}
+	fmt.Fprint(out, describeMove(before, now))
 	for _, d := range settled {
 		for _, text := range podmodels.OnEarlierRevisions(d) {
 			fmt.Fprintln(out, table.OneLine(text))

@@ -35,7 +35,7 @@ func statusTable(all []*v1alpha1.ModelDistribution, namespaces bool, now time.Ti
 // statusPage returns everything that the status of d says.
 func statusPage(d *v1alpha1.ModelDistribution, now time.Time) string {
 	return joinParts(statusHead(d, now), packingLine(d), registryTable(d), clusterTable(d), failureTable(d), conditionTable(d),
-		list("Warnings:", slices.Concat(d.Status.Warnings, podmodels.OnEarlierRevisions(d))))
+		leftOutText(d.Status.LeftOut), list("Warnings:", slices.Concat(d.Status.Warnings, podmodels.OnEarlierRevisions(d))))
 }
 
 func statusHead(d *v1alpha1.ModelDistribution, now time.Time) string {

@@ -24,7 +24,7 @@ const tidyOperation = "tidy"
 // rememberEarlier adds the image that md has had until now, if it has another one.
 func rememberEarlier(md *v1alpha1.ModelDistribution, before v1alpha1.PackedImage, now time.Time) {
 	s, current := &md.Status, record.ImageOf(md)
-	isFirstPacking := before.Digest == "" && before.Revision == current.Revision
+	isFirstPacking := before.Digest == "" && before.Revision == current.Revision && before.PackingRules == current.PackingRules
 	if before.Revision == "" || before == current || isFirstPacking {
 		return
 	}

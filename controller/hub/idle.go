@@ -175,7 +175,7 @@ func (w conditionWriter) describeIdle() {
 		return
 	}
 	w.status.Revision = w.status.Recorded.Revision
-	w.status.Packing, w.status.Warnings = nil, nil
+	w.status.Packing, w.status.Warnings, w.status.LeftOut = nil, nil, ""
 	message := "no Pod uses the model. The next one gets the revision " + w.status.Revision
 	w.set(v1alpha1.ConditionPackaged, false, conditions.ReasonIdle, message)
 	w.set(v1alpha1.ConditionReady, false, conditions.ReasonIdle, message)

@@ -143,7 +143,7 @@ func recordPacking(md *v1alpha1.ModelDistribution, pack operationState) bool {
 			pack.Progress.Warnings = text + "\n" + pack.Progress.Warnings
 		}
 		describePacking(observed{packing: pack}, s)
-		s.Digest, s.Revision, s.Bytes = result.Digest.String(), result.Revision, result.Bytes
+		s.Digest, s.Revision, s.Bytes, s.LeftOut = result.Digest.String(), result.Revision, result.Bytes, result.LeftOut
 		s.PackingRules, s.FirstImage = int32(result.Rules), result.into.PinnedReference(result.Digest)
 	}
 	return true

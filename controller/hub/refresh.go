@@ -16,6 +16,7 @@ import (
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/internal/fleetregistry"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/model"
 )
 
 // A refresh moves a model that Pods have named to the present files of its source (ADR 36):
@@ -55,9 +56,9 @@ func (r packRun) refresh(ctx context.Context, status *v1alpha1.ModelDistribution
 	case r.o.packed != "":
 		return r.packPresent(ctx)
 	}
-	revision, err := r.packer.Revision(ctx, r.task())
-	next := v1alpha1.PackedImage{Revision: revision, PackingRules: int32(r.task().Rules)}
-	if revision == status.Recorded.Revision {
+	next, err := r.packer.NextImage(ctx, r.task())
+	hasOtherFiles := next.PackingRules > max(status.Recorded.PackingRules, int32(model.Rules2))
+	if next.Revision == status.Recorded.Revision && !hasOtherFiles {
 		next = *status.Recorded
 	}
 	return packResult{next: &next}, err

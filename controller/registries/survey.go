@@ -1,6 +1,7 @@
 package registries
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -47,6 +48,8 @@ type Survey struct {
 	// Refusals say why the hub would not pack the source, or not write a tag. Warnings would not stop it.
 	Refusals []error
 	Warnings []string
+	// LeftOut is the future status.leftOut, with more names.
+	LeftOut string
 	// SourceHost is the host of the registry if the source is an image, "" for other sources.
 	SourceHost string
 	// Layers are the layers that would be packed. If the source is an image, they are its blobs.
@@ -96,7 +99,11 @@ func TakeSurvey(ctx context.Context, cfg SurveyConfig, md *v1alpha1.ModelDistrib
 	defer s.client.Close()
 	// The roles are those of the caller, not the hub's. They go only to the cloud's own endpoints.
 	s.client.Roles = cloud.Policy{Namespaces: []string{md.Namespace}}
-	ctx = sourcescope.With(ctx, sourcescope.Scope{Namespace: md.Namespace, Roles: s.client.Roles})
+	scope := sourcescope.Scope{Namespace: md.Namespace, Roles: s.client.Roles}
+	if md.Status.Digest != "" {
+		scope.Rules = cmp.Or(model.Rules(md.Status.PackingRules), model.Rules1)
+	}
+	ctx = sourcescope.With(ctx, scope)
 	s.ConflictsWith = ConflictingDistribution(md, all)
 	if s.Order = slices.Clone(cfg.Order); len(s.Order) == 0 {
 		s.Order = PackOrder(s.locations, sources.Region(&md.Spec.ModelSource))
@@ -182,7 +189,7 @@ func (s *surveyor) listPackedImage(ctx context.Context, d digest.Digest) bool {
 		if err != nil {
 			continue // askRegistries finds the error if the registry does not answer
 		}
-		s.Packed, s.Revision, s.image = true, s.md.Status.Revision, d
+		s.Packed, s.Revision, s.LeftOut, s.image = true, s.md.Status.Revision, s.md.Status.LeftOut, d
 		s.files = modelFiles(ctx, s.repositories[i], d)
 		s.addBlobs(blobs)
 		s.Order = append([]int{i}, slices.Delete(s.Order, k, k+1)...)

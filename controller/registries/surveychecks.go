@@ -13,9 +13,13 @@ import (
 	"github.com/shoal-project/shoal/model/publish"
 )
 
+// maxLeftOutBytes has room for a few hundred names.
+const maxLeftOutBytes = 16 << 10
+
 // checkFiles checks the files of the source as a packing does. The error is one of the source.
 func (s *surveyor) checkFiles(ctx context.Context, source publish.Source, files []model.File) error {
 	s.files, s.Warnings = files, publish.ListingWarnings(ctx, source)
+	s.LeftOut = publish.DescribeLeftOut(source, maxLeftOutBytes)
 	switch {
 	case s.md.Status.Digest != "":
 		return nil

@@ -18,9 +18,10 @@ import (
 	"github.com/shoal-project/shoal/internal/builtin"
 )
 
-// Reasons of the Events of Pods. All but the first are warnings.
+// Reasons of the Events of Pods. All but the first two are warnings.
 const (
 	reasonPreparing = "ModelPreparing"
+	reasonLeftOut   = "ModelFilesLeftOut"
 	reasonRefused   = "ModelRefused"
 	reasonMissed    = "ModelNotMounted"
 	reasonNameTaken = "ModelNameTaken"
@@ -122,7 +123,7 @@ func (e *podEvents) record(notes []note, now time.Time) (unfinished bool) {
 			return true
 		}
 		kind := corev1.EventTypeWarning
-		if n.reason == reasonPreparing {
+		if n.reason == reasonPreparing || n.reason == reasonLeftOut {
 			kind = corev1.EventTypeNormal
 		}
 		e.recorder.Eventf(n.pod, nil, kind, n.reason, key.action, "%s", conditions.Shorten(n.message))

@@ -104,6 +104,7 @@ func plan(cfg *Config, in namespace, now time.Time) actions {
 			}
 		}
 	}
+	p.tellLeftOut(requests)
 	p.warn(requests)
 	if cfg.checkNamespace(in.name) == nil {
 		p.repeatAdmission()

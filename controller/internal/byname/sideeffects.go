@@ -22,11 +22,15 @@ func (p *planner) repeatAdmission() {
 
 // tell warns a Pod once, and again as long as it is not Ready.
 func (p *planner) tell(pod *corev1.Pod, message string) {
-	isNew := p.now.Sub(pod.CreationTimestamp.Time) < repeatAfter
-	isStuck := !podstatus.Is(pod, corev1.PodReady) && pod.DeletionTimestamp.IsZero()
-	if isNew || isStuck {
+	if p.isNewOrStuck(pod) {
 		p.notes = append(p.notes, note{pod, reasonWarning, message})
 	}
+}
+
+func (p *planner) isNewOrStuck(pod *corev1.Pod) bool {
+	isNew := p.now.Sub(pod.CreationTimestamp.Time) < repeatAfter
+	isStuck := !podstatus.Is(pod, corev1.PodReady) && pod.DeletionTimestamp.IsZero()
+	return isNew || isStuck
 }
 
 func isInGroup(pod *corev1.Pod) bool {

@@ -35,6 +35,22 @@ func (p *planner) warn(requests []*request) {
 	}
 }
 
+// tellLeftOut says which files the Pods' models lack. A program that misses one only says "not found".
+func (p *planner) tellLeftOut(requests []*request) {
+	for _, r := range requests {
+		md := p.models[r.ClaimName()]
+		if md == nil || md.Status.LeftOut == "" {
+			continue
+		}
+		message := r.Address() + ": " + md.Status.LeftOut
+		for _, pod := range r.pods {
+			if p.isNewOrStuck(pod) {
+				p.notes = append(p.notes, note{pod, reasonLeftOut, message})
+			}
+		}
+	}
+}
+
 // warningsFor returns the messages for a Pod with a valid annotation. The annotation in each of them has everything that
 // the Pod's models lack, so that following one message is enough.
 func (p *planner) warningsFor(pod *corev1.Pod) (messages []string) {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -79,6 +80,23 @@ func TestLongWarnings(t *testing.T) {
 		n.models[0].Status.Warnings = []string{strings.Repeat("long ", 300) + ". Add: hf://o/code"}
 		if got := n.warnings()[0]; len(got) > conditions.MaxMessageBytes || !strings.HasSuffix(got, end) {
 			t.Errorf("%d bytes: %s", len(got), got)
+		}
+	}
+}
+
+// A Pod without a readiness probe is Ready before its program misses a file.
+func TestNewPodsHearWhatIsLeftOut(t *testing.T) {
+	n := newTeam(t)
+	n.admit("hf://o/a weights=one")
+	n.settle(0, 1)
+	n.models[0].Status.LeftOut = "a.bin"
+	pod := &n.pods[0]
+	pod.Status.Phase, pod.Status.Conditions = corev1.PodRunning, []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
+	for age, want := range map[time.Duration]bool{time.Minute: true, time.Hour: false} {
+		pod.CreationTimestamp.Time = n.now.Add(-age)
+		isLeftOut := func(n note) bool { return n.reason == reasonLeftOut && n.message == "hf://o/a: a.bin" }
+		if got := slices.ContainsFunc(plan(&n.cfg, n.namespace, n.now).notes, isLeftOut); got != want {
+			t.Errorf("a Pod of the age %v is told: %t", age, got)
 		}
 	}
 }

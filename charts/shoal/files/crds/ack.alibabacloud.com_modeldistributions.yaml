@@ -1384,6 +1384,10 @@ spec:
                   The image to sign, as host/repository@digest. Its signatures are copied to the other registries. It is in the
                   registry that the model was packed into, for as long as the spec names that one.
                 type: string
+              leftOut:
+                description: The files of the source that modelSource.weights and
+                  modelSource.quantization have left out, and how to get them.
+                type: string
               neededBytes:
                 description: The size of the source in bytes, for as long as spec.maxBytes
                   is less.
