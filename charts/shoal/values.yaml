@@ -92,6 +92,13 @@ byName:
   endpoints: []
   # Whether annotations may use the cloud roles that `hub.roles.namespaces` allows in their namespace
   roles: false
+  onlineEndpoint:
+    # Whether Pods with `online=true` get [a sidecar that keeps their commit when a branch moves](../../docs/by-name.md#stay-online). It replaces an `HF_ENDPOINT` that their image sets
+    enabled: false
+    # CPU request and limit of that sidecar
+    cpu: 100m
+    # Memory request and limit of that sidecar, at least `64Mi`
+    memory: 128Mi
   registry:
     # `HOST[:PORT][/PATH]` of [your own registry for these models](../../docs/by-name.md#in-a-fleet), which clusters can share. Empty: the built-in registry
     prefix: ""

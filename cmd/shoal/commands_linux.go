@@ -6,6 +6,6 @@ import "github.com/spf13/cobra"
 func linuxCommands() []*cobra.Command {
 	return []*cobra.Command{
 		mirrorCommand(), trackerCommand(), peerCommand(), controllerCommand(), packJobCommand(), registryCommand(),
-		memoryCommand(), demoCommand(), warmCommand(), residencyCommand(), placeholderCommand(),
+		memoryCommand(), demoCommand(), warmCommand(), residencyCommand(), placeholderCommand(), hubEndpointCommand(),
 	}
 }

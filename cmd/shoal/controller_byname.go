@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/client-go/rest"
 
 	"github.com/shoal-project/shoal/controller"
@@ -25,6 +27,8 @@ type byNameFlags struct {
 	registry string
 	maxSize  string
 	keepFree keepFree
+	// cpu and memory are those of the sidecar in online Pods.
+	cpu, memory string
 }
 
 func (f *byNameFlags) register(fl *pflag.FlagSet) {
@@ -34,6 +38,11 @@ func (f *byNameFlags) register(fl *pflag.FlagSet) {
 	fl.StringSliceVar(&p.Endpoints, "by-name-endpoints", nil, "endpoints that these Pods may name (default: none)")
 	fl.StringVar(&p.HuggingFace, "by-name-hugging-face", "", "endpoint for their hf:// sources (default: Hugging Face itself)")
 	fl.StringVar(&p.ModelScope, "by-name-modelscope", "", "endpoint for their modelscope:// sources (default: ModelScope itself)")
+	fl.StringVar(&p.OnlineEndpoint.Image, "by-name-online-image", "", "Shoal's image, for a sidecar that answers for Hugging Face in online Pods (default: no sidecar)")
+	fl.StringSliceVar(&p.OnlineEndpoint.PullSecrets, "by-name-online-pull-secrets", nil, "Secrets in the Pods' namespaces with which nodes pull that image")
+	fl.StringVar(&f.cpu, "by-name-online-cpu", "100m", "CPU request and limit of that sidecar")
+	fl.StringVar(&f.memory, "by-name-online-memory", "128Mi", "memory request and limit of that sidecar")
+	fl.BoolVar(&p.OnlineEndpoint.NoSidecars, "by-name-online-no-sidecars", false, "before Kubernetes 1.29: give online Pods a warning instead of that sidecar")
 	fl.BoolVar(&p.Roles, "by-name-roles", false, "let these Pods use the cloud roles of --role-namespaces")
 	fl.StringVar(&p.Weights, "by-name-weights", modeluse.AllCopies, "default of the option weights for new Pods: one or all")
 	fl.BoolVar(&p.Enforce, "by-name-enforce", false, "before Kubernetes 1.30: evict such a Pod if it missed admission, has an owner other than a Job, and never became Ready")
@@ -51,6 +60,9 @@ func (f *byNameFlags) register(fl *pflag.FlagSet) {
 	fl.StringVar(&p.ReleaseNamespace, "by-name-release-namespace", "", "namespace of that release (default: --namespace)")
 	fl.StringVar(&p.Subchart, "subchart", "", "key of Shoal's values in a parent chart, for the commands in messages")
 }
+
+// minSidecarMemory has room for the endpoint and its probe.
+const minSidecarMemory = 64 << 20
 
 // policy checks the flags.
 func (f *byNameFlags) policy() (p controller.ByNamePolicy, err error) {
@@ -70,6 +82,12 @@ func (f *byNameFlags) policy() (p controller.ByNamePolicy, err error) {
 	if p.Weights != modeluse.OneCopy && p.Weights != modeluse.AllCopies {
 		return p, fmt.Errorf("--by-name-weights is %q: write one or all", p.Weights)
 	}
+	cpu, errCPU := resource.ParseQuantity(f.cpu)
+	memory, errMemory := resource.ParseQuantity(f.memory)
+	if errCPU != nil || errMemory != nil || cpu.Sign() <= 0 || memory.Value() < minSidecarMemory {
+		return p, errors.New("--by-name-online-cpu has to be a quantity such as 100m, and --by-name-online-memory one of at least 64Mi")
+	}
+	p.OnlineEndpoint.Resources = corev1.ResourceList{corev1.ResourceCPU: cpu, corev1.ResourceMemory: memory}
 	return p, f.parseRegistry(&p.Registry)
 }
 

@@ -90,7 +90,17 @@ spec:
 {{- $flags := dict "namespaces" "namespaces" "models" "models" "endpoints" "endpoints" "roles" "roles" "idleTime" "idle-time"
   "weights" "weights" "maxIdleModels" "max-idle-models" "undoTime" "undo-time"
   "maxModels" "max-models" "maxSize" "max-size" "huggingFaceEndpoint" "hugging-face" "modelScopeEndpoint" "modelscope" }}
-{{- range $name, $value := omit .Values.byName "enforce" "registry" }}
+{{- range $name, $value := omit .Values.byName "enforce" "registry" "onlineEndpoint" }}
 - {{ printf "--by-name-%s=%s" (get $flags $name) (join "," $value) | quote }}
+{{- end }}
+{{- if (.Values.byName.onlineEndpoint).enabled }}
+- {{ print "--by-name-online-image=" (include "shoal.image" .) | quote }}
+- {{ print "--by-name-online-pull-secrets=" (join "," .Values.image.pullSecrets) | quote }}
+{{- range $name, $value := omit .Values.byName.onlineEndpoint "enabled" }}
+- {{ printf "--by-name-online-%s=%v" $name $value | quote }}
+{{- end }}
+{{- if semverCompare "<1.29.0-0" .Capabilities.KubeVersion.Version }}
+- --by-name-online-no-sidecars
+{{- end }}
 {{- end }}
 {{- end }}

@@ -27,6 +27,8 @@ type Policy struct {
 	Endpoints []string
 	// HuggingFace and ModelScope are the default endpoints of the model hubs. "" means their own.
 	HuggingFace, ModelScope string
+	// OnlineEndpoint answers for Hugging Face in online Pods, if it has an image.
+	OnlineEndpoint modeluse.Endpoint
 	// Roles lets Pods use the cloud roles that the ModelDistributions of their namespace may use.
 	Roles bool
 	// Weights is the default of the option weights for new Pods: "one", or else all.

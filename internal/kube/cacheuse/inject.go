@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/compilecache"
+	"github.com/shoal-project/shoal/internal/kube/helper"
 )
 
 const (
@@ -98,11 +99,7 @@ func (r Restorer) Inject(spec *corev1.PodSpec, engine *corev1.Container, cache *
 	}
 	spec.InitContainers = slices.Insert(spec.InitContainers, 0, check, restore)
 	spec.Volumes = append(spec.Volumes, volumes(versions)...)
-	for _, name := range r.PullSecrets {
-		if secret := (corev1.LocalObjectReference{Name: name}); !slices.Contains(spec.ImagePullSecrets, secret) {
-			spec.ImagePullSecrets = append(spec.ImagePullSecrets, secret)
-		}
-	}
+	helper.AddPullSecrets(spec, r.PullSecrets)
 	return nil
 }
 
@@ -153,11 +150,8 @@ func helperOf(engine *corev1.Container, name string) corev1.Container {
 		less := *resource.NewMilliQuantity(cpu-1, resource.DecimalSI)
 		needs.Requests[corev1.ResourceCPU], needs.Limits[corev1.ResourceCPU] = less, less
 	}
-	security := cmp.Or(engine.SecurityContext.DeepCopy(), &corev1.SecurityContext{})
-	security.Privileged, security.AllowPrivilegeEscalation, security.ReadOnlyRootFilesystem = nil, new(false), new(true)
-	security.Capabilities = &corev1.Capabilities{Drop: []corev1.Capability{"ALL"}}
 	return corev1.Container{
-		Name: name, SecurityContext: security, Resources: needs,
+		Name: name, SecurityContext: helper.SecurityOf(engine), Resources: needs,
 		Env: []corev1.EnvVar{{Name: "NVIDIA_VISIBLE_DEVICES", Value: "void"}}, // CUDA's images ask for all GPUs of the node
 	}
 }

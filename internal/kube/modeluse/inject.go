@@ -1,6 +1,7 @@
 package modeluse
 
 import (
+	"cmp"
 	"fmt"
 	"path"
 	"slices"
@@ -13,9 +14,6 @@ import (
 
 // plainFolder has a folder for each model that no client looks up by its name.
 const plainFolder = "/shoal/models"
-
-// SidecarPrefix begins the names of the containers that answer for Hugging Face in a Pod.
-const SidecarPrefix = "shoal-huggingface"
 
 // client is how the programs of a container find the models of a model hub.
 type client struct {
@@ -56,9 +54,7 @@ func Inject(spec *corev1.PodSpec, models []Model) (warnings []string, err error)
 	warnings = replaceDownloads(spec, models)
 	for i := range models {
 		m := &models[i]
-		if m.Variable == "" {
-			m.Variable = strings.TrimSuffix(fmt.Sprint("SHOAL_MODEL_", i+1), "_1")
-		}
+		m.Variable = variableOf(models, i)
 		more, err := m.inject(spec, models)
 		if err != nil {
 			return nil, fmt.Errorf("the annotation %s: %s: %w", Annotation, m.Address(), err)
@@ -66,6 +62,11 @@ func Inject(spec *corev1.PodSpec, models []Model) (warnings []string, err error)
 		warnings = append(warnings, more...)
 	}
 	return slices.Concat(warnings, checkPrograms(spec, models), connectAdapters(spec, models)), nil
+}
+
+// variableOf returns the variable with the folder of the model at index i.
+func variableOf(models []Model, i int) string {
+	return cmp.Or(models[i].Variable, strings.TrimSuffix(fmt.Sprint("SHOAL_MODEL_", i+1), "_1"))
 }
 
 // containersOf returns the init containers of a Pod, and then the others.
@@ -81,7 +82,7 @@ func containersOf(spec *corev1.PodSpec) (all []*container) {
 // isExempt reports whether a container gets no cache and no variables. KServe's downloader has to
 // stay online for sources that are not listed.
 func (c *container) isExempt() bool {
-	return strings.HasPrefix(c.Name, SidecarPrefix) || len(downloadsOf(c.Container)) > 0
+	return strings.HasPrefix(c.Name, sidecarPrefix) || len(downloadsOf(c.Container)) > 0
 }
 
 // isFor reports whether a container gets the model.
@@ -192,9 +193,9 @@ func (c *container) addToCaches(m Model, client client) error {
 
 // variable returns the last definition of a variable, or nil.
 func (c *container) variable(name string) *corev1.EnvVar {
-	for _, v := range slices.Backward(c.Env) {
+	for i, v := range slices.Backward(c.Env) {
 		if v.Name == name {
-			return &v
+			return &c.Env[i]
 		}
 	}
 	return nil
