@@ -105,7 +105,9 @@ func findCopies(sets map[string]set) map[string]string {
 // sureCopies returns the results of findCopies that model.Rules3 leave out.
 func (v *inventory) sureCopies(copies map[string]string) map[string]string {
 	var largest int64
+	setsIn := map[string]int{}
 	for name, s := range v.sets {
+		setsIn[path.Dir(name)]++
 		if copies[name] == "" && path.Ext(name) == ".safetensors" {
 			largest = max(largest, s.bytes)
 		}
@@ -114,10 +116,13 @@ func (v *inventory) sureCopies(copies map[string]string) map[string]string {
 	for name, twin := range copies {
 		size, ofTwin := v.sets[name].bytes, v.sets[twin].bytes
 		fits := float64(max(size, ofTwin)) <= precisionFactor*float64(min(size, ofTwin))
-		if copyFolder.MatchString(name) {
-			fits = fits || strings.Contains(name, "consolidated") // a part of Llama's checkpoint
-		} else {
-			fits = fits && libraryName.MatchString(path.Base(name))
+		switch base := path.Base(name); {
+		case !copyFolder.MatchString(name):
+			fits = fits && libraryName.MatchString(base)
+		case strings.HasPrefix(base, "consolidated"): // Llama's checkpoint can have a folder for each part
+			fits = true
+		case setsIn[path.Dir(name)] > 1: // the others may be parts, such as an encoder
+			fits = fits && strings.Contains(base, "model")
 		}
 		// Programs load small heads with their own code, and leaving those out saves little.
 		if fits && ofTwin > largest/sizeFactor {

@@ -4,6 +4,7 @@ import (
 	"path"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode"
 )
@@ -21,7 +22,7 @@ var (
 	// storageWord matches a word that says how a model is stored, and not which model it is.
 	storageWord = regexp.MustCompile(`^(` + knownQuantization + `|UD|I1|IMAT|IMATRIX|SPLIT|GGUF)(_|$)`)
 	longWord    = regexp.MustCompile(`[\pL\pN_]+`)
-	hasFewBits  = regexp.MustCompile(`Q\d|FP4`)
+	firstNumber = regexp.MustCompile(`\d+`)
 )
 
 // nameWords returns the words of a name in upper case, without those of its quantization.
@@ -74,48 +75,64 @@ func modelName(file string) string { return joinWords(modelWords(file)) }
 // anyWord stands for a word of a publisher's own in place of a quantization, as in a-Balanced.gguf.
 const anyWord = "*"
 
-// wantedModels has the sizes of the files with the wanted quantization, by modelName.
-type wantedModels map[string]struct{ smallest, largest int64 }
+// bitsOf returns about how many bits a weight has in a quantization, or 0 if that is not known.
+func bitsOf(quantization string) int {
+	bits, _ := strconv.Atoi(firstNumber.FindString(quantization))
+	return bits
+}
 
+// wantedModel describes the files of one model that have the wanted quantization.
+type wantedModel struct {
+	smallest, largest int64
+	bits              int
+}
+
+// isCopy reports whether a file with the model's name has a size that fits its bits. Most of a model
+// may stay as it is, as in gpt-oss. But with more bits, it never gets much smaller.
+func (m wantedModel) isCopy(size int64, bits int) bool {
+	smallerBy, largerBy := precisionFactor, float64(bitsFactor)
+	if bits > 0 && bits < m.bits {
+		smallerBy, largerBy = largerBy, smallerBy
+	}
+	return float64(size)*smallerBy >= float64(m.smallest) && float64(size) <= float64(m.largest)*largerBy
+}
+
+// wantedModels has them by modelName.
+type wantedModels map[string]wantedModel
+
+// add adds a wanted file, whose series has this size.
 func (w wantedModels) add(file, want string, size int64) {
 	want = strings.ToUpper(want)
-	words := modelWords(file)
+	own, words := quantizationOf(file), modelWords(file)
 	names := []string{joinWords(words)}
-	switch own, at := quantizationOf(file), slices.Index(words, want); {
+	switch at := slices.Index(words, want); {
 	case own == want: // it may have an ending that knownQuantization lacks
-		names = append(names, modelName(strings.ReplaceAll(strings.ToUpper(shardPart.ReplaceAllString(file, "")), want, "")))
+		whole := strings.ToUpper(shardPart.ReplaceAllString(file, ""))
+		names = append(names, modelName(strings.ReplaceAll(whole, want, "")))
 	case own == "" && at >= 0:
 		names = append(names, joinWords(slices.Replace(words, at, at+1, anyWord)))
 	}
 	for _, name := range names {
-		sizes, known := w[name]
-		if !known || size < sizes.smallest {
-			sizes.smallest = size
+		m, known := w[name]
+		if !known {
+			m = wantedModel{size, size, bitsOf(own)}
 		}
-		sizes.largest = max(sizes.largest, size)
-		w[name] = sizes
+		w[name] = wantedModel{min(m.smallest, size), max(m.largest, size), min(m.bits, bitsOf(own))}
 	}
 }
 
 // hasCopy reports whether a file, whose series has this size, is a wanted model in another quantization.
 func (w wantedModels) hasCopy(file string, size int64) bool {
 	own, words := quantizationOf(file), modelWords(file)
-	smallerBy := float64(bitsFactor)
-	if !hasFewBits.MatchString(own) {
-		smallerBy = precisionFactor // a much smaller file in full precision is a part of the model
-	}
-	fits := func(name string) bool {
-		sizes, ok := w[name]
-		return ok && float64(size)*smallerBy >= float64(sizes.smallest) && size/bitsFactor <= sizes.largest
-	}
-	if fits(joinWords(words)) {
-		return true
-	}
+	names := []string{joinWords(words)}
 	const maxWords = 32 // bounds the work for one name
-	for i := 0; own == "" && len(words) <= maxWords && i < len(words); i++ {
-		if fits(joinWords(slices.Replace(slices.Clone(words), i, i+1, anyWord))) {
-			return true
+	if own == "" && len(words) <= maxWords {
+		for i := range words {
+			names = append(names, joinWords(slices.Replace(slices.Clone(words), i, i+1, anyWord)))
 		}
 	}
-	return false
+	return slices.ContainsFunc(names, func(name string) bool {
+		m, isWanted := w[name]
+		return isWanted && m.isCopy(size, bitsOf(own))
+	})
 }
