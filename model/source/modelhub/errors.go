@@ -1,6 +1,7 @@
 package modelhub
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -8,7 +9,6 @@ import (
 	"io/fs"
 	"net/http"
 	"net/url"
-	"regexp"
 	"strings"
 	"time"
 
@@ -27,6 +27,7 @@ type refusal struct {
 	requestID  string
 	retryAfter string
 	window     time.Duration
+	busy       bool // the status is 429, although the client has requests left
 }
 
 // Window tells package remote for how long a rate limit can last.
@@ -35,17 +36,14 @@ func (r *refusal) Window() time.Duration { return r.window }
 // Error implements error.
 func (r *refusal) Error() string { return fmt.Sprintf("status %d: %s", r.status, r.message) }
 
-// resetAfter finds the seconds until the next request is allowed in Hugging Face's RateLimit
-// header. Example: "resolvers";r=0;t=55.
-var resetAfter = regexp.MustCompile(`;\s*t=(\d+)`)
-
 func newRefusal(resp *http.Response, host string, raw []byte) *refusal {
 	r := &refusal{
 		host: host, status: resp.StatusCode, code: remote.OneLine(resp.Header.Get("X-Error-Code")),
 		requestID: remote.OneLine(resp.Header.Get("X-Request-Id")), retryAfter: resp.Header.Get("Retry-After"),
 	}
-	if reset := resetAfter.FindStringSubmatch(resp.Header.Get("RateLimit")); r.retryAfter == "" && reset != nil {
-		r.retryAfter = reset[1]
+	if r.status == http.StatusTooManyRequests {
+		q := parseQuota(resp.Header.Values("RateLimit"))
+		r.busy, r.retryAfter = q.hasRoom, cmp.Or(q.resetAfter, r.retryAfter)
 	}
 	var answer struct{ Error, Message string } // the fields of Hugging Face and of ModelScope
 	_ = json.Unmarshal(raw, &answer)           // other answers are HTML
@@ -129,13 +127,14 @@ func (s *Source) advice(path string, r *refusal) (text string, cause error) {
 		token = "check that the token is valid and that its account may read it"
 	}
 	missing := r.status == http.StatusNotFound || r.code == "RepoNotFound"
+	fails := r.status >= 500 && r.status < 600
 	switch {
+	case fails || r.busy:
+		return fmt.Sprintf("%s fails or is overloaded: try again later", r.host), nil
 	case r.status == http.StatusTooManyRequests && s.cfg.Token == "":
 		return fmt.Sprintf("%s limits the rate of requests: try again later, or give a token (%s, or the source's secret), which raises the limit", s.hub.name, s.hub.tokenEnv), nil
 	case r.status == http.StatusTooManyRequests:
 		return s.hub.name + " limits the rate of requests: try again later", nil
-	case r.status >= 500 && r.status < 600:
-		return fmt.Sprintf("%s fails or is overloaded: try again later", r.host), nil
 	case r.host != s.root.Host:
 		return fmt.Sprintf("the storage %s refuses: %s", r.host, r.message), nil
 	case r.code == "GatedRepo":

@@ -94,7 +94,7 @@ func (s *Source) sendRequest(ctx context.Context, at *url.URL, span string, stop
 				return nil, nil, err
 			}
 			refused := newRefusal(answer, at.Host, raw)
-			if refused.status == http.StatusTooManyRequests {
+			if refused.status == http.StatusTooManyRequests && !refused.busy {
 				refused.window = s.hub.window
 			}
 			return nil, nil, refused

@@ -117,6 +117,9 @@ func (o *Options) watch(ctx context.Context, transfer *pace.Transfer) (context.C
 	return pace.Start(ctx, cmp.Or(o.link, new(pace.Link)), transfer, o.Stall)
 }
 
+// longPause is the shortest pause that is logged. Without a message, the command would seem to hang.
+const longPause = 10 * time.Second
+
 // repeat is the loop of Repeat. The end of a slow connection costs no try.
 func (o *Options) repeat(ctx context.Context, about string, errs Errors, try func() error) error {
 	policy := o.Retry
@@ -142,11 +145,14 @@ func (o *Options) repeat(ctx context.Context, about string, errs Errors, try fun
 			retry.Throttled(ctx)
 		}
 		attempt.SetPause(o.pause(tries-1, after))
+		seconds := func() int { return int(attempt.Pause().Seconds()) }
 		if limit, ok := errors.AsType[rateLimit](err); ok && limit.Window() > 0 {
 			attempt.SetPause(o.pauseInWindow(tries-1, after, limit.Window(), time.Since(start)))
-			if attempt.Pause() >= 10*time.Second {
-				o.Log.Warn("the source limits the rate of requests: waiting", "seconds", int(attempt.Pause().Seconds()))
+			if attempt.Pause() >= longPause {
+				o.Log.Warn("the source limits the rate of requests: waiting", "seconds", seconds())
 			}
+		} else if attempt.Pause() >= longPause {
+			o.Log.Warn("a request to the source has failed: waiting", "seconds", seconds())
 		}
 		o.Log.Debug("a request to the source is repeated", "about", about, "try", tries, "error", errs.Explain(about, tries, err))
 	}
