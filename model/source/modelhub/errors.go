@@ -28,6 +28,10 @@ type refusal struct {
 	retryAfter string
 	window     time.Duration
 	busy       bool // the status is 429, although the client has requests left
+	// redirectedTo is the scheme and host of the server that has answered, or "" for the endpoint.
+	// That server has not got the token.
+	redirectedTo string
+	byStorage    bool // whether that server is the storage of files, and not another hub
 }
 
 // Window tells package remote for how long a rate limit can last.
@@ -122,24 +126,26 @@ func (s hubErrors) Explain(path string, tries int, err error) error {
 // advice tells the user in one sentence what to do. The cause is source.ErrChanged if a listed file
 // does not exist any more, and fs.ErrNotExist for a missing model or revision.
 func (s *Source) advice(path string, r *refusal) (text string, cause error) {
-	token := fmt.Sprintf("give a token of an account that may read it (%s, or the source's secret)", s.hub.tokenEnv)
-	if s.cfg.Token != "" {
-		token = "check that the token is valid and that its account may read it"
-	}
+	token := s.tokenAdvice(r)
 	missing := r.status == http.StatusNotFound || r.code == "RepoNotFound"
+	toOtherHub := r.redirectedTo != "" && !r.byStorage
+	unexplained := toOtherHub && r.code == "" // without the token, a private file is missing, too
+	mayBePrivate := r.code == "RepoNotFound" || unexplained
 	fails := r.status >= 500 && r.status < 600
 	switch {
 	case fails || r.busy:
 		return fmt.Sprintf("%s fails or is overloaded: try again later", r.host), nil
+	case r.status == http.StatusTooManyRequests && toOtherHub:
+		return s.hub.name + " limits the rate of requests: try again later, or " + token, nil
 	case r.status == http.StatusTooManyRequests && s.cfg.Token == "":
 		return fmt.Sprintf("%s limits the rate of requests: try again later, or give a token (%s, or the source's secret), which raises the limit", s.hub.name, s.hub.tokenEnv), nil
 	case r.status == http.StatusTooManyRequests:
 		return s.hub.name + " limits the rate of requests: try again later", nil
-	case r.host != s.root.Host:
+	case r.byStorage:
 		return fmt.Sprintf("the storage %s refuses: %s", r.host, r.message), nil
 	case r.code == "GatedRepo":
 		return fmt.Sprintf("the model is gated: ask for access at %s/%s, and %s", s.cfg.Endpoint, s.cfg.Model, token), nil
-	case missing && path != "" && r.code != "RepoNotFound":
+	case missing && path != "" && !mayBePrivate:
 		return "the hub no longer has the commit that was listed: pack the model again", source.ErrChanged
 	case r.code == "RevisionNotFound":
 		return fmt.Sprintf("the model has no branch, tag or commit %q: choose another revision", s.cfg.Revision), fs.ErrNotExist
@@ -152,4 +158,17 @@ func (s *Source) advice(path string, r *refusal) (text string, cause error) {
 		return fmt.Sprintf("access is refused (%s): %s", r.message, token), nil
 	}
 	return "the hub refuses: " + r.message, nil
+}
+
+// tokenAdvice says how to get access, if r may be for lack of it.
+func (s *Source) tokenAdvice(r *refusal) string {
+	switch {
+	case r.redirectedTo != "":
+		return fmt.Sprintf("use a token with the endpoint %s if you trust it "+
+			"(%s, or the source's endpoint): this endpoint redirects there, and a token stays behind",
+			r.redirectedTo, s.hub.endpointEnv)
+	case s.cfg.Token != "":
+		return "check that the token is valid and that its account may read it"
+	}
+	return fmt.Sprintf("give a token of an account that may read it (%s, or the source's secret)", s.hub.tokenEnv)
 }

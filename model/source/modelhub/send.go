@@ -7,8 +7,10 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"regexp"
 
 	"github.com/shoal-project/shoal/internal/retry/pace"
+	"github.com/shoal-project/shoal/model/source/remote"
 )
 
 // Limits on a hub's answers. Sizes are in bytes.
@@ -48,7 +50,9 @@ func (s *Source) getJSON(ctx context.Context, path string, decode func([]byte) e
 			return io.ErrUnexpectedEOF
 		}
 		err = decode(raw)
-		if _, refused := errors.AsType[*refusal](err); err != nil && !refused {
+		if refused, ok := errors.AsType[*refusal](err); ok {
+			s.noteSender(refused, from)
+		} else if err != nil {
 			return fmt.Errorf("the answer is not %s's: check the endpoint, and any proxy on the way: %w", s.hub.name, err)
 		}
 		return err
@@ -58,6 +62,17 @@ func (s *Source) getJSON(ctx context.Context, path string, decode func([]byte) e
 
 // isHub reports whether `at` is an address of the hub itself. No other server may see the token.
 func (s *Source) isHub(at *url.URL) bool { return at.Scheme == s.root.Scheme && at.Host == s.root.Host }
+
+// listPath matches the paths at which the hubs describe a model.
+var listPath = regexp.MustCompile(`/api/(v1/)?models/`)
+
+// noteSender adds to r which server has sent it. A mirror may redirect any request to the original hub.
+func (s *Source) noteSender(r *refusal, from *url.URL) {
+	if !s.isHub(from) {
+		r.redirectedTo = remote.OneLine(from.Scheme + "://" + from.Host)
+		r.byStorage = isStorage(from) && !listPath.MatchString(from.Path)
+	}
+}
 
 // sendRequest requests a URL and follows redirects. It returns the answer and the URL that it came
 // from. span is the value of the Range header, or "". If the status is not a success, the error is a
@@ -94,6 +109,7 @@ func (s *Source) sendRequest(ctx context.Context, at *url.URL, span string, stop
 				return nil, nil, err
 			}
 			refused := newRefusal(answer, at.Host, raw)
+			s.noteSender(refused, at)
 			if refused.status == http.StatusTooManyRequests && !refused.busy {
 				refused.window = s.hub.window
 			}
