@@ -47,6 +47,7 @@ const sourceHelp = `SOURCE is a folder, a single file, or one of:
 The environment variables have the same names as in the official tools. To read another revision than the default branch of
 a model, append @REVISION: a branch, a tag or a commit. Without a key, a bucket is read with the profile or role that the
 cloud's SDK finds, or anonymously. hf://owner/name:Q4_K_M is short for --quantization Q4_K_M.
+For one folder or file of a model, write hf://owner/name/path, or hf://models/owner/name@REVISION/path.
 
 A folder can be a download, a git clone, or a model in the cache of Hugging Face's client. Files that tools need only for
 themselves, such as .git and .cache, are left out. The command refuses incomplete models: with missing or cut-off weights,

@@ -37,7 +37,13 @@ var spellings = map[string][]string{
 
 	"hf://a/b path=/mnt/models": {"hf://a/b path = '/mnt/models/'", "hf://a/b,path=/mnt//models\r\n"},
 
-	"hf://a/b quantization=Q8_0": {"hf.co/a/b:Q8_0", "https://huggingface.co/a/b:q8_0"},
+	"hf://a/b quantization=Q8_0": {"hf.co/a/b:Q8_0", "https://huggingface.co/a/b:q8_0", "hf://models/a/b:Q8_0"},
+
+	"hf://a/b include=q/w.gguf": {
+		"hf://a/b/q/w.gguf", "hf://models/a/b@main/q/w.gguf", "hf.co/a/b/blob/main/q/w.gguf",
+	},
+	"hf://a/b@next/v1 include=q": {"hf://models/a/b@next%2Fv1/q/"},
+	"hf://models/b@c/d":          {"hf://models/b/@c/d", "hf://models/models/b@c%2Fd"},
 }
 
 func text(models []Model) string {
@@ -65,7 +71,11 @@ func TestMistakes(t *testing.T) {
 		"secret=a hf://a/b":                      "model 1: it does not begin",
 		"hf://a/b pvc://claim":                   "model 2: it does not begin",
 		"hf://":                                  "not OWNER/NAME",
-		"hf://a/b/c":                             "not OWNER/NAME",
+		"hf://a/b//c":                            "empty part",
+		"hf://a/b/../c":                          "'..'",
+		"hf://a/b/c?token=PASSWORD":              "query",
+		"hf://datasets/a/b":                      "only models can be read, not datasets",
+		"hf://spaces/a/b":                        "only models can be read, not spaces",
 		"hf://../b":                              "not OWNER/NAME",
 		"hf://a/$(B)":                            "not OWNER/NAME",
 		"modelscope://b":                         "not OWNER/NAME",
@@ -119,6 +129,10 @@ func TestClaimNames(t *testing.T) {
 		"hf://Qwen/Qwen3-0.6B":                                   "use-qwen3-0-6b-fe62ee7991c9d146",
 		"hf://Qwen/Qwen3-0.6B@main secret=a env=B container=c":   "use-qwen3-0-6b-fe62ee7991c9d146",
 		"hf://Qwen/Qwen3-0.6B path=/mnt/models":                  "use-qwen3-0-6b-fe62ee7991c9d146",
+		"hf://models/Qwen/Qwen3-0.6B":                            "use-qwen3-0-6b-fe62ee7991c9d146",
+		"hf://models/b":                                          "use-b-788eaa9ac6655ec8",
+		"hf://a/b@c/d":                                           "use-b-0aa3e2a07fa10348",
+		"hf://a/b/w.gguf":                                        "use-b-adb1383fe5e9eb2d",
 		"hf://Qwen/Qwen3-0.6B@v1":                                "use-qwen3-0-6b-9ab999b57d058e32",
 		"s3://models/模型 exclude=d include=c endpoint=b region=a": "use-model-431dd95f7ca9ed41",
 	} {

@@ -148,7 +148,12 @@ func (s *Source) advice(path string, r *refusal) (text string, cause error) {
 	case missing && path != "" && !mayBePrivate:
 		return "the hub no longer has the commit that was listed: pack the model again", source.ErrChanged
 	case r.code == "RevisionNotFound":
-		return fmt.Sprintf("the model has no branch, tag or commit %q: choose another revision", s.cfg.Revision), fs.ErrNotExist
+		text = fmt.Sprintf("the model has no branch, tag or commit %q: choose another revision", s.cfg.Revision)
+		if strings.Contains(s.cfg.Revision, "/") { // Hugging Face's client would take the rest for a path
+			text += fmt.Sprintf("; for a folder or file in a revision, write %smodels/%s@REVISION/PATH",
+				s.hub.scheme, s.cfg.Model)
+		}
+		return text, fs.ErrNotExist
 	case missing:
 		if s.cfg.Endpoint == modelScope.endpoint { // not tried unasked: the token is for this site
 			token += "; for a model of the international site, use the endpoint https://modelscope.ai"

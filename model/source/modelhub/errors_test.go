@@ -41,6 +41,9 @@ func TestErrors(t *testing.T) {
 		"a missing revision": {config: func(c *Config) { c.Revision = "v9" }, want: want{
 			"Hugging Face": {name + "@v9", `no branch, tag or commit "v9"`}, "ModelScope": {name + "@v9", "no such model or revision"},
 		}},
+		"a path after the revision": {config: func(c *Config) { c.Revision = "main/f" }, want: want{
+			"Hugging Face": {"hf://models/" + name + "@REVISION/PATH"}, "ModelScope": {"no such model or revision"},
+		}},
 		"a private model":      {config: anybody, access: modelhubtest.Private, want: both("no such model", "or it is private", "give a token")},
 		"a gated model":        {config: anybody, access: modelhubtest.Gated, want: want{"Hugging Face": {"the model is gated: ask for access at http", name + ", and give a token", "GatedRepo"}, "ModelScope": {"access is refused", "give a token"}}},
 		"a gated model, asked": {access: modelhubtest.Refused, want: want{"Hugging Face": {"the model is gated: ask for access at http", "its account may read it"}, "ModelScope": {"access is refused", "token is valid"}}},
@@ -200,7 +203,8 @@ func TestFromURL(t *testing.T) {
 		"hf://Qwen/Qwen3-8B":                {"hf://Qwen/Qwen3-8B@main at https://hf-mirror.com", "THE-HF"},
 		"hf://gpt2@refs/pr/1":               {"hf://gpt2@refs/pr/1 at https://hf-mirror.com", "THE-HF"},
 		"modelscope://Qwen/Qwen3-8B@v1.0.0": {"modelscope://Qwen/Qwen3-8B@v1.0.0 at https://modelscope.cn", "THE-MS"},
-		"hf://Qwen/Qwen3-8B/original":       {"", "", "owner/name"},
+		"hf://Qwen/Qwen3-8B/original":       {"hf://Qwen/Qwen3-8B@main at https://hf-mirror.com", "THE-HF"},
+		"hf://Qwen/Qwen3 8B/original":       {"", "", "owner/name"},
 		"hf://":                             {"", "", "owner/name"},
 		"s3://a/b":                          {"", "", "not of the form"},
 	} {

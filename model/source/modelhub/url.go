@@ -17,7 +17,8 @@ func IsURL(name string) bool {
 }
 
 // FromURL returns the source for hf://OWNER/NAME or modelscope://OWNER/NAME. ":QUANTIZATION"
-// and "@REVISION" may follow. It also accepts the web address of a model, or of a folder or file in it.
+// and "@REVISION" may follow. It also accepts hf://OWNER/NAME/PATH, hf://models/OWNER/NAME[@REVISION][/PATH],
+// the same for ModelScope, and the web address of a model, or of a folder or file in it.
 //
 // If cfg has no token or endpoint, they come from the environment variables of the hub's own tools:
 // HF_TOKEN and HF_ENDPOINT, or MODELSCOPE_API_TOKEN and MODELSCOPE_ENDPOINT. The last choice is the
@@ -69,9 +70,11 @@ func (h hub) locate(name, rest string) (l Location, err error) {
 		rest, l.Quantization = m[1]+m[3], m[2]
 	}
 	if strings.HasPrefix(name, h.scheme) {
-		l.Model, l.Revision, _ = strings.Cut(rest, "@")
-		l.Model = strings.TrimSuffix(l.Model, "/")
-	} else if l.Model, l.Revision, l.Part, err = parsePage(rest); err != nil {
+		err = l.parseAddress(rest)
+	} else {
+		l.Model, l.Revision, l.Part, err = parsePage(rest)
+	}
+	if err != nil {
 		return Location{}, fmt.Errorf("%s: %w: name the model as %sowner/name", h.name, err, h.scheme)
 	}
 	return l, nil
@@ -145,7 +148,7 @@ type Location struct {
 	Model, Revision string
 	// Endpoint is "" for the hub's own address.
 	Endpoint string
-	// Part is the folder or file that a web address has named, "" for the whole model.
+	// Part is the folder or file that the address has named, "" for the whole model.
 	Part string
 	// Quantization chooses among GGUF files, such as Q4_K_M. It may be "".
 	Quantization string

@@ -40,6 +40,8 @@ func TestNames(t *testing.T) {
 		{"hf://Qwen/Qwen3-0.6B@refs/pr/1", "qwen3-0.6b-v1", false},
 		{"https://huggingface.co/Qwen/Qwen3-8B/tree/main", "qwen3-8b-v1", false},
 		{"https://huggingface.co/Qwen/Qwen3-GGUF/blob/main/q4.gguf", "qwen3-gguf-v1", true},
+		{"hf://models/Qwen/Qwen3-8B", "qwen3-8b-v1", false},
+		{"hf://Qwen/Qwen3-GGUF/q4.gguf", "qwen3-gguf-v1", true},
 		{"modelscope://Qwen/Qwen3-8B", "qwen3-8b-v1", false},
 		{".", "my-model-2-v1", true},
 		{dir + "/", "my-model-2-v1", true},
