@@ -6,6 +6,7 @@
 package oss
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -179,13 +180,10 @@ func resolveEndpoint(endpoint, region string, insecure bool) (base, signed strin
 	if m := regionalEndpoint.FindStringSubmatch(u.Hostname()); m != nil && !strings.HasPrefix(m[1], "accelerate") {
 		of = m[1] + m[2]
 	}
-	switch {
-	case region == "" && of == "":
+	// A given region wins: in the Finance Cloud, oss-cn-hzjbp-a-internal is of cn-hangzhou-finance.
+	// OSS refuses a wrong one, and addAdvice explains that.
+	if region = cmp.Or(region, of); region == "" {
 		return "", "", fmt.Errorf("OSS endpoint %q does not tell its region, which is signed: name the region too", endpoint)
-	case region != "" && of != "" && region != of:
-		return "", "", fmt.Errorf("OSS endpoint %q is of region %s, not of %s: the two have to fit", endpoint, of, region)
-	case region == "":
-		region = of
 	}
 	return u.Scheme + "://" + u.Host, region, nil
 }

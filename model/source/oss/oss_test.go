@@ -436,7 +436,6 @@ func TestResolveEndpoint(t *testing.T) {
 		{endpoint: "127.0.0.1:9000", region: "cn-x", insecure: true, base: "https://127.0.0.1:9000", signed: "cn-x"},
 		{endpoint: "http://oss-cn-hangzhou.aliyuncs.com", want: "not encrypted"},
 		{endpoint: "oss-accelerate-overseas.aliyuncs.com", want: "name the region"},
-		{endpoint: "oss-cn-hangzhou.aliyuncs.com", region: "cn-beijing", want: "have to fit"},
 		{endpoint: "ftp://oss-cn-hangzhou.aliyuncs.com", want: "https or http"},
 		{endpoint: "https://oss-cn-hangzhou.aliyuncs.com/bucket", want: "no host"},
 		{endpoint: "https://", want: "no host"},
@@ -448,6 +447,26 @@ func TestResolveEndpoint(t *testing.T) {
 		}
 		if base != tc.base || signed != tc.signed {
 			t.Errorf("%q in %q: %q, %q", tc.endpoint, tc.region, base, signed)
+		}
+	}
+}
+
+// TestGivenRegionWins: most endpoints of the Finance Cloud are not named after their region.
+// TestErrors has the advice for a region that is wrong.
+func TestGivenRegionWins(t *testing.T) {
+	for host, region := range map[string]string{
+		"oss-cn-hzjbp-a-internal":               "cn-hangzhou-finance",
+		"oss-cn-hzfinance":                      "cn-hangzhou-finance",
+		"oss-cn-shanghai-finance-1-internal":    "cn-shanghai-finance-1",
+		"oss-cn-shanghai-finance-1-pub":         "cn-shanghai-finance-1",
+		"cn-shanghai-finance.oss":               "cn-shanghai-finance-1",
+		"oss-cn-szfinance":                      "cn-shenzhen-finance-1",
+		"oss-cn-beijing-finance-1-pub-internal": "cn-beijing-finance-1",
+	} {
+		endpoint := "https://" + host + ".aliyuncs.com"
+		base, signed, err := resolveEndpoint(endpoint, region, false)
+		if err != nil || base != endpoint || signed != region {
+			t.Errorf("%s in %s: %q, %q, %v", host, region, base, signed, err)
 		}
 	}
 }
