@@ -139,6 +139,10 @@ func TestDownloads(t *testing.T) {
 			"ossutil cp -rf oss://bucket/x/m/ /scratch/m -e oss-cn-beijing-internal.aliyuncs.com -i $ID -k hush", "{name: ID, valueFrom: {secretKeyRef: {name: key, key: akId}}}",
 			"{oss:{region:cn-beijing,bucket:bucket,endpoint:oss-cn-beijing-internal.aliyuncs.com,path:x/m,secret:key}} " + inFolder,
 		},
+		{
+			"ossutil cp -r oss://bucket/m /scratch/x --region cn-hangzhou-finance -e oss-cn-hzfinance.aliyuncs.com", "",
+			"{oss:{region:cn-hangzhou-finance,bucket:bucket,endpoint:oss-cn-hzfinance.aliyuncs.com,path:m}} v:/data model:/data/x/m",
+		},
 		{"ossutil64 cp -r oss://bucket/m /scratch/x --region cn-beijing", "", "{oss:{region:cn-beijing,bucket:bucket,path:m}} v:/data model:/data/x/m"},
 		{
 			"aws --endpoint-url http://minio:9000 s3 sync s3://bucket/m /scratch --exclude '*' --include '*.bin'", "{name: AWS_REGION, value: eu-west-1}",

@@ -149,10 +149,12 @@ var (
 
 // source returns the origin as a field of a ModelDistribution.
 func (o origin) source() (s v1alpha1.ModelSource, err error) {
-	if found := ossRegion.FindStringSubmatch(o.endpoint); found != nil && o.kind == oss {
+	// A given region wins, because endpoints of the Finance Cloud are not named after theirs.
+	lacksRegion := o.region == "" || strings.Contains(o.region, unknown)
+	if found := ossRegion.FindStringSubmatch(o.endpoint); found != nil && o.kind == oss && lacksRegion {
 		o.region = found[1]
 	}
-	if o.kind == s3 && (o.region == "" || strings.Contains(o.region, unknown)) {
+	if o.kind == s3 && lacksRegion {
 		o.region = "us-east-1" // the store names the right one
 	}
 	if err := o.check(); err != nil {
