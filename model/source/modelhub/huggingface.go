@@ -18,8 +18,8 @@ var huggingFace = hub{
 	tokenEnv: "HF_TOKEN", endpointEnv: "HF_ENDPOINT",
 	sites:       map[string]string{"huggingface.co": "https://huggingface.co", "hf.co": "https://huggingface.co"},
 	window:      5 * time.Minute, // huggingface/hub-docs/docs/hub/rate-limits.md
-	storedToken: huggingFaceLogin,
-	list:        listHuggingFace,
+	storedToken: huggingFaceLogin, loginCommand: "hf auth login",
+	list: listHuggingFace,
 	fileURL: func(model, commit, path string) string {
 		parts := strings.Split(path, "/")
 		for i := range parts {

@@ -67,8 +67,9 @@ type hub struct {
 	sites map[string]string
 	// window is the time after which the hub resets its rate limits, or 0 if it is not known.
 	window time.Duration
-	// storedToken returns the token that the hub's own tool has stored. It may be nil.
-	storedToken func() (string, error)
+	// storedToken returns the token that the command loginCommand has stored for an endpoint, or "".
+	storedToken  func(endpoint *url.URL) (string, error)
+	loginCommand string
 	// prepare adds further headers to a request to the hub. It may be nil.
 	prepare func(http.Header)
 	// list adds all files of the revision to l, and returns its commit.
@@ -99,6 +100,7 @@ type Source struct {
 	root      *url.URL // of Endpoint
 	client    *http.Client
 	part      string       // the folder or file of the repository that is the model; "" for all of it
+	usesLogin bool         // whether the token is that of hub.storedToken
 	keptBytes atomic.Int64 // of all location.content
 
 	mu      sync.Mutex

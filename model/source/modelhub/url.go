@@ -22,7 +22,7 @@ func IsURL(name string) bool {
 //
 // If cfg has no token or endpoint, they come from the environment variables of the hub's own tools:
 // HF_TOKEN and HF_ENDPOINT, or MODELSCOPE_API_TOKEN and MODELSCOPE_ENDPOINT. The last choice is the
-// token of "hf auth login". So a server must not call FromURL for its users.
+// token of "hf auth login" or "modelscope login". So a server must not call FromURL for its users.
 func FromURL(name string, cfg Config) (*Source, error) {
 	h, rest, ok := hubOf(name, os.Getenv)
 	if !ok {
@@ -39,17 +39,16 @@ func FromURL(name string, cfg Config) (*Source, error) {
 	}
 	cfg.Endpoint = cmp.Or(cfg.Endpoint, os.Getenv(h.endpointEnv))
 	cfg.Token = cmp.Or(cfg.Token, strings.TrimSpace(os.Getenv(h.tokenEnv)))
-	if cfg.Token == "" && h.storedToken != nil {
-		cfg.SetDefaults()
-		if cfg.Token, err = h.storedToken(); err != nil { // in a shared cache, it is another user's
-			cfg.Log.Warn("the stored token cannot be read: only public models are available", "error", err)
-		}
-	}
 	s, err := newSource(h, cfg)
 	if err != nil {
 		return nil, err
 	}
 	s.part = l.Part
+	if cfg.Token == "" {
+		if err := s.useLogin(); err != nil {
+			return nil, err
+		}
+	}
 	return s, nil
 }
 
