@@ -340,7 +340,9 @@ spec:
                         type: string
                         x-kubernetes-validations:
                         - message: give the model as owner/name, for example Qwen/Qwen3-8B,
-                            without the hub's address
+                            without the hub's address; put a suffix such as :Q4_K_M
+                            into modelSource.quantization, one such as @v1 into revision,
+                            and a folder or file into modelSource.include
                           rule: self.matches('^([A-Za-z0-9_][A-Za-z0-9._-]*/)?[A-Za-z0-9_][A-Za-z0-9._-]*$')
                       revision:
                         default: main
@@ -442,7 +444,9 @@ spec:
                         - message: give the model as owner/name, for example Qwen/Qwen3-8B
                           rule: self.contains('/')
                         - message: give the model as owner/name, for example Qwen/Qwen3-8B,
-                            without the hub's address
+                            without the hub's address; put a suffix such as :Q4_K_M
+                            into modelSource.quantization, one such as @v1 into revision,
+                            and a folder or file into modelSource.include
                           rule: self.matches('^([A-Za-z0-9_][A-Za-z0-9._-]*/)?[A-Za-z0-9_][A-Za-z0-9._-]*$')
                       revision:
                         default: master
