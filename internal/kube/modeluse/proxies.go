@@ -76,13 +76,13 @@ func (c *container) useEndpoint(port int32) {
 		}
 		// Clients read only one of the two spellings. The kubelet leaves an undefined reference as it
 		// is, and that matches no host.
-		var value string
+		var hosts []string
 		for _, other := range noProxy {
 			if len(c.EnvFrom) > 0 || isSet(other) {
-				value += "$(" + other + "),"
+				hosts = append(hosts, "$("+other+")")
 			}
 		}
-		c.Env = append(c.Env, corev1.EnvVar{Name: name, Value: value + loopback})
+		c.Env = append(c.Env, corev1.EnvVar{Name: name, Value: strings.Join(append(hosts, loopback), ",")})
 	}
 }
 

@@ -165,7 +165,7 @@ func TestOnlyCopiesAreLeftOut(t *testing.T) {
 // Each remedy leaves exactly one model, also if the others have many quantizations.
 func TestTwoModelsMatch(t *testing.T) {
 	var many string
-	for _, q := range strings.Fields("Q2_K Q3_K_S Q3_K_M Q4_0 Q4_1 Q4_K_S Q4_K_M IQ2_XXS IQ4_XS Q5_K_M Q6_K Q8_0 F16 BF16") {
+	for q := range strings.FieldsSeq("Q2_K Q3_K_S Q3_K_M Q4_0 Q4_1 Q4_K_S Q4_K_M IQ2_XXS IQ4_XS Q5_K_M Q6_K Q8_0 F16 BF16") {
 		many += fmt.Sprintf(" tiny-%[1]s-MTP.gguf tiny-%[1]s-PT-MTP.gguf other-%[1]s.gguf", q)
 	}
 	for files, want := range map[string][]string{
