@@ -18,6 +18,8 @@ import (
 const (
 	kserveDownloader = "storage-initializer"
 	skipScript       = "echo Shoal has mounted the model, so there is nothing to download"
+	// decryptVariable makes the downloader decrypt the files. The node's copy would be encrypted.
+	decryptVariable = "CONFIDENTIAL_ENABLED"
 	// maxDownloads bounds the work of one admission.
 	maxDownloads = 64
 )
@@ -134,6 +136,8 @@ func (c *container) replaceDownload(d download, m Model) error {
 	switch {
 	case shared.Name == m.ClaimName() && shared.MountPath == d.folder:
 		return nil
+	case isTrue(c.value(decryptVariable)) && m.Path != d.folder:
+		return errors.New("it decrypts the files: remove that model from the annotation")
 	case shared.Name == "" || IsClaimName(shared.Name):
 		return errors.New("it cannot share that folder with the server: mount an emptyDir there")
 	}

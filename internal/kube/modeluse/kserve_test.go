@@ -92,6 +92,10 @@ func TestKServeShapes(t *testing.T) {
 			"hf://a/b", changed(readOnly, readOnly+"}, {name: own, mountPath: /mnt/models/x"),
 			"because the volume own would be inside|transformer /mnt/models<- in shared", "/bin/sh",
 		},
+		"encrypted": {
+			"hf://a/b", changed("args:", "env: [{name: CONFIDENTIAL_ENABLED, value: 'true'}], args:"),
+			"because it decrypts the files|server /mnt/models<- in shared", "/bin/sh",
+		},
 		"patterns": {
 			"hf://a/b", changed("args:", "env: [{name: STORAGE_ALLOW_PATTERNS, value: a}], args:"), "include and exclude", "",
 		},
