@@ -54,6 +54,16 @@ func TestVLLMKeepsItsName(t *testing.T) {
 	}
 }
 
+// KubeRay gives its init container the image and the variables of the worker.
+func TestRayIsNotTakenForVLLM(t *testing.T) {
+	const shared = "image: vllm/vllm-openai, env: [{name: MODEL, value: a/b}], "
+	for _, text := range []string{"ray health-check --address h:6379", "ulimit -n 9; ray start --block"} {
+		checkInject(t, "hf://a/b", podWith(shared+script(text)), nil, list(anyWarning))
+	}
+	both := podWith(shared + script("ray start --head; vllm serve $MODEL"))
+	checkInject(t, "hf://a/b", both, list("add --served-model-name a/b"), nil)
+}
+
 func TestDownloadersAreNamed(t *testing.T) {
 	const offline, online, without = "hf://a/b", "hf://a/b online=true", "hf://a/b container=other"
 	const again, cannot = "c will download hf://a/b again", "c is offline, so it cannot download"

@@ -18,6 +18,8 @@ var (
 	// vllmImage matches the images whose entry point is known to be the server alone.
 	vllmImage  = regexp.MustCompile(`(^|/)vllm/vllm-openai(-\w+)?([:@]|$)`)
 	servedName = regexp.MustCompile(`--served\b|--served_`) // the parser takes abbreviations
+	// rayCommand matches the commands that KubeRay writes. They often run in vLLM's image.
+	rayCommand = regexp.MustCompile(`\bray +(start|health-check)\b`)
 	// hiddenModel matches a command whose model is in a file or in an unknown variable.
 	hiddenModel = regexp.MustCompile(`(\bserve|--model)[\s="']+\$|--config[\s=]`)
 )
@@ -50,7 +52,8 @@ func (p *program) keepServedName() {
 
 // mayRunVLLM leaves out Dynamo, which sets the name by itself.
 func (p *program) mayRunVLLM() bool {
-	doesOtherWork := clientCall.MatchString(p.line) || strings.Contains(p.line, "dynamo")
+	doesOtherWork := clientCall.MatchString(p.line) || rayCommand.MatchString(p.line) ||
+		strings.Contains(p.line, "dynamo")
 	byImage := strings.Contains(p.Image, "vllm") && !doesOtherWork
 	return byImage || vllmCommand.MatchString(p.line)
 }
