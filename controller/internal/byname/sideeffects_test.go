@@ -67,6 +67,7 @@ func TestWarningsOfAdmissionBecomeEvents(t *testing.T) {
 func TestPartlyAnnotatedGroups(t *testing.T) {
 	const (
 		lws    = "leaderworkerset.sigs.k8s.io/name: s, leaderworkerset.sigs.k8s.io/group-index: "
+		hash   = "'0', leaderworkerset.sigs.k8s.io/template-revision-hash: "
 		ray    = "ray.io/cluster: r, ray.io/node-type: "
 		dynamo = "nvidia.com/dynamo-graph-deployment-name: d, nvidia.com/dynamo-component-type: "
 		gpu    = "resources: {requests: {nvidia.com/gpu: 1}}"
@@ -76,6 +77,8 @@ func TestPartlyAnnotatedGroups(t *testing.T) {
 		"an annotated worker":   {a: lws + "'0'", b: lws + "'0'", metadata: usesModel},
 		"a worker that ends":    {a: lws + "'0'", b: lws + "'0'", metadata: "deletionTimestamp: '2001-01-01T00:00:00Z'"},
 		"a rolling update":      {a: lws + "'1'", b: lws + "'0'"},
+		"one revision":          {a: lws + hash + "x", b: lws + hash + "x", warned: "a b"},
+		"an old worker":         {a: lws + hash + "x", b: lws + hash + "w"},
 		"Ray's worker":          {a: ray + "head", b: ray + "worker", warned: "a b"},
 		"Ray's head":            {a: ray + "worker", b: ray + "head"},
 		"Ray's head with a GPU": {a: ray + "worker", b: ray + "head", container: gpu, warned: "a b"},

@@ -1,6 +1,7 @@
 package podview
 
 import (
+	"fmt"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -10,6 +11,7 @@ import (
 const (
 	lwsName     = "leaderworkerset.sigs.k8s.io/name"
 	lwsGroup    = "leaderworkerset.sigs.k8s.io/group-index"
+	lwsRevision = "leaderworkerset.sigs.k8s.io/template-revision-hash"
 	rayCluster  = "ray.io/cluster"
 	rayRole     = "ray.io/node-type"
 	dynamoGraph = "nvidia.com/dynamo-graph-deployment-name"
@@ -23,7 +25,9 @@ func Group(p *corev1.Pod) (name string, needsModel bool) {
 	case labels[dynamoGraph] != "": // it may consist of LeaderWorkerSets
 		return "the DynamoGraphDeployment " + labels[dynamoGraph], labels[dynamoRole] != "planner"
 	case labels[lwsName] != "":
-		return "group " + labels[lwsGroup] + " of the LeaderWorkerSet " + labels[lwsName], true
+		// In a rolling update, the new leader exists before the old workers are deleted.
+		return fmt.Sprintf("group %s of the LeaderWorkerSet %s (revision %s)",
+			labels[lwsGroup], labels[lwsName], labels[lwsRevision]), true
 	case labels[rayCluster] != "":
 		return "the RayCluster " + labels[rayCluster], labels[rayRole] == "worker" || hasDevice(p)
 	}
@@ -48,7 +52,8 @@ func groupLabels(p *corev1.Pod) map[string]string {
 		return nil
 	}
 	kept := map[string]string{}
-	for _, key := range []string{lwsName, lwsGroup, rayCluster, rayRole, dynamoGraph, dynamoRole} {
+	keys := []string{lwsName, lwsGroup, lwsRevision, rayCluster, rayRole, dynamoGraph, dynamoRole}
+	for _, key := range keys {
 		if value, ok := p.Labels[key]; ok {
 			kept[key] = value
 		}
