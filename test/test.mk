@@ -3,7 +3,7 @@
 # All checks that take too long for .ci/run, one after the other. It goes on after a failure, and ends with a table.
 # Needs root, micromamba, npm and about four hours.
 LONG_CHECKS := platforms lint-workflows race-rest test-long test-histories test-thirdparty test-karmada test-page test-disks e2e-full \
-  e2e-platforms e2e-by-name e2e-libraries e2e-karmada e2e-fluid e2e-karpenter e2e-signatures test-release fuzz soak
+  e2e-platforms e2e-by-name e2e-libraries e2e-stacks e2e-karmada e2e-fluid e2e-karpenter e2e-signatures test-release fuzz soak
 .PHONY: check-long
 check-long: #: run all checks that take too long for CI
 	@$(RUN_ALL) STRICT=1 FUZZTIME=20s -- $(LONG_CHECKS)
@@ -209,6 +209,30 @@ $(LIBRARIES)/installed:
 e2e-libraries: bin/shoal tools $(LIBRARIES)/installed $(LLAMA)/installed $(HUB_LIBRARY)/installed #: test the annotation with real Python libraries
 	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_LIBRARIES=$(CURDIR)/$(LIBRARIES) SHOAL_LLAMA=$(CURDIR)/$(LLAMA) \
 	  SHOAL_HUB_LIBRARY=$(CURDIR)/$(HUB_LIBRARY) $(GOTEST) -timeout 30m -count 1 ./test/e2e -run '^TestRealLibraries$$' $(ARGS)
+
+# The controllers of LeaderWorkerSet and KubeRay, with the chart of the first and the CRDs of the second.
+STACKS := bin/stacks
+$(STACKS)/lws/installed: test/tools/lws/go.mod
+	rm -rf $(@D) && mkdir -p $(@D)
+	cd $(<D) && go build -ldflags='-s -w' -o $(CURDIR)/$(@D)/manager tool
+	from=$$(cd $(<D) && go list -m -f '{{.Dir}}' sigs.k8s.io/lws) && \
+	  cp -r --no-preserve=mode $$from/charts/lws $(@D)/chart
+	touch $@
+
+$(STACKS)/kuberay/installed: test/tools/kuberay/go.mod
+	rm -rf $(@D) && mkdir -p $(@D)
+	cd $(<D) && go build -ldflags='-s -w' -o $(CURDIR)/$(@D)/operator tool
+	from=$$(cd $(<D) && go list -m -f '{{.Dir}}' github.com/ray-project/kuberay/ray-operator) && \
+	  cp -r --no-preserve=mode $$from/config/crd/bases $(@D)/crds
+	touch $@
+
+# Lets the Pods of these controllers, and Pods of KServe's shape, load models. KServe's controller does not run.
+# Needs what make e2e needs, and micromamba.
+# make e2e-stacks ARGS="-run TestStacks/KubeRay -v"
+.PHONY: e2e-stacks
+e2e-stacks: bin/shoal tools $(HUB_LIBRARY)/installed $(STACKS)/lws/installed $(STACKS)/kuberay/installed #: test the annotation with serving stacks
+	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_STACKS=$(CURDIR)/$(STACKS) SHOAL_HUB_LIBRARY=$(CURDIR)/$(HUB_LIBRARY) \
+	  $(GOTEST) -timeout 30m -count 1 ./test/e2e -run '^TestStacks$$' $(ARGS)
 
 COSIGN := bin/cosign
 $(COSIGN)/installed:
