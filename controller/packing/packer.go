@@ -8,6 +8,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/sourcescope"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/fleetregistry"
@@ -87,7 +88,8 @@ func (p *Packer) Pack(ctx context.Context, t Task, report func(Progress)) (Resul
 	if t.Source.Image != nil {
 		return p.packImage(ctx, t, target, report)
 	}
-	source, err := p.openSource(ctx, t)
+	ctx = sourcescope.With(ctx, sourcescope.Scope{Namespace: t.Namespace, Roles: p.Registries.Roles, Rules: t.Rules})
+	source, err := p.OpenSource(ctx, t.Source, p.Registries.RefreshingSecret(t.Namespace, sources.SecretName(t.Source)))
 	if err != nil {
 		return Result{}, &sources.Error{Err: err}
 	}
@@ -100,7 +102,7 @@ func (p *Packer) Pack(ctx context.Context, t Task, report func(Progress)) (Resul
 }
 
 // keepEarlierFiles packs a version without a record whose tag may have the files of model.Rules2.
-// If it has not, the error is taken.
+// Otherwise it returns taken, the error of the first attempt.
 func (p *Packer) keepEarlierFiles(ctx context.Context, t Task, taken error, report func(Progress)) (Result, error) {
 	t.Rules = model.Rules2
 	result, err := p.Pack(ctx, t, report)
