@@ -16,7 +16,6 @@ import (
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/internal/fleetregistry"
 	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/model"
 )
 
 // A refresh moves a model that Pods have named to the present files of its source (ADR 36):
@@ -57,8 +56,7 @@ func (r packRun) refresh(ctx context.Context, status *v1alpha1.ModelDistribution
 		return r.packPresent(ctx)
 	}
 	next, err := r.packer.NextImage(ctx, r.task())
-	hasOtherFiles := next.PackingRules > max(status.Recorded.PackingRules, int32(model.Rules2))
-	if next.Revision == status.Recorded.Revision && !hasOtherFiles {
+	if packing.IsSameChoice(next, *status.Recorded) {
 		next = *status.Recorded
 	}
 	return packResult{next: &next}, err

@@ -102,6 +102,12 @@ func (p *Packer) NextImage(ctx context.Context, t Task) (v1alpha1.PackedImage, e
 	return v1alpha1.PackedImage{Revision: l.revision, PackingRules: int32(publish.RulesToRecord(l.source, t.Rules))}, err
 }
 
+// IsSameChoice reports whether next, a result of NextImage, has the revision of an image, and no
+// newer rules that choose other files.
+func IsSameChoice(next, image v1alpha1.PackedImage) bool {
+	return next.Revision == image.Revision && rulesOf(next) <= max(rulesOf(image), model.Rules2)
+}
+
 // CheckRevision returns nil if the source of t can give an image again. The error wraps
 // ErrSourceDiffers if the source says that it cannot, and is a *SizeError if t has no room for it.
 func (p *Packer) CheckRevision(ctx context.Context, t Task, image v1alpha1.PackedImage) error {
