@@ -42,6 +42,8 @@ const (
 
 func (a Account) isPod() bool { return strings.HasPrefix(string(a), PodPrefix) }
 
+func (a Account) usesRole() bool { return a == ECRAccount || strings.HasPrefix(string(a), ACRPrefix) }
+
 // NameOnDisk returns the account's name for use on disk. The name contains neither credentials nor a hash of them. ok
 // is false for Pods, about which the mirror writes nothing to disk.
 func (a Account) NameOnDisk() (name string, ok bool) {
@@ -141,8 +143,7 @@ type ACR func(instance, registry string) (auth.CredentialFunc, error)
 // namespaces, so it must work without rights for the node's role, which any Pod can get.
 func (u *Client) credentialsFor(repo Repository) auth.CredentialFunc {
 	find := u.credentials(repo.account)
-	usesRole := repo.account == ECRAccount || strings.HasPrefix(string(repo.account), ACRPrefix)
-	if !usesRole || !fleetregistry.IsReserved(repo.Name) {
+	if !repo.account.usesRole() || !fleetregistry.IsReserved(repo.Name) {
 		return find
 	}
 	return func(ctx context.Context, asked string) (auth.Credential, error) {
@@ -176,9 +177,16 @@ func (u *Client) credentials(a Account) auth.CredentialFunc {
 	}
 }
 
+// configuredCredential returns the mirror's configured credentials for the upstream, which may be empty.
+func (u *Client) configuredCredential(ctx context.Context, host string) (auth.Credential, error) {
+	found, err := u.cfg.Credential(ctx, host)
+	u.hasLogin.Store(found != auth.EmptyCredential)
+	return found, err
+}
+
 // ecrCredential returns the mirror's configured credentials for the upstream, or else those of its role.
 func (u *Client) ecrCredential(ctx context.Context, host string) (auth.Credential, error) {
-	found, err := u.cfg.Credential(ctx, host)
+	found, err := u.configuredCredential(ctx, host)
 	if err != nil || found != auth.EmptyCredential || u.logins.ecr == nil {
 		return found, err
 	}
@@ -189,7 +197,7 @@ func (u *Client) ecrCredential(ctx context.Context, host string) (auth.Credentia
 // instance. If the mirror has no role, or the role lacks rights, it returns empty credentials: the image may be
 // public. If the registry then refuses, the error names both causes (see noRole).
 func (u *Client) acrCredential(ctx context.Context, instance, host string) (auth.Credential, error) {
-	if found, err := u.cfg.Credential(ctx, host); err != nil || found != auth.EmptyCredential {
+	if found, err := u.configuredCredential(ctx, host); err != nil || found != auth.EmptyCredential {
 		return found, err
 	}
 	if u.acr == nil {

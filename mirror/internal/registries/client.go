@@ -93,6 +93,8 @@ type Client struct {
 	logins  *Logins
 	acr     ACR
 	noRole  *sync.Map // by account: why there are no temporary credentials
+	// hasLogin means that the configuration had credentials when they were last needed. They replace those of the role.
+	hasLogin *atomic.Bool
 
 	mu      sync.Mutex
 	clients map[Repository]*registry.Repository

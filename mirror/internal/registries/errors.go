@@ -37,6 +37,7 @@ type UpstreamError struct {
 
 	account          Account
 	onlyFromReplicas bool  // only replicas name the upstream
+	roleIsReplaced   bool  // the configured credentials were sent instead of the role's
 	noRole           error // why there were no temporary credentials
 }
 
@@ -89,6 +90,9 @@ func (e *UpstreamError) refusal() string {
 		answer = fmt.Sprintf("%s (status %d)", e.Repository, e.Status)
 	}
 	switch a := string(e.account); {
+	case e.roleIsReplaced:
+		return fmt.Sprintf("refuses the mirror's credentials for %s; correct them in mirror.upstreams, "+
+			"or remove them there so that the mirror uses its role", answer)
 	case e.noRole != nil:
 		return fmt.Sprintf("wants a login for %s, and the mirror has none: %v; or set pullSecret for this registry", answer, e.noRole)
 	case e.account == Anonymous, e.account == OwnAccount && e.onlyFromReplicas:
@@ -164,6 +168,7 @@ func (u *Client) Explain(repo Repository, err error) error {
 	err = WrapError(repo, err)
 	if e, ok := errors.AsType[*UpstreamError](err); ok {
 		e.account, e.onlyFromReplicas, e.noRole = repo.account, u.cfg.onlyFromReplicas, u.whyNoRole(repo.account)
+		e.roleIsReplaced = repo.account.usesRole() && u.hasLogin.Load()
 	}
 	return err
 }

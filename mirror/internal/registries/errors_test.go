@@ -6,9 +6,13 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 	"time"
 
+	"oras.land/oras-go/v2/registry/remote/auth"
+
+	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
@@ -30,6 +34,46 @@ func TestErrorWithoutCredentials(t *testing.T) {
 		}
 		if got, want := err.Error(), "upstream registry reg.example.com, repository a/b: no credentials: do this"; got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
+		}
+	}
+}
+
+// TestRefusalNamesTheLoginThatWasSent: configured credentials replace those of the role, so more rights for the role
+// would not help.
+func TestRefusalNamesTheLoginThatWasSent(t *testing.T) {
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("WWW-Authenticate", "Basic")
+		w.WriteHeader(http.StatusUnauthorized)
+	}))
+	defer web.Close()
+	login := func(c auth.Credential) auth.CredentialFunc {
+		return func(context.Context, string) (auth.Credential, error) { return c, nil }
+	}
+	ofRole := login(auth.Credential{Username: "temporary", Password: "p"})
+	for want, configured := range map[string]auth.Credential{
+		"allow that role":                  auth.EmptyCredential,
+		"correct them in mirror.upstreams": {Username: "configured", Password: "p"},
+	} {
+		set, err := NewSet(SetConfig{
+			Upstreams: []Upstream{{Name: "reg.test", Registry: web.Listener.Addr().String(), PlainHTTP: true, Credential: login(configured)}},
+			Parallel:  1, Retry: registry.Retry{Tries: 1}, Logins: NewLogins(ofRole),
+			ACR: func(string, string) (auth.CredentialFunc, error) { return ofRole, nil },
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(set.Close)
+		up, _ := set.Find("reg.test")
+		for _, account := range []Account{ECRAccount, ACRPrefix + "cri-1"} {
+			repo := Repository{Upstream: "reg.test", Name: "team/model", account: account}
+			client, err := up.Client(repo)
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, err = client.Resolve(wait.Context(t), "v1")
+			if got := fmt.Sprint(up.Explain(repo, err)); !strings.Contains(got, want) {
+				t.Errorf("%s: want %q in: %s", account, want, got)
+			}
 		}
 	}
 }

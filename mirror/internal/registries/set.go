@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"oras.land/oras-go/v2/registry/remote/auth"
@@ -224,12 +225,13 @@ func (u *Set) open(cfg Upstream) *Client {
 	limits := readahead.Limits{
 		Least: 1, Most: u.cfg.Parallel, Total: max(u.cfg.Parallel, min(4*u.cfg.Parallel, 64)), Far: readahead.FarStreams,
 	}
-	limit, noRole := cfg.limiter(), new(sync.Map)
+	limit, noRole, hasLogin := cfg.limiter(), new(sync.Map), new(atomic.Bool)
 	open := func(retry registry.Retry) *Client {
 		return &Client{
 			cfg: cfg, retry: retry, stall: u.cfg.Stall, Limit: limit, Slots: make(chan struct{}, 2*limits.Total),
 			Streams: readahead.NewTuner(limits), clients: map[Repository]*registry.Repository{},
-			logins: u.cfg.Logins, acr: u.cfg.ACR, noRole: noRole, live: &u.live, DirectSlots: make(chan struct{}, maxDirectReads),
+			logins: u.cfg.Logins, acr: u.cfg.ACR, noRole: noRole, hasLogin: hasLogin, live: &u.live,
+			DirectSlots: make(chan struct{}, maxDirectReads),
 		}
 	}
 	retry := u.cfg.Retry
