@@ -89,7 +89,9 @@ func (w *writer) statusError(status int) *Error {
 	case status == http.StatusForbidden:
 		return newError(w.cluster, Denied, "the credentials in %s may not watch ModelReplicas: %s", w.source, giveRights)
 	case status == http.StatusNotFound:
-		return newError(w.cluster, NotInstalled, "it does not know ModelReplicas: install Shoal there, at least by kubectl apply --server-side -f charts/shoal/files/crds/shoal.dev_modelreplicas.yaml")
+		return newError(w.cluster, NotInstalled, "it does not know ModelReplicas: install or upgrade Shoal's chart there with member.enabled=true. "+
+			// Helm refuses to install over a definition that kubectl has created.
+			"Only if that cluster has crds.enabled=false, run kubectl apply --server-side -f charts/shoal/files/crds/shoal.dev_modelreplicas.yaml")
 	}
 	return newError(w.cluster, Unreachable, "%s answers %d %s: check the health of its API server", w.host, status, http.StatusText(status))
 }
