@@ -125,7 +125,7 @@ func (s *Server) askMembers(ctx context.Context) []nodeview.Cluster {
 	for i, other := range others {
 		group.Go(func() error {
 			if m, err := s.member(other); err != nil {
-				all[i] = unknown(err)
+				all[i] = unknown(other.Name, err)
 			} else {
 				all[i] = m.nodes.Get(ctx)
 			}
@@ -162,10 +162,10 @@ func (s *Server) member(c clusters.Cluster) (*member, error) {
 	return s.byName[c.Name], nil
 }
 
-// unknown returns a member that the hub cannot ask.
-func unknown(err error) nodeview.Cluster {
+// unknown returns a member that the hub cannot ask. Its Error lacks the name, which readers put before it.
+func unknown(name string, err error) nodeview.Cluster {
 	if errors.Is(err, clusters.ErrIndirect) {
 		return nodeview.Cluster{Indirect: true, Error: "the hub's engine carries only counts: for the nodes, give --context of this cluster"}
 	}
-	return nodeview.Cluster{Error: err.Error()}
+	return nodeview.Cluster{Error: strings.TrimPrefix(err.Error(), "cluster "+name+": ")}
 }
