@@ -1,91 +1,17 @@
 package controlplane
 
 import (
+	"encoding/pem"
 	"fmt"
-	"path/filepath"
-	"slices"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/testkit/remedy"
-	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
 	"github.com/shoal-project/shoal/internal/testkit/tier"
 )
-
-// chartRegion runs tracker, mirror and controller with the limits that the installed chart gives them. It stands in
-// for the kubelet.
-type chartRegion struct {
-	*surroundings
-	tracker string // its URL
-	stop    func()
-}
-
-// followRegion starts a region with one model. Each upgrade by the returned user restarts the region.
-func followRegion(t *testing.T) (*chartRegion, *remedy.User) {
-	t.Helper()
-	r := &chartRegion{surroundings: newSurroundings(t), stop: func() {}}
-	t.Cleanup(func() { r.stop() })
-	r.server.driver(t, "n1")
-	r.put(folder, modelFiles(1, 1<<10))
-	r.server.create(t, small(t, "one"))
-	u, _ := r.server.advisee(t)
-	upgrade := u.Upgrade
-	u.Upgrade = func(flags ...string) {
-		upgrade(flags...)
-		r.restart()
-	}
-	u.Upgrade("--set=peer.keepFree=1GiB")
-	r.isWell("one")
-	return r, u
-}
-
-func (r *chartRegion) restart() {
-	t := r.t
-	r.stop()
-	dir := t.TempDir()
-	run := func(workload, limit string, args ...string) *program.Program {
-		given := r.server.get(t, workload, "-n", shoalNS, "-o", "jsonpath={.spec.template.spec.containers[0].args[*]}")
-		limits := slices.DeleteFunc(strings.Fields(given), func(arg string) bool { return !strings.HasPrefix(arg, limit) })
-		argv := slices.Concat([]string{r.binary}, args, limits, []string{"--admin=127.0.0.1:0", "--listen=127.0.0.1:0", "--plaintext"})
-		place := program.Place{Name: args[0], Logs: dir}
-		p, err := place.Start(within(t), args[0], argv...)
-		succeed(t, err)
-		t.Cleanup(p.Kill)
-		return p
-	}
-	tracker := run("deployment/shoal-tracker", "--max-", "tracker")
-	r.tracker = "http://" + tracker.Addr()
-	upstreams, login := filepath.Join(dir, "upstreams.yaml"), filepath.Join(dir, "login.json")
-	writeFile(t, login, dockerConfig(pushUser, pushPass))
-	writeFile(t, upstreams, fmt.Sprintf("upstream: [{name: %s, address: 'http://%s', credentials: %s}]", hangzhou, r.members[hangzhou].Addr(), login))
-	stopMirror := func() {}
-	class := r.server.get(t, "statefulset/shoal-mirror", "-n", shoalNS, "-o", "jsonpath={..storageClassName}")
-	if class != missingClass { // otherwise, its Pod stays Pending
-		stopMirror = run("statefulset/shoal-mirror", "--keep-free",
-			"mirror", "--dir", filepath.Join(dir, "mirror"), "--tracker", r.tracker, "--config", upstreams).Kill
-	}
-	controller := r.start("--tracker", r.tracker, "--plaintext", "--region", "cn-hangzhou")
-	r.stop = func() {
-		controller.end(syscall.SIGTERM)
-		stopMirror()
-		tracker.Kill()
-	}
-}
-
-// missingClass is a StorageClass that makes no volume.
-const missingClass = "missing"
-
-// isWell waits until models are Ready and Healthy.
-func (r *chartRegion) isWell(models ...string) {
-	r.t.Helper()
-	for _, name := range models {
-		r.server.until(r.t, name, "Ready and Healthy", func(md *v1alpha1.ModelDistribution) bool {
-			return isTrue(v1alpha1.ConditionReady)(md) && isTrue(v1alpha1.ConditionHealthy)(md)
-		})
-	}
-}
 
 // TestRemediesForMirror: the mirror gets a smaller reserve, a volume, a larger one, and one of another class.
 // Kubernetes refuses the last three as plain upgrades.
@@ -123,7 +49,68 @@ func TestRemediesForMirror(t *testing.T) {
 const mirrorClaim = `{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: models-shoal-mirror-0, namespace: %s, labels: %s},
 spec: {storageClassName: %s, accessModes: [ReadWriteOnce], resources: {requests: {storage: 20Gi}}}}`
 
-// TestRemediesForTracker: the cluster has more models than the tracker takes, and then more nodes.
+// TestRemedyForQuota: the mirror's quota is smaller than the model.
+func TestRemedyForQuota(t *testing.T) {
+	tier.Long(t)
+	r, u := followRegion(t)
+	u.Upgrade("--set=mirror.extraArgs={--quota=1KiB}")
+	u.Await("raise the quota")
+	u.Upgrade("--set=mirror.extraArgs={--quota=1GiB}")
+	u.AwaitNo("raise the quota")
+	r.isWell("one")
+}
+
+// TestRemediesForUpstreams: the mirror has a wrong login, and then meets a certificate of an unknown authority.
+func TestRemediesForUpstreams(t *testing.T) {
+	tier.Long(t)
+	r, u := followRegion(t)
+	s := r.server
+	r.addLogin("outdated", "earlier")
+	u.Upgrade("--set-json=" + r.upstream("outdated"))
+	u.Follow("correct them in mirror.upstreams", r.upstream("login"))
+	r.isWell("one")
+
+	front := httptest.NewTLSServer(httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: r.members[hangzhou].Addr().String()}))
+	t.Cleanup(front.Close)
+	authority := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: front.Certificate().Raw})
+	s.kubectl(t, "patch", "mdist", "one", "--type=json", "--patch", "[{op: add, path: /spec/targets/registries/0/pullSecret, value: push-secret}]")
+	distrust := func() {
+		u.Upgrade("--set-json=mirror.upstreams=[]", "--set=certificates.extraCAs=", fmt.Sprintf("--set-json=mirror.reach={%q: %q}", hangzhou, front.URL))
+	}
+	const giveAuthority = "give its authority in certificates.extraCAs or as ca in mirror.upstreams"
+	for _, value := range []string{
+		fmt.Sprintf("certificates.extraCAs=%q", authority),
+		fmt.Sprintf(`mirror.upstreams=[{"name": %q, "ca": %q}]`, hangzhou, authority),
+	} {
+		distrust()
+		u.Follow(giveAuthority, value)
+		r.isWell("one")
+	}
+
+	distrust()
+	const addEntry = "to the list in the Helm value mirror.upstreams"
+	_, advice, _ := strings.Cut(u.Await(addEntry).Says, "add {")
+	entry, _, _ := strings.Cut(advice, "} "+addEntry)
+	u.Upgrade(valuesFile(t, "mirror: {upstreams: [{"+entry+"}]}"))
+	u.AwaitNo(addEntry)
+	r.isWell("one")
+}
+
+// TestRemedyForRole: a model's registry in ACR has no Secret, and its namespace may not use the roles of hub and mirror.
+func TestRemedyForRole(t *testing.T) {
+	tier.Long(t)
+	r, u := followRegion(t)
+	u.Upgrade("--set-json=hub.roles.acrNamespaces=[]", fmt.Sprintf(`--set-json=mirror.reach={%q: %q, %q: %q}`,
+		beijing, r.addressOf(beijing), openAPI, r.addressOf(openAPI)))
+	r.server.create(t, theSample(t, "two", func(md *v1alpha1.ModelDistribution) {
+		md.Spec.Targets.Registries, md.Spec.Targets.Clusters.PreloadConfig = md.Spec.Targets.Registries[1:], nil
+	}))
+	u.Follow("hub.roles.acrNamespaces (--acr-role-namespaces)", `hub.roles.acrNamespaces=["default"]`)
+	r.isWell("one", "two")
+}
+
+// TestRemediesForTracker: the cluster has more models than the tracker takes, and then more nodes. Only beside
+// such a problem, the doctor also says that a preload has no nodes.
 func TestRemediesForTracker(t *testing.T) {
 	tier.Long(t)
 	r, u := followRegion(t)
@@ -137,10 +124,15 @@ func TestRemediesForTracker(t *testing.T) {
 		upgrade(flags...)
 		for _, node := range []string{"n1", "n2"} {
 			r.daemon("swarm", "peer", "--name", node, "--listen=127.0.0.1:0", "--plaintext", "--dir", t.TempDir(),
-				"--tracker", r.tracker, "--mirror", r.tracker, "--no-yield") // it fetches nothing, so it needs no mirror
+				"--tracker", r.tracker, "--mirror", r.mirror, "--no-yield", "--keep-free=1GiB")
 		}
 	}
+	r.server.applyText(t, "{apiVersion: v1, kind: Node, metadata: {name: n1}}")
+	r.server.kubectl(t, "patch", "mdist", "one", "--type=merge", "--patch", "spec: {targets: {clusters: {preloadConfig: {nodeSelector: {pool: gpu}}}}}")
 	u.Upgrade("--set=tracker.maxNodes=1")
+	u.Shell(strings.Replace(u.Command("kubectl label node NODE"), "NODE", "n1", 1))
+	u.AwaitNo("kubectl label node NODE")
 	u.Follow("raise the chart's value tracker.maxNodes", "tracker.maxNodes=2")
 	r.isWell("one", "two")
+	r.server.until(t, "one", "Preloaded", isTrue(v1alpha1.ConditionPreloaded))
 }

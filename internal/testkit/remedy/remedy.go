@@ -42,6 +42,8 @@ var (
 	value     = regexp.MustCompile(`\b([a-zA-Z]+(?:\.[a-zA-Z]+)+=\S+)( \(with --set-json\))?`)
 	helmFlag  = regexp.MustCompile(`helm upgrade with (--[a-z-]+)`)
 	ownFlags  = regexp.MustCompile(`(?:add|give) (--[a-z-]+(?: [a-z0-9-]+)?)`)
+
+	commandEnd = regexp.MustCompile("[`)]| \\(|, | in the ")
 )
 
 // Alternatives splits advice into the parts that a user may follow alone. The steps of one are separated by ", then ".
@@ -147,6 +149,15 @@ func (u *User) Apply(found Finding, words string, chosen ...string) (output stri
 		}
 	}
 	return output
+}
+
+// Command returns the command that begins with these words, for a test that has to complete it as a user would.
+func (u *User) Command(words string) string {
+	u.T.Helper()
+	found := u.Await(words)
+	advice := found.alternative(words)
+	u.T.Logf("%s %s: %s", found.Level, found.Check, found.Says)
+	return commandEnd.Split(advice[strings.Index(advice, words):], 2)[0]
 }
 
 // helmFlags returns the flags of helm upgrade for one step.

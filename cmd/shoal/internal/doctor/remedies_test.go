@@ -35,8 +35,8 @@ var notFollowed = map[string]string{
 // TestRemediesAreTested fails for a text of this package that has a command or a value of the chart, unless a test
 // follows it. To add such a remedy, cause its finding in test/controlplane or test/e2e, and call remedy.User.Follow with
 // words that no other remedy has. Messages of other components, which the doctor only passes on, are not covered:
-// TestMessagesNameRealValues in package charts checks their values, and remedies_reported_test.go in test/controlplane
-// follows some of them.
+// TestMessagesNameRealValues in package charts checks their values, and the files remedies_*_test.go of those two
+// packages follow them.
 func TestRemediesAreTested(t *testing.T) {
 	remedies := remediesInSource(t)
 	covered := map[string]bool{}
