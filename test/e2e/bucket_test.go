@@ -195,4 +195,11 @@ func TestRegistryInBucket(t *testing.T) {
 	u.run("kubectl", "delete", "pod/reader", "mdist/earlier-v1")
 	u.awaitInBucket(b, 0)
 	u.expect(u.fails("kubectl", "get", "pvc", builtin.Name, "-n", shoalNS), "NotFound")
+
+	setBucket(map[string]any{"limit": "1Mi"})
+	u.awaitArgument(builtin.Pod, "--bucket-limit=1Mi")
+	u.hub.Commit("Acme/waiting", newModel("waiting", 2<<20).files)
+	u.run("kubectl", "apply", "--filename", u.printed("hf://Acme/waiting"))
+	u.operator().Follow("raise the Helm value registry.bucket.limit", "registry.bucket.limit=1Gi")
+	u.awaitCondition("waiting-v1", "Ready", "True")
 }

@@ -116,6 +116,12 @@ func (f namedFleet) testMember() {
 	})
 	model.reads(f.t, f.member.client, onNodeOf(f.member, 1, annotated("default", "moved", "hf://"+fleetEarlier)))
 
+	// After a restore, its ModelReplicas have the ID of the lost cluster.
+	f.member.run("kubectl", "label", "mrep", "--all", "--overwrite", "shoal.dev/hub=lost")
+	user := f.member.operator()
+	user.Follow("run kubectl label mrep")
+	model.reads(f.t, f.member.client, annotated("default", "restored", "hf://"+fleetEarlier))
+
 	f.hub.run("kubectl", "create", "secret", "docker-registry", "login",
 		"--docker-server", f.host, "--docker-username", pushUser, "--docker-password", pushPassword)
 	f.hub.apply(fmt.Sprintf(`{apiVersion: ack.alibabacloud.com/v1alpha1, kind: ModelDistribution, metadata: {name: sent},

@@ -21,6 +21,7 @@ func TestImageVolumeRoom(t *testing.T) {
 		t.Skip("run make e2e-full")
 	}
 	t.Run("NoRoomForSecondCopy", testNoRoomForSecondCopy)
+	t.Run("Remedies", testRemediesForSecondCopy)
 	t.Run("BindMount", testContainerdOnBindMount)
 }
 
@@ -41,9 +42,8 @@ type smallNode struct {
 	node *cluster.Node
 }
 
-// testNoRoomForSecondCopy: with room for 1.5 copies and no links, a model is downloaded once, and the status
-// says why. A removal that frees both copies causes no download.
-func testNoRoomForSecondCopy(t *testing.T) {
+// newSmallNode installs Shoal with its folder in another mount than containerd's.
+func newSmallNode(t *testing.T) *smallNode {
 	p := &smallNode{imageVolumes: &imageVolumes{platform: newPlatform(t, platformConfig{nodes: 1})}}
 	p.node = p.cluster.Nodes[0]
 	must(t, errors.Join(p.node.Kubelet.Stop(), p.node.Containerd.Stop()))
@@ -58,7 +58,38 @@ func testNoRoomForSecondCopy(t *testing.T) {
 		"registry": map[string]any{"enabled": false},
 	}))
 	p.createSecrets()
+	return p
+}
 
+// testRemediesForSecondCopy follows what shoal doctor says if an image volume needs a second copy, and that has no room.
+func testRemediesForSecondCopy(t *testing.T) {
+	p := newSmallNode(t)
+	user := p.operator()
+	p.run(p.node.Inside("mkdir", "-p", "/var/lib/earlier", "/run/earlier")...)
+	user.Upgrade("--set=peer.containerd.socket=/run/earlier/containerd.sock,peer.containerd.root=/var/lib/earlier,steering.enabled=false")
+	p.leaveRoom(1.5)
+	p.applyModel("v1", "v1", "volume: ImageVolume, preloadConfig: {tier: Disk}")
+	user.Follow("set the Helm value peer.containerd.socket", "peer.containerd.socket=/run/containerd/containerd.sock")
+	user.Follow("set the Helm value peer.containerd.root", "peer.containerd.root=/var/lib/containerd")
+	user.Follow("check the Helm value steering.enabled", "steering.enabled=true") // it says so only beside a failed node
+	user.Follow("lower peer.keepFree", "peer.keepFree=512MiB")
+	p.await("Preloaded", "v1")
+
+	p.run("kubectl", "delete", "mdist", "v1")
+	p.awaitLeases(0)
+	user.Upgrade(room)
+	p.sample.setShards(4, 17<<20)
+	p.leaveRoom(1.5)
+	p.applyModel("v2", "v2", "volume: ImageVolume, preloadConfig: {tier: Disk}")
+	user.Follow("set peer.dir to a folder inside containerd's", "peer.dir=/var/lib/containerd/shoal")
+	p.await("Preloaded", "v2")
+	p.readsWithoutLayers("reader", p.node, p.replica("v2", ".spec.reference"))
+}
+
+// testNoRoomForSecondCopy: with room for 1.5 copies and no links, a model is downloaded once, and the status
+// says why. A removal that frees both copies causes no download.
+func testNoRoomForSecondCopy(t *testing.T) {
+	p := newSmallNode(t)
 	t.Log("there is room for 1.5 copies")
 	p.leaveRoom(1.5)
 	p.applyModel("v1", "v1", "volume: ImageVolume, preloadConfig: {tier: Disk}")

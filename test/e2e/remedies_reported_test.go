@@ -18,16 +18,8 @@ func TestReportedRemedies(t *testing.T) {
 	overlap(t)
 	u := newFirstUser(t, 2)
 	u.prepare()
-	importReader(t, u.cluster.Nodes...)
 	u.install(nil)
-	first := newModel("first", 1<<20)
-	u.hub.Commit("Acme/first", first.files)
-	u.run("bin/shoal", "distribute", "hf://Acme/first", "--preload")
-
-	for _, step := range []struct {
-		name   string
-		follow func(firstUser, *remedy.User)
-	}{
+	u.followSteps(t, []remedyStep{
 		{"containerd", firstUser.followContainerd},
 		{"ports", firstUser.followPorts},
 		{"kubelet", firstUser.followKubelet},
@@ -35,16 +27,25 @@ func TestReportedRemedies(t *testing.T) {
 		{"reserve", firstUser.followReserve},
 		{"mirror", firstUser.followMirrorVolume},
 		{"registry", firstUser.followRegistryVolume},
-	} {
+	})
+}
+
+// remedyStep causes faults, and follows the remedies for them.
+type remedyStep struct {
+	name   string
+	follow func(firstUser, *remedy.User)
+}
+
+// followSteps preloads the model first-v1. After each step, Pods have to get that model and a new one.
+func (u firstUser) followSteps(t *testing.T, steps []remedyStep) {
+	importReader(t, u.cluster.Nodes...)
+	first := newModel("first", 1<<20)
+	u.hub.Commit("Acme/first", first.files)
+	u.run("bin/shoal", "distribute", "hf://Acme/first", "--preload")
+	for _, step := range steps {
 		passed := t.Run(step.name, func(t *testing.T) {
 			u := u.in(t)
-			user := u.advisee()
-			user.Upgrade = func(flags ...string) {
-				u.run(append([]string{"helm", "upgrade", "shoal", "charts/shoal", "-n", shoalNS, "--reuse-values"}, flags...)...)
-				// Until then, the doctor may lack a finding only because a Pod has not reported yet.
-				u.run("kubectl", "rollout", "status", "-n", shoalNS, "daemonset,deployment", "--timeout=5m")
-			}
-			step.follow(u, user)
+			step.follow(u, u.operator())
 
 			model := newModel(step.name, 1<<10)
 			u.hub.Commit("Acme/"+step.name, model.files)
@@ -57,6 +58,17 @@ func TestReportedRemedies(t *testing.T) {
 			return // the fault may still be there
 		}
 	}
+}
+
+// operator returns a user who follows shoal doctor after the installation.
+func (i *installation) operator() *remedy.User {
+	user := i.advisee()
+	user.Upgrade = func(flags ...string) {
+		i.run(append([]string{"helm", "upgrade", "shoal", "charts/shoal", "-n", shoalNS, "--reuse-values"}, flags...)...)
+		// Until then, the doctor may lack a finding only because a Pod has not reported yet.
+		i.run("kubectl", "rollout", "status", "-n", shoalNS, "daemonset,deployment", "--timeout=5m")
+	}
+	return user
 }
 
 func (u firstUser) followContainerd(user *remedy.User) {
@@ -79,6 +91,11 @@ func (u firstUser) followPorts(user *remedy.User) {
 	user.Upgrade("--set=peer.gossip.apiPort=7085,peer.extraArgs={--containerd-listen=127.0.0.1:7083}",
 		"--set=peer.containerd.configure=true,peer.containerd.configFile=")
 	user.Follow("the Helm values peer.gossip.port and peer.gossip.apiPort", "peer.gossip.apiPort=7086")
+	user.Await("give the peer another --containerd-listen")
+	user.Upgrade("--set=peer.extraArgs={--containerd-listen=127.0.0.1:7084}")
+	u.isHealthy()
+
+	user.Upgrade("--set=peer.extraArgs={--containerd-listen=127.0.0.1:7083}")
 	user.Await("the peer cannot listen for containerd")
 	user.Follow("set peer.containerd.configure=false")
 }

@@ -1,0 +1,108 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/test/cluster"
+)
+
+// TestRemediesForBuiltInRegistry follows what shoal doctor says while the built-in registry is off, has no volume,
+// has one that is too small, and runs on a node without a peer.
+func TestRemediesForBuiltInRegistry(t *testing.T) {
+	if !full {
+		t.Skip("run make e2e-full")
+	}
+	overlap(t)
+	u := newFirstUser(t, 2)
+	u.prepare()
+	withPeer, other := u.cluster.Nodes[0], u.cluster.Nodes[1]
+	importReader(t, withPeer)
+	u.install(map[string]any{
+		"member":   map[string]any{"enabled": false},
+		"registry": map[string]any{"enabled": false, "keepFree": "1MiB", "storage": map[string]any{"size": "16Mi"}},
+	})
+	user, model := u.operator(), newModel("first", 32<<20)
+	u.hub.Commit("Acme/first", model.files)
+	u.run("kubectl", "apply", "--filename", u.printed("hf://Acme/first"))
+	user.Follow("set the Helm value registry.enabled to true", "registry.enabled=true")
+
+	u.apply(`{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: manual}, provisioner: example.com/none,
+allowVolumeExpansion: true}`)
+	u.addVolume("images", 16)
+	user.Follow("nor peers: set the Helm value registry.storage.className", "registry.storage.className=manual")
+
+	user.Run("raise the Helm value registry.storage.size", "registry.storage.size=1Gi")
+	u.prints("1Gi", "get", "pvc", builtin.Name, "-n", shoalNS, "--output=jsonpath={.spec.resources.requests.storage}")
+	u.run(withPeer.Inside("mount", "-o", "remount,size=1G", "/var/lib/images")...) // as the class's driver would
+	user.AwaitNo("raise the Helm value registry.storage.size")
+	u.awaitCondition("first-v1", "Synced", "True")
+
+	on := func(workload string, n *cluster.Node) string {
+		return fmt.Sprintf("%s.nodeSelector={%q: %q}", workload, corev1.LabelHostname, n.Name)
+	}
+	user.Upgrade("--set=member.enabled=true,registry.storage.className=", "--set-json="+on("peer", withPeer), "--set-json="+on("registry", other))
+	u.run("kubectl", "delete", "pvc", builtin.Name, "-n", shoalNS)
+	user.Follow("set the Helm values registry.nodeSelector", on("registry", withPeer))
+	u.awaitCondition("first-v1", "Ready", "True")
+	model.reads(t, u.client, reader("reader", withPeer.Name, claim("first-v1")))
+}
+
+// TestRemediesForMember: the hub's doctor names two values of another cluster. That is no member at first, and then
+// has a wrong address for the tracker of the hub's region.
+func TestRemediesForMember(t *testing.T) {
+	if !full {
+		t.Skip("run make e2e-full")
+	}
+	overlap(t)
+	u := newFirstUser(t, 1)
+	second, client := addCluster(t, u.world, "two", 1)
+	member, authority := newInstallation(t, second, client), t.TempDir()
+	registry, err := u.world.AddRegistry(t.Context(), "plain", cluster.RegistryOptions{})
+	must(t, err)
+	u.run("bin/shoal", "certs", "init", authority)
+	for name, i := range map[string]*installation{"one": u.installation, "two": member} {
+		i.prepare()
+		i.run("kubectl", "--namespace", shoalNS, "create", "secret", "tls", "region-ca",
+			"--cert="+filepath.Join(authority, "ca.crt"), "--key="+filepath.Join(authority, "ca.key"))
+		i.install(map[string]any{
+			"certificates": map[string]any{"existingCA": "region-ca"}, "cluster": map[string]any{"name": name},
+			"member": map[string]any{"enabled": i != member}, "region": map[string]any{"service": map[string]any{"type": "NodePort"}},
+			"mirror": map[string]any{"reach": map[string]string{registry.Host: "http://" + registry.Host}},
+		})
+	}
+	importReader(t, second.Nodes...)
+	kubeconfig, err := os.ReadFile(second.Kubeconfig(cluster.Admin))
+	must(t, err)
+	u.apply(fmt.Sprintf(`{apiVersion: v1, kind: Secret, metadata: {name: two, namespace: %s,
+labels: {sigs.k8s.io/multicluster-runtime-kubeconfig: "true"}}, stringData: {kubeconfig: %q}}`, shoalNS, kubeconfig))
+	model := newModel("plain", 1<<10)
+	u.hub.Commit("Acme/plain", model.files)
+	u.apply(fmt.Sprintf(inPlainRegistry, u.hub.HuggingFace, registry.Host))
+
+	user := u.advisee()
+	user.Upgrade = member.operator().Upgrade
+	if says := user.Await("does not know ModelReplicas").Says; strings.Count(says, "cluster two") != 1 {
+		t.Errorf("want the cluster's name once: %s", says)
+	}
+	user.Follow("upgrade Shoal's chart there with member.enabled=true")
+	user.Upgrade("--set=member.enabled=false") // the definitions stay
+	user.Follow("set the Helm value member.enabled there", "member.enabled=true")
+	u.awaitCondition("plain", "Ready", "True")
+
+	address := func(service string) string {
+		port := u.run("kubectl", "--namespace", shoalNS, "get", "service", service, "--output=jsonpath={.spec.ports[0].nodePort}")
+		return fmt.Sprintf("https://%s:%s", u.cluster.Nodes[0].IP, port)
+	}
+	mirror := address("shoal-mirror-0")
+	user.Upgrade("--set=region.tracker=" + mirror + ",region.mirror=" + mirror)
+	user.Follow("correct the Helm value region.tracker", "region.tracker="+address("shoal-tracker"))
+	u.awaitCondition("plain", "Healthy", "True")
+	model.reads(t, client, reader("reader", "", claim("plain")))
+}
