@@ -33,6 +33,11 @@ cp -a /var/lib/containerd /var/lib/small/
 mount --bind /var/lib/small/containerd /var/lib/containerd
 mount --bind /var/lib/small/other /var/lib/other`
 
+// otherRoot gives containerd's folder a path that the peer does not see by default.
+const otherRoot = `
+mount --bind /var/lib/containerd /mnt
+sed -i "1a root = '/mnt'" /etc/containerd/config.toml`
+
 // keptFree is the value of peer.keepFree in tests.
 const keptFree = 1 << 30
 
@@ -42,12 +47,12 @@ type smallNode struct {
 	node *cluster.Node
 }
 
-// newSmallNode installs Shoal with its folder in another mount than containerd's.
-func newSmallNode(t *testing.T) *smallNode {
+// newSmallNode runs a script on the node, and installs Shoal with its folder in another mount than containerd's.
+func newSmallNode(t *testing.T, script string) *smallNode {
 	p := &smallNode{imageVolumes: &imageVolumes{platform: newPlatform(t, platformConfig{nodes: 1})}}
 	p.node = p.cluster.Nodes[0]
 	must(t, errors.Join(p.node.Kubelet.Stop(), p.node.Containerd.Stop()))
-	p.run(p.node.Inside("/bin/sh", "-ec", oneSmallDisk)...)
+	p.run(p.node.Inside("/bin/sh", "-ec", script)...)
 	must(t, errors.Join(p.node.Containerd.Start(within(t)), p.node.Kubelet.Start(within(t))))
 	must(t, p.node.Trust(within(t), p.models))
 	p.sample.setShards(4, 16<<20)
@@ -63,14 +68,14 @@ func newSmallNode(t *testing.T) *smallNode {
 
 // testRemediesForSecondCopy follows what shoal doctor says if an image volume needs a second copy, and that has no room.
 func testRemediesForSecondCopy(t *testing.T) {
-	p := newSmallNode(t)
+	p := newSmallNode(t, oneSmallDisk+otherRoot)
 	user := p.operator()
-	p.run(p.node.Inside("mkdir", "-p", "/var/lib/earlier", "/run/earlier")...)
-	user.Upgrade("--set=peer.containerd.socket=/run/earlier/containerd.sock,peer.containerd.root=/var/lib/earlier,steering.enabled=false")
+	p.run(p.node.Inside("mkdir", "-p", "/run/earlier")...)
+	user.Upgrade("--set=peer.containerd.socket=/run/earlier/containerd.sock,steering.enabled=false")
 	p.leaveRoom(1.5)
 	p.applyModel("v1", "v1", "volume: ImageVolume, preloadConfig: {tier: Disk}")
 	user.Follow("set the Helm value peer.containerd.socket", "peer.containerd.socket=/run/containerd/containerd.sock")
-	user.Follow("set the Helm value peer.containerd.root", "peer.containerd.root=/var/lib/containerd")
+	user.Follow("set the Helm value peer.containerd.root", "peer.containerd.root=/mnt")
 	user.Follow("check the Helm value steering.enabled", "steering.enabled=true") // it says so only beside a failed node
 	user.Follow("lower peer.keepFree", "peer.keepFree=512MiB")
 	p.await("Preloaded", "v1")
@@ -81,7 +86,7 @@ func testRemediesForSecondCopy(t *testing.T) {
 	p.sample.setShards(4, 17<<20)
 	p.leaveRoom(1.5)
 	p.applyModel("v2", "v2", "volume: ImageVolume, preloadConfig: {tier: Disk}")
-	user.Follow("set peer.dir to a folder inside containerd's", "peer.dir=/var/lib/containerd/shoal")
+	user.Follow("set peer.dir to a folder inside containerd's", "peer.dir=/mnt/shoal")
 	p.await("Preloaded", "v2")
 	p.readsWithoutLayers("reader", p.node, p.replica("v2", ".spec.reference"))
 }
@@ -89,7 +94,7 @@ func testRemediesForSecondCopy(t *testing.T) {
 // testNoRoomForSecondCopy: with room for 1.5 copies and no links, a model is downloaded once, and the status
 // says why. A removal that frees both copies causes no download.
 func testNoRoomForSecondCopy(t *testing.T) {
-	p := newSmallNode(t)
+	p := newSmallNode(t, oneSmallDisk)
 	t.Log("there is room for 1.5 copies")
 	p.leaveRoom(1.5)
 	p.applyModel("v1", "v1", "volume: ImageVolume, preloadConfig: {tier: Disk}")

@@ -40,7 +40,7 @@ sed 's|/etc/containerd/certs.d|/etc/locked:&|; /snapshotter/a use_local_image_pu
 	for _, n := range u.cluster.Nodes {
 		u.run(n.Inside("/bin/sh", "-ec", script)...)
 	}
-	user.Upgrade("--set=peer.containerd.configFile=/etc/containerd/locked.toml")
+	user.Upgrade("--set=peer.containerd.configFile=/etc/containerd/locked.toml,peer.containerd.configPath=/etc/locked")
 	user.Follow("name a writable folder that containerd reads", "peer.containerd.configPath=/etc/containerd/certs.d")
 	user.Follow("list them in peer.containerd.registries", `peer.containerd.registries=["docker.io"]`)
 }
