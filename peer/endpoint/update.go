@@ -108,8 +108,8 @@ func (u *update) problems() []Problem {
 	var problems []Problem
 	if len(u.failed) > 0 {
 		problems = append(problems, Problem{Reason: ReasonHosts, Message: fmt.Sprintf("containerd cannot be configured (%v): "+
-			"name a writable folder that containerd reads in peer.containerd.configPath, or set peer.containerd.configure=false. "+
-			"Volumes with models work in any case", u.failed[0])})
+			"make that folder writable, or set config_path in containerd's configuration to a writable folder and restart containerd, "+
+			"or set peer.containerd.configure=false. Volumes with models work in any case", u.failed[0])})
 	}
 	if len(u.leftAlone) > 0 {
 		const shown = 3 // an Event has at most 1024 bytes

@@ -30,18 +30,26 @@ func TestRemediesForNodes(t *testing.T) {
 	})
 }
 
-// followHostsFolder: containerd's first folder for registries is read-only, and its second one redirects a registry.
+// followHostsFolder: containerd's folder for registries is read-only. Then a file there redirects a registry.
 func (u firstUser) followHostsFolder(user *remedy.User) {
-	const script = `mkdir -p /etc/locked /etc/containerd/certs.d/other.test
-mount -t tmpfs -o ro locked /etc/locked
-echo 'server = "https://elsewhere.test"' >/etc/containerd/certs.d/other.test/hosts.toml
-sed 's|/etc/containerd/certs.d|/etc/locked:&|; /snapshotter/a use_local_image_pull = true' \
-  /etc/containerd/config.toml >/etc/containerd/locked.toml`
-	for _, n := range u.cluster.Nodes {
-		u.run(n.Inside("/bin/sh", "-ec", script)...)
+	onNodes := func(script string) {
+		for _, n := range u.cluster.Nodes {
+			u.run(n.Inside("/bin/sh", "-ec", script)...)
+		}
 	}
-	user.Upgrade("--set=peer.containerd.configFile=/etc/containerd/locked.toml,peer.containerd.configPath=/etc/locked")
-	user.Follow("name a writable folder that containerd reads", "peer.containerd.configPath=/etc/containerd/certs.d")
+	// The peers read this file. containerd would only read it at its next start.
+	onNodes(`mkdir /etc/locked; mount -t tmpfs -o ro locked /etc/locked
+sed -i s,/etc/containerd/certs.d,/etc/locked, /etc/containerd/config.toml`)
+	u.run("kubectl", "rollout", "restart", "daemonset/shoal-peer", "-n", shoalNS) // new Pods see the mount
+	user.Follow("set peer.containerd.configure=false")
+	user.Upgrade("--set=peer.containerd.configure=true")
+	const otherFolder = "set config_path in containerd's configuration to a writable folder"
+	user.Await(otherFolder)
+	onNodes("sed -i s,/etc/locked,/etc/containerd/certs.d, /etc/containerd/config.toml")
+	user.AwaitNo(otherFolder)
+
+	onNodes(`mkdir -p /etc/containerd/certs.d/other.test
+echo 'server = "https://elsewhere.test"' >/etc/containerd/certs.d/other.test/hosts.toml`)
 	user.Follow("list them in peer.containerd.registries", `peer.containerd.registries=["docker.io"]`)
 }
 
