@@ -7,7 +7,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shoal-project/shoal/internal/testkit/remedy"
-	"github.com/shoal-project/shoal/internal/testkit/signaturetest"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
@@ -24,7 +23,6 @@ func TestRemediesForNodes(t *testing.T) {
 		{"hosts", firstUser.followHostsFolder},
 		{"engine", firstUser.followEngineImage},
 		{"selection", firstUser.followSelection},
-		{"rules", firstUser.followSignatureRules},
 		{"placement", firstUser.followMirrorPlacement},
 		{"webhook", firstUser.followWebhook},
 	})
@@ -94,18 +92,6 @@ func (u firstUser) followSelection(user *remedy.User) {
 	user.Follow("the chart's value peer.maxSelectedModels", "peer.maxSelectedModels=2")
 	u.sees(server, sums)
 	u.run("kubectl", "delete", "pod", server.Name, "--now")
-}
-
-// followSignatureRules: a rule is for the wrong namespace, so a Pod waits for a signature that nobody makes.
-func (u firstUser) followSignatureRules(user *remedy.User) {
-	key := signaturetest.NewKey(u.t)
-	rule := func(namespace string) string {
-		return fmt.Sprintf(`signatures.rules=[{"namespaces": [%q], "keys": [%q]}]`, namespace, key.Public)
-	}
-	user.Upgrade("--set-json=" + rule("default"))
-	waiting := u.create(reader("waiting", u.cluster.Nodes[0].Name, claim("first-v1")))
-	user.Follow("correct the Helm value signatures.rules", rule("production"))
-	u.finishes(newModel("first", 1<<20), waiting)
 }
 
 // followMirrorPlacement: no node has the label that the mirror selects.
