@@ -179,7 +179,7 @@ func TestWatchPlacesBlocks(t *testing.T) {
 		"a broken configuration": {node: files{configFile: "version = \n"}, problem: "cannot be read"},
 		"a missing import":       {node: files{configFile: "imports = ['/opt/more.toml']\n"}, problem: "cannot be read"},
 		"a folder that cannot be created": {
-			node: files{configFile: eksConfig, "/etc/docker": "a file"}, problem: "peer.containerd.configPath",
+			node: files{configFile: eksConfig, "/etc/docker": "a file"}, problem: "set config_path in containerd's configuration",
 		},
 		"an unknown configuration, and Docker's certificates": {
 			node: files{dockerDir + "/r.test/ca.crt": "CA"}, dir: certsDir, problem: "does not exist",
