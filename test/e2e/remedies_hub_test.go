@@ -13,8 +13,8 @@ import (
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
-// TestRemediesForBuiltInRegistry follows what shoal doctor says while the built-in registry is off, has no volume,
-// has one that is too small, and runs on a node without a peer.
+// TestRemediesForBuiltInRegistry follows the doctor's advice for four faults. At first, the built-in registry is off.
+// Then it has no volume, and then its volume is too small. At last, its node has no peer.
 func TestRemediesForBuiltInRegistry(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-full")
