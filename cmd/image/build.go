@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"encoding/pem"
 	"fmt"
@@ -12,9 +13,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/opencontainers/go-digest"
 	"golang.org/x/crypto/x509roots/fallback/bundle"
 
 	"github.com/shoal-project/shoal/charts"
+	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/oci/containerimage"
 )
 
@@ -40,23 +43,25 @@ func build(ctx context.Context, say io.Writer, archive string, platforms []strin
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(filepath.Dir(archive), 0o755); err != nil {
-		return err
-	}
-	f, err := os.Create(archive)
+	root, err := writeArchive(archive, image)
 	if err != nil {
 		return err
 	}
-	defer f.Close()
-	root, err := image.WriteTar(f, name())
-	if err != nil {
-		return err
-	}
-	if err := f.Close(); err != nil {
-		return err
-	}
-	_, err = fmt.Fprintf(say, "%s@%s for %s is in %s\n", name(), root.Digest, strings.Join(platforms, ", "), archive)
+	_, err = fmt.Fprintf(say, "%s@%s for %s is in %s\n", name(), root, strings.Join(platforms, ", "), archive)
 	return err
+}
+
+// writeArchive replaces the archive in one step, because a node may be importing the earlier one.
+func writeArchive(archive string, image containerimage.Index) (digest.Digest, error) {
+	var content bytes.Buffer
+	root, err := image.WriteTar(&content, name())
+	if err != nil {
+		return "", err
+	}
+	if err := os.MkdirAll(filepath.Dir(archive), 0o755); err != nil {
+		return "", err
+	}
+	return root.Digest, disk.WriteFileNoSync(archive, content.Bytes(), 0o644)
 }
 
 // compile builds the command shoal. The result names its commit, and does not depend on the folder or the machine.

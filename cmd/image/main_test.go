@@ -45,12 +45,7 @@ func archive(t *testing.T, mode os.FileMode, written time.Time) string {
 		t.Fatal(err)
 	}
 	file := filepath.Join(dir, "image.tar")
-	f, err := os.Create(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	if _, err := image.WriteTar(f, name()); err != nil {
+	if _, err := writeArchive(file, image); err != nil {
 		t.Fatal(err)
 	}
 	return file
@@ -68,6 +63,32 @@ func TestSameImageAnywhere(t *testing.T) {
 	}
 	if !bytes.Equal(one, other) {
 		t.Error("the same programs resulted in different archives")
+	}
+}
+
+func TestReaderKeepsItsArchive(t *testing.T) {
+	file := archive(t, 0o755, time.Now())
+	earlier, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	reader, err := os.Open(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer reader.Close()
+	next, err := assemble(t.TempDir(), map[string]string{"amd64": "main.go"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := writeArchive(file, next); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := io.ReadAll(reader); err != nil || !bytes.Equal(got, earlier) {
+		t.Errorf("the archive has changed under its reader: %v", err)
+	}
+	if got, err := os.ReadFile(file); err != nil || bytes.Equal(got, earlier) {
+		t.Errorf("the archive was not replaced: %v", err)
 	}
 }
 
