@@ -7,6 +7,8 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -45,7 +47,7 @@ func testFluid(t *testing.T, cfg platformConfig) {
 	p.applyModel(fluidModel, "v1", "volume: Fluid, preloadConfig: {}")
 	p.says(fluidModel, "Ready", "NoFluid", "this cluster has no Fluid")
 
-	p.startFluid(n)
+	thin := p.startFluid(n)
 	p.upgrade(nil)
 	p.await("Ready", fluidModel)
 	p.prefers(claim(fluidModel), n.Name)
@@ -53,7 +55,7 @@ func testFluid(t *testing.T, cfg platformConfig) {
 		t.Fatalf("the claim has a volume of %s", driver)
 	}
 
-	// GKE's rule refuses Fluid's Pod. The status says so, and one of its remedies works.
+	// GKE's rule refuses Fluid's Pod. The status says so, and its remedy with a quota works.
 	first := p.create(reader("first", "", claim(fluidModel)))
 	p.run("kubectl", "wait", "--for=condition=Healthy=false", "modeldistribution/"+fluidModel, "--timeout=2m")
 	p.says(fluidModel, "Healthy", "default/first", "Fluid has no Pod on its node", "criticalFusePod=false")
@@ -87,7 +89,33 @@ spec: {scopeSelector: {matchExpressions: [{scopeName: PriorityClass, operator: I
 		}
 		return err
 	})
+	p.followFluidValue(n, thin)
 	p.helmUninstall()
+}
+
+// followFluidValue follows the remedy for a namespace that gets no quota for critical Pods.
+func (p *platform) followFluidValue(n *cluster.Node, thin *cluster.Process) {
+	const value = "runtime.criticalFusePod=false"
+	create := func() *corev1.Pod {
+		p.applyModel(fluidModel, "v1", "volume: Fluid, preloadConfig: {}")
+		p.await("Ready", fluidModel)
+		return p.create(reader("without-quota", "", claim(fluidModel)))
+	}
+	remove := func() {
+		p.run("kubectl", "delete", "pod", "without-quota")
+		p.run("kubectl", "delete", "modeldistribution", fluidModel)
+	}
+	p.run("kubectl", "delete", "pod/first", "resourcequota/critical")
+	create()
+	user := p.advisee()
+	user.Await(value + " and create the model again")
+
+	must(p.t, thin.Stop())
+	p.startThinController(n, "--set="+value)
+	remove()
+	p.finishes(p.sample, create())
+	user.AwaitNo(value)
+	remove()
 }
 
 // isSameFile checks that a running Pod has the node's own copy of a model.
@@ -101,7 +129,8 @@ func (p *platform) isSameFile(n *cluster.Node, pod *corev1.Pod, model string) {
 }
 
 // startFluid installs Fluid's API, and runs its programs on a node, as its chart would in Pods.
-func (p *platform) startFluid(n *cluster.Node) {
+// It returns the controller of ThinRuntimes.
+func (p *platform) startFluid(n *cluster.Node) *cluster.Process {
 	t := p.t
 	t.Helper()
 	fluid := os.Getenv("SHOAL_FLUID")
@@ -115,36 +144,56 @@ spec: {attachRequired: false, podInfoOnMount: true}`)
 	const socket = "/var/lib/kubelet/csi-plugins/fuse.csi.fluid.io/csi.sock"
 	p.run(n.Inside("mkdir", "-p", filepath.Dir(socket))...)
 	p.run(n.Inside("mount", "--bind", filepath.Join(fluid, "shell"), "/usr/local/bin")...)
-	env := []string{
-		"env", "HOME=" + fluid, "PATH=" + filepath.Join(fluid, "bin") + ":" + os.Getenv("PATH"), "KUBECONFIG=" + p.cluster.Kubeconfig(cluster.Admin),
-		"MOUNT_ROOT=/var/lib/runtime-mnt", "KUBELET_ROOTDIR=/var/lib/kubelet", "HELM_DRIVER=configmap", "CRITICAL_FUSE_POD=true",
-		"HELM_CACHE_HOME=" + p.home, "HELM_CONFIG_HOME=" + p.home, "HELM_DATA_HOME=" + p.home, "KUBECACHEDIR=" + p.home,
-	}
 	listens := func(context.Context) error {
 		_, err := os.Stat(n.Proc("root" + socket))
 		return err
 	}
-	for _, program := range []struct {
-		ready func(context.Context) error
-		argv  []string
-	}{
-		{nil, []string{"dataset", "start"}}, {nil, []string{"thin", "start"}},
-		{listens, []string{"csi", "start", "--nodeid=" + n.Name, "--endpoint=unix://" + socket}},
-	} {
-		process, err := n.Start(within(t), "fluid-"+program.argv[0], program.ready, append(append(env, program.argv...), "--metrics-addr=0")...)
-		must(t, err)
-		t.Cleanup(func() {
-			if log, _ := os.ReadFile(process.Log); t.Failed() {
-				t.Logf("%s:\n%s", process.Name, log[max(0, len(log)-4000):])
-			}
-		})
-	}
+	p.startFluidProgram(n, "dataset", nil, "dataset", "start")
+	thin := p.startThinController(n)
+	p.startFluidProgram(n, "csi", listens, "csi", "start", "--nodeid="+n.Name, "--endpoint=unix://"+socket)
 	l, err := new(net.ListenConfig).Listen(t.Context(), "unix", n.Proc("root/var/lib/kubelet/plugins_registry/fluid.sock"))
 	must(t, err)
 	server := grpc.NewServer()
 	registration.RegisterRegistrationServer(server, &registrar{driver: "fuse.csi.fluid.io", socket: socket})
 	go server.Serve(l)
 	t.Cleanup(server.Stop)
+	return thin
+}
+
+var criticalVariable = regexp.MustCompile(`name: (CRITICAL_FUSE_POD)\s+value: "(\w+)"`)
+
+// startThinController lets Fluid's chart decide, with these flags of Helm, whether Fluid's Pods are critical.
+func (p *platform) startThinController(n *cluster.Node, flags ...string) *cluster.Process {
+	p.t.Helper()
+	deployment := p.run(append([]string{
+		"helm", "template", filepath.Join(os.Getenv("SHOAL_FLUID"), "charts/fluid/fluid"),
+		"--show-only=templates/controller/thinruntime_controller.yaml",
+	}, flags...)...)
+	command := []string{"thin", "start"}
+	if found := criticalVariable.FindStringSubmatch(deployment); found != nil {
+		command = slices.Insert(command, 0, found[1]+"="+found[2])
+	}
+	return p.startFluidProgram(n, "thin", nil, command...)
+}
+
+// startFluidProgram starts a command, which may begin with variables such as NAME=VALUE.
+func (p *platform) startFluidProgram(n *cluster.Node, name string, ready func(context.Context) error, command ...string) *cluster.Process {
+	t := p.t
+	t.Helper()
+	fluid := os.Getenv("SHOAL_FLUID")
+	env := []string{
+		"env", "HOME=" + fluid, "PATH=" + filepath.Join(fluid, "bin") + ":" + os.Getenv("PATH"), "KUBECONFIG=" + p.cluster.Kubeconfig(cluster.Admin),
+		"MOUNT_ROOT=/var/lib/runtime-mnt", "KUBELET_ROOTDIR=/var/lib/kubelet", "HELM_DRIVER=configmap",
+		"HELM_CACHE_HOME=" + p.home, "HELM_CONFIG_HOME=" + p.home, "HELM_DATA_HOME=" + p.home, "KUBECACHEDIR=" + p.home,
+	}
+	process, err := n.Start(within(t), "fluid-"+name, ready, slices.Concat(env, command, []string{"--metrics-addr=0"})...)
+	must(t, err)
+	t.Cleanup(func() {
+		if log, _ := os.ReadFile(process.Log); t.Failed() {
+			t.Logf("%s:\n%s", process.Name, log[max(0, len(log)-4000):])
+		}
+	})
+	return process
 }
 
 // registrar tells the kubelet where a CSI driver listens, like the sidecar node-driver-registrar.
