@@ -90,6 +90,44 @@ func TestLabels(t *testing.T) {
 	if label, problem := labelOf(dir+"/others/file"), d.LabelProblem(); label != storeLabel || !strings.Contains(problem, "others/file") {
 		t.Errorf("the file of another program has the label %q, and the problem is %q", label, problem)
 	}
+
+	_, advised, _ := strings.Cut(d.LabelProblem(), "give these files the label ")
+	if err := unix.Lsetxattr(dir+"/others/file", labelAttribute, []byte(advised), 0); err != nil {
+		t.Fatal(err)
+	}
+	d.labelModel(model)
+	if problem := d.LabelProblem(); problem != "" || !containerReads(t, model+"/adopted") {
+		t.Errorf("the label %q does not help, and the problem is %q", advised, problem)
+	}
+}
+
+// TestRemedyForLabels moves a store from a file system that has one fixed label to ext4.
+func TestRemedyForLabels(t *testing.T) {
+	onExt4, d := labeledStore(t, "containers")
+	fixed := t.TempDir()
+	if err := unix.Mount("tmpfs", fixed, "tmpfs", 0, "context="+storeLabel); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := unix.Unmount(fixed, 0); err != nil {
+			t.Error(err)
+		}
+	})
+	if err := os.CopyFS(fixed, os.DirFS(onExt4)); err != nil {
+		t.Fatal(err)
+	}
+	startIn := func(dir string) (problem string, readable bool) {
+		d.cfg.Labels = &Labels{Folders: []string{dir + "/blobs", dir + "/models"}}
+		d.labelStore([]string{dir + "/models/m"})
+		return d.LabelProblem(), containerReads(t, dir+"/models/m/weights")
+	}
+	const advice = "put peer.dir on a file system with labels, such as ext4"
+	if problem, readable := startIn(fixed); readable || !strings.Contains(problem, advice) {
+		t.Errorf("with a fixed label, the problem is %q, and a container reads: %t", problem, readable)
+	}
+	if problem, readable := startIn(onExt4); !readable || problem != "" {
+		t.Errorf("on ext4, the problem is %q, and a container reads: %t", problem, readable)
+	}
 }
 
 // TestLabelsWithOtherPolicy: root could set a label that the policy does not know.

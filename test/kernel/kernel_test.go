@@ -26,6 +26,7 @@ var steps = []struct{ name, needed string }{
 	{"memory-with-generations", "TestRelievePressure"},
 	{"other-selinux-policy", "TestLabelsWithOtherPolicy"},
 	{"selinux", "TestLabels"},
+	{"selinux-remedy", "TestRemedyForLabels"},
 }
 
 var testResult = regexp.MustCompile(`(?m)^\s*--- (PASS|SKIP): (\S+)`)
