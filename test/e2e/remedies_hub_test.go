@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
@@ -105,4 +106,49 @@ labels: {sigs.k8s.io/multicluster-runtime-kubeconfig: "true"}}, stringData: {kub
 	user.Follow("correct the Helm value region.tracker", "region.tracker="+address("shoal-tracker"))
 	u.awaitCondition("plain", "Healthy", "True")
 	model.reads(t, client, reader("reader", "", claim("plain")))
+}
+
+// TestRemedyForUnlistedNamespace: a namespace is taken off the operator's list, and then the fleet's
+// registry loses the image of its model.
+func TestRemedyForUnlistedNamespace(t *testing.T) {
+	if !full {
+		t.Skip("run make e2e-full")
+	}
+	overlap(t)
+	c, client := addCluster(t, newWorld(t), "one", 1)
+	i, source, storage := newInstallation(t, c, client), startModelHub(t), t.TempDir()
+	host := runRegistry(t, registryserver.Config{
+		Dir: storage, Listener: new(sample).listen(t), Users: map[string]string{pushUser: pushPassword},
+	}).Addr().String()
+	i.prepare()
+	importReader(t, c.Nodes...)
+	i.run("kubectl", "create", "namespace", "other")
+	i.run("kubectl", "--namespace", shoalNS, "create", "secret", "docker-registry", "operator",
+		"--docker-server", host, "--docker-username", pushUser, "--docker-password", pushPassword)
+	reach := map[string]any{"reach": map[string]string{host: "http://" + host}}
+	i.install(map[string]any{"hub": reach, "mirror": reach, "byName": map[string]any{
+		"namespaces": []string{"default", "other"}, "huggingFaceEndpoint": source.HuggingFace,
+		"registry": map[string]string{"prefix": host + "/fleet", "secret": "operator", "pullSecret": "operator"},
+	}})
+	i.awaitAdmission()
+	model := newModel("first", 1<<10)
+	source.Commit(fleetPublic, model.files)
+	model.reads(t, client, annotated("default", "before", "hf://"+fleetPublic))
+	awaitReady := func() { i.run("kubectl", "wait", "mdist", "--all", "--for=condition=Ready", "--timeout=3m") }
+	awaitReady()
+
+	user := i.operator()
+	user.Upgrade("--set=byName.namespaces={other}")
+	must(t, os.RemoveAll(storage+"/docker"))
+	i.run("kubectl", "--namespace", shoalNS, "rollout", "restart", "deployment/shoal-controller") // it checks all images
+	user.Follow("add it to Shoal's chart value byName.namespaces", `byName.namespaces=["default","other"]`)
+	awaitReady()
+	image := i.run("kubectl", "get", "mdist", claimOfHubModel(fleetPublic), "--output=jsonpath={.status.firstImage}")
+	repo := repository(t, &cluster.Registry{Host: host}, strings.TrimPrefix(image, host+"/"), pushUser, pushPassword)
+	i.await(func() error {
+		_, err := repo.Resolve(within(t), repo.Reference.Reference)
+		return err
+	})
+	i.awaitAdmission()
+	model.reads(t, client, annotated("default", "after", "hf://"+fleetPublic))
 }
