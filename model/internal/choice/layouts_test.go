@@ -208,6 +208,7 @@ func FuzzQuantization(f *testing.F) {
 	f.Add("a-Q8_0-00001-of-00002.gguf", "Q4_0/b_q4_0_x.GGUF", int64(900))
 	f.Add("a.Q8_0.gguf.part1of2", "é,*/[-Q4_0.gguf", int64(0))
 	f.Add(strings.Repeat("é", 100)+"-Q4_0.gguf", "a.gguf-split-a", int64(1<<50))
+	f.Add("0", "*/-.gguf", int64(0))
 	f.Fuzz(func(t *testing.T, one, two string, size int64) {
 		if model.CheckPath(one) != nil || model.CheckPath(two) != nil || size < 0 || size > 1<<60 {
 			return

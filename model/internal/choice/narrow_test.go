@@ -206,6 +206,9 @@ func TestAdviceToSaveSpace(t *testing.T) {
 		{"model.safetensors 2_Dense/model.safetensors onnx/model.onnx", "", "exclude=onnx/"},
 		{"model.safetensors speech_tokenizer.onnx onnx/config.json", "", ""},
 		{"pytorch_model.bin tf_model.h5", "", "exclude=*.h5"},
+		// The annotation refuses a pattern that begins with a hyphen.
+		{"model.safetensors tf/-tf_model.h5 vocoder.h5", "", "exclude=?tf_model.h5"},
+		{"a-Q4_0.gguf parts/-b.gguf", "quantization=Q4_0", "exclude=?b.gguf"},
 		{"a-Q2_K.gguf a-Q8_0.gguf mmproj-F16.gguf", "", "quantization=Q8_0"},
 		{"model.safetensors a-Q4_K_M.gguf a-Q8_0.gguf", "", "exclude=*.gguf | quantization=Q4_K_M exclude=model.safetensors"},
 		{"model.safetensors a-Q4_K_M.gguf a-Q8_0.gguf", "quantization=Q8_0", "exclude=model.safetensors"},

@@ -34,7 +34,8 @@ var (
 	localFolder  = regexp.MustCompile(`^(models?|outputs?|checkpoints?|ckpts?|data|saves|pretrained(_models)?|weights)/`)
 	pyannotePart = regexp.MustCompile(`(?m)^ +(?:segmentation|embedding): +["']?([^\s"']+)`)
 	// special matches what a word of the annotation cannot hold, and what is special in a pattern.
-	special = regexp.MustCompile(`^-|[^\w./+-]`)
+	// No pattern may begin with a hyphen, and advice also uses the last part of a path alone.
+	special = regexp.MustCompile(`(^|/)-|[^\w./+-]`)
 )
 
 // Advice returns warnings about what a program will miss, and then about what it will not read.
@@ -156,7 +157,7 @@ func (n *needs) warnings() (warnings []string) {
 }
 
 // asPattern returns a pattern for a path. It has only ASCII characters, and cannot steer a terminal.
-func asPattern(name string) string { return special.ReplaceAllString(name, "?") }
+func asPattern(name string) string { return special.ReplaceAllString(name, "${1}?") }
 
 // Names returns the first names for a message, in about 300 bytes.
 func Names(names []string) string { return namesWithin(names, 250) }
