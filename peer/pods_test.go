@@ -125,7 +125,7 @@ func TestRefusalIsReported(t *testing.T) {
 func TestDamageIsReported(t *testing.T) {
 	t.Parallel()
 	r := newRegion(t)
-	r.Push("v1", map[string][]byte{"weights.bin": make([]byte, 5000)})
+	r.Push("v1", map[string][]byte{"weights.bin": slices.Repeat([]byte{1}, 5000)}) // cutting zeros would lose no byte
 	r.Desire("v1")
 	n := r.newNode()
 	v, _ := podVolume(t)

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -136,13 +135,15 @@ func (b *Blob) verifyDigest(ctx context.Context, again bool) error {
 		if err != nil {
 			return err
 		}
-		if more, err = b.hashNextStep(ctx); err == nil {
-			continue
-		}
+		more, err = b.hashNextStep(ctx)
 		if isDamaged(err) && b.hashes != nil {
-			return cmp.Or(b.recheckPieces(ctx), err)
+			if err = b.recheckPieces(ctx); err == nil {
+				more, err = b.hashNextStep(ctx)
+			}
 		}
-		return err
+		if err != nil {
+			return err
+		}
 	}
 	b.mu.RLock()
 	missing, hashed := b.missing, b.hashed == b.pieces
@@ -200,7 +201,7 @@ func (b *Blob) checkDigest(ctx context.Context, saved []byte, again bool) error 
 }
 
 // recheckPieces hashes all marked pieces again. If some are wrong, it removes their marks and
-// returns ErrIncomplete.
+// returns ErrIncomplete. It also restores files that were cut or removed, so a read that has failed may succeed afterwards.
 func (b *Blob) recheckPieces(ctx context.Context) error {
 	bad, err := b.VerifyPieces(ctx)
 	if err != nil || len(bad) == 0 {
@@ -229,8 +230,13 @@ func (b *Blob) checkSkeleton(ctx context.Context) error {
 	if done {
 		return nil
 	}
-	if err := b.layer.VerifySkeleton(b); err != nil {
-		return cmp.Or(b.recheckPieces(ctx), err)
+	if b.layer.VerifySkeleton(b) != nil {
+		if err := b.recheckPieces(ctx); err != nil {
+			return err
+		}
+		if err := b.layer.VerifySkeleton(b); err != nil {
+			return err
+		}
 	}
 	b.mu.Lock()
 	b.skeletonRight, b.changed = true, true

@@ -3,11 +3,14 @@ package store_test
 import (
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"sync/atomic"
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/peer/store/storetest"
 )
 
 // A model becomes available while the sha256 of its layer is postponed. The sha256 follows afterwards.
@@ -39,5 +42,37 @@ func TestPostponedDigest(t *testing.T) {
 	postponed.Store(false)
 	if err := b.VerifyDigest(wait.Context(t)); err != nil || !b.Verified() {
 		t.Errorf("verified: %t, %v", b.Verified(), err)
+	}
+}
+
+// A tar ends with zeros. If they are cut off, the store restores them, and the failed read is no error.
+func TestCutThatLosesNoByte(t *testing.T) {
+	for name, use := range map[string]func(*testing.T, *store.Store, *store.Blob, storetest.Layer){
+		"sha256": func(t *testing.T, _ *store.Store, b *store.Blob, _ storetest.Layer) {
+			b.PostponeDigest(func() bool { return false })
+			if err := b.VerifyDigest(wait.Context(t)); err != nil || !b.Verified() {
+				t.Errorf("verified: %t, %v", b.Verified(), err)
+			}
+		},
+		"headers": func(t *testing.T, s *store.Store, _ *store.Blob, l storetest.Layer) {
+			checkFiles(t, makeAvailable(t, s, "model", l), l)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg := store.Config{Dir: t.TempDir(), PostponeDigests: new(func() bool { return true })}
+			s, l := open(t, cfg), small(t, 1)
+			b := create(t, s, spec(l))
+			defer closeBlob(t, b)
+			put(t, b, l)
+			skeleton := filepath.Join(folder(t, cfg.Dir, l), "skeleton")
+			info, err := os.Stat(skeleton)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := os.Truncate(skeleton, info.Size()-1); err != nil {
+				t.Fatal(err)
+			}
+			use(t, s, b, l)
+		})
 	}
 }
