@@ -59,8 +59,12 @@ func testFluid(t *testing.T, cfg platformConfig) {
 	first := p.create(reader("first", "", claim(fluidModel)))
 	p.run("kubectl", "wait", "--for=condition=Healthy=false", "modeldistribution/"+fluidModel, "--timeout=2m")
 	p.says(fluidModel, "Healthy", "default/first", "Fluid has no Pod on its node", "criticalFusePod=false")
-	_, command, _ := strings.Cut(p.replica(fluidModel, `.status.conditions[?(@.type=="Healthy")].message`), "Run ")
-	command, _, _ = strings.Cut(command, ". To do")
+	message := p.replica(fluidModel, `.status.conditions[?(@.type=="Healthy")].message`)
+	_, command, found := strings.Cut(message, "See `")
+	if !found {
+		t.Fatalf("the status names no command: %s", message)
+	}
+	command, _, _ = strings.Cut(command, "`")
 	p.expect(p.run(strings.Fields(command)...), "insufficient quota")
 	p.apply(`{apiVersion: v1, kind: ResourceQuota, metadata: {name: critical},
 spec: {scopeSelector: {matchExpressions: [{scopeName: PriorityClass, operator: In, values: [system-node-critical]}]}}}`)
