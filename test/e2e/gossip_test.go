@@ -47,15 +47,20 @@ func TestGossip(t *testing.T) {
 		model   *sample
 		apart   time.Duration
 	}{{"v1", s, 0}, {"v2", second, 1500 * time.Millisecond}} {
-		before, began := i.sentByMirror(), time.Now()
+		sentBefore, helpBefore, began := i.sentByMirror(), i.helpByIdleMirror(), time.Now()
 		pods := i.startReaders(tt.version, tt.apart)
 		for _, pod := range pods {
 			tt.model.hasRead(t, i, pod)
 		}
-		copies := (i.sentByMirror() - before) / float64(tt.model.size())
-		t.Logf("Pods %v apart: the mirror sent %.3f copies; all had read the model after %.1f s", tt.apart, copies, time.Since(began).Seconds())
+		// A node whose Pod waits also asks an idle mirror for pieces that its neighbours have. How many depends on speed,
+		// not on how the nodes have divided the model.
+		size := float64(tt.model.size())
+		help := (i.helpByIdleMirror() - helpBefore) / size
+		copies := (i.sentByMirror()-sentBefore)/size - help
+		t.Logf("Pods %v apart: the mirror sent %.3f copies as shares, and %.3f while it was idle; all had read the model after %.1f s",
+			tt.apart, copies, help, time.Since(began).Seconds())
 		if copies < 1 || copies > 1.3 {
-			t.Errorf("the mirror sent %.3f copies, want 1 to 1.3\n%s", copies, i.state())
+			t.Errorf("the mirror sent %.3f copies as shares, want 1 to 1.3\n%s", copies, i.state())
 		}
 	}
 
@@ -188,6 +193,19 @@ func (s *sample) hasRead(t *testing.T, i *installation, pod *corev1.Pod) {
 
 // sentByMirror returns how many bytes of blobs the mirror has sent.
 func (i *installation) sentByMirror() float64 { return i.mirrorMetric("shoal_mirror_sent_bytes_total") }
+
+// helpByIdleMirror returns how many of these bytes the nodes have received although their neighbours had them.
+func (i *installation) helpByIdleMirror() (sum float64) {
+	i.t.Helper()
+	for _, n := range i.cluster.Nodes {
+		page, err := peerPage(within(i.t), n, "/metrics")
+		must(i.t, err)
+		value, err := probe.Metric(page, "shoal_peer_idle_mirror_bytes_total")
+		must(i.t, err)
+		sum += value
+	}
+	return sum
+}
 
 func (i *installation) mirrorMetric(name string) float64 {
 	i.t.Helper()
