@@ -72,6 +72,7 @@ func Decode[T any](v Value) (T, error) {
 
 // JSON returns v as JSON with the types of T's fields. It is for a server such as Kubernetes: it
 // keeps fields that T does not have. Like kubectl, it refuses a number or a boolean for a string.
+// It also refuses an empty item in a list of objects, on which a strategic merge would panic.
 func JSON[T any](v Value) ([]byte, error) {
 	return converter{forServer: true}.marshal(v, reflect.TypeFor[T]())
 }
@@ -129,7 +130,11 @@ func (c converter) list(v Value, item reflect.Type) (items []any, err error) {
 		return nil, c.errorAt(v, "want a list, such as [a, b]")
 	}
 	items = make([]any, len(v.node.Content))
+	needsObjects := c.forServer && item.Kind() == reflect.Struct
 	for i, n := range v.node.Content {
+		if needsObjects && (Value{n}).isNull() {
+			return nil, c.errorAt(Value{n}, "item %d is empty: fill it in or remove it", i+1)
+		}
 		if items[i], err = c.convert(Value{n}, item); err != nil {
 			return nil, err
 		}
