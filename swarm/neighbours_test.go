@@ -245,10 +245,14 @@ func TestWaitingPodGetsTheFastestHolder(t *testing.T) {
 	}
 	t.Run("an idle mirror sends the model", func(t *testing.T) {
 		s, holder, _ := setUp(t, true, true)
-		s.wait(s.start(none))
-		defer s.close()
+		n := s.start(none)
+		s.wait(n)
 		if sent := s.registry.sent.Load(); sent < testSize/2 || holder.client.IsAwaited() {
 			t.Errorf("the mirror sent %d of %d bytes; the neighbour hurries: %t", sent, testSize, holder.client.IsAwaited())
+		}
+		s.close() // so that the counters stand still
+		if stats := n.session.Stats(); stats.Spare == 0 || stats.Spare != stats.FromRegistry {
+			t.Errorf("without leases, all bytes of the mirror should count as spare: %+v", stats)
 		}
 	})
 	t.Run("the neighbour hurries if the mirror lacks it", func(t *testing.T) {
@@ -269,6 +273,19 @@ func TestWaitingPodGetsTheFastestHolder(t *testing.T) {
 			t.Errorf("the registry sent %d bytes; the neighbour's limit is %v", sent, upload.Limit())
 		}
 	})
+}
+
+// What no other node has does not count as the help of an idle mirror, even if a Pod waits for it.
+func TestLeasedPiecesAreNotSpare(t *testing.T) {
+	s := newSwarm(t, testSize)
+	s.bePatient()
+	s.awaited, s.first = func() bool { return true }, []Registry{spareRegistry{s.registry, true, true}}
+	n := s.start(none)
+	s.wait(n)
+	s.close()
+	if stats := n.session.Stats(); stats.FromRegistry != testSize || stats.Spare != 0 {
+		t.Errorf("want %d bytes from the mirror, and none of them spare: %+v", testSize, stats)
+	}
 }
 
 func TestRunIsSentWhole(t *testing.T) {
