@@ -27,7 +27,7 @@ func TestGossip(t *testing.T) {
 	}
 	w := newWorld(t)
 	s := newSample(t, 16<<20, nil)
-	second := s.otherVersion("v2")
+	second, third := s.otherVersion("v2"), s.otherVersion("v3")
 	c, client := addCluster(t, w, "one", 3)
 	i := newInstallation(t, c, client)
 	i.prepare()
@@ -38,31 +38,22 @@ func TestGossip(t *testing.T) {
 		"cluster": map[string]any{"region": "cn-hangzhou"},
 		"hub":     map[string]any{"reach": s.reach}, "mirror": map[string]any{"reach": s.reach},
 	})
-	i.apply(fmt.Sprintf(versioned, "v1") + "---\n" + fmt.Sprintf(versioned, "v2"))
-	i.run("kubectl", "wait", "--for=condition=Ready", "mdist/qwen-v1", "mdist/qwen-v2", "--timeout=3m")
+	for _, version := range []string{"v1", "v2", "v3"} {
+		i.apply(fmt.Sprintf(versioned, version))
+	}
+	i.run("kubectl", "wait", "--for=condition=Ready", "mdist/qwen-v1", "mdist/qwen-v2", "mdist/qwen-v3", "--timeout=3m")
 	i.scale(0, "deployment/shoal-tracker")
 
-	for _, tt := range []struct {
-		version string
-		model   *sample
-		apart   time.Duration
-	}{{"v1", s, 0}, {"v2", second, 1500 * time.Millisecond}} {
-		sentBefore, helpBefore, began := i.sentByMirror(), i.helpByIdleMirror(), time.Now()
-		pods := i.startReaders(tt.version, tt.apart)
-		for _, pod := range pods {
-			tt.model.hasRead(t, i, pod)
-		}
-		// A node whose Pod waits also asks an idle mirror for pieces that its neighbours have. How many depends on speed,
-		// not on how the nodes have divided the model.
-		size := float64(tt.model.size())
-		help := (i.helpByIdleMirror() - helpBefore) / size
-		copies := (i.sentByMirror()-sentBefore)/size - help
-		t.Logf("Pods %v apart: the mirror sent %.3f copies as shares, and %.3f while it was idle; all had read the model after %.1f s",
-			tt.apart, copies, help, time.Since(began).Seconds())
-		if copies < 1 || copies > 1.3 {
-			t.Errorf("the mirror sent %.3f copies as shares, want 1 to 1.3\n%s", copies, i.state())
-		}
+	i.divide("v1", s, 0)
+	i.divide("v2", second, 1500*time.Millisecond)
+
+	// One node cannot pass its share on in time. The others read it from the idle mirror, but the shares stay apart.
+	slow := i.nodeWithoutMirror()
+	i.run(slow.Inside("tc", "qdisc", "add", "dev", "eth0", "root", "tbf", "rate", "20mbit", "burst", "128k", "latency", "50ms")...)
+	if help := i.divide("v3", third, 1500*time.Millisecond); help == 0 {
+		t.Errorf("the Pods have waited for the uplink of %s, although the mirror was idle\n%s", slow.Name, i.state())
 	}
+	i.run(slow.Inside("tc", "qdisc", "del", "dev", "eth0", "root")...)
 
 	t.Run("Zone", func(t *testing.T) {
 		out, err := c.Nodes[0].Run(within(t), "cat", "/var/lib/shoal/certs/"+nodesettings.File)
@@ -162,6 +153,26 @@ func (i *installation) scale(replicas int, workloads ...string) {
 	}))
 }
 
+// divide lets a Pod on each node read a version, and checks that the nodes' shares add up to about one copy. It returns
+// how many further copies the nodes have read from the idle mirror. That depends on speed, because their Pods wait.
+// TestNoTracker, where no Pod waits, limits all that the mirror sends.
+func (i *installation) divide(version string, model *sample, apart time.Duration) (help float64) {
+	i.t.Helper()
+	sentBefore, helpBefore, began := i.sentByMirror(), i.helpByIdleMirror(), time.Now()
+	for _, pod := range i.startReaders(version, apart) {
+		model.hasRead(i.t, i, pod)
+	}
+	size := float64(model.size())
+	help = (i.helpByIdleMirror() - helpBefore) / size
+	shares := (i.sentByMirror()-sentBefore)/size - help
+	i.t.Logf("%s, Pods %v apart: the mirror sent %.3f copies as shares, and %.3f while it was idle; all had read the model after %.1f s",
+		version, apart, shares, help, time.Since(began).Seconds())
+	if shares < 1 || shares > 1.3 {
+		i.t.Errorf("%s: the mirror sent %.3f copies as shares, want 1 to 1.3\n%s", version, shares, i.state())
+	}
+	return help
+}
+
 // startReaders creates a reader of a version on each node, one after the other.
 func (i *installation) startReaders(version string, apart time.Duration) (pods []*corev1.Pod) {
 	i.t.Helper()
@@ -180,7 +191,7 @@ func (i *installation) startReaders(version string, apart time.Duration) (pods [
 }
 
 // hasRead waits until a reader has ended, and checks that it has found every file.
-func (s *sample) hasRead(t *testing.T, i *installation, pod *corev1.Pod) {
+func (s *sample) hasRead(t testing.TB, i *installation, pod *corev1.Pod) {
 	t.Helper()
 	i.run("kubectl", "wait", "--for=jsonpath={.status.phase}=Succeeded", "pod/"+pod.Name, "--timeout=3m")
 	found := logs(t, i.client, pod)
@@ -207,10 +218,24 @@ func (i *installation) helpByIdleMirror() (sum float64) {
 	return sum
 }
 
-func (i *installation) mirrorMetric(name string) float64 {
+func (i *installation) mirrorPod() *corev1.Pod {
 	i.t.Helper()
 	pod, err := i.client.CoreV1().Pods(shoalNS).Get(within(i.t), "shoal-mirror-0", metav1.GetOptions{})
 	must(i.t, err)
+	return pod
+}
+
+func (i *installation) nodeWithoutMirror() *cluster.Node {
+	i.t.Helper()
+	if first := i.cluster.Nodes[0]; first.Name != i.mirrorPod().Spec.NodeName {
+		return first
+	}
+	return i.cluster.Nodes[1]
+}
+
+func (i *installation) mirrorMetric(name string) float64 {
+	i.t.Helper()
+	pod := i.mirrorPod()
 	for _, n := range i.cluster.Nodes {
 		if n.Name == pod.Spec.NodeName {
 			page, err := pageOnNode(within(i.t), n, pod.Status.PodIP, "/metrics")
