@@ -66,7 +66,7 @@ IMAGE_PLATFORMS ?= linux/amd64,linux/arm64
 image: ## build the container image, without a container engine
 	@go run ./cmd/image build --platforms $(IMAGE_PLATFORMS) $(IMAGE)
 
-# make image-push REF=registry.example.com/shoal:v0.5.0, after docker login. For a registry without TLS, add ARGS=--plain-http.
+# make image-push REF=registry.example.com/shoal:v0.6.0, after docker login. For a registry without TLS, add ARGS=--plain-http.
 image-push: #: push the image to REF
 	@go run ./cmd/image push $(ARGS) $(IMAGE) $(REF)
 
