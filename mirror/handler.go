@@ -102,6 +102,7 @@ func (m *Mirror) serveTarget(w http.ResponseWriter, r *http.Request, who access.
 	if _, err := m.upstreams.Find(repo.Upstream); err != nil {
 		return err
 	}
+	arrived := time.Now()
 	ctx, cancel := context.WithTimeoutCause(r.Context(), answerTime, registries.ErrSlow)
 	defer cancel()
 	pod := access.PodCredentials{Client: r.Header.Get(pullapi.ClientHeader), Authorization: r.Header.Get("Authorization")}
@@ -123,18 +124,22 @@ func (m *Mirror) serveTarget(w http.ResponseWriter, r *http.Request, who access.
 		return err
 	}
 	w.Header().Set(pullapi.AccessHeader, may.Access)
-	if target.Kind == pullapi.Manifests && pod.Client == pullapi.ClientToken && may.Access == pullapi.Granted {
-		manifest, err := m.Manifest(ctx, may.Repo, target.Reference)
-		if err == nil {
-			err = m.access.AcceptTokenForListed(who, repo, may.Repo, pod.Authorization, manifest)
-		}
-		if err != nil {
-			return err
-		}
-		pullapi.ServeManifest(w, r, manifest)
-		return nil
+	if target.Kind != pullapi.Manifests || pod.Client != pullapi.ClientToken {
+		return m.serveAs(ctx, w, r, who, may.Repo, target)
 	}
-	return m.serveAs(ctx, w, r, who, may.Repo, target)
+	// containerd asks once for each pull, and must get what the registry itself would answer now.
+	manifest, isStale, err := m.manifests.ManifestSince(ctx, may.Repo, target.Reference, arrived)
+	if err == nil && may.Access == pullapi.Granted {
+		err = m.access.AcceptTokenForListed(who, repo, may.Repo, pod.Authorization, manifest)
+	}
+	if err != nil {
+		return err
+	}
+	if isStale {
+		w.Header().Set(pullapi.StaleHeader, "1")
+	}
+	pullapi.ServeManifest(w, r, manifest)
+	return nil
 }
 
 // serveAs sends target, which it reads with the account of repo. ctx limits the wait for upstream, but not the transfer
@@ -201,6 +206,9 @@ func (m *Mirror) serveBlobHeader(w http.ResponseWriter, r *http.Request, who acc
 		if admit(readerName(r, who), time.Now()) {
 			w.Header().Set(pullapi.SpareHeader, pullapi.Idle)
 		}
+	}
+	if off, err := strconv.ParseInt(r.Header.Get(pullapi.AwaitedHeader), 10, 64); err == nil {
+		w.Header().Set(pullapi.ReceivedHeader, strconv.FormatInt(m.blobs.Received(repo, d, off), 10))
 	}
 	pullapi.HeadBlob(w, d, size)
 	return nil

@@ -49,7 +49,8 @@ type Config struct {
 	// RangeSize is the length in bytes of a blob's first range. It also limits ranges that are read out of order. 0
 	// means 8 MiB.
 	RangeSize int64
-	// TagTTL is how long the mirror uses a tag without asking upstream whether it has moved; 0 means 30 s.
+	// TagTTL is how long the mirror uses a tag without asking upstream whether it has moved; 0 means 30 s. It
+	// does not apply to the pulls of containerd.
 	TagTTL time.Duration
 	// Retry says how requests for blobs are retried. The zero value means registry.DefaultRetry, which outlasts the
 	// restart of a registry. Requests for manifests are tried at most 3 times, because the last known manifest can be

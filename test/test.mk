@@ -38,12 +38,15 @@ test-histories: #: test the registry's collector with 500 random histories
 # make test-disks ARGS="-run TestNodeLosesPower -v"
 SYNCING_RELEASE := bin/releases/2e6de12/shoal
 .PHONY: test-disks
-test-disks: bin/shoal $(SYNCING_RELEASE) #: test with disks that stall, fail and lose power
-	@command -v mkfs.ext4 >/dev/null && command -v mkfs.xfs >/dev/null || \
-	  { apt-get update -qq && apt-get install -qq -y --no-install-recommends e2fsprogs xfsprogs; }
-	go build -o bin/test-disk ./internal/testkit/disktest/device
+test-disks: bin/shoal bin/test-disk $(SYNCING_RELEASE) #: test with disks that stall, fail and lose power
 	$(WITH_SHOAL) SHOAL_RELEASE=$(CURDIR)/$(SYNCING_RELEASE) SHOAL_TEST_DISK=$(CURDIR)/bin/test-disk \
 	  $(GOTEST) -timeout 20m -parallel 8 -count 1 ./test/disks $(ARGS)
+
+.PHONY: bin/test-disk
+bin/test-disk:
+	@command -v mkfs.ext4 >/dev/null && command -v mkfs.xfs >/dev/null || \
+	  { apt-get update -qq && apt-get install -qq -y --no-install-recommends e2fsprogs xfsprogs; }
+	go build -o $@ ./internal/testkit/disktest/device
 
 # Builds the programs of a test cluster (Kubernetes, etcd, containerd, ...) from Go modules. The first time takes 15 minutes on two CPUs.
 # Later, only what has changed is built. The checkout gets a copy, because another checkout may need other versions.
@@ -284,10 +287,17 @@ $(PLATFORM_TOOLS)/containerd-%/installed:
 	cd $(@D) && dpkg-deb --extract containerd_*.deb . && rm containerd_*.deb && ln -s usr/bin bin
 	touch $@
 
-# Compares the peer's rules for containerd's configuration and snapshotters with real containerd programs.
-test-pulls: tools $(PLATFORM_TOOLS)/containerd-1.6/installed #: compare the peer's rules with real containerd programs
-	SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_CONTAINERDS=$(CURDIR)/$(PLATFORM_TOOLS)/containerd-1.6/bin/containerd \
-	  $(PLATFORM_TEST) -count 1 ./test/pulls ./peer/internal/snapshots $(ARGS)
+# Compares the peer's rules for containerd's configuration and snapshotters with real containerd programs, and lets these pull while
+# parts of Shoal fail. Needs what make test-disks needs, and Linux 6.2.
+# make test-pulls ARGS="-run TestPullsSurvive//tracker -v"
+test-pulls: bin/shoal bin/test-disk tools $(PLATFORM_TOOLS)/containerd-1.6/installed #: test pulls with real containerd programs
+	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_CONTAINERDS=$(CURDIR)/$(PLATFORM_TOOLS)/containerd-1.6/bin/containerd \
+	  SHOAL_TEST_DISK=$(CURDIR)/bin/test-disk $(PLATFORM_TEST) -timeout 30m -parallel 6 -count 1 ./test/pulls ./peer/internal/snapshots $(ARGS)
+
+# One of these pulls, for .ci/run. Needs root.
+.PHONY: test-one-pull
+test-one-pull: bin/shoal tools #: end the mirror while containerd pulls a layer
+	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOTEST) -count 1 ./test/pulls -run 'TestPullsSurvive//^mirror_ends_within' $(ARGS)
 
 # Runs the tests that depend on the kernel in a virtual machine: Debian's Linux with only cgroup v2, and with SELinux.
 KERNEL := bin/kernel

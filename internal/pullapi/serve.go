@@ -27,6 +27,14 @@ type Blob interface {
 	Close()
 }
 
+// ArrivingBlob is a Blob that can tell a slow transfer from one that is stuck.
+type ArrivingBlob interface {
+	Blob
+	// Advanced reports whether the byte at off has come closer since the last call. One goroutine at a time may call
+	// it, also during Wait and CopyRange.
+	Advanced(ctx context.Context, off int64) bool
+}
+
 // Manifest is a manifest or an index whose digest was checked.
 type Manifest struct {
 	MediaType string
@@ -50,6 +58,12 @@ const (
 	ClientToken = "1"
 	// ClientLogin means that the Authorization header, if there is one, has the user and password of the Pod's Secret.
 	ClientLogin = "login"
+	// StaleHeader in an answer for containerd says that upstream is down, and that the manifest is the last one that
+	// its tag has named.
+	StaleHeader = "Shoal-Stale"
+	// AwaitedHeader in a HEAD request has the offset of the byte for which a node waits. While the mirror lacks a part
+	// of that byte's segment, ReceivedHeader in the answer counts the bytes of the blob that upstream has sent.
+	AwaitedHeader, ReceivedHeader = "Shoal-Awaited", "Shoal-Received"
 	// ConfirmHeader has the value Confirmed in the answer to a HEAD request if upstream certainly has the blob. A
 	// registry that nobody has configured could lie, so it first has to send the whole blob. In a request, the header
 	// makes the mirror read the blob now, and wait for it for up to 20 s.

@@ -132,6 +132,14 @@ func Writer(ctx context.Context, w io.Writer) io.Writer {
 	return w
 }
 
+// Abort closes the connection of a request, whatever its handler is waiting for. It does nothing if ConnContext has
+// found no connection for ctx.
+func Abort(ctx context.Context) {
+	if conn, ok := ctx.Value(connKey{}).(*serverConn); ok {
+		_ = conn.Close() // the client may have closed it
+	}
+}
+
 type writer struct {
 	body io.Writer
 	conn *serverConn

@@ -45,6 +45,8 @@ type Endpoint struct {
 	paths    pullapi.Parser
 	requests *prometheus.CounterVec
 	bytes    *prometheus.CounterVec
+	stalls   prometheus.Counter
+	failures failures
 }
 
 // New returns an http.Handler for containerd. It returns an error if there is no Node.
@@ -56,16 +58,19 @@ func New(cfg Config) (*Endpoint, error) {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	e := &Endpoint{
-		cfg: cfg, log: cfg.Logger, paths: pullapi.NewParser(),
+		cfg: cfg, log: cfg.Logger, paths: pullapi.NewParser(), failures: newFailures(),
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "shoal_endpoint_requests_total", Help: "Requests of containerd, by kind (manifest, blob, ...) and HTTP status of the answer.",
 		}, []string{"kind", "status"}),
 		bytes: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "shoal_endpoint_sent_bytes_total", Help: "Bytes of blobs that containerd received completely, from the node's disk or from the network while they arrived.",
 		}, []string{"from", "source"}),
+		stalls: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "shoal_endpoint_stalls_total", Help: "Requests of containerd that made no progress, and were left to the registry.",
+		}),
 	}
 	if cfg.Registerer != nil {
-		for _, c := range []prometheus.Collector{e.requests, e.bytes} {
+		for _, c := range []prometheus.Collector{e.requests, e.bytes, e.stalls} {
 			if err := cfg.Registerer.Register(c); err != nil {
 				return nil, err
 			}
@@ -133,11 +138,8 @@ func (e *Endpoint) serve(w http.ResponseWriter, r *http.Request, t pullapi.Targe
 	if ns == "" || len(e.cfg.Registries) > 0 && !slices.Contains(e.cfg.Registries, ns) {
 		return &refusal{http.StatusNotFound, "NAME_UNKNOWN", fmt.Sprintf("this endpoint does not answer for the registry %q (the parameter ns of the request)", ns)}
 	}
-	switch t.Kind {
-	case pullapi.Blobs:
-		return e.serveBlob(w, r, ns, t)
-	case pullapi.Manifests:
-		return e.serveManifest(w, r, ns, t)
+	if t.Kind == pullapi.Blobs || t.Kind == pullapi.Manifests {
+		return e.serveOrStepAside(w, r, ns, t)
 	}
 	return &refusal{http.StatusNotFound, "UNSUPPORTED", "a node's endpoint has no lists: ask the registry itself"}
 }
@@ -171,7 +173,7 @@ func relayChallenge(w http.ResponseWriter, ns string, t pullapi.Target, err erro
 	return &refusal{http.StatusUnauthorized, "UNAUTHORIZED", "the registry " + ns + " wants a token for " + t.Repository}
 }
 
-func (e *Endpoint) serveBlob(w http.ResponseWriter, r *http.Request, ns string, t pullapi.Target) error {
+func (e *Endpoint) serveBlob(w http.ResponseWriter, r *http.Request, ns string, t pullapi.Target, dog *watchdog) error {
 	d, _ := t.Digest()
 	blob, from, err := e.cfg.Node.OpenBlob(r.Context(), ns, t.Repository, d, r.Header.Get("Authorization"))
 	err = relayChallenge(w, ns, t, err)
@@ -191,7 +193,7 @@ func (e *Endpoint) serveBlob(w http.ResponseWriter, r *http.Request, ns string, 
 		pullapi.HeadBlob(w, d, blob.Size())
 		return nil
 	}
-	sent, err := pullapi.ServeBlob(w, r, d, blob)
+	sent, err := serveWatched(w, r, t, blob, dog)
 	if err != nil {
 		return err
 	}

@@ -52,7 +52,9 @@ func (s *Server) openArriving(ctx context.Context, reference string, d digest.Di
 		s.removeReader(b)
 		return nil, err
 	}
-	return &arrivingBlob{server: s, blob: b, unconfirmed: !state.Confirmed}, nil
+	reader := &arrivingBlob{server: s, blob: b, unconfirmed: !state.Confirmed, reference: reference}
+	reader.advancedAtNode() // what has arrived so far is no progress
+	return reader, nil
 }
 
 func (s *Server) addReader(ctx context.Context, reference string, d digest.Digest, state mirrorclient.BlobState) (*pulledBlob, error) {
@@ -124,14 +126,7 @@ func (s *Server) removeReader(b *pulledBlob) {
 	s.limitIdle()
 }
 
-func (b *pulledBlob) hasStarted() bool {
-	select {
-	case <-b.started:
-		return true
-	default:
-		return false
-	}
-}
+func (b *pulledBlob) hasStarted() bool { return isClosed(b.started) }
 
 func (b *pulledBlob) stopTimer() {
 	if b.timer != nil {

@@ -6,6 +6,7 @@
 //	GET blob -> ask its registry whether the client may read it (confirm.go)
 //	         -> read it from the store, if the store has it     (read.go)
 //	         -> or fetch it, and send each piece as it arrives  (arriving.go)
+//	         -> say whether it is slow or stuck                 (progress.go)
 //	         -> later give up the second copy (release.go)
 //
 // The package guarantees that containerd gets a blob only if the blob's registry gives it to the same client, and never

@@ -95,6 +95,9 @@ type arrivingBlob struct {
 	blob   *pulledBlob
 	// unconfirmed means that the reader may get only what its own registry sends.
 	unconfirmed bool
+	// reference is the blob in the reader's repository.
+	reference string
+	seen      progress
 }
 
 // Size implements pullapi.Blob.
@@ -152,4 +155,7 @@ func (b *arrivingBlob) copyPieces(ctx context.Context, w io.Writer, off, n int64
 // Close implements pullapi.Blob.
 func (b *arrivingBlob) Close() { b.server.removeReader(b.blob) }
 
-var _, _ pullapi.Blob = (*storedBlob)(nil), (*arrivingBlob)(nil)
+var (
+	_    pullapi.Blob         = (*storedBlob)(nil)
+	_, _ pullapi.ArrivingBlob = (*arrivingBlob)(nil), pendingBlob{}
+)

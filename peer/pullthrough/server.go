@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,7 +14,6 @@ import (
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
 	"github.com/shoal-project/shoal/internal/recent"
-	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
 )
@@ -41,10 +39,6 @@ type Config struct {
 
 // DefaultKeepFor is enough for the nodes of a cluster that pull an image one after another.
 const DefaultKeepFor = 10 * time.Minute
-
-// manifestTimeout limits how long containerd waits for a manifest before it asks the registry itself. A mirror needs up
-// to 10 s to notice that its upstream registry does not answer.
-const manifestTimeout = 15 * time.Second
 
 // Server answers requests for blobs and manifests. Its methods may be called from many goroutines.
 type Server struct {
@@ -131,6 +125,12 @@ func (b pendingBlob) Close() {
 	b.server.pending.Add(-1)
 }
 
+// Advanced implements pullapi.ArrivingBlob. A stored blob has no progress besides its reads.
+func (b pendingBlob) Advanced(ctx context.Context, off int64) bool {
+	arriving, ok := b.Blob.(pullapi.ArrivingBlob)
+	return ok && arriving.Advanced(ctx, off)
+}
+
 func (s *Server) openBlob(ctx context.Context, reference string, d digest.Digest, authorization string) (blob pullapi.Blob, from string, err error) {
 	state, err := s.confirm(ctx, reference, authorization, d, false)
 	if err != nil {
@@ -154,40 +154,6 @@ func (s *Server) openBlob(ctx context.Context, reference string, d digest.Digest
 	}
 	blob, err = s.openArriving(ctx, reference, d, state)
 	return blob, FromNetwork, err
-}
-
-// ClientManifest returns a manifest of upstream/repository for a client that sent authorization. ok is false if the
-// registry does not give it to this client, or if the client's access cannot be determined. The error may be a
-// *mirrorclient.ChallengeError: the registry wants a token.
-func (s *Server) ClientManifest(ctx context.Context, upstream, repository, reference, authorization string) (m pullapi.Manifest, ok bool, err error) {
-	if len(s.cfg.Registries.Mirrors) == 0 {
-		return m, false, nil
-	}
-	s.pending.Add(1)
-	defer s.pending.Add(-1)
-	s.cfg.Hurry()
-	ctx, cancel := context.WithTimeout(ctx, manifestTimeout)
-	defer cancel()
-	separator := ":"
-	if _, isDigest := (pullapi.Target{Reference: reference}).Digest(); isDigest {
-		separator = "@"
-	}
-	repos, _, err := s.cfg.Registries.Open(upstream+"/"+repository+separator+reference, nil)
-	if err != nil {
-		return m, false, err
-	}
-	defer repos.Close()
-	for _, mirror := range repos[:len(s.cfg.Registries.Mirrors)] {
-		var header http.Header
-		if m, header, err = mirrorclient.ClientManifest(ctx, mirror, reference, authorization); err == nil {
-			access := header.Get(pullapi.AccessHeader)
-			return m, access == pullapi.Public || access == pullapi.Granted, nil
-		}
-		if !registry.Unavailable(err) {
-			break
-		}
-	}
-	return m, false, err
 }
 
 // Close ends all reads, and returns when the node has left the swarms of all blobs. The blobs stay on the disk for the

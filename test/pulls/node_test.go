@@ -1,5 +1,6 @@
 // Package pulls checks package endpoint against real containerd programs, without a cluster: every pull that works
-// without Shoal's files works with them, and Shoal knows which folders containerd reads.
+// without Shoal's files works with them,
+// also while parts of Shoal fail, and Shoal knows which folders containerd reads.
 package pulls
 
 import (
@@ -29,8 +30,8 @@ const configFile = "/etc/containerd/config.toml"
 func eachContainerd(t *testing.T, test func(t *testing.T, program, version string)) {
 	t.Helper()
 	tools, others := os.Getenv("SHOAL_TOOLS"), os.Getenv("SHOAL_CONTAINERDS")
-	if tools == "" || others == "" || os.Geteuid() != 0 {
-		t.Skip("this needs root, SHOAL_TOOLS and SHOAL_CONTAINERDS: run make e2e-platforms")
+	if tools == "" || os.Geteuid() != 0 {
+		t.Skip("this needs root and SHOAL_TOOLS: run make e2e-platforms")
 	}
 	for _, program := range append(filepath.SplitList(others), filepath.Join(tools, "containerd")) {
 		out, err := exec.CommandContext(wait.Context(t), program, "--version").Output()
@@ -69,7 +70,9 @@ func startNode(t *testing.T, program, proxy string, files map[string]string) *no
 	t.Cleanup(func() { _ = os.RemoveAll(root) })
 	n := &node{t: t, root: root}
 	n.write(files)
-	const script = `mount --bind "$1/etc" /etc && mount -t tmpfs none /run && mount -t tmpfs none /opt &&
+	// The new mount namespace must not keep the disks of other tests in use.
+	const script = `findmnt -rno TARGET | grep /TestPullsSurvive | xargs -r umount -l
+		mount --bind "$1/etc" /etc && mount -t tmpfs none /run && mount -t tmpfs none /opt &&
 		exec "$0" --config ` + configFile + ` --root "$1/root" --state "$1/state" --address "$1/socket" >"$1/log" 2>&1`
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", script, program, root)
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HTTPS_PROXY=" + proxy}
@@ -88,11 +91,18 @@ func startNode(t *testing.T, program, proxy string, files map[string]string) *no
 }
 
 func (n *node) crictl(args ...string) error {
+	_, err := n.output(args...)
+	return err
+}
+
+// output runs crictl.
+func (n *node) output(args ...string) (string, error) {
 	args = append([]string{"--config", os.DevNull, "--timeout", "30s", "--runtime-endpoint", "unix://" + n.root + "/socket"}, args...)
-	if out, err := exec.CommandContext(wait.Context(n.t), filepath.Join(os.Getenv("SHOAL_TOOLS"), "crictl"), args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("%w: %s", err, out)
+	out, err := exec.CommandContext(wait.Context(n.t), filepath.Join(os.Getenv("SHOAL_TOOLS"), "crictl"), args...).CombinedOutput()
+	if err != nil {
+		return "", fmt.Errorf("%w: %s", err, out)
 	}
-	return nil
+	return string(out), nil
 }
 
 // pull pulls the image of a registry as the kubelet does, and reports whether containerd has asked the endpoint.

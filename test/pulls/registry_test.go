@@ -34,6 +34,12 @@ type registry struct {
 
 func startRegistry(t *testing.T) *registry {
 	t.Helper()
+	return startFront(t, imageHandler(t))
+}
+
+// startFront is startRegistry for the images of a handler.
+func startFront(t *testing.T, images http.Handler) *registry {
+	t.Helper()
 	r := new(registry)
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -52,7 +58,7 @@ func startRegistry(t *testing.T) *registry {
 	r.cert = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 	r.key = string(pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: keyDER}))
 
-	server := httptest.NewUnstartedServer(imageHandler(t))
+	server := httptest.NewUnstartedServer(images)
 	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	server.TLS = &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}, ClientAuth: tls.RequestClientCert}
 	server.StartTLS()

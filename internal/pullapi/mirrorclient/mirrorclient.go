@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strconv"
 
 	"github.com/opencontainers/go-digest"
 
@@ -104,6 +105,17 @@ func ConfirmBlob(ctx context.Context, r *registry.Repository, d digest.Digest, w
 		return BlobState{}, err
 	}
 	return BlobState{Size: info.Size, Confirmed: isConfirmed(info.Head)}, nil
+}
+
+// Received returns how many bytes of a blob a mirror has got from its registry, while the byte at off waits for more of
+// them. It is 0 otherwise, and if the mirror does not tell.
+func Received(ctx context.Context, r *registry.Repository, d digest.Digest, off int64) int64 {
+	info, err := r.StatBlob(ctx, d, http.Header{pullapi.AwaitedHeader: {strconv.FormatInt(off, 10)}})
+	if err != nil {
+		return 0
+	}
+	received, _ := strconv.ParseInt(info.Head.Get(pullapi.ReceivedHeader), 10, 64) // earlier mirrors send none
+	return received
 }
 
 func confirmHeader(wait bool) http.Header {

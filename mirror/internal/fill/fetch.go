@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -62,6 +63,7 @@ type blobFetch struct {
 	cache     *Cache
 	repo      registries.Repository
 	to        destination
+	received  *atomic.Int64
 	up        *registries.Client
 	client    *registry.Repository
 	desc      ocispec.Descriptor
@@ -93,7 +95,7 @@ func (c *Cache) fetchBlob(ctx context.Context, f *fill, to destination, info reg
 		return err
 	}
 	b := &blobFetch{
-		cache: c, repo: f.repo, to: to, up: up, client: client, hasRanges: info.Ranges, streams: 1,
+		cache: c, repo: f.repo, to: to, received: &f.received, up: up, client: client, hasRanges: info.Ranges, streams: 1,
 		desc: ocispec.Descriptor{MediaType: "application/octet-stream", Digest: f.key.Digest, Size: info.Size},
 	}
 	up.Streams.Distance.Note(client.Distance())
@@ -202,6 +204,7 @@ func (b *blobFetch) copyRange(ctx context.Context, r *fetchedRange, body io.Read
 				return err
 			}
 			meter.CountBytes(flowmeter.Writing, n)
+			b.received.Add(int64(n))
 			at += int64(n)
 		}
 		if err != nil && at < r.end {

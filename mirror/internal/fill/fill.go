@@ -30,6 +30,8 @@ type fill struct {
 	stop context.CancelCauseFunc
 	// readInParts means that a reader did not need the sha256, and digestAwaited that one does. See postpone.go.
 	readInParts, digestAwaited atomic.Bool
+	// received counts the bytes that upstream has sent.
+	received atomic.Int64
 
 	mu sync.Mutex
 	// size and one of blob and window are set before opened is closed, unless the blob cannot be opened.

@@ -69,6 +69,25 @@ func (c *Cache) Segments(ctx context.Context, repo registries.Repository, d dige
 	return out, nil
 }
 
+// Received returns how many bytes of a blob upstream has sent, if the segment with the byte at off is still arriving.
+// Otherwise it returns 0: more bytes would not help a node that waits there.
+func (c *Cache) Received(repo registries.Repository, d digest.Digest, off int64) int64 {
+	up, err := c.cfg.Upstreams.Find(repo.Upstream)
+	if err != nil {
+		return 0
+	}
+	c.mu.Lock()
+	f := c.fills[up.BlobKey(d)]
+	c.mu.Unlock()
+	if f == nil || !f.isOpen() || off < 0 || off >= f.size {
+		return 0
+	}
+	if start, n := model.SegmentSpan(int(off/model.SegmentLength(f.size)), f.size); f.has(start, start+n) {
+		return 0
+	}
+	return f.received.Load()
+}
+
 // segment returns the hashes of a segment. It computes them as the bytes arrive. Concurrent callers share the work.
 func (c *Cache) segment(ctx context.Context, blob *Blob, i int) (model.Segment, error) {
 	key := segmentKey{blob.fill.key, i}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"log/slog"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -22,45 +21,27 @@ type Manifest = pullapi.Manifest
 // Config.TagTTL. While upstream is down or does not answer, the last known manifest is returned. The error may be
 // ErrUnknownUpstream, ErrWrongBytes, ErrStopped or an *UpstreamError.
 func (c *Cache) Manifest(ctx context.Context, repo registries.Repository, reference string) (Manifest, error) {
+	manifest, _, err := c.ManifestSince(ctx, repo, reference, time.Time{})
+	return manifest, err
+}
+
+// ManifestSince is Manifest, but resolves a tag with a request that has begun at `since` or later, unless that is zero.
+// isStale means that upstream is down, and that the manifest is the last known one.
+func (c *Cache) ManifestSince(
+	ctx context.Context, repo registries.Repository, reference string, since time.Time,
+) (manifest Manifest, isStale bool, err error) {
 	if _, err := c.cfg.Upstreams.Find(repo.Upstream); err != nil {
-		return Manifest{}, err
+		return Manifest{}, false, err
 	}
 	if d := digest.Digest(reference); digests.IsSHA256(d) {
-		return c.manifestByDigest(ctx, repo, d)
+		manifest, err = c.manifestByDigest(ctx, repo, d)
+		return manifest, false, err
 	}
 	if _, ok := sigformat.SubjectOf(reference); ok {
-		return c.signatureTag(ctx, repo, reference)
+		manifest, err = c.signatureTag(ctx, repo, reference)
+		return manifest, false, err
 	}
-	known, err := c.store.ReadTag(repo, reference)
-	if err == nil && time.Since(known.Checked) < c.cfg.TagTTL {
-		if manifest, err := c.store.readManifest(known.Digest); err == nil {
-			return manifest, nil
-		}
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return Manifest{}, err
-	}
-	manifest, err := c.askManifest(ctx, repo, reference, func(ctx context.Context) (Manifest, error) {
-		return c.refreshTag(ctx, repo, reference, known.Digest)
-	})
-	refusal, isUpstream := errors.AsType[*registries.UpstreamError](err)
-	switch {
-	case known.Digest == "", !isUpstream && !errors.Is(err, registries.ErrSlow):
-		return manifest, err
-	case !isUpstream: // upstream has not answered yet
-	case registries.Refused(err):
-		return Manifest{}, errors.Join(err, c.store.deleteTag(repo, reference))
-	case !refusal.Down() || errors.Is(err, registries.ErrWrongBytes):
-		return Manifest{}, err
-	}
-	last, lastErr := c.store.readManifest(known.Digest)
-	if lastErr != nil {
-		return Manifest{}, err
-	}
-	c.cfg.StaleTags.Inc()
-	c.cfg.Logger.WarnContext(ctx, "upstream is down: the last known manifest is used", slog.String("upstream", repo.Upstream),
-		slog.String("repository", repo.Name), slog.String("tag", reference), slog.String("digest", last.Digest.String()), slog.Any("error", err))
-	return last, nil
+	return c.manifestByTag(ctx, repo, reference, since)
 }
 
 func (c *Cache) manifestByDigest(ctx context.Context, repo registries.Repository, d digest.Digest) (Manifest, error) {
@@ -117,11 +98,30 @@ func manifestKey(repo registries.Repository, d digest.Digest) registries.ObjectK
 // askManifest calls ask, which requests a manifest from upstream. Concurrent callers share one request. If upstream
 // has just failed, it returns that error without a request.
 func (c *Cache) askManifest(ctx context.Context, repo registries.Repository, reference string, ask func(context.Context) (Manifest, error)) (Manifest, error) {
-	key := registries.ObjectKey{Repo: repo, What: "manifest " + reference}
-	if err := c.cfg.Failures.Recent(key, time.Now()); err != nil {
+	if err := c.cfg.Failures.Recent(requestKey(repo, reference), time.Now()); err != nil {
 		return Manifest{}, err
 	}
+	answer, err := c.shareRequest(ctx, repo, reference, ask)
+	return answer.manifest, err
+}
+
+func requestKey(repo registries.Repository, reference string) registries.ObjectKey {
+	return registries.ObjectKey{Repo: repo, What: "manifest " + reference}
+}
+
+// answer is the result of a request. asked is zero if the caller has left before its end.
+type answer struct {
+	manifest Manifest
+	asked    time.Time
+}
+
+// shareRequest calls ask, or joins a call that is running.
+func (c *Cache) shareRequest(
+	ctx context.Context, repo registries.Repository, reference string, ask func(context.Context) (Manifest, error),
+) (answer, error) {
+	key := requestKey(repo, reference)
 	value, err := c.cfg.Runner.Share(ctx, "manifest "+repo.String()+" "+reference, func(ctx context.Context) (any, error) {
+		asked := time.Now()
 		manifest, err := ask(ctx)
 		if registries.Refused(err) {
 			c.ForgetReadable(key)
@@ -137,25 +137,10 @@ func (c *Cache) askManifest(ctx context.Context, repo registries.Repository, ref
 			}
 		}
 		c.cfg.Requests.WithLabelValues(result).Inc()
-		return manifest, err
+		return answer{manifest, asked}, err
 	})
-	manifest, _ := value.(Manifest)
-	return manifest, err
-}
-
-// refreshTag asks upstream which manifest a tag points to now. known is its last known digest, or "".
-func (c *Cache) refreshTag(ctx context.Context, repo registries.Repository, tag string, known digest.Digest) (Manifest, error) {
-	var last Manifest
-	if known != "" {
-		if saved, err := c.store.readManifest(known); err == nil { // otherwise it is fetched again
-			last = saved
-		}
-	}
-	manifest, err := c.fetchManifest(ctx, repo, tag, last)
-	if err != nil {
-		return Manifest{}, err
-	}
-	return manifest, c.store.SaveTag(KnownTag{Repository: repo, Tag: tag, Digest: manifest.Digest, Checked: time.Now()})
+	got, _ := value.(answer)
+	return got, err
 }
 
 // fetchManifest reads a manifest from upstream and saves it. last is what reference named before, and may be empty. If
