@@ -10,6 +10,7 @@ import (
 	"unicode"
 
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/choice"
 	"github.com/shoal-project/shoal/model/internal/weights"
 )
 
@@ -51,7 +52,7 @@ const (
 )
 
 // Check looks for signs that parts of a model are missing: gaps in shards, git-lfs pointers,
-// unfinished downloads, and weights that are empty, text, or shorter than their header says. It reads
+// unfinished or failed downloads, and weights that are empty, text, or shorter than their header says. It reads
 // only small files and headers. files are those that source has listed.
 //
 // It calls CheckLogins first. The error is a *LoginError, an *IncompleteError or an error of the
@@ -66,6 +67,7 @@ func Check(ctx context.Context, source Source, files []model.File) (warnings []s
 
 func checkComplete(ctx context.Context, source Source, files []model.File) (warnings []string, err error) {
 	c := &checker{source: source, splits: map[int][]string{}}
+	c.checkDownloads(ctx)
 	if err = c.checkNames(files); err == nil {
 		err = c.checkShards(ctx, files)
 	}
@@ -129,6 +131,16 @@ type checker struct {
 	findings
 	source Source
 	splits map[int][]string // GGUF files, by the number of parts in their header
+}
+
+func (c *checker) checkDownloads(ctx context.Context) {
+	gaps := choice.FindGaps(ctx, c.source)
+	for _, text := range gaps.Problems {
+		c.refuse("%s", text)
+	}
+	for _, text := range gaps.Warnings {
+		c.warn("%s", text)
+	}
 }
 
 func (c *checker) checkNames(files []model.File) (err error) {

@@ -21,7 +21,7 @@ import (
 // Folders in which the clients of model hubs keep running downloads (huggingface_hub,
 // _local_folder.py; modelscope, TEMPORARY_FOLDER_NAME).
 const (
-	HuggingFaceTemp = ".cache/huggingface/download"
+	HuggingFaceTemp = HuggingFaceNotes + "/download"
 	ModelScopeTemp  = "._____temp"
 )
 
@@ -43,13 +43,15 @@ type Choice struct {
 	dropped   []string // companions of weights that the patterns leave out
 	snapshot  string   // the first snapshot of a client's cache that lies inside the model
 	unsigned  bool     // the include patterns leave out model.sig
+	// withWeights are the folders that have weights, even if the patterns leave these out.
+	withWeights map[string]bool
 	listing
 }
 
 // ForFolder begins the listing of a folder.
 func ForFolder(globs source.Globs) *Choice {
 	return &Choice{
-		globs: globs, hasFiles: map[string]bool{}, downloads: map[string]string{},
+		globs: globs, hasFiles: map[string]bool{}, downloads: map[string]string{}, withWeights: map[string]bool{},
 		unused: source.Globs{Include: slices.Clone(globs.Include), Exclude: slices.Clone(globs.Exclude)},
 	}
 }
@@ -89,6 +91,9 @@ func (c *Choice) AddFile(file string) bool {
 	})
 	for dir := path.Dir(file); !c.hasFiles[dir]; dir = path.Dir(dir) {
 		c.hasFiles[dir] = true
+	}
+	if countsAsWeights(file, 0) {
+		c.withWeights[path.Dir(file)] = true
 	}
 	if c.globs.Match(file) {
 		c.chosen++

@@ -27,6 +27,8 @@ type Listed struct {
 	Open  func(ctx context.Context, path string) (io.ReadCloser, error)
 	// Scheme and Name are those of a model on a hub, such as "hf://" and "Qwen/Qwen3-8B", or "".
 	Scheme, Name string
+	// Downloads returns the folders that Hugging Face's client has filled. It may be nil.
+	Downloads func() []Download
 }
 
 // Outcome is the result of a source's last listing. The zero value has none.

@@ -25,8 +25,8 @@ const parallelHeads = 16
 // only stand for a folder are ignored. List returns an error if a key is not a valid file path, or if no object is left
 // after filtering.
 func (s *Source) List(ctx context.Context) ([]model.File, error) {
-	chosen := choice.ForRemote(s.cfg.Files)
-	objects, err := s.listObjects(ctx, chosen)
+	chosen, notes := choice.ForRemote(s.cfg.Files), clientNotes{}
+	objects, err := s.listObjects(ctx, chosen, notes)
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +49,8 @@ func (s *Source) List(ctx context.Context) ([]model.File, error) {
 	chosen.LogTools(s.cfg.Log)
 	s.warnings, s.unfinished = chosen.Warnings(), choice.Unfinished(chosen, s.listed)
 	s.mu.Unlock()
-	return chosen.Narrow(ctx, choice.Listed{Files: files, Open: s.OpenHead}, &s.outcome)
+	downloads := func() []choice.Download { return s.downloads(notes) }
+	return chosen.Narrow(ctx, choice.Listed{Files: files, Open: s.OpenHead, Downloads: downloads}, &s.outcome)
 }
 
 // Warnings returns what List has left out although the user may expect it.
@@ -119,8 +120,8 @@ func hasStatus(err error, statuses ...int) bool {
 	return ok && slices.Contains(statuses, failed.Status)
 }
 
-// listObjects returns the objects below the prefix that the model consists of.
-func (s *Source) listObjects(ctx context.Context, chosen *choice.Choice) ([]Object, error) {
+// listObjects returns the objects below the prefix that the model consists of. It adds to notes.
+func (s *Source) listObjects(ctx context.Context, chosen *choice.Choice, notes clientNotes) ([]Object, error) {
 	var objects []Object
 	passed := 0
 	for token := ""; ; {
@@ -137,6 +138,8 @@ func (s *Source) listObjects(ctx context.Context, chosen *choice.Choice) ([]Obje
 				return nil, err
 			}
 			if !take {
+				file, _ := s.pathOf(o)
+				notes.add(file, o)
 				passed++
 				continue
 			}

@@ -31,9 +31,14 @@ func (s *Source) openWith(ctx context.Context, path string, offset int64, open o
 	s.mu.Lock()
 	o, ok := s.listed[path]
 	s.mu.Unlock()
-	switch {
-	case !ok:
+	if !ok {
 		return nil, fmt.Errorf("%s was not listed", s.objectName(s.prefix+path))
+	}
+	return s.openObject(ctx, o, offset, open)
+}
+
+func (s *Source) openObject(ctx context.Context, o Object, offset int64, open openFunc) (io.ReadCloser, error) {
+	switch {
 	case offset < 0 || offset > o.Size:
 		return nil, fmt.Errorf("%s has %d bytes, none at %d", s.objectName(o.Key), o.Size, offset)
 	case offset == o.Size: // no bytes are left to read, so nothing else would notice a change

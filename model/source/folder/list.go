@@ -64,7 +64,7 @@ func (s *Source) List(ctx context.Context) ([]model.File, error) {
 		s.warnings = append(s.warnings, modelsig.LeftOut)
 	}
 	s.mu.Unlock()
-	return w.choice.Narrow(ctx, choice.Listed{Files: w.files, Open: s.OpenHead}, &s.outcome)
+	return w.choice.Narrow(ctx, choice.Listed{Files: w.files, Open: s.OpenHead, Downloads: s.downloads}, &s.outcome)
 }
 
 func (w *walk) addEntries(ctx context.Context, dir, absDir string) error {
@@ -227,7 +227,7 @@ func (s *Source) Unfinished() ([]string, error) {
 	}
 	files := choice.Unfinished(c, s.listed)
 	if s.isSnapshotWithoutWeights() {
-		files = append(files, s.hubCache.unfinishedLarge()...)
+		files = slices.Concat(files, s.hubCache.unfinishedLarge(), s.abandonedLargeLocks())
 	}
 
 	// ModelScope's client fills CACHE/OWNER/NAME from CACHE/._____temp/OWNER/NAME, and writes "___"
@@ -259,7 +259,7 @@ func (s *Source) isSnapshotWithoutWeights() bool {
 
 // addDownloads adds the files below dir, if it exists, to c as those of the model's folder name.
 func (s *Source) addDownloads(c *choice.Choice, name, dir string) error {
-	if abs, _ := filepath.EvalSymlinks(dir); !isDir(abs) || !s.allows(abs) {
+	if !s.mayReadFolder(dir) {
 		return nil
 	}
 	return fs.WalkDir(os.DirFS(dir), ".", func(file string, entry fs.DirEntry, err error) error {
