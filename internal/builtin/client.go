@@ -70,11 +70,15 @@ func (c *Client) getJSON(ctx context.Context, path string, answer any) error {
 }
 
 func (c *Client) ask(ctx context.Context, method, path string, answer any) error {
+	return c.send(ctx, method, path, http.NoBody, answer)
+}
+
+func (c *Client) send(ctx context.Context, method, path string, body io.Reader, answer any) error {
 	client := http.Client{Transport: &http.Transport{
 		DialContext:     func(ctx context.Context, _, _ string) (net.Conn, error) { return c.Dial(ctx) },
 		TLSClientConfig: c.TLS, DisableKeepAlives: true,
 	}}
-	req, err := http.NewRequestWithContext(ctx, method, "https://"+Host+path, http.NoBody)
+	req, err := http.NewRequestWithContext(ctx, method, "https://"+Host+path, body)
 	if err != nil {
 		return err
 	}

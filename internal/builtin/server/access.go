@@ -41,6 +41,7 @@ const (
 	kindStatus                  // builtin.StatusPath
 	kindImages                  // builtin.ImagesPath
 	kindCheck                   // builtin.CheckPath
+	kindRoom                    // builtin.RoomPath
 	kindReservation             // registry.ReservationsPath
 	kindManifest
 	kindUpload
@@ -58,6 +59,8 @@ func parseTarget(r *http.Request) target {
 		return target{kind: kindImages}
 	case builtin.CheckPath:
 		return target{kind: kindCheck}
+	case builtin.RoomPath:
+		return target{kind: kindRoom}
 	}
 	if parts := reservationPath.FindStringSubmatch(r.URL.Path); parts != nil {
 		ref := orasregistry.Reference{Repository: parts[1], Reference: parts[2]}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/recent"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 )
 
@@ -26,6 +27,9 @@ const (
 	maxReservedBytes = 1 << 50
 	// metadataShare is the part of an image's size that is added for its hashes, file table and manifests.
 	metadataShare = 1000
+	// refusalTime is how long a refusal is remembered. The hub repeats a refused packing every minute.
+	refusalTime = 10 * time.Minute
+	maxRefusals = 4096
 )
 
 // reservation is an upload that was announced and has not ended. It is stored as JSON.
@@ -45,6 +49,8 @@ type reservationKey struct{ repository, tag string }
 type reservations struct {
 	layout layout
 	space
+	// refused has the bytes that refused reservations have asked for.
+	refused *recent.Map[reservationKey, int64]
 
 	mu  sync.Mutex
 	all map[reservationKey]*reservation
@@ -52,6 +58,7 @@ type reservations struct {
 
 func loadReservations(ctx context.Context, l layout, free space, now time.Time) (*reservations, error) {
 	r := &reservations{layout: l, space: free, all: map[reservationKey]*reservation{}}
+	r.refused = recent.New[reservationKey, int64](refusalTime, maxRefusals)
 	names, err := l.files.List(ctx, reservationsDir)
 	if unlessMissing(err) != nil {
 		return nil, err
@@ -122,6 +129,7 @@ func (r *reservations) reserve(ctx context.Context, key reservationKey, size int
 		return err
 	}
 	if missing := next.Until - stored; missing > max(room, 0) {
+		r.refused.Put(key, missing, now)
 		return r.noRoom(fmt.Sprintf("the model needs %s, and there is room for %s", table.Bytes(missing), table.Bytes(max(room, 0))))
 	}
 	raw, err := json.Marshal(next)
@@ -135,7 +143,20 @@ func (r *reservations) reserve(ctx context.Context, key reservationKey, size int
 		return err
 	}
 	r.all[key] = next
+	r.refused.Delete(key)
 	return nil
+}
+
+// lacks returns how much more room a refused reservation needs now, or 0.
+func (r *reservations) lacks(ctx context.Context, key reservationKey) (int64, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	missing, _, isRefused := r.refused.Get(key, time.Now())
+	if !isRefused {
+		return 0, nil
+	}
+	room, err := r.roomBesides(ctx, key)
+	return max(missing-room, 0), err
 }
 
 // countNeighbours counts the reservations in the namespace of a repository; r.mu is held.

@@ -7,6 +7,7 @@
 //	version.go       a login changes only its own version
 //	signing.go       a login of `shoal sign` only adds signatures
 //	reservations.go  an image that does not fit is refused before its upload
+//	room.go          the hub learns what deleting some images would free
 //	collect.go       what no tag leads to is deleted while the registry runs
 //	garbage.go       that needs evidence, and a list that lacks something is none
 //	kept.go          what stays for lack of evidence is reported
@@ -196,6 +197,8 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 		return s.sendImages(ctx, w)
 	case kindCheck:
 		return s.serveCheck(w, r)
+	case kindRoom:
+		return s.serveRoom(w, r)
 	case kindReservation:
 		return s.serveReservation(w, r, to)
 	}
