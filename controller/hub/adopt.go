@@ -47,15 +47,28 @@ func (r packRun) beginVersion(ctx context.Context) (packResult, error) {
 	if i < 0 {
 		return r.packPresent(ctx)
 	}
-	result, err := r.adoptAnywhere(ctx, known[i].Image, stored)
-	switch {
-	case errors.Is(err, packing.ErrWrongRecord):
+	result, err := r.restoreVersion(ctx, known[i].Image, known, stored)
+	if errors.Is(err, packing.ErrWrongRecord) {
 		return r.packInstead(ctx, err)
-	case errors.Is(err, packing.ErrImageLost):
-		result, err = r.packExactly(ctx, known[i].Image)
 	}
 	if err == nil {
 		result.warnings = r.compareWithSource(ctx, result.Result, replaceAdvice)
+	}
+	return result, err
+}
+
+// restoreVersion adopts an image, or packs it again. An image from another endpoint is adopted only if
+// the spec's endpoint has its revision, as a mirror has. known are all records, and stored those of registries.
+func (r packRun) restoreVersion(ctx context.Context, image v1alpha1.PackedImage, known, stored []*record.Record) (packResult, error) {
+	i := slices.IndexFunc(known, func(k *record.Record) bool {
+		return k != nil && k.Image.Digest == image.Digest && !k.HasEndpointOf(&r.md.Spec)
+	})
+	if i >= 0 && r.packer.CheckRevision(ctx, r.task(), image) != nil { // a Job may still reach the endpoint
+		return r.packExactly(ctx, image, fmt.Sprintf("from the endpoint %.200q: to keep it, name that endpoint", known[i].Endpoint()))
+	}
+	result, err := r.adoptAnywhere(ctx, image, stored)
+	if errors.Is(err, packing.ErrImageLost) {
+		return r.packExactly(ctx, image, "which no registry has any more")
 	}
 	return result, err
 }
@@ -100,16 +113,16 @@ func (r packRun) adoptAnywhere(ctx context.Context, image v1alpha1.PackedImage, 
 	return packResult{}, packing.ErrImageLost
 }
 
-// packExactly packs a lost image again, or fails.
-func (r packRun) packExactly(ctx context.Context, image v1alpha1.PackedImage) (result packResult, err error) {
+// packExactly packs an image again, or fails. The error then says why the image was not adopted.
+func (r packRun) packExactly(ctx context.Context, image v1alpha1.PackedImage, why string) (result packResult, err error) {
 	if err = r.checkRevision(ctx, image); err == nil {
 		r.md = r.md.DeepCopy()
 		r.md.Status.Digest, r.md.Status.Revision, r.md.Status.PackingRules = image.Digest, image.Revision, image.PackingRules
 		result, err = r.pack(ctx)
 	}
 	if _, ofSource := errors.AsType[*sources.Error](err); ofSource {
-		err = &sources.Error{Err: fmt.Errorf("this version was the image %s, which no registry has any more "+
-			"(for other files, %s): %w", image.Digest, replaceAdvice, err)}
+		err = &sources.Error{Err: fmt.Errorf("this version was the image %s, %s (for other files, %s): %w",
+			image.Digest, why, replaceAdvice, err)}
 	}
 	return result, err
 }
@@ -163,6 +176,9 @@ func (r packRun) beginName(ctx context.Context) (_ packResult, err error) {
 	found := annotatedRecord(r.md)
 	if found == nil {
 		found, err = r.recordOfLostCluster(ctx, r.md)
+	}
+	if found != nil && !found.HasEndpointOf(&r.md.Spec) {
+		found.Image.Digest = "" // it is not adopted: this endpoint has to give the revision
 	}
 	if found != nil || err != nil {
 		return packResult{found: found}, err

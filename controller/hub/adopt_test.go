@@ -1,6 +1,10 @@
 package hub
 
 import (
+	"bytes"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"path/filepath"
 	"testing"
@@ -229,4 +233,66 @@ func TestRecordOfAnotherNamespace(t *testing.T) {
 	if md := s.apply(inGit); md.Status.Revision != first || md.Status.Summary.Registries != "2/2" {
 		t.Fatalf("%+v", md.Status)
 	}
+}
+
+// otherHub starts a second model hub that has the model with other weights, and lets a copy of md name it.
+func (s *site) otherHub(md *v1alpha1.ModelDistribution) (_ *v1alpha1.ModelDistribution, commit string) {
+	hub := modelhubtest.Start(modelhubtest.Config{})
+	s.t.Cleanup(hub.Close)
+	md = md.DeepCopy()
+	md.Spec.ModelSource.HuggingFace.Endpoint = v1alpha1.Endpoint(hub.HuggingFace)
+	files := map[string][]byte{siteWeights: bytes.Repeat([]byte("p"), weightsSize), "notes.txt": []byte("notes")}
+	hub.Commit(siteModel, files) // the first commits of all imitations have the same name
+	return md, hub.Squash(siteModel)
+}
+
+// TestRecordOfOtherEndpoint: a version does not get the weights of a hub that its spec does not name.
+// Both remedies of the refusal work.
+func TestRecordOfOtherEndpoint(t *testing.T) {
+	s := newSite(t)
+	first, inGit := s.commit("a"), s.version(modeluse.HuggingFace)
+	backup := s.apply(inGit)
+	corrected, second := s.otherHub(inGit)
+	restored, _ := s.otherHub(backup)
+	edited := restored.DeepCopy() // its endpoint was changed before the backup
+	edited.Annotations[v1alpha1.RecordAnnotation] = record.Of(edited).String()
+	silent := inGit.DeepCopy()
+	silent.Spec.ModelSource.HuggingFace.Endpoint += "/nothing"
+	for _, md := range []*v1alpha1.ModelDistribution{corrected, restored, edited, silent} {
+		s.loseCluster()
+		s.refuses(s.apply(md), "from the endpoint \""+s.source.HuggingFace)
+	}
+	s.loseCluster()
+	s.has(s.apply(inGit), first, "")
+	s.loseCluster()
+	corrected.Spec.ReplaceTag = true
+	s.has(s.apply(corrected), second, "")
+}
+
+// TestNameAtOtherEndpoint: Pods get the files of the hub that the operator has named.
+func TestNameAtOtherEndpoint(t *testing.T) {
+	s := newSite(t)
+	first, inGit := s.commit("a"), s.named(modeluse.HuggingFace)
+	s.apply(inGit)
+	s.loseCluster()
+	corrected, second := s.otherHub(inGit)
+	s.has(s.apply(corrected), second, "the source no longer has those of the revision "+first)
+}
+
+// TestRecordAtMirror: another endpoint with the recorded commit gives the same image.
+func TestRecordAtMirror(t *testing.T) {
+	forBothKinds(t, func(s *site, inGit *v1alpha1.ModelDistribution) {
+		s.commit("a")
+		before := s.apply(inGit)
+		s.commit("b")
+		s.loseCluster()
+		hub, err := url.Parse(s.source.HuggingFace)
+		must(s.t, err)
+		mirror := httptest.NewServer(httputil.NewSingleHostReverseProxy(hub))
+		defer mirror.Close()
+		inGit.Spec.ModelSource.HuggingFace.Endpoint = v1alpha1.Endpoint(mirror.URL)
+		if md := s.apply(inGit); md.Status.Digest != before.Status.Digest || md.Status.Revision != before.Status.Revision {
+			s.t.Errorf("%+v", md.Status)
+		}
+	})
 }

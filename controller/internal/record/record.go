@@ -6,6 +6,7 @@
 package record
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -151,6 +152,28 @@ func (r *Record) Describes(spec *v1alpha1.ModelDistributionSpec) bool {
 		Pin(source, pinned)
 	}
 	return sources.Identity(source) == sources.Identity(&spec.ModelSource)
+}
+
+// HasEndpointOf reports whether r was packed from the endpoint that a spec names. Describes does not
+// compare them, because a mirror has the same files. Another hub has only the same names.
+func (r *Record) HasEndpointOf(spec *v1alpha1.ModelDistributionSpec) bool {
+	return r.Endpoint() == endpointOf(&spec.ModelSource)
+}
+
+// Endpoint returns the address of r's model hub or OSS, without "https://". It is "" for other sources.
+func (r *Record) Endpoint() string { return endpointOf(&r.Source) }
+
+func endpointOf(s *v1alpha1.ModelSource) string {
+	var endpoint v1alpha1.Endpoint
+	switch {
+	case s.HuggingFace != nil:
+		endpoint = cmp.Or(s.HuggingFace.Endpoint, "huggingface.co")
+	case s.ModelScope != nil:
+		endpoint = cmp.Or(s.ModelScope.Endpoint, "modelscope.cn")
+	case s.OSS != nil:
+		endpoint = cmp.Or(s.OSS.Endpoint, "oss-"+v1alpha1.Endpoint(s.OSS.Region)+".aliyuncs.com")
+	}
+	return strings.TrimRight(strings.TrimPrefix(string(endpoint), "https://"), "/")
 }
 
 var commitPattern = regexp.MustCompile(`^([0-9a-f]{40}|[0-9a-f]{64})$`)

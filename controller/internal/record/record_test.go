@@ -58,6 +58,17 @@ func TestDescribes(t *testing.T) {
 	}
 }
 
+func TestHasEndpointOf(t *testing.T) {
+	for endpoint, want := range map[v1alpha1.Endpoint]bool{
+		"": true, "huggingface.co": true, "https://huggingface.co/": true, "http://huggingface.co": false, "hf-mirror.com": false,
+	} {
+		spec := packed().Spec
+		if spec.ModelSource.HuggingFace.Endpoint = endpoint; Of(packed()).HasEndpointOf(&spec) != want {
+			t.Errorf("%q: want %t", endpoint, want)
+		}
+	}
+}
+
 func TestParseRefuses(t *testing.T) {
 	for _, change := range [][2]string{
 		{`"revision":"0`, `"revision":"\u001b`},

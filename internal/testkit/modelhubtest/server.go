@@ -144,8 +144,8 @@ func (s *Server) Tag(model, tag, commit string) {
 	s.models[model].refs[tag] = commit
 }
 
-// Squash replaces all commits of a model by a new one with the same files.
-func (s *Server) Squash(model string) {
+// Squash replaces all commits of a model by a new one with the same files, and returns that.
+func (s *Server) Squash(model string) string {
 	s.mu.Lock()
 	r := s.models[model]
 	files := map[string][]byte{}
@@ -158,6 +158,7 @@ func (s *Server) Squash(model string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(r.commits, func(c string, _ snapshot) bool { return c != commit })
+	return commit
 }
 
 // Restrict sets who may read a model.
