@@ -14,7 +14,7 @@ const IdleAnnotation = "shoal.dev/idle"
 
 // The values of IdleAnnotation.
 const (
-	// IdleUnused spares a model whose source has no commits, until the built-in registry is full.
+	// IdleUnused spares a model whose source has no commits, until freeing it lets another one fit into the built-in registry.
 	IdleUnused = "unused"
 	// IdleRoomNeeded means that another model of the namespace waits for its room.
 	IdleRoomNeeded = "room-needed"
@@ -40,6 +40,9 @@ type EarlierImage struct {
 
 	// When it was replaced.
 	ReplacedAt metav1.Time `json:"replacedAt"`
+	// Since when no Pod has used it. The time for an undo counts from then.
+	// +optional
+	UnusedSince *metav1.Time `json:"unusedSince,omitempty"`
 	// Whether the registry no longer keeps it.
 	// +optional
 	Freed bool `json:"freed,omitempty"`

@@ -90,7 +90,7 @@ byName:
   idleTime: 24h
   # How many [freed models](../../docs/by-name.md#unused-models) of each namespace keep their commit. 0: unused models are deleted, and their next Pod gets the newest commit
   maxIdleModels: 100
-  # How long the image that `shoal refresh` has replaced stays without a Pod, if there is room
+  # How long the image that `shoal refresh` has replaced stays after its last Pod, if there is room
   undoTime: 24h
   # Endpoint for `hf://`, such as a mirror. Empty: Hugging Face itself
   huggingFaceEndpoint: ""

@@ -17,7 +17,7 @@ import (
 
 // This file manages status.earlier, the images that refreshes have replaced. Each keeps the second
 // tag of its refresh while Pods use it. The first one is that of an undo: it also stays for
-// Config.UndoTime, and its revision and signatures stay until the next refresh.
+// Config.UndoTime after its last Pod, and its revision and signatures stay until the next refresh.
 
 const tidyOperation = "tidy"
 
@@ -71,11 +71,18 @@ func usersOf(o observed, image string) (users v1alpha1.ImageUsers, known bool) {
 	return users, true
 }
 
-// describeEarlier updates the Pods in status.earlier.
+// describeEarlier updates the Pods in status.earlier, and notes when the last one has left.
 func describeEarlier(o observed, status *v1alpha1.ModelDistributionStatus) {
 	for i, e := range status.Earlier {
-		if users, known := usersOf(o, e.Digest); known || e.Freed {
-			status.Earlier[i].ImageUsers = users
+		users, known := usersOf(o, e.Digest)
+		if !known && !e.Freed {
+			continue
+		}
+		status.Earlier[i].ImageUsers = users
+		if users.PodCount > 0 {
+			status.Earlier[i].UnusedSince = nil
+		} else if e.UnusedSince == nil {
+			status.Earlier[i].UnusedSince = new(metav1.NewTime(o.now.Truncate(time.Second)))
 		}
 	}
 }
@@ -86,20 +93,17 @@ type tidying struct {
 }
 
 // planTidying is a pure function.
-func planTidying(earlier []v1alpha1.EarlierImage, o observed, undoTime time.Duration) (todo tidying) {
-	for i, e := range earlier {
-		users, known := usersOf(o, e.Digest)
-		mayBeUsed := !known || users.PodCount > 0
-		isForUndo := i == 0
-		isRecent := o.now.Before(e.ReplacedAt.Add(undoTime))
-		switch {
+func planTidying(md *v1alpha1.ModelDistribution, o observed, undoTime time.Duration) (todo tidying) {
+	for i, e := range md.Status.Earlier {
+		isInTheWay := o.inTheWay[imageKey{md.UID, e.Digest, true}]
+		switch isForUndo := i == 0; {
 		case e.Freed && isForUndo:
 		case e.Freed:
 			todo.forget = append(todo.forget, e.PackedImage)
-		case mayBeUsed, isForUndo && isUndo(o.refresh), isForUndo && isRecent && !o.idle.roomNeeded:
-			todo.keep = append(todo.keep, e.PackedImage)
-		default:
+		case worthOfEarlier(md.Status.Earlier, i, o, undoTime).goes(isInTheWay):
 			todo.free = append(todo.free, e.PackedImage)
+		default:
+			todo.keep = append(todo.keep, e.PackedImage)
 		}
 	}
 	return todo
@@ -107,7 +111,7 @@ func planTidying(earlier []v1alpha1.EarlierImage, o observed, undoTime time.Dura
 
 // startTidying frees the earlier images that nobody needs.
 func (h *reconciler) startTidying(md *v1alpha1.ModelDistribution, o observed) {
-	todo := planTidying(md.Status.Earlier, o, h.cfg.UndoTime)
+	todo := planTidying(md, o, h.cfg.UndoTime)
 	work := func(ctx context.Context, _ func(packing.Progress)) (any, error) {
 		var done tidying
 		err := h.withStore(ctx, md, onlyLocation(md), func(s record.Store) (err error) {

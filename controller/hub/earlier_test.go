@@ -55,29 +55,63 @@ func TestLateUndo(t *testing.T) {
 	s.hasSignatures(md, first, 2)
 }
 
+func countsPods(image string, pods int32) observedCluster {
+	status := shoalv1alpha1.ModelReplicaStatus{EarlierImages: map[string]v1alpha1.ImageUsers{image: {PodCount: pods}}}
+	return observedCluster{replica: &shoalv1alpha1.ModelReplica{Status: status}}
+}
+
+func refreshedAt(t time.Time) *v1alpha1.ModelDistribution {
+	old := v1alpha1.EarlierImage{PackedImage: v1alpha1.PackedImage{Digest: "old"}, ReplacedAt: metav1.NewTime(t)}
+	return &v1alpha1.ModelDistribution{Status: v1alpha1.ModelDistributionStatus{Earlier: []v1alpha1.EarlierImage{old}}}
+}
+
 // TestEarlierImageStays: only a count of no Pods frees an image.
 func TestEarlierImageStays(t *testing.T) {
 	now := time.Unix(1e9, 0)
-	earlier := []v1alpha1.EarlierImage{{PackedImage: v1alpha1.PackedImage{Digest: "old"}, ReplacedAt: metav1.NewTime(now)}}
-	counts := func(image string, pods int32) observedCluster {
-		status := shoalv1alpha1.ModelReplicaStatus{EarlierImages: map[string]v1alpha1.ImageUsers{image: {PodCount: pods}}}
-		return observedCluster{replica: &shoalv1alpha1.ModelReplica{Status: status}}
-	}
+	md := refreshedAt(now)
+	md.Status.Earlier[0].UnusedSince = new(metav1.NewTime(now))
 	for name, c := range map[string]struct {
 		cluster           observedCluster
-		roomNeeded, stays bool
+		isInTheWay, stays bool
 	}{
-		"mounted":        {counts("old", 1), true, true},
-		"not counted":    {counts("other", 0), true, true},
+		"mounted":        {countsPods("old", 1), true, true},
+		"not counted":    {countsPods("other", 0), true, true},
 		"silent cluster": {observedCluster{hasReplica: true, unreachable: errUnreachable}, true, true},
 		"in a handover":  {observedCluster{chosen: true}, true, true},
-		"for an undo":    {counts("old", 0), false, true},
-		"in the way":     {counts("old", 0), true, false},
+		"for an undo":    {countsPods("old", 0), false, true},
+		"in the way":     {countsPods("old", 0), true, false},
 	} {
-		o := observed{now: now, packed: image, clusters: []observedCluster{c.cluster}, idle: observedIdle{roomNeeded: c.roomNeeded}}
-		if todo := planTidying(earlier, o, time.Hour); (len(todo.free) == 0) != c.stays {
+		o := observed{now: now, packed: image, clusters: []observedCluster{c.cluster}}
+		o.inTheWay = map[imageKey]bool{{digest: "old", isEarlier: true}: c.isInTheWay}
+		if todo := planTidying(md, o, time.Hour); (len(todo.free) == 0) != c.stays {
 			t.Errorf("%s: %+v", name, todo)
 		}
+	}
+}
+
+// TestUndoTimeCountsFromLastPod: a refresh restarts no Pod, so a team may first see the new files days later.
+func TestUndoTimeCountsFromLastPod(t *testing.T) {
+	const day = 24 * time.Hour
+	o := observed{now: time.Unix(1e9, 0), packed: image}
+	md := refreshedAt(o.now)
+	silent := observedCluster{hasReplica: true, unreachable: errUnreachable}
+	for i, step := range []struct {
+		after   time.Duration
+		cluster observedCluster
+		stays   bool
+	}{
+		{0, countsPods("old", 0), true}, // the nodes have not reported yet
+		{time.Minute, countsPods("old", 1), true},
+		{2 * day, countsPods("old", 0), true},
+		{day / 2, silent, true},
+		{day/2 - time.Second, countsPods("old", 0), true},
+		{time.Second, countsPods("old", 0), false},
+	} {
+		o.now, o.clusters = o.now.Add(step.after), []observedCluster{step.cluster}
+		if todo := planTidying(md, o, day); (len(todo.free) == 0) != step.stays {
+			t.Errorf("step %d: %+v", i, todo)
+		}
+		describeEarlier(o, &md.Status)
 	}
 }
 

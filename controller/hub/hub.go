@@ -28,6 +28,7 @@ import (
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/fleetregistry"
+	"github.com/shoal-project/shoal/internal/recent"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/signature"
 )
@@ -56,7 +57,7 @@ type Config struct {
 	Fleet fleetregistry.Registry
 	// OnlyByName leaves all other ModelDistributions alone, because the cluster has another hub.
 	OnlyByName bool
-	// UndoTime is how long the image that a refresh has replaced stays without a Pod, if there is room.
+	// UndoTime is how long the image that a refresh has replaced stays after its last Pod, if there is room.
 	UndoTime time.Duration
 	// Signatures is the policy for the condition Signed. It may be nil.
 	Signatures *signature.Policy
@@ -126,11 +127,14 @@ type reconciler struct {
 	builtIn builtInWatch
 	// hasImagesInUse means that there may be a ConfigMap of freeLater.
 	hasImagesInUse atomic.Bool
-	// fullAt is when the built-in registry was last seen to lack room.
-	fullAt atomic.Pointer[time.Time]
+	// roomChoice says which images are in the way of a model that the built-in registry has refused.
+	roomChoice roomChoice
+	// lostSources are the images whose sources have failed. A model that never fits must not ask them every minute.
+	lostSources *recent.Map[imageKey, struct{}]
 
 	packs    *operations // by packKey
 	holds    *operations // "hold", "tidy" and "idle"
+	rooms    *operations // "room"
 	copies   *operations // by the reference of the registry that gets the image, "delete" and "retire"
 	aheads   *operations // by the reference of a registry that gets layers while the model is packed
 	replicas *operations // a prefix such as applyPrefix, and the cluster
@@ -158,7 +162,8 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 	cfg.setDefaults()
 	h := &reconciler{
 		cfg: cfg, client: mgr.GetClient(), apiServer: mgr.GetAPIReader(), events: mgr.GetEventRecorder("shoal-hub"),
-		secrets: &secretReader{Reader: mgr.GetAPIReader()},
+		secrets:     &secretReader{Reader: mgr.GetAPIReader()},
+		lostSources: recent.New[imageKey, struct{}](cfg.RecheckInterval, maxLostSources),
 	}
 	h.states = packing.StateKeeper{Client: h.client, APIServer: h.apiServer, Namespace: cfg.Namespace, Dir: cfg.StateDir}
 	readSecret := withSecretAdvice(registries.SecretsOf(h.secrets))
@@ -201,6 +206,7 @@ func (h *reconciler) addOperations(mgr ctrl.Manager) error {
 	h.packs = newOperations(ctx, h.cfg.ParallelPacks, h.cfg.RecheckInterval, h.requeuer(0))
 	h.copies = newOperations(ctx, h.cfg.ParallelCopies, h.cfg.RecheckInterval, h.requeuer(0))
 	h.holds = newOperations(ctx, h.cfg.ParallelCopies, h.cfg.RecheckInterval, h.requeuer(0))
+	h.rooms = newOperations(ctx, 1, never, h.requeuer(0)) // see roomChoice
 	h.signatures = newOperations(ctx, parallelSignatures, h.cfg.RecheckInterval, h.requeuer(0))
 	h.proofs = newOperations(ctx, parallelProofs, never, h.requeuer(0))
 	h.proofs.retries.Max = maxProofDelay
@@ -233,7 +239,7 @@ func (h *reconciler) warnOfStates(err error) {
 }
 
 func (h *reconciler) allOperations() []*operations {
-	return []*operations{h.packs, h.holds, h.copies, h.aheads, h.replicas, h.logins, h.signatures, h.proofs}
+	return []*operations{h.packs, h.holds, h.rooms, h.copies, h.aheads, h.replicas, h.logins, h.signatures, h.proofs}
 }
 
 // deleteOrphans deletes what packing Jobs of deleted ModelDistributions have left behind, once a day until ctx ends.

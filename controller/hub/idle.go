@@ -5,8 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
-	"time"
 
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -17,28 +15,21 @@ import (
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
-	"github.com/shoal-project/shoal/internal/builtin"
 )
 
-// Package byname gives a model without Pods the IdleAnnotation. The hub then frees its room (ADR 42):
+// Package byname gives a model without Pods the IdleAnnotation. If freeing.go agrees, the hub frees its room (ADR 42):
 //
-//  1. It checks that the source still has the revision.
+//  1. It checks that the source can still send every part.
 //  2. One write of the status moves the image from status.digest to status.recorded.
 //  3. The ModelReplica goes, and with it the claim and the copies on nodes.
 //  4. The hub checks the source again, saves record and signatures, and deletes the tags.
 //
 // The annotation can go at any step. The object then gets its image back (adopt.go).
 
-const (
-	idleOperation = "idle"
-	// fullTime is how long the built-in registry counts as full. A refused packing is repeated sooner.
-	fullTime = 2 * maxRetryDelay
-)
+const idleOperation = "idle"
 
 // observedIdle is how far an object is with these steps.
 type observedIdle struct {
-	// roomNeeded means that another model waits for room that this one has.
-	roomNeeded bool
 	// wanted means that the hub should free it, begun that step 2 is done, and freed that all are.
 	wanted, begun, freed bool
 	// obstacle is why it is not freed, or "".
@@ -53,24 +44,9 @@ type idleResult struct {
 	sourceErr error
 }
 
-// whyNeverIdle returns what in the spec of md keeps it from being freed, or "".
-func whyNeverIdle(md *v1alpha1.ModelDistribution) string {
-	switch clusters := md.Spec.Targets.Clusters; {
-	case !followsSource(md):
-		return "its spec names registries of its own"
-	case md.Spec.Paused:
-		return "it is paused"
-	case clusters != nil && clusters.PreloadConfig != nil:
-		return "it is preloaded"
-	}
-	return ""
-}
-
 // observeIdle sets o.idle. After step 2, no cluster is chosen.
-func (o *observed) observeIdle(md *v1alpha1.ModelDistribution, op operationState, isFull bool) {
+func (o *observed) observeIdle(md *v1alpha1.ModelDistribution, op operationState) {
 	idle, request, image := &o.idle, md.Annotations[v1alpha1.IdleAnnotation], record.ImageOf(md)
-	sharesFullRegistry := isFull && o.builtIn.isTarget
-	idle.roomNeeded = request == v1alpha1.IdleRoomNeeded || sharesFullRegistry
 	if op.Running {
 		o.packingWaitsFor = cmp.Or(o.packingWaitsFor, "the registry is still freeing the model")
 	}
@@ -78,9 +54,7 @@ func (o *observed) observeIdle(md *v1alpha1.ModelDistribution, op operationState
 		return
 	}
 	idle.begun, idle.obstacle = o.packed == "", whyNeverIdle(md)
-	hasCommits := record.Pin(md.Spec.ModelSource.DeepCopy(), image.Revision)
-	isDue := idle.begun || hasCommits || idle.roomNeeded
-	idle.wanted = isDue && idle.obstacle == "" && o.refresh == ""
+	idle.wanted = worthOfPresent(md, *o).goes(o.inTheWay[imageKey{md.UID, image.Digest, false}])
 	result, _ := op.Result.(idleResult)
 	switch {
 	case !idle.wanted:
@@ -121,13 +95,12 @@ func (h *reconciler) startIdling(md *v1alpha1.ModelDistribution, o observed) {
 
 func (h *reconciler) freeIdle(ctx context.Context, md *v1alpha1.ModelDistribution, s record.Store, result *idleResult) error {
 	image, task := result.image, packing.NewTask(md, onlyLocation(md))
-	task.MaxBytes = nil
 	isStored, err := s.Has(ctx, image.Digest)
 	if err != nil {
 		return err
 	}
 	if isStored {
-		result.sourceErr = h.packer.CheckRevision(ctx, task, image)
+		result.sourceErr = h.packer.CheckRepackable(ctx, task, image)
 	}
 	if isPacked(md) {
 		return nil
@@ -184,26 +157,4 @@ func (w conditionWriter) describeIdle() {
 	if idle.freed {
 		w.status.Phase = v1alpha1.PhaseIdle
 	}
-}
-
-// lacksRoom reports whether the built-in registry has refused an image. A Job reports only the text.
-func lacksRoom(err error) bool {
-	return err != nil && strings.Contains(err.Error(), builtin.NoRoomAdvice)
-}
-
-// noteFullRegistry lets all models free what they can if the built-in registry has refused one.
-func (h *reconciler) noteFullRegistry(ctx context.Context, o observed) {
-	refusesCopy := slices.ContainsFunc(o.registries, func(r observedRegistry) bool { return lacksRoom(r.copy.Err) })
-	if !lacksRoom(o.packing.Err) && !refusesCopy {
-		return
-	}
-	wasFull := h.isFull(o.now)
-	if h.fullAt.Store(&o.now); !wasFull {
-		h.requeueBuiltInUsers(ctx)
-	}
-}
-
-func (h *reconciler) isFull(now time.Time) bool {
-	at := h.fullAt.Load()
-	return at != nil && now.Sub(*at) < fullTime
 }

@@ -1,17 +1,25 @@
 package hub
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
 	"github.com/shoal-project/shoal/internal/testkit/signaturetest"
 	"github.com/shoal-project/shoal/internal/testkit/tier"
+	"github.com/shoal-project/shoal/model/publish"
 )
 
 // signedName returns a packed name with a signature of each form.
@@ -106,6 +114,68 @@ func TestLastCopyIsNotFreed(t *testing.T) {
 	}
 }
 
+// archived is a bucket that lists one object, and does not send it.
+type archived struct {
+	commit
+	object string
+}
+
+func (a archived) OpenHead(ctx context.Context, name string) (io.ReadCloser, error) {
+	if name == a.object {
+		return nil, errors.New("the object is archived")
+	}
+	return a.commit.OpenHead(ctx, name)
+}
+
+// TestArchivedObjectKeepsImage: even the smallest of many files counts.
+func TestArchivedObjectKeepsImage(t *testing.T) {
+	s := newSite(t)
+	files := commit{"z", map[string][]byte{"small": []byte("s")}}
+	for i := range 300 {
+		files.files[fmt.Sprint("file", i)] = []byte("larger")
+	}
+	md := s.apply(s.inBucket("prod", "m", files))
+	s.folders["m"] = archived{files, "small"}
+	if s.annotate(md, v1alpha1.IdleAnnotation, v1alpha1.IdleRoomNeeded); !strings.Contains(md.Status.NotFreed, "archived") {
+		t.Errorf("%+v", md.Status)
+	}
+	s.has(md, files.Revision(), "")
+}
+
+// TestDamagedSourceImageKeepsImage: a registry can lose any part of an image, and keep its index.
+func TestDamagedSourceImageKeepsImage(t *testing.T) {
+	s, dir := newSite(t), t.TempDir()
+	server, err := registryserver.New(registryserver.Config{Dir: dir})
+	must(t, err)
+	t.Cleanup(concurrent.Start(t.Context(), func(ctx context.Context) { server.Run(ctx) }))
+	s.commit("a")
+	from := s.version(modeluse.HuggingFace)
+	from.Spec.Targets.Registries = []v1alpha1.RegistryTarget{{
+		Host: server.Addr().String(), Namespace: "models", Insecure: true, Options: v1alpha1.RegistryOptions{Type: v1alpha1.RegistryGeneric},
+	}}
+	from = s.apply(from)
+	md := s.named(modeluse.HuggingFace)
+	md.Spec.ModelSource = v1alpha1.ModelSource{Image: &v1alpha1.ImageSource{Reference: from.Status.Registries[0].Reference, Insecure: true}}
+	md = s.apply(md)
+	repo := s.store(md).Repo
+	root, err := repo.Resolve(t.Context(), md.Status.Digest)
+	must(t, err)
+	parts, err := publish.ListParts(t.Context(), repo, root)
+	must(t, err)
+	for _, part := range parts {
+		hex := part.Digest.Encoded()
+		file := filepath.Join(dir, "docker/registry/v2/blobs/sha256", hex[:2], hex, "data")
+		must(t, os.Rename(file, file+".lost"))
+		if s.annotate(md, v1alpha1.IdleAnnotation, v1alpha1.IdleUnused); !strings.Contains(md.Status.NotFreed, "its source has lost") {
+			t.Fatalf("without the %s: %+v", part.MediaType, md.Status)
+		}
+		s.wakes(md)
+		s.has(md, root.Digest.String(), "")
+		must(t, os.Rename(file+".lost", file))
+	}
+	s.frees(md, v1alpha1.IdleUnused)
+}
+
 func TestIdleBucket(t *testing.T) {
 	s := newSite(t)
 	s.commit("a")
@@ -116,12 +186,13 @@ func TestIdleBucket(t *testing.T) {
 	s.wakes(md)
 	s.has(md, first, "")
 
-	s.room.Store(weightsSize / 2)
+	s.leaveRoom(weightsSize / 2)
 	other := s.version(modeluse.HuggingFace)
 	other.Namespace = "other"
+	s.annotate(md, v1alpha1.IdleAnnotation, v1alpha1.IdleUnused)
 	s.refuses(s.apply(other), "there is room for")
 	s.frees(md, v1alpha1.IdleUnused)
-	s.room.Store(1 << 30)
+	s.leaveRoom(1 << 30)
 
 	s.commit("b")
 	s.wakes(md)

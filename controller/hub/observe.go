@@ -35,6 +35,8 @@ type observed struct {
 	refresh string
 	// idle is about freeing a model that no Pod uses.
 	idle observedIdle
+	// inTheWay are the images of all objects that go, because a model waits for their room.
+	inTheWay map[imageKey]bool
 	// neededBytes is the size of a source that spec.maxBytes holds back, or 0.
 	neededBytes int64
 	// hubRegion, sourceRegion and sourceHost are those of borders.Map.
@@ -179,7 +181,8 @@ func (h *reconciler) observe(ctx context.Context, md *v1alpha1.ModelDistribution
 	}
 	h.observeSignatures(md, &o)
 	o.observeRefresh(md, h.holds.state(operationKey{md.UID, holdOperation}))
-	o.observeIdle(md, h.holds.state(operationKey{md.UID, idleOperation}), h.isFull(o.now))
+	o.inTheWay = h.roomChoice.inTheWay(o.now)
+	o.observeIdle(md, h.holds.state(operationKey{md.UID, idleOperation}))
 	return o, nil
 }
 

@@ -51,7 +51,6 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 	if err != nil {
 		return ctrl.Result{}, err
 	}
-	h.noteFullRegistry(ctx, o)
 	todo := plan(&md.Spec, o)
 	if todo.release {
 		h.reportLeftovers(ctx, &md, o, todo)
@@ -156,8 +155,8 @@ func (h *reconciler) requeueAfter(md *v1alpha1.ModelDistribution, o observed, st
 		atLatest(end.Add(time.Second))
 	}
 	for _, e := range md.Status.Earlier {
-		if end := e.ReplacedAt.Add(h.cfg.UndoTime); end.After(o.now) {
-			atLatest(end)
+		if e.UnusedSince != nil && e.UnusedSince.Add(h.cfg.UndoTime).After(o.now) {
+			atLatest(e.UnusedSince.Add(h.cfg.UndoTime))
 		}
 	}
 	atLatest(o.packing.Next)
@@ -179,6 +178,7 @@ func (h *reconciler) release(ctx context.Context, md *v1alpha1.ModelDistribution
 		o.cancelUnwanted(md.UID, func(name string) bool { return name == deleteOperation })
 	}
 	h.proven.Delete(md.UID)
+	h.roomChoice.withdraw(md.UID)
 	var neighbours v1alpha1.ModelDistributionList
 	if err := h.client.List(ctx, &neighbours, client.InNamespace(md.Namespace)); err != nil {
 		return err

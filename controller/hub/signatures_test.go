@@ -62,6 +62,10 @@ func (c commit) Open(_ context.Context, name string, offset int64) (io.ReadClose
 	return io.NopCloser(bytes.NewReader(c.files[name][offset:])), nil
 }
 
+func (c commit) OpenHead(ctx context.Context, name string) (io.ReadCloser, error) {
+	return c.Open(ctx, name, 0)
+}
+
 // signingHub runs the operations of a hub for one model, with a real registry.
 type signingHub struct {
 	*reconciler
@@ -126,7 +130,7 @@ func (h *signingHub) open(_ context.Context, s *v1alpha1.ModelSource, _ sources.
 
 func (h *signingHub) restart() {
 	h.reconciler = &reconciler{cfg: h.cfg, packer: h.packer, client: h.client}
-	for _, o := range []**operations{&h.packs, &h.holds, &h.copies, &h.aheads, &h.replicas, &h.logins, &h.signatures, &h.proofs} {
+	for _, o := range []**operations{&h.packs, &h.holds, &h.rooms, &h.copies, &h.aheads, &h.replicas, &h.logins, &h.signatures, &h.proofs} {
 		*o = newOperations(h.t.Context(), 2, time.Hour, func(types.UID) {})
 	}
 }

@@ -5,7 +5,9 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"io/fs"
 	"net/http"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -28,6 +30,7 @@ import (
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/builtin/server"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/recent"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
@@ -39,11 +42,12 @@ type site struct {
 	*reconciler
 	t      *testing.T
 	source *modelhubtest.Server
-	// bucket is the content of every S3 source. Its revision is no commit.
-	bucket commit
-	// room and dir are those of the registry.
-	room atomic.Int64
-	dir  string
+	// bucket is the content of the S3 sources that folders lacks. Its revision is no commit.
+	bucket  commit
+	folders map[v1alpha1.Path]publish.Source
+	// capacity and dir are those of the registry.
+	capacity atomic.Int64
+	dir      string
 }
 
 const siteModel, siteWeights, weightsSize = "Acme/M", "weights.bin", 64 << 10
@@ -52,10 +56,11 @@ func newSite(t *testing.T) *site {
 	t.Parallel()
 	s := &site{t: t, source: modelhubtest.Start(modelhubtest.Config{}), reconciler: &reconciler{}}
 	t.Cleanup(s.source.Close)
-	s.room.Store(1 << 30)
+	s.capacity.Store(1 << 30)
+	s.folders = map[v1alpha1.Path]publish.Source{}
 	s.packer = &packing.Packer{Registries: registries.NewClient(nil, nil), OpenSource: s.open}
 	s.packer.Registries.BuiltIn = startBuiltIn(t, func(*http.Request) {}, func(cfg *server.Config) {
-		s.dir, cfg.Room = cfg.Dir, func() (int64, error) { return s.room.Load(), nil }
+		s.dir, cfg.Room = cfg.Dir, func() (int64, error) { return s.capacity.Load() - s.stored(), nil }
 	})
 	s.cfg = Config{StateDir: t.TempDir(), BuiltIn: &BuiltInRegistry{Namespace: "shoal"}, UndoTime: time.Hour}
 	s.cfg.setDefaults()
@@ -64,11 +69,30 @@ func newSite(t *testing.T) *site {
 }
 
 func (s *site) open(ctx context.Context, from *v1alpha1.ModelSource, secret sources.ReadSecret) (publish.Source, error) {
+	if from.S3 != nil && s.folders[from.S3.Path] != nil {
+		return s.folders[from.S3.Path], nil
+	}
 	if from.S3 != nil {
 		return s.bucket, nil
 	}
 	return sources.Opener{}.Open(ctx, from, secret)
 }
+
+// stored returns the size of the registry's blobs and uploads.
+func (s *site) stored() (size int64) {
+	_ = filepath.WalkDir(s.dir, func(_ string, e fs.DirEntry, err error) error { // files come and go
+		if err == nil && e.Name() == "data" {
+			if info, err := e.Info(); err == nil {
+				size += info.Size()
+			}
+		}
+		return nil
+	})
+	return size
+}
+
+// leaveRoom shrinks the registry until it has so many free bytes.
+func (s *site) leaveRoom(bytes int64) { s.capacity.Store(s.stored() + bytes) }
 
 // loseCluster continues with an empty one.
 func (s *site) loseCluster() {
@@ -82,8 +106,9 @@ func (s *site) loseCluster() {
 
 func (s *site) restart() {
 	s.reconciler = &reconciler{cfg: s.cfg, packer: s.packer, client: s.client, apiServer: s.client, events: &events.FakeRecorder{}}
+	s.lostSources = recent.New[imageKey, struct{}](s.cfg.RecheckInterval, maxLostSources)
 	s.builtIn.current.Store(&builtInState{enabled: true, answers: true})
-	for _, o := range []**operations{&s.packs, &s.holds, &s.copies, &s.aheads, &s.replicas, &s.logins, &s.signatures, &s.proofs} {
+	for _, o := range []**operations{&s.packs, &s.holds, &s.rooms, &s.copies, &s.aheads, &s.replicas, &s.logins, &s.signatures, &s.proofs} {
 		*o = newOperations(s.t.Context(), 2, time.Hour, func(types.UID) {})
 		(*o).retries = retry.Policy{Base: 2, Max: 2} // the next reconciliation tries again
 	}

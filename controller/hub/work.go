@@ -31,6 +31,7 @@ func (h *reconciler) startWork(ctx context.Context, md *v1alpha1.ModelDistributi
 	}
 	h.startCopyingAhead(md, o, todo) //nolint:contextcheck // as above
 	h.startHolding(md, o)            //nolint:contextcheck // as above
+	h.startMakingRoom(md, o)         //nolint:contextcheck // as above
 	h.startSignatureWork(md, o)      //nolint:contextcheck // as above
 	for _, task := range todo.copy {
 		h.startCopy(md, o, task) //nolint:contextcheck // as above

@@ -162,7 +162,7 @@ func readFirstByte(ctx context.Context, source publish.Source, f model.File) err
 		OpenHead(ctx context.Context, path string) (io.ReadCloser, error)
 	})
 	if !ok {
-		return errors.New("the source is no model hub")
+		return errors.New("the source cannot send the beginning of a file")
 	}
 	content, err := hub.OpenHead(ctx, f.Path)
 	if err != nil {

@@ -28,6 +28,8 @@ import (
 // maxProbes is how many of the largest files CheckRevision opens.
 const maxProbes = 256
 
+var errNoCommit = errors.New("the source has not told its commit")
+
 // listing is an open source. That of an image has only a revision.
 type listing struct {
 	revision string
@@ -108,8 +110,9 @@ func IsSameChoice(next, image v1alpha1.PackedImage) bool {
 	return next.Revision == image.Revision && rulesOf(next) <= max(rulesOf(image), model.Rules2)
 }
 
-// CheckRevision returns nil if the source of t can give an image again. The error wraps
-// ErrSourceDiffers if the source says that it cannot, and is a *SizeError if t has no room for it.
+// CheckRevision returns nil if the source of t has the revision of an image. The error wraps
+// ErrSourceDiffers if the source says that it has not, and is a *SizeError if t has no room for it.
+// That is enough to try a packing, but not to free the image: see CheckRepackable.
 func (p *Packer) CheckRevision(ctx context.Context, t Task, image v1alpha1.PackedImage) error {
 	if err := p.probeRevision(ctx, t, image); !errors.Is(err, ErrSourceDiffers) {
 		return err
@@ -126,7 +129,7 @@ func (p *Packer) CheckRevision(ctx context.Context, t Task, image v1alpha1.Packe
 // it has to send their first bytes.
 func (p *Packer) probeRevision(ctx context.Context, t Task, image v1alpha1.PackedImage) error {
 	if t.isBranch(image.Revision) {
-		return errors.New("the source has not told its commit")
+		return errNoCommit
 	}
 	l, err := p.list(ctx, t.pinnedTo(image))
 	if err != nil {
@@ -139,9 +142,14 @@ func (p *Packer) probeRevision(ctx context.Context, t Task, image v1alpha1.Packe
 	if err := t.checkSize(sizeOf(l.files)); err != nil || onModelHub(t.Source) == nil {
 		return err
 	}
+	return markGone(l.probe(ctx, maxProbes))
+}
+
+// probe reads the first byte of the n largest files.
+func (l listing) probe(ctx context.Context, n int) error {
 	largest := slices.SortedFunc(slices.Values(l.files), func(a, b model.File) int { return cmp.Compare(b.Size, a.Size) })
 	read := func(ctx context.Context, f model.File) error { return readFirstByte(ctx, l.source, f) }
-	return markGone(concurrent.Each(ctx, largest[:min(len(largest), maxProbes)], parallelProbes, read))
+	return concurrent.Each(ctx, largest[:min(len(largest), n)], parallelProbes, read)
 }
 
 // markGone adds ErrSourceDiffers to the answer that something does not exist. An outage or a

@@ -328,6 +328,11 @@
     means: The hub cannot write the annotation with the model's revision, so a backup of the object will lack it.
     who: operator
     do: Change the admission policy that refuses the annotation.
+  - name: UndoImageFreed
+    in: Warning
+    means: Another model needs room in the built-in registry, and fits only without the image that a refresh has replaced. The source cannot give that image again, so an undo will fail.
+    who: operator
+    do: To keep such images for all of `byName.undoTime`, give the registry more room.
   - name: StillInUse
     in: Warning
     means: Pods still use the deleted model. Its ModelReplica and claims stay until they have ended.

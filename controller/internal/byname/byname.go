@@ -204,7 +204,7 @@ func (c *Controller) write(ctx context.Context, todo actions) map[string]error {
 		}
 	}
 	for _, md := range todo.remove {
-		ctrl.LoggerFrom(ctx).Info("deleting a model that no Pod uses", "model", md.Name, "since", md.Annotations[unusedAnnotation])
+		ctrl.LoggerFrom(ctx).Info("deleting a model that no Pod uses", "model", md.Name, "since", md.Annotations[modeluse.UnusedAnnotation])
 		check(md, c.client.Delete(ctx, md, client.Preconditions{UID: &md.UID, ResourceVersion: &md.ResourceVersion}))
 	}
 	for _, ch := range todo.change {

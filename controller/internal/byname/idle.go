@@ -10,17 +10,15 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/controller/internal/fewest"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
 // This file decides about models without Pods. It asks the hub to free their room (hub/idle.go). It
 // deletes only those that were never packed, and those beyond Policy.MaxIdle.
 
-const (
-	// unusedAnnotation is when a model was first found without a Pod.
-	unusedAnnotation = "shoal.dev/unused-since"
-	// shortIdleTime replaces Policy.IdleTime for a model that cannot be packed, or whose room a Pod needs.
-	shortIdleTime = time.Minute
-)
+// shortIdleTime replaces Policy.IdleTime for a model that cannot be packed, or whose room a Pod needs.
+const shortIdleTime = time.Minute
 
 type unusedModel struct {
 	md    *v1alpha1.ModelDistribution
@@ -44,7 +42,7 @@ func wasPacked(md *v1alpha1.ModelDistribution) bool {
 // age counts a model, notes since when it is unused, and frees it when that was long enough.
 func (p *planner) age(md *v1alpha1.ModelDistribution, used bool) {
 	if used {
-		delete(md.Annotations, unusedAnnotation)
+		delete(md.Annotations, modeluse.UnusedAnnotation)
 	}
 	if isFreed(md) {
 		md.Spec.MaxBytes = new(int64)
@@ -68,10 +66,10 @@ func (p *planner) age(md *v1alpha1.ModelDistribution, used bool) {
 }
 
 func (p *planner) unusedSince(md *v1alpha1.ModelDistribution) time.Time {
-	since, err := time.Parse(time.RFC3339, md.Annotations[unusedAnnotation])
+	since, err := time.Parse(time.RFC3339, md.Annotations[modeluse.UnusedAnnotation])
 	if err != nil {
 		since = p.now
-		metav1.SetMetaDataAnnotation(&md.ObjectMeta, unusedAnnotation, since.UTC().Format(time.RFC3339))
+		metav1.SetMetaDataAnnotation(&md.ObjectMeta, modeluse.UnusedAnnotation, since.UTC().Format(time.RFC3339))
 	}
 	return since
 }
@@ -109,11 +107,15 @@ func (p *planner) whyKept(md *v1alpha1.ModelDistribution) string {
 func (p *planner) forgetOldest() {
 	slices.SortFunc(p.freed, longestUnusedFirst)
 	for _, u := range p.freed[:max(len(p.freed)-p.MaxIdle, 0)] {
-		if mayBeLastCopy := p.whyKept(u.md) != ""; !mayBeLastCopy {
+		mayBeLastCopy := p.whyKept(u.md) != ""
+		keepsUndoImage := p.MaxIdle > 0 && slices.ContainsFunc(u.md.Status.Earlier, isStored)
+		if !mayBeLastCopy && !keepsUndoImage {
 			p.remove = append(p.remove, u.md)
 		}
 	}
 }
+
+func isStored(e v1alpha1.EarlierImage) bool { return !e.Freed }
 
 // wake lets the hub bring back a freed model. Like a new one, it first has no room.
 func (p *planner) wake(r *request, md *v1alpha1.ModelDistribution) note {
@@ -124,19 +126,22 @@ func (p *planner) wake(r *request, md *v1alpha1.ModelDistribution) note {
 	return refusal
 }
 
-// makeRoom frees the model that is unused the longest, if the wanted versions fit without the unused
-// ones. The next plan continues. It reports false if that would not be enough.
+// makeRoom frees the first of the unused models without which the wanted versions fit. The next plan
+// continues. It reports false if all of them would not be enough.
 func (p *planner) makeRoom(wanted versions, fit func(versions) bool) bool {
 	spare := slices.DeleteFunc(slices.Clone(p.unused), func(u unusedModel) bool { return p.whyKept(u.md) != "" })
-	wanted = maps.Clone(wanted)
-	for _, u := range spare {
-		delete(wanted, u.md.Name)
-	}
-	if len(spare) == 0 || !fit(wanted) {
+	slices.SortFunc(spare, longestUnusedFirst)
+	chosen := fewest.Of(spare, func(gone []unusedModel) bool {
+		rest := maps.Clone(wanted)
+		for _, u := range gone {
+			delete(rest, u.md.Name)
+		}
+		return fit(rest)
+	})
+	if len(chosen) == 0 {
 		return false
 	}
-	first := slices.MinFunc(spare, longestUnusedFirst)
-	p.freeAt(first.md, first.since.Add(shortIdleTime), v1alpha1.IdleRoomNeeded)
+	p.freeAt(chosen[0].md, chosen[0].since.Add(shortIdleTime), v1alpha1.IdleRoomNeeded)
 	return true
 }
 

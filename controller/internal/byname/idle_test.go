@@ -86,3 +86,30 @@ func TestRestoredPodAwaitsItsObject(t *testing.T) {
 	n.settle(time.Minute, 0, "for the restore")
 	n.settle(time.Minute, 1)
 }
+
+// TestOnlyTheNeededModelIsFreed: the one that is unused the longest stays if another has to go anyway.
+func TestOnlyTheNeededModelIsFreed(t *testing.T) {
+	n := newIdleTeam(t)
+	n.cfg.MaxModels = 4
+	for i, size := range []int64{5, 60, 30} {
+		n.models[i].Spec.MaxBytes, n.models[i].Status.Bytes = new(size), size
+	}
+	n.admit("hf://o/d")
+	n.settle(0, 4)
+	n.models[3].Status.NeededBytes = 50
+	n.settle(shortIdleTime, 4, removesUnused)
+	n.asks("", v1alpha1.IdleRoomNeeded, "")
+}
+
+// TestUndoImageKeepsItsObject: deleting the object would delete the image before its time.
+func TestUndoImageKeepsItsObject(t *testing.T) {
+	n := newIdleTeam(t)
+	n.settle(time.Hour, 3)
+	for i := range n.models {
+		n.models[i].Status = freedStatus
+	}
+	n.models[0].Status.Earlier = []v1alpha1.EarlierImage{{}}
+	n.settle(0, 3)
+	n.models[0].Status.Earlier[0].Freed = true
+	n.settle(0, 2)
+}

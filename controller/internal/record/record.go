@@ -64,7 +64,7 @@ func Of(md *v1alpha1.ModelDistribution) *Record {
 		ModelName: spec.ModelName, ModelVersion: spec.ModelVersion, Source: spec.ModelSource, Image: image,
 	}
 	for _, e := range md.Status.Earlier {
-		e.ImageUsers = v1alpha1.ImageUsers{}
+		e.ImageUsers, e.UnusedSince = v1alpha1.ImageUsers{}, nil // a restored object counts its Pods again
 		r.Earlier = append(r.Earlier, e)
 	}
 	return r
@@ -117,7 +117,7 @@ func Parse(text string) (*Record, error) {
 		if e.ReplacedAt.Unix() <= 0 {
 			return nil, errors.New("the record has an earlier image without a time")
 		}
-		r.Earlier[i].ImageUsers = v1alpha1.ImageUsers{}
+		r.Earlier[i].ImageUsers, r.Earlier[i].UnusedSince = v1alpha1.ImageUsers{}, nil
 	}
 	if err := checkImage(r.Image); err != nil {
 		return nil, err

@@ -19,6 +19,7 @@ import (
 	"github.com/shoal-project/shoal/internal/fleetregistry"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
+	"github.com/shoal-project/shoal/model"
 )
 
 const (
@@ -97,6 +98,14 @@ func (s Store) Keep(ctx context.Context, d string) error {
 		return ignoreNotFound(err)
 	}
 	return s.Repo.Tag(ctx, desc, s.tag("image/"+d))
+}
+
+// TagsOf returns the tags that may keep the image d. isPresent means that it is the version's own.
+func (s Store) TagsOf(d string, isPresent bool) []string {
+	if isPresent {
+		return []string{s.tag("image/" + d), s.Version, s.Version + model.ModelPackSuffix}
+	}
+	return []string{s.tag("image/" + d)}
 }
 
 // HasLost reports whether the repository knows the image d neither by a tag nor by its digest.

@@ -18,6 +18,9 @@ import (
 // Annotation names the models of a Pod.
 const Annotation = "shoal.dev/use"
 
+// UnusedAnnotation is on the ModelDistribution of such a model. It says when that was first found without a Pod.
+const UnusedAnnotation = "shoal.dev/unused-since"
+
 // Kind is a kind of source. Its value is the scheme of its addresses.
 type Kind string
 

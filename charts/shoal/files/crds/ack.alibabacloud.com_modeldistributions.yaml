@@ -1381,6 +1381,11 @@ spec:
                     revision:
                       description: The revision of the source, as in status.revision.
                       type: string
+                    unusedSince:
+                      description: Since when no Pod has used it. The time for an
+                        undo counts from then.
+                      format: date-time
+                      type: string
                   required:
                   - replacedAt
                   - revision
