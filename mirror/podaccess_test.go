@@ -27,7 +27,7 @@ type tokenRegistry struct {
 
 	mu     sync.Mutex
 	tokens map[string]string // the repository that each token opens; "*" means all
-	heads  int               // number of HEAD requests
+	heads  int               // number of HEAD requests without the mirror's own token
 	basics []string          // passwords that the registry received
 }
 
@@ -72,7 +72,7 @@ func (r *tokenRegistry) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	if _, _, basic := req.BasicAuth(); basic {
 		r.basics = append(r.basics, req.Header.Get("Authorization"))
 	}
-	if req.Method == http.MethodHead {
+	if req.Method == http.MethodHead && req.Header.Get("Authorization") != "Bearer mirror" {
 		r.heads++
 	}
 	opens := r.tokens[strings.TrimPrefix(req.Header.Get("Authorization"), "Bearer ")]

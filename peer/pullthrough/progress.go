@@ -21,8 +21,11 @@ func (b *arrivingBlob) Advanced(ctx context.Context, off int64) bool {
 
 // advancedAtNode also counts the bytes of unfinished pieces. At 10 KiB/s, one piece takes a minute.
 func (b *arrivingBlob) advancedAtNode() bool {
-	before, stats := b.seen, b.blob.layer.Stats()
-	b.seen.changed = b.blob.layer.Blob().Changed()
+	before, stats, stored := b.seen, b.blob.layer.Stats(), b.blob.layer.Blob()
+	if isOfModel := !stored.Key().Root.IsZero(); isOfModel && stored.Complete() {
+		stats = b.server.cfg.Transfers.Stats() // its sha256 may wait until other layers have arrived
+	}
+	b.seen.changed = stored.Changed()
 	b.seen.atNode = stats.FromRegistry + stats.FromPeers
 	return isClosed(before.changed) || b.seen.atNode > before.atNode
 }

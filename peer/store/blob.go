@@ -228,7 +228,7 @@ func (b *Blob) MarkPiece(i int) error {
 	return err
 }
 
-// Changed returns a channel that is closed when the next piece is marked, when the sha256 of a complete raw blob has
+// Changed returns a channel that is closed when the next piece is marked, when the sha256 of a complete blob has
 // advanced, or when the blob is verified. To wait for a piece, call Changed first and check the piece afterwards.
 // Otherwise a change between the two calls would be missed.
 func (b *Blob) Changed() <-chan struct{} {

@@ -55,7 +55,7 @@ func (b *Blob) hashNextStep(ctx context.Context) (bool, error) {
 	}
 	b.mu.Lock()
 	b.hashed, b.hashState, b.changed = i+1, sum, true
-	if b.hashes == nil && b.missing == 0 { // a reader of a raw blob now waits only for this
+	if b.missing == 0 { // containerd may now wait only for this
 		b.notifyChange()
 	}
 	b.mu.Unlock()
