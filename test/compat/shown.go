@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
+	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 // shownNames returns what the running program prints and serves. The source alone does not show
@@ -31,7 +32,12 @@ func (r *region) shownNames(ctx context.Context, node *program.Program) (all nam
 	if err != nil {
 		return nil, err
 	}
-	all.add("output peer /status", keyPaths("", status)...)
+	// A node leaves out a speed that it cannot measure on this machine, so the keys of the speeds come from the type.
+	disk, err := json.Marshal(wire.Disk{WriteRate: 1, LinkRate: 1, WriteCache: 1})
+	if err != nil {
+		return nil, err
+	}
+	all.add("output peer /status", append(keyPaths("", status), keyPaths("disk.", disk)...)...)
 	for component, p := range map[string]*program.Program{
 		"tracker": r.Tracker.Program, "mirror": r.Mirror.Program, "peer": node,
 	} {
