@@ -22,8 +22,9 @@ const (
 )
 
 // ClientManifest returns a manifest of upstream/repository for a client that sent authorization. ok is false if the
-// registry does not give it to this client, if the client's access cannot be determined, or if the registry has a
-// newer answer than the mirror. The error may be a *mirrorclient.ChallengeError: the registry wants a token.
+// registry does not give it to this client, or if the client's access cannot be determined. It is also false if the
+// registry has a newer answer than the mirror. The error may be a *mirrorclient.ChallengeError: the registry wants
+// a token.
 func (s *Server) ClientManifest(ctx context.Context, upstream, repository, reference, authorization string) (m pullapi.Manifest, ok bool, err error) {
 	if len(s.cfg.Registries.Mirrors) == 0 {
 		return m, false, nil
