@@ -17,6 +17,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/oci/digests"
 	"github.com/shoal-project/shoal/model"
 )
@@ -160,7 +161,7 @@ func (r *Record) HasEndpointOf(spec *v1alpha1.ModelDistributionSpec) bool {
 	return r.Endpoint() == endpointOf(&spec.ModelSource)
 }
 
-// Endpoint returns the address of r's model hub or OSS, without "https://". It is "" for other sources.
+// Endpoint returns the address of r's model hub or OSS, with its scheme. It is "" for other sources.
 func (r *Record) Endpoint() string { return endpointOf(&r.Source) }
 
 func endpointOf(s *v1alpha1.ModelSource) string {
@@ -173,7 +174,7 @@ func endpointOf(s *v1alpha1.ModelSource) string {
 	case s.OSS != nil:
 		endpoint = cmp.Or(s.OSS.Endpoint, "oss-"+v1alpha1.Endpoint(s.OSS.Region)+".aliyuncs.com")
 	}
-	return strings.TrimRight(strings.TrimPrefix(string(endpoint), "https://"), "/")
+	return modeluse.CleanEndpoint(string(endpoint))
 }
 
 var commitPattern = regexp.MustCompile(`^([0-9a-f]{40}|[0-9a-f]{64})$`)
