@@ -4,7 +4,7 @@ kind: Pod
 metadata:
   name: by-name
   annotations:
-    shoal.dev/use: hf://Qwen/Qwen3-0.6B
+    shoal.dev/use: hf://HuggingFaceTB/SmolLM2-135M-Instruct
 spec:
   restartPolicy: Never
   containers:

@@ -1,9 +1,10 @@
 # Tests that need root, other programs or much time. The Makefile includes this file.
 
 # All checks that take too long for .ci/run, one after the other. It goes on after a failure, and ends with a table.
-# Needs root, micromamba, npm and about four hours.
+# Needs root, micromamba, npm, huggingface.co and about four hours.
 LONG_CHECKS := platforms lint-workflows race-rest test-long test-histories test-thirdparty test-karmada test-page test-disks e2e-full \
-  e2e-platforms e2e-by-name e2e-libraries e2e-stacks e2e-karmada e2e-fluid e2e-karpenter e2e-signatures test-release fuzz soak
+  e2e-platforms e2e-by-name e2e-libraries e2e-published e2e-stacks e2e-karmada e2e-fluid e2e-karpenter e2e-signatures \
+  test-release fuzz soak
 .PHONY: check-long
 check-long: #: run all checks that take too long for CI
 	@$(RUN_ALL) STRICT=1 FUZZTIME=20s -- $(LONG_CHECKS)
@@ -212,6 +213,21 @@ $(LIBRARIES)/installed:
 e2e-libraries: bin/shoal tools $(LIBRARIES)/installed $(LLAMA)/installed $(HUB_LIBRARY)/installed #: test the annotation with real Python libraries
 	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_LIBRARIES=$(CURDIR)/$(LIBRARIES) SHOAL_LLAMA=$(CURDIR)/$(LLAMA) \
 	  SHOAL_HUB_LIBRARY=$(CURDIR)/$(HUB_LIBRARY) $(GOTEST) -timeout 30m -count 1 ./test/e2e -run '^TestRealLibraries$$' $(ARGS)
+
+# PyTorch comes from conda-forge, because PyPI's build for Linux brings several GB of CUDA.
+PUBLISHED := bin/published
+$(PUBLISHED)/installed:
+	rm -rf $(@D)
+	$(CONDA_CREATE) $(CURDIR)/$(@D) python=3.12 pip 'pytorch=*=cpu*' 'torchvision>=0.26=cpu*'
+	touch $@
+
+# Lets annotated Pods run four models of huggingface.co, with the libraries that are the newest on PyPI at each run. It
+# downloads 570 MB of models twice: directly, and through Shoal. Needs what make e2e needs, micromamba and 6 GB.
+.PHONY: e2e-published
+e2e-published: bin/shoal tools $(PUBLISHED)/installed #: test with published models from Hugging Face
+	$(PUBLISHED)/bin/python -m pip install --quiet --root-user-action=ignore --upgrade huggingface_hub transformers sentence-transformers timm
+	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_PUBLISHED=$(CURDIR)/$(PUBLISHED) \
+	  $(GOTEST) -timeout 60m -count 1 -v ./test/e2e -run '^TestPublishedModels$$' $(ARGS)
 
 # The controllers of LeaderWorkerSet and KubeRay, with the chart of the first and the CRDs of the second.
 STACKS := bin/stacks

@@ -87,6 +87,12 @@ func (s *sample) folder(t testing.TB, name string) string {
 	return dir
 }
 
+// importBusybox imports a stand-in for the image of the README's Pods.
+func importBusybox(t testing.TB, nodes ...*cluster.Node) {
+	t.Helper()
+	importPrograms(t, "docker.io/library/busybox:1.37", cluster.Files{"/bin/find": "/usr/bin/find", "/bin/sha256sum": "/usr/bin/sha256sum"}, nil, nodes...)
+}
+
 // TestFirstModel runs the commands of the README in a cluster without a StorageClass, for a model on a hub and for a
 // folder. The other subtests use the same installation.
 func TestFirstModel(t *testing.T) {
@@ -95,7 +101,7 @@ func TestFirstModel(t *testing.T) {
 	build, install, distribute, pod := readmeLines(t)
 	u.follow(build)
 	importReader(t, u.cluster.Nodes...)
-	importPrograms(t, "docker.io/library/busybox:1.37", cluster.Files{"/bin/find": "/usr/bin/find", "/bin/sha256sum": "/usr/bin/sha256sum"}, nil, u.cluster.Nodes...)
+	importBusybox(t, u.cluster.Nodes...)
 	var disk unix.Statfs_t
 	must(t, unix.Statfs(os.TempDir(), &disk))
 	if disk.Bavail < disk.Blocks/4 {
@@ -104,6 +110,7 @@ func TestFirstModel(t *testing.T) {
 	}
 	onHub, inFolder := newModel("on the hub", firstSize), newModel("in a folder", firstSize)
 	u.hub.Commit("Qwen/Qwen3-0.6B", onHub.files)
+	u.hub.Commit(exampleModel, onHub.files)
 	_, forFolder, _ := strings.Cut(distribute, "# or a folder: ")
 	forFolder = strings.Replace(forFolder, "./Qwen3-0.6B", inFolder.folder(t, "Qwen3-0.6B"), 1)
 
@@ -154,7 +161,7 @@ func TestFirstModel(t *testing.T) {
 			for _, content := range onHub.files {
 				u.expect(u.run("kubectl", "logs", "by-name"), fmt.Sprintf("%x", sha256.Sum256(content)))
 			}
-			named := modeluse.Model{Kind: modeluse.HuggingFace, Name: "Qwen/Qwen3-0.6B", Weights: modeluse.OneCopy}
+			named := modeluse.Model{Kind: modeluse.HuggingFace, Name: exampleModel, Weights: modeluse.OneCopy}
 			u.run("kubectl", "delete", "pod/by-name", "mdist/"+named.ClaimName())
 			u.awaitStored(0, 1<<20)
 		}},

@@ -157,14 +157,23 @@ func restricted(pod *corev1.Pod) *corev1.Pod {
 
 // pod returns a Pod that runs a program of a conda environment. Its clients know only the imitation hub.
 func (l libraries) pod(name, annotation, environment, program string, args ...string) *corev1.Pod {
-	pod := restricted(annotated("default", name, annotation))
+	pod := restricted(environmentPod(name, annotation, environment, environment+"/bin/"+program, args...))
 	c := &pod.Spec.Containers[0]
-	c.Image, c.Command, c.Args = librariesImage, []string{environment + "/bin/" + program}, args
 	for name, value := range map[string]string{
-		"PATH": environment + "/bin", "HOME": "/tmp", "USER": "app", "OMP_NUM_THREADS": "1", "TOKEN": modelhubtest.Token,
-		"HF_ENDPOINT": l.hub.HuggingFace, "HF_HUB_DISABLE_UPDATE_CHECK": "1", "HF_HUB_DISABLE_TELEMETRY": "1",
+		"TOKEN": modelhubtest.Token, "HF_ENDPOINT": l.hub.HuggingFace, "HF_HUB_DISABLE_UPDATE_CHECK": "1", "HF_HUB_DISABLE_TELEMETRY": "1",
 		"MODELSCOPE_DOMAIN": strings.TrimPrefix(l.hub.ModelScope, "http://"), "INTRA_CLOUD_ACCELERATION": "false",
 	} {
+		c.Env = append(c.Env, corev1.EnvVar{Name: name, Value: value})
+	}
+	return pod
+}
+
+// environmentPod returns an annotated Pod of librariesImage that mounts a conda environment of its node.
+func environmentPod(name, annotation, environment, program string, args ...string) *corev1.Pod {
+	pod := annotated("default", name, annotation)
+	c := &pod.Spec.Containers[0]
+	c.Image, c.Command, c.Args = librariesImage, []string{program}, args
+	for name, value := range map[string]string{"PATH": environment + "/bin", "HOME": "/tmp", "USER": "app", "OMP_NUM_THREADS": "1"} {
 		c.Env = append(c.Env, corev1.EnvVar{Name: name, Value: value})
 	}
 	mount := func(name, at string, source corev1.VolumeSource) {

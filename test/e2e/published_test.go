@@ -1,0 +1,178 @@
+package e2e
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/test/cluster"
+)
+
+const (
+	publishedHub = "https://huggingface.co"
+	// exampleModel is the model of examples/by-name.yaml.
+	exampleModel = "HuggingFaceTB/SmolLM2-135M-Instruct"
+	// publishedPatience is enough to download all published models at 5 Mbit/s.
+	publishedPatience = 20 * time.Minute
+	// maxCopies is above 1, because Shoal reads the header of weights before it packs them. A hub without redirects
+	// sends until Shoal hangs up, so the bytes in the sockets' buffers count, too.
+	maxCopies = 1.05
+)
+
+// publishedReport is the output of testdata/published/results.py.
+type publishedReport struct {
+	Versions map[string]string // by library
+	Network  string
+	Results  map[string]struct { // by model
+		Text    string
+		Numbers []float64 // tokens, an embedding or logits
+	}
+}
+
+// TestPublishedModels: on two nodes, annotated Pods without a network get the same results from models of Hugging Face
+// as a program that downloads them itself. Hugging Face sends one copy for all Pods.
+func TestPublishedModels(t *testing.T) {
+	environment := os.Getenv("SHOAL_PUBLISHED")
+	if environment == "" {
+		t.Skip("SHOAL_PUBLISHED is not set: run make e2e-published")
+	}
+	p := newPlatform(t, platformConfig{nodes: 2})
+	relay := startHubRelay(t, new(sample).listen(t), publishedHub)
+	script, err := os.ReadFile("testdata/published/results.py")
+	must(t, err)
+	host, port, err := net.SplitHostPort(relay.Listener.Addr().String())
+	must(t, err)
+	python := []string{environment + "/bin/python", "-c", string(script), host, port}
+
+	cache := t.TempDir()
+	want := downloadAndRun(t, cache, python)
+	models := slices.Sorted(maps.Keys(want.Results))
+	t.Logf("the libraries: %v", want.Versions)
+	for _, model := range models {
+		result := want.Results[model]
+		t.Logf("%s gives %d numbers, first %v, and the text %q", model, len(result.Numbers), result.Numbers[:3], result.Text)
+	}
+	p.expect(want.Results[exampleModel].Text, "Paris")
+	p.expect(want.Network, "connected")
+
+	_, install, _, _ := readmeLines(t)
+	p.follow([]string{strings.Join([]string{install, allowByName, room, "--set byName.huggingFaceEndpoint=" + relay.URL}, " ")})
+	p.awaitAdmission()
+	pods := startOnEachNode(p, environment, models)
+	runExample(p, cache)
+
+	requests, _ := relay.counts()
+	for _, pod := range pods {
+		offline := []string{"kubectl", "exec", pod, "--", "/bin/unshare", "--net", "--setuid=1000"}
+		got := readReport(t, p.command(wait.Within(t, publishedPatience), append(offline, python...)...))
+		if got.Network != "ENETUNREACH" {
+			t.Errorf("the program in Pod %s has a network: %s", pod, got.Network)
+		}
+		for model, direct := range want.Results {
+			if diff := cmp.Diff(direct, got.Results[model]); diff != "" {
+				t.Errorf("in Pod %s, %s gives other results (-direct +Pod):\n%.1000s", pod, model, diff)
+			}
+		}
+	}
+	now, sent := relay.counts()
+	if now != requests {
+		t.Errorf("the hub has had %d requests while the programs ran", now-requests)
+	}
+	for _, model := range models {
+		size := sizeInPod(p, pods[0], model)
+		copies := float64(sent[model]) / float64(size)
+		t.Logf("%s has %d bytes, and the hub has sent %d: %.3f copies", model, size, sent[model], copies)
+		if size == 0 || copies < 1 || copies > maxCopies {
+			t.Errorf("the hub has not sent one copy of %s", model)
+		}
+	}
+}
+
+// downloadAndRun runs the script on this machine, where the libraries download the models into an empty cache.
+func downloadAndRun(t *testing.T, cache string, python []string) publishedReport {
+	t.Helper()
+	cmd := exec.CommandContext(wait.Within(t, publishedPatience), python[0], python[1:]...)
+	cmd.Env = append(os.Environ(), "HF_ENDPOINT="+publishedHub, "HF_HOME="+t.TempDir(), "HF_HUB_CACHE="+cache,
+		"HF_HUB_DISABLE_IMPLICIT_TOKEN=1", "HF_HUB_DISABLE_TELEMETRY=1")
+	return readReport(t, cmd)
+}
+
+func readReport(t *testing.T, cmd *exec.Cmd) (report publishedReport) {
+	t.Helper()
+	var messages bytes.Buffer
+	cmd.Stderr = &messages
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("results.py: %v\n%s", err, &messages)
+	}
+	must(t, json.Unmarshal(out, &report))
+	return report
+}
+
+// startOnEachNode starts Pods that name the models, all at the same time. It returns their names when they are ready.
+func startOnEachNode(p *platform, environment string, models []string) (names []string) {
+	p.t.Helper()
+	programs := cluster.Files{"/bin/sleep": "/bin/sleep", "/bin/unshare": "/usr/bin/unshare", "/bin/find": "/usr/bin/find"}
+	importPrograms(p.t, librariesImage, programs, nil, p.cluster.Nodes...)
+	for _, n := range p.cluster.Nodes {
+		pod := environmentPod("on-"+n.Name, "hf://"+strings.Join(models, " hf://"), environment, "/bin/sleep", "infinity")
+		pod.Spec.NodeSelector = map[string]string{corev1.LabelHostname: n.Name}
+		// unshare needs this to take the network away.
+		pod.Spec.Containers[0].SecurityContext = &corev1.SecurityContext{Capabilities: &corev1.Capabilities{Add: []corev1.Capability{"SYS_ADMIN"}}}
+		create(p.t, p.client, pod)
+		names = append(names, pod.Name)
+	}
+	ready := p.command(p.t.Context(), "kubectl", "wait", "--for=condition=Ready", "pods", "--all", "--timeout="+publishedPatience.String())
+	if out, err := ready.CombinedOutput(); err != nil {
+		p.t.Fatalf("%v\n%s\n%s", err, out, p.state())
+	}
+	return names
+}
+
+// runExample runs the README's Pod. It has to print the checksum of each file that the libraries have downloaded.
+func runExample(p *platform, cache string) {
+	p.t.Helper()
+	importBusybox(p.t, p.cluster.Nodes...)
+	p.follow([]string{applyByName})
+	p.run("kubectl", "wait", "--for=jsonpath={.status.phase}=Succeeded", "pod/by-name", "--timeout=3m")
+	printed := p.run("kubectl", "logs", "by-name")
+	files, err := filepath.Glob(filepath.Join(cache, folderInCache(exampleModel), "snapshots/*/*"))
+	if err != nil || len(files) == 0 {
+		p.t.Fatalf("the direct download has left no files of %s: %v", exampleModel, err)
+	}
+	for _, file := range files {
+		content, err := os.ReadFile(file)
+		must(p.t, err)
+		p.expect(printed, fmt.Sprintf("%x", sha256.Sum256(content)))
+	}
+}
+
+// sizeInPod returns the bytes of the files that a Pod sees of a model.
+func sizeInPod(p *platform, pod, model string) (sum int64) {
+	p.t.Helper()
+	folder := filepath.Join("/shoal/huggingface", folderInCache(model))
+	// find does not follow the link that gives the snapshot a second name.
+	for field := range strings.FieldsSeq(p.run("kubectl", "exec", pod, "--", "/bin/find", folder+"/snapshots", "-type", "f", "-printf", `%s\n`)) {
+		size, err := strconv.ParseInt(field, 10, 64)
+		must(p.t, err)
+		sum += size
+	}
+	return sum
+}
+
+func folderInCache(model string) string { return "models--" + strings.ReplaceAll(model, "/", "--") }
