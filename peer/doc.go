@@ -49,7 +49,7 @@
 //	state        what outlasts a restart
 //	folder       claims, moves and removes the peer's folder
 //	advice       errors in words for users
-//	obstacles    what keeps Pods from their models
+//	obstacles    what keeps Pods from their models, and the node from sharing
 //	metrics      what Prometheus reads
 //
 // # Locks

@@ -2,6 +2,8 @@ package peer
 
 import (
 	"context"
+	"crypto/rand"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -14,6 +16,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/nodespeed"
 	"github.com/shoal-project/shoal/internal/patience"
+	"github.com/shoal-project/shoal/internal/reach"
 	"github.com/shoal-project/shoal/internal/signature"
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/engineimages"
@@ -49,6 +52,8 @@ type Config struct {
 	DefaultZone func() string
 	Store       *store.Store
 	Swarm       *swarm.Client
+	// NodeTLS is the client side of mutual TLS with the Swarm of other nodes, for probes. nil means plain text.
+	NodeTLS *tls.Config
 	// Tracker may be nil if there are Models.
 	Tracker *client.Client
 	// Finder finds other peers while no tracker answers. nil disables this fallback.
@@ -167,6 +172,8 @@ type Peer struct {
 	keeper    *memory.Keeper
 	metrics   *metrics.Collector
 	refusals  obstacles.Refusals
+	checkup   obstacles.Checkup
+	runID     string // see wire.Sender
 	room      *room.Manager
 	checker   *repair.Checker
 	now       func() time.Time // the clock of reports, priorities and removals
@@ -216,11 +223,13 @@ func New(cfg Config) (*Peer, error) {
 		cfg.Logger.Warn("images that an earlier version has fetched are fetched again", "error", err)
 	}
 	p := &Peer{
-		cfg: cfg, log: cfg.Logger, saved: saved, now: time.Now,
+		cfg: cfg, log: cfg.Logger, saved: saved, now: time.Now, runID: rand.Text(),
 		reportNow: make(chan struct{}, 1), volumesChanged: make(chan struct{}, 1),
 		volumes: map[string]*volume{}, tasks: map[string]*task{}, ending: map[*task]bool{},
 		loans: map[string]loan{},
 	}
+	p.checkup.Prober = &reach.Prober{Listen: cfg.Swarm.Addr(), TLS: cfg.NodeTLS, Slack: cfg.Slack.Nodes}
+	p.checkup.Listen, p.checkup.Log = cfg.Swarm.Addr(), p.log
 	p.saved.Wanted = p.wantedReferences
 	p.taskChanged.Store(new(make(chan struct{})))
 	p.loadVolumes()
@@ -296,6 +305,7 @@ func (p *Peer) Run(ctx context.Context) error {
 			Models: p.imageVolumeModels, Changed: p.notifyTaskChanged, Retry: retryPolicy, Log: p.log,
 		})
 	})
+	group.Go(func() error { return p.keepCheckingSetup(ctx) })
 	if p.cfg.Tracker != nil {
 		group.Go(func() error { return p.followDesired(ctx, group) })
 		group.Go(func() error { return p.sendReports(ctx) })

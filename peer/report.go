@@ -26,7 +26,9 @@ const reportBusy, reportIdle = 500 * time.Millisecond, 10 * time.Second
 // Status returns the progress of the node's models. The node reports the same to the tracker.
 func (p *Peer) Status() wire.Progress {
 	models, _ := p.progress()
-	return p.report(models)
+	status := p.report(models)
+	status.Problems = p.checkup.AddFromTracker(status.Problems)
+	return status
 }
 
 // notifyTaskChanged sends the next report at once, and wakes the calls of AwaitVolume.
@@ -45,7 +47,7 @@ func (p *Peer) sendReports(ctx context.Context) error {
 	var failed bool
 	for ctx.Err() == nil {
 		models, busy := p.progress()
-		err := p.cfg.Tracker.Report(ctx, p.report(models))
+		err := p.sendReport(ctx, p.report(models))
 		if err != nil && !failed && ctx.Err() == nil {
 			p.log.Warn("cannot report to the tracker", "error", err)
 		}
@@ -66,10 +68,7 @@ func (p *Peer) report(models []wire.ModelProgress) wire.Progress {
 	models = p.limitSelected(models)
 	p.countPods(models)
 	out := wire.Progress{Node: p.cfg.Name, Version: p.cfg.Version, Models: models, Unused: p.unusedImages(models), Disk: p.disk()}
-	if p.cfg.Problems != nil {
-		out.Problems = p.cfg.Problems()
-	}
-	out.Problems = slices.Concat(out.Problems, p.podProblems())
+	out.Problems = slices.Concat(p.nodeProblems(), p.podProblems())
 	out.Waits, out.Mounts = p.podWaits(), p.mounts()
 	out.Images, out.FetchesImages = p.engineImages.Progress(), true
 	if p.cfg.Throttled != nil {

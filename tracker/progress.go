@@ -42,6 +42,7 @@ type progressReports struct {
 	mu     sync.Mutex
 	nodes  map[nodeID]*report              // the reports themselves never change
 	faults map[nodeID]map[string]time.Time // when a node last could not store a model, by the model's name
+	ring   ring
 	// mirrors is how many of nodes are mirrors.
 	mirrors int
 	// refused has the nodes beyond the limit, and when they last tried to report.
@@ -130,7 +131,10 @@ func (p *progressReports) add(r *report, limit int) (isNew, ok bool) {
 		p.changes.Add(1)
 	}
 	p.rememberFaults(id, r)
-	p.nodes[id] = r
+	if previous != nil && previous.Sender != r.Sender {
+		p.ring = p.ring.without(previous)
+	}
+	p.nodes[id], p.ring = r, p.ring.with(r)
 	return previous == nil, true
 }
 
@@ -234,6 +238,7 @@ func (p *progressReports) expire(before time.Time) int {
 	for id, r := range p.nodes {
 		if r.at.Before(before) {
 			delete(p.nodes, id)
+			p.ring = p.ring.without(r)
 			p.changes.Add(1)
 			if wire.IsMirror(id.name) {
 				p.mirrors--

@@ -3,6 +3,7 @@ package tracker
 import (
 	"cmp"
 	"net/http"
+	"slices"
 	"strings"
 	"unique"
 
@@ -20,8 +21,33 @@ func (s *Server) postProgress(w http.ResponseWriter, r *http.Request, who caller
 	if err := cmp.Or(checkName("node", msg.Node), who.speakFor(msg.Node)); err != nil {
 		return err
 	}
+	if err := s.noteSender(r, &msg, who, false); err != nil {
+		return err
+	}
 	limitModelTexts(msg.Models, msg.Node)
 	return s.addReport(w, msg, who)
+}
+
+// noteSender checks and records which process has sent a report. Earlier releases do not say that, and one peer's
+// connections can come from several addresses of a gateway. So their address counts only if mayBeOther is set: a
+// request that builds on the previous one is from the same process.
+func (s *Server) noteSender(r *http.Request, msg *wire.Progress, who caller, mayBeOther bool) error {
+	if wire.IsMirror(msg.Node) {
+		msg.Sender = wire.Sender{}
+		return nil
+	}
+	told := &msg.Sender
+	if err := cmp.Or(checkText("run", told.Run, maxLabel), checkText("addr", told.Addr, maxLabel)); err != nil {
+		return err
+	}
+	told.Zone = sharedText(told.Zone, maxLabel)
+	id, now := nodeID{who.id.Cluster, msg.Node}, s.cfg.Now()
+	if told.Run != "" || mayBeOther {
+		s.senders.note(id, senderOf(*told, r.RemoteAddr, now), s.cfg.maxCallers())
+	} else {
+		s.senders.noteSame(id, now)
+	}
+	return nil
 }
 
 func (c caller) maxProgress() int64 {
@@ -43,6 +69,9 @@ func (s *Server) patchProgress(w http.ResponseWriter, r *http.Request, who calle
 	}
 	old, err := s.reportBases.take(id, msg.Step)
 	if err != nil {
+		return err
+	}
+	if err := s.noteSender(r, &msg.Rest, who, msg.Base == ""); err != nil {
 		return err
 	}
 	next, err := applyProgress(old, msg)
@@ -87,9 +116,16 @@ func (s *Server) addReport(w http.ResponseWriter, msg wire.Progress, who caller)
 	if msg.Models == nil {
 		msg.Models = []wire.ModelProgress{}
 	}
+	now := s.cfg.Now()
+	found := s.senders.problems(nodeID{msg.Cluster, msg.Node}, now)
+	if len(found) > 0 {
+		isTwin := func(p wire.Problem) bool { return p.Reason == wire.ProblemDuplicateName } // gossip has found it, too
+		msg.Problems = slices.Concat(found, slices.DeleteFunc(msg.Problems, isTwin))
+	}
 	limitTexts(&msg)
 	s.noteContact(false, "")
-	isNew, ok := s.progress.add(&report{Progress: msg, at: s.cfg.Now()}, s.cfg.MaxNodes)
+	added := &report{Progress: msg, at: now}
+	isNew, ok := s.progress.add(added, s.cfg.MaxNodes)
 	switch {
 	case !ok && wire.IsMirror(msg.Node):
 		return refuse(http.StatusServiceUnavailable, "%d mirrors report already: run fewer", maxMirrors)
@@ -98,6 +134,9 @@ func (s *Server) addReport(w http.ResponseWriter, msg wire.Progress, who caller)
 	case isNew:
 		s.grace.noteNewNode(s.cfg.Now())
 		s.metrics.progressNodes.Set(float64(s.progress.count()))
+	}
+	if msg.Sender.Run != "" {
+		return writeJSON(w, http.StatusOK, wire.ProgressReply{Now: now, Problems: found, Neighbour: s.progress.neighbourOf(added)})
 	}
 	w.WriteHeader(http.StatusNoContent)
 	return nil

@@ -6,7 +6,8 @@
 //     the pieces that the node should fetch (swarm.go, peers.go, package lease).
 //   - The controller of each cluster writes a desired set. The tracker chooses the nodes that preload each model
 //     (preload.go), and each node long-polls the models that it should have (desired.go).
-//   - Nodes report their progress. Controllers long-poll a summary of it (progress.go, status.go).
+//   - Nodes report their progress. Controllers long-poll a summary of it (progress.go, status.go). The answer to a
+//     report names a neighbour to try (ring.go), and other peers with the node's name (senders.go).
 //
 // Clusters share the pieces of blobs, and nothing else. All messages are in package tracker/wire.
 //
@@ -145,6 +146,7 @@ type Server struct {
 	hashes     *hashCache
 	desired    desiredSets
 	progress   progressReports
+	senders    senders
 	statuses   statuses
 	choosing   sync.Mutex // the first choice for hundreds of models takes a second, and is made once
 	lastChoice choiceInputs
@@ -242,6 +244,7 @@ func (s *Server) expire() {
 	}
 	s.metrics.progressNodes.Set(float64(s.progress.expire(now.Add(-keepProgress))))
 	s.metrics.desiredModels.Set(float64(s.desired.expire(now.Add(-keepDesired))))
+	s.senders.expire(now)
 	s.setBases.expire(now.Add(-keepDesired))
 	s.reportBases.expire(now.Add(-keepProgress))
 	s.batchBases.expire(now.Add(-keepProgress))

@@ -26,7 +26,7 @@ func desiredCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "desired [FILE]",
 		Short: "Show or change which models the nodes of a region should have, and show the progress",
-		Long: `Show which models the nodes of a region should have, and the progress of each node.
+		Long: `Show which models the nodes of a region should have, and the progress and the problems of each node.
 
 With FILE (- reads stdin), first replace the desired set. This needs a certificate of the role controller. The tracker keeps
 the set in memory, so run the command again after a restart of the tracker. Until then, the nodes keep the models that they

@@ -18,7 +18,8 @@ const silence = 45 * time.Second
 // States of a model on a node. Nodes report stateReady themselves. stateUnknown replaces the last state of a silent node.
 const stateReady, stateUnknown = "Ready", "Unknown"
 
-// desiredTables returns a table of the desired models, and one with a line for each model on each node.
+// desiredTables returns a table of the desired models, one with a line for each model on each node, and one of
+// the nodes' problems.
 func desiredTables(models []wire.DesiredModel, nodes []wire.Progress) string {
 	desired := [][]string{{"MODEL", "REFERENCE", "TIER", "NODES"}}
 	for _, m := range models {
@@ -54,7 +55,24 @@ func desiredTables(models []wire.DesiredModel, nodes []wire.Progress) string {
 			}
 		}
 	}
-	return table.Text(desired) + "\n" + table.Text(rows)
+	return table.Text(desired) + "\n" + table.Text(rows) + problemsTable(nodes)
+}
+
+// problemsTable returns the problems of the nodes after an empty line, or "" if there are none.
+func problemsTable(nodes []wire.Progress) string {
+	rows := [][]string{{"NODE", "PROBLEM", "CAUSE AND REMEDY"}}
+	for _, n := range nodes {
+		for _, p := range n.Problems {
+			// Only a controller knows which version of containerd a node has.
+			if p.ContainerdBefore == "" && p.ContainerdSince == "" {
+				rows = append(rows, []string{path.Join(n.Cluster, n.Node), p.Reason, p.Message})
+			}
+		}
+	}
+	if len(rows) == 1 {
+		return ""
+	}
+	return "\n" + table.Text(rows)
 }
 
 // stateOf returns the state of a model on a node, and a note about problems.

@@ -54,6 +54,19 @@ func TestDesiredNeedsModels(t *testing.T) {
 	}
 }
 
+func TestDesiredShowsProblems(t *testing.T) {
+	out := desiredTables(nil, []wire.Progress{{Node: "n1", Problems: []wire.Problem{
+		{Reason: wire.ProblemListenAddress, Message: "give --listen"},
+		{Reason: "ContainerdConfig", Message: "of some versions", ContainerdBefore: "2.2"},
+	}}})
+	if !strings.HasSuffix(out, "\n\nNODE  PROBLEM        CAUSE AND REMEDY\nn1    ListenAddress  give --listen\n") {
+		t.Error(out)
+	}
+	if out := desiredTables(nil, []wire.Progress{{Node: "n1"}}); strings.Contains(out, "PROBLEM") {
+		t.Error(out)
+	}
+}
+
 // After a restart, the tracker does not know the desired set. This is not the same as an empty set.
 func TestDesiredAfterRestart(t *testing.T) {
 	out, err := runDesired(t, func(w http.ResponseWriter, r *http.Request) {

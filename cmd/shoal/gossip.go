@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/reach"
 	"github.com/shoal-project/shoal/peer"
 	"github.com/shoal-project/shoal/peer/gossip"
 	"github.com/shoal-project/shoal/swarm"
@@ -135,14 +136,34 @@ func (n *gossipFinder) applySettings() {
 	}
 }
 
-func (n *gossipFinder) problems() []wire.Problem {
+// problems returns what gossip has found. A region without a tracker has no other way to learn of these problems.
+func (n *gossipFinder) problems() (all []wire.Problem) {
 	if n == nil {
 		return nil
 	}
 	if message := n.starter.Problem(); message != "" {
-		return []wire.Problem{{Reason: "PeersUnreachable", Message: message}}
+		all = append(all, wire.Problem{Reason: wire.ProblemPeersUnreachable, Message: message})
 	}
-	return nil
+	g, listen := n.starter.Started(), n.starter.Config.Swarm
+	if g == nil {
+		return all
+	}
+	if twin := g.Twin(); twin != "" {
+		all = append(all, wire.Problem{Reason: wire.ProblemDuplicateName, Message: reach.ExplainTwins(n.f.name, listen, twin)})
+	}
+	if reach.IsRoutable(listen) {
+		return all
+	}
+	var others []string
+	for _, p := range g.Peers() {
+		if reach.ShortName(p.Name) != n.f.name {
+			others = append(others, p.API)
+		}
+	}
+	if message := reach.ExplainListen(listen, others...); message != "" {
+		all = append(all, wire.Problem{Reason: wire.ProblemListenAddress, Message: message})
+	}
+	return all
 }
 
 // find returns the peers that have announced key, the nearest ones first.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/reach"
 	"github.com/shoal-project/shoal/internal/signature"
 	"github.com/shoal-project/shoal/mirror/upstreams"
 	"github.com/shoal-project/shoal/peer"
@@ -153,7 +154,7 @@ func (f *peerFlags) newPeer(disk *store.Store, track *client.Client, bt *swarm.C
 		MaxSelected: f.maxSelected,
 		KeepPulled:  f.endpoint.stay, ContentStore: filepath.Join(f.endpoint.root, "io.containerd.content.v1.content"),
 		ContainerdSocket: f.endpoint.socket, KeepFree: f.keepFree.bytesIn, MaxRefetchWait: f.maxRefetchWait,
-		PullsThrough: f.endpoint.serves, Signatures: policy, Slack: f.Slack,
+		PullsThrough: f.endpoint.serves, NodeTLS: f.ClientTLS(certs.Node), Signatures: policy, Slack: f.Slack,
 
 		Wait: governor.WaitDownload, Hurry: governor.Hurry, Throttled: func() string { return governor.Pressure().Reason() },
 		Problems: f.problems, Version: thisRelease().Version, Registerer: f.Metrics, Logger: f.Log,
@@ -180,12 +181,23 @@ func (f *peerFlags) problems() []wire.Problem {
 	if d := f.running.driver.Load(); d != nil && d.LabelProblem() != "" {
 		all = append(all, wire.Problem{Reason: "ModelLabels", Message: d.LabelProblem()})
 	}
-	if b := f.Bundle(); b != nil && b.Overdue(time.Now()) {
-		all = append(all, wire.Problem{Reason: wire.ProblemCertificate, Message: fmt.Sprintf(
-			"the certificate of the node ends at %s, and was not renewed: check that the controller runs, and that the node reaches "+
-				"its port 7074. Without a controller, run shoal certs issue", b.Expiry().UTC().Format(time.RFC3339))})
+	return append(all, certificateProblems(f.Bundle(), time.Now())...)
+}
+
+// certificateProblems compares the node's certificate with its clock. b may be nil.
+func certificateProblems(b *certs.Bundle, now time.Time) []wire.Problem {
+	switch {
+	case b == nil:
+	case now.Before(b.Start()):
+		return []wire.Problem{{Reason: wire.ProblemWrongClock, Message: reach.ExplainValidity("this node", b.Start(), b.Expiry(), now)}}
+	case b.Overdue(now):
+		return []wire.Problem{{Reason: wire.ProblemCertificate, Message: fmt.Sprintf(
+			"the certificate of the node ends at %s, and was not renewed: check the node's clock, by which today is %s. "+
+				"If that is right, check that the controller runs, and that the node reaches its port 7074. "+
+				"Without a controller, run shoal certs issue",
+			b.Expiry().UTC().Format(time.RFC3339), now.UTC().Format(time.DateOnly))}}
 	}
-	return all
+	return nil
 }
 
 // newDriver returns a function that runs the CSI driver until its context ends.

@@ -6,10 +6,13 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/peer"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/swarm"
@@ -53,5 +56,30 @@ func TestPinsWithoutKubelet(t *testing.T) {
 	}
 	if saved, err := os.ReadFile(filepath.Join(dir, "pins.json")); err != nil || string(saved) != "{}" {
 		t.Errorf("pins.json: %s, %v", saved, err)
+	}
+}
+
+func TestOwnCertificateNamesTheClock(t *testing.T) {
+	ca, dir := filepath.Join(t.TempDir(), "ca"), t.TempDir()
+	if err := certs.CreateCA(ca); err != nil {
+		t.Fatal(err)
+	}
+	if err := certs.Issue(ca, dir, certs.Identity{Role: certs.Node, Name: "n1"}); err != nil {
+		t.Fatal(err)
+	}
+	bundle, err := certs.Load(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for off, want := range map[time.Duration]string{
+		0: "", -time.Hour: "", -6 * time.Hour: wire.ProblemWrongClock, 400 * 24 * time.Hour: wire.ProblemCertificate,
+	} {
+		var got wire.Problem
+		if all := certificateProblems(bundle, time.Now().Add(off)); len(all) > 0 {
+			got = all[0]
+		}
+		if got.Reason != want || strings.Contains(got.Message, "clock") != (want != "") {
+			t.Errorf("with a clock that is off by %s: %+v", off, got)
+		}
 	}
 }

@@ -67,14 +67,17 @@ func Expect(dir string, self Identity) *Bundle {
 // ErrNoCertificate means that a process is still waiting for its first certificate.
 var ErrNoCertificate = errors.New("this process has no certificate yet: check that Shoal's controller runs")
 
+// ErrExpired means that the certificate of this process has expired.
+var ErrExpired = errors.New("expired")
+
 // check returns why the certificate cannot be used, or nil.
 func (f *files) check() error {
 	switch leaf := f.cert.Leaf; {
 	case leaf == nil:
 		return ErrNoCertificate
 	case time.Now().After(leaf.NotAfter):
-		return fmt.Errorf("the certificate of %s expired at %s: check that Shoal's controller runs, or issue a new one",
-			f.self, leaf.NotAfter.UTC().Format(time.RFC3339))
+		return fmt.Errorf("the certificate of %s %w at %s: check this machine's clock and that Shoal's controller runs, or issue a new one",
+			f.self, ErrExpired, leaf.NotAfter.UTC().Format(time.RFC3339))
 	}
 	return nil
 }
@@ -237,6 +240,9 @@ func clientConfig(roots func() (*x509.CertPool, error), allow []Role) *tls.Confi
 				Intermediates: intermediates,
 				KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 			})
+			if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
+				return fmt.Errorf("server certificate: %w: check this machine's clock", err)
+			}
 			if err != nil {
 				return fmt.Errorf("server certificate: %w", err)
 			}

@@ -28,6 +28,14 @@ func RefuseExpired(next http.Handler) http.Handler {
 	})
 }
 
+// Start returns when the certificate becomes valid. Without a certificate, that is the zero time.
+func (b *Bundle) Start() time.Time {
+	if leaf := b.latest().cert.Leaf; leaf != nil {
+		return leaf.NotBefore
+	}
+	return time.Time{}
+}
+
 // Overdue reports whether less than a quarter of the certificate's life is left. A Renewer replaces it after half of it.
 // It is false while there is no certificate.
 func (b *Bundle) Overdue(now time.Time) bool {

@@ -219,9 +219,9 @@
     do: Check the node's Pod of the DaemonSet `shoal-peer`.
   - name: PeersUnreachable
     in: "`Healthy`, Node (Warning)"
-    means: A node cannot connect to other nodes, so it reads more from the mirror.
+    means: A node cannot exchange data with other nodes, so it reads more from the mirror.
     who: operator
-    do: Open [Shoal's ports](operations.md#ports) between the nodes.
+    do: Follow the message, which names [the likely cause](troubleshooting.md#a-node-does-not-share), such as a closed port or a wrong MTU.
   - name: TooManyNodes
     in: "`Healthy`"
     means: The region has more nodes than its tracker accepts, and the status leaves the others out.
@@ -481,6 +481,21 @@
     means: The peer's certificate was not renewed in time. After its end, the node transfers nothing.
     who: operator
     do: Check that the controller runs, that the node reaches it, and the node's clock.
+  - name: WrongClock
+    in: Warning
+    means: By the node's clock, a certificate has ended or is not valid yet, or the tracker has another time.
+    who: operator
+    do: Correct the clock. If it is right, renew the certificate that the message names.
+  - name: ListenAddress
+    in: Warning
+    means: The peer tells other nodes an address that is of no use to them, such as 127.0.0.1.
+    who: operator
+    do: Start it with `--listen` and the address at which they reach the machine.
+  - name: DuplicateName
+    in: Warning
+    means: Several peers run under the node's name, and count as one node.
+    who: operator
+    do: Stop all but one, or give each its own name and certificate.
 - text: |
     ## Reasons in other places
   reasons:

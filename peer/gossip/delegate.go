@@ -61,6 +61,9 @@ func (d delegate) NotifyAlive(n *memberlist.Node) error {
 
 // NotifyConflict implements memberlist.ConflictDelegate.
 func (d delegate) NotifyConflict(existing, other *memberlist.Node) {
+	if other.Name == d.g.cfg.Name {
+		d.g.twin.noteRumour(other)
+	}
 	d.g.log.Error("two nodes have the same name: give one of them another name",
 		"name", existing.Name, "addr", existing.Address(), "other", other.Address())
 }

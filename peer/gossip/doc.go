@@ -8,7 +8,8 @@
 //	                                              peer itself if it has announced a newer one
 //
 // A node finds its first peers by the names and addresses that it is given, and by those that it remembers from its last
-// run (join.go). It also tries the ports of a few peers all the time, to report firewalls (reach.go).
+// run (join.go). It also tries the ports of a few peers all the time, to report firewalls and lost packets
+// (reach.go), and notices another peer with its own name (twin.go).
 //
 // None of this information is trusted. A wrong inventory costs a connection, but never a wrong byte: package swarm
 // verifies every piece.

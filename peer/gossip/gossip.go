@@ -21,6 +21,7 @@ import (
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/patience"
+	"github.com/shoal-project/shoal/internal/reach"
 )
 
 // Config says who the node is, and how it finds the first peers.
@@ -81,8 +82,10 @@ type Gossip struct {
 	others    inventories
 	peers     livePeers
 
-	closedPeers    suspects // live peers with a closed port, by name
-	silentContacts suspects // addresses of the names in Config.Join that do not answer
+	twin           twinWatch
+	prober         *reach.Prober
+	failingPeers   reach.Suspects // live peers with a port that fails, by name
+	silentContacts reach.Suspects // addresses of the names in Config.Join that do not answer
 
 	mu    sync.Mutex
 	asked map[string]time.Time // when a peer was last asked for its inventory
@@ -105,6 +108,7 @@ func New(cfg Config) (*Gossip, error) {
 	}
 	g := &Gossip{
 		cfg: cfg, log: cfg.Logger, changed: make(chan struct{}, 1), asked: map[string]time.Time{},
+		prober: &reach.Prober{Listen: cfg.Swarm, TLS: cfg.TLS, Slack: cfg.Slack.Nodes},
 		client: &http.Client{Timeout: askTimeout + cfg.Slack.Nodes, Transport: &http.Transport{
 			TLSClientConfig: cfg.TLS, MaxIdleConnsPerHost: 1, MaxIdleConns: askAtOnce, IdleConnTimeout: 30 * time.Second,
 		}},

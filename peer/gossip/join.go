@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/reach"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
@@ -75,7 +76,7 @@ func (g *Gossip) join(ctx context.Context, remembered []string) (listed int, err
 		return slices.DeleteFunc(slices.Clone(addrs), func(addr string) bool { return known[addr] })
 	}
 	named = unknown(named)
-	tries := g.silentContacts.keepOnly(func(addr string) bool { return slices.Contains(named, addr) })
+	tries := g.silentContacts.KeepOnly(func(addr string) bool { return slices.Contains(named, addr) })
 	for _, addrs := range [][]string{named, unknown(given), unknown(remembered), unknown(g.cfg.Contacts())} {
 		tries = append(tries, sample(addrs, joinAtOnce)...)
 	}
@@ -88,10 +89,11 @@ func (g *Gossip) join(ctx context.Context, remembered []string) (listed int, err
 			_, errs[i] = g.list.Join([]string{addr})
 			// Only a name vouches for its addresses: Kubernetes removes those of dead nodes.
 			if errs[i] != nil && slices.Contains(named, addr) {
-				host, port, _ := net.SplitHostPort(addr)
-				g.silentContacts.note(addr, failure{node: host, ports: []string{port + "/TCP"}}, time.Now())
+				host, _, _ := net.SplitHostPort(addr)
+				closed := reach.Failure{Node: host, Ports: []string{reach.Port(addr, "TCP")}, Cause: reach.Cause{Kind: reach.Closed}}
+				g.silentContacts.Note(addr, closed, time.Now())
 			} else {
-				g.silentContacts.forget(addr)
+				g.silentContacts.Forget(addr)
 			}
 		})
 	}

@@ -6,11 +6,13 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net"
+	"net/http"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -18,6 +20,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/shoal-project/shoal/internal/reach"
 	"github.com/shoal-project/shoal/internal/testkit/ports"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
@@ -28,7 +31,13 @@ func listen(t *testing.T, addr string) (l net.Listener, port string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = l.Close() })
+	server := &http.Server{Handler: http.NewServeMux(), ReadHeaderTimeout: wait.Patience}
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = server.Serve(l) })
+	t.Cleanup(func() {
+		_ = server.Close()
+		serving.Wait()
+	})
 	return l, fmt.Sprint(l.Addr().(*net.TCPAddr).Port)
 }
 
@@ -72,7 +81,7 @@ func TestDeadPeerIsNotReported(t *testing.T) {
 	if err := errors.Join(err, dead.list.Shutdown()); err != nil { // without telling the others
 		t.Fatal(err)
 	}
-	for range sureAfter {
+	for range reach.SureAfter {
 		if a.probePeers(wait.Context(t)); a.Unreachable() != "" {
 			t.Errorf("a dead node is reported: %s", a.Unreachable())
 		}
@@ -82,49 +91,35 @@ func TestDeadPeerIsNotReported(t *testing.T) {
 func TestSilentContact(t *testing.T) {
 	port := ports.Port(t)
 	a := start(t, nil, "a", func(c *Config) { c.Bind, c.Join = "127.0.0.2:0", []string{"localhost:" + port} })
-	wait.For(t, "a has tried its contact", func() bool { return len(a.silentContacts.keepOnly(func(string) bool { return true })) == 1 })
+	wait.For(t, "a has tried its contact", func() bool { return len(a.silentContacts.KeepOnly(func(string) bool { return true })) == 1 })
 	if got := a.Unreachable(); got != "" {
 		t.Errorf("at first: %s", got)
 	}
-	a.silentContacts.mu.Lock()
-	for key, s := range a.silentContacts.byKey {
-		s.first = s.first.Add(-silentAfter)
-		a.silentContacts.byKey[key] = s
-	}
-	a.silentContacts.mu.Unlock()
-	if got, want := a.Unreachable(), "port "+port+"/TCP of 127.0.0.1"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
+	silent := reach.Failure{Node: "127.0.0.1", Ports: []string{port + "/TCP"}}
+	wait.For(t, "a has tried it for long enough", func() bool { // its own next try would turn the time back
+		a.silentContacts.Note("127.0.0.1:"+port, silent, time.Now().Add(reach.SilentAfter))
+		return a.Unreachable() == "port "+port+"/TCP of 127.0.0.1"
+	})
 	start(t, nil, "b", func(c *Config) { c.Bind = "127.0.0.1:" + port })
 	wait.For(t, "a reaches b", func() bool { return len(a.Peers()) == 2 && a.Unreachable() == "" })
 }
 
-func TestSuspects(t *testing.T) {
-	for _, tt := range []struct {
-		name     string
-		attempts string // every ten seconds: a = fails while alive, d = no sign of life, . = succeeds
-		sure     bool
-	}{
-		{"a firewall", "aaa", true},
-		{"a restart", "adda.", false},
-		{"restarts in a row", "adadadad", false},
-		{"a dead node that is still listed", "ddddddddd", false},
-		{"all ports are closed", "ddddddddddddd", true},
-		{"the firewall was opened", "aaaa.", false},
-	} {
-		var s suspects
-		now := time.Now()
-		for _, attempt := range tt.attempts {
-			now = now.Add(10 * time.Second)
-			if attempt == '.' {
-				s.forget("n")
-			} else {
-				s.note("n", failure{alive: attempt == 'a'}, now)
-			}
-		}
-		if sure := len(s.sure()) > 0; sure != tt.sure {
-			t.Errorf("%s: reported: %t", tt.name, sure)
-		}
+// Gossip names another peer with the same name only while that answers.
+func TestTwin(t *testing.T) {
+	t.Parallel()
+	first := start(t, nil, "a", nil)
+	second := start(t, nil, "a", func(c *Config) { c.Join = []string{first.Addr()} })
+	wait.For(t, "the second peer finds the first", func() bool {
+		second.askTwin(wait.Context(t))
+		return second.Twin() == first.cfg.Swarm
+	})
+	first.stop()
+	wait.For(t, "the second peer is alone", func() bool {
+		second.askTwin(wait.Context(t))
+		return second.Twin() == ""
+	})
+	if second.isTwin(wait.Context(t), Peer{Name: "a", API: second.cfg.API}) {
+		t.Error("an earlier address of the same peer counts as another peer")
 	}
 }
 

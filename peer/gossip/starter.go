@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/reach"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
@@ -126,15 +127,10 @@ func (s *Starter) Problem() string {
 	if g == nil {
 		return ""
 	}
-	what := g.Unreachable()
-	if what == "" {
-		return ""
-	}
 	port := func(addr string) string {
 		_, port, _ := net.SplitHostPort(addr)
 		return port
 	}
-	return fmt.Sprintf("cannot reach %s, so nodes may each fetch a whole model from the mirror: "+
-		"allow TCP %s, TCP %s, and TCP and UDP %s between all nodes, in their firewalls and security groups",
-		what, port(s.Config.Swarm), port(s.api.Addr().String()), port(g.Addr()))
+	ports := fmt.Sprintf("TCP %s, TCP %s, and TCP and UDP %s", port(s.Config.Swarm), port(s.api.Addr().String()), port(g.Addr()))
+	return reach.Explain(g.failures(), ports)
 }

@@ -18,20 +18,35 @@ const modelsPerRequest, mirrorModelsPerRequest, unusedPerRequest = 128, 8192, 40
 // Report sends the progress of a node or mirror. Nodes repeat it at least every 10 seconds, and
 // mirrors every 30 seconds. Only the models that have changed since the last call are sent.
 func (c *Client) Report(ctx context.Context, p wire.Progress) error {
-	p.Models, p.Unused = slices.Clone(p.Models), slices.Sorted(slices.Values(p.Unused))
-	err := c.sent.report.send(ctx, c.Epoch(), func(base wire.Progress, step stepper) (wire.Progress, error) {
-		return p, c.reportChanges(ctx, base, p, step)
-	})
-	if errors.Is(err, errOnlyWhole) {
-		err = c.callJSON(ctx, http.MethodPost, wire.ProgressPath, p, nil, 0)
-	}
-	if err != nil {
-		return fmt.Errorf("report progress: %w", err)
-	}
-	return nil
+	_, err := c.ReportNode(ctx, p)
+	return err
 }
 
-func (c *Client) reportChanges(ctx context.Context, base, p wire.Progress, step stepper) error {
+// ReportNode is Report with the tracker's answer. That is the zero value if p has no Sender, or if the tracker is of an
+// earlier release.
+func (c *Client) ReportNode(ctx context.Context, p wire.Progress) (reply wire.ProgressReply, err error) {
+	p.Models, p.Unused = slices.Clone(p.Models), slices.Sorted(slices.Values(p.Unused))
+	err = c.sent.report.send(ctx, c.Epoch(), func(base wire.Progress, step stepper) (wire.Progress, error) {
+		return p, c.reportChanges(ctx, base, p, step, &reply)
+	})
+	if errors.Is(err, errOnlyWhole) {
+		err = c.sendReport(ctx, http.MethodPost, p, &reply)
+	}
+	if err != nil {
+		return wire.ProgressReply{}, fmt.Errorf("report progress: %w", err)
+	}
+	return reply, nil
+}
+
+func (c *Client) sendReport(ctx context.Context, method string, msg any, reply *wire.ProgressReply) error {
+	err := c.callJSON(ctx, method, wire.ProgressPath, msg, reply, 0)
+	if errors.Is(err, errNoContent) {
+		return nil
+	}
+	return err
+}
+
+func (c *Client) reportChanges(ctx context.Context, base, p wire.Progress, step stepper, reply *wire.ProgressReply) error {
 	models, unused := delta.Diff(base.Models, p.Models), delta.Diff(base.Unused, p.Unused)
 	p.Models, p.Unused = nil, nil
 	perRequest := modelsPerRequest
@@ -43,7 +58,7 @@ func (c *Client) reportChanges(ctx context.Context, base, p wire.Progress, step 
 		msg.Models, models = models.Cut(perRequest)
 		msg.Unused, unused = unused.Cut(unusedPerRequest)
 		msg.Step = step(len(models)+len(unused) > 0)
-		err := c.callJSON(ctx, http.MethodPatch, wire.ProgressPath, msg, nil, 0)
+		err := c.sendReport(ctx, http.MethodPatch, msg, reply)
 		if err != nil || !msg.More {
 			return err
 		}

@@ -7,6 +7,7 @@
 //	node         -> tracker      BatchAnnounce   the blobs that the node still has completely
 //	tracker      -> node         AnnounceReply   the pieces to fetch, and the peers to connect to
 //	node, mirror -> tracker      Progress        how far the node is with each model
+//	tracker      -> node         ProgressReply   what the node needs to check its setup
 //	tracker      -> node         DesiredReply    the models that the node should have
 //	controller   -> tracker      Desired         the models that the cluster's nodes should have
 //	tracker      -> controller   StatusReply     how far the cluster is with each model

@@ -9,9 +9,11 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/shoal-project/shoal/internal/reach"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/signature"
 	"github.com/shoal-project/shoal/internal/stuck"
@@ -34,11 +36,22 @@ func IsNodeFault(err error) bool {
 // ReasonForUser returns the text of err for the events of a Pod. If a mirror fails, the text says so. Otherwise its full
 // disk would read like that of the node.
 func ReasonForUser(err error) string {
+	if why := CertificateDates(err, time.Now()); why != "" {
+		return why
+	}
 	why := registry.Reason(err)
 	if fromMirror := why != err.Error(); fromMirror && registry.StatusOf(err) >= http.StatusInternalServerError {
 		return "the region's mirror cannot send it (this node is not the cause): " + why
 	}
 	return why
+}
+
+// CertificateDates says what to do if a mirror or registry has failed over the dates of a certificate, or returns "".
+func CertificateDates(err error, now time.Time) string {
+	if _, ofRegistry := errors.AsType[*registry.Error](err); !ofRegistry {
+		return ""
+	}
+	return reach.ExplainDates(err, "the mirror or registry", now)
 }
 
 // reasonOf returns the reason of package stuck for an error of a model.
@@ -75,7 +88,7 @@ func isUnsigned(err error) bool {
 func WithReason(err error) error {
 	_, noRoom := errors.AsType[NoRoomError](err)
 	_, noCopy := errors.AsType[NoCopyError](err)
-	hasAdvice := noRoom || noCopy || registry.HasWrongBytes(err) || isUnsigned(err)
+	hasAdvice := noRoom || noCopy || registry.HasWrongBytes(err) || isUnsigned(err) || CertificateDates(err, time.Now()) != ""
 	return &stuck.Error{Reason: reasonOf(err), HasRemedy: hasAdvice, Err: errors.New(ReasonForUser(err))}
 }
 
@@ -86,7 +99,8 @@ func ExplainToUser(v csi.Volume, reference string, err error) error {
 		return WithReason(err)
 	}
 	reason := reasonOf(err)
-	hasAdvice := errors.Is(err, store.ErrNoSpace) || reason == stuck.ImageRefused || registry.HasWrongBytes(err)
+	hasAdvice := errors.Is(err, store.ErrNoSpace) || reason == stuck.ImageRefused || registry.HasWrongBytes(err) ||
+		CertificateDates(err, time.Now()) != ""
 	return &stuck.Error{Reason: reason, HasRemedy: hasAdvice, Err: describeRefusal(v, reference, err)}
 }
 

@@ -1,11 +1,14 @@
 package advice
 
 import (
+	"crypto/x509"
 	"errors"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/store"
 )
@@ -35,5 +38,17 @@ func TestErrorsNameUnusedImages(t *testing.T) {
 	}
 	if !errors.Is(noCopy, store.ErrNoSpace) {
 		t.Error("the reason of a missing copy is not NoRoom")
+	}
+}
+
+// The usual advice for a mirror that cannot be reached is to check that it runs.
+func TestCertificateOfMirrorNamesTheClock(t *testing.T) {
+	early := &x509.Certificate{NotBefore: time.Now().Add(6 * time.Hour), NotAfter: time.Now().Add(90 * 24 * time.Hour)}
+	refused := &registry.Error{Err: x509.CertificateInvalidError{Cert: early, Reason: x509.Expired}}
+	for _, err := range []error{WithReason(refused), ExplainToUser(csi.Volume{Model: "v1"}, "", refused)} {
+		got := stuck.CauseOf(err, stuck.Other).Message
+		if !strings.Contains(got, "6 hours ahead of this node's clock") || strings.Contains(got, "mirror runs") {
+			t.Error(got)
+		}
 	}
 }

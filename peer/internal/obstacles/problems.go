@@ -1,5 +1,6 @@
 // Package obstacles tells what keeps Pods from their models: refusals, stuck or slow downloads, and damaged
-// files. Package peer puts the result into the node's reports.
+// files. It also finds faults in the setup of the node (checkup.go). Package peer puts the result
+// into the node's reports.
 package obstacles
 
 import (

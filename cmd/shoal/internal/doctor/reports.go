@@ -48,9 +48,9 @@ func checkOf(p nodeview.Problem) (check string, level Level) {
 	switch reason := p.Reason; {
 	case strings.HasPrefix(reason, "Containerd"):
 		return CheckContainerd, Warning
-	case reason == wire.ProblemPeersUnreachable:
+	case reason == wire.ProblemPeersUnreachable || reason == wire.ProblemListenAddress:
 		return checkPorts, Warning
-	case reason == wire.ProblemCertificate:
+	case reason == wire.ProblemCertificate || reason == wire.ProblemWrongClock:
 		return checkCertificates, Warning
 	case reason == wire.ProblemMirrorFull:
 		return CheckDisks, Warning
