@@ -280,7 +280,7 @@ mirror:
     size: ""
     # StorageClass of these volumes. Empty: the default class of the cluster
     className: ""
-  # Registries that need a login, another address or a limit, such as `{name: registry.example.com, secret: NAME}` with a pull Secret of this namespace. Also possible are `address`, `ca` (a certificate authority in PEM), `insecure`, `rate`, `acr` and `ecr`, see docs/operations.md#configure-the-mirror. Other registries of models need no entry. Ordinary images come through Shoal only from these registries and from those of models
+  # Registries that need a login, another address or a limit, such as `{name: registry.example.com, secret: NAME}` with a pull Secret of this namespace. Also possible are `address`, `ca` (a certificate authority in PEM), `clientCertSecret` (a Secret of the type `kubernetes.io/tls`), `insecure`, `rate`, `acr` and `ecr`, see docs/operations.md#configure-the-mirror. Other registries of models need no entry. Ordinary images come through Shoal only from these registries and from those of models
   upstreams: []
   # Other addresses for registries and for the OpenAPI of ACR, as in `hub.reach`
   reach: {}
@@ -344,7 +344,7 @@ cloudIdentity:
   podLabels: {}
 
 proxy:
-  # Proxy for the HTTPS requests of controller, packing Jobs and mirrors, such as `http://proxy.example.com:3128`. Users of a namespace with a packing Job can read it
+  # Proxy for HTTPS requests to registries, sources and other clusters, such as `http://proxy.example.com:3128`. Shoal's components always reach each other directly. Users of a namespace with a packing Job can read it
   https: ""
   # The same for plain HTTP requests
   http: ""

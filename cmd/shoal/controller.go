@@ -29,6 +29,7 @@ import (
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/cloud"
+	"github.com/shoal-project/shoal/internal/kube/apiproxy"
 	"github.com/shoal-project/shoal/internal/prefetch"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/tracker/client"
@@ -147,6 +148,7 @@ func runController(ctx context.Context, f *controllerFlags) error {
 	if err != nil {
 		return err
 	}
+	config = apiproxy.Follow(config)
 	config.QPS = -1 // the API server limits its clients itself; the limit of client-go, 5 per second, would slow down a large fleet
 	config.Wrap(f.metadata.parsed.Wrap)
 	ctrl.SetLogger(logr.FromSlogHandler(f.Log.Handler()))

@@ -10,6 +10,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/shoal-project/shoal/controller/clusters"
+	"github.com/shoal-project/shoal/internal/kube/apiproxy"
 )
 
 // engineFlags say how a hub reaches its clusters.
@@ -46,5 +47,5 @@ func (f *engineFlags) karmada() (*clusters.KarmadaConfig, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--engine-kubeconfig: %w", err)
 	}
-	return &clusters.KarmadaConfig{REST: config, PolicyGroup: f.policyGroup}, nil
+	return &clusters.KarmadaConfig{REST: apiproxy.Follow(config), PolicyGroup: f.policyGroup}, nil
 }

@@ -9,6 +9,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/shoal-project/shoal/controller/distribution"
+	"github.com/shoal-project/shoal/internal/kube/apiproxy"
 )
 
 // kubeFlags choose a cluster and a namespace. They have the names and the meaning of kubectl's flags.
@@ -44,7 +45,7 @@ func (f *kubeFlags) load(warnings io.Writer) (config *rest.Config, namespace str
 	}
 	config.WarningHandler = rest.NewWarningWriter(warnings, rest.WarningWriterOptions{Deduplicate: true})
 	namespace, _, err = loader.Namespace()
-	return config, namespace, err
+	return apiproxy.Follow(config), namespace, err
 }
 
 // distributions returns a client for the ModelDistributions of the cluster.

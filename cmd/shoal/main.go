@@ -39,6 +39,7 @@ import (
 
 	"github.com/shoal-project/shoal/charts"
 	"github.com/shoal-project/shoal/cmd/shoal/images"
+	"github.com/shoal-project/shoal/internal/egress"
 )
 
 // exitInterrupted is the exit code that shells report for a program interrupted by ^C.
@@ -49,6 +50,7 @@ func main() {
 	// The first signal ends ctx, so that the command can finish properly. stop restores the default for the second one, which
 	// ends the process at once.
 	context.AfterFunc(ctx, stop)
+	egress.FollowByDefault()
 	err := root().ExecuteContext(ctx)
 	code := 1
 	if err != nil && ctx.Err() != nil {

@@ -55,6 +55,8 @@ Objects are easier to write in the file of --config:
   - name: reg.example.com
     address: https://reg.internal:5000/prefix      # default: https:// and the name
     ca: /etc/shoal/reg-ca.crt                      # trusted in addition to the system's authorities
+    clientCert: /etc/shoal/reg-client/tls.crt      # if the registry demands a client certificate
+    clientKey: /etc/shoal/reg-client/tls.key       # default: the file of clientCert
     credentials: /etc/shoal/pull/.dockerconfigjson # read again when it changes
     rate: 200MiB                                   # limit of bytes per second
   - name: models-registry-vpc.cn-hangzhou.cr.aliyuncs.com
@@ -156,7 +158,7 @@ func (f *mirrorFlags) mirrorConfig(registries *upstreams.Opener) (cfg mirror.Con
 		return cfg, errors.New("--built-in-registry needs --certs and --tracker: without them, everybody could read its images")
 	}
 	cfg.Upstreams = append(cfg.Upstreams, mirror.Upstream{
-		Name: builtin.Host, Registry: address, Credential: auth.StaticCredential("", auth.EmptyCredential),
+		Name: builtin.Host, Registry: address, Direct: true, Credential: auth.StaticCredential("", auth.EmptyCredential),
 		TLS: certs.AnonymousClient(f.Bundle().Trusted, certs.Registry), OwnTLS: f.ClientTLS(certs.Registry),
 	})
 	return cfg, nil

@@ -258,10 +258,18 @@ func (f *peerFlags) registries() (transfer.Registries, error) {
 		if err != nil {
 			return all, err
 		}
-		if strings.Contains(host, "/") || entry != (upstreams.Entry{Name: entry.Name, Address: entry.Address}) {
-			return all, fmt.Errorf("--upstream %s: a peer takes only NAME or NAME=http(s)://HOST[:PORT]", entry.Name)
+		allowed := upstreams.Entry{
+			Name: entry.Name, Address: entry.Address, CA: entry.CA, ClientCert: entry.ClientCert, ClientKey: entry.ClientKey,
 		}
-		all.Upstreams[entry.Name] = transfer.Upstream{Host: host, PlainHTTP: plainHTTP}
+		if strings.Contains(host, "/") || entry != allowed {
+			return all, fmt.Errorf("--upstream %s: a peer takes only NAME or NAME=http(s)://HOST[:PORT], "+
+				"and in an object also ca, clientCert and clientKey", entry.Name)
+		}
+		config, err := entry.TLS()
+		if err != nil {
+			return all, fmt.Errorf("--upstream %s: %w", entry.Name, err)
+		}
+		all.Upstreams[entry.Name] = transfer.Upstream{Host: host, PlainHTTP: plainHTTP, TLS: config}
 	}
 	return all, nil
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/shoal-project/shoal/cmd/shoal/internal/doctor"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeprobe"
 	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/internal/egress"
 	"github.com/shoal-project/shoal/internal/nodespeed"
 )
 
@@ -41,7 +42,8 @@ func probeCommand() *cobra.Command {
 				return err
 			}
 			roots.AppendCertsFromPEM([]byte(os.Getenv(doctor.ExtraCAsVariable)))
-			f.Client = &http.Client{Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: roots}}}
+			outside := egress.Follow(&http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}})
+			f.Client = &http.Client{Transport: egress.Transport{Base: outside}}
 			scratch, _ := nodeprobe.OpenScratch(nodeprobe.ScratchDir) // nil if an earlier release has created the Pod
 			defer scratch.Close()
 			// After this, absolute symbolic links lead where they do on the node.

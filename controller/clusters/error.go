@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/shoal-project/shoal/internal/certs"
 )
 
 // Reason is why a cluster cannot be used. It can be the reason of a condition.
@@ -61,15 +63,14 @@ func newError(cluster string, reason Reason, format string, args ...any) *Error 
 // connectionError returns the Error for a request that the API server has not answered.
 func (w *writer) connectionError(err error) *Error {
 	var e *Error
-	var invalid x509.CertificateInvalidError
 	var checked *tls.CertificateVerificationError
 	switch {
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		e = newError(w.cluster, Unreachable, "the certificate of %s is not signed by the CA in %s: put the cluster's CA there", w.host, w.source)
 	case errors.As(err, new(x509.HostnameError)):
 		e = newError(w.cluster, Unreachable, "the certificate of %s is for other names (%v): give one of them as the server's name in %s", w.host, err, w.source)
-	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		e = newError(w.cluster, Unreachable, "the certificate of %s has expired, or a clock is wrong: renew it", w.host)
+	case certs.ClockAdvice(err) != "":
+		e = newError(w.cluster, Unreachable, "%s: %s", w.host, certs.ClockAdvice(err))
 	case errors.As(err, &checked):
 		e = newError(w.cluster, Unreachable, "the certificate of %s cannot be trusted (%v): put the cluster's CA into %s", w.host, checked.Err, w.source)
 	default:

@@ -20,6 +20,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+
+	"github.com/shoal-project/shoal/internal/kube/apiproxy"
 )
 
 // host returns the host and port of an API server's URL.
@@ -46,6 +48,7 @@ func newTransport(cfg *rest.Config, shared bool) (*transport, error) {
 		wrapped, err := rest.TransportFor(cfg)
 		return &transport{roundTripper: wrapped, close: func() { utilnet.CloseIdleConnectionsFor(wrapped) }}, err
 	}
+	cfg = apiproxy.Follow(cfg)
 	trust, err := rest.TLSConfigFor(cfg)
 	if err != nil {
 		return nil, err

@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"strings"
 	"sync"
 	"time"
 
@@ -18,9 +17,11 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/cloud/acr"
 	"github.com/shoal-project/shoal/internal/cloud/metadataguard"
+	"github.com/shoal-project/shoal/internal/egress"
 	"github.com/shoal-project/shoal/internal/fleetregistry"
 	"github.com/shoal-project/shoal/internal/registry"
 )
@@ -89,8 +90,12 @@ func (c *Client) connect(ctx context.Context, read SecretReader, namespace strin
 	if l.Host == builtin.Host {
 		return c.openBuiltIn(namespace, l, cfg)
 	}
+	cfg.Help.ClientCert = "in the keys tls.crt and tls.key of the registry's secret"
 	find, err := c.credentials(ctx, read, namespace, l)
 	if err != nil {
+		return nil, err
+	}
+	if cfg.TLS, err = c.clientTLS(ctx, read, namespace, l); err != nil {
 		return nil, err
 	}
 	host := l.Host
@@ -102,8 +107,8 @@ func (c *Client) connect(ctx context.Context, read SecretReader, namespace strin
 		}
 		host, cfg.PlainHTTP = u.Host, u.Scheme == "http"
 	case l.Insecure:
-		cfg.TLS = &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS12} // the user has set insecure
-		if cfg.PlainHTTP, err = speaksHTTP(ctx, host); err != nil {
+		cfg.TLS.InsecureSkipVerify = true // the user has set insecure
+		if cfg.PlainHTTP, err = speaksHTTP(ctx, host, cfg.TLS); err != nil {
 			return nil, err
 		}
 	}
@@ -117,15 +122,14 @@ func (c *Client) connect(ctx context.Context, read SecretReader, namespace strin
 }
 
 // speaksHTTP reports whether a registry that is marked as insecure speaks plain HTTP instead of TLS.
-func speaksHTTP(ctx context.Context, host string) (bool, error) {
+func speaksHTTP(ctx context.Context, host string, config *tls.Config) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	transport := &http.Transport{
-		Proxy:             http.ProxyFromEnvironment,
+	transport := egress.Transport{Base: egress.Follow(&http.Transport{
 		DialContext:       (&net.Dialer{Control: metadataguard.Control}).DialContext,
-		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS12}, // the user has set insecure
+		TLSClientConfig:   config,
 		DisableKeepAlives: true,
-	}
+	})}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+host+"/v2/", http.NoBody)
 	if err != nil {
 		return false, err
@@ -134,8 +138,14 @@ func speaksHTTP(ctx context.Context, host string) (bool, error) {
 	if err == nil {
 		return false, resp.Body.Close()
 	}
-	if errors.Is(err, http.ErrSchemeMismatch) || strings.Contains(err.Error(), "server gave HTTP response") || strings.Contains(err.Error(), "first record does not look like a TLS handshake") {
+	_, atProxy := errors.AsType[*egress.ProxyError](err)
+	_, isNoTLS := errors.AsType[tls.RecordHeaderError](err)
+	switch {
+	case atProxy:
+	case isNoTLS, errors.Is(err, http.ErrSchemeMismatch):
 		return true, nil
+	case certs.ReceivedAlert(err) != "": // the first request fails, too, and says what to do
+		return false, nil
 	}
 	return false, &registry.Error{Registry: host, Op: "reach it", Err: err}
 }

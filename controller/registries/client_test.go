@@ -13,6 +13,8 @@ import (
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/testkit/acrtest"
 	"github.com/shoal-project/shoal/internal/testkit/cloudtest"
+	"github.com/shoal-project/shoal/internal/testkit/tlstest"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
 // TestSecretLogins: the login of the project is used, and the Secret is read again for a second call.
@@ -109,6 +111,32 @@ func TestLoginsFollowVPC(t *testing.T) {
 		}
 		if _, err := find(t.Context(), l.Host); err != nil || apis[vpc].Issued() != 1 {
 			t.Errorf("vpc %t: its endpoint has issued %d logins: %v", vpc, apis[vpc].Issued(), err)
+		}
+	}
+}
+
+// TestClientCertificateOfSecret follows the advice for a registry that demands a client certificate.
+func TestClientCertificateOfSecret(t *testing.T) {
+	client := tlstest.Valid(t)
+	host := tlstest.Serve(t, tlstest.Valid(t).Demanding(client), http.NotFoundHandler())
+	login := fmt.Appendf(nil, `{"auths": {%q: {"username": "u", "password": "p"}}}`, host)
+	for name, tc := range map[string]struct {
+		secret map[string][]byte
+		want   string
+	}{
+		"only a login":       {map[string][]byte{".dockerconfigjson": login}, "give one in the keys tls.crt and tls.key"},
+		"only a certificate": {map[string][]byte{"tls.crt": client.CertPEM, "tls.key": client.KeyPEM}, "not found"},
+		"both":               {map[string][]byte{".dockerconfigjson": login, "tls.crt": client.CertPEM, "tls.key": client.KeyPEM}, "not found"},
+		"no key":             {map[string][]byte{"tls.crt": client.CertPEM}, "the Secret a/s has no usable client certificate"},
+	} {
+		c := NewClient(func(context.Context, string, string) (map[string][]byte, error) { return tc.secret, nil }, nil)
+		repo, err := c.Open(wait.Context(t), "a", Location{Host: host, Repository: "m", Secret: "s", Insecure: true})
+		if err == nil {
+			_, err = repo.Resolve(wait.Context(t), "v1")
+			repo.Close()
+		}
+		if !strings.Contains(fmt.Sprint(err), tc.want) {
+			t.Errorf("%s: %v, want %q", name, err, tc.want)
 		}
 	}
 }

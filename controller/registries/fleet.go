@@ -75,7 +75,7 @@ func (c *Client) OpenInFleet(ctx context.Context, repository string) (*registry.
 	return c.connect(ctx, c.cachedSecretData, c.Fleet.SecretNamespace, c.inFleet(repository))
 }
 
-// OpenInFleetAnonymously is OpenInFleet without a login.
+// OpenInFleetAnonymously is OpenInFleet without a login. It shows a client certificate, as mirrors do for every Pod.
 func (c *Client) OpenInFleetAnonymously(ctx context.Context, repository string) (*registry.Repository, error) {
-	return c.connect(ctx, nil, "", c.inFleet(repository))
+	return c.connect(ctx, nil, c.Fleet.SecretNamespace, c.inFleet(repository))
 }

@@ -2,6 +2,7 @@ package registries
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"maps"
 	"sync"
@@ -190,6 +191,9 @@ func secretLogin(ctx context.Context, read SecretReader, namespace string, l Loc
 	if err != nil {
 		return auth.EmptyCredential, err
 	}
+	if _, hasLogins := data[corev1.DockerConfigJsonKey]; hasClientCert(data) && !hasLogins {
+		return auth.EmptyCredential, nil
+	}
 	found, err := findLogin(registry.WithRepository(ctx, l.Repository), data, l.Host)
 	if err == nil && found == auth.EmptyCredential {
 		err = fmt.Errorf("has no credentials for the registry %s: create it with `kubectl create secret docker-registry --docker-server=%s`", l.Host, l.Host)
@@ -198,6 +202,34 @@ func secretLogin(ctx context.Context, read SecretReader, namespace string, l Loc
 		return auth.EmptyCredential, &SecretError{fmt.Errorf("the Secret %s/%s %w", namespace, l.Secret, err)}
 	}
 	return found, nil
+}
+
+func hasClientCert(data map[string][]byte) bool {
+	return len(data[corev1.TLSCertKey]) > 0 || len(data[corev1.TLSPrivateKeyKey]) > 0
+}
+
+// clientTLS returns the configuration for a location, with the client certificate of its Secret if that has one.
+// Without read, the cache is used.
+func (c *Client) clientTLS(ctx context.Context, read SecretReader, namespace string, l Location) (*tls.Config, error) {
+	config := &tls.Config{MinVersion: tls.VersionTLS12}
+	if l.Secret == "" {
+		return config, nil
+	}
+	if read == nil {
+		read = c.cachedSecretData
+	}
+	data, err := read(ctx, namespace, l.Secret)
+	if err != nil || !hasClientCert(data) {
+		return config, err
+	}
+	pair, err := tls.X509KeyPair(data[corev1.TLSCertKey], data[corev1.TLSPrivateKeyKey])
+	if err != nil {
+		return nil, &SecretError{fmt.Errorf("the Secret %s/%s has no usable client certificate: put a certificate into %s "+
+			"and its key into %s, both in PEM: %w", namespace, l.Secret, corev1.TLSCertKey, corev1.TLSPrivateKeyKey, err)}
+	}
+	// With Certificates, Go would send none to a registry that names other authorities, and the advice would be wrong.
+	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
+	return config, nil
 }
 
 // findLogin is LoginFromSecret, but the login may be a token, or empty.

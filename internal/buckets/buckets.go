@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/buckets/optionalrole"
 	"github.com/shoal-project/shoal/internal/cloud"
+	"github.com/shoal-project/shoal/internal/egress"
 	"github.com/shoal-project/shoal/model/source/bucket"
 	"github.com/shoal-project/shoal/model/source/remote"
 )
@@ -57,7 +58,7 @@ func (c *Client) UseTokens(role *cloud.Role) {
 // NewClient returns an anonymous client. transport defaults to remote.Transport.
 func NewClient(transport http.RoundTripper) Client {
 	if transport == nil {
-		transport = remote.Transport()
+		transport = egress.Transport{Base: remote.Transport()}
 	}
 	return Client{http: &http.Client{Transport: bucket.Transport{Base: transport}}}
 }

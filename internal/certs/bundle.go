@@ -240,10 +240,9 @@ func clientConfig(roots func() (*x509.CertPool, error), allow []Role) *tls.Confi
 				Intermediates: intermediates,
 				KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 			})
-			if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
-				return fmt.Errorf("server certificate: %w: check this machine's clock", err)
-			}
-			if err != nil {
+			if ClockAdvice(err) != "" {
+				return datesError{err}
+			} else if err != nil {
 				return fmt.Errorf("server certificate: %w", err)
 			}
 			return checkRole(s.PeerCertificates[0], allow)

@@ -135,6 +135,10 @@ func (r *Renewer) renew(ctx context.Context, authorities []byte) error {
 		return fmt.Errorf("the certificate from the issuer: %w", err)
 	}
 	r.Log.Info("got a certificate", "identity", f.self.String(), "expires", f.cert.Leaf.NotAfter)
+	if now, leaf := time.Now(), f.cert.Leaf; now.Before(leaf.NotBefore) || now.After(leaf.NotAfter) {
+		r.Log.Warn("the new certificate is not valid now: set the clocks of this machine and of the controller's (NTP)",
+			"issued", leaf.NotBefore.Add(skew))
+	}
 	return nil
 }
 

@@ -2,6 +2,7 @@ package cloud
 
 import (
 	"context"
+	"net/http"
 	"sync"
 	"time"
 
@@ -11,6 +12,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials/ec2rolecreds"
 	"github.com/aws/aws-sdk-go-v2/credentials/endpointcreds"
 	"github.com/aws/smithy-go/logging"
+
+	"github.com/shoal-project/shoal/internal/egress"
 )
 
 // AWS is the credential chain of AWS: the environment, IRSA, profiles, Pod Identity, and the role of
@@ -32,7 +35,9 @@ const (
 // load reads the environment and the profiles. It sends no request.
 func (a *AWS) load(ctx context.Context) (aws.Config, error) {
 	a.once.Do(func() {
-		client := awshttp.NewBuildableClient().WithTimeout(requestTime)
+		// The SDK needs this type to apply AWS_CA_BUNDLE. Its errors name a proxy that fails.
+		client := awshttp.NewBuildableClient().WithTimeout(requestTime).
+			WithTransportOptions(func(t *http.Transport) { egress.Follow(t) })
 		a.config, a.err = config.LoadDefaultConfig(context.WithoutCancel(ctx),
 			config.WithDefaultRegion("us-east-1"),             // STS needs one
 			config.WithDefaultsMode(aws.DefaultsModeStandard), // "auto" asks the metadata service

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/oauth2"
 
 	"github.com/shoal-project/shoal/internal/cloud/tokencache"
+	"github.com/shoal-project/shoal/internal/egress"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
@@ -60,4 +61,6 @@ func explainKeys(err error) error {
 	return fmt.Errorf("the credentials give no token, so check or renew them: %w", err)
 }
 
-func tokenClient() *http.Client { return &http.Client{Timeout: requestTime} }
+func tokenClient() *http.Client {
+	return &http.Client{Transport: egress.Default(), Timeout: requestTime}
+}

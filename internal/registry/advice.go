@@ -9,13 +9,15 @@ import (
 	"net/url"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/errdef"
+	"oras.land/oras-go/v2/registry/remote/errcode"
 
+	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/cloud/metadataguard"
+	"github.com/shoal-project/shoal/internal/egress"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
@@ -27,23 +29,23 @@ const (
 // ConnectionAdvice says what to do about a failure without an HTTP status: there was no answer, or one that cannot be
 // used.
 func ConnectionAdvice(err error, help Help) string {
-	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](err)
+	_, atProxy := errors.AsType[*egress.ProxyError](err)
 	_, isUnknown := errors.AsType[x509.UnknownAuthorityError](err)
 	_, isOtherName := errors.AsType[x509.HostnameError](err)
 	_, isInternal := errors.AsType[*internalAddressError](err)
 	_, isLogin := errors.AsType[*LoginError](err)
-	op, isOp := errors.AsType[*net.OpError](err)
-	isAlert := isOp && op.Op == "remote error" // crypto/tls does not export the type of the alerts that it receives
 	dns, isDNS := errors.AsType[*net.DNSError](err)
 	switch {
 	case errors.Is(err, errdef.ErrInvalidReference):
 		return "a tag has at most 128 letters, digits, '_', '.' and '-'"
 	case errors.Is(err, errdef.ErrInvalidDigest):
 		return "a digest is sha256: and 64 hexadecimal digits"
+	case atProxy && !isLogin:
+		return "the request does not get past the proxy"
 	case errors.Is(err, http.ErrSchemeMismatch):
 		return "it speaks plain HTTP, not HTTPS" + quoteHelp("; where the network can be trusted: ", help.PlainHTTP)
-	case isInvalid && invalid.Reason == x509.Expired:
-		return fmt.Sprintf("its certificate has expired (%s), or this machine's clock is wrong; have the certificate renewed", invalid.Cert.NotAfter.Format(time.DateOnly))
+	case certs.ClockAdvice(err) != "":
+		return certs.ClockAdvice(err)
 	case isUnknown:
 		return "this machine does not know who signed its certificate; name that authority's certificate in SSL_CERT_FILE" + quoteHelp(", or with ", help.CA)
 	case isOtherName:
@@ -58,10 +60,8 @@ func ConnectionAdvice(err error, help Help) string {
 		return "there is no host of this name; check its spelling"
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "nothing listens there; check address and port, and that the registry runs"
-	case isProxyRefusal(err):
-		return "the proxy in HTTPS_PROXY does not connect to it; check the proxy's login and rules, or add the host to NO_PROXY"
-	case isAlert:
-		return "it refuses the TLS connection; check whether it wants a client certificate, or an old version of TLS"
+	case ClientCertAdvice(err, help) != "":
+		return ClientCertAdvice(err, help)
 	case wasAnswered(err) && (retry.Transient(err) || errors.Is(err, errShortBody)):
 		return brokenOffAdvice
 	case wasAnswered(err):
@@ -83,22 +83,34 @@ func quoteHelp(before, help string) string {
 func wasAnswered(err error) bool {
 	if failed, ok := errors.AsType[*url.Error](err); ok { // net/http returns other errors only after the header
 		return errors.Is(err, errWrongContent) || errors.Is(err, errShortBody) ||
-			isProxyRefusal(err) || strings.Contains(failed.Err.Error(), "malformed ")
+			strings.Contains(failed.Err.Error(), "malformed ")
 	}
 	_, noLogin := errors.AsType[*LoginError](err)
 	op, isOp := errors.AsType[*net.OpError](err)
 	return !noLogin && (!isOp || op.Op != "dial")
 }
 
-// isProxyRefusal reports whether a proxy has answered CONNECT with an error. net/http keeps only the text of its status.
-func isProxyRefusal(err error) bool {
-	failed, ok := errors.AsType[*url.Error](err)
-	for status := http.StatusBadRequest; ok && status <= http.StatusNetworkAuthenticationRequired; status++ {
-		if strings.EqualFold(failed.Err.Error(), http.StatusText(status)) {
-			return true
-		}
+// ClientCertAdvice says what to do if a registry may have refused a request for lack of a client certificate that it
+// accepts. For other errors, it returns "".
+func ClientCertAdvice(err error, help Help) string {
+	give := quoteHelp(": give one ", help.ClientCert)
+	switch certs.ReceivedAlert(err) {
+	case "":
+	case "certificate required":
+		return "it wants a client certificate" + give
+	case "bad certificate", "unknown certificate", "unknown certificate authority", "unsupported certificate",
+		"revoked certificate":
+		return "it wants a client certificate from an authority that it trusts" + give
+	default: // TLS 1.2 has no alert for a missing certificate
+		return "it refuses the TLS connection; it may want an old version of TLS, or a client certificate" + give
 	}
-	return false
+	// nginx completes the handshake, and answers with a web page (ngx_http_ssl_module, "Error Processing").
+	refused, ok := errors.AsType[*errcode.ErrorResponse](err)
+	isBare := ok && refused.StatusCode == http.StatusBadRequest && len(refused.Errors) == 0
+	if isBare && refused.URL != nil && refused.URL.Scheme == "https" && RedirectedTo(err) == "" {
+		return "refused with status 400 and no reason; it may want a client certificate" + give
+	}
+	return ""
 }
 
 // RedirectAdvice says what to do about a refusal by the server that RedirectedTo returns.

@@ -2,11 +2,13 @@ package registry
 
 import (
 	"cmp"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -15,6 +17,8 @@ import (
 	"oras.land/oras-go/v2/errdef"
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
+	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/egress"
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/retry"
 )
@@ -28,15 +32,18 @@ type Error struct {
 	Status int
 	Err    error
 
-	help   Help
-	name   string // see Config.Name
-	mirror bool   // the request went to a Shoal mirror
+	help    Help
+	name    string // see Config.Name
+	mirror  bool   // the request went to a Shoal mirror
+	outside string // see Repository.outside
 }
 
 // Help says how users of the program change its settings for a registry. Errors quote it.
 type Help struct {
 	// PlainHTTP says how to allow plain HTTP, and CA how to trust another certificate authority.
 	PlainHTTP, CA string
+	// ClientCert says how to give a client certificate. It continues "give one": "with --client-cert".
+	ClientCert string
 	// Name and NoAnswer are set for a registry of Shoal, whose refusals say what to do. Name begins its errors, and
 	// NoAnswer is the advice if it cannot be reached.
 	Name, NoAnswer string
@@ -50,7 +57,22 @@ var urlWithQuery = regexp.MustCompile(`(https?://[^\s"'?]+)\?[^\s"']*`)
 func HideQueries(text string) string { return urlWithQuery.ReplaceAllString(text, "$1") }
 
 // Error implements error.
-func (e *Error) Error() string { return HideQueries(e.text()) }
+func (e *Error) Error() string { return HideQueries(MentionProxy(e.text(), e.outside, e.Err)) }
+
+// MentionProxy adds the proxy that a failed request has taken to the text of its error. outside is the address of the
+// registry, or "" for a component of Shoal. A token service or an object store may take another way than the registry.
+func MentionProxy(text, outside string, err error) string {
+	if _, isLogin := errors.AsType[*LoginError](err); isLogin || outside == "" {
+		return text
+	}
+	if refused, ok := errors.AsType[*errcode.ErrorResponse](err); ok && refused.URL != nil {
+		return egress.Mention(text, refused.URL.String())
+	}
+	if failed, ok := errors.AsType[*url.Error](err); ok {
+		return egress.Mention(text, failed.URL)
+	}
+	return egress.Mention(text, outside)
+}
 
 // explained are the statuses with which a registry of Shoal sends its own messages.
 var explained = []int{
@@ -64,6 +86,8 @@ func (e *Error) text() string {
 	switch message := e.message(); {
 	case e.name != "":
 		return fmt.Sprintf("%s: %s: %s", e.name, e.Op, cmp.Or(message, e.Err.Error()))
+	case e.help.Name != "" && certs.ClockAdvice(e.Err) != "":
+		return e.help.Name + ": " + certs.ClockAdvice(e.Err)
 	case e.help.Name != "" && e.Status == 0 && !wasAnswered(e.Err):
 		return fmt.Sprintf("%s does not answer: %s: %v", e.help.Name, e.help.NoAnswer, e.Err)
 	case e.help.Name != "" && message != "" && slices.Contains(explained, e.Status):
@@ -75,6 +99,9 @@ func (e *Error) text() string {
 	text := fmt.Sprintf("registry %s, repository %s: %s: %s", e.Registry, e.Repository, e.Op, e.advice())
 	if _, isAnswer := errors.AsType[*errcode.ErrorResponse](e.Err); !isAnswer && e.Status == http.StatusNotFound {
 		return text // the cause adds nothing
+	}
+	if invalid, ok := errors.AsType[x509.CertificateInvalidError](e.Err); ok && invalid.Reason == x509.Expired {
+		return text // the cause calls a certificate expired that is not valid yet
 	}
 	return fmt.Sprintf("%s: %v", text, e.Err)
 }
@@ -129,6 +156,8 @@ func (e *Error) advice() string {
 			RepairAdvice(e.readBlob())
 	case e.Status == 0:
 		return ConnectionAdvice(e.Err, e.help)
+	case !e.mirror && ClientCertAdvice(e.Err, e.help) != "":
+		return ClientCertAdvice(e.Err, e.help)
 	default:
 		return fmt.Sprintf("refused with status %d", e.Status)
 	}
@@ -185,7 +214,7 @@ func (r *Repository) Explain(op string, err error) error {
 	}
 	return &Error{
 		Registry: r.Reference.Registry, Repository: r.Reference.Repository, Op: op,
-		Status: status, Err: err, help: r.help, name: r.name, mirror: r.IsMirror(),
+		Status: status, Err: err, help: r.help, name: r.name, mirror: r.IsMirror(), outside: r.outside,
 	}
 }
 
@@ -194,13 +223,14 @@ var errWrongContent = errors.New("wrong content")
 
 // contentError says what is wrong with the content of an answer.
 type contentError struct {
-	where string // the beginning of the text, or ""
-	cause error
+	where   string // the beginning of the text, or ""
+	cause   error
+	outside string // see Repository.outside
 }
 
 // Error implements error.
 func (e *contentError) Error() string {
-	return HideQueries(fmt.Sprintf("%s%v: %v", e.where, errWrongContent, e.cause))
+	return HideQueries(egress.Mention(fmt.Sprintf("%s%v: %v", e.where, errWrongContent, e.cause), e.outside))
 }
 
 // Is makes it an errWrongContent.
@@ -212,7 +242,7 @@ func (e *contentError) Unwrap() error { return e.cause }
 // wrongContent returns an error that says what is wrong with the content of an answer.
 func (r *Repository) wrongContent(op string, err error) error {
 	where := fmt.Sprintf("registry %s, repository %s", r.Reference.Registry, r.Reference.Repository)
-	return &contentError{cmp.Or(r.name, where) + ": " + op + ": ", err}
+	return &contentError{cmp.Or(r.name, where) + ": " + op + ": ", err, r.outside}
 }
 
 // Cause returns what went wrong in a request, without the names of registry and repository, and without the advice of

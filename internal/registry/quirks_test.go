@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -22,6 +21,7 @@ import (
 	"oras.land/oras-go/v2/errdef"
 
 	"github.com/shoal-project/shoal/internal/testkit/registrytest"
+	"github.com/shoal-project/shoal/internal/testkit/tlstest"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
@@ -317,24 +317,10 @@ func TestAnswerIsNotSilence(t *testing.T) {
 	}
 }
 
-// TestRefusedConnections: a server that refuses TLS, and a proxy that refuses a tunnel, have answered.
+// TestRefusedConnections: a server that refuses TLS has answered.
 func TestRefusedConnections(t *testing.T) {
-	server := httptest.NewUnstartedServer(http.NotFoundHandler())
-	server.TLS, server.Config.ErrorLog = &tls.Config{MaxVersion: tls.VersionTLS12}, log.New(io.Discard, "", 0)
-	server.StartTLS()
-	defer server.Close()
-	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusProxyAuthRequired) }))
-	defer proxy.Close()
-	for want, transport := range map[string]*http.Transport{
-		"refuses the TLS connection": {TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS13}},
-		"NO_PROXY":                   {Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: proxy.Listener.Addr().String()})},
-	} {
-		req, _ := http.NewRequestWithContext(wait.Context(t), http.MethodGet, server.URL, http.NoBody)
-		_, err := (&http.Client{Transport: transport}).Do(req)
-		if got := ConnectionAdvice(err, Help{}); !strings.Contains(got, want) {
-			t.Errorf("%v: advice %q, want %q", err, got, want)
-		}
-	}
+	host := tlstest.Serve(t, &tls.Config{MaxVersion: tls.VersionTLS12}, nil)
+	wantText(t, "an old server", lookUp(t, host, Config{TLS: &tls.Config{MinVersion: tls.VersionTLS13}}), "refuses the TLS connection")
 	silent := &url.Error{Op: "Get", Err: &net.OpError{Op: "dial", Err: errors.New("no route to host")}}
 	if got := ConnectionAdvice(silent, Help{}); !strings.HasPrefix(got, "no answer") {
 		t.Errorf("without a connection: %q", got)

@@ -46,6 +46,8 @@ type Config struct {
 	TLS *tls.Config
 	// Dial opens all connections, without a proxy, for a registry whose name is no address. It may be nil.
 	Dial func(context.Context) (net.Conn, error)
+	// Direct is set for a registry that is a component of Shoal, and so takes no proxy. Dial and Namespace imply it.
+	Direct bool
 	// Name is set for a repository that is in no registry, such as a folder. It names the repository in errors.
 	Name string
 	// Reserves means that the registry takes the requests of Reserve.
@@ -83,6 +85,8 @@ type Config struct {
 	OnBehalf *auth.Credential
 }
 
+func (c Config) isOfShoal() bool { return c.Direct || c.Dial != nil || c.Namespace != "" }
+
 // Repository is one repository of a registry. It implements oras.Target. Its errors are of type *Error.
 type Repository struct {
 	*remote.Repository
@@ -91,6 +95,7 @@ type Repository struct {
 	help      Help
 	name      string // see Config.Name
 	reserves  bool
+	outside   string        // the address to which the rule for proxies applies; "" for a component of Shoal
 	limiter   *rate.Limiter // nil means no limit
 	transport *transport
 	base      http.RoundTripper // transport, with the namespace for a mirror
@@ -136,6 +141,9 @@ func Open(reference string, cfg Config) (*Repository, error) {
 		limiter: cfg.Limiter, transport: transport, base: base, uploadLogin: new(atomic.Pointer[string]),
 		resolved: new(atomic.Pointer[Manifest]), unreadable: new(atomic.Pointer[error]),
 		listsByTag: new(atomic.Bool),
+	}
+	if !cfg.isOfShoal() {
+		r.outside = r.URL("")
 	}
 	client := &auth.Client{
 		Client: &http.Client{Transport: &retryTransport{repo: r}, CheckRedirect: checkRedirect},

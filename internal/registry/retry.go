@@ -12,6 +12,7 @@ import (
 
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
+	"github.com/shoal-project/shoal/internal/egress"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
@@ -42,7 +43,10 @@ func (r Retrying) String() string {
 // causeOf returns Retrying.Cause for an error.
 func causeOf(err error) string {
 	refused, isRefused := errors.AsType[*errcode.ErrorResponse](err)
+	_, atProxy := errors.AsType[*egress.ProxyError](err)
 	switch {
+	case atProxy:
+		return "is not reached through the proxy"
 	case errors.Is(err, errUnknownUpload):
 		return "lost an upload"
 	case isRefused:

@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -8,12 +9,73 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"sync/atomic"
 	"time"
 
 	"oras.land/oras-go/v2/registry"
 
 	"github.com/shoal-project/shoal/internal/userinput"
 )
+
+// TLSFiles name the files with which a client connects to a registry. All are in PEM, and may be empty.
+type TLSFiles struct {
+	// CA has certificate authorities that are trusted in addition to those of the system.
+	CA string
+	// ClientCert is for a registry that demands a client certificate. ClientKey defaults to the same file.
+	ClientCert, ClientKey string
+}
+
+// Load returns the configuration, or nil if no file is named. Each connection reads the client certificate again, so
+// it can be renewed.
+func (f TLSFiles) Load() (config *tls.Config, err error) {
+	switch {
+	case f == TLSFiles{}:
+		return nil, nil //nolint:nilnil // Config.TLS takes nil for the system's authorities
+	case f.ClientCert == "" && f.ClientKey != "":
+		return nil, fmt.Errorf("the client key %s has no certificate: name that, too", f.ClientKey)
+	}
+	config = &tls.Config{MinVersion: tls.VersionTLS12}
+	if f.CA != "" {
+		if config, err = TrustFile(f.CA); err != nil {
+			return nil, err
+		}
+	}
+	if f.ClientCert == "" {
+		return config, nil
+	}
+	first, err := f.readClientCert()
+	if err != nil {
+		return nil, err
+	}
+	var last atomic.Pointer[tls.Certificate]
+	last.Store(first)
+	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		if renewed, err := f.readClientCert(); err == nil { // the two files do not change at the same moment
+			last.Store(renewed)
+		}
+		return last.Load(), nil
+	}
+	return config, nil
+}
+
+func (f TLSFiles) readClientCert() (*tls.Certificate, error) {
+	cert, err := userinput.ReadFile(f.ClientCert, userinput.MaxSettings)
+	if err != nil {
+		return nil, fmt.Errorf("client certificate: %w", err)
+	}
+	key := cert
+	if f.ClientKey != "" {
+		if key, err = userinput.ReadFile(f.ClientKey, userinput.MaxSettings); err != nil {
+			return nil, fmt.Errorf("client key: %w", err)
+		}
+	}
+	pair, err := tls.X509KeyPair(cert, key)
+	if err != nil {
+		return nil, fmt.Errorf("client certificate %s with the key in %s: %w; name a certificate and its key, "+
+			"both in PEM and without a password", f.ClientCert, cmp.Or(f.ClientKey, f.ClientCert), err)
+	}
+	return &pair, nil
+}
 
 // TrustFile returns a TLS configuration that trusts the certificate authorities in a PEM file, in addition to those
 // of the system.

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/egress"
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/readahead"
 	"github.com/shoal-project/shoal/internal/retry/pace"
@@ -64,9 +65,8 @@ func MirrorConnections(host string, config *tls.Config) *Connections {
 
 func newConnections(host string, cfg Config) *Connections {
 	guard := newAddressGuard(host, cfg.PlainHTTP, !cfg.OnlyHTTPS)
-	proxy, dial := http.ProxyFromEnvironment, guard.dial
+	dial := guard.dial
 	if cfg.Dial != nil {
-		proxy = http.ProxyURL(nil)
 		dial = func(ctx context.Context, _, _ string) (net.Conn, error) { return cfg.Dial(ctx) }
 	}
 	if cfg.Namespace != "" {
@@ -75,8 +75,7 @@ func newConnections(host string, cfg Config) *Connections {
 	// An empty TLSNextProto turns HTTP/2 off. Several connections of HTTP/1.1 are faster than one of HTTP/2, where
 	// all streams share the flow control.
 	with := func(header time.Duration) *http.Transport {
-		return &http.Transport{
-			Proxy:                 proxy,
+		t := &http.Transport{
 			DialContext:           dial,
 			TLSClientConfig:       cfg.TLS,
 			TLSHandshakeTimeout:   10 * time.Second,
@@ -87,6 +86,10 @@ func newConnections(host string, cfg Config) *Connections {
 			ExpectContinueTimeout: time.Second,
 			DisableCompression:    true,
 		}
+		if cfg.isOfShoal() {
+			return t
+		}
+		return egress.Follow(t)
 	}
 	if cfg.Namespace != "" {
 		return &Connections{quick: with(mirrorHeader), slow: with(slowHeader), guard: guard}
@@ -214,10 +217,13 @@ func (t *transport) choose(req *http.Request) *http.Transport {
 
 // send sends a request. If a proxy forwards it, the address guard must not check the proxy's address.
 func send(connections *http.Transport, req *http.Request) (*http.Response, error) {
+	if connections.Proxy == nil {
+		return connections.RoundTrip(req)
+	}
 	if proxy, err := connections.Proxy(req); err == nil && proxy != nil {
 		req = req.WithContext(context.WithValue(req.Context(), proxied{}, true))
 	}
-	return connections.RoundTrip(req)
+	return egress.Transport{Base: connections}.RoundTrip(req)
 }
 
 // ping sends a request to /v2/, which a registry can answer at once.

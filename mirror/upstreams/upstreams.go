@@ -4,6 +4,7 @@
 package upstreams
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -28,6 +29,10 @@ type Entry struct {
 	Address string `json:"address"`
 	// CA is a file of certificate authorities that are trusted in addition to the system's.
 	CA string `json:"ca"`
+	// ClientCert and ClientKey are files in PEM for a registry that demands a client certificate. ClientKey defaults to
+	// the same file. Each connection reads them again. All requests show the certificate, also those for Pods.
+	ClientCert string `json:"clientCert"`
+	ClientKey  string `json:"clientKey"`
 	// Insecure accepts any certificate.
 	Insecure bool `json:"insecure"`
 	// Credentials is a file in the format of docker's configuration, such as a mounted pull Secret. It is read again when it
@@ -145,11 +150,8 @@ func (o *Opener) open(e Entry) (up mirror.Upstream, err error) {
 	if up.Registry, up.PlainHTTP, err = e.Location(); err != nil {
 		return up, err
 	}
-	if up.TLS, err = clientTLS(e.CA, e.Insecure); err != nil {
+	if up.TLS, err = e.TLS(); err != nil {
 		return up, err
-	}
-	if up.PlainHTTP && up.TLS != nil {
-		return up, errors.New("ca and insecure have no effect on an http address: remove them, or use https")
 	}
 	if e.Rate != "" {
 		if up.BytesPerSecond, err = userinput.ParseSize(e.Rate); err != nil || up.BytesPerSecond <= 0 {
@@ -212,19 +214,18 @@ func orByName(find auth.CredentialFunc, location, name string) auth.CredentialFu
 	}
 }
 
-// clientTLS returns nil if the system's certificate authorities are enough.
-func clientTLS(ca string, insecure bool) (*tls.Config, error) {
-	if ca == "" && !insecure {
-		return nil, nil //nolint:nilnil // mirror.Upstream takes nil for the system's authorities
-	}
-	cfg := &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: insecure} // the user asked for it
-	if ca == "" {
-		return cfg, nil
-	}
-	trusting, err := registry.TrustFile(ca)
+// TLS returns how the registry is reached by HTTPS, or nil if the system's certificate authorities are enough.
+func (e Entry) TLS() (*tls.Config, error) {
+	config, err := registry.TLSFiles{CA: e.CA, ClientCert: e.ClientCert, ClientKey: e.ClientKey}.Load()
 	if err != nil {
 		return nil, err
 	}
-	cfg.RootCAs = trusting.RootCAs
-	return cfg, nil
+	if e.Insecure {
+		config = cmp.Or(config, &tls.Config{MinVersion: tls.VersionTLS12})
+		config.InsecureSkipVerify = true // the user asked for it
+	}
+	if _, plainHTTP, _ := e.Location(); plainHTTP && config != nil { // Parse reports the error
+		return nil, errors.New("clientCert, ca and insecure have no effect on an http address: remove them, or use https")
+	}
+	return config, nil
 }

@@ -67,7 +67,7 @@ func (s *Server) registryKnowsBetter(ctx context.Context, upstream, repository, 
 	defer cancel()
 	direct, isConfigured := s.cfg.Registries.Upstreams[upstream]
 	repo, err := registry.Open(cmp.Or(direct.Host, upstream)+"/"+repository, registry.Config{
-		PlainHTTP: direct.PlainHTTP, OnlyHTTPS: !isConfigured, Retry: registry.Retry{Tries: 1},
+		PlainHTTP: direct.PlainHTTP, TLS: direct.TLS, OnlyHTTPS: !isConfigured, Retry: registry.Retry{Tries: 1},
 		Credential: auth.StaticCredential("", auth.EmptyCredential),
 	})
 	if err != nil {

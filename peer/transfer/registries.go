@@ -42,6 +42,7 @@ type Registries struct {
 type Upstream struct {
 	Host      string // HOST:PORT
 	PlainHTTP bool
+	TLS       *tls.Config // nil means the system's certificate authorities
 }
 
 // Login holds the credentials with which a Pod reads an image. The zero value means anonymous access.
@@ -148,7 +149,8 @@ func (r *Registries) openUpstream(up Upstream, ref orasregistry.Reference, onBeh
 		credential = auth.StaticCredential(up.Host, *onBehalf)
 	}
 	return registry.Open(up.Host+"/"+ref.Repository, registry.Config{
-		PlainHTTP: up.PlainHTTP, Credential: credential, Liveness: r.liveness,
+		PlainHTTP: up.PlainHTTP, TLS: up.TLS, Credential: credential, Liveness: r.liveness,
+		Help:  registry.Help{ClientCert: fmt.Sprintf("with --upstream '{name: %q, clientCert: FILE, clientKey: FILE}'", ref.Registry)},
 		Retry: registry.Retry{Tries: 3, Base: 500 * time.Millisecond, Max: 10 * time.Second},
 	})
 }

@@ -131,6 +131,24 @@ peer: *all
 uninstall: *all
 `
 
+// TestChartClientCertificate: the mirror has the files that its configuration names.
+func TestChartClientCertificate(t *testing.T) {
+	t.Parallel()
+	out, objects := render(t, chart, valuesFile(t, "mirror: {upstreams: [{name: a.test, clientCertSecret: client}]}"))
+	spec := objects["StatefulSet/shoal-mirror"].Spec.Template.Spec
+	logins := spec.Volumes[slices.IndexFunc(spec.Volumes, func(v corev1.Volume) bool { return v.Name == "logins" })]
+	secret := logins.Projected.Sources[0].Secret
+	for i, field := range []string{"clientCert", "clientKey"} {
+		item, key := secret.Items[i], []string{corev1.TLSCertKey, corev1.TLSPrivateKeyKey}[i]
+		if secret.Name != "client" || item.Key != key || !strings.Contains(out, field+": /etc/shoal/logins/"+item.Path+"\n") {
+			t.Errorf("%s is not the key %s of the Secret: %v", field, key, secret)
+		}
+	}
+	if strings.Contains(out, "clientCertSecret") {
+		t.Error("the mirror gets a field that it does not know")
+	}
+}
+
 // TestChartWorkloads: each workload takes each of the usual values.
 func TestChartWorkloads(t *testing.T) {
 	t.Parallel()

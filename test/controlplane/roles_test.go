@@ -75,7 +75,7 @@ func TestChartRolesAndProxy(t *testing.T) {
 			"--set=hub.packer=job":                  {"_PROXY": 0, "name: shoal-pack\n": 0, noACR: 0},
 			"--set-json=hub.roles.acrNamespaces=[]": {noACR: 1},
 			"--set=" + rolesAndProxy: {
-				"http://proxy.test:3128": 2, ".svc,.cluster.local,$(KUBERNETES_SERVICE_HOST),": 2, ",corp.test\n": 2,
+				"http://proxy.test:3128": 3, ".svc,.cluster.local,$(KUBERNETES_SERVICE_HOST),": 3, ",corp.test\n": 3,
 				"--packer-env=HTTPS_PROXY": 1, `injection: "on"`: 2, `injection: \"on\"`: 1,
 				"role: push": 1, "role: pack": 1, "role: pull": 1, "shoal.dev/identity": 2,
 				"--role-namespaces=default": 1, noACR: 0,

@@ -148,7 +148,8 @@ Call it with (list $ VARIABLES "component"), where VARIABLES is a list.
 {{- define "shoal.env" -}}
 {{- $workload := list (first .) (last .) }}
 {{- $own := index . 1 }}
-{{- if and (include "shoal.reachesOutside" $workload) (ne (last .) "jobs") }}{{/* Jobs inherit the controller's proxy */}}
+{{- $asksRegistries := or (include "shoal.reachesOutside" $workload) (eq (last .) "peer") }}{{/* a peer does if its mirror fails */}}
+{{- if and $asksRegistries (ne (last .) "jobs") }}{{/* Jobs inherit the controller's proxy */}}
 {{- $own = concat $own (include "shoal.proxyEnv" (first .) | fromYamlArray) }}
 {{- end }}
 {{- if include "shoal.extraCAs" $workload }}

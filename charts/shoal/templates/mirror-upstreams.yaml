@@ -2,7 +2,11 @@
 {{- define "shoal.upstreams" -}}
 {{- $entries := list }}
 {{- range $i, $upstream := .Values.mirror.upstreams }}
-{{- $entry := omit $upstream "secret" "ca" }}
+{{- $entry := omit $upstream "secret" "ca" "clientCertSecret" }}
+{{- with $upstream.clientCertSecret }}
+{{- $_ := set $entry "clientCert" (printf "/etc/shoal/logins/%s.crt" .) }}
+{{- $_ := set $entry "clientKey" (printf "/etc/shoal/logins/%s.key" .) }}
+{{- end }}
 {{- with $upstream.secret }}
 {{- $_ := set $entry "credentials" (printf "/etc/shoal/logins/%s.json" .) }}
 {{- end }}

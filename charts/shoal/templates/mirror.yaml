@@ -169,8 +169,10 @@ spec:
         projected:
           sources:
           {{- $secrets := list }}
+          {{- $clientCerts := list }}
           {{- range .Values.mirror.upstreams }}
           {{- $secrets = append $secrets .secret }}
+          {{- $clientCerts = append $clientCerts .clientCertSecret }}
           {{- end }}
           {{- range compact $secrets | uniq }}
           - secret:
@@ -178,6 +180,15 @@ spec:
               items:
               - key: .dockerconfigjson
                 path: {{ . }}.json
+          {{- end }}
+          {{- range compact $clientCerts | uniq }}
+          - secret:
+              name: {{ . }}
+              items:
+              - key: tls.crt
+                path: {{ . }}.crt
+              - key: tls.key
+                path: {{ . }}.key
           {{- end }}
       {{- end }}
       {{- if .Values.mirror.storage.size }}

@@ -16,16 +16,21 @@ import (
 // registryFlags say how a registry is reached.
 type registryFlags struct {
 	plainHTTP bool
-	ca        string
+	tls       registry.TLSFiles
 	help      registry.Help // the names of these flags, for errors
 }
 
 // register adds the flags. A command with two registries gives each its own prefix. The parameter which names the
 // registry in the help texts, such as "the registry of SRC".
 func (f *registryFlags) register(cmd *cobra.Command, prefix, which string) {
-	f.help = registry.Help{PlainHTTP: "--" + prefix + "plain-http", CA: "--" + prefix + "ca"}
+	f.help = registry.Help{
+		PlainHTTP: "--" + prefix + "plain-http", CA: "--" + prefix + "ca",
+		ClientCert: "with --" + prefix + "client-cert and --" + prefix + "client-key",
+	}
 	cmd.Flags().BoolVar(&f.plainHTTP, prefix+"plain-http", false, "use HTTP instead of HTTPS for "+which+" (a registry on this machine needs no flag)")
-	cmd.Flags().StringVar(&f.ca, prefix+"ca", "", "file with a certificate authority (PEM) to trust for "+which+", in addition to those of the system")
+	cmd.Flags().StringVar(&f.tls.CA, prefix+"ca", "", "file with a certificate authority (PEM) to trust for "+which+", in addition to those of the system")
+	cmd.Flags().StringVar(&f.tls.ClientCert, prefix+"client-cert", "", "file with a client certificate (PEM), if "+which+" demands one")
+	cmd.Flags().StringVar(&f.tls.ClientKey, prefix+"client-key", "", "file with the key (PEM) of --"+prefix+"client-cert (default: the same file)")
 }
 
 // open returns the repository of reference. It uses the credentials of "docker login". t shows retries; it may be nil.
@@ -33,22 +38,34 @@ func (f *registryFlags) open(ctx context.Context, reference string, t *transferD
 	if err := checkReference(reference); err != nil {
 		return nil, err
 	}
-	cfg := registry.Config{Help: f.help, PlainHTTP: f.plainHTTP || f.ca == "" && registry.SpeaksPlainHTTP(ctx, reference)}
+	if f.plainHTTP && f.tls.ClientCert != "" {
+		return nil, fmt.Errorf("a client certificate needs HTTPS: remove %s, or the certificate", f.help.PlainHTTP)
+	}
+	config, err := f.tls.Load()
+	if err != nil {
+		return nil, f.blameFlag(err)
+	}
+	cfg := registry.Config{Help: f.help, TLS: config, PlainHTTP: f.plainHTTP}
+	if config == nil && !f.plainHTTP {
+		cfg.PlainHTTP = registry.SpeaksPlainHTTP(ctx, reference)
+	}
 	if t != nil {
 		cfg.Retrying = t.retrying
 	}
-	var err error
 	if !cfg.PlainHTTP { // the login of a cloud role is sent only by HTTPS
 		if cfg.Credential, err = cloud.UserLogins(); err != nil {
 			return nil, err
 		}
 	}
-	if f.ca != "" {
-		if cfg.TLS, err = registry.TrustFile(f.ca); err != nil {
-			return nil, fmt.Errorf("%s: %w", f.help.CA, err)
-		}
-	}
 	return registry.Open(reference, cfg)
+}
+
+// blameFlag names the flag --ca in an error of its file. The other files' errors say what they are for.
+func (f *registryFlags) blameFlag(err error) error {
+	if f.tls == (registry.TLSFiles{CA: f.tls.CA}) {
+		return fmt.Errorf("%s: %w", f.help.CA, err)
+	}
+	return err
 }
 
 // openImage is like open, but reference must have a tag or a digest.

@@ -1,6 +1,7 @@
 package images
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/spf13/cobra"
@@ -26,8 +27,13 @@ func (f *SigningFlags) ForCosign() (flags []string) {
 	if f.registry.plainHTTP {
 		flags = append(flags, "--allow-http-registry")
 	}
-	if f.registry.ca != "" {
-		flags = append(flags, "--registry-cacert="+f.registry.ca)
+	files := f.registry.tls
+	if files.CA != "" {
+		flags = append(flags, "--registry-cacert="+files.CA)
+	}
+	if files.ClientCert != "" {
+		flags = append(flags, "--registry-client-cert="+files.ClientCert,
+			"--registry-client-key="+cmp.Or(files.ClientKey, files.ClientCert))
 	}
 	return flags
 }

@@ -35,6 +35,7 @@ import (
 	"github.com/shoal-project/shoal/internal/cloud/acr"
 	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/disk/format"
+	"github.com/shoal-project/shoal/internal/egress"
 )
 
 const (
@@ -129,9 +130,8 @@ func connect(ctx context.Context, cfg Config) (*Bucket, error) {
 		client.Config.Credentials = credentials.NewCredentials(alibabaKeys{acr.DefaultKeys()})
 	}
 	if cfg.Transport == nil {
-		cfg.Transport = &http.Transport{
-			Proxy: http.ProxyFromEnvironment, DialContext: dial, MaxIdleConnsPerHost: parallelCopies,
-		}
+		outside := egress.Follow(&http.Transport{DialContext: dial, MaxIdleConnsPerHost: parallelCopies})
+		cfg.Transport = egress.Transport{Base: outside}
 	}
 	client.Config.HTTPClient = &http.Client{
 		Transport: cfg.Transport,

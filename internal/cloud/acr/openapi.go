@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/cloud/tokencache"
+	"github.com/shoal-project/shoal/internal/egress"
 )
 
 // maxAnswer is the length limit of answers in bytes. Normal ones have about 2 KiB.
@@ -21,13 +22,12 @@ const maxAnswer = 64 << 10
 // newClient returns a client that keeps no connections open: it sends one request per hour.
 func newClient() *http.Client {
 	return &http.Client{
-		Transport: &http.Transport{
-			Proxy:                 http.ProxyFromEnvironment,
+		Transport: egress.Transport{Base: egress.Follow(&http.Transport{
 			DialContext:           (&net.Dialer{Timeout: 5 * time.Second}).DialContext,
 			TLSHandshakeTimeout:   5 * time.Second,
 			ResponseHeaderTimeout: 10 * time.Second,
 			DisableKeepAlives:     true,
-		},
+		})},
 		// Another host must not get the signature.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}

@@ -36,12 +36,25 @@ type Upstream struct {
 	// OwnTLS replaces TLS for requests with the mirror's own credentials, unless it is nil. It is for a registry that knows
 	// the mirror by its certificate, which must not be shown in requests for Pods.
 	OwnTLS *tls.Config
+	// Direct is set for Shoal's built-in registry, which is reached without a proxy.
+	Direct bool
 	// Credential finds the mirror's own credentials; nil means docker's configuration.
 	Credential auth.CredentialFunc
 	// BytesPerSecond limits how fast blobs are read from this upstream, all fills together; 0 means no limit.
 	BytesPerSecond int64
 
 	onlyFromReplicas bool // the registry is not configured: only ModelReplicas name it
+}
+
+// outside returns the address to which the rule for proxies applies, or "" if it does not.
+func (u Upstream) outside() string {
+	switch {
+	case u.Direct:
+		return ""
+	case u.PlainHTTP:
+		return "http://" + u.Registry
+	}
+	return "https://" + u.Registry
 }
 
 // minBurst is the size in bytes of the buffers with which blobs are read.
@@ -142,6 +155,7 @@ func (u *Client) newClient(repo Repository) (*registry.Repository, error) {
 	return registry.Open(u.cfg.Registry+"/"+repo.Name, registry.Config{
 		PlainHTTP: u.cfg.PlainHTTP, TLS: config, Credential: u.credentialsFor(repo), OnlyHTTPS: u.cfg.onlyFromReplicas && !u.cfg.PlainHTTP,
 		Retry: u.retry, Stall: u.stall, Liveness: u.live, Limiter: u.Limit, UserAgent: "shoal-mirror",
+		Direct: u.cfg.Direct, Help: helpFor(u.cfg.Name),
 	})
 }
 

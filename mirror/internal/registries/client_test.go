@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/shoal-project/shoal/internal/testkit/proxytest"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
@@ -38,6 +39,23 @@ func TestQuestionsAreBounded(t *testing.T) {
 	}
 	if n := up.asked.Load(); n != 0 {
 		t.Errorf("%d requests count as running after their end", n)
+	}
+}
+
+func TestBuiltInRegistryTakesNoProxy(t *testing.T) {
+	server := httptest.NewServer(http.NotFoundHandler())
+	defer server.Close()
+	proxytest.Setenv(t, "HTTP_PROXY="+proxytest.Start(t, http.StatusForbidden).Addr)
+	for direct, want := range map[bool]int{true: http.StatusNotFound, false: http.StatusForbidden} {
+		up, err := newTestSet(t, proxytest.Rename(server.Listener.Addr().String(), "0.0.0.0")).Find("reg.example.com")
+		if err != nil {
+			t.Fatal(err)
+		}
+		up.cfg.Direct = direct
+		_, _, err = up.List(wait.Context(t), Repository{Upstream: "reg.example.com", Name: "a/b"}, "tags/list", "*/*")
+		if !HasStatus(err, want) || strings.Contains(err.Error(), "HTTP_PROXY") == direct {
+			t.Errorf("direct is %v: %v", direct, err)
+		}
 	}
 }
 

@@ -11,8 +11,10 @@ import (
 	"github.com/opencontainers/go-digest"
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
+	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/cloud/acr"
+	"github.com/shoal-project/shoal/internal/egress"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/retry"
 )
@@ -36,18 +38,35 @@ type UpstreamError struct {
 	Err        error
 
 	account          Account
-	onlyFromReplicas bool  // only replicas name the upstream
-	roleIsReplaced   bool  // the configured credentials were sent instead of the role's
-	noRole           error // why there were no temporary credentials
+	onlyFromReplicas bool   // only replicas name the upstream
+	roleIsReplaced   bool   // the configured credentials were sent instead of the role's
+	noRole           error  // why there were no temporary credentials
+	outside          string // see Upstream.outside
 }
 
 // Error implements error.
-func (e *UpstreamError) Error() string { return registry.HideQueries(e.text()) }
+func (e *UpstreamError) Error() string {
+	return registry.HideQueries(registry.MentionProxy(e.text(), e.outside, e.Err))
+}
+
+// helpFor says how the operator changes the settings of an upstream.
+func helpFor(upstream string) registry.Help {
+	return registry.Help{ClientCert: fmt.Sprintf("to the mirror, with {name: %[1]q, clientCertSecret: TLS-SECRET} in the "+
+		"Helm value mirror.upstreams (without Helm: --upstream '{name: %[1]q, clientCert: FILE, clientKey: FILE}')", upstream)}
+}
 
 func (e *UpstreamError) text() string {
 	login, loginFailed := errors.AsType[loginError](e.Err)
 	certificate, untrusted := errors.AsType[*tls.CertificateVerificationError](e.Err)
+	proxy, atProxy := errors.AsType[*egress.ProxyError](e.Err)
+	clock, clientCert := certs.ClockAdvice(e.Err), registry.ClientCertAdvice(e.Err, helpFor(e.Upstream))
 	switch {
+	case atProxy && !loginFailed:
+		return fmt.Sprintf("upstream registry %s: %v", e.Upstream, proxy)
+	case clock != "" && !loginFailed:
+		return fmt.Sprintf("upstream registry %s, as the mirror sees it: %s", e.Upstream, clock)
+	case clientCert != "" && !loginFailed:
+		return fmt.Sprintf("upstream registry %s: %s", e.Upstream, clientCert)
 	case errors.Is(e.Err, http.ErrSchemeMismatch):
 		return fmt.Sprintf("upstream registry %s speaks plain HTTP, not HTTPS; if the network can be trusted, write http:// before its address: %s",
 			e.Upstream, e.operatorAdvice(`address: "http://`+e.Upstream+`"`))
@@ -169,6 +188,7 @@ func (u *Client) Explain(repo Repository, err error) error {
 	if e, ok := errors.AsType[*UpstreamError](err); ok {
 		e.account, e.onlyFromReplicas, e.noRole = repo.account, u.cfg.onlyFromReplicas, u.whyNoRole(repo.account)
 		e.roleIsReplaced = repo.account.usesRole() && u.hasLogin.Load()
+		e.outside = u.cfg.outside()
 	}
 	return err
 }

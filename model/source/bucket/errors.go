@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"strings"
 
+	"github.com/shoal-project/shoal/internal/egress"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/model/source"
 	"github.com/shoal-project/shoal/model/source/remote"
@@ -25,8 +26,9 @@ type Error struct {
 	// Tries is the number of requests.
 	Tries int
 
-	advice string
-	err    error // source.ErrChanged, or the error of the connection
+	address string // where the request went
+	advice  string
+	err     error // source.ErrChanged, or the error of the connection
 	// temporary is the result of IsTemporary for the last try.
 	temporary bool
 }
@@ -47,7 +49,7 @@ func (e *Error) Error() string {
 	if len(about) > 0 {
 		text += " (" + strings.Join(about, ", ") + ")"
 	}
-	return text
+	return egress.Mention(text, e.address)
 }
 
 // Unwrap returns source.ErrChanged or the error of the connection, if one of them caused the failure.
@@ -72,7 +74,7 @@ func (s storeErrors) Explain(key string, tries int, err error) error {
 	if wrong, ok := errors.AsType[*CredentialsError](err); ok {
 		return wrong
 	}
-	e := &Error{Object: s.objectName(key), Tries: tries}
+	e := &Error{Object: s.objectName(key), Tries: tries, address: s.store.Endpoint}
 	_, e.temporary = s.IsTemporary(err)
 	refused, ok := errors.AsType[*Refusal](err)
 	switch {
@@ -92,9 +94,9 @@ func (s storeErrors) Explain(key string, tries int, err error) error {
 		e.advice = "the answer broke off again and again before its end: check the network and any proxy on the way, then try again"
 	default:
 		if inner, ok := errors.AsType[*url.Error](err); ok {
-			err = inner.Err
-			e.err = err
-			e.advice = fmt.Sprintf("no answer: check the endpoint (internal ones can only be reached from their region's VPC), the network and the certificate: %v", err)
+			e.err, e.address = inner.Err, inner.URL
+			e.advice = remote.ConnectionAdvice(inner.Err,
+				"the endpoint (internal ones can only be reached from their region's VPC), the network and the certificate")
 			break
 		}
 		e.err = err

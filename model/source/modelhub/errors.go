@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/egress"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/stream/httprange"
 	"github.com/shoal-project/shoal/model/source"
@@ -103,15 +104,17 @@ func (s hubErrors) Explain(path string, tries int, err error) error {
 	_, f.temporary = s.IsTemporary(err)
 	advice := err.Error()
 	var about []string
+	address := s.cfg.Endpoint
 	if refused, ok := errors.AsType[*refusal](err); ok {
 		advice, f.cause = s.advice(path, refused)
+		address = cmp.Or(refused.redirectedTo, address)
 		about = append(about, strings.TrimSpace(fmt.Sprintf("status %d %s", refused.status, refused.code)))
 		if refused.requestID != "" {
 			about = append(about, "request "+refused.requestID)
 		}
 	} else if failed, ok := errors.AsType[*url.Error](err); ok { // do not show the URL, which may be a signed one
-		f.cause = failed.Err
-		advice = fmt.Sprintf("no answer: check the endpoint, the network and the certificate: %v", failed.Err)
+		f.cause, address = failed.Err, failed.URL
+		advice = remote.ConnectionAdvice(failed.Err, "the endpoint, the network and the certificate")
 	}
 	switch {
 	case errors.Is(err, remote.ErrStalled):
@@ -126,6 +129,7 @@ func (s hubErrors) Explain(path string, tries int, err error) error {
 	if len(about) > 0 {
 		f.text += " (" + strings.Join(about, ", ") + ")"
 	}
+	f.text = egress.Mention(f.text, address)
 	return f
 }
 

@@ -25,6 +25,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/egress"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/internal/choice"
 	"github.com/shoal-project/shoal/model/source"
@@ -137,7 +138,7 @@ func newSource(h hub, cfg Config) (*Source, error) {
 	}
 	return &Source{
 		hub: h, cfg: cfg, root: root, listed: map[string]file{},
-		client: &http.Client{Transport: remote.Transport(), CheckRedirect: func(*http.Request, []*http.Request) error {
+		client: &http.Client{Transport: egress.Transport{Base: remote.Transport()}, CheckRedirect: func(*http.Request, []*http.Request) error {
 			return http.ErrUseLastResponse // sendRequest follows redirects itself
 		}},
 	}, nil

@@ -21,6 +21,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/buckets/optionalrole"
 	"github.com/shoal-project/shoal/internal/cloud"
+	"github.com/shoal-project/shoal/internal/egress"
 	"github.com/shoal-project/shoal/model/source/bucket"
 	"github.com/shoal-project/shoal/model/source/remote"
 )
@@ -40,7 +41,7 @@ type Config struct {
 	// Insecure allows an Endpoint with http. The model and STS tokens are then sent without
 	// encryption.
 	Insecure bool
-	// Transport sends the requests. It defaults to remote.Transport, which uses HTTPS_PROXY.
+	// Transport sends the requests. It defaults to remote.Transport, which follows the proxy variables.
 	Transport http.RoundTripper
 	// CNAME says that Endpoint is a custom domain of the bucket. The bucket's name is not added to it.
 	CNAME bool
@@ -63,7 +64,7 @@ func New(cfg Config) (*bucket.Source, error) {
 		}
 	}
 	if cfg.Transport == nil {
-		cfg.Transport = remote.Transport()
+		cfg.Transport = egress.Transport{Base: remote.Transport()}
 	}
 	store := bucket.Store{
 		Scheme: "oss", Endpoint: cfg.Endpoint, ListRight: "oss:ListObjects", GetRight: "oss:GetObject",

@@ -10,6 +10,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"math"
@@ -20,7 +21,9 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/cloud/metadataguard"
+	"github.com/shoal-project/shoal/internal/egress"
 	"github.com/shoal-project/shoal/internal/readahead"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/retry/pace"
@@ -203,16 +206,28 @@ func (w *watched) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Transport returns an http.Transport that suits many requests to one host. It refuses the clouds' metadata services.
+// Transport returns an http.Transport that suits many requests to one host. It takes the proxy that the environment
+// names, and refuses the clouds' metadata services.
 func Transport() *http.Transport {
-	t := http.DefaultTransport.(*http.Transport).Clone()
-	t.DialContext = (&net.Dialer{Timeout: 30 * time.Second, Control: metadataguard.Control}).DialContext
-	t.MaxIdleConnsPerHost = 64 // with the default of 2, most ranges would need a new connection
-	t.Protocols = new(http.Protocols)
-	t.Protocols.SetHTTP1(true) // with HTTP/2, all ranges would share one connection
-	// The clone would still offer HTTP/2 in the TLS handshake, and a server that accepts it understands no request.
-	t.TLSClientConfig, t.TLSNextProto = &tls.Config{NextProtos: []string{"http/1.1"}}, nil
-	return t
+	protocols := new(http.Protocols)
+	protocols.SetHTTP1(true) // with HTTP/2, all ranges would share one connection
+	return egress.Follow(&http.Transport{
+		DialContext:         (&net.Dialer{Timeout: 30 * time.Second, Control: metadataguard.Control}).DialContext,
+		Protocols:           protocols,
+		TLSClientConfig:     &tls.Config{NextProtos: []string{"http/1.1"}},
+		TLSHandshakeTimeout: 10 * time.Second, IdleConnTimeout: 90 * time.Second, ExpectContinueTimeout: time.Second,
+		MaxIdleConns:        100,
+		MaxIdleConnsPerHost: 64, // with the default of 2, most ranges would need a new connection
+	})
+}
+
+// ConnectionAdvice says what to do about a request that got no answer. check lists what the user should look at,
+// unless the cause is the proxy or a clock.
+func ConnectionAdvice(err error, check string) string {
+	if proxy, ok := errors.AsType[*egress.ProxyError](err); ok {
+		return proxy.Error()
+	}
+	return cmp.Or(certs.ClockAdvice(err), fmt.Sprintf("no answer: check %s: %v", check, err))
 }
 
 // OneLine returns a server's text as one printable line of at most 200 characters, for an error.

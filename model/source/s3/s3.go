@@ -36,7 +36,7 @@ type Config struct {
 	// Credentials is called before each request, so that renewed credentials are used at once. If
 	// it and Role are nil, requests are not signed.
 	Credentials func() (bucket.Credentials, error)
-	// Transport sends the requests. It defaults to remote.Transport, which uses HTTPS_PROXY.
+	// Transport sends the requests. It defaults to remote.Transport, which follows the proxy variables.
 	Transport http.RoundTripper
 	// PathStyle always puts the bucket's name into the path. Without it, an Endpoint whose host begins
 	// with the bucket's name and a dot is the address of the bucket itself.

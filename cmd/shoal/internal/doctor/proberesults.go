@@ -118,8 +118,11 @@ func judgeProbedRegistries(r *Report, cfg *Config, probes []probe) {
 			}
 		}
 		do := "correct the address, let the nodes reach it, or set the Helm value proxy.https"
-		if strings.Contains(why, "unknown authority") {
+		switch {
+		case strings.Contains(why, "unknown authority"):
 			do = "put its authority into the Helm value certificates.extraCAs"
+		case strings.Contains(why, "clock"):
+			do = "set the clocks of these nodes, or renew the registry's certificate"
 		}
 		if len(nodes) > 0 {
 			r.add(checkRegistries, Error, fmt.Sprintf("%s: cannot use %s: %s", table.Names(nodes), registry, why), do)

@@ -13,8 +13,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/shoal-project/shoal/internal/hubcache"
+	"github.com/shoal-project/shoal/internal/testkit/proxytest"
+	"github.com/shoal-project/shoal/internal/testkit/tlstest"
 )
 
 const commit, token = "0123456789abcdef0123456789abcdef01234567", "hf_SECRET"
@@ -180,6 +183,28 @@ func TestUpstreamIsVerified(t *testing.T) {
 		}
 		check(t, e, map[string][]string{"GET /a": {want, "!u:p"}})
 		cfg.Authorities = upstream.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs
+	}
+}
+
+func TestProxyAndClockAreNamed(t *testing.T) {
+	hub := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "reached") }))
+	defer hub.Close()
+	open, refusing := proxytest.Start(t, 0), proxytest.Start(t, http.StatusProxyAuthRequired)
+	early := tlstest.New(t, 6*time.Hour)
+	for name, tc := range map[string]struct{ proxy, upstream, want string }{
+		"through the proxy": {open.Addr, hub.URL, "reached"},
+		"a refusal":         {refusing.Addr, hub.URL, refusing.Addr + " in ALL_PROXY does not connect"},
+		"a wrong clock":     {open.Addr, "https://" + tlstest.Serve(t, early.Server(), nil), "not valid yet, but only from"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			proxytest.Setenv(t, "ALL_PROXY=http://me:hunter2@"+tc.proxy)
+			e, err := New(Config{Upstream: proxytest.Rename(tc.upstream, "registry.test"), Log: slog.New(slog.DiscardHandler)})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer e.forward.transport.CloseIdleConnections()
+			check(t, e, map[string][]string{"GET /a": {tc.want, "!hunter2", "!expired"}})
+		})
 	}
 }
 

@@ -7,12 +7,17 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httputil"
 	"net/url"
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
+
+	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/egress"
 )
 
 // forwarder sends requests to the upstream, with the headers of their caller. It follows no
@@ -20,7 +25,7 @@ import (
 type forwarder struct {
 	upstream  *url.URL // without a login, or a slash at its end
 	login     *url.Userinfo
-	transport *http.Transport
+	transport egress.Transport
 	log       *slog.Logger
 }
 
@@ -30,11 +35,16 @@ func newForwarder(cfg Config) (*forwarder, error) {
 	if !isWeb || u.Host == "" || u.RawQuery != "" { // the address is not shown, because it may have a password
 		return nil, errors.New("the upstream is no web address: set HF_ENDPOINT to one such as https://huggingface.co")
 	}
-	f := &forwarder{upstream: u, login: u.User, transport: http.DefaultTransport.(*http.Transport).Clone(), log: cfg.Log}
+	transport := egress.Follow(&http.Transport{
+		DialContext:         (&net.Dialer{Timeout: 30 * time.Second}).DialContext,
+		TLSClientConfig:     &tls.Config{RootCAs: cfg.Authorities},
+		TLSHandshakeTimeout: 10 * time.Second, IdleConnTimeout: 90 * time.Second, ExpectContinueTimeout: time.Second,
+		ForceAttemptHTTP2:   true,
+		DisableCompression:  true, // clients compare Content-Length with the size of a file
+		MaxIdleConnsPerHost: 16,   // clients download 8 files at once
+	})
+	f := &forwarder{upstream: u, login: u.User, transport: egress.Transport{Base: transport}, log: cfg.Log}
 	u.User = nil
-	f.transport.TLSClientConfig = &tls.Config{RootCAs: cfg.Authorities}
-	f.transport.DisableCompression = true // clients compare Content-Length with the size of a file
-	f.transport.MaxIdleConnsPerHost = 16  // clients download 8 files at once
 	return f, nil
 }
 
@@ -111,7 +121,9 @@ func (f *forwarder) fail(w http.ResponseWriter, r *http.Request, err error) {
 		return
 	}
 	advice := "check the Pod's proxy and NetworkPolicies"
-	if _, isUntrusted := errors.AsType[*tls.CertificateVerificationError](err); isUntrusted {
+	if clock := certs.ClockAdvice(err); clock != "" {
+		err, advice = errors.New(egress.Mention("its certificate is not valid now", f.upstream.String())), clock
+	} else if _, isUntrusted := errors.AsType[*tls.CertificateVerificationError](err); isUntrusted {
 		advice = "mount its authority from a volume, and name the file in the container's SSL_CERT_FILE"
 	}
 	f.log.Warn("the upstream does not answer: "+advice, "upstream", f.upstream.Host, "error", err)

@@ -19,6 +19,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/egress"
 	"github.com/shoal-project/shoal/internal/nodespeed"
 )
 
@@ -201,6 +203,12 @@ func callRegistry(ctx context.Context, client *http.Client, registry string) err
 		return err
 	}
 	response, err := client.Do(request)
+	if certs.ReceivedAlert(err) == "certificate required" { // a client certificate is a login, too
+		return nil
+	}
+	if advice := certs.ClockAdvice(err); advice != "" {
+		return errors.New(egress.Mention(advice, registry))
+	}
 	if failed, ok := errors.AsType[*url.Error](err); ok {
 		return failed.Err
 	} else if err != nil {
@@ -208,7 +216,7 @@ func callRegistry(ctx context.Context, client *http.Client, registry string) err
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK && response.StatusCode != http.StatusUnauthorized {
-		return fmt.Errorf("it answers /v2/ with status %d", response.StatusCode)
+		return errors.New(egress.Mention(fmt.Sprintf("it answers /v2/ with status %d", response.StatusCode), registry))
 	}
 	return nil
 }
