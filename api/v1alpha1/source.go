@@ -218,7 +218,7 @@ type ImageSource struct {
 	// +kubebuilder:validation:XValidation:rule=`self.matches('^([A-Za-z0-9.-]+|[[][0-9A-Fa-f:]+[]])(:[0-9]{1,5})?(/[a-z0-9]+(([.]|_|__|-+)[a-z0-9]+)*)+(:[A-Za-z0-9_][A-Za-z0-9._-]{0,127})?(@sha256:[0-9a-f]{64})?$') && self.matches('(/[^/]*:|@)')`,message="give the image with its registry and a tag or digest, without https://, for example registry.example.com/models/qwen3-8b:v1"
 	Reference string `json:"reference"`
 	// The Secret (kubernetes.io/dockerconfigjson) for pulling the image. Default: for ECR, the hub's role if this
-	// namespace may use it, else anonymous access.
+	// namespace may use it, else anonymous access. Its keys tls.crt and tls.key may have a client certificate.
 	// +optional
 	Secret SecretName `json:"secret,omitempty"`
 	// Whether to accept any certificate of the registry, and to use plain HTTP if it has no TLS.

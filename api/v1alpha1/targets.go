@@ -36,7 +36,8 @@ type RegistryTarget struct {
 	// +optional
 	Namespace RepositoryName `json:"namespace,omitempty"`
 	// The Secret (kubernetes.io/dockerconfigjson) for pushing the image. Default: for ACR and ECR, a temporary token
-	// for the hub's role if this namespace may use it, else anonymous access.
+	// for the hub's role if this namespace may use it, else anonymous access. Its keys tls.crt and tls.key may have a
+	// client certificate.
 	// +optional
 	Secret SecretName `json:"secret,omitempty"`
 	// Shoal: The Secret (kubernetes.io/dockerconfigjson) for pulling the image in clusters. Only its entry for this

@@ -17,6 +17,9 @@ func Follow(t *http.Transport) *http.Transport {
 	return t
 }
 
+// NewTransport is Follow for a copy of http.DefaultTransport.
+func NewTransport() *http.Transport { return Follow(http.DefaultTransport.(*http.Transport).Clone()) }
+
 // FollowByDefault makes http.DefaultTransport follow the rule. A program calls it before its first request. The
 // credential libraries of Alibaba Cloud and of the built-in registry's bucket take no other transport.
 func FollowByDefault() { Follow(http.DefaultTransport.(*http.Transport)) }

@@ -158,7 +158,9 @@ func (w withoutRange) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.RoundTripper.RoundTrip(r)
 }
 
-func (w withoutRange) CloseIdleConnections() { w.RoundTripper.(*http.Transport).CloseIdleConnections() }
+func (w withoutRange) CloseIdleConnections() {
+	(&http.Client{Transport: w.RoundTripper}).CloseIdleConnections()
+}
 
 func TestCancel(t *testing.T) {
 	for what, fault := range map[string]faults.Fault{

@@ -209,16 +209,14 @@ func (w *watched) Read(p []byte) (int, error) {
 // Transport returns an http.Transport that suits many requests to one host. It takes the proxy that the environment
 // names, and refuses the clouds' metadata services.
 func Transport() *http.Transport {
-	protocols := new(http.Protocols)
-	protocols.SetHTTP1(true) // with HTTP/2, all ranges would share one connection
-	return egress.Follow(&http.Transport{
-		DialContext:         (&net.Dialer{Timeout: 30 * time.Second, Control: metadataguard.Control}).DialContext,
-		Protocols:           protocols,
-		TLSClientConfig:     &tls.Config{NextProtos: []string{"http/1.1"}},
-		TLSHandshakeTimeout: 10 * time.Second, IdleConnTimeout: 90 * time.Second, ExpectContinueTimeout: time.Second,
-		MaxIdleConns:        100,
-		MaxIdleConnsPerHost: 64, // with the default of 2, most ranges would need a new connection
-	})
+	t := egress.NewTransport()
+	t.DialContext = (&net.Dialer{Timeout: 30 * time.Second, Control: metadataguard.Control}).DialContext
+	t.MaxIdleConnsPerHost = 64 // with the default of 2, most ranges would need a new connection
+	t.Protocols = new(http.Protocols)
+	t.Protocols.SetHTTP1(true) // with HTTP/2, all ranges would share one connection
+	// The clone would still offer HTTP/2 in the TLS handshake, and a server that accepts it understands no request.
+	t.TLSClientConfig, t.TLSNextProto = &tls.Config{NextProtos: []string{"http/1.1"}}, nil
+	return t
 }
 
 // ConnectionAdvice says what to do about a request that got no answer. check lists what the user should look at,

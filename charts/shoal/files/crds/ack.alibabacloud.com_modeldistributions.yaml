@@ -390,7 +390,7 @@ spec:
                       secret:
                         description: |-
                           The Secret (kubernetes.io/dockerconfigjson) for pulling the image. Default: for ECR, the hub's role if this
-                          namespace may use it, else anonymous access.
+                          namespace may use it, else anonymous access. Its keys tls.crt and tls.key may have a client certificate.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -595,7 +595,7 @@ spec:
                       secret:
                         description: |-
                           The Secret (kubernetes.io/dockerconfigjson) for pulling the image. Default: for ECR, the hub's role if this
-                          namespace may use it, else anonymous access.
+                          namespace may use it, else anonymous access. Its keys tls.crt and tls.key may have a client certificate.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -1087,7 +1087,8 @@ spec:
                         secret:
                           description: |-
                             The Secret (kubernetes.io/dockerconfigjson) for pushing the image. Default: for ACR and ECR, a temporary token
-                            for the hub's role if this namespace may use it, else anonymous access.
+                            for the hub's role if this namespace may use it, else anonymous access. Its keys tls.crt and tls.key may have a
+                            client certificate.
                           maxLength: 253
                           minLength: 1
                           type: string

@@ -7,14 +7,12 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"net/http"
 	"net/http/httputil"
 	"net/url"
 	"regexp"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/egress"
@@ -35,14 +33,10 @@ func newForwarder(cfg Config) (*forwarder, error) {
 	if !isWeb || u.Host == "" || u.RawQuery != "" { // the address is not shown, because it may have a password
 		return nil, errors.New("the upstream is no web address: set HF_ENDPOINT to one such as https://huggingface.co")
 	}
-	transport := egress.Follow(&http.Transport{
-		DialContext:         (&net.Dialer{Timeout: 30 * time.Second}).DialContext,
-		TLSClientConfig:     &tls.Config{RootCAs: cfg.Authorities},
-		TLSHandshakeTimeout: 10 * time.Second, IdleConnTimeout: 90 * time.Second, ExpectContinueTimeout: time.Second,
-		ForceAttemptHTTP2:   true,
-		DisableCompression:  true, // clients compare Content-Length with the size of a file
-		MaxIdleConnsPerHost: 16,   // clients download 8 files at once
-	})
+	transport := egress.NewTransport()
+	transport.TLSClientConfig = &tls.Config{RootCAs: cfg.Authorities}
+	transport.DisableCompression = true // clients compare Content-Length with the size of a file
+	transport.MaxIdleConnsPerHost = 16  // clients download 8 files at once
 	f := &forwarder{upstream: u, login: u.User, transport: egress.Transport{Base: transport}, log: cfg.Log}
 	u.User = nil
 	return f, nil
