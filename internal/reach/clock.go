@@ -4,9 +4,9 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"net"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 )
 
@@ -19,8 +19,7 @@ func ExplainDates(err error, other string, now time.Time) string {
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
 		return ExplainValidity(other, invalid.Cert.NotBefore, invalid.Cert.NotAfter, now)
 	}
-	// crypto/tls exports no type for the alerts that it receives. This one stands for both ends of the validity.
-	if remote, ok := errors.AsType[*net.OpError](err); ok && remote.Err.Error() == "tls: expired certificate" {
+	if certs.ReceivedAlert(err) == "expired certificate" { // it stands for both ends of the validity
 		return other + " takes the certificate of this node for expired or not valid yet: " +
 			"check the clocks of both machines, and the dates of the certificate"
 	}

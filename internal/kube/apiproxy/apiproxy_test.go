@@ -27,7 +27,7 @@ func TestFollow(t *testing.T) {
 			t.Fatal(err)
 		}
 		req, _ := http.NewRequestWithContext(wait.Context(t), http.MethodGet, config.Host, nil)
-		_, err = client.Do(req) //nolint:bodyclose // it fails
+		_, err = client.Do(req)
 		if text := fmt.Sprint(err); !strings.Contains(text, "the proxy http://"+want) || strings.Contains(text, "secret") {
 			t.Errorf("%v, want %q", err, want)
 		}

@@ -51,7 +51,7 @@ func Rename(address, host string) string { return strings.Replace(address, "127.
 
 // Start starts an HTTP proxy. Unless refusal is 0, it answers each request with that status.
 func Start(t *testing.T, refusal int) *Proxy {
-	p := &Proxy{}
+	p, ctx := &Proxy{}, t.Context() // a tunnel outlives its request
 	forward := &httputil.ReverseProxy{
 		Rewrite: func(*httputil.ProxyRequest) {},
 		Transport: &http.Transport{
@@ -70,7 +70,7 @@ func Start(t *testing.T, refusal int) *Proxy {
 			p.tunnels.Add(1)
 			defer p.tunnels.Done()
 			if client, _, err := http.NewResponseController(w).Hijack(); err == nil {
-				tunnel(t.Context(), client, r.Host, "HTTP/1.1 200 OK\r\n\r\n", "HTTP/1.1 502 Bad Gateway\r\n\r\n")
+				tunnel(ctx, client, r.Host, "HTTP/1.1 200 OK\r\n\r\n", "HTTP/1.1 502 Bad Gateway\r\n\r\n")
 			}
 		}
 	}))
