@@ -21,6 +21,9 @@ const (
 	blockAlone  = "# shoal: this file was not there before; shoal peer uninstall removes it\n"
 )
 
+// commentPrefix begins all comments of a block.
+const commentPrefix = "# shoal: "
+
 // folderExisted is a line in a block with blockAlone. It means that only the file was created, and not its folder.
 const folderExisted = "# shoal: the folder was there before\n"
 
@@ -29,20 +32,38 @@ func hostTable(address string, id *Identity) string {
 	return fmt.Sprintf("[host.%q]\n  capabilities = [\"pull\", \"resolve\"]\n  ca = %q\n  client = [[%q, %q]]\n", address, id.CA, id.Cert, id.Key)
 }
 
-// removeBlock returns `text` without the block. `alone` means that the file was created for the block.
+// removeBlock returns `text` without the block. `alone` means that the file was created for the block. The text stays as
+// it is if somebody has put other settings into the block.
 func removeBlock(text string) (rest string, alone bool, err error) {
 	for _, begin := range []string{blockAlone, blockJoined, blockBegin} {
 		before, after, ok := strings.Cut(text, begin)
-		if !ok {
+		beginsLine := before == "" || strings.HasSuffix(before, "\n") || begin == blockJoined
+		if !ok || !beginsLine {
 			continue
 		}
-		_, behind, ok := strings.Cut(after, blockEnd)
+		inside, behind, ok := strings.Cut(after, blockEnd)
 		if !ok {
-			return "", false, fmt.Errorf("the block of Shoal has lost its last line (%s): remove the block with an editor", strings.TrimSpace(blockEnd))
+			return text, false, fmt.Errorf("the block of Shoal has lost its last line (%s): remove the block with an editor", strings.TrimSpace(blockEnd))
+		}
+		if hasOtherSettings(inside) {
+			break
+		}
+		if begin == blockJoined && behind != "" { // what was added later needs a line of its own
+			before += "\n"
 		}
 		return before + behind, begin == blockAlone, nil
 	}
 	return text, false, nil
+}
+
+// hasOtherSettings reports whether the inside of a block has more than one host and the lines for certificates.
+func hasOtherSettings(inside string) bool {
+	settings, _ := parseTOML(inside) // a block that is not valid has no settings
+	hosts := table(settings, "host")
+	for _, key := range []string{"host", "ca", "client"} {
+		delete(settings, key)
+	}
+	return len(settings) > 0 || len(hosts) > 1
 }
 
 // firstTable matches the line that begins the first table. A top-level key after a table would belong to that table.

@@ -12,6 +12,7 @@
 //   - A stopped Shoal blocks no pull: without an answer, containerd asks the registry.
 //   - Neither does one that is stuck: a request without progress ends, and containerd gets the rest from the
 //     registry (stepaside.go).
+//   - No hosts.toml keeps naming keys that are gone, also after another program has copied it (ownhosts.go).
 //   - Only root can read blobs here: a client has to use a key that only root can read (Identity).
 //   - Another program that listens on the port gets no request: containerd accepts only certificates of this process.
 package endpoint

@@ -1,6 +1,7 @@
 package endpoint
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -18,23 +19,24 @@ import (
 
 const hostsFile = "hosts.toml"
 
-// folder is the folder of one registry, or Default, as it was when it was read.
+// folder is the folder of one registry, or Default, as it was when it was read. It can also stand for a backup.
 type folder struct {
 	hosts    Hosts
 	name     string
-	registry bool // containerd may take it for the folder of a registry
-	foreign  bool // it would exist without Shoal
+	backup   string // the path below Hosts.Dir of a file that containerd does not read; name is then ""
+	registry bool   // containerd may take it for the folder of a registry
+	foreign  bool   // it would exist without Shoal
 
 	file  string // where this process opens hosts.toml; "" if the folder or the file cannot be read
 	text  string // of hosts.toml
-	rest  string // the text without the block
+	rest  string // the text without the block, and without copies of its host
 	alone bool   // hosts.toml would not exist without Shoal
 	certs string // lines for a hosts.toml that name the certificates in the folder
 	err   error  // why the folder must not be changed
 }
 
 func (f folder) dir() string    { return filepath.Join(f.hosts.Dir, f.name) }
-func (f folder) path() string   { return filepath.Join(f.dir(), hostsFile) }
+func (f folder) path() string   { return filepath.Join(f.dir(), cmp.Or(f.backup, hostsFile)) }
 func (f folder) hasBlock() bool { return f.text != f.rest }
 
 // unreadable reports whether hosts.toml may exist, and its text is not known.
@@ -79,7 +81,7 @@ func (f *folder) read() error {
 		return err
 	}
 	f.file, f.text = file, string(raw)
-	if f.rest, f.alone, err = removeBlock(f.text); err != nil {
+	if f.rest, f.alone, err = f.hosts.removeShoal(f.text); err != nil {
 		return err
 	}
 	f.alone = f.alone && f.rest == ""
@@ -217,6 +219,9 @@ func (f folder) uninstall() error {
 	}
 	dir := filepath.Dir(f.file)
 	if err := errors.Join(disk.RemoveUnfinished(dir), os.Remove(f.file)); err != nil {
+		return err
+	}
+	if err := disk.SyncDir(dir); err != nil { // a power failure must not bring the file back without its keys
 		return err
 	}
 	if !f.foreign {

@@ -20,11 +20,13 @@ import (
 //
 // Shoal adds one block of text to a hosts.toml, before the other hosts. It does not change any other byte, and
 // Uninstall removes the block again. Each file is replaced atomically, so that a crash leaves the old file or the new
-// one.
+// one. Keys are on the disk before a file names them, and stay for as long as any file does.
 type Hosts struct {
 	Dir string
 	// Root is where this process sees the node's file system, such as /host. It is "" on the node itself.
 	Root string
+
+	all *[]Hosts // see related; a pointer, so that Hosts can be compared
 }
 
 const (
@@ -73,7 +75,7 @@ func hostsAt(root string, dirs []string) []Hosts {
 	for _, dir := range dirs {
 		at, err := nodeRoot(root).resolve(dir)
 		if err != nil || !seen[at] { // the caller gets the error when it reads the folder
-			all = append(all, Hosts{Dir: dir, Root: root})
+			all = append(all, Hosts{Dir: dir, Root: root, all: &all})
 		}
 		seen[at] = true
 	}
@@ -118,52 +120,82 @@ func (h Hosts) folders() ([]folder, error) {
 	return all, err
 }
 
-// Uninstall removes the blocks of all registries, and then the identities. It returns the files that it has changed. It
-// also removes the folder if MakeDir has created it and nothing else is in it. It writes nothing if Shoal has written
-// nothing, so the folder may be read-only.
+// Uninstall removes Shoal's host from all files, including backups, and then the identities. It returns the files that
+// it has changed. It also removes the folder if MakeDir has created it and nothing else is in it. It writes nothing if
+// Shoal has written nothing, so the folder may be read-only.
 func (h Hosts) Uninstall() (changed []string, err error) {
 	dir, err := nodeRoot(h.Root).resolve(h.Dir)
 	if err != nil {
 		return nil, err
 	}
-	_, err = os.Lstat(filepath.Join(dir, identityFolder))
+	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) {
+		return nil, nil
+	}
+	keysDir := filepath.Join(dir, identityFolder)
+	identities, err := listIdentities(keysDir)
 	if errors.Is(err, unix.ENOTDIR) {
 		return nil, nil
 	}
-	noIdentities := errors.Is(err, fs.ErrNotExist)
-	folders, err := h.folders()
-	for _, f := range folders {
-		f = h.folder(f.name) // read again: two folders can share a file
-		if !f.hasBlock() && (noIdentities || !f.unreadable()) {
-			continue
+	for _, f := range h.allFiles() {
+		needsKeys := slices.ContainsFunc(identities, f.mayName)
+		switch {
+		case !needsKeys && f.hosts.Dir != h.Dir:
+		case f.hasBlock():
+			failed := f.uninstall()
+			if failed == nil {
+				changed = append(changed, f.path())
+			}
+			err = errors.Join(err, failed)
+		case needsKeys:
+			err = errors.Join(err, f.whyHostStays())
 		}
-		failed := f.uninstall()
-		if failed == nil {
-			changed = append(changed, f.path())
-		}
-		err = errors.Join(err, failed)
 	}
-	if err != nil || noIdentities {
+	if err != nil {
 		return changed, err
 	}
-	text, _ := os.ReadFile(filepath.Join(dir, identityFolder, madeFile)) // without this file, somebody else has created the folder
-	made, _ := strconv.Atoi(string(text))
-	if err := os.RemoveAll(filepath.Join(dir, identityFolder)); err != nil {
+	if err := h.removeUnusedIdentities(h.allFiles(), ""); err != nil {
 		return changed, err
 	}
-	disk.RemoveMade(dir, made)
-	return changed, nil
+	return changed, removeEmptyFolders(dir)
 }
 
-// removeUnusedIdentities removes the identities that no block in the folders names, except for `current`.
-func (h Hosts) removeUnusedIdentities(folders []folder, current string) error {
+// whyHostStays returns what a person has to do about a file that names keys, and from which no host can be removed. It
+// is nil if that does no harm, as in a comment.
+func (f folder) whyHostStays() error {
+	if f.err != nil {
+		return f.err
+	}
+	if _, err := parseTOML(f.text); err != nil && f.backup == "" {
+		return fmt.Errorf("%s names keys of Shoal, and %w: correct the file, or remove the host with an editor", f.path(), err)
+	}
+	return nil
+}
+
+// removeEmptyFolders removes the folder for identities in dir, and what MakeDir has created, unless an identity is left.
+func removeEmptyFolders(dir string) error {
+	keysDir := filepath.Join(dir, identityFolder)
+	if left, err := listIdentities(keysDir); err != nil || len(left) > 0 {
+		return err
+	}
+	if _, err := os.Lstat(keysDir); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	text, _ := os.ReadFile(filepath.Join(keysDir, madeFile)) // without this file, somebody else has created the folder
+	made, _ := strconv.Atoi(string(text))
+	if err := os.RemoveAll(keysDir); err != nil {
+		return err
+	}
+	disk.RemoveMade(dir, made)
+	return nil
+}
+
+// removeUnusedIdentities removes the identities that none of the files names, except for `current`.
+func (h Hosts) removeUnusedIdentities(files []folder, current string) error {
 	dir, err := nodeRoot(h.Root).resolve(h.IdentityDir())
 	if err != nil {
 		return err
 	}
 	return removeIdentities(dir, func(name string) bool {
-		return name == current || slices.ContainsFunc(folders, func(f folder) bool {
-			return f.unreadable() || strings.Contains(f.text, name)
-		})
+		return name == current || slices.ContainsFunc(files, func(f folder) bool { return f.mayName(name) })
 	})
 }

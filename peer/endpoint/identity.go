@@ -58,7 +58,7 @@ func (id *Identity) store(root nodeRoot, dir string) (*Identity, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(at, 0o700); err != nil {
+	if err := makeDurableFolder(at); err != nil {
 		return nil, err
 	}
 	stored := *id
@@ -77,15 +77,41 @@ func (id *Identity) store(root nodeRoot, dir string) (*Identity, error) {
 	return &stored, nil
 }
 
-// removeIdentities removes the identities in dir that are not needed.
-func removeIdentities(dir string, needed func(name string) bool) error {
-	entries, err := os.ReadDir(dir)
-	if errors.Is(err, fs.ErrNotExist) {
+// makeDurableFolder creates the folder of an identity. After a power failure, no hosts.toml must be there without it.
+func makeDurableFolder(at string) error {
+	if _, err := os.Stat(at); err == nil {
 		return nil
 	}
+	if err := os.MkdirAll(at, 0o700); err != nil {
+		return err
+	}
+	parent := filepath.Dir(at)
+	return errors.Join(disk.SyncDir(parent), disk.SyncDir(filepath.Dir(parent)))
+}
+
+func isIdentity(name string) bool {
+	return strings.HasPrefix(name, identityPrefix) || strings.HasPrefix(name, oldIdentityPrefix)
+}
+
+// listIdentities returns the names of the identities in dir, which need not exist.
+func listIdentities(dir string) (names []string, err error) {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
 	for _, e := range entries {
-		name := e.Name()
-		if (strings.HasPrefix(name, identityPrefix) || strings.HasPrefix(name, oldIdentityPrefix)) && !needed(name) {
+		if isIdentity(e.Name()) {
+			names = append(names, e.Name())
+		}
+	}
+	return names, err
+}
+
+// removeIdentities removes the identities in dir that are not needed.
+func removeIdentities(dir string, needed func(name string) bool) error {
+	names, err := listIdentities(dir)
+	for _, name := range names {
+		if !needed(name) {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, name)))
 		}
 	}

@@ -13,6 +13,9 @@ func folderNames(registry string) []string {
 	return []string{registry}
 }
 
+// isRegistryName is false for Default, and for folders such as _backup. The name of a host begins with no underscore.
+func isRegistryName(name string) bool { return !strings.HasPrefix(name, "_") }
+
 // folderOf returns the folder that containerd would use for a registry without Shoal. lists has the folders in each
 // entry of config_path. containerd takes the first folder that exists, even Default, and ignores all later ones.
 func folderOf(lists [][]folder, registry string) (folder, bool) {
@@ -55,7 +58,7 @@ func place(lists [][]folder, registries []string) placement {
 		return p
 	}
 	for _, f := range slices.Concat(lists...) {
-		if used, _ := folderOf(lists, f.name); f.name == Default || !f.foreign || used.dir() != f.dir() {
+		if used, _ := folderOf(lists, f.name); !isRegistryName(f.name) || !f.foreign || used.dir() != f.dir() {
 			continue
 		}
 		if f.redirect() != "" {

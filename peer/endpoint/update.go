@@ -33,20 +33,22 @@ func (u *update) run(all []Hosts) {
 			u.failed = append(u.failed, err)
 		}
 	}
-	if len(u.failed) == 0 && len(all) > 0 { // a folder that cannot be read might have settings that a block would hide
+	if len(all) == 0 {
+		return
+	}
+	files := all[0].allFiles()
+	if len(u.failed) == 0 { // a folder that cannot be read might have settings that a block would hide
 		u.addBlocks(all[len(all)-1], place(lists, u.Registries))
 	}
-	folders := slices.Concat(lists...)
-	for _, f := range folders {
-		if f.hasBlock() && !u.wanted[f.file] {
-			u.wanted[f.file] = true // two folders can share a file
+	for _, f := range files {
+		if f.hasBlock() && !u.wanted[f.file] && slices.Contains(all, f.hosts) {
 			u.note(f, "removed", f.uninstall())
 		}
 	}
-	// `folders` is from before the changes. So the files of a replaced block stay for one more pass, for pulls that have
+	// `files` is from before the changes. So the keys of a replaced block stay for one more pass, for pulls that have
 	// just read it.
 	for _, h := range all {
-		if err := h.removeUnusedIdentities(folders, u.Identity.name); err != nil {
+		if err := h.removeUnusedIdentities(files, u.Identity.name); err != nil {
 			u.failed = append(u.failed, err)
 		}
 	}

@@ -122,13 +122,15 @@ func (w *Watch) check() {
 // updateFolders updates the folders that containerd reads, and restores those of `known` that it does not read. It
 // returns the folders that may have blocks afterwards.
 func (w *Watch) updateFolders(u *update, c Containerd, known []Hosts) []Hosts {
-	used := hostsAt(w.Root, w.dirs(c))
-	u.run(used)
-	var dirs []string
-	for _, h := range slices.Concat(used, known) {
+	dirs := w.dirs(c)
+	count := len(hostsAt(w.Root, dirs))
+	for _, h := range known {
 		dirs = append(dirs, h.Dir)
 	}
-	for _, h := range hostsAt(w.Root, append(dirs, c.knownDirs(w.Dir)...))[len(used):] {
+	all := hostsAt(w.Root, append(dirs, c.knownDirs(w.Dir)...))
+	used := slices.Clone(all[:count])
+	u.run(used)
+	for _, h := range all[count:] {
 		if _, err := h.Uninstall(); err != nil {
 			u.failed = append(u.failed, fmt.Errorf("%s: %w", h.Dir, withoutPath(err)))
 			used = append(used, h)

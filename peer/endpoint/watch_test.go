@@ -356,7 +356,7 @@ func FuzzHostsFile(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		if strings.Contains(text, "# shoal: ") || strings.HasPrefix(text, "->") {
+		if strings.Contains(text, "shoal") || strings.HasPrefix(text, "->") {
 			return
 		}
 		synctest.Test(t, func(t *testing.T) {
