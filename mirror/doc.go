@@ -11,7 +11,8 @@
 // were synced to disk.
 //
 // The disk is a cache. A blob for which it has no room passes through a window, which holds only the part that nodes
-// are reading. Requests outside the window are forwarded to upstream.
+// are reading. Requests outside the window are forwarded to upstream. All blobs that are not on the disk pass
+// in this way while it fails, and small files then stay in memory.
 //
 // A request names its upstream by containerd's query parameter ns. The mirror reads only from configured registries,
 // and from those that the ModelReplicas of its clusters name.
@@ -29,6 +30,7 @@
 // This package connects the parts, answers HTTP requests, and follows the tracker. The parts are below internal:
 //
 //	access        who may read what
+//	cachedisk     whether the disk fails
 //	fill          blobs: their transfer, their eviction, and windows
 //	manifests     manifests, tags, and what upstream has let an account read
 //	registries    clients for upstreams, accounts, and errors

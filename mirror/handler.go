@@ -16,6 +16,7 @@ import (
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/mirror/internal/access"
+	"github.com/shoal-project/shoal/mirror/internal/cachedisk"
 	"github.com/shoal-project/shoal/mirror/internal/fill"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/peer/store"
@@ -276,6 +277,9 @@ func statusOf(kind pullapi.Kind, err error) (status int, code string) {
 	}
 	if _, denied := errors.AsType[*access.DeniedError](err); denied {
 		return http.StatusForbidden, "DENIED"
+	}
+	if cachedisk.IsFailure(err) {
+		return http.StatusServiceUnavailable, pullapi.CodeUpstream
 	}
 	for _, known := range []struct {
 		err    error

@@ -15,6 +15,7 @@ type metrics struct {
 	manifestRequests *prometheus.CounterVec // by result
 	staleTags        prometheus.Counter
 	pinned           prometheus.Gauge
+	diskFailing      prometheus.Gauge
 }
 
 func newMetrics() *metrics {
@@ -29,7 +30,7 @@ func newMetrics() *metrics {
 		Metrics: fill.Metrics{
 			UpstreamBytes: counter("upstream_bytes_total", "Bytes of blobs read from upstream registries."),
 			SentBytes:     counter("sent_bytes_total", "Bytes of blobs sent to clients."),
-			PassedBytes:   counter("passed_bytes_total", "Bytes sent to clients of blobs for which the disk had no room."),
+			PassedBytes:   counter("passed_bytes_total", "Bytes sent to clients of blobs that the disk could not store."),
 			EvictedBytes:  counter("evicted_bytes_total", "Bytes of blobs that were removed from the disk to make room."),
 			Requests:      counters("blob_requests_total", "Requests for blobs, by result: hit (on disk), join (arriving), fill (started a download), error.", "result"),
 			Fills:         counter("fills_total", "Downloads of blobs from upstream that were started."),
@@ -39,13 +40,14 @@ func newMetrics() *metrics {
 		manifestRequests: counters("upstream_manifest_requests_total", "Requests for manifests to upstream registries, by result (ok, refused, down).", "result"),
 		staleTags:        counter("stale_tags_total", "Tags that were answered with the last known digest because upstream was down."),
 		pinned:           prometheus.NewGauge(prometheus.GaugeOpts{Name: name("pinned_blobs"), Help: "Blobs that desired models need, on disk or not yet."}),
+		diskFailing:      prometheus.NewGauge(prometheus.GaugeOpts{Name: name("disk_failing"), Help: "1 while the mirror stores nothing because of errors of its disk, else 0."}),
 	}
 }
 
 func (m *metrics) register(r prometheus.Registerer) error {
 	for _, c := range append(m.aliases(),
 		m.UpstreamBytes, m.manifestRequests, m.SentBytes, m.Requests, m.Fills, m.FillsEnded, m.Filling, m.staleTags, m.pinned,
-		m.PassedBytes, m.EvictedBytes, m.spared(),
+		m.PassedBytes, m.EvictedBytes, m.diskFailing, m.spared(),
 	) {
 		if err := r.Register(c); err != nil {
 			return err

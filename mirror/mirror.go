@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -21,6 +22,7 @@ import (
 	"github.com/shoal-project/shoal/internal/recent"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/mirror/internal/access"
+	"github.com/shoal-project/shoal/mirror/internal/cachedisk"
 	"github.com/shoal-project/shoal/mirror/internal/fill"
 	"github.com/shoal-project/shoal/mirror/internal/manifests"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
@@ -126,7 +128,8 @@ type Mirror struct {
 	logins        *registries.Logins
 	upstreams     *registries.Set
 	failures      registries.Failures // what upstream refused, or failed to send
-	store         *store.Store
+	health        *cachedisk.Health
+	store         *cachedisk.Store
 	manifestStore manifests.Store
 	manifests     *manifests.Cache
 	blobs         *fill.Cache
@@ -139,17 +142,23 @@ type Mirror struct {
 }
 
 // New opens the mirror in cfg.Dir. Requests are answered once Run runs. Call Close after Run has returned. The error
-// may be store.ErrLocked.
+// may be store.ErrLocked. A disk that fails is no error: the mirror works without it, and reports that.
 func New(cfg Config) (*Mirror, error) {
 	cfg = cfg.withDefaults()
 	if len(cfg.Upstreams) == 0 && cfg.Tracker == nil {
 		return nil, errors.New("mirror: no upstream registry is configured, and no tracker that names some")
 	}
+	if cfg.Dir == "" {
+		return nil, errors.New("mirror: no folder given")
+	}
 	m := &Mirror{
-		cfg: cfg, log: cfg.Logger, metrics: newMetrics(), paths: pullapi.NewParser(),
+		health: &cachedisk.Health{Mirror: cfg.Name, Dir: cfg.Dir},
+		cfg:    cfg, log: cfg.Logger, metrics: newMetrics(), paths: pullapi.NewParser(),
 		runner: runner.New(), logins: registries.NewLogins(cfg.ECR), loggedFailures: recent.New[string, struct{}](time.Minute, 64),
 		desiredWriter: writebehind.New(cfg.Logger), manifestWriter: writebehind.New(cfg.Logger),
 	}
+	noteError := func(err error) { _ = m.health.Note(err) } // watchDisk reports it
+	m.desiredWriter.OnError, m.manifestWriter.OnError = noteError, noteError
 	m.trackerAsked.Store(new(time.Time))
 	var err error
 	m.upstreams, err = registries.NewSet(registries.SetConfig{
@@ -183,7 +192,7 @@ func (m *Mirror) connectParts() {
 	})
 	m.blobs = fill.New(fill.Config{
 		Dir: cfg.Dir, Name: cfg.Name, Quota: cfg.Quota, KeepFree: cfg.KeepFree, Parallel: cfg.Parallel, RangeSize: cfg.RangeSize,
-		Store: m.store, Manifests: m.manifests, Notes: m.manifestStore,
+		Store: m.store, Health: m.health, Manifests: m.manifests, Notes: m.manifestStore,
 		Upstreams: m.upstreams, Failures: &m.failures, Runner: m.runner, Metrics: m.metrics.Metrics, Logger: m.log,
 	})
 	rules := access.Config{
@@ -199,27 +208,43 @@ func (m *Mirror) connectParts() {
 // folderFormat is the version of the mirror's folder. internal/manifests/firstlayout.go reads version 1.
 var folderFormat = format.Marker{Name: format.File, Version: 2}
 
-// openFolders opens everything that the mirror has on disk.
+// openFolders opens everything that the mirror has on disk, as far as the disk works.
 func (m *Mirror) openFolders() error {
+	if err := folderFormat.Check(m.cfg.Dir); errors.Is(err, format.ErrNewer) { // before any folder is created in it
+		return err
+	}
+	forManifests, forBlobs := manifestQuota(m.cfg.Quota), m.cfg.Quota
+	if forBlobs > 0 {
+		forBlobs -= forManifests
+	}
+	// makeFolders meets an error again.
+	m.manifestStore, _ = manifests.OpenStore(filepath.Join(m.cfg.Dir, "manifests"), forManifests, m.manifestWriter)
+	m.store = &cachedisk.Store{Config: store.Config{
+		Dir: filepath.Join(m.cfg.Dir, "store"), Quota: forBlobs, KeepFree: m.cfg.KeepFree, SyncBytes: syncBytes, Logger: m.log,
+	}}
+	err := m.makeFolders(context.Background())
+	if _, isOfDisk := errors.AsType[syscall.Errno](err); isOfDisk {
+		_ = m.health.Fail(err) // watchDisk reports it, and tries again
+		return nil
+	}
+	return err
+}
+
+// makeFolders creates the folders that are missing, and opens the store unless it is open.
+func (m *Mirror) makeFolders(ctx context.Context) error {
 	if err := os.MkdirAll(m.cfg.Dir, 0o700); err != nil {
 		return err
 	}
 	if err := folderFormat.Claim(m.cfg.Dir); err != nil {
 		return err
 	}
-	forManifests := manifestQuota(m.cfg.Quota)
-	var err error
-	if m.manifestStore, err = manifests.OpenStore(filepath.Join(m.cfg.Dir, "manifests"), forManifests, m.manifestWriter); err != nil {
+	if err := m.manifestStore.MakeFolders(); err != nil {
 		return err
 	}
-	forBlobs := m.cfg.Quota
-	if forBlobs > 0 {
-		forBlobs -= forManifests
+	if err := m.store.Open(ctx); err != nil {
+		return err
 	}
-	m.store, err = store.Open(context.Background(), store.Config{
-		Dir: filepath.Join(m.cfg.Dir, "store"), Quota: forBlobs, KeepFree: m.cfg.KeepFree, SyncBytes: syncBytes, Logger: m.log,
-	})
-	return err
+	return os.MkdirAll(m.store.Config.Dir, 0o755)
 }
 
 // Run runs the fills and follows the tracker until ctx ends. When ctx ends, running fills stop: what they wrote is

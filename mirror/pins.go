@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"oras.land/oras-go/v2/registry"
 
+	"github.com/shoal-project/shoal/mirror/internal/cachedisk"
 	"github.com/shoal-project/shoal/mirror/internal/manifests"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -49,7 +50,7 @@ func (m *Mirror) pinDesired(ctx context.Context, set wire.DesiredReply) error {
 			continue
 		}
 		for d := range images[i].blobs {
-			errs = append(errs, m.store.Pin(d, owner))
+			errs = append(errs, m.unlessDiskFails(m.store.Pin(d, owner)))
 		}
 		wanted[owner] = images[i].blobs
 	}
@@ -62,12 +63,20 @@ func (m *Mirror) pinDesired(ctx context.Context, set wire.DesiredReply) error {
 		}
 		for _, d := range blobs {
 			if !wanted[owner][d] {
-				errs = append(errs, m.store.Unpin(d, owner))
+				errs = append(errs, m.unlessDiskFails(m.store.Unpin(d, owner)))
 			}
 		}
 	}
 	m.metrics.pinned.Set(float64(len(m.blobs.DesiredBlobs())))
 	return errors.Join(errs...)
+}
+
+// unlessDiskFails returns nil for a failure of the disk, which watchDisk reports. Pins count even if they are not saved.
+func (m *Mirror) unlessDiskFails(err error) error {
+	if cachedisk.IsFailure(m.health.Note(err)) {
+		return nil
+	}
+	return err
 }
 
 // pinOwner returns the owner of a model's pins. Names of clusters have no slash.

@@ -28,6 +28,9 @@ func (s *Store) CreateScratch(ctx context.Context, size int64) (*Scratch, error)
 	if err := s.makeSpace(ctx, map[Key]int64{{}: size}); err != nil {
 		return nil, fmt.Errorf("scratch file of %d bytes: %w", size, err)
 	}
+	if err := s.makeFolders(); err != nil {
+		return nil, err
+	}
 	file, err := os.CreateTemp(s.blobsDir, trashPrefix) // after a crash in this function, Open removes it
 	if err != nil {
 		return nil, err

@@ -27,7 +27,7 @@ type Blob struct {
 }
 
 // Blob opens a blob, and starts its fill if necessary. It returns when the size is known. The caller closes the blob.
-// The error may be ErrUnknownUpstream, an *UpstreamError, store.ErrNoSpace or ErrStopped.
+// The error may be ErrUnknownUpstream, an *UpstreamError, store.ErrNoSpace, a *cachedisk.Error or ErrStopped.
 func (c *Cache) Blob(ctx context.Context, repo registries.Repository, d digest.Digest) (*Blob, error) {
 	b, _, err := c.countedBlob(ctx, repo, d)
 	return b, err
@@ -67,10 +67,11 @@ func (c *Cache) openBlob(ctx context.Context, repo registries.Repository, d dige
 		switch {
 		case f.blob != nil && f.blob.Err() != nil:
 			// The disk has lost writes. A complete blob stays open, and would fail every later request.
+			err := c.noteLostWrites(f)
 			c.dropDamaged(f)
 			c.leaveFill(f)
-			if started { // earlier readers still have it open
-				return nil, "error", ErrDamaged
+			if started { // the next request passes it through
+				return nil, "error", err
 			}
 		case f.isOpen():
 			if f.blob != nil && f.blob.Verified() {
@@ -244,8 +245,11 @@ func (b *Blob) readChunk(chunk []byte, off int64, meter *flowmeter.Meter, use fu
 	meter.Begin(flowmeter.Reading)
 	n, err := b.fill.blob.ReadAt(chunk, off)
 	meter.End(flowmeter.Reading)
+	if errors.Is(err, io.ErrUnexpectedEOF) { // the file was cut short
+		err = b.cache.health.Fail(err)
+	}
 	if err != nil {
-		return err
+		return b.cache.noteFailedRead(b.fill, err)
 	}
 	meter.CountBytes(flowmeter.Reading, n)
 	meter.Begin(flowmeter.Writing)

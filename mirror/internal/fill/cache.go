@@ -1,15 +1,18 @@
 package fill
 
 import (
+	"cmp"
+	"context"
 	"log/slog"
 	"sync"
-	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
+	"github.com/opencontainers/go-digest"
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/semaphore"
 
 	"github.com/shoal-project/shoal/internal/recent"
+	"github.com/shoal-project/shoal/mirror/internal/cachedisk"
 	"github.com/shoal-project/shoal/mirror/internal/manifests"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/mirror/internal/runner"
@@ -18,8 +21,8 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// Config configures a Cache. All pointers are required. Fields without a comment are those of mirror.Config, with
-// their defaults applied.
+// Config configures a Cache. Pointers are required unless they say otherwise. Fields without a comment are those of
+// mirror.Config, with their defaults applied.
 type Config struct {
 	Dir, Name       string
 	Quota, KeepFree int64
@@ -28,7 +31,9 @@ type Config struct {
 	Logger          *slog.Logger
 
 	// Store holds the blobs. Its pins say which blobs desired models need.
-	Store *store.Store
+	Store Store
+	// Health knows whether the disk of Store fails. It may be nil.
+	Health *cachedisk.Health
 	// Manifests and Notes remember who may read which blob.
 	Manifests *manifests.Cache
 	Notes     manifests.Store
@@ -37,6 +42,18 @@ type Config struct {
 	Failures  *registries.Failures
 	Runner    *runner.Runner
 	Metrics   Metrics
+}
+
+// Store is the part of store.Store that a Cache uses.
+type Store interface {
+	OpenBlob(ctx context.Context, key store.Key) (*store.Blob, error)
+	CreateBlob(ctx context.Context, spec store.Spec) (*store.Blob, error)
+	CreateScratch(ctx context.Context, size int64) (*store.Scratch, error)
+	RemoveBlob(key store.Key) error
+	Blobs() []store.BlobInfo
+	VerifiedSize(key store.Key) (int64, bool)
+	Headroom() (int64, error)
+	Pins() map[string][]digest.Digest
 }
 
 // Metrics are described in docs/monitoring.md#metrics.
@@ -53,7 +70,8 @@ type Cache struct {
 	cfg      Config
 	log      *slog.Logger
 	metrics  Metrics
-	store    *store.Store
+	store    Store
+	health   *cachedisk.Health
 	buffers  buffers
 	segments *lru.Cache[segmentKey, model.Segment]
 	rechecks *rechecks
@@ -64,7 +82,6 @@ type Cache struct {
 	makingRoom    sync.Mutex                       // held from the choice of victims until their room is reserved
 	unstored      *recent.Map[store.Key, struct{}] // see unstoredFor
 	partialHashes *recent.Map[store.Key, *partialHash]
-	sentBlobs     *recent.Map[store.Key, struct{}] // see noteSent
 	windowMemory  *semaphore.Weighted
 	fullness      fullness
 
@@ -81,7 +98,7 @@ func New(cfg Config) *Cache {
 		cfg: cfg, log: cfg.Logger, metrics: cfg.Metrics, store: cfg.Store, rechecks: newRechecks(), fills: map[store.Key]*fill{},
 		unstored:      recent.New[store.Key, struct{}](unstoredFor, 1<<14),
 		partialHashes: recent.New[store.Key, *partialHash](partialHashFor, maxPartialHashes),
-		sentBlobs:     recent.New[store.Key, struct{}](24*time.Hour, 1<<14),
+		health:        cmp.Or(cfg.Health, new(cachedisk.Health)),
 		segments:      segments,
 		meters:        byRepository,
 		windowMemory:  semaphore.NewWeighted(windowMemory),

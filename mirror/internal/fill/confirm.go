@@ -63,22 +63,17 @@ func (c *Cache) ConfirmBlob(ctx context.Context, repo registries.Repository, d d
 
 // isConfirmed reports whether an upstream is trusted, or has sent the whole blob.
 func (c *Cache) isConfirmed(up *registries.Client, name string, d digest.Digest) bool {
-	if up.Trusted() || c.cfg.Notes.HasSentBlob(name, d) {
-		return true
-	}
-	_, known, _ := c.sentBlobs.Get(up.BlobKey(d), time.Now())
-	return known
+	return up.Trusted() || c.cfg.Notes.HasSentBlob(name, d)
 }
 
-// noteSent records that an upstream has sent a whole blob. If the disk is full, the note stays in memory: without it, no
-// node would make the model available.
+// noteSent records that an upstream has sent a whole blob. If the disk is full or fails, the note stays in memory:
+// without it, no node would make the model available.
 func (c *Cache) noteSent(ctx context.Context, name string, d digest.Digest) {
 	up, err := c.cfg.Upstreams.Find(name)
 	if err != nil || up.Trusted() {
 		return
 	}
 	if err := c.cfg.Notes.NoteSentBlob(name, d); err != nil {
-		c.sentBlobs.Put(up.BlobKey(d), struct{}{}, time.Now())
 		c.log.WarnContext(ctx, "cannot save that a registry has sent a blob; it has to send it again after a restart",
 			slog.String("digest", d.String()), slog.Any("error", err))
 	}

@@ -18,8 +18,8 @@ const (
 	// deliveryPause is how long a blob counts as busy after its last request, unless all of it was delivered. Nodes ask for
 	// one piece at a time, so a blob often has no reader in the middle of a transfer.
 	deliveryPause = time.Minute
-	// unstoredFor is how long a blob that was evicted or has passed through is not stored. Nodes that are finishing ask for
-	// single pieces again, and each of these requests would otherwise read the whole blob.
+	// unstoredFor is how long a blob that was evicted or has passed through stays off the disk. Nodes that are finishing
+	// ask for single pieces again, and each of these requests would otherwise read the whole blob.
 	unstoredFor = 2 * time.Minute
 	// makeRoomTime is how long makeRoom waits until busy blobs are closed. Their readers stop at once, but a write to a
 	// client that hangs takes longer.
@@ -120,6 +120,9 @@ var ErrNoSpareRoom = errors.New("the mirror has no room for this model beside th
 // CheckSpareRoom returns ErrNoSpareRoom unless a blob of `now` bytes fits at once, and `later` bytes fit when the current
 // readers are done. Desired blobs stay in both cases.
 func (c *Cache) CheckSpareRoom(now, later int64) error {
+	if c.health.Err() != nil {
+		return ErrNoSpareRoom
+	}
 	room, err := c.store.Headroom()
 	if err != nil || room >= max(now, later) {
 		return err
@@ -239,7 +242,7 @@ func (c *Cache) isUnstored(key store.Key) bool {
 // isDiskFull is true for the error.
 func (c *Cache) createBlob(ctx context.Context, spec store.Spec) (*store.Blob, error) {
 	key := spec.Key()
-	if c.isUnstored(key) || c.fullness.writeFailed(time.Now()) {
+	if c.isUnstored(key) || c.isDiskAvoided() {
 		return nil, store.ErrNoSpace
 	}
 	if room, err := c.store.Headroom(); err == nil && room >= spec.Size {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/flowmeter"
+	"github.com/shoal-project/shoal/mirror/internal/cachedisk"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/mirror/internal/runner"
 	"github.com/shoal-project/shoal/peer/store"
@@ -76,6 +77,8 @@ func (c *Cache) runFill(ctx context.Context, f *fill) {
 	case err == nil:
 	case errors.Is(cause, ErrMadeRoom), errors.Is(cause, registries.ErrWrongBytes), errors.Is(cause, ErrDamaged):
 		err = cause // see cancelFill
+	case cachedisk.IsFailure(cause):
+		err = cause
 	case cause != nil:
 		err = runner.ErrStopped
 	case isDiskFull(err):
@@ -83,6 +86,10 @@ func (c *Cache) runFill(ctx context.Context, f *fill) {
 			c.fullness.noteFailedWrite(time.Now())
 		}
 		err = c.fullError()
+	case f.isOpen():
+		if err = c.health.Note(err); cachedisk.IsFailure(err) {
+			c.avoidCopy(f)
+		}
 	}
 	err = c.noteFillEnd(ctx, f, err, time.Since(start))
 	if err != nil {
@@ -105,7 +112,8 @@ func (c *Cache) forgetFillLocked(f *fill) {
 	}
 }
 
-// cancelFill ends a fill that has users, and drops its bytes. cause is ErrMadeRoom, ErrWrongBytes or ErrDamaged.
+// cancelFill ends a fill that has users, and drops its bytes. cause is ErrMadeRoom, ErrWrongBytes, ErrDamaged or a
+// *cachedisk.Error.
 func (c *Cache) cancelFill(f *fill, cause error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -137,6 +145,10 @@ func (c *Cache) noteFillEnd(ctx context.Context, f *fill, err error, took time.D
 		return err
 	}
 	c.metrics.FillsEnded.WithLabelValues("error").Inc()
+	if cachedisk.IsFailure(err) {
+		log.WarnContext(ctx, "the disk has failed during a blob", slog.Any("error", err))
+		return err
+	}
 	log.WarnContext(ctx, "cannot read a blob from upstream", slog.Any("error", err))
 	return err
 }
@@ -144,7 +156,7 @@ func (c *Cache) noteFillEnd(ctx context.Context, f *fill, err error, took time.D
 // fillBlob opens the blob, reads what is missing from upstream, and verifies it.
 func (c *Cache) fillBlob(ctx context.Context, f *fill) error {
 	blob, info, err := c.openOrCreateBlob(ctx, f)
-	if isDiskFull(err) {
+	if mustPass(err) {
 		return c.passBlob(ctx, f, info)
 	}
 	if err != nil {
@@ -161,7 +173,7 @@ func (c *Cache) fillBlob(ctx context.Context, f *fill) error {
 	go func() { // otherwise only the next write would notice, and the plan has the lost pieces as done
 		select {
 		case <-blob.Failed():
-			c.cancelFill(f, fmt.Errorf("%w: %w", ErrDamaged, blob.Err()))
+			c.cancelFill(f, c.noteLostWrites(f))
 		case <-ctx.Done():
 		}
 	}()
@@ -184,27 +196,14 @@ func (c *Cache) fillBlob(ctx context.Context, f *fill) error {
 }
 
 // openOrCreateBlob opens the blob in the store. If it is not complete there, it asks upstream for the size, and
-// creates the blob or resumes it. If the disk has no room, it returns info with the error.
+// creates the blob or resumes it. If mustPass is true for the error, it also returns info.
 func (c *Cache) openOrCreateBlob(ctx context.Context, f *fill) (blob *store.Blob, info registries.BlobInfo, err error) {
-	sizeOnDisk := int64(-1)
-	blob, err = c.store.OpenBlob(ctx, f.key)
-	switch {
-	case errors.Is(err, store.ErrNotFound):
-	case isDiskFull(err): // a part is on disk, and the rest needs room
-		for _, part := range c.store.Blobs() {
-			if part.Key == f.key {
-				sizeOnDisk = part.Size
-			}
-		}
-	case err != nil:
-		return nil, info, err
-	case blob.Complete():
+	blob, sizeOnDisk, err := c.openComplete(ctx, f.key)
+	if blob != nil {
 		return blob, registries.BlobInfo{Size: blob.Size()}, nil // it may not be verified yet
-	default:
-		sizeOnDisk = blob.Size()
-		if err := blob.Close(); err != nil && !isDiskFull(err) {
-			return nil, info, err
-		}
+	}
+	if err != nil && !mustPass(c.health.Note(err)) {
+		return nil, info, err
 	}
 	up, err := c.cfg.Upstreams.Find(f.repo.Upstream)
 	if err != nil {
@@ -216,11 +215,35 @@ func (c *Cache) openOrCreateBlob(ctx context.Context, f *fill) (blob *store.Blob
 	}
 	if sizeOnDisk >= 0 && sizeOnDisk != info.Size { // upstream was wrong now or before
 		if err := c.store.RemoveBlob(f.key); err != nil && !errors.Is(err, store.ErrNotFound) {
-			return nil, info, err
+			return nil, info, c.health.Note(err)
 		}
 	}
 	blob, err = c.createBlob(ctx, store.Spec{Digest: f.key.Digest, Size: info.Size, Scope: f.key.Scope})
-	return blob, info, err
+	return blob, info, c.health.Note(err)
+}
+
+// openComplete opens a blob if all of it is on the disk. Otherwise it returns the size for which a part was stored, or -1.
+func (c *Cache) openComplete(ctx context.Context, key store.Key) (blob *store.Blob, size int64, err error) {
+	if c.isUnstored(key) {
+		return nil, -1, nil
+	}
+	blob, err = c.store.OpenBlob(ctx, key)
+	switch {
+	case errors.Is(err, store.ErrNotFound):
+		return nil, -1, nil
+	case isDiskFull(err): // a part is on disk, and the rest needs room
+		for _, part := range c.store.Blobs() {
+			if part.Key == key {
+				return nil, part.Size, nil
+			}
+		}
+		return nil, -1, nil
+	case err != nil:
+		return nil, -1, err
+	case blob.Complete():
+		return blob, blob.Size(), nil
+	}
+	return nil, blob.Size(), blob.Close()
 }
 
 // setBlob gives the open blob to the readers. p is nil if the blob is complete.
@@ -283,7 +306,7 @@ func (f *fill) end(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.err, f.complete = err, err == nil
-	f.dropped = errors.Is(err, registries.ErrWrongBytes) || errors.Is(err, ErrDamaged) || errors.Is(err, ErrMadeRoom) || isDiskFull(err)
+	f.dropped = errors.Is(err, registries.ErrWrongBytes) || errors.Is(err, ErrDamaged) || errors.Is(err, ErrMadeRoom) || mustPass(err)
 	if f.blob == nil {
 		close(f.opened)
 	}

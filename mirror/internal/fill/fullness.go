@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/mirror/internal/cachedisk"
 	"github.com/shoal-project/shoal/peer/store"
 )
 
@@ -22,6 +23,14 @@ const (
 // isDiskFull reports whether err means that the disk, or the mirror's share of it, has no room.
 func isDiskFull(err error) bool {
 	return errors.Is(err, store.ErrNoSpace) || errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+}
+
+// mustPass reports whether err means that the disk cannot take a blob, because it is full or fails.
+func mustPass(err error) bool { return isDiskFull(err) || cachedisk.IsFailure(err) }
+
+// isDiskAvoided reports whether new blobs and windows stay off the disk.
+func (c *Cache) isDiskAvoided() bool {
+	return c.health.Err() != nil || c.fullness.writeFailed(time.Now())
 }
 
 // fullness remembers failures for lack of room. The free space does not show all of them: a file system can run out of
@@ -99,14 +108,17 @@ func (c *Cache) fullError() error {
 }
 
 // CheckRoom returns a *fullError if the mirror cannot store anything, even after it has evicted all blobs, or has just
-// failed for lack of room.
+// failed for lack of room. It returns a *cachedisk.Error if the disk fails.
 func (c *Cache) CheckRoom(now time.Time) error {
+	if err := c.health.Err(); err != nil {
+		return err
+	}
 	if c.fullness.writeFailed(now) || c.fullness.refused(now) {
 		return c.fullError()
 	}
 	room, err := c.store.Headroom()
 	if err != nil || room >= minRoom {
-		return err
+		return c.health.Note(err)
 	}
 	for _, blob := range c.store.Blobs() {
 		if room += blob.HeldBytes; blob.InUse {

@@ -135,6 +135,8 @@ func (b *Blob) readPassing(ctx context.Context, off, n int64, use func(chunk []b
 		got, err = w.read(ctx, r, buf)
 		if err == nil {
 			err = use(buf[:got])
+		} else if w.onDisk {
+			err = b.cache.noteFailedRead(b.fill, err)
 		}
 	}
 	w.closeReader(r)

@@ -130,6 +130,7 @@ func (c *Cache) checkCopy(ctx context.Context, repo registries.Repository, key s
 		return false, nil
 	}
 	wrong, err := f.blob.VerifyPieces(ctx)
+	err = c.noteFailedRead(f, err)
 	if len(wrong) > 0 {
 		c.log.ErrorContext(ctx, "blob was damaged on the disk, and is read from upstream again", slog.String("digest", key.Digest.String()))
 		c.dropDamaged(f)

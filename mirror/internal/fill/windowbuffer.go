@@ -1,6 +1,7 @@
 package fill
 
 import (
+	"cmp"
 	"context"
 	"io/fs"
 	"sync"
@@ -23,20 +24,21 @@ const (
 	windowMemory = 128 << 20
 )
 
-// createWindow returns a window for a blob: on the disk if possible, otherwise in memory. The error may be a *fullError.
+// createWindow returns a window for a blob: on the disk if possible, otherwise in memory. The error may be a *fullError
+// or a *cachedisk.Error.
 func (c *Cache) createWindow(ctx context.Context, key store.Key, info registries.BlobInfo) (*window, error) {
 	w := &window{hasRanges: info.Ranges}
 	scratch, capacity, err := c.createScratch(ctx, key, info.Size)
 	switch {
 	case err == nil:
 		w.buffer, w.capacity, w.onDisk = scratch, capacity, true
-	case !isDiskFull(err):
+	case !mustPass(c.health.Note(err)):
 		return nil, err
 	default:
 		w.capacity = max(1, min(info.Size, memoryWindow))
 		if !c.windowMemory.TryAcquire(w.capacity) {
 			c.fullness.noteRefusal(time.Now())
-			return nil, c.fullError()
+			return nil, cmp.Or(c.health.Err(), c.fullError())
 		}
 		w.buffer = &memoryBuffer{budget: c.windowMemory, bytes: make([]byte, w.capacity)}
 	}
@@ -47,7 +49,7 @@ func (c *Cache) createWindow(ctx context.Context, key store.Key, info registries
 // createScratch makes room on the disk for the window of a blob of size bytes. The window takes half of the room that
 // idle blobs can give, because other blobs need windows too.
 func (c *Cache) createScratch(ctx context.Context, key store.Key, size int64) (scratch *store.Scratch, capacity int64, err error) {
-	if c.fullness.writeFailed(time.Now()) {
+	if c.isDiskAvoided() {
 		return nil, 0, store.ErrNoSpace
 	}
 	c.makingRoom.Lock()

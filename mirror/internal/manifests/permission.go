@@ -29,7 +29,7 @@ func (c *Cache) NoteReadable(key registries.ObjectKey, size int64) {
 func (c *Cache) ForgetReadable(key registries.ObjectKey) {
 	c.readable.Delete(key)
 	if err := c.store.forgetReadable(key); err != nil {
-		c.cfg.Logger.Error("cannot delete a revoked permission; it still applies while the registry is down", slog.String("what", key.What), slog.Any("error", err))
+		c.cfg.Logger.Error("cannot delete a revoked permission; after a restart, it applies while the registry is down", slog.String("what", key.What), slog.Any("error", err))
 	}
 }
 

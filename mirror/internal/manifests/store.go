@@ -16,7 +16,6 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/mirror/internal/writebehind"
 )
@@ -33,19 +32,25 @@ type Store struct {
 
 	files *limitedFolders // manifests and tags
 	notes *limitedFolders
-	// writer writes manifests and tags. Notes are never synced: if one is lost, the registry is asked.
+	// writer writes all files. Notes are never synced: if one is lost, the registry is asked.
 	writer *writebehind.Files
 
 	converting *sync.Mutex // see firstlayout.go
 }
 
-// OpenStore opens the store in dir. It uses up to limit bytes: half for manifests and tags, half for notes.
+// OpenStore opens the store in dir. It uses up to limit bytes: half for manifests and tags, half for notes. The store
+// can be used after an error, too.
 func OpenStore(dir string, limit int64, writer *writebehind.Files) (Store, error) {
 	s := Store{manifestsDir: filepath.Join(dir, "manifests"), tagsDir: filepath.Join(dir, "tags"), notesDir: filepath.Join(dir, "blobs")}
 	s.files = &limitedFolders{limit: limit / 2, folders: []string{s.manifestsDir, s.tagsDir}}
 	s.notes = &limitedFolders{limit: limit / 2, folders: []string{s.notesDir}}
 	s.writer, s.converting = writer, new(sync.Mutex)
-	return s, errors.Join(os.MkdirAll(s.manifestsDir, 0o700), os.MkdirAll(s.tagsDir, 0o700), os.MkdirAll(s.notesDir, 0o700))
+	return s, s.MakeFolders()
+}
+
+// MakeFolders creates the store's folders, also if something has removed them.
+func (s Store) MakeFolders() error {
+	return errors.Join(os.MkdirAll(s.manifestsDir, 0o700), os.MkdirAll(s.tagsDir, 0o700), os.MkdirAll(s.notesDir, 0o700))
 }
 
 // readManifest returns a stored manifest. The error is fs.ErrNotExist if there is none, or if it is damaged.
@@ -144,11 +149,11 @@ func (s Store) noteReadable(key registries.ObjectKey, size int64) error {
 // be the same as then: otherwise the account got something else, such as a login page.
 func (s Store) WasReadable(key registries.ObjectKey, size int64) bool {
 	name, ok := s.readableFile(key)
-	if !ok || hasNote(name, strconv.FormatInt(size, 10)) {
+	if !ok || s.hasNote(name, strconv.FormatInt(size, 10)) {
 		return ok
 	}
 	s.convertNotes(key, size)
-	return hasNote(name, strconv.FormatInt(size, 10))
+	return s.hasNote(name, strconv.FormatInt(size, 10))
 }
 
 func (s Store) forgetReadable(key registries.ObjectKey) error {
@@ -157,7 +162,7 @@ func (s Store) forgetReadable(key registries.ObjectKey) error {
 		return nil
 	}
 	s.convertNotes(key, 0) // otherwise a note of the first layout would bring the permission back
-	return disk.Remove(name)
+	return s.writer.Remove(name)
 }
 
 // readableFile returns the path of the note for an object. ok is false for Pods, about which nothing is written to
@@ -174,7 +179,7 @@ func (s Store) NoteSentBlob(upstream string, d digest.Digest) error {
 
 // HasSentBlob reports whether a registry has ever sent a whole blob.
 func (s Store) HasSentBlob(upstream string, d digest.Digest) bool {
-	return hasNote(s.sentFile(upstream, d), "")
+	return s.hasNote(s.sentFile(upstream, d), "")
 }
 
 func (s Store) sentFile(upstream string, d digest.Digest) string {
@@ -182,14 +187,14 @@ func (s Store) sentFile(upstream string, d digest.Digest) string {
 }
 
 func (s Store) addNote(name, content string) error {
-	if hasNote(name, content) {
+	if s.hasNote(name, content) {
 		return nil
 	}
-	return errors.Join(os.WriteFile(name, []byte(content), 0o600), s.notes.noteWritten(len(content)))
+	return errors.Join(s.writer.WriteUnsynced(name, []byte(content)), s.notes.noteWritten(len(content)))
 }
 
-func hasNote(name, content string) bool {
-	if found, err := os.ReadFile(name); err != nil || string(found) != content {
+func (s Store) hasNote(name, content string) bool {
+	if found, err := s.writer.Read(name); err != nil || string(found) != content {
 		return false
 	}
 	noteUse(name)

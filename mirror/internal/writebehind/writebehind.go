@@ -4,10 +4,14 @@
 // Readers get the new content at once. After a crash or a power failure, a file has the new content or an earlier one,
 // never a part. Store.WriteFile of peer/store makes the opposite trade: its content survives a
 // crash at once, but a power failure may damage the file, and its sync queues behind blobs.
+//
+// A change that the disk refuses stays in memory, so that readers never get what it has replaced.
 package writebehind
 
 import (
+	"cmp"
 	"encoding/json"
+	"errors"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -22,6 +26,9 @@ const maxFiles, maxBytes = 4096, 16 << 20
 
 // Files writes one file at a time, in the order of the calls. It is safe for concurrent use.
 type Files struct {
+	// OnError is called with each error of the disk. It may be nil, and is set before the first use.
+	OnError func(error)
+
 	log   *slog.Logger
 	write func(name string, content []byte, mode fs.FileMode) error
 
@@ -30,6 +37,7 @@ type Files struct {
 	pending  map[string]*change
 	queue    []string // the names in pending; a goroutine is writing the first
 	bytes    int      // in pending
+	unsaved  unsaved  // no name is both here and in pending
 }
 
 // change is the latest state of a file.
@@ -37,11 +45,12 @@ type change struct {
 	content []byte
 	removed bool
 	written func() error // may be nil
+	isRetry bool
 }
 
 // New returns Files that log the writes that fail. Call Wait before the program ends.
 func New(log *slog.Logger) *Files {
-	f := &Files{log: log, write: disk.WriteFile, pending: map[string]*change{}}
+	f := &Files{log: log, write: disk.WriteFile, pending: map[string]*change{}, unsaved: newUnsaved()}
 	f.progress.L = &f.mu
 	return f
 }
@@ -51,7 +60,7 @@ func New(log *slog.Logger) *Files {
 func (f *Files) Write(name string, content []byte, written func() error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for len(f.queue) >= maxFiles || f.bytes >= maxBytes {
+	for f.isFullLocked() {
 		f.progress.Wait()
 	}
 	f.setLocked(name, &change{content: content, written: written})
@@ -67,28 +76,84 @@ func (f *Files) WriteJSON(name string, v any) error {
 	return nil
 }
 
-// Read is os.ReadFile, but knows the changes that are not on the disk yet.
+// WriteUnsynced is os.WriteFile, for a file that is never given to Write. After an error, Read has the content all the
+// same.
+func (f *Files) WriteUnsynced(name string, content []byte) error {
+	err := os.WriteFile(name, content, 0o600)
+	f.noteResult(name, &change{content: content}, err)
+	return err
+}
+
+// Read is os.ReadFile, but knows the changes that are not on the disk yet. A file that cannot be read counts as
+// missing, so the only error is fs.ErrNotExist.
 func (f *Files) Read(name string) ([]byte, error) {
 	f.mu.Lock()
-	c := f.pending[name]
+	c := cmp.Or(f.pending[name], f.unsaved.get(name))
 	f.mu.Unlock()
 	switch {
 	case c == nil:
-		return os.ReadFile(name)
+		return f.readFile(name)
 	case c.removed:
 		return nil, fs.ErrNotExist
 	}
 	return slices.Clone(c.content), nil
 }
 
-// Remove removes a file if it exists. An earlier Write does not bring it back.
+func (f *Files) readFile(name string) ([]byte, error) {
+	content, err := os.ReadFile(name)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		f.report(err)
+		return nil, fs.ErrNotExist
+	}
+	return content, err
+}
+
+// Remove removes a file if it exists. An earlier Write does not bring it back. After an error, it is gone for Read all
+// the same.
 func (f *Files) Remove(name string) error {
 	f.mu.Lock()
 	if f.pending[name] != nil {
 		f.setLocked(name, &change{removed: true})
 	}
 	f.mu.Unlock()
-	return disk.Remove(name)
+	err := disk.Remove(name)
+	f.noteResult(name, &change{removed: true}, err)
+	return err
+}
+
+// Retry writes the changes that the disk has refused again, in the background.
+func (f *Files) Retry() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for !f.isFullLocked() {
+		name, c, ok := f.unsaved.changes.GetOldest()
+		if !ok {
+			return
+		}
+		c.isRetry = true
+		f.setLocked(name, c)
+	}
+}
+
+func (f *Files) isFullLocked() bool { return len(f.queue) >= maxFiles || f.bytes >= maxBytes }
+
+func (f *Files) report(err error) {
+	if err != nil && f.OnError != nil {
+		f.OnError(err)
+	}
+}
+
+// noteResult records the result of a change that was not made by the queue.
+func (f *Files) noteResult(name string, c *change, err error) {
+	f.report(err)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case err == nil:
+		f.unsaved.changes.Remove(name)
+	case f.pending[name] == nil:
+		f.unsaved.add(name, c)
+	}
 }
 
 // Wait returns when nothing is left to write.
@@ -101,6 +166,7 @@ func (f *Files) Wait() {
 }
 
 func (f *Files) setLocked(name string, c *change) {
+	f.unsaved.changes.Remove(name)
 	before := f.pending[name]
 	f.pending[name] = c
 	f.bytes += len(c.content)
@@ -121,9 +187,9 @@ func (f *Files) writeQueue() {
 		name := f.queue[0]
 		c := f.pending[name]
 		f.mu.Unlock()
-		if err := f.apply(name, c); err != nil {
-			f.log.Warn("cannot save a file; the registry or the tracker will be asked again",
-				slog.String("path", name), slog.Any("error", err))
+		err := f.apply(name, c)
+		if f.report(err); err != nil && !c.isRetry {
+			f.log.Warn("cannot save a file; it stays in memory", slog.String("path", name), slog.Any("error", err))
 		}
 		f.mu.Lock()
 		switch now := f.pending[name]; {
@@ -131,6 +197,9 @@ func (f *Files) writeQueue() {
 			f.queue = f.queue[1:]
 			f.bytes -= len(c.content)
 			delete(f.pending, name)
+			if err != nil {
+				f.unsaved.add(name, c)
+			}
 		case !now.removed: // a removal stays first, because it may withdraw a permission
 			f.queue = append(f.queue[1:], name)
 		}
