@@ -5,7 +5,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -75,7 +74,8 @@ func (k *keepFree) String() string {
 // Type implements pflag.Value.
 func (k *keepFree) Type() string { return "bytes" }
 
-// bytesIn returns how many bytes stay free in the file system of dir, which need not exist yet.
+// bytesIn returns how many bytes stay free in the file system of dir, which need not exist yet. If it
+// cannot be reached, its parent counts: a mirror has to start while its disk fails.
 func (k *keepFree) bytesIn(dir string) (int64, error) {
 	if k.percent == 0 {
 		return int64(k.bytes), nil
@@ -85,7 +85,7 @@ func (k *keepFree) bytesIn(dir string) (int64, error) {
 		return 0, err
 	}
 	var st unix.Statfs_t
-	for err = unix.Statfs(dir, &st); errors.Is(err, fs.ErrNotExist) && dir != "/"; err = unix.Statfs(dir, &st) {
+	for err = unix.Statfs(dir, &st); err != nil && dir != "/"; err = unix.Statfs(dir, &st) {
 		dir = filepath.Dir(dir)
 	}
 	if err != nil {

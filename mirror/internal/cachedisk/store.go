@@ -2,6 +2,7 @@ package cachedisk
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 
 	"github.com/opencontainers/go-digest"
@@ -14,11 +15,14 @@ import (
 type Store struct {
 	Config store.Config
 
-	open atomic.Pointer[store.Store]
+	opening sync.Mutex
+	open    atomic.Pointer[store.Store]
 }
 
-// Open opens the store, unless it is open. It must not be called concurrently with itself or Close.
+// Open opens the store, unless it is open.
 func (s *Store) Open(ctx context.Context) error {
+	s.opening.Lock()
+	defer s.opening.Unlock()
 	if s.open.Load() != nil {
 		return nil
 	}

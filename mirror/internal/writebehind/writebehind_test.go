@@ -1,11 +1,13 @@
 package writebehind
 
 import (
+	"errors"
 	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 )
@@ -77,4 +79,46 @@ func TestMemoryIsLimited(t *testing.T) {
 			t.Errorf("accepted: %v, %d bytes are left", accepted.Load(), f.bytes)
 		}
 	})
+}
+
+// TestRefusedChanges: readers see what the disk has refused, and Retry brings it there.
+func TestRefusedChanges(t *testing.T) {
+	f, dir := New(slog.New(slog.DiscardHandler)), t.TempDir()
+	replaced, removed := filepath.Join(dir, "replaced"), filepath.Join(dir, "removed")
+	obstacle := filepath.Join(removed, "obstacle")
+	if err := errors.Join(os.WriteFile(replaced, []byte("old"), 0o600), os.MkdirAll(obstacle, 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	var reported atomic.Int32
+	f.OnError = func(error) { reported.Add(1) }
+	f.write = func(string, []byte, fs.FileMode) error { return syscall.EROFS }
+	f.Write(replaced, []byte("new"), nil)
+	if f.Remove(removed) == nil {
+		t.Error("the removal has no error")
+	}
+	expect := func(read func(string) ([]byte, error)) {
+		t.Helper()
+		f.Wait()
+		got, _ := read(replaced)
+		if _, err := read(removed); string(got) != "new" || !errors.Is(err, fs.ErrNotExist) || reported.Load() != 2 {
+			t.Errorf("got %q and %v, after %d errors", got, err, reported.Load())
+		}
+	}
+	expect(f.Read)
+	if err := os.Remove(obstacle); err != nil {
+		t.Fatal(err)
+	}
+	f.write = os.WriteFile
+	f.Retry()
+	expect(os.ReadFile)
+}
+
+func TestRefusedChangesAreLimited(t *testing.T) {
+	u := newUnsaved()
+	for _, name := range []string{"a", "b", "b", "c"} {
+		u.add(name, &change{content: make([]byte, maxBytes/2)})
+	}
+	if u.get("a") != nil || u.get("b") == nil || *u.bytes != maxBytes {
+		t.Errorf("it has %q with %d bytes", u.changes.Keys(), *u.bytes)
+	}
 }
