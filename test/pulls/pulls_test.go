@@ -108,6 +108,36 @@ func TestLaterSettings(t *testing.T) {
 	})
 }
 
+// TestCopiedHost: another program has copied Shoal's host without its comments, and has deleted the keys.
+func TestCopiedHost(t *testing.T) {
+	eachContainerd(t, func(t *testing.T, program, _ string) {
+		r := startRegistry(t)
+		const keys = first + ".shoal/keys-gone/"
+		copied := map[string]string{first + "_default/hosts.toml": "ca = '/etc/ca.pem'\n[host.'https://127.0.0.1:7073']\n" +
+			"ca = '" + keys + "ca.crt'\nclient = [['" + keys + "client.crt', '" + keys + "client.key']]\n" +
+			"[host.'https://other.registry.test']\nskip_verify = true\n"}
+		n := startNode(t, program, r.proxy, map[string]string{configFile: "version = 2\n" + oldTable + oneDir, "/etc/ca.pem": r.cert})
+		n.write(copied)
+		if _, err := n.pull("any.registry.test"); err == nil {
+			t.Fatal("containerd does not need the keys")
+		}
+		stop := n.startShoal(endpoint.Auto)
+		if asked, err := n.pull("any.registry.test"); !asked || err != nil {
+			t.Errorf("with a peer: Shoal was asked: %t, error: %v", asked, err)
+		}
+		stop()
+		n.write(copied)
+		for _, hosts := range endpoint.KnownHosts(n.root, configFile, endpoint.Auto) {
+			if _, err := hosts.Uninstall(); err != nil {
+				t.Error(err)
+			}
+		}
+		if _, err := n.pull("any.registry.test"); err != nil {
+			t.Errorf("after Shoal: %v", err)
+		}
+	})
+}
+
 // TestCheckAgreesWithContainerd: containerd asks Shoal if and only if Check says that it reads the folder.
 func TestCheckAgreesWithContainerd(t *testing.T) {
 	const more = "/etc/containerd/conf.d/more.toml"

@@ -123,6 +123,7 @@ spec:
             path: /readyz
             port: 7079
           periodSeconds: 5
+        # A frozen peer holds up the pulls of its node until it is killed: for these 60 s, and 30 s of grace.
         livenessProbe:
           httpGet:
             host: 127.0.0.1
