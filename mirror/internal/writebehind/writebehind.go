@@ -45,7 +45,7 @@ type change struct {
 	content []byte
 	removed bool
 	written func() error // may be nil
-	isRetry bool
+	isRetry bool         // the disk has refused this file before, and that was logged
 }
 
 // New returns Files that log the writes that fail. Call Wait before the program ends.
@@ -130,7 +130,6 @@ func (f *Files) Retry() {
 		if !ok {
 			return
 		}
-		c.isRetry = true
 		f.setLocked(name, c)
 	}
 }
@@ -166,7 +165,7 @@ func (f *Files) Wait() {
 }
 
 func (f *Files) setLocked(name string, c *change) {
-	f.unsaved.changes.Remove(name)
+	c.isRetry = f.unsaved.changes.Remove(name)
 	before := f.pending[name]
 	f.pending[name] = c
 	f.bytes += len(c.content)
