@@ -82,6 +82,7 @@ func (f *folder) read() error {
 	}
 	f.file, f.text = file, string(raw)
 	if f.rest, f.alone, err = f.hosts.removeShoal(f.text); err != nil {
+		f.rest = "" // it has a block, whose end is not known
 		return err
 	}
 	f.alone = f.alone && f.rest == ""
