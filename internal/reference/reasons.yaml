@@ -209,9 +209,9 @@
     do: Check the mirror's Pod. If it is Pending, correct its `nodeSelector`, `tolerations`, `resources` or `storage`.
   - name: MirrorFull
     in: "`Healthy`, `ImageReadable`"
-    means: A mirror can store nothing more, and only passes data on.
+    means: A mirror can store nothing more, because its disk is full or fails. It only passes data on.
     who: operator
-    do: Free space on its disk, or [delete the mirrors](operations.md#the-mirrors-disk) and then raise the Helm value `mirror.storage.size`.
+    do: Free space on its disk, or [delete the mirrors](operations.md#the-mirrors-disk) and then raise the Helm value `mirror.storage.size`. If the message names an error of the disk, [check or replace the disk](operations.md#if-the-mirrors-disk-fails).
   - name: PeersDown
     in: "`Preloaded`"
     means: The peer of a node that should preload the model has been silent for a minute.
