@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"oras.land/oras-go/v2/errdef"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
@@ -42,7 +43,7 @@ func (r packRun) beginVersion(ctx context.Context) (packResult, error) {
 	if err != nil {
 		return packResult{}, err
 	}
-	known := slices.Concat([]*record.Record{annotatedRecord(r.md), stored[r.to]}, stored)
+	known := slices.Concat([]*record.Record{record.Annotated(r.md), stored[r.to]}, stored)
 	i := slices.IndexFunc(known, func(k *record.Record) bool { return k != nil && k.Image.Digest != "" })
 	if i < 0 {
 		return r.packPresent(ctx)
@@ -60,6 +61,7 @@ func (r packRun) beginVersion(ctx context.Context) (packResult, error) {
 // restoreVersion adopts an image, or packs it again. An image from another endpoint is adopted only if
 // the spec's endpoint has its revision, as a mirror has. known are all records, and stored those of registries.
 func (r packRun) restoreVersion(ctx context.Context, image v1alpha1.PackedImage, known, stored []*record.Record) (packResult, error) {
+	r.remember(image, known)
 	i := slices.IndexFunc(known, func(k *record.Record) bool {
 		return k != nil && k.Image.Digest == image.Digest && !k.HasEndpointOf(&r.md.Spec)
 	})
@@ -71,6 +73,16 @@ func (r packRun) restoreVersion(ctx context.Context, image v1alpha1.PackedImage,
 		return r.packExactly(ctx, image, "which no registry has any more")
 	}
 	return result, err
+}
+
+// remember gives the tasks of this run the content of an image, whichever record has it.
+func (r packRun) remember(image v1alpha1.PackedImage, known []*record.Record) {
+	spec := &r.md.Spec
+	merged := record.Record{ModelName: spec.ModelName, ModelVersion: spec.ModelVersion, Source: spec.ModelSource, Image: image}
+	for _, k := range known {
+		merged.AddContents(record.ContentsOf(k))
+	}
+	metav1.SetMetaDataAnnotation(&r.md.ObjectMeta, v1alpha1.RecordAnnotation, merged.String())
 }
 
 // readRecords returns the record of md's version in each registry, or nil. Only the registry of
@@ -115,7 +127,7 @@ func (r packRun) adoptAnywhere(ctx context.Context, image v1alpha1.PackedImage, 
 
 // packExactly packs an image again, or fails. The error then says why the image was not adopted.
 func (r packRun) packExactly(ctx context.Context, image v1alpha1.PackedImage, why string) (result packResult, err error) {
-	if err = r.checkRevision(ctx, image); err == nil {
+	if image, err = r.findRevision(ctx, image); err == nil {
 		r.md = r.md.DeepCopy()
 		r.md.Status.Digest, r.md.Status.Revision, r.md.Status.PackingRules = image.Digest, image.Revision, image.PackingRules
 		result, err = r.pack(ctx)
@@ -127,10 +139,19 @@ func (r packRun) packExactly(ctx context.Context, image v1alpha1.PackedImage, wh
 	return result, err
 }
 
-// checkRevision returns an error if packing the revision of an image is sure to fail. Other errors
-// are left to the packing: a Job may reach a source that the hub does not.
-func (r packRun) checkRevision(ctx context.Context, image v1alpha1.PackedImage) error {
-	err := r.packer.CheckRevision(ctx, r.task(), image)
+// checkRevision returns an error if packing the revision of an image is sure to fail.
+func (r packRun) checkRevision(ctx context.Context, image v1alpha1.PackedImage) (v1alpha1.PackedImage, error) {
+	return image, onlyCertain(r.packer.CheckRevision(ctx, r.task(), image))
+}
+
+// findRevision is checkRevision, but also accepts another revision with the same files, and returns that.
+func (r packRun) findRevision(ctx context.Context, image v1alpha1.PackedImage) (v1alpha1.PackedImage, error) {
+	found, err := r.packer.FindRevision(ctx, r.task(), image, r.report)
+	return found, onlyCertain(err)
+}
+
+// onlyCertain leaves other errors of a source to the packing: a Job may reach a source that the hub does not.
+func onlyCertain(err error) error {
 	if errors.Is(err, packing.ErrSourceDiffers) {
 		return &sources.Error{Err: err}
 	}
@@ -138,6 +159,21 @@ func (r packRun) checkRevision(ctx context.Context, image v1alpha1.PackedImage) 
 		return err
 	}
 	return nil
+}
+
+// packLost packs the image of the status again. If its commit is gone, the branch may have the same files.
+func (r packRun) packLost(ctx context.Context) (packResult, error) {
+	if image := record.ImageOf(r.md); record.IsCommit(image.Revision) {
+		if found, err := r.packer.FindRevision(ctx, presentTask(r.md, r.location()), image, r.report); err == nil {
+			r.md.Status.Revision = found.Revision
+		}
+	}
+	return r.pack(ctx)
+}
+
+// presentTask returns the task of packing what the spec of md names now, whatever its status has.
+func presentTask(md *v1alpha1.ModelDistribution, to registries.Location) packing.Task {
+	return packing.NewTask(&v1alpha1.ModelDistribution{ObjectMeta: md.ObjectMeta, Spec: md.Spec}, to)
 }
 
 // packInstead packs the present files, and says why.
@@ -164,6 +200,9 @@ func (r packRun) compareWithSource(ctx context.Context, image packing.Result, ad
 	case err != nil:
 		return []string{keeps + ", but its source cannot be read: " + conditions.OneLine(err)}
 	case now != image.Revision:
+		if !record.IsCommit(now) && r.md.Spec.ModelSource.Image == nil {
+			advice += ". Uploading the same files again can also change the revision"
+		}
 		return []string{fmt.Sprintf("%s, but the source differs now: its revision was %s, and is %s. "+
 			"For the present files, %s", keeps, image.Revision, now, advice)}
 	}
@@ -173,7 +212,7 @@ func (r packRun) compareWithSource(ctx context.Context, image packing.Result, ad
 // beginName makes the first image of a model that Pods have named, unless it finds a record. The
 // status has to show that first, so that the object is not deleted as one that was never packed.
 func (r packRun) beginName(ctx context.Context) (_ packResult, err error) {
-	found := annotatedRecord(r.md)
+	found := record.Annotated(r.md)
 	if found == nil {
 		found, err = r.recordOfLostCluster(ctx, r.md)
 	}
@@ -186,10 +225,10 @@ func (r packRun) beginName(ctx context.Context) (_ packResult, err error) {
 	return r.packPresent(ctx)
 }
 
-// wake brings back the image of a model that Pods have named. If that is gone for good, they get
-// the present files.
+// wake brings back the image of a model that Pods have named. If its revision is gone, they get the
+// present files. Those are not compared first, because Pods wait: the same files give the same image anyway.
 func (r packRun) wake(ctx context.Context, image v1alpha1.PackedImage) (packResult, error) {
-	result, adopted, err := r.bringBack(ctx, image)
+	result, adopted, err := r.bringBack(ctx, image, r.checkRevision)
 	switch {
 	case errors.Is(err, packing.ErrWrongRecord):
 		return r.packInstead(ctx, err)
@@ -220,14 +259,17 @@ func (r packResult) is(image v1alpha1.PackedImage) bool {
 
 // bringBack adopts an image of a model that Pods have named, or packs its revision with all checks
 // of a new model. The repository belongs to their namespace, so it needs no record of the image.
-func (r packRun) bringBack(ctx context.Context, image v1alpha1.PackedImage) (_ packResult, adopted bool, _ error) {
+func (r packRun) bringBack(
+	ctx context.Context, image v1alpha1.PackedImage, find func(context.Context, v1alpha1.PackedImage) (v1alpha1.PackedImage, error),
+) (_ packResult, adopted bool, _ error) {
 	if followsSource(r.md) {
 		result, err := r.packer.Adopt(ctx, r.task(), image)
 		if !errors.Is(err, packing.ErrImageLost) {
 			return packResult{Result: result, into: r.location()}, err == nil, err
 		}
 	}
-	if err := r.checkRevision(ctx, image); err != nil {
+	image, err := find(ctx, image)
+	if err != nil {
 		return packResult{}, false, err
 	}
 	r.md = r.md.DeepCopy()

@@ -121,7 +121,7 @@ func (h *reconciler) startAnnouncing(md *v1alpha1.ModelDistribution, o observed,
 			config, err = h.packer.Registries.PullConfig(ctx, md.Namespace, l)
 		}
 		if err == nil {
-			err = h.cfg.Clusters.Announce(ctx, task.cluster, pullSecretName(md), a, config)
+			err = h.clusters.Announce(ctx, task.cluster, pullSecretName(md), a, config)
 		}
 		if err != nil && ctx.Err() == nil {
 			h.cfg.Log.Info("a cluster does not hear of finished layers", "model", a.Replica, "cluster", task.cluster, "error", err)

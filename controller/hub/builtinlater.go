@@ -134,8 +134,8 @@ func hasHeir(md *v1alpha1.ModelDistribution, all []v1alpha1.ModelDistribution) b
 func isPacked(md *v1alpha1.ModelDistribution) bool { return md.Status.Digest != "" }
 
 func (h *reconciler) mayBeUsed(ctx context.Context, image *imageInUse) bool {
-	return h.cfg.Clusters != nil && slices.ContainsFunc(image.Clusters, func(cluster string) bool {
-		replica, err := h.cfg.Clusters.Replica(ctx, cluster, replicaName(&image.Object))
+	return h.clusters != nil && slices.ContainsFunc(image.Clusters, func(cluster string) bool {
+		replica, err := h.clusters.Replica(ctx, cluster, replicaName(&image.Object))
 		if err != nil {
 			hasLeftFleet := clusters.ReasonOf(err) == clusters.Unknown
 			return !apierrors.IsNotFound(err) && !hasLeftFleet

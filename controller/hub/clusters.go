@@ -28,6 +28,20 @@ import (
 	"github.com/shoal-project/shoal/internal/hubcache"
 )
 
+// inventory is what a reconciliation needs of a *clusters.Inventory.
+type inventory interface {
+	List() []clusters.Cluster
+	Match(*v1alpha1.ClusterTargets) ([]clusters.Cluster, error)
+	Incomplete() error
+	Replica(ctx context.Context, cluster, name string) (*shoalv1alpha1.ModelReplica, error)
+	ApplyReplica(ctx context.Context, cluster string, replica *shoalv1alpha1.ModelReplica) error
+	RemoveReplica(ctx context.Context, cluster, name string) error
+	AnnounceSuccessor(ctx context.Context, cluster string, deleted *shoalv1alpha1.ModelReplica) error
+	RemoveObsoleteSecrets(ctx context.Context, cluster string, replica *shoalv1alpha1.ModelReplica) error
+	WriteLogin(ctx context.Context, cluster string, replica *shoalv1alpha1.ModelReplica, login clusters.Login) error
+	Announce(ctx context.Context, cluster, secret string, a clusters.Announcement, config []byte) error
+}
+
 // replicaName returns the name of md's ModelReplica, which is the same in all clusters. Namespaces have no dots, so two
 // ModelDistributions never get the same name.
 func replicaName(md *v1alpha1.ModelDistribution) string { return md.Namespace + "." + md.Name }
@@ -97,10 +111,10 @@ func hubRevisions(md *v1alpha1.ModelDistribution) (commit string, asked v1alpha1
 
 // observeClusters sets o.clusters and o.pullLogins.
 func (h *reconciler) observeClusters(ctx context.Context, md *v1alpha1.ModelDistribution, o *observed) error {
-	if h.cfg.Clusters == nil {
+	if h.clusters == nil {
 		return nil
 	}
-	chosen, err := h.cfg.Clusters.Match(md.Spec.Targets.Clusters)
+	chosen, err := h.clusters.Match(md.Spec.Targets.Clusters)
 	if err != nil {
 		return err
 	}
@@ -108,7 +122,7 @@ func (h *reconciler) observeClusters(ctx context.Context, md *v1alpha1.ModelDist
 		return err
 	}
 	if o.deleting.IsZero() && md.Spec.Targets.Clusters != nil {
-		o.fleetErr = h.cfg.Clusters.Incomplete()
+		o.fleetErr = h.clusters.Incomplete()
 		if err := h.readPullLogins(ctx, md, o, chosen); err != nil {
 			return err
 		}
@@ -121,7 +135,7 @@ func (h *reconciler) observeClusters(ctx context.Context, md *v1alpha1.ModelDist
 	if !o.deleting.IsZero() || !slices.ContainsFunc(o.clusters, func(c observedCluster) bool { return !c.chosen }) {
 		return nil
 	}
-	chosen, err = h.cfg.Clusters.Match(md.Spec.Targets.Clusters)
+	chosen, err = h.clusters.Match(md.Spec.Targets.Clusters)
 	return cmp.Or(err, checkUnchosen(o.clusters, chosen))
 }
 
@@ -146,12 +160,12 @@ func (h *reconciler) observeOtherClusters(ctx context.Context, md *v1alpha1.Mode
 	for _, c := range chosen {
 		others[c.Name] = !o.deleting.IsZero()
 	}
-	for _, c := range h.cfg.Clusters.List() { // an earlier object with the same name may have chosen them
+	for _, c := range h.clusters.List() { // an earlier object with the same name may have chosen them
 		listed[c.Name] = true
 		if _, known := others[c.Name]; known {
 			continue
 		}
-		r, err := h.cfg.Clusters.Replica(ctx, c.Name, replicaName(md))
+		r, err := h.clusters.Replica(ctx, c.Name, replicaName(md))
 		others[c.Name] = err == nil && r.DeletionTimestamp.IsZero() && homeOf(r) == o.home
 	}
 	for _, name := range slices.Sorted(maps.Keys(others)) {
@@ -171,7 +185,7 @@ func (h *reconciler) observeOtherClusters(ctx context.Context, md *v1alpha1.Mode
 // the image, the Secret is not taken from the cache: the user may have corrected it.
 func (h *reconciler) readPullLogins(ctx context.Context, md *v1alpha1.ModelDistribution, o *observed, chosen []clusters.Cluster) error {
 	for _, c := range chosen {
-		if r, err := h.cfg.Clusters.Replica(ctx, c.Name, replicaName(md)); err == nil && !unreadableSince(r).IsZero() {
+		if r, err := h.clusters.Replica(ctx, c.Name, replicaName(md)); err == nil && !unreadableSince(r).IsZero() {
 			h.packer.Registries.RereadSecrets(md.Namespace)
 		}
 	}
@@ -234,7 +248,7 @@ func (h *reconciler) observeChosenCluster(ctx context.Context, md *v1alpha1.Mode
 // observeReplica looks up md's ModelReplica in a cluster. If the cluster does not answer, the ModelReplica is assumed
 // to be unchanged.
 func (h *reconciler) observeReplica(ctx context.Context, md *v1alpha1.ModelDistribution, c *observedCluster) {
-	r, err := h.cfg.Clusters.Replica(ctx, c.name, replicaName(md))
+	r, err := h.clusters.Replica(ctx, c.name, replicaName(md))
 	switch {
 	case err == nil:
 		c.hasReplica, c.reference, c.replica = true, r.Spec.Reference, r
@@ -316,7 +330,7 @@ func (h *reconciler) startClusterWork(md *v1alpha1.ModelDistribution, o observed
 				return nil, work(ctx)
 			})
 		}
-		all := h.cfg.Clusters
+		all := h.clusters
 		start(removePrefix, todo.removeReplicas, func(ctx context.Context) error { return all.RemoveReplica(ctx, c.name, replicaName(md)) })
 		start(succeedPrefix, todo.announceSuccessor, func(ctx context.Context) error { return all.AnnounceSuccessor(ctx, c.name, c.replica) })
 		start(cleanPrefix, todo.removeSecrets, func(ctx context.Context) error { return all.RemoveObsoleteSecrets(ctx, c.name, c.replica) })
@@ -331,7 +345,7 @@ func (h *reconciler) startApplyingReplica(md *v1alpha1.ModelDistribution, o obse
 		return
 	}
 	h.replicas.ensureStarted(operationKey{md.UID, applyPrefix + task.cluster}, string(input), func(ctx context.Context, _ func(packing.Progress)) (any, error) {
-		return nil, h.cfg.Clusters.ApplyReplica(ctx, task.cluster, replica)
+		return nil, h.clusters.ApplyReplica(ctx, task.cluster, replica)
 	})
 }
 
@@ -349,6 +363,6 @@ func (h *reconciler) startWritingLogin(md *v1alpha1.ModelDistribution, o observe
 	}
 	h.logins.expire(key, unreadableSince(replica))
 	h.logins.ensureStarted(key, string(replica.UID)+login.Version, func(ctx context.Context, _ func(packing.Progress)) (any, error) {
-		return loginWritten{}, h.cfg.Clusters.WriteLogin(ctx, task.cluster, replica, login.Login)
+		return loginWritten{}, h.clusters.WriteLogin(ctx, task.cluster, replica, login.Login)
 	})
 }

@@ -51,6 +51,8 @@ func (w conditionWriter) setSourceResolved() {
 	switch {
 	case w.o.conflictsWith != "":
 		w.set(kind, false, conditions.ReasonRefused, w.conflictMessage())
+	case w.o.endpoint.before != nil:
+		w.describeEndpoint()
 	case w.status.Revision != "" && (w.o.packed != "" || !errors.As(w.o.packing.Err, &sourceErr)):
 		w.set(kind, true, conditions.ReasonDone, "the source's revision is "+w.status.Revision)
 	case errors.As(w.o.packing.Err, &sourceErr):

@@ -37,7 +37,7 @@ func (h *reconciler) deleteImages(ctx context.Context, md *v1alpha1.ModelDistrib
 	failed := tagErrors{}
 	for _, l := range o.locations {
 		isUsersRegistry := !o.builtIn.isOwn(l) && !l.InFleetRegistry()
-		if isUsersRegistry && deletesTags(&md.Spec, o) {
+		if isUsersRegistry && md.Spec.DeletionPolicy == v1alpha1.DeletionDelete {
 			failed.add(l, h.deleteVersion(ctx, md, l, all))
 		}
 	}
@@ -48,7 +48,7 @@ func (h *reconciler) deleteImages(ctx context.Context, md *v1alpha1.ModelDistrib
 		failed.add(o.locations[0], h.freeLater(ctx, md, inUse))
 	}
 	if o.ownsInFleet && md.Status.Recorded != nil { // it may still be that of a lost cluster
-		failed.add(o.locations[0], h.removeRecord(ctx, md, o.locations[0]))
+		failed.add(o.locations[0], h.endRecord(ctx, md, o.locations[0], nil))
 	}
 	if len(failed) > 0 {
 		return failed
@@ -60,16 +60,47 @@ func (h *reconciler) deleteImages(ctx context.Context, md *v1alpha1.ModelDistrib
 func (h *reconciler) deleteVersion(
 	ctx context.Context, md *v1alpha1.ModelDistribution, l registries.Location, all []v1alpha1.ModelDistribution,
 ) error {
-	unshared := unsharedLocations(md, []registries.Location{l}, all)
-	if err := h.packer.DeleteTagsOf(ctx, md.Namespace, digest.Digest(md.Status.Digest), unshared); err != nil {
-		return err
+	if isPacked(md) {
+		unshared := unsharedLocations(md, []registries.Location{l}, all)
+		if err := h.packer.DeleteTagsOf(ctx, md.Namespace, digest.Digest(md.Status.Digest), unshared); err != nil {
+			return err
+		}
 	}
-	isElsewhere := func(other v1alpha1.ModelDistribution) bool { return other.Namespace != md.Namespace }
-	neighbours := slices.DeleteFunc(slices.Clone(all), isElsewhere)
-	if sharesRecord := len(unsharedLocations(md, []registries.Location{l}, neighbours)) == 0; sharesRecord {
+	hasOtherRecord := func(other *v1alpha1.ModelDistribution) bool {
+		isAtL := func(theirs registries.Location) bool { return theirs.ImageKey() == l.ImageKey() }
+		return other.Namespace != md.Namespace || !slices.ContainsFunc(registries.Locations(&other.Spec), isAtL)
+	}
+	return h.endRecord(ctx, md, l, slices.DeleteFunc(otherUsers(md, all), hasOtherRecord))
+}
+
+// endRecord deletes the record of a deleted object from a registry, if recordGoes agrees.
+func (h *reconciler) endRecord(
+	ctx context.Context, md *v1alpha1.ModelDistribution, l registries.Location, sharers []*v1alpha1.ModelDistribution,
+) error {
+	if !recordGoes(md, sharers, func() bool { return h.hasLoneRecord(ctx, md, l) }) {
 		return nil
 	}
 	return h.removeRecord(ctx, md, l)
+}
+
+// hasLoneRecord reports whether a registry has shown a record of md's spec without its image. A registry
+// that does not answer must not hold up the deletion of an object that has never used it.
+func (h *reconciler) hasLoneRecord(ctx context.Context, md *v1alpha1.ModelDistribution, l registries.Location) (isLone bool) {
+	if h.checkTarget(md, l) != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, otherRegistryTime)
+	defer cancel()
+	err := h.withStore(ctx, md, l, func(s record.Store) error {
+		r, err := s.Read(ctx)
+		if err != nil || !r.Describes(&md.Spec) {
+			return err
+		}
+		isStored, err := s.Has(ctx, r.Image.Digest)
+		isLone = !isStored
+		return err
+	})
+	return isLone && err == nil
 }
 
 // deleteFromBuiltIn frees the image now or later. Under deletionPolicy Retain, the record stays, so
@@ -80,11 +111,12 @@ func (h *reconciler) deleteFromBuiltIn(
 	if retainsUpload(&md.Spec, o) {
 		return h.freeBuiltIn(ctx, md, all, false)
 	}
-	endsVersion := md.Spec.DeletionPolicy == v1alpha1.DeletionDelete || followsSource(md)
-	if endsVersion && record.Of(md) != nil && !slices.ContainsFunc(sharersOf(md, all), isPacked) {
-		if err := h.removeRecord(ctx, md, o.builtIn.location); err != nil {
-			return err
-		}
+	sharers := sharersOf(md, all)
+	if record.Of(md) != nil { // an heir that is not packed yet gets the present files
+		sharers = slices.DeleteFunc(sharers, func(other *v1alpha1.ModelDistribution) bool { return !isPacked(other) })
+	}
+	if err := h.endRecord(ctx, md, o.builtIn.location, sharers); err != nil {
+		return err
 	}
 	isStillNeeded := len(inUse) > 0 || isAwaited(md, all)
 	if isStillNeeded && !isInFleet(md) {

@@ -25,7 +25,8 @@ const tidyOperation = "tidy"
 func rememberEarlier(md *v1alpha1.ModelDistribution, before v1alpha1.PackedImage, now time.Time) {
 	s, current := &md.Status, record.ImageOf(md)
 	isFirstPacking := before.Digest == "" && before.Revision == current.Revision && before.PackingRules == current.PackingRules
-	if before.Revision == "" || before == current || isFirstPacking {
+	hasOnlyNewETags := before.Digest != "" && before.Digest == current.Digest && isOfListing(md, current.Revision)
+	if before.Revision == "" || before == current || isFirstPacking || hasOnlyNewETags {
 		return
 	}
 	s.Earlier = slices.DeleteFunc(s.Earlier, func(e v1alpha1.EarlierImage) bool { return e.PackedImage == current })

@@ -13,8 +13,8 @@ import (
 	"github.com/shoal-project/shoal/internal/builtin"
 )
 
-// This file decides which images the hub frees by itself (ADR 50). Its functions are pure. idle.go and
-// earlier.go carry the decisions out, and room.go collects the facts while a model waits for room.
+// This file decides which images and records the hub frees (ADR 50). It changes nothing. idle.go, earlier.go
+// and deletion.go carry the decisions out, and room.go collects the facts while a model waits for room.
 //
 // Whatever these rules say, an idle model goes only after its source has shown that it can send every
 // part (packing.Packer.CheckRepackable).
@@ -77,6 +77,22 @@ func worthOfEarlier(earlier []v1alpha1.EarlierImage, i int, o observed, undoTime
 		return spare
 	}
 	return due
+}
+
+// recordGoes reports whether the deletion of md ends its version in a registry, so that a new object gets
+// the source's present files. sharers are the other objects that need the record there. isLone reports
+// whether the registry has a record of md's spec without its image.
+func recordGoes(md *v1alpha1.ModelDistribution, sharers []*v1alpha1.ModelDistribution, isLone func() bool) bool {
+	hasHadImage := record.Of(md) != nil
+	switch {
+	case len(sharers) > 0:
+		return false
+	case followsSource(md):
+		return hasHadImage // otherwise the record may be that of a lost cluster
+	case md.Spec.DeletionPolicy != v1alpha1.DeletionDelete:
+		return false
+	}
+	return hasHadImage || isLone() // a record without its image is what has refused md
 }
 
 // imageKey names the present image of an object, or one of status.earlier.

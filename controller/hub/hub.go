@@ -118,6 +118,8 @@ type reconciler struct {
 	events events.EventRecorder
 	// apiServer reads without the cache.
 	apiServer client.Reader
+	// clusters is cfg.Clusters, or nil.
+	clusters inventory
 	// home is the identity of the hub's own cluster, once it is known (orphans.go).
 	home   atomic.Pointer[string]
 	packer *packing.Packer
@@ -133,7 +135,7 @@ type reconciler struct {
 	lostSources *recent.Map[imageKey, struct{}]
 
 	packs    *operations // by packKey
-	holds    *operations // "hold", "tidy" and "idle"
+	holds    *operations // "hold", "tidy", "idle" and "endpoint"
 	rooms    *operations // "room"
 	copies   *operations // by the reference of the registry that gets the image, "delete" and "retire"
 	aheads   *operations // by the reference of a registry that gets layers while the model is packed
@@ -164,6 +166,9 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 		cfg: cfg, client: mgr.GetClient(), apiServer: mgr.GetAPIReader(), events: mgr.GetEventRecorder("shoal-hub"),
 		secrets:     &secretReader{Reader: mgr.GetAPIReader()},
 		lostSources: recent.New[imageKey, struct{}](cfg.RecheckInterval, maxLostSources),
+	}
+	if cfg.Clusters != nil {
+		h.clusters = cfg.Clusters
 	}
 	h.states = packing.StateKeeper{Client: h.client, APIServer: h.apiServer, Namespace: cfg.Namespace, Dir: cfg.StateDir}
 	readSecret := withSecretAdvice(registries.SecretsOf(h.secrets))
@@ -202,17 +207,7 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 
 // addOperations creates the operations, which end when the manager stops.
 func (h *reconciler) addOperations(mgr ctrl.Manager) error {
-	ctx, cancel := context.WithCancel(context.Background())
-	h.packs = newOperations(ctx, h.cfg.ParallelPacks, h.cfg.RecheckInterval, h.requeuer(0))
-	h.copies = newOperations(ctx, h.cfg.ParallelCopies, h.cfg.RecheckInterval, h.requeuer(0))
-	h.holds = newOperations(ctx, h.cfg.ParallelCopies, h.cfg.RecheckInterval, h.requeuer(0))
-	h.rooms = newOperations(ctx, 1, never, h.requeuer(0)) // see roomChoice
-	h.signatures = newOperations(ctx, parallelSignatures, h.cfg.RecheckInterval, h.requeuer(0))
-	h.proofs = newOperations(ctx, parallelProofs, never, h.requeuer(0))
-	h.proofs.retries.Max = maxProofDelay
-	h.aheads = newOperations(ctx, h.cfg.ParallelCopies, never, h.requeuer(0))
-	h.replicas = newOperations(ctx, parallelClusters, replicaRecheckInterval, h.requeuer(clusters.BatchTime))
-	h.logins = newOperations(ctx, parallelClusters, never, h.requeuer(clusters.BatchTime)) // a cluster reports if it cannot read the image
+	cancel := h.createOperations()
 	err := mgr.Add(manager.RunnableFunc(func(ctx context.Context) error {
 		for retry.Sleep(ctx, saveInterval) == nil {
 			h.warnOfStates(h.states.Save(ctx, false))
@@ -229,6 +224,22 @@ func (h *reconciler) addOperations(mgr ctrl.Manager) error {
 		cancel()
 	}
 	return err
+}
+
+// createOperations returns the function that cancels them.
+func (h *reconciler) createOperations() context.CancelFunc {
+	ctx, cancel := context.WithCancel(context.Background())
+	h.packs = newOperations(ctx, h.cfg.ParallelPacks, h.cfg.RecheckInterval, h.requeuer(0))
+	h.copies = newOperations(ctx, h.cfg.ParallelCopies, h.cfg.RecheckInterval, h.requeuer(0))
+	h.holds = newOperations(ctx, h.cfg.ParallelCopies, h.cfg.RecheckInterval, h.requeuer(0))
+	h.rooms = newOperations(ctx, 1, never, h.requeuer(0)) // see roomChoice
+	h.signatures = newOperations(ctx, parallelSignatures, h.cfg.RecheckInterval, h.requeuer(0))
+	h.proofs = newOperations(ctx, parallelProofs, never, h.requeuer(0))
+	h.proofs.retries.Max = maxProofDelay
+	h.aheads = newOperations(ctx, h.cfg.ParallelCopies, never, h.requeuer(0))
+	h.replicas = newOperations(ctx, parallelClusters, replicaRecheckInterval, h.requeuer(clusters.BatchTime))
+	h.logins = newOperations(ctx, parallelClusters, never, h.requeuer(clusters.BatchTime)) // a cluster reports if it cannot read the image
+	return cancel
 }
 
 // warnOfStates logs an error of h.states, on which no work depends.

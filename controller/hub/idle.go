@@ -105,7 +105,7 @@ func (h *reconciler) freeIdle(ctx context.Context, md *v1alpha1.ModelDistributio
 	if isPacked(md) {
 		return nil
 	}
-	if err := h.writeRecord(ctx, md, task.To); err != nil || result.sourceErr != nil {
+	if _, err := h.writeRecord(ctx, md, task.To); err != nil || result.sourceErr != nil {
 		return err
 	}
 	if isStored {

@@ -35,6 +35,8 @@ type observed struct {
 	refresh string
 	// idle is about freeing a model that no Pod uses.
 	idle observedIdle
+	// endpoint is about an endpoint that the spec has got after the packing.
+	endpoint observedEndpoint
 	// inTheWay are the images of all objects that go, because a model waits for their room.
 	inTheWay map[imageKey]bool
 	// neededBytes is the size of a source that spec.maxBytes holds back, or 0.
@@ -181,6 +183,7 @@ func (h *reconciler) observe(ctx context.Context, md *v1alpha1.ModelDistribution
 	}
 	h.observeSignatures(md, &o)
 	o.observeRefresh(md, h.holds.state(operationKey{md.UID, holdOperation}))
+	o.endpoint = h.observeEndpoint(md)
 	o.inTheWay = h.roomChoice.inTheWay(o.now)
 	o.observeIdle(md, h.holds.state(operationKey{md.UID, idleOperation}))
 	return o, nil
@@ -204,7 +207,7 @@ func (o *observed) observeSize() {
 // API server does not have the digest of the packed image, or the answer to a refresh, yet.
 func (h *reconciler) recordResults(md *v1alpha1.ModelDistribution) (resultUnsaved bool) {
 	recordTidying(&md.Status, h.holds.state(operationKey{md.UID, tidyOperation}))
-	pack, before := h.packs.state(packKey(md)), record.ImageOf(md)
+	pack, before := h.packingOf(md), record.ImageOf(md)
 	resultUnsaved = answerRefresh(md, pack, h.holds.state(operationKey{md.UID, holdOperation}))
 	if !isPacked(md) && recordPacking(md, pack) {
 		rememberEarlier(md, before, time.Now())

@@ -45,7 +45,7 @@ func (h *reconciler) homeCluster(ctx context.Context) (string, error) {
 
 // removeOrphans deletes the ModelReplicas of a ModelDistribution that the cache does not have.
 func (h *reconciler) removeOrphans(ctx context.Context, key types.NamespacedName) error {
-	if h.cfg.Clusters == nil {
+	if h.clusters == nil {
 		return nil
 	}
 	home, err := h.homeCluster(ctx)
@@ -54,8 +54,8 @@ func (h *reconciler) removeOrphans(ctx context.Context, key types.NamespacedName
 	}
 	name := key.Namespace + "." + key.Name
 	var failed error
-	for _, c := range h.cfg.Clusters.List() {
-		r, err := h.cfg.Clusters.Replica(ctx, c.Name, name)
+	for _, c := range h.clusters.List() {
+		r, err := h.clusters.Replica(ctx, c.Name, name)
 		if err != nil || !r.DeletionTimestamp.IsZero() || homeOf(r) != home {
 			continue // a cluster that cannot be used causes a reconciliation when it is back
 		}
@@ -63,7 +63,7 @@ func (h *reconciler) removeOrphans(ctx context.Context, key types.NamespacedName
 			return errors.Join(failed, err) // if it exists, the cache was outdated
 		}
 		h.cfg.Log.InfoContext(ctx, "deleting a ModelReplica whose ModelDistribution is gone", "cluster", c.Name, "model", name)
-		failed = errors.Join(failed, h.cfg.Clusters.RemoveReplica(ctx, c.Name, name))
+		failed = errors.Join(failed, h.clusters.RemoveReplica(ctx, c.Name, name))
 	}
 	return failed
 }

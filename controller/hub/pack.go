@@ -16,6 +16,8 @@ import (
 type packResult struct {
 	packing.Result
 	into registries.Location
+	// of is the filesInput of the spec that was packed.
+	of string
 	// warnings come before those of the packing.
 	warnings []string
 
@@ -39,7 +41,9 @@ type packRun struct {
 // startPacking brings the model into the registry o.locations[to].
 func (h *reconciler) startPacking(md *v1alpha1.ModelDistribution, o observed, to int) {
 	work := func(ctx context.Context, report func(packing.Progress)) (any, error) {
-		return packRun{h, md.DeepCopy(), o, to, report}.run(ctx)
+		result, err := packRun{h, md.DeepCopy(), o, to, report}.run(ctx)
+		result.of = filesInput(&md.Spec)
+		return result, err
 	}
 	input := fmt.Sprint(packInput(&md.Spec), o.packed, md.Status.Recorded)
 	h.packs.ensureStarted(packKey(md), input, h.rereadSecretsOnError(md.Namespace, work))
@@ -58,6 +62,20 @@ func packInput(spec *v1alpha1.ModelDistributionSpec) string {
 	return string(raw)
 }
 
+// filesInput is the part of packInput that names the files and their tag.
+func filesInput(spec *v1alpha1.ModelDistributionSpec) string {
+	return packInput(&v1alpha1.ModelDistributionSpec{ModelName: spec.ModelName, ModelVersion: spec.ModelVersion, ModelSource: spec.ModelSource})
+}
+
+// packingOf returns the state of md's packing, unless the spec has changed between its end and now.
+func (h *reconciler) packingOf(md *v1alpha1.ModelDistribution) operationState {
+	pack := h.packs.state(packKey(md))
+	if result, ok := pack.Result.(packResult); ok && result.of != filesInput(&md.Spec) {
+		return operationState{}
+	}
+	return pack
+}
+
 func (r packRun) run(ctx context.Context) (packResult, error) {
 	status, wantsPresentFiles := r.md.Status, r.md.Spec.ReplaceTag
 	isLost := r.o.packed != "" && r.o.refresh == ""
@@ -69,7 +87,7 @@ func (r packRun) run(ctx context.Context) (packResult, error) {
 	}
 	switch {
 	case isLost:
-		return r.pack(ctx)
+		return r.packLost(ctx)
 	case r.o.refresh != "":
 		return r.refresh(ctx, &status)
 	case status.Recorded != nil:

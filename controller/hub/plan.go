@@ -283,16 +283,11 @@ func planDeletion(spec *v1alpha1.ModelDistributionSpec, o observed) actions {
 	if waits {
 		return todo
 	}
-	hasImagesToDelete := deletesTags(spec, o) || o.builtIn.keepsImage() || o.ownsInFleet
+	hasImagesToDelete := spec.DeletionPolicy == v1alpha1.DeletionDelete || o.builtIn.keepsImage() || o.ownsInFleet
 	if hasImagesToDelete && !o.imagesDeleted {
 		todo.keepImages = overdue && o.imageDeletion.Tries >= minDeleteTries
 		todo.deleteImages = !todo.keepImages
 	}
 	todo.release = !todo.deleteImages
 	return todo
-}
-
-// deletesTags reports whether the tags in all registries are deleted with the object.
-func deletesTags(spec *v1alpha1.ModelDistributionSpec, o observed) bool {
-	return spec.DeletionPolicy == v1alpha1.DeletionDelete && o.packed != ""
 }

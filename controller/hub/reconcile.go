@@ -72,6 +72,9 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 		if len(added) > 0 {
 			h.warn(&md, "PackingWarning", "Reconcile", strings.Join(added, "; "))
 		}
+		if resultUnsaved { // otherwise an endpoint that changes now would count as the one that was packed
+			h.annotateRecord(ctx, md.DeepCopy())
+		}
 	}
 	if h.jobs != nil && todo.pack < 0 {
 		// The Job must not be deleted before the status was written: until then, only the Job has the result. A model

@@ -29,31 +29,30 @@ func (h *reconciler) withStore(
 // annotateRecord updates the annotation of md, which has to be as the API server has it. A policy
 // that forbids the change does not stop the model.
 func (h *reconciler) annotateRecord(ctx context.Context, md *v1alpha1.ModelDistribution) {
-	r := record.Of(md)
+	resolved := md.DeepCopy()
+	resolved.Spec.ResolveAliases()
+	registries.SetDefaultRegistry(resolved)
+	r := h.recordOf(resolved)
 	if r == nil || registries.IsUpload(md) || !md.DeletionTimestamp.IsZero() {
 		return
 	}
-	if md.Annotations[v1alpha1.RecordAnnotation] == r.String() {
+	r.AddContents(record.ContentsOf(record.Annotated(resolved)))
+	for _, s := range md.Status.Registries {
+		copied, _ := h.copies.state(operationKey{md.UID, s.Reference}).Result.(copyResult)
+		r.AddContents(copied.contents)
+	}
+	text := r.String()
+	if md.Annotations[v1alpha1.RecordAnnotation] == text {
 		return
 	}
 	changed := md.DeepCopy()
-	metav1.SetMetaDataAnnotation(&changed.ObjectMeta, v1alpha1.RecordAnnotation, r.String())
+	metav1.SetMetaDataAnnotation(&changed.ObjectMeta, v1alpha1.RecordAnnotation, text)
 	err := h.client.Patch(ctx, changed, client.MergeFromWithOptions(md, client.MergeFromWithOptimisticLock{}))
 	if err == nil {
 		*md = *changed
 	} else if ignoreConflict(err) != nil {
 		h.warn(md, "RecordNotWritten", "Reconcile", "a backup of this object will lack its revision: "+err.Error())
 	}
-}
-
-// annotatedRecord returns the record with which md was restored, or nil. A copy of an object with
-// another version or source has none.
-func annotatedRecord(md *v1alpha1.ModelDistribution) *record.Record {
-	r, err := record.Parse(md.Annotations[v1alpha1.RecordAnnotation])
-	if err != nil || !r.Describes(&md.Spec) {
-		return nil
-	}
-	return r
 }
 
 // recordOfLostCluster returns the record of a model that Pods have named, unless this cluster has
@@ -84,29 +83,49 @@ func (h *reconciler) hasUnadoptedImage(ctx context.Context, md *v1alpha1.ModelDi
 	return found != nil, err
 }
 
-// writeRecord makes sure that a registry has the record of md.
-func (h *reconciler) writeRecord(ctx context.Context, md *v1alpha1.ModelDistribution, l registries.Location) (err error) {
-	want := record.Of(md)
+// writeRecord makes sure that a registry has the record of md. It returns the contents for the annotation.
+func (h *reconciler) writeRecord(
+	ctx context.Context, md *v1alpha1.ModelDistribution, l registries.Location,
+) (contents record.Contents, err error) {
+	want := h.recordOf(md)
 	if want == nil || isSourceOf(md, l) {
-		return nil
+		return nil, nil
 	}
 	if followsSource(md) {
 		if want.Cluster, err = h.homeCluster(ctx); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	return h.withStore(ctx, md, l, func(s record.Store) error {
+	err = h.withStore(ctx, md, l, func(s record.Store) error {
 		has, err := s.Read(ctx)
-		// Tags may be immutable, and a pinned spec still fits the record of its branch.
-		isRight := has.Describes(&md.Spec) && has.Image == want.Image
-		if isRight && followsSource(md) {
-			isRight = has.String() == want.String()
-		}
-		if isRight || err != nil {
+		if err != nil {
 			return err
 		}
-		return s.Write(ctx, want)
+		want.AddContents(record.ContentsOf(has), record.ContentsOf(record.Annotated(md)))
+		if err := s.DescribeImage(ctx, want); err != nil {
+			return err
+		}
+		if !isRightRecord(has, want, md) {
+			return s.Write(ctx, want)
+		}
+		before := len(has.Contents)
+		if has.AddContents(want.Contents); len(has.Contents) > before {
+			_ = s.Write(ctx, has) // tags may be immutable, or the registry full. The annotation has the contents then
+		}
+		return nil
 	})
+	return want.Short().Contents, err
+}
+
+// isRightRecord reports whether a stored record, which may be nil, needs no change except for its contents.
+func isRightRecord(has, want *record.Record, md *v1alpha1.ModelDistribution) bool {
+	// Tags may be immutable, and a pinned spec still fits the record of its branch.
+	if !has.Describes(&md.Spec) || has.Image != want.Image {
+		return false
+	}
+	a, b := *has, *want
+	a.Contents, b.Contents = nil, nil
+	return !followsSource(md) || a.String() == b.String()
 }
 
 // isSourceOf reports whether the source of md is the image at l, as that of an upload is.

@@ -53,7 +53,7 @@ func (r packRun) refresh(ctx context.Context, status *v1alpha1.ModelDistribution
 	case isUndo(r.o.refresh): // answerRefresh has checked that there is an earlier image
 		return r.undo(ctx, status.Earlier[0])
 	case r.o.packed != "":
-		return r.packPresent(ctx)
+		return r.refreshImage(ctx, v1alpha1.PackedImage{Revision: status.Revision, Digest: status.Digest, PackingRules: status.PackingRules})
 	}
 	next, err := r.packer.NextImage(ctx, r.task())
 	if packing.IsSameChoice(next, *status.Recorded) {
@@ -62,15 +62,36 @@ func (r packRun) refresh(ctx context.Context, status *v1alpha1.ModelDistribution
 	return packResult{next: &next}, err
 }
 
+// refreshImage packs the present files. A bucket that has not changed is not read: its ETags may be
+// newer than those in the image, and the packing would then recognize no layer.
+func (r packRun) refreshImage(ctx context.Context, present v1alpha1.PackedImage) (packResult, error) {
+	if !isOfListing(r.md, present.Revision) {
+		return r.packPresent(ctx)
+	}
+	limited, cancel := context.WithTimeout(ctx, sourceTime) // a Job may reach a source that the hub does not
+	defer cancel()
+	if next, err := r.packer.NextImage(limited, r.task()); err == nil && packing.IsSameChoice(next, present) {
+		if result, err := r.packer.Adopt(ctx, r.task(), present); err == nil {
+			return packResult{Result: result, into: r.location()}, nil
+		}
+	}
+	return r.packPresent(ctx)
+}
+
+// isOfListing reports whether a revision of md only stands for a list of files, and is no commit or image.
+func isOfListing(md *v1alpha1.ModelDistribution, revision string) bool {
+	return md.Spec.ModelSource.Image == nil && strings.HasPrefix(revision, "sha256:")
+}
+
 func (r packRun) undo(ctx context.Context, to v1alpha1.EarlierImage) (result packResult, err error) {
 	if isIdle := r.o.packed == ""; isIdle {
 		if to.Freed {
 			r.md.Spec.MaxBytes = nil // it needs no room yet
-			err = r.checkRevision(ctx, to.PackedImage)
+			to.PackedImage, err = r.findRevision(ctx, to.PackedImage)
 		}
 		return packResult{next: &to.PackedImage}, err
 	}
-	result, _, err = r.bringBack(ctx, to.PackedImage)
+	result, _, err = r.bringBack(ctx, to.PackedImage, r.findRevision)
 	if err == nil && !result.is(to.PackedImage) {
 		err = packing.ErrSourceDiffers
 	}
@@ -147,9 +168,10 @@ func needsHold(o observed) (needed bool) {
 	return needed || o.refresh != ""
 }
 
-// startHolding starts and cancels the operations that keep and free the images of a model that Pods have named.
+// startHolding starts and cancels the operations that keep and free the images of a model that Pods have named,
+// and the check of a new endpoint.
 func (h *reconciler) startHolding(md *v1alpha1.ModelDistribution, o observed) {
-	wanted := map[string]bool{}
+	wanted := map[string]bool{endpointOperation: o.endpoint.before != nil}
 	if canWrite := o.builtIn.answers || isInFleet(md); canWrite && followsSource(md) && o.deleting.IsZero() {
 		isPastRefresh := md.Status.Refreshed != "" && !needsHold(o)
 		wanted[holdOperation] = o.refresh != "" || isPastRefresh
@@ -164,6 +186,9 @@ func (h *reconciler) startHolding(md *v1alpha1.ModelDistribution, o observed) {
 	}
 	if wanted[idleOperation] {
 		h.startIdling(md, o)
+	}
+	if wanted[endpointOperation] {
+		h.startCheckingEndpoint(md, o)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/controller/packing"
 )
 
@@ -56,7 +57,8 @@ type copyResult struct {
 	wholeAt time.Time
 	// doubts are those at the beginning of the run.
 	doubts doubts
-	// recordErr is from writeRecord. It does not fail the operation, because Pods need no record.
+	// contents and recordErr are from writeRecord. The error does not fail the operation, because Pods need no record.
+	contents  record.Contents
 	recordErr error
 }
 

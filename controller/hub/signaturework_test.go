@@ -21,21 +21,8 @@ import (
 
 // startBuiltIn returns the hub's client of a real built-in registry, which calls before ahead of each request.
 func startBuiltIn(t *testing.T, before func(*http.Request), change ...func(*server.Config)) *builtin.Client {
-	ca := filepath.Join(t.TempDir(), "ca")
-	must(t, certs.CreateCA(ca))
-	issue := func(role certs.Role) *certs.Bundle {
-		dir := t.TempDir()
-		must(t, certs.Issue(ca, dir, certs.Identity{Role: role}))
-		bundle, err := certs.Load(dir)
-		must(t, err)
-		return bundle
-	}
-	cfg := server.Config{
-		Dir: t.TempDir(), Room: func() (int64, error) { return 1 << 30, nil },
-		Logins: func(context.Context, string, string) (builtin.Grant, error) {
-			return builtin.Grant{}, server.ErrRefused
-		},
-	}
+	issue := newIssuer(t)
+	cfg := server.Config{Dir: t.TempDir(), Room: func() (int64, error) { return 1 << 30, nil }, Logins: refuseLogins}
 	for _, c := range change {
 		c(&cfg)
 	}
@@ -90,4 +77,21 @@ func TestSigningOutlastsACollection(t *testing.T) {
 			t.Fatalf("%d reservations were made and %d ended, with the result %+v", reserved.Load(), ended.Load(), state)
 		}
 	}
+}
+
+// newIssuer returns a function that issues certificates of one authority.
+func newIssuer(t *testing.T) func(certs.Role) *certs.Bundle {
+	ca := filepath.Join(t.TempDir(), "ca")
+	must(t, certs.CreateCA(ca))
+	return func(role certs.Role) *certs.Bundle {
+		dir := t.TempDir()
+		must(t, certs.Issue(ca, dir, certs.Identity{Role: role}))
+		bundle, err := certs.Load(dir)
+		must(t, err)
+		return bundle
+	}
+}
+
+func refuseLogins(context.Context, string, string) (builtin.Grant, error) {
+	return builtin.Grant{}, server.ErrRefused
 }

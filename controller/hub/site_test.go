@@ -79,8 +79,13 @@ func (s *site) open(ctx context.Context, from *v1alpha1.ModelSource, secret sour
 }
 
 // stored returns the size of the registry's blobs and uploads.
-func (s *site) stored() (size int64) {
-	_ = filepath.WalkDir(s.dir, func(_ string, e fs.DirEntry, err error) error { // files come and go
+func (s *site) stored() int64 { return storedIn(s.dir) }
+
+func storedIn(dir string) (size int64) {
+	_ = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error { // files come and go
+		if err == nil && (e.Name() == "_manifests" || e.Name() == "_layers") {
+			return fs.SkipDir // they have only links
+		}
 		if err == nil && e.Name() == "data" {
 			if info, err := e.Info(); err == nil {
 				size += info.Size()
@@ -225,4 +230,9 @@ func (s *site) leavesNothing(md *v1alpha1.ModelDistribution) {
 	if tags, err := s.store(md).Repo.ListTags(s.t.Context()); len(tags) > 0 || err != nil {
 		s.t.Fatalf("the repository has %q: %v", tags, err)
 	}
+}
+
+func isReady(md *v1alpha1.ModelDistribution) bool {
+	c := apimeta.FindStatusCondition(md.Status.Conditions, v1alpha1.ConditionReady)
+	return c != nil && c.Status == "True" && c.ObservedGeneration == md.Generation
 }

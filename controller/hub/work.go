@@ -94,7 +94,7 @@ func (h *reconciler) startCopy(md *v1alpha1.ModelDistribution, o observed, task 
 		}
 		// Registries count each read of a record as a pull, so a mere recheck leaves it out.
 		if isRecheck := h.copies.state(key).Succeeded && copied.Bytes == 0; !isRecheck || copied.recordErr != nil {
-			copied.recordErr = h.writeRecord(ctx, md, to)
+			copied.contents, copied.recordErr = h.writeRecord(ctx, md, to)
 		}
 		return copied, nil
 	}))

@@ -1,11 +1,13 @@
 package packing
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/registry"
@@ -29,6 +31,13 @@ func (p *Packer) CheckContent(ctx context.Context, md *v1alpha1.ModelDistributio
 	if err := c.Rules.Check(); err != nil {
 		return err
 	}
+	c.known = record.ContentsOf(c.annotated)
+	for _, c.To = range registries.Locations(&md.Spec) {
+		if _, has := c.known[c.Expect]; has || c.Source.Image != nil {
+			break
+		}
+		c.known, _ = p.readContents(ctx, c.Task) // they are only hints, and the next registry may have them
+	}
 	return p.check(ctx, c)
 }
 
@@ -37,6 +46,8 @@ type sourceCheck struct {
 	Task
 	revision string
 	content  bool
+	// known lets a source with another revision pass the check of the content.
+	known record.Contents
 }
 
 func (p *Packer) check(ctx context.Context, c sourceCheck) error {
@@ -86,12 +97,17 @@ func (c sourceCheck) checkFiles(ctx context.Context, source publish.Source) erro
 	if err != nil {
 		return err
 	}
-	if err := c.checkRevision(sources.Revision(source, files)); err != nil || !c.content {
-		return err
+	moved := c.checkRevision(sources.Revision(source, files))
+	recorded, isRecorded := c.known[c.Expect]
+	mayHaveFiles := moved == nil || (isRecorded && recorded.CompareListing(files) == nil)
+	if !mayHaveFiles || !c.content {
+		return moved
 	}
-	err = publish.CheckDigest(ctx, publish.PackConfig{Source: source, Files: files, Rules: c.Rules, Expect: c.Expect})
+	err = publish.CheckDigest(ctx, publish.PackConfig{
+		Source: source, Files: files, Rules: c.Rules, Expect: c.Expect, EarlierChecksums: c.known.Checksums(),
+	})
 	if _, differs := errors.AsType[*publish.DigestError](err); differs {
-		return fmt.Errorf("%w, or the image has parts from elsewhere: its files give another digest", ErrSourceDiffers)
+		return cmp.Or(moved, fmt.Errorf("%w, or the image has parts from elsewhere: its files give another digest", ErrSourceDiffers))
 	}
 	return err
 }

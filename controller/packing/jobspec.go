@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/controller/podtoken"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
@@ -106,6 +107,8 @@ type jobTask struct {
 	Rules   model.Rules   `json:"rules,omitempty"`
 	Expect  digest.Digest `json:"expect,omitempty"`
 	KeepTag bool          `json:"keepTag,omitempty"`
+	// Contents are those in the object's annotation.
+	Contents record.Contents `json:"contents,omitempty"`
 	// Reach maps hosts to other addresses, as in registries.NewClient.
 	Reach map[string]string `json:"reach,omitempty"`
 	// Roles says what the Pod may use its own role for. It never gets the hub's credentials.
@@ -125,7 +128,7 @@ type jobTask struct {
 func newJobTask(md *v1alpha1.ModelDistribution, to int, reach map[string]string) jobTask {
 	t := NewTask(md, registries.Locations(&md.Spec)[to])
 	return jobTask{
-		Namespace: md.Namespace, Reach: reach, Rules: t.Rules, Expect: t.Expect, KeepTag: t.KeepTag,
+		Namespace: md.Namespace, Reach: reach, Rules: t.Rules, Expect: t.Expect, KeepTag: t.KeepTag, Contents: record.ContentsOf(t.annotated),
 		Spec: v1alpha1.ModelDistributionSpec{
 			ModelName: md.Spec.ModelName, ModelVersion: md.Spec.ModelVersion, ModelSource: *t.Source, MaxBytes: t.MaxBytes,
 			Targets: v1alpha1.Targets{Registries: []v1alpha1.RegistryTarget{md.Spec.Targets.Registries[to]}},
@@ -133,9 +136,9 @@ func newJobTask(md *v1alpha1.ModelDistribution, to int, reach map[string]string)
 	}
 }
 
-// fingerprint returns a digest that is equal for tasks that differ only in the attempt and the uploads.
+// fingerprint returns a digest that is equal for tasks that differ only in the attempt, the uploads and the contents.
 func (t jobTask) fingerprint() string {
-	t.Attempt, t.Uploads = "", publish.UploadConfig{}
+	t.Attempt, t.Uploads, t.Contents = "", publish.UploadConfig{}, nil
 	return digest.FromBytes(t.marshal()).String()
 }
 

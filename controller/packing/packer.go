@@ -8,6 +8,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/controller/internal/sourcescope"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
@@ -24,6 +25,8 @@ type Packer struct {
 	Log        *slog.Logger
 	// Uploads is shared by all packings and copies. With nil, each has the defaults for itself.
 	Uploads *publish.Uploads
+
+	comparisons comparisons
 }
 
 // UploadConfig says how much of the network uploads may take.
@@ -46,6 +49,9 @@ type Task struct {
 	KeepTag bool
 	// MaxBytes limits the size of the source. nil means no limit.
 	MaxBytes *int64
+
+	// annotated is the record in the object's annotation, or nil. Only its contents count.
+	annotated *record.Record
 }
 
 // checkSize returns a *SizeError if a source is too large. An image that was packed before may always be restored.
@@ -133,13 +139,17 @@ func (p *Packer) packFiles(ctx context.Context, t Task, source publish.Source, t
 	}
 	progress.sum.Total = size
 	report(progress.sum)
+	contents, err := t.contents(ctx, target)
+	if err != nil {
+		return Result{}, registries.WithAdvice(err)
+	}
 	var layers packedLayers
 	tables := tableWriter{to: target, describe: layers.describe, progress: progress}
 	defer tables.start(ctx)()
 	packed, err := p.packOnce(ctx, t, publish.PackConfig{
 		Source: source, Files: files, Target: target, Tag: t.To.Tag, Uploads: p.Uploads, InTurns: true, Described: layers.add,
 		StateDir: t.StateDir, Progress: progress.update, Finished: progress.finish, Warn: progress.warn, Log: p.Log,
-		Rules: t.Rules, Repeatable: t.Rules != model.Rules1, Expect: t.Expect, KeepTag: t.KeepTag,
+		Rules: t.Rules, Repeatable: t.Rules != model.Rules1, Expect: t.Expect, KeepTag: t.KeepTag, EarlierChecksums: contents.Checksums(),
 		AllowIncomplete: t.Source.AllowIncomplete || t.Expect != "", // newer checks must not refuse an older image
 	}, progress)
 	if err = registries.WithAdvice(err); err != nil {

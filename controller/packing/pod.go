@@ -16,6 +16,7 @@ import (
 
 	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/builtin"
@@ -72,6 +73,7 @@ func RunPod(ctx context.Context, cfg PodConfig) error {
 	result, err := p.Pack(packCtx, Task{
 		Namespace: task.Namespace, Source: &task.Spec.ModelSource, To: to, StateDir: cfg.State,
 		Rules: cmp.Or(task.Rules, model.Rules1), Expect: task.Expect, KeepTag: task.KeepTag, MaxBytes: task.Spec.MaxBytes,
+		annotated: &record.Record{Contents: task.Contents},
 	}, hub.setProgress)
 	if cause := context.Cause(packCtx); err != nil && cause != nil {
 		err = cause

@@ -27,8 +27,10 @@ func (p *Packer) CheckRepackable(ctx context.Context, t Task, image v1alpha1.Pac
 		return err
 	}
 	defer l.close()
-	if err := (sourceCheck{revision: image.Revision}).checkRevision(l.revision); err != nil {
-		return err
+	if moved := (sourceCheck{revision: image.Revision}).checkRevision(l.revision); moved != nil {
+		if err := p.compareFiles(ctx, t, l, image); err != nil { // a bucket may only have new ETags
+			return fmt.Errorf("%w; %w", moved, err)
+		}
 	}
 	if err := l.probe(ctx, len(l.files)); err != nil {
 		return err

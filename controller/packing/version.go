@@ -17,7 +17,7 @@ func NewTask(md *v1alpha1.ModelDistribution, to registries.Location) Task {
 	t := Task{
 		Namespace: md.Namespace, Source: md.Spec.ModelSource.DeepCopy(), To: to,
 		Rules:   cmp.Or(model.Rules(md.Status.PackingRules), model.CurrentRules),
-		KeepTag: !registries.MayMoveTag(md, to), MaxBytes: md.Spec.MaxBytes,
+		KeepTag: !registries.MayMoveTag(md, to), MaxBytes: md.Spec.MaxBytes, annotated: record.Annotated(md),
 	}
 	if md.Status.Digest != "" {
 		t.Expect, t.Rules = digest.Digest(md.Status.Digest), cmp.Or(model.Rules(md.Status.PackingRules), model.Rules1)

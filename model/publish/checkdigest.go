@@ -9,7 +9,7 @@ import (
 // CheckDigest reads all files of a source, and returns a *DigestError unless they give the image cfg.Expect. Unlike
 // Pack, it believes neither a registry nor saved progress, and writes nothing.
 //
-// It needs Source, Files and Expect of cfg, and also uses Rules and Parallel.
+// It needs Source, Files and Expect of cfg, and also uses Rules, EarlierChecksums and Parallel.
 func CheckDigest(ctx context.Context, cfg PackConfig) (err error) {
 	if err := cfg.Expect.Validate(); err != nil {
 		return err

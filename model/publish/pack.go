@@ -65,6 +65,9 @@ type PackConfig struct {
 	// Expect is the digest that the image must have, or "". Any other one is a *DigestError.
 	// Logins are packed only if this image holds them.
 	Expect digest.Digest
+	// EarlierChecksums has, for images that were packed before, the source's checksums in their file tables, in the
+	// order of the paths. The files of such an image give it again, even if the source has other checksums now.
+	EarlierChecksums map[digest.Digest][]string
 	// KeepTag returns a *TagError if Tag names other content. If it names a model with the same
 	// files, that image is the result, unless Expect asks for another one.
 	KeepTag bool

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -98,6 +99,9 @@ func rulesOfKept(kept, packed []model.Layer, rules model.Rules) model.Rules {
 // source that each layer was first packed from. To find the expected digest, it also tries those of
 // this source, and none, as from a folder.
 func (p *packer) describeImage(cfg PackConfig) (*model.Documents, error) {
+	if docs := p.describeEarlierImage(cfg); docs != nil {
+		return docs, nil
+	}
 	asFound := p.layers
 	tries := []func() []model.Layer{
 		func() []model.Layer { return asFound },
@@ -117,6 +121,35 @@ func (p *packer) describeImage(cfg PackConfig) (*model.Documents, error) {
 		wrong.Got = cmp.Or(wrong.Got, docs.Index.Desc.Digest)
 	}
 	return nil, wrong
+}
+
+// describeEarlierImage returns the documents of an image in cfg.EarlierChecksums that has the packed layers, or nil.
+func (p *packer) describeEarlierImage(cfg PackConfig) *model.Documents {
+	for _, image := range slices.Sorted(maps.Keys(cfg.EarlierChecksums)) {
+		if cfg.Expect != "" && cfg.Expect != image {
+			continue
+		}
+		layers := withChecksums(p.layers, make([][]model.File, len(p.layers)))
+		var files []*model.TarFile
+		for _, l := range layers {
+			for k := range l.Files {
+				files = append(files, &l.Files[k])
+			}
+		}
+		checksums := cfg.EarlierChecksums[image]
+		if len(checksums) != len(files) {
+			continue
+		}
+		slices.SortFunc(files, func(a, b *model.TarFile) int { return cmp.Compare(a.Path, b.Path) })
+		for i, f := range files {
+			f.SourceChecksum = checksums[i]
+		}
+		if docs, err := model.DescribeImage(layers); err == nil && docs.Index.Desc.Digest == image {
+			p.layers = layers
+			return docs
+		}
+	}
+	return nil
 }
 
 // withChecksums returns a copy of layers with the source's checksums in groups.

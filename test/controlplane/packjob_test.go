@@ -487,3 +487,33 @@ func TestPackJobHubAway(t *testing.T) {
 	k.waitGone(job)
 	await(t, k.packObjects)
 }
+
+// TestPackJobAfterSecondUpload: a Job gives a restored object its digest, although the registries have
+// nothing, and the bucket has other checksums.
+func TestPackJobAfterSecondUpload(t *testing.T) {
+	s := newJobSurroundings(t)
+	files := modelFiles(1, 1<<10)
+	s.put(folder, files)
+	k := newKubelet(s)
+	s.start(k.inJobs...)
+	s.server.create(t, theSample(t, "one"))
+	k.run(k.job())
+	backup := s.server.until(t, "one", "its annotation has the content", func(md *v1alpha1.ModelDistribution) bool {
+		return strings.Contains(md.Annotations[v1alpha1.RecordAnnotation], "crc64-ecma:")
+	})
+	for name, content := range files {
+		again := osstest.Bytes(content)
+		again.ETag, again.CRC64 = `"in-parts-2"`, ""
+		s.oss.Put(bucket, folder+"/"+name, again)
+	}
+	restored := theSample(t, "two")
+	restored.Annotations = map[string]string{v1alpha1.RecordAnnotation: backup.Annotations[v1alpha1.RecordAnnotation]}
+	for i := range restored.Spec.Targets.Registries {
+		restored.Spec.Targets.Registries[i].Namespace = "empty"
+	}
+	s.server.create(t, restored)
+	k.run(k.job())
+	if md := s.server.until(t, "two", "Synced", isTrue(v1alpha1.ConditionSynced)); md.Status.Digest != backup.Status.Digest {
+		t.Errorf("want the image %s: %+v", backup.Status.Digest, md.Status)
+	}
+}

@@ -1,5 +1,5 @@
 // Package record keeps what a version is outside of its ModelDistribution's status: its source, the
-// choice of files, the revision, the packing rules and the digest (ADR 42). The hub calls it.
+// choice of files, the revision, the packing rules, the digest and the content (ADR 42). The hub calls it.
 //
 // Whoever can push to a repository can forge its records. So a record only says where to look, and
 // the caller checks what it finds there.
@@ -27,6 +27,9 @@ const (
 	MaxEarlier = 8
 	// maxBytes is enough for the longest patterns that the API accepts.
 	maxBytes = 128 << 10
+	// maxShortBytes has room for the contents of about 1000 files. Kubernetes allows 256 KiB for all
+	// annotations of an object.
+	maxShortBytes = 64 << 10
 )
 
 // Record is stored as JSON, in registries and in v1alpha1.RecordAnnotation.
@@ -39,6 +42,8 @@ type Record struct {
 	Earlier []v1alpha1.EarlierImage `json:"earlier,omitempty"`
 	// Cluster is set for a model that Pods have named. It is the UID of the namespace kube-system.
 	Cluster string `json:"cluster,omitempty"`
+	// Contents may lack any image: that of release 0.5.0 has none.
+	Contents Contents `json:"contents,omitempty"`
 }
 
 // ImageOf returns the image that md has, or has had and will get again. It is zero if there is none.
@@ -52,7 +57,7 @@ func ImageOf(md *v1alpha1.ModelDistribution) v1alpha1.PackedImage {
 	return v1alpha1.PackedImage{}
 }
 
-// Of returns the record of md, without Cluster. It is nil until md has been packed.
+// Of returns the record of md, without Cluster and Contents. It is nil until md has been packed.
 func Of(md *v1alpha1.ModelDistribution) *Record {
 	image := ImageOf(md)
 	if image.Revision == "" {
@@ -90,13 +95,25 @@ func removeSecret(s *v1alpha1.ModelSource) {
 	}
 }
 
-// String returns the JSON that Parse reads.
-func (r *Record) String() string {
+// Annotated returns the record in the annotation of md, or nil. A copy of an object with another
+// version or source has none.
+func Annotated(md *v1alpha1.ModelDistribution) *Record {
+	r, err := Parse(md.Annotations[v1alpha1.RecordAnnotation])
+	if err != nil || !r.Describes(&md.Spec) {
+		return nil
+	}
+	return r
+}
+
+// String returns the JSON of r.Short, which Parse reads.
+func (r *Record) String() string { return string(r.Short().marshal()) }
+
+func (r *Record) marshal() []byte {
 	raw, err := json.Marshal(r)
 	if err != nil { // impossible: it consists of strings, numbers and lists
 		panic(err)
 	}
-	return string(raw)
+	return raw
 }
 
 // Parse reads a record. It refuses values that no hub writes, because they reach statuses and Events.
@@ -123,6 +140,7 @@ func Parse(text string) (*Record, error) {
 	if err := checkImage(r.Image); err != nil {
 		return nil, err
 	}
+	r.Contents.dropInvalid()
 	return &r, nil
 }
 
@@ -158,8 +176,13 @@ func (r *Record) Describes(spec *v1alpha1.ModelDistributionSpec) bool {
 // HasEndpointOf reports whether r was packed from the endpoint that a spec names. Describes does not
 // compare them, because a mirror has the same files. Another hub has only the same names.
 func (r *Record) HasEndpointOf(spec *v1alpha1.ModelDistributionSpec) bool {
-	return r.Endpoint() == endpointOf(&spec.ModelSource)
+	recorded, named := r.Endpoint(), endpointOf(&spec.ModelSource)
+	// The public, internal and accelerated endpoints of OSS all lead to the one bucket of a name.
+	isOneBucket := r.Source.OSS != nil && strings.HasSuffix(recorded, ossDomain) && strings.HasSuffix(named, ossDomain)
+	return recorded == named || isOneBucket
 }
+
+const ossDomain = ".aliyuncs.com"
 
 // Endpoint returns the address of r's model hub or OSS, with its scheme. It is "" for other sources.
 func (r *Record) Endpoint() string { return endpointOf(&r.Source) }
@@ -172,7 +195,7 @@ func endpointOf(s *v1alpha1.ModelSource) string {
 	case s.ModelScope != nil:
 		endpoint = cmp.Or(s.ModelScope.Endpoint, "modelscope.cn")
 	case s.OSS != nil:
-		endpoint = cmp.Or(s.OSS.Endpoint, "oss-"+v1alpha1.Endpoint(s.OSS.Region)+".aliyuncs.com")
+		endpoint = cmp.Or(s.OSS.Endpoint, "oss-"+v1alpha1.Endpoint(s.OSS.Region)+ossDomain)
 	}
 	return modeluse.CleanEndpoint(string(endpoint))
 }

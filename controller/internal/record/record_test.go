@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/model"
 )
 
 const (
@@ -69,6 +70,17 @@ func TestHasEndpointOf(t *testing.T) {
 	}
 }
 
+func TestEndpointsOfOSS(t *testing.T) {
+	md := packed()
+	md.Spec.ModelSource = v1alpha1.ModelSource{OSS: &v1alpha1.OSSSource{Region: "cn-hangzhou", Bucket: "models"}}
+	r := Of(md)
+	for endpoint, want := range map[v1alpha1.Endpoint]bool{"oss-cn-hangzhou-internal.aliyuncs.com": true, "oss.example.com": false} {
+		if md.Spec.ModelSource.OSS.Endpoint = endpoint; r.HasEndpointOf(&md.Spec) != want {
+			t.Errorf("%q: want %t", endpoint, want)
+		}
+	}
+}
+
 func TestParseRefuses(t *testing.T) {
 	for _, change := range [][2]string{
 		{`"revision":"0`, `"revision":"\u001b`},
@@ -94,12 +106,15 @@ func checkParse(t *testing.T, text string) {
 	if err != nil || again.Image != r.Image || again.Describes(spec) != r.Describes(spec) {
 		t.Fatalf("%s: %v, %v", text, again, err)
 	}
+	for _, c := range r.Contents {
+		_ = c.CompareListing([]model.File{{Path: "a", Size: 3, Checksum: "sha256:"}}) // it must not panic
+	}
 }
 
 func TestParseDamagedRecords(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 2000 {
-		text := []byte(stored)
+		text := []byte(withContent())
 		text[random.IntN(len(text))] = byte(random.IntN(128))
 		checkParse(t, string(text))
 	}
@@ -107,6 +122,7 @@ func TestParseDamagedRecords(t *testing.T) {
 
 func FuzzParse(f *testing.F) {
 	f.Add(stored)
+	f.Add(withContent())
 	f.Add(strings.Replace(stored, `:2}`, `:2},"earlier":[{"revision":"a","replacedAt":"2027-01-01T00:00:00Z"}]`, 1))
 	f.Fuzz(checkParse)
 }

@@ -24,8 +24,10 @@ import (
 
 const (
 	mediaType = "application/vnd.shoal.record.v1+json"
-	// textKey repeats the record in its manifest, so that one request reads it.
+	// textKey repeats the short form of the record in its manifest, so that one request reads it.
 	textKey = "dev.shoal.record"
+	// maxWholeBytes limits the layer that has the whole record: two contents with maxFiles each.
+	maxWholeBytes = 32 << 20
 	// reservationTime limits a request for a reservation, which may wait for a collection.
 	reservationTime = 20 * time.Second
 )
@@ -52,8 +54,48 @@ func (s Store) Read(ctx context.Context) (*Record, error) {
 	if err != nil && !registry.MayLackTag(err) {
 		return nil, err
 	}
-	r, _ := Parse(m.Annotations[textKey]) // junk must not keep a model from being packed
+	text := m.Annotations[textKey]
+	r, _ := Parse(text) // junk must not keep a model from being packed
+	if isShortened := r != nil && len(m.Layers) == 1 && m.Layers[0].Size > int64(len(text)); isShortened {
+		return r, s.readContents(ctx, m.Layers[0], r)
+	}
 	return r, nil
+}
+
+// readContents adds what only the layer of a record has. Only an outage is an error.
+func (s Store) readContents(ctx context.Context, layer ocispec.Descriptor, r *Record) error {
+	if layer.Size > maxWholeBytes || layer.Digest.Validate() != nil {
+		return nil
+	}
+	raw, err := content.FetchAll(ctx, s.Repo, layer)
+	if registry.Unavailable(err) {
+		return err
+	}
+	var whole Record
+	if jsonlimit.Unmarshal(raw, &whole, 5*maxFiles) == nil { // four lists of files, and the rest
+		whole.Contents.dropInvalid()
+		r.AddContents(whole.Contents)
+	}
+	return nil
+}
+
+// DescribeImage gives r the content of its present image, if it lacks that and the repository has the
+// image. Only an outage is an error. An image that is the source has no other checksums than its digest.
+func (s Store) DescribeImage(ctx context.Context, r *Record) error {
+	d := digest.Digest(r.Image.Digest)
+	if _, has := r.Contents[d]; has || d == "" || r.Source.Image != nil {
+		return nil
+	}
+	image, err := model.Resolve(ctx, s.Repo, d.String())
+	if registry.Unavailable(err) {
+		return err
+	}
+	if err == nil {
+		if c := contentOf(image.Layers); len(c.Hashes) <= maxFiles {
+			r.setContent(d, c)
+		}
+	}
+	return nil
 }
 
 // Current is Read, but returns nil if the record is about another spec, or if somebody has pushed
@@ -74,7 +116,7 @@ func (s Store) Current(ctx context.Context, spec *v1alpha1.ModelDistributionSpec
 func (s Store) Write(ctx context.Context, r *Record) error {
 	tag, text := s.tag("record"), r.String()
 	return s.reserved(ctx, tag, func() error {
-		layer, err := oras.PushBytes(ctx, s.Repo, mediaType, []byte(text))
+		layer, err := oras.PushBytes(ctx, s.Repo, mediaType, r.marshal())
 		if err != nil {
 			return err
 		}
