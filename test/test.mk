@@ -2,7 +2,7 @@
 
 # All checks that take too long for .ci/run, one after the other. It goes on after a failure, and ends with a table.
 # Needs root, micromamba, npm, huggingface.co and about four hours.
-LONG_CHECKS := platforms lint-workflows race-rest test-long test-histories test-thirdparty test-karmada test-page test-disks e2e-full \
+LONG_CHECKS := platforms lint-workflows race-rest test-long test-histories test-hub-histories test-thirdparty test-karmada test-page test-disks e2e-full \
   e2e-platforms e2e-by-name e2e-libraries e2e-published e2e-stacks e2e-karmada e2e-fluid e2e-karpenter e2e-signatures \
   test-release fuzz soak
 .PHONY: check-long
@@ -33,6 +33,13 @@ HISTORIES ?= 500
 .PHONY: test-histories
 test-histories: #: test the registry's collector with 500 random histories
 	GOGC=800 $(GOTEST) -timeout 60m -count 1 ./internal/builtin/server -run '^TestHistories$$' -histories $(HISTORIES) $(ARGS)
+
+# Runs the hub and the built-in registry through random histories in virtual time: Pods, refreshes, deletions, changing sources and
+# too little room. make test runs the first four. Needs only Go.
+# make test-hub-histories ARGS="-run TestHistories/137 -v"
+.PHONY: test-hub-histories
+test-hub-histories: #: test what the hub keeps and frees with 500 random histories
+	GOGC=800 $(GOTEST) -timeout 60m -count 1 ./controller/hub -run '^TestHistories$$' -histories $(HISTORIES) $(ARGS)
 
 # Tests peers and mirrors on ext4 and XFS, with disks that hold writes, fail them or lose power. Needs root, Debian, FUSE and
 # loop devices. SYNCING_RELEASE is the last release that syncs a model before it makes it available: the tests roll back to it.
