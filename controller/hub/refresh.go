@@ -62,20 +62,29 @@ func (r packRun) refresh(ctx context.Context, status *v1alpha1.ModelDistribution
 	return packResult{next: &next}, err
 }
 
-// refreshImage packs the present files. A bucket that has not changed is not read: its ETags may be
-// newer than those in the image, and the packing would then recognize no layer.
+// refreshImage packs the present files, unless a bucket still has those of the image. With new ETags, the
+// packing would recognize no layer, and take room for all of them from other images.
 func (r packRun) refreshImage(ctx context.Context, present v1alpha1.PackedImage) (packResult, error) {
-	if !isOfListing(r.md, present.Revision) {
-		return r.packPresent(ctx)
-	}
-	limited, cancel := context.WithTimeout(ctx, sourceTime) // a Job may reach a source that the hub does not
-	defer cancel()
-	if next, err := r.packer.NextImage(limited, r.task()); err == nil && packing.IsSameChoice(next, present) {
-		if result, err := r.packer.Adopt(ctx, r.task(), present); err == nil {
+	if same, ok := r.findInBucket(ctx, present); ok {
+		if result, err := r.packer.Adopt(ctx, r.task(), same); err == nil {
 			return packResult{Result: result, into: r.location()}, nil
 		}
 	}
 	return r.packPresent(ctx)
+}
+
+// findInBucket returns an image with the present revision of its bucket, if packing that would give the same files.
+func (r packRun) findInBucket(ctx context.Context, image v1alpha1.PackedImage) (_ v1alpha1.PackedImage, ok bool) {
+	if !isOfListing(r.md, image.Revision) {
+		return image, false
+	}
+	limited, cancel := context.WithTimeout(ctx, sourceTime) // a Job may reach a source that the hub does not
+	defer cancel()
+	next, err := r.packer.NextImage(limited, r.task())
+	if err == nil && next.Revision != image.Revision {
+		image, err = r.packer.FindRevision(ctx, r.task(), image, r.report)
+	}
+	return image, err == nil && packing.IsSameChoice(next, image)
 }
 
 // isOfListing reports whether a revision of md only stands for a list of files, and is no commit or image.

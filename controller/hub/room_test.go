@@ -141,3 +141,18 @@ func TestChooseForRoom(t *testing.T) {
 		t.Errorf("a last copy goes together with others: %+v", now)
 	}
 }
+
+// TestRefreshOfSameFilesTakesNoRoom: new ETags do not cost a model its undo.
+func TestRefreshOfSameFilesTakesNoRoom(t *testing.T) {
+	s := newSite(t)
+	s.upload(folderOf("old", 2).files)
+	md := s.apply(s.named(modeluse.S3))
+	s.upload(folderOf("new", 1).files)
+	s.annotate(md, v1alpha1.RefreshAnnotation, "1")
+	s.leaveRoom(unit / 2)
+	s.upload(folderOf("new", 1).files)
+	if s.annotate(md, v1alpha1.RefreshAnnotation, "2"); md.Status.Refreshed != "2" || md.Status.RefreshError != "" {
+		t.Fatalf("%+v", md.Status)
+	}
+	s.stores(md, md.Status.Earlier[0].Digest, true)
+}

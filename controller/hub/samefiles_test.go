@@ -147,10 +147,9 @@ func TestNameUploadedAgain(t *testing.T) {
 	before := md.DeepCopy()
 	again := s.upload(shards("a", 3))
 	s.annotate(md, v1alpha1.RefreshAnnotation, "1")
-	opened := again.opened.Load()
 	s.annotate(md, v1alpha1.RefreshAnnotation, "2")
-	if s.isSameAs(md, before); len(md.Status.Earlier) > 0 || again.opened.Load() > opened {
-		t.Fatalf("the second refresh has read %d files: %+v", again.opened.Load()-opened, md.Status)
+	if s.isSameAs(md, before); len(md.Status.Earlier) > 0 || again.opened.Load() != 3 {
+		t.Fatalf("two refreshes have read %d files: %+v", again.opened.Load(), md.Status)
 	}
 
 	s.upload(shards("a", 3))
