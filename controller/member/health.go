@@ -121,7 +121,7 @@ func mirrorProblem(region *wire.RegionStatus) (p problem, blocks bool) {
 				"With mirror.replicas=2, one mirror may fail", describeCommand("mirror"), podLabels("mirror"))}, true
 	case region.FullMirrors.Count > 0:
 		full := region.FullMirrors
-		return problem{conditions.ReasonMirrorFull, fmt.Sprintf("%d of %s full: %s: %s",
+		return problem{conditions.ReasonMirrorFull, fmt.Sprintf("%d of %s unable to store more: %s: %s",
 			full.Count, conditions.Count(int(region.Mirrors), "mirror is", "mirrors are"), full.First.Node, full.First.Message,
 		)}, region.RefusingMirrors.Count == region.Mirrors
 	}
