@@ -49,6 +49,9 @@ func (o objects) hasNodeDisk() bool {
 // isTiedToNode reports whether the claim has the disk of a known node.
 func (o objects) isTiedToNode() bool { return o.hasNodeDisk() && o.diskNode() != "" }
 
+// isUntied reports whether the claim has the disk of whichever node runs the Pod.
+func (o objects) isUntied() bool { return o.hasNodeDisk() && o.diskNode() == "" }
+
 func (o objects) isScheduled() bool { return o.pod != nil && o.pod.Spec.NodeName != "" }
 
 // nodeTrouble says why the registry cannot run on the node with its disk, such as "is cordoned", or returns "".
@@ -104,8 +107,8 @@ func plan(cfg Config, o objects) *step {
 		return replacePod(cfg, o)
 	}
 	for _, rule := range []func(Config, objects) *step{
-		replacePod, provideClaim, provideNodeDisk, rebindDisk, noteInstallation,
-		keepRecord, tieDisk, giveUpDisk, growClaim,
+		tieDisk, replacePod, provideClaim, provideNodeDisk, rebindDisk, noteInstallation,
+		keepRecord, giveUpDisk, growClaim,
 	} {
 		if todo := rule(cfg, o); todo != nil {
 			return todo
@@ -200,10 +203,10 @@ func keepRecord(_ Config, o objects) *step {
 	return &step{what: "note the only copies on the claim " + builtin.Name, change: noted, before: o.claim}
 }
 
-// tieDisk ties the volume to the node that the scheduler has chosen.
+// tieDisk ties the volume to the node that the scheduler has chosen. It comes before all other steps: until
+// then, the next Pod could start on another node, and leave the first uploads behind.
 func tieDisk(_ Config, o objects) *step {
-	isUntied := o.hasNodeDisk() && o.diskNode() == ""
-	if isUntied && o.isRunning() && o.node != nil {
+	if o.isUntied() && o.isRunning() && o.node != nil {
 		return &step{what: "keep the registry on the node " + o.node.Name, change: tiedTo(o.volume, o.node), before: o.volume}
 	}
 	return nil

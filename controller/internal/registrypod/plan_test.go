@@ -92,6 +92,10 @@ func TestPlan(t *testing.T) {
 			changes: []change{unbound, unscheduled, untied, func(_ *Config, o *objects) { o.claim.UID = "new" }}, step: "delete the volume",
 		},
 		"the first start": {changes: []change{untied}, step: "keep the registry on the node n1", notDurable: "one node"},
+		"an upgrade right after the first start": {
+			changes: []change{untied, func(_ *Config, o *objects) { o.set.Status.UpdateRevision, o.record = "2", new("a/b:v1") }},
+			step:    "keep the registry on the node n1", notDurable: "one node",
+		},
 		"a node without a peer": {
 			changes: []change{untied, anHourLater, func(_ *Config, o *objects) { o.pod.Status.Phase = corev1.PodPending }},
 			problem: "n1 runs no peer", notDurable: "one node",

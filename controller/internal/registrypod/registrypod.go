@@ -98,7 +98,9 @@ func (k *Keeper) check(ctx context.Context) (busy bool) {
 		objection := k.findObjection(ctx, askSources)
 		k.review = review{ended: time.Now(), askedSources: askSources, objection: objection}
 	}
-	return o.needsReview || k.Storage().Problem == "" && !o.isRunning()
+	isStarting := k.Storage().Problem == "" && !o.isRunning()
+	awaitsTie := o.isUntied() && o.isScheduled()
+	return o.needsReview || isStarting || awaitsTie
 }
 
 // takeStep reads the objects, and does what plan says.
