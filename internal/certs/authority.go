@@ -159,24 +159,11 @@ func Issue(caDir, dir string, id Identity) error {
 	if err != nil {
 		return err
 	}
-	return writeBundle(dir, a.CertPEM(), signed, own)
-}
-
-// writeBundle writes the three files of a Bundle. A process that reads them at the same time may find a certificate
-// with the wrong key, and has to read them again.
-func writeBundle(dir string, authorities, cert []byte, key crypto.Signer) error {
-	encoded, err := keyPEM(key)
+	encoded, err := keyPEM(own)
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
-	}
-	return errors.Join(
-		disk.WriteFileNoSync(filepath.Join(dir, caCertFile), authorities, 0o644),
-		disk.WriteFileNoSync(filepath.Join(dir, keyFile), encoded, 0o600),
-		disk.WriteFileNoSync(filepath.Join(dir, certFile), cert, 0o644),
-	)
+	return contents{authorities: a.CertPEM(), cert: signed, key: encoded}.writeTo(dir)
 }
 
 // newTemplate leaves out the serial number, so that package x509 chooses a random one.

@@ -1,32 +1,20 @@
 package certs
 
 import (
-	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/shoal-project/shoal/internal/userinput"
-)
-
-// The files that Issue writes and Load reads.
-const (
-	caCertFile = "ca.crt"
-	caKeyFile  = "ca.key"
-	certFile   = "tls.crt"
-	keyFile    = "tls.key"
 )
 
 // Bundle is the certificate of a process, and the authorities that it trusts. When the files in its folder change,
 // new connections use the new files.
 type Bundle struct {
-	dir     string
+	folder  *folder
 	want    *Identity // certificates for others are ignored; nil admits all
 	current atomic.Pointer[files]
 
@@ -34,34 +22,20 @@ type Bundle struct {
 	checked  time.Time
 }
 
-// files is a snapshot of the files in a Bundle's folder.
-type files struct {
-	raw  [3][]byte
-	cert tls.Certificate // without a Leaf while there is no certificate
-	pool *x509.CertPool
-	self Identity
-}
-
 // checkEvery is how often the files are read again. They have a few hundred bytes each.
 const checkEvery = time.Second
 
 // Load reads ca.crt, tls.crt and tls.key from dir. Secrets of type kubernetes.io/tls have the same names.
-func Load(dir string) (*Bundle, error) {
-	b := &Bundle{dir: dir, checked: time.Now()}
-	f, err := readFiles(dir, nil)
+func Load(dir string) (*Bundle, error) { return load(&folder{dir: dir}) }
+
+func load(from *folder) (*Bundle, error) {
+	b := &Bundle{folder: from, checked: time.Now()}
+	f, err := from.read(nil)
 	if err != nil {
 		return nil, err
 	}
 	b.current.Store(f)
 	return b, nil
-}
-
-// Expect returns a Bundle for a folder in which a Renewer keeps a certificate for self. The certificate may be missing
-// or expired. Connections fail until there is a valid one.
-func Expect(dir string, self Identity) *Bundle {
-	b := &Bundle{dir: dir, want: &self}
-	b.current.Store(&files{pool: x509.NewCertPool(), self: self})
-	return b
 }
 
 // ErrNoCertificate means that a process is still waiting for its first certificate.
@@ -82,33 +56,6 @@ func (f *files) check() error {
 	return nil
 }
 
-// readFiles reads the files in dir. It returns old if they have not changed.
-func readFiles(dir string, old *files) (*files, error) {
-	var f files
-	for i, name := range []string{caCertFile, certFile, keyFile} {
-		raw, err := userinput.ReadFile(filepath.Join(dir, name), userinput.MaxSettings)
-		if err != nil {
-			return nil, fmt.Errorf("certificate in %s: %w (make one with `shoal certs issue`, or pass --plaintext for a trial)", dir, err)
-		}
-		f.raw[i] = raw
-	}
-	if old != nil && slices.EqualFunc(f.raw[:], old.raw[:], bytes.Equal) {
-		return old, nil
-	}
-	var err error
-	if f.cert, err = tls.X509KeyPair(f.raw[1], f.raw[2]); err != nil {
-		return nil, fmt.Errorf("certificate in %s: %w", dir, err)
-	}
-	f.pool = x509.NewCertPool()
-	if !f.pool.AppendCertsFromPEM(f.raw[0]) {
-		return nil, fmt.Errorf("certificate authority in %s: %s holds no PEM certificate", dir, caCertFile)
-	}
-	if f.self, err = Of(f.cert.Leaf); err != nil {
-		return nil, fmt.Errorf("certificate in %s: %w", dir, err)
-	}
-	return &f, nil
-}
-
 // latest returns the latest valid files. While the files are being replaced, or are not valid, it returns the previous
 // version.
 func (b *Bundle) latest() *files {
@@ -120,7 +67,7 @@ func (b *Bundle) latest() *files {
 	defer b.checking.Unlock()
 	if old := b.current.Load(); time.Since(b.checked) >= checkEvery || old.check() != nil {
 		b.checked = time.Now()
-		if f, err := readFiles(b.dir, old); err == nil && (b.want == nil || b.want.admits(f.self)) {
+		if f, err := b.folder.read(old); err == nil && (b.want == nil || b.want.admits(f.self)) {
 			b.current.Store(f)
 		}
 	}
@@ -133,7 +80,7 @@ func (b *Bundle) Check() error { return b.latest().check() }
 // Trusted returns the certificates of the trusted authorities in PEM. It has the type that AnonymousClient takes.
 func (b *Bundle) Trusted() ([]byte, error) {
 	f := b.latest()
-	return f.raw[0], f.check()
+	return f.raw.authorities, f.check()
 }
 
 // Identity returns the identity of this process.

@@ -25,7 +25,7 @@ func expecting(t *testing.T, ca *Authority, id Identity, life time.Duration) (*B
 		Dir: t.TempDir(), Identity: id, Log: slog.New(slog.DiscardHandler),
 		Authorities: func() ([]byte, error) { return ca.CertPEM(), nil }, Request: newIssuer(t, &ca, life, new(bool), new(int)),
 	}
-	return Expect(r.Dir, id), r
+	return r.Expect(), r
 }
 
 func must(t *testing.T, err error) {
@@ -70,7 +70,7 @@ func TestExpiry(t *testing.T) {
 		connects("with an expired certificate", false)
 		must(t, renewer.First(t.Context()))
 		connects("with the next certificate", true)
-		if err := Expect(renewer.Dir, Identity{Role: Node, Name: "n2"}).Check(); !errors.Is(err, ErrNoCertificate) {
+		if err := (&Renewer{Dir: renewer.Dir, Identity: Identity{Role: Node, Name: "n2"}}).Expect().Check(); !errors.Is(err, ErrNoCertificate) {
 			t.Errorf("with the certificate of another node: %v", err)
 		}
 	})

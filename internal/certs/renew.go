@@ -13,15 +13,14 @@ import (
 	"log/slog"
 	mathrand "math/rand/v2"
 	"net/url"
-	"path/filepath"
+	"sync"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
-// Renewer keeps the certificate in a folder valid. A Bundle reads it from there. If the issuer does not answer when
-// the process starts, the process uses its old certificate as long as that is valid.
+// Renewer keeps the certificate in a folder valid, for the Bundle of its Load or Expect. If the issuer does not answer
+// when the process starts, the process uses its old certificate as long as that is valid.
 type Renewer struct {
 	Dir string
 	// Identity is the identity of this process. If Cluster is empty, the issuer decides it.
@@ -31,6 +30,24 @@ type Renewer struct {
 	// Request sends a certificate signing request in PEM to the issuer, and returns the certificate in PEM.
 	Request func(ctx context.Context, csr []byte) ([]byte, error)
 	Log     *slog.Logger
+
+	once   sync.Once
+	shared *folder
+}
+
+func (r *Renewer) folder() *folder {
+	r.once.Do(func() { r.shared = &folder{dir: r.Dir} })
+	return r.shared
+}
+
+// Load returns a Bundle with the certificate that First has waited for.
+func (r *Renewer) Load() (*Bundle, error) { return load(r.folder()) }
+
+// Expect returns a Bundle whose certificate may be missing or expired. Connections fail until there is a valid one.
+func (r *Renewer) Expect() *Bundle {
+	b := &Bundle{folder: r.folder(), want: new(r.Identity)}
+	b.current.Store(&files{pool: x509.NewCertPool(), self: r.Identity})
+	return b
 }
 
 // renewCheckEvery is how often Run checks whether the authorities have changed. Such a change can invalidate a
@@ -100,17 +117,25 @@ func (r *Renewer) check() (authorities []byte, leaf *x509.Certificate, err error
 	if !pool.AppendCertsFromPEM(authorities) {
 		return nil, nil, errors.New("no PEM certificate among the trusted certificate authorities")
 	}
-	f, err := readFiles(r.Dir, nil)
+	f, err := r.folder().read(nil)
 	if err != nil || !r.Identity.admits(f.self) {
 		return authorities, nil, nil // there is no certificate yet, or it is for another identity
 	}
-	if !bytes.Equal(f.raw[0], authorities) { // also with an invalid certificate: a peer runs with one
-		err = disk.WriteFileNoSync(filepath.Join(r.Dir, caCertFile), authorities, 0o644)
+	if !bytes.Equal(f.raw.authorities, authorities) || r.folder().hasUnsaved() { // also with an invalid certificate: a peer runs with one
+		r.save(contents{authorities: authorities, cert: f.raw.cert, key: f.raw.key})
 	}
 	if _, invalid := f.cert.Leaf.Verify(x509.VerifyOptions{Roots: pool}); invalid != nil {
 		return authorities, nil, nil // it has expired, or its authority was replaced
 	}
-	return authorities, f.cert.Leaf, err
+	return authorities, f.cert.Leaf, nil
+}
+
+// save replaces the files. If the disk refuses them, each check tries again.
+func (r *Renewer) save(c contents) {
+	hasWarned := r.folder().hasUnsaved()
+	if err := r.folder().replace(c); err != nil && !hasWarned {
+		r.Log.Warn("the certificate cannot be saved, so a restart will need the controller: check the disk", "dir", r.Dir, "error", err)
+	}
 }
 
 // renew creates a key, and gets a certificate for it.
@@ -127,10 +152,12 @@ func (r *Renewer) renew(ctx context.Context, authorities []byte) error {
 	if err != nil {
 		return err
 	}
-	if err := writeBundle(r.Dir, authorities, cert, key); err != nil {
+	encoded, err := keyPEM(key)
+	if err != nil {
 		return err
 	}
-	f, err := readFiles(r.Dir, nil)
+	r.save(contents{authorities: authorities, cert: cert, key: encoded})
+	f, err := r.folder().read(nil)
 	if err != nil {
 		return fmt.Errorf("the certificate from the issuer: %w", err)
 	}

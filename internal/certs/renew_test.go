@@ -5,6 +5,9 @@ import (
 	"crypto/tls"
 	"errors"
 	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -81,7 +84,7 @@ func TestRenewer(t *testing.T) {
 			if err := r.First(ctx); err != nil {
 				t.Fatal(err)
 			}
-			b, err := Load(r.Dir)
+			b, err := r.Load()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -124,6 +127,57 @@ func TestRenewer(t *testing.T) {
 			t.Errorf("a minute after a sudden replacement: %d new certificates, %v", issued-before, err)
 		}
 	})
+}
+
+// TestRenewerWithFailedDisk: a process outlives several certificates without its disk, and saves the last one when the
+// disk is back.
+func TestRenewerWithFailedDisk(t *testing.T) {
+	for name, failsAtStart := range map[string]bool{"at the start": true, "later": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { renewWithFailedDisk(t, failsAtStart) })
+		})
+	}
+}
+
+func renewWithFailedDisk(t *testing.T, failsAtStart bool) {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	ca, err := NewAuthority()
+	must(err)
+	var log strings.Builder
+	volume, down, issued := filepath.Join(t.TempDir(), "volume"), false, 0
+	r := &Renewer{
+		Dir: filepath.Join(volume, "certs"), Identity: Identity{Role: Mirror}, Log: slog.New(slog.NewTextHandler(&log, nil)),
+		Authorities: func() ([]byte, error) { return ca.CertPEM(), nil }, Request: newIssuer(t, &ca, time.Hour, &down, &issued),
+	}
+	failDisk := func() { must(errors.Join(os.RemoveAll(volume), os.WriteFile(volume, nil, 0o600))) } // also for root
+	if failsAtStart {
+		failDisk()
+	}
+	must(r.First(t.Context()))
+	b, err := r.Load()
+	must(err)
+	failDisk()
+	go func() { _ = r.Run(t.Context()) }()
+	for range 20 {
+		time.Sleep(time.Hour / 4)
+		must(handshake(b.Server(Mirror), b.Client(Mirror)))
+	}
+	synctest.Wait()
+	if warnings := strings.Count(log.String(), "cannot be saved"); warnings != 1 || issued > 12 {
+		t.Errorf("%d warnings and %d certificates in five hours:\n%s", warnings, issued, &log)
+	}
+
+	must(os.Remove(volume))
+	time.Sleep(2 * renewCheckEvery)
+	synctest.Wait()
+	saved, err := Load(r.Dir)
+	must(err)
+	must(saved.Check())
 }
 
 // TestRenewerFirst: when a process uses the certificate in its folder, and when it gets a new one.

@@ -135,7 +135,7 @@ func (d *Daemon) LoadIdentity(ctx context.Context, self certs.Identity) error {
 	case d.Certs == "":
 		return errors.New("no certificates: give --certs DIR (shoal certs issue creates one), or --plaintext for a test")
 	case d.issuer.address == "":
-		return d.loadBundle()
+		return d.loadBundle(func() (*certs.Bundle, error) { return certs.Load(d.Certs) })
 	}
 	self.Cluster = d.issuer.cluster
 	return d.LoadRenewed(ctx, self, d.issuer.authorities, d.issuer.client().Sign)
@@ -156,7 +156,7 @@ func (d *Daemon) LoadNodeIdentity(ctx context.Context, name string) (*nodesettin
 		Request: func(ctx context.Context) ([]byte, error) { return issuer.Get(ctx, nodesettings.Path) },
 	}
 	settings.Load()
-	return settings, d.useBundle(certs.Expect(d.Certs, self))
+	return settings, d.useBundle(d.renewer.Expect())
 }
 
 // LoadRenewed loads a certificate for the identity self. If there is no valid one yet, it calls request to get one.
@@ -166,11 +166,11 @@ func (d *Daemon) LoadRenewed(ctx context.Context, self certs.Identity, authoriti
 	if err := d.renewer.First(ctx); err != nil {
 		return err
 	}
-	return d.loadBundle()
+	return d.loadBundle(d.renewer.Load)
 }
 
-func (d *Daemon) loadBundle() error {
-	bundle, err := certs.Load(d.Certs)
+func (d *Daemon) loadBundle(load func() (*certs.Bundle, error)) error {
+	bundle, err := load()
 	if err != nil {
 		return err
 	}
