@@ -121,6 +121,16 @@ else
 	cp $@.d/bin/golangci-lint $@ && rm -r $@.d
 endif
 
+# Python is only in tests and benchmarks. C408 forbids dict(...), which suits keyword arguments.
+RUFF := bin/ruff
+.PHONY: lint-python
+lint-python: $(RUFF)/installed #: check the Python files with ruff
+	$(RUFF)/bin/ruff check --no-cache --ignore C408 $$(git ls-files '*.py')
+$(RUFF)/installed:
+	rm -rf $(@D)
+	$(CONDA_CREATE) $(CURDIR)/$(@D) ruff=0.16.9
+	touch $@
+
 # Fails if the program calls code with a known vulnerability. It asks Go's database, or that of ARGS="-db file:///FOLDER".
 .PHONY: vulnerabilities
 vulnerabilities: #: look for known vulnerabilities with govulncheck
