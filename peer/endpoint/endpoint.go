@@ -193,13 +193,25 @@ func (e *Endpoint) serveBlob(w http.ResponseWriter, r *http.Request, ns string, 
 		pullapi.HeadBlob(w, d, blob.Size())
 		return nil
 	}
-	sent, err := serveWatched(w, r, t, blob, dog)
+	sent, err := serveWatched(w, inOneStream(r), t, blob, dog)
 	if err != nil {
 		return err
 	}
 	e.bytes.WithLabelValues(from, sourceLabel(from)).Add(float64(sent))
 	e.log.Info("blob served", "digest", d, "registry", ns, "repository", t.Repository, "bytes", sent, "from", from)
 	return nil
+}
+
+// inOneStream removes a range that covers the whole blob. With concurrent_layer_fetch_buffer, containerd 2 takes the
+// status 206 for it as an offer to read the blob in many ranges. If one of those is refused, it fails the pull instead
+// of asking the registry. Other ranges have to be served: containerd before 2.1.5 does not notice the status 200.
+func inOneStream(r *http.Request) *http.Request {
+	if r.Header.Get("Range") != "bytes=0-" {
+		return r
+	}
+	whole := r.Clone(r.Context())
+	whole.Header.Del("Range")
+	return whole
 }
 
 // refusalFor returns the answer for an error. After each of these answers, containerd asks the registry at once.

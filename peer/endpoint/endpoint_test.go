@@ -159,6 +159,8 @@ func TestAnswers(t *testing.T) {
 		"base":               {"GET", "/v2/", "", 200, "{}"},
 		"blob":               {"GET", "/v2/private/app/blobs/" + d + "?ns=reg.test", "", 200, string(n.content)},
 		"range":              {"GET", "/v2/private/app/blobs/" + d + "?ns=reg.test", "bytes=10-19", 206, string(n.content[10:20])},
+		"range of all":       {"GET", "/v2/private/app/blobs/" + d + "?ns=reg.test", "bytes=0-", 200, string(n.content)},
+		"range of the rest":  {"GET", "/v2/private/app/blobs/" + d + "?ns=reg.test", "bytes=1-", 206, string(n.content[1:])},
 		"range outside":      {"GET", "/v2/private/app/blobs/" + d + "?ns=reg.test", "bytes=5000-", 416, "SIZE_INVALID"},
 		"unknown blob":       {"GET", "/v2/private/app/blobs/" + none + "?ns=reg.test", "", 404, "BLOB_UNKNOWN"},
 		"public manifest":    {"GET", "/v2/public/app/manifests/v1?ns=reg.test", "", 200, `{"schemaVersion":2}`},

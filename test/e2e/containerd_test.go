@@ -227,7 +227,7 @@ func TestContainerd(t *testing.T) {
 
 	t.Run("Model", func(t *testing.T) { imageVolume(t, client, registry, registry.Host+"/team/app:v1") })
 
-	// containerd reads several ranges of a layer at the same time, and out of order.
+	// containerd is set to read several ranges of a layer at the same time.
 	t.Run("ConcurrentRanges", func(t *testing.T) {
 		n := c.Nodes[2]
 		const file = "/etc/containerd/config.toml"
@@ -258,7 +258,6 @@ func TestContainerd(t *testing.T) {
 		}
 		asked = r.blobRequests(n) - asked
 		copies := float64(r.sent()-before) / float64(size)
-		// The number of ranges depends on what else containerd is downloading at that moment.
 		t.Logf("%.3f copies left the registry, for %d requests of a configuration and two layers", copies, asked)
 		if copies > 1.1 {
 			t.Errorf("%.3f copies left the registry", copies)

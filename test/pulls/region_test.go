@@ -61,8 +61,8 @@ type region struct {
 	directBlobs atomic.Int64
 }
 
-// newRegion starts registry, containerd and tracker.
-func newRegion(t *testing.T, containerd string) *region {
+// newRegion starts registry, containerd and tracker. settings are further tables of containerd's configuration.
+func newRegion(t *testing.T, containerd string, settings ...string) *region {
 	t.Helper()
 	r := &region{t: t, Region: &regiontest.Region{Shoal: os.Getenv("SHOAL"), Dir: t.TempDir()}}
 	var stop func() error
@@ -75,7 +75,7 @@ func newRegion(t *testing.T, containerd string) *region {
 		p.Out.Header.Set(directHeader, "1")
 	}})
 	r.containerd = startNode(t, containerd, front.proxy, map[string]string{
-		configFile: "version = 2\n" + oldTable + oneDir, first + registryName + "/ca.crt": front.cert,
+		configFile: "version = 2\n" + oldTable + oneDir + strings.Join(settings, ""), first + registryName + "/ca.crt": front.cert,
 	})
 	// The peers reach the registry in the same way as containerd.
 	r.Place.Command = func(args ...string) *exec.Cmd {

@@ -68,6 +68,23 @@ func TestPullsSurvive(t *testing.T) {
 	})
 }
 
+// TestRangesSurvive: containerd 2 can be set to read a layer in several ranges at once. If a host refuses one
+// of the later ranges, it asks no other host.
+func TestRangesSurvive(t *testing.T) {
+	const inRanges = "[plugins.'io.containerd.transfer.v1.local']\nconcurrent_layer_fetch_buffer = 1048576\n"
+	eachContainerd(t, func(t *testing.T, program, version string) {
+		if strings.HasPrefix(version, "1.") {
+			return
+		}
+		for _, failing := range []part{mirror, mirrorOfSwarm, peer} {
+			t.Run(string(failing), func(t *testing.T) {
+				t.Parallel()
+				survive(newRegion(t, program, inRanges), failing, false, withinLayer)
+			})
+		}
+	})
+}
+
 func survive(r *region, failing part, isSilent bool, when moment) {
 	t := r.t
 	pushed := r.push(largeLayer, smallLayer, smallLayer, smallLayer, smallLayer, smallLayer)
