@@ -48,7 +48,9 @@ func TestEvictionThreshold(t *testing.T) {
 		for k, size := range []int64{besideModel - hardThreshold - 512<<20, 1 << 30} {
 			pod := run(t, p.client, appPod(fmt.Sprint("taker", k), readerImage, n.Name, "take", fmt.Sprint(size)), false)
 			must(t, until(within(t), func(ctx context.Context) error {
-				out, _ := p.command(ctx, "/bin/sh", "-c", "kubectl logs "+pod.Name+"; kubectl get pods").CombinedOutput()
+				// The usual column STATUS has the container's reason, which is Error after an eviction.
+				const reasons = "kubectl get pods -o custom-columns=NAME:.metadata.name,PHASE:.status.phase,REASON:.status.reason"
+				out, _ := p.command(ctx, "/bin/sh", "-c", "kubectl logs "+pod.Name+"; "+reasons).CombinedOutput()
 				if !strings.Contains(string(out), "taken") && !strings.Contains(string(out), "Evicted") {
 					return fmt.Errorf("the Pod has not taken its memory yet: %s", out)
 				}
