@@ -167,6 +167,10 @@ func (t *task) withdraw(img *image.Image, withdrawals int, why error) error {
 	if err := t.checker.Withdraw(img.Manifest(), withdrawals, why); err != nil {
 		return errors.Join(err, why)
 	}
+	select {
+	case <-t.checkNow: // Withdraw alarms all owners, but this one verifies its files anyway
+	default:
+	}
 	if _, damaged := errors.AsType[*store.DamageError](why); damaged {
 		t.setRepairing(img, why)
 	}

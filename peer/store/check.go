@@ -10,6 +10,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sys/unix"
@@ -84,21 +85,26 @@ func (s *Store) CheckModel(ctx context.Context, manifest digest.Digest) error {
 	if !known {
 		return fmt.Errorf("model %s: %w", manifest, ErrNotFound)
 	}
-	found := s.checkFolder(ctx, &r)
-	if found != nil && !isSuspicion(found) {
-		return found
-	}
+	// The folder comes last, because only its listing tells a resized file from a touched one. So it has to see every
+	// change that a blob has seen.
+	var inBlobs []error
 	for _, key := range r.Layers {
-		err := s.checkBlob(key)
-		if err != nil && !isSuspicion(err) {
-			return err
-		}
-		found = cmp.Or(found, err)
+		inBlobs = append(inBlobs, s.checkBlob(key))
 	}
-	if found != nil {
+	if found := firstCertain(slices.Insert(inBlobs, 0, s.checkFolder(ctx, &r))); found != nil {
 		return found
 	}
 	return s.checkCaches(ctx, manifest, false)
+}
+
+// firstCertain returns the first error that is no suspicion, or else the first suspicion.
+func firstCertain(found []error) error {
+	for _, err := range found {
+		if err != nil && !isSuspicion(err) {
+			return err
+		}
+	}
+	return cmp.Or(found...)
 }
 
 // isSuspicion reports whether err is damage that only hashing can confirm.

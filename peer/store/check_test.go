@@ -2,11 +2,13 @@ package store_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -97,6 +99,52 @@ func TestRepairSparesOtherFiles(t *testing.T) {
 				t.Errorf("the other file has changed: %d bytes, %v", len(got), err)
 			}
 		})
+	}
+}
+
+// meanwhile calls a function whenever something asks whether it has ended. CheckModel does so between its steps.
+type meanwhile struct {
+	context.Context
+	do func()
+}
+
+func (m meanwhile) Err() error {
+	m.do()
+	return m.Context.Err()
+}
+
+// TestGrownDuringCheck: a file that grows at any step of a check is not merely suspected. Its hashes would be right, so it
+// would be cut back, and nobody would learn what Pods have seen.
+func TestGrownDuringCheck(t *testing.T) {
+	s, l := open(t, store.Config{Dir: t.TempDir()}), small(t, 1)
+	b := create(t, s, spec(l))
+	defer closeBlob(t, b)
+	put(t, b, l)
+	for growAt := 1; ; growAt++ {
+		file, steps := filepath.Join(makeAvailable(t, s, "m", l), l.Files[2].Path), 0
+		err := s.CheckModel(meanwhile{t.Context(), func() {
+			if steps++; steps != growAt {
+				return
+			}
+			if err := errors.Join(os.Chmod(file, 0o644), os.Truncate(file, l.Files[2].Size+1)); err != nil {
+				t.Fatal(err)
+			}
+		}}, manifest("m"))
+		if steps < growAt {
+			if err != nil || steps < 2 {
+				t.Errorf("without a change: %v after %d steps", err, steps)
+			}
+			return
+		}
+		if err == nil { // it has grown too late for this check
+			err = s.CheckModel(t.Context(), manifest("m"))
+		}
+		if damage, ok := errors.AsType[*store.DamageError](err); !ok || damage.Suspected || !strings.Contains(damage.Problem, "has grown") {
+			t.Errorf("grown at step %d: %v", growAt, err)
+		}
+		if _, err := b.VerifyChanged(t.Context()); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 
