@@ -14,6 +14,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/shoal-project/shoal/internal/patience"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/peertest"
@@ -78,6 +79,7 @@ func (n *node) start() {
 	cfg := Config{
 		Name: n.name, Store: n.store, Swarm: swarm, Tracker: tracker, Dir: filepath.Join(n.dir, "node"),
 		Registries: transfer.Registries{Upstreams: map[string]transfer.Upstream{host: {Host: host, PlainHTTP: true}}},
+		Slack:      patience.Slack{Tracker: time.Hour}, // a tracker that is down refuses at once
 	}
 	for _, c := range n.change {
 		c(&cfg)
