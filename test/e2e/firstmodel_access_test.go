@@ -90,8 +90,7 @@ func (u firstUser) testIsolation(t *testing.T, model *sample) {
 		never(t, u.client, inB("inline-"+secret+"login", inline(byDigest, secret)), "MountVolume", "the registry does not give")
 	}
 	// After Shoal's answer, containerd would look for the registry itself, and wait minutes for a name server.
-	u.run(u.cluster.Nodes[0].Inside("/bin/sh", "-ec", `cd /etc/containerd/certs.d; mkdir `+builtin.Host+`
-		{ echo 'server = "https://127.0.0.1:1"'; grep -v '^#' _default/hosts.toml; } >`+builtin.Host+`/hosts.toml`)...)
+	u.run(u.cluster.Nodes[0].Inside("/bin/sh", "-c", "echo 127.0.0.1 "+builtin.Host+" >>/etc/hosts")...)
 	never(t, u.client, inB("containerd", corev1.VolumeSource{Image: &corev1.ImageVolumeSource{Reference: byDigest}}), "Failed to pull", "not found")
 	u.expect(u.field(firstModel, "registries[0].digest"), image)
 
