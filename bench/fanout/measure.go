@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shoal-project/shoal/bench/internal/idle"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/testkit/probe"
 	"github.com/shoal-project/shoal/internal/testkit/testbed"
@@ -20,8 +21,9 @@ type counters struct {
 	registry  int64 // bytes that the registry sent
 	mirror    int64 // bytes of blobs that the mirror sent
 	mirrorCPU float64
-	rescues   int64 // leases of pieces that the zone already had
-	thinLink  int64 // bytes from the first zone to the second one
+	nodesCPU  float64 // of all nodes together, until they were idle
+	rescues   int64   // leases of pieces that the zone already had
+	thinLink  int64   // bytes from the first zone to the second one
 	nodes     map[string]nodeCounters
 }
 
@@ -29,7 +31,6 @@ type counters struct {
 type nodeCounters struct {
 	fromMirror, fromPeers, wasted int64
 	link                          int64 // bytes that its link carried to it, with all headers
-	cpu                           float64
 }
 
 // measureBound returns the seconds that one node needs to read the models from the registry by plain HTTP.
@@ -71,6 +72,9 @@ func (r *region) startCounting(ctx context.Context) (err error) {
 }
 
 func (r *region) readCounters(ctx context.Context) (c counters, err error) {
+	if c.nodesCPU, err = idle.CPU(ctx, r.Nodes); err != nil {
+		return c, err
+	}
 	c.nodes = map[string]nodeCounters{}
 	for _, n := range r.Nodes {
 		if c.nodes[n.Name], err = r.readNodeCounters(ctx, n); err != nil {
@@ -115,14 +119,7 @@ func (r *region) readNodeCounters(ctx context.Context, n *node) (c nodeCounters,
 			return c, err
 		}
 	}
-	// The CPU time for the sha256 of whole layers belongs to the transfer.
-	if err := n.AwaitChecked(ctx); err != nil {
-		return c, err
-	}
-	if c.link, err = testbed.Counter(r.hosts[n.Name].Port, "tx_bytes"); err != nil {
-		return c, err
-	}
-	c.cpu, err = n.CPU()
+	c.link, err = testbed.Counter(r.hosts[n.Name].Port, "tx_bytes")
 	return c, err
 }
 
@@ -167,7 +164,6 @@ func (r *region) measure(ctx context.Context, res *result, nodes []*node) error 
 	total := float64(r.suite.modelBytes())
 	gib := total / (1 << 30)
 	var received, wasted, links int64
-	var cpu float64
 	for _, n := range r.Nodes {
 		was, is := r.before.nodes[n.Name], now.nodes[n.Name]
 		fromMirror := is.fromMirror - was.fromMirror
@@ -175,10 +171,9 @@ func (r *region) measure(ctx context.Context, res *result, nodes []*node) error 
 		received += fromMirror + is.fromPeers - was.fromPeers
 		wasted += is.wasted - was.wasted
 		links += is.link - was.link
-		cpu += is.cpu - was.cpu
 	}
 	res.DuplicateRatio = float64(wasted) / float64(max(received, 1))
-	res.CPUNode = cpu / gib / float64(len(r.Nodes))
+	res.CPUNode = (now.nodesCPU - r.before.nodesCPU) / gib / float64(len(r.Nodes))
 	res.LinkOverhead = float64(links)/float64(max(received, 1)) - 1
 	res.RegistryCopies = float64(now.registry-r.before.registry) / total
 	res.MirrorCopies = float64(now.mirror-r.before.mirror) / total

@@ -25,7 +25,7 @@ type result struct {
 	MirrorCopies   float64 `json:"mirror_copies"`
 	Rescues        int64   `json:"rescues"` // pieces that were leased again, because their holders seemed not to send them
 	DuplicateRatio float64 `json:"duplicate_ratio"`
-	CPUNode        float64 `json:"cpu_s_per_gib_node"`
+	CPUNode        float64 `json:"cpu_s_per_gib_node"` // until the nodes were idle again
 	CPUMirror      float64 `json:"cpu_s_per_gib_mirror"`
 	// CPUBusy is the share of the CPUs' time that was used during the run, or that the hypervisor took away. If it is close to 1, the CPUs
 	// limit the speed, not the links.
@@ -37,10 +37,11 @@ type result struct {
 	// ThinCopies is what the link between the zones carried to the second zone, with all headers.
 	ThinCopies        float64 `json:"thin_link_copies,omitempty"`
 	MirrorBytesByNode []int64 `json:"origin_bytes_by_node"`
-	// Runs is of how many runs this is the median. The other two are Ratio and MirrorCopies of the program of --before.
+	// Runs is of how many runs this is the median. The next three are Ratio, MirrorCopies and CPUNode of the program of --before.
 	Runs         int     `json:"runs"`
 	BeforeRatio  float64 `json:"before_ratio,omitempty"`
 	BeforeCopies float64 `json:"before_mirror_copies,omitempty"`
+	BeforeCPU    float64 `json:"before_cpu_s_per_gib_node,omitempty"`
 	Verified     bool    `json:"verified"`
 	Commit       string  `json:"commit"`
 	Machine      string  `json:"machine"`

@@ -182,12 +182,14 @@ func (s *suite) medianOfRuns(ctx context.Context, c scenario) (result, error) {
 				return r, err
 			}
 			runs[i] = append(runs[i], r)
-			fmt.Fprintf(os.Stderr, "%-14s ratio %.3f, mirror %.3f, last %.2f s, %s\n", c.name, r.Ratio, r.MirrorCopies, r.LastS, of.shoal)
+			fmt.Fprintf(os.Stderr, "%-14s ratio %.3f, mirror %.3f, last %.2f s, node %.2f CPU s/GiB, %s\n",
+				c.name, r.Ratio, r.MirrorCopies, r.LastS, r.CPUNode, of.shoal)
 		}
 	}
 	r := median(runs[0])
 	if r.Runs = s.flags.runs; len(runs) > 1 {
-		r.BeforeRatio, r.BeforeCopies = median(runs[1]).Ratio, median(runs[1]).MirrorCopies
+		before := median(runs[1])
+		r.BeforeRatio, r.BeforeCopies, r.BeforeCPU = before.Ratio, before.MirrorCopies, before.CPUNode
 	}
 	return r, nil
 }

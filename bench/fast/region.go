@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoal-project/shoal/bench/internal/idle"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/testkit/disktest"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
@@ -142,12 +143,13 @@ func awaitModel(ctx context.Context, n *node, m *modelImage) (memory float64, er
 
 // delivery is what happened until a model was available. CPU times are in seconds per GiB.
 type delivery struct {
-	seconds            float64
-	nodeCPU, mirrorCPU float64 // of the mean node, and of the mirror
-	memory             float64 // anonymous MiB of the largest node
-	trackerCalls       float64 // per GiB and node
-	registryCopies     float64
-	mirrorCopies       float64
+	seconds        float64
+	nodeCPU        float64 // of the mean node, until it was idle again
+	mirrorCPU      float64
+	memory         float64 // anonymous MiB of the largest node
+	trackerCalls   float64 // per GiB and node
+	registryCopies float64
+	mirrorCopies   float64
 }
 
 // deliver puts a model into the desired set of nodes, waits until they have it, and checks their files.
@@ -158,11 +160,15 @@ func (r *region) deliver(ctx context.Context, m *modelImage, to ...*node) (d del
 			wanted.Nodes = append(wanted.Nodes, n.Name)
 		}
 	}
+	cpuBefore, err := idle.CPU(ctx, to)
+	if err != nil {
+		return d, err
+	}
 	if err := r.touchMemory(m.size * int64(len(to)+1)); err != nil {
 		return d, err
 	}
 	defer r.startProfiles(ctx, to[0])()
-	before, err := r.readCounters(ctx, to)
+	before, err := r.readCounters(ctx)
 	if err != nil {
 		return d, err
 	}
@@ -182,32 +188,27 @@ func (r *region) deliver(ctx context.Context, m *modelImage, to ...*node) (d del
 		d.memory = max(d.memory, memory)
 	}
 	d.seconds = time.Since(began).Seconds()
-	after, err := r.readCounters(ctx, to)
+	after, countersErr := r.readCounters(ctx)
+	cpuAfter, err := idle.CPU(ctx, to)
+	err = errors.Join(countersErr, err)
 	perNode := m.gib() * float64(len(to))
-	d.nodeCPU, d.mirrorCPU = (after.nodeCPU-before.nodeCPU)/perNode, (after.mirrorCPU-before.mirrorCPU)/m.gib()
+	d.nodeCPU, d.mirrorCPU = (cpuAfter-cpuBefore)/perNode, (after.mirrorCPU-before.mirrorCPU)/m.gib()
 	d.trackerCalls = float64(after.announces-before.announces) / perNode
 	d.registryCopies = float64(after.fromRegistry-before.fromRegistry) / float64(m.size)
 	d.mirrorCopies = float64(after.fromMirror-before.fromMirror) / float64(m.size)
 	for _, n := range to {
-		err = errors.Join(err, sample.Check(ctx, n.ModelDir(m.name), m.sums), n.AwaitChecked(ctx))
+		err = errors.Join(err, sample.Check(ctx, n.ModelDir(m.name), m.sums))
 	}
 	return d, err
 }
 
 // counters only grow.
 type counters struct {
-	nodeCPU, mirrorCPU                  float64
+	mirrorCPU                           float64
 	announces, fromRegistry, fromMirror int64
 }
 
-func (r *region) readCounters(ctx context.Context, nodes []*node) (c counters, err error) {
-	for _, n := range nodes {
-		cpu, err := n.CPU()
-		if err != nil {
-			return c, err
-		}
-		c.nodeCPU += cpu
-	}
+func (r *region) readCounters(ctx context.Context) (c counters, err error) {
 	var errs [4]error
 	c.mirrorCPU, errs[0] = r.Mirror.CPU()
 	c.announces, errs[1] = r.Tracker.Metric(ctx, "shoal_tracker_announces_total")
