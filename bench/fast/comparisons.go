@@ -30,6 +30,8 @@ var comparisons = []comparison{
 	{name: "mirror", what: "CPU time of an empty mirror, beside a proxy that only hashes, writes and sends", measure: (*region).compareMirror},
 	{name: "libtorrent", what: "from one node to another without TLS", measure: (*region).compareLibtorrent, plaintext: true},
 	{name: "swarm", what: "eight nodes: time in the lock of the torrent library", measure: (*region).measureSwarm},
+	{name: "lock", what: "time in that lock with 4, 8 and 16 nodes, and the ratio of 16 to 4", measure: (*region).compareLock},
+	{name: "growth", what: "CPU time of a node among 16 and among 8, and the share of bytes that came by ranges", measure: (*region).compareGrowth},
 	{name: "mixed", what: "six nodes in two zones, half of them of the other release (needs --before)", measure: (*region).measureMixed},
 	{name: "copy", what: "shoal copy of one file to a registry that is 100 ms away", measure: (*region).compareCopy},
 	{name: "pull", what: "shoal pull of one file and of 16, also with limited connections", measure: (*region).comparePull},

@@ -4,103 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"strconv"
-	"strings"
-	"time"
-
-	"github.com/shoal-project/shoal/internal/retry"
+	"slices"
 )
-
-const library = "github.com/anacrolix/torrent"
-
-// lockTimer is added to a temporary copy of the torrent library. It sums up for how long the lock of the client is held,
-// and keeps the sum in a file. A hold of more than 0.5 ms does not count: the thread has lost its CPU.
-const lockTimer = `package torrent
-
-import ("os"; "strconv"; "sync/atomic"; "time")
-
-var lockedAt time.Time
-var lockedFor atomic.Int64
-
-func noteLock() { lockedAt = time.Now() }
-
-func noteUnlock() {
-	if held := time.Since(lockedAt); held < 500*time.Microsecond {
-		lockedFor.Add(int64(held))
-	}
-}
-
-func init() {
-	go func() {
-		for file := os.Getenv("LOCK_NANOSECONDS"); ; time.Sleep(100 * time.Millisecond) {
-			os.WriteFile(file+".new", strconv.AppendInt(nil, lockedFor.Load(), 10), 0o644)
-			os.Rename(file+".new", file)
-		}
-	}()
-}
-`
-
-// buildWithLockTimer returns the subject's program with lockTimer.
-func (r *region) buildWithLockTimer(ctx context.Context) (string, error) {
-	dir := r.path("timed-" + r.name)
-	shoal, mod := filepath.Join(dir, "shoal"), filepath.Join(dir, "go.mod")
-	if _, err := os.Stat(shoal); err == nil {
-		return shoal, nil
-	}
-	original, err := runGo(ctx, r.source, "list", "-m", "-f", "{{.Dir}}", library)
-	if err != nil {
-		return "", err
-	}
-	copied := filepath.Join(dir, "library")
-	if err := os.CopyFS(copied, os.DirFS(original)); err != nil {
-		return "", err
-	}
-	lock := filepath.Join(copied, "deferrwl.go")
-	err = errors.Join(
-		copyEdited(lock, lock, "\tme.internal.Lock()\n", "\tnoteLock()\n"),
-		copyEdited(lock, lock, "\tdefer me.internal.Unlock()\n", "\tdefer noteUnlock()\n"),
-		os.WriteFile(filepath.Join(copied, "locktimer.go"), []byte(lockTimer), 0o644),
-		copyEdited(filepath.Join(r.source, "go.mod"), mod, "\n", "replace "+library+" => "+copied+"\n"),
-		copyEdited(filepath.Join(r.source, "go.sum"), filepath.Join(dir, "go.sum"), "", ""),
-	)
-	if err != nil {
-		return "", err
-	}
-	_, err = runGo(ctx, r.source, "build", "-modfile", mod, "-o", shoal, "./cmd/shoal")
-	return shoal, err
-}
-
-// copyEdited copies a file, and inserts a text after the first occurrence of another one.
-func copyEdited(from, to, after, text string) error {
-	raw, err := os.ReadFile(from)
-	if err != nil {
-		return err
-	}
-	head, rest, found := strings.Cut(string(raw), after)
-	if !found {
-		return fmt.Errorf("%s no longer contains %q: adapt buildWithLockTimer", from, after)
-	}
-	return os.WriteFile(to, []byte(head+after+text+rest), 0o644)
-}
-
-// readLockTimes returns the sums of lockTimer, after they were written again.
-func readLockTimes(ctx context.Context, nodes int, file func(node int) string) (held []time.Duration, err error) {
-	if err := retry.Sleep(ctx, 200*time.Millisecond); err != nil {
-		return nil, err
-	}
-	for i := range nodes {
-		raw, readErr := os.ReadFile(file(i))
-		n, err := strconv.ParseInt(string(raw), 10, 64)
-		if err := errors.Join(readErr, err); err != nil {
-			return nil, err
-		}
-		held = append(held, time.Duration(n))
-	}
-	return held, nil
-}
 
 // deliverAlone measures the only node that downloads, as compareFloor does. It receives from a neighbour, and sends nothing.
 func (r *region) deliverAlone(ctx context.Context) (delivery, error) {
@@ -121,36 +26,73 @@ func (r *region) measureSwarm(ctx context.Context) (figures, error) {
 	if err != nil {
 		return nil, err
 	}
-	shoal, buildErr := r.buildWithLockTimer(ctx)
-	m, err := r.pushed(ctx, shape{r.size / 4, 1})
-	if err := errors.Join(buildErr, err, r.startMirror(ctx, r.registry)); err != nil {
+	d, held, err := r.deliverWithLockTimer(ctx, nodes)
+	if err != nil {
 		return nil, err
 	}
-	file := func(i int) string { return r.runPath(fmt.Sprint("lock-", i)) }
+	size := float64(r.swarmShape().size)
+	return figures{
+		"lock": slices.Max(held), "node_cpu": d.nodeCPU, "mb_s": nodes * size / 1e6 / d.seconds,
+		"memory": d.memory, "mirror_copies": d.mirrorCopies, "tracker_calls": d.trackerCalls,
+		"by_ranges": float64(r.sumMetric(ctx, rangeBytes)) / (nodes * size),
+		"alone_cpu": alone.nodeCPU, "cpu_ratio": d.nodeCPU / alone.nodeCPU,
+	}, nil
+}
+
+// swarmShape is the model that many nodes get together. It is smaller, because each of them keeps a copy in memory.
+func (r *region) swarmShape() shape { return shape{r.size / 4, 1} }
+
+// startSwarm starts an empty mirror and empty nodes, and returns their model. command returns the program of a node.
+func (r *region) startSwarm(ctx context.Context, nodes int, command func(node int) []string) (*modelImage, error) {
+	m, err := r.pushed(ctx, r.swarmShape())
+	if err := errors.Join(err, r.startMirror(ctx, r.registry)); err != nil {
+		return nil, err
+	}
 	for i := range nodes {
-		if _, err := r.startNode(ctx, nodeOptions{command: []string{"env", "LOCK_NANOSECONDS=" + file(i), shoal}}); err != nil {
+		if _, err := r.startNode(ctx, nodeOptions{command: command(i)}); err != nil {
 			return nil, err
 		}
 	}
-	before, beforeErr := readLockTimes(ctx, nodes, file)
-	d, deliverErr := r.deliver(ctx, m, r.Nodes...)
-	after, err := readLockTimes(ctx, nodes, file)
-	if err := errors.Join(beforeErr, deliverErr, err); err != nil {
-		return nil, err
+	return m, nil
+}
+
+// Metrics of a node.
+const (
+	rangeBytes     = "shoal_peer_range_bytes_total"
+	neighbourBytes = `shoal_peer_received_bytes_total{from="peers"}`
+)
+
+// sumMetric adds up a metric of all nodes.
+func (r *region) sumMetric(ctx context.Context, name string) (sum int64) {
+	for _, n := range r.Nodes {
+		value, _ := n.Metric(ctx, name) // earlier releases lack some
+		sum += value
 	}
-	var longest time.Duration
-	var byRanges int64
-	for i := range nodes {
-		longest = max(longest, after[i]-before[i])
-		n, _ := r.Nodes[i].Metric(ctx, "shoal_peer_range_bytes_total") // earlier releases lack it
-		byRanges += n
+	return sum
+}
+
+// rangeShare returns which share of the bytes between the nodes came by ranges. Slow nodes use BitTorrent instead, which
+// costs more for each byte. So two swarms with different shares differ in more than their size.
+func (r *region) rangeShare(ctx context.Context) float64 {
+	return float64(r.sumMetric(ctx, rangeBytes)) / float64(max(r.sumMetric(ctx, neighbourBytes), 1))
+}
+
+// compareGrowth compares the CPU time of a node among 16 with that of a node among 8.
+func (r *region) compareGrowth(ctx context.Context) (figures, error) {
+	got := figures{}
+	for _, nodes := range []int{8, 16} {
+		m, err := r.startSwarm(ctx, nodes, func(int) []string { return []string{r.shoal} })
+		if err != nil {
+			return nil, err
+		}
+		d, err := r.deliver(ctx, m, r.Nodes...)
+		got[fmt.Sprint("cpu_", nodes)], got[fmt.Sprint("ranges_", nodes)] = d.nodeCPU, r.rangeShare(ctx)
+		if err := errors.Join(err, r.reset(ctx)); err != nil || r.isWarmUp {
+			return nil, err
+		}
 	}
-	return figures{
-		"lock": longest.Seconds() / m.gib(), "node_cpu": d.nodeCPU, "mb_s": nodes * float64(m.size) / 1e6 / d.seconds,
-		"memory": d.memory, "mirror_copies": d.mirrorCopies, "tracker_calls": d.trackerCalls,
-		"by_ranges": float64(byRanges) / float64(nodes*m.size),
-		"alone_cpu": alone.nodeCPU, "cpu_ratio": d.nodeCPU / alone.nodeCPU,
-	}, nil
+	got["ratio"] = got["cpu_16"] / got["cpu_8"]
+	return got, nil
 }
 
 // measureMixed lets nodes of both subjects get a model together, from the tracker and the mirror of one of them. Each
@@ -171,15 +113,4 @@ func (r *region) measureMixed(ctx context.Context) (figures, error) {
 	}
 	d, err := r.deliver(ctx, m, r.Nodes...)
 	return figures{"mirror_copies": d.mirrorCopies, "registry_copies": d.registryCopies}, err
-}
-
-func runGo(ctx context.Context, dir string, args ...string) (string, error) {
-	var stderr strings.Builder
-	cmd := exec.CommandContext(ctx, "go", args...)
-	cmd.Dir, cmd.Stderr = dir, &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, &stderr)
-	}
-	return strings.TrimSpace(string(out)), nil
 }
