@@ -92,7 +92,7 @@ func (f *flags) register(cmd *cobra.Command) {
 	fl.StringVar(&f.dir, "dir", "", "folder on a disk for the data of the nodes, removed at the end (default: in memory, because one disk is too slow for many nodes)")
 	fl.StringVar(&f.shoal, "shoal", "bin/shoal", "the shoal program to measure")
 	fl.StringVar(&f.before, "before", "", "the shoal program of an earlier release, which is measured in turns")
-	fl.StringVar(&f.out, "out", "", "file to which each result is appended as a line of JSON")
+	fl.StringVar(&f.out, "out", "", "file that gets a line of JSON for each result, in place of an earlier one of the same case")
 	fl.StringVar(&f.logs, "logs", "", "folder for the logs of all programs, one file for each host")
 	fl.StringVar(&f.trace, "trace", "", "file for the bytes that each link has carried, a line of CSV every 100 ms")
 	fl.StringVar(&f.profiles, "profiles", "", "folder for CPU profiles of mirror, tracker and peers (go tool pprof)")

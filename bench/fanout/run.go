@@ -69,7 +69,7 @@ func measureAll(ctx context.Context, f flags, dir string) error {
 	if err := writeTable(os.Stdout, all); err != nil {
 		return err
 	}
-	if err := s.appendResults(all, baselines); err != nil {
+	if err := saveResults(f.out, all, baselines); err != nil {
 		return err
 	}
 	return json.NewEncoder(os.Stdout).Encode(all[len(all)-1])
@@ -85,30 +85,6 @@ func newSuite(f flags, dir string) (s *suite, err error) {
 	}
 	s.self, err = os.Executable()
 	return s, err
-}
-
-// appendResults writes a line of JSON for each result to the file of --out.
-func (s *suite) appendResults(all []result, baselines []baseline) (err error) {
-	if s.flags.out == "" {
-		return nil
-	}
-	f, err := os.OpenFile(s.flags.out, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-	lines := json.NewEncoder(f)
-	for _, r := range all {
-		if err := lines.Encode(r); err != nil {
-			return err
-		}
-	}
-	for _, b := range baselines {
-		if err := lines.Encode(b); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 func chooseScenarios(names string) ([]scenario, error) {

@@ -64,14 +64,15 @@ func Read[T any](file string) (all []T, err error) {
 	}
 }
 
-// Save adds lines to a file. They replace those of the same figure and program.
+// Save adds lines to a file. They replace all lines of the same figure, also those of another program. So the
+// lines of one figure were always measured in turns.
 func Save(file string, lines []Line) error {
 	all, err := Read[Line](file)
 	if err != nil {
 		return err
 	}
 	for _, l := range lines {
-		all = slices.DeleteFunc(all, func(old Line) bool { return old.Figure == l.Figure && old.Program == l.Program })
+		all = slices.DeleteFunc(all, func(old Line) bool { return old.Figure == l.Figure })
 	}
 	var out bytes.Buffer
 	for _, l := range append(all, lines...) {
