@@ -122,9 +122,8 @@ func (r *region) compareFloor(ctx context.Context) (figures, error) {
 		return nil, err
 	}
 	second, err := r.deliverOnward(ctx, m)
-	cpu := floor.cpu / m.gib()
 	return figures{
-		"from_mirror": first.nodeCPU / cpu, "from_peer": second.nodeCPU / cpu, "floor_cpu": cpu, "node_cpu": second.nodeCPU,
+		"from_mirror": first.nodeCPU / floor, "from_peer": second.nodeCPU / floor, "floor_cpu": floor, "node_cpu": second.nodeCPU,
 		"mb_s": float64(m.size) / 1e6 / second.seconds,
 	}, err
 }
@@ -186,7 +185,10 @@ func (r *region) comparePush(ctx context.Context) (figures, error) {
 		}
 		took = append(took, u)
 	}
-	return figures{"one_file": took[0].seconds / took[1].seconds, "mb_s": float64(r.size) / 1e6 / took[0].seconds}, nil
+	return figures{
+		"one_file": took[0].seconds / took[1].seconds, "mb_s": float64(r.size) / 1e6 / took[0].seconds,
+		"cpu": took[0].cpu / (float64(r.size) / (1 << 30)),
+	}, nil
 }
 
 // pull returns what shoal pull needs for a model.

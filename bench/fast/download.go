@@ -12,14 +12,14 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
 	"github.com/shoal-project/shoal/model"
 )
+
+// bufferSize is how many bytes are hashed and written at once. Piece hashes are fastest for 16 leaves.
+const bufferSize = 16 * model.LeafSize
 
 // remoteFile is a file that a server sends in ranges.
 type remoteFile struct {
@@ -83,7 +83,7 @@ func (d download) copyRange(ctx context.Context, client *http.Client, url string
 		return fmt.Errorf("%s: %s", url, resp.Status)
 	}
 	var pieces model.PieceHasher
-	for buf, end := make([]byte, 256<<10), off+n; off < end; off += int64(len(buf)) {
+	for buf, end := make([]byte, bufferSize), off+n; off < end; off += int64(len(buf)) {
 		buf = buf[:min(int64(len(buf)), end-off)]
 		if _, err := io.ReadFull(resp.Body, buf); err != nil {
 			return err
@@ -113,43 +113,4 @@ func (s *suite) layersAt(ctx context.Context, m *modelImage, addr string) (files
 		files = append(files, remoteFile{fmt.Sprintf("http://%s/v2/%s/blobs/%s", addr, m.name, l.Digest), l.Size})
 	}
 	return files, nil
-}
-
-// serveCommand serves the files of a folder with TLS.
-func serveCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "serve FOLDER CERTS", Hidden: true, Args: cobra.ExactArgs(2),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			bundle, err := certs.Load(args[1])
-			if err != nil {
-				return err
-			}
-			l, err := program.Listen(cmd.Context(), "serve", "127.0.0.1:0")
-			if err != nil {
-				return err
-			}
-			server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.FileServer(http.Dir(args[0]))}
-			return server.Serve(tls.NewListener(l, bundle.Server()))
-		},
-	}
-}
-
-// floorCommand does the work that no node can avoid: TLS, the hashes of the pieces, and pwrite.
-func floorCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "floor CERTS FOLDER SIZE URL...", Hidden: true, Args: cobra.MinimumNArgs(4),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			bundle, certsErr := certs.Load(args[0])
-			size, err := strconv.ParseInt(args[2], 10, 64)
-			if err := errors.Join(certsErr, err); err != nil {
-				return err
-			}
-			var files []remoteFile
-			for _, url := range args[3:] {
-				files = append(files, remoteFile{url, size})
-			}
-			_, err = download{connections: 4, tls: bundle.Client(), hashes: true}.toFolder(cmd.Context(), files, args[1])
-			return err
-		},
-	}
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -18,7 +17,6 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
 )
 
 // compareMirror compares the CPU time of an empty mirror with that of a relay. One figure ends when
@@ -94,17 +92,11 @@ func relayCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "relay REGISTRY FOLDER CERTS", Hidden: true, Args: cobra.ExactArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			bundle, err := certs.Load(args[2])
-			if err := errors.Join(err, os.MkdirAll(args[1], 0o755)); err != nil {
-				return err
-			}
-			l, err := program.Listen(cmd.Context(), "relay", "127.0.0.1:0")
-			if err != nil {
+			if err := os.MkdirAll(args[1], 0o755); err != nil {
 				return err
 			}
 			client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 16}}
-			server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: relay{client, args[0], args[1]}}
-			return server.Serve(tls.NewListener(l, bundle.Server()))
+			return serveTLS(cmd.Context(), "relay", args[2], relay{client, args[0], args[1]})
 		},
 	}
 }

@@ -11,7 +11,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
@@ -73,26 +72,6 @@ func (r *region) downloadByAria2(ctx context.Context, m *modelImage, registry st
 	}
 	u, err := r.timed(ctx, args...)
 	return u.seconds, errors.Join(err, sample.Remove(r.runPath("aria2")))
-}
-
-// measureFloor runs floorCommand against serveCommand.
-func (r *region) measureFloor(ctx context.Context, m *modelImage) (usage, error) {
-	serverCerts, serverErr := r.Certs(ctx, "mirror")
-	clientCerts, err := r.Certs(ctx, "client")
-	if err := errors.Join(serverErr, err); err != nil {
-		return usage{}, err
-	}
-	server, err := r.place.StartTool(ctx, "serve", r.self, "serve", m.dir, serverCerts)
-	if err != nil {
-		return usage{}, err
-	}
-	defer server.Kill()
-	args := []string{r.self, "floor", clientCerts, r.runPath("floor"), strconv.FormatInt(m.size/int64(m.files), 10)}
-	for name := range m.sums {
-		args = append(args, "https://"+server.Addr()+"/"+name)
-	}
-	u, err := r.timed(ctx, args...)
-	return u, errors.Join(err, sample.Remove(r.runPath("floor")))
 }
 
 //go:embed libtorrent.py
