@@ -79,6 +79,27 @@ bench-far: bin/shoal bin/far bin/crane #: measure a long link with loss, beside 
 bench-node: #: measure one node, beside libtorrent
 	@$(MAKE) --no-print-directory bench-fast ARGS="--only floor,libtorrent $(ARGS)"
 
+# Measures Shoal and Dragonfly in turns, on loopback and on links with a limited rate, in under an hour. Needs 16 GiB of
+# memory, and Dragonfly's programs unless SYSTEMS leaves it out. BEFORE names a release that is measured in turns, too. The
+# results replace those of the same cases in RIVAL_OUT. The scripts in bench/rival list further variables.
+# make bench-rival DFDAEMON=PATH DFGET=PATH DFSCHEDULER=PATH DFVERSION="client 1.5.1, scheduler 2.5"
+# make bench-rival-links SYSTEMS="shoal before" BEFORE=c9c202e6 CASES=8:400:1024 RUNS=1
+RIVAL_OUT ?= $(RESULTS)/rival.jsonl
+.PHONY: bench-rival bench-rival-cpu bench-rival-links bin/rival-record
+bin/rival-record:
+	go build -o $@ ./bench/rival/record
+bench-rival: #: measure Shoal and Dragonfly in turns
+	@$(MAKE) --no-print-directory bench-rival-cpu
+	@$(MAKE) --no-print-directory bench-rival-links
+bench-rival-cpu: #: the same, only on loopback
+bench-rival-links: #: the same, only on links with a limited rate
+bench-rival-cpu bench-rival-links: bench-rival-%: bin/shoal bin/registry bin/rival-record $(BEFORE:%=bin/releases/%/shoal)
+	@SHOAL=bin/shoal SHOAL_BEFORE=$(BEFORE:%=bin/releases/%/shoal) REGISTRY=bin/registry RECORD=bin/rival-record \
+	  RIVAL_OUT=$(RIVAL_OUT) REVISION=$$(git describe --always --dirty --abbrev=12) bench/rival/$*.sh
+
+bin/registry: test/tools/go.mod
+	cd test/tools && go build -o ../../$@ ./registry
+
 bin/crane: test/tools/go.mod
 	cd test/tools && go build -o ../../$@ github.com/google/go-containerregistry/cmd/crane
 

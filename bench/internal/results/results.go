@@ -15,7 +15,7 @@ import (
 	"text/tabwriter"
 )
 
-// Programs that a Line can be about.
+// Programs that a Line can be about. A line of bench/rival names a set-up instead.
 const (
 	Now    = "now"    // this checkout
 	Before = "before" // an earlier release, measured in turns with this checkout
@@ -104,16 +104,23 @@ func Machine() string {
 	return fmt.Sprintf("%d CPUs, %s, %s", runtime.NumCPU(), model, bytes.TrimSpace(control))
 }
 
-// Print writes a table to stdout, and then a JSON object with the medians of this checkout.
-func Print(lines []Line) error {
-	medians := map[string]float64{}
+// PrintTable writes the median and the range of each line to stdout.
+func PrintTable(lines []Line) error {
 	t := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "FIGURE\tPROGRAM\tMEDIAN\tLOWEST\tHIGHEST")
 	for _, l := range lines {
 		fmt.Fprintf(t, "%s\t%s\t%.2f\t%.2f\t%.2f\n", l.Figure, l.Program, l.Median(), slices.Min(l.Runs), slices.Max(l.Runs))
+	}
+	return t.Flush()
+}
+
+// Print writes that table, and then a JSON object with the medians of this checkout.
+func Print(lines []Line) error {
+	medians := map[string]float64{}
+	for _, l := range lines {
 		if l.Program == Now {
 			medians[l.Figure] = l.Median()
 		}
 	}
-	return errors.Join(t.Flush(), json.NewEncoder(os.Stdout).Encode(medians))
+	return errors.Join(PrintTable(lines), json.NewEncoder(os.Stdout).Encode(medians))
 }
