@@ -26,22 +26,69 @@ import (
 )
 
 // TestContradiction: a manifest gives a layer the pieces root of other bytes than those of its digest, and a registry
-// delivers the other bytes. The node withdraws the model and reports why. Nobody gets the bytes under the digest.
+// delivers the other bytes. When the node computes the sha256, it withdraws the model and reports why. Nobody gets the
+// bytes under the digest.
 func TestContradiction(t *testing.T) {
 	t.Parallel()
-	r := newRegion(t)
-	image := r.Push("v1", peertest.ModelFiles(1))
-	layer := slices.MaxFunc(image.Layers, func(a, b model.Layer) int { return cmp.Compare(a.Size, b.Size) })
-	otherRoot := r.pushContradiction("v1", layer)
-	r.newNode().checkContradiction(layer, otherRoot)
+	for name, hash := range map[string]func(*testing.T, *node, model.Layer){
+		"always": func(_ *testing.T, n *node, _ model.Layer) {
+			n.alwaysHash = true
+			n.restart(0)
+		},
+		"the full check": func(t *testing.T, n *node, _ model.Layer) {
+			if err := n.transfers.VerifyAll(wait.Context(t)); err != nil {
+				t.Fatal(err)
+			}
+		},
+		"an image volume": func(_ *testing.T, n *node, _ model.Layer) {
+			wrong := n.region.Desired("wrong")
+			wrong.ImageVolume = true
+			n.region.DesireModels(wrong)
+		},
+		"a pull": func(t *testing.T, n *node, layer model.Layer) {
+			n.region.SetFault(nil)
+			if got, _, err := n.region.ReadBlob(wait.Context(t), n.Images(), layer.Digest, 0, layer.Size-1); err == nil || len(got) > 0 {
+				t.Errorf("containerd has got %d bytes, %v", len(got), err)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newRegion(t)
+			layer := largestLayer(r.Push("v1", peertest.ModelFiles(1)))
+			otherRoot := r.pushContradiction("v1", layer)
+			r.Desire("wrong")
+			n := r.newNode()
+			n.reach("wrong", StateReady)
+			hash(t, n, layer)
+			n.checkContradiction(layer, otherRoot)
 
-	// A node was killed after it had found the contradiction, and before it had withdrawn the model.
+			r.SetFault(nil)
+			got, _, err := r.ReadBlob(wait.Context(t), n.Images(), layer.Digest, 0, layer.Size)
+			if err != nil || digest.FromBytes(got) != layer.Digest {
+				t.Errorf("the next pull gets %s, %v", digest.FromBytes(got), err)
+			}
+		})
+	}
+}
+
+func largestLayer(img *model.Image) model.Layer {
+	return slices.MaxFunc(img.Layers, func(a, b model.Layer) int { return cmp.Compare(a.Size, b.Size) })
+}
+
+// TestKnownContradiction: a node was killed after it had found the contradiction, and before it had withdrawn the model.
+func TestKnownContradiction(t *testing.T) {
+	t.Parallel()
+	r := newRegion(t)
+	layer := largestLayer(r.Push("v1", peertest.ModelFiles(1)))
+	otherRoot := r.pushContradiction("v1", layer)
 	n := r.newNode()
 	n.stop()
 	n.storeContradiction("wrong", layer.Digest)
 	if _, err := os.Stat(n.tree("wrong") + "/"); err != nil {
 		t.Fatal(err)
 	}
+	r.Desire("wrong")
 	n.start()
 	n.checkContradiction(layer, otherRoot)
 }
@@ -127,7 +174,7 @@ func hashPieces(content []byte) (model.HashLayer, model.Hash) {
 }
 
 // storeContradiction writes into the store of a stopped node what a node has that was killed at the wrong moment. See
-// TestContradiction.
+// TestKnownContradiction.
 func (n *node) storeContradiction(tag string, layer digest.Digest) {
 	n.t.Helper()
 	ctx, s := wait.Context(n.t), peertest.OpenStore(n.t, n.dir, 0)
@@ -173,7 +220,6 @@ func (n *node) storeContradiction(tag string, layer digest.Digest) {
 func (n *node) checkContradiction(layer model.Layer, otherRoot model.Hash) {
 	t := n.t
 	t.Helper()
-	n.region.Desire("wrong")
 	m := n.reach("wrong", StateFailed)
 	want := fmt.Sprintf("blob %s: the pieces root %s that its manifest gives is that of", layer.Digest, otherRoot)
 	if !strings.Contains(m.Error, want) || !strings.Contains(m.Error, "pack the model again") {

@@ -115,9 +115,22 @@ func (t *task) fetchLayers(ctx context.Context, img *image.Image) error {
 		}
 		t.peer.unfinished.PassTraffic(t.model.Name, layer)
 		t.layers.Add(layer)
+		if t.imageVolume.State().Wanted { // after Add, so that wantImageVolume cannot miss the layer
+			layer.Blob().RequestDigest()
+		}
 		t.noteEarlierDamage(img, layer.Blob())
 		return layer.Wait(ctx)
 	})
+}
+
+// wantImageVolume says whether Pods mount the model as an image volume. containerd names layers by their digests, so it
+// gets them only when their sha256 is verified.
+func (t *task) wantImageVolume(wanted bool) (changed bool) {
+	changed = t.imageVolume.Want(wanted)
+	if changed && wanted {
+		t.layers.RequestDigests()
+	}
+	return changed
 }
 
 func (p *Peer) layersAtOnce() int { return cmp.Or(p.cfg.Layers, p.cfg.Swarm.LayersAtOnce()) }

@@ -51,7 +51,9 @@ type node struct {
 	dir    string
 	quota  int64 // of the store, from the next start on
 	change []func(*Config)
-	ahead  atomic.Int64 // how far Peer.now is ahead
+	// alwaysHash is the flag --always-hash-layers, from the next start on.
+	alwaysHash bool
+	ahead      atomic.Int64 // how far Peer.now is ahead
 
 	*Peer
 	store *store.Store
@@ -69,7 +71,7 @@ func (r *region) newNode(change ...func(*Config)) *node {
 
 func (n *node) start() {
 	n.t.Helper()
-	n.store = peertest.OpenStore(n.t, n.dir, n.quota)
+	n.store = n.openStore()
 	swarm := peertest.NewSwarm(n.t, n.region.nodes, nil)
 	tracker, err := client.New(client.Config{URL: n.region.Tracker})
 	if err != nil {
@@ -91,7 +93,7 @@ func (n *node) start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- n.Run(ctx) }()
-	n.t.Cleanup(n.stop) // at each start, so that it runs before the cleanup of OpenStore walks the folder
+	n.t.Cleanup(n.stop) // at each start, so that it runs before the cleanup of openStore walks the folder
 	n.end = func() {
 		cancel()
 		if err := wait.Receive(n.t, "the end of the peer", done); err != nil {
@@ -105,6 +107,17 @@ func (n *node) start() {
 			n.t.Error(err)
 		}
 	}
+}
+
+func (n *node) openStore() *store.Store {
+	n.t.Helper()
+	cfg := store.Config{Dir: filepath.Join(n.dir, "store"), Quota: n.quota, DigestsOnDemand: !n.alwaysHash}
+	s, err := store.Open(n.t.Context(), cfg)
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	n.t.Cleanup(func() { peertest.Unlock(n.t, n.dir) })
+	return s
 }
 
 // stop stops the node, unless it is stopped.

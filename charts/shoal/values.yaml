@@ -327,6 +327,9 @@ peer:
     apiPort: 7075
   # How many models a [volume with a selector](../../docs/adapters.md) may show
   maxSelectedModels: 256
+  # Whether nodes [check the sha256 of each layer](../../docs/security.md#how-a-node-checks-a-model) right after its
+  # download. That takes about one more CPU second for each GiB
+  alwaysHashLayers: false
   # Whether `helm uninstall` leaves the models on the nodes' disks
   keepModels: false
 

@@ -37,6 +37,7 @@ type peerFlags struct {
 	models, adopt    []string
 	signaturePolicy  string
 	allInMemory      bool
+	alwaysHashLayers bool
 	memory           size
 	reserve          reserveFlags
 	gossip           gossipFlags
@@ -111,6 +112,8 @@ This needs root and CAP_SYS_ADMIN.`,
 	f.yield.register(fl)
 	f.endpoint.register(fl)
 	fl.DurationVar(&f.scrub, "scrub", 7*24*time.Hour, "how often all files on disk are verified again (0: never)")
+	fl.BoolVar(&f.alwaysHashLayers, "always-hash-layers", false,
+		"check the sha256 of each layer of a model after its download, not only for containerd and --scrub")
 	f.Register(cmd, "127.0.0.1:7072")
 	f.registerAliases(fl)
 	cmd.AddCommand(checkCommand(), peerUninstallCommand(), peerBindCommand(), probeCommand())

@@ -183,10 +183,10 @@ func (r *Region) DesireModels(models ...wire.DesiredModel) {
 	}
 }
 
-// OpenStore opens the store of a node in dir.
+// OpenStore opens the store of a node in dir, with the peer's default for digests.
 func OpenStore(t *testing.T, dir string, quota int64) *store.Store {
 	t.Helper()
-	s, err := store.Open(t.Context(), store.Config{Dir: filepath.Join(dir, "store"), Quota: quota})
+	s, err := store.Open(t.Context(), store.Config{Dir: filepath.Join(dir, "store"), Quota: quota, DigestsOnDemand: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
@@ -37,7 +36,7 @@ type blobKey struct {
 // openArriving adds a reader to the blob, and starts its transfer if there is none. While the blob is not
 // confirmed, the reader may get only bytes from its own registry. If the node already has a copy of an unconfirmed
 // blob, the error is errUnconfirmed, because the copy may have come from another registry.
-func (s *Server) openArriving(ctx context.Context, reference string, d digest.Digest, state mirrorclient.BlobState) (pullapi.Blob, error) {
+func (s *Server) openArriving(ctx context.Context, reference string, d digest.Digest, state mirrorclient.BlobState) (*arrivingBlob, error) {
 	b, err := s.addReader(ctx, reference, d, state)
 	if err != nil {
 		return nil, err
@@ -53,6 +52,9 @@ func (s *Server) openArriving(ctx context.Context, reference string, d digest.Di
 		return nil, err
 	}
 	reader := &arrivingBlob{server: s, blob: b, unconfirmed: !state.Confirmed, reference: reference}
+	if reader.isStoredLayer() {
+		reader.heldUntil = time.Now().Add(digestPatience)
+	}
 	reader.advancedAtNode() // what has arrived so far is no progress
 	return reader, nil
 }

@@ -12,6 +12,9 @@
 // The package guarantees that containerd gets a blob only if the blob's registry gives it to the same client, and never
 // receives all bytes of a wrong blob.
 //
+// A layer of a model whose sha256 is still unknown takes the second way, although nothing is fetched. Its transfer
+// computes the sha256 once for all readers, and continues if they leave.
+//
 // containerd keeps every blob in its own content store. So when nobody has read the node's copy for a while, the copy
 // is either replaced by a link to containerd's file or removed.
 package pullthrough

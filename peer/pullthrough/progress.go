@@ -22,7 +22,7 @@ func (b *arrivingBlob) Advanced(ctx context.Context, off int64) bool {
 // advancedAtNode also counts the bytes of unfinished pieces. At 10 KiB/s, one piece takes a minute.
 func (b *arrivingBlob) advancedAtNode() bool {
 	before, stats, stored := b.seen, b.blob.layer.Stats(), b.blob.layer.Blob()
-	if isOfModel := !stored.Key().Root.IsZero(); isOfModel && stored.Complete() {
+	if b.isStoredLayer() {
 		stats = b.server.cfg.Transfers.Stats() // its sha256 may wait until other layers have arrived
 	}
 	b.seen.changed = stored.Changed()

@@ -21,6 +21,9 @@ const (
 	maxReceived = 4096
 	// copyBytes is how much is read from the disk at once.
 	copyBytes = 256 << 10
+	// digestPatience is how long a reader gets no byte of a stored layer whose sha256 is being computed. It is enough
+	// for about 100 GiB. The endpoint gives a request up after four minutes of silence, and containerd after five.
+	digestPatience = 2 * time.Minute
 )
 
 // errChanged means that a client may have received wrong bytes.
@@ -98,6 +101,14 @@ type arrivingBlob struct {
 	// reference is the blob in the reader's repository.
 	reference string
 	seen      progress
+	// heldUntil is when the reader gets bytes even if the sha256 is unknown. It is zero for a blob that still arrives.
+	heldUntil time.Time
+}
+
+// isStoredLayer reports whether the blob is a complete layer of a model. Only its sha256 may still be missing.
+func (b *arrivingBlob) isStoredLayer() bool {
+	stored := b.blob.layer.Blob()
+	return !stored.Key().Root.IsZero() && stored.Complete()
 }
 
 // Size implements pullapi.Blob.
@@ -105,6 +116,9 @@ func (b *arrivingBlob) Size() int64 { return b.blob.layer.Blob().Size() }
 
 // Wait implements pullapi.Blob. At the end of the blob, it returns when the digest of the whole blob is verified.
 func (b *arrivingBlob) Wait(ctx context.Context, off int64) error {
+	if err := b.awaitDigest(ctx); err != nil {
+		return err
+	}
 	if err := b.blob.layer.WaitAt(ctx, off); err != nil {
 		return err
 	}
@@ -112,6 +126,20 @@ func (b *arrivingBlob) Wait(ctx context.Context, off int64) error {
 		return errUnconfirmed
 	}
 	return nil
+}
+
+// awaitDigest waits for the sha256 until heldUntil. If containerd has got no byte of a wrong layer, its pull continues
+// with another host. Otherwise the pull may fail.
+func (b *arrivingBlob) awaitDigest(ctx context.Context) error {
+	if !time.Now().Before(b.heldUntil) || b.blob.layer.Blob().Verified() {
+		return nil
+	}
+	limited, cancel := context.WithDeadline(ctx, b.heldUntil)
+	defer cancel()
+	if err := b.blob.layer.WaitAt(limited, b.Size()); limited.Err() == nil {
+		return err
+	}
+	return ctx.Err()
 }
 
 // CopyRange implements pullapi.Blob.

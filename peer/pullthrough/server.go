@@ -95,7 +95,7 @@ func (s *Server) Pending() int { return int(s.pending.Load()) }
 
 // Values of OpenBlob's result `from`. They are labels of a metric.
 const (
-	FromDisk    = "disk"    // verified on the node's disk
+	FromDisk    = "disk"    // complete on the node's disk
 	FromNetwork = "network" // as it arrives from peers and the mirror
 )
 
@@ -137,9 +137,12 @@ func (s *Server) openBlob(ctx context.Context, reference string, d digest.Digest
 		return nil, FromNetwork, err
 	}
 	if !state.Confirmed {
-		blob, err := s.openArriving(ctx, reference, d, state)
+		arriving, err := s.openArriving(ctx, reference, d, state)
+		if err == nil {
+			return arriving, FromNetwork, nil
+		}
 		if !errors.Is(err, errUnconfirmed) {
-			return blob, FromNetwork, err
+			return nil, FromNetwork, err
 		}
 		if state, err = s.awaitConfirmation(ctx, reference, authorization, d); err != nil {
 			return nil, FromNetwork, err
@@ -152,8 +155,14 @@ func (s *Server) openBlob(ctx context.Context, reference string, d digest.Digest
 	if !errors.Is(err, store.ErrNotFound) {
 		return nil, FromDisk, err
 	}
-	blob, err = s.openArriving(ctx, reference, d, state)
-	return blob, FromNetwork, err
+	arriving, err := s.openArriving(ctx, reference, d, state)
+	if err != nil {
+		return nil, FromNetwork, err
+	}
+	if arriving.isStoredLayer() {
+		return arriving, FromDisk, nil
+	}
+	return arriving, FromNetwork, nil
 }
 
 // Close ends all reads, and returns when the node has left the swarms of all blobs. The blobs stay on the disk for the

@@ -109,8 +109,8 @@ func (s *Store) MakeAvailable(ctx context.Context, m Model) (_ string, err error
 	return dir, nil
 }
 
-// checkAvailable checks that a layer can be part of an available model.
-func (b *Blob) checkAvailable(ctx context.Context) error {
+// checkUsable checks that a layer is complete, that its headers are right, and that its sha256 is not known to be wrong.
+func (b *Blob) checkUsable(ctx context.Context) error {
 	b.mu.RLock()
 	missing, digestWrong, hashState := b.missing, b.digestWrong, b.hashState
 	b.mu.RUnlock()
@@ -124,7 +124,12 @@ func (b *Blob) checkAvailable(ctx context.Context) error {
 		}
 		return b.corruptError(sha.Sum(nil))
 	}
-	if err := b.checkSkeleton(ctx); err != nil {
+	return b.checkSkeleton(ctx)
+}
+
+// checkAvailable checks that a layer can be part of an available model.
+func (b *Blob) checkAvailable(ctx context.Context) error {
+	if err := b.checkUsable(ctx); err != nil {
 		return err
 	}
 	b.markVisible()
@@ -288,8 +293,8 @@ func (s *Store) makeUnavailableLocked(d digest.Digest) error {
 	return s.dropRecord(d)
 }
 
-// makeModelsUnavailable calls MakeUnavailable for every model that has this blob as a layer.
-func (s *Store) makeModelsUnavailable(key Key) error {
+// makeModelsUnavailable calls MakeUnavailable for every model that has this blob as a layer, and logs why.
+func (s *Store) makeModelsUnavailable(key Key, why string) error {
 	s.mu.Lock()
 	var affected []digest.Digest
 	for d, r := range s.models {
@@ -299,7 +304,7 @@ func (s *Store) makeModelsUnavailable(key Key) error {
 	}
 	s.mu.Unlock()
 	for _, d := range affected {
-		s.log.Warn("files of a model changed on the disk: it is unavailable until they are verified", "digest", d)
+		s.log.Warn(why, "digest", d)
 		if err := s.MakeUnavailable(d); err != nil && !errors.Is(err, ErrNotFound) {
 			return err
 		}

@@ -44,7 +44,9 @@ type Blob struct {
 	visible     atomic.Bool   // other programs may have the files open; see visible.go
 	shareLock   sync.Mutex    // held while a raw blob gets another file, or a program is opened for writing
 
-	postponed atomic.Pointer[func() bool] // see PostponeDigest
+	postponed       atomic.Pointer[func() bool] // see PostponeDigest
+	digestRequested chan struct{}               // see DigestRequested
+	requestOnce     sync.Once                   // closes digestRequested
 
 	hash       hash.Hash // sha256 of the first `hashed` pieces, and of hashedPart more bytes
 	hashedPart int64

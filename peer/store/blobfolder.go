@@ -144,7 +144,7 @@ func (s *Store) loadBlob(ctx context.Context, e *blobEntry, brought *Spec) (*Blo
 		wakeup: make(chan struct{}, 1), hashLock: newMutex(), repairLock: newMutex(),
 		marked: bitmap.New(spec.countPieces()), unwritten: bitmap.New(spec.countPieces()), missing: spec.countPieces(),
 		unscrubbed: bitmap.New(spec.countPieces()),
-		failed:     make(chan struct{}),
+		failed:     make(chan struct{}), digestRequested: make(chan struct{}),
 	}
 	if err := e.lost.remove(); err != nil {
 		return nil, err
@@ -157,7 +157,8 @@ func (s *Store) loadBlob(ctx context.Context, e *blobEntry, brought *Spec) (*Blo
 	}
 	saved := s.readState(b)
 	if !layout.isUnchanged(dir, saved.Stamps) {
-		if err := s.makeModelsUnavailable(e.key); err != nil {
+		const why = "files of a model changed on the disk: it is unavailable until they are verified"
+		if err := s.makeModelsUnavailable(e.key, why); err != nil {
 			return nil, err
 		}
 	}
@@ -167,6 +168,9 @@ func (s *Store) loadBlob(ctx context.Context, e *blobEntry, brought *Spec) (*Blo
 	}
 	if err := b.recoverPieces(ctx, saved, files); err != nil {
 		return nil, err
+	}
+	if !s.cfg.DigestsOnDemand || b.hashes == nil {
+		b.RequestDigest()
 	}
 	for i := range b.pieces {
 		if saved.Pieces.Has(i) && !b.Have(i) {

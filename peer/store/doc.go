@@ -30,12 +30,22 @@
 // modification times have not changed. It hashes the others, and only those that are wrong are
 // fetched again. See recover.go.
 //
+// The sha256 of a blob with a pieces root is in one of these states. Models may use the blob in the first three.
+//
+//	unknown       nobody has needed it (Config.DigestsOnDemand)
+//	requested     it is computed in the background, and continues after a restart when it is requested again
+//	verified      it is right, also after a repair of pieces; only now does OpenVerified return the blob
+//	contradicted  all pieces are right and it is wrong, so the manifest is wrong
+//
+// The locks for hashing are taken in this order: Blob.repairLock, Blob.hashLock, Store.hashers, Blob.mu.
+//
 // Where to find what:
 //
 //	blob.go, blobs.go, blobfolder.go  read and write blobs
 //	syncer.go, sync.go, syncmodel.go  write to the disk in the background
 //	recover.go, lostwrites.go         survive crashes, power failures and failed writes
 //	verifypieces.go, verifydigest.go  verify pieces and whole blobs
+//	ondemand.go                       compute the sha256 of a layer only if somebody needs it
 //	check.go, watch.go                notice that something else has changed files
 //	scrub.go, diskreader.go           the full check, which reads the disk
 //	visible.go                        keep unverified bytes out of files that were visible

@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"io/fs"
 	"slices"
@@ -13,6 +14,9 @@ import (
 // Scrub is VerifyPieces for the full check, for which nobody waits. It also reads the disk's copy, leaves the
 // page cache as it was, and yields to Pods without holding a lock. If only the disk's copy of a piece is wrong,
 // it writes the cached one again, and the piece counts as right.
+//
+// If the sha256 of a complete layer is unknown, Scrub computes it from the same reads. If it is wrong, the error is a
+// *CorruptError, and the models with that layer become unavailable.
 func (b *Blob) Scrub(ctx context.Context) ([]int, error) {
 	scrub := b.scrubPieces
 	if b.hashes == nil {
@@ -49,10 +53,16 @@ func (b *Blob) beginScrub(pieces ...int) {
 }
 
 func (b *Blob) scrubPieces(ctx context.Context, r *diskReader) (wrong []int, err error) {
+	needsDigest := b.Complete() && !b.Verified() && !b.Contradicted()
+	sha, rightPieces := sha256.New(), 0
 	read := func(p []byte, off int64) (int, error) {
-		return b.readFiles(p, off, func(file int, p []byte, at int64) (int, error) {
+		n, err := b.readFiles(p, off, func(file int, p []byte, at int64) (int, error) {
 			return len(p), r.readAt(ctx, b.filePath(file), p, at)
 		})
+		if needsDigest {
+			_, _ = sha.Write(p[:n]) // never fails
+		}
+		return n, err
 	}
 	for i := 0; i < b.pieces && b.Err() == nil; i++ {
 		b.beginScrub(i)
@@ -66,7 +76,12 @@ func (b *Blob) scrubPieces(ctx context.Context, r *diskReader) (wrong []int, err
 		}
 		if !right || !b.rewriteStale(r) {
 			wrong = append(wrong, i)
+			continue
 		}
+		rightPieces++
+	}
+	if needsDigest && rightPieces == b.pieces {
+		return nil, b.recordDigest(ctx, sha)
 	}
 	return wrong, nil
 }

@@ -32,6 +32,9 @@ type Config struct {
 	SyncBytes int64
 	// OpenFiles is the number of files that are kept open. 0 means 256.
 	OpenFiles int
+	// DigestsOnDemand computes the sha256 of a blob with a pieces root only for Blob.RequestDigest, Blob.VerifyDigest
+	// and Blob.Scrub. Without it, the store hashes every blob while it arrives.
+	DigestsOnDemand bool
 	// PostponeDigests reports whether the CPUs are needed for something else than the sha256 of whole layers. Raw blobs
 	// are hashed all the same, because nothing else verifies them. It is called without locks. nil means never.
 	// Writing to the disk is postponed too, for up to syncEvery. It is a pointer, so that a Config can be compared.

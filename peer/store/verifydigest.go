@@ -74,8 +74,12 @@ func (b *Blob) isDigestPostponed() bool {
 	return b.hashes != nil && b.store.cfg.isUrgent()
 }
 
-// runWorker hashes pieces for the sha256 of the whole blob as they are marked, until ctx ends.
+// runWorker hashes pieces for the sha256 of the whole blob as they are marked, from RequestDigest until ctx ends.
 func (b *Blob) runWorker(ctx context.Context) {
+	select {
+	case <-b.digestRequested:
+	case <-ctx.Done():
+	}
 	for ctx.Err() == nil {
 		if b.awaitHashing(ctx) != nil {
 			return

@@ -12,7 +12,7 @@
 //	Manager.Open          get the layer's piece hashes from the tracker or a registry, and make room for it in the store
 //	adoptFiles            take over files that the node had before Shoal
 //	fetchPieces           fetch leased pieces from the mirror, and all others from peers (package swarm)
-//	keepComplete          verify the sha256 of the whole layer, and serve other peers until the last user closes the layer
+//	keepComplete          verify the headers, and the sha256 on request; serve other peers until the last user closes the layer
 //
 // Layers of ordinary images have no piece hashes in their manifest. They are called raw blobs. The mirror splits a raw
 // blob into segments, and computes the piece hashes of each segment as it arrives. Each segment has a swarm of its own

@@ -105,6 +105,9 @@ func (l *Layer) Wait(ctx context.Context) error {
 // sha256 of the whole layer is verified.
 func (l *Layer) WaitAt(ctx context.Context, off int64) error {
 	t := l.transfer
+	if off >= t.size {
+		t.blob.RequestDigest()
+	}
 	piece := int(off / t.blob.PieceLength())
 	for {
 		news := t.blob.Changed()
@@ -119,6 +122,16 @@ func (l *Layer) WaitAt(ctx context.Context, off int64) error {
 			return ctx.Err()
 		}
 	}
+}
+
+// hurryDigest starts the sha256 for a user who knows the layer only by that. If the layer is complete, the sha256
+// does not wait for the node's other downloads, which may take hours.
+func (l *Layer) hurryDigest() {
+	blob := l.Blob()
+	if blob.Complete() {
+		blob.PostponeDigest(func() bool { return false })
+	}
+	blob.RequestDigest()
 }
 
 // Damages returns how many times the layer was found damaged. A user may have read the wrong bytes.

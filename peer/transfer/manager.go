@@ -103,7 +103,8 @@ type Request struct {
 	Reference string
 	// Login makes the registry decide whether a Pod with this login may read the layer. See Registries.Open.
 	Login *Login
-	// AnyRoot accepts a layer with the same digest and size that the node is already fetching with another pieces root.
+	// AnyRoot accepts a layer with the same digest and size that the node has or fetches with another pieces root.
+	// Only its sha256 shows that it is the right one, so the transfer computes that. See Layer.WaitAt.
 	AnyRoot bool
 	// Streamed means that the user reads a raw blob while it arrives. The node then begins without swarms, over one
 	// connection, if no other node wants the blob. Only the request that starts the transfer decides that.
@@ -128,6 +129,9 @@ func (m *Manager) Open(ctx context.Context, r Request) (*Layer, error) {
 		repos.Close()
 		return nil, err
 	}
+	if r.AnyRoot {
+		layer.hurryDigest()
+	}
 	m.mu.Lock()
 	layer.awaited, layer.held = r.Awaited, r.Held
 	m.mu.Unlock()
@@ -138,6 +142,9 @@ func (m *Manager) openLayer(ctx context.Context, r Request, repos Repositories) 
 	if r.AnyRoot {
 		if layer := m.joinAnyRoot(r.Digest, r.Size, repos); layer != nil {
 			return layer, nil
+		}
+		if stored, err := m.cfg.Store.FindLayer(ctx, r.Digest, r.Size); err == nil { // otherwise it is fetched
+			r.Spec = stored
 		}
 	}
 	if r.Layer != nil && r.Hashes == nil {
@@ -165,7 +172,8 @@ func (m *Manager) joinAnyRoot(d digest.Digest, size int64, repos Repositories) *
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for key, t := range m.transfers {
-		if key.Digest == d && t.size == size && t.failure() == nil {
+		isSame := key.Digest == d && t.size == size
+		if isSame && t.failure() == nil && !t.blob.Contradicted() {
 			return t.addUser(repos)
 		}
 	}
@@ -299,12 +307,13 @@ func (m *Manager) swarmsChanged() {
 	}
 }
 
-// Unchecked returns the number of layers whose pieces are all verified, and whose sha256 is not verified yet.
+// Unchecked returns the number of layers whose pieces are all verified, and whose headers or sha256 are being checked.
+// A layer whose sha256 nobody has requested does not count.
 func (m *Manager) Unchecked() (n int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for t := range m.open {
-		if t.isReady() && !t.isChecked() && t.failure() == nil {
+		if t.isCheckPending() {
 			n++
 		}
 	}

@@ -14,9 +14,9 @@ import (
 
 // transfer fetches one layer into the store, and then serves it to other peers until its last user has closed it.
 //
-// A layer is called "ready" once every piece is verified. It is called "checked" once its sha256 is verified, too. A
-// model needs only ready layers, because the pieces root in its manifest guarantees their bytes. containerd asks for a
-// blob by its sha256, so it gets only checked ones.
+// A layer is called "ready" once every piece is verified. It is called "checked" once its headers are verified, and its
+// sha256 if that was requested by then. A model needs only ready layers, because the pieces root in its manifest
+// guarantees their bytes. containerd asks for a blob by its sha256, so it gets the last byte only when that is verified.
 type transfer struct {
 	manager *Manager
 	key     store.Key
@@ -76,9 +76,10 @@ func (t *transfer) fetchPieces(ctx context.Context) error {
 	return errors.Join(t.keepComplete(ctx, joined.session.Done(), joined.ended), joined.leave())
 }
 
-// keepComplete checks the layer when `complete` is closed, and verifies it again on request. It returns nil when ctx
-// ends, when the session has ended, or when pieces have to be fetched again.
+// keepComplete checks the layer when `complete` is closed, and again when its sha256 is requested later. It also answers
+// verifications. It returns nil when ctx ends, when the session has ended, or when pieces have to be fetched again.
 func (t *transfer) keepComplete(ctx context.Context, complete, sessionEnded <-chan struct{}) error {
+	checkDue := complete
 	for {
 		select {
 		case <-ctx.Done():
@@ -87,9 +88,13 @@ func (t *transfer) keepComplete(ctx context.Context, complete, sessionEnded <-ch
 			return nil // joinedSwarm.leave returns why
 		case <-t.blob.Failed():
 			return t.blob.Err()
-		case <-complete:
-			complete = nil
-			err := t.check(ctx)
+		case <-checkDue:
+			withDigest := t.isDigestRequested()
+			checkDue = t.blob.DigestRequested()
+			if withDigest {
+				checkDue = nil
+			}
+			err := t.check(ctx, withDigest)
 			if errors.Is(err, store.ErrIncomplete) {
 				t.manager.log.Warn("pieces changed on the disk, and are fetched again", "digest", t.key.Digest)
 				t.markDamaged()
@@ -106,14 +111,17 @@ func (t *transfer) keepComplete(ctx context.Context, complete, sessionEnded <-ch
 	}
 }
 
-// check verifies the sha256 of the whole layer, and marks the layer as checked. A layer with a pieces root becomes
-// ready before that, a raw blob only afterwards. The sha256 takes a second for each GiB. Model images do not wait for
-// it.
-func (t *transfer) check(ctx context.Context) error {
+// check verifies the headers of the layer, and its sha256 if withDigest is true. It then marks the layer as checked. A
+// layer with a pieces root becomes ready before that, a raw blob only afterwards. The sha256 takes a second for each GiB.
+func (t *transfer) check(ctx context.Context, withDigest bool) error {
 	if !t.key.Root.IsZero() {
 		t.markReady()
 	}
-	if err := t.blob.VerifyDigest(ctx); err != nil {
+	verify := t.blob.VerifyHeaders
+	if withDigest {
+		verify = t.blob.VerifyDigest
+	}
+	if err := verify(ctx); err != nil {
 		return err
 	}
 	t.markReady()
@@ -151,6 +159,17 @@ func (t *transfer) readiness() <-chan struct{} {
 
 func (t *transfer) isReady() bool   { return isClosed(t.readiness()) }
 func (t *transfer) isChecked() bool { return isClosed(t.checked) }
+
+func (t *transfer) isDigestRequested() bool { return isClosed(t.blob.DigestRequested()) }
+
+// isCheckPending reports whether the layer is ready, and a check of it has yet to end.
+func (t *transfer) isCheckPending() bool {
+	if !t.isReady() || t.failure() != nil {
+		return false
+	}
+	awaitsDigest := t.isDigestRequested() && !t.blob.Verified()
+	return awaitsDigest || !t.isChecked()
+}
 
 func isClosed(ch <-chan struct{}) bool {
 	select {

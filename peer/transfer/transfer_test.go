@@ -43,7 +43,7 @@ func TestCheckWrongDigest(t *testing.T) {
 				}
 			}
 			tr := newTransfer(n.Manager, c.spec, blob, nil)
-			err = tr.check(wait.Context(t))
+			err = tr.check(wait.Context(t), true)
 			if _, ok := errors.AsType[*store.CorruptError](err); !ok {
 				t.Errorf("got %v, want a CorruptError", err)
 			}

@@ -84,7 +84,8 @@ func (m *Manager) VerifyAll(ctx context.Context) error {
 }
 
 // VerifyLayer hashes a layer with store.Blob.Scrub. Wrong pieces are fetched again: at once if the layer has a transfer, or
-// else when a model needs it next. It logs why a layer cannot be hashed, and returns an error only if ctx has ended.
+// else when a model needs it next. A wrong sha256 ends the transfer with an error. VerifyLayer logs why a layer
+// cannot be verified, and returns an error only if ctx has ended.
 func (m *Manager) VerifyLayer(ctx context.Context, key store.Key) error {
 	if err := m.verifyStored(ctx, key, false); err != nil && ctx.Err() == nil {
 		m.log.Warn("cannot verify a layer on the disk", "digest", key.Digest, "error", err)

@@ -94,6 +94,9 @@ spec:
         {{- end }}
         - --keep-free={{ .Values.peer.keepFree }}
         - --max-selected-models={{ .Values.peer.maxSelectedModels | default 256 | int }}
+        {{- if .Values.peer.alwaysHashLayers }}
+        - --always-hash-layers
+        {{- end }}
         - --tracker={{ include "shoal.tracker" . }}
         {{- range include "shoal.mirrors" . | fromJsonArray }}
         - --mirror={{ . }}

@@ -48,6 +48,13 @@ func (s *Set) Close() {
 	s.mu.Unlock()
 }
 
+// RequestDigests starts to verify the sha256 of the layers that are open now. It does not wait.
+func (s *Set) RequestDigests() {
+	for _, layer := range s.all() {
+		layer.Blob().RequestDigest()
+	}
+}
+
 // Traffic is how many bytes of the layers were transferred.
 type Traffic struct{ FromRegistry, FromPeers, Wasted, Sent int64 }
 

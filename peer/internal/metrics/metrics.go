@@ -52,7 +52,7 @@ func New(transfers *transfer.Manager, sample func() Sample) *Collector {
 		sent:        desc("shoal_peer_sent_bytes_total", "Bytes of layers that were sent to peers."),
 		wasted:      desc("shoal_peer_wasted_bytes_total", "Bytes of layers that were received twice or with wrong content."),
 		models:      desc("shoal_peer_models", "Desired models by state.", "state"),
-		unchecked:   desc("shoal_peer_unchecked_layers", "Layers whose pieces are all verified and whose sha256 is still being checked."),
+		unchecked:   desc("shoal_peer_unchecked_layers", "Layers whose pieces are all verified and whose headers or sha256 are being checked."),
 		problems:    desc("shoal_peer_problem", "1 for each reason for which a person has to correct something on the node.", "reason"),
 		diskSize:    desc("shoal_peer_disk_bytes", "Size of the file system for models."),
 		diskRoom:    desc("shoal_peer_room_bytes", "How much more the node can store, if it removes the models that it does not need."),

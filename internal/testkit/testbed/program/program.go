@@ -294,7 +294,7 @@ func (p *Program) Metric(ctx context.Context, name string) (int64, error) {
 	return int64(v), nil
 }
 
-// AwaitChecked waits until a peer has verified the SHA-256 of every layer whose pieces it has.
+// AwaitChecked waits until a peer has no pending check of a layer whose pieces it has.
 func (p *Program) AwaitChecked(ctx context.Context) error {
 	return wait.PollEvery(ctx, 10*time.Millisecond, func(ctx context.Context) error {
 		n, err := p.Metric(ctx, "shoal_peer_unchecked_layers")
