@@ -193,8 +193,7 @@ func (b *Blob) writeFiles(p []byte, off int64) error {
 		}
 		defer b.store.openFiles.release(f)
 		err = b.watches[file].during(func() (fileStat, error) { return statOpen(f.File) }, func() error {
-			_, err := f.WriteAt(p[:n], at)
-			return err
+			return f.writeInTurn(p[:n], at)
 		})
 		p = p[n:]
 		// The dirty flag is set after the write. If it were set before, a Sync between the two would clear it, and

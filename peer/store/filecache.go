@@ -27,6 +27,16 @@ type openFile struct {
 	writable bool
 	users    int
 	gone     bool // not in the cache any more; the last user closes it
+
+	writing sync.Mutex // see writeInTurn
+}
+
+// writeInTurn lets one goroutine write at a time. Linux does so too, but its other writers spin on the lock of the inode.
+func (f *openFile) writeInTurn(p []byte, at int64) error {
+	f.writing.Lock()
+	defer f.writing.Unlock()
+	_, err := f.WriteAt(p, at)
+	return err
 }
 
 func newFileCache(limit int) *fileCache {
