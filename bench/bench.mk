@@ -3,6 +3,7 @@
 # Measures how fast many nodes get a model over links with a limited rate: real processes in network namespaces. Needs root and
 # iproute2. The last line of the output is a JSON object.
 # make bench-fanout NODES=8 SIZE=128MiB RATE=200mbit ARGS="--scenario all --runs 3"
+# With --out bench/results/fanout.jsonl, each result replaces that of the same case for make bench-page.
 NODES ?= 8
 SIZE ?= 128MiB
 RATE ?= 200mbit
@@ -30,7 +31,7 @@ bench: bin/shoal bin/fanout $(BEFORE:%=bin/releases/%/shoal) #: renew these figu
 	$(FANOUT) --nodes 60 --rate 20mbit --size 64MiB --runs 1 --scenario staggered
 	$(MAKE) --no-print-directory bench-page
 
-# Renews all raw results of docs/performance.md, except the first Pod and the hub's memory, in about five hours.
+# Renews all raw results of docs/performance.md, except Dragonfly, the first Pod and the hub's memory, in about five hours.
 # Needs what make bench-fast and make e2e need.
 bench-all: bench bin/sim #: renew all raw results of that page
 	$(MAKE) --no-print-directory bench-fast ARGS="--out $(RESULTS)/fast.jsonl"
@@ -55,6 +56,7 @@ bench-page: #: write that page from the raw results
 # root, Debian and 10 GiB of memory. BEFORE names a release that is measured in turns. The last line of the output is a
 # JSON object. The comparison dirty needs two thirds of the memory. For each 25 GiB of it, a run takes about a minute.
 # make bench-fast BEFORE=c1191a0 ARGS="--only cold,floor --runs 5"
+# With --out bench/results/fast.jsonl, the chosen comparisons replace their figures for make bench-page.
 .PHONY: bench-fast bench-node bin/fast
 bin/fast:
 	go build -ldflags "-X main.revision=$$(git describe --always --dirty --abbrev=12)" -o $@ ./bench/fast

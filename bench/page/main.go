@@ -32,13 +32,8 @@ func render(root string) (map[string][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	funcs := template.FuncMap{"kilobytes": kilobytes}
-	page, err := template.New("page").Funcs(funcs).Option("missingkey=error").Parse(pageTemplate)
+	text, err := writePage(all)
 	if err != nil {
-		return nil, err
-	}
-	var text bytes.Buffer
-	if err := page.Execute(&text, all); err != nil {
 		return nil, err
 	}
 	plot, err := drawPlot(all)
@@ -46,7 +41,19 @@ func render(root string) (map[string][]byte, error) {
 		return nil, err
 	}
 	return map[string][]byte{
-		filepath.Join(root, "docs", "performance.md"):  text.Bytes(),
+		filepath.Join(root, "docs", "performance.md"):  text,
 		filepath.Join(root, "docs", "performance.svg"): plot,
 	}, nil
+}
+
+// writePage fills in the template.
+func writePage(all measured) ([]byte, error) {
+	funcs := template.FuncMap{"kilobytes": kilobytes}
+	page, err := template.New("page").Funcs(funcs).Option("missingkey=error").Parse(pageTemplate)
+	if err != nil {
+		return nil, err
+	}
+	var text bytes.Buffer
+	err = page.Execute(&text, all)
+	return text.Bytes(), err
 }

@@ -21,18 +21,21 @@ type measured struct {
 	Scale     []scaleRun
 	Cluster   map[string]float64 // metrics of make bench-cluster, by unit
 	Dashboard map[string]float64 // the same for make bench-dashboard
+
+	Rival         rivalFile // the latest runs of make bench-rival, if there are any
+	WithDragonfly rivalFile // a separate run of release 0.5.0, in turns with Dragonfly
 }
 
 // fanoutRun is a line of bench/fanout. It is a baseline, measured without Shoal, if it has a Name.
 type fanoutRun struct {
-	Name, Scenario, Transport, Rate, Commit string
-	Nodes, Runs                             int
-	Size                                    int64
-	Ratio                                   float64
-	RegistryCopies                          float64 `json:"origin_copies"`
-	MirrorCopies                            float64 `json:"mirror_copies"`
-	Busy                                    float64 `json:"cpu_busy"`
-	Memory                                  float64 `json:"rss_anon_mib_max"`
+	Name, Scenario, Transport, Rate, Commit, Machine string
+	Nodes, Runs                                      int
+	Size                                             int64
+	Ratio                                            float64
+	RegistryCopies                                   float64 `json:"origin_copies"`
+	MirrorCopies                                     float64 `json:"mirror_copies"`
+	Busy                                             float64 `json:"cpu_busy"`
+	Memory                                           float64 `json:"rss_anon_mib_max"`
 }
 
 // simulation is the last line of bench/sim.
@@ -46,7 +49,7 @@ type simulation struct {
 }
 
 func readResults(dir string) (m measured, err error) {
-	var errs [7]error
+	var errs [9]error
 	m.fast, errs[0] = results.Read[results.Line](filepath.Join(dir, "fast.jsonl"))
 	m.Fanout, errs[1] = results.Read[fanoutRun](filepath.Join(dir, "fanout.jsonl"))
 	m.sims, errs[2] = results.Read[simulation](filepath.Join(dir, "sim.jsonl"))
@@ -54,6 +57,8 @@ func readResults(dir string) (m measured, err error) {
 	m.Dashboard, errs[4] = readMetrics(filepath.Join(dir, "dashboard.txt"))
 	m.Scale, errs[5] = readScale(filepath.Join(dir, "scale.json"))
 	m.far, errs[6] = results.Read[results.Line](filepath.Join(dir, "far.jsonl"))
+	m.Rival, errs[7] = results.Read[results.Line](filepath.Join(dir, "rival.jsonl"))
+	m.WithDragonfly, errs[8] = results.Read[results.Line](filepath.Join(dir, "rival-c9c202e6.jsonl"))
 	return m, errors.Join(errs[:]...)
 }
 
@@ -123,8 +128,23 @@ func (m measured) Size(figure string) (string, error) {
 	return fmt.Sprintf("%d MiB", l.Size>>20), err
 }
 
-// Conditions returns a line of bench/fast that stands for the conditions of all.
-func (m measured) Conditions() (results.Line, error) { return m.line("cold.plain") }
+// Row returns three cells of a table for a figure of bench/fast: the figure, the value of SIZE, and the machine.
+func (m measured) Row(figure string) (string, error) {
+	l, err := m.line(figure)
+	if err != nil {
+		return "", err
+	}
+	return fmt.Sprintf("%s | %d MiB | %s", withRange(l.Runs), l.Size>>20, m.Letter(l.Machine)), nil
+}
+
+// Percent returns the median of a figure that is a share.
+func (m measured) Percent(figure string) (string, error) {
+	l, err := m.line(figure)
+	if err != nil {
+		return "", err
+	}
+	return fmt.Sprintf("%.0f %%", 100*l.Median()), nil
+}
 
 // Ratio returns the ratio of the run of bench/fanout that has this label.
 func (m measured) Ratio(label string) (string, error) {

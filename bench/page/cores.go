@@ -1,0 +1,32 @@
+package main
+
+import (
+	"fmt"
+	"math"
+)
+
+// gibPerGbit converts Gbit/s to GiB/s.
+const gibPerGbit = 1e9 / 8 / (1 << 30)
+
+// coresFor returns how many cores fill a link, if a GiB costs this many CPU seconds.
+func coresFor(gbit, cpuPerGiB float64) int { return int(math.Ceil(gbit * gibPerGbit * cpuPerGiB)) }
+
+// Cores returns four cells of a table for a figure in CPU seconds per GiB: the figure, the cores for 25 and for
+// 100 Gbit/s, and the machine.
+func (m measured) Cores(figure string) (string, error) {
+	l, err := m.line(figure)
+	if err != nil {
+		return "", err
+	}
+	cpu := l.Median()
+	return fmt.Sprintf("%s | %d | %d | %s", withRange(l.Runs), coresFor(25, cpu), coresFor(100, cpu), m.Letter(l.Machine)), nil
+}
+
+// LockCeiling returns the Gbit/s at which a lock is always held, for a figure in milliseconds per GiB.
+func (m measured) LockCeiling(figure string) (string, error) {
+	l, err := m.line(figure)
+	if err != nil {
+		return "", err
+	}
+	return fmt.Sprintf("%.0f", 1000/l.Median()/gibPerGbit), nil
+}
