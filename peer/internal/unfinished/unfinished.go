@@ -192,9 +192,6 @@ func (f *Fetcher) openLayers(ctx context.Context, d *download, m *wire.DesiredMo
 		if err != nil {
 			return err
 		}
-		if m.ImageVolume { // containerd will need the sha256, which is cheapest while the pieces are in memory
-			layer.Blob().RequestDigest()
-		}
 		d.layers.Add(layer)
 		d.opened[spec.Key()] = true
 	}
