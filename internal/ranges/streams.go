@@ -26,7 +26,7 @@ const (
 // NewTuner returns a Tuner for the connections of a node. It counts the bytes of all ways, so that a way which only takes
 // the link from another one gains nothing.
 func NewTuner() *readahead.Tuner {
-	return readahead.NewQuickTuner(readahead.Limits{
+	return readahead.NewNodeTuner(readahead.Limits{
 		Least: usualStreams, Most: maxTunedStreams, Total: leaseStreams,
 	})
 }

@@ -2,102 +2,119 @@ package readahead
 
 import "time"
 
+const (
+	// gainOfMore and keepOfFewer decide a trial. A higher number of streams is kept if it reaches 1.2 times the
+	// previous rate, and a lower number if it reaches 0.95 times that rate.
+	gainOfMore, keepOfFewer = 1.2, 0.95
+	// firstPause is the time to the next trial after one that changed nothing. It doubles each time, up to maxPause.
+	firstPause, maxPause = 2 * time.Second, 5 * time.Minute
+)
+
+// trials has the running trial of a Tuner, and the time and direction of the next one.
+type trials struct {
+	// patience is the time to the first trial, and is added to each pause.
+	patience time.Duration
+
+	before      int     // streams before the running trial; 0 if there is none
+	rateBefore  float64 // bytes per second before the trial
+	rateOfFewer float64 // the rate before the last trial that has paid
+	tryFewer    bool    // the next trial has fewer streams
+	next        time.Time
+	pause       time.Duration // to the next trial, if the running one changes nothing
+}
+
+func (s *trials) isRunning() bool          { return s.before > 0 }
+func (s *trials) isDue(now time.Time) bool { return !now.Before(s.next) }
+
+func (s *trials) restart(now time.Time) {
+	*s = trials{patience: s.patience, next: now.Add(s.patience), pause: firstPause}
+}
+
+// backOff delays the next trial after one that has changed nothing.
+func (s *trials) backOff(now time.Time) {
+	wait := s.pause + s.patience
+	s.next, s.pause = now.Add(wait), min(2*wait, maxPause)
+}
+
+// abandon ends the running trial without a result, and delays the next one.
+func (s *trials) abandon(now time.Time) {
+	s.next = now.Add(s.pause + s.patience)
+	if s.isRunning() {
+		s.before = 0
+		s.backOff(now)
+	}
+}
+
+// steps is what a policy allows for the next trial.
+type steps struct {
+	grow        func(streams int) int // returns the streams of a trial with more
+	mayTryFewer bool
+}
+
 // startTrial changes the number of streams, if the limits allow that. rate is the rate without the change.
-func (t *Tuner) startTrial(rate float64) {
-	each := t.perBlob(t.count)
-	now := each * max(t.blobs, 1)
-	more, fewer := t.grown(now), now/2
-	canGrow, canShrink := t.perBlob(more) > each, t.perBlob(fewer) < each && t.mayTryFewer(rate)
+func (t *Tuner) startTrial(rate float64, allowed steps) {
+	each, streams := t.perBlob(t.count), t.streams()
+	more, fewer := t.grown(streams, allowed), streams/2
+	canGrow := t.perBlob(more) > each
+	canShrink := t.perBlob(fewer) < each && allowed.mayTryFewer
+	prefersFewer := canShrink && t.trials.tryFewer
 	switch {
-	case canGrow && (!t.tryFewer || !canShrink):
+	case canGrow && !prefersFewer:
 		t.setCount(more)
 	case canShrink:
 		t.setCount(fewer)
 	default:
 		return
 	}
-	t.before, t.rateBefore = now, rate
+	t.trials.before, t.trials.rateBefore = streams, rate
 }
 
 // grown returns the streams of a trial with more than count. On a long link, the rates of single
 // connections differ so much that twice as many may show no gain.
-func (t *Tuner) grown(count int) int {
+func (t *Tuner) grown(count int, allowed steps) int {
 	if t.Distance.IsFar() && count < FarStreams {
 		return min(4*count, t.possible)
 	}
-	if t.seemsFull { // a few more can show that this has changed, and delay the others less
-		return min(count+max(count/4, min(count, 4)), t.possible)
-	}
-	return min(t.growth*count, t.possible)
+	return min(allowed.grow(count), t.possible)
 }
 
-// mayTryFewer reports whether a trial with fewer streams is worth its cost. For sluggish ones it is
-// if the gain of the last step has not lasted, or if nothing has changed for long.
-func (t *Tuner) mayTryFewer(rate float64) bool {
-	if !t.limits.Sluggish && !t.Distance.IsFar() {
-		return true
-	}
+// doubtsStreams reports whether there is a reason for an expensive trial with fewer streams: the gain of the last step
+// has not lasted, or nothing has changed for long.
+func (t *Tuner) doubtsStreams(rate float64) bool {
 	hasWork := t.possible >= t.count // the rate also falls when the last blobs end
-	inDoubt := keepOfFewer*rate <= t.rateOfFewer || t.pause >= maxPause
+	inDoubt := keepOfFewer*rate <= t.trials.rateOfFewer || t.trials.pause >= maxPause
 	return hasWork && inDoubt
 }
 
-// backOff delays the next trial after one that has changed nothing.
-func (t *Tuner) backOff(now time.Time) {
-	t.next, t.pause = now.Add(t.pause+t.limits.Patience), min(2*(t.pause+t.limits.Patience), maxPause)
+// added returns by what part the running trial has raised the streams. It is negative for a trial with fewer.
+func (t *Tuner) added() float64 { return float64(t.count)/float64(t.trials.before) - 1 }
+
+// rejectTrial ends the running trial, and returns to count streams. The next trial goes the other way.
+func (t *Tuner) rejectTrial(count int, now time.Time) {
+	t.trials.tryFewer, t.trials.before = t.added() >= 0, 0
+	t.setCount(count)
+	t.trials.backOff(now)
 }
 
-// setCount changes the number of streams. New ones begin at once, but old ones end only with their ranges.
-func (t *Tuner) setCount(count int) {
-	t.ignore, t.ending, t.lastRate = true, 0, 0
-	if t.perBlob(count) < t.perBlob(t.count) {
-		t.ending = t.running
-	}
-	if t.count = count; count <= t.untried() {
-		t.count = 1 // no trial has shown that they pay
-	}
+// acceptTrial ends the running trial, and keeps its streams. The next trial goes the same way.
+func (t *Tuner) acceptTrial(now time.Time) {
+	s := &t.trials
+	s.tryFewer, s.before, s.rateOfFewer = t.added() < 0, 0, s.rateBefore
+	s.pause, s.next = firstPause, now.Add(firstPause)
 }
 
-// endTrial decides whether the new number of streams is kept. rate is the rate measured during the trial.
-func (t *Tuner) endTrial(rate float64, now time.Time) {
-	before, fewer := t.before, t.count < t.before
-	t.before = 0
-	// A download that is still gathering speed often gains a fifth by itself.
-	isFirstStep := t.growth > 2 && t.perBlob(before) == t.limits.Least
-	added := float64(t.count)/float64(before) - 1
-	weakFirstStep := isFirstStep && rate < gainOfFirstStep*t.rateBefore
-	if !trialPays(t.rateBefore, rate, added) || weakFirstStep {
-		if isFirstStep {
-			before = 1 // or the last blob would inherit the streams of the others
-		}
-		t.setCount(before)
-		t.tryFewer, t.seemsFull = !fewer, t.limits.Sluggish
-		t.backOff(now)
-		return
+// furtherStep returns the streams of one more step in the direction of an accepted trial.
+func (t *Tuner) furtherStep(allowed steps) int {
+	if t.trials.tryFewer {
+		return t.count / 2
 	}
-	t.tryFewer, t.pause, t.next = fewer, firstPause, now.Add(firstPause)
-	t.rateOfFewer, t.seemsFull = t.rateBefore, false
-	if step := min(added, 1); t.limits.Sluggish && !fewer {
-		// The next trial has to beat what these streams may still reach.
-		t.lastRate = max(rate, (1+step)*t.rateBefore)
-		if rate < (1+gainInFull*step)*t.rateBefore {
-			return
-		}
-		rate = t.lastRate
-	}
-	further := t.grown(t.count)
-	if fewer {
-		further = t.count / 2
-	}
-	// Each connection is limited. The second step may gain less, which a busy machine would hide. So it needs no trial,
-	// and later trials take away what is too much.
-	if isFirstStep {
-		t.setCount(further)
-		t.tryFewer = true
-		return
-	}
-	if t.perBlob(further) != t.perBlob(t.count) {
-		t.startTrial(rate)
+	return t.grown(t.count, allowed)
+}
+
+// tryFurther follows an accepted trial with the next one at once, unless the streams have reached their limit.
+func (t *Tuner) tryFurther(rate float64, allowed steps) {
+	if t.perBlob(t.furtherStep(allowed)) != t.perBlob(t.count) {
+		t.startTrial(rate, allowed)
 	}
 }
 

@@ -116,7 +116,7 @@ func TestTuner(t *testing.T) {
 			t.Errorf("%d streams", p.PerBlob())
 		}
 		p.run(time.Hour, mb/2, 1000*mb)
-		for p.before > 0 { // a trial runs
+		for p.trials.isRunning() { // a trial runs
 			p.run(time.Second, mb/2, 1000*mb)
 		}
 		if p.PerBlob() != 4 {
@@ -159,7 +159,7 @@ func TestTrialPays(t *testing.T) {
 	}
 }
 
-func TestQuickTuner(t *testing.T) {
+func TestNodeTuner(t *testing.T) {
 	const mb = 1e6
 	for name, tt := range map[string]struct {
 		each, all float64
@@ -169,7 +169,7 @@ func TestQuickTuner(t *testing.T) {
 		"more would gain only a half": {10 * mb, 30 * mb, 2},
 	} {
 		p := simulateUpstream(32)
-		p.Tuner = NewQuickTuner(Limits{Least: 2, Most: 32, Total: 64})
+		p.Tuner = NewNodeTuner(Limits{Least: 2, Most: 32, Total: 64})
 		if p.run(1200*time.Millisecond, tt.each, tt.all); p.PerBlob() != tt.want {
 			t.Errorf("%s: %d streams, want %d", name, p.PerBlob(), tt.want)
 		}

@@ -29,7 +29,7 @@ const (
 
 // Turns decides which blobs of a transfer are sent now. A blob pauses only between two requests.
 type Turns struct {
-	tuner   *readahead.Tuner
+	tuner   readahead.UploadTuner
 	share   share
 	usual   int
 	inOrder bool
@@ -43,8 +43,7 @@ type Turns struct {
 // inOrder, they begin with one large blob at a time. If fixed is positive, it replaces the budget's
 // number, and without inOrder the trials, too.
 func NewTurns(budget *Budget, fixed int, inOrder bool) *Turns {
-	// The source needs some seconds to add its connections, and a trial would take that gain for its own.
-	limits := readahead.Limits{Least: 1, Window: time.Second, WindowBytes: 3 * Block, Patience: 5 * time.Second, Sluggish: true}
+	limits := readahead.Limits{Least: 1}
 	t := &Turns{usual: Usual, inOrder: inOrder}
 	if fixed > 0 {
 		budget, t.usual = budget.fixedTo(fixed), fixed
@@ -53,7 +52,7 @@ func NewTurns(budget *Budget, fixed int, inOrder bool) *Turns {
 		}
 	}
 	limits.Most, limits.Total = budget.most, budget.most
-	t.tuner, t.share = readahead.NewTuner(limits), share{budget: budget, ended: make(chan struct{}, 1)}
+	t.tuner, t.share = readahead.NewUploadTuner(limits, 3*Block), share{budget: budget, ended: make(chan struct{}, 1)}
 	return t
 }
 

@@ -1,0 +1,39 @@
+package readahead
+
+import "time"
+
+// downloads is the policy for reading from a registry or a source. It doubles or halves the streams. While that pays,
+// the next trial follows at once: it gets from 1 to 64 streams in two seconds.
+type downloads struct{}
+
+// NewTuner returns a Tuner for downloads, which begins with the least streams.
+func NewTuner(limits Limits) *Tuner { return newTuner(limits, downloads{}) }
+
+func (downloads) window() window   { return usualWindow() }
+func (downloads) reset(resetCause) {}
+
+// steps allows fewer streams from a far server only for a reason, because they need seconds to end.
+func (downloads) steps(t *Tuner, rate float64) steps {
+	return steps{
+		grow:        func(streams int) int { return 2 * streams },
+		mayTryFewer: !t.Distance.IsFar() || t.doubtsStreams(rate),
+	}
+}
+
+func (d downloads) observe(t *Tuner, s sample, now time.Time) {
+	if !s.isSettled {
+		return
+	}
+	if !t.trials.isRunning() {
+		if t.trials.isDue(now) {
+			t.startTrial(s.rate, d.steps(t, s.rate))
+		}
+		return
+	}
+	if !trialPays(t.trials.rateBefore, s.rate, t.added()) {
+		t.rejectTrial(t.trials.before, now)
+		return
+	}
+	t.acceptTrial(now)
+	t.tryFurther(s.rate, d.steps(t, s.rate))
+}
