@@ -132,6 +132,14 @@ func Writer(ctx context.Context, w io.Writer) io.Writer {
 	return w
 }
 
+// Copy is io.Copy for a result of Writer. It reads a whole batch at a time.
+func Copy(w io.Writer, r io.Reader) (int64, error) {
+	buf := batches.Get().(*batch)
+	defer batches.Put(buf)
+	// The struct hides the ReadFrom method of an answer, which would not use buf.
+	return io.CopyBuffer(struct{ io.Writer }{w}, r, buf[:batchSize])
+}
+
 // Abort closes the connection of a request, whatever its handler is waiting for. It does nothing if ConnContext has
 // found no connection for ctx.
 func Abort(ctx context.Context) {

@@ -30,6 +30,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/testkit/s3store"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/internal/tlsbatch"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source/folder"
 )
@@ -40,6 +41,7 @@ type fixture struct {
 	inChunks bool // the test needs large shards
 
 	t        *testing.T
+	writes   atomic.Int64 // of the server to its connections
 	dir, ca  string
 	capacity atomic.Int64
 	server   atomic.Pointer[Server]
@@ -63,6 +65,8 @@ func newFixture(t *testing.T) *fixture {
 		}
 		f.server.Load().ServeHTTP(w, r)
 	}))
+	front.Listener = tlsbatch.NewListener(countingListener{front.Listener, &f.writes})
+	front.Config.ConnContext = tlsbatch.ConnContext
 	front.TLS = f.issue(certs.Identity{Role: certs.Registry}).MixedServer()
 	front.StartTLS()
 	t.Cleanup(front.Close)

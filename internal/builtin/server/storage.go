@@ -17,6 +17,7 @@ import (
 	"github.com/shoal-project/shoal/internal/builtin/distributionapp"
 	"github.com/shoal-project/shoal/internal/disk/format"
 	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/tlsbatch"
 )
 
 var marker = format.Marker{Name: format.File, Version: 1}
@@ -95,12 +96,21 @@ func (s *Server) sendBlob(w http.ResponseWriter, r *http.Request, to target) (se
 		return io.ReadFull(file, p)
 	}
 	pullapi.HeadBlob(w, to.blob, info.Size()) // only sets headers; ServeContent corrects the length of a range
-	http.ServeContent(w, r, "", time.Time{}, io.NewSectionReader(readerAt(read), 0, info.Size()))
+	http.ServeContent(batchingWriter{w, tlsbatch.Writer(ctx, w)}, r, "", time.Time{}, io.NewSectionReader(readerAt(read), 0, info.Size()))
 	if file != nil {
 		file.Close()
 	}
 	return true
 }
+
+// batchingWriter sends the body of http.ServeContent with few system calls.
+type batchingWriter struct {
+	http.ResponseWriter
+	body io.Writer // of tlsbatch
+}
+
+// ReadFrom implements io.ReaderFrom.
+func (w batchingWriter) ReadFrom(r io.Reader) (int64, error) { return tlsbatch.Copy(w.body, r) }
 
 type readerAt func(p []byte, offset int64) (int, error)
 
