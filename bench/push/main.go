@@ -37,9 +37,10 @@ type sample struct {
 func main() {
 	program := flag.String("shoal", "bin/shoal", "the program to measure")
 	runs := flag.Int("runs", 3, "pushes of each model")
+	before := flag.String("before", "", "an earlier program: only compare large files with it, in turns")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	err := run(ctx, *program, max(*runs, 1))
+	err := run(ctx, *program, *before, max(*runs, 1))
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "push:", err)
@@ -47,12 +48,15 @@ func main() {
 	}
 }
 
-func run(ctx context.Context, program string, runs int) error {
+func run(ctx context.Context, program, before string, runs int) error {
 	work, err := os.MkdirTemp("", "shoal-bench-push-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(work)
+	if before != "" {
+		return compare(ctx, program, before, work, runs)
+	}
 	samples := []*sample{{Files: 10_000, FileBytes: 100}, {Files: 100_000, FileBytes: 100}, {Files: 4, FileBytes: 512 << 20}}
 	for _, s := range samples {
 		s.dir = filepath.Join(work, strconv.Itoa(s.Files))
@@ -75,6 +79,29 @@ func run(ctx context.Context, program string, runs int) error {
 		CPURatio float64   `json:"cpu_ratio"`
 		Models   []*sample `json:"models"`
 	}{samples[1].CPUSeconds / samples[0].CPUSeconds, samples})
+}
+
+// compare prints the CPU time of program divided by that of before, for 1 GiB in one file and in 16.
+func compare(ctx context.Context, program, before, work string, runs int) error {
+	medians := map[string]float64{}
+	for name, files := range map[string]int{"cpu_one_file": 1, "cpu_shards": 16} {
+		s := &sample{Files: files, FileBytes: 1 << 30 / int64(files), dir: filepath.Join(work, name)}
+		if err := s.writeFiles(); err != nil {
+			return err
+		}
+		var ratios []float64
+		for i := range runs {
+			for _, p := range []string{program, before} {
+				if err := s.pushTwice(ctx, p, filepath.Join(work, "run")); err != nil {
+					return err
+				}
+			}
+			ratios = append(ratios, s.times[2*i]/s.times[2*i+1])
+		}
+		fmt.Printf("%d files, in turns: %.2f CPU seconds\n", files, s.times)
+		medians[name] = slices.Sorted(slices.Values(ratios))[runs/2]
+	}
+	return json.NewEncoder(os.Stdout).Encode(medians)
 }
 
 // writeFiles writes sparse files, 500 in each folder.

@@ -6,7 +6,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"sync/atomic"
 
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/internal/upload"
@@ -64,7 +63,7 @@ func (l lentLayer) Open(ctx context.Context, path string, offset int64) (io.Read
 
 // borrowLayer checks a lent layer, and makes it layer i. It is sent only if it cannot be mounted.
 func (p *packer) borrowLayer(ctx context.Context, i int, lent lentLayer, state *layerState) (model.Layer, error) {
-	stream := newLayerStream(lent, p.layers[i], p.groups[i], new(atomic.Int64))
+	stream := newLayerStream(lent, p.layers[i], p.groups[i], new(streamCounts))
 	defer stream.close()
 	for buf := make([]byte, upload.Block); stream.at < stream.layer.Size; {
 		p.reportProgress(i, stream.at, false)

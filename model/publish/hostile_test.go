@@ -13,7 +13,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"github.com/opencontainers/go-digest"
@@ -61,8 +60,7 @@ func newForgery(t testing.TB, files bytesSource) *forgery {
 	}
 	f := &forgery{}
 	for i := range layers {
-		var read atomic.Int64
-		stream := newLayerStream(files, layers[i], groups[i], &read)
+		stream := newLayerStream(files, layers[i], groups[i], new(streamCounts))
 		raw := make([]byte, layers[i].Size)
 		if _, err := stream.fillBuffer(wait.Context(t), raw); err != nil {
 			t.Fatal(err)

@@ -129,8 +129,9 @@ type packer struct {
 	tagLooksSame bool                 // the tag is kept, and its files have the same paths and sizes
 	logins       *LoginError          // those of the source, if the expected image may hold them already
 
-	reused      []bool       // by layer
-	read, sent  atomic.Int64 // bytes
+	reused      []bool // by layer
+	streams     streamCounts
+	sent        atomic.Int64 // bytes
 	believed    atomic.Bool  // the opposite of PackResult.HashedAll
 	checksumsMu sync.Mutex   // serializes calls to the source's KeepChecksums
 }
@@ -226,7 +227,7 @@ func (p *packer) packModel(ctx context.Context, cfg PackConfig) (*PackResult, er
 		}
 	}
 	result.HashedAll = !p.believed.Load()
-	result.BytesRead, result.BytesSent = p.read.Load(), p.sent.Load()+p.dest.written.Load()
+	result.BytesRead, result.BytesSent = p.streams.read.Load(), p.sent.Load()+p.dest.written.Load()
 	return result, nil
 }
 

@@ -158,7 +158,7 @@ type layerUpload struct {
 }
 
 func (u *layerUpload) openStream() upload.Stream {
-	u.stream = newLayerStream(u.from, u.layers[u.index], u.groups[u.index], &u.read)
+	u.stream = newLayerStream(u.from, u.layers[u.index], u.groups[u.index], &u.streams)
 	return u
 }
 

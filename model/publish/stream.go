@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"runtime"
 	"slices"
 	"sync/atomic"
 
@@ -23,7 +24,7 @@ type layerStream struct {
 	source Source
 	files  []model.File
 	layer  model.Layer // the SHA256 of a file is set after its last byte was read
-	read   *atomic.Int64
+	shared *streamCounts
 
 	at     int64 // the next byte of the layer
 	file   int   // the file whose headers or content come next
@@ -36,9 +37,15 @@ type layerStream struct {
 	sum      *contentHash
 }
 
+// streamCounts is what the layerStreams of one Pack count together.
+type streamCounts struct {
+	read    atomic.Int64 // bytes
+	filling atomic.Int64 // streams that are reading or hashing now
+}
+
 // newLayerStream returns a stream that begins at byte 0.
-func newLayerStream(source Source, layer model.Layer, files []model.File, read *atomic.Int64) *layerStream {
-	s := &layerStream{source: source, files: files, layer: layer, read: read, sha256: sha256.New(), pieces: new(model.PieceHasher)}
+func newLayerStream(source Source, layer model.Layer, files []model.File, shared *streamCounts) *layerStream {
+	s := &layerStream{source: source, files: files, layer: layer, shared: shared, sha256: sha256.New(), pieces: new(model.PieceHasher)}
 	s.layer.Files = append([]model.TarFile(nil), layer.Files...)
 	_, s.skeleton = s.layer.SkeletonBefore(0)
 	return s
@@ -46,6 +53,8 @@ func newLayerStream(source Source, layer model.Layer, files []model.File, read *
 
 // fillBuffer reads the next bytes of the layer. It fills buf unless the layer ends.
 func (s *layerStream) fillBuffer(ctx context.Context, buf []byte) (int, error) {
+	s.shared.filling.Add(1)
+	defer s.shared.filling.Add(-1)
 	n := 0
 	for n < len(buf) && s.at < s.layer.Size {
 		if err := ctx.Err(); err != nil {
@@ -79,9 +88,9 @@ func (s *layerStream) readNext(ctx context.Context, buf []byte) (int, error) {
 	n, err := s.content.Read(buf[:min(int64(len(buf)), m.Offset+m.Size-s.at)])
 	meter.End(flowmeter.Reading)
 	meter.CountBytes(flowmeter.Reading, n)
-	s.read.Add(int64(n))
+	s.shared.read.Add(int64(n))
 	meter.Begin(flowmeter.Hashing)
-	_ = writeSideBySide(buf[:n], s.sha256, s.pieces, s.sum) // as above
+	_ = writeSideBySide(buf[:n], s.contentHashes(runtime.GOMAXPROCS(0))...) // as above
 	meter.End(flowmeter.Hashing)
 	switch {
 	case err == io.EOF && s.at+int64(n) < m.Offset+m.Size:
@@ -90,6 +99,22 @@ func (s *layerStream) readNext(ctx context.Context, buf []byte) (int, error) {
 		return n, fmt.Errorf("read %q: %w", m.Path, err)
 	}
 	return n, s.finishFile(ctx, s.at+int64(n))
+}
+
+// cpusOfStream is how many CPUs a layer can keep busy: three hash it, and one sends it.
+const cpusOfStream = 4
+
+// contentHashes returns the hashes for the content of the current file. Twins need far less CPU time than two hashes,
+// but longer than one. So they would slow a large file down on a machine that has a CPU for each hash.
+func (s *layerStream) contentHashes(cpus int) []io.Writer {
+	if int64(cpus) >= cpusOfStream*s.shared.filling.Load() {
+		return []io.Writer{s.sha256, s.pieces, s.sum}
+	}
+	twins := twinHashes{s.sha256, s.sum.sha256}
+	if s.sum.other == nil {
+		return []io.Writer{s.pieces, twins}
+	}
+	return []io.Writer{s.pieces, s.sum.other, twins}
 }
 
 func (s *layerStream) openFile(ctx context.Context, offset int64) error {
@@ -126,7 +151,7 @@ func (s *layerStream) finishFile(ctx context.Context, at int64) error {
 		return err
 	}
 	n, err := io.ReadFull(s.content, make([]byte, 1))
-	s.read.Add(int64(n))
+	s.shared.read.Add(int64(n))
 	if n > 0 {
 		return fmt.Errorf("file %q has more than the %d bytes listed: it changed while it was packed", m.Path, m.Size)
 	}
