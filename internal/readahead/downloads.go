@@ -9,8 +9,8 @@ type downloads struct{}
 // NewTuner returns a Tuner for downloads, which begins with the least streams.
 func NewTuner(limits Limits) *Tuner { return newTuner(limits, downloads{}) }
 
-func (downloads) window() window   { return usualWindow() }
-func (downloads) reset(resetCause) {}
+func (downloads) window(*Tuner) window { return usualWindow() }
+func (downloads) reset(resetCause)     {}
 
 // steps allows fewer streams from a far server only for a reason, because they need seconds to end.
 func (downloads) steps(t *Tuner, rate float64) steps {

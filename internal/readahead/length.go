@@ -13,6 +13,9 @@ const (
 	quickRoundTrips, slowRoundTrips = 10, 30
 	// There, the first and the shortest ranges have these fractions of File.RangeBytes.
 	firstFraction, leastFraction = 8, 16
+	// Among many streams, a range should take at most longestShared, or it would end long after the others. Towards
+	// the end of a file, ranges get as short as shortestShared.
+	shortestShared, longestShared = 100 * time.Millisecond, time.Second
 )
 
 // lengthRule says how long ranges are, in bytes.
@@ -50,5 +53,35 @@ func (t *Tuner) lengthRule(f File, left int64) lengthRule {
 	if f.Stretch { // half of the memory stays for a trial with twice the streams
 		rule.most *= min(t.limits.Total/2/max(streams*t.blobs, 1), maxStretch)
 	}
+	hasMany := streams > t.limits.Least || t.trials.isOpening
+	if f.Stretch && hasMany {
+		if n := sharedLength(usual, t.streamRate, left/int64(streams)); n < usual {
+			rule.first, rule.least, rule.most = n, n, n
+		}
+	}
 	return rule
+}
+
+// sharedLength returns the length of a range among many streams. One stream carries rate bytes per second, or 0 if
+// that is not known, and still has to request share bytes. The length is usual, halved as often as necessary, so
+// that buffers can be used again.
+//
+// Example: at 600 KiB/s, ranges have 512 KiB instead of 4 MiB.
+func sharedLength(usual int, rate float64, share int64) int {
+	if rate == 0 {
+		return max(usual/firstFraction, 1)
+	}
+	most := min(max(float64(share), rate*shortestShared.Seconds()), rate*longestShared.Seconds())
+	length := usual
+	for float64(length) > most && length > max(usual/leastFraction, 1) {
+		length /= 2
+	}
+	return length
+}
+
+// noteRange records that a range of n bytes took some time.
+func (t *Tuner) noteRange(n int, took time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.streamRate = float64(n) / max(took, time.Microsecond).Seconds()
 }

@@ -53,3 +53,24 @@ func TestRangesStretch(t *testing.T) {
 		})
 	}
 }
+
+func TestSharedLength(t *testing.T) {
+	const kib, mib = 1 << 10, 1 << 20
+	for name, tt := range map[string]struct {
+		rate  float64
+		share int64
+		want  int
+	}{
+		"no range has ended":     {0, 100 * mib, 512 * kib},
+		"fast":                   {24 * mib, 100 * mib, 4 * mib},
+		"fast, near the end":     {24 * mib, 100 * kib, 2 * mib},
+		"too fast to divide":     {500 * mib, 100 * kib, 4 * mib},
+		"slow":                   {600 * kib, 100 * mib, 512 * kib},
+		"slow, near the end":     {2 * mib, 600 * kib, 512 * kib},
+		"too slow for any range": {kib, 100 * mib, 256 * kib},
+	} {
+		if got := sharedLength(4*mib, tt.rate, tt.share); got != tt.want {
+			t.Errorf("%s: %d bytes, want %d", name, got, tt.want)
+		}
+	}
+}

@@ -25,8 +25,7 @@ func WithMemory(ctx context.Context, m *Memory) context.Context {
 }
 
 func (t *Tuner) memoryFor(ctx context.Context) *Memory {
-	isFixed := t.limits.Least == t.limits.Most
-	if shared, ok := ctx.Value(memoryKey{}).(*Memory); ok && !isFixed {
+	if shared, ok := ctx.Value(memoryKey{}).(*Memory); ok && !t.limits.isFixed() {
 		return shared
 	}
 	return &t.memory

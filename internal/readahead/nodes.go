@@ -13,8 +13,8 @@ type nodes struct{}
 // NewNodeTuner returns a Tuner for the connections of a node to its holders.
 func NewNodeTuner(limits Limits) *Tuner { return newTuner(limits, nodes{}) }
 
-func (nodes) window() window   { return usualWindow() }
-func (nodes) reset(resetCause) {}
+func (nodes) window(*Tuner) window { return usualWindow() }
+func (nodes) reset(resetCause)     {}
 
 func (n nodes) observe(t *Tuner, s sample, now time.Time) {
 	if !s.isSettled {

@@ -15,6 +15,7 @@ type File struct {
 	Size       int64 // in bytes
 	RangeBytes int   // the length of a range, which is held in memory
 	// Stretch allows longer ranges while a few connections are fast. They need no more memory than many connections.
+	// It also allows shorter ones while many connections are slow.
 	Stretch bool
 	// Fetch fills buf with the bytes from offset on. It calls arrived whenever the next n have arrived, and must not
 	// change them afterwards. It is called from several goroutines.
@@ -140,6 +141,7 @@ func (r *readAhead) fetchRange(offset int64, part *fileRange) {
 	}
 	r.running, r.failed = r.running-1, r.failed || err != nil
 	r.lastLength, r.lastTook = len(part.buf), time.Since(asked)
+	r.tuner.noteRange(r.lastLength, r.lastTook)
 	r.goOn()
 }
 

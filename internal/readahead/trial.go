@@ -14,6 +14,8 @@ const (
 type trials struct {
 	// patience is the time to the first trial, and is added to each pause.
 	patience time.Duration
+	// isOpening is true until the first trials of a pull have ended, or the server has refused a request.
+	isOpening bool
 
 	before      int     // streams before the running trial; 0 if there is none
 	rateBefore  float64 // bytes per second before the trial
@@ -27,7 +29,7 @@ func (s *trials) isRunning() bool          { return s.before > 0 }
 func (s *trials) isDue(now time.Time) bool { return !now.Before(s.next) }
 
 func (s *trials) restart(now time.Time) {
-	*s = trials{patience: s.patience, next: now.Add(s.patience), pause: firstPause}
+	*s = trials{patience: s.patience, isOpening: s.isOpening, next: now.Add(s.patience), pause: firstPause}
 }
 
 // backOff delays the next trial after one that has changed nothing.
@@ -38,7 +40,7 @@ func (s *trials) backOff(now time.Time) {
 
 // abandon ends the running trial without a result, and delays the next one.
 func (s *trials) abandon(now time.Time) {
-	s.next = now.Add(s.pause + s.patience)
+	s.next, s.isOpening = now.Add(s.pause+s.patience), false
 	if s.isRunning() {
 		s.before = 0
 		s.backOff(now)

@@ -5,7 +5,7 @@
 // its registries, a node for its holders, and Open for push, pull and copy.
 //
 // A Tuner measures with a meter (meter.go), and changes the number of streams for a trial (trial.go). Its policy
-// chooses the trials and judges them: see downloads.go, nodes.go and uploads.go.
+// chooses the trials and judges them: see downloads.go, pulls.go, nodes.go and uploads.go.
 package readahead
 
 import (
@@ -13,17 +13,20 @@ import (
 	"time"
 )
 
-// Limits bound the streams of a Tuner. Each blob gets at least Least, even if that exceeds Total.
+// Limits bound the streams of a Tuner. Each blob gets at least Least, even if that exceeds Total, unless the server
+// refuses requests.
 type Limits struct {
 	Least, Most int // for one blob
 	Total       int // for all blobs
 	Far         int // for all blobs, without a trial, if Tuner.Distance is far
 }
 
+func (l Limits) isFixed() bool { return l.Least == l.Most }
+
 // policy chooses the trials of one Tuner, and judges them. It is called with Tuner.mu held.
 type policy interface {
 	// window says over how long the next rate is measured.
-	window() window
+	window(t *Tuner) window
 	// observe gets each sample, and starts and ends the trials.
 	observe(t *Tuner, s sample, now time.Time)
 	// reset forgets what was learned about the server. It is called after a refusal, and after an idle period.
@@ -59,6 +62,7 @@ type Tuner struct {
 	blobs           int       // that are being read
 	usual, possible int       // how many streams need no trial, and for how many there is work
 	throttled       time.Time // of the server's last complaint; zero if that is long ago
+	streamRate      float64   // bytes per second of the range that has ended last; see length.go
 }
 
 func newTuner(limits Limits, p policy) *Tuner {
@@ -74,7 +78,16 @@ func (t *Tuner) PerBlob() int {
 
 func (t *Tuner) perBlob(count int) int {
 	blobs, count := max(t.blobs, 1), max(count, t.untried())
-	return max(min((count+blobs-1)/blobs, t.limits.Most), t.limits.Least)
+	return max(min((count+blobs-1)/blobs, t.limits.Most), t.least())
+}
+
+// least returns the fewest streams of a blob. After a refusal, the blobs share Limits.Least: four blobs with two
+// each would be too many for a server that allows five.
+func (t *Tuner) least() int {
+	if t.throttled.IsZero() || t.limits.isFixed() {
+		return t.limits.Least
+	}
+	return max(t.limits.Least/max(t.blobs, 1), 1)
 }
 
 // streams returns how many streams all blobs have together.
@@ -105,10 +118,20 @@ func (t *Tuner) Throttle(now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	streams := min(t.streams(), t.meter.running)
+	if !t.throttled.IsZero() { // the share of a blob is rounded up, which would undo the earlier refusals
+		streams = min(streams, t.count)
+	}
 	t.throttled = now
 	t.trials.abandon(now)
 	t.policy.reset(afterRefusal)
 	t.setCount(max(streams-1, 1))
+}
+
+// IsThrottled reports whether Throttle was called in the last minutes.
+func (t *Tuner) IsThrottled() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return !t.throttled.IsZero()
 }
 
 // TriesWithin reports whether a trial may begin within d. Ranges should be short then.
@@ -156,7 +179,7 @@ func (t *Tuner) restart(now time.Time) {
 func (t *Tuner) CountBytes(n int64, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s, ok := t.meter.countBytes(n, t.policy.window(), t.Distance.Time(), now)
+	s, ok := t.meter.countBytes(n, t.policy.window(t), t.Distance.Time(), now)
 	if !ok {
 		return
 	}

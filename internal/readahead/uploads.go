@@ -23,7 +23,7 @@ type uploads struct {
 	seemsFull   bool    // the last trial has not paid
 }
 
-func (u *uploads) window() window {
+func (u *uploads) window(*Tuner) window {
 	return window{time: uploadWindow, distanceFactor: 2 * windowRoundTrips, streamBytes: u.streamBytes}
 }
 
@@ -101,13 +101,6 @@ func (t UploadTuner) Expect(usual, possible int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.usual, t.possible = usual, min(possible, t.limits.Total)
-}
-
-// IsThrottled reports whether Throttle was called in the last minutes.
-func (t UploadTuner) IsThrottled() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return !t.throttled.IsZero()
 }
 
 // ForgetRates is for a caller that counts other bytes from now on.

@@ -40,7 +40,7 @@ func (p *puller) compareFolder(ctx context.Context, dir string) (other string, e
 	}
 	p.log.Info("the directory has files with these names and sizes: comparing their contents", "dir", dir)
 	var differs atomic.Value
-	err = p.pullEach(ctx, len(layers), func(ctx context.Context, i int) (int64, error) {
+	err = p.pullEach(ctx, layerSizes(layers), func(ctx context.Context, i int) (int64, error) {
 		progress := p.layerProgress(i)
 		buf := make([]byte, copyBuffer)
 		for _, m := range layers[i].Files {

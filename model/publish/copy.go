@@ -149,7 +149,7 @@ func Copy(ctx context.Context, cfg CopyConfig) (*CopyResult, error) {
 // newCopier returns a copier. The caller releases its state.
 func newCopier(cfg CopyConfig) (c *copier, err error) {
 	c = &copier{
-		from: cfg.From, to: cfg.To, opener: newBlobOpener(cfg.From, copyRanges), wait: cfg.Wait,
+		from: cfg.From, to: cfg.To, opener: newCopyOpener(cfg.From), wait: cfg.Wait,
 		mountFrom: mountCandidates(cfg), log: cfg.Log, onProgress: cfg.Progress, onFinished: cfg.Finished,
 		allSignatures: cfg.AllSignatures,
 	}

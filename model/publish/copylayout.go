@@ -27,7 +27,7 @@ func CopyToLayout(ctx context.Context, cfg CopyConfig, to ocilayout.Location) (*
 	}
 	cfg.ToTag = cmp.Or(cfg.ToTag, cfg.Tag)
 	c := &copier{
-		from: cfg.From, opener: newBlobOpener(cfg.From, copyRanges), onProgress: cfg.Progress,
+		from: cfg.From, opener: newCopyOpener(cfg.From), onProgress: cfg.Progress,
 		log: cmp.Or(cfg.Log, slog.New(slog.DiscardHandler)),
 	}
 	root, err := c.from.Resolve(ctx, cfg.Tag)

@@ -16,8 +16,8 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2"
 
-	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/internal/readahead"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/ordinary"
@@ -33,7 +33,8 @@ type ImageReader interface {
 
 // PullConfig says how an image is pulled. The zero value is usable.
 type PullConfig struct {
-	// Parallel is the number of layers that are read at once. 0 means 4.
+	// Parallel is the number of layers that are read at once. 0 means 4, and up to 16 if they are too small
+	// for the connections that make the pull faster.
 	Parallel int
 	// Progress is called from several goroutines and must not block. It may be nil.
 	Progress func(Progress)
@@ -70,9 +71,12 @@ type PullResult struct {
 // waits while another Pull is writing to dir. If dir already has the model, its files are verified and nothing is
 // received. If dir has other files, the error is fs.ErrExist.
 func Pull(ctx context.Context, from ImageReader, reference, dir string, cfg PullConfig) (_ *PullResult, err error) {
-	p := &puller{from: from, blobs: newBlobOpener(from, pullRanges), parallel: parallelOr(cfg.Parallel), onProgress: cfg.Progress, log: cfg.Log}
-	p.blobs.stretch = true
-	p.checkFiles = cfg.CheckFiles
+	tuner := readahead.NewPullTuner(blobLimits(pullRanges))
+	p := &puller{
+		from: from, blobs: blobOpener{from: from, tuner: tuner.Tuner, forPull: true},
+		queue:      layerQueue{fixed: cfg.Parallel, streams: tuner.SureStreams},
+		onProgress: cfg.Progress, log: cfg.Log, checkFiles: cfg.CheckFiles,
+	}
 	if p.log == nil {
 		p.log = slog.New(slog.DiscardHandler)
 	}
@@ -136,7 +140,7 @@ func Pull(ctx context.Context, from ImageReader, reference, dir string, cfg Pull
 type puller struct {
 	from       ImageReader
 	blobs      blobOpener
-	parallel   int
+	queue      layerQueue
 	onProgress func(Progress)
 	log        *slog.Logger
 	checkFiles func(ctx context.Context, dir string, skip []string) error // may be nil
@@ -272,11 +276,11 @@ func (p *puller) layerError(layer digest.Digest, saved int64, err error) error {
 	return fmt.Errorf("layer %s: %w", layer, err)
 }
 
-// pullEach calls pull for the numbers from 0 to n-1, several at once. pull returns how many bytes
+// pullEach calls pull for the layers with these sizes, several at once. pull returns how many bytes
 // it took from an earlier Pull. If the result is damaged, these bytes may be the reason: pullEach
 // then calls forget, which deletes them, and calls pull again.
-func (p *puller) pullEach(ctx context.Context, n int, pull func(ctx context.Context, i int) (saved int64, err error), forget func(i int) error) error {
-	return concurrent.Times(ctx, n, p.parallel, func(ctx context.Context, i int) error {
+func (p *puller) pullEach(ctx context.Context, sizes []int64, pull func(ctx context.Context, i int) (saved int64, err error), forget func(i int) error) error {
+	return p.queue.runAll(ctx, sizes, func(ctx context.Context, i int) error {
 		for {
 			if err := ctx.Err(); err != nil {
 				return err // another call failed

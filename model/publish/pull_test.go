@@ -7,11 +7,13 @@ import (
 	"errors"
 	"io/fs"
 	"maps"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/testkit/tier"
@@ -247,7 +249,12 @@ func TestPullResumesInRanges(t *testing.T) {
 	out := filepath.Join(parent, "out")
 	ctx, cancel := context.WithCancel(wait.Context(t))
 	defer cancel()
-	_, err := publish.Pull(ctx, repo, "v1", out, publish.PullConfig{Progress: func(publish.Progress) { cancel() }})
+	stop := func(p publish.Progress) {
+		if p.Done >= 2<<20 { // so that the file is longer than what is kept of it
+			cancel()
+		}
+	}
+	_, err := publish.Pull(ctx, repo, "v1", out, publish.PullConfig{Progress: stop})
 	if !errors.Is(err, context.Canceled) {
 		t.Fatalf("a stopped pull: %v", err)
 	}
@@ -258,6 +265,42 @@ func TestPullResumesInRanges(t *testing.T) {
 	}
 	if !maps.EqualFunc(tree, readTree(t, out), bytes.Equal) {
 		t.Error("other files than were packed")
+	}
+}
+
+// One connection for each shard would leave a pull with four, however limited they are.
+func TestPullReadsSmallShardsInRanges(t *testing.T) {
+	t.Parallel()
+	for name, refuses := range map[string]bool{"usually": false, "until the registry refuses a request": true} {
+		t.Run(name, func(t *testing.T) {
+			reg := newRegistry(t)
+			repo := reg.open("models/shards")
+			tree := map[string][]byte{"a.bin": bytesOf(5, 16<<20), "b.bin": bytesOf(6, 16<<20)}
+			last := packTree(t, repo, "v1", tree).Image.Layers[1].Digest.String()
+			var refused atomic.Bool
+			var requests atomic.Int64
+			reg.setFault(func(w http.ResponseWriter, r *http.Request) bool {
+				if strings.HasSuffix(r.URL.Path, last) {
+					requests.Add(1)
+				}
+				isRange := strings.HasPrefix(r.Header.Get("Range"), "bytes=") && r.Header.Get("Range") != "bytes=0-0"
+				if !refuses || !isRange || refused.Swap(true) {
+					return false
+				}
+				w.WriteHeader(http.StatusTooManyRequests)
+				return true
+			})
+			out := filepath.Join(t.TempDir(), "out")
+			if _, err := publish.Pull(wait.Context(t), repo, "v1", out, publish.PullConfig{Parallel: 1}); err != nil {
+				t.Fatal(err)
+			}
+			if inRanges := requests.Load() > 1; inRanges == refuses {
+				t.Errorf("%d requests for the second shard", requests.Load())
+			}
+			if !maps.EqualFunc(tree, readTree(t, out), bytes.Equal) {
+				t.Error("other files than were packed")
+			}
+		})
 	}
 }
 

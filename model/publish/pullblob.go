@@ -48,6 +48,7 @@ func (r *blobReader) copyTo(ctx context.Context, n int64, to ...io.Writer) error
 		}
 		b, err := r.readNext(ctx, end-r.at)
 		r.at += int64(len(b))
+		r.pull.queue.noteLeft(r.progress.Layer, r.desc.Size-r.at)
 		if errors.Is(err, io.EOF) {
 			err = fmt.Errorf("%w after %d of %d bytes", io.ErrUnexpectedEOF, r.at, r.desc.Size)
 		}

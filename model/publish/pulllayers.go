@@ -36,7 +36,7 @@ func (p *puller) pullLayers(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	err = p.pullEach(ctx, len(layers),
+	err = p.pullEach(ctx, layerSizes(layers),
 		func(ctx context.Context, i int) (int64, error) {
 			saved, err := p.pullLayer(ctx, root, i)
 			if err != nil {
@@ -61,6 +61,14 @@ func (p *puller) pullLayers(ctx context.Context, dir string) error {
 		}
 	}
 	return nil
+}
+
+func layerSizes(layers []model.Layer) []int64 {
+	sizes := make([]int64, len(layers))
+	for i, l := range layers {
+		sizes[i] = l.Size
+	}
+	return sizes
 }
 
 // removeStrays deletes the files that no earlier Pull of these layers can have written. Nothing would verify them.

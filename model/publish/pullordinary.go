@@ -69,16 +69,17 @@ func (p *puller) pullOrdinary(ctx context.Context, dir string) error {
 // pullBlobs writes each layer to a file below root that is named by its digest.
 func (p *puller) pullBlobs(ctx context.Context, root *os.Root) error {
 	var layers []ordinary.Layer
+	var sizes []int64
 	seen := map[digest.Digest]bool{}
 	total := int64(0)
 	for _, l := range p.ordinary.Layers {
 		if !seen[l.Digest] {
 			seen[l.Digest] = true
-			layers = append(layers, l)
+			layers, sizes = append(layers, l), append(sizes, l.Size)
 			total += l.Size
 		}
 	}
-	return p.pullEach(ctx, len(layers), func(ctx context.Context, i int) (int64, error) {
+	return p.pullEach(ctx, sizes, func(ctx context.Context, i int) (int64, error) {
 		l := layers[i]
 		desc := ocispec.Descriptor{Digest: l.Digest, Size: l.Size, Annotations: map[string]string{ocispec.AnnotationTitle: l.Path}}
 		saved, err := p.pullBlob(ctx, root, desc, Progress{Layer: i, Layers: len(layers), Name: blobName(desc), Total: total})

@@ -15,24 +15,30 @@ const (
 	aheadBytes = 4 << 20
 	// oneRequestBytes is the most that is read with one request. It takes about a second on a limited connection.
 	oneRequestBytes = 64 << 20
+	// onePullRequestBytes replaces it in a Pull, unless the registry refuses requests.
+	onePullRequestBytes = 2 * aheadBytes
 	// oneFarRequestBytes replaces it on a long link, where loss may make a connection far slower.
 	oneFarRequestBytes = 1 << 20
 	// pullRanges and copyRanges limit the ranges that a Pull and a Copy hold in memory. A Copy needs fewer, because a
 	// registry takes a blob over one connection.
 	pullRanges, copyRanges = 32, 16
+	// With leastRanges for a blob, the next one is on its way while the first is being used.
+	leastRanges = 2
 )
 
 // blobOpener reads large blobs of one repository over several connections, if that is faster.
 type blobOpener struct {
 	from    ImageReader
 	tuner   *readahead.Tuner
-	stretch bool // see readahead.File
+	forPull bool
 }
 
-func newBlobOpener(from ImageReader, ranges int) blobOpener {
-	// With two ranges, the next one is on its way while the first is being used.
-	limits := readahead.Limits{Least: 2, Most: ranges, Total: ranges, Far: readahead.FarStreams}
-	return blobOpener{from: from, tuner: readahead.NewTuner(limits)}
+func blobLimits(ranges int) readahead.Limits {
+	return readahead.Limits{Least: leastRanges, Most: ranges, Total: ranges, Far: readahead.FarStreams}
+}
+
+func newCopyOpener(from ImageReader) blobOpener {
+	return blobOpener{from: from, tuner: readahead.NewTuner(blobLimits(copyRanges))}
 }
 
 // oneRequest returns how many bytes are read without ranges.
@@ -42,6 +48,9 @@ func (o blobOpener) oneRequest() int64 {
 	}
 	if o.tuner.Distance.IsFar() {
 		return oneFarRequestBytes
+	}
+	if o.forPull && !o.tuner.IsThrottled() {
+		return onePullRequestBytes
 	}
 	return oneRequestBytes
 }
@@ -65,6 +74,6 @@ func (o blobOpener) openFrom(ctx context.Context, desc ocispec.Descriptor, off i
 		_, err = readahead.ReadFull(body, buf, arrived)
 		return err
 	}
-	file := readahead.File{Size: desc.Size, RangeBytes: aheadBytes, Stretch: o.stretch, Fetch: fetch}
+	file := readahead.File{Size: desc.Size, RangeBytes: aheadBytes, Stretch: o.forPull, Fetch: fetch}
 	return readahead.Open(ctx, o.tuner, file, off), nil
 }
