@@ -80,8 +80,11 @@ func sharedLength(usual int, rate float64, share int64) int {
 }
 
 // noteRange records that a range of n bytes took some time.
-func (t *Tuner) noteRange(n int, took time.Duration) {
+func (t *Tuner) noteRange(f File, n int, took time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.streamRate = float64(n) / max(took, time.Microsecond).Seconds()
+	if n >= f.RangeBytes { // servers let short bursts pass their limit
+		t.quickestRate = max(t.quickestRate, t.streamRate)
+	}
 }

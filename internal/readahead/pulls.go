@@ -52,6 +52,15 @@ func (p pulls) observe(t *Tuner, s sample, now time.Time) {
 	if t.Distance.IsFar() { // it has many streams without a trial
 		t.trials.isOpening = false
 	}
+	// If one range was faster than all streams together, the reader sets the pace. More streams would only fill
+	// more memory, and a moment without CPU could make them seem to pay.
+	readerIsSlow := t.quickestRate > s.rate
+	t.quickestRate = 0
+	hasFewest := t.perBlob(t.count) == t.limits.Least && !t.trials.isRunning()
+	if readerIsSlow && hasFewest && s.isSettled {
+		t.trials.isOpening = false
+		return
+	}
 	if !t.trials.isOpening {
 		p.downloads.observe(t, s, now)
 		return

@@ -105,6 +105,25 @@ func (s *simulatedServer) fetch(_ context.Context, _ int64, buf []byte, arrived 
 	return nil
 }
 
+func TestSlowReaderGetsNoTrial(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const mib = 1 << 20
+		s := &simulatedServer{each: 400 * mib, all: 4000 * mib}
+		file := File{Size: 96 * mib, RangeBytes: mib, Fetch: s.fetch}
+		r := Open(t.Context(), NewPullTuner(pullLimits).Tuner, file, 0)
+		defer r.Close()
+		for range 96 {
+			<-time.After(25 * time.Millisecond) // virtual time
+			if _, err := io.CopyN(io.Discard, r, mib); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if s.most.Load() > 2 {
+			t.Errorf("%d connections", s.most.Load())
+		}
+	})
+}
+
 func TestPullOfOneFile(t *testing.T) {
 	const mib, size = 1 << 20, 96 << 20
 	for name, tt := range map[string]struct {

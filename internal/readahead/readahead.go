@@ -141,7 +141,7 @@ func (r *readAhead) fetchRange(offset int64, part *fileRange) {
 	}
 	r.running, r.failed = r.running-1, r.failed || err != nil
 	r.lastLength, r.lastTook = len(part.buf), time.Since(asked)
-	r.tuner.noteRange(r.lastLength, r.lastTook)
+	r.tuner.noteRange(r.file, r.lastLength, r.lastTook)
 	r.goOn()
 }
 

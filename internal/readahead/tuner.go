@@ -63,6 +63,7 @@ type Tuner struct {
 	usual, possible int       // how many streams need no trial, and for how many there is work
 	throttled       time.Time // of the server's last complaint; zero if that is long ago
 	streamRate      float64   // bytes per second of the range that has ended last; see length.go
+	quickestRate    float64   // the same for the quickest range of full length since the last sample; see pulls.go
 }
 
 func newTuner(limits Limits, p policy) *Tuner {
