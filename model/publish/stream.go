@@ -16,6 +16,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/flowmeter"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/internal/sha256lanes"
 )
 
 // layerStream reads the files of a layer from the source and returns the bytes of its tar, in
@@ -90,7 +91,8 @@ func (s *layerStream) readNext(ctx context.Context, buf []byte) (int, error) {
 	meter.CountBytes(flowmeter.Reading, n)
 	s.shared.read.Add(int64(n))
 	meter.Begin(flowmeter.Hashing)
-	_ = writeSideBySide(buf[:n], s.contentHashes(runtime.GOMAXPROCS(0))...) // as above
+	hashes := s.contentHashes(runtime.GOMAXPROCS(0), sha256lanes.HasTwins())
+	_ = writeSideBySide(buf[:n], hashes...) // as above
 	meter.End(flowmeter.Hashing)
 	switch {
 	case err == io.EOF && s.at+int64(n) < m.Offset+m.Size:
@@ -106,15 +108,16 @@ const cpusOfStream = 4
 
 // contentHashes returns the hashes for the content of the current file. Twins need far less CPU time than two hashes,
 // but longer than one. So they would slow a large file down on a machine that has a CPU for each hash.
-func (s *layerStream) contentHashes(cpus int) []io.Writer {
-	if int64(cpus) >= cpusOfStream*s.shared.filling.Load() {
+func (s *layerStream) contentHashes(cpus int, hasTwins bool) []io.Writer {
+	if cpus >= cpusOfStream*int(s.shared.filling.Load()) || !hasTwins {
 		return []io.Writer{s.sha256, s.pieces, s.sum}
 	}
-	twins := twinHashes{s.sha256, s.sum.sha256}
+	// The pieces are hashed while the bytes are in this CPU's cache. Waking another CPU would only cost time.
+	own := io.MultiWriter(twinHashes{s.sha256, s.sum.sha256}, s.pieces)
 	if s.sum.other == nil {
-		return []io.Writer{s.pieces, twins}
+		return []io.Writer{own}
 	}
-	return []io.Writer{s.pieces, s.sum.other, twins}
+	return []io.Writer{s.sum.other, own}
 }
 
 func (s *layerStream) openFile(ctx context.Context, offset int64) error {

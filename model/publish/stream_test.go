@@ -5,7 +5,6 @@ import (
 	"crypto/md5"
 	"crypto/sha256"
 	"fmt"
-	"io"
 	"slices"
 	"testing"
 
@@ -19,12 +18,12 @@ func TestHashesArePairedIfCPUsAreScarce(t *testing.T) {
 	for name, tt := range map[string]struct {
 		cpus, layers int
 		checksum     string
-		paired       bool
+		goroutines   int
 	}{
-		"two CPUs":               {2, 1, "", true},
-		"with a source checksum": {2, 1, fmt.Sprintf("md5:%x", md5.Sum(content)), true},
-		"one file on many CPUs":  {64, 1, "", false},
-		"many layers":            {64, 32, "", true},
+		"two CPUs":               {2, 1, "", 1},
+		"with a source checksum": {2, 1, fmt.Sprintf("md5:%x", md5.Sum(content)), 2},
+		"one file on many CPUs":  {64, 1, "", 3},
+		"many layers":            {64, 32, "", 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := &layerStream{
@@ -33,10 +32,9 @@ func TestHashesArePairedIfCPUsAreScarce(t *testing.T) {
 			}
 			s.shared.filling.Store(int64(tt.layers))
 			s.sha256.Write(header)
-			hashes := s.contentHashes(tt.cpus)
-			paired := slices.ContainsFunc(hashes, func(w io.Writer) bool { _, ok := w.(twinHashes); return ok })
-			if paired != tt.paired {
-				t.Errorf("paired: %t", paired)
+			hashes := s.contentHashes(tt.cpus, true)
+			if len(hashes) != tt.goroutines {
+				t.Errorf("%d goroutines hash, want %d", len(hashes), tt.goroutines)
 			}
 			for part := range slices.Chunk(content, 100_003) {
 				if err := writeSideBySide(part, hashes...); err != nil {

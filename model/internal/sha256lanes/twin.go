@@ -34,6 +34,9 @@ func WriteTwins(a, b hash.Hash, p []byte) bool {
 	return true
 }
 
+// HasTwins reports whether the processor has the instructions for WriteTwins.
+func HasTwins() bool { return paired }
+
 // twinStep is how many bytes are hashed in one call. Assembly cannot be preempted, and would delay the collector.
 const twinStep = 64 << 10
 
