@@ -2,6 +2,7 @@ package swarm
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -43,6 +44,7 @@ type Config struct {
 
 // Client manages the connections of one node for all blobs.
 type Client struct {
+	id       string // random; see acceptNews
 	log      *slog.Logger
 	listener net.Listener
 	bt       *torrent.Client
@@ -85,7 +87,7 @@ func New(cfg Config) (*Client, error) {
 		cfg.Hurry = func() {}
 	}
 	c := &Client{
-		log: cfg.Logger, listener: cfg.Listener, wait: cfg.Wait, download: cfg.Download, slack: cfg.Slack.Nodes,
+		id: rand.Text(), log: cfg.Logger, listener: cfg.Listener, wait: cfg.Wait, download: cfg.Download, slack: cfg.Slack.Nodes,
 		sessions: map[metainfo.Hash]*Session{}, batches: tlsbatch.NewDuplex(),
 		preloadTrial: ranges.Trial{Preload: true}, tuner: ranges.NewTuner(),
 	}

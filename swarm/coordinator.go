@@ -8,8 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/anacrolix/torrent"
-
 	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -47,7 +45,8 @@ type coordinator struct {
 	near        []wire.Peer       // the last non-empty list from the Leaser
 	nearAt      time.Time         // when it came
 	reconnectAt time.Time
-	dialled     []string // peers that the library was asked to connect to since the last reconnect, and those that are connected
+	isSlow      bool     // at the last call of connectPeers
+	dialled     []string // peers that were dialled since the last reconnect, and those that are connected
 
 	interval time.Duration
 	shares   *shares // nil while the Leaser gives leases
@@ -121,7 +120,9 @@ func (c *coordinator) endLease(l *openLease) {
 	c.queueOf(l.Lease).remove(l)
 	c.offers.setLeased(l.pieces, false)
 	// Peers must know the pieces before the tracker does. If the node is lost in between, nobody would report them as stuck.
-	c.s.announceNow()
+	if c.s.unannounced.hasAudience.Load() {
+		c.s.announceNow()
+	}
 	if l.err == nil {
 		c.failedLeases = 0
 		return
@@ -259,36 +260,33 @@ func (s *Session) noteLease(l *openLease) {
 	s.importing.Store(l.IsImport())
 }
 
-// connectPeers asks the library to connect to known peers, in random order, up to MaxDialled of them. It does so at
+// connectPeers connects to known peers, in random order, up to MaxDialled of them. It does so at
 // once if there are new peers, else every ReconnectInterval.
 //
-// Two nodes that dial each other at the same time get two connections. The library could close one of them by comparing peer
+// Two nodes that dial each other at the same time can get two connections of the library. It could close one of them by comparing peer
 // IDs. But then a hostile node could copy the ID of another node, and cut that node off.
 func (c *coordinator) connectPeers(now time.Time, hasNew bool) {
 	reconnect := !now.Before(c.reconnectAt)
+	wasSlow := c.isSlow
+	c.isSlow = c.s.budget.IsSlow()
+	if reconnect || wasSlow != c.isSlow {
+		c.s.leaveLibrary(now)
+	}
 	if !reconnect && !hasNew {
 		return
 	}
-	connected := c.s.connectedAddrs()
+	connected := append(c.s.libraryAddrs(), c.s.links.addrs()...)
 	if reconnect {
 		c.reconnectAt = now.Add(ReconnectInterval)
 		c.dialled = slices.DeleteFunc(c.dialled, func(addr string) bool { return !slices.Contains(connected, addr) })
 	}
 	addrs := c.usefulAddrs()
 	rand.Shuffle(len(addrs), func(i, j int) { addrs[i], addrs[j] = addrs[j], addrs[i] })
-	var infos []torrent.PeerInfo
 	for _, addr := range addrs {
 		if len(c.dialled) < MaxDialled && !slices.Contains(connected, addr) && !slices.Contains(c.dialled, addr) {
 			c.dialled = append(c.dialled, addr)
-			infos = append(infos, torrent.PeerInfo{Addr: torrent.StringAddr(addr)})
+			c.s.connect(addr, now)
 		}
-	}
-	c.s.dial(infos)
-}
-
-func (s *Session) dial(peers []torrent.PeerInfo) {
-	if len(peers) > 0 {
-		s.bt.AddPeers(peers)
 	}
 }
 

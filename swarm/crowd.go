@@ -34,7 +34,7 @@ func (o *offers) heldCount() int { return len(o.holders) - int(o.missing.Count()
 // noteBusy leaves a neighbour that has declined a claim alone for half of the usual time of a range. The claim should stay
 // open for the returned pause, which limits the requests while all neighbours are busy.
 func (o *offers) noteBusy(c *claim, now time.Time) (pause time.Duration) {
-	o.mu.Lock()
+	o.lock()
 	defer o.mu.Unlock()
 	usual := min(max(o.claimTime, crowdPlanInterval), SilentAfter)
 	c.from.busyUntil = now.Add(usual / 2)
@@ -52,7 +52,7 @@ func (o *offers) crowdPatience(pieceLength int64) time.Duration {
 
 // noteClaimTime records how long a neighbour took for a range.
 func (o *offers) noteClaimTime(took time.Duration) {
-	o.mu.Lock()
+	o.lock()
 	defer o.mu.Unlock()
 	o.claimTime = (7*cmp.Or(o.claimTime, took) + took) / 8
 }

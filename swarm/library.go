@@ -96,7 +96,7 @@ func (c *Client) onHandshake(conn *torrent.PeerConn, m *pp.ExtendedHandshakeMess
 	if s == nil {
 		return
 	}
-	p := &connectedPeer{window: NewWindow(cmp.Or(m.Reqq, defaultMaxRequests))}
+	p := &connectedPeer{conn: conn, window: NewWindow(cmp.Or(m.Reqq, defaultMaxRequests))}
 	if m.Port > 0 {
 		p.addr = net.JoinHostPort(hostOf(conn.RemoteAddr.String()), strconv.Itoa(m.Port))
 	}
@@ -104,7 +104,7 @@ func (c *Client) onHandshake(conn *torrent.PeerConn, m *pp.ExtendedHandshakeMess
 		s.offers.setAddr(conn, p.addr)
 	}
 	m.Reqq = p.window.Limit()
-	s.addPeer(&conn.Peer, p)
+	s.addPeer(p)
 }
 
 // onClosed records that a peer has disconnected.

@@ -18,7 +18,7 @@ const (
 	// not reach.
 	ReconnectInterval = 5 * time.Second
 	// MaxDialled is how many peers a node connects to. The library allows 50 connections for each blob, and a connection
-	// counts at both ends. If the first nodes used all of them among themselves, a late node could connect to nobody, and
+	// counts at both ends. News connections have a similar limit. If the first nodes used all of them among themselves, a late node could connect to nobody, and
 	// the pieces that it leases would never spread.
 	MaxDialled = 24
 

@@ -19,9 +19,10 @@ const (
 	// address. A node fetches a few layers at the same time, each over one connection. A connection needs 0.2 MiB, and 1 MiB
 	// more while it sends blocks to a slow reader.
 	maxPeerConns, maxPeerConnsPerHost = 384, 64
-	// maxRangeConns is how many connections other nodes may open for ranges, and maxRangeConnsPerHost how many from one address,
-	// which can be a gateway. Each needs 50 KiB, and is closed after a minute without a request.
-	maxRangeConns, maxRangeConnsPerHost = 512, 256
+	// maxRangeConns is how many connections other nodes may open for ranges and news, and maxRangeConnsPerHost how many from one
+	// address, which can be a gateway. Each needs 50 KiB. One for ranges is closed after a minute without a request. The
+	// news of 16 layers can take 640.
+	maxRangeConns, maxRangeConnsPerHost = 1280, 256
 	// bitTorrentByte is the first byte of the BitTorrent handshake: the length of the protocol's name (BEP 3).
 	bitTorrentByte = 19
 )
@@ -103,7 +104,7 @@ type startedConn struct {
 	remove func()
 }
 
-// NetConn is for withSocket.
+// NetConn is for socketOf.
 func (c *startedConn) NetConn() net.Conn { return c.Conn }
 
 // Close implements net.Conn.

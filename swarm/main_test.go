@@ -21,6 +21,7 @@ import (
 	"github.com/shoal-project/shoal/internal/bitmap"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/patience"
+	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/lease"
@@ -133,6 +134,7 @@ type board struct {
 	down  atomic.Bool
 	// noLeases means that the board returns peers, but no leases.
 	noLeases bool
+	hidden   string // a node that the others do not hear of
 }
 
 func newBoard(t Torrent) *board {
@@ -182,7 +184,7 @@ func (l *leaser) Announce(_ context.Context, r Report) (Reply, error) {
 		}
 	}
 	for name, addr := range l.addrs {
-		if name != l.name && l.zones[name] == l.zone {
+		if name != l.name && name != l.hidden && l.zones[name] == l.zone {
 			reply.Peers = append(reply.Peers, wire.Peer{Node: name, Addr: addr, Complete: l.table.IsComplete(name)})
 		}
 	}
@@ -237,7 +239,7 @@ type swarmUnderTest struct {
 
 	// These are for the next nodes, and may be nil.
 	configure func(*Config)
-	prepare   func(*Client)
+	prepare   func(*Client) // nil means makeSlow
 	awaited   func() bool
 }
 
@@ -270,10 +272,33 @@ func (s *swarmUnderTest) client(name string) *Client {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	if s.prepare != nil {
+	if s.prepare == nil {
+		makeSlow(c)
+	} else {
 		s.prepare(c)
 	}
 	return c
+}
+
+// makeSlow lets a node believe that it has received a trickle for some seconds. It then uses BitTorrent.
+func makeSlow(c *Client) {
+	for ago := 10 * time.Second; ago > 5*time.Second; ago -= time.Second {
+		c.budget.Received(ranges.Zones, 0, time.Now().Add(-ago))
+	}
+}
+
+// leaveNew leaves a node without a rate. It begins with news connections and ranges.
+func leaveNew(*Client) {}
+
+// inBothWays runs a test twice: with slow nodes, and with new ones.
+func inBothWays(t *testing.T, test func(t *testing.T, s *swarmUnderTest)) {
+	for name, prepare := range map[string]func(*Client){"BitTorrent": makeSlow, "news": leaveNew} {
+		t.Run(name, func(t *testing.T) {
+			s := newSwarm(t, testSize)
+			s.prepare = prepare
+			test(t, s)
+		})
+	}
 }
 
 func (s *swarmUnderTest) certificates(name string) (server, client *tls.Config) {

@@ -23,10 +23,10 @@ const (
 
 // fetchOffered requests pieces as soon as peers offer them, until the node has all pieces.
 //
-// The library finds the peers, and says who has which piece. It also carries the pieces while the node is slow, and
-// always from peers of earlier releases. A fast node requests ranges instead, because all bytes of the library pass one
-// lock and one goroutine for each peer. So does a crowded node (crowd.go), and one that needs more connections
-// (streams.go). A neighbour whose range fails is left to the library, which bans liars and reports stuck pieces.
+// Neighbours with news connections (links.go) send ranges. From the others, the library fetches the pieces. A fast node
+// requests ranges from them, too, because all bytes of the library pass one lock and one goroutine for each peer. So does a
+// crowded node (crowd.go), and one that needs more connections (streams.go). A neighbour whose range fails is left to the
+// library, which bans liars and reports stuck pieces.
 func (s *Session) fetchOffered(ctx context.Context) error {
 	if s.verifier.isComplete() {
 		return nil
@@ -80,6 +80,7 @@ func (s *Session) currentWays(spare *spareMirror, now time.Time) ways {
 	w := ways{
 		pieceLength: s.pieceLength,
 		fast:        s.budget.IsFast(now),
+		slow:        s.budget.IsSlow(),
 		neighbours:  s.budget.Neighbours(s.pieceLength, now),
 		crowd:       s.budget.Crowd(s.pieceLength, now),
 		crowded:     s.isCrowded(now),
@@ -107,7 +108,7 @@ func (s *Session) fetchClaim(ctx context.Context, c *claim, spare *spareMirror) 
 	_, err := s.readFromNode(ctx, from, c.run, ranges.Neighbours, func(n int64, now time.Time) {
 		s.byRanges.Add(n)
 		s.transfer.received.Add(n)
-		s.offers.countClaimed(c, n, now)
+		c.from.rate.add(n, now)
 		if n > 0 {
 			s.noteBlock(host, now)
 		}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -36,8 +35,7 @@ func TestFastNodeFetchesRanges(t *testing.T) {
 		n := s.start(none)
 		s.wait(n)
 		defer s.close()
-		// The library keeps the last piece, so that it connects to peers.
-		if got := n.session.byRanges.Load(); got < testSize-n.session.verifier.length {
+		if got := n.session.byRanges.Load(); got != testSize {
 			t.Errorf("%d of %d bytes came as ranges", got, testSize)
 		}
 	})
@@ -107,9 +105,21 @@ func TestNeighbourFailsOnTheFastPath(t *testing.T) {
 
 // sendRangesTo sends all requests of a node for ranges to one address.
 func sendRangesTo(c *Client, addr string) {
-	transport := c.ranges.http.Transport.(*http.Transport)
-	dial := transport.DialContext
-	transport.DialContext = func(ctx context.Context, network, _ string) (net.Conn, error) { return dial(ctx, network, addr) }
+	c.ranges.http.Transport = redirected{c.ranges.http.Transport.(*http.Transport), "/pieces/", addr}
+}
+
+// redirected sends the requests whose path contains a text to one address.
+type redirected struct {
+	*http.Transport
+	text, addr string
+}
+
+func (r redirected) RoundTrip(req *http.Request) (*http.Response, error) {
+	if strings.Contains(req.URL.Path, r.text) {
+		req = req.Clone(req.Context())
+		req.URL.Host = r.addr
+	}
+	return r.Transport.RoundTrip(req)
 }
 
 func TestLiarOnTheFastPath(t *testing.T) {
@@ -160,10 +170,21 @@ func TestPlanRequestsEachPieceOnce(t *testing.T) {
 	for seed := range uint64(50) {
 		random, now := rand.New(rand.NewPCG(seed, 1)), time.Unix(1_700_000_000, 0)
 		o := newOffers(pieces)
+		var conns [5]*newsConn
+		for k := range conns {
+			conns[k] = newNewsConn(nil, fmt.Sprint("news", k))
+		}
 		w := ways{pieceLength: 1 << 19, neighbours: ranges.Flight{Pieces: 30, Requests: 6}, sendsRanges: func(string) bool { return true }}
 		for range 300 {
 			peer, piece := random.IntN(5), random.IntN(pieces)
-			switch random.IntN(12) {
+			switch random.IntN(16) {
+			case 12:
+				o.removePeer(conns[peer], now)
+			case 13, 14, 15:
+				if o.byPeer[conns[peer]] == nil {
+					o.addNewsPeer(conns[peer], func() {})
+				}
+				o.addRuns(conns[peer], []ranges.Run{{First: piece, Count: min(5, pieces-piece)}})
 			case 0:
 				w.fast = !w.fast
 			case 1:
@@ -176,7 +197,7 @@ func TestPlanRequestsEachPieceOnce(t *testing.T) {
 				o.addRequest(piece, now)
 			case 5, 6:
 				if len(o.claims) > 0 {
-					o.countClaimed(o.claims[0], 8<<20, now)
+					o.claims[0].from.rate.add(8<<20, now)
 					o.received(o.claims[0].run.First)
 					o.endClaim(o.claims[0])
 				}
@@ -197,7 +218,10 @@ func TestPlanRequestsEachPieceOnce(t *testing.T) {
 				if o.inLibrary.Test(uint(i)) {
 					requests++
 				}
-				waits := w.fast && byRanges.Test(uint(i)) && len(o.claims) > 0
+				if o.inLibrary.Test(uint(i)) && !o.libraryOffered.Test(uint(i)) {
+					t.Fatalf("seed %d: the library should fetch piece %d, but none of its peers has it", seed, i)
+				}
+				waits := byRanges.Test(uint(i)) && len(o.claims) > 0
 				if requests > 1 || requests == 0 && !waits {
 					t.Fatalf("seed %d: piece %d is requested %d times", seed, i, requests)
 				}

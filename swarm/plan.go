@@ -16,7 +16,7 @@ import (
 
 const (
 	// overdueAfter is the age at which a request may be repeated with a neighbour that is idle. A request should take a
-	// tenth of a second.
+	// few tenths of a second.
 	overdueAfter = SilentAfter
 	// lateAfter is the age from which the pieces of a request do not count as in flight. Otherwise, neighbours that wait
 	// for their disks would use up the limit, and the others would get no requests.
@@ -43,6 +43,8 @@ type ways struct {
 	sendsRanges func(addr string) bool
 	neighbours  ranges.Flight
 	fast        bool
+	// slow means that the node wants connections of the library instead of news connections.
+	slow bool
 	// streams is the result of ranges.Budget.Streams.
 	streams int
 	// crowd replaces the limit neighbours if the node is crowded (crowd.go).
@@ -60,6 +62,8 @@ type ways struct {
 
 func (w ways) prefersRanges() bool { return w.fast || w.crowded || ranges.AddsStreams(w.streams) }
 
+func (w ways) prefersRangesOf(h *offer) bool { return h.news != nil || w.prefersRanges() }
+
 // plan is what the node has to do now.
 type plan struct {
 	// The library should cancel the pieces of cancel and withdraw, and then fetch those of want. The pieces of withdraw
@@ -73,12 +77,14 @@ type plan struct {
 // nextPlan assigns pieces to the library and to holders, and records that. The library gets each offered piece that
 // no range will bring.
 func (o *offers) nextPlan(w ways, now time.Time) (p plan) {
-	o.mu.Lock()
+	o.lock()
 	defer o.mu.Unlock()
-	holders, byRanges := o.rangeHolders(w)
-	if !w.prefersRanges() {
-		byRanges.ClearAll()
+	for _, h := range o.inTurn {
+		if w.slow || !w.sendsRanges(h.addr) {
+			h.hangUp()
+		}
 	}
+	holders, byRanges := o.rangeHolders(w)
 	for i := range each(byRanges.Intersection(o.inLibrary).Difference(o.requested)) {
 		p.withdraw = ranges.Append(p.withdraw, i, len(o.holders))
 	}
@@ -89,7 +95,7 @@ func (o *offers) nextPlan(w ways, now time.Time) (p plan) {
 	o.claimFromMirror(&p, open, w, now)
 	o.claimFromNeighbours(&p, open, holders, w, now)
 	p.hasRanges = len(o.claims) > 0
-	open.InPlaceIntersection(o.offered)
+	open.InPlaceIntersection(o.libraryOffered)
 	for i := range each(open.Difference(byRanges).Difference(o.inLibrary)) {
 		o.want(i, now)
 		p.want = ranges.Append(p.want, i, len(o.holders))
@@ -100,7 +106,7 @@ func (o *offers) nextPlan(w ways, now time.Time) (p plan) {
 // confirmWithdrawn frees pieces for ranges after the library has cancelled them. It returns those that the library had
 // requested just before. Their blocks are on the way, so the library has to finish them.
 func (o *offers) confirmWithdrawn(runs []ranges.Run) (begun []ranges.Run) {
-	o.mu.Lock()
+	o.lock()
 	defer o.mu.Unlock()
 	for _, run := range runs {
 		for i := run.First; i < run.End(); i++ {
@@ -115,15 +121,18 @@ func (o *offers) confirmWithdrawn(runs []ranges.Run) (begun []ranges.Run) {
 	return begun
 }
 
-// rangeHolders returns the neighbours that send ranges, in random order, and the pieces that they can bring.
+// rangeHolders returns the neighbours that send ranges, in random order, and the pieces that they should bring.
 func (o *offers) rangeHolders(w ways) (holders []*offer, pieces *bitset.BitSet) {
 	pieces = bitset.New(uint(len(o.holders)))
-	if !w.prefersRanges() && len(o.claims) == 0 && o.elsewhere.None() {
+	if !w.prefersRanges() && len(o.inTurn) == 0 && len(o.claims) == 0 && o.elsewhere.None() {
 		return nil, pieces
 	}
 	for _, h := range o.byPeer {
-		if h.addr != "" && w.sendsRanges(h.addr) {
-			holders = append(holders, h)
+		if h.addr == "" || !w.sendsRanges(h.addr) {
+			continue
+		}
+		holders = append(holders, h)
+		if w.prefersRangesOf(h) {
 			pieces.InPlaceUnion(h.has)
 		}
 	}
@@ -131,8 +140,9 @@ func (o *offers) rangeHolders(w ways) (holders []*offer, pieces *bitset.BitSet) 
 	return holders, o.withoutKept(pieces)
 }
 
+// withoutKept removes the kept piece from a set, if the library can fetch it.
 func (o *offers) withoutKept(set *bitset.BitSet) *bitset.BitSet {
-	if o.kept >= 0 {
+	if o.kept >= 0 && o.libraryOffered.Test(uint(o.kept)) {
 		set.Clear(uint(o.kept))
 	}
 	return set
@@ -159,13 +169,13 @@ func (o *offers) claimFromNeighbours(p *plan, open *bitset.BitSet, holders []*of
 	var overdue *bitset.BitSet
 	for len(holders) > 0 {
 		holders = slices.DeleteFunc(holders, func(h *offer) bool {
-			length := ranges.NextTunedRequest(h.rate, h.open, all, limit, w.streams, w.pieceLength, now)
+			length := ranges.NextTunedRequest(h.rate.get(), h.open, all, limit, w.streams, w.pieceLength, now)
 			if length == 0 || w.crowded && (h.open.Requests > 0 || now.Before(h.busyUntil)) {
 				return true
 			}
 			from := o.withoutKept(open.Intersection(h.has))
 			from.InPlaceDifference(o.inLibrary)
-			if !w.prefersRanges() {
+			if !w.prefersRangesOf(h) {
 				from.ClearAll()
 			}
 			if from.None() && h.open.Requests == 0 && mayRepeat && !w.patient {
@@ -210,10 +220,7 @@ func (o *offers) inFlight(since time.Time) (all ranges.Flight) {
 // nodes behind the same slow holder have something to pass on.
 func (o *offers) claimFromMirror(p *plan, open *bitset.BitSet, w ways, now time.Time) {
 	for o.mirror.open.Requests < w.mirror.Streams {
-		unrequested := open.Difference(o.requested)
-		if o.kept >= 0 && o.holders[o.kept] > 0 {
-			o.withoutKept(unrequested)
-		}
+		unrequested := o.withoutKept(open.Difference(o.requested))
 		from := unrequested.Difference(o.inLibrary)
 		if from.None() && unrequested.Any() {
 			// The library may request these at any moment, so it has to give them up first.
@@ -328,16 +335,9 @@ func (o *offers) addClaim(p *plan, open *bitset.BitSet, from *offer, run ranges.
 	return c
 }
 
-// countClaimed records that bytes of a claim have arrived.
-func (o *offers) countClaimed(c *claim, n int64, now time.Time) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	c.from.rate.Add(n, now)
-}
-
 // endClaim removes a claim. Pieces that it has not brought are requested again.
 func (o *offers) endClaim(c *claim) {
-	o.mu.Lock()
+	o.lock()
 	o.claims = slices.DeleteFunc(o.claims, func(other *claim) bool { return other == c })
 	c.from.open.Pieces, c.from.open.Requests = c.from.open.Pieces-c.run.Count, c.from.open.Requests-1
 	o.mu.Unlock()
@@ -347,7 +347,7 @@ func (o *offers) endClaim(c *claim) {
 // neededFrom returns up to n neighbours that send ranges, each with a missing piece that it has. Those with the most
 // pieces come first.
 func (o *offers) neededFrom(n int) map[string]int {
-	o.mu.Lock()
+	o.lock()
 	defer o.mu.Unlock()
 	needed := map[string]int{}
 	for _, h := range slices.SortedFunc(maps.Values(o.byPeer), func(a, b *offer) int { return b.count - a.count }) {
@@ -360,14 +360,14 @@ func (o *offers) neededFrom(n int) map[string]int {
 
 // zoneHasRest reports whether peers of the zone have all pieces that the node lacks.
 func (o *offers) zoneHasRest() bool {
-	o.mu.Lock()
+	o.lock()
 	defer o.mu.Unlock()
 	return o.zoneComplete || o.offered.IsSuperSet(o.missing)
 }
 
 // lacksScarcePiece reports whether a missing piece has fewer than commonHolders.
 func (o *offers) lacksScarcePiece() bool {
-	o.mu.Lock()
+	o.lock()
 	defer o.mu.Unlock()
 	for i := range each(o.missing) {
 		if o.holders[i] < commonHolders {

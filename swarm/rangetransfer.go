@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -45,7 +46,8 @@ const (
 // busy is optional. It lets a node answer 429 if it is sending that many such ranges (uplink.go).
 //
 // Nodes of different zones use it for leased pieces, because BitTorrent would send each piece many times over a link that
-// can be slow. Neighbours use it if their link is fast or crowded (neighbours.go).
+// can be slow. Neighbours use it unless their link is slow (neighbours.go). They also begin their news connections here
+// (newsconn.go).
 type rangeTransfer struct {
 	findSession func(metainfo.Hash) *Session
 	server      *http.Server
@@ -85,6 +87,7 @@ func newRangeTransfer(c *Client, l net.Listener, cfg Config) *rangeTransfer {
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /v1/swarms/{hash}/pieces/{piece}", z.sendRun)
+	mux.HandleFunc("GET /v1/swarms/{hash}/news", z.acceptNews)
 	z.server = &http.Server{
 		Handler: mux, ReadHeaderTimeout: firstByteTime + c.slack, IdleTimeout: 2 * idleTime, MaxHeaderBytes: 8 << 10,
 		ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelDebug), ConnContext: withSocket,
@@ -107,12 +110,21 @@ func (z *rangeTransfer) close() error {
 	return err
 }
 
-// findRun returns the Session and the pieces that a request names. If the node lacks them, it answers the request, and
-// returns nil.
-func (z *rangeTransfer) findRun(w http.ResponseWriter, r *http.Request) (*Session, ranges.Run) {
+// parseInfoHash returns the swarm that a request names. If that is invalid, it answers the request.
+func parseInfoHash(w http.ResponseWriter, r *http.Request) (_ metainfo.Hash, ok bool) {
 	hash, err := hex.DecodeString(r.PathValue("hash"))
 	if err != nil || len(hash) != metainfo.HashSize {
 		http.Error(w, "the path must contain the info hash of the swarm: 40 hex digits", http.StatusBadRequest)
+		return metainfo.Hash{}, false
+	}
+	return metainfo.Hash(hash), true
+}
+
+// findRun returns the Session and the pieces that a request names. If the node lacks them, it answers the request, and
+// returns nil.
+func (z *rangeTransfer) findRun(w http.ResponseWriter, r *http.Request) (*Session, ranges.Run) {
+	hash, ok := parseInfoHash(w, r)
+	if !ok {
 		return nil, ranges.Run{}
 	}
 	count, err := strconv.Atoi(cmp.Or(r.URL.Query().Get("count"), "1"))
@@ -120,7 +132,7 @@ func (z *rangeTransfer) findRun(w http.ResponseWriter, r *http.Request) (*Sessio
 		http.Error(w, "count must be a number of pieces, at least 1", http.StatusBadRequest)
 		return nil, ranges.Run{}
 	}
-	s := z.findSession(metainfo.Hash(hash))
+	s := z.findSession(hash)
 	first, err := strconv.Atoi(r.PathValue("piece"))
 	held := s != nil && err == nil && first >= 0 && count <= len(s.torrent.Pieces)-first
 	for i := 0; held && i < count; i++ {
@@ -207,14 +219,15 @@ type otherNode struct {
 	addr        string
 	stallTime   time.Duration
 	link        *pace.Link
-	busy        int // 0 if the node may not decline
+	busy        int  // 0 if the node may not decline
+	isFast      bool // this node is; see wakeRarely
 }
 
 // nodeInOtherZone returns the holder of an import.
 func (s *Session) nodeInOtherZone(addr string) otherNode {
 	return otherNode{
 		http: s.transfer.http, hash: s.hash, pieceLength: s.pieceLength,
-		addr: addr, stallTime: s.transfer.stallTime, link: &s.transfer.zones,
+		addr: addr, stallTime: s.transfer.stallTime, link: &s.transfer.zones, isFast: s.budget.IsFast(time.Now()),
 	}
 }
 
@@ -252,11 +265,16 @@ func (n otherNode) newRequest(ctx context.Context, method string, run ranges.Run
 // Range implements ranges.Holder.
 func (n otherNode) Range(ctx context.Context, off, length int64) (io.ReadCloser, error) {
 	ctx, watch := pace.Start(ctx, n.link, pace.TransferOf(ctx), n.stallTime)
+	var conn net.Conn
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { conn = got.Conn }})
 	watch.Wait()
 	resp, err := n.requestRange(ctx, off, length) //nolint:bodyclose // the caller closes it
 	if err != nil {
 		watch.Stop()
 		return nil, watch.Explain(err)
+	}
+	if n.isFast {
+		resp.Body = wakeRarely(resp.Body, length, conn)
 	}
 	return pace.Answer(ctx, resp, n.http), nil
 }

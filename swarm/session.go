@@ -65,7 +65,8 @@ type Session struct {
 	slackEnds    time.Time
 	failover     ranges.Failover // among the registries
 	zoneFailures holderFailures
-	unannounced  pieceList
+	links        *links
+	unannounced  unannounced
 	spare        atomic.Pointer[spareMirror] // nil while the node fetches from the mirror only on leases
 	importing    atomic.Bool                 // the last lease was from another zone
 	failed       chan error                  // the first fatal error
@@ -92,12 +93,6 @@ type Session struct {
 	problem     error // see Trouble
 }
 
-// connectedPeer is what a Session knows about a connected peer.
-type connectedPeer struct {
-	addr   string  // at which the peer accepts connections; "" if unknown
-	window *Window // protected by the library's lock
-}
-
 // Join adds the node to the swarm of a blob. From now on, the node sends the pieces in storage to its peers. It fetches the
 // missing pieces when Run is called. The caller has to call Run.
 func (c *Client) Join(t Torrent, storage Storage, cfg JoinConfig) (*Session, error) {
@@ -119,7 +114,8 @@ func (c *Client) Join(t Torrent, storage Storage, cfg JoinConfig) (*Session, err
 		failed: make(chan error, 1), wrongCopies: map[int]int{}, peers: map[*torrent.Peer]*connectedPeer{},
 		slackEnds:   time.Now().Add(c.slack),
 		retuned:     make(chan struct{}, 1),
-		unannounced: pieceList{added: make(chan struct{}, 1)},
+		links:       newLinks(),
+		unannounced: unannounced{pieceList: pieceList{added: make(chan struct{}, 1)}},
 	}
 	s.verifier = newVerifier(t, storage, s.onPiece, s.fail)
 	s.lastPiece.Store(time.Now().UnixNano())
@@ -160,6 +156,7 @@ func (s *Session) Run(ctx context.Context) error {
 	co := newCoordinator(s)
 	group.Go(func() error { return s.fetchOffered(work) })
 	group.Go(func() error { return s.announcePieces(work) })
+	group.Go(func() error { return s.spreadNews(work) })
 	group.Go(func() error { return s.followSpare(work) })
 	group.Go(func() error { return s.closeCompletePeers(work) })
 	group.Go(func() error { return co.run(work) })
@@ -183,6 +180,7 @@ func (s *Session) Run(ctx context.Context) error {
 }
 
 func (s *Session) leave() {
+	s.links.close()
 	s.bt.Drop()
 	s.verifier.stop()
 	s.client.removeSession(s.hash)
@@ -302,39 +300,4 @@ func (s *Session) closeCompletePeers(ctx context.Context) error {
 		case <-s.offers.completed:
 		}
 	}
-}
-
-func (s *Session) addPeer(peer *torrent.Peer, p *connectedPeer) {
-	s.mu.Lock()
-	s.peers[peer] = p
-	s.mu.Unlock()
-}
-
-func (s *Session) removePeer(peer *torrent.Peer) {
-	s.mu.Lock()
-	delete(s.peers, peer)
-	s.mu.Unlock()
-}
-
-// windowOf returns the Window of a connected peer, or nil before its handshake.
-func (s *Session) windowOf(peer *torrent.Peer) *Window {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if p := s.peers[peer]; p != nil {
-		return p.window
-	}
-	return nil
-}
-
-// connectedAddrs returns the addresses of the connected peers.
-func (s *Session) connectedAddrs() []string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	var addrs []string
-	for _, p := range s.peers {
-		if p.addr != "" {
-			addrs = append(addrs, p.addr)
-		}
-	}
-	return addrs
 }

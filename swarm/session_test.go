@@ -41,12 +41,13 @@ func TestPeersAreEnough(t *testing.T) {
 	}
 	for name, setup := range cases {
 		t.Run(name, func(t *testing.T) {
-			s := newSwarm(t, testSize)
-			down := errors.New("connection refused")
-			s.registry.err.Store(&down)
-			setup(s)
-			s.wait(s.nodes...)
-			s.close()
+			inBothWays(t, func(_ *testing.T, s *swarmUnderTest) {
+				down := errors.New("connection refused")
+				s.registry.err.Store(&down)
+				setup(s)
+				s.wait(s.nodes...)
+				s.close()
+			})
 		})
 	}
 }
@@ -68,8 +69,9 @@ func TestOnlyMissingPiecesAreFetched(t *testing.T) {
 	s.close()
 }
 
-func TestTrackerLost(t *testing.T) {
-	s := newSwarm(t, testSize)
+func TestTrackerLost(t *testing.T) { inBothWays(t, testTrackerLost) }
+
+func testTrackerLost(t *testing.T, s *swarmUnderTest) {
 	s.bePatient()
 	// The nodes learn about each other from the tracker, which gives no leases and then fails.
 	s.board.noLeases = true
@@ -101,8 +103,9 @@ func (s *swarmUnderTest) awaitMeeting(n int) {
 	})
 }
 
-func TestPeerSendsWrongBytes(t *testing.T) {
-	s := newSwarm(t, testSize)
+func TestPeerSendsWrongBytes(t *testing.T) { inBothWays(t, testPeerSendsWrongBytes) }
+
+func testPeerSendsWrongBytes(_ *testing.T, s *swarmUnderTest) {
 	// The node claims to have all pieces, and sends wrong bytes.
 	liar := newMemory(s.blob.torrent)
 	for i := range liar.have {

@@ -59,7 +59,7 @@ func (s *Session) setNeighbours(peers []wire.Peer) {
 }
 
 func (o *offers) company() ranges.Company {
-	o.mu.Lock()
+	o.lock()
 	defer o.mu.Unlock()
 	c := ranges.Company{Peers: len(o.byPeer)}
 	for _, peer := range o.byPeer {

@@ -5,11 +5,13 @@
 //
 //	on a lease, from a registry or its mirror    HTTP ranges    fetch.go
 //	on a lease, from a node in another zone      HTTP ranges    fetch.go
-//	from peers in the zone                       BitTorrent     neighbours.go
-//	the same, if the node is fast or crowded     HTTP ranges    neighbours.go
+//	from peers in the zone                       HTTP ranges    neighbours.go
+//	the same, if the node has proved to be slow  BitTorrent     neighbours.go
 //	from an idle mirror, if nodes are slower     HTTP ranges    spare.go
 //
 // Package internal/ranges reads the ranges, and derives their number and length from the measured rate.
+//
+// Neighbours that use ranges tell each other what they have on connections of their own, without BitTorrent (links.go).
 //
 // The tracker decides which pieces a node leases. The Session asks it through the interface Leaser (coordinator.go).
 // Without a tracker, the nodes divide the pieces by a hash (shares.go).

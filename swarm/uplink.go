@@ -61,21 +61,13 @@ type socketKey struct{}
 
 // withSocket is the ConnContext of the server for ranges.
 func withSocket(ctx context.Context, conn net.Conn) context.Context {
-	for {
-		outer, ok := conn.(interface{ NetConn() net.Conn })
-		if !ok {
-			return context.WithValue(ctx, socketKey{}, conn)
-		}
-		conn = outer.NetConn()
-	}
+	return context.WithValue(ctx, socketKey{}, socketOf(conn))
 }
 
 // limitUnsent makes writes on the connection of a request wait while n bytes are unsent. 0 removes the limit. Without the
 // limit, the node only declines fewer ranges, so errors are ignored.
 func limitUnsent(ctx context.Context, n int) {
-	if conn, ok := ctx.Value(socketKey{}).(syscall.Conn); ok {
-		if raw, err := conn.SyscallConn(); err == nil {
-			_ = raw.Control(func(fd uintptr) { setUnsentLimit(fd, n) })
-		}
+	if socket, ok := ctx.Value(socketKey{}).(syscall.RawConn); ok {
+		_ = socket.Control(func(fd uintptr) { setUnsentLimit(fd, n) })
 	}
 }

@@ -171,10 +171,10 @@ func (v *verifier) finishPiece(i int) error {
 		}
 		return err
 	}
+	v.onPiece(i)
 	if v.missing.Add(-1) == 0 {
 		close(v.done)
 	}
-	v.onPiece(i)
 	return nil
 }
 

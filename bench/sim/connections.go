@@ -163,8 +163,8 @@ func (sim *simulation) completePiece(s *session, p int) {
 	}
 	delete(s.orphans, p)
 	at := sim.now + sim.cfg.Latency + sim.cpuDelay(s.node.host)
-	if s.node.budget.IsFast(sim.clock()) && s.states[p].flags&isLeased == 0 { // the end of a lease announces at once
-		at += announceDelay
+	if s.node.budget.IsFast(sim.clock()) {
+		at += sim.newsDelay(s)
 	}
 	sim.schedule(at, event{kind: pieceAnnounced, a: s.id, b: int32(p)})
 	if s.complete() {

@@ -9,13 +9,17 @@ import (
 
 // This file simulates how a fast node requests ranges from its neighbours, like offers.nextPlan in package swarm.
 
-const (
-	// rareChoices is among how many pieces the rarest one is chosen.
-	rareChoices = 32
-	// announceDelay is how long a piece of a fast node waits for its announcement, on average:
-	// half of the interval in package swarm.
-	announceDelay = 13 * time.Millisecond
-)
+// rareChoices is among how many pieces the rarest one is chosen.
+const rareChoices = 32
+
+// newsDelay returns how long a neighbour of a fast node waits for its turn, on average. Here, all neighbours hear of a
+// piece after that time. In package swarm, the first ones hear sooner, and pass it on meanwhile.
+func (sim *simulation) newsDelay(s *session) time.Duration {
+	now := sim.clock()
+	received := s.node.budget.Rate(now) / int64(time.Second/ranges.NewsInterval) / int64(s.node.budget.Layers(now))
+	rounds := max(len(s.links)/ranges.NewsTurns(received), 1)
+	return time.Duration(rounds) * ranges.NewsInterval / 2
+}
 
 // requestRanges requests runs of pieces from the sender of c, as long as the limits allow that.
 func (sim *simulation) requestRanges(c *conn) {

@@ -26,16 +26,17 @@ const (
 	leaseTime, requestTime = time.Second, 125 * time.Millisecond
 	// leaseRoundTrips is how many round trips to the tracker the leases of any node last at least.
 	leaseRoundTrips = 4
-	// neighbourTime is how long neighbours need for what is requested from them. With a longer time, nodes would queue
-	// at the first holder of a piece (ADR 8).
-	neighbourTime = 100 * time.Millisecond
+	// neighbourTime is how long a neighbour needs for what is requested from it. With a longer time, nodes would queue
+	// at the first holder of a piece (ADR 8). flightTime is the same for all neighbours together. It is longer, so that a
+	// link stays full while some of them share their uplinks with other nodes.
+	neighbourTime, flightTime = 100 * time.Millisecond, 300 * time.Millisecond
 	// requestBytes is the usual length of a request. It is long enough that the request itself costs nothing, and gives
 	// a further connection for each 64 MiB/s.
 	requestBytes = 8 << 20
 	// Leases and requests of a fast node have at least shortRunBytes, if their holder sends that within shortRunTime. Each
 	// one costs messages, and wakes several threads.
 	shortRunBytes, shortRunTime = 2 << 20, 500 * time.Millisecond
-	// crowdTime is neighbourTime for a crowded node. Its rate is measured over steadyTime: at 20 Mbit/s, a few blocks that
+	// crowdTime is flightTime for a crowded node. Its rate is measured over steadyTime: at 20 Mbit/s, a few blocks that
 	// arrive together would double the rate of an ordinary Meter.
 	crowdTime, steadyTime = time.Second, 2 * time.Second
 	// fewNeighbours are never a crowd. More than largeCrowd are one before the rate is known.
@@ -61,7 +62,8 @@ type Budget struct {
 	began, last time.Time // of the bytes that have arrived without a pause of steadyTime
 	byWay       [ways]Meter
 	total       [ways]int64
-	fast        bool
+	fast, slow  bool
+	fastAt      time.Time // when bytes last arrived while the node was fast
 	roundTrip   time.Duration
 	layers      int
 }
@@ -78,6 +80,7 @@ func (b *Budget) Received(way Way, n int64, now time.Time) {
 	b.last = now
 	b.steady.span = steadyTime
 	b.steady.Add(n, now)
+	b.updateSlow(now)
 	b.byWay[way].Add(n, now)
 	b.total[way] += n
 }
@@ -127,6 +130,23 @@ func (b *Budget) updateFast(now time.Time) bool {
 	return b.fast
 }
 
+// IsSlow reports whether the node has received bytes for steadyTime without being fast, and so wants BitTorrent. It stays
+// slow until it reaches fastRate over that time, also between downloads: a change costs new connections.
+func (b *Budget) IsSlow() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.slow
+}
+
+func (b *Budget) updateSlow(now time.Time) {
+	if b.fast {
+		b.fastAt = now
+		b.slow = b.slow && b.steady.Within(time.Second, now) < fastRate
+	} else if now.Sub(b.began) >= steadyTime && now.Sub(b.fastAt) >= steadyTime {
+		b.slow = true
+	}
+}
+
 // Patience returns how long the node waits for something for which a slow node waits d. A fast node would miss gigabytes
 // in that time.
 func (b *Budget) Patience(d time.Duration, now time.Time) time.Duration {
@@ -141,11 +161,7 @@ func (b *Budget) Layers(now time.Time) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	layers := minLayers + b.all.Within(time.Second, now)/layerRate
-	// Each layer holds at least one lease. In a large swarm, the node's part of the mirror is too small for more of them.
-	if leased := b.byWay[Mirror].Within(2*requestTime, now); leased >= BufferSize {
-		layers = min(layers, leased/requestBytes)
-	}
-	return int(min(max(layers, minLayers), maxLayers))
+	return int(min(layers, maxLayers))
 }
 
 // Window says how a node fetches the leases of one layer in one way. It holds two of them at a time.
@@ -181,7 +197,7 @@ type Flight struct{ Pieces, Requests int }
 
 // Neighbours returns how much of a layer the node may request from all neighbours together.
 func (b *Budget) Neighbours(pieceLength int64, now time.Time) Flight {
-	return b.flightWithin(&b.all, neighbourTime, pieceLength, now)
+	return b.flightWithin(&b.all, flightTime, pieceLength, now)
 }
 
 // Crowd is like Neighbours, for a slow node with many neighbours.

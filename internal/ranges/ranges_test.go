@@ -53,13 +53,43 @@ func TestWindowsFollowTheRate(t *testing.T) {
 	}
 }
 
-// A node of a large swarm is fast, but gets little from the mirror.
+// A node of a large swarm gets little from the mirror. Its layers follow the whole rate, because each file has a limit.
 func TestNodeOfALargeSwarm(t *testing.T) {
 	var b Budget
 	now := receive(&b, Mirror, 15*mib, start)
 	b.Received(Neighbours, 750*mib, now)
-	if layers := b.Layers(now); layers != minLayers || !b.IsFast(now) {
+	if layers := b.Layers(now); layers != 14 || !b.IsFast(now) {
 		t.Errorf("%d layers at once; fast: %t", layers, b.IsFast(now))
+	}
+}
+
+func TestWhenANodeIsSlow(t *testing.T) {
+	var b Budget
+	now := start
+	for _, step := range []struct {
+		what      string
+		perSecond int64
+		lasts     time.Duration
+		isSlow    bool
+	}{
+		{"a new node", mib, time.Second, false},
+		{"a pause", 0, time.Minute, false},
+		{"a short download", 20 * mib, time.Second, false},
+		{"it goes on", 20 * mib, 2 * time.Second, true},
+		{"a pause", 0, time.Minute, true},
+		{"a burst", 60 * mib, 300 * time.Millisecond, true},
+		{"it goes on", 60 * mib, 2 * time.Second, false},
+		{"a dip", mib, 2 * time.Second, false},
+		{"it goes on", mib, time.Second, true},
+	} {
+		for end := now.Add(step.lasts); now.Before(end); now = now.Add(10 * time.Millisecond) {
+			if step.perSecond > 0 {
+				b.Received(Neighbours, step.perSecond/100, now)
+			}
+		}
+		if b.IsSlow() != step.isSlow {
+			t.Fatalf("%s at %d MiB/s: slow is %t", step.what, step.perSecond/mib, b.IsSlow())
+		}
 	}
 }
 

@@ -47,7 +47,7 @@ func New(transfers *transfer.Manager, sample func() Sample) *Collector {
 		received: desc("shoal_peer_received_bytes_total",
 			"Bytes of layers that were received, from: registry (the mirror, or an upstream registry itself) or peers.", "from"),
 		imported:    desc("shoal_peer_imported_bytes_total", "Bytes of layers that were received from peers in other zones; shoal_peer_received_bytes_total has them too."),
-		byRanges:    desc("shoal_peer_range_bytes_total", "Bytes of layers that peers in the same zone sent by HTTP ranges, because the node was fast; shoal_peer_received_bytes_total has them too."),
+		byRanges:    desc("shoal_peer_range_bytes_total", "Bytes of layers that peers in the same zone sent by HTTP ranges instead of BitTorrent; shoal_peer_received_bytes_total has them too."),
 		spare:       desc("shoal_peer_idle_mirror_bytes_total", "Bytes of layers that an idle mirror sent although other nodes had them; shoal_peer_received_bytes_total has them too."),
 		sent:        desc("shoal_peer_sent_bytes_total", "Bytes of layers that were sent to peers."),
 		wasted:      desc("shoal_peer_wasted_bytes_total", "Bytes of layers that were received twice or with wrong content."),

@@ -3,3 +3,5 @@
 package swarm
 
 func setUnsentLimit(uintptr, int) {}
+
+func setWakeBytes(uintptr, int) {}
