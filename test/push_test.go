@@ -490,20 +490,31 @@ func TestStoppedPullContinues(t *testing.T) {
 	ref := reg.host + "/models/stopped:v1"
 	succeed(t, "push", dir, ref, "--plain-http", "--state", t.TempDir())
 
-	layer, reached := reads(reg.bigLayer(t, ref)), make(chan struct{})
+	// The registry sends the first bytes of the layer in whatever ranges, and holds all requests for the rest.
+	const sent = 12 << 20
+	layer := reads(reg.bigLayer(t, ref))
 	reg.set(func(r *http.Request) registryserver.Fault {
+		first, last := int64(0), int64(sent)
+		_, _ = fmt.Sscanf(r.Header.Get("Range"), "bytes=%d-%d", &first, &last) // both are optional
 		switch {
-		case !layer(r):
+		case !layer(r) || last < sent:
 			return registryserver.Fault{}
-		case r.Header.Get("Range") == "":
-			return registryserver.Fault{At: 9 << 20, Cut: true}
+		case first < sent:
+			return registryserver.Fault{At: sent - first, Cut: true}
 		}
-		close(reached) // the pull has half of the layer, and requests the rest
 		return registryserver.Fault{Wait: make(chan struct{})}
 	})
 	out := filepath.Join(t.TempDir(), "out")
 	pull := begin(t, shoal(t, "pull", ref, out))
-	wait.Receive(t, "a request that the registry holds", reached)
+	wait.For(t, "the pull has written more than half of the layer", func() (has bool) {
+		_ = filepath.Walk(filepath.Dir(out), func(_ string, info fs.FileInfo, err error) error {
+			if err == nil && info.Size() >= 10<<20 {
+				has = true
+			}
+			return nil
+		})
+		return has
+	})
 	if _, err := os.Lstat(out); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("half a model is visible: %v", err)
 	}
