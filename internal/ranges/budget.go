@@ -139,10 +139,15 @@ func (b *Budget) IsSlow() bool {
 }
 
 func (b *Budget) updateSlow(now time.Time) {
+	rate := b.steady.Within(time.Second, now)
 	if b.fast {
-		b.fastAt = now
-		b.slow = b.slow && b.steady.Within(time.Second, now) < fastRate
-	} else if now.Sub(b.began) >= steadyTime && now.Sub(b.fastAt) >= steadyTime {
+		b.fastAt, b.slow = now, b.slow && rate < fastRate
+		return
+	}
+	hasLasted := now.Sub(b.began) >= steadyTime && now.Sub(b.fastAt) >= steadyTime
+	// A node that was fast has a fast link. If its CPUs hold it back, BitTorrent would only take more of them.
+	isTooSlow := b.fastAt.IsZero() || rate < slowRate
+	if hasLasted && isTooSlow {
 		b.slow = true
 	}
 }

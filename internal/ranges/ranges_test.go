@@ -79,8 +79,9 @@ func TestWhenANodeIsSlow(t *testing.T) {
 		{"a pause", 0, time.Minute, true},
 		{"a burst", 60 * mib, 300 * time.Millisecond, true},
 		{"it goes on", 60 * mib, 2 * time.Second, false},
-		{"a dip", mib, 2 * time.Second, false},
-		{"it goes on", mib, time.Second, true},
+		{"a dip", mib, time.Second, false},
+		{"busy CPUs", 20 * mib, time.Minute, false},
+		{"a trickle", mib, 2 * time.Second, true},
 	} {
 		for end := now.Add(step.lasts); now.Before(end); now = now.Add(10 * time.Millisecond) {
 			if step.perSecond > 0 {
