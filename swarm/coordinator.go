@@ -263,8 +263,8 @@ func (s *Session) noteLease(l *openLease) {
 // connectPeers connects to known peers, in random order, up to MaxDialled of them. It does so at
 // once if there are new peers, else every ReconnectInterval.
 //
-// Two nodes that dial each other at the same time can get two connections of the library. It could close one of them by comparing peer
-// IDs. But then a hostile node could copy the ID of another node, and cut that node off.
+// Two nodes that dial each other at the same time can get two connections of the library. It could close one of them by
+// comparing peer IDs. But then a hostile node could copy the ID of another node, and cut that node off.
 func (c *coordinator) connectPeers(now time.Time, hasNew bool) {
 	reconnect := !now.Before(c.reconnectAt)
 	wasSlow := c.isSlow
