@@ -109,6 +109,8 @@ func (z *rangeTransfer) acceptNews(w http.ResponseWriter, r *http.Request) {
 
 // exchangeNews runs a connection until it breaks, one end closes it, or both have all pieces. It reports whether the
 // two nodes still need each other.
+//
+//nolint:contextcheck,nolintlint // a connection lasts as long as the Session, whoever has begun it
 func (s *Session) exchangeNews(conn *newsConn) (isNeeded bool) {
 	ctx, hangUp := context.WithCancel(s.links.ctx)
 	defer hangUp()
