@@ -46,25 +46,36 @@ func BenchmarkBusyNode(b *testing.B) {
 	const rounds = 5
 	request := corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("250m")} // a Pod without it gets no CPU beside others
 	w := newWorld(b)
-	registry, err := w.AddRegistry(b.Context(), "registry", cluster.RegistryOptions{})
+	registry, err := w.AddRegistry(b.Context(), "registry", cluster.RegistryOptions{TLS: true})
 	if err != nil {
 		b.Fatal(err)
 	}
+	authority, err := os.ReadFile(registry.CAFile)
+	must(b, err)
+	b.Setenv("SSL_CERT_FILE", registry.CAFile) // for shoal push
 	c, client := addCluster(b, w, "one", 1)
 	n := c.Nodes[0]
 	i := newInstallation(b, c, client)
 	i.prepare()
 	importReader(b, n)
+	const directHosts = "/etc/containerd/direct" // Shoal does not change the hosts in this folder
+	must(b, n.WriteFile(within(b), filepath.Join(directHosts, registry.Host, "ca.crt"), string(authority)))
+	must(b, n.Trust(within(b), registry))
 	i.install(map[string]any{
-		"hub":    map[string]any{"enabled": false},
-		"mirror": map[string]any{"upstreams": []any{map[string]any{"name": registry.Host, "address": "http://" + registry.Host}}},
+		"certificates": map[string]any{"extraCAs": string(authority)},
+		"hub":          map[string]any{"enabled": false},
+		"mirror":       map[string]any{"upstreams": []any{map[string]any{"name": registry.Host}}},
 	})
 
 	seed := byte(0)
 	pull := func(flags ...string) time.Duration {
 		seed += 2
 		repo := repository(b, registry, fmt.Sprintf("team/app%d:v1", seed), "", "")
-		im := cluster.Image{Entrypoint: []string{"/one"}, Layers: []cluster.Files{{"one": randomFile(b, seed, 45<<20)}, {"two": randomFile(b, seed+1, 12<<20)}}}
+		// containerd has to decompress real programs, as in a real image. The random files make each layer a new one.
+		im := cluster.Image{Entrypoint: []string{"/helm"}, Gzip: true, Layers: []cluster.Files{
+			{"helm": filepath.Join(tools, "helm"), "kubectl": filepath.Join(tools, "kubectl"), "one": randomFile(b, seed, 64)},
+			{"containerd": filepath.Join(tools, "containerd"), "two": randomFile(b, seed+1, 64)},
+		}}
 		if _, _, err := im.Push(within(b), repo); err != nil {
 			b.Fatal(err)
 		}
@@ -86,7 +97,7 @@ func BenchmarkBusyNode(b *testing.B) {
 			}
 		}
 		image := fmt.Sprintf("%s/models/m%d:v1", registry.Host, seed)
-		if out, err := exec.CommandContext(within(b), shoal, "push", dir, image, "--plain-http", "--allow-incomplete", "--state", b.TempDir()).CombinedOutput(); err != nil {
+		if out, err := exec.CommandContext(within(b), shoal, "push", dir, image, "--allow-incomplete", "--state", b.TempDir()).CombinedOutput(); err != nil {
 			b.Fatalf("%v: %s", err, out)
 		}
 		start := func(name string, volume corev1.VolumeSource) time.Duration {
@@ -99,7 +110,7 @@ func BenchmarkBusyNode(b *testing.B) {
 	}
 	measure := func(what, metric string) {
 		ways := map[string]func() time.Duration{
-			"from the registry": func() time.Duration { return pull("--plain-http") },
+			"from the registry": func() time.Duration { return pull("--hosts-dir=" + directHosts) },
 			"through Shoal":     func() time.Duration { return pull("--hosts-dir=/etc/containerd/certs.d") },
 			"mounted":           mount,
 		}
@@ -115,7 +126,7 @@ func BenchmarkBusyNode(b *testing.B) {
 		direct := median(all["from the registry"])
 		b.ReportMetric(median(all["through Shoal"]).Seconds()/direct.Seconds(), metric)
 		for way, times := range all {
-			b.Logf("%s, 57 MiB %s: %.2f s (%.2f x); all %v", what, way, median(times).Seconds(), median(times).Seconds()/direct.Seconds(), times)
+			b.Logf("%s, %s: %.2f s (%.2f x); all %v", what, way, median(times).Seconds(), median(times).Seconds()/direct.Seconds(), times)
 		}
 	}
 	if pinned(b, "shoal", "peer") == 0 || pinned(b, "containerd", "--config") == 0 {
