@@ -144,7 +144,7 @@ func (sim *simulation) receiveBlock(c *conn, r request) {
 	if whole {
 		sim.completePiece(s, p)
 	}
-	if whole && s.node.budget.IsFast(sim.clock()) {
+	if whole && sim.usesRanges(s) {
 		sim.continueRanges(s, c)
 	} else if c.pending() == 0 {
 		sim.requestBlocks(c)
@@ -163,7 +163,7 @@ func (sim *simulation) completePiece(s *session, p int) {
 	}
 	delete(s.orphans, p)
 	at := sim.now + sim.cfg.Latency + sim.cpuDelay(s.node.host)
-	if s.node.budget.IsFast(sim.clock()) {
+	if !s.node.budget.IsSlow() {
 		at += sim.newsDelay(s)
 	}
 	sim.schedule(at, event{kind: pieceAnnounced, a: s.id, b: int32(p)})

@@ -7,12 +7,17 @@ import (
 	"github.com/shoal-project/shoal/internal/ranges"
 )
 
-// This file simulates how a fast node requests ranges from its neighbours, like offers.nextPlan in package swarm.
+// This file simulates how a node that is not slow requests ranges from its neighbours, like offers.nextPlan in package swarm.
 
 // rareChoices is among how many pieces the rarest one is chosen.
 const rareChoices = 32
 
-// newsDelay returns how long a neighbour of a fast node waits for its turn, on average. Here, all neighbours hear of a
+// usesRanges reports whether s requests ranges from all neighbours. A crowded node chooses among them (crowd.go).
+func (sim *simulation) usesRanges(s *session) bool {
+	return !s.node.budget.IsSlow() && !sim.isCrowded(s)
+}
+
+// newsDelay returns how long a neighbour waits for its turn, on average. Here, all neighbours hear of a
 // piece after that time. In package swarm, the first ones hear sooner, and pass it on meanwhile.
 func (sim *simulation) newsDelay(s *session) time.Duration {
 	now := sim.clock()
@@ -45,7 +50,7 @@ func (sim *simulation) requestRange(c *conn) bool {
 	all := s.piecesInFlight()
 	now, l := sim.clock(), s.layer
 	limit := s.node.budget.Neighbours(l.length, now)
-	if !s.node.budget.IsFast(now) {
+	if sim.isCrowded(s) {
 		limit = s.node.budget.Crowd(l.length, now)
 	}
 	s.atLimit = s.atLimit || all >= limit.Pieces

@@ -36,7 +36,7 @@ func (sim *simulation) requestBlocks(c *conn) {
 	if !c.open || s.complete() || s.left {
 		return
 	}
-	if s.node.budget.IsFast(sim.clock()) {
+	if sim.usesRanges(s) {
 		sim.requestRanges(c)
 		return
 	}

@@ -17,10 +17,11 @@ const (
 )
 
 const (
-	// A node is fast from fastRate on, in bytes per second, until its rate falls below slowRate. Below that, single pieces
-	// and BitTorrent spread a model best. Above it, the calls to the tracker and the torrent library cost more than that
-	// gains (ADR 20).
-	fastRate, slowRate = 28 << 20, 14 << 20
+	// A node is fast from fastRate on, in bytes per second, until its rate falls below stillFastRate. Below that, single
+	// pieces spread a model best. Above it, the calls to the tracker cost more than that gains (ADR 20).
+	fastRate, stillFastRate = 28 << 20, 14 << 20
+	// Below slowRate, the small blocks of BitTorrent spread a model better than ranges of whole pieces (ADR 52).
+	slowRate = 7 << 20
 	// leaseTime is how long the leases of a fast node last. The tracker gives a quarter of that if other nodes are
 	// downloading, too. requestTime is how long the part of them lasts that is requested.
 	leaseTime, requestTime = time.Second, 125 * time.Millisecond
@@ -63,7 +64,7 @@ type Budget struct {
 	byWay       [ways]Meter
 	total       [ways]int64
 	fast, slow  bool
-	fastAt      time.Time // when bytes last arrived while the node was fast
+	belowSince  time.Time // since when this download has stayed below slowRate; zero if it has not
 	roundTrip   time.Duration
 	layers      int
 }
@@ -75,7 +76,7 @@ func (b *Budget) Received(way Way, n int64, now time.Time) {
 	b.updateFast(now) // the rate may have fallen since the last call
 	b.all.Add(n, now)
 	if now.Sub(b.last) > steadyTime {
-		b.began = now
+		b.began, b.belowSince = now, time.Time{}
 	}
 	b.last = now
 	b.steady.span = steadyTime
@@ -114,10 +115,12 @@ func (b *Budget) NoteRoundTrip(took time.Duration) {
 func (b *Budget) CountLayers(n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.layers += n
+	if b.layers += n; b.layers == 0 {
+		b.belowSince = time.Time{} // the time between two small downloads says nothing about the link
+	}
 }
 
-// IsFast reports whether the node fetches from neighbours by ranges, and leases long runs.
+// IsFast reports whether the node leases long runs, and fetches ranges also from the neighbours that the library connects.
 func (b *Budget) IsFast(now time.Time) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -126,12 +129,12 @@ func (b *Budget) IsFast(now time.Time) bool {
 
 func (b *Budget) updateFast(now time.Time) bool {
 	rate := b.all.Within(time.Second, now)
-	b.fast = rate >= fastRate || b.fast && rate >= slowRate
+	b.fast = rate >= fastRate || b.fast && rate >= stillFastRate
 	return b.fast
 }
 
-// IsSlow reports whether the node has received bytes for steadyTime without being fast, and so wants BitTorrent. It stays
-// slow until it reaches fastRate over that time, also between downloads: a change costs new connections.
+// IsSlow reports whether the node has received bytes for steadyTime without reaching slowRate, and so wants BitTorrent. It
+// stays slow until it averages slowRate over that time, also between downloads: a change costs new connections.
 func (b *Budget) IsSlow() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -139,15 +142,13 @@ func (b *Budget) IsSlow() bool {
 }
 
 func (b *Budget) updateSlow(now time.Time) {
-	rate := b.steady.Within(time.Second, now)
-	if b.fast {
-		b.fastAt, b.slow = now, b.slow && rate < fastRate
-		return
-	}
-	hasLasted := now.Sub(b.began) >= steadyTime && now.Sub(b.fastAt) >= steadyTime
-	// A node that was fast has a fast link. If its CPUs hold it back, BitTorrent would only take more of them.
-	isTooSlow := b.fastAt.IsZero() || rate < slowRate
-	if hasLasted && isTooSlow {
+	switch {
+	case b.all.Within(time.Second, now) >= slowRate:
+		b.belowSince = time.Time{}
+		b.slow = b.slow && b.steady.Within(time.Second, now) < slowRate
+	case b.belowSince.IsZero():
+		b.belowSince = now
+	case now.Sub(b.belowSince) >= steadyTime:
 		b.slow = true
 	}
 }

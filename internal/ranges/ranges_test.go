@@ -74,14 +74,14 @@ func TestWhenANodeIsSlow(t *testing.T) {
 	}{
 		{"a new node", mib, time.Second, false},
 		{"a pause", 0, time.Minute, false},
-		{"a short download", 20 * mib, time.Second, false},
-		{"it goes on", 20 * mib, 2 * time.Second, true},
+		{"a short download", 5 * mib, time.Second, false},
+		{"it goes on", 5 * mib, 2 * time.Second, true},
 		{"a pause", 0, time.Minute, true},
-		{"a burst", 60 * mib, 300 * time.Millisecond, true},
-		{"it goes on", 60 * mib, 2 * time.Second, false},
+		{"a burst", 20 * mib, 300 * time.Millisecond, true},
+		{"it goes on", 20 * mib, 2 * time.Second, false},
 		{"a dip", mib, time.Second, false},
-		{"busy CPUs", 20 * mib, time.Minute, false},
-		{"a trickle", mib, 2 * time.Second, true},
+		{"100 Mbit/s", 11 * mib, time.Minute, false},
+		{"a trickle", mib, 3 * time.Second, true},
 	} {
 		for end := now.Add(step.lasts); now.Before(end); now = now.Add(10 * time.Millisecond) {
 			if step.perSecond > 0 {
@@ -91,6 +91,18 @@ func TestWhenANodeIsSlow(t *testing.T) {
 		if b.IsSlow() != step.isSlow {
 			t.Fatalf("%s at %d MiB/s: slow is %t", step.what, step.perSecond/mib, b.IsSlow())
 		}
+	}
+}
+
+func TestSmallDownloadsDoNotMakeANodeSlow(t *testing.T) {
+	var b Budget
+	for second := range 10 {
+		b.CountLayers(1)
+		b.Received(Mirror, 1000, start.Add(time.Duration(second)*time.Second))
+		b.CountLayers(-1)
+	}
+	if b.IsSlow() {
+		t.Error("a node that gets a small file at once in each second is slow")
 	}
 }
 
