@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// This file is about crowded nodes: slow nodes with more neighbours than their link has room for. The library would request
+// This file is about crowded nodes: those with more neighbours than their link has room for. The library would request
 // a piece from each of them. With 48 neighbours at 20 Mbit/s, that is ten seconds of the link, and the uplinks of the first
 // nodes carry requests of all later ones. So a crowded node chooses a few neighbours, and requests ranges (ADR 8).
 

@@ -153,7 +153,7 @@ func (b *Budget) updateSlow(now time.Time) {
 	}
 }
 
-// Patience returns how long the node waits for something for which a slow node waits d. A fast node would miss gigabytes
+// Patience returns how long the node waits for something for which others wait d. A fast node would miss gigabytes
 // in that time.
 func (b *Budget) Patience(d time.Duration, now time.Time) time.Duration {
 	if b.IsFast(now) {
@@ -206,13 +206,13 @@ func (b *Budget) Neighbours(pieceLength int64, now time.Time) Flight {
 	return b.flightWithin(&b.all, flightTime, pieceLength, now)
 }
 
-// Crowd is like Neighbours, for a slow node with many neighbours.
+// Crowd is like Neighbours, for a crowded node.
 func (b *Budget) Crowd(pieceLength int64, now time.Time) Flight {
 	return b.flightWithin(&b.steady, crowdTime, pieceLength, now)
 }
 
-// IsCrowded reports whether the node is slow, and has too many neighbours to request a piece from each: these pieces
-// would take more than 1.5 s. A node whose rate is not known yet counts as slow only in a largeCrowd, because ranges
+// IsCrowded reports whether the node is not fast, and has too many neighbours to request a piece from each: these pieces
+// would take more than 1.5 s. A node whose rate is not known yet is crowded only in a largeCrowd, because ranges
 // need further connections.
 func (b *Budget) IsCrowded(neighbours int, pieceLength int64, now time.Time) bool {
 	b.mu.Lock()
