@@ -21,12 +21,3 @@ func (m measured) Cores(figure string) (string, error) {
 	cpu := l.Median()
 	return fmt.Sprintf("%s | %d | %d | %s", withRange(l.Runs), coresFor(25, cpu), coresFor(100, cpu), m.Letter(l.Machine)), nil
 }
-
-// LockCeiling returns the Gbit/s at which a lock is always held, for a figure in milliseconds per GiB.
-func (m measured) LockCeiling(figure string) (string, error) {
-	l, err := m.line(figure)
-	if err != nil {
-		return "", err
-	}
-	return fmt.Sprintf("%.0f", 1000/l.Median()/gibPerGbit), nil
-}
