@@ -120,6 +120,7 @@ func (c *coordinator) endLease(l *openLease) {
 	c.queueOf(l.Lease).remove(l)
 	c.offers.setLeased(l.pieces, false)
 	// Peers must know the pieces before the tracker does. If the node is lost in between, nobody would report them as stuck.
+	c.offers.giveAllTurns()
 	if c.s.unannounced.hasAudience.Load() {
 		c.s.announceNow()
 	}

@@ -2,6 +2,7 @@ package swarm
 
 import (
 	"context"
+	"math"
 	"slices"
 	"time"
 
@@ -70,6 +71,10 @@ func (o *offers) giveTurns(n int) (again bool) {
 	o.inTurn = append(o.inTurn, woken...)
 	return len(woken) > 0
 }
+
+// giveAllTurns is for the end of a lease. The more neighbours a node has, the fewer leases it gets, so these messages do
+// not grow with the swarm either.
+func (o *offers) giveAllTurns() { o.giveTurns(math.MaxInt) }
 
 // hasNewsFor reports whether the node has a piece that a neighbour neither has nor has heard of. A neighbour that has not
 // used its last turn gets no further one. The caller holds o.mu.

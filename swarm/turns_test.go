@@ -62,6 +62,17 @@ func TestMessagesDoNotGrowWithNeighbours(t *testing.T) {
 	}
 }
 
+// Otherwise, nobody might report the pieces as stuck if the node is lost after its next call to the tracker.
+func TestEndOfLeaseTellsAllNeighbours(t *testing.T) {
+	l := newListeners(48, 10)
+	l.offers.received(3)
+	c := &coordinator{s: &Session{}, offers: l.offers}
+	c.endLease(&openLease{pieces: []int{3}})
+	if got := l.round(); got != 48 {
+		t.Errorf("%d of 48 neighbours get a message", got)
+	}
+}
+
 // A neighbour is not woken for pieces that it has, except when the node has all.
 func TestNewsOfCommonPiecesWaits(t *testing.T) {
 	l := newListeners(5, 2)

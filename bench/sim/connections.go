@@ -163,7 +163,7 @@ func (sim *simulation) completePiece(s *session, p int) {
 	}
 	delete(s.orphans, p)
 	at := sim.now + sim.cfg.Latency + sim.cpuDelay(s.node.host)
-	if !s.node.budget.IsSlow() {
+	if !s.node.budget.IsSlow() && s.states[p].flags&isLeased == 0 { // the end of a lease tells all neighbours
 		at += sim.newsDelay(s)
 	}
 	sim.schedule(at, event{kind: pieceAnnounced, a: s.id, b: int32(p)})
