@@ -20,6 +20,7 @@ import (
 	"github.com/shoal-project/shoal/cmd/shoal/images"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/cachesave"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/firstobject"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 	"github.com/shoal-project/shoal/controller/distribution"
 	"github.com/shoal-project/shoal/internal/compilecache"
 	"github.com/shoal-project/shoal/internal/kube/cacheuse"
@@ -63,7 +64,7 @@ func cacheSaveCommand() *cobra.Command {
 		Long:  cacheSaveHelp,
 		Example: `  shoal cache save vllm-6d4b75cb6d-x7k2p
   shoal cache save server-0 --name kernels --folder /opt/engine/build`,
-		Args: cobra.ExactArgs(1),
+		Args: usage.Args("POD"),
 		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd, args[0]) },
 	}
 	f.kube.register(cmd)

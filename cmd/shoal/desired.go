@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/tracker/client"
 )
@@ -40,7 +41,7 @@ have. The YAML documents of FILE form one set. FILE can have up to 16 MiB.
     tier: Memory                       # also keep it in the page cache; default: Disk
   registries: [registry.example.com]   # that mirrors can read in addition to their --upstream`,
 		Example: "  shoal desired models.yaml --tracker https://tracker:7070 --certs certs/controller",
-		Args:    cobra.MaximumNArgs(1),
+		Args:    usage.Between(0, "FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			track, err := f.connect()
 			if err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoal-project/shoal/cmd/shoal/images"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/firstobject"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 	"github.com/shoal-project/shoal/controller/distribution"
 	"github.com/shoal-project/shoal/controller/registries"
 )
@@ -18,7 +19,8 @@ const distributeHelp = `Make a model available to Pods. The command creates a Mo
 a Pod. The image is kept in Shoal's built-in registry, so you need only a kubeconfig.
 
 SOURCE is anything that shoal push reads. The cluster itself reads a model on Hugging Face (hf://owner/name) or ModelScope
-(modelscope://owner/name). Everything else, such as a folder, is read on this machine and uploaded.
+(modelscope://owner/name). It also reads a bucket or an image: with --secret, or with --in-cluster if it has a cloud's role
+or needs no login. Everything else, such as a folder, is read on this machine and uploaded through the API server.
 
 If the command was stopped, run it again to continue. A version never changes: for other files, give another --version.
 
@@ -37,12 +39,13 @@ func distributeCommand() *cobra.Command {
 	var f distributeFlags
 	cmd := &cobra.Command{
 		Use:   "distribute SOURCE",
-		Short: "Bring a model from Hugging Face, ModelScope or a folder to a claim that Pods can mount",
+		Short: "Bring a model from a model hub, a bucket or a folder to a claim that Pods can mount",
 		Long:  distributeHelp,
 		Example: `  shoal distribute hf://Qwen/Qwen3-0.6B
+  shoal distribute s3://models/qwen3-8b --secret s3-key --preload
   shoal distribute ./my-model --version v2 --preload
   shoal distribute modelscope://Qwen/Qwen3-8B --print > qwen3-8b.yaml`,
-		Args: cobra.ExactArgs(1),
+		Args: usage.Args("SOURCE"),
 		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd, args[0]) },
 	}
 	f.kube.register(cmd)
@@ -54,13 +57,15 @@ func distributeCommand() *cobra.Command {
 	fl.StringSliceVar(&f.object.Clusters, "clusters", nil, "clusters that get the model (default: all of the hub)")
 	fl.StringToStringVarP(&f.object.Labels, "label", "l", nil, "KEY=VALUE: a label of the ModelDistribution, by which volumes select adapters")
 	fl.BoolVar(&f.object.Preload, "preload", false, "bring the model to all nodes, before a Pod asks for it")
-	fl.StringVar(&f.object.Secret, "secret", "", "Secret in the namespace whose key token lets the cluster read the source")
+	fl.StringVar(&f.object.Secret, "secret", "", "Secret in the namespace with which the cluster reads the source: docs/modeldistribution.md#name-the-source")
+	fl.BoolVar(&f.object.InCluster, "in-cluster", false, "let the cluster read a bucket or an image without a Secret: with its cloud role, or anonymously")
 	fl.BoolVar(&f.object.Upload, "upload", false, "read the source on this machine, with its token, and upload the files")
 	fl.StringVar(&f.object.DeletionPolicy, "deletion-policy", "", "whether uploaded files are deleted with the ModelDistribution: Delete, or Retain (the default)")
 	fl.BoolVar(&f.object.Replace, "replace", false, "overwrite other files that a deleted ModelDistribution has left under this version")
 	fl.BoolVar(&f.print, "print", false, "print the ModelDistribution instead of creating it")
 	fl.DurationVar(&f.timeout, "timeout", 0, "how long the command may take (0: no limit)")
 	cmd.MarkFlagsMutuallyExclusive("secret", "upload")
+	cmd.MarkFlagsMutuallyExclusive("in-cluster", "upload")
 	return cmd
 }
 
@@ -74,12 +79,20 @@ func (f *distributeFlags) run(cmd *cobra.Command, source string) error {
 	}
 	f.object.Namespace = namespace
 	f.object.Files, f.object.AllowIncomplete = f.uploader.Choice()
+	f.object.Store = firstobject.Store{
+		OSSRegion: typedFlag(cmd, "oss-region"), OSSEndpoint: typedFlag(cmd, "oss-endpoint"),
+		OSSCNAME: isSet(cmd, "oss-cname"), S3PathStyle: isSet(cmd, "s3-path-style"),
+	}
 	md, err := firstobject.New(source, f.object)
 	if err != nil {
 		return err
 	}
 	opts := distribution.DistributeOptions{Object: md, Timeout: f.timeout, Out: cmd.OutOrStdout(), Progress: cmd.ErrOrStderr()}
 	if registries.IsUpload(md) {
+		if firstobject.IsInStore(source) && !f.object.Upload {
+			fmt.Fprintln(opts.Progress, "note: the files pass this machine and the API server. "+
+				"With --secret or --in-cluster, the cluster reads them itself")
+		}
 		if err := f.checkUpload(cmd, source, config, md); err != nil {
 			return err
 		}
@@ -93,6 +106,11 @@ func (f *distributeFlags) run(cmd *cobra.Command, source string) error {
 		return err
 	}
 	return client.Distribute(cmd.Context(), opts)
+}
+
+func isSet(cmd *cobra.Command, flag string) bool {
+	set, _ := cmd.Flags().GetBool(flag) // the uploader has registered it
+	return set
 }
 
 func printObject(opts distribution.DistributeOptions) error {

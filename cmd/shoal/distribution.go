@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 	"github.com/shoal-project/shoal/controller/distribution"
 )
 
@@ -116,7 +117,7 @@ ClusterRole shoal-viewer.
 With --watch, the command continues until ^C, or until NAME is deleted. A terminal shows the whole page again after each
 change; otherwise only changed lines are printed.`,
 		Example: "  shoal status qwen3-8b-v1 --watch\n  shoal status qwen3-8b-v1 --nodes",
-		Args:    cobra.MaximumNArgs(1),
+		Args:    usage.Between(0, "NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 1 {
 				opts.Name = args[0]
@@ -165,7 +166,7 @@ you need the ClusterRole shoal-viewer. For everything else, the role view in the
 With pod/NAME, show the start of a Pod on one timeline: scheduling, model, images, cache, init containers, and the
 server's own time until it is ready. This needs the rights to get the Pod and to list the Events of its namespace.`,
 		Example: "  shoal explain qwen3-8b-v1\n  shoal explain pod/vllm-0",
-		Args:    cobra.RangeArgs(1, 2),
+		Args:    usage.Between(1, "NAME or pod/NAME", "POD"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name, isPod, err := explainTarget(args)
 			if err != nil {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoal-project/shoal/cmd/shoal/internal/daemon"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/forwarder"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 )
 
 // forwarderLeaveTime is how long a forwarder works after SIGTERM. Its Service still sends connections for a moment.
@@ -24,7 +25,7 @@ func forwarderCommand() *cobra.Command {
 	d := daemon.Daemon{Name: "forwarder"}
 	cmd := &cobra.Command{
 		Use: "forwarder IP:PORT=HOST:PORT...", Short: "Pass connections from ports of a node to Services",
-		Hidden: true, Args: cobra.MinimumNArgs(1),
+		Hidden: true, Args: usage.AtLeast("IP:PORT=HOST:PORT"),
 		RunE: func(cmd *cobra.Command, routes []string) error { return runForwarder(cmd.Context(), &d, routes) },
 	}
 	d.RegisterBasics(cmd)

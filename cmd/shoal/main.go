@@ -39,6 +39,7 @@ import (
 
 	"github.com/shoal-project/shoal/charts"
 	"github.com/shoal-project/shoal/cmd/shoal/images"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 	"github.com/shoal-project/shoal/internal/egress"
 )
 
@@ -81,5 +82,7 @@ func root() *cobra.Command {
 	cmd.AddCommand(certsCommand(), desiredCommand(), planCommand(), applyCommand(), statusCommand(), explainCommand(), clusterCommand(), uninstallCommand(), versionCommand())
 	cmd.AddCommand(linuxCommands()...)
 	groupCommands(cmd)
+	usage.Walk(cmd, usage.AddOutput)
+	usage.Walk(cmd, addCompletions)
 	return cmd
 }

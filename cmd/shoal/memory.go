@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 	"github.com/shoal-project/shoal/internal/terminal/progress"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 	"github.com/shoal-project/shoal/peer/memory"
@@ -40,7 +41,7 @@ func memoryLoadCommand() *cobra.Command {
 command does not read parts that are already there. It stops at --budget, or when less than --reserve of the memory would be
 available to other processes.`,
 		Example: "  shoal memory load /var/lib/shoal/models/by-name/qwen3-8b --budget 64GiB",
-		Args:    cobra.ExactArgs(1),
+		Args:    usage.Args("DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			before, err := memory.Measure(cmd.Context(), args[0])
 			if err != nil {
@@ -91,7 +92,7 @@ func memoryShowCommand() *cobra.Command {
 		Short:   "Show how much of each file is in memory (the page cache)",
 		Long:    "Measure how much of each file below DIR is in the kernel's page cache. A file with several names counts once.",
 		Example: "  shoal memory show /var/lib/shoal/models/by-name/qwen3-8b",
-		Args:    cobra.ExactArgs(1),
+		Args:    usage.Args("DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			files, err := memory.Measure(cmd.Context(), args[0])
 			if err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 	"github.com/shoal-project/shoal/peer/csi"
 )
 
@@ -19,7 +20,7 @@ func peerBindCommand() *cobra.Command {
 		Long: `Bind-mount FOLDER at the path in the variable MOUNT_POINT, until SIGTERM. Fluid runs this command in the Pod of a ThinRuntime,
 and sets the variable. The mount is read-only if that of FOLDER is.`,
 		Example: "  MOUNT_POINT=/runtime-mnt/thin/default/qwen3/thin-fuse shoal peer bind /model",
-		Args:    cobra.ExactArgs(1),
+		Args:    usage.Args("FOLDER"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			target := os.Getenv("MOUNT_POINT")
 			switch {

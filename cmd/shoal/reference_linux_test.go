@@ -53,10 +53,14 @@ func TestCommandReference(t *testing.T) {
 	}
 }
 
-func writeHelp(page *strings.Builder, cmd *cobra.Command) {
+func hideHostname(cmd *cobra.Command) {
 	if name := cmd.Flags().Lookup("name"); name != nil && cmd.Name() == "peer" {
 		name.DefValue = "HOSTNAME"
 	}
+}
+
+func writeHelp(page *strings.Builder, cmd *cobra.Command) {
+	hideHostname(cmd)
 	fmt.Fprintf(page, "\n## %s\n\n```text\n", cmd.CommandPath())
 	cmd.SetOut(page)
 	cmd.HelpFunc()(cmd, nil)

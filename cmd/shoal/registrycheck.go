@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/terminal/table"
@@ -129,7 +130,7 @@ then, nothing is deleted.
 
 This cannot be undone. It can destroy an image that the check has not listed. Uploads wait until it has ended.`,
 		Example: "  kubectl exec -n shoal-system " + builtin.Pod + " -- /shoal registry free 3f2a9c01b7e4",
-		Args:    cobra.ExactArgs(1),
+		Args:    usage.Args("CODE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client, err := registry.connect()
 			if err != nil {

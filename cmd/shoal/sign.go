@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/shoal-project/shoal/cmd/shoal/images"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 	"github.com/shoal-project/shoal/controller/distribution"
 )
 
@@ -31,6 +32,9 @@ func signCommand() *cobra.Command {
 		Args: func(cmd *cobra.Command, args []string) error {
 			if own := cmd.ArgsLenAtDash(); own == 1 || own < 0 && len(args) == 1 {
 				return nil
+			}
+			if len(args) == 0 || cmd.ArgsLenAtDash() == 0 {
+				return usage.Args("NAME")(cmd, nil)
 			}
 			return errors.New("give the name of one ModelDistribution, and the flags of cosign after --")
 		},

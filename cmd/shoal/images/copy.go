@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/shoal-project/shoal/cmd/shoal/internal/uploads"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 	"github.com/shoal-project/shoal/internal/ocilayout"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/terminal/table"
@@ -46,7 +47,7 @@ Credentials are those of "docker login" for each of the registries.`,
   shoal copy localhost:5000/qwen3-8b:v1 registry.example.com/models/qwen3-8b:v1 --from-plain-http
   shoal copy registry.example.com/models/qwen3-8b:v1 oci-archive:qwen3-8b.tar
   shoal copy oci-archive:qwen3-8b.tar registry.internal/models/qwen3-8b`,
-		Args: wantArgs("SRC", "DST"),
+		Args: usage.Args("SRC", "DST"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			uploads.LimitGarbage()
 			t, end := startDisplay(cmd, "copying")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 	"github.com/shoal-project/shoal/model"
@@ -26,7 +27,7 @@ func inspectCommand() *cobra.Command {
 		Use:     "inspect REF",
 		Short:   "Show the metadata, layers and files of a model image",
 		Example: "  shoal inspect registry.example.com/models/qwen3-8b:v2",
-		Args:    wantArgs("REF"),
+		Args:    usage.Args("REF"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			repo, err := from.openImage(cmd.Context(), args[0], nil)
 			if err != nil {

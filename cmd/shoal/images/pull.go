@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/signature"
 	"github.com/shoal-project/shoal/internal/terminal/table"
@@ -33,7 +34,7 @@ If DIR already has the model, the command verifies the files and downloads nothi
 With --key or --signature-policy, the command checks the signature before it downloads, as "shoal verify" does. Files
 that model.sig covers are hashed before they appear. A rule with the mode warn only prints a warning.`,
 		Example: "  shoal pull registry.example.com/models/qwen3-8b:v2 ./qwen3-8b",
-		Args:    wantArgs("REF", "DIR"),
+		Args:    usage.Args("REF", "DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			rule, err := policy.loadRule(cmd)
 			if err != nil {

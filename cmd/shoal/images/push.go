@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/shoal-project/shoal/cmd/shoal/internal/uploads"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -53,7 +54,7 @@ func pushCommand() *cobra.Command {
   shoal push hf://Qwen/Qwen3-8B@main registry.example.com/models/qwen3-8b:v2 --exclude "*.md"
   shoal push oss://models/qwen3-8b/v2 registry.example.com/models/qwen3-8b:v2 --oss-region cn-hangzhou
   AWS_ENDPOINT_URL=http://minio:9000 shoal push s3://models/qwen3-8b/v2 registry.example.com/models/qwen3-8b:v2`,
-		Args: wantArgs("SOURCE", "REF"),
+		Args: usage.Args("SOURCE", "REF"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if info, err := os.Stat(args[1]); err == nil && info.IsDir() {
 				return fmt.Errorf("%s is a folder, but the second argument is the image: %s", args[1], cmd.UseLine())

@@ -94,19 +94,6 @@ func (h *noteHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 // WithGroup implements slog.Handler. No message has groups.
 func (h *noteHandler) WithGroup(string) slog.Handler { return h }
 
-// wantArgs returns a check for the number of arguments. Its error names the missing argument.
-func wantArgs(names ...string) cobra.PositionalArgs {
-	return func(cmd *cobra.Command, args []string) error {
-		if len(args) < len(names) {
-			return fmt.Errorf("%s is missing: %s", names[len(args)], cmd.UseLine())
-		}
-		if len(args) > len(names) {
-			return fmt.Errorf("%q is one argument too many (put quotes around a pattern): %s", args[len(names)], cmd.UseLine())
-		}
-		return nil
-	}
-}
-
 // printResult prints text for people, or v as one JSON object.
 func printResult(w io.Writer, asJSON bool, v any, text string) error {
 	if !asJSON {

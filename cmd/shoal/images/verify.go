@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"github.com/spf13/cobra"
 
+	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 	"github.com/shoal-project/shoal/internal/ocilayout"
 	"github.com/shoal-project/shoal/internal/signature"
 	"github.com/shoal-project/shoal/internal/terminal/table"
@@ -47,7 +48,7 @@ func verifyCommand() *cobra.Command {
 		Example: `  shoal verify registry.example.com/models/qwen3-8b:v2 --key cosign.pub
   shoal verify oci-archive:qwen3-8b.tar --signature-policy values.yaml --namespace prod
   shoal verify ./qwen3-8b --key publisher.pub`,
-		Args: wantArgs("IMAGE|FOLDER"),
+		Args: usage.Args("IMAGE|FOLDER"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			rule, err := policy.loadRule(cmd)
 			var result verified

@@ -34,6 +34,9 @@ type Options struct {
 	Files                    source.Globs
 	Preload, Upload, Replace bool
 	AllowIncomplete          bool
+	// InCluster lets the cluster read a bucket or an image, as Secret does.
+	InCluster bool
+	Store     Store
 }
 
 // New returns the object for a source of shoal push. If the cluster cannot read that source, the object's source is
@@ -47,12 +50,18 @@ func New(name string, opts Options) (*v1alpha1.ModelDistribution, error) {
 	if hub != nil {
 		suggested = path.Base(hub.Model) + "-" + hub.Quantization
 	}
-	md := named(suggested, opts)
+	md, byCluster := named(suggested, opts), opts.Secret != "" || opts.InCluster
 	switch {
 	case hub != nil && hub.Part == "" && !opts.Upload:
 		md.Spec.ModelSource = hubSource(hub, opts)
-	case opts.Secret != "":
-		return nil, errors.New("--secret is for a whole model on a model hub, which the cluster reads: remove it")
+	case byCluster && hub != nil:
+		return nil, errors.New("with --secret or --in-cluster, name the whole model, and choose its files with --include")
+	case byCluster && IsInStore(name):
+		if md.Spec.ModelSource, err = storeSource(name, opts); err != nil {
+			return nil, err
+		}
+	case byCluster:
+		return nil, errors.New("the cluster cannot read the files of this machine: remove --secret and --in-cluster to upload them")
 	default:
 		md.Spec.ModelSource.Image = &v1alpha1.ImageSource{Reference: registries.BuiltInLocation(md).Reference()}
 	}
