@@ -42,7 +42,7 @@ func TestDocs(t *testing.T) {
 	t.Parallel()
 	stages := map[string]func(t *testing.T) *stage{
 		"docs/demo.md":              demoStage,
-		"docs/troubleshooting.md":   hubStage,
+		"docs/not-ready.md":         hubStage,
 		"test/testdata/docs/hub.md": hubStage,
 		"docs/one-layer.md":         layerStage,
 	}

@@ -53,7 +53,7 @@ hub:
   # Other addresses for registries and OSS endpoints, such as `{oss-cn-hangzhou.aliyuncs.com: "https://proxy.example.com"}`
   reach: {}
   engine:
-    # How the hub reaches its clusters: `direct`, with the credentials of `shoal cluster add`, or through [`karmada`](../../docs/clusters.md#use-karmada)
+    # How the hub reaches its clusters: `direct`, with the credentials of `shoal cluster add`, or through [`karmada`](../../docs/karmada.md)
     name: direct
     # Name of a Secret in this namespace with the engine's kubeconfig, under the key `kubeconfig`
     secret: ""
@@ -78,11 +78,11 @@ byName:
   namespaces: []
   # Patterns of the sources that these Pods may name, such as `hf://Qwen/*` or `s3://models/*`. `*` matches any characters
   models: ["hf://*", "modelscope://*"]
-  # Default of the option `weights` for new Pods. `one` [leaves out second copies of the weights](../../docs/modeldistribution.md#one-copy-of-the-weights), `all` keeps them
+  # Default of the option `weights` for new Pods. `one` [leaves out second copies of the weights](../../docs/files.md#one-copy-of-the-weights), `all` keeps them
   weights: all
-  # Whether an annotated Pod is refused while admission is down, so that [it never runs without its model](../../docs/by-name.md#while-shoal-is-down). Before Kubernetes 1.30, Shoal evicts such Pods instead
+  # Whether an annotated Pod is refused while admission is down, so that [it never runs without its model](../../docs/by-name-limits.md#while-shoal-is-down). Before Kubernetes 1.30, Shoal evicts such Pods instead
   enforce: false
-  # Whether nodes fetch a model from Hugging Face or ModelScope [before it is packed](../../docs/by-name.md#the-first-pod). The first Pod then starts sooner, and the source sends the model twice
+  # Whether nodes fetch a model from Hugging Face or ModelScope [before it is packed](../../docs/first-pod.md). The first Pod then starts sooner, and the source sends the model twice
   drafts: true
   # How many such models each namespace may have
   maxModels: 10
@@ -90,7 +90,7 @@ byName:
   maxSize: 100Gi
   # How long such a model keeps its room without a Pod
   idleTime: 24h
-  # How many [freed models](../../docs/by-name.md#unused-models) of each namespace keep their commit. 0: unused models are deleted, and their next Pod gets the newest commit
+  # How many [freed models](../../docs/by-name-limits.md#unused-models) of each namespace keep their commit. 0: unused models are deleted, and their next Pod gets the newest commit
   maxIdleModels: 100
   # How long the image that `shoal refresh` has replaced stays after its last Pod, if there is room
   undoTime: 24h
@@ -103,14 +103,14 @@ byName:
   # Whether annotations may use the cloud roles that `hub.roles.namespaces` allows in their namespace
   roles: false
   onlineEndpoint:
-    # Whether Pods with `online=true`, and those that use ModelScope's library, get [a sidecar that keeps their commit when a branch moves](../../docs/by-name.md#stay-online). It replaces an `HF_ENDPOINT` or `MODELSCOPE_ENDPOINT` that their image sets
+    # Whether Pods with `online=true`, and those that use ModelScope's library, get [a sidecar that keeps their commit when a branch moves](../../docs/online-pods.md). It replaces an `HF_ENDPOINT` or `MODELSCOPE_ENDPOINT` that their image sets
     enabled: false
     # CPU request and limit of that sidecar
     cpu: 100m
     # Memory request and limit of that sidecar, at least `64Mi`
     memory: 128Mi
   registry:
-    # `HOST[:PORT][/PATH]` of [your own registry for these models](../../docs/by-name.md#in-a-fleet), which clusters can share. Empty: the built-in registry
+    # `HOST[:PORT][/PATH]` of [your own registry for these models](../../docs/by-name-fleet.md), which clusters can share. Empty: the built-in registry
     prefix: ""
     # Name of a Secret in this namespace with which the controller reads, writes and deletes there
     secret: ""
@@ -145,7 +145,7 @@ signatures:
     sources: []
 
 steering:
-  # Whether new Pods [prefer the nodes that have their model](../../docs/volumes.md#start-pods-where-the-model-is)
+  # Whether new Pods [prefer the nodes that have their model](../../docs/scheduling.md)
   enabled: true
   # Whether the controller also nominates a node for each such Pod. Use it if more than 100 nodes fit your Pods. Needs Kubernetes 1.27
   strong: false
@@ -153,7 +153,7 @@ steering:
   keepSpreading: false
   # Whether a webhook changes the Pods even on Kubernetes 1.36 or later, where admission policies can. Use it if other webhooks add the volumes
   webhook: false
-  # Whether a `required` Pod that fits on no node gets a [placeholder Pod](../../docs/volumes.md#autoscalers), for which an autoscaler adds a node. The controller then creates Pods in this namespace. Needs Kubernetes 1.30
+  # Whether a `required` Pod that fits on no node gets a [placeholder Pod](../../docs/scheduling.md#autoscalers), for which an autoscaler adds a node. The controller then creates Pods in this namespace. Needs Kubernetes 1.30
   placeholders: true
 
 placeholders:
@@ -229,7 +229,7 @@ registry:
   # Whether the hub runs the [built-in registry](../../docs/registries.md#use-the-built-in-registry), for models that name no other one. It runs on the nodes of `controller.nodeSelector` and `controller.tolerations`, unless it has its own
   enabled: true
   storage:
-    # Size of its volume. You can raise it later if the StorageClass allows that. It does not limit the disk of a node. Empty: a new volume gets 100Gi, or with `byName.namespaces` [room for twice `byName.maxSize`](../../docs/by-name.md#large-models)
+    # Size of its volume. You can raise it later if the StorageClass allows that. It does not limit the disk of a node. Empty: a new volume gets 100Gi, or with `byName.namespaces` [room for twice `byName.maxSize`](../../docs/by-name-limits.md#large-models)
     size: ""
     # Least size of a new volume while `size` is empty. Empty: 100Gi. Unlike `size`, it never changes an existing volume
     initialSize: ""
@@ -248,7 +248,7 @@ registry:
     secret: ""
     # How much it may store in the bucket. Empty: 10Ti
     limit: ""
-    # Whether it first [copies the images of its volume](../../docs/built-in-registry.md#move-from-a-volume-to-a-bucket) to the bucket
+    # Whether it first [copies the images of its volume](../../docs/registry-bucket.md#move-from-a-volume-to-a-bucket) to the bucket
     copyVolume: false
   # How much of its volume it leaves free, as a share or in bytes. Empty: `peer.keepFree`. Use `1GiB` for a volume that nothing else uses
   keepFree: ""
@@ -265,7 +265,7 @@ tracker:
   # Limit of the memory that records which node has which piece. It is not reserved
   swarmMemory: 4Gi
 
-# The values of `controller`, for the Pod that [admits annotated Pods while the controller is down](../../docs/by-name.md#while-shoal-is-down). By default, it has the controller's nodes, priority and Pod metadata. It always has the controller's ServiceAccount
+# The values of `controller`, for the Pod that [admits annotated Pods while the controller is down](../../docs/by-name-limits.md#while-shoal-is-down). By default, it has the controller's nodes, priority and Pod metadata. It always has the controller's ServiceAccount
 standby: {}
 
 jobs:
@@ -284,7 +284,7 @@ mirror:
     size: ""
     # StorageClass of these volumes. Empty: the default class of the cluster
     className: ""
-  # Registries that need a login, another address or a limit, such as `{name: registry.example.com, secret: NAME}` with a pull Secret of this namespace. Also possible are `address`, `ca` (a certificate authority in PEM), `clientCertSecret` (a Secret of the type `kubernetes.io/tls`), `insecure`, `rate`, `acr` and `ecr`, see docs/operations.md#configure-the-mirror. Other registries of models need no entry. Ordinary images come through Shoal only from these registries and from those of models
+  # Registries that need a login, another address or a limit, such as `{name: registry.example.com, secret: NAME}` with a pull Secret of this namespace. Also possible are `address`, `ca` (a certificate authority in PEM), `clientCertSecret` (a Secret of the type `kubernetes.io/tls`), `insecure`, `rate`, `acr` and `ecr`, see docs/mirror.md. Other registries of models need no entry. Ordinary images come through Shoal only from these registries and from those of models
   upstreams: []
   # Other addresses for registries and for the OpenAPI of ACR, as in `hub.reach`
   reach: {}
@@ -292,7 +292,7 @@ mirror:
 peer:
   # Folder for models on each node. Image volumes and images that containerd has pulled take no additional space if it is in the same mount as `peer.containerd.root`. If that folder is a mount itself, use one inside it, such as `/var/lib/containerd/shoal`
   dir: /var/lib/shoal
-  # Folders that were `peer.dir` earlier. Peers [take their models and uploads over](../../docs/install.md#another-folder-for-models). `helm upgrade` finds them by itself, but `helm template` and Argo CD do not
+  # Folders that were `peer.dir` earlier. Peers [take their models and uploads over](../../docs/platforms.md#another-folder-for-models). `helm upgrade` finds them by itself, but `helm template` and Argo CD do not
   previousDirs: []
   # Folder of the kubelet on each node, its flag `--root-dir`. Shoal mounts models into Pods below it
   kubeletDir: /var/lib/kubelet
@@ -308,9 +308,9 @@ peer:
   containerd:
     # Whether peers have containerd's socket, and the node's `/etc` and `/var/lib`. With `false`, they serve only claims and inline volumes. See [security](../../docs/security.md)
     enabled: true
-    # For one upgrade on the way to `enabled: false`: an init container removes Shoal's settings and snapshots from containerd. See [claims only](../../docs/install.md#claims-only)
+    # For one upgrade on the way to `enabled: false`: an init container removes Shoal's settings and snapshots from containerd. See [claims only](../../docs/platforms.md#claims-only)
     restore: false
-    # Whether containerd pulls images through Shoal. `false` and `helm uninstall` restore its files. See [containerd](../../docs/operations.md#pull-ordinary-images-through-shoal)
+    # Whether containerd pulls images through Shoal. `false` and `helm uninstall` restore its files. See [containerd](../../docs/containerd.md)
     configure: true
     # Configuration file of containerd on each node. Empty: `/etc/containerd/config.toml`
     configFile: ""
@@ -323,7 +323,7 @@ peer:
     # Registries that containerd pulls through Shoal, such as `[docker.io]`. Empty: all
     registries: []
   gossip:
-    # Whether peers find each other without the tracker. See [ports](../../docs/operations.md#ports)
+    # Whether peers find each other without the tracker. See [ports](../../docs/ports.md)
     enabled: true
     # Port of the gossip on each node, TCP and UDP
     port: 7076
@@ -339,7 +339,7 @@ peer:
 
 cloudIdentity:
   controller:
-    # Annotations of the ServiceAccount `shoal-controller`, such as `eks.amazonaws.com/role-arn` or `pod-identity.alibabacloud.com/role-name`. See docs/registries.md#cloud-roles
+    # Annotations of the ServiceAccount `shoal-controller`, such as `eks.amazonaws.com/role-arn` or `pod-identity.alibabacloud.com/role-name`. See docs/logins.md#cloud-roles
     serviceAccountAnnotations: {}
   jobs:
     # The same for `shoal-pack`, the ServiceAccount of packing Jobs in each namespace that `hub.roles.namespaces` names

@@ -57,7 +57,7 @@ func distributeCommand() *cobra.Command {
 	fl.StringSliceVar(&f.object.Clusters, "clusters", nil, "clusters that get the model (default: all of the hub)")
 	fl.StringToStringVarP(&f.object.Labels, "label", "l", nil, "KEY=VALUE: a label of the ModelDistribution, by which volumes select adapters")
 	fl.BoolVar(&f.object.Preload, "preload", false, "bring the model to all nodes, before a Pod asks for it")
-	fl.StringVar(&f.object.Secret, "secret", "", "Secret in the namespace with which the cluster reads the source: docs/modeldistribution.md#name-the-source")
+	fl.StringVar(&f.object.Secret, "secret", "", "Secret in the namespace with which the cluster reads the source: docs/sources.md")
 	fl.BoolVar(&f.object.InCluster, "in-cluster", false, "let the cluster read a bucket or an image without a Secret: with its cloud role, or anonymously")
 	fl.BoolVar(&f.object.Upload, "upload", false, "read the source on this machine, with its token, and upload the files")
 	fl.StringVar(&f.object.DeletionPolicy, "deletion-policy", "", "whether uploaded files are deleted with the ModelDistribution: Delete, or Retain (the default)")

@@ -6,7 +6,7 @@
 //
 // With direct connections, the fleet consists of the hub's own cluster and one cluster for each labeled Secret in the
 // hub's namespace (docs/clusters.md). Secrets in the conventions of Argo CD and of multicluster-runtime are supported.
-// With Karmada, it consists of Karmada's clusters (docs/clusters.md#use-karmada). Clusters may be added, changed and removed while an
+// With Karmada, it consists of Karmada's clusters (docs/karmada.md). Clusters may be added, changed and removed while an
 // Inventory runs, and a cluster that is down does not affect the others.
 //
 // The hub calls Match to select clusters, and ApplyReplica, RemoveReplica and Replica for the ModelReplicas in them. The package

@@ -184,7 +184,7 @@ func (k *karmadaEngine) RoundTrip(r *http.Request) (*http.Response, error) {
 	return answer, err
 }
 
-const prepareKarmada = "prepare it as docs/clusters.md#use-karmada says"
+const prepareKarmada = "prepare it as docs/karmada.md says"
 
 // update calls change with mu held. If the state of Karmada is different afterwards, it logs that and notifies the hub.
 func (k *karmadaEngine) update(change func()) {
@@ -296,7 +296,7 @@ func readMember(c *karmada.Cluster) *karmadaMember {
 	case ready.Status != metav1.ConditionTrue:
 		m.Err = newError(c.Name, Unreachable, "Karmada reports that it is not ready (%s): check the cluster and its connection to Karmada", cmp.Or(ready.Message, ready.Reason))
 	case !c.Serves(shoalv1alpha1.GroupVersion().WithKind(deliveryKind)):
-		m.Err = newError(c.Name, NotInstalled, "it does not know ModelDeliveries: install or upgrade Shoal there (docs/clusters.md#use-karmada)")
+		m.Err = newError(c.Name, NotInstalled, "it does not know ModelDeliveries: install or upgrade Shoal there (docs/karmada.md)")
 	}
 	return m
 }

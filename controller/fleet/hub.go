@@ -69,7 +69,7 @@ func (h *Hub) UsesEngine() bool { return h.engine != "" && h.engine != directEng
 
 func (h *Hub) checkDirect() error {
 	if h.UsesEngine() {
-		return fmt.Errorf("the hub has its clusters from %s: join and list them there (docs/clusters.md#use-karmada)", h.engine)
+		return fmt.Errorf("the hub has its clusters from %s: join and list them there (docs/karmada.md)", h.engine)
 	}
 	return nil
 }

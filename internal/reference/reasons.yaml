@@ -221,7 +221,7 @@
     in: "`Healthy`, Node (Warning)"
     means: A node cannot exchange data with other nodes, so it reads more from the mirror.
     who: operator
-    do: Follow the message, which names [the likely cause](troubleshooting.md#a-node-does-not-share), such as a closed port or a wrong MTU.
+    do: Follow the message, which names [the likely cause](not-ready.md#a-node-does-not-share), such as a closed port or a wrong MTU.
   - name: TooManyNodes
     in: "`Healthy`"
     means: The region has more nodes than its tracker accepts, and the status leaves the others out.
@@ -423,7 +423,7 @@
 
     These reasons say why one node does not deliver a model. They are in the Events of the Pod and of its node, and in
     the label `reason` of the alert `ShoalModelStuck`. The condition `Healthy` has their messages.
-    [Troubleshooting](troubleshooting.md#stuck-pods-and-preloads) has more about them. `NotSigned`, which is
+    [Troubleshooting](not-ready.md#stuck-pods-and-preloads) has more about them. `NotSigned`, which is
     [above](#problems-of-a-model), can appear in the same places.
   reasons:
   - {name: NoRoom, in: Warning, who: operator, do: remedy, means: The node's disk is too full for the model.}
@@ -450,7 +450,7 @@
     in: Warning
     means: containerd does not read the folders in which Shoal names its endpoint. Images come without Shoal, and claims work.
     who: operator
-    do: Change containerd's configuration [as the message says](operations.md#if-containerd-does-not-use-shoal).
+    do: Change containerd's configuration [as the message says](containerd.md#if-containerd-does-not-use-shoal).
   - name: ContainerdHosts
     in: Warning
     means: The peer cannot write to these folders, or cannot listen for containerd.
@@ -465,17 +465,17 @@
     in: Warning
     means: SELinux may keep Pods from reading the files of models.
     who: operator
-    do: See [SELinux](volumes.md#selinux).
+    do: See [SELinux](nodes.md#selinux).
   - name: EvictionThreshold
     in: Warning
     means: The kubelet does not tell its eviction thresholds, so the peer has to assume one.
     who: operator
-    do: See [memory and CPU of the nodes](volumes.md#memory-and-cpu-of-the-nodes).
+    do: See [memory and CPU of the nodes](nodes.md#memory-and-cpu-of-the-nodes).
   - name: PreviousFolder
     in: Warning
     means: An earlier `peer.dir` keeps its disk space, or has images that the built-in registry does not see.
     who: operator
-    do: See [another folder for models](install.md#another-folder-for-models).
+    do: See [another folder for models](platforms.md#another-folder-for-models).
   - name: CertificateExpires
     in: Warning
     means: The peer's certificate was not renewed in time. After its end, the node transfers nothing.

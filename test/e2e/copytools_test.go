@@ -20,7 +20,7 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// copyTools are the commands of docs/registries.md. SRC and DST are images without a scheme.
+// copyTools are the commands of docs/push.md. SRC and DST are images without a scheme.
 var copyTools = map[string][]string{
 	"`shoal copy SRC DST`":                                            {"shoal copy SRC DST --from-plain-http --to-plain-http --state STATE"},
 	"`crane copy SRC DST`":                                            {"crane copy --insecure SRC DST"},

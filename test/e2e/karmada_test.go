@@ -19,7 +19,7 @@ func skipWithoutKarmada(t *testing.T) {
 	}
 }
 
-// useKarmada starts Karmada without clusters, and moves a hub to it with the commands of docs/clusters.md.
+// useKarmada starts Karmada without clusters, and moves a hub to it with the commands of docs/karmada.md.
 func useKarmada(t *testing.T, hub *installation) *cluster.Karmada {
 	t.Helper()
 	k, err := cluster.StartKarmada(within(t), cluster.KarmadaConfig{
@@ -29,7 +29,7 @@ func useKarmada(t *testing.T, hub *installation) *cluster.Karmada {
 	t.Cleanup(func() { must(t, k.Stop()) })
 	page, err := os.ReadFile(filepath.Join(root, "docs/clusters.md"))
 	must(t, err)
-	script := string(regexp.MustCompile("(?s)\n## Use Karmada\n.*?```sh\n(.*?)```").FindSubmatch(page)[1])
+	script := string(regexp.MustCompile("(?s)# Use Karmada\n.*?```sh\n(.*?)```").FindSubmatch(page)[1])
 	contexts := joinKubeconfigs(t, map[string]string{"hub": hub.cluster.Kubeconfig(cluster.Admin), "karmada": k.Kubeconfig(cluster.Admin)})
 	script = strings.ReplaceAll(script, "engine.kubeconfig", filepath.Join(t.TempDir(), "engine"))
 	hub.run("env", "KUBECONFIG="+contexts, "/bin/sh", "-ec", script)

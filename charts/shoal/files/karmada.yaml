@@ -1,4 +1,4 @@
-# What a hub needs in Karmada, besides the CRD of ModelDeliveries. Apply it to Karmada's API server (docs/clusters.md#use-karmada).
+# What a hub needs in Karmada, besides the CRD of ModelDeliveries. Apply it to Karmada's API server (docs/karmada.md).
 apiVersion: v1
 kind: Namespace
 metadata:

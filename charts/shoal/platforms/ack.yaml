@@ -1,4 +1,4 @@
-# Alibaba Cloud Container Service for Kubernetes. See docs/install.md#clouds-and-distributions.
+# Alibaba Cloud Container Service for Kubernetes. See docs/platforms.md#clouds-and-distributions.
 #
 # - Virtual nodes get no peer.
 # - For a fast volume of the built-in registry, set registry.storage.className to a StorageClass of the provisioner

@@ -1,4 +1,4 @@
-# Amazon Elastic Kubernetes Service, with Amazon Linux. See docs/install.md#clouds-and-distributions.
+# Amazon Elastic Kubernetes Service, with Amazon Linux. See docs/platforms.md#clouds-and-distributions.
 #
 # - If containerd is not on the local disks, as with the strategy Mount, set peer.dir to a folder on them.
 # - Fargate's nodes get no peer, and their Pods cannot mount models. Bottlerocket was not checked.

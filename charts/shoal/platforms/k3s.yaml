@@ -1,4 +1,4 @@
-# k3s. See docs/install.md#clouds-and-distributions.
+# k3s. See docs/platforms.md#clouds-and-distributions.
 #
 # - Registries that have mirrors in registries.yaml are left alone.
 # - Do not set peer.containerd.configPath: k3s may delete that folder when it starts.

@@ -1,4 +1,4 @@
-# kind. See docs/install.md#clouds-and-distributions.
+# kind. See docs/platforms.md#clouds-and-distributions.
 #
 # Before containerd 2.2, set config_path with containerdConfigPatches if ordinary images should use Shoal.
 peer:

@@ -1,4 +1,4 @@
-# OpenShift. See docs/install.md#clouds-and-distributions.
+# OpenShift. See docs/platforms.md#clouds-and-distributions.
 #
 # - The nodes run CRI-O, so only volumes work. They need readOnly: true, because of SELinux.
 # - Peers get the constraint privileged. The other Pods get their user from OpenShift.

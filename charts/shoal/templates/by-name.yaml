@@ -13,7 +13,7 @@
 {{- else if .instanceId }}
 {{- fail "\n\nbyName.registry.instanceId needs byName.registry.workloadIdentity." }}
 {{- else if and (or .prefix .secret .pullSecret) (not (and .prefix .secret .pullSecret)) }}
-{{- fail "\n\nbyName.registry needs prefix, secret and pullSecret together, or prefix and workloadIdentity (docs/by-name.md#in-a-fleet)." }}
+{{- fail "\n\nbyName.registry needs prefix, secret and pullSecret together, or prefix and workloadIdentity (docs/by-name-fleet.md)." }}
 {{- end }}
 {{- range compact (list .secret .pullSecret) }}
 {{- if hasPrefix "shoal-pull-" . }}
@@ -27,7 +27,7 @@
 {{- fail "\n\nbyName.namespaces is set, but member.enabled is false, so no Pod of this cluster gets models. Set the value in the members instead." }}
 {{- end }}
 {{- if not (or (include "shoal.fleetRegistry" .) (and (include "shoal.hasRegistry" .) (not (include "shoal.engine" .)) (include "shoal.ownRegion" .))) }}
-{{- fail "\n\nbyName.namespaces needs byName.registry here (docs/by-name.md#in-a-fleet). The built-in registry serves only a cluster that is its own hub, with its own region, and without hub.engine." }}
+{{- fail "\n\nbyName.namespaces needs byName.registry here (docs/by-name-fleet.md). The built-in registry serves only a cluster that is its own hub, with its own region, and without hub.engine." }}
 {{- end }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

@@ -37,7 +37,7 @@
 {{- fail "\n\nhub.enabled and member.enabled are both false, so there is nothing to install. Enable at least one." }}
 {{- end }}
 {{- if and (include "shoal.engine" $) (not .hub.engine.secret) }}
-{{- fail "\n\nhub.engine.name is set, but hub.engine.secret is not. Put the engine's kubeconfig into a Secret of this namespace, and give its name (docs/clusters.md#use-karmada)." }}
+{{- fail "\n\nhub.engine.name is set, but hub.engine.secret is not. Put the engine's kubeconfig into a Secret of this namespace, and give its name (docs/karmada.md)." }}
 {{- end }}
 {{- if and .hub.enabled (not (include "shoal.engine" $)) (or (.hub.engine).secret (.hub.engine).policyGroup) }}
 {{- fail "\n\nhub.engine has settings, but hub.engine.name is direct. Set it to karmada, or remove the others." }}

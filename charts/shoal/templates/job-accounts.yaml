@@ -1,4 +1,4 @@
-{{- /* The ServiceAccounts through which packing Jobs get a role. See docs/registries.md#cloud-roles. */ -}}
+{{- /* The ServiceAccounts through which packing Jobs get a role. See docs/logins.md#cloud-roles. */ -}}
 {{- if include "shoal.packsInJobs" . }}
 {{- range without ((.Values.hub.roles).namespaces | default list) "*" }}
 ---

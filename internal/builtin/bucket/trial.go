@@ -107,10 +107,10 @@ func explainTrial(results ...error) error {
 	switch {
 	case len(lacking) > 0:
 		return fmt.Errorf("the store lacks %s, which uploads need: use a volume or another store "+
-			"(docs/built-in-registry.md#which-stores-work)", strings.Join(lacking, " and "))
+			"(docs/registry-bucket.md#which-stores-work)", strings.Join(lacking, " and "))
 	case len(denied) > 0:
 		return fmt.Errorf("the store denies %s: give the registry's key or role the rights in "+
-			"docs/built-in-registry.md#rights", strings.Join(denied, " and "))
+			"docs/registry-bucket.md#rights", strings.Join(denied, " and "))
 	case len(unknown) > 0:
 		return fmt.Errorf("a request has failed, and the next start tries it again: %s", unknown[0])
 	}

@@ -16,7 +16,7 @@ var (
 	identifier    = regexp.MustCompile(`\w+`)
 )
 
-// TestSecurityPage checks that each row of the tables in docs/security.md names a test, and that all tests and constants on the page exist.
+// TestSecurityPage checks that each row of the tables in docs/security-evidence.md names a test, and that all tests and constants on the page exist.
 // If several packages have a test of the same name, the page has to name the package, too: tracker.TestRoles.
 func TestSecurityPage(t *testing.T) {
 	tests, identifiers := map[string]int{}, map[string]bool{}
@@ -43,16 +43,16 @@ func TestSecurityPage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	page := readFile(t, filepath.Join(root, "docs", "security.md"))
+	page := readFile(t, filepath.Join(root, "docs", "security-evidence.md"))
 	for _, name := range testName.FindAllString(page, -1) {
 		if tests[name] != 1 {
-			t.Errorf("docs/security.md names %s, but there are %d tests of that name", name, tests[name])
+			t.Errorf("docs/security-evidence.md names %s, but there are %d tests of that name", name, tests[name])
 		}
 	}
 	for _, names := range constantNames.FindAllString(page, -1) {
 		for _, name := range identifier.FindAllString(names, -1) {
 			if !identifiers[name] {
-				t.Errorf("docs/security.md names the constant %s, which does not exist", name)
+				t.Errorf("docs/security-evidence.md names the constant %s, which does not exist", name)
 			}
 		}
 	}
@@ -60,7 +60,7 @@ func TestSecurityPage(t *testing.T) {
 	for i, line := range lines {
 		isHead := i+1 < len(lines) && strings.HasPrefix(lines[i+1], "|---")
 		if strings.HasPrefix(line, "|") && !strings.HasPrefix(line, "|---") && !isHead && !testName.MatchString(line) {
-			t.Errorf("docs/security.md has no test for: %s", line)
+			t.Errorf("docs/security-evidence.md has no test for: %s", line)
 		}
 	}
 }

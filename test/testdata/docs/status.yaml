@@ -1,4 +1,4 @@
-# What the hub reports in each state that docs/troubleshooting.md#follow-a-model shows (controller/hub/status.go and conditions.go).
+# What the hub reports in each state that docs/not-ready.md#follow-a-model shows (controller/hub/status.go and conditions.go).
 pending:
   observedGeneration: 1
   phase: Pending
