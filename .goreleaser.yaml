@@ -15,6 +15,7 @@ before:
   hooks:
   - rm -rf bin/release-work
   - go run ./cmd/image build bin/release-work/extra/shoal_{{ .Env.VERSION }}_image.tar
+  - make release-extras
   - helm package charts/shoal --destination bin/release-work/extra
 
 builds:
@@ -31,7 +32,12 @@ archives:
   format_overrides:
   - goos: windows
     formats: [zip]
-  files: [LICENSE, README.md, SECURITY.md]
+  files:
+  - LICENSE
+  - README.md
+  - SECURITY.md
+  - {src: bin/release-work/completions/*, dst: completions, strip_parent: true}
+  - {src: bin/release-work/man/*, dst: man, strip_parent: true}
 
 sboms:
 - artifacts: archive

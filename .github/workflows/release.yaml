@@ -1,5 +1,5 @@
-# A tag such as v0.2.0 becomes a draft release with the files of make release, and an image in the
-# chart's default repository.
+# A tag such as v0.2.0 becomes a release with the files of make release. Its image and its chart go
+# to ghcr.io.
 name: release
 
 on:
@@ -33,5 +33,6 @@ jobs:
         GH_TOKEN: ${{ github.token }}
       run: |
         docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
-        make image-push IMAGE="bin/release/shoal_${GITHUB_REF_NAME#v}_image.tar" REF="ghcr.io/shoal-project/shoal:$GITHUB_REF_NAME"
-        gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See docs/upgrade.md." bin/release/*
+        make publish REGISTRY=ghcr.io/shoal-project
+        gh release create "$GITHUB_REF_NAME" --verify-tag bin/release/* --notes \
+          "See https://github.com/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/docs/releases/${GITHUB_REF_NAME#v}.md"

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strings"
 	"syscall"
@@ -15,6 +16,7 @@ import (
 	"github.com/shoal-project/shoal/charts"
 	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/test/cluster"
 )
 
 // released returns the path of a file of make release. VERSION in its name is replaced.
@@ -69,7 +71,11 @@ func TestReleaseProgram(t *testing.T) {
 	archive := released(t, "shoal_VERSION_linux_"+runtime.GOARCH+".tar.gz")
 	repository, commit := outputIn(t, root, "pwd"), outputIn(t, root, "git", "rev-parse", "HEAD")
 	for name, install := range map[string]func(t *testing.T, dir string){
-		"archive": func(t *testing.T, dir string) { outputIn(t, dir, "tar", "-xzf", archive) },
+		"archive": func(t *testing.T, dir string) {
+			outputIn(t, dir, "tar", "-xzf", archive)
+			outputIn(t, dir, "bash", "-n", "completions/shoal.bash")
+			outputIn(t, dir, "grep", "--quiet", "shoal-push", "man/shoal.1")
+		},
 		"make install": func(t *testing.T, dir string) {
 			clone := t.TempDir()
 			outputIn(t, clone, "git", "clone", "--quiet", "--depth=1", "file://"+repository, ".")
@@ -102,6 +108,50 @@ func TestReleaseProgram(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestReleaseInOneCommand: a stranger installs a published release with the README's command, and an annotated Pod runs.
+// make deploy then replaces it by the checkout. The node has no image of Shoal before.
+func TestReleaseInOneCommand(t *testing.T) {
+	released(t, "")
+	u := newFirstUser(t, 1)
+	home, err := u.world.AddRegistry(within(t), "home", cluster.RegistryOptions{TLS: true})
+	must(t, err)
+	const trust = `mkdir -p "/etc/containerd/certs.d/$0" && cp "$1" "/etc/containerd/certs.d/$0/ca.crt"`
+	u.run(u.cluster.Nodes[0].Inside("/bin/sh", "-ec", trust, home.Host, home.CAFile)...)
+	u.env = append(u.env, "SSL_CERT_FILE="+home.CAFile, "XDG_CACHE_HOME="+os.Getenv("XDG_CACHE_HOME"))
+	slowly := func(dir string, argv ...string) {
+		t.Helper()
+		cmd := u.command(wait.Within(t, buildPatience), argv...)
+		if dir != "" {
+			cmd.Dir = dir
+		}
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%v: %v\n%s\n%s", argv, err, out, u.state())
+		}
+	}
+	slowly("", "make", "publish", "REGISTRY="+home.Host+"/team")
+
+	readme, err := os.ReadFile(filepath.Join(root, "README.md"))
+	must(t, err)
+	install := regexp.MustCompile(`(?m)^helm install .*$`).Find(readme)
+	// The test's world has a small disk, and its own Hugging Face.
+	values := " " + room + " --set byName.huggingFaceEndpoint=" + u.hub.HuggingFace
+	slowly(t.TempDir(), "/bin/sh", "-ec", strings.Replace(string(install), "ghcr.io/shoal-project", home.Host+"/team", 1)+values)
+
+	weights := safetensors("tiny", 1<<20)
+	u.hub.Commit("Acme/Tiny", map[string][]byte{"model.safetensors": weights})
+	importReader(t, u.cluster.Nodes...)
+	reads := func(name string) {
+		t.Helper()
+		u.awaitAdmission()
+		u.expect(logs(t, u.client, run(t, u.client, annotated("default", name, "hf://Acme/Tiny"), true)), fmt.Sprintf("%x", sha256.Sum256(weights)))
+	}
+	reads("of-release")
+
+	slowly("", "make", "deploy", "REGISTRY="+home.Host+"/mine", "IMAGE_PLATFORMS=linux/"+runtime.GOARCH, "VALUES="+allowByName+values)
+	u.expect(u.run("kubectl", "get", "deployment/shoal-controller", "--namespace", shoalNS, "--output=wide"), home.Host+"/mine/shoal:")
+	reads("of-checkout")
 }
 
 // TestReleaseChart: the packaged chart and the image of a release bring a model to a Pod.
