@@ -1,5 +1,4 @@
-# vLLM, in a namespace of the chart's value byName.namespaces.
-# This example was not run: the test clusters have no GPU.
+# vLLM on a GPU, in a namespace of the chart's value byName.namespaces. docs/vllm.md says how far this is tested.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

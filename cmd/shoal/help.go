@@ -9,18 +9,20 @@ import (
 const rootHelp = `Shoal delivers large AI models to the machines that serve them.
 
 Where to begin:
-  To see it work on this machine, run shoal demo.
-  For a cluster, run shoal doctor, install the Helm chart, and then run shoal distribute.
-  For your own buckets, registries and clusters, write a ModelDistribution, and run shoal apply.
-  Without Kubernetes, use shoal push and shoal pull.
+  Install the Helm chart, give a Pod the annotation "shoal.dev/use: hf://OWNER/NAME", and send it a request. The guide
+  https://github.com/shoal-project/shoal/blob/main/docs/vllm.md does that with vLLM. shoal doctor checks the cluster.
+
+Then:
+  To fetch a model before any Pod asks for it, run shoal distribute, or write a ModelDistribution for shoal apply.
+  Without Kubernetes, use shoal push and shoal pull. shoal demo shows a delivery on this machine.
 
 The manual is at https://github.com/shoal-project/shoal/tree/main/docs.`
 
-const rootExamples = `  # Bring a model from Hugging Face to a claim (PVC) that Pods can mount.
-  shoal distribute hf://Qwen/Qwen3-0.6B
+const rootExamples = `  # Find out why a Pod waits for its model.
+  shoal explain pod/vllm-0
 
-  # Find out why a model is not Ready.
-  shoal explain qwen3-8b-v1
+  # Bring a model from Hugging Face to a claim (PVC) that Pods can mount.
+  shoal distribute hf://Qwen/Qwen3-0.6B
 
   # Store a folder as an image in a registry, without Kubernetes.
   shoal push ./Qwen3-8B registry.example.com/models/qwen3-8b:v1`

@@ -70,7 +70,7 @@ func sampleIsAccepted(t *testing.T, s *server) {
 // show how to write one.
 func docsAreAccepted(t *testing.T, s *server) {
 	var blocks []string
-	for _, name := range []string{"walk-through.md", "modeldistribution.md", "sources.md", "clusters.md", "s3.md"} {
+	for _, name := range []string{"concepts.md", "walk-through.md", "modeldistribution.md", "sources.md", "clusters.md", "s3.md"} {
 		page, err := os.ReadFile(filepath.Join(docs, name))
 		if err != nil {
 			t.Fatal(err)

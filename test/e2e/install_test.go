@@ -103,29 +103,29 @@ func (i *installation) state() string {
 	return text.String()
 }
 
-// The README's installation ends with allowByName, and applyByName follows it. readmeLines leaves both out.
+// The manual's installation from a checkout ends with allowByName, and applyByName follows it. readmeLines leaves both out.
 const (
 	allowByName = "--set 'byName.namespaces={default},byName.weights=one,byName.enforce=true'"
 	applyByName = "kubectl apply --filename examples/by-name.yaml"
 )
 
-// readmeLines returns the commands in the README's section about Kubernetes: those that build Shoal, and the three that
+// readmeLines returns the commands of that installation: those that build Shoal, and the three that
 // bring a model into a Pod.
 func readmeLines(t *testing.T) (build []string, install, distribute, pod string) {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(root, "README.md"))
+	text, err := os.ReadFile(filepath.Join(root, "docs/install.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	found := regexp.MustCompile("(?s)\n## On Kubernetes\n.*?```sh\n(.*?)\n```.*?```sh\n([^\n]+) " +
+	found := regexp.MustCompile("(?s)\n### Without a registry\n.*?```sh\n(.*?)\n```.*?```sh\n([^\n]+) " +
 		regexp.QuoteMeta(allowByName+"\n"+applyByName) + "\n```.*?```sh\n([^\n]+)\n([^\n]+)\n```").FindStringSubmatch(string(text))
 	if found == nil {
-		t.Fatal("the README's section On Kubernetes lacks the commands that build Shoal, or the three others")
+		t.Fatal("the section Without a registry of docs/install.md lacks the commands that build Shoal, or the three others")
 	}
 	return strings.Split(found[1], "\n"), found[2], found[3], found[4]
 }
 
-// follow runs the commands of the README, each on the machine that the README says.
+// follow runs commands of the manual, each on the machine that it says.
 func (i *installation) follow(lines []string) {
 	i.t.Helper()
 	for _, line := range lines {

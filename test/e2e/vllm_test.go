@@ -10,9 +10,11 @@ import (
 	"testing"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	"sigs.k8s.io/yaml"
 
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
@@ -49,8 +51,12 @@ func vllmPod(t *testing.T, name, environment string) *corev1.Pod {
 	t.Helper()
 	kernels, err := filepath.Abs("testdata/clients/on-cpu")
 	must(t, err)
-	pod := environmentPod(name, "hf://"+exampleModel, environment, environment+"/bin/vllm",
-		"serve", exampleModel, "--enforce-eager", "--dtype=float32", "--max-model-len=256")
+	var example appsv1.Deployment
+	text, err := os.ReadFile(filepath.Join(root, "examples/vllm-cpu.yaml"))
+	must(t, errors.Join(err, yaml.UnmarshalStrict(text, &example)))
+	template := example.Spec.Template
+	pod := environmentPod(name, template.Annotations[modeluse.Annotation], environment, environment+"/bin/vllm",
+		append([]string{"serve"}, template.Spec.Containers[0].Args...)...)
 	pod.Spec.EnableServiceLinks, pod.Spec.SecurityContext = new(false), &corev1.PodSecurityContext{RunAsUser: new(int64(1000))}
 	c := &pod.Spec.Containers[0]
 	c.Env[slices.IndexFunc(c.Env, func(v corev1.EnvVar) bool { return v.Name == "PATH" })].Value += ":/usr/bin"
