@@ -2,7 +2,7 @@
 
 # All checks that take too long for .ci/run, one after the other. It goes on after a failure, and ends with a table.
 # Needs root, micromamba, npm, huggingface.co and about four hours.
-LONG_CHECKS := platforms lint-workflows race-rest test-long test-histories test-hub-histories test-thirdparty test-karmada test-page test-disks e2e-full \
+LONG_CHECKS := platforms lint-workflows race-rest test-long test-histories test-hub-histories test-thirdparty test-karmada test-page test-site test-disks e2e-full \
   e2e-platforms e2e-by-name e2e-libraries test-clients e2e-stacks e2e-karmada e2e-fluid e2e-karpenter e2e-signatures \
   test-release fuzz soak
 .PHONY: check-long
