@@ -148,7 +148,7 @@ generate: ## renew CRDs and references after a change of API, reasons, flags or 
 	    output:object:dir=$(OUT)/$$api output:crd:dir=$(OUT)/$(CRDS); \
 	done; \
 	go run ./charts/readme <charts/shoal/values.yaml >$(OUT)/charts/shoal/README.md
-	@test "$(OUT)" != . || go run ./internal/reference $(CRDS) docs
+	@test "$(OUT)" != . || go run ./cmd/internal/reference $(CRDS) docs
 	@test "$(OUT)" != . || go test ./cmd/shoal -run TestCommandReference -update
 
 # Fails if make generate would change a file.
@@ -169,8 +169,8 @@ platforms/%:
 # The race detector needs cgo and much time, so it checks only the packages with the most concurrency.
 # The longest one starts first.
 RACE := ./peer ./swarm ./mirror ./peer/transfer ./peer/store ./tracker ./tracker/client ./peer/gossip ./peer/pullthrough ./mirror/internal/fill ./internal/registry
-RACE_REST := ./controller/... ./model/... ./peer/... ./mirror/... ./tracker/... ./internal/ranges/... ./internal/readahead/... \
-  ./internal/retry/pace/... ./internal/terminal/progress/... ./internal/cloud/acr/... ./internal/patience
+RACE_REST := ./controller/... ./model/... ./peer/... ./mirror/... ./tracker/... ./internal/transfer/... \
+  ./internal/terminal/progress/... ./internal/cloud/acr/...
 RACE_TEST = $(LESS_GC) CGO_ENABLED=1 $(GOTEST) -race -short -timeout 30m -p 3 -parallel 4
 # By default, the detector maps new memory for each large buffer, and takes a fault for each of its pages.
 race race-rest: export GORACE ?= clear_shadow_mmap_threshold=67108864 atexit_sleep_ms=0

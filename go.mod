@@ -2,11 +2,11 @@ module github.com/shoal-project/shoal
 
 go 1.26.0
 
-// internal/goutp gives the reason.
-replace github.com/anacrolix/go-utp => ./internal/goutp
+// internal/stubs/goutp gives the reason.
+replace github.com/anacrolix/go-utp => ./internal/stubs/goutp
 
-// internal/nosqlite gives the reason.
-replace github.com/go-llsqlite/adapter => ./internal/nosqlite
+// internal/stubs/nosqlite gives the reason.
+replace github.com/go-llsqlite/adapter => ./internal/stubs/nosqlite
 
 require (
 	cloud.google.com/go/compute/metadata v0.9.0

@@ -14,10 +14,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/shoal-project/shoal/internal/nodespeed"
-	"github.com/shoal-project/shoal/internal/patience"
 	"github.com/shoal-project/shoal/internal/reach"
 	"github.com/shoal-project/shoal/internal/signature"
+	"github.com/shoal-project/shoal/internal/transfer/nodespeed"
+	"github.com/shoal-project/shoal/internal/transfer/patience"
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/engineimages"
 	"github.com/shoal-project/shoal/peer/internal/imagevolume"

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/concurrent"
+	"github.com/shoal-project/shoal/internal/messages/stuck"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/peer/internal/access"
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/imagevolume"

@@ -11,8 +11,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/messages/stuck"
 	"github.com/shoal-project/shoal/internal/selection"
-	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/peertest"

@@ -13,9 +13,9 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/messages/stuck"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/selection"
-	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/internal/testkit/signaturetest"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"

@@ -15,10 +15,10 @@ import (
 	"github.com/anacrolix/torrent/metainfo"
 	"golang.org/x/time/rate"
 
-	"github.com/shoal-project/shoal/internal/patience"
-	"github.com/shoal-project/shoal/internal/ranges"
-	"github.com/shoal-project/shoal/internal/readahead"
-	"github.com/shoal-project/shoal/internal/tlsbatch"
+	"github.com/shoal-project/shoal/internal/transfer/patience"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
+	"github.com/shoal-project/shoal/internal/transfer/readahead"
+	"github.com/shoal-project/shoal/internal/transfer/tlsbatch"
 )
 
 // Config configures a Client.

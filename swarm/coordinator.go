@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

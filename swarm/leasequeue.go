@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/shoal-project/shoal/internal/ranges"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/shoal-project/shoal/internal/concurrent"
-	"github.com/shoal-project/shoal/internal/ranges"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
 )
 
 // This file configures the torrent library, and receives its callbacks. The library calls them with its lock held, so they

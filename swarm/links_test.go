@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
 )
 
 // newStalledSwarm returns a swarm in which only peers send pieces.

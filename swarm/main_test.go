@@ -20,9 +20,9 @@ import (
 
 	"github.com/shoal-project/shoal/internal/bitmap"
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/patience"
-	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/internal/transfer/patience"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/lease"
 	"github.com/shoal-project/shoal/tracker/wire"

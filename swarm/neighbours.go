@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
 )
 
 // planInterval is how often the plan is made without an event, because rates change and requests

@@ -8,7 +8,7 @@ import (
 
 	"github.com/bits-and-blooms/bitset"
 
-	"github.com/shoal-project/shoal/internal/ranges"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
 )
 
 // This file is the format of news. Each end of a news connection (newsconn.go) sends the runs of pieces that it has: the

@@ -18,8 +18,8 @@ import (
 	"github.com/anacrolix/torrent/metainfo"
 	"golang.org/x/time/rate"
 
-	"github.com/shoal-project/shoal/internal/ranges"
-	"github.com/shoal-project/shoal/internal/retry/pace"
+	"github.com/shoal-project/shoal/internal/transfer/pace"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
 )
 
 const (

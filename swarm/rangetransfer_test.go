@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/ranges"
-	"github.com/shoal-project/shoal/internal/retry/pace"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
+	"github.com/shoal-project/shoal/internal/transfer/pace"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
 )
 
 // A slow connection to another node is replaced once. If that does not help, the node gives way to another holder.

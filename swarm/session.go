@@ -15,9 +15,9 @@ import (
 	"github.com/anacrolix/torrent/metainfo"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/shoal-project/shoal/internal/patience"
-	"github.com/shoal-project/shoal/internal/ranges"
-	"github.com/shoal-project/shoal/internal/readahead"
+	"github.com/shoal-project/shoal/internal/transfer/patience"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
+	"github.com/shoal-project/shoal/internal/transfer/readahead"
 	"github.com/shoal-project/shoal/model"
 )
 

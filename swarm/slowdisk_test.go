@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/concurrent"
-	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
 )
 
 // A neighbour has the even pieces, and hangs while it writes the first odd ones that it has leased. It still sends its

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/concurrent"
-	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
 )
 
 // This file keeps slow holders from setting the pace. Nodes may be slow because they yield to their own Pods. So a node

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/concurrent"
-	"github.com/shoal-project/shoal/internal/ranges"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
 )
 
 // heldRegistry tells of each request, and never answers.

@@ -9,7 +9,7 @@
 //	the same, if the node has proved to be slow  BitTorrent     neighbours.go
 //	from an idle mirror, if nodes are slower     HTTP ranges    spare.go
 //
-// Package internal/ranges reads the ranges, and derives their number and length from the measured rate.
+// Package internal/transfer/ranges reads the ranges, and derives their number and length from the measured rate.
 //
 // Neighbours that use ranges tell each other what they have on connections of their own, without BitTorrent (links.go).
 //

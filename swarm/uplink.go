@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/ranges"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
 )
 
 // This file keeps crowded neighbours from overloading the node's uplink. Its own requests and acknowledgements wait in the

@@ -5,9 +5,9 @@ import (
 	"os/exec"
 	"testing"
 
-	"github.com/shoal-project/shoal/internal/patience"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/internal/transfer/patience"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/wire"
 )

@@ -8,9 +8,9 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/nodespeed"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/internal/transfer/nodespeed"
 )
 
 // This file measures a node with a slow disk, and a model of twice the limit for dirty pages. The mirror

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/ranges"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
 	"github.com/shoal-project/shoal/swarm"
 	"github.com/shoal-project/shoal/tracker/wire"
 )

@@ -20,7 +20,7 @@ import (
 	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeprobe"
 	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/egress"
-	"github.com/shoal-project/shoal/internal/nodespeed"
+	"github.com/shoal-project/shoal/internal/transfer/nodespeed"
 )
 
 type probeFlags struct {

@@ -11,7 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	typedauthorizationv1 "k8s.io/client-go/kubernetes/typed/authorization/v1"
 
-	"github.com/shoal-project/shoal/internal/tenant"
+	"github.com/shoal-project/shoal/internal/messages/tenant"
 )
 
 // This file tells users which rights they lack, and who has them.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/flowmeter"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
+	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

@@ -10,9 +10,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shoal-project/shoal/controller/packing"
-	"github.com/shoal-project/shoal/internal/flowmeter"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
 )
 
 // operations runs long tasks for objects, such as packing a model, in the background. Each reconciliation calls

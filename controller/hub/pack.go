@@ -10,7 +10,7 @@ import (
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/retry/pace"
+	"github.com/shoal-project/shoal/internal/transfer/pace"
 )
 
 // packResult is the result of the operation that packs.

@@ -12,7 +12,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/controller/internal/podevent"
-	"github.com/shoal-project/shoal/internal/stuck"
+	"github.com/shoal-project/shoal/internal/messages/stuck"
 )
 
 // maxPodEvents is how many Pods one reconciliation tells. Each needs a request to the API server.

@@ -14,7 +14,7 @@ import (
 	"github.com/shoal-project/shoal/controller/internal/podview"
 	"github.com/shoal-project/shoal/controller/scheduling"
 	"github.com/shoal-project/shoal/internal/kube/podstatus"
-	"github.com/shoal-project/shoal/internal/stuck"
+	"github.com/shoal-project/shoal/internal/messages/stuck"
 )
 
 // A peer reports the Pods that it cannot serve. This file finds the Pods that no peer hears of: those on a node without

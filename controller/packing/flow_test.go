@@ -8,11 +8,11 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/shoal-project/shoal/internal/flowmeter"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
 	"github.com/shoal-project/shoal/model"
 )
 

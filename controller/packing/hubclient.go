@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/flowmeter"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
 )
 
 // reportIntervals are the pauses between two reports. They grow while the hub does not answer. A report contains the

@@ -22,7 +22,7 @@ import (
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/disk"
-	"github.com/shoal-project/shoal/internal/flowmeter"
+	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 )

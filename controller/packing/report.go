@@ -9,7 +9,7 @@ import (
 
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/internal/record"
-	"github.com/shoal-project/shoal/internal/flowmeter"
+	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
 	"github.com/shoal-project/shoal/model"
 )
 

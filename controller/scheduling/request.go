@@ -13,7 +13,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/internal/draft"
-	"github.com/shoal-project/shoal/internal/stuck"
+	"github.com/shoal-project/shoal/internal/messages/stuck"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

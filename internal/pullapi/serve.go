@@ -10,7 +10,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/tlsbatch"
+	"github.com/shoal-project/shoal/internal/transfer/tlsbatch"
 )
 
 // Blob is a blob that is on disk, or arriving.

@@ -10,8 +10,8 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
-	"github.com/shoal-project/shoal/internal/retry/pace"
 	"github.com/shoal-project/shoal/internal/stream/httprange"
+	"github.com/shoal-project/shoal/internal/transfer/pace"
 )
 
 // OpenRange reads n bytes of a blob, beginning at off. If the connection breaks, ends early, stalls or is too slow, the

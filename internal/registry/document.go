@@ -7,7 +7,7 @@ import (
 	"io"
 	"net/http"
 
-	"github.com/shoal-project/shoal/internal/retry/pace"
+	"github.com/shoal-project/shoal/internal/transfer/pace"
 )
 
 // maxDocument is how many bytes of an answer fetchDocument holds: enough for any manifest.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/shoal-project/shoal/internal/egress"
 	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/internal/readahead"
-	"github.com/shoal-project/shoal/internal/retry/pace"
+	"github.com/shoal-project/shoal/internal/transfer/pace"
+	"github.com/shoal-project/shoal/internal/transfer/readahead"
 )
 
 const (

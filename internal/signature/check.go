@@ -9,8 +9,8 @@ import (
 	"github.com/sigstore/sigstore-go/pkg/bundle"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/shoal-project/shoal/internal/modelsig"
 	"github.com/shoal-project/shoal/internal/oci/sigformat"
+	"github.com/shoal-project/shoal/internal/signature/modelsig"
 	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
 )
 

@@ -20,8 +20,8 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/concurrent"
-	"github.com/shoal-project/shoal/internal/modelsig"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/signature/modelsig"
 	"github.com/shoal-project/shoal/internal/stream"
 	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
 	"github.com/shoal-project/shoal/model"

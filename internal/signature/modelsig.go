@@ -3,7 +3,7 @@ package signature
 import (
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/modelsig"
+	"github.com/shoal-project/shoal/internal/signature/modelsig"
 )
 
 const modelSigName = modelsig.Name

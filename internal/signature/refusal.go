@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/shoal-project/shoal/internal/modelsig"
+	"github.com/shoal-project/shoal/internal/signature/modelsig"
 )
 
 // Refusal means that a model is not signed as a rule demands.

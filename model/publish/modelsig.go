@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/shoal-project/shoal/internal/modelsig"
+	"github.com/shoal-project/shoal/internal/signature/modelsig"
 	"github.com/shoal-project/shoal/model"
 )
 

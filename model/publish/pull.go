@@ -17,8 +17,8 @@ import (
 	"oras.land/oras-go/v2"
 
 	"github.com/shoal-project/shoal/internal/disk"
-	"github.com/shoal-project/shoal/internal/readahead"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/transfer/readahead"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/ordinary"
 )

@@ -6,8 +6,8 @@ import (
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/shoal-project/shoal/internal/readahead"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/transfer/readahead"
 )
 
 const (

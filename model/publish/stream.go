@@ -14,7 +14,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/flowmeter"
+	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/internal/sha256lanes"
 )

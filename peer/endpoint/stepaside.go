@@ -9,7 +9,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/recent"
-	"github.com/shoal-project/shoal/internal/tlsbatch"
+	"github.com/shoal-project/shoal/internal/transfer/tlsbatch"
 )
 
 // This file sends containerd to the registry when a request makes no progress, whatever the cause is.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/internal/tlsbatch"
+	"github.com/shoal-project/shoal/internal/transfer/tlsbatch"
 )
 
 // A moment is a step of a request.

@@ -20,8 +20,8 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/concurrent"
-	"github.com/shoal-project/shoal/internal/patience"
 	"github.com/shoal-project/shoal/internal/reach"
+	"github.com/shoal-project/shoal/internal/transfer/patience"
 )
 
 // Config says who the node is, and how it finds the first peers.

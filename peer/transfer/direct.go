@@ -8,9 +8,9 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
-	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
 	"github.com/shoal-project/shoal/peer/store"
 )
 

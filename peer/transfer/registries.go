@@ -14,9 +14,9 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/internal/ranges"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/rendezvous"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
 	"github.com/shoal-project/shoal/swarm"
 
 	orasregistry "oras.land/oras-go/v2/registry"

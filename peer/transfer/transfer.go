@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/shoal-project/shoal/internal/ranges"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/swarm"

@@ -66,6 +66,13 @@ func tuningConstants(all []*types.Package) (found []string) {
 	return found
 }
 
+// movedPackages are internal packages whose types a release has exported, with their paths of today. No program of a user can
+// import them, so a move breaks none.
+var movedPackages = map[string]string{
+	module + "/internal/flowmeter": module + "/internal/transfer/flowmeter",
+	module + "/internal/patience":  module + "/internal/transfer/patience",
+}
+
 // releaseImporter returns the recorded packages of a release. All other packages are today's.
 type releaseImporter struct {
 	files   []txtar.File
@@ -84,6 +91,9 @@ func (r *releaseImporter) addOthers(all []*types.Package) {
 
 // Import implements types.Importer.
 func (r *releaseImporter) Import(path string) (*types.Package, error) {
+	if today, moved := movedPackages[path]; moved {
+		path = today
+	}
 	i := slices.IndexFunc(r.files, func(f txtar.File) bool { return f.Name == path })
 	switch {
 	case r.checked[path] != nil:

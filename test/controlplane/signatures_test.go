@@ -11,9 +11,9 @@ import (
 	godigest "github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/messages/stuck"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/signature"
-	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/internal/testkit/signaturetest"
 	"github.com/shoal-project/shoal/tracker/wire"
 )

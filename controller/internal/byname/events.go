@@ -17,7 +17,7 @@ import (
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/internal/podevent"
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/tenant"
+	"github.com/shoal-project/shoal/internal/messages/tenant"
 )
 
 // Reasons of the Events of Pods. All but the first two are warnings.

@@ -10,7 +10,7 @@ import (
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/kube/podstatus"
-	"github.com/shoal-project/shoal/internal/tenant"
+	"github.com/shoal-project/shoal/internal/messages/tenant"
 )
 
 // warn passes the warnings of the packing on to the Pods that are not Ready.

@@ -25,7 +25,7 @@ import (
 	"github.com/shoal-project/shoal/controller/scheduling"
 	"github.com/shoal-project/shoal/internal/compilecache"
 	"github.com/shoal-project/shoal/internal/kube/cacheuse"
-	"github.com/shoal-project/shoal/internal/tenant"
+	"github.com/shoal-project/shoal/internal/messages/tenant"
 )
 
 // Config says which Pods get compile caches.

@@ -7,7 +7,7 @@ import (
 	"k8s.io/client-go/tools/events"
 
 	"github.com/shoal-project/shoal/controller/conditions"
-	"github.com/shoal-project/shoal/internal/tenant"
+	"github.com/shoal-project/shoal/internal/messages/tenant"
 )
 
 // Event has the fields of an Event of the API group events.k8s.io.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/internal/retry/pace"
+	"github.com/shoal-project/shoal/internal/transfer/pace"
 )
 
 // A draft and the packing of its model read the same source over the same link. Pods wait only for the draft.

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/retry/pace"
+	"github.com/shoal-project/shoal/internal/transfer/pace"
 )
 
 // TestPackingKeepsItsShare: for a minute, a packing asks for ranges of 256 KiB as often as it may.

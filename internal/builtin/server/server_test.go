@@ -30,7 +30,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/testkit/s3store"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/internal/tlsbatch"
+	"github.com/shoal-project/shoal/internal/transfer/tlsbatch"
 	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source/folder"
 )

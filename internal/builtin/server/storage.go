@@ -17,7 +17,7 @@ import (
 	"github.com/shoal-project/shoal/internal/builtin/distributionapp"
 	"github.com/shoal-project/shoal/internal/disk/format"
 	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/internal/tlsbatch"
+	"github.com/shoal-project/shoal/internal/transfer/tlsbatch"
 )
 
 var marker = format.Marker{Name: format.File, Version: 1}

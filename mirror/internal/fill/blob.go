@@ -12,8 +12,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/flowmeter"
 	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/mirror/internal/runner"
 	"github.com/shoal-project/shoal/peer/store"

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/concurrent"
-	"github.com/shoal-project/shoal/internal/flowmeter"
+	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
 	"github.com/shoal-project/shoal/mirror/internal/cachedisk"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/mirror/internal/runner"

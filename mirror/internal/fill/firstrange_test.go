@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/readahead"
+	"github.com/shoal-project/shoal/internal/transfer/readahead"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 )
 

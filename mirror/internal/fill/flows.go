@@ -3,7 +3,7 @@ package fill
 import (
 	"slices"
 
-	"github.com/shoal-project/shoal/internal/flowmeter"
+	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/tracker/wire"
 )

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/ranges"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
 	"github.com/shoal-project/shoal/peer/store"
 )
 

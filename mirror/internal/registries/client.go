@@ -17,8 +17,8 @@ import (
 	"golang.org/x/time/rate"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
-	"github.com/shoal-project/shoal/internal/readahead"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/transfer/readahead"
 	"github.com/shoal-project/shoal/peer/store"
 )
 

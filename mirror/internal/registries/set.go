@@ -13,8 +13,8 @@ import (
 
 	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/draft"
-	"github.com/shoal-project/shoal/internal/readahead"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/transfer/readahead"
 	"github.com/shoal-project/shoal/mirror/internal/writebehind"
 )
 

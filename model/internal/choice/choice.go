@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/shoal-project/shoal/internal/hubcache"
-	"github.com/shoal-project/shoal/internal/modelsig"
+	"github.com/shoal-project/shoal/internal/signature/modelsig"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/internal/weights"
 	"github.com/shoal-project/shoal/model/source"

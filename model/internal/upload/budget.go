@@ -8,7 +8,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/memorylimit"
-	"github.com/shoal-project/shoal/internal/readahead"
+	"github.com/shoal-project/shoal/internal/transfer/readahead"
 )
 
 // Besides its feed, each blob has room for one range of its source. Fewer blobs share that room.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/flowmeter"
+	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
 )
 
 // readAhead is how many blocks a feed holds: 8 MiB.

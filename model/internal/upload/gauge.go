@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/concurrent"
-	"github.com/shoal-project/shoal/internal/readahead"
+	"github.com/shoal-project/shoal/internal/transfer/readahead"
 )
 
 // The buffers between source and registry hold several seconds of a slow link. Bytes pass the slower

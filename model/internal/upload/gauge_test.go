@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/shoal-project/shoal/internal/readahead"
 	"github.com/shoal-project/shoal/internal/testkit/tier"
+	"github.com/shoal-project/shoal/internal/transfer/readahead"
 )
 
 // Both links need 128 s for 64 shards. A limited connection carries a sixteenth of its link, and a shard

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/internal/retry/pace"
+	"github.com/shoal-project/shoal/internal/transfer/pace"
 )
 
 // verdict says how a transfer goes on after a failed attempt.

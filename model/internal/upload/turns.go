@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/readahead"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/transfer/readahead"
 )
 
 // Blobs that share a full link all finish at the end, and nobody can use one of them earlier. Turns sends as few at

@@ -10,8 +10,8 @@ import (
 	"io"
 	"net/http"
 
-	"github.com/shoal-project/shoal/internal/retry/pace"
 	"github.com/shoal-project/shoal/internal/stream/httprange"
+	"github.com/shoal-project/shoal/internal/transfer/pace"
 	"github.com/shoal-project/shoal/model/source/remote"
 )
 

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shoal-project/shoal/internal/modelsig"
+	"github.com/shoal-project/shoal/internal/signature/modelsig"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/internal/choice"
 	"github.com/shoal-project/shoal/model/internal/weights"

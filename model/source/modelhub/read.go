@@ -13,8 +13,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/shoal-project/shoal/internal/retry/pace"
 	"github.com/shoal-project/shoal/internal/stream/httprange"
+	"github.com/shoal-project/shoal/internal/transfer/pace"
 	"github.com/shoal-project/shoal/model/source/remote"
 )
 

@@ -5,8 +5,8 @@ import (
 	"io"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/readahead"
-	"github.com/shoal-project/shoal/internal/retry/pace"
+	"github.com/shoal-project/shoal/internal/transfer/pace"
+	"github.com/shoal-project/shoal/internal/transfer/readahead"
 )
 
 // File is a file on a server.

@@ -24,9 +24,9 @@ import (
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/cloud/metadataguard"
 	"github.com/shoal-project/shoal/internal/egress"
-	"github.com/shoal-project/shoal/internal/readahead"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/internal/retry/pace"
+	"github.com/shoal-project/shoal/internal/transfer/pace"
+	"github.com/shoal-project/shoal/internal/transfer/readahead"
 )
 
 // Options say how a source reads over a network. The zero value is usable.

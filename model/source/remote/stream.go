@@ -7,7 +7,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/retry/pace"
+	"github.com/shoal-project/shoal/internal/transfer/pace"
 )
 
 // OpenStream is like Open, but sends one request for the rest of the file, and another one only

@@ -13,10 +13,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/shoal-project/shoal/internal/messages/stuck"
 	"github.com/shoal-project/shoal/internal/reach"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/signature"
-	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/swarm"

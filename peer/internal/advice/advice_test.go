@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/messages/stuck"
 	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/internal/stuck"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/store"
 )

@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/stuck"
+	"github.com/shoal-project/shoal/internal/messages/stuck"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/repair"

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/stuck"
+	"github.com/shoal-project/shoal/internal/messages/stuck"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/tracker/wire"
 )

@@ -26,7 +26,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/certs/nodesettings"
-	"github.com/shoal-project/shoal/internal/patience"
+	"github.com/shoal-project/shoal/internal/transfer/patience"
 	"github.com/shoal-project/shoal/internal/userinput"
 )
 

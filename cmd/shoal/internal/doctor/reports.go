@@ -16,9 +16,9 @@ import (
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/distribution"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
-	"github.com/shoal-project/shoal/internal/nodespeed"
-	"github.com/shoal-project/shoal/internal/stuck"
+	"github.com/shoal-project/shoal/internal/messages/stuck"
 	"github.com/shoal-project/shoal/internal/terminal/table"
+	"github.com/shoal-project/shoal/internal/transfer/nodespeed"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

@@ -3,7 +3,7 @@ package ranges
 import (
 	"time"
 
-	"github.com/shoal-project/shoal/internal/readahead"
+	"github.com/shoal-project/shoal/internal/transfer/readahead"
 )
 
 // Sizes that follow the rate give a connection for each 64 MiB/s. If a connection cannot carry that much, the rate never

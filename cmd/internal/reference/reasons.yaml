@@ -5,7 +5,7 @@
 - text: |
     # Reasons in statuses and Events
 
-    <!-- Written by make generate: change internal/reference/reasons.yaml instead. -->
+    <!-- Written by make generate: change cmd/internal/reference/reasons.yaml instead. -->
 
     A reason is the one word with which Shoal names a state or a problem, such as `SourceFailed`. You see reasons in the
     conditions of Shoal's objects, in the Events of Pods and nodes, in the output of commands, and in the labels of

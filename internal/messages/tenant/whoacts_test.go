@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shoal-project/shoal/internal/stuck"
+	"github.com/shoal-project/shoal/internal/messages/stuck"
 )
 
 func TestWhoActs(t *testing.T) {
@@ -35,13 +35,13 @@ func TestWhoActs(t *testing.T) {
 	}
 }
 
-const root = "../.."
+const root = "../../.."
 
 // writers are the folders whose messages can reach a Pod, directly or through the status of its model.
 var writers = []string{
 	"controller/hub", "controller/member", "controller/scheduling", "controller/packing", "controller/registries",
 	"controller/sources", "controller/internal/byname", "controller/internal/podcache", "controller/internal/registrypod",
-	"peer/csi", "peer/internal", "mirror/internal", "internal/stuck", "internal/compilecache", "internal/fleetregistry",
+	"peer/csi", "peer/internal", "mirror/internal", "internal/messages/stuck", "internal/compilecache", "internal/fleetregistry",
 	"internal/kube/modeluse", "internal/kube/cacheuse", "internal/kube/podmodels", "internal/kube/helmrelease",
 }
 
@@ -73,7 +73,7 @@ func TestRemediesNameWhoActs(t *testing.T) {
 // No remedy for a stuck transfer is in the hands of a namespace's admin alone.
 func TestStuckRemediesNameWhoActs(t *testing.T) {
 	found := 0
-	walk(t, []string{"internal/stuck"}, func(_ string, n ast.Node) bool {
+	walk(t, []string{"internal/messages/stuck"}, func(_ string, n ast.Node) bool {
 		if f, isFunc := n.(*ast.FuncDecl); isFunc {
 			return f.Name.Name == "Remedy"
 		}

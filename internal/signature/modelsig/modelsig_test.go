@@ -8,7 +8,7 @@ import (
 
 // FuzzParse: packing reads model.sig before anybody has checked its signer.
 func FuzzParse(f *testing.F) {
-	raw, err := os.ReadFile("../signature/testdata/v1.1.0-elliptic-key.sig")
+	raw, err := os.ReadFile("../testdata/v1.1.0-elliptic-key.sig")
 	if files, parseErr := Parse(raw); len(files) != 2 {
 		f.Fatal(files, err, parseErr)
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-const root = "../.."
+const root = "../../.."
 
 func TestPagesAreCurrent(t *testing.T) {
 	dir := t.TempDir()
@@ -57,7 +57,7 @@ func TestAllReasonsAreExplained(t *testing.T) {
 	}
 	for name, dir := range used {
 		if !explained[name] {
-			t.Errorf("%s has the reason %s: explain it in internal/reference/reasons.yaml, and run make generate", dir, name)
+			t.Errorf("%s has the reason %s: explain it in cmd/internal/reference/reasons.yaml, and run make generate", dir, name)
 		}
 	}
 }
