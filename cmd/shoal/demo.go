@@ -6,13 +6,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/shoal-project/shoal/cmd/shoal/demo"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/flagvalue"
 )
 
 func demoCommand() *cobra.Command {
 	var (
 		cfg       demo.Config
-		modelSize size = 512 << 20
-		uplink    size = 200 << 20
+		modelSize flagvalue.Size = 512 << 20
+		uplink    flagvalue.Size = 200 << 20
 	)
 	cmd := &cobra.Command{
 		Use:   "demo",

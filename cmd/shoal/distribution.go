@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shoal-project/shoal/cmd/shoal/internal/flagvalue"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 	"github.com/shoal-project/shoal/controller/distribution"
 )
@@ -79,7 +80,7 @@ The exit code is 1 if something prevents the distribution.`,
 			if err != nil {
 				return err
 			}
-			if opts.Reach, err = parseReach(reach); err != nil {
+			if opts.Reach, err = flagvalue.ParseReach(reach); err != nil {
 				return err
 			}
 			opts.Stdin, opts.Out = cmd.InOrStdin(), cmd.OutOrStdout()
@@ -90,7 +91,7 @@ The exit code is 1 if something prevents the distribution.`,
 	fl := cmd.Flags()
 	fl.StringVarP(&opts.File, "file", "f", "", "file with ModelDistributions; - reads stdin")
 	fl.BoolVar(&opts.Force, "force-conflicts", false, "plan for an apply with --force-conflicts")
-	fl.StringArrayVar(&reach, "reach", nil, reachHelp)
+	fl.StringArrayVar(&reach, "reach", nil, flagvalue.ReachHelp)
 	fl.StringVar(&opts.ShoalNamespace, "shoal-namespace", "shoal-system", "namespace of Shoal, which has the regions of the hub and its clusters")
 	fl.StringVar(&opts.HubRegion, "hub-region", "", "plan for a hub in this region (default: the hub's Helm value cluster.region)")
 	fl.BoolVar(&opts.JSON, "json", false, "print one JSON object")

@@ -1,30 +1,29 @@
 // Command shoal delivers large AI models to the machines that serve them.
 //
-// This package parses flags and connects components. These files run the long-running components:
+// The long-running components have a package each below internal, which parses their flags and connects their parts:
+// controllercmd, registrycmd, trackercmd, mirrorcmd, peercmd, hubendpoint and forwarder. commands_linux.go lists them.
 //
-//	controller.go    the controller; packjob.go runs its packing Jobs
-//	registry.go      the built-in registry of a hub; registrycheck.go checks it
-//	tracker.go       the tracker of a region
-//	mirror.go        the mirror of a region
-//	peer.go          the peer of a node; its parts are in peer_parts.go, endpoint.go, gossip.go and yield.go
-//	hubendpoint.go   the sidecar that answers for a model hub in a Pod
+// This package has the commands for people:
 //
-// These files have the commands for people:
-//
-//	images/          push, pull, copy and inspect: images in registries
-//	distribute.go    from a model hub or a folder to a claim
+//	images/          push, pull, copy, inspect and verify: images in registries
+//	distribute.go    from a model hub, a bucket or a folder to a claim
+//	distribution.go  apply, plan, status and explain: ModelDistributions
 //	refresh.go       moves a model that Pods name to a new commit
+//	pin.go           prints a ModelDistribution that names the packed commit
 //	sign.go          runs cosign on the image of a model
 //	cache.go         saves and restores compile caches
-//	distribution.go  apply, plan, status and explain: ModelDistributions
+//	migrate.go       lets a workload use a model of Shoal instead of its own download
 //	cluster.go       the clusters of a hub
+//	dashboard.go     serves the web page
+//	doctor.go        checks a cluster, and names remedies
 //	desired.go       what the nodes of a region should have, and their progress
 //	memory.go        how much of a model is in memory
 //	certs.go         certificates for a region without Kubernetes
-//	uninstall.go     removes Shoal from a cluster; peeruninstall.go from a node
-//	help.go          the groups and examples of shoal --help
+//	uninstall.go     removes Shoal from a cluster
 //	version.go       the version of the program
 //	demo.go          everything on one machine
+//
+// They share kubeconfig.go, which chooses a cluster, completion.go, and help.go with the groups and examples of shoal --help.
 package main
 
 import (
@@ -39,6 +38,7 @@ import (
 
 	"github.com/shoal-project/shoal/charts"
 	"github.com/shoal-project/shoal/cmd/shoal/images"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/release"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 	"github.com/shoal-project/shoal/internal/egress"
 )
@@ -75,7 +75,7 @@ func root() *cobra.Command {
 		SilenceUsage:  true,
 		Version:       charts.Version(),
 	}
-	cmd.SetVersionTemplate(thisRelease().String() + "\n")
+	cmd.SetVersionTemplate(release.This().String() + "\n")
 	cmd.AddCommand(images.Commands()...)
 	cmd.AddCommand(distributeCommand(), refreshCommand(), pinCommand(), signCommand(), cacheCommand(), migrateCommand())
 	cmd.AddCommand(dashboardCommand(), doctorCommand())

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shoal-project/shoal/cmd/shoal/internal/flagvalue"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 	"github.com/shoal-project/shoal/internal/terminal/progress"
 	"github.com/shoal-project/shoal/internal/terminal/table"
@@ -30,8 +31,8 @@ func memoryCommand() *cobra.Command {
 func memoryLoadCommand() *cobra.Command {
 	var (
 		cfg     memory.Config
-		budget  size
-		reserve size = gib
+		budget  flagvalue.Size
+		reserve flagvalue.Size = flagvalue.GiB
 		asJSON  bool
 	)
 	cmd := &cobra.Command{
