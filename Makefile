@@ -81,7 +81,7 @@ demo: ## bring a model to four nodes on this machine
 # Packages start in the order of the arguments, and the slow ones must not end alone. ./cmd/shoal prints a first result.
 SLOW_PACKAGES := ./test ./model/publish ./peer ./swarm ./mirror ./peer/store
 # Without those that have targets of their own: linking each takes seconds, and its tests would only skip themselves.
-OTHER_PACKAGES = $$(go list -e -find ./... | grep -vE '/(test/(controlplane|disks|e2e|kernel|page|pulls|site|thirdparty)|bench/(busy|source))$$')
+OTHER_PACKAGES = $$(go list -e -find ./... | grep -vE '/(test/(controlplane|disks|e2e|kernel|page|pulls|site|thirdparty)|bench/busy)$$')
 # make test QUICK= also runs the tests that call tier.Slow.
 QUICK ?= 1
 test: ## run the tests that need only Go

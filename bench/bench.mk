@@ -40,6 +40,8 @@ bench-all: bench bin/sim #: renew all raw results of that page
 	$(MAKE) --no-print-directory bench-cluster BENCH='StartTimes|BusyNode' | grep '^Benchmark.*ns/op' >$(RESULTS)/cluster.txt
 	$(MAKE) --no-print-directory bench-dashboard | grep '^Benchmark.*ns/op' >$(RESULTS)/dashboard.txt
 	$(MAKE) --no-print-directory bench-scale | grep '^\[' >$(RESULTS)/scale.json
+	$(MAKE) --no-print-directory bench-fleet ARGS="--rounds 1" | grep '^\[' >$(RESULTS)/fleet.json
+	$(MAKE) --no-print-directory bench-push | grep '^{' >$(RESULTS)/push.json
 	$(MAKE) --no-print-directory bench-sim-page bench-page
 
 .PHONY: bench-sim-page
@@ -116,7 +118,7 @@ bin/releases/%/shoal:
 bench-push: bin/shoal #: measure a push of many small files
 	@go run ./bench/push $(ARGS)
 
-# Measures a hub with 200 models on 50 clusters, most of them simulated, in about a quarter of an hour. Needs no root.
+# Measures a hub with 200 models on 50 clusters, most of them simulated, in about half an hour. Needs no root.
 .PHONY: bench-fleet
 bench-fleet: bin/shoal tools #: measure a hub with 50 clusters
 	@go run ./bench/fleet $(ARGS)
@@ -127,16 +129,14 @@ bench-fleet: bin/shoal tools #: measure a hub with 50 clusters
 bench-scale: bin/shoal tools #: measure thousands of nodes and models
 	@go run ./bench/scale $(ARGS)
 
-# Measure a push from a bucket; a server and a pull on a busy node (as root); and Pods on a test cluster (as make e2e).
+# Measure a server and a pull on a busy node (as root), and Pods on a test cluster (as make e2e).
 # make bench-busy BENCH=Serving, or Preload
 # make bench-cluster BENCH=StartTimes, or BusyNode, FirstPod, HubMemory, Admission, LateModel, ImageBesideModel, Adapter
 BENCH ?= .
 GOBENCH = go test -run '^$$' -bench '$(BENCH)' -benchtime 1x -timeout 240m -v
-.PHONY: bench-source bench-busy bench-cluster
-bench-source: #: measure a push from a bucket
-bench-busy: #: measure a server and a pull on a busy node
-bench-source bench-busy: bench-%: bin/shoal
-	@$(GOBENCH) ./bench/$*
+.PHONY: bench-busy bench-cluster
+bench-busy: bin/shoal #: measure a server and a pull on a busy node
+	@$(GOBENCH) ./bench/busy
 # FirstPod takes about three hours. Its parts, such as FirstPod/tree/OneCluster, take 10 to 40 minutes. BEFORE names a release that it measures, too.
 bench-cluster: tools $(if $(findstring FirstPod,$(BENCH))$(filter .,$(BENCH)),$(HUB_LIBRARY)/installed) #: measure Pods on a test cluster
 	@command -v aria2c >/dev/null || { apt-get update -qq && apt-get install -qq -y --no-install-recommends aria2; }

@@ -10,6 +10,8 @@ import (
 	"os"
 	"path/filepath"
 	"text/template"
+
+	"github.com/docker/go-units"
 )
 
 //go:embed performance.md.tmpl
@@ -48,7 +50,7 @@ func render(root string) (map[string][]byte, error) {
 
 // writePage fills in the template.
 func writePage(all measured) ([]byte, error) {
-	funcs := template.FuncMap{"kilobytes": kilobytes}
+	funcs := template.FuncMap{"kilobytes": kilobytes, "size": units.BytesSize}
 	page, err := template.New("page").Funcs(funcs).Option("missingkey=error").Parse(pageTemplate)
 	if err != nil {
 		return nil, err

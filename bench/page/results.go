@@ -19,6 +19,8 @@ type measured struct {
 	Fanout    []fanoutRun
 	sims      []simulation
 	Scale     []scaleRun
+	Fleet     []fleetRun
+	Push      pushRun
 	Cluster   map[string]float64 // metrics of make bench-cluster, by unit
 	Dashboard map[string]float64 // the same for make bench-dashboard
 
@@ -49,16 +51,18 @@ type simulation struct {
 }
 
 func readResults(dir string) (m measured, err error) {
-	var errs [9]error
+	var errs [11]error
 	m.fast, errs[0] = results.Read[results.Line](filepath.Join(dir, "fast.jsonl"))
 	m.Fanout, errs[1] = results.Read[fanoutRun](filepath.Join(dir, "fanout.jsonl"))
 	m.sims, errs[2] = results.Read[simulation](filepath.Join(dir, "sim.jsonl"))
 	m.Cluster, errs[3] = readMetrics(filepath.Join(dir, "cluster.txt"))
 	m.Dashboard, errs[4] = readMetrics(filepath.Join(dir, "dashboard.txt"))
-	m.Scale, errs[5] = readScale(filepath.Join(dir, "scale.json"))
+	m.Scale, errs[5] = readJSON[[]scaleRun](filepath.Join(dir, "scale.json"))
 	m.far, errs[6] = results.Read[results.Line](filepath.Join(dir, "far.jsonl"))
 	m.Rival, errs[7] = results.Read[results.Line](filepath.Join(dir, "rival.jsonl"))
 	m.WithDragonfly, errs[8] = results.Read[results.Line](filepath.Join(dir, "rival-c9c202e6.jsonl"))
+	m.Fleet, errs[9] = readJSON[[]fleetRun](filepath.Join(dir, "fleet.json"))
+	m.Push, errs[10] = readJSON[pushRun](filepath.Join(dir, "push.json"))
 	return m, errors.Join(errs[:]...)
 }
 

@@ -20,13 +20,33 @@ type scaleRun struct {
 	Restarts     map[string]struct{ Seconds, Dropped float64 }
 }
 
-func readScale(file string) (runs []scaleRun, err error) {
+// fleetRun is what bench/fleet has measured at one size.
+type fleetRun struct {
+	Engine           string
+	Models, Clusters int
+	Seconds          float64 `json:"settle_seconds"`
+	CPU              float64 `json:"cpu_seconds"`
+	PeakMiB          float64 `json:"peak_mib"`
+}
+
+// pushRun is what bench/push has measured.
+type pushRun struct {
+	Models []struct {
+		Files        int
+		FileBytes    float64 `json:"file_bytes"`
+		CPU          float64 `json:"cpu_seconds"`
+		PeakMiB      int     `json:"peak_mib"`
+		AgainPeakMiB int     `json:"again_peak_mib"`
+	}
+}
+
+func readJSON[T []scaleRun | []fleetRun | pushRun](file string) (runs T, err error) {
 	raw, err := os.ReadFile(file)
 	if err != nil {
-		return nil, err
+		return runs, err
 	}
 	if err := json.Unmarshal(raw, &runs); err != nil {
-		return nil, fmt.Errorf("%s: %w", file, err)
+		return runs, fmt.Errorf("%s: %w", file, err)
 	}
 	return runs, nil
 }
