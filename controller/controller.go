@@ -1,5 +1,8 @@
 // Package controller runs all of Shoal's control loops in one process. shoal controller calls Run,
 // which shows how the packages below this one fit together.
+//
+// Some packages below it run on the user's machine instead, as parts of commands: most of distribution and fleet, and
+// internal/timeline and internal/portforward.
 package controller
 
 import (
