@@ -97,6 +97,7 @@ nav:
   - API: api.md
   - Reasons: reasons.md
   - Commands: commands.md
+  - Labels and annotations: labels.md
   - The image format: image-format.md
   - Security: security.md
   - Security rules and their tests: security-evidence.md
@@ -112,4 +113,6 @@ nav:
   - Architecture: architecture.md
   - The way of one layer: one-layer.md
   - How transfers are tuned: transfers.md
+  - How a node fetches ranges: ranges.md
+  - When a model is on the disk: durability.md
   - Design decisions: adr/README.md

@@ -15,7 +15,7 @@ import (
 )
 
 // This file decides when blobs, models and small files go to the disk. One goroutine writes them, one after
-// another, so that the disk's queue stays short for Pods and for the journal. ADR 27 has the reasons.
+// another, so that the disk's queue stays short for Pods and for the journal. docs/durability.md has the rules.
 
 const (
 	// syncEvery is the longest time that a change waits while the syncer is idle.

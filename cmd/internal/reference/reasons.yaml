@@ -358,32 +358,32 @@
 
     `kubectl describe pod NAME` shows them. `shoal explain` reads them, and says what delays a Pod.
   reasons:
-  - {name: ModelPreparing, in: Normal, who: nobody, means: "The model of the annotation `shoal.dev/use` is being packed and brought to this cluster."}
+  - {name: ModelPreparing, in: Normal, who: nobody, means: "The model of the annotation `shoal.dev/use` is being packed and brought to this cluster. The scheduler meanwhile reports a missing claim, which is normal."}
   - {name: ModelDownloading, in: Normal, who: nobody, means: The Pod's node is downloading the model.}
   - {name: ModelArrived, in: Normal, who: nobody, means: "The node has the model, and the kubelet mounts it with its next try."}
   - name: ModelFilesLeftOut
     in: Normal
-    means: Shoal has packed only one copy of the weights, or one quantization.
+    means: Shoal has packed only [one copy of the weights](files.md#one-copy-of-the-weights), or one quantization.
     who: nobody
     do: If the Pod needs other files, the message says how to get them.
   - name: ModelWarning
     in: Warning
-    means: The packing has a warning, or something in the Pod may keep its program from finding the model.
+    means: The packing has [a warning](files.md#follow-the-warnings), something in the Pod may keep its program from finding the model, or [the model's files have changed](by-name-limits.md#unused-models). Shoal never changes the annotation itself.
     who: owner
     do: Follow the message if the Pod does not work.
   - name: ModelFailed
     in: Warning
-    means: The model of the annotation has one of the [problems of a model](#problems-of-a-model) or cluster.
+    means: The model of the annotation has one of the [problems of a model](#problems-of-a-model) or cluster. Shoal tries again within a minute. It also appears in [a namespace that was created again](tenants.md#delete-or-recreate-a-namespace).
     who: either
     do: Follow the message. A private model needs `secret=NAME` in the annotation.
   - name: ModelRefused
     in: Warning
-    means: The annotation is invalid, or Shoal's values `byName` do not allow this namespace or source.
+    means: The annotation is invalid, or Shoal's values `byName` do not allow this namespace or source. Shoal then does nothing for the Pod.
     who: either
     do: Correct the annotation, or ask the operator to allow it. See [models by name](by-name.md).
   - name: ModelOverLimit
     in: Warning
-    means: The model does not fit into the limits of its namespace, or into the built-in registry.
+    means: The model does not fit into [the limits of its namespace](by-name-limits.md#large-models), or into the built-in registry. The Pod waits until there is room.
     who: either
     do: End Pods with other models, or ask the operator to raise the limit that the message names.
   - name: ModelNameTaken
@@ -393,7 +393,7 @@
     do: Delete that object, and create the Pod again.
   - name: ModelNotMounted
     in: Warning
-    means: Shoal did not see the annotation when the Pod was created, so the Pod lacks its model.
+    means: Shoal did not see the annotation when the Pod was created. It [missed admission](by-name-limits.md#while-shoal-is-down), or got its annotation later. It runs unchanged, and may download the model itself.
     who: either
     do: Create the Pod again. If that does not help, the operator has to let the API server reach Shoal's webhook.
   - name: EvictedWithoutModel
@@ -423,21 +423,21 @@
 
     These reasons say why one node does not deliver a model. They are in the Events of the Pod and of its node, and in
     the label `reason` of the alert `ShoalModelStuck`. The condition `Healthy` has their messages.
-    [Troubleshooting](not-ready.md#stuck-pods-and-preloads) has more about them. `NotSigned`, which is
+    [Stuck Pods](not-ready.md#stuck-pods-and-preloads) says when they appear. `NotSigned`, which is
     [above](#problems-of-a-model), can appear in the same places.
   reasons:
   - {name: NoRoom, in: Warning, who: operator, do: remedy, means: The node's disk is too full for the model.}
   - {name: DiskFails, in: Warning, who: operator, do: remedy, means: The node's disk is broken or read-only.}
-  - {name: ImageDamaged, in: "Warning, `ImageReadable`", who: operator, do: remedy, means: The registry has other bytes than the image's manifest names.}
+  - {name: ImageDamaged, in: "Warning, `ImageReadable`", who: operator, do: remedy, means: The registry has other bytes than the image's manifest names. Only whoever runs the registry can repair that.}
   - {name: ImageRefused, in: Warning, who: owner, do: remedy, means: "The registry lacks the image, or does not give it to this login."}
   - {name: Unreachable, in: Warning, who: operator, do: remedy, means: "The mirror or the registry does not answer, or fails."}
   - {name: FilesDamaged, in: "Warning, also of running Pods", who: either, do: remedy, means: A file of the model has changed on the node.}
   - {name: MountFailed, in: Warning, who: either, do: remedy, means: "The Pod's volume is wrong, or the kernel does not mount it."}
   - {name: PullFailed, in: Warning, who: either, do: remedy, means: The container runtime cannot pull an image volume.}
   - {name: NoPeer, in: "Warning, `Preloaded`", who: operator, do: remedy, means: "The Pod's node has no working peer. For `Preloaded`, the selector matches nodes, and none of them runs a peer."}
-  - {name: NoFluidPod, in: Warning, who: operator, do: remedy, means: Fluid has not started its Pod on the node.}
+  - {name: NoFluidPod, in: Warning, who: operator, do: remedy, means: "[Fluid](volumes.md#through-fluid) has not started its Pod on the node."}
   - {name: NoProgress, in: Warning, who: operator, do: remedy, means: "No data arrives, and there is no error."}
-  - {name: ModelsNotShown, in: Warning of running Pods, who: owner, do: remedy, means: A volume lacks models that its selector matches. The Pod runs without them.}
+  - {name: ModelsNotShown, in: Warning of running Pods, who: owner, do: remedy, means: "A volume lacks models that its selector matches, such as [adapters](adapters.md). The Pod runs without them."}
   - {name: RunsUnsigned, in: Warning of running Pods, who: either, do: remedy, means: A Pod runs with a model that the signature policy does not accept.}
   - {name: TransferFailed, in: "Warning, nodes in a status", who: operator, do: remedy, means: "The node cannot get the model for another reason. In a status, it stands for all of this table."}
 - text: |

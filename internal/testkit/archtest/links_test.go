@@ -114,6 +114,20 @@ func TestLinks(t *testing.T) {
 	}
 }
 
+// The pages for users and operators have what their reader needs. A decision is for those who change Shoal.
+func TestTaskPagesLinkNoDecision(t *testing.T) {
+	_, tasks, _ := strings.Cut(readFile(t, filepath.Join(root, "mkdocs.yml")), "\n- Use:")
+	tasks, _, found := strings.Cut(tasks, "\n- Reference:")
+	if !found {
+		t.Fatal("mkdocs.yml has no sections from Use to Reference")
+	}
+	for word := range strings.FieldsSeq(tasks) {
+		if strings.HasSuffix(word, ".md") && strings.Contains(readFile(t, filepath.Join(root, "docs", word)), "](adr/") {
+			t.Errorf("docs/%s links to a decision: move what its reader needs into the manual", word)
+		}
+	}
+}
+
 func addressesIn(text string) (all []string) {
 	for line := range strings.Lines(text) {
 		if !strings.Contains(line, "docs/") { // the pattern alone takes seconds for the whole tree
