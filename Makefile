@@ -121,11 +121,17 @@ else
 	cp $@.d/bin/golangci-lint $@ && rm -r $@.d
 endif
 
-# Python is only in tests and benchmarks. C408 forbids dict(...), which suits keyword arguments.
+# Python is only in tests, benchmarks and the hooks of the site. C408 forbids dict(...), which suits keyword arguments.
 RUFF := bin/ruff
+MYPY := bin/mypy
 .PHONY: lint-python
-lint-python: $(RUFF)/installed #: check the Python files with ruff
+lint-python: $(RUFF)/installed $(MYPY)/installed #: check the Python files with ruff, and the types of the hooks
 	$(RUFF)/bin/ruff check --no-cache --ignore C408 $$(git ls-files '*.py')
+	$(MYPY)/bin/mypy --strict --cache-dir $(MYPY)/cache tools/site
+$(MYPY)/installed:
+	rm -rf $(@D)
+	$(CONDA_CREATE) $(CURDIR)/$(@D) mypy=1 mkdocs=1.6
+	touch $@
 $(RUFF)/installed:
 	rm -rf $(@D)
 	$(CONDA_CREATE) $(CURDIR)/$(@D) ruff=0.16.9
