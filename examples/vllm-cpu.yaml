@@ -4,6 +4,7 @@ kind: Deployment
 metadata:
   name: vllm
 spec:
+  progressDeadlineSeconds: 1800 # the first Pod waits for its model and its image
   selector:
     matchLabels: {app: vllm}
   template:

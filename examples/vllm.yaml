@@ -4,6 +4,7 @@ kind: Deployment
 metadata:
   name: vllm
 spec:
+  progressDeadlineSeconds: 1800 # the first Pod waits for its model and its image
   selector:
     matchLabels: {app: vllm}
   template:
@@ -16,7 +17,7 @@ spec:
       containers:
       - name: server
         image: vllm/vllm-openai
-        args: [--model=Qwen/Qwen3-8B]
+        args: [--model=Qwen/Qwen3-8B, --max-model-len=8192] # the full context needs more GPU memory
         ports:
         - containerPort: 8000
         readinessProbe:

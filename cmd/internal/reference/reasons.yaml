@@ -428,7 +428,7 @@
   reasons:
   - {name: NoRoom, in: Warning, who: operator, do: remedy, means: The node's disk is too full for the model.}
   - {name: DiskFails, in: Warning, who: operator, do: remedy, means: The node's disk is broken or read-only.}
-  - {name: ImageDamaged, in: "Warning, `ImageReadable`", who: operator, do: remedy, means: The registry has other bytes than the image's manifest names. Only whoever runs the registry can repair that.}
+  - {name: ImageDamaged, in: "Warning, `ImageReadable`", who: operator, do: remedy, means: "The registry has other bytes than the image's manifest names. Only whoever runs the registry can [repair that](push.md#damaged-layers)."}
   - {name: ImageRefused, in: Warning, who: owner, do: remedy, means: "The registry lacks the image, or does not give it to this login."}
   - {name: Unreachable, in: Warning, who: operator, do: remedy, means: "The mirror or the registry does not answer, or fails."}
   - {name: FilesDamaged, in: "Warning, also of running Pods", who: either, do: remedy, means: A file of the model has changed on the node.}
