@@ -35,7 +35,7 @@ var copyTools = map[string][]string{
 // copied returns the name of the image in the registry to which it was copied.
 const copied = "/copies/demo:v1"
 
-// TestCopyTools makes each copy in the table of docs/registries.md, and checks what two nodes get.
+// TestCopyTools makes each copy in the table of docs/push.md, and checks what two nodes get.
 func TestCopyTools(t *testing.T) {
 	if !full {
 		t.Skip("run make e2e-full")
@@ -80,7 +80,7 @@ func TestCopyTools(t *testing.T) {
 		copies[row] = to
 	}
 
-	page, err := os.ReadFile("../../docs/registries.md")
+	page, err := os.ReadFile("../../docs/push.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -27,7 +27,7 @@ func useKarmada(t *testing.T, hub *installation) *cluster.Karmada {
 	})
 	must(t, err)
 	t.Cleanup(func() { must(t, k.Stop()) })
-	page, err := os.ReadFile(filepath.Join(root, "docs/clusters.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs/karmada.md"))
 	must(t, err)
 	script := string(regexp.MustCompile("(?s)# Use Karmada\n.*?```sh\n(.*?)```").FindSubmatch(page)[1])
 	contexts := joinKubeconfigs(t, map[string]string{"hub": hub.cluster.Kubeconfig(cluster.Admin), "karmada": k.Kubeconfig(cluster.Admin)})
