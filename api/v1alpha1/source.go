@@ -95,7 +95,7 @@ type OSSSource struct {
 	// +optional
 	Path Path `json:"path,omitempty"`
 	// The Secret with the access key, with the keys akId and akSecret or another convention of
-	// docs/modeldistribution.md. Default: the hub's role if this namespace may use it, else anonymous access.
+	// docs/sources.md. Default: the hub's role if this namespace may use it, else anonymous access.
 	// +optional
 	Secret SecretName `json:"secret,omitempty"`
 	// Shoal: Whether the endpoint is a custom domain of the bucket. The bucket's name is then not added to it.

@@ -238,7 +238,7 @@ registry:
     # Whether a new volume is [on the disk of a node](../../docs/built-in-registry.md#choose-a-fast-volume), even if the cluster has a default StorageClass. A local NVMe disk is fast, but the registry then depends on that node
     nodeDisk: false
   bucket:
-    # Folder [in a bucket](../../docs/built-in-registry.md) that it uses instead of a volume, such as `s3://my-bucket/shoal` or `oss://my-bucket/shoal`
+    # Folder [in a bucket](../../docs/registry-bucket.md) that it uses instead of a volume, such as `s3://my-bucket/shoal` or `oss://my-bucket/shoal`
     url: ""
     # Region of the bucket. Amazon S3 needs it, and so does OSS without `endpoint`
     region: ""

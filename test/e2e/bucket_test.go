@@ -104,7 +104,7 @@ func (u firstUser) awaitRegistryOn(nodes ...*cluster.Node) (index int) {
 	return index
 }
 
-// TestRegistryInBucket: the registry moves from a volume to a bucket, as docs/built-in-registry.md says. A damaged
+// TestRegistryInBucket: the registry moves from a volume to a bucket, as docs/registry-bucket.md says. A damaged
 // model is found and repaired. Then the registry's node freezes and is deleted, and later returns.
 func TestRegistryInBucket(t *testing.T) {
 	programs := os.Getenv("SHOAL_THIRDPARTY")

@@ -256,7 +256,7 @@ folders in one mount.
 {{- end }}
 {{- end }}
 
-{{/* Keys for Alibaba Cloud, for clusters whose Pods have no role there. See docs/registries.md. */}}
+{{/* Keys for Alibaba Cloud, for clusters whose Pods have no role there. See docs/logins.md. */}}
 {{- define "shoal.cloudKeys" -}}
 envFrom:
 - secretRef:

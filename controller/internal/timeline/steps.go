@@ -69,7 +69,7 @@ func (b *builder) addScheduling() {
 		s.advice = packing.adviceIfHeld()
 	case !packing.firstTime().After(s.End):
 		s.Message = "This includes the wait until the model was packed."
-		s.advice = "Only the first Pods of a model wait for its packing. Start one ahead of time (docs/by-name.md)."
+		s.advice = "Only the first Pods of a model wait for its packing. Start one ahead of time (docs/first-pod.md)."
 	}
 	b.add(s)
 }

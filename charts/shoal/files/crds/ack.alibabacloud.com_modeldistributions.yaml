@@ -523,7 +523,7 @@ spec:
                       secret:
                         description: |-
                           The Secret with the access key, with the keys akId and akSecret or another convention of
-                          docs/modeldistribution.md. Default: the hub's role if this namespace may use it, else anonymous access.
+                          docs/sources.md. Default: the hub's role if this namespace may use it, else anonymous access.
                         maxLength: 253
                         minLength: 1
                         type: string

@@ -58,7 +58,7 @@ func (m *migration) proposeAnnotation() {
 		needs += ". To keep the model's name in its metrics, vLLM then needs " + modeluse.ServedNameFlag
 	}
 	m.note("instead of applying this output, you can add one line to %s of the unchanged %s:\n    %s: %s\n"+
-		"  A member of a hub needs byName.registry. The chart's value %s. See docs/by-name.md",
+		"  A member of a hub needs byName.registry. The chart's value %s. See docs/by-name-fleet.md",
 		templateAnnotations, m.kind, modeluse.Annotation, models[0], needs)
 }
 

@@ -67,7 +67,7 @@ Objects are easier to write in the file of --config:
     credentials: /etc/shoal/pull/.dockerconfigjson # read again when it changes
     rate: 200MiB                                   # limit of bytes per second
   - name: models-registry-vpc.cn-hangzhou.cr.aliyuncs.com
-    acr: {instanceId: cri-kmsiwlxxdcvaduwb}        # temporary credentials (docs/registries.md)`,
+    acr: {instanceId: cri-kmsiwlxxdcvaduwb}        # temporary credentials (docs/logins.md)`,
 		Example: `  shoal mirror --dir /var/lib/shoal --tracker https://tracker:7070 --certs /etc/shoal/certs
   shoal mirror --dir /var/lib/shoal --upstream registry.example.com --certs /etc/shoal/certs`,
 		Args: cobra.NoArgs,
