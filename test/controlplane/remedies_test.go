@@ -88,7 +88,7 @@ func TestRemediesForReadme(t *testing.T) {
 	t.Parallel()
 	s := newBareServer(t)
 	u, _ := s.advisee(t)
-	u.Shell(strings.Replace(remedy.ReadmeInstallation(t, repository), " --wait", "", 1)) // no Pod would start
+	u.Shell(strings.Replace(remedy.ReadmeInstallation(t, repository, "charts/shoal"), " --wait", "", 1)) // no Pod would start
 	s.awaitCRDs(t)
 	s.standInForRollouts(t, u)
 	if u.FollowOptional() == 0 {

@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"runtime"
 	"strings"
 	"syscall"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/shoal-project/shoal/charts"
 	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/internal/testkit/remedy"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/test/cluster"
 )
@@ -132,12 +132,10 @@ func TestReleaseInOneCommand(t *testing.T) {
 	}
 	slowly("", "make", "publish", "REGISTRY="+home.Host+"/team")
 
-	readme, err := os.ReadFile(filepath.Join(root, "README.md"))
-	must(t, err)
-	install := regexp.MustCompile(`(?m)^helm install .*$`).Find(readme)
+	install := remedy.ReadmeInstallation(t, root, "oci://"+home.Host+"/team/charts/shoal")
 	// The test's world has a small disk, and its own Hugging Face.
 	values := " " + room + " --set byName.huggingFaceEndpoint=" + u.hub.HuggingFace
-	slowly(t.TempDir(), "/bin/sh", "-ec", strings.Replace(string(install), "ghcr.io/shoal-project", home.Host+"/team", 1)+values)
+	slowly(t.TempDir(), "/bin/sh", "-ec", install+values)
 
 	weights := safetensors("tiny", 1<<20)
 	u.hub.Commit("Acme/Tiny", map[string][]byte{"model.safetensors": weights})

@@ -125,7 +125,7 @@ func (u firstUser) followInstalled(t *testing.T) {
 	user.Upgrade = func(flags ...string) {
 		u.run(append([]string{"helm", "upgrade", "shoal", "charts/shoal", "--namespace", shoalNS, "--reuse-values"}, flags...)...)
 	}
-	user.Shell(remedy.ReadmeInstallation(t, root) + " " + room + " --set byName.huggingFaceEndpoint=" + u.hub.HuggingFace)
+	user.Shell(remedy.ReadmeInstallation(t, root, "charts/shoal") + " " + room + " --set byName.huggingFaceEndpoint=" + u.hub.HuggingFace)
 	first := newModel("first", 1<<20)
 	u.hub.Commit("Acme/First", first.files)
 	onWorker := func(name, annotation string) *corev1.Pod {

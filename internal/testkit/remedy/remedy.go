@@ -215,8 +215,8 @@ func (u *User) Flags(words, text string) {
 	u.Args = append(u.Args, strings.Fields(m[1])...)
 }
 
-// ReadmeInstallation returns the command with which the README installs Shoal.
-func ReadmeInstallation(t testing.TB, repository string) string {
+// ReadmeInstallation returns the command with which the README installs Shoal, with another chart than the published one.
+func ReadmeInstallation(t testing.TB, repository, chart string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(repository, "README.md"))
 	if err != nil {
@@ -226,7 +226,11 @@ func ReadmeInstallation(t testing.TB, repository string) string {
 	if !strings.Contains(line, "byName.namespaces") {
 		t.Fatalf("the README's first installation allows no annotation: %q", line)
 	}
-	return line
+	before, after, found := strings.Cut(line, " oci://ghcr.io/shoal-project/charts/shoal ")
+	if !found {
+		t.Fatalf("the README's first installation does not name the published chart: %q", line)
+	}
+	return before + " " + chart + " " + after
 }
 
 // FollowOptional follows all optional advice about rights, whatever it is. It returns how much there was.
