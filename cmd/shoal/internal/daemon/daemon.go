@@ -111,7 +111,8 @@ func (d *Daemon) Prepare(cmd *cobra.Command) error {
 	if d.Verbose {
 		level = slog.LevelDebug
 	}
-	d.Log = slog.New(slog.NewJSONHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level})).With("component", d.Name)
+	lines := slog.NewJSONHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level})
+	d.Log = slog.New(calmStop{lines, cmd.Context()}).With("component", d.Name)
 	logAliases(d.Log, cmd.Flags())
 	d.Metrics = prometheus.NewRegistry()
 	d.Metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
