@@ -24,7 +24,7 @@ jobs:
     - id: go
       uses: actions/setup-go@v6
       with:
-        go-version: 1.26.x # go.mod names the oldest release, which lacks fixes
+        go-version: 1.27.x # go.mod names the oldest release, which lacks fixes
         check-latest: true
         cache: false # it would keep the folders of the runner's user, and root builds
     - uses: mamba-org/setup-micromamba@v2
@@ -78,7 +78,7 @@ jobs:
         persist-credentials: false
     - uses: actions/setup-go@v6
       with:
-        go-version: 1.26.x
+        go-version: 1.27.x
         check-latest: true
     - run: make vulnerabilities
 
@@ -100,7 +100,7 @@ jobs:
         persist-credentials: false
     - uses: actions/setup-go@v6
       with:
-        go-version: 1.26.x
+        go-version: 1.27.x
         check-latest: true
     - uses: mamba-org/setup-micromamba@v2
     - name: Install what test clusters need
@@ -121,7 +121,7 @@ jobs:
         persist-credentials: false
     - uses: actions/setup-go@v6
       with:
-        go-version: 1.26.x
+        go-version: 1.27.x
         check-latest: true
     - uses: mamba-org/setup-micromamba@v2
     - name: Install what test clusters need

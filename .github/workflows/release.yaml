@@ -22,7 +22,7 @@ jobs:
         persist-credentials: false
     - uses: actions/setup-go@v6
       with:
-        go-version: 1.26.x # go.mod names the oldest release, which lacks fixes
+        go-version: 1.27.x # go.mod names the oldest release, which lacks fixes
         cache: false
     - uses: mamba-org/setup-micromamba@v2
     - name: Compare the tag with the chart
