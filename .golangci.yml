@@ -40,10 +40,6 @@ linters:
     rules:
       - path: _test\.go
         linters: [errcheck, noctx, bodyclose, contextcheck, unparam]
-      # Only conda-forge's build, which has an older x/tools, reports this in tests. Both builds have to agree.
-      - path: _test\.go
-        linters: [modernize]
-        text: ^stringsbuilder
       # One function drains and closes the bodies of all answers there.
       - path: internal/registry/upload\.go
         linters: [bodyclose]

@@ -13,6 +13,7 @@ endif
 CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/shoal-build
 TOOLS := bin/tools
 LINT := bin/golangci-lint
+PYTHON_TOOLS := bin/python-tools
 # Each place of a checkout has its own cache. With a shared one, the linter reports files of other checkouts, and ignores their
 # nolint comments after such a checkout is deleted.
 export GOLANGCI_LINT_CACHE ?= $(CACHE)/lint/$(subst /,-,$(CURDIR))
@@ -108,33 +109,18 @@ lint: $(LINT) generated #: run gofmt, vet and golangci-lint
 	$(LESS_GC) go vet ./...
 	$(LESS_GC) $(LINT) run ./...
 
-# The linter has 900 packages, so it comes from conda-forge where that is possible. It cannot read code for a newer Go than
-# the one that has built it. In that case: rm bin/golangci-lint && make lint LINT_FROM=source
-LINT_FROM ?= $(if $(shell command -v micromamba),conda-forge,source)
-LINT_VERSION = $(shell sed -n 's|.*/golangci-lint/v2 v\([0-9.]*\).*|\1|p' tools/go.mod)
+# The linter cannot read code for a newer Go than the one that has built it, so it is built here.
 $(LINT): tools/go.mod
-ifeq ($(LINT_FROM),source)
-	cd tools && go build -ldflags='-s -w' -o ../$@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
-else
-	rm -rf $@ $@.d
-	$(CONDA_CREATE) $(CURDIR)/$@.d golangci-lint=$(LINT_VERSION) || { echo "to build it instead: make lint LINT_FROM=source"; exit 1; }
-	cp $@.d/bin/golangci-lint $@ && rm -r $@.d
-endif
+	cd tools && $(LESS_GC) go build -ldflags='-s -w' -o ../$@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
 # Python is only in tests, benchmarks and the hooks of the site. C408 forbids dict(...), which suits keyword arguments.
-RUFF := bin/ruff
-MYPY := bin/mypy
 .PHONY: lint-python
-lint-python: $(RUFF)/installed $(MYPY)/installed #: check the Python files with ruff, and the types of the hooks
-	$(RUFF)/bin/ruff check --no-cache --ignore C408 $$(git ls-files '*.py')
-	$(MYPY)/bin/mypy --strict --cache-dir $(MYPY)/cache tools/site
-$(MYPY)/installed:
-	rm -rf $(@D)
-	$(CONDA_CREATE) $(CURDIR)/$(@D) mypy=1 mkdocs=1.6
-	touch $@
-$(RUFF)/installed:
-	rm -rf $(@D)
-	$(CONDA_CREATE) $(CURDIR)/$(@D) ruff=0.16.9
+lint-python: $(PYTHON_TOOLS)/installed #: check the Python files with ruff, and the types of the hooks
+	$(PYTHON_TOOLS)/bin/ruff check --no-cache --ignore C408 $$(git ls-files '*.py')
+	$(PYTHON_TOOLS)/bin/mypy --strict --cache-dir $(PYTHON_TOOLS)/cache tools/site
+$(PYTHON_TOOLS)/installed: tools/requirements.txt .python-version
+	python$$(cat .python-version) -m venv --clear $(@D)
+	$(@D)/bin/pip install --quiet --requirement $<
 	touch $@
 
 # Fails if the program calls code with a known vulnerability. It asks Go's database, or that of ARGS="-db file:///FOLDER".

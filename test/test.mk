@@ -223,6 +223,7 @@ e2e-libraries: bin/shoal tools $(LIBRARIES)/installed $(LLAMA)/installed $(HUB_L
 
 # The Python libraries of Shoal's users come from PyPI. test/clients/NAME.in names those of an environment, and NAME.txt has
 # the versions of all its packages. PyTorch comes from conda-forge, because PyPI's build for Linux brings several GB of CUDA.
+# conda-forge has no build of it for the project's Python, so these environments and that of e2e-libraries have an older one.
 CLIENTS := bin/clients
 CLIENT_ENVIRONMENTS := libraries vllm
 TORCH_libraries := python=3.12 'pytorch=2.13=cpu*' 'torchvision=0.28=cpu*'
@@ -385,9 +386,8 @@ $(HUB_CLIENT)/installed:
 	npm install --prefix $(@D) --ignore-scripts --no-audit --no-fund @huggingface/hub@2.17.11
 	touch $@
 
-# Later versions of Azurite need Node 22.
 $(AZURITE)/installed:
-	npm install --prefix $(@D) --ignore-scripts --no-audit --no-fund azurite@3.35.0 @azure/storage-blob@12.28.0
+	npm install --prefix $(@D) --ignore-scripts --no-audit --no-fund azurite@3.38.0 @azure/storage-blob@12.34.0
 	touch $@
 
 $(FAKE_GCS): test/tools/fakegcs/go.mod

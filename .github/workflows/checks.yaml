@@ -27,7 +27,7 @@ jobs:
         go-version: 1.27.x # go.mod names the oldest release, which lacks fixes
         check-latest: true
         cache: false # it would keep the folders of the runner's user, and root builds
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: actions/setup-python@v6 # it reads .python-version
 
     # A saved cache never changes, so each key has the run's number. The next run takes the newest
     # one, and builds only what is missing. The programs of test clusters change rarely.
@@ -87,10 +87,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     # The checks need packages of Debian 12: containerd 1.6, a kernel and Chromium. This image also
-    # has Git, a C compiler and npm. Test clusters make cgroups, and need a /tmp that is no overlay.
+    # has Git, a C compiler and Python. Test clusters make cgroups, and need a /tmp that is no overlay.
     # The tests of disks use loop devices.
     container:
-      image: node:20-bookworm
+      image: python:3.15-bookworm
       options: --privileged --cgroupns=host --init
       volumes: [/tmp, "/dev:/dev", "/lib/modules:/lib/modules:ro"]
     steps:
@@ -102,6 +102,9 @@ jobs:
       with:
         go-version: 1.27.x
         check-latest: true
+    - uses: actions/setup-node@v6
+      with:
+        node-version: 26
     - uses: mamba-org/setup-micromamba@v2
     - name: Install what test clusters need
       run: |

@@ -1,15 +1,14 @@
 # The manual as a site. The Makefile includes this file.
 
-# Needs micromamba and npm. The theme warns that it will not work with MkDocs 2.
+# Needs Python and npm. The theme warns that it will not work with MkDocs 2.
 SITE_TOOLS := bin/site-tools
 .PHONY: site test-site
-site: $(SITE_TOOLS)/installed #: build the manual as a site in bin/site
-	NO_MKDOCS_2_WARNING=1 $(SITE_TOOLS)/bin/mkdocs build
+site: $(PYTHON_TOOLS)/installed $(SITE_TOOLS)/installed #: build the manual as a site in bin/site
+	NO_MKDOCS_2_WARNING=1 $(PYTHON_TOOLS)/bin/mkdocs build
 
 $(SITE_TOOLS)/installed:
-	rm -rf $(@D)
-	$(CONDA_CREATE) $(CURDIR)/$(@D) mkdocs=1.6 mkdocs-material=9.7
-	cd $(@D) && npm pack --silent mermaid@11.12.0 && tar -xzf mermaid-*.tgz --strip-components=2 package/dist/mermaid.min.js
+	rm -rf $(@D) && mkdir -p $(@D)
+	cd $(@D) && npm pack --silent mermaid@13.0.0 && tar -xzf mermaid-*.tgz --strip-components=2 package/dist/mermaid.min.js
 	touch $@
 
 # With SCREENSHOTS=FOLDER, it also writes pictures of some pages.
