@@ -31,6 +31,9 @@ linters:
         - fmt.Fprint
         - fmt.Fprintf
         - fmt.Fprintln
+    modernize:
+      # A literal may name its embedded field, as the examples of Kubernetes do: ObjectMeta: metav1.ObjectMeta{Name: name}.
+      disable: [embedlit]
     sloglint:
       attr-only: false
       no-mixed-args: true
@@ -40,6 +43,10 @@ linters:
     rules:
       - path: _test\.go
         linters: [errcheck, noctx, bodyclose, contextcheck, unparam]
+      # distribution's S3 driver has a client of the first AWS SDK, and this package adds to that client.
+      - path: internal/builtin/bucket/
+        linters: [staticcheck]
+        text: aws-sdk-go is deprecated
       # One function drains and closes the bodies of all answers there.
       - path: internal/registry/upload\.go
         linters: [bodyclose]

@@ -78,11 +78,11 @@ func (p Parser) Parse(path string) (Target, error) {
 	if rest == "" {
 		return Target{}, nil
 	}
-	head, reference, ok := cutLast(rest, "/")
+	head, reference, ok := strings.CutLast(rest, "/")
 	if !ok {
 		return Target{}, ErrNoRoute
 	}
-	name, word, ok := cutLast(head, "/")
+	name, word, ok := strings.CutLast(head, "/")
 	if !ok {
 		return Target{}, ErrNoRoute
 	}
@@ -117,13 +117,6 @@ func (p Parser) Parse(path string) (Target, error) {
 		return Target{}, ErrReference
 	}
 	return t, nil
-}
-
-func cutLast(s, sep string) (before, after string, found bool) {
-	if i := strings.LastIndex(s, sep); i >= 0 {
-		return s[:i], s[i+len(sep):], true
-	}
-	return s, "", false
 }
 
 // ErrRange means that a range is outside the blob (status 416, RFC 9110).

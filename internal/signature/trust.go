@@ -6,6 +6,7 @@ import (
 	"crypto/ed25519"
 	"crypto/rsa"
 	"crypto/sha256"
+	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -62,7 +63,7 @@ func newPublicKey(public crypto.PublicKey) (publicKey, error) {
 	if err != nil {
 		return publicKey{}, fmt.Errorf("%w: use ECDSA, Ed25519, or RSA with 2048, 3072 or 4096 bits", err)
 	}
-	der, err := cryptoutils.MarshalPublicKeyToDER(public)
+	der, err := x509.MarshalPKIXPublicKey(public)
 	if err != nil {
 		return publicKey{}, err
 	}

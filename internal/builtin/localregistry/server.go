@@ -105,7 +105,7 @@ func (s *Server) Run(ctx context.Context) error {
 			err = s.server.Close()
 		}
 		s.stop()
-		<-failed // http.ErrServerClosed
+		<-failed //nolint:errcheck // http.ErrServerClosed
 	}
 	return errors.Join(err, s.app.Shutdown())
 }

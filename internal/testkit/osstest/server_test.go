@@ -1,6 +1,7 @@
 package osstest
 
 import (
+	"context"
 	"encoding/base64"
 	"encoding/xml"
 	"errors"
@@ -38,7 +39,7 @@ func client(t *testing.T, s *Server, endpoint string, options ...oss.ClientOptio
 	t.Helper()
 	server := httptest.NewServer(s)
 	t.Cleanup(server.Close)
-	transport := &http.Transport{Dial: func(string, string) (net.Conn, error) {
+	transport := &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
 		return net.Dial("tcp", server.Listener.Addr().String())
 	}}
 	t.Cleanup(transport.CloseIdleConnections)

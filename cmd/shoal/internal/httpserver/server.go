@@ -74,7 +74,7 @@ func Serve(ctx context.Context, l net.Listener, cfg Config, drain time.Duration)
 		cfg.Logger.Warn("requests did not finish in time, and are canceled", "error", err)
 		_ = server.Close() // Shutdown's error was reported
 	}
-	<-ended
+	<-ended //nolint:errcheck // http.ErrServerClosed
 	return nil
 }
 
