@@ -18,7 +18,7 @@ const (
 	zeros      = "\x00\x00\x00\x00\x00\x00\x00"
 	tensor     = "\x1e" + zeros + `{"t":{"data_offsets":[0,4]}}  data`
 	firstOfTwo = "GGUF\x03\x00\x00\x00\x00" + zeros + "\x01" + zeros + "\x0b" + zeros + "split.count\x02\x00\x00\x00\x02\x00"
-	indexOfA   = `{"metadata": {"size": 1.5e3, "ok": true}, "weight_map": {"t": "a.safetensors"}}`
+	indexOfA   = `{"metadata": {"size": 1.5e3, "ok": true, "by": "中\u6587"}, "weight_map": {"t": "a.safetensors"}}`
 )
 
 func checkSource(t *testing.T, source bytesSource) ([]string, error) {

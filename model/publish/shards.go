@@ -136,12 +136,19 @@ func parseIndex(text []byte) ([]string, error) {
 	}
 	text = bytes.TrimPrefix(text, []byte("\ufeff"))
 	if err := jsonlimit.Unmarshal(text, &index, maxIndexItems); err != nil {
-		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok && syntax.Offset >= int64(len(text)) {
+		if _, ok := errors.AsType[*json.SyntaxError](err); ok && endsEarly(text) {
 			err = io.ErrUnexpectedEOF
 		}
 		return nil, err
 	}
 	return slices.Sorted(maps.Keys(index.WeightMap)), nil
+}
+
+// endsEarly reports whether text is only the beginning of a JSON value. The offset of a SyntaxError does not tell: in a
+// number or an escape that is cut, it is where that begins.
+func endsEarly(text []byte) bool {
+	err := json.NewDecoder(bytes.NewReader(text)).Decode(&struct{}{})
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
 // fileSet has the values of a JSON object. The keys, up to a million tensors, are not kept.
