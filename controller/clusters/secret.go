@@ -169,10 +169,10 @@ func errorPosition(err error) string {
 	switch {
 	case errors.As(err, &syntax):
 		return fmt.Sprintf(": byte %d is not JSON", syntax.Offset)
+	case errors.As(err, &encoding): // an UnmarshalTypeError wraps it
+		return ": caData, certData and keyData are base64"
 	case errors.As(err, &kind):
 		return fmt.Sprintf(": the value of %s is of another type", kind.Field)
-	case errors.As(err, &encoding):
-		return ": caData, certData and keyData are base64"
 	}
 	return ""
 }
