@@ -13,4 +13,5 @@ $(SITE_TOOLS)/installed:
 
 # With SCREENSHOTS=FOLDER, it also writes pictures of some pages.
 test-site: site browser #: search the site in Chromium
+	$(if $(SCREENSHOTS),mkdir -p $(SCREENSHOTS))
 	SHOAL_BROWSER=1 SHOAL_SITE=$(CURDIR)/bin/site SHOAL_SCREENSHOTS=$(abspath $(SCREENSHOTS)) $(GOTEST) -count 1 ./test/site $(ARGS)
