@@ -45,12 +45,17 @@ func importReader(t testing.TB, nodes ...*cluster.Node) {
 // importPrograms imports an image with programs of this machine, and with the libraries that they and others need.
 func importPrograms(t testing.TB, reference string, programs cluster.Files, others []string, nodes ...*cluster.Node) {
 	t.Helper()
-	libraries, err := exec.CommandContext(within(t), "ldd", slices.AppendSeq(slices.Clone(others), maps.Values(programs))...).Output()
-	must(t, err)
 	files := maps.Clone(programs)
-	for word := range strings.FieldsSeq(string(libraries)) {
-		if strings.HasPrefix(word, "/lib") || strings.HasPrefix(word, "/usr/lib") {
-			files[word] = word
+	for _, program := range slices.AppendSeq(slices.Clone(others), maps.Values(programs)) {
+		listing, err := exec.CommandContext(within(t), "ldd", program).Output()
+		must(t, err)
+		for word := range strings.FieldsSeq(string(listing)) {
+			switch {
+			case strings.HasPrefix(word, "/lib"), strings.HasPrefix(word, "/usr/lib"):
+				files[word] = word
+			case strings.HasPrefix(word, "/") && !slices.Contains(others, program): // others bring their own folders
+				files["/usr/lib/"+filepath.Base(word)] = word // the image has no ld.so.cache that names other folders
+			}
 		}
 	}
 	archive, err := os.Create(filepath.Join(t.TempDir(), "programs.tar"))
