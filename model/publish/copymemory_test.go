@@ -5,9 +5,11 @@ import (
 	"net/http"
 	"path/filepath"
 	"runtime"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"oras.land/oras-go/v2/registry/remote/auth"
 
@@ -20,8 +22,8 @@ import (
 )
 
 // TestCopyMemory checks that the memory for a copy does not grow with the size of the blob. It
-// counts all allocations, so the garbage collector has no influence. The clock stands still, so
-// the load of the machine does not change the number of ranges.
+// counts all allocations, so the garbage collector has no influence. The clock is virtual and the
+// ranges arrive in order, so the load of the machine does not change how many the copy holds.
 func TestCopyMemory(t *testing.T) {
 	tier.Long(t)
 	const size, limit = 128 << 20, 64 << 20
@@ -51,6 +53,7 @@ func (r *testRegistry) openWithoutSockets(t *testing.T, name string) *registry.R
 	network := faults.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		_, sum, isBlob := strings.Cut(req.URL.Path, "/blobs/sha256:")
 		if isBlob && req.Method == http.MethodGet {
+			awaitEarlierRanges(req)
 			blobs := filepath.Join(r.dir, "docker/registry/v2/blobs/sha256")
 			http.ServeFile(w, req, filepath.Join(blobs, sum[:2], sum, "data"))
 			return
@@ -68,4 +71,14 @@ func (r *testRegistry) openWithoutSockets(t *testing.T, name string) *registry.R
 	}
 	t.Cleanup(repo.Close)
 	return repo
+}
+
+// awaitEarlierRanges returns when the ranges before that of req have arrived: the virtual clock moves only while all
+// goroutines wait. Otherwise, the scheduler decides how many ranges pile up behind a late one. Package readahead tests
+// the limit for those.
+func awaitEarlierRanges(req *http.Request) {
+	first, _, _ := strings.Cut(strings.TrimPrefix(req.Header.Get("Range"), "bytes="), "-")
+	if offset, err := strconv.Atoi(first); err == nil {
+		time.Sleep(time.Duration(offset>>20) * time.Nanosecond)
+	}
 }
