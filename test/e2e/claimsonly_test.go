@@ -30,7 +30,7 @@ func TestClaimsOnly(t *testing.T) {
 	p.expect(p.fails(upgrade...), "peer.containerd.restore=true")
 	for _, restore := range []string{"true", "false"} {
 		p.run(append(upgrade, "--set=peer.containerd.restore="+restore)...)
-		p.run("kubectl", "--namespace", shoalNS, "rollout", "status", "daemonset", "shoal-peer", "--timeout=3m")
+		t.Log(p.run("kubectl", "--namespace", shoalNS, "rollout", "status", "daemonset", "shoal-peer", "--timeout=3m"))
 	}
 	if after := settings(); after != before {
 		t.Errorf("containerd's settings are not restored:\n%s", difference(before, after))

@@ -93,6 +93,7 @@ func (i *installation) state() string {
 	var text bytes.Buffer
 	for _, args := range [][]string{
 		{"get", "pods,nodes", "--all-namespaces", "--output=wide"},
+		{"--namespace", shoalNS, "get", "daemonsets", "--output=custom-columns=NAME:.metadata.name,GENERATION:.metadata.generation,STATUS:.status"},
 		{"--namespace", shoalNS, "get", "events", "--sort-by=.lastTimestamp"},
 		{"--namespace", shoalNS, "logs", "--selector=app.kubernetes.io/part-of=shoal", "--prefix", "--tail=15", "--ignore-errors"},
 		{"get", "modeldistributions,modelreplicas", "--all-namespaces", "--output=yaml"},
