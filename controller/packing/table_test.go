@@ -185,8 +185,11 @@ func TestTablesOfACopy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	finished := Progress{Layers: packed.Load().Layers}
-	larger := slices.MaxFunc(finished.FinishedLayers(), func(a, b ocispec.Descriptor) int { return cmp.Compare(a.Size, b.Size) })
+	// The shards are packed side by side. The held one comes last here, so a copy that asks for it has begun the other.
+	layers := packed.Load().FinishedLayers()
+	slices.SortFunc(layers, func(a, b ocispec.Descriptor) int { return cmp.Compare(a.Size, b.Size) })
+	smaller, larger := layers[0], layers[1]
+	finished := Progress{Layers: fmt.Sprintf("%s %d\n%s %d\n", smaller.Digest, smaller.Size, larger.Digest, larger.Size)}
 	first.held.Store(new(larger.Digest.String()))
 	ending := func() (Progress, bool) { return finished, first.asked.Load() < 2 } // until both copies have begun both layers
 	var copying errgroup.Group
