@@ -43,6 +43,7 @@ test-hub-histories: #: test what the hub keeps and frees with 500 random histori
 
 # Tests peers and mirrors on ext4 and XFS, with disks that hold writes, fail them or lose power. Needs root, Debian, FUSE and
 # loop devices. SYNCING_RELEASE is the last release that syncs a model before it makes it available: the tests roll back to it.
+# Start no test cluster meanwhile: its nodes get copies of the machine's mounts, and would keep the disks busy.
 # make test-disks ARGS="-run TestNodeLosesPower -v"
 SYNCING_RELEASE := bin/releases/2e6de12/shoal
 .PHONY: test-disks
