@@ -46,6 +46,15 @@ var elsewhere = map[string]string{
 	".aws/config":            "[default]\naws_secret_access_key = dummy",
 	"aws/credentials":        "[default]\naws_access_key_id=a\naws_secret_access_key=dummy",
 	"service-account.json":   `{"type":"service_account","private_key":"dummy"}`,
+	".env.production":        "HF_TOKEN=hf_dummy",
+	".env.prod.bak":          "\ufeffWANDB_API_KEY = 'dummy0123' # mine\r\n",
+	"run/.envrc":             "use nix\nexport AWS_SECRET_ACCESS_KEY=\"dummy/0+dummy\"",
+	"docker/Prod.ENV":        "A=1\n# DB_PASSWORD: dummy",
+	"prod.env.local":         "DATABASE=postgres://me:dummy@db/models",
+	".envs/.production/.app": "SECRET_KEY=dummy",
+	"env.sh":                 "hf auth login --token hf_" + strings.Repeat("dummy", 7),
+	".env.example":           "WANDB_API_KEY=" + strings.Repeat("0a", 20),
+	".env.google":            `KEY={"private_key": "-----BEGIN PRIVATE KEY-----\ndummy"}`,
 	"oss/prod.ossutilconfig": "[Credentials]\naccessKeySecret=dummy",
 }
 
@@ -73,6 +82,12 @@ func TestFilesOfModels(t *testing.T) {
 		"id_ed25519.pub": "ssh-ed25519 AAAA", ".ssh/id_rsa.pub": "x", ".ssh/known_hosts": "x", ".ssh/config": "Host a",
 		"cosign.pem": "-----BEGIN PUBLIC KEY-----", "ca.pem": "-----BEGIN CERTIFICATE-----",
 		".aws/config": "[default]\nregion = us-east-1", ".docker/Dockerfile": "FROM a", ".env.example": "HF_TOKEN=",
+		".env.sample":   "POSTGRES_PASSWORD=postgres\nDB=postgres://user:password@db",
+		".env.template": "HF_TOKEN=hf_" + strings.Repeat("x", 34) + "\nOPENAI_API_KEY=put-your-api-key-here-before-you-start",
+		".env.production": "HF_TOKEN=\nHF_HOME=/data/hf\nMAX_TOKENS=4096\nPAD_TOKEN=<pad>\nUSE_AUTH_TOKEN=true\n" +
+			"TLS_KEY=/etc/tls/key.pem\nMODEL=cross-encoder/ms-marco-MiniLM-L12-v2-finetuned",
+		".envrc":          "export HF_TOKEN=$(pass hf) API_KEY=\"${KEY}\" DB=postgres://me:$PASSWORD@db",
+		"environment.yml": "token: dummy", "env.py": "token = tokenizer.pad",
 		"/home/me/.ollama/models/blobs/sha256-0a": "x", "/home/me/.cache/huggingface/hub/m/config.json": "{}",
 		"/home/me/.modelscope/hub/a/b/configuration.json": "{}", "stored_tokens": "",
 	} {

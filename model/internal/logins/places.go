@@ -14,11 +14,13 @@ type place struct {
 	// names and except are names of files, or patterns of path.Match with a *.
 	names, except []string
 	// content matches a file with a login. If it is nil, the path is proof enough.
-	content *regexp.Regexp
+	content matcher
 	// inModels says that nearly every model has a file of this name beside its weights. It is not read
 	// there, so that a source is read only once.
 	inModels bool
 }
+
+type matcher interface{ Match(content []byte) bool }
 
 func names(list string) []string { return strings.Fields(list) }
 
@@ -37,6 +39,12 @@ var (
 		`|"(access_key_secret|sts_token|secretKey)"\s*:\s*"[^"]`)
 	bucketKey = setting(`(aws_|gs_)?secret_access_key|aws_session_token|access_?key_?secret|secret_key`)
 )
+
+// templates are the names of files that show which variables to set. Their passwords, such as
+// "postgres", are no secret. Only a value with the length of a real token counts there.
+const templates = "*example* *sample* *template* *.dist *.tmpl"
+
+const envFiles = ".env* *.env *.env.* .flaskenv env env.sh env.txt env.list"
 
 // places has the usual places first. The rows with a content find the same files in other folders,
 // which variables such as HF_HOME and DOCKER_CONFIG can name.
@@ -106,5 +114,8 @@ var places = []place{
 		tool: "a cloud", names: names("*credentials*.json *service?account*.json client_secret*.json key.json *-key.json *_key.json"),
 		content: setting(`private_key|refresh_token|client_secret|secretaccesskey`),
 	},
+	{tool: "environment variables", names: names(envFiles), except: names(templates), content: envFile{shortest: 4}},
+	{tool: "environment variables", names: names(envFiles), content: envFile{shortest: 24}},
+	{tool: "environment variables", folder: "/.envs/", names: names("*"), content: envFile{shortest: 4}},
 	{tool: "a package index", names: names(".npmrc .pypirc"), content: regexp.MustCompile(`(?m)(_authToken|_auth|password)\s*[=:]`)},
 }
