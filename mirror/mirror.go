@@ -168,7 +168,8 @@ func New(cfg Config) (*Mirror, error) {
 	m.upstreams, err = registries.NewSet(registries.SetConfig{
 		Upstreams: cfg.Upstreams, Reach: cfg.Reach, Drafts: cfg.Drafts,
 		Parallel: cfg.Parallel, Retry: cfg.Retry, Stall: cfg.Stall, ACR: cfg.ACR,
-		Logins: m.logins, File: filepath.Join(cfg.Dir, "registries.json"), Writer: m.desiredWriter,
+		ChecksNodes: cfg.Tracker != nil && cfg.Identify != nil,
+		Logins:      m.logins, File: filepath.Join(cfg.Dir, "registries.json"), Writer: m.desiredWriter,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("mirror: %w", err)

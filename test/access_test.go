@@ -4,11 +4,14 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -38,6 +41,44 @@ func (r *region) askMirror(identity, path string) (int, string) {
 	return resp.StatusCode, string(text)
 }
 
+func onlyAlice(req *http.Request) registryserver.Fault {
+	if user, password, _ := req.BasicAuth(); user == "alice" && password == "right" {
+		return registryserver.Fault{}
+	}
+	return registryserver.Fault{Status: http.StatusUnauthorized, Header: http.Header{"Www-Authenticate": {`Basic realm="reg"`}}}
+}
+
+// The mirror's machine has a docker login. A node gets an image with it only if somebody has asked for that.
+func TestMirrorLendsNoLoginByAccident(t *testing.T) {
+	t.Parallel()
+	r := newRegion(t, 0)
+	r.addAnyModel()
+	r.upstream.set(onlyAlice)
+	file := filepath.Join(t.TempDir(), "config.json")
+	must(t, os.WriteFile(file, fmt.Appendf(nil, `{"auths": {%q: {"username": "alice", "password": "right"}}}`, r.upstream.host), 0o600))
+	start := func(name string, flags ...string) {
+		r.Mirror = r.NewMirror(name, flags...)
+		r.Mirror.Command = append([]string{"env", "DOCKER_CONFIG=" + filepath.Dir(file)}, r.Mirror.Command...)
+		r.start(r.Mirror)
+	}
+	const path = "/v2/models/m/manifests/v1"
+	answers := func(want string) {
+		t.Helper()
+		if status, text := r.askMirror("node/n1", path); (want == "") != (status == http.StatusOK) || !strings.Contains(text, want) {
+			t.Errorf("%s answers %d %.300q, want %q", r.Mirror.Name, status, text, want)
+		}
+	}
+	upstream := regiontest.Upstream(r.upstream.host)
+	start("without-tracker", upstream)
+	answers("only with --tracker and --certs")
+	start("with-credentials", fmt.Sprintf("--upstream={name: %[1]q, address: 'http://%[1]s', credentials: %[2]q}", r.upstream.host, file))
+	answers("")
+	start("with-tracker", upstream, "--tracker", r.Tracker.URL())
+	answers("no model of this cluster")
+	r.setDesired("v1")
+	answers("")
+}
+
 // The nodes of a cluster get a private model with the login of this cluster. If the login is wrong, the status says so. Nobody else
 // gets the model through the mirror, although the mirror has it on its disk.
 func TestPrivateModel(t *testing.T) {
@@ -45,12 +86,7 @@ func TestPrivateModel(t *testing.T) {
 	r := newRegion(t, 0)
 	r.Mirror = r.startMirror("mirror-2", "--tracker", r.Tracker.URL())
 	image, files := r.addAnyModel()
-	r.upstream.set(func(req *http.Request) registryserver.Fault {
-		if user, password, _ := req.BasicAuth(); user == "alice" && password == "right" {
-			return registryserver.Fault{}
-		}
-		return registryserver.Fault{Status: http.StatusUnauthorized, Header: http.Header{"Www-Authenticate": {`Basic realm="reg"`}}}
-	})
+	r.upstream.set(onlyAlice)
 	node := r.addNode()
 	desire := func(password string) {
 		t.Helper()

@@ -36,7 +36,7 @@ type Entry struct {
 	// Insecure accepts any certificate.
 	Insecure bool `json:"insecure"`
 	// Credentials is a file in the format of docker's configuration, such as a mounted pull Secret. It is read again when it
-	// changes. Without Credentials, ACR and ECR, the docker configuration of the mirror's user is read.
+	// changes. Without Credentials, ACR and ECR, a mirror with a tracker and certificates reads its user's docker configuration.
 	Credentials string `json:"credentials"`
 	// ACR gets temporary credentials for an instance of Alibaba Cloud Container Registry.
 	ACR *ACR `json:"acr"`

@@ -446,8 +446,8 @@ func TestAccess(t *testing.T) {
 	}
 	server.start(t, registry)
 	c, _ := addCluster(t, w, "one", 2)
-	docker := t.TempDir()
-	if err := os.WriteFile(filepath.Join(docker, "config.json"), dockerConfig(registry.Host, "mirror", "own"), 0o600); err != nil {
+	docker := filepath.Join(t.TempDir(), "config.json")
+	if err := os.WriteFile(docker, dockerConfig(registry.Host, "mirror", "own"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	a.region = newRegion(t, w, registry, c.Nodes, docker)

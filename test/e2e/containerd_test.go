@@ -44,7 +44,7 @@ const (
 	agentPort, agentAdmin     = 7072, 7082
 )
 
-// newRegion starts Shoal for the nodes. The mirror uses the docker configuration in the folder login, or no credentials
+// newRegion starts Shoal for the nodes. The mirror uses the docker configuration in the file login, or no credentials
 // if login is empty. flags are additional flags of the peers.
 func newRegion(t *testing.T, w *cluster.World, registry *cluster.Registry, nodes []*cluster.Node, login string, flags ...string) *region {
 	t.Helper()
@@ -73,11 +73,9 @@ func newRegion(t *testing.T, w *cluster.World, registry *cluster.Registry, nodes
 	}
 	ip := r.machine.IP
 	r.tracker = start("tracker", at(ip, trackerAdmin), r.machine.Start, "tracker", "--listen", at(ip, trackerPort), "--certs", issue("tracker"))
-	withLogin := func(ctx context.Context, name string, ready func(context.Context) error, argv ...string) (*cluster.Process, error) {
-		return r.machine.Start(ctx, name, ready, append([]string{"env", "DOCKER_CONFIG=" + login}, argv...)...)
-	}
-	r.mirror = start("mirror", at(ip, mirrorAdmin), withLogin, "mirror", "--listen", at(ip, mirrorPort), "--certs", issue("mirror"),
-		"--dir", filepath.Join(dir, "mirror"), "--upstream", registry.Host+"=http://"+registry.Host)
+	upstream := fmt.Sprintf("{name: %[1]q, address: 'http://%[1]s', credentials: %[2]q}", registry.Host, login)
+	r.mirror = start("mirror", at(ip, mirrorAdmin), r.machine.Start, "mirror", "--listen", at(ip, mirrorPort), "--certs", issue("mirror"),
+		"--dir", filepath.Join(dir, "mirror"), "--upstream", upstream)
 	for _, n := range nodes {
 		if err := n.Trust(within(t), registry); err != nil {
 			t.Fatal(err)
@@ -173,7 +171,7 @@ func TestContainerd(t *testing.T) {
 		t.Fatal(err)
 	}
 	c, client := addCluster(t, w, "one", 3)
-	r := newRegion(t, w, registry, c.Nodes, t.TempDir())
+	r := newRegion(t, w, registry, c.Nodes, "")
 	app := buildProgram(t, "./testapp")
 	image := cluster.Image{
 		Entrypoint: []string{"/testapp"}, Gzip: true,
@@ -361,9 +359,9 @@ func TestPrivateImages(t *testing.T) {
 		t.Fatal(err)
 	}
 	c, client := addCluster(t, w, "one", 2)
-	login := t.TempDir()
+	login := filepath.Join(t.TempDir(), "config.json")
 	credentials := dockerConfig(registry.Host, user, password)
-	if err := os.WriteFile(filepath.Join(login, "config.json"), credentials, 0o600); err != nil {
+	if err := os.WriteFile(login, credentials, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	r := newRegion(t, w, registry, c.Nodes, login)

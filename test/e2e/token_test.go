@@ -113,8 +113,8 @@ func TestTokens(t *testing.T) {
 	}
 	server.start(t, registry)
 	c, client := addCluster(t, w, "one", 1)
-	login := t.TempDir()
-	if err := os.WriteFile(filepath.Join(login, "config.json"), dockerConfig(registry.Host, "mirror", "own"), 0o600); err != nil {
+	login := filepath.Join(t.TempDir(), "config.json")
+	if err := os.WriteFile(login, dockerConfig(registry.Host, "mirror", "own"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	n := c.Nodes[0]

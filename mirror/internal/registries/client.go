@@ -38,12 +38,13 @@ type Upstream struct {
 	OwnTLS *tls.Config
 	// Direct is set for Shoal's built-in registry, which is reached without a proxy.
 	Direct bool
-	// Credential finds the mirror's own credentials; nil means docker's configuration.
+	// Credential finds the mirror's own credentials; for nil, see SetConfig.ChecksNodes.
 	Credential auth.CredentialFunc
 	// BytesPerSecond limits how fast blobs are read from this upstream, all fills together; 0 means no limit.
 	BytesPerSecond int64
 
-	onlyFromReplicas bool // the registry is not configured: only ModelReplicas name it
+	onlyFromReplicas  bool // the registry is not configured: only ModelReplicas name it
+	skipsDockerLogins bool // it has no Credential, and the mirror does not check nodes
 }
 
 // outside returns the address to which the rule for proxies applies, or "" if it does not.

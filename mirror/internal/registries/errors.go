@@ -37,11 +37,12 @@ type UpstreamError struct {
 	RetryAfter time.Duration
 	Err        error
 
-	account          Account
-	onlyFromReplicas bool   // only replicas name the upstream
-	roleIsReplaced   bool   // the configured credentials were sent instead of the role's
-	noRole           error  // why there were no temporary credentials
-	outside          string // see Upstream.outside
+	account           Account
+	onlyFromReplicas  bool   // only replicas name the upstream
+	skipsDockerLogins bool   // see Upstream
+	roleIsReplaced    bool   // the configured credentials were sent instead of the role's
+	noRole            error  // why there were no temporary credentials
+	outside           string // see Upstream.outside
 }
 
 // Error implements error.
@@ -114,6 +115,9 @@ func (e *UpstreamError) refusal() string {
 			"or remove them there so that the mirror uses its role", answer)
 	case e.noRole != nil:
 		return fmt.Sprintf("wants a login for %s, and the mirror has none: %v; or set pullSecret for this registry", answer, e.noRole)
+	case e.account == OwnAccount && e.skipsDockerLogins:
+		return fmt.Sprintf("wants a login for %s. A mirror uses those of docker login only with --tracker and --certs: "+
+			"add these, or lend a login to all nodes with --upstream '{name: %q, credentials: FILE}'", answer, e.Upstream)
 	case e.account == Anonymous, e.account == OwnAccount && e.onlyFromReplicas:
 		return fmt.Sprintf("wants a login for %s; set pullSecret for this registry%s", answer, e.roleAdvice())
 	case e.account == ECRAccount:
@@ -186,7 +190,8 @@ type acrError interface {
 func (u *Client) Explain(repo Repository, err error) error {
 	err = WrapError(repo, err)
 	if e, ok := errors.AsType[*UpstreamError](err); ok {
-		e.account, e.onlyFromReplicas, e.noRole = repo.account, u.cfg.onlyFromReplicas, u.whyNoRole(repo.account)
+		e.account, e.noRole = repo.account, u.whyNoRole(repo.account)
+		e.onlyFromReplicas, e.skipsDockerLogins = u.cfg.onlyFromReplicas, u.cfg.skipsDockerLogins
 		e.roleIsReplaced = repo.account.usesRole() && u.hasLogin.Load()
 		e.outside = u.cfg.outside()
 	}

@@ -43,6 +43,9 @@ type SetConfig struct {
 	Retry     registry.Retry
 	Stall     time.Duration
 	ACR       ACR
+	// ChecksNodes means that the mirror knows who asks, and which images they should have. Only then does an
+	// upstream without a Credential get the logins of docker, which nobody has chosen for the region.
+	ChecksNodes bool
 	// Logins has the credentials of accounts.
 	Logins *Logins
 	// File stores the named registries, for a restart while the tracker is down.
@@ -84,12 +87,16 @@ func (u *Set) addConfigured(cfg Upstream) error {
 }
 
 func (u *Set) add(cfg Upstream) error {
-	if cfg.Credential == nil {
+	switch {
+	case cfg.Credential != nil:
+	case u.cfg.ChecksNodes:
 		var err error
 		cfg.Credential, err = registry.DockerLogins()
 		if err != nil {
 			return fmt.Errorf("upstream %s: %w", cfg.Name, err)
 		}
+	default:
+		cfg.Credential, cfg.skipsDockerLogins = auth.StaticCredential("", auth.EmptyCredential), true
 	}
 	up := u.open(cfg)
 	if _, err := up.Client(Repository{Upstream: cfg.Name, Name: "check"}); err != nil {

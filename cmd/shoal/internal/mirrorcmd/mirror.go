@@ -52,7 +52,8 @@ verifies it, and stores it.
 
 The mirror reads only the registries of --upstream and, with --tracker, those that the ModelReplicas of the region's
 clusters name. With --tracker, a node can read only the models of its own cluster, and images that their registry gives to
-everybody or to the Pod that asks. Without --tracker, a node can read everything that the mirror can.
+everybody or to the Pod that asks. Without --tracker, a node can read everything that the mirror can. So the mirror uses
+the logins of docker login only with --tracker and --certs. Otherwise it has only those that --upstream names.
 
 A value of --upstream is the registry's name in image references, NAME=http(s)://HOST[:PORT] for another address, or an object.
 Objects are easier to write in the file of --config:
